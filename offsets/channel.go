@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -125,7 +126,7 @@ func (c *channel) ensure(ctx context.Context) error {
 		if ctx.Err() == nil {
 			c.log.Debug("no offset coordinator, looking again", "group", c.group, "error", err)
 		}
-		if !sleep(ctx, c.backoff) {
+		if !pause.Sleep(ctx, c.backoff) {
 			return fmt.Errorf("look up the offset coordinator of group %s: %w (%w)", c.group, err, ctx.Err())
 		}
 	}
@@ -306,16 +307,5 @@ func registered(st registry.Store, root registry.Root) func(ctx context.Context)
 			}
 		}
 		return list, nil
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -113,7 +114,7 @@ func (m *Manual) Commit(ctx context.Context, list map[Claim]int64) map[registry.
 		}
 		if !away {
 			tries++
-		} else if !sleep(ctx, m.backoff) {
+		} else if !pause.Sleep(ctx, m.backoff) {
 			return answers
 		}
 	}

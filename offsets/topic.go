@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -110,7 +111,7 @@ func (t *Topic) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 			if err == nil {
 				break
 			}
-			if !passing(err) || !sleep(ctx, t.o.Backoff) {
+			if !passing(err) || !pause.Sleep(ctx, t.o.Backoff) {
 				return nil, fmt.Errorf("fetch offsets of %d partitions of group %s: %w", len(part), t.o.Group, err)
 			}
 			t.o.Logger.Debug("offset coordinator does not serve, asking again", "group", t.o.Group, "error", err)

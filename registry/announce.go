@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // AnnounceOptions say what is announced, and how.
@@ -294,7 +296,7 @@ func (a *Announcement) hold(s *Session, reg Registration) error {
 // again registers anew, as long as it takes; false when Close came before. It returns
 // the session that is left in either case.
 func (a *Announcement) again(s *Session) (*Session, Registration, bool) {
-	for pause := minAnnouncePause; ; pause = min(2*pause, maxAnnouncePause) {
+	for delay := minAnnouncePause; ; delay = min(2*delay, maxAnnouncePause) {
 		ctx, cancel := context.WithTimeout(a.ctx, announceCallLimit)
 		var reg Registration
 		var err error
@@ -310,8 +312,8 @@ func (a *Announcement) again(s *Session) (*Session, Registration, bool) {
 			a.tell(AnnounceEvent{Kind: AnnounceHeld, Held: held})
 			a.waitHeld(s, held)
 		default:
-			a.tell(AnnounceEvent{Kind: AnnounceFailed, Err: err, Pause: pause})
-			sleep(a.ctx, pause)
+			a.tell(AnnounceEvent{Kind: AnnounceFailed, Err: err, Pause: delay})
+			pause.Sleep(a.ctx, delay)
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // An Ownership is a key that this process owns exclusively. Token, the revision at
@@ -106,7 +108,7 @@ func (s *Session) endOwn(o *Ownership) {
 func (s *Session) claimOne(ctx context.Context, key string, value []byte) (int64, error) {
 	waiting, cancel := s.Context(ctx)
 	defer cancel()
-	began, pause := s.store.Now(), minOwnPause
+	began, delay := s.store.Now(), minOwnPause
 	for waiting.Err() == nil {
 		kv, mine, err := s.tryOwn(key, value)
 		switch {
@@ -115,8 +117,8 @@ func (s *Session) claimOne(ctx context.Context, key string, value []byte) (int64
 			return 0, ErrLeaseGone
 		case err != nil:
 			if waiting.Err() == nil && s.store.Now()-began < ownPatience {
-				sleep(waiting, pause)
-				pause = min(2*pause, maxOwnPause)
+				pause.Sleep(waiting, delay)
+				delay = min(2*delay, maxOwnPause)
 			}
 			if waiting.Err() != nil || s.store.Now()-began >= ownPatience {
 				s.giveBack(key, 0) // the reply may be what was lost
@@ -133,7 +135,7 @@ func (s *Session) claimOne(ctx context.Context, key string, value []byte) (int64
 		default:
 			waitFree(waiting, s.store, kv)
 		}
-		began, pause = s.store.Now(), minOwnPause
+		began, delay = s.store.Now(), minOwnPause
 	}
 	return 0, context.Cause(waiting)
 }
@@ -160,12 +162,12 @@ func (s *Session) giveBack(key string, token int64) {
 	defer cancel()
 	ctx, cancelLimit := context.WithTimeout(session, giveBackLimit)
 	defer cancelLimit()
-	for pause := minOwnPause; ; pause = min(2*pause, maxOwnPause) {
+	for delay := minOwnPause; ; delay = min(2*delay, maxOwnPause) {
 		_, err := Release(ctx, s.store, s.lease, []OwnerRelease{{Key: key, Token: token}}, nil)
 		if err == nil {
 			return
 		}
-		if !sleep(ctx, pause) {
+		if !pause.Sleep(ctx, delay) {
 			s.log.Warn("a claim that came late may stay until the session ends", "key", key, "error", err)
 			return
 		}

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // ViewOptions are the settings of a View.
@@ -196,19 +198,19 @@ const (
 func (v *View) run(ctx context.Context) {
 	defer close(v.stopped)
 	longest := min(maxRelistPause, v.o.Stall/4)
-	pause := min(minRelistPause, longest)
+	delay := min(minRelistPause, longest)
 	for {
 		began := v.store.Now()
 		why := v.follow(ctx)
 		if v.store.Now()-began > maxRelistPause {
-			pause = min(minRelistPause, longest)
+			delay = min(minRelistPause, longest)
 		}
 		limit := v.o.Stall / 4
 		for listed := false; !listed; {
-			if !sleep(ctx, pause) {
+			if !pause.Sleep(ctx, delay) {
 				return
 			}
-			pause = min(2*pause, longest)
+			delay = min(2*delay, longest)
 			heard := time.Duration(v.heard.Load())
 			err := v.list(ctx, limit)
 			if ctx.Err() != nil {
@@ -255,17 +257,6 @@ func (v *View) notListed(err error) {
 		v.tell(ViewEvent{Kind: ViewTrouble, Silent: silent, Err: err})
 	}
 	notify(v.trouble)
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
 }
 
 type partResponse struct {

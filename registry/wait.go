@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // ErrTakenAway ends an ownership, or a registration, whose key was deleted or
@@ -34,7 +36,7 @@ func waitFree(ctx context.Context, st Store, seen KV) {
 			}
 		}
 	}
-	sleep(ctx, minWatchPause)
+	pause.Sleep(ctx, minWatchPause)
 }
 
 // watchHeld watches a key that was created at a revision under a lease until that is
@@ -53,16 +55,16 @@ func watchHeld(ctx context.Context, st Store, key string, created int64, lease L
 		}
 		return nil
 	}
-	for pause := minWatchPause; ; pause = min(2*pause, maxWatchPause) {
+	for delay := minWatchPause; ; delay = min(2*delay, maxWatchPause) {
 		next, err := watchOnce(ctx, st, key, from, lost)
 		if err != nil {
 			return err
 		}
 		if next > from {
-			pause = minWatchPause
+			delay = minWatchPause
 		}
 		from = next
-		if !sleep(ctx, pause) {
+		if !pause.Sleep(ctx, delay) {
 			return context.Cause(ctx)
 		}
 		// History may be gone: what the key shows now takes its place.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -83,12 +84,12 @@ func (s *Server) proves(kv registry.KV, a session) bool {
 func (s *Server) settle(list []session, p *process) {
 	noticed := time.Now()
 	s.work.Go(func() {
-		for pause := minRevokePause; ; pause = min(2*pause, maxRevokePause) {
+		for delay := minRevokePause; ; delay = min(2*delay, maxRevokePause) {
 			var err error
 			if list, err = s.revokeAll(list, p, noticed); len(list) == 0 {
 				return
 			}
-			if time.Since(noticed) > revokeLimit || !sleep(s.ctx, pause) {
+			if time.Since(noticed) > revokeLimit || !pause.Sleep(s.ctx, delay) {
 				for _, a := range list {
 					s.settled(a, p, DeathFailed, noticed, err)
 				}

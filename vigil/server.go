@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -205,7 +206,7 @@ func (s *Server) accept(ln *net.UnixListener) {
 			return
 		case err != nil:
 			s.log.Warn("cannot accept a consumer", "error", err)
-			sleep(s.ctx, acceptPause)
+			pause.Sleep(s.ctx, acceptPause)
 			continue
 		}
 		w := &watch{s: s, conn: c, sessions: map[registry.LeaseID]session{}}
@@ -271,16 +272,4 @@ func (s *Server) Close() error {
 	s.mu.Unlock()
 	s.work.Wait()
 	return errors.Join(errs...)
-}
-
-// sleep pauses; false if ctx ended first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

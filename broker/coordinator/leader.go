@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // loadChunkBytes is how much of the log is read at a time.
@@ -91,7 +92,7 @@ func (l *leader[M]) run(before <-chan struct{}) {
 	if before != nil {
 		<-before
 	}
-	for pause := reloadPause; l.ctx.Err() == nil; {
+	for delay := reloadPause; l.ctx.Err() == nil; {
 		c := l.newCore()
 		err := l.lead(c)
 		resigned := l.ctx.Err() != nil
@@ -102,16 +103,16 @@ func (l *leader[M]) run(before <-chan struct{}) {
 		l.admit(c.failed)
 		c.begin(l.opts.Now(), l.take())
 		unread := errors.Is(err, errUnread)
-		if !resigned && !(unread && pause > reloadPause) {
+		if !resigned && !(unread && delay > reloadPause) {
 			l.tellFailed(c.failed) // before anybody is answered
 		}
 		l.answer(c)
 		switch {
 		case errors.Is(c.failed, errForeign):
-			pause = reloadPause
+			delay = reloadPause
 		case unread:
-			l.sleep(pause)
-			pause = min(2*pause, maxReloadPause)
+			pause.Sleep(l.ctx, delay)
+			delay = min(2*delay, maxReloadPause)
 		default:
 			<-l.ctx.Done() // only the next Lead can help
 		}
@@ -125,16 +126,6 @@ const (
 	reloadPause    = time.Second
 	maxReloadPause = time.Minute
 )
-
-// sleep waits for a while, or until the partition is resigned.
-func (l *leader[M]) sleep(d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-l.ctx.Done():
-	}
-}
 
 // lead loads and serves until it is resigned or the log fails, and returns why.
 func (l *leader[M]) lead(c *core[M]) error {

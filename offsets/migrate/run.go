@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -94,12 +95,8 @@ func (m *Migrator) pause(ctx context.Context) error {
 	if m.Pause != nil {
 		return m.Pause(ctx)
 	}
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(pauseTime):
-		return nil
-	}
+	pause.Sleep(ctx, pauseTime)
+	return ctx.Err()
 }
 
 // Run does what a command asks for. The result is of what was done also beside an error.

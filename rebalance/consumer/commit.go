@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -248,7 +249,7 @@ func (c *committer) carryOut(ord *order) {
 	}
 	for len(left) > 0 {
 		left = c.orderOnce(left)
-		if slices.ContainsFunc(left, func(l *orderedOffset) bool { return l.err != nil }) && !sleep(ctx, c.d.storage.pause()) {
+		if slices.ContainsFunc(left, func(l *orderedOffset) bool { return l.err != nil }) && !pause.Sleep(ctx, c.d.storage.pause()) {
 			for _, l := range left {
 				l.err = cmp.Or(l.err, offsets.ErrOverwritten) // it was to be written again
 			}

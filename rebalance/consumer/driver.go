@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -92,7 +93,7 @@ func (d *driver) follow() {
 		d.storage.learn(record, s.Revision)
 		d.resets.learn(s.Under(requests), s.Revision)
 	}
-	for pause := minRetryPause; ; pause = min(2*pause, maxRetryPause) {
+	for delay := minRetryPause; ; delay = min(2*delay, maxRetryPause) {
 		v, err := registry.OpenView(d.ctx, d.store, prefixes, registry.ViewOptions{Stall: d.c.cfg.SessionTimeout / 2, Logger: d.log}, learn)
 		if err == nil {
 			<-d.ctx.Done()
@@ -102,7 +103,7 @@ func (d *driver) follow() {
 		if d.ctx.Err() == nil {
 			d.log.Warn("cannot see what the group is asked for, trying again", "error", err)
 		}
-		if !sleep(d.ctx, pause) {
+		if !pause.Sleep(d.ctx, delay) {
 			return
 		}
 	}
@@ -278,14 +279,3 @@ const (
 // callLimit bounds one call to the registry, so that a call into nowhere is
 // noticed and made again; the session's deadline comes before harm does.
 const callLimit = 5 * time.Second
-
-func sleep(ctx context.Context, pause time.Duration) bool {
-	t := time.NewTimer(pause)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
-}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/membership"
 )
@@ -21,7 +22,7 @@ import (
 // more; or where the reset policy says, which is then committed at once. Errors
 // are tried again, never taken for "nothing committed".
 func (d *driver) start(list []*delivery) {
-	for pause := minRetryPause; len(list) > 0; pause = min(2*pause, maxRetryPause) {
+	for delay := minRetryPause; len(list) > 0; delay = min(2*delay, maxRetryPause) {
 		again := d.startOnce(list)
 		for _, o := range list {
 			if !slices.Contains(again, o) {
@@ -29,7 +30,7 @@ func (d *driver) start(list []*delivery) {
 			}
 		}
 		list = again
-		if len(list) > 0 && !sleep(d.ctx, pause) {
+		if len(list) > 0 && !pause.Sleep(d.ctx, delay) {
 			return
 		}
 	}
@@ -364,7 +365,7 @@ func timestampOf(r Reset) int64 {
 // the offset is not in its log.
 func (d *driver) restart(was source) {
 	o := was.o
-	for pause := minRetryPause; o.waiting(); pause = min(2*pause, maxRetryPause) {
+	for delay := minRetryPause; o.waiting(); delay = min(2*delay, maxRetryPause) {
 		r := d.listOffsets(o.Context(), []*delivery{o}, []int64{timestampOf(d.c.cfg.Reset)})[0]
 		if r.err == nil {
 			d.log.Warn("offset out of range, starting anew", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
@@ -373,7 +374,7 @@ func (d *driver) restart(was source) {
 			return
 		}
 		d.log.Warn("offset out of range, and no answer where to start; trying again", "error", r.err)
-		if !sleep(d.ctx, pause) {
+		if !pause.Sleep(d.ctx, delay) {
 			return
 		}
 	}

@@ -309,14 +309,3 @@ func (m *Membership) finish(err error) {
 	}
 	m.finished = true
 }
-
-func sleep(ctx context.Context, pause time.Duration) bool {
-	t := time.NewTimer(pause)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
-}

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"
@@ -23,7 +24,7 @@ const (
 func (m *Membership) join(former *registry.Session) {
 	m.tasks.Go(func() {
 		m.seat.await(m.ctx)
-		for pause := minJoinPause; ; pause = min(2*pause, maxJoinPause) {
+		for delay := minJoinPause; ; delay = min(2*delay, maxJoinPause) {
 			s, err := m.open(former)
 			if err == nil {
 				if m.post(func() { m.session = s }) {
@@ -39,7 +40,7 @@ func (m *Membership) join(former *registry.Session) {
 				return
 			}
 			m.log.Warn("cannot join, trying again", "error", err)
-			if !sleep(m.ctx, pause) {
+			if !pause.Sleep(m.ctx, delay) {
 				return
 			}
 		}
@@ -92,7 +93,7 @@ func (c *conflict) alive(now time.Duration, held *registry.HeldError) bool {
 func (m *Membership) register(s *registry.Session, again bool) {
 	var other conflict
 	secret := vigil.NewSecret() // one for all attempts: any of them may have taken effect
-	for pause := minJoinPause; m.ctx.Err() == nil && s.Alive(); pause = min(2*pause, maxJoinPause) {
+	for delay := minJoinPause; m.ctx.Err() == nil && s.Alive(); delay = min(2*delay, maxJoinPause) {
 		value, err := m.record(secret)
 		if err != nil {
 			m.post(func() { m.leave(err) })
@@ -138,7 +139,7 @@ func (m *Membership) register(s *registry.Session, again bool) {
 		}
 		m.log.Warn("cannot register, trying again", "error", err)
 		m.doubt(s, err)
-		sleep(m.ctx, pause)
+		pause.Sleep(m.ctx, delay)
 	}
 }
 

@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -16,9 +17,9 @@ func (m *Membership) watch(a rebalance.Watch) {
 	m.tasks.Go(func() {
 		defer cancel()
 		after := a.After
-		for pause := minJoinPause; ; pause = min(2*pause, maxJoinPause) {
+		for delay := minJoinPause; ; delay = min(2*delay, maxJoinPause) {
 			after = m.followOwner(ctx, a.Partition, key, after)
-			if !sleep(ctx, pause) {
+			if !pause.Sleep(ctx, delay) {
 				return
 			}
 			// The watch ended, perhaps by a compaction: what the key is now says all
@@ -35,7 +36,7 @@ func (m *Membership) watch(a rebalance.Watch) {
 				seen.Exists, seen.Token = true, kv.CreateRevision
 			}
 			m.ownerSeen(ctx, seen, kv)
-			after, pause = max(after, revision), minJoinPause
+			after, delay = max(after, revision), minJoinPause
 		}
 	})
 }

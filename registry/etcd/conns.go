@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // conn is the connection to one member. What runs on it ends when the Store turns to
@@ -309,7 +311,7 @@ func (m *conns) turnTo(c *conn, linger time.Duration) {
 	m.watch(c)
 	former.leave()
 	m.work.Go(func() {
-		sleep(m.ctx, linger)
+		pause.Sleep(m.ctx, linger)
 		former.close()
 	})
 }

@@ -16,6 +16,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // Server is an etcd server inside this process.
@@ -137,7 +139,7 @@ func (s *Server) Close() {
 	s.log.mute()
 	ctx, closed := context.WithCancel(context.Background())
 	s.work.Go(func() {
-		if sleep(ctx, closeGrace) {
+		if pause.Sleep(ctx, closeGrace) {
 			s.cut()
 		}
 	})

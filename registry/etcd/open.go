@@ -17,6 +17,8 @@ import (
 	"golang.org/x/mod/semver"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // Options say how to reach an etcd cluster.
@@ -221,7 +223,7 @@ func firstAnswer(ctx context.Context, dial func(context.Context, string) (*conn,
 		if ctx.Err() == nil {
 			err = failed
 		}
-		if refused(failed) || time.Since(began) > patience || !sleep(ctx, retryOpen) {
+		if refused(failed) || time.Since(began) > patience || !pause.Sleep(ctx, retryOpen) {
 			return nil, nil, err
 		}
 	}
@@ -236,17 +238,6 @@ func firstAnswer(ctx context.Context, dial func(context.Context, string) (*conn,
 
 // retryOpen is the pause before an endpoint is tried again.
 const retryOpen = 100 * time.Millisecond
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
-	}
-}
 
 // refused tells whether trying again is in vain.
 func refused(err error) bool {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -82,7 +83,7 @@ func (w *watch) run(ctx context.Context) {
 			if time.Since(began) > renewalPause*maxRenewals {
 				renewals = 0
 			}
-			if renewals++; renewals <= maxRenewals && sleep(ctx, time.Duration(renewals-1)*renewalPause) {
+			if renewals++; renewals <= maxRenewals && pause.Sleep(ctx, time.Duration(renewals-1)*renewalPause) {
 				w.s.conns.renew(c)
 			}
 		}
