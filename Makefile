@@ -1,4 +1,4 @@
-.PHONY: run test build simulation
+.PHONY: run test build soak simulation
 
 run:
 	go run ./cmd/muster server
@@ -9,7 +9,11 @@ test:
 build:
 	go build -trimpath -o bin/muster ./cmd/muster
 
-# What CI runs of the simulation of consumer groups: see rebalance/simulation.
+# All tests in full. SUITES="test race" chooses suites, SEED=N replays a run.
+soak:
+	@.ci/soak $(SUITES)
+
+# The long simulation of consumer groups, which is also part of soak.
 simulation:
 	go test ./rebalance/simulation -run TestSchedules -schedules 5000 -race -timeout 60m
 	go test ./rebalance/simulation -run TestSchedules -schedules 50000 -timeout 60m

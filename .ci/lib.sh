@@ -1,0 +1,100 @@
+# shellcheck shell=bash
+# Functions shared by .ci/run and .ci/soak, which source this file in the root
+# of the repository.
+
+logs=$(mktemp -d "${TMPDIR:-/tmp}/muster-tests.XXXXXX")
+report=$logs/testreport
+jobs_started=()
+go build -o "$report" ./internal/testreport
+
+# step NAME COMMAND... runs a command and records its status and time. The run
+# goes on after a failure. "set -e" does not apply inside the command.
+step() {
+  local step_name=$1 began=$SECONDS status=0 verdict=took
+  shift
+  echo "== $step_name: $*"
+  "$@" || { status=$? verdict="FAILED after"; }
+  echo "== $step_name $verdict $((SECONDS - began)) s"
+  echo "$step_name $status $((SECONDS - began))" >>"$logs/steps"
+}
+
+# quiet_step is step for the background: it prints in one piece, at the end.
+quiet_step() {
+  step "$@" >"$logs/$1.log" 2>&1
+  cat "$logs/$1.log"
+}
+
+# background COMMAND... runs a command at the lowest priority, so that it gets
+# the processor time that tests leave while they wait. Nothing that depends on
+# real time belongs here.
+background() {
+  (
+    trap - INT QUIT # a background job would ignore Ctrl-C
+    renice -n 19 -p "$BASHPID" >/dev/null
+    "$@"
+  ) &
+  jobs_started+=($!)
+}
+
+# await_background records a job that died, whose remaining steps never ran.
+await_background() {
+  local pid
+  for pid in "${jobs_started[@]}"; do
+    wait "$pid" || echo "background $? 0" >>"$logs/steps"
+  done
+  jobs_started=()
+}
+
+# go_test MODULE ARGUMENT... runs tests as the command of a step. The gate has
+# its own vet steps; vet here would analyze all dependencies once more.
+go_test() {
+  go test -C "$1" -json -count=1 -vet=off "${@:2}" | tee "$logs/$step_name.json" | "$report" follow
+}
+
+# finish prints the summary. After a failure it keeps the logs and exits with 1.
+finish() {
+  await_background
+  echo "== $SECONDS s in all"
+  if any_failed; then echo "== the full output of all tests is in $logs"; fi
+  "$report" summary "$logs" || exit
+  rm -r "$logs"
+}
+
+any_failed() { grep -qv '^[^ ]* 0 ' "$logs/steps"; }
+
+missing=()
+
+# need PROGRAM-OR-PATH PACKAGE notes a Debian package for install_missing.
+need() { command -v "$1" >/dev/null || [[ $1 == /* && -e $1 ]] || missing+=("$2"); }
+
+need_for_conformance() {
+  need kcat kcat
+  need etcdctl etcd-client
+  need javac default-jdk-headless
+  need mvn maven
+  need curl curl
+  /usr/bin/python3 -c 'import kafka, lz4.frame, snappy, zstandard' 2>/dev/null ||
+    missing+=(python3-kafka python3-lz4 python3-snappy python3-zstandard)
+}
+
+need_for_deploy() {
+  need etcdctl etcd-client
+  need kcat kcat
+  need systemd-analyze systemd
+  need ip iproute2
+  need openssl openssl
+  need curl curl
+}
+
+install_missing() {
+  if [[ ${#missing[@]} -eq 0 ]]; then
+    return 0
+  elif command -v apt-get >/dev/null && [[ $EUID -eq 0 ]]; then
+    apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y "${missing[@]}"
+  elif [[ ${CI:-} == true ]]; then
+    echo "cannot install ${missing[*]}"
+    return 1
+  else
+    echo "cannot install ${missing[*]}; the checks that need them are skipped"
+  fi
+}

@@ -1,0 +1,23 @@
+package soak
+
+import (
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"testing"
+)
+
+// Seed logs and returns the seed for a test's random choices: SEED from the
+// environment, which replays an earlier run, or else a new one.
+func Seed(t testing.TB) uint64 {
+	t.Helper()
+	seed := rand.Uint64() >> 16
+	if text := os.Getenv("SEED"); text != "" {
+		var err error
+		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
+			t.Fatalf("read SEED: %v", err)
+		}
+	}
+	t.Logf("seed %d (set SEED to replay)", seed)
+	return seed
+}
