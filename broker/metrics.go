@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	dto "github.com/prometheus/client_model/go"
 
+	"github.com/muster-io/muster/broker/internal/groupmetrics"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"
@@ -25,7 +26,7 @@ import (
 type metrics struct {
 	registry *prometheus.Registry
 	wire     *wireMetrics
-	groups   *groupMetrics
+	groups   *groupmetrics.Collector
 
 	registrations *prometheus.CounterVec // by outcome
 	sessionsLost  *prometheus.CounterVec // by reason
@@ -79,7 +80,7 @@ func newMetrics(d *Daemon) *metrics {
 	m := &metrics{
 		registry: r,
 		wire:     newWireMetrics(r),
-		groups:   newGroupMetrics(d.cfg.Root, r),
+		groups:   groupmetrics.New(r, requestBuckets),
 		registrations: counters(r, "registrations_total",
 			"Attempts of the daemon to register itself, by outcome.", "outcome"),
 		sessionsLost: counters(r, "sessions_lost_total", "Sessions of the daemon that were lost, by reason.", "reason"),

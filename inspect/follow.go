@@ -41,7 +41,7 @@ func (f *Follower) Follow(ctx context.Context, emit func(at time.Time, l Line) b
 	if q.path == "" {
 		prefix = f.Root.Prefix()
 	}
-	view, err := registry.OpenView(ctx, f.Store, []string{prefix}, registry.ViewOptions{Stall: silenceLimit, Listener: q.fares}, q.change)
+	view, err := registry.OpenView(ctx, f.Store, []string{prefix}, registry.ViewOptions{Stall: silenceLimit, Listener: q.viewEvent}, q.change)
 	if err != nil {
 		return fmt.Errorf("read the registry: %w", err)
 	}
@@ -49,6 +49,11 @@ func (f *Follower) Follow(ctx context.Context, emit func(at time.Time, l Line) b
 	if f.Started != nil {
 		f.Started(now)
 	}
+	return q.deliver(ctx, emit)
+}
+
+// deliver passes the queued lines to emit until ctx ends or emit returns false.
+func (q *queue) deliver(ctx context.Context, emit func(at time.Time, l Line) bool) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -101,8 +106,8 @@ func (q *queue) within(key string) bool {
 	return rest == "" || rest[0] == '/'
 }
 
-// fares is told how the View fares.
-func (q *queue) fares(e registry.ViewEvent) {
+// viewEvent queues a line when the View falls silent, recovers or has missed changes.
+func (q *queue) viewEvent(e registry.ViewEvent) {
 	switch {
 	case e.Kind == registry.ViewTrouble:
 		q.add(0, Line{Revision: e.Revision, Kind: KindSilent,

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -41,59 +43,36 @@ func watchable(t *testing.T, partitions int) (st registry.Store, claim func(n in
 	}
 }
 
-// After a look that was dear the next one is put off, and what has happened until
-// then is told by it.
-func TestLooksAtAGroupArePutOff(t *testing.T) {
-	st, claim := watchable(t, 3)
-	paths := registry.Root("").Group(watchedGroup)
-	g := &groupTeller{queue: queue{kick: make(chan struct{}, 1)}, group: watchedGroup, paths: paths, painter: groups.NewPainter("", watchedGroup)}
-	seen := make(chan int64, 10)
-	view, err := registry.OpenView(t.Context(), st, []string{registry.Root("").Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.History()},
-		registry.ViewOptions{}, func(s registry.Snapshot, events []registry.Event) { g.change(s, events); seen <- s.Revision })
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer view.Close()
-	<-seen
-	told := func() (texts []string) {
-		items, _ := g.take()
-		for _, it := range items {
-			text, _, _ := strings.Cut(strings.ReplaceAll(it.line.Text, "group=g ", ""), " (lease")
-			text, _, _ = strings.Cut(text, " after")
-			texts = append(texts, text)
+// A change that arrives before the first line is out is still reported after it.
+func TestInitialStateComesFirst(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st, claim := watchable(t, 3)
+		f := GroupFollower{Store: st, Group: watchedGroup, Started: func(int64) { claim(0); synctest.Wait() }}
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		var got []string
+		err := f.Follow(ctx, func(_ time.Time, l Line) bool {
+			text, _, _ := strings.Cut(strings.ReplaceAll(l.Text, "group=g ", ""), " (lease")
+			got = append(got, text)
+			if l.Kind == "group-"+string(groups.ChangeOwnerless) {
+				claim(2)
+			} else if len(got) == 3 {
+				claim(1)
+			}
+			return true
+		})
+		want := `ownerless: 1 members, strategy range, 0 of 3 partitions owned
+rebalancing: it was under way
+topic=t partition=1-0 claimed by a-0
+topic=t partition=1-1 claimed by a-0
+topic=t partitions=2 ownerless for 1 s: a-0 is due it and has not claimed it
+topic=t partition=1-2 claimed by a-0
+topic=t partitions=2 owned again after 1 s
+stable after 1 s: 3 of 3 partitions changed owners`
+		if got := strings.Join(got, "\n"); err != nil || got != want {
+			t.Errorf("error %v, got\n%s\nwant\n%s", err, got, want)
 		}
-		return texts
-	}
-	expect := func(want ...string) {
-		t.Helper()
-		if got := told(); strings.Join(got, "\n") != strings.Join(want, "\n") {
-			t.Errorf("told\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
-		}
-	}
-	claim(0)
-	<-seen
-	g.begin(view.Snapshot())
-	expect("ownerless: 1 members, strategy range, 0 of 3 partitions owned", "rebalancing: it was under way", "topic=t partition=1-0 claimed by a-0")
-	now := time.Now()
-	if pause := g.look(now.Add(-time.Hour)); pause != 0 { // which took an hour
-		t.Errorf("the first look is put off by %s", pause)
-	}
-	claim(1)
-	<-seen
-	claim(2)
-	<-seen
-	pause := g.look(now)
-	if pause < 9*time.Hour || pause > 11*time.Hour {
-		t.Errorf("the second look is put off by %s", pause)
-	}
-	expect("topic=t partition=1-1 claimed by a-0", "topic=t partition=1-2 claimed by a-0")
-	if again := g.look(now.Add(pause)); again != 0 {
-		t.Errorf("put off by another %s", again)
-	}
-	expect("stable")
-	if pause := g.look(now); pause != 0 {
-		t.Errorf("%s until a look at nothing new", pause)
-	}
+	})
 }
 
 // However fast a big group changes, how it stands in the end is told.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/tidwall/btree"
 )
@@ -33,6 +34,24 @@ func (s Snapshot) All(i int) iter.Seq[KV] {
 			s.keys[i].Scan(func(_ string, kv KV) bool { return yield(kv) })
 		}
 	}
+}
+
+// WithPrefix returns the keys of the View that begin with each of the prefixes in turn.
+// It does not go through the other keys.
+func (s Snapshot) WithPrefix(prefixes ...string) []KV {
+	var kvs []KV
+	for _, prefix := range prefixes {
+		for _, keys := range s.keys {
+			keys.Ascend(prefix, func(key string, kv KV) bool {
+				match := strings.HasPrefix(key, prefix)
+				if match {
+					kvs = append(kvs, kv)
+				}
+				return match
+			})
+		}
+	}
+	return kvs
 }
 
 // Get returns one key under the i-th prefix of the View.

@@ -46,14 +46,15 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	if err := registry.ValidateGroupName(group); err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
-	painter := NewPainter(root, group)
-	view, err := registry.OpenView(ctx, st, viewOf(root, group), registry.ViewOptions{}, nil)
+	painter, paths := NewPainter(root, group), root.Group(group)
+	view, err := registry.OpenView(ctx, st, []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target()}, registry.ViewOptions{}, nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	defer view.Close()
 	for {
-		p, bad := painter.Paint(look(view.Snapshot()))
+		s := view.Snapshot()
+		p, bad := painter.Paint(s.Revision, s.WithPrefix(paths.Prefix()), s.Under(0))
 		v := p.verdict()
 		if v.Members == 0 {
 			v.Right, v.Reasons = false, append(v.Reasons, "Consumer group "+group+" has no members")
@@ -70,18 +71,4 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 		case <-view.Changed():
 		}
 	}
-}
-
-// viewOf are the prefixes that a Painter needs, without offsets and history.
-func viewOf(root registry.Root, group string) []string {
-	paths := root.Group(group)
-	return []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target()}
-}
-
-// look gives a Painter what a View of viewOf shows.
-func look(s registry.Snapshot) (revision int64, keys, topics []registry.KV) {
-	for i := 1; i <= 3; i++ {
-		keys = append(keys, s.Under(i)...)
-	}
-	return s.Revision, keys, s.Under(0)
 }

@@ -1,0 +1,194 @@
+// Package groupmetrics exports the state and the rebalances of consumer groups to Prometheus.
+package groupmetrics
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/internal/groupwatch"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// maxNamed limits the values of the label "group". Further groups are added up under
+	// the empty name, which no group can have.
+	maxNamed = 100
+	// minPause lets changes collect even when evaluating them is cheap.
+	minPause = 20 * time.Millisecond
+	// openTimeout is long because a registry may hold very many keys.
+	openTimeout = 2 * time.Minute
+)
+
+// Collector is a prometheus.Collector of all groups. It follows them all the time, because
+// rebalances and claims cannot be read from the registry at the time of a scrape.
+type Collector struct {
+	mu        sync.Mutex
+	groups    map[string]*group
+	named     int    // groups that are exported under their own names
+	overflow  bool   // a group has been exported under the empty name
+	forgotten totals // of unnamed groups that are gone, so that their sum never falls
+
+	took *prometheus.HistogramVec
+
+	members, owned, ownerless, rebalancing *prometheus.Desc
+	gaps, rebalances, claims               *prometheus.Desc
+}
+
+type group struct {
+	named bool      // fixed while the group is known, so that no counter jumps
+	at    time.Time // of the totals
+	totals
+}
+
+// totals are the values of one group, or the sum of several.
+type totals struct {
+	members, owned, ownerless, rebalancing, claims int
+
+	gaps       time.Duration
+	rebalances map[rebalance.CauseKind]int
+}
+
+func newTotals() totals { return totals{rebalances: map[rebalance.CauseKind]int{}} }
+
+func (t *totals) add(o totals) {
+	t.members += o.members
+	t.owned += o.owned
+	t.ownerless += o.ownerless
+	t.rebalancing += o.rebalancing
+	t.claims += o.claims
+	t.gaps += o.gaps
+	for cause, n := range o.rebalances {
+		t.rebalances[cause] += n
+	}
+}
+
+// New returns a Collector that is registered with r. The buckets are for the duration of
+// rebalances, in seconds.
+func New(r prometheus.Registerer, buckets []float64) *Collector {
+	const prefix = "muster_group_"
+	desc := func(name, help string, labels ...string) *prometheus.Desc {
+		return prometheus.NewDesc(prefix+name, help, labels, nil)
+	}
+	c := &Collector{groups: map[string]*group{}, forgotten: newTotals(),
+		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: prefix + "rebalance_duration_seconds", Buckets: buckets,
+			Help: "Time from the first change until every partition had the owner that the strategy says, by reason."}, []string{"reason"}),
+		members:     desc("members", "Registered members of a consumer group.", "group"),
+		owned:       desc("partitions_owned", "Partitions of a consumer group that have an owner key.", "group"),
+		ownerless:   desc("partitions_ownerless", "Partitions that a consumer group subscribes to and nobody owns.", "group"),
+		rebalancing: desc("rebalancing", "1 while a partition of the group has another owner than the strategy says, or none.", "group"),
+		gaps:        desc("ownerless_partition_seconds_total", "Time that partitions of a consumer group had no owner, all added up.", "group"),
+		rebalances:  desc("rebalances_total", "Rebalances of a consumer group that came to an end, by reason.", "group", "reason"),
+		claims:      desc("claims_total", "Owner keys of a consumer group that were created.", "group"),
+	}
+	for _, cause := range groups.Causes() {
+		c.took.WithLabelValues(string(cause))
+	}
+	r.MustRegister(c, c.took)
+	return c
+}
+
+// Run follows all groups until ctx ends. For stall, see registry.ViewOptions.
+func (c *Collector) Run(ctx context.Context, st registry.Store, root registry.Root, stall time.Duration, log *slog.Logger) {
+	o := groupwatch.Options{Root: root, MinPause: minPause, View: registry.ViewOptions{Stall: stall, Logger: log}}
+	for {
+		limited, cancel := context.WithTimeout(ctx, openTimeout)
+		f, err := groupwatch.Open(limited, st, o, c.observe)
+		cancel()
+		if err == nil {
+			f.Run(ctx, c.observe)
+			f.Close()
+			return
+		}
+		log.Debug("cannot follow groups, trying again", "error", err)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+func (c *Collector) observe(u groupwatch.Update) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	name := u.Picture.Group
+	g := c.groups[name]
+	if g == nil {
+		g = &group{named: c.named < maxNamed && utf8.ValidString(name), totals: newTotals()}
+		c.groups[name] = g
+		if g.named {
+			c.named++
+		} else {
+			c.overflow = true
+		}
+	}
+	g.at, g.ownerless, g.gaps = u.At, u.Ownerless, u.OwnerlessTime
+	g.members, g.owned, g.rebalancing = len(u.Picture.Members), len(u.Picture.Owners), 0
+	if u.State == groups.StateMoving || u.State == groups.StateOwnerless {
+		g.rebalancing = 1
+	}
+	g.claims += u.Claims
+	for _, change := range u.Changes {
+		if change.Cause != "" && change.Kind != groups.ChangeRebalancing {
+			g.rebalances[change.Cause]++
+			c.took.WithLabelValues(string(change.Cause)).Observe(change.Took.Seconds())
+		}
+	}
+	if u.Forgotten {
+		delete(c.groups, name)
+		if g.named {
+			c.named--
+		} else {
+			c.forgotten.add(totals{claims: g.claims, gaps: g.gaps, rebalances: g.rebalances})
+		}
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (c *Collector) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{c.members, c.owned, c.ownerless, c.rebalancing, c.gaps, c.rebalances, c.claims} {
+		to <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c *Collector) Collect(to chan<- prometheus.Metric) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	unnamed := newTotals()
+	unnamed.add(c.forgotten)
+	for name, g := range c.groups {
+		n := g.totals
+		n.gaps += time.Duration(g.ownerless) * time.Since(g.at) // open gaps keep growing
+		if g.named {
+			c.export(to, name, n)
+		} else {
+			unnamed.add(n)
+		}
+	}
+	if c.overflow {
+		c.export(to, "", unnamed)
+	}
+}
+
+func (c *Collector) export(to chan<- prometheus.Metric, group string, n totals) {
+	send := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
+		to <- prometheus.MustNewConstMetric(d, kind, v, append([]string{group}, labels...)...)
+	}
+	send(c.members, prometheus.GaugeValue, float64(n.members))
+	send(c.owned, prometheus.GaugeValue, float64(n.owned))
+	send(c.ownerless, prometheus.GaugeValue, float64(n.ownerless))
+	send(c.rebalancing, prometheus.GaugeValue, float64(n.rebalancing))
+	send(c.gaps, prometheus.CounterValue, n.gaps.Seconds())
+	send(c.claims, prometheus.CounterValue, float64(n.claims))
+	for _, cause := range groups.Causes() {
+		send(c.rebalances, prometheus.CounterValue, float64(n.rebalances[cause]), string(cause))
+	}
+}

@@ -1,0 +1,272 @@
+// Package groupwatch follows consumer groups in the registry and reports their state and
+// their rebalances. It drives one groups.Tracker for each group from a registry.View.
+//
+// A big group that rebalances changes faster than it can be evaluated. So changes are only
+// recorded when they arrive, with their time, and are evaluated in batches.
+package groupwatch
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// pauseRatio limits evaluation to about a tenth of a processor.
+	pauseRatio = 10
+	// forgetAfter is how long a Follower of all groups remembers one without members.
+	forgetAfter = time.Hour
+)
+
+// Options are the settings of a Follower.
+type Options struct {
+	Root     registry.Root
+	Group    string               // empty follows all groups
+	View     registry.ViewOptions // without Keep, which the Follower sets
+	MinPause time.Duration        // between two batches
+	// Tick is how often to check for partitions that have long had no owner. Zero is never.
+	Tick time.Duration
+	// OnEvents, if not nil, gets every change after the initial state, before the Update
+	// that results from it. It must not block.
+	OnEvents func(registry.Snapshot, []registry.Event)
+	Extra    []string // further prefixes of Group to watch for OnEvents
+}
+
+// Update is the state of a group and what has happened since its previous Update.
+type Update struct {
+	At            time.Time // when the newest change arrived
+	Picture       *groups.Picture
+	State         groups.State
+	Ownerless     int           // subscribed partitions without an owner
+	OwnerlessTime time.Duration // that partitions had no owner until At, added up
+	Changes       []groups.GroupChange
+	Claims        int  // owner keys created
+	Forgotten     bool // the group has long been empty; if it returns, it starts from zero
+}
+
+// Follower follows one group or all groups.
+type Follower struct {
+	o    Options
+	view *registry.View
+
+	mu      sync.Mutex
+	opened  bool // initial is set
+	initial batch
+	pending batch
+
+	// Only Open and Run use these.
+	groups map[string]*group
+	topics []registry.KV
+}
+
+type group struct {
+	painter *groups.Painter
+	tracker groups.Tracker
+	emptied time.Time // zero while it has members
+}
+
+// batch is the changes that have not been evaluated yet.
+type batch struct {
+	snapshot registry.Snapshot
+	topics   period
+	groups   map[string]*changes
+}
+
+type changes struct {
+	period
+	owners []ownerChange
+}
+
+type ownerChange struct {
+	at              time.Time
+	partition       registry.Partition
+	exists, created bool
+}
+
+// period runs from the first of some changes to the last. It is zero if there are none.
+type period struct{ from, to time.Time }
+
+func (p *period) include(t time.Time) {
+	if p.from.IsZero() || t.Before(p.from) {
+		p.from = t
+	}
+	if t.After(p.to) {
+		p.to = t
+	}
+}
+
+func (b *batch) changed(name string, at time.Time) *changes {
+	if b.groups == nil {
+		b.groups = map[string]*changes{}
+	}
+	if b.groups[name] == nil {
+		b.groups[name] = &changes{}
+	}
+	b.groups[name].include(at)
+	return b.groups[name]
+}
+
+// Open reads the groups, bounded by ctx, and passes their initial state to report, that of
+// Options.Group even if it has no keys. The caller then calls Run, and finally Close.
+func Open(ctx context.Context, st registry.Store, o Options, report func(Update)) (*Follower, error) {
+	f := &Follower{o: o, groups: map[string]*group{}}
+	prefixes := []string{o.Root.Topics(), o.Root.Groups()}
+	if o.Group == "" {
+		o.View.Keep = func(key string) bool { return inPicture(o.Root.Locate(key)) }
+	} else {
+		prefixes = slices.Concat(prefixes[:1], picturePrefixes(o.Root.Group(o.Group)), o.Extra)
+	}
+	var err error
+	if f.view, err = registry.OpenView(ctx, st, prefixes, o.View, f.record); err != nil {
+		return nil, err
+	}
+	f.record(f.view.Snapshot(), nil) // a View without keys has not called it
+	f.evaluate(f.initial, true, report)
+	f.initial = batch{}
+	return f, nil
+}
+
+// Close stops watching the registry.
+func (f *Follower) Close() { f.view.Close() }
+
+func picturePrefixes(g registry.GroupPaths) []string {
+	return []string{g.IDs(), g.Owners(), g.Target()}
+}
+
+// inPicture reports whether a key affects a Picture. Offsets and history, which are many
+// and change all the time, do not.
+func inPicture(at registry.Location) bool {
+	switch at.Kind {
+	case registry.KindTopic, registry.KindMember, registry.KindOwner, registry.KindTarget:
+		return at.Problem == nil
+	}
+	return false
+}
+
+// record adds events of the View to a batch. Its first call gives the initial state.
+func (f *Follower) record(s registry.Snapshot, events []registry.Event) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now, b := time.Now(), &f.pending
+	switch {
+	case !f.opened:
+		f.opened, b = true, &f.initial
+		if f.o.Group != "" {
+			b.changed(f.o.Group, now)
+		}
+	case len(events) == 0:
+		return
+	case f.o.OnEvents != nil:
+		f.o.OnEvents(s, events)
+	}
+	b.snapshot = s
+	for _, e := range events {
+		switch at := f.o.Root.Locate(e.Key); {
+		case !inPicture(at):
+		case at.Kind == registry.KindTopic:
+			b.topics.include(now)
+		case at.Kind == registry.KindOwner && b == &f.pending:
+			created := !e.Deleted && (e.Previous == nil || e.Previous.CreateRevision != e.CreateRevision)
+			c := b.changed(at.Group, now)
+			c.owners = append(c.owners, ownerChange{now, at.Partition, !e.Deleted, created})
+		default:
+			b.changed(at.Group, now)
+		}
+	}
+}
+
+// Run passes Updates to report until ctx ends.
+func (f *Follower) Run(ctx context.Context, report func(Update)) {
+	tick := time.Tick(f.o.Tick)
+	changed := f.view.Changed() // nil during a pause
+	var resume <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case now := <-tick:
+			for _, g := range f.groups {
+				if found := g.tracker.Tick(now); len(found) > 0 {
+					report(g.complete(Update{At: now, Changes: found}))
+				}
+			}
+		case <-changed:
+			began := time.Now()
+			f.mu.Lock()
+			b := f.pending
+			f.pending = batch{}
+			f.mu.Unlock()
+			f.evaluate(b, false, report)
+			f.forgetEmpty(began, report)
+			changed, resume = nil, time.After(max(f.o.MinPause, pauseRatio*time.Since(began)))
+		case <-resume:
+			changed = f.view.Changed()
+		}
+	}
+}
+
+// evaluate reports an Update for each group that the batch affects.
+func (f *Follower) evaluate(b batch, initial bool, report func(Update)) {
+	if !b.topics.from.IsZero() {
+		f.topics = b.snapshot.Under(0)
+		for name, g := range f.groups {
+			if g.emptied.IsZero() { // a member's filter may match any topic
+				b.changed(name, b.topics.from).include(b.topics.to)
+			}
+		}
+	}
+	for name, c := range b.groups {
+		keys := b.snapshot.WithPrefix(picturePrefixes(f.o.Root.Group(name))...)
+		g := f.groups[name]
+		if g == nil {
+			if len(keys) == 0 && !initial {
+				continue
+			}
+			g = &group{painter: groups.NewPainter(f.o.Root, name)}
+			f.groups[name] = g
+			if !initial { // it was empty before, so its first rebalance has a known cause
+				empty, _ := g.painter.Paint(b.snapshot.Revision, nil, f.topics)
+				g.tracker.Step(c.from, c.from, empty)
+			}
+		}
+		p, _ := g.painter.Paint(b.snapshot.Revision, keys, f.topics) // the doctor reports unreadable keys
+		report(g.advance(c, p))
+	}
+}
+
+// advance gives the tracker the changes and the Picture that they led to.
+func (g *group) advance(c *changes, p *groups.Picture) Update {
+	u := Update{At: c.to}
+	for _, o := range c.owners {
+		g.tracker.Owner(o.at, o.partition, o.exists)
+		if o.created {
+			u.Claims++
+		}
+	}
+	u.Changes = g.tracker.Step(c.from, c.to, p)
+	if g.emptied = cmp.Or(g.emptied, c.to); len(p.Members) > 0 {
+		g.emptied = time.Time{}
+	}
+	return g.complete(u)
+}
+
+// complete adds the state of the group to u.
+func (g *group) complete(u Update) Update {
+	u.Picture, u.State = g.tracker.Picture(), g.tracker.State()
+	u.Ownerless, u.OwnerlessTime = g.tracker.Ownerless(u.At)
+	return u
+}
+
+func (f *Follower) forgetEmpty(now time.Time, report func(Update)) {
+	for name, g := range f.groups {
+		if name != f.o.Group && !g.emptied.IsZero() && now.Sub(g.emptied) > forgetAfter {
+			delete(f.groups, name)
+			report(g.complete(Update{At: now, Forgotten: true}))
+		}
+	}
+}
