@@ -88,7 +88,8 @@ func testsOf(t *testing.T, dir string) map[string]bool {
 // Every test that the pages on failures name is there, and every row names one.
 func TestTestsThatPagesName(t *testing.T) {
 	known := map[string]map[string]bool{}
-	for page, first := range map[string]string{"kafka-0.8.2.md": `F-\d\d`, "field-cases.md": `\d\d`} {
+	const page = "field-cases.md"
+	for _, first := range []string{`F-\d\d`, `\d\d`} {
 		list := rows(t, page, first)
 		if len(list) < 10 {
 			t.Errorf("%s: %d rows", page, len(list))
@@ -123,7 +124,7 @@ func TestTestsThatPagesName(t *testing.T) {
 
 // The flaws that consumers of 0.8.2 had are all there, each with a test.
 func TestFlawsOf082(t *testing.T) {
-	list := rows(t, "kafka-0.8.2.md", `F-\d\d`)
+	list := rows(t, "field-cases.md", `F-\d\d`)
 	for _, name := range strings.Fields("F-01 F-02 F-03 F-04 F-05 F-06 F-07 F-08 F-09 F-10 F-11 F-12 F-13 F-14 F-15 F-16 F-17 F-18 F-19 F-20 F-21 F-22 F-23 F-24 F-25 F-26 F-27 F-28 F-29 F-30 F-31 F-32 F-33 F-34 F-35 F-36 F-37 F-38 F-39 F-40") {
 		cells := list[name]
 		if cells == nil {
