@@ -35,13 +35,13 @@ func (m *model) questions() Questions {
 	}
 	asked := map[registry.Partition]bool{}
 	for name, g := range m.groups {
-		if g.inBoth() {
+		if inBoth(g) {
 			q.Groups = append(q.Groups, name)
 		}
-		for _, o := range g.offsets {
-			if m.knows(o.partition) && !asked[o.partition] {
-				asked[o.partition] = true
-				q.Partitions = append(q.Partitions, o.partition)
+		for _, o := range g.Offsets {
+			if m.knows(o.Partition) && !asked[o.Partition] {
+				asked[o.Partition] = true
+				q.Partitions = append(q.Partitions, o.Partition)
 			}
 		}
 	}

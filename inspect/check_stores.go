@@ -3,49 +3,50 @@ package inspect
 import (
 	"fmt"
 
+	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
 // checkStores looks at what a group has in the registry and in the topic, and who
 // commits where.
-func (c *checker) checkStores(name string, g *groupKeys) {
-	for _, s := range g.stores {
-		if why := g.misplaced(s.rec); why != "" {
-			c.suspect(CodeMemberInOtherStore, s.kv, why, span{g.paths.Migration(), false})
+func (c *checker) checkStores(name string, g *groupkeys.Group) {
+	for _, s := range g.Storages {
+		if why := misplaced(g, s.Record); s.Err == nil && why != "" {
+			c.suspect(CodeMemberInOtherStore, s.KV, why, span{g.Paths.Migration(), false})
 		}
 	}
-	for _, r := range g.resets {
+	for _, r := range g.Resets {
 		c.checkReset(g, r)
 	}
-	if !g.inBoth() {
+	if !inBoth(g) {
 		return
 	}
-	what := "phase " + g.migration.rec.Phase
-	if to := g.migration.rec.To; to != "" {
+	what := "phase " + g.Migration.Record.Phase
+	if to := g.Migration.Record.To; to != "" {
 		what += ", on the way to the " + to
 	}
-	c.find(CodeGroupInBothStores, g.migration.kv, what)
+	c.find(CodeGroupInBothStores, g.Migration.KV, what)
 	if committed, known := c.probes.Committed[name]; known {
 		c.compareStores(g, committed)
 	}
 }
 
 // compareStores notes where one of two stores has not what the other has.
-func (c *checker) compareStores(g *groupKeys, inTopic map[groupapi.Partition]int64) {
+func (c *checker) compareStores(g *groupkeys.Group, inTopic map[groupapi.Partition]int64) {
 	seen := map[groupapi.Partition]bool{}
-	for _, o := range g.offsets {
-		inRegistry, err := registry.ParseOffset(o.kv)
-		if err != nil || !c.knows(o.partition) {
+	for _, o := range g.Offsets {
+		inRegistry := o.Record
+		if o.Err != nil || !c.knows(o.Partition) {
 			continue // a finding already
 		}
-		p := groupapi.Partition{Topic: o.partition.Topic, Number: o.partition.Number}
+		p := groupapi.Partition{Topic: o.Partition.Topic, Number: o.Partition.Number}
 		seen[p] = true
 		switch offset, there := inTopic[p]; {
 		case !there:
-			c.differ(g, o.partition, o.kv, fmt.Sprintf("offset %d in the registry, none in the topic", inRegistry))
+			c.differ(g, o.Partition, o.KV, fmt.Sprintf("offset %d in the registry, none in the topic", inRegistry))
 		case offset != inRegistry:
-			c.differ(g, o.partition, o.kv, fmt.Sprintf("offset %d in the registry, %d in the topic", inRegistry, offset))
+			c.differ(g, o.Partition, o.KV, fmt.Sprintf("offset %d in the registry, %d in the topic", inRegistry, offset))
 		}
 	}
 	for p, offset := range inTopic {
@@ -55,33 +56,33 @@ func (c *checker) compareStores(g *groupKeys, inTopic map[groupapi.Partition]int
 		}
 		if home, ok := t.homes[p.Number]; ok {
 			q := registry.Partition{Topic: p.Topic, Home: home, Number: p.Number}
-			c.differ(g, q, registry.KV{Key: g.paths.Offset(q)}, fmt.Sprintf("offset %d in the topic, none in the registry", offset))
+			c.differ(g, q, registry.KV{Key: g.Paths.Offset(q)}, fmt.Sprintf("offset %d in the topic, none in the registry", offset))
 		}
 	}
 }
 
 // inBoth tells whether the group's migration has it commit to both stores.
-func (g *groupKeys) inBoth() bool {
-	return g.migration != nil && g.migration.rec.Phase == registry.StorageDual
+func inBoth(g *groupkeys.Group) bool {
+	return g.Migration.Valid() != nil && g.Migration.Record.Phase == registry.StorageDual
 }
 
 // misplaced says why a consumer that keeps its offsets like that does not fit its
 // group: it leaves out a store from which others may read. Both stores at once always fit.
-func (g *groupKeys) misplaced(rec registry.StorageRecord) string {
+func misplaced(g *groupkeys.Group, rec registry.StorageRecord) string {
 	if rec.Offsets == registry.StorageDual {
 		return ""
 	}
-	if g.migration != nil {
-		if rec.Offsets == g.migration.rec.Phase {
+	if g.Migration.Valid() != nil {
+		if rec.Offsets == g.Migration.Record.Phase {
 			return ""
 		}
-		return fmt.Sprintf("it commits to the %s; the group is in phase %s", rec.Offsets, g.migration.rec.Phase)
+		return fmt.Sprintf("it commits to the %s; the group is in phase %s", rec.Offsets, g.Migration.Record.Phase)
 	}
 	if rec.Offsets == registry.StorageRegistry {
 		return ""
 	}
-	for id, other := range g.stores {
-		if other.rec.Offsets == registry.StorageRegistry {
+	for id, other := range g.Storages {
+		if other.Err == nil && other.Record.Offsets == registry.StorageRegistry {
 			return fmt.Sprintf("it commits to the topic alone, and %s to the registry alone", id)
 		}
 	}
@@ -89,25 +90,25 @@ func (g *groupKeys) misplaced(rec registry.StorageRecord) string {
 }
 
 // checkReset suspects a request that stays: an owner obeys within moments.
-func (c *checker) checkReset(g *groupKeys, r partitionKey) {
-	rec, err := registry.ParseReset(r.kv)
-	if err != nil {
+func (c *checker) checkReset(g *groupkeys.Group, r groupkeys.Key[registry.ResetRecord]) {
+	rec := r.Record
+	if r.Err != nil {
 		return // a finding already
 	}
 	owner := "nobody owns it"
-	for _, o := range g.owners {
-		if o.partition == r.partition {
-			owner = fmt.Sprintf("owned by %q", o.kv.Value)
+	for _, o := range g.Owners {
+		if o.Partition == r.Partition {
+			owner = fmt.Sprintf("owned by %q", o.Value)
 		}
 	}
-	f := c.suspect(CodeResetNotObeyed, r.kv, fmt.Sprintf("%s asked for offset %d; %s", rec.By, rec.Offset, owner),
-		span{g.paths.Owner(r.partition), false})
-	f.Repair = deleteKey(r.kv)
+	f := c.suspect(CodeResetNotObeyed, r.KV, fmt.Sprintf("%s asked for offset %d; %s", rec.By, rec.Offset, owner),
+		span{g.Paths.Owner(r.Partition), false})
+	f.Repair = deleteKey(r.KV)
 	f.Repair.Loses = fmt.Sprintf("the request for offset %d", rec.Offset)
 }
 
 // differ suspects that a store stays behind. Commits reach both within moments of
 // each other, so it counts only if nothing is committed in between.
-func (c *checker) differ(g *groupKeys, p registry.Partition, kv registry.KV, what string) {
-	c.suspect(CodeStoresDiffer, kv, what, span{g.paths.Migration(), false}, span{g.paths.Owner(p), false})
+func (c *checker) differ(g *groupkeys.Group, p registry.Partition, kv registry.KV, what string) {
+	c.suspect(CodeStoresDiffer, kv, what, span{g.Paths.Migration(), false}, span{g.Paths.Owner(p), false})
 }

@@ -189,7 +189,7 @@ func (c *checker) deletion(topic string, kv registry.KV) {
 	// What a deletion that goes on touches, one after the other.
 	quiet := []span{{c.root.Topic(topic), false}, {c.root.Topic(topic) + "/", true}, {c.root.TopicConfig(topic), false}}
 	for _, g := range c.groups {
-		quiet = append(quiet, span{topicPrefix(g.paths.Owners(), topic), true}, span{topicPrefix(g.paths.Offsets(), topic), true})
+		quiet = append(quiet, span{topicPrefix(g.Paths.Owners(), topic), true}, span{topicPrefix(g.Paths.Offsets(), topic), true})
 	}
 	c.suspect(CodeDeletionUnfinished, kv, "the deletion of topic "+topic+" does not go on", quiet...)
 }

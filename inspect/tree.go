@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -30,7 +31,7 @@ type model struct {
 	root      registry.Root
 	brokers   map[int32]brokerKey
 	topics    map[string]*topicKeys
-	groups    map[string]*groupKeys
+	groups    map[string]*groupkeys.Group
 	deletions map[string]registry.KV
 	found     []Finding // what could not be read
 }
@@ -54,38 +55,6 @@ type stateKey struct {
 	rec *registry.PartitionState // nil if it cannot be read
 }
 
-type groupKeys struct {
-	paths   registry.GroupPaths
-	ids     []registry.KV
-	members map[string]memberKey
-	owners  []partitionKey
-	offsets []partitionKey
-	resets  []partitionKey
-	stores  map[string]storageKey // by consumer id; those that can be read
-	// migration is nil if there is none that can be read.
-	migration *migrationKey
-}
-
-type storageKey struct {
-	kv  registry.KV
-	rec registry.StorageRecord
-}
-
-type migrationKey struct {
-	kv  registry.KV
-	rec registry.MigrationRecord
-}
-
-type memberKey struct {
-	kv  registry.KV
-	rec *registry.ConsumerRecord // nil if it cannot be read
-}
-
-type partitionKey struct {
-	kv        registry.KV
-	partition registry.Partition
-}
-
 func (m *model) topic(name string) *topicKeys {
 	if m.topics[name] == nil {
 		m.topics[name] = &topicKeys{states: map[int32]stateKey{}, counts: map[int32]registry.KV{}, homes: map[int32]int32{}}
@@ -93,17 +62,10 @@ func (m *model) topic(name string) *topicKeys {
 	return m.topics[name]
 }
 
-func (m *model) group(name string) *groupKeys {
-	if m.groups[name] == nil {
-		m.groups[name] = &groupKeys{paths: m.root.Group(name), members: map[string]memberKey{}, stores: map[string]storageKey{}}
-	}
-	return m.groups[name]
-}
-
 // read sorts the keys by what they are about, and notes those that nobody can read.
 func (t Tree) read() *model {
 	m := &model{root: t.Root, brokers: map[int32]brokerKey{}, topics: map[string]*topicKeys{},
-		groups: map[string]*groupKeys{}, deletions: map[string]registry.KV{}}
+		groups: map[string]*groupkeys.Group{}, deletions: map[string]registry.KV{}}
 	for _, kv := range t.Keys {
 		p := t.Root.Locate(kv.Key)
 		switch {
@@ -116,7 +78,7 @@ func (t Tree) read() *model {
 				m.unreadable(p, kv, errors.New("the cluster id is empty"))
 			}
 		default:
-			m.take(p, kv)
+			m.addKey(p, kv)
 		}
 		if kv.Lease != 0 && lasting(p.Kind) {
 			f := m.note(CodeRecordUnderLease, p, kv, "bound to lease "+registry.LeaseText(kv.Lease))
@@ -138,7 +100,7 @@ func lasting(k registry.Kind) bool {
 	return false
 }
 
-func (m *model) take(p registry.Location, kv registry.KV) {
+func (m *model) addKey(p registry.Location, kv registry.KV) {
 	var err error
 	switch p.Kind {
 	case registry.KindBroker:
@@ -176,78 +138,35 @@ func (m *model) take(p registry.Location, kv registry.KV) {
 	case registry.KindDeletion:
 		m.deletions[p.Topic] = kv
 		_, _, err = m.root.ParseDeletion(kv)
+	case registry.KindTarget:
+		_, err = rebalance.ReadTarget(kv)
+	case registry.KindHistory:
+		_, err = registry.ParseHistory(kv)
+	case registry.KindSince:
+		_, err = registry.ParseSince(kv)
+	case registry.KindForeign, registry.KindOpaque:
 	default:
-		err = m.takeOfGroup(p, kv)
+		err = m.addGroupKey(p, kv)
 	}
 	if err != nil {
 		m.unreadable(p, kv, err)
 	}
 }
 
-func (m *model) takeOfGroup(p registry.Location, kv registry.KV) error {
-	switch p.Kind {
-	case registry.KindMember:
-		g := m.group(p.Group)
-		g.ids = append(g.ids, kv)
-		rec, err := registry.ParseConsumer(kv)
-		if err != nil {
-			g.members[p.Member] = memberKey{kv: kv}
-			return err
-		}
-		g.members[p.Member] = memberKey{kv, &rec}
-	case registry.KindOwner:
-		g := m.group(p.Group)
-		g.owners = append(g.owners, partitionKey{kv, p.Partition})
-		if len(kv.Value) == 0 {
-			return errors.New("the owner key names nobody")
-		}
-	case registry.KindOffset:
-		g := m.group(p.Group)
-		g.offsets = append(g.offsets, partitionKey{kv, p.Partition})
+func (m *model) addGroupKey(p registry.Location, kv registry.KV) error {
+	if m.groups[p.Group] == nil {
+		m.groups[p.Group] = groupkeys.Parse(m.root, p.Group, nil)
+	}
+	err := m.groups[p.Group].Add(p, kv)
+	if p.Kind == registry.KindOwner && len(kv.Value) == 0 {
+		return errors.New("the owner key names nobody")
+	}
+	if p.Kind == registry.KindOffset {
 		if _, below := belowZero(kv); below {
 			return nil // a finding of its own
 		}
-		_, err := registry.ParseOffset(kv)
-		return err
-	case registry.KindTarget:
-		_, err := rebalance.ReadTarget(kv)
-		return err
-	case registry.KindHistory:
-		_, err := registry.ParseHistory(kv)
-		return err
-	case registry.KindMigration, registry.KindStorage, registry.KindReset:
-		return m.takeOfStores(p, kv)
-	case registry.KindLastReset:
-		_, err := registry.ParseLastReset(kv)
-		return err
-	case registry.KindSince:
-		_, err := registry.ParseSince(kv)
-		return err
 	}
-	return nil
-}
-
-// takeOfStores reads what says in which store a group has its offsets.
-func (m *model) takeOfStores(p registry.Location, kv registry.KV) error {
-	g := m.group(p.Group)
-	switch p.Kind {
-	case registry.KindMigration:
-		rec, err := registry.ParseMigration(kv)
-		if err == nil {
-			g.migration = &migrationKey{kv, rec}
-		}
-		return err
-	case registry.KindStorage:
-		rec, err := registry.ParseStorage(kv)
-		if err == nil {
-			g.stores[p.Member] = storageKey{kv, rec}
-		}
-		return err
-	default:
-		g.resets = append(g.resets, partitionKey{kv, p.Partition})
-		_, err := registry.ParseReset(kv)
-		return err
-	}
+	return err
 }
 
 // belowZero reads an offset that is a number, and below 0.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -57,67 +58,29 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 
 const offsetsTopic = "__consumer_offsets"
 
+// readMembers reads everything but the offsets, at one revision.
 func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 	paths := m.Root.Group(f.Group)
-	ids, revision, err := registry.List(ctx, m.Store, paths.IDs(), 0)
-	if err != nil {
-		return err
-	}
-	f.Revision = revision
-	lists := map[string][]registry.KV{}
-	for _, prefix := range []string{paths.Storages(), paths.Resets(), m.Root.Brokers()} {
-		if lists[prefix], _, err = registry.List(ctx, m.Store, prefix, revision); err != nil {
+	var keys []registry.KV
+	for _, prefix := range []string{paths.IDs(), paths.Storages(), paths.Resets(), paths.Migration()} {
+		kvs, revision, err := registry.List(ctx, m.Store, prefix, f.Revision)
+		if err != nil {
 			return err
 		}
+		keys, f.Revision = append(keys, kvs...), revision
 	}
-	f.Brokers = len(lists[m.Root.Brokers()])
-	f.Members = membersOf(paths, ids, lists[paths.Storages()])
-	for _, kv := range lists[paths.Resets()] {
-		if p, err := paths.ParsePartition(kv.Key); err == nil {
-			f.Resets = append(f.Resets, p)
-		}
-	}
-	return m.readRecords(ctx, f)
-}
-
-func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
-	paths := m.Root.Group(f.Group)
-	kvs, _, err := registry.List(ctx, m.Store, paths.Offsets(), 0)
+	brokers, _, err := registry.List(ctx, m.Store, m.Root.Brokers(), f.Revision)
 	if err != nil {
 		return err
 	}
-	for _, kv := range kvs {
-		p, err := paths.ParsePartition(kv.Key)
-		if err != nil {
-			m.warn(err) // it names no partition, so there is nothing to carry
-			continue
-		}
-		v := none()
-		v.Revision = kv.ModRevision
-		if offset, err := registry.ParseOffset(kv); err != nil {
-			v.Problem = err
-		} else {
-			v.Offset = offset
-		}
-		f.Rows = append(f.Rows, Row{Partition: p, InRegistry: v, InTopic: none()})
+	g := groupkeys.Parse(m.Root, f.Group, keys)
+	f.Brokers, f.Members = len(brokers), membersOf(g)
+	f.Record, f.RecordAt, f.RecordErr = g.Migration.Valid(), g.Migration.ModRevision, g.Migration.Err
+	for _, k := range g.Resets {
+		f.Resets = append(f.Resets, k.Partition)
 	}
-	return nil
-}
-
-func (m *Migrator) readRecords(ctx context.Context, f *Facts) error {
-	kv, err := m.get(ctx, m.Root.Group(f.Group).Migration(), f.Revision)
-	if err != nil {
-		return err
-	}
-	if kv != nil {
-		f.RecordAt = kv.ModRevision
-		if rec, err := registry.ParseMigration(*kv); err != nil {
-			f.RecordErr = err
-		} else {
-			f.Record = &rec
-		}
-	}
-	if kv, err = m.get(ctx, m.Root.GroupConfig(f.Group), f.Revision); err != nil || kv == nil {
+	kv, err := m.get(ctx, m.Root.GroupConfig(f.Group), f.Revision)
+	if err != nil || kv == nil {
 		return err
 	}
 	rec, err := registry.ParseGroupConfig(*kv)
@@ -126,6 +89,27 @@ func (m *Migrator) readRecords(ctx context.Context, f *Facts) error {
 		return nil
 	}
 	f.DualCommit = registry.DualCommit(rec)
+	return nil
+}
+
+func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
+	kvs, _, err := registry.List(ctx, m.Store, m.Root.Group(f.Group).Offsets(), 0)
+	if err != nil {
+		return err
+	}
+	g := groupkeys.Parse(m.Root, f.Group, kvs)
+	for _, p := range g.Problems {
+		if p.Misnamed {
+			m.warn(p.Err) // it names no partition, so there is nothing to copy
+		}
+	}
+	for _, k := range g.Offsets {
+		v := none()
+		if v.Revision, v.Problem = k.ModRevision, k.Err; k.Err == nil {
+			v.Offset = k.Record
+		}
+		f.Rows = append(f.Rows, Row{Partition: k.Partition, InRegistry: v, InTopic: none()})
+	}
 	return nil
 }
 
@@ -138,49 +122,24 @@ func (m *Migrator) get(ctx context.Context, key string, revision int64) (*regist
 	return &res.KVs[0], nil
 }
 
-func membersOf(paths registry.GroupPaths, ids, storages []registry.KV) []Member {
-	told := make(map[string]registry.KV, len(storages))
-	for _, kv := range storages {
-		told[kv.Key] = kv
-	}
+// membersOf includes consumers that have only a storage key: they are about to register.
+func membersOf(g *groupkeys.Group) []Member {
 	var list []Member
-	for _, kv := range ids {
-		id, err := paths.ParseID(kv.Key)
-		if err != nil {
-			list = append(list, Member{ID: kv.Key, Problem: err})
-			continue
-		}
-		kv, ok := told[paths.Storage(id)]
-		delete(told, kv.Key)
-		list = append(list, memberOf(id, kv, ok))
+	for id, k := range g.Storages {
+		list = append(list, Member{ID: id, Storage: k.Valid(), Problem: k.Err})
 	}
-	// Who tells of its storage and is not registered yet is about to be.
-	for _, kv := range storages {
-		if _, left := told[kv.Key]; !left {
-			continue
+	for id := range g.Members {
+		if _, listed := g.Storages[id]; !listed {
+			list = append(list, Member{ID: id})
 		}
-		id, err := paths.ParseStorage(kv.Key)
-		if err != nil {
-			list = append(list, Member{ID: kv.Key, Problem: err})
-			continue
+	}
+	for _, p := range g.Problems {
+		if p.Misnamed && (strings.HasPrefix(p.Key, g.Paths.IDs()) || strings.HasPrefix(p.Key, g.Paths.Storages())) {
+			list = append(list, Member{ID: p.Key, Problem: p.Err})
 		}
-		list = append(list, memberOf(id, kv, true))
 	}
 	slices.SortFunc(list, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
 	return list
-}
-
-func memberOf(id string, storage registry.KV, tells bool) Member {
-	m := Member{ID: id}
-	if !tells {
-		return m
-	}
-	if rec, err := registry.ParseStorage(storage); err != nil {
-		m.Problem = err
-	} else {
-		m.Storage = &rec
-	}
-	return m
 }
 
 // addTopic adds what the topic holds, and the partitions of the topics that have none

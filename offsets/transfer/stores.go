@@ -19,7 +19,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
+	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -155,14 +157,10 @@ func (s Stores) load(ctx context.Context, group string) (*standing, error) {
 		return nil, fmt.Errorf("read group %s: %w", group, err)
 	}
 	g.revision = revision
-	if err := g.readTopics(ctx, s); err != nil {
+	if g.topics, g.bad, err = readTopics(ctx, s, revision); err != nil {
 		return nil, err
 	}
-	for _, kv := range keys {
-		if err := g.readKey(s.Root, kv); err != nil {
-			g.bad = append(g.bad, err)
-		}
-	}
+	g.addKeys(groupkeys.Parse(s.Root, group, keys))
 	return g, g.readTopic(ctx, s)
 }
 
@@ -179,11 +177,6 @@ func (g *standing) readTopic(ctx context.Context, s Stores) error {
 		g.topic[g.named(p)] = o
 	}
 	return nil
-}
-
-func (g *standing) readTopics(ctx context.Context, s Stores) (err error) {
-	g.topics, g.bad, err = readTopics(ctx, s, g.revision)
-	return err
 }
 
 // readTopics reads all topic records, and what cannot be read.
@@ -205,53 +198,38 @@ func readTopics(ctx context.Context, s Stores, revision int64) (map[string]regis
 	return topics, bad, nil
 }
 
-func (g *standing) readKey(root registry.Root, kv registry.KV) error {
-	at := root.Locate(kv.Key)
-	if at.Problem != nil {
-		return at.Problem
+func (g *standing) addKeys(keys *groupkeys.Group) {
+	g.migration, g.movedAt = keys.Migration.Valid(), keys.Migration.ModRevision
+	g.last, g.lastAt = keys.LastReset.Valid(), keys.LastReset.ModRevision
+	g.members = slices.SortedFunc(maps.Keys(keys.Members), func(a, b string) int { return strings.Compare(keys.Members[a].Key, keys.Members[b].Key) })
+	for _, k := range keys.Offsets {
+		if k.Err != nil {
+			g.unreadable[k.Partition] = k.ModRevision
+		} else {
+			g.registry[k.Partition] = offsets.Position{Offset: k.Record, Revision: k.ModRevision}
+		}
 	}
-	switch at.Kind {
-	case registry.KindOffset:
-		offset, err := registry.ParseOffset(kv)
-		if err != nil {
-			g.unreadable[at.Partition] = kv.ModRevision
-			return err
-		}
-		g.registry[at.Partition] = offsets.Position{Offset: offset, Revision: kv.ModRevision}
-	case registry.KindOwner:
-		g.owners[at.Partition] = Owner{string(kv.Value), kv.CreateRevision}
-	case registry.KindMember:
-		g.members = append(g.members, at.Member)
-		rec, err := registry.ParseConsumer(kv)
-		if err != nil {
-			return err
-		}
-		if rec.Pattern == registry.PatternStatic {
-			for topic := range rec.Subscription {
+	for _, k := range keys.Owners {
+		g.owners[k.Partition] = Owner{k.Record, k.CreateRevision}
+	}
+	for _, k := range keys.Members {
+		if k.Err == nil && k.Record.Pattern == registry.PatternStatic {
+			for topic := range k.Record.Subscription {
 				g.wanted[topic] = true
 			}
 		}
-	case registry.KindMigration:
-		g.movedAt = kv.ModRevision
-		rec, err := registry.ParseMigration(kv)
-		if err != nil {
-			return err
-		}
-		g.migration = &rec
-	case registry.KindStorage:
-		rec, err := registry.ParseStorage(kv)
-		if err != nil {
-			return err
-		}
-		g.storages[at.Member] = whichOf(rec.Offsets)
-	case registry.KindLastReset:
-		rec, err := registry.ParseLastReset(kv)
-		if err != nil {
-			return err
-		}
-		g.last, g.lastAt = &rec, kv.ModRevision
 	}
-	return nil
+	for id, k := range keys.Storages {
+		if k.Err == nil {
+			g.storages[id] = whichOf(k.Record.Offsets)
+		}
+	}
+	for _, p := range keys.Problems {
+		// Unknown keys and the values of pending resets are not used here.
+		if p.Kind != registry.KindUnknown && (p.Kind != registry.KindReset || p.Misnamed) {
+			g.bad = append(g.bad, p.Err)
+		}
+	}
 }
 
 // named gives a partition of the topic the home that the registry knows it by: that of

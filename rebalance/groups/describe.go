@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -90,13 +91,17 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 	if err != nil {
 		return nil, unknown, fmt.Errorf("describe group %s: %w", group, err)
 	}
-	p, bad := NewPainter(root, group).Paint(revision, keys, topics)
-	d := describer{picture: p, paths: root.Group(group), rows: map[registry.Partition]*Row{}, bad: append(bad, unknown...)}
-	d.readPlaces(keys)
-	d.readOffsets(keys)
+	g := groupkeys.Parse(root, group, keys)
+	p, bad := NewPainter(root, group).paint(revision, g, topics)
+	d := describer{picture: p, rows: map[registry.Partition]*Row{}, bad: append(bad, unknown...)}
+	d.readPlaces(g)
+	for _, k := range g.Offsets {
+		if k.Err == nil {
+			d.row(k.Partition).Offset = k.Valid()
+		}
+	}
 	d.readCommits(root, topics, committed)
-	d.readTopics(root, topics)
-	return d.finish(ctx, ends), d.bad, nil
+	return d.finish(ctx, ends), append(d.bad, g.Errors(g.Paths.Offsets())...), nil
 }
 
 // read lists a group and all topics at one revision. A group without any key is
@@ -118,7 +123,6 @@ func read(ctx context.Context, st registry.Store, root registry.Root, group stri
 
 type describer struct {
 	picture *Picture
-	paths   registry.GroupPaths
 	state   State
 	rows    map[registry.Partition]*Row
 	bad     []error
@@ -131,15 +135,11 @@ func (d *describer) row(p registry.Partition) *Row {
 	return d.rows[p]
 }
 
-func (d *describer) readPlaces(keys []registry.KV) {
-	history, bad := readPast(d.paths, keys)
+func (d *describer) readPlaces(g *groupkeys.Group) {
+	history, bad := readPast(g)
 	d.bad = append(d.bad, bad...)
-	tokens := map[registry.Partition]int64{}
-	for p, o := range d.picture.Owners {
-		tokens[p] = o.Token
-	}
 	claims := history.claims()
-	last := past(history.told(d.picture.Revision, tokens)).last()
+	last := past(history.told(d.picture.Revision, ownerTokens(g))).last()
 	places := d.picture.Places()
 	d.state = d.picture.State(places)
 	for _, pl := range places {
@@ -202,33 +202,20 @@ func hostOf(id string) string {
 	return ""
 }
 
-func (d *describer) readOffsets(keys []registry.KV) {
-	for _, kv := range under(keys, d.paths.Offsets()) {
-		p, err := d.paths.ParsePartition(kv.Key)
-		if err != nil {
-			d.bad = append(d.bad, err)
-			continue
-		}
-		offset, err := registry.ParseOffset(kv)
-		if err != nil {
-			d.bad = append(d.bad, err)
-			continue
-		}
-		d.row(p).Offset = &offset
-	}
-}
-
 // noHome is the home of a partition of a topic that is gone and that only the topic of
 // offsets knows.
 const noHome = -1
 
+// readCommits adds the offsets in the topic, and marks the partitions that have no log.
 func (d *describer) readCommits(root registry.Root, topics []registry.KV, committed map[groupapi.Partition]groupapi.Offset) {
+	noLog := map[string]bool{}
 	home := map[groupapi.Partition]registry.Partition{}
 	for p := range d.rows {
 		home[groupapi.Partition{Topic: p.Topic, Number: p.Number}] = p
 	}
 	for _, kv := range topics {
 		if name, rec, ok, err := root.ParseTopic(kv); ok && err == nil {
+			noLog[name] = rec.NoLog
 			for _, p := range rec.List(name) {
 				home[groupapi.Partition{Topic: name, Number: p.Number}] = p
 			}
@@ -241,19 +228,8 @@ func (d *describer) readCommits(root registry.Root, topics []registry.KV, commit
 		}
 		d.row(known).InTopic = &o.Offset
 	}
-}
-
-// readTopics marks the partitions that are only owned. Records that cannot be read
-// have been told of.
-func (d *describer) readTopics(root registry.Root, topics []registry.KV) {
-	without := map[string]bool{}
-	for _, kv := range topics {
-		if name, rec, ok, err := root.ParseTopic(kv); ok && err == nil {
-			without[name] = rec.NoLog
-		}
-	}
 	for p, r := range d.rows {
-		r.NoLog = without[p.Topic]
+		r.NoLog = noLog[p.Topic]
 	}
 }
 

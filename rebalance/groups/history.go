@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -53,22 +54,24 @@ type HistoryFilter struct {
 // History returns what the registry has kept of who owned what, and why it moved,
 // oldest first, and what could not be read.
 func History(ctx context.Context, st registry.Store, root registry.Root, group string, f HistoryFilter) ([]Entry, []error, error) {
-	paths := root.Group(group)
-	keys, revision, err := registry.List(ctx, st, paths.Prefix(), 0)
+	keys, revision, err := registry.List(ctx, st, root.Group(group).Prefix(), 0)
 	if err != nil {
 		return nil, nil, fmt.Errorf("history of group %s: %w", group, err)
 	}
 	if len(keys) == 0 {
 		return nil, nil, fmt.Errorf("%w: %s", ErrNotFound, group)
 	}
-	past, bad := readPast(paths, keys)
-	owners := map[registry.Partition]int64{}
-	for _, kv := range under(keys, paths.Owners()) {
-		if p, err := paths.ParsePartition(kv.Key); err == nil {
-			owners[p] = kv.CreateRevision
-		}
+	g := groupkeys.Parse(root, group, keys)
+	past, bad := readPast(g)
+	return f.of(past.told(revision, ownerTokens(g))), bad, nil
+}
+
+func ownerTokens(g *groupkeys.Group) map[registry.Partition]int64 {
+	tokens := map[registry.Partition]int64{}
+	for _, k := range g.Owners {
+		tokens[k.Partition] = k.CreateRevision
 	}
-	return f.of(past.told(revision, owners)), bad, nil
+	return tokens
 }
 
 func (f HistoryFilter) of(entries []Entry) []Entry {
@@ -97,11 +100,11 @@ func (f HistoryFilter) of(entries []Entry) []Entry {
 // past is the history of a group as its members wrote it, by revision.
 type past []Entry
 
-func readPast(paths registry.GroupPaths, keys []registry.KV) (past, []error) {
+func readPast(g *groupkeys.Group) (past, []error) {
 	var list past
 	var bad []error
-	for _, kv := range under(keys, paths.History()) {
-		e, err := readEntry(paths, kv)
+	for _, kv := range g.History {
+		e, err := readEntry(g.Paths, kv)
 		if err != nil {
 			bad = append(bad, err)
 			continue

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
+	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -43,57 +43,43 @@ type Owner struct {
 type Painter struct {
 	group  string
 	root   registry.Root
-	paths  registry.GroupPaths
 	reader *rebalance.Reader
 }
 
 // NewPainter returns the Painter of a group.
 func NewPainter(root registry.Root, group string) *Painter {
-	paths := root.Group(group)
-	return &Painter{group: group, root: root, paths: paths, reader: rebalance.NewReader(root, paths, "")}
+	return &Painter{group: group, root: root, reader: rebalance.NewReader(root, root.Group(group), "")}
 }
 
 // Paint makes the Picture at a revision from the group's keys, of which it looks at
 // registrations, owners and the target, and from those of topics. Errors name keys
 // that cannot be read, which are left out.
 func (pr *Painter) Paint(revision int64, keys, topics []registry.KV) (*Picture, []error) {
+	return pr.paint(revision, groupkeys.Parse(pr.root, pr.group, keys), topics)
+}
+
+func (pr *Painter) paint(revision int64, g *groupkeys.Group, topics []registry.KV) (*Picture, []error) {
 	p := &Picture{Group: pr.group, Revision: revision, Members: map[string]Registration{}, Owners: map[registry.Partition]Owner{}}
-	var target *registry.KV
-	for i := range keys {
-		if keys[i].Key == pr.paths.Target() {
-			target = &keys[i]
-		}
-	}
-	ids := under(keys, pr.paths.IDs())
-	s, bad := pr.reader.Read(revision, ids, topics, target)
+	s, bad := pr.reader.Read(revision, g.IDs, topics, g.Target)
 	p.Snapshot = s
-	for _, kv := range ids {
-		id, err := pr.paths.ParseID(kv.Key)
-		if err != nil || kv.Lease == 0 {
-			continue // the reader has said so
-		}
-		if rec, err := registry.ParseConsumer(kv); err == nil {
-			p.Members[id] = Registration{rec, kv.Lease}
+	for id, k := range g.Members {
+		if k.Err == nil && k.Lease != 0 { // the reader reports the others
+			p.Members[id] = Registration{k.Record, k.Lease}
 		}
 	}
-	for _, kv := range under(keys, pr.paths.Owners()) {
-		partition, err := pr.paths.ParsePartition(kv.Key)
-		if err != nil {
-			bad = append(bad, err)
-			continue
-		}
-		o := Owner{Value: string(kv.Value), Token: kv.CreateRevision, Lease: kv.Lease, Stream: -1}
+	for _, k := range g.Owners {
+		o := Owner{Value: k.Record, Token: k.CreateRevision, Lease: k.Lease, Stream: -1}
 		if id, stream, ok := rebalance.ParseThread(o.Value, p.registered); ok {
 			o.Member, o.Stream = id, stream
 		}
-		p.Owners[partition] = o
+		p.Owners[k.Partition] = o
 	}
 	if len(s.Members) > 0 {
 		if p.Due, p.Refusal = rebalance.Assign(s); p.Refusal != nil {
 			p.Due = nil
 		}
 	}
-	return p, bad
+	return p, append(bad, g.Errors(g.Paths.Owners())...)
 }
 
 func (p *Picture) registered(id string) bool { _, ok := p.Members[id]; return ok }
@@ -260,15 +246,4 @@ func (p *Picture) Unfit() []string {
 		}
 	}
 	return reasons
-}
-
-// under returns the keys below a prefix of the group.
-func under(keys []registry.KV, prefix string) []registry.KV {
-	var list []registry.KV
-	for _, kv := range keys {
-		if strings.HasPrefix(kv.Key, prefix) {
-			list = append(list, kv)
-		}
-	}
-	return list
 }
