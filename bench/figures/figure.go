@@ -164,9 +164,8 @@ func (b *bench) printJSON(w io.Writer, env environment) error {
 	return enc.Encode(struct {
 		Environment environment   `json:"environment"`
 		Figures     []*figure     `json:"figures"`
-		Series      []*series     `json:"series"`
 		Comparisons []*comparison `json:"comparisons"`
-	}{env, b.figures, b.series, b.comparisons})
+	}{env, b.figures, b.comparisons})
 }
 
 func (b *bench) printTable(w io.Writer, env environment) error {
@@ -190,35 +189,7 @@ func (b *bench) printTable(w io.Writer, env environment) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	if err := printSeries(w, b.series); err != nil {
-		return err
-	}
 	return printComparisons(w, b.comparisons)
-}
-
-// printSeries prints a column for each number of members.
-func printSeries(w io.Writer, growth []*series) error {
-	if len(growth) == 0 {
-		return nil
-	}
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprint(t, "\nSECTION\tCHANGE\tUNIT\t")
-	for _, n := range growthMembers {
-		fmt.Fprintf(t, "%d MEMBERS\t", n)
-	}
-	fmt.Fprintln(t, "EXPONENT\tTARGET\t")
-	for _, s := range growth {
-		fmt.Fprintf(t, "%s\t%s\t%s\t", s.Section, s.Name, s.Unit)
-		for _, n := range growthMembers {
-			value := "-"
-			if i := slices.Index(s.Members, n); i >= 0 {
-				value = number(s.Values[i])
-			}
-			fmt.Fprintf(t, "%s\t", value)
-		}
-		fmt.Fprintf(t, "%s\t%s\t\n", number(s.Exponent), s.verdict())
-	}
-	return t.Flush()
 }
 
 // number keeps three decimals of what is small and none of what is large.

@@ -1,18 +1,14 @@
-// Command figures measures what Muster promises in numbers: start, memory,
-// throughput, the time until a consumer's partitions are taken over, what views and
-// sessions cost a Go program, and large groups. It uses the program as its users do, through
-// processes, pipes and signals; nothing of Muster is linked in.
+// Command figures measures the figures in ../README.md. It uses Muster as its users do,
+// through processes, sockets and signals, and links none of its code.
 //
 //	main.go        flags, order, output
 //	figure.go      what a figure is, and how it is printed
 //	process.go     child processes, each bounded in time and ended by its pid
 //	daemon.go      a daemon on free ports
 //	start.go       start to ready; memory
-//	throughput.go  records and bytes by the second
-//	views.go       views and sessions, in the probe of package registry
+//	kcat.go        records for start and takeover
 //	takeover.go    from a signal, or a registration, to the last owner key
-//	groups.go      large groups, in the probe of package rebalance: leaves, cold starts
-//	growth.go      what a change costs etcd, the larger the group
+//	leaves.go      leaves and joins in a large group, by the probe of package rebalance
 //	offsets.go     commits of offsets, in the topic, in the registry and in both
 //	reload.go      a million offsets: until they are there again, and their memory
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
@@ -20,7 +16,6 @@
 //	compare.go     what a comparison is, and how it is printed
 //	load.go        who commits: raw sockets, frames that are prepared
 //	kafka.go       the real Kafka 0.8.2.2 and 4.4, to compare with
-//	assignment.go  who is to own what, in the benchmarks of package rebalance
 package main
 
 import (
@@ -49,9 +44,6 @@ type options struct {
 	stops     int
 	kills     int
 	leaves    int
-	colds     int
-	changes   int
-	records   int
 	rate      int
 	idle      time.Duration
 	limit     time.Duration
@@ -68,7 +60,6 @@ type bench struct {
 	dir         string // temporary; everything that is written is below
 	binary      string
 	figures     []*figure
-	series      []*series
 	comparisons []*comparison
 }
 
@@ -79,13 +70,8 @@ var sections = []struct {
 }{
 	{"start", (*bench).measureStart},
 	{"memory", (*bench).measureMemory},
-	{"throughput", (*bench).measureThroughput},
-	{"views", (*bench).measureViews},
 	{"takeover", (*bench).measureTakeover},
-	{"assignment", (*bench).measureAssignment},
 	{"leaves", (*bench).measureLeaves},
-	{"cold", (*bench).measureCold},
-	{"growth", (*bench).measureGrowth},
 	{"commits", (*bench).measureCommits},
 	{"dual", (*bench).measureDual},
 	{"reload", (*bench).measureReload},
@@ -112,16 +98,13 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, throughput, assignment, commits, dual, reload, produce and fetch")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, produce and fetch")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
-	flag.IntVar(&o.colds, "colds", 3, "cold starts of a large group, with each strategy")
-	flag.IntVar(&o.changes, "changes", 3, "members that leave and join while etcd's requests are counted, in each group")
-	flag.IntVar(&o.records, "records", 1_000_000, "records of a throughput run")
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
-	flag.BoolVar(&o.kafkas, "kafka", false, "commit to Kafka 0.8.2.2 and 4.4, too, run by run; needs java, and mvn for their jars at the first time")
+	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, produce and fetch; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce and fetch is counted")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
@@ -131,8 +114,8 @@ func parseFlags() (o options, err error) {
 	if flag.NArg() > 0 {
 		return o, fmt.Errorf("unexpected argument %q", flag.Arg(0))
 	}
-	if min(o.runs, o.stops, o.kills, o.leaves, o.colds, o.changes, o.records) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 {
-		return o, errors.New("-runs, -stops, -kills, -leaves, -colds, -changes and -records must be at least 1, -rate and -idle at least 0, -commits and -seconds more")
+	if min(o.runs, o.stops, o.kills, o.leaves) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 {
+		return o, errors.New("-runs, -stops, -kills and -leaves must be at least 1, -rate and -idle at least 0, -commits and -seconds more")
 	}
 	if _, err := regexp.Compile(o.transfers); err != nil {
 		return o, fmt.Errorf("-transfers: %w", err)
@@ -216,16 +199,21 @@ func (b *bench) build(ctx context.Context) (string, error) {
 	if b.options.binary != "" {
 		return filepath.Abs(b.options.binary)
 	}
+	return b.goBuild(ctx, ".", "./cmd/muster")
+}
+
+// goBuild builds a program of one of the repository's modules and returns its path.
+func (b *bench) goBuild(ctx context.Context, module, pkg string) (string, error) {
 	root, err := repository()
 	if err != nil {
 		return "", err
 	}
-	b.progress("build %s …", root)
-	out := filepath.Join(b.dir, "muster")
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", out, "./cmd/muster")
-	cmd.Dir = root
+	b.progress("build %s …", pkg)
+	out := filepath.Join(b.dir, filepath.Base(pkg))
+	cmd := exec.CommandContext(ctx, "go", "build", "-o", out, pkg)
+	cmd.Dir = filepath.Join(root, module)
 	if text, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build ./cmd/muster in %s: %w\n%s", root, err, text)
+		return "", fmt.Errorf("go build %s in %s: %w\n%s", pkg, cmd.Dir, err, text)
 	}
 	return out, nil
 }

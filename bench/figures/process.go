@@ -34,14 +34,13 @@ type process struct {
 	err     error // of Wait, once exited is closed
 }
 
-// spec says how a child is run. Nil stdin and stdout are /dev/null.
+// spec says how a child is run. Without stdin or lines, it gets /dev/null.
 type spec struct {
-	name   string
-	args   []string
-	env    []string // besides childEnv
-	stdin  *os.File
-	stdout *os.File
-	lines  func(line string, at time.Time) // is given stdout line by line, in place of stdout
+	name  string
+	args  []string
+	env   []string // besides childEnv
+	stdin *os.File
+	lines func(line string, at time.Time) // is given stdout line by line
 }
 
 var processNumber atomic.Int64
@@ -60,9 +59,6 @@ func (b *bench) start(s spec) (*process, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if s.stdin != nil {
 		cmd.Stdin = s.stdin
-	}
-	if s.stdout != nil {
-		cmd.Stdout = s.stdout
 	}
 	var out io.ReadCloser
 	if s.lines != nil {
@@ -242,14 +238,4 @@ func (p *process) cpu() (time.Duration, error) {
 	user, err1 := strconv.ParseInt(fields[11], 10, 64)
 	system, err2 := strconv.ParseInt(fields[12], 10, 64)
 	return time.Duration(user+system) * 10 * time.Millisecond, errors.Join(err1, err2)
-}
-
-// written is how many bytes the child has given to write(2), sockets included.
-func (p *process) written() (int64, error) {
-	text := lineAfter(readText(fmt.Sprintf("/proc/%d/io", p.pid())), "wchar", ":")
-	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("%s (pid %d): no wchar in its io: %w", p.name, p.pid(), err)
-	}
-	return n, nil
 }

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os/exec"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"time"
 )
 
@@ -80,10 +78,7 @@ func (b *bench) measureReload(ctx context.Context) error {
 			b.figure("reload", "memory of a million offsets, "+name, "MiB").add(full[i] - idle[i])
 		}
 	}
-	if err := d.stop(ctx); err != nil {
-		return err
-	}
-	return b.measureTable(ctx)
+	return d.stop(ctx)
 }
 
 // fillOffsets commits all partitions for each of the groups.
@@ -155,37 +150,4 @@ func (d *daemon) holds(metrics string) (mib [2]float64, err error) {
 	mib[0] = heap / (1 << 20)
 	mib[1], err = d.memory("RssAnon")
 	return mib, err
-}
-
-// measureTable runs the benchmark that loads a million records into the table alone.
-func (b *bench) measureTable(ctx context.Context) error {
-	root, err := repository()
-	if err != nil {
-		return err
-	}
-	cmd := exec.CommandContext(ctx, "go", "test", "./offsets", "-run", "^$", "-bench", "^BenchmarkLoad$/^100-partitions$", "-count", strconv.Itoa(b.runs))
-	cmd.Dir = root
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("BenchmarkLoad: %w\n%s", err, out)
-	}
-	for line := range strings.Lines(string(out)) {
-		fields := strings.Fields(line)
-		if len(fields) < 4 || !strings.HasPrefix(fields[0], "BenchmarkLoad/") {
-			continue
-		}
-		for i := 2; i+1 < len(fields); i += 2 {
-			v, err := strconv.ParseFloat(fields[i], 64)
-			if err != nil {
-				return fmt.Errorf("BenchmarkLoad: %q: %w", line, err)
-			}
-			switch fields[i+1] {
-			case "ns/op":
-				b.figure("reload", "a million records into the table alone", "s").add(v / 1e9)
-			case "bytes/offset":
-				b.figure("reload", "the table alone, of each offset", "bytes").add(v)
-			}
-		}
-	}
-	return nil
 }

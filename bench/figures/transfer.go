@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -93,20 +92,6 @@ func (b *bench) wanted(name string) bool {
 	return ok && err == nil // the flags were checked
 }
 
-// buildTransfer makes the client.
-func (b *bench) buildTransfer(ctx context.Context) error {
-	root, err := repository()
-	if err != nil {
-		return err
-	}
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", filepath.Join(b.dir, "transfer"), "./transfer")
-	cmd.Dir = filepath.Join(root, "bench")
-	if text, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("go build ./transfer in %s: %w\n%s", cmd.Dir, err, text)
-	}
-	return nil
-}
-
 // move runs the client once, for -seconds.
 func (b *bench) move(ctx context.Context, s *store, topic string, t transfer, verb string, more ...string) (r transferred, err error) {
 	long := time.Duration(b.seconds * float64(time.Second))
@@ -157,7 +142,7 @@ func (b *bench) measureProduce(ctx context.Context) error {
 }
 
 func (b *bench) withStores(ctx context.Context, dir string, f func([]*store) error) error {
-	if err := b.buildTransfer(ctx); err != nil {
+	if _, err := b.goBuild(ctx, "bench", "./transfer"); err != nil {
 		return err
 	}
 	stores, stop, err := b.startStores(ctx, dir)

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -43,13 +42,8 @@ func startGroup(ctx context.Context, o options) (g *group, err error) {
 		}
 	}()
 	ready := make(chan struct{}, o.hosts)
-	for i := range o.hosts {
-		args := []string{"-do", "host", "-etcd", o.etcd, "-group", o.group, "-topic", o.topic, "-strategy", o.strategy,
-			"-ttl", o.ttl.String(), "-own=" + strconv.FormatBool(o.own)}
-		if i == 0 && o.profile != "" {
-			args = append(args, "-profile", o.profile)
-		}
-		cmd := exec.Command(self, args...)
+	for range o.hosts {
+		cmd := exec.Command(self, "-host", "-etcd", o.etcd, "-group", o.group, "-topic", o.topic, "-strategy", o.strategy)
 		cmd.Stderr = os.Stderr
 		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 		h := &hostProcess{cmd: cmd, exited: make(chan struct{})}
@@ -134,22 +128,6 @@ func (g *group) hasLeft(ctx context.Context) error {
 	}
 }
 
-// stop ends the hosts.
-func (g *group) stop() {
-	for _, h := range g.hosts {
-		h.in.Close()
-	}
-	deadline := time.After(10 * time.Second)
-	for _, h := range g.hosts {
-		select {
-		case <-h.exited:
-		case <-deadline:
-			g.kill()
-			return
-		}
-	}
-}
-
 func (g *group) kill() {
 	for _, h := range g.hosts {
 		_ = h.cmd.Process.Kill() // the only error is that it has ended
@@ -157,12 +135,4 @@ func (g *group) kill() {
 	for _, h := range g.hosts {
 		<-h.exited
 	}
-}
-
-// cpu is what the hosts have used once they have ended.
-func (g *group) cpu() (used time.Duration) {
-	for _, h := range g.hosts {
-		used += h.cmd.ProcessState.UserTime() + h.cmd.ProcessState.SystemTime()
-	}
-	return used
 }

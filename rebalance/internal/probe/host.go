@@ -7,7 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"runtime/pprof"
 	"strings"
 	"sync"
 
@@ -22,8 +21,8 @@ import (
 // process, without a word to the group.
 type host struct {
 	o    options
-	view *membership.View // nil if each member has its own
-	st   registry.Store   // likewise
+	view *membership.View
+	st   registry.Store
 
 	out sync.Mutex // of stdout
 
@@ -35,29 +34,15 @@ func open(ctx context.Context, o options) (*etcd.Store, error) {
 }
 
 func runHost(ctx context.Context, o options) error {
-	if o.profile != "" {
-		f, err := os.Create(o.profile)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		if err := pprof.StartCPUProfile(f); err != nil {
-			return err
-		}
-		defer pprof.StopCPUProfile()
+	st, err := open(ctx, o)
+	if err != nil {
+		return err
 	}
-	h := &host{o: o, leave: map[string]context.CancelFunc{}}
-	if !o.own {
-		st, err := open(ctx, o)
-		if err != nil {
-			return err
-		}
-		view, err := membership.OpenView(ctx, st, "", o.group, registry.ViewOptions{Stall: o.ttl / 2})
-		if err != nil {
-			return err
-		}
-		h.st, h.view = st, view
+	view, err := membership.OpenView(ctx, st, "", o.group, registry.ViewOptions{Stall: registry.DefaultTTL / 2})
+	if err != nil {
+		return err
 	}
+	h := &host{o: o, st: st, view: view, leave: map[string]context.CancelFunc{}}
 	h.say("ready")
 	return h.obey(ctx, os.Stdin)
 }
@@ -99,16 +84,7 @@ func (h *host) member(ctx context.Context, id string) {
 }
 
 func (h *host) join(ctx context.Context, id string) error {
-	st := h.st
-	if st == nil {
-		own, err := open(ctx, h.o)
-		if err != nil {
-			return err
-		}
-		defer own.Close()
-		st = own
-	}
-	m, err := membership.New(membership.Config{Store: st, Group: h.o.group, ID: id, View: h.view, SessionTimeout: h.o.ttl,
+	m, err := membership.New(membership.Config{Store: h.st, Group: h.o.group, ID: id, View: h.view, SessionTimeout: registry.DefaultTTL,
 		Strategies: []string{h.o.strategy}, Subscription: membership.Subscription{Topics: map[string]int32{h.o.topic: 1}},
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))})
 	if err != nil {

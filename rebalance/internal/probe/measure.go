@@ -2,15 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"time"
 )
 
-// calm is how long after one change the next begins, and how long what a change costs
-// is counted after it has settled.
+// calm is the least pause between two changes.
 const calm = 300 * time.Millisecond
 
 // scene is a group that has come to rest with all its members.
@@ -18,23 +16,6 @@ type scene struct {
 	*group
 	observer *observer
 	all      map[string]bool
-}
-
-// setScene starts a group: nobody has joined yet.
-func setScene(ctx context.Context, o options) (*scene, error) {
-	w, err := openObserver(ctx, o)
-	if err != nil {
-		return nil, err
-	}
-	g, err := startGroup(ctx, o)
-	if err != nil {
-		return nil, errors.Join(err, w.close())
-	}
-	s := &scene{group: g, observer: w, all: map[string]bool{}}
-	for n := range o.members {
-		s.all[memberID(n)] = true
-	}
-	return s, nil
 }
 
 // fill has all members join at once, and returns when they have settled.
@@ -50,13 +31,6 @@ func (s *scene) fill(ctx context.Context) (moments, error) {
 
 func (s *scene) await(ctx context.Context) (moments, error) {
 	return s.observer.await(ctx, s.o.limit, s.trouble)
-}
-
-// strike ends the group. Its members do not leave: all at once, that would take its
-// time, and is not what is measured.
-func (s *scene) strike(err *error) {
-	s.stop()
-	*err = errors.Join(*err, s.observer.close())
 }
 
 // leave has a member leave, and returns how long it took from the word to the member
@@ -96,11 +70,20 @@ func victim(o options, i int) int {
 }
 
 func measureLeaves(ctx context.Context, o options) (r result, err error) {
-	s, err := setScene(ctx, o)
+	w, err := openObserver(ctx, o)
 	if err != nil {
 		return r, err
 	}
-	defer s.strike(&err)
+	defer w.close()
+	g, err := startGroup(ctx, o)
+	if err != nil {
+		return r, err
+	}
+	defer g.kill()
+	s := &scene{group: g, observer: w, all: map[string]bool{}}
+	for n := range o.members {
+		s.all[memberID(n)] = true
+	}
 	if _, err := s.fill(ctx); err != nil {
 		return r, err
 	}
@@ -121,102 +104,6 @@ func measureLeaves(ctx context.Context, o options) (r result, err error) {
 			return r, err
 		}
 		r.Leave, r.Join = append(r.Leave, left.Seconds()), append(r.Join, joined.Seconds())
-	}
-	return r, nil
-}
-
-func measureCold(ctx context.Context, o options) (r result, err error) {
-	for i := range o.runs {
-		each := o
-		each.group = fmt.Sprintf("%s-%d", o.group, i)
-		if i > 0 {
-			each.profile = ""
-		}
-		if err := coldStart(ctx, each, &r); err != nil {
-			return r, err
-		}
-	}
-	return r, nil
-}
-
-// coldStart has all members of a group that never was join at once.
-func coldStart(ctx context.Context, o options, r *result) (err error) {
-	s, err := setScene(ctx, o)
-	if err != nil {
-		return err
-	}
-	defer func() {
-		s.strike(&err)
-		if err == nil {
-			r.CPU = append(r.CPU, s.cpu().Seconds())
-		}
-	}()
-	before, err := readCounters(ctx, o)
-	if err != nil {
-		return err
-	}
-	m, err := s.fill(ctx)
-	if err != nil {
-		return err
-	}
-	after, err := readCounters(ctx, o)
-	if err != nil {
-		return err
-	}
-	r.Cold = append(r.Cold, m.settled.Sub(m.registered).Seconds())
-	r.Spread = append(r.Spread, m.lastRegistered.Sub(m.registered).Seconds())
-	diff := after.since(before)
-	r.Costs = append(r.Costs, cost{"cold", m.settled.Sub(m.registered).Seconds(), diff.counters, diff.methods})
-	return nil
-}
-
-// measureCosts counts what etcd has to do for each change, less what the group costs
-// it in the same time when nothing happens.
-func measureCosts(ctx context.Context, o options) (r result, err error) {
-	s, err := setScene(ctx, o)
-	if err != nil {
-		return r, err
-	}
-	defer s.strike(&err)
-	if _, err := s.fill(ctx); err != nil {
-		return r, err
-	}
-	if err := sleep(ctx, 1*time.Second+calm); err != nil { // until new watches have caught up
-		return r, err
-	}
-	count := func(change string, idle counters, f func() error) error {
-		before, err := readCounters(ctx, o)
-		if err != nil {
-			return err
-		}
-		began := time.Now()
-		if err := f(); err != nil {
-			return err
-		}
-		if err := sleep(ctx, calm); err != nil {
-			return err
-		}
-		after, err := readCounters(ctx, o)
-		if err != nil {
-			return err
-		}
-		took := time.Since(began).Seconds()
-		diff := after.since(before)
-		r.Costs = append(r.Costs, cost{change, took, diff.plus(-took, idle), diff.methods})
-		return nil
-	}
-	if err := count("idle", counters{}, func() error { return sleep(ctx, o.idle-calm) }); err != nil {
-		return r, err
-	}
-	idle := counters{}.plus(1/r.Costs[0].Seconds, r.Costs[0].Counted)
-	for i := range o.runs {
-		n := victim(o, i)
-		if err := count("leave", idle, func() error { _, err := s.leave(ctx, n); return err }); err != nil {
-			return r, err
-		}
-		if err := count("join", idle, func() error { _, err := s.join(ctx, n); return err }); err != nil {
-			return r, err
-		}
 	}
 	return r, nil
 }

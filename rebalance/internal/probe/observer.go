@@ -47,10 +47,9 @@ type arrival struct {
 
 // moments of one measurement.
 type moments struct {
-	registered     time.Time // the first registration
-	lastRegistered time.Time
-	settled        time.Time
-	err            error
+	registered time.Time // the first registration
+	settled    time.Time
+	err        error
 }
 
 func openObserver(ctx context.Context, o options) (*observer, error) {
@@ -99,32 +98,10 @@ func openObserver(ctx context.Context, o options) (*observer, error) {
 	return w, nil
 }
 
-// close ends the sessions of the members, whose processes are gone by now, so that
-// they do not run out while something else is measured.
-func (w *observer) close() error {
+func (w *observer) close() {
 	w.cancel()
 	w.work.Wait()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	leases := make(chan registry.LeaseID)
-	errs := make([]error, 16)
-	var revoking sync.WaitGroup
-	for i := range errs {
-		revoking.Go(func() {
-			for lease := range leases {
-				if err := w.st.Revoke(ctx, lease); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
-					errs[i] = err
-				}
-			}
-		})
-	}
-	for _, kv := range w.ids {
-		leases <- kv.Lease
-	}
-	close(leases)
-	revoking.Wait()
 	w.st.Close()
-	return errors.Join(errs...)
 }
 
 // expect begins a measurement, which ends when these members share all partitions as
@@ -201,7 +178,6 @@ func (w *observer) enter(at time.Time, e registry.Event) {
 		if w.seen.registered.IsZero() {
 			w.seen.registered = at
 		}
-		w.seen.lastRegistered = at
 	case key == w.group.Target():
 		w.due, w.target = nil, nil
 		if !e.Deleted {
