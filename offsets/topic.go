@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/coordclient"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -51,16 +52,24 @@ type TopicOptions struct {
 // group's coordinator. A token is only as good as the order of what is asked under it:
 // one Topic must serve an ownership from its first fetch to its last commit.
 type Topic struct {
-	o       TopicOptions
-	group   registry.GroupPaths
-	since   *Registry
-	channel *channel
-	// of who holds the channel
+	o     TopicOptions
+	group registry.GroupPaths
+	since *Registry
+
+	closed context.Context // done after Close
+	cancel context.CancelFunc
+
+	// lock guards the fields below. It is held for a whole request, so that requests leave
+	// in the order of their sequence numbers.
+	lock     chan struct{}
+	channel  *coordclient.Channel
 	sequence int64 // of the last request
 	begun    bool  // the group's Since is there
 }
 
 var _ Store = (*Topic)(nil)
+
+var errClosed = errors.New("the store is closed")
 
 // NewTopic returns the offsets of a group. Nothing is connected before it is needed.
 func NewTopic(o TopicOptions) *Topic {
@@ -76,21 +85,47 @@ func NewTopic(o TopicOptions) *Topic {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		}
 	}
-	c := &channel{group: o.Group, brokers: o.Brokers, dial: o.Dial, backoff: o.Backoff, limit: o.SocketTimeout, log: o.Logger, lock: make(chan struct{}, 1)}
-	c.ctx, c.cancel = context.WithCancel(context.Background())
 	group := o.Root.Group(o.Group)
-	return &Topic{o: o, group: group, since: NewRegistry(o.Store, group), channel: c}
+	t := &Topic{o: o, group: group, since: NewRegistry(o.Store, group), lock: make(chan struct{}, 1)}
+	t.channel = &coordclient.Channel{Group: o.Group, Brokers: o.Brokers, Dial: o.Dial, Backoff: o.Backoff, Timeout: o.SocketTimeout, Logger: o.Logger}
+	t.closed, t.cancel = context.WithCancel(context.Background())
+	return t
 }
 
 // Close implements Store. Calls that are under way end with an error.
 func (t *Topic) Close() error {
-	t.channel.close()
+	t.cancel()
+	t.lock <- struct{}{}
+	t.channel.Disconnect()
+	<-t.lock
 	return nil
+}
+
+// withLock calls f with t.lock held and a context that Close cancels.
+func withLock[T any](ctx context.Context, t *Topic, f func(context.Context) (T, error)) (v T, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(t.closed, cancel)()
+	select {
+	case t.lock <- struct{}{}:
+		defer func() { <-t.lock }()
+		if err = t.closed.Err(); err == nil {
+			v, err = f(ctx)
+		}
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil && t.closed.Err() != nil {
+		err = errClosed
+	}
+	return v, err
 }
 
 // Coordinator is the address of the coordinator, which is looked up until it is found
 // and connected to, or ctx ends.
-func (t *Topic) Coordinator(ctx context.Context) (string, error) { return t.channel.address(ctx) }
+func (t *Topic) Coordinator(ctx context.Context) (string, error) {
+	return withLock(ctx, t, t.channel.Connect)
+}
 
 // Fetch implements Store. While the coordinator loads, moves or cannot be reached it
 // is asked again until ctx ends.
@@ -130,70 +165,46 @@ func passing(err error) bool {
 	return !errors.Is(err, errClosed) && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
 }
 
-// fetchOnce asks for the claims of the indexes. What the coordinator says of one
-// partition is entered into list, unless it does not serve at all.
+// fetchOnce fetches the claims at the indexes into list. Either all of them have a token
+// or none has. It fails only if the coordinator does not serve the group.
 func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, list []Fetched) error {
-	answer, err := t.channel.exchange(ctx, func() kmsg.Request { return t.fetchRequest(claims, indexes) })
+	partitions := make([]coordclient.Partition, len(indexes))
+	for n, i := range indexes {
+		partitions[n] = coordclient.Partition{Topic: claims[i].Partition.Topic, Number: claims[i].Partition.Number}
+	}
+	setFences := func(tags *kmsg.Tags, ofTopic []int) {
+		var fences []Fence
+		for _, n := range ofTopic {
+			fences = append(fences, Fence{Token: claims[indexes[n]].Token, Sequence: t.sequence})
+		}
+		if fences[0].Token > 0 {
+			SetFences(tags, fences...)
+		}
+	}
+	found, err := withLock(ctx, t, func(ctx context.Context) ([]coordclient.Fetched, error) {
+		t.sequence++
+		return coordclient.Fetch(ctx, t.channel, t.o.Group, partitions, setFences)
+	})
 	if err != nil {
 		return err
 	}
-	for _, i := range indexes {
-		list[i] = Fetched{Position: Position{Offset: None}, Err: fmt.Errorf("offset of %s: the coordinator left it out", claims[i].Partition)}
-	}
-	at := byNumber(indexes, func(i int) registry.Partition { return claims[i].Partition })
-	for _, g := range answer.(*kmsg.OffsetFetchResponse).Groups {
-		if err := kerr.ErrorForCode(g.ErrorCode); err != nil {
+	for n, i := range indexes {
+		offset, err := found[n].Offset, found[n].Err
+		switch {
+		case err == nil && offset >= None:
+			list[i] = Fetched{Position: Position{Offset: offset}}
+			continue
+		case err == nil:
+			err = fmt.Errorf("%d is no offset", offset)
+		case errors.Is(err, kerr.IllegalGeneration):
+			err = ErrFenced
+		case passing(err) && !errors.Is(err, coordclient.ErrNoAnswer):
 			return err
 		}
-		for _, topic := range g.Topics {
-			for _, p := range topic.Partitions {
-				err := kerr.ErrorForCode(p.ErrorCode)
-				if err != nil && passing(err) {
-					return err
-				}
-				if errors.Is(err, kerr.IllegalGeneration) {
-					err = ErrFenced
-				}
-				if err == nil && p.Offset < None {
-					err = fmt.Errorf("%d is no offset", p.Offset)
-				}
-				for _, i := range at[number{topic.Topic, p.Partition}] {
-					list[i] = Fetched{Position: Position{Offset: p.Offset}}
-					if err != nil {
-						// Not "none": to begin elsewhere would skip or repeat records.
-						list[i] = Fetched{Position: Position{Offset: None}, Err: fmt.Errorf("offset of %s: %w", claims[i].Partition, err)}
-					}
-				}
-			}
-		}
+		// Without the error the consumer would start elsewhere, and skip or repeat records.
+		list[i] = Fetched{Position: Position{Offset: None}, Err: fmt.Errorf("offset of %s: %w", claims[i].Partition, err)}
 	}
 	return nil
-}
-
-// fetchRequest is made with the channel held, which puts sequences in order.
-func (t *Topic) fetchRequest(claims []Claim, indexes []int) kmsg.Request {
-	t.sequence++
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Version = 8
-	group := kmsg.NewOffsetFetchRequestGroup()
-	group.Group = t.o.Group
-	for topic, list := range byTopic(indexes, func(i int) registry.Partition { return claims[i].Partition }) {
-		rt := kmsg.NewOffsetFetchRequestGroupTopic()
-		rt.Topic = topic
-		var fences []Fence
-		for _, i := range list {
-			rt.Partitions = append(rt.Partitions, claims[i].Partition.Number)
-			if claims[i].Token > 0 {
-				fences = append(fences, Fence{Token: claims[i].Token, Sequence: t.sequence})
-			}
-		}
-		if len(fences) > 0 {
-			SetFences(&rt.UnknownTags, fences...)
-		}
-		group.Topics = append(group.Topics, rt)
-	}
-	req.Groups = append(req.Groups, group)
-	return req
 }
 
 // Commit implements Store: one attempt. An outcome whose Err is set may yet have been
@@ -202,27 +213,26 @@ func (t *Topic) Commit(ctx context.Context, commits []Commit) ([]Outcome, error)
 	if len(commits) == 0 {
 		return nil, nil
 	}
-	fail := func(err error) ([]Outcome, error) {
-		return nil, fmt.Errorf("commit offsets of %d partitions of group %s: %w", len(commits), t.o.Group, err)
-	}
-	if err := t.begin(ctx); err != nil {
-		return fail(err)
-	}
-	answer, err := t.channel.exchange(ctx, func() kmsg.Request { return t.commitRequest(commits) })
-	if err != nil {
-		return fail(err)
-	}
-	codes := map[number]error{}
-	for _, topic := range answer.(*kmsg.OffsetCommitResponse).Topics {
-		for _, p := range topic.Partitions {
-			codes[number{topic.Topic, p.Partition}] = kerr.ErrorForCode(p.ErrorCode)
+	errs, err := withLock(ctx, t, func(ctx context.Context) ([]error, error) {
+		if err := t.recordSince(ctx); err != nil {
+			return nil, err
 		}
+		t.sequence++
+		list := make([]coordclient.Offset, len(commits))
+		for i, c := range commits {
+			list[i] = coordclient.NewOffset(c.Partition.Topic, c.Partition.Number, c.Offset)
+			if c.Token > 0 {
+				SetFences(&list[i].Tags, Fence{Token: c.Token, Sequence: t.sequence})
+			}
+		}
+		return coordclient.Commit(ctx, t.channel, coordclient.CommitRequest{Group: t.o.Group, Member: t.o.Member, Offsets: list})
+	})
+	if err != nil {
+		return nil, fmt.Errorf("commit offsets of %d partitions of group %s: %w", len(commits), t.o.Group, err)
 	}
 	outcomes := make([]Outcome, len(commits))
 	for i, c := range commits {
-		switch err, there := codes[number{c.Partition.Topic, c.Partition.Number}]; {
-		case !there:
-			outcomes[i] = Outcome{Now: Position{Offset: None}, Err: fmt.Errorf("commit %s: the coordinator left it out", c.Partition)}
+		switch err := errs[i]; {
 		case err == nil:
 			outcomes[i] = Outcome{Stored: true, Now: Position{Offset: c.Offset}}
 		case errors.Is(err, kerr.IllegalGeneration):
@@ -234,40 +244,9 @@ func (t *Topic) Commit(ctx context.Context, commits []Commit) ([]Outcome, error)
 	return outcomes, nil
 }
 
-// commitRequest is made with the channel held. Each partition has its own tag.
-func (t *Topic) commitRequest(commits []Commit) kmsg.Request {
-	t.sequence++
-	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Version, req.Group, req.Generation, req.MemberID = 8, t.o.Group, -1, t.o.Member
-	indexes := make([]int, len(commits))
-	for i := range indexes {
-		indexes[i] = i
-	}
-	for topic, list := range byTopic(indexes, func(i int) registry.Partition { return commits[i].Partition }) {
-		rt := kmsg.NewOffsetCommitRequestTopic()
-		rt.Topic = topic
-		for _, i := range list {
-			p := kmsg.NewOffsetCommitRequestTopicPartition()
-			p.Partition, p.Offset, p.Metadata = commits[i].Partition.Number, commits[i].Offset, new(string)
-			if commits[i].Token > 0 {
-				SetFences(&p.UnknownTags, Fence{Token: commits[i].Token, Sequence: t.sequence})
-			}
-			rt.Partitions = append(rt.Partitions, p)
-		}
-		req.Topics = append(req.Topics, rt)
-	}
-	return req
-}
-
-// begin notes in the registry since when the group commits, once. That comes before
-// the first commit, so that there is none without it.
-func (t *Topic) begin(ctx context.Context) error {
-	select {
-	case t.channel.lock <- struct{}{}:
-		defer func() { <-t.channel.lock }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+// recordSince writes the time of the group's first commit to the registry. It precedes
+// that commit, so that no commit exists without the key. The caller holds t.lock.
+func (t *Topic) recordSince(ctx context.Context) error {
 	if t.begun {
 		return nil
 	}
@@ -298,28 +277,21 @@ func (t *Topic) Since(ctx context.Context) (int64, error) {
 	return since, nil
 }
 
-// number is what the coordinator calls a partition.
-type number struct {
-	topic string
-	n     int32
-}
-
-// byNumber finds those of the indexes that are of a partition.
-func byNumber(indexes []int, partition func(i int) registry.Partition) map[number][]int {
-	m := make(map[number][]int, len(indexes))
-	for _, i := range indexes {
-		p := partition(i)
-		m[number{p.Topic, p.Number}] = append(m[number{p.Topic, p.Number}], i)
+// registered lists the brokers that are in the registry.
+func registered(st registry.Store, root registry.Root) func(ctx context.Context) ([]string, error) {
+	return func(ctx context.Context) ([]string, error) {
+		ctx, cancel := context.WithTimeout(ctx, coordclient.LookupTimeout)
+		defer cancel()
+		kvs, _, err := registry.List(ctx, st, root.Brokers(), 0)
+		if err != nil {
+			return nil, fmt.Errorf("list brokers: %w", err)
+		}
+		var list []string
+		for _, kv := range kvs {
+			if _, rec, err := root.ParseBroker(kv); err == nil {
+				list = append(list, net.JoinHostPort(rec.Host, strconv.Itoa(int(rec.Port))))
+			}
+		}
+		return list, nil
 	}
-	return m
-}
-
-// byTopic sorts the indexes by topic.
-func byTopic(indexes []int, partition func(i int) registry.Partition) map[string][]int {
-	m := map[string][]int{}
-	for _, i := range indexes {
-		topic := partition(i).Topic
-		m[topic] = append(m[topic], i)
-	}
-	return m
 }

@@ -92,7 +92,7 @@ func (c *Client) Topics(ctx context.Context, names ...string) (map[string]int32,
 		switch {
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
 		case err != nil:
-			return nil, fmt.Errorf("ask brokers for topic %s: %w", deref(t.Topic), err)
+			return nil, fmt.Errorf("ask brokers for topic %s: %w", *cmp.Or(t.Topic, new(string)), err)
 		case t.Topic != nil:
 			found[*t.Topic] = int32(len(t.Partitions))
 		}
