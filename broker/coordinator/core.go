@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 // core is what happens in one partition that is led, without a goroutine, a clock or
@@ -32,7 +34,7 @@ type core[M Machine] struct {
 	held    *outcome[M]         // was run, and waits until the unit before it is appended
 	unit    []outcome[M]        // what was run on a machine that is ahead of the log
 	base    int64               // offset of the unit's first record
-	encoder encoder
+	batches recordbatch.Builder
 	pending fifo[pendingCall]
 	timers  timers
 	done    []completion
@@ -100,24 +102,35 @@ func (c *core[M]) timerOperation(key string) *operation[M] {
 // returns them to be appended; nil if there are none. What was appended or not is
 // told before nextBatch is called again.
 func (c *core[M]) nextBatch() []byte {
-	c.encoder.now, c.encoder.maxBytes = c.now.UnixMilli(), c.maxBatchBytes
+	c.batches.MaxBytes = c.maxBatchBytes
 	c.base = c.next
 	for {
 		o, ok := c.runNext()
 		if !ok {
-			return c.encoder.take()
+			return c.takeBatches()
 		}
 		size, fits := c.sizeOf(o.result.Records)
 		if !fits {
 			c.complete(o.call, ErrTooLarge)
 			continue
 		}
-		if size > 0 && c.encoder.size() > 0 && c.encoder.size()+size > c.maxBatchBytes {
+		if size > 0 && c.batches.Len() > 0 && c.batches.Len()+size > c.maxBatchBytes {
 			c.held = &o
-			return c.encoder.take()
+			return c.takeBatches()
 		}
 		c.apply(o)
 	}
+}
+
+// takeBatches returns the batches built so far, or nil. The caller owns them.
+func (c *core[M]) takeBatches() []byte {
+	b := c.batches.Finish()
+	if len(b) > c.maxBatchBytes { // rare, and too large to keep for reuse
+		c.batches.Reset(nil)
+		return b
+	}
+	c.batches.Reset(b)
+	return append([]byte(nil), b...)
 }
 
 // runNext runs the next operation, unless its outcome is known.
@@ -137,8 +150,8 @@ func (c *core[M]) runNext() (outcome[M], bool) {
 // sizeOf is what records take at most; false if one fits no batch.
 func (c *core[M]) sizeOf(records []Record) (size int, fits bool) {
 	for i := range records {
-		n := recordSize(&records[i])
-		if batchHeaderSize+n > c.maxBatchBytes {
+		n := recordbatch.RecordOverhead + len(records[i].Key) + len(records[i].Value)
+		if recordbatch.HeaderSize+n > c.maxBatchBytes {
 			return 0, false
 		}
 		size += n
@@ -150,7 +163,7 @@ func (c *core[M]) sizeOf(records []Record) (size int, fits bool) {
 func (c *core[M]) apply(o outcome[M]) {
 	for i := range o.result.Records {
 		r := &o.result.Records[i]
-		c.encoder.add(r)
+		c.batches.Add(c.now.UnixMilli(), r.Key, r.Value)
 		c.machine.Apply(c.next, r.Key, r.Value)
 		c.next++
 	}

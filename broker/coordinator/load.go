@@ -1,10 +1,11 @@
 package coordinator
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 // loading counts what was found in the log.
@@ -35,7 +36,7 @@ func (c *core[M]) loadChunk(b []byte) bool {
 	from := c.next
 	c.load.Bytes += int64(len(b))
 	for len(b) > 0 {
-		batch, rest, err := batchAt(b)
+		batch, rest, err := recordbatch.Cut(b)
 		if err != nil {
 			c.load.isBad(c.next, err)
 			break // where the next one begins is not known; it is read on its own
@@ -52,39 +53,34 @@ func (c *core[M]) loadChunk(b []byte) bool {
 }
 
 // loadBatch takes in a batch; what lies before the next offset is known already.
-func (c *core[M]) loadBatch(batch *kmsg.RecordBatch) {
-	from, next := c.next, batch.FirstOffset+int64(batch.LastOffsetDelta)+1
+func (c *core[M]) loadBatch(batch *recordbatch.Batch) {
+	from, next := c.next, batch.Next()
 	if next <= from {
 		return
 	}
 	c.next = next
-	if batch.Attributes&(attrControl|attrTransactional) != 0 {
+	if batch.Attributes&(recordbatch.Control|recordbatch.Transactional) != 0 {
 		c.load.Skipped += int64(batch.NumRecords)
 		return
 	}
-	records, err := recordsOf(batch)
+	records, err := batch.Records(recordbatch.MaxDecompressed)
 	if err != nil {
-		c.load.isBad(batch.FirstOffset, err)
+		c.load.isBad(batch.BaseOffset, err)
 		return
 	}
+	var r recordbatch.Record
 	for i := int32(0); len(records) > 0 && i < batch.NumRecords; i++ {
-		var record []byte
-		record, records, err = nextRecord(records)
-		if err != nil {
-			c.load.isBad(batch.FirstOffset+int64(i), fmt.Errorf("record %d of the batch: %w", i, err))
-			return
-		}
-		delta, key, value, err := readRecord(record)
-		if err == nil && (delta < 0 || delta > int64(batch.LastOffsetDelta)) {
-			err = errRecordDelta
+		records, err = r.Parse(records)
+		if err == nil && r.OffsetDelta > batch.LastOffsetDelta {
+			err = errors.New("its offset lies outside the batch")
 		}
 		if err != nil {
-			c.load.isBad(batch.FirstOffset+int64(i), fmt.Errorf("record %d of the batch: %w", i, err))
+			c.load.isBad(batch.BaseOffset+int64(i), fmt.Errorf("record %d of the batch: %w", i, err))
 			continue
 		}
-		if offset := batch.FirstOffset + delta; offset >= from {
+		if offset := batch.BaseOffset + int64(r.OffsetDelta); offset >= from {
 			c.load.Records++
-			c.machine.Apply(offset, key, value)
+			c.machine.Apply(offset, r.Key, r.Value)
 		}
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/bubble"
 )
@@ -118,7 +119,7 @@ func TestLoadAllCodecs(t *testing.T) {
 
 func TestLoadPassesOverTransactions(t *testing.T) {
 	body := one("a", "2")[61:]
-	log := committed(one("a", "1"), rawBatch(attrTransactional, 1, body), rawBatch(attrTransactional|attrControl, 1, body), one("b", "3"))
+	log := committed(one("a", "1"), rawBatch(recordbatch.Transactional, 1, body), rawBatch(recordbatch.Transactional|recordbatch.Control, 1, body), one("b", "3"))
 	loadLog(t, log, func(t *testing.T, state map[string]string, info Loaded, _ []BadRecord) {
 		if !maps.Equal(state, map[string]string{"a": "1", "b": "3"}) || info.Records != 2 || info.Skipped != 2 {
 			t.Errorf("%v, %+v", state, info)

@@ -31,5 +31,4 @@ const noTimestamp = -1
 const (
 	codecMask         = 0x07
 	attrLogAppendTime = 1 << 3
-	attrControl       = 1 << 5 // of batches only
 )

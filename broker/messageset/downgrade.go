@@ -4,9 +4,8 @@ import (
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 // Wanted is what an old consumer asked a partition for.
@@ -41,8 +40,10 @@ type Set struct {
 func FromBatches(batches []byte, w Wanted) (Set, error) {
 	c := converter{Wanted: w, Set: Set{Next: w.Offset}}
 	for len(batches) > 0 && !c.Cut {
-		batch, rest, err := batchAt(batches)
-		if err == nil {
+		batch, rest, err := recordbatch.Cut(batches)
+		if err != nil {
+			err = corrupt("%v", err)
+		} else {
 			err = c.add(&batch)
 		}
 		if err != nil {
@@ -62,26 +63,26 @@ type converter struct {
 	inner []byte // reused
 }
 
-func (c *converter) add(batch *kmsg.RecordBatch) error {
+func (c *converter) add(batch *recordbatch.Batch) error {
 	var err error
-	switch codec := int8(batch.Attributes & codecMask); {
-	case batch.Attributes&attrControl != 0 || batch.NumRecords == 0:
-	case codec == storage.CodecNone:
+	switch codec := batch.Codec(); {
+	case batch.Attributes&recordbatch.Control != 0 || batch.NumRecords == 0:
+	case codec == recordbatch.None:
 		err = c.addPlain(batch)
-	case codec > storage.CodecLz4:
+	case codec > recordbatch.Lz4:
 		err = fmt.Errorf("records compressed with codec %d for a client that does not know it: %w", codec, kerr.UnsupportedCompressionType)
 	default:
 		err = c.addWrapped(batch, codec)
 	}
 	if err == nil && !c.Cut {
 		// Also past offsets that compaction has emptied.
-		c.Next = max(c.Next, batch.FirstOffset+int64(batch.LastOffsetDelta)+1)
+		c.Next = max(c.Next, batch.Next())
 	}
 	return err
 }
 
-func (c *converter) addPlain(batch *kmsg.RecordBatch) error {
-	for r := readerOf(batch, batch.Records, c.Magic); !c.Cut; {
+func (c *converter) addPlain(batch *recordbatch.Batch) error {
+	for r := readerOf(batch, batch.Body, c.Magic); !c.Cut; {
 		ok, err := r.next()
 		if !ok || err != nil {
 			return err
@@ -109,10 +110,10 @@ func (c *converter) append(m *message) {
 }
 
 // addWrapped adds the records of a compressed batch.
-func (c *converter) addWrapped(batch *kmsg.RecordBatch, codec int8) error {
-	records, err := storage.Decompress(codec, batch.Records, maxInner)
+func (c *converter) addWrapped(batch *recordbatch.Batch, codec int8) error {
+	records, err := batch.Records(maxInner)
 	if err != nil {
-		return corrupt("decompress the batch at offset %d: %v", batch.FirstOffset, err)
+		return corrupt("decompress the batch at offset %d: %v", batch.BaseOffset, err)
 	}
 	for most := maxInner; ; most = len(c.inner) / 2 {
 		wrapper, count, all, err := c.wrap(batch, records, most)
@@ -134,7 +135,7 @@ func (c *converter) addWrapped(batch *kmsg.RecordBatch, codec int8) error {
 // wrap puts records of a batch into inner, as messages, and returns what is to go around
 // them. It stops before inner gets longer than most, but takes at least one record if there is one;
 // all says that none is left.
-func (c *converter) wrap(batch *kmsg.RecordBatch, records []byte, most int) (wrapper message, count int, all bool, err error) {
+func (c *converter) wrap(batch *recordbatch.Batch, records []byte, most int) (wrapper message, count int, all bool, err error) {
 	c.inner = c.inner[:0]
 	r := readerOf(batch, records, c.Magic)
 	wrapper = message{magic: c.Magic, attributes: r.m.attributes, timestamp: noTimestamp}

@@ -5,20 +5,20 @@ import (
 	"encoding/binary"
 	"math/bits"
 
-	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 // decompress and compress are for what is in wrappers.
 func decompress(magic, codec int8, b []byte) ([]byte, error) {
-	if magic == Magic0 && codec == storage.CodecLz4 {
+	if magic == Magic0 && codec == recordbatch.Lz4 {
 		b = withChecksum(b, rightChecksum)
 	}
-	return storage.Decompress(codec, b, maxInner)
+	return recordbatch.Decompress(codec, b, maxInner)
 }
 
 func compress(magic, codec int8, b []byte) ([]byte, error) {
-	b, err := storage.Compress(codec, b)
-	if err == nil && magic == Magic0 && codec == storage.CodecLz4 {
+	b, err := recordbatch.Compress(codec, 0, b)
+	if err == nil && magic == Magic0 && codec == recordbatch.Lz4 {
 		b = withChecksum(b, historicChecksum)
 	}
 	return b, err

@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 // Appended tells where batches were stored.
@@ -94,7 +96,7 @@ func (l *Log) store(b []byte, headers []Header, leaderEpoch int32, now int64) (A
 		}
 		if stored != nil {
 			again := Appended{Base: stored.base, Next: stored.next(), Duplicate: true}
-			if first.Attributes&attrLogAppendTime != 0 {
+			if first.Attributes&recordbatch.LogAppendTime != 0 {
 				again.LogAppendTime = stored.timestamp
 			}
 			return again, nil
@@ -135,7 +137,7 @@ func (l *Log) store(b []byte, headers []Header, leaderEpoch int32, now int64) (A
 	}
 	tell(l.opts.Listener.Appended, Stored{Dir: l.dir, From: end, To: next, Bytes: len(b)})
 	stored := Appended{Base: end, Next: next}
-	if first.Attributes&attrLogAppendTime != 0 {
+	if first.Attributes&recordbatch.LogAppendTime != 0 {
 		stored.LogAppendTime = now
 	}
 	return stored, nil
@@ -149,7 +151,7 @@ func place(b []byte, headers []Header, next int64, leaderEpoch int32) (int64, er
 			return 0, fmt.Errorf("the offset after %d records from %d does not exist: %w", h.NumRecords, next, kerr.InvalidRecord)
 		}
 		h.BaseOffset, h.LeaderEpoch = next, leaderEpoch
-		stamp(b[:h.Size()], h)
+		h.format().Stamp(b[:h.Size()])
 		b = b[h.Size():]
 		next = h.Next()
 	}

@@ -1,26 +1,16 @@
 package storage
 
 import (
-	"bytes"
-	"cmp"
-	"compress/gzip"
-	"encoding/binary"
-	"errors"
-	"fmt"
-	"io"
-
-	"github.com/klauspost/compress/snappy"
-	"github.com/klauspost/compress/zstd"
-	"github.com/pierrec/lz4/v4"
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 // Codecs of records, as in the attributes of a batch.
 const (
-	CodecNone   = 0
-	CodecGzip   = 1
-	CodecSnappy = 2
-	CodecLz4    = 3
-	CodecZstd   = 4
+	CodecNone   = recordbatch.None
+	CodecGzip   = recordbatch.Gzip
+	CodecSnappy = recordbatch.Snappy
+	CodecLz4    = recordbatch.Lz4
+	CodecZstd   = recordbatch.Zstd
 )
 
 // Decompressor returns the records of a batch, or an error when they are malformed
@@ -28,146 +18,20 @@ const (
 // maxBytes whatever src holds.
 type Decompressor func(codec int8, src []byte, maxBytes int) ([]byte, error)
 
-// maxDecompressed bounds what one batch may grow to in a look-up by time. Batches
-// of the default size that compress a hundredfold still fit.
-const maxDecompressed = 128 << 20
-
-var errTooLong = errors.New("the records are longer than the limit")
-
 // Decompress is the default Decompressor.
 func Decompress(codec int8, src []byte, maxBytes int) ([]byte, error) {
-	switch codec {
-	case CodecGzip:
-		r, err := gzip.NewReader(bytes.NewReader(src))
-		if err != nil {
-			return nil, fmt.Errorf("gzip: %w", err)
-		}
-		return readBounded(r, maxBytes)
-	case CodecSnappy:
-		return decompressSnappy(src, maxBytes)
-	case CodecLz4:
-		return readBounded(lz4.NewReader(bytes.NewReader(src)), maxBytes)
-	case CodecZstd:
-		r, err := zstd.NewReader(bytes.NewReader(src), zstd.WithDecoderConcurrency(1),
-			zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(uint64(maxBytes)))
-		if err != nil {
-			return nil, fmt.Errorf("zstd: %w", err)
-		}
-		defer r.Close()
-		return readBounded(r, maxBytes)
-	}
-	return nil, fmt.Errorf("codec %d cannot be decompressed", codec)
+	return recordbatch.Decompress(codec, src, maxBytes)
 }
 
-// The framing that Java producers put around snappy: a magic, two versions, then
-// blocks behind their length.
-const (
-	xerialMagic  = "\x82SNAPPY\x00"
-	xerialHeader = len(xerialMagic) + 8
-)
-
-func decompressSnappy(src []byte, maxBytes int) ([]byte, error) {
-	if len(src) < xerialHeader || string(src[:len(xerialMagic)]) != xerialMagic {
-		return appendSnappy(nil, src, maxBytes)
-	}
-	var out []byte
-	for src = src[xerialHeader:]; len(src) > 0; {
-		if len(src) < 4 {
-			return nil, errors.New("snappy: the length of a block is cut off")
-		}
-		n := binary.BigEndian.Uint32(src)
-		if src = src[4:]; uint64(n) > uint64(len(src)) {
-			return nil, errors.New("snappy: a block is cut off")
-		}
-		var err error
-		if out, err = appendSnappy(out, src[:n], maxBytes); err != nil {
-			return nil, err
-		}
-		src = src[n:]
-	}
-	return out, nil
+// Compress is the reverse of Decompress. Every client can read its output.
+func Compress(codec int8, records []byte) ([]byte, error) {
+	return recordbatch.Compress(codec, 0, records)
 }
 
-func appendSnappy(out, block []byte, maxBytes int) ([]byte, error) {
-	n, err := snappy.DecodedLen(block)
-	if err != nil {
-		return nil, fmt.Errorf("snappy: %w", err)
+// records returns the uncompressed records of a batch.
+func (o *Options) records(batch []byte, h *Header) ([]byte, error) {
+	if h.codec() == CodecNone {
+		return batch[headerSize:], nil
 	}
-	if n > maxBytes-len(out) {
-		return nil, errTooLong
-	}
-	decoded, err := snappy.Decode(nil, block)
-	if err != nil {
-		return nil, fmt.Errorf("snappy: %w", err)
-	}
-	return append(out, decoded...), nil
-}
-
-// kafkaFastLz4 is the level by which Kafka means the fast compressor; the others are of the
-// thorough one.
-const kafkaFastLz4 = 9
-
-// Compress is the reverse of Decompress. What it makes every client can read.
-func Compress(codec int8, records []byte) ([]byte, error) { return compressAt(codec, 0, records) }
-
-// compressAt is Compress with a level as Kafka counts them; 0 is the codec's default.
-func compressAt(codec int8, level int, records []byte) ([]byte, error) {
-	var out bytes.Buffer
-	var w io.WriteCloser
-	switch codec {
-	case CodecNone:
-		return records, nil
-	case CodecGzip:
-		z, err := gzip.NewWriterLevel(&out, cmp.Or(level, gzip.DefaultCompression))
-		if err != nil {
-			return nil, fmt.Errorf("gzip: %w", err)
-		}
-		w = z
-	case CodecSnappy:
-		return snappy.Encode(nil, records), nil
-	case CodecLz4:
-		z := lz4.NewWriter(&out)
-		// Clients of Kafka 0.8 refuse frames with a checksum of the content. Batches have one
-		// of their own.
-		options := []lz4.Option{lz4.ChecksumOption(false)}
-		if len(records) <= 64<<10 {
-			// A reader takes as much memory as a block may have, for the smallest batch.
-			options = append(options, lz4.BlockSizeOption(lz4.Block64Kb))
-		}
-		if err := z.Apply(options...); err != nil {
-			return nil, fmt.Errorf("lz4: %w", err)
-		}
-		if level > 0 && level != kafkaFastLz4 {
-			// This library's levels end at 9, and are powers of two.
-			if err := z.Apply(lz4.CompressionLevelOption(lz4.Level1 << (min(level, 9) - 1))); err != nil {
-				return nil, fmt.Errorf("lz4: %w", err)
-			}
-		}
-		w = z
-	case CodecZstd:
-		z, err := zstd.NewWriter(&out, zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true),
-			zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(cmp.Or(level, 3))))
-		if err != nil {
-			return nil, fmt.Errorf("zstd: %w", err)
-		}
-		w = z
-	default:
-		return nil, fmt.Errorf("codec %d cannot be compressed", codec)
-	}
-	_, err := w.Write(records)
-	if err = errors.Join(err, w.Close()); err != nil {
-		return nil, fmt.Errorf("compress with codec %d: %w", codec, err)
-	}
-	return out.Bytes(), nil
-}
-
-func readBounded(r io.Reader, maxBytes int) ([]byte, error) {
-	b, err := io.ReadAll(io.LimitReader(r, int64(maxBytes)+1))
-	if err == nil && len(b) > maxBytes {
-		err = errTooLong
-	}
-	if err != nil {
-		return nil, err
-	}
-	return b, nil
+	return o.Decompress(h.codec(), batch[headerSize:], recordbatch.MaxDecompressed)
 }

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 // CompactOptions say how a log is compacted.
@@ -253,24 +255,24 @@ func (r *compactRun) mapKeys(keys *keyMap, needed *offsetSet, end int64) (int64,
 		}
 		err := r.walk(s, func(b []byte, h *Header) error {
 			switch {
-			case h.Next() <= from || h.Attributes&attrControl != 0:
+			case h.Next() <= from || h.Attributes&recordbatch.Control != 0:
 				return nil
 			case h.BaseOffset >= upTo:
 				return errStopWalk
 			}
 			found = found[:0]
-			records, why := r.l.records(b, h)
-			if why == "" {
-				why = eachRecord(records, h, func(rec *keptRecord) bool {
-					if rec.key == nil {
-						needed.add(h.BaseOffset + int64(rec.offset))
+			records, err := r.l.opts.records(b, h)
+			if err == nil {
+				err = eachRecord(records, h, func(rec recordbatch.Record) bool {
+					if rec.Key == nil {
+						needed.add(h.BaseOffset + int64(rec.OffsetDelta))
 					} else {
-						found = append(found, keySlot{hashKey(rec.key), h.BaseOffset + int64(rec.offset)})
+						found = append(found, keySlot{hashKey(rec.Key), h.BaseOffset + int64(rec.OffsetDelta)})
 					}
 					return true
 				})
 			}
-			if why != "" {
+			if err != nil {
 				needed.add(h.BaseOffset)
 				return nil // it stays, and so do those before it
 			}

@@ -1,11 +1,12 @@
 package storage
 
 import (
-	"encoding/binary"
 	"errors"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 // Compression says how batches are stored: compression.type and the level that belongs to it.
@@ -58,12 +59,9 @@ func (t Times) check(h *Header, now int64) error {
 }
 
 func stampAppendTime(batch []byte, h *Header, now int64) {
-	h.Attributes |= attrLogAppendTime
+	h.Attributes |= recordbatch.LogAppendTime
 	h.MaxTimestamp = now
-	binary.BigEndian.PutUint16(batch[atAttributes:], uint16(h.Attributes))
-	binary.BigEndian.PutUint64(batch[atMaxTimestamp:], uint64(now))
-	h.CRC = batchCRC(batch)
-	binary.BigEndian.PutUint32(batch[atCRC:], h.CRC)
+	h.format().Seal(batch)
 }
 
 // recompress returns the batches with the codec of the options. Those that have it stay as
@@ -94,27 +92,26 @@ func (o *Options) recompress(b []byte, headers []Header) ([]byte, error) {
 }
 
 func (o *Options) recompressOne(batch []byte, h *Header) ([]byte, error) {
-	records := batch[headerSize:]
-	if h.codec() != CodecNone {
-		var err error
-		if records, err = o.Decompress(h.codec(), records, maxDecompressed); errors.Is(err, errTooLong) {
-			return nil, refuse(kerr.MessageTooLarge, "its records are more than %d bytes", maxDecompressed)
-		} else if err != nil {
-			return nil, refuse(kerr.CorruptMessage, "its records cannot be decompressed: %v", err)
-		}
+	records, err := o.records(batch, h)
+	switch {
+	case errors.Is(err, recordbatch.ErrTooLong):
+		return nil, refuse(kerr.MessageTooLarge, "its records are more than %d bytes", recordbatch.MaxDecompressed)
+	case err != nil:
+		return nil, refuse(kerr.CorruptMessage, "its records cannot be decompressed: %v", err)
+	case h.codec() != CodecNone:
 		latest, bad := checkRecords(records, h)
 		if bad != nil {
 			return nil, bad
 		}
 		h.MaxTimestamp = latest
 	}
-	records, err := compressAt(o.Compression.Codec, o.Compression.Level, records)
+	records, err = recordbatch.Compress(o.Compression.Codec, o.Compression.Level, records)
 	if err != nil {
 		return nil, err
 	}
 	if size := headerSize + len(records); size > o.MaxBatchBytes {
 		return nil, refuse(kerr.MessageTooLarge, "%d bytes with the topic's compression, and max.message.bytes is %d", size, o.MaxBatchBytes)
 	}
-	h.Attributes = h.Attributes&^codecMask | int16(o.Compression.Codec)
-	return assemble(batch, h, records), nil
+	h.Attributes = h.Attributes&^recordbatch.CodecMask | int16(o.Compression.Codec)
+	return h.format().Encode(records), nil
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 const (
@@ -66,7 +68,7 @@ func (c *cursor) skip(h *Header) { c.position += h.Size() }
 func (c *cursor) intact(h *Header) error {
 	crc := uint32(0)
 	end := c.position + h.Size()
-	for at := c.position + atAttributes; at < end; {
+	for at := c.position + recordbatch.ChecksumStart; at < end; {
 		b, err := c.peek(at, min(int64(c.chunk), end-at))
 		if err != nil {
 			return err

@@ -22,7 +22,7 @@
 // All disk access goes through FS, so that tests can hurt it on purpose: MemFS
 // forgets what was not synced, FaultFS returns errors.
 //
-//	batches      header, checks on what comes from outside   batch.go, records.go
+//	batches      header, checks on what comes from outside   batch.go
 //	files        segments, indexes, small files              segment.go, index.go, files.go
 //	log          open, append, sync, read, times             log.go, append.go, sync.go, read.go, region.go, times.go
 //	journal      one sync for many logs                      journal*.go

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 // TimedOffset is a record's offset with its timestamp and the leader epoch of its batch.
@@ -112,42 +114,22 @@ func (l *Log) visit(c *cursor, h *Header, f func(TimedOffset) bool) error {
 	}
 	from := max(h.BaseOffset, l.Start())
 	start := TimedOffset{Offset: from, Timestamp: h.MaxTimestamp, Epoch: h.LeaderEpoch}
-	if h.Attributes&attrLogAppendTime != 0 {
+	if h.Attributes&recordbatch.LogAppendTime != 0 {
 		f(start) // all records have the batch's time
 		return nil
 	}
-	records := b[headerSize:]
-	if h.codec() != CodecNone {
-		records, err = l.opts.Decompress(h.codec(), records, maxDecompressed)
-	}
+	records, err := l.opts.records(b, h)
 	if err == nil {
-		err = visitRecords(records, h, func(at TimedOffset) bool { return at.Offset < from || f(at) })
+		err = eachRecord(records, h, func(rec recordbatch.Record) bool {
+			at := TimedOffset{Offset: h.BaseOffset + int64(rec.OffsetDelta), Timestamp: h.FirstTimestamp + rec.TimestampDelta, Epoch: h.LeaderEpoch}
+			return at.Offset < from || f(at)
+		})
 	}
 	if err != nil {
 		// Its producer has sent what nobody can read. Passing over it could pass
 		// over records; the start of the batch is at most too early.
 		tell(l.opts.Listener.BatchUndecodable, BatchUndecodable{Dir: l.dir, Offset: h.BaseOffset, Err: err})
 		f(start)
-	}
-	return nil
-}
-
-func visitRecords(records []byte, h *Header, f func(TimedOffset) bool) error {
-	r := recordReader{records}
-	for i := range h.NumRecords {
-		rec, why := r.next()
-		if why == "" && rec.offsetDelta > h.LastOffsetDelta {
-			why = "its offset lies outside the batch"
-		}
-		if why != "" {
-			return fmt.Errorf("record %d: %s", i, why)
-		}
-		at := TimedOffset{
-			Offset: h.BaseOffset + int64(rec.offsetDelta), Timestamp: h.FirstTimestamp + rec.timestampDelta, Epoch: h.LeaderEpoch,
-		}
-		if !f(at) {
-			return nil
-		}
 	}
 	return nil
 }
