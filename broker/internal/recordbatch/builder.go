@@ -27,7 +27,8 @@ func (b *Builder) Add(timestamp int64, key, value []byte) {
 		b.start, b.first, b.latest = len(b.buf), timestamp, timestamp
 		b.buf = append(b.buf, make([]byte, HeaderSize)...)
 	}
-	r := Record{OffsetDelta: b.count, TimestampDelta: timestamp - b.first, Key: key, Value: value}
+	var r Record // a literal would be built and then copied, which is measurably slower
+	r.OffsetDelta, r.TimestampDelta, r.Key, r.Value = b.count, timestamp-b.first, key, value
 	b.buf, b.count, b.latest = r.Append(b.buf), b.count+1, max(b.latest, timestamp)
 }
 

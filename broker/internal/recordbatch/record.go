@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
-	"math/bits"
 )
 
 const (
@@ -135,4 +134,10 @@ func appendField(b, field []byte) []byte {
 
 func fieldSize(field []byte) int { return varintSize(int64(len(field))) + len(field) }
 
-func varintSize(n int64) int { return int(uint(bits.Len64(uint64(n<<1^n>>63)|1)+6) / 7) }
+func varintSize(n int64) int {
+	size := 1
+	for u := uint64(n<<1 ^ n>>63); u >= 0x80; u >>= 7 {
+		size++
+	}
+	return size
+}
