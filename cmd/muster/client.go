@@ -25,10 +25,10 @@ func registryFlags(endpoints string) []cli.Flag {
 	flags := []cli.Flag{
 		&cli.StringFlag{Name: "etcd-user", EnvVars: env("etcd-user"), Usage: "user name for etcd"},
 		&cli.StringFlag{Name: "etcd-password-file", EnvVars: env("etcd-password-file"), Usage: "file with the password for etcd"},
-		&cli.StringFlag{Name: "etcd-cacert", EnvVars: env("etcd-cacert"), Usage: "PEM file of the authority that signed etcd's certificate (and, for the embedded etcd, must have signed those of clients and peers)"},
-		&cli.StringFlag{Name: "etcd-cert", EnvVars: env("etcd-cert"), Usage: "PEM file of the certificate shown to etcd (and of the embedded etcd itself)"},
-		&cli.StringFlag{Name: "etcd-key", EnvVars: env("etcd-key"), Usage: "PEM file of the key of --etcd-cert"},
-		&cli.StringFlag{Name: "registry-root", EnvVars: env("registry-root"), Value: "/", Usage: "path under which all keys stand"},
+		&cli.StringFlag{Name: "etcd-cacert", EnvVars: env("etcd-cacert"), Usage: "PEM file of the CA that signed etcd's certificate; the embedded etcd verifies clients and peers with it"},
+		&cli.StringFlag{Name: "etcd-cert", EnvVars: env("etcd-cert"), Usage: "PEM file of the client certificate for etcd; the embedded etcd also uses it as its server certificate"},
+		&cli.StringFlag{Name: "etcd-key", EnvVars: env("etcd-key"), Usage: "PEM file of the private key for --etcd-cert"},
+		&cli.StringFlag{Name: "registry-root", EnvVars: env("registry-root"), Value: "/", Usage: "path prefix of all keys in etcd"},
 	}
 	if endpoints != "" {
 		flags = append([]cli.Flag{&cli.StringFlag{Name: "etcd-endpoints", EnvVars: env("etcd-endpoints"), Value: endpoints,
@@ -38,7 +38,7 @@ func registryFlags(endpoints string) []cli.Flag {
 }
 
 func logFlag() cli.Flag {
-	return &cli.StringFlag{Name: "log-level", EnvVars: env("log-level"), Value: "info", Usage: "debug, info, warn or error, on stderr"}
+	return &cli.StringFlag{Name: "log-level", EnvVars: env("log-level"), Value: "info", Usage: "lowest level logged to stderr: debug, info, warn or error"}
 }
 
 func outputFlag() cli.Flag {
