@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -42,7 +43,7 @@ func diskUse(dir string) int64 {
 func TestACompactedTopicStaysSmall(t *testing.T) {
 	const keyCount, valueBytes, most = 1000, 90, 4 << 20
 	records := 1_000_000
-	if testing.Short() || race.Enabled {
+	if !soak.Enabled() || race.Enabled {
 		records = 100_000
 	}
 	cfg := config(t, t.TempDir())
@@ -116,7 +117,7 @@ func TestACompactedTopicStaysSmall(t *testing.T) {
 func TestTheOffsetsTopicStaysSmall(t *testing.T) {
 	const partitions, most = 200, 4 << 20
 	commits := 5000
-	if testing.Short() || race.Enabled {
+	if !soak.Enabled() || race.Enabled {
 		commits = 500
 	}
 	cfg := config(t, t.TempDir())

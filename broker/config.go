@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -81,7 +82,7 @@ type Config struct {
 	Logger *slog.Logger // nil discards
 }
 
-// ErrConfig marks a setting that cannot be.
+// ErrConfig is wrapped by errors about invalid settings.
 var ErrConfig = errors.New("invalid setting")
 
 // address is where clients connect, in its parts.
@@ -137,7 +138,7 @@ func (c *Config) check() (listen, advertise address, err error) {
 	if err := c.checkTopicConfig(); err != nil {
 		return fail("%w", err)
 	}
-	if c.RetentionCheck < 0 {
+	if c.RetentionCheck = cmp.Or(c.RetentionCheck, defaultRetentionCheck); c.RetentionCheck < 0 {
 		return fail("--log-retention-check-interval-ms: want 1 or more")
 	}
 	if err := c.checkOffsets(); err != nil {
@@ -152,7 +153,7 @@ func (c *Config) check() (listen, advertise address, err error) {
 	return listen, advertise, nil
 }
 
-// checkTopicConfig puts SegmentBytes where all the others are.
+// checkTopicConfig validates TopicConfig and merges SegmentBytes into it.
 func (c *Config) checkTopicConfig() error {
 	if err := registry.ValidateTopicDefaults(c.TopicConfig); err != nil {
 		return fmt.Errorf("--topic-config: %w", err)
@@ -160,8 +161,8 @@ func (c *Config) checkTopicConfig() error {
 	if c.SegmentBytes == 0 {
 		return nil
 	}
-	if c.SegmentBytes < minSegmentBytes || c.SegmentBytes > maxSegmentBytes {
-		return fmt.Errorf("--segment-bytes %d: want %d to %d", c.SegmentBytes, minSegmentBytes, int64(maxSegmentBytes))
+	if c.SegmentBytes < logs.MinSegmentBytes || c.SegmentBytes > logs.MaxSegmentBytes {
+		return fmt.Errorf("--segment-bytes %d: want %d to %d", c.SegmentBytes, logs.MinSegmentBytes, int64(logs.MaxSegmentBytes))
 	}
 	text := strconv.FormatInt(c.SegmentBytes, 10)
 	if other, set := c.TopicConfig["segment.bytes"]; set && other != text {
@@ -201,13 +202,14 @@ func (c *Config) checkOffsets() error {
 // most three bytes.
 const maxOffsetMetadata = (1<<15 - 1) / 3
 
-// defaultRetentionCheck is Kafka's. Who loads records of last year has as long to set the
-// retention of their topic right.
+// defaultRetentionCheck is Kafka's default.
 const defaultRetentionCheck = 5 * time.Minute
 
-// A segment is at least one batch of the largest size, and at most what the
-// positions of Kafka's index can say.
+// Defaults of the settings of offsets, as Kafka has them.
 const (
-	minSegmentBytes = 1 << 20
-	maxSegmentBytes = 1 << 30
+	defaultOffsetsPartitions     = 50
+	defaultOffsetsRetention      = 7 * 24 * time.Hour
+	defaultOffsetsRetentionCheck = 10 * time.Minute
+	defaultOffsetMetadataMax     = 4096
+	defaultOffsetsCommitTimeout  = 5 * time.Second
 )

@@ -9,11 +9,11 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Check is one thing that a probe asks about, and what was found.
+// Check is one condition of a probe, with its result.
 type Check = monitor.Check
 
-// phase is what a daemon is about: it starts, step by step, serves, and stops. Until
-// it serves, much of it is not there yet, so who asks from outside asks here first.
+// phase tracks the daemon's life cycle. Probes consult it first, because some parts do
+// not exist until the daemon serves.
 type phase struct {
 	mu    sync.Mutex
 	name  string // of the step under way, stepServing or stepStopping
@@ -21,7 +21,7 @@ type phase struct {
 	steps []startStep
 }
 
-// startStep is a step of the start that is done, or under way.
+// startStep is a completed step of the start.
 type startStep struct {
 	name string
 	took time.Duration
@@ -32,7 +32,7 @@ const (
 	stepDataDir  = "data_dir"
 	stepListen   = "listen"
 	stepEtcd     = "etcd"     // start the embedded server
-	stepConnect  = "connect"  // find the registry, and that its version will do
+	stepConnect  = "connect"  // connect to etcd and check its version
 	stepIdentify = "identify" // the cluster's id
 	stepRegister = "register"
 	stepTopics   = "topics" // read the registry, open the logs
@@ -53,7 +53,7 @@ func (p *phase) enter(name string) {
 	p.name, p.since = name, now
 }
 
-// check is about the phase as a whole.
+// check passes while the daemon serves.
 func (p *phase) check() Check {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,65 +64,41 @@ func (p *phase) check() Check {
 	return c
 }
 
-// taken is what the start took, step by step.
-func (p *phase) taken() []startStep {
+// completed returns the steps of the start that are done.
+func (p *phase) completed() []startStep {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.steps
 }
 
-// logReady says that the daemon is up, and what that took.
+// logReady reports how long each step of the start took.
 func (d *Daemon) logReady() {
 	var total time.Duration
 	args := []any{"took", &total}
-	for _, s := range d.phase.taken() {
+	for _, s := range d.phase.completed() {
 		total += s.took
+		d.metrics.StartStep(s.name, s.took)
 		args = append(args, s.name, s.took.Round(time.Microsecond))
 	}
 	args[1] = total.Round(time.Microsecond)
 	d.log.Info("ready", args...)
-	d.metrics.started(d.phase.taken())
 }
 
-// pulse is the sign of life of a loop: it beats whenever the loop comes round, at
-// least each beatEvery.
-type pulse struct {
-	mu   sync.Mutex
-	last time.Time
-}
+// stuckAfter is longer than any single wait of a loop: a registry call, or the
+// recovery of a log.
+const stuckAfter = time.Minute
 
-func (p *pulse) beat() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.last = time.Now()
-}
-
-// silent is the time since the last beat.
-func (p *pulse) silent() time.Duration {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return time.Since(p.last)
-}
-
-const (
-	beatEvery = time.Second
-	// stuckAfter is above all that a loop may wait for in one go: a call to the
-	// registry (registryCallLimit) or the recovery of a log.
-	stuckAfter = time.Minute
-)
-
-// Healthy tells whether the process can be left alone: its loops turn, and nothing
-// has failed for good. It does not ask for the registry, whose absence no restart
-// would help.
+// Healthy reports whether the daemon's loops make progress and nothing has failed
+// permanently. It ignores the registry, because a restart would not bring that back.
 func (d *Daemon) Healthy() (bool, []Check) {
 	p := d.phase.check()
 	checks := []Check{{Name: p.Name, OK: true, Reason: p.Reason}}
 	if p.OK {
 		for _, loop := range []struct {
 			name  string
-			pulse *pulse
-		}{{"membership", &d.members.pulse}, {"topics", &d.topics.pulse}} {
-			silent := loop.pulse.silent()
+			pulse *monitor.Pulse
+		}{{"membership", &d.registration.Pulse}, {"topics", &d.topicsPulse}} {
+			silent := loop.pulse.Age()
 			checks = append(checks, Check{Name: "loop " + loop.name, OK: silent < stuckAfter,
 				Reason: fmt.Sprintf("came round %.1f s ago", silent.Seconds())})
 		}
@@ -135,9 +111,8 @@ func (d *Daemon) Healthy() (bool, []Check) {
 	return monitor.Summary(checks) == "", checks
 }
 
-// Ready tells whether clients should come here: the daemon is up, it is alive to
-// the registry and registered there, it has heard of the registry lately, and it
-// takes connections.
+// Ready reports whether clients should use this daemon: it has a session, is registered,
+// has heard from the registry recently, and accepts connections.
 func (d *Daemon) Ready() (bool, []Check) {
 	checks := []Check{d.phase.check()}
 	if checks[0].OK {
@@ -147,7 +122,7 @@ func (d *Daemon) Ready() (bool, []Check) {
 }
 
 func (d *Daemon) checkSession() Check {
-	left, ttl := d.members.remaining()
+	left, ttl := d.registration.Remaining()
 	c := Check{Name: "session", OK: left > 0, Reason: fmt.Sprintf("%.1f s of %.0f s left", left.Seconds(), ttl.Seconds())}
 	if !c.OK {
 		c.Reason = "lost; the daemon registers again as soon as the registry answers"
@@ -155,9 +130,9 @@ func (d *Daemon) checkSession() Check {
 	return c
 }
 
-// checkRegistration asks what the registry shows, not what the daemon has written.
+// checkRegistration uses the record that the registry shows, not the one written.
 func (d *Daemon) checkRegistration() Check {
-	ours, shown := d.members.lease(), d.topics.registered()
+	ours, shown := d.registration.Lease(), d.state.BrokerLease()
 	c := Check{Name: "registration", OK: shown != 0 && shown == ours, Reason: "stands"}
 	switch {
 	case c.OK:
@@ -171,7 +146,7 @@ func (d *Daemon) checkRegistration() Check {
 }
 
 func (d *Daemon) checkView() Check {
-	lag, revision := d.heard()
+	lag, revision := d.view.Heard(), d.view.Revision()
 	limit := d.cfg.SessionTimeout / 2
 	c := Check{Name: "view", OK: lag <= limit, Reason: fmt.Sprintf("revision %d, heard of %.1f s ago", revision, lag.Seconds())}
 	if !c.OK {
@@ -187,7 +162,3 @@ func (d *Daemon) checkListener() Check {
 	}
 	return c
 }
-
-// heard is how long ago the registry was heard of, and up to which revision. The
-// daemon must be serving.
-func (d *Daemon) heard() (time.Duration, int64) { return d.view.Heard(), d.view.Revision() }

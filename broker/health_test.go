@@ -9,38 +9,64 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
 
+// assembled returns a daemon on a store, with nothing started.
+func assembled(t *testing.T, st registry.Store, ttl time.Duration) *Daemon {
+	t.Helper()
+	d := &Daemon{log: slog.New(slog.DiscardHandler), failed: make(chan error, 1), advertise: address{"localhost", 9092}}
+	d.cfg = Config{ID: 1, SessionTimeout: ttl, DataDir: t.TempDir(), Listen: "localhost:9092"}
+	d.ctx, d.cancel = context.WithCancel(context.Background())
+	_, _, err := d.cfg.check()
+	if err == nil {
+		d.dir, err = datadir.Open(d.cfg.DataDir, 1)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.assemble()
+	d.store.Store = registry.Measured(st, d.metrics.StoreCall)
+	return d
+}
+
+// counted returns the value of a counter that has the label value, or no labels.
+func counted(t *testing.T, d *Daemon, name, label string) float64 {
+	t.Helper()
+	families, err := d.metrics.Gather()
+	for _, f := range families {
+		for _, m := range f.GetMetric() {
+			if f.GetName() == name && (len(m.Label) == 0 || m.Label[0].GetValue() == label) {
+				return m.GetCounter().GetValue()
+			}
+		}
+	}
+	t.Fatalf("no counter %s{%s}: %v", name, label, err)
+	return 0
+}
+
 // twinDaemon is a daemon on the twin in memory, without ports: its loops run until
 // the test stops them.
 func twinDaemon(t *testing.T, st registry.Store) *Daemon {
 	t.Helper()
-	d := &Daemon{log: slog.New(slog.DiscardHandler), failed: make(chan error, 1), advertise: address{"localhost", 9092}}
-	d.cfg = Config{ID: 1, Root: registry.Root("/"), SessionTimeout: registry.DefaultTTL}
-	d.members, d.topics, d.producers = newMembership(d), newTopics(d), &producers{d: d}
-	d.metrics, d.journal = newMetrics(d), &sharedJournal{d: d}
-	d.ctx, d.cancel = context.WithCancel(context.Background())
-	d.store = registry.Measured(st, d.metrics.storeCall)
-	var err error
-	if d.dir, err = openDataDir(t.TempDir(), 1); err == nil {
-		err = d.members.join(t.Context(), 0)
-	}
+	d := assembled(t, st, registry.DefaultTTL)
+	err := d.registration.Register(t.Context())
 	if err == nil {
 		err = d.loadTopics(t.Context(), t.Context())
 	}
 	t.Cleanup(func() {
-		if err := errors.Join(d.Close(), d.members.leave(), d.dir.close()); err != nil {
+		if err := errors.Join(d.Close(), d.registration.Close(), d.dir.Close()); err != nil {
 			t.Error(err)
 		}
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.work.Go(func() { d.members.run(d.ctx) })
+	d.work.Go(func() { d.registration.Run(d.ctx) })
 	d.serving.Store(true)
 	d.phase.enter(stepServing)
 	return d
@@ -67,11 +93,11 @@ func TestHealthIsThatTheLoopsTurn(t *testing.T) {
 		}
 		d.cancel()
 		d.work.Wait()
-		time.Sleep(stuckAfter - 2*beatEvery)
+		time.Sleep(stuckAfter - 2*monitor.BeatInterval)
 		if got := failing(d.Healthy()); got != "" {
 			t.Errorf("these fail too soon: %s", got)
 		}
-		time.Sleep(2 * beatEvery)
+		time.Sleep(2 * monitor.BeatInterval)
 		if got := failing(d.Healthy()); got != "loop membership,loop topics," {
 			t.Errorf("with both loops dead these fail: %s", got)
 		}
@@ -95,7 +121,7 @@ func TestTheRecordIsKept(t *testing.T) {
 		}
 		back := func() registry.LeaseID {
 			t.Helper()
-			time.Sleep(beatEvery + 10*time.Millisecond)
+			time.Sleep(monitor.BeatInterval + 10*time.Millisecond)
 			kv, _, err := registry.GetKey(t.Context(), st, key)
 			if err != nil || kv == nil || kv.Lease == 0 {
 				t.Fatalf("the record is %+v (%v)", kv, err)
@@ -105,7 +131,7 @@ func TestTheRecordIsKept(t *testing.T) {
 			}
 			return kv.Lease
 		}
-		first := d.members.lease()
+		first := d.registration.Lease()
 		time.Sleep(time.Minute + 300*time.Millisecond) // between two beats and renewals
 		do(registry.Delete(key))
 		fresh := back()
@@ -121,7 +147,7 @@ func TestTheRecordIsKept(t *testing.T) {
 		if kv, _, err := registry.GetKey(t.Context(), st, key); err != nil || string(kv.Value) != other {
 			t.Errorf("the record is %+v (%v)", kv, err)
 		}
-		if n := counted(t, d.metrics.registrations.WithLabelValues(outcomeHeld)); n != 1 {
+		if n := counted(t, d, "muster_registrations_total", "held"); n != 1 {
 			t.Errorf("%v attempts counted in ten seconds, want 1 and a watch", n)
 		}
 		do(registry.Delete(key))
@@ -176,12 +202,12 @@ func TestReadinessAsksWhenTheRegistryWasHeardOf(t *testing.T) {
 				t.Errorf("in silence these are not healthy: %s", got)
 			}
 		}
-		if n := counted(t, d.metrics.viewTroubles); n != 1 {
+		if n := counted(t, d, "muster_view_troubles_total", ""); n != 1 {
 			t.Errorf("%v troubles counted", n)
 		}
 		st.silent.Store(false)
 		time.Sleep(registry.DefaultTTL)
-		if n := counted(t, d.metrics.viewRelists.WithLabelValues(relistWatch)); n != 1 {
+		if n := counted(t, d, "muster_view_relists_total", "watch_ended"); n != 1 {
 			t.Errorf("%v times listed again", n)
 		}
 		if got := failing(d.Ready()); got != "" {
@@ -225,7 +251,7 @@ func TestPhaseMeasuresTheSteps(t *testing.T) {
 		if c := p.check(); c.OK || c.Reason != "stopping" {
 			t.Errorf("%+v", c)
 		}
-		steps := p.taken()
+		steps := p.completed()
 		if len(steps) != 2 || steps[0] != (startStep{stepDataDir, time.Second}) || steps[1] != (startStep{stepEtcd, 3 * time.Second}) {
 			t.Errorf("%v", steps)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/anyreq"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // A daemon bears thousands of requests that are damaged, absurd, or both, and serves the
@@ -31,8 +32,8 @@ func TestDaemonBearsMutatedRequests(t *testing.T) {
 			all = append(all, [2]int16{v.ApiKey, version})
 		}
 	}
-	seed := rand.Uint64()
-	t.Logf("seed %d, %d versions of requests", seed, len(all))
+	seed := soak.Seed(t)
+	t.Logf("%d versions of requests", len(all))
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)

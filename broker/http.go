@@ -35,7 +35,7 @@ func (d *Daemon) HTTPAddress() string {
 
 func (d *Daemon) httpHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", monitor.Metrics(d.metrics.gatherer(len(d.cfg.Etcd.Endpoints) == 0), d.log))
+	mux.Handle("GET /metrics", monitor.Metrics(d.metrics.Gatherer(len(d.cfg.Etcd.Endpoints) == 0), d.log))
 	probe := func(word string, ask func() (bool, []Check)) http.Handler {
 		return monitor.Probe(word, func(context.Context) []Check { _, checks := ask(); return checks })
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -36,8 +37,7 @@ type world struct {
 // no earlier one of the name, has come to; and in the end nothing is left on the disk,
 // or among the counts, but what belongs to topics that are there.
 func TestTopicsAtRandom(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := soak.Seed(t)
 	o := start(t, elsewhere(t))
 	w := &world{t: t, r: rand.New(rand.NewPCG(seed, 5)), st: openStore(t, o), cfg: map[int32]broker.Config{},
 		live: map[int32]*broker.Daemon{}, topics: map[string]*topicModel{}}

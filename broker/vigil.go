@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 
+	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/vigil"
 )
 
@@ -10,12 +11,13 @@ import (
 // process has ended.
 func (d *Daemon) serveVigil() error {
 	_, _, watched := shareOpenFiles(openFileLimit())
-	s, err := vigil.Serve(vigil.ServerOptions{Store: d.store, Root: d.cfg.Root, ClusterID: d.clusterID, Broker: d.cfg.ID,
-		Path: d.cfg.LocalSocket, MaxConnections: watched, Hooks: d.metrics.vigilHooks(), Logger: d.log})
+	s, err := vigil.Serve(vigil.ServerOptions{Store: d.store, Root: d.cfg.Root, ClusterID: d.dir.ClusterID(), Broker: d.cfg.ID,
+		Path: d.cfg.LocalSocket, MaxConnections: watched, Hooks: d.metrics.VigilHooks(), Logger: d.log})
 	if err != nil {
 		return fmt.Errorf("%w (--local-socket)", err)
 	}
-	d.vigil = s
+	metric.GaugeFunc(d.metrics, "vigil_processes", "Processes on this host that are connected to be watched.", s.Connections)
+	metric.GaugeFunc(d.metrics, "vigil_sessions", "Sessions of those processes.", s.Sessions)
 	d.undo = append(d.undo, s.Close)
 	return nil
 }

@@ -1,0 +1,86 @@
+package broker
+
+import (
+	"context"
+	"runtime/debug"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/admin"
+	"github.com/muster-io/muster/broker/internal/cluster"
+	"github.com/muster-io/muster/broker/internal/groupmetrics"
+	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/broker/internal/offsetmgr"
+	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/broker/internal/telemetry"
+	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/registry"
+)
+
+// connectedStore lets the parts be assembled, and their metrics be served, while the
+// daemon still waits for etcd. openRegistry sets Store before any part uses it.
+type connectedStore struct{ registry.Store }
+
+// assemble creates the daemon's parts, each from those before it. It starts nothing.
+func (d *Daemon) assemble() {
+	cfg := &d.cfg
+	d.store, d.metrics = &connectedStore{}, telemetry.New()
+	d.groupMetrics = groupmetrics.New(d.metrics, metric.RequestBuckets)
+	d.registration = registration.New(registration.Options{
+		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, SessionTimeout: cfg.SessionTimeout,
+		Store: d.store, Root: cfg.Root, Dir: d.dir, Metrics: d.metrics, Logger: d.log,
+	})
+	maxLogs, _, _ := shareOpenFiles(openFileLimit())
+	d.logs = logs.New(logs.Options{
+		DataDir: cfg.DataDir, FS: cfg.FS, MaxOpen: maxLogs, RetentionCheck: cfg.RetentionCheck,
+		VerifyCluster: d.registration.VerifyCluster, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
+	})
+	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
+	d.offsets = offsetmgr.New(offsetmgr.Options{
+		BrokerID: cfg.ID, Address: d.Address(), Partitions: cfg.OffsetsTopicPartitions,
+		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
+		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
+		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Metrics: d.metrics, Logger: d.log,
+	})
+	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
+		TopicDefaults: cfg.TopicConfig, Store: d.store, Root: cfg.Root,
+		Coordinator: d.offsets, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
+	})
+	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
+	metric.GaugeFunc(d.metrics, "ready", "1 while /readyz answers 200, else 0.", func() int {
+		if ready, _ := d.Ready(); ready {
+			return 1
+		}
+		return 0
+	})
+}
+
+// newWireServer returns a Kafka server whose handlers use the daemon's parts.
+func (d *Daemon) newWireServer() *wire.Server {
+	cfg := &d.cfg
+	_, connections, _ := shareOpenFiles(openFileLimit())
+	srv := wire.New(wire.Options{Logger: d.log, Hooks: d.metrics.Wire.Hooks(), MaxConnections: connections,
+		MaxRequestMemory: requestMemory(debug.SetMemoryLimit(-1))}) // -1 only reads the limit
+	topics := &admin.Service{
+		DefaultPartitions: cfg.NumPartitions, TopicDefaults: cfg.TopicConfig,
+		Settings: cfg.kafkaSettings(d.listener.Addr().String(), d.Address(), d.logs.Usage().Path),
+		Store:    d.store, Root: cfg.Root, Cluster: d.state, Offsets: d.offsets,
+		CheckSession: d.registration.CheckSession, DiskUsage: d.logs.Usage, Logger: d.log,
+	}
+	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, api.Options{
+		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
+		Groups: d.offsets, Admin: topics, Usage: d.metrics.Wire.Usage, Logger: d.log,
+	})
+	return srv
+}
+
+// apiCluster joins the parts that implement api.Cluster.
+type apiCluster struct {
+	*cluster.State
+	*admin.ProducerIDs
+	topics *admin.Service
+}
+
+func (c apiCluster) CreateTopic(ctx context.Context, name string) error {
+	return c.topics.AutoCreateTopic(ctx, name)
+}

@@ -1,0 +1,215 @@
+// Package cluster makes a daemon follow the brokers and topics in the registry. Events
+// update the catalog, a planner turns each change into named steps, and the Reconciler
+// executes them. Requests read the result from State.
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/broker/internal/catalog"
+	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/registry"
+)
+
+// silenceWarnInterval is the least time between warnings about a silent registry.
+const silenceWarnInterval = time.Minute
+
+// Coordinator keeps the state of groups in the partitions of an internal topic.
+type Coordinator interface {
+	// Topic returns the name of that topic.
+	Topic() string
+	// Lead sets the partitions to coordinate. It returns when all others are released.
+	Lead(map[int32]partition.Partition)
+	// BlockCommits refuses commits for a topic until PurgeCommits has done its work.
+	BlockCommits(topic string)
+	// PurgeCommits starts removing the offsets of a deleted topic.
+	PurgeCommits(topic string, id uuid.UUID)
+}
+
+// Registration is the daemon's presence in the registry; see package registration.
+type Registration interface {
+	CheckSession() error
+	SetCount(topic string, partitions int32, created int64)
+}
+
+// Options configure a Reconciler. All fields but TopicDefaults are required.
+type Options struct {
+	TopicDefaults map[string]string
+	Store         registry.Store
+	Root          registry.Root
+	Coordinator   Coordinator
+	Registration  Registration
+	Pulse         *monitor.Pulse // beats while Run makes progress
+	Logger        *slog.Logger
+}
+
+// Reconciler applies the registry's changes to a State and its logs. Give Enqueue to a
+// registry.View of catalog.Prefixes, then call Load, then Run.
+type Reconciler struct {
+	opts     Options
+	state    *State
+	logs     *logs.Manager
+	planner  planner
+	janitor  *janitor
+	reported map[string]bool // errors that were logged
+
+	queued chan struct{} // wakes Run
+	mu     sync.Mutex
+	queue  []registry.Event
+}
+
+// NewReconciler returns the only writer of a State.
+func NewReconciler(s *State, o Options) *Reconciler {
+	return &Reconciler{opts: o, state: s, logs: s.logs, janitor: newJanitor(o), reported: map[string]bool{}, queued: make(chan struct{}, 1),
+		planner: planner{brokerID: s.brokerID, topicDefaults: o.TopicDefaults, catalog: catalog.New(o.Root), logs: s.logs}}
+}
+
+// Enqueue accepts the events of a registry.View without blocking.
+func (r *Reconciler) Enqueue(_ registry.Snapshot, events []registry.Event) {
+	r.mu.Lock()
+	r.queue = append(r.queue, events...)
+	r.mu.Unlock()
+	signal(r.queued)
+}
+
+func (r *Reconciler) dequeue() []registry.Event {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	events := r.queue
+	r.queue = nil
+	return events
+}
+
+// Load applies the view's initial events and opens all logs of this node.
+func (r *Reconciler) Load(ctx context.Context, clusterID string) error {
+	ch := r.planner.catalog.Apply(r.dequeue())
+	if err := r.logs.SetAsideStrays(r.planner.catalog.Stray); err != nil {
+		return err
+	}
+	initial := r.state.Snapshot()
+	initial.ClusterID = clusterID
+	r.execute(r.planner.plan(initial, ch))
+	for r.logs.Backlog() > 0 {
+		if ctx.Err() != nil {
+			return fmt.Errorf("open logs, %d to come: %w", r.logs.Backlog(), context.Cause(ctx))
+		}
+		r.execute(planBacklog())
+	}
+	r.opts.Pulse.Beat()
+	return nil
+}
+
+// Run follows the registry until ctx ends. silent is the view's Trouble channel.
+func (r *Reconciler) Run(ctx context.Context, silent <-chan struct{}) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { r.janitor.loop(ctx) })
+	var warned time.Time
+	for {
+		r.opts.Pulse.Beat()
+		r.execute(planReopen(r.logs.Retry(time.Now())))
+		if r.logs.Backlog() > 0 {
+			r.execute(planBacklog())
+			r.state.notify(0)
+			signal(r.queued) // look for events, then continue
+		}
+		wait := monitor.BeatInterval
+		if due, ok := r.logs.NextRetry(); ok {
+			wait = min(wait, time.Until(due))
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		case <-r.logs.DiskError():
+		case <-r.queued:
+			r.apply(r.dequeue())
+		case <-silent:
+			if time.Since(warned) > silenceWarnInterval {
+				warned = time.Now()
+				r.opts.Logger.Warn("registry does not answer; topics and brokers shown may be old")
+			}
+		}
+	}
+}
+
+func (r *Reconciler) apply(events []registry.Event) {
+	if len(events) > 0 {
+		r.execute(r.planner.plan(r.state.Snapshot(), r.planner.catalog.Apply(events)))
+		r.state.notify(events[len(events)-1].ModRevision)
+	}
+}
+
+func (r *Reconciler) execute(steps []step) {
+	for _, s := range steps {
+		switch s := s.(type) {
+		case reportInvalid:
+			if text := s.err.Error(); !r.reported[text] {
+				r.reported[text] = true
+				r.opts.Logger.Warn("record skipped", "error", s.err)
+			}
+		case blockCommits:
+			r.opts.Coordinator.BlockCommits(s.topic)
+		case reconfigureLogs:
+			r.execute(planReopen(r.logs.Reconfigure(s)))
+		case publish:
+			r.state.publish(s)
+		case syncCoordinator:
+			r.opts.Coordinator.Lead(r.openLogs(r.opts.Coordinator.Topic(), s.except))
+		case retireLogs:
+			r.logs.Retire(s)
+		case enqueueLogs:
+			r.logs.Enqueue(s...)
+		case openBatch:
+			r.logs.OpenBatch()
+		case reopenLogs:
+			r.logs.Reopen(s)
+		case purgeCommits:
+			r.opts.Coordinator.PurgeCommits(s.topic, s.id)
+		case setCount:
+			r.opts.Registration.SetCount(s.topic, s.partitions, s.created)
+		case scheduleAdoption:
+			for i := 0; s.former == "" && i < len(s.logs); i++ {
+				s.former = r.logs.StoredTopicID(s.logs[i])
+			}
+			r.janitor.scheduleAdoption(s)
+		case scheduleDeletion:
+			r.janitor.scheduleDeletion(s)
+		default:
+			panic(fmt.Sprintf("cluster: unknown step %T", s))
+		}
+	}
+}
+
+// openLogs returns the open logs of a published topic, by partition.
+func (r *Reconciler) openLogs(name string, except []logs.Entry) map[int32]partition.Partition {
+	open := map[int32]partition.Partition{}
+	topic, _ := r.state.Snapshot().Topics.Get(name)
+	for _, id := range ledBy(topic, r.state.brokerID) {
+		if e := r.logs.Get(id); e != nil && e.Log != nil {
+			open[id.Partition] = e.Log
+		}
+	}
+	for _, e := range except {
+		if e.Topic == name {
+			delete(open, e.Partition)
+		}
+	}
+	return open
+}
+
+// signal wakes the receiver of a channel with capacity 1, without blocking.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,145 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/registry"
+)
+
+// State is what requests see of the cluster: the brokers and topics, and the partitions
+// that this node serves. A Reconciler updates it. It is safe for concurrent use.
+type State struct {
+	brokerID int32
+	logs     *logs.Manager
+
+	mu       sync.RWMutex
+	snapshot api.Snapshot
+	lease    registry.LeaseID
+	revision int64
+	changed  chan struct{} // closed and replaced after each change
+}
+
+// NewState returns the state of a cluster without brokers or topics.
+func NewState(brokerID int32, local *logs.Manager, metrics prometheus.Registerer) *State {
+	s := &State{brokerID: brokerID, logs: local, snapshot: api.Snapshot{Controller: -1}, changed: make(chan struct{})}
+	metric.GaugeFunc(metrics, "brokers", "Live brokers in the registry, as this daemon sees it.", func() int { return len(s.Snapshot().Brokers) })
+	metric.GaugeFunc(metrics, "topics", "Topics in the registry, as this daemon sees it.", func() int { return s.Snapshot().Topics.Len() })
+	metric.GaugeFunc(metrics, "partitions_led", "Partitions whose leader is this daemon.", func() (n int) {
+		for topic := range s.Snapshot().Topics.All() {
+			n += len(ledBy(topic, brokerID))
+		}
+		return n
+	})
+	return s
+}
+
+// BrokerID implements api.Cluster.
+func (s *State) BrokerID() int32 { return s.brokerID }
+
+// Snapshot implements api.Cluster.
+func (s *State) Snapshot() api.Snapshot {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.snapshot
+}
+
+// Partition implements api.Cluster.
+func (s *State) Partition(topic string, number int32) (partition.Partition, error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if e := s.logs.Get(logs.ID{Topic: topic, Partition: number}); e != nil && !e.Pending() {
+		if e.Err != nil {
+			return nil, e.Err
+		}
+		return e.Log, nil
+	}
+	known, _ := s.snapshot.Topics.Get(topic)
+	if _, ok := known.Partition(number); !ok {
+		return nil, kerr.UnknownTopicOrPartition
+	}
+	return nil, kerr.NotLeaderForPartition // or the log is not open yet
+}
+
+// LiveBrokers returns the ids of the registered brokers.
+func (s *State) LiveBrokers() []int32 {
+	var ids []int32
+	for _, b := range s.Snapshot().Brokers {
+		ids = append(ids, b.ID)
+	}
+	return ids
+}
+
+// BrokerLease returns the lease of this broker's record in the registry, or 0.
+func (s *State) BrokerLease() registry.LeaseID {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.lease
+}
+
+// AwaitRevision waits until the registry's changes up to a revision are in effect.
+func (s *State) AwaitRevision(ctx context.Context, revision int64) error {
+	return s.await(ctx, func() bool { return s.revision >= revision })
+}
+
+// AwaitTopic waits until clients see a topic with at least so many partitions, and this
+// node has tried to open those that it leads.
+func (s *State) AwaitTopic(ctx context.Context, name string, id uuid.UUID, partitions int32) error {
+	pending := func(id logs.ID) bool { e := s.logs.Get(id); return e == nil || e.Pending() }
+	return s.await(ctx, func() bool {
+		topic, _ := s.snapshot.Topics.Get(name)
+		return topic.ID == id && len(topic.Partitions) >= int(partitions) && !slices.ContainsFunc(ledBy(topic, s.brokerID), pending)
+	})
+}
+
+// AwaitDeletion waits until clients no longer see the topic with an id.
+func (s *State) AwaitDeletion(ctx context.Context, name string, id uuid.UUID) error {
+	return s.await(ctx, func() bool {
+		topic, ok := s.snapshot.Topics.Get(name)
+		return !ok || topic.ID != id
+	})
+}
+
+// await waits until done, which it calls under the read lock, returns true.
+func (s *State) await(ctx context.Context, done func() bool) error {
+	for {
+		s.mu.RLock()
+		ok, changed := done(), s.changed
+		s.mu.RUnlock()
+		if ok {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// publish replaces the snapshot and withdraws logs atomically, so that no request finds
+// the log of a deleted topic under the id of its successor.
+func (s *State) publish(p publish) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.snapshot, s.lease = p.snapshot, p.lease
+	s.logs.Withdraw(p.withdraw)
+}
+
+// notify wakes the waiters, after raising the revision to at least the given one.
+func (s *State) notify(revision int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.revision = max(s.revision, revision)
+	close(s.changed)
+	s.changed = make(chan struct{})
+}

@@ -1,0 +1,188 @@
+// Package datadir locks a daemon's data directory and stores its identity.
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// Dir is a locked data directory. Its identity file records the broker, the cluster and
+// the last lease. Only the holder of the lock may revoke that lease.
+//
+//	lock          flock
+//	muster.json   identity
+//	etcd/         the embedded server
+//	journal/      records of internal topics that their logs have not synced yet
+//	logs/         a directory for each partition
+//	stray/        logs of topics that the registry does not know
+//	deleting/     logs of deleted topics
+type Dir struct {
+	path string
+	lock *os.File
+	id   identity
+	// fresh is true until a daemon has registered from here. A refused start must not claim
+	// the directory, because the next attempt may use another broker id.
+	fresh bool
+}
+
+// identity is the content of muster.json.
+type identity struct {
+	Version   int    `json:"version"`
+	BrokerID  int32  `json:"broker_id"`
+	ClusterID string `json:"cluster_id,omitempty"`
+	Lease     string `json:"lease,omitempty"` // hexadecimal
+}
+
+// dataVersion is the newest layout of the directory that this program knows.
+const dataVersion = 1
+
+// Open locks the directory, creating it if needed. It refuses another broker's directory.
+func Open(path string, brokerID int32) (*Dir, error) {
+	if err := os.MkdirAll(path, 0o750); err != nil {
+		return nil, fmt.Errorf("data directory %s cannot be made: %w: choose another --data-dir", path, cause(err))
+	}
+	lock, err := os.OpenFile(filepath.Join(path, "lock"), os.O_RDWR|os.O_CREATE, 0o640)
+	if err != nil {
+		return nil, fmt.Errorf("data directory %s cannot be written: %w: choose another --data-dir", path, cause(err))
+	}
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		lock.Close()
+		if errors.Is(err, syscall.EWOULDBLOCK) {
+			return nil, fmt.Errorf("data directory %s is in use by another daemon: stop it, or choose another --data-dir", path)
+		}
+		return nil, fmt.Errorf("lock data directory %s: %w", path, err)
+	}
+	d := &Dir{path: path, lock: lock, id: identity{Version: dataVersion, BrokerID: brokerID}}
+	if err := d.load(brokerID); err != nil {
+		lock.Close()
+		return nil, err
+	}
+	return d, nil
+}
+
+// cause strips the operation and path from an *os.PathError.
+func cause(err error) error {
+	if pathErr, ok := errors.AsType[*os.PathError](err); ok {
+		return pathErr.Err
+	}
+	return err
+}
+
+func (d *Dir) file() string { return filepath.Join(d.path, "muster.json") }
+
+func (d *Dir) load(brokerID int32) error {
+	data, err := os.ReadFile(d.file())
+	if errors.Is(err, os.ErrNotExist) {
+		d.fresh = true
+		return d.save()
+	}
+	if err != nil {
+		return fmt.Errorf("read data directory: %w", err)
+	}
+	var id identity
+	if err := json.Unmarshal(data, &id); err != nil {
+		return fmt.Errorf("%s cannot be read: %w", d.file(), err)
+	}
+	if id.Version > dataVersion {
+		return fmt.Errorf("data directory %s has version %d and this program knows up to %d: use a newer one", d.path, id.Version, dataVersion)
+	}
+	if id.BrokerID != brokerID {
+		return fmt.Errorf("data directory %s belongs to broker %d: start with --broker-id %d, or choose another --data-dir", d.path, id.BrokerID, id.BrokerID)
+	}
+	d.id = id
+	return nil
+}
+
+// save writes the identity so that a crash leaves the old one or the new one.
+func (d *Dir) save() error {
+	data, err := json.Marshal(d.id)
+	if err != nil {
+		return fmt.Errorf("save data directory: %w", err)
+	}
+	part := d.file() + ".part"
+	if err := writeSynced(part, append(data, '\n')); err != nil {
+		return fmt.Errorf("save data directory: %w", err)
+	}
+	if err := os.Rename(part, d.file()); err != nil {
+		return fmt.Errorf("save data directory: %w", err)
+	}
+	return syncDir(d.path)
+}
+
+func writeSynced(path string, data []byte) (err error) {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	if _, err := f.Write(data); err != nil {
+		return err
+	}
+	return f.Sync()
+}
+
+func syncDir(path string) (err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	return f.Sync()
+}
+
+// SetCluster records the cluster that the data belongs to, and refuses a different one.
+func (d *Dir) SetCluster(id string) error {
+	switch d.id.ClusterID {
+	case id:
+		return nil
+	case "":
+		d.id.ClusterID = id
+		return d.save()
+	}
+	return fmt.Errorf("data directory %s belongs to cluster %s, the registry is that of cluster %s: choose another --data-dir, or the right etcd",
+		d.path, d.id.ClusterID, id)
+}
+
+// Lease returns the lease recorded last, or 0.
+func (d *Dir) Lease() registry.LeaseID {
+	n, err := strconv.ParseUint(d.id.Lease, 16, 64)
+	if err != nil {
+		return 0
+	}
+	return registry.LeaseID(n)
+}
+
+// SetLease records a lease. Call it before registering anything under the lease.
+func (d *Dir) SetLease(id registry.LeaseID) error {
+	d.id.Lease = strings.TrimPrefix(registry.LeaseText(id), "-")
+	return d.save()
+}
+
+// Path returns the path given to Open.
+func (d *Dir) Path() string { return d.path }
+
+// ClusterID returns the cluster that the data belongs to, or "" before SetCluster.
+func (d *Dir) ClusterID() string { return d.id.ClusterID }
+
+// Etcd returns the directory of the embedded etcd.
+func (d *Dir) Etcd() string { return filepath.Join(d.path, "etcd") }
+
+// Keep makes the identity of a new directory permanent.
+func (d *Dir) Keep() { d.fresh = false }
+
+// Close releases the lock.
+func (d *Dir) Close() error {
+	var err error
+	if d.fresh {
+		err = os.Remove(d.file())
+	}
+	return errors.Join(err, d.lock.Close())
+}

@@ -1,0 +1,96 @@
+package logs
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/registry"
+)
+
+// Reason says why a partition's log is removed.
+type Reason int
+
+const (
+	// LeaderChanged means a new leader or leader epoch. The directory stays.
+	LeaderChanged Reason = iota
+	// Vanished means that the partition left the registry without a deletion. The
+	// directory is kept aside for a day.
+	Vanished
+	// Deleted means that the topic was deleted. The directory is removed.
+	Deleted
+)
+
+// Removal takes a partition off this node, in two steps: Withdraw, then Retire.
+type Removal struct {
+	ID
+	Log    *partition.Local // nil if it is not open
+	Reason Reason
+}
+
+// Withdraw removes the partitions' entries, so that requests no longer find them.
+func (m *Manager) Withdraw(list []Removal) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, r := range list {
+		delete(m.entries, r.ID)
+		delete(m.queued, r.ID)
+		delete(m.retries, r.ID)
+	}
+}
+
+// Retire closes the partitions' logs and disposes of their directories.
+func (m *Manager) Retire(list []Removal) {
+	m.parallel(len(list), func(i int) {
+		r := list[i]
+		if r.Log == nil {
+			return
+		}
+		code := kerr.UnknownTopicOrPartition
+		if r.Reason == LeaderChanged {
+			code = kerr.NotLeaderForPartition
+		}
+		reported := r.Log.Trouble() != nil
+		if err := r.Log.Retire(code, r.Reason == Deleted); err != nil && !reported {
+			m.logger(r.ID).Error("partition was not closed cleanly", "error", err)
+		}
+	})
+	for _, r := range list {
+		if r.Log != nil {
+			m.numOpen--
+		}
+		if r.Reason == LeaderChanged || registry.ValidateTopicName(r.Topic) != nil { // an invalid name has no directory
+			continue
+		}
+		m.opts.Pulse.Beat()
+		if err := m.dirs.setAside(r.Topic, r.Partition, r.Reason == Vanished); err != nil {
+			m.logger(r.ID).Error("log of a topic that is gone cannot be moved aside", "error", err)
+		}
+	}
+}
+
+// SetAsideStrays treats the directories for which stray returns true as Vanished. Call it
+// before any log is opened.
+func (m *Manager) SetAsideStrays(stray func(topic string, number int32, id uuid.UUID) bool) error {
+	return m.dirs.setAsideStrays(stray)
+}
+
+// Close closes all logs and the journal. Run must have returned.
+func (m *Manager) Close() error {
+	all := m.allEntries()
+	m.mu.Lock()
+	clear(m.entries)
+	m.mu.Unlock()
+	errs := make([]error, len(all))
+	m.parallel(len(all), func(i int) {
+		if e := all[i]; e.Log != nil {
+			if err := e.Log.Close(); err != nil {
+				errs[i] = fmt.Errorf("close %s-%d: %w", e.Topic, e.Partition, err)
+			}
+		}
+	})
+	return errors.Join(append(errs, m.journal.close())...)
+}

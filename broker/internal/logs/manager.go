@@ -1,0 +1,204 @@
+// Package logs manages the partition logs on this node's disk. It opens and closes them
+// on request, retries after disk errors, compacts them and applies retention. Package
+// cluster decides which logs the node should have.
+package logs
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/monitor"
+)
+
+const (
+	// maxParallel is how many logs are opened or closed at once. Recovery reads the disk,
+	// and more readers only make it seek.
+	maxParallel = 4
+	// warnInterval is the least time between repetitions of a warning.
+	warnInterval = time.Minute
+)
+
+// Options configure a Manager. All fields but FS are required.
+type Options struct {
+	DataDir        string
+	FS             storage.FS // nil for the machine's file system
+	MaxOpen        int        // logs; each keeps a file open
+	RetentionCheck time.Duration
+	// VerifyCluster must succeed before logs unknown to the registry are removed.
+	VerifyCluster func(context.Context) error
+	Pulse         *monitor.Pulse // beats for each log of a long operation
+	Metrics       prometheus.Registerer
+	Logger        *slog.Logger
+}
+
+// ID names a partition.
+type ID struct {
+	Topic     string
+	Partition int32
+}
+
+// Spec says how a log is opened. Only Settings can change while it is open.
+type Spec struct {
+	TopicID  uuid.UUID
+	Epoch    int32
+	Settings Settings
+}
+
+// Entry is the state of a partition on this node: open, failed to open, or pending.
+type Entry struct {
+	ID
+	Spec
+	Log *partition.Local // set if it is open
+	Err error            // set if the last attempt to open it failed
+
+	backoff time.Duration // the last delay after a failure
+	opened  time.Time
+	// previous is the closed log that this one replaces. It knows which batches it has
+	// refused, which later batches of the same producers must not overtake.
+	previous *partition.Local
+}
+
+// Pending reports whether no attempt has been made to open the log.
+func (e Entry) Pending() bool { return e.Log == nil && e.Err == nil }
+
+// Successor returns the pending entry that replaces e once e is closed.
+func (e Entry) Successor(spec Spec) Entry {
+	next := Entry{ID: e.ID, Spec: spec, backoff: e.backoff}
+	if spec.TopicID == e.TopicID {
+		next.previous = cmp.Or(e.Log, e.previous)
+	}
+	return next
+}
+
+// Manager owns the logs of this node. Get, Usage and Run may be called from any
+// goroutine; all other methods belong to a single one.
+type Manager struct {
+	opts    Options
+	dirs    *directories
+	journal *sharedJournal
+	metrics *metrics
+
+	numOpen     int
+	limitWarned time.Time
+	backlog     []ID // in order; those no longer in queued are skipped
+	queued      map[ID]bool
+	retries     map[ID]time.Time // logs that failed to open, with their next attempt
+	probes      map[ID]probe     // open logs whose disk refuses writes
+
+	diskError chan struct{}
+	mu        sync.RWMutex  // never held while calling a log
+	entries   map[ID]*Entry // replaced, never modified
+	reported  []ID          // disk errors that have no probe yet
+}
+
+// New returns a Manager without logs. It does not touch the disk.
+func New(o Options) *Manager {
+	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.VerifyCluster), diskError: make(chan struct{}, 1),
+		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
+	m.metrics = newMetrics(o.Metrics, m.allEntries)
+	m.journal = &sharedJournal{opts: &m.opts, syncTimes: m.metrics.syncTimes}
+	m.dirs.forget = m.journal.forget
+	return m
+}
+
+// Run compacts logs, applies retention and removes directories until ctx ends. Call it
+// when the node's logs have been opened.
+func (m *Manager) Run(ctx context.Context) {
+	m.journal.warnOrphans()
+	var wg sync.WaitGroup
+	wg.Go(func() { (&cleaner{logs: m, state: map[*partition.Local]cleanerState{}}).compactLoop(ctx) })
+	wg.Go(func() { (&retainer{logs: m}).deleteLoop(ctx) })
+	m.dirs.sweepLoop(ctx)
+	wg.Wait()
+}
+
+// Get returns the entry of a partition, or nil. The caller must not modify it.
+func (m *Manager) Get(id ID) *Entry {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.entries[id]
+}
+
+func (m *Manager) put(e Entry) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.entries[e.ID] = &e
+}
+
+func (m *Manager) allEntries() []*Entry {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return slices.Collect(maps.Values(m.entries))
+}
+
+// Usage returns the sizes of the open logs and of their file system.
+func (m *Manager) Usage() api.LogDir {
+	dir := api.LogDir{Path: m.dirs.logs(), Total: -1, Usable: -1}
+	if path, err := filepath.Abs(dir.Path); err == nil {
+		dir.Path = path
+	}
+	var fs unix.Statfs_t
+	if unix.Statfs(dir.Path, &fs) == nil {
+		dir.Total, dir.Usable = int64(fs.Blocks)*int64(fs.Bsize), int64(fs.Bavail)*int64(fs.Bsize)
+	}
+	for _, e := range m.allEntries() {
+		if e.Log != nil {
+			dir.Logs = append(dir.Logs, api.PartitionLog{Topic: e.Topic, Partition: e.Partition, Bytes: e.Log.Size()})
+		}
+	}
+	slices.SortFunc(dir.Logs, func(a, b api.PartitionLog) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	return dir
+}
+
+// StoredTopicID returns the topic id in a partition's directory, or "" if there is none.
+func (m *Manager) StoredTopicID(id ID) string { return m.dirs.topicID(id.Topic, id.Partition) }
+
+// Reconfigure applies the entries' settings to their open logs. It returns the entries
+// for which that failed, to be passed to Reopen.
+func (m *Manager) Reconfigure(list []Entry) (failed []Entry) {
+	errs := make([]error, len(list))
+	m.parallel(len(list), func(i int) { errs[i] = list[i].Log.Change(list[i].Settings.forPartition()) })
+	for i, e := range list {
+		if errs[i] != nil {
+			m.logger(e.ID).Warn("partition is opened again for its settings", "error", errs[i])
+			failed = append(failed, e)
+			continue
+		}
+		m.put(e)
+	}
+	return failed
+}
+
+func (m *Manager) logger(id ID) *slog.Logger {
+	return m.opts.Logger.With("topic", id.Topic, "partition", id.Partition)
+}
+
+// parallel calls f for 0 to n-1, maxParallel at a time.
+func (m *Manager) parallel(n int, f func(i int)) {
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, maxParallel)
+	for i := range n {
+		slots <- struct{}{}
+		m.opts.Pulse.Beat()
+		wg.Go(func() {
+			defer func() { <-slots }()
+			f(i)
+		})
+	}
+	wg.Wait()
+}

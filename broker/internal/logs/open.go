@@ -1,0 +1,147 @@
+package logs
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/registry"
+)
+
+// BatchSize is the most logs to open before attending to other changes.
+const BatchSize = 64
+
+// The delay before another attempt to open a log doubles within these bounds.
+const minBackoff, maxBackoff = time.Second, time.Minute
+
+func nextBackoff(last time.Duration) time.Duration { return min(max(2*last, minBackoff), maxBackoff) }
+
+// ErrOpenFiles is the error of a log beyond Options.MaxOpen.
+var ErrOpenFiles = errors.New("too many logs for the limit of open files of this process: raise it (ulimit -n, LimitNOFILE of systemd)")
+
+// Enqueue adds entries to the backlog of logs to open.
+func (m *Manager) Enqueue(list ...Entry) {
+	for _, e := range list {
+		m.put(e)
+		m.queued[e.ID] = true
+		m.backlog = append(m.backlog, e.ID)
+	}
+}
+
+// Backlog returns the number of logs that wait for OpenBatch.
+func (m *Manager) Backlog() int { return len(m.queued) }
+
+// OpenBatch opens up to BatchSize logs of the backlog.
+func (m *Manager) OpenBatch() {
+	var batch []Entry
+	for ; len(m.backlog) > 0 && len(batch) < BatchSize; m.backlog = m.backlog[1:] {
+		if id := m.backlog[0]; m.queued[id] {
+			delete(m.queued, id)
+			batch = append(batch, *m.Get(id))
+		}
+	}
+	m.openAll(batch)
+}
+
+// openAll opens logs, records the outcomes in list, and schedules retries.
+func (m *Manager) openAll(list []Entry) {
+	room := m.opts.MaxOpen - m.numOpen
+	if room < len(list) && time.Since(m.limitWarned) > warnInterval {
+		m.limitWarned = time.Now()
+		m.opts.Logger.Error("some partitions cannot be opened, trying again", "error", ErrOpenFiles, "limit", m.opts.MaxOpen)
+	}
+	m.parallel(len(list), func(i int) {
+		e := &list[i]
+		if i < room {
+			e.Log, e.Err = m.openAndReport(e)
+		} else {
+			e.Err = fmt.Errorf("%w: %w", kerr.KafkaStorageError, ErrOpenFiles)
+		}
+		if e.Err != nil {
+			e.backoff = nextBackoff(e.backoff)
+		} else {
+			e.opened, e.previous = time.Now(), nil
+		}
+		m.put(*e)
+	})
+	for _, e := range list {
+		if e.Err != nil {
+			m.retries[e.ID] = time.Now().Add(e.backoff)
+		} else {
+			m.numOpen++
+		}
+	}
+}
+
+// openAndReport opens one log and logs the outcome. Its error carries a Kafka error code.
+func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
+	log := m.logger(e.ID)
+	if err := registry.ValidateTopicName(e.Topic); err != nil {
+		log.Error("partition cannot be opened", "error", err)
+		return nil, fmt.Errorf("%w: %w", kerr.InvalidTopicException, err)
+	}
+	p, recovery, err := m.openLog(e, log)
+	if wrong, ok := errors.AsType[*storage.IdentityError](err); ok && wrong.Reason == "" {
+		// The topic was deleted and recreated while this daemon was not watching.
+		if err = m.dirs.setAside(e.Topic, e.Partition, true); err == nil {
+			p, recovery, err = m.openLog(e, log)
+		}
+	}
+	if err != nil {
+		if e.Err == nil || !strings.HasSuffix(e.Err.Error(), err.Error()) { // once per cause
+			log.Error("partition cannot be opened, trying again", "error", err)
+		}
+		return nil, fmt.Errorf("%w: %w", kerr.KafkaStorageError, err)
+	}
+	if recovery.BytesCut > 0 {
+		log.Warn("log was cut to its last whole batch", "bytes_cut", recovery.BytesCut, "end_offset", recovery.ValidOffset, "reason", recovery.Reason)
+	} else if !recovery.Clean {
+		log.Info("log recovered", "end_offset", recovery.ValidOffset, "bytes_from_journal", recovery.FromJournal)
+	}
+	if latest := p.LatestEpoch(); latest > e.Epoch {
+		log.Error("leader epoch in the registry is older than the log's: nothing can be appended until the state of the partition is corrected",
+			"leader_epoch", e.Epoch, "log_epoch", latest)
+	}
+	return p, nil
+}
+
+func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage.Recovery, error) {
+	id := e.ID
+	if err := m.dirs.restoreStray(id.Topic, id.Partition, e.TopicID); err != nil {
+		return nil, storage.Recovery{}, err
+	}
+	journal, err := m.journal.forTopic(id.Topic)
+	if err != nil {
+		return nil, storage.Recovery{}, err
+	}
+	return partition.OpenLocal(partition.LocalOptions{
+		Dir:         m.dirs.partition(id.Topic, id.Partition),
+		Number:      id.Partition,
+		Journal:     journal,
+		TopicID:     storage.TopicID(e.TopicID),
+		LeaderEpoch: e.Epoch,
+		FS:          m.opts.FS,
+		After:       e.previous,
+		Settings:    e.Settings.forPartition(),
+		Damaged: func(err *storage.CorruptionError) {
+			log.Error("partition is damaged, and cannot be read there", "error", err)
+		},
+		Listener: m.metrics.instrument(storage.Listener{
+			Failed: func(err *storage.FailedError) {
+				log.Error("partition failed and is read-only until its disk takes writes again", "error", err)
+				m.reportDiskError(id)
+			},
+			Full: func(i storage.DiskFull) {
+				log.Error("partition has no room and is read-only until there is some again", "error", i.Err)
+				m.reportDiskError(id)
+			},
+			RoomAgain: func(string) { log.Info("partition takes records again") },
+		}),
+	})
+}

@@ -1,0 +1,135 @@
+// Package offsetmgr is the daemon's offsets coordinator. It serves commits, fetches and
+// deletions from __consumer_offsets, from the registry, or from both while a group
+// migrates. It drives an offsets.Table for each partition on the coordinator runtime.
+package offsetmgr
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
+)
+
+// Cluster is the daemon's view of brokers and topics; see cluster.State.
+type Cluster interface {
+	Snapshot() api.Snapshot
+	LiveBrokers() []int32
+	Partition(topic string, number int32) (partition.Partition, error)
+}
+
+// Session says whether the daemon may write to the registry and trust what it reads;
+// see registration.Registration.
+type Session interface {
+	CheckSession() error
+	VerifyCluster(context.Context) error
+}
+
+// Options configure a Manager. All fields are required.
+type Options struct {
+	BrokerID int32
+	Address  string // of this daemon; the seed for reaching other coordinators
+
+	Partitions       int32         // offsets.topic.num.partitions
+	Retention        time.Duration // offsets.retention.minutes
+	RetentionCheck   time.Duration // offsets.retention.check.interval.ms
+	CommitTimeout    time.Duration // offsets.commit.timeout.ms
+	MetadataMaxBytes int           // offset.metadata.max.bytes
+
+	Store   registry.Store
+	Root    registry.Root
+	Cluster Cluster
+	Session Session
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
+}
+
+// Manager implements api.Groups and cluster.Coordinator.
+type Manager struct {
+	opts    Options
+	runtime *coordinator.Runtime[*offsets.Table]
+	leading map[int32]partition.Partition // used by Lead only
+	writer  *registryWriter
+	modes   modeCache
+	peer    peers
+	metrics *offsetMetrics
+
+	blocked blockedTopics
+	purges  sync.WaitGroup
+	ctx     context.Context // of the purges
+	cancel  context.CancelFunc
+
+	legaciesMu sync.Mutex
+	legacies   map[int32]offsets.Legacy // of each partition's latest table
+
+	creating sync.Mutex // serializes CreateTopic
+}
+
+// New returns a Manager that leads no partition. The caller must Close it.
+func New(o Options) *Manager {
+	m := &Manager{opts: o, leading: map[int32]partition.Partition{}, legacies: map[int32]offsets.Legacy{}, metrics: newOffsetMetrics(o.Metrics)}
+	m.ctx, m.cancel = context.WithCancel(context.Background())
+	m.modes.opts, m.peer.m = &m.opts, m
+	m.writer = &registryWriter{opts: &m.opts, modes: &m.modes, stored: m.metrics.registry, wake: make(chan struct{}, 1)}
+	m.runtime = coordinator.New(coordinator.Options[*offsets.Table]{
+		New:           m.newTable,
+		CommitTimeout: o.CommitTimeout,
+		Logger:        o.Logger,
+		Listener:      m.metrics.listener(),
+	})
+	return m
+}
+
+// newTable returns an empty table for a partition whose previous table is out of use.
+func (m *Manager) newTable(p int32) *offsets.Table {
+	m.legaciesMu.Lock()
+	defer m.legaciesMu.Unlock()
+	t := offsets.NewTable(m.opts.MetadataMaxBytes)
+	// Late commits can arrive on connections that outlive a table.
+	t.Inherit(m.legacies[p])
+	m.legacies[p] = t.Legacy()
+	return t
+}
+
+// Run writes commits to the registry and expires offsets until ctx ends. direct, if not
+// nil, is a faster way to the same registry.
+func (m *Manager) Run(ctx context.Context, direct registry.Store) {
+	m.writer.direct = direct
+	var wg sync.WaitGroup
+	wg.Go(func() { m.sweepLoop(ctx) })
+	m.writer.writeLoop(ctx)
+	wg.Wait()
+}
+
+// Lead sets the partitions that this daemon coordinates. When it returns, the logs of
+// all others may be closed. Calls must not overlap.
+func (m *Manager) Lead(want map[int32]partition.Partition) {
+	for p, log := range m.leading {
+		if want[p] != log {
+			m.runtime.Resign(p)
+			delete(m.leading, p)
+		}
+	}
+	for p, log := range want {
+		if m.leading[p] == nil {
+			m.modes.forget() // a migration may have refreshed another daemon's cache instead
+			m.runtime.Lead(p, log)
+			m.leading[p] = log
+		}
+	}
+}
+
+// Close stops all background work and releases all partitions.
+func (m *Manager) Close() {
+	m.cancel()
+	m.purges.Wait()
+	m.peer.close()
+	m.runtime.Close()
+}

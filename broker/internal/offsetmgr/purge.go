@@ -1,0 +1,79 @@
+package offsetmgr
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/offsets"
+)
+
+// blockedTopics counts the purges in progress. Commits for a new topic of the same name
+// are refused meanwhile, because those without a topic id would be purged too.
+type blockedTopics struct {
+	mu sync.Mutex
+	n  map[blockKey]int
+}
+
+// blockKey is a topic in one partition of the offsets topic, or in allPartitions.
+type blockKey struct {
+	topic     string
+	partition int32
+}
+
+const allPartitions = -1
+
+func (b *blockedTopics) add(topic string, partition int32, n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.n == nil {
+		b.n = map[blockKey]int{}
+	}
+	key := blockKey{topic, partition}
+	if b.n[key] += n; b.n[key] == 0 {
+		delete(b.n, key)
+	}
+}
+
+func (b *blockedTopics) has(topic string, partition int32) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.n) > 0 && b.n[blockKey{topic, allPartitions}]+b.n[blockKey{topic, partition}] > 0
+}
+
+// BlockCommits refuses commits for a deleted topic. Call it before clients see another
+// topic of that name, and follow it with one call of PurgeCommits.
+func (m *Manager) BlockCommits(topic string) {
+	if topic != offsetsTopic {
+		m.blocked.add(topic, allPartitions, 1)
+	}
+}
+
+// PurgeCommits removes the offsets of a deleted topic in the background. Each partition
+// accepts commits for the name again when its purge is done.
+func (m *Manager) PurgeCommits(topic string, id uuid.UUID) {
+	if topic == offsetsTopic {
+		return
+	}
+	drop := func(t *offsets.Table, _ time.Time) ([]offsets.Record, bool) { return t.DropTopic(topic, id) }
+	for _, p := range m.ledPartitions() {
+		m.blocked.add(topic, p, 1)
+		m.purges.Go(func() {
+			defer m.blocked.add(topic, p, -1)
+			for {
+				err := m.remove(m.ctx, p, drop)
+				if err == nil || errors.Is(err, coordinator.ErrNotCoordinator) || !pause.Sleep(m.ctx, purgeRetry) {
+					return
+				}
+			}
+		})
+	}
+	m.blocked.add(topic, allPartitions, -1)
+}
+
+// purgeRetry is the delay after a failed purge, usually of a partition that is loading.
+const purgeRetry = time.Second

@@ -1,0 +1,233 @@
+// Package registration keeps a daemon in the registry: its cluster id, its broker
+// record, and its partition counts.
+package registration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/broker/internal/datadir"
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// CallTimeout bounds one call of the daemon to the registry.
+	CallTimeout = 5 * time.Second
+	// dialTimeout is generous, so that a daemon on a busy machine keeps its broker id.
+	dialTimeout = 5 * time.Second
+)
+
+// ErrNoSession refuses a registry write by a daemon whose lease may have expired.
+var ErrNoSession = errors.New("the daemon has lost its session with the registry")
+
+// Options configure a Registration. All fields are required.
+type Options struct {
+	BrokerID       int32
+	Host           string // advertised to clients, with Port
+	Port           int32
+	SessionTimeout time.Duration
+	Store          registry.Store
+	Root           registry.Root
+	Dir            *datadir.Dir
+	Metrics        prometheus.Registerer
+	Logger         *slog.Logger
+}
+
+// Registration is a daemon's presence in the registry. Call Identify, Register, Run
+// and Close, in that order.
+type Registration struct {
+	Pulse monitor.Pulse // of Run
+
+	opts                   Options
+	attempts, sessionsLost *prometheus.CounterVec
+	sessionStalls          prometheus.Counter
+	kick                   chan struct{} // wakes Run
+
+	mu           sync.Mutex
+	announcement *registry.Announcement
+	counts       map[string]count // wanted, by topic
+	dirty        map[string]bool  // topics whose count this session has yet to write
+}
+
+// New returns a Registration. It does not contact the registry.
+func New(o Options) *Registration {
+	r := &Registration{opts: o, counts: map[string]count{}, dirty: map[string]bool{}, kick: make(chan struct{}, 1),
+		attempts: metric.CountersBy(o.Metrics, "registrations_total", "Attempts of the daemon to register itself, by outcome.",
+			"outcome", "registered", "held", "failed"),
+		sessionsLost: metric.CountersBy(o.Metrics, "sessions_lost_total", "Sessions of the daemon that were lost, by reason.",
+			"reason", "deadline", "lease_gone", "abandoned"),
+		sessionStalls: metric.Counter(o.Metrics, "session_stalls_total", "Times that half of the session's time to live passed without a renewal."),
+	}
+	metric.GaugeFunc(o.Metrics, "session_remaining_seconds", "Time until the daemon's session is dead unless it is renewed; 0 if it is dead.",
+		func() float64 { left, _ := r.Remaining(); return left.Seconds() })
+	metric.GaugeFunc(o.Metrics, "session_ttl_seconds", "Time to live that the registry granted the session.",
+		func() float64 { _, ttl := r.Remaining(); return ttl.Seconds() })
+	return r
+}
+
+// announced returns the announcement, or nil before Register.
+func (r *Registration) announced() *registry.Announcement {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.announcement
+}
+
+// CheckSession returns ErrNoSession unless the daemon may write to the registry.
+func (r *Registration) CheckSession() error {
+	if a := r.announced(); a == nil || !a.Alive() {
+		return ErrNoSession
+	}
+	return nil
+}
+
+// Remaining returns the time until the session expires and its time to live, or zeros.
+func (r *Registration) Remaining() (left, ttl time.Duration) {
+	a := r.announced()
+	if a == nil {
+		return 0, 0
+	}
+	return a.Session().Left(), a.Session().TTL()
+}
+
+// Lease returns the lease of the newest session, or 0.
+func (r *Registration) Lease() registry.LeaseID {
+	a := r.announced()
+	if a == nil {
+		return 0
+	}
+	return a.Session().Lease()
+}
+
+// Register writes the broker record and restores it whenever it is lost, until Close. It
+// first revokes the lease of this data directory's previous run, unless that run's
+// address still answers, which means that the directory is a copy. A record held by
+// another daemon is an error that names the holder.
+func (r *Registration) Register(ctx context.Context) error {
+	former := r.opts.Dir.Lease()
+	if former != 0 {
+		kv, _, err := registry.GetKey(ctx, r.opts.Store, r.opts.Root.Broker(r.opts.BrokerID))
+		if err != nil {
+			return fmt.Errorf("look for the former registration: %w", err)
+		}
+		if kv != nil && kv.Lease == former && r.servedElsewhere(ctx, *kv) {
+			former = 0
+		}
+	}
+	a, err := registry.Announce(ctx, r.opts.Store, registry.AnnounceOptions{
+		Key:             r.opts.Root.Broker(r.opts.BrokerID),
+		ValueFunc:       r.brokerRecord,
+		TTL:             r.opts.SessionTimeout,
+		Former:          former,
+		Listener:        r.onAnnounceEvent,
+		SessionListener: r.onSessionEvent,
+		Logger:          r.opts.Logger.With("host", r.opts.Host, "port", r.opts.Port),
+	})
+	if held, ok := errors.AsType[*registry.HeldError](err); ok {
+		return r.heldError(held)
+	}
+	if err != nil {
+		return err
+	}
+	r.opts.Dir.Keep()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.announcement = a
+	return nil
+}
+
+// servedElsewhere reports whether a broker record names another address that answers.
+func (r *Registration) servedElsewhere(ctx context.Context, kv registry.KV) bool {
+	_, rec, err := r.opts.Root.ParseBroker(kv)
+	if err != nil || rec.Host == r.opts.Host && rec.Port == r.opts.Port {
+		return false
+	}
+	dialer := net.Dialer{Timeout: dialTimeout}
+	conn, err := dialer.DialContext(ctx, "tcp", address(rec))
+	if err != nil {
+		return false
+	}
+	_ = conn.Close() // nothing was sent
+	r.opts.Logger.Warn("data directory may be a copy of one in use: somebody serves at the address that it last registered", "address", address(rec))
+	return true
+}
+
+// brokerRecord returns the value to register under a lease.
+func (r *Registration) brokerRecord(lease registry.LeaseID) ([]byte, error) {
+	// Save the lease first, so that a crash cannot leave a record that nobody may revoke.
+	if err := r.opts.Dir.SetLease(lease); err != nil {
+		return nil, err
+	}
+	return registry.Encode(registry.BrokerRecord{Version: 1, Host: r.opts.Host, Port: r.opts.Port,
+		JMXPort: -1, Timestamp: strconv.FormatInt(time.Now().UnixMilli(), 10)})
+}
+
+func (r *Registration) onAnnounceEvent(e registry.AnnounceEvent) {
+	switch e.Kind {
+	case registry.AnnounceRegistered:
+		r.attempts.WithLabelValues("registered").Inc()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		for topic := range r.counts {
+			r.dirty[topic] = true
+		}
+		r.wake()
+	case registry.AnnounceHeld:
+		r.attempts.WithLabelValues("held").Inc()
+	case registry.AnnounceFailed:
+		r.attempts.WithLabelValues("failed").Inc()
+	}
+}
+
+func (r *Registration) onSessionEvent(e registry.SessionEvent) {
+	switch e.Kind {
+	case registry.SessionStalled:
+		r.sessionStalls.Inc()
+	case registry.SessionLost:
+		reason := "abandoned"
+		if errors.Is(e.Err, registry.ErrSessionExpired) {
+			reason = "deadline"
+		} else if errors.Is(e.Err, registry.ErrLeaseGone) {
+			reason = "lease_gone"
+		}
+		r.sessionsLost.WithLabelValues(reason).Inc()
+	}
+}
+
+func address(rec registry.BrokerRecord) string {
+	return net.JoinHostPort(rec.Host, strconv.Itoa(int(rec.Port)))
+}
+
+func (r *Registration) heldError(held *registry.HeldError) error {
+	where := "an unreadable record"
+	if _, rec, err := r.opts.Root.ParseBroker(held.KV); err == nil {
+		where = address(rec)
+	}
+	return fmt.Errorf("broker id %d is taken by %s, whose lease has %.0f s left: choose another --broker-id, or stop that daemon",
+		r.opts.BrokerID, where, held.Left.Seconds())
+}
+
+// Close removes the daemon's keys from the registry, if the registry answers.
+func (r *Registration) Close() error {
+	a := r.announced()
+	if a == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), CallTimeout)
+	defer cancel()
+	if err := a.Close(ctx); err != nil {
+		// The last daemons of a cluster stop without a quorum, which is not a failure. The next
+		// start revokes the lease if it has not expired.
+		r.opts.Logger.Warn("registration is left to run out", "lease", registry.LeaseText(r.Lease()), "error", err)
+	}
+	return nil
+}

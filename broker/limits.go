@@ -1,0 +1,32 @@
+package broker
+
+import (
+	"math"
+	"syscall"
+
+	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/vigil"
+)
+
+// openFileLimit returns the process's limit of open files, which the Go runtime has
+// raised to the maximum.
+func openFileLimit() int {
+	var l syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l); err != nil {
+		return math.MaxInt32
+	}
+	return int(min(uint64(l.Cur), math.MaxInt32))
+}
+
+// shareOpenFiles divides a limit: one half is for logs, each of which keeps a file
+// open, at most a quarter for connections, and an eighth for processes that are
+// watched, each of which takes two. The rest is etcd's, which ends the process when it
+// cannot open a file.
+func shareOpenFiles(limit int) (logs, connections, watched int) {
+	return limit / 2, max(1, min(wire.DefaultMaxConnections, limit/4)), max(1, min(vigil.DefaultMaxConnections, limit/16))
+}
+
+// requestMemory returns the share of the process's memory limit that requests may use.
+func requestMemory(limit int64) int {
+	return int(min(wire.DefaultMaxRequestMemory, limit/4))
+}
