@@ -6,7 +6,10 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"io/fs"
+	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -196,6 +199,53 @@ func TestLinks(t *testing.T) {
 	for _, page := range pages {
 		if !linked[filepath.Join("..", "docs", page)] {
 			t.Errorf("README does not link to docs/%s", page)
+		}
+	}
+}
+
+var (
+	sourcePath = regexp.MustCompile("`((?:\\.ci|bench|broker|cmd|conformance|deploy|inspect|internal|offsets|rebalance|registry|vigil)/[\\w./-]*)`")
+	testName   = regexp.MustCompile(`\bTest[A-Z]\w*…?`)
+)
+
+// Every source path and test that a page names exists.
+func TestNamesOnPages(t *testing.T) {
+	repo := os.DirFS("..")
+	dirs := map[string]bool{}
+	err := fs.WalkDir(repo, ".", func(file string, entry fs.DirEntry, err error) error {
+		if file == ".git" && entry.IsDir() {
+			return fs.SkipDir
+		}
+		if strings.HasSuffix(file, "_test.go") {
+			dirs[path.Dir(file)] = true
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	tests := map[string]bool{}
+	for dir := range dirs {
+		maps.Copy(tests, testsOf(t, dir))
+	}
+	pages, err := fs.Glob(repo, "docs/*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, page := range append(pages, "README.md") {
+		text, err := fs.ReadFile(repo, page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range sourcePath.FindAllStringSubmatch(string(text), -1) {
+			if _, err := fs.Stat(repo, path.Clean(m[1])); err != nil {
+				t.Errorf("%s: %v", page, err)
+			}
+		}
+		for _, name := range testName.FindAllString(string(text), -1) {
+			if !tests[name] && !strings.HasSuffix(name, "…") {
+				t.Errorf("%s: there is no test %s", page, name)
+			}
 		}
 	}
 }
