@@ -4,21 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/coordclient"
 	"github.com/muster-io/muster/offsets"
 )
 
-// peers reaches the coordinators of groups, for clients that do not know of any: those
-// of version 0 ask whatever daemon they like.
+// peers forwards requests to the coordinator of a group. Clients of version 0 know no
+// coordinators and may ask any daemon.
 type peers struct {
 	m *Manager
 
@@ -26,9 +25,6 @@ type peers struct {
 	client *kgo.Client
 	closed bool
 }
-
-// namedVersion is the newest version of OffsetCommit and OffsetFetch with topic names.
-const namedVersion = 9
 
 // open returns the client of the other daemons.
 func (p *peers) open() (*kgo.Client, error) {
@@ -40,15 +36,9 @@ func (p *peers) open() (*kgo.Client, error) {
 	if p.client != nil {
 		return p.client, nil
 	}
-	versions := kversion.Stable()
-	versions.SetMaxKeyVersion(kmsg.OffsetCommit.Int16(), namedVersion)
-	versions.SetMaxKeyVersion(kmsg.OffsetFetch.Int16(), namedVersion)
-	client, err := kgo.NewClient(kgo.SeedBrokers(p.m.opts.Address), kgo.MaxVersions(versions), kgo.ClientID("muster-daemon"))
-	if err != nil {
-		return nil, fmt.Errorf("client of other daemons: %w", err)
-	}
+	client, err := coordclient.Open([]string{p.m.opts.Address}, kgo.ClientID("muster-daemon"))
 	p.client = client
-	return client, nil
+	return client, err
 }
 
 func (p *peers) close() {
@@ -60,8 +50,8 @@ func (p *peers) close() {
 	}
 }
 
-// elsewhere tells whether an error of mine means that another daemon is to be asked, or
-// that there is none yet, which asking for it mends.
+// elsewhere reports whether err means that the request must be forwarded. If there is no
+// offsets topic yet, looking up the coordinator creates it.
 func elsewhere(err error) bool {
 	return errors.Is(err, coordinator.ErrNotCoordinator) || errors.Is(err, errNoOffsetsTopic)
 }
@@ -69,7 +59,7 @@ func elsewhere(err error) bool {
 // commit stores commits in the topic and nowhere else, wherever the group is coordinated.
 func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Context) error {
 	if _, err := p.m.localPartition(group); !elsewhere(err) {
-		return p.m.commitToTopic(&api.OffsetCommitRequest{Group: group, Retention: -1, Version: namedVersion, Echo: true, Commits: commits})
+		return p.m.commitToTopic(&api.OffsetCommitRequest{Group: group, Retention: -1, Version: coordclient.Version, Echo: true, Commits: commits})
 	}
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
@@ -78,57 +68,38 @@ func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Co
 		if err != nil {
 			return err
 		}
-		req, places := echo(group, commits)
-		if len(places) == 0 {
+		req, indexes := echoRequest(group, commits)
+		if len(indexes) == 0 {
 			return nil
 		}
-		res, err := req.RequestWith(ctx, client)
-		if err != nil {
-			return fmt.Errorf("pass %d offsets of group %s on to its coordinator: %w", len(places), group, err)
-		}
-		answered := 0
-		for _, t := range res.Topics {
-			for _, part := range t.Partitions {
-				if i, ok := places[offsets.TopicPartition{Topic: t.Topic, Partition: part.Partition}]; ok {
-					commits[i].Err = kerr.ErrorForCode(part.ErrorCode)
-					answered++
-				}
+		errs, err := coordclient.Commit(ctx, client, req)
+		for n, e := range errs {
+			if errors.Is(e, coordclient.ErrNoAnswer) {
+				err = e
+			} else {
+				commits[indexes[n]].Err = e
 			}
 		}
-		if answered != len(places) {
-			return fmt.Errorf("the coordinator of group %s answered for %d of %d partitions", group, answered, len(places))
+		if err != nil {
+			return fmt.Errorf("pass %d offsets of group %s on to its coordinator: %w", len(indexes), group, err)
 		}
 		return nil
 	}
 }
 
-// echo is the request that passes commits on, and which commit each partition is of; of
-// a partition that is there twice it has the last.
-func echo(group string, commits []api.OffsetCommit) (*kmsg.OffsetCommitRequest, map[offsets.TopicPartition]int) {
-	places := map[offsets.TopicPartition]int{}
-	for i := range commits {
-		if commits[i].Err == nil {
-			places[offsets.TopicPartition{Topic: commits[i].Topic, Partition: commits[i].Partition}] = i
+// echoRequest returns the request that forwards the last valid commit of each partition,
+// and the indexes of those commits.
+func echoRequest(group string, commits []api.OffsetCommit) (req coordclient.CommitRequest, indexes []int) {
+	req.Group = group
+	req.Tags.Set(offsets.TagEcho, nil)
+	seen := map[coordclient.Partition]bool{}
+	for i, c := range slices.Backward(commits) {
+		if p := (coordclient.Partition{Topic: c.Topic, Number: c.Partition}); c.Err == nil && !seen[p] {
+			seen[p], indexes = true, append(indexes, i)
+			req.Offsets = append(req.Offsets, coordclient.Offset{Partition: p, Offset: c.Offset, Epoch: c.Epoch, Metadata: c.Metadata})
 		}
 	}
-	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Group, req.Generation = group, -1
-	req.UnknownTags.Set(offsets.TagEcho, nil)
-	for tp, i := range places {
-		n := len(req.Topics)
-		if n == 0 || req.Topics[n-1].Topic != tp.Topic {
-			t := kmsg.NewOffsetCommitRequestTopic()
-			t.Topic = tp.Topic
-			req.Topics = append(req.Topics, t)
-			n++
-		}
-		part := kmsg.NewOffsetCommitRequestTopicPartition()
-		part.Partition, part.Offset, part.LeaderEpoch = tp.Partition, commits[i].Offset, commits[i].Epoch
-		metadata := commits[i].Metadata
-		part.Metadata = &metadata
-		req.Topics[n-1].Partitions = append(req.Topics[n-1].Partitions, part)
-	}
-	return req, places
+	return req, indexes
 }
 
 // fetch reads the topic, wherever the group is coordinated.
@@ -142,36 +113,19 @@ func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch)
 	if err != nil {
 		return err
 	}
-	req := kmsg.NewPtrOffsetFetchRequest()
-	g := kmsg.NewOffsetFetchRequestGroup()
-	g.Group = group
-	for i := range list {
-		t := kmsg.NewOffsetFetchRequestGroupTopic()
-		t.Topic, t.Partitions = list[i].Topic, []int32{list[i].Partition}
-		g.Topics = append(g.Topics, t)
+	partitions := make([]coordclient.Partition, len(list))
+	for i, f := range list {
+		partitions[i] = coordclient.Partition{Topic: f.Topic, Number: f.Partition}
 	}
-	req.Groups = append(req.Groups, g)
-	res, err := req.RequestWith(ctx, client)
+	found, err := coordclient.Fetch(ctx, client, group, partitions, nil)
 	if err != nil {
 		return fmt.Errorf("ask the coordinator of group %s: %w", group, err)
 	}
-	found := map[offsets.TopicPartition]kmsg.OffsetFetchResponseGroupTopicPartition{}
-	for _, g := range res.Groups {
-		if err := kerr.ErrorForCode(g.ErrorCode); err != nil {
-			return fmt.Errorf("ask the coordinator of group %s: %w", group, err)
+	for i, f := range found {
+		if errors.Is(f.Err, coordclient.ErrNoAnswer) {
+			return fmt.Errorf("the coordinator of group %s did not answer for %s/%d", group, f.Topic, f.Number)
 		}
-		for _, t := range g.Topics {
-			for _, part := range t.Partitions {
-				found[offsets.TopicPartition{Topic: t.Topic, Partition: part.Partition}] = part
-			}
-		}
-	}
-	for i := range list {
-		part, ok := found[offsets.TopicPartition{Topic: list[i].Topic, Partition: list[i].Partition}]
-		if !ok {
-			return fmt.Errorf("the coordinator of group %s did not answer for %s/%d", group, list[i].Topic, list[i].Partition)
-		}
-		list[i].Offset, list[i].Err = part.Offset, kerr.ErrorForCode(part.ErrorCode)
+		list[i].Offset, list[i].Err = f.Offset, f.Err
 	}
 	return nil
 }
