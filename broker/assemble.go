@@ -25,7 +25,7 @@ type connectedStore struct{ registry.Store }
 func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store, d.metrics = &connectedStore{}, telemetry.New()
-	d.groupMetrics = groupmetrics.New(d.metrics, metric.RequestBuckets)
+	d.groupMetrics = groupmetrics.New(d.metrics)
 	d.registration = registration.New(registration.Options{
 		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, SessionTimeout: cfg.SessionTimeout,
 		Store: d.store, Root: cfg.Root, Dir: d.dir, Metrics: d.metrics, Logger: d.log,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/internal/groupwatch"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -69,28 +70,23 @@ func (t *totals) add(o totals) {
 	}
 }
 
-// New returns a Collector that is registered with r. The buckets are for the duration of
-// rebalances, in seconds.
-func New(r prometheus.Registerer, buckets []float64) *Collector {
-	const prefix = "muster_group_"
-	desc := func(name, help string, labels ...string) *prometheus.Desc {
-		return prometheus.NewDesc(prefix+name, help, labels, nil)
-	}
+// New returns a Collector that is registered with r.
+func New(r prometheus.Registerer) *Collector {
 	c := &Collector{groups: map[string]*group{}, forgotten: newTotals(),
-		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: prefix + "rebalance_duration_seconds", Buckets: buckets,
-			Help: "Time from the first change until every partition had the owner that the strategy says, by reason."}, []string{"reason"}),
-		members:     desc("members", "Registered members of a consumer group.", "group"),
-		owned:       desc("partitions_owned", "Partitions of a consumer group that have an owner key.", "group"),
-		ownerless:   desc("partitions_ownerless", "Partitions that a consumer group subscribes to and nobody owns.", "group"),
-		rebalancing: desc("rebalancing", "1 while a partition of the group has another owner than the strategy says, or none.", "group"),
-		gaps:        desc("ownerless_partition_seconds_total", "Time that partitions of a consumer group had no owner, all added up.", "group"),
-		rebalances:  desc("rebalances_total", "Rebalances of a consumer group that came to an end, by reason.", "group", "reason"),
-		claims:      desc("claims_total", "Owner keys of a consumer group that were created.", "group"),
+		took: metric.Histogram(r, "group_rebalance_duration_seconds",
+			"Time from the first change until every partition had the owner that the strategy says, by reason.", metric.RequestBuckets, "reason"),
+		members:     metric.Desc("group_members", "Registered members of a consumer group.", "group"),
+		owned:       metric.Desc("group_partitions_owned", "Partitions of a consumer group that have an owner key.", "group"),
+		ownerless:   metric.Desc("group_partitions_ownerless", "Partitions that a consumer group subscribes to and nobody owns.", "group"),
+		rebalancing: metric.Desc("group_rebalancing", "1 while a partition of the group has another owner than the strategy says, or none.", "group"),
+		gaps:        metric.Desc("group_ownerless_partition_seconds_total", "Time that partitions of a consumer group had no owner, all added up.", "group"),
+		rebalances:  metric.Desc("group_rebalances_total", "Rebalances of a consumer group that came to an end, by reason.", "group", "reason"),
+		claims:      metric.Desc("group_claims_total", "Owner keys of a consumer group that were created.", "group"),
 	}
 	for _, cause := range groups.Causes() {
 		c.took.WithLabelValues(string(cause))
 	}
-	r.MustRegister(c, c.took)
+	r.MustRegister(c)
 	return c
 }
 

@@ -33,7 +33,7 @@ func play(t *testing.T, script func(*scene)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		script(&scene{t: t, registry: r, c: New(r, nil), store: st, lease: lease.ID})
+		script(&scene{t: t, registry: r, c: New(r), store: st, lease: lease.ID})
 	})
 }
 
