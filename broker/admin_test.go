@@ -79,6 +79,7 @@ func placed(name string, brokers ...int32) kmsg.CreateTopicsRequestTopic {
 
 // Every way in which a topic may be asked for, and refused.
 func TestCreateTopicsByRequest(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	a, st := requests(t, d), openStore(t, d)
 	must(t, createTopic(t, st, registry.TopicSpec{Name: "shards", Partitions: 1, NoLog: true}))
@@ -141,6 +142,7 @@ func (a requester) delete(topics ...kmsg.DeleteTopicsRequestTopic) []kmsg.Delete
 }
 
 func TestDeleteTopicsByRequest(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	a, st := requests(t, d), openStore(t, d)
 	must(t, createTopic(t, st, registry.TopicSpec{Name: "shards", Partitions: 1, NoLog: true}))
@@ -175,6 +177,7 @@ func TestDeleteTopicsByRequest(t *testing.T) {
 }
 
 func TestCreatePartitionsByRequest(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	a := requests(t, d)
 	a.create(topic("a", 1), topic("b", 2), topic("c", 2), topic("d", 1))
@@ -231,6 +234,7 @@ func (a requester) setting(kind kmsg.ConfigResourceType, resource, name string) 
 }
 
 func TestSettingsByRequest(t *testing.T) {
+	t.Parallel()
 	cfg := config(t, t.TempDir())
 	cfg.TopicConfig = map[string]string{"max.message.bytes": "3000000"}
 	d := start(t, cfg)
@@ -281,6 +285,7 @@ func TestSettingsByRequest(t *testing.T) {
 }
 
 func TestAlterSettingsByRequest(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	a := requests(t, d)
 	a.create(topic("orders", 1, "segment.bytes", "2000000"))
@@ -351,6 +356,7 @@ func TestAlterSettingsByRequest(t *testing.T) {
 
 // What else tools ask for: producers, directories, epochs, what has settings.
 func TestWhatToolsAskFor(t *testing.T) {
+	t.Parallel()
 	cfg := config(t, t.TempDir())
 	d := start(t, cfg)
 	a := requests(t, d)
@@ -412,6 +418,7 @@ func TestWhatToolsAskFor(t *testing.T) {
 }
 
 func TestDeleteRecordsByRequest(t *testing.T) {
+	t.Parallel()
 	cfg := config(t, t.TempDir())
 	d := start(t, cfg)
 	a := requests(t, d)
@@ -451,6 +458,7 @@ func TestDeleteRecordsByRequest(t *testing.T) {
 
 // The page on requests tells the versions that are served, all of them.
 func TestRequestsPage(t *testing.T) {
+	t.Parallel()
 	text, err := os.ReadFile("../docs/requests.md")
 	must(t, err)
 	said := map[string]bool{}

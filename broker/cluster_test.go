@@ -114,6 +114,7 @@ func (c *threeDaemons) counts(topic string, want map[int32]string) {
 // Topics are spread over the daemons, clients find the right one whichever they
 // ask, and while one is down the others go on.
 func TestThreeDaemons(t *testing.T) {
+	t.Parallel()
 	c := startThree(t)
 	rec := create(t, c.st, "orders", 6, 1, 2, 3)
 	c.counts("orders", map[int32]string{1: "2", 2: "2", 3: "2"})
@@ -248,6 +249,7 @@ func (c *threeDaemons) readsAll(rec registry.TopicRecord) {
 // A daemon whose lease ends takes its counts along, and writes them anew; a count
 // is not written for a topic that is gone meanwhile.
 func TestCountsFollowTheSession(t *testing.T) {
+	t.Parallel()
 	c := startThree(t)
 	create(t, c.st, "orders", 3, 1, 2, 3)
 	create(t, c.st, "clicks", 3, 1, 2, 3)

@@ -41,6 +41,7 @@ func diskUse(dir string) int64 {
 // A million records to a thousand keys, in segments that are far from full: the log
 // stays small while it is written and read, and says the same in the end.
 func TestACompactedTopicStaysSmall(t *testing.T) {
+	t.Parallel()
 	const keyCount, valueBytes, most = 1000, 90, 4 << 20
 	records := 1_000_000
 	if !soak.Enabled() || race.Enabled {
@@ -115,6 +116,7 @@ func TestACompactedTopicStaysSmall(t *testing.T) {
 // A million offsets committed for the same partitions: __consumer_offsets stays small
 // though its segments are of 100 MiB.
 func TestTheOffsetsTopicStaysSmall(t *testing.T) {
+	t.Parallel()
 	const partitions, most = 200, 4 << 20
 	commits := 5000
 	if !soak.Enabled() || race.Enabled {

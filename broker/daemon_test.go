@@ -112,6 +112,7 @@ func keys(t testing.TB, st registry.Store, prefix string) map[string]registry.KV
 // A topic that a client asks for is created, its records outlive a restart, and
 // a daemon that stops takes its keys along at once.
 func TestDaemonServesAndLeaves(t *testing.T) {
+	t.Parallel()
 	outer := start(t, config(t, t.TempDir())) // its etcd outlives the daemon under test
 	st := openStore(t, outer)
 	cfg := config(t, t.TempDir())
@@ -159,6 +160,7 @@ func TestDaemonServesAndLeaves(t *testing.T) {
 
 // A daemon whose lease is taken away registers again and keeps serving meanwhile.
 func TestDaemonSurvivesTheLossOfItsSession(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	st := openStore(t, d)
 	k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("t"))
@@ -183,6 +185,7 @@ func TestDaemonSurvivesTheLossOfItsSession(t *testing.T) {
 }
 
 func TestAutoCreationCanBeSwitchedOff(t *testing.T) {
+	t.Parallel()
 	cfg := config(t, t.TempDir())
 	cfg.AutoCreateTopics = false
 	d := start(t, cfg)
@@ -201,6 +204,7 @@ func TestAutoCreationCanBeSwitchedOff(t *testing.T) {
 
 // Producer ids differ among daemons and over restarts.
 func TestProducerIDsAreNeverHandedOutTwice(t *testing.T) {
+	t.Parallel()
 	outer := start(t, config(t, t.TempDir()))
 	cfg := config(t, t.TempDir())
 	cfg.ID, cfg.Etcd = 2, etcd.Options{Endpoints: outer.EtcdEndpoints()}
@@ -227,6 +231,7 @@ func TestProducerIDsAreNeverHandedOutTwice(t *testing.T) {
 
 // What keeps a daemon from starting says what to do.
 func TestStartErrors(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	d := start(t, config(t, dir))
 	taken := func(change func(*broker.Config)) broker.Config {
@@ -270,6 +275,7 @@ func TestStartErrors(t *testing.T) {
 // A daemon that belongs to a cluster leaves a registry that has lost its keys as it is,
 // so that a backup can be restored there, and does not look at half of one.
 func TestRegistryThatLostItsKeys(t *testing.T) {
+	t.Parallel()
 	outer := start(t, config(t, t.TempDir()))
 	st := openStore(t, outer)
 	root, err := registry.ParseRoot("/muster")
@@ -303,6 +309,7 @@ func TestRegistryThatLostItsKeys(t *testing.T) {
 // A copy of a data directory does not take the place of the daemon that uses the
 // original, though it remembers its lease.
 func TestCopiedDataDirectory(t *testing.T) {
+	t.Parallel()
 	outer := start(t, config(t, t.TempDir()))
 	st := openStore(t, outer)
 	cfg := config(t, t.TempDir())

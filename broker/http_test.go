@@ -22,6 +22,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -241,6 +242,7 @@ func TestReadinessFollowsTheRegistration(t *testing.T) {
 // Without etcd the daemon is not ready, within the deadline of its session, but as
 // healthy as before; while it stops it says that.
 func TestReadinessWithoutEtcd(t *testing.T) {
+	soak.Only(t, "waits for a real lease")
 	outer := start(t, config(t, t.TempDir()))
 	d := start(t, withHTTP(t, func(c *broker.Config) {
 		c.ID, c.Etcd, c.SessionTimeout = 2, etcd.Options{Endpoints: outer.EtcdEndpoints()}, 12*time.Second

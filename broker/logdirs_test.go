@@ -11,6 +11,7 @@ import (
 // partition. Its log can be put aside, is told from that of its neighbour, and comes
 // back like any other.
 func TestLogsOfTheLongestNames(t *testing.T) {
+	t.Parallel()
 	outer := start(t, config(t, t.TempDir()))
 	st := openStore(t, outer)
 	dir := t.TempDir()

@@ -111,6 +111,7 @@ func ms(t time.Time) int64 { return t.UnixMilli() }
 // Field case 16: a timestamp of 0 is 1970, -1 is now; the time that an offset is kept
 // counts from it.
 func TestCase16CommitTimes(t *testing.T) {
+	t.Parallel()
 	cfg := few(t, func(c *broker.Config) {
 		c.OffsetsRetention, c.OffsetsRetentionCheck = time.Hour, 100*time.Millisecond
 	})
@@ -140,6 +141,7 @@ func TestCase16CommitTimes(t *testing.T) {
 
 // Field case 18: a stored expiry of -1 means none, also after a restart.
 func TestCase18NoExpiry(t *testing.T) {
+	t.Parallel()
 	cfg := few(t, func(c *broker.Config) {
 		c.OffsetsRetention, c.OffsetsRetentionCheck = 24*time.Hour, 100*time.Millisecond
 		c.OffsetsTopicPartitions = 1
@@ -169,6 +171,7 @@ func TestCase18NoExpiry(t *testing.T) {
 
 // Field case 20: what was committed for a topic goes with it.
 func TestCase20DeletedTopic(t *testing.T) {
+	t.Parallel()
 	d, st, s := coordinating(t, few(t), map[string]int32{"orders": 2, "pay": 1})
 	s.commit(7, "g", at{topic: "orders", offset: 7000}, at{topic: "pay", offset: 5})
 	kept := commitRequest(2, "g", at{topic: "orders", number: 1, offset: 8000}) // in a form that has no topic id
@@ -198,6 +201,7 @@ func TestCase20DeletedTopic(t *testing.T) {
 
 // Field case 22: the limit of metadata is exact, and per partition.
 func TestCase22Metadata(t *testing.T) {
+	t.Parallel()
 	_, _, s := coordinating(t, few(t), map[string]int32{"t": 4})
 	s.commit(2, "g", at{topic: "t", number: 1, offset: 9, metadata: new("old")})
 	long := strings.Repeat("m", 4096)
@@ -209,6 +213,7 @@ func TestCase22Metadata(t *testing.T) {
 
 // The limit is a setting, and of version 0, too.
 func TestMetadataLimitIsASetting(t *testing.T) {
+	t.Parallel()
 	_, _, s := coordinating(t, few(t, func(c *broker.Config) { c.OffsetMetadataMaxBytes = 3 }), map[string]int32{"t": 2})
 	for _, version := range []int16{0, 1, 9} {
 		same(t, fmt.Sprint("version ", version), s.commit(version, "g", at{topic: "t", metadata: new("€€€")}, at{topic: "t", number: 1, metadata: new("abcd")}), map[string]int16{"t-0": 0, "t-1": 12})
@@ -217,6 +222,7 @@ func TestMetadataLimitIsASetting(t *testing.T) {
 
 // Field case 24, a, b, d and f: commits without membership, and the empty group.
 func TestCase24WithoutMembership(t *testing.T) {
+	t.Parallel()
 	_, _, s := coordinating(t, few(t), map[string]int32{"t": 1})
 	withInstance := commitRequest(7, "g", at{topic: "t", offset: 1})
 	withInstance.InstanceID = new("i-1")
@@ -246,6 +252,7 @@ func TestCase24WithoutMembership(t *testing.T) {
 
 // Field case 25: version 0 and version 1 look at different stores.
 func TestCase25TwoStores(t *testing.T) {
+	t.Parallel()
 	_, st, s := coordinating(t, few(t), map[string]int32{"orders": 2})
 	same(t, "commit v0", s.commit(0, "g", at{topic: "orders", offset: 42, metadata: new("m1")}), map[string]int16{"orders-0": 0})
 	got, _ := s.fetch(0, "g", at{topic: "orders"})
@@ -262,6 +269,7 @@ func TestCase25TwoStores(t *testing.T) {
 
 // Field case 31: topic ids in version 10, and the place of a group's error.
 func TestCase31TopicIDsAndGroupErrors(t *testing.T) {
+	t.Parallel()
 	c := startThree(t)
 	rec := create(t, c.st, "orders", 2, 1, 2, 3)
 	for _, d := range c.live {
@@ -317,6 +325,7 @@ func TestCase31TopicIDsAndGroupErrors(t *testing.T) {
 
 // Field case 62, a and e, in the topic.
 func TestCase62ManyPartitionsInTheTopic(t *testing.T) {
+	t.Parallel()
 	_, _, s := coordinating(t, few(t), map[string]int32{"orders": 200})
 	var many []at
 	codes, values := map[string]int16{}, map[string]value{}
@@ -336,6 +345,7 @@ func TestCase62ManyPartitionsInTheTopic(t *testing.T) {
 
 // What Kafka 0.8.2.2 and 4.4 wrote into their logs is served after a load.
 func TestReadsTheOffsetsThatKafkaWrote(t *testing.T) {
+	t.Parallel()
 	cfg := few(t, func(c *broker.Config) { c.OffsetsTopicPartitions, c.OffsetsRetention = 1, 100*365*24*time.Hour })
 	data := stop(t, cfg, map[string]int32{"topic1": 4, "pay.ments_x": 4})
 	var old struct {
@@ -410,6 +420,7 @@ func TestReadsTheOffsetsThatKafkaWrote(t *testing.T) {
 // While a daemon loads, it says so: nobody is told "nothing is committed". Nor is that
 // said by a daemon that has just started and knows nothing yet.
 func TestNothingIsNoneDuringALoad(t *testing.T) {
+	t.Parallel()
 	cfg := few(t, func(c *broker.Config) { c.Listen, c.OffsetsTopicPartitions = freeport.Must(), 1 })
 	data := stop(t, cfg, map[string]int32{"orders": 1})
 	var records []offsets.Record
@@ -482,6 +493,7 @@ func hammer(t *testing.T, address string) (answers []value) {
 
 // Offsets do not age while the group has a member that subscribes to their topic.
 func TestF24MembersKeepOffsets(t *testing.T) {
+	t.Parallel()
 	cfg := few(t, func(c *broker.Config) {
 		c.OffsetsTopicPartitions, c.OffsetsRetention, c.OffsetsRetentionCheck = 1, time.Second, 50*time.Millisecond
 	})
@@ -517,6 +529,7 @@ func TestF24MembersKeepOffsets(t *testing.T) {
 // A group stays where it is when the setting changes: the topic's own number of
 // partitions counts.
 func TestF34AnotherNumberOfPartitions(t *testing.T) {
+	t.Parallel()
 	cfg := few(t)
 	d, _, s := coordinating(t, cfg, map[string]int32{"t": 1})
 	groups := []string{"g", "group1", "my-group", "mirror", "polygenelubricants", "a"}
@@ -538,6 +551,7 @@ func TestF34AnotherNumberOfPartitions(t *testing.T) {
 // A topic that a tool of 0.8.2 has taken the id from gets it back, and is not taken for
 // a deleted one.
 func TestAdoptedTopicKeepsItsOffsets(t *testing.T) {
+	t.Parallel()
 	outer := start(t, elsewhere(t))
 	cfg := few(t, func(c *broker.Config) { c.Etcd.Endpoints, c.OffsetsTopicPartitions = outer.EtcdEndpoints(), 1 })
 	d, st, s := coordinating(t, cfg, map[string]int32{"t": 1})

@@ -63,6 +63,7 @@ func (s *socket) commits(version int16, group string, offset int64) {
 // Clients that nobody can reconfigure commit to one store, and the daemon to the other,
 // as the group's migration record says. Field case 25 in phase registry.
 func TestDaemonCommitsToBothStores(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	st := openStore(t, d)
 	create(t, st, "orders", 2, 1)
@@ -98,6 +99,7 @@ func TestDaemonCommitsToBothStores(t *testing.T) {
 
 // A group's settings ask for dual commit without a migration.
 func TestDualCommitBySetting(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	st := openStore(t, d)
 	create(t, st, "orders", 2, 1)
@@ -114,6 +116,7 @@ func TestDualCommitBySetting(t *testing.T) {
 
 // A commit that is carried replaces exactly what was read.
 func TestExpectedOffset(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	st := openStore(t, d)
 	create(t, st, "orders", 2, 1)
@@ -148,6 +151,7 @@ func TestExpectedOffset(t *testing.T) {
 // Clients of both kinds commit at every daemon while the group goes there and back: what
 // was acknowledged last is what is read at every moment, at every daemon.
 func TestMigrationUnderCommits(t *testing.T) {
+	t.Parallel()
 	three := startThree(t)
 	st := three.st
 	create(t, st, "orders", 3, 1)

@@ -63,6 +63,7 @@ func (s *socket) claims(number int32, f offsets.Fence) value {
 // A commit of a former owner changes nothing, whenever it comes: after its successor has
 // read, and after the coordinator has forgotten all and started anew.
 func TestCommitOfAFormerOwnerIsRefused(t *testing.T) {
+	t.Parallel()
 	cfg := few(t)
 	cfg.Listen = freeport.Must()
 	d, st, s := coordinating(t, cfg, map[string]int32{"t": 2})
@@ -116,6 +117,7 @@ func TestCommitOfAFormerOwnerIsRefused(t *testing.T) {
 // A consumer that is registered commits what it owns, in whatever version; a client that
 // is not registered is not asked.
 func TestCommitOfARegisteredConsumer(t *testing.T) {
+	t.Parallel()
 	_, st, s := coordinating(t, few(t), map[string]int32{"t": 3})
 	put(t, st, registry.Root("").Group("g").ID("c-1"), `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1"}`)
 	owning(t, st, "c-1-0", 0)
@@ -150,6 +152,7 @@ func TestCommitOfARegisteredConsumer(t *testing.T) {
 
 // Fences that are none end the connection.
 func TestFencesThatAreNone(t *testing.T) {
+	t.Parallel()
 	d, _, _ := coordinating(t, few(t), map[string]int32{"t": 2})
 	for name, change := range map[string]func(*kmsg.OffsetCommitRequest){
 		"cut": func(r *kmsg.OffsetCommitRequest) {
@@ -172,6 +175,7 @@ func TestFencesThatAreNone(t *testing.T) {
 
 // Groups that only commit are listed, described and deleted; so are their offsets.
 func TestGroupsThatOnlyCommit(t *testing.T) {
+	t.Parallel()
 	d, st, s := coordinating(t, few(t), map[string]int32{"t": 3})
 	for _, group := range []string{"g", "h", "i"} {
 		settled(t, d, group)
@@ -260,6 +264,7 @@ func TestGroupsThatOnlyCommit(t *testing.T) {
 // Clients cannot write where the daemon keeps its own state, and a client that names the
 // topic first makes it with its settings.
 func TestInternalTopicIsTheDaemons(t *testing.T) {
+	t.Parallel()
 	cfg := few(t)
 	d := start(t, cfg)
 	s := dial(t, d)

@@ -225,6 +225,7 @@ func coordinated(t testing.TB, d *broker.Daemon, group string) (id int32) {
 // Any daemon names the coordinator, in every version; the first request makes the topic
 // with its settings.
 func TestCoordinatorIsFound(t *testing.T) {
+	t.Parallel()
 	cfg := config(t, t.TempDir())
 	cfg.OffsetsTopicPartitions = 3
 	d := start(t, cfg)
@@ -261,6 +262,7 @@ func TestCoordinatorIsFound(t *testing.T) {
 
 // Field case 25, the part of version 0; field case 62 b and e.
 func TestOffsetsOfVersion0AreInTheRegistry(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	st := openStore(t, d)
 	create(t, st, "orders", 200, 1)

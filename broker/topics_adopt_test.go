@@ -10,6 +10,7 @@ import (
 // still say whose they are, and the topic goes on with all its records. The daemon that
 // has none of them does not make up another id before.
 func TestTopicWithoutIDIsAdoptedByItsLogs(t *testing.T) {
+	t.Parallel()
 	outer := start(t, config(t, t.TempDir()))
 	st := openStore(t, outer)
 	dirs := map[int32]string{7: t.TempDir(), 8: t.TempDir()}

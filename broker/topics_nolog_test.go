@@ -16,6 +16,7 @@ import (
 // Clients are told nothing of a topic without a log, nor is one made for them under
 // its name; daemons keep and state nothing of it.
 func TestTopicWithoutLogIsNoTopicToClients(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	cfg := config(t, dir)
 	cfg.AutoCreateTopics = true

@@ -37,6 +37,7 @@ type world struct {
 // no earlier one of the name, has come to; and in the end nothing is left on the disk,
 // or among the counts, but what belongs to topics that are there.
 func TestTopicsAtRandom(t *testing.T) {
+	t.Parallel()
 	seed := soak.Seed(t)
 	o := start(t, elsewhere(t))
 	w := &world{t: t, r: rand.New(rand.NewPCG(seed, 5)), st: openStore(t, o), cfg: map[int32]broker.Config{},

@@ -40,6 +40,7 @@ func withSettings(t *testing.T, d *broker.Daemon, topic string, settings map[str
 }
 
 func TestRetention(t *testing.T) {
+	t.Parallel()
 	cfg := config(t, t.TempDir())
 	cfg.RetentionCheck = 100 * time.Millisecond
 	cfg.TopicConfig = map[string]string{"segment.bytes": "1048576"}
@@ -94,6 +95,7 @@ func TestRetention(t *testing.T) {
 
 // With one replica nothing can be in sync on two, and nothing is stored as if it were.
 func TestMinInSyncReplicas(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	withSettings(t, d, "careful", map[string]string{"min.insync.replicas": "2"})
 	all := producer(t, d, kgo.RecordRetries(0))
@@ -111,6 +113,7 @@ func TestMinInSyncReplicas(t *testing.T) {
 
 // With a flush policy, set while it is used, records are as visible as ever.
 func TestFlushPolicy(t *testing.T) {
+	t.Parallel()
 	cfg := config(t, t.TempDir())
 	cfg.TopicConfig = map[string]string{"flush.messages": "9223372036854775807", "segment.bytes": "1048576"}
 	d := start(t, cfg)
@@ -140,6 +143,7 @@ func TestFlushPolicy(t *testing.T) {
 
 // What the settings of a topic say of batches holds for what clients send, and they are told.
 func TestBatchSettings(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	withSettings(t, d, "stamped", map[string]string{"message.timestamp.type": "LogAppendTime", "compression.type": "zstd"})
 	k := producer(t, d)

@@ -135,6 +135,7 @@ func fetchCodeOf(t *testing.T, k *kgo.Client, broker int, topic string, offset i
 // A topic that is deleted goes from the disk; who waits for more of it is told at
 // once; one made again under its name begins anew.
 func TestDeletedTopicGoesFromTheDisk(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	cfg := config(t, dir)
 	cfg.AutoCreateTopics = false
@@ -207,6 +208,7 @@ func shows(t *testing.T, d *broker.Daemon, topic string, id uuid.UUID, partition
 // down, begins anew, and the old log is kept for a day where the daemon did not see
 // that it was to be deleted.
 func TestTopicMadeAnewGetsANewLog(t *testing.T) {
+	t.Parallel()
 	outer := start(t, elsewhere(t))
 	st := openStore(t, outer)
 	dir := t.TempDir()
@@ -243,6 +245,7 @@ func TestTopicMadeAnewGetsANewLog(t *testing.T) {
 // What the registry does not know at a start is kept for a day, and comes back if
 // the registry knows it again.
 func TestStrayLogs(t *testing.T) {
+	t.Parallel()
 	outer := start(t, elsewhere(t))
 	st := openStore(t, outer)
 	dir := t.TempDir()
@@ -301,6 +304,7 @@ func TestStrayLogs(t *testing.T) {
 // A record that somebody wrote without an id gets one, and can be used; a tool that
 // drops the id later does not make another topic of it.
 func TestTopicWithoutIDIsAdopted(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	st := openStore(t, d)
 	put(t, st, "/brokers/topics/old", `{"version":1,"partitions":{"0":[1]}}`)
@@ -336,6 +340,7 @@ func TestTopicWithoutIDIsAdopted(t *testing.T) {
 // A marker in the way of 0.8.2 deletes a topic, and what a tool that died has left
 // of a deletion is done.
 func TestDaemonFinishesDeletions(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	d := start(t, config(t, dir))
 	st := openStore(t, d)
@@ -364,6 +369,7 @@ func TestDaemonFinishesDeletions(t *testing.T) {
 
 // The leader that a state names is followed, though a person wrote it.
 func TestLeaderChangedByHand(t *testing.T) {
+	t.Parallel()
 	said := &logged{}
 	cfg := config(t, t.TempDir())
 	cfg.Logger = slog.New(slog.NewTextHandler(said, nil))
@@ -411,6 +417,7 @@ func TestLeaderChangedByHand(t *testing.T) {
 
 // A topic's own limits hold, from when they are set.
 func TestTopicSettingsAreHonoured(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	d := start(t, config(t, dir))
 	st := openStore(t, d)
@@ -449,6 +456,7 @@ func TestTopicSettingsAreHonoured(t *testing.T) {
 
 // A log that cannot be opened is tried again though nothing changes in the registry.
 func TestOpeningIsTriedAgain(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	d := start(t, config(t, dir))
 	st := openStore(t, d)
@@ -468,6 +476,7 @@ func TestOpeningIsTriedAgain(t *testing.T) {
 }
 
 func TestNamesThatCollideAreRefusedToClients(t *testing.T) {
+	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
 	create(t, openStore(t, d), "or.ders", 1, 1)
 	k := newClient(t, d)

@@ -49,6 +49,7 @@ func (b *badDisk) fs() storage.FS {
 // A partition whose disk fails or is full can be read, and takes records again by itself
 // when the disk does; others go on. What a producer sent meanwhile is there once, in order.
 func TestPartitionsRecoverFromTheirDisk(t *testing.T) {
+	t.Parallel()
 	var disk badDisk
 	var log lockedBuffer
 	cfg := withHTTP(t)
@@ -121,6 +122,7 @@ func TestPartitionsRecoverFromTheirDisk(t *testing.T) {
 
 // Offsets are committed again when the disk of the journal is back, and none is lost.
 func TestTheJournalRecoversFromItsDisk(t *testing.T) {
+	t.Parallel()
 	var disk badDisk
 	cfg := config(t, t.TempDir())
 	cfg.FS = disk.fs()
@@ -157,6 +159,7 @@ func TestTheJournalRecoversFromItsDisk(t *testing.T) {
 // A client that reads damage is told so, of that partition only, and the log says once
 // where it is.
 func TestDamageIsToldToTheClient(t *testing.T) {
+	t.Parallel()
 	var log lockedBuffer
 	dir := t.TempDir()
 	cfg := config(t, dir)
@@ -195,6 +198,7 @@ func TestDamageIsToldToTheClient(t *testing.T) {
 
 // Old segments go though the disk has no room for a new one.
 func TestRetentionMakesRoomOnAFullDisk(t *testing.T) {
+	t.Parallel()
 	var disk badDisk
 	dir := t.TempDir()
 	cfg := config(t, dir)
@@ -230,6 +234,7 @@ func TestRetentionMakesRoomOnAFullDisk(t *testing.T) {
 // A compaction that the disk has cut off while it put a segment in its place keeps the log
 // from getting smaller only until the disk is well.
 func TestCompactionGoesOnAfterTroubleWithTheDisk(t *testing.T) {
+	t.Parallel()
 	var disk badDisk
 	var log lockedBuffer
 	dir := t.TempDir()
@@ -267,6 +272,7 @@ func TestCompactionGoesOnAfterTroubleWithTheDisk(t *testing.T) {
 // A consumer that waits at the end of a partition gets what comes after trouble with the
 // disk, though its fetch session names the partition no more.
 func TestAConsumerGoesOnAfterTroubleWithTheDisk(t *testing.T) {
+	t.Parallel()
 	var disk badDisk
 	cfg := withHTTP(t)
 	cfg.FS = disk.fs()

@@ -46,6 +46,7 @@ func init() {
 // A consumer on the host of a daemon that is killed is gone from the registry long
 // before its lease, with the abstract socket and with the file, and the daemon counts it.
 func TestConsumerThatIsKilled(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "local")
 	root, err := registry.ParseRoot("/kc")
 	must(t, err)

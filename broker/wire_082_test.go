@@ -110,6 +110,7 @@ func unfold(text string) []byte {
 // Requests are answered as Kafka 0.8.2.2 answered them, byte for byte, but for what
 // docs/wire-0.8.2.md explains.
 func TestAnswersAreThoseOf0822(t *testing.T) {
+	t.Parallel()
 	b, err := os.ReadFile("testdata/wire-0.8.2.json")
 	must(t, err)
 	var all []recording

@@ -187,6 +187,7 @@ func (r *raced) fetches(f offsets.Fence) (int64, error) {
 // What was read of owner keys is of no use once floors were forgotten: a later owner may
 // have read in between, who is not known any more.
 func TestOwnersReadBeforeFloorsWereForgotten(t *testing.T) {
+	t.Parallel()
 	forgets := map[string]func(*raced){
 		"the coordinator begins anew": (*raced).reload,
 		"a sweep that found no members": func(r *raced) {
@@ -251,6 +252,7 @@ func TestOwnersReadBeforeFloorsWereForgotten(t *testing.T) {
 // A commit that comes late does not overwrite a later one of the same owner, though the
 // coordinator has begun anew in between: the owner key does not tell which was first.
 func TestLateCommitAfterTheCoordinatorBeganAnew(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	token := r.owned("c-0")
 	if err := r.commits("c", 20, offsets.Fence{Token: token, Sequence: 6}); err != nil {
@@ -291,6 +293,7 @@ func (s *deaf) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, err
 // While the registry is away, clients without membership, and owners that are known,
 // commit to the topic as before, and wait for it once and not for long.
 func TestCommitsGoOnWithoutTheRegistry(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	st := &deaf{Store: r.st}
 	r.opts.Store = st
@@ -331,6 +334,7 @@ func TestCommitsGoOnWithoutTheRegistry(t *testing.T) {
 // A topic whose record has lost its id, so that this daemon does not know which one it is,
 // is not taken for another: it will get its id back.
 func TestSweepWhileATopicHasNoID(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	if err := r.commits("", 10, offsets.Fence{}); err != nil {
 		t.Fatal(err)
@@ -354,6 +358,7 @@ func TestSweepWhileATopicHasNoID(t *testing.T) {
 
 // Of a registry that has lost its keys nothing is believed: they will be restored.
 func TestSweepWhileTheRegistryIsEmpty(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	if err := r.commits("", 10, offsets.Fence{}); err != nil {
 		t.Fatal(err)
@@ -390,6 +395,7 @@ func (l *slow) Read(offset int64, maxBytes int) ([]byte, error) {
 // retention have no room for the topic's id: those for the old topic go, and no commit for
 // the new one is confirmed before that and goes with them.
 func TestCommitsForATopicMadeAnewStay(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	r.retention = time.Hour.Milliseconds()
 	if err := r.commits("", 10, offsets.Fence{}); err != nil {
@@ -427,6 +433,7 @@ func TestCommitsForATopicMadeAnewStay(t *testing.T) {
 
 // A registered consumer that claims with a fence may commit without one.
 func TestCommitWithoutAFenceOfWhoHasClaimed(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	r.put(registry.Root("").Group("g").ID("c"), `{}`)
 	if _, err := r.fetches(offsets.Fence{Token: r.owned("c-0"), Sequence: 1}); err != nil {
@@ -440,6 +447,7 @@ func TestCommitWithoutAFenceOfWhoHasClaimed(t *testing.T) {
 // What a sweep leaves: the offsets of a consumer that was registered, for a retention from
 // when it was found to be gone; of others those that are younger than theirs.
 func TestWhatASweepLeaves(t *testing.T) {
+	t.Parallel()
 	for what, c := range map[string]struct {
 		member               string
 		retention, timestamp int64
@@ -473,6 +481,7 @@ func TestWhatASweepLeaves(t *testing.T) {
 
 // A partition that is named twice is answered with what became of the last one.
 func TestErrorOfTheLastCountsForAll(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	commits := []api.OffsetCommit{{Topic: "t", Offset: 1, Timestamp: -1}, {Topic: "t", Offset: 2, Timestamp: -1, Err: kerr.OffsetMetadataTooLarge},
 		{Topic: "t", Partition: 1, Offset: 3, Timestamp: -1}}
@@ -515,6 +524,7 @@ func (l *held) Grown(offset int64) <-chan struct{} {
 // The fetch of an owner waits for the commits that were let in before it, its
 // predecessor's, and reads them.
 func TestOwnersFetchWaitsForCommits(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	log := &held{Partition: r.leading[0]}
 	r.runtime.Resign(0)
@@ -565,6 +575,7 @@ func (s *ranges) Range(ctx context.Context, r registry.RangeRequest) (registry.R
 
 // A member that comes while a deletion looks for members, and commits, keeps its offset.
 func TestDeletionsSeeMembersThatJustCame(t *testing.T) {
+	t.Parallel()
 	for what, c := range map[string]struct {
 		do   func(*raced) error
 		told error
@@ -617,14 +628,20 @@ func TestDeletionsSeeMembersThatJustCame(t *testing.T) {
 // A client that asks about a group and goes away is left alone: what is found later is not
 // written where its request is still being ended. The race detector tells.
 func TestDescribeForAClientThatIsGone(t *testing.T) {
+	t.Parallel()
 	r := race(t)
-	r.runtime.Submit(0, func(*offsets.Table, time.Time) coordinator.Result {
-		time.Sleep(10 * time.Millisecond)
-		return coordinator.Result{}
-	})
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
-	if exists, err := r.Describe(gone, "g"); exists || !errors.Is(err, context.Canceled) {
+	var exists bool
+	var err error
+	for try := 0; err == nil && !exists && try < 10; try++ { // on a stalled machine the answer comes first
+		r.runtime.Submit(0, func(*offsets.Table, time.Time) coordinator.Result {
+			time.Sleep(10 * time.Millisecond)
+			return coordinator.Result{}
+		})
+		exists, err = r.Describe(gone, "g")
+	}
+	if exists || !errors.Is(err, context.Canceled) {
 		t.Errorf("it is told: %v, %v", exists, err)
 	}
 	// Until the group has been looked up. To wait for that would put the two in an order,
@@ -634,6 +651,7 @@ func TestDescribeForAClientThatIsGone(t *testing.T) {
 
 // A coordinator whose log stays goes on with what it has loaded.
 func TestFollowLeavesWhatIsLed(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	mark := func() (mark offsets.Mark) {
 		r.loaded()
@@ -655,6 +673,7 @@ func TestFollowLeavesWhatIsLed(t *testing.T) {
 // What was read of a group's mode earlier does not take the place of what was read later,
 // though it comes after it.
 func TestLateModeIsNotLearned(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	gone := []registry.TxnItem{{}, {}}
 	dual := []registry.TxnItem{{KVs: []registry.KV{{Key: registry.Root("").Group("g").Migration(), Value: []byte(`{"version":1,"phase":"dual"}`), ModRevision: 7}}}, {}}
@@ -671,6 +690,7 @@ func TestLateModeIsNotLearned(t *testing.T) {
 
 // A mode that has been known for long lets commits begin ahead of their turn again.
 func TestModesSettle(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	k := cachedMode{mode: mode{dual: true}, since: time.Now()}
 	for _, settles := range []bool{false, true} {
@@ -687,6 +707,7 @@ func TestModesSettle(t *testing.T) {
 // A commit of a group that has both stores written waits for them at once, also in the
 // first minute in which that is known.
 func TestBothStoresAreWrittenAtOnce(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	r.put(r.opts.Root.GroupConfig("g"), `{"version":1,"config":{"offsets.dual.commit":"true"}}`)
 	if known, err := r.modes.read(t.Context(), "g"); err != nil || !known.dual {

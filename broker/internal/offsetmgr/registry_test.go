@@ -73,6 +73,7 @@ func (s *late) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, err
 // what was committed since: not by this daemon, whichever way it takes to the registry,
 // and not by others.
 func TestLateCommitsToTheRegistry(t *testing.T) {
+	t.Parallel()
 	for what, direct := range map[string]bool{"by the connection": false, "directly": true} {
 		for whose, since := range map[string]func(r *raced) error{
 			"by this daemon": func(r *raced) error { return r.commitsV0(20) },
@@ -123,6 +124,7 @@ func TestLateCommitsToTheRegistry(t *testing.T) {
 
 // What others have written since the daemon looked last does not keep a commit away.
 func TestOffsetsThatOthersWrote(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	r.registered()
 	for i, offset := range []string{"3", "20", "7"} {
@@ -139,6 +141,7 @@ func TestOffsetsThatOthersWrote(t *testing.T) {
 // Commits that a connection sends one upon the other take effect in their order, though the
 // group's mode becomes known in between and the first has to begin anew.
 func TestCommitsInOrderWhileTheModeChanges(t *testing.T) {
+	t.Parallel()
 	begins := map[string]func(*raced, int64) (wait func() error){
 		"version 0": func(r *raced, offset int64) func() error {
 			commits := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: offset, Epoch: -1, Timestamp: -1}}
@@ -187,6 +190,7 @@ func TestCommitsInOrderWhileTheModeChanges(t *testing.T) {
 // Commits of one group that wait together, though they were made in different modes, do not
 // spoil each other.
 func TestCommitsOfTwoModesTogether(t *testing.T) {
+	t.Parallel()
 	r := race(t)
 	r.put(registry.Root("").Group("g").Migration(), `{"version":1,"phase":"dual"}`)
 	known, err := r.modes.read(t.Context(), "g")
