@@ -10,6 +10,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -210,7 +211,7 @@ func TestCase07(t *testing.T) {
 // Every partition goes to exactly one thread of a subscriber, balanced to within
 // one by topic, whatever the order of the input.
 func TestAssignProperties(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	for range 300 {
 		topology := rebalance.Topology{}
@@ -274,7 +275,7 @@ func TestAssignProperties(t *testing.T) {
 // Range as one would write it down from the documents, on groups of all kinds: ids
 // that begin alike, in letters of all alphabets; brokers with any ids; gaps in the numbers.
 func TestRangeIsTheDocumentedRule(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	for i := range uint64(500) {
 		r := rand.New(rand.NewPCG(seed+i, 3))
 		g := &stickyGroup{r: r, topics: 3, streams: 12, alike: r.IntN(3) == 0}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -33,8 +34,7 @@ func topicKV(name string, created, modified int64, partitions int) registry.KV {
 // reads the same as one that has seen nothing before, whatever order the keys' ids
 // are in, and complains of each bad record once.
 func TestAReaderThatRemembersReadsTheSame(t *testing.T) {
-	for range 200 {
-		seed := rand.Uint64()
+	for _, seed := range soak.Seeds(t, 200) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		reader := rebalance.NewReader("", readerGroup, "b:2")
 		ids, topics := map[string]registry.KV{}, map[string]registry.KV{}

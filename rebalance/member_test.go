@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/guards"
 	"github.com/muster-io/muster/registry"
@@ -682,7 +683,7 @@ func (w *world) verify() {
 func TestMembersInRandomOrder(t *testing.T) {
 	first, runs := *simSeed, uint64(1)
 	if first == 0 {
-		first, runs = rand.Uint64(), 1000
+		first, runs = soak.Seed(t), 1000
 		if testing.Short() {
 			runs = 200
 		}

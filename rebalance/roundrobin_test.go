@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -91,7 +92,7 @@ func TestRoundRobinRefusesMembersThatDiffer(t *testing.T) {
 
 // Balanced to within one over all topics; every partition once; the same whatever the order of the input.
 func TestRoundRobinProperties(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	for i := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed+i, 1))
 		s := rebalance.Snapshot{Topology: rebalance.Topology{}}

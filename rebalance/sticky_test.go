@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -236,7 +237,7 @@ func owners(t *testing.T, list []place, a *rebalance.Assignment) []string {
 // Against all assignments that there are: none is better balanced, and of those that are
 // as good, none moves fewer partitions to other members, or then to other streams.
 func TestStickyIsTheBestOfAllAssignments(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	for i := range uint64(4000) {
 		g := newStickyGroup(seed+i, 3, 3, 3, 2)
 		if i%2 == 0 {
@@ -268,7 +269,7 @@ func TestStickyIsTheBestOfAllAssignments(t *testing.T) {
 // In larger groups: every partition once; balance, by exchange; the same whatever the
 // order of the input; nothing moves when nothing changed; what is current is.
 func TestStickyProperties(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	for i := range uint64(200) {
 		g := newStickyGroup(seed+i, 6, 30, 12, 3)
 		for step := range 6 {
@@ -385,7 +386,7 @@ func TestStickyBeginsWithWhatRangeGave(t *testing.T) {
 
 // What is dealt out anew is even in each topic, too.
 func TestStickySpreadsEachTopic(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	for i := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed+i, 1))
 		topology := rebalance.Topology{}

@@ -2,12 +2,12 @@ package rebalance_test
 
 import (
 	"errors"
-	"math/rand/v2"
 	"os"
 	"reflect"
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -173,7 +173,7 @@ func TestTargetRecordOfALargeGroupFitsEtcd(t *testing.T) {
 
 // What one target says another reads, in groups of all shapes.
 func TestTargetRecordsReadBack(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	for i := range uint64(200) {
 		g := newStickyGroup(seed+i, 5, 20, 8, 3)
 		for range 3 {

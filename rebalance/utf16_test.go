@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // javaOrder compares as String.compareTo does: by 16-bit units, here spelt out as
@@ -43,8 +45,7 @@ func TestUTF16Order(t *testing.T) {
 func TestUTF16OrderIsTotal(t *testing.T) {
 	pieces := []string{"", "a", "-", "\x7f", "\u0080", "é", "\ud7ff", "\ue000", "\ufffd", "\uffff", "\U00010000", "\U0010ffff",
 		"\x80", "\xc3", "\xed\xa0\x80", "\xf0\x90\x80", "\xff", "\xc0\x80"}
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := soak.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 3))
 	next := func() string {
 		s := ""

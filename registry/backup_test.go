@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -169,7 +170,7 @@ func TestRestoreRefusesDamage(t *testing.T) {
 			t.Fatalf("%s: %d keys were written", what, n)
 		}
 	}
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	for range 300 {
 		// Without the last line break it is still whole.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -13,8 +14,7 @@ import (
 // row, the seam included, share a broker if there are two. While the brokers stay
 // the same their counts differ by one at most.
 func TestPlacement(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := soak.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	for range 2000 {
 		topic := string(rune('a'+r.IntN(26))) + string(rune('a'+r.IntN(26)))

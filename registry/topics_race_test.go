@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -132,8 +133,7 @@ func (g *groupLife) act() {
 // nothing of a deleted topic is there, and of the one that has its name now nothing
 // is missing.
 func TestDeletionAmongClaimsAndCommits(t *testing.T) {
-	for range 400 {
-		seed := rand.Uint64()
+	for _, seed := range soak.Seeds(t, 400) {
 		if !t.Run(fmt.Sprint(seed), func(t *testing.T) { raceDeletion(t, seed) }) {
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // memoryRegion counts its releases.
@@ -125,8 +126,7 @@ func plainFetch(r *fetchResponse) *kmsg.FetchResponse {
 }
 
 func TestFetchResponseIsEncodedAsByKmsg(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := soak.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for range 20 {
 		for version := range int16(fetchMax + 1) {
@@ -148,8 +148,7 @@ func TestFetchResponseIsEncodedAsByKmsg(t *testing.T) {
 
 // What cannot be read leaves an error in its place, and the partitions beside it whole.
 func TestFetchResponseWithoutWhatCannotBeRead(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := soak.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	broken := 0
 	for range 200 {

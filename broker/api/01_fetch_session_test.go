@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // worldPart is a partition as it is, beside what a session makes of it.
@@ -163,8 +165,7 @@ func (r *sessionRun) check(looked []lookedAt, full bool) {
 // Whatever becomes of the partitions, and whatever the client asks for: an answer has
 // those with news, no others, and nobody starves.
 func TestFetchSessionMatchesTheModel(t *testing.T) {
-	for range 200 {
-		seed := rand.Uint64()
+	for _, seed := range soak.Seeds(t, 200) {
 		r := &sessionRun{t: t, rng: rand.New(rand.NewPCG(seed, 0)), cache: newSessionCache(), changed: map[int]bool{}}
 		r.world = make([]worldPart, 1+r.rng.IntN(12))
 		var parts []*sessionPart
@@ -214,8 +215,7 @@ func TestFetchSessionEpochs(t *testing.T) {
 
 // The cache never has more than it may, evicts by Kafka's rules, and counts right.
 func TestFetchSessionCache(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := soak.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	c := newSessionCache()
 	c.maxSessions, c.maxPartitions = 10, 60

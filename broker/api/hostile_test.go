@@ -29,6 +29,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/anyreq"
 	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -173,7 +174,7 @@ func TestMutatedRequestsDoNoHarm(t *testing.T) {
 	}
 	all := servedVersions(srv)
 	entered := make([]atomic.Int64, len(all))
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	t.Logf("seed %d, %d versions of requests", seed, len(all))
 	heap := watchHeap(t)
 	before := heap.reset()

@@ -19,6 +19,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // faults are those of a disk: each is on or off.
@@ -86,8 +87,7 @@ func TestCrashes(t *testing.T) {
 	if testing.Short() {
 		rounds = 15
 	}
-	seed := uint64(time.Now().UnixNano())
-	t.Log("seed", seed)
+	seed := soak.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	mem := storage.NewMemFS()
 	counters := make([]*counter, 8)

@@ -3,11 +3,12 @@ package storage
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/muster-io/muster/internal/soak"
 )
 
 func TestOffsetSetMatchesTheModel(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := soak.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	for range 200 {
 		from, n := r.Int64N(1000), 1+r.Int64N(300)

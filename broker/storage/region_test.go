@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // countedFS counts the segment files that are open.
@@ -63,8 +64,7 @@ func bytesOf(t *testing.T, r *storage.Region) []byte {
 // A region ends where a read ends: the same whole batches, whatever the limits, and
 // whatever the index says.
 func TestRegionIsWhatReadReturns(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := soak.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for _, interval := range []int64{1, 500, 1 << 20} {
 		l, _ := open(t, storage.NewMemFS(), storage.Options{SegmentBytes: 20_000, IndexIntervalBytes: interval})

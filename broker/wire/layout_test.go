@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/internal/anyreq"
 	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // everyRequest calls f for each key and version that the codec knows.
@@ -27,8 +28,7 @@ func everyRequest(f func(key, version int16)) {
 
 func seeded(t *testing.T) *rand.Rand {
 	t.Helper()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := soak.Seed(t)
 	return rand.New(rand.NewPCG(seed, 0))
 }
 

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/registrytest"
 )
@@ -542,9 +543,8 @@ func TestRunWithoutWatchdog(t *testing.T) {
 // Three members to whom and to whose watchdogs things happen, several at a time: at no
 // moment two children of a partition, and in the end one of each.
 func TestRunRandomly(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
-	t.Logf("seed %d", seed)
 	g := newRunGroup(t)
 	// Of a lease of 10 s the watchdog has 1 s to kill the children of a member that is stopped.
 	const lease = 10 * time.Second

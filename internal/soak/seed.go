@@ -21,3 +21,14 @@ func Seed(t testing.TB) uint64 {
 	t.Logf("seed %d (set SEED to replay)", seed)
 	return seed
 }
+
+// Seeds returns n consecutive seeds that start at Seed, so that SEED set to any
+// of them replays that one first.
+func Seeds(t testing.TB, n int) []uint64 {
+	t.Helper()
+	first, seeds := Seed(t), make([]uint64, n)
+	for i := range seeds {
+		seeds[i] = first + uint64(i)
+	}
+	return seeds
+}

@@ -8,14 +8,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/offsets/transfer"
 )
 
 // Names, numbers and offsets of any kind come back from every format; the broker from
 // those that have a place for it.
 func TestFilesComeBack(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := soak.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	groups := []string{"g", "my group", "a/b", "%", "%41", "ü:1", "..", "x:y", "-"}
 	var want []transfer.Line

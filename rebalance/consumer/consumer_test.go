@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
@@ -22,9 +23,8 @@ func TestEachRecordOnceWhileMembersComeAndGo(t *testing.T) {
 	topic, group := name(t, "t"), name(t, "g")
 	partitions := createTopic(t, topic, 6)
 	j := newJournal(t)
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
-	t.Logf("seed %d", seed)
 	next := 0
 	var members []*running
 	join := func() {

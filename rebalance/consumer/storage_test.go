@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/offsetstest"
 	"github.com/muster-io/muster/registry"
@@ -595,7 +596,7 @@ func TestUnreadableRecordChangesNothing(t *testing.T) {
 // Whatever the record says, and whatever fails on the way: what is acknowledged is in
 // every store that the consumer tells of, at any time.
 func TestWhatIsToldIsTrue(t *testing.T) {
-	seeds := []uint64{uint64(time.Now().UnixNano()), 1, 2, 3}
+	seeds := []uint64{soak.Seed(t), 1, 2, 3}
 	if text := os.Getenv("MUSTER_SEED"); text != "" {
 		seed, err := strconv.ParseUint(text, 10, 64)
 		if err != nil {

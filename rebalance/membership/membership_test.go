@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -21,8 +22,7 @@ import (
 // Members come and go, some lose their leases, some their keys; after quiet each
 // partition is owned as the strategy says, and in the end nothing is left.
 func TestMembersComeAndGo(t *testing.T) {
-	for range 20 {
-		seed := rand.Uint64()
+	for _, seed := range soak.Seeds(t, 20) {
 		bubble.Test(t, func(t *testing.T) { comeAndGo(t, seed) })
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)
@@ -299,7 +299,7 @@ func TestCase03(t *testing.T) {
 // Field case 10, with members: another registers, or leaves, while a claim is under
 // way that was computed without it.
 func TestCase10(t *testing.T) {
-	r := rand.New(rand.NewPCG(rand.Uint64(), 10))
+	r := rand.New(rand.NewPCG(soak.Seed(t), 10))
 	for round := range 100 {
 		bubble.Test(t, func(t *testing.T) {
 			a := newArena(t)

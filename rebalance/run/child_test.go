@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // What one child is told and does, as a script: at second, input -> state, order.
@@ -160,7 +162,7 @@ func spell(o order) string {
 // nothing of it runs, is asked before it is killed unless it is lost, is killed when its
 // grace is over, and is over only when nothing of it runs and it is owned no more.
 func TestChildRandomly(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	for range 20_000 {
 		w := childWorld{t: t, r: r, seed: seed, grace: time.Duration(r.IntN(20)) * time.Second}

@@ -3,7 +3,6 @@ package simulation
 import (
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -11,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/soak"
 )
 
 var (
@@ -76,7 +77,7 @@ func TestSchedules(t *testing.T) {
 	}
 	first := *seedFlag
 	if first == 0 {
-		first = rand.Uint64() >> 16
+		first = soak.Seed(t)
 	}
 	began := time.Now()
 	total, failed := runAll(first, n, none)

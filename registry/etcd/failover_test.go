@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // world is a cluster as a failover sees it: members that answer soon, late or that
@@ -122,8 +124,7 @@ func (w *world) run(t *testing.T, until time.Duration) {
 
 // Whatever happened before, a member that can serve is in use soon after there is one.
 func TestFailoverFindsWhoCanServe(t *testing.T) {
-	for range 300 {
-		seed := rand.Uint64()
+	for _, seed := range soak.Seeds(t, 300) {
 		w := newWorld(seed, "http://a")
 		for range 20 {
 			for _, m := range w.members[:3] {
@@ -144,8 +145,7 @@ func TestFailoverFindsWhoCanServe(t *testing.T) {
 // Silence is noticed, and left behind, before a session of 6 s is in danger.
 func TestFailoverIsInTime(t *testing.T) {
 	var longest time.Duration
-	for range 300 {
-		seed := rand.Uint64()
+	for _, seed := range soak.Seeds(t, 300) {
 		w := newWorld(seed, "http://a")
 		w.run(t, time.Duration(w.rnd.IntN(2000))*time.Millisecond)
 		w.member("http://a").state = silent

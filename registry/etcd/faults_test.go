@@ -20,6 +20,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/storetest"
 )
@@ -145,7 +146,7 @@ func TestBigView(t *testing.T) {
 	const keys, changes = 10_000, 2_000
 	seed := *storeSeed
 	if seed == 0 {
-		seed = rand.Uint64()
+		seed = soak.Seed(t)
 	}
 	r := rand.New(rand.NewPCG(seed, 0))
 	_, st := ownServer(t) // history that another test compacts could not be listed

@@ -2,10 +2,10 @@ package etcd
 
 import (
 	"flag"
-	"math/rand/v2"
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry/memory"
 	"github.com/muster-io/muster/registry/storetest"
 )
@@ -36,7 +36,7 @@ func TestTwin(t *testing.T) {
 	t.Parallel()
 	seed := *storeSeed
 	if seed == 0 {
-		seed = rand.Uint64()
+		seed = soak.Seed(t)
 	}
 	_, st := ownServer(t)
 	for range 3 { // so that the same revision is another number
