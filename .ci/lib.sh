@@ -72,17 +72,11 @@ need_for_conformance() {
   need etcdctl etcd-client
   need javac default-jdk-headless
   need mvn maven
-  need curl curl
-  /usr/bin/python3 -c 'import kafka, lz4.frame, snappy, zstandard' 2>/dev/null ||
-    missing+=(python3-kafka python3-lz4 python3-snappy python3-zstandard)
 }
 
 need_for_deploy() {
-  need etcdctl etcd-client
   need kcat kcat
-  need systemd-analyze systemd
   need ip iproute2
-  need openssl openssl
   need curl curl
 }
 
