@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -86,13 +87,13 @@ func startProcess(t *testing.T, st registry.Store, ttl time.Duration, topics map
 	return p
 }
 
-// A group that rebalances a hundred times, by members that come, leave, lose their
+// A group that rebalances many times, by members that come, leave, lose their
 // session or are killed, while a topic comes, grows and goes: nothing is wrong with
 // it at any time, though it often looks so. No broker is registered, so that no
 // records flow; the members claim and release all the same.
 func TestNoFalseAlarm(t *testing.T) {
 	rounds := 100
-	if race.Enabled { // they take minutes
+	if race.Enabled || !soak.Enabled() {
 		rounds = 30
 	}
 	examined, suspected := 0, 0

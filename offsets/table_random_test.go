@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -373,7 +374,7 @@ func testID(rng *rand.Rand) (id uuid.UUID) {
 // serves what its log says up to the high watermark, and decides by all of it.
 func TestTableIsItsLog(t *testing.T) {
 	runs := 100
-	if testing.Short() {
+	if testing.Short() || !soak.Enabled() {
 		runs = 30
 	}
 	for seed := range uint64(runs) {
@@ -408,7 +409,7 @@ func TestTableIsItsLog(t *testing.T) {
 // change.
 func TestNamesOfChangesComeAgain(t *testing.T) {
 	runs := 50
-	if testing.Short() {
+	if testing.Short() || !soak.Enabled() {
 		runs = 15
 	}
 	for seed := range uint64(runs) {

@@ -683,9 +683,9 @@ func (w *world) verify() {
 func TestMembersInRandomOrder(t *testing.T) {
 	first, runs := *simSeed, uint64(1)
 	if first == 0 {
-		first, runs = soak.Seed(t), 1000
+		first, runs = soak.Seed(t), soak.Choose[uint64](150, 1000)
 		if testing.Short() {
-			runs = 200
+			runs /= 5
 		}
 	}
 	for seed := first; seed < first+runs; seed++ {

@@ -133,7 +133,7 @@ func (g *groupLife) act() {
 // nothing of a deleted topic is there, and of the one that has its name now nothing
 // is missing.
 func TestDeletionAmongClaimsAndCommits(t *testing.T) {
-	for _, seed := range soak.Seeds(t, 400) {
+	for _, seed := range soak.Seeds(t, soak.Choose(100, 400)) {
 		if !t.Run(fmt.Sprint(seed), func(t *testing.T) { raceDeletion(t, seed) }) {
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -383,7 +384,7 @@ func TestDeleteTopic(t *testing.T) {
 // nothing of the topic is left and all else is untouched.
 func TestDeletionIsRepeatable(t *testing.T) {
 	step := 1
-	if testing.Short() {
+	if testing.Short() || !soak.Enabled() {
 		step = 7 // odd: keep alternates
 	}
 	for _, after := range []bool{false, true} {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // viewWorld is a store as a list of states, one for each revision, and watches
@@ -258,7 +260,7 @@ func TestViewSnapshotsAreSafeToReadMeanwhile(t *testing.T) {
 }
 
 func TestViewEverySnapshotIsTheStoreAtOneRevision(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range soak.Choose[uint64](60, 300) {
 		w := newViewWorld(t, seed)
 		for range 120 {
 			switch n := w.r.IntN(20); {

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/registrytest"
 )
@@ -228,7 +229,7 @@ func TestStopped(t *testing.T) {
 
 // The sessions of one process are settled together, those removed before are not.
 func TestManySessionsOfOneProcess(t *testing.T) {
-	const many = 500
+	many := soak.Choose(100, 500)
 	f := newFixture(t)
 	s := f.serve()
 	c := f.child(t, "c", func(c *childConfig) { c.Sessions = many })

@@ -169,7 +169,7 @@ func anyFrame(m *anyreq.Maker, key, version int16) []byte {
 func TestMutatedRequestsDoNoHarm(t *testing.T) {
 	srv, c := serveEverything(t)
 	frames := 1_000_000
-	if race.Enabled {
+	if race.Enabled || !soak.Enabled() {
 		frames = 100_000
 	}
 	all := servedVersions(srv)
@@ -403,7 +403,7 @@ func TestLargestRequestsAreBounded(t *testing.T) {
 			continue // the newest version of each has the most fields
 		}
 		latest = v[0]
-		for _, inner := range []int{0, 1} {
+		for _, inner := range soak.Choose([]int{1}, []int{0, 1}) {
 			req := emptyRequest(v[0], v[1])
 			repeat(reflect.ValueOf(req).Elem(), 60_000, inner)
 			frame := anyreq.Frame(req, "test", 1)

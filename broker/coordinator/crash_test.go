@@ -84,7 +84,7 @@ type counter struct {
 // never sent; and the state is what the log holds.
 func TestCrashes(t *testing.T) {
 	rounds := 60
-	if testing.Short() {
+	if testing.Short() || !soak.Enabled() {
 		rounds = 15
 	}
 	seed := soak.Seed(t)

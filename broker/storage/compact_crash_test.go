@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // lyingFS is a file system that leaves out one of the operations that make things
@@ -148,7 +149,7 @@ func survives(c *compactLife, left *storage.MemFS, done bool) error {
 
 func TestACrashAtEachOperationOfACompactionLosesNothing(t *testing.T) {
 	seeds := uint64(3)
-	if race.Enabled {
+	if race.Enabled || !soak.Enabled() {
 		seeds = 1
 	}
 	for seed := range seeds {

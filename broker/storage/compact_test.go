@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // compactLife is one random life of a compacted log.
@@ -164,7 +165,7 @@ func (c *compactLife) step() {
 }
 
 func TestCompactionMatchesTheModel(t *testing.T) {
-	for seed := range uint64(12) {
+	for seed := range soak.Choose[uint64](3, 12) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			c := newCompactLife(t, seed)
@@ -277,7 +278,7 @@ func TestReadsWhileCompacting(t *testing.T) {
 			}
 		})
 	}
-	for range 50 {
+	for range soak.Choose(15, 50) {
 		for range 8 {
 			c.append()
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // scripted is a life of a partition's log in which everything happens that changes its
@@ -479,7 +480,7 @@ func (s *scripted) goesOn(l *storage.Log) error {
 // the life of a log: all that was acknowledged is there, nothing half is, and it goes on.
 func TestACrashAtEachFileOperation(t *testing.T) {
 	clones := 3
-	if race.Enabled {
+	if race.Enabled || !soak.Enabled() {
 		clones = 1
 	}
 	s := newScripted(t, clones, "")
@@ -495,6 +496,7 @@ func TestACrashAtEachFileOperation(t *testing.T) {
 // TestEachSyncAndRenameIsNeeded leaves out, one at a time, each call that makes something
 // last: then there is a crash that does harm.
 func TestEachSyncAndRenameIsNeeded(t *testing.T) {
+	soak.Only(t, "repeats the crash test for each sync and rename")
 	if race.Enabled {
 		t.Skip("nothing here runs at once, and it is long")
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 const (
@@ -318,7 +319,7 @@ func TestJournalCrashesAtEveryOperation(t *testing.T) {
 
 func TestJournalRandomRunsCrashAtEveryOperation(t *testing.T) {
 	total := 0
-	for seed := range uint64(2) {
+	for seed := range soak.Choose[uint64](1, 2) {
 		s := newShared(t, rand.New(rand.NewPCG(seed, 4)))
 		if err := s.open(); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // model is the log as a list.
@@ -95,7 +96,7 @@ type run struct {
 }
 
 func TestRandomRunsMatchTheModel(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range soak.Choose[uint64](10, 40) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			rng := rand.New(rand.NewPCG(seed, 1))

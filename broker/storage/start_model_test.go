@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // deletions is a random life of a log of which records are deleted, that may have a flush
@@ -25,7 +26,7 @@ type deletions struct {
 // What was deleted stays so, whatever a crash leaves; what was not can be read. With a
 // flush policy a crash takes no more than what was never synced, and from the end.
 func TestDeletionsAndFlushPoliciesMatchTheModel(t *testing.T) {
-	for seed := range uint64(60) {
+	for seed := range soak.Choose[uint64](15, 60) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			rng := rand.New(rand.NewPCG(seed, 2))

@@ -24,12 +24,20 @@ const faultyTTL = 8 * time.Second
 // Ten faults in the registry of a daemon that runs: each is found, those that can
 // be repaired are, and when the others are undone by hand nothing is found.
 func TestDoctorFindsTenFaults(t *testing.T) {
-	st := openLive(t)
+	t.Parallel()
+	daemon, st, err := startDaemon(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { st.Close(); daemon.Close() })
+	muster := func(stdin string, args ...string) (int, string, string) {
+		return spawn(t, stdin, append(args, "--etcd-endpoints", daemon.EtcdEndpoints()[0])...)
+	}
 	var root registry.Root
-	if status, out, _ := ask(t, "", "registry", "doctor"); status != 0 || !strings.HasPrefix(out, "healthy: ") {
+	if status, out, _ := muster("", "registry", "doctor"); status != 0 || !strings.HasPrefix(out, "healthy: ") {
 		t.Fatalf("a fresh daemon: status %d, %s", status, out)
 	}
-	if status, _, stderr := ask(t, "", "topics", "create", "repaired", "--partitions", "4"); status != 0 {
+	if status, _, stderr := muster("", "topics", "create", "repaired", "--partitions", "4"); status != 0 {
 		t.Fatal(stderr)
 	}
 	awaitTopic(t, st, root, "repaired", 4)
@@ -87,7 +95,7 @@ func TestDoctorFindsTenFaults(t *testing.T) {
 	slices.Sort(want)
 	slices.Sort(left)
 	examine := func(stdin string, args ...string) (int, []string, inspect.Report, string) {
-		status, out, stderr := ask(t, stdin, append([]string{"registry", "doctor", "-o", "json", "--settle", settle}, args...)...)
+		status, out, stderr := muster(stdin, append([]string{"registry", "doctor", "-o", "json", "--settle", settle}, args...)...)
 		r := parse[inspect.Report](t, out)
 		var found []string
 		for _, f := range r.Findings {
@@ -129,7 +137,7 @@ func TestDoctorFindsTenFaults(t *testing.T) {
 			t.Errorf("%s %s: repaired %t", f.Code, f.Key, f.Repaired)
 		}
 	}
-	status, out, stderr := ask(t, "", append([]string{"registry", "doctor", "--fix", "--yes", "--settle", settle}, codes...)...)
+	status, out, stderr := muster("", append([]string{"registry", "doctor", "--fix", "--yes", "--settle", settle}, codes...)...)
 	if status != 1 || !strings.Contains(out, "what to do: ") {
 		t.Errorf("status %d\n%s\n%s", status, out, stderr)
 	}
@@ -146,7 +154,7 @@ func TestDoctorFindsTenFaults(t *testing.T) {
 	if status, found, r, _ := examine(""); status != 0 || !r.Healthy {
 		t.Errorf("all undone: status %d, %s", status, strings.Join(found, "\n"))
 	}
-	if status, _, stderr := ask(t, "", "groups", "list"); status != 0 {
+	if status, _, stderr := muster("", "groups", "list"); status != 0 {
 		t.Error(stderr)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -29,6 +32,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asMuster) != "" {
 		main()
 		return
+	}
+	if !race.Enabled {
+		soak.SetParallel(4)
 	}
 	dir, err := os.MkdirTemp("", "muster-cmd-")
 	if err != nil {
@@ -54,19 +60,44 @@ var liveDir string
 
 func openLive(t *testing.T) registry.Store {
 	t.Helper()
-	live.once.Do(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-		defer cancel()
-		live.daemon, live.err = broker.Start(ctx, broker.Config{ID: 1, DataDir: liveDir, Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-			EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
-		if live.err == nil {
-			live.store, live.err = etcd.Open(ctx, etcd.Options{Endpoints: live.daemon.EtcdEndpoints()})
-		}
-	})
+	live.once.Do(func() { live.daemon, live.store, live.err = startDaemon(liveDir) })
 	if live.err != nil {
 		t.Fatal(live.err)
 	}
 	return live.store
+}
+
+// startDaemon starts a daemon on free ports and connects to its etcd.
+func startDaemon(dir string) (*broker.Daemon, *etcd.Store, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	defer cancel()
+	d, err := broker.Start(ctx, broker.Config{ID: 1, DataDir: dir, Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
+		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
+	if err != nil {
+		return nil, nil, err
+	}
+	st, err := etcd.Open(ctx, etcd.Options{Endpoints: d.EtcdEndpoints()})
+	if err != nil {
+		d.Close()
+		return nil, nil, err
+	}
+	return d, st, nil
+}
+
+// spawn runs a command in a process of its own. Parallel tests use it instead of
+// ask and call, because package cli writes to global variables while it parses.
+func spawn(t *testing.T, stdin string, args ...string) (status int, stdout, stderr string) {
+	t.Helper()
+	var out, errOut bytes.Buffer
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, os.Args[0], args...)
+	cmd.Env = append(os.Environ(), asMuster+"=1", "GORACE=atexit_sleep_ms=1 halt_on_error=1")
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &errOut
+	if err := cmd.Run(); cmd.ProcessState == nil {
+		t.Fatal(err)
+	}
+	return cmd.ProcessState.ExitCode(), out.String(), errOut.String()
 }
 
 // ask runs a client command against the live daemon's etcd.

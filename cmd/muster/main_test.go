@@ -46,6 +46,7 @@ func TestFlagsFirst(t *testing.T) {
 // Wrong use is status 2 with one line that says what is wrong; a daemon that
 // cannot start is status 1.
 func TestExitStatus(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		args   string
 		status int
@@ -98,7 +99,7 @@ func TestExitStatus(t *testing.T) {
 		{"server surplus", 1, `unexpected argument "surplus"`},
 		{"server --config /nonexistent", 1, "--config"},
 	} {
-		status, _, stderr := call(t, strings.Fields(c.args)...)
+		status, _, stderr := spawn(t, "", strings.Fields(c.args)...)
 		if status != c.status || !strings.Contains(stderr, c.says) {
 			t.Errorf("%s: status %d, want %d; stderr %q, want %q", c.args, status, c.status, stderr, c.says)
 		}

@@ -11,11 +11,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
 
-// On real etcd, with records that flow: a group that rebalances a hundred times,
+// On real etcd, with records that flow: a group that rebalances many times,
 // and a doctor that looks all the while, finds nothing.
 func TestDoctorOfAGroupThatRebalances(t *testing.T) {
 	st := openLive(t)
@@ -66,7 +67,7 @@ func TestDoctorOfAGroupThatRebalances(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	for n := 0; n < 100 || examinations.Load() < 2 && ctx.Err() == nil && !t.Failed(); n++ {
+	for n := 0; n < soak.Choose(20, 100) || examinations.Load() < 2 && ctx.Err() == nil && !t.Failed(); n++ {
 		if len(members) < 2 || len(members) < 5 && rnd.IntN(2) == 0 {
 			c, err := consumer.New(consumer.Config{Store: st, Group: "busy", Topics: map[string]int32{"busy": 2}, CommitInterval: 50 * time.Millisecond,
 				SessionTimeout: registry.MinTTL, Reset: consumer.Smallest}, func(context.Context, *consumer.Record) error { return nil })

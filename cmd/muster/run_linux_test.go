@@ -415,6 +415,7 @@ func (g *runGroup) watchReleases() (deleted func() int) {
 // Partitions go from member to member: the child of the one, with all that it has
 // started, is gone before the owner key is, and so before the child of the other starts.
 func TestRunHandsOver(t *testing.T) {
+	t.Parallel()
 	g := newRunGroup(t)
 	deleted := g.watchReleases()
 	first := g.run("--", "sh", "-c", worker)
@@ -478,11 +479,12 @@ func TestRunKilled(t *testing.T) {
 // has its partitions, and starts new ones when it goes on. Its watchdog has a tenth of the
 // lease for that: 2 s, longer than a busy machine keeps it from its work.
 func TestRunStopped(t *testing.T) {
+	t.Parallel()
 	g := newRunGroup(t)
 	first := g.run("--session-timeout", "20s", "--", "sh", "-c", worker)
 	g.owns(map[*member]int{first: 4})
 	second := g.run("--", "sh", "-c", worker)
-	for range 2 {
+	for range soak.Choose(1, 2) {
 		g.owns(map[*member]int{first: 2, second: 2})
 		first.freeze(func(watchdog int) bool { return !isStopped(watchdog) })
 		g.owns(map[*member]int{second: 4})
@@ -495,6 +497,7 @@ func TestRunStopped(t *testing.T) {
 
 // A member that is killed while its watchdog is stopped: the kernel wakes that.
 func TestRunKilledWhileTheWatchdogIsStopped(t *testing.T) {
+	t.Parallel()
 	g := newRunGroup(t)
 	first := g.run("--", "sh", "-c", worker)
 	g.owns(map[*member]int{first: 4})
@@ -511,6 +514,7 @@ func TestRunKilledWhileTheWatchdogIsStopped(t *testing.T) {
 
 // When the watchdog is killed, or stopped, its children end before others are started.
 func TestRunWithoutWatchdog(t *testing.T) {
+	t.Parallel()
 	for name, sig := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "stopped": syscall.SIGSTOP} {
 		t.Run(name, func(t *testing.T) {
 			g := newRunGroup(t)
@@ -543,6 +547,7 @@ func TestRunWithoutWatchdog(t *testing.T) {
 // Three members to whom and to whose watchdogs things happen, several at a time: at no
 // moment two children of a partition, and in the end one of each.
 func TestRunRandomly(t *testing.T) {
+	soak.Only(t, "25 faults in real time, then a whole lease")
 	seed := soak.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	g := newRunGroup(t)
@@ -616,6 +621,7 @@ func TestRunRandomly(t *testing.T) {
 
 // A child that ends is started again, not at once; nothing of the one before is left.
 func TestRunStartsAgain(t *testing.T) {
+	t.Parallel()
 	g := newRunGroup(t)
 	m := g.run("--", "sh", "-c", worker+` & until grep -qs "$MUSTER_FENCE $$ " $JOURNAL; do sleep 0.1; done; sleep 0.3; exit 1`)
 	g.eventually("nothing was started again", func() bool { return len(g.spans()) >= 8 })
@@ -635,6 +641,7 @@ func TestRunStartsAgain(t *testing.T) {
 
 // How a run ends by itself.
 func TestRunEnds(t *testing.T) {
+	t.Parallel()
 	g := newRunGroup(t)
 	for _, c := range []struct {
 		args   []string
@@ -662,6 +669,7 @@ func TestRunEnds(t *testing.T) {
 
 // A child whose work is done stays done, with its partition owned.
 func TestRunDone(t *testing.T) {
+	t.Parallel()
 	g := newRunGroup(t)
 	m := g.run("--on-exit", "restart-on-failure", "--", "sh", "-c", `echo done {partition} >>$JOURNAL.done; [ {partition} != 3 ]`)
 	count := func(line string) int {
@@ -685,6 +693,7 @@ func TestRunDone(t *testing.T) {
 
 // The second signal ends the grace.
 func TestRunSecondSignal(t *testing.T) {
+	t.Parallel()
 	g := newRunGroup(t)
 	m := g.run("--grace", "1h", "--", "sh", "-c", `trap 'touch $JOURNAL.asked.{partition}' TERM; touch $JOURNAL.up.{partition}; while :; do sleep 0.02; done`)
 	all := func(what string) func() bool {
@@ -727,6 +736,7 @@ func TestRunSeen(t *testing.T) {
 
 // What a child is told.
 func TestRunTellsChildren(t *testing.T) {
+	t.Parallel()
 	g := newRunGroup(t)
 	m := g.run("--id", "me", "--prefix", "--", "sh", "-c", `echo {topic} {partition} {group} {fence} "$@"; env | grep ^MUSTER_ | grep -v TEST; echo that is all; sleep 100`, "sh", "x{partition}")
 	g.eventually("not all has been printed", func() bool {

@@ -9,10 +9,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/soak"
 )
 
 // What stays until it is told to stop may be told so while it starts: that is no failure.
 func TestStopWhileStarting(t *testing.T) {
+	t.Parallel()
 	g := newRunGroup(t)
 	for _, args := range [][]string{
 		{"run", "--group", "g", "--topic", "shards", "--", "sleep", "100"},
@@ -20,7 +23,7 @@ func TestStopWhileStarting(t *testing.T) {
 		{"groups", "watch", "g"},
 		{"registry", "watch"},
 	} {
-		for delay := 8 * time.Millisecond; delay < 200*time.Millisecond; delay += delay / 8 {
+		for delay := 8 * time.Millisecond; delay < 200*time.Millisecond; delay += delay / soak.Choose[time.Duration](3, 8) {
 			ctx, cancel := context.WithTimeout(t.Context(), runPatience)
 			cmd := exec.CommandContext(ctx, "/proc/self/exe", args...)
 			// A program with the race detector sleeps for a second before it ends.

@@ -215,6 +215,7 @@ func groupEvents(t *testing.T, group string) (stop func() []registry.Event) {
 
 // Field case 15: drain, commit, give up ownership, unregister; in that order.
 func TestCase15(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	p := createTopic(t, topic, 1)[0]
 	produce(t, topic, 1, 0, 60)

@@ -20,6 +20,7 @@ import (
 // A last commit that cannot be made bounds a stop by LeaveTimeout and does not keep it
 // from leaving: no key and no lease stay behind though the process lives, and Run says so.
 func TestF12(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	ps := createTopic(t, topic, 2)
 	produce(t, topic, 2, 0, 5)

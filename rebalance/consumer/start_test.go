@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
@@ -128,6 +129,7 @@ func committedAs(t *testing.T, group string, partitions []registry.Partition, wa
 // registry is corrected at once. (A client that is left to find out begins at the
 // end and says nothing; what is written up to the offset is lost.)
 func TestCommittedBeyondTheEnd(t *testing.T) {
+	t.Parallel()
 	const rounds, before, after = 4, 10, 10
 	for _, reset := range []consumer.Reset{consumer.Smallest, consumer.Largest} {
 		for round := range rounds {
@@ -238,7 +240,7 @@ func TestOwnedAgainAndAgain(t *testing.T) {
 	value, err := registry.Encode(registry.ConsumerRecord{Version: 1, Subscription: cfg.Topics, Pattern: registry.PatternStatic, Strategy: []string{"range"}})
 	must(t, err)
 	moved := int64(0)
-	for round := range 12 {
+	for round := range soak.Choose(4, 12) {
 		for range 4 {
 			was := s.total()
 			write(t, registry.Put(ghost, value, lease.ID))
@@ -525,6 +527,7 @@ func TestSameIDTwice(t *testing.T) {
 // An id whose holder goes on living ends the second consumer, with an error that
 // names the holder; one whose holder is dead is waited for.
 func TestSameIDIsNotWaitedForForEver(t *testing.T) {
+	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	createTopic(t, topic, 1)
 	quiet := func(context.Context, *consumer.Record) error { return nil }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -597,13 +596,6 @@ func TestUnreadableRecordChangesNothing(t *testing.T) {
 // every store that the consumer tells of, at any time.
 func TestWhatIsToldIsTrue(t *testing.T) {
 	seeds := []uint64{soak.Seed(t), 1, 2, 3}
-	if text := os.Getenv("MUSTER_SEED"); text != "" {
-		seed, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		seeds = []uint64{seed}
-	}
 	for _, seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { toldIsTrue(t, rand.New(rand.NewPCG(seed, 0))) })
 	}

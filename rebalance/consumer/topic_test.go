@@ -39,6 +39,7 @@ func served(t *testing.T, topic string) {
 // start by whoever is due, and nothing of the former one's offsets is applied to it,
 // or committed for it.
 func TestTopicDeletedAndMadeAnew(t *testing.T) {
+	t.Parallel()
 	for _, noticed := range []bool{false, true} {
 		t.Run(fmt.Sprintf("noticed in between %v", noticed), func(t *testing.T) {
 			topic, group := name(t, "t"), name(t, "g")

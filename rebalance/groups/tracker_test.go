@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -174,7 +175,7 @@ func TestTrackerOfStrategies(t *testing.T) {
 // Whatever happens, the time without owners never goes back, no more is counted than
 // can be, and a rebalance that began ends when the group is stable.
 func TestTrackerAtRandom(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range soak.Choose[uint64](60, 300) {
 		rnd := rand.New(rand.NewPCG(seed, 5))
 		tr := newTracked(t)
 		tr.topic("t", 3)

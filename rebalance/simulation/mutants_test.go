@@ -2,13 +2,20 @@
 
 package simulation
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/muster-io/muster/internal/soak"
+)
 
 // With a guard switched off something goes wrong in one of the first schedules.
 // That says nothing of data races, and would take the detector ten minutes.
 func TestMutants(t *testing.T) {
 	for off := none + 1; off < numGuards; off++ {
 		t.Run(off.String(), func(t *testing.T) {
+			if off > none+3 { // the first three show that the simulation can fail
+				soak.Only(t, "searches up to 2,000 schedules")
+			}
 			_, failed := runAll(1, 2000, off)
 			if failed == nil {
 				t.Fatal("nothing goes wrong without it")

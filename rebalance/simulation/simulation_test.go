@@ -70,10 +70,10 @@ func replay(seed uint64, off guard) string {
 func TestSchedules(t *testing.T) {
 	n := *schedules
 	if n == 0 {
-		n = 1000
+		n = soak.Choose(300, 1000)
 	}
 	if testing.Short() {
-		n = min(n, 200)
+		n = min(n, soak.Choose(100, 200))
 	}
 	first := *seedFlag
 	if first == 0 {

@@ -81,12 +81,7 @@ func TestRestartWithUsers(t *testing.T) {
 		if server, err = StartServer(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}
-		quiet := time.NewTimer(ttl + time.Second) // past the session's time to live
-		select {
-		case <-s.Done():
-			t.Fatalf("session: %v", s.Err())
-		case <-quiet.C:
-		}
+		awaitRenewal(t, s)
 		put(t, st, "/kc/owner", "x")
 		until(t, v, longEnough, at(put(t, st, "/kc/topics/t", "2")))
 		select {

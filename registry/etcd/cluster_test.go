@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -453,6 +454,8 @@ func TestLossOfOneMember(t *testing.T) {
 		// meanwhile; and shorter than the member is away.
 		limit = 8 * time.Second
 		away  = 11 * time.Second // past the renewal that would otherwise be the last
+
+		hardest = "own member, the leader" // the only case of the short run
 	)
 	for how, signal := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "paused": syscall.SIGSTOP} {
 		t.Run(how, func(t *testing.T) {
@@ -463,10 +466,13 @@ func TestLossOfOneMember(t *testing.T) {
 				victim, client func(leader *process) *process
 			}{
 				{"own member, a follower", c.other, c.other},
-				{"own member, the leader", itself, itself},
+				{hardest, itself, itself},
 				{"the leader, not the own one", itself, c.other},
 				{"a follower, not the own one", c.other, itself},
 			} {
+				if !soak.Enabled() && s.name != hardest {
+					continue
+				}
 				leader := c.leader()
 				victim := s.victim(leader)
 				w := startTraffic(t, s.client(leader).o.ListenClient)

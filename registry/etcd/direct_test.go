@@ -14,6 +14,7 @@ func (d directly) Compact(revision int64) { (&testStore{d.Store}).Compact(revisi
 
 // Transactions that go to the server directly do what others do.
 func TestContractOfDirect(t *testing.T) {
+	t.Parallel()
 	server, st := ownServer(t)
 	storetest.Run(t, func(*testing.T) registry.Store { return directly{server.Direct(st.Store)} })
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/storetest"
 )
@@ -148,14 +149,7 @@ func TestServerRestart(t *testing.T) {
 	if v.Snapshot().Revision < rev {
 		t.Errorf("revision %d, want %d", v.Snapshot().Revision, rev)
 	}
-	// By now the lease would have ended, had it not been renewed since the restart.
-	wait := time.NewTimer(time.Until(down.Add(ttl + time.Second)))
-	defer wait.Stop()
-	select {
-	case <-wait.C:
-	case <-s.Done():
-		t.Fatalf("session: %v", s.Err())
-	}
+	awaitRenewal(t, s)
 	if kv, _, err := registry.GetKey(within(t, longEnough), st, "/r/ids/a"); err != nil || kv == nil || kv.CreateRevision != reg.Revision {
 		t.Errorf("the key is %+v, error %v", kv, err)
 	}
@@ -173,7 +167,7 @@ func TestServerRestart(t *testing.T) {
 func TestServerCloses(t *testing.T) {
 	t.Parallel()
 	o := freePorts(t, t.TempDir())
-	for range 30 {
+	for range soak.Choose(10, 30) {
 		server, err := StartServer(t.Context(), o)
 		if err != nil {
 			t.Fatal(err)

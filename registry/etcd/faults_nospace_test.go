@@ -45,11 +45,7 @@ func TestNoSpace(t *testing.T) {
 	if took := time.Since(began); took > longEnough/2 {
 		t.Errorf("a lease was refused after %s", took)
 	}
-	select {
-	case <-s.Done():
-		t.Fatalf("the session is lost: %v", s.Err())
-	case <-time.After(s.TTL() * 3 / 2):
-	}
+	awaitRenewal(t, s)
 	rev := txn(t, st, registry.Delete("/filler")) // to delete is still possible
 	c := st.Client()
 	if _, err := c.Compact(within(t, longEnough), rev, clientv3.WithCompactPhysical()); err != nil {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -197,6 +198,7 @@ func TestEtcdKilledAndStarted(t *testing.T) {
 // is declared lost before that by its own deadline; afterwards the process registers
 // again under the same key, and views are right.
 func TestEtcdAwayForThreeLeases(t *testing.T) {
+	soak.Only(t, "waits for three leases; TestAnnounceOverARestart has a shorter outage")
 	t.Parallel()
 	for name, signal := range map[string]syscall.Signal{"paused": syscall.SIGSTOP, "killed": syscall.SIGKILL} {
 		t.Run(name, func(t *testing.T) {

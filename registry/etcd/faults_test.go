@@ -264,7 +264,7 @@ func TestLeaseRevokedByHand(t *testing.T) {
 	defer endSession(t, alone)
 	m := newMirror(t, st, registry.ViewOptions{}, p)
 	m.take()
-	time.Sleep(renewal + 100*time.Millisecond) // one was just answered
+	awaitRenewal(t, a.Session()) // so that the next one is a whole interval away
 	if _, err := st.Client().Revoke(t.Context(), clientv3.LeaseID(a.Session().Lease())); err != nil {
 		t.Fatal(err)
 	}
@@ -295,8 +295,11 @@ func TestLeaseRevokedByHand(t *testing.T) {
 // deadline before etcd lets go of its key, and whoever watches sees a thousand deletions.
 func TestThousandSessionsExpire(t *testing.T) {
 	sessions := 1000
-	if race.Enabled {
+	if race.Enabled || !soak.Enabled() {
 		sessions = 100
+	}
+	if !soak.Enabled() {
+		t.Parallel() // the full run measures memory, so it runs alone
 	}
 	server, direct := ownServer(t)
 	k := newLink(t, server.Endpoint)

@@ -139,13 +139,14 @@ func TestAnnounceOverARestart(t *testing.T) {
 	var patientLog announced
 	patient := announce(t, st, "/r/ids/patient", patientTTL, &patientLog)
 	before, _ := patient.Registration()
+	session := patient.Session()
 	began := time.Now()
 	st.StopServer()
 	if err := st.StartServer(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	took := time.Since(began)
-	time.Sleep(patientTTL) // the lease would have run out, were it not renewed
+	until(t, longEnough, "a renewal after the restart", func() bool { return time.Since(began)-took > session.Renewed() })
 	if reg, ok := patient.Registration(); !ok || reg != before {
 		t.Fatalf("after a restart of %s: %+v, %t; had %+v; %v", took, reg, ok, before, patientLog.events)
 	}

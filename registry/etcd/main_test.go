@@ -2,13 +2,14 @@ package etcd
 
 import (
 	"context"
-	"flag"
 	"os"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/storetest"
 )
@@ -25,7 +26,13 @@ func TestMain(m *testing.M) {
 	if options := os.Getenv(memberVariable); options != "" {
 		os.Exit(serveMember(options))
 	}
-	beSideBySide()
+	// Most tests wait for leases and timeouts, but under the race detector even an
+	// idle etcd is expensive.
+	if race.Enabled {
+		soak.SetParallel(4)
+	} else {
+		soak.SetParallel(16)
+	}
 	dir, err := os.MkdirTemp("", "muster-etcd-")
 	if err != nil {
 		panic(err)
@@ -43,17 +50,6 @@ func TestMain(m *testing.M) {
 }
 
 var sharedDir string
-
-// beSideBySide lets more tests run at a time than there are processors, unless that was
-// chosen: most of them wait for members to be missed and for leases to run out.
-func beSideBySide() {
-	flag.Parse()
-	chosen := false
-	flag.Visit(func(f *flag.Flag) { chosen = chosen || f.Name == "test.parallel" })
-	if !chosen {
-		flag.Set("test.parallel", "4")
-	}
-}
 
 // testStore is the Store with what storetest wants besides.
 type testStore struct{ *Store }
@@ -96,6 +92,20 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
+// awaitRenewal waits until etcd has answered a renewal sent after this call.
+func awaitRenewal(t *testing.T, s *registry.Session) {
+	t.Helper()
+	for began := time.Now(); time.Since(began) <= s.Renewed(); {
+		select {
+		case <-s.Done():
+			t.Fatalf("session: %v", s.Err())
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+}
+
 func TestContract(t *testing.T) {
-	storetest.Run(t, func(t *testing.T) registry.Store { return open(t) })
+	t.Parallel()
+	_, st := ownServer(t) // the contract compacts the history
+	storetest.Run(t, func(*testing.T) registry.Store { return st })
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/storetest"
 )
@@ -17,7 +18,7 @@ const requestLimit = 1.5 * (1 << 20)
 // ids are as long as they can be; and it can be deleted with all of its owners.
 func TestLargestTopic(t *testing.T) {
 	partitions := int32(registry.MaxPartitions)
-	if race.Enabled { // it looks for limits, not for races
+	if race.Enabled || !soak.Enabled() { // a tenth still needs many transactions
 		partitions /= 10
 	}
 	st := open(t)
