@@ -81,23 +81,23 @@ func (c Code) Explain() Explanation {
 		return Explanation{Error, "an owner key names a consumer that is not registered, so no member may claim the partition",
 			"repair it; the members claim the partition at once"}
 	case CodeOwnerWithoutLease:
-		return Explanation{Error, "an owner key is bound to no lease: it would outlive its owner, and nobody could take over",
-			"repair it: the lease of the member that it names is given back to it, or it is deleted if it names none"}
+		return Explanation{Error, "an owner key has no lease, so it would outlive its owner and block a takeover",
+			"repair it: the key gets the lease of the member that it names, or is deleted if it names none"}
 	case CodeOwnerOtherLease:
-		return Explanation{Error, "an owner key names a registered member, and is kept alive by another session than the member's: two processes may use one consumer id",
+		return Explanation{Error, "an owner key names a registered member but has another session's lease: two processes may share one consumer id",
 			"find the second process (muster registry get shows the lease) and stop it"}
 	case CodeOwnerOfDeletedTopic:
-		return Explanation{Error, "somebody owns a partition of a topic that does not exist",
-			"repair it; if it comes back, a consumer does not know that the topic was deleted: restart it"}
+		return Explanation{Error, "an owner key exists for a topic that does not",
+			"repair it; if the key returns, restart the consumer that missed the deletion"}
 	case CodeOwnerUnknownPartition:
-		return Explanation{Error, "somebody owns a partition that the topic record does not have, under this home and number",
+		return Explanation{Error, "an owner key names a home broker and partition number that the topic record does not have",
 			"repair it; if it comes back, restart the consumer that the key names"}
 	case CodeMemberWithoutLease:
-		return Explanation{Error, "a registration is bound to no lease: members leave it out, since it would outlive its process",
-			"repair it; a process that is alive registers again by itself"}
+		return Explanation{Error, "a registration has no lease, so it would outlive its process; the members ignore it",
+			"repair it; a running process registers again by itself"}
 	case CodePartitionUnowned:
-		return Explanation{Error, "a member is due this partition, has been for the whole time, and does not claim it: nobody reads it",
-			"look at the log of the member that is named; if it hangs, restart it"}
+		return Explanation{Error, "the member assigned to this partition did not claim it during the check, so nobody reads it",
+			"check the named member's log, and restart the member if it hangs"}
 	default:
 		return c.explainOffset()
 	}
@@ -106,20 +106,20 @@ func (c Code) Explain() Explanation {
 func (c Code) explainOffset() Explanation {
 	switch c {
 	case CodeOffsetBelowZero:
-		return Explanation{Error, "an offset below 0 is no position; the group cannot begin from it",
-			"repair it: it is deleted, and the group begins as auto.offset.reset says"}
+		return Explanation{Error, "an offset is negative, so the group cannot start from it",
+			"repair it: the offset is deleted, and the group starts according to auto.offset.reset"}
 	case CodeOffsetPastEnd:
 		return Explanation{Error, "the group has committed an offset past the end of the log: the log lost records, or the topic was deleted and created again",
-			"decide where the group shall go on, stop its consumers, and set the offset"}
+			"decide where the group should continue, stop its consumers, and set the offset"}
 	case CodeOffsetBeforeStart:
-		return Explanation{Notice, "records that the group has not read are gone by retention; it goes on as auto.offset.reset says",
-			"nothing, if the group is not used any more; else let it read faster or keep records longer"}
+		return Explanation{Notice, "retention deleted records that the group had not read; it continues according to auto.offset.reset",
+			"nothing if the group is unused; otherwise consume faster or keep records longer"}
 	case CodeOffsetOfDeletedTopic:
-		return Explanation{Warning, "an offset is left of a topic that does not exist: a new topic of that name would be read from there",
-			"leave it if it was kept on purpose; else repair it, naming the code with --only"}
+		return Explanation{Warning, "an offset remains for a deleted topic, and would apply to a new topic of that name",
+			"leave it if it was kept on purpose; otherwise repair it, naming the code with --only"}
 	case CodeOffsetUnknownPartition:
-		return Explanation{Warning, "an offset stands under a partition that the topic record does not have, by number or home: nobody reads it",
-			"leave it if the partition is to come; else repair it, naming the code with --only"}
+		return Explanation{Warning, "an offset names a home broker and partition number that the topic record does not have, so it is unused",
+			"leave it if the partition will be added; otherwise repair it, naming the code with --only"}
 	default:
 		return c.explainStores()
 	}
@@ -128,17 +128,17 @@ func (c Code) explainOffset() Explanation {
 func (c Code) explainStores() Explanation {
 	switch c {
 	case CodeMemberInOtherStore:
-		return Explanation{Error, "a member commits where the rest of its group does not look: whoever takes over a partition from it begins at an old offset",
+		return Explanation{Error, "a member commits to a store that its group does not read, so the next owner of its partitions starts at an old offset",
 			"muster offsets migrate status names the member; restart it without offsets.storage and dual.commit.enabled, or with those of its group"}
 	case CodeStoresDiffer:
-		return Explanation{Warning, "a group commits to both stores, and one of them stays behind: what is committed there alone would be lost on the way to the other",
-			"run the step of the migration again, which carries it; if that repeats, see who commits past Muster"}
+		return Explanation{Warning, "a group commits to both stores but one stays behind, so switching to that store would lose commits",
+			"repeat the migration step, which copies the offsets; if it happens again, find the client that commits without Muster"}
 	case CodeResetNotObeyed:
-		return Explanation{Warning, "the owner of a partition was asked to go on from another offset and did not, and whoever owns it next will: that may be long after",
-			"look at the log of the owner; or delete the request, naming the code with --only"}
+		return Explanation{Warning, "the owner of a partition has not applied a requested reset; the next owner will, possibly much later",
+			"check the owner's log, or delete the request by naming the code with --only"}
 	case CodeGroupInBothStores:
-		return Explanation{Notice, "a group is between the registry and the topic, and commits to both",
-			"nothing, or go on: muster offsets migrate status says how"}
+		return Explanation{Notice, "a group is migrating between the registry and the topic, and commits to both",
+			"nothing; muster offsets migrate status shows the next step"}
 	default:
 		return c.explainBroker()
 	}
@@ -147,22 +147,22 @@ func (c Code) explainStores() Explanation {
 func (c Code) explainBroker() Explanation {
 	switch c {
 	case CodeBrokerWithoutLease:
-		return Explanation{Error, "a broker record is bound to no lease: clients are sent to it for ever, and its daemon cannot start again",
-			"if its daemon runs, stop it; then repair it; then start the daemon"}
+		return Explanation{Error, "a broker record has no lease, so clients keep being sent there and its daemon cannot restart",
+			"stop the daemon if it runs, repair the record, then start the daemon"}
 	case CodeBrokerSilent:
-		return Explanation{Error, "a broker is registered, keeps its lease, and does not answer at the address of its record",
-			"see whether the address can be reached from here (--advertise), and whether the daemon hangs"}
+		return Explanation{Error, "a broker renews its lease but does not answer at its registered address",
+			"check that the address (--advertise) is reachable from here and that the daemon does not hang"}
 	case CodeStateUnknownLeader:
-		return Explanation{Error, "the state of a partition names a leader that is none of its replicas: clients are sent to a broker without the data",
-			"repair it, if the partition has one replica; else correct the state by hand"}
+		return Explanation{Error, "a partition's leader is not one of its replicas, so clients are sent to a broker without the data",
+			"repair it if the partition has one replica; otherwise correct the state by hand"}
 	case CodeStateUnknownISR:
-		return Explanation{Error, "the state of a partition counts brokers as in sync that are none of its replicas",
-			"repair it, if the partition has one replica; else correct the state by hand"}
+		return Explanation{Error, "a partition's in-sync list has brokers that are not its replicas",
+			"repair it if the partition has one replica; otherwise correct the state by hand"}
 	case CodeNoLeader:
-		return Explanation{Warning, "the state of a partition says that it has no leader: it can be neither written nor read",
+		return Explanation{Warning, "a partition has no leader, so it cannot be written or read",
 			"start the brokers of its replicas"}
 	case CodeLeaderNotAlive:
-		return Explanation{Warning, "a broker that leads partitions is not registered: they can be neither written nor read",
+		return Explanation{Warning, "a broker is not registered, so the partitions that it leads cannot be written or read",
 			"start its daemon"}
 	default:
 		return c.explainTopic()
@@ -172,37 +172,37 @@ func (c Code) explainBroker() Explanation {
 func (c Code) explainTopic() Explanation {
 	switch c {
 	case CodeStateMissing:
-		return Explanation{Warning, "a partition of the topic record has no state; it counts as led by its first replica",
+		return Explanation{Warning, "a partition has no state record, so its first replica counts as the leader",
 			"repair it: that state is written"}
 	case CodeStateSurplus:
-		return Explanation{Warning, "a state is there for a partition that the topic record does not have",
+		return Explanation{Warning, "a state record exists for a partition that the topic does not have",
 			"repair it: the state is deleted"}
 	case CodeCountMismatch:
-		return Explanation{Warning, "the number of partitions that a broker states is not that of the topic record",
-			"repair it: the number is corrected; if it comes back, restart the daemon"}
+		return Explanation{Warning, "a broker's partition count differs from the topic record",
+			"repair it: the count is corrected; if it happens again, restart the daemon"}
 	case CodeCountMissing:
-		return Explanation{Warning, "a broker that is alive does not state how many partitions of a topic it has",
-			"look at its log; restart its daemon"}
+		return Explanation{Warning, "a live broker has no partition count for a topic",
+			"check the daemon's log, and restart it"}
 	case CodeCountWithoutLease:
-		return Explanation{Warning, "a broker's number of partitions is bound to no lease, and would outlive the broker",
-			"repair it: it is deleted; restart the daemon, if the number is missed"}
+		return Explanation{Warning, "a broker's partition count has no lease, so it would outlive the broker",
+			"repair it: the count is deleted; restart the daemon to write it again"}
 	case CodeRestOfDeletedTopic:
-		return Explanation{Warning, "settings, states or counts are left of a topic that does not exist, and would be taken over by a new one of that name",
+		return Explanation{Warning, "settings, states or counts remain from a deleted topic, and would apply to a new topic of that name",
 			"repair it: they are deleted"}
 	case CodeDeletionUnfinished:
-		return Explanation{Warning, "the deletion of a topic was begun and does not go on; no topic of that name can be created",
-			"start a daemon: it finishes what was left; or delete the topic once more"}
+		return Explanation{Warning, "the deletion of a topic has stalled, so no topic of that name can be created",
+			"start a daemon, which finishes the deletion, or delete the topic again"}
 	case CodeRecordUnderLease:
-		return Explanation{Warning, "a key that is to stay is bound to a lease: it goes when somebody's session ends, and backups leave it out",
-			"repair it: it is written anew without a lease; see who writes it"}
+		return Explanation{Warning, "a persistent key has a lease, so it will vanish with a session and backups omit it",
+			"repair it: the key is rewritten without a lease; then find the program that wrote it"}
 	case CodeUnreadableRecord:
-		return Explanation{Error, "a value cannot be read as what its key says; everybody goes on without it",
-			"look at it with muster registry get, and correct or delete it with etcdctl"}
+		return Explanation{Error, "a value cannot be parsed, so daemons and consumers ignore it",
+			"inspect it with muster registry get, and correct or delete it with etcdctl"}
 	case CodeUnreadableName:
-		return Explanation{Error, "a key names something in a spelling that no name is written in; nobody reads it",
-			"delete it with etcdctl, and see who writes it"}
+		return Explanation{Error, "a key contains a name that is not validly encoded, so it is ignored",
+			"delete it with etcdctl, and find the program that wrote it"}
 	}
-	return Explanation{Notice, "a key stands among Muster's that Muster does not know", "see who writes it"}
+	return Explanation{Notice, "an unknown key is among Muster's keys", "find the program that wrote it"}
 }
 
 // Finding is one thing that is wrong. Nil fields are not part of it.
