@@ -18,8 +18,22 @@ const headerSize = recordbatch.HeaderSize
 const DefaultMaxBatchBytes = 1<<20 + recordbatch.LengthPrefix
 
 // Header is the fixed part of a record batch, with the fields of Kafka's format.
-type Header recordbatch.Header
+type Header struct {
+	BaseOffset      int64
+	Length          int32 // as on disk: without the first 12 bytes
+	LeaderEpoch     int32
+	CRC             uint32
+	Attributes      int16
+	LastOffsetDelta int32
+	FirstTimestamp  int64
+	MaxTimestamp    int64
+	ProducerID      int64 // -1 without idempotence
+	ProducerEpoch   int16
+	BaseSequence    int32
+	NumRecords      int32
+}
 
+// format converts h for the codec. The fields are repeated above because they are public.
 func (h *Header) format() *recordbatch.Header { return (*recordbatch.Header)(h) }
 
 // Size is the length of the whole batch in bytes.

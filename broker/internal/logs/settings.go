@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/registry"
@@ -45,8 +46,8 @@ const (
 	MaxSegmentBytes = 1 << 30
 )
 
-// minBatchBytes is the size of a batch header.
-const minBatchBytes = 61
+// minBatchBytes is the lowest max.message.bytes.
+const minBatchBytes = recordbatch.HeaderSize
 
 // longestDuration is the largest Duration in whole milliseconds. It means "never".
 const longestDuration = math.MaxInt64 / time.Millisecond * time.Millisecond
