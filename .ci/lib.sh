@@ -2,6 +2,7 @@
 # Functions shared by .ci/run and .ci/soak, which source this file in the root
 # of the repository.
 
+trap 'exit 130' INT # or Ctrl-C would only fail the current step
 logs=$(mktemp -d "${TMPDIR:-/tmp}/muster-tests.XXXXXX")
 report=$logs/testreport
 jobs_started=()
@@ -29,7 +30,7 @@ quiet_step() {
 # real time belongs here.
 background() {
   (
-    trap - INT QUIT # a background job would ignore Ctrl-C
+    trap 'exit 130' INT # a background job would ignore Ctrl-C
     renice -n 19 -p "$BASHPID" >/dev/null
     "$@"
   ) &
