@@ -57,6 +57,8 @@ func (p *peer) runs(table *peerTable, at, log string, list []toolRun) {
 
 // Topics are administered by Kafka's own tools and by the admin clients of franz-go and sarama.
 func TestAdministration(t *testing.T) {
+	soakOnly(t, "downloads and runs Kafka's tools")
+	t.Parallel()
 	b := newSandbox(t)
 	next := newPeer(b, "kafka-4.4")
 	table := newPeerTable(t)

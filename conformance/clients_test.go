@@ -20,6 +20,7 @@ func sortedLines(data []byte) []string {
 // TestKcat: what kcat writes with any codec, plain or idempotent, kcat and our own
 // consumer read back, byte for byte.
 func TestKcat(t *testing.T) {
+	t.Parallel()
 	need(t, "kcat", "etcdctl")
 	c := newCluster(newSandbox(t))
 	c.startDaemon()
@@ -69,6 +70,7 @@ func (c *cluster) reads(p *process, want []string) {
 // by its first producer, it belongs to the group from its first record on, though
 // the consumer was told to begin with what comes.
 func TestUnknownTopic(t *testing.T) {
+	t.Parallel()
 	need(t, "kcat", "etcdctl")
 	c := newCluster(newSandbox(t))
 	c.startDaemon("--num-partitions", "4")
@@ -91,6 +93,7 @@ func TestUnknownTopic(t *testing.T) {
 
 // TestProduceAndConsume: our own producer and kcat's consumer.
 func TestProduceAndConsume(t *testing.T) {
+	t.Parallel()
 	need(t, "kcat")
 	c := newCluster(newSandbox(t))
 	c.startDaemon()

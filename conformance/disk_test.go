@@ -74,6 +74,7 @@ func (d *disk) fill(t *testing.T) {
 // producers, twice. Its partition is read-only, and says so; that of the other goes on. With
 // room again it takes records by itself, and each is there once, in order.
 func TestFullDiskUnderProducers(t *testing.T) {
+	t.Parallel()
 	b := newSandbox(t)
 	var d *disk
 	c := newKept(b, 0, func(one *cluster) []string {
@@ -136,6 +137,7 @@ func TestFullDiskUnderProducers(t *testing.T) {
 // what was acknowledged stays and is served, and commits go on when there is room again, or
 // the daemon has been killed meanwhile.
 func TestFullDisk(t *testing.T) {
+	t.Parallel()
 	const rounds, connections = 3, 9
 	b := newSandbox(t)
 	var d *disk

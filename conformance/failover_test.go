@@ -14,6 +14,8 @@ import (
 // turn; a consumer and a tool that were given the address of one go on, and the
 // consumer keeps the registration it has from the beginning.
 func TestThreeDaemonsAreOneCluster(t *testing.T) {
+	soakOnly(t, "waits out three leases")
+	t.Parallel()
 	need(t, "etcdctl")
 	const session = 15 * time.Second // longer than a busy machine takes to elect a leader
 	b := newSandbox(t)

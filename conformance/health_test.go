@@ -80,6 +80,8 @@ const supervisedLease = 20 * time.Second
 // TestSupervision: a service manager and probes see a daemon start, stop being of
 // use while its etcd is frozen, come back, and stop. All that time it lives.
 func TestSupervision(t *testing.T) {
+	soakOnly(t, "waits for a lease to expire")
+	t.Parallel()
 	b := newSandbox(t)
 	etcd := newCluster(b)
 	etcd.startDaemon()

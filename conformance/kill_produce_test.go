@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math/rand/v2"
 	"strconv"
 	"strings"
 	"sync"
@@ -113,18 +112,13 @@ func inOrder(t *testing.T, c *cluster, topic string, want map[int32]int) (total 
 	return total
 }
 
-// TestKillUnderProducers: the daemon is killed fifty times under two idempotent producers,
+// TestKillUnderProducers: the daemon is killed repeatedly under two idempotent producers,
 // franz-go and librdkafka. Each record is there once, in order, where it was acknowledged.
 func TestKillUnderProducers(t *testing.T) {
+	t.Parallel()
 	need(t, "kcat")
-	const kills = 50
-	seed := uint64(time.Now().UnixNano())
-	random := rand.New(rand.NewPCG(seed, 0))
-	defer func() {
-		if t.Failed() {
-			t.Logf("seed %d", seed)
-		}
-	}()
+	kills := shortOrFull(5, 50)
+	random := newRandom(t)
 	c := newCluster(newSandbox(t))
 	c.startDaemon()
 	c.tool("topics", "create", "numbers", "--partitions", "5")

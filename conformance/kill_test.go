@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
@@ -142,19 +141,15 @@ func (m *committer) check(t *testing.T, w *wire) {
 	m.acked = max(m.acked, offset)
 }
 
-// TestKillUnderCommits: the daemon is killed fifty times under commits to both stores on
+// TestKillUnderCommits: the daemon is killed repeatedly under commits to both stores on
 // sixteen connections. After each start every offset is one that was acknowledged last or
 // sent later, and none has moved back.
 func TestKillUnderCommits(t *testing.T) {
-	const kills, connections = 50, 16
+	t.Parallel()
+	kills := shortOrFull(5, 50)
+	const connections = 16
 	const everybody = 10 // in each round of this number all connections get something acknowledged
-	seed := uint64(time.Now().UnixNano())
-	random := rand.New(rand.NewPCG(seed, 0))
-	defer func() {
-		if t.Failed() {
-			t.Logf("seed %d", seed)
-		}
-	}()
+	random := newRandom(t)
 	c := newCluster(newSandbox(t))
 	c.startDaemon()
 	c.tool("topics", "create", "t", "--partitions", fmt.Sprint(connections))
@@ -217,7 +212,7 @@ func TestKillUnderCommits(t *testing.T) {
 		}
 	}
 	for _, m := range all {
-		if m.codes[0] < kills/everybody {
+		if m.codes[0] < max(1, kills/everybody) {
 			t.Errorf("%v: %d commits were acknowledged in all", m, m.codes[0])
 		}
 	}
@@ -409,6 +404,8 @@ func (c *cluster) startInWindow(t *testing.T, group string, kill func(), restart
 // offsets, and skipped all. The registry stands all the while, and what there is to load
 // is much: in most windows consumers ask while it is read, and in one they must have.
 func TestF21(t *testing.T) {
+	soakOnly(t, "starts sixty consumers")
+	t.Parallel()
 	need(t, "etcdctl")
 	const windows, most = 10, 30
 	both := newKept(newSandbox(t), most+1, nil) // the last one has what is much
@@ -445,6 +442,8 @@ func TestF21(t *testing.T) {
 // that was acknowledged is there. Consumers that start in that window skip nothing, and
 // kadm, which commits and fetches in it, is answered when it is over.
 func TestCoordinatorKilled(t *testing.T) {
+	soakOnly(t, "waits for elections and a lease")
+	t.Parallel()
 	c := newThree(newSandbox(t))
 	c.startAll()
 	groups := []string{"window0", "window1"}

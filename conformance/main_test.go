@@ -30,12 +30,19 @@
 //	lines_test.go     real text, and its way into kcat
 //	traffic_test.go   what was acknowledged against what was printed, as it happens
 //	output_test.go    what consumers printed, against what the registry allowed
+//
+// Each test has its own ports and directory, and most run in parallel. Three run
+// alone: TestEndToEnd and TestRollingKills fail if a starved process loses its
+// lease, and TestOutsiders keeps all cores busy with compilers.
 package conformance
 
 import (
 	"bufio"
+	"cmp"
+	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -43,6 +50,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 )
 
 const reaperVariable = "MUSTER_CONFORMANCE_REAPER"
@@ -120,6 +128,36 @@ var musterBinary = sync.OnceValues(func() (string, error) {
 	}
 	return path, nil
 })
+
+// soaking reports whether this is the full run. It mirrors the product's
+// internal/soak, because this module does not depend on the product.
+func soaking() bool { return os.Getenv("SOAK") == "1" }
+
+// soakOnly skips the test in the short run. The reason says what makes it slow.
+func soakOnly(t *testing.T, reason string) {
+	t.Helper()
+	if !soaking() {
+		t.Skipf("runs in make soak (SOAK=1): %s", reason)
+	}
+}
+
+// shortOrFull returns the value for this kind of run.
+func shortOrFull[T any](short, full T) T {
+	if soaking() {
+		return full
+	}
+	return short
+}
+
+var seedFlag = flag.Uint64("seed", 0, "seed of scripts, migrations and kills, in place of the usual ones")
+
+// newRandom returns a generator seeded by -seed or the clock, and logs the seed.
+func newRandom(t *testing.T) *rand.Rand {
+	t.Helper()
+	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	t.Logf("seed %d", seed)
+	return rand.New(rand.NewPCG(seed, 0))
+}
 
 // need asks for the clients of others. In CI a missing one is a failure: a check
 // that nobody runs protects nobody.

@@ -14,7 +14,6 @@ import (
 )
 
 const (
-	migrationRounds     = 5 // there and back
 	hurried             = 2 // the round in which the group does not pause in phase dual
 	migrationPartitions = 12
 	idlePartitions      = 2   // of the topic into which nothing is written any more
@@ -32,17 +31,22 @@ const (
 // one of them killed and started again in each step, in some the command too; once more
 // while the daemon is killed in each step, and the command run again; and once as Kafka
 // 0.8.2 documents it, by restarts with other settings. No record is lost, and none is delivered twice that
-// was committed.
+// was committed. The short run goes there and back once.
 func TestMigration(t *testing.T) {
+	t.Parallel()
 	m := newMigration(t, []kind{commandConsumer, libraryConsumer, commandConsumer, libraryConsumer, commandConsumer, libraryConsumer}, migrationLease, "")
 	m.thereAndBack()
-	m.documented()
+	if soaking() {
+		m.documented()
+	}
 	m.moved()
 }
 
 // The same with three more that know nothing of the topic, and commit to the registry
 // as consumers of the ZooKeeper era did.
 func TestMigrationOfLegacyConsumers(t *testing.T) {
+	soakOnly(t, "migrates nine consumers six times")
+	t.Parallel()
 	m := newMigration(t, []kind{commandConsumer, libraryConsumer, legacyConsumer, commandConsumer, libraryConsumer, legacyConsumer,
 		commandConsumer, libraryConsumer, legacyConsumer}, migrationLease, "")
 	m.thereAndBack()
@@ -63,10 +67,10 @@ type migration struct {
 func newMigration(t *testing.T, kinds []kind, lease time.Duration, storage string) *migration {
 	t.Helper()
 	need(t, "etcdctl")
-	seed := cmp.Or(*scriptSeed, 1)
+	seed := cmp.Or(*seedFlag, 1)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("to play it again: go test -v -run '^%s$' -seed %d", t.Name(), seed)
+			t.Logf("to play it again: %sgo test -v -run '^%s$' -seed %d", shortOrFull("", "SOAK=1 "), t.Name(), seed)
 		}
 	})
 	s := newScript(t, cast{name: "migration", kinds: kinds}, seed)
@@ -82,7 +86,7 @@ func newMigration(t *testing.T, kinds []kind, lease time.Duration, storage strin
 		m.join(i)
 	}
 	m.settled()
-	m.tell("seed %d: %v are at work", seed, kinds)
+	m.tell("%v are at work", kinds)
 	return m
 }
 
@@ -159,11 +163,12 @@ var steps = []step{
 
 func (m *migration) thereAndBack() {
 	m.t.Helper()
-	for round := range migrationRounds + 1 {
+	consumerRounds, daemonRounds := shortOrFull(1, 5), shortOrFull(0, 1) // by what is killed
+	for round := range consumerRounds + daemonRounds {
 		for _, st := range steps {
 			began := time.Now()
 			how := ""
-			if round < migrationRounds {
+			if round < consumerRounds {
 				how = m.whileOneIsKilled(st, round%2 == 1, round == 0 || m.r.IntN(2) == 0)
 			} else {
 				how = m.whileTheDaemonIsKilled(st)
@@ -177,9 +182,34 @@ func (m *migration) thereAndBack() {
 			m.phase = st.phase
 		}
 	}
-	if n := m.done["kills"]; n != migrationRounds*len(steps) {
+	if n := m.done["kills"]; n != consumerRounds*len(steps) {
 		m.t.Errorf("%d consumers were killed", n)
 	}
+	// finish requires that some kill left records uncommitted. A few kills can all
+	// come right after a commit.
+	until(m.t, commandLimit, "a kill causes a record to be delivered again", func() bool {
+		if m.redelivered() {
+			return true
+		}
+		m.kill()
+		m.settled()
+		return false
+	})
+}
+
+// redelivered reports whether two owners have delivered the same record.
+func (m *migration) redelivered() bool {
+	m.listen()
+	for _, spans := range m.seen.spans {
+		var next int64
+		for _, token := range slices.Sorted(maps.Keys(spans)) {
+			if spans[token].from < next {
+				return true
+			}
+			next = spans[token].next
+		}
+	}
+	return false
 }
 
 // migrate starts the command of a step.

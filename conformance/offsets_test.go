@@ -12,6 +12,8 @@ import (
 // Offsets go to the ZooKeeper of a real Kafka 0.8.2.2 by its own tool, come back, go on to a
 // real Kafka 4.4 and come back from there, and none of them changes on the way.
 func TestOffsetsThroughOtherSystems(t *testing.T) {
+	soakOnly(t, "runs ZooKeeper and two versions of Kafka")
+	t.Parallel()
 	b := newSandbox(t)
 	old, zookeeper := startKafka082(b)
 	next, kafka := startKafka44(b)

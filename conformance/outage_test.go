@@ -14,6 +14,8 @@ import (
 // over anything meanwhile, and are back soon after it is, not after the pauses that
 // a connection takes that has failed for long.
 func TestLongOutage(t *testing.T) {
+	soakOnly(t, "waits out an outage of 46 s")
+	t.Parallel()
 	need(t, "etcdctl")
 	c := newCluster(newSandbox(t))
 	c.startDaemon()

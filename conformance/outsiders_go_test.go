@@ -35,7 +35,7 @@ func createTopics(o *outside) {
 	var names []string
 	for _, c := range outsiders {
 		for _, codec := range c.codecs {
-			if c.client != "kafkajs" {
+			if c.takesPart() && c.client != "kafkajs" {
 				names = append(names, c.topic(codec))
 			}
 		}

@@ -149,7 +149,10 @@ type outsider struct {
 	read            func(o *outside, spans []outSpan) (lines []string)    // nil for one that only writes
 	reads           func(r *outRecord)                                    // leaves what it can read of a record, nil if that is all
 	refuses         map[string]string                                     // what it says of topics with a codec that it cannot read
+	short           bool                                                  // it is cheap to install, and takes part in the short run
 }
+
+func (c *outsider) takesPart() bool { return c.short || soaking() }
 
 func (c *outsider) String() string { return c.client + "-" + c.version }
 
@@ -229,7 +232,7 @@ func TestOutsiders(t *testing.T) {
 	createTopics(&outside{newSandbox(t), address})
 	t.Run("write", func(t *testing.T) {
 		for _, c := range outsiders {
-			if c.write == nil {
+			if c.write == nil || !c.takesPart() {
 				continue
 			}
 			t.Run(c.String(), func(t *testing.T) {
@@ -252,7 +255,7 @@ func TestOutsiders(t *testing.T) {
 	})
 	t.Run("read", func(t *testing.T) {
 		for _, c := range outsiders {
-			if c.read == nil {
+			if c.read == nil || !c.takesPart() {
 				continue
 			}
 			t.Run(c.String(), func(t *testing.T) {

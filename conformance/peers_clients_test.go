@@ -77,6 +77,8 @@ func lacks(out string, patterns ...string) (missing []string) {
 // Clients of other makers keep their offsets with the daemon. (0.8.2.2's own
 // ConsumerOffsetChecker cannot: it finds groups in a ZooKeeper.)
 func TestPeerClients(t *testing.T) {
+	soakOnly(t, "downloads and runs two versions of Kafka's tools")
+	t.Parallel()
 	b := newSandbox(t)
 	old, next := newPeer(b, "kafka-0.8.2"), newPeer(b, "kafka-4.4")
 	table := newPeerTable(t)

@@ -58,6 +58,7 @@ var faults = map[int]fault{2: killLong, 5: stopLeader, 8: stop, rollRounds: kill
 // once, and with them the quorum. Each consumer is told of one
 // etcd member only, so that each fault takes that one from some.
 func TestRollingKills(t *testing.T) {
+	soakOnly(t, "waits for elections and leases in eleven rounds")
 	need(t, "kcat", "etcdctl")
 	began := time.Now()
 	s := &rolling{three: newThree(newSandbox(t), "--session-timeout", rollLease.String()), taken: map[int]int{}}

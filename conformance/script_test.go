@@ -15,10 +15,7 @@ import (
 	"time"
 )
 
-var (
-	scriptSeed   = flag.Uint64("seed", 0, "run the scripts of this seed in place of the usual ones")
-	scriptRounds = flag.Int("rounds", 20, "rounds of each script")
-)
+var scriptRounds = flag.Int("rounds", shortOrFull(6, 20), "rounds of each script")
 
 const (
 	scriptGroup = "scripted"
@@ -36,7 +33,7 @@ type cast struct {
 	name  string
 	noLog bool // the topics have none
 	kinds []kind
-	seeds []uint64 // of the gate: all together have each list of strategies once
+	seeds []uint64 // of the full run: all together have each list of strategies once
 }
 
 var casts = []cast{
@@ -50,13 +47,20 @@ var casts = []cast{
 // the daemon is taken away. After each round the group must become quiet, and be as
 // the strategy says; what its members did all the time is judged by an observer.
 func TestScripts(t *testing.T) {
+	t.Parallel()
 	need(t, "etcdctl")
 	for _, c := range casts {
-		if *scriptSeed != 0 {
-			c.seeds = []uint64{*scriptSeed}
+		if *seedFlag != 0 {
+			c.seeds = []uint64{*seedFlag}
 		}
-		for _, seed := range c.seeds {
-			t.Run(fmt.Sprintf("%s/%d", c.name, seed), func(t *testing.T) { play(t, c, seed, *scriptRounds) })
+		for i, seed := range c.seeds {
+			t.Run(fmt.Sprintf("%s/%d", c.name, seed), func(t *testing.T) {
+				if c.name != "mixed" || i > 0 {
+					soakOnly(t, "the short run plays one script")
+				}
+				t.Parallel()
+				play(t, c, seed, *scriptRounds)
+			})
 		}
 	}
 }
@@ -100,6 +104,7 @@ func (p *producer) stop() {
 // newScript starts a daemon and a watch of its registry.
 func newScript(t *testing.T, c cast, seed uint64) *script {
 	t.Helper()
+	t.Logf("seed %d", seed)
 	bin, err := scriptMember()
 	if err != nil {
 		t.Fatal(err)
@@ -114,7 +119,7 @@ func newScript(t *testing.T, c cast, seed uint64) *script {
 func play(t *testing.T, c cast, seed uint64, rounds int) {
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("to play it again: go test -v -run '^TestScripts$/^%s$' -seed %d -rounds %d", c.name, seed, rounds)
+			t.Logf("to play it again: SOAK=1 go test -v -run '^TestScripts$/^%s$' -seed %d -rounds %d", c.name, seed, rounds)
 		}
 	})
 	s := newScript(t, c, seed)
@@ -149,6 +154,8 @@ func play(t *testing.T, c cast, seed uint64, rounds int) {
 // leases. What the other owns by then it neither deletes nor writes over, it commits
 // nothing of before, and it registers anew and gets its half back.
 func TestCase03(t *testing.T) {
+	soakOnly(t, "waits out three leases")
+	t.Parallel()
 	need(t, "etcdctl")
 	for _, kinds := range [][]kind{{commandConsumer, libraryConsumer}, {commandRunner, libraryOwner}} {
 		t.Run(string(kinds[0]), func(t *testing.T) {

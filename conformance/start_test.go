@@ -38,6 +38,7 @@ func (c *cluster) refuses(what string, argv []string, says ...string) {
 // TestStartRefused: each reason not to start is a one-line error that says what to
 // do, with exit status 1.
 func TestStartRefused(t *testing.T) {
+	t.Parallel()
 	b := newSandbox(t)
 	c := newCluster(b)
 	c.refuses("unknown flag", c.serverArgs("--no-such-flag"), "no-such-flag", "--help")
@@ -69,6 +70,7 @@ func TestStartRefused(t *testing.T) {
 
 // TestStartBesideAnother: what a running daemon holds, another does not get.
 func TestStartBesideAnother(t *testing.T) {
+	t.Parallel()
 	need(t, "etcdctl")
 	b := newSandbox(t)
 	c := newCluster(b)
@@ -114,6 +116,7 @@ func TestStartBesideAnother(t *testing.T) {
 // waiting for its own lease, as often as that happens; also when etcd is not its
 // own, and has kept the lease running.
 func TestRestartAfterKill(t *testing.T) {
+	t.Parallel()
 	need(t, "etcdctl")
 	b := newSandbox(t)
 	etcd := newCluster(b)

@@ -16,6 +16,8 @@ const stoppedLease = 15 * time.Second
 // ownership that arrives only then is refused. Nothing that was committed is delivered
 // again. Field case 03, for offsets.
 func TestStoppedOwner(t *testing.T) {
+	soakOnly(t, "waits out three leases in each mode")
+	t.Parallel()
 	for _, mode := range []string{"registry", "dual", "topic"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel() // it waits most of the time
