@@ -82,6 +82,7 @@ func TestComposeFile(t *testing.T) {
 // TestCompose brings the three services up as Compose would, on a bridge of the same
 // addresses, and works with them from this host and from a container.
 func TestCompose(t *testing.T) {
+	soakOnly(t, "builds the image")
 	p := loadCompose(t)
 	im := ourImage(t)
 	n := newNetwork(t, netip.MustParsePrefix(p.Networks["muster"].Ipam.Config[0].Subnet))

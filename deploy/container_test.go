@@ -227,6 +227,7 @@ func TestContainerfile(t *testing.T) {
 
 // TestImageIsStatic: there is no loader and no C library in the image.
 func TestImageIsStatic(t *testing.T) {
+	soakOnly(t, "builds the image")
 	f, err := elf.Open(in.Muster)
 	if err != nil {
 		t.Fatal(err)
@@ -270,6 +271,7 @@ func TestBuildContext(t *testing.T) {
 
 // TestContainer runs the image alone, with what one must say: where clients find it.
 func TestContainer(t *testing.T) {
+	soakOnly(t, "builds the image")
 	n := newNetwork(t, netip.MustParsePrefix("10.90.1.0/24"))
 	im := ourImage(t)
 	c := &container{name: "alone", address: n.address(11), image: im, env: map[string]string{"MUSTER_ADVERTISE": n.address(11) + ":9092"}}

@@ -138,6 +138,7 @@ func (p *pods) exercise() {
 
 // TestKubernetesEmbedded runs the three pods, with the certificates of the page.
 func TestKubernetesEmbedded(t *testing.T) {
+	soakOnly(t, "builds the image")
 	need(t, "openssl")
 	dir := runBlock(t, "Kubernetes", "openssl", nil)
 	secret := filepath.Join(t.TempDir(), "muster-etcd")
@@ -151,6 +152,7 @@ func TestKubernetesEmbedded(t *testing.T) {
 
 // TestKubernetesExternal runs the three pods on a real etcd, with the role of the page.
 func TestKubernetesExternal(t *testing.T) {
+	soakOnly(t, "builds the image")
 	need(t, "openssl", "etcdctl")
 	m := loadVariant(t, "external")
 	n := newNetwork(t, netip.MustParsePrefix("10.90.4.0/24"))

@@ -3,7 +3,7 @@
 // Package deploy runs what this directory holds, and the commands of
 // docs/deployment.md, as they stand: the very flags, paths, ports and environment.
 //
-//	main_test.go        the program, built as the image builds it; a host of our own
+//	main_test.go        builds the programs and enters the namespaces
 //	host_test.go        that host: networks, containers, machines with systemd
 //	process_test.go     processes: start, wait, stop
 //	work_test.go        what every set of three nodes has to do
@@ -12,6 +12,7 @@
 //	kubernetes_test.go  the manifests, as types; kubernetes_run_test.go: as nodes
 //	systemd_test.go     the unit
 //	page_test.go        docs/deployment.md
+//	tour_test.go        the tour in README.md
 //
 // Nothing needs to be mapped, because the tests run in Linux namespaces: with
 // processes, mounts and networks of their own. So they want root, and when the host
@@ -38,6 +39,8 @@ const insideVariable = "MUSTER_DEPLOY_INSIDE"
 type prepared struct {
 	Repo string // top of the repository
 	Dir  string // temporary
+	Bin  string // where "go install" put muster
+	// These two exist only in the full run.
 	// Muster is built by the command of the Containerfile, from what the image's
 	// build is given. Etcd is of the version that Muster has inside.
 	Muster, Etcd string
@@ -129,6 +132,15 @@ func (p *prepared) build() (err error) {
 	if err := copyContext(p.Repo, context); err != nil {
 		return fmt.Errorf("build context: %w", err)
 	}
+	p.Bin = filepath.Join(p.Dir, "bin")
+	install := exec.Command("go", "install", "./cmd/muster")
+	install.Dir, install.Env = p.Repo, append(cleanEnvironment(), "GOBIN="+p.Bin)
+	if text, err := install.CombinedOutput(); err != nil {
+		return fmt.Errorf("go install: %w\n%s", err, text)
+	}
+	if !soaking() {
+		return nil // the image's build flags would compile every dependency again
+	}
 	for _, line := range image.build {
 		// The only path of the build stage that is not in the context.
 		cmd := exec.Command("sh", "-euc", strings.ReplaceAll(line, "/out/", out+"/"))
@@ -168,11 +180,23 @@ func (p *prepared) buildEtcd() error {
 	return nil
 }
 
+// soaking reports whether this is the full run. It mirrors the product's
+// internal/soak, because this module does not depend on the product.
+func soaking() bool { return os.Getenv("SOAK") == "1" }
+
+// soakOnly skips the test in the short run. The reason says what makes it slow.
+func soakOnly(t *testing.T, reason string) {
+	t.Helper()
+	if !soaking() {
+		t.Skipf("runs in make soak (SOAK=1): %s", reason)
+	}
+}
+
 // need asks for a program of others. In CI a missing one is a failure: a check that
 // nobody runs protects nobody.
 func need(t *testing.T, tools ...string) {
 	t.Helper()
-	packages := map[string]string{"systemd-analyze": "systemd", "/lib/systemd/systemd": "systemd", "ip": "iproute2", "openssl": "openssl", "kcat": "kcat", "curl": "curl"}
+	packages := map[string]string{"systemd-analyze": "systemd", "/lib/systemd/systemd": "systemd", "ip": "iproute2", "openssl": "openssl", "kcat": "kcat", "curl": "curl", "etcdctl": "etcd-client"}
 	for _, tool := range tools {
 		if _, err := exec.LookPath(tool); err == nil {
 			continue

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -37,6 +38,7 @@ type chapter struct {
 }
 
 type block struct {
+	file   string
 	line   int
 	info   string // what follows "sh "
 	text   string
@@ -71,7 +73,7 @@ func readPage(text string) ([]*chapter, error) {
 		case open != nil:
 			open.text += line + "\n"
 		case strings.HasPrefix(line, "```"):
-			fence, open = line[3:], &block{line: i + 1}
+			fence, open = line[3:], &block{file: page, line: i + 1}
 		case strings.HasPrefix(line, "## "):
 			list = append(list, &chapter{title: line[3:]})
 		}
@@ -98,6 +100,7 @@ func onPage(t *testing.T) []*chapter {
 
 // TestPage runs the page from top to bottom, as a reader with a fresh checkout would.
 func TestPage(t *testing.T) {
+	soakOnly(t, "builds a static binary and boots three machines")
 	need(t, "ip", "kcat", "openssl", "curl", "etcdctl", "/lib/systemd/systemd")
 	checkout := overlay(t, in.Repo)
 	bin := t.TempDir()
@@ -118,6 +121,23 @@ func TestPage(t *testing.T) {
 			t.FailNow()
 		}
 	}
+}
+
+// TestFirstChapter runs the part of the page that fits into the short run. The
+// installed binary stands in for the static one.
+func TestFirstChapter(t *testing.T) {
+	const title = "Three nodes on one machine"
+	need(t, "ip", "kcat", "curl")
+	chapters := onPage(t)
+	i := slices.IndexFunc(chapters, func(c *chapter) bool { return c.title == title })
+	if i < 0 || len(chapters[i].blocks) == 0 {
+		t.Fatalf("%s has no commands under %q", page, title)
+	}
+	dir := t.TempDir()
+	if err := os.Symlink(filepath.Join(in.Bin, "muster"), filepath.Join(dir, "muster")); err != nil {
+		t.Fatal(err)
+	}
+	chapters[i].run(t, dir, in.Bin)
 }
 
 // overlay is a directory with the content of another, which stays as it is.
@@ -231,14 +251,14 @@ func (s *shell) do(b *block) {
 		out := s.output(err == nil)
 		if err != nil {
 			<-s.p.done
-			s.t.Fatalf("%s line %d at %s failed with %s:\n%s--- it printed:\n%s%s", page, b.line, s.place, s.p.cmd.ProcessState, b.text, out, tail(s.p.stderr.String()))
+			s.t.Fatalf("%s line %d at %s failed with %s:\n%s--- it printed:\n%s%s", b.file, b.line, s.place, s.p.cmd.ProcessState, b.text, out, tail(s.p.stderr.String()))
 		}
 		if b.check && !matches(b.output, out) {
-			s.t.Fatalf("%s line %d at %s:\n%s--- printed:\n%s--- want:\n%s", page, b.line, s.place, b.text, out, b.output)
+			s.t.Fatalf("%s line %d at %s:\n%s--- printed:\n%s--- want:\n%s", b.file, b.line, s.place, b.text, out, b.output)
 		}
 		s.t.Logf("line %d at %s: %.1f s", b.line, s.place, time.Since(began).Seconds())
 	case <-time.After(blockLimit):
-		s.t.Fatalf("%s line %d at %s has not ended after %s:\n%s--- it printed:\n%s%s", page, b.line, s.place, blockLimit, b.text, s.output(false), tail(s.p.stderr.String()))
+		s.t.Fatalf("%s line %d at %s has not ended after %s:\n%s--- it printed:\n%s%s", b.file, b.line, s.place, blockLimit, b.text, s.output(false), tail(s.p.stderr.String()))
 	}
 }
 

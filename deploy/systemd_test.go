@@ -19,6 +19,7 @@ const mostExposure = 2.0
 // TestUnit lets systemd itself judge the unit, on a machine where it is installed. That
 // it runs there, three times, is for the page to show.
 func TestUnit(t *testing.T) {
+	soakOnly(t, "boots systemd")
 	n := newNetwork(t, netip.MustParsePrefix("10.90.5.0/24"))
 	m := n.boot("node1", n.address(11), n.address(11)+" node1\n", t.TempDir())
 	m.up()
