@@ -39,7 +39,7 @@ type cast struct {
 var casts = []cast{
 	{"records", false, []kind{commandConsumer, libraryConsumer}, []uint64{1}},
 	{"shards", true, []kind{commandRunner, libraryOwner}, []uint64{1}},
-	{"mixed", false, []kind{commandConsumer, libraryConsumer, commandRunner, libraryOwner}, []uint64{1, 2, 3}},
+	{"mixed", false, []kind{commandConsumer, libraryConsumer, commandRunner, libraryOwner}, []uint64{3, 1, 2}}, // the short run plays 3, in which all kinds join early
 }
 
 // TestScripts plays random scripts of events with real processes: members join, stop,
