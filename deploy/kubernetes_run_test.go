@@ -172,7 +172,7 @@ func TestKubernetesExternal(t *testing.T) {
 		cmd.Env = environment(env)
 		return cmd.Run() == nil
 	}, etcd)
-	dir := runBlock(t, "An etcd that is there already", "role grant-permission", env)
+	dir := runBlock(t, "An existing etcd", "role grant-permission", env)
 	user := t.TempDir()
 	run(t, time.Minute, "cp", filepath.Join(dir, "password"), user)
 	ca := t.TempDir()

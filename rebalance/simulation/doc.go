@@ -17,7 +17,7 @@
 // history tells it all, and a change moves what it must once and touches nothing else.
 //
 //	go test ./rebalance/simulation                                               some schedules, and all mutants
-//	go test ./rebalance/simulation -run TestSchedules -schedules 5000 -race      what CI runs
+//	go test ./rebalance/simulation -run TestSchedules -schedules 5000 -race      part of make soak
 //	go test ./rebalance/simulation -run TestSchedules -schedules 50000           and this
 //	go test ./rebalance/simulation -run TestSchedules -schedules 1000000 -timeout 0
 //	go test ./rebalance/simulation -run TestReplay -seed N -v                    one schedule, told step by step
