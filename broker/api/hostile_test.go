@@ -258,7 +258,7 @@ func TestAnswersAreInProportion(t *testing.T) {
 		s.Topics = s.Topics.Change([]api.Topic{wide}, nil)
 	})
 	times := 2000
-	if race.Enabled {
+	if race.Enabled || !soak.Enabled() {
 		times = 100
 	}
 	for _, v := range servedVersions(srv) {
@@ -390,6 +390,7 @@ func containsAll(text string, parts ...string) bool {
 // The largest requests that are let through stay below 64 MiB and four times the frame,
 // with what their handlers and answers take.
 func TestLargestRequestsAreBounded(t *testing.T) {
+	soak.Only(t, "measures the heap under the largest form of every request")
 	if race.Enabled {
 		t.Skip("memory is measured without the race detector")
 	}
@@ -403,7 +404,7 @@ func TestLargestRequestsAreBounded(t *testing.T) {
 			continue // the newest version of each has the most fields
 		}
 		latest = v[0]
-		for _, inner := range soak.Choose([]int{1}, []int{0, 1}) {
+		for _, inner := range []int{0, 1} {
 			req := emptyRequest(v[0], v[1])
 			repeat(reflect.ValueOf(req).Elem(), 60_000, inner)
 			frame := anyreq.Frame(req, "test", 1)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -24,6 +25,7 @@ const faultyTTL = 8 * time.Second
 // Ten faults in the registry of a daemon that runs: each is found, those that can
 // be repaired are, and when the others are undone by hand nothing is found.
 func TestDoctorFindsTenFaults(t *testing.T) {
+	soak.Only(t, "waits for four real leases")
 	t.Parallel()
 	daemon, st, err := startDaemon(t.TempDir())
 	if err != nil {

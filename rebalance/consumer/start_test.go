@@ -527,6 +527,7 @@ func TestSameIDTwice(t *testing.T) {
 // An id whose holder goes on living ends the second consumer, with an error that
 // names the holder; one whose holder is dead is waited for.
 func TestSameIDIsNotWaitedForForEver(t *testing.T) {
+	soak.Only(t, "waits for real leases")
 	t.Parallel()
 	topic, group := name(t, "t"), name(t, "g")
 	createTopic(t, topic, 1)

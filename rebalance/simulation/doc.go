@@ -16,7 +16,7 @@
 // has the owner that the strategy says, nothing is left of members that are gone,
 // history tells it all, and a change moves what it must once and touches nothing else.
 //
-//	go test ./rebalance/simulation                                               some schedules, and all mutants
+//	go test ./rebalance/simulation                                               some schedules and mutants
 //	go test ./rebalance/simulation -run TestSchedules -schedules 5000 -race      part of make soak
 //	go test ./rebalance/simulation -run TestSchedules -schedules 50000           and this
 //	go test ./rebalance/simulation -run TestSchedules -schedules 1000000 -timeout 0

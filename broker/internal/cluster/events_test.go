@@ -17,9 +17,7 @@ import (
 // However the registry came to be as it is, and however its changes were cut into
 // steps: what clients are shown is what a daemon shows that has just started.
 func TestEventsGiveWhatAListGives(t *testing.T) {
-	first := soak.Seed(t)
-	for i := range uint64(300) {
-		seed := first + i
+	for _, seed := range soak.Seeds(t, soak.Choose(100, 300)) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		nd := newNode(t)
 		keys := map[string]registry.KV{}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/internal/groupwatch"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -103,10 +104,8 @@ func (c *Collector) Run(ctx context.Context, st registry.Store, root registry.Ro
 			return
 		}
 		log.Debug("cannot follow groups, trying again", "error", err)
-		select {
-		case <-ctx.Done():
+		if !pause.Sleep(ctx, time.Second) {
 			return
-		case <-time.After(time.Second):
 		}
 	}
 }
