@@ -393,11 +393,29 @@ func (w *traffic) follow(ctx context.Context) {
 	}
 }
 
+// writeLast writes the key that marks the end. The member that has just returned may cause
+// an election, so a failure counts like those of the writer, which end must account for.
+func (w *traffic) writeLast() int64 {
+	w.t.Helper()
+	for ctx := within(w.t, longEnough); ; {
+		res, err := w.st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put("/traffic/last", nil, 0)}})
+		if err == nil {
+			return res.Revision
+		}
+		if !errors.Is(err, ErrUnknown) || ctx.Err() != nil {
+			w.t.Fatal(err)
+		}
+		w.mu.Lock()
+		w.failed++
+		w.mu.Unlock()
+	}
+}
+
 func (w *traffic) end(name string, limit time.Duration) {
 	w.t.Helper()
 	w.still()
 	w.writer.Wait()
-	rev := put(w.t, w.st, "/traffic/last", "")
+	rev := w.writeLast()
 	until(w.t, w.view, longEnough, at(rev))
 	for deadline := time.Now().Add(longEnough); ; time.Sleep(5 * time.Millisecond) {
 		w.mu.Lock()

@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	if race.Enabled {
 		soak.SetParallel(4)
 	} else {
-		soak.SetParallel(16)
+		soak.SetParallel(10)
 	}
 	dir, err := os.MkdirTemp("", "muster-etcd-")
 	if err != nil {
