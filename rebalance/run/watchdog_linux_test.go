@@ -379,9 +379,20 @@ func TestWatchdogIsNotStoppedBySignals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, mask := range []string{"SigBlk", "SigIgn"} {
-		if !strings.Contains(string(status), mask+":\t0000000000000000\n") {
-			t.Errorf("%s is not empty: %s", mask, status)
+	// GNU make starts commands with the C library's private signals 32 and 33 ignored. All
+	// descendants inherit that, and Go has no way to reset it.
+	own, err := os.ReadFile("/proc/self/status")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var ignored uint64
+	_, line, _ := strings.Cut(string(own), "SigIgn:")
+	if _, err := fmt.Sscanf(line, "%x", &ignored); err != nil {
+		t.Fatal(err)
+	}
+	for mask, want := range map[string]uint64{"SigBlk": 0, "SigIgn": ignored & (1<<31 | 1<<32)} {
+		if !strings.Contains(string(status), fmt.Sprintf("%s:\t%016x\n", mask, want)) {
+			t.Errorf("%s is not %x: %s", mask, want, status)
 		}
 	}
 	files, err := os.ReadFile(k.dir + "/files")
