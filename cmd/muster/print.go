@@ -6,11 +6,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 	"text/tabwriter"
 
 	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // show prints facts as the user asked: as JSON as they are, or as a table, of which CSV
@@ -27,9 +31,7 @@ func show(c *cli.Context, facts any, table func(w io.Writer)) error {
 		table(&t)
 		return csv.NewWriter(c.App.Writer).WriteAll(t.rows)
 	}
-	w := tabwriter.NewWriter(c.App.Writer, 0, 0, 2, ' ', 0)
-	table(w)
-	return w.Flush()
+	return printTable(c.App.Writer, table)
 }
 
 const (
@@ -106,3 +108,29 @@ func or[T any](v *T, none string) string {
 	}
 	return fmt.Sprint(*v)
 }
+
+// say prints one line of text. It escapes the line, so the arguments may come from clients.
+func say(w io.Writer, format string, args ...any) {
+	fmt.Fprintln(w, safetext.Escape(fmt.Sprintf(format, args...)))
+}
+
+// notice prints one line on stderr, as say does.
+func notice(c *cli.Context, format string, args ...any) {
+	say(c.App.ErrWriter, format, args...)
+}
+
+// isTerminal reports whether stream, a reader or writer of the app, is a terminal.
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// printTable prints the rows and lines of table to out. Results go through show instead.
+func printTable(out io.Writer, table func(w io.Writer)) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	table(w)
+	return w.Flush()
+}
+
+// wantsData reports whether show prints facts as JSON or YAML.
+func wantsData(c *cli.Context) bool { return c.String("output") == outputJSON }
