@@ -51,7 +51,7 @@ type Client struct{ kgo *kgo.Client }
 // Open returns a client of the brokers that seeds, host:port each, lead to. It connects
 // when it is first asked.
 func Open(seeds ...string) (*Client, error) {
-	client, err := coordclient.Open(seeds, kgo.RetryTimeout(coordclient.RetryLimit))
+	client, err := coordclient.Open(seeds, kgo.ClientID("muster-offsets"), kgo.RetryTimeout(coordclient.RetryLimit))
 	if err != nil {
 		return nil, err
 	}
