@@ -3,7 +3,6 @@ package etcd
 import (
 	"context"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 	"go.etcd.io/etcd/server/v3/proxy/grpcproxy/adapter"
@@ -26,10 +25,5 @@ func (s *Server) Direct(st *Store) *Direct {
 
 // Txn implements registry.Store.
 func (d *Direct) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	cmps, then, els := translate(t)
-	res, err := d.kv.Txn(ctx).If(cmps...).Then(then...).Else(els...).Commit()
-	if err != nil {
-		return registry.TxnResult{}, d.explain(err)
-	}
-	return txnResult((*pb.TxnResponse)(res), res.Header.Revision), nil
+	return d.TxnVia(ctx, d.kv, t)
 }

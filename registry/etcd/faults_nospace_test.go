@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/muster-io/muster/internal/etcdtest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -15,7 +16,7 @@ import (
 // sessions live on, and after it was cleaned up all goes on.
 func TestNoSpace(t *testing.T) {
 	t.Parallel()
-	endpoint := plainServer(t, func(c *embed.Config) { c.QuotaBackendBytes = 4 << 20 })
+	endpoint := etcdtest.Start(t, func(c *embed.Config) { c.QuotaBackendBytes = 4 << 20 })
 	st, err := Open(t.Context(), Options{Endpoints: []string{endpoint}})
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"net/url"
 	"runtime"
 	"slices"
 	"strings"
@@ -17,8 +16,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
-	"go.uber.org/zap"
 
+	"github.com/muster-io/muster/internal/etcdtest"
 	"github.com/muster-io/muster/internal/race"
 	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
@@ -385,38 +384,6 @@ func memoryInUse() float64 {
 	return float64(m.HeapInuse+m.StackInuse) / 1e6
 }
 
-// plainServer is an etcd with settings of the test's own.
-func plainServer(t *testing.T, change func(*embed.Config)) string {
-	t.Helper()
-	o := freePorts(t, t.TempDir())
-	cfg := embed.NewConfig()
-	cfg.Name, cfg.Dir = o.Name, o.Dir
-	cfg.TickMs, cfg.ElectionMs = 50, 250
-	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.NewNop())
-	parse := func(text string) []url.URL {
-		u, err := url.Parse(text)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return []url.URL{*u}
-	}
-	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = parse(o.ListenClient), parse(o.ListenClient)
-	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = parse(o.ListenPeer), parse(o.ListenPeer)
-	cfg.InitialCluster = o.Name + "=" + o.ListenPeer
-	change(cfg)
-	e, err := embed.StartEtcd(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(e.Close)
-	select {
-	case <-e.Server.ReadyNotify():
-	case <-time.After(longEnough):
-		t.Fatal("etcd is not ready")
-	}
-	return o.ListenClient
-}
-
 // Field case 05, the part of etcd: it listens and is reached where an address of IPv6 says.
 func TestIPv6(t *testing.T) {
 	o := freePorts(t, t.TempDir())
@@ -448,7 +415,7 @@ func TestIPv6(t *testing.T) {
 // makes calls fail, in place of trying for ever.
 func TestWrongPassword(t *testing.T) {
 	t.Parallel()
-	endpoint := plainServer(t, func(c *embed.Config) { c.BcryptCost = 4 }) // etcd's own takes seconds under the race detector
+	endpoint := etcdtest.Start(t, func(c *embed.Config) { c.BcryptCost = 4 }) // etcd's own takes seconds under the race detector
 	admin, err := Open(t.Context(), Options{Endpoints: []string{endpoint}})
 	if err != nil {
 		t.Fatal(err)

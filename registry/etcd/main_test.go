@@ -86,6 +86,9 @@ func freePorts(t *testing.T, dir string) ServerOptions {
 // seconds too.
 const longEnough = time.Minute
 
+// callLimit is the limit that a Store puts on a call without a deadline.
+const callLimit = 30 * time.Second
+
 func within(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)

@@ -21,6 +21,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 )
 
 // Every wrong combination of options is one line that names the flag and says what to do.
@@ -324,7 +326,7 @@ func TestServerTLS(t *testing.T) {
 // refusal connects and only reads.
 func refusal(t *testing.T, address string, o Options) error {
 	t.Helper()
-	secrets, err := clientTLS(o)
+	secrets, err := transport.TLSInfo{TrustedCAFile: o.CACert, CertFile: o.Cert, KeyFile: o.Key}.ClientConfig()
 	if err != nil {
 		t.Fatal(err)
 	}

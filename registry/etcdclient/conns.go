@@ -1,4 +1,4 @@
-package etcd
+package etcdclient
 
 import (
 	"context"
@@ -348,6 +348,10 @@ func failedAnswer(endpoint string, err error) *answer {
 func (c *conn) ask(ctx context.Context) (*answer, error) {
 	ctx, cancel := bind(ctx, c.ctx)
 	defer cancel()
+	return c.listMembers(ctx)
+}
+
+func (c *conn) listMembers(ctx context.Context) (*answer, error) {
 	res, err := c.client.MemberList(ctx)
 	if err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-package etcd
+package etcdclient
 
 import (
 	"context"
@@ -21,6 +21,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/etcdtest"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -28,12 +30,7 @@ import (
 // alone.
 func openOwn(t *testing.T, more ...string) *Store {
 	t.Helper()
-	st, err := Open(t.Context(), Options{Endpoints: append([]string{open(t).Client().Endpoints()[0]}, more...)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { st.Close() })
-	return st
+	return openAt(t, append([]string{etcdtest.Start(t, nil)}, more...)...)
 }
 
 // A watch whose reader was told an error is over, also where the Store turns to another
@@ -212,15 +209,14 @@ func TestTokenRefusedForEver(t *testing.T) {
 	}
 }
 
-// breaker passes connections on to an address, and breaks them. With a delay the answers
-// are late.
+// breaker passes connections on to an address, and breaks them.
 type breaker struct {
 	endpoint string
 	mu       sync.Mutex
 	open     []net.Conn
 }
 
-func newBreaker(t *testing.T, to string, delay time.Duration) *breaker {
+func newBreaker(t *testing.T, to string) *breaker {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -244,13 +240,6 @@ func newBreaker(t *testing.T, to string, delay time.Duration) *breaker {
 			b.mu.Unlock()
 			for _, way := range [][2]net.Conn{{in, out}, {out, in}} {
 				go func() {
-					if delay > 0 && way[1] == out {
-						// The greeting passes, so that there is a connection.
-						buf := make([]byte, 1<<10)
-						n, _ := out.Read(buf)
-						in.Write(buf[:n])
-						time.Sleep(delay)
-					}
 					io.Copy(way[0], way[1])
 					way[0].Close()
 					way[1].Close()
@@ -270,40 +259,17 @@ func (b *breaker) breakAll() {
 	b.open = nil
 }
 
-// One that is slow is waited for longer than one that fails.
-func TestOpenWaitsForTheSlow(t *testing.T) {
-	t.Parallel()
-	const limit = 16 * time.Second
-	b := newBreaker(t, strings.TrimPrefix(open(t).Client().Endpoints()[0], "http://"), limit*5/8)
-	st, err := Open(t.Context(), Options{Endpoints: []string{b.endpoint}, DialTimeout: limit})
-	if err != nil {
-		t.Fatal(err)
-	}
-	st.Close()
-	began := time.Now()
-	_, err = Open(t.Context(), Options{Endpoints: []string{deadEndpoint()}, DialTimeout: limit})
-	if took := time.Since(began); err == nil || !strings.Contains(err.Error(), "refused") || took > limit*7/8 || took < limit/2 {
-		t.Errorf("after %s: %v", took, err)
-	}
-}
-
 // Of 200 connections that break nothing is left behind. Writes fail seldom, and by
 // themselves: the next one waits for a connection that works.
 //
 // It runs alone: a server that other programs keep from answering for 0.7 s is given up,
 // too, and that may well be during the second write.
 func TestConnectionsBreak(t *testing.T) {
-	o := freePorts(t, t.TempDir())
-	server, err := StartServer(t.Context(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer server.Close()
-	address := strings.TrimPrefix(server.Endpoint, "http://")
+	address := strings.TrimPrefix(etcdtest.Start(t, nil), "http://")
 	ways := map[string]*breaker{}
 	var endpoints []string
 	for range 3 {
-		b := newBreaker(t, address, 0)
+		b := newBreaker(t, address)
 		ways[b.endpoint] = b
 		endpoints = append(endpoints, b.endpoint)
 	}
@@ -345,14 +311,18 @@ func TestConnectionsBreak(t *testing.T) {
 				turned++
 			}
 		}
-		until(t, v, longEnough, at(last))
+		for ctx := within(t, longEnough); v.Snapshot().Revision < last; {
+			if !pause.Sleep(ctx, time.Millisecond) {
+				t.Fatalf("the view has not reached revision %d", last)
+			}
+		}
 	}
 	rounds(20)
 	mine := func() (n int) {
 		buf := make([]byte, 1<<23)
 		for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
 			// Those of a client, among them the ones that serve this Store alone.
-			if strings.Contains(g, "etcd.(*conns)") || strings.Contains(g, "etcd.(*breaker)") || strings.Contains(g, "transport.(*http2Client).reader") {
+			if strings.Contains(g, "etcdclient.(*conns)") || strings.Contains(g, "etcdclient.(*breaker)") || strings.Contains(g, "transport.(*http2Client).reader") {
 				n++
 			}
 		}

@@ -1,4 +1,4 @@
-package etcd
+package etcdclient
 
 import (
 	"maps"
@@ -95,7 +95,7 @@ func (f *failover) settle(now time.Duration, a *answer) {
 			continue // other names of the same one
 		}
 		for _, e := range m.endpoints {
-			if f.trusted(e) {
+			if trusted(f.given, e) {
 				f.learned[e] = m.id
 			}
 		}
@@ -113,9 +113,9 @@ func (f *failover) settle(now time.Duration, a *answer) {
 }
 
 // trusted keeps a Store that was told to use TLS from sending a password without.
-func (f *failover) trusted(endpoint string) bool {
+func trusted(given []string, endpoint string) bool {
 	plain := func(e string) bool { return !strings.HasPrefix(e, "https://") && !strings.HasPrefix(e, "unixs:") }
-	return !plain(endpoint) || slices.ContainsFunc(f.given, plain)
+	return !plain(endpoint) || slices.ContainsFunc(given, plain)
 }
 
 // step takes what happened up to now; without an input it is a tick.

@@ -1,6 +1,8 @@
-// Package etcd is the registry.Store on etcd, and opens it: a server inside this
-// process, or an existing cluster.
-package etcd
+// Package etcdclient is the registry.Store on an etcd cluster: an external one, or the
+// one inside the daemons. It does not link etcd's server; package registry/etcd does.
+//
+// Call [Open], pass the [Store] to whatever needs a registry, and close it last.
+package etcdclient
 
 import (
 	"context"
@@ -17,6 +19,7 @@ import (
 
 // Store is a registry.Store. Use Open, and Close it.
 type Store struct {
+	endpoints []string // as given to Open
 	conns     *conns
 	clock     bootClock
 	callLimit time.Duration
@@ -48,6 +51,17 @@ func (s *Store) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, er
 	})
 	if err != nil {
 		return registry.TxnResult{}, err
+	}
+	return txnResult((*pb.TxnResponse)(res), res.Header.Revision), nil
+}
+
+// TxnVia is Txn through kv instead of the Store's connection, and so without failover.
+// The embedded server uses it for transactions within its process.
+func (s *Store) TxnVia(ctx context.Context, kv clientv3.KV, t registry.Txn) (registry.TxnResult, error) {
+	cmps, then, els := translate(t)
+	res, err := kv.Txn(ctx).If(cmps...).Then(then...).Else(els...).Commit()
+	if err != nil {
+		return registry.TxnResult{}, s.explain(err)
 	}
 	return txnResult((*pb.TxnResponse)(res), res.Header.Revision), nil
 }

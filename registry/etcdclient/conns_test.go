@@ -1,4 +1,4 @@
-package etcd
+package etcdclient
 
 import (
 	"runtime"
@@ -6,17 +6,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/etcdtest"
 	"github.com/muster-io/muster/registry"
 )
 
 // Close waits for what the Store has begun, the questions to members that keep silent
 // included, and nothing is left.
 func TestCloseLeavesNothing(t *testing.T) {
-	good := open(t).Client().Endpoints()[0]
+	good := etcdtest.Start(t, nil)
 	left := func() (list []string) {
 		buf := make([]byte, 1<<22)
 		for g := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
-			if strings.Contains(g, "etcd.(*conns)") || strings.Contains(g, "clientv3.(*watch") {
+			if strings.Contains(g, "etcdclient.(*conns)") || strings.Contains(g, "clientv3.(*watch") {
 				list = append(list, g)
 			}
 		}

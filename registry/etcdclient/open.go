@@ -1,4 +1,4 @@
-package etcd
+package etcdclient
 
 import (
 	"context"
@@ -9,12 +9,10 @@ import (
 	"strings"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-	"golang.org/x/mod/semver"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
@@ -77,7 +75,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Store{conns: newConns(o, dial, c, first), callLimit: callLimit}, nil
+	return &Store{endpoints: o.Endpoints, conns: newConns(o, dial, c, first), callLimit: callLimit}, nil
 }
 
 // spelled writes endpoints with their scheme, by which it is decided whom the password
@@ -258,24 +256,4 @@ func (o *Options) advise(err error) error {
 		return fmt.Errorf("it wants a user: %w: set --etcd-user and --etcd-password-file", err)
 	}
 	return err
-}
-
-// oldestVersion has the fixes that a registry stands on: progress answers that
-// never overtake events (3.5.8), no event lost in a compaction and no lease revoked
-// by a leader that lost its place (3.5.13). Nothing older is trusted with ownership.
-const oldestVersion = "3.5.13"
-
-// ErrVersion refuses an etcd that is too old.
-var ErrVersion = errors.New("etcd is too old")
-
-// checkVersion asks without the client's own retries, which hide why they are needed.
-func (c *conn) checkVersion(ctx context.Context) error {
-	status, err := pb.NewMaintenanceClient(c.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
-	if err != nil {
-		return rpctypes.Error(err)
-	}
-	if semver.Compare("v"+status.Version, "v"+oldestVersion) < 0 {
-		return fmt.Errorf("%w: %s; need %s or later, in which watch progress and leases can be relied on", ErrVersion, status.Version, oldestVersion)
-	}
-	return nil
 }

@@ -1,4 +1,4 @@
-package etcd
+package etcdclient
 
 import (
 	"context"
@@ -85,9 +85,22 @@ var (
 	ErrUnknown = errors.New("an etcd member was lost during the call, and whether it took effect is unknown: look, then try again")
 	// ErrNoQuorum: most members are needed, and they do not answer.
 	ErrNoQuorum = errors.New("etcd has no quorum: start the members that are down, or see why they do not reach each other")
-	// ErrNoSpace: nothing can be written any more.
-	ErrNoSpace = errors.New("etcd is full and takes no writes (alarm NOSPACE): delete what is not needed, then run etcdctl compact, defrag and alarm disarm")
+	// ErrNoSpace means that etcd has reached its quota. It still reads, deletes and
+	// renews leases. See [Store.Reclaim].
+	ErrNoSpace = errors.New("etcd is full and takes no writes (alarm NOSPACE): run muster registry compact, which defragments it and disarms the alarm")
+	// ErrCorrupt means that etcd has found that its members' data differ.
+	ErrCorrupt = errors.New("etcd's data is corrupt and it takes no writes (alarm CORRUPT): replace the member that etcdctl alarm list names, then run etcdctl alarm disarm")
 )
+
+// matching is an error that also matches a sentinel, without repeating its text.
+type matching struct {
+	error
+	sentinel error
+}
+
+func (m matching) Unwrap() []error { return []error{m.error, m.sentinel} }
+
+func denied(err error) bool { return errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) }
 
 // explain is convert, and says why the store does not answer where that is known.
 func (s *Store) explain(err error) error {
@@ -128,6 +141,8 @@ func convert(err error) error {
 		return fmt.Errorf("etcd refuses the user or the password (--etcd-user, --etcd-password-file): %w", err)
 	case is(rpctypes.ErrNoSpace):
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)
+	case is(rpctypes.ErrCorrupt):
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	case is(rpctypes.ErrNoLeader, rpctypes.ErrTimeoutDueToLeaderFail, rpctypes.ErrTimeoutDueToConnectionLost, rpctypes.ErrTimeout):
 		return fmt.Errorf("%w: %w", ErrNoQuorum, err)
 	}

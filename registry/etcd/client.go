@@ -1,0 +1,27 @@
+// Package etcd runs an etcd server inside this process. It also has the names needed
+// to open a [Store] on it. A program that only connects to etcd should import
+// [etcdclient] instead, which does not link the server.
+package etcd
+
+import (
+	"context"
+
+	"github.com/muster-io/muster/registry/etcdclient"
+)
+
+// Store is a registry.Store on etcd.
+type Store = etcdclient.Store
+
+// Options say how to reach an etcd cluster.
+type Options = etcdclient.Options
+
+// These are the errors of the same names in [etcdclient].
+var (
+	ErrUnknown  = etcdclient.ErrUnknown
+	ErrNoQuorum = etcdclient.ErrNoQuorum
+	ErrNoSpace  = etcdclient.ErrNoSpace
+	ErrVersion  = etcdclient.ErrVersion
+)
+
+// Open calls [etcdclient.Open].
+func Open(ctx context.Context, o Options) (*Store, error) { return etcdclient.Open(ctx, o) }

@@ -1,0 +1,144 @@
+package etcdclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// Reclaimed is what [Store.Reclaim] did to one member.
+type Reclaimed struct {
+	Endpoint      string
+	Before, After int64 // the size of its database file, in bytes
+	Quota         int64 // as in [Health]
+}
+
+// Reclaim makes room in etcd. It drops the history of all keys, including those outside
+// the registry, defragments the members in turn, and disarms the alarm NOSPACE. A member
+// serves no requests while it is defragmented. The user needs the root role.
+//
+// A member that fails does not stop the others: Reclaim returns the members done along
+// with the error. If live keys fill the quota, the alarm stays and the error matches
+// [ErrNoSpace].
+func (s *Store) Reclaim(ctx context.Context) ([]Reclaimed, error) {
+	var cluster *answer
+	var header *pb.ResponseHeader
+	err := s.call(ctx, again, func(ctx context.Context, c *conn) (err error) {
+		if cluster, err = c.listMembers(ctx); err == nil {
+			header, err = c.header(ctx)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list etcd's members: %w", err)
+	}
+	var done []Reclaimed
+	var failures []error
+	for _, m := range cluster.members {
+		r, err := s.reclaimMember(ctx, cluster, m, header.Revision)
+		if err == nil {
+			done = append(done, r)
+			continue
+		}
+		failures = append(failures, fmt.Errorf("compact etcd member %x: %w", m.id, convert(err)))
+		if denied(err) || ctx.Err() != nil {
+			return done, errors.Join(failures...)
+		}
+	}
+	if slices.ContainsFunc(done, func(r Reclaimed) bool { return r.Quota > 0 && r.After >= r.Quota }) {
+		failures = append(failures, matching{errLiveKeys, ErrNoSpace})
+	} else if len(done) > 0 {
+		if err := s.call(ctx, again, disarmNoSpace); err != nil {
+			failures = append(failures, fmt.Errorf("disarm the alarm NOSPACE: %w", err))
+		}
+	}
+	return done, errors.Join(failures...)
+}
+
+var errLiveKeys = errors.New("etcd is still full without its history: remove what is not needed " +
+	"(muster groups delete, muster topics delete), then run muster registry compact again")
+
+// reclaimMember uses a connection of its own, because the Store leaves a member that
+// is silent, as this one is while it is defragmented.
+func (s *Store) reclaimMember(ctx context.Context, cluster *answer, m member, revision int64) (Reclaimed, error) {
+	c, before, err := s.findMember(ctx, cluster, m)
+	if err != nil {
+		return Reclaimed{}, err
+	}
+	defer c.close()
+	// The first request compacts all members. The later ones fail, but only after their
+	// member has finished, which the defragmentation has to wait for.
+	_, err = c.client.Compact(ctx, revision, clientv3.WithCompactPhysical())
+	if err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
+		return Reclaimed{}, err
+	}
+	if _, err := pb.NewMaintenanceClient(c.client.ActiveConnection()).Defragment(ctx, &pb.DefragmentRequest{}); err != nil {
+		return Reclaimed{}, clientv3.ContextError(ctx, err)
+	}
+	after, err := c.status(ctx)
+	if err != nil {
+		return Reclaimed{}, err
+	}
+	return Reclaimed{Endpoint: c.endpoint, Before: before.DbSize, After: after.DbSize, Quota: after.DbSizeQuota}, nil
+}
+
+// findMember connects to m. It checks who answers: from here, the address that m
+// advertises may lead nowhere or to another cluster.
+func (s *Store) findMember(ctx context.Context, cluster *answer, m member) (*conn, *pb.StatusResponse, error) {
+	endpoints := slices.Concat(m.endpoints, s.endpoints)
+	if m.id == cluster.member {
+		endpoints = []string{cluster.endpoint}
+	}
+	for _, e := range endpoints {
+		if !trusted(s.endpoints, e) {
+			continue
+		}
+		c, status, err := s.dialStatus(ctx, e)
+		if err == nil {
+			if status.Header.GetClusterId() == cluster.cluster && status.Header.GetMemberId() == m.id {
+				return c, status, nil
+			}
+			c.close()
+		} else if denied(err) || ctx.Err() != nil {
+			return nil, nil, err
+		}
+	}
+	return nil, nil, fmt.Errorf("it does not answer at %v: start it or add its address to --etcd-endpoints, then compact again", m.endpoints)
+}
+
+func (s *Store) dialStatus(ctx context.Context, endpoint string) (*conn, *pb.StatusResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, defaultDialTimeout)
+	defer cancel()
+	c, err := s.conns.dial(ctx, endpoint)
+	if err != nil {
+		return nil, nil, err
+	}
+	status, err := pb.NewMaintenanceClient(c.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+	if err != nil {
+		c.close()
+		return nil, nil, clientv3.ContextError(ctx, err)
+	}
+	return c, status, nil
+}
+
+// disarmNoSpace leaves other alarms raised.
+func disarmNoSpace(ctx context.Context, c *conn) error {
+	res, err := c.client.AlarmList(ctx)
+	if err != nil {
+		return err
+	}
+	for _, a := range res.Alarms {
+		if a.Alarm != pb.AlarmType_NOSPACE {
+			continue
+		}
+		if _, err := c.client.AlarmDisarm(ctx, (*clientv3.AlarmMember)(a)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

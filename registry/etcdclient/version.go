@@ -1,0 +1,46 @@
+package etcdclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/mod/semver"
+)
+
+// oldestVersion has the fixes that a registry stands on: progress answers that
+// never overtake events (3.5.8), no event lost in a compaction and no lease revoked
+// by a leader that lost its place (3.5.13). Nothing older is trusted with ownership.
+const oldestVersion = "3.5.13"
+
+// ErrVersion refuses an etcd that is too old.
+var ErrVersion = errors.New("etcd is too old")
+
+// checkVersion asks without the client's own retries, which hide why they are needed.
+func (c *conn) checkVersion(ctx context.Context) error {
+	status, err := pb.NewMaintenanceClient(c.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+	if err != nil {
+		return rpctypes.Error(err)
+	}
+	if semver.Compare("v"+status.Version, "v"+oldestVersion) < 0 {
+		return fmt.Errorf("%w: %s; need %s or later, because older versions can lose watch events and leases", ErrVersion, status.Version, oldestVersion)
+	}
+	return nil
+}
+
+// knownFaults describes the faults of an accepted version that affect a registry, or
+// returns "". They cannot break fencing, which etcd checks when it applies a write.
+func knownFaults(version string) string {
+	in := func(first, fixed string) bool {
+		return semver.Compare("v"+version, first) >= 0 && semver.Compare("v"+version, fixed) < 0
+	}
+	switch {
+	case in("v3.5.0", "v3.5.23"), in("v3.6.0", "v3.6.5"):
+		return "confirm the renewal of a revoked lease and return stale reads"
+	case in("v3.5.0", "v3.5.28"), in("v3.6.0", "v3.6.9"):
+		return "return stale reads"
+	}
+	return ""
+}
