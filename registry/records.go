@@ -61,6 +61,9 @@ type TopicRecord struct {
 	Home       map[int32]int32   `json:"home,omitempty"`
 	TopicID    string            `json:"topic_id,omitempty"`
 	NoLog      bool              `json:"no_log,omitempty"`
+	// OriginalPartitions is the number of partitions that an internal topic had before
+	// it first grew, or 0 if it has not grown.
+	OriginalPartitions int32 `json:"original_partitions,omitempty"`
 }
 
 // ParseTopic reads a topic record and the name off its key. ok is false for keys
@@ -197,6 +200,7 @@ type ConsumerRecord struct {
 	Strategy              []string         `json:"strategy,omitempty"`
 	ExcludeInternalTopics *bool            `json:"exclude_internal_topics,omitempty"`
 	Notice                string           `json:"notice,omitempty"`
+	Host                  string           `json:"host,omitempty"` // of a member whose id does not name it
 }
 
 // ExcludesInternal tells whether a list pattern leaves out InternalTopics.
