@@ -82,6 +82,9 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		o.compaction = usualCompaction()
 	}
 	s.work.Go(func() { s.compact(o.compaction) })
+	if cfg.ElectionMs == aloneElectionMS {
+		s.work.Go(s.watchGrowth)
+	}
 	return s, nil
 }
 
@@ -222,7 +225,11 @@ func (c *slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	for k, v := range enc.Fields {
 		attrs = append(attrs, k, v)
 	}
-	c.log.Error(e.Message, attrs...)
+	level := slog.LevelError
+	if e.Message == "failed to update storage version" && strings.Contains(fmt.Sprint(enc.Fields["error"]), "missing term information") {
+		level = slog.LevelDebug // a new database has no term until its first commit; etcd retries
+	}
+	c.log.Log(context.Background(), level, e.Message, attrs...)
 	return nil
 }
 

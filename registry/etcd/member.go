@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,10 +9,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/server/v3/embed"
 	"golang.org/x/mod/semver"
+
+	"github.com/muster-io/muster/internal/atomicfile"
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // memberRecord is the file beside etcd's own data that says whose they are: etcd
@@ -36,9 +41,12 @@ func checkMemberDir(o ServerOptions) error {
 	if err != nil {
 		return fmt.Errorf("read the etcd data: %w", err)
 	}
+	if len(bytes.Trim(data, "\x00")) == 0 {
+		return nil // older versions did not sync the file, so a loss of power could empty it
+	}
 	var r memberRecord
 	if err := json.Unmarshal(data, &r); err != nil {
-		return fmt.Errorf("%s cannot be read: %w", memberFile(o.Dir), err)
+		return fmt.Errorf("%s cannot be read: %w: delete it, and the next start writes it again", memberFile(o.Dir), err)
 	}
 	minor := func(v string) string { return semver.MajorMinor("v" + v) }
 	switch {
@@ -58,14 +66,31 @@ func saveMember(o ServerOptions) error {
 	if err != nil {
 		return err
 	}
-	part := memberFile(o.Dir) + ".part"
-	if err := os.WriteFile(part, append(data, '\n'), 0o600); err != nil {
-		return fmt.Errorf("remember the etcd member: %w", err)
+	data = append(data, '\n')
+	if old, err := os.ReadFile(memberFile(o.Dir)); err == nil && bytes.Equal(old, data) {
+		return nil // a restart must work on a full disk
 	}
-	if err := os.Rename(part, memberFile(o.Dir)); err != nil {
-		return fmt.Errorf("remember the etcd member: %w", err)
+	// etcd syncs its files, but not the directories that it creates above them.
+	err = errors.Join(atomicfile.SyncDir(filepath.Join(o.Dir, "member", "snap")), atomicfile.SyncDir(filepath.Dir(o.Dir)))
+	if err == nil {
+		err = atomicfile.WriteFile(memberFile(o.Dir), data, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("record the etcd member: %w", err)
 	}
 	return nil
+}
+
+// watchGrowth asks for a restart when a member that started alone is joined by another.
+// etcd cannot change its heartbeat and election timeout while it runs.
+func (s *Server) watchGrowth() {
+	for pause.Sleep(s.ctx, time.Second) {
+		if n := len(s.etcd.Server.Cluster().Members()); n > 1 {
+			s.log.log.Warn("the etcd cluster has grown, but this member still has the short election timeout of a single node; "+
+				"once the new members run, restart this daemon with --etcd-initial-cluster", "members", n)
+			return
+		}
+	}
 }
 
 // checkMembers compares the flags with the cluster as the data know it. A member that

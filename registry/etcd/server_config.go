@@ -47,10 +47,11 @@ const (
 	// start and that: up to electionMS more, as etcd draws it at random.
 	aloneTickMS     = 50
 	aloneElectionMS = 250
-	// snapshotEvery entries the raft log is cut; fewer entries than etcd's own
-	// default, since all of them are kept in memory until then.
-	snapshotEvery   = 5000
-	snapshotCatchUp = 1000
+	// snapshotEvery bounds the entries that a start replays.
+	snapshotEvery = 5000
+	// etcd keeps 5,000 entries in memory, so that a member that lags need not fetch the
+	// whole database. A server that is alone saves most of that memory.
+	aloneCatchUpEntries = 1000
 )
 
 // serverConfig checks the options. Its errors name the flag and say what to do.
@@ -98,9 +99,10 @@ func serverConfig(o ServerOptions) (*embed.Config, error) {
 	cfg.TickMs, cfg.ElectionMs = tickMS, electionMS
 	if len(members) < 2 {
 		cfg.TickMs, cfg.ElectionMs = aloneTickMS, aloneElectionMS
+		cfg.SnapshotCatchUpEntries = aloneCatchUpEntries
 	}
 	cfg.PreVote = true
-	cfg.SnapshotCount, cfg.SnapshotCatchUpEntries = snapshotEvery, snapshotCatchUp
+	cfg.SnapshotCount = snapshotEvery
 	cfg.QuotaBackendBytes = quotaBytes
 	cfg.EnableGRPCGateway = false
 	if o.bcryptCost != 0 {
