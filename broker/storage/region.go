@@ -70,7 +70,11 @@ func (r *Region) ReadAt(b []byte, at int64) (int, error) {
 // File is the open file of the system that the region lies in, and where; nil if
 // there is none. It is not to be closed, nor used after Release.
 func (r *Region) File() (*os.File, int64) {
-	if f, ok := r.file.File.(osFile); ok {
+	file := r.file.File
+	if w, ok := file.(interface{ Unwrap() File }); ok { // a wrapper that leaves reads alone
+		file = w.Unwrap()
+	}
+	if f, ok := file.(osFile); ok {
 		return f.File, r.at
 	}
 	return nil, 0
