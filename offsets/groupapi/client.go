@@ -2,7 +2,8 @@
 // in the topic __consumer_offsets, and about where logs start and end; and changes
 // those offsets for groups that nobody is in.
 //
-//	client.go  the connection, groups, and their offsets
+//	client.go  the connection, and offsets
+//	groups.go  groups and their members
 //	logs.go    topics and their logs
 package groupapi
 
@@ -13,11 +14,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/coordclient"
@@ -45,101 +45,105 @@ type Offset struct {
 	At       *time.Time // of the commit; nil where the broker does not tell
 }
 
-// Client asks brokers. It is safe for concurrent use.
-type Client struct{ kgo *kgo.Client }
+// PartialError reports the groups whose offsets Fetch could not read.
+type PartialError struct {
+	Groups []string // sorted
+	Err    error    // the causes, which name the brokers
+}
+
+func (e *PartialError) Error() string {
+	return fmt.Sprintf("fetch offsets of %s: %v", naming(e.Groups), e.Err)
+}
+
+func (e *PartialError) Unwrap() error { return e.Err }
+
+// Client asks brokers. A read gives up on a broker that is down or silent, and returns
+// what the others know. A write waits up to 15 s for the broker to return. A Client is
+// safe for concurrent use.
+type Client struct{ cluster *coordclient.Cluster }
 
 // Open returns a client of the brokers that seeds, host:port each, lead to. It connects
 // when it is first asked.
-func Open(seeds ...string) (*Client, error) {
-	client, err := coordclient.Open(seeds, kgo.ClientID("muster-offsets"), kgo.RetryTimeout(coordclient.RetryLimit))
+func Open(seeds ...string) (*Client, error) { return open(seeds, false) }
+
+// OpenKafka is like Open, but also works with Kafka 0.8.2 and 0.9, which cannot report
+// their versions. It takes twice as long to give up on a silent broker.
+func OpenKafka(seeds ...string) (*Client, error) { return open(seeds, true) }
+
+func open(seeds []string, legacy bool) (*Client, error) {
+	// Daemons serve this client id from the topic alone.
+	cluster, err := coordclient.NewCluster(seeds, "muster-offsets", legacy)
 	if err != nil {
 		return nil, err
 	}
-	return &Client{client}, nil
+	return &Client{cluster}, nil
 }
 
 // Close ends the connections.
-func (c *Client) Close() { c.kgo.Close() }
+func (c *Client) Close() { c.cluster.Close() }
 
-// Group is a group that a coordinator has.
-type Group struct {
-	Name    string
-	Members int    // of a rebalancing protocol; 0 for a group that only commits
-	State   string // in the coordinator's words; empty where it is too old to tell
-}
-
-// Groups lists the groups of all coordinators, by name. Members is not told.
-func (c *Client) Groups(ctx context.Context) ([]Group, error) {
-	found, err := kadm.NewClient(c.kgo).ListGroups(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("list groups: %w", firstFailure(err))
+// askEach calls ask for each broker in work concurrently, and collect with one result at
+// a time.
+func askEach[W, R any](ctx context.Context, c *Client, work map[coordclient.Node]W, ask func(*coordclient.Broker, W) (R, error), collect func(W, R, error)) {
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	for node, w := range work {
+		wg.Go(func() {
+			var res R
+			b, err := c.cluster.Connect(ctx, node)
+			if err == nil {
+				res, err = ask(b, w)
+			}
+			if _, ok := errors.AsType[*kerr.Error](err); ok {
+				err = fmt.Errorf("%s: %w", node, err)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			collect(w, res, err)
+		})
 	}
-	var list []Group
-	for _, g := range found.Sorted() {
-		list = append(list, Group{Name: g.Group, State: g.State})
-	}
-	return list, nil
-}
-
-// Describe tells of one group. A group that its coordinator does not know has the
-// state "Dead".
-func (c *Client) Describe(ctx context.Context, group string) (g Group, err error) {
-	return coordclient.Retry(ctx, func() (Group, error) {
-		found, err := kadm.NewClient(c.kgo).DescribeGroups(ctx, group)
-		d, ok := found[group]
-		if !ok {
-			d.Err = cmp.Or(firstFailure(err), coordclient.ErrNoAnswer)
-		}
-		switch {
-		case errors.Is(d.Err, kerr.GroupIDNotFound):
-			return Group{Name: group, State: StateDead}, nil
-		case d.Err != nil:
-			return Group{}, fmt.Errorf("describe group %s: %w", group, d.Err)
-		}
-		return Group{Name: group, State: d.State, Members: len(d.Members)}, nil
-	})
-}
-
-// States of a group that nobody is in.
-const (
-	StateEmpty = "Empty"
-	StateDead  = "Dead"
-)
-
-// CheckUnused fails with ErrInUse if the group has members.
-func (c *Client) CheckUnused(ctx context.Context, group string) error {
-	g, err := c.Describe(ctx, group)
-	if err != nil {
-		return err
-	}
-	if g.Members > 0 || g.State != StateEmpty && g.State != StateDead {
-		return fmt.Errorf("group %s: %w: its coordinator has %d, state %s", group, ErrInUse, g.Members, g.State)
-	}
-	return nil
+	wg.Wait()
 }
 
 // fetchBatch is how many groups one request asks for.
 const fetchBatch = 200
 
 // Fetch reads what groups have committed. A group without anything is not in the result.
+// If some groups cannot be read, it returns the others with a *PartialError.
 func (c *Client) Fetch(ctx context.Context, groups ...string) (map[string]map[Partition]Offset, error) {
-	found := map[string]map[Partition]Offset{}
-	var tags kmsg.Tags
-	offsets.AskTimes(&tags)
-	for part := range slices.Chunk(groups, fetchBatch) {
-		res, err := coordclient.Retry(ctx, func() (map[string][]coordclient.FetchedTopic, error) {
-			return coordclient.FetchAll(ctx, c.kgo, part, tags)
-		})
-		if err != nil {
-			return nil, fmt.Errorf("fetch offsets of %s: %w", naming(part), err)
+	found, failed := map[string]map[Partition]Offset{}, map[string]error{}
+	pending := slices.Compact(slices.Sorted(slices.Values(groups)))
+	coordclient.Repeat(ctx, coordclient.Patience(ctx), func() bool {
+		for part := range slices.Chunk(pending, fetchBatch) {
+			c.fetchOnce(ctx, part, found, failed)
 		}
-		for group, topics := range res {
-			if list := offsetsOf(topics); len(list) > 0 {
+		pending = slices.DeleteFunc(pending, func(group string) bool { return !kerr.IsRetriable(failed[group]) })
+		return len(pending) > 0
+	})
+	if len(failed) > 0 {
+		return found, &PartialError{slices.Sorted(maps.Keys(failed)), coordclient.JoinErrors(slices.Collect(maps.Values(failed))...)}
+	}
+	return found, nil
+}
+
+// fetchOnce updates found and failed for each of the groups.
+func (c *Client) fetchOnce(ctx context.Context, groups []string, found map[string]map[Partition]Offset, failed map[string]error) {
+	work, errs := c.cluster.Coordinators(ctx, groups...)
+	maps.Copy(failed, errs)
+	askEach(ctx, c, work, func(b *coordclient.Broker, groups []string) (map[string][]coordclient.FetchedTopic, error) {
+		var tags kmsg.Tags
+		offsets.AskTimes(&tags)
+		return coordclient.FetchAll(ctx, b, groups, tags)
+	}, func(groups []string, res map[string][]coordclient.FetchedTopic, err error) {
+		for _, group := range groups {
+			delete(failed, group)
+			if err != nil {
+				failed[group] = err
+			} else if list := offsetsOf(res[group]); len(list) > 0 {
 				found[group] = list
 			}
 		}
-	}
-	return found, nil
+	})
 }
 
 func offsetsOf(topics []coordclient.FetchedTopic) map[Partition]Offset {
@@ -185,12 +189,13 @@ func (c *Client) Replace(ctx context.Context, group string, list map[Partition]O
 			}
 			req.Offsets = append(req.Offsets, o)
 		}
-		errs, err := coordclient.Retry(ctx, func() ([]error, error) {
-			errs, err := coordclient.Commit(ctx, c.kgo, req)
+		var errs []error
+		err := c.cluster.WithCoordinator(ctx, group, coordclient.Transient, func(b *coordclient.Broker) (err error) {
+			errs, err = coordclient.Commit(ctx, b, req)
 			if i := slices.IndexFunc(errs, kerr.IsRetriable); i >= 0 {
 				err = errs[i]
 			}
-			return errs, err
+			return err
 		})
 		if errs == nil { // no response; refused partitions do not stop the other batches
 			return changed, fmt.Errorf("commit offsets of group %s: %w", group, err)
@@ -221,20 +226,35 @@ func inUse(err error) error {
 
 // DeleteOffsets removes what the group has committed for partitions.
 func (c *Client) DeleteOffsets(ctx context.Context, group string, list []Partition) error {
-	var set kadm.TopicsSet
-	for _, p := range list {
-		set.Add(p.Topic, p.Number)
+	req := &kmsg.OffsetDeleteRequest{Group: group}
+	for topic, numbers := range byTopic(list) {
+		t := kmsg.OffsetDeleteRequestTopic{Topic: topic}
+		for _, n := range numbers {
+			t.Partitions = append(t.Partitions, kmsg.OffsetDeleteRequestTopicPartition{Partition: n})
+		}
+		req.Topics = append(req.Topics, t)
 	}
-	res, err := kadm.NewClient(c.kgo).DeleteOffsets(ctx, group, set)
+	if len(list) == 0 {
+		return nil
+	}
+	var res *kmsg.OffsetDeleteResponse
+	err := c.cluster.WithCoordinator(ctx, group, coordclient.Transient, func(b *coordclient.Broker) (err error) {
+		if res, err = req.RequestWith(ctx, b); err != nil {
+			return err
+		}
+		return kerr.ErrorForCode(res.ErrorCode)
+	})
 	if errors.Is(err, kerr.GroupIDNotFound) {
 		return fmt.Errorf("%w: %s", ErrNotFound, group)
 	}
 	if err != nil {
 		return fmt.Errorf("delete offsets of group %s: %w", group, inUse(err))
 	}
-	for _, p := range list {
-		if err := res[p.Topic][p.Number]; err != nil {
-			return fmt.Errorf("delete offset of group %s, %s: %w", group, p, inUse(err))
+	for _, t := range res.Topics {
+		for _, p := range t.Partitions {
+			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+				return fmt.Errorf("delete offset of group %s, %s: %w", group, Partition{t.Topic, p.Partition}, inUse(err))
+			}
 		}
 	}
 	return nil
@@ -243,9 +263,12 @@ func (c *Client) DeleteOffsets(ctx context.Context, group string, list []Partiti
 // DeleteGroup removes a group with all its offsets. One that its coordinator does not
 // know is ErrNotFound, one with members ErrInUse.
 func (c *Client) DeleteGroup(ctx context.Context, group string) error {
-	_, err := coordclient.Retry(ctx, func() (kadm.DeleteGroupResponse, error) {
-		res, err := kadm.NewClient(c.kgo).DeleteGroup(ctx, group)
-		return res, firstFailure(err)
+	err := c.cluster.WithCoordinator(ctx, group, coordclient.Transient, func(b *coordclient.Broker) error {
+		res, err := (&kmsg.DeleteGroupsRequest{Groups: []string{group}}).RequestWith(ctx, b)
+		if err != nil || len(res.Groups) != 1 {
+			return cmp.Or(err, coordclient.ErrNoAnswer)
+		}
+		return kerr.ErrorForCode(res.Groups[0].ErrorCode)
 	})
 	switch {
 	case errors.Is(err, kerr.GroupIDNotFound):
@@ -254,18 +277,6 @@ func (c *Client) DeleteGroup(ctx context.Context, group string) error {
 		return fmt.Errorf("delete group %s: %w", group, inUse(err))
 	}
 	return nil
-}
-
-// firstFailure replaces kadm's summary of the brokers that failed with the first cause.
-func firstFailure(err error) error {
-	e, ok := errors.AsType[*kadm.ShardErrors](err)
-	if !ok {
-		return err
-	}
-	if host := e.Errs[0].Broker.Host; host != "" {
-		return fmt.Errorf("broker %s: %w", host, e.Errs[0].Err)
-	}
-	return e.Errs[0].Err
 }
 
 func naming(groups []string) string {

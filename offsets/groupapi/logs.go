@@ -3,13 +3,17 @@ package groupapi
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/coordclient"
 )
 
 // Times that Logs can be asked for, beside milliseconds since 1970.
@@ -29,73 +33,133 @@ func ComparePartitions(a, b Partition) int {
 // Logs tells for each partition the offset of the first record from a time on: -1 if
 // there is none so late. Partitions whose leader does not tell are left out.
 func (c *Client) Logs(ctx context.Context, partitions []Partition, time int64) map[Partition]int64 {
-	return Logs(ctx, c.kgo, partitions, time)
+	found, _ := c.ListOffsets(ctx, partitions, time)
+	return found
 }
 
-// Logs is Client.Logs with a client that is there already.
-func Logs(ctx context.Context, client *kgo.Client, partitions []Partition, time int64) map[Partition]int64 {
-	topics := map[string]*kmsg.ListOffsetsRequestTopic{}
-	asked := map[Partition]bool{}
+// Bounds of the retries for a log. Brokers learn of a new topic at once, but take longer
+// to open its logs.
+const (
+	unknownTopicLimit = 300 * time.Millisecond
+	openingLimit      = 4 * time.Second
+)
+
+// ListOffsets is like Logs, but also returns why partitions were left out.
+func (c *Client) ListOffsets(ctx context.Context, partitions []Partition, timestamp int64) (map[Partition]int64, error) {
+	found, failed := map[Partition]int64{}, map[Partition]error{}
+	if len(partitions) == 0 {
+		return found, nil
+	}
+	pending, start := slices.Clone(partitions), time.Now()
+	coordclient.Repeat(ctx, openingLimit, func() bool {
+		late := time.Since(start) > unknownTopicLimit
+		askEach(ctx, c, c.leaders(ctx, pending, failed), func(b *coordclient.Broker, list []Partition) (*kmsg.ListOffsetsResponse, error) {
+			return listOffsetsRequest(list, timestamp).RequestWith(ctx, b)
+		}, func(list []Partition, res *kmsg.ListOffsetsResponse, err error) {
+			for _, p := range list {
+				failed[p] = cmp.Or(err, coordclient.ErrNoAnswer)
+			}
+			if err == nil {
+				readListOffsets(res, found, failed)
+			}
+		})
+		pending = slices.DeleteFunc(pending, func(p Partition) bool {
+			return !kerr.IsRetriable(failed[p]) || late && failed[p] == kerr.UnknownTopicOrPartition
+		})
+		return len(pending) > 0
+	})
+	return found, coordclient.JoinErrors(slices.Collect(maps.Values(failed))...)
+}
+
+// leaders sorts partitions by their leader, and adds those without one to failed.
+func (c *Client) leaders(ctx context.Context, partitions []Partition, failed map[Partition]error) map[coordclient.Node][]Partition {
+	topics := byTopic(partitions)
+	m, err := c.cluster.Metadata(ctx, slices.Collect(maps.Keys(topics))...)
 	for _, p := range partitions {
-		if asked[p] {
-			continue
-		}
-		asked[p] = true
-		if topics[p.Topic] == nil {
-			topics[p.Topic] = &kmsg.ListOffsetsRequestTopic{Topic: p.Topic}
-		}
-		q := kmsg.NewListOffsetsRequestTopicPartition()
-		q.Partition, q.Timestamp = p.Number, time
-		topics[p.Topic].Partitions = append(topics[p.Topic].Partitions, q)
+		failed[p] = cmp.Or(err, kerr.ErrorForCode(m.Topics[p.Topic].ErrorCode), error(kerr.UnknownTopicOrPartition))
 	}
-	req := kmsg.NewPtrListOffsetsRequest()
-	for _, t := range topics {
-		req.Topics = append(req.Topics, *t)
+	work := map[coordclient.Node][]Partition{}
+	for name, t := range m.Topics {
+		for _, info := range t.Partitions {
+			if _, asked := slices.BinarySearch(topics[name], info.Partition); !asked {
+				continue
+			}
+			p := Partition{name, info.Partition}
+			if node, err := m.Leader(info); err != nil {
+				failed[p] = err
+			} else {
+				work[node] = append(work[node], p)
+			}
+		}
 	}
+	return work
+}
+
+// Logs is like Client.Logs, but uses a franz-go client. Any silent broker can stall it.
+func Logs(ctx context.Context, client *kgo.Client, partitions []Partition, time int64) map[Partition]int64 {
 	found := map[Partition]int64{}
-	if len(topics) == 0 {
+	if len(partitions) == 0 {
 		return found
 	}
-	// Brokers answer apart; one that does not must not hide the others.
-	for _, shard := range client.RequestSharded(ctx, req) {
-		res, ok := shard.Resp.(*kmsg.ListOffsetsResponse)
-		if shard.Err != nil || !ok {
-			continue
-		}
-		for _, t := range res.Topics {
-			for _, p := range t.Partitions {
-				if p.ErrorCode == 0 {
-					found[Partition{t.Topic, p.Partition}] = p.Offset
-				}
-			}
+	for _, shard := range client.RequestSharded(ctx, listOffsetsRequest(partitions, time)) {
+		if res, ok := shard.Resp.(*kmsg.ListOffsetsResponse); ok && shard.Err == nil {
+			readListOffsets(res, found, map[Partition]error{})
 		}
 	}
 	return found
 }
 
+// byTopic returns the distinct partition numbers of each topic, sorted.
+func byTopic(partitions []Partition) map[string][]int32 {
+	topics := map[string][]int32{}
+	for _, p := range slices.Compact(slices.SortedFunc(slices.Values(partitions), ComparePartitions)) {
+		topics[p.Topic] = append(topics[p.Topic], p.Number)
+	}
+	return topics
+}
+
+func listOffsetsRequest(partitions []Partition, timestamp int64) *kmsg.ListOffsetsRequest {
+	req := kmsg.NewPtrListOffsetsRequest()
+	for topic, numbers := range byTopic(partitions) {
+		t := kmsg.ListOffsetsRequestTopic{Topic: topic}
+		for _, n := range numbers {
+			p := kmsg.NewListOffsetsRequestTopicPartition()
+			p.Partition, p.Timestamp, p.MaxNumOffsets = n, timestamp, 1
+			t.Partitions = append(t.Partitions, p)
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	return req
+}
+
+func readListOffsets(res *kmsg.ListOffsetsResponse, found map[Partition]int64, failed map[Partition]error) {
+	for _, t := range res.Topics {
+		for _, answer := range t.Partitions {
+			p := Partition{t.Topic, answer.Partition}
+			switch failed[p] = kerr.ErrorForCode(answer.ErrorCode); {
+			case failed[p] != nil:
+			case res.Version > 0:
+				found[p] = answer.Offset
+			case len(answer.OldStyleOffsets) > 0:
+				found[p] = answer.OldStyleOffsets[0]
+			}
+		}
+	}
+}
+
 // Topics tells how many partitions topics have; those that do not exist are left out.
 // Without names it tells of all.
 func (c *Client) Topics(ctx context.Context, names ...string) (map[string]int32, error) {
-	req := kmsg.NewPtrMetadataRequest()
-	for _, name := range names {
-		t := kmsg.NewMetadataRequestTopic()
-		t.Topic = kmsg.StringPtr(name)
-		req.Topics = append(req.Topics, t)
-	}
-	res, err := req.RequestWith(ctx, c.kgo)
+	m, err := c.cluster.Metadata(ctx, names...)
 	if err != nil {
 		return nil, fmt.Errorf("ask brokers for topics: %w", err)
 	}
 	found := map[string]int32{}
-	for _, t := range res.Topics {
-		err := kerr.ErrorForCode(t.ErrorCode)
-		switch {
-		case errors.Is(err, kerr.UnknownTopicOrPartition):
-		case err != nil:
-			return nil, fmt.Errorf("ask brokers for topic %s: %w", *cmp.Or(t.Topic, new(string)), err)
-		case t.Topic != nil:
-			found[*t.Topic] = int32(len(t.Partitions))
+	for name, t := range m.Topics {
+		if err := kerr.ErrorForCode(t.ErrorCode); err != nil {
+			return nil, fmt.Errorf("ask brokers for topic %s: %w", name, err)
 		}
+		found[name] = int32(len(t.Partitions))
 	}
 	return found, nil
 }

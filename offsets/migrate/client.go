@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/coordclient"
@@ -16,30 +14,38 @@ import (
 )
 
 // Coordinator is a Topic that asks the daemons.
-type Coordinator struct{ client *kgo.Client }
-
-// requestLimit bounds one request with its lookups and retries.
-const requestLimit = 10 * time.Second
+type Coordinator struct{ cluster *coordclient.Cluster }
 
 // NewCoordinator returns a Topic of the brokers that seeds, host:port each, lead to. It
 // connects when it is first asked.
 func NewCoordinator(seeds ...string) (*Coordinator, error) {
-	client, err := coordclient.Open(seeds, kgo.ClientID("muster-migrate"))
+	cluster, err := coordclient.NewCluster(seeds, "muster-migrate", false)
 	if err != nil {
 		return nil, err
 	}
-	return &Coordinator{client}, nil
+	return &Coordinator{cluster}, nil
 }
 
 // Close ends the connections.
-func (c *Coordinator) Close() { c.client.Close() }
+func (c *Coordinator) Close() { c.cluster.Close() }
 
 // Fetch implements Topic.
 func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
-	defer cancel()
-	res, err := coordclient.Retry(ctx, func() (map[string][]coordclient.FetchedTopic, error) {
-		return coordclient.FetchAll(ctx, c.client, []string{group}, kmsg.Tags{})
+	return c.fetch(ctx, group, coordclient.Transient)
+}
+
+// impatient is a Coordinator whose Fetch does not wait for a broker to return.
+type impatient struct{ *Coordinator }
+
+func (c impatient) Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error) {
+	return c.fetch(ctx, group, kerr.IsRetriable)
+}
+
+func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error) bool) (map[TopicPartition]int64, error) {
+	var res map[string][]coordclient.FetchedTopic
+	err := c.cluster.WithCoordinator(ctx, group, retry, func(b *coordclient.Broker) (err error) {
+		res, err = coordclient.FetchAll(ctx, b, []string{group}, kmsg.Tags{})
+		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("fetch the offsets of group %s: %w", group, err)
@@ -59,9 +65,11 @@ func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartiti
 func (c *Coordinator) Commit(ctx context.Context, group string, writes []Write) ([]error, error) {
 	var all []error
 	for part := range slices.Chunk(writes, coordclient.CommitBatch) {
-		ctx, cancel := context.WithTimeout(ctx, requestLimit)
-		errs, err := coordclient.Retry(ctx, func() ([]error, error) { return c.commitOnce(ctx, group, part) })
-		cancel()
+		var errs []error
+		err := c.cluster.WithCoordinator(ctx, group, coordclient.Transient, func(b *coordclient.Broker) (err error) {
+			errs, err = commitOnce(ctx, b, group, part)
+			return err
+		})
 		if err != nil {
 			return nil, fmt.Errorf("commit %d offsets of group %s: %w", len(part), group, err)
 		}
@@ -72,7 +80,7 @@ func (c *Coordinator) Commit(ctx context.Context, group string, writes []Write) 
 
 // commitOnce fails as a whole if an error concerns the coordinator rather than a partition.
 // Repeating it is safe, because each write is a compare-and-swap.
-func (c *Coordinator) commitOnce(ctx context.Context, group string, writes []Write) ([]error, error) {
+func commitOnce(ctx context.Context, b *coordclient.Broker, group string, writes []Write) ([]error, error) {
 	req := coordclient.CommitRequest{Group: group}
 	req.Tags.Set(offsets.TagEcho, nil) // the registry already has these offsets
 	for _, w := range writes {
@@ -80,7 +88,7 @@ func (c *Coordinator) commitOnce(ctx context.Context, group string, writes []Wri
 		offsets.SetExpected(&o.Tags, w.Previous.Offset)
 		req.Offsets = append(req.Offsets, o)
 	}
-	errs, err := coordclient.Commit(ctx, c.client, req)
+	errs, err := coordclient.Commit(ctx, b, req)
 	for i, err := range errs {
 		if errors.Is(err, kerr.IllegalGeneration) {
 			errs[i] = ErrChanged

@@ -23,6 +23,8 @@ type Status struct {
 	Partitions []PartitionStatus `json:"partitions"`
 	Next       []Next            `json:"next"`  // the commands that have something to do
 	Notes      []string          `json:"notes"` // what is worth knowing besides
+	// TopicError, if set, says why the offsets in the topic are unknown.
+	TopicError string `json:"topic_error,omitempty"`
 }
 
 // MemberStatus is where a live consumer keeps its offsets.
@@ -62,7 +64,11 @@ type Next struct {
 
 // Status reads where a group stands.
 func (m *Migrator) Status(ctx context.Context, group string) (*Status, error) {
-	f, err := m.read(ctx, group, registry.StorageTopic, false)
+	reader := *m
+	if c, ok := m.Topic.(*Coordinator); ok {
+		reader.Topic = impatient{c}
+	}
+	f, err := reader.read(ctx, group, registry.StorageTopic, false)
 	if err != nil {
 		return nil, err
 	}
@@ -72,6 +78,9 @@ func (m *Migrator) Status(ctx context.Context, group string) (*Status, error) {
 func (f Facts) status(now time.Time) *Status {
 	s := &Status{Group: f.Group, Phase: f.Phase(), DualCommit: f.DualCommit,
 		Members: []MemberStatus{}, Partitions: []PartitionStatus{}, Next: []Next{}, Notes: []string{}}
+	if f.TopicErr != nil {
+		s.TopicError = f.TopicErr.Error()
+	}
 	if f.Record != nil {
 		if ms, err := strconv.ParseInt(f.Record.Time, 10, 64); err == nil {
 			at := time.UnixMilli(ms).UTC()

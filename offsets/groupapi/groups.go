@@ -1,0 +1,138 @@
+package groupapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/coordclient"
+)
+
+// Group is a group that a coordinator has.
+type Group struct {
+	Name    string
+	Members int    // of a rebalancing protocol; 0 for a group that only commits
+	State   string // in the coordinator's words; empty where it is too old to tell
+}
+
+// States of a group that nobody is in.
+const (
+	StateEmpty = "Empty"
+	StateDead  = "Dead"
+)
+
+// Groups lists the groups of all coordinators, sorted by name and without Members. If a
+// coordinator fails, it returns the groups of the others with an error that names it.
+// For a Kafka before 0.10.1 the error is errors.ErrUnsupported.
+func (c *Client) Groups(ctx context.Context) (list []Group, err error) {
+	coordclient.Repeat(ctx, coordclient.Patience(ctx), func() bool {
+		list, err = c.listOnce(ctx)
+		return kerr.IsRetriable(err)
+	})
+	if err != nil {
+		err = fmt.Errorf("list groups: %w", err)
+	}
+	return list, err
+}
+
+func (c *Client) listOnce(ctx context.Context) ([]Group, error) {
+	m, err := c.cluster.Metadata(ctx, coordclient.OffsetsTopic)
+	if err != nil {
+		return nil, err
+	}
+	// Only leaders of the offsets topic have groups. If we may not see it, any broker can.
+	partitions := m.Topics[coordclient.OffsetsTopic].Partitions
+	work := map[coordclient.Node]bool{}
+	for id, node := range m.Nodes {
+		if len(partitions) == 0 || slices.ContainsFunc(partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader == id }) {
+			work[node] = true
+		}
+	}
+	found, errs := map[string]Group{}, []error{m.MissingCoordinators()}
+	askEach(ctx, c, work, func(b *coordclient.Broker, _ bool) (map[string]Group, error) {
+		return groupsOf(ctx, b)
+	}, func(_ bool, groups map[string]Group, err error) {
+		maps.Copy(found, groups)
+		errs = append(errs, err)
+	})
+	return slices.SortedFunc(maps.Values(found), func(a, b Group) int { return cmp.Compare(a.Name, b.Name) }), coordclient.JoinErrors(errs...)
+}
+
+func groupsOf(ctx context.Context, b *coordclient.Broker) (map[string]Group, error) {
+	var incomplete error
+	if !b.Supports(kmsg.ListOffsets, 1) { // which came with the same release
+		incomplete = fmt.Errorf("%w: Kafka before 0.10.1 cannot list the groups that have offsets", errors.ErrUnsupported)
+	}
+	res, err := kmsg.NewPtrListGroupsRequest().RequestWith(ctx, b)
+	if err != nil {
+		return nil, cmp.Or(incomplete, err)
+	}
+	found := map[string]Group{}
+	for _, g := range res.Groups {
+		found[g.Group] = Group{Name: g.Group, State: g.GroupState}
+	}
+	return found, cmp.Or(incomplete, kerr.ErrorForCode(res.ErrorCode))
+}
+
+// Describe describes one group. A group that its coordinator does not know has the
+// state "Dead". For Kafka 0.8.2 the error is errors.ErrUnsupported.
+func (c *Client) Describe(ctx context.Context, group string) (g Group, err error) {
+	err = c.cluster.WithCoordinator(ctx, group, kerr.IsRetriable, func(b *coordclient.Broker) error {
+		g, err = describeClassic(ctx, b, group)
+		if err == nil && g.State == StateDead && b.Supports(kmsg.ConsumerGroupDescribe, 0) {
+			g, err = describeNewer(ctx, b, group)
+		}
+		return err
+	})
+	if err != nil {
+		return Group{}, fmt.Errorf("describe group %s: %w", group, err)
+	}
+	return g, nil
+}
+
+func describeClassic(ctx context.Context, b *coordclient.Broker, group string) (Group, error) {
+	res, err := (&kmsg.DescribeGroupsRequest{Groups: []string{group}}).RequestWith(ctx, b)
+	if err != nil || len(res.Groups) != 1 {
+		return Group{}, cmp.Or(err, coordclient.ErrNoAnswer)
+	}
+	d := res.Groups[0]
+	if d.ErrorCode == kerr.GroupIDNotFound.Code {
+		return Group{Name: group, State: StateDead}, nil
+	}
+	return Group{Name: group, State: d.State, Members: len(d.Members)}, kerr.ErrorForCode(d.ErrorCode)
+}
+
+// describeNewer finds the groups that DescribeGroups does not know: consumer groups of
+// KIP-848 and, without their members, share and streams groups.
+func describeNewer(ctx context.Context, b *coordclient.Broker, group string) (Group, error) {
+	res, err := (&kmsg.ConsumerGroupDescribeRequest{Groups: []string{group}}).RequestWith(ctx, b)
+	if err != nil || len(res.Groups) != 1 {
+		return Group{}, cmp.Or(err, coordclient.ErrNoAnswer)
+	}
+	if d := res.Groups[0]; d.ErrorCode != kerr.GroupIDNotFound.Code && d.ErrorCode != kerr.UnsupportedVersion.Code {
+		return Group{Name: group, State: d.State, Members: len(d.Members)}, kerr.ErrorForCode(d.ErrorCode)
+	}
+	all, err := groupsOf(ctx, b)
+	return Group{Name: group, State: cmp.Or(all[group].State, StateDead)}, err
+}
+
+// CheckUnused fails with ErrInUse if the group has members at its coordinator. It cannot
+// see members that register in ZooKeeper, as all members of Kafka 0.8.2 do.
+func (c *Client) CheckUnused(ctx context.Context, group string) error {
+	switch g, err := c.Describe(ctx, group); {
+	case errors.Is(err, errors.ErrUnsupported):
+	case err != nil:
+		return err
+	case g.Members > 0:
+		return fmt.Errorf("group %s: %w: its coordinator has %d, state %s", group, ErrInUse, g.Members, g.State)
+	case g.State != StateEmpty && g.State != StateDead:
+		return fmt.Errorf("group %s: %w: its state is %s", group, ErrInUse, g.State)
+	}
+	return nil
+}
