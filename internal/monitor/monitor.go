@@ -82,11 +82,21 @@ func Serve(ln net.Listener, h http.Handler, log *slog.Logger) (stop func()) {
 
 // Metrics is the page that Prometheus reads.
 func Metrics(g prometheus.Gatherer, log *slog.Logger) http.Handler {
-	return promhttp.HandlerFor(g, promhttp.HandlerOpts{
+	page := promhttp.HandlerFor(g, promhttp.HandlerOpts{
 		ErrorLog:            slog.NewLogLogger(log.With("part", "http").Handler(), slog.LevelWarn),
 		ErrorHandling:       promhttp.ContinueOnError, // what can be read is worth more than nothing
 		MaxRequestsInFlight: maxScrapes,
 	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { page.ServeHTTP(scrapeWriter{w}, r) })
+}
+
+// scrapeWriter ignores write errors. They mean that the scraper has gone, and promhttp
+// would log one for each remaining metric.
+type scrapeWriter struct{ http.ResponseWriter }
+
+func (w scrapeWriter) Write(b []byte) (int, error) {
+	_, _ = w.ResponseWriter.Write(b)
+	return len(b), nil
 }
 
 // Probe answers 200 or 503: in one line of text that names what failed, with
