@@ -3,6 +3,7 @@ package offsets
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -133,22 +134,42 @@ func NewTable(maxMetadata int) *Table {
 // cannot be read, is counted and passed over: whatever one record holds, the others are
 // served.
 func (t *Table) Apply(offset int64, key, value []byte) {
+	_ = t.Load(offset, key, value) // counted in Stats
+}
+
+// Load is like Apply, but also returns why a record cannot be read. A record of another
+// kind, such as those of Kafka's newer group protocols, is not an error.
+func (t *Table) Load(offset int64, key, value []byte) error {
 	k, err := readKey(key)
 	switch {
 	case err == nil:
 		err = t.applyOffset(offset, k, value)
-	case k.version == keyGroup && !errors.Is(err, ErrMalformed):
+	case errors.Is(err, ErrMalformed):
+		t.bad++
+		return fmt.Errorf("key: %w", err)
+	case k.version == keyGroup:
 		err = t.applyGroup(offset, k, value)
+	case k.version > keyGroup && k.version <= maxKeyKind:
+		t.skipped++
+		return nil
+	default:
+		t.skipped++
+		return err
 	}
 	if err == nil {
-		return
+		return nil
 	}
 	if errors.Is(err, ErrMalformed) {
 		t.bad++
 	} else {
 		t.skipped++
 	}
+	return fmt.Errorf("value of group %.256q: %w", string(k.group), err)
 }
+
+// maxKeyKind separates Kafka's kinds of records, which it numbers consecutively, from
+// keys that are garbage.
+const maxKeyKind = 255
 
 func (t *Table) applyOffset(offset int64, k rawKey, value []byte) error {
 	if value == nil {

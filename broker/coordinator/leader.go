@@ -218,7 +218,7 @@ func (l *leader[M]) answer(c *core[M]) {
 // what it appends itself.
 func (l *leader[M]) load(c *core[M]) error {
 	began := time.Now() // its monotonic clock never steps back
-	c.load.bad = l.tellBad
+	c.load.bad = func(offset int64, why error) { l.tellBad(c.load.Bad, offset, why) }
 	c.startLoad(l.log.Start())
 	for end := l.log.End(); ; {
 		if l.ctx.Err() != nil {
@@ -291,8 +291,14 @@ func (l *leader[M]) tellLoaded(c *core[M], took time.Duration) {
 	tell(l.opts.Listener.Loaded, info)
 }
 
-func (l *leader[M]) tellBad(offset int64, why error) {
-	l.opts.Logger.Warn("a record in the log of a coordinator is passed over", "partition", l.partition, "offset", offset, "err", why)
+// maxLoggedBad is how many bad records a load logs. Its last line has the total.
+const maxLoggedBad = 10
+
+// tellBad reports the nth bad record of a load.
+func (l *leader[M]) tellBad(n, offset int64, why error) {
+	if n <= maxLoggedBad {
+		l.opts.Logger.Warn("a record in the log of a coordinator is passed over", "partition", l.partition, "offset", offset, "err", why)
+	}
 	tell(l.opts.Listener.BadRecord, BadRecord{Partition: l.partition, Offset: offset, Err: why})
 }
 

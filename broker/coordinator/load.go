@@ -69,7 +69,9 @@ func (c *core[M]) loadBatch(batch *recordbatch.Batch) {
 		return
 	}
 	var r recordbatch.Record
-	for i := int32(0); len(records) > 0 && i < batch.NumRecords; i++ {
+	checked, _ := any(c.machine).(loader)
+	i := int32(0)
+	for ; len(records) > 0 && i < batch.NumRecords; i++ {
 		records, err = r.Parse(records)
 		if err == nil && r.OffsetDelta > batch.LastOffsetDelta {
 			err = errors.New("its offset lies outside the batch")
@@ -78,10 +80,20 @@ func (c *core[M]) loadBatch(batch *recordbatch.Batch) {
 			c.load.isBad(batch.BaseOffset+int64(i), fmt.Errorf("record %d of the batch: %w", i, err))
 			continue
 		}
-		if offset := batch.BaseOffset + int64(r.OffsetDelta); offset >= from {
-			c.load.Records++
-			c.machine.Apply(offset, r.Key, r.Value)
+		offset := batch.BaseOffset + int64(r.OffsetDelta)
+		if offset < from {
+			continue
 		}
+		if checked == nil {
+			c.machine.Apply(offset, r.Key, r.Value)
+		} else if err := checked.Load(offset, r.Key, r.Value); err != nil {
+			c.load.isBad(offset, err)
+			continue
+		}
+		c.load.Records++
+	}
+	if err == nil && (i < batch.NumRecords || len(records) > 0) {
+		c.load.isBad(batch.BaseOffset+int64(i), fmt.Errorf("the batch does not have the %d records that its header states", batch.NumRecords))
 	}
 }
 

@@ -150,7 +150,7 @@ func TestLoadPassesOverBadRecords(t *testing.T) {
 		for _, b := range bad {
 			offsets = append(offsets, b.Offset)
 		}
-		if !slices.Equal(offsets, []int64{1, 2, 3, 5, 7}) {
+		if !slices.Equal(offsets, []int64{1, 2, 3, 5, 7, 9}) {
 			t.Errorf("bad: %+v", bad)
 		}
 	})

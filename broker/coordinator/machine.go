@@ -17,6 +17,9 @@ type Record struct {
 
 // Machine is the state of one partition of a coordinator topic. It does no I/O, reads
 // no clock, and is used by one goroutine at a time.
+//
+// If it also has a method Load(offset int64, key, value []byte) error, a load calls that
+// instead of Apply, and reports each error as a BadRecord.
 type Machine interface {
 	// Apply takes in the record at an offset. What follows sees it at once. A record
 	// that cannot be understood is the machine's to count and to pass over. key and
@@ -30,6 +33,11 @@ type Machine interface {
 	// Revert undoes what was applied at and after an offset, because it could not be
 	// appended.
 	Revert(offset int64)
+}
+
+// loader is the optional method of a Machine.
+type loader interface {
+	Load(offset int64, key, value []byte) error
 }
 
 // Result is what a request makes of a machine.

@@ -59,20 +59,31 @@ func (m *Manager) PurgeCommits(topic string, id uuid.UUID) {
 	if topic == offsetsTopic {
 		return
 	}
-	drop := func(t *offsets.Table, _ time.Time) ([]offsets.Record, bool) { return t.DropTopic(topic, id) }
 	for _, p := range m.ledPartitions() {
 		m.blocked.add(topic, p, 1)
 		m.purges.Go(func() {
 			defer m.blocked.add(topic, p, -1)
-			for {
-				err := m.remove(m.ctx, p, drop)
-				if err == nil || errors.Is(err, coordinator.ErrNotCoordinator) || !pause.Sleep(m.ctx, purgeRetry) {
-					return
-				}
-			}
+			m.purge(p, topic, id)
 		})
 	}
 	m.blocked.add(topic, allPartitions, -1)
+}
+
+// purge removes a topic's offsets from one partition, retrying until that succeeds or the
+// partition moves. It logs an error when it differs from the previous one.
+func (m *Manager) purge(p int32, topic string, id uuid.UUID) {
+	drop := func(t *offsets.Table, _ time.Time) ([]offsets.Record, bool) { return t.DropTopic(topic, id) }
+	for logged := ""; m.ctx.Err() == nil; pause.Sleep(m.ctx, purgeRetry) {
+		err := m.remove(m.ctx, p, drop)
+		if err == nil || errors.Is(err, coordinator.ErrNotCoordinator) || m.ctx.Err() != nil {
+			return
+		}
+		if !errors.Is(err, coordinator.ErrLoading) && err.Error() != logged {
+			logged = err.Error()
+			m.opts.Logger.Warn("cannot remove the offsets of a deleted topic; retrying, and refusing commits for that name meanwhile",
+				"topic", topic, "partition", p, "error", err)
+		}
+	}
 }
 
 // purgeRetry is the delay after a failed purge, usually of a partition that is loading.
