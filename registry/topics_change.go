@@ -34,6 +34,8 @@ func AddPartitions(ctx context.Context, st Store, root Root, topic string, total
 // if the topic has no log. Those that are there keep their replicas and
 // homes. The record is changed by compare-and-swap; states that do not fit the
 // same transaction follow it, as with CreateTopic.
+//
+// Groups stay in their partitions of __consumer_offsets: see TopicRecord.GroupPartitions.
 func GrowTopic(ctx context.Context, st Store, root Root, topic string, g Growth, liveBrokers []int32) (TopicRecord, error) {
 	fail := func(err error) (TopicRecord, error) {
 		return TopicRecord{}, fmt.Errorf("add partitions to topic %s: %w", clip([]byte(topic)), err)
@@ -49,6 +51,9 @@ func GrowTopic(ctx context.Context, st Store, root Root, topic string, g Growth,
 		from := int32(len(rec.Partitions))
 		if err := rec.extend(topic, g.Total, g.Placement, liveBrokers); err != nil {
 			return fail(err)
+		}
+		if InternalTopic(topic) && rec.OriginalPartitions == 0 {
+			rec.OriginalPartitions = from
 		}
 		if g.ValidateOnly {
 			return rec, nil
@@ -70,6 +75,16 @@ func GrowTopic(ctx context.Context, st Store, root Root, topic string, g Growth,
 		}
 		return rec, nil
 	}
+}
+
+// GroupPartitions returns the number of partitions of __consumer_offsets over which groups
+// are spread. Partitions added after its creation do not count, because groups would
+// otherwise move away from their offsets.
+func (t TopicRecord) GroupPartitions() int32 {
+	if t.OriginalPartitions > 0 {
+		return t.OriginalPartitions
+	}
+	return int32(len(t.Partitions))
 }
 
 // extend adds partitions until there are total. They are copied first: others may

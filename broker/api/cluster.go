@@ -62,6 +62,8 @@ type Topic struct {
 	ID         uuid.UUID // zero for a topic that has none
 	Internal   bool
 	Partitions []PartitionInfo // sorted by number
+	// OriginalPartitions is how many an internal topic had before it grew; 0 if it has not.
+	OriginalPartitions int32
 }
 
 // Partition finds a partition by its number.

@@ -27,7 +27,7 @@ func (c *Catalog) Topic(name string) (api.Topic, bool) {
 	if t == nil || t.record == nil || t.record.NoLog {
 		return api.Topic{}, false
 	}
-	topic := api.Topic{Name: name, ID: t.record.ID(), Internal: registry.InternalTopic(name),
+	topic := api.Topic{Name: name, ID: t.record.ID(), Internal: registry.InternalTopic(name), OriginalPartitions: max(t.record.OriginalPartitions, 0),
 		Partitions: make([]api.PartitionInfo, 0, len(t.record.Partitions))}
 	for number, replicas := range t.record.Partitions {
 		state, ok := t.states[number]

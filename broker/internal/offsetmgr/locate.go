@@ -1,6 +1,7 @@
 package offsetmgr
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -19,14 +21,14 @@ import (
 // leader is the group's coordinator.
 const offsetsTopic = "__consumer_offsets"
 
-// locate returns a group's partition and its leader. It uses the topic's actual number
-// of partitions, not the current setting.
+// locate returns a group's partition and its leader. It uses the number of partitions that
+// the topic was created with: any other would move groups away from their offsets.
 func locate(snap *api.Snapshot, group string) (p int32, leader api.Broker, alive bool, err error) {
 	topic, exists := snap.Topics.Get(offsetsTopic)
 	if !exists || len(topic.Partitions) == 0 {
 		return 0, api.Broker{}, false, errNoOffsetsTopic
 	}
-	p = offsets.PartitionOf(group, int32(len(topic.Partitions)))
+	p = offsets.PartitionOf(group, cmp.Or(topic.OriginalPartitions, int32(len(topic.Partitions))))
 	info, exists := topic.Partition(p)
 	if !exists {
 		return 0, api.Broker{}, false, fmt.Errorf("%w: partition %d is missing in the registry", kerr.CoordinatorNotAvailable, p)
@@ -66,7 +68,7 @@ func (m *Manager) Coordinator(ctx context.Context, group string) (api.Broker, er
 	_, leader, alive, err := locate(&snap, group)
 	switch {
 	case errors.Is(err, errNoOffsetsTopic):
-		if err := m.CreateTopic(ctx); err != nil {
+		if err := m.CreateTopic(ctx); err != nil && ctx.Err() == nil {
 			m.opts.Logger.Warn("topic cannot be created, clients will ask again", "topic", offsetsTopic, "error", err)
 		}
 		return api.Broker{}, err
@@ -85,9 +87,12 @@ func (m *Manager) Topic() string { return offsetsTopic }
 func (m *Manager) CreateTopic(ctx context.Context) error {
 	m.creating.Lock()
 	defer m.creating.Unlock()
-	if err := m.opts.Session.CheckSession(); err != nil {
+	if err := cmp.Or(ctx.Err(), m.opts.Session.CheckSession()); err != nil {
 		return err
 	}
+	// The topic is for all groups, so a client that hangs up must not cancel its creation.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), registration.CallTimeout)
+	defer cancel()
 	if _, exists := m.opts.Cluster.Snapshot().Topics.Get(offsetsTopic); exists {
 		return nil
 	}
