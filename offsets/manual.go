@@ -41,8 +41,10 @@ func New(storage Storage, o TopicOptions) (Store, error) {
 // (GroupPaths.Owner) and its Member with "-0" behind as the value; it fetches after that
 // under the token, and commits under it. So what it commits too late changes nothing.
 type Manual struct {
-	store   Store
-	backoff time.Duration
+	store    Store
+	storage  Storage
+	fallback *Topic // for Resume
+	backoff  time.Duration
 
 	mu        sync.Mutex
 	revisions map[registry.Partition]int64
@@ -57,15 +59,17 @@ func NewManual(storage Storage, o TopicOptions) (*Manual, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Manual{store: store, backoff: cmp.Or(o.Backoff, DefaultBackoff), revisions: map[registry.Partition]int64{}}, nil
+	return &Manual{store: store, storage: storage, fallback: NewTopic(o),
+		backoff: cmp.Or(o.Backoff, DefaultBackoff), revisions: map[registry.Partition]int64{}}, nil
 }
 
 // Close ends what is under way.
-func (m *Manual) Close() error { return m.store.Close() }
+func (m *Manual) Close() error { return errors.Join(m.store.Close(), m.fallback.Close()) }
 
 // Fetch reads offsets: of the next record to read, or None. It is an error if that of
 // any partition cannot be read. While the group's coordinator cannot be reached it goes
-// on until ctx ends.
+// on until ctx ends. It reads only the chosen storage; to find where to start, use
+// [Manual.Resume].
 func (m *Manual) Fetch(ctx context.Context, claims ...Claim) (map[registry.Partition]int64, error) {
 	found, err := m.store.Fetch(ctx, claims)
 	if err != nil {

@@ -44,7 +44,7 @@ func ExampleManual() {
 		return
 	}
 	claim := offsets.Claim{Partition: p, Token: mine.Token}
-	found, err := o.Fetch(ctx, claim)
+	found, err := o.Resume(ctx, claim)
 	fmt.Println(found[p], err)
 	fmt.Println(o.Commit(ctx, map[offsets.Claim]int64{claim: 42})[p])
 	found, err = o.Fetch(ctx, claim)

@@ -214,6 +214,10 @@ const (
 	DefaultCommitRetries  = 5
 )
 
+// maxGroupBytes limits the escaped name of a group. A claim or commit repeats it several
+// hundred times in one etcd request of at most 1.5 MiB.
+const maxGroupBytes = 2048
+
 // Consumer is a member of a group. Use New, then Run once. The other methods may be
 // called at any time, by any goroutine.
 type Consumer struct {
@@ -257,6 +261,9 @@ func (c Config) Validate() error {
 // complete checks what is not the membership's to check, fills in the defaults, and
 // returns the configuration of the membership.
 func (c *Config) complete() (group membership.Config, err error) {
+	if name, _ := registry.EscapeName(c.Group); len(name) > maxGroupBytes {
+		return group, fmt.Errorf("group.id takes %d bytes in a registry key: want at most %d", len(name), maxGroupBytes)
+	}
 	if c.Reset == "" {
 		c.Reset = Largest
 	}

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -84,7 +85,7 @@ func (f *fetcher) seed(addresses []string) {
 	}
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(addresses...),
-		kgo.ClientID(f.d.c.cfg.Group),
+		kgo.ClientID(clientID(f.d.c.cfg.Group)),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.FetchMaxWait(fetchMaxWait),
 		kgo.FetchMaxPartitionBytes(int32(f.d.c.cfg.FetchBytes)),
@@ -104,6 +105,15 @@ func (f *fetcher) seed(addresses []string) {
 	}
 	f.client = client
 	close(f.ready)
+}
+
+// clientID is the group's name, cut to the length that franz-go accepts.
+func clientID(group string) string {
+	const maxBytes = 256
+	if len(group) <= maxBytes {
+		return group
+	}
+	return strings.ToValidUTF8(group[:maxBytes], "")
 }
 
 // topics says at which revision each topic of the group was created.

@@ -54,7 +54,8 @@ func (d *driver) startOnce(list []*delivery) (again []*delivery) {
 		return again
 	}
 	ctx, cancel := context.WithTimeout(d.ctx, d.storage.limit())
-	found, err := d.storage.Fetch(ctx, claims)
+	own := d.storage.inUse()
+	found, err := d.storage.inOne[own].Fetch(ctx, claims)
 	if err == nil {
 		err = d.resets.read(ctx)
 	}
@@ -80,8 +81,8 @@ func (d *driver) startOnce(list []*delivery) (again []*delivery) {
 			old, positions = append(old, o), append(positions, f)
 		}
 	}
-	again = append(again, d.startOld(old, positions)...)
-	return append(again, d.startFresh(fresh)...)
+	again = append(again, d.startOld(old, positions, false)...)
+	return append(again, d.startUncommitted(fresh, own)...)
 }
 
 // startAt is where a delivery begins, and what is committed for it.
@@ -92,8 +93,9 @@ type startAt struct {
 
 // startOld begins partitions at their committed offsets. Those are compared with
 // the log first: the client would quietly begin at the end of a log that is
-// shorter, or at the start of one that begins later.
-func (d *driver) startOld(list []*delivery, positions []offsets.Fetched) (again []*delivery) {
+// shorter, or at the start of one that begins later. With fallback, the offsets come from
+// the other store, and the next commit copies them.
+func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallback bool) (again []*delivery) {
 	if len(list) == 0 {
 		return nil
 	}
@@ -119,6 +121,9 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched) (again 
 		default:
 			d.log.Warn("offset out of range, starting anew", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
 				"was", at.committed.Offset, "log_start", first.offset, "log_end", last.offset, "reset", d.c.cfg.Reset, "offset", at.from)
+		}
+		if fallback {
+			at.committed = offsets.Position{Offset: offsets.None}
 		}
 		o.starts <- at
 	}

@@ -42,8 +42,6 @@ type wanted struct {
 	seen     int64 // when it stood like that
 }
 
-var _ offsets.Store = (*storage)(nil)
-
 func newStorage(d *driver) *storage {
 	cfg := &d.c.cfg
 	o := offsets.TopicOptions{Store: cfg.Store, Root: cfg.Root, Group: cfg.Group, Member: d.c.ID(),
@@ -104,12 +102,13 @@ func (s *storage) forReset() (store offsets.Store, switches uint64, record *regi
 	return s.inOne[mode], s.switches, &unchanged
 }
 
-// Fetch, Commit and Since implement offsets.Store with the stores that are used now.
-func (s *storage) Fetch(ctx context.Context, claims []offsets.Claim) ([]offsets.Fetched, error) {
-	store, _ := s.now()
-	return store.Fetch(ctx, claims)
+func (s *storage) inUse() offsets.Storage {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return cmp.Or(s.mode, offsets.InRegistry)
 }
 
+// Commit and Since call the stores that are in use now.
 func (s *storage) Commit(ctx context.Context, commits []offsets.Commit) ([]offsets.Outcome, error) {
 	store, _ := s.now()
 	return store.Commit(ctx, commits)

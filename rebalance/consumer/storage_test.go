@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -477,7 +478,7 @@ func TestComesBackWhereTheGroupIs(t *testing.T) {
 			b.must(err)
 			rec, err := registry.ParseStorage(*kv)
 			b.must(err)
-			found, err := b.d.storage.Fetch(t.Context(), []offsets.Claim{{Partition: part(0)}})
+			found, err := b.d.storage.inOne[b.d.storage.inUse()].Fetch(t.Context(), []offsets.Claim{{Partition: part(0)}})
 			b.must(err)
 			if want := map[string]int64{"registry": 100, "dual": 500, "topic": 500}[c.to]; found[0].Offset != want || rec.Offsets != c.want || rec.Revision != rev {
 				t.Errorf("%s to %s: tells %+v, reads %d, want %d", c.from, c.to, rec, found[0].Offset, want)
@@ -711,4 +712,19 @@ func TestDualOffsetBeyondTheEnd(t *testing.T) {
 			b.says(c.says)
 		})
 	}
+}
+
+// An error of the other store never counts as "no offset".
+func TestStartWaitsForTheOtherStore(t *testing.T) {
+	withStores(t, Config{}, nil, func(t *testing.T, b *twoStores) {
+		b.write(registry.Put(registry.Root("").Topic("__consumer_offsets"), nil, 0))
+		b.put(0, offsets.None, 7)
+		b.co.Script(kmsg.OffsetFetch, slices.Repeat(offsetstest.Codes(kerr.CoordinatorLoadInProgress.Code), 100)...)
+		b.run()
+		b.begin(0)
+		b.is(time.Minute, 0, "none 7")
+		b.says("other store cannot be read")
+		b.co.Unscript(kmsg.OffsetFetch)
+		b.is(time.Minute, 0, "7 7")
+	})
 }

@@ -1,0 +1,95 @@
+package offsets
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/muster-io/muster/registry"
+)
+
+const offsetsTopic = "__consumer_offsets"
+
+// FetchFallback is for a reader that keeps its offsets in own and has found none there
+// for the partitions. It returns their offsets in the other store, in order. They are None
+// if a finished migration has left that store, because its offsets are stale.
+//
+// It asks no daemon unless __consumer_offsets exists, so it never creates that topic.
+func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []registry.Partition) ([]Fetched, error) {
+	list := slices.Repeat([]Fetched{{Position: Position{Offset: None}}}, len(partitions))
+	if own == InBoth || len(partitions) == 0 {
+		return list, nil
+	}
+	other, err := t.otherStore(ctx, own)
+	if err != nil {
+		return nil, fmt.Errorf("look for the group's other offset store: %w", err)
+	}
+	if other == nil {
+		return list, nil
+	}
+	// No tokens: the reader does not commit to that store, so it fences nobody there.
+	claims := make([]Claim, len(partitions))
+	for i, p := range partitions {
+		claims[i].Partition = p
+	}
+	return other.Fetch(ctx, claims)
+}
+
+// otherStore returns the store that is not own, or nil if it cannot have a valid offset.
+func (t *Topic) otherStore(ctx context.Context, own Storage) (Store, error) {
+	kv, _, err := registry.GetKey(ctx, t.o.Store, t.group.Migration())
+	if err != nil {
+		return nil, err
+	}
+	if kv != nil {
+		if rec, err := registry.ParseMigration(*kv); err == nil && Storage(rec.Phase) == own {
+			return nil, nil
+		}
+	}
+	if own == InTopic {
+		return t.since, nil
+	}
+	if kv, _, err = registry.GetKey(ctx, t.o.Store, t.o.Root.Topic(offsetsTopic)); kv == nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+// Resume returns the offsets at which to start reading. It is like Fetch, but takes an
+// offset from the group's other store if this one has none; see [Topic.FetchFallback].
+// With offsets in the registry, topics without a log need no daemon.
+func (m *Manual) Resume(ctx context.Context, claims ...Claim) (map[registry.Partition]int64, error) {
+	list, err := m.Fetch(ctx, claims...)
+	if err != nil {
+		return nil, err
+	}
+	missing := map[string][]registry.Partition{}
+	for p, offset := range list {
+		if offset == None {
+			missing[p.Topic] = append(missing[p.Topic], p)
+		}
+	}
+	o := &m.fallback.o
+	for topic, partitions := range missing {
+		kv, _, err := registry.GetKey(ctx, o.Store, o.Root.Topic(topic))
+		if err != nil {
+			return nil, fmt.Errorf("read topic %s: %w", topic, err)
+		}
+		if kv != nil && m.storage == InRegistry {
+			if _, rec, _, _ := o.Root.ParseTopic(*kv); rec.NoLog {
+				continue
+			}
+		}
+		found, err := m.fallback.FetchFallback(ctx, m.storage, partitions)
+		if err != nil {
+			return nil, err
+		}
+		for i, p := range partitions {
+			if found[i].Err != nil {
+				return nil, found[i].Err
+			}
+			list[p] = found[i].Offset
+		}
+	}
+	return list, nil
+}

@@ -1,0 +1,56 @@
+package offsets_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/offsets/offsetstest"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+func TestResumeFromTheTopic(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		c, st := offsetstest.New(), memory.New()
+		defer c.Close()
+		m, err := offsets.NewManual(offsets.InRegistry, offsets.TopicOptions{Store: st, Group: "g", Brokers: c.Brokers, Dial: c.Dial})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Close()
+		p := partition(0)
+		c.Set(p.Topic, 0, 7)
+		expect := func(p registry.Partition, want int64) {
+			t.Helper()
+			if got, err := m.Resume(ctx, offsets.Claim{Partition: p}); err != nil || got[p] != want {
+				t.Errorf("%s: got %v, %v; want %d", p, got, err, want)
+			}
+		}
+		expect(p, offsets.None)
+		for _, spec := range []registry.TopicSpec{{Name: "__consumer_offsets", Partitions: 1, ReplicationFactor: 1}, {Name: "shards", Partitions: 1, NoLog: true}} {
+			if _, err := registry.CreateTopic(ctx, st, "", spec, []int32{1}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		expect(registry.Partition{Topic: "shards"}, offsets.None)
+		if c.Dials() != 0 {
+			t.Error("a daemon was asked before __consumer_offsets existed, or about a topic without a log")
+		}
+		expect(p, 7)
+		c.Script(fetchKey, offsetstest.Codes(3)...)
+		if got, err := m.Resume(ctx, offsets.Claim{Partition: p}); err == nil {
+			t.Errorf("got %v after an error code", got)
+		}
+		m.Commit(ctx, map[offsets.Claim]int64{{Partition: p}: 2})
+		c.Close()
+		expect(p, 2)
+		if got, err := m.Resume(ctx, offsets.Claim{Partition: partition(1)}); err == nil {
+			t.Errorf("got %v without a coordinator", got)
+		}
+	})
+}
