@@ -6,7 +6,9 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/admin"
+	"github.com/muster-io/muster/broker/internal/alarms"
 	"github.com/muster-io/muster/broker/internal/cluster"
+	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
@@ -14,6 +16,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/diskspace"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -26,13 +29,17 @@ func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store, d.metrics = &connectedStore{}, telemetry.New()
 	d.groupMetrics = groupmetrics.New(d.metrics)
+	d.alarms = alarms.New(cfg.Root, d.metrics, d.log)
+	d.disk = disk.New(disk.Options{DataDir: cfg.DataDir, Etcd: len(cfg.Etcd.Endpoints) == 0, Stat: diskspace.Stat, Metrics: d.metrics, Logger: d.log})
+	d.dir.Spend = d.disk.Spend
 	d.registration = registration.New(registration.Options{
 		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, SessionTimeout: cfg.SessionTimeout,
 		Store: d.store, Root: cfg.Root, Dir: d.dir, Metrics: d.metrics, Logger: d.log,
 	})
 	maxLogs, _, _ := shareOpenFiles(openFileLimit())
 	d.logs = logs.New(logs.Options{
-		DataDir: cfg.DataDir, FS: cfg.FS, MaxOpen: maxLogs, RetentionCheck: cfg.RetentionCheck,
+		DataDir: cfg.DataDir, FS: cfg.FS, Disk: d.disk, RetentionCheck: cfg.RetentionCheck,
+		MaxOpen: maxLogs, ExtraInternal: maxLogs / 8, ExpectedInternal: int(cfg.OffsetsTopicPartitions),
 		VerifyCluster: d.registration.VerifyCluster, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
@@ -47,12 +54,7 @@ func (d *Daemon) assemble() {
 		Coordinator: d.offsets, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
 	})
 	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
-	metric.GaugeFunc(d.metrics, "ready", "1 while /readyz answers 200, else 0.", func() int {
-		if ready, _ := d.Ready(); ready {
-			return 1
-		}
-		return 0
-	})
+	metric.BoolFunc(d.metrics, "ready", "1 while /readyz answers 200, else 0.", func() bool { ready, _ := d.Ready(); return ready })
 }
 
 // newWireServer returns a Kafka server whose handlers use the daemon's parts.
@@ -65,7 +67,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 		DefaultPartitions: cfg.NumPartitions, TopicDefaults: cfg.TopicConfig,
 		Settings: cfg.kafkaSettings(d.listener.Addr().String(), d.Address(), d.logs.Usage().Path),
 		Store:    d.store, Root: cfg.Root, Cluster: d.state, Offsets: d.offsets,
-		CheckSession: d.registration.CheckSession, DiskUsage: d.logs.Usage, Logger: d.log,
+		CheckSession: d.registration.CheckSession, CheckCapacity: d.logs.CheckCapacity, DiskUsage: d.logs.Usage, Logger: d.log,
 	}
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,

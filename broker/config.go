@@ -76,6 +76,10 @@ type Config struct {
 	OffsetMetadataMaxBytes int           // --offset-metadata-max-bytes, in units of UTF-16; 4096
 	OffsetsCommitTimeout   time.Duration // --offsets-commit-timeout-ms; 5 s
 
+	// Waiting, if set, is called several times a minute while Start waits for the end of an
+	// etcd alarm, so that a supervisor can extend its timeout.
+	Waiting func(reason error)
+
 	// FS is where logs are kept; nil for the machine's own file system. For tests.
 	FS storage.FS
 

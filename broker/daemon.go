@@ -1,6 +1,8 @@
 // Package broker is the daemon. It checks the configuration, assembles the parts below
 // broker/internal, and starts and stops them in order. No part refers back to this
 // package. docs/architecture.md describes the parts.
+//
+// Importing the package sets the WAL segment size of every etcd in the process to 8 MB.
 package broker
 
 import (
@@ -14,9 +16,11 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/admin"
+	"github.com/muster-io/muster/broker/internal/alarms"
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/cluster"
 	"github.com/muster-io/muster/broker/internal/datadir"
+	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
@@ -28,6 +32,7 @@ import (
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // Daemon is a running broker. Use Start, and Close it.
@@ -42,6 +47,8 @@ type Daemon struct {
 	direct    registry.Store // the embedded etcd without a connection, or nil
 	view      *registry.View
 
+	disk         *disk.Guard
+	alarms       *alarms.Monitor
 	registration *registration.Registration
 	logs         *logs.Manager
 	state        *cluster.State
@@ -66,15 +73,15 @@ type Daemon struct {
 }
 
 const (
-	// startLimit bounds the registry calls of a start. The wait for an embedded etcd's
-	// quorum has no limit, because the other members may start much later.
+	// startLimit bounds each step of a start that calls the registry. The wait for an
+	// embedded etcd's quorum has no limit, because the other members may start much later.
 	startLimit = 2 * time.Minute
 	// drainLimit is how long a stop waits for requests in progress.
 	drainLimit = 5 * time.Second
 )
 
 // Start brings a daemon up; when it returns, clients can connect. Every error
-// says what to do about it.
+// says what to do about it. While etcd has an alarm, Start waits until that or ctx ends.
 func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	listen, advertise, err := cfg.check()
 	if err != nil {
@@ -103,17 +110,19 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	if err = d.openRegistry(ctx); err != nil {
 		return nil, err
 	}
-	limited, cancel := context.WithTimeout(ctx, startLimit)
-	defer cancel()
 	d.phase.enter(stepIdentify)
-	if err = d.retryStep(limited, d.registration.Identify); err != nil {
+	if err = d.retryStep(ctx, d.registration.Identify); err != nil {
 		return nil, err
 	}
 	d.phase.enter(stepRegister)
-	if err = d.retryStep(limited, d.registration.Register); err != nil {
+	if err = d.retryStep(ctx, d.registration.Register); err != nil {
 		return nil, err
 	}
+	d.disk.Refill() // not earlier, so that a refused start leaves no reserve behind
+	d.work.Go(func() { d.disk.Run(d.ctx) })
 	d.phase.enter(stepTopics)
+	limited, cancel := context.WithTimeout(ctx, startLimit)
+	defer cancel()
 	if err = d.loadTopics(ctx, limited); err != nil {
 		return nil, errors.Join(err, d.registration.Close())
 	}
@@ -154,17 +163,24 @@ func (d *Daemon) listen(listen, advertise address) error {
 func (d *Daemon) openRegistry(ctx context.Context) error {
 	o := d.cfg.Etcd
 	o.Logger = d.log
+	var isLeader func() bool
 	if len(o.Endpoints) == 0 {
 		d.phase.enter(stepEtcd)
 		server, err := etcd.StartServer(ctx, etcd.ServerOptions{Name: d.cfg.EtcdName, Dir: d.dir.Etcd(),
 			ListenClient: d.cfg.EtcdListenClient, ListenPeer: d.cfg.EtcdListenPeer, AdvertiseClient: d.cfg.EtcdAdvertiseClient,
 			InitialCluster: d.cfg.EtcdInitialCluster, InitialClusterState: d.cfg.EtcdInitialClusterState,
-			CACert: o.CACert, Cert: o.Cert, Key: o.Key, Insecure: d.cfg.Insecure, Logger: d.log})
+			CACert: o.CACert, Cert: o.Cert, Key: o.Key, Insecure: d.cfg.Insecure, Reserve: d.disk, Logger: d.log})
 		if err != nil {
 			return err
 		}
-		d.server = server
-		d.undo = append(d.undo, func() error { server.Close(); return nil })
+		d.server, isLeader = server, server.IsLeader
+		d.undo = append(d.undo, func() error {
+			server.Close()
+			if d.disk.Full() {
+				d.disk.Refill() // etcd has freed space that its next start needs
+			}
+			return nil
+		})
 		d.work.Go(func() {
 			select {
 			case err, failed := <-server.Err():
@@ -183,6 +199,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	}
 	d.store.Store = registry.Measured(store, d.metrics.StoreCall)
 	d.undo = append(d.undo, store.Close)
+	d.work.Go(func() { d.alarms.Run(d.ctx, store, isLeader) })
 	if d.server != nil && o.User == "" && o.CACert == "" && o.Cert == "" { // direct calls carry no credentials
 		d.direct = registry.Measured(d.server.Direct(store), d.metrics.StoreCall)
 	}
@@ -197,22 +214,37 @@ func (d *Daemon) fail(err error) {
 	}
 }
 
-// retryStep repeats an idempotent step of the start while its outcome is unknown. etcd
-// members that start together often change their leader once more.
+// retryStep repeats an idempotent step of the start while its outcome is unknown: etcd
+// members that start together often change their leader once more. It also waits out an
+// alarm, without a limit, because the repair needs the embedded etcd.
 func (d *Daemon) retryStep(ctx context.Context, step func(context.Context) error) error {
+	deadline, waiting := time.Now().Add(startLimit), false
 	for {
-		err := step(ctx)
-		if !errors.Is(err, etcd.ErrUnknown) {
+		limited, cancel := context.WithDeadline(ctx, deadline)
+		err := step(limited)
+		cancel()
+		delay := startRetry
+		switch {
+		case errors.Is(err, etcdclient.ErrNoSpace) || errors.Is(err, etcdclient.ErrCorrupt):
+			if !waiting {
+				d.log.Warn("start waits until the registry takes writes", "error", err)
+			}
+			if d.cfg.Waiting != nil {
+				d.cfg.Waiting(err)
+			}
+			deadline, waiting, delay = time.Now().Add(startLimit), true, alarmRetry
+		case errors.Is(err, etcd.ErrUnknown) && time.Now().Before(deadline):
+			d.log.Warn("start was cut off, trying again", "error", err)
+		default:
 			return err
 		}
-		d.log.Warn("start was cut off, trying again", "error", err)
-		if !pause.Sleep(ctx, startRetry) {
+		if !pause.Sleep(ctx, delay) {
 			return err
 		}
 	}
 }
 
-const startRetry = 200 * time.Millisecond
+const startRetry, alarmRetry = 200 * time.Millisecond, time.Second
 
 // loadTopics opens the partitions of this daemon and follows the registry from then on.
 // The calls of the registry are bounded by limited, the rest by ctx.

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
 )
@@ -112,13 +113,49 @@ func (d *Daemon) Healthy() (bool, []Check) {
 }
 
 // Ready reports whether clients should use this daemon: it has a session, is registered,
-// has heard from the registry recently, and accepts connections.
+// has heard from the registry recently, and accepts connections. The checks of etcd's
+// alarms, the offsets topic and the disk are listed only if they have something to report.
 func (d *Daemon) Ready() (bool, []Check) {
 	checks := []Check{d.phase.check()}
 	if checks[0].OK {
 		checks = append(checks, d.checkSession(), d.checkRegistration(), d.checkView(), d.checkListener())
+		if err := d.offsetsError(); err != nil {
+			checks = append(checks, Check{Name: "offsets", Reason: err.Error()})
+		}
+	}
+	if err := d.alarms.Err(); err != nil {
+		checks = append(checks, Check{Name: "etcd", Reason: err.Error()})
+	}
+	if stalled := d.disk.Stalled(); stalled >= diskHangsAfter {
+		checks = append(checks, Check{Name: "disk", Reason: fmt.Sprintf("writes have been waiting for %.0f s", stalled.Seconds())})
+	} else if d.disk.Full() {
+		// The disks of a cluster tend to fill together, and clients must still reach it to
+		// read and to delete.
+		checks = append(checks, Check{Name: "disk", OK: true, Reason: "full: records are refused; reads and deletions work"})
 	}
 	return monitor.Summary(checks) == "", checks
+}
+
+// diskHangsAfter is twice the default timeout of a commit.
+const diskHangsAfter = 10 * time.Second
+
+// offsetsError returns why some groups cannot commit to this daemon, or nil.
+func (d *Daemon) offsetsError() error {
+	topic, _ := d.state.Snapshot().Topics.Get(d.offsets.Topic())
+	for _, p := range topic.Partitions {
+		e := d.logs.Get(logs.ID{Topic: topic.Name, Partition: p.Number})
+		if e == nil {
+			continue
+		}
+		err := e.Err
+		if e.Log != nil {
+			err = e.Log.Trouble()
+		}
+		if err != nil {
+			return fmt.Errorf("groups cannot commit to %s-%d: %w", topic.Name, p.Number, err)
+		}
+	}
+	return nil
 }
 
 func (d *Daemon) checkSession() Check {

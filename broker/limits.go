@@ -4,9 +4,16 @@ import (
 	"math"
 	"syscall"
 
+	"go.etcd.io/etcd/server/v3/storage/wal"
+
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/vigil"
 )
+
+// etcd preallocates its write-ahead log in segments of 64 MB. Smaller ones let a small
+// reserve cover several. etcd has only this variable for it, which must not change while
+// a server runs. Segments of either size remain readable.
+func init() { wal.SegmentSizeBytes = 8_000_000 }
 
 // openFileLimit returns the process's limit of open files, which the Go runtime has
 // raised to the maximum.
@@ -20,8 +27,8 @@ func openFileLimit() int {
 
 // shareOpenFiles divides a limit: one half is for logs, each of which keeps a file
 // open, at most a quarter for connections, and an eighth for processes that are
-// watched, each of which takes two. The rest is etcd's, which ends the process when it
-// cannot open a file.
+// watched, each of which takes two. Logs of internal topics may take a sixteenth more.
+// The rest is etcd's, which ends the process when it cannot open a file.
 func shareOpenFiles(limit int) (logs, connections, watched int) {
 	return limit / 2, max(1, min(wire.DefaultMaxConnections, limit/4)), max(1, min(vigil.DefaultMaxConnections, limit/16))
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -40,6 +41,16 @@ func notify(d health, log *slog.Logger) (stopping func()) {
 		n.work.Wait()
 		n.tell(systemd.SdNotifyStopping + "\nSTATUS=stopping")
 	}
+}
+
+// startExtension is longer than the daemon takes from one call of notifyWaiting to the
+// next, or to the end of its start.
+const startExtension = 150 * time.Second
+
+// notifyWaiting tells systemd why the start is delayed, and extends its timeout.
+func notifyWaiting(reason error) {
+	// If the message is lost, the next call repeats it.
+	_, _ = systemd.SdNotify(false, fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d\nSTATUS=waiting: %v", startExtension.Microseconds(), startError(reason)))
 }
 
 type notifier struct {

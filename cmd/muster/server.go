@@ -154,6 +154,7 @@ func serverConfig(c *cli.Context) (broker.Config, error) {
 		OffsetsRetentionCheck:   time.Duration(c.Int64("offsets-retention-check-interval-ms")) * time.Millisecond,
 		OffsetMetadataMaxBytes:  c.Int("offset-metadata-max-bytes"),
 		OffsetsCommitTimeout:    time.Duration(c.Int64("offsets-commit-timeout-ms")) * time.Millisecond,
+		Waiting:                 notifyWaiting,
 		Logger:                  log,
 	}, nil
 }

@@ -48,7 +48,9 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	}
 	core := newLogCore(o.Logger)
 	core.starting.Store(true) // what goes wrong now is returned, and to be said once
-	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(core, zap.WithFatalHook(core)))
+	room := room{o.Dir, o.Reserve}
+	room.prepare()
+	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook()), zap.WithFatalHook(core)))
 	s := &Server{log: core, Endpoint: ownEndpoint(cfg)}
 	cfg.ServiceRegister = func(api *grpc.Server) {
 		s.mu.Lock()
@@ -61,6 +63,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	}
 	s.etcd = e
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.work.Go(func() { room.keep(s) }) // at once: a member that catches up writes much
 	differs, err := checkMembers(o, e)
 	if err == nil {
 		core.starting.Store(false)

@@ -33,6 +33,9 @@ type ServerOptions struct {
 	CACert, Cert, Key string
 	Insecure          bool // allow addresses without TLS that other machines can reach
 	Logger            *slog.Logger
+	// Reserve, if set, makes the server allocate its files ahead of time, so that it
+	// survives a full disk.
+	Reserve Reserve
 
 	compaction compaction // zero means the usual one
 	bcryptCost uint       // zero means etcd's default
@@ -104,6 +107,7 @@ func serverConfig(o ServerOptions) (*embed.Config, error) {
 	cfg.PreVote = true
 	cfg.SnapshotCount = snapshotEvery
 	cfg.QuotaBackendBytes = quotaBytes
+	cfg.MaxWalFiles = walFiles
 	cfg.EnableGRPCGateway = false
 	if o.bcryptCost != 0 {
 		cfg.BcryptCost = o.bcryptCost

@@ -17,6 +17,8 @@ import (
 
 // Cluster is the daemon's view of brokers and topics; see cluster.State.
 type Cluster interface {
+	BrokerID() int32
+	Snapshot() api.Snapshot
 	LiveBrokers() []int32
 	AwaitTopic(ctx context.Context, name string, id uuid.UUID, partitions int32) error
 	AwaitDeletion(ctx context.Context, name string, id uuid.UUID) error
@@ -36,13 +38,14 @@ type Service struct {
 	TopicDefaults     map[string]string
 	Settings          []api.Setting // of the daemon
 
-	Store        registry.Store
-	Root         registry.Root
-	Cluster      Cluster
-	Offsets      OffsetsTopic
-	CheckSession func() error // must succeed before each write
-	DiskUsage    func() api.LogDir
-	Logger       *slog.Logger
+	Store         registry.Store
+	Root          registry.Root
+	Cluster       Cluster
+	Offsets       OffsetsTopic
+	CheckSession  func() error               // must succeed before each write
+	CheckCapacity func(partitions int) error // fails if this daemon cannot open so many more
+	DiskUsage     func() api.LogDir
+	Logger        *slog.Logger
 }
 
 // refusals maps the registry's errors to Kafka's. Clients get their messages too.
@@ -110,14 +113,10 @@ func (a *Service) CreateTopic(ctx context.Context, t api.NewTopic) (api.CreatedT
 	if spec.ReplicationFactor == -1 {
 		spec.ReplicationFactor = 1
 	}
-	create := registry.CreateTopic
-	if t.ValidateOnly {
-		create = registry.ValidateTopic
-	}
 	if err := checkHonoured(t.Config); err != nil {
 		return api.CreatedTopic{}, clientError(err)
 	}
-	rec, err := create(ctx, a.Store, a.Root, spec, a.Cluster.LiveBrokers())
+	rec, err := a.createRecord(ctx, spec, t.ValidateOnly)
 	if err != nil {
 		return api.CreatedTopic{}, clientError(err)
 	}
@@ -128,6 +127,20 @@ func (a *Service) CreateTopic(ctx context.Context, t api.NewTopic) (api.CreatedT
 	}
 	a.Logger.Info("topic created by a client", "topic", t.Name, "partitions", spec.Partitions)
 	return made, awaitError(a.Cluster.AwaitTopic(ctx, t.Name, rec.ID(), spec.Partitions))
+}
+
+func (a *Service) createRecord(ctx context.Context, spec registry.TopicSpec, validateOnly bool) (registry.TopicRecord, error) {
+	brokers := a.Cluster.LiveBrokers()
+	validate := func() (registry.TopicRecord, error) {
+		return registry.ValidateTopic(ctx, a.Store, a.Root, spec, brokers)
+	}
+	if err := a.checkCapacity(spec.Name, spec.Partitions, validate); err != nil {
+		return registry.TopicRecord{}, err
+	}
+	if validateOnly {
+		return validate()
+	}
+	return registry.CreateTopic(ctx, a.Store, a.Root, spec, brokers)
 }
 
 // AutoCreateTopic creates a topic that a Metadata request names, as api.Cluster's
@@ -142,8 +155,7 @@ func (a *Service) AutoCreateTopic(ctx context.Context, name string) error {
 		}
 		return nil
 	}
-	_, err := registry.CreateTopic(ctx, a.Store, a.Root,
-		registry.TopicSpec{Name: name, Partitions: a.DefaultPartitions, ReplicationFactor: 1}, a.Cluster.LiveBrokers())
+	_, err := a.createRecord(ctx, registry.TopicSpec{Name: name, Partitions: a.DefaultPartitions, ReplicationFactor: 1}, false)
 	switch {
 	case errors.Is(err, registry.ErrTopicExists) && a.hasNoLog(ctx, name):
 		return fmt.Errorf("%w: the topic has no log", kerr.UnknownTopicOrPartition)
@@ -199,8 +211,14 @@ func (a *Service) AddPartitions(ctx context.Context, p api.NewPartitions) error 
 	if a.hasNoLog(ctx, p.Topic) {
 		return kerr.UnknownTopicOrPartition
 	}
-	rec, err := registry.GrowTopic(ctx, a.Store, a.Root, p.Topic,
-		registry.Growth{Total: p.Total, Placement: p.Placement, ValidateOnly: p.ValidateOnly}, a.Cluster.LiveBrokers())
+	grow := func(validateOnly bool) (registry.TopicRecord, error) {
+		return registry.GrowTopic(ctx, a.Store, a.Root, p.Topic,
+			registry.Growth{Total: p.Total, Placement: p.Placement, ValidateOnly: validateOnly}, a.Cluster.LiveBrokers())
+	}
+	if err := a.checkCapacity(p.Topic, p.Total, func() (registry.TopicRecord, error) { return grow(true) }); err != nil {
+		return err
+	}
+	rec, err := grow(p.ValidateOnly)
 	if err != nil || p.ValidateOnly {
 		return clientError(err)
 	}

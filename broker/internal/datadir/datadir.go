@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/muster-io/muster/internal/atomicfile"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -19,12 +20,16 @@ import (
 //
 //	lock          flock
 //	muster.json   identity
+//	reserve       space held back for a full disk
 //	etcd/         the embedded server
 //	journal/      records of internal topics that their logs have not synced yet
 //	logs/         a directory for each partition
 //	stray/        logs of topics that the registry does not know
 //	deleting/     logs of deleted topics
 type Dir struct {
+	// Spend runs each write of the identity; see disk.Guard.
+	Spend func(bytes int64, write func() error) error
+
 	path string
 	lock *os.File
 	id   identity
@@ -46,7 +51,7 @@ const dataVersion = 1
 
 // Open locks the directory, creating it if needed. It refuses another broker's directory.
 func Open(path string, brokerID int32) (*Dir, error) {
-	if err := os.MkdirAll(path, 0o750); err != nil {
+	if err := makeDir(filepath.Clean(path)); err != nil {
 		return nil, fmt.Errorf("data directory %s cannot be made: %w: choose another --data-dir", path, cause(err))
 	}
 	lock, err := os.OpenFile(filepath.Join(path, "lock"), os.O_RDWR|os.O_CREATE, 0o640)
@@ -61,11 +66,27 @@ func Open(path string, brokerID int32) (*Dir, error) {
 		return nil, fmt.Errorf("lock data directory %s: %w", path, err)
 	}
 	d := &Dir{path: path, lock: lock, id: identity{Version: dataVersion, BrokerID: brokerID}}
+	d.Spend = func(_ int64, write func() error) error { return write() }
 	if err := d.load(brokerID); err != nil {
 		lock.Close()
 		return nil, err
 	}
 	return d, nil
+}
+
+// makeDir creates a directory and its parents so that they survive a loss of power.
+func makeDir(path string) error {
+	parent := filepath.Dir(path)
+	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) || parent == path {
+		return os.MkdirAll(path, 0o750) // fails unless it is a directory
+	}
+	if err := makeDir(parent); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(path, 0o750); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(parent)
 }
 
 // cause strips the operation and path from an *os.PathError.
@@ -107,35 +128,8 @@ func (d *Dir) save() error {
 	if err != nil {
 		return fmt.Errorf("save data directory: %w", err)
 	}
-	part := d.file() + ".part"
-	if err := writeSynced(part, append(data, '\n')); err != nil {
-		return fmt.Errorf("save data directory: %w", err)
-	}
-	if err := os.Rename(part, d.file()); err != nil {
-		return fmt.Errorf("save data directory: %w", err)
-	}
-	return syncDir(d.path)
-}
-
-func writeSynced(path string, data []byte) (err error) {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	if _, err := f.Write(data); err != nil {
-		return err
-	}
-	return f.Sync()
-}
-
-func syncDir(path string) (err error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	return f.Sync()
+	data = append(data, '\n')
+	return d.Spend(int64(len(data)), func() error { return atomicfile.WriteFile(d.file(), data, 0o640) })
 }
 
 // SetCluster records the cluster that the data belongs to, and refuses a different one.

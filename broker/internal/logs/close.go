@@ -3,6 +3,7 @@ package logs
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -36,6 +37,9 @@ func (m *Manager) Withdraw(list []Removal) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, r := range list {
+		if m.entries[r.ID] != nil {
+			m.known.add(r.Topic, -1)
+		}
 		delete(m.entries, r.ID)
 		delete(m.queued, r.ID)
 		delete(m.retries, r.ID)
@@ -60,7 +64,7 @@ func (m *Manager) Retire(list []Removal) {
 	})
 	for _, r := range list {
 		if r.Log != nil {
-			m.numOpen--
+			m.open.add(r.Topic, -1)
 		}
 		if r.Reason == LeaderChanged || registry.ValidateTopicName(r.Topic) != nil { // an invalid name has no directory
 			continue
@@ -68,6 +72,11 @@ func (m *Manager) Retire(list []Removal) {
 		m.opts.Pulse.Beat()
 		if err := m.dirs.setAside(r.Topic, r.Partition, r.Reason == Vanished); err != nil {
 			m.logger(r.ID).Error("log of a topic that is gone cannot be moved aside", "error", err)
+		}
+	}
+	for id := range m.retries {
+		if errors.Is(m.Get(id).Err, ErrOpenFiles) {
+			m.retries[id] = time.Now() // it may fit now
 		}
 	}
 }

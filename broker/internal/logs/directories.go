@@ -16,6 +16,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/registry"
 )
@@ -29,6 +30,7 @@ import (
 type directories struct {
 	path string
 	log  *slog.Logger
+	disk *disk.Guard   // may be nil
 	kick chan struct{} // wakes sweepLoop
 	// verifyCluster must succeed before stray logs are removed.
 	verifyCluster func(ctx context.Context) error
@@ -129,10 +131,12 @@ func (d *directories) wake() {
 // move renames a directory without a sync. If a crash undoes the rename, the next start
 // repeats it, because each log stores its topic id.
 func (d *directories) move(from, to string) error {
-	if err := (storage.OS{}).MkdirAll(filepath.Dir(to)); err != nil {
-		return err
-	}
-	return os.Rename(from, to)
+	return d.disk.Spend(0, func() error {
+		if err := (storage.OS{}).MkdirAll(filepath.Dir(to)); err != nil {
+			return err
+		}
+		return os.Rename(from, to)
+	})
 }
 
 // setAsideStrays moves the logs for which stray returns true to stray/.

@@ -42,7 +42,8 @@ func (s *sharedJournal) forTopic(name string) (*storage.Journal, error) {
 		}
 		s.journal = nil
 	}
-	journal, err := storage.OpenJournal(filepath.Join(s.opts.DataDir, "journal"), storage.JournalOptions{FS: s.opts.FS, Listener: storage.JournalListener{
+	files := s.opts.Disk.FS(s.opts.FS, true)
+	journal, err := storage.OpenJournal(filepath.Join(s.opts.DataDir, "journal"), storage.JournalOptions{FS: files, Listener: storage.JournalListener{
 		Synced: func(i storage.JournalSynced) { s.syncTimes.Observe(i.Took.Seconds()) },
 		Torn: func(i storage.JournalTorn) {
 			log.Warn("journal was cut to its last whole frame", "file", i.File, "position", i.Position, "bytes_cut", i.BytesCut, "reason", i.Reason)
@@ -59,7 +60,7 @@ func (s *sharedJournal) forTopic(name string) (*storage.Journal, error) {
 
 // warnFull is called by the journal's goroutine only.
 func (s *sharedJournal) warnFull(i storage.JournalFull) {
-	if time.Since(s.fullAt) > warnInterval {
+	if !s.opts.Disk.Full() && time.Since(s.fullAt) > warnInterval {
 		s.fullAt = time.Now()
 		s.opts.Logger.Warn("no room for the journal, partitions are synced one by one", "error", i.Err)
 	}

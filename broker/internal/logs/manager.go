@@ -15,11 +15,12 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sys/unix"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/diskspace"
 	"github.com/muster-io/muster/internal/monitor"
 )
 
@@ -31,12 +32,16 @@ const (
 	warnInterval = time.Minute
 )
 
-// Options configure a Manager. All fields but FS are required.
+// Options configure a Manager. FS, Disk and the counts of internal logs are optional.
 type Options struct {
-	DataDir        string
-	FS             storage.FS // nil for the machine's file system
-	MaxOpen        int        // logs; each keeps a file open
-	RetentionCheck time.Duration
+	DataDir string
+	FS      storage.FS // nil for the machine's file system
+	MaxOpen int        // logs; each keeps a file open
+	// ExtraInternal is how many logs of internal topics may be open beyond MaxOpen.
+	// ExpectedInternal is how many to leave room for before they exist.
+	ExtraInternal, ExpectedInternal int
+	Disk                            *disk.Guard
+	RetentionCheck                  time.Duration
 	// VerifyCluster must succeed before logs unknown to the registry are removed.
 	VerifyCluster func(context.Context) error
 	Pulse         *monitor.Pulse // beats for each log of a long operation
@@ -83,15 +88,15 @@ func (e Entry) Successor(spec Spec) Entry {
 	return next
 }
 
-// Manager owns the logs of this node. Get, Usage and Run may be called from any
-// goroutine; all other methods belong to a single one.
+// Manager owns the logs of this node. Get, Usage, CheckCapacity and Run may be called
+// from any goroutine; all other methods belong to a single one.
 type Manager struct {
 	opts    Options
 	dirs    *directories
 	journal *sharedJournal
 	metrics *metrics
 
-	numOpen     int
+	open        logCount
 	limitWarned time.Time
 	backlog     []ID // in order; those no longer in queued are skipped
 	queued      map[ID]bool
@@ -101,6 +106,7 @@ type Manager struct {
 	diskError chan struct{}
 	mu        sync.RWMutex  // never held while calling a log
 	entries   map[ID]*Entry // replaced, never modified
+	known     logCount      // of entries
 	reported  []ID          // disk errors that have no probe yet
 }
 
@@ -110,7 +116,7 @@ func New(o Options) *Manager {
 		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
 	m.metrics = newMetrics(o.Metrics, m.allEntries)
 	m.journal = &sharedJournal{opts: &m.opts, syncTimes: m.metrics.syncTimes}
-	m.dirs.forget = m.journal.forget
+	m.dirs.forget, m.dirs.disk = m.journal.forget, o.Disk
 	return m
 }
 
@@ -135,6 +141,9 @@ func (m *Manager) Get(id ID) *Entry {
 func (m *Manager) put(e Entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.entries[e.ID] == nil {
+		m.known.add(e.Topic, 1)
+	}
 	m.entries[e.ID] = &e
 }
 
@@ -146,16 +155,17 @@ func (m *Manager) allEntries() []*Entry {
 
 // Usage returns the sizes of the open logs and of their file system.
 func (m *Manager) Usage() api.LogDir {
-	dir := api.LogDir{Path: m.dirs.logs(), Total: -1, Usable: -1}
+	dir := api.LogDir{Path: m.dirs.logs(), Total: -1, Usable: m.opts.Disk.Usable()}
 	if path, err := filepath.Abs(dir.Path); err == nil {
 		dir.Path = path
 	}
-	var fs unix.Statfs_t
-	if unix.Statfs(dir.Path, &fs) == nil {
-		dir.Total, dir.Usable = int64(fs.Blocks)*int64(fs.Bsize), int64(fs.Bavail)*int64(fs.Bsize)
+	for _, path := range []string{m.opts.DataDir, dir.Path} { // the latter may not exist yet
+		if total, _ := diskspace.Stat(path); total > 0 {
+			dir.Total = total
+		}
 	}
 	for _, e := range m.allEntries() {
-		if e.Log != nil {
+		if e.Log != nil && e.Log.Failure() == nil { // Kafka omits offline replicas too
 			dir.Logs = append(dir.Logs, api.PartitionLog{Topic: e.Topic, Partition: e.Partition, Bytes: e.Log.Size()})
 		}
 	}

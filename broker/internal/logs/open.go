@@ -4,13 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/diskspace"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -21,9 +24,6 @@ const BatchSize = 64
 const minBackoff, maxBackoff = time.Second, time.Minute
 
 func nextBackoff(last time.Duration) time.Duration { return min(max(2*last, minBackoff), maxBackoff) }
-
-// ErrOpenFiles is the error of a log beyond Options.MaxOpen.
-var ErrOpenFiles = errors.New("too many logs for the limit of open files of this process: raise it (ulimit -n, LimitNOFILE of systemd)")
 
 // Enqueue adds entries to the backlog of logs to open.
 func (m *Manager) Enqueue(list ...Entry) {
@@ -51,21 +51,25 @@ func (m *Manager) OpenBatch() {
 
 // openAll opens logs, records the outcomes in list, and schedules retries.
 func (m *Manager) openAll(list []Entry) {
-	room := m.opts.MaxOpen - m.numOpen
-	if room < len(list) && time.Since(m.limitWarned) > warnInterval {
+	fits, limit := m.fitting(list)
+	if i := slices.Index(fits, false); i >= 0 && time.Since(m.limitWarned) > warnInterval {
 		m.limitWarned = time.Now()
-		m.opts.Logger.Error("some partitions cannot be opened, trying again", "error", ErrOpenFiles, "limit", m.opts.MaxOpen)
+		m.opts.Logger.Error("some partitions cannot be opened, trying again", "error", ErrOpenFiles, "limit", limit,
+			"partitions", m.known.user, "topic", list[i].Topic)
 	}
 	m.parallel(len(list), func(i int) {
 		e := &list[i]
-		if i < room {
+		if fits[i] {
 			e.Log, e.Err = m.openAndReport(e)
 		} else {
 			e.Err = fmt.Errorf("%w: %w", kerr.KafkaStorageError, ErrOpenFiles)
 		}
-		if e.Err != nil {
+		switch {
+		case m.diskFull(e.Err):
+			e.backoff = min(nextBackoff(e.backoff), maxProbeBackoff)
+		case e.Err != nil:
 			e.backoff = nextBackoff(e.backoff)
-		} else {
+		default:
 			e.opened, e.previous = time.Now(), nil
 		}
 		m.put(*e)
@@ -74,10 +78,13 @@ func (m *Manager) openAll(list []Entry) {
 		if e.Err != nil {
 			m.retries[e.ID] = time.Now().Add(e.backoff)
 		} else {
-			m.numOpen++
+			m.open.add(e.Topic, 1)
 		}
 	}
 }
+
+// diskFull reports whether err is due to a full disk, which the guard logs once for all logs.
+func (m *Manager) diskFull(err error) bool { return m.opts.Disk.Full() && diskspace.IsFull(err) }
 
 // openAndReport opens one log and logs the outcome. Its error carries a Kafka error code.
 func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
@@ -94,7 +101,7 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 		}
 	}
 	if err != nil {
-		if e.Err == nil || !strings.HasSuffix(e.Err.Error(), err.Error()) { // once per cause
+		if !m.diskFull(err) && (e.Err == nil || !strings.HasSuffix(e.Err.Error(), err.Error())) { // once per cause
 			log.Error("partition cannot be opened, trying again", "error", err)
 		}
 		return nil, fmt.Errorf("%w: %w", kerr.KafkaStorageError, err)
@@ -120,13 +127,14 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 	if err != nil {
 		return nil, storage.Recovery{}, err
 	}
+	var saidFull atomic.Bool
 	return partition.OpenLocal(partition.LocalOptions{
 		Dir:         m.dirs.partition(id.Topic, id.Partition),
 		Number:      id.Partition,
 		Journal:     journal,
 		TopicID:     storage.TopicID(e.TopicID),
 		LeaderEpoch: e.Epoch,
-		FS:          m.opts.FS,
+		FS:          m.opts.Disk.FS(m.opts.FS, registry.InternalTopic(id.Topic)),
 		After:       e.previous,
 		Settings:    e.Settings.forPartition(),
 		Damaged: func(err *storage.CorruptionError) {
@@ -138,10 +146,17 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 				m.reportDiskError(id)
 			},
 			Full: func(i storage.DiskFull) {
-				log.Error("partition has no room and is read-only until there is some again", "error", i.Err)
+				if !m.diskFull(i.Err) {
+					saidFull.Store(true)
+					log.Error("partition has no room and is read-only until there is some again", "error", i.Err)
+				}
 				m.reportDiskError(id)
 			},
-			RoomAgain: func(string) { log.Info("partition takes records again") },
+			RoomAgain: func(string) {
+				if saidFull.Swap(false) {
+					log.Info("partition takes records again")
+				}
+			},
 		}),
 	})
 }

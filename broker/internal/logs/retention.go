@@ -57,14 +57,23 @@ type retainerFailure struct {
 	until   time.Time
 }
 
+// urgentCheck is the interval of retention checks while the disk is full.
+const urgentCheck = time.Second
+
 func (r *retainer) deleteLoop(ctx context.Context) {
 	tick := time.NewTicker(r.logs.opts.RetentionCheck)
 	defer tick.Stop()
+	urgent := time.NewTicker(urgentCheck)
+	defer urgent.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+		case <-urgent.C:
+			if !r.logs.opts.Disk.Full() {
+				continue
+			}
 		}
 		now := time.Now()
 		failures := r.failures

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // A log whose disk is full or has failed is read-only, and its disk is probed with
@@ -64,6 +66,9 @@ func (m *Manager) Retry(now time.Time) (reopen []Entry) {
 		m.opts.Pulse.Beat()
 		switch e := m.Get(id); {
 		case e == nil || e.Log == nil || e.Log.Trouble() == nil && e.Log.MustReopen() == nil:
+		case e.Log.MustReopen() == nil && m.opts.Disk.Refuses(registry.InternalTopic(id.Topic)):
+			m.probes[id] = probe{now.Add(minBackoff), p.backoff}
+			continue
 		case e.Log.TryDisk() != nil:
 			p.backoff = max(p.backoff, min(2*p.backoff, maxProbeBackoff))
 			m.probes[id] = probe{time.Now().Add(p.backoff), p.backoff} // the probe may have been slow

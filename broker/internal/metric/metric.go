@@ -45,6 +45,16 @@ func GaugeFunc[N int | int64 | float64](r prometheus.Registerer, name, help stri
 		func() float64 { return float64(value()) }))
 }
 
+// BoolFunc registers a gauge that is 1 while value returns true, and 0 otherwise.
+func BoolFunc(r prometheus.Registerer, name, help string, value func() bool) {
+	GaugeFunc(r, name, help, func() int {
+		if value() {
+			return 1
+		}
+		return 0
+	})
+}
+
 // Histogram registers a histogram.
 func Histogram(r prometheus.Registerer, name, help string, buckets []float64, labels ...string) *prometheus.HistogramVec {
 	h := prometheus.NewHistogramVec(prometheus.HistogramOpts{Namespace: namespace, Name: name, Help: help, Buckets: buckets}, labels)

@@ -1,0 +1,151 @@
+package etcd
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/storage/datadir"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.uber.org/zap/zapcore"
+
+	"github.com/muster-io/muster/internal/diskspace"
+	"github.com/muster-io/muster/internal/pause"
+)
+
+// A Reserve is disk space that is held back for a [Server]. It must be safe for
+// concurrent use.
+type Reserve interface {
+	// Spend calls write. If that finds the disk full, Spend frees at least the given
+	// number of bytes and calls it again.
+	Spend(bytes int64, write func() error) error
+	// Low reports whether little more than the reserve is left.
+	Low() bool
+}
+
+const (
+	// walSlack is for the write that crosses the end of a segment.
+	walSlack = 2_000_000
+	// walFiles is how many segments etcd keeps, unless it needs more to recover.
+	walFiles = 2
+	// maxHeadroom is allocated beyond the end of the database.
+	maxHeadroom = 16 << 20
+	// startBytes and snapshotBytes must be free before a start and before a raft snapshot.
+	startBytes, snapshotBytes = 2 << 20, 256 << 10
+	// roomInterval is short enough for the allocations to stay ahead of 30 MB/s.
+	roomInterval = 250 * time.Millisecond
+)
+
+// room allocates disk space before etcd needs it, because etcd ends the process when a
+// write fails. It ignores errors: etcd is then no worse off, and reports its own.
+type room struct {
+	dir     string
+	reserve Reserve // nil turns room off
+}
+
+// prepare makes room for a start on existing data.
+func (r room) prepare() {
+	if r.reserve != nil {
+		r.allocateWAL()
+		r.free(startBytes)
+	}
+}
+
+// keep allocates ahead of the server until it is closed.
+func (r room) keep(s *Server) {
+	if r.reserve == nil {
+		return
+	}
+	server := s.etcd.Server
+	total, _ := diskspace.Stat(r.dir)
+	headroom := min(maxHeadroom, total/16)
+	var lastRev, leastUsed int64
+	for ok := true; ok; ok = pause.Sleep(s.ctx, roomInterval) {
+		db := server.Backend()
+		size, used := db.Size(), db.SizeInUse()
+		r.allocate(datadir.ToBackendFileName(r.dir), 0, size, size+headroom)
+		r.allocateWAL()
+		// Near the end of the disk, drop history so that the database reuses its pages.
+		switch {
+		case !r.reserve.Low() || lastRev == 0 || used < leastUsed:
+			leastUsed = used
+		case used > leastUsed+headroom/4:
+			leastUsed = used
+			request := &pb.CompactionRequest{Revision: lastRev}
+			s.work.Go(func() { _, _ = server.Compact(s.ctx, request) }) // it may wait for a leader
+		}
+		lastRev = server.KV().Rev()
+	}
+}
+
+// allocateWAL covers the current segment and the next two. etcd prepares those under two
+// alternating names, and keeps the blocks of a file that it finds there.
+func (r room) allocateWAL() {
+	dir, walSegment := datadir.ToWALDir(r.dir), wal.SegmentSizeBytes
+	files, _ := os.ReadDir(dir)
+	for _, f := range slices.Backward(files) {
+		if filepath.Ext(f.Name()) == ".wal" {
+			r.allocate(filepath.Join(dir, f.Name()), 0, walSegment, walSegment+walSlack)
+			r.allocate(filepath.Join(dir, "0.tmp"), os.O_CREATE, 0, walSegment+walSlack)
+			r.allocate(filepath.Join(dir, "1.tmp"), os.O_CREATE, 0, walSegment+walSlack)
+			return
+		}
+	}
+}
+
+// allocate gives a file blocks for a range, unless it has nearly enough to reach its end.
+func (r room) allocate(name string, flag int, from, to int64) {
+	missing := to - from
+	if info, err := os.Stat(name); err == nil {
+		missing = min(missing, to-diskspace.Allocated(info))
+	}
+	if missing <= (to-from)/16 {
+		return
+	}
+	_ = r.reserve.Spend(missing, func() error {
+		f, err := os.OpenFile(name, os.O_WRONLY|flag, 0o600)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return diskspace.Allocate(f, from, to-from)
+	})
+}
+
+// free makes room for files that cannot be allocated in advance.
+func (r room) free(bytes int64) {
+	_ = r.reserve.Spend(bytes, func() error {
+		if total, free := diskspace.Stat(r.dir); total > 0 && free < bytes {
+			return syscall.ENOSPC
+		}
+		return nil
+	})
+}
+
+// hook returns a log core that makes room for each raft snapshot. Space that is freed any
+// earlier could go to another process, and a log message is the only notice that etcd gives.
+func (r room) hook() zapcore.Core { return snapshotHook{zapcore.NewNopCore(), r} }
+
+type snapshotHook struct {
+	zapcore.Core
+	room room
+}
+
+func (h snapshotHook) Enabled(l zapcore.Level) bool {
+	return l == zapcore.InfoLevel && h.room.reserve != nil
+}
+
+func (h snapshotHook) With([]zapcore.Field) zapcore.Core { return h }
+
+func (h snapshotHook) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if h.Enabled(e.Level) && e.Message == "triggering snapshot" {
+		h.room.free(snapshotBytes)
+	}
+	return ce
+}
+
+// IsLeader reports whether this member leads its cluster.
+func (s *Server) IsLeader() bool { return s.etcd.Server.Leader() == s.etcd.Server.MemberID() }
