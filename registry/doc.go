@@ -2,7 +2,7 @@
 // brokers and consumers announce themselves, and the few primitives that it takes,
 // which any program can use for its own keys.
 //
-// A [Store] is the key-value store underneath: package registry/etcd opens a real
+// A [Store] is the key-value store underneath: package registry/etcdclient opens a real
 // one, package registry/memory is a twin in memory and in virtual time, and package
 // registry/registrytest starts an etcd for a test in one line.
 //

@@ -135,6 +135,9 @@ var (
 	// ErrPermission refuses what the user of the store may not do. Trying again is in
 	// vain until somebody grants it.
 	ErrPermission = errors.New("the store's user lacks a permission")
+	// ErrNoSpace means that the store has reached its quota. It still reads, deletes and
+	// renews leases. The write that got this error may have been applied.
+	ErrNoSpace = errors.New("etcd is full and takes no writes (alarm NOSPACE): run muster registry compact, which defragments it and disarms the alarm")
 )
 
 // Field is the property of a key that a condition compares. For a key that does

@@ -348,7 +348,17 @@ func failedAnswer(endpoint string, err error) *answer {
 func (c *conn) ask(ctx context.Context) (*answer, error) {
 	ctx, cancel := bind(ctx, c.ctx)
 	defer cancel()
-	return c.listMembers(ctx)
+	a, err := c.listMembers(ctx)
+	if !denied(err) {
+		return a, err
+	}
+	// etcd 3.5.28 and 3.6.9 name their members only to the root role. They check that
+	// after hearing from the quorum, so the refusal shows that this member can serve.
+	h, err := c.header(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &answer{endpoint: c.endpoint, cluster: h.ClusterId, member: h.MemberId, term: h.RaftTerm}, nil
 }
 
 func (c *conn) listMembers(ctx context.Context) (*answer, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -51,7 +52,7 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 			return s.explain(err)
 		}
 		if r == once {
-			if answered(err) {
+			if rejected(err) || errors.Is(err, rpctypes.ErrNoSpace) {
 				return s.explain(err)
 			}
 			return fmt.Errorf("%w (asked of %s)", ErrUnknown, c.endpoint)
@@ -59,10 +60,33 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 	}
 }
 
-// answered tells whether an error is etcd's own word that a call did nothing.
-func answered(err error) bool {
-	e, ok := errors.AsType[rpctypes.EtcdError](err)
-	return ok && e.Code() != codes.Unavailable && e.Code() != codes.Canceled && e.Code() != codes.DeadlineExceeded
+// rejected reports whether err proves that a call did nothing. "No space" does not:
+// etcd checks its quota again when it applies a write, and then applies it regardless.
+func rejected(err error) bool {
+	code := status.Code(err)
+	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		code = e.Code()
+	}
+	switch code {
+	case codes.Unavailable, codes.Canceled, codes.DeadlineExceeded, codes.Internal, codes.Unknown:
+		return false
+	}
+	return !errors.Is(err, rpctypes.ErrNoSpace)
+}
+
+// txnError makes err match ErrUnknown if t may have changed something. It leaves the
+// error of an ended context or a closed Store alone, so that retry loops end.
+func (s *Store) txnError(ctx context.Context, t registry.Txn, err error) error {
+	if rejected(err) || errors.Is(err, ErrUnknown) || !writes(t) || ctx.Err() != nil || s.conns.ctx.Err() != nil {
+		return err
+	}
+	return matching{fmt.Errorf("%w (this write may have been applied)", err), ErrUnknown}
+}
+
+func writes(t registry.Txn) bool {
+	return slices.ContainsFunc(slices.Concat(t.Then, t.Else), func(op registry.Op) bool {
+		return op.Kind == registry.OpPut || op.Kind == registry.OpDelete || op.Kind == registry.OpTxn && writes(*op.Txn)
+	})
 }
 
 // transportFailed tells whether an error is not etcd's, but that of the way to it.
@@ -81,24 +105,26 @@ func sentInVain(err error) bool {
 
 // Errors of a Store that say what to do.
 var (
-	// ErrUnknown: a member, or its leader, was lost while a write was under way.
+	// ErrUnknown means that a transaction may have been applied: a member or its leader
+	// was lost, or etcd timed out or ran out of space. The error then matches its cause
+	// too, so check for ErrNoSpace before you retry. A transaction that is cut off by its
+	// context or by Close may also have been applied, though its error need not match.
 	ErrUnknown = errors.New("an etcd member was lost during the call, and whether it took effect is unknown: look, then try again")
 	// ErrNoQuorum: most members are needed, and they do not answer.
 	ErrNoQuorum = errors.New("etcd has no quorum: start the members that are down, or see why they do not reach each other")
-	// ErrNoSpace means that etcd has reached its quota. It still reads, deletes and
-	// renews leases. See [Store.Reclaim].
-	ErrNoSpace = errors.New("etcd is full and takes no writes (alarm NOSPACE): run muster registry compact, which defragments it and disarms the alarm")
+	// ErrNoSpace is [registry.ErrNoSpace]. See [Store.Reclaim].
+	ErrNoSpace = registry.ErrNoSpace
 	// ErrCorrupt means that etcd has found that its members' data differ.
 	ErrCorrupt = errors.New("etcd's data is corrupt and it takes no writes (alarm CORRUPT): replace the member that etcdctl alarm list names, then run etcdctl alarm disarm")
 )
 
-// matching is an error that also matches a sentinel, without repeating its text.
+// matching is an error that also matches another, without repeating its text.
 type matching struct {
 	error
-	sentinel error
+	other error
 }
 
-func (m matching) Unwrap() []error { return []error{m.error, m.sentinel} }
+func (m matching) Unwrap() []error { return []error{m.error, m.other} }
 
 func denied(err error) bool { return errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) }
 
@@ -140,9 +166,9 @@ func convert(err error) error {
 	case is(rpctypes.ErrAuthFailed):
 		return fmt.Errorf("etcd refuses the user or the password (--etcd-user, --etcd-password-file): %w", err)
 	case is(rpctypes.ErrNoSpace):
-		return fmt.Errorf("%w: %w", ErrNoSpace, err)
+		return matching{ErrNoSpace, err}
 	case is(rpctypes.ErrCorrupt):
-		return fmt.Errorf("%w: %w", ErrCorrupt, err)
+		return matching{ErrCorrupt, err}
 	case is(rpctypes.ErrNoLeader, rpctypes.ErrTimeoutDueToLeaderFail, rpctypes.ErrTimeoutDueToConnectionLost, rpctypes.ErrTimeout):
 		return fmt.Errorf("%w: %w", ErrNoQuorum, err)
 	}

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/muster-io/muster/internal/pause"
 )
@@ -31,6 +32,10 @@ type Options struct {
 	// being slow, is given up after half of it.
 	DialTimeout time.Duration
 	Logger      *slog.Logger // nil discards
+	// FailFast gives up on an endpoint that refuses connections after about a second,
+	// which is enough for a daemon started at the same time, and at once on a Kafka or
+	// HTTP port. It suits interactive tools.
+	FailFast bool
 }
 
 const (
@@ -71,7 +76,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	dial := func(ctx context.Context, endpoint string) (*conn, error) { return o.dial(ctx, endpoint, secrets) }
 	limited, cancel := context.WithTimeout(ctx, o.DialTimeout)
 	defer cancel()
-	c, first, err := o.first(limited, dial)
+	c, first, err := o.first(limited, secrets)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +152,7 @@ func (o *Options) dial(ctx context.Context, endpoint string, secrets *tls.Config
 
 // first asks all endpoints at once, since one that is down keeps silent for as long
 // as it is given, and returns the first that can serve.
-func (o *Options) first(given context.Context, dial func(context.Context, string) (*conn, error)) (*conn, *answer, error) {
+func (o *Options) first(given context.Context, secrets *tls.Config) (*conn, *answer, error) {
 	ctx, cancel := context.WithCancel(given)
 	defer cancel()
 	type result struct {
@@ -159,7 +164,7 @@ func (o *Options) first(given context.Context, dial func(context.Context, string
 	results := make(chan result, len(o.Endpoints))
 	for _, e := range o.Endpoints {
 		go func() {
-			c, a, err := firstAnswer(ctx, dial, e, o.DialTimeout/2)
+			c, a, err := o.firstAnswer(ctx, e, secrets)
 			results <- result{e, c, a, err}
 		}()
 	}
@@ -197,45 +202,87 @@ func (o *Options) first(given context.Context, dial func(context.Context, string
 
 var errNoQuorum = errors.New("it answers, but most members of its cluster do not: start them")
 
-// firstAnswer asks one endpoint until it answers. One that is slow, as where passwords
-// are checked on a busy machine, has until ctx ends; one that fails is tried again for
-// patience. Its error is what went wrong last before that.
-func firstAnswer(ctx context.Context, dial func(context.Context, string) (*conn, error), endpoint string, patience time.Duration) (_ *conn, _ *answer, err error) {
-	var c *conn
-	began := time.Now()
-	defer func() {
-		if err != nil && c != nil {
-			c.close()
+// firstAnswer asks one endpoint until it answers. A slow endpoint has until ctx ends; a
+// failing one is retried for half of DialTimeout. The error is the last failure.
+func (o *Options) firstAnswer(ctx context.Context, endpoint string, secrets *tls.Config) (*conn, *answer, error) {
+	patience, began := o.DialTimeout/2, time.Now()
+	last := errors.New("no answer")
+	for refusals := 0; ; {
+		c, err := o.connect(ctx, endpoint, secrets)
+		if err == nil {
+			return askFirst(ctx, c, patience)
 		}
-	}()
-	for err = errors.New("no answer"); ; {
-		var failed error
-		if c == nil {
-			c, failed = dial(ctx, endpoint)
-		}
-		if failed == nil {
-			if failed = c.checkVersion(ctx); failed == nil {
-				break
+		if wrong := wrongPort(ctx, endpoint, err); wrong != nil {
+			if err = wrong; o.FailFast {
+				return nil, nil, err
 			}
 		}
 		if ctx.Err() == nil {
-			err = failed
+			last = err
 		}
-		if refused(failed) || time.Since(began) > patience || !pause.Sleep(ctx, retryOpen) {
-			return nil, nil, err
+		if o.FailFast && strings.Contains(err.Error(), "connection refused") {
+			refusals++
+		}
+		if refused(err) || refusals == maxRefusals || time.Since(began) > patience || !pause.Sleep(ctx, retryOpen) {
+			return nil, nil, last
 		}
 	}
+}
+
+const (
+	// retryOpen is the pause before an endpoint is tried again.
+	retryOpen = 100 * time.Millisecond
+	// maxRefusals is the grace of FailFast. It counts attempts instead of time, so that
+	// a stall of the machine does not use it up.
+	maxRefusals = 10
+)
+
+// connect makes one attempt to reach an endpoint, and checks its version.
+func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Config) (*conn, error) {
+	if o.User != "" {
+		// A login waits for a connection, and never says why there is none.
+		if err := reachable(ctx, endpoint, secrets); err != nil {
+			return nil, err
+		}
+	}
+	c, err := o.dial(ctx, endpoint, secrets)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.checkVersion(ctx); err != nil {
+		c.close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// reachable returns an error if no gRPC server answers at the endpoint.
+func reachable(ctx context.Context, endpoint string, secrets *tls.Config) error {
+	c, err := new(Options).dial(ctx, endpoint, secrets)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	if _, err := healthpb.NewHealthClient(c.client.ActiveConnection()).Check(ctx, &healthpb.HealthCheckRequest{}); transportFailed(err) {
+		return err
+	}
+	return nil
+}
+
+// askFirst asks whether the member can serve, and closes c if it cannot.
+func askFirst(ctx context.Context, c *conn, patience time.Duration) (*conn, *answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	a, err := c.ask(ctx)
-	if err != nil && !refused(err) {
+	if err == nil {
+		return c, a, nil
+	}
+	c.close()
+	if !refused(err) {
 		err = errNoQuorum
 	}
-	return c, a, err
+	return nil, nil, err
 }
-
-// retryOpen is the pause before an endpoint is tried again.
-const retryOpen = 100 * time.Millisecond
 
 // refused tells whether trying again is in vain.
 func refused(err error) bool {

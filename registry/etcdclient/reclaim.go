@@ -92,7 +92,7 @@ func (s *Store) reclaimMember(ctx context.Context, cluster *answer, m member, re
 func (s *Store) findMember(ctx context.Context, cluster *answer, m member) (*conn, *pb.StatusResponse, error) {
 	endpoints := slices.Concat(m.endpoints, s.endpoints)
 	if m.id == cluster.member {
-		endpoints = []string{cluster.endpoint}
+		endpoints = slices.Insert(endpoints, 0, cluster.endpoint)
 	}
 	for _, e := range endpoints {
 		if !trusted(s.endpoints, e) {

@@ -50,7 +50,7 @@ func (s *Store) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, er
 		return err
 	})
 	if err != nil {
-		return registry.TxnResult{}, err
+		return registry.TxnResult{}, s.txnError(ctx, t, err)
 	}
 	return txnResult((*pb.TxnResponse)(res), res.Header.Revision), nil
 }
@@ -61,7 +61,7 @@ func (s *Store) TxnVia(ctx context.Context, kv clientv3.KV, t registry.Txn) (reg
 	cmps, then, els := translate(t)
 	res, err := kv.Txn(ctx).If(cmps...).Then(then...).Else(els...).Commit()
 	if err != nil {
-		return registry.TxnResult{}, s.explain(err)
+		return registry.TxnResult{}, s.txnError(ctx, t, s.explain(err))
 	}
 	return txnResult((*pb.TxnResponse)(res), res.Header.Revision), nil
 }

@@ -21,6 +21,9 @@ var ErrVersion = errors.New("etcd is too old")
 // checkVersion asks without the client's own retries, which hide why they are needed.
 func (c *conn) checkVersion(ctx context.Context) error {
 	status, err := pb.NewMaintenanceClient(c.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+	if denied(err) {
+		return nil // only versions after oldestVersion keep the status for the root role
+	}
 	if err != nil {
 		return rpctypes.Error(err)
 	}

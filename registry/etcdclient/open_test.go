@@ -1,0 +1,74 @@
+package etcdclient
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/embed"
+
+	"github.com/muster-io/muster/internal/etcdtest"
+	"github.com/muster-io/muster/internal/freeport"
+)
+
+func TestFailFast(t *testing.T) {
+	t.Parallel()
+	web := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(web.Close)
+	for _, user := range []string{"", "alice"} {
+		for endpoint, want := range map[string]string{deadEndpoint(): "connection refused", web.URL: "an HTTP port"} {
+			t.Run(user+" "+want, func(t *testing.T) {
+				t.Parallel()
+				ctx := within(t, longEnough)
+				_, err := Open(ctx, Options{Endpoints: []string{endpoint}, User: user, Password: user, DialTimeout: time.Hour, FailFast: true})
+				if err == nil || !strings.Contains(err.Error(), want) || ctx.Err() != nil {
+					t.Errorf("error %v, context %v", err, ctx.Err())
+				}
+			})
+		}
+	}
+}
+
+func TestOpenBeforeEtcdStarts(t *testing.T) {
+	t.Parallel()
+	address := freeport.Must()
+	opened := make(chan error, 1)
+	go func() {
+		st, err := Open(t.Context(), Options{Endpoints: []string{address}, DialTimeout: 2 * longEnough})
+		if err == nil {
+			st.Close()
+		}
+		opened <- err
+	}()
+	if _, err := Open(t.Context(), Options{Endpoints: []string{address}, FailFast: true}); err == nil {
+		t.Fatal("opened without an etcd")
+	}
+	etcdtest.Start(t, func(c *embed.Config) { c.ListenClientUrls = []url.URL{{Scheme: "http", Host: address}} })
+	if err := <-opened; err != nil {
+		t.Error(err)
+	}
+}
+
+func TestOldestVersion(t *testing.T) {
+	t.Parallel()
+	for version, want := range map[string]error{"3.5.12": ErrVersion, "3.5.13": nil} {
+		endpoint := intercepted(t, func(_ string, res any) error {
+			if status, ok := res.(*pb.StatusResponse); ok {
+				status.Version = version
+			}
+			return nil
+		})
+		st, err := Open(t.Context(), Options{Endpoints: []string{endpoint}, DialTimeout: longEnough})
+		if err == nil {
+			st.Close()
+		}
+		if !errors.Is(err, want) {
+			t.Errorf("etcd %s: %v, want %v", version, err, want)
+		}
+	}
+}
