@@ -74,6 +74,9 @@ type Deletion struct {
 // cannot hit a topic created since. After a failure at any point the call can be
 // repeated; a daemon finishes what was left. A topic that is neither there nor
 // being deleted is ErrNoTopic.
+//
+// A full store takes no marker. The record then goes last, and only another call
+// finishes an interrupted deletion.
 func DeleteTopic(ctx context.Context, st Store, root Root, topic string, o DeleteOptions) (Deletion, error) {
 	w := &deletion{st: st, root: root}
 	d, err := deleteTopic(ctx, w, topic, o)
@@ -105,7 +108,14 @@ func deleteTopic(ctx context.Context, w *deletion, topic string, o DeleteOptions
 		return Deletion{}, ErrTopicName
 	}
 	w.Topic = topic
-	if err := w.begin(ctx, o); err != nil {
+	err := w.begin(ctx, o)
+	for errors.Is(err, ErrNoSpace) && w.record != 0 {
+		if done, err := w.deleteUnmarked(ctx); done || err != nil {
+			return w.Deletion, err
+		}
+		err = w.begin(ctx, o) // the write of the marker may have been applied after all
+	}
+	if err != nil {
 		return w.Deletion, err
 	}
 	for w.marked = true; ; {
@@ -129,6 +139,7 @@ type deletion struct {
 	root   Root
 	marked bool  // only what is marked is deleted
 	marker int64 // create-revision of the marker
+	record int64 // create-revision of the record that begin last tried to delete
 	Deletion
 }
 
@@ -136,6 +147,7 @@ type deletion struct {
 func (w *deletion) begin(ctx context.Context, o DeleteOptions) error {
 	topicKey, markerKey := w.root.Topic(w.Topic), w.root.DeletedTopic(w.Topic)
 	for {
+		w.record = 0
 		res, err := w.st.Txn(ctx, Txn{Then: []Op{Get(topicKey), Get(markerKey)}})
 		if err != nil {
 			return err
@@ -175,8 +187,9 @@ func (w *deletion) begin(ctx context.Context, o DeleteOptions) error {
 		if err != nil {
 			return err
 		}
+		w.record = record[0].CreateRevision
 		res, err = w.st.Txn(ctx, Txn{
-			If:   []Cond{CreatedAt(topicKey, record[0].CreateRevision), ModifiedAt(markerKey, modified)},
+			If:   []Cond{CreatedAt(topicKey, w.record), ModifiedAt(markerKey, modified)},
 			Then: []Op{Delete(topicKey), Put(markerKey, text, 0)},
 		})
 		if err != nil {
@@ -198,24 +211,7 @@ func (w *deletion) finish(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	w.Partitions = max(w.Partitions, len(keys))
-	groups, err := groupNames(ctx, w.st, w.root)
-	if err != nil {
-		return false, err
-	}
-	touched := make([]bool, len(groups))
-	current, err := w.empty(ctx, groups, touched, &w.Owners, func(g GroupPaths) string { return g.TopicOwners(w.Topic) })
-	if err == nil && current { // a later topic's owner would obey them
-		var resets int64
-		current, err = w.empty(ctx, groups, touched, &resets, func(g GroupPaths) string { return g.TopicResets(w.Topic) })
-	}
-	if err == nil && current && !w.OffsetsKept {
-		current, err = w.empty(ctx, groups, touched, &w.Offsets, func(g GroupPaths) string { return g.TopicOffsets(w.Topic) })
-	}
-	for _, t := range touched {
-		if t {
-			w.Groups++
-		}
-	}
+	current, err := w.emptyGroups(ctx, CreatedAt(w.root.DeletedTopic(w.Topic), w.marker))
 	if err != nil || !current {
 		return true, err
 	}
@@ -237,15 +233,60 @@ func (w *deletion) finish(ctx context.Context) (done bool, err error) {
 	return len(markers) == 0 || markers[0].CreateRevision != w.marker, nil
 }
 
+// deleteUnmarked deletes the topic without any put. It is not done if the record has
+// been deleted or replaced meanwhile.
+func (w *deletion) deleteUnmarked(ctx context.Context) (done bool, err error) {
+	topicKey := w.root.Topic(w.Topic)
+	same := CreatedAt(topicKey, w.record)
+	if current, err := w.emptyGroups(ctx, same); err != nil || !current {
+		return false, err
+	}
+	res, err := w.st.Txn(ctx, Txn{If: []Cond{same}, Then: []Op{
+		Delete(topicKey),
+		{Kind: OpDelete, Key: topicKey + "/", Prefix: true},
+		Delete(w.root.TopicConfig(w.Topic)),
+		Delete(w.root.DeletedTopic(w.Topic)),
+	}})
+	if err != nil || !res.Succeeded {
+		return false, err
+	}
+	// If the store got room meanwhile, members may have claimed and committed again.
+	_, err = w.emptyGroups(ctx, Absent(topicKey))
+	return true, err
+}
+
+// emptyGroups deletes the topic's keys in all groups. It reports whether guard held throughout.
+func (w *deletion) emptyGroups(ctx context.Context, guard Cond) (bool, error) {
+	groups, err := groupNames(ctx, w.st, w.root)
+	if err != nil {
+		return false, err
+	}
+	touched := make([]bool, len(groups))
+	current, err := w.empty(ctx, guard, groups, touched, &w.Owners, func(g GroupPaths) string { return g.TopicOwners(w.Topic) })
+	if err == nil && current { // a later topic's owner would obey them
+		var resets int64
+		current, err = w.empty(ctx, guard, groups, touched, &resets, func(g GroupPaths) string { return g.TopicResets(w.Topic) })
+	}
+	if err == nil && current && !w.OffsetsKept {
+		current, err = w.empty(ctx, guard, groups, touched, &w.Offsets, func(g GroupPaths) string { return g.TopicOffsets(w.Topic) })
+	}
+	for _, t := range touched {
+		if t {
+			w.Groups++
+		}
+	}
+	return current, err
+}
+
 // maxDeletes bounds the keys that one transaction deletes: it holds up all others.
 const maxDeletes = 20_000
 
-// empty deletes what stands under a prefix of each group. It is not current any
-// more once somebody else has finished the deletion.
-func (w *deletion) empty(ctx context.Context, groups []string, touched []bool, total *int64, prefix func(GroupPaths) string) (current bool, err error) {
+// empty deletes what stands under a prefix of each group. It reports whether guard
+// held throughout.
+func (w *deletion) empty(ctx context.Context, guard Cond, groups []string, touched []bool, total *int64, prefix func(GroupPaths) string) (current bool, err error) {
 	size := min(max(1, maxDeletes/max(w.Partitions, 1)), MaxNested)
 	for from := 0; from < len(groups); from += size {
-		t := Txn{If: []Cond{CreatedAt(w.root.DeletedTopic(w.Topic), w.marker)}}
+		t := Txn{If: []Cond{guard}}
 		for _, g := range groups[from:min(from+size, len(groups))] {
 			t.Then = append(t.Then, Op{Kind: OpDelete, Key: prefix(w.root.Group(g)), Prefix: true})
 		}
