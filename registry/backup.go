@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/muster-io/muster/internal/textfile"
 )
 
 // A backup is text, one JSON object a line: a header, a line for each key, an end.
@@ -120,12 +122,15 @@ func readBackup(r io.Reader) (*backup, error) {
 	fail := func(format string, args ...any) (*backup, error) {
 		return nil, fmt.Errorf("%w: "+format, append([]any{ErrBackup}, args...)...)
 	}
-	lines := bufio.NewScanner(r)
+	lines := bufio.NewScanner(textfile.NewReader(r))
 	lines.Buffer(nil, maxBackupLine)
 	b := &backup{values: map[string][]byte{}}
 	hash := sha256.New()
 	if !lines.Scan() {
-		return fail("it has no first line: %v", lines.Err())
+		if err := lines.Err(); err != nil {
+			return fail("line 1: %w", err)
+		}
+		return fail("it is empty")
 	}
 	if err := json.Unmarshal(lines.Bytes(), &b.BackupHeader); err != nil || b.Version < 1 {
 		return fail("its first line is not that of a backup")
@@ -160,8 +165,11 @@ func readBackup(r io.Reader) (*backup, error) {
 		return fail("its last line is not the end of %d keys", b.Keys)
 	case end.Hash != b.hash:
 		return fail("it was changed: its hash is %s, not %s", b.hash, end.Hash)
-	case lines.Scan():
-		return fail("something stands after its end")
+	}
+	for lines.Scan() {
+		if len(bytes.TrimSpace(lines.Bytes())) > 0 {
+			return fail("something stands after its end")
+		}
 	}
 	return b, nil
 }
@@ -191,7 +199,7 @@ func parseLine(data []byte) (key string, value []byte, err error) {
 
 // Restore writes the keys of a backup under root, which may be another than theirs and
 // must be empty of keys, those under leases included. The file is read and checked as a
-// whole before anything is written.
+// whole before anything is written. It may have a byte-order mark, CRLF or UTF-16.
 //
 // While it is under way a marker stands at Root.Restoring. After a crash halfway the
 // same backup can be restored again, and only that: it goes on where it was.

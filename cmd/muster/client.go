@@ -2,17 +2,21 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/textfile"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcd"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // env is the environment variable of a flag.
@@ -42,7 +46,7 @@ func logFlag() cli.Flag {
 }
 
 func outputFlag() cli.Flag {
-	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, EnvVars: env("output"), Value: "table", Usage: "table or json"}
+	return &cli.StringFlag{Name: "output", Aliases: []string{"o"}, EnvVars: env("output"), Value: "table", Usage: "table, wide, json or yaml"}
 }
 
 // clientFlags are those of a command that prints.
@@ -57,29 +61,49 @@ func logger(c *cli.Context) (*slog.Logger, error) {
 	if err := level.UnmarshalText([]byte(c.String("log-level"))); err != nil {
 		return nil, wrongUse("--log-level %q: want debug, info, warn or error", c.String("log-level"))
 	}
+	if c.Command.Name == "consume" && !c.IsSet("log-level") && isTerminal(c.App.Writer) && isTerminal(c.App.ErrWriter) {
+		level = slog.LevelWarn // or the records would be lost among the log lines
+	}
 	return slog.New(slog.NewTextHandler(c.App.ErrWriter, &slog.HandlerOptions{Level: level})), nil
 }
 
-func etcdOptions(c *cli.Context, endpoints string) (etcd.Options, error) {
-	o := etcd.Options{User: c.String("etcd-user"), CACert: c.String("etcd-cacert"), Cert: c.String("etcd-cert"), Key: c.String("etcd-key")}
+func etcdOptions(c *cli.Context, endpoints string) (etcdclient.Options, error) {
+	o := etcdclient.Options{User: c.String("etcd-user"), CACert: c.String("etcd-cacert"), Cert: c.String("etcd-cert"), Key: c.String("etcd-key")}
 	for _, e := range strings.Split(endpoints, ",") {
 		if e = strings.TrimSpace(e); e != "" {
 			o.Endpoints = append(o.Endpoints, e)
 		}
 	}
 	if file := c.String("etcd-password-file"); file != "" {
-		data, err := os.ReadFile(file)
-		if err != nil {
+		var err error
+		if o.Password, err = readPassword(file); err != nil {
 			return o, fmt.Errorf("--etcd-password-file: %w", err)
 		}
-		o.Password = strings.TrimRight(string(data), "\r\n")
 	}
 	return o, nil
 }
 
+const maxPasswordBytes = 64 << 10
+
+func readPassword(name string) (string, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(textfile.NewReader(f), maxPasswordBytes+1))
+	if err != nil {
+		return "", err
+	}
+	if len(data) > maxPasswordBytes {
+		return "", fmt.Errorf("%s is larger than %d bytes: want a file with only the password", name, maxPasswordBytes)
+	}
+	return strings.TrimRight(string(data), "\r\n"), nil
+}
+
 // client is an open registry.
 type client struct {
-	store *etcd.Store
+	store *etcdclient.Store
 	root  registry.Root
 	log   *slog.Logger
 }
@@ -87,8 +111,42 @@ type client struct {
 // callLimit bounds one call of a tool to the registry.
 const callLimit = 10 * time.Second
 
-// withClient opens the registry for f.
+// withClient opens the registry for f, and tells the user if its root looks wrong.
 func withClient(c *cli.Context, f func(ctx context.Context, cl *client) error) error {
+	return withStore(c, func(ctx context.Context, cl *client) error {
+		empty, rootErr := cl.rootIsEmpty(ctx)
+		if empty {
+			notice(c, "no cluster at --registry-root %s: use the same root as the daemons, or start one there", cl.root)
+		}
+		err := f(ctx, cl)
+		if errors.Is(rootErr, registry.ErrPermission) && errors.Is(err, registry.ErrPermission) {
+			return fmt.Errorf("%w: check --registry-root %s and the user's role", err, cl.root)
+		}
+		return err
+	})
+}
+
+// rootIsEmpty reports whether the root has no cluster id, broker or topic. Groups do not
+// count, because a consumer with the wrong root leaves one behind.
+func (cl *client) rootIsEmpty(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	for _, prefix := range []string{cl.root.ClusterID(), cl.root.Brokers(), cl.root.Topics()} {
+		res, err := cl.store.Range(ctx, registry.RangeRequest{Key: prefix, Prefix: true, Limit: 1, KeysOnly: true})
+		if err != nil || len(res.KVs) > 0 {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// runsLong reports whether the command is one that people start along with the daemons.
+func runsLong(c *cli.Context) bool {
+	return slices.Contains([]string{"consume", "produce", "run", "watch"}, c.Command.Name) || c.IsSet("wait")
+}
+
+// withStore is withClient for a command that needs no cluster at the root.
+func withStore(c *cli.Context, f func(ctx context.Context, cl *client) error) error {
 	log, err := logger(c)
 	if err != nil {
 		return err
@@ -101,8 +159,8 @@ func withClient(c *cli.Context, f func(ctx context.Context, cl *client) error) e
 	if err != nil {
 		return err
 	}
-	o.Logger = log
-	store, err := etcd.Open(c.Context, o)
+	o.Logger, o.FailFast = log, !runsLong(c)
+	store, err := etcdclient.Open(c.Context, o)
 	if err != nil {
 		return err
 	}

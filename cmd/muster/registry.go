@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -30,6 +31,7 @@ func registryCommand() *cli.Command {
 			doctorCommand(),
 			backupCommand(),
 			restoreCommand(),
+			compactCommand(),
 		},
 	}
 }
@@ -58,7 +60,7 @@ func (cl *client) node(kv registry.KV) node {
 	return n
 }
 
-// printable keeps foreign bytes from a terminal.
+// printable quotes a value that is not a line of text.
 func printable(value []byte) string {
 	text := string(value)
 	if !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r == 0x7f }) {
@@ -157,7 +159,7 @@ func printTree(w io.Writer, nodes []node, limit int, revisions bool) {
 			continue
 		}
 		for i := same; i < len(parts)-1; i++ {
-			fmt.Fprintf(w, "%s%s/\n", strings.Repeat("  ", i), parts[i])
+			say(w, "%s%s/", strings.Repeat("  ", i), parts[i])
 		}
 		line := strings.Repeat("  ", len(parts)-1) + parts[len(parts)-1]
 		if text := n.text(); text != "" {
@@ -169,7 +171,7 @@ func printTree(w io.Writer, nodes []node, limit int, revisions bool) {
 		if revisions {
 			line += fmt.Sprintf("  [%d %d]", n.Created, n.Modified)
 		}
-		fmt.Fprintln(w, line)
+		say(w, "%s", line)
 		last = parts
 	}
 	flush()
@@ -205,7 +207,7 @@ func registryLs(c *cli.Context) error {
 			return show(c, entries, func(w io.Writer) {
 				row(w, "NAME", "KEYS", "LEASE", "REV")
 				for _, e := range entries {
-					row(w, e.Name, e.Keys, or(e.Lease, "none"), e.Modified)
+					row(w, safetext.Name(e.Name), e.Keys, or(e.Lease, "none"), e.Modified)
 				}
 			})
 		}
@@ -215,7 +217,7 @@ func registryLs(c *cli.Context) error {
 		}
 		return show(c, names, func(w io.Writer) {
 			for _, name := range names {
-				fmt.Fprintln(w, name)
+				say(w, "%s", safetext.Name(name))
 			}
 		})
 	})
@@ -257,6 +259,10 @@ func registryGet(c *cli.Context) error {
 			return noKey(at)
 		}
 		n := cl.node(*kv)
-		return show(c, n, func(w io.Writer) { fmt.Fprintln(w, n.text()) })
+		if wantsData(c) || isTerminal(c.App.Writer) {
+			return show(c, n, func(w io.Writer) { say(w, "%s", n.text()) })
+		}
+		_, err = fmt.Fprintln(c.App.Writer, n.text())
+		return err
 	})
 }

@@ -3,19 +3,20 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
-	"path/filepath"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/atomicfile"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
 func backupCommand() *cli.Command {
 	return &cli.Command{
-		Name: "backup", Usage: "write the persistent keys, as of one moment, to a file",
+		Name: "backup", Usage: "write the persistent keys, as of one moment, to a file", ArgsUsage: "[FILE|-]",
 		Flags: clientFlags(&cli.StringFlag{Name: "file", Value: "-", EnvVars: env("file"),
 			Usage: "`FILE` to write, replaced when the backup is whole; - is stdout"}),
 		Action: registryBackup,
@@ -25,7 +26,8 @@ func backupCommand() *cli.Command {
 func restoreCommand() *cli.Command {
 	return &cli.Command{
 		Name: "restore", Usage: "write the keys of a backup to an empty registry, daemons and consumers being stopped", ArgsUsage: "FILE|-",
-		Flags: clientFlags(), Action: registryRestore,
+		Flags:  clientFlags(&cli.StringFlag{Name: "file", Usage: "`FILE` to read; - is stdin"}),
+		Action: registryRestore,
 	}
 }
 
@@ -43,17 +45,16 @@ func resultOf(file string, h registry.BackupHeader) backupResult {
 }
 
 func registryBackup(c *cli.Context) error {
-	if err := errors.Join(noArguments(c), checkOutput(c)); err != nil {
+	file, err := backupFile(c)
+	if err := errors.Join(err, checkOutput(c)); err != nil {
 		return err
 	}
 	return withClient(c, func(ctx context.Context, cl *client) error {
-		file := c.String("file")
 		if file == "-" {
-			_, err := registry.Backup(ctx, cl.store, cl.root, c.App.Writer)
-			return err
+			return cl.printBackup(ctx, c.App.Writer)
 		}
 		var h registry.BackupHeader
-		err := replaceFile(file, func(w io.Writer) (err error) {
+		err := atomicfile.Write(file, 0o600, func(w io.Writer) (err error) {
 			h, err = registry.Backup(ctx, cl.store, cl.root, w)
 			return err
 		})
@@ -62,34 +63,39 @@ func registryBackup(c *cli.Context) error {
 		}
 		r := resultOf(file, h)
 		return show(c, r, func(w io.Writer) {
-			fmt.Fprintf(w, "backed up %d keys of %s as of revision %d to %s\n", r.Keys, r.Root, r.Revision, r.File)
+			say(w, "backed up %d keys of %s as of revision %d to %s", r.Keys, r.Root, r.Revision, r.File)
 		})
 	})
 }
 
-// replaceFile writes a file that is there as a whole or not at all. Only its owner may
-// read it.
-func replaceFile(name string, write func(io.Writer) error) (err error) {
-	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".part-*")
-	if err != nil {
-		return fmt.Errorf("--file: %w", err)
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(f.Name()))
-		}
-	}()
-	if err = write(f); err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
+func (cl *client) printBackup(ctx context.Context, out io.Writer) error {
+	if !isTerminal(out) {
+		_, err := registry.Backup(ctx, cl.store, cl.root, out)
 		return err
 	}
-	return os.Rename(f.Name(), name)
+	var text strings.Builder
+	if _, err := registry.Backup(ctx, cl.store, cl.root, &text); err != nil {
+		return err
+	}
+	_, err := io.WriteString(out, safetext.EscapeJSON(text.String()))
+	return err
+}
+
+// backupFile returns the file that the argument or --file names. An argument overrides
+// the flag's environment variable.
+func backupFile(c *cli.Context) (string, error) {
+	flag := c.String("file")
+	switch {
+	case !c.Args().Present() && flag != "":
+		return flag, nil
+	case c.Args().Present() && c.IsSet("file") && flag != os.Getenv(env("file")[0]):
+		return "", wrongUse("want the file as an argument or as --file, not both")
+	}
+	return oneArgument(c, "a file or -")
 }
 
 func registryRestore(c *cli.Context) error {
-	name, err := oneArgument(c, "a file, or - for stdin")
+	name, err := backupFile(c)
 	if err != nil {
 		return err
 	}
@@ -105,14 +111,14 @@ func registryRestore(c *cli.Context) error {
 		defer f.Close()
 		in = f
 	}
-	return withClient(c, func(ctx context.Context, cl *client) error {
+	return withStore(c, func(ctx context.Context, cl *client) error {
 		h, err := registry.Restore(ctx, cl.store, cl.root, in)
 		if err != nil {
 			return err
 		}
 		r := resultOf(name, h)
 		return show(c, r, func(w io.Writer) {
-			fmt.Fprintf(w, "restored %d keys to %s, those of %s as of revision %d, %s\n", r.Keys, cl.root, r.Root, r.Revision, r.Time)
+			say(w, "restored %d keys to %s, those of %s as of revision %d, %s", r.Keys, cl.root, r.Root, r.Revision, r.Time)
 		})
 	})
 }

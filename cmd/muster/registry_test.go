@@ -73,3 +73,20 @@ consumers/
 		}
 	}
 }
+
+// Other programs can write any bytes into keys and values.
+func TestRegistryEscapesForeignText(t *testing.T) {
+	st := openLive(t)
+	const value = "a\u009b31m\u202eb"
+	plant(t, st, "/foreign/d\x1b[2J\n/k\xff\t", value, 0)
+	plant(t, st, "/foreign/plain", value, 0)
+	for args, lines := range map[string]int{"tree": 3, "ls": 2, "ls --long": 3} {
+		_, out, _ := ask(t, "", strings.Fields("registry "+args+" --registry-root /foreign")...)
+		if strings.ContainsAny(out, "\x1b\xff\u009b\u202e") || strings.Count(out, "\n") != lines {
+			t.Errorf("%s: %q", args, out)
+		}
+	}
+	if _, out, _ := ask(t, "", "registry", "get", "/foreign/plain"); out != value+"\n" {
+		t.Errorf("get into a pipe: %q", out)
+	}
+}
