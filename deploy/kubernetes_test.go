@@ -161,7 +161,12 @@ func checkPod(t *testing.T, m *manifests, set *appsv1.StatefulSet, service *core
 			t.Errorf("%s probe: want a GET on a named port of the pod", kind)
 		}
 	}
-	// The daemon gives up after two minutes, to be started again.
+	// These two kill the pod, so they must not depend on etcd.
+	for _, p := range []*corev1.Probe{c.StartupProbe, c.LivenessProbe} {
+		if p.HTTPGet.Path != "/healthz" {
+			t.Errorf("a probe of %s kills a pod that waits for etcd", p.HTTPGet.Path)
+		}
+	}
 	if s := c.StartupProbe; s.FailureThreshold*s.PeriodSeconds < 120 {
 		t.Error("a start is cut short")
 	}

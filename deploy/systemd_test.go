@@ -58,3 +58,19 @@ func (m *machine) exec(t *testing.T, argv ...string) string {
 	cmd := m.command(argv...)
 	return run(t, time.Minute, append([]string{"env"}, append(cmd.Env, cmd.Args...)...)...)
 }
+
+// systemd warns at each start if the directory's mode differs from the unit's.
+func TestConfigurationDirectoryMode(t *testing.T) {
+	find := func(file, pattern string) string {
+		data, err := os.ReadFile(file)
+		found := regexp.MustCompile(pattern).FindSubmatch(data)
+		if found == nil {
+			t.Fatalf("no %q in %s: %v", pattern, file, err)
+		}
+		return string(found[1])
+	}
+	page := find("../docs/deployment.md", `install -m (\d+) .*-d /etc/muster\n`)
+	if unit := find("systemd/muster.service", `ConfigurationDirectoryMode=(\d+)`); unit != page {
+		t.Errorf("the unit says %s, the page %s", unit, page)
+	}
+}

@@ -99,9 +99,9 @@ spec:
             - {name: etcd-client, containerPort: 2379}
             - {name: etcd-peer, containerPort: 2380}
             - {name: http, containerPort: 8080}
-          # A start may wait two minutes for a quorum, and then tries again.
+          # Not /readyz: a restart does not help a daemon that waits for etcd or recovers logs.
           startupProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /healthz, port: http}
             periodSeconds: 2
             failureThreshold: 90
           readinessProbe:

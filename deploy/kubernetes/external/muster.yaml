@@ -2,6 +2,9 @@
 # the ConfigMap. Needs Kubernetes 1.28 or later (the label with a pod's ordinal), and
 # two things that docs/deployment.md says how to make: the ConfigMap muster-etcd-ca
 # with ca.crt, and the Secret muster-etcd-user with the user's password.
+#
+# That etcd must compact its history (--auto-compaction-retention=1h), or it fills up
+# and stops taking writes. The daemons do not compact an external etcd.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -94,8 +97,9 @@ spec:
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: http, containerPort: 8080}
+          # Not /readyz: a restart does not help a daemon that waits for etcd or recovers logs.
           startupProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /healthz, port: http}
             periodSeconds: 2
             failureThreshold: 90
           readinessProbe:
