@@ -162,7 +162,7 @@ func copyContext(repo, to string) error {
 }
 
 // unpack makes the image's root directory.
-func (im *image) unpack(t *testing.T) string {
+func (im *image) unpack(t testing.TB) string {
 	t.Helper()
 	root := t.TempDir()
 	for dir := root; dir != in.Dir && dir != "/" && strings.HasPrefix(dir, os.TempDir()+"/"); dir = filepath.Dir(dir) {

@@ -43,14 +43,14 @@ func settle() error {
 
 // network is a bridge between this host and its nodes.
 type network struct {
-	t      *testing.T
+	t      testing.TB
 	name   string
 	prefix netip.Prefix
 	nodes  int
 }
 
 // newNetwork gives the host the first address of the prefix.
-func newNetwork(t *testing.T, prefix netip.Prefix) *network {
+func newNetwork(t testing.TB, prefix netip.Prefix) *network {
 	t.Helper()
 	need(t, "ip")
 	n := &network{t: t, prefix: prefix.Masked()}
@@ -85,7 +85,7 @@ func (n *network) attach(address string) string {
 	n.t.Helper()
 	n.nodes++
 	ns := fmt.Sprintf("%s-%d", n.name, n.nodes)
-	outer := fmt.Sprintf("v%s-%d", n.name[2:], n.nodes)
+	outer := outerLink(ns)
 	n.ip("netns", "add", ns)
 	n.t.Cleanup(func() { n.ip("netns", "del", ns) })
 	n.ip("link", "add", outer, "type", "veth", "peer", "name", "eth0", "netns", ns)
@@ -99,6 +99,9 @@ func (n *network) attach(address string) string {
 	n.ip("-n", ns, "route", "add", "default", "via", n.address(1))
 	return ns
 }
+
+// outerLink names the bridge's end of the link to a namespace.
+func outerLink(ns string) string { return "v" + strings.TrimPrefix(ns, "br") }
 
 // container is what an engine is told to run.
 type container struct {
@@ -197,7 +200,7 @@ func setHosts(t *testing.T, hosts string) {
 
 // machine is a copy of this host with a systemd of its own.
 type machine struct {
-	t    *testing.T
+	t    testing.TB
 	name string
 	p    *process
 	pid  string // of its first process

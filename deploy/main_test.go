@@ -13,6 +13,7 @@
 //	systemd_test.go     the unit
 //	page_test.go        docs/deployment.md
 //	tour_test.go        the tour in README.md
+//	cut_test.go         recovery from a network partition
 //
 // Nothing needs to be mapped, because the tests run in Linux namespaces: with
 // processes, mounts and networks of their own. So they want root, and when the host
@@ -194,7 +195,7 @@ func soakOnly(t *testing.T, reason string) {
 
 // need asks for a program of others. In CI a missing one is a failure: a check that
 // nobody runs protects nobody.
-func need(t *testing.T, tools ...string) {
+func need(t testing.TB, tools ...string) {
 	t.Helper()
 	packages := map[string]string{"systemd-analyze": "systemd", "/lib/systemd/systemd": "systemd", "ip": "iproute2", "openssl": "openssl", "kcat": "kcat", "curl": "curl", "etcdctl": "etcd-client"}
 	for _, tool := range tools {

@@ -17,7 +17,7 @@ import (
 
 // process is a program that runs, with its output in memory.
 type process struct {
-	t              *testing.T
+	t              testing.TB
 	name           string
 	cmd            *exec.Cmd
 	stdout, stderr buffer
@@ -43,7 +43,7 @@ func (b *buffer) String() string {
 }
 
 // start runs a command in a process group of its own, which ends with the test.
-func start(t *testing.T, name string, cmd *exec.Cmd) *process {
+func start(t testing.TB, name string, cmd *exec.Cmd) *process {
 	t.Helper()
 	p := &process{t: t, name: name, cmd: cmd, done: make(chan struct{})}
 	if cmd.Stdout == nil {
@@ -84,7 +84,7 @@ func tail(text string) string {
 }
 
 // run runs a command to its end and returns its output; it must succeed.
-func run(t *testing.T, limit time.Duration, argv ...string) string {
+func run(t testing.TB, limit time.Duration, argv ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
@@ -107,7 +107,7 @@ func (p *process) ended() bool {
 
 // until polls a condition, and fails the test if it does not come true, or if one of
 // the processes ends first.
-func until(t *testing.T, limit time.Duration, what string, is func() bool, needed ...*process) {
+func until(t testing.TB, limit time.Duration, what string, is func() bool, needed ...*process) {
 	t.Helper()
 	for end := time.Now().Add(limit); !is(); time.Sleep(20 * time.Millisecond) {
 		for _, p := range needed {
@@ -158,7 +158,7 @@ func answers(url string) bool {
 	return res.StatusCode == http.StatusOK
 }
 
-func writeFile(t *testing.T, path, text string, mode os.FileMode) {
+func writeFile(t testing.TB, path, text string, mode os.FileMode) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), mode); err != nil {
 		t.Fatal(err)
