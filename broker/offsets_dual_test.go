@@ -73,7 +73,7 @@ func TestDaemonCommitsToBothStores(t *testing.T) {
 	s := dial(t, d)
 	m := migrator(t, d, st)
 	s.commits(0, "g", 42)
-	s.both(st, "g", "before", 42, -1, "42")
+	s.both(st, "g", "before", 42, 42, "42")
 	move(t, m, "g", migrate.Advance, registry.StorageDual)
 	s.both(st, "g", "dual", 42, 42, "42")
 	s.commits(0, "g", 50)

@@ -19,6 +19,9 @@ import (
 // in the others. While the coordinator loads its partition the answer is
 // COORDINATOR_LOAD_IN_PROGRESS, never "none".
 //
+// From version 2, the registry supplies the offsets that the topic lacks; see groupsFor.
+// Version 1 stays as in 0.8.2, whose consumers read each store themselves.
+//
 // A partition that the registry does not have is UNKNOWN_TOPIC_OR_PARTITION in versions
 // 0 and 1, as in 0.8; one that it has and this daemon has not seen yet is an error that
 // clients retry. Later versions read what there is of it, as Kafka does.
@@ -49,6 +52,7 @@ const (
 	offsetFetchMax      = 10
 	offsetFetchTopic    = 1
 	offsetFetchGroupErr = 2
+	offsetFetchFallback = 2
 	offsetFetchMany     = 8
 	offsetFetchTopicID  = 10
 )
@@ -64,9 +68,11 @@ func (h *handlers) registerOffsetFetch(srv *wire.Server) {
 // fetchGroup is one group of a request.
 type fetchGroup struct {
 	OffsetFetchRequest
-	topics []kmsg.OffsetFetchRequestGroupTopic
-	wait   func(context.Context) error
-	err    error
+	topics  []kmsg.OffsetFetchRequestGroupTopic
+	wait    func(context.Context) error
+	err     error
+	times   bool        // Muster's tools ask for the times of commits
+	repeats *fetchGroup // an earlier entry that also asks for all offsets of the group
 }
 
 func (h *handlers) offsetFetch(_ context.Context, r *wire.Request) wire.Answer {
@@ -77,12 +83,17 @@ func (h *handlers) offsetFetch(_ context.Context, r *wire.Request) wire.Answer {
 	}
 	if req.Version >= offsetFetchTopic {
 		for i := range groups {
-			if g := &groups[i]; len(g.List) > 0 || g.All {
-				g.wait = h.opts.Groups.Fetch(&g.OffsetFetchRequest)
+			g, source := &groups[i], h.opts.Groups
+			if req.Version >= offsetFetchFallback && !g.Fenced && !g.times {
+				source = h.groupsFor(r.ClientID)
+			}
+			if len(g.List) > 0 || g.All && g.repeats == nil {
+				g.wait = source.Fetch(&g.OffsetFetchRequest)
 			}
 		}
 	}
 	return func(ctx context.Context) (kmsg.Response, error) {
+		repeated := 0
 		for i := range groups {
 			g := &groups[i]
 			switch {
@@ -90,6 +101,11 @@ func (h *handlers) offsetFetch(_ context.Context, r *wire.Request) wire.Answer {
 				h.fetchFromRegistry(ctx, g)
 			case g.wait != nil:
 				g.err = g.wait(ctx)
+			case g.repeats != nil:
+				g.List, g.err = g.repeats.List, g.repeats.err
+				if repeated += len(g.List); repeated > maxFetchedOffsets { // or a few bytes could ask for gigabytes
+					g.List, g.err = nil, kerr.InvalidRequest
+				}
 			}
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
@@ -97,7 +113,7 @@ func (h *handlers) offsetFetch(_ context.Context, r *wire.Request) wire.Answer {
 			h.confirmFetches(ctx, req.Version, g.List)
 		}
 		if req.Version >= offsetFetchMany {
-			return h.fetchResponse(req, groups), nil
+			return h.fetchResponse(groups), nil
 		}
 		return h.fetchResponseOfOne(req.Version, &groups[0]), nil
 	}
@@ -110,13 +126,13 @@ func (h *handlers) listFetches(req *kmsg.OffsetFetchRequest) ([]fetchGroup, erro
 	}
 	if req.Version >= offsetFetchMany {
 		groups := make([]fetchGroup, len(req.Groups))
-		whole := map[string]bool{}
+		whole := map[string]*fetchGroup{}
 		for i := range req.Groups {
 			in := &req.Groups[i]
-			if in.Topics == nil && whole[in.Group] { // else a few bytes would ask for gigabytes
-				return nil, fmt.Errorf("group %q is asked for all of its offsets twice", in.Group)
+			if in.Topics == nil {
+				groups[i].repeats, whole[in.Group] = whole[in.Group], &groups[i]
 			}
-			whole[in.Group] = whole[in.Group] || in.Topics == nil
+			groups[i].times = offsets.AsksTimes(&in.UnknownTags)
 			groups[i].Group, groups[i].topics, groups[i].All = in.Group, in.Topics, in.Topics == nil
 			if err := groups[i].list(resolve, req.Version); err != nil {
 				return nil, err
@@ -240,7 +256,7 @@ func (h *handlers) fetchResponseOfOne(version int16, g *fetchGroup) kmsg.Respons
 	return resp
 }
 
-func (h *handlers) fetchResponse(req *kmsg.OffsetFetchRequest, groups []fetchGroup) kmsg.Response {
+func (h *handlers) fetchResponse(groups []fetchGroup) kmsg.Response {
 	resp := kmsg.NewPtrOffsetFetchResponse()
 	resp.Groups = make([]kmsg.OffsetFetchResponseGroup, len(groups))
 	for i := range groups {
@@ -264,7 +280,7 @@ func (h *handlers) fetchResponse(req *kmsg.OffsetFetchRequest, groups []fetchGro
 				}
 			}
 			topic := kmsg.OffsetFetchResponseGroupTopic{Topic: g.topics[j].Topic, TopicID: g.topics[j].TopicID, Partitions: parts[:n:n]}
-			if offsets.AsksTimes(&req.Groups[i].UnknownTags) {
+			if g.times {
 				offsets.SetTimes(&topic.UnknownTags, timesOf(rest[:n]))
 			}
 			out.Topics = append(out.Topics, topic)

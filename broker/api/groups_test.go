@@ -155,3 +155,25 @@ func TestFetchOfTooManyPartitions(t *testing.T) {
 		}
 	}
 }
+
+// largeGroup has 60,000 offsets.
+type largeGroup struct{ fakeGroups }
+
+func (*largeGroup) Fetch(req *api.OffsetFetchRequest) func(context.Context) error {
+	req.List = make([]api.OffsetFetch, 60_000)
+	return func(context.Context) error { return nil }
+}
+
+// A request may repeat a group, until the repetitions reach the limit on partitions.
+func TestFetchOfARepeatedGroup(t *testing.T) {
+	req := &kmsg.OffsetFetchRequest{Version: 8, Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g"}, {Group: "g"}, {Group: "g"}}}
+	got := ask[*kmsg.OffsetFetchResponse](start(t, api.Options{Groups: &largeGroup{}}).dial(t), req).Groups
+	for i, g := range got[:2] {
+		if g.ErrorCode != 0 || len(g.Topics[0].Partitions) != 60_000 {
+			t.Errorf("answer %d is incomplete: error %d", i, g.ErrorCode)
+		}
+	}
+	if g := got[2]; g.ErrorCode != 42 || len(g.Topics) > 0 {
+		t.Errorf("above the limit: error %d, %d topics", g.ErrorCode, len(g.Topics))
+	}
+}
