@@ -14,6 +14,8 @@ type Probes struct {
 	// Committed is what groups have in the topic, by group; those that could not be
 	// asked are missing.
 	Committed map[string]map[groupapi.Partition]int64
+
+	disks map[int32]diskState // by broker
 }
 
 // Questions is what a tree gives reason to ask the brokers.
@@ -21,13 +23,20 @@ type Questions struct {
 	Brokers    map[int32]registry.BrokerRecord
 	Partitions []registry.Partition // with an offset, of topics that exist
 	Groups     []string             // that commit to both stores
+
+	led map[int32][]groupapi.Partition // by broker
 }
 
 // Questions returns what Check would like to know.
 func (t Tree) Questions() Questions { return t.read().questions() }
 
 func (m *model) questions() Questions {
-	q := Questions{Brokers: map[int32]registry.BrokerRecord{}}
+	q := Questions{Brokers: map[int32]registry.BrokerRecord{}, led: map[int32][]groupapi.Partition{}}
+	for name := range m.topics {
+		m.eachPartition(name, func(number, leader int32, _ []int32) {
+			q.led[leader] = append(q.led[leader], groupapi.Partition{Topic: name, Number: number})
+		})
+	}
 	for id, b := range m.brokers {
 		if b.rec.Host != "" {
 			q.Brokers[id] = b.rec
@@ -63,10 +72,13 @@ func (m *model) knows(p registry.Partition) bool {
 func Check(t Tree, p Probes) []Finding { return t.read().check(p) }
 
 func (m *model) check(p Probes) []Finding {
-	c := checker{model: m, probes: p}
+	c := checker{model: m, probes: p, existing: map[string]bool{}}
 	c.brokersAnswer()
 	for name, topic := range m.topics {
 		c.checkTopic(name, topic)
+		if topic.record != nil {
+			c.existing[name] = true
+		}
 	}
 	c.leadersAlive()
 	for topic, kv := range m.deletions {
@@ -82,8 +94,9 @@ func (m *model) check(p Probes) []Finding {
 
 type checker struct {
 	*model
-	probes Probes
-	found  []Finding
+	probes   Probes
+	existing map[string]bool // topics
+	found    []Finding
 }
 
 // find notes a finding about a key. It returns a pointer that is good until the next one.

@@ -22,10 +22,27 @@ func (c *checker) checkGroup(name string, g *groupkeys.Group) {
 		c.checkOwner(g, o)
 	}
 	for _, o := range g.Offsets {
-		c.checkOffset(o)
+		c.checkOffset(g, o)
 	}
 	c.checkUnowned(name, g, owned)
 	c.checkStores(name, g)
+	c.checkSubscriptions(g)
+}
+
+// checkSubscriptions notes topics that members wait for. That may be intended, unless a
+// member has nothing else to do.
+func (c *checker) checkSubscriptions(g *groupkeys.Group) {
+	for _, m := range g.Missing(c.existing) {
+		var f *Finding
+		if kv := g.Members[m.Member].KV; m.Idle {
+			f = c.suspect(CodeMemberWithoutTopic, kv, m.Text)
+		} else {
+			f = c.find(CodeTopicAwaited, kv, m.Text)
+		}
+		if m.Topic != "" {
+			f.Topic = &m.Topic
+		}
+	}
 }
 
 func (c *checker) checkOwner(g *groupkeys.Group, o groupkeys.Key[string]) {
@@ -91,7 +108,7 @@ func nobodyNamed(g *groupkeys.Group, value string) []registry.Cond {
 	return conds
 }
 
-func (c *checker) checkOffset(o groupkeys.Key[int64]) {
+func (c *checker) checkOffset(g *groupkeys.Group, o groupkeys.Key[int64]) {
 	if n, below := belowZero(o.KV); below {
 		f := c.find(CodeOffsetBelowZero, o.KV, fmt.Sprintf("the offset is %d", n))
 		f.Repair = deleteKey(o.KV)
@@ -117,7 +134,7 @@ func (c *checker) checkOffset(o groupkeys.Key[int64]) {
 		f.Repair.Loses = "offset " + text
 	case endKnown && offset > end:
 		c.suspect(CodeOffsetPastEnd, o.KV, fmt.Sprintf("offset %d; the log ends at %d", offset, end), span{c.topics[topic].record.Key, false})
-	case startKnown && offset < start:
+	case startKnown && offset < start && g.Migration.Record.Phase != registry.StorageTopic: // else nobody starts there
 		c.suspect(CodeOffsetBeforeStart, o.KV, fmt.Sprintf("offset %d; the log starts at %d", offset, start), span{c.topics[topic].record.Key, false})
 	}
 }

@@ -149,7 +149,21 @@ func faults() []fault {
 		return fault{name, plant, one(want), one(want)}
 	}
 	gone := func(name string, plant func(w *world), want string) fault { return fault{name, plant, one(want), nil} }
+	subscriber := func(pattern, subscription string) func(*world) {
+		return func(w *world) {
+			w.put("/consumers/shop/ids/z", `{"version":1,"subscription":`+subscription+`,"pattern":"`+pattern+`","strategy":["range"]}`, w.member)
+		}
+	}
 	return []fault{
+		always("misspelt topic", subscriber("static", `{"odrers":1}`), "member-without-topic /consumers/shop/ids/z"),
+		always("pattern without a match", subscriber("white_list", `{"x.*":1}`), "member-without-topic /consumers/shop/ids/z"),
+		always("one of two topics is missing", subscriber("static", `{"orders":1,"later":1}`), "topic-awaited /consumers/shop/ids/z"),
+		{name: "pattern with a match", plant: subscriber("white_list", `{"ord.*":1}`)},
+		{name: "old offset in the store that the group has left", plant: func(w *world) {
+			w.migrated("topic")
+			p := registry.Partition{Topic: "orders", Home: 1}
+			w.starts[p], w.ends[p] = 50, 60
+		}},
 		{"nothing", func(*world) {}, nil, nil},
 		{"topic without a log", func(w *world) { w.shards() }, nil, nil},
 		gone("state of a topic without a log", func(w *world) {

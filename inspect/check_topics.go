@@ -11,6 +11,7 @@ import (
 
 func (c *checker) brokersAnswer() {
 	for id, b := range c.brokers {
+		c.checkDisk(id, b.kv)
 		why, asked := c.probes.Answers[id]
 		silent := asked && why != ""
 		if b.kv.Lease == 0 {

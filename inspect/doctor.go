@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -54,8 +55,28 @@ func (r *Report) settle() {
 	}
 }
 
-// Examine looks at the registry: once if nothing is suspicious, else twice.
+// Examine looks at the registry: once if nothing is suspicious, else twice. If the Store
+// is an etcd, it also checks its alarms, size and version.
 func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
+	found, err := d.checkEtcd(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// The keys of a corrupt etcd prove nothing, and it may refuse to read them.
+	if slices.ContainsFunc(found, func(f Finding) bool { return f.Code == CodeEtcdCorrupt }) {
+		return &Report{Findings: found}, nil
+	}
+	report, err := d.examineKeys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	report.Findings = append(report.Findings, found...)
+	inOrder(report.Findings)
+	report.settle()
+	return report, nil
+}
+
+func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
 	changes := &recorder{changes: Changes{}}
 	settle := d.Settle
 	if settle == 0 {
@@ -89,7 +110,6 @@ func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
 	if report.Findings == nil {
 		report.Findings = []Finding{}
 	}
-	report.settle()
 	return report, nil
 }
 

@@ -53,17 +53,29 @@ const (
 	CodeUnreadableRecord       Code = "unreadable-record"
 	CodeUnreadableName         Code = "unreadable-name"
 	CodeUnknownKey             Code = "unknown-key"
+	CodeMemberWithoutTopic     Code = "member-without-topic"
+	CodeTopicAwaited           Code = "topic-awaited"
+	CodeEtcdCorrupt            Code = "etcd-corrupt"
+	CodeEtcdFull               Code = "etcd-full"
+	CodeEtcdFilling            Code = "etcd-filling-up"
+	CodeEtcdOutdated           Code = "etcd-outdated"
+	CodeDiskFull               Code = "disk-full"
+	CodeCoordinatorOffline     Code = "coordinator-offline"
+	CodeLogOffline             Code = "log-offline"
 )
 
 // Codes are all codes, in the order in which findings are shown.
 func Codes() []Code {
 	return []Code{
+		CodeEtcdCorrupt, CodeEtcdFull, CodeDiskFull, CodeCoordinatorOffline, CodeLogOffline,
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
+		CodeEtcdFilling, CodeMemberWithoutTopic,
 		CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
-		CodeStoresDiffer, CodeResetNotObeyed, CodeDeletionUnfinished, CodeOffsetBeforeStart, CodeGroupInBothStores, CodeUnknownKey,
+		CodeStoresDiffer, CodeResetNotObeyed, CodeDeletionUnfinished, CodeOffsetBeforeStart, CodeGroupInBothStores,
+		CodeTopicAwaited, CodeEtcdOutdated, CodeUnknownKey,
 	}
 }
 
@@ -98,6 +110,40 @@ func (c Code) Explain() Explanation {
 	case CodePartitionUnowned:
 		return Explanation{Error, "the member assigned to this partition did not claim it during the check, so nobody reads it",
 			"check the named member's log, and restart the member if it hangs"}
+	case CodeMemberWithoutTopic:
+		return Explanation{Warning, "no existing topic matches a member's subscription, so it does nothing",
+			"compare the subscription with muster topics list; correct it, or create the topic"}
+	case CodeTopicAwaited:
+		return Explanation{Notice, "one of a member's topics does not exist; the member works on the others and waits for it",
+			"nothing if the topic is yet to be created; otherwise correct the subscription"}
+	default:
+		return c.explainStorage()
+	}
+}
+
+func (c Code) explainStorage() Explanation {
+	switch c {
+	case CodeEtcdCorrupt:
+		return Explanation{Error, "the data of etcd's members differ, so etcd refuses requests; the doctor examines no keys",
+			"replace the member that etcdctl alarm list names, or restore a backup; then run etcdctl alarm disarm"}
+	case CodeEtcdFull:
+		return Explanation{Error, "etcd has reached its quota and refuses writes, so nobody can join a group, commit to the registry or create a topic",
+			"run muster registry compact; if that frees too little, delete unused groups and topics, and run it again"}
+	case CodeEtcdFilling:
+		return Explanation{Warning, "etcd's database is near its quota, or is never compacted; at the quota etcd refuses writes",
+			"run muster registry compact, and start an external etcd with --auto-compaction-retention=1h"}
+	case CodeEtcdOutdated:
+		return Explanation{Notice, "this version of etcd has known faults in leases or reads, or hides its size from Muster",
+			"upgrade etcd"}
+	case CodeDiskFull:
+		return Explanation{Error, "a broker has no disk space left for logs, so it refuses records",
+			"enlarge the disk, delete topics or lower their retention; the broker resumes by itself"}
+	case CodeCoordinatorOffline:
+		return Explanation{Error, "a live broker cannot open or write partitions of the offsets topic, so their groups cannot commit or fetch offsets there",
+			"the daemon's log names the cause; raise its limit of open files (ulimit -n), delete topics, or repair its disk"}
+	case CodeLogOffline:
+		return Explanation{Error, "a live broker cannot open or write partitions that it leads, so their producers and consumers wait",
+			"the daemon's log names the cause; raise its limit of open files (ulimit -n), delete topics, or repair its disk"}
 	default:
 		return c.explainOffset()
 	}

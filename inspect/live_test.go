@@ -190,8 +190,8 @@ func rebalanceAndExamine(t *testing.T, seed uint64, rounds int) (looked, suspect
 	return looked, suspected
 }
 
-// noAlarm examines. That no broker lives is so in this world. It returns how much
-// looked wrong and was moving.
+// noAlarm examines. In this world no broker lives, and the topic "later" comes and goes.
+// It returns how much looked wrong and was moving.
 func noAlarm(t *testing.T, d *inspect.Doctor) int {
 	t.Helper()
 	r, err := d.Examine(t.Context())
@@ -200,7 +200,8 @@ func noAlarm(t *testing.T, d *inspect.Doctor) int {
 		return 0
 	}
 	for _, f := range r.Findings {
-		if f.Code != inspect.CodeLeaderNotAlive {
+		awaited := f.Code == inspect.CodeTopicAwaited && *f.Topic == "later"
+		if f.Code != inspect.CodeLeaderNotAlive && !awaited {
 			t.Errorf("revision %d: false alarm: %s %s: %s", r.Revision, f.Code, f.Key, f.What)
 		}
 	}

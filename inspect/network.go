@@ -2,8 +2,10 @@ package inspect
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -25,7 +27,7 @@ const askedAtOnce = 16
 
 // Network puts the questions to the brokers themselves.
 func Network(ctx context.Context, q Questions) Probes {
-	p := Probes{Answers: map[int32]string{}}
+	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}}
 	var mu sync.Mutex
 	var work sync.WaitGroup
 	slots := make(chan struct{}, askedAtOnce)
@@ -34,9 +36,14 @@ func Network(ctx context.Context, q Questions) Probes {
 		slots <- struct{}{}
 		work.Go(func() {
 			defer func() { <-slots }()
+			var disk diskState
 			_, err := ask(ctx, rec)
+			if err == nil {
+				disk, err = askDisk(ctx, rec, q.led[id])
+			}
 			mu.Lock()
 			defer mu.Unlock()
+			p.disks[id] = disk
 			if err != nil {
 				p.Answers[id] = err.Error()
 				return
@@ -46,8 +53,9 @@ func Network(ctx context.Context, q Questions) Probes {
 		})
 	}
 	work.Wait()
-	p.Starts, p.Ends = groups.AskLogs(ctx, alive, q.Partitions)
+	work.Go(func() { p.Starts, p.Ends = groups.AskLogs(ctx, alive, q.Partitions) })
 	p.Committed = askCommitted(ctx, alive, q.Groups)
+	work.Wait()
 	return p
 }
 
@@ -65,13 +73,13 @@ func askCommitted(ctx context.Context, alive map[int32]registry.BrokerRecord, li
 		return nil
 	}
 	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
+	defer cancel()
+	fetched, err := client.Fetch(ctx, list...)
+	partial, _ := errors.AsType[*groupapi.PartialError](err)
 	found := map[string]map[groupapi.Partition]int64{}
 	for _, group := range list {
-		// One by one: a coordinator that is away hides its own groups only.
-		limited, cancel := context.WithTimeout(ctx, answerLimit)
-		fetched, err := client.Fetch(limited, group)
-		cancel()
-		if err != nil {
+		if err != nil && (partial == nil || slices.Contains(partial.Groups, group)) {
 			continue
 		}
 		found[group] = map[groupapi.Partition]int64{}

@@ -8,7 +8,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -101,17 +100,18 @@ func repair(ctx context.Context, c *cli.Context, d *inspect.Doctor, r *inspect.R
 	if len(indexes) == 0 {
 		return nil
 	}
-	w := tabwriter.NewWriter(c.App.ErrWriter, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "%d repairs:\n", len(indexes))
-	for _, i := range indexes {
-		f := r.Findings[i]
-		action := f.Repair.Action
-		if f.Repair.Loses != "" {
-			action += "; loses " + f.Repair.Loses
+	err := printTable(c.App.ErrWriter, func(w io.Writer) {
+		fmt.Fprintf(w, "%d repairs:\n", len(indexes))
+		for _, i := range indexes {
+			f := r.Findings[i]
+			action := f.Repair.Action
+			if f.Repair.Loses != "" {
+				action += "; loses " + f.Repair.Loses
+			}
+			row(w, cell(f.Key), f.What, action)
 		}
-		row(w, f.Key, f.What, action)
-	}
-	if err := w.Flush(); err != nil {
+	})
+	if err != nil {
 		return []error{err}
 	}
 	if !c.Bool("yes") {
@@ -159,7 +159,7 @@ func printReport(w io.Writer, r *inspect.Report, fixed bool) {
 			state = "--fix"
 			repairable++
 		}
-		row(w, f.Severity, f.Code, f.Key, state, printable([]byte(f.What)))
+		row(w, f.Severity, f.Code, cell(f.Key), state, f.What)
 	}
 	explained := map[inspect.Code]bool{}
 	for _, f := range r.Findings {

@@ -190,7 +190,7 @@ func del(t *testing.T, st registry.Store, key string) {
 }
 
 func TestDoctorUse(t *testing.T) {
-	for _, args := range []string{"--yes", "--only unreadable-record", "--fix --only nosuch", "--settle 0s", "surplus", "-o yaml"} {
+	for _, args := range []string{"--yes", "--only unreadable-record", "--fix --only nosuch", "--settle 0s", "surplus", "-o xml"} {
 		if status, _, stderr := call(t, strings.Fields("registry doctor "+args)...); status != 2 {
 			t.Errorf("%s: status %d, %s", args, status, stderr)
 		}
