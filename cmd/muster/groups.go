@@ -13,7 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/muster-io/muster/offsets/transfer"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -51,16 +51,19 @@ func listGroups(c *cli.Context) error {
 		return err
 	}
 	return withTable(c, func(ctx context.Context, cl *client) error {
-		return cl.withTopic(ctx, func(topic groups.Topic) error {
+		return cl.withBrokers(ctx, c, func(topic groups.Topic, _ groups.LogEnds) error {
 			list, bad, err := groups.List(ctx, cl.store, cl.root, topic)
 			if err != nil {
 				return err
 			}
-			cl.warn(bad)
+			cl.warnOfGaps(c, bad)
+			if len(list)+len(bad) == 0 && !wantsData(c) {
+				notice(c, "none yet: a group appears when a consumer joins or commits, as with muster consume --group NAME --topic TOPIC")
+			}
 			return show(c, list, func(w io.Writer) {
 				row(w, "GROUP", "MEMBERS", "OWNED", "IN-REGISTRY", "IN-TOPIC")
 				for _, g := range list {
-					row(w, cell(g.Group), g.Members, g.Owned, g.Offsets, or(g.TopicOffsets, "-"))
+					row(w, cell(g.Group), g.Members, g.Owned, g.Offsets, orUnknown(g.TopicOffsets, topic != nil && g.TopicOffsets == nil, "-"))
 				}
 			})
 		})
@@ -73,11 +76,14 @@ func describeGroup(c *cli.Context) error {
 		return err
 	}
 	return withTable(c, func(ctx context.Context, cl *client) error {
-		return cl.withTopic(ctx, func(topic groups.Topic) error {
-			d, bad, err := groups.Describe(ctx, cl.store, cl.root, name, groups.AskBrokers(cl.store, cl.root), topic)
-			cl.warn(bad)
+		return cl.withBrokers(ctx, c, func(topic groups.Topic, ends groups.LogEnds) error {
+			d, bad, err := groups.Describe(ctx, cl.store, cl.root, name, ends, topic)
+			cl.warnOfGaps(c, bad)
 			if err != nil {
 				return err
+			}
+			if c.String("output") == outputCSV { // which has only the partitions
+				printWaiting(c.App.ErrWriter, d.Waiting)
 			}
 			return show(c, d, func(w io.Writer) { printGroup(w, d, time.Now()) })
 		})
@@ -85,10 +91,11 @@ func describeGroup(c *cli.Context) error {
 }
 
 func printGroup(w io.Writer, d *groups.Description, now time.Time) {
-	fmt.Fprintf(w, "group %s, %d members, strategy %s, %s\n", d.Group, len(d.Members), or(d.Strategy, "none"), d.State)
+	say(w, "group %s, %d members, strategy %s, %s", d.Group, len(d.Members), or(d.Strategy, "none"), d.State)
 	if d.Refusal != nil {
-		fmt.Fprintf(w, "refused: %s\n", *d.Refusal)
+		say(w, "refused: %s", *d.Refusal)
 	}
+	printWaiting(w, d.Waiting)
 	printTroubles(w, d, now)
 	if len(d.Members) > 0 {
 		fmt.Fprintln(w)
@@ -98,7 +105,7 @@ func printGroup(w io.Writer, d *groups.Description, now time.Time) {
 		}
 	}
 	fmt.Fprintln(w)
-	inTopic := slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return r.InTopic != nil })
+	inTopic := d.TopicError != nil || slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return r.InTopic != nil })
 	heads := []any{"TOPIC", "PARTITION", "BROKER", "OFFSET", "LOG-END", "LAG", "OWNER", "HOST", "FOR", "DUE"}
 	if inTopic {
 		heads = append(heads, "IN-TOPIC", "IN-TOPIC-LAG")
@@ -109,16 +116,30 @@ func printGroup(w io.Writer, d *groups.Description, now time.Time) {
 		if r.Standing != groups.StandingRight && d.Refusal == nil {
 			due = or(r.Due, "none")
 		}
-		offset := or(r.Offset, "none")
+		offset := orUnknown(r.Offset, r.OffsetUnknown, "none")
 		if r.NoLog {
 			offset = or(r.Offset, "-")
 		}
 		cells := []any{r.Topic, r.Partition, r.Broker, offset, or(r.LogEnd, "-"), or(r.Lag, "-"), ownerText(r), cell(or(r.Host, "-")),
 			age(r.Since, now), cell(due)}
 		if inTopic {
-			cells = append(cells, or(r.InTopic, "none"), or(r.TopicLag, "-"))
+			cells = append(cells, orUnknown(r.InTopic, d.TopicError != nil, "none"), or(r.TopicLag, "-"))
 		}
 		row(w, cells...)
+	}
+}
+
+// orUnknown is like or, for a value that a broker may have failed to supply.
+func orUnknown[T any](v *T, unknown bool, none string) string {
+	if unknown {
+		return "unknown"
+	}
+	return or(v, none)
+}
+
+func printWaiting(w io.Writer, missing []string) {
+	for _, text := range missing {
+		say(w, "waiting: %s", text)
 	}
 }
 
@@ -145,7 +166,7 @@ func printTroubles(w io.Writer, d *groups.Description, now time.Time) {
 		numbers[t] = append(numbers[t], r.Partition)
 	}
 	for _, t := range order {
-		fmt.Fprintf(w, "%s%s: %s/%s: %s\n", t.standing, t.since, t.topic, ranges(numbers[t]), t.why)
+		say(w, "%s%s: %s/%s: %s", t.standing, t.since, t.topic, ranges(numbers[t]), t.why)
 	}
 }
 
@@ -244,18 +265,32 @@ func deleteGroups(c *cli.Context) error {
 		}
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
-		return cl.openStores(ctx, transfer.Which{Registry: true, Topic: true}, false, func(s stores) error {
-			return deleteEach(ctx, c, cl, s.asGroups())
+		return cl.withBrokers(ctx, c, func(topic groups.Topic, _ groups.LogEnds) error {
+			return deleteEach(ctx, c, cl, topic)
 		})
 	})
 }
 
 func deleteEach(ctx context.Context, c *cli.Context, cl *client, topic groups.Topic) error {
+	// A deletion waits long for a coordinator that is down, so find those with a read.
+	var unreachable *groupapi.PartialError
+	if topic != nil {
+		_, err := topic.Fetch(ctx, c.Args().Slice()...)
+		unreachable, _ = errors.AsType[*groupapi.PartialError](err)
+	}
+	remove := func(name string) (groups.Deleted, error) {
+		if unreachable != nil && slices.Contains(unreachable.Groups, name) {
+			return groups.Deleted{}, fmt.Errorf("group %s is not deleted, because its coordinator is unavailable: %w", name, unreachable.Err)
+		}
+		ctx, cancel := context.WithTimeout(c.Context, callLimit)
+		defer cancel()
+		return groups.Delete(ctx, cl.store, cl.root, name, topic)
+	}
 	var list []deletedGroup
 	var failed []error
 	for _, name := range c.Args().Slice() {
 		d := deletedGroup{Group: name}
-		if gone, err := groups.Delete(ctx, cl.store, cl.root, name, topic); err != nil {
+		if gone, err := remove(name); err != nil {
 			text := err.Error()
 			d.Error = &text
 			failed = append(failed, err)
@@ -269,11 +304,11 @@ func deleteEach(ctx context.Context, c *cli.Context, cl *client, topic groups.To
 			if d.Keys == nil {
 				continue
 			}
-			fmt.Fprintf(w, "deleted group %s, %d keys", d.Group, *d.Keys)
+			more := ""
 			if d.InTopic {
-				fmt.Fprint(w, ", and its offsets in the topic")
+				more = ", and its offsets in the topic"
 			}
-			fmt.Fprintln(w)
+			say(w, "deleted group %s, %d keys%s", d.Group, *d.Keys, more)
 		}
 	})
 	return errors.Join(err, oneLine(failed))

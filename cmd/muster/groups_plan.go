@@ -60,10 +60,11 @@ func verifyGroup(c *cli.Context) error {
 // printVerdict writes the line of 0.8.2's tool, and the reasons where that wrote them.
 func printVerdict(w, notices io.Writer, v *groups.Verdict) {
 	for _, r := range v.Reasons {
-		fmt.Fprintln(notices, r)
+		say(notices, "%s", r)
 	}
+	printWaiting(notices, v.Waiting)
 	if v.Members == 0 && v.Right {
-		fmt.Fprintf(notices, "group %s has no members\n", v.Group)
+		say(notices, "group %s has no members", v.Group)
 	}
 	if v.Right {
 		fmt.Fprintln(w, "Rebalance operation successful !")
@@ -117,20 +118,20 @@ func planGroup(c *cli.Context) error {
 
 func printPlan(w io.Writer, p *groups.Plan) {
 	if p.Refusal != nil {
-		fmt.Fprintf(w, "group %s, strategy %s: refused, nothing would move: %s\n", p.Group, or(p.Strategy, "none"), *p.Refusal)
+		say(w, "group %s, strategy %s: refused, nothing would move: %s", p.Group, or(p.Strategy, "none"), *p.Refusal)
 	} else {
-		fmt.Fprintf(w, "group %s, strategy %s: %d of %d partitions would move\n", p.Group, or(p.Strategy, "none"), len(p.Moves), p.Total)
+		say(w, "group %s, strategy %s: %d of %d partitions would move", p.Group, or(p.Strategy, "none"), len(p.Moves), p.Total)
 	}
 	if len(p.Moves) > 0 {
 		row(w, "TOPIC", "PARTITION", "BROKER", "FROM", "TO")
 		for _, m := range p.Moves {
-			row(w, m.Topic, m.Partition, m.Broker, or(m.From, "none"), or(m.To, "none"))
+			row(w, m.Topic, m.Partition, m.Broker, cell(or(m.From, "none")), cell(or(m.To, "none")))
 		}
 		fmt.Fprintln(w)
 	}
 	row(w, "MEMBER", "BEFORE", "AFTER")
 	for _, m := range p.Members {
-		row(w, m.ID, or(m.Before, "-"), or(m.After, "-"))
+		row(w, cell(m.ID), or(m.Before, "-"), or(m.After, "-"))
 	}
 }
 
@@ -161,6 +162,9 @@ func groupHistory(c *cli.Context) error {
 			return err
 		}
 		cl.warn(bad)
+		if len(list) == 0 && !wantsData(c) && !c.IsSet("partition") && !c.IsSet("since") {
+			notice(c, "none yet: no member of group %s has claimed a partition", name)
+		}
 		return show(c, list, func(w io.Writer) {
 			row(w, "TIME", "REVISION", "MEMBER", "ACTION", "PARTITIONS", "REASON")
 			for _, e := range list {
@@ -168,7 +172,7 @@ func groupHistory(c *cli.Context) error {
 				if e.Time != nil {
 					at = e.Time.Format(shortTime)
 				}
-				row(w, at, e.Revision, e.Member, e.Action, partitionsText(e.Partitions), or(e.Reason, "-"))
+				row(w, at, e.Revision, cell(e.Member), e.Action, partitionsText(e.Partitions), or(e.Reason, "-"))
 			}
 		})
 	})

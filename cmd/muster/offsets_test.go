@@ -273,7 +273,7 @@ func TestCase54(t *testing.T) {
 		t.Errorf("lag:\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 	d := asked(t, func(d groups.Description) bool { return len(d.Partitions) == 4 && d.Partitions[3].TopicLag != nil }, "groups", "describe", "g54")
-	if r := d.Partitions[3]; *r.TopicLag != -20 || r.Lag != nil || or(d.Partitions[1].Owner, "") != "c1-0" || or(d.Partitions[0].Offset, "") != "9" {
+	if r := d.Partitions[3]; *r.TopicLag != -20 || *r.Lag != -20 || or(d.Partitions[1].Owner, "") != "c1-0" || or(d.Partitions[0].Offset, "") != "9" {
 		t.Errorf("describe: %+v", d.Partitions)
 	}
 }
@@ -302,7 +302,7 @@ func TestCase56(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	d := asked(t, func(d groups.Description) bool { return len(d.Partitions) == 1 && d.Partitions[0].LogEnd != nil }, "groups", "describe", "simple")
-	if r := d.Partitions[0]; d.State != groups.StateEmpty || *r.InTopic != 30 || *r.TopicLag != 70 || r.Offset != nil || r.Lag != nil {
+	if r := d.Partitions[0]; d.State != groups.StateEmpty || *r.InTopic != 30 || *r.TopicLag != 70 || r.InRegistry != nil || *r.Offset != 30 || *r.Lag != 70 {
 		t.Errorf("%+v", d)
 	}
 }

@@ -23,6 +23,10 @@ type Description struct {
 	Refusal    *string  `json:"refusal"`  // why it cannot divide the group; nil if it can
 	Members    []Member `json:"members"`
 	Partitions []Row    `json:"partitions"`
+	// Waiting names the subscribed topics that do not exist, and the patterns that match none.
+	Waiting []string `json:"waiting"`
+	// TopicError says why the group's offsets in the topic are unknown; nil if they are not.
+	TopicError *string `json:"topic_error"`
 }
 
 // Member is a registered consumer.
@@ -48,10 +52,10 @@ type Row struct {
 	Partition int32   `json:"partition"`
 	Broker    int32   `json:"broker"` // home
 	NoLog     bool    `json:"no_log"` // there is nothing that could have an offset
-	Offset    *int64  `json:"offset"` // in the registry
+	Offset    *int64  `json:"offset"` // in the store that counts: see Store
 	LogEnd    *int64  `json:"log_end"`
-	Lag       *int64  `json:"lag"`          // of the offset in the registry; below 0: past the end
-	InTopic   *int64  `json:"topic_offset"` // in the topic; the two are never merged
+	Lag       *int64  `json:"lag"`          // of Offset; below 0: past the end
+	InTopic   *int64  `json:"topic_offset"` // in the topic
 	TopicLag  *int64  `json:"topic_lag"`
 	Owner     *string `json:"owner"` // the owner key's value, verbatim
 	Host      *string `json:"host"`
@@ -68,6 +72,13 @@ type Row struct {
 	Due      *string  `json:"due"`
 	Standing Standing `json:"standing"`
 	Why      *string  `json:"why"` // of a standing that is not right
+	// Store is where Offset is from, "registry" or "topic": the store that the members or the
+	// migration name, or the other if only that has an offset and no migration has left it.
+	// If both or neither are named, it is the store with the larger offset.
+	Store      *string `json:"store"`
+	InRegistry *int64  `json:"registry_offset"`
+	// OffsetUnknown reports that Offset is nil because the coordinator did not answer.
+	OffsetUnknown bool `json:"offset_unknown"`
 }
 
 // LogEnds tells where the logs of partitions end; those that it cannot tell are
@@ -78,18 +89,26 @@ type LogEnds func(ctx context.Context, partitions []registry.Partition) map[regi
 // may be nil. Records that cannot be parsed are left out and returned, and so is that the
 // topic did not answer.
 func Describe(ctx context.Context, st registry.Store, root registry.Root, group string, ends LogEnds, topic Topic) (*Description, []error, error) {
+	// The registry comes first, because a silent broker may use up the caller's time.
+	keys, topics, revision, err := read(ctx, st, root, group, topic != nil)
+	if err != nil {
+		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
+	}
 	var committed map[groupapi.Partition]groupapi.Offset
 	var unknown []error
 	if topic != nil {
 		found, err := topic.Fetch(ctx, group)
 		if err != nil {
-			unknown = append(unknown, err)
+			unknown = append(unknown, fmt.Errorf("%w: %w", ErrUnknownOffsets, err))
 		}
 		committed = found[group]
 	}
-	keys, topics, revision, err := read(ctx, st, root, group, len(committed) > 0)
-	if err != nil {
-		return nil, unknown, fmt.Errorf("describe group %s: %w", group, err)
+	switch {
+	case len(keys) > 0 || len(committed) > 0:
+	case len(unknown) > 0:
+		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, unknown[0])
+	default:
+		return nil, nil, fmt.Errorf("describe group %s: %w: %s", group, ErrNotFound, group)
 	}
 	g := groupkeys.Parse(root, group, keys)
 	p, bad := NewPainter(root, group).paint(revision, g, topics)
@@ -97,15 +116,26 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 	d.readPlaces(g)
 	for _, k := range g.Offsets {
 		if k.Err == nil {
-			d.row(k.Partition).Offset = k.Valid()
+			d.row(k.Partition).InRegistry = k.Valid()
 		}
 	}
 	d.readCommits(root, topics, committed)
-	return d.finish(ctx, ends), append(d.bad, g.Errors(g.Paths.Offsets())...), nil
+	choice := chooseStore(g)
+	for _, r := range d.rows {
+		choice.apply(r, len(unknown) > 0)
+	}
+	out := d.finish(ctx, ends)
+	for _, m := range g.Missing(topicNames(root, topics)) {
+		out.Waiting = append(out.Waiting, m.Text)
+	}
+	if len(unknown) > 0 {
+		out.TopicError = new(unknown[0].Error())
+	}
+	return out, append(d.bad, g.Errors(g.Paths.Offsets())...), nil
 }
 
 // read lists a group and all topics at one revision. A group without any key is
-// ErrNotFound, unless it is known to be elsewhere.
+// ErrNotFound, unless it may be elsewhere.
 func read(ctx context.Context, st registry.Store, root registry.Root, group string, elsewhere bool) (keys, topics []registry.KV, revision int64, err error) {
 	if err := registry.ValidateGroupName(group); err != nil {
 		return nil, nil, 0, err
@@ -185,7 +215,7 @@ func before(e Entry, known bool) string {
 func (d *describer) own(r *Row, o Owner) {
 	registered := o.Member != ""
 	r.Owner, r.OwnerRegistered, r.Token = &o.Value, &registered, &o.Token
-	if host := hostOf(o.Member); host != "" {
+	if host := d.hostOf(o.Member); host != "" {
 		r.Host = &host
 	}
 	if o.Stream >= 0 {
@@ -193,9 +223,12 @@ func (d *describer) own(r *Row, o Owner) {
 	}
 }
 
-// hostOf reads the host off a consumer id of the form <host>:<uuid>; ids of other
-// forms have none that could be told for sure.
-func hostOf(id string) string {
+// hostOf returns the host that a member has registered, or else that in an id of the form
+// <host>:<uuid>.
+func (d *describer) hostOf(id string) string {
+	if host := d.picture.Members[id].Host; host != "" {
+		return host
+	}
 	if i := strings.LastIndexByte(id, ':'); i > 0 {
 		return id[:i]
 	}
@@ -235,7 +268,7 @@ func (d *describer) readCommits(root registry.Root, topics []registry.KV, commit
 
 func (d *describer) finish(ctx context.Context, ends LogEnds) *Description {
 	p := d.picture
-	out := &Description{Group: p.Group, Revision: p.Revision, State: d.state, Members: d.members(), Partitions: []Row{}}
+	out := &Description{Group: p.Group, Revision: p.Revision, State: d.state, Members: d.members(), Partitions: []Row{}, Waiting: []string{}}
 	if strategy := p.Strategy(); strategy != "" {
 		out.Strategy = &strategy
 	}
@@ -276,7 +309,7 @@ func (d *describer) members() []Member {
 	list := []Member{}
 	for _, info := range d.picture.Snapshot.Members {
 		rec := d.picture.Members[info.ID]
-		m := Member{ID: info.ID, Host: hostOf(info.ID), Pattern: rec.Pattern, Subscription: info.Subscription,
+		m := Member{ID: info.ID, Host: d.hostOf(info.ID), Pattern: rec.Pattern, Subscription: info.Subscription,
 			Strategy: info.Strategies, Lease: registry.LeaseText(rec.Lease), Owns: owns[info.ID]}
 		if m.Subscription == nil {
 			m.Subscription = map[string]int32{}

@@ -4,9 +4,8 @@ import (
 	"context"
 	"net"
 	"strconv"
+	"sync"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -25,7 +24,19 @@ func AskBrokers(st registry.Store, root registry.Root) LogEnds {
 		if err != nil {
 			return nil
 		}
-		return askLogs(ctx, brokers, partitions, groupapi.Latest)[groupapi.Latest]
+		return askLogs(ctx, brokers, partitions, groupapi.Latest)[0]
+	}
+}
+
+// AskClient returns a LogEnds that uses an open client. It calls failed with the reason
+// why some ends are unknown.
+func AskClient(client *groupapi.Client, failed func(error)) LogEnds {
+	return func(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64 {
+		found, err := listOffsets(ctx, client, partitions, groupapi.Latest)
+		if err != nil {
+			failed(err)
+		}
+		return found
 	}
 }
 
@@ -35,40 +46,44 @@ func AskLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, parti
 	ctx, cancel := context.WithTimeout(ctx, endsLimit)
 	defer cancel()
 	found := askLogs(ctx, brokers, partitions, groupapi.Earliest, groupapi.Latest)
-	return found[groupapi.Earliest], found[groupapi.Latest]
+	return found[0], found[1]
 }
 
-func askLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, partitions []registry.Partition, timestamps ...int64) map[int64]map[registry.Partition]int64 {
+// askLogs returns the offsets for each timestamp. It asks concurrently, so that a silent
+// broker does not use up the time of the later questions.
+func askLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, partitions []registry.Partition, timestamps ...int64) []map[registry.Partition]int64 {
+	found := make([]map[registry.Partition]int64, len(timestamps))
 	if len(brokers) == 0 || len(partitions) == 0 {
-		return nil
+		return found
 	}
 	var seeds []string
 	for _, b := range brokers {
 		seeds = append(seeds, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
 	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.RequestRetries(1))
+	client, err := groupapi.Open(seeds...)
 	if err != nil {
-		return nil
+		return found
 	}
 	defer client.Close()
-	found := map[int64]map[registry.Partition]int64{}
-	for _, timestamp := range timestamps {
-		found[timestamp] = listOffsets(ctx, client, partitions, timestamp)
+	var wg sync.WaitGroup
+	for i, timestamp := range timestamps {
+		wg.Go(func() { found[i], _ = listOffsets(ctx, client, partitions, timestamp) })
 	}
+	wg.Wait()
 	return found
 }
 
-func listOffsets(ctx context.Context, client *kgo.Client, partitions []registry.Partition, timestamp int64) map[registry.Partition]int64 {
+func listOffsets(ctx context.Context, client *groupapi.Client, partitions []registry.Partition, timestamp int64) (map[registry.Partition]int64, error) {
 	asked := make([]groupapi.Partition, len(partitions))
 	for i, p := range partitions {
 		asked[i] = groupapi.Partition{Topic: p.Topic, Number: p.Number}
 	}
-	logs := groupapi.Logs(ctx, client, asked, timestamp)
+	logs, err := client.ListOffsets(ctx, asked, timestamp)
 	found := map[registry.Partition]int64{}
 	for i, p := range partitions { // more than one of a number if offsets are kept under several homes
 		if offset, ok := logs[asked[i]]; ok {
 			found[p] = offset
 		}
 	}
-	return found
+	return found, err
 }

@@ -3,6 +3,7 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +20,8 @@ type Summary struct {
 	Members int    `json:"members"`
 	Owned   int    `json:"owned"`   // partitions with an owner key
 	Offsets int    `json:"offsets"` // partitions with an offset in the registry
-	// TopicOffsets is how many partitions have one in the topic; nil if nobody was asked.
+	// TopicOffsets is how many partitions have one in the topic; nil if nobody was asked,
+	// or if its coordinator did not answer.
 	TopicOffsets *int `json:"topic_offsets"`
 }
 
@@ -67,7 +69,7 @@ func List(ctx context.Context, st registry.Store, root registry.Root, topic Topi
 	}
 	if topic != nil {
 		if err := listTopic(ctx, topic, found); err != nil {
-			bad = append(bad, err)
+			bad = append(bad, fmt.Errorf("groups may be missing, and %w: %w", ErrUnknownOffsets, err))
 		}
 	}
 	list := make([]Summary, 0, len(found))
@@ -79,29 +81,34 @@ func List(ctx context.Context, st registry.Store, root registry.Root, topic Topi
 
 // listTopic adds the groups of the topic to those found in the registry.
 func listTopic(ctx context.Context, topic Topic, found map[string]*Summary) error {
-	groups, err := topic.Groups(ctx)
-	if err != nil {
-		return err
-	}
-	names := make([]string, len(groups))
-	for i, g := range groups {
-		names[i] = g.Name
-	}
-	committed, err := topic.Fetch(ctx, names...)
-	if err != nil {
-		return err
-	}
-	for _, name := range names {
-		if found[name] == nil {
-			found[name] = &Summary{Group: name}
+	groups, listErr := topic.Groups(ctx)
+	var names []string
+	for _, g := range groups {
+		names = append(names, g.Name)
+		if found[g.Name] == nil {
+			found[g.Name] = &Summary{Group: g.Name}
 		}
 	}
-	for name, s := range found {
-		n := len(committed[name])
-		s.TopicOffsets = &n
+	if listErr != nil { // an unlisted group may have offsets too
+		names = slices.Collect(maps.Keys(found))
 	}
-	return nil
+	committed, err := topic.Fetch(ctx, names...)
+	partial, isPartial := errors.AsType[*groupapi.PartialError](err)
+	for name, s := range found {
+		unknown := err != nil
+		if isPartial {
+			_, unknown = slices.BinarySearch(partial.Groups, name)
+		}
+		if !unknown {
+			s.TopicOffsets = new(len(committed[name]))
+		}
+	}
+	return cmp.Or(listErr, err)
 }
+
+// ErrUnknownOffsets is wrapped by the errors with which List and Describe report a
+// coordinator that did not answer.
+var ErrUnknownOffsets = errors.New("offsets in the topic are unknown")
 
 // ErrNotFound says that nothing of the group exists.
 var ErrNotFound = errors.New("group not found")

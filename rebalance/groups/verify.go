@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/registry"
 )
 
 // Verdict tells whether a group is in order: every partition of every topic that it
-// subscribes to is owned by the registered thread that the strategy says.
+// subscribes to is owned by the registered thread that the strategy says, and every member
+// has a topic that exists.
 type Verdict struct {
 	Group    string   `json:"group"`
 	Revision int64    `json:"revision"`
@@ -17,6 +19,9 @@ type Verdict struct {
 	Members  int      `json:"members"`
 	Strategy *string  `json:"strategy"` // nil without members
 	Reasons  []string `json:"reasons"`  // why it is not right
+	// Waiting names subscribed topics that do not exist. If they leave a member without
+	// any topic, they are among the Reasons instead.
+	Waiting []string `json:"waiting"`
 }
 
 // Verify looks at a group once. One without members is right, as it was for 0.8.2's tool.
@@ -25,18 +30,38 @@ func Verify(ctx context.Context, st registry.Store, root registry.Root, group st
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
-	p, bad := NewPainter(root, group).Paint(revision, keys, topics)
-	return p.verdict(), bad, nil
+	v, bad := NewPainter(root, group).verdict(revision, keys, topics)
+	return v, bad, nil
 }
 
-func (p *Picture) verdict() *Verdict {
-	v := &Verdict{Group: p.Group, Revision: p.Revision, Members: len(p.Snapshot.Members), Reasons: []string{}}
+func (pr *Painter) verdict(revision int64, keys, topics []registry.KV) (*Verdict, []error) {
+	g := groupkeys.Parse(pr.root, pr.group, keys)
+	p, bad := pr.paint(revision, g, topics)
+	v := &Verdict{Group: p.Group, Revision: p.Revision, Members: len(p.Snapshot.Members), Reasons: []string{}, Waiting: []string{}}
 	if strategy := p.Strategy(); strategy != "" {
 		v.Strategy = &strategy
 		v.Reasons = append(v.Reasons, p.Unfit()...)
 	}
+	for _, m := range g.Missing(topicNames(pr.root, topics)) {
+		if m.Idle {
+			v.Reasons = append(v.Reasons, fmt.Sprintf("Consumer %s has no topic: %s", m.Member, m.Text))
+		} else {
+			v.Waiting = append(v.Waiting, m.Text)
+		}
+	}
 	v.Right = len(v.Reasons) == 0
-	return v
+	return v, bad
+}
+
+// topicNames returns the set of topics that have a record among the keys.
+func topicNames(root registry.Root, kvs []registry.KV) map[string]bool {
+	names := map[string]bool{}
+	for _, kv := range kvs {
+		if at := root.Locate(kv.Key); at.Kind == registry.KindTopic && at.Problem == nil {
+			names[at.Topic] = true
+		}
+	}
+	return names
 }
 
 // VerifyUntil looks whenever the group changes, until it has members and is right,
@@ -54,8 +79,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	defer view.Close()
 	for {
 		s := view.Snapshot()
-		p, bad := painter.Paint(s.Revision, s.WithPrefix(paths.Prefix()), s.Under(0))
-		v := p.verdict()
+		v, bad := painter.verdict(s.Revision, s.WithPrefix(paths.Prefix()), s.Under(0))
 		if v.Members == 0 {
 			v.Right, v.Reasons = false, append(v.Reasons, "Consumer group "+group+" has no members")
 		}

@@ -1,0 +1,54 @@
+package groups
+
+import (
+	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/registry"
+)
+
+// storeChoice says which of a group's two offsets counts.
+type storeChoice struct {
+	store string // StorageDual if both count, or if nothing tells which does
+	only  bool   // a migration has left the other store
+}
+
+// chooseStore returns the store that all members commit to, or else that of the group's
+// migration phase.
+func chooseStore(g *groupkeys.Group) storeChoice {
+	phase := registry.StorageDual
+	if m := g.Migration.Valid(); m != nil {
+		phase = m.Phase
+	}
+	used := map[string]bool{}
+	store := phase
+	for _, k := range g.Storages {
+		if k.Err == nil {
+			store, used[k.Record.Offsets] = k.Record.Offsets, true
+		}
+	}
+	if len(used) > 1 {
+		store = phase
+	}
+	return storeChoice{store, store == phase && phase != registry.StorageDual}
+}
+
+// apply sets the offset at which a consumer would start: that of its own store, or else
+// that of the other; with both stores, the larger one.
+func (c storeChoice) apply(r *Row, topicUnknown bool) {
+	var fromTopic bool
+	switch c.store {
+	case registry.StorageRegistry:
+		fromTopic = !c.only && r.InRegistry == nil
+	case registry.StorageTopic:
+		fromTopic = c.only || topicUnknown || r.InTopic != nil
+	default:
+		fromTopic = r.InRegistry == nil || r.InTopic != nil && *r.InTopic > *r.InRegistry
+	}
+	r.Offset, r.Store = r.InRegistry, new(registry.StorageRegistry)
+	if fromTopic {
+		r.Offset, r.Store = r.InTopic, new(registry.StorageTopic)
+		r.OffsetUnknown = topicUnknown && !r.NoLog
+	}
+	if r.Offset == nil {
+		r.Store = nil
+	}
+}
