@@ -37,6 +37,9 @@ func listBrokers(c *cli.Context) error {
 			return err
 		}
 		cl.warn(bad)
+		if len(list) == 0 && !wantsData(c) {
+			defer notice(c, "none yet: muster server")
+		}
 		return show(c, list, func(w io.Writer) {
 			row(w, "BROKER", "HOST", "PORT", "REGISTERED", "LEASE", "LEFT", "LEADS", "REPLICAS", "TOPICS", "ANSWERS")
 			for _, b := range list {
@@ -111,12 +114,12 @@ func describeBroker(c *cli.Context) error {
 }
 
 func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic) {
-	fmt.Fprintf(w, "broker %d at %s port %d, registered %s at revision %d\n", b.ID, b.Host, b.Port, when(b.Registered), b.Revision)
+	say(w, "broker %d at %s port %d, registered %s at revision %d", b.ID, b.Host, b.Port, when(b.Registered), b.Revision)
 	fmt.Fprintf(w, "lease %s, %s left\n", or(b.Lease, "none"), seconds(b.LeaseSeconds))
 	if b.Answers {
 		fmt.Fprintf(w, "answers, and knows %d kinds of requests\n", *b.Requests)
 	} else {
-		fmt.Fprintf(w, "does not answer: %s\n", *b.Trouble)
+		say(w, "does not answer: %s", *b.Trouble)
 	}
 	fmt.Fprintf(w, "leads %d partitions, has %d replicas of %d topics\n", b.Leads, b.Replicas, b.Topics)
 	row(w, "TOPIC", "LEADS", "REPLICAS")

@@ -1,14 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode"
 
 	"github.com/urfave/cli/v2"
 
@@ -44,8 +43,15 @@ func brokerClients(c *cli.Context) error {
 		if err := show(c, list, func(w io.Writer) { printClients(w, list) }); err != nil {
 			return err
 		}
+		if !wantsData(c) && !slices.ContainsFunc(list, mayHaveClients) {
+			notice(c, "none yet: no running broker has seen such a client")
+		}
 		return silentBrokers(list)
 	})
+}
+
+func mayHaveClients(b inspect.BrokerClients) bool {
+	return b.Report == nil || len(b.Report.Clients) > 0 || b.Report.Others > 0
 }
 
 // keepOld leaves only the clients that Kafka 4 would refuse.
@@ -68,20 +74,12 @@ func printClients(w io.Writer, list []inspect.BrokerClients) {
 			if c.Software != nil {
 				software = *c.Software + " " + *c.SoftwareVersion
 			}
-			row(w, b.ID, cell(visible(c.ID)), cell(software), c.Host, c.Requests, when(&c.LastSeen), cell(refused(c)))
+			row(w, b.ID, cell(cmp.Or(c.ID, `""`)), cell(software), c.Host, c.Requests, when(&c.LastSeen), cell(refused(c)))
 		}
 		if b.Report.Others > 0 {
 			row(w, b.ID, usage.Unnamed, "-", "-", b.Report.Others, "-", "-")
 		}
 	}
-}
-
-// visible quotes a client id that would not be seen, or would disturb the table.
-func visible(id string) string {
-	if id == "" || strings.ContainsFunc(id, unicode.IsControl) {
-		return strconv.Quote(id)
-	}
-	return id
 }
 
 // refused lists what a client sends that Kafka 4 refuses: "Fetch 0-2, Produce 1".

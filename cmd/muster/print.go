@@ -1,48 +1,70 @@
 package main
 
 import (
+	"bytes"
 	"context"
-	"encoding/csv"
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/urfave/cli/v2"
-	"golang.org/x/term"
 
 	"github.com/muster-io/muster/internal/safetext"
 )
 
-// show prints facts as the user asked: as JSON as they are, or as a table, of which CSV
-// has the last.
+const (
+	outputTable = "table"
+	outputWide  = "wide" // a table that is not fitted to the terminal
+	outputJSON  = "json"
+	outputYAML  = "yaml"
+	outputCSV   = "csv" // of commands that are made with tableFlags and withTable
+)
+
+// show prints a result in the format that the user chose: facts as JSON or YAML, or else
+// what table writes.
 func show(c *cli.Context, facts any, table func(w io.Writer)) error {
 	switch c.String("output") {
-	case outputJSON:
-		enc := json.NewEncoder(c.App.Writer)
-		enc.SetEscapeHTML(false)
-		enc.SetIndent("", "  ")
-		return enc.Encode(facts)
+	case outputJSON, outputYAML:
+		return printData(c, facts, false)
 	case outputCSV:
-		var t lastTable
-		table(&t)
-		return csv.NewWriter(c.App.Writer).WriteAll(t.rows)
+		return printCSV(c.App.Writer, table)
+	case outputWide:
+		return printFitted(c.App.Writer, 0, table)
 	}
 	return printTable(c.App.Writer, table)
 }
 
-const (
-	outputTable = "table"
-	outputJSON  = "json"
-	outputCSV   = "csv" // of commands that are made with tableFlags and withTable
-)
+// printData prints facts as JSON or YAML. In a stream, each value is one line of JSON or
+// one YAML document.
+func printData(c *cli.Context, facts any, stream bool) error {
+	var b bytes.Buffer
+	enc := json.NewEncoder(&b)
+	enc.SetEscapeHTML(false)
+	if !stream {
+		enc.SetIndent("", "  ")
+	}
+	err := enc.Encode(facts)
+	if err != nil {
+		return err
+	}
+	text := safetext.EscapeJSON(b.String())
+	if c.String("output") == outputYAML {
+		if text, err = jsonToYAML(b.Bytes()); err != nil {
+			return err
+		}
+		if stream {
+			text = "---\n" + text
+		}
+	}
+	_, err = io.WriteString(c.App.Writer, text)
+	return err
+}
 
 // checkOutput is called before anything is done. more are formats of this command alone.
 func checkOutput(c *cli.Context, more ...string) error {
-	known := append([]string{outputTable, outputJSON}, more...)
+	known := append([]string{outputTable, outputWide, outputJSON, outputYAML}, more...)
 	if o := c.String("output"); !slices.Contains(known, o) {
 		last := len(known) - 1
 		return wrongUse("--output %q: want %s or %s", o, strings.Join(known[:last], ", "), known[last])
@@ -55,7 +77,7 @@ func tableFlags(more ...cli.Flag) []cli.Flag {
 	flags := clientFlags(more...)
 	for _, f := range flags {
 		if f, ok := f.(*cli.StringFlag); ok && f.Name == "output" {
-			f.Usage = "table, json or csv"
+			f.Usage = "table, wide, json, yaml or csv"
 		}
 	}
 	return flags
@@ -67,38 +89,6 @@ func withTable(c *cli.Context, f func(ctx context.Context, cl *client) error) er
 		return err
 	}
 	return withinCallLimit(c, f)
-}
-
-// lastTable keeps the rows of the last table that is printed to it.
-type lastTable struct{ rows [][]string }
-
-// Write takes text that is of no table, and comes ahead of another one.
-func (t *lastTable) Write(text []byte) (int, error) {
-	t.rows = nil
-	return len(text), nil
-}
-
-// cell is a text that stays in one column of a table that is split at blanks.
-type cell string
-
-// row prints one line of a table.
-func row(w io.Writer, cells ...any) {
-	last, whole := w.(*lastTable)
-	text := make([]string, len(cells))
-	for i, v := range cells {
-		text[i] = fmt.Sprint(v)
-		if _, blanks := v.(cell); blanks && !whole {
-			text[i] = strings.Join(strings.Fields(text[i]), "_")
-		}
-		if text[i] == "" {
-			text[i] = "-" // an empty cell would be lost to whoever splits the row
-		}
-	}
-	if whole {
-		last.rows = append(last.rows, text)
-		return
-	}
-	fmt.Fprintln(w, strings.Join(text, "\t"))
 }
 
 // or shows a value that may be unknown.
@@ -119,18 +109,7 @@ func notice(c *cli.Context, format string, args ...any) {
 	say(c.App.ErrWriter, format, args...)
 }
 
-// isTerminal reports whether stream, a reader or writer of the app, is a terminal.
-func isTerminal(stream any) bool {
-	f, ok := stream.(*os.File)
-	return ok && term.IsTerminal(int(f.Fd()))
-}
-
-// printTable prints the rows and lines of table to out. Results go through show instead.
-func printTable(out io.Writer, table func(w io.Writer)) error {
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	table(w)
-	return w.Flush()
-}
-
 // wantsData reports whether show prints facts as JSON or YAML.
-func wantsData(c *cli.Context) bool { return c.String("output") == outputJSON }
+func wantsData(c *cli.Context) bool {
+	return c.String("output") == outputJSON || c.String("output") == outputYAML
+}

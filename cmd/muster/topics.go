@@ -123,6 +123,9 @@ func listTopics(c *cli.Context) error {
 				list = append(list, topicSummary{name, len(rec.Partitions), rec.TopicID, rec.NoLog})
 			}
 		}
+		if len(list) == 0 && !wantsData(c) {
+			defer notice(c, "none yet: muster topics create NAME")
+		}
 		return show(c, list, func(w io.Writer) {
 			row(w, "TOPIC", "PARTITIONS", "ID", "LOG")
 			for _, t := range list {
@@ -173,7 +176,7 @@ func describeTopic(c *cli.Context) error {
 				if slices.Contains(d.NotHonoured, k) {
 					note = " (stored, not honoured yet)"
 				}
-				fmt.Fprintf(w, "%s=%s%s\n", k, d.Config[k], note)
+				say(w, "%s=%s%s", k, d.Config[k], note)
 			}
 			for _, id := range d.BrokersDown {
 				fmt.Fprintf(w, "broker %d is down\n", id)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 func watchCommand() *cli.Command {
@@ -83,11 +83,9 @@ func wanted(c *cli.Context, offsets bool, l inspect.Line) bool {
 }
 
 func printLine(c *cli.Context, when time.Time, l inspect.Line) error {
-	if c.String("output") == outputJSON {
-		enc := json.NewEncoder(c.App.Writer)
-		enc.SetEscapeHTML(false)
-		return enc.Encode(told{when.Format("2006-01-02T15:04:05.000Z07:00"), l})
+	if wantsData(c) {
+		return printData(c, told{when.Format("2006-01-02T15:04:05.000Z07:00"), l}, true)
 	}
-	_, err := fmt.Fprintf(c.App.Writer, "%s rev=%d %s\n", when.Format("15:04:05.000"), l.Revision, l.Text)
+	_, err := fmt.Fprintf(c.App.Writer, "%s rev=%d %s\n", when.Format("15:04:05.000"), l.Revision, safetext.Escape(l.Text))
 	return err
 }

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"io"
+	"os"
+	"strings"
+	"unicode"
+
+	"golang.org/x/term"
+	"golang.org/x/text/width"
+)
+
+// minTerminalWidth is the narrowest terminal that output is fitted to.
+const minTerminalWidth = 40
+
+// isTerminal reports whether stream, a reader or writer of the app, is a terminal.
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// terminalWidth returns the number of columns of w, or 0 if w is no terminal of known size.
+func terminalWidth(w io.Writer) int {
+	if f, ok := w.(*os.File); ok {
+		if columns, _, err := term.GetSize(int(f.Fd())); err == nil && columns > 0 {
+			return max(columns, minTerminalWidth)
+		}
+	}
+	return 0
+}
+
+// textWidth returns the number of terminal columns that text takes.
+func textWidth(text string) (n int) {
+	for _, r := range text {
+		if r <= unicode.MaxASCII {
+			n++
+		} else if !unicode.In(r, unicode.Mn, unicode.Me) {
+			n++
+			if kind := width.LookupRune(r).Kind(); kind == width.EastAsianWide || kind == width.EastAsianFullwidth {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+func padRight(text string, columns int) string {
+	return text + strings.Repeat(" ", max(columns-textWidth(text), 0))
+}
+
+// fillLines joins pieces into lines of at most columns. A longer piece stays whole.
+func fillLines(pieces []string, columns int) (lines []string) {
+	line := ""
+	for _, piece := range pieces {
+		if line != "" && textWidth(line)+textWidth(strings.TrimRight(piece, " ")) > columns {
+			lines, line = append(lines, strings.TrimRight(line, " ")), ""
+		}
+		line += piece
+	}
+	return append(lines, strings.TrimRight(line, " "))
+}
+
+// wrapLine breaks text at spaces and indents the continuation. Long words stay whole, so
+// that they can be copied. If columns is 0, text is unchanged.
+func wrapLine(text string, columns int) string {
+	if columns == 0 || textWidth(text) <= columns {
+		return text
+	}
+	body := strings.TrimLeft(text, " ")
+	indent := text[:len(text)-len(body)]
+	return indent + strings.Join(fillLines(strings.SplitAfter(body, " "), columns-len(indent)-2), "\n  "+indent)
+}
