@@ -1,13 +1,9 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"sync/atomic"
 	"time"
 
@@ -19,40 +15,46 @@ import (
 
 func produceCommand() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "topic", Usage: "topic to write to"},
-		&cli.StringFlag{Name: "key-separator", Aliases: []string{"K"}, Usage: "what stands between key and value in a line; without it records have no key"},
+		&cli.StringFlag{Name: "topic", Aliases: []string{"t"}, Usage: "same as the argument `TOPIC`"},
+		&cli.StringFlag{Name: "key-separator", Aliases: []string{"K"}, Usage: "`TEXT` between key and value in a line, with the escapes \\t, \\r and \\xNN; without it records have no key"},
+		&cli.BoolFlag{Name: "raw", Usage: "keep every byte but LF: do not remove a byte-order mark or the CR of CRLF, or convert UTF-16"},
 	}
 	return &cli.Command{
-		Name:   "produce",
-		Usage:  "make a record of each line on stdin",
-		Flags:  append(flags, registryFlags(defaultEndpoint)...),
-		Action: produce,
+		Name:      "produce",
+		Usage:     "make a record of each line on stdin",
+		ArgsUsage: "TOPIC",
+		Flags:     append(flags, registryFlags(defaultEndpoint)...),
+		Action:    produce,
 	}
 }
 
-// maxLine bounds a line on stdin: no record larger than a broker's default
-// max.message.bytes would be taken.
-const maxLine = 1 << 20
-
 func produce(c *cli.Context) error {
-	if err := cmp.Or(noArguments(c), required(c, "topic")); err != nil {
-		return err
+	topics := c.Args().Slice()
+	if c.IsSet("topic") {
+		topics = append(topics, c.String("topic"))
 	}
-	if err := registry.ValidateTopicName(c.String("topic")); err != nil {
+	if len(topics) != 1 {
+		return wrongUse("want one topic, as an argument or with --topic; see: %s --help", c.Command.HelpName)
+	}
+	if err := registry.ValidateTopicName(topics[0]); err != nil {
 		return wrongUse("%w", err)
+	}
+	s := &lineSplitter{separator: parseSeparator(c.String("key-separator")), raw: c.Bool("raw")}
+	if c.IsSet("key-separator") && len(s.separator) == 0 {
+		notice(c, "the key separator is empty, so records have no key")
 	}
 	return withClient(c, func(ctx context.Context, cl *client) error {
 		seeds, err := cl.seeds(ctx)
 		if err != nil {
 			return err
 		}
-		k, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.DefaultProduceTopic(c.String("topic")),
+		k, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.DefaultProduceTopic(topics[0]),
 			kgo.AllowAutoTopicCreation(), kgo.ClientID("muster-produce"), kgo.MetadataMinAge(metadataMinAge))
 		if err != nil {
 			return err
 		}
 		defer k.Close()
-		return produceLines(ctx, k, c.App.Reader, []byte(c.String("key-separator")))
+		return produceLines(ctx, c, k, s)
 	})
 }
 
@@ -61,84 +63,49 @@ func produce(c *cli.Context) error {
 const metadataMinAge = 250 * time.Millisecond
 
 // produceLines returns when every line is acknowledged, or at the first that is not.
-func produceLines(ctx context.Context, k *kgo.Client, in io.Reader, separator []byte) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
+func produceLines(ctx context.Context, c *cli.Context, k *kgo.Client, s *lineSplitter) error {
+	sending, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
 	var acknowledged atomic.Int64
-	lines := readLines(ctx, in)
-	for more := true; more; {
-		var line []byte
+	var unread error
+	lines := readLines(sending, c.App.Reader, s.raw)
+	for sending.Err() == nil {
+		var line inputLine
+		more := false
 		select {
-		case line, more = <-lines.all:
-		case <-ctx.Done():
-			more = false
+		case line, more = <-lines:
+		case <-sending.Done():
 		}
 		if !more {
 			break
 		}
-		k.Produce(ctx, makeRecord(line, separator), func(_ *kgo.Record, err error) {
+		if line.note != "" {
+			notice(c, "%s", line.note)
+		}
+		n := s.lines + 1
+		if line.err != nil {
+			unread = fmt.Errorf("line %d: %w", n, line.err)
+			break
+		}
+		k.Produce(sending, s.record(line.data), func(_ *kgo.Record, err error) {
 			if err != nil {
-				cancel(err)
+				stop(fmt.Errorf("line %d: %w", n, err))
 				return
 			}
 			acknowledged.Add(1)
 		})
 	}
-	err := k.Flush(ctx)
-	if cause := context.Cause(ctx); cause != nil {
-		err = cause
+	if k.Flush(sending) != nil {
+		// Records that are on their way still count. The first failure is the one to report.
+		ctx, cancel := context.WithTimeout(ctx, callLimit)
+		defer cancel()
+		_ = k.Flush(ctx)
 	}
-	if err := errors.Join(err, lines.failed()); err != nil {
-		return fmt.Errorf("produce: %w (%d records were acknowledged before)", err, acknowledged.Load())
+	for _, warning := range s.warnings() {
+		notice(c, "%s", warning)
+	}
+	if err := cmp.Or(context.Cause(sending), unread); err != nil {
+		return fmt.Errorf("produce: %w (%s acknowledged)", err, count(int(acknowledged.Load()), "record"))
 	}
 	return nil
-}
-
-// lineReader is stdin, line by line.
-type lineReader struct {
-	all  chan []byte
-	errs chan error
-}
-
-// linesAhead are read before they are asked for.
-const linesAhead = 1024
-
-// readLines reads in a goroutine, since a read from a terminal or a pipe cannot be
-// interrupted: it ends with its input, or with the next line after ctx, or with
-// the process.
-func readLines(ctx context.Context, in io.Reader) *lineReader {
-	r := &lineReader{all: make(chan []byte, linesAhead), errs: make(chan error, 1)}
-	scanner := bufio.NewScanner(in)
-	scanner.Buffer(nil, maxLine)
-	go func() {
-		defer close(r.all)
-		for scanner.Scan() {
-			select {
-			case r.all <- bytes.Clone(scanner.Bytes()):
-			case <-ctx.Done():
-				return
-			}
-		}
-		r.errs <- scanner.Err()
-	}()
-	return r
-}
-
-// failed is why the input ended too early, if it did.
-func (r *lineReader) failed() error {
-	select {
-	case err := <-r.errs:
-		return err
-	default:
-		return nil
-	}
-}
-
-func makeRecord(line, separator []byte) *kgo.Record {
-	if len(separator) > 0 {
-		if key, value, ok := bytes.Cut(line, separator); ok {
-			return &kgo.Record{Key: key, Value: value}
-		}
-	}
-	return &kgo.Record{Value: line}
 }

@@ -1,0 +1,69 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func TestProduceInput(t *testing.T) {
+	openLive(t)
+	const topic = "produce-input"
+	if status, _, stderr := ask(t, "", "topics", "create", topic); status != 0 {
+		t.Fatal(stderr)
+	}
+	defer ask(t, "", "topics", "delete", topic)
+	var want, got []string
+	longest := strings.Repeat("x", maxLine)
+	for _, c := range []struct {
+		flags, in string
+		records   string // key|value, separated by newlines
+		status    int
+		says      string
+	}{
+		{`-K \t`, "k\tv\tw\r\n", "k|v\tw", 0, ""},
+		{`-K \x1f`, "k\x1fv", "k|v", 0, ""},
+		{`-K \`, `k\v`, "k|v", 0, ""},
+		{"-K ;", "\ufeffid;x\nid;y\n", "id|x\nid|y", 0, "byte-order mark"},
+		{"-K ;", "\xff\xfek\x00;\x00\x0a\x4e\r\x00\n\x00", "k|上", 0, "UTF-16"},
+		{"-K ;", "\xfe\xff\x00k\x00;\x00v", "k|v", 0, "UTF-16"},
+		{"-K ;", "k;v\na\tb\n\n", "k|v\n|a\tb\n|", 0, `2 of 3 lines, first line 2: no ";", so no key; did you mean -K '\t'?`},
+		{"-K ;", "k ;v\n", "k |v", 0, "spaces or quotes"},
+		{"", "a\rb\r", "|a\rb", 0, "CR"},
+		{"", "a\x00b\x00", "|a\x00b\x00", 0, "UTF-16"},
+		{"", "a\n\ufeffb\n", "|a\n|\ufeffb", 0, "line 2: a byte-order mark"},
+		{"", "\x00\xff\r\x80\n", "|\x00\xff\r\x80", 0, ""},
+		{"", "\xff\xfe\x01\x02\x03\n", "|\xff\xfe\x01\x02\x03", 0, "not UTF-16"},
+		{"--raw", "\ufeffa\r\n", "|\ufeffa\r", 0, ""},
+		{"", longest + "\r\n", "|" + longest, 0, ""},
+		{"", "a\n" + longest + "x\nb\n", "|a", 1, fmt.Sprintf("line 2: longer than the limit of %d bytes (1 record acknowledged)", maxLine)},
+		{"", longest + longest, "", 1, "line 1: longer"},
+		{"", "end\n", "|end", 0, ""},
+	} {
+		status, _, stderr := ask(t, c.in, strings.Fields("produce --log-level error --topic "+topic+" "+c.flags)...)
+		if status != c.status || !strings.Contains(stderr, c.says) || c.says == "" && stderr != "" {
+			t.Errorf("%s %.30q: status %d, %q, want %q", c.flags, c.in, status, stderr, c.says)
+		}
+		if c.records != "" {
+			want = append(want, strings.Split(c.records, "\n")...)
+		}
+	}
+	k, err := kgo.NewClient(kgo.SeedBrokers(live.daemon.Address()), kgo.ConsumeTopics(topic))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer k.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for !slices.Contains(got, "|end") && ctx.Err() == nil {
+		k.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, string(r.Key)+"|"+string(r.Value)) })
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("records\n%.30q, want\n%.30q", got, want)
+	}
+}
