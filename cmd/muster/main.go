@@ -9,10 +9,15 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/internal/safetext"
 )
+
+const programName = "muster"
 
 // Exit statuses.
 const (
@@ -32,16 +37,56 @@ func main() {
 
 // run is main without the process around it.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	app := newApp(stdin, stdout, stderr)
-	err := app.RunContext(ctx, flagsFirst(app.Commands, args))
+	err := dispatch(ctx, args[1:], stdin, stdout, stderr)
 	if err == nil {
 		return 0
 	}
-	fmt.Fprintln(stderr, "muster:", err)
+	if !readerLeft(err) {
+		fmt.Fprintln(stderr, "muster:", safetext.EscapeLines(err.Error()))
+	}
 	if usage, ok := errors.AsType[*usageError](err); ok {
 		return usage.status
 	}
 	return exitFailed
+}
+
+// dispatch runs the command that words name.
+func dispatch(ctx context.Context, words []string, stdin io.Reader, stdout, stderr io.Writer) error {
+	root := rootCommand()
+	l := parseCommandLine(root, oldCompletion(words))
+	switch {
+	case l.version:
+		l = parseCommandLine(root, []string{"version", "--output", outputWide})
+	case l.help, l.err == nil && isMenu(l.command):
+		return printHelp(stdout, l.command)
+	case l.err != nil:
+		return l.command.OnUsageError(&cli.Context{Command: l.command}, l.err, false)
+	}
+	// The app is the one command, so that package cli takes no argument for a subcommand.
+	c := l.command
+	app := &cli.App{
+		Name: c.Name, HelpName: c.HelpName, ArgsUsage: c.ArgsUsage, Flags: c.Flags,
+		Before: c.Before, Action: c.Action, After: c.After, OnUsageError: c.OnUsageError,
+		Reader: stdin, Writer: stdout, ErrWriter: stderr,
+		HideHelp:       true,
+		ExitErrHandler: func(*cli.Context, error) {}, // run prints and chooses the status
+		// A comma is part of a value: cleanup.policy=compact,delete.
+		DisableSliceFlagSeparator: true,
+	}
+	return app.RunContext(ctx, l.words())
+}
+
+// readerLeft reports whether err says only that stdout is a pipe without a reader, as after head.
+func readerLeft(err error) bool {
+	switch e := err.(type) {
+	case *os.PathError:
+		return e.Path == os.Stdout.Name() && errors.Is(e, syscall.EPIPE)
+	case interface{ Unwrap() error }:
+		return readerLeft(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		return !slices.ContainsFunc(e.Unwrap(), func(err error) bool { return !readerLeft(err) })
+	}
+	return false
 }
 
 // untilStopped is for a command that goes on until a signal: to be told to stop before
@@ -69,19 +114,19 @@ func wrongUse(format string, args ...any) error {
 	return &usageError{fmt.Errorf(format, args...), exitWrongUse}
 }
 
-func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
-	app := &cli.App{
-		Name:                 "muster",
-		Usage:                "Kafka's consumer coordination on etcd",
-		Reader:               stdin,
-		Writer:               stdout,
-		ErrWriter:            stderr,
-		HideVersion:          true,
-		EnableBashCompletion: true,
-		ExitErrHandler:       func(*cli.Context, error) {}, // run prints and chooses the status
-		// A comma is part of a value: cleanup.policy=compact,delete.
-		DisableSliceFlagSeparator: true,
-		Commands: []*cli.Command{
+// rootCommand returns the tree of all commands.
+func rootCommand() *cli.Command {
+	root := &cli.Command{
+		Name:     programName,
+		HelpName: programName,
+		Usage:    "Kafka's consumer coordination on etcd",
+		Description: `Options may stand anywhere before "--". These shortcuts work too:
+  doctor, status       registry doctor
+  status GROUP         groups describe GROUP
+  lag GROUP            offsets lag GROUP
+  get topics [NAME]    topics list or describe; also groups, brokers
+  help COMMAND         COMMAND --help`,
+		Subcommands: []*cli.Command{
 			serverCommand(),
 			topicsCommand(),
 			produceCommand(),
@@ -92,37 +137,30 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
 			offsetsCommand(),
 			brokersCommand(),
 			registryCommand(),
+			completionCommand(),
+			candidatesCommand(),
+			manCommand(),
+			versionCommand(),
 		},
-		Action: noCommand,
 	}
-	app.OnUsageError = onUsageError
-	prepare(app.Commands)
-	return app
+	prepare(root)
+	return root
 }
 
-// prepare gives every command the same way to fail.
-func prepare(commands []*cli.Command) {
-	for _, c := range commands {
-		if c.OnUsageError == nil {
-			c.OnUsageError = onUsageError
-		}
-		if len(c.Subcommands) > 0 && c.Action == nil {
-			c.Action = noCommand
-		}
-		prepare(c.Subcommands)
+// prepare gives c and the commands below it what all commands share.
+func prepare(c *cli.Command) {
+	if c.OnUsageError == nil {
+		c.OnUsageError = onUsageError
+	}
+	for _, sub := range c.Subcommands {
+		sub.HelpName = c.HelpName + " " + sub.Name
+		addSynonyms(c, sub)
+		prepare(sub)
 	}
 }
 
 func onUsageError(c *cli.Context, err error, _ bool) error {
 	return wrongUse("%w; see: %s --help", err, c.Command.HelpName)
-}
-
-// noCommand is what remains when no command was named, or an unknown one.
-func noCommand(c *cli.Context) error {
-	if c.Args().Present() {
-		return wrongUse("no command %q; see: %s --help", c.Args().First(), c.Command.HelpName)
-	}
-	return cli.ShowSubcommandHelp(c)
 }
 
 // oneArgument returns the command's only argument.

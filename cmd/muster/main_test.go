@@ -23,26 +23,6 @@ func call(t *testing.T, args ...string) (status int, stdout, stderr string) {
 	return status, out.String(), errOut.String()
 }
 
-// Flags may stand before or after the arguments.
-func TestFlagsFirst(t *testing.T) {
-	commands := newApp(nil, nil, nil).Commands
-	for in, want := range map[string]string{
-		"muster topics create orders --partitions 6":           "muster topics create --partitions 6 orders",
-		"muster topics create --partitions 6 orders":           "muster topics create --partitions 6 orders",
-		"muster topics create orders --partitions=6 -o json":   "muster topics create --partitions=6 -o json orders",
-		"muster groups describe g -o json --registry-root /kc": "muster groups describe -o json --registry-root /kc g",
-		"muster consume --group g --topic t --from-beginning":  "muster consume --group g --topic t --from-beginning",
-		"muster consume --from-beginning x --group g":          "muster consume --from-beginning --group g x",
-		"muster registry get -- --odd":                         "muster registry get -- --odd",
-		"muster registry ls consumers --help":                  "muster registry ls --help consumers",
-		"muster":                                               "muster",
-	} {
-		if got := strings.Join(flagsFirst(commands, strings.Fields(in)), " "); got != want {
-			t.Errorf("%s\n got  %s\n want %s", in, got, want)
-		}
-	}
-}
-
 // Wrong use is status 2 with one line that says what is wrong; a daemon that
 // cannot start is status 1.
 func TestExitStatus(t *testing.T) {
@@ -60,10 +40,9 @@ func TestExitStatus(t *testing.T) {
 		{"topics create a --partitions x", 2, "partitions"},
 		{"topics create a --replication-factor 3", 2, "replication factor above 1"},
 		{"topics list --nosuch", 2, "nosuch"},
-		{"topics list -o yaml", 2, `--output "yaml": want table or json`},
+		{"topics list -o xml", 2, `--output "xml": want table, wide, json or yaml`},
 		{"topics list --etcd-endpoints http://127.0.0.1:1", 1, "no etcd at http://127.0.0.1:1"},
-		{"consume --topic t", 2, "--group is required"},
-		{"produce", 2, "--topic is required"},
+		{"produce", 2, "want one topic"},
 		{"consume --group g --topic t --format %q", 2, "unknown token %q"},
 		{"consume --group g --topic t --set fetch.size=1", 2, "unknown setting"},
 		{"consume --group g --topic t --set auto.commit.interval.ms=x", 2, "number of milliseconds"},
