@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/urfave/cli/v2"
@@ -42,7 +43,8 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		return 0
 	}
 	if !readerLeft(err) {
-		fmt.Fprintln(stderr, "muster:", safetext.EscapeLines(err.Error()))
+		// Indented, a newline within a name cannot pass for another message.
+		fmt.Fprintln(stderr, "muster:", strings.NewReplacer("\n", "\n  ", "\t", `\t`).Replace(safetext.EscapeLines(err.Error())))
 	}
 	if usage, ok := errors.AsType[*usageError](err); ok {
 		return usage.status

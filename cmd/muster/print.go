@@ -104,9 +104,10 @@ func say(w io.Writer, format string, args ...any) {
 	fmt.Fprintln(w, safetext.Escape(fmt.Sprintf(format, args...)))
 }
 
-// notice prints one line on stderr, as say does.
+// notice prints one line on stderr, as say does, and wraps it on a terminal.
 func notice(c *cli.Context, format string, args ...any) {
-	say(c.App.ErrWriter, format, args...)
+	w := c.App.ErrWriter
+	fmt.Fprintln(w, wrapLine(safetext.Escape(fmt.Sprintf(format, args...)), terminalWidth(w)))
 }
 
 // wantsData reports whether show prints facts as JSON or YAML.

@@ -52,7 +52,7 @@ func padRight(text string, columns int) string {
 func fillLines(pieces []string, columns int) (lines []string) {
 	line := ""
 	for _, piece := range pieces {
-		if line != "" && textWidth(line)+textWidth(strings.TrimRight(piece, " ")) > columns {
+		if line != "" && piece != " " && textWidth(line)+textWidth(strings.TrimRight(piece, " ")) > columns {
 			lines, line = append(lines, strings.TrimRight(line, " ")), ""
 		}
 		line += piece

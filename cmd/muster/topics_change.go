@@ -74,7 +74,7 @@ func alterTopic(c *cli.Context) error {
 		}
 		out := alteredTopic{Topic: name, Partitions: len(before.Partitions), Config: before.Config}
 		if total > 0 {
-			if err := cl.addPartitions(ctx, &out, int32(total)); err != nil {
+			if err := cl.addPartitions(ctx, c, &out, int32(total)); err != nil {
 				return err
 			}
 		}
@@ -91,7 +91,7 @@ func alterTopic(c *cli.Context) error {
 	})
 }
 
-func (cl *client) addPartitions(ctx context.Context, out *alteredTopic, total int32) error {
+func (cl *client) addPartitions(ctx context.Context, c *cli.Context, out *alteredTopic, total int32) error {
 	brokers, bad, err := registry.LiveBrokers(ctx, cl.store, cl.root)
 	if err != nil {
 		return err
@@ -103,6 +103,9 @@ func (cl *client) addPartitions(ctx context.Context, out *alteredTopic, total in
 	}
 	if err != nil {
 		return err
+	}
+	if out.Topic == offsetsTopic {
+		notice(c, "groups stay in the first %d partitions; the new ones stay empty", rec.GroupPartitions())
 	}
 	out.Added = len(rec.Partitions) - out.Partitions
 	out.Partitions = len(rec.Partitions)
