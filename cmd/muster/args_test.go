@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"os"
 	"os/exec"
 	"runtime"
@@ -10,6 +11,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 )
+
+// newApp returns an app with all commands, for tests that replace an action.
+func newApp(stdin io.Reader, stdout, stderr io.Writer) *cli.App {
+	return &cli.App{Commands: rootCommand().Subcommands, Reader: stdin, Writer: stdout, ErrWriter: stderr}
+}
 
 // allCommands returns the visible commands by path, such as "topics create".
 func allCommands() map[string]*cli.Command {
