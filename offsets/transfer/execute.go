@@ -41,8 +41,8 @@ const pollEvery = 100 * time.Millisecond
 // until they have obeyed, or ex.Wait is over, and then withdraws what it asked for.
 // The rows tell what became of each. A plan with a refused row is refused as a whole.
 func (s Stores) Execute(ctx context.Context, plan *Plan, ex Execution) error {
-	if n := plan.Refused(); n > 0 {
-		return fmt.Errorf("%d of %d partitions: %w, nothing was written", n, len(plan.Rows), ErrRefused)
+	if err := plan.Err(); err != nil {
+		return fmt.Errorf("%w, nothing was written", err)
 	}
 	todo := plan.Todo()
 	if len(todo) == 0 {

@@ -1,60 +1,121 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
 // Export reads the offsets of groups, or if none are named of all, from the stores, in
 // order. If no store is chosen, each group's are those of the store that it goes by, of two
 // the registry. Records that cannot be read are left out and returned. A group that has
-// nothing in them is ErrNotFound.
+// nothing in them is ErrNotFound. If a part of the topic cannot be read, the rest is
+// returned with ErrIncomplete.
 func (s Stores) Export(ctx context.Context, from Which, groups ...string) ([]Line, []error, error) {
 	if from.Topic && s.Topic == nil && !from.Registry {
 		return nil, nil, fmt.Errorf("export from the topic: %w: nothing was ever committed to it, or no broker is alive", ErrNotFound)
 	}
-	all := len(groups) == 0
-	var bad []error
-	if all {
+	e := &export{Stores: s, from: from, all: len(groups) == 0}
+	if !from.orEither().Topic {
+		e.Topic = nil
+	}
+	if e.all {
 		var err error
-		if groups, bad, err = s.groups(ctx, from.orEither()); err != nil {
+		if groups, err = e.listGroups(ctx); err != nil {
 			return nil, nil, err
 		}
 	}
-	var lines []Line
-	for _, group := range groups {
-		got, worse, err := s.exportGroup(ctx, from, group)
-		if err != nil {
+	for part := range slices.Chunk(groups, exportBatch) {
+		if err := e.addGroups(ctx, part); err != nil {
 			return nil, nil, err
 		}
-		if len(got) == 0 && !all {
-			return nil, nil, fmt.Errorf("export group %s from %s: %w", group, from.orEither(), ErrNotFound)
-		}
-		lines = append(lines, got...)
-		bad = append(bad, worse...)
 	}
-	sortLines(lines)
-	return lines, bad, nil
+	if e.topicErr != nil && ctx.Err() != nil {
+		return nil, nil, e.topicErr
+	}
+	sortLines(e.lines)
+	return e.lines, e.bad, incomplete(e.topicErr)
 }
 
 func sortLines(lines []Line) { slices.SortStableFunc(lines, CompareLines) }
 
-func (s Stores) exportGroup(ctx context.Context, from Which, group string) ([]Line, []error, error) {
-	one := s
-	if !from.orEither().Topic {
-		one.Topic = nil
-	}
-	load := one.load
-	if from == (Which{Topic: true}) {
-		load = one.loadTopic
-	}
-	g, err := load(ctx, group)
+// exportBatch is how many groups are held in memory and fetched together.
+const exportBatch = 200
+
+// export is one call of Export.
+type export struct {
+	Stores
+	from Which
+	all  bool
+
+	lines    []Line
+	bad      []error
+	topicErr error // the first failure to read the topic
+}
+
+func (e *export) addGroups(ctx context.Context, names []string) error {
+	// An unreadable topic record costs a line its broker, but not its offset.
+	topics, bad, err := readTopics(ctx, e.Stores, 0)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
+	var groups []*standing
+	var ask []string
+	for _, name := range names {
+		if err := registry.ValidateGroupName(name); err != nil {
+			return err
+		}
+		g := e.newStanding(name)
+		g.topics = topics
+		if e.from.orEither().Registry {
+			keys, _, err := registry.List(ctx, e.Registry, g.paths.Prefix(), 0)
+			if err != nil {
+				return fmt.Errorf("read group %s: %w", name, err)
+			}
+			g.bad, bad = bad, nil
+			g.addKeys(groupkeys.Parse(e.Root, name, keys))
+		}
+		groups = append(groups, g)
+		if e.from.Topic || !g.uses().Registry || g.migration == nil && len(g.registry) == 0 {
+			ask = append(ask, name)
+		}
+	}
+	found, unknown := e.fetch(ctx, ask)
+	for _, g := range groups {
+		g.addCommits(found[g.group])
+		lines := g.lines(e.from)
+		if len(lines) == 0 && !e.all && !slices.Contains(unknown, g.group) {
+			return fmt.Errorf("export group %s from %s: %w", g.group, e.from.orEither(), ErrNotFound)
+		}
+		e.lines, e.bad = append(e.lines, lines...), append(e.bad, g.bad...)
+	}
+	return nil
+}
+
+// fetch returns the offsets in the topic, and the groups that could not be read.
+func (e *export) fetch(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]groupapi.Offset, []string) {
+	if e.Topic == nil || len(groups) == 0 {
+		return nil, nil
+	}
+	found, err := e.Topic.Fetch(ctx, groups...)
+	if err == nil {
+		return found, nil
+	}
+	e.topicErr = cmp.Or(e.topicErr, err)
+	if partial, ok := errors.AsType[*groupapi.PartialError](err); ok {
+		return found, partial.Groups
+	}
+	return nil, groups
+}
+
+func (g *standing) lines(from Which) []Line {
 	if from == (Which{}) {
 		from = g.uses()
 		from.Topic = !from.Registry
@@ -62,52 +123,48 @@ func (s Stores) exportGroup(ctx context.Context, from Which, group string) ([]Li
 	var lines []Line
 	if from.Registry {
 		for p, pos := range g.registry {
-			lines = append(lines, Line{Group: group, Topic: p.Topic, Partition: p.Number, Broker: &p.Home, Store: registry.StorageRegistry, Offset: pos.Offset})
+			lines = append(lines, Line{Group: g.group, Topic: p.Topic, Partition: p.Number, Broker: &p.Home, Store: registry.StorageRegistry, Offset: pos.Offset})
 		}
 	}
 	if from.Topic {
 		for p, o := range g.topic {
-			l := Line{Group: group, Topic: p.Topic, Partition: p.Number, Store: registry.StorageTopic, Offset: o.Offset, Metadata: o.Metadata}
+			l := Line{Group: g.group, Topic: p.Topic, Partition: p.Number, Store: registry.StorageTopic, Offset: o.Offset, Metadata: o.Metadata}
 			if p.Home != noHome {
 				l.Broker = &p.Home
 			}
 			lines = append(lines, l)
 		}
 	}
-	return lines, g.bad, nil
+	return lines
 }
 
-// groups names all groups that have anything in the stores.
-func (s Stores) groups(ctx context.Context, from Which) ([]string, []error, error) {
+// listGroups returns all groups that have anything in the stores.
+func (e *export) listGroups(ctx context.Context) ([]string, error) {
 	found := map[string]bool{}
-	var bad []error
-	if from.Registry {
-		kvs, _, err := registry.List(ctx, s.Registry, s.Root.Groups(), 0)
+	if e.from.orEither().Registry {
+		kvs, _, err := registry.List(ctx, e.Registry, e.Root.Groups(), 0)
 		if err != nil {
-			return nil, nil, fmt.Errorf("list groups: %w", err)
+			return nil, fmt.Errorf("list groups: %w", err)
 		}
 		for _, kv := range kvs {
-			at := s.Root.Locate(kv.Key)
+			at := e.Root.Locate(kv.Key)
 			if at.Problem != nil {
-				bad = append(bad, at.Problem)
+				e.bad = append(e.bad, at.Problem)
 			} else if at.Kind == registry.KindOffset {
 				found[at.Group] = true
 			}
 		}
 	}
-	if from.Topic && s.Topic != nil {
-		list, err := s.Topic.Groups(ctx)
-		if err != nil {
-			return nil, nil, err
-		}
+	if e.Topic != nil {
+		var list []groupapi.Group
+		list, e.topicErr = e.Topic.Groups(ctx)
 		for _, g := range list {
-			found[g.Name] = true
+			if err := registry.ValidateGroupName(g.Name); err != nil {
+				e.bad = append(e.bad, err)
+			} else {
+				found[g.Name] = true
+			}
 		}
 	}
-	names := make([]string, 0, len(found))
-	for name := range found {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names, bad, nil
+	return slices.Sorted(maps.Keys(found)), nil
 }

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,10 @@ type Import struct {
 	// Backwards lets an offset that is there be replaced by a smaller one. Else it is kept.
 	Backwards bool
 	DryRun    bool
+	// Logs reports the logs that the offsets must lie in. If it is nil, the Topic is asked
+	// if it is an Asker. Without either, all offsets are written Unchecked.
+	Logs       Asker
+	OutOfRange OutOfRange
 	// Progress, if not nil, is called with how many lines have been written so far.
 	Progress func(done int)
 }
@@ -55,6 +60,10 @@ type Imported struct {
 	Before *int64 `json:"before"` // what the store had; nil for nothing
 	Action Action `json:"action"`
 	Why    string `json:"why,omitempty"`
+	// Note is set if the source's offset is outside the log. Offset is then its replacement.
+	Note string `json:"note,omitempty"`
+	// Unchecked is set if no broker reported the partition's log.
+	Unchecked bool `json:"unchecked,omitempty"`
 }
 
 // target is a store that is written into.
@@ -88,8 +97,11 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 	if err != nil {
 		return nil, err
 	}
+	if in.Logs == nil {
+		in.Logs, _ = s.Topic.(Asker)
+	}
 	need := in.missing(topics)
-	jobs, err := s.jobs(in, imagined(topics, need))
+	jobs, err := s.jobs(in, imagined(topics, need), need)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +112,7 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 		if topics, err = s.create(ctx, topics, need); err != nil {
 			return nil, err
 		}
-		if jobs, err = s.jobs(in, topics); err != nil {
+		if jobs, err = s.jobs(in, topics, need); err != nil {
 			return nil, err
 		}
 		if err := planJobs(ctx, jobs); err != nil {
@@ -111,7 +123,7 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 }
 
 // jobs divides the lines by the stores that they go into.
-func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord) ([]*job, error) {
+func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created map[string]int32) ([]*job, error) {
 	into := map[string][]Line{}
 	for _, l := range in.Lines {
 		for _, name := range in.Into.names(l) {
@@ -133,7 +145,7 @@ func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord) ([]*job,
 	var jobs []*job
 	for _, t := range []target{registryTarget{s}, ourTopicTarget{topicTarget{s.Topic, registry.StorageTopic}, registryTarget{s}}} {
 		if len(into[t.name()]) > 0 {
-			jobs = append(jobs, &job{Import: in, target: t, lines: into[t.name()], exists: exists})
+			jobs = append(jobs, &job{Import: in, target: t, lines: into[t.name()], exists: exists, topics: topics, created: created})
 		}
 	}
 	return jobs, nil
@@ -189,7 +201,9 @@ type job struct {
 	target target
 	lines  []Line
 	// exists finds a line's partition, or tells why it is not there.
-	exists func(Line) (registry.Partition, string)
+	exists  func(Line) (registry.Partition, string)
+	topics  map[string]registry.TopicRecord // nil for a Kafka
+	created map[string]int32                // the topics that this import creates
 
 	result  []Imported
 	entries map[string][]entry // by group
@@ -206,6 +220,7 @@ func (j *job) plan(ctx context.Context, bad *problems) error {
 	var lines []Line
 	names := map[string]bool{}
 	for _, l := range j.lines {
+		l.Source = cmp.Or(l.Source, "the "+cmp.Or(l.Store, "source"))
 		at := slot{l.Group, groupapi.Partition{Topic: l.Topic, Number: l.Partition}}
 		if other, twice := seen[at]; twice {
 			if other.Offset != l.Offset {
@@ -225,27 +240,71 @@ func (j *job) plan(ctx context.Context, bad *problems) error {
 	if err != nil {
 		return err
 	}
+	known := j.extents(ctx, lines)
 	for _, l := range lines {
-		r := Imported{Line: l, Into: j.target.name(), Action: Written}
-		home, why := j.exists(l)
-		before, there := have[l.Group][groupapi.Partition{Topic: l.Topic, Number: l.Partition}]
-		if there && before.offset >= 0 {
-			r.Before = &before.offset
-		}
-		switch {
-		case why != "" && j.Missing != MissingSkipped: // a topic that is there is not made larger
-			bad.add(l.Source, errors.New(why))
-		case why != "":
-			r.Action, r.Why = Skipped, why
-		case there && before.offset == l.Offset:
-			r.Action = Unchanged
-		case there && before.offset > l.Offset && !j.Backwards:
-			r.Action, r.Why = Kept, fmt.Sprintf("%d >= %d", before.offset, l.Offset)
-		default:
-			j.entries[l.Group] = append(j.entries[l.Group], entry{at: len(j.result), home: home, offset: l.Offset, metadata: l.Metadata, before: before})
-		}
-		j.result = append(j.result, r)
+		bad.add(l.Source, j.planLine(l, have[l.Group], known))
 	}
+	return ctx.Err()
+}
+
+// extents returns the logs of lines. Those that the import creates are empty.
+func (j *job) extents(ctx context.Context, lines []Line) extents {
+	known := extents{map[groupapi.Partition]int64{}, map[groupapi.Partition]int64{}}
+	seen := map[groupapi.Partition]bool{}
+	var ask []groupapi.Partition
+	for _, l := range lines {
+		p := groupapi.Partition{Topic: l.Topic, Number: l.Partition}
+		if seen[p] || j.topics[l.Topic].NoLog {
+			continue
+		}
+		seen[p] = true
+		if j.created[l.Topic] > 0 && j.Logs != nil {
+			known.starts[p], known.ends[p] = 0, 0
+		} else if _, why := j.exists(l); why == "" {
+			ask = append(ask, p)
+		}
+	}
+	told := askLogs(ctx, j.Logs, ask)
+	maps.Copy(known.starts, told.starts)
+	maps.Copy(known.ends, told.ends)
+	return known
+}
+
+// planLine decides what becomes of l, or returns why it is refused.
+func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) error {
+	p := groupapi.Partition{Topic: l.Topic, Number: l.Partition}
+	r := Imported{Line: l, Into: j.target.name(), Action: Written}
+	home, why := j.exists(l)
+	before, there := have[p]
+	if there && before.offset >= 0 {
+		r.Before = &before.offset
+	}
+	start, hasStart := known.starts[p]
+	end, hasEnd := known.ends[p]
+	checked := hasStart && hasEnd
+	if checked {
+		if err := j.confine(&r, start, end); err != nil {
+			return err
+		}
+	} else if why == "" && !j.topics[l.Topic].NoLog && j.OutOfRange != "" && j.OutOfRange != UseAsGiven {
+		return fmt.Errorf("%s: no broker reports the log, so its %s offset is unknown", l, j.OutOfRange)
+	}
+	// A stored offset past the log end is no progress that a replacement could undo.
+	backwards := j.Backwards || r.Offset != l.Offset && before.offset > end
+	switch {
+	case why != "" && j.Missing != MissingSkipped: // a topic that is there is not made larger
+		return errors.New(why)
+	case why != "":
+		r.Action, r.Why = Skipped, why
+	case there && before.offset == r.Offset:
+		r.Action = Unchanged
+	case there && before.offset > r.Offset && !backwards:
+		r.Action, r.Why = Kept, fmt.Sprintf("%d >= %d", before.offset, r.Offset)
+	default:
+		r.Unchecked = !checked && !j.topics[l.Topic].NoLog
+		j.entries[l.Group] = append(j.entries[l.Group], entry{at: len(j.result), home: home, offset: r.Offset, metadata: l.Metadata, before: before})
+	}
+	j.result = append(j.result, r)
 	return nil
 }
 
@@ -452,16 +511,18 @@ func (t topicTarget) check(ctx context.Context, groups []string) error {
 	if t.client == nil {
 		return nil
 	}
-	list, err := t.client.Groups(ctx)
-	if err != nil {
-		return err
-	}
-	asked := set(groups)
-	for _, g := range list {
-		if g.State == groupapi.StateEmpty || g.State == groupapi.StateDead || !asked[g.Name] {
-			continue
+	// The list only saves requests. A failure may concern the brokers of other groups.
+	if list, err := t.client.Groups(ctx); err == nil {
+		asked := set(groups)
+		groups = nil
+		for _, g := range list {
+			if asked[g.Name] && g.State != groupapi.StateEmpty && g.State != groupapi.StateDead {
+				groups = append(groups, g.Name)
+			}
 		}
-		if err := t.client.CheckUnused(ctx, g.Name); err != nil {
+	}
+	for _, group := range groups {
+		if err := t.client.CheckUnused(ctx, group); err != nil {
 			return err
 		}
 	}

@@ -9,13 +9,14 @@ import (
 )
 
 // FromKafka reads the offsets of groups, or if none are named of all, from a Kafka's
-// topic of offsets. partitions is how many its topics have.
+// topic of offsets. partitions is how many its topics have. Use groupapi.OpenKafka for a
+// Kafka before 0.10, and name the groups of one before 0.10.1.
 func FromKafka(ctx context.Context, kafka *groupapi.Client, groups ...string) (lines []Line, partitions map[string]int32, err error) {
 	all := len(groups) == 0
 	if all {
 		list, err := kafka.Groups(ctx)
 		if err != nil {
-			return nil, nil, err
+			return nil, nil, fmt.Errorf("%w; name the groups with --group", err)
 		}
 		for _, g := range list {
 			groups = append(groups, g.Name)
@@ -58,6 +59,9 @@ func ToKafka(ctx context.Context, kafka Topic, in Import) ([]Imported, error) {
 			return p, fmt.Sprintf("topic %s has %d partitions in Kafka", l.Topic, n)
 		}
 		return p, ""
+	}
+	if in.Logs == nil {
+		in.Logs, _ = kafka.(Asker)
 	}
 	jobs := []*job{{Import: in, target: topicTarget{kafka, storeKafka}, lines: in.Lines, exists: exists}}
 	if err := planJobs(ctx, jobs); err != nil {

@@ -2,16 +2,16 @@ package transfer
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -50,19 +50,37 @@ const (
 // ErrFormat refuses a file that cannot be read as a whole.
 var ErrFormat = errors.New("file refused")
 
-// CompareLines orders lines by group, topic, partition and store.
+// CompareLines orders lines by group, topic, partition, store and broker.
 func CompareLines(a, b Line) int {
 	return cmp.Or(strings.Compare(a.Group, b.Group), strings.Compare(a.Topic, b.Topic),
-		cmp.Compare(a.Partition, b.Partition), strings.Compare(a.Store, b.Store))
+		cmp.Compare(a.Partition, b.Partition), strings.Compare(a.Store, b.Store), cmp.Compare(a.home(), b.home()))
+}
+
+func (l Line) home() int32 {
+	if l.Broker == nil {
+		return noHome
+	}
+	return *l.Broker
+}
+
+// partialMark is the first line of an incomplete export.
+const partialMark = "# incomplete export"
+
+// WriteIncomplete is like Write, but marks the file so that Read and Parse refuse it.
+func WriteIncomplete(w io.Writer, f Format, lines []Line) error {
+	if f == FormatJSON {
+		return writeJSON(w, lines, true)
+	}
+	if _, err := fmt.Fprintln(w, partialMark); err != nil {
+		return err
+	}
+	return Write(w, f, lines)
 }
 
 // Write writes lines in a format.
 func Write(w io.Writer, f Format, lines []Line) error {
 	if f == FormatJSON {
-		enc := json.NewEncoder(w)
-		enc.SetEscapeHTML(false)
-		enc.SetIndent("", "  ")
-		return enc.Encode(Document{documentVersion, append([]Line{}, lines...)})
+		return writeJSON(w, lines, false)
 	}
 	b := bufio.NewWriter(w)
 	for _, l := range lines {
@@ -74,7 +92,7 @@ func Write(w io.Writer, f Format, lines []Line) error {
 // element spells a name: escaped as in the registry's keys, or for 0.8.2 as it is,
 // unless it would be read as something else.
 func (f Format) element(name string) string {
-	if f == FormatPlain && nameOf(name) == name && !strings.ContainsAny(name, "/:\n") {
+	if f == FormatPlain && nameOf(name) == name && !strings.ContainsAny(name, "/:") && utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl) {
 		return name
 	}
 	escaped, err := registry.EscapeName(name)
@@ -98,78 +116,6 @@ const (
 	maxProblems = 5 // named in an error
 )
 
-// Read reads a file of either kind as a whole. If anything in it cannot be read it is
-// refused with ErrFormat, naming the lines. It never returns a part of a file.
-func Read(r io.Reader) ([]Line, error) {
-	b := bufio.NewReaderSize(io.LimitReader(r, maxFile+1), maxLine)
-	first, err := b.Peek(1)
-	for err == nil && bytes.ContainsAny(first, " \t\r\n") && first[0] != '\n' {
-		_, _ = b.ReadByte()
-		first, err = b.Peek(1)
-	}
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("read offsets: %w", err)
-	}
-	if len(first) > 0 && first[0] == '{' {
-		return readJSON(b)
-	}
-	return readLines(b)
-}
-
-func readJSON(r io.Reader) ([]Line, error) {
-	dec := json.NewDecoder(r)
-	dec.DisallowUnknownFields()
-	var doc Document
-	if err := dec.Decode(&doc); err != nil {
-		return nil, fmt.Errorf("%w: not the JSON of an export: %w", ErrFormat, err)
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("%w: something follows the JSON", ErrFormat)
-	}
-	if doc.Version != documentVersion {
-		return nil, fmt.Errorf("%w: version %d, want %d", ErrFormat, doc.Version, documentVersion)
-	}
-	var bad problems
-	for i := range doc.Offsets {
-		l := &doc.Offsets[i]
-		l.Source = fmt.Sprintf("entry %d", i+1)
-		if l.Store != "" && l.Store != registry.StorageRegistry && l.Store != registry.StorageTopic {
-			bad.add(l.Source, fmt.Errorf("store %q: want registry or topic", l.Store))
-		}
-		bad.add(l.Source, l.check())
-	}
-	return doc.Offsets, bad.err(ErrFormat)
-}
-
-func readLines(r io.Reader) ([]Line, error) {
-	s := bufio.NewScanner(r)
-	s.Buffer(nil, maxLine)
-	var lines []Line
-	var bad problems
-	ended := 0 // number of the empty line
-	for n := 1; s.Scan(); n++ {
-		text := strings.TrimSpace(s.Text())
-		switch {
-		case text == "":
-			if ended == 0 {
-				ended = n
-			}
-		case ended > 0:
-			return nil, fmt.Errorf("%w: line %d is empty, where the file ends for the tool of 0.8.2, but line %d is %.80q: "+
-				"take out the empty line, or what follows it", ErrFormat, ended, n, text)
-		default:
-			l, err := ParseLine(text)
-			l.Source = fmt.Sprintf("line %d", n)
-			bad.add(l.Source, err)
-			lines = append(lines, l)
-		}
-	}
-	if err := s.Err(); err != nil {
-		return nil, fmt.Errorf("%w: line %d: %w", ErrFormat, len(lines)+1, err)
-	}
-	return lines, bad.err(ErrFormat)
-}
-
 // ParseLine reads a line such as /consumers/g/offsets/t/1-0:42, or with 0.8.2's plain
 // partition number, t/0:42.
 func ParseLine(text string) (Line, error) {
@@ -177,11 +123,11 @@ func ParseLine(text string) (Line, error) {
 	if at < 0 {
 		return Line{}, fmt.Errorf("%.80q: want /consumers/GROUP/offsets/TOPIC/PARTITION:OFFSET", text)
 	}
-	l, err := ParsePath(text[:at])
+	l, err := ParsePath(strings.TrimSpace(text[:at]))
 	if err != nil {
 		return l, err
 	}
-	if l.Offset, err = strconv.ParseInt(text[at+1:], 10, 64); err != nil {
+	if l.Offset, err = strconv.ParseInt(strings.TrimSpace(text[at+1:]), 10, 64); err != nil {
 		return l, fmt.Errorf("offset %.40q is no number", text[at+1:])
 	}
 	return l, l.check()
@@ -232,6 +178,8 @@ func (l Line) check() error {
 		return err
 	}
 	switch {
+	case l.Store != "" && l.Store != registry.StorageRegistry && l.Store != registry.StorageTopic:
+		return fmt.Errorf("store %q: want registry or topic", l.Store)
 	case l.Partition < 0 || l.Broker != nil && *l.Broker < 0:
 		return fmt.Errorf("partition %d is below 0", l.Partition)
 	case l.Offset < 0:
@@ -240,11 +188,13 @@ func (l Line) check() error {
 	return nil
 }
 
-func (l Line) String() string { return fmt.Sprintf("group %s %s/%d", l.Group, l.Topic, l.Partition) }
+func (l Line) String() string {
+	return fmt.Sprintf("group %s %s/%d", safetext.Name(l.Group), l.Topic, l.Partition)
+}
 
-// problems of a source, of which the first are named.
+// problems collects the errors of a source, and names the first few.
 type problems struct {
-	named []string
+	named []error
 	more  int
 }
 
@@ -254,18 +204,21 @@ func (p *problems) add(source string, err error) {
 	case len(p.named) == maxProblems:
 		p.more++
 	default:
-		p.named = append(p.named, fmt.Sprintf("%s: %v", source, err))
+		p.named = append(p.named, fmt.Errorf("%s: %w", source, err))
 	}
 }
 
-// err is nil if there were none, and else wraps kind.
+// err is nil if there were none, and otherwise wraps kind and the named errors.
 func (p *problems) err(kind error) error {
 	if len(p.named) == 0 {
 		return nil
 	}
-	named := slices.Clone(p.named)
-	if p.more > 0 {
-		named = append(named, fmt.Sprintf("and %d more", p.more))
+	err := fmt.Errorf("%w, nothing was written: %w", kind, p.named[0])
+	for _, next := range p.named[1:] {
+		err = fmt.Errorf("%w; %w", err, next)
 	}
-	return fmt.Errorf("%w, nothing was written: %s", kind, strings.Join(named, "; "))
+	if p.more > 0 {
+		err = fmt.Errorf("%w; and %d more", err, p.more)
+	}
+	return err
 }

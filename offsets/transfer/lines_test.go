@@ -57,7 +57,6 @@ func TestFilesComeBack(t *testing.T) {
 func TestFilesRefused(t *testing.T) {
 	const good = "/consumers/g/offsets/t/0:1\n"
 	for text, says := range map[string]string{
-		good + "\n" + good:                                "line 2 is empty, where the file ends for the tool of 0.8.2, but line 3",
 		good + "/consumers/g/offsets/t/1:abc\nxx\n":       `line 2: offset "abc" is no number; line 3: "xx"`,
 		"/consumers/g/offsets/t/0:-1\n":                   "-1 is no offset",
 		"/consumers/g/offsets/t/0:\n":                     "is no number",

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -22,6 +23,8 @@ type Place struct {
 	Position   *int64 // of the group, in the store that it reads; nil for none
 	Start, End int64  // of the log
 	Timed      int64  // offset of the first record from Reset.Time on; -1 for none
+
+	into Which // the stores that the reset writes
 }
 
 // ToEarliest aims at the start of each log.
@@ -58,19 +61,45 @@ func ShiftBy(n int64) Aim {
 }
 
 // FromLines aims at what lines of the group say, and at no partition without one.
+// Of several lines for a partition it prefers those of a store that is reset, then those of
+// the current home, then the larger of two stores, and then the last.
 func FromLines(group string, lines []Line) (Aim, []Selection) {
-	wanted := map[groupapi.Partition]int64{}
+	wanted := map[groupapi.Partition][]Line{}
 	var chosen []Selection
 	for _, l := range lines {
 		if l.Group == group {
-			wanted[groupapi.Partition{Topic: l.Topic, Number: l.Partition}] = l.Offset
+			p := groupapi.Partition{Topic: l.Topic, Number: l.Partition}
+			wanted[p] = append(wanted[p], l)
 			chosen = append(chosen, Selection{Topic: l.Topic, Numbers: []int32{l.Partition}})
 		}
 	}
 	return func(at Place) (int64, bool, string) {
-		to, ok := wanted[onTopic(at.Partition)]
-		return to, ok, "the file has no line for it"
+		list := wanted[onTopic(at.Partition)]
+		if len(list) == 0 {
+			return 0, false, "the file has no line for it"
+		}
+		best, why := list[0], ""
+		for _, l := range list[1:] {
+			if l.Offset != best.Offset {
+				why = "the file has several offsets for it"
+			}
+			if d := at.rank(l) - at.rank(best); d > 0 || d == 0 && (l.Store == best.Store || l.Offset > best.Offset) {
+				best = l
+			}
+		}
+		return best.Offset, true, why
 	}, chosen
+}
+
+// rank is higher for a line that fits the place better.
+func (at Place) rank(l Line) (n int) {
+	if l.Store == registry.StorageRegistry && at.into.Registry || l.Store == registry.StorageTopic && at.into.Topic {
+		n += 2
+	}
+	if l.Broker == nil || *l.Broker == at.Home {
+		n++
+	}
+	return n
 }
 
 // Selection is a topic, or some of its partitions.
@@ -81,14 +110,13 @@ type Selection struct {
 
 // Reset is what a group's offsets are to become.
 type Reset struct {
-	Group string
-	Aim   Aim
-	Time  *time.Time  // for ToTime
-	Only  []Selection // none: all partitions that the group has to do with
-	Store Which       // none: where the group keeps its offsets
-	// Clamp takes the nearest offset of the log in place of one outside of it, which is
-	// refused else.
-	Clamp bool
+	Group      string
+	Aim        Aim
+	Time       *time.Time  // for ToTime
+	Only       []Selection // none: all partitions that the group has to do with
+	Store      Which       // none: where the group keeps its offsets
+	Clamp      bool        // short for UseNearest
+	OutOfRange OutOfRange
 }
 
 // How is by what a partition gets its new offset.
@@ -131,6 +159,7 @@ type PlanRow struct {
 	ask     *int64 // what its owner is asked for; nil if it cannot be asked
 	seen    int64  // revision of the registry's offset
 	inTopic int64  // what stood in the topic when it was read last; offsets.None for none
+	outside bool   // it is refused for an offset outside the log
 	stale   bool   // another offset stands in the topic
 	token   int64  // of its owner; 0 for none
 }
@@ -158,6 +187,10 @@ type Plan struct {
 	Members  int       `json:"members"`
 	Executed bool      `json:"executed"`
 	Rows     []PlanRow `json:"partitions"`
+	// NewGroup is set if the stores that were read hold nothing of the group.
+	NewGroup bool `json:"new_group,omitempty"`
+	// Time is Reset.Time in UTC, as in RFC 3339.
+	Time string `json:"time,omitempty"`
 
 	paths    registry.GroupPaths
 	uses     Which            // stores that the group keeps its offsets in
@@ -194,6 +227,18 @@ func (p *Plan) Refused() int {
 	return n
 }
 
+// Err returns ErrRefused if any row is refused.
+func (p *Plan) Err() error {
+	if p.Refused() == 0 {
+		return nil
+	}
+	err := fmt.Errorf("%d of %d partitions: %w", p.Refused(), len(p.Rows), ErrRefused)
+	if slices.ContainsFunc(p.Rows, func(r PlanRow) bool { return r.outside }) {
+		return fmt.Errorf("%w: an offset is %w", err, ErrOutOfRange)
+	}
+	return err
+}
+
 // Todo are the rows that something is done about.
 func (p *Plan) Todo() (rows []*PlanRow) {
 	for i := range p.Rows {
@@ -228,9 +273,14 @@ func (s Stores) PlanReset(ctx context.Context, r Reset, logs Asker) (*Plan, []er
 	known := askLogs(ctx, logs, g.withLogs(chosen))
 	var timed map[groupapi.Partition]int64
 	if r.Time != nil && logs != nil {
-		timed = logs.Logs(ctx, g.withLogs(chosen), r.Time.UnixMilli())
+		// Negative times have special meanings, such as the log end.
+		timed = logs.Logs(ctx, g.withLogs(chosen), max(0, r.Time.UnixMilli()))
 	}
 	plan := g.plan(into)
+	plan.NewGroup = g.empty()
+	if r.Time != nil {
+		plan.Time = r.Time.UTC().Format(time.RFC3339Nano)
+	}
 	for _, p := range chosen {
 		row := g.planRow(p, known)
 		to, ok := g.aim(&row, r, timed)
@@ -258,7 +308,7 @@ func (r *PlanRow) lower(to int64, inUse Which) {
 	}{{&r.Registry, inUse.Registry}, {&r.InTopic, inUse.Topic}} {
 		if !c.Write && !c.used && c.Before != nil && *c.Before > to {
 			c.After, c.Write = &to, true
-			r.note(fmt.Sprintf("%d in the store that the group does not use is lowered too", *c.Before))
+			r.note("the offset in the store that the group does not use is lowered too")
 		}
 	}
 }
@@ -267,7 +317,7 @@ func (r *PlanRow) lower(to int64, inUse Which) {
 func (r *PlanRow) warn(to int64) {
 	for store, c := range map[string]Change{registry.StorageRegistry: r.Registry, registry.StorageTopic: r.InTopic} {
 		if !c.Write && c.Before != nil && *c.Before > to {
-			r.note(fmt.Sprintf("%d in the %s stays, and the larger counts where the group moves", *c.Before, store))
+			r.note(fmt.Sprintf("the larger offset in the %s stays, and wins if the group migrates", store))
 		}
 	}
 }
@@ -346,7 +396,7 @@ func (g *standing) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]int64
 		row.refuse("no broker tells of its log")
 		return 0, false
 	}
-	at := Place{Partition: row.place, Position: g.position(row.place), Start: *row.LogStart, End: *row.LogEnd, Timed: -1}
+	at := Place{Partition: row.place, Position: g.position(row.place), Start: *row.LogStart, End: *row.LogEnd, Timed: -1, into: cmp.Or(r.Store, g.uses())}
 	if r.Time != nil {
 		if at.Timed, ok = timed[onTopic(row.place)]; !ok {
 			row.refuse("no broker tells of its log at that time")
@@ -359,16 +409,21 @@ func (g *standing) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]int64
 		return 0, false
 	}
 	row.note(why)
-	if inside := min(max(to, at.Start), at.End); inside != to {
-		outside := fmt.Sprintf("%d is outside of the log, %d to %d", to, at.Start, at.End)
-		if !r.Clamp {
-			row.refuse(outside)
-			return 0, false
-		}
-		row.note(outside + ": clamped")
-		to = inside
+	if r.Clamp {
+		r.OutOfRange = UseNearest
 	}
-	return to, true
+	return row.confine(to, r.OutOfRange)
+}
+
+// confine returns what to write for offset, or refuses the row. Its log must be known.
+func (r *PlanRow) confine(offset int64, choice OutOfRange) (int64, bool) {
+	to, note, err := choice.resolve(offset, *r.LogStart, *r.LogEnd)
+	if r.outside = err != nil; r.outside {
+		r.refuse(note)
+	} else {
+		r.note(note)
+	}
+	return to, !r.outside
 }
 
 // position is where the group is: in dual, the larger of both.
@@ -390,8 +445,13 @@ func larger(a, b *int64) *int64 {
 	return a
 }
 
-// PlanUndo works out how the last reset of a group is undone; nothing is written.
+// PlanUndo is PlanUndoWith for UseAsGiven: it only notes offsets outside the log.
 func (s Stores) PlanUndo(ctx context.Context, group string, logs Asker) (*Plan, *registry.LastReset, error) {
+	return s.PlanUndoWith(ctx, group, logs, UseAsGiven)
+}
+
+// PlanUndoWith works out how the last reset of a group is undone; nothing is written.
+func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choice OutOfRange) (*Plan, *registry.LastReset, error) {
 	g, err := s.load(ctx, group)
 	if err != nil {
 		return nil, nil, err
@@ -442,6 +502,7 @@ func (s Stores) PlanUndo(ctx context.Context, group string, logs Asker) (*Plan, 
 			continue
 		}
 		row.undo(uses, saved{inRegistry[p], has(inRegistry, p)}, saved{inTopic[p], has(inTopic, p)})
+		row.confineUndo(choice)
 		if row.ask != nil && row.How != HowRefused {
 			row.lower(*row.ask, g.inUse())
 		}
@@ -478,8 +539,24 @@ func (r *PlanRow) undo(uses Which, inRegistry, inTopic saved) {
 	if r.ask == nil && r.How == HowAsk {
 		r.refuse("nothing was committed before, and its owner can be asked only for an offset: stop the group first")
 	}
-	if r.ask != nil && r.LogStart != nil && r.LogEnd != nil && (*r.ask < *r.LogStart || *r.ask > *r.LogEnd) {
-		r.note(fmt.Sprintf("%d is outside of the log now, %d to %d", *r.ask, *r.LogStart, *r.LogEnd))
+}
+
+// confineUndo compares the offset that the group returns to with the log.
+func (r *PlanRow) confineUndo(choice OutOfRange) {
+	if r.ask == nil {
+		return
+	}
+	if r.LogStart == nil || r.LogEnd == nil {
+		r.note("not compared with the log, which no broker reported")
+		return
+	}
+	if to, ok := r.confine(*r.ask, choice); ok && to != *r.ask {
+		r.ask = &to
+		for _, c := range []*Change{&r.Registry, &r.InTopic} {
+			if c.After != nil {
+				c.After = &to
+			}
+		}
 	}
 }
 

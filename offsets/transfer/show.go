@@ -22,6 +22,10 @@ type Comparison struct {
 	// How many partitions each store has an offset of.
 	InRegistry int `json:"in_registry"`
 	InTopic    int `json:"in_topic"`
+	// TopicError, if set, says why all that concerns the topic is unknown.
+	TopicError string `json:"topic_error,omitempty"`
+	// GroupBase64 holds Group if that is not UTF-8, which JSON requires.
+	GroupBase64 string `json:"group_base64,omitempty"`
 }
 
 // Row is one partition.
@@ -36,17 +40,20 @@ type Row struct {
 	Committed  *time.Time `json:"committed"` // to the topic
 	Metadata   *string    `json:"metadata"`  // in the topic
 	Owner      *string    `json:"owner"`
+	// MetadataBase64 holds Metadata if that is not UTF-8.
+	MetadataBase64 string `json:"metadata_base64,omitempty"`
 }
 
 // Show compares both stores of a group. Records that cannot be read are left out and
 // returned. A group without anything is ErrNotFound.
+// If the topic cannot be read, the rest is returned with ErrIncomplete.
 func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, error) {
-	g, err := s.load(ctx, group)
+	g, err := s.loadRegistry(ctx, group)
 	if err != nil {
 		return nil, nil, err
 	}
-	if g.empty() {
-		return nil, g.bad, fmt.Errorf("group %s: %w", group, ErrNotFound)
+	if err := g.tryTopic(ctx, s); err != nil {
+		return nil, g.bad, err
 	}
 	c := &Comparison{Group: group, Revision: g.revision, Members: len(g.members), Rows: []Row{}, InRegistry: len(g.registry), InTopic: len(g.topic)}
 	if m := g.migration; m != nil {
@@ -62,7 +69,27 @@ func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, e
 		}
 		c.Rows = append(c.Rows, r)
 	}
-	return c, g.bad, nil
+	c.GroupBase64 = exactBytes(group)
+	if g.topicErr != nil {
+		c.TopicError, c.Differ = g.topicErr.Error(), 0
+	}
+	return c, g.bad, incomplete(g.topicErr)
+}
+
+// tryTopic reads the offsets in the topic, and fails only if the group is known to have nothing.
+func (g *standing) tryTopic(ctx context.Context, s Stores) error {
+	if g.topicErr = g.readTopic(ctx, s); g.topicErr == nil && g.empty() {
+		return fmt.Errorf("group %s: %w", g.group, ErrNotFound)
+	}
+	return nil
+}
+
+// incomplete wraps a cause, if there is one, in ErrIncomplete.
+func incomplete(cause error) error {
+	if cause == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", ErrIncomplete, cause)
 }
 
 func (g *standing) row(p registry.Partition) Row {
@@ -73,7 +100,7 @@ func (g *standing) row(p registry.Partition) Row {
 	if o, ok := g.topic[p]; ok {
 		r.Committed = o.At
 		if o.Metadata != "" {
-			r.Metadata = &o.Metadata
+			r.Metadata, r.MetadataBase64 = &o.Metadata, exactBytes(o.Metadata)
 		}
 	}
 	if r.Registry != nil && r.InTopic != nil {
@@ -107,6 +134,10 @@ type Lag struct {
 	Rows     []LagRow `json:"partitions"`
 	Registry Total    `json:"in_registry"`
 	InTopic  Total    `json:"in_topic"`
+	// TopicError, if set, says why all that concerns the topic is unknown.
+	TopicError string `json:"topic_error,omitempty"`
+	// GroupBase64 holds Group if that is not UTF-8, which JSON requires.
+	GroupBase64 string `json:"group_base64,omitempty"`
 }
 
 // LagRow is one partition.
@@ -147,13 +178,14 @@ type Asker interface {
 
 // Lag compares both stores of a group with the logs. Records that cannot be read are
 // left out and returned. logs may be nil. A group without anything is ErrNotFound.
+// If the topic cannot be read, the rest is returned with ErrIncomplete.
 func (s Stores) Lag(ctx context.Context, group string, logs Asker) (*Lag, []error, error) {
-	g, err := s.load(ctx, group)
+	g, err := s.loadRegistry(ctx, group)
 	if err != nil {
 		return nil, nil, err
 	}
-	if g.empty() {
-		return nil, g.bad, fmt.Errorf("group %s: %w", group, ErrNotFound)
+	if err := g.tryTopic(ctx, s); err != nil {
+		return nil, g.bad, err
 	}
 	partitions := g.partitions()
 	known := askLogs(ctx, logs, g.withLogs(partitions))
@@ -171,7 +203,11 @@ func (s Stores) Lag(ctx context.Context, group string, logs Asker) (*Lag, []erro
 		l.InTopic.add(r.InTopic, r.TopicLag)
 		l.Rows = append(l.Rows, r)
 	}
-	return l, g.bad, nil
+	l.GroupBase64 = exactBytes(group)
+	if g.topicErr != nil {
+		l.TopicError = g.topicErr.Error()
+	}
+	return l, g.bad, incomplete(g.topicErr)
 }
 
 func behind(end int64, offset *int64) *int64 {
@@ -196,14 +232,18 @@ func (g *standing) withLogs(partitions []registry.Partition) []groupapi.Partitio
 // extents are where logs start and end, as far as anybody tells.
 type extents struct{ starts, ends map[groupapi.Partition]int64 }
 
-// askLimit bounds the question to the brokers: a table without log ends is better than none.
-const askLimit = 5 * time.Second
+// askLimit bounds each question about logs. It is longer than a groupapi.Client waits for a
+// silent broker, so that the second question does not wait for it again.
+const askLimit = 6 * time.Second
 
 func askLogs(ctx context.Context, logs Asker, partitions []groupapi.Partition) extents {
 	if logs == nil || len(partitions) == 0 {
 		return extents{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, askLimit)
-	defer cancel()
-	return extents{logs.Logs(ctx, partitions, groupapi.Earliest), logs.Logs(ctx, partitions, groupapi.Latest)}
+	ask := func(time int64) map[groupapi.Partition]int64 {
+		ctx, cancel := context.WithTimeout(ctx, askLimit)
+		defer cancel()
+		return logs.Logs(ctx, partitions, time)
+	}
+	return extents{ask(groupapi.Earliest), ask(groupapi.Latest)}
 }

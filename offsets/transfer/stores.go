@@ -3,7 +3,11 @@
 //
 //	stores.go     what both stores hold of a group
 //	show.go       both side by side, and lag
-//	lines.go      the formats of files
+//	lines.go      the line formats
+//	json.go       the JSON formats
+//	table.go      CSV, and the tables of Kafka's tools
+//	read.go       reading a file of any format
+//	range.go      offsets outside their log
 //	export.go     offsets to files
 //	import.go     offsets from files into the stores
 //	zookeeper.go  offsets from a ZooKeeper
@@ -33,6 +37,8 @@ var (
 	ErrLive     = errors.New("group has registered members")
 	ErrRefused  = errors.New("refused")
 	ErrNoTopic  = errors.New("offsets in the topic cannot be reached: no broker is alive")
+	// ErrIncomplete comes with a result that lacks offsets in the topic.
+	ErrIncomplete = errors.New("the result is incomplete")
 )
 
 // Which are stores that something is done to.
@@ -123,6 +129,7 @@ type standing struct {
 	last       *registry.LastReset
 	lastAt     int64 // revision of that
 	bad        []error
+	topicErr   error // why the offsets in the topic are unknown
 }
 
 func (s Stores) newStanding(group string) *standing {
@@ -131,23 +138,16 @@ func (s Stores) newStanding(group string) *standing {
 		storages: map[string]Which{}}
 }
 
-// loadTopic reads what the topic has of a group, and of the registry only which brokers
-// its partitions are on.
-func (s Stores) loadTopic(ctx context.Context, group string) (*standing, error) {
-	if err := registry.ValidateGroupName(group); err != nil {
-		return nil, err
-	}
-	g := s.newStanding(group)
-	var err error
-	// A topic record that cannot be read costs a line its broker, no offset.
-	if g.topics, _, err = readTopics(ctx, s, 0); err != nil {
+// load reads a group from both stores.
+func (s Stores) load(ctx context.Context, group string) (*standing, error) {
+	g, err := s.loadRegistry(ctx, group)
+	if err != nil {
 		return nil, err
 	}
 	return g, g.readTopic(ctx, s)
 }
 
-// load reads a group from both stores.
-func (s Stores) load(ctx context.Context, group string) (*standing, error) {
+func (s Stores) loadRegistry(ctx context.Context, group string) (*standing, error) {
 	if err := registry.ValidateGroupName(group); err != nil {
 		return nil, err
 	}
@@ -161,7 +161,7 @@ func (s Stores) load(ctx context.Context, group string) (*standing, error) {
 		return nil, err
 	}
 	g.addKeys(groupkeys.Parse(s.Root, group, keys))
-	return g, g.readTopic(ctx, s)
+	return g, nil
 }
 
 // readTopic reads the offsets in the topic, if it can be asked.
@@ -173,10 +173,14 @@ func (g *standing) readTopic(ctx context.Context, s Stores) error {
 	if err != nil {
 		return err
 	}
-	for p, o := range found[g.group] {
+	g.addCommits(found[g.group])
+	return nil
+}
+
+func (g *standing) addCommits(list map[groupapi.Partition]groupapi.Offset) {
+	for p, o := range list {
 		g.topic[g.named(p)] = o
 	}
-	return nil
 }
 
 // readTopics reads all topic records, and what cannot be read.
@@ -233,17 +237,18 @@ func (g *standing) addKeys(keys *groupkeys.Group) {
 }
 
 // named gives a partition of the topic the home that the registry knows it by: that of
-// the topic record, or for a topic that is gone the one under which it has an offset.
+// the topic record, or for a topic that is gone the highest under which it has an offset.
 func (g *standing) named(p groupapi.Partition) registry.Partition {
 	if home, ok := homeOf(g.topics, p.Topic, p.Number); ok {
 		return home
 	}
+	found := registry.Partition{Topic: p.Topic, Home: noHome, Number: p.Number}
 	for known := range g.registry {
-		if known.Topic == p.Topic && known.Number == p.Number {
-			return known
+		if onTopic(known) == p {
+			found.Home = max(found.Home, known.Home)
 		}
 	}
-	return registry.Partition{Topic: p.Topic, Home: noHome, Number: p.Number}
+	return found
 }
 
 // homeOf finds a partition by its number.
