@@ -38,7 +38,7 @@ func TestOffsetsThroughOtherSystems(t *testing.T) {
 		return strings.Join(list, "")
 	}
 	muster("", "topics", "create", "legacy", "--partitions", "4")
-	muster(want, "offsets", "import", "-")
+	muster(want, "offsets", "import", "-", "--out-of-range", "keep") // the logs stay empty
 	plain := muster("", "offsets", "export", "--format", "kafka-0.8.2")
 	if sorted(plain) != want {
 		t.Fatalf("the export is not what was imported: %.400s", plain)
@@ -73,7 +73,7 @@ func TestOffsetsThroughOtherSystems(t *testing.T) {
 	// From the ZooKeeper, into nothing: its nodes are what they were, the bad ones are named.
 	muster("", "topics", "delete", "legacy")
 	for _, dry := range []bool{true, false} {
-		args := []string{c.muster, "offsets", "import", "--zookeeper", zookeeper, "--create-missing", "--etcd-endpoints", c.etcd}
+		args := []string{c.muster, "offsets", "import", "--zookeeper", zookeeper, "--create-missing", "--out-of-range", "keep", "--etcd-endpoints", c.etcd}
 		if dry {
 			args = append(args, "--dry-run")
 		}
@@ -94,6 +94,16 @@ func TestOffsetsThroughOtherSystems(t *testing.T) {
 		t.Errorf("a group that is not there: %s", tail(p.stderr))
 	}
 
+	// The old Kafka's own topic is read and written with the requests of its time.
+	if out := muster("", "offsets", "import", "--kafka", old.address, "--group", "their-dual", "--store", "registry"); !strings.Contains(out, "0 offsets written, 3 unchanged") {
+		t.Errorf("import from Kafka 0.8.2: %s", out)
+	}
+	for _, want := range []string{"3 offsets written", "3 unchanged"} {
+		if out := muster("", "offsets", "export", "--kafka", old.address, "their.zookeeper"); !strings.Contains(out, want) {
+			t.Errorf("export to Kafka 0.8.2: %s, want %s", out, want)
+		}
+	}
+
 	// To Kafka 4.4, but not under a group that has a member there.
 	topics := func(args ...string) []string {
 		return append([]string{"org.apache.kafka.tools.TopicCommand", "--bootstrap-server", kafka, "--create", "--replication-factor", "1", "--partitions"}, args...)
@@ -105,7 +115,7 @@ func TestOffsetsThroughOtherSystems(t *testing.T) {
 		t.Errorf("a group with a member in Kafka: %s", tail(p.stderr))
 	}
 	leave()
-	muster("", "offsets", "export", "--kafka", kafka)
+	muster("", "offsets", "export", "--kafka", kafka, "--out-of-range", "keep")
 
 	// Its own tool shows them, and its consumer has stored more, with metadata. All comes back into the topic.
 	shown := next.tool("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand", "--bootstrap-server", kafka, "--describe", "--group", "group-7")
@@ -122,7 +132,7 @@ func TestOffsetsThroughOtherSystems(t *testing.T) {
 			t.Errorf("Kafka's tool does not show partition %d: %s", p, shown)
 		}
 	}
-	muster("", "offsets", "import", "--kafka", kafka)
+	muster("", "offsets", "import", "--kafka", kafka, "--out-of-range", "keep")
 	if got := muster("", "offsets", "export", "--format", "kafka-0.8.2", "--store", "topic"); sorted(got) != want {
 		t.Errorf("what came from Kafka is not what went there: %.400s", got)
 	}

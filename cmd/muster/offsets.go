@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -115,12 +117,45 @@ func (cl *client) openStores(ctx context.Context, want transfer.Which, toWrite b
 
 const offsetsTopic = "__consumer_offsets"
 
-// logs is the client of brokers as what asks for logs.
-func (s stores) logs() transfer.Asker {
-	if s.brokers == nil {
-		return nil
+// readStores is openStores for a command that shows the registry even if no broker is alive.
+func (cl *client) readStores(ctx context.Context, want transfer.Which, f func(s stores) error) error {
+	err := cl.openStores(ctx, want, false, f)
+	if errors.Is(err, transfer.ErrNoTopic) {
+		return f(stores{Stores: transfer.Stores{Registry: cl.store, Root: cl.root, Topic: unreachableTopic{}}})
 	}
-	return s.brokers
+	return err
+}
+
+// unreachableTopic fails every read. It cannot be written.
+type unreachableTopic struct{ transfer.Topic }
+
+func (unreachableTopic) Groups(context.Context) ([]groupapi.Group, error) {
+	return nil, transfer.ErrNoTopic
+}
+
+func (unreachableTopic) Fetch(context.Context, ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
+	return nil, transfer.ErrNoTopic
+}
+
+// logAsker asks brokers about logs, and says once why some are unknown.
+type logAsker struct {
+	c       *cli.Context
+	brokers *groupapi.Client // nil if none is alive
+	said    bool
+}
+
+func (s stores) logs(c *cli.Context) transfer.Asker { return &logAsker{c: c, brokers: s.brokers} }
+
+func (a *logAsker) Logs(ctx context.Context, partitions []groupapi.Partition, time int64) (found map[groupapi.Partition]int64) {
+	err := registry.ErrNoBroker
+	if a.brokers != nil {
+		found, err = a.brokers.ListOffsets(ctx, partitions, time)
+	}
+	if err != nil && !a.said {
+		a.said = true
+		notice(a.c, "the log is unknown for %s: %v", count(len(partitions)-len(found), "partition"), err)
+	}
+	return found
 }
 
 // asGroups is the topic as what lists groups.
@@ -152,26 +187,35 @@ func showOffsets(c *cli.Context) error {
 		return err
 	}
 	return withTable(c, func(ctx context.Context, cl *client) error {
-		return cl.openStores(ctx, want, false, func(s stores) error {
+		return cl.readStores(ctx, want, func(s stores) error {
 			found, bad, err := s.Show(ctx, group)
 			cl.warn(bad)
-			if err != nil {
+			if found == nil {
 				return err
 			}
-			return show(c, found, func(w io.Writer) { printOffsets(w, found, want, time.Now()) })
+			var facts any = found
+			if err != nil { // null for the counts that are unknown
+				facts = struct {
+					*transfer.Comparison
+					Differ  *int `json:"differ"`
+					InTopic *int `json:"in_topic"`
+				}{Comparison: found}
+			}
+			return errors.Join(err, show(c, facts, func(w io.Writer) { printOffsets(w, found, want, time.Now()) }))
 		})
 	})
 }
 
 func printOffsets(w io.Writer, found *transfer.Comparison, want transfer.Which, now time.Time) {
-	fmt.Fprintf(w, "group %s, %d members, %s, %s\n\n", found.Group, found.Members, phaseText(found), differText(found, want))
+	say(w, "group %s, %d members, %s, %s", safetext.Name(found.Group), found.Members, phaseText(found), differText(found, want))
+	fmt.Fprintln(w)
 	row(w, "TOPIC", "PARTITION", "BROKER", "IN-REGISTRY", "IN-TOPIC", "DIFFERENCE", "COMMITTED", "METADATA")
 	for _, r := range found.Rows {
 		committed := "-"
 		if r.Committed != nil {
 			committed = age(r.Committed, now)
 		}
-		row(w, r.Topic, r.Partition, or(r.Broker, "-"), stored(r.Registry, want.Registry), stored(r.InTopic, want.Topic), or(r.Difference, "-"),
+		row(w, r.Topic, r.Partition, or(r.Broker, "-"), stored(r.Registry, want.Registry), storedInTopic(r.InTopic, want.Topic, found.TopicError), or(r.Difference, "-"),
 			committed, cell(or(r.Metadata, "-")))
 	}
 }
@@ -188,6 +232,8 @@ func phaseText(found *transfer.Comparison) string {
 
 func differText(found *transfer.Comparison, want transfer.Which) string {
 	switch {
+	case found.TopicError != "":
+		return "the offsets in the topic are unknown"
 	case want != transfer.Which{Registry: true, Topic: true}:
 		return "one store only"
 	case found.InTopic == 0:
@@ -210,6 +256,33 @@ func stored(offset *int64, asked bool) string {
 	return or(offset, "none")
 }
 
+func storedInTopic(offset *int64, asked bool, topicError string) string {
+	if topicError != "" {
+		return "unknown"
+	}
+	return stored(offset, asked)
+}
+
+// footnotes keeps sentences out of a table, whose cells cannot contain spaces.
+type footnotes []string
+
+// mark returns the cell that refers to note.
+func (f *footnotes) mark(note *string) string {
+	if note == nil {
+		return "-"
+	}
+	if !slices.Contains(*f, *note) {
+		*f = append(*f, *note)
+	}
+	return fmt.Sprintf("[%d]", slices.Index(*f, *note)+1)
+}
+
+func (f *footnotes) print(w io.Writer) {
+	for i, note := range *f {
+		say(w, "[%d] %s", i+1, note)
+	}
+}
+
 func showLag(c *cli.Context) error {
 	group, err := groupArgument(c)
 	if err != nil {
@@ -220,30 +293,39 @@ func showLag(c *cli.Context) error {
 		return err
 	}
 	return withTable(c, func(ctx context.Context, cl *client) error {
-		return cl.openStores(ctx, want, false, func(s stores) error {
-			l, bad, err := s.Lag(ctx, group, s.logs())
+		return cl.readStores(ctx, want, func(s stores) error {
+			l, bad, err := s.Lag(ctx, group, s.logs(c))
 			cl.warn(bad)
-			if err != nil {
+			if l == nil {
 				return err
 			}
-			return show(c, l, func(w io.Writer) { printLag(w, l, want) })
+			var facts any = l
+			if err != nil { // null for the total that is unknown
+				facts = struct {
+					*transfer.Lag
+					InTopic *transfer.Total `json:"in_topic"`
+				}{Lag: l}
+			}
+			return errors.Join(err, show(c, facts, func(w io.Writer) { printLag(w, l, want) }))
 		})
 	})
 }
 
 func printLag(w io.Writer, l *transfer.Lag, want transfer.Which) {
-	fmt.Fprintf(w, "group %s, %d members\n", l.Group, l.Members)
+	say(w, "group %s, %d members", safetext.Name(l.Group), l.Members)
 	if want.Registry {
-		fmt.Fprintf(w, "in the registry: %s\n", totalText(l.Registry))
+		say(w, "in the registry: %s", totalText(l.Registry))
 	}
-	if want.Topic {
-		fmt.Fprintf(w, "in the topic: %s\n", totalText(l.InTopic))
+	if l.TopicError != "" {
+		say(w, "in the topic: unknown")
+	} else if want.Topic {
+		say(w, "in the topic: %s", totalText(l.InTopic))
 	}
 	fmt.Fprintln(w)
 	row(w, "TOPIC", "PARTITION", "BROKER", "LOG-END", "IN-REGISTRY", "IN-REGISTRY-LAG", "IN-TOPIC", "IN-TOPIC-LAG", "OWNER")
 	for _, r := range l.Rows {
 		row(w, r.Topic, r.Partition, or(r.Broker, "-"), or(r.LogEnd, "-"), stored(r.Registry, want.Registry), or(r.RegistryLag, "-"),
-			stored(r.InTopic, want.Topic), or(r.TopicLag, "-"), cell(or(r.Owner, "none")))
+			storedInTopic(r.InTopic, want.Topic, l.TopicError), or(r.TopicLag, "-"), cell(or(r.Owner, "none")))
 	}
 }
 
@@ -302,13 +384,13 @@ func deleteOffsets(ctx context.Context, c *cli.Context, s stores, d transfer.Del
 	}
 	return show(c, out, func(w io.Writer) {
 		if out.Registry != nil {
-			fmt.Fprintf(w, "deleted %s of group %s from the registry\n", count(*out.Registry, "offset"), out.Group)
+			say(w, "deleted %s of group %s from the registry", count(*out.Registry, "offset"), safetext.Name(out.Group))
 		}
 		if out.InTopic != nil {
-			fmt.Fprintf(w, "deleted %s of group %s from the topic\n", count(*out.InTopic, "offset"), out.Group)
+			say(w, "deleted %s of group %s from the topic", count(*out.InTopic, "offset"), safetext.Name(out.Group))
 		}
 		if out.Migration {
-			fmt.Fprintf(w, "deleted the migration record of group %s\n", out.Group)
+			say(w, "deleted the migration record of group %s", safetext.Name(out.Group))
 		}
 	})
 }

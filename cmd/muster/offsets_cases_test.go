@@ -130,7 +130,7 @@ func (p *migrationStage) imports(store, lines string) {
 	var out strings.Builder
 	ctx, cancel := context.WithTimeout(p.t.Context(), 2*time.Minute)
 	defer cancel()
-	args := []string{"muster", "offsets", "import", "-", "--store", store, "--etcd-endpoints", p.daemon.EtcdEndpoints()[0]}
+	args := []string{"muster", "offsets", "import", "-", "--store", store, "--out-of-range", "keep", "--etcd-endpoints", p.daemon.EtcdEndpoints()[0]}
 	if status := run(ctx, args, strings.NewReader(lines), &out, &out); status != 0 {
 		p.t.Fatalf("import: status %d, %s", status, out.String())
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
 )
@@ -135,22 +136,22 @@ func (noBrokers) Commit(context.Context, string, []migrate.Write) ([]error, erro
 
 func printMigration(w io.Writer, r *migrate.Result) {
 	for _, v := range r.Partitions {
-		fmt.Fprintln(w, v.Text())
+		say(w, "%s", v.Text())
 	}
 	for _, id := range r.Waiting {
-		fmt.Fprintf(w, "waits for member %s\n", id)
+		say(w, "waits for member %s", id)
 	}
 	if len(r.Silent) > 0 {
-		fmt.Fprintf(w, "tells nothing of its storage, the daemons carry what it commits: %s\n", strings.Join(r.Silent, ", "))
+		say(w, "tells nothing of its storage, the daemons carry what it commits: %s", strings.Join(r.Silent, ", "))
 	}
 	for _, one := range r.Refusals {
-		fmt.Fprintf(w, "refused (%s): %s\n", one.Name, one.Text)
+		say(w, "refused (%s): %s", one.Name, one.Text)
 	}
 	would := ""
 	if r.DryRun {
 		would = " (dry run, nothing was changed)"
 	}
-	fmt.Fprintf(w, "group %s: %s%s\n", r.Group, migrationText(r), would)
+	say(w, "group %s: %s%s", safetext.Name(r.Group), migrationText(r), would)
 }
 
 func migrationText(r *migrate.Result) string {
@@ -188,7 +189,7 @@ func migrateStatus(c *cli.Context) error {
 }
 
 func printMigrationStatus(w io.Writer, s *migrate.Status) {
-	fmt.Fprintf(w, "group %s, phase %s", s.Group, phaseName(s.Phase, s.To))
+	fmt.Fprintf(w, "group %s, phase %s", safetext.Name(s.Group), phaseName(s.Phase, s.To))
 	if s.Since != nil {
 		fmt.Fprintf(w, " since %s", s.Since.Format(time.RFC3339))
 	}
@@ -205,22 +206,24 @@ func printMigrationStatus(w io.Writer, s *migrate.Status) {
 	}
 	fmt.Fprintln(w)
 	row(w, "TOPIC", "PARTITION", "BROKER", "IN-REGISTRY", "IN-TOPIC", "AHEAD", "DIFFERENCE", "PROBLEM")
+	var problems footnotes
 	for _, p := range s.Partitions {
-		row(w, p.Topic, p.Partition, or(p.Broker, "-"), or(p.Registry, "none"), or(p.InTopic, "none"), or(p.Ahead, "unknown"), or(p.Difference, "-"),
-			cell(or(p.Problem, "-")))
+		row(w, p.Topic, p.Partition, or(p.Broker, "-"), or(p.Registry, "none"), storedInTopic(p.InTopic, true, s.TopicError), or(p.Ahead, "unknown"), or(p.Difference, "-"),
+			problems.mark(p.Problem))
 	}
 	fmt.Fprintln(w)
+	problems.print(w)
 	for _, n := range s.Next {
 		state := "ready"
 		if !n.Ready {
 			state = "not ready"
 		}
-		fmt.Fprintf(w, "to phase %s: %s (%s)\n", n.Leads, n.Command, state)
+		say(w, "to phase %s: %s (%s)", n.Leads, n.Command, state)
 		for _, text := range n.Missing {
-			fmt.Fprintf(w, "  %s\n", text)
+			say(w, "  %s", text)
 		}
 	}
 	for _, text := range s.Notes {
-		fmt.Fprintf(w, "note: %s\n", text)
+		say(w, "note: %s", text)
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
 )
@@ -53,107 +55,44 @@ func kafkaFlag(usage string) cli.Flag {
 }
 
 func moveFlags() []cli.Flag {
-	return []cli.Flag{
+	return append(rangeFlags(),
 		&cli.BoolFlag{Name: "skip-missing", Usage: "leave out offsets of topics that do not exist there"},
 		&cli.BoolFlag{Name: "backwards", Usage: "also replace a larger offset by a smaller one"},
 		&cli.BoolFlag{Name: "dry-run", Usage: "check everything, and write nothing"},
+	)
+}
+
+// rangeFlags say what to do with offsets outside the log.
+func rangeFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "out-of-range", Usage: "instead of refusing an offset outside the log, use the earliest, latest or nearest one, or keep it"},
+		&cli.BoolFlag{Name: "clamp", Usage: "short for --out-of-range nearest"},
 	}
 }
 
-func offsetsExportCommand() *cli.Command {
-	return &cli.Command{
-		Name: "export", Usage: "write offsets to a file, stdout, or a Kafka", ArgsUsage: "[GROUP…]",
-		Flags: clientFlags(append([]cli.Flag{
-			groupFlag(),
-			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this both for json and Kafka, for lines where each group keeps its offsets, of two the registry"},
-			&cli.StringFlag{Name: "format", Value: string(transfer.FormatLines), Usage: "lines, kafka-0.8.2 (lines with its plain partition numbers) or json"},
-			&cli.StringFlag{Name: "file", Value: "-", Usage: "`FILE` to write, - for stdout"},
-			kafkaFlag("commit to the Kafka that brokers `HOST:PORT,…` lead to"),
-		}, moveFlags()...)...),
-		Action: exportOffsets,
-	}
-}
-
-func exportOffsets(c *cli.Context) error {
-	from, err := which(c)
-	if err != nil {
-		return err
-	}
-	format := transfer.Format(c.String("format"))
-	if c.String("output") == outputJSON && !c.IsSet("format") {
-		format = transfer.FormatJSON
-	}
-	if !slices.Contains([]transfer.Format{transfer.FormatLines, transfer.FormatPlain, transfer.FormatJSON}, format) {
-		return wrongUse("--format %q: want lines, kafka-0.8.2 or json", format)
-	}
-	open := transfer.Which{Registry: true, Topic: true}
+func outOfRange(c *cli.Context) (transfer.OutOfRange, error) {
+	choice := transfer.OutOfRange(c.String("out-of-range"))
 	switch {
-	case from != (transfer.Which{}):
-		open = from
-	case format == transfer.FormatJSON || c.IsSet("kafka"):
-		from = open
+	case c.Bool("clamp") && choice != "":
+		return "", wrongUse("want one of --clamp and --out-of-range")
+	case c.Bool("clamp"):
+		return transfer.UseNearest, nil
+	case !slices.Contains([]transfer.OutOfRange{"", transfer.UseEarliest, transfer.UseLatest, transfer.UseNearest, transfer.UseAsGiven}, choice):
+		return "", wrongUse("--out-of-range %q: want earliest, latest, nearest or keep", choice)
 	}
-	if from.Registry && from.Topic && format != transfer.FormatJSON && !c.IsSet("kafka") {
-		return wrongUse("--store both: lines do not tell the stores apart; use --format json")
-	}
-	groups := append(c.StringSlice("group"), c.Args().Slice()...)
-	return withLimit(c, longLimit, func(ctx context.Context, cl *client) error {
-		return cl.openStores(ctx, open, false, func(s stores) error {
-			lines, bad, err := s.Export(ctx, from, groups...)
-			if err != nil {
-				return err
-			}
-			cl.warn(bad)
-			if c.IsSet("kafka") {
-				err = exportToKafka(ctx, c, lines)
-			} else {
-				err = writeFile(c, c.String("file"), format, lines)
-			}
-			if len(bad) > 0 && err == nil {
-				err = fmt.Errorf("%s could not be read and are left out", count(len(bad), "record"))
-			}
-			return err
-		})
-	})
+	return choice, nil
 }
 
-func exportToKafka(ctx context.Context, c *cli.Context, lines []transfer.Line) error {
-	kafka, err := groupapi.Open(strings.Split(c.String("kafka"), ",")...)
-	if err != nil {
+func rangeHint(err error) error {
+	if !errors.Is(err, transfer.ErrOutOfRange) {
 		return err
 	}
-	defer kafka.Close()
-	in := moveOf(c, lines)
-	result, err := transfer.ToKafka(ctx, kafka, in)
-	if err != nil {
-		return err
-	}
-	return showImported(c, result, in.DryRun)
+	return fmt.Errorf("%w\nA consumer would skip records. Say where to begin with --out-of-range earliest, latest or nearest; "+
+		"use --out-of-range keep if you copy the records before the group starts", err)
 }
 
-// writeFile writes a file whole or not at all.
-func writeFile(c *cli.Context, name string, format transfer.Format, lines []transfer.Line) error {
-	if name == "-" {
-		return transfer.Write(c.App.Writer, format, lines)
-	}
-	part := name + ".part"
-	f, err := os.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o644)
-	if err != nil {
-		return fmt.Errorf("write offsets: %w", err)
-	}
-	err = errors.Join(transfer.Write(f, format, lines), f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(part, name)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("write offsets: %w", err), os.Remove(part))
-	}
-	fmt.Fprintf(c.App.ErrWriter, "wrote %s to %s\n", count(len(lines), "offset"), name)
-	return nil
-}
-
-// readFile reads a file of offsets; - is stdin.
-func readFile(c *cli.Context, name string) ([]transfer.Line, error) {
+// readFile reads a file of offsets; - is stdin. Offsets without a group get the given one.
+func readFile(c *cli.Context, name, group string) ([]transfer.Line, error) {
 	r := c.App.Reader
 	if name != "-" {
 		f, err := os.Open(name)
@@ -162,10 +101,15 @@ func readFile(c *cli.Context, name string) ([]transfer.Line, error) {
 		}
 		defer f.Close()
 		r = f
+	} else {
+		name = "stdin"
 	}
-	lines, err := transfer.Read(r)
+	lines, notes, err := transfer.Parse(r, group)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	for _, note := range notes {
+		notice(c, "%s: %s", name, note)
 	}
 	return lines, nil
 }
@@ -174,7 +118,8 @@ func offsetsImportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "import", Usage: "write offsets from a file, a ZooKeeper or a Kafka into the stores", ArgsUsage: "[FILE]",
 		Flags: clientFlags(append([]cli.Flag{
-			groupFlag(),
+			&cli.StringSliceFlag{Name: "group", Usage: "`GROUP` and no other, or the group of a file that names none; may be given more than once"},
+			&cli.StringFlag{Name: "file", Usage: "`FILE` to read, - for stdin"},
 			&cli.StringFlag{Name: "zookeeper", Usage: "read a ZooKeeper at `HOST:PORT,…[/CHROOT]`"},
 			kafkaFlag("read the Kafka that brokers `HOST:PORT,…` lead to"),
 			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this each offset goes where it came from"},
@@ -185,15 +130,16 @@ func offsetsImportCommand() *cli.Command {
 }
 
 // moveOf reads what all moves share.
-func moveOf(c *cli.Context, lines []transfer.Line) transfer.Import {
-	in := transfer.Import{Lines: lines, Backwards: c.Bool("backwards"), DryRun: c.Bool("dry-run"), Progress: everySecond(c, "%d offsets written")}
+func moveOf(c *cli.Context) (transfer.Import, error) {
+	choice, err := outOfRange(c)
+	in := transfer.Import{OutOfRange: choice, Backwards: c.Bool("backwards"), DryRun: c.Bool("dry-run")}
 	switch {
 	case c.Bool("skip-missing"):
 		in.Missing = transfer.MissingSkipped
 	case c.Bool("create-missing"):
 		in.Missing = transfer.MissingCreated
 	}
-	return in
+	return in, err
 }
 
 func importOffsets(c *cli.Context) error {
@@ -201,8 +147,12 @@ func importOffsets(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	in, err := moveOf(c)
+	if err != nil {
+		return err
+	}
 	sources := c.Args().Len()
-	for _, name := range []string{"zookeeper", "kafka"} {
+	for _, name := range []string{"file", "zookeeper", "kafka"} {
 		if c.IsSet(name) {
 			sources++
 		}
@@ -224,10 +174,13 @@ func importOffsets(c *cli.Context) error {
 			return err
 		}
 		cl.warn(bad)
-		in := moveOf(c, lines)
-		in.Into, in.Partitions = into, partitions
+		if len(lines) == 0 {
+			notice(c, "the source has no offsets")
+		}
+		in.Lines, in.Into, in.Partitions = lines, into, partitions
 		topicToo := into.Topic || into == (transfer.Which{}) && slices.ContainsFunc(lines, func(l transfer.Line) bool { return l.Store == "topic" })
 		return cl.openStores(ctx, transfer.Which{Registry: true, Topic: topicToo}, topicToo && !in.DryRun, func(s stores) error {
+			in.Logs, in.Progress = s.logs(c), everySecond(c, "%d offsets written")
 			result, err := s.Import(ctx, in)
 			if err != nil {
 				return hinted(err)
@@ -252,7 +205,7 @@ func source(ctx context.Context, c *cli.Context) (lines []transfer.Line, partiti
 		}
 		return found.Lines, found.Partitions, found.Bad, nil
 	case c.IsSet("kafka"):
-		kafka, err := groupapi.Open(strings.Split(c.String("kafka"), ",")...)
+		kafka, err := groupapi.OpenKafka(strings.Split(c.String("kafka"), ",")...)
 		if err != nil {
 			return nil, nil, nil, err
 		}
@@ -260,11 +213,15 @@ func source(ctx context.Context, c *cli.Context) (lines []transfer.Line, partiti
 		lines, partitions, err = transfer.FromKafka(ctx, kafka, groups...)
 		return lines, partitions, nil, err
 	}
-	lines, err = readFile(c, c.Args().First())
+	name, only := cmp.Or(c.String("file"), c.Args().First()), ""
+	if len(groups) == 1 {
+		only = groups[0]
+	}
+	lines, err = readFile(c, name, only)
 	if len(groups) > 0 {
 		lines = slices.DeleteFunc(lines, func(l transfer.Line) bool { return !slices.Contains(groups, l.Group) })
 		if err == nil && len(lines) == 0 {
-			err = fmt.Errorf("%s: it has no line of group %s", c.Args().First(), strings.Join(groups, ", "))
+			err = fmt.Errorf("%s: it has no line of group %s", name, strings.Join(groups, ", "))
 		}
 	}
 	return lines, nil, nil, err
@@ -277,33 +234,51 @@ func showImported(c *cli.Context, result []transfer.Imported, dry bool) error {
 	return show(c, result, func(w io.Writer) { printImported(w, result, dry) })
 }
 
+// maxImportNotes is how many offsets outside the log are named.
+const maxImportNotes = 10
+
 // printImported shows what was kept partition by partition, and what was skipped by
 // the reason, which is mostly that of a whole topic.
 func printImported(w io.Writer, result []transfer.Imported, dry bool) {
 	n, skipped := map[transfer.Action]int{}, map[string]int{}
+	outside, unchecked := 0, 0
 	for _, r := range result {
+		if r.Unchecked {
+			unchecked++
+		}
+		if r.Note != "" {
+			if outside++; outside <= maxImportNotes {
+				say(w, "%s: %s", r.Line, r.Note)
+			}
+		}
 		switch n[r.Action]++; r.Action {
 		case transfer.Kept:
-			fmt.Fprintf(w, "group %s %s/%d in the %s kept (%s)\n", r.Group, r.Topic, r.Partition, r.Into, r.Why)
+			say(w, "group %s %s/%d in the %s kept (%s)", safetext.Name(r.Group), r.Topic, r.Partition, r.Into, r.Why)
 		case transfer.Skipped:
 			skipped[r.Why]++
 		}
 	}
 	for _, why := range slices.Sorted(maps.Keys(skipped)) {
-		fmt.Fprintf(w, "%s skipped: %s\n", count(skipped[why], "offset"), why)
+		say(w, "%s skipped: %s", count(skipped[why], "offset"), why)
+	}
+	if outside > maxImportNotes {
+		say(w, "%d offsets in all are outside of the log; -o json lists them", outside)
+	}
+	if unchecked > 0 {
+		say(w, "%s could not be compared with the log; check with muster offsets lag before the group starts", count(unchecked, "offset"))
 	}
 	written := "written"
 	if dry {
 		written = "would be written"
 	}
-	fmt.Fprintf(w, "%s %s, %d unchanged, %d kept, %d skipped\n", count(n[transfer.Written], "offset"), written, n[transfer.Unchanged],
+	say(w, "%s %s, %d unchanged, %d kept, %d skipped", count(n[transfer.Written], "offset"), written, n[transfer.Unchanged],
 		n[transfer.Kept], n[transfer.Skipped])
 }
 
 // hinted says what may be done about a refusal.
 func hinted(err error) error {
-	if errors.Is(err, transfer.ErrRefused) {
-		return fmt.Errorf("%w (see --skip-missing and --create-missing)", err)
+	if errors.Is(err, transfer.ErrRefused) && !errors.Is(err, transfer.ErrOutOfRange) {
+		return fmt.Errorf("%w (for missing topics, see --skip-missing and --create-missing)", err)
 	}
-	return err
+	return rangeHint(err)
 }

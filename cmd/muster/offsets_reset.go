@@ -12,15 +12,16 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/transfer"
 )
 
 // waitFlags are those of a command that may ask owners.
 func waitFlags() []cli.Flag {
-	return []cli.Flag{
+	return append(rangeFlags(),
 		&cli.BoolFlag{Name: "execute", Usage: "do it; without this it is only shown"},
 		&cli.DurationFlag{Name: "wait", Value: 30 * time.Second, Usage: "how long owners of partitions have to obey"},
-	}
+	)
 }
 
 func offsetsResetCommand() *cli.Command {
@@ -28,11 +29,11 @@ func offsetsResetCommand() *cli.Command {
 		&cli.BoolFlag{Name: "to-earliest", Usage: "to the start of each log"},
 		&cli.BoolFlag{Name: "to-latest", Usage: "to the end of each log"},
 		&cli.StringFlag{Name: "to-offset", Usage: "to offset `N`"},
-		&cli.StringFlag{Name: "to-time", Usage: "to the first record from `TIME` on: as 2026-12-01T03:00:00Z, or milliseconds since 1970"},
+		&cli.StringFlag{Name: "to-time", Aliases: []string{"to-datetime", "by-duration"},
+			Usage: "to the first record from `TIME` on: a date (2026-12-01T03:00, UTC unless it has a zone), an age (90m, 2d) or a Unix time"},
 		&cli.StringFlag{Name: "shift-by", Usage: "by `N` records onward, or back if N is below 0"},
 		&cli.StringFlag{Name: "from-file", Usage: "to what an export in `FILE` says"},
 		&cli.StringSliceFlag{Name: "topic", Usage: "`TOPIC[:PARTITION,…]` and no others; may be given more than once"},
-		&cli.BoolFlag{Name: "clamp", Usage: "take the nearest offset of the log in place of one outside of it"},
 		&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this where the group keeps its offsets"},
 	}
 	return &cli.Command{
@@ -53,16 +54,21 @@ func resetOffsets(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return withLimit(c, c.Duration("wait")+longLimit, func(ctx context.Context, cl *client) error {
+	return withLimit(c, max(0, c.Duration("wait"))+longLimit, func(ctx context.Context, cl *client) error {
 		want := r.Store
 		if want == (transfer.Which{}) {
 			want = transfer.Which{Registry: true, Topic: true}
 		}
 		return cl.openStores(ctx, want, r.Store.Topic && c.Bool("execute"), func(s stores) error {
-			plan, bad, err := s.PlanReset(ctx, r, s.logs())
+			plan, bad, err := s.PlanReset(ctx, r, s.logs(c))
 			cl.warn(bad)
 			if err != nil {
 				return err
+			}
+			if plan.NewGroup && want.Topic {
+				notice(c, "no such group yet: %s; this reset creates it", safetext.Name(r.Group))
+			} else if plan.NewGroup {
+				notice(c, "no such group yet in the registry: %s; this reset creates it", safetext.Name(r.Group))
 			}
 			return carryOut(ctx, c, s, plan)
 		})
@@ -74,14 +80,18 @@ func undoReset(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return withLimit(c, c.Duration("wait")+longLimit, func(ctx context.Context, cl *client) error {
+	choice, err := outOfRange(c)
+	if err != nil {
+		return err
+	}
+	return withLimit(c, max(0, c.Duration("wait"))+longLimit, func(ctx context.Context, cl *client) error {
 		return cl.openStores(ctx, transfer.Which{Registry: true, Topic: true}, false, func(s stores) error {
-			plan, last, err := s.PlanUndo(ctx, group, s.logs())
+			plan, last, err := s.PlanUndoWith(ctx, group, s.logs(c), choice)
 			if err != nil {
 				return err
 			}
-			if c.String("output") == outputTable {
-				fmt.Fprintf(c.App.Writer, "last reset: %s by %s\n", timeText(last.Time), last.By)
+			if !wantsData(c) {
+				say(c.App.Writer, "last reset: %s by %s", timeText(last.Time), last.By)
 			}
 			return carryOut(ctx, c, s, plan)
 		})
@@ -98,20 +108,20 @@ func timeText(ms string) string {
 
 // carryOut shows a plan, and if that is wanted does it first.
 func carryOut(ctx context.Context, c *cli.Context, s stores, plan *transfer.Plan) error {
-	var failed error
+	failed := plan.Err()
 	if c.Bool("execute") {
 		tell := everySecond(c, "%d partitions wait for their owners")
 		failed = s.Execute(ctx, plan, transfer.Execution{By: operator(), Now: time.Now(), Wait: c.Duration("wait"), Progress: tell})
-	} else if n := plan.Refused(); n > 0 {
-		failed = fmt.Errorf("%d of %d partitions: %w", n, len(plan.Rows), transfer.ErrRefused)
 	}
 	err := show(c, plan, func(w io.Writer) { printReset(w, plan) })
-	return errors.Join(failed, err)
+	return errors.Join(rangeHint(failed), err)
 }
 
 func printReset(w io.Writer, plan *transfer.Plan) {
-	fmt.Fprintf(w, "group %s, %d members, store %s\n\n", plan.Group, plan.Members, plan.Store)
+	say(w, "group %s, %d members, store %s", safetext.Name(plan.Group), plan.Members, plan.Store)
+	fmt.Fprintln(w)
 	row(w, "TOPIC", "PARTITION", "BROKER", "LOG-START", "LOG-END", "IN-REGISTRY", "TO", "IN-TOPIC", "TO", "HOW", "NOTE")
+	var notes footnotes
 	for _, r := range plan.Rows {
 		how := string(r.How)
 		if r.Outcome != nil {
@@ -121,12 +131,13 @@ func printReset(w io.Writer, plan *transfer.Plan) {
 			how += ":" + *r.Owner
 		}
 		row(w, r.Topic, r.Partition, or(r.Broker, "-"), or(r.LogStart, "-"), or(r.LogEnd, "-"), or(r.Registry.Before, "none"), becomes(r.Registry),
-			or(r.InTopic.Before, "none"), becomes(r.InTopic), cell(how), cell(or(r.Note, "-")))
+			or(r.InTopic.Before, "none"), becomes(r.InTopic), cell(how), notes.mark(r.Note))
 	}
 	fmt.Fprintln(w)
+	notes.print(w)
 	switch {
 	case plan.Executed:
-		fmt.Fprintf(w, "what was there before is kept: muster offsets undo %s\n", plan.Group)
+		say(w, "what was there before is kept: muster offsets undo %s", safetext.Name(plan.Group))
 	case plan.Refused() > 0 || len(plan.Todo()) == 0:
 		fmt.Fprintln(w, "nothing was changed")
 	default:
@@ -152,7 +163,9 @@ func resetOf(c *cli.Context) (r transfer.Reset, err error) {
 	if r.Only, err = selections(c); err != nil {
 		return r, err
 	}
-	r.Clamp = c.Bool("clamp")
+	if r.OutOfRange, err = outOfRange(c); err != nil {
+		return r, err
+	}
 	n := 0
 	for _, name := range []string{"to-earliest", "to-latest", "to-offset", "to-time", "shift-by", "from-file"} {
 		if !c.IsSet(name) {
@@ -179,19 +192,21 @@ func aimAt(c *cli.Context, name string, r *transfer.Reset) error {
 	case "to-offset", "shift-by":
 		n, err := strconv.ParseInt(value, 10, 64)
 		if err != nil || name == "to-offset" && n < 0 {
-			return wrongUse("--%s %q: want a number", name, value)
+			return wrongUse("--%s %q: want a whole number of records; --to-time takes times", name, value)
 		}
 		if r.Aim = transfer.ShiftBy(n); name == "to-offset" {
 			r.Aim = transfer.ToOffset(n)
 		}
 	case "to-time":
-		at, err := parseTime(value)
+		at, how, err := parseTime(value, time.Now())
 		if err != nil {
 			return wrongUse("--to-time: %w", err)
 		}
+		at = at.UTC().Truncate(time.Millisecond)
+		notice(c, "--to-time %s is %s (%s)", value, at.Format(time.RFC3339Nano), how)
 		r.Aim, r.Time = transfer.ToTime, &at
 	case "from-file":
-		lines, err := readFile(c, value)
+		lines, err := readFile(c, value, r.Group)
 		if err != nil {
 			return err
 		}
@@ -204,17 +219,6 @@ func aimAt(c *cli.Context, name string, r *transfer.Reset) error {
 		}
 	}
 	return nil
-}
-
-func parseTime(text string) (time.Time, error) {
-	if ms, err := strconv.ParseInt(text, 10, 64); err == nil && ms >= 0 {
-		return time.UnixMilli(ms), nil
-	}
-	at, err := time.Parse(time.RFC3339, text)
-	if err != nil {
-		return at, fmt.Errorf("%q: want a time as 2026-12-01T03:00:00Z, or milliseconds since 1970", text)
-	}
-	return at, nil
 }
 
 // operator is who runs the command, for records.

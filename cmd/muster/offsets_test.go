@@ -88,7 +88,7 @@ func committed(t *testing.T, store string, lines ...string) {
 		fmt.Fprintf(&b, "/consumers/%s/offsets/%s/%s:%s\n", f[0], f[1], f[2], f[3])
 		t.Cleanup(func() { groupGone(t, f[0]) })
 	}
-	must(t, b.String(), "offsets", "import", "-", "--store", store)
+	must(t, b.String(), "offsets", "import", "-", "--store", store, "--out-of-range", "keep")
 }
 
 func groupGone(t *testing.T, group string) {
