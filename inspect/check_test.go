@@ -466,3 +466,16 @@ func TestQuestions(t *testing.T) {
 		}
 	})
 }
+
+// A killed broker is silent at the first look and unregistered at the second.
+func TestKilledBrokerIsReported(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.answers[1] = "connection refused"
+		d := w.doctor()
+		d.Waiting = func(int, time.Duration) { w.st.Expire(w.broker) }
+		if got := found(w.examine(d)); !slices.Equal(got, []string{"leader-not-alive /brokers/ids/1"}) {
+			t.Errorf("found %q", got)
+		}
+	})
+}

@@ -39,7 +39,9 @@ func Confirm(first, second Look, changes Changes) (confirmed []Finding, unsettle
 		before[name{f.Code, f.Key}] = true
 	}
 	for _, f := range second.Findings {
-		if f.suspicion && (!before[name{f.Code, f.Key}] || moved(f, changes, first.Revision)) {
+		// A broker that was silent and is unregistered now was unavailable at both looks.
+		died := f.Code == CodeLeaderNotAlive && before[name{CodeBrokerSilent, f.Key}]
+		if f.suspicion && !died && (!before[name{f.Code, f.Key}] || moved(f, changes, first.Revision)) {
 			unsettled++
 			continue
 		}
