@@ -219,7 +219,8 @@ const maxReleases = MaxTxnOps - 1
 // Release deletes owner keys that are still the releaser's, and leaves others
 // alone: a key that somebody else created meanwhile has another create-revision.
 // Those that fit into one transaction go together, with their entry in the group's
-// history. revision is that of the last transaction.
+// history, which is left out if the store is full. revision is that of the last
+// transaction.
 func Release(ctx context.Context, st Store, lease LeaseID, releases []OwnerRelease, note Note) (revision int64, err error) {
 	for _, r := range releases {
 		if r.Token == 0 && lease == 0 {
@@ -235,6 +236,9 @@ func Release(ctx context.Context, st Store, lease LeaseID, releases []OwnerRelea
 		}
 		for len(part) > 0 {
 			res, err := st.Txn(ctx, releaseTxn(part, note))
+			if errors.Is(err, ErrNoSpace) {
+				res, err = st.Txn(ctx, releaseTxn(part, nil))
+			}
 			if err != nil {
 				return revision, fmt.Errorf("release %d partitions: %w", len(part), err)
 			}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -15,20 +14,15 @@ import (
 	"github.com/muster-io/muster/internal/freeport"
 )
 
-// Member is a running server.
-type Member struct {
-	Endpoint string
-	Stop     func() // also called when the test ends
-}
-
 // Start starts a cluster of one and returns its endpoint.
 func Start(t testing.TB, change func(*embed.Config)) string {
 	t.Helper()
-	return StartCluster(t, 1, change)[0].Endpoint
+	return StartCluster(t, 1, change)[0]
 }
 
-// StartCluster starts n members. If change is not nil, it edits the configuration of each.
-func StartCluster(t testing.TB, n int, change func(*embed.Config)) []Member {
+// StartCluster starts n members and returns their endpoints. If change is not nil, it
+// edits the configuration of each.
+func StartCluster(t testing.TB, n int, change func(*embed.Config)) []string {
 	t.Helper()
 	var configs []*embed.Config
 	var peers []string
@@ -45,7 +39,7 @@ func StartCluster(t testing.TB, n int, change func(*embed.Config)) []Member {
 		cfg.AdvertiseClientUrls, cfg.AdvertisePeerUrls = cfg.ListenClientUrls, cfg.ListenPeerUrls
 		configs, peers = append(configs, cfg), append(peers, cfg.Name+"="+cfg.ListenPeerUrls[0].String())
 	}
-	var members []Member
+	var members []string
 	var ready []<-chan struct{}
 	for _, cfg := range configs {
 		cfg.InitialCluster = strings.Join(peers, ",")
@@ -56,9 +50,8 @@ func StartCluster(t testing.TB, n int, change func(*embed.Config)) []Member {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := Member{Endpoint: cfg.ListenClientUrls[0].String(), Stop: sync.OnceFunc(e.Close)}
-		t.Cleanup(m.Stop)
-		members, ready = append(members, m), append(ready, e.Server.ReadyNotify())
+		t.Cleanup(e.Close)
+		members, ready = append(members, cfg.ListenClientUrls[0].String()), append(ready, e.Server.ReadyNotify())
 	}
 	for _, r := range ready {
 		select {

@@ -37,14 +37,14 @@ func TestAlarms(t *testing.T) {
 		t.Errorf("a new etcd: %+v", h)
 	}
 	raise(t, st, pb.AlarmType_NOSPACE)
-	if h := health(t, openAt(t, st.endpoints...)); h.Err() != ErrNoSpace {
+	if h := health(t, openAt(t, st.options.Endpoints...)); h.Err() != ErrNoSpace {
 		t.Errorf("under NOSPACE: %+v", h)
 	}
 	raise(t, st, pb.AlarmType_CORRUPT)
 	if _, err := st.Reclaim(t.Context()); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("Reclaim under CORRUPT: %v", err)
 	}
-	if h := health(t, openAt(t, st.endpoints...)); h.Err() != ErrCorrupt {
+	if h := health(t, openAt(t, st.options.Endpoints...)); h.Err() != ErrCorrupt {
 		t.Errorf("under CORRUPT: %+v", h)
 	}
 }

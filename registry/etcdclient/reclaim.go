@@ -90,12 +90,12 @@ func (s *Store) reclaimMember(ctx context.Context, cluster *answer, m member, re
 // findMember connects to m. It checks who answers: from here, the address that m
 // advertises may lead nowhere or to another cluster.
 func (s *Store) findMember(ctx context.Context, cluster *answer, m member) (*conn, *pb.StatusResponse, error) {
-	endpoints := slices.Concat(m.endpoints, s.endpoints)
+	endpoints := slices.Concat(m.endpoints, s.options.Endpoints)
 	if m.id == cluster.member {
 		endpoints = slices.Insert(endpoints, 0, cluster.endpoint)
 	}
-	for _, e := range endpoints {
-		if !trusted(s.endpoints, e) {
+	for i, e := range endpoints {
+		if slices.Contains(endpoints[:i], e) || !trusted(s.options.Endpoints, e) {
 			continue
 		}
 		c, status, err := s.dialStatus(ctx, e)
@@ -112,16 +112,16 @@ func (s *Store) findMember(ctx context.Context, cluster *answer, m member) (*con
 }
 
 func (s *Store) dialStatus(ctx context.Context, endpoint string) (*conn, *pb.StatusResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, defaultDialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.options.DialTimeout)
 	defer cancel()
-	c, err := s.conns.dial(ctx, endpoint)
+	c, err := s.options.connect(ctx, endpoint, s.secrets)
 	if err != nil {
 		return nil, nil, err
 	}
-	status, err := pb.NewMaintenanceClient(c.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+	status, err := c.status(ctx)
 	if err != nil {
 		c.close()
-		return nil, nil, clientv3.ContextError(ctx, err)
+		return nil, nil, err
 	}
 	return c, status, nil
 }

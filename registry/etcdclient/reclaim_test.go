@@ -22,10 +22,10 @@ func TestReclaimCluster(t *testing.T) {
 	members := etcdtest.StartCluster(t, 3, func(c *embed.Config) {
 		c.QuotaBackendBytes, c.BackendBatchLimit = quota, 1
 		if c.Name == "member-2" {
-			c.AdvertiseClientUrls = []url.URL{{Scheme: "http", Host: strings.TrimPrefix(other.endpoints[0], "http://")}}
+			c.AdvertiseClientUrls = []url.URL{{Scheme: "http", Host: strings.TrimPrefix(other.options.Endpoints[0], "http://")}}
 		}
 	})
-	st := openAt(t, members[0].Endpoint)
+	st := openAt(t, members[0])
 	ctx := within(t, 2*longEnough)
 	for {
 		_, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put("/a", make([]byte, quota/16), 0)}})
@@ -51,7 +51,7 @@ func TestReclaimCluster(t *testing.T) {
 	if _, err := other.Range(ctx, registry.RangeRequest{Key: "/a", Revision: first}); err != nil {
 		t.Errorf("the other cluster's history: %v", err)
 	}
-	st = openAt(t, members[0].Endpoint, members[2].Endpoint)
+	st = openAt(t, members[0], members[2])
 	done, err := reclaim(st, 3)
 	if len(done) != 3 || err != nil {
 		t.Fatalf("%+v, %v", done, err)

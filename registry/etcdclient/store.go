@@ -6,6 +6,7 @@ package etcdclient
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"time"
@@ -19,7 +20,8 @@ import (
 
 // Store is a registry.Store. Use Open, and Close it.
 type Store struct {
-	endpoints []string // as given to Open
+	options   Options
+	secrets   *tls.Config
 	conns     *conns
 	clock     bootClock
 	callLimit time.Duration

@@ -56,3 +56,17 @@ func TestCommitDuringDeletionInAFullStore(t *testing.T) {
 	}
 	nothingOf(t, st, "t")
 }
+
+// The history entry must not keep a member from leaving.
+func TestReleaseInAFullStore(t *testing.T) {
+	for _, applies := range []bool{false, true} {
+		st := memory.New()
+		res, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put("/owner", nil, 0)}})
+		do(t, "claim", err, nil)
+		note := func([]string) (string, []byte) { return "/history", nil }
+		_, err = registry.Release(t.Context(), fullStore{st, applies}, 0, []registry.OwnerRelease{{Key: "/owner", Token: res.Revision}}, note)
+		if kv, _, _ := registry.GetKey(t.Context(), st, "/owner"); err != nil || kv != nil {
+			t.Errorf("applies %t: owner key %v, error %v", applies, kv, err)
+		}
+	}
+}
