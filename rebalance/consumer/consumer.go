@@ -4,6 +4,7 @@
 //
 // How it is made: package membership owns the partitions; driver.go is the work
 // that it is given; start.go finds where to begin; fetch.go reads from the brokers;
+// batch.go opens batches within the limits of memory.go;
 // delivery.go hands over, to a handler or by stream.go; progress.go knows what is
 // finished; commit.go commits; storage.go knows to which stores; resets.go goes on from
 // other offsets on request. filter.go makes one expression of what to include and
@@ -93,13 +94,17 @@ type Config struct {
 	// LeaveTimeout bounds how long a stop waits for handlers to finish the records
 	// in hand; past it they lose their partitions. Zero means 30 s.
 	LeaveTimeout time.Duration
-	// MaxBufferedBytes bounds the records that wait for a handler, by partition.
-	// Zero means 1 MiB. Records that a broker sent together come together, so that
-	// one fetch more may be there.
+	// MaxBufferedBytes bounds the fetched batches that wait for a handler, by partition.
+	// They stay compressed until their turn. One fetch may exceed it. Zero means 1 MiB.
 	MaxBufferedBytes int
-	// MaxTotalBytes bounds them for all partitions together: past it only partitions of
-	// which nothing waits are fetched. Zero means 64 MiB.
+	// MaxTotalBytes bounds the waiting and the decompressed batches of all partitions. Past
+	// it, only partitions with an empty buffer are fetched, and each stream decompresses one
+	// batch at a time. Zero means 64 MiB.
 	MaxTotalBytes int
+	// MaxBatchBytes is max.decompressed.batch.bytes. A batch that decompresses to more stops
+	// its partition; see BatchError. Zero means a quarter of the memory of the machine, the
+	// cgroup or GOMEMLIMIT, whichever is least, and at most 1 GiB.
+	MaxBatchBytes int
 	// FetchBytes is fetch.message.max.bytes: how much of a partition a broker sends at
 	// once; a record that is larger comes alone. Zero means 1 MiB.
 	FetchBytes int
@@ -133,6 +138,9 @@ type Listener struct {
 	Waiting   func(p registry.Partition, holder string)
 	// Refused: the group cannot be divided, and why; empty when that is over.
 	Refused func(reason string)
+	// Unreadable is called when a partition stops at a batch, and every minute after that.
+	// It may call Seek.
+	Unreadable func(err *BatchError)
 }
 
 // Assignment is a partition that begins to be handed over.
@@ -194,6 +202,10 @@ func (r *Record) Hold() (done func(error)) {
 // its records does not count.
 var ErrNotOwned = errors.New("partition is not owned")
 
+// ErrStop is returned by a Handler to stop the consumer as the end of Run's context does.
+// The record does not count as consumed. Handlers of other partitions may still be called.
+var ErrStop = errors.New("stop consuming")
+
 // ErrNoLog ends a consumer of a topic that has no log: its partitions can be owned,
 // and there is nothing to read.
 var ErrNoLog = errors.New("the topic has no log, so that nothing can be read of it")
@@ -240,6 +252,12 @@ func New(cfg Config, h Handler) (*Consumer, error) {
 	group.Prepare = func(ctx context.Context, lease registry.LeaseID) error {
 		return c.driver.Load().storage.prepare(ctx, lease)
 	}
+	group.Listener.Rebalanced = func(r rebalance.Rebalanced) {
+		c.driver.Load().share.Store(&r.Share)
+		if f := cfg.Listener.Rebalanced; f != nil {
+			f(r)
+		}
+	}
 	if c.member, err = membership.New(group); err != nil {
 		return nil, err
 	}
@@ -274,6 +292,12 @@ func (c *Config) complete() (group membership.Config, err error) {
 		return group, fmt.Errorf("commit interval %s, %d buffered bytes, %d in total, fetch of %d: want none below 0, the last at most %d",
 			c.CommitInterval, c.MaxBufferedBytes, c.MaxTotalBytes, c.FetchBytes, math.MaxInt32)
 	}
+	if c.MaxBatchBytes < 0 {
+		return group, fmt.Errorf("max.decompressed.batch.bytes %d: want none below 0", c.MaxBatchBytes)
+	}
+	if c.MaxBatchBytes == 0 {
+		c.MaxBatchBytes = defaultBatchBytes()
+	}
 	switch c.Storage {
 	case "", offsets.InRegistry, offsets.InBoth, offsets.InTopic:
 	default:
@@ -297,8 +321,7 @@ func (c *Config) complete() (group membership.Config, err error) {
 	return membership.Config{Store: c.Store, Root: c.Root, Group: c.Group, ID: c.ID,
 		Subscription: subscription, Strategies: c.Strategies, SessionTimeout: c.SessionTimeout, LeaveTimeout: c.LeaveTimeout,
 		ComplaintPause: c.ComplaintPause, View: c.View, Watched: true, Logger: c.Logger, Metrics: c.Metrics,
-		Listener: membership.Listener{Registered: c.Listener.Registered, Rebalanced: c.Listener.Rebalanced,
-			Waiting: c.Listener.Waiting, Refused: c.Listener.Refused}}, nil
+		Listener: membership.Listener{Registered: c.Listener.Registered, Waiting: c.Listener.Waiting, Refused: c.Listener.Refused}}, nil
 }
 
 func setDefault[T time.Duration | int](v *T, to T) {

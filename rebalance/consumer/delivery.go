@@ -3,13 +3,13 @@ package consumer
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -28,6 +28,9 @@ type delivery struct {
 	lane    chan struct{} // held while a record is with the handler
 	queue   *queue
 	progress
+
+	overdraft  chan struct{}              // of the stream; held while a batch exceeds the budget
+	unreadable atomic.Pointer[BatchError] // set while the worker is stopped at it
 
 	// committed belongs to the committer, and so does ordered: the value of next when
 	// the application last had another offset committed, None if it has not.
@@ -120,7 +123,7 @@ func (d *driver) deliverAll(o *delivery) {
 				continue
 			}
 			d.fetch.drained(o)
-			if !d.deliverBatch(o, b) {
+			if !d.deliverFetched(o, b) {
 				return
 			}
 		}
@@ -134,72 +137,45 @@ const (
 	laneTime    = 5 * time.Millisecond
 )
 
-// deliverBatch hands over records; false when the worker is to end.
-func (d *driver) deliverBatch(o *delivery, b queued) bool {
-	for len(b.records) > 0 {
-		// Outside the lane: who waits must not keep the stream's other partitions waiting.
-		if room := o.room(d.c.cfg.MaxBufferedBytes); room != nil {
-			select {
-			case <-room:
-				continue
-			case <-o.Revoked():
-				return false
-			case <-o.Context().Done():
-				return false
-			}
-		}
-		n, ok := d.deliverRun(o, b)
-		if !ok {
-			return false
-		}
-		b.records = b.records[n:]
-	}
-	return true
-}
-
-// deliverRun hands over the first records while it holds the lane. It returns how
-// many it is done with.
-func (d *driver) deliverRun(o *delivery, b queued) (n int, ok bool) {
+// deliverRun delivers the next records while it holds the lane. It returns false if the
+// worker must end.
+func (d *driver) deliverRun(o *delivery, records *rawfetch.Cursor, fetch uint64) bool {
 	select {
 	case o.lane <- struct{}{}:
 		defer func() { <-o.lane }()
 	case <-o.Revoked():
-		return 0, false
+		return false
 	case <-o.Context().Done():
-		return 0, false
+		return false
 	}
 	began := time.Now()
-	for _, r := range b.records[:min(len(b.records), laneRecords)] {
+	for range laneRecords {
 		select {
 		case <-o.Revoked():
-			return n, false
+			return false
 		default:
 		}
-		t, verdict := o.progress.begin(r.Offset, recordBytes(r), d.c.cfg.MaxBufferedBytes, b.number)
-		if verdict == wait {
-			return n, true
+		t, v := o.progress.begin(records.Offset, records.Size()+recordOverhead, d.c.cfg.MaxBufferedBytes, fetch)
+		if v == handOver {
+			v = d.deliverOne(o, &records.Record, &t)
 		}
-		if verdict == handOver {
-			switch d.deliverOne(o, r, &t) {
-			case stop:
-				return n, false
-			case wait:
-				return n, true
-			}
+		if v == stop || v == wait {
+			return v == wait
 		}
-		if n++; time.Since(began) >= laneTime {
+		if records.Advance(); !records.Valid || time.Since(began) >= laneTime {
 			break
 		}
 	}
-	return n, true
+	return true
 }
 
 // deliverOne returns handOver if it has, stop if nothing more is to be handed over, or
 // wait if the record was put back.
-func (d *driver) deliverOne(o *delivery, r *kgo.Record, t *ticket) verdict {
+func (d *driver) deliverOne(o *delivery, r *rawfetch.Record, t *ticket) verdict {
 	rec := Record{Partition: o.Partition, Offset: r.Offset, Timestamp: r.Timestamp, Key: r.Key, Value: r.Value, owner: o, ticket: t}
-	for _, h := range r.Headers {
-		rec.Headers = append(rec.Headers, Header{Key: h.Key, Value: h.Value})
+	rec.Headers = slices.Grow(rec.Headers, r.NumHeaders)
+	for key, value := range r.Headers {
+		rec.Headers = append(rec.Headers, Header{Key: key, Value: value})
 	}
 	rec.finish = func(err error) bool { return d.finished(o, t, err) }
 	// The last look before the hand-over. It is on the session's clock, so that a
@@ -237,6 +213,8 @@ func (d *driver) finished(o *delivery, t *ticket, err error) bool {
 		return true
 	case errors.Is(err, errNotTaken):
 		// nobody has it, and the partition is being given up
+	case errors.Is(err, ErrStop):
+		d.stop()
 	case !o.Alive():
 		// Whatever the handler says of it: the record is another owner's by now.
 		d.log.Info("handler ended after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", t.offset, "error", err)
@@ -271,7 +249,7 @@ type queue struct {
 }
 
 type queued struct {
-	records []*kgo.Record
+	batches []byte // still encoded
 	bytes   int
 	number  uint64 // of the add of the fetcher that it was fetched for
 	reset   bool   // not records, but: go on at offset
@@ -279,14 +257,6 @@ type queued struct {
 }
 
 func newQueue(all *budget) *queue { return &queue{all: all, ready: make(chan struct{}, 1)} }
-
-// budget is what all queues of a consumer hold together.
-type budget struct {
-	bytes atomic.Int64
-	limit int64
-}
-
-func (b *budget) over() bool { return b.bytes.Load() > b.limit }
 
 // push adds to the queue; pause tells to stop fetching for now.
 func (q *queue) push(b queued, limit int) (pause bool) {

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/offsets"
@@ -38,12 +38,11 @@ func (o *delivery) feed(from, to int64) { o.feedFor(0, from, to) }
 
 // feedFor is feed of what was fetched for an add of the fetcher.
 func (o *delivery) feedFor(number uint64, from, to int64) {
-	b := queued{number: number}
+	var records []byte
 	for n := from; n < to; n++ {
-		b.records = append(b.records, &kgo.Record{Offset: n, Value: []byte(fmt.Sprint(n))})
+		records = appendRecord(records, kmsg.Record{OffsetDelta: int32(n - from), Value: []byte(fmt.Sprint(n))})
 	}
-	b.bytes = len(b.records)
-	o.queue.push(b, 1<<20)
+	o.queue.push(queued{number: number, batches: encodeBatch(from, int32(to-from), 0, records), bytes: int(to - from)}, 1<<20)
 }
 
 func (o *delivery) ended() bool {

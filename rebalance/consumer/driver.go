@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 )
@@ -35,15 +36,19 @@ type driver struct {
 	failure error
 	failing sync.Once
 
-	view     atomic.Pointer[registry.Snapshot] // the newest
-	table    *table                            // safe for concurrent use
-	fetch    *fetcher                          // likewise
-	commits  *committer                        // likewise
-	buffered budget                            // likewise
-	lanes    map[lane]chan struct{}
-	workers  map[registry.Partition]<-chan struct{} // closed when no worker of the partition is left
-	starting map[registry.Partition]<-chan struct{} // closed when no start of the partition is under way
-	reported map[string]bool                        // bad records that were complained about
+	view       atomic.Pointer[registry.Snapshot] // the newest
+	table      *table                            // safe for concurrent use
+	fetch      *fetcher                          // likewise
+	commits    *committer                        // likewise
+	buffered   budget                            // likewise
+	opener     *rawfetch.Opener                  // likewise
+	share      atomic.Pointer[int]               // how many partitions are due; nil before the first rebalance
+	logless    atomic.Int64                      // how many are owned and have no log
+	lanes      map[lane]chan struct{}
+	overdrafts map[lane]chan struct{}
+	workers    map[registry.Partition]<-chan struct{} // closed when no worker of the partition is left
+	starting   map[registry.Partition]<-chan struct{} // closed when no start of the partition is under way
+	reported   map[string]bool                        // bad records that were complained about
 }
 
 // lane is one stream: at most one record of it is with the handler.
@@ -61,9 +66,10 @@ func (d *driver) laneOf(own *membership.Ownership) lane {
 
 func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 	d := &driver{c: c, log: c.member.Logger(), store: c.cfg.Store,
-		stop: stop, table: newTable(), lanes: map[lane]chan struct{}{},
+		stop: stop, table: newTable(), lanes: map[lane]chan struct{}{}, overdrafts: map[lane]chan struct{}{},
 		workers: map[registry.Partition]<-chan struct{}{}, starting: map[registry.Partition]<-chan struct{}{}, reported: map[string]bool{}}
-	d.buffered.limit = int64(c.cfg.MaxTotalBytes)
+	d.buffered.limit, d.buffered.huge = int64(c.cfg.MaxTotalBytes), make(chan struct{}, 1)
+	d.opener = rawfetch.NewOpener(c.cfg.MaxBatchBytes)
 	d.view.Store(&registry.Snapshot{})
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.fetch = newFetcher(d)
@@ -187,6 +193,8 @@ func (d *driver) withoutLog(own *membership.Ownership) bool {
 	case !ok || err != nil || !rec.NoLog:
 		return false
 	case d.c.filtered:
+		d.logless.Add(1)
+		context.AfterFunc(own.Context(), func() { d.logless.Add(-1) })
 		d.log.Warn("partition is owned and not read: its topic has no log", "topic", own.Partition.Topic, "partition", own.Partition.Name())
 	default:
 		d.fail(fmt.Errorf("topic %s: %w", own.Partition.Topic, ErrNoLog))
@@ -197,14 +205,14 @@ func (d *driver) withoutLog(own *membership.Ownership) bool {
 func (d *driver) deliver(own *membership.Ownership) *delivery {
 	l := d.laneOf(own)
 	if d.lanes[l] == nil {
-		d.lanes[l] = make(chan struct{}, 1)
+		d.lanes[l], d.overdrafts[l] = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	former := d.workers[own.Partition]
 	if former == nil {
 		former = closedChannel()
 	}
 	o := newDelivery(own, d.lanes[l], former, &d.buffered)
-	o.earlier = d.starting[own.Partition]
+	o.earlier, o.overdraft = d.starting[own.Partition], d.overdrafts[l]
 	d.starting[own.Partition] = o.settled
 	left := make(chan struct{})
 	d.workers[own.Partition] = left

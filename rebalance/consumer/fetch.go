@@ -12,6 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 )
 
 // fetcher reads from the brokers what the deliveries need. It is one franz-go
@@ -62,8 +64,6 @@ const (
 	// broker where partitions are, so that one that hangs is in the way of all, until
 	// its registration runs out.
 	brokerSilence = 2 * time.Second
-	// pollMost bounds one poll, so that one busy partition cannot hold up the rest.
-	pollMost = 10_000
 	// recordOverhead is what a record costs in memory besides its key and value.
 	recordOverhead = 128
 )
@@ -83,7 +83,7 @@ func (f *fetcher) seed(addresses []string) {
 		}
 		return
 	}
-	client, err := kgo.NewClient(
+	client, err := kgo.NewClient(append(rawfetch.Options(brokerSilence),
 		kgo.SeedBrokers(addresses...),
 		kgo.ClientID(clientID(f.d.c.cfg.Group)),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
@@ -91,13 +91,12 @@ func (f *fetcher) seed(addresses []string) {
 		kgo.FetchMaxPartitionBytes(int32(f.d.c.cfg.FetchBytes)),
 		kgo.FetchMaxBytes(fetchMaxBytes),
 		kgo.MetadataMinAge(metadataMinAge),
-		kgo.DialTimeout(brokerSilence),
 		kgo.RequestTimeoutOverhead(brokerSilence),
 		kgo.RetryBackoffFn(func(tries int) time.Duration {
 			return min(minRetryBackoff<<min(tries, 10), maxRetryBackoff)
 		}),
 		kgo.WithLogger(clientLog{f.d.log}),
-	)
+	)...)
 	if err != nil {
 		f.d.log.Warn("broker addresses are not usable", "addresses", addresses, "error", err)
 		f.seeds = nil
@@ -239,7 +238,7 @@ func (f *fetcher) run() {
 			case <-poll.Done():
 			}
 		})
-		fetches := client.PollRecords(poll, pollMost)
+		fetches := client.PollFetches(poll)
 		cancel()
 		watcher.Wait()
 		fetches.EachPartition(func(p kgo.FetchTopicPartition) { r.dispatch(ctx, p) })
@@ -329,10 +328,17 @@ func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 		return
 	}
 	if len(p.Records) > 0 {
-		r.push(s, p.Records)
+		r.push(s, p.Records[len(p.Records)-1].Value)
 	}
+	loss, lost := errors.AsType[*kgo.ErrDataLoss](p.Err)
 	switch {
 	case p.Err == nil || ctx.Err() != nil:
+	case lost:
+		// New records reuse the lost offsets, so the delivery must go back too.
+		r.f.d.log.Warn("the broker has lost records, going back", "topic", p.Topic, "partition", s.o.Partition.Name(), "was", loss.ConsumedTo, "offset", loss.ResetTo)
+		if r.stopReading(tn, s) {
+			r.f.again(s, loss.ResetTo)
+		}
 	case errors.Is(p.Err, kerr.OffsetOutOfRange):
 		r.restart(tn, s)
 	case time.Since(r.failed[tn]) > failureLogPause:
@@ -341,11 +347,9 @@ func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 	}
 }
 
-func (r *reading) push(s source, records []*kgo.Record) {
-	b := queued{records: records, number: s.number}
-	for _, rec := range records {
-		b.bytes += recordBytes(rec)
-	}
+// push queues the batches of an envelope; see package rawfetch.
+func (r *reading) push(s source, batches []byte) {
+	b := queued{batches: batches, bytes: len(batches) + recordOverhead, number: s.number}
 	// The worker's word to go on is heeded by this goroutine too, between two polls,
 	// and so never before the pause that it ends.
 	if p := s.o.Partition; s.o.queue.push(b, r.f.d.c.cfg.MaxBufferedBytes) {
@@ -353,21 +357,23 @@ func (r *reading) push(s source, records []*kgo.Record) {
 	}
 }
 
-func recordBytes(r *kgo.Record) int { return len(r.Key) + len(r.Value) + recordOverhead }
-
 // restart stops reading and lets the driver find where to go on.
 func (r *reading) restart(tn topicNumber, s source) {
+	if r.stopReading(tn, s) {
+		r.f.d.work.Go(func() { r.f.d.restart(s) })
+	}
+}
+
+// stopReading reports whether s was still wanted.
+func (r *reading) stopReading(tn topicNumber, s source) bool {
 	r.f.mu.Lock()
-	current := r.f.want[tn] == s
-	if current {
-		delete(r.f.want, tn)
+	defer r.f.mu.Unlock()
+	if r.f.want[tn] != s {
+		return false
 	}
-	r.f.mu.Unlock()
-	if !current {
-		return
-	}
+	delete(r.f.want, tn)
 	notify(r.f.wake)
-	r.f.d.work.Go(func() { r.f.d.restart(s) })
+	return true
 }
 
 // failureLogPause keeps an error that comes back at the pace of the network from

@@ -207,7 +207,7 @@ func TestDispatch(t *testing.T) {
 		}
 		poll(0, nil, 5, 6)
 		poll(1, nil, 5) // nobody reads it
-		if q := o.queue; len(q.list) != 1 || q.bytes != 2*(10+recordOverhead) || len(later.queue.list) != 0 {
+		if q := o.queue; len(q.list) != 1 || q.bytes != 10+recordOverhead || len(later.queue.list) != 0 {
 			t.Errorf("queued are %d with %d bytes, and %d", len(q.list), q.bytes, len(later.queue.list))
 		}
 		poll(0, fmt.Errorf("some failure"))

@@ -16,6 +16,7 @@ type progress struct {
 
 	mu       sync.Mutex
 	position int64     // of the next record to hand over
+	passed   int64     // end of the last delivered batch; compaction may put it beyond position
 	open     []handout // since the last seek, from the first that is not finished on; by offset
 	inHand   int       // records that the application has, from before a seek too
 	bytes    int       // of those
@@ -40,6 +41,31 @@ func (p *progress) moveTo(offset int64) {
 	p.position, p.open = offset, nil
 	p.seeks++
 	p.next.Store(offset)
+	p.passed = offset
+	p.signal()
+}
+
+// superseded reports whether the partition has been fetched anew since that fetch began.
+func (p *progress) superseded(fetch uint64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return fetch < p.floor
+}
+
+// passBatch notes that the batch before next is delivered.
+func (p *progress) passBatch(fetch uint64, next int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if fetch >= p.floor {
+		p.passed = next
+	}
+}
+
+// reached reports whether all records before end are finished.
+func (p *progress) reached(end int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.held && p.passed >= end && (len(p.open) == 0 || p.open[0].offset >= end)
 }
 
 // ticket is a record that is about to be handed over.

@@ -1,0 +1,144 @@
+package consumer
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/muster-io/muster/rebalance/internal/rawfetch"
+	"github.com/muster-io/muster/registry"
+)
+
+// BatchError describes a batch that is damaged or exceeds [Config.MaxBatchBytes]. Its
+// partition stays owned and delivers nothing more. [Consumer.Seek] to Next skips the batch.
+type BatchError struct {
+	Partition   registry.Partition
+	First, Next int64 // the first offset of the batch, and the offset after it
+	Err         error
+}
+
+func (e *BatchError) Error() string {
+	return fmt.Sprintf("cannot read the batch at offsets %d to %d of %s:%d: %v", e.First, e.Next-1, e.Partition.Topic, e.Partition.Number, e.Err)
+}
+
+func (e *BatchError) Unwrap() error { return e.Err }
+
+const (
+	// refetchPause is how often an unreadable batch is fetched and reported again. Retention
+	// may have deleted it, or the network may have damaged it.
+	refetchPause = time.Minute
+	// idleBatchTime is how long a paused partition keeps its batch open.
+	idleBatchTime = time.Second
+)
+
+// deliverFetched delivers the batches of one fetch. It returns false if the worker must end.
+func (d *driver) deliverFetched(o *delivery, q queued) bool {
+	for b, rest := rawfetch.Cut(q.batches); b != nil && !o.superseded(q.number); b, rest = rawfetch.Cut(rest) {
+		v, err := wait, b.Verify()
+		for err == nil && v == wait {
+			if o.awaitRoom(d.c.cfg.MaxBufferedBytes, nil) == stop {
+				return false
+			}
+			v, err = d.deliverBatch(o, b, q.number)
+		}
+		switch {
+		case v == stop:
+			return false
+		case err != nil:
+			return d.stopAt(o, q.number, &BatchError{Partition: o.Partition, First: b.First(), Next: b.Next(), Err: err})
+		}
+		o.passBatch(q.number, b.Next())
+	}
+	return true
+}
+
+// deliverBatch opens a batch and delivers its remaining records. It returns wait if it has
+// closed the batch during a long pause, to free the memory for other partitions.
+func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verdict, error) {
+	if o.superseded(fetch) {
+		return skip, nil
+	}
+	memory := reservation{all: &d.buffered, o: o}
+	defer memory.release()
+	records, err := d.opener.Open(o.Context(), b, memory.acquire)
+	switch {
+	case err != nil && !o.waiting():
+		return stop, nil
+	case errors.Is(err, rawfetch.ErrTooLarge):
+		return skip, fmt.Errorf("%w of %d bytes (setting max.decompressed.batch.bytes)", err, d.c.cfg.MaxBatchBytes)
+	case err != nil:
+		return skip, err
+	}
+	for records.Valid {
+		// The worker waits outside the lane, so that the stream's other partitions continue.
+		if o.room(d.c.cfg.MaxBufferedBytes) != nil {
+			if v := o.awaitRoom(d.c.cfg.MaxBufferedBytes, time.After(idleBatchTime)); v != handOver {
+				return v, nil
+			}
+		}
+		if !d.deliverRun(o, &records, fetch) {
+			return stop, nil
+		}
+	}
+	return handOver, nil
+}
+
+// awaitRoom returns handOver when a record may be delivered, wait at the timeout, and stop
+// when the partition is revoked or lost.
+func (o *delivery) awaitRoom(limit int, timeout <-chan time.Time) verdict {
+	for room := o.room(limit); room != nil; room = o.room(limit) {
+		select {
+		case <-room:
+		case <-timeout:
+			return wait
+		case <-o.Revoked():
+			return stop
+		case <-o.Context().Done():
+			return stop
+		}
+	}
+	return handOver
+}
+
+// stopAt reports an unreadable batch and waits for a seek or the next attempt. It returns
+// false if the worker must end.
+func (d *driver) stopAt(o *delivery, fetch uint64, bad *BatchError) bool {
+	if f := d.c.cfg.Listener.Unreadable; f != nil {
+		f(bad)
+	}
+	if o.superseded(fetch) {
+		return true
+	}
+	d.log.Error("partition stopped at an unreadable batch", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", bad,
+		"to_skip", fmt.Sprintf("muster offsets reset %s --topic %s:%d --to-offset %d --execute",
+			shellWord(d.c.cfg.Group), o.Partition.Topic, o.Partition.Number, bad.Next))
+	o.unreadable.Store(bad)
+	defer o.unreadable.Store(nil)
+	retry := time.After(refetchPause)
+	for {
+		changed := o.wait(func() bool { return fetch >= o.floor })
+		if changed == nil {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-retry:
+			o.mu.Lock()
+			o.floor = max(o.floor, d.fetch.add(o, o.position))
+			o.mu.Unlock()
+		case <-o.Revoked():
+			return false
+		case <-o.Context().Done():
+			return false
+		}
+	}
+}
+
+// shellWord quotes a name for a shell, unless it is plain.
+func shellWord(name string) string {
+	if registry.ValidateTopicName(name) == nil {
+		return name
+	}
+	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+}

@@ -1,0 +1,150 @@
+package consumer
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"hash/crc32"
+	"math"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/klauspost/compress/snappy/xerial"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/bubble"
+)
+
+func appendRecord(b []byte, r kmsg.Record) []byte {
+	r.Length = int32(len(r.AppendTo(nil)) - 1)
+	return r.AppendTo(b)
+}
+
+func encodeBatch(first int64, count int32, codec kgo.CompressionCodecType, records []byte) []byte {
+	b := (&kmsg.RecordBatch{FirstOffset: first, Length: int32(49 + len(records)), Magic: 2, Attributes: int16(codec),
+		LastOffsetDelta: count - 1, NumRecords: count, Records: records}).AppendTo(nil)
+	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
+	return b
+}
+
+func (b *bench) startAt(n int32, from int64) *delivery {
+	o := b.own(n, 0)
+	o.starts <- startAt{from: from}
+	synctest.Wait()
+	return o
+}
+
+// push queues batches for the fetch that is under way, and lets the workers run.
+func (b *bench) push(o *delivery, batches ...[]byte) {
+	synctest.Wait()
+	o.queue.push(queued{number: b.d.fetch.want[o.number()].number, batches: slices.Concat(batches...)}, 1<<20)
+	synctest.Wait()
+}
+
+// Daemons refuse such batches, but a log may still hold them.
+func TestMalformedBatchStopsItsPartition(t *testing.T) {
+	one := appendRecord(nil, kmsg.Record{Value: []byte("v")})
+	damaged := encodeBatch(1, 1, 0, one)
+	damaged[len(damaged)-2]++
+	for name, bad := range map[string][]byte{
+		"crc":           damaged,
+		"gzip":          encodeBatch(1, 1, kgo.CodecGzip, one),
+		"snappy":        encodeBatch(1, 1, kgo.CodecSnappy, one),
+		"framed snappy": encodeBatch(1, 1, kgo.CodecSnappy, xerial.Encode(nil, one)[:22]),
+		"lz4":           encodeBatch(1, 1, kgo.CodecLz4, one),
+		"zstd":          encodeBatch(1, 1, kgo.CodecZstd, one),
+		"codec":         encodeBatch(1, 1, 7, one),
+		"huge count":    encodeBatch(1, math.MaxInt32, 0, one),
+		"low count":     encodeBatch(1, 1, 0, bytes.Repeat(one, 2)),
+		"same offset":   encodeBatch(1, 2, 0, bytes.Repeat(one, 2)),
+		"far offset":    encodeBatch(1, 1, 0, appendRecord(nil, kmsg.Record{OffsetDelta: 100})),
+		"many headers":  encodeBatch(1, 1, 0, appendRecord(nil, kmsg.Record{Headers: make([]kmsg.Header, 100)})),
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				b := newBenchOf(t, Config{MaxBatchBytes: 1000}, quiet, nil)
+				defer b.close()
+				o := b.startAt(0, 0)
+				b.push(o, encodeBatch(0, 1, 0, one), bad, encodeBatch(2, 1, 0, one))
+				b.says("muster offsets reset g --topic t:0 --to-offset")
+				time.Sleep(refetchPause)
+				synctest.Wait()
+				if next, from := o.next.Load(), b.d.fetch.want[o.number()].offset; next != 1 || from != 1 {
+					t.Errorf("consumed to %d and fetching again from %d, want 1", next, from)
+				}
+				b.push(o, encodeBatch(1, 1, kgo.CodecSnappy, xerial.Encode(nil, one)))
+				if next, held := o.next.Load(), b.d.buffered.bytes.Load(); next != 2 || held != 0 {
+					t.Errorf("after a good batch: consumed to %d, holding %d bytes", next, held)
+				}
+			})
+		})
+	}
+}
+
+func TestOpenBatchesShareTheBudget(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var count atomic.Int64
+		proceed := make(chan struct{})
+		b := newBenchOf(t, Config{MaxTotalBytes: 1000}, func(context.Context, *Record) error {
+			<-proceed
+			count.Add(1)
+			return nil
+		}, nil)
+		defer b.close()
+		records := appendRecord(appendRecord(nil, kmsg.Record{Value: make([]byte, 5000)}), kmsg.Record{OffsetDelta: 1})
+		packed := xerial.Encode(nil, records)
+		for n := range int32(4) {
+			b.push(b.startAt(n, 0), encodeBatch(0, 2, kgo.CodecSnappy, packed), encodeBatch(2, 2, kgo.CodecSnappy, packed))
+		}
+		if got := b.d.buffered.bytes.Load(); got != int64(len(records)) {
+			t.Errorf("%d bytes are open, want one batch of %d", got, len(records))
+		}
+		// A pause in the middle of the open batch must not block the other partitions.
+		for _, step := range []struct {
+			paused bool
+			want   int64
+		}{{true, 13}, {false, 16}} {
+			b.d.table.get(part(0)).pause(step.paused)
+			if step.paused {
+				close(proceed)
+			}
+			time.Sleep(2 * idleBatchTime)
+			if got := count.Load(); got != step.want {
+				t.Errorf("paused %v: %d records, want %d", step.paused, got, step.want)
+			}
+		}
+	})
+}
+
+// Compaction can leave a batch without records at the end of a log.
+func TestEmptyBatchReachesTheEnd(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBench(t, time.Hour, quiet, nil)
+		defer b.close()
+		o := b.startAt(0, 0)
+		b.push(o, encodeBatch(8, 0, 0, nil))
+		if !o.reached(9) || o.reached(10) {
+			t.Errorf("passed %d, want 9", o.passed)
+		}
+	})
+}
+
+func TestOffsetsReusedAfterDataLossAreDelivered(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBench(t, time.Hour, quiet, nil)
+		defer b.close()
+		o := b.startAt(0, 10)
+		r := newReading(b.d.fetch, nil)
+		r.active[o.number()] = b.d.fetch.want[o.number()]
+		r.dispatch(b.d.ctx, kgo.FetchTopicPartition{Topic: "t", FetchPartition: kgo.FetchPartition{Err: &kgo.ErrDataLoss{ConsumedTo: 10, ResetTo: 4}}})
+		b.push(o, encodeBatch(4, 1, 0, appendRecord(nil, kmsg.Record{})))
+		b.says("lost records")
+		if next := o.next.Load(); next != 5 {
+			t.Errorf("consumed to %d, want 5", next)
+		}
+	})
+}

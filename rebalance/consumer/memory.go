@@ -1,0 +1,71 @@
+package consumer
+
+import (
+	"runtime/debug"
+	"sync/atomic"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+)
+
+// defaultBatchBytes is the most that a daemon accepts, or a quarter of the memory if that
+// is less. The rest is for buffers and for batches that await the garbage collector.
+func defaultBatchBytes() int {
+	memory := uint64(debug.SetMemoryLimit(-1))
+	for _, provider := range []memlimit.Provider{memlimit.FromCgroup, memlimit.FromSystem} {
+		if limit, err := provider(); err == nil && limit > 0 {
+			memory = min(memory, limit)
+		}
+	}
+	return int(min(memory/4, 1<<30))
+}
+
+// budget counts the bytes of all fetched and all decompressed batches of a consumer.
+type budget struct {
+	bytes atomic.Int64
+	limit int64
+	huge  chan struct{} // held while a batch above hugeBatchBytes exceeds the limit
+}
+
+func (b *budget) over() bool { return b.bytes.Load() > b.limit }
+
+// hugeBatchBytes is the size above which streams take turns to exceed the budget.
+const hugeBatchBytes = DefaultTotalBytes
+
+// reservation is the share of the budget that one decompressed batch takes.
+type reservation struct {
+	all   *budget
+	o     *delivery
+	bytes int64
+	turn  chan struct{} // held if the batch exceeds the budget
+}
+
+// acquire waits until a batch of the size may be opened. Each stream may exceed the budget
+// by one batch, because the streams that fill it may be waiting for this one's records.
+func (r *reservation) acquire(size int) error {
+	n := int64(size)
+	if r.all.bytes.Add(n) > r.all.limit {
+		r.all.bytes.Add(-n)
+		turn := r.o.overdraft
+		if size > hugeBatchBytes {
+			turn = r.all.huge
+		}
+		select {
+		case turn <- struct{}{}:
+		case <-r.o.Revoked():
+			return ErrNotOwned
+		case <-r.o.Context().Done():
+			return ErrNotOwned
+		}
+		r.turn = turn
+		r.all.bytes.Add(n)
+	}
+	r.bytes = n
+	return nil
+}
+
+func (r *reservation) release() {
+	r.all.bytes.Add(-r.bytes)
+	if r.turn != nil {
+		<-r.turn
+	}
+}

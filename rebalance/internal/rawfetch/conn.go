@@ -1,0 +1,136 @@
+// Package rawfetch lets a consumer fetch with franz-go and decode the batches itself.
+//
+// franz-go decodes a whole response at once, and allocates by the counts that producers
+// claim. A few kilobytes can thus take gigabytes, and no option or hook bounds that. So
+// the connections of [Options] pack the batches of each partition into the value of one
+// record, the envelope. The client still tracks leaders, sessions, epochs and offsets. The
+// consumer splits an envelope with [Cut], and opens a batch when it has memory for it.
+package rawfetch
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// maxResponse is franz-go's default limit for a response.
+const maxResponse = 100 << 20
+
+// Options makes a client return envelopes instead of records. An envelope has the last
+// offset of its batches. A record without a value marks their first offset, unless the
+// client has asked for a later one.
+func Options(dialTimeout time.Duration) []kgo.Opt {
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		nc, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return &conn{Conn: nc}, nil
+	}
+	// Envelopes have no CRC, and add to the size of a response.
+	return []kgo.Opt{kgo.Dialer(dial), kgo.DisableFetchCRCValidation(), kgo.BrokerMaxReadBytes(2 * maxResponse)}
+}
+
+// conn rewrites Fetch responses. franz-go writes each request with one call, and closes a
+// connection after any error.
+type conn struct {
+	net.Conn
+	fetches sync.Map // correlation ID -> version, of unanswered Fetch requests
+	unread  []byte
+}
+
+func (c *conn) Write(request []byte) (int, error) {
+	r := kbin.Reader{Src: request}
+	if _, key, version, id := r.Int32(), r.Int16(), r.Int16(), r.Int32(); key == kmsg.Fetch.Int16() {
+		c.fetches.Store(id, version)
+	}
+	return c.Conn.Write(request)
+}
+
+func (c *conn) Read(p []byte) (n int, err error) {
+	if c.unread == nil {
+		if c.unread, err = c.readResponse(); err != nil {
+			return 0, err
+		}
+	}
+	n = copy(p, c.unread)
+	if c.unread = c.unread[n:]; len(c.unread) == 0 {
+		c.unread = nil
+	}
+	return n, nil
+}
+
+func (c *conn) readResponse() ([]byte, error) {
+	var prefix [4]byte
+	if _, err := io.ReadFull(c.Conn, prefix[:]); err != nil {
+		return nil, err
+	}
+	size := binary.BigEndian.Uint32(prefix[:])
+	if size > maxResponse {
+		return nil, fmt.Errorf("response of %d bytes: the limit is %d", size, maxResponse)
+	}
+	frame := make([]byte, 4+size)
+	copy(frame, prefix[:])
+	if _, err := io.ReadFull(c.Conn, frame[4:]); err != nil {
+		return nil, err
+	}
+	r := kbin.Reader{Src: frame[4:]}
+	version, ok := c.fetches.LoadAndDelete(r.Int32())
+	if !ok {
+		return frame, nil
+	}
+	res := kmsg.FetchResponse{Version: version.(int16)}
+	if res.IsFlexible() {
+		kmsg.SkipTags(&r)
+	}
+	if err := res.ReadFrom(r.Src); err != nil {
+		return nil, fmt.Errorf("decode a fetch response: %w", err)
+	}
+	room := len(frame)
+	for _, t := range res.Topics {
+		for i := range t.Partitions {
+			t.Partitions[i].RecordBatches = envelope(t.Partitions[i].RecordBatches)
+			room += envelopeOverhead
+		}
+	}
+	out := res.AppendTo(append(make([]byte, 0, room), frame[:len(frame)-len(r.Src)]...))
+	binary.BigEndian.PutUint32(out, uint32(len(out)-4))
+	return out, nil
+}
+
+// envelopeOverhead is the most that envelope adds.
+const envelopeOverhead = 2 * (headerSize + 20)
+
+// envelope packs the whole batches in data.
+func envelope(data []byte) []byte {
+	first, rest := Cut(data)
+	if first == nil {
+		return data
+	}
+	last := first
+	for b, after := Cut(rest); b != nil; b, after = Cut(after) {
+		last, rest = b, after
+	}
+	out := make([]byte, 0, len(data)+envelopeOverhead)
+	if first.First() < last.Next()-1 {
+		out = appendBatch(out, first.First(), first.epoch(), nil)
+	}
+	return appendBatch(out, last.Next()-1, last.epoch(), data[:len(data)-len(rest)])
+}
+
+// appendBatch appends a batch of one record.
+func appendBatch(out []byte, offset int64, epoch int32, value []byte) []byte {
+	const emptyFields = 5 // attributes, two deltas, key and headers take one byte each
+	r := kmsg.Record{Length: int32(emptyFields + kbin.VarintLen(int32(len(value))) + len(value)), Value: value}
+	b := kmsg.RecordBatch{FirstOffset: offset, PartitionLeaderEpoch: epoch, Magic: magic, NumRecords: 1,
+		Length: headerSize - atEpoch + int32(kbin.VarintLen(r.Length)) + r.Length}
+	return r.AppendTo(b.AppendTo(out))
+}

@@ -1,0 +1,186 @@
+package rawfetch
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"sync"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/s2"
+	"github.com/klauspost/compress/zstd"
+	"github.com/pierrec/lz4/v4"
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// ErrTooLarge reports a batch that exceeds the limit of an [Opener].
+var ErrTooLarge = errors.New("it decodes to more than the limit")
+
+const (
+	// onePassBytes is the most that is decompressed before its size is known. A larger batch
+	// is decompressed twice: first to measure it, then to keep it.
+	onePassBytes = 2 << 20
+	// maxWindow is the largest zstd window, which is also the default limit of libzstd.
+	maxWindow = 128 << 20
+	// maxDecoders limits the batches that are decompressed at a time, and so the windows.
+	maxDecoders = 2
+)
+
+// Opener decompresses and validates batches. It is safe for concurrent use.
+type Opener struct {
+	limit    int
+	slots    chan struct{}
+	decoders sync.Pool
+}
+
+// NewOpener returns an Opener for batches that decompress to at most limit bytes.
+func NewOpener(limit int) *Opener {
+	return &Opener{limit: limit, slots: make(chan struct{}, maxDecoders), decoders: sync.Pool{New: func() any { return new(decoder) }}}
+}
+
+// Open returns a cursor at the first record. If b is compressed, Open calls reserve with
+// the decompressed size before it allocates more than 2 MiB.
+func (o *Opener) Open(ctx context.Context, b Batch, reserve func(size int) error) (c Cursor, err error) {
+	if err := c.header.ReadFrom(b); err != nil || c.header.Attributes&control != 0 {
+		return c, err
+	}
+	switch codec := kgo.CompressionCodecType(c.header.Attributes & codecMask); codec {
+	case kgo.CodecNone:
+		c.rest = c.header.Records
+	case kgo.CodecSnappy:
+		c.rest, err = o.decompressSnappy(c.header.Records, reserve)
+	default:
+		c.rest, err = o.decompressStream(ctx, codec, c.header.Records, reserve)
+	}
+	if err == nil {
+		err = c.validate(o.limit)
+	}
+	if err != nil {
+		return Cursor{}, err
+	}
+	c.Advance()
+	return c, nil
+}
+
+func (o *Opener) decompressStream(ctx context.Context, codec kgo.CompressionCodecType, src []byte, reserve func(int) error) (out []byte, err error) {
+	var size int64
+	err = o.withReader(ctx, codec, src, func(r io.Reader, scratch *bytes.Buffer) (err error) {
+		r = io.LimitReader(r, min(int64(o.limit), math.MaxInt64-1)+1)
+		if size, err = scratch.ReadFrom(io.LimitReader(r, onePassBytes)); err != nil || size < onePassBytes {
+			out = bytes.Clone(scratch.Bytes())
+			return err
+		}
+		more, err := io.Copy(io.Discard, r)
+		size += more
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if size > int64(o.limit) {
+		return nil, ErrTooLarge
+	}
+	if err := reserve(int(size)); err != nil || size < onePassBytes {
+		return out, err
+	}
+	out = make([]byte, size)
+	return out, o.withReader(ctx, codec, src, func(r io.Reader, _ *bytes.Buffer) error {
+		_, err := io.ReadFull(r, out)
+		return err
+	})
+}
+
+// withReader calls read with the decompressed stream of src and an empty buffer.
+func (o *Opener) withReader(ctx context.Context, codec kgo.CompressionCodecType, src []byte, read func(io.Reader, *bytes.Buffer) error) error {
+	select {
+	case o.slots <- struct{}{}:
+		defer func() { <-o.slots }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	d := o.decoders.Get().(*decoder)
+	defer o.decoders.Put(d)
+	r, err := d.reset(codec, bytes.NewReader(src))
+	if err == nil {
+		err = read(r, &d.scratch)
+	}
+	if err != nil {
+		return fmt.Errorf("decompress: %w", err)
+	}
+	return nil
+}
+
+// decoder keeps the buffers of the codecs between batches.
+type decoder struct {
+	scratch bytes.Buffer
+	gzip    gzip.Reader
+	lz4     *lz4.Reader
+	zstd    *zstd.Decoder // has no goroutines, so it needs no Close
+}
+
+func (d *decoder) reset(codec kgo.CompressionCodecType, src io.Reader) (_ io.Reader, err error) {
+	d.scratch.Reset()
+	switch codec {
+	case kgo.CodecGzip:
+		return &d.gzip, d.gzip.Reset(src)
+	case kgo.CodecLz4:
+		if d.lz4 == nil {
+			d.lz4 = lz4.NewReader(nil)
+		}
+		d.lz4.Reset(src)
+		return d.lz4, nil
+	case kgo.CodecZstd:
+		if d.zstd == nil {
+			d.zstd, err = zstd.NewReader(src, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxWindow))
+			return d.zstd, err
+		}
+		return d.zstd, d.zstd.Reset(src)
+	}
+	return nil, fmt.Errorf("codec %d is unknown", codec)
+}
+
+// decompressSnappy needs no pass to measure, because each block states its size.
+func (o *Opener) decompressSnappy(src []byte, reserve func(int) error) ([]byte, error) {
+	size := 0
+	err := eachSnappyBlock(src, func(block []byte) error {
+		n, err := s2.DecodedLen(block)
+		if n > o.limit-size {
+			return ErrTooLarge
+		}
+		size += n
+		return err
+	})
+	if err == nil {
+		err = reserve(size)
+	}
+	if err != nil {
+		return nil, err
+	}
+	out := make([]byte, size)
+	free := out
+	return out, eachSnappyBlock(src, func(block []byte) error {
+		decoded, err := s2.Decode(free, block)
+		free = free[len(decoded):]
+		return err
+	})
+}
+
+// eachSnappyBlock accepts one bare block, or the framing of Java producers.
+func eachSnappyBlock(src []byte, f func(block []byte) error) error {
+	framed, ok := bytes.CutPrefix(src, []byte("\x82SNAPPY\x00"))
+	if !ok {
+		return f(src)
+	}
+	in := kbin.Reader{Src: framed}
+	in.Int64() // two version numbers
+	for len(in.Src) > 0 {
+		if err := f(in.Bytes()); err != nil {
+			return err
+		}
+	}
+	return in.Complete()
+}
