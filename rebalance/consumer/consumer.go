@@ -138,6 +138,9 @@ type Listener struct {
 	Waiting   func(p registry.Partition, holder string)
 	// Refused: the group cannot be divided, and why; empty when that is over.
 	Refused func(reason string)
+	// Missing lists the subscribed topics that do not exist, or the filter if it selects
+	// none. It is called whenever the list changes.
+	Missing func(topics []string)
 	// Unreadable is called when a partition stops at a batch, and every minute after that.
 	// It may call Seek.
 	Unreadable func(err *BatchError)
@@ -321,7 +324,7 @@ func (c *Config) complete() (group membership.Config, err error) {
 	return membership.Config{Store: c.Store, Root: c.Root, Group: c.Group, ID: c.ID,
 		Subscription: subscription, Strategies: c.Strategies, SessionTimeout: c.SessionTimeout, LeaveTimeout: c.LeaveTimeout,
 		ComplaintPause: c.ComplaintPause, View: c.View, Watched: true, Logger: c.Logger, Metrics: c.Metrics,
-		Listener: membership.Listener{Registered: c.Listener.Registered, Waiting: c.Listener.Waiting, Refused: c.Listener.Refused}}, nil
+		Listener: membership.Listener{Registered: c.Listener.Registered, Waiting: c.Listener.Waiting, Refused: c.Listener.Refused, Missing: c.Listener.Missing}}, nil
 }
 
 func setDefault[T time.Duration | int](v *T, to T) {

@@ -135,15 +135,15 @@ func TestStorageAndDual(t *testing.T) {
 	}{
 		{offsets.InRegistry, nil, 100, 150, 100, "100 150", "registry"},
 		{offsets.InRegistry, &off, 100, none, 100, "100 none", "registry"},
-		{offsets.InRegistry, &on, 100, none, 100, "100 none", "registry"}, // the flag means nothing
-		{offsets.InRegistry, &on, none, 150, none, "none 150", "registry"},
-		{offsets.InTopic, nil, 100, none, 100, "100 100", "dual"}, // F-20: without a record
+		{offsets.InRegistry, &on, 100, none, 100, "100 none", "registry"},  // the flag means nothing
+		{offsets.InRegistry, &on, none, 150, none, "none 150", "registry"}, // __consumer_offsets is not registered
+		{offsets.InTopic, nil, 100, none, 100, "100 100", "dual"},          // F-20: without a record
 		{offsets.InTopic, &on, 100, 150, 150, "150 150", "dual"},
 		{offsets.InTopic, &on, 150, 100, 150, "150 150", "dual"},
 		{offsets.InTopic, &on, none, 150, 150, "150 150", "dual"},
 		{offsets.InTopic, &on, none, none, none, "none none", "dual"},
 		{offsets.InBoth, nil, 7, 9, 9, "9 9", "dual"},
-		{offsets.InTopic, &off, 150, none, none, "150 none", "topic"},
+		{offsets.InTopic, &off, 150, none, 150, "150 150", "topic"},
 		{offsets.InTopic, &off, none, 150, 150, "none 150", "topic"},
 		{offsets.InTopic, &off, 100, 150, 150, "100 150", "topic"},
 		{"", nil, 100, 150, 100, "100 150", "registry"}, // no migration record

@@ -120,6 +120,7 @@ func (m *Membership) takeSnapshot() {
 	keys, snapshot, bad := m.seat.read()
 	m.complain(bad)
 	m.brokersKnown(keys)
+	m.reportTopics(snapshot)
 	m.work.Snapshot(snapshot, keys)
 	m.step(snapshot)
 }

@@ -3,6 +3,10 @@
 // Work when to begin with a partition and when to stop. It knows nothing of what
 // the work is.
 //
+// Most programs need only [Run], which starts a goroutine for each owned partition.
+// For full control, implement [Work] and use [New]. A process with many members of one
+// group should give them a common [View].
+//
 // How it is made: rebalance.Member decides; loop.go feeds it and carries its
 // actions out; session.go keeps the member registered; claim.go writes and deletes
 // owner keys, history.go what is told of them; watch.go follows those of others;
@@ -91,6 +95,9 @@ type Listener struct {
 	Waiting    func(p registry.Partition, holder string)
 	// Refused: the group cannot be divided, and why; empty when that is over.
 	Refused func(reason string)
+	// Missing lists the subscribed topics that do not exist, or the filter if it selects
+	// none. It is called whenever the list changes.
+	Missing func(topics []string)
 }
 
 // Work is what a member does with its partitions. All functions but Drain are
@@ -161,7 +168,9 @@ type Membership struct {
 	// those that register.
 	wasRegistered atomic.Bool
 
-	meter meter
+	meter    meter
+	presence presence
+	host     string // for the registration; empty if the id names the host
 
 	leaving  bool
 	finished bool
@@ -176,14 +185,17 @@ func New(cfg Config) (*Membership, error) {
 	if cfg.Store == nil {
 		return nil, errors.New("a member needs a store")
 	}
-	if cfg.ID == "" {
+	var host string
+	if cfg.ID != "" {
+		host, _ = os.Hostname() // only for display
+	} else {
 		id, err := newID()
 		if err != nil {
 			return nil, err
 		}
 		cfg.ID = id
 	}
-	m := &Membership{cfg: cfg, group: cfg.Root.Group(cfg.Group), log: cfg.Logger.With("group", cfg.Group, "member", cfg.ID),
+	m := &Membership{cfg: cfg, host: host, group: cfg.Root.Group(cfg.Group), log: cfg.Logger.With("group", cfg.Group, "member", cfg.ID),
 		store: cfg.Store, member: rebalance.NewMember(cfg.ID), posts: make(chan func()),
 		owned: map[registry.Partition]*Ownership{}, watches: map[registry.Partition]context.CancelFunc{},
 		reported: map[string]bool{}, waits: map[registry.Partition]*wait{}, pruneFrom: pruneStart(cfg.ID),

@@ -168,7 +168,7 @@ func (m *Membership) displaced(s *registry.Session, err error) {
 func (m *Membership) record(secret vigil.Secret) ([]byte, error) {
 	sub := m.cfg.Subscription
 	rec := registry.ConsumerRecord{Version: 1, Subscription: sub.Topics, Pattern: registry.PatternStatic,
-		Timestamp: strconv.FormatInt(time.Now().UnixMilli(), 10), Strategy: m.cfg.Strategies}
+		Timestamp: strconv.FormatInt(time.Now().UnixMilli(), 10), Strategy: m.cfg.Strategies, Host: m.host}
 	if m.vigil != nil {
 		rec.Notice = secret.Notice()
 	}

@@ -1,0 +1,111 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/registry"
+)
+
+// Run joins the group and calls work in a new goroutine for each partition that it owns.
+//
+// The context of work has the values of ctx. It is canceled when work must return:
+//
+//   - The partition moves to another member, or ctx has ended. The partition stays owned
+//     until work returns, so work can save its state under [Ownership.Context].
+//   - The partition is lost, for example with the session. [Ownership.Alive] is then false,
+//     and another member may own it already. [Ownership.Token] can fence late writes.
+//
+// If work returns nil earlier, the partition stays owned and idle; its next owner calls work
+// again. If work returns an error, Run leaves the group and returns the first one. It ignores
+// the error of work's own context, and only logs errors of lost partitions.
+//
+// Two calls for one partition never overlap within a Run, and Run returns only after all
+// calls have. It returns nil if ctx has ended and the member has left cleanly. If that takes
+// longer than [Config.LeaveTimeout], the partitions are lost and it returns [ErrLeftBehind].
+func Run(ctx context.Context, cfg Config, work func(ctx context.Context, o *Ownership) error) error {
+	m, err := New(cfg)
+	if err != nil {
+		return err
+	}
+	ctx, leave := context.WithCancel(ctx)
+	defer leave()
+	w := &workers{ctx: ctx, leave: leave, work: work, log: m.log}
+	err = m.Run(ctx, w)
+	w.running.Wait()
+	if w.err == nil {
+		return err
+	}
+	return errors.Join(w.err, err)
+}
+
+// workers is the Work of Run.
+type workers struct {
+	ctx   context.Context
+	leave context.CancelFunc
+	work  func(context.Context, *Ownership) error
+	log   *slog.Logger
+
+	running sync.WaitGroup
+	latest  sync.Map // registry.Partition -> *worker, until it is done
+	failing sync.Once
+	err     error
+}
+
+type worker struct {
+	o      *Ownership
+	cancel context.CancelFunc
+	done   chan struct{}
+}
+
+func (w *workers) Begin(list []*Ownership) {
+	for _, o := range list {
+		ctx, cancel := context.WithCancel(w.ctx)
+		context.AfterFunc(o.Context(), cancel)
+		next := &worker{o, cancel, make(chan struct{})}
+		previous, busy := w.latest.Swap(o.Partition, next)
+		w.running.Go(func() {
+			defer w.latest.CompareAndDelete(o.Partition, next)
+			defer close(next.done)
+			defer cancel()
+			if busy {
+				<-previous.(*worker).done
+			}
+			w.callWork(ctx, o)
+		})
+	}
+}
+
+func (w *workers) callWork(ctx context.Context, o *Ownership) {
+	if ctx.Err() != nil || !o.Alive() {
+		return
+	}
+	switch err := w.work(ctx, o); {
+	case err == nil, ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))):
+	case !o.Alive():
+		w.log.Warn("work failed after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err)
+	default:
+		w.failing.Do(func() { w.err = fmt.Errorf("work on %s: %w", o.Partition, err) })
+		w.leave()
+	}
+}
+
+func (w *workers) Drain(o *Ownership) bool {
+	latest, _ := w.latest.Load(o.Partition)
+	if current, ok := latest.(*worker); ok && current.o == o {
+		current.cancel()
+		select {
+		case <-current.done:
+		case <-o.Context().Done():
+		}
+	}
+	return o.Alive()
+}
+
+func (*workers) Snapshot(rebalance.Snapshot, registry.Snapshot) {}
+func (*workers) Revoked(*Ownership)                             {}
+func (*workers) Lost(*Ownership, string)                        {}
