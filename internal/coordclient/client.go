@@ -1,27 +1,25 @@
 // Package coordclient is the client of a group coordinator.
 //
 // [Commit], [Fetch] and [FetchAll] each build one request and read its response. They
-// never retry. They send through one of two transports:
+// never retry. They send through one of three transports:
 //
 //   - [Open] returns a franz-go client. It serves any number of groups, negotiates
 //     versions with any Kafka broker, and resends a request whose connection failed.
 //   - A [Channel] serves one group and sends each request at most once. Consumers use it,
 //     because their fenced commits must stay in order.
+//   - A [Cluster] serves the tools. It routes around brokers that do not answer, and
+//     speaks to Kafka from 0.8.2 on.
 //
 // Tagged fields pass through unread. Package offsets defines them.
 package coordclient
 
 import (
-	"context"
 	"fmt"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
-
-	"github.com/muster-io/muster/internal/pause"
 )
 
 // Version is the newest version of OffsetCommit and OffsetFetch with topic names. Later
@@ -44,16 +42,4 @@ func Open(seeds []string, opts ...kgo.Opt) (*kgo.Client, error) {
 		return nil, fmt.Errorf("client of brokers %v: %w", seeds, err)
 	}
 	return client, nil
-}
-
-// Retry calls f again while it returns a retriable Kafka error, until ctx is done or
-// RetryLimit has passed. It returns the last result.
-func Retry[T any](ctx context.Context, f func() (T, error)) (T, error) {
-	deadline := time.Now().Add(RetryLimit)
-	for {
-		v, err := f()
-		if !kerr.IsRetriable(err) || time.Now().After(deadline) || !pause.Sleep(ctx, retryInterval) {
-			return v, err
-		}
-	}
 }

@@ -97,29 +97,6 @@ func TestFetchAllReturnsAllOrNothing(t *testing.T) {
 	}
 }
 
-func TestRetry(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		for _, c := range []struct {
-			err           error
-			timeout, want time.Duration
-		}{
-			{nil, time.Hour, 0},
-			{io.EOF, time.Hour, 0},
-			{kerr.IllegalGeneration, time.Hour, 0},
-			{kerr.CoordinatorLoadInProgress, time.Second, time.Second},
-			{fmt.Errorf("wrapped: %w", kerr.NotCoordinator), time.Hour, RetryLimit + retryInterval},
-		} {
-			start := time.Now()
-			ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
-			_, err := Retry(ctx, func() (int, error) { return 0, c.err })
-			cancel()
-			if err != c.err || time.Since(start) != c.want {
-				t.Errorf("Retry = %v after %v, want %v after %v", err, time.Since(start), c.err, c.want)
-			}
-		}
-	})
-}
-
 // The tests of offsets.Topic cover a Channel with a coordinator that speaks the protocol.
 func TestChannelRejectsMalformedResponses(t *testing.T) {
 	for response, want := range map[string]string{
