@@ -3,7 +3,12 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/urfave/cli/v2"
 
@@ -13,91 +18,141 @@ import (
 
 func consumeCommand() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "group", EnvVars: env("group"), Usage: "consumer group"},
-		&cli.StringSliceFlag{Name: "topic", Usage: "topic to read; may be repeated"},
+		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: env("group"), Usage: "consumer group; without one, read all partitions from the beginning and store nothing"},
+		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic to read; may be repeated"},
 		&cli.StringFlag{Name: "include", Usage: "read the topics whose whole names match this `REGEX` (of Java; a comma means or), as they come and go"},
 		&cli.StringFlag{Name: "exclude", Usage: "leave out the topics that match this `REGEX`; without --include, read all others"},
+		&cli.Int64Flag{Name: "max-messages", Aliases: []string{"c"}, DefaultText: "no limit", Usage: "exit after `N` records, and commit only those"},
+		&cli.BoolFlag{Name: "exit-at-end", Aliases: []string{"e"}, Usage: "exit at the end of the logs"},
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time"},
 		&cli.BoolFlag{Name: "from-beginning", Usage: "where nothing is committed, begin at the smallest offset"},
 		&cli.StringFlag{Name: "strategy", Usage: "how the group divides partitions: range, range-numeric, roundrobin, sticky; or a list with commas, the one preferred first (default: range)"},
-		&cli.StringFlag{Name: "format", Value: `%s\n`, Usage: `how to print a record: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp, %f fencing token, %N time now in ns, \n, \t`},
+		&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Value: `%s\n`, Usage: `how to print a record: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp, %f fencing token, %N time now in ns, \n, \t`},
+		// MUSTER_OUTPUT is set for the tables of other commands, and must not change records.
+		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "text", Usage: "text, or json for one object per line"},
+		&cli.StringFlag{Name: "id", Usage: "name of this member in the group (default: <hostname>:<uuid>)"},
 		memberHTTPFlag(),
 		&cli.StringSliceFlag{Name: "set", Usage: "`NAME=VALUE`, one of Kafka's consumer settings; may be repeated"},
 	}
 	return &cli.Command{
-		Name:   "consume",
-		Usage:  "join a group and print the records of the partitions owned",
-		Flags:  append(flags, registryFlags(defaultEndpoint)...),
-		Action: untilStopped(consume),
+		Name:      "consume",
+		Usage:     "print the records of topics, alone or as a member of a group",
+		ArgsUsage: "[TOPIC...]",
+		Flags:     append(flags, registryFlags(defaultEndpoint)...),
+		Action:    untilStopped(consume),
 	}
 }
 
 func consume(c *cli.Context) error {
-	if err := cmp.Or(noArguments(c), required(c, "group")); err != nil {
+	cfg, err := consumerConfig(c)
+	if err != nil {
 		return err
 	}
-	filtered := c.String("include") != "" || c.String("exclude") != ""
-	if filtered == (len(c.StringSlice("topic")) > 0) {
-		return wrongUse("want either --topic, or --include or --exclude")
-	}
-	f, err := parseFormat(c.String("format"))
+	p, err := newRecordPrinter(c)
 	if err != nil {
-		return wrongUse("--format: %w", err)
+		return err
 	}
-	cfg := consumer.Config{Group: c.String("group"), Include: c.String("include"), Exclude: c.String("exclude"), Strategies: list(c.String("strategy"))}
+	// Routine log lines would bury the records, or describe a group that does not exist.
+	if !c.IsSet("log-level") && (!c.IsSet("group") || isTerminal(p.out) && isTerminal(c.App.ErrWriter)) {
+		if err := c.Set("log-level", "warn"); err != nil {
+			return err
+		}
+	}
+	return withClient(c, func(ctx context.Context, cl *client) error {
+		cfg.Store, cfg.Root, cfg.Logger, cfg.Metrics = cl.store, cl.root, cl.log, membership.NewMetrics()
+		if !c.IsSet("group") {
+			closeCopy, err := usePrivateRegistry(ctx, &cfg)
+			if err != nil {
+				return err
+			}
+			defer closeCopy()
+		}
+		return runConsumer(ctx, c, cfg, p)
+	})
+}
+
+func consumerConfig(c *cli.Context) (consumer.Config, error) {
+	cfg := consumer.Config{Group: c.String("group"), ID: c.String("id"), Include: c.String("include"), Exclude: c.String("exclude"),
+		Strategies: strategyNames(c.String("strategy"))}
+	topics := slices.Concat(c.StringSlice("topic"), c.Args().Slice())
+	filtered := cfg.Include != "" || cfg.Exclude != ""
+	if filtered == (len(topics) > 0) {
+		return cfg, wrongUse("want either --topic (or topics as arguments), or --include or --exclude")
+	}
+	if !c.IsSet("group") {
+		if c.IsSet("id") || c.IsSet("strategy") {
+			return cfg, wrongUse("--id and --strategy need --group")
+		}
+		cfg.Group, cfg.Reset = privateGroup, consumer.Smallest
+	}
 	if c.Bool("from-beginning") {
 		cfg.Reset = consumer.Smallest
 	}
 	settings := consumerSettings{cfg: &cfg, streams: int32(min(max(c.Int("streams"), -1), 1<<30))}
 	if err := settings.apply(c.StringSlice("set")); err != nil {
-		return err
+		return cfg, err
 	}
 	cfg.Streams = settings.streams
 	if !filtered {
 		cfg.Streams, cfg.Topics = 0, map[string]int32{}
-		for _, topic := range c.StringSlice("topic") {
+		for _, topic := range topics {
 			cfg.Topics[topic] = settings.streams
 		}
 	} else if cfg.Streams < 1 {
-		return wrongUse("--streams: want at least 1")
+		return cfg, wrongUse("--streams: want at least 1")
 	}
 	if err := cfg.Validate(); err != nil {
-		return wrongUse("%w", err)
+		return cfg, wrongUse("%w", err)
 	}
-	return withClient(c, func(ctx context.Context, cl *client) error {
-		cfg.Store, cfg.Root, cfg.Logger, cfg.Metrics = cl.store, cl.root, cl.log, membership.NewMetrics()
-		p := printer{c: c, format: f}
-		cons, err := consumer.New(cfg, p.print)
-		if err != nil {
-			return err
-		}
-		stop, err := serveMember(c, cl.log, cons, cfg.Metrics)
-		if err != nil {
-			return err
-		}
-		defer stop()
-		return cons.Run(ctx)
-	})
+	return cfg, nil
 }
 
-// printer writes each record with one write. The record counts as consumed when
-// the write has returned.
-type printer struct {
-	c      *cli.Context
-	format format
-	mu     sync.Mutex
-	line   []byte
-}
-
-func (p *printer) print(_ context.Context, r *consumer.Record) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.line = p.format.print(p.line[:0], r)
-	// Looked at last, after the work: the less lies between the look and the write,
-	// the less can happen there.
-	if !r.Owned() {
-		return consumer.ErrNotOwned
+// runConsumer prints records until a signal, -c, -e or a closed pipe ends it.
+func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter) (err error) {
+	ctx, p.stop = context.WithCancel(ctx)
+	defer p.stop()
+	var (
+		cons    *consumer.Consumer
+		skipped atomic.Int64
+		missing atomic.Value // []string
+	)
+	cfg.Listener.Missing = func(topics []string) { missing.Store(topics) }
+	if !c.IsSet("group") {
+		// There is no offset to reset, and no group that would miss the records.
+		cfg.Listener.Unreadable = func(bad *consumer.BatchError) {
+			notice(c, "%v; skipping it", bad)
+			skipped.Add(1)
+			_ = cons.Seek(bad.Partition, bad.Next) // fails only if the partition is no longer read
+		}
 	}
-	_, err := p.c.App.Writer.Write(p.line)
-	return err
+	if cons, err = consumer.New(cfg, p.print); err != nil {
+		return err
+	}
+	stopServing, err := serveMember(c, cfg.Logger, cons, cfg.Metrics)
+	if err != nil {
+		return err
+	}
+	defer stopServing()
+
+	var watchers sync.WaitGroup
+	var incomplete error
+	watchers.Go(func() { onClosedPipe(ctx, p.out, p.stop) })
+	if c.Bool("exit-at-end") {
+		watchers.Go(func() {
+			defer p.stop()
+			if err := cons.WaitEnd(ctx); !errors.Is(err, context.Canceled) {
+				incomplete = err
+			}
+			if topics, _ := missing.Load().([]string); incomplete == nil && ctx.Err() == nil && len(topics) > 0 {
+				incomplete = fmt.Errorf("no such topic: %s; see: muster topics list", strings.Join(topics, ", "))
+			}
+		})
+	}
+	err = cons.Run(ctx)
+	p.stop()
+	watchers.Wait()
+	if n := skipped.Load(); n > 0 {
+		incomplete = fmt.Errorf("unreadable batches skipped: %d", n)
+	}
+	return cmp.Or(err, incomplete)
 }

@@ -1,9 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
-	"maps"
-	"slices"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -33,9 +33,13 @@ func (s *consumerSettings) apply(list []string) error {
 		if !ok {
 			return wrongUse("--set %q: want NAME=VALUE", setting)
 		}
-		take, known := consumerSetting[name]
+		name = strings.ToLower(strings.TrimSpace(name))
+		take, known := consumerSetting[cmp.Or(consumerSynonyms[name], name)]
 		if !known {
-			return wrongUse("--set %s: unknown setting; known are %s", setting, strings.Join(slices.Sorted(maps.Keys(consumerSetting)), ", "))
+			return refuseConsumerSetting(name)
+		}
+		if name != "consumer.id" {
+			value = strings.TrimSpace(value)
 		}
 		if err := take(s, value); err != nil {
 			return wrongUse("--set %s: %w", setting, err)
@@ -71,8 +75,8 @@ func given(v *int, otherwise int) int {
 // consumerSetting has what each setting does.
 var consumerSetting = map[string]func(s *consumerSettings, value string) error{
 	"consumer.id":                   func(s *consumerSettings, v string) error { s.cfg.ID = v; return nil },
-	"auto.offset.reset":             func(s *consumerSettings, v string) error { s.cfg.Reset = consumer.Reset(v); return nil },
-	"partition.assignment.strategy": func(s *consumerSettings, v string) error { s.cfg.Strategies = list(v); return nil },
+	"auto.offset.reset":             func(s *consumerSettings, v string) error { s.cfg.Reset = resetPolicy(v); return nil },
+	"partition.assignment.strategy": func(s *consumerSettings, v string) error { s.cfg.Strategies = strategyNames(v); return nil },
 	"zookeeper.session.timeout.ms":  func(s *consumerSettings, v string) error { return milliseconds(&s.cfg.SessionTimeout, v) },
 	"auto.commit.interval.ms":       func(s *consumerSettings, v string) error { return milliseconds(&s.cfg.CommitInterval, v) },
 	"auto.commit.enable":            func(s *consumerSettings, v string) error { return opposite(&s.cfg.ManualCommit, v) },
@@ -88,6 +92,14 @@ var consumerSetting = map[string]func(s *consumerSettings, value string) error{
 		s.cfg.FetchBytes = *n
 		return nil
 	},
+	"max.decompressed.batch.bytes": func(s *consumerSettings, v string) error {
+		var n *int
+		if err := number(&n, v, 1, math.MaxInt); err != nil {
+			return err
+		}
+		s.cfg.MaxBatchBytes = *n
+		return nil
+	},
 	"num.streams": func(s *consumerSettings, v string) error {
 		var n *int
 		if err := number(&n, v, 1, 1<<20); err != nil {
@@ -97,7 +109,7 @@ var consumerSetting = map[string]func(s *consumerSettings, value string) error{
 		return nil
 	},
 	"offsets.storage": func(s *consumerSettings, v string) error {
-		switch v {
+		switch strings.ToLower(v) {
 		case "registry", "zookeeper":
 			s.cfg.Storage = offsets.InRegistry
 		case "kafka":
@@ -146,7 +158,7 @@ func milliseconds(d *time.Duration, value string) error {
 
 // opposite sets v to what the value does not say.
 func opposite(v *bool, value string) error {
-	switch value {
+	switch strings.ToLower(value) {
 	case "true":
 		*v = false
 	case "false":

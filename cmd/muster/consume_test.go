@@ -101,3 +101,20 @@ func TestConsumerSettings(t *testing.T) {
 		t.Errorf("%+v, %d streams: %v", cfg, s.streams, err)
 	}
 }
+
+func TestConsumerSettingSynonyms(t *testing.T) {
+	var cfg consumer.Config
+	s := consumerSettings{cfg: &cfg}
+	err := s.apply([]string{"auto.offset.reset=Earliest", "Enable.Auto.Commit = FALSE", "session.timeout.ms=45000", "max.partition.fetch.bytes=9",
+		"offsets.storage=Kafka", "consumer.id=Node", "max.decompressed.batch.bytes=7",
+		"partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor,RoundRobin"})
+	if err != nil || cfg.Reset != consumer.Smallest || !cfg.ManualCommit || cfg.SessionTimeout != 45*time.Second || cfg.FetchBytes != 9 ||
+		cfg.ID != "Node" || cfg.MaxBatchBytes != 7 || strings.Join(cfg.Strategies, " ") != "sticky roundrobin" {
+		t.Errorf("%+v: %v", cfg, err)
+	}
+	for name, want := range map[string]string{"group.id": "--group", "client.id": "--id", "bootstrap.servers": "--etcd-endpoints"} {
+		if err := s.apply([]string{name + "=x"}); err == nil || !strings.Contains(err.Error(), "use "+want) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

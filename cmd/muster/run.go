@@ -24,8 +24,8 @@ const defaultGrace = 10 * time.Second
 
 func runCommand() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "group", EnvVars: env("group"), Usage: "consumer group"},
-		&cli.StringSliceFlag{Name: "topic", Usage: "topic whose partitions are to be owned; may be repeated"},
+		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: env("group"), Usage: "consumer group"},
+		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic whose partitions are to be owned; may be repeated"},
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many members this one counts as when partitions are divided"},
 		&cli.StringFlag{Name: "strategy", Usage: "how the group divides partitions, as for muster consume (default: range)"},
 		&cli.DurationFlag{Name: "grace", Value: defaultGrace, Usage: "how long a child has to stop after SIGTERM, before it is killed"},
@@ -96,7 +96,7 @@ func runChildren(c *cli.Context) error {
 		topics[topic] = int32(min(max(c.Int("streams"), -1), 1<<30))
 	}
 	cfg.Membership = membership.Config{Group: c.String("group"), ID: c.String("id"), SessionTimeout: c.Duration("session-timeout"),
-		Subscription: membership.Subscription{Topics: topics}, Strategies: list(c.String("strategy"))}
+		Subscription: membership.Subscription{Topics: topics}, Strategies: strategyNames(c.String("strategy"))}
 	if err := cfg.Validate(); err != nil {
 		return wrongUse("%w", err)
 	}
