@@ -21,8 +21,7 @@ const (
 	readBuffer = 4 << 10
 
 	// firstBody is what is allocated for a body before any of it has arrived; the
-	// rest follows as the bytes come. A client that claims 100 MiB and sends nothing
-	// costs no more than this.
+	// rest follows as the bytes come. See also firstPart.
 	firstBody = 1 << 20
 
 	// bodyGrowth is how much more is allocated once that has come: what a client has to
@@ -93,6 +92,7 @@ type conn struct {
 	last   bool // the queue is closed for good
 
 	writing atomic.Int64 // since when an answer is written, in Unix ns; 0 while none is
+	bulky   atomic.Bool  // that answer takes more than the connection's own memory
 
 	ctx    context.Context // ends when the client is gone or the server must stop
 	cancel context.CancelCauseFunc
@@ -172,6 +172,8 @@ func (c *conn) accept(size int) error {
 	answer := handler(c.ctx, req)
 	if req.reuse {
 		c.srv.memory.put(req.frame)
+		c.srv.frames.give(req.loan.frames)
+		req.loan.frames = 0
 	}
 	req.frame = nil
 	c.queue <- pending{req: req, answer: answer}
@@ -225,10 +227,7 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 			c.repay(&l)
 		}
 	}()
-	if l.frames, err = c.borrow(c.srv.frames, &l, size); err != nil {
-		return nil, nil, c.ended()
-	}
-	frame, err := c.readBody(size, l.frames > 0)
+	frame, err := c.readBody(size, &l)
 	if err != nil {
 		h, _, _ := readHeader(frame) // as far as it has come
 		return nil, nil, c.name(err, h.key, h.version)
@@ -267,49 +266,6 @@ func (c *conn) decode(frame []byte, l *loan) (header, kmsg.Request, error) {
 		return h, nil, c.ended()
 	}
 	return h, req, h.read(req, body)
-}
-
-// readBody reads n bytes, and allocates as they come. With an error it returns
-// what came before it. A frame in borrowed memory must not come too slowly.
-func (c *conn) readBody(n int, borrowed bool) (body []byte, err error) {
-	body = c.srv.memory.get(n)
-	began := time.Now()
-	latest, wait := began, c.srv.opts.IdleTimeout
-	if borrowed {
-		wait = min(wait, slowestChecks)
-	}
-	for len(body) < n {
-		if len(body) == cap(body) {
-			grown := make([]byte, len(body), min(frameCap(n), bodyGrowth*cap(body)))
-			copy(grown, body)
-			body = grown
-		}
-		if err := c.armRead(wait); err != nil {
-			return body, err
-		}
-		m, err := c.br.Read(body[len(body):min(n, cap(body))])
-		body = body[:len(body)+m]
-		if borrowed && c.slow(began, len(body)) {
-			return body, fmt.Errorf("%w: %d of %d bytes: %w", ErrFrameCut, len(body), n, errSlow)
-		}
-		switch {
-		case err == nil:
-			latest = time.Now()
-		case !errors.Is(err, os.ErrDeadlineExceeded):
-			return body, c.gone(err)
-		case c.isDraining():
-			return body, errDraining
-		case time.Since(latest) >= c.srv.opts.IdleTimeout:
-			return body, fmt.Errorf("%w: %d of %d bytes, then nothing", ErrFrameCut, len(body), n)
-		}
-	}
-	return body, nil
-}
-
-// slow tells whether a frame keeps memory from others by arriving at a trickle.
-func (c *conn) slow(began time.Time, bytes int) bool {
-	took := time.Since(began)
-	return took > slowestAfter && (float64(bytes) < slowest*took.Seconds() || took > longestFrame) && c.srv.frames.crowded()
 }
 
 // write answers the requests one by one. After the first failure it only
@@ -358,6 +314,9 @@ func (c *conn) answer(p pending) (failed bool, written int, err error) {
 	defer releaseAll(inserts)
 	if hook := c.srv.opts.Hooks.OnAnswer; hook != nil { // after the encoding, which may meet an error of its own
 		failed = hook(p.req.Body.Key(), resp)
+	}
+	if n := len(*buf); n > ownMemory {
+		defer c.holdResponse(n)()
 	}
 	c.writing.Store(time.Now().UnixNano())
 	written, err = c.writeAround(*buf, inserts)

@@ -240,7 +240,7 @@ func TestMemoryOfRequestsIsSharedOut(t *testing.T) {
 		for _, c := range []*rawConn{trickle, second, small} {
 			_ = c.SetReadDeadline(time.Time{})
 		}
-		trickle.raw(half[:100_000]) // and nothing more
+		trickle.raw(half[:500_000]) // and nothing more
 		answered := make(chan struct{})
 		go func() {
 			defer close(answered)
@@ -289,11 +289,11 @@ func TestMemoryIsTakenFromWhoTakesTooLong(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 		}()
-		time.Sleep(time.Second)
+		time.Sleep(66 * time.Second) // it has sent enough to hold all its memory
 		began := time.Now()
 		_, _ = other.Write(large(10 << 20))
 		other.frame()
-		if took := time.Since(began); took > 2*longestFrame {
+		if took := time.Since(began); took > 2*slowestChecks {
 			t.Errorf("another request waited for %s", took)
 		}
 		<-sent

@@ -3,6 +3,7 @@ package wire
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -18,11 +19,11 @@ import (
 const (
 	ownMemory = 32 << 10
 
-	// When others wait, a frame that has borrowed memory has to arrive at this pace, after
-	// a while.
+	// When others wait, a frame that has borrowed memory has to arrive at this pace in each
+	// period of slowestChecks, and a response has to be read within slowestAfter.
 	slowest       = 64 << 10 // bytes a second
-	slowestAfter  = 10 * time.Second
 	slowestChecks = 5 * time.Second
+	slowestAfter  = 10 * time.Second
 
 	// longestFrame is how long it may take at any pace when others wait: clients give a
 	// request up before, most after 30 s.
@@ -31,21 +32,26 @@ const (
 
 var (
 	errSlow = errors.New("it arrives too slowly while others wait for memory")
-	errDeaf = errors.New("the client does not take its answers, has sent more, and others wait for memory")
+	errDeaf = errors.New("the client does not take its answers while memory is short")
 )
 
-// pool lends bytes, first come, first served.
+// pool lends bytes. Borrowers are served in order, except that nobody queues behind one
+// whose turn depends on an unfinished upload: that may take as long as its client likes.
 type pool struct {
 	size int
 
-	mu      sync.Mutex
-	free    int
-	waiting []*borrower
+	mu       sync.Mutex
+	free     int
+	arriving int // lent to frames that are not complete
+	waiting  []*borrower
 }
 
 type borrower struct {
-	bytes int
-	ready chan struct{} // closed when it has them
+	bytes    int
+	need     int           // must be free before it gets them
+	arriving bool          // they are for an incomplete frame
+	holds    bool          // it has some already, which others may be waiting for
+	ready    chan struct{} // closed when it has them
 }
 
 func newPool(size int) *pool { return &pool{size: size, free: size} }
@@ -54,21 +60,55 @@ func newPool(size int) *pool { return &pool{size: size, free: size} }
 // While it waits it calls stuck now and then.
 func (p *pool) take(ctx context.Context, n int, stuck func()) (int, error) {
 	n = min(n, p.size)
+	return p.await(ctx, &borrower{bytes: n, need: n}, stuck)
+}
+
+// advance lends a frame all its n bytes before they arrive, which saves copies. It returns
+// 0 unless three quarters of the pool stay free.
+func (p *pool) advance(n int) int {
 	p.mu.Lock()
-	if len(p.waiting) == 0 && p.free >= n {
-		p.free -= n
-		p.mu.Unlock()
-		return n, nil
+	defer p.mu.Unlock()
+	if n > maxReusedFrame || len(p.waiting) > 0 || p.free-n < p.size/4*3 {
+		return 0
 	}
-	b := &borrower{bytes: n, ready: make(chan struct{})}
+	p.free, p.arriving = p.free-n, p.arriving+n
+	return n
+}
+
+// extend raises the loan of an arriving frame from held to want bytes, and returns the loan.
+// It waits until all the rest of the frame would fit, so that one frame can always finish
+// (the banker's algorithm), and until room would be left for smaller frames.
+func (p *pool) extend(ctx context.Context, held, want, frame int, stuck func()) (int, error) {
+	claim := min(frame+min(frame, p.size/8), p.size)
+	n, err := p.await(ctx, &borrower{bytes: min(want, p.size) - held, need: claim - held, arriving: true, holds: held > 0}, stuck)
+	return held + n, err
+}
+
+// arrived notes that a frame with a loan of n bytes is complete or abandoned.
+func (p *pool) arrived(n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.arriving -= n
+}
+
+func (p *pool) await(ctx context.Context, b *borrower, stuck func()) (int, error) {
+	p.mu.Lock()
+	if (len(p.waiting) == 0 || b.holds) && p.free >= b.need {
+		p.grant(b)
+		p.lend() // the first in line may now depend on this upload
+		p.mu.Unlock()
+		return b.bytes, nil
+	}
+	b.ready = make(chan struct{})
 	p.waiting = append(p.waiting, b)
+	p.lend()
 	p.mu.Unlock()
 	again := time.NewTicker(slowestChecks)
 	defer again.Stop()
 	for ctx.Err() == nil {
 		select {
 		case <-b.ready:
-			return n, nil
+			return b.bytes, nil
 		case <-again.C:
 			stuck()
 		case <-ctx.Done():
@@ -76,11 +116,11 @@ func (p *pool) take(ctx context.Context, n int, stuck func()) (int, error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if at := slices.Index(p.waiting, b); at >= 0 {
-		p.waiting = slices.Delete(p.waiting, at, at+1)
-	} else {
-		p.free += n // it came at the same moment
+	at := slices.Index(p.waiting, b)
+	if at < 0 {
+		return b.bytes, nil // they came at the same moment
 	}
+	p.waiting = slices.Delete(p.waiting, at, at+1)
 	p.lend()
 	return 0, context.Cause(ctx)
 }
@@ -97,10 +137,23 @@ func (p *pool) give(n int) {
 
 // lend serves who waits. The caller holds the lock.
 func (p *pool) lend() {
-	for len(p.waiting) > 0 && p.free >= p.waiting[0].bytes {
-		p.free -= p.waiting[0].bytes
-		close(p.waiting[0].ready)
-		p.waiting = p.waiting[1:]
+	first := math.MaxInt // the least need of those passed over
+	left := p.waiting[:0]
+	for _, b := range p.waiting {
+		if b.need <= p.free && (b.holds || first > p.size-p.arriving) {
+			p.grant(b)
+			close(b.ready)
+		} else {
+			first, left = min(first, b.need), append(left, b)
+		}
+	}
+	p.waiting = left
+}
+
+func (p *pool) grant(b *borrower) {
+	p.free -= b.bytes
+	if b.arriving {
+		p.arriving += b.bytes
 	}
 }
 
@@ -126,13 +179,26 @@ func (c *conn) borrow(p *pool, l *loan, n int) (int, error) {
 	return p.take(c.ctx, n, c.srv.cutDeaf)
 }
 
-// cutDeaf ends the connections that keep borrowed memory since their clients do not read.
+// holdResponse counts the memory of a large response until release is called. A response
+// never waits for memory: when there are too many, those that nobody reads are dropped.
+func (c *conn) holdResponse(n int) (release func()) {
+	c.bulky.Store(true)
+	if c.srv.responses.Add(int64(n)) > int64(c.srv.opts.MaxRequestMemory) {
+		c.srv.cutDeaf()
+	}
+	return func() {
+		c.bulky.Store(false)
+		c.srv.responses.Add(-int64(n))
+	}
+}
+
+// cutDeaf ends the connections that keep much memory since their clients do not read.
 func (s *Server) cutDeaf() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.connections {
 		began := c.writing.Load()
-		if began != 0 && time.Since(time.Unix(0, began)) > slowestAfter && c.window.hold(0) > ownMemory {
+		if began != 0 && time.Since(time.Unix(0, began)) > slowestAfter && (c.window.hold(0) > ownMemory || c.bulky.Load()) {
 			c.abort(errDeaf)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -103,10 +104,11 @@ type Server struct {
 
 	draining chan struct{} // closed when Shutdown begins
 
-	frames, decoded *pool     // memory for requests
-	buffers         sync.Pool // of *[]byte, for responses
-	readers         sync.Pool // of *bufio.Reader
-	memory          framePool // of large requests, to be used again
+	frames, decoded *pool        // memory for requests
+	responses       atomic.Int64 // bytes of the large responses that are being written
+	buffers         sync.Pool    // of *[]byte, for responses
+	readers         sync.Pool    // of *bufio.Reader
+	memory          framePool    // of large requests, to be used again
 
 	mu          sync.Mutex
 	serving     map[net.Listener]chan struct{} // closed when that Serve has returned
