@@ -108,7 +108,7 @@ var topicSettings = []TopicSetting{
 	{Name: "min.compaction.lag.ms", Type: TypeLong, Default: "0", Synonym: "log.cleaner.min.compaction.lag.ms", Honoured: true, internal: true, check: integer(0, math.MaxInt64),
 		Doc: "How long a record is left alone by compaction."},
 	{Name: "min.insync.replicas", Type: TypeInt, Default: "1", Synonym: "min.insync.replicas", Honoured: true, check: integer(1, math.MaxInt32),
-		Doc: "How many replicas must have what is produced with acks=all."},
+		Doc: "How many replicas must have what is produced with acks=all, if the partition has that many."},
 	{Name: "preallocate", Type: TypeBoolean, Default: "false", Synonym: "log.preallocate", check: oneOf("true", "false"),
 		Doc: "Whether the file of a segment gets its full size at once."},
 	{Name: "remote.copy.lag.bytes", Type: TypeLong, Default: "-1", Synonym: "log.remote.copy.lag.bytes", check: integer(-1, math.MaxInt64),
@@ -121,7 +121,7 @@ var topicSettings = []TopicSetting{
 		Doc: "Whether what is in remote storage goes when that is switched off."},
 	{Name: "remote.storage.enable", Type: TypeBoolean, Default: "false", check: oneOf("true", "false"),
 		Doc: "Whether old segments go to remote storage."},
-	{Name: "retention.bytes", Type: TypeLong, Default: "-1", Synonym: "log.retention.bytes", Honoured: true, check: integer(-1, math.MaxInt64),
+	{Name: "retention.bytes", Type: TypeLong, Default: "-1", Synonym: "log.retention.bytes", Honoured: true, check: integer(math.MinInt64, math.MaxInt64),
 		Doc: "The size above which the oldest segments of a partition are removed; -1 for none."},
 	{Name: "retention.ms", Type: TypeLong, Default: week, Synonym: "log.retention.ms", Honoured: true, check: integer(-1, math.MaxInt64),
 		Doc: "The age at which records are removed, a segment at a time; -1 for never."},
@@ -145,11 +145,19 @@ func ValidateTopicConfig(config map[string]string) error {
 		if !known {
 			return fmt.Errorf("%w %q: no such setting", ErrTopicConfig, name)
 		}
-		if err := setting.check(config[name]); err != nil {
+		if err := setting.check(setting.normalize(config[name])); err != nil {
 			return fmt.Errorf("%w %s=%q: %w", ErrTopicConfig, name, clip([]byte(config[name])), err)
 		}
 	}
 	return nil
+}
+
+// normalize returns a value as Kafka reads it.
+func (s *TopicSetting) normalize(value string) string {
+	if s.Type == TypeBoolean {
+		value = strings.ToLower(value)
+	}
+	return strings.TrimSpace(value)
 }
 
 // Compacted tells whether a value of cleanup.policy has compact.
@@ -199,6 +207,9 @@ func oneOf(values ...string) func(string) error {
 func listOf(values ...string) func(string) error {
 	one := oneOf(values...)
 	return func(value string) error {
+		if value == "" {
+			return nil
+		}
 		for part := range strings.SplitSeq(value, ",") {
 			if err := one(strings.TrimSpace(part)); err != nil {
 				return fmt.Errorf("%w, or both with a comma", err)

@@ -74,10 +74,10 @@ func (c TopicConfigs) value(s *TopicSetting) (string, ConfigSource) {
 	}
 	if !internal || s.internal {
 		if set {
-			return own, SourceTopic
+			return s.normalize(own), SourceTopic
 		}
 		if value, set := c.Broker[s.Name]; set {
-			return value, SourceBroker
+			return s.normalize(value), SourceBroker
 		}
 	}
 	if s.Name == flushMessages && !internal {

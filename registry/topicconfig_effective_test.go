@@ -83,3 +83,24 @@ func TestTableOfTopicSettings(t *testing.T) {
 		last = s.Name
 	}
 }
+
+func TestValuesThatKafkaAccepts(t *testing.T) {
+	for _, c := range [][3]string{
+		{"retention.ms", " 1000 ", "1000"},
+		{"retention.bytes", "-5", "-5"},
+		{"cleanup.policy", "", ""},
+		{"compression.type", "\tgzip ", "gzip"},
+		{"min.cleanable.dirty.ratio", " 0.1", "0.1"},
+		{"preallocate", "FALSE", "false"},
+	} {
+		config := map[string]string{c[0]: c[1]}
+		if err := registry.ValidateTopicConfig(config); err != nil {
+			t.Error(err)
+		}
+		for _, configs := range []registry.TopicConfigs{{Own: config}, {Broker: config}} {
+			if got, _ := configs.Value(c[0]); got != c[2] {
+				t.Errorf("%s=%q has the value %q", c[0], c[1], got)
+			}
+		}
+	}
+}

@@ -113,6 +113,8 @@ func checkSpec(spec TopicSpec, brokers []int32) error {
 	switch {
 	case spec.Partitions < 1 || spec.Partitions > MaxPartitions:
 		return fmt.Errorf("%w, not %d", ErrPartitions, spec.Partitions)
+	case spec.NoLog && spec.Name == "__consumer_offsets":
+		return fmt.Errorf("%w: the offsets of groups need a log", ErrTopicConfig)
 	case spec.NoLog:
 		return nil
 	case spec.ReplicationFactor != 1:

@@ -154,7 +154,7 @@ func ParseSettings(config registry.TopicConfigs) (s Settings, err error) {
 	policy, _ := r.Value("cleanup.policy")
 	s.compacted = registry.Compacted(policy)
 	s.retention = retention{age: -1, bytes: -1, segmentAge: r.duration("segment.ms")}
-	if !s.compacted || registry.CleanedUpByAge(policy) {
+	if policy != "" && !s.compacted || registry.CleanedUpByAge(policy) {
 		if r.signed("retention.ms") >= 0 {
 			s.retention.age = r.duration("retention.ms")
 		}
