@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"compress/gzip"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -22,83 +21,6 @@ const (
 	Lz4    = 3
 	Zstd   = 4
 )
-
-// MaxDecompressed bounds the records of a stored batch. A batch of the default size that
-// compresses a hundredfold still fits.
-const MaxDecompressed = 128 << 20
-
-// ErrTooLong reports records that decompress to more than the limit.
-var ErrTooLong = errors.New("the records are longer than the limit")
-
-// Decompress fails if src is malformed or holds more than maxBytes. It never takes more
-// memory than a small multiple of maxBytes.
-func Decompress(codec int8, src []byte, maxBytes int) ([]byte, error) {
-	switch codec {
-	case Gzip:
-		r, err := gzip.NewReader(bytes.NewReader(src))
-		if err != nil {
-			return nil, fmt.Errorf("gzip: %w", err)
-		}
-		return readBounded(r, maxBytes)
-	case Snappy:
-		return decompressSnappy(src, maxBytes)
-	case Lz4:
-		return readBounded(lz4.NewReader(bytes.NewReader(src)), maxBytes)
-	case Zstd:
-		r, err := zstd.NewReader(bytes.NewReader(src), zstd.WithDecoderConcurrency(1),
-			zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxMemory(uint64(maxBytes)))
-		if err != nil {
-			return nil, fmt.Errorf("zstd: %w", err)
-		}
-		defer r.Close()
-		return readBounded(r, maxBytes)
-	}
-	return nil, fmt.Errorf("codec %d cannot be decompressed", codec)
-}
-
-// The framing that Java producers put around snappy: a magic, two versions, then
-// blocks behind their length.
-const (
-	xerialMagic  = "\x82SNAPPY\x00"
-	xerialHeader = len(xerialMagic) + 8
-)
-
-func decompressSnappy(src []byte, maxBytes int) ([]byte, error) {
-	if len(src) < xerialHeader || string(src[:len(xerialMagic)]) != xerialMagic {
-		return appendSnappy(nil, src, maxBytes)
-	}
-	var out []byte
-	for src = src[xerialHeader:]; len(src) > 0; {
-		if len(src) < 4 {
-			return nil, errors.New("snappy: the length of a block is cut off")
-		}
-		n := binary.BigEndian.Uint32(src)
-		if src = src[4:]; uint64(n) > uint64(len(src)) {
-			return nil, errors.New("snappy: a block is cut off")
-		}
-		var err error
-		if out, err = appendSnappy(out, src[:n], maxBytes); err != nil {
-			return nil, err
-		}
-		src = src[n:]
-	}
-	return out, nil
-}
-
-func appendSnappy(out, block []byte, maxBytes int) ([]byte, error) {
-	n, err := snappy.DecodedLen(block)
-	if err != nil {
-		return nil, fmt.Errorf("snappy: %w", err)
-	}
-	if n > maxBytes-len(out) {
-		return nil, ErrTooLong
-	}
-	decoded, err := snappy.Decode(nil, block)
-	if err != nil {
-		return nil, fmt.Errorf("snappy: %w", err)
-	}
-	return append(out, decoded...), nil
-}
 
 // kafkaFastLz4 is the level that selects the fast compressor in Kafka. All others select LZ4 HC.
 const kafkaFastLz4 = 9
@@ -153,15 +75,4 @@ func Compress(codec int8, level int, records []byte) ([]byte, error) {
 		return nil, fmt.Errorf("compress with codec %d: %w", codec, err)
 	}
 	return out.Bytes(), nil
-}
-
-func readBounded(r io.Reader, maxBytes int) ([]byte, error) {
-	b, err := io.ReadAll(io.LimitReader(r, int64(maxBytes)+1))
-	if err == nil && len(b) > maxBytes {
-		err = ErrTooLong
-	}
-	if err != nil {
-		return nil, err
-	}
-	return b, nil
 }

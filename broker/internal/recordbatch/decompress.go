@@ -1,0 +1,167 @@
+package recordbatch
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/snappy"
+	"github.com/klauspost/compress/zstd"
+	"github.com/pierrec/lz4/v4"
+)
+
+const (
+	// MaxDecompressed bounds the records that are held in memory whole. A batch of the
+	// default size that compresses a hundredfold still fits.
+	MaxDecompressed = 128 << 20
+	// maxWindow bounds the history of a stream. It is the window of zstd's highest level.
+	maxWindow = 128 << 20
+	// maxSnappyRatio is the most that snappy compresses: 64 bytes to 3.
+	maxSnappyRatio = 22
+)
+
+// ErrTooLong reports records that decompress to more than the limit.
+var ErrTooLong = errors.New("the records are longer than the limit")
+
+// Decompress fails if src is malformed or holds more than maxBytes. It never takes more
+// memory than a small multiple of maxBytes.
+func Decompress(codec int8, src []byte, maxBytes int) ([]byte, error) {
+	return new(decoder).decompress(codec, src, maxBytes)
+}
+
+// decoder keeps the buffers and tables of the codecs from one batch to the next. It starts
+// no goroutines, and needs no closing.
+type decoder struct {
+	out    bytes.Buffer
+	src    bytes.Reader
+	gzip   gzip.Reader
+	snappy snappyReader
+	lz4    *lz4.Reader
+	zstd   *zstd.Decoder
+}
+
+// decompress returns records that are valid until the next call.
+func (d *decoder) decompress(codec int8, src []byte, maxBytes int) ([]byte, error) {
+	d.out.Reset()
+	if codec == Zstd {
+		return d.decompressZstd(src, maxBytes)
+	}
+	r, err := d.stream(codec, src, maxBytes)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := d.out.ReadFrom(io.LimitReader(r, int64(maxBytes)+1)); err != nil {
+		return nil, err
+	}
+	if d.out.Len() > maxBytes {
+		return nil, ErrTooLong
+	}
+	return d.out.Bytes(), nil
+}
+
+// decompressZstd tries ever larger buffers. A stream would allocate the whole window that
+// the producer announces, which may be 128 MiB for a batch of a few bytes.
+func (d *decoder) decompressZstd(src []byte, maxBytes int) (out []byte, err error) {
+	if d.zstd == nil {
+		if d.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true)); err != nil {
+			return nil, fmt.Errorf("zstd: %w", err)
+		}
+	}
+	for size := max(d.out.Cap(), 8*len(src), 4<<10); ; size *= 4 {
+		size = min(size, maxBytes)
+		d.out.Grow(size)
+		out, err = d.zstd.DecodeAll(src, d.out.AvailableBuffer()[:0:size])
+		// The library reports a full buffer in several ways.
+		switch full := len(out) > size || errors.Is(err, zstd.ErrDecoderSizeExceeded) || err != nil && len(out)+zstdBlock > size; {
+		case full && size == maxBytes:
+			return nil, ErrTooLong
+		case full:
+		case err != nil:
+			return nil, fmt.Errorf("zstd: %w", err)
+		default:
+			return out, nil
+		}
+	}
+}
+
+// zstdBlock is the most that one block of a zstd frame holds.
+const zstdBlock = 128 << 10
+
+// stream returns a reader of the records. maxBlock bounds a block of snappy, which can
+// only be decoded whole.
+func (d *decoder) stream(codec int8, src []byte, maxBlock int) (io.Reader, error) {
+	d.src.Reset(src)
+	switch codec {
+	case Gzip:
+		return &d.gzip, d.gzip.Reset(&d.src)
+	case Snappy:
+		d.snappy = snappyReader{src: src, maxBlock: maxBlock, buf: d.snappy.buf}
+		if len(src) >= xerialHeader && string(src[:len(xerialMagic)]) == xerialMagic {
+			d.snappy.src, d.snappy.framed = src[xerialHeader:], true
+		}
+		return &d.snappy, nil
+	case Lz4:
+		if d.lz4 == nil {
+			d.lz4 = lz4.NewReader(nil)
+		}
+		d.lz4.Reset(&d.src)
+		return d.lz4, nil
+	case Zstd:
+		// The mode for low memory would move the whole window for each MiB.
+		return zstd.NewReader(&d.src, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(false), zstd.WithDecoderMaxMemory(maxWindow))
+	}
+	return nil, fmt.Errorf("codec %d cannot be decompressed", codec)
+}
+
+// The framing that Java producers put around snappy: a magic, two versions, then
+// blocks behind their length.
+const (
+	xerialMagic  = "\x82SNAPPY\x00"
+	xerialHeader = len(xerialMagic) + 8
+)
+
+// snappyReader reads one bare block, or framed blocks.
+type snappyReader struct {
+	src         []byte
+	framed      bool
+	maxBlock    int
+	buf, unread []byte
+}
+
+func (r *snappyReader) Read(b []byte) (int, error) {
+	for len(r.unread) == 0 {
+		if len(r.src) == 0 {
+			return 0, io.EOF
+		}
+		if err := r.decodeBlock(); err != nil {
+			return 0, fmt.Errorf("snappy: %w", err)
+		}
+	}
+	n := copy(b, r.unread)
+	r.unread = r.unread[n:]
+	return n, nil
+}
+
+func (r *snappyReader) decodeBlock() error {
+	block, rest := r.src, []byte(nil)
+	if r.framed {
+		if len(block) < 4 || uint64(binary.BigEndian.Uint32(block)) > uint64(len(block)-4) {
+			return errors.New("a block is cut off")
+		}
+		end := 4 + int(binary.BigEndian.Uint32(block))
+		block, rest = block[4:end], block[end:]
+	}
+	n, err := snappy.DecodedLen(block)
+	if err != nil {
+		return err
+	}
+	if n > r.maxBlock {
+		return ErrTooLong
+	}
+	r.buf, err = snappy.Decode(r.buf[:cap(r.buf)], block)
+	r.src, r.unread = rest, r.buf
+	return err
+}
