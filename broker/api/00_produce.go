@@ -18,7 +18,8 @@ import (
 //
 // All partitions of a request are appended to at once, by the connection's reader;
 // then acks=-1 waits, in the order of the connection, until the high watermark has
-// passed them all, or the request's timeout. So the appends of pipelined requests
+// passed them all, or the request's timeout, but at least produceMinWait. As in Kafka,
+// min.insync.replicas asks for no more replicas than there are. Pipelined requests
 // share an fsync. acks=1 answers after the append. acks=0 has no response; where
 // one would tell an error the connection is closed, so that the client notices and
 // asks for metadata, as Kafka does.
@@ -62,6 +63,11 @@ const (
 	acksAll    = -1
 )
 
+// produceMinWait is the least time that acks=-1 waits for the disk. In Kafka the client's
+// timeout bounds only the wait for other replicas, so clients set short ones, and after a
+// timeout they send the stored batch again.
+const produceMinWait = 10 * time.Second
+
 // atMagic is where a record batch, or a message set, has its format version.
 const atMagic = 16
 
@@ -78,11 +84,12 @@ type appended struct {
 	who  []any // topic and partition, for the log
 }
 
-func (h *handlers) produce(_ context.Context, r *wire.Request) wire.Answer {
+func (h *handlers) produce(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ProduceRequest)
 	resp := kmsg.NewPtrProduceResponse()
-	stored, failure := h.appendAll(req, resp)
+	stored, failure := h.appendAll(ctx, req, resp)
 	if failure == nil && !slices.ContainsFunc(stored, func(a appended) bool { return !a.free }) {
+		req.Topics, req.UnknownTags = nil, kmsg.Tags{} // they point into the frame
 		r.Reuse()
 	}
 	if req.Acks == acksNone {
@@ -94,7 +101,7 @@ func (h *handlers) produce(_ context.Context, r *wire.Request) wire.Answer {
 	if req.Acks == acksLeader || len(stored) == 0 {
 		return wire.Ready(resp)
 	}
-	timeout := min(max(time.Duration(req.TimeoutMillis)*time.Millisecond, 0), h.opts.ProduceMaxWait)
+	timeout := min(max(time.Duration(req.TimeoutMillis)*time.Millisecond, produceMinWait), h.opts.ProduceMaxWait)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		if err := h.awaitAll(ctx, req.Version, stored, r.Received.Add(timeout)); err != nil {
 			return nil, err
@@ -105,7 +112,7 @@ func (h *handlers) produce(_ context.Context, r *wire.Request) wire.Answer {
 
 // appendAll appends to every partition of the request and fills the response. The
 // error is the first that a partition was told.
-func (h *handlers) appendAll(req *kmsg.ProduceRequest, resp *kmsg.ProduceResponse) (stored []appended, failure error) {
+func (h *handlers) appendAll(ctx context.Context, req *kmsg.ProduceRequest, resp *kmsg.ProduceResponse) (stored []appended, failure error) {
 	resolve := h.resolver()
 	refused := refuseProduce(req)
 	resp.Topics = make([]kmsg.ProduceResponseTopic, len(req.Topics))
@@ -124,6 +131,9 @@ func (h *handlers) appendAll(req *kmsg.ProduceRequest, resp *kmsg.ProduceRespons
 			part.Default()
 			part.Partition = in.Partitions[j].Partition
 			a, err := appended{}, refused
+			if ctx.Err() != nil { // decompressing the rest could delay a stop for long
+				err = kerr.NotLeaderForPartition
+			}
 			if err == nil {
 				a, err = h.appendOne(req, ref, part, in.Partitions[j].Records)
 			}
@@ -174,9 +184,6 @@ func (h *handlers) appendOne(req *kmsg.ProduceRequest, ref topicRef, out *kmsg.P
 		// The same code as Kafka's.
 		return appended{}, fmt.Errorf("message format %d in a request that allows only 2: %w",
 			records[atMagic], kerr.InvalidRecord)
-	}
-	if least := p.MinInSync(); req.Acks == acksAll && least > 1 {
-		return appended{}, fmt.Errorf("min.insync.replicas is %d, and there is 1: %w", least, kerr.NotEnoughReplicas)
 	}
 	if req.Acks > acksLeader { // stored and then refused, it would be sent again and be there twice
 		return appended{}, fmt.Errorf("%d replicas are to acknowledge, and there is 1: %w", req.Acks, kerr.NotEnoughReplicas)

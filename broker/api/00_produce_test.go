@@ -120,7 +120,7 @@ func TestProduceRefusesTheWholeRequest(t *testing.T) {
 		"no records":       {func(r *kmsg.ProduceRequest) { r.Topics[0].Partitions[0].Records = nil }, 87},
 		"cut records": {func(r *kmsg.ProduceRequest) {
 			r.Topics[0].Partitions[0].Records = r.Topics[0].Partitions[0].Records[:40]
-		}, 2},
+		}, 87},
 	} {
 		req := produceRequest(13, -1, topic, map[int32][]byte{0: testBatch(1, 5, "v")})
 		test.change(req)
@@ -172,7 +172,7 @@ func (p *stuckPartition) AwaitHighWatermark(ctx context.Context, offset int64) e
 }
 
 func TestProduceTimesOutWhenNothingIsAcknowledged(t *testing.T) {
-	b := start(t, api.Options{})
+	b := start(t, api.Options{ProduceMaxWait: 20 * time.Millisecond})
 	b.addTopic("orders", 1)
 	b.replace("orders", 0, func(p partition.Partition) partition.Partition { return newStuck(p) })
 	topic := b.topic("orders")
@@ -338,6 +338,42 @@ func TestProduceUsesMemoryAgain(t *testing.T) {
 			if want := byte('a' + (number*each+i)%26); err != nil || len(records) < 100_000 || records[1000] != want {
 				t.Fatalf("partition %d, offset %d: %d bytes, %v", number, i, len(records), err)
 			}
+		}
+	}
+}
+
+// carefulPartition has min.insync.replicas=2, and is never synced before a request waits.
+type carefulPartition struct{ partition.Partition }
+
+func (carefulPartition) MinInSync() int       { return 2 }
+func (carefulPartition) HighWatermark() int64 { return 0 }
+
+func (p carefulPartition) AwaitHighWatermark(ctx context.Context, offset int64) error {
+	return errors.Join(ctx.Err(), p.Partition.AwaitHighWatermark(ctx, offset))
+}
+
+func TestProduceNeedsOneReplicaAndNoTimeout(t *testing.T) {
+	b := start(t, api.Options{})
+	b.addTopic("orders", 1)
+	b.replace("orders", 0, func(p partition.Partition) partition.Partition { return carefulPartition{p} })
+	c := b.dial(t)
+	for i, timeout := range []int32{-5, 0, 1} {
+		req := produceRequest(9, -1, b.topic("orders"), map[int32][]byte{0: testBatch(1, 5, "v")})
+		req.TimeoutMillis = timeout
+		if got := ask[*kmsg.ProduceResponse](c, req).Topics[0].Partitions[0]; got.ErrorCode != 0 || got.BaseOffset != int64(i) {
+			t.Errorf("timeout %d: %+v", timeout, got)
+		}
+	}
+}
+
+func TestProduceOfACutOffBatchIsNotRetriable(t *testing.T) {
+	b := start(t, api.Options{})
+	b.addTopic("orders", 1)
+	c, batch := b.dial(t), testBatch(1, 5, "v")
+	for n := range batch {
+		req := produceRequest(9, -1, b.topic("orders"), map[int32][]byte{0: batch[:n]})
+		if got := ask[*kmsg.ProduceResponse](c, req).Topics[0].Partitions[0]; got.ErrorCode != kerr.InvalidRecord.Code {
+			t.Fatalf("%d bytes: error %d", n, got.ErrorCode)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package api_test
 
 import (
 	"encoding/binary"
-	"hash/crc32"
 	"testing"
 	"time"
 
@@ -10,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
 // offsetsIn returns the offsets of the whole messages in a set, and how many bytes follow them.
@@ -29,9 +29,13 @@ func TestFetchOldVersions(t *testing.T) {
 	b := start(t, api.Options{})
 	b.addTopic("orders", 3)
 	b.fill(t, "orders", 0, testBatch(2, 1000, "0123456789"), testBatch(3, 2000, "0123456789"))
-	zstd := testBatch(1, 5, "v")
-	zstd[22] = 4
-	binary.BigEndian.PutUint32(zstd[17:], crc32.Checksum(zstd[21:], crc32.MakeTable(crc32.Castagnoli)))
+	plain, _, _ := recordbatch.Cut(testBatch(1, 5, "v"))
+	body, err := recordbatch.Compress(recordbatch.Zstd, 0, plain.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	plain.Attributes = recordbatch.Zstd
+	zstd := plain.Encode(body)
 	b.fill(t, "orders", 1, testBatch(1, 1000, "v"), zstd)
 	c := b.dial(t)
 	for version := range int16(4) {

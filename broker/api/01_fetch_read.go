@@ -23,6 +23,7 @@ type fetching struct {
 	session *fetchSession // that the request goes on with, or nil
 	opens   bool          // it wants a new one
 
+	committed          bool // the isolation level is read_committed
 	minBytes, maxBytes int
 	bytes              int // records in the response
 	failed             bool
@@ -46,12 +47,13 @@ type fetchPart struct {
 
 func (h *handlers) newFetching(req *kmsg.FetchRequest) *fetching {
 	return &fetching{
-		h:        h,
-		resolve:  h.resolver(),
-		version:  req.Version,
-		resp:     &fetchResponse{FetchResponse: kmsg.NewFetchResponse()},
-		minBytes: int(req.MinBytes),
-		maxBytes: min(int(req.MaxBytes), h.opts.FetchMaxBytes),
+		h:         h,
+		resolve:   h.resolver(),
+		version:   req.Version,
+		resp:      &fetchResponse{FetchResponse: kmsg.NewFetchResponse()},
+		committed: req.IsolationLevel == 1,
+		minBytes:  int(req.MinBytes),
+		maxBytes:  min(int(req.MaxBytes), h.opts.FetchMaxBytes),
 	}
 }
 
@@ -214,6 +216,9 @@ func (f *fetching) finish(ctx context.Context) kmsg.Response {
 			t.Partitions = make([]kmsg.FetchResponseTopicPartition, 0, f.sameTopic(number))
 			topics = append(topics, t)
 		}
+		if f.committed && part.out.ErrorCode == 0 { // empty, not null: as Kafka
+			part.out.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
+		}
 		t := &topics[len(topics)-1]
 		t.Partitions = append(t.Partitions, part.out)
 		for _, region := range part.regions {
@@ -268,7 +273,7 @@ func (f *fetching) hint(part *fetchPart) {
 	if !ok {
 		return
 	}
-	part.out.CurrentLeader.LeaderID, part.out.CurrentLeader.LeaderEpoch = info.Leader, info.LeaderEpoch
+	part.out.CurrentLeader.LeaderID, part.out.CurrentLeader.LeaderEpoch = info.Leader, f.h.leaderEpoch(part.ref.name, &info)
 	if f.version < fetchLeaderAddress {
 		return
 	}

@@ -76,7 +76,7 @@ func TestFetchEveryVersion(t *testing.T) {
 				t.Fatalf("version %d: %+v", version, resp)
 			}
 			got := resp.Topics[0].Partitions[0]
-			if got.ErrorCode != 0 || got.HighWatermark != 6 || got.LastStableOffset != 6 || got.AbortedTransactions != nil ||
+			if got.ErrorCode != 0 || got.HighWatermark != 6 || got.LastStableOffset != 6 || (got.AbortedTransactions == nil) != (isolation == 0) ||
 				got.PreferredReadReplica != -1 || len(got.RecordBatches) != size {
 				t.Fatalf("version %d: %+v", version, got)
 			}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"sort"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -18,8 +19,7 @@ import (
 // the last stable offset is the same. What was acknowledged with acks=1 before the
 // question is in it: the answer waits for its sync. A time that no record reaches, and the
 // questions about remote storage, which there is none of, are answered with offset
-// -1 and no error, as Kafka does. The leader epoch is told where it is known: not
-// for the start, whose batch would have to be read for it.
+// -1 and no error, as Kafka does.
 //
 // Versions:
 //
@@ -132,13 +132,22 @@ func answerOffset(p partition.Partition, question int64) (at partition.TimedOffs
 	case latest:
 		return partition.TimedOffset{Offset: p.HighWatermark(), Timestamp: -1, Epoch: p.LeaderEpoch()}, true, nil
 	case earliest, earliestLocal:
-		return partition.TimedOffset{Offset: p.Start(), Timestamp: -1, Epoch: -1}, true, nil
+		start := p.Start()
+		return partition.TimedOffset{Offset: start, Timestamp: -1, Epoch: epochAt(p, start)}, true, nil
 	case maxTimestamp:
 		return p.MaxTimestamp()
 	case latestTiered, earliestPendingUpload:
 		return partition.TimedOffset{}, false, nil
 	}
 	return p.OffsetForTime(question)
+}
+
+// epochAt returns the first leader epoch that ends after an offset, or the current one.
+func epochAt(p partition.Partition, offset int64) int32 {
+	return int32(sort.Search(int(p.LeaderEpoch()), func(epoch int) bool {
+		_, end := p.EpochEnd(int32(epoch))
+		return end > offset
+	}))
 }
 
 // offsetsBefore answers version 0 as Kafka 0.8.2 did: the end of the partition and where

@@ -36,12 +36,12 @@ func TestListOffsetsEveryVersion(t *testing.T) {
 			want  answer
 		}{
 			-1:   {1, answer{4, -1, 7, 0}},
-			-2:   {1, answer{0, -1, -1, 0}},
+			-2:   {1, answer{0, -1, 7, 0}},
 			0:    {1, answer{0, 1000, 7, 0}},
 			1001: {1, answer{2, 3000, 7, 0}},
 			3001: {1, answer{-1, -1, -1, 0}},
 			-3:   {7, answer{2, 3000, 7, 0}},
-			-4:   {8, answer{0, -1, -1, 0}},
+			-4:   {8, answer{0, -1, 7, 0}},
 			-5:   {9, answer{-1, -1, -1, 0}},
 			-6:   {11, answer{-1, -1, -1, 0}},
 			-7:   {12, answer{}},

@@ -63,7 +63,7 @@ func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 		describeCluster(resp, &resolve.snap)
 		if asksForAll(req) {
 			for topic := range resolve.snap.Topics.All() {
-				resp.Topics = append(resp.Topics, describeTopic(&topic, &resolve.snap))
+				resp.Topics = append(resp.Topics, h.describeTopic(&topic, &resolve.snap))
 			}
 			return resp, nil
 		}
@@ -170,10 +170,10 @@ func (r *resolver) askedTopic(version int16, in *kmsg.MetadataRequestTopic, fail
 			return failedTopic(version, in, kerr.UnknownTopicID.Code)
 		}
 		topic, _ := r.snap.Topics.Get(ref.name)
-		return describeTopic(&topic, &r.snap)
+		return r.h.describeTopic(&topic, &r.snap)
 	}
 	if topic, ok := r.snap.Topics.Get(*in.Topic); ok {
-		return describeTopic(&topic, &r.snap)
+		return r.h.describeTopic(&topic, &r.snap)
 	}
 	if !validTopic(*in.Topic) {
 		return failedTopic(version, in, kerr.InvalidTopicException.Code)
@@ -193,14 +193,14 @@ func failedTopic(version int16, in *kmsg.MetadataRequestTopic, code int16) kmsg.
 	return out
 }
 
-func describeTopic(t *Topic, snap *Snapshot) kmsg.MetadataResponseTopic {
+func (h *handlers) describeTopic(t *Topic, snap *Snapshot) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID, out.IsInternal = &t.Name, t.ID, t.Internal
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i := range t.Partitions {
 		info, p := &t.Partitions[i], &out.Partitions[i]
 		p.Default()
-		p.Partition, p.LeaderEpoch = info.Number, info.LeaderEpoch
+		p.Partition, p.LeaderEpoch = info.Number, h.leaderEpoch(t.Name, info)
 		p.Leader = info.Leader
 		p.Replicas, p.ISR = info.Replicas, info.ISR
 		if _, alive := snap.broker(info.Leader); !alive {

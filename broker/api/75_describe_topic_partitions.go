@@ -48,7 +48,7 @@ func (h *handlers) describeTopicPartitions(_ context.Context, r *wire.Request) w
 			if req.Cursor != nil && req.Cursor.Topic == name {
 				from = req.Cursor.Partition
 			}
-			t, next := topicPage(name, from, room, &snap)
+			t, next := h.topicPage(name, from, room, &snap)
 			room -= len(t.Partitions)
 			resp.Topics = append(resp.Topics, t)
 			if next >= 0 {
@@ -90,7 +90,7 @@ func askedFrom(req *kmsg.DescribeTopicPartitionsRequest, snap *Snapshot) iter.Se
 
 // topicPage is a topic with at most room of its partitions from one on. next is the
 // number of the one after them, or -1 if the topic is done.
-func topicPage(name string, from int32, room int, snap *Snapshot) (out kmsg.DescribeTopicPartitionsResponseTopic, next int32) {
+func (h *handlers) topicPage(name string, from int32, room int, snap *Snapshot) (out kmsg.DescribeTopicPartitionsResponseTopic, next int32) {
 	out = kmsg.NewDescribeTopicPartitionsResponseTopic()
 	out.Topic = &name
 	topic, there := snap.Topics.Get(name)
@@ -111,7 +111,7 @@ func topicPage(name string, from int32, room int, snap *Snapshot) (out kmsg.Desc
 		next = topic.Partitions[room].Number
 		topic.Partitions = topic.Partitions[:room]
 	}
-	described := describeTopic(&topic, snap)
+	described := h.describeTopic(&topic, snap)
 	out.TopicID, out.IsInternal = described.TopicID, described.IsInternal
 	for i := range described.Partitions {
 		from, p := &described.Partitions[i], kmsg.NewDescribeTopicPartitionsResponseTopicPartition()

@@ -182,6 +182,17 @@ func (h *handlers) partition(ref topicRef, number, epoch int32) (partition.Parti
 	return p, nil
 }
 
+// leaderEpoch is the epoch to tell clients. After a loss, a log of this broker is ahead of
+// the registry until the registry can be written.
+func (h *handlers) leaderEpoch(topic string, info *PartitionInfo) int32 {
+	if info.Leader == h.cluster.BrokerID() {
+		if p, err := h.cluster.Partition(topic, info.Number); err == nil {
+			return max(info.LeaderEpoch, p.LeaderEpoch())
+		}
+	}
+	return info.LeaderEpoch
+}
+
 // leader tells a client that came to the wrong broker, or with an old epoch, where
 // to go. ok is false where that is not known.
 func (s *Snapshot) leader(topic string, number int32) (info PartitionInfo, b Broker, ok bool) {

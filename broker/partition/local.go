@@ -48,8 +48,12 @@ type LocalOptions struct {
 	Number  int32
 
 	// LeaderEpoch is written into the batches that are appended. It must not be less
-	// than that of any batch in the log.
+	// than that of any batch in the log. A log that may have lost records uses a later one.
 	LeaderEpoch int32
+
+	// Existed and Decoders are those of storage.Options.
+	Existed  bool
+	Decoders *storage.Decoders
 
 	// FS is nil for the machine's own file system.
 	FS storage.FS
@@ -112,6 +116,9 @@ func OpenLocal(opts LocalOptions) (*Local, storage.Recovery, error) {
 		Journal:        opts.Journal,
 		JournalID:      storage.JournalID{Topic: opts.TopicID, Partition: opts.Number},
 		Decompress:     opts.Decompress,
+		Decoders:       opts.Decoders,
+		LeaderEpoch:    opts.LeaderEpoch,
+		Existed:        opts.Existed,
 		Listener:       opts.Listener,
 	}
 	if opts.Settings.Log != nil {
@@ -124,7 +131,7 @@ func OpenLocal(opts LocalOptions) (*Local, storage.Recovery, error) {
 	if err != nil {
 		return nil, recovery, err
 	}
-	p := &Local{log: log, epoch: opts.LeaderEpoch, now: opts.Now, journal: opts.Journal != nil, damaged: opts.Damaged}
+	p := &Local{log: log, epoch: log.LeaderEpoch(), now: opts.Now, journal: opts.Journal != nil, damaged: opts.Damaged}
 	p.minInSync.Store(int32(max(opts.Settings.MinInSync, 1)))
 	return p, recovery, nil
 }

@@ -106,7 +106,7 @@ func TestErrorsCarryKafkaCodes(t *testing.T) {
 	_, err := p.Append(nil)
 	expect("nothing", err, kerr.InvalidRecord)
 	_, err = p.Append(batch(-1, -1, 0)[:70])
-	expect("half a batch", err, kerr.CorruptMessage)
+	expect("half a batch", err, kerr.InvalidRecord)
 	_, err = p.Read(7, 100)
 	expect("beyond the end", err, kerr.OffsetOutOfRange)
 	if _, err = p.Append(batch(1, 5, 0)); err != nil {

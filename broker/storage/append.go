@@ -28,14 +28,9 @@ type Appended struct {
 // is in milliseconds since 1970.
 func (l *Log) Append(b []byte, leaderEpoch int32, now int64) (Appended, error) {
 	o := l.current.Load()
-	headers, err := splitBatches(b, o.MaxBatchBytes)
+	headers, err := o.splitBatches(b, now)
 	if err != nil {
 		return Appended{}, fmt.Errorf("append to %s: %w", l.dir, err)
-	}
-	if o.Compacted {
-		if err := l.requireKeys(b, headers); err != nil {
-			return Appended{}, fmt.Errorf("append to %s: %w", l.dir, err)
-		}
 	}
 	if b, err = o.adapt(b, headers, now); err != nil {
 		return Appended{}, fmt.Errorf("append to %s: %w", l.dir, err)
@@ -62,6 +57,7 @@ func (l *Log) Append(b []byte, leaderEpoch int32, now int64) (Appended, error) {
 			l.hasRoom()
 		}
 	case errors.Is(err, ErrDiskFull):
+		l.refused.Store(int64(len(b)))
 		l.producers.miss(&headers[0])
 		if why := err; l.full.Swap(&why) == nil {
 			tell(l.opts.Listener.Full, DiskFull{Dir: l.dir, Err: err})
@@ -185,6 +181,9 @@ func isDiskFull(err error) bool {
 
 // beginEpoch notes a leader epoch before its first batch.
 func (l *Log) beginEpoch(epoch int32, start int64) error {
+	if err := l.minEpoch.save(l.opts.FS, l.dir); err != nil {
+		return l.cannot(fmt.Sprintf("beginning leader epoch %d", epoch), err)
+	}
 	latest := l.epochs.latest()
 	if epoch == latest {
 		return nil

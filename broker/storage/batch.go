@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"math"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -68,28 +67,35 @@ func parseHeader(b []byte) (h Header, err error) {
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
 // splitBatches checks batches from outside, back to back in b, and returns their
-// headers. It trusts nothing: no length is used before it was compared with
-// what is there, and memory grows only with batches that were found.
-func splitBatches(b []byte, maxBatchBytes int) ([]Header, error) {
+// headers with the true MaxTimestamp. It trusts nothing: no length is used before it was
+// compared with what is there, and memory grows only with batches that were found.
+func (o *Options) splitBatches(b []byte, now int64) ([]Header, error) {
 	if len(b) == 0 {
 		return nil, refuse(kerr.InvalidRecord, "no batch at all")
 	}
 	headers := make([]Header, 0, 1)
+	room := recordbatch.MaxScanned // for all batches together
 	for pos := 0; pos < len(b); {
-		h, err := checkBatch(b[pos:], maxBatchBytes)
+		h, err := checkBatch(b[pos:], o.MaxBatchBytes)
+		size := 0
+		if err == nil {
+			size, err = o.checkRecords(b[pos:pos+int(h.Size())], &h, room, now)
+		}
 		if err != nil {
 			err.Position = pos
 			return nil, err
 		}
 		headers = append(headers, h)
-		pos += int(h.Size())
+		pos, room = pos+int(h.Size()), max(room-size, 0)
 	}
 	return headers, nil
 }
 
-// checkBatch checks the batch at the start of b. The header's MaxTimestamp is the
-// true one where the records could be read, because look-ups by time depend on it.
+// checkBatch checks the header and the CRC of the batch at the start of b.
 func checkBatch(b []byte, maxBatchBytes int) (Header, *BatchError) {
+	if len(b) < headerSize {
+		return Header{}, unreadable("%d bytes are less than a batch header", len(b))
+	}
 	h, err := parseHeader(b)
 	if err != nil {
 		return h, err.(*BatchError)
@@ -98,31 +104,13 @@ func checkBatch(b []byte, maxBatchBytes int) (Header, *BatchError) {
 		return h, refuse(kerr.MessageTooLarge, "%d bytes, and max.message.bytes is %d", h.Size(), maxBatchBytes)
 	}
 	if h.Size() > int64(len(b)) {
-		return h, refuse(kerr.CorruptMessage, "length says %d bytes, %d are there", h.Size(), len(b))
+		return h, unreadable("length says %d bytes, %d are there", h.Size(), len(b))
 	}
 	batch := b[:h.Size()]
 	if crc := recordbatch.Checksum(batch); crc != h.CRC {
 		return h, refuse(kerr.CorruptMessage, "CRC is %08x, the header says %08x", crc, h.CRC)
 	}
-	if err := checkFields(&h); err != nil {
-		return h, err
-	}
-	if h.codec() != CodecNone {
-		// Compressed records are stored as they came. Decompressing all that
-		// comes in would cost more than everything else that the broker does, and let a
-		// small request blow up into gigabytes. A consumer that cannot decode them
-		// reports it; the log itself needs only the header.
-		if len(batch) == headerSize {
-			return h, refuse(kerr.InvalidRecord, "%d compressed records in no bytes", h.NumRecords)
-		}
-		return h, nil
-	}
-	maxTimestamp, err2 := checkRecords(batch[headerSize:], &h)
-	if err2 != nil {
-		return h, err2
-	}
-	h.MaxTimestamp = maxTimestamp
-	return h, nil
+	return h, checkFields(&h)
 }
 
 // checkFields checks the fields of a header from outside against each other.
@@ -138,8 +126,6 @@ func checkFields(h *Header) *BatchError {
 		return refuse(kerr.InvalidTxnState, "transactions are not supported")
 	case h.Attributes&recordbatch.LogAppendTime != 0:
 		return refuse(kerr.InvalidTimestamp, "log append time is the broker's to set")
-	case h.Attributes&^recordbatch.CodecMask != 0:
-		return refuse(kerr.InvalidRecord, "attributes %#x are not known", uint16(h.Attributes))
 	case h.ProducerID < -1:
 		return refuse(kerr.InvalidRecord, "producer id %d", h.ProducerID)
 	case h.idempotent() && (h.ProducerEpoch < 0 || h.BaseSequence < 0):
@@ -148,31 +134,25 @@ func checkFields(h *Header) *BatchError {
 	return nil
 }
 
-// checkRecords checks uncompressed records against their header and returns
-// the largest timestamp.
-func checkRecords(b []byte, h *Header) (int64, *BatchError) {
-	if int64(h.NumRecords)*recordbatch.MinRecordSize > int64(len(b)) {
-		return 0, refuse(kerr.InvalidRecord, "%d records in %d bytes", h.NumRecords, len(b))
+// checkRecords checks the records of a batch against its header and the options, sets
+// h.MaxTimestamp, and returns their uncompressed size.
+func (o *Options) checkRecords(batch []byte, h *Header, maxBytes int, now int64) (int, *BatchError) {
+	if o.Compacted || o.Compression != nil && o.Compression.Codec != h.codec() {
+		maxBytes = min(maxBytes, recordbatch.MaxDecompressed) // they will be held in memory
 	}
-	maxTimestamp := int64(math.MinInt64)
-	var rec recordbatch.Record
-	for i := range h.NumRecords {
-		var err error
-		if b, err = rec.Parse(b); err == nil {
-			err = rec.CheckHeaders()
-		}
-		if err != nil {
-			return 0, refuse(kerr.InvalidRecord, "record %d: %v", i, err)
-		}
-		if rec.OffsetDelta != i {
-			return 0, refuse(kerr.InvalidRecord, "record %d: its offset delta is %d", i, rec.OffsetDelta)
-		}
-		maxTimestamp = max(maxTimestamp, h.FirstTimestamp+rec.TimestampDelta)
+	sum, err := o.summarize(batch, h, maxBytes)
+	switch {
+	case errors.Is(err, recordbatch.ErrTooLong):
+		return 0, refuse(kerr.MessageTooLarge, "its records decompress to more than %d bytes; send smaller batches", maxBytes)
+	case err != nil:
+		return 0, unreadable("its records cannot be read: %v", err)
+	case sum.OffsetGaps:
+		return 0, refuse(kerr.InvalidRecord, "the offset deltas of its records do not count up from 0")
+	case sum.Keyless && o.Compacted:
+		return 0, refuse(kerr.InvalidRecord, "a record has no key, and the topic is compacted")
 	}
-	if len(b) != 0 {
-		return 0, refuse(kerr.InvalidRecord, "%d bytes after the last record", len(b))
-	}
-	return maxTimestamp, nil
+	h.MaxTimestamp = sum.Latest
+	return sum.Bytes, o.Times.check(sum.Earliest, sum.Latest, now)
 }
 
 // eachRecord calls f for the uncompressed records of a batch until f returns false. Unlike

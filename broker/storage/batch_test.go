@@ -69,7 +69,6 @@ func TestBatchesFromOutsideAreChecked(t *testing.T) {
 		"transactional":          {changed(good, 22, 1<<4), kerr.InvalidTxnState},
 		"control":                {changed(good, 22, 1<<5), kerr.InvalidRecord},
 		"log append time":        {changed(good, 22, 1<<3), kerr.InvalidTimestamp},
-		"unknown attribute":      {changed(good, 21, 1), kerr.InvalidRecord},
 		"producer id -2":         {changed(good, 43, 255, 255, 255, 255, 255, 255, 255, 254), kerr.InvalidRecord},
 		"producer, no sequence":  {idempotent(1, 0, -1, 1), kerr.InvalidRecord},
 		"producer, no epoch":     {idempotent(1, -1, 0, 1), kerr.InvalidRecord},
@@ -161,13 +160,11 @@ func TestTimesInsideBatches(t *testing.T) {
 		"broken zstd": {storage.CodecZstd, rubbish, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			told := 0
-			l, _ := open(t, storage.NewMemFS(), storage.Options{
-				Listener: storage.Listener{BatchUndecodable: func(storage.BatchUndecodable) { told++ }}})
-			appendDurably(t, l, plain(2, 100, 10))
+			told, mem := 0, storage.NewMemFS()
 			// Not in order, and the largest twice: the first one counts.
-			appendDurably(t, l, makeBatch(batchSpec{
-				times: []int64{200, 230, 210, 230}, size: 10, pid: -1, epoch: -1, sequence: -1, codec: c.codec, payload: c.payload}))
+			writeSegment(t, mem, 0, plain(2, 100, 10), withBody(c.codec, []int64{200, 230, 210, 230}, c.payload))
+			l, _ := open(t, mem, storage.Options{
+				Listener: storage.Listener{BatchUndecodable: func(storage.BatchUndecodable) { told++ }}})
 			for ts, want := range map[int64]storage.TimedOffset{
 				0: {Offset: 0, Timestamp: 100}, 101: {Offset: 1, Timestamp: 101}, 102: {Offset: 2, Timestamp: 200},
 				201: {Offset: 3, Timestamp: 230}, 230: {Offset: 3, Timestamp: 230},
@@ -253,6 +250,7 @@ func fuzzAppend(t *testing.T, sent []byte) {
 		t.Fatalf("%+v: read %d of %d bytes, %v", at, len(got), len(sent), err)
 	}
 	for pos := 0; pos < len(got); pos += 12 + int(binary.BigEndian.Uint32(got[pos+8:])) {
+		got[pos+22] |= sent[pos+22] & (1 << 6) // the delete horizon
 		for _, ours := range [][2]int{{0, 8}, {12, 16}, {17, 21}, {35, 43}} {
 			copy(got[pos+ours[0]:pos+ours[1]], sent[pos+ours[0]:])
 		}

@@ -33,5 +33,24 @@ func (o *Options) records(batch []byte, h *Header) ([]byte, error) {
 	if h.codec() == CodecNone {
 		return batch[headerSize:], nil
 	}
+	if o.Decompress == nil {
+		return Decompress(h.codec(), batch[headerSize:], recordbatch.MaxDecompressed)
+	}
 	return o.Decompress(h.codec(), batch[headerSize:], recordbatch.MaxDecompressed)
+}
+
+// Decoders holds the memory in which logs check compressed batches. Logs that share it
+// share one bound. The zero value is ready for use.
+type Decoders struct{ scanner recordbatch.Scanner }
+
+// summarize reads all records of a batch.
+func (o *Options) summarize(batch []byte, h *Header, maxBytes int) (recordbatch.Summary, error) {
+	if o.Decompress == nil || h.codec() == CodecNone {
+		return o.Decoders.scanner.Scan(h.format(), batch[headerSize:], maxBytes)
+	}
+	records, err := o.Decompress(h.codec(), batch[headerSize:], maxBytes)
+	if err != nil {
+		return recordbatch.Summary{}, err
+	}
+	return recordbatch.Summarize(h.format(), records)
 }

@@ -128,7 +128,9 @@ func (l *Log) Dirt() (Dirt, error) {
 			if err != nil {
 				return d, l.damaged(s, 0, s.base, err)
 			}
-			d.DirtySince = h.MaxTimestamp
+			if d.DirtySince = h.MaxTimestamp; h.understated() {
+				d.DirtySince = h.FirstTimestamp
+			}
 		}
 		d.DirtyBytes += s.size
 	}
@@ -331,7 +333,7 @@ func (r *compactRun) walk(s *segment, f func(b []byte, h *Header) error) error {
 	c := newCursor(s, 0, s.size, scanChunk)
 	next := s.base
 	for {
-		h, err := c.header()
+		h, err := c.timedHeader()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}

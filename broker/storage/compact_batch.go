@@ -3,8 +3,6 @@ package storage
 import (
 	"math"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-
 	"github.com/muster-io/muster/broker/internal/recordbatch"
 )
 
@@ -170,40 +168,4 @@ func (l *Log) recallsBatch(h *Header) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.producers.holds(h)
-}
-
-// requireKeys refuses batches from outside that hold a record without a key, as Kafka
-// does in a compacted topic. Compressed ones are read for that: what nobody can read
-// could never be compacted.
-func (l *Log) requireKeys(b []byte, headers []Header) error {
-	at := 0
-	for i := range headers {
-		h := &headers[i]
-		batch := b[at : at+int(h.Size())]
-		if err := l.requireKeysOf(batch, h); err != nil {
-			err.Position = at
-			return err
-		}
-		at += len(batch)
-	}
-	return nil
-}
-
-func (l *Log) requireKeysOf(batch []byte, h *Header) *BatchError {
-	records, err := l.opts.records(batch, h)
-	if err != nil {
-		return refuse(kerr.CorruptMessage, "its records cannot be read: %v", err)
-	}
-	keyless := false
-	err = eachRecord(records, h, func(rec recordbatch.Record) bool {
-		keyless = keyless || rec.Key == nil
-		return true
-	})
-	if err != nil {
-		return refuse(kerr.InvalidRecord, "%v", err)
-	}
-	if keyless {
-		return refuse(kerr.InvalidRecord, "a record has no key, and the topic is compacted")
-	}
-	return nil
 }

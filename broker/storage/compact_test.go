@@ -516,9 +516,10 @@ func TestCompactedLogRefusesRecordsWithoutAKey(t *testing.T) {
 
 // Of what cannot be read nobody knows that it is not needed.
 func TestUndecodableBatchesStay(t *testing.T) {
-	l, _ := open(t, storage.NewMemFS(), storage.Options{})
+	mem := storage.NewMemFS()
 	junk := makeBatch(batchSpec{times: []int64{1}, pid: -1, epoch: -1, sequence: -1, codec: 4, payload: func([]byte) []byte { return []byte("junk") }})
-	appendDurably(t, l, bytes.Clone(junk))
+	writeSegment(t, mem, 0, junk)
+	l, _ := open(t, mem, storage.Options{})
 	for range 3 {
 		appendDurably(t, l, keyedBatch(0, -1, -1, []keyed{{key: "k", value: "v"}}))
 	}

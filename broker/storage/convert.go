@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"errors"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -36,23 +35,27 @@ func (o *Options) adapt(b []byte, headers []Header, now int64) ([]byte, error) {
 	rest := b
 	for i := range headers {
 		h := &headers[i]
+		if h.Attributes&recordbatch.DeleteHorizon != 0 { // compaction would drop its tombstones early
+			h.Attributes &^= recordbatch.DeleteHorizon
+			h.format().Seal(rest[:h.Size()])
+		}
 		if o.Times.LogAppend {
 			stampAppendTime(rest[:h.Size()], h, now)
-		} else if err := o.Times.check(h, now); err != nil {
-			return nil, err
 		}
 		rest = rest[h.Size():]
 	}
 	return b, nil
 }
 
-// check refuses a batch by its first and its largest timestamp. Those between are not
-// looked at, and -1 stands for none.
-func (t Times) check(h *Header, now int64) error {
-	if t.Ahead > 0 && h.MaxTimestamp > now+t.Ahead.Milliseconds() {
-		return refuse(kerr.InvalidTimestamp, "timestamp %d is more than %s ahead of the broker's clock, %d", h.MaxTimestamp, t.Ahead, now)
+// check refuses a batch by its smallest and its largest timestamp.
+func (t Times) check(earliest, latest, now int64) *BatchError {
+	if t.LogAppend {
+		return nil
 	}
-	if earliest := min(h.FirstTimestamp, h.MaxTimestamp); t.Behind > 0 && earliest >= 0 && earliest < now-t.Behind.Milliseconds() {
+	if t.Ahead > 0 && latest > now+t.Ahead.Milliseconds() {
+		return refuse(kerr.InvalidTimestamp, "timestamp %d is more than %s ahead of the broker's clock, %d", latest, t.Ahead, now)
+	}
+	if t.Behind > 0 && earliest < now-t.Behind.Milliseconds() {
 		return refuse(kerr.InvalidTimestamp, "timestamp %d is more than %s behind the broker's clock, %d", earliest, t.Behind, now)
 	}
 	return nil
@@ -93,17 +96,8 @@ func (o *Options) recompress(b []byte, headers []Header) ([]byte, error) {
 
 func (o *Options) recompressOne(batch []byte, h *Header) ([]byte, error) {
 	records, err := o.records(batch, h)
-	switch {
-	case errors.Is(err, recordbatch.ErrTooLong):
-		return nil, refuse(kerr.MessageTooLarge, "its records are more than %d bytes", recordbatch.MaxDecompressed)
-	case err != nil:
-		return nil, refuse(kerr.CorruptMessage, "its records cannot be decompressed: %v", err)
-	case h.codec() != CodecNone:
-		latest, bad := checkRecords(records, h)
-		if bad != nil {
-			return nil, bad
-		}
-		h.MaxTimestamp = latest
+	if err != nil {
+		return nil, unreadable("its records cannot be read: %v", err)
 	}
 	records, err = recordbatch.Compress(o.Compression.Codec, o.Compression.Level, records)
 	if err != nil {

@@ -24,6 +24,7 @@ type cursor struct {
 	position int64 // of the batch under the cursor
 	buf      []byte
 	bufAt    int64
+	decoders *Decoders // for timedHeader, which makes its own if there are none
 }
 
 // errBadBatch is wrapped where bytes are not a batch. It is never returned to

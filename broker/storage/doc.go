@@ -27,6 +27,6 @@
 //	log          open, append, sync, read, times             log.go, append.go, sync.go, read.go, region.go, times.go
 //	journal      one sync for many logs                      journal*.go
 //	settings     flush policy, deleted records, batches      flush.go, start.go, convert.go
-//	recovery     what is left after a crash                  recovery.go
+//	recovery     what is left after a crash                  recovery.go, loss.go
 //	producers    sequence numbers                            producers.go, snapshot.go
 package storage

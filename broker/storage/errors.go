@@ -30,6 +30,8 @@ type BatchError struct {
 	Kafka    *kerr.Error
 	Position int // of the batch in what was sent
 	Reason   string
+
+	corrupt bool
 }
 
 func (e *BatchError) Error() string {
@@ -40,6 +42,17 @@ func (e *BatchError) Unwrap() error { return e.Kafka }
 
 func refuse(code *kerr.Error, format string, args ...any) *BatchError {
 	return &BatchError{Kafka: code, Reason: fmt.Sprintf(format, args...)}
+}
+
+// Is lets a batch that is cut off or cannot be decoded match kerr.CorruptMessage, too.
+func (e *BatchError) Is(target error) bool { return e.corrupt && target == kerr.CorruptMessage }
+
+// unreadable refuses a batch that its producer has encoded badly. The producer is told
+// INVALID_RECORD, because it would send the same bytes again after CORRUPT_MESSAGE.
+func unreadable(format string, args ...any) *BatchError {
+	e := refuse(kerr.InvalidRecord, format, args...)
+	e.corrupt = true
+	return e
 }
 
 // CorruptionError says where a log is damaged in a way that must not be repaired

@@ -10,6 +10,7 @@ import (
 // must be quick, and not call the log.
 type Listener struct {
 	Recovered        func(Recovery)
+	Lost             func(why string) // records may be lost, so a new leader epoch begins
 	SegmentRolled    func(SegmentRolled)
 	Appended         func(Stored)
 	Repaired         func(Repaired)

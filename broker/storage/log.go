@@ -31,6 +31,7 @@ type Log struct {
 	tail      tail
 	producers *producers
 	epochs    epochs
+	minEpoch  minEpoch
 	closed    bool
 
 	end     atomic.Int64 // written under mu
@@ -50,6 +51,7 @@ type Log struct {
 
 	compaction compaction
 	full       atomic.Pointer[error] // why the last append found no room; nil if it did
+	refused    atomic.Int64          // bytes of the last append that found no room
 	began      atomic.Int64          // milliseconds: when the first batch came into the active segment
 	written    atomic.Int64          // milliseconds: when the last one came
 
@@ -125,6 +127,14 @@ type Options struct {
 	// Decompress replaces the package's own, which see.
 	Decompress Decompressor
 
+	// Decoders should be shared by the logs of a process; nil gives the log its own.
+	Decoders *Decoders
+
+	// LeaderEpoch is the latest epoch that clients know; see Log.LeaderEpoch. Existed says
+	// that they may have read the log, so that a missing log counts as a loss.
+	LeaderEpoch int32
+	Existed     bool
+
 	// After is the failed log, closed, in whose place this one is opened: what that one
 	// refused or lost of a producer has to come first.
 	After *Log
@@ -163,8 +173,8 @@ func (o Options) withDefaults() (Options, error) {
 	if o.MaxProducers == 0 {
 		o.MaxProducers = maxProducers
 	}
-	if o.Decompress == nil {
-		o.Decompress = Decompress
+	if o.Decoders == nil {
+		o.Decoders = new(Decoders)
 	}
 	switch {
 	case o.SegmentBytes < headerSize || o.SegmentBytes > maxSegmentBytes:
@@ -206,6 +216,9 @@ func Open(dir string, opts Options, now int64) (*Log, Recovery, error) {
 		opts.After.mu.Lock()
 		l.producers.succeed(opts.After.producers, l.End(), opts.After.Durable())
 		opts.After.mu.Unlock()
+	}
+	if o.loss != "" {
+		tell(opts.Listener.Lost, o.loss)
 	}
 	tell(opts.Listener.Recovered, o.recovery)
 	if opts.Journal == nil {
@@ -314,7 +327,7 @@ func (l *Log) MustReopen() error {
 // that had no room goes on; one that has failed can be closed and opened again.
 func (l *Log) TryDisk() error {
 	name := filepath.Join(l.dir, "try"+tempSuffix)
-	err := writeAll(l.opts.FS, name, make([]byte, tryBytes))
+	err := writeAll(l.opts.FS, name, make([]byte, max(tryBytes, l.refused.Load())))
 	if err = errors.Join(err, removeIfThere(l.opts.FS, name)); err != nil {
 		return fmt.Errorf("try the disk of %s: %w", l.dir, err)
 	}
@@ -404,6 +417,9 @@ func (l *Log) closeCleanly() error {
 		return err
 	}
 	fs := l.opts.FS
+	if err := l.minEpoch.save(fs, l.dir); err != nil {
+		return fmt.Errorf("close log %s: %w", l.dir, err)
+	}
 	if err := writeIndexes(fs, l.dir, l.active.base, &l.tail); err != nil {
 		return fmt.Errorf("close log %s: %w", l.dir, err)
 	}

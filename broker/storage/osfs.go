@@ -73,11 +73,19 @@ func (OS) Remove(name string) error { return os.Remove(name) }
 
 // MkdirAll implements FS.
 func (o OS) MkdirAll(name string) error {
-	if _, err := os.Stat(name); !errors.Is(err, fs.ErrNotExist) {
+	// An empty directory may be left by a call that ended before it synced the parent.
+	entries, err := os.ReadDir(name)
+	if len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	parent := filepath.Dir(name)
-	if parent != name {
+	if err == nil {
+		if err := o.SyncDir(parent); !errors.Is(err, fs.ErrPermission) { // else we did not make it
+			return err
+		}
+		return nil
+	}
+	if _, err := os.Stat(parent); err != nil && parent != name {
 		if err := o.MkdirAll(parent); err != nil {
 			return err
 		}

@@ -31,6 +31,8 @@ type opener struct {
 	lost  int64 // bytes of segments that followed a torn one
 
 	incarnation uint64 // with a journal
+	minEpoch    minEpoch
+	loss        string // why records may be lost, or ""
 }
 
 func (o *opener) abandon() error {
@@ -60,7 +62,15 @@ func (o *opener) open() (*Log, error) {
 	if err := o.takeIncarnation(len(bases) > 0, why == ""); err != nil {
 		return nil, err
 	}
+	if err := o.checkTimes(bases); err != nil {
+		return nil, err
+	}
 	if len(bases) == 0 {
+		if o.opts.Existed {
+			if err := o.noteLoss("the log is missing"); err != nil {
+				return nil, err
+			}
+		}
 		fresh, err := createSegment(o.fs, o.dir, 0)
 		if err != nil {
 			return nil, err
@@ -120,11 +130,16 @@ func (o *opener) build() (*Log, error) {
 		return nil, &CorruptionError{Dir: o.dir, Segment: last.base, Position: o.size, Offset: o.end,
 			Reason: fmt.Sprintf("it ends before the log start offset, %d", o.start)}
 	}
+	if before := o.opts.After; before != nil && o.end < before.End() {
+		if err := o.noteLoss("the log is shorter than before it was reopened"); err != nil {
+			return nil, err
+		}
+	}
 	if err := o.beginFlushPolicy(last.base); err != nil {
 		return nil, err
 	}
 	l := &Log{
-		dir: o.dir, opts: o.opts, active: last, position: o.size, tail: o.tail,
+		dir: o.dir, opts: o.opts, active: last, position: o.size, tail: o.tail, minEpoch: o.minEpoch,
 		durable: newWatermark(o.end), kick: make(chan struct{}, 1), syncDone: make(chan struct{}),
 	}
 	l.end.Store(o.end)
@@ -202,7 +217,7 @@ func (m cleanMark) encode() []byte {
 func (o *opener) takeMark() (mark cleanMark, why string, err error) {
 	data, err := readSmallFile(o.fs, o.dir, cleanName)
 	if errors.Is(err, ErrNotExist) {
-		return mark, "it was not closed", nil
+		return mark, "it was not closed", o.findLoss(mark, false)
 	}
 	if err != nil {
 		return mark, "", fmt.Errorf("read %s: %w", filepath.Join(o.dir, cleanName), err)
@@ -210,6 +225,9 @@ func (o *opener) takeMark() (mark cleanMark, why string, err error) {
 	if _, err := fmt.Sscanf(string(data), cleanFormat, &mark.segment, &mark.size, &mark.end); err != nil ||
 		string(mark.encode()) != string(data) {
 		why = "the mark of its last close is malformed"
+	}
+	if err := o.findLoss(mark, why == ""); err != nil {
+		return mark, "", err
 	}
 	if err := o.fs.Remove(filepath.Join(o.dir, cleanName)); err != nil {
 		return mark, "", fmt.Errorf("remove %s: %w", filepath.Join(o.dir, cleanName), err)
@@ -354,7 +372,7 @@ func (s *segment) checkLatest() string {
 	c := newCursor(s, position, s.size, lookupChunk)
 	for err == nil {
 		var h Header
-		if h, err = c.header(); err == nil && h.lastOffset() >= s.latest.offset {
+		if h, err = c.timedHeader(); err == nil && h.lastOffset() >= s.latest.offset {
 			if h.lastOffset() != s.latest.offset || h.MaxTimestamp != s.latest.timestamp {
 				return "the last entry of the time index does not match its batch"
 			}
@@ -386,7 +404,7 @@ func (s *segment) walkTail(t *tail, size int64) (int64, error) {
 		next = h.BaseOffset
 	}
 	for {
-		h, err := c.header()
+		h, err := c.timedHeader()
 		if errors.Is(err, io.EOF) && c.position == size {
 			return next, nil
 		}
@@ -428,6 +446,10 @@ func (o *opener) openActive(base int64, mark cleanMark, why string) error {
 	if found.bad != nil {
 		o.recovery.BytesCut = size - found.position
 		o.recovery.Reason = fmt.Sprintf("%s; at offset %d, position %d: %v", why, found.next, found.position, found.bad)
+		// A torn write cannot be told from damage to records that were read.
+		if err := o.noteLoss("the log was cut"); err != nil {
+			return err
+		}
 		if err := s.log.Truncate(found.position); err != nil {
 			return fmt.Errorf("cut segment %d of %s at %d: %w", base, o.dir, found.position, err)
 		}

@@ -105,7 +105,7 @@ func (s *segment) scan(size, interval int64) (scanned, error) {
 	out := scanned{next: s.base, tail: newTail(interval)}
 	c := newCursor(s, 0, size, scanChunk)
 	for {
-		h, err := c.header()
+		h, err := c.timedHeader()
 		if err == nil && !s.follows(&h, out.next) {
 			err = fmt.Errorf("%w: its base offset is %d", errBadBatch, h.BaseOffset)
 		}

@@ -69,8 +69,9 @@ func (l *Log) firstSince(v *view, i int, from, ts int64) (TimedOffset, bool, err
 	if err != nil {
 		return TimedOffset{}, false, err
 	}
+	c.decoders = l.opts.Decoders
 	for {
-		h, err := c.header()
+		h, err := c.timedHeader()
 		if errors.Is(err, io.EOF) {
 			return TimedOffset{}, false, nil
 		}
@@ -160,8 +161,9 @@ func (l *Log) MaxTimestamp() (TimedOffset, bool, error) {
 	if err != nil {
 		return TimedOffset{}, false, err
 	}
-	// Not simply the one with the header's timestamp: a compressed batch was taken
-	// at its word, and may claim more than its records hold.
+	// Not simply the one with the header's timestamp: a compressed batch that the first
+	// release stored may claim more than its records hold.
+	h.MaxTimestamp = best.timestamp
 	largest, ok := TimedOffset{}, false
 	err = l.visit(c, &h, func(at TimedOffset) bool {
 		if !ok || at.Timestamp > largest.Timestamp {
@@ -189,7 +191,8 @@ func (l *Log) latestOf(v *view, i int) (timeEntry, error) {
 	c, _, err := l.locate(v, i, start)
 	for err == nil {
 		var h Header
-		if h, err = c.header(); errors.Is(err, io.EOF) {
+		c.decoders = l.opts.Decoders
+		if h, err = c.timedHeader(); errors.Is(err, io.EOF) {
 			return best, nil
 		}
 		if err != nil {

@@ -197,9 +197,9 @@ func (p *planner) diffTopic(c *logChanges, before, after api.Topic, settings log
 				c.open = append(c.open, logs.Entry{ID: id, Spec: want})
 			}
 		case led && have.Spec == want: // open, in the backlog, or waiting for a retry
-		case led && have.Log != nil && have.Epoch == want.Epoch:
+		case led && have.Log != nil && (have.Epoch == want.Epoch || have.Log.LeaderEpoch() == want.Epoch):
 			changed := *have
-			changed.Settings = settings
+			changed.Spec = want
 			c.reconfigure = append(c.reconfigure, changed)
 		default:
 			c.remove = append(c.remove, logs.Removal{ID: id, Log: have.Log, Reason: logs.LeaderChanged})

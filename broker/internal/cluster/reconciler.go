@@ -90,7 +90,9 @@ func (r *Reconciler) dequeue() []registry.Event {
 
 // Load applies the view's initial events and opens all logs of this node.
 func (r *Reconciler) Load(ctx context.Context, clusterID string) error {
-	ch := r.planner.catalog.Apply(r.dequeue())
+	events := r.dequeue()
+	ch := r.planner.catalog.Apply(events)
+	r.expectLogs(events)
 	if err := r.logs.SetAsideStrays(r.planner.catalog.Stray); err != nil {
 		return err
 	}
@@ -112,6 +114,7 @@ func (r *Reconciler) Run(ctx context.Context, silent <-chan struct{}) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { r.janitor.loop(ctx) })
+	wg.Go(func() { r.publishEpochs(ctx) })
 	var warned time.Time
 	for {
 		r.opts.Pulse.Beat()

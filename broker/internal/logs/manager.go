@@ -96,6 +96,10 @@ type Manager struct {
 	journal *sharedJournal
 	metrics *metrics
 
+	decoders storage.Decoders
+	expected map[ID]bool // see Expect
+	newEpoch chan struct{}
+
 	open        logCount
 	limitWarned time.Time
 	backlog     []ID // in order; those no longer in queued are skipped
@@ -114,6 +118,7 @@ type Manager struct {
 func New(o Options) *Manager {
 	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.VerifyCluster), diskError: make(chan struct{}, 1),
 		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
+	m.expected, m.newEpoch = map[ID]bool{}, make(chan struct{}, 1)
 	m.metrics = newMetrics(o.Metrics, m.allEntries)
 	m.journal = &sharedJournal{opts: &m.opts, syncTimes: m.metrics.syncTimes}
 	m.dirs.forget, m.dirs.disk = m.journal.forget, o.Disk

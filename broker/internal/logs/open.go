@@ -79,6 +79,7 @@ func (m *Manager) openAll(list []Entry) {
 			m.retries[e.ID] = time.Now().Add(e.backoff)
 		} else {
 			m.open.add(e.Topic, 1)
+			m.noteOpened(&e)
 		}
 	}
 }
@@ -111,7 +112,7 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 	} else if !recovery.Clean {
 		log.Info("log recovered", "end_offset", recovery.ValidOffset, "bytes_from_journal", recovery.FromJournal)
 	}
-	if latest := p.LatestEpoch(); latest > e.Epoch {
+	if latest := p.LatestEpoch(); latest > p.LeaderEpoch() {
 		log.Error("leader epoch in the registry is older than the log's: nothing can be appended until the state of the partition is corrected",
 			"leader_epoch", e.Epoch, "log_epoch", latest)
 	}
@@ -134,6 +135,8 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 		Journal:     journal,
 		TopicID:     storage.TopicID(e.TopicID),
 		LeaderEpoch: e.Epoch,
+		Existed:     m.expected[id],
+		Decoders:    &m.decoders,
 		FS:          m.opts.Disk.FS(m.opts.FS, registry.InternalTopic(id.Topic)),
 		After:       e.previous,
 		Settings:    e.Settings.forPartition(),
@@ -141,6 +144,7 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 			log.Error("partition is damaged, and cannot be read there", "error", err)
 		},
 		Listener: m.metrics.instrument(storage.Listener{
+			Lost: func(why string) { log.Warn("records may be lost, a new leader epoch begins", "reason", why) },
 			Failed: func(err *storage.FailedError) {
 				log.Error("partition failed and is read-only until its disk takes writes again", "error", err)
 				m.reportDiskError(id)

@@ -1,0 +1,111 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/registry"
+)
+
+// expectLogs names the logs that must exist at the start. Partitions are placed only on
+// live brokers, so an earlier run has served the topics that predate this registration.
+func (r *Reconciler) expectLogs(initial []registry.Event) {
+	key, id := r.opts.Root.Broker(r.state.brokerID), r.state.brokerID
+	self := slices.IndexFunc(initial, func(e registry.Event) bool { return e.Key == key && !e.Deleted })
+	for _, e := range initial {
+		if at := r.opts.Root.Locate(e.Key); at.Kind == registry.KindTopic && (self < 0 || e.CreateRevision < initial[self].CreateRevision) {
+			topic, _ := r.planner.catalog.Topic(at.Topic)
+			r.logs.Expect(ledBy(topic, id))
+		}
+	}
+}
+
+// publishEpochs writes the leader epochs that logs have begun to the registry, where the
+// other daemons read them, until ctx ends.
+func (r *Reconciler) publishEpochs(ctx context.Context) {
+	var warned time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.logs.NewEpoch():
+		}
+		for ahead := r.logs.Ahead(); len(ahead) > 0; ahead = r.logs.Ahead() {
+			if err := r.raiseEpochs(ctx, ahead); err != nil && ctx.Err() == nil && time.Since(warned) > silenceWarnInterval {
+				warned = time.Now()
+				r.opts.Logger.Warn("new leader epochs cannot be written to the registry, trying again", "error", err)
+			}
+			if !pause.Sleep(ctx, epochRetry) {
+				return
+			}
+		}
+	}
+}
+
+// epochRetry is the time for written epochs to come back as events, before another attempt.
+const epochRetry = 500 * time.Millisecond
+
+func (r *Reconciler) raiseEpochs(ctx context.Context, ahead []*logs.Entry) error {
+	if err := r.opts.Registration.CheckSession(); err != nil {
+		return err
+	}
+	byTopic := map[string][]*logs.Entry{}
+	for _, e := range ahead {
+		byTopic[e.Topic] = append(byTopic[e.Topic], e)
+	}
+	for topic, all := range byTopic {
+		for list := range slices.Chunk(all, registry.MaxNested) {
+			if err := r.raiseEpochsOf(ctx, topic, list); err != nil {
+				return fmt.Errorf("topic %s: %w", topic, err)
+			}
+		}
+	}
+	return nil
+}
+
+// raiseEpochsOf updates the states of some partitions in one transaction. It leaves alone
+// what has been deleted, replaced, moved or made unreadable.
+func (r *Reconciler) raiseEpochsOf(ctx context.Context, topic string, list []*logs.Entry) error {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	root := r.opts.Root
+	reads := []registry.Op{registry.Get(root.Topic(topic))}
+	for _, e := range list {
+		reads = append(reads, registry.Get(root.PartitionState(topic, e.Partition)))
+	}
+	res, err := r.opts.Store.Txn(ctx, registry.Txn{Then: reads})
+	if err != nil || len(res.Items[0].KVs) == 0 {
+		return err
+	}
+	kv := res.Items[0].KVs[0]
+	_, record, readable, _ := root.ParseTopic(kv)
+	write := registry.Txn{If: []registry.Cond{registry.ModifiedAt(kv.Key, kv.ModRevision)}}
+	for i, e := range list {
+		replicas := record.Partitions[e.Partition]
+		if !readable || record.ID() != e.TopicID || len(replicas) == 0 {
+			continue
+		}
+		state, revision, ok := registry.InitialState(replicas), int64(0), true
+		if kvs := res.Items[i+1].KVs; len(kvs) > 0 {
+			_, _, state, ok, _ = root.ParsePartitionState(kvs[0])
+			revision = kvs[0].ModRevision
+		}
+		if !ok || state.Leader != r.state.brokerID || state.LeaderEpoch >= e.Log.LeaderEpoch() {
+			continue
+		}
+		state.LeaderEpoch = e.Log.LeaderEpoch()
+		value, err := registry.Encode(state)
+		if err != nil {
+			return err
+		}
+		write.If = append(write.If, registry.ModifiedAt(reads[i+1].Key, revision))
+		write.Then = append(write.Then, registry.Put(reads[i+1].Key, value, 0))
+	}
+	_, err = r.opts.Store.Txn(ctx, write)
+	return err
+}

@@ -1,0 +1,93 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+)
+
+// A log that loses records gives their offsets to new ones. Clients can notice that only
+// by the leader epoch, so Open begins a new epoch whenever records may be lost. It saves
+// the epoch before it repairs the log, because a repair destroys the evidence.
+
+const (
+	minEpochName   = "min-leader-epoch"
+	minEpochFormat = "version: 0\nepoch: %d\n"
+)
+
+// minEpoch is the epoch that began after the last loss.
+type minEpoch struct {
+	epoch int32
+	// unsaved is set while the disk is full. The log opens anyway, so that retention can
+	// make room, and saves the epoch before an append or a clean close.
+	unsaved bool
+}
+
+func (m *minEpoch) load(fs FS, dir string) error {
+	data, err := readSmallFile(fs, dir, minEpochName)
+	if errors.Is(err, ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("read %s: %w", filepath.Join(dir, minEpochName), err)
+	}
+	if _, err := fmt.Sscanf(string(data), minEpochFormat, &m.epoch); err != nil {
+		m.unsaved = true // findLoss replaces it
+	}
+	return nil
+}
+
+func (m *minEpoch) save(fs FS, dir string) error {
+	if !m.unsaved {
+		return nil
+	}
+	err := writeSmallFile(fs, dir, minEpochName, fmt.Appendf(nil, minEpochFormat, m.epoch))
+	m.unsaved = err != nil
+	return err
+}
+
+// LeaderEpoch returns the epoch to pass to Append: that of the Options, or a later one if
+// the log may have lost records since that began.
+func (l *Log) LeaderEpoch() int32 { return max(l.opts.LeaderEpoch, l.minEpoch.epoch) }
+
+// findLoss looks for the signs of a loss that show without reading the segments.
+func (o *opener) findLoss(mark cleanMark, clean bool) error {
+	if err := o.minEpoch.load(o.fs, o.dir); err != nil {
+		return err
+	}
+	if o.minEpoch.unsaved {
+		return o.noteLoss("the file " + minEpochName + " is malformed")
+	}
+	if clean {
+		size, err := o.fs.Size(fileName(o.dir, mark.segment, logSuffix))
+		if errors.Is(err, ErrNotExist) || err == nil && size < mark.size {
+			return o.noteLoss("the log is shorter than at its last close")
+		}
+		return err
+	}
+	_, flushedLater, err := readRecoveryPoint(o.fs, o.dir)
+	if flushedLater {
+		return o.noteLoss("the log has flush settings and was not closed")
+	}
+	return err
+}
+
+// noteLoss begins a new epoch, at most once for each Open.
+func (o *opener) noteLoss(why string) error {
+	if o.loss != "" {
+		return nil
+	}
+	o.loss = why
+	data, err := readSmallFile(o.fs, o.dir, epochsName)
+	if err != nil && !errors.Is(err, ErrNotExist) {
+		return fmt.Errorf("read %s: %w", filepath.Join(o.dir, epochsName), err)
+	}
+	written, _ := decodeEpochs(data) // loadEpochs repairs a bad file
+	used := max(o.opts.LeaderEpoch, o.minEpoch.epoch, written.latest())
+	o.minEpoch = minEpoch{epoch: min(used, math.MaxInt32-1) + 1, unsaved: true}
+	if err := o.minEpoch.save(o.fs, o.dir); !isDiskFull(err) {
+		return err
+	}
+	return nil
+}

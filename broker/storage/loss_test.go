@@ -1,0 +1,86 @@
+package storage_test
+
+import (
+	"errors"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/muster-io/muster/broker/storage"
+)
+
+// tornLog returns a disk with a log whose second batch is damaged.
+func tornLog(t *testing.T) *storage.MemFS {
+	mem := storage.NewMemFS()
+	writeSegment(t, mem, 0, plain(1, 0, 10), plain(1, 0, 10)[:70])
+	return mem
+}
+
+func TestNewEpochSurvivesACrashDuringRecovery(t *testing.T) {
+	flushed := storage.NewMemFS()
+	l, _ := open(t, flushed, storage.Options{FlushMessages: 1000})
+	defer closeLog(t, l)
+	appendDurably(t, l, plain(1, 0, 10))
+	for name, mem := range map[string]*storage.MemFS{"torn": tornLog(t), "flush settings": flushed.CrashClone(1), "missing": storage.NewMemFS()} {
+		opts := storage.Options{LeaderEpoch: 4, Existed: true}
+		disks := []*storage.MemFS{mem}
+		l, _ := open(t, &storage.FaultFS{FS: mem, Before: func(storage.Op, string) error {
+			disks = append(disks, mem.CrashClone(uint64(len(disks))))
+			return nil
+		}}, opts)
+		closeLog(t, l)
+		for i, disk := range disks {
+			l, _ := open(t, disk, opts)
+			if epoch := l.LeaderEpoch(); epoch <= 4 || disk == mem && epoch != 5 {
+				t.Errorf("%s, crash %d: epoch %d", name, i, epoch)
+			}
+			closeLog(t, l)
+		}
+	}
+}
+
+func TestNewEpochOnAFullDisk(t *testing.T) {
+	mem := tornLog(t)
+	var room atomic.Bool
+	l, _ := open(t, &storage.FaultFS{FS: mem, Before: func(op storage.Op, name string) error {
+		if !room.Load() && op == storage.OpWrite && strings.Contains(name, "min-leader-epoch") {
+			return syscall.ENOSPC
+		}
+		return nil
+	}}, storage.Options{})
+	defer closeLog(t, l)
+	if _, err := l.Append(plain(1, 0, 10), l.LeaderEpoch(), 0); !errors.Is(err, storage.ErrDiskFull) {
+		t.Errorf("append before the epoch is saved: %v", err)
+	}
+	room.Store(true)
+	if _, err := l.Append(plain(1, 0, 10), l.LeaderEpoch(), 0); err != nil {
+		t.Fatal(err)
+	}
+	await(t, l, 2)
+	crashed, _ := open(t, mem.CrashClone(1), storage.Options{})
+	defer closeLog(t, crashed)
+	if _, end := crashed.EpochEnd(0, crashed.LeaderEpoch()); crashed.LeaderEpoch() != 1 || end != 1 {
+		t.Errorf("epoch %d; epoch 0 ends at %d", crashed.LeaderEpoch(), end)
+	}
+}
+
+func TestTryDiskNeedsRoomForTheRefusedAppend(t *testing.T) {
+	mem, tried := storage.NewMemFS(), int64(0)
+	l, _ := open(t, &storage.FaultFS{FS: mem, Before: func(op storage.Op, name string) (err error) {
+		if op == storage.OpWrite && strings.HasSuffix(name, ".log") {
+			return syscall.EDQUOT
+		}
+		if op == storage.OpSync && strings.HasSuffix(name, "try.tmp") {
+			tried, err = mem.Size(name)
+		}
+		return err
+	}}, storage.Options{})
+	defer closeLog(t, l)
+	if _, err := l.Append(plain(1, 0, 200_000), 0, 0); !errors.Is(err, storage.ErrDiskFull) {
+		t.Fatal(err)
+	}
+	if err := l.TryDisk(); err != nil || tried < 200_000 {
+		t.Errorf("tried %d bytes: %v", tried, err)
+	}
+}
