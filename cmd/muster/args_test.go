@@ -33,15 +33,16 @@ func allCommands() map[string]*cli.Command {
 	return all
 }
 
-func wantLine(t *testing.T, typed, want string) {
+func wantLine(t *testing.T, root *cli.Command, typed, want string) {
 	t.Helper()
-	l := parseCommandLine(rootCommand(), strings.Fields(typed))
+	l := parseCommandLine(root, strings.Fields(typed))
 	if got := strings.Join(l.words(), " "); got != "muster "+want || l.err != nil || l.help || l.version {
 		t.Errorf("%s\n got  %s (%v)\n want muster %s", typed, got, l.err, want)
 	}
 }
 
 func TestCommandLineForms(t *testing.T) {
+	root := rootCommand()
 	for typed, want := range map[string]string{
 		"topics create orders --partitions 6":       "topics create --partitions=6 -- orders",
 		"topics create -partitions=6 orders":        "topics create --partitions=6 -- orders",
@@ -68,11 +69,12 @@ func TestCommandLineForms(t *testing.T) {
 		"run -g g -- help -h --version -ojson -- x": "run --group=g -- help -h --version -ojson -- x",
 		"run git log --group g -- file":             "run --group=g -- git log -- file",
 	} {
-		wantLine(t, typed, want)
+		wantLine(t, root, typed, want)
 	}
 }
 
 func TestFlagsOfEveryCommand(t *testing.T) {
+	root := rootCommand()
 	for path, c := range allCommands() {
 		for _, f := range c.Flags {
 			flag := "--" + f.Names()[0]
@@ -83,8 +85,8 @@ func TestFlagsOfEveryCommand(t *testing.T) {
 			if _, ok := f.(argumentFlag); ok {
 				want = path + " -- 0"
 			}
-			wantLine(t, path+" "+flag, want)
-			wantLine(t, flag+" "+path, want)
+			wantLine(t, root, path+" "+flag, want)
+			wantLine(t, root, flag+" "+path, want)
 		}
 		noun, _, _ := strings.Cut(path, " ")
 		name := map[string]string{"topics": "topic", "groups": "group", "offsets": "group", "brokers": "broker"}[noun]
