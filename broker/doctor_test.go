@@ -3,26 +3,38 @@ package broker_test
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/inspect"
 )
 
-func TestDoctorFindsLogsThatCannotBeOpened(t *testing.T) {
+func TestDoctorFindsUnusableLogs(t *testing.T) {
 	t.Parallel()
 	cfg := few(t)
-	cfg.FS = &storage.FaultFS{FS: storage.OS{}, Before: func(_ storage.Op, name string) error {
+	var broken atomic.Bool
+	cfg.FS = &storage.FaultFS{FS: storage.OS{}, Before: func(op storage.Op, name string) error {
 		if strings.Contains(name, "orders-1") || strings.Contains(name, "__consumer_offsets-") {
 			return syscall.EMFILE
 		}
+		if broken.Load() && op == storage.OpWrite && strings.Contains(name, "orders-0") {
+			return syscall.EIO
+		}
 		return nil
 	}}
-	st := openStore(t, start(t, cfg))
-	create(t, st, "orders", 2, cfg.ID)
+	d := start(t, cfg)
+	st := openStore(t, d)
+	create(t, st, "orders", 3, cfg.ID)
 	create(t, st, "__consumer_offsets", 3, cfg.ID)
+	k := producer(t, d)
+	produce(t, k, "orders", 0, "stored")
+	broken.Store(true)
+	k.Produce(t.Context(), &kgo.Record{Topic: "orders", Value: []byte("refused")}, nil)
 	doctor := inspect.Doctor{Store: st, Ask: inspect.Network, Settle: time.Millisecond}
 	eventually(t, func() string {
 		r, err := doctor.Examine(t.Context())
@@ -32,9 +44,11 @@ func TestDoctorFindsLogsThatCannotBeOpened(t *testing.T) {
 			got += fmt.Sprintln(f.Code, f.What)
 		}
 		if got == "false\ncoordinator-offline broker 1 cannot use the log of __consumer_offsets/0 and 2 more\n"+
-			"log-offline broker 1 cannot use the log of orders/1\n" {
+			"log-offline broker 1 cannot use the log of orders/0 and 1 more\n" {
 			return ""
 		}
 		return got
 	})
+	broken.Store(false)
+	produce(t, k, "orders", 0, "recovered") // a failed log would make Close fail
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -272,20 +271,7 @@ func deleteGroups(c *cli.Context) error {
 }
 
 func deleteEach(ctx context.Context, c *cli.Context, cl *client, topic groups.Topic) error {
-	// A deletion waits long for a coordinator that is down, so find those with a read.
-	var unreachable *groupapi.PartialError
-	if topic != nil {
-		_, err := topic.Fetch(ctx, c.Args().Slice()...)
-		unreachable, _ = errors.AsType[*groupapi.PartialError](err)
-	}
-	remove := func(name string) (groups.Deleted, error) {
-		if unreachable != nil && slices.Contains(unreachable.Groups, name) {
-			return groups.Deleted{}, fmt.Errorf("group %s is not deleted, because its coordinator is unavailable: %w", name, unreachable.Err)
-		}
-		ctx, cancel := context.WithTimeout(c.Context, callLimit)
-		defer cancel()
-		return groups.Delete(ctx, cl.store, cl.root, name, topic)
-	}
+	remove := cl.groupRemover(ctx, c, topic)
 	var list []deletedGroup
 	var failed []error
 	for _, name := range c.Args().Slice() {

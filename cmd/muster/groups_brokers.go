@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -46,5 +48,31 @@ func (cl *client) warnOfGaps(c *cli.Context, bad []error) {
 		} else {
 			cl.warn([]error{err})
 		}
+	}
+}
+
+// groupRemover returns a function that deletes one of the groups in the arguments. A
+// deletion would wait long for a coordinator that is down, so a read finds those first.
+func (cl *client) groupRemover(ctx context.Context, c *cli.Context, topic groups.Topic) func(name string) (groups.Deleted, error) {
+	var cause error
+	unreachable := c.Args().Slice()
+	if topic != nil {
+		_, cause = topic.Fetch(ctx, unreachable...)
+	}
+	if partial, ok := errors.AsType[*groupapi.PartialError](cause); ok {
+		unreachable, cause = partial.Groups, partial.Err
+	}
+	return func(name string) (groups.Deleted, error) {
+		ctx, cancel := context.WithTimeout(c.Context, callLimit)
+		defer cancel()
+		if cause == nil || !slices.Contains(unreachable, name) {
+			return groups.Delete(ctx, cl.store, cl.root, name, topic)
+		}
+		// No broker can register with a full etcd, and deleting groups is a way to make room.
+		if h, err := cl.store.Health(ctx, cl.root); err == nil && h.NoSpace {
+			notice(c, "any offsets of group %s in the topic remain: delete it again when its coordinator is back", name)
+			return groups.Delete(ctx, cl.store, cl.root, name, nil)
+		}
+		return groups.Deleted{}, fmt.Errorf("group %s is not deleted, because its coordinator is unavailable: %w", name, cause)
 	}
 }

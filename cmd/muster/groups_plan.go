@@ -198,8 +198,12 @@ func historyFilter(c *cli.Context) (f groups.HistoryFilter, err error) {
 			f.Since = time.Now().Add(-ago)
 		case errAt == nil:
 			f.Since = at
-		default:
-			return f, wrongUse("--since %q: want a duration such as 10m, or a time such as 2026-11-30T15:04:05Z", text)
+		default: // the other forms can be misread, so show the result
+			var how string
+			if f.Since, how, err = parseTime(text, time.Now()); err != nil {
+				return f, wrongUse("--since %w", err)
+			}
+			notice(c, "--since %s is %s (%s)", text, f.Since.UTC().Format(time.RFC3339), how)
 		}
 	}
 	return f, nil

@@ -367,6 +367,9 @@ func TestHistory(t *testing.T) {
 	if !strings.Contains(out, "30m") || !strings.Contains(out, "59m") {
 		t.Errorf("it does not say for how long:\n%s", out)
 	}
+	if status, out, stderr := s.groups("history", "g", "--since", "2020-01-01"); status != 0 || !strings.Contains(out, "claimed") || !strings.Contains(stderr, "2020-01-01T00:00:00Z") {
+		t.Errorf("--since a date: status %d\n%s%s", status, out, stderr)
+	}
 	for args, says := range map[string]string{"--limit 0": "--limit 0", "--since soon": "--since \"soon\"", "--partition t/x": "--partition"} {
 		if status, _, stderr := s.groups(append([]string{"history", "g"}, strings.Fields(args)...)...); status != 2 || !strings.Contains(stderr, says) {
 			t.Errorf("%s: status %d, %s", args, status, stderr)

@@ -32,6 +32,7 @@ func TestWayOutOfAFullEtcd(t *testing.T) {
 	tool("topics create big --no-log", 0, "created")
 	var root registry.Root
 	plant(t, st, root.Group("idle").Offset(registry.Partition{Topic: "other"}), "1", 0)
+	plant(t, st, root.Topic("__consumer_offsets"), `{"version":1,"partitions":{"0":[1]}}`, 0)
 	// The quota counts a request's bytes, but each of these values takes whole pages.
 	var fill registry.Txn
 	for n := range int32(100) {
