@@ -140,7 +140,7 @@ func (o *Options) checkRecords(batch []byte, h *Header, maxBytes int, now int64)
 	if o.Compacted || o.Compression != nil && o.Compression.Codec != h.codec() {
 		maxBytes = min(maxBytes, recordbatch.MaxDecompressed) // they will be held in memory
 	}
-	sum, err := o.summarize(batch, h, maxBytes)
+	sum, err := o.summarize(batch, h, maxBytes, nil)
 	switch {
 	case errors.Is(err, recordbatch.ErrTooLong):
 		return 0, refuse(kerr.MessageTooLarge, "its records decompress to more than %d bytes; send smaller batches", maxBytes)

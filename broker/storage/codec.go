@@ -44,13 +44,13 @@ func (o *Options) records(batch []byte, h *Header) ([]byte, error) {
 type Decoders struct{ scanner recordbatch.Scanner }
 
 // summarize reads all records of a batch.
-func (o *Options) summarize(batch []byte, h *Header, maxBytes int) (recordbatch.Summary, error) {
+func (o *Options) summarize(batch []byte, h *Header, maxBytes int, visit recordbatch.Visitor) (recordbatch.Summary, error) {
 	if o.Decompress == nil || h.codec() == CodecNone {
-		return o.Decoders.scanner.Scan(h.format(), batch[headerSize:], maxBytes)
+		return o.Decoders.scanner.Scan(h.format(), batch[headerSize:], maxBytes, visit)
 	}
 	records, err := o.Decompress(h.codec(), batch[headerSize:], maxBytes)
 	if err != nil {
 		return recordbatch.Summary{}, err
 	}
-	return recordbatch.Summarize(h.format(), records)
+	return recordbatch.Summarize(h.format(), records, visit)
 }

@@ -134,9 +134,14 @@ func TestDecompressedSizeIsLimited(t *testing.T) {
 		"2 GiB":              {zeros(t, 2047), false, kerr.MessageTooLarge},
 		"two batches":        {slices.Concat(zeros(t, 2), zeros(t, 1023)), false, kerr.MessageTooLarge},
 	} {
-		l, _ := open(t, storage.NewMemFS(), storage.Options{Compacted: c.compacted})
+		l, _ := open(t, storage.NewMemFS(), storage.Options{Compacted: c.compacted,
+			Listener: storage.Listener{BatchUndecodable: func(b storage.BatchUndecodable) { t.Error(b) }}})
 		if _, err := l.Append(c.sent, 0, 0); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v", name, err)
+		}
+		await(t, l, l.End())
+		if _, ok, err := l.OffsetForTime(5); err != nil || ok != (c.want == nil) {
+			t.Errorf("%s: lookup by time: %v, %v", name, ok, err)
 		}
 		closeLog(t, l)
 	}

@@ -119,14 +119,18 @@ func (l *Log) visit(c *cursor, h *Header, f func(TimedOffset) bool) error {
 		f(start) // all records have the batch's time
 		return nil
 	}
-	records, err := l.opts.records(b, h)
-	if err == nil {
-		err = eachRecord(records, h, func(rec recordbatch.Record) bool {
-			at := TimedOffset{Offset: h.BaseOffset + int64(rec.OffsetDelta), Timestamp: h.FirstTimestamp + rec.TimestampDelta, Epoch: h.LeaderEpoch}
-			return at.Offset < from || f(at)
-		})
-	}
-	if err != nil {
+	more, last := true, int32(-1)
+	var disorder error
+	_, err = l.opts.summarize(b, h, recordbatch.MaxScanned, func(delta int32, timestamp int64) {
+		if delta <= last || delta > h.LastOffsetDelta {
+			disorder = errors.New("the offset of a record is out of order or outside the batch")
+		}
+		last = delta
+		if offset := h.BaseOffset + int64(delta); more && disorder == nil && offset >= from {
+			more = f(TimedOffset{Offset: offset, Timestamp: timestamp, Epoch: h.LeaderEpoch})
+		}
+	})
+	if err = errors.Join(err, disorder); err != nil && more {
 		// Its producer has sent what nobody can read. Passing over it could pass
 		// over records; the start of the batch is at most too early.
 		tell(l.opts.Listener.BatchUndecodable, BatchUndecodable{Dir: l.dir, Offset: h.BaseOffset, Err: err})

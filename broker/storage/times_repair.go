@@ -42,7 +42,7 @@ func (c *cursor) timedHeader() (Header, error) {
 	if c.decoders == nil {
 		c.decoders = new(Decoders)
 	}
-	if sum, err := c.decoders.scanner.Scan(h.format(), b[headerSize:], recordbatch.MaxScanned); err == nil {
+	if sum, err := c.decoders.scanner.Scan(h.format(), b[headerSize:], recordbatch.MaxScanned, nil); err == nil {
 		h.MaxTimestamp = sum.Latest
 	}
 	return h, nil

@@ -40,7 +40,8 @@ type decoder struct {
 	gzip   gzip.Reader
 	snappy snappyReader
 	lz4    *lz4.Reader
-	zstd   *zstd.Decoder
+
+	zstd, zstdStream *zstd.Decoder
 }
 
 // decompress returns records that are valid until the next call.
@@ -92,7 +93,7 @@ const zstdBlock = 128 << 10
 
 // stream returns a reader of the records. maxBlock bounds a block of snappy, which can
 // only be decoded whole.
-func (d *decoder) stream(codec int8, src []byte, maxBlock int) (io.Reader, error) {
+func (d *decoder) stream(codec int8, src []byte, maxBlock int) (_ io.Reader, err error) {
 	d.src.Reset(src)
 	switch codec {
 	case Gzip:
@@ -110,8 +111,12 @@ func (d *decoder) stream(codec int8, src []byte, maxBlock int) (io.Reader, error
 		d.lz4.Reset(&d.src)
 		return d.lz4, nil
 	case Zstd:
+		if d.zstdStream != nil {
+			return d.zstdStream, d.zstdStream.Reset(&d.src)
+		}
 		// The mode for low memory would move the whole window for each MiB.
-		return zstd.NewReader(&d.src, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(false), zstd.WithDecoderMaxMemory(maxWindow))
+		d.zstdStream, err = zstd.NewReader(&d.src, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(false), zstd.WithDecoderMaxMemory(maxWindow))
+		return d.zstdStream, err
 	}
 	return nil, fmt.Errorf("codec %d cannot be decompressed", codec)
 }

@@ -9,6 +9,7 @@ import (
 	"math"
 	"runtime"
 	"sync"
+	"weak"
 )
 
 // MaxScanned bounds the decompressed records that a producer may send. It is the most that
@@ -28,8 +29,14 @@ type Summary struct {
 	OffsetGaps bool  // the offset deltas are not 0, 1, 2, ...
 }
 
-func (s *Summary) add(h *Header, i int32, r *Record) {
+// A Visitor is called for each record of a batch. It may be nil.
+type Visitor func(offsetDelta int32, timestamp int64)
+
+func (s *Summary) add(h *Header, i int32, r *Record, visit Visitor) {
 	ts := h.FirstTimestamp + r.TimestampDelta
+	if visit != nil {
+		visit(r.OffsetDelta, ts)
+	}
 	if ts >= 0 {
 		s.Earliest = min(s.Earliest, ts)
 	}
@@ -39,7 +46,7 @@ func (s *Summary) add(h *Header, i int32, r *Record) {
 }
 
 // Summarize checks that b holds exactly h.NumRecords well-formed, uncompressed records.
-func Summarize(h *Header, b []byte) (_ Summary, err error) {
+func Summarize(h *Header, b []byte, visit Visitor) (_ Summary, err error) {
 	s := Summary{Bytes: len(b), Earliest: math.MaxInt64, Latest: math.MinInt64}
 	var r Record
 	for i := range h.NumRecords {
@@ -49,7 +56,7 @@ func Summarize(h *Header, b []byte) (_ Summary, err error) {
 		if err != nil {
 			return s, fmt.Errorf("record %d of %d: %w", i, h.NumRecords, err)
 		}
-		s.add(h, i, &r)
+		s.add(h, i, &r, visit)
 	}
 	if len(b) != 0 {
 		return s, errExtraBytes
@@ -66,29 +73,37 @@ type Scanner struct {
 	once         sync.Once
 	small, large chan struct{}
 	decoders     sync.Pool // of *decoder
+	// streamer is the decoder of the last large batch. Its window is too large to keep, and
+	// too large to allocate again before it is collected.
+	streamer weak.Pointer[decoder]
 }
 
 // Scan is Summarize for the body of any batch. Compressed records of more than maxBytes
 // are ErrTooLong.
-func (s *Scanner) Scan(h *Header, body []byte, maxBytes int) (Summary, error) {
+func (s *Scanner) Scan(h *Header, body []byte, maxBytes int, visit Visitor) (Summary, error) {
 	if h.Codec() == None {
-		return Summarize(h, body)
+		return Summarize(h, body, visit)
 	}
 	s.once.Do(func() { s.small, s.large = make(chan struct{}, runtime.GOMAXPROCS(0)), make(chan struct{}, 1) })
-	sum, err := s.scanSmall(h, body, min(maxBytes, smallBatch))
+	sum, err := s.scanSmall(h, body, min(maxBytes, smallBatch), visit)
 	if !errors.Is(err, ErrTooLong) {
 		return sum, err
 	}
 	s.large <- struct{}{}
 	defer func() { <-s.large }()
-	r, err := new(decoder).stream(h.Codec(), body, min(maxBytes, max(maxWindow, maxSnappyRatio*len(body))))
+	d := s.streamer.Value()
+	if d == nil {
+		d = new(decoder)
+		s.streamer = weak.Make(d)
+	}
+	r, err := d.stream(h.Codec(), body, min(maxBytes, max(maxWindow, maxSnappyRatio*len(body))))
 	if err != nil {
 		return sum, err
 	}
-	return summarizeStream(h, r, maxBytes)
+	return summarizeStream(h, r, maxBytes, visit)
 }
 
-func (s *Scanner) scanSmall(h *Header, body []byte, maxBytes int) (Summary, error) {
+func (s *Scanner) scanSmall(h *Header, body []byte, maxBytes int, visit Visitor) (Summary, error) {
 	s.small <- struct{}{}
 	defer func() { <-s.small }()
 	d, ok := s.decoders.Get().(*decoder)
@@ -100,11 +115,11 @@ func (s *Scanner) scanSmall(h *Header, body []byte, maxBytes int) (Summary, erro
 	if err != nil {
 		return Summary{}, err
 	}
-	return Summarize(h, records)
+	return Summarize(h, records, visit)
 }
 
 // summarizeStream is Summarize without holding any record in memory.
-func summarizeStream(h *Header, r io.Reader, maxBytes int) (Summary, error) {
+func summarizeStream(h *Header, r io.Reader, maxBytes int, visit Visitor) (Summary, error) {
 	s := Summary{Earliest: math.MaxInt64, Latest: math.MinInt64}
 	in := recordStream{r: bufio.NewReaderSize(r, 64<<10)}
 	for i := range h.NumRecords {
@@ -112,7 +127,7 @@ func summarizeStream(h *Header, r io.Reader, maxBytes int) (Summary, error) {
 		if in.err != nil {
 			return s, fmt.Errorf("record %d of %d: %w", i, h.NumRecords, in.err)
 		}
-		s.add(h, i, &record)
+		s.add(h, i, &record, visit)
 	}
 	s.Bytes = int(in.at)
 	switch _, err := in.r.ReadByte(); err {

@@ -13,8 +13,8 @@ func FuzzSummarizeStream(f *testing.F) {
 	f.Fuzz(func(t *testing.T, records []byte, n int32) {
 		compare := func(b []byte) {
 			h := &Header{NumRecords: n, FirstTimestamp: 5}
-			want, wantErr := Summarize(h, b)
-			got, err := summarizeStream(h, bytes.NewReader(b), MaxScanned)
+			want, wantErr := Summarize(h, b, nil)
+			got, err := summarizeStream(h, bytes.NewReader(b), MaxScanned, nil)
 			if (err == nil) != (wantErr == nil) || err == nil && got != want {
 				t.Fatalf("%x: got %+v, %v, want %+v, %v", b, got, err, want, wantErr)
 			}
@@ -40,14 +40,14 @@ func TestScannerAtItsLimits(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := s.Scan(h, body[:len(body)/2], MaxScanned); err == nil {
+			if _, err := s.Scan(h, body[:len(body)/2], MaxScanned, nil); err == nil {
 				t.Errorf("codec %d, %d bytes: half of the body was accepted", codec, size)
 			}
-			if _, err := s.Scan(h, body, len(records)-1); !errors.Is(err, ErrTooLong) {
+			if _, err := s.Scan(h, body, len(records)-1, nil); !errors.Is(err, ErrTooLong) {
 				t.Errorf("codec %d, %d bytes, above the limit: %v", codec, size, err)
 			}
 			want := Summary{Bytes: len(records), Earliest: 7, Latest: 7, Keyless: true}
-			if got, err := s.Scan(h, body, len(records)); err != nil || got != want {
+			if got, err := s.Scan(h, body, len(records), nil); err != nil || got != want {
 				t.Errorf("codec %d, %d bytes: %+v, %v", codec, size, got, err)
 			}
 		}
