@@ -1,11 +1,9 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync"
 	"time"
@@ -196,43 +194,4 @@ func limitedFlags(c *cli.Context) error {
 		}
 	}
 	return nil
-}
-
-// readConfigFile sets the flags that a file names and that neither the command
-// line nor the environment has set. Dots and underscores in names count as
-// dashes, so that Kafka's spelling works too: broker.id=1.
-func readConfigFile(c *cli.Context) error {
-	name := c.String("config")
-	if name == "" {
-		return nil
-	}
-	f, err := os.Open(name)
-	if err != nil {
-		return fmt.Errorf("--config: %w", err)
-	}
-	defer f.Close()
-	known, before := map[string]bool{}, map[string]bool{}
-	for _, flag := range c.Command.Flags {
-		name := flag.Names()[0]
-		known[name], before[name] = true, c.IsSet(name)
-	}
-	lines := bufio.NewScanner(f)
-	for n := 1; lines.Scan(); n++ {
-		line := strings.TrimSpace(lines.Text())
-		if line == "" || line[0] == '#' {
-			continue
-		}
-		key, value, ok := strings.Cut(line, "=")
-		setting := strings.NewReplacer(".", "-", "_", "-").Replace(strings.TrimSpace(key))
-		if !ok || !known[setting] || setting == "config" {
-			return fmt.Errorf("%s line %d: unknown setting %q", name, n, strings.TrimSpace(key))
-		}
-		if before[setting] || c.IsSet(setting) && setting != "topic-config" { // which can be repeated
-			continue
-		}
-		if err := c.Set(setting, strings.TrimSpace(value)); err != nil {
-			return fmt.Errorf("%s line %d: %s: %w", name, n, setting, err)
-		}
-	}
-	return lines.Err()
 }
