@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"log/slog"
 	"net"
 	"strings"
@@ -68,6 +69,8 @@ func TestNotify(t *testing.T) {
 			}
 		}
 	}
+	notifyWaiting(errors.New("full\nREADY=1"))
+	until("EXTEND_TIMEOUT_USEC=150000000\nSTATUS=waiting: full; READY=1")
 	d := &patient{ready: true, healthy: true}
 	stopping := notify(d, slog.New(slog.DiscardHandler))
 	until("READY=1\nSTATUS=serving")

@@ -17,4 +17,11 @@ func Allocate(f *os.File, offset, length int64) error {
 	}
 }
 
+// ReallocationNeedsSpace reports whether Allocate needs as much free space as its range is
+// long, even if the range already has blocks. That is so on XFS.
+func ReallocationNeedsSpace(path string) bool {
+	var s syscall.Statfs_t
+	return syscall.Statfs(path, &s) == nil && s.Type == unix.XFS_SUPER_MAGIC
+}
+
 func blockSize(s *syscall.Statfs_t) int64 { return int64(s.Frsize) }

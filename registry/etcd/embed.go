@@ -48,7 +48,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	}
 	core := newLogCore(o.Logger)
 	core.starting.Store(true) // what goes wrong now is returned, and to be said once
-	room := room{o.Dir, o.Reserve}
+	room := room{dir: o.Dir, reserve: o.Reserve}
 	room.prepare()
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook()), zap.WithFatalHook(core)))
 	s := &Server{log: core, Endpoint: ownEndpoint(cfg)}

@@ -1,10 +1,10 @@
 package etcd
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -35,6 +35,8 @@ const (
 	maxHeadroom = 16 << 20
 	// startBytes and snapshotBytes must be free before a start and before a raft snapshot.
 	startBytes, snapshotBytes = 2 << 20, 256 << 10
+	// allocateStep is small because of [diskspace.ReallocationNeedsSpace].
+	allocateStep = 512 << 10
 	// roomInterval is short enough for the allocations to stay ahead of 30 MB/s.
 	roomInterval = 250 * time.Millisecond
 )
@@ -48,7 +50,11 @@ type room struct {
 
 // prepare makes room for a start on existing data.
 func (r room) prepare() {
-	if r.reserve != nil {
+	switch {
+	case r.reserve == nil:
+	case diskspace.ReallocationNeedsSpace(r.dir):
+		r.free(startBytes + 2*wal.SegmentSizeBytes) // etcd allocates the current segment and the next
+	default:
 		r.allocateWAL()
 		r.free(startBytes)
 	}
@@ -86,13 +92,15 @@ func (r room) keep(s *Server) {
 func (r room) allocateWAL() {
 	dir, walSegment := datadir.ToWALDir(r.dir), wal.SegmentSizeBytes
 	files, _ := os.ReadDir(dir)
-	for _, f := range slices.Backward(files) {
-		if filepath.Ext(f.Name()) == ".wal" {
-			r.allocate(filepath.Join(dir, f.Name()), 0, walSegment, walSegment+walSlack)
-			r.allocate(filepath.Join(dir, "0.tmp"), os.O_CREATE, 0, walSegment+walSlack)
-			r.allocate(filepath.Join(dir, "1.tmp"), os.O_CREATE, 0, walSegment+walSlack)
-			return
-		}
+	files = slices.DeleteFunc(files, func(f os.DirEntry) bool { return filepath.Ext(f.Name()) != ".wal" })
+	if len(files) == 0 {
+		return
+	}
+	current, size := files[len(files)-1].Name(), walSegment+walSlack
+	r.allocate(filepath.Join(dir, current), 0, walSegment, size)
+	if !diskspace.ReallocationNeedsSpace(dir) {
+		r.allocate(filepath.Join(dir, "0.tmp"), os.O_CREATE, 0, size)
+		r.allocate(filepath.Join(dir, "1.tmp"), os.O_CREATE, 0, size)
 	}
 }
 
@@ -111,17 +119,29 @@ func (r room) allocate(name string, flag int, from, to int64) {
 			return err
 		}
 		defer f.Close()
-		return diskspace.Allocate(f, from, to-from)
+		for ; from < to; from += allocateStep {
+			if err := diskspace.Allocate(f, from, min(allocateStep, to-from)); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 }
 
-// free makes room for files that cannot be allocated in advance.
+// free makes room for files that cannot be allocated in advance. It tests with a file,
+// because root may use more than Stat shows.
 func (r room) free(bytes int64) {
-	_ = r.reserve.Spend(bytes, func() error {
-		if total, free := diskspace.Stat(r.dir); total > 0 && free < bytes {
-			return syscall.ENOSPC
+	total, free := diskspace.Stat(r.dir)
+	if total == 0 || free >= bytes {
+		return
+	}
+	_ = r.reserve.Spend(bytes-free, func() error {
+		f, err := os.CreateTemp(r.dir, "room")
+		if err != nil {
+			return err
 		}
-		return nil
+		// Truncation frees the blocks at once; closing may not.
+		return errors.Join(os.Remove(f.Name()), diskspace.Allocate(f, 0, bytes), f.Truncate(0), f.Close())
 	})
 }
 

@@ -135,7 +135,7 @@ func checkHonoured(config map[string]string) error {
 	changed := maps.Clone(config)
 	maps.DeleteFunc(changed, func(name, value string) bool {
 		s, known := registry.LookupTopicSetting(name)
-		return known && value == s.Default
+		return known && strings.EqualFold(strings.TrimSpace(value), s.Default)
 	})
 	return registry.ValidateTopicDefaults(changed)
 }

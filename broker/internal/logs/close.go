@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -96,7 +97,8 @@ func (m *Manager) Close() error {
 	errs := make([]error, len(all))
 	m.parallel(len(all), func(i int) {
 		if e := all[i]; e.Log != nil {
-			if err := e.Log.Close(); err != nil {
+			// Without room for its indexes a log is still durable; the next start rebuilds them.
+			if err := e.Log.Close(); err != nil && (!m.diskFull(err) || errors.As(err, new(*storage.FailedError))) {
 				errs[i] = fmt.Errorf("close %s-%d: %w", e.Topic, e.Partition, err)
 			}
 		}
