@@ -3,6 +3,7 @@ package membership
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/muster-io/muster/rebalance"
@@ -12,6 +13,9 @@ import (
 // callLimit bounds one call to the registry, so that a call into nowhere is
 // noticed and made again; the session's deadline comes before harm does.
 const callLimit = 5 * time.Second
+
+// longOwnerBytes is about the size from which a full claim exceeds etcd's request limit.
+const longOwnerBytes = 3000
 
 // claim is rebalancing step 9: add my new entries; what the former owner has
 // not released yet is waited for, by the watch that the member asks for.
@@ -45,6 +49,9 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 		answer.Outcomes = append(answer.Outcomes, o)
 	}
 	if answer.Unknown && m.ctx.Err() == nil {
+		if n := len(m.group.Owners()) + len(m.cfg.ID); n > longOwnerBytes {
+			err = fmt.Errorf("%w; group and member id take %d bytes for each partition, so try shorter names", err, n)
+		}
 		m.log.Warn("claim failed, trying again", "error", err)
 		m.doubt(s, err)
 	}
