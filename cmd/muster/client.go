@@ -16,7 +16,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/textfile"
 	"github.com/muster-io/muster/registry"
-	"github.com/muster-io/muster/registry/etcdclient"
+	"github.com/muster-io/muster/registry/etcd"
 )
 
 // env is the environment variable of a flag.
@@ -67,8 +67,8 @@ func logger(c *cli.Context) (*slog.Logger, error) {
 	return slog.New(slog.NewTextHandler(c.App.ErrWriter, &slog.HandlerOptions{Level: level})), nil
 }
 
-func etcdOptions(c *cli.Context, endpoints string) (etcdclient.Options, error) {
-	o := etcdclient.Options{User: c.String("etcd-user"), CACert: c.String("etcd-cacert"), Cert: c.String("etcd-cert"), Key: c.String("etcd-key")}
+func etcdOptions(c *cli.Context, endpoints string) (etcd.Options, error) {
+	o := etcd.Options{User: c.String("etcd-user"), CACert: c.String("etcd-cacert"), Cert: c.String("etcd-cert"), Key: c.String("etcd-key")}
 	for _, e := range strings.Split(endpoints, ",") {
 		if e = strings.TrimSpace(e); e != "" {
 			o.Endpoints = append(o.Endpoints, e)
@@ -103,7 +103,7 @@ func readPassword(name string) (string, error) {
 
 // client is an open registry.
 type client struct {
-	store *etcdclient.Store
+	store *etcd.Store
 	root  registry.Root
 	log   *slog.Logger
 }
@@ -160,7 +160,7 @@ func withStore(c *cli.Context, f func(ctx context.Context, cl *client) error) er
 		return err
 	}
 	o.Logger, o.FailFast = log, !runsLong(c)
-	store, err := etcdclient.Open(c.Context, o)
+	store, err := etcd.Open(c.Context, o)
 	if err != nil {
 		return err
 	}

@@ -9,11 +9,14 @@ import (
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
-// Store is a registry.Store on etcd.
-type Store = etcdclient.Store
+// Store and Options are not aliases, because apidiff reports a type that moves to another
+// package as a breaking change.
+
+// Store is a registry.Store on etcd, with all methods of [etcdclient.Store].
+type Store struct{ *etcdclient.Store }
 
 // Options say how to reach an etcd cluster.
-type Options = etcdclient.Options
+type Options etcdclient.Options
 
 // These are the errors of the same names in [etcdclient].
 var (
@@ -24,4 +27,10 @@ var (
 )
 
 // Open calls [etcdclient.Open].
-func Open(ctx context.Context, o Options) (*Store, error) { return etcdclient.Open(ctx, o) }
+func Open(ctx context.Context, o Options) (*Store, error) {
+	st, err := etcdclient.Open(ctx, etcdclient.Options(o))
+	if err != nil {
+		return nil, err
+	}
+	return &Store{st}, nil
+}

@@ -36,6 +36,7 @@ func openOwn(t *testing.T, more ...string) *Store {
 // A watch whose reader was told an error is over, also where the Store turns to another
 // member at that moment.
 func TestWatchEndsWithItsError(t *testing.T) {
+	t.Parallel()
 	st := openOwn(t)
 	w := &watch{s: st, out: make(chan registry.WatchResponse), from: 1}
 	w.open = func(_ context.Context, c *conn) clientv3.WatchChan {
@@ -59,6 +60,7 @@ func TestWatchEndsWithItsError(t *testing.T) {
 
 // Calls of before an election end with their connection, not only with their term.
 func TestCloseEndsEarlierTerms(t *testing.T) {
+	t.Parallel()
 	st := openOwn(t)
 	c, before := st.conns.use(t.Context())
 	began := time.Now()
@@ -121,6 +123,7 @@ func TestFailoverSaysWhyOnlyInDoubt(t *testing.T) {
 
 // A write that was refused was not lost, also where the member is left at that moment.
 func TestRefusalIsNotLost(t *testing.T) {
+	t.Parallel()
 	st := openOwn(t)
 	for fails, want := range map[error]error{rpctypes.ErrLeaseNotFound: registry.ErrLeaseNotFound, rpctypes.ErrTimeout: ErrUnknown,
 		context.Canceled: ErrUnknown, status.Error(codes.Unavailable, "EOF"): ErrUnknown} {
@@ -138,6 +141,7 @@ func TestRefusalIsNotLost(t *testing.T) {
 
 // Nothing hangs for want of a deadline.
 func TestCallWithoutDeadline(t *testing.T) {
+	t.Parallel()
 	st := openOwn(t)
 	if st.callLimit != callLimit {
 		t.Errorf("the limit is %s", st.callLimit)
@@ -156,6 +160,7 @@ func TestCallWithoutDeadline(t *testing.T) {
 }
 
 func TestPatience(t *testing.T) {
+	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		for left, want := range map[time.Duration]time.Duration{100 * time.Millisecond: doubtLimit, 4 * time.Second: 3 * time.Second, time.Minute: patientLimit} {
 			ctx, cancel := context.WithTimeout(t.Context(), left)
@@ -187,6 +192,7 @@ func TestPatience(t *testing.T) {
 // A watch whose token is refused again and again is told to its reader, after a few
 // tries.
 func TestTokenRefusedForEver(t *testing.T) {
+	t.Parallel()
 	st := openOwn(t)
 	opens := 0
 	w := &watch{s: st, out: make(chan registry.WatchResponse), from: 1}
@@ -394,6 +400,7 @@ func TestBatchReachesItsLastEvent(t *testing.T) {
 
 // A watch ends with its context though the client leaves its channel open.
 func TestWatchEndsWithItsContext(t *testing.T) {
+	t.Parallel()
 	st := openOwn(t, silentEndpoint(t))
 	w := &watch{s: st, out: make(chan registry.WatchResponse), from: 1,
 		open: func(context.Context, *conn) clientv3.WatchChan { return make(chan clientv3.WatchResponse) }}

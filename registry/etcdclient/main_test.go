@@ -8,10 +8,16 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/registry"
 )
 
 // The tests of a Store together with the embedded server are in registry/etcd.
+
+func TestMain(m *testing.M) {
+	soak.SetParallel(6) // most tests wait
+	m.Run()
+}
 
 // longEnough bounds a wait for something that is sure to happen.
 const longEnough = time.Minute
