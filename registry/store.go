@@ -31,7 +31,8 @@ type Store interface {
 	Range(ctx context.Context, r RangeRequest) (RangeResult, error)
 
 	// Watch sends what changes under prefix from revision from (at least 1) on, whole
-	// revisions at a time and in order. All watches of a Store share one stream. The channel
+	// revisions at a time and in order. All watches of a Store share one stream, except
+	// that Views are spread over streams of their own. The channel
 	// is closed when ctx ends, or after a response with Err set, of which
 	// ErrCompacted says that history before CompactRevision is gone. The reader
 	// must not stop reading before ctx ends.

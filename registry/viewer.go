@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/watchstream"
 )
 
 // ViewOptions are the settings of a View.
@@ -101,7 +102,7 @@ func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, o
 	if err := v.list(ctx, 0); err != nil {
 		return nil, err
 	}
-	run, cancel := context.WithCancel(context.Background())
+	run, cancel := context.WithCancel(watchstream.Choose(context.Background()))
 	v.cancel = cancel
 	go v.run(run)
 	return v, nil

@@ -13,13 +13,16 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 
-// watchContext is the same for all of Watch and RequestProgress, since the
+// watchContext is the same for Watch and RequestProgress of a view, since the
 // client shares a stream among those whose metadata are equal. A watch on a
 // member that lost its leader ends, in place of hanging in the past.
-func watchContext(ctx context.Context) context.Context { return clientv3.WithRequireLeader(ctx) }
+func watchContext(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "muster-stream", watchstream.Name(ctx))
+}
 
 // Watch implements registry.Store.
 //
