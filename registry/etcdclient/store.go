@@ -9,6 +9,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -25,6 +26,7 @@ type Store struct {
 	conns     *conns
 	clock     bootClock
 	callLimit time.Duration
+	streams   sync.Map // the name of the stream of each running Watch, by *watch
 }
 
 // Client is the connection in use, for what the Store has no word for. It is closed

@@ -20,8 +20,8 @@ import (
 // watchContext is the same for Watch and RequestProgress of a view, since the
 // client shares a stream among those whose metadata are equal. A watch on a
 // member that lost its leader ends, in place of hanging in the past.
-func watchContext(ctx context.Context) context.Context {
-	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "muster-stream", watchstream.Name(ctx))
+func watchContext(ctx context.Context, stream string) context.Context {
+	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "muster-stream", stream)
 }
 
 // Watch implements registry.Store.
@@ -30,13 +30,18 @@ func watchContext(ctx context.Context) context.Context {
 // request of a stream as long as one of its watches begins in the future, and
 // "after what I have read" is the future until somebody writes.
 func (s *Store) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+	stream := watchstream.Name(ctx)
 	w := &watch{s: s, out: make(chan registry.WatchResponse), from: from}
 	w.open = func(ctx context.Context, c *conn) clientv3.WatchChan {
 		// Without a connection this blocks until there is one.
-		return c.client.Watch(watchContext(ctx), prefix, clientv3.WithPrefix(), clientv3.WithRev(max(w.from-1, 1)),
+		return c.client.Watch(watchContext(ctx, stream), prefix, clientv3.WithPrefix(), clientv3.WithRev(max(w.from-1, 1)),
 			clientv3.WithPrevKV(), clientv3.WithProgressNotify())
 	}
-	go w.run(ctx)
+	s.streams.Store(w, stream)
+	go func() {
+		defer s.streams.Delete(w)
+		w.run(ctx)
+	}()
 	return w.out
 }
 
@@ -47,7 +52,7 @@ func (s *Store) Watch(ctx context.Context, prefix string, from int64) <-chan reg
 func (s *Store) WatchKey(ctx context.Context, key string, from int64) <-chan registry.WatchResponse {
 	w := &watch{s: s, out: make(chan registry.WatchResponse), from: from}
 	w.open = func(ctx context.Context, c *conn) clientv3.WatchChan {
-		stream := metadata.AppendToOutgoingContext(watchContext(ctx), "muster-watch", "keys")
+		stream := metadata.AppendToOutgoingContext(watchContext(ctx, ""), "muster-watch", "keys")
 		return c.client.Watch(stream, key, clientv3.WithCreatedNotify(), clientv3.WithPrevKV())
 	}
 	w.created = func(ctx context.Context) registry.WatchResponse { return s.present(ctx, key, w.from) }
@@ -198,10 +203,22 @@ func watchResponse(res clientv3.WatchResponse, from int64) registry.WatchRespons
 	return r
 }
 
-// RequestProgress implements registry.Store.
+// RequestProgress implements registry.Store. A view asks only its own stream; any other
+// caller asks all.
 func (s *Store) RequestProgress(ctx context.Context) error {
 	c, _ := s.conns.use(ctx)
 	ctx, release := bind(ctx, c.ctx)
 	defer release()
-	return s.explain(c.client.RequestProgress(watchContext(ctx)))
+	streams := map[string]bool{watchstream.Name(ctx): true}
+	if streams[""] {
+		for _, stream := range s.streams.Range {
+			streams[stream.(string)] = true
+		}
+	}
+	for stream := range streams {
+		if err := c.client.RequestProgress(watchContext(ctx, stream)); err != nil {
+			return s.explain(err)
+		}
+	}
+	return nil
 }
