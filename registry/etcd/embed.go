@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"go.etcd.io/etcd/server/v3/embed"
@@ -176,6 +177,9 @@ func explainStart(o ServerOptions, err error) error {
 		}
 		return fmt.Errorf("embedded etcd: %s is in use: stop what listens there, or choose another %s, or use that etcd with --etcd-external",
 			where, flags)
+	}
+	if strings.Contains(text, syscall.ENOSPC.Error()) {
+		return fmt.Errorf("start embedded etcd in %s: %w: free at least 32 MiB on that disk", o.Dir, err)
 	}
 	return fmt.Errorf("start embedded etcd in %s: %w", o.Dir, err)
 }

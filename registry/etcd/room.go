@@ -72,7 +72,11 @@ func (r room) keep(s *Server) {
 	for ok := true; ok; ok = pause.Sleep(s.ctx, roomInterval) {
 		db := server.Backend()
 		size, used := db.Size(), db.SizeInUse()
-		r.allocate(datadir.ToBackendFileName(r.dir), 0, size, size+headroom)
+		ahead := headroom
+		if r.reserve.Low() {
+			ahead /= 2 // use the headroom before the reserve
+		}
+		r.allocate(datadir.ToBackendFileName(r.dir), 0, size, size+ahead)
 		r.allocateWAL()
 		// Near the end of the disk, drop history so that the database reuses its pages.
 		switch {
