@@ -45,18 +45,20 @@ func TestKafkaClientsSeeRegistryOffsets(t *testing.T) {
 	put(t, st, fill("migrated").Migration(), `{"version":1,"phase":"topic"}`)
 	has("migrated", map[string]int64{"a-1": 5})
 
+	// Kafka's requests never delete from the registry.
+	inRegistry := map[string]int64{"a-0": 10, "a-1": 11, "b-0": 12}
 	fill("deleted")
 	s.deleteOffsets("deleted", "a", 1, 0)
-	s.deleteOffsets("deleted", "b", 0, 0) // the topic no longer knows the group
-	has("deleted", map[string]int64{"a-0": 10})
+	has("deleted", inRegistry)
+	fill("deleted")
 	s.deleteGroup("deleted", 0)
-	has("deleted", nil)
+	has("deleted", inRegistry)
 	s.deleteGroup("deleted", kerr.GroupIDNotFound.Code)
 
 	paths = fill("running")
 	put(t, st, paths.ID("c"), `{"version":1,"subscription":{"a":1},"pattern":"static"}`)
 	put(t, st, paths.Owner(registry.Partition{Topic: "a", Home: cfg.ID}), "c-0")
-	s.deleteOffsets("running", "a", 0, kerr.GroupSubscribedToTopic.Code)
+	s.deleteOffsets("running", "a", 1, kerr.GroupSubscribedToTopic.Code)
 	s.deleteGroup("running", kerr.NonEmptyGroup.Code)
 	has("running", merged)
 
@@ -72,7 +74,7 @@ func TestKafkaClientsSeeRegistryOffsets(t *testing.T) {
 		t.Errorf("a migration reads %v, %v", got, err)
 	}
 	must(t, tool.DeleteGroup(t.Context(), "tools"))
-	has("tools", map[string]int64{"a-0": 10, "a-1": 11, "b-0": 12})
+	has("tools", inRegistry)
 }
 
 func (s *socket) deleteGroup(group string, want int16) {

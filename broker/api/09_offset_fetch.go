@@ -19,7 +19,7 @@ import (
 // in the others. While the coordinator loads its partition the answer is
 // COORDINATOR_LOAD_IN_PROGRESS, never "none".
 //
-// From version 2, the registry supplies the offsets that the topic lacks; see groupsFor.
+// From version 2, the registry supplies the offsets that the topic lacks; see startFetch.
 // Version 1 stays as in 0.8.2, whose consumers read each store themselves.
 //
 // A partition that the registry does not have is UNKNOWN_TOPIC_OR_PARTITION in versions
@@ -83,12 +83,8 @@ func (h *handlers) offsetFetch(_ context.Context, r *wire.Request) wire.Answer {
 	}
 	if req.Version >= offsetFetchTopic {
 		for i := range groups {
-			g, source := &groups[i], h.opts.Groups
-			if req.Version >= offsetFetchFallback && !g.Fenced && !g.times {
-				source = h.groupsFor(r.ClientID)
-			}
-			if len(g.List) > 0 || g.All && g.repeats == nil {
-				g.wait = source.Fetch(&g.OffsetFetchRequest)
+			if g := &groups[i]; len(g.List) > 0 || g.All && g.repeats == nil {
+				g.wait = h.startFetch(req.Version, r.ClientID, g)
 			}
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// DeleteGroups (key 42): removes groups with their offsets in both stores. Their other
-// keys in the registry stay: see muster groups delete.
+// DeleteGroups (key 42): removes groups with their offsets in the topic. What a group has
+// in the registry stays: see muster groups delete.
 //
 // A group that is not there is GROUP_ID_NOT_FOUND; one of which consumers are registered
 // is NON_EMPTY_GROUP.
@@ -28,11 +28,10 @@ func (h *handlers) registerDeleteGroups(srv *wire.Server) {
 
 func (h *handlers) deleteGroups(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.DeleteGroupsRequest)
-	groups := h.groupsFor(r.ClientID)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrDeleteGroupsResponse()
 		for _, name := range req.Groups {
-			err := groups.DeleteGroup(ctx, name)
+			err := h.opts.Groups.DeleteGroup(ctx, name)
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}

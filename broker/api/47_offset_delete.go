@@ -9,7 +9,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// OffsetDelete (key 47): removes offsets of a group from both stores; see groupsFor.
+// OffsetDelete (key 47): removes offsets of a group from the topic __consumer_offsets.
 //
 // A group that is not there is GROUP_ID_NOT_FOUND; a topic of which somebody owns a
 // partition is GROUP_SUBSCRIBED_TO_TOPIC. A partition without an offset is no error, one
@@ -41,10 +41,9 @@ func (h *handlers) offsetDelete(_ context.Context, r *wire.Request) wire.Answer 
 			list = append(list, f)
 		}
 	}
-	groups := h.groupsFor(r.ClientID)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrOffsetDeleteResponse()
-		err := groups.Delete(ctx, req.Group, list)
+		err := h.opts.Groups.Delete(ctx, req.Group, list)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}

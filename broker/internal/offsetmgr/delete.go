@@ -113,8 +113,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	if err != nil {
 		return err
 	}
-	ids := m.opts.Root.Group(group).IDs()
-	members, err := m.hasKeys(ctx, ids)
+	members, err := m.hasMembers(ctx, group)
 	if err != nil {
 		return err
 	}
@@ -134,7 +133,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 		return kerr.GroupIDNotFound
 	}
 	if !members {
-		members, err = m.hasKeys(ctx, ids)
+		members, err = m.hasMembers(ctx, group)
 	}
 	unsure := false
 	if err == nil && !members {
@@ -159,13 +158,13 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 
 var errFloorsForgotten = fmt.Errorf("%w: who owns what was forgotten meanwhile", kerr.CoordinatorLoadInProgress)
 
-// hasKeys reports whether the registry has a key below prefix.
-func (m *Manager) hasKeys(ctx context.Context, prefix string) (bool, error) {
+// hasMembers reports whether any consumer is registered in a group.
+func (m *Manager) hasMembers(ctx context.Context, group string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	res, err := m.opts.Store.Range(ctx, registry.RangeRequest{Key: prefix, Prefix: true, Limit: 1, KeysOnly: true})
+	res, err := m.opts.Store.Range(ctx, registry.RangeRequest{Key: m.opts.Root.Group(group).IDs(), Prefix: true, Limit: 1, KeysOnly: true})
 	if err != nil {
-		return false, fmt.Errorf("%w: read %s: %w", kerr.CoordinatorNotAvailable, prefix, err)
+		return false, fmt.Errorf("%w: look for consumers: %w", kerr.CoordinatorNotAvailable, err)
 	}
 	return len(res.KVs) > 0, nil
 }

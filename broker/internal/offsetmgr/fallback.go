@@ -3,7 +3,6 @@ package offsetmgr
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -15,16 +14,11 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// WithFallback returns the groups as Kafka clients see them. The registry supplies the
-// offsets that the topic lacks, so that a client continues where Muster's consumer
-// stopped. Deletions affect both stores, or the registry's offsets would reappear.
-func (m *Manager) WithFallback() api.Groups { return fallback{m} }
-
-type fallback struct{ *Manager }
-
-// Fetch reads the registry only if the topic lacks an offset, or all are requested.
-func (m fallback) Fetch(req *api.OffsetFetchRequest) func(context.Context) error {
-	wait := m.Manager.Fetch(req)
+// FetchWithFallback is Fetch for Kafka clients. The registry supplies the offsets that the
+// topic lacks, so that a client continues where Muster's consumer stopped. The registry is
+// read only if an offset is missing, or all are requested.
+func (m *Manager) FetchWithFallback(req *api.OffsetFetchRequest) func(context.Context) error {
+	wait := m.Fetch(req)
 	return func(ctx context.Context) error {
 		if err := wait(ctx); err != nil {
 			return err
@@ -42,7 +36,7 @@ func (m fallback) Fetch(req *api.OffsetFetchRequest) func(context.Context) error
 }
 
 // fillNamed looks up the requested partitions that have no commit in the topic.
-func (m fallback) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) error {
+func (m *Manager) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) error {
 	var missing []int
 	for i := range req.List {
 		if f := &req.List[i]; f.Err == nil && f.Offset == offsets.None {
@@ -68,8 +62,8 @@ func (m fallback) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) er
 }
 
 // fillAll adds the registry's offsets of existing partitions that are not in the list.
-func (m fallback) fillAll(ctx context.Context, req *api.OffsetFetchRequest) error {
-	known, err := m.modes.recent(ctx, req.Group) // Manager.Fetch has just refreshed it
+func (m *Manager) fillAll(ctx context.Context, req *api.OffsetFetchRequest) error {
+	known, err := m.modes.recent(ctx, req.Group) // Fetch has just refreshed it
 	if err != nil || known.topic {
 		return err
 	}
@@ -96,83 +90,4 @@ func (m fallback) fillAll(ctx context.Context, req *api.OffsetFetchRequest) erro
 	slices.SortStableFunc(req.List, order)
 	req.List = slices.CompactFunc(req.List, func(a, b api.OffsetFetch) bool { return order(a, b) == 0 })
 	return nil
-}
-
-// Delete starts with the registry, so that no fetch in between sees an older offset.
-func (m fallback) Delete(ctx context.Context, group string, list []api.OffsetFetch) error {
-	if _, err := m.localPartition(group); err != nil {
-		return err
-	}
-	paths := m.opts.Root.Group(group)
-	inRegistry, err := m.hasKeys(ctx, paths.Offsets())
-	if err != nil {
-		return err
-	}
-	if !inRegistry {
-		return m.Manager.Delete(ctx, group, list)
-	}
-	byTopic := map[string][]registry.Op{}
-	for _, f := range list {
-		if f.Err == nil {
-			key := paths.Offset(registry.Partition{Topic: f.Topic, Home: f.Home, Number: f.Partition})
-			byTopic[f.Topic] = append(byTopic[f.Topic], registry.Delete(key))
-		}
-	}
-	owned := map[string]bool{}
-	for topic, ops := range byTopic {
-		if owned[topic], err = m.deleteUnless(ctx, paths.TopicOwners(topic), ops...); err != nil {
-			return err
-		}
-	}
-	if err := m.Manager.Delete(ctx, group, list); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-		return err
-	}
-	for i := range list {
-		if owned[list[i].Topic] {
-			list[i].Err = kerr.GroupSubscribedToTopic
-		}
-	}
-	return nil
-}
-
-// DeleteGroup removes the offsets in both stores. The group's other keys stay.
-func (m fallback) DeleteGroup(ctx context.Context, group string) error {
-	if _, err := m.localPartition(group); err != nil {
-		return err
-	}
-	paths := m.opts.Root.Group(group)
-	inRegistry, err := m.hasKeys(ctx, paths.Offsets())
-	if err != nil {
-		return err
-	}
-	if !inRegistry {
-		return m.Manager.DeleteGroup(ctx, group)
-	}
-	switch members, err := m.deleteUnless(ctx, paths.IDs(), registry.Op{Kind: registry.OpDelete, Key: paths.Offsets(), Prefix: true}); {
-	case err != nil:
-		return err
-	case members:
-		return kerr.NonEmptyGroup
-	}
-	if err := m.Manager.DeleteGroup(ctx, group); !errors.Is(err, kerr.GroupIDNotFound) {
-		return err
-	}
-	return nil
-}
-
-// deleteUnless runs the deletions unless a key exists below prefix.
-func (m fallback) deleteUnless(ctx context.Context, prefix string, ops ...registry.Op) (refused bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
-	defer cancel()
-	empty := registry.Cond{Key: prefix, Prefix: true, Field: registry.FieldCreateRevision, Relation: registry.Equal}
-	for part := range slices.Chunk(ops, registry.MaxNested) {
-		res, err := m.opts.Store.Txn(ctx, registry.Txn{If: []registry.Cond{empty}, Then: part})
-		if err != nil {
-			return false, fmt.Errorf("%w: delete offsets in the registry: %w", kerr.CoordinatorNotAvailable, err)
-		}
-		if !res.Succeeded {
-			return true, nil
-		}
-	}
-	return false, nil
 }

@@ -23,7 +23,7 @@ func TestFallbackWithoutRegistry(t *testing.T) {
 	defer r.st.SetHooks(memory.Hooks{})
 	for number, want := range []error{nil, kerr.CoordinatorLoadInProgress} {
 		list := []api.OffsetFetch{{Topic: "t", Partition: int32(number), Home: 9, Offset: offsets.None}}
-		if err := r.WithFallback().Fetch(&api.OffsetFetchRequest{Group: "g", List: list})(t.Context()); !errors.Is(err, want) {
+		if err := r.FetchWithFallback(&api.OffsetFetchRequest{Group: "g", List: list})(t.Context()); !errors.Is(err, want) {
 			t.Errorf("partition %d: %v, want %v", number, err, want)
 		}
 	}
