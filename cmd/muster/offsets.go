@@ -166,17 +166,6 @@ func (s stores) asGroups() groups.Topic {
 	return s.Topic
 }
 
-// withTopic gives f the topic, where anything was ever committed to it. That nobody can
-// be asked is only told: the registry is there all the same.
-func (cl *client) withTopic(ctx context.Context, f func(topic groups.Topic) error) error {
-	err := cl.openStores(ctx, transfer.Which{Registry: true, Topic: true}, false, func(s stores) error { return f(s.asGroups()) })
-	if errors.Is(err, transfer.ErrNoTopic) {
-		cl.log.Warn("offsets in the topic are not shown", "error", err)
-		return f(nil)
-	}
-	return err
-}
-
 func showOffsets(c *cli.Context) error {
 	group, err := groupArgument(c)
 	if err != nil {

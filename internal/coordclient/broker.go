@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -154,6 +155,8 @@ func (b *Broker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 	}
 	if errors.Is(err, errSilent) {
 		b.link.fail(err)
+	} else if errors.Is(err, io.EOF) && b.Supports(kmsg.SASLHandshake, 0) {
+		err = fmt.Errorf("it closed the connection, and may require SASL: %w", err)
 	}
 	if err != nil {
 		return nil, b.unreachable(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
 
@@ -153,6 +154,14 @@ func TestOneBrokerDoesNotHideTheOthers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := kafka{versions: kversion.Stable(), frozen: frozen}.start(t, groupapi.Open)
+			for range 5 { // a client that asks the brokers in turn would get to the frozen one
+				if _, err := c.Fetch(t.Context(), "near"); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if frozen != nil && soak.Choose(true, false) {
+				return // the rest waits until the client gives up
+			}
 			named := func(err error) bool { return strings.Contains(fmt.Sprint(err), "broker 2 ") }
 			found, err := c.Fetch(t.Context(), "far", "near")
 			if partial, ok := errors.AsType[*groupapi.PartialError](err); !ok || fmt.Sprint(partial.Groups) != "[far]" || !named(err) || found["near"][t0].Offset != 7 {

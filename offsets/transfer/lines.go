@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -201,6 +202,7 @@ type problems struct {
 func (p *problems) add(source string, err error) {
 	switch {
 	case err == nil:
+	case slices.ContainsFunc(p.named, func(e error) bool { return e.Error() == source+": "+err.Error() }): // the same for both stores
 	case len(p.named) == maxProblems:
 		p.more++
 	default:

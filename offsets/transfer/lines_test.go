@@ -89,6 +89,8 @@ func TestFilesRefused(t *testing.T) {
 func FuzzRead(f *testing.F) {
 	f.Add("/consumers/g/offsets/t/1-0:1\n\n")
 	f.Add(`{"version":1,"offsets":[{"group":"g","topic":"t","partition":0,"offset":1}]}`)
+	f.Add("GROUP,TOPIC,PARTITION,OFFSET\n\"g\n\",t,0,1\n")
+	f.Add("GROUP TOPIC PARTITION NEW-OFFSET\na b   t 0 1\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		got, err := transfer.Read(strings.NewReader(text))
 		if err != nil && !errors.Is(err, transfer.ErrFormat) {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/internal/textfile"
 )
 
@@ -99,8 +100,8 @@ func (p *parser) add(l Line, partition, offset string) error {
 	if l.Group == "" {
 		return errNoGroup
 	}
-	if l.Group != strings.TrimSpace(l.Group) {
-		p.notef("the spaces in %q are part of the group's name", l.Group)
+	if l.Group != safetext.Name(l.Group) || l.Group[0] == '#' { // valid, but often an accident of editing
+		p.notef("the name of group %q is taken exactly as it is written", l.Group)
 	}
 	p.lines = append(p.lines, l)
 	return l.check()
