@@ -32,7 +32,7 @@ func TestTour(t *testing.T) {
 	consumers := 0
 	for _, b := range blocks[1:] {
 		terminal.do(b)
-		if strings.Contains(b.text, "muster consume") {
+		if strings.Contains(b.text, "muster consume --group") {
 			consumers = 3
 		}
 		// A reader looks at the result before pasting the next block. On a slow
