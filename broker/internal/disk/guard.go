@@ -91,15 +91,7 @@ func (g *Guard) Run(ctx context.Context) {
 // space free, for the writes that the reserve has just been spent on.
 func (g *Guard) Refill() {
 	_, free := g.opts.Stat(g.opts.DataDir)
-	size := g.reserve.size.Load()
-	want := size + max(0, free-g.unit/8)
-	if g.opts.Etcd && diskspace.ReallocationNeedsSpace(g.opts.DataDir) {
-		// etcd's next WAL segment cannot be allocated ahead, so a quarter of the reserve
-		// goes to keeping space free for it.
-		quarter := reserveUnits * g.unit / 4
-		want = max(size+free-quarter, min(size, 3*quarter))
-	}
-	g.reserve.resize(want-size, reserveUnits*g.unit)
+	g.reserve.grow(free-g.unit/8, reserveUnits*g.unit)
 }
 
 func (g *Guard) bytes(l level) int64 { return int64(l) * g.unit }

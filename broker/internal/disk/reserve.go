@@ -31,12 +31,12 @@ func (r *reserve) stat() int64 {
 	return size
 }
 
-// resize changes the size by n bytes, up to limit. After an error the size is unchanged.
-func (r *reserve) resize(n, limit int64) {
+// grow adds at most n bytes, up to a size of limit. After an error the size is unchanged.
+func (r *reserve) grow(n, limit int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	size := r.stat()
-	if n = min(n, limit-size); n == 0 {
+	if n = min(n, limit-size); n <= 0 {
 		return
 	}
 	f, err := os.OpenFile(r.name, os.O_WRONLY|os.O_CREATE, 0o640)
@@ -44,7 +44,7 @@ func (r *reserve) resize(n, limit int64) {
 		return
 	}
 	defer f.Close()
-	if n < 0 || diskspace.Allocate(f, size, n) == nil {
+	if diskspace.Allocate(f, size, n) == nil {
 		size += n
 	}
 	_ = f.Truncate(size) // also frees a partial allocation; stat has the outcome
