@@ -34,6 +34,13 @@ const (
 
 // deliverFetched delivers the batches of one fetch. It returns false if the worker must end.
 func (d *driver) deliverFetched(o *delivery, q queued) bool {
+	if q.corrupt && !o.superseded(q.number) {
+		o.mu.Lock()
+		at := o.passed
+		o.mu.Unlock()
+		return d.stopAt(o, q.number, &BatchError{Partition: o.Partition, First: at, Next: at + 1,
+			Err: errors.New("the broker's log is damaged here, and possibly at the following offsets")})
+	}
 	for b, rest := rawfetch.Cut(q.batches); b != nil && !o.superseded(q.number); b, rest = rawfetch.Cut(rest) {
 		v, err := wait, b.Verify()
 		for err == nil && v == wait {

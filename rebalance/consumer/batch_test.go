@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/snappy/xerial"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -129,6 +130,23 @@ func TestEmptyBatchReachesTheEnd(t *testing.T) {
 		b.push(o, encodeBatch(8, 0, 0, nil))
 		if !o.reached(9) || o.reached(10) {
 			t.Errorf("passed %d, want 9", o.passed)
+		}
+	})
+}
+
+func TestDamagedLogIsReported(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		b := newBench(t, time.Hour, quiet, nil)
+		defer b.close()
+		o := b.startAt(0, 10)
+		r := newReading(b.d.fetch, nil)
+		r.active[o.number()] = b.d.fetch.want[o.number()]
+		r.dispatch(b.d.ctx, kgo.FetchTopicPartition{Topic: "t", FetchPartition: kgo.FetchPartition{Err: kerr.InvalidRecord}})
+		time.Sleep(refetchPause)
+		synctest.Wait()
+		b.says("--to-offset 11")
+		if from := b.d.fetch.want[o.number()].offset; from != 10 {
+			t.Errorf("fetching again from %d, want 10", from)
 		}
 	})
 }

@@ -252,6 +252,7 @@ type queued struct {
 	batches []byte // still encoded
 	bytes   int
 	number  uint64 // of the add of the fetcher that it was fetched for
+	corrupt bool   // not records: the broker cannot read the next batch
 	reset   bool   // not records, but: go on at offset
 	offset  int64
 }

@@ -333,6 +333,10 @@ func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 	loss, lost := errors.AsType[*kgo.ErrDataLoss](p.Err)
 	switch {
 	case p.Err == nil || ctx.Err() != nil:
+	case errors.Is(p.Err, kerr.InvalidRecord):
+		if r.stopReading(tn, s) {
+			s.o.queue.push(queued{number: s.number, corrupt: true}, r.f.d.c.cfg.MaxBufferedBytes)
+		}
 	case lost:
 		// New records reuse the lost offsets, so the delivery must go back too.
 		r.f.d.log.Warn("the broker has lost records, going back", "topic", p.Topic, "partition", s.o.Partition.Name(), "was", loss.ConsumedTo, "offset", loss.ResetTo)

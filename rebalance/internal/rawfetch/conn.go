@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -27,6 +28,8 @@ const maxResponse = 100 << 20
 // Options makes a client return envelopes instead of records. An envelope has the last
 // offset of its batches. A record without a value marks their first offset, unless the
 // client has asked for a later one.
+//
+// CORRUPT_MESSAGE becomes INVALID_RECORD, because the client would retry it in silence.
 func Options(dialTimeout time.Duration) []kgo.Opt {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		nc, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
@@ -97,7 +100,11 @@ func (c *conn) readResponse() ([]byte, error) {
 	room := len(frame)
 	for _, t := range res.Topics {
 		for i := range t.Partitions {
-			t.Partitions[i].RecordBatches = envelope(t.Partitions[i].RecordBatches)
+			p := &t.Partitions[i]
+			if p.ErrorCode == kerr.CorruptMessage.Code {
+				p.ErrorCode = kerr.InvalidRecord.Code
+			}
+			p.RecordBatches = envelope(p.RecordBatches)
 			room += envelopeOverhead
 		}
 	}
