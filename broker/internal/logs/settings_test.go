@@ -38,6 +38,7 @@ func TestReadSettings(t *testing.T) {
 		{"index.interval.bytes=0", func(s *Settings) { s.indexInterval = 1 }, false},
 		{"max.message.bytes=-1", func(*Settings) {}, true},
 		{"segment.bytes=1G", func(*Settings) {}, true},
+		{"cleanup.policy=;retention.bytes=5", func(s *Settings) { s.retention.age = -1 }, false},
 		{"cleanup.policy=compact", func(s *Settings) { *s = compactedSettings() }, false},
 		{"cleanup.policy=delete, compact;retention.bytes=5", func(s *Settings) {
 			*s = compactedSettings()
