@@ -3,7 +3,6 @@ package wire
 import (
 	"context"
 	"errors"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -35,23 +34,28 @@ var (
 	errDeaf = errors.New("the client does not take its answers while memory is short")
 )
 
-// pool lends bytes. Borrowers are served in order, except that nobody queues behind one
-// whose turn depends on an unfinished upload: that may take as long as its client likes.
+// pool lends bytes. A borrower that fits overtakes those that do not, because they may be
+// waiting for a stalled client. So that the first in line does not starve, the pool drains
+// for it once twice its size has overtaken: it admits nobody new while memory comes back.
 type pool struct {
 	size int
 
-	mu       sync.Mutex
-	free     int
-	arriving int // lent to frames that are not complete
-	waiting  []*borrower
+	mu        sync.Mutex
+	free      int
+	waiting   []*borrower
+	overtaken int         // bytes lent past the first in line
+	drain     *time.Timer // ends a drain; nil while there is none
 }
 
+// drainPatience is how long a drain goes on without any memory coming back.
+const drainPatience = 500 * time.Millisecond
+
 type borrower struct {
-	bytes    int
-	need     int           // must be free before it gets them
-	arriving bool          // they are for an incomplete frame
-	holds    bool          // it has some already, which others may be waiting for
-	ready    chan struct{} // closed when it has them
+	bytes int
+	rest  int           // all that it is going to ask for; it gets that after a drain
+	need  int           // must be free before it gets anything
+	holds bool          // it has a loan already, which it must complete to repay
+	ready chan struct{} // closed when it has the bytes
 }
 
 func newPool(size int) *pool { return &pool{size: size, free: size} }
@@ -60,7 +64,7 @@ func newPool(size int) *pool { return &pool{size: size, free: size} }
 // While it waits it calls stuck now and then.
 func (p *pool) take(ctx context.Context, n int, stuck func()) (int, error) {
 	n = min(n, p.size)
-	return p.await(ctx, &borrower{bytes: n, need: n}, stuck)
+	return p.await(ctx, &borrower{bytes: n, rest: n, need: n}, stuck)
 }
 
 // advance lends a frame all its n bytes before they arrive, which saves copies. It returns
@@ -71,7 +75,7 @@ func (p *pool) advance(n int) int {
 	if n > maxReusedFrame || len(p.waiting) > 0 || p.free-n < p.size/4*3 {
 		return 0
 	}
-	p.free, p.arriving = p.free-n, p.arriving+n
+	p.free -= n
 	return n
 }
 
@@ -79,23 +83,18 @@ func (p *pool) advance(n int) int {
 // It waits until all the rest of the frame would fit, so that one frame can always finish
 // (the banker's algorithm), and until room would be left for smaller frames.
 func (p *pool) extend(ctx context.Context, held, want, frame int, stuck func()) (int, error) {
+	if want = min(want, p.size); want <= held {
+		return held, nil
+	}
 	claim := min(frame+min(frame, p.size/8), p.size)
-	n, err := p.await(ctx, &borrower{bytes: min(want, p.size) - held, need: claim - held, arriving: true, holds: held > 0}, stuck)
+	n, err := p.await(ctx, &borrower{bytes: want - held, rest: min(frame, p.size) - held, need: claim - held, holds: held > 0}, stuck)
 	return held + n, err
-}
-
-// arrived notes that a frame with a loan of n bytes is complete or abandoned.
-func (p *pool) arrived(n int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.arriving -= n
 }
 
 func (p *pool) await(ctx context.Context, b *borrower, stuck func()) (int, error) {
 	p.mu.Lock()
-	if (len(p.waiting) == 0 || b.holds) && p.free >= b.need {
-		p.grant(b)
-		p.lend() // the first in line may now depend on this upload
+	if len(p.waiting) == 0 && p.free >= b.need {
+		p.free -= b.bytes
 		p.mu.Unlock()
 		return b.bytes, nil
 	}
@@ -121,6 +120,9 @@ func (p *pool) await(ctx context.Context, b *borrower, stuck func()) (int, error
 		return b.bytes, nil // they came at the same moment
 	}
 	p.waiting = slices.Delete(p.waiting, at, at+1)
+	if at == 0 {
+		p.endDrain()
+	}
 	p.lend()
 	return 0, context.Cause(ctx)
 }
@@ -132,29 +134,47 @@ func (p *pool) give(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.free += n
+	if p.drain != nil {
+		p.drain.Reset(drainPatience)
+	}
 	p.lend()
 }
 
 // lend serves who waits. The caller holds the lock.
 func (p *pool) lend() {
-	first := math.MaxInt // the least need of those passed over
 	left := p.waiting[:0]
 	for _, b := range p.waiting {
-		if b.need <= p.free && (b.holds || first > p.size-p.arriving) {
-			p.grant(b)
-			close(b.ready)
-		} else {
-			first, left = min(first, b.need), append(left, b)
+		switch first := len(left) == 0; {
+		case b.need > p.free || p.drain != nil && !first && !b.holds:
+			left = append(left, b)
+			continue
+		case first:
+			if p.drain != nil {
+				b.bytes = b.rest
+			}
+			p.endDrain()
+		default:
+			p.overtaken += b.bytes
 		}
+		p.free -= b.bytes
+		close(b.ready)
 	}
 	p.waiting = left
+	if p.drain == nil && p.overtaken/2 > p.size {
+		p.drain = time.AfterFunc(drainPatience, func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.endDrain()
+			p.lend()
+		})
+	}
 }
 
-func (p *pool) grant(b *borrower) {
-	p.free -= b.bytes
-	if b.arriving {
-		p.arriving += b.bytes
+func (p *pool) endDrain() {
+	if p.drain != nil {
+		p.drain.Stop()
 	}
+	p.drain, p.overtaken = nil, 0
 }
 
 // crowded tells whether anybody waits.

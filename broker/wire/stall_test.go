@@ -102,7 +102,7 @@ func TestInterleavedUploadsAllFinish(t *testing.T) {
 func TestSmallRequestsDoNotStarveALargeOne(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := serveScarce(t, func(ctx context.Context, r *Request) Answer {
-			time.Sleep(time.Second)
+			time.Sleep(100 * time.Millisecond)
 			return answerAtOnce(ctx, r)
 		})
 		var small sync.WaitGroup
@@ -110,18 +110,34 @@ func TestSmallRequestsDoNotStarveALargeOne(t *testing.T) {
 		for range 20 {
 			c := s.dial()
 			small.Go(func() {
-				for i := 0; i < 30 && !served.Load(); i++ {
+				for i := 0; i < 100 && !served.Load(); i++ {
 					c.raw(padded(50 << 10))
 					c.frame()
 				}
 			})
-			time.Sleep(50 * time.Millisecond)
+			time.Sleep(5 * time.Millisecond)
 		}
-		if d := s.delay(800 << 10); d > 11*time.Second { // one turn for each of its loans
+		if d := s.delay(800 << 10); d > 5*time.Second {
 			t.Errorf("the large request waited for %s", d)
 		}
 		served.Store(true)
 		small.Wait()
+	})
+}
+
+// A drain for a request that waits for a stalled upload must give up.
+func TestTrafficFlowsPastAWaitingRequest(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, frame := serveScarce(t, answerAtOnce), large(600<<10)
+		s.dial().raw(frame[:590<<10])
+		s.dial().raw(frame[:100])
+		var total time.Duration
+		for range 30 {
+			total += s.delay(100 << 10)
+		}
+		if total != drainPatience {
+			t.Errorf("3 MiB of requests waited for %s", total)
+		}
 	})
 }
 

@@ -20,7 +20,6 @@ func (c *conn) readBody(n int, l *loan) (body []byte, err error) {
 	wait := c.srv.opts.IdleTimeout
 	if borrows {
 		l.frames, wait = frames.advance(n), min(wait, slowestChecks)
-		defer func() { frames.arrived(l.frames) }()
 	}
 	inParts := borrows && l.frames == 0
 	if !inParts {
