@@ -116,7 +116,7 @@ func (g *Guard) measure(n int64) int64 {
 	case !g.Full() && spare < 0:
 		// Ask for more than was missing, so that the state does not flap.
 		g.resumeAt = g.bytes(records) + n + g.unit/2
-		g.opts.Logger.Error("disk is full, records are refused: delete topics or records, lower retention, or free other space",
+		g.opts.Logger.Error("disk is full, partitions are read-only: delete topics or records, lower retention, or free other space",
 			"dir", g.opts.DataDir, "bytes_to_free", g.resumeAt-space)
 		g.full.Store(true)
 	case g.Full() && spare >= 0 && space >= g.resumeAt:
