@@ -61,8 +61,9 @@ func logger(c *cli.Context) (*slog.Logger, error) {
 	if err := level.UnmarshalText([]byte(c.String("log-level"))); err != nil {
 		return nil, wrongUse("--log-level %q: want debug, info, warn or error", c.String("log-level"))
 	}
-	if c.Command.Name == "consume" && !c.IsSet("log-level") && isTerminal(c.App.Writer) && isTerminal(c.App.ErrWriter) {
-		level = slog.LevelWarn // or the records would be lost among the log lines
+	// Routine log lines would describe a group that does not exist, or bury the records.
+	if c.Command.Name == "consume" && !c.IsSet("log-level") && (!c.IsSet("group") || isTerminal(c.App.Writer) && isTerminal(c.App.ErrWriter)) {
+		level = slog.LevelWarn
 	}
 	return slog.New(slog.NewTextHandler(c.App.ErrWriter, &slog.HandlerOptions{Level: level})), nil
 }

@@ -75,10 +75,11 @@ func TestDefaultLogLevel(t *testing.T) {
 		stdout, stderr io.Writer
 		info           bool
 	}{
-		{"consume", tty, tty, false},
+		{"consume -G g", tty, tty, false},
 		{"consume --log-level info", tty, tty, true},
-		{"consume", io.Discard, tty, true},
-		{"consume", tty, io.Discard, true},
+		{"consume -G g", io.Discard, tty, true},
+		{"consume -G g", tty, io.Discard, true},
+		{"consume", io.Discard, io.Discard, false},
 		{"run", tty, tty, true},
 	} {
 		args := strings.Fields("muster " + want.args)

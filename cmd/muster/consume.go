@@ -52,12 +52,6 @@ func consume(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	// Routine log lines would bury the records, or describe a group that does not exist.
-	if !c.IsSet("log-level") && (!c.IsSet("group") || isTerminal(p.out) && isTerminal(c.App.ErrWriter)) {
-		if err := c.Set("log-level", "warn"); err != nil {
-			return err
-		}
-	}
 	return withClient(c, func(ctx context.Context, cl *client) error {
 		cfg.Store, cfg.Root, cfg.Logger, cfg.Metrics = cl.store, cl.root, cl.log, membership.NewMetrics()
 		if !c.IsSet("group") {
