@@ -68,7 +68,7 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verd
 	}
 	memory := reservation{all: &d.buffered, o: o}
 	defer memory.release()
-	records, err := d.opener.Open(o.Context(), b, memory.acquire)
+	records, err := d.opener.Open(o.Context(), b, &memory)
 	switch {
 	case err != nil && !o.waiting():
 		return stop, nil

@@ -39,28 +39,44 @@ type reservation struct {
 	turn  chan struct{} // held if the batch exceeds the budget
 }
 
-// acquire waits until a batch of the size may be opened. Each stream may exceed the budget
-// by one batch, because the streams that fill it may be waiting for this one's records.
-func (r *reservation) acquire(size int) error {
+// TryReserve is Reserve without waiting.
+func (r *reservation) TryReserve(size int) bool {
 	n := int64(size)
 	if r.all.bytes.Add(n) > r.all.limit {
-		r.all.bytes.Add(-n)
-		turn := r.o.overdraft
-		if size > hugeBatchBytes {
-			turn = r.all.huge
-		}
 		select {
-		case turn <- struct{}{}:
-		case <-r.o.Revoked():
-			return ErrNotOwned
-		case <-r.o.Context().Done():
-			return ErrNotOwned
+		case r.turnFor(size) <- struct{}{}:
+			r.turn = r.turnFor(size)
+		default:
+			r.all.bytes.Add(-n)
+			return false
 		}
-		r.turn = turn
-		r.all.bytes.Add(n)
 	}
 	r.bytes = n
-	return nil
+	return true
+}
+
+// Reserve waits until a batch of the size may be opened. Each stream may exceed the budget
+// by one batch, because the streams that fill it may be waiting for this one's records.
+func (r *reservation) Reserve(size int) error {
+	if r.TryReserve(size) {
+		return nil
+	}
+	select {
+	case r.turnFor(size) <- struct{}{}:
+		r.turn, r.bytes = r.turnFor(size), int64(size)
+		r.all.bytes.Add(r.bytes)
+		return nil
+	case <-r.o.Revoked():
+	case <-r.o.Context().Done():
+	}
+	return ErrNotOwned
+}
+
+func (r *reservation) turnFor(size int) chan struct{} {
+	if size > hugeBatchBytes {
+		return r.all.huge
+	}
+	return r.o.overdraft
 }
 
 func (r *reservation) release() {

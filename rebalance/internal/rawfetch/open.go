@@ -24,6 +24,9 @@ const (
 	// onePassBytes is the most that is decompressed before its size is known. A larger batch
 	// is decompressed twice: first to measure it, then to keep it.
 	onePassBytes = 2 << 20
+	// waitingBytes is the most that stays decompressed while it waits for memory, which all
+	// partitions may do at once.
+	waitingBytes = 64 << 10
 	// maxWindow is the largest zstd window, which is also the default limit of libzstd.
 	maxWindow = 128 << 20
 	// maxDecoders limits the batches that are decompressed at a time, and so the windows.
@@ -42,9 +45,15 @@ func NewOpener(limit int) *Opener {
 	return &Opener{limit: limit, slots: make(chan struct{}, maxDecoders), decoders: sync.Pool{New: func() any { return new(decoder) }}}
 }
 
-// Open returns a cursor at the first record. If b is compressed, Open calls reserve with
-// the decompressed size before it allocates more than 2 MiB.
-func (o *Opener) Open(ctx context.Context, b Batch, reserve func(size int) error) (c Cursor, err error) {
+// Memory grants the space for one decompressed batch.
+type Memory interface {
+	TryReserve(size int) bool
+	Reserve(size int) error // waits
+}
+
+// Open returns a cursor at the first record. If b is compressed, Open reserves its
+// decompressed size.
+func (o *Opener) Open(ctx context.Context, b Batch, memory Memory) (c Cursor, err error) {
 	if err := c.header.ReadFrom(b); err != nil || c.header.Attributes&control != 0 {
 		return c, err
 	}
@@ -52,9 +61,9 @@ func (o *Opener) Open(ctx context.Context, b Batch, reserve func(size int) error
 	case kgo.CodecNone:
 		c.rest = c.header.Records
 	case kgo.CodecSnappy:
-		c.rest, err = o.decompressSnappy(c.header.Records, reserve)
+		c.rest, err = o.decompressSnappy(c.header.Records, memory)
 	default:
-		c.rest, err = o.decompressStream(ctx, codec, c.header.Records, reserve)
+		c.rest, err = o.decompressStream(ctx, codec, c.header.Records, memory)
 	}
 	if err == nil {
 		err = c.validate(o.limit)
@@ -66,7 +75,7 @@ func (o *Opener) Open(ctx context.Context, b Batch, reserve func(size int) error
 	return c, nil
 }
 
-func (o *Opener) decompressStream(ctx context.Context, codec kgo.CompressionCodecType, src []byte, reserve func(int) error) (out []byte, err error) {
+func (o *Opener) decompressStream(ctx context.Context, codec kgo.CompressionCodecType, src []byte, memory Memory) (out []byte, err error) {
 	var size int64
 	err = o.withReader(ctx, codec, src, func(r io.Reader, scratch *bytes.Buffer) (err error) {
 		r = io.LimitReader(r, min(int64(o.limit), math.MaxInt64-1)+1)
@@ -84,7 +93,13 @@ func (o *Opener) decompressStream(ctx context.Context, codec kgo.CompressionCode
 	if size > int64(o.limit) {
 		return nil, ErrTooLarge
 	}
-	if err := reserve(int(size)); err != nil || size < onePassBytes {
+	if !memory.TryReserve(int(size)) {
+		if size > waitingBytes {
+			out = nil
+		}
+		err = memory.Reserve(int(size))
+	}
+	if err != nil || out != nil {
 		return out, err
 	}
 	out = make([]byte, size)
@@ -144,7 +159,7 @@ func (d *decoder) reset(codec kgo.CompressionCodecType, src io.Reader) (_ io.Rea
 }
 
 // decompressSnappy needs no pass to measure, because each block states its size.
-func (o *Opener) decompressSnappy(src []byte, reserve func(int) error) ([]byte, error) {
+func (o *Opener) decompressSnappy(src []byte, memory Memory) ([]byte, error) {
 	size := 0
 	err := eachSnappyBlock(src, func(block []byte) error {
 		n, err := s2.DecodedLen(block)
@@ -155,7 +170,7 @@ func (o *Opener) decompressSnappy(src []byte, reserve func(int) error) ([]byte, 
 		return err
 	})
 	if err == nil {
-		err = reserve(size)
+		err = memory.Reserve(size)
 	}
 	if err != nil {
 		return nil, err
