@@ -2,10 +2,12 @@ package consumer
 
 import (
 	"bytes"
+	"compress/gzip"
 	"context"
 	"encoding/binary"
 	"hash/crc32"
 	"math"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -26,8 +28,12 @@ func appendRecord(b []byte, r kmsg.Record) []byte {
 }
 
 func encodeBatch(first int64, count int32, codec kgo.CompressionCodecType, records []byte) []byte {
-	b := (&kmsg.RecordBatch{FirstOffset: first, Length: int32(49 + len(records)), Magic: 2, Attributes: int16(codec),
-		LastOffsetDelta: count - 1, NumRecords: count, Records: records}).AppendTo(nil)
+	return sealBatch(kmsg.RecordBatch{FirstOffset: first, Attributes: int16(codec), LastOffsetDelta: count - 1, NumRecords: count, Records: records})
+}
+
+func sealBatch(h kmsg.RecordBatch) []byte {
+	h.Length, h.Magic = int32(49+len(h.Records)), 2
+	b := h.AppendTo(nil)
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return b
 }
@@ -121,15 +127,25 @@ func TestOpenBatchesShareTheBudget(t *testing.T) {
 	})
 }
 
-// Compaction can leave a batch without records at the end of a log.
-func TestEmptyBatchReachesTheEnd(t *testing.T) {
+// Compaction leaves gaps inside batches, and batches without records.
+func TestGapsAndControlBatches(t *testing.T) {
+	sparse := func(first int64, attributes int16, deltas ...int32) []byte {
+		h := kmsg.RecordBatch{FirstOffset: first, Attributes: attributes, LastOffsetDelta: 9, NumRecords: int32(len(deltas))}
+		for _, delta := range deltas {
+			h.Records = appendRecord(h.Records, kmsg.Record{OffsetDelta: delta})
+		}
+		return sealBatch(h)
+	}
 	bubble.Test(t, func(t *testing.T) {
-		b := newBench(t, time.Hour, quiet, nil)
+		var h handed
+		b := newBench(t, time.Hour, h.handle, nil)
 		defer b.close()
-		o := b.startAt(0, 0)
-		b.push(o, encodeBatch(8, 0, 0, nil))
-		if !o.reached(9) || o.reached(10) {
-			t.Errorf("passed %d, want 9", o.passed)
+		o := b.startAt(0, 3)
+		const control = 0x20
+		b.push(o, sparse(0, 0, 1, 4, 7), sparse(10, control, 0), sparse(30, 0, 2), sparse(40, 0))
+		h.is(t, "[0@4 0@7 0@32]")
+		if !o.reached(50) || o.reached(51) {
+			t.Errorf("passed %d, want 50", o.passed)
 		}
 	})
 }
@@ -151,18 +167,90 @@ func TestDamagedLogIsReported(t *testing.T) {
 	})
 }
 
+// reportLoss dispatches a poll in which the client has gone back to an offset. The client
+// puts the error after the records that it has fetched since.
+func (b *bench) reportLoss(o *delivery, to int64, since ...*kgo.Record) {
+	r := newReading(b.d.fetch, nil)
+	r.active[o.number()] = b.d.fetch.want[o.number()]
+	r.dispatchAll(b.d.ctx, kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "t",
+		Partitions: []kgo.FetchPartition{{Records: since}, {Err: &kgo.ErrDataLoss{ResetTo: to}}}}}}})
+	synctest.Wait()
+}
+
 func TestOffsetsReusedAfterDataLossAreDelivered(t *testing.T) {
+	batch := encodeBatch(4, 1, 0, appendRecord(nil, kmsg.Record{}))
+	for _, since := range [][]*kgo.Record{nil, {{Offset: 4, Value: batch}}} {
+		bubble.Test(t, func(t *testing.T) {
+			var h handed
+			b := newBench(t, time.Hour, h.handle, nil)
+			defer b.close()
+			o := b.startAt(0, 10)
+			b.reportLoss(o, 4, since...)
+			b.push(o, batch)
+			b.says("lost records")
+			h.is(t, "[0@4]")
+			if next := o.next.Load(); next != 5 {
+				t.Errorf("consumed to %d, want 5", next)
+			}
+		})
+	}
+}
+
+func TestDataLossDoesNotFinishHeldRecords(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		b := newBench(t, time.Hour, quiet, nil)
+		held := make(chan func(error), 1)
+		b := newBench(t, time.Hour, func(_ context.Context, r *Record) error {
+			if r.Offset == 2 {
+				held <- r.Hold()
+			}
+			return nil
+		}, nil)
 		defer b.close()
-		o := b.startAt(0, 10)
-		r := newReading(b.d.fetch, nil)
-		r.active[o.number()] = b.d.fetch.want[o.number()]
-		r.dispatch(b.d.ctx, kgo.FetchTopicPartition{Topic: "t", FetchPartition: kgo.FetchPartition{Err: &kgo.ErrDataLoss{ConsumedTo: 10, ResetTo: 4}}})
-		b.push(o, encodeBatch(4, 1, 0, appendRecord(nil, kmsg.Record{})))
-		b.says("lost records")
-		if next := o.next.Load(); next != 5 {
-			t.Errorf("consumed to %d, want 5", next)
+		o := b.startAt(0, 0)
+		o.feed(0, 10)
+		defer (<-held)(nil)
+		b.reportLoss(o, 4)
+		if next := o.next.Load(); next != 2 {
+			t.Errorf("would commit %d while record 2 is unfinished", next)
+		}
+	})
+}
+
+// Batches that wait for the budget must not stay decompressed, however many partitions wait.
+func TestWaitingBatchesStayCompressed(t *testing.T) {
+	const partitions, size = 64, 3 << 19
+	var packed bytes.Buffer
+	z := gzip.NewWriter(&packed)
+	z.Write(appendRecord(nil, kmsg.Record{Value: make([]byte, size)}))
+	z.Close()
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties the pools
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	bubble.Test(t, func(t *testing.T) {
+		sizes := make(chan int)
+		b := newBenchOf(t, Config{MaxTotalBytes: 4 << 20}, func(_ context.Context, r *Record) error {
+			sizes <- len(r.Value)
+			return nil
+		}, nil)
+		defer b.close()
+		before := heap()
+		for n := range int32(partitions) {
+			b.push(b.startAt(n, 0), encodeBatch(0, 1, kgo.CodecGzip, packed.Bytes()))
+		}
+		if grown := heap() - before; grown > partitions*size*2/3 {
+			t.Errorf("the heap has grown by %d MiB with a budget of 4", grown>>20)
+		}
+		for range partitions {
+			if got := <-sizes; got != size {
+				t.Errorf("a value of %d bytes, want %d", got, size)
+			}
+		}
+		if synctest.Wait(); b.d.buffered.bytes.Load() != 0 {
+			t.Errorf("%d bytes are still reserved", b.d.buffered.bytes.Load())
 		}
 	})
 }

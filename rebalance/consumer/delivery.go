@@ -31,6 +31,7 @@ type delivery struct {
 
 	overdraft  chan struct{}              // of the stream; held while a batch exceeds the budget
 	unreadable atomic.Pointer[BatchError] // set while the worker is stopped at it
+	losses     atomic.Int64               // how often the broker has lost records
 
 	// committed belongs to the committer, and so does ordered: the value of next when
 	// the application last had another offset committed, None if it has not.
@@ -98,7 +99,7 @@ func (d *driver) deliverAll(o *delivery) {
 	o.committed = at.committed // before next is set: the committer looks at next first
 	o.mu.Lock()
 	o.moveTo(at.from)
-	d.fetch.add(o, at.from)
+	d.fetch.addInEpoch(o, at.from, at.epoch)
 	o.mu.Unlock()
 	d.resets.begun(o)
 	d.log.Info("partition assigned", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "stream", o.Stream, "offset", at.from, "token", o.Token)

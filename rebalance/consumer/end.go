@@ -19,7 +19,7 @@ const endPoll = 20 * time.Millisecond
 // If partitions have stopped at unreadable batches, WaitEnd waits for the others and returns
 // a [*BatchError] for each. It returns [context.Canceled] if Run ends first.
 func (c *Consumer) WaitEnd(ctx context.Context) error {
-	ends := map[*delivery]int64{}
+	ends := map[logVersion]int64{}
 	for pause.Sleep(ctx, endPoll) {
 		d := c.driver.Load()
 		if d == nil {
@@ -35,28 +35,37 @@ func (c *Consumer) WaitEnd(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// logVersion identifies a log between two losses of records. After a loss, the log may never
+// reach its former end.
+type logVersion struct {
+	o      *delivery
+	losses int64
+}
+
 // atEnd makes one check for WaitEnd. It adds to ends what it learns from the brokers.
-func (d *driver) atEnd(ctx context.Context, ends map[*delivery]int64) (done bool, err error) {
+func (d *driver) atEnd(ctx context.Context, ends map[logVersion]int64) (done bool, err error) {
 	share, list := d.share.Load(), d.table.all()
 	if share == nil || len(list)+int(d.logless.Load()) != *share ||
 		slices.ContainsFunc(list, func(o *delivery) bool { return !o.begun() || !o.waiting() }) {
 		return false, nil
 	}
 	var unknown []*delivery
+	var versions []logVersion
 	done = true
 	for _, o := range list {
-		end, known := ends[o]
+		version := logVersion{o, o.losses.Load()}
+		end, known := ends[version]
 		if bad := o.unreadable.Load(); bad != nil {
 			err = errors.Join(err, bad)
 		} else if !known {
-			unknown, done = append(unknown, o), false
+			unknown, versions, done = append(unknown, o), append(versions, version), false
 		} else if !o.reached(end) {
 			done = false
 		}
 	}
 	for i, end := range d.listOffsets(ctx, unknown, slices.Repeat([]int64{timestampLatest}, len(unknown))) {
 		if end.err == nil {
-			ends[unknown[i]] = end.offset
+			ends[versions[i]] = end.offset
 		}
 	}
 	return done, err

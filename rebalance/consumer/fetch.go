@@ -41,8 +41,11 @@ type fetcher struct {
 type source struct {
 	o      *delivery
 	offset int64
+	epoch  int32  // a leader epoch in which the log had reached offset, or noEpoch
 	number uint64 // of the add
 }
+
+const noEpoch = -1
 
 func newFetcher(d *driver) *fetcher {
 	return &fetcher{d: d, ready: make(chan struct{}), wake: make(chan struct{}, 1), want: map[topicNumber]source{}}
@@ -137,18 +140,22 @@ func (o *delivery) number() topicNumber { return topicNumber{o.Partition.Topic, 
 // its number, which what is fetched carries. It does nothing and returns 0 for one
 // that was lost or given up meanwhile: what was removed from the table must not come
 // back, since nobody would end it.
-func (f *fetcher) add(o *delivery, offset int64) uint64 {
+func (f *fetcher) add(o *delivery, offset int64) uint64 { return f.addInEpoch(o, offset, noEpoch) }
+
+// addInEpoch is add with a leader epoch, which lets the client detect a loss of records
+// even before it has fetched one.
+func (f *fetcher) addInEpoch(o *delivery, offset int64, epoch int32) uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.addNow(o, offset)
+	return f.addNow(o, offset, epoch)
 }
 
-func (f *fetcher) addNow(o *delivery, offset int64) uint64 {
+func (f *fetcher) addNow(o *delivery, offset int64, epoch int32) uint64 {
 	if f.d.table.get(o.Partition) != o {
 		return 0
 	}
 	f.adds++
-	f.want[o.number()] = source{o: o, offset: offset, number: f.adds}
+	f.want[o.number()] = source{o: o, offset: offset, epoch: epoch, number: f.adds}
 	notify(f.wake)
 	return f.adds
 }
@@ -162,7 +169,23 @@ func (f *fetcher) again(was source, offset int64) {
 		return
 	}
 	was.o.queue.push(queued{number: was.number, reset: true, offset: offset}, f.d.c.cfg.MaxBufferedBytes)
-	f.addNow(was.o, offset)
+	f.addNow(was.o, offset, noEpoch)
+}
+
+// goBack rewinds a delivery after a loss, because new records reuse the lost offsets. It
+// does not wait for the worker, which may be paused: the committed offset must go back before
+// the partition moves. Unfinished records are delivered again.
+func (f *fetcher) goBack(was source, loss *kgo.ErrDataLoss) {
+	o := was.o
+	f.d.log.Warn("the broker has lost records, going back", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "was", loss.ConsumedTo, "offset", loss.ResetTo)
+	o.losses.Add(1)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if was.number >= o.floor { // else a seek has replaced the position
+		offset := min(loss.ResetTo, o.next.Load())
+		o.floor = max(o.floor, f.add(o, offset))
+		o.moveTo(offset)
+	}
 }
 
 // remove ends it, unless a later delivery of the partition has been added. The
@@ -241,7 +264,7 @@ func (f *fetcher) run() {
 		fetches := client.PollFetches(poll)
 		cancel()
 		watcher.Wait()
-		fetches.EachPartition(func(p kgo.FetchTopicPartition) { r.dispatch(ctx, p) })
+		r.dispatchAll(ctx, fetches)
 	}
 }
 
@@ -276,7 +299,7 @@ func (r *reading) reconcile() {
 		if begin[tn.topic] == nil {
 			begin[tn.topic] = map[int32]kgo.Offset{}
 		}
-		begin[tn.topic][tn.number] = kgo.NewOffset().At(s.offset)
+		begin[tn.topic][tn.number] = kgo.NewOffset().At(s.offset).WithEpoch(s.epoch)
 		s.o.queue.fetchBegins()
 		r.active[tn] = s
 		if r.topics[tn.topic] == 0 {
@@ -314,6 +337,18 @@ func (r *reading) forget(incarnations map[string]int64) {
 	r.client.PurgeTopicsFromConsuming(gone...)
 }
 
+// dispatchAll handles losses first, because a poll lists them after the records that the
+// client has fetched since.
+func (r *reading) dispatchAll(ctx context.Context, fetches kgo.Fetches) {
+	fetches.EachError(func(topic string, number int32, err error) {
+		s, active := r.active[topicNumber{topic, number}]
+		if loss, lost := errors.AsType[*kgo.ErrDataLoss](err); lost && active {
+			r.f.goBack(s, loss)
+		}
+	})
+	fetches.EachPartition(func(p kgo.FetchTopicPartition) { r.dispatch(ctx, p) })
+}
+
 // dispatch takes what one poll brought of one partition.
 func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 	tn := topicNumber{p.Topic, p.Partition}
@@ -330,18 +365,12 @@ func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 	if len(p.Records) > 0 {
 		r.push(s, p.Records[len(p.Records)-1].Value)
 	}
-	loss, lost := errors.AsType[*kgo.ErrDataLoss](p.Err)
+	_, lost := errors.AsType[*kgo.ErrDataLoss](p.Err)
 	switch {
-	case p.Err == nil || ctx.Err() != nil:
+	case p.Err == nil || lost || ctx.Err() != nil:
 	case errors.Is(p.Err, kerr.InvalidRecord):
 		if r.stopReading(tn, s) {
 			s.o.queue.push(queued{number: s.number, corrupt: true}, r.f.d.c.cfg.MaxBufferedBytes)
-		}
-	case lost:
-		// New records reuse the lost offsets, so the delivery must go back too.
-		r.f.d.log.Warn("the broker has lost records, going back", "topic", p.Topic, "partition", s.o.Partition.Name(), "was", loss.ConsumedTo, "offset", loss.ResetTo)
-		if r.stopReading(tn, s) {
-			r.f.again(s, loss.ResetTo)
 		}
 	case errors.Is(p.Err, kerr.OffsetOutOfRange):
 		r.restart(tn, s)

@@ -88,6 +88,7 @@ func (d *driver) startOnce(list []*delivery) (again []*delivery) {
 // startAt is where a delivery begins, and what is committed for it.
 type startAt struct {
 	from      int64
+	epoch     int32 // of the leader when from was compared with the log
 	committed offsets.Position
 }
 
@@ -109,7 +110,7 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 			again = append(again, o)
 			continue
 		}
-		at := startAt{committed: positions[i].Position}
+		at := startAt{epoch: last.epoch, committed: positions[i].Position}
 		var kept bool
 		at.from, kept = startOffset(at.committed.Offset, first.offset, last.offset, d.c.cfg.Reset)
 		switch smaller := positions[i].Smaller; {
@@ -219,6 +220,7 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 	resolved := d.listOffsets(d.ctx, list, timestamps)
 	var commits []offsets.Commit
 	var ready []*delivery
+	var epochs []int32
 	for i, o := range list {
 		if resolved[i].err != nil {
 			if d.ctx.Err() == nil {
@@ -227,12 +229,12 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 			again = append(again, o)
 			continue
 		}
-		ready = append(ready, o)
+		ready, epochs = append(ready, o), append(epochs, resolved[i].epoch)
 		commits = append(commits, offsets.Commit{Partition: o.Partition, Offset: resolved[i].offset, Token: o.Token})
 	}
 	if d.c.cfg.ManualCommit {
 		for i, o := range ready {
-			o.starts <- startAt{from: commits[i].Offset, committed: offsets.Position{Offset: offsets.None}}
+			o.starts <- startAt{from: commits[i].Offset, epoch: epochs[i], committed: offsets.Position{Offset: offsets.None}}
 		}
 		return again
 	}
@@ -253,7 +255,7 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 			o.Fenced()
 		default:
 			d.log.Info("no offset was committed", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", outcomes[i].Now.Offset)
-			o.starts <- startAt{from: outcomes[i].Now.Offset, committed: outcomes[i].Now}
+			o.starts <- startAt{from: outcomes[i].Now.Offset, epoch: epochs[i], committed: outcomes[i].Now}
 		}
 	}
 	return again
@@ -291,6 +293,7 @@ func startPolicy(configured Reset, groupSince, topicChanged int64) Reset {
 
 type logOffset struct {
 	offset int64
+	epoch  int32
 	err    error
 }
 
@@ -343,7 +346,7 @@ func (d *driver) listOffsets(ctx context.Context, list []*delivery, timestamps [
 		for _, t := range res.Topics {
 			for _, p := range t.Partitions {
 				if i, ok := index[topicNumber{t.Topic, p.Partition}]; ok {
-					out[i] = logOffset{p.Offset, kerr.ErrorForCode(p.ErrorCode)}
+					out[i] = logOffset{p.Offset, p.LeaderEpoch, kerr.ErrorForCode(p.ErrorCode)}
 				}
 			}
 		}

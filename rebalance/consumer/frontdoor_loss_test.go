@@ -1,0 +1,141 @@
+package consumer_test
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/rebalance/consumer"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcd"
+)
+
+// lossyCluster is a daemon under a root of its own, with the topic t of two partitions.
+type lossyCluster struct {
+	t      *testing.T
+	cfg    broker.Config
+	daemon *broker.Daemon
+	p      registry.Partition // the one that gets records
+}
+
+func newLossyCluster(t *testing.T) *lossyCluster {
+	l := &lossyCluster{t: t, cfg: broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
+		Root: registry.Root("/" + name(t, "root")), Etcd: etcd.Options{Endpoints: shared.daemon.EtcdEndpoints()}}}
+	l.startDaemon()
+	rec, err := registry.CreateTopic(t.Context(), shared.store, l.cfg.Root, registry.TopicSpec{Name: "t", Partitions: 2, ReplicationFactor: 1}, []int32{1})
+	must(t, err)
+	l.p = rec.List("t")[1]
+	return l
+}
+
+func (l *lossyCluster) startDaemon() {
+	d, err := broker.Start(l.t.Context(), l.cfg)
+	must(l.t, err)
+	l.t.Cleanup(func() { d.Close() })
+	l.daemon = d
+}
+
+// write appends one batch, with a record for each letter.
+func (l *lossyCluster) write(letters string) {
+	k, err := kgo.NewClient(kgo.SeedBrokers(l.daemon.Address()), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ManualFlushing(),
+		kgo.MetadataMinAge(50*time.Millisecond), kgo.UnknownTopicRetries(1000))
+	must(l.t, err)
+	defer k.Close()
+	results := kgo.AbortingFirstErrPromise(k)
+	for _, letter := range []byte(letters) {
+		k.Produce(l.t.Context(), &kgo.Record{Topic: "t", Partition: l.p.Number, Value: []byte{letter}}, results.Promise())
+	}
+	must(l.t, k.Flush(l.t.Context()))
+	must(l.t, results.Err())
+}
+
+// keepFirstBatch restarts the daemon without the rest of the log.
+func (l *lossyCluster) keepFirstBatch() {
+	must(l.t, l.daemon.Close())
+	segment := filepath.Join(l.cfg.DataDir, "logs", "t-1", "00000000000000000000.log")
+	data, err := os.ReadFile(segment)
+	must(l.t, err)
+	must(l.t, os.Truncate(segment, 12+int64(binary.BigEndian.Uint32(data[8:]))))
+	l.startDaemon()
+}
+
+func (l *lossyCluster) awaitCommit(group, want string) {
+	l.t.Helper()
+	eventually(l.t, func() string {
+		kv, _, err := registry.GetKey(l.t.Context(), shared.store, l.cfg.Root.Group(group).Offset(l.p))
+		if err != nil || kv == nil || string(kv.Value) != want {
+			return fmt.Sprintf("group %s has not committed %s (error %v)", group, want, err)
+		}
+		return ""
+	})
+}
+
+func TestConsumersGoBackAfterLostRecords(t *testing.T) {
+	t.Parallel()
+	l := newLossyCluster(t)
+	var mu sync.Mutex
+	got := map[string]string{}
+	members := map[string]*running{}
+	join := func(group, id string) *running {
+		mu.Lock()
+		defer mu.Unlock()
+		members[group] = start(t, consumer.Config{Root: l.cfg.Root, Group: group, ID: id, Topics: map[string]int32{"t": 1},
+			Reset: consumer.Smallest, CommitInterval: 20 * time.Millisecond}, func(_ context.Context, r *consumer.Record) error {
+			mu.Lock()
+			defer mu.Unlock()
+			if got[group] += string(r.Value); group == "paused" && string(r.Value) == "b" {
+				return members[group].Pause(l.p)
+			}
+			return nil
+		})
+		return members[group]
+	}
+	awaitShare := func(c *running, want int) {
+		eventually(t, func() string {
+			if list := c.Assigned(); len(list) != want {
+				return fmt.Sprintf("assigned %v, want %d partitions", list, want)
+			}
+			return ""
+		})
+	}
+	l.write("a")
+	l.write("bc")
+	join("reading", "a")
+	paused := join("paused", "a")
+	atEnd := make(chan error, 1)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	go func() { atEnd <- paused.WaitEnd(ctx) }()
+	// The successor takes the partition over at its end, so no record tells it the epoch.
+	former := join("moved", "b")
+	l.awaitCommit("moved", "3")
+	successor := join("moved", "a")
+	awaitShare(successor, 1)
+	must(t, successor.WaitEnd(ctx))
+	former.stop(t)
+	awaitShare(successor, 2)
+	l.awaitCommit("reading", "3")
+	l.awaitCommit("paused", "2")
+
+	l.keepFirstBatch()
+	l.awaitCommit("paused", "1") // or its next owner would skip a record
+	must(t, <-atEnd)
+	must(t, paused.Resume(l.p))
+	l.write("wxyz")
+	for group, want := range map[string]string{"reading": "abcwxyz", "moved": "abcwxyz", "paused": "abwxyz"} {
+		l.awaitCommit(group, "5")
+		mu.Lock()
+		if got[group] != want {
+			t.Errorf("group %s got %s, want %s", group, got[group], want)
+		}
+		mu.Unlock()
+	}
+}
