@@ -108,6 +108,9 @@ func (l *commandLine) readRest(words []string) {
 func (l *commandLine) readFlag(word string, rest []string) []string {
 	f, typed, value, attached := splitFlag(l.command, word)
 	switch {
+	case typed == "--help", typed == "-h": // with a value
+		l.help, _ = strconv.ParseBool(value)
+		return rest
 	case f == nil:
 		l.err = cmp.Or(l.err, unknownFlag(l.command, typed))
 		return rest

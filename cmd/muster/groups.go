@@ -35,7 +35,7 @@ func groupsCommand() *cli.Command {
 
 // groupArgument returns the command's only argument, the name of a group.
 func groupArgument(c *cli.Context) (string, error) {
-	name, err := oneArgument(c, "the group's name")
+	name, err := oneArgument(c, "the group's name; see: muster groups list")
 	if err != nil {
 		return "", err
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -130,11 +129,11 @@ func (cl *client) readStores(ctx context.Context, want transfer.Which, f func(s 
 type unreachableTopic struct{ transfer.Topic }
 
 func (unreachableTopic) Groups(context.Context) ([]groupapi.Group, error) {
-	return nil, transfer.ErrNoTopic
+	return nil, registry.ErrNoBroker
 }
 
 func (unreachableTopic) Fetch(context.Context, ...string) (map[string]map[groupapi.Partition]groupapi.Offset, error) {
-	return nil, transfer.ErrNoTopic
+	return nil, registry.ErrNoBroker
 }
 
 // logAsker asks brokers about logs, and says once why some are unknown.
@@ -156,14 +155,6 @@ func (a *logAsker) Logs(ctx context.Context, partitions []groupapi.Partition, ti
 		notice(a.c, "the log is unknown for %s: %v", count(len(partitions)-len(found), "partition"), err)
 	}
 	return found
-}
-
-// asGroups is the topic as what lists groups.
-func (s stores) asGroups() groups.Topic {
-	if s.Topic == nil {
-		return nil
-	}
-	return s.Topic
 }
 
 func showOffsets(c *cli.Context) error {
@@ -287,6 +278,9 @@ func showLag(c *cli.Context) error {
 			cl.warn(bad)
 			if l == nil {
 				return err
+			}
+			if l.Phase != "" && l.Phase != registry.StorageDual && !wantsData(c) {
+				notice(c, "the group has migrated, so only the lag in the %s counts", l.Phase)
 			}
 			var facts any = l
 			if err != nil { // null for the total that is unknown

@@ -40,6 +40,9 @@ func exportOffsets(c *cli.Context) error {
 	}
 	format := transfer.Format(c.String("format"))
 	if wantsData(c) && !c.IsSet("format") {
+		if c.String("output") == outputYAML && !c.IsSet("kafka") {
+			return wrongUse("-o yaml: offsets import could not read such an export; use -o json")
+		}
 		format = transfer.FormatJSON
 	}
 	if !slices.Contains([]transfer.Format{transfer.FormatLines, transfer.FormatPlain, transfer.FormatJSON}, format) {
@@ -107,7 +110,7 @@ func exportArguments(ctx context.Context, c *cli.Context, s stores) (groups []st
 	case !errors.Is(err, transfer.ErrNotFound):
 		return nil, "", fmt.Errorf("cannot tell whether %s is a group or a file, use --group or --file: %w", last, err)
 	}
-	if _, err := os.Lstat(last); err == nil && last != "-" {
+	if info, err := os.Stat(last); err == nil && info.Size() > 0 && last != "-" {
 		return nil, "", fmt.Errorf("%s exists; to replace it, name it with --file", last)
 	}
 	return groups[:len(groups)-1], last, nil

@@ -122,7 +122,7 @@ func offsetsImportCommand() *cli.Command {
 			&cli.StringFlag{Name: "file", Usage: "`FILE` to read, - for stdin"},
 			&cli.StringFlag{Name: "zookeeper", Usage: "read a ZooKeeper at `HOST:PORT,…[/CHROOT]`"},
 			kafkaFlag("read the Kafka that brokers `HOST:PORT,…` lead to"),
-			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this each offset goes where it came from"},
+			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this each offset goes where it came from, or else where its group keeps them"},
 			&cli.BoolFlag{Name: "create-missing", Usage: "create topics that do not exist"},
 		}, moveFlags()...)...),
 		Action: importOffsets,
@@ -177,6 +177,11 @@ func importOffsets(c *cli.Context) error {
 		if len(lines) == 0 {
 			notice(c, "the source has no offsets")
 		}
+		if into == (transfer.Which{}) {
+			if err := cl.routeLines(ctx, c, lines); err != nil {
+				return err
+			}
+		}
 		in.Lines, in.Into, in.Partitions = lines, into, partitions
 		topicToo := into.Topic || into == (transfer.Which{}) && slices.ContainsFunc(lines, func(l transfer.Line) bool { return l.Store == "topic" })
 		return cl.openStores(ctx, transfer.Which{Registry: true, Topic: topicToo}, topicToo && !in.DryRun, func(s stores) error {
@@ -191,6 +196,17 @@ func importOffsets(c *cli.Context) error {
 			}
 			return err
 		})
+	})
+}
+
+// routeLines chooses the store of lines that name none.
+func (cl *client) routeLines(ctx context.Context, c *cli.Context, lines []transfer.Line) error {
+	return cl.readStores(ctx, transfer.Which{Registry: true, Topic: true}, func(s stores) error {
+		notes, err := s.Route(ctx, lines)
+		for _, note := range notes {
+			notice(c, "%s", note)
+		}
+		return err
 	})
 }
 

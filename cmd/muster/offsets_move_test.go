@@ -53,9 +53,39 @@ func TestOffsetFilesAsArgumentsOrFlags(t *testing.T) {
 	offsetsSay(t, 1, "", "export saver.txt out.txt", "exists", "--file")
 	offsetsSay(t, 0, "", "import --file out.txt", "1 unchanged")
 	offsetsSay(t, 1, "", "import -", "no offsets")
+	offsetsSay(t, 0, `{"version":1,"offsets":[]}`, "import -", "no offsets") // complete, unlike an empty file
+	offsetsSay(t, 2, "", "export saver -o yaml", "-o json")
+	offsetsSay(t, 0, "", "export saver --file dry.txt --dry-run", "would write 1 offset")
+	write(t, "out.txt", "") // as mktemp leaves it
+	offsetsSay(t, 0, "", "export saver out.txt", "wrote 1 offset")
 	if files, _ := os.ReadDir("."); len(files) != 1 {
 		t.Errorf("files: %v", files)
 	}
+}
+
+func TestImportGoesToTheStoreInUse(t *testing.T) {
+	st := openLive(t)
+	filled(t, st, "routed", 5)
+	committed(t, "registry", "in-registry routed 0 1", "in-both routed 0 1", "moved routed 0 1")
+	committed(t, "topic", "in-topic routed 0 1", "in-both routed 0 1")
+	plant(t, st, registry.Root("").Group("moved").Migration(), `{"version":1,"phase":"topic"}`, 0)
+	for _, c := range []struct{ group, store, flags, stored, note string }{
+		{"in-registry", "", "", "3,none", ""},
+		{"in-registry", "topic", "", "3,3", "--store registry"},
+		{"in-topic", "", "", "none,3", "go to the topic"},
+		{"in-topic", "", "--store registry", "3,3", ""},
+		{"in-both", "", "", "3,1", "--store both"},
+		{"moved", "", "", "1,3", "go to the topic"},
+		{"moved", "registry", "", "3,3", "--store topic"},
+	} {
+		file := "TOPIC,PARTITION,OFFSET,STORE\nrouted,0,3," + c.store
+		status, _, stderr := ask(t, file, strings.Fields("offsets import - --group "+c.group+" "+c.flags)...)
+		if status != 0 || !strings.Contains(stderr, c.note) || c.note == "" && strings.Contains(stderr, c.group) {
+			t.Errorf("%+v: status %d, %s", c, status, stderr)
+		}
+		offsetsSay(t, 0, "", "show -o csv "+c.group, "routed,0,1,"+c.stored+",")
+	}
+	offsetsSay(t, 0, "", "lag moved", "only the lag in the topic counts")
 }
 
 func TestImportReadsOurOutputs(t *testing.T) {
@@ -78,6 +108,9 @@ func TestResetSaysWhatItUnderstood(t *testing.T) {
 	t.Cleanup(func() { groupGone(t, "shpo") })
 	offsetsSay(t, 0, "", "reset shpo --topic timed --to-time 4102444800 --execute",
 		"no such group yet", "2100-01-01T00:00:00Z", "\n[1] no record is so late")
+	offsetsSay(t, 0, "", "reset shpo --to-earliest --dry-run", "nothing was changed")
+	offsetsSay(t, 2, "", "reset shpo --to-earliest --dry-run --execute", "want one of")
+	offsetsSay(t, 2, "", "undo shpo --dry-run --execute", "want one of")
 	offsetsSay(t, 0, "", "export shpo", ":5\n")
 	offsetsSay(t, 0, "", "reset shpo --to-time 1969-12-31T23:59:59.999Z -o json", `"after": 0`)
 }
@@ -108,6 +141,8 @@ func TestOffsetsWhileABrokerIsDown(t *testing.T) {
 	says(t, p.ends(1, "offsets export"), ":3\n", ":4\n", "broker 2 ")
 
 	t.Chdir(t.TempDir())
+	write(t, "one", far+",orders,0,0")
+	says(t, p.ends(0, "offsets import one"), "cannot tell", "broker 2 ", "1 kept")
 	write(t, "backup", "complete")
 	for _, format := range []string{"lines", "json"} {
 		says(t, p.ends(1, "offsets export --file backup --format "+format), "2 offsets to backup.partial")

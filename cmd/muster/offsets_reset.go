@@ -20,6 +20,12 @@ import (
 func waitFlags() []cli.Flag {
 	return append(rangeFlags(),
 		&cli.BoolFlag{Name: "execute", Usage: "do it; without this it is only shown"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "only show it, which is the default", Action: func(c *cli.Context, dry bool) error {
+			if dry && c.Bool("execute") {
+				return wrongUse("want one of --dry-run and --execute")
+			}
+			return nil
+		}},
 		&cli.DurationFlag{Name: "wait", Value: 30 * time.Second, Usage: "how long owners of partitions have to obey"},
 	)
 }

@@ -36,7 +36,11 @@ func parseTime(text string, now time.Time) (at time.Time, how string, err error)
 
 func parseDate(text string) (at time.Time, how string, ok bool) {
 	text = strings.ReplaceAll(strings.ToUpper(text), "/", "-")
-	layouts := []string{"2006-1-2", "2006-1-2T15:04:05", "2006-1-2 15:04:05", "2006-1-2T15:04", "2006-1-2 15:04", "20060102T150405", "Mon, 2 Jan 2006 15:04:05"}
+	if at, err := time.Parse("Mon Jan 2 15:04:05 UTC 2006", text); err == nil { // from date -u
+		return at, "shown in UTC", true
+	}
+	layouts := []string{"2006-1-2", "2006-1-2T15:04:05", "2006-1-2 15:04:05", "2006-1-2T15:04", "2006-1-2 15:04", "20060102T150405", "Mon, 2 Jan 2006 15:04:05",
+		"Jan 2 2006", "Jan 2, 2006", "January 2 2006", "January 2, 2006", "2 Jan 2006", "2 January 2006"}
 	if strings.HasPrefix(text, "20") { // as milliseconds these would be in the 1970s, or after 2600
 		layouts = append(layouts, "20060102", "200601021504", "20060102150405")
 	}

@@ -134,6 +134,7 @@ type Lag struct {
 	Rows     []LagRow `json:"partitions"`
 	Registry Total    `json:"in_registry"`
 	InTopic  Total    `json:"in_topic"`
+	Phase    string   `json:"phase,omitempty"` // of the migration, if there was one
 	// TopicError, if set, says why all that concerns the topic is unknown.
 	TopicError string `json:"topic_error,omitempty"`
 	// GroupBase64 holds Group if that is not UTF-8, which JSON requires.
@@ -202,6 +203,9 @@ func (s Stores) Lag(ctx context.Context, group string, logs Asker) (*Lag, []erro
 		l.Registry.add(r.Registry, r.RegistryLag)
 		l.InTopic.add(r.InTopic, r.TopicLag)
 		l.Rows = append(l.Rows, r)
+	}
+	if g.migration != nil {
+		l.Phase = g.migration.Phase
 	}
 	l.GroupBase64 = exactBytes(group)
 	if g.topicErr != nil {

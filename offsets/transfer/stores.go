@@ -10,6 +10,7 @@
 //	range.go      offsets outside their log
 //	export.go     offsets to files
 //	import.go     offsets from files into the stores
+//	route.go      the store that an imported offset goes to
 //	zookeeper.go  offsets from a ZooKeeper
 //	kafka.go      offsets from and to a Kafka
 //	reset.go      other offsets for a group: what is to be written

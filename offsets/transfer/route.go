@@ -1,0 +1,63 @@
+package transfer
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/registry"
+)
+
+// Route prepares lines for an Import that chooses no store. It sets an empty Store to the
+// topic if the group keeps its offsets only there. The notes are for the user: they name
+// those groups, and the groups that use a store which the import leaves unchanged.
+func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err error) {
+	byGroup := map[string][]*Line{}
+	for i, l := range lines {
+		byGroup[l.Group] = append(byGroup[l.Group], &lines[i])
+	}
+	names := slices.Sorted(maps.Keys(byGroup))
+	kvs, err := registryTarget{s}.keys(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+	keys := map[string][]registry.KV{}
+	for _, kv := range kvs {
+		group := s.Root.Locate(kv.Key).Group
+		keys[group] = append(keys[group], kv)
+	}
+	topic := &export{Stores: s}
+	found, _ := topic.fetch(ctx, names)
+	if topic.topicErr != nil {
+		notes = append(notes, fmt.Sprintf("cannot tell which groups keep their offsets in the topic: %v", topic.topicErr))
+	}
+	for _, name := range names {
+		g := s.newStanding(name)
+		g.addCommits(found[name])
+		g.addKeys(groupkeys.Parse(s.Root, name, keys[name]))
+		if note := g.route(byGroup[name]); note != "" {
+			notes = append(notes, note)
+		}
+	}
+	if n := len(notes) - maxProblems; n > 0 {
+		notes = append(notes[:maxProblems], fmt.Sprintf("and %d more such groups", n))
+	}
+	return notes, nil
+}
+
+func (g *standing) route(lines []*Line) (note string) {
+	uses, written := g.uses(), Which{}
+	for _, l := range lines {
+		if l.Store == "" && !uses.Registry {
+			l.Store = registry.StorageTopic
+			note = fmt.Sprintf("the offsets of group %s go to the topic, where it keeps them", g.group)
+		}
+		written = written.and(Which{Registry: l.Store != registry.StorageTopic, Topic: l.Store == registry.StorageTopic})
+	}
+	if missed := (Which{uses.Registry && !written.Registry, uses.Topic && !written.Topic}); missed != (Which{}) && !g.empty() {
+		return fmt.Sprintf("group %s keeps offsets in the %s, which this import does not change; --store %s does", g.group, missed, uses)
+	}
+	return note
+}
