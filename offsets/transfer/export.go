@@ -83,7 +83,7 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 			g.addKeys(groupkeys.Parse(e.Root, name, keys))
 		}
 		groups = append(groups, g)
-		if e.from.Topic || !g.uses().Registry || g.migration == nil && len(g.registry) == 0 {
+		if e.from.Topic || !g.uses().Registry || g.migration == nil && (len(g.registry) == 0 || g.memberStores() == Which{Topic: true}) {
 			ask = append(ask, name)
 		}
 	}
@@ -117,7 +117,7 @@ func (e *export) fetch(ctx context.Context, groups []string) (map[string]map[gro
 
 func (g *standing) lines(from Which) []Line {
 	if from == (Which{}) {
-		from = g.uses()
+		from = g.current()
 		from.Topic = !from.Registry
 	}
 	var lines []Line

@@ -396,7 +396,7 @@ func (g *standing) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]int64
 		row.refuse("no broker tells of its log")
 		return 0, false
 	}
-	at := Place{Partition: row.place, Position: g.position(row.place), Start: *row.LogStart, End: *row.LogEnd, Timed: -1, into: cmp.Or(r.Store, g.uses())}
+	at := Place{Partition: row.place, Position: g.position(row.place), Start: *row.LogStart, End: *row.LogEnd, Timed: -1, into: cmp.Or(r.Store, g.current())}
 	if r.Time != nil {
 		if at.Timed, ok = timed[onTopic(row.place)]; !ok {
 			row.refuse("no broker tells of its log at that time")
@@ -428,8 +428,9 @@ func (r *PlanRow) confine(offset int64, choice OutOfRange) (int64, bool) {
 
 // position is where the group is: in dual, the larger of both.
 func (g *standing) position(p registry.Partition) *int64 {
-	uses, b := g.uses(), g.before(p)
+	uses, b := g.current(), g.before(p)
 	switch {
+	case g.migration == nil && (b.registry == nil || b.topic == nil): // a consumer takes either
 	case !uses.Topic:
 		return b.registry
 	case !uses.Registry:
@@ -501,7 +502,7 @@ func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choi
 			plan.Rows = append(plan.Rows, row)
 			continue
 		}
-		row.undo(uses, saved{inRegistry[p], has(inRegistry, p)}, saved{inTopic[p], has(inTopic, p)})
+		row.undo(g.current(), saved{inRegistry[p], has(inRegistry, p)}, saved{inTopic[p], has(inTopic, p)})
 		row.confineUndo(choice)
 		if row.ask != nil && row.How != HowRefused {
 			row.lower(*row.ask, g.inUse())

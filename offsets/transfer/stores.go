@@ -19,6 +19,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -310,10 +311,21 @@ func whichOf(phase string) Which {
 func (w Which) and(o Which) Which { return Which{w.Registry || o.Registry, w.Topic || o.Topic} }
 
 // inUse are the stores that the group, or a member by its own settings, commits to.
-func (g *standing) inUse() Which {
-	w := g.uses()
+func (g *standing) inUse() Which { return g.uses().and(g.memberStores()) }
+
+func (g *standing) memberStores() (w Which) {
 	for _, s := range g.storages {
 		w = w.and(s)
+	}
+	return w
+}
+
+// current are the stores whose offsets count. If both have offsets and there is no
+// migration, only the members can tell which one is stale.
+func (g *standing) current() Which {
+	w := g.uses()
+	if g.migration == nil && w.Registry && w.Topic {
+		return cmp.Or(g.memberStores(), w)
 	}
 	return w
 }

@@ -547,3 +547,30 @@ func TestTotals(t *testing.T) {
 		t.Errorf("%v: %+v", err, c)
 	}
 }
+
+// A group that changed stores without a migration has stale offsets in the other one.
+func TestTheStoreOfTheMembersCounts(t *testing.T) {
+	for store, stored := range map[string][2]int64{"registry": {100, 400}, "topic": {400, 100}} {
+		bubble.Test(t, func(t *testing.T) {
+			w, co := newTwo(t)
+			w.commit("g", partition(1, 0), show(&stored[0]))
+			co.set(stored[1])
+			before := w.both(co)
+			w.obeying(co, store)
+			if got, _, err := w.Export(t.Context(), transfer.Which{}, "g"); err != nil || len(got) != 1 || got[0].Store != store {
+				t.Errorf("%s: export: %#v, %v", store, got, err)
+			}
+			plan := w.plan(transfer.Reset{Aim: transfer.ShiftBy(-5), Only: firstOnly})
+			if err := w.execute(plan, time.Minute); err != nil || w.both(co) != "95 95" {
+				t.Errorf("%s: shift: %s, %v", store, w.both(co), err)
+			}
+			plan, _, err := w.PlanUndo(t.Context(), "g", w.logs)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := w.execute(plan, time.Minute); err != nil || w.both(co) != before {
+				t.Errorf("%s: undo: %s, want %s: %v", store, w.both(co), before, err)
+			}
+		})
+	}
+}
