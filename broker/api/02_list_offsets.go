@@ -130,7 +130,7 @@ func (h *handlers) listOffset(wait context.Context, version int16, topic string,
 func answerOffset(p partition.Partition, question int64) (at partition.TimedOffset, ok bool, err error) {
 	switch question {
 	case latest:
-		return partition.TimedOffset{Offset: p.HighWatermark(), Timestamp: -1, Epoch: p.LeaderEpoch()}, true, nil
+		return partition.TimedOffset{Offset: p.HighWatermark(), Timestamp: -1, Epoch: newestEpoch(p)}, true, nil
 	case earliest, earliestLocal:
 		start := p.Start()
 		return partition.TimedOffset{Offset: start, Timestamp: -1, Epoch: epochAt(p, start)}, true, nil
@@ -142,9 +142,18 @@ func answerOffset(p partition.Partition, question int64) (at partition.TimedOffs
 	return p.OffsetForTime(question)
 }
 
+// newestEpoch is the leader's epoch, or the log's if a restored registry has an older one.
+// A client that checked an offset against the older epoch would take records for lost.
+func newestEpoch(p partition.Partition) int32 {
+	if log, ok := p.(interface{ LatestEpoch() int32 }); ok {
+		return max(p.LeaderEpoch(), log.LatestEpoch())
+	}
+	return p.LeaderEpoch()
+}
+
 // epochAt returns the first leader epoch that ends after an offset, or the current one.
 func epochAt(p partition.Partition, offset int64) int32 {
-	return int32(sort.Search(int(p.LeaderEpoch()), func(epoch int) bool {
+	return int32(sort.Search(int(newestEpoch(p)), func(epoch int) bool {
 		_, end := p.EpochEnd(int32(epoch))
 		return end > offset
 	}))

@@ -139,3 +139,30 @@ func TestConsumersGoBackAfterLostRecords(t *testing.T) {
 		mu.Unlock()
 	}
 }
+
+// A restored registry may have an older leader epoch than the log. Nothing is lost then.
+func TestOlderLeaderEpochIsNoLoss(t *testing.T) {
+	t.Parallel()
+	l := newLossyCluster(t)
+	restartIn := func(epoch int) {
+		must(t, l.daemon.Close())
+		state := fmt.Appendf(nil, `{"version":1,"leader":1,"leader_epoch":%d,"isr":[1],"controller_epoch":1}`, epoch)
+		_, err := shared.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{
+			registry.Put(l.cfg.Root.PartitionState("t", l.p.Number), state, 0),
+			registry.Put(l.cfg.Root.Group("g").Offset(l.p), []byte("2"), 0)}})
+		must(t, err)
+		l.startDaemon()
+	}
+	l.write("a")
+	restartIn(5)
+	l.write("bc")
+	restartIn(0)
+	start(t, consumer.Config{Root: l.cfg.Root, Group: "g", Topics: map[string]int32{"t": 1}, CommitInterval: 20 * time.Millisecond},
+		func(_ context.Context, r *consumer.Record) error {
+			if r.Offset < 2 {
+				t.Errorf("offset %d is delivered again", r.Offset)
+			}
+			return nil
+		})
+	l.awaitCommit("g", "3")
+}
