@@ -83,10 +83,8 @@ func (c *fakeCluster) Partition(topic string, number int32) (partition.Partition
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	known, _ := c.snap.Topics.Get(topic)
-	for _, info := range known.Partitions {
-		if info.Number == number && info.Leader != self {
-			return nil, kerr.NotLeaderForPartition
-		}
+	if info, ok := known.Partition(number); ok && info.Leader != self {
+		return nil, kerr.NotLeaderForPartition
 	}
 	all := c.partitions[topic]
 	if number < 0 || int(number) >= len(all) {
