@@ -82,7 +82,7 @@ func TestRegistryEscapesForeignText(t *testing.T) {
 	plant(t, st, "/foreign/plain", value, 0)
 	for args, lines := range map[string]int{"tree": 3, "ls": 2, "ls --long": 3} {
 		_, out, _ := ask(t, "", strings.Fields("registry "+args+" --registry-root /foreign")...)
-		if strings.ContainsAny(out, "\x1b\xff\u009b\u202e") || strings.Count(out, "\n") != lines {
+		if strings.ContainsAny(out, "\x1b\u009b\u202e\ufffd") || strings.Count(out, "\n") != lines {
 			t.Errorf("%s: %q", args, out)
 		}
 	}
