@@ -61,6 +61,14 @@ const (
 // may bring its metadata, and a request of 4 MiB could ask for 4 GiB.
 const maxFetchedOffsets = 100_000
 
+const (
+	// maxRepeatedBytes bounds the answers for groups that a request names again. Without
+	// it, a few bytes could ask for gigabytes.
+	maxRepeatedBytes = 3 << 20
+	// fetchedOffsetBytes is about the size of one answer without its strings.
+	fetchedOffsetBytes = 32
+)
+
 func (h *handlers) registerOffsetFetch(srv *wire.Server) {
 	srv.Register(int16(kmsg.OffsetFetch), offsetFetchMin, offsetFetchMax, h.offsetFetch)
 }
@@ -99,7 +107,10 @@ func (h *handlers) offsetFetch(_ context.Context, r *wire.Request) wire.Answer {
 				g.err = g.wait(ctx)
 			case g.repeats != nil:
 				g.List, g.err = g.repeats.List, g.repeats.err
-				if repeated += len(g.List); repeated > maxFetchedOffsets { // or a few bytes could ask for gigabytes
+				for i := range g.List {
+					repeated += fetchedOffsetBytes + len(g.List[i].Topic) + len(g.List[i].Metadata)
+				}
+				if repeated > maxRepeatedBytes {
 					g.List, g.err = nil, kerr.InvalidRequest
 				}
 			}
