@@ -35,11 +35,14 @@ func askOnTerminal(t *testing.T, args ...string) string {
 	check(err)
 	tty, err := os.OpenFile(fmt.Sprint("/dev/pts/", n), os.O_WRONLY|unix.O_NOCTTY, 0)
 	check(err)
+	done := make(chan struct{})
 	go func() {
+		defer close(done)
 		defer tty.Close()
 		run(t.Context(), append([]string{"muster", "--etcd-endpoints", live.daemon.EtcdEndpoints()[0]}, args...), strings.NewReader(""), tty, io.Discard)
 	}()
 	out, _ := io.ReadAll(master) // ends with EIO when tty is closed
+	<-done
 	return strings.ReplaceAll(string(out), "\r\n", "\n")
 }
 
