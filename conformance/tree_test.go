@@ -240,8 +240,12 @@ func (c *treeCheck) group(group, topic string, h homes, consumers ...string) {
 	base := "/consumers/" + group
 	leases := map[string]int64{}
 	for _, id := range consumers {
-		leases[id+"-0"] = c.record(base+"/ids/"+id, true, map[string]any{"version": 1.0, "subscription": map[string]any{topic: 1.0},
-			"pattern": "static", "timestamp": millis, "strategy": []any{"range"}, "notice": matches(sha256Text)}).Lease
+		want := map[string]any{"version": 1.0, "subscription": map[string]any{topic: 1.0},
+			"pattern": "static", "timestamp": millis, "strategy": []any{"range"}, "notice": matches(sha256Text)}
+		if !strings.Contains(id, ":") { // a chosen id does not name the host
+			want["host"] = matches(anyText)
+		}
+		leases[id+"-0"] = c.record(base+"/ids/"+id, true, want).Lease
 		store := c.record(base+"/storage/"+id, true, map[string]any{"version": 1.0, "offsets": "registry", "follows": true,
 			"revision": "0", "timestamp": millis})
 		if store.Lease != leases[id+"-0"] {
