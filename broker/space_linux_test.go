@@ -32,7 +32,10 @@ func inChild(t *testing.T, attr *syscall.SysProcAttr) bool {
 	cmd.Env, cmd.SysProcAttr = append(os.Environ(), "TEST_IN_CHILD="+t.Name(), "TMPDIR="+t.TempDir()), attr
 	switch out, err := cmd.CombinedOutput(); {
 	case cmd.Process == nil || strings.Contains(string(out), "--- SKIP"):
-		t.Skipf("%v\n%s", err, out)
+		if os.Getenv("CI") == "true" {
+			t.Fatalf("the child cannot run the test: %v\n%s", err, out)
+		}
+		t.Skipf("the child cannot run the test: %v\n%s", err, out)
 	case err != nil:
 		t.Errorf("%v\n%s", err, out)
 	}

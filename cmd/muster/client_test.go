@@ -67,6 +67,9 @@ func TestPasswordFileEncodings(t *testing.T) {
 func TestDefaultLogLevel(t *testing.T) {
 	tty, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
 	if err != nil || !isTerminal(tty) {
+		if os.Getenv("CI") == "true" {
+			t.Fatalf("no terminal: %v", err)
+		}
 		t.Skipf("no terminal: %v", err)
 	}
 	defer tty.Close()

@@ -20,7 +20,10 @@ func askOnTerminal(t *testing.T, args ...string) string {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
-		t.Skip(err)
+		if os.Getenv("CI") == "true" {
+			t.Fatalf("no terminal: %v", err)
+		}
+		t.Skipf("no terminal: %v", err)
 	}
 	defer master.Close()
 	check := func(err error) {
