@@ -22,15 +22,22 @@ const (
 //
 // Partitions lists by topic the names of the partitions (Partition.Name). Snapshot is
 // the revision that the member had computed it from, Reason why the partitions moved.
+//
+// The coordinator writes an entry for each rebalance of members of Kafka's group protocol.
+// It has a Generation, and no Partitions or Snapshot. Member started the rebalance, and
+// Action is ActionReleased if no member is left.
 type HistoryRecord struct {
 	Version    int32               `json:"version"`
 	Time       string              `json:"timestamp"`
 	Member     string              `json:"member"`
 	Action     string              `json:"action"`
-	Partitions map[string][]string `json:"partitions"`
+	Partitions map[string][]string `json:"partitions,omitzero"`
 	Reason     string              `json:"reason"`
 	Strategy   string              `json:"strategy"`
-	Snapshot   int64               `json:"snapshot,string"`
+	Snapshot   int64               `json:"snapshot,string,omitzero"`
+
+	Generation int32 `json:"generation,omitempty"` // above 0 in the coordinator's entries only
+	Members    int32 `json:"members,omitempty"`    // in that generation
 }
 
 // ParseHistory reads an entry.

@@ -31,6 +31,7 @@ const (
 	KindReset
 	KindLastReset
 	KindSince
+	KindProtocol
 )
 
 // Location is what a key says by its path alone. Only the fields of its kind are set.
@@ -149,6 +150,8 @@ func (p *Location) ofGroup(parts []string) {
 		p.Kind = KindLastReset
 	case parts[0] == "since" && len(parts) == 1:
 		p.Kind = KindSince
+	case parts[0] == "protocol" && len(parts) == 1:
+		p.Kind = KindProtocol
 	}
 }
 

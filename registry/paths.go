@@ -124,6 +124,9 @@ func (g GroupPaths) HistoryEntry(ms int64, member string, n uint64) string {
 	return fmt.Sprintf("%s%013d-%s-%d", g.History(), max(ms, 0), element(member), n)
 }
 
+// Protocol is the group's ProtocolRecord.
+func (g GroupPaths) Protocol() string { return g.base + "/protocol" }
+
 // Migration is the group's MigrationRecord.
 func (g GroupPaths) Migration() string { return g.base + "/migration" }
 

@@ -42,6 +42,7 @@ type Group struct {
 	Resets    []Key[registry.ResetRecord]
 	Migration Key[registry.MigrationRecord]
 	LastReset Key[registry.LastReset]
+	Protocol  Key[registry.ProtocolRecord] // it bars registrations even if it is unreadable
 	Problems  []Problem
 
 	// These stay unparsed. A rebalance.Reader takes IDs and Target as they are, and
@@ -88,6 +89,8 @@ func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
 		g.Migration = parseKey(at, kv, registry.ParseMigration, &err)
 	case at.Kind == registry.KindLastReset:
 		g.LastReset = parseKey(at, kv, registry.ParseLastReset, &err)
+	case at.Kind == registry.KindProtocol:
+		g.Protocol = parseKey(at, kv, registry.ParseProtocol, &err)
 	}
 	if err != nil {
 		g.Problems = append(g.Problems, Problem{kv.Key, at.Kind, misnamed, err})

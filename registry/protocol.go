@@ -1,0 +1,35 @@
+package registry
+
+import (
+	"errors"
+	"fmt"
+)
+
+// ProtocolClassic is the type of a group whose members send JoinGroup and SyncGroup.
+const ProtocolClassic = "classic"
+
+// ProtocolRecord is the value of /consumers/<group>/protocol:
+//
+//	{"version":1,"type":"classic"}
+//
+// The coordinator keeps the key while the group has members of Kafka's group protocol.
+// Whatever its value, no member can register while it exists.
+type ProtocolRecord struct {
+	Version int32  `json:"version"`
+	Type    string `json:"type"`
+}
+
+// ParseProtocol reads a ProtocolRecord. It accepts types that it does not know.
+func ParseProtocol(kv KV) (ProtocolRecord, error) {
+	var rec ProtocolRecord
+	if err := decode(kv, &rec); err != nil {
+		return rec, err
+	}
+	if rec.Type == "" {
+		return rec, fmt.Errorf("protocol %s: %w: it has no type", kv.Key, ErrRecord)
+	}
+	return rec, nil
+}
+
+// ErrGroupProtocol refuses a registration in a group that has a [ProtocolRecord].
+var ErrGroupProtocol = errors.New("the group has members of Kafka's group protocol")
