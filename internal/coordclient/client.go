@@ -10,7 +10,7 @@
 //   - A [Cluster] serves the tools. It routes around brokers that do not answer, and
 //     speaks to Kafka from 0.8.2 on.
 //
-// Tagged fields pass through unread. Package offsets defines them.
+// Tagged fields of commits and fetches pass through unread. Package offsets defines them.
 package coordclient
 
 import (

@@ -2,9 +2,10 @@
 // in the topic __consumer_offsets, and about where logs start and end; and changes
 // those offsets for groups that nobody is in.
 //
-//	client.go  the connection, and offsets
-//	groups.go  groups and their members
-//	logs.go    topics and their logs
+//	client.go   the connection, and offsets
+//	groups.go   groups and their states
+//	classic.go  members and assignments of Kafka's group protocol
+//	logs.go     topics and their logs
 package groupapi
 
 import (

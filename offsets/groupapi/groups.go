@@ -19,6 +19,8 @@ type Group struct {
 	Name    string
 	Members int    // of a rebalancing protocol; 0 for a group that only commits
 	State   string // in the coordinator's words; empty where it is too old to tell
+	// ProtocolType is set by Groups. It is empty for a group that has only committed.
+	ProtocolType string
 }
 
 // States of a group that nobody is in.
@@ -69,13 +71,15 @@ func groupsOf(ctx context.Context, b *coordclient.Broker) (map[string]Group, err
 	if !b.Supports(kmsg.ListOffsets, 1) { // which came with the same release
 		incomplete = fmt.Errorf("%w: Kafka before 0.10.1 cannot list the groups that have offsets", errors.ErrUnsupported)
 	}
-	res, err := kmsg.NewPtrListGroupsRequest().RequestWith(ctx, b)
+	req := kmsg.NewPtrListGroupsRequest()
+	coordclient.AskDetails(&req.UnknownTags)
+	res, err := req.RequestWith(ctx, b)
 	if err != nil {
 		return nil, cmp.Or(incomplete, err)
 	}
 	found := map[string]Group{}
 	for _, g := range res.Groups {
-		found[g.Group] = Group{Name: g.Group, State: g.GroupState}
+		found[g.Group] = Group{Name: g.Group, State: g.GroupState, ProtocolType: g.ProtocolType}
 	}
 	return found, cmp.Or(incomplete, kerr.ErrorForCode(res.ErrorCode))
 }
