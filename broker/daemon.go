@@ -28,6 +28,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/groupwatch"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
@@ -55,6 +56,7 @@ type Daemon struct {
 	offsets      *offsetmgr.Manager
 	reconciler   *cluster.Reconciler
 	producerIDs  *admin.ProducerIDs
+	roster       *groupwatch.Roster
 	groupMetrics *groupmetrics.Collector
 	metrics      *telemetry.Metrics
 
@@ -268,8 +270,9 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 	}
 	d.work.Go(func() { d.reconciler.Run(d.ctx, view.Trouble()) })
 	d.work.Go(func() { d.logs.Run(d.ctx) })
-	if d.cfg.HTTP != "" { // only /metrics reads them
-		d.work.Go(func() { d.groupMetrics.Run(d.ctx, d.store, d.cfg.Root, d.cfg.SessionTimeout/2, d.log) })
+	d.work.Go(func() { d.roster.Run(d.ctx) })
+	if d.cfg.HTTP != "" { // /metrics counts rebalances from the start
+		d.roster.Start()
 	}
 	return nil
 }

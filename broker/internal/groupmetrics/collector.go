@@ -2,8 +2,6 @@
 package groupmetrics
 
 import (
-	"context"
-	"log/slog"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -12,20 +10,14 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/internal/groupwatch"
-	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
-	"github.com/muster-io/muster/registry"
 )
 
 const (
 	// maxNamed limits the values of the label "group". Further groups are added up under
 	// the empty name, which no group can have.
 	maxNamed = 100
-	// minPause lets changes collect even when evaluating them is cheap.
-	minPause = 20 * time.Millisecond
-	// openTimeout is long because a registry may hold very many keys.
-	openTimeout = 2 * time.Minute
 )
 
 // Collector is a prometheus.Collector of all groups. It follows them all the time, because
@@ -91,26 +83,8 @@ func New(r prometheus.Registerer) *Collector {
 	return c
 }
 
-// Run follows all groups until ctx ends. For stall, see registry.ViewOptions.
-func (c *Collector) Run(ctx context.Context, st registry.Store, root registry.Root, stall time.Duration, log *slog.Logger) {
-	o := groupwatch.Options{Root: root, MinPause: minPause, View: registry.ViewOptions{Stall: stall, Logger: log}}
-	for {
-		limited, cancel := context.WithTimeout(ctx, openTimeout)
-		f, err := groupwatch.Open(limited, st, o, c.observe)
-		cancel()
-		if err == nil {
-			f.Run(ctx, c.observe)
-			f.Close()
-			return
-		}
-		log.Debug("cannot follow groups, trying again", "error", err)
-		if !pause.Sleep(ctx, time.Second) {
-			return
-		}
-	}
-}
-
-func (c *Collector) observe(u groupwatch.Update) {
+// Observe records an Update of a registry group.
+func (c *Collector) Observe(u groupwatch.Update) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	name := u.Picture.Group

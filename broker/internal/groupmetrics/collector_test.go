@@ -39,7 +39,7 @@ func play(t *testing.T, script func(*scene)) {
 
 func (s *scene) follow() {
 	var err error
-	if s.follower, err = groupwatch.Open(s.t.Context(), s.store, groupwatch.Options{}, s.c.observe); err != nil {
+	if s.follower, err = groupwatch.Open(s.t.Context(), s.store, groupwatch.Options{}, s.c.Observe); err != nil {
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(s.follower.Close)
@@ -50,7 +50,7 @@ func (s *scene) follow() {
 func (s *scene) evaluate() {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	go func() { synctest.Wait(); cancel() }()
-	s.follower.Run(ctx, s.c.observe)
+	s.follower.Run(ctx, s.c.Observe)
 }
 
 func (s *scene) write(op registry.Op) {
