@@ -76,6 +76,13 @@ type Config struct {
 	OffsetMetadataMaxBytes int           // --offset-metadata-max-bytes, in units of UTF-16; 4096
 	OffsetsCommitTimeout   time.Duration // --offsets-commit-timeout-ms; 5 s
 
+	// Groups of Kafka's group protocol; zero means the default.
+	GroupMaxSize               int32         // --group-max-size, in members; 2147483647
+	GroupMinSessionTimeout     time.Duration // --group-min-session-timeout-ms; 6 s
+	GroupMaxSessionTimeout     time.Duration // --group-max-session-timeout-ms; 30 minutes
+	GroupInitialRebalanceDelay time.Duration // --group-initial-rebalance-delay-ms; 3 s; negative for no delay
+	GroupMaxMemoryBytes        int64         // --group-max-memory-bytes, for all groups together; 512 MiB
+
 	// Waiting, if set, is called several times a minute while Start waits for the end of an
 	// etcd alarm, so that a supervisor can extend its timeout.
 	Waiting func(reason error)
@@ -145,7 +152,7 @@ func (c *Config) check() (listen, advertise address, err error) {
 	if c.RetentionCheck = cmp.Or(c.RetentionCheck, defaultRetentionCheck); c.RetentionCheck < 0 {
 		return fail("--log-retention-check-interval-ms: want 1 or more")
 	}
-	if err := c.checkOffsets(); err != nil {
+	if err := cmp.Or(c.checkOffsets(), c.checkGroups()); err != nil {
 		return fail("%w", err)
 	}
 	if c.EtcdName == "" {

@@ -45,6 +45,7 @@ const (
 type handlers struct {
 	cluster  Cluster
 	opts     Options
+	members  memberCoordinator // opts.Groups, if it serves members
 	versions func() []wire.VersionRange
 	ids      topicIDs
 	sessions sessionTable
@@ -96,6 +97,9 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 		h.registerDescribeGroups(srv)
 		h.registerListGroups(srv)
 		h.registerDeleteGroups(srv)
+	}
+	if h.members, _ = o.Groups.(memberCoordinator); h.members != nil {
+		h.registerMembers(srv)
 	}
 }
 

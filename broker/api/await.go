@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"sync"
 	"time"
+
+	"github.com/muster-io/muster/broker/wire"
 )
 
 // maxSelect bounds the channels of one reflect.Select, which panics above 65,536
@@ -97,4 +99,11 @@ func isClosed(c <-chan struct{}) bool {
 	default:
 		return false
 	}
+}
+
+// backOff pauses before another attempt at a request, longer as the request ages. It reports
+// false if the request is older than limit, the server drains or ctx ends.
+func backOff(ctx context.Context, r *wire.Request, limit time.Duration) bool {
+	age := time.Since(r.Received)
+	return age < limit && awaitAny(ctx, time.After(min(5*time.Millisecond+age/8, limit-age)), r.Draining, nil) == wokenByTimer
 }

@@ -31,6 +31,12 @@ func ErrorCodes(resp kmsg.Response, yield func(code int16)) {
 				some(r.Topics[i].Partitions[j].ErrorCode)
 			}
 		}
+	case *kmsg.HeartbeatResponse:
+		some(r.ErrorCode)
+	case *kmsg.JoinGroupResponse:
+		some(r.ErrorCode)
+	case *kmsg.SyncGroupResponse:
+		some(r.ErrorCode)
 	case *kmsg.OffsetCommitResponse:
 		for i := range r.Topics {
 			for j := range r.Topics[i].Partitions {

@@ -123,6 +123,22 @@ func (tableGroups) Groups(context.Context) ([]string, error)                { re
 func (tableGroups) Describe(_ context.Context, group string) (bool, error)  { return group == "g", nil }
 func (tableGroups) DeleteGroup(context.Context, string) error               { return nil }
 
+func (tableGroups) JoinGroup(req *kmsg.JoinGroupRequest, _, _ string) func(context.Context) (kmsg.Response, error) {
+	return wire.Ready(req.ResponseKind())
+}
+
+func (tableGroups) SyncGroup(req *kmsg.SyncGroupRequest) func(context.Context) (kmsg.Response, error) {
+	return wire.Ready(req.ResponseKind())
+}
+
+func (tableGroups) LeaveGroup(req *kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error) {
+	return wire.Ready(req.ResponseKind())
+}
+
+func (tableGroups) Heartbeat(*kmsg.HeartbeatRequest) func(context.Context) error {
+	return func(context.Context) error { return nil }
+}
+
 // served are the keys and versions of a server.
 func servedVersions(srv *wire.Server) (all [][2]int16) {
 	for _, v := range srv.Versions() {

@@ -12,9 +12,8 @@ var notServed = []struct {
 	why  string
 	keys []int16
 }{
-	{"consumer groups that join have no coordinator yet", []int16{
-		11, 12, 13, 14, // JoinGroup, Heartbeat, LeaveGroup, SyncGroup: classic groups
-		68, 69, // ConsumerGroupHeartbeat, ConsumerGroupDescribe: those of KIP-848
+	{"only classic groups have a coordinator", []int16{
+		68,                                             // ConsumerGroupHeartbeat: not advertised, but refused with an error code
 		76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92, // share groups
 		88, 89, 93, // streams groups
 	}},

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"sync"
 	"time"
@@ -42,6 +44,11 @@ func serverCommand() *cli.Command {
 		&cli.Int64Flag{Name: "offsets-retention-check-interval-ms", EnvVars: env("offsets-retention-check-interval-ms"), Value: 600_000, Usage: "interval between checks for expired offsets"},
 		&cli.IntFlag{Name: "offset-metadata-max-bytes", EnvVars: env("offset-metadata-max-bytes"), Value: 4096, Usage: "maximum length of a commit's metadata, in UTF-16 code units"},
 		&cli.Int64Flag{Name: "offsets-commit-timeout-ms", EnvVars: env("offsets-commit-timeout-ms"), Value: 5000, Usage: "time after which a commit that is not yet durable gets REQUEST_TIMED_OUT"},
+		&cli.Int64Flag{Name: "group-max-size", EnvVars: env("group-max-size"), Value: math.MaxInt32, Usage: "maximum number of members of a classic group"},
+		&cli.Int64Flag{Name: "group-min-session-timeout-ms", EnvVars: env("group-min-session-timeout-ms"), Value: 6000, Usage: "shortest session timeout that a member of a classic group may ask for"},
+		&cli.Int64Flag{Name: "group-max-session-timeout-ms", EnvVars: env("group-max-session-timeout-ms"), Value: 1_800_000, Usage: "longest session timeout that a member of a classic group may ask for"},
+		&cli.Int64Flag{Name: "group-initial-rebalance-delay-ms", EnvVars: env("group-initial-rebalance-delay-ms"), Value: 3000, Usage: "time for which an empty classic group waits for more members after the first; 0 for no wait"},
+		&cli.Int64Flag{Name: "group-max-memory-bytes", EnvVars: env("group-max-memory-bytes"), Value: 512 << 20, Usage: "memory for all classic groups of this daemon; new groups are refused from half of it, and new members at all of it"},
 	}
 	return &cli.Command{
 		Name:   "server",
@@ -125,7 +132,7 @@ func serverConfig(c *cli.Context) (broker.Config, error) {
 	if c.IsSet("segment-bytes") {
 		segmentBytes = c.Int64("segment-bytes")
 	}
-	return broker.Config{
+	cfg = broker.Config{
 		ID:                      int32(c.Int("broker-id")),
 		DataDir:                 c.String("data-dir"),
 		Listen:                  c.String("listen"),
@@ -154,7 +161,29 @@ func serverConfig(c *cli.Context) (broker.Config, error) {
 		OffsetsCommitTimeout:    time.Duration(c.Int64("offsets-commit-timeout-ms")) * time.Millisecond,
 		Waiting:                 notifyWaiting,
 		Logger:                  log,
-	}, nil
+	}
+	err = readGroupFlags(c, &cfg)
+	return cfg, err
+}
+
+// readGroupFlags reads the settings of classic groups into cfg.
+func readGroupFlags(c *cli.Context, cfg *broker.Config) error {
+	for _, name := range []string{"group-min-session-timeout-ms", "group-initial-rebalance-delay-ms"} {
+		if n := c.Int64(name); n < 0 || n > math.MaxInt32 {
+			return fmt.Errorf("--%s %d: want 0 to %d", name, n, math.MaxInt32)
+		}
+	}
+	ms := func(name string) time.Duration { return time.Duration(c.Int64(name)) * time.Millisecond }
+	cfg.GroupMaxSize = int32(c.Int64("group-max-size"))
+	cfg.GroupMaxSessionTimeout = ms("group-max-session-timeout-ms")
+	cfg.GroupMaxMemoryBytes = c.Int64("group-max-memory-bytes")
+	// In a Config, zero means the default.
+	cfg.GroupMinSessionTimeout = cmp.Or(ms("group-min-session-timeout-ms"), time.Millisecond)
+	cfg.GroupInitialRebalanceDelay = cmp.Or(ms("group-initial-rebalance-delay-ms"), -1)
+	if cfg.GroupMaxMemoryBytes == 0 {
+		return errors.New("--group-max-memory-bytes 0: want 1048576 or more")
+	}
+	return nil
 }
 
 // topicDefaults reads --topic-config. Settings come one by one or with commas between
@@ -188,6 +217,8 @@ func limitedFlags(c *cli.Context) error {
 		"offsets-retention-check-interval-ms": 24 * 60 * 60 * 1000,
 		"offset-metadata-max-bytes":           10_922,
 		"offsets-commit-timeout-ms":           60 * 60 * 1000,
+		"group-max-size":                      math.MaxInt32,
+		"group-max-session-timeout-ms":        math.MaxInt32,
 	} {
 		if n := c.Int64(name); n < 1 || n > most {
 			return fmt.Errorf("--%s %d: want 1 to %d", name, n, most)

@@ -1,0 +1,51 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/wire"
+)
+
+// Heartbeat (key 12): renews a member's session, and tells it of a rebalance.
+//
+// While the group's partition loads, the response waits for up to heartbeatLoadWait before
+// it says COORDINATOR_LOAD_IN_PROGRESS, because some clients give up their partitions on
+// that error.
+//
+// Versions:
+//
+//	0    group, generation and member
+//	1-2  throttling
+//	3    instance id of a static member
+//	4    flexible
+const heartbeatMax = 4
+
+// heartbeatLoadWait is half of the shortest session that Kafka allows by default.
+const heartbeatLoadWait = 3 * time.Second
+
+func (h *handlers) registerHeartbeat(srv *wire.Server) {
+	srv.Register(int16(kmsg.Heartbeat), 0, heartbeatMax, h.heartbeat)
+}
+
+func (h *handlers) heartbeat(_ context.Context, r *wire.Request) wire.Answer {
+	req := r.Body.(*kmsg.HeartbeatRequest)
+	if req.Group == "" {
+		return wire.Ready(&kmsg.HeartbeatResponse{ErrorCode: kerr.InvalidGroupID.Code})
+	}
+	wait := h.members.Heartbeat(req)
+	return func(ctx context.Context) (kmsg.Response, error) {
+		err := wait(ctx)
+		for errors.Is(err, kerr.CoordinatorLoadInProgress) && backOff(ctx, r, heartbeatLoadWait) {
+			err = h.members.Heartbeat(req)(ctx)
+		}
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		return &kmsg.HeartbeatResponse{ErrorCode: h.memberCode(err, "heartbeat", req.Group)}, nil
+	}
+}

@@ -1,0 +1,37 @@
+package api
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/wire"
+)
+
+// LeaveGroup (key 13): removes members from a group. The others rebalance.
+//
+// Versions:
+//
+//	0    one member
+//	1-2  throttling
+//	3    many members, by member id or instance id, each with its own error
+//	4    flexible
+//	5    the client's reason
+const leaveGroupMax = 5
+
+func (h *handlers) registerLeaveGroup(srv *wire.Server) {
+	srv.Register(int16(kmsg.LeaveGroup), 0, leaveGroupMax, h.leaveGroup)
+}
+
+func (h *handlers) leaveGroup(_ context.Context, r *wire.Request) wire.Answer {
+	req := r.Body.(*kmsg.LeaveGroupRequest)
+	refuse := func(err error) kmsg.Response {
+		return &kmsg.LeaveGroupResponse{ErrorCode: h.memberCode(err, "leave_group", req.Group)}
+	}
+	if req.Group == "" {
+		return wire.Ready(refuse(kerr.InvalidGroupID))
+	}
+	// It waits only for writes, which a stop lets finish.
+	return parked(nil, h.members.LeaveGroup(req), refuse)
+}

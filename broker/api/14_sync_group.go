@@ -1,0 +1,45 @@
+package api
+
+import (
+	"context"
+	"errors"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/wire"
+)
+
+// SyncGroup (key 14): the leader delivers the assignments, and each member gets its own.
+// The response waits until the leader's assignments are on disk.
+//
+// While the group's partition loads, the error is REBALANCE_IN_PROGRESS: the member must
+// join again, and Java's consumer fails on COORDINATOR_LOAD_IN_PROGRESS here.
+//
+// Versions:
+//
+//	0    group, generation, member and assignments
+//	1-2  throttling
+//	3    instance id of a static member
+//	4    flexible
+//	5    protocol type and name, which must be the group's
+const syncGroupMax = 5
+
+func (h *handlers) registerSyncGroup(srv *wire.Server) {
+	srv.Register(int16(kmsg.SyncGroup), 0, syncGroupMax, h.syncGroup)
+}
+
+func (h *handlers) syncGroup(_ context.Context, r *wire.Request) wire.Answer {
+	req := r.Body.(*kmsg.SyncGroupRequest)
+	group := req.Group
+	refuse := func(err error) kmsg.Response {
+		if errors.Is(err, kerr.CoordinatorLoadInProgress) {
+			err = kerr.RebalanceInProgress
+		}
+		return &kmsg.SyncGroupResponse{ErrorCode: h.memberCode(err, "sync_group", group)}
+	}
+	if group == "" {
+		return wire.Ready(refuse(kerr.InvalidGroupID))
+	}
+	return parked(r.Draining, h.members.SyncGroup(req), refuse)
+}

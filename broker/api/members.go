@@ -1,0 +1,73 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/wire"
+)
+
+// memberCoordinator is optionally implemented by Groups, to serve Kafka's group protocol.
+// Each method submits its request at once, and the function that it returns waits. An error
+// comes without a response.
+type memberCoordinator interface {
+	JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error)
+	SyncGroup(*kmsg.SyncGroupRequest) func(context.Context) (kmsg.Response, error)
+	LeaveGroup(*kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error)
+	Heartbeat(*kmsg.HeartbeatRequest) func(context.Context) error
+}
+
+func (h *handlers) registerMembers(srv *wire.Server) {
+	h.registerJoinGroup(srv)
+	h.registerHeartbeat(srv)
+	h.registerLeaveGroup(srv)
+	h.registerSyncGroup(srv)
+	registerConsumerGroupDescribe(srv)
+}
+
+// parked returns the answer to a request that may wait for other members. When the server
+// drains, it sends the client to look for its coordinator. refuse builds the response to an
+// error.
+func parked(draining <-chan struct{}, wait wire.Answer, refuse func(error) kmsg.Response) wire.Answer {
+	return func(ctx context.Context) (kmsg.Response, error) {
+		serving, cancel := context.WithCancel(ctx)
+		var watcher sync.WaitGroup
+		defer watcher.Wait()
+		defer cancel()
+		watcher.Go(func() {
+			select {
+			case <-draining:
+				cancel()
+			case <-serving.Done():
+			}
+		})
+		resp, err := wait(serving)
+		switch {
+		case err == nil:
+			return resp, nil
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case serving.Err() != nil:
+			err = kerr.NotCoordinator
+		}
+		return refuse(err), nil
+	}
+}
+
+// memberCode returns the error code for a member. Like Kafka, it replaces the errors of a
+// failed write, which consumers treat as fatal in these responses.
+func (h *handlers) memberCode(err error, request, group string) int16 {
+	switch {
+	case err == nil:
+		return 0
+	case errors.Is(err, kerr.RequestTimedOut), errors.Is(err, context.DeadlineExceeded):
+		return kerr.CoordinatorNotAvailable.Code
+	case errors.Is(err, kerr.KafkaStorageError):
+		return kerr.NotCoordinator.Code
+	}
+	return h.code(err, "request", request, "group", group)
+}
