@@ -24,6 +24,7 @@ type load struct {
 	partitions  int // of one commit
 	of          int // partitions that the topic has
 	prefix      string
+	members     []*member // by group; nil commits without members
 }
 
 // loaded is what came of a load.
@@ -49,18 +50,18 @@ type loadConn struct {
 
 func (l *load) group(n int) string { return fmt.Sprintf("%s-%d", l.prefix, n) }
 
-// request makes the frame of a commit by a group.
-func (l *load) request(c *loadConn, group string, first int) {
+// request makes the frame of a commit by a member.
+func (l *load) request(c *loadConn, m *member, first int) {
 	b := make([]byte, 4, 4096)
 	text := func(s string) { b = append(binary.BigEndian.AppendUint16(b, uint16(len(s))), s...) }
 	b = binary.BigEndian.AppendUint16(b, 8)
 	b = binary.BigEndian.AppendUint16(b, uint16(l.version))
 	b = append(b, 0, 0, 0, 1) // correlation id
 	text("figures")
-	text(group)
+	text(m.group)
 	if l.version >= 1 {
-		b = append(b, 0xff, 0xff, 0xff, 0xff) // no generation
-		text("")                              // nor a member
+		b = binary.BigEndian.AppendUint32(b, uint32(m.generation))
+		text(m.id)
 	}
 	if l.version >= 2 {
 		b = binary.BigEndian.AppendUint64(b, 1<<64-1) // retention: the server's
@@ -147,7 +148,11 @@ func (l *load) dial(n int) (*loadConn, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("connect to %s: %w", l.address, err), syscall.Close(fd))
 	}
-	l.request(c, l.group(n%l.groups), n)
+	m := &member{group: l.group(n % l.groups), generation: -1}
+	if l.members != nil {
+		m = l.members[n%l.groups]
+	}
+	l.request(c, m, n)
 	return c, nil
 }
 

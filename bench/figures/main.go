@@ -11,6 +11,9 @@
 //	leaves.go      leaves and joins in a large group, by the probe of package rebalance
 //	offsets.go     commits of offsets, in the topic, in the registry and in both
 //	reload.go      a million offsets: until they are there again, and their memory
+//	groups.go      classic groups: rebalances and commits
+//	groups_many.go 100,000 of them: memory, heartbeats and restarts
+//	member.go      their members, on raw connections
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
 //	topics.go      the topics of both servers for that
 //	compare.go     what a comparison is, and how it is printed
@@ -44,6 +47,7 @@ type options struct {
 	stops     int
 	kills     int
 	leaves    int
+	groups    int
 	rate      int
 	idle      time.Duration
 	limit     time.Duration
@@ -75,6 +79,7 @@ var sections = []struct {
 	{"commits", (*bench).measureCommits},
 	{"dual", (*bench).measureDual},
 	{"reload", (*bench).measureReload},
+	{"groups", (*bench).measureGroups},
 	{"produce", (*bench).measureProduce},
 	{"fetch", (*bench).measureFetch},
 }
@@ -98,13 +103,14 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, produce and fetch")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, produce and fetch")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
+	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection")
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
-	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, produce and fetch; needs java, and mvn to download the jars once")
+	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, produce and fetch; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce and fetch is counted")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
@@ -114,8 +120,8 @@ func parseFlags() (o options, err error) {
 	if flag.NArg() > 0 {
 		return o, fmt.Errorf("unexpected argument %q", flag.Arg(0))
 	}
-	if min(o.runs, o.stops, o.kills, o.leaves) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 {
-		return o, errors.New("-runs, -stops, -kills and -leaves must be at least 1, -rate and -idle at least 0, -commits and -seconds more")
+	if min(o.runs, o.stops, o.kills, o.leaves, o.groups) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 {
+		return o, errors.New("-runs, -stops, -kills, -leaves and -groups must be at least 1, -rate and -idle at least 0, -commits and -seconds more")
 	}
 	if _, err := regexp.Compile(o.transfers); err != nil {
 		return o, fmt.Errorf("-transfers: %w", err)
