@@ -36,6 +36,7 @@ type core[M Machine] struct {
 	base    int64               // offset of the unit's first record
 	batches recordbatch.Builder
 	pending fifo[pendingCall]
+	open    map[*Call]struct{} // held until a Result releases them
 	timers  timers
 	done    []completion
 }
@@ -45,6 +46,9 @@ type operation[M Machine] struct {
 	run   func(m M, now time.Time) Result
 	call  *Call  // nil for a timer
 	timer string // key
+
+	hold      bool // see Runtime.Hold
+	unlimited bool // see Runtime.Post
 }
 
 // outcome is an operation that was run.
@@ -140,11 +144,17 @@ func (c *core[M]) runNext() (outcome[M], bool) {
 		c.held = nil
 		return o, true
 	}
-	if c.queue.len() == 0 {
-		return outcome[M]{}, false
+	for c.queue.len() > 0 {
+		op := c.queue.pop()
+		result := op.run(c.machine, c.now)
+		if !result.Once && !op.hold {
+			return outcome[M]{operation: op, result: result}, true
+		}
+		if write, ok := c.takeEffect(op, result); ok {
+			return write, true
+		}
 	}
-	op := c.queue.pop()
-	return outcome[M]{operation: op, result: op.run(c.machine, c.now)}, true
+	return outcome[M]{}, false
 }
 
 // sizeOf is what records take at most; false if one fits no batch.
@@ -175,13 +185,17 @@ func (c *core[M]) apply(o outcome[M]) {
 	c.unit = append(c.unit, o)
 }
 
-// settle takes in an outcome that will not be reverted.
-func (c *core[M]) settle(o *outcome[M]) {
-	for _, t := range o.result.Timers {
+func (c *core[M]) setTimers(list []Timer) {
+	for _, t := range list {
 		if t.Key != loadedTimer {
 			c.timers.set(t)
 		}
 	}
+}
+
+// settle takes in an outcome that will not be reverted.
+func (c *core[M]) settle(o *outcome[M]) {
+	c.setTimers(o.result.Timers)
 	if !o.waits() || o.after <= c.committed {
 		c.complete(o.call, nil)
 		return
@@ -220,7 +234,7 @@ func (c *core[M]) appendFailed(err error) {
 		}
 	}
 	c.clearUnit()
-	if c.held != nil {
+	if c.held != nil && !c.held.result.Once {
 		again = append(again, c.held.operation)
 		c.held = nil
 	}
@@ -285,11 +299,18 @@ func (c *core[M]) fail(err error) {
 	for c.queue.len() > 0 {
 		c.complete(c.queue.pop().call, c.failed)
 	}
-	c.timers = timers{}
+	for call := range c.open {
+		c.complete(call, c.failed)
+	}
+	c.open, c.timers = nil, timers{}
 }
 
 func (c *core[M]) complete(call *Call, err error) {
-	if call != nil {
+	switch {
+	case call == nil:
+	case call.written != nil:
+		c.resume(*call.written, err)
+	default:
 		c.done = append(c.done, completion{call, err})
 	}
 }

@@ -47,25 +47,28 @@ func newLeader[M Machine](opts *Options[M], p int32, log partition.Partition) *l
 	return l
 }
 
-func (l *leader[M]) submit(run func(m M, now time.Time) Result) *Call {
+func (l *leader[M]) submit(op *operation[M]) *Call {
 	l.mu.Lock()
 	if err := l.refuse; err != nil {
 		l.mu.Unlock()
 		return ended(err)
 	}
-	if l.unanswered.Load() >= int64(l.opts.MaxQueued) {
+	if !op.unlimited && l.unanswered.Load() >= int64(l.opts.MaxQueued) {
 		l.mu.Unlock()
 		return ended(ErrOverloaded)
 	}
-	l.unanswered.Add(1)
-	call := &Call{done: make(chan struct{}), waiting: &l.unanswered}
-	l.incoming = append(l.incoming, &operation[M]{run: run, call: call})
+	op.call = &Call{done: make(chan struct{})}
+	if !op.unlimited {
+		l.unanswered.Add(1)
+		op.call.waiting = &l.unanswered
+	}
+	l.incoming = append(l.incoming, op)
 	l.mu.Unlock()
 	select {
 	case l.wakeup <- struct{}{}:
 	default:
 	}
-	return call
+	return op.call
 }
 
 // take returns what was submitted since the last time.
@@ -140,7 +143,6 @@ func (l *leader[M]) newCore() *core[M] {
 	return &core[M]{
 		machine:       l.opts.New(l.partition),
 		commitTimeout: l.opts.CommitTimeout,
-		maxBatchBytes: min(l.opts.MaxBatchBytes, l.log.MaxBatchBytes()),
 		onTimer:       l.opts.OnTimer,
 		onLoaded:      l.opts.Loaded,
 	}
@@ -185,6 +187,8 @@ func (l *leader[M]) turn(c *core[M]) {
 	c.highWatermark(l.log.HighWatermark())
 	c.expire(now)
 	c.begin(now, submitted)
+	clear(submitted)                                                   // the slice is reused, and would retain the requests
+	c.maxBatchBytes = min(l.opts.MaxBatchBytes, l.log.MaxBatchBytes()) // the topic's setting may change
 	for {
 		batch := c.nextBatch()
 		if batch == nil {

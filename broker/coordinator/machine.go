@@ -3,8 +3,9 @@
 //
 // A request is a function that looks at the machine of its partition and returns
 // records, and the answer of the request leaves when the high watermark has passed
-// them. Records are the only thing that changes a machine, and they do it the same
-// way when they are new and when the log is read at the start.
+// them. Records change a machine the same way when they are new and when the log is read
+// at the start. State that is not in the log, such as a rebalance in progress, is changed by
+// operations that run only once; see Result.Once and Runtime.Hold.
 package coordinator
 
 import "time"
@@ -51,6 +52,18 @@ type Result struct {
 
 	// Timers are set, or, with a zero time, canceled.
 	Timers []Timer
+
+	// Once says that the operation has changed the machine directly, so that it must not run
+	// again. Its call ends and its timers are set at once, whatever becomes of its records.
+	// The following fields require Once.
+	Once bool
+
+	// Release ends calls of Runtime.Hold.
+	Release []*Call
+
+	// Written runs on the partition's goroutine when Records are committed or have failed,
+	// unless the partition has ended. After ErrTimedOut they may still be committed.
+	Written func(err error, now time.Time) Result
 }
 
 // Timer is an event of the future, for Options.OnTimer. A later timer of the same key

@@ -161,6 +161,10 @@ func (r *Runtime[M]) Queued() int {
 // it must not rely on what an earlier run has written into its variables. Its records
 // belong to the runtime.
 func (r *Runtime[M]) Submit(p int32, op func(m M, now time.Time) Result) *Call {
+	return r.submit(p, &operation[M]{run: op})
+}
+
+func (r *Runtime[M]) submit(p int32, op *operation[M]) *Call {
 	r.mu.RLock()
 	l := r.leaders[p]
 	r.mu.RUnlock()
@@ -174,7 +178,11 @@ func (r *Runtime[M]) Submit(p int32, op func(m M, now time.Time) Result) *Call {
 type Call struct {
 	done    chan struct{}
 	err     error
-	waiting *atomic.Int64 // of its partition
+	waiting *atomic.Int64 // of its partition; nil if it does not count
+
+	// written is set if a Result waits for the call, instead of a caller. It is a pointer to
+	// keep Call comparable.
+	written *func(error, time.Time) Result
 }
 
 // alreadyDone is the channel of calls that were never queued.
@@ -188,8 +196,16 @@ func ended(err error) *Call { return &Call{done: alreadyDone, err: err} }
 
 func (c *Call) end(err error) {
 	c.err = err
-	c.waiting.Add(-1)
+	c.dequeue()
 	close(c.done)
+}
+
+// dequeue stops counting the call towards MaxQueued.
+func (c *Call) dequeue() {
+	if c.waiting != nil {
+		c.waiting.Add(-1)
+		c.waiting = nil
+	}
 }
 
 // Wait returns nil when the records of the operation are committed, and, for a barrier,
