@@ -22,7 +22,7 @@ type Rebalance struct {
 	Protocol   string // empty without members
 
 	Cause  Cause
-	Member string // whose event started it; empty for CauseCoordinator
+	Member string // whose event started it; may be empty for CauseCoordinator
 	// Reason describes that event and the next few, such as "member x left: no heartbeat
 	// for 10 s". It contains text from clients.
 	Reason string

@@ -1,0 +1,94 @@
+package group
+
+import (
+	"iter"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Summary is a group without its members.
+type Summary struct {
+	Name         string
+	State        State
+	ProtocolType string
+	Generation   int32
+	Members      int
+	Joining      bool // a client waits for the claim, or has a pending id
+}
+
+func (g *group) summary() Summary {
+	return Summary{g.name, g.state, g.protocolType, g.generation, len(g.members), len(g.pending) > 0 || g.hasQueuedJoins()}
+}
+
+// Summary returns the summary of a group and whether it exists. Joining is valid either way.
+func (m *Machine) Summary(name string) (Summary, bool) {
+	if g := m.groups[name]; g != nil {
+		return g.summary(), g.exists
+	}
+	return Summary{Name: name}, false
+}
+
+// All iterates over the groups in no particular order.
+func (m *Machine) All() iter.Seq[Summary] {
+	return func(yield func(Summary) bool) {
+		for _, g := range m.groups {
+			if g.exists && !yield(g.summary()) {
+				return
+			}
+		}
+	}
+}
+
+// Description is a group's entry in DescribeGroups, and what that has no fields for. Its byte
+// slices must not be changed.
+type Description struct {
+	kmsg.DescribeGroupsResponseGroup
+	Generation int32
+	Leader     string
+	Since      time.Time // when it entered its state; zero if unknown
+	Reason     string    // of the rebalance, in PreparingRebalance
+	Joining    int       // pending ids, and joins that wait for the claim
+	Awaited    []string  // the first members that a rebalance waits for
+	Deadline   time.Time // of that wait
+}
+
+// maxAwaited limits Description.Awaited.
+const maxAwaited = 10
+
+// Describe describes a group and reports whether it exists. Joining is valid either way.
+func (m *Machine) Describe(name string) (Description, bool) {
+	g := m.groups[name]
+	if g == nil {
+		return Description{}, false
+	}
+	d := Description{DescribeGroupsResponseGroup: kmsg.NewDescribeGroupsResponseGroup(), Generation: g.generation, Joining: len(g.pending)}
+	if g.waiting != nil {
+		d.Joining += len(g.waiting.joins)
+	}
+	if g.state != Stable && g.deadline != never {
+		d.Deadline = m.epoch.Add(time.Duration(g.deadline))
+	}
+	d.Group, d.State, d.ProtocolType = name, g.state.String(), g.protocolType
+	if g.leader != nil {
+		d.Leader = g.leader.id
+	}
+	if g.since >= 0 {
+		d.Since = time.UnixMilli(g.since)
+	}
+	if g.phase != nil {
+		d.Reason = g.phase.reason()
+	}
+	d.Members = make([]kmsg.DescribeGroupsResponseGroupMember, len(g.members))
+	for i, mb := range g.members {
+		d.Members[i] = kmsg.DescribeGroupsResponseGroupMember{MemberID: mb.id, InstanceID: mb.instance, ClientID: mb.clientID, ClientHost: mb.host, MemberAssignment: mb.assignment}
+		if g.state == Stable {
+			d.Protocol, d.Members[i].ProtocolMetadata = g.protocol, mb.metadata(g.protocol)
+		}
+		awaited := g.state == PreparingRebalance && mb.join == nil || g.state == CompletingRebalance && mb == g.leader
+		if awaited && len(d.Awaited) < maxAwaited {
+			d.Awaited = append(d.Awaited, mb.id)
+		}
+	}
+	return d, g.exists
+}

@@ -1,0 +1,145 @@
+// Package group is the state machine of Kafka's classic group protocol. It does no I/O,
+// reads no clock and starts no goroutine.
+//
+// A driver loads the log with Load and Loaded, and then passes in requests and events. Each
+// returns an Output, which the driver must carry out. The driver reports the end of a write,
+// claim or release with Written, Claimed or Released, and calls Tick when a timer fires.
+//
+// As in Kafka, the log has only complete generations and empty groups. A rebalance is kept
+// in memory, and no member learns an assignment before the log has it.
+package group
+
+import (
+	"cmp"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Defaults of the settings. All but DefaultMaxMemory are Kafka's.
+const (
+	DefaultMinSessionTimeout     = 6 * time.Second
+	DefaultMaxSessionTimeout     = 30 * time.Minute
+	DefaultInitialRebalanceDelay = 3 * time.Second
+	DefaultMaxSize               = math.MaxInt32
+	DefaultMaxMemory             = 512 << 20
+)
+
+// Config has the settings of groups. Zero means the default, except in InitialRebalanceDelay.
+type Config struct {
+	MinSessionTimeout     time.Duration // group.min.session.timeout.ms
+	MaxSessionTimeout     time.Duration // group.max.session.timeout.ms
+	InitialRebalanceDelay time.Duration // group.initial.rebalance.delay.ms
+	MaxSize               int           // group.max.size
+
+	// MaxMemory limits the bytes of all groups of a daemon. New groups are refused from half
+	// of it, which leaves existing ones room to rebalance.
+	MaxMemory int64
+}
+
+// Env is what a Machine needs from its surroundings. All fields are required.
+type Env struct {
+	NewID      func() string           // returns the unique part of a member id
+	HasOffsets func(group string) bool // a group with offsets exists without a record
+	Memory     *atomic.Int64           // bytes in use, shared by the machines of a daemon
+}
+
+// Machine holds the groups of one partition of __consumer_offsets, and is the only writer
+// of their group records. It is not safe for concurrent use.
+type Machine struct {
+	cfg    Config
+	env    Env
+	groups map[string]*group
+	epoch  time.Time // of instants
+	writes WriteID   // the latest
+}
+
+// New returns a machine without groups.
+func New(cfg Config, env Env) *Machine {
+	cfg.MinSessionTimeout = cmp.Or(cfg.MinSessionTimeout, DefaultMinSessionTimeout)
+	cfg.MaxSessionTimeout = cmp.Or(cfg.MaxSessionTimeout, DefaultMaxSessionTimeout)
+	cfg.MaxSize = cmp.Or(cfg.MaxSize, DefaultMaxSize)
+	cfg.MaxMemory = cmp.Or(cfg.MaxMemory, DefaultMaxMemory)
+	return &Machine{cfg: cfg, env: env, groups: map[string]*group{}}
+}
+
+// Close drops all groups and returns their share of Env.Memory.
+func (m *Machine) Close() {
+	for _, g := range m.groups {
+		m.dropGroup(g)
+	}
+}
+
+// Call is a request that the machine answers once, in this Output or a later one.
+type Call struct {
+	Handle   any           // for the driver
+	Response kmsg.Response // to Join, Sync or Leave
+	Err      error         // of Delete; otherwise why the daemon refused, for its log
+}
+
+// Output is what the driver must do after an event of one group.
+type Output struct {
+	Group      string
+	Answered   []*Call
+	Write      *Write
+	Rebalances []Rebalance
+
+	// SetTimer replaces the group's timer with Timer, or cancels it if that is zero.
+	SetTimer bool
+	Timer    time.Time
+
+	Claim   bool // reserve the group's name in the registry
+	Release bool // give the name back
+	Forget  bool // the group is deleted: remove its history
+}
+
+// step is the handling of one event for one group.
+type step struct {
+	*Machine
+	g    *group // nil if there is no such group
+	time time.Time
+	now  instant
+	out  Output
+}
+
+func (m *Machine) begin(name string, now time.Time) step {
+	return step{Machine: m, g: m.groups[name], time: now, now: m.instant(now), out: Output{Group: name}}
+}
+
+// finish ends every step.
+func (s *step) finish() Output {
+	if s.g != nil {
+		s.out.Group = s.g.name // so that timers share its memory
+		s.advanceClaim()
+		s.answerClosers()
+		s.dropIfUnused()
+	}
+	return s.out
+}
+
+func (s *step) answer(call *Call, resp kmsg.Response) {
+	call.Response = resp
+	s.out.Answered = append(s.out.Answered, call)
+}
+
+func (m *Machine) addGroup(name string) *group {
+	g := &group{name: name}
+	m.groups[name] = g
+	m.charge(g, groupOverhead+len(name))
+	return g
+}
+
+func (m *Machine) dropGroup(g *group) {
+	m.charge(g, -g.bytes)
+	delete(m.groups, g.name)
+}
+
+// dropIfUnused drops a group that was refused or deleted, once nothing is left to do for it.
+func (s *step) dropIfUnused() {
+	if g := s.g; !g.exists && g.settled() {
+		s.dropGroup(g)
+		s.out.SetTimer, s.out.Timer, s.out.Forget = true, time.Time{}, g.deleted
+	}
+}

@@ -1,0 +1,53 @@
+package group
+
+import (
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// ConsumerType is the protocol type of consumers. Only their metadata has a known format.
+const ConsumerType = "consumer"
+
+// CheckCommit decides whether a group accepts a commit, and reports whether it comes from a
+// member. It accepts any commit for a group that it does not have. It has no output and may
+// be repeated.
+func (m *Machine) CheckCommit(name string, generation int32, id string, instance *string, now time.Time) (isMember bool, err error) {
+	g := m.groups[name]
+	if g == nil || !g.exists || g.state == Empty && generation < 0 {
+		return false, nil
+	}
+	mb, unknown := g.identifyIn(generation, id, instance)
+	switch {
+	case unknown != nil:
+		return false, unknown
+	case g.state == CompletingRebalance: // the member knows the generation, but not its partitions
+		return false, kerr.RebalanceInProgress
+	}
+	m.extendSession(mb, now)
+	return true, nil
+}
+
+// Subscriptions returns the topics that a group's members subscribe to, or nil if these are
+// unknown.
+func (m *Machine) Subscriptions(name string) map[string]bool {
+	g := m.groups[name]
+	if g == nil || g.protocolType != ConsumerType {
+		return nil
+	}
+	topics := map[string]bool{}
+	for _, mb := range g.members {
+		// Every version of a subscription begins with the version and the topics.
+		r := kbin.Reader{Src: mb.metadata(g.protocol)}
+		r.Int16()
+		n := r.ArrayLen()
+		for ; n > 0 && r.Ok(); n-- {
+			topics[r.String()] = true
+		}
+		if n < 0 || !r.Ok() {
+			return nil
+		}
+	}
+	return topics
+}

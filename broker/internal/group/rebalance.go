@@ -1,0 +1,140 @@
+package group
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// joinPhase is the state of a group that collects joins.
+type joinPhase struct {
+	// An empty group waits for more members, and waits again if some came.
+	initial   bool
+	grown     bool
+	remaining time.Duration
+
+	report  Rebalance
+	events  []string
+	omitted int
+}
+
+// Limits of a rebalance's reason.
+const (
+	maxEvents     = 6
+	maxJoinEvents = 3 // leaves room for members that held the rebalance up
+	maxClientText = 255
+)
+
+// note adds an event to the reason of the rebalance. mb may be nil.
+func (p *joinPhase) note(cause Cause, mb *member, event string) {
+	if len(p.events) >= maxEvents || len(p.events) >= maxJoinEvents && cause == CauseJoined {
+		p.omitted++
+		return
+	}
+	if mb != nil {
+		event = "member " + mb.id + " " + event
+	}
+	p.events = append(p.events, event)
+}
+
+func (p *joinPhase) reason() string {
+	text := strings.Join(p.events, "; ")
+	if p.omitted > 0 {
+		text += fmt.Sprintf("; and %d more", p.omitted)
+	}
+	return text
+}
+
+// clientReason formats the reason in a request as the end of an event.
+func clientReason(reason *string) string {
+	if reason == nil || *reason == "" {
+		return ""
+	}
+	return ": " + clip(*reason, maxClientText)
+}
+
+// rebalance starts a join phase unless one is running, and notes the event. The caller
+// follows it with completeJoinIfReady.
+func (s *step) rebalance(cause Cause, mb *member, event string) {
+	g := s.g
+	if g.state == CompletingRebalance {
+		s.abortSync(kerr.RebalanceInProgress.Code)
+	}
+	if g.state != PreparingRebalance {
+		g.phase = &joinPhase{initial: g.state == Empty, report: Rebalance{Group: g.name, Cause: cause, Started: s.time}}
+		if mb != nil {
+			g.phase.report.Member = mb.id
+		}
+		wait := g.rebalanceTimeout()
+		if g.phase.initial {
+			wait, g.phase.remaining = s.cfg.InitialRebalanceDelay, wait-s.cfg.InitialRebalanceDelay
+		}
+		g.deadline = s.after(wait)
+		s.enter(PreparingRebalance)
+	}
+	g.phase.note(cause, mb, event)
+}
+
+func (g *group) rebalanceTimeout() time.Duration {
+	var ms int32
+	for _, mb := range g.members {
+		ms = max(ms, mb.rebalanceMs)
+	}
+	return millis(ms)
+}
+
+// completeJoinIfReady ends the join phase if nobody is awaited.
+func (s *step) completeJoinIfReady() {
+	if g := s.g; g != nil && g.state == PreparingRebalance && !g.phase.initial && int(g.joined) == len(g.members) && len(g.pending) == 0 {
+		s.completeJoin()
+	}
+}
+
+// expireJoinPhase handles the deadline of the join phase.
+func (s *step) expireJoinPhase() {
+	g, p := s.g, s.g.phase
+	if wait := min(s.cfg.InitialRebalanceDelay, p.remaining); p.initial && p.grown && wait > 0 {
+		p.grown, p.remaining, g.deadline = false, p.remaining-wait, s.after(wait)
+		return
+	}
+	event := "left: did not rejoin within " + seconds(g.rebalanceTimeout())
+	for _, mb := range slices.Clone(g.members) {
+		if mb.join == nil && mb.instance == nil {
+			s.remove(mb, CauseExpired, event)
+		}
+	}
+	if len(g.members) > 0 && g.joined == 0 { // only absent static members, so nobody could lead
+		g.deadline = s.after(max(g.rebalanceTimeout(), retryDelay))
+		return
+	}
+	s.completeJoin()
+}
+
+// completeJoin starts the next generation. If the group has members, one of them has joined.
+func (s *step) completeJoin() {
+	g, report := s.g, s.g.phase.report
+	report.Reason = g.phase.reason()
+	g.generation++
+	g.phase, g.assigned = nil, false
+	if len(g.members) == 0 {
+		g.protocol, g.deadline = "", never
+		s.enter(Empty)
+		s.save()
+	} else {
+		if g.leader.join == nil {
+			g.leader = g.members[slices.IndexFunc(g.members, func(mb *member) bool { return mb.join != nil })]
+		}
+		g.protocol, g.deadline = g.vote(), s.after(g.rebalanceTimeout())
+		s.enter(CompletingRebalance)
+	}
+	for _, mb := range g.members {
+		mb.isNew, mb.mustSync = false, true
+		s.answerJoin(mb, g.joinResponse(mb))
+		s.startSession(mb) // also of an absent static member
+	}
+	report.Generation, report.Members, report.Protocol, report.Ended = g.generation, len(g.members), g.protocol, s.time
+	s.out.Rebalances = append(s.out.Rebalances, report)
+}
