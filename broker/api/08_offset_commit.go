@@ -70,12 +70,13 @@ type commitList struct {
 	fenced bool
 }
 
-func (h *handlers) offsetCommit(_ context.Context, r *wire.Request) wire.Answer {
+func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.OffsetCommitRequest)
 	c, err := h.listCommits(req)
 	if err != nil {
 		return wire.Fail(fmt.Errorf("offset commit: %w", err))
 	}
+	h.guardReset(ctx, req, &c)
 	wait := h.storeCommits(req, &c, r.ClientID)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		err := wait(ctx)

@@ -83,11 +83,14 @@ type fetchGroup struct {
 	repeats *fetchGroup // an earlier entry that also asks for all offsets of the group
 }
 
-func (h *handlers) offsetFetch(_ context.Context, r *wire.Request) wire.Answer {
+func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.OffsetFetchRequest)
 	groups, err := h.listFetches(req)
 	if err != nil {
 		return wire.Fail(fmt.Errorf("offset fetch: %w", err))
+	}
+	if len(groups) > 0 && groups[0].times {
+		h.noteTool(ctx, r.Remote)
 	}
 	if req.Version >= offsetFetchTopic {
 		for i := range groups {

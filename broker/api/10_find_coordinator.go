@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -14,8 +15,10 @@ import (
 // Every daemon answers for every group, out of what the registry shows.
 //
 // A group belongs to a partition of __consumer_offsets, and its coordinator leads that.
-// The first request of a cluster without that topic creates it, and is answered
-// COORDINATOR_NOT_AVAILABLE, as is one whose broker is not alive; clients ask again.
+// The first request of a cluster without that topic creates it. Version 0 then gets
+// COORDINATOR_NOT_AVAILABLE, as in 0.8.2. Later versions wait for a coordinator that is
+// starting, because clients back off for seconds after an error. A group whose broker is
+// not alive gets COORDINATOR_NOT_AVAILABLE at once.
 //
 // Not done: transactions. A transactional id is refused with
 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED, on which every client gives up at once. Nor
@@ -44,6 +47,15 @@ const (
 // maxCoordinatorKeys bounds what one request may ask, far above what clients do.
 const maxCoordinatorKeys = 10_000
 
+// coordinatorStartWait bounds the wait for coordinators that are starting.
+const coordinatorStartWait = 2 * time.Second
+
+// startingCoordinator is optionally implemented by Groups.
+type startingCoordinator interface {
+	// Starting reports whether a group's partition is being created, opened or loaded.
+	Starting(ctx context.Context, group string) bool
+}
+
 func (h *handlers) registerFindCoordinator(srv *wire.Server) {
 	srv.Register(int16(kmsg.FindCoordinator), findCoordinatorMin, findCoordinatorMax, h.findCoordinator)
 }
@@ -63,6 +75,9 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 		resp := kmsg.NewPtrFindCoordinatorResponse()
 		for _, key := range keys {
 			one := h.coordinator(wait, req.CoordinatorType, key)
+			if req.Version > 0 && req.CoordinatorType == coordinatorOfGroup && h.awaitStart(wait, r, key) {
+				one = h.coordinator(wait, req.CoordinatorType, key)
+			}
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
@@ -75,6 +90,15 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 		}
 		return resp, nil
 	}
+}
+
+// awaitStart waits while a group's coordinator is starting, and reports whether that is over.
+func (h *handlers) awaitStart(ctx context.Context, r *wire.Request, group string) bool {
+	c, ok := h.opts.Groups.(startingCoordinator)
+	for ok && c.Starting(ctx, group) {
+		ok = backOff(ctx, r, coordinatorStartWait)
+	}
+	return ok
 }
 
 func (h *handlers) coordinator(ctx context.Context, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -13,14 +14,14 @@ import (
 
 // DescribeGroups (key 15): the state and the members of groups.
 //
-// Groups have no members here, only offsets: their state is Empty. One that is not there
-// is Dead; from version 6 it is GROUP_ID_NOT_FOUND besides.
+// A group with members in the registry appears as a group of consumers. A group that does
+// not exist is Dead; from version 6 it also gets GROUP_ID_NOT_FOUND.
 //
 // Versions:
 //
 //	0    state, protocol, members
 //	1    throttling
-//	3    what the client may do: not told, there are no permissions
+//	3    what the client may do: everything, since there are no permissions
 //	4    instance ids of members
 //	5    flexible
 //	6    GROUP_ID_NOT_FOUND, error message
@@ -29,35 +30,99 @@ const (
 	describeGroupsNotFound = 6
 )
 
+// groupOperations is what Kafka allows without an authorizer.
+const groupOperations = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationDescribe |
+	1<<kmsg.ACLOperationDescribeConfigs | 1<<kmsg.ACLOperationAlterConfigs
+
+const (
+	// describeBatch is the number of groups that the coordinator describes at once.
+	describeBatch = 500
+	// maxDescribedBytes is the size from which a response takes no more groups. Most
+	// clients read no larger one.
+	maxDescribedBytes = 100 << 20
+)
+
 func (h *handlers) registerDescribeGroups(srv *wire.Server) {
 	srv.Register(int16(kmsg.DescribeGroups), 0, describeGroupsMax, h.describeGroups)
 }
 
 func (h *handlers) describeGroups(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.DescribeGroupsRequest)
+	ownView := h.wantsOwnView(r, &req.UnknownTags)
 	return func(ctx context.Context) (kmsg.Response, error) {
+		found, err := h.describeOnce(ctx, req.Groups, ownView)
+		if err != nil {
+			return nil, err
+		}
 		resp := kmsg.NewPtrDescribeGroupsResponse()
-		for _, name := range req.Groups {
-			out := kmsg.NewDescribeGroupsResponseGroup()
-			out.Group, out.AuthorizedOperations = name, math.MinInt32
-			there, err := h.opts.Groups.Describe(ctx, name)
-			if ctx.Err() != nil {
-				return nil, context.Cause(ctx)
+		resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, len(req.Groups))
+		repeated := 0
+		for i, name := range req.Groups {
+			out, d := &resp.Groups[i], found[name]
+			if d.answered {
+				repeated += d.size
 			}
 			switch {
-			case err != nil:
-				out.ErrorCode = h.code(err, "request", "describe_groups", "group", name)
-			case there:
-				out.State = stateEmpty
+			case d.group == nil || d.answered && d.size > 0 && repeated > maxRepeatedBytes:
+				out.ErrorCode, out.ErrorMessage = kerr.InvalidRequest.Code, new("response too large: ask for fewer groups")
+			case d.err != nil:
+				out.ErrorCode = h.code(d.err, "request", "describe_groups", "group", name)
+			case d.group.State != "":
+				*out = *d.group
 			default:
 				out.State = stateDead
 				if req.Version >= describeGroupsNotFound {
-					err := fmt.Errorf("group %s not found: %w", name, kerr.GroupIDNotFound)
-					out.ErrorCode, out.ErrorMessage = kerr.GroupIDNotFound.Code, detail(err)
+					out.ErrorCode, out.ErrorMessage = kerr.GroupIDNotFound.Code, new(fmt.Sprintf("Group %.1024s not found.", name))
 				}
 			}
-			resp.Groups = append(resp.Groups, out)
+			out.Group, out.AuthorizedOperations = name, math.MinInt32
+			if req.IncludeAuthorizedOperations && out.ErrorCode == 0 {
+				out.AuthorizedOperations = groupOperations
+			}
+			d.answered = true
+			found[name] = d
 		}
 		return resp, nil
 	}
+}
+
+// description is the coordinator's answer for one group.
+type description struct {
+	group    *kmsg.DescribeGroupsResponseGroup
+	err      error
+	size     int
+	answered bool // the response already has the group
+}
+
+// describeOnce describes each of the groups once, until they reach maxDescribedBytes.
+func (h *handlers) describeOnce(ctx context.Context, names []string, ownView bool) (map[string]description, error) {
+	found, total := map[string]description{}, 0
+	for batch := range slices.Chunk(slices.Compact(slices.Sorted(slices.Values(names))), describeBatch) {
+		list, errs := h.describer().DescribeGroups(ctx, batch, ownView)
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		for i, name := range batch {
+			size := describedBytes(&list[i])
+			found[name] = description{group: &list[i], err: errs[i], size: size}
+			if total += size; total >= maxDescribedBytes {
+				return found, nil
+			}
+		}
+	}
+	return found, nil
+}
+
+// describedBytes estimates by how much a group's entry exceeds that of an empty group.
+func describedBytes(g *kmsg.DescribeGroupsResponseGroup) int {
+	const lengths = 16 // of a member's fields
+	n := len(g.ProtocolType) + len(g.Protocol)
+	g.UnknownTags.Each(func(_ uint32, value []byte) { n += len(value) })
+	for _, m := range g.Members {
+		n += lengths + len(m.MemberID) + len(m.ClientID) + len(m.ClientHost) + len(m.ProtocolMetadata) + len(m.MemberAssignment)
+		if m.InstanceID != nil {
+			n += len(*m.InstanceID)
+		}
+	}
+	return n
 }

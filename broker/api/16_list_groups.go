@@ -13,8 +13,8 @@ import (
 // ListGroups (key 16): the groups that this broker coordinates; clients ask every broker.
 // While one of its partitions is being loaded the answer is COORDINATOR_LOAD_IN_PROGRESS.
 //
-// All groups have no members here, only offsets: their state is Empty, their protocol
-// type "", and their type classic, as Kafka has it of groups that only commit.
+// Every group has the type classic. One that only commits is Empty and has no protocol
+// type. One with members in the registry has the protocol type consumer.
 //
 // Versions:
 //
@@ -23,11 +23,7 @@ import (
 //	3    flexible
 //	4    states, as a filter and in the answer
 //	5    types, likewise
-const (
-	listGroupsMax    = 5
-	listGroupsStates = 4
-	listGroupsTypes  = 5
-)
+const listGroupsMax = 5
 
 // What is said of groups that only commit.
 const (
@@ -42,25 +38,28 @@ func (h *handlers) registerListGroups(srv *wire.Server) {
 
 func (h *handlers) listGroups(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ListGroupsRequest)
+	ownView := h.wantsOwnView(r, &req.UnknownTags)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrListGroupsResponse()
-		groups, err := h.opts.Groups.Groups(ctx)
+		groups, err := h.describer().ListGroups(ctx, ownView)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
 		resp.ErrorCode = h.code(err, "request", "list_groups")
-		if !allows(req.StatesFilter, stateEmpty) || !allows(req.TypesFilter, typeClassic) {
-			groups = nil
-		}
-		slices.Sort(groups)
-		for _, name := range groups {
-			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{Group: name, GroupState: stateEmpty, GroupType: typeClassic})
-		}
+		states, types := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
+		resp.Groups = slices.DeleteFunc(groups, func(g kmsg.ListGroupsResponseGroup) bool {
+			return !states(g.GroupState) || !types(g.GroupType)
+		})
+		slices.SortFunc(resp.Groups, func(a, b kmsg.ListGroupsResponseGroup) int { return strings.Compare(a.Group, b.Group) })
 		return resp, nil
 	}
 }
 
-// allows tells whether a filter lets a value pass; without regard to case, as Kafka does.
-func allows(filter []string, value string) bool {
-	return len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool { return strings.EqualFold(f, value) })
+// filterOf returns a filter that passes the values, in any case, or everything if there are none.
+func filterOf(values []string) func(string) bool {
+	set := map[string]bool{}
+	for _, v := range values {
+		set[strings.ToLower(strings.TrimSpace(v))] = true
+	}
+	return func(v string) bool { return len(set) == 0 || set[strings.ToLower(v)] }
 }

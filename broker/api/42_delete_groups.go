@@ -11,7 +11,7 @@ import (
 // DeleteGroups (key 42): removes groups with their offsets in the topic. What a group has
 // in the registry stays: see muster groups delete.
 //
-// A group that is not there is GROUP_ID_NOT_FOUND; one of which consumers are registered
+// A group that is not there is GROUP_ID_NOT_FOUND; one with members of either kind
 // is NON_EMPTY_GROUP.
 //
 // Versions:

@@ -14,7 +14,8 @@ import (
 // A group that is not there is GROUP_ID_NOT_FOUND; a topic of which somebody owns a
 // partition is GROUP_SUBSCRIBED_TO_TOPIC. A partition without an offset is no error, one
 // that the registry does not have is UNKNOWN_TOPIC_OR_PARTITION if there is no offset of
-// it either.
+// it either. In a classic group with members, subscribed topics are refused likewise, and
+// everything with NON_EMPTY_GROUP if the members are not consumers.
 //
 // Versions:
 //

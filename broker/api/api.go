@@ -49,6 +49,7 @@ type handlers struct {
 	versions func() []wire.VersionRange
 	ids      topicIDs
 	sessions sessionTable
+	tools    sync.Map // remote addresses of Muster's tools; see noteTool
 
 	// converting bounds how many message sets of old clients are converted at once: each
 	// may take a few times the size to which it is decompressed, and more than there are
