@@ -58,6 +58,8 @@ type MigrationRecord struct {
 	From    string `json:"from,omitempty"`
 	To      string `json:"to,omitempty"`
 	Time    string `json:"timestamp"`
+	// Automatic is set if the coordinator wrote the record for members of Kafka's group protocol.
+	Automatic bool `json:"automatic,omitempty"`
 }
 
 // ParseMigration reads a MigrationRecord.

@@ -202,6 +202,8 @@ func printOffsets(w io.Writer, found *transfer.Comparison, want transfer.Which, 
 
 func phaseText(found *transfer.Comparison) string {
 	switch {
+	case found.Classic:
+		return "classic, in the topic"
 	case found.Phase == nil:
 		return "no migration"
 	case found.To != nil && *found.Phase == registry.StorageDual:
@@ -279,7 +281,11 @@ func showLag(c *cli.Context) error {
 			if l == nil {
 				return err
 			}
-			if l.Phase != "" && l.Phase != registry.StorageDual && !wantsData(c) {
+			switch {
+			case wantsData(c):
+			case l.Classic && (l.Registry.Committed > 0 || !want.Topic):
+				notice(c, "the group has members of Kafka's group protocol, so only the lag in the topic counts")
+			case l.Phase != "" && l.Phase != registry.StorageDual:
 				notice(c, "the group has migrated, so only the lag in the %s counts", l.Phase)
 			}
 			var facts any = l

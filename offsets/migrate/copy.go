@@ -47,7 +47,7 @@ func (m *Migrator) Copy(ctx context.Context, group, to string, o Options) (*Resu
 			r.Done = true
 			return r, r.err()
 		case len(writes) > 0:
-			err = m.carry(ctx, to, writes, r)
+			err = m.carry(ctx, f, writes, r)
 		case !settled:
 			// Last: whoever starts under the record finds everything.
 			err = m.declare(ctx, f, rec, r)
@@ -87,6 +87,9 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		refuse(ByGroup, "there is no group %s: no member, no offset in either store", group)
 	}
 	for _, one := range []Facts{source, f} {
+		if one.classicAt != 0 {
+			list = append(list, classicRefusal(one.Group))
+		}
 		if len(one.Members) > 0 && !force[ByMembers] {
 			refuse(ByMembers, "group %s has live members: %s", one.Group, memberNames(one.Members))
 		}

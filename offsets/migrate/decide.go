@@ -40,6 +40,7 @@ const (
 	ByBackwards   = "backwards"   // offsets would go back under live members
 	ByTarget      = "target"      // the group of another name has offsets, or is under way itself
 	ByGroup       = "group"       // nobody knows the group
+	ByProtocol    = "protocol"    // the group has members of Kafka's group protocol
 )
 
 // Backwards is not the name of a refusal that can be overridden but of what is never
@@ -176,8 +177,15 @@ func (f Facts) writes(store string, force Force) []Write {
 
 var noGroup = Refusal{ByGroup, "there is no such group: no member, no offset in either store"}
 
+func classicRefusal(group string) Refusal {
+	return Refusal{ByProtocol, fmt.Sprintf("group %s has members of Kafka's group protocol, which keep its offsets in the topic: stop them first", group)}
+}
+
 // refusals are the preconditions that do not hold.
 func refusals(f Facts, step Step, force Force) []Refusal {
+	if f.classicAt != 0 {
+		return []Refusal{classicRefusal(f.Group)}
+	}
 	var list []Refusal
 	refuse := func(name, format string, args ...any) {
 		list = append(list, Refusal{name, fmt.Sprintf(format, args...)})

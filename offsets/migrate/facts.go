@@ -15,6 +15,7 @@
 //	read.go    how the facts are read
 //	run.go     does what was decided
 //	copy.go    offsets for a group of another name
+//	settle.go  the switch to and from members of Kafka's group protocol
 //	status.go  where a group stands, and what is missing for the next step
 //	client.go  the topic, through Kafka requests to the daemons
 package migrate
@@ -43,6 +44,9 @@ type Facts struct {
 	unasked  bool  // the topic was not asked, since it is not there
 
 	Revision int64 // of the registry when members and record were read
+
+	classicAt int64                        // create revision of the protocol key, 0 if there is none
+	resets    map[registry.Partition]Value // the readable ones of Resets
 }
 
 // Member is a live consumer of the group.

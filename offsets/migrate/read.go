@@ -62,7 +62,7 @@ const offsetsTopic = "__consumer_offsets"
 func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 	paths := m.Root.Group(f.Group)
 	var keys []registry.KV
-	for _, prefix := range []string{paths.IDs(), paths.Storages(), paths.Resets(), paths.Migration()} {
+	for _, prefix := range []string{paths.IDs(), paths.Storages(), paths.Resets(), paths.Migration(), paths.Protocol()} {
 		kvs, revision, err := registry.List(ctx, m.Store, prefix, f.Revision)
 		if err != nil {
 			return err
@@ -76,8 +76,12 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 	g := groupkeys.Parse(m.Root, f.Group, keys)
 	f.Brokers, f.Members = len(brokers), membersOf(g)
 	f.Record, f.RecordAt, f.RecordErr = g.Migration.Valid(), g.Migration.ModRevision, g.Migration.Err
+	f.classicAt, f.resets = g.Protocol.CreateRevision, map[registry.Partition]Value{}
 	for _, k := range g.Resets {
 		f.Resets = append(f.Resets, k.Partition)
+		if k.Err == nil {
+			f.resets[k.Partition] = Value{Offset: k.Record.Offset, Revision: k.ModRevision}
+		}
 	}
 	kv, err := m.get(ctx, m.Root.GroupConfig(f.Group), f.Revision)
 	if err != nil || kv == nil {
@@ -150,6 +154,9 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 		topics[r.Topic] = nil
 	}
 	for p := range found {
+		topics[p.Topic] = nil
+	}
+	for p := range f.resets {
 		topics[p.Topic] = nil
 	}
 	for name := range topics {

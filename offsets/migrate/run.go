@@ -117,6 +117,9 @@ func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) 
 	step, any := f.StepOf(c)
 	r := newResult(f, step, o.DryRun)
 	switch {
+	case f.classicAt != 0 && (any || c == Rollback):
+		r.refuse(classicRefusal(group))
+		return r, r.err()
 	case c == Migrate && f.toward() == registry.StorageRegistry:
 		r.refuse(Refusal{ByPhase, "the group is on its way back to the registry: turn it around with advance, or finish with rollback"})
 		return r, r.err()
@@ -183,7 +186,7 @@ func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r 
 			r.wait("member " + some(a.Waiting) + " has not obeyed the record yet")
 			err = m.pause(ctx)
 		case Carry:
-			err = m.carry(ctx, f.Group, a.Writes, r)
+			err = m.carry(ctx, f, a.Writes, r)
 		}
 		if err != nil {
 			return err
@@ -202,6 +205,7 @@ func (m *Migrator) declare(ctx context.Context, f Facts, rec registry.MigrationR
 	t := registry.Txn{
 		If: []registry.Cond{
 			registry.ModifiedAt(paths.Migration(), f.RecordAt),
+			registry.Absent(paths.Protocol()),
 			registry.UnmodifiedSince(paths.IDs(), f.Revision),
 			registry.UnmodifiedSince(paths.Storages(), f.Revision),
 			registry.UnmodifiedSince(paths.Resets(), f.Revision),
@@ -237,7 +241,8 @@ func phaseText(rec registry.MigrationRecord) string {
 
 // carry writes offsets, each where the previous one still stands. Those that have
 // changed meanwhile are looked at again in the next round.
-func (m *Migrator) carry(ctx context.Context, group string, writes []Write, r *Result) error {
+func (m *Migrator) carry(ctx context.Context, f Facts, writes []Write, r *Result) error {
+	group := f.Group
 	names := make([]registry.Partition, len(writes))
 	for i, w := range writes {
 		names[i] = w.Partition
@@ -248,7 +253,7 @@ func (m *Migrator) carry(ctx context.Context, group string, writes []Write, r *R
 	if writes[0].Store == registry.StorageTopic {
 		errs, err = m.Topic.Commit(ctx, group, writes)
 	} else {
-		errs, err = m.carryToRegistry(ctx, group, writes)
+		errs, err = m.carryToRegistry(ctx, f, writes)
 	}
 	if err != nil {
 		return fmt.Errorf("carry offsets of group %s to the %s: %w", group, writes[0].Store, err)
@@ -278,15 +283,16 @@ func (m *Migrator) carry(ctx context.Context, group string, writes []Write, r *R
 	return nil
 }
 
-func (m *Migrator) carryToRegistry(ctx context.Context, group string, writes []Write) ([]error, error) {
-	paths := m.Root.Group(group)
+func (m *Migrator) carryToRegistry(ctx context.Context, f Facts, writes []Write) ([]error, error) {
+	paths := m.Root.Group(f.Group)
+	sameKind := registry.CreatedAt(paths.Protocol(), f.classicAt)
 	var errs []error
 	for part := range slices.Chunk(writes, registry.MaxNested) {
 		var t registry.Txn
 		for _, w := range part {
 			key := paths.Offset(w.Partition)
 			t.Then = append(t.Then, registry.Nested(registry.Txn{
-				If:   []registry.Cond{registry.ModifiedAt(key, w.Previous.Revision), registry.CreatedAt(m.Root.Topic(w.Topic), w.made)},
+				If:   []registry.Cond{sameKind, registry.ModifiedAt(key, w.Previous.Revision), registry.CreatedAt(m.Root.Topic(w.Topic), w.made)},
 				Then: []registry.Op{registry.Put(key, registry.FormatOffset(w.Offset), 0)},
 			}))
 		}

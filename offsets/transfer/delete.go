@@ -109,7 +109,7 @@ func (s Stores) deleteKeys(ctx context.Context, paths registry.GroupPaths, list 
 }
 
 func (s Stores) deleteUnregistered(ctx context.Context, paths registry.GroupPaths, keys []string) error {
-	txn := registry.Txn{If: []registry.Cond{unregistered(paths)}}
+	txn := registry.Txn{If: []registry.Cond{unregistered(paths), registry.Absent(paths.Protocol())}, Else: []registry.Op{registry.Get(paths.Protocol())}}
 	for _, key := range keys {
 		txn.Then = append(txn.Then, registry.Delete(key))
 	}
@@ -117,10 +117,13 @@ func (s Stores) deleteUnregistered(ctx context.Context, paths registry.GroupPath
 	if err != nil {
 		return err
 	}
-	if !res.Succeeded {
-		return ErrLive
+	switch {
+	case res.Succeeded:
+		return nil
+	case len(res.Items[0].KVs) > 0:
+		return registry.ErrGroupProtocol
 	}
-	return nil
+	return ErrLive
 }
 
 // deleteCommits removes what the topic has. With all of its offsets the group goes too.

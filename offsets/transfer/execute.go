@@ -53,7 +53,8 @@ func (s Stores) Execute(ctx context.Context, plan *Plan, ex Execution) error {
 		if s.Topic == nil {
 			return fmt.Errorf("reset offsets in the topic: %w", ErrNoTopic)
 		}
-		if err := s.Topic.CheckUnused(ctx, plan.Group); err != nil {
+		// The coordinator also reports registry members, but those can be asked to reset.
+		if err := s.Topic.CheckUnused(ctx, plan.Group); err != nil && (plan.Members == 0 || !errors.Is(err, groupapi.ErrInUse)) {
 			return err
 		}
 	}
@@ -200,8 +201,11 @@ func (e *execution) keep(ctx context.Context) error {
 		put(rec.Registry, r, r.Registry)
 		put(rec.Topic, r, r.InTopic)
 	}
-	var err error
-	e.keptAt, err = e.putRecord(ctx, rec)
+	res, err := e.putRecord(ctx, rec, registry.Absent(e.plan.paths.Protocol()))
+	if err == nil && !res.Succeeded {
+		return classicError(e.plan.Group)
+	}
+	e.keptAt = res.Revision
 	return err
 }
 
@@ -217,16 +221,16 @@ func keepIn(m map[string]map[string]*int64, r *PlanRow, offset *int64) {
 	m[r.Topic][r.place.Name()] = offset
 }
 
-func (e *execution) putRecord(ctx context.Context, rec registry.LastReset, only ...registry.Cond) (revision int64, err error) {
+func (e *execution) putRecord(ctx context.Context, rec registry.LastReset, only ...registry.Cond) (res registry.TxnResult, err error) {
 	value, err := registry.Encode(rec)
 	if err != nil {
-		return 0, err
+		return res, err
 	}
-	res, err := e.Registry.Txn(ctx, registry.Txn{If: only, Then: []registry.Op{registry.Put(e.plan.paths.LastReset(), value, 0)}})
+	res, err = e.Registry.Txn(ctx, registry.Txn{If: only, Then: []registry.Op{registry.Put(e.plan.paths.LastReset(), value, 0)}})
 	if err != nil {
-		return 0, fmt.Errorf("keep the offsets of group %s for undo: %w", e.plan.Group, err)
+		return res, fmt.Errorf("keep the offsets of group %s for undo: %w", e.plan.Group, err)
 	}
-	return res.Revision, nil
+	return res, nil
 }
 
 // attemptBatch is how many partitions one transaction is about, with two operations each.
@@ -238,7 +242,8 @@ func (e *execution) attempt(ctx context.Context, rows []*PlanRow) (again []*Plan
 	for len(rows) > 0 {
 		part := rows[:min(len(rows), attemptBatch)]
 		rows = rows[len(part):]
-		txn := registry.Txn{If: []registry.Cond{registry.ModifiedAt(e.plan.paths.Migration(), e.plan.movedAt)}}
+		txn := registry.Txn{If: []registry.Cond{registry.ModifiedAt(e.plan.paths.Migration(), e.plan.movedAt), registry.Absent(e.plan.paths.Protocol())},
+			Else: []registry.Op{registry.Get(e.plan.paths.Protocol())}}
 		for _, r := range part {
 			t, err := e.step(r)
 			if err != nil {
@@ -250,6 +255,9 @@ func (e *execution) attempt(ctx context.Context, rows []*PlanRow) (again []*Plan
 		if err != nil {
 			e.doubtful = part
 			return nil, fmt.Errorf("reset offsets of group %s: %w", e.plan.Group, err)
+		}
+		if !res.Succeeded && len(res.Items[0].KVs) > 0 {
+			return nil, classicError(e.plan.Group)
 		}
 		if !res.Succeeded {
 			return nil, fmt.Errorf("reset offsets of group %s: %w", e.plan.Group, ErrMoved)
@@ -285,6 +293,9 @@ func (e *execution) step(r *PlanRow) (registry.Txn, error) {
 		t.Then = []registry.Op{registry.Put(offset, registry.FormatOffset(*r.Registry.After), 0)}
 	default:
 		t.Then = []registry.Op{registry.Get(owner)}
+	}
+	if r.How != HowAsk { // an abandoned request would override this reset
+		t.Then = append(t.Then, registry.Delete(e.plan.paths.Reset(r.place)))
 	}
 	return t, nil
 }

@@ -421,7 +421,11 @@ func (t registryTarget) check(ctx context.Context, groups []string) error {
 	asked := set(groups)
 	var live []string
 	for _, kv := range kvs {
-		if at := t.Root.Locate(kv.Key); at.Kind == registry.KindMember && asked[at.Group] {
+		switch at := t.Root.Locate(kv.Key); {
+		case !asked[at.Group]:
+		case at.Kind == registry.KindProtocol:
+			return classicError(at.Group)
+		case at.Kind == registry.KindMember:
 			live = append(live, fmt.Sprintf("%s in group %s", at.Member, at.Group))
 		}
 	}
@@ -480,7 +484,8 @@ func (t registryTarget) have(ctx context.Context, groups []string) (map[string]m
 // group or written what is to be replaced.
 func (t registryTarget) write(ctx context.Context, group string, list []entry) error {
 	paths := t.Root.Group(group)
-	txn := registry.Txn{If: []registry.Cond{unregistered(paths)}, Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}}}
+	txn := registry.Txn{If: []registry.Cond{unregistered(paths), registry.Absent(paths.Protocol())},
+		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}, registry.Get(paths.Protocol())}}
 	for _, e := range list {
 		key := paths.Offset(e.home)
 		txn.If = append(txn.If, registry.ModifiedAt(key, e.before.revision))
@@ -492,6 +497,9 @@ func (t registryTarget) write(ctx context.Context, group string, list []entry) e
 	}
 	if res.Succeeded {
 		return nil
+	}
+	if len(res.Items[1].KVs) > 0 {
+		return classicError(group)
 	}
 	if len(res.Items[0].KVs) > 0 {
 		return fmt.Errorf("write offsets of group %s: %w", group, ErrLive)

@@ -431,6 +431,7 @@ func (g *standing) position(p registry.Partition) *int64 {
 	uses, b := g.current(), g.before(p)
 	switch {
 	case g.migration == nil && (b.registry == nil || b.topic == nil): // a consumer takes either
+	case g.migration != nil && g.migration.Automatic && g.registry[p].Revision > g.movedAt: // a pinned consumer went on
 	case !uses.Topic:
 		return b.registry
 	case !uses.Registry:

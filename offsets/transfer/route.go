@@ -37,7 +37,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 		g := s.newStanding(name)
 		g.addCommits(found[name])
 		g.addKeys(groupkeys.Parse(s.Root, name, keys[name]))
-		if note := g.route(byGroup[name]); note != "" {
+		if note := g.route(byGroup[name]); note != "" && !g.classic { // Import refuses a classic group
 			notes = append(notes, note)
 		}
 	}

@@ -26,6 +26,8 @@ type Comparison struct {
 	TopicError string `json:"topic_error,omitempty"`
 	// GroupBase64 holds Group if that is not UTF-8, which JSON requires.
 	GroupBase64 string `json:"group_base64,omitempty"`
+	// Classic is set while the group has members of Kafka's group protocol. The topic counts then.
+	Classic bool `json:"classic,omitempty"`
 }
 
 // Row is one partition.
@@ -69,7 +71,7 @@ func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, e
 		}
 		c.Rows = append(c.Rows, r)
 	}
-	c.GroupBase64 = exactBytes(group)
+	c.GroupBase64, c.Classic = exactBytes(group), g.classic
 	if g.topicErr != nil {
 		c.TopicError, c.Differ = g.topicErr.Error(), 0
 	}
@@ -80,6 +82,9 @@ func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, e
 func (g *standing) tryTopic(ctx context.Context, s Stores) error {
 	if g.topicErr = g.readTopic(ctx, s); g.topicErr == nil && g.empty() {
 		return fmt.Errorf("group %s: %w", g.group, ErrNotFound)
+	}
+	if g.topicErr == nil {
+		g.readClassicMembers(ctx, s.Topic)
 	}
 	return nil
 }
@@ -139,6 +144,8 @@ type Lag struct {
 	TopicError string `json:"topic_error,omitempty"`
 	// GroupBase64 holds Group if that is not UTF-8, which JSON requires.
 	GroupBase64 string `json:"group_base64,omitempty"`
+	// Classic is as in Comparison.
+	Classic bool `json:"classic,omitempty"`
 }
 
 // LagRow is one partition.
@@ -207,7 +214,7 @@ func (s Stores) Lag(ctx context.Context, group string, logs Asker) (*Lag, []erro
 	if g.migration != nil {
 		l.Phase = g.migration.Phase
 	}
-	l.GroupBase64 = exactBytes(group)
+	l.GroupBase64, l.Classic = exactBytes(group), g.classic
 	if g.topicErr != nil {
 		l.TopicError = g.topicErr.Error()
 	}

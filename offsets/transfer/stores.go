@@ -2,6 +2,7 @@
 // outside, in the registry and in the topic __consumer_offsets.
 //
 //	stores.go     what both stores hold of a group
+//	classic.go    groups with members of Kafka's group protocol
 //	show.go       both side by side, and lag
 //	lines.go      the line formats
 //	json.go       the JSON formats
@@ -123,6 +124,7 @@ type standing struct {
 	unreadable map[registry.Partition]int64
 	topics     map[string]registry.TopicRecord
 	members    []string
+	classic    bool            // it has members of Kafka's group protocol
 	wanted     map[string]bool // topics that a member subscribes to
 	owners     map[registry.Partition]Owner
 	migration  *registry.MigrationRecord
@@ -140,11 +142,14 @@ func (s Stores) newStanding(group string) *standing {
 		storages: map[string]Which{}}
 }
 
-// load reads a group from both stores.
+// load reads a group from both stores, in order to change its offsets.
 func (s Stores) load(ctx context.Context, group string) (*standing, error) {
 	g, err := s.loadRegistry(ctx, group)
 	if err != nil {
 		return nil, err
+	}
+	if g.classic {
+		return nil, classicError(group)
 	}
 	return g, g.readTopic(ctx, s)
 }
@@ -206,6 +211,7 @@ func readTopics(ctx context.Context, s Stores, revision int64) (map[string]regis
 
 func (g *standing) addKeys(keys *groupkeys.Group) {
 	g.migration, g.movedAt = keys.Migration.Valid(), keys.Migration.ModRevision
+	g.classic = keys.Protocol.Key != ""
 	g.last, g.lastAt = keys.LastReset.Valid(), keys.LastReset.ModRevision
 	g.members = slices.SortedFunc(maps.Keys(keys.Members), func(a, b string) int { return strings.Compare(keys.Members[a].Key, keys.Members[b].Key) })
 	for _, k := range keys.Offsets {
@@ -287,14 +293,17 @@ func (g *standing) partitions() []registry.Partition {
 
 // empty tells whether neither store has anything of the group.
 func (g *standing) empty() bool {
-	return len(g.registry) == 0 && len(g.unreadable) == 0 && len(g.topic) == 0 && len(g.members) == 0 && len(g.owners) == 0 && g.migration == nil
+	return len(g.registry) == 0 && len(g.unreadable) == 0 && len(g.topic) == 0 && len(g.members) == 0 && len(g.owners) == 0 && g.migration == nil && !g.classic
 }
 
 // uses are the stores that the group keeps its offsets in: as its migration says, else
-// those that have any.
+// the topic for classic members, else those that have any.
 func (g *standing) uses() Which {
 	if g.migration != nil {
 		return whichOf(g.migration.Phase)
+	}
+	if g.classic {
+		return Which{Topic: true}
 	}
 	w := Which{Registry: len(g.registry) > 0, Topic: len(g.topic) > 0}
 	if w == (Which{}) {

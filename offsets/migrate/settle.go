@@ -1,0 +1,161 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
+)
+
+// TimedTopic is a Topic that knows when its offsets were committed.
+type TimedTopic interface {
+	Topic
+	// CommittedAt returns the time of an offset of the last Fetch, in ms since 1970.
+	CommittedAt(TopicPartition) int64
+}
+
+// Settle is for the coordinator of a group of Kafka's group protocol. It calls Settle
+// while it holds the group's protocol key: before the first member joins, and after the
+// last has left. Settle writes the offset that counts for each partition to the topic,
+// then to the registry's existing keys, and then declares phase topic.
+//
+// It needs no phase dual, because the key keeps other committers out. After any error it
+// can be called again. With ErrUnusable it has written nothing. Unless m.Topic is a
+// [TimedTopic], no offset in the topic counts as outdated.
+func (m *Migrator) Settle(ctx context.Context, group string) error {
+	f, err := m.read(ctx, group, registry.StorageTopic, true)
+	if err = errors.Join(err, f.TopicErr); err != nil || f.classicAt == 0 {
+		return err
+	}
+	outdated, err := m.outdatedInTopic(ctx, f)
+	if err != nil {
+		return err
+	}
+	writes, err := f.settlement(outdated)
+	if err != nil {
+		return err
+	}
+	if len(writes) > 0 {
+		if err := firstError(m.Topic.Commit(ctx, group, writes)); err != nil {
+			return fmt.Errorf("copy the offsets of group %s to the topic: %w", group, err)
+		}
+		m.tell("group %s: %d offsets carried to the topic", group, len(writes))
+	}
+	if err := m.updateKeys(ctx, f); err != nil {
+		return fmt.Errorf("copy the offsets of group %s to the registry: %w", group, err)
+	}
+	return m.declareSettled(ctx, f)
+}
+
+// firstError returns err, or else the first error in list.
+func firstError(list []error, err error) error {
+	if i := slices.IndexFunc(list, func(e error) bool { return e != nil }); err == nil && i >= 0 {
+		return list[i]
+	}
+	return err
+}
+
+// outdatedInTopic returns a test for offsets that were committed before the group last
+// stopped using the topic: by a rollback, or because its classic members left.
+func (m *Migrator) outdatedInTopic(ctx context.Context, f Facts) (func(Row) bool, error) {
+	var left int64
+	var err error
+	if f.RecordAt == 0 {
+		left, err = groupkeys.LastClassicRebalance(ctx, m.Store, m.Root.Group(f.Group))
+	} else if f.Record != nil && f.Record.Phase != registry.StorageDual {
+		left, _ = strconv.ParseInt(f.Record.Time, 10, 64) // 0 if it is unknown
+	}
+	topic, timed := m.Topic.(TimedTopic)
+	return func(r Row) bool {
+		return timed && left > 0 && topic.CommittedAt(TopicPartition{r.Topic, r.Number}) <= left
+	}, err
+}
+
+// outdatedKey reports whether the registry's offset is missing or no longer counts.
+func (f Facts) outdatedKey(r Row) bool {
+	switch written := r.InRegistry.Revision; {
+	case written < r.made: // for an earlier topic of that name
+		return true
+	case written > f.classicAt && r.InTopic.Offset != offsets.None: // at best a copy of the topic's
+		return true
+	case f.Phase() == registry.StorageTopic:
+		// Only an operator's migration gives up the registry for good.
+		return written < f.RecordAt || !f.Record.Automatic
+	}
+	return false
+}
+
+// settlement returns the offsets that the topic lacks. A pending reset counts first. If
+// neither store's offset is outdated, their order is unknown and the larger one counts.
+func (f Facts) settlement(outdatedInTopic func(Row) bool) ([]Write, error) {
+	var writes []Write
+	var problems []string
+	for _, r := range f.Rows {
+		offset := r.InTopic.Offset
+		switch reset := f.resets[r.Partition]; {
+		case r.Gone:
+		case reset.Revision > r.made:
+			offset = reset.Offset
+		case f.outdatedKey(r):
+		case r.InRegistry.Problem != nil:
+			problems = append(problems, r.InRegistry.Problem.Error())
+		case r.InRegistry.Offset > offset || outdatedInTopic(r):
+			offset = r.InRegistry.Offset
+		}
+		if offset != r.InTopic.Offset {
+			writes = append(writes, Write{Partition: r.Partition, Store: registry.StorageTopic, Offset: offset, Previous: r.InTopic})
+		}
+	}
+	if len(problems) > 0 {
+		return nil, fmt.Errorf("group %s has %w: %s", f.Group, ErrUnusable, some(problems))
+	}
+	return writes, nil
+}
+
+// updateKeys sets the registry's keys to the topic's offsets, for consumers that read the
+// registry in any phase. Without a key, they look in the topic.
+func (m *Migrator) updateKeys(ctx context.Context, f Facts) error {
+	found, err := m.Topic.Fetch(ctx, f.Group)
+	if err != nil {
+		return err
+	}
+	var writes []Write
+	for _, r := range f.Rows {
+		offset, ok := found[TopicPartition{r.Topic, r.Number}]
+		if ok && offset >= 0 && !r.Gone && r.InRegistry.Revision != 0 && r.InRegistry.Offset != offset {
+			writes = append(writes, Write{Partition: r.Partition, Offset: offset, Previous: r.InRegistry, made: r.made})
+		}
+	}
+	return firstError(m.carryToRegistry(ctx, f, writes))
+}
+
+// declareSettled writes the record even if the phase is unchanged. Its revision and time
+// tell the next Settle which offsets are newer.
+func (m *Migrator) declareSettled(ctx context.Context, f Facts) error {
+	value, err := registry.Encode(registry.MigrationRecord{Version: 1, Phase: registry.StorageTopic, From: registry.StorageRegistry,
+		Time: strconv.FormatInt(m.now().UnixMilli(), 10), Automatic: true})
+	if err != nil {
+		return err
+	}
+	paths := m.Root.Group(f.Group)
+	res, err := m.Store.Txn(ctx, registry.Txn{
+		If: []registry.Cond{
+			registry.CreatedAt(paths.Protocol(), f.classicAt),
+			registry.ModifiedAt(paths.Migration(), f.RecordAt),
+			registry.UnmodifiedSince(paths.Resets(), f.Revision),
+		},
+		Then: []registry.Op{registry.Put(paths.Migration(), value, 0), {Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true}},
+	})
+	if err == nil && !res.Succeeded {
+		err = errors.New("the group's keys changed meanwhile")
+	}
+	if err != nil {
+		return fmt.Errorf("write the migration record of group %s: %w", f.Group, err)
+	}
+	return nil
+}
