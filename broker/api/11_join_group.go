@@ -30,7 +30,7 @@ func (h *handlers) registerJoinGroup(srv *wire.Server) {
 	srv.Register(int16(kmsg.JoinGroup), 0, joinGroupMax, h.joinGroup)
 }
 
-func (h *handlers) joinGroup(_ context.Context, r *wire.Request) wire.Answer {
+func (h *handlers) joinGroup(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.JoinGroupRequest)
 	group, member := req.Group, req.MemberID
 	refuse := func(err error) kmsg.Response {
@@ -39,7 +39,9 @@ func (h *handlers) joinGroup(_ context.Context, r *wire.Request) wire.Answer {
 	if group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))
 	}
-	return parked(r.Draining, h.members.JoinGroup(req, r.ClientID, clientHost(r.Remote)), refuse)
+	wait := h.members.JoinGroup(req, r.ClientID, clientHost(r.Remote))
+	h.release(ctx, r, group, member)
+	return parked(r.Draining, wait, refuse)
 }
 
 // clientHost formats a client's address as Kafka does: "/127.0.0.1".

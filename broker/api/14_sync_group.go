@@ -29,7 +29,7 @@ func (h *handlers) registerSyncGroup(srv *wire.Server) {
 	srv.Register(int16(kmsg.SyncGroup), 0, syncGroupMax, h.syncGroup)
 }
 
-func (h *handlers) syncGroup(_ context.Context, r *wire.Request) wire.Answer {
+func (h *handlers) syncGroup(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.SyncGroupRequest)
 	group := req.Group
 	refuse := func(err error) kmsg.Response {
@@ -41,5 +41,7 @@ func (h *handlers) syncGroup(_ context.Context, r *wire.Request) wire.Answer {
 	if group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))
 	}
-	return parked(r.Draining, h.members.SyncGroup(req), refuse)
+	wait := h.members.SyncGroup(req)
+	h.release(ctx, r, group, "")
+	return parked(r.Draining, wait, refuse)
 }

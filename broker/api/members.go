@@ -26,6 +26,7 @@ func (h *handlers) registerMembers(srv *wire.Server) {
 	h.registerHeartbeat(srv)
 	h.registerLeaveGroup(srv)
 	h.registerSyncGroup(srv)
+	registerConsumerGroupHeartbeat(srv)
 	registerConsumerGroupDescribe(srv)
 }
 
@@ -55,6 +56,19 @@ func parked(draining <-chan struct{}, wait wire.Answer, refuse func(error) kmsg.
 			err = kerr.NotCoordinator
 		}
 		return refuse(err), nil
+	}
+}
+
+// release returns the memory of a large request that has been submitted, because the members
+// that it waits for may need it for theirs. The answer may keep group and member.
+func (h *handlers) release(ctx context.Context, r *wire.Request, group, member string) {
+	if !r.Borrows() {
+		return
+	}
+	// A group takes requests in order. Once it has refused a later heartbeat of nobody, it
+	// has copied what it needs, within its own limit of memory.
+	if err := h.members.Heartbeat(&kmsg.HeartbeatRequest{Group: group})(ctx); errors.Is(err, kerr.UnknownMemberID) {
+		r.Release(len(group) + len(member))
 	}
 }
 

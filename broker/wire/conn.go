@@ -64,6 +64,8 @@ type Request struct {
 	loan          loan
 	frame         []byte
 	reuse         bool
+	released      bool
+	kept          int // bytes that stay in use after Release
 }
 
 // Reuse lets the memory of the frame, in which the byte slices of Body lie, be taken for
@@ -92,6 +94,7 @@ type conn struct {
 	last   bool // the queue is closed for good
 
 	writing atomic.Int64 // since when an answer is written, in Unix ns; 0 while none is
+	parked  atomic.Int64 // likewise, since when an answer waits for other clients
 	bulky   atomic.Bool  // that answer takes more than the connection's own memory
 
 	ctx    context.Context // ends when the client is gone or the server must stop
@@ -174,6 +177,9 @@ func (c *conn) accept(size int) error {
 		c.srv.memory.put(req.frame)
 		c.srv.frames.give(req.loan.frames)
 		req.loan.frames = 0
+	}
+	if req.released {
+		c.shrink(&req.loan, req.kept)
 	}
 	req.frame = nil
 	c.queue <- pending{req: req, answer: answer}
@@ -297,7 +303,7 @@ func (c *conn) answer(p pending) (failed bool, written int, err error) {
 	if p.answer == nil {
 		return false, 0, nil
 	}
-	resp, err := p.answer(c.ctx)
+	resp, err := c.runAnswer(p)
 	switch {
 	case err != nil && c.ctx.Err() != nil:
 		return false, 0, c.ended() // whatever it says, this is why

@@ -212,7 +212,8 @@ func (c *conn) holdResponse(n int) (release func()) {
 	}
 }
 
-// cutDeaf ends the connections that keep much memory since their clients do not read.
+// cutDeaf ends the connections that keep much memory since their clients do not read,
+// or since they are parked.
 func (s *Server) cutDeaf() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -220,6 +221,8 @@ func (s *Server) cutDeaf() {
 		began := c.writing.Load()
 		if began != 0 && time.Since(time.Unix(0, began)) > slowestAfter && (c.window.hold(0) > ownMemory || c.bulky.Load()) {
 			c.abort(errDeaf)
+		} else if c.hoards() {
+			c.abort(errParked)
 		}
 	}
 }

@@ -1,0 +1,92 @@
+package api_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/anyreq"
+	"github.com/muster-io/muster/internal/bubble"
+)
+
+// failingMembers fails a number of requests of members.
+type failingMembers struct {
+	tableGroups
+	err  error
+	left atomic.Int32
+}
+
+func (g *failingMembers) JoinGroup(*kmsg.JoinGroupRequest, string, string) func(context.Context) (kmsg.Response, error) {
+	return wire.Fail(g.err)
+}
+
+func (g *failingMembers) SyncGroup(*kmsg.SyncGroupRequest) func(context.Context) (kmsg.Response, error) {
+	return wire.Fail(g.err)
+}
+
+func (g *failingMembers) LeaveGroup(*kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error) {
+	return wire.Fail(g.err)
+}
+
+func (g *failingMembers) Heartbeat(*kmsg.HeartbeatRequest) func(context.Context) error {
+	return func(context.Context) error {
+		if g.left.Add(-1) < 0 {
+			return nil
+		}
+		return g.err
+	}
+}
+
+func TestMembersGetErrorsThatClientsHandle(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		srv, groups := wire.New(wire.Options{}), &failingMembers{}
+		api.Register(srv, nil, api.Options{Groups: groups})
+		for _, c := range []struct {
+			group      string
+			err        error
+			heartbeats int32    // that fail
+			want       [4]int16 // join, sync, leave, heartbeat
+		}{
+			{"", kerr.NotCoordinator, 1, [4]int16{24, 24, 24, 24}},
+			{"g", kerr.NotCoordinator, 1, [4]int16{16, 16, 16, 16}},
+			{"g", kerr.KafkaStorageError, 1, [4]int16{16, 16, 16, 16}},
+			{"g", kerr.RequestTimedOut, 1, [4]int16{15, 15, 15, 15}},
+			{"g", kerr.CoordinatorLoadInProgress, 5, [4]int16{14, 27, 14, 0}},
+			{"g", kerr.CoordinatorLoadInProgress, 1000, [4]int16{14, 27, 14, 14}},
+		} {
+			groups.err = c.err
+			groups.left.Store(c.heartbeats)
+			var got [4]int16
+			for i, req := range []kmsg.Request{&kmsg.JoinGroupRequest{Group: c.group}, &kmsg.SyncGroupRequest{Group: c.group},
+				&kmsg.LeaveGroupRequest{Group: c.group}, &kmsg.HeartbeatRequest{Group: c.group}} {
+				resp, err := srv.Do(t.Context(), anyreq.Frame(req, "test", 1), "test")
+				if err != nil {
+					t.Fatal(err)
+				}
+				api.ErrorCodes(resp, func(code int16) { got[i] = code })
+			}
+			if got != c.want {
+				t.Errorf("%+v: got %v", c, got)
+			}
+		}
+	})
+}
+
+// Clients choose the protocol of KIP-848 if ApiVersions has its heartbeat.
+func TestConsumerGroupHeartbeatIsRefusedAndNotAdvertised(t *testing.T) {
+	c := start(t, api.Options{Groups: tableGroups{}}).dial(t)
+	for _, k := range ask[*kmsg.ApiVersionsResponse](c, kmsg.NewPtrApiVersionsRequest()).ApiKeys {
+		if k.ApiKey == kmsg.ConsumerGroupHeartbeat.Int16() {
+			t.Error("it is advertised")
+		}
+	}
+	resp := ask[*kmsg.ConsumerGroupHeartbeatResponse](c, &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g"})
+	if resp.ErrorCode != kerr.GroupIDNotFound.Code || !containsAll(*resp.ErrorMessage, "group.protocol=classic") {
+		t.Errorf("got %+v", resp)
+	}
+}
