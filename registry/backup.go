@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -25,8 +26,8 @@ import (
 //	{"end":2,"sha256":"…"}
 //
 // Keys count from the root. What is not UTF-8 stands in key_base64 or value_base64.
-// The hash is over all lines before the last one. Keys under a lease are left out:
-// they say who is alive.
+// The hash is over all lines before the last one. Keys under a lease and the protocol keys
+// of groups are left out: they say who is alive.
 
 // BackupHeader is the first line of a backup.
 type BackupHeader struct {
@@ -73,17 +74,16 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 		if kv.Key == root.Restoring() {
 			return BackupHeader{}, fmt.Errorf("back up %s: a restore has not been finished there: run it again first", root)
 		}
-		if kv.Lease == 0 {
-			h.Keys++
-		}
 	}
+	kvs = slices.DeleteFunc(kvs, func(kv KV) bool { return kv.Lease != 0 || root.Locate(kv.Key).Kind == KindProtocol })
+	h.Keys = len(kvs)
 	hash := sha256.New()
 	buf := bufio.NewWriter(w)
 	enc := json.NewEncoder(io.MultiWriter(buf, hash))
 	enc.SetEscapeHTML(false)
 	err = enc.Encode(h)
 	for _, kv := range kvs {
-		if kv.Lease == 0 && err == nil {
+		if err == nil {
 			err = enc.Encode(lineOf(strings.TrimPrefix(kv.Key, string(root)), kv.Value))
 		}
 	}

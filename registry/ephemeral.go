@@ -36,15 +36,17 @@ func (e *HeldError) Error() string {
 // reply was lost, and this one returns that registration. Under any other lease,
 // or none, the error is a *HeldError that shows the holder: also when the value
 // is our own, since it is then a former session's, and about to vanish.
+//
+// A key below [GroupPaths.IDs] is created only while [GroupPaths.Protocol] is absent.
+// Otherwise the error wraps [ErrGroupProtocol].
 func Register(ctx context.Context, st Store, s *Session, key string, value []byte) (Registration, error) {
 	if !s.Alive() {
 		return Registration{}, fmt.Errorf("register %s: %w", key, s.Err())
 	}
-	res, err := st.Txn(ctx, createOwned(key, value, s.Lease()))
+	kv, mine, err := createOwned(ctx, st, key, value, s.Lease())
 	if err != nil {
 		return Registration{}, fmt.Errorf("register %s: %w", key, err)
 	}
-	kv, mine := createdOrFound(key, s.Lease(), &res)
 	if mine {
 		return Registration{Key: key, Revision: kv.ModRevision}, nil
 	}
@@ -57,24 +59,25 @@ func Register(ctx context.Context, st Store, s *Session, key string, value []byt
 	return Registration{}, fmt.Errorf("register: %w", held)
 }
 
-// createOwned creates a key if nobody has it, and else reads it.
-func createOwned(key string, value []byte, lease LeaseID) Txn {
-	return Txn{
-		If:   []Cond{Absent(key)},
-		Then: []Op{Put(key, value, lease)},
-		Else: []Op{Get(key)},
-	}
-}
-
-// createdOrFound reads the result of createOwned: the key as it stands now, and
+// createOwned creates a key if nobody has it. It returns the key as it stands now, and
 // whether that is ours. A key is ours by its lease alone; a value can be copied.
-func createdOrFound(key string, lease LeaseID, res *TxnResult) (kv KV, mine bool) {
-	if res.Succeeded {
-		return KV{Key: key, CreateRevision: res.Revision, ModRevision: res.Revision, Lease: lease}, true
+func createOwned(ctx context.Context, st Store, key string, value []byte, lease LeaseID) (kv KV, mine bool, err error) {
+	t := Txn{If: []Cond{Absent(key)}, Then: []Op{Put(key, value, lease)}, Else: []Op{Get(key)}}
+	protocol, member := protocolKeyOf(key)
+	if member {
+		t.If = append(t.If, Absent(protocol))
 	}
-	if len(res.Items) == 1 && len(res.Items[0].KVs) == 1 {
+	res, err := st.Txn(ctx, t)
+	switch {
+	case err != nil:
+		return KV{}, false, err
+	case res.Succeeded:
+		return KV{Key: key, CreateRevision: res.Revision, ModRevision: res.Revision, Lease: lease}, true, nil
+	case len(res.Items) == 1 && len(res.Items[0].KVs) == 1:
 		kv = res.Items[0].KVs[0]
-		return kv, kv.Lease == lease
+		return kv, kv.Lease == lease, nil
+	case member:
+		return KV{}, false, ErrGroupProtocol
 	}
-	return KV{Key: key}, false
+	return KV{Key: key}, false, nil
 }

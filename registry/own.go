@@ -47,7 +47,8 @@ const (
 // Own waits until nobody has the key, creates it under the session's lease with a
 // value that must not be empty, and returns the ownership. It waits by watching that
 // key; when it becomes free all who wait try, and one succeeds. The waiting ends with
-// ctx, and at once when the session ends: the error is then the session's.
+// ctx, and at once when the session ends: the error is then the session's. Like
+// [Register], it can refuse a member's key with [ErrGroupProtocol].
 //
 // Ownership ends at the latest with the session. A holder cannot know it at the very
 // moment, however often it looks; so what is written in the name of the key must be
@@ -115,6 +116,8 @@ func (s *Session) claimOne(ctx context.Context, key string, value []byte) (int64
 		case errors.Is(err, ErrLeaseNotFound):
 			s.Abandon(ErrLeaseGone)
 			return 0, ErrLeaseGone
+		case errors.Is(err, ErrGroupProtocol):
+			return 0, err
 		case err != nil:
 			if waiting.Err() == nil && s.store.Now()-began < ownPatience {
 				pause.Sleep(waiting, delay)
@@ -145,12 +148,7 @@ func (s *Session) tryOwn(key string, value []byte) (kv KV, mine bool, err error)
 	defer cancel()
 	ctx, cancelLimit := context.WithTimeout(session, ownCallLimit)
 	defer cancelLimit()
-	res, err := s.store.Txn(ctx, createOwned(key, value, s.lease))
-	if err != nil {
-		return KV{}, false, err
-	}
-	kv, mine = createdOrFound(key, s.lease, &res)
-	return kv, mine, nil
+	return createOwned(ctx, s.store, key, value, s.lease)
 }
 
 // giveBack takes away a claim that came too late to be of use, or may have.

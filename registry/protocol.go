@@ -3,6 +3,7 @@ package registry
 import (
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // ProtocolClassic is the type of a group whose members send JoinGroup and SyncGroup.
@@ -33,3 +34,13 @@ func ParseProtocol(kv KV) (ProtocolRecord, error) {
 
 // ErrGroupProtocol refuses a registration in a group that has a [ProtocolRecord].
 var ErrGroupProtocol = errors.New("the group has members of Kafka's group protocol")
+
+// protocolKeyOf returns the group's protocol key if key registers a member, under any root.
+func protocolKeyOf(key string) (string, bool) {
+	parts := strings.Split(key, "/")
+	n := len(parts)
+	if n < 5 || parts[n-4] != "consumers" || parts[n-2] != "ids" {
+		return "", false
+	}
+	return GroupPaths{base: strings.Join(parts[:n-2], "/")}.Protocol(), true
+}

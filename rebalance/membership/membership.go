@@ -327,7 +327,9 @@ var ErrLeftBehind = errors.New("stopped before all work had come to its end; its
 // Run joins the group and does the work until ctx ends; then it has all partitions
 // drained, gives them up, leaves, and returns nil. It returns an error if it cannot
 // join, or if the leave could not be carried out, in which case the lease ends it:
-// ErrLeftBehind if Drain did not return in time.
+// ErrLeftBehind if Drain did not return in time. The error wraps
+// [registry.ErrGroupProtocol] if the group has members of Kafka's group protocol when this
+// member registers, at the start or after a lost session.
 //
 // All ownerships have ended when it returns, each by one of Work's Revoked and Lost,
 // and nothing of the work is called any more.

@@ -125,6 +125,10 @@ func (m *Membership) register(s *registry.Session, again bool) {
 			m.post(func() { m.leave(err) }) // trying again is in vain
 			return
 		}
+		if errors.Is(err, registry.ErrGroupProtocol) {
+			m.post(m.barred)
+			return
+		}
 		var held *registry.HeldError
 		if errors.As(err, &held) {
 			err = fmt.Errorf("another process has this consumer id: %w", err)
@@ -150,6 +154,14 @@ func (m *Membership) registerOnce(ctx context.Context, s *registry.Session, valu
 		}
 	}
 	return registry.Register(ctx, m.store, s, m.group.ID(m.cfg.ID), value)
+}
+
+// barred ends a member whose group has members of Kafka's group protocol. One that has lost
+// its registration ends too: if it waited, it would take the group from them whenever they
+// all restart. They already read its partitions, so these are lost rather than drained.
+func (m *Membership) barred() {
+	m.registered = false
+	m.leave(fmt.Errorf("cannot join group %s: %w", m.cfg.Group, registry.ErrGroupProtocol))
 }
 
 // displaced gives up what is owned where another process has taken the id of this
