@@ -95,6 +95,9 @@ func parse(root Root, kv KV) (kind string, rec any, err error) {
 	case KindLastReset:
 		rec, err := ParseLastReset(kv)
 		return "last_reset", rec, err
+	case KindProtocol:
+		rec, err := ParseProtocol(kv)
+		return "protocol", rec, err
 	case KindSince:
 		ms, err := ParseSince(kv)
 		return "since", ms, err

@@ -61,7 +61,7 @@ func consume(c *cli.Context) error {
 			}
 			defer closeCopy()
 		}
-		return runConsumer(ctx, c, cfg, p)
+		return cl.explainRefusal(ctx, cfg.Group, runConsumer(ctx, c, cfg, p))
 	})
 }
 

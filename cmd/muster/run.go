@@ -114,7 +114,7 @@ func runChildren(c *cli.Context) error {
 		defer stop()
 		running, release := hurryAtSecondSignal(ctx, r)
 		defer release()
-		return r.Run(running)
+		return cl.explainRefusal(ctx, cfg.Membership.Group, r.Run(running))
 	})
 }
 

@@ -51,6 +51,9 @@ func (m *Membership) run(ctx context.Context) error {
 	}
 	m.seat = view.sit(m.cfg.ID)
 	defer m.seat.rise()
+	if err := m.checkProtocol(ctx); err != nil {
+		return err
+	}
 	if err := m.admissible(); err != nil {
 		return err
 	}

@@ -161,7 +161,22 @@ func (m *Membership) registerOnce(ctx context.Context, s *registry.Session, valu
 // all restart. They already read its partitions, so these are lost rather than drained.
 func (m *Membership) barred() {
 	m.registered = false
-	m.leave(fmt.Errorf("cannot join group %s: %w", m.cfg.Group, registry.ErrGroupProtocol))
+	m.leave(m.barredError())
+}
+
+func (m *Membership) barredError() error {
+	return fmt.Errorf("cannot join group %s: %w", m.cfg.Group, registry.ErrGroupProtocol)
+}
+
+// checkProtocol refuses a barred member before it writes or logs anything. It ignores a
+// failed read, because the registration checks again.
+func (m *Membership) checkProtocol(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	if kv, _, _ := registry.GetKey(ctx, m.store, m.group.Protocol()); kv != nil {
+		return m.barredError()
+	}
+	return nil
 }
 
 // displaced gives up what is owned where another process has taken the id of this

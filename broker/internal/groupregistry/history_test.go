@@ -1,0 +1,133 @@
+package groupregistry
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/registry"
+)
+
+func rebalance(generation int32) group.Rebalance {
+	return group.Rebalance{Group: "g", Generation: generation, Members: 2, Protocol: "range", Member: "x",
+		Reason: "member x joined", Ended: time.UnixMilli(1796009631365)}
+}
+
+// generations lets the Writer finish in virtual time, and reads the history of group g.
+func generations(t *testing.T, st *faultyStore) (list []int32) {
+	t.Helper()
+	time.Sleep(time.Minute)
+	entries, bad, err := registry.ReadHistory(t.Context(), st.Store, root.Group("g"))
+	if err != nil || bad != nil {
+		t.Fatal(bad, err)
+	}
+	for _, e := range entries {
+		list = append(list, e.Generation)
+	}
+	return list
+}
+
+func TestEntries(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st := newFaultyStore()
+		w, _ := start(t, st, nil)
+		w.Record(rebalance(9))
+		w.Record(rebalance(9))
+		w.Record(group.Rebalance{Group: "g", Generation: 10, Reason: "\xff" + strings.Repeat("é", 30_000), Ended: rebalance(9).Ended})
+		if got := generations(t, st); !slices.Equal(got, []int32{9, 10}) {
+			t.Fatalf("generations %v", got)
+		}
+		kvs, _, err := registry.List(t.Context(), st, "/", 0)
+		must(t, err)
+		got := map[string]string{}
+		for _, kv := range kvs {
+			got[strings.TrimPrefix(kv.Key, "/kc/consumers/g/history/c1796009631365-")] = string(kv.Value)
+		}
+		const want = `{"version":1,"timestamp":"1796009631365","member":"x","action":"claimed","reason":"member x joined","strategy":"range","generation":9,"members":2}`
+		if got["9"] != want || len(got["10"]) > 2*maxReasonBytes || !strings.Contains(got["10"], `"member":"coordinator","action":"released"`) {
+			t.Errorf("got %q", got)
+		}
+	})
+}
+
+func TestHistoryIsBoundedAcrossRestarts(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st := newFaultyStore()
+		var last int32
+		for range 17 {
+			w, stop := start(t, st, nil)
+			for range 77 {
+				last++
+				w.Record(rebalance(last))
+			}
+			got := generations(t, st)
+			if n := len(got); n > 1000 || n < min(int(last), 900) || got[n-1] != last || !slices.IsSorted(got) {
+				t.Fatalf("after generation %d: %v", last, got)
+			}
+			stop()
+		}
+		if n := st.ranges.Load(); n > int64(last/pruneEvery) {
+			t.Errorf("%d lists for %d entries", n, last)
+		}
+	})
+}
+
+func TestForgetSparesOtherKeysAndWorksWhileFull(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st, g := newFaultyStore(), root.Group("g")
+		want := []string{g.HistoryEntry(1, "c", 1), g.Migration(), g.Offset(registry.Partition{Topic: "t"}), g.Protocol(), g.Since()}
+		put(t, st, want...)
+		w, _ := start(t, st, nil)
+		w.Record(rebalance(1))
+		synctest.Wait()
+		st.full.Store(true)
+		w.Record(rebalance(2))
+		w.Forget("g")
+		synctest.Wait()
+		if got := keysUnder(t, st, "/"); !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
+
+func TestLateChangesSpareReturnedGroup(t *testing.T) {
+	for _, late := range []registry.OpKind{registry.OpPut, registry.OpDelete} {
+		bubble.Test(t, func(t *testing.T) {
+			st := newFaultyStore()
+			st.delay.Store(&late)
+			w, _ := start(t, st, nil)
+			w.Record(rebalance(7))
+			w.Forget("g")
+			w.Record(rebalance(1))
+			time.Sleep(time.Minute)
+			st.deliver(t)
+			if got := generations(t, st); !slices.Equal(got, []int32{1}) {
+				t.Errorf("generations %v", got)
+			}
+		})
+	}
+}
+
+func TestBacklogIsBoundedAndDelaysNoClaim(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st, began := newFaultyStore(), time.Now()
+		st.delay.Store(new(registry.OpPut))
+		w, _ := start(t, st, nil)
+		r := rebalance(1)
+		r.Reason = strings.Repeat("x", maxReasonBytes)
+		for i := range maxQueuedBytes / maxReasonBytes {
+			r.Group = fmt.Sprint(i)
+			w.Record(r)
+		}
+		synctest.Wait()
+		must(t, <-call(w.Claim, "g"))
+		if h := &w.history; time.Since(began) > 0 || h.bytes.Load() > maxQueuedBytes || h.dropped.Load() == 0 {
+			t.Errorf("the claim took %s; %d bytes wait, %d entries were dropped", time.Since(began), h.bytes.Load(), h.dropped.Load())
+		}
+	})
+}

@@ -1,0 +1,264 @@
+package groupregistry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// maxPending bounds the claims and releases that are not done.
+	maxPending = 250_000
+	// maxWait is how long after its call an operation may begin another step. It exceeds
+	// settleTimeout, so that a release can follow a slow Settle.
+	maxWait = 45 * time.Second
+	// shownMembers is how many registry members a refusal names.
+	shownMembers = 3
+
+	classicRecord = `{"version":1,"type":"` + registry.ProtocolClassic + `"}`
+)
+
+var (
+	errStopped   = errors.New("the daemon is stopping")
+	errBusy      = errors.New("too many groups are waiting for the registry")
+	errRewritten = errors.New("the key was rewritten meanwhile")
+)
+
+// step is the next transaction of an operation.
+type step int
+
+const (
+	stepClaim  step = iota // write the key
+	stepRead               // of a release: read the key's revision
+	stepDelete             // of a release: delete that revision, and so never a later claim
+)
+
+// operation is a claim or a release.
+type operation struct {
+	group    string
+	step     step
+	revision int64 // of the key, for stepDelete
+	deadline time.Time
+	done     func(error)
+}
+
+// Claim writes the group's protocol key unless the group has registry members, and then
+// settles its offsets. An error that wraps kerr.InconsistentGroupProtocol is a refusal and
+// names those members. After any other error the key may or may not exist.
+//
+// The claims and releases of a group take effect in the order of their calls. done is called
+// exactly once, possibly before the call returns, and must not block.
+func (w *Writer) Claim(group string, done func(error)) {
+	w.enqueue(&operation{group: group, step: stepClaim, done: done})
+}
+
+// Release settles the group's offsets and deletes its protocol key, if it has one. See
+// Claim for the order and for done.
+func (w *Writer) Release(group string, done func(error)) {
+	w.enqueue(&operation{group: group, step: stepRead, done: done})
+}
+
+func (w *Writer) enqueue(op *operation) {
+	op.deadline = time.Now().Add(maxWait)
+	if err := w.admit(op); err != nil {
+		op.done(err)
+	}
+}
+
+func (w *Writer) admit(op *operation) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case w.stopped:
+		return errStopped
+	case w.pending == maxPending:
+		return errBusy
+	case w.groups == nil:
+		w.groups = map[string][]*operation{}
+	}
+	w.pending++
+	if w.groups[op.group] = append(w.groups[op.group], op); len(w.groups[op.group]) == 1 {
+		w.ready.push(op)
+	}
+	return nil
+}
+
+// complete reports the result of op, and starts the group's next operation.
+func (w *Writer) complete(op *operation, err error) {
+	op.done(err)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if rest := w.groups[op.group][1:]; len(rest) > 0 {
+		w.groups[op.group] = rest
+		w.ready.push(rest[0])
+	} else {
+		delete(w.groups, op.group)
+	}
+	if w.pending--; w.pending == 0 {
+		w.groups = nil // a map never shrinks
+	}
+}
+
+func (w *Writer) fail(op *operation, err error) {
+	verb := "delete"
+	if op.step == stepClaim {
+		verb = "write"
+	}
+	w.complete(op, fmt.Errorf("%s the group's protocol key: %w", verb, err))
+}
+
+func (w *Writer) protocolLoop(ctx context.Context) {
+	f := &fence{opts: &w.opts}
+	for ctx.Err() == nil {
+		// A full etcd refuses a transaction with a put, so releases get their own.
+		var claims, releases []*operation
+		for _, op := range w.ready.pop(ctx, w.countOperations) {
+			switch {
+			case time.Now().After(op.deadline):
+				w.fail(op, errBusy)
+			case op.step == stepClaim:
+				claims = append(claims, op)
+			default:
+				releases = append(releases, op)
+			}
+		}
+		w.commitSteps(ctx, f, claims)
+		w.commitSteps(ctx, f, releases)
+	}
+}
+
+// countOperations returns how many of ops fit into a transaction.
+func (w *Writer) countOperations(ops []*operation) int {
+	const keysPerStep, escapedByte = 6, len("%00")
+	n, size := 0, 0
+	for ; n < min(len(ops), registry.MaxNested) && size < maxTxnBytes; n++ {
+		// A prefix travels as two keys.
+		size += 2 * keysPerStep * (len(w.opts.Root) + escapedByte*len(ops[n].group))
+	}
+	return n
+}
+
+func (w *Writer) commitSteps(ctx context.Context, f *fence, batch []*operation) {
+	if len(batch) == 0 {
+		return
+	}
+	ops := make([]registry.Op, len(batch))
+	for i, op := range batch {
+		ops[i] = registry.Nested(op.txn(w.opts.Root.Group(op.group)))
+	}
+	items, err := f.commit(ctx, ops)
+	for i, op := range batch {
+		if err != nil {
+			w.fail(op, err)
+		} else {
+			w.advance(op, items[i].Txn)
+		}
+	}
+}
+
+// txn returns the transaction of the operation's next step.
+func (op *operation) txn(paths registry.GroupPaths) registry.Txn {
+	key := paths.Protocol()
+	if op.step == stepDelete {
+		return registry.Txn{If: []registry.Cond{registry.ModifiedAt(key, op.revision)}, Then: []registry.Op{registry.Delete(key)}}
+	}
+	nothingToSettle := registry.Nested(registry.Txn{
+		If: []registry.Cond{noKeys(paths.Offsets()), noKeys(paths.Resets()), registry.Absent(paths.Migration())},
+	})
+	if op.step == stepRead {
+		return registry.Txn{Then: []registry.Op{registry.Get(key), nothingToSettle}}
+	}
+	return registry.Txn{
+		If:   []registry.Cond{noKeys(paths.IDs())},
+		Then: []registry.Op{registry.Put(key, []byte(classicRecord), 0), nothingToSettle},
+		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}},
+	}
+}
+
+func noKeys(prefix string) registry.Cond {
+	c := registry.Absent(prefix)
+	c.Prefix = true
+	return c
+}
+
+// advance continues an operation with the result of its txn.
+func (w *Writer) advance(op *operation, res *registry.TxnResult) {
+	switch {
+	case op.step == stepClaim && !res.Succeeded:
+		w.complete(op, newRefusal(w.opts.Root.Group(op.group), res.Items[0].KVs))
+	case !res.Succeeded:
+		w.fail(op, errRewritten)
+	case op.step == stepDelete, op.step == stepRead && len(res.Items[0].KVs) == 0:
+		w.complete(op, nil)
+	default:
+		if op.step == stepRead {
+			op.step, op.revision = stepDelete, modRevision(res.Items[0])
+		}
+		if res.Items[1].Txn.Succeeded {
+			w.settled(op)
+		} else {
+			w.settling.push(op)
+		}
+	}
+}
+
+func (w *Writer) settleLoop(ctx context.Context) {
+	for ctx.Err() == nil {
+		for _, op := range w.settling.pop(ctx, func([]*operation) int { return 1 }) {
+			if err := w.settle(ctx, op); err != nil {
+				w.complete(op, fmt.Errorf("carry the group's offsets: %w", err))
+			} else {
+				w.settled(op)
+			}
+		}
+	}
+}
+
+func (w *Writer) settle(ctx context.Context, op *operation) error {
+	if time.Now().After(op.deadline) {
+		return errBusy
+	}
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	return w.opts.Settle(ctx, op.group, op.step != stepClaim)
+}
+
+// settled continues an operation whose group needs no offsets carried.
+func (w *Writer) settled(op *operation) {
+	if op.step == stepClaim {
+		w.complete(op, nil)
+	} else {
+		w.ready.push(op)
+	}
+}
+
+// refusal lists the registry members that are in the way of a claim. Its message omits
+// Kafka's description of the code, which blames the client's protocols.
+type refusal string
+
+func (r refusal) Error() string {
+	return "the group has members in the registry: " + string(r) + "; stop them, or use another group.id"
+}
+
+func (refusal) Unwrap() error { return kerr.InconsistentGroupProtocol }
+
+func newRefusal(paths registry.GroupPaths, members []registry.KV) refusal {
+	var names []string
+	for _, kv := range members[:min(len(members), shownMembers)] {
+		name := clip(strings.TrimPrefix(kv.Key, paths.IDs()), maxNameBytes)
+		if kv.Lease == 0 {
+			name += " (without a lease; see: muster registry doctor)"
+		}
+		names = append(names, name)
+	}
+	if more := len(members) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	return refusal(strings.Join(names, ", "))
+}

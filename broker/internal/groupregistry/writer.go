@@ -1,0 +1,101 @@
+// Package groupregistry does the group coordinator's I/O in the registry. It keeps the
+// protocol key, which bars registry members from a group with members of Kafka's group
+// protocol, and it writes the history of such groups.
+//
+// Many groups share each transaction. A group takes memory only while it has work waiting.
+package groupregistry
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	callTimeout   = 5 * time.Second  // of one call of the store
+	settleTimeout = 30 * time.Second // of Options.Settle
+	maxSettling   = 32               // concurrent calls of Options.Settle
+	listPage      = 10_000           // keys that Claimed reads at a time
+)
+
+// Options configure a Writer. All fields are required.
+type Options struct {
+	Store registry.Store
+	Root  registry.Root
+	// CheckSession returns an error while the daemon must not write to the registry.
+	CheckSession func() error
+	// Settle carries a group's offsets between the stores. It is called after a claim and
+	// before a release, if the group has offsets, resets or a migration record in the
+	// registry. Its error fails the operation and leaves the protocol key in place.
+	Settle func(ctx context.Context, group string, releasing bool) error
+	Logger *slog.Logger
+}
+
+// Writer queues operations, which Run carries out. Only Run and Claimed block.
+type Writer struct {
+	opts Options
+
+	ready    *queue[*operation] // waiting for a transaction
+	settling *queue[*operation] // waiting for Options.Settle
+	history  history
+
+	mu      sync.Mutex
+	groups  map[string][]*operation // in the order of the calls; only the first is under way
+	pending int                     // operations in groups
+	stopped bool
+}
+
+// New returns a Writer. The caller must call Run once.
+func New(o Options) *Writer {
+	w := &Writer{opts: o, ready: newQueue[*operation](), settling: newQueue[*operation]()}
+	w.history.queue = newQueue[change]()
+	return w
+}
+
+// Run works until ctx ends. It then fails all remaining and later operations.
+func (w *Writer) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	for range maxSettling {
+		wg.Go(func() { w.settleLoop(ctx) })
+	}
+	wg.Go(func() { w.historyLoop(ctx) })
+	w.protocolLoop(ctx)
+	wg.Wait()
+
+	w.mu.Lock()
+	left := w.groups
+	w.groups, w.stopped = nil, true
+	w.mu.Unlock()
+	for _, ops := range left {
+		for _, op := range ops {
+			op.done(errStopped)
+		}
+	}
+}
+
+// Claimed returns the groups that have a protocol key. It may miss concurrent changes.
+func (w *Writer) Claimed(ctx context.Context) (groups []string, err error) {
+	root := w.opts.Root
+	req := registry.RangeRequest{Key: root.Groups(), Prefix: true, KeysOnly: true, Limit: listPage}
+	for {
+		limited, cancel := context.WithTimeout(ctx, callTimeout)
+		res, err := w.opts.Store.Range(limited, req)
+		cancel()
+		if err != nil {
+			return nil, fmt.Errorf("list the protocol keys of groups: %w", err)
+		}
+		for _, kv := range res.KVs {
+			if at := root.Locate(kv.Key); at.Kind == registry.KindProtocol && at.Problem == nil {
+				groups = append(groups, at.Group)
+			}
+		}
+		if !res.More || len(res.KVs) == 0 {
+			return groups, nil
+		}
+		req.After = res.KVs[len(res.KVs)-1].Key
+	}
+}

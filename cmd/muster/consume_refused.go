@@ -1,0 +1,61 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// refusalWait is how long a refused member waits for the coordinator to name the others.
+	refusalWait = time.Second
+	// refusalMembers is how many of them it shows.
+	refusalMembers = 3
+)
+
+// explainRefusal adds who is in the group, and the way out, to a registry.ErrGroupProtocol.
+// It returns other errors unchanged.
+func (cl *client) explainRefusal(ctx context.Context, group string, err error) error {
+	if !errors.Is(err, registry.ErrGroupProtocol) {
+		return err
+	}
+	return fmt.Errorf("cannot join group %s: %w%s", safetext.Name(group), registry.ErrGroupProtocol, refusalDetails(cl.describeBriefly(ctx, group)))
+}
+
+func (cl *client) describeBriefly(ctx context.Context, group string) groupapi.Classic {
+	ctx, cancel := context.WithTimeout(ctx, refusalWait)
+	defer cancel()
+	seeds, err := cl.seeds(ctx)
+	if err != nil {
+		return groupapi.Classic{Err: err}
+	}
+	brokers, err := groupapi.Open(seeds...)
+	if err != nil {
+		return groupapi.Classic{Err: err}
+	}
+	defer brokers.Close()
+	return brokers.DescribeClassic(ctx, group)[group]
+}
+
+func refusalDetails(g groupapi.Classic) string {
+	switch {
+	case g.Err != nil:
+		return " (its coordinator does not answer); stop them while the coordinator runs, or use another --group"
+	case len(g.Members) == 0:
+		return " (they are just joining or leaving); try again, use another --group, or see: muster registry doctor"
+	}
+	var names []string
+	for _, m := range g.Members[:min(len(g.Members), refusalMembers)] {
+		names = append(names, safetext.Name(fmt.Sprintf("%.80s", m.ClientID))+" on "+safetext.Name(strings.TrimPrefix(m.Host, "/")))
+	}
+	if more := len(g.Members) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	return " (" + strings.Join(names, ", ") + "); stop them, or use another --group"
+}
