@@ -319,7 +319,7 @@ func TestLogFails(t *testing.T) {
 				again.auto = true
 				r.Lead(0, again)
 				synctest.Wait()
-				expect(t, "submitted too late", former.submit(barrier), ErrNotCoordinator)
+				expect(t, "submitted too late", former.submit(&operation[*toy]{run: barrier}), ErrNotCoordinator)
 				expect(t, "led anew", r.Submit(0, put("a", "3")), nil)
 			})
 		}
