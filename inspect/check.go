@@ -14,6 +14,9 @@ type Probes struct {
 	// Committed is what groups have in the topic, by group; those that could not be
 	// asked are missing.
 	Committed map[string]map[groupapi.Partition]int64
+	// Classic describes the groups with the protocol key, and others with members of
+	// Kafka's group protocol.
+	Classic map[string]groupapi.Classic
 
 	disks map[int32]diskState // by broker
 }
@@ -23,8 +26,10 @@ type Questions struct {
 	Brokers    map[int32]registry.BrokerRecord
 	Partitions []registry.Partition // with an offset, of topics that exist
 	Groups     []string             // that commit to both stores
+	Claimed    []string             // groups with the protocol key
 
-	led map[int32][]groupapi.Partition // by broker
+	led         map[int32][]groupapi.Partition // by broker
+	coordinated bool                           // the offsets topic exists
 }
 
 // Questions returns what Check would like to know.
@@ -42,8 +47,12 @@ func (m *model) questions() Questions {
 			q.Brokers[id] = b.rec
 		}
 	}
+	q.coordinated = m.topics[offsetsTopic] != nil && m.topics[offsetsTopic].record != nil
 	asked := map[registry.Partition]bool{}
 	for name, g := range m.groups {
+		if g.Protocol.Key != "" {
+			q.Claimed = append(q.Claimed, name)
+		}
 		if inBoth(g) {
 			q.Groups = append(q.Groups, name)
 		}
@@ -87,6 +96,7 @@ func (m *model) check(p Probes) []Finding {
 	for name, g := range m.groups {
 		c.checkGroup(name, g)
 	}
+	c.checkClassicGroups()
 	list := append(m.found, c.found...)
 	inOrder(list)
 	return list

@@ -26,22 +26,23 @@ func (c *checker) checkGroup(name string, g *groupkeys.Group) {
 	}
 	c.checkUnowned(name, g, owned)
 	c.checkStores(name, g)
-	c.checkSubscriptions(g)
+	c.checkIntruders(g)
+	for _, m := range g.Missing(c.existing) {
+		c.missingTopic(g.Members[m.Member].KV, m)
+	}
 }
 
-// checkSubscriptions notes topics that members wait for. That may be intended, unless a
+// missingTopic notes a topic that members wait for. That may be intended, unless a
 // member has nothing else to do.
-func (c *checker) checkSubscriptions(g *groupkeys.Group) {
-	for _, m := range g.Missing(c.existing) {
-		var f *Finding
-		if kv := g.Members[m.Member].KV; m.Idle {
-			f = c.suspect(CodeMemberWithoutTopic, kv, m.Text)
-		} else {
-			f = c.find(CodeTopicAwaited, kv, m.Text)
-		}
-		if m.Topic != "" {
-			f.Topic = &m.Topic
-		}
+func (c *checker) missingTopic(kv registry.KV, m groupkeys.Missing) {
+	var f *Finding
+	if m.Idle {
+		f = c.suspect(CodeMemberWithoutTopic, kv, m.Text)
+	} else {
+		f = c.find(CodeTopicAwaited, kv, m.Text)
+	}
+	if f.Member = &m.Member; m.Topic != "" {
+		f.Topic = &m.Topic
 	}
 }
 

@@ -31,17 +31,18 @@ type Look struct {
 // are how a registry looks that changes. Their number is returned too.
 func Confirm(first, second Look, changes Changes) (confirmed []Finding, unsettled int) {
 	type name struct {
-		code Code
-		key  string
+		code    Code
+		key     string
+		episode int64
 	}
 	before := map[name]bool{}
 	for _, f := range first.Findings {
-		before[name{f.Code, f.Key}] = true
+		before[name{f.Code, f.Key, f.episode}] = true
 	}
 	for _, f := range second.Findings {
 		// A broker that was silent and is unregistered now was unavailable at both looks.
-		died := f.Code == CodeLeaderNotAlive && before[name{CodeBrokerSilent, f.Key}]
-		if f.suspicion && !died && (!before[name{f.Code, f.Key}] || moved(f, changes, first.Revision)) {
+		died := f.Code == CodeLeaderNotAlive && before[name{CodeBrokerSilent, f.Key, 0}]
+		if f.suspicion && !died && (!before[name{f.Code, f.Key, f.episode}] || moved(f, changes, first.Revision)) {
 			unsettled++
 			continue
 		}

@@ -62,18 +62,25 @@ const (
 	CodeDiskFull               Code = "disk-full"
 	CodeCoordinatorOffline     Code = "coordinator-offline"
 	CodeLogOffline             Code = "log-offline"
+	CodeMemberInClassicGroup   Code = "member-in-classic-group"
+	CodeMembersUnknown         Code = "members-unknown"
+	CodeProtocolKeyStale       Code = "protocol-key-stale"
+	CodeProtocolKeyMissing     Code = "protocol-key-missing"
+	CodeRebalanceStuck         Code = "rebalance-stuck"
+	CodeAssignmentFaulty       Code = "assignment-faulty"
 )
 
 // Codes are all codes, in the order in which findings are shown.
 func Codes() []Code {
 	return []Code{
-		CodeEtcdCorrupt, CodeEtcdFull, CodeDiskFull, CodeCoordinatorOffline, CodeLogOffline,
+		CodeEtcdCorrupt, CodeEtcdFull, CodeDiskFull, CodeCoordinatorOffline, CodeLogOffline, CodeMemberInClassicGroup,
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
 		CodeEtcdFilling, CodeMemberWithoutTopic,
 		CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
+		CodeRebalanceStuck, CodeAssignmentFaulty, CodeMembersUnknown, CodeProtocolKeyStale, CodeProtocolKeyMissing,
 		CodeStoresDiffer, CodeResetNotObeyed, CodeDeletionUnfinished, CodeOffsetBeforeStart, CodeGroupInBothStores,
 		CodeTopicAwaited, CodeEtcdOutdated, CodeUnknownKey,
 	}
@@ -116,6 +123,31 @@ func (c Code) Explain() Explanation {
 	case CodeTopicAwaited:
 		return Explanation{Notice, "one of a member's topics does not exist; the member works on the others and waits for it",
 			"nothing if the topic is yet to be created; otherwise correct the subscription"}
+	default:
+		return c.explainClassic()
+	}
+}
+
+func (c Code) explainClassic() Explanation {
+	switch c {
+	case CodeMemberInClassicGroup:
+		return Explanation{Error, "a consumer has registered in a group of Kafka clients, so both read the same records; older Muster consumers ignore the protocol key",
+			"stop the named consumer, then upgrade it or give it another group"}
+	case CodeRebalanceStuck:
+		return Explanation{Warning, "a classic group waited in one rebalance during the whole check, so its members may not be reading",
+			"check the named member, and stop it if it hangs; the coordinator goes on after its session or rebalance timeout"}
+	case CodeAssignmentFaulty:
+		return Explanation{Warning, "the leader of a classic group assigned a partition to nobody, or to several members",
+			"muster groups verify lists the partitions; clients notice new ones within metadata.max.age.ms; otherwise check their assignor"}
+	case CodeMembersUnknown:
+		return Explanation{Warning, "the coordinator of a classic group does not answer, so its members cannot commit or rebalance, and no consumer may register",
+			"start its daemon; if that is gone for good, stop the members and delete the key by naming the code with --only"}
+	case CodeProtocolKeyStale:
+		return Explanation{Warning, "a group has the protocol key but no members of Kafka's group protocol, so consumers are refused for no reason",
+			"the coordinator removes the key at its next start or check for expired offsets, and logs why it cannot; or repair it"}
+	case CodeProtocolKeyMissing:
+		return Explanation{Warning, "a group has members of Kafka's group protocol but no protocol key, so consumers could register beside them",
+			"restart the coordinator, or wait for its next check for expired offsets; it then writes the key, unless a consumer is registered"}
 	default:
 		return c.explainStorage()
 	}
@@ -270,6 +302,7 @@ type Finding struct {
 	suspicion bool             // to be confirmed by a second look
 	quiet     []span           // nothing of this may change between the looks
 	lease     registry.LeaseID // that keeps the key alive: wait until it would have ended
+	episode   int64            // when a classic group entered its state; it must be the same at both looks
 }
 
 // span is a key, or all keys that begin with it.

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/internal/groupwatch"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -25,7 +26,8 @@ type GroupFollower struct {
 	Started func(revision int64)
 }
 
-// tickEvery is how often to check for partitions that have long had no owner.
+// tickEvery is how often to check for partitions that have long had no owner, and to ask
+// the coordinator of a classic group.
 const tickEvery = 200 * time.Millisecond
 
 // Follow gives each line to emit, as Follower.Follow does. The first one tells how the
@@ -35,8 +37,8 @@ func (f *GroupFollower) Follow(ctx context.Context, emit func(at time.Time, l Li
 		return fmt.Errorf("follow a group: %w", err)
 	}
 	paths := f.Root.Group(f.Group)
-	g := &groupLines{queue: queue{root: f.Root, kick: make(chan struct{}, 1)}, group: f.Group, paths: paths}
-	o := groupwatch.Options{Root: f.Root, Group: f.Group, Tick: tickEvery, OnEvents: g.addEvents, Extra: []string{paths.History()},
+	g := &groupLines{queue: queue{root: f.Root, kick: make(chan struct{}, 1)}, group: f.Group, paths: paths, claimed: make(chan struct{}, 1)}
+	o := groupwatch.Options{Root: f.Root, Group: f.Group, Tick: tickEvery, OnEvents: g.addEvents, Extra: []string{paths.History(), paths.Protocol()},
 		View: registry.ViewOptions{Stall: silenceLimit, Listener: g.viewEvent}}
 	if f.Offsets {
 		o.Extra = append(o.Extra, paths.Offsets())
@@ -47,6 +49,12 @@ func (f *GroupFollower) Follow(ctx context.Context, emit func(at time.Time, l Li
 		return fmt.Errorf("read the registry: %w", err)
 	}
 	defer follower.Close()
+	poller := classicPoller{client: classicgroup.Client{Store: f.Store, Root: f.Root}, lines: g}
+	defer poller.client.Close()
+	state, classic := poller.start(ctx)
+	if !classic {
+		state = summary(first)
+	}
 	if f.Started != nil {
 		f.Started(first.Picture.Revision)
 	}
@@ -55,8 +63,9 @@ func (f *GroupFollower) Follow(ctx context.Context, emit func(at time.Time, l Li
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	running.Go(func() { follower.Run(ctx, g.addUpdate) })
+	running.Go(func() { poller.run(ctx) })
 	// These lines bypass the queue, which may already hold later ones.
-	for _, c := range append([]groups.GroupChange{summary(first)}, first.Changes...) {
+	for _, c := range append([]groups.GroupChange{state}, first.Changes...) {
 		if !emit(first.At, g.line(c)) {
 			return nil
 		}
@@ -76,8 +85,9 @@ func summary(u groupwatch.Update) groups.GroupChange {
 // groupLines queues the lines about one group.
 type groupLines struct {
 	queue
-	group string
-	paths registry.GroupPaths
+	group   string
+	paths   registry.GroupPaths
+	claimed chan struct{} // signals a change of the protocol key
 }
 
 // addEvents queues what members did, with the reasons that they wrote to the history.
@@ -89,6 +99,15 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 		case strings.HasPrefix(e.Key, g.paths.History()):
 			if rec, err := registry.ParseHistory(e.KV); err == nil && !e.Deleted {
 				reasons[e.ModRevision] = rec.Reason
+				if rec.Generation > 0 {
+					news = append(news, e)
+				}
+			}
+		case e.Key == g.paths.Protocol():
+			news = append(news, e)
+			select {
+			case g.claimed <- struct{}{}:
+			default:
 			}
 		case strings.HasPrefix(e.Key, g.paths.Prefix()):
 			news = append(news, e)

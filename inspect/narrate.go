@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -26,7 +27,7 @@ type Line struct {
 	Lease          *string `json:"lease"`
 	Offset         *int64  `json:"offset"`
 	PreviousOffset *int64  `json:"previous_offset"`
-	Reason         *string `json:"reason"` // of a claim or release, where the group's history tells it
+	Reason         *string `json:"reason"` // of a claim, release or rebalance, where the group's history tells it
 	Text           string  `json:"text"`
 	// Detail is set on what would drown the rest: commits, counts, and the states
 	// that come and go with their topic.
@@ -142,6 +143,8 @@ func (t *teller) tell() Line {
 		t.history()
 	case registry.KindStorage:
 		t.storage()
+	case registry.KindProtocol:
+		t.protocol()
 	default:
 		t.raw()
 	}
@@ -298,7 +301,21 @@ func (t *teller) target() {
 	}
 }
 
-// history is told as detail: the claims and releases are told themselves.
+func (t *teller) protocol() {
+	_, err := registry.ParseProtocol(t.now)
+	switch {
+	case t.e.Deleted:
+		t.say("protocol-released", "group=%s is no longer reserved for members of Kafka's group protocol", t.p.Group)
+	case err != nil:
+		t.raw()
+	default:
+		t.say("protocol-claimed", "group=%s is reserved for members of Kafka's group protocol", t.p.Group)
+		t.line.Detail = !t.created
+	}
+}
+
+// history reports a member's entry as detail, because its claims and releases have their
+// own lines. A coordinator's entry is the only trace of its rebalance.
 func (t *teller) history() {
 	group := fmt.Sprintf("group=%s ", t.p.Group)
 	rec, err := registry.ParseHistory(t.now)
@@ -307,6 +324,10 @@ func (t *teller) history() {
 		t.say("history-deleted", "%sentry of history deleted", group)
 	case err != nil:
 		t.say("history-unreadable", "%sentry of history cannot be read", group)
+	case rec.Generation > 0:
+		t.line.Member, t.line.Reason = &rec.Member, &rec.Reason
+		t.say("rebalanced", "%srebalanced to generation %d with %d members: %s", group, rec.Generation, rec.Members, safetext.Escape(rec.Reason))
+		return
 	default:
 		t.line.Member = &rec.Member
 		n := 0

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -54,6 +55,7 @@ func Network(ctx context.Context, q Questions) Probes {
 	}
 	work.Wait()
 	work.Go(func() { p.Starts, p.Ends = groups.AskLogs(ctx, alive, q.Partitions) })
+	work.Go(func() { p.Classic = askClassic(ctx, alive, q) })
 	p.Committed = askCommitted(ctx, alive, q.Groups)
 	work.Wait()
 	return p
@@ -61,14 +63,10 @@ func Network(ctx context.Context, q Questions) Probes {
 
 // askCommitted asks the coordinators what groups have in the topic.
 func askCommitted(ctx context.Context, alive map[int32]registry.BrokerRecord, list []string) map[string]map[groupapi.Partition]int64 {
-	var seeds []string
-	for _, rec := range alive {
-		seeds = append(seeds, net.JoinHostPort(rec.Host, strconv.Itoa(int(rec.Port))))
-	}
-	if len(seeds) == 0 || len(list) == 0 {
+	if len(list) == 0 {
 		return nil
 	}
-	client, err := groupapi.Open(seeds...)
+	client, err := classicgroup.Connect(alive)
 	if err != nil {
 		return nil
 	}

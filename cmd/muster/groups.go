@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -45,30 +46,6 @@ func groupArgument(c *cli.Context) (string, error) {
 	return name, nil
 }
 
-func listGroups(c *cli.Context) error {
-	if err := noArguments(c); err != nil {
-		return err
-	}
-	return withTable(c, func(ctx context.Context, cl *client) error {
-		return cl.withBrokers(ctx, c, func(topic groups.Topic, _ groups.LogEnds) error {
-			list, bad, err := groups.List(ctx, cl.store, cl.root, topic)
-			if err != nil {
-				return err
-			}
-			cl.warnOfGaps(c, bad)
-			if len(list)+len(bad) == 0 && !wantsData(c) {
-				notice(c, "none yet: a group appears when a consumer joins or commits, as with muster consume --group NAME --topic TOPIC")
-			}
-			return show(c, list, func(w io.Writer) {
-				row(w, "GROUP", "MEMBERS", "OWNED", "IN-REGISTRY", "IN-TOPIC")
-				for _, g := range list {
-					row(w, cell(g.Group), g.Members, g.Owned, g.Offsets, orUnknown(g.TopicOffsets, topic != nil && g.TopicOffsets == nil, "-"))
-				}
-			})
-		})
-	})
-}
-
 func describeGroup(c *cli.Context) error {
 	name, err := groupArgument(c)
 	if err != nil {
@@ -82,6 +59,7 @@ func describeGroup(c *cli.Context) error {
 				return err
 			}
 			if c.String("output") == outputCSV { // which has only the partitions
+				printClassicTroubles(c.App.ErrWriter, d)
 				printWaiting(c.App.ErrWriter, d.Waiting)
 			}
 			return show(c, d, func(w io.Writer) { printGroup(w, d, time.Now()) })
@@ -90,7 +68,13 @@ func describeGroup(c *cli.Context) error {
 }
 
 func printGroup(w io.Writer, d *groups.Description, now time.Time) {
-	say(w, "group %s, %d members, strategy %s, %s", d.Group, len(d.Members), or(d.Strategy, "none"), d.State)
+	if d.State == groups.StateUnknown {
+		say(w, "group %s, members unknown", d.Group)
+	} else {
+		say(w, "group %s, %d members, strategy %s, %s", d.Group, len(d.Members), or(d.Strategy, "none"), d.State)
+	}
+	printClassicState(w, d.Classic, now)
+	printClassicTroubles(w, d)
 	if d.Refusal != nil {
 		say(w, "refused: %s", *d.Refusal)
 	}
@@ -98,10 +82,7 @@ func printGroup(w io.Writer, d *groups.Description, now time.Time) {
 	printTroubles(w, d, now)
 	if len(d.Members) > 0 {
 		fmt.Fprintln(w)
-		row(w, "MEMBER", "SUBSCRIPTION", "STRATEGY", "FOR", "OWNS", "DUE")
-		for _, m := range d.Members {
-			row(w, cell(m.ID), subscriptionText(m), strings.Join(m.Strategy, ","), age(m.Since, now), m.Owns, or(m.Due, "-"))
-		}
+		printMembers(w, d, now)
 	}
 	fmt.Fprintln(w)
 	inTopic := d.TopicError != nil || slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return r.InTopic != nil })
@@ -112,19 +93,64 @@ func printGroup(w io.Writer, d *groups.Description, now time.Time) {
 	row(w, heads...)
 	for _, r := range d.Partitions {
 		due := "-"
-		if r.Standing != groups.StandingRight && d.Refusal == nil {
+		if r.Standing != groups.StandingRight && d.Refusal == nil && d.Classic == nil {
 			due = or(r.Due, "none")
 		}
 		offset := orUnknown(r.Offset, r.OffsetUnknown, "none")
 		if r.NoLog {
 			offset = or(r.Offset, "-")
 		}
-		cells := []any{r.Topic, r.Partition, r.Broker, offset, or(r.LogEnd, "-"), or(r.Lag, "-"), ownerText(r), cell(or(r.Host, "-")),
+		cells := []any{cell(r.Topic), r.Partition, r.Broker, offset, or(r.LogEnd, "-"), or(r.Lag, "-"), ownerText(r), cell(or(r.Host, "-")),
 			age(r.Since, now), cell(due)}
 		if inTopic {
 			cells = append(cells, orUnknown(r.InTopic, d.TopicError != nil, "none"), or(r.TopicLag, "-"))
 		}
 		row(w, cells...)
+	}
+}
+
+func printMembers(w io.Writer, d *groups.Description, now time.Time) {
+	heads := []any{"MEMBER", "SUBSCRIPTION", "STRATEGY", "FOR", "OWNS", "DUE"}
+	if d.Classic != nil {
+		heads = append(heads, "HOST", "CLIENT", "INSTANCE")
+	}
+	row(w, heads...)
+	for _, m := range d.Members {
+		cells := []any{cell(m.ID), subscriptionText(m), cell(strings.Join(m.Strategy, ",")), age(m.Since, now), m.Owns, or(m.Due, "-"),
+			cell(m.Host), cell(or(m.ClientID, "-")), cell(or(m.InstanceID, "-"))}
+		row(w, cells[:len(heads)]...)
+	}
+}
+
+func printClassicState(w io.Writer, c *groups.Classic, now time.Time) {
+	if c == nil || c.State == nil {
+		return
+	}
+	state := *c.State
+	if c.Since != nil {
+		state += " for " + age(c.Since, now)
+	}
+	say(w, "classic group: %s, generation %s, leader %s", state, or(c.Generation, "none"), or(c.Leader, "none"))
+	printOpaque(w, c)
+}
+
+// printOpaque explains why a group of another protocol type, such as connect, has no owners.
+func printOpaque(w io.Writer, c *groups.Classic) {
+	if c != nil && c.ProtocolType != nil && *c.ProtocolType != groupapi.ConsumerProtocol {
+		say(w, "protocol type %s: only its members can read their assignments", *c.ProtocolType)
+	}
+}
+
+func printClassicTroubles(w io.Writer, d *groups.Description) {
+	switch c := d.Classic; {
+	case c == nil:
+	case c.Error != nil:
+		say(w, "the coordinator of this classic group is unavailable: %s", *c.Error)
+	case c.Rebalance != nil:
+		say(w, "rebalancing: %s", *c.Rebalance)
+	}
+	for _, text := range d.Warnings {
+		say(w, "warning: %s", text)
 	}
 }
 
@@ -235,6 +261,9 @@ func parsePartition(text string) (topic string, number *int32, err error) {
 
 // ownerText shows the owner key as it stands, and says if it names nobody.
 func ownerText(r groups.Row) cell {
+	if r.Standing == groups.StandingUnknown {
+		return "unknown"
+	}
 	if r.Owner == nil {
 		return "none"
 	}

@@ -27,7 +27,7 @@ func (cl *client) withBrokers(ctx context.Context, c *cli.Context, f func(groups
 // warnOfGaps prints why a list or description is incomplete.
 func (cl *client) warnOfGaps(c *cli.Context, bad []error) {
 	for _, err := range bad {
-		if errors.Is(err, groups.ErrUnknownOffsets) {
+		if errors.Is(err, groups.ErrUnknownOffsets) || errors.Is(err, groups.ErrUnknownMembers) {
 			notice(c, "%v", err)
 		} else {
 			cl.warn([]error{err})

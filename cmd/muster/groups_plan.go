@@ -63,6 +63,7 @@ func printVerdict(w, notices io.Writer, v *groups.Verdict) {
 		say(notices, "%s", r)
 	}
 	printWaiting(notices, v.Waiting)
+	printOpaque(notices, v.Classic)
 	if v.Members == 0 && v.Right {
 		say(notices, "group %s has no members", v.Group)
 	}
@@ -172,7 +173,11 @@ func groupHistory(c *cli.Context) error {
 				if e.Time != nil {
 					at = e.Time.Format(shortTime)
 				}
-				row(w, at, e.Revision, cell(e.Member), e.Action, partitionsText(e.Partitions), or(e.Reason, "-"))
+				reason := or(e.Reason, "-")
+				if e.Action == groups.ActionRebalanced {
+					reason += fmt.Sprintf(" (generation %d, %s)", *e.Generation, count(int(*e.Members), "member"))
+				}
+				row(w, at, e.Revision, cell(e.Member), e.Action, partitionsText(e.Partitions), reason)
 			}
 		})
 	})

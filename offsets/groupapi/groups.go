@@ -89,7 +89,7 @@ func groupsOf(ctx context.Context, b *coordclient.Broker) (map[string]Group, err
 func (c *Client) Describe(ctx context.Context, group string) (g Group, err error) {
 	err = c.cluster.WithCoordinator(ctx, group, kerr.IsRetriable, func(b *coordclient.Broker) error {
 		g, err = describeClassic(ctx, b, group)
-		if err == nil && g.State == StateDead && b.Supports(kmsg.ConsumerGroupDescribe, 0) {
+		if err == nil && g.State == StateDead && b.Supports(kmsg.ConsumerGroupDescribe, 0) && b.Supports(kmsg.ConsumerGroupHeartbeat, 0) {
 			g, err = describeNewer(ctx, b, group)
 		}
 		return err
@@ -101,7 +101,9 @@ func (c *Client) Describe(ctx context.Context, group string) (g Group, err error
 }
 
 func describeClassic(ctx context.Context, b *coordclient.Broker, group string) (Group, error) {
-	res, err := (&kmsg.DescribeGroupsRequest{Groups: []string{group}}).RequestWith(ctx, b)
+	req := &kmsg.DescribeGroupsRequest{Groups: []string{group}}
+	coordclient.AskDetails(&req.UnknownTags)
+	res, err := req.RequestWith(ctx, b)
 	if err != nil || len(res.Groups) != 1 {
 		return Group{}, cmp.Or(err, coordclient.ErrNoAnswer)
 	}
@@ -127,7 +129,7 @@ func describeNewer(ctx context.Context, b *coordclient.Broker, group string) (Gr
 }
 
 // CheckUnused fails with ErrInUse if the group has members at its coordinator. It cannot
-// see members that register in ZooKeeper, as all members of Kafka 0.8.2 do.
+// see members that register in the registry, or in ZooKeeper as those of Kafka 0.8.2 do.
 func (c *Client) CheckUnused(ctx context.Context, group string) error {
 	switch g, err := c.Describe(ctx, group); {
 	case errors.Is(err, errors.ErrUnsupported):

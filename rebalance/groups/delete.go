@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
-// ErrLiveMembers refuses to delete a group in which somebody is registered.
+// ErrLiveMembers refuses to delete a group that has members, of either kind.
 var ErrLiveMembers = errors.New("group has registered members")
 
 // Deleted is what was removed of a group.
@@ -44,6 +46,9 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 		err = topic.DeleteGroup(ctx, group)
 		switch d.InTopic = err == nil; {
 		case errors.Is(err, groupapi.ErrInUse):
+			if c := askCoordinators(ctx, topic, group)[group]; len(c.Members) > 0 {
+				return d, fmt.Errorf("delete group %s: %w", group, classicInUse{c.Members})
+			}
 			return d, fmt.Errorf("%w: %w", ErrLiveMembers, err)
 		case err != nil && !errors.Is(err, groupapi.ErrNotFound):
 			return d, err
@@ -61,8 +66,12 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 
 func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, group string) (int64, error) {
 	paths := root.Group(group)
+	unclaimed, err := noClassicMembers(ctx, st, root, group)
+	if err != nil {
+		return 0, fmt.Errorf("delete group %s: %w", group, err)
+	}
 	res, err := st.Txn(ctx, registry.Txn{
-		If: []registry.Cond{nothingUnder(paths.IDs())},
+		If: []registry.Cond{nothingUnder(paths.IDs()), unclaimed},
 		Then: []registry.Op{
 			{Kind: registry.OpDelete, Key: paths.Prefix(), Prefix: true},
 			registry.Delete(root.GroupConfig(group)),
@@ -72,11 +81,48 @@ func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, grou
 	if err != nil {
 		return 0, fmt.Errorf("delete group %s: %w", group, err)
 	}
+	if !res.Succeeded && len(res.Items[0].KVs) == 0 {
+		return 0, fmt.Errorf("delete group %s: %w", group, classicInUse{})
+	}
 	if !res.Succeeded {
 		return 0, fmt.Errorf("delete group %s: %w: %s", group, ErrLiveMembers, whoIsThere(paths, res.Items[0].KVs))
 	}
 	return res.Items[0].Deleted + res.Items[1].Deleted, nil
 }
+
+// noClassicMembers fails if the group has a protocol key that is in use, or may be. Otherwise
+// it returns a condition that holds until the next join, which writes the key.
+func noClassicMembers(ctx context.Context, st registry.Store, root registry.Root, group string) (registry.Cond, error) {
+	key := root.Group(group).Protocol()
+	kv, _, err := registry.GetKey(ctx, st, key)
+	if err != nil || kv == nil {
+		return registry.Absent(key), err
+	}
+	switch c := classicgroup.Describe(ctx, st, root, group); {
+	case c.Err != nil:
+		err = fmt.Errorf("its %w: %w", ErrUnknownMembers, c.Err)
+	case len(c.Members) > 0 || c.Joining > 0:
+		err = classicInUse{c.Members}
+	}
+	// The coordinator may remove the key meanwhile.
+	return registry.Cond{Key: key, Field: registry.FieldModRevision, Relation: registry.Less, Number: kv.ModRevision + 1}, err
+}
+
+// classicInUse is ErrLiveMembers in the words that fit a classic group.
+type classicInUse struct{ members []groupapi.ClassicMember }
+
+func (e classicInUse) Error() string {
+	if len(e.members) == 0 {
+		return "a Kafka client is joining it"
+	}
+	var names []string
+	for _, m := range e.members {
+		names = append(names, m.ID+" on "+m.Host)
+	}
+	return "group has members: " + safetext.Escape(classicgroup.Names(names)) + "; stop them first"
+}
+
+func (classicInUse) Unwrap() []error { return []error{ErrLiveMembers, groupapi.ErrInUse} }
 
 // nothingUnder holds if no key begins with prefix: every key that is there was
 // created at some revision.

@@ -2,6 +2,7 @@ package groups
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -21,15 +23,21 @@ type Description struct {
 	State      State    `json:"state"`
 	Strategy   *string  `json:"strategy"` // that the members agree on; nil without members
 	Refusal    *string  `json:"refusal"`  // why it cannot divide the group; nil if it can
-	Members    []Member `json:"members"`
+	Members    []Member `json:"members"`  // nil if State is unknown
 	Partitions []Row    `json:"partitions"`
 	// Waiting names the subscribed topics that do not exist, and the patterns that match none.
 	Waiting []string `json:"waiting"`
 	// TopicError says why the group's offsets in the topic are unknown; nil if they are not.
 	TopicError *string `json:"topic_error"`
+
+	Kind    string   `json:"kind"` // KindRegistry or KindClassic
+	Classic *Classic `json:"classic,omitempty"`
+	// Warnings names the registered consumers of a classic group, and its members whose
+	// subscription or assignment cannot be read.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Member is a registered consumer.
+// Member is a registered consumer, or a member of a classic group.
 type Member struct {
 	ID      string `json:"id"`
 	Host    string `json:"host"`
@@ -43,6 +51,9 @@ type Member struct {
 	Lease        string           `json:"lease"`
 	Owns         int              `json:"owns"` // partitions
 	Due          *int             `json:"due"`  // partitions; nil if the group cannot be divided
+
+	ClientID   *string `json:"client_id,omitempty"`   // in a classic group
+	InstanceID *string `json:"instance_id,omitempty"` // of a static member of one
 }
 
 // Row is a partition that the group subscribes to, owns, or has an offset of.
@@ -57,7 +68,7 @@ type Row struct {
 	Lag       *int64  `json:"lag"`          // of Offset; below 0: past the end
 	InTopic   *int64  `json:"topic_offset"` // in the topic
 	TopicLag  *int64  `json:"topic_lag"`
-	Owner     *string `json:"owner"` // the owner key's value, verbatim
+	Owner     *string `json:"owner"` // the owner key's value, verbatim, or a classic member's id
 	Host      *string `json:"host"`
 	// Stream is the number of the owner's stream; nil if the owner names none.
 	Stream *int32 `json:"stream"`
@@ -74,7 +85,8 @@ type Row struct {
 	Why      *string  `json:"why"` // of a standing that is not right
 	// Store is where Offset is from, "registry" or "topic": the store that the members or the
 	// migration name, or the other if only that has an offset and no migration has left it.
-	// If both or neither are named, it is the store with the larger offset.
+	// If both or neither are named, it is the store with the larger offset. For a classic
+	// group it is the topic.
 	Store      *string `json:"store"`
 	InRegistry *int64  `json:"registry_offset"`
 	// OffsetUnknown reports that Offset is nil because the coordinator did not answer.
@@ -96,15 +108,22 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 	}
 	var committed map[groupapi.Partition]groupapi.Offset
 	var unknown []error
+	classic := groupapi.Classic{Err: errNotAsked}
 	if topic != nil {
 		found, err := topic.Fetch(ctx, group)
-		if err != nil {
+		if classic.Err = err; err == nil {
+			classic = askCoordinators(ctx, topic, group)[group]
+		} else {
 			unknown = append(unknown, fmt.Errorf("%w: %w", ErrUnknownOffsets, err))
+		}
+		if partial, ok := errors.AsType[*groupapi.PartialError](err); ok {
+			classic.Err = partial.Err
 		}
 		committed = found[group]
 	}
+	isClassic := classicgroup.ReadTraces(root, keys).IsClassic(classic)
 	switch {
-	case len(keys) > 0 || len(committed) > 0:
+	case len(keys) > 0 || len(committed) > 0 || isClassic:
 	case len(unknown) > 0:
 		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, unknown[0])
 	default:
@@ -113,21 +132,26 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 	g := groupkeys.Parse(root, group, keys)
 	p, bad := NewPainter(root, group).paint(revision, g, topics)
 	d := describer{picture: p, rows: map[registry.Partition]*Row{}, bad: append(bad, unknown...)}
-	d.readPlaces(g)
 	for _, k := range g.Offsets {
 		if k.Err == nil {
 			d.row(k.Partition).InRegistry = k.Valid()
 		}
 	}
-	d.readCommits(root, topics, committed)
+	var out *Description
 	choice := chooseStore(g)
+	if isClassic {
+		out, choice = d.readClassic(classic, classicgroup.ReadTopics(root, topics)), storeChoice{registry.StorageTopic, true}
+	} else {
+		out = d.readRegistered(g, topicNames(root, topics))
+	}
+	d.readCommits(root, topics, committed)
 	for _, r := range d.rows {
 		choice.apply(r, len(unknown) > 0)
+		if out.State == StateUnknown {
+			r.Standing = StandingUnknown
+		}
 	}
-	out := d.finish(ctx, ends)
-	for _, m := range g.Missing(topicNames(root, topics)) {
-		out.Waiting = append(out.Waiting, m.Text)
-	}
+	out.Group, out.Revision, out.Partitions = group, revision, d.sortedRows(ctx, ends)
 	if len(unknown) > 0 {
 		out.TopicError = new(unknown[0].Error())
 	}
@@ -235,8 +259,7 @@ func (d *describer) hostOf(id string) string {
 	return ""
 }
 
-// noHome is the home of a partition of a topic that is gone and that only the topic of
-// offsets knows.
+// noHome is the home of a partition that does not exist, and that only a coordinator knows.
 const noHome = -1
 
 // readCommits adds the offsets in the topic, and marks the partitions that have no log.
@@ -266,20 +289,26 @@ func (d *describer) readCommits(root registry.Root, topics []registry.KV, commit
 	}
 }
 
-func (d *describer) finish(ctx context.Context, ends LogEnds) *Description {
-	p := d.picture
-	out := &Description{Group: p.Group, Revision: p.Revision, State: d.state, Members: d.members(), Partitions: []Row{}, Waiting: []string{}}
-	if strategy := p.Strategy(); strategy != "" {
-		out.Strategy = &strategy
+// readRegistered is like readClassic for a registry group.
+func (d *describer) readRegistered(g *groupkeys.Group, topics map[string]bool) *Description {
+	d.readPlaces(g)
+	out := &Description{Kind: KindRegistry, State: d.state, Strategy: unlessZero(d.picture.Strategy()), Members: d.members(), Waiting: []string{}}
+	if err := d.picture.Refusal; err != nil {
+		out.Refusal = new(err.Error())
 	}
-	if p.Refusal != nil {
-		text := p.Refusal.Error()
-		out.Refusal = &text
+	for _, m := range g.Missing(topics) {
+		out.Waiting = append(out.Waiting, m.Text)
 	}
+	return out
+}
+
+// sortedRows returns the rows with their log ends and lags.
+func (d *describer) sortedRows(ctx context.Context, ends LogEnds) []Row {
+	rows := []Row{}
 	partitions := slices.SortedFunc(maps.Keys(d.rows), registry.ComparePartitions)
 	var logEnds map[registry.Partition]int64
 	if ends != nil {
-		logEnds = ends(ctx, slices.DeleteFunc(slices.Clone(partitions), func(p registry.Partition) bool { return d.rows[p].NoLog }))
+		logEnds = ends(ctx, slices.DeleteFunc(slices.Clone(partitions), func(p registry.Partition) bool { return d.rows[p].NoLog || p.Home == noHome }))
 	}
 	for _, p := range partitions {
 		r := d.rows[p]
@@ -287,9 +316,9 @@ func (d *describer) finish(ctx context.Context, ends LogEnds) *Description {
 			r.LogEnd = &end
 			r.Lag, r.TopicLag = behind(end, r.Offset), behind(end, r.InTopic)
 		}
-		out.Partitions = append(out.Partitions, *r)
+		rows = append(rows, *r)
 	}
-	return out
+	return rows
 }
 
 func behind(end int64, offset *int64) *int64 {

@@ -2,11 +2,10 @@ package groups
 
 import (
 	"context"
-	"net"
-	"strconv"
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -53,14 +52,10 @@ func AskLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, parti
 // broker does not use up the time of the later questions.
 func askLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, partitions []registry.Partition, timestamps ...int64) []map[registry.Partition]int64 {
 	found := make([]map[registry.Partition]int64, len(timestamps))
-	if len(brokers) == 0 || len(partitions) == 0 {
+	if len(partitions) == 0 {
 		return found
 	}
-	var seeds []string
-	for _, b := range brokers {
-		seeds = append(seeds, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
-	}
-	client, err := groupapi.Open(seeds...)
+	client, err := classicgroup.Connect(brokers)
 	if err != nil {
 		return found
 	}

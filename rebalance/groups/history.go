@@ -17,6 +17,10 @@ import (
 // without a release.
 const ActionEnded = "ended"
 
+// ActionRebalanced is the action of an Entry by the coordinator of a classic group. It has
+// no partitions, and its Member caused the rebalance.
+const ActionRebalanced = "rebalanced"
+
 // Entry is what one transaction did to the owners of a group, and why; or with
 // ActionEnded what follows from those around it.
 type Entry struct {
@@ -28,6 +32,10 @@ type Entry struct {
 	Reason     *string         `json:"reason"`
 	Strategy   *string         `json:"strategy"`
 	Snapshot   *int64          `json:"snapshot"` // revision of what the member decided by
+
+	// With ActionRebalanced: the new generation and its size.
+	Generation *int32 `json:"generation,omitempty"`
+	Members    *int32 `json:"members,omitempty"`
 }
 
 // PartitionName is a partition in JSON.
@@ -87,7 +95,7 @@ func (f HistoryFilter) of(entries []Entry) []Entry {
 		e.Partitions = slices.DeleteFunc(slices.Clone(e.Partitions), func(p PartitionName) bool {
 			return f.Topic != "" && (p.Topic != f.Topic || f.Partition != nil && p.Partition != *f.Partition)
 		})
-		if len(e.Partitions) > 0 {
+		if len(e.Partitions) > 0 || e.Action == ActionRebalanced { // which may have moved any
 			found = append(found, e)
 		}
 	}
@@ -134,6 +142,9 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 	if rec.Snapshot != 0 {
 		e.Snapshot = &rec.Snapshot
 	}
+	if rec.Generation > 0 {
+		e.Action, e.Generation, e.Members = ActionRebalanced, &rec.Generation, &rec.Members
+	}
 	var list []registry.Partition
 	for topic, names := range rec.Partitions {
 		for _, name := range names {
@@ -160,9 +171,22 @@ func (h past) told(revision int64, owners map[registry.Partition]int64) []Entry 
 		since  int64
 	}
 	holds := map[registry.Partition]holding{}
+	endLost := func() map[string][]registry.Partition {
+		ended := map[string][]registry.Partition{}
+		for p, was := range holds {
+			if owners[p] != was.since {
+				ended[was.member] = append(ended[was.member], p)
+				delete(holds, p)
+			}
+		}
+		return ended
+	}
 	var list []Entry
 	for _, e := range h {
 		ended := map[string][]registry.Partition{}
+		if e.Action == ActionRebalanced { // the registered members have gone
+			ended = endLost()
+		}
 		for _, name := range e.Partitions {
 			p := name.partition()
 			was, held := holds[p]
@@ -178,13 +202,7 @@ func (h past) told(revision int64, owners map[registry.Partition]int64) []Entry 
 		}
 		list = append(append(list, endings(e.Revision, ended)...), e)
 	}
-	ended := map[string][]registry.Partition{}
-	for p, was := range holds {
-		if owners[p] != was.since {
-			ended[was.member] = append(ended[was.member], p)
-		}
-	}
-	return append(list, endings(revision, ended)...)
+	return append(list, endings(revision, endLost())...)
 }
 
 func endings(revision int64, ended map[string][]registry.Partition) []Entry {

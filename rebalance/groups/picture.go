@@ -104,6 +104,12 @@ const (
 	StateStable    State = "stable"    // every partition has the owner that the strategy says
 )
 
+// Further states of a classic group, which is moving while it rebalances.
+const (
+	StateShared  State = "shared"  // a partition has several owners
+	StateUnknown State = "unknown" // the coordinator did not answer
+)
+
 // Standing is how one partition stands.
 type Standing string
 
@@ -113,6 +119,8 @@ const (
 	StandingMoving    Standing = "moving"    // owned by another
 	StandingOwnerless Standing = "ownerless" // owned by nobody, though the group subscribes to it
 	StandingKept      Standing = "kept"      // owned, in a group that cannot be divided
+	StandingShared    Standing = "shared"    // owned by several members of a classic group
+	StandingUnknown   Standing = "unknown"   // the coordinator did not answer, or an assignment cannot be read
 )
 
 // Place is a partition that the group subscribes to or owns.

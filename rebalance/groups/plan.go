@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -24,6 +25,7 @@ var (
 	ErrNoSuchMember = errors.New("no such member")
 	ErrManyMembers  = errors.New("more than one member")
 	ErrNoMembers    = errors.New("group has no members")
+	ErrClassicPlan  = errors.New("its members use Kafka's group protocol, in which their leader assigns the partitions: Muster cannot predict what would move")
 )
 
 // Plan is what a Change would move.
@@ -57,6 +59,9 @@ type PlanMember struct {
 // Nothing is written.
 func MakePlan(ctx context.Context, st registry.Store, root registry.Root, group string, c Change) (*Plan, []error, error) {
 	keys, topics, revision, err := read(ctx, st, root, group, false)
+	if err == nil && classicgroup.ReadTraces(root, keys).Claimed {
+		err = ErrClassicPlan
+	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("plan for group %s: %w", group, err)
 	}

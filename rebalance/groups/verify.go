@@ -4,14 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
 // Verdict tells whether a group is in order: every partition of every topic that it
 // subscribes to is owned by the registered thread that the strategy says, and every member
-// has a topic that exists.
+// has a topic that exists. A classic group must be stable, with one owner for each partition.
 type Verdict struct {
 	Group    string   `json:"group"`
 	Revision int64    `json:"revision"`
@@ -22,27 +25,46 @@ type Verdict struct {
 	// Waiting names subscribed topics that do not exist. If they leave a member without
 	// any topic, they are among the Reasons instead.
 	Waiting []string `json:"waiting"`
+	Classic *Classic `json:"classic,omitempty"` // nil for a registry group
 }
 
 // Verify looks at a group once. One without members is right, as it was for 0.8.2's tool.
+// If the coordinator of a classic group does not answer, the error is ErrUnknownMembers.
 func Verify(ctx context.Context, st registry.Store, root registry.Root, group string) (*Verdict, []error, error) {
-	keys, topics, revision, err := read(ctx, st, root, group, false)
+	keys, topics, revision, err := read(ctx, st, root, group, true)
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
-	v, bad := NewPainter(root, group).verdict(revision, keys, topics)
-	return v, bad, nil
+	var c groupapi.Classic
+	traces := classicgroup.ReadTraces(root, keys)
+	if traces.Claimed || !traces.Registered {
+		c = classicgroup.Describe(ctx, st, root, group)
+	}
+	if len(keys) == 0 && !traces.IsClassic(c) {
+		return nil, nil, fmt.Errorf("verify group %s: %w: %s", group, ErrNotFound, group)
+	}
+	return NewPainter(root, group).verdict(revision, keys, topics, c)
 }
 
-func (pr *Painter) verdict(revision int64, keys, topics []registry.KV) (*Verdict, []error) {
+func (pr *Painter) verdict(revision int64, keys, topics []registry.KV, c groupapi.Classic) (*Verdict, []error, error) {
 	g := groupkeys.Parse(pr.root, pr.group, keys)
 	p, bad := pr.paint(revision, g, topics)
-	v := &Verdict{Group: p.Group, Revision: p.Revision, Members: len(p.Snapshot.Members), Reasons: []string{}, Waiting: []string{}}
-	if strategy := p.Strategy(); strategy != "" {
-		v.Strategy = &strategy
-		v.Reasons = append(v.Reasons, p.Unfit()...)
+	v := &Verdict{Group: p.Group, Revision: p.Revision, Reasons: []string{}, Waiting: []string{}}
+	var missing []groupkeys.Missing
+	switch {
+	case !classicgroup.ReadTraces(pr.root, keys).IsClassic(c):
+		v.Members, v.Strategy, missing = len(p.Snapshot.Members), unlessZero(p.Strategy()), g.Missing(topicNames(pr.root, topics))
+		if v.Strategy != nil {
+			v.Reasons = append(v.Reasons, p.Unfit()...)
+		}
+	case c.Err != nil:
+		return nil, bad, fmt.Errorf("verify group %s: its %w: %w", p.Group, ErrUnknownMembers, c.Err)
+	default:
+		a := classicgroup.Assigned(c, classicgroup.ReadTopics(pr.root, topics))
+		v.Members, v.Strategy, v.Classic, missing = len(c.Members), unlessZero(c.Assignor), newClassic(c), a.Missing
+		v.Reasons = append(v.Reasons, classicUnfit(p, c, a)...)
 	}
-	for _, m := range g.Missing(topicNames(pr.root, topics)) {
+	for _, m := range missing {
 		if m.Idle {
 			v.Reasons = append(v.Reasons, fmt.Sprintf("Consumer %s has no topic: %s", m.Member, m.Text))
 		} else {
@@ -50,7 +72,24 @@ func (pr *Painter) verdict(revision int64, keys, topics []registry.KV) (*Verdict
 		}
 	}
 	v.Right = len(v.Reasons) == 0
-	return v, bad
+	return v, bad, nil
+}
+
+// classicUnfit is like Picture.Unfit for a classic group.
+func classicUnfit(p *Picture, c groupapi.Classic, a classicgroup.Assignment) []string {
+	reasons := intruders(p)
+	if classicgroup.Rebalancing(c) {
+		return append(reasons, fmt.Sprintf("Consumer group %s is rebalancing: %s", p.Group, classicgroup.Progress(c)))
+	}
+	for _, partition := range a.Faulty() {
+		name := fmt.Sprintf("[%s,%d]", partition.Topic, partition.Number)
+		if owners := a.Owners[partition]; len(owners) == 0 {
+			reasons = append(reasons, "No owner for partition "+name)
+		} else {
+			reasons = append(reasons, fmt.Sprintf("Partition %s has %d owners: %s", name, len(owners), classicgroup.Names(owners)))
+		}
+	}
+	return append(reasons, unreadable(c)...)
 }
 
 // topicNames returns the set of topics that have a record among the keys.
@@ -64,26 +103,43 @@ func topicNames(root registry.Root, kvs []registry.KV) map[string]bool {
 	return names
 }
 
+// pollInterval is the pause between two questions to the coordinator of a classic group.
+const pollInterval = 200 * time.Millisecond
+
 // VerifyUntil looks whenever the group changes, until it has members and is right,
 // or ctx ends, which is no error: the verdict is then that of the last look. It
-// waits for members too, and for a group of which there is no key yet.
+// waits for members too, and for a group of which there is no key yet. It fails like
+// Verify if the members were unknown at the last look.
 func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, group string) (*Verdict, []error, error) {
 	if err := registry.ValidateGroupName(group); err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	painter, paths := NewPainter(root, group), root.Group(group)
-	view, err := registry.OpenView(ctx, st, []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target()}, registry.ViewOptions{}, nil)
+	view, err := registry.OpenView(ctx, st, []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.Protocol()}, registry.ViewOptions{}, nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	defer view.Close()
+	coordinator := classicgroup.Client{Store: st, Root: root}
+	defer coordinator.Close()
+	var last groupapi.Classic
 	for {
 		s := view.Snapshot()
-		v, bad := painter.verdict(s.Revision, s.WithPrefix(paths.Prefix()), s.Under(0))
-		if v.Members == 0 {
+		var poll <-chan time.Time
+		if len(s.WithPrefix(paths.Protocol())) == 0 {
+			last = groupapi.Classic{}
+		} else {
+			// A question that the deadline cut short does not replace an earlier answer.
+			if c := coordinator.Describe(ctx, group); ctx.Err() == nil || last.State == "" && last.Err == nil {
+				last = c
+			}
+			poll = time.After(pollInterval)
+		}
+		v, bad, err := painter.verdict(s.Revision, s.WithPrefix(paths.Prefix()), s.Under(0), last)
+		if err == nil && v.Members == 0 {
 			v.Right, v.Reasons = false, append(v.Reasons, "Consumer group "+group+" has no members")
 		}
-		if v.Right {
+		if err == nil && v.Right {
 			return v, bad, nil
 		}
 		select {
@@ -91,8 +147,9 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return nil, nil, fmt.Errorf("verify group %s: %w", group, ctx.Err())
 			}
-			return v, bad, nil
+			return v, bad, err
 		case <-view.Changed():
+		case <-poll:
 		}
 	}
 }

@@ -1,0 +1,157 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// classicLimit bounds the description of all classic groups, of which there may be 100,000.
+const classicLimit = 30 * time.Second
+
+// askClassic describes the groups that have the protocol key, and all others with members.
+func askClassic(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions) map[string]groupapi.Classic {
+	answer := groupapi.Classic{State: groupapi.StateDead}
+	if q.coordinated { // else asking would create the offsets topic
+		client, err := classicgroup.Connect(alive)
+		if err == nil {
+			defer client.Close()
+			return describeActive(ctx, client, q.Claimed)
+		}
+		answer = groupapi.Classic{Err: err}
+	}
+	found := map[string]groupapi.Classic{}
+	for _, name := range q.Claimed {
+		found[name] = answer
+	}
+	return found
+}
+
+func describeActive(ctx context.Context, client *groupapi.Client, claimed []string) map[string]groupapi.Classic {
+	ctx, cancel := context.WithTimeout(ctx, classicLimit)
+	defer cancel()
+	listing, cancel := context.WithTimeout(ctx, answerLimit)
+	defer cancel()
+	listed, _ := client.Groups(listing) // a coordinator that fails has its own finding
+	names := slices.Clone(claimed)
+	for _, g := range listed {
+		if g.ProtocolType != "" && g.State != groupapi.StateEmpty {
+			names = append(names, g.Name)
+		}
+	}
+	return client.DescribeClassic(ctx, names...)
+}
+
+// checkIntruders names the registered consumers of a classic group. No change under way
+// looks like that, because the key is created only while nobody is registered.
+func (c *checker) checkIntruders(g *groupkeys.Group) {
+	if g.Protocol.Key == "" {
+		return
+	}
+	for id, m := range g.Members {
+		c.find(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record))
+	}
+}
+
+func intruderText(id string, rec registry.ConsumerRecord) string {
+	if rec.Host != "" {
+		id += " on host " + rec.Host
+	}
+	return "consumer " + id + " is registered in a group that uses Kafka's group protocol"
+}
+
+// checkClassicGroups compares what the coordinators said with the keys. They answered
+// later than the keys were read, so every difference is only a suspicion.
+func (c *checker) checkClassicGroups() {
+	topics := classicgroup.Topics{}
+	for name, t := range c.topics {
+		if t.rec != nil && !t.rec.NoLog {
+			topics[name] = t.homes
+		}
+	}
+	for name, d := range c.probes.Classic {
+		g := cmp.Or(c.groups[name], &groupkeys.Group{})
+		kv, claimed := g.Protocol.KV, g.Protocol.Key != ""
+		kv.Key = c.root.Group(name).Protocol()
+		switch {
+		case claimed && d.Err != nil:
+			c.coordinatorUnknown(name, kv, d.Err)
+		case claimed && len(d.Members) == 0 && d.Joining == 0:
+			f := c.suspect(CodeProtocolKeyStale, kv, "the coordinator has no members of group "+name)
+			f.Repair = deleteKey(kv) // fails after a later join, which writes the key again
+			if len(g.Offsets) > 0 {
+				f.Repair.Loses = "the coordinator's update of the group's offsets in the registry"
+			}
+		case !claimed && len(d.Members) > 0:
+			c.suspect(CodeProtocolKeyMissing, kv, fmt.Sprintf("the coordinator has %d members of group %s", len(d.Members), name))
+			for id, m := range g.Members {
+				c.suspect(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record)).lease = 0
+			}
+		}
+		if d.State == groupapi.StateStable {
+			c.checkAssignment(kv, d, classicgroup.Assigned(d, topics))
+		} else if classicgroup.Rebalancing(d) {
+			c.checkRebalance(kv, d)
+		}
+	}
+}
+
+// coordinatorUnknown offers a repair only while the group's coordinator is not registered.
+func (c *checker) coordinatorUnknown(group string, kv registry.KV, err error) {
+	f := c.suspect(CodeMembersUnknown, kv, fmt.Sprintf("the members of group %s are unknown: %v", group, err))
+	t := c.topics[offsetsTopic]
+	if t == nil || t.rec == nil || t.rec.GroupPartitions() == 0 {
+		return
+	}
+	var gone []registry.Cond
+	for _, id := range t.rec.Partitions[offsets.PartitionOf(group, t.rec.GroupPartitions())] {
+		if _, alive := c.brokers[id]; alive {
+			return
+		}
+		gone = append(gone, registry.Absent(c.root.Broker(id)))
+	}
+	f.Repair = deleteKey(kv, gone...)
+	f.Repair.Loses = "the group's progress in the topic, and the guard against members of both kinds"
+}
+
+// checkRebalance suspects a rebalance that waits for a client, as the first wait does not.
+func (c *checker) checkRebalance(kv registry.KV, d groupapi.Classic) {
+	if d.State == groupapi.StatePreparing && len(d.Awaited) == 0 && d.Joining == 0 {
+		return
+	}
+	what := d.State + " since " + d.Since.UTC().Format(time.RFC3339) + ": " + classicgroup.Progress(d)
+	if !d.Deadline.IsZero() {
+		what += ", until " + d.Deadline.UTC().Format(time.RFC3339) + " at most"
+	}
+	f := c.suspect(CodeRebalanceStuck, kv, what)
+	f.episode = d.Since.UnixNano()
+	if len(d.Awaited) > 0 {
+		f.Member = &d.Awaited[0]
+	}
+}
+
+// checkAssignment reports each kind of fault once per group. A cooperative rebalance leaves
+// partitions without an owner for one generation.
+func (c *checker) checkAssignment(kv registry.KV, d groupapi.Classic, a classicgroup.Assignment) {
+	if faulty := a.Faulty(); len(faulty) > 0 {
+		p := faulty[0]
+		what := fmt.Sprintf("%s is assigned to %s", p, cmp.Or(classicgroup.Names(a.Owners[p]), "nobody"))
+		if len(faulty) > 1 {
+			what += fmt.Sprintf(", and %d more partitions have no owner or several", len(faulty)-1)
+		}
+		f := c.suspect(CodeAssignmentFaulty, kv, what, span{c.root.Topic(p.Topic), false})
+		f.Topic, f.Partition, f.episode = &p.Topic, &p.Number, d.Since.UnixNano()
+	}
+	if len(a.Missing) > 0 {
+		idle := slices.IndexFunc(a.Missing, func(m groupkeys.Missing) bool { return m.Idle })
+		c.missingTopic(kv, a.Missing[max(idle, 0)])
+	}
+}

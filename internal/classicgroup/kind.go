@@ -1,0 +1,51 @@
+package classicgroup
+
+import (
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// Traces is what a group's keys say about its kind.
+type Traces struct {
+	Claimed    bool // it has the protocol key
+	Registered bool // it has members in the registry
+
+	newest *registry.KV // of its history
+}
+
+// Add takes note of a key of the group.
+func (t *Traces) Add(kind registry.Kind, kv *registry.KV) {
+	switch kind {
+	case registry.KindProtocol:
+		t.Claimed = true
+	case registry.KindMember:
+		t.Registered = true
+	case registry.KindHistory:
+		if t.newest == nil || kv.CreateRevision > t.newest.CreateRevision {
+			t.newest = kv
+		}
+	}
+}
+
+// ReadTraces returns the Traces in the keys of one group.
+func ReadTraces(root registry.Root, kvs []registry.KV) (t Traces) {
+	for i := range kvs {
+		t.Add(root.Locate(kvs[i].Key).Kind, &kvs[i])
+	}
+	return t
+}
+
+// IsClassic reports whether the group is a classic one, given what its coordinator says.
+// A group without members has the kind of its last members.
+func (t Traces) IsClassic(c groupapi.Classic) bool {
+	switch {
+	case len(c.Members) > 0, t.Claimed && (c.Err != nil || !t.Registered):
+		return true
+	case t.Registered, c.Err == nil && c.ProtocolType == "":
+		return false
+	case t.newest == nil:
+		return c.Err == nil
+	}
+	rec, err := registry.ParseHistory(*t.newest)
+	return err == nil && rec.Generation > 0
+}

@@ -1,0 +1,154 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// Summary is one group in a list.
+type Summary struct {
+	Group   string `json:"group"`
+	Members int    `json:"members"`
+	Owned   int    `json:"owned"`   // partitions with an owner
+	Offsets int    `json:"offsets"` // partitions with an offset in the registry
+	// TopicOffsets is how many partitions have one in the topic; nil if nobody was asked,
+	// or if its coordinator did not answer.
+	TopicOffsets *int `json:"topic_offsets"`
+}
+
+// Overview is a Summary with two more fields, which are set only for a classic group. If
+// Classic has an Error, Members and Owned are unknown.
+type Overview struct {
+	Summary
+	Kind    string   `json:"kind,omitempty"`
+	Classic *Classic `json:"classic,omitempty"`
+}
+
+// listed is a group while Overviews gathers it.
+type listed struct {
+	Overview
+	traces  classicgroup.Traces
+	joined  bool  // its coordinator lists it with a protocol type
+	unknown error // why its coordinator did not answer
+}
+
+type listing map[string]*listed
+
+func (l listing) group(name string) *listed {
+	if l[name] == nil {
+		l[name] = &listed{}
+		l[name].Group = name
+	}
+	return l[name]
+}
+
+// List returns all groups that have any key or are in the topic, by name, and what could
+// not be read.
+func List(ctx context.Context, st registry.Store, root registry.Root, topic Topic) ([]Summary, []error, error) {
+	found, bad, err := Overviews(ctx, st, root, topic)
+	if err != nil {
+		return nil, nil, err
+	}
+	list := make([]Summary, len(found))
+	for i, o := range found {
+		list[i] = o.Summary
+	}
+	return list, bad, nil
+}
+
+// Overviews is like List, but adds the state of classic groups.
+func Overviews(ctx context.Context, st registry.Store, root registry.Root, topic Topic) ([]Overview, []error, error) {
+	kvs, _, err := registry.List(ctx, st, root.Groups(), 0)
+	if err != nil {
+		return nil, nil, fmt.Errorf("list groups: %w", err)
+	}
+	found := listing{}
+	var bad []error
+	for i, kv := range kvs {
+		at := root.Locate(kv.Key)
+		if at.Problem != nil {
+			bad = append(bad, at.Problem)
+		}
+		if at.Group == "" {
+			continue
+		}
+		s := found.group(at.Group)
+		s.traces.Add(at.Kind, &kvs[i])
+		switch at.Kind {
+		case registry.KindMember:
+			s.Members++
+		case registry.KindOwner:
+			s.Owned++
+		case registry.KindOffset:
+			s.Offsets++
+		}
+	}
+	if topic != nil {
+		if err := found.addTopic(ctx, topic); err != nil {
+			bad = append(bad, fmt.Errorf("groups may be missing, and %w: %w", ErrUnknownOffsets, err))
+		}
+	}
+	if err := found.addClassic(ctx, topic); err != nil {
+		bad = append(bad, fmt.Errorf("some %w: %w", ErrUnknownMembers, err))
+	}
+	list := make([]Overview, 0, len(found))
+	for _, name := range slices.Sorted(maps.Keys(found)) {
+		list = append(list, found[name].Overview)
+	}
+	return list, bad, nil
+}
+
+// addTopic adds the groups of the topic to those found in the registry.
+func (l listing) addTopic(ctx context.Context, topic Topic) error {
+	groups, listErr := topic.Groups(ctx)
+	var names []string
+	for _, g := range groups {
+		names = append(names, g.Name)
+		l.group(g.Name).joined = g.ProtocolType != ""
+	}
+	if listErr != nil { // an unlisted group may have offsets too
+		names = slices.Collect(maps.Keys(l))
+	}
+	committed, err := topic.Fetch(ctx, names...)
+	partial, isPartial := errors.AsType[*groupapi.PartialError](err)
+	for name, s := range l {
+		if !isPartial {
+			s.unknown = err
+		} else if _, failed := slices.BinarySearch(partial.Groups, name); failed {
+			s.unknown = partial.Err
+		}
+		if s.unknown == nil {
+			s.TopicOffsets = new(len(committed[name]))
+		}
+	}
+	return cmp.Or(listErr, err)
+}
+
+// addClassic adds the members of classic groups, and returns one reason why some are
+// unknown. It does not wait again for a coordinator that has failed.
+func (l listing) addClassic(ctx context.Context, topic Topic) (err error) {
+	var names []string
+	for name, s := range l {
+		if s.unknown == nil && (s.joined || s.traces.Claimed) {
+			names = append(names, name)
+		}
+	}
+	described := askCoordinators(ctx, topic, names...)
+	for name, s := range l {
+		c := described[name]
+		if c.Err = cmp.Or(c.Err, s.unknown); s.traces.IsClassic(c) {
+			s.Kind, s.Classic = KindClassic, newClassic(c)
+			s.Members, s.Owned = len(c.Members), len(classicgroup.Assigned(c, nil).Owners)
+			err = cmp.Or(err, c.Err)
+		}
+	}
+	return err
+}
