@@ -43,6 +43,9 @@ type history struct {
 	bytes   atomic.Int64 // in the queue
 	dropped atomic.Int64 // changes, since the last warning
 	warned  time.Time
+
+	queued, finished atomic.Int64  // changes so far
+	progress         chan struct{} // signals that finished has grown
 }
 
 // change writes an entry. Without a value, it deletes all entries that start with key.
@@ -79,7 +82,8 @@ func (w *Writer) Record(r group.Rebalance) {
 		w.history.dropped.Add(1)
 		return
 	}
-	key := fmt.Sprintf("%s%s%013d-%d", w.opts.Root.Group(r.Group).History(), entryMark, ms, r.Generation)
+	// Readers order the entries of one transaction by key.
+	key := fmt.Sprintf("%s%s%013d-%06d", w.opts.Root.Group(r.Group).History(), entryMark, ms, r.Generation)
 	w.history.offer(change{group: r.Group, key: key, value: value, prune: r.Generation%pruneEvery == 0}, maxQueuedBytes)
 }
 
@@ -95,7 +99,20 @@ func (h *history) offer(c change, limit int64) {
 		h.dropped.Add(1)
 		return
 	}
+	h.queued.Add(1)
 	h.queue.push(c)
+}
+
+// await waits until n changes have finished, or until the deadline. Calls must not overlap.
+func (h *history) await(ctx context.Context, n int64, deadline time.Time) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	for h.finished.Load() < n && ctx.Err() == nil {
+		select {
+		case <-h.progress:
+		case <-ctx.Done():
+		}
+	}
 }
 
 func (w *Writer) historyLoop(ctx context.Context) {
@@ -106,6 +123,8 @@ func (w *Writer) historyLoop(ctx context.Context) {
 			return
 		}
 		err := commitChanges(ctx, f, batch)
+		h.finished.Add(int64(len(batch)))
+		signal(h.progress)
 		for _, c := range batch {
 			h.bytes.Add(-c.size())
 			if c.prune {
@@ -123,12 +142,11 @@ func (w *Writer) historyLoop(ctx context.Context) {
 }
 
 // countChanges returns how many changes fit into a transaction. Puts and deletes do not mix:
-// etcd refuses to do both to one key, and refuses all puts while it is full. A group has
-// one change at most, because readers order its entries by revision.
+// etcd refuses to do both to one key, and refuses all puts while it is full.
 func countChanges(list []change) int {
 	var size int64
 	for n, c := range list {
-		repeated := slices.ContainsFunc(list[:n], func(earlier change) bool { return earlier.group == c.group })
+		repeated := slices.ContainsFunc(list[:n], func(earlier change) bool { return earlier.key == c.key })
 		if n == registry.MaxTxnOps || size >= maxTxnBytes || c.deletes() != list[0].deletes() || repeated {
 			return n
 		}

@@ -49,7 +49,7 @@ func TestEntries(t *testing.T) {
 			got[strings.TrimPrefix(kv.Key, "/kc/consumers/g/history/c1796009631365-")] = string(kv.Value)
 		}
 		const want = `{"version":1,"timestamp":"1796009631365","member":"x","action":"claimed","reason":"member x joined","strategy":"range","generation":9,"members":2}`
-		if got["9"] != want || len(got["10"]) > 2*maxReasonBytes || !strings.Contains(got["10"], `"member":"coordinator","action":"released"`) {
+		if got["000009"] != want || len(got["000010"]) > 2*maxReasonBytes || !strings.Contains(got["000010"], `"member":"coordinator","action":"released"`) {
 			t.Errorf("got %q", got)
 		}
 	})
@@ -130,4 +130,24 @@ func TestBacklogIsBoundedAndDelaysNoClaim(t *testing.T) {
 			t.Errorf("the claim took %s; %d bytes wait, %d entries were dropped", time.Since(began), h.bytes.Load(), h.dropped.Load())
 		}
 	})
+}
+
+func TestReleaseWaitsBrieflyForEarlierEntries(t *testing.T) {
+	// An entry's first transaction times out, and the second succeeds.
+	const written = callTimeout + retryPause
+	for _, lead := range []time.Duration{0, written - time.Second, written} {
+		bubble.Test(t, func(t *testing.T) {
+			st := newFaultyStore()
+			w, _ := start(t, st, nil)
+			must(t, <-call(w.Claim, "g"))
+			st.delay.Store(new(registry.OpPut))
+			w.Record(rebalance(1))
+			time.Sleep(lead)
+			began := time.Now()
+			must(t, <-call(w.Release, "g"))
+			if got, want := time.Since(began), min(written-lead, maxFlushWait); got != want {
+				t.Errorf("the release took %s, want %s", got, want)
+			}
+		})
+	}
 }

@@ -18,6 +18,8 @@ const (
 	// maxWait is how long after its call an operation may begin another step. It exceeds
 	// settleTimeout, so that a release can follow a slow Settle.
 	maxWait = 45 * time.Second
+	// maxFlushWait is how long after its call a release waits for the history.
+	maxFlushWait = 3 * time.Second
 	// shownMembers is how many registry members a refusal names.
 	shownMembers = 3
 
@@ -44,7 +46,8 @@ type operation struct {
 	group    string
 	step     step
 	revision int64 // of the key, for stepDelete
-	deadline time.Time
+	changes  int64 // to the history, queued before the call
+	called   time.Time
 	done     func(error)
 }
 
@@ -65,7 +68,7 @@ func (w *Writer) Release(group string, done func(error)) {
 }
 
 func (w *Writer) enqueue(op *operation) {
-	op.deadline = time.Now().Add(maxWait)
+	op.called, op.changes = time.Now(), w.history.queued.Load()
 	if err := w.admit(op); err != nil {
 		op.done(err)
 	}
@@ -120,7 +123,7 @@ func (w *Writer) protocolLoop(ctx context.Context) {
 		var claims, releases []*operation
 		for _, op := range w.ready.pop(ctx, w.countOperations) {
 			switch {
-			case time.Now().After(op.deadline):
+			case time.Since(op.called) > maxWait:
 				w.fail(op, errBusy)
 			case op.step == stepClaim:
 				claims = append(claims, op)
@@ -210,7 +213,7 @@ func (w *Writer) advance(op *operation, res *registry.TxnResult) {
 
 func (w *Writer) settleLoop(ctx context.Context) {
 	for ctx.Err() == nil {
-		for _, op := range w.settling.pop(ctx, func([]*operation) int { return 1 }) {
+		for _, op := range w.settling.pop(ctx, one) {
 			if err := w.settle(ctx, op); err != nil {
 				w.complete(op, fmt.Errorf("carry the group's offsets: %w", err))
 			} else {
@@ -221,7 +224,7 @@ func (w *Writer) settleLoop(ctx context.Context) {
 }
 
 func (w *Writer) settle(ctx context.Context, op *operation) error {
-	if time.Now().After(op.deadline) {
+	if time.Since(op.called) > maxWait {
 		return errBusy
 	}
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
@@ -234,9 +237,22 @@ func (w *Writer) settled(op *operation) {
 	if op.step == stepClaim {
 		w.complete(op, nil)
 	} else {
-		w.ready.push(op)
+		w.flushing.push(op)
 	}
 }
+
+// flushLoop holds a release back until earlier entries are in the history. The next
+// registry member reads there when the group's last members left.
+func (w *Writer) flushLoop(ctx context.Context) {
+	for ctx.Err() == nil {
+		for _, op := range w.flushing.pop(ctx, one) {
+			w.history.await(ctx, op.changes, op.called.Add(maxFlushWait))
+			w.ready.push(op)
+		}
+	}
+}
+
+func one([]*operation) int { return 1 }
 
 // refusal lists the registry members that are in the way of a claim. Its message omits
 // Kafka's description of the code, which blames the client's protocols.

@@ -20,12 +20,12 @@ func (q *queue[T]) push(item T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.items = append(q.items, item)
-	q.signal()
+	signal(q.wake)
 }
 
-func (q *queue[T]) signal() {
+func signal(c chan<- struct{}) {
 	select {
-	case q.wake <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -56,7 +56,7 @@ func (q *queue[T]) tryPop(count func([]T) int) []T {
 	if q.items = q.items[n:]; len(q.items) == 0 {
 		q.items = nil
 	} else {
-		q.signal() // for another reader
+		signal(q.wake) // for another reader
 	}
 	return batch
 }

@@ -41,6 +41,7 @@ type Writer struct {
 
 	ready    *queue[*operation] // waiting for a transaction
 	settling *queue[*operation] // waiting for Options.Settle
+	flushing *queue[*operation] // releases waiting for the history
 	history  history
 
 	mu      sync.Mutex
@@ -51,8 +52,8 @@ type Writer struct {
 
 // New returns a Writer. The caller must call Run once.
 func New(o Options) *Writer {
-	w := &Writer{opts: o, ready: newQueue[*operation](), settling: newQueue[*operation]()}
-	w.history.queue = newQueue[change]()
+	w := &Writer{opts: o, ready: newQueue[*operation](), settling: newQueue[*operation](), flushing: newQueue[*operation]()}
+	w.history.queue, w.history.progress = newQueue[change](), make(chan struct{}, 1)
 	return w
 }
 
@@ -63,6 +64,7 @@ func (w *Writer) Run(ctx context.Context) {
 		wg.Go(func() { w.settleLoop(ctx) })
 	}
 	wg.Go(func() { w.historyLoop(ctx) })
+	wg.Go(func() { w.flushLoop(ctx) })
 	w.protocolLoop(ctx)
 	wg.Wait()
 
