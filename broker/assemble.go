@@ -9,6 +9,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/alarms"
 	"github.com/muster-io/muster/broker/internal/cluster"
 	"github.com/muster-io/muster/broker/internal/disk"
+	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/broker/internal/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
@@ -49,6 +50,8 @@ func (d *Daemon) assemble() {
 		BrokerID: cfg.ID, Address: d.Address(), Partitions: cfg.OffsetsTopicPartitions,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
+		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout,
+			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes},
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Metrics: d.metrics, Logger: d.log,
 	})
 	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{

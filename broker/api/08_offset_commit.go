@@ -106,6 +106,7 @@ func (h *handlers) storeCommits(req *kmsg.OffsetCommitRequest, c *commitList, cl
 	return h.opts.Groups.Commit(&OffsetCommitRequest{
 		Group: req.Group, Member: req.MemberID, Joined: req.Version >= offsetCommitGeneration && req.Generation >= 0,
 		Retention: req.RetentionTimeMillis, ClientID: client, Version: req.Version, Fenced: c.fenced, Echo: marked(&req.UnknownTags, offsets.TagEcho), Commits: c.list,
+		Generation: req.Generation, Instance: req.InstanceID,
 	})
 }
 

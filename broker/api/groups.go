@@ -55,8 +55,7 @@ type Groups interface {
 type OffsetCommitRequest struct {
 	Group  string
 	Member string
-	// Joined tells that the committer says to be a member of a generation, which is
-	// nobody's here.
+	// Joined is true if the request has version 2 or later and names a generation.
 	Joined    bool
 	Retention int64 // milliseconds; -1 for the daemon's
 	ClientID  string
@@ -65,6 +64,9 @@ type OffsetCommitRequest struct {
 	// Echo tells that the committer has both stores in hand: the commit is for this one only.
 	Echo    bool
 	Commits []OffsetCommit
+
+	Generation int32
+	Instance   *string // of a static member
 }
 
 // OffsetCommit is the offset of one partition to be committed.

@@ -24,10 +24,11 @@ type topicCommit struct {
 	tokens     []int64
 	verifiedAt offsets.Mark // the table's mark before the owner keys were read
 
-	codes       []offsets.Code
-	unverified  []int        // partitions whose owner keys must be read first
-	askedAt     offsets.Mark // the table's mark when unverified was set
-	groupExists bool
+	codes      []offsets.Code
+	unverified []int        // partitions whose owner keys must be read first
+	askedAt    offsets.Mark // the table's mark when unverified was set
+	refusal    error        // of the whole commit
+	isMember   bool         // of a classic group
 }
 
 // commitToTopic submits a commit at once, which preserves the order of a connection. A
@@ -64,14 +65,13 @@ func (c *topicCommit) buildRequest() {
 var errPurging = fmt.Errorf("%w: commits for a deleted topic of that name are being removed", kerr.CoordinatorLoadInProgress)
 
 // apply runs on the coordinator's goroutine, possibly more than once.
-func (c *topicCommit) apply(t *offsets.Table, now time.Time) coordinator.Result {
+func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
 	c.codes, c.unverified = nil, nil
-	if c.req.Joined {
-		c.groupExists = t.Has(c.req.Group)
+	if c.isMember, c.refusal = c.checkMember(t, now); c.refusal != nil {
 		return coordinator.Result{}
 	}
-	if c.verifiedAt != t.Mark() {
-		if c.unverified = c.needOwners(t); len(c.unverified) > 0 {
+	if !c.isMember && c.verifiedAt != t.Mark() {
+		if c.unverified = c.needOwners(t.Table); len(c.unverified) > 0 {
 			c.askedAt = t.Mark()
 			return coordinator.Result{}
 		}
@@ -89,7 +89,7 @@ func (c *topicCommit) apply(t *offsets.Table, now time.Time) coordinator.Result 
 			t.SetFloor(c.req.Group, p.Topic, p.Partition, token) // so that a concurrent deletion sees the owner
 		}
 	}
-	return coordinator.Result{Records: records(list)}
+	return coordinator.Result{Records: t.records(list)}
 }
 
 // needOwners returns the partitions whose owner keys must be read. A client with a
@@ -120,8 +120,9 @@ func (c *topicCommit) wait(ctx context.Context, call *coordinator.Call) error {
 	switch {
 	case err != nil:
 		return err
-	case c.req.Joined:
-		return c.generationError()
+	case c.refusal != nil:
+		c.m.metrics.commits(false, 0, len(c.req.Commits))
+		return c.refusal
 	}
 	c.setErrors()
 	return nil
@@ -168,15 +169,22 @@ func (c *topicCommit) partition(i int) registry.Partition {
 	return registry.Partition{Topic: in.Topic, Home: in.Home, Number: in.Partition}
 }
 
-// generationError is the answer to a commit that names a generation, which no group has.
-func (c *topicCommit) generationError() error {
-	switch {
-	case c.groupExists:
-		return kerr.UnknownMemberID
-	case c.req.Version >= 9: // it named the epoch of a KIP-848 member
-		return kerr.GroupIDNotFound
+// checkMember checks the committer against the classic group, and reports whether it is a
+// member. Version 1 names a generation too, which counts only for a classic group.
+func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
+	req, generation := c.req, int32(-1)
+	if req.Joined || req.Version == 1 && req.Member != "" && req.Generation > 0 {
+		generation = req.Generation
 	}
-	return kerr.IllegalGeneration
+	switch isMember, err := t.groups.CheckCommit(req.Group, generation, req.Member, req.Instance, now); {
+	case isMember || err != nil || !req.Joined:
+		return isMember, err
+	case t.Has(req.Group):
+		return false, kerr.UnknownMemberID
+	case req.Version >= 9: // it may have named the epoch of a KIP-848 member
+		return false, kerr.GroupIDNotFound
+	}
+	return false, kerr.IllegalGeneration
 }
 
 // setErrors sets each partition's result. Duplicates get the result of the last one.
@@ -208,5 +216,5 @@ func (c *topicCommit) setErrors() {
 			in.Err = kerr.ErrorForCode(int16(code))
 		}
 	}
-	c.m.metrics.commits(c.req.Fenced || c.tokens != nil, stored, fenced)
+	c.m.metrics.commits(c.req.Fenced || c.isMember || c.tokens != nil, stored, fenced)
 }

@@ -3,6 +3,8 @@ package offsetmgr
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -33,7 +35,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 		return err
 	}
 	var mark offsets.Mark
-	err = m.runtime.Submit(p, func(t *offsets.Table, _ time.Time) coordinator.Result {
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		for topic, is := range owned {
 			if !is {
 				t.ForgetFloorsOf(group, topic)
@@ -48,18 +50,22 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 	if owned, err = m.ownedTopics(ctx, group, list); err != nil {
 		return err
 	}
-	var exists, unsure bool
+	var exists, unsure, foreign bool
 	var removed, refused []bool
-	err = m.runtime.Submit(p, func(t *offsets.Table, _ time.Time) coordinator.Result {
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		if unsure = t.Mark() != mark; unsure {
 			return coordinator.Result{}
 		}
 		var keys []offsets.TopicPartition
 		removed, refused = make([]bool, len(list)), make([]bool, len(list))
-		exists = t.Has(group)
+		exists = t.exists(group) || slices.Contains(slices.Collect(maps.Values(owned)), true)
+		var subscribed func(string) bool
+		if subscribed, foreign = t.subscribed(group); foreign {
+			return coordinator.Result{}
+		}
 		for i := range list {
 			f := &list[i]
-			if refused[i] = owned[f.Topic] || t.HasFloorsOf(group, f.Topic); refused[i] {
+			if refused[i] = owned[f.Topic] || t.HasFloorsOf(group, f.Topic) || f.Err == nil && subscribed(f.Topic); refused[i] {
 				continue
 			}
 			if _, committed := t.Fetch(group, f.Topic, uuid.Nil, f.Partition); committed {
@@ -67,7 +73,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 				removed[i] = true
 			}
 		}
-		return coordinator.Result{Records: records(t.Delete(group, keys))}
+		return coordinator.Result{Records: t.records(t.Delete(group, keys))}
 	}).Wait(ctx)
 	switch {
 	case err != nil:
@@ -76,6 +82,8 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 		return errFloorsForgotten
 	case !exists:
 		return kerr.GroupIDNotFound
+	case foreign:
+		return kerr.NonEmptyGroup
 	}
 	for i := range list {
 		switch f := &list[i]; {
@@ -119,8 +127,8 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	}
 	var exists bool
 	var mark offsets.Mark
-	err = m.runtime.Submit(p, func(t *offsets.Table, _ time.Time) coordinator.Result {
-		if exists = t.Has(group); exists && !members {
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		if exists = t.exists(group); exists && !members {
 			t.ForgetFloors(group)
 		}
 		mark = t.Mark()
@@ -129,7 +137,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	switch {
 	case err != nil:
 		return err
-	case !exists:
+	case !exists && !members:
 		return kerr.GroupIDNotFound
 	}
 	if !members {
@@ -137,8 +145,8 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	}
 	unsure := false
 	if err == nil && !members {
-		err = m.remove(ctx, p, func(t *offsets.Table, _ time.Time) ([]offsets.Record, bool) {
-			unsure, members = t.Mark() != mark, t.HasFloors(group)
+		err = m.remove(ctx, p, func(t *shard, _ time.Time) ([]offsets.Record, bool) {
+			unsure, members = t.Mark() != mark, t.HasFloors(group) || t.active(group)
 			if unsure || members {
 				return nil, false
 			}
@@ -153,7 +161,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	case unsure:
 		return errFloorsForgotten
 	}
-	return nil
+	return m.deleteClassic(ctx, group)
 }
 
 var errFloorsForgotten = fmt.Errorf("%w: who owns what was forgotten meanwhile", kerr.CoordinatorLoadInProgress)

@@ -3,11 +3,13 @@ package offsetmgr
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -28,12 +30,24 @@ func (m *Manager) sweepLoop(ctx context.Context) {
 		limited, cancel := context.WithTimeout(ctx, sweepTimeout)
 		for _, p := range m.ledPartitions() {
 			err := m.sweepPartition(limited, p)
+			m.runtime.Post(p, m.expireGroups)
 			if err != nil && ctx.Err() == nil && !errors.Is(err, coordinator.ErrLoading) && !errors.Is(err, coordinator.ErrNotCoordinator) {
 				m.opts.Logger.Warn("offsets were not looked through for those that have expired", "partition", p, "error", err)
 			}
 		}
 		cancel()
+		m.requestAudit()
 	}
+}
+
+// expireGroups deletes the empty classic groups that have no offsets left.
+func (m *Manager) expireGroups(t *shard, _ time.Time) coordinator.Result {
+	for g := range t.groups.All() {
+		if g.State == group.Empty && !t.Has(g.Name) {
+			m.post(t, func(now time.Time) group.Output { return t.groups.Expire(g.Name, now) })
+		}
+	}
+	return coordinator.Result{Once: true}
 }
 
 // ledPartitions returns the partitions that this daemon coordinates.
@@ -52,12 +66,15 @@ func (m *Manager) ledPartitions() []int32 {
 // and removes what has expired.
 func (m *Manager) sweepPartition(ctx context.Context, p int32) error {
 	var names []string
+	var empty bool
 	var topics map[offsets.TopicID]bool
-	err := m.runtime.Submit(p, func(t *offsets.Table, _ time.Time) coordinator.Result {
+	err := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		names, topics = t.Contents()
+		empty = len(names) == 0
+		names = slices.DeleteFunc(names, t.active) // these have no members in the registry
 		return coordinator.Result{}
 	}).Wait(ctx)
-	if err != nil || len(names) == 0 {
+	if err != nil || empty {
 		return err
 	}
 	groups := make(map[string]offsets.Members, len(names))
@@ -76,22 +93,26 @@ func (m *Manager) sweepPartition(ctx context.Context, p int32) error {
 	}
 	facts := offsets.Facts{
 		Retention: m.opts.Retention,
-		Members:   func(group string) offsets.Members { return groups[group] },
 		Former: func(topic string, id uuid.UUID) bool {
 			now, known := ids[topic]
 			return known && now != id && topics[offsets.TopicID{Topic: topic, ID: id}]
 		},
 	}
-	return m.remove(ctx, p, func(t *offsets.Table, now time.Time) ([]offsets.Record, bool) { return t.Sweep(now, facts) })
+	return m.remove(ctx, p, func(t *shard, now time.Time) ([]offsets.Record, bool) {
+		facts.Members = func(name string) offsets.Members { return t.members(name, groups[name]) }
+		return t.Sweep(now, facts)
+	})
 }
 
 // remove appends the tombstones that find returns, until it reports no more.
-func (m *Manager) remove(ctx context.Context, p int32, find func(*offsets.Table, time.Time) ([]offsets.Record, bool)) error {
+func (m *Manager) remove(ctx context.Context, p int32, find func(*shard, time.Time) ([]offsets.Record, bool)) error {
 	for more := true; more; {
-		var list []offsets.Record
-		err := m.runtime.Submit(p, func(t *offsets.Table, now time.Time) coordinator.Result {
-			list, more = find(t, now)
-			return coordinator.Result{Records: records(list)}
+		var list []coordinator.Record
+		err := m.runtime.Submit(p, func(t *shard, now time.Time) coordinator.Result {
+			var found []offsets.Record
+			found, more = find(t, now)
+			list = t.records(found)
+			return coordinator.Result{Records: list}
 		}).Wait(ctx)
 		if err != nil {
 			return err

@@ -51,7 +51,7 @@ func (m *Manager) fetchFromTopic(req *api.OffsetFetchRequest) func(context.Conte
 // readTable submits a read of committed offsets.
 func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.Context) error {
 	var all []offsets.Committed
-	call := m.runtime.Submit(p, func(t *offsets.Table, _ time.Time) coordinator.Result {
+	call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		if req.All {
 			all = t.All(req.Group)
 			return coordinator.Result{}
@@ -102,7 +102,7 @@ func (m *Manager) claim(ctx context.Context, p int32, req *api.OffsetFetchReques
 	var owners []ownership
 	var askedAt, verifiedAt offsets.Mark
 	stale := make([]bool, len(req.List))
-	apply := func(t *offsets.Table, _ time.Time) coordinator.Result {
+	apply := func(t *shard, _ time.Time) coordinator.Result {
 		if unverified = nil; verifiedAt != t.Mark() {
 			for i := range req.List {
 				f := &req.List[i]
@@ -123,7 +123,7 @@ func (m *Manager) claim(ctx context.Context, p int32, req *api.OffsetFetchReques
 			f := &req.List[i]
 			stale[i] = f.Err == nil && !t.Claim(req.Group, f.Topic, f.Partition, f.Fence, owner[i])
 		}
-		return coordinator.Result{Records: records(t.Seen(req.Group)), Barrier: true}
+		return coordinator.Result{Records: t.records(t.Seen(req.Group)), Barrier: true}
 	}
 	err := m.runtime.Submit(p, apply).Wait(ctx)
 	for err == nil && len(unverified) > 0 {
@@ -164,7 +164,7 @@ func (m *Manager) Groups(ctx context.Context) ([]string, error) {
 		if !m.runtime.Leads(info.Number) {
 			return nil, coordinator.ErrLoading
 		}
-		calls = append(calls, m.runtime.Submit(info.Number, func(t *offsets.Table, _ time.Time) coordinator.Result {
+		calls = append(calls, m.runtime.Submit(info.Number, func(t *shard, _ time.Time) coordinator.Result {
 			found[i] = t.Groups()
 			return coordinator.Result{}
 		}))
@@ -184,7 +184,7 @@ func (m *Manager) Describe(ctx context.Context, group string) (bool, error) {
 		return false, err
 	}
 	var exists bool
-	err = m.runtime.Submit(p, func(t *offsets.Table, _ time.Time) coordinator.Result {
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		exists = t.Has(group)
 		return coordinator.Result{}
 	}).Wait(ctx)
@@ -192,16 +192,4 @@ func (m *Manager) Describe(ctx context.Context, group string) (bool, error) {
 		return false, err // the operation may still write exists
 	}
 	return exists, nil
-}
-
-// records converts a table's records for the runtime.
-func records(list []offsets.Record) []coordinator.Record {
-	if len(list) == 0 {
-		return nil
-	}
-	all := make([]coordinator.Record, len(list))
-	for i, r := range list {
-		all[i] = coordinator.Record{Key: r.Key, Value: r.Value}
-	}
-	return all
 }

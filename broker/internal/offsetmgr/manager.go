@@ -1,20 +1,25 @@
-// Package offsetmgr is the daemon's offsets coordinator. It serves commits, fetches and
-// deletions from __consumer_offsets, from the registry, or from both while a group
-// migrates. It drives an offsets.Table for each partition on the coordinator runtime.
+// Package offsetmgr is the daemon's coordinator of offsets and classic groups. It serves
+// commits, fetches and deletions from __consumer_offsets, from the registry, or from both
+// while a group migrates. It drives an offsets.Table and a group.Machine for each partition
+// on the coordinator runtime.
 package offsetmgr
 
 import (
 	"context"
 	"log/slog"
+	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/broker/internal/groupregistry"
 	"github.com/muster-io/muster/broker/partition"
-	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -42,6 +47,7 @@ type Options struct {
 	RetentionCheck   time.Duration // offsets.retention.check.interval.ms
 	CommitTimeout    time.Duration // offsets.commit.timeout.ms
 	MetadataMaxBytes int           // offset.metadata.max.bytes
+	Groups           group.Config
 
 	Store   registry.Store
 	Root    registry.Root
@@ -54,7 +60,7 @@ type Options struct {
 // Manager implements api.Groups and cluster.Coordinator.
 type Manager struct {
 	opts    Options
-	runtime *coordinator.Runtime[*offsets.Table]
+	runtime *coordinator.Runtime[*shard]
 	leading map[int32]partition.Partition // used by Lead only
 	writer  *registryWriter
 	modes   modeCache
@@ -66,36 +72,41 @@ type Manager struct {
 	ctx     context.Context // of the purges
 	cancel  context.CancelFunc
 
-	legaciesMu sync.Mutex
-	legacies   map[int32]offsets.Legacy // of each partition's latest table
+	latestMu sync.Mutex
+	latest   map[int32]predecessor
+
+	names         *groupregistry.Writer
+	audits        chan struct{}
+	groupMemory   atomic.Int64
+	groupWarnings *rate.Limiter // refused clients retry, and would flood the log
 
 	creating sync.Mutex // serializes CreateTopic
 }
 
+const (
+	warningsPerSecond = 5
+	warningBurst      = 100
+)
+
 // New returns a Manager that leads no partition. The caller must Close it.
 func New(o Options) *Manager {
-	m := &Manager{opts: o, leading: map[int32]partition.Partition{}, legacies: map[int32]offsets.Legacy{}, metrics: newOffsetMetrics(o.Metrics)}
+	m := &Manager{opts: o, leading: map[int32]partition.Partition{}, latest: map[int32]predecessor{}, metrics: newOffsetMetrics(o.Metrics),
+		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.modes.opts, m.peer.m = &m.opts, m
 	m.writer = &registryWriter{opts: &m.opts, modes: &m.modes, stored: m.metrics.registry, wake: make(chan struct{}, 1)}
-	m.runtime = coordinator.New(coordinator.Options[*offsets.Table]{
-		New:           m.newTable,
+	m.names = groupregistry.New(groupregistry.Options{Store: o.Store, Root: o.Root, CheckSession: o.Session.CheckSession, Logger: o.Logger,
+		Settle: func(context.Context, string, bool) error { return nil }})
+	m.runtime = coordinator.New(coordinator.Options[*shard]{
+		New:           m.newShard,
+		OnTimer:       m.onTimer,
+		Loaded:        m.onLoaded,
+		MaxBatchBytes: math.MaxInt32, // only the topic's max.message.bytes limits a group's record
 		CommitTimeout: o.CommitTimeout,
 		Logger:        o.Logger,
 		Listener:      m.metrics.listener(),
 	})
 	return m
-}
-
-// newTable returns an empty table for a partition whose previous table is out of use.
-func (m *Manager) newTable(p int32) *offsets.Table {
-	m.legaciesMu.Lock()
-	defer m.legaciesMu.Unlock()
-	t := offsets.NewTable(m.opts.MetadataMaxBytes)
-	// Late commits can arrive on connections that outlive a table.
-	t.Inherit(m.legacies[p])
-	m.legacies[p] = t.Legacy()
-	return t
 }
 
 // Run writes commits to the registry and expires offsets until ctx ends. direct, if not
@@ -104,6 +115,8 @@ func (m *Manager) Run(ctx context.Context, direct registry.Store) {
 	m.writer.direct = direct
 	var wg sync.WaitGroup
 	wg.Go(func() { m.sweepLoop(ctx) })
+	wg.Go(func() { m.auditLoop(ctx) })
+	wg.Go(func() { m.names.Run(ctx) })
 	m.writer.writeLoop(ctx)
 	wg.Wait()
 }
@@ -114,6 +127,7 @@ func (m *Manager) Lead(want map[int32]partition.Partition) {
 	for p, log := range m.leading {
 		if want[p] != log {
 			m.runtime.Resign(p)
+			m.closeGroups(p)
 			delete(m.leading, p)
 		}
 	}

@@ -131,7 +131,7 @@ const noID = -1
 func (r *raced) loaded() {
 	r.Helper()
 	for deadline := time.Now().Add(time.Minute); ; {
-		err := r.runtime.Submit(0, func(*offsets.Table, time.Time) coordinator.Result { return coordinator.Result{} }).Wait(r.Context())
+		err := r.runtime.Submit(0, func(*shard, time.Time) coordinator.Result { return coordinator.Result{} }).Wait(r.Context())
 		if err == nil {
 			return
 		}
@@ -191,7 +191,7 @@ func TestOwnersReadBeforeFloorsWereForgotten(t *testing.T) {
 	forgets := map[string]func(*raced){
 		"the coordinator begins anew": (*raced).reload,
 		"a sweep that found no members": func(r *raced) {
-			call := r.runtime.Submit(0, func(t *offsets.Table, _ time.Time) coordinator.Result {
+			call := r.runtime.Submit(0, func(t *shard, _ time.Time) coordinator.Result {
 				t.ForgetFloors("g")
 				return coordinator.Result{}
 			})
@@ -635,7 +635,7 @@ func TestDescribeForAClientThatIsGone(t *testing.T) {
 	var exists bool
 	var err error
 	for try := 0; err == nil && !exists && try < 10; try++ { // on a stalled machine the answer comes first
-		r.runtime.Submit(0, func(*offsets.Table, time.Time) coordinator.Result {
+		r.runtime.Submit(0, func(*shard, time.Time) coordinator.Result {
 			time.Sleep(10 * time.Millisecond)
 			return coordinator.Result{}
 		})
@@ -655,7 +655,7 @@ func TestFollowLeavesWhatIsLed(t *testing.T) {
 	r := race(t)
 	mark := func() (mark offsets.Mark) {
 		r.loaded()
-		if err := r.runtime.Submit(0, func(t *offsets.Table, _ time.Time) coordinator.Result {
+		if err := r.runtime.Submit(0, func(t *shard, _ time.Time) coordinator.Result {
 			mark = t.Mark()
 			return coordinator.Result{}
 		}).Wait(t.Context()); err != nil {
@@ -714,7 +714,7 @@ func TestBothStoresAreWrittenAtOnce(t *testing.T) {
 		t.Fatalf("%+v, %v", known, err)
 	}
 	free, done := make(chan struct{}), make(chan error)
-	r.runtime.Submit(0, func(*offsets.Table, time.Time) coordinator.Result { <-free; return coordinator.Result{} })
+	r.runtime.Submit(0, func(*shard, time.Time) coordinator.Result { <-free; return coordinator.Result{} })
 	go func() { done <- r.commits("", 5, offsets.Fence{}) }()
 	waiting := func() int {
 		r.writer.mu.Lock()

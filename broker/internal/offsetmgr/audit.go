@@ -1,0 +1,89 @@
+package offsetmgr
+
+import (
+	"context"
+	"time"
+
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/internal/pause"
+)
+
+const (
+	// auditDelay lets the partitions that load together share an audit.
+	auditDelay = 200 * time.Millisecond
+	// auditRetry is the delay after a failed audit.
+	auditRetry = 2 * time.Second
+)
+
+// requestAudit has the protocol keys compared with the classic groups soon.
+func (m *Manager) requestAudit() {
+	select {
+	case m.audits <- struct{}{}:
+	default:
+	}
+}
+
+// auditLoop runs the requested audits until ctx ends.
+func (m *Manager) auditLoop(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.audits:
+		}
+		for delay := auditDelay; pause.Sleep(ctx, delay); delay = auditRetry {
+			select {
+			case <-m.audits: // this audit serves it
+			default:
+			}
+			err := m.audit(ctx)
+			if err == nil || ctx.Err() != nil {
+				break
+			}
+			if delay == auditDelay {
+				m.opts.Logger.Warn("cannot check the protocol keys of groups; retrying", "error", err)
+			}
+		}
+	}
+}
+
+// audit reports the keys without members, and the members without a key, to their groups. It
+// skips partitions that are loading, since each load requests another audit.
+func (m *Manager) audit(ctx context.Context) error {
+	keys := map[int32]map[string]bool{}
+	for _, p := range m.ledPartitions() {
+		keys[p] = map[string]bool{}
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, sweepTimeout)
+	defer cancel()
+	names, err := m.names.Claimed(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if p, err := m.localPartition(name); err == nil && keys[p] != nil {
+			keys[p][name] = true
+		}
+	}
+	for p, hasKey := range keys {
+		m.runtime.Post(p, func(t *shard, _ time.Time) coordinator.Result {
+			check := func(name string) {
+				if t.active(name) != hasKey[name] {
+					m.post(t, func(now time.Time) group.Output { return t.groups.Audit(name, hasKey[name], now) })
+				}
+			}
+			for name := range hasKey {
+				check(name)
+			}
+			for g := range t.groups.All() {
+				check(g.Name)
+			}
+			return coordinator.Result{Once: true}
+		})
+	}
+	return nil
+}

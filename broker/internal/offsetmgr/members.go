@@ -1,0 +1,148 @@
+package offsetmgr
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/group"
+)
+
+// JoinGroup submits a join, and returns a function that waits for the response. An error
+// means that this daemon does not coordinate the group now, or that the context has ended.
+func (m *Manager) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error) {
+	return m.hold(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
+		return g.Join(call, req, clientID, host, now)
+	})
+}
+
+// SyncGroup is like JoinGroup.
+func (m *Manager) SyncGroup(req *kmsg.SyncGroupRequest) func(context.Context) (kmsg.Response, error) {
+	return m.hold(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Sync(call, req, now) })
+}
+
+// LeaveGroup is like JoinGroup.
+func (m *Manager) LeaveGroup(req *kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error) {
+	return m.hold(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Leave(call, req, now) })
+}
+
+// Heartbeat submits a heartbeat, and returns a function that waits for its result.
+func (m *Manager) Heartbeat(req *kmsg.HeartbeatRequest) func(context.Context) error {
+	p, err := m.localPartition(req.Group)
+	if err != nil {
+		return func(context.Context) error { return err }
+	}
+	var result error
+	call := m.runtime.Submit(p, func(t *shard, now time.Time) coordinator.Result {
+		result = t.groups.Heartbeat(req, now)
+		return coordinator.Result{Once: true}
+	})
+	return func(ctx context.Context) error {
+		if err := call.Wait(ctx); err != nil {
+			return err
+		}
+		return result
+	}
+}
+
+// deleteClassic deletes the record of a classic group whose offsets are deleted.
+func (m *Manager) deleteClassic(ctx context.Context, name string) error {
+	_, err := m.hold(name, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Delete(call, name, now) })(ctx)
+	return err
+}
+
+// hold submits a request that the group may answer after a later event.
+func (m *Manager) hold(name string, request func(*group.Machine, *group.Call, time.Time) group.Output) func(context.Context) (kmsg.Response, error) {
+	p, err := m.localPartition(name)
+	if err != nil {
+		return func(context.Context) (kmsg.Response, error) { return nil, err }
+	}
+	call := &group.Call{}
+	held := m.runtime.Hold(p, func(t *shard, held *coordinator.Call, now time.Time) coordinator.Result {
+		call.Handle = held
+		return m.carryOut(t, request(t.groups, call, now))
+	})
+	return func(ctx context.Context) (kmsg.Response, error) {
+		switch err := held.Wait(ctx); {
+		case err != nil:
+			return nil, err
+		case call.Response == nil:
+			return nil, call.Err
+		case call.Err != nil:
+			m.reportRefusal(name, call.Err)
+		}
+		return call.Response, nil
+	}
+}
+
+// post passes an event to the groups of t, unless the partition has another shard by then.
+func (m *Manager) post(t *shard, event func(now time.Time) group.Output) {
+	m.runtime.Post(t.partition, func(current *shard, now time.Time) coordinator.Result {
+		if current != t {
+			return coordinator.Result{}
+		}
+		return m.carryOut(t, event(now))
+	})
+}
+
+// carryOut starts the registry's part of an output, and returns the runtime's.
+func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
+	name, r := out.Group, coordinator.Result{Once: true}
+	for _, call := range out.Answered {
+		r.Release = append(r.Release, call.Handle.(*coordinator.Call))
+	}
+	if out.SetTimer {
+		r.Timers = []coordinator.Timer{{Key: name, At: out.Timer}}
+	}
+	if out.Write != nil {
+		id, size := out.Write.ID, len(out.Write.Value)
+		r.Records = []coordinator.Record{{Key: out.Write.Key, Value: out.Write.Value}}
+		r.Written = func(err error, now time.Time) coordinator.Result {
+			if err != nil && m.groupWarnings.Allow() {
+				m.opts.Logger.Warn("cannot write the record of a group", "group", name, "bytes", size, "error", err)
+			}
+			return m.carryOut(t, t.groups.Written(name, id, err, now))
+		}
+	}
+	for _, rebalance := range out.Rebalances {
+		m.reportRebalance(rebalance)
+	}
+	switch {
+	case out.Claim:
+		m.names.Claim(name, func(err error) {
+			m.post(t, func(now time.Time) group.Output { return t.groups.Claimed(name, err, now) })
+		})
+	case out.Release:
+		m.names.Release(name, func(err error) {
+			m.post(t, func(now time.Time) group.Output { return t.groups.Released(name, err, now) })
+		})
+	case out.Forget:
+		m.names.Forget(name)
+	}
+	return r
+}
+
+func (m *Manager) onTimer(t *shard, name string, now time.Time) coordinator.Result {
+	return m.carryOut(t, t.groups.Tick(name, now))
+}
+
+func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
+	r := coordinator.Result{Once: true}
+	t.groups.Loaded(now, func(name string, at time.Time) { r.Timers = append(r.Timers, coordinator.Timer{Key: name, At: at}) })
+	m.requestAudit()
+	return r
+}
+
+func (m *Manager) reportRebalance(r group.Rebalance) {
+	m.names.Record(r)
+	m.opts.Logger.Info("group rebalanced", "group", r.Group, "generation", r.Generation, "members", r.Members, "reason", r.Reason)
+}
+
+func (m *Manager) reportRefusal(name string, err error) {
+	if m.groupWarnings.Allow() {
+		m.opts.Logger.Warn("join refused", "group", fmt.Sprintf("%.*s", group.MaxName, name), "error", err)
+	}
+}

@@ -1,0 +1,103 @@
+package offsetmgr
+
+import (
+	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/offsets"
+)
+
+// shard is the state of one partition of __consumer_offsets: the offsets and the classic
+// groups. The table sees every record, because expiry depends on group records. The groups
+// see theirs only during a load; afterwards they have made each change before writing it.
+type shard struct {
+	*offsets.Table
+	groups    *group.Machine
+	partition int32
+}
+
+// Load replays a record of the log.
+func (t *shard) Load(offset int64, key, value []byte) error {
+	if err := t.Table.Load(offset, key, value); err != nil || !group.IsKey(key) {
+		return err
+	}
+	return t.groups.Load(key, value)
+}
+
+// records converts the table's records for the runtime. The groups decide about group records.
+func (t *shard) records(list []offsets.Record) []coordinator.Record {
+	all := make([]coordinator.Record, 0, len(list))
+	for _, r := range list {
+		keep := true
+		if group.IsKey(r.Key) {
+			r.Value, keep = t.groups.Adopt(r.Key, r.Value)
+		}
+		if keep {
+			all = append(all, coordinator.Record(r))
+		}
+	}
+	return all
+}
+
+// exists reports whether a group has offsets or a classic group's record.
+func (t *shard) exists(name string) bool {
+	_, exists := t.groups.Summary(name)
+	return exists || t.Has(name)
+}
+
+// active reports whether a classic group is in any state but Empty.
+func (t *shard) active(name string) bool {
+	g, _ := t.groups.Summary(name)
+	return g.State != group.Empty
+}
+
+// subscribed returns a function that reports whether a classic member may be reading a topic.
+// foreign is true if the members are not consumers.
+func (t *shard) subscribed(name string) (mayRead func(topic string) bool, foreign bool) {
+	g, _ := t.groups.Summary(name)
+	active, topics := g.State != group.Empty, t.groups.Subscriptions(name)
+	return func(topic string) bool { return active && (topics == nil || topics[topic]) }, active && g.ProtocolType != group.ConsumerType
+}
+
+// members returns the members that decide about the expiry of a group's offsets, given those
+// in the registry. Nothing expires during a rebalance.
+func (t *shard) members(name string, registered offsets.Members) offsets.Members {
+	switch g, _ := t.groups.Summary(name); {
+	case g.State == group.Stable:
+		mayRead, _ := t.subscribed(name)
+		return offsets.Members{Known: true, Some: true, Subscribed: mayRead}
+	case g.State != group.Empty || g.Joining:
+		return offsets.Members{}
+	}
+	return registered
+}
+
+// predecessor is what the manager keeps of a partition's latest shard.
+type predecessor struct {
+	floors offsets.Legacy
+	groups *group.Machine
+}
+
+// newShard returns an empty shard for a partition whose previous shard is out of use.
+func (m *Manager) newShard(p int32) *shard {
+	m.closeGroups(p)
+	m.latestMu.Lock()
+	defer m.latestMu.Unlock()
+	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), partition: p}
+	t.groups = group.New(m.opts.Groups, group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory})
+	// Late commits can arrive on connections that outlive a table.
+	t.Inherit(m.latest[p].floors)
+	m.latest[p] = predecessor{t.Legacy(), t.groups}
+	return t
+}
+
+// closeGroups frees the groups of a partition whose shard is out of use.
+func (m *Manager) closeGroups(p int32) {
+	m.latestMu.Lock()
+	defer m.latestMu.Unlock()
+	if old := m.latest[p]; old.groups != nil {
+		old.groups.Close()
+		m.latest[p] = predecessor{floors: old.floors}
+	}
+}
