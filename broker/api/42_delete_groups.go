@@ -9,7 +9,7 @@ import (
 )
 
 // DeleteGroups (key 42): removes groups with their offsets in the topic. What a group has
-// in the registry stays: see muster groups delete.
+// in the registry stays, except for the offsets of a group that has had classic members.
 //
 // A group that is not there is GROUP_ID_NOT_FOUND; one with members of either kind
 // is NON_EMPTY_GROUP.
@@ -31,7 +31,7 @@ func (h *handlers) deleteGroups(_ context.Context, r *wire.Request) wire.Answer 
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrDeleteGroupsResponse()
 		for _, name := range req.Groups {
-			err := h.opts.Groups.DeleteGroup(ctx, name)
+			err := h.deleteGroupFor(ctx, r.ClientID, name)
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}

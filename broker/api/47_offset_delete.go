@@ -9,7 +9,8 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// OffsetDelete (key 47): removes offsets of a group from the topic __consumer_offsets.
+// OffsetDelete (key 47): removes offsets of a group from the topic __consumer_offsets, and
+// from the registry if the group has had classic members.
 //
 // A group that is not there is GROUP_ID_NOT_FOUND; a topic of which somebody owns a
 // partition is GROUP_SUBSCRIBED_TO_TOPIC. A partition without an offset is no error, one
@@ -44,7 +45,7 @@ func (h *handlers) offsetDelete(_ context.Context, r *wire.Request) wire.Answer 
 	}
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrOffsetDeleteResponse()
-		err := h.opts.Groups.Delete(ctx, req.Group, list)
+		err := h.deleteOffsetsFor(ctx, r.ClientID, req.Group, list)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}

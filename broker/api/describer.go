@@ -62,5 +62,5 @@ func (h *handlers) noteTool(ctx context.Context, remote string) {
 // registry themselves.
 func (h *handlers) wantsOwnView(r *wire.Request, tags *kmsg.Tags) bool {
 	_, tool := h.tools.Load(r.Remote)
-	return tool || coordclient.AskedDetails(tags)
+	return tool || r.ClientID == offsetsTool || coordclient.AskedDetails(tags)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -89,4 +90,36 @@ func TestConsumerGroupHeartbeatIsRefusedAndNotAdvertised(t *testing.T) {
 	if resp.ErrorCode != kerr.GroupIDNotFound.Code || !containsAll(*resp.ErrorMessage, "group.protocol=classic") {
 		t.Errorf("got %+v", resp)
 	}
+}
+
+// lateCoordinator is starting until a given time.
+type lateCoordinator struct {
+	tableGroups
+	ready time.Time
+}
+
+func (g *lateCoordinator) Starting(context.Context, string) bool { return time.Now().Before(g.ready) }
+
+func (g *lateCoordinator) Coordinator(ctx context.Context, group string) (api.Broker, error) {
+	if g.Starting(ctx, group) {
+		return api.Broker{}, kerr.CoordinatorNotAvailable
+	}
+	return api.Broker{}, nil
+}
+
+func TestFindCoordinatorWaitsForAStart(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		srv, groups := wire.New(wire.Options{}), &lateCoordinator{}
+		api.Register(srv, nil, api.Options{Groups: groups})
+		for _, c := range []struct {
+			version, want int16
+			start         time.Duration
+		}{{0, 15, time.Second}, {1, 0, time.Second}, {1, 15, 3 * time.Second}} {
+			groups.ready = time.Now().Add(c.start)
+			resp, err := srv.Do(t.Context(), anyreq.Frame(&kmsg.FindCoordinatorRequest{Version: c.version}, "test", 1), "test")
+			if err != nil || resp.(*kmsg.FindCoordinatorResponse).ErrorCode != c.want {
+				t.Errorf("%+v: got %+v, %v", c, resp, err)
+			}
+		}
+	})
 }
