@@ -18,7 +18,7 @@ import (
 // binary from "go install". The first block starts the daemon in one terminal and
 // the others run in a second. Every command must succeed.
 func TestTour(t *testing.T) {
-	need(t, "ip")
+	need(t, "ip", "kcat")
 	blocks, dir := readTour(t), t.TempDir()
 	bash := func(args ...string) *exec.Cmd {
 		cmd := exec.Command("bash", args...)
@@ -35,6 +35,7 @@ func TestTour(t *testing.T) {
 		if strings.Contains(b.text, "muster consume --group") {
 			consumers = 3
 		}
+		consumers += strings.Count(b.text, " -G shop ")
 		// A reader looks at the result before pasting the next block. On a slow
 		// machine it takes longer than the tour's own pauses.
 		if consumers -= strings.Count(b.text, "kill "); consumers > 0 {
@@ -52,6 +53,10 @@ func TestTour(t *testing.T) {
 		if !printed[strconv.Itoa(n)] {
 			t.Fatalf("no consumer printed record %d", n)
 		}
+	}
+
+	if got := run(t, toolLimit, "sort", filepath.Join(dir, "kcat.out")); strings.TrimSpace(got) != "100001\n100002\n100003\n100004\n100005" {
+		t.Errorf("kcat printed %.200q, want only the five new records", got)
 	}
 
 	if err := daemon.cmd.Process.Signal(syscall.SIGINT); err != nil {
