@@ -4,26 +4,18 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"time"
-)
 
-// Defaults of the settings of classic groups. All but the memory are Kafka's.
-const (
-	defaultGroupMaxSize      = math.MaxInt32
-	defaultGroupMinSession   = 6 * time.Second
-	defaultGroupMaxSession   = 30 * time.Minute
-	defaultGroupInitialDelay = 3 * time.Second
-	defaultGroupMaxMemory    = 512 << 20
+	"github.com/muster-io/muster/broker/internal/group"
 )
 
 // checkGroups fills in the defaults of the settings of classic groups.
 func (c *Config) checkGroups() error {
-	c.GroupMaxSize = cmp.Or(c.GroupMaxSize, defaultGroupMaxSize)
-	c.GroupMinSessionTimeout = cmp.Or(c.GroupMinSessionTimeout, defaultGroupMinSession)
-	c.GroupMaxSessionTimeout = cmp.Or(c.GroupMaxSessionTimeout, defaultGroupMaxSession)
-	c.GroupInitialRebalanceDelay = max(0, cmp.Or(c.GroupInitialRebalanceDelay, defaultGroupInitialDelay))
-	c.GroupMaxMemoryBytes = cmp.Or(c.GroupMaxMemoryBytes, defaultGroupMaxMemory)
+	c.GroupMaxSize = cmp.Or(c.GroupMaxSize, group.DefaultMaxSize)
+	c.GroupMinSessionTimeout = cmp.Or(c.GroupMinSessionTimeout, group.DefaultMinSessionTimeout)
+	c.GroupMaxSessionTimeout = cmp.Or(c.GroupMaxSessionTimeout, group.DefaultMaxSessionTimeout)
+	c.GroupInitialRebalanceDelay = max(0, cmp.Or(c.GroupInitialRebalanceDelay, group.DefaultInitialRebalanceDelay))
+	c.GroupMaxMemoryBytes = cmp.Or(c.GroupMaxMemoryBytes, group.DefaultMaxMemory)
 	switch {
 	case c.GroupMaxSize < 1:
 		return fmt.Errorf("--group-max-size %d: want 1 or more", c.GroupMaxSize)

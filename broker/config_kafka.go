@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -22,15 +23,15 @@ func (cfg *Config) kafkaSettings(listen, advertise, logDir string) []api.Setting
 			"Whether a topic that a client asks for is created: --auto-create-topics."),
 		brokerSetting("broker.id", kmsg.ConfigTypeInt, number(int64(cfg.ID)), "", "The id of this broker: --broker-id."),
 		brokerSetting("default.replication.factor", kmsg.ConfigTypeInt, "1", "1", "Replicas of the partitions of a new topic."),
-		brokerSetting("group.initial.rebalance.delay.ms", kmsg.ConfigTypeInt, ms(cfg.GroupInitialRebalanceDelay), ms(defaultGroupInitialDelay),
+		brokerSetting("group.initial.rebalance.delay.ms", kmsg.ConfigTypeInt, ms(cfg.GroupInitialRebalanceDelay), ms(group.DefaultInitialRebalanceDelay),
 			"How long an empty group waits for more members after the first: --group-initial-rebalance-delay-ms."),
-		brokerSetting("group.max.memory.bytes", kmsg.ConfigTypeLong, number(cfg.GroupMaxMemoryBytes), number(defaultGroupMaxMemory),
+		brokerSetting("group.max.memory.bytes", kmsg.ConfigTypeLong, number(cfg.GroupMaxMemoryBytes), number(group.DefaultMaxMemory),
 			"The memory of all classic groups of this broker: --group-max-memory-bytes."),
-		brokerSetting("group.max.session.timeout.ms", kmsg.ConfigTypeInt, ms(cfg.GroupMaxSessionTimeout), ms(defaultGroupMaxSession),
+		brokerSetting("group.max.session.timeout.ms", kmsg.ConfigTypeInt, ms(cfg.GroupMaxSessionTimeout), ms(group.DefaultMaxSessionTimeout),
 			"The longest session timeout that a member may ask for: --group-max-session-timeout-ms."),
-		brokerSetting("group.max.size", kmsg.ConfigTypeInt, number(int64(cfg.GroupMaxSize)), number(defaultGroupMaxSize),
+		brokerSetting("group.max.size", kmsg.ConfigTypeInt, number(int64(cfg.GroupMaxSize)), number(group.DefaultMaxSize),
 			"The maximum number of members of a classic group: --group-max-size."),
-		brokerSetting("group.min.session.timeout.ms", kmsg.ConfigTypeInt, ms(cfg.GroupMinSessionTimeout), ms(defaultGroupMinSession),
+		brokerSetting("group.min.session.timeout.ms", kmsg.ConfigTypeInt, ms(cfg.GroupMinSessionTimeout), ms(group.DefaultMinSessionTimeout),
 			"The shortest session timeout that a member may ask for: --group-min-session-timeout-ms."),
 		brokerSetting("listeners", kmsg.ConfigTypeList, "PLAINTEXT://"+listen, "", "Where clients connect: --listen."),
 		brokerSetting("log.dirs", kmsg.ConfigTypeString, logDir, "", "Where the logs are, in --data-dir."),

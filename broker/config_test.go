@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/muster-io/muster/registry"
 )
@@ -39,5 +40,22 @@ func TestTopicDefaults(t *testing.T) {
 	_, _, err := (&Config{DataDir: "d", Listen: "127.0.0.1:0", TopicConfig: map[string]string{"preallocate": "true"}}).check()
 	if !errors.Is(err, ErrConfig) || !errors.Is(err, registry.ErrTopicConfig) {
 		t.Errorf("the daemon's settings: %v", err)
+	}
+}
+
+func TestGroupDefaultsAndRanges(t *testing.T) {
+	var c Config
+	if err := c.checkGroups(); err != nil || c.GroupInitialRebalanceDelay != 3*time.Second || c.GroupMinSessionTimeout != 6*time.Second {
+		t.Errorf("the defaults are %+v, %v", c, err)
+	}
+	for flag, c := range map[string]Config{
+		"--group-max-size":               {GroupMaxSize: -1},
+		"--group-min-session-timeout-ms": {GroupMinSessionTimeout: -1},
+		"--group-max-session-timeout-ms": {GroupMaxSessionTimeout: time.Second},
+		"--group-max-memory-bytes":       {GroupMaxMemoryBytes: 512},
+	} {
+		if err := c.checkGroups(); err == nil || !strings.HasPrefix(err.Error(), flag) {
+			t.Errorf("%s: got %v", flag, err)
+		}
 	}
 }

@@ -32,10 +32,8 @@ import (
 // Daemons and tools that write to both stores mark their requests (offsets.TagEcho), and
 // can make a commit a compare-and-swap (offsets.TagExpected).
 //
-// Not done: members of a generation, until there are groups that join. Versions from 2
-// refuse a generation as Kafka does where nobody has joined: ILLEGAL_GENERATION,
-// UNKNOWN_MEMBER_ID or, from version 9, GROUP_ID_NOT_FOUND. In version 1 it is not
-// looked at, as in 0.8.
+// A classic group with members takes commits only from them, in its current generation. A
+// registry group with members refuses resets; see guardReset.
 //
 // Versions:
 //

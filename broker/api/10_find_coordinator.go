@@ -53,7 +53,7 @@ const coordinatorStartWait = 2 * time.Second
 // startingCoordinator is optionally implemented by Groups.
 type startingCoordinator interface {
 	// Starting reports whether a group's partition is being created, opened or loaded.
-	Starting(ctx context.Context, group string) bool
+	Starting(group string) bool
 }
 
 func (h *handlers) registerFindCoordinator(srv *wire.Server) {
@@ -95,7 +95,7 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 // awaitStart waits while a group's coordinator is starting, and reports whether that is over.
 func (h *handlers) awaitStart(ctx context.Context, r *wire.Request, group string) bool {
 	c, ok := h.opts.Groups.(startingCoordinator)
-	for ok && c.Starting(ctx, group) {
+	for ok && c.Starting(group) {
 		ok = backOff(ctx, r, coordinatorStartWait)
 	}
 	return ok

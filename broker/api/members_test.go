@@ -98,10 +98,10 @@ type lateCoordinator struct {
 	ready time.Time
 }
 
-func (g *lateCoordinator) Starting(context.Context, string) bool { return time.Now().Before(g.ready) }
+func (g *lateCoordinator) Starting(string) bool { return time.Now().Before(g.ready) }
 
-func (g *lateCoordinator) Coordinator(ctx context.Context, group string) (api.Broker, error) {
-	if g.Starting(ctx, group) {
+func (g *lateCoordinator) Coordinator(_ context.Context, group string) (api.Broker, error) {
+	if g.Starting(group) {
 		return api.Broker{}, kerr.CoordinatorNotAvailable
 	}
 	return api.Broker{}, nil

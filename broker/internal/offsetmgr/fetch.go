@@ -3,7 +3,6 @@ package offsetmgr
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -147,49 +146,4 @@ func (m *Manager) claim(ctx context.Context, p int32, req *api.OffsetFetchReques
 		}
 	}
 	return nil
-}
-
-// Groups implements api.Groups.
-func (m *Manager) Groups(ctx context.Context) ([]string, error) {
-	topic, exists := m.opts.Cluster.Snapshot().Topics.Get(offsetsTopic)
-	if !exists {
-		return nil, nil
-	}
-	var calls []*coordinator.Call
-	found := make([][]string, len(topic.Partitions))
-	for i, info := range topic.Partitions {
-		if info.Leader != m.opts.BrokerID {
-			continue
-		}
-		if !m.runtime.Leads(info.Number) {
-			return nil, coordinator.ErrLoading
-		}
-		calls = append(calls, m.runtime.Submit(info.Number, func(t *shard, _ time.Time) coordinator.Result {
-			found[i] = t.Groups()
-			return coordinator.Result{}
-		}))
-	}
-	for _, call := range calls {
-		if err := call.Wait(ctx); err != nil {
-			return nil, err
-		}
-	}
-	return slices.Concat(found...), nil
-}
-
-// Describe implements api.Groups.
-func (m *Manager) Describe(ctx context.Context, group string) (bool, error) {
-	p, err := m.localPartition(group)
-	if err != nil {
-		return false, err
-	}
-	var exists bool
-	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
-		exists = t.Has(group)
-		return coordinator.Result{}
-	}).Wait(ctx)
-	if err != nil {
-		return false, err // the operation may still write exists
-	}
-	return exists, nil
 }

@@ -80,6 +80,16 @@ func (m *Manager) Coordinator(ctx context.Context, group string) (api.Broker, er
 	return leader, nil
 }
 
+// Starting reports whether the offsets topic is yet to appear, or this daemon is opening or
+// loading a group's partition.
+func (m *Manager) Starting(group string) bool {
+	p, err := m.localPartition(group)
+	if err == nil {
+		return m.runtime.Loading(p)
+	}
+	return errors.Is(err, errNoOffsetsTopic) || errors.Is(err, coordinator.ErrLoading)
+}
+
 // Topic returns the name of the offsets topic.
 func (m *Manager) Topic() string { return offsetsTopic }
 

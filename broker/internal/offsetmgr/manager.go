@@ -20,6 +20,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/broker/internal/groupregistry"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/groupwatch"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -53,6 +54,7 @@ type Options struct {
 	Root    registry.Root
 	Cluster Cluster
 	Session Session
+	Roster  *groupwatch.Roster
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 }

@@ -1,0 +1,59 @@
+package offsetmgr
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/registry"
+)
+
+var errActiveGroup = fmt.Errorf("%w: the group has members in the registry", kerr.UnknownMemberID)
+
+// RefuseReset refuses commits without a member id while a group has members in the registry.
+// It accepts from memory, and catches up with the registry before it refuses, so that a reset
+// works as soon as the last member has left. Commits do not depend on the registry, so it
+// accepts them if that cannot be read.
+func (m *Manager) RefuseReset(ctx context.Context, group string, commits []api.OffsetCommit) {
+	paths := m.opts.Root.Group(group)
+	keys, err := m.opts.Roster.Keys(ctx, false)
+	if err != nil || len(resets(keys, paths, commits)) == 0 {
+		return
+	}
+	if keys, err = m.opts.Roster.Keys(ctx, true); err != nil {
+		return
+	}
+	for _, c := range resets(keys, paths, commits) {
+		c.Err = errActiveGroup
+	}
+}
+
+// resets returns the commits that cannot come from a member, if the group has members.
+func resets(keys registry.Snapshot, paths registry.GroupPaths, commits []api.OffsetCommit) (list []*api.OffsetCommit) {
+	for i := range commits {
+		c := &commits[i]
+		if c.Err != nil || foreignOwner(keys, paths, registry.Partition{Topic: c.Topic, Home: c.Home, Number: c.Partition}) {
+			continue
+		}
+		if list == nil && len(keys.WithPrefix(paths.IDs())) == 0 {
+			return nil
+		}
+		list = append(list, c)
+	}
+	return list
+}
+
+// foreignOwner reports whether a partition's owner is a member without a storage key, such as
+// another library's consumer or a child of muster run. Those may commit without a member id.
+func foreignOwner(keys registry.Snapshot, paths registry.GroupPaths, p registry.Partition) bool {
+	owner, owned := keys.Get(rosterGroups, paths.Owner(p))
+	if !owned {
+		return false
+	}
+	has := func(key string) bool { _, ok := keys.Get(rosterGroups, key); return ok }
+	id, _, registered := rebalance.ParseThread(string(owner.Value), func(id string) bool { return has(paths.ID(id)) })
+	return registered && !has(paths.Storage(id))
+}

@@ -1,0 +1,38 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+)
+
+func TestServerGroupFlags(t *testing.T) {
+	for args, want := range map[string]string{
+		"":                                      "GroupMaxSize:2147483647 GroupMinSessionTimeout:6s GroupMaxSessionTimeout:30m0s GroupInitialRebalanceDelay:3s GroupMaxMemoryBytes:536870912",
+		"--group-initial-rebalance-delay-ms 0":  "GroupInitialRebalanceDelay:-",
+		"--group-initial-rebalance-delay-ms -1": "want 0 to 2147483647",
+		"--group-min-session-timeout-ms 0":      "GroupMinSessionTimeout:1ms",
+		"--group-max-size 4":                    "GroupMaxSize:4 ",
+		"--group-max-size 0":                    "want 1 to 2147483647",
+		"--group-max-size 4294967300":           "want 1 to 2147483647",
+		"--group-max-memory-bytes 0":            "want 1048576 or more",
+	} {
+		var got string
+		server := serverCommand()
+		server.Action = func(c *cli.Context) error {
+			cfg, err := serverConfig(c)
+			got = fmt.Sprintf("%+v", cfg)
+			return err
+		}
+		app := cli.App{Commands: []*cli.Command{server}, Writer: io.Discard}
+		if err := app.Run(strings.Fields("muster server " + args)); err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%q: got %s, want %s", args, got, want)
+		}
+	}
+}
