@@ -117,7 +117,10 @@ func Open(ctx context.Context, st registry.Store, o Options, report func(Update)
 	f := &Follower{o: o, groups: map[string]*group{}}
 	prefixes := []string{o.Root.Topics(), o.Root.Groups()}
 	if o.Group == "" {
-		o.View.Keep = func(key string) bool { return inPicture(o.Root.Locate(key)) }
+		o.View.Keep = func(key string) bool {
+			at := o.Root.Locate(key)
+			return inPicture(at) || at.Kind == registry.KindStorage // for Roster.Keys
+		}
 	} else {
 		prefixes = slices.Concat(prefixes[:1], picturePrefixes(o.Root.Group(o.Group)), o.Extra)
 	}

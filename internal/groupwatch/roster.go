@@ -18,7 +18,7 @@ const (
 	// openTimeout is long because a registry may hold very many keys.
 	openTimeout = 2 * time.Minute
 	// catchUpTimeout is how long Active waits for the registry before it answers from memory.
-	catchUpTimeout = 2 * time.Second
+	catchUpTimeout = 5 * time.Second
 )
 
 // Roster is a daemon's Follower of all groups. It knows which of them have members in the
@@ -89,15 +89,6 @@ func (r *Roster) await(ctx context.Context) error {
 	case <-ctx.Done():
 		return fmt.Errorf("read the groups of the registry: %w", context.Cause(ctx))
 	}
-}
-
-// HasMembers reports whether a group has members in the registry. It answers from memory,
-// so it may miss the latest changes.
-func (r *Roster) HasMembers(ctx context.Context, group string) (bool, error) {
-	if err := r.await(ctx); err != nil {
-		return false, err
-	}
-	return len(r.follower.view.Snapshot().WithPrefix(r.o.Root.Group(group).IDs())) > 0, nil
 }
 
 // Active returns the groups that have members in the registry. While the registry answers,

@@ -30,11 +30,6 @@ func TestRoster(t *testing.T) {
 			if got, err := r.Active(t.Context()); err != nil || !maps.Equal(got, want) {
 				t.Errorf("active groups are %v (%v), want %v", got, err, want)
 			}
-			for _, name := range []string{"g", "h", "classic"} {
-				if has, err := r.HasMembers(t.Context(), name); err != nil || has != (want[name] != "") {
-					t.Errorf("HasMembers(%s) = %v, %v", name, has, err)
-				}
-			}
 		}
 		const member = `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1","strategy":["range"]}`
 		write(put("/brokers/topics/t", `{"version":1,"partitions":{"0":[1]}}`),
