@@ -71,8 +71,9 @@ func (m *Machine) checkJoin(req *kmsg.JoinGroupRequest) error {
 }
 
 var (
-	errMaxSize    = fmt.Errorf("the group has reached --group-max-size: %w", kerr.GroupMaxSizeReached)
-	errNoProtocol = fmt.Errorf("the client shares no protocol type and assignor with all members: %w", kerr.InconsistentGroupProtocol)
+	errMaxSize       = fmt.Errorf("the group has reached --group-max-size: %w", kerr.GroupMaxSizeReached)
+	errNoProtocol    = fmt.Errorf("the client shares no protocol type and assignor with all members: %w", kerr.InconsistentGroupProtocol)
+	errPendingStatic = fmt.Errorf("the client got its member id without an instance id, and now has one: %w", kerr.UnknownServerError)
 )
 
 func (s *step) join(r *joinRequest) {
@@ -89,6 +90,10 @@ func (s *step) join(r *joinRequest) {
 		s.completeJoinIfReady()
 	case !g.supports(r.protocolType, r.applicant.protocols):
 		s.refuseJoin(r.call, id, errNoProtocol)
+		if g == nil && s.checkRoom(groupOverhead) == nil { // Kafka creates the group before this check
+			s.g = s.addGroup(s.out.Group)
+			s.create()
+		}
 	default:
 		if err := s.admit(r); err != nil {
 			s.refuseJoin(r.call, id, err)
@@ -109,8 +114,11 @@ func (s *step) full(id string) bool {
 // admit answers, parks or queues a join, unless it returns an error.
 func (s *step) admit(r *joinRequest) error {
 	g, in := s.g, r.applicant
-	if in.id != "" && (g.pending[in.id] == never || in.instance != nil) {
+	if in.id != "" && g.pending[in.id] == never {
 		return s.rejoin(r)
+	}
+	if in.id != "" && in.instance != nil {
+		return errPendingStatic
 	}
 	if g != nil && in.instance != nil && g.static[*in.instance] != nil {
 		return s.takeOver(g.static[*in.instance], r)
@@ -225,19 +233,17 @@ func (s *step) update(mb, in *member) error {
 	return nil
 }
 
-// takeOver gives a static member's place to a new process, and fences the old one.
+// takeOver gives a static member's place to a new process, and fences the old one. As in
+// Kafka, the member keeps the client id and host of its first process.
 func (s *step) takeOver(mb *member, r *joinRequest) error {
 	g, in, leader := s.g, r.applicant, s.g.leader.id
-	if err := s.checkRoom(len(in.clientID) - len(mb.clientID)); err != nil {
-		return err
-	}
 	if err := s.update(mb, in); err != nil {
 		return err
 	}
 	s.answerJoin(mb, joinError(mb.id, kerr.FencedInstanceID.Code))
 	s.answerSync(mb, syncError(kerr.FencedInstanceID.Code))
 	s.unlink(g, mb)
-	mb.id, mb.clientID, mb.host = s.newID(mb), in.clientID, in.host
+	mb.id = s.newID(mb)
 	s.link(g, mb)
 	s.parkJoin(mb, r)
 	if g.state == Stable && g.vote() == g.protocol {

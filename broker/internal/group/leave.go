@@ -42,6 +42,9 @@ func (s *step) leave(in kmsg.LeaveGroupRequestMember) (code int16) {
 	switch {
 	case g == nil:
 	case s.dropPending(in.MemberID):
+		if g.state != Empty { // as in Kafka, although it was not a member yet
+			s.rebalance(CauseLeft, &member{id: in.MemberID}, "left before it had joined")
+		}
 		return 0
 	case in.MemberID == "" && in.InstanceID != nil && g.static[*in.InstanceID] != nil:
 		in.MemberID, event = g.static[*in.InstanceID].id, "was removed"

@@ -38,13 +38,14 @@ func (m *Machine) Subscriptions(name string) map[string]bool {
 	}
 	topics := map[string]bool{}
 	for _, mb := range g.members {
-		// Every version of a subscription begins with the version and the topics.
+		// Every version of a subscription begins with the version, the topics and user data.
 		r := kbin.Reader{Src: mb.metadata(g.protocol)}
 		r.Int16()
 		n := r.ArrayLen()
 		for ; n > 0 && r.Ok(); n-- {
 			topics[r.String()] = true
 		}
+		r.NullableBytes()
 		if n < 0 || !r.Ok() {
 			return nil
 		}

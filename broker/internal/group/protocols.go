@@ -53,18 +53,19 @@ func (g *group) supports(protocolType string, list []protocol) bool {
 	switch {
 	case protocolType == "" || len(list) == 0:
 		return false
-	case g == nil || len(g.members) == 0:
+	case g == nil || g.state == Empty:
 		return true
 	case protocolType != g.protocolType:
 		return false
 	}
 	// Any member's list has a common protocol, which usually saves the search.
-	return sameNames(list, g.members[0].protocols) || slices.ContainsFunc(list, g.allOffer)
+	return len(g.members) == 0 || sameNames(list, g.members[0].protocols) || slices.ContainsFunc(list, g.allOffer)
 }
 
-// vote returns the common protocol that most members prefer. The leader's order breaks a tie.
+// vote returns the common protocol that most members prefer. Kafka's order breaks a tie.
 func (g *group) vote() string {
 	common := slices.DeleteFunc(slices.Clone(g.leader.protocols), func(p protocol) bool { return !g.allOffer(p) })
+	slices.SortStableFunc(common, func(a, b protocol) int { return tieRank(a.name) - tieRank(b.name) })
 	votes := make([]int, len(common))
 	for _, mb := range g.members {
 		for _, p := range mb.protocols {
@@ -75,4 +76,14 @@ func (g *group) vote() string {
 		}
 	}
 	return common[slices.Index(votes, slices.Max(votes))].name
+}
+
+// tieRank returns a name's bucket in the Java HashMap in which Kafka counts votes. With it, a
+// group that moves here from Kafka keeps its assignor.
+func tieRank(name string) int {
+	var h uint32
+	for _, r := range name {
+		h = 31*h + uint32(r)
+	}
+	return int((h ^ h>>16) % 16)
 }

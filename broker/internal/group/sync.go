@@ -41,7 +41,7 @@ func (g *group) checkSync(req *kmsg.SyncGroupRequest) (*member, *kerr.Error) {
 		return nil, kerr.InvalidGroupID
 	case err != nil:
 		return nil, err
-	case named && (*req.ProtocolType != g.protocolType || *req.Protocol != g.protocol):
+	case named && (*req.ProtocolType != g.protocolType || g.protocol != "" && *req.Protocol != g.protocol):
 		return nil, kerr.InconsistentGroupProtocol
 	case g.state == PreparingRebalance:
 		return nil, kerr.RebalanceInProgress
