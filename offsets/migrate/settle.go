@@ -79,10 +79,10 @@ func (m *Migrator) outdatedInTopic(ctx context.Context, f Facts) (func(Row) bool
 // outdatedKey reports whether the registry's offset is missing or no longer counts.
 func (f Facts) outdatedKey(r Row) bool {
 	switch written := r.InRegistry.Revision; {
-	case written < r.made: // for an earlier topic of that name
+	case written == 0:
 		return true
-	case written > f.classicAt && r.InTopic.Offset != offsets.None: // at best a copy of the topic's
-		return true
+	case r.InTopic.Offset != offsets.None && (written < r.made || written > f.classicAt):
+		return true // it was kept from an earlier topic of that name, or written beside classic members
 	case f.Phase() == registry.StorageTopic:
 		// Only an operator's migration gives up the registry for good.
 		return written < f.RecordAt || !f.Record.Automatic

@@ -53,8 +53,7 @@ func (s Stores) Execute(ctx context.Context, plan *Plan, ex Execution) error {
 		if s.Topic == nil {
 			return fmt.Errorf("reset offsets in the topic: %w", ErrNoTopic)
 		}
-		// The coordinator also reports registry members, but those can be asked to reset.
-		if err := s.Topic.CheckUnused(ctx, plan.Group); err != nil && (plan.Members == 0 || !errors.Is(err, groupapi.ErrInUse)) {
+		if err := s.Topic.CheckUnused(ctx, plan.Group); err != nil {
 			return err
 		}
 	}

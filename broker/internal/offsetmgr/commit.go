@@ -29,18 +29,23 @@ type topicCommit struct {
 	askedAt    offsets.Mark // the table's mark when unverified was set
 	refusal    error        // of the whole commit
 	isMember   bool         // of a classic group
+	wasClassic bool         // the group is empty, but has had classic members
 }
 
 // commitToTopic submits a commit at once, which preserves the order of a connection. A
 // commit that needs owner keys is submitted again later; its fences order it.
 func (m *Manager) commitToTopic(req *api.OffsetCommitRequest) func(context.Context) error {
-	p, err := m.localPartition(req.Group)
+	return (&topicCommit{m: m, req: req}).submit()
+}
+
+func (c *topicCommit) submit() func(context.Context) error {
+	p, err := c.m.localPartition(c.req.Group)
 	if err != nil {
 		return func(context.Context) error { return err }
 	}
-	c := &topicCommit{m: m, p: p, req: req}
+	c.p = p
 	c.buildRequest()
-	call := m.runtime.Submit(p, c.apply)
+	call := c.m.runtime.Submit(p, c.apply)
 	return func(ctx context.Context) error { return c.wait(ctx, call) }
 }
 
@@ -69,6 +74,10 @@ func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
 	c.codes, c.unverified = nil, nil
 	if c.isMember, c.refusal = c.checkMember(t, now); c.refusal != nil {
 		return coordinator.Result{}
+	}
+	if !c.isMember {
+		g, _ := t.groups.Summary(c.req.Group)
+		c.wasClassic = g.Generation > 0
 	}
 	if !c.isMember && c.verifiedAt != t.Mark() {
 		if c.unverified = c.needOwners(t.Table); len(c.unverified) > 0 {

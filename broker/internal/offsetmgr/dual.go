@@ -25,13 +25,15 @@ func (m *Manager) CommitToRegistry(group string, commits []api.OffsetCommit) fun
 
 // Commit implements api.Groups. A client with fences writes to both stores itself.
 func (m *Manager) Commit(req *api.OffsetCommitRequest) func(context.Context) error {
-	wait := m.commitToTopic(req)
-	if req.Fenced || req.Echo || req.Joined {
+	c := &topicCommit{m: m, req: req}
+	wait := c.submit()
+	if req.Fenced || req.Echo && req.ClientID != offsetsTool {
 		return wait
 	}
 	d := &dualCommit{m: m, group: req.Group, commits: req.Commits}
 	begin := func(known mode) {
-		if known.dual && req.Member == "" { // a member must pass the topic's ownership check first
+		// Where membership or ownership matters, the topic must accept the commit first.
+		if known.dual && req.Member == "" && !req.Joined && !req.Echo && known.protocol == 0 {
 			d.startRegistry(known)
 		}
 	}
@@ -52,6 +54,12 @@ func (m *Manager) Commit(req *api.OffsetCommitRequest) func(context.Context) err
 		known, err := m.modes.recent(ctx, req.Group)
 		if err != nil {
 			return fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
+		}
+		if req.Echo || !known.dual {
+			if c.isReset(known) {
+				return m.resetKeys(ctx, req.Group, req.Commits)
+			}
+			return nil
 		}
 		for known.dual {
 			if d.put == nil || d.known != known {
@@ -106,11 +114,12 @@ func (d *dualCommit) modeChanged() bool {
 // startV0 starts a version 0 commit in all stores of a mode at once.
 func (d *dualCommit) startV0(known mode) (topic func(context.Context) error) {
 	d.known, d.put, d.topic, d.wait = known, nil, nil, nil
-	if known.dual || known.topic {
+	classic := known.protocol != 0 // the coordinator refuses the commit if there are members
+	if known.dual || known.topic || classic {
 		d.topic = append([]api.OffsetCommit{}, d.commits...)
 		topic = d.m.peer.commit(d.group, d.topic)
 	}
-	if !known.topic {
+	if !classic && (known.dual || !known.topic) {
 		d.startRegistry(known)
 	}
 	return topic
@@ -174,7 +183,7 @@ func (d *dualCommit) fail(err error) {
 
 // clientError hides coordinator errors from version 0, which does not know them.
 func (d *dualCommit) clientError(err error) error {
-	if d.v0 && !errors.Is(err, kerr.OffsetMetadataTooLarge) && !errors.Is(err, kerr.UnknownTopicOrPartition) {
+	if d.v0 && !errors.Is(err, kerr.OffsetMetadataTooLarge) && !errors.Is(err, kerr.UnknownTopicOrPartition) && !errors.Is(err, kerr.UnknownMemberID) {
 		return fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
 	}
 	return err

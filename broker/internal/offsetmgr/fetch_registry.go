@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -26,6 +27,8 @@ func (m *Manager) FetchFromRegistry(ctx context.Context, group string, list []ap
 	known, err := m.readRegistry(ctx, group, list, at)
 	if err == nil && (known.topic || known.merged) {
 		err = m.mergeTopic(ctx, group, known, list, at)
+	} else if err == nil && known.record == 0 {
+		err = m.fillFromClassic(ctx, group, known, list, at)
 	}
 	if err == nil {
 		return
@@ -38,6 +41,21 @@ func (m *Manager) FetchFromRegistry(ctx context.Context, group string, list []ap
 	if !errors.Is(err, context.Canceled) {
 		m.opts.Logger.Warn("offsets cannot be read", "group", group, "error", err)
 	}
+}
+
+// fillFromClassic takes missing offsets from the topic if the group began with classic
+// members. Such a group has no migration record.
+func (m *Manager) fillFromClassic(ctx context.Context, group string, known mode, list []api.OffsetFetch, at []int) error {
+	missing := slices.DeleteFunc(slices.Clone(at), func(n int) bool { return list[n].Offset != offsets.None })
+	if len(missing) == 0 {
+		return nil
+	}
+	if known.protocol == 0 {
+		if was, err := m.hasClassicHistory(ctx, group); !was {
+			return err
+		}
+	}
+	return m.mergeTopic(ctx, group, known, list, missing)
 }
 
 // readRegistry fills in the offsets of list at the given indexes.
@@ -60,7 +78,7 @@ func (m *Manager) readRegistry(ctx context.Context, group string, list []api.Off
 			known = m.modes.update(group, res.Revision, res.Items)
 		}
 		for i, n := range part {
-			kvs := res.Items[i+2].KVs
+			kvs := res.Items[len(res.Items)-len(part)+i].KVs
 			if len(kvs) == 0 {
 				continue
 			}

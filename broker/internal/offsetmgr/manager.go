@@ -98,7 +98,7 @@ func New(o Options) *Manager {
 	m.modes.opts, m.peer.m = &m.opts, m
 	m.writer = &registryWriter{opts: &m.opts, modes: &m.modes, stored: m.metrics.registry, wake: make(chan struct{}, 1)}
 	m.names = groupregistry.New(groupregistry.Options{Store: o.Store, Root: o.Root, CheckSession: o.Session.CheckSession, Logger: o.Logger,
-		Settle: func(context.Context, string, bool) error { return nil }})
+		Settle: m.settleOffsets})
 	m.runtime = coordinator.New(coordinator.Options[*shard]{
 		New:           m.newShard,
 		OnTimer:       m.onTimer,

@@ -17,8 +17,11 @@ type mode struct {
 	dual   bool // commits go to both stores
 	topic  bool // all offsets are in the topic
 	merged bool // phase dual: fetches read both stores
+	// automatic is set if classic members, not an operator, moved the group to the topic.
+	automatic bool
 
 	record, config int64 // revisions of the keys' last changes; 0 for none
+	protocol       int64 // create revision of the protocol key; 0 without classic members
 }
 
 // modeTTL is how long a cached mode is used. It only limits how late commits of version
@@ -119,7 +122,7 @@ func (g *modeCache) read(ctx context.Context, group string) (mode, error) {
 // readOps returns the operations whose results update expects.
 func (g *modeCache) readOps(group string) []registry.Op {
 	root := g.opts.Root
-	return []registry.Op{registry.Get(root.Group(group).Migration()), registry.Get(root.GroupConfig(group))}
+	return []registry.Op{registry.Get(root.Group(group).Migration()), registry.Get(root.GroupConfig(group)), registry.Get(root.Group(group).Protocol())}
 }
 
 // guarded returns a transaction that runs ops if the mode is unchanged, and readOps
@@ -130,6 +133,7 @@ func (g *modeCache) guarded(group string, known mode, ops []registry.Op) registr
 		If: []registry.Cond{
 			registry.ModifiedAt(root.Group(group).Migration(), known.record),
 			registry.ModifiedAt(root.GroupConfig(group), known.config),
+			registry.CreatedAt(root.Group(group).Protocol(), known.protocol),
 		},
 		Then: ops,
 		Else: g.readOps(group),
@@ -147,6 +151,7 @@ func (g *modeCache) update(group string, revision int64, items []registry.TxnIte
 		}
 		now.merged = rec.Phase == registry.StorageDual
 		now.dual, now.topic = now.merged, rec.Phase == registry.StorageTopic
+		now.automatic = rec.Automatic
 	}
 	if kvs := items[1].KVs; len(kvs) > 0 {
 		now.config = kvs[0].ModRevision
@@ -154,7 +159,10 @@ func (g *modeCache) update(group string, revision int64, items []registry.TxnIte
 		if err != nil {
 			g.opts.Logger.Warn("record skipped", "group", group, "error", err)
 		}
-		now.dual = now.dual || registry.DualCommit(rec) && !now.topic
+		now.dual = now.dual || registry.DualCommit(rec) && (!now.topic || now.automatic)
+	}
+	if len(items) > 2 && len(items[2].KVs) > 0 {
+		now.protocol = items[2].KVs[0].CreateRevision
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -59,7 +59,7 @@ func elsewhere(err error) bool {
 // commit stores commits in the topic and nowhere else, wherever the group is coordinated.
 func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Context) error {
 	if _, err := p.m.localPartition(group); !elsewhere(err) {
-		return p.m.commitToTopic(&api.OffsetCommitRequest{Group: group, Retention: -1, Version: coordclient.Version, Echo: true, Commits: commits})
+		return p.m.commitToTopic(localEcho(group, commits))
 	}
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
@@ -85,6 +85,11 @@ func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Co
 		}
 		return nil
 	}
+}
+
+// localEcho returns the daemon's own commit, which is that of no member.
+func localEcho(group string, commits []api.OffsetCommit) *api.OffsetCommitRequest {
+	return &api.OffsetCommitRequest{Group: group, Generation: -1, Retention: -1, Version: coordclient.Version, Echo: true, Commits: commits}
 }
 
 // echoRequest returns the request that forwards the last valid commit of each partition,
