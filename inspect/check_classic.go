@@ -19,6 +19,9 @@ const classicLimit = 30 * time.Second
 
 // askClassic describes the groups that have the protocol key, and all others with members.
 func askClassic(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions) map[string]groupapi.Classic {
+	if len(alive) == 0 && len(q.Claimed) > 0 {
+		alive = q.Brokers // so that the error names them
+	}
 	answer := groupapi.Classic{State: groupapi.StateDead}
 	if q.coordinated { // else asking would create the offsets topic
 		client, err := classicgroup.Connect(alive)
@@ -38,7 +41,7 @@ func askClassic(ctx context.Context, alive map[int32]registry.BrokerRecord, q Qu
 func describeActive(ctx context.Context, client *groupapi.Client, claimed []string) map[string]groupapi.Classic {
 	ctx, cancel := context.WithTimeout(ctx, classicLimit)
 	defer cancel()
-	listing, cancel := context.WithTimeout(ctx, answerLimit)
+	listing, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
 	listed, _ := client.Groups(listing) // a coordinator that fails has its own finding
 	names := slices.Clone(claimed)

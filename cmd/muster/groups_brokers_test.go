@@ -45,6 +45,17 @@ func TestGroupsWhileABrokerIsDown(t *testing.T) {
 	check("describe b -o csv", 0, "orders,0,1,0,0,0,.*\norders,1,2,7,-,-,", "broker 2")
 	check("delete a b", 1, "^deleted group b, 2 keys\n$", "broker 2")
 	check("verify a", 0, "successful", "")
+
+	// With the protocol key, only broker 2 knows the members.
+	plant(t, st, root.Group("a").Protocol(), `{"version":1,"type":"classic"}`, 0)
+	s := classicStage{t, d, st}
+	s.expect("groups list -o csv", 0, "^a,unknown,unknown,2,unknown,classic,unknown$", "members are unknown: broker 2")
+	s.expect("groups list -o json", 0, `"members": null`, `"error": "broker 2`)
+	s.expect("groups describe a", 0, "^group a, members unknown", "unavailable: broker 2", "^orders 0 1 unknown 0 - unknown")
+	s.expect("groups verify a", 1, "members are unknown: broker 2")
+	s.watch("groups watch a")("unknown: broker 2")
+	s.expect("registry doctor --settle 1ms --fix --yes", 1, "members-unknown /consumers/a/protocol --only .*broker 2")
+	s.expect("registry doctor --settle 1ms --fix --yes --only members-unknown", 1, "members-unknown /consumers/a/protocol done")
 }
 
 func TestEmptyGroupListSaysSo(t *testing.T) {

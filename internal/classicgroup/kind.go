@@ -10,7 +10,8 @@ type Traces struct {
 	Claimed    bool // it has the protocol key
 	Registered bool // it has members in the registry
 
-	newest *registry.KV // of its history
+	newest    *registry.KV // of its history
+	leftTopic int64        // revision of a migration record that makes the registry count again
 }
 
 // Add takes note of a key of the group.
@@ -20,6 +21,10 @@ func (t *Traces) Add(kind registry.Kind, kv *registry.KV) {
 		t.Claimed = true
 	case registry.KindMember:
 		t.Registered = true
+	case registry.KindMigration:
+		if rec, err := registry.ParseMigration(*kv); err == nil && rec.Phase != registry.StorageTopic {
+			t.leftTopic = kv.ModRevision
+		}
 	case registry.KindHistory:
 		if t.newest == nil || kv.CreateRevision > t.newest.CreateRevision {
 			t.newest = kv
@@ -36,7 +41,7 @@ func ReadTraces(root registry.Root, kvs []registry.KV) (t Traces) {
 }
 
 // IsClassic reports whether the group is a classic one, given what its coordinator says.
-// A group without members has the kind of its last members.
+// A group without members has the kind of its last members, until it migrates to the registry.
 func (t Traces) IsClassic(c groupapi.Classic) bool {
 	switch {
 	case len(c.Members) > 0, t.Claimed && (c.Err != nil || !t.Registered):
@@ -44,8 +49,8 @@ func (t Traces) IsClassic(c groupapi.Classic) bool {
 	case t.Registered, c.Err == nil && c.ProtocolType == "":
 		return false
 	case t.newest == nil:
-		return c.Err == nil
+		return c.Err == nil && t.leftTopic == 0
 	}
 	rec, err := registry.ParseHistory(*t.newest)
-	return err == nil && rec.Generation > 0
+	return err == nil && rec.Generation > 0 && t.newest.CreateRevision > t.leftTopic
 }
