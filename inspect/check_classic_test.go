@@ -71,3 +71,14 @@ func TestRepairOfAStaleProtocolKey(t *testing.T) {
 		}
 	})
 }
+
+func TestRegistryConsumersMayFollowAClassicGroup(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.put("/consumers/shop/migration", `{"version":1,"phase":"topic","automatic":true}`, 0)
+		w.stores(memberID, "registry")
+		if got := found(w.examine(w.doctor())); len(got) > 0 {
+			t.Error(got)
+		}
+	})
+}

@@ -72,7 +72,8 @@ func misplaced(g *groupkeys.Group, rec registry.StorageRecord) string {
 	if rec.Offsets == registry.StorageDual {
 		return ""
 	}
-	if g.Migration.Valid() != nil {
+	// The phase that a classic group leaves behind binds nobody: the next join carries the offsets.
+	if g.Migration.Valid() != nil && !g.Migration.Record.Automatic {
 		if rec.Offsets == g.Migration.Record.Phase {
 			return ""
 		}

@@ -106,3 +106,14 @@ func TestHostOfAMemberWithAChosenID(t *testing.T) {
 		t.Errorf("%+v", d)
 	}
 }
+
+func TestRegistryCommitsCountAfterAClassicGroup(t *testing.T) {
+	s := newStage(t)
+	s.topic("t", 1)
+	s.put(s.paths.Migration(), `{"version":1,"phase":"topic","automatic":true}`, 0)
+	s.put(s.paths.Offset(partition("t", 0)), "9", 0)
+	d, _, err := groups.Describe(t.Context(), s.st, root, "g", nil, fixedTopic{offsets: map[int32]int64{0: 5}})
+	if err != nil || *d.Partitions[0].Offset != 9 {
+		t.Errorf("want offset 9: %+v, %v", d, err)
+	}
+}

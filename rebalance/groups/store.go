@@ -1,6 +1,8 @@
 package groups
 
 import (
+	"slices"
+
 	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/registry"
 )
@@ -15,7 +17,9 @@ type storeChoice struct {
 // migration phase.
 func chooseStore(g *groupkeys.Group) storeChoice {
 	phase := registry.StorageDual
-	if m := g.Migration.Valid(); m != nil {
+	// After a classic group, consumers that are set to the registry may go on there.
+	newer := func(k groupkeys.Key[int64]) bool { return k.ModRevision > g.Migration.ModRevision }
+	if m := g.Migration.Valid(); m != nil && !(m.Automatic && slices.ContainsFunc(g.Offsets, newer)) {
 		phase = m.Phase
 	}
 	used := map[string]bool{}
