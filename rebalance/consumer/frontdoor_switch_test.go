@@ -100,7 +100,7 @@ func (r *relay) step(word string, to int64) {
 		to = r.kafka(word, to)
 	case "v0":
 		k := r.client(kgo.MaxVersions(offsetsV0()))
-		res, err := (&kmsg.OffsetFetchRequest{Group: r.group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: r.p.Topic, Partitions: []int32{0}}}}).RequestWith(r.ctx, k)
+		res, err := (&kmsg.OffsetFetchRequest{Group: r.group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: r.p.Topic, Partitions: []int32{0}}}}).RequestWith(r.ctx, k.Broker(1))
 		must(t, err)
 		r.startsAt(res.Topics[0].Partitions[0].Offset)
 		must(t, r.commit(k, -1, "", to))
@@ -223,6 +223,12 @@ func (r *relay) kafka(word string, to int64) int64 {
 	}
 	must(t, k.LeaveGroupContext(r.ctx))
 	r.awaitRelease()
+	eventually(t, func() string { // the release does not wait for it for long
+		if !strings.Contains(r.values(r.paths.History()), fmt.Sprintf(`"generation":%d`, generation+1)) {
+			return "the history lacks the last rebalance"
+		}
+		return ""
+	})
 	return to
 }
 
