@@ -53,8 +53,9 @@ const (
 	// snapshotEvery bounds the entries that a start replays.
 	snapshotEvery = 5000
 	// etcd keeps 5,000 entries in memory, so that a member that lags need not fetch the
-	// whole database. A server that is alone saves most of that memory.
-	aloneCatchUpEntries = 1000
+	// whole database. A server that is alone saves most of that memory: an entry that
+	// serves a batch of groups takes 30 kB.
+	aloneCatchUpEntries = 100
 )
 
 // serverConfig checks the options. Its errors name the flag and say what to do.
