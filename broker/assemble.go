@@ -52,7 +52,8 @@ func (d *Daemon) assemble() {
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout,
 			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes},
-		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster, Metrics: d.metrics, Logger: d.log,
+		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
+		GroupMetrics: d.groupMetrics, Metrics: d.metrics, Logger: d.log,
 	})
 	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
 		TopicDefaults: cfg.TopicConfig, Store: d.store, Root: cfg.Root,

@@ -19,8 +19,8 @@ import (
 const (
 	// pauseRatio limits evaluation to about a tenth of a processor.
 	pauseRatio = 10
-	// forgetAfter is how long a Follower of all groups remembers one without members.
-	forgetAfter = time.Hour
+	// ForgetAfter is how long a Follower of all groups remembers one without members.
+	ForgetAfter = time.Hour
 )
 
 // Options are the settings of a Follower.
@@ -267,7 +267,7 @@ func (g *group) complete(u Update) Update {
 
 func (f *Follower) forgetEmpty(now time.Time, report func(Update)) {
 	for name, g := range f.groups {
-		if name != f.o.Group && !g.emptied.IsZero() && now.Sub(g.emptied) > forgetAfter {
+		if name != f.o.Group && !g.emptied.IsZero() && now.Sub(g.emptied) > ForgetAfter {
 			delete(f.groups, name)
 			report(g.complete(Update{At: now, Forgotten: true}))
 		}

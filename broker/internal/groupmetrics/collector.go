@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/internal/groupwatch"
@@ -14,30 +15,34 @@ import (
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
-const (
-	// maxNamed limits the values of the label "group". Further groups are added up under
-	// the empty name, which no group can have.
-	maxNamed = 100
-)
+// maxNamed limits the values of the label "group". Further groups are added up under the
+// empty name, which no group can have.
+const maxNamed = 100
 
-// Collector is a prometheus.Collector of all groups. It follows them all the time, because
-// rebalances and claims cannot be read from the registry at the time of a scrape.
+// Collector is a prometheus.Collector of the registry's groups and this daemon's classic
+// groups. A name has one set of series, whichever kind of members it has.
 type Collector struct {
+	classic func() []Classic
+
 	mu        sync.Mutex
-	groups    map[string]*group
+	groups    map[string]*entry
 	named     int    // groups that are exported under their own names
 	overflow  bool   // a group has been exported under the empty name
-	forgotten totals // of unnamed groups that are gone, so that their sum never falls
+	untracked totals // counters of unnamed groups that are classic or gone
 
-	took *prometheus.HistogramVec
+	took    *prometheus.HistogramVec
+	refused *prometheus.CounterVec
 
 	members, owned, ownerless, rebalancing *prometheus.Desc
-	gaps, rebalances, claims               *prometheus.Desc
+	gaps, rebalances, claims, states       *prometheus.Desc
 }
 
-type group struct {
-	named bool      // fixed while the group is known, so that no counter jumps
-	at    time.Time // of the totals
+// entry has a group's counters, and its gauges in the registry.
+type entry struct {
+	named     bool         // fixed while the group is known, so that no counter jumps
+	state     groups.State // empty unless the follower knows the group
+	classicAt time.Time    // when it last had classic members
+	at        time.Time    // of the totals
 	totals
 }
 
@@ -65,18 +70,22 @@ func (t *totals) add(o totals) {
 
 // New returns a Collector that is registered with r.
 func New(r prometheus.Registerer) *Collector {
-	c := &Collector{groups: map[string]*group{}, forgotten: newTotals(),
+	c := &Collector{groups: map[string]*entry{}, untracked: newTotals(), classic: func() []Classic { return nil },
+		refused: metric.CountersBy(r, "group_joins_refused_total", "JoinGroup requests that the coordinator refused, by error.", "error",
+			kerr.InconsistentGroupProtocol.Message, kerr.InvalidSessionTimeout.Message, kerr.GroupMaxSizeReached.Message,
+			kerr.CoordinatorNotAvailable.Message, kerr.InvalidGroupID.Message, kerr.InvalidRequest.Message),
 		took: metric.Histogram(r, "group_rebalance_duration_seconds",
-			"Time from the first change until every partition had the owner that the strategy says, by reason.", metric.RequestBuckets, "reason"),
-		members:     metric.Desc("group_members", "Registered members of a consumer group.", "group"),
-		owned:       metric.Desc("group_partitions_owned", "Partitions of a consumer group that have an owner key.", "group"),
+			"Duration of rebalances, by reason. For a classic group, that of the join phase.", metric.RequestBuckets, "reason"),
+		states:      metric.Desc("groups", "Consumer groups, by kind and state.", "kind", "state"),
+		members:     metric.Desc("group_members", "Members of a consumer group.", "group"),
+		owned:       metric.Desc("group_partitions_owned", "Partitions of a consumer group that have an owner.", "group"),
 		ownerless:   metric.Desc("group_partitions_ownerless", "Partitions that a consumer group subscribes to and nobody owns.", "group"),
-		rebalancing: metric.Desc("group_rebalancing", "1 while a partition of the group has another owner than the strategy says, or none.", "group"),
+		rebalancing: metric.Desc("group_rebalancing", "1 while a consumer group rebalances.", "group"),
 		gaps:        metric.Desc("group_ownerless_partition_seconds_total", "Time that partitions of a consumer group had no owner, all added up.", "group"),
 		rebalances:  metric.Desc("group_rebalances_total", "Rebalances of a consumer group that came to an end, by reason.", "group", "reason"),
 		claims:      metric.Desc("group_claims_total", "Owner keys of a consumer group that were created.", "group"),
 	}
-	for _, cause := range groups.Causes() {
+	for _, cause := range reasons() {
 		c.took.WithLabelValues(string(cause))
 	}
 	r.MustRegister(c)
@@ -90,15 +99,9 @@ func (c *Collector) Observe(u groupwatch.Update) {
 	name := u.Picture.Group
 	g := c.groups[name]
 	if g == nil {
-		g = &group{named: c.named < maxNamed && utf8.ValidString(name), totals: newTotals()}
-		c.groups[name] = g
-		if g.named {
-			c.named++
-		} else {
-			c.overflow = true
-		}
+		g = c.track(name)
 	}
-	g.at, g.ownerless, g.gaps = u.At, u.Ownerless, u.OwnerlessTime
+	g.at, g.state, g.ownerless, g.gaps = u.At, u.State, u.Ownerless, u.OwnerlessTime
 	g.members, g.owned, g.rebalancing = len(u.Picture.Members), len(u.Picture.Owners), 0
 	if u.State == groups.StateMoving || u.State == groups.StateOwnerless {
 		g.rebalancing = 1
@@ -111,36 +114,68 @@ func (c *Collector) Observe(u groupwatch.Update) {
 		}
 	}
 	if u.Forgotten {
-		delete(c.groups, name)
-		if g.named {
-			c.named--
-		} else {
-			c.forgotten.add(totals{claims: g.claims, gaps: g.gaps, rebalances: g.rebalances})
+		g.state, g.owned = "", 0
+		if g.classicAt.IsZero() { // otherwise the next scrape decides
+			c.forget(name)
 		}
 	}
 }
 
+func (c *Collector) canName(name string) bool { return c.named < maxNamed && utf8.ValidString(name) }
+
+func (c *Collector) track(name string) *entry {
+	g := &entry{named: c.canName(name), totals: newTotals()}
+	c.groups[name] = g
+	if g.named {
+		c.named++
+	} else {
+		c.overflow = true
+	}
+	return g
+}
+
+func (c *Collector) forget(name string) {
+	if g := c.groups[name]; g.named {
+		c.named--
+	} else {
+		c.untracked.add(totals{claims: g.claims, gaps: g.gaps, rebalances: g.rebalances})
+	}
+	delete(c.groups, name)
+}
+
 // Describe implements prometheus.Collector.
 func (c *Collector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.members, c.owned, c.ownerless, c.rebalancing, c.gaps, c.rebalances, c.claims} {
+	for _, d := range []*prometheus.Desc{c.members, c.owned, c.ownerless, c.rebalancing, c.gaps, c.rebalances, c.claims, c.states} {
 		to <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
 func (c *Collector) Collect(to chan<- prometheus.Metric) {
+	list := c.classic() // without the lock, which the coordinator takes in Rebalanced
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	classic, states := c.collectClassic(to, list), map[groups.State]int{}
 	unnamed := newTotals()
-	unnamed.add(c.forgotten)
+	unnamed.add(c.untracked)
+	unnamed.add(classic[""])
 	for name, g := range c.groups {
+		if g.state == "" && time.Since(g.classicAt) > groupwatch.ForgetAfter {
+			c.forget(name)
+			continue
+		}
+		states[g.state]++
 		n := g.totals
 		n.gaps += time.Duration(g.ownerless) * time.Since(g.at) // open gaps keep growing
 		if g.named {
+			n.add(classic[name])
 			c.export(to, name, n)
 		} else {
 			unnamed.add(n)
 		}
+	}
+	for _, state := range []groups.State{groups.StateStable, groups.StateMoving, groups.StateOwnerless, groups.StateRefused} {
+		to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(states[state]), "registry", string(state))
 	}
 	if c.overflow {
 		c.export(to, "", unnamed)
@@ -157,7 +192,7 @@ func (c *Collector) export(to chan<- prometheus.Metric, group string, n totals) 
 	send(c.rebalancing, prometheus.GaugeValue, float64(n.rebalancing))
 	send(c.gaps, prometheus.CounterValue, n.gaps.Seconds())
 	send(c.claims, prometheus.CounterValue, float64(n.claims))
-	for _, cause := range groups.Causes() {
+	for _, cause := range reasons() {
 		send(c.rebalances, prometheus.CounterValue, float64(n.rebalances[cause]), string(cause))
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/broker/internal/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/groupregistry"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/groupwatch"
@@ -57,6 +58,8 @@ type Options struct {
 	Roster  *groupwatch.Roster
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
+
+	GroupMetrics *groupmetrics.Collector
 }
 
 // Manager implements api.Groups and cluster.Coordinator.
@@ -108,6 +111,7 @@ func New(o Options) *Manager {
 		Logger:        o.Logger,
 		Listener:      m.metrics.listener(),
 	})
+	m.exportGroups()
 	return m
 }
 

@@ -138,10 +138,12 @@ func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 
 func (m *Manager) reportRebalance(r group.Rebalance) {
 	m.names.Record(r)
+	m.opts.GroupMetrics.Rebalanced(r)
 	m.opts.Logger.Info("group rebalanced", "group", r.Group, "generation", r.Generation, "members", r.Members, "reason", r.Reason)
 }
 
 func (m *Manager) reportRefusal(name string, err error) {
+	m.opts.GroupMetrics.Refused(err)
 	if m.groupWarnings.Allow() {
 		m.opts.Logger.Warn("join refused", "group", fmt.Sprintf("%.*s", group.MaxName, name), "error", err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/cluster"
 	"github.com/muster-io/muster/broker/internal/datadir"
+	"github.com/muster-io/muster/broker/internal/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/partition"
@@ -56,7 +57,8 @@ func race(t *testing.T) *raced {
 	local := logs.New(logs.Options{DataDir: dir.Path(), MaxOpen: 100, Pulse: pulse, Metrics: metrics, Logger: log})
 	r.state = cluster.NewState(9, local, metrics)
 	r.Manager = New(Options{BrokerID: 9, Retention: 7 * 24 * time.Hour, MetadataMaxBytes: 4096, CommitTimeout: time.Minute,
-		Cluster: r.state, Session: r.session, Metrics: metrics, Logger: log,
+		GroupMetrics: groupmetrics.New(prometheus.NewRegistry()),
+		Cluster:      r.state, Session: r.session, Metrics: metrics, Logger: log,
 		Store: &during{r.st, func() {
 			if f := r.meanwhile.Swap(nil); f != nil {
 				(*f)()
