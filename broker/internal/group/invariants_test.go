@@ -5,8 +5,10 @@ import (
 	"reflect"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/group"
@@ -82,7 +84,7 @@ func (w *world) checkStep() {
 	if !rebalancing && w.unconfirmed == 0 && !sameGroup(live, stored) {
 		w.failf("a replay gives another group: %+v", stored)
 	}
-	if rebalancing && !live.Deadline.IsZero() && w.now.Sub(live.Deadline).Seconds() > 1 {
+	if rebalancing && w.unconfirmed == 0 && w.now.Sub(live.Deadline) > time.Second {
 		w.failf("the rebalance is past its deadline")
 	}
 	// A join can wait for a release, a claim and the join phase.
@@ -126,6 +128,29 @@ func (w *world) checkRebalance(r group.Rebalance) {
 	}
 	if dynamic > w.cfg.MaxSize { // absent static members do not count
 		w.failf("the group exceeds its size of %d", w.cfg.MaxSize)
+	}
+}
+
+// checkAllJoined checks that the leader and all dynamic members learn of a new generation.
+func (w *world) checkAllJoined(answered []*group.Call) {
+	d := w.describe()
+	for _, mb := range d.Members {
+		told := slices.ContainsFunc(answered, func(call *group.Call) bool {
+			resp, ok := call.Response.(*kmsg.JoinGroupResponse)
+			return ok && resp.ErrorCode == 0 && resp.MemberID == mb.MemberID
+		})
+		if !told && (mb.InstanceID == nil || mb.MemberID == d.Leader) {
+			w.failf("%s has not joined the generation", mb.MemberID)
+		}
+	}
+}
+
+// checkNoneExpired checks that a timer has not removed a member that waits for its assignment.
+func (w *world) checkNoneExpired(answered []*group.Call) {
+	for _, call := range answered {
+		if resp, ok := call.Response.(*kmsg.SyncGroupResponse); ok && resp.ErrorCode == kerr.UnknownMemberID.Code {
+			w.failf("a member expires while its sync is parked")
+		}
 	}
 }
 

@@ -94,6 +94,8 @@ func (s *step) join(r *joinRequest) {
 			s.g = s.addGroup(s.out.Group)
 			s.create()
 		}
+	case id != "" && g.pending[id] != never && r.applicant.instance != nil:
+		s.refuseJoin(r.call, "", errPendingStatic)
 	default:
 		if err := s.admit(r); err != nil {
 			s.refuseJoin(r.call, id, err)
@@ -116,9 +118,6 @@ func (s *step) admit(r *joinRequest) error {
 	g, in := s.g, r.applicant
 	if in.id != "" && g.pending[in.id] == never {
 		return s.rejoin(r)
-	}
-	if in.id != "" && in.instance != nil {
-		return errPendingStatic
 	}
 	if g != nil && in.instance != nil && g.static[*in.instance] != nil {
 		return s.takeOver(g.static[*in.instance], r)

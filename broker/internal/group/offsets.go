@@ -52,3 +52,12 @@ func (m *Machine) Subscriptions(name string) map[string]bool {
 	}
 	return topics
 }
+
+// Keep makes a group that has only offsets outlive them until Expire or a reload, as in Kafka.
+// It has no output and may be repeated.
+func (m *Machine) Keep(name string) {
+	if m.groups[name] == nil && validName(name) && m.env.HasOffsets(name) && m.env.Memory.Load() < m.cfg.MaxMemory/2 {
+		g := m.addGroup(name)
+		g.exists, g.since = true, -1
+	}
+}

@@ -3,6 +3,7 @@ package group_test
 import (
 	"flag"
 	"math/rand/v2"
+	"os"
 	"runtime/debug"
 	"testing"
 	"time"
@@ -23,9 +24,12 @@ func TestSchedules(t *testing.T) {
 	if *logSteps {
 		n = 1
 	}
-	counts := map[string]int{}
-	for _, seed := range soak.Seeds(t, n) {
-		runSchedule(t, seed, counts)
+	firstSeed, counts := uint64(1), map[string]int{} // the short run is the one that catches the mutants
+	if soak.Enabled() || os.Getenv("SEED") != "" {
+		firstSeed = soak.Seed(t)
+	}
+	for i := range uint64(n) {
+		runSchedule(t, firstSeed+i, counts)
 	}
 	t.Log(counts)
 }
@@ -103,6 +107,8 @@ func (w *world) disturb() {
 		w.reload(len(w.log))
 	case n < 87:
 		w.deleteGroup()
+	case n < 88:
+		w.machine.Keep(name)
 	case n < 90:
 		w.carryOut(w.machine.Expire(name, w.now))
 	case n < 95:

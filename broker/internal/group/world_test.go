@@ -142,6 +142,7 @@ func (w *world) carryOut(out group.Output) {
 	}
 	for _, r := range out.Rebalances {
 		w.checkRebalance(r)
+		w.checkAllJoined(out.Answered)
 	}
 	if out.Write != nil {
 		w.writeGroup(out.Write)
@@ -170,7 +171,9 @@ func (w *world) setTimer(_ string, at time.Time) {
 	timer := w.timers
 	w.unlessReloaded(at.Sub(w.now), func() {
 		if w.timers == timer {
-			w.carryOut(w.machine.Tick(name, w.now))
+			out := w.machine.Tick(name, w.now)
+			w.checkNoneExpired(out.Answered)
+			w.carryOut(out)
 		}
 	})
 }
