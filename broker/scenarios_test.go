@@ -1,0 +1,128 @@
+package broker
+
+import (
+	"flag"
+	"log/slog"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/broker/internal/scenario"
+	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+var (
+	recordFrom   = flag.String("record", "", "make TestScenarios record the responses of the Kafka broker at this `address`")
+	kafkaRestart = flag.String("restart", "false", "with -record, the shell `command` that restarts Kafka")
+)
+
+// TestScenarios requires the responses that Apache Kafka 4.4 gave in testdata/scenarios.
+// Package scenario describes the notation. Where Muster differs on purpose, Kafka's response
+// is followed by "# Muster: " and Muster's.
+//
+// To add a scenario, write its requests, start Kafka with the settings of its directory,
+// and run
+//
+//	go test ./broker -run TestScenarios/classic/NAME -record HOST:PORT
+func TestScenarios(t *testing.T) {
+	t.Parallel()
+	for dir, cfg := range map[string]Config{
+		"classic": {GroupMaxSize: 4},
+		"expiry":  {OffsetsRetention: time.Minute, OffsetsRetentionCheck: time.Second},
+		"restart": {GroupMaxSize: 4},
+	} {
+		paths, err := filepath.Glob(filepath.Join("testdata", "scenarios", dir, "*.txt"))
+		if err != nil || len(paths) == 0 {
+			t.Fatalf("no scenarios in %s: %v", dir, err)
+		}
+		for _, path := range paths {
+			t.Run(dir+"/"+strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
+				text, err := os.ReadFile(path)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if *recordFrom != "" {
+					recordScenario(t, path, string(text))
+					return
+				}
+				bubble.Test(t, func(t *testing.T) { checkScenario(t, virtualBroker(t, cfg), path, string(text)) })
+			})
+		}
+	}
+}
+
+func checkScenario(t *testing.T, broker scenario.Broker, path, text string) {
+	transcript, err := scenario.Play(broker, text)
+	if err != nil {
+		t.Error(err)
+	}
+	got, want := strings.Split(transcript, "\n"), strings.Split(text, "\n")
+	for i, line := range want {
+		if own, differs := strings.CutPrefix(line, "# Muster: "); differs {
+			want[i-1] = own
+		}
+	}
+	if slices.Equal(got, want) {
+		return
+	}
+	i := 0
+	for i < min(len(got), len(want))-1 && got[i] == want[i] {
+		i++
+	}
+	t.Errorf("%s:%d: after %s\n got %s\nwant %s", path, i+1, want[max(i-1, 0)], got[i], want[i])
+}
+
+func recordScenario(t *testing.T, path, text string) {
+	if !strings.Contains(text, "\nrestart\n") {
+		t.Parallel()
+	}
+	transcript, err := scenario.Play(scenario.Broker{
+		Dial:    func() (net.Conn, error) { return net.DialTimeout("tcp", *recordFrom, 5*time.Second) },
+		Restart: func() error { return exec.CommandContext(t.Context(), "sh", "-c", *kafkaRestart).Run() },
+	}, text)
+	if err != nil {
+		t.Fatalf("%v, after\n%s", err, transcript)
+	}
+	if err := os.WriteFile(path, []byte(transcript), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// virtualBroker starts a daemon whose registry, logs and connections are in memory.
+func virtualBroker(t *testing.T, cfg Config) scenario.Broker {
+	cfg.DataDir, cfg.FS, cfg.OffsetsTopicPartitions = t.TempDir(), storage.NewMemFS(), 2
+	if testing.Verbose() {
+		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+	}
+	store, ln := memory.New(), newPipeListener()
+	d, err := startVirtual(cfg, store, ln)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if d == nil {
+			return // a restart failed
+		}
+		if err := d.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return scenario.Broker{
+		Dial: func() (net.Conn, error) { return ln.Dial() },
+		Restart: func() error {
+			if err := d.Close(); err != nil {
+				return err
+			}
+			ln = newPipeListener()
+			d, err = startVirtual(cfg, store, ln)
+			return err
+		},
+	}
+}
