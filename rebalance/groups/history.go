@@ -171,22 +171,9 @@ func (h past) told(revision int64, owners map[registry.Partition]int64) []Entry 
 		since  int64
 	}
 	holds := map[registry.Partition]holding{}
-	endLost := func() map[string][]registry.Partition {
-		ended := map[string][]registry.Partition{}
-		for p, was := range holds {
-			if owners[p] != was.since {
-				ended[was.member] = append(ended[was.member], p)
-				delete(holds, p)
-			}
-		}
-		return ended
-	}
 	var list []Entry
 	for _, e := range h {
 		ended := map[string][]registry.Partition{}
-		if e.Action == ActionRebalanced { // the registered members have gone
-			ended = endLost()
-		}
 		for _, name := range e.Partitions {
 			p := name.partition()
 			was, held := holds[p]
@@ -202,7 +189,13 @@ func (h past) told(revision int64, owners map[registry.Partition]int64) []Entry 
 		}
 		list = append(append(list, endings(e.Revision, ended)...), e)
 	}
-	return append(list, endings(revision, endLost())...)
+	ended := map[string][]registry.Partition{}
+	for p, was := range holds {
+		if owners[p] != was.since {
+			ended[was.member] = append(ended[was.member], p)
+		}
+	}
+	return append(list, endings(revision, ended)...)
 }
 
 func endings(revision int64, ended map[string][]registry.Partition) []Entry {
