@@ -19,7 +19,10 @@ const (
 	callTimeout   = 5 * time.Second  // of one call of the store
 	settleTimeout = 30 * time.Second // of Options.Settle
 	maxSettling   = 32               // concurrent calls of Options.Settle
-	listPage      = 10_000           // keys that Claimed reads at a time
+
+	// listPage is how many keys Claimed reads at a time. It is large because etcd counts all
+	// remaining keys for each page.
+	listPage = 40_000
 )
 
 // Options configure a Writer. All fields are required.
