@@ -36,6 +36,7 @@ type leader[M Machine] struct {
 	refuse   error // why nothing is submitted now
 	incoming []*operation[M]
 	spare    []*operation[M]
+	resting  *core[M] // set between turns, while try may use its machine
 }
 
 func newLeader[M Machine](opts *Options[M], p int32, log partition.Partition) *leader[M] {
@@ -71,13 +72,31 @@ func (l *leader[M]) submit(op *operation[M]) *Call {
 	return op.call
 }
 
-// take returns what was submitted since the last time.
+// try runs op at once, unless a turn is running or due.
+func (l *leader[M]) try(op func(m M, now time.Time)) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.resting == nil || len(l.incoming) > 0 {
+		return false
+	}
+	op(l.resting.machine, l.opts.Now())
+	return true
+}
+
+// rest lends the machine of c to try. nil takes it back.
+func (l *leader[M]) rest(c *core[M]) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.resting = c
+}
+
+// take returns what was submitted since the last time, and ends the rest.
 func (l *leader[M]) take() []*operation[M] {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	taken := l.incoming
 	l.incoming = l.spare[:0]
-	l.spare = taken
+	l.spare, l.resting = taken, nil
 	return taken
 }
 
@@ -152,6 +171,7 @@ func (l *leader[M]) newCore() *core[M] {
 func (l *leader[M]) serve(c *core[M]) error {
 	alarm := time.NewTimer(0)
 	defer alarm.Stop()
+	defer l.rest(nil)
 	for {
 		l.turn(c)
 		if c.failed != nil {
@@ -163,6 +183,7 @@ func (l *leader[M]) serve(c *core[M]) error {
 			alarm.Reset(wake.Sub(l.opts.Now()))
 		}
 		watch := c.watch()
+		l.rest(c)
 		select {
 		case <-l.ctx.Done():
 			return l.ctx.Err()

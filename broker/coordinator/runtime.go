@@ -164,6 +164,16 @@ func (r *Runtime[M]) Submit(p int32, op func(m M, now time.Time) Result) *Call {
 	return r.submit(p, &operation[M]{run: op})
 }
 
+// Try runs op on the caller's goroutine if the partition is served and has run everything
+// submitted so far, and reports whether it did. That is much cheaper than Submit. op must be
+// brief and must not call the Runtime.
+func (r *Runtime[M]) Try(p int32, op func(m M, now time.Time)) bool {
+	r.mu.RLock()
+	l := r.leaders[p]
+	r.mu.RUnlock()
+	return l != nil && l.try(op)
+}
+
 func (r *Runtime[M]) submit(p int32, op *operation[M]) *Call {
 	r.mu.RLock()
 	l := r.leaders[p]

@@ -64,6 +64,7 @@ type Request struct {
 	loan          loan
 	frame         []byte
 	reuse         bool
+	ready         bool
 	released      bool
 	kept          int // bytes that stay in use after Release
 }
@@ -71,6 +72,13 @@ type Request struct {
 // Reuse lets the memory of the frame, in which the byte slices of Body lie, be taken for
 // the next one. A Handler may call it if nobody has use for them once it has returned.
 func (r *Request) Reuse() { r.reuse = true }
+
+// Respond is like Ready, for a small response. If no earlier request is pending, the reader
+// writes it, which saves waking the writer.
+func (r *Request) Respond(resp kmsg.Response) Answer {
+	r.ready = true
+	return Ready(resp)
+}
 
 // pending is a request on its way from the reader to the writer.
 type pending struct {
@@ -92,6 +100,7 @@ type conn struct {
 	queue  chan pending // to the writer; nil while it dozes. Never full: window admits no more than its capacity
 	writer sync.WaitGroup
 	last   bool // the queue is closed for good
+	broken bool // an answer has failed; used by whoever answers the oldest request
 
 	writing atomic.Int64 // since when an answer is written, in Unix ns; 0 while none is
 	parked  atomic.Int64 // likewise, since when an answer waits for other clients
@@ -182,7 +191,11 @@ func (c *conn) accept(size int) error {
 		c.shrink(&req.loan, req.kept)
 	}
 	req.frame = nil
-	c.queue <- pending{req: req, answer: answer}
+	if p := (pending{req: req, answer: answer}); req.ready && c.window.len() == 1 && !c.broken {
+		c.complete(p)
+	} else {
+		c.queue <- p
+	}
 	return nil
 }
 
@@ -210,7 +223,7 @@ func (c *conn) readSize() (int, error) {
 
 // peek waits until n bytes are there, of which the first is.
 func (c *conn) peek(n int) ([]byte, error) {
-	if err := c.armRead(c.srv.opts.IdleTimeout); err != nil {
+	if err := c.armFill(n, c.srv.opts.IdleTimeout); err != nil {
 		return nil, err
 	}
 	b, err := c.br.Peek(n)
@@ -274,27 +287,30 @@ func (c *conn) decode(frame []byte, l *loan) (header, kmsg.Request, error) {
 	return h, req, h.read(req, body)
 }
 
-// write answers the requests one by one. After the first failure it only
-// discards, until the reader has noticed and closed the queue.
+// write answers the requests one by one.
 func (c *conn) write(queue <-chan pending) {
-	failed := false
 	for p := range queue {
-		if failed {
-			c.done(p, false, 0, c.ended())
-			continue
-		}
-		bad, n, err := c.answer(p)
-		if err != nil {
-			c.setReason(err) // before the reader can find that nothing is pending, and call it idle
-		}
-		c.done(p, bad, n, err)
-		if err != nil {
-			failed = true
-			c.abort(err)
-		}
+		c.complete(p)
 	}
 	if c.last {
 		c.finish()
+	}
+}
+
+// complete answers the oldest request. After the first failure it only discards.
+func (c *conn) complete(p pending) {
+	if c.broken {
+		c.done(p, false, 0, c.ended())
+		return
+	}
+	bad, n, err := c.answer(p)
+	if err != nil {
+		c.broken = true
+		c.setReason(err) // before the reader can find that nothing is pending, and call it idle
+	}
+	c.done(p, bad, n, err)
+	if err != nil {
+		c.abort(err)
 	}
 }
 

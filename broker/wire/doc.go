@@ -16,6 +16,8 @@
 // and share an fsync; and the reader, which never waits for an Answer, notices at
 // once when the client goes away, and cancels what the writer waits for.
 //
+// The reader itself writes a small response that has nothing to wait for (Request.Respond).
+//
 // An answer may be Scattered: parts of it are regions of files, which the writer has the
 // system send from there (region.go).
 //

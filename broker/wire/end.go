@@ -58,6 +58,14 @@ func (c *conn) armRead(wait time.Duration) error {
 	return nil
 }
 
+// armFill is armRead for n bytes. It saves setting the deadline if the buffer has them.
+func (c *conn) armFill(n int, wait time.Duration) error {
+	if c.br.Buffered() >= n && !isClosed(c.srv.draining) {
+		return nil
+	}
+	return c.armRead(wait)
+}
+
 // idle tells, when nothing was read for a whole idle timeout, whether nothing was
 // written either and nobody waits for an answer.
 func (c *conn) idle() bool {

@@ -40,7 +40,7 @@ func (c *conn) readBody(n int, l *loan) (body []byte, err error) {
 			}
 			body = append(make([]byte, 0, size), body...)
 		}
-		if err := c.armRead(wait); err != nil {
+		if err := c.armFill(1, wait); err != nil {
 			return body, err
 		}
 		m, err := c.br.Read(body[len(body):min(n, cap(body))])

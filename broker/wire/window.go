@@ -69,8 +69,10 @@ func (w *window) leave(n, memory int) {
 }
 
 // empty tells whether every request has been answered.
-func (w *window) empty() bool {
+func (w *window) empty() bool { return w.len() == 0 }
+
+func (w *window) len() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.count == 0
+	return w.count
 }

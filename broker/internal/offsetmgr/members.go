@@ -29,6 +29,14 @@ func (m *Manager) LeaveGroup(req *kmsg.LeaveGroupRequest) func(context.Context) 
 	return m.hold(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Leave(call, req, now) })
 }
 
+// TryHeartbeat reports whether a heartbeat was accepted without waiting. If not, the caller
+// passes it to Heartbeat.
+func (m *Manager) TryHeartbeat(req *kmsg.HeartbeatRequest) bool {
+	p, err := m.localPartition(req.Group)
+	ran := err == nil && m.runtime.Try(p, func(t *shard, now time.Time) { err = t.groups.Heartbeat(req, now) })
+	return ran && err == nil
+}
+
 // Heartbeat submits a heartbeat, and returns a function that waits for its result.
 func (m *Manager) Heartbeat(req *kmsg.HeartbeatRequest) func(context.Context) error {
 	p, err := m.localPartition(req.Group)
