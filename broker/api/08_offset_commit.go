@@ -74,7 +74,7 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 	if err != nil {
 		return wire.Fail(fmt.Errorf("offset commit: %w", err))
 	}
-	h.guardReset(ctx, req, &c)
+	h.guardReset(ctx, req, r.ClientID, &c)
 	wait := h.storeCommits(req, &c, r.ClientID)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		err := wait(ctx)

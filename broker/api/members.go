@@ -26,7 +26,7 @@ func (h *handlers) registerMembers(srv *wire.Server) {
 	h.registerHeartbeat(srv)
 	h.registerLeaveGroup(srv)
 	h.registerSyncGroup(srv)
-	registerConsumerGroupHeartbeat(srv)
+	h.registerConsumerGroupHeartbeat(srv)
 	registerConsumerGroupDescribe(srv)
 }
 

@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -79,16 +80,19 @@ func TestMembersGetErrorsThatClientsHandle(t *testing.T) {
 }
 
 // Clients choose the protocol of KIP-848 if ApiVersions has its heartbeat.
-func TestConsumerGroupHeartbeatIsRefusedAndNotAdvertised(t *testing.T) {
+func TestConsumerGroupHeartbeatIsRefused(t *testing.T) {
 	c := start(t, api.Options{Groups: tableGroups{}}).dial(t)
-	for _, k := range ask[*kmsg.ApiVersionsResponse](c, kmsg.NewPtrApiVersionsRequest()).ApiKeys {
-		if k.ApiKey == kmsg.ConsumerGroupHeartbeat.Int16() {
-			t.Error("it is advertised")
+	for software, want := range map[string]bool{"kgo": false, "apache-kafka-java": false, "librdkafka": true, "confluent-kafka-go": true} {
+		keys := ask[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: software, ClientSoftwareVersion: "1"}).ApiKeys
+		if got := slices.ContainsFunc(keys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == 68 }); got != want {
+			t.Errorf("advertised to %s: %t", software, got)
 		}
 	}
-	resp := ask[*kmsg.ConsumerGroupHeartbeatResponse](c, &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g"})
-	if resp.ErrorCode != kerr.GroupIDNotFound.Code || !containsAll(*resp.ErrorMessage, "group.protocol=classic") {
-		t.Errorf("got %+v", resp)
+	for epoch, want := range []*kerr.Error{kerr.UnsupportedVersion, kerr.GroupIDNotFound} {
+		resp := ask[*kmsg.ConsumerGroupHeartbeatResponse](c, &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberEpoch: int32(epoch)})
+		if resp.ErrorCode != want.Code || !containsAll(*resp.ErrorMessage, "group.protocol=classic") {
+			t.Errorf("epoch %d: %+v", epoch, resp)
+		}
 	}
 }
 

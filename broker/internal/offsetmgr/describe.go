@@ -55,6 +55,9 @@ func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bo
 			}
 		}
 	}
+	if !ownView {
+		m.describeStopped(ctx, names, list, errs)
+	}
 	return list, errs
 }
 

@@ -1,6 +1,7 @@
 package offsetmgr
 
 import (
+	"context"
 	"maps"
 	"math"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -49,6 +51,25 @@ func describeRegistered(root registry.Root, name string, keys registry.Snapshot)
 		})
 	}
 	return g, true
+}
+
+// describeStopped marks as Empty the unknown groups whose offsets OffsetFetch finds in the
+// registry, so that Kafka's tools show their lag. They stay unknown if the registry fails.
+func (m *Manager) describeStopped(ctx context.Context, names []string, list []kmsg.DescribeGroupsResponseGroup, errs []error) {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	for i, name := range names {
+		if errs[i] != nil || list[i].State != "" {
+			continue
+		}
+		res, err := m.opts.Store.Range(ctx, registry.RangeRequest{Key: m.opts.Root.Group(name).Offsets(), Prefix: true, Limit: 1, KeysOnly: true})
+		if err != nil || len(res.KVs) == 0 {
+			continue
+		}
+		if known, err := m.modes.read(ctx, name); err == nil && !known.topic {
+			list[i].State = group.Empty.String()
+		}
+	}
 }
 
 // kafkaState translates the state of a registry group with members. Those of a group that

@@ -3,6 +3,7 @@ package offsetmgr
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -17,25 +18,26 @@ var errActiveGroup = fmt.Errorf("%w: the group has members in the registry", ker
 // It accepts from memory, and catches up with the registry before it refuses, so that a reset
 // works as soon as the last member has left. Commits do not depend on the registry, so it
 // accepts them if that cannot be read.
-func (m *Manager) RefuseReset(ctx context.Context, group string, commits []api.OffsetCommit) {
+func (m *Manager) RefuseReset(ctx context.Context, group, clientID string, commits []api.OffsetCommit) {
 	paths := m.opts.Root.Group(group)
+	admin := strings.HasPrefix(clientID, "adminclient-") // Java's Admin is no consumer
 	keys, err := m.opts.Roster.Keys(ctx, false)
-	if err != nil || len(resets(keys, paths, commits)) == 0 {
+	if err != nil || len(resets(keys, paths, commits, admin)) == 0 {
 		return
 	}
 	if keys, err = m.opts.Roster.Keys(ctx, true); err != nil {
 		return
 	}
-	for _, c := range resets(keys, paths, commits) {
+	for _, c := range resets(keys, paths, commits, admin) {
 		c.Err = errActiveGroup
 	}
 }
 
 // resets returns the commits that cannot come from a member, if the group has members.
-func resets(keys registry.Snapshot, paths registry.GroupPaths, commits []api.OffsetCommit) (list []*api.OffsetCommit) {
+func resets(keys registry.Snapshot, paths registry.GroupPaths, commits []api.OffsetCommit, admin bool) (list []*api.OffsetCommit) {
 	for i := range commits {
 		c := &commits[i]
-		if c.Err != nil || foreignOwner(keys, paths, registry.Partition{Topic: c.Topic, Home: c.Home, Number: c.Partition}) {
+		if c.Err != nil || !admin && foreignOwner(keys, paths, registry.Partition{Topic: c.Topic, Home: c.Home, Number: c.Partition}) {
 			continue
 		}
 		if list == nil && len(keys.WithPrefix(paths.IDs())) == 0 {
