@@ -3,6 +3,7 @@ package offsetmgr
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -23,7 +24,7 @@ func (m *Manager) settleOffsets(ctx context.Context, group string, releasing boo
 		if releasing { // the protocol key would block the repair
 			return nil
 		}
-		log.Warn("Kafka clients cannot join until muster offsets reset or delete replaces the unreadable offsets", "error", err)
+		return fmt.Errorf("%w; run muster offsets reset or muster offsets delete", err)
 	}
 	if err == nil {
 		_, err = m.modes.read(ctx, group)
