@@ -407,8 +407,9 @@ func TestReadsTheOffsetsThatKafkaWrote(t *testing.T) {
 	}
 	got, _ := s.fetch(2, "golden", at{topic: "pay.ments_x", number: 2})
 	same(t, "0.8.2.2's log", got, map[string]value{"pay.ments_x-2": {1099511627776, "é", 0}})
+	onlyRecord := []string{"app-classic", "gv", "perf-consumer-30255"} // Kafka's examples of group records
 	for _, group := range s.groups() {
-		if values, code := s.fetch(2, group); code != 0 || len(values) == 0 && group != "golden" {
+		if values, code := s.fetch(2, group); code != 0 || (len(values) == 0) != slices.Contains(onlyRecord, group) && group != "golden" {
 			t.Errorf("group %s: %d %v", group, code, values)
 		}
 	}

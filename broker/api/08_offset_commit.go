@@ -273,7 +273,7 @@ func (h *handlers) commitResponse(req *kmsg.OffsetCommitRequest, c *commitList, 
 		out := kmsg.OffsetCommitResponseTopic{Topic: req.Topics[i].Topic, TopicID: req.Topics[i].TopicID, Partitions: parts[:n:n]}
 		for j := range n {
 			err := rest[j].Err
-			if whole != nil && !final(err) {
+			if whole != nil && (!final(err) || err == kerr.OffsetMetadataTooLarge && req.Version >= offsetCommitGeneration) { // only 0.8 checks the size first
 				err = whole
 			}
 			parts[j].Partition = rest[j].Partition

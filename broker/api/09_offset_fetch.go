@@ -95,6 +95,7 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 	if req.Version >= offsetFetchTopic {
 		for i := range groups {
 			if g := &groups[i]; len(g.List) > 0 || g.All && g.repeats == nil {
+				g.Bulk = len(groups) > 1 && ownClient(r.ClientID, g)
 				g.wait = h.startFetch(req.Version, r.ClientID, g)
 			}
 		}

@@ -37,6 +37,9 @@ func (h *handlers) heartbeat(_ context.Context, r *wire.Request) wire.Answer {
 	if req.Group == "" {
 		return wire.Ready(&kmsg.HeartbeatResponse{ErrorCode: kerr.InvalidGroupID.Code})
 	}
+	if h.members.TryHeartbeat(req) {
+		return r.Respond(&kmsg.HeartbeatResponse{})
+	}
 	wait := h.members.Heartbeat(req)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		err := wait(ctx)

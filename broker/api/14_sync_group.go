@@ -23,7 +23,10 @@ import (
 //	3    instance id of a static member
 //	4    flexible
 //	5    protocol type and name, which must be the group's
-const syncGroupMax = 5
+const (
+	syncGroupMax      = 5
+	syncGroupProtocol = 5
+)
 
 func (h *handlers) registerSyncGroup(srv *wire.Server) {
 	srv.Register(int16(kmsg.SyncGroup), 0, syncGroupMax, h.syncGroup)
@@ -37,6 +40,9 @@ func (h *handlers) syncGroup(ctx context.Context, r *wire.Request) wire.Answer {
 			err = kerr.RebalanceInProgress
 		}
 		return &kmsg.SyncGroupResponse{ErrorCode: h.memberCode(err, "sync_group", group)}
+	}
+	if req.Version >= syncGroupProtocol && (req.ProtocolType == nil || req.Protocol == nil) {
+		return wire.Ready(refuse(kerr.InconsistentGroupProtocol))
 	}
 	if group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))

@@ -12,7 +12,7 @@ import (
 // in the registry stays, except for the offsets of a group that has had classic members.
 //
 // A group that is not there is GROUP_ID_NOT_FOUND; one with members of either kind
-// is NON_EMPTY_GROUP.
+// is NON_EMPTY_GROUP. A repeated name is answered once.
 //
 // Versions:
 //
@@ -30,7 +30,12 @@ func (h *handlers) deleteGroups(_ context.Context, r *wire.Request) wire.Answer 
 	req := r.Body.(*kmsg.DeleteGroupsRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrDeleteGroupsResponse()
+		seen := map[string]bool{}
 		for _, name := range req.Groups {
+			if seen[name] {
+				continue
+			}
+			seen[name] = true
 			err := h.deleteGroupFor(ctx, r.ClientID, name)
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)

@@ -29,6 +29,9 @@ func (h *handlers) registerOffsetDelete(srv *wire.Server) {
 
 func (h *handlers) offsetDelete(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.OffsetDeleteRequest)
+	if req.Group == "" {
+		return wire.Ready(&kmsg.OffsetDeleteResponse{ErrorCode: kerr.InvalidGroupID.Code})
+	}
 	resolve := h.resolver()
 	var list []OffsetFetch
 	for i := range req.Topics {

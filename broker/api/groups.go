@@ -90,6 +90,7 @@ type OffsetFetchRequest struct {
 	Group  string
 	All    bool          // every partition: they come in List
 	Fenced bool          // each of List has a Fence
+	Bulk   bool          // one of Muster's tools asks for several groups, which no migration does
 	List   []OffsetFetch // answered in place
 }
 

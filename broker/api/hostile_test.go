@@ -135,6 +135,8 @@ func (tableGroups) LeaveGroup(req *kmsg.LeaveGroupRequest) func(context.Context)
 	return wire.Ready(req.ResponseKind())
 }
 
+func (tableGroups) TryHeartbeat(*kmsg.HeartbeatRequest) bool { return false }
+
 func (tableGroups) Heartbeat(*kmsg.HeartbeatRequest) func(context.Context) error {
 	return func(context.Context) error { return nil }
 }

@@ -19,6 +19,9 @@ type memberCoordinator interface {
 	SyncGroup(*kmsg.SyncGroupRequest) func(context.Context) (kmsg.Response, error)
 	LeaveGroup(*kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error)
 	Heartbeat(*kmsg.HeartbeatRequest) func(context.Context) error
+
+	// TryHeartbeat reports whether a heartbeat was accepted at once. If not, Heartbeat decides.
+	TryHeartbeat(*kmsg.HeartbeatRequest) bool
 }
 
 func (h *handlers) registerMembers(srv *wire.Server) {

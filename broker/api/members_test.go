@@ -35,6 +35,8 @@ func (g *failingMembers) LeaveGroup(*kmsg.LeaveGroupRequest) func(context.Contex
 	return wire.Fail(g.err)
 }
 
+func (g *failingMembers) TryHeartbeat(*kmsg.HeartbeatRequest) bool { return false }
+
 func (g *failingMembers) Heartbeat(*kmsg.HeartbeatRequest) func(context.Context) error {
 	return func(context.Context) error {
 		if g.left.Add(-1) < 0 {

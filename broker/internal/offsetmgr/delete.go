@@ -73,7 +73,9 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 				removed[i] = true
 			}
 		}
-		return coordinator.Result{Records: t.records(t.Delete(group, keys))}
+		records := t.records(t.Delete(group, keys))
+		t.groups.Keep(group) // as in Kafka, it outlives its last offset
+		return coordinator.Result{Records: records}
 	}).Wait(ctx)
 	switch {
 	case err != nil:

@@ -16,7 +16,7 @@ import (
 // Fetch implements api.Groups. A fetch of all offsets may be part of a migration, so it
 // refreshes the cached mode first.
 func (m *Manager) Fetch(req *api.OffsetFetchRequest) func(context.Context) error {
-	if !req.All {
+	if !req.All || req.Bulk {
 		return m.fetchFromTopic(req)
 	}
 	if _, err := m.localPartition(req.Group); err != nil {
