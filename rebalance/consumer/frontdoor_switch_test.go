@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -28,6 +29,7 @@ import (
 // where the step before it left the group. A step moves the group 5 records on, or to the
 // offset after its colon. See relay.step for the words.
 func TestSwitchBetweenKinds(t *testing.T) {
+	var scripts sync.WaitGroup // they mostly wait, so all run at once
 	for title, script := range map[string]string{
 		"default":           "muster kafka phase-topic muster kafka muster kafka",
 		"pinned-registry":   "registry kafka registry kafka registry kafka",
@@ -58,23 +60,25 @@ func TestSwitchBetweenKinds(t *testing.T) {
 		"dual-commit-new":   "setting mirrored mirrored muster",
 		"intruders":         "intruded no-keys muster intruded muster",
 	} {
-		t.Run(title, func(t *testing.T) {
-			t.Parallel()
-			ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-			defer cancel()
-			r := &relay{t: t, ctx: ctx, group: name(t, "g")}
-			r.paths = root.Group(r.group)
-			r.fill(name(t, "t"))
-			for step := range strings.FieldsSeq(script) {
-				t.Logf("at %d: %s", r.at, step)
-				word, number, _ := strings.Cut(step, ":")
-				to, err := strconv.ParseInt(number, 10, 64)
-				if err != nil {
-					to = r.at + 5
-				}
-				r.step(word, to)
-			}
-		})
+		scripts.Go(func() { t.Run(title, func(t *testing.T) { playRelay(t, script) }) })
+	}
+	scripts.Wait()
+}
+
+func playRelay(t *testing.T, script string) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	defer cancel()
+	r := &relay{t: t, ctx: ctx, group: name(t, "g")}
+	r.paths = root.Group(r.group)
+	r.fill(name(t, "t"))
+	for step := range strings.FieldsSeq(script) {
+		t.Logf("at %d: %s", r.at, step)
+		word, number, _ := strings.Cut(step, ":")
+		to, err := strconv.ParseInt(number, 10, 64)
+		if err != nil {
+			to = r.at + 5
+		}
+		r.step(word, to)
 	}
 }
 
