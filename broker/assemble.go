@@ -31,7 +31,7 @@ func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store, d.metrics = &connectedStore{}, telemetry.New()
 	d.groupMetrics = groupmetrics.New(d.metrics)
-	d.roster = groupwatch.NewRoster(d.store, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
+	d.roster = groupwatch.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
 	d.alarms = alarms.New(cfg.Root, d.metrics, d.log)
 	d.disk = disk.New(disk.Options{DataDir: cfg.DataDir, Etcd: len(cfg.Etcd.Endpoints) == 0, Stat: diskspace.Stat, Metrics: d.metrics, Logger: d.log})
 	d.dir.Spend = d.disk.Spend

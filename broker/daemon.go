@@ -56,6 +56,7 @@ type Daemon struct {
 	offsets      *offsetmgr.Manager
 	reconciler   *cluster.Reconciler
 	producerIDs  *admin.ProducerIDs
+	rosterStore  connectedStore
 	roster       *groupwatch.Roster
 	groupMetrics *groupmetrics.Collector
 	metrics      *telemetry.Metrics
@@ -200,6 +201,9 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 		return err
 	}
 	d.store.Store = registry.Measured(store, d.metrics.StoreCall)
+	if d.rosterStore.Store = d.store; d.server != nil {
+		d.rosterStore.Store = d.server.Filtered(d.store, groupwatch.Keep(d.cfg.Root))
+	}
 	d.undo = append(d.undo, store.Close)
 	d.work.Go(func() { d.alarms.Run(d.ctx, store, isLeader) })
 	if d.server != nil && o.User == "" && o.CACert == "" && o.Cert == "" { // direct calls carry no credentials

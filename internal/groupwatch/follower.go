@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -117,10 +118,7 @@ func Open(ctx context.Context, st registry.Store, o Options, report func(Update)
 	f := &Follower{o: o, groups: map[string]*group{}}
 	prefixes := []string{o.Root.Topics(), o.Root.Groups()}
 	if o.Group == "" {
-		o.View.Keep = func(key string) bool {
-			at := o.Root.Locate(key)
-			return inPicture(at) || at.Kind == registry.KindStorage // for Roster.Keys
-		}
+		o.View.Keep = Keep(o.Root)
 	} else {
 		prefixes = slices.Concat(prefixes[:1], picturePrefixes(o.Root.Group(o.Group)), o.Extra)
 	}
@@ -139,6 +137,21 @@ func (f *Follower) Close() { f.view.Close() }
 
 func picturePrefixes(g registry.GroupPaths) []string {
 	return []string{g.IDs(), g.Owners(), g.Target()}
+}
+
+// Keep returns the filter of the keys that a Follower of all groups needs.
+func Keep(root registry.Root) func(key string) bool {
+	prefix := root.Groups()
+	return func(key string) bool {
+		if path, ok := strings.CutPrefix(key, prefix); ok { // most keys end here, unparsed
+			_, path, _ = strings.Cut(path, "/")
+			if path == "protocol" || strings.HasPrefix(path, "history/") || strings.HasPrefix(path, "offsets/") {
+				return false
+			}
+		}
+		at := root.Locate(key)
+		return inPicture(at) || at.Kind == registry.KindStorage // for Roster.Keys
+	}
 }
 
 // inPicture reports whether a key affects a Picture. Offsets and history, which are many

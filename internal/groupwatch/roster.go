@@ -22,7 +22,7 @@ const (
 )
 
 // Roster is a daemon's Follower of all groups. It knows which of them have members in the
-// registry. It starts on demand, because its watch also receives every commit to the registry.
+// registry. It starts on demand, because an external etcd also sends it every commit.
 type Roster struct {
 	store  registry.Store
 	o      Options
