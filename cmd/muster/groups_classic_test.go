@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -227,4 +228,16 @@ func TestClassicGroupsInTrouble(t *testing.T) {
 	del(t, s.st, root.Group("connect").Protocol())
 	s.expect("registry doctor --settle 1ms --fix --yes", 1, "member-in-classic-group .* consumer node:1 ", "assignment-faulty /consumers/g/",
 		"protocol-key-stale /consumers/stale/protocol done", "protocol-key-missing /consumers/connect/", " 4 findings$")
+
+	// More groups than one request takes.
+	brokers, err := groupapi.Open(s.daemon.Address())
+	s.must(err)
+	defer brokers.Close()
+	names := []string{"g"}
+	for i := range 1200 {
+		names = append(names, strconv.Itoa(i))
+	}
+	if found := brokers.DescribeClassic(t.Context(), names...); len(found) != len(names) || len(found["g"].Members) != 2 || found["0"].State != groupapi.StateDead {
+		t.Errorf("described %d of %d groups: %+v, %+v", len(found), len(names), found["g"], found["0"])
+	}
 }
