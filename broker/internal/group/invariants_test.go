@@ -17,6 +17,7 @@ import (
 // history is what a world has observed, for the invariants.
 type history struct {
 	generation  int32                              // the latest that was reported or loaded
+	planned     []string                           // the members with which it began
 	assigned    int32                              // the latest in which a member got its assignment
 	holders     [partitions]*kmsg.SyncGroupRequest // in that generation
 	unconfirmed group.WriteID                      // the latest write, until it has succeeded
@@ -57,6 +58,13 @@ func memberOf(d group.Description, id string) *kmsg.DescribeGroupsResponseGroupM
 	return nil
 }
 
+func memberIDs(d group.Description) (ids []string) {
+	for _, mb := range d.Members {
+		ids = append(ids, mb.MemberID)
+	}
+	return ids
+}
+
 func sameMember(a, b kmsg.DescribeGroupsResponseGroupMember) bool {
 	return a.MemberID == b.MemberID && reflect.DeepEqual(a.InstanceID, b.InstanceID) && a.ClientID == b.ClientID && a.ClientHost == b.ClientHost &&
 		bytes.Equal(a.ProtocolMetadata, b.ProtocolMetadata) && bytes.Equal(a.MemberAssignment, b.MemberAssignment)
@@ -71,7 +79,8 @@ func sameGroup(a, b group.Description) bool {
 func (w *world) checkStep() {
 	live, exists := w.machine.Describe(name)
 	stored := w.stored()
-	if len(live.Members) > 0 || len(stored.Members) > 0 {
+	hasPendingID := live.Joining > len(w.open)
+	if len(live.Members) > 0 || len(stored.Members) > 0 || hasPendingID {
 		w.checkClaimed()
 	}
 	if len(live.Members) > 0 && (!exists || live.State == "Empty" || memberOf(live, live.Leader) == nil) {
@@ -79,6 +88,9 @@ func (w *world) checkStep() {
 	}
 	if live.Generation != w.generation {
 		w.failf("the last reported generation is %d", w.generation)
+	}
+	if live.State == "CompletingRebalance" && !slices.Equal(memberIDs(live), w.planned) {
+		w.failf("the leader assigns to other members: %v", w.planned)
 	}
 	rebalancing := live.State == "PreparingRebalance" || live.State == "CompletingRebalance"
 	if !rebalancing && w.unconfirmed == 0 && !sameGroup(live, stored) {
@@ -120,6 +132,7 @@ func (w *world) checkRebalance(r group.Rebalance) {
 	if w.generation++; r.Generation != w.generation || r.Reason == "" || r.Members != len(w.describe().Members) {
 		w.failf("generation %d is reported as %+v", w.generation, r)
 	}
+	w.planned = memberIDs(w.describe())
 	dynamic := 0
 	for _, mb := range w.describe().Members {
 		if mb.InstanceID == nil {

@@ -41,7 +41,7 @@ var mutants = []mutant{
 
 	{"generation stays", "rebalance.go", "g.generation++", ""},
 	{"empty group is not written", "rebalance.go", "s.save()", ""},
-	{"syncs outlive their generation", "rebalance.go", "s.abortSync(kerr.RebalanceInProgress.Code)", ""},
+	{"syncs outlive their generation", "rebalance.go", "s.abortSync(kerr.RebalanceInProgress.Code)", "_ = kerr.RebalanceInProgress"},
 	{"absent member stays", "rebalance.go", "mb.join == nil && mb.instance == nil", "false"},
 	{"absent member leads", "rebalance.go", "if g.leader.join == nil {", "if false {"},
 	{"generation without a join", "rebalance.go", "len(g.members) > 0 && g.joined == 0", "false"},
@@ -50,6 +50,7 @@ var mutants = []mutant{
 	{"sync during the join phase", "sync.go", "case g.state == PreparingRebalance:", "case false:"},
 	{"follower assigns", "sync.go", "mb == g.leader && !g.assigned", "!g.assigned"},
 	{"second plan in a generation", "sync.go", "case g.state == Stable:", "case g.state == Stable:\nif mb == g.leader { s.assign(req.GroupAssignment) }"},
+	{"another member's assignment", "sync.go", "bytes.Clone(parts[i])", "bytes.Clone(parts[i/2])"},
 	{"assignment before its write", "sync.go", "s.save()", "s.save(); s.completeSync(nil)"},
 	{"repeated sync drops the first", "sync.go", "s.answerSync(mb, syncError(kerr.RebalanceInProgress.Code))", ""},
 	{"no deadline for syncs", "sync.go", "if mb.mustSync {", "if false {"},

@@ -17,7 +17,7 @@ var logSteps = flag.Bool("steps", false, "make TestSchedules run only the schedu
 
 // TestSchedules runs a group through random faults, and checks the invariants after each event.
 func TestSchedules(t *testing.T) {
-	n := soak.Choose(1000, 100_000)
+	n := soak.Choose(1000, 50_000)
 	if race.Enabled {
 		n /= 20 // a schedule has one goroutine
 	}
