@@ -24,7 +24,7 @@ func startVirtual(cfg Config, store registry.Store, ln net.Listener) (*Daemon, e
 	}
 	d.undo = append(d.undo, d.dir.Close)
 	d.assemble()
-	d.store.Store = store
+	d.store.Store, d.rosterStore.Store = store, store
 	loadTopics := func(ctx context.Context) error { return d.loadTopics(ctx, ctx) }
 	for _, step := range []func(context.Context) error{d.registration.Identify, d.registration.Register, loadTopics} {
 		if err := step(d.ctx); err != nil {
