@@ -73,6 +73,9 @@ need_for_conformance() {
   need etcdctl etcd-client
   need javac default-jdk-headless
   need mvn maven
+  need node nodejs
+  need npm npm
+  python3 -c 'import pip' 2>/dev/null || missing+=(python3-pip)
 }
 
 need_for_deploy() {

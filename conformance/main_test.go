@@ -15,6 +15,9 @@
 //	peers_clients_test.go  Kafka's own clients and tools, kadm, sarama and kcat keep offsets with the daemon
 //	outsiders_test.go every client of others writes, and reads what every other wrote; outsiders_go_test.go, outsiders_kcat_test.go
 //	                  and outsiders_programs_test.go are the clients
+//	group_test.go     stock clients share a classic group through faults; group_run_test.go drives them, group_judge_test.go judges,
+//	                  and group_members_test.go, group_go_test.go and group_kcat_test.go are the clients
+//	streams_test.go   a word count on Kafka Streams
 //	health_test.go    what a service manager and probes see of a daemon
 //
 // and what those stand on:
@@ -58,6 +61,10 @@ const reaperVariable = "MUSTER_CONFORMANCE_REAPER"
 func TestMain(m *testing.M) {
 	if os.Getenv(reaperVariable) != "" {
 		reap(os.Stdin)
+		return
+	}
+	if client := os.Getenv(memberVariable); client != "" {
+		runGoMember(client, os.Args[1:])
 		return
 	}
 	status := m.Run()

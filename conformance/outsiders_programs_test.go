@@ -24,7 +24,8 @@ var outsiders = []*outsider{
 	{client: "kcat", version: "1.7.1", short: true, codecs: allCodecs, write: writeKcat, silent: true, writes: kcatWrites, read: readKcat},
 	{client: "kafka-python", version: "2.0.2", codecs: allCodecs, write: program(python).write, writes: pythonWrites, read: program(python).read},
 	{client: "node-rdkafka", version: "3.6.1", codecs: allCodecs, write: nodeClient("rdkafka").write, writes: rdkafkaJSWrites, read: nodeClient("rdkafka").read, reads: rdkafkaJSReads},
-	{client: "kafkajs", version: "2.2.4", codecs: allCodecs[:3], write: nodeClient("kafkajs").write, writes: kafkaJSWrites},
+	{client: "kafkajs", version: "2.2.4", codecs: allCodecs[:3], write: nodeClient("kafkajs").write, writes: kafkaJSWrites, read: nodeClient("kafkajs").read, reads: headersByName,
+		refuses: map[string]string{"lz4": "LZ4 compression not implemented", "zstd": "ZSTD compression not implemented"}},
 	{client: "Java", version: "1.1.1", codecs: allCodecs[:4], write: javaClient("1.1.1").write, read: javaClient("1.1.1").read,
 		refuses: map[string]string{"zstd": "java.lang.IllegalArgumentException: Unknown compression type id: 4"}},
 	{client: "Java", version: "2.8.2", codecs: allCodecs, write: javaClient("2.8.2").write, read: javaClient("2.8.2").read},
@@ -85,7 +86,11 @@ func pythonWrites(r *outRecord) {
 // kafkajs fails with a header that is null, and keeps those of one name together.
 func kafkaJSWrites(r *outRecord) {
 	withoutNulls(r)
-	if len(r.headers) == 3 {
+	headersByName(r)
+}
+
+func headersByName(r *outRecord) {
+	if len(r.headers) == 3 && r.headers[0].name == r.headers[2].name {
 		r.headers = []outHeader{r.headers[0], r.headers[2], r.headers[1]}
 	}
 }
@@ -199,20 +204,26 @@ func nodeClient(name string) program {
 		need(o.t, "node", "npm", "make", "g++")
 		manifest, lock := o.source("node", "package.json"), o.source("node", "package-lock.json")
 		dir := cached(o.t, "node", []string{manifest, lock}, func(part string) {
-			for _, file := range []string{manifest, lock} {
-				text, err := os.ReadFile(file)
-				if err == nil {
-					err = os.WriteFile(filepath.Join(part, filepath.Base(file)), text, 0o644)
-				}
-				if err != nil {
-					o.t.Fatal(err)
-				}
-			}
-			download(o.t, part, "npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund")
+			o.installNode(part, manifest, lock)
 			o.buildNode(part)
 		})
 		return []string{"env", "NODE_PATH=" + filepath.Join(dir, "node_modules"), "node", o.source("node", name+".js"), verb}
 	}
+}
+
+// installNode installs the packages of a manifest into a directory.
+func (o *outside) installNode(part, manifest, lock string) {
+	o.t.Helper()
+	for _, file := range []string{manifest, lock} {
+		text, err := os.ReadFile(file)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(part, filepath.Base(file)), text, 0o644)
+		}
+		if err != nil {
+			o.t.Fatal(err)
+		}
+	}
+	download(o.t, part, "npm", "ci", "--omit=dev", "--ignore-scripts", "--no-audit", "--no-fund")
 }
 
 // parallelMake has librdkafka compiled on all processors. That does not do for all of

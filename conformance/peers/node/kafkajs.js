@@ -1,7 +1,7 @@
-// kafkajs: write ADDRESS, by its producer into topics that its admin client creates.
-// (Its consumer belongs to a group in any case.) Snappy is a package beside it; the one for zstd does not compile for Node.js 20, the one for lz4 is not tried.
+// kafkajs: write ADDRESS, by its producer into topics that its admin client creates; read ADDRESS.
+// Snappy is a package beside it; the one for zstd does not compile for Node.js 20, the one for lz4 is not tried.
 const { Kafka, CompressionTypes, CompressionCodecs, logLevel } = require('kafkajs');
-const { bytes, grouped, headers } = require('./lines');
+const { bytes, text, grouped, headers } = require('./lines');
 
 CompressionCodecs[CompressionTypes.Snappy] = require('kafkajs-snappy');
 
@@ -40,7 +40,36 @@ async function write(address) {
   await producer.disconnect();
 }
 
-({ write })[process.argv[2]](process.argv[3]).catch((err) => {
+/**
+ * Reads as the only member of a group, because kafkajs cannot assign partitions itself.
+ * @param {string} address
+ * @returns {Promise<void>}
+ */
+async function read(address) {
+  const kafka = new Kafka({ brokers: [address], logLevel: logLevel.NOTHING, requestTimeout: 60000, connectionTimeout: 60000 });
+  for (const [group, spans] of grouped()) {
+    const consumer = kafka.consumer({ groupId: `kafkajs-${group}`, maxWaitTimeInMs: 200, retry: { retries: 5, restartOnFailure: async () => false } });
+    await consumer.connect();
+    await consumer.subscribe({ topics: [...new Set(spans.map(([topic]) => topic))], fromBeginning: true });
+    let left = spans.reduce((sum, s) => sum + Number(s[3]), 0);
+    await new Promise((resolve, reject) => {
+      consumer.on(consumer.events.CRASH, ({ payload }) => resolve(console.log(`${group} error ${payload.error.message}`)));
+      consumer.run({
+        eachMessage: async ({ topic, partition, message: m }) => {
+          const names = Object.entries(m.headers || {}).flatMap(([name, values]) => [values].flat().map((v) => ` ${text(Buffer.from(name))}=${text(v)}`));
+          console.log(`${topic} ${partition} ${m.offset} ${m.timestamp} ${text(m.key)} ${text(m.value)}${names.join('')}`);
+          if (--left === 0) resolve();
+        },
+      }).catch(reject);
+      for (const [topic, partition, offset] of spans) {
+        if (Number(offset) >= 0) consumer.seek({ topic, partition: Number(partition), offset });
+      }
+    });
+    await consumer.disconnect();
+  }
+}
+
+({ write, read })[process.argv[2]](process.argv[3]).catch((err) => {
   console.error(err);
   process.exit(1);
 });

@@ -1,0 +1,117 @@
+package conformance
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// A member program subscribes to a topic with one client. Its arguments are
+//
+//	ADDRESSES GROUP TOPIC CLIENT-ID ASSIGNOR SESSION-MS INSTANCE-ID
+//
+// where the instance id is empty unless the member is static. It prints
+//
+//	assigned GENERATION           after a rebalance
+//	read PARTITION OFFSET VALUE   for each record, before it commits that
+//	committed PARTITION OFFSET    once the coordinator has acknowledged the commit
+//
+// and closes its client on SIGTERM.
+
+// memberArgs are the arguments of a member program.
+type memberArgs struct {
+	address, group, topic, name, assignor string
+	session                               time.Duration
+	instance                              string
+}
+
+func (a memberArgs) list() []string {
+	return []string{a.address, a.group, a.topic, a.name, a.assignor, strconv.FormatInt(a.session.Milliseconds(), 10), a.instance}
+}
+
+// memberCommand installs what a member program needs and returns its command line.
+type memberCommand func(*outside, memberArgs) []string
+
+// groupClient is a client that can join a classic group.
+type groupClient struct {
+	client, version string
+	assignors       []string
+	static          bool // it supports instance ids
+	short           bool // it takes part in the short run
+	command         memberCommand
+}
+
+func (c *groupClient) String() string { return c.client + "-" + c.version }
+
+var (
+	allAssignors        = []string{"range", "roundrobin", "sticky", "cooperative-sticky"}
+	librdkafkaAssignors = []string{"range", "roundrobin", "cooperative-sticky"}
+)
+
+var groupClients = []*groupClient{
+	{client: "Java", version: "4.4.0", assignors: allAssignors, static: true, short: true, command: javaMember("4.4.0")},
+	{client: "franz-go", version: "1.22.3", assignors: allAssignors, static: true, short: true, command: goMember("franz-go")},
+	{client: "sarama", version: "1.62.0", assignors: allAssignors, static: true, short: true, command: goMember("sarama")},
+	{client: "kafka-go", version: "0.4.51", assignors: allAssignors[:2], short: true, command: goMember("kafka-go")},
+	{client: "kcat", version: "1.7.1", assignors: librdkafkaAssignors, static: true, short: true, command: kcatMember},
+	{client: "confluent-kafka", version: "2.16.2", assignors: librdkafkaAssignors, static: true, command: pythonMember("confluent-kafka")},
+	{client: "kafka-python", version: "3.0.13", assignors: allAssignors, static: true, command: pythonMember("kafka-python")},
+	{client: "aiokafka", version: "0.15.0", assignors: allAssignors[:3], static: true, command: pythonMember("aiokafka")},
+	{client: "kafkajs", version: "2.2.4", assignors: []string{"roundrobin"}, command: kafkaJSMember},
+	{client: "Java", version: "0.10.2.2", assignors: allAssignors[:2], command: javaMember("0.10.2.2")},
+	{client: "Java", version: "0.9.0.1", assignors: allAssignors[:2], command: javaMember("0.9.0.1")},
+}
+
+// clientNamed returns the first client whose name and version start with a prefix.
+func clientNamed(prefix string) *groupClient {
+	return groupClients[slices.IndexFunc(groupClients, func(c *groupClient) bool { return strings.HasPrefix(c.String(), prefix) })]
+}
+
+// clientsWith returns the clients of this kind of run that have an assignor and can lead
+// each other. That leaves out kafka-go; see TestKafkaGoSubscription.
+func clientsWith(assignor string) []*groupClient {
+	return slices.DeleteFunc(slices.Clone(groupClients), func(c *groupClient) bool {
+		return c.client == "kafka-go" || !c.short && !soaking() || !slices.Contains(c.assignors, assignor)
+	})
+}
+
+func javaMember(version string) memberCommand {
+	return func(o *outside, a memberArgs) []string {
+		p := newPeer(o.sandbox, "java", "-Dkafka="+version)
+		p.compile(o.source("members", "Member.java"))
+		p.options = []string{"-Xmx128m", "-Xlog:disable"} // the JVM would warn on stdout
+		return p.java("Member", a.list()...)
+	}
+}
+
+// goMember runs a copy of the test binary, which has the Go clients linked in already.
+func goMember(client string) memberCommand {
+	return func(o *outside, a memberArgs) []string {
+		return append([]string{"env", memberVariable + "=" + client, must(o.t, os.Executable)}, a.list()...)
+	}
+}
+
+func pythonMember(client string) memberCommand {
+	return func(o *outside, a memberArgs) []string {
+		pip, err := exec.CommandContext(o.t.Context(), "python3", "-m", "pip", "--version").Output()
+		if err != nil {
+			missing(o.t, "pip is not installed: apt-get install python3-pip")
+		}
+		requirements := o.source("members", "requirements.txt")
+		dir := cached(o.t, "python", []string{requirements, string(pip)}, func(part string) {
+			download(o.t, part, "python3", "-m", "pip", "install", "-q", "--target", part, "-r", requirements)
+		})
+		return append([]string{"env", "PYTHONPATH=" + dir, "python3", o.source("members", "member.py"), client}, a.list()...)
+	}
+}
+
+func kafkaJSMember(o *outside, a memberArgs) []string {
+	need(o.t, "node", "npm")
+	manifest, lock := o.source("members", "package.json"), o.source("members", "package-lock.json")
+	dir := cached(o.t, "kafkajs", []string{manifest, lock}, func(part string) { o.installNode(part, manifest, lock) })
+	return append([]string{"env", "NODE_PATH=" + filepath.Join(dir, "node_modules"), "node", o.source("members", "member.js")}, a.list()...)
+}

@@ -1,0 +1,170 @@
+"""A group member on the Python client that the first argument names.
+
+conformance/group_members_test.go describes the other arguments and the output.
+"""
+
+import asyncio
+import logging
+import signal
+import struct
+import sys
+from threading import Event
+from typing import NamedTuple
+
+import aiokafka
+import confluent_kafka
+import kafka
+from aiokafka.coordinator.assignors import range as aio_range
+from aiokafka.coordinator.assignors import roundrobin as aio_roundrobin
+from aiokafka.coordinator.assignors.sticky import sticky_assignor as aio_sticky
+from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
+from kafka.coordinator.assignors.range import RangePartitionAssignor
+from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
+from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor
+
+log = logging.getLogger("member")
+
+
+class Arguments(NamedTuple):
+    address: str
+    group: str
+    topic: str
+    name: str
+    assignor: str
+    session_ms: str
+    instance: str
+
+    def settings(self) -> dict[str, object]:
+        """Return the settings that all three clients share."""
+        static = {"group_instance_id": self.instance} if self.instance else {}
+        return {
+            "bootstrap_servers": self.address,
+            "group_id": self.group,
+            "client_id": self.name,
+            "session_timeout_ms": int(self.session_ms),
+            "heartbeat_interval_ms": 500,
+            "enable_auto_commit": False,
+            "auto_offset_reset": "earliest",
+            **static,
+        }
+
+
+def say(line: str) -> None:
+    """Print a line with one write, so that those of two threads do not mix."""
+    sys.stdout.write(line + "\n")
+    sys.stdout.flush()
+
+
+def run_kafka_python(args: Arguments, stop: Event) -> None:
+    assignor = {
+        "range": RangePartitionAssignor,
+        "roundrobin": RoundRobinPartitionAssignor,
+        "sticky": StickyPartitionAssignor,
+        "cooperative-sticky": CooperativeStickyAssignor,
+    }[args.assignor]
+    consumer = kafka.KafkaConsumer(partition_assignment_strategy=[assignor], **args.settings())
+
+    class Listener(kafka.ConsumerRebalanceListener):
+        def on_partitions_revoked(self, revoked: object) -> None:
+            pass
+
+        def on_partitions_assigned(self, assigned: object) -> None:
+            say(f"assigned {consumer.group_metadata().generation_id}")
+
+    consumer.subscribe([args.topic], listener=Listener())
+    while not stop.is_set():
+        offsets = {}
+        for partition, records in consumer.poll(timeout_ms=1000).items():
+            for r in records:
+                say(f"read {r.partition} {r.offset} {r.value.decode()}")
+                offsets[partition] = kafka.OffsetAndMetadata(r.offset + 1)
+        if not offsets:
+            continue
+        try:
+            consumer.commit(offsets)
+        except kafka.errors.KafkaError as error:
+            log.warning("commit: %r", error)
+            continue
+        for partition, committed in offsets.items():
+            say(f"committed {partition.partition} {committed.offset}")
+    consumer.close()
+
+
+async def run_aiokafka(args: Arguments, stop: Event) -> None:
+    assignor = {
+        "range": aio_range.RangePartitionAssignor,
+        "roundrobin": aio_roundrobin.RoundRobinPartitionAssignor,
+        "sticky": aio_sticky.StickyPartitionAssignor,
+    }[args.assignor]
+    consumer = aiokafka.AIOKafkaConsumer(partition_assignment_strategy=[assignor], **args.settings())
+
+    class Listener(aiokafka.ConsumerRebalanceListener):
+        def on_partitions_revoked(self, revoked: object) -> None:
+            pass
+
+        def on_partitions_assigned(self, assigned: object) -> None:
+            say(f"assigned {consumer._coordinator.generation}")  # no public call gives it
+
+    consumer.subscribe([args.topic], listener=Listener())
+    async with consumer:
+        while not stop.is_set():
+            offsets = {}
+            for partition, records in (await consumer.getmany(timeout_ms=200)).items():
+                for r in records:
+                    say(f"read {r.partition} {r.offset} {r.value.decode()}")
+                    offsets[partition] = r.offset + 1
+            if not offsets:
+                continue
+            try:
+                await consumer.commit(offsets)
+            except aiokafka.errors.KafkaError as error:
+                log.warning("commit: %r", error)
+                continue
+            for partition, offset in offsets.items():
+                say(f"committed {partition.partition} {offset}")
+
+
+def run_confluent(args: Arguments, stop: Event) -> None:
+    settings = {name.replace("_", "."): value for name, value in args.settings().items()}
+    consumer = confluent_kafka.Consumer({"partition.assignment.strategy": args.assignor, **settings})
+
+    def assigned(*_: object) -> None:
+        # librdkafka serializes the metadata as a tag followed by the generation.
+        tag, generation = struct.unpack_from("=7si", consumer.consumer_group_metadata())
+        if tag != b"CGMDv2:":
+            raise ValueError(f"unknown format of group metadata: {tag!r}")
+        say(f"assigned {generation}")
+
+    consumer.subscribe([args.topic], on_assign=assigned)
+    while not stop.is_set():
+        # Unlike consume, poll never returns a record from before a rebalance callback.
+        timeout = 0.2
+        while (r := consumer.poll(timeout)) is not None:
+            timeout = 0
+            if r.error():
+                log.warning("poll: %s", r.error())
+            else:
+                say(f"read {r.partition()} {r.offset()} {(r.value() or b'').decode()}")
+        if timeout:
+            continue
+        try:
+            for p in consumer.commit(asynchronous=False):
+                if p.error is None and p.offset >= 0:
+                    say(f"committed {p.partition} {p.offset}")
+        except confluent_kafka.KafkaException as error:
+            log.warning("commit: %r", error)
+    consumer.close()
+
+
+def main() -> None:
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s %(message)s")
+    client, args, stop = sys.argv[1], Arguments(*sys.argv[2:]), Event()
+    signal.signal(signal.SIGTERM, lambda *_: stop.set())
+    if client == "aiokafka":
+        asyncio.run(run_aiokafka(args, stop))
+    else:
+        {"kafka-python": run_kafka_python, "confluent-kafka": run_confluent}[client](args, stop)
+
+
+if __name__ == "__main__":
+    main()

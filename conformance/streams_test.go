@@ -1,0 +1,125 @@
+package conformance
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// wordCount runs peers/members/WordCount.java and compares its counts with the true ones.
+type wordCount struct {
+	*outside
+	streams   *peer
+	client    *kgo.Client
+	want, got map[string]int
+}
+
+// Kafka Streams counts words through a restart without local state, a second instance, and kills.
+func TestStreamsWordCount(t *testing.T) {
+	soakOnly(t, "downloads Kafka Streams with RocksDB")
+	t.Parallel()
+	c, o := startGroupDaemon(t)
+	w := &wordCount{outside: o, streams: newPeer(o.sandbox, "members"), want: map[string]int{}, got: map[string]int{}}
+	w.streams.compile(o.source("members", "WordCount.java"))
+	w.streams.options = []string{"-Djava.io.tmpdir=" + o.dir} // a killed JVM leaves RocksDB's library there
+	w.client = o.connect(kgo.ConsumeTopics("counts"))
+	o.createTopic(w.client, "text", 4)
+	o.createTopic(w.client, "counts", 4)
+
+	first := w.startInstance()
+	w.write()
+	w.awaitCounts("the start", true)
+	w.checkInternalTopics()
+
+	first.signal(syscall.SIGTERM)
+	first.exits(128+int(syscall.SIGTERM), javaPatience)
+	w.write()
+	second := w.startInstance()
+	w.awaitCounts("a restart from the changelog", true)
+
+	w.startInstance()
+	w.write()
+	second.kill()
+	w.write()
+	w.awaitCounts("a kill of one of two instances", false)
+
+	w.write()
+	c.crashGroupDaemon()
+	w.write()
+	w.awaitCounts("a kill of the daemon", false)
+}
+
+// startInstance starts the program with an empty state directory, and waits until it runs.
+func (w *wordCount) startInstance() *process {
+	w.t.Helper()
+	state := must(w.t, func() (string, error) { return os.MkdirTemp(w.dir, "state-") })
+	p := w.start("wordcount", nil, nil, w.streams.java("WordCount", w.kafka, state)...)
+	until(w.t, javaPatience, p.name+" runs", func() bool {
+		out, err := os.ReadFile(p.stdout)
+		if err != nil || !p.running() || bytes.Contains(out, []byte("ERROR")) {
+			w.t.Fatalf("%s is %s and printed %q: %v", p.name, p.state(), out, err)
+		}
+		return bytes.Contains(out, []byte("RUNNING"))
+	})
+	return p
+}
+
+// write adds 2,000 lines. Each has a word that occurs only once, so that a repeated line cannot hide a lost one.
+func (w *wordCount) write() {
+	w.t.Helper()
+	var records []*kgo.Record
+	for i := range 2_000 {
+		text := fmt.Sprintf("every often%d seldom%d once%d", i%7, i%500, len(w.want))
+		for word := range strings.FieldsSeq(text) {
+			w.want[word]++
+		}
+		records = append(records, &kgo.Record{Topic: "text", Key: []byte(strconv.Itoa(i)), Value: []byte(text)})
+	}
+	if err := w.client.ProduceSync(w.t.Context(), records...).FirstErr(); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// awaitCounts waits until every word is counted. After a crash a word may be counted too often.
+func (w *wordCount) awaitCounts(after string, exact bool) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.t.Context(), javaPatience)
+	defer cancel()
+	for word, want := range w.want {
+		for w.got[word] < want && ctx.Err() == nil {
+			for _, r := range w.client.PollFetches(ctx).Records() {
+				w.got[string(r.Key)] = must(w.t, func() (int, error) { return strconv.Atoi(string(r.Value)) })
+			}
+		}
+		if got := w.got[word]; got < want || exact && got > want {
+			w.t.Fatalf("after %s: %q is counted %d times, want %d", after, word, got, want)
+		}
+	}
+	w.t.Logf("after %s: %d lines are counted as %d", after, w.want["every"], w.got["every"])
+}
+
+// checkInternalTopics checks that Streams has created its topics, and deletes the repartitioned records that it has processed.
+func (w *wordCount) checkInternalTopics() {
+	w.t.Helper()
+	const changelog, repartition = "wordcount-words-changelog", "wordcount-words-repartition"
+	admin := kadm.NewClient(w.client)
+	for topic, want := range map[string]string{changelog: "cleanup.policy=compact", repartition: "retention.ms=-1"} {
+		got, err := admin.DescribeTopicConfigs(w.t.Context(), topic)
+		if err != nil || len(got) != 1 || !slices.ContainsFunc(got[0].Configs, func(c kadm.Config) bool { return c.Key+"="+c.MaybeValue() == want }) {
+			w.t.Errorf("%s lacks %s: %+v, %v", topic, want, got, err)
+		}
+	}
+	until(w.t, patience, repartition+" is purged", func() bool {
+		starts, err := admin.ListStartOffsets(w.t.Context(), repartition)
+		return err == nil && len(starts[repartition]) == 4 && starts[repartition][0].Offset > 0
+	})
+}
