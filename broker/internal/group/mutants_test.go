@@ -39,7 +39,7 @@ var mutants = []mutant{
 	{"old leader assigns after a takeover", "join.go", "resp.LeaderID, resp.Members = mb.join.leader, nil", ""},
 	{"repeated join drops the first", "join.go", "s.answerJoin(mb, joinError(mb.id, kerr.RebalanceInProgress.Code))", "s.g.joined--"},
 
-	{"generation stays", "rebalance.go", "g.generation++", ""},
+	{"generation stays", "rebalance.go", "g.generation+1", "g.generation"},
 	{"empty group is not written", "rebalance.go", "s.save()", ""},
 	{"syncs outlive their generation", "rebalance.go", "s.abortSync(kerr.RebalanceInProgress.Code)", "_ = kerr.RebalanceInProgress"},
 	{"absent member stays", "rebalance.go", "mb.join == nil && mb.instance == nil", "false"},

@@ -117,7 +117,7 @@ func (s *step) expireJoinPhase() {
 func (s *step) completeJoin() {
 	g, report := s.g, s.g.phase.report
 	report.Reason = g.phase.reason()
-	g.generation++
+	g.generation = max(g.generation+1, 1) // clients take a negative one for none
 	g.phase, g.assigned = nil, false
 	if len(g.members) == 0 {
 		g.protocol, g.deadline = "", never

@@ -153,6 +153,9 @@ func checkValue(v *kmsg.GroupMetadataValue) error {
 	if v.Version < 0 || v.Version > maxValueVersion {
 		return fmt.Errorf("unknown version %d", v.Version)
 	}
+	if v.Generation < 0 {
+		return fmt.Errorf("negative generation %d", v.Generation)
+	}
 	if len(v.Members) > 0 && (v.Protocol == nil || v.Leader == nil) {
 		return errors.New("members without a protocol or leader")
 	}

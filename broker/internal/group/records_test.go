@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"encoding/json"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -165,6 +166,7 @@ func TestBadRecordChangesNothing(t *testing.T) {
 	for _, damage := range []func(*value){
 		func(v *value) { v.Version = -1 },
 		func(v *value) { v.Version = 5 },
+		func(v *value) { v.Generation = -1 },
 		func(v *value) { v.Protocol = nil },
 		func(v *value) { v.Leader = nil },
 		func(v *value) { v.Members[1].MemberID = "" },
@@ -197,6 +199,7 @@ func FuzzLoad(f *testing.F) {
 	for version := range int16(5) {
 		f.Add(groupValue(version).AppendTo(nil))
 	}
+	f.Add((&kmsg.GroupMetadataValue{Generation: math.MaxInt32}).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		d := newDriver(group.Config{MaxSize: 3})
 		if d.load([]byte(groupKey), value) != nil {
