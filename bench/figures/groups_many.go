@@ -16,6 +16,7 @@ import (
 const (
 	groupsPerLink   = 100
 	offsetsPerGroup = 10
+	warmUpBeats     = 5 // of each member, while Java compiles and Muster writes the history
 )
 
 // crowd is many groups of one member each.
@@ -76,7 +77,12 @@ func (c *crowd) join(ctx context.Context) (err error) {
 		return err
 	}
 	c.record(fmt.Sprintf("%d groups join at once", len(all)), "s", 0, time.Since(began).Seconds())
-	return cmp.Or(c.recordMemory("… peak memory", "VmHWM", 0), c.heartbeat(beats[0])) // which warms up
+	for range warmUpBeats {
+		if err := c.heartbeat(beats[0]); err != nil {
+			return err
+		}
+	}
+	return c.recordMemory("… peak memory", "VmHWM", 0)
 }
 
 func (c *crowd) recordMemory(name, field string, target float64) error {

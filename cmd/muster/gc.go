@@ -21,6 +21,17 @@ const (
 	gcRoom = 128 << 20
 	// gcPercent is Go's own.
 	gcPercent = 100
+
+	// A large heap that changes little need not double between collections. It may grow by
+	// the most of gcLeanPercent, gcLeanRoom, and what it allocates in gcLeanLooks.
+	gcLeanPercent = 15
+	gcLeanRoom    = 32 << 20
+	gcLeanLooks   = 2
+
+	// After a burst has grown such a heap by gcBurst and by a third, the memory is returned
+	// at once. The runtime would take minutes. This happens at most once in gcReleasePause.
+	gcBurst        = 64 << 20
+	gcReleasePause = 10 * time.Second
 )
 
 // heapShare is how much of the memory there is the heap may grow to. The rest is for the
@@ -38,35 +49,57 @@ func limitMemory(log *slog.Logger) {
 }
 
 // paceGC lets the heap of a daemon that is busy grow further between two collections,
-// until ctx ends. One that is idle stays as small as ever. It does nothing where the
-// environment has GOGC: then that is what somebody wants.
+// until ctx ends. It keeps that of a calm one small. It does nothing if GOGC is set.
 func paceGC(ctx context.Context) {
 	if _, set := os.LookupEnv("GOGC"); set {
 		return
 	}
 	defer debug.SetGCPercent(gcPercent)
-	samples := []metrics.Sample{{Name: "/gc/cycles/automatic:gc-cycles"}, {Name: "/gc/heap/live:bytes"}}
-	read := func() (cycles, live uint64) {
-		metrics.Read(samples)
-		return samples[0].Value.Uint64(), samples[1].Value.Uint64()
-	}
 	tick := time.NewTicker(gcLook)
 	defer tick.Stop()
-	percent := gcPercent
-	before, _ := read()
+	paced, percent, before := gcPercent, gcPercent, readHeap()
+	least := before.held // since the last release
+	var released time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
-		cycles, live := read()
-		if next := pacedPercent(percent, cycles-before, live); next != percent {
+		now := readHeap()
+		paced = pacedPercent(paced, now.cycles-before.cycles, now.live)
+		next := paced
+		if paced == gcPercent {
+			next = leanPercent(now.allocated-before.allocated, now.live)
+		}
+		if next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
-		before = cycles
+		if percent <= 2*gcLeanPercent && now.held > least+max(gcBurst, least/3) && time.Since(released) >= gcReleasePause {
+			debug.FreeOSMemory()
+			least, released = readHeap().held, time.Now()
+		}
+		before, least = now, min(least, now.held)
 	}
+}
+
+type heapStats struct {
+	cycles, allocated uint64 // since the start
+	live, held        uint64 // held is what the process has from the system
+}
+
+func readHeap() heapStats {
+	s := []metrics.Sample{{Name: "/gc/cycles/automatic:gc-cycles"}, {Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"},
+		{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	metrics.Read(s)
+	return heapStats{s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64(), s[3].Value.Uint64() - s[4].Value.Uint64()}
+}
+
+// leanPercent is the GC percent for a heap that has allocated so many bytes in gcLook.
+func leanPercent(allocated, live uint64) int {
+	room := max(gcLeanRoom, gcLeanLooks*allocated)
+	return int(min(max(room*100/max(live, 1), gcLeanPercent), gcPercent))
 }
 
 // pacedPercent is the GC percent after a second with so many collections, for so many

@@ -43,3 +43,13 @@ func TestGCOfABusyDaemon(t *testing.T) {
 		}
 	}
 }
+
+func TestGCOfALargeHeap(t *testing.T) {
+	for _, c := range []struct{ allocatedMiB, liveMiB, want uint64 }{
+		{0, 0, 100}, {0, 32, 100}, {10, 128, 25}, {32, 128, 50}, {500, 128, 100}, {10, 4096, 15},
+	} {
+		if got := leanPercent(c.allocatedMiB<<20, c.liveMiB<<20); got != int(c.want) {
+			t.Errorf("%+v: got %d", c, got)
+		}
+	}
+}
