@@ -68,7 +68,7 @@ type Manager struct {
 	runtime *coordinator.Runtime[*shard]
 	leading map[int32]partition.Partition // used by Lead only
 	writer  *registryWriter
-	modes   modeCache
+	modes   *modeCache
 	peer    peers
 	metrics *offsetMetrics
 
@@ -98,8 +98,8 @@ func New(o Options) *Manager {
 	m := &Manager{opts: o, leading: map[int32]partition.Partition{}, latest: map[int32]predecessor{}, metrics: newOffsetMetrics(o.Metrics),
 		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	m.modes.opts, m.peer.m = &m.opts, m
-	m.writer = &registryWriter{opts: &m.opts, modes: &m.modes, stored: m.metrics.registry, wake: make(chan struct{}, 1)}
+	m.modes, m.peer.m = newModeCache(&m.opts), m
+	m.writer = &registryWriter{opts: &m.opts, modes: m.modes, stored: m.metrics.registry, wake: make(chan struct{}, 1)}
 	m.names = groupregistry.New(groupregistry.Options{Store: o.Store, Root: o.Root, CheckSession: o.Session.CheckSession, Logger: o.Logger,
 		Settle: m.settleOffsets})
 	m.runtime = coordinator.New(coordinator.Options[*shard]{

@@ -3,11 +3,9 @@ package offsetmgr
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -30,14 +28,20 @@ type mode struct {
 const modeTTL = 30 * time.Second
 
 // maxModes bounds the cache, which is cleared when it is full.
-const maxModes = 100_000
+const maxModes = 250_000
 
 // modeCache caches the modes of groups.
 type modeCache struct {
-	opts *Options
+	opts    *Options
+	reading chan struct{} // holds a token for each running read
+	waiting chan modeRead
 
 	mu    sync.Mutex
 	known map[string]cachedMode
+}
+
+func newModeCache(o *Options) *modeCache {
+	return &modeCache{opts: o, reading: make(chan struct{}, maxModeReads), waiting: make(chan modeRead)}
 }
 
 type cachedMode struct {
@@ -106,17 +110,6 @@ func (g *modeCache) extend(group string, k cachedMode) mode {
 		g.known[group] = now
 	}
 	return now.mode
-}
-
-// read refreshes a group's mode from the registry.
-func (g *modeCache) read(ctx context.Context, group string) (mode, error) {
-	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
-	defer cancel()
-	res, err := g.opts.Store.Txn(ctx, registry.Txn{Then: g.readOps(group)})
-	if err != nil {
-		return mode{}, fmt.Errorf("read the migration record of group %s: %w", group, err)
-	}
-	return g.update(group, res.Revision, res.Items), nil
 }
 
 // readOps returns the operations whose results update expects.
