@@ -32,7 +32,9 @@ func (c *core[M]) takeEffect(op *operation[M], r Result) (outcome[M], bool) {
 	}
 	for _, call := range r.Release {
 		if _, open := c.open[call]; open {
-			delete(c.open, call)
+			if delete(c.open, call); len(c.open) == 0 {
+				c.open = nil // a map never shrinks
+			}
 			c.complete(call, nil)
 		}
 	}

@@ -233,9 +233,11 @@ func (l *leader[M]) turn(c *core[M]) {
 }
 
 func (l *leader[M]) answer(c *core[M]) {
-	for _, d := range c.takeDone() {
+	done := c.takeDone()
+	for _, d := range done {
 		d.call.end(d.err)
 	}
+	clear(done) // the slice is reused
 }
 
 // load reads the log up to the high watermark. What was appended before, though it is

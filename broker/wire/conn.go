@@ -74,7 +74,7 @@ type Request struct {
 func (r *Request) Reuse() { r.reuse = true }
 
 // Respond is like Ready, for a small response. If no earlier request is pending, the reader
-// writes it, which saves waking the writer.
+// writes it, which saves waking the writer. r must not be used afterwards.
 func (r *Request) Respond(resp kmsg.Response) Answer {
 	r.ready = true
 	return Ready(resp)
@@ -193,6 +193,8 @@ func (c *conn) accept(size int) error {
 	req.frame = nil
 	if p := (pending{req: req, answer: answer}); req.ready && c.window.len() == 1 && !c.broken {
 		c.complete(p)
+		*req = Request{}
+		c.srv.spare.Put(req)
 	} else {
 		c.queue <- p
 	}
@@ -262,7 +264,11 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 	default:
 		return nil, nil, err
 	}
-	return &Request{
+	req, ok := c.srv.spare.Get().(*Request)
+	if !ok {
+		req = new(Request)
+	}
+	*req = Request{
 		Body:          body,
 		ClientID:      h.clientID,
 		Remote:        c.remote,
@@ -272,7 +278,8 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 		bytes:         size,
 		loan:          l,
 		frame:         frame,
-	}, handler, nil
+	}
+	return req, handler, nil
 }
 
 // decode decodes a frame once there is memory for it.

@@ -108,6 +108,7 @@ type Server struct {
 	responses       atomic.Int64 // bytes of the large responses that are being written
 	buffers         sync.Pool    // of *[]byte, for responses
 	readers         sync.Pool    // of *bufio.Reader
+	spare           sync.Pool    // of *Request, after Respond
 	memory          framePool    // of large requests, to be used again
 
 	mu          sync.Mutex

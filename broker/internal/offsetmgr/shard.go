@@ -19,6 +19,7 @@ type shard struct {
 
 // Load replays a record of the log.
 func (t *shard) Load(offset int64, key, value []byte) error {
+	t.Committed(offset + 1) // a load reads only committed records, so the table need keep no undo
 	if err := t.Table.Load(offset, key, value); err != nil || !group.IsKey(key) {
 		return err
 	}
