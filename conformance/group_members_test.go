@@ -71,8 +71,8 @@ func clientNamed(prefix string) *groupClient {
 	return groupClients[slices.IndexFunc(groupClients, func(c *groupClient) bool { return strings.HasPrefix(c.String(), prefix) })]
 }
 
-// clientsWith returns the clients of this kind of run that have an assignor and can lead
-// each other. That leaves out kafka-go; see TestKafkaGoSubscription.
+// clientsWith returns the clients of this kind of run that have an assignor, except
+// kafka-go, which few others can lead; see TestIncompatibleClients.
 func clientsWith(assignor string) []*groupClient {
 	return slices.DeleteFunc(slices.Clone(groupClients), func(c *groupClient) bool {
 		return c.client == "kafka-go" || !c.short && !soaking() || !slices.Contains(c.assignors, assignor)

@@ -88,32 +88,38 @@ func TestEveryClientLeads(t *testing.T) {
 			g.judge()
 		})
 	}
-	for _, assignor := range allAssignors {
+	for _, assignor := range []string{"range", "roundrobin", "cooperative-sticky"} {
 		play(assignor, assignor, clientsWith(assignor)...)
 	}
+	// These avoid the pairs of TestIncompatibleClients.
+	play("sticky", "sticky", clientNamed("Java-4.4"), clientNamed("franz-go"), clientNamed("kafka-python"), clientNamed("aiokafka"))
+	play("sticky-sarama", "sticky", clientNamed("Java-4.4"), clientNamed("franz-go"), clientNamed("sarama"))
 	play("kafka-go", "range", clientNamed("kafka-go"), clientNamed("aiokafka"), clientNamed("Java-0.10"), clientNamed("Java-0.9"))
 }
 
 // kafka-go labels its subscription as version 1, but writes and reads only the fields of
-// version 0. Brokers pass subscriptions on unread, so these pairs fail on Kafka as on Muster.
-func TestKafkaGoSubscription(t *testing.T) {
+// version 0. sarama's sticky assignor rejects the empty user data of a new Python member.
+// Brokers pass subscriptions on unread, so these pairs fail on Kafka as on Muster.
+func TestIncompatibleClients(t *testing.T) {
 	soakOnly(t, "downloads and runs Kafka")
 	t.Parallel()
 	const unreadable = "unable to read metadata for member"
 	check := func(o *outside) {
 		g := newGroupRun(o, 2, "range", longSession)
-		for _, pair := range []struct{ leader, follower, says string }{
-			{"Java-4.4", "kafka-go", "Malformed consumer protocol subscription"},
-			{"kcat", "kafka-go", "Protocol read buffer underflow"},
-			{"confluent-kafka", "kafka-go", "Protocol read buffer underflow"},
-			{"kafka-python", "kafka-go", "unpack requires a buffer of 4 bytes"},
-			{"kafka-go", "Java-4.4", unreadable},
-			{"kafka-go", "franz-go", unreadable},
-			{"kafka-go", "sarama", unreadable},
-			{"kafka-go", "kcat", unreadable},
-			{"kafka-go", "confluent-kafka", unreadable},
+		for _, pair := range []struct{ assignor, leader, follower, says string }{
+			{"range", "Java-4.4", "kafka-go", "Malformed consumer protocol subscription"},
+			{"range", "kcat", "kafka-go", "Protocol read buffer underflow"},
+			{"range", "confluent-kafka", "kafka-go", "Protocol read buffer underflow"},
+			{"range", "kafka-python", "kafka-go", "unpack requires a buffer of 4 bytes"},
+			{"range", "kafka-go", "Java-4.4", unreadable},
+			{"range", "kafka-go", "franz-go", unreadable},
+			{"range", "kafka-go", "sarama", unreadable},
+			{"range", "kafka-go", "kcat", unreadable},
+			{"range", "kafka-go", "confluent-kafka", unreadable},
+			{"sticky", "sarama", "kafka-python", "insufficient data to decode packet"},
+			{"sticky", "sarama", "aiokafka", "insufficient data to decode packet"},
 		} {
-			g.template.group = pair.leader + "-leads-" + pair.follower
+			g.template.group, g.template.assignor = pair.leader+"-leads-"+pair.follower, pair.assignor
 			leader := g.add(clientNamed(pair.leader))
 			g.settle(leader.name + " joins")
 			follower := g.add(clientNamed(pair.follower))
@@ -199,7 +205,7 @@ func TestGroupRelay(t *testing.T) {
 		})
 		pattern := fmt.Sprintf(record+`%d,"protocol":"roundrobin","leader":"%s-.*"clientId":"%[2]s","clientHost":"/127.0.0.1".*"sessionTimeout":%d,`,
 			generation, m.name, longSession.Milliseconds())
-		if client.client != "kafka-go" { // see TestKafkaGoSubscription
+		if client.client != "kafka-go" { // see TestIncompatibleClients
 			pattern += `"subscription":\{"topics":\["events"\]`
 		}
 		want = append(want, pattern+`.*"assignedPartitions":\[\{"topic":"events","partitions":\[[01],[01]\]`)

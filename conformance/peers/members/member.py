@@ -62,16 +62,14 @@ def run_kafka_python(args: Arguments, stop: Event) -> None:
         "sticky": StickyPartitionAssignor,
         "cooperative-sticky": CooperativeStickyAssignor,
     }[args.assignor]
-    consumer = kafka.KafkaConsumer(partition_assignment_strategy=[assignor], **args.settings())
 
-    class Listener(kafka.ConsumerRebalanceListener):
-        def on_partitions_revoked(self, revoked: object) -> None:
-            pass
+    # A rebalance listener would miss the cooperative rebalances that add no partition.
+    def on_assignment(self: object, assignment: object, generation: int) -> None:
+        assignor.on_assignment(self, assignment, generation)
+        say(f"assigned {generation}")
 
-        def on_partitions_assigned(self, assigned: object) -> None:
-            say(f"assigned {consumer.group_metadata().generation_id}")
-
-    consumer.subscribe([args.topic], listener=Listener())
+    reporting = type("Reporting", (assignor,), {"on_assignment": on_assignment})
+    consumer = kafka.KafkaConsumer(args.topic, partition_assignment_strategy=[reporting], **args.settings())
     while not stop.is_set():
         offsets = {}
         for partition, records in consumer.poll(timeout_ms=1000).items():
