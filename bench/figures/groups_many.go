@@ -65,10 +65,15 @@ func (c *crowd) join(ctx context.Context) (err error) {
 	}
 	began := time.Now()
 	err = together(len(c.links), func(i int) error {
-		if err := c.links[i].identify(c.members[i]...); err != nil {
-			return err
+		for members := range slices.Chunk(c.members[i], c.b.joins) {
+			if err := c.links[i].identify(members...); err != nil {
+				return err
+			}
+			if err := c.links[i].join(offsetsPerGroup, members...); err != nil {
+				return err
+			}
 		}
-		return c.links[i].join(offsetsPerGroup, c.members[i]...)
+		return nil
 	})
 	for _, m := range all {
 		err = cmp.Or(err, checkAssigned(offsetsPerGroup, m))
@@ -76,7 +81,7 @@ func (c *crowd) join(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	c.record(fmt.Sprintf("%d groups join at once", len(all)), "s", 0, time.Since(began).Seconds())
+	c.record(fmt.Sprintf("%d groups join, %d at a time on a connection", len(all), c.b.joins), "s", 0, time.Since(began).Seconds())
 	for range warmUpBeats {
 		if err := c.heartbeat(beats[0]); err != nil {
 			return err

@@ -48,6 +48,7 @@ type options struct {
 	kills     int
 	leaves    int
 	groups    int
+	joins     int
 	rate      int
 	idle      time.Duration
 	limit     time.Duration
@@ -108,6 +109,7 @@ func parseFlags() (o options, err error) {
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
 	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection")
+	flag.IntVar(&o.joins, "joins", 10, "how many of the groups on a connection join at the same time")
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
 	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, produce and fetch; needs java, and mvn to download the jars once")
@@ -120,8 +122,8 @@ func parseFlags() (o options, err error) {
 	if flag.NArg() > 0 {
 		return o, fmt.Errorf("unexpected argument %q", flag.Arg(0))
 	}
-	if min(o.runs, o.stops, o.kills, o.leaves, o.groups) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 {
-		return o, errors.New("-runs, -stops, -kills, -leaves and -groups must be at least 1, -rate and -idle at least 0, -commits and -seconds more")
+	if min(o.runs, o.stops, o.kills, o.leaves, o.groups, o.joins) < 1 || o.rate < 0 || o.idle < 0 || o.commits <= 0 || o.seconds <= 0 {
+		return o, errors.New("-runs, -stops, -kills, -leaves, -groups and -joins must be at least 1, -rate and -idle at least 0, -commits and -seconds more")
 	}
 	if _, err := regexp.Compile(o.transfers); err != nil {
 		return o, fmt.Errorf("-transfers: %w", err)
