@@ -64,12 +64,12 @@ def run_kafka_python(args: Arguments, stop: Event) -> None:
     }[args.assignor]
 
     # A rebalance listener would miss the cooperative rebalances that add no partition.
-    def on_assignment(self: object, assignment: object, generation: int) -> None:
-        assignor.on_assignment(self, assignment, generation)
-        say(f"assigned {generation}")
+    class Reporting(assignor):  # type: ignore[misc, valid-type]  # the base is chosen at run time
+        def on_assignment(self, assignment: object, generation: int) -> None:
+            super().on_assignment(assignment, generation)
+            say(f"assigned {generation}")
 
-    reporting = type("Reporting", (assignor,), {"on_assignment": on_assignment})
-    consumer = kafka.KafkaConsumer(args.topic, partition_assignment_strategy=[reporting], **args.settings())
+    consumer = kafka.KafkaConsumer(args.topic, partition_assignment_strategy=[Reporting], **args.settings())
     while not stop.is_set():
         offsets = {}
         for partition, records in consumer.poll(timeout_ms=1000).items():
