@@ -36,6 +36,9 @@ const (
 	// end it too. Closing with unread bytes makes TCP throw away answers on the way.
 	lingerTime = time.Second
 
+	// maxSpareFrame is the largest frame whose memory is used again after Respond.
+	maxSpareFrame = 256
+
 	// maxLoggedID keeps a client id, which may be 32 KiB, from filling the log.
 	maxLoggedID = 256
 )
@@ -74,7 +77,7 @@ type Request struct {
 func (r *Request) Reuse() { r.reuse = true }
 
 // Respond is like Ready, for a small response. If no earlier request is pending, the reader
-// writes it, which saves waking the writer. r must not be used afterwards.
+// writes it, which saves waking the writer. r and its Body are invalid afterwards.
 func (r *Request) Respond(resp kmsg.Response) Answer {
 	r.ready = true
 	return Ready(resp)
@@ -84,6 +87,7 @@ func (r *Request) Respond(resp kmsg.Response) Answer {
 type pending struct {
 	req    *Request
 	answer Answer
+	more   bool // another response follows at once, and may share its packet
 }
 
 // conn is one connection. serve is the reader; it owns the writer.
@@ -190,15 +194,25 @@ func (c *conn) accept(size int) error {
 	if req.released {
 		c.shrink(&req.loan, req.kept)
 	}
+	frame := req.frame
 	req.frame = nil
 	if p := (pending{req: req, answer: answer}); req.ready && c.window.len() == 1 && !c.broken {
+		p.more = c.hasBuffered(req.Body.Key())
 		c.complete(p)
-		*req = Request{}
-		c.srv.spare.Put(req)
+		if cap(frame) <= maxSpareFrame {
+			*req = Request{frame: frame}
+			c.srv.spare.Put(req)
+		}
 	} else {
 		c.queue <- p
 	}
 	return nil
+}
+
+// hasBuffered reports whether the next request has that key and has arrived in full.
+func (c *conn) hasBuffered(key int16) bool {
+	b, _ := c.br.Peek(c.br.Buffered())
+	return len(b) >= 4+minFrame && binary.BigEndian.Uint32(b) <= uint32(len(b)-4) && int16(binary.BigEndian.Uint16(b[4:])) == key
 }
 
 // readSize waits for the next frame and checks its size, for which it looks at the
@@ -248,7 +262,11 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 			c.repay(&l)
 		}
 	}()
-	frame, err := c.readBody(size, &l)
+	req, ok := c.srv.spare.Get().(*Request)
+	if !ok {
+		req = new(Request)
+	}
+	frame, err := c.readBody(size, &l, req.frame)
 	if err != nil {
 		h, _, _ := readHeader(frame) // as far as it has come
 		return nil, nil, c.name(err, h.key, h.version)
@@ -263,10 +281,6 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 		body = kmsg.NewPtrApiVersionsRequest() // in version 0, which its answer has
 	default:
 		return nil, nil, err
-	}
-	req, ok := c.srv.spare.Get().(*Request)
-	if !ok {
-		req = new(Request)
 	}
 	*req = Request{
 		Body:          body,
@@ -348,7 +362,7 @@ func (c *conn) answer(p pending) (failed bool, written int, err error) {
 		defer c.holdResponse(n)()
 	}
 	c.writing.Store(time.Now().UnixNano())
-	written, err = c.writeAround(*buf, inserts)
+	written, err = c.writeAround(*buf, inserts, p.more)
 	c.writing.Store(0)
 	return failed, written, err
 }

@@ -63,7 +63,7 @@ func socket(nc net.Conn) syscall.RawConn {
 }
 
 // writeAround writes an answer with its regions, and returns how many bytes went out.
-func (c *conn) writeAround(b []byte, inserts []Insert) (int, error) {
+func (c *conn) writeAround(b []byte, inserts []Insert, more bool) (int, error) {
 	written, from := 0, 0
 	for _, i := range inserts {
 		n, err := c.writeBytes(b[from:i.At], true)
@@ -77,7 +77,7 @@ func (c *conn) writeAround(b []byte, inserts []Insert) (int, error) {
 			return written, err
 		}
 	}
-	n, err := c.writeBytes(b[from:], false)
+	n, err := c.writeBytes(b[from:], more)
 	c.mu.Lock()
 	c.lastWrite = time.Now()
 	c.mu.Unlock()

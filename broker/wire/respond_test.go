@@ -10,11 +10,11 @@ import (
 
 func TestRespondKeepsTheOrder(t *testing.T) {
 	const waits, last, fails = 1, 3, 4
-	handled := make(chan struct{})
+	handled, seen := make(chan struct{}), make(chan struct{}, last+1)
 	s := serve(t, Options{}, func(_ context.Context, r *Request) Answer {
 		switch number(r) {
 		case waits:
-			return func(context.Context) (kmsg.Response, error) { <-handled; return answerTo(r), nil }
+			return func(context.Context) (kmsg.Response, error) { <-handled; <-seen; return answerTo(r), nil }
 		case last:
 			close(handled)
 		case fails:
@@ -28,6 +28,7 @@ func TestRespondKeepsTheOrder(t *testing.T) {
 		if got := c.answer(); got != want {
 			t.Fatalf("answer %d, want %d", got, want)
 		}
+		seen <- struct{}{} // the first answer must not wait for the second
 		receive1(t, "the hook", s.requests)
 	}
 	c.send(initRequest(fails), initRequest(5))

@@ -12,8 +12,8 @@ import (
 const firstPart = 1 << 10
 
 // readBody reads a frame of n bytes, and borrows the memory for it. With an error it
-// returns what came before.
-func (c *conn) readBody(n int, l *loan) (body []byte, err error) {
+// returns what came before. It uses spare if that is large enough.
+func (c *conn) readBody(n int, l *loan, spare []byte) (body []byte, err error) {
 	frames := c.srv.frames
 	l.bytes += n
 	borrows := c.window.hold(n) > ownMemory
@@ -22,7 +22,9 @@ func (c *conn) readBody(n int, l *loan) (body []byte, err error) {
 		l.frames, wait = frames.advance(n), min(wait, slowestChecks)
 	}
 	inParts := borrows && l.frames == 0
-	if !inParts {
+	if !borrows && n <= cap(spare) {
+		body = spare[:0]
+	} else if !inParts {
 		body = c.srv.memory.get(n)
 	}
 	now := time.Now()
