@@ -25,12 +25,11 @@ const (
 	// A large heap that changes little need not double between collections. It may grow by
 	// the most of gcLeanPercent, gcLeanRoom, and what it allocates in gcLeanLooks.
 	gcLeanPercent = 15
-	gcLeanRoom    = 32 << 20
+	gcLeanRoom    = 20 << 20
 	gcLeanLooks   = 2
 
-	// After a burst has grown such a heap by gcBurst and by a third, the memory is returned
-	// at once. The runtime would take minutes. This happens at most once in gcReleasePause.
-	gcBurst        = 64 << 20
+	// When such a heap calms down after a burst, its free memory is returned at once, which
+	// would take the runtime minutes. That happens at most once in gcReleasePause.
 	gcReleasePause = 10 * time.Second
 )
 
@@ -58,7 +57,7 @@ func paceGC(ctx context.Context) {
 	tick := time.NewTicker(gcLook)
 	defer tick.Stop()
 	paced, percent, before := gcPercent, gcPercent, readHeap()
-	least := before.held // since the last release
+	burst := true // the start
 	var released time.Time
 	for {
 		select {
@@ -67,38 +66,40 @@ func paceGC(ctx context.Context) {
 		case <-tick.C:
 		}
 		now := readHeap()
+		allocated := now.allocated - before.allocated
 		paced = pacedPercent(paced, now.cycles-before.cycles, now.live)
 		next := paced
 		if paced == gcPercent {
-			next = leanPercent(now.allocated-before.allocated, now.live)
+			next = leanPercent(allocated, now.live)
 		}
 		if next != percent {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
-		if percent <= 2*gcLeanPercent && now.held > least+max(gcBurst, least/3) && time.Since(released) >= gcReleasePause {
+		if allocated > now.live/4 {
+			burst = true
+		} else if burst && percent <= 2*gcLeanPercent && time.Since(released) >= gcReleasePause {
 			debug.FreeOSMemory()
-			least, released = readHeap().held, time.Now()
+			burst, released = false, time.Now()
 		}
-		before, least = now, min(least, now.held)
+		before = now
 	}
 }
 
 type heapStats struct {
 	cycles, allocated uint64 // since the start
-	live, held        uint64 // held is what the process has from the system
+	live              uint64
 }
 
 func readHeap() heapStats {
-	s := []metrics.Sample{{Name: "/gc/cycles/automatic:gc-cycles"}, {Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"},
-		{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	s := []metrics.Sample{{Name: "/gc/cycles/automatic:gc-cycles"}, {Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	metrics.Read(s)
-	return heapStats{s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64(), s[3].Value.Uint64() - s[4].Value.Uint64()}
+	return heapStats{s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64()}
 }
 
 // leanPercent is the GC percent for a heap that has allocated so many bytes in gcLook.
 func leanPercent(allocated, live uint64) int {
-	room := max(gcLeanRoom, gcLeanLooks*allocated)
+	room := max(gcLeanRoom, min(gcLeanLooks*allocated, max(gcRoom, live/2)))
 	return int(min(max(room*100/max(live, 1), gcLeanPercent), gcPercent))
 }
 

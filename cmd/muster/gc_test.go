@@ -46,7 +46,7 @@ func TestGCOfABusyDaemon(t *testing.T) {
 
 func TestGCOfALargeHeap(t *testing.T) {
 	for _, c := range []struct{ allocatedMiB, liveMiB, want uint64 }{
-		{0, 0, 100}, {0, 32, 100}, {10, 128, 25}, {32, 128, 50}, {500, 128, 100}, {10, 4096, 15},
+		{0, 0, 100}, {0, 20, 100}, {10, 80, 25}, {32, 128, 50}, {500, 128, 100}, {500, 512, 50}, {10, 4096, 15},
 	} {
 		if got := leanPercent(c.allocatedMiB<<20, c.liveMiB<<20); got != int(c.want) {
 			t.Errorf("%+v: got %d", c, got)
