@@ -32,11 +32,7 @@ func (m *Migrator) Settle(ctx context.Context, group string) error {
 	if err = errors.Join(err, f.TopicErr); err != nil || f.classicAt == 0 {
 		return err
 	}
-	outdated, err := m.outdatedInTopic(ctx, f)
-	if err != nil {
-		return err
-	}
-	writes, err := f.settlement(outdated)
+	writes, err := f.settlement(m.outdatedInTopic(f))
 	if err != nil {
 		return err
 	}
@@ -62,18 +58,15 @@ func firstError(list []error, err error) error {
 
 // outdatedInTopic returns a test for offsets that were committed before the group last
 // stopped using the topic: by a rollback, or because its classic members left.
-func (m *Migrator) outdatedInTopic(ctx context.Context, f Facts) (func(Row) bool, error) {
+func (m *Migrator) outdatedInTopic(f Facts) func(Row) bool {
 	var left int64
-	var err error
-	if f.RecordAt == 0 {
-		left, err = groupkeys.LastClassicRebalance(ctx, m.Store, m.Root.Group(f.Group))
-	} else if f.Record != nil && f.Record.Phase != registry.StorageDual {
+	if f.Record != nil && f.Record.Phase != registry.StorageDual {
 		left, _ = strconv.ParseInt(f.Record.Time, 10, 64) // 0 if it is unknown
 	}
 	topic, timed := m.Topic.(TimedTopic)
 	return func(r Row) bool {
 		return timed && left > 0 && topic.CommittedAt(TopicPartition{r.Topic, r.Number}) <= left
-	}, err
+	}
 }
 
 // outdatedKey reports whether the registry's offset is missing or no longer counts.
@@ -137,11 +130,6 @@ func (m *Migrator) updateKeys(ctx context.Context, f Facts) error {
 // declareSettled writes the record even if the phase is unchanged. Its revision and time
 // tell the next Settle which offsets are newer.
 func (m *Migrator) declareSettled(ctx context.Context, f Facts) error {
-	value, err := registry.Encode(registry.MigrationRecord{Version: 1, Phase: registry.StorageTopic, From: registry.StorageRegistry,
-		Time: strconv.FormatInt(m.now().UnixMilli(), 10), Automatic: true})
-	if err != nil {
-		return err
-	}
 	paths := m.Root.Group(f.Group)
 	res, err := m.Store.Txn(ctx, registry.Txn{
 		If: []registry.Cond{
@@ -149,7 +137,7 @@ func (m *Migrator) declareSettled(ctx context.Context, f Facts) error {
 			registry.ModifiedAt(paths.Migration(), f.RecordAt),
 			registry.UnmodifiedSince(paths.Resets(), f.Revision),
 		},
-		Then: []registry.Op{registry.Put(paths.Migration(), value, 0), {Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true}},
+		Then: []registry.Op{registry.Put(paths.Migration(), groupkeys.AutomaticMigration(m.now()), 0), {Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true}},
 	})
 	if err == nil && !res.Succeeded {
 		err = errors.New("the group's keys changed meanwhile")

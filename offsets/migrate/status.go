@@ -78,7 +78,7 @@ func (m *Migrator) Status(ctx context.Context, group string) (*Status, error) {
 func (f Facts) status(now time.Time) *Status {
 	s := &Status{Group: f.Group, Phase: f.Phase(), DualCommit: f.DualCommit,
 		Members: []MemberStatus{}, Partitions: []PartitionStatus{}, Next: []Next{}, Notes: []string{}}
-	if f.classicAt != 0 && f.RecordAt == 0 { // it began in the topic, and needs no record
+	if f.classicAt != 0 && f.RecordAt == 0 { // it began in the topic, and has no record yet
 		f.Record, s.Phase = &registry.MigrationRecord{Phase: registry.StorageTopic}, registry.StorageTopic
 	}
 	if f.TopicErr != nil {

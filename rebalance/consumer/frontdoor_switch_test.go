@@ -36,14 +36,17 @@ func TestSwitchBetweenKinds(t *testing.T) {
 		"pinned-topic":      "topic kafka topic kafka topic",
 		"pinned-dual":       "dual kafka dual kafka dual muster kafka",
 		"rolled":            "registry dual topic kafka registry",
-		"began-classic":     "kafka no-keys kafka no-keys muster kafka phase-topic muster kafka",
+		"began-classic":     "kafka phase-topic kafka no-keys muster kafka muster kafka",
+		"history-lost":      "kafka:50 no-history registry:3 kafka",
+		"began-idle":        "idle no-record muster delete:0 kafka delete:0 no-record",
+		"never-joined":      "tool:5 half-join no-record kafka",
 		"phase-dual":        "muster advance muster kafka phase-topic muster rollback muster kafka",
 		"rolled-back":       "muster kafka rollback rollback muster:2 kafka:1 rollback rollback muster kafka",
 		"stale-larger":      "muster:50 advance advance muster:3 kafka registry kafka",
 		"classic-seeks":     "muster:50 kafka:30 dual kafka:20 registry kafka:3 muster",
 		"muster-seeks":      "kafka:50 muster:40 kafka registry:30 kafka dual:20 kafka muster:3 kafka",
 		"version-0":         "v0 kafka v0 kafka v0:2 kafka",
-		"version-0-second":  "kafka v0 kafka v0",
+		"version-0-second":  "kafka no-history v0 kafka v0",
 		"manual":            "manual kafka manual kafka manual:2 kafka",
 		"reset":             "muster reset:2 kafka reset:1 kafka reset:50 registry reset:3 kafka reset:0 dual",
 		"reset-classic":     "kafka reset:2 kafka muster reset:1 kafka",
@@ -155,17 +158,28 @@ func (r *relay) stepInPlace(word string) {
 			t.Fatalf("migration record %q", rec)
 		}
 	case "no-keys":
-		if found := r.values(r.paths.Migration()) + r.values(r.paths.Offsets()) + r.values(r.paths.Since()); found != "" {
+		if found := r.values(r.paths.Offsets()) + r.values(r.paths.Since()); found != "" {
 			t.Fatalf("the registry has %s", found)
 		}
+	case "no-record":
+		if rec := r.values(r.paths.Migration()); rec != "" {
+			t.Fatalf("migration record %s", rec)
+		}
+	case "no-history":
+		_, err := shared.store.Txn(r.ctx, registry.Txn{Then: []registry.Op{{Kind: registry.OpDelete, Key: r.paths.History(), Prefix: true}}})
+		must(t, err)
+	case "half-join":
+		k := r.client()
+		res, err := (&kmsg.LeaveGroupRequest{Group: r.group, Members: []kmsg.LeaveGroupRequestMember{{MemberID: r.join(k).MemberID}}}).RequestWith(r.ctx, k)
+		must(t, err)
+		must(t, kerr.ErrorForCode(res.Members[0].ErrorCode))
+		r.awaitRelease()
 	case "garbage":
 		r.put(r.paths.Offset(r.p), "abc")
 		k := r.client()
 		_, err := kadm.NewClient(k).FetchOffsets(r.ctx, r.group) // waits for the coordinator
 		must(t, err)
-		res, err := (&kmsg.JoinGroupRequest{Group: r.group, SessionTimeoutMillis: 60000, RebalanceTimeoutMillis: 60000,
-			ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}}}).RequestWith(r.ctx, k.Broker(1))
-		must(t, err)
+		res := r.join(k)
 		r.awaitRelease()
 		if err := kerr.ErrorForCode(res.ErrorCode); !kerr.IsRetriable(err) || committed(t, r.group, r.p) != "abc" {
 			t.Fatalf("join: %v; the key holds %s", err, committed(t, r.group, r.p))
@@ -227,13 +241,21 @@ func (r *relay) kafka(word string, to int64) int64 {
 	}
 	must(t, k.LeaveGroupContext(r.ctx))
 	r.awaitRelease()
-	eventually(t, func() string { // the release does not wait for it for long
+	eventually(t, func() string { // the release does not wait for it
 		if !strings.Contains(r.values(r.paths.History()), fmt.Sprintf(`"generation":%d`, generation+1)) {
 			return "the history lacks the last rebalance"
 		}
 		return ""
 	})
 	return to
+}
+
+// join sends a new member's first request, which at best yields a member id.
+func (r *relay) join(k *kgo.Client) *kmsg.JoinGroupResponse {
+	res, err := (&kmsg.JoinGroupRequest{Group: r.group, SessionTimeoutMillis: 60000, RebalanceTimeoutMillis: 60000,
+		ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}}}).RequestWith(r.ctx, k.Broker(1))
+	must(r.t, err)
+	return res
 }
 
 func (r *relay) awaitRelease() {

@@ -40,6 +40,17 @@ func call(op func(string, func(error)), group string) <-chan error {
 	return result
 }
 
+func release(w *Writer, inTopic bool) func(string, func(error)) {
+	return func(group string, done func(error)) { w.Release(group, inTopic, done) }
+}
+
+func wantKeys(t *testing.T, st registry.Store, want ...string) {
+	t.Helper()
+	if got := keysUnder(t, st, "/"); !slices.Equal(got, want) {
+		t.Fatalf("keys %q, want %q", got, want)
+	}
+}
+
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {

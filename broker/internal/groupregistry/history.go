@@ -43,9 +43,6 @@ type history struct {
 	bytes   atomic.Int64 // in the queue
 	dropped atomic.Int64 // changes, since the last warning
 	warned  time.Time
-
-	queued, finished atomic.Int64  // changes so far
-	progress         chan struct{} // signals that finished has grown
 }
 
 // change writes an entry. Without a value, it deletes all entries that start with key.
@@ -89,7 +86,15 @@ func (w *Writer) Record(r group.Rebalance) {
 
 // Forget deletes the entries of all earlier calls of Record for a group. Later entries
 // stay, as do the keys of registry members. The protocol key is left to Release.
+//
+// Forget also deletes an automatic migration record, unless the registry has members,
+// offsets or resets of the group. That happens in order with claims and releases.
 func (w *Writer) Forget(group string) {
+	w.enqueue(&operation{group: group, step: stepReadRecord, done: func(err error) {
+		if err != nil {
+			w.opts.Logger.Debug("a deleted group may keep its migration record", "group", group, "error", err)
+		}
+	}})
 	w.history.offer(change{group: group, key: w.opts.Root.Group(group).History() + entryMark}, 2*maxQueuedBytes)
 }
 
@@ -99,20 +104,7 @@ func (h *history) offer(c change, limit int64) {
 		h.dropped.Add(1)
 		return
 	}
-	h.queued.Add(1)
 	h.queue.push(c)
-}
-
-// await waits until n changes have finished, or until the deadline. Calls must not overlap.
-func (h *history) await(ctx context.Context, n int64, deadline time.Time) {
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	for h.finished.Load() < n && ctx.Err() == nil {
-		select {
-		case <-h.progress:
-		case <-ctx.Done():
-		}
-	}
 }
 
 func (w *Writer) historyLoop(ctx context.Context) {
@@ -123,8 +115,6 @@ func (w *Writer) historyLoop(ctx context.Context) {
 			return
 		}
 		err := commitChanges(ctx, f, batch)
-		h.finished.Add(int64(len(batch)))
-		signal(h.progress)
 		for _, c := range batch {
 			h.bytes.Add(-c.size())
 			if c.prune {

@@ -131,23 +131,3 @@ func TestBacklogIsBoundedAndDelaysNoClaim(t *testing.T) {
 		}
 	})
 }
-
-func TestReleaseWaitsBrieflyForEarlierEntries(t *testing.T) {
-	// An entry's first transaction times out, and the second succeeds.
-	const written = callTimeout + retryPause
-	for _, lead := range []time.Duration{0, written - time.Second, written} {
-		bubble.Test(t, func(t *testing.T) {
-			st := newFaultyStore()
-			w, _ := start(t, st, nil)
-			must(t, <-call(w.Claim, "g"))
-			st.delay.Store(new(registry.OpPut))
-			w.Record(rebalance(1))
-			time.Sleep(lead)
-			began := time.Now()
-			must(t, <-call(w.Release, "g"))
-			if got, want := time.Since(began), min(written-lead, maxFlushWait); got != want {
-				t.Errorf("the release took %s, want %s", got, want)
-			}
-		})
-	}
-}

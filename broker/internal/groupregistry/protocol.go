@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -18,8 +19,6 @@ const (
 	// maxWait is how long after its call an operation may begin another step. It exceeds
 	// settleTimeout, so that a release can follow a slow Settle.
 	maxWait = 45 * time.Second
-	// maxFlushWait is how long after its call a release waits for the history.
-	maxFlushWait = 3 * time.Second
 	// shownMembers is how many registry members a refusal names.
 	shownMembers = 3
 
@@ -29,24 +28,28 @@ const (
 var (
 	errStopped   = errors.New("the daemon is stopping")
 	errBusy      = errors.New("too many groups are waiting for the registry")
-	errRewritten = errors.New("the key was rewritten meanwhile")
+	errRewritten = errors.New("the group's keys changed meanwhile")
 )
 
 // step is the next transaction of an operation.
 type step int
 
 const (
-	stepClaim  step = iota // write the key
-	stepRead               // of a release: read the key's revision
-	stepDelete             // of a release: delete that revision, and so never a later claim
+	stepClaim        step = iota // write the key
+	stepRead                     // of a release: read the key's revision
+	stepDelete                   // of a release: delete that revision, and so never a later claim
+	stepDeclare                  // of a release: stepDelete, and write the migration record
+	stepReadRecord               // of Forget: read the migration record
+	stepDeleteRecord             // of Forget: delete that revision
 )
 
-// operation is a claim or a release.
+// operation is a claim, a release, or the deletion of a migration record.
 type operation struct {
 	group    string
 	step     step
-	revision int64 // of the key, for stepDelete
-	changes  int64 // to the history, queued before the call
+	inTopic  bool  // see Release
+	revision int64 // of the protocol key
+	record   int64 // revision of the migration record
 	called   time.Time
 	done     func(error)
 }
@@ -63,12 +66,15 @@ func (w *Writer) Claim(group string, done func(error)) {
 
 // Release settles the group's offsets and deletes its protocol key, if it has one. See
 // Claim for the order and for done.
-func (w *Writer) Release(group string, done func(error)) {
-	w.enqueue(&operation{group: group, step: stepRead, done: done})
+//
+// inTopic says that classic members leave offsets in the topic. The key then gives way to a
+// migration record that sends the next consumer there, so the release fails while etcd is full.
+func (w *Writer) Release(group string, inTopic bool, done func(error)) {
+	w.enqueue(&operation{group: group, step: stepRead, inTopic: inTopic, done: done})
 }
 
 func (w *Writer) enqueue(op *operation) {
-	op.called, op.changes = time.Now(), w.history.queued.Load()
+	op.called = time.Now()
 	if err := w.admit(op); err != nil {
 		op.done(err)
 	}
@@ -119,20 +125,20 @@ func (w *Writer) fail(op *operation, err error) {
 func (w *Writer) protocolLoop(ctx context.Context) {
 	f := &fence{opts: &w.opts}
 	for ctx.Err() == nil {
-		// A full etcd refuses a transaction with a put, so releases get their own.
-		var claims, releases []*operation
+		// A full etcd refuses a transaction with a put, so the other steps get their own.
+		var puts, others []*operation
 		for _, op := range w.ready.pop(ctx, w.countOperations) {
 			switch {
 			case time.Since(op.called) > maxWait:
 				w.fail(op, errBusy)
-			case op.step == stepClaim:
-				claims = append(claims, op)
+			case op.step == stepClaim, op.step == stepDeclare:
+				puts = append(puts, op)
 			default:
-				releases = append(releases, op)
+				others = append(others, op)
 			}
 		}
-		w.commitSteps(ctx, f, claims)
-		w.commitSteps(ctx, f, releases)
+		w.commitSteps(ctx, f, puts)
+		w.commitSteps(ctx, f, others)
 	}
 }
 
@@ -167,21 +173,40 @@ func (w *Writer) commitSteps(ctx context.Context, f *fence, batch []*operation) 
 
 // txn returns the transaction of the operation's next step.
 func (op *operation) txn(paths registry.GroupPaths) registry.Txn {
-	key := paths.Protocol()
-	if op.step == stepDelete {
+	key, record := paths.Protocol(), paths.Migration()
+	noOffsets := []registry.Cond{noKeys(paths.Offsets()), noKeys(paths.Resets())}
+	probe := registry.Nested(registry.Txn{If: noOffsets, Then: []registry.Op{registry.Get(record)}})
+	switch op.step {
+	case stepRead, stepReadRecord:
+		return registry.Txn{Then: []registry.Op{registry.Get(key), probe}}
+	case stepDelete:
 		return registry.Txn{If: []registry.Cond{registry.ModifiedAt(key, op.revision)}, Then: []registry.Op{registry.Delete(key)}}
-	}
-	nothingToSettle := registry.Nested(registry.Txn{
-		If: []registry.Cond{noKeys(paths.Offsets()), noKeys(paths.Resets()), registry.Absent(paths.Migration())},
-	})
-	if op.step == stepRead {
-		return registry.Txn{Then: []registry.Op{registry.Get(key), nothingToSettle}}
+	case stepDeclare:
+		return registry.Txn{
+			If:   append(noOffsets, registry.ModifiedAt(key, op.revision), registry.ModifiedAt(record, op.record)),
+			Then: []registry.Op{registry.Delete(key), registry.Put(record, groupkeys.AutomaticMigration(time.Now()), 0)},
+		}
+	case stepDeleteRecord:
+		return registry.Txn{
+			If:   append(noOffsets, noKeys(paths.IDs()), registry.ModifiedAt(record, op.record)),
+			Then: []registry.Op{registry.Delete(record), registry.Delete(paths.Since())},
+		}
 	}
 	return registry.Txn{
 		If:   []registry.Cond{noKeys(paths.IDs())},
-		Then: []registry.Op{registry.Put(key, []byte(classicRecord), 0), nothingToSettle},
+		Then: []registry.Op{registry.Put(key, []byte(classicRecord), 0), probe},
 		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}},
 	}
+}
+
+// readProbe reports whether a group has nothing to settle: no offsets or resets in the
+// registry, and at most an automatic migration record, whose revision it returns.
+func readProbe(res *registry.TxnResult) (record int64, settled bool) {
+	if !res.Succeeded || len(res.Items[0].KVs) == 0 {
+		return 0, res.Succeeded
+	}
+	rec, err := registry.ParseMigration(res.Items[0].KVs[0])
+	return modRevision(res.Items[0]), err == nil && rec.Automatic
 }
 
 func noKeys(prefix string) registry.Cond {
@@ -195,19 +220,30 @@ func (w *Writer) advance(op *operation, res *registry.TxnResult) {
 	switch {
 	case op.step == stepClaim && !res.Succeeded:
 		w.complete(op, newRefusal(w.opts.Root.Group(op.group), res.Items[0].KVs))
-	case !res.Succeeded:
+	case !res.Succeeded && op.step != stepDeleteRecord:
 		w.fail(op, errRewritten)
-	case op.step == stepDelete, op.step == stepRead && len(res.Items[0].KVs) == 0:
-		w.complete(op, nil)
-	default:
+	case op.step == stepClaim, op.step == stepRead && len(res.Items[0].KVs) > 0:
+		record, settled := readProbe(res.Items[1].Txn)
 		if op.step == stepRead {
-			op.step, op.revision = stepDelete, modRevision(res.Items[0])
+			op.step, op.revision, op.record = stepDelete, modRevision(res.Items[0]), record
+			if settled && op.inTopic { // otherwise Settle writes the record
+				op.step = stepDeclare
+			}
 		}
-		if res.Items[1].Txn.Succeeded {
+		if settled {
 			w.settled(op)
 		} else {
 			w.settling.push(op)
 		}
+	case op.step == stepReadRecord:
+		if record, settled := readProbe(res.Items[1].Txn); settled && record != 0 {
+			op.step, op.record = stepDeleteRecord, record
+			w.ready.push(op)
+		} else {
+			w.complete(op, nil)
+		}
+	default:
+		w.complete(op, nil)
 	}
 }
 
@@ -237,18 +273,7 @@ func (w *Writer) settled(op *operation) {
 	if op.step == stepClaim {
 		w.complete(op, nil)
 	} else {
-		w.flushing.push(op)
-	}
-}
-
-// flushLoop holds a release back until earlier entries are in the history. The next
-// registry member reads there when the group's last members left.
-func (w *Writer) flushLoop(ctx context.Context) {
-	for ctx.Err() == nil {
-		for _, op := range w.flushing.pop(ctx, one) {
-			w.history.await(ctx, op.changes, op.called.Add(maxFlushWait))
-			w.ready.push(op)
-		}
+		w.ready.push(op)
 	}
 }
 

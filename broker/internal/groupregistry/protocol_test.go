@@ -32,7 +32,7 @@ func TestClaimAndRelease(t *testing.T) {
 		t.Errorf("record %+v, %v", rec, err)
 	}
 	for range 2 {
-		must(t, <-call(w.Release, "a/b"))
+		must(t, <-call(release(w, false), "a/b"))
 	}
 	if keys := keysUnder(t, st, "/"); keys != nil {
 		t.Errorf("left behind: %q", keys)
@@ -61,7 +61,7 @@ func TestOnEachStore(t *testing.T) {
 // Full batches stay within etcd's limits on operations and bytes.
 func testLongNames(t *testing.T, st registry.Store) {
 	w, _ := start(t, st, nil)
-	for _, op := range []func(string, func(error)){w.Claim, w.Release} {
+	for _, op := range []func(string, func(error)){w.Claim, release(w, true)} {
 		var results []<-chan error
 		for i := range 300 {
 			results = append(results, call(op, fmt.Sprint(i)))
@@ -128,7 +128,7 @@ func TestLateClaimDoesNotFollowRelease(t *testing.T) {
 		if err := <-call(w.Claim, "g"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatal(err)
 		}
-		must(t, <-call(w.Release, "g"))
+		must(t, <-call(release(w, false), "g"))
 		st.deliver(t)
 		wantClaimed(t, w)
 	})
@@ -140,7 +140,7 @@ func TestLateReleaseSparesClaimAfterRestart(t *testing.T) {
 		w, stop := start(t, st, nil)
 		must(t, <-call(w.Claim, "g"))
 		st.delay.Store(new(registry.OpDelete))
-		if err := <-call(w.Release, "g"); !errors.Is(err, context.DeadlineExceeded) {
+		if err := <-call(release(w, false), "g"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatal(err)
 		}
 		stop()
@@ -162,7 +162,7 @@ func TestLostReplies(t *testing.T) {
 			return nil
 		}})
 		w, _ := start(t, st, nil)
-		for _, op := range []func(string, func(error)){w.Claim, w.Release} {
+		for _, op := range []func(string, func(error)){w.Claim, release(w, true)} {
 			err := <-call(op, "g")
 			if errors.Is(err, errLost) {
 				err = <-call(op, "g")
@@ -184,13 +184,57 @@ func TestReleaseWhileFull(t *testing.T) {
 		call(w.Claim, "timed out")
 		synctest.Wait()
 		st.full.Store(true)
-		claim, release := call(w.Claim, "new"), call(w.Release, "g")
+		claim, released := call(w.Claim, "new"), call(release(w, false), "g")
 		if err := <-claim; !errors.Is(err, registry.ErrNoSpace) {
 			t.Errorf("claim: %v", err)
 		}
-		must(t, <-release)
+		must(t, <-released)
 		wantClaimed(t, w)
 	})
+}
+
+func TestRecordReplacesKey(t *testing.T) {
+	st, g := newFaultyStore(), root.Group("g")
+	w, _ := start(t, st, nil)
+	must(t, <-call(release(w, true), "g")) // as after a refused claim
+	wantKeys(t, st)
+	for range 2 { // the record alone needs no Settle
+		must(t, <-call(w.Claim, "g"))
+		st.full.Store(true)
+		if err := <-call(release(w, true), "g"); !errors.Is(err, registry.ErrNoSpace) {
+			t.Fatalf("release while full: %v", err)
+		}
+		wantClaimed(t, w, "g")
+		st.full.Store(false)
+		must(t, <-call(release(w, true), "g"))
+		wantKeys(t, st, g.Migration())
+	}
+	w.Forget("g")
+	call(w.Claim, "g")
+	must(t, <-call(release(w, true), "g"))
+	wantKeys(t, st, g.Migration())
+}
+
+func TestForgetDeletesUnneededRecord(t *testing.T) {
+	g, p := root.Group("g"), registry.Partition{Topic: "t", Home: 1}
+	for key, want := range map[string][]string{
+		g.Since():     nil,
+		g.ID("m"):     {g.ID("m"), g.Migration()},
+		g.Offset(p):   {g.Migration(), g.Offset(p)},
+		g.Migration(): {g.Migration()}, // no longer the coordinator's
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			st := newFaultyStore()
+			w, _ := start(t, st, nil)
+			call(w.Claim, "g")
+			must(t, <-call(release(w, true), "g"))
+			put(t, st, key)
+			st.full.Store(true)
+			w.Forget("g")
+			synctest.Wait()
+			wantKeys(t, st, want...)
+		})
+	}
 }
 
 func TestSlowGroupDelaysOnlyItself(t *testing.T) {
@@ -207,7 +251,7 @@ func TestSlowGroupDelaysOnlyItself(t *testing.T) {
 				calls = append(calls, releasing)
 				return <-answers
 			})
-			results := []<-chan error{call(w.Claim, "slow"), call(w.Release, "slow"), call(w.Release, "slow")}
+			results := []<-chan error{call(w.Claim, "slow"), call(release(w, false), "slow"), call(release(w, false), "slow")}
 			must(t, <-call(w.Claim, "quick"))
 			for i, answer := range []error{nil, errors.New("no coordinator"), nil} {
 				if synctest.Wait(); len(results[i]) > 0 {
@@ -239,7 +283,7 @@ func TestOperationsEndWithoutRegistry(t *testing.T) {
 		if slices.ContainsFunc(results, func(r <-chan error) bool { return len(r) == 0 }) {
 			t.Errorf("claims still wait after %s", time.Since(began))
 		}
-		results = append(results, call(w.Claim, "g"), call(w.Release, "g"))
+		results = append(results, call(w.Claim, "g"), call(release(w, false), "g"))
 		stop()
 		for _, result := range append(results, call(w.Claim, "g")) {
 			if err := <-result; err == nil || errors.Is(err, kerr.InconsistentGroupProtocol) {

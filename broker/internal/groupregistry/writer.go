@@ -32,8 +32,8 @@ type Options struct {
 	// CheckSession returns an error while the daemon must not write to the registry.
 	CheckSession func() error
 	// Settle carries a group's offsets between the stores. It is called after a claim and
-	// before a release, if the group has offsets, resets or a migration record in the
-	// registry. Its error fails the operation and leaves the protocol key in place.
+	// before a release, if the group has offsets, resets or an operator's migration record
+	// in the registry. Its error fails the operation and leaves the protocol key in place.
 	Settle func(ctx context.Context, group string, releasing bool) error
 	Logger *slog.Logger
 }
@@ -44,7 +44,6 @@ type Writer struct {
 
 	ready    *queue[*operation] // waiting for a transaction
 	settling *queue[*operation] // waiting for Options.Settle
-	flushing *queue[*operation] // releases waiting for the history
 	history  history
 
 	mu      sync.Mutex
@@ -55,8 +54,8 @@ type Writer struct {
 
 // New returns a Writer. The caller must call Run once.
 func New(o Options) *Writer {
-	w := &Writer{opts: o, ready: newQueue[*operation](), settling: newQueue[*operation](), flushing: newQueue[*operation]()}
-	w.history.queue, w.history.progress = newQueue[change](), make(chan struct{}, 1)
+	w := &Writer{opts: o, ready: newQueue[*operation](), settling: newQueue[*operation]()}
+	w.history.queue = newQueue[change]()
 	return w
 }
 
@@ -67,7 +66,6 @@ func (w *Writer) Run(ctx context.Context) {
 		wg.Go(func() { w.settleLoop(ctx) })
 	}
 	wg.Go(func() { w.historyLoop(ctx) })
-	wg.Go(func() { w.flushLoop(ctx) })
 	w.protocolLoop(ctx)
 	wg.Wait()
 

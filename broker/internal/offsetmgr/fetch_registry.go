@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -25,10 +24,8 @@ func (m *Manager) FetchFromRegistry(ctx context.Context, group string, list []ap
 		}
 	}
 	known, err := m.readRegistry(ctx, group, list, at)
-	if err == nil && (known.topic || known.merged) {
+	if err == nil && (known.topic || known.merged || known.protocol != 0) {
 		err = m.mergeTopic(ctx, group, known, list, at)
-	} else if err == nil && known.record == 0 {
-		err = m.fillFromClassic(ctx, group, known, list, at)
 	}
 	if err == nil {
 		return
@@ -41,21 +38,6 @@ func (m *Manager) FetchFromRegistry(ctx context.Context, group string, list []ap
 	if !errors.Is(err, context.Canceled) {
 		m.opts.Logger.Warn("offsets cannot be read", "group", group, "error", err)
 	}
-}
-
-// fillFromClassic takes missing offsets from the topic if the group began with classic
-// members. Such a group has no migration record.
-func (m *Manager) fillFromClassic(ctx context.Context, group string, known mode, list []api.OffsetFetch, at []int) error {
-	missing := slices.DeleteFunc(slices.Clone(at), func(n int) bool { return list[n].Offset != offsets.None })
-	if len(missing) == 0 {
-		return nil
-	}
-	if known.protocol == 0 {
-		if was, err := m.hasClassicHistory(ctx, group); !was {
-			return err
-		}
-	}
-	return m.mergeTopic(ctx, group, known, list, missing)
 }
 
 // readRegistry fills in the offsets of list at the given indexes.
@@ -93,7 +75,8 @@ func (m *Manager) readRegistry(ctx context.Context, group string, list []api.Off
 }
 
 // mergeTopic replaces the registry's offsets with the topic's. In phase dual the larger
-// one wins, because the migration will copy it to the other store.
+// one wins, because the migration will copy it to the other store. So it does under a
+// group's first classic members, which have no migration record yet.
 func (m *Manager) mergeTopic(ctx context.Context, group string, known mode, list []api.OffsetFetch, at []int) error {
 	found := make([]api.OffsetFetch, 0, len(at))
 	for _, n := range at {

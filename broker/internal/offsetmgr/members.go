@@ -124,7 +124,7 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Claimed(name, err, now) })
 		})
 	case out.Release:
-		m.names.Release(name, func(err error) {
+		m.names.Release(name, t.wasClassic(name) && t.Has(name), func(err error) {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Released(name, err, now) })
 		})
 	case out.Forget:

@@ -7,12 +7,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/registration"
-	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -76,7 +77,7 @@ func (m *Manager) resetKeys(ctx context.Context, group string, commits []api.Off
 // DeleteGroupEverywhere is DeleteGroup for Kafka clients. If the group has had classic
 // members, it also deletes the offsets in the registry.
 func (m *Manager) DeleteGroupEverywhere(ctx context.Context, group string) error {
-	was, err := m.hadClassicMembers(ctx, group) // first, because the history goes with the group
+	was, err := m.hadClassicMembers(ctx, group) // first, because the evidence goes with the group
 	if err != nil {
 		return err
 	}
@@ -107,24 +108,29 @@ func (m *Manager) DeleteEverywhere(ctx context.Context, group string, list []api
 	return m.resetKeys(ctx, group, deleted)
 }
 
-// hadClassicMembers reports whether the registry shows that a group has had classic members.
+// hadClassicMembers reports whether a group has had classic members. Its migration record
+// may outlive its generation.
 func (m *Manager) hadClassicMembers(ctx context.Context, group string) (bool, error) {
-	if _, err := m.localPartition(group); err != nil {
+	p, err := m.localPartition(group)
+	if err != nil {
 		return false, err
 	}
 	known, err := m.modes.read(ctx, group)
 	if err != nil || known.automatic {
 		return known.automatic, staleKeysError(err)
 	}
-	was, err := m.hasClassicHistory(ctx, group)
-	return was, staleKeysError(err)
+	var was bool
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		was = t.wasClassic(group)
+		return coordinator.Result{}
+	}).Wait(ctx)
+	return err == nil && was, err
 }
 
-func (m *Manager) hasClassicHistory(ctx context.Context, group string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
-	defer cancel()
-	last, err := groupkeys.LastClassicRebalance(ctx, m.opts.Store, m.opts.Root.Group(group))
-	return last > 0, err
+// wasClassic reports whether classic members have formed a generation of the group.
+func (t *shard) wasClassic(name string) bool {
+	g, _ := t.groups.Summary(name)
+	return g.Generation > 0
 }
 
 // writeUnregistered runs ops unless the group has registry members, who own its keys.
