@@ -46,7 +46,7 @@ func (m *Machine) Join(call *Call, req *kmsg.JoinGroupRequest, clientID, host st
 		s.refuseJoin(call, req.MemberID, err)
 		return s.finish()
 	}
-	mb := &member{id: req.MemberID, instance: req.InstanceID, clientID: clientID, host: host, protocols: copyProtocols(req.Protocols),
+	mb := &member{id: req.MemberID, instance: req.InstanceID, clientID: intern(clientID), host: intern(host), protocols: copyProtocols(req.Protocols),
 		sessionMs: req.SessionTimeoutMillis, rebalanceMs: req.RebalanceTimeoutMillis}
 	if req.Version < joinRebalanceTimeout {
 		mb.rebalanceMs = mb.sessionMs

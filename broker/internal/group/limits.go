@@ -6,6 +6,7 @@ import (
 	"math"
 	"strings"
 	"unicode/utf8"
+	"unique"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -63,8 +64,11 @@ func (m *Machine) charge(g *group, bytes int) {
 
 func (m *Machine) setProtocolType(g *group, protocolType string) {
 	m.charge(g, len(protocolType)-len(g.protocolType))
-	g.protocolType = protocolType
+	g.protocolType = intern(protocolType)
 }
+
+// intern lets groups share the memory of a string that many of them have.
+func intern(s string) string { return unique.Make(s).Value() }
 
 var (
 	errName          = fmt.Errorf("a group name has 1 to %d bytes and no NUL: %w", MaxName, kerr.InvalidGroupID)

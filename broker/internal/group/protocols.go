@@ -17,7 +17,7 @@ type protocol struct {
 func copyProtocols(in []kmsg.JoinGroupRequestProtocol) []protocol {
 	list := make([]protocol, len(in))
 	for i, p := range in {
-		list[i] = protocol{p.Name, bytes.Clone(p.Metadata)}
+		list[i] = protocol{intern(p.Name), bytes.Clone(p.Metadata)}
 	}
 	return list
 }
