@@ -107,14 +107,20 @@ func sendManyMembers(s *socket) {
 		s.wantClosed(frame)
 	}
 	leave := &kmsg.LeaveGroupRequest{Version: 4, Group: "g", Members: make([]kmsg.LeaveGroupRequestMember, 1_000_000)}
-	s.wantClosed(framed(leave))
+	s.wantCode(leave, kerr.InvalidRequest)
 	leave.Members = leave.Members[:100_000]
 	s.wantCode(leave, kerr.UnknownMemberID)
+
+	for _, version := range []int16{0, 9} { // above and below the limit of a frame
+		join := newJoin(version, "g")
+		join.Protocols = make([]kmsg.JoinGroupRequestProtocol, 1_000_000)
+		s.wantCode(join, kerr.InvalidRequest)
+	}
 
 	joined := s.wantCode(newJoin(3, "strangers"), nil).(*kmsg.JoinGroupResponse)
 	plan := soleMember{"strangers", joined.MemberID, joined.Generation}.sync()
 	plan.GroupAssignment = make([]kmsg.SyncGroupRequestGroupAssignment, 1_000_000)
-	s.wantClosed(framed(plan))
+	s.wantCode(plan, kerr.InvalidRequest)
 	plan.GroupAssignment = plan.GroupAssignment[:100_000]
 	s.wantCode(plan, nil)
 }

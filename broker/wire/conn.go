@@ -230,7 +230,7 @@ func (c *conn) readSize() (int, error) {
 		return 0, c.name(err, unknown, unknown)
 	}
 	key, version := int16(binary.BigEndian.Uint16(b[4:])), int16(binary.BigEndian.Uint16(b[6:]))
-	if err := checkKeySize(key, size); err != nil {
+	if err := checkKeySize(key, size); err != nil && !c.srv.table.answersOversized(key, version) {
 		return 0, c.name(err, key, version)
 	}
 	_, _ = c.br.Discard(4) // cannot fail: they have been peeked
@@ -266,19 +266,30 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 	if !ok {
 		req = new(Request)
 	}
-	frame, err := c.readBody(size, &l, req.frame)
+	frame, skipped, err := c.readOrSkip(size, &l, req.frame)
 	if err != nil {
 		h, _, _ := readHeader(frame) // as far as it has come
 		return nil, nil, c.name(err, h.key, h.version)
 	}
 	received := time.Now()
-	h, body, err := c.decode(frame, &l)
+	var h header
+	var body kmsg.Request
+	if skipped {
+		h, _, _ = readHeader(frame) // a long client id is lost
+		err = h.refuse(checkKeySize(h.key, int32(size)))
+	} else {
+		h, body, err = c.decode(frame, &l)
+	}
 	handler := c.srv.table.downgrade
 	switch {
 	case err == nil:
 		handler = c.srv.table.entries[h.key].handler
 	case errors.Is(err, ErrUnsupported) && c.srv.table.apiVersionsTooNew(h):
 		body = kmsg.NewPtrApiVersionsRequest() // in version 0, which its answer has
+	case skipped, errors.Is(err, errHostile) && c.srv.table.answersOversized(h.key, h.version):
+		c.warn("request refused", err)
+		body, handler = kmsg.RequestForKey(h.key), refuseOversized
+		body.SetVersion(h.version)
 	default:
 		return nil, nil, err
 	}

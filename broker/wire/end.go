@@ -146,14 +146,7 @@ func (c *conn) report() {
 	err := c.reason
 	c.mu.Unlock()
 	if !blameless(err) {
-		frame := &FrameError{Key: unknown, Version: unknown, ClientID: c.clientID, Err: err}
-		_ = errors.As(err, &frame)
-		c.srv.opts.Logger.Warn("connection closed",
-			"remote", c.remote,
-			"client_id", strings.ToValidUTF8(frame.ClientID[:min(len(frame.ClientID), maxLoggedID)], "\uFFFD"),
-			"key", frame.Key,
-			"version", frame.Version,
-			"error", frame.Err)
+		c.warn("connection closed", err)
 	}
 	if errors.Is(err, errClientGone) || errors.Is(err, errIdle) {
 		err = nil
@@ -161,4 +154,16 @@ func (c *conn) report() {
 	if hook := c.srv.opts.Hooks.OnDisconnect; hook != nil {
 		hook(c.remote, err)
 	}
+}
+
+// warn logs a fault of the client, with what is known of its request.
+func (c *conn) warn(message string, err error) {
+	frame := &FrameError{Key: unknown, Version: unknown, ClientID: c.clientID, Err: err}
+	_ = errors.As(err, &frame)
+	c.srv.opts.Logger.Warn(message,
+		"remote", c.remote,
+		"client_id", strings.ToValidUTF8(frame.ClientID[:min(len(frame.ClientID), maxLoggedID)], "\uFFFD"),
+		"key", frame.Key,
+		"version", frame.Version,
+		"error", frame.Err)
 }

@@ -82,7 +82,9 @@ func (w *walker) structure(l layout) {
 func (w *walker) array(f *field) {
 	n := w.length(4)
 	w.elements += n
-	if w.elements > maxElements {
+	if n > len(w.rest) {
+		w.err = errShort
+	} else if w.elements > maxElements {
 		w.err = fmt.Errorf("%w: more than %d elements in its arrays", errHostile, maxElements)
 	}
 	if w.err != nil {
