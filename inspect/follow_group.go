@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/internal/classicgroup"
@@ -88,6 +89,7 @@ type groupLines struct {
 	group   string
 	paths   registry.GroupPaths
 	claimed chan struct{} // signals a change of the protocol key
+	classic atomic.Bool   // the key existed at the latest event
 }
 
 // addEvents queues what members did, with the reasons that they wrote to the history.
@@ -117,6 +119,7 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 		found := s.WithPrefix(key)
 		return len(found) > 0 && found[0].Key == key
 	}
+	g.classic.Store(there(g.paths.Protocol()))
 	lines := Narrate(g.root, news, there)
 	for i, l := range lines {
 		if reason := reasons[l.Revision]; reason != "" && (l.Kind == KindClaimed || l.Kind == KindReleased) {
@@ -129,6 +132,9 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 
 func (g *groupLines) addUpdate(u groupwatch.Update) {
 	for _, c := range u.Changes {
+		if c.Kind == groups.ChangeEmpty && g.classic.Load() { // only the poller knows its other members
+			c.Kind, c.Text = groups.ChangeState, "no registered consumers are left in this classic group"
+		}
 		g.add(0, g.line(c))
 	}
 }

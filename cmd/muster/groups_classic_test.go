@@ -228,6 +228,9 @@ func TestClassicGroupsInTrouble(t *testing.T) {
 	del(t, s.st, root.Group("connect").Protocol())
 	s.expect("registry doctor --settle 1ms --fix --yes", 1, "member-in-classic-group .* consumer node:1 ", "assignment-faulty /consumers/g/",
 		"protocol-key-stale /consumers/stale/protocol done", "protocol-key-missing /consumers/connect/", " 4 findings$")
+	await = s.watch("groups watch junk")
+	del(t, s.st, root.Group("junk").IDs()+"node:1")
+	await("no registered consumers are left in this classic group")
 
 	// More groups than one request takes.
 	brokers, err := groupapi.Open(s.daemon.Address())
