@@ -218,3 +218,14 @@ func listOf(values ...string) func(string) error {
 		return nil
 	}
 }
+
+// appliesToInternal reports whether the daemon's own topics honour a value. A large group
+// needs a higher max.message.bytes, while a lower one would only make commits fail.
+func (s *TopicSetting) appliesToInternal(value string) bool {
+	if s.Name != "max.message.bytes" {
+		return s.internal
+	}
+	least, _ := strconv.ParseInt(s.Default, 10, 64)
+	n, err := strconv.ParseInt(s.normalize(value), 10, 64)
+	return err == nil && n > least
+}

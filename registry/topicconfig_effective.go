@@ -72,13 +72,11 @@ func (c TopicConfigs) value(s *TopicSetting) (string, ConfigSource) {
 		}
 		return onlyCompact, SourceDefault
 	}
-	if !internal || s.internal {
-		if set {
-			return s.normalize(own), SourceTopic
-		}
-		if value, set := c.Broker[s.Name]; set {
-			return s.normalize(value), SourceBroker
-		}
+	if set && (!internal || s.appliesToInternal(own)) {
+		return s.normalize(own), SourceTopic
+	}
+	if value, set := c.Broker[s.Name]; set && (!internal || s.appliesToInternal(value)) {
+		return s.normalize(value), SourceBroker
 	}
 	if s.Name == flushMessages && !internal {
 		if flush, _ := c.Value(flushMS); flush != maxInt64 {
