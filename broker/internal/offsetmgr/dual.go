@@ -51,7 +51,7 @@ func (m *Manager) Commit(req *api.OffsetCommitRequest) func(context.Context) err
 		// Check the mode after the topic has the commit. A migration refreshes this cache and
 		// then reads the topic, so either the new mode is cached or the migration sees the
 		// commit.
-		known, err := m.modes.recent(ctx, req.Group)
+		known, err := m.modes.recent(ctx, req.Group, c.isMember)
 		if err != nil {
 			return fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
 		}

@@ -5,10 +5,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -46,6 +48,11 @@ func (m *Manager) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) er
 	if len(missing) == 0 {
 		return nil
 	}
+	if m.hasClassicMembers(ctx, req.Group) {
+		// They must not wait for the registry. Its offsets were copied before the first
+		// of them joined, perhaps since the first read.
+		return m.fetchFromTopic(req)(ctx)
+	}
 	found := slices.Clone(req.List)
 	known, err := m.readRegistry(ctx, req.Group, found, missing)
 	switch {
@@ -61,9 +68,23 @@ func (m *Manager) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) er
 	return nil
 }
 
+// hasClassicMembers reports whether a group is known to have classic members.
+func (m *Manager) hasClassicMembers(ctx context.Context, group string) bool {
+	p, err := m.localPartition(group)
+	if err != nil {
+		return false
+	}
+	var active bool
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		active = t.active(group)
+		return coordinator.Result{}
+	}).Wait(ctx)
+	return err == nil && active
+}
+
 // fillAll adds the registry's offsets of existing partitions that are not in the list.
 func (m *Manager) fillAll(ctx context.Context, req *api.OffsetFetchRequest) error {
-	known, err := m.modes.recent(ctx, req.Group) // Fetch has just refreshed it
+	known, err := m.modes.recent(ctx, req.Group, false) // Fetch has just refreshed it
 	if err != nil || known.topic {
 		return err
 	}

@@ -75,12 +75,13 @@ func (g *modeCache) settled(group string) (mode, bool) {
 
 // recent returns a mode no older than modeTTL. While the registry is unavailable it
 // returns the cached mode, so that commits to the topic continue; nobody can migrate the
-// group then.
-func (g *modeCache) recent(ctx context.Context, group string) (mode, error) {
+// group then. With classic members it does so even if nothing is cached, because only
+// the topic counts for them.
+func (g *modeCache) recent(ctx context.Context, group string, classic bool) (mode, error) {
 	g.mu.Lock()
 	k, ok := g.known[group]
 	g.mu.Unlock()
-	if !ok {
+	if !ok && !classic {
 		return g.read(ctx, group)
 	}
 	if time.Since(k.at) < modeTTL {
@@ -104,7 +105,7 @@ func (g *modeCache) extend(group string, k cachedMode) mode {
 	defer g.mu.Unlock()
 	now, ok := g.known[group]
 	if !ok {
-		now = k // evicted; the next call reads it
+		now = k // not cached; the next call reads it
 	} else if now == k {
 		now.at = time.Now()
 		g.known[group] = now
