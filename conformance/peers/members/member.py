@@ -71,8 +71,13 @@ def run_kafka_python(args: Arguments, stop: Event) -> None:
 
     consumer = kafka.KafkaConsumer(args.topic, partition_assignment_strategy=[Reporting], **args.settings())
     while not stop.is_set():
+        try:
+            batches = consumer.poll(timeout_ms=1000)
+        except kafka.errors.KafkaConnectionError as error:
+            log.warning("poll: %r", error)
+            continue
         offsets = {}
-        for partition, records in consumer.poll(timeout_ms=1000).items():
+        for partition, records in batches.items():
             for r in records:
                 say(f"read {r.partition} {r.offset} {r.value.decode()}")
                 offsets[partition] = kafka.OffsetAndMetadata(r.offset + 1)
