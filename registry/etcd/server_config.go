@@ -50,8 +50,8 @@ const (
 	// start and that: up to electionMS more, as etcd draws it at random.
 	aloneTickMS     = 50
 	aloneElectionMS = 250
-	// snapshotEvery bounds the entries that a start replays.
-	snapshotEvery = 5000
+	// snapshotEvery bounds the entries that a start replays. One may hold the keys of 120 groups.
+	snapshotEvery = 1000
 	// etcd keeps 5,000 entries in memory, so that a member that lags need not fetch the
 	// whole database. A server that is alone saves most of that memory: an entry that
 	// serves a batch of groups takes 30 kB.
