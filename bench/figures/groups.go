@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -37,17 +38,15 @@ func (c *coordinator) record(name, unit string, target, value float64) {
 // memory and the log are theirs alone.
 func (b *bench) measureGroups(ctx context.Context) error {
 	// Kafka serves one request of a connection at a time, so 100 first waits would add up.
-	if err := b.withCoordinators(ctx, "many-groups", b.measureManyGroups, "group.initial.rebalance.delay.ms=0"); err != nil {
-		return err
-	}
-	return b.withCoordinators(ctx, "groups", func(ctx context.Context, servers []*coordinator) error {
+	err := b.withCoordinators(ctx, "many-groups", b.measureManyGroups, "group.initial.rebalance.delay.ms=0")
+	return errors.Join(err, b.withCoordinators(ctx, "groups", func(ctx context.Context, servers []*coordinator) error {
 		for _, measure := range []func(context.Context, []*coordinator) error{b.measureJoin, b.measureColdGroup, b.measureMemberCommits} {
 			if err := measure(ctx, servers); err != nil {
 				return err
 			}
 		}
 		return nil
-	})
+	}))
 }
 
 // withCoordinators runs f with the daemon and, with -kafka, Kafka 4.4.

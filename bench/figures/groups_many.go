@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -177,7 +178,8 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 	for _, l := range c.links {
 		_ = l.Close()
 	}
-	if err := c.stop(ctx); err != nil && c.cmd.ProcessState.ExitCode() != 143 { // Java's status after SIGTERM
+	err := cmp.Or(c.signal(syscall.SIGTERM), c.wait(ctx, answerLimit))
+	if c.kill(); err != nil && c.cmd.ProcessState.ExitCode() != 143 { // Java's status after SIGTERM
 		return err
 	}
 	p, err := c.start()
