@@ -118,6 +118,9 @@ func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) 
 	r := newResult(f, step, o.DryRun)
 	switch {
 	case f.classicAt != 0 && (any || c == Rollback):
+		if f.RecordAt == 0 { // it began in the topic
+			r.Before, r.Phase = registry.StorageTopic, registry.StorageTopic
+		}
 		r.refuse(classicRefusal(group))
 		return r, r.err()
 	case c == Migrate && f.toward() == registry.StorageRegistry:

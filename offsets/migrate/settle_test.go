@@ -58,3 +58,14 @@ func TestSettleResumesAfterACrash(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalShowsThePhaseOfAClassicGroup(t *testing.T) {
+	w := newWorld(t, 0)
+	w.quiet, w.loose = true, true
+	w.setTopic(group, 0, 5)
+	w.put(w.paths.Protocol(), registry.ProtocolRecord{Version: 1, Type: registry.ProtocolClassic})
+	r, err := w.migrator().Run(t.Context(), group, migrate.Migrate, migrate.Options{})
+	if !errors.Is(err, migrate.ErrRefused) || r.Phase != registry.StorageTopic {
+		t.Errorf("result %+v, error %v; want a refusal in phase topic", r, err)
+	}
+}
