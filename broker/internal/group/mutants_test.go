@@ -1,3 +1,5 @@
+//go:build !race
+
 package group_test
 
 import (
@@ -10,7 +12,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/internal/race"
 	"github.com/muster-io/muster/internal/soak"
 )
 
@@ -102,9 +103,6 @@ func TestMutantsApply(t *testing.T) {
 // TestMutantsAreCaught requires that TestSchedules fails without each guard.
 func TestMutantsAreCaught(t *testing.T) {
 	soak.Only(t, "it compiles the package once for each mutant")
-	if race.Enabled {
-		t.Skip("the mutants run without the race detector")
-	}
 	violation := regexp.MustCompile(`SEED=\d+, at .{1,100}`)
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
