@@ -220,7 +220,7 @@ func (b *bench) measureColdGroup(ctx context.Context, servers []*coordinator) er
 
 // measureMemberCommits compares the commits of members with those to groups without members.
 func (b *bench) measureMemberCommits(ctx context.Context, servers []*coordinator) error {
-	const groups = 16
+	const groups, turns = 16, 20 // short turns even out the machine's changing speed
 	teams := map[*coordinator]team{}
 	return inTurns(1+b.runs, servers, func(run int, s *coordinator) (err error) {
 		// The prefixes have one hash, so both loads use the same partitions.
@@ -232,12 +232,12 @@ func (b *bench) measureMemberCommits(ctx context.Context, servers []*coordinator
 		}
 		loads[0].members = teams[s].members
 		var rates [2]float64
-		for _, i := range []int{run % 2, 1 - run%2} {
-			r, _, err := b.commit(ctx, loads[i], s.process)
+		for turn := range 2 * turns {
+			r, err := loads[turn%2].run(b.commits/turns, 0)
 			if err != nil {
 				return err
 			}
-			rates[i] = r.rate()
+			rates[turn%2] += r.rate() / turns
 		}
 		if run > 0 { // the first warms up
 			s.record("commits of members", "commits/s", 0, rates[0])
