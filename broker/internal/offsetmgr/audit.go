@@ -2,6 +2,7 @@ package offsetmgr
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/muster-io/muster/broker/coordinator"
@@ -12,6 +13,8 @@ import (
 const (
 	// auditDelay lets the partitions that load together share an audit.
 	auditDelay = 200 * time.Millisecond
+	// maxLoadWait keeps one slow partition from delaying the audit of the others.
+	maxLoadWait = 10 * time.Second
 	// auditRetry is the delay after a failed audit.
 	auditRetry = 2 * time.Second
 )
@@ -32,6 +35,7 @@ func (m *Manager) auditLoop(ctx context.Context) {
 			return
 		case <-m.audits:
 		}
+		m.awaitLoads(ctx)
 		for delay := auditDelay; pause.Sleep(ctx, delay); delay = auditRetry {
 			select {
 			case <-m.audits: // this audit serves it
@@ -45,6 +49,16 @@ func (m *Manager) auditLoop(ctx context.Context) {
 				m.opts.Logger.Warn("cannot check the protocol keys of groups; retrying", "error", err)
 			}
 		}
+	}
+}
+
+// awaitLoads waits until no partition is loading, because an audit of many groups would
+// slow the loads down and then have to run again.
+func (m *Manager) awaitLoads(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, maxLoadWait)
+	defer cancel()
+	for ctx.Err() == nil && slices.ContainsFunc(m.ledPartitions(), m.runtime.Loading) {
+		pause.Sleep(ctx, auditDelay/4)
 	}
 }
 
