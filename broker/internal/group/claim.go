@@ -126,6 +126,8 @@ func (m *Machine) Audit(name string, hasKey bool, now time.Time) Output {
 		g.claim = claimUnknown
 	case !hasKey && g.claim == claimed && g.occupied():
 		g.claim, s.out.Claim = claiming, true
+	case !hasKey && g.claim == claimed: // just emptied; the next join must claim again
+		g.claim = claimUnknown
 	}
 	return s.finish()
 }

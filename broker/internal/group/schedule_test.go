@@ -34,6 +34,11 @@ func TestSchedules(t *testing.T) {
 	t.Log(counts)
 }
 
+// In this schedule, an audit misses the key while the record of the empty group is being written.
+func TestLostKeyOfAGroupThatJustEmptied(t *testing.T) {
+	runSchedule(t, 16786101982524, map[string]int{})
+}
+
 func TestSchedulesReachEveryCase(t *testing.T) {
 	counts := map[string]int{}
 	for seed := range uint64(30) {

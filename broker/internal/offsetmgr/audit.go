@@ -62,7 +62,7 @@ func (m *Manager) awaitLoads(ctx context.Context) {
 	}
 }
 
-// audit reports the keys without members, and the members without a key, to their groups. It
+// audit tells each group whether its key exists, unless it has both members and a key. It
 // skips partitions that are loading, since each load requests another audit.
 func (m *Manager) audit(ctx context.Context) error {
 	keys := map[int32]map[string]bool{}
@@ -86,7 +86,7 @@ func (m *Manager) audit(ctx context.Context) error {
 	for p, hasKey := range keys {
 		m.runtime.Post(p, func(t *shard, _ time.Time) coordinator.Result {
 			check := func(name string) {
-				if t.active(name) != hasKey[name] {
+				if !t.active(name) || !hasKey[name] {
 					m.post(t, func(now time.Time) group.Output { return t.groups.Audit(name, hasKey[name], now) })
 				}
 			}
