@@ -75,10 +75,7 @@ func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
 	if c.isMember, c.refusal = c.checkMember(t, now); c.refusal != nil {
 		return coordinator.Result{}
 	}
-	if !c.isMember {
-		g, _ := t.groups.Summary(c.req.Group)
-		c.wasClassic = g.Generation > 0
-	}
+	c.wasClassic = !c.isMember && t.wasClassic(c.req.Group)
 	if !c.isMember && c.verifiedAt != t.Mark() {
 		if c.unverified = c.needOwners(t.Table); len(c.unverified) > 0 {
 			c.askedAt = t.Mark()
