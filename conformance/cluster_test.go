@@ -9,6 +9,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -56,16 +57,23 @@ func freePorts(b *sandbox, n int) []string {
 		if err != nil {
 			continue
 		}
-		ln, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port))
-		if err != nil {
+		if !canListen(port) {
 			lock.Close()
 			continue
 		}
-		ln.Close()
 		b.ports = append(b.ports, lock)
 		ports = append(ports, strconv.Itoa(port))
 	}
 	return ports
+}
+
+// canListen reports whether the port is free. No process starts meanwhile, because a child
+// would hold a copy of the listener until its exec.
+func canListen(port int) bool {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	ln, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port))
+	return err == nil && ln.Close() == nil
 }
 
 // serverArgs are the arguments of the daemon; later ones win. Clients that are not ours

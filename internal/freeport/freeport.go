@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 )
 
 const (
@@ -44,18 +45,32 @@ func Address() (string, error) {
 			last = err
 			continue
 		}
-		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
-		ln, err := net.Listen("tcp", address)
-		if err != nil {
+		if err := probe(port); err != nil {
 			_ = lock.Close()
 			last = err
 			continue
 		}
-		_ = ln.Close()
 		given.locks[port] = lock
-		return address, nil
+		return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)), nil
 	}
 	return "", fmt.Errorf("find a free port from %d to %d: %w", lowest, end-1, last)
+}
+
+// probe fails if a server cannot listen on the port. It does not use net.Listen:
+// a child process that started meanwhile would hold a copy of the listener until
+// its exec, and keep the server out.
+func probe(port int) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return os.NewSyscallError("socket", err)
+	}
+	defer syscall.Close(fd)
+	if err := syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1); err != nil {
+		return os.NewSyscallError("setsockopt", err)
+	}
+	return os.NewSyscallError("bind", syscall.Bind(fd, &syscall.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}}))
 }
 
 // Release gives an address back that Address has returned.

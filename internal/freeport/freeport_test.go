@@ -2,7 +2,10 @@ package freeport
 
 import (
 	"net"
+	"os/exec"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 )
 
@@ -29,5 +32,32 @@ func TestAddress(t *testing.T) {
 		if err != nil || port < lowest || port >= firstOutgoing() {
 			t.Fatalf("%s may be given to an outgoing connection", address)
 		}
+	}
+}
+
+// A child process holds a copy of each of its parent's sockets between fork and exec.
+func TestAddressWhileProcessesStart(t *testing.T) {
+	var starters sync.WaitGroup
+	defer starters.Wait()
+	var running atomic.Int32
+	for range 8 {
+		running.Add(1)
+		starters.Go(func() {
+			defer running.Add(-1)
+			for range 50 {
+				if err := exec.Command("true").Run(); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	for more := true; more; more = running.Load() > 0 {
+		address := Must()
+		ln, err := net.Listen("tcp", address)
+		Release(address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = ln.Close()
 	}
 }
