@@ -98,7 +98,7 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 		}
 	}()
 	d.phase.enter(stepDataDir)
-	if d.dir, err = datadir.Open(cfg.DataDir, cfg.ID); err != nil {
+	if d.dir, err = datadir.Open(ctx, cfg.DataDir, cfg.ID); err != nil {
 		return nil, err
 	}
 	d.undo = append(d.undo, d.dir.Close)

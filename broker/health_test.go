@@ -24,7 +24,7 @@ func assembled(t *testing.T, st registry.Store, ttl time.Duration) *Daemon {
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	_, _, err := d.cfg.check()
 	if err == nil {
-		d.dir, err = datadir.Open(d.cfg.DataDir, 1)
+		d.dir, err = datadir.Open(t.Context(), d.cfg.DataDir, 1)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ func startVirtual(cfg Config, store registry.Store, ln net.Listener) (*Daemon, e
 	}
 	d := &Daemon{cfg: cfg, log: cfg.Logger, failed: make(chan error, 1), listener: ln, advertise: advertise}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
-	if d.dir, err = datadir.Open(cfg.DataDir, cfg.ID); err != nil {
+	if d.dir, err = datadir.Open(d.ctx, cfg.DataDir, cfg.ID); err != nil {
 		return nil, err
 	}
 	d.undo = append(d.undo, d.dir.Close)

@@ -1,4 +1,4 @@
-// Package pause provides a sleep that a context can interrupt.
+// Package pause provides waits that a context can interrupt.
 package pause
 
 import (
@@ -15,5 +15,17 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 		return true
 	case <-ctx.Done():
 		return false
+	}
+}
+
+// WhileHeld calls acquire until it no longer reports that a port or file lock is held, for
+// about a second at most or until ctx is done. Both can outlive their owner for a moment:
+// in a killed process that is still exiting, or in a child between fork and exec.
+func WhileHeld(ctx context.Context, acquire func() (held bool)) {
+	// Counting attempts keeps a stalled machine from using up the time.
+	for left := 100; acquire() && left > 0; left-- {
+		if !Sleep(ctx, 10*time.Millisecond) {
+			return
+		}
 	}
 }

@@ -58,7 +58,11 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 		defer s.mu.Unlock()
 		s.apis = append(s.apis, api)
 	}
-	e, err := startEtcd(cfg)
+	var e *embed.Etcd
+	pause.WhileHeld(ctx, func() bool {
+		e, err = startEtcd(cfg)
+		return errors.Is(err, syscall.EADDRINUSE)
+	})
 	if err != nil {
 		return nil, explainStart(o, err)
 	}

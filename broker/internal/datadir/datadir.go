@@ -2,6 +2,7 @@
 package datadir
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/muster-io/muster/internal/atomicfile"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -50,7 +52,7 @@ type identity struct {
 const dataVersion = 1
 
 // Open locks the directory, creating it if needed. It refuses another broker's directory.
-func Open(path string, brokerID int32) (*Dir, error) {
+func Open(ctx context.Context, path string, brokerID int32) (*Dir, error) {
 	if err := makeDir(filepath.Clean(path)); err != nil {
 		return nil, fmt.Errorf("data directory %s cannot be made: %w: choose another --data-dir", path, cause(err))
 	}
@@ -58,7 +60,11 @@ func Open(path string, brokerID int32) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s cannot be written: %w: choose another --data-dir", path, cause(err))
 	}
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+	pause.WhileHeld(ctx, func() bool {
+		err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		return errors.Is(err, syscall.EWOULDBLOCK)
+	})
+	if err != nil {
 		lock.Close()
 		if errors.Is(err, syscall.EWOULDBLOCK) {
 			return nil, fmt.Errorf("data directory %s is in use by another daemon: stop it, or choose another --data-dir", path)

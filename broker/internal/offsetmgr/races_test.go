@@ -49,7 +49,7 @@ type raced struct {
 func race(t *testing.T) *raced {
 	r := &raced{T: t, st: memory.New(), retention: -1, timestamp: -1}
 	log, metrics, pulse := slog.New(slog.DiscardHandler), prometheus.NewRegistry(), new(monitor.Pulse)
-	dir, err := datadir.Open(t.TempDir(), 9)
+	dir, err := datadir.Open(t.Context(), t.TempDir(), 9)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -137,7 +137,7 @@ func (s *during) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, e
 }
 
 func newRegistration(t *testing.T, st registry.Store) *Registration {
-	dir, err := datadir.Open(t.TempDir(), 1)
+	dir, err := datadir.Open(t.Context(), t.TempDir(), 1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,43 @@
+package broker_test
+
+import (
+	"os/exec"
+	"sync"
+	"testing"
+
+	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/registry/registrytest"
+)
+
+// Between fork and exec a child process holds copies of its parent's listeners and file
+// locks, so those can outlive Close.
+func TestRestartWhileProcessesStart(t *testing.T) {
+	var starters sync.WaitGroup
+	t.Cleanup(starters.Wait)
+	for range 8 {
+		starters.Go(func() {
+			for t.Context().Err() == nil {
+				if err := exec.Command("true").Run(); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	rounds := soak.Choose(4, 50)
+	t.Run("daemon", func(t *testing.T) {
+		cfg := config(t, t.TempDir())
+		cfg.Listen, cfg.HTTP = freeport.Must(), freeport.Must()
+		for range rounds {
+			must(t, start(t, cfg).Close())
+		}
+	})
+	t.Run("etcd", func(t *testing.T) {
+		st := registrytest.Start(t)
+		for range rounds {
+			st.StopServer()
+			must(t, st.StartServer(t.Context()))
+		}
+	})
+}
