@@ -3,6 +3,7 @@ package conformance
 import (
 	"bytes"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -23,6 +24,8 @@ type cluster struct {
 	data   string
 	id     int
 	daemon *process
+
+	zookeeper string // host:port, after withZooKeeper
 }
 
 // newCluster chooses ports and a directory; nothing runs yet.
@@ -36,6 +39,15 @@ func newCluster(b *sandbox) *cluster {
 	return &cluster{sandbox: b, muster: bin, id: 1, data: b.path("data-" + ports[0]), kafka: "127.0.0.1:" + ports[0],
 		etcd: "http://127.0.0.1:" + ports[1], peer: "http://127.0.0.1:" + ports[2]}
 }
+
+// withZooKeeper makes the daemon serve ZooKeeper's protocol from its next start on.
+func (c *cluster) withZooKeeper() *cluster {
+	c.t.Helper()
+	c.zookeeper = "127.0.0.1:" + freePorts(c.sandbox, 1)[0]
+	return c
+}
+
+var portsFlag = flag.Int("ports", 0, "use only the 1,000 ports from this one on")
 
 // freePorts finds ports below those that the kernel gives to outgoing
 // connections. Among those a client that dials a daemon which is down could be
@@ -53,6 +65,9 @@ func freePorts(b *sandbox, n int) []string {
 	var ports []string
 	for len(ports) < n {
 		port := 10000 + rand.IntN(low-10000)
+		if *portsFlag != 0 {
+			port = *portsFlag + rand.IntN(1000)
+		}
 		lock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
 		if err != nil {
 			continue
@@ -82,6 +97,9 @@ func (c *cluster) serverArgs(more ...string) []string {
 	args := []string{c.muster, "server", "--broker-id", strconv.Itoa(c.id), "--data-dir", c.data, "--listen", c.kafka,
 		"--etcd-listen-client", c.etcd, "--etcd-listen-peer", c.peer,
 		"--offsets-commit-timeout-ms", "60000"}
+	if c.zookeeper != "" {
+		args = append(args, "--zookeeper-listen", c.zookeeper)
+	}
 	return append(args, more...)
 }
 

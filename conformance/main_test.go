@@ -118,8 +118,13 @@ func tellReaper(pid int) error {
 
 var builtIn string // directory of the binary
 
+var binaryFlag = flag.String("binary", "", "the muster program to test, in place of a new build with the race detector")
+
 // musterBinary builds the program with the race detector, once.
 var musterBinary = sync.OnceValues(func() (string, error) {
+	if *binaryFlag != "" {
+		return filepath.Abs(*binaryFlag)
+	}
 	root, err := filepath.Abs("..")
 	if err != nil {
 		return "", err

@@ -193,14 +193,22 @@ func (p *peer) file(name string, lines ...string) string {
 	return path
 }
 
+// newKafka082 returns the jars of Kafka 0.8.2.2 and OldConsumer.java, set to log to stderr.
+func newKafka082(b *sandbox) *peer {
+	b.t.Helper()
+	p := newPeer(b, "kafka-0.8.2")
+	p.compile(filepath.Join(filepath.Dir(p.source), "OldConsumer.java"))
+	log := p.file("log4j.properties", "log4j.rootLogger=INFO, A", "log4j.appender.A=org.apache.log4j.ConsoleAppender",
+		"log4j.appender.A.target=System.err", "log4j.appender.A.layout=org.apache.log4j.PatternLayout", "log4j.appender.A.layout.ConversionPattern=%d{ABSOLUTE} %p %m%n")
+	p.options = []string{"-Dlog4j.configuration=file:" + log}
+	return p
+}
+
 // startKafka082 runs Kafka 0.8.2.2 and its ZooKeeper under a chroot, and returns where that is.
 func startKafka082(b *sandbox) (p *peer, zookeeper string) {
 	b.t.Helper()
-	p = newPeer(b, "kafka-0.8.2")
+	p = newKafka082(b)
 	ports := freePorts(b, 2)
-	log := p.file("log4j.properties", "log4j.rootLogger=INFO, A", "log4j.appender.A=org.apache.log4j.ConsoleAppender",
-		"log4j.appender.A.target=System.err", "log4j.appender.A.layout=org.apache.log4j.PatternLayout", "log4j.appender.A.layout.ConversionPattern=%p %m%n")
-	p.options = []string{"-Dlog4j.configuration=file:" + log}
 	conf := p.file("zookeeper.properties", "dataDir="+p.path("zookeeper"), "clientPort="+ports[0], "clientPortAddress=127.0.0.1", "maxClientCnxns=0")
 	p.start("zookeeper", nil, nil, p.java("org.apache.zookeeper.server.quorum.QuorumPeerMain", conf)...)
 	address := "127.0.0.1:" + ports[0]

@@ -37,6 +37,17 @@ func newThree(b *sandbox, flags ...string) *three {
 	return c
 }
 
+// withZooKeeper makes all daemons serve ZooKeeper's protocol.
+func (c *three) withZooKeeper() *three {
+	c.t.Helper()
+	var addresses []string
+	for _, n := range c.nodes {
+		addresses = append(addresses, n.withZooKeeper().zookeeper)
+	}
+	c.zookeeper = strings.Join(addresses, ",")
+	return c
+}
+
 // launch starts a daemon; ready waits for it, since none is ready without a second.
 func (c *three) launch(n *cluster) {
 	c.t.Helper()
