@@ -101,7 +101,11 @@ func echoRequest(group string, commits []api.OffsetCommit) (req coordclient.Comm
 	for i, c := range slices.Backward(commits) {
 		if p := (coordclient.Partition{Topic: c.Topic, Number: c.Partition}); c.Err == nil && !seen[p] {
 			seen[p], indexes = true, append(indexes, i)
-			req.Offsets = append(req.Offsets, coordclient.Offset{Partition: p, Offset: c.Offset, Epoch: c.Epoch, Metadata: c.Metadata})
+			o := coordclient.Offset{Partition: p, Offset: c.Offset, Epoch: c.Epoch, Metadata: c.Metadata}
+			if c.Expects {
+				offsets.SetExpected(&o.Tags, c.Expected)
+			}
+			req.Offsets = append(req.Offsets, o)
 		}
 	}
 	return req, indexes
