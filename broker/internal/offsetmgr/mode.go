@@ -119,19 +119,13 @@ func (g *modeCache) readOps(group string) []registry.Op {
 	return []registry.Op{registry.Get(root.Group(group).Migration()), registry.Get(root.GroupConfig(group)), registry.Get(root.Group(group).Protocol())}
 }
 
-// guarded returns a transaction that runs ops if the mode is unchanged, and readOps
-// otherwise.
-func (g *modeCache) guarded(group string, known mode, ops []registry.Op) registry.Txn {
-	root := g.opts.Root
-	return registry.Txn{
-		If: []registry.Cond{
-			registry.ModifiedAt(root.Group(group).Migration(), known.record),
-			registry.ModifiedAt(root.GroupConfig(group), known.config),
-			registry.CreatedAt(root.Group(group).Protocol(), known.protocol),
-		},
-		Then: ops,
-		Else: g.readOps(group),
-	}
+// appendUnchanged appends the conditions under which a group is still in the known mode.
+func (g *modeCache) appendUnchanged(conds []registry.Cond, group string, known mode) []registry.Cond {
+	paths := g.opts.Root.Group(group)
+	return append(conds,
+		registry.ModifiedAt(paths.Migration(), known.record),
+		registry.ModifiedAt(g.opts.Root.GroupConfig(group), known.config),
+		registry.CreatedAt(paths.Protocol(), known.protocol))
 }
 
 // update parses the results of readOps, and caches them unless the cache is newer.

@@ -117,7 +117,7 @@ func (w *registryWriter) writeLoop(ctx context.Context) {
 	}
 }
 
-// registryBatch is one transaction, with a nested transaction for each group.
+// registryBatch is one transaction, with a part for each group.
 type registryBatch struct {
 	parts []*registryPart
 	size  int
@@ -128,8 +128,8 @@ type registryPart struct {
 	err  error
 }
 
-// nextBatch dequeues as many puts as fit into a transaction. etcd's limit applies to the
-// number of nested transactions plus the size of the largest.
+// nextBatch dequeues as many puts as fit into a transaction. If the parts are nested,
+// etcd's limit applies to their number plus the size of the largest.
 func (w *registryWriter) nextBatch() registryBatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -173,10 +173,22 @@ func (w *registryWriter) write(ctx context.Context, parts []*registryPart) (err 
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
+	// Conflicts are rare, and a flat transaction costs etcd much less than nested ones.
+	if t := w.guarded(parts...); len(t.If) <= registry.MaxTxnOps {
+		res, err := w.txn(ctx, t)
+		if err != nil {
+			return err
+		}
+		if w.seen = res.Revision; res.Succeeded {
+			return nil
+		}
+	}
 	for len(parts) > 0 {
 		var t registry.Txn
 		for _, part := range parts {
-			t.Then = append(t.Then, registry.Nested(w.guarded(part)))
+			own := w.guarded(part)
+			own.Else = w.modes.readOps(part.puts[0].group)
+			t.Then = append(t.Then, registry.Nested(own))
 		}
 		res, err := w.txn(ctx, t)
 		if err != nil {
@@ -188,13 +200,16 @@ func (w *registryWriter) write(ctx context.Context, parts []*registryPart) (err 
 	return nil
 }
 
-// guarded returns the transaction of a part, conditional on its keys being unchanged
-// since w.seen. A transaction that timed out may still apply later, and must not then
-// overwrite newer commits.
-func (w *registryWriter) guarded(part *registryPart) registry.Txn {
-	ops := putOps(part.puts)
-	t := w.modes.guarded(part.puts[0].group, part.puts[0].known, ops)
-	for _, op := range ops {
+// guarded returns a transaction that stores all parts or none. Their modes must be
+// unchanged, and so must their keys since w.seen: a transaction that timed out may still
+// apply later, and must not then overwrite newer commits.
+func (w *registryWriter) guarded(parts ...*registryPart) registry.Txn {
+	t := registry.Txn{If: make([]registry.Cond, 0, 4*len(parts)), Then: make([]registry.Op, 0, len(parts))}
+	for _, part := range parts {
+		t.If = w.modes.appendUnchanged(t.If, part.puts[0].group, part.puts[0].known)
+		t.Then = appendPuts(t.Then, part.puts)
+	}
+	for _, op := range t.Then {
 		t.If = append(t.If, registry.Cond{Key: op.Key, Field: registry.FieldModRevision, Relation: registry.Less, Number: w.seen + 1})
 	}
 	return t
@@ -228,9 +243,8 @@ func (w *registryWriter) txn(ctx context.Context, t registry.Txn) (registry.TxnR
 	return res, err
 }
 
-// putOps returns one operation for each key, with its last value.
-func putOps(puts []registryPut) []registry.Op {
-	ops := make([]registry.Op, 0, len(puts))
+// appendPuts appends one operation for each key, with its last value.
+func appendPuts(ops []registry.Op, puts []registryPut) []registry.Op {
 	var at map[string]int
 	if len(puts) > 1 {
 		at = make(map[string]int, len(puts))
