@@ -129,3 +129,6 @@ func checkMembers(o ServerOptions, e *embed.Etcd) (differs string, err error) {
 	}
 	return differs, nil
 }
+
+// Alone reports whether this is the only member of its cluster.
+func (s *Server) Alone() bool { return len(s.etcd.Server.Cluster().Members()) == 1 }

@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"net"
@@ -36,6 +37,8 @@ type ServerOptions struct {
 	// Reserve, if set, makes the server allocate its files ahead of time, so that it
 	// survives a full disk.
 	Reserve Reserve
+	// MaxTxnOps limits the operations of a transaction. Zero means etcd's default, 128.
+	MaxTxnOps uint
 
 	compaction compaction // zero means the usual one
 	bcryptCost uint       // zero means etcd's default
@@ -108,6 +111,7 @@ func serverConfig(o ServerOptions) (*embed.Config, error) {
 	cfg.PreVote = true
 	cfg.SnapshotCount = snapshotEvery
 	cfg.QuotaBackendBytes = quotaBytes
+	cfg.MaxTxnOps = cmp.Or(o.MaxTxnOps, cfg.MaxTxnOps)
 	cfg.MaxWalFiles = walFiles
 	cfg.EnableGRPCGateway = false
 	if o.bcryptCost != 0 {

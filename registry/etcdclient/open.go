@@ -80,7 +80,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Store{options: o, secrets: secrets, conns: newConns(o, dial, c, first), callLimit: callLimit}, nil
+	return &Store{options: o, secrets: secrets, conns: newConns(o, dial, c, first), renewer: newRenewer(), callLimit: callLimit}, nil
 }
 
 // spelled writes endpoints with their scheme, by which it is decided whom the password

@@ -24,6 +24,7 @@ type Store struct {
 	options   Options
 	secrets   *tls.Config
 	conns     *conns
+	renewer   renewer
 	clock     bootClock
 	callLimit time.Duration
 	streams   sync.Map // the name of the stream of each running Watch, by *watch

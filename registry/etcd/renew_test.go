@@ -1,0 +1,100 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/registry"
+)
+
+func longLease(t *testing.T, st *Store) registry.LeaseID {
+	t.Helper()
+	lease, err := st.Grant(within(t, longEnough), time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return lease.ID
+}
+
+// renewMany renews a live lease, and unknown ones, from enough goroutines to fill all
+// streams. Some callers have given up already.
+func renewMany(t *testing.T, live registry.LeaseID, renew func(context.Context, registry.LeaseID) error) {
+	t.Helper()
+	ctx := within(t, longEnough)
+	ended, cancel := context.WithCancel(ctx)
+	cancel()
+	var callers sync.WaitGroup
+	for i := range 300 {
+		callers.Go(func() { renew(ended, live) })
+		callers.Go(func() {
+			if err := renew(ctx, live); err != nil {
+				t.Errorf("live lease: %v", err)
+			}
+		})
+		callers.Go(func() {
+			if err := renew(ctx, registry.LeaseID(i+1)); !errors.Is(err, registry.ErrLeaseNotFound) {
+				t.Errorf("unknown lease: %v", err)
+			}
+		})
+	}
+	callers.Wait()
+}
+
+func TestRenewWithUsersAndAfterRestart(t *testing.T) {
+	t.Parallel()
+	o := freePorts(t, t.TempDir())
+	o.bcryptCost = cheapBcrypt
+	server, err := StartServer(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { server.Close() }()
+	st := openAs(t, server.Endpoint, "")
+	renew := func(ctx context.Context, id registry.LeaseID) error { return server.Renew(ctx, st, id) }
+	id := longLease(t, st)
+	renewMany(t, id, renew)
+
+	enableAuth(t, server.Endpoint)
+	st = openAs(t, server.Endpoint, "alice")
+	renewMany(t, id, renew)
+
+	server.Close()
+	if server, err = StartServer(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	put(t, st, "/kc/reconnected", "")
+	renewMany(t, id, renew) // every stream broke while it was idle
+
+	st.Close()
+	if err := renew(t.Context(), id); err == nil || errors.Is(err, registry.ErrLeaseNotFound) {
+		t.Errorf("on a closed store: %v", err)
+	}
+}
+
+func TestRenewOutlastsTheLeader(t *testing.T) {
+	soak.Only(t, "it waits for several elections")
+	c := newTestCluster(t)
+	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP} {
+		leader := c.leader()
+		stores := []*Store{openAs(t, leader.o.ListenClient, ""), openAs(t, c.other(leader).o.ListenClient, "")}
+		id := longLease(t, stores[0])
+		all := func() {
+			var both sync.WaitGroup
+			for _, st := range stores {
+				both.Go(func() { renewMany(t, id, st.Renew) })
+			}
+			both.Wait()
+		}
+		all()
+		leader.signal(signal)
+		began := time.Now()
+		all()
+		t.Logf("leader %s: renewed after %s", signal, time.Since(began))
+		leader.back(signal)
+	}
+}

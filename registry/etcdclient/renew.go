@@ -1,0 +1,143 @@
+package etcdclient
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// renewStreams is more than one because etcd serves a stream in sequence: a follower
+	// asks the leader for each lease, and a lease that has just expired blocks the stream
+	// until it is revoked. It is small because each new stream costs a password check.
+	renewStreams = 8
+	// renewBatch keeps a batch's responses within gRPC's window, so that all requests can
+	// be sent before any response is read.
+	renewBatch = 256
+	// renewPace is the least time between two batches of a stream. Under load it makes
+	// renewals share their system calls.
+	renewPace = 20 * time.Millisecond
+	// renewLimit is how long a batch may occupy its stream.
+	renewLimit = 10 * time.Second
+)
+
+// renewer holds the streams that calls of Renew share.
+type renewer struct {
+	idle    chan *renewStream
+	waiting chan renewal // unbuffered, so that a caller that gives up leaves nothing behind
+}
+
+type renewal struct {
+	id     registry.LeaseID
+	result chan error
+}
+
+func newRenewer() renewer {
+	r := renewer{make(chan *renewStream, renewStreams), make(chan renewal)}
+	for range renewStreams {
+		r.idle <- &renewStream{}
+	}
+	return r
+}
+
+// Renew renews a lease once, or returns [registry.ErrLeaseNotFound]. Concurrent calls share
+// a few streams, so it suits a process that holds thousands of leases.
+func (s *Store) Renew(ctx context.Context, id registry.LeaseID) error {
+	r := renewal{id, make(chan error, 1)}
+	select {
+	case stream := <-s.renewer.idle:
+		go s.renewWaiting(stream, r) // serves other callers too, so it ends with the Store, not with ctx
+	case s.renewer.waiting <- r:
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-r.result:
+		return err
+	case <-ctx.Done():
+		return s.explain(ctx.Err())
+	}
+}
+
+// renewWaiting sends first and the waiting renewals as one batch, and frees the stream.
+func (s *Store) renewWaiting(stream *renewStream, first renewal) {
+	next, batch := time.Now().Add(renewPace), []renewal{first}
+	for more := true; more && len(batch) < renewBatch; {
+		select {
+		case r := <-s.renewer.waiting:
+			batch = append(batch, r)
+		default:
+			more = false
+		}
+	}
+	ctx, cancel := context.WithTimeout(s.conns.ctx, renewLimit)
+	defer cancel()
+	err := s.call(ctx, again, func(ctx context.Context, c *conn) (err error) {
+		reused := stream.client != nil
+		if batch, err = stream.exchange(ctx, c, batch); err != nil && reused {
+			// The stream may have ended while it was idle, or its token may have expired.
+			batch, err = stream.exchange(ctx, c, batch)
+		}
+		return err
+	})
+	for _, r := range batch {
+		r.result <- err
+	}
+	time.AfterFunc(time.Until(next), func() { s.renewer.idle <- stream })
+}
+
+// renewStream is a keep-alive stream that opens on demand and ends with its connection.
+type renewStream struct {
+	client pb.Lease_LeaseKeepAliveClient // nil while closed
+	cancel context.CancelFunc
+}
+
+// exchange answers the renewals of batch. After an error it returns the unanswered ones.
+func (s *renewStream) exchange(ctx context.Context, c *conn, batch []renewal) (rest []renewal, err error) {
+	var life context.Context
+	if s.client == nil {
+		life, s.cancel = context.WithCancel(clientv3.WithRequireLeader(c.ctx))
+	}
+	stop := context.AfterFunc(ctx, s.cancel)
+	defer func() {
+		if stop(); err != nil {
+			s.cancel()
+			s.client = nil
+		}
+	}()
+	if s.client == nil {
+		if s.client, err = c.leases.LeaseKeepAlive(life, grpc.WaitForReady(true)); err != nil {
+			return batch, err
+		}
+	}
+	for _, r := range batch {
+		if s.client.Send(&pb.LeaseKeepAliveRequest{ID: int64(r.id)}) != nil {
+			break // Recv returns the cause
+		}
+	}
+	for len(batch) > 0 {
+		res, err := s.client.Recv()
+		if err != nil {
+			return batch, cmp.Or(ctx.Err(), err)
+		}
+		// etcd answers in order, but its gRPC proxy does not.
+		i := slices.IndexFunc(batch, func(r renewal) bool { return int64(r.id) == res.ID })
+		if i < 0 {
+			continue
+		}
+		if res.TTL <= 0 {
+			err = fmt.Errorf("lease %s: %w", registry.LeaseText(batch[i].id), registry.ErrLeaseNotFound)
+		}
+		batch[i].result <- err
+		batch[i] = batch[0]
+		batch = batch[1:]
+	}
+	return nil, nil
+}
