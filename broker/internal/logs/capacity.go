@@ -21,11 +21,27 @@ func (c *logCount) add(topic string, n int) {
 	}
 }
 
-// userLimit returns how many logs of users' topics may be open. It leaves room for the
-// internal logs, whether they exist yet or not, so that groups can commit. mu must be held.
+// sharedFiles returns the files for users' logs and borrowers together. It leaves room for
+// the internal logs, whether they exist yet or not, so that groups can commit. mu must be held.
+func (m *Manager) sharedFiles() int {
+	return m.opts.MaxOpen + m.opts.ExtraInternal - max(m.known.internal, min(m.opts.ExpectedInternal, m.opts.MaxOpen/2))
+}
+
+// userLimit returns how many logs of users' topics may be open. mu must be held.
 func (m *Manager) userLimit() int {
-	internal := max(m.known.internal, min(m.opts.ExpectedInternal, m.opts.MaxOpen/2))
-	return max(0, m.opts.MaxOpen-max(0, internal-m.opts.ExtraInternal))
+	files := m.sharedFiles()
+	if m.opts.Borrowed != nil {
+		files -= m.opts.Borrowed()
+	}
+	return max(0, min(m.opts.MaxOpen, files))
+}
+
+// SpareFiles returns how many files others may borrow in total, because no log needs
+// them. A log that waits to be opened comes before new borrowers.
+func (m *Manager) SpareFiles() int {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return max(0, m.sharedFiles()-min(m.known.user, m.opts.MaxOpen))
 }
 
 // fitting reports for each entry whether the limits allow it to be opened.

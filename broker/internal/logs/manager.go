@@ -40,8 +40,10 @@ type Options struct {
 	// ExtraInternal is how many logs of internal topics may be open beyond MaxOpen.
 	// ExpectedInternal is how many to leave room for before they exist.
 	ExtraInternal, ExpectedInternal int
-	Disk                            *disk.Guard
-	RetentionCheck                  time.Duration
+	// Borrowed, if set, returns how many of the SpareFiles are in use. It must not block.
+	Borrowed       func() int
+	Disk           *disk.Guard
+	RetentionCheck time.Duration
 	// VerifyCluster must succeed before logs unknown to the registry are removed.
 	VerifyCluster func(context.Context) error
 	Pulse         *monitor.Pulse // beats for each log of a long operation
