@@ -285,8 +285,10 @@ func showLag(c *cli.Context) error {
 			case wantsData(c):
 			case l.Classic && (l.Registry.Committed > 0 || !want.Topic):
 				notice(c, "the group has members of Kafka's group protocol, so only the lag in the topic counts")
-			case l.Phase != "" && l.Phase != registry.StorageDual:
-				notice(c, "the group has migrated, so only the lag in the %s counts", l.Phase)
+			case l.Phase == registry.StorageTopic:
+				notice(c, "the group has migrated, so only the lag in the topic counts")
+			case l.Phase == registry.StorageRegistry:
+				notice(c, "the group has migrated, so only the lag in the registry counts, except for consumers with offsets.storage=kafka")
 			}
 			var facts any = l
 			if err != nil { // null for the total that is unknown

@@ -245,7 +245,7 @@ func (f Facts) known() bool { return f.RecordAt != 0 || len(f.Members) > 0 || le
 func (f Facts) silent() []string {
 	var list []string
 	for _, m := range f.Members {
-		if m.Storage == nil && m.Problem == nil {
+		if m.Storage == nil && m.Problem == nil && !m.zooKeeper {
 			list = append(list, m.ID)
 		}
 	}

@@ -17,6 +17,7 @@
 //	copy.go    offsets for a group of another name
 //	settle.go  the switch to and from members of Kafka's group protocol
 //	status.go  where a group stands, and what is missing for the next step
+//	zookeeper.go  the status of ZooKeeper members
 //	client.go  the topic, through Kafka requests to the daemons
 package migrate
 
@@ -54,6 +55,8 @@ type Member struct {
 	ID      string
 	Storage *registry.StorageRecord // nil if it tells nothing
 	Problem error                   // what it tells cannot be read
+
+	zooKeeper bool // it has registered through ZooKeeper's protocol
 }
 
 // Row is a partition in both stores.

@@ -75,6 +75,9 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 	}
 	g := groupkeys.Parse(m.Root, f.Group, keys)
 	f.Brokers, f.Members = len(brokers), membersOf(g)
+	if err := m.markZooKeeperMembers(ctx, f, g); err != nil {
+		return err
+	}
 	f.Record, f.RecordAt, f.RecordErr = g.Migration.Valid(), g.Migration.ModRevision, g.Migration.Err
 	f.classicAt, f.resets = g.Protocol.CreateRevision, map[registry.Partition]Value{}
 	for _, k := range g.Resets {

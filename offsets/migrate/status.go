@@ -34,6 +34,8 @@ type MemberStatus struct {
 	Follows *bool   `json:"follows"` // the migration record, in place of its settings
 	Obeys   *bool   `json:"obeys"`   // the record as it stands; null if it does not follow
 	Problem *string `json:"problem"`
+	// ZooKeeper is set if the member has registered through ZooKeeper's protocol.
+	ZooKeeper bool `json:"zookeeper,omitempty"`
 }
 
 // Who is ahead.
@@ -109,7 +111,10 @@ func (f Facts) status(now time.Time) *Status {
 }
 
 func (f Facts) memberStatus(m Member) MemberStatus {
-	s := MemberStatus{ID: m.ID}
+	s := MemberStatus{ID: m.ID, ZooKeeper: m.zooKeeper}
+	if m.zooKeeper {
+		m.Storage = f.zooKeeperStorage()
+	}
 	if m.Problem != nil {
 		text := m.Problem.Error()
 		s.Problem = &text
@@ -208,6 +213,12 @@ func (f Facts) notes() []string {
 		if m.Storage != nil && !m.Storage.Follows {
 			pinned[m.Storage.Offsets] = append(pinned[m.Storage.Offsets], m.ID)
 		}
+	}
+	if note := f.zooKeeperNote(); note != "" {
+		if ids := pinned[registry.StorageTopic]; len(ids) > 0 && f.Phase() == registry.StorageRegistry {
+			list = append(list, "members with offsets.storage=zookeeper do not see the commits of those set to the topic: "+some(ids))
+		}
+		return append(list, note) // the advice below needs the settings of all members
 	}
 	if len(pinned) == 0 || f.Record != nil {
 		return list

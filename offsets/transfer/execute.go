@@ -129,7 +129,11 @@ func (e *execution) distribute(ctx context.Context, todo []*PlanRow) error {
 			}
 			todo = nil
 		}
-		var err error
+		err := e.checkNewOwners(ctx, todo)
+		if err != nil {
+			e.commit(ctx) // finish the rows whose registry part is written
+			return err
+		}
 		if todo, err = e.attempt(ctx, todo); err != nil {
 			return err
 		}
@@ -456,7 +460,7 @@ func (e *execution) claimed(ctx context.Context) (again []*PlanRow, err error) {
 // owned has a row asked for at an owner; false if that cannot be.
 func (e *execution) owned(r *PlanRow, owner registry.KV) bool {
 	thread := string(owner.Value)
-	r.token, r.Owner, r.How = owner.CreateRevision, &thread, HowAsk
+	r.token, r.lease, r.Owner, r.How = owner.CreateRevision, owner.Lease, &thread, HowAsk
 	if r.ask == nil {
 		r.fail(fmt.Errorf("it has an owner now, %s, who cannot be asked to have no offset", thread))
 	}
@@ -529,6 +533,9 @@ func (e *execution) await(ctx context.Context) error {
 		}
 		if len(e.asked) == 0 {
 			break
+		}
+		if err := e.followOwners(ctx); err != nil {
+			return err
 		}
 		select {
 		case <-tick.C:

@@ -447,7 +447,7 @@ func refuseLive(members []string) error {
 	if n := len(members); n > 3 {
 		members = append(members[:3:3], fmt.Sprintf("and %d more", n-3))
 	}
-	return fmt.Errorf("%w, who would overwrite it: %s", ErrLive, strings.Join(members, ", "))
+	return fmt.Errorf("%w, who would overwrite it: %s; stop them first", ErrLive, strings.Join(members, ", "))
 }
 
 func (t registryTarget) have(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]held, error) {

@@ -162,6 +162,8 @@ type PlanRow struct {
 	outside bool   // it is refused for an offset outside the log
 	stale   bool   // another offset stands in the topic
 	token   int64  // of its owner; 0 for none
+
+	lease registry.LeaseID // of its owner
 }
 
 func (r *PlanRow) note(text string) {
@@ -197,6 +199,8 @@ type Plan struct {
 	storages map[string]Which // those of members that tell, by id
 	movedAt  int64            // revision of the group's migration record, 0 if there is none
 	undoes   bool             // the last reset
+
+	zooKeeper bool // a row is refused because a ZooKeeper member owns it
 }
 
 // commitsTo are the stores that an owner commits to.
@@ -233,6 +237,9 @@ func (p *Plan) Err() error {
 		return nil
 	}
 	err := fmt.Errorf("%d of %d partitions: %w", p.Refused(), len(p.Rows), ErrRefused)
+	if p.zooKeeper {
+		err = fmt.Errorf("%w: %w", err, errZooKeeperOwner)
+	}
 	if slices.ContainsFunc(p.Rows, func(r PlanRow) bool { return r.outside }) {
 		return fmt.Errorf("%w: an offset is %w", err, ErrOutOfRange)
 	}
@@ -296,7 +303,7 @@ func (s Stores) PlanReset(ctx context.Context, r Reset, logs Asker) (*Plan, []er
 		}
 		plan.Rows = append(plan.Rows, row)
 	}
-	return plan, g.bad, nil
+	return plan, g.bad, s.refuseZooKeeperOwners(ctx, plan)
 }
 
 // lower has a store that the group does not use hold no more than the new offset: the
@@ -375,7 +382,7 @@ func (g *standing) planRow(p registry.Partition, known extents) PlanRow {
 		row.note("what stands in the registry is no offset")
 	}
 	if o, ok := g.owners[p]; ok {
-		row.How, row.Owner, row.token = HowAsk, &o.Thread, o.Token
+		row.How, row.Owner, row.token, row.lease = HowAsk, &o.Thread, o.Token, g.leases[p]
 	}
 	return row
 }
@@ -510,7 +517,7 @@ func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choi
 		}
 		plan.Rows = append(plan.Rows, row)
 	}
-	return plan, g.last, nil
+	return plan, g.last, s.refuseZooKeeperOwners(ctx, plan)
 }
 
 // saved is what one store is to have again.

@@ -17,6 +17,7 @@
 //	reset.go      other offsets for a group: what is to be written
 //	execute.go    and the writing of it, also while the group lives
 //	delete.go     offsets removed
+//	zookeeper_owners.go  owners that cannot apply a reset
 package transfer
 
 import (
@@ -127,6 +128,7 @@ type standing struct {
 	classic    bool            // it has members of Kafka's group protocol
 	wanted     map[string]bool // topics that a member subscribes to
 	owners     map[registry.Partition]Owner
+	leases     map[registry.Partition]registry.LeaseID // of the owners
 	migration  *registry.MigrationRecord
 	movedAt    int64            // revision of the migration record, 0 if there is none
 	storages   map[string]Which // that members tell of, by id
@@ -139,7 +141,7 @@ type standing struct {
 func (s Stores) newStanding(group string) *standing {
 	return &standing{group: group, paths: s.Root.Group(group), registry: map[registry.Partition]offsets.Position{},
 		topic: map[registry.Partition]groupapi.Offset{}, unreadable: map[registry.Partition]int64{}, wanted: map[string]bool{}, owners: map[registry.Partition]Owner{},
-		storages: map[string]Which{}}
+		storages: map[string]Which{}, leases: map[registry.Partition]registry.LeaseID{}}
 }
 
 // load reads a group from both stores, in order to change its offsets.
@@ -222,7 +224,7 @@ func (g *standing) addKeys(keys *groupkeys.Group) {
 		}
 	}
 	for _, k := range keys.Owners {
-		g.owners[k.Partition] = Owner{k.Record, k.CreateRevision}
+		g.owners[k.Partition], g.leases[k.Partition] = Owner{k.Record, k.CreateRevision}, k.Lease
 	}
 	for _, k := range keys.Members {
 		if k.Err == nil && k.Record.Pattern == registry.PatternStatic {
