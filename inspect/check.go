@@ -25,7 +25,7 @@ type Probes struct {
 type Questions struct {
 	Brokers    map[int32]registry.BrokerRecord
 	Partitions []registry.Partition // with an offset, of topics that exist
-	Groups     []string             // that commit to both stores
+	Groups     []string             // that commit to both stores, or may
 	Claimed    []string             // groups with the protocol key
 
 	led         map[int32][]groupapi.Partition // by broker
@@ -53,7 +53,7 @@ func (m *model) questions() Questions {
 		if g.Protocol.Key != "" {
 			q.Claimed = append(q.Claimed, name)
 		}
-		if inBoth(g) {
+		if _, store := soleStore(g); inBoth(g) || store != "" {
 			q.Groups = append(q.Groups, name)
 		}
 		for _, o := range g.Offsets {

@@ -2,10 +2,13 @@ package inspect
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 
 	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -16,15 +19,17 @@ func (c *checker) checkGroup(name string, g *groupkeys.Group) {
 			f.Repair = deleteKey(m.KV)
 		}
 	}
-	owned := map[registry.Partition]bool{}
 	for _, o := range g.Owners {
-		owned[o.Partition] = true
 		c.checkOwner(g, o)
 	}
 	for _, o := range g.Offsets {
 		c.checkOffset(g, o)
 	}
-	c.checkUnowned(name, g, owned)
+	if len(g.Members) > 0 {
+		p := c.paint(name, g)
+		c.checkUnowned(g, p)
+		c.checkZooKeeperMembers(g, p)
+	}
 	c.checkStores(name, g)
 	c.checkIntruders(g)
 	for _, m := range g.Missing(c.existing) {
@@ -140,41 +145,60 @@ func (c *checker) checkOffset(g *groupkeys.Group, o groupkeys.Key[int64]) {
 	}
 }
 
-// checkUnowned notes partitions that a member is due and that have no owner key.
-// While a group rebalances that is how it works, for a moment.
-func (c *checker) checkUnowned(name string, g *groupkeys.Group, owned map[registry.Partition]bool) {
-	wanted := map[string]bool{}
-	for _, m := range g.Members {
-		if m.Err == nil {
-			for topic := range m.Record.Subscription {
-				wanted[topic] = true
-			}
+// paint returns the Picture of a group. It reads only the topics that the group may use.
+func (c *checker) paint(name string, g *groupkeys.Group) *groups.Picture {
+	keys, wanted, filters := slices.Clone(g.IDs), map[string]bool{}, false
+	for id, m := range g.Members {
+		if g.Clients[id] != "" {
+			keys = append(keys, g.Sessions[m.Lease])
 		}
+		filters = filters || m.Record.Pattern != registry.PatternStatic
+		for topic := range m.Record.Subscription {
+			wanted[topic] = true
+		}
+	}
+	for _, o := range g.Owners {
+		keys, wanted[o.Partition.Topic] = append(keys, o.KV), true
+	}
+	if g.Target != nil {
+		keys = append(keys, *g.Target)
+	}
+	if filters {
+		wanted = c.existing
 	}
 	var topics []registry.KV
-	for topic := range wanted {
-		if t := c.topics[topic]; t != nil && t.rec != nil {
-			topics = append(topics, *t.record)
+	for _, topic := range slices.Sorted(maps.Keys(wanted)) {
+		if c.existing[topic] {
+			topics = append(topics, *c.topics[topic].record)
 		}
 	}
-	if len(topics) == 0 {
+	p, _ := groups.NewPainter(c.root, name).Paint(0, keys, topics) // unreadable keys are findings already
+	return p
+}
+
+// checkUnowned notes partitions that a member is due and that have no owner key.
+// While a group rebalances that is how it works, for a moment.
+func (c *checker) checkUnowned(g *groupkeys.Group, p *groups.Picture) {
+	if p.Refusal != nil {
 		return
 	}
-	// What cannot be read there was noted when the tree was read.
-	s, _ := rebalance.ReadSnapshot(c.root, g.Paths, "", 0, g.IDs, topics)
-	due, err := rebalance.Assign(s)
-	if err != nil {
-		return
-	}
-	for p, thread := range due.All() {
-		if owned[p] {
+	suspects := map[string]string{} // by topic
+	for _, pl := range p.Places() {
+		if pl.Standing != groups.StandingOwnerless {
 			continue
 		}
-		f := c.suspect(CodePartitionUnowned, registry.KV{Key: g.Paths.Owner(p)}, "no owner; "+thread+" is due it",
-			span{g.Paths.IDs(), true}, span{c.root.Topic(p.Topic), false})
-		f.Group = &name
+		what := "no owner; " + pl.Due + " is due it"
+		id, _, due := rebalance.ParseThread(pl.Due, func(id string) bool { _, ok := g.Members[id]; return ok })
+		if !due {
+			if suspects[pl.Topic] == "" {
+				suspects[pl.Topic] = leastBusy(p, pl.Topic)
+			}
+			id = suspects[pl.Topic]
+			what = "no owner; " + id + " owns the fewest partitions of the topic"
+		}
+		f := c.suspect(CodePartitionUnowned, registry.KV{Key: g.Paths.Owner(pl.Partition)}, what,
+			span{g.Paths.IDs(), true}, span{c.root.Topic(pl.Topic), false})
 		// A member that was killed before it could claim is registered until its lease runs out.
-		id, _, _ := rebalance.ParseThread(thread, func(id string) bool { _, ok := g.Members[id]; return ok })
 		f.lease = g.Members[id].Lease
 	}
 }

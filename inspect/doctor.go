@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -82,7 +83,7 @@ func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
 	if settle == 0 {
 		settle = DefaultSettle
 	}
-	view, err := registry.OpenView(ctx, d.Store, d.Root.Parts(), registry.ViewOptions{Stall: silenceLimit}, changes.note)
+	view, err := zkkeys.OpenView(ctx, d.Store, d.Root, d.Root.Parts(), registry.ViewOptions{Stall: silenceLimit}, changes.note)
 	if err != nil {
 		return nil, fmt.Errorf("read the registry: %w", err)
 	}

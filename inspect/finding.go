@@ -68,12 +68,15 @@ const (
 	CodeProtocolKeyMissing     Code = "protocol-key-missing"
 	CodeRebalanceStuck         Code = "rebalance-stuck"
 	CodeAssignmentFaulty       Code = "assignment-faulty"
+	CodeClientsIncompatible    Code = "clients-incompatible"
+	CodeZooKeeperMemberStuck   Code = "zookeeper-member-stuck"
 )
 
 // Codes are all codes, in the order in which findings are shown.
 func Codes() []Code {
 	return []Code{
 		CodeEtcdCorrupt, CodeEtcdFull, CodeDiskFull, CodeCoordinatorOffline, CodeLogOffline, CodeMemberInClassicGroup,
+		CodeClientsIncompatible, CodeZooKeeperMemberStuck,
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
@@ -117,6 +120,13 @@ func (c Code) Explain() Explanation {
 	case CodePartitionUnowned:
 		return Explanation{Error, "the member assigned to this partition did not claim it during the check, so nobody reads it",
 			"check the named member's log, and restart the member if it hangs"}
+	case CodeClientsIncompatible:
+		return Explanation{Error, "a group has clients that cannot agree on an assignment, so a rebalance may fail or leave partitions unread",
+			"stop one kind, or give it another group; only Kafka's JVM consumer and Muster's members can share one"}
+	case CodeZooKeeperMemberStuck:
+		return Explanation{Error, "a consumer of Kafka 0.8 has not claimed its share; after rebalance.max.retries attempts it gives up and reads nothing",
+			"if another owner is named, check that one: its release wakes the consumer; otherwise read the consumer's log and restart it; " +
+				"all members need the same partition.assignment.strategy, which must be range beside Muster's members"}
 	case CodeMemberWithoutTopic:
 		return Explanation{Warning, "no existing topic matches a member's subscription, so it does nothing",
 			"compare the subscription with muster topics list; correct it, or create the topic"}

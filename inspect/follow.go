@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -41,7 +43,13 @@ func (f *Follower) Follow(ctx context.Context, emit func(at time.Time, l Line) b
 	if q.path == "" {
 		prefix = f.Root.Prefix()
 	}
-	view, err := registry.OpenView(ctx, f.Store, []string{prefix}, registry.ViewOptions{Stall: silenceLimit, Listener: q.viewEvent}, q.change)
+	var view *registry.View
+	o := registry.ViewOptions{Stall: silenceLimit, Listener: q.viewEvent}
+	if strings.HasPrefix(prefix+"/", f.Root.Groups()) {
+		view, err = zkkeys.OpenView(ctx, f.Store, f.Root, []string{prefix}, o, q.change)
+	} else {
+		view, err = registry.OpenView(ctx, f.Store, []string{prefix}, o, q.change)
+	}
 	if err != nil {
 		return fmt.Errorf("read the registry: %w", err)
 	}
@@ -93,17 +101,22 @@ type queue struct {
 func (q *queue) change(s registry.Snapshot, events []registry.Event) {
 	var news []registry.Event
 	for _, e := range events {
-		if e.ModRevision > q.begin && q.within(e.Key) {
+		if e.ModRevision > q.begin && (q.within(e.Key) || strings.HasPrefix(e.Key, zkkeys.SessionPrefix(q.root))) {
 			news = append(news, e)
 		}
 	}
-	q.add(s.Revision, Narrate(q.root, news, func(key string) bool { _, ok := s.Get(0, key); return ok })...)
+	lines := Narrate(q.root, news, func(key string) bool {
+		_, inPath := s.Get(0, key)
+		_, isSession := s.Get(1, key)
+		return inPath || isSession
+	})
+	q.add(s.Revision, slices.DeleteFunc(lines, func(l Line) bool { return !q.within(q.root.Key(l.Path)) })...)
 }
 
 // within leaves out keys that only begin like the path.
 func (q *queue) within(key string) bool {
-	rest := strings.TrimPrefix(key, q.root.Key(q.path))
-	return rest == "" || rest[0] == '/'
+	rest, ok := strings.CutPrefix(key, q.root.Key(q.path))
+	return ok && (rest == "" || rest[0] == '/')
 }
 
 // viewEvent queues a line when the View falls silent, recovers or has missed changes.

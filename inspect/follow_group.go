@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/internal/groupwatch"
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -111,7 +113,7 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 			case g.claimed <- struct{}{}:
 			default:
 			}
-		case strings.HasPrefix(e.Key, g.paths.Prefix()):
+		case strings.HasPrefix(e.Key, g.paths.Prefix()), strings.HasPrefix(e.Key, zkkeys.SessionPrefix(g.root)):
 			news = append(news, e)
 		}
 	}
@@ -120,7 +122,8 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 		return len(found) > 0 && found[0].Key == key
 	}
 	g.classic.Store(there(g.paths.Protocol()))
-	lines := Narrate(g.root, news, there)
+	// Sessions explain the other events, and get no lines of their own.
+	lines := slices.DeleteFunc(Narrate(g.root, news, there), func(l Line) bool { return l.Group == nil })
 	for i, l := range lines {
 		if reason := reasons[l.Revision]; reason != "" && (l.Kind == KindClaimed || l.Kind == KindReleased) {
 			lines[i].Text += ": " + reason

@@ -8,7 +8,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -29,8 +31,8 @@ type Line struct {
 	PreviousOffset *int64  `json:"previous_offset"`
 	Reason         *string `json:"reason"` // of a claim, release or rebalance, where the group's history tells it
 	Text           string  `json:"text"`
-	// Detail is set on what would drown the rest: commits, counts, and the states
-	// that come and go with their topic.
+	// Detail is set on what would drown the rest: commits, counts, the keys below /zookeeper/,
+	// and the states that come and go with their topic.
 	Detail bool `json:"detail"`
 }
 
@@ -69,6 +71,8 @@ func Narrate(root registry.Root, events []registry.Event, there func(key string)
 			if e.Previous != nil {
 				t.before = *e.Previous
 			}
+			session := zkkeys.Session(root, e.Lease)
+			t.zooKeeper = t.p.Kind == registry.KindMember && (there(session) || gone[session])
 			t.ended = ended[t.before.Lease]
 			lines = append(lines, t.tell())
 		}
@@ -82,7 +86,7 @@ func Narrate(root registry.Root, events []registry.Event, there func(key string)
 func sessionsEnded(root registry.Root, events []registry.Event) map[registry.LeaseID]bool {
 	keys, registered := map[registry.LeaseID]int{}, map[registry.LeaseID]bool{}
 	for _, e := range events {
-		if !e.Deleted || e.Previous == nil || e.Previous.Lease == 0 {
+		if !e.Deleted || e.Previous == nil || e.Previous.Lease == 0 || strings.HasPrefix(e.Key, zkkeys.Stat(root, root.Prefix())) {
 			continue
 		}
 		keys[e.Previous.Lease]++
@@ -100,6 +104,7 @@ type teller struct {
 	p           registry.Location
 	created     bool
 	ended       bool                 // the key went with its session
+	zooKeeper   bool                 // it is the registration of a ZooKeeper member
 	registered  func(id string) bool // now, or until a moment ago
 	before, now registry.KV
 	line        Line
@@ -147,6 +152,7 @@ func (t *teller) tell() Line {
 		t.protocol()
 	default:
 		t.raw()
+		t.line.Detail = strings.HasPrefix(t.e.Key, zkkeys.Prefix(t.root))
 	}
 	return t.line
 }
@@ -196,6 +202,11 @@ func shown(value []byte) string {
 func (t *teller) member() {
 	who := fmt.Sprintf("group=%s member=%s ", t.p.Group, shown([]byte(t.p.Member)))
 	rec, err := registry.ParseConsumer(t.now)
+	asks := subscription(rec)
+	if t.zooKeeper {
+		rec, client := groupkeys.ParseZooKeeperMember(t.now)
+		asks, err = strings.TrimPrefix(subscription(rec)+"; ZooKeeper client "+client, "; "), nil
+	}
 	switch {
 	case t.e.Deleted && t.ended:
 		t.say("session-ended", "%slost: its session ended, lease %s expired or was revoked", who, *t.line.Lease)
@@ -203,10 +214,12 @@ func (t *teller) member() {
 		t.say("left", "%sleft%s", who, t.lease())
 	case err != nil:
 		t.say("member-unreadable", "%swrote a registration that cannot be read%s", who, t.lease())
-	case t.created:
-		t.say("joined", "%sjoined%s: %s", who, t.lease(), subscription(rec))
+	case len(t.now.Value) == 0: // kafka-node writes the value in a second request
+		t.say("registering", "%sis registering%s", who, t.lease())
+	case t.created || t.zooKeeper && len(t.before.Value) == 0:
+		t.say("joined", "%sjoined%s: %s", who, t.lease(), asks)
 	default:
-		t.say("registration-changed", "%schanged its registration%s: %s", who, t.lease(), subscription(rec))
+		t.say("registration-changed", "%schanged its registration%s: %s", who, t.lease(), asks)
 	}
 }
 

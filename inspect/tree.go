@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -17,10 +18,10 @@ type Tree struct {
 	Keys     []registry.KV
 }
 
-// treeOf gathers a View of root.Parts().
+// treeOf gathers a View of root.Parts() and the ZooKeeper sessions.
 func treeOf(root registry.Root, s registry.Snapshot) Tree {
 	t := Tree{Root: root, Revision: s.Revision}
-	for i := range root.Parts() {
+	for i := range len(root.Parts()) + 1 {
 		t.Keys = append(t.Keys, s.Under(i)...)
 	}
 	return t
@@ -33,7 +34,8 @@ type model struct {
 	topics    map[string]*topicKeys
 	groups    map[string]*groupkeys.Group
 	deletions map[string]registry.KV
-	found     []Finding // what could not be read
+	sessions  map[registry.LeaseID]registry.KV // of ZooKeeper clients
+	found     []Finding                        // what could not be read
 }
 
 type brokerKey struct {
@@ -65,7 +67,7 @@ func (m *model) topic(name string) *topicKeys {
 // read sorts the keys by what they are about, and notes those that nobody can read.
 func (t Tree) read() *model {
 	m := &model{root: t.Root, brokers: map[int32]brokerKey{}, topics: map[string]*topicKeys{},
-		groups: map[string]*groupkeys.Group{}, deletions: map[string]registry.KV{}}
+		groups: map[string]*groupkeys.Group{}, deletions: map[string]registry.KV{}, sessions: zkkeys.FindSessions(t.Root, t.Keys)}
 	for _, kv := range t.Keys {
 		p := t.Root.Locate(kv.Key)
 		switch {
@@ -139,7 +141,9 @@ func (m *model) addKey(p registry.Location, kv registry.KV) {
 		m.deletions[p.Topic] = kv
 		_, _, err = m.root.ParseDeletion(kv)
 	case registry.KindTarget:
-		_, err = rebalance.ReadTarget(kv)
+		if _, err = rebalance.ReadTarget(kv); err == nil {
+			err = m.addGroupKey(p, kv)
+		}
 	case registry.KindHistory:
 		_, err = registry.ParseHistory(kv)
 	case registry.KindSince:
@@ -156,6 +160,7 @@ func (m *model) addKey(p registry.Location, kv registry.KV) {
 func (m *model) addGroupKey(p registry.Location, kv registry.KV) error {
 	if m.groups[p.Group] == nil {
 		m.groups[p.Group] = groupkeys.Parse(m.root, p.Group, nil)
+		m.groups[p.Group].Sessions = m.sessions
 	}
 	err := m.groups[p.Group].Add(p, kv)
 	if p.Kind == registry.KindOwner && len(kv.Value) == 0 {

@@ -38,6 +38,9 @@ type HistoryRecord struct {
 
 	Generation int32 `json:"generation,omitempty"` // above 0 in the coordinator's entries only
 	Members    int32 `json:"members,omitempty"`    // in that generation
+
+	// ZooKeeper marks an entry that a daemon wrote for a ZooKeeper member.
+	ZooKeeper bool `json:"zookeeper,omitempty"`
 }
 
 // ParseHistory reads an entry.

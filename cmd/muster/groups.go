@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,9 +92,10 @@ func printGroup(w io.Writer, d *groups.Description, now time.Time) {
 		heads = append(heads, "IN-TOPIC", "IN-TOPIC-LAG")
 	}
 	row(w, heads...)
+	assigned := len(d.Members) == 0 || d.Members[0].Due != nil
 	for _, r := range d.Partitions {
 		due := "-"
-		if r.Standing != groups.StandingRight && d.Refusal == nil && d.Classic == nil {
+		if r.Standing != groups.StandingRight && d.Classic == nil && assigned {
 			due = or(r.Due, "none")
 		}
 		offset := orUnknown(r.Offset, r.OffsetUnknown, "none")
@@ -113,11 +115,13 @@ func printMembers(w io.Writer, d *groups.Description, now time.Time) {
 	heads := []any{"MEMBER", "SUBSCRIPTION", "STRATEGY", "FOR", "OWNS", "DUE"}
 	if d.Classic != nil {
 		heads = append(heads, "HOST", "CLIENT", "INSTANCE")
+	} else if slices.ContainsFunc(d.Members, func(m groups.Member) bool { return m.ZooKeeperClient != "" }) {
+		heads = append(heads, "HOST", "CLIENT")
 	}
 	row(w, heads...)
 	for _, m := range d.Members {
 		cells := []any{cell(m.ID), subscriptionText(m), cell(strings.Join(m.Strategy, ",")), age(m.Since, now), m.Owns, or(m.Due, "-"),
-			cell(m.Host), cell(or(m.ClientID, "-")), cell(or(m.InstanceID, "-"))}
+			cell(m.Host), cell(or(m.ClientID, cmp.Or(m.ZooKeeperClient, "-"))), cell(or(m.InstanceID, "-"))}
 		row(w, cells[:len(heads)]...)
 	}
 }

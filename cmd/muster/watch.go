@@ -19,7 +19,7 @@ func watchCommand() *cli.Command {
 			&cli.StringFlag{Name: "group", Usage: "only what is about this group"},
 			&cli.StringFlag{Name: "topic", Usage: "only what is about this topic"},
 			&cli.BoolFlag{Name: "offsets", Usage: "also committed offsets; they are shown too if PATH is about them"},
-			&cli.BoolFlag{Name: "all", Usage: "also committed offsets, counts, and states that come and go with their topic"},
+			&cli.BoolFlag{Name: "all", Usage: "also committed offsets, counts, keys below /zookeeper, and states that come and go with their topic"},
 			&cli.IntFlag{Name: "count", Usage: "end after that many lines"},
 		),
 		Action: untilStopped(watch),
@@ -54,6 +54,7 @@ func watch(c *cli.Context) error {
 		left := c.Int("count")
 		var failed error
 		err := f.Follow(ctx, func(when time.Time, l inspect.Line) bool {
+			l.Detail = l.Detail && !strings.HasPrefix(at+"/", "/zookeeper/")
 			if !wanted(c, offsets, l) {
 				return true
 			}

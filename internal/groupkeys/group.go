@@ -5,6 +5,7 @@ package groupkeys
 import (
 	"strings"
 
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -45,15 +46,21 @@ type Group struct {
 	Protocol  Key[registry.ProtocolRecord] // it bars registrations even if it is unreadable
 	Problems  []Problem
 
+	// Sessions marks the leases of ZooKeeper clients. Set it before adding their registrations.
+	Sessions map[registry.LeaseID]registry.KV
+	Clients  map[string]string // of ZooKeeper members, by consumer id
+
 	// These stay unparsed. A rebalance.Reader takes IDs and Target as they are, and
 	// few callers need the long history.
 	IDs, History []registry.KV
 	Target       *registry.KV
 }
 
-// Parse returns the group with those of the keys that belong to it.
+// Parse returns the group with those of the keys that belong to it. It recognizes the
+// ZooKeeper members whose session records are among them.
 func Parse(root registry.Root, name string, kvs []registry.KV) *Group {
 	g := &Group{Paths: root.Group(name), Members: map[string]Key[registry.ConsumerRecord]{}, Storages: map[string]Key[registry.StorageRecord]{}}
+	g.Sessions = zkkeys.FindSessions(root, kvs)
 	for _, kv := range kvs {
 		if at := root.Locate(kv.Key); at.Group == name {
 			g.Add(at, kv) // the error is in Problems
@@ -75,6 +82,8 @@ func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
 		err = g.nameError(kv.Key)
 	case at.Kind == registry.KindTarget:
 		g.Target = new(kv)
+	case at.Kind == registry.KindMember && g.Sessions[kv.Lease].Key != "":
+		g.addZooKeeperMember(at.Member, kv)
 	case at.Kind == registry.KindMember:
 		g.Members[at.Member] = parseKey(at, kv, registry.ParseConsumer, &err)
 	case at.Kind == registry.KindStorage:

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -123,7 +124,7 @@ func Open(ctx context.Context, st registry.Store, o Options, report func(Update)
 		prefixes = slices.Concat(prefixes[:1], picturePrefixes(o.Root.Group(o.Group)), o.Extra)
 	}
 	var err error
-	if f.view, err = registry.OpenView(ctx, st, prefixes, o.View, f.record); err != nil {
+	if f.view, err = zkkeys.OpenView(ctx, st, o.Root, prefixes, o.View, f.record); err != nil {
 		return nil, err
 	}
 	f.record(f.view.Snapshot(), nil) // a View without keys has not called it
@@ -141,13 +142,15 @@ func picturePrefixes(g registry.GroupPaths) []string {
 
 // Keep returns the filter of the keys that a Follower of all groups needs.
 func Keep(root registry.Root) func(key string) bool {
-	prefix := root.Groups()
+	prefix, sessions := root.Groups(), zkkeys.SessionPrefix(root)
 	return func(key string) bool {
 		if path, ok := strings.CutPrefix(key, prefix); ok { // most keys end here, unparsed
 			_, path, _ = strings.Cut(path, "/")
 			if path == "protocol" || strings.HasPrefix(path, "history/") || strings.HasPrefix(path, "offsets/") {
 				return false
 			}
+		} else if strings.HasPrefix(key, sessions) {
+			return true
 		}
 		at := root.Locate(key)
 		return inPicture(at) || at.Kind == registry.KindStorage // for Roster.Keys
@@ -250,6 +253,7 @@ func (f *Follower) evaluate(b batch, initial bool, report func(Update)) {
 				g.tracker.Step(c.from, c.from, empty)
 			}
 		}
+		keys = append(keys, zkkeys.SessionsOf(b.snapshot, f.o.Root, name)...)
 		p, _ := g.painter.Paint(b.snapshot.Revision, keys, f.topics) // the doctor reports unreadable keys
 		report(g.advance(c, p))
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -26,7 +27,7 @@ type Deleted struct {
 // ErrNotFound.
 //
 // The topic is first, since it may refuse for reasons of its own; whoever registers
-// meanwhile is refused by it too. What is in the registry goes in one transaction of two deletions by prefix, whatever the number of keys:
+// meanwhile is refused by it too. What is in the registry goes in one transaction, whatever the number of keys:
 // a member that registers meanwhile finds the group either whole or gone, never
 // a part of its offsets, and a call that was cut off is simply made again.
 func Delete(ctx context.Context, st registry.Store, root registry.Root, group string, topic Topic) (Deleted, error) {
@@ -70,14 +71,17 @@ func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, grou
 	if err != nil {
 		return 0, fmt.Errorf("delete group %s: %w", group, err)
 	}
-	res, err := st.Txn(ctx, registry.Txn{
-		If: []registry.Cond{nothingUnder(paths.IDs()), unclaimed},
-		Then: []registry.Op{
-			{Kind: registry.OpDelete, Key: paths.Prefix(), Prefix: true},
-			registry.Delete(root.GroupConfig(group)),
-		},
+	own := []registry.Op{{Kind: registry.OpDelete, Key: paths.Prefix(), Prefix: true}, registry.Delete(root.GroupConfig(group))}
+	t := registry.Txn{
+		If:   []registry.Cond{nothingUnder(paths.IDs()), unclaimed},
+		Then: append(zkkeys.DeleteGroup(root, group), own...),
 		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}},
-	})
+	}
+	res, err := st.Txn(ctx, t)
+	if errors.Is(err, registry.ErrPermission) { // a role may be limited to the group
+		t.Then = own
+		res, err = st.Txn(ctx, t)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("delete group %s: %w", group, err)
 	}
@@ -87,7 +91,11 @@ func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, grou
 	if !res.Succeeded {
 		return 0, fmt.Errorf("delete group %s: %w: %s", group, ErrLiveMembers, whoIsThere(paths, res.Items[0].KVs))
 	}
-	return res.Items[0].Deleted + res.Items[1].Deleted, nil
+	var deleted int64
+	for _, item := range res.Items {
+		deleted += item.Deleted
+	}
+	return deleted, nil
 }
 
 // noClassicMembers fails if the group has a protocol key that is in use, or may be. Otherwise

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +34,8 @@ type Description struct {
 	Kind    string   `json:"kind"` // KindRegistry or KindClassic
 	Classic *Classic `json:"classic,omitempty"`
 	// Warnings names the registered consumers of a classic group, and its members whose
-	// subscription or assignment cannot be read.
+	// subscription or assignment cannot be read. In a registry group it names clients that
+	// cannot share it.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
@@ -54,6 +56,8 @@ type Member struct {
 
 	ClientID   *string `json:"client_id,omitempty"`   // in a classic group
 	InstanceID *string `json:"instance_id,omitempty"` // of a static member of one
+	// ZooKeeperClient is the client of a ZooKeeper member, judged by its registration.
+	ZooKeeperClient string `json:"zookeeper_client,omitempty"`
 }
 
 // Row is a partition that the group subscribes to, owns, or has an offset of.
@@ -145,8 +149,9 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 		out = d.readRegistered(g, topicNames(root, topics))
 	}
 	d.readCommits(root, topics, committed)
-	for _, r := range d.rows {
-		choice.apply(r, len(unknown) > 0)
+	ofOwner := zooKeeperStores(g, p)
+	for partition, r := range d.rows {
+		cmp.Or(ofOwner[partition], choice).apply(r, len(unknown) > 0)
 		if out.State == StateUnknown {
 			r.Standing = StandingUnknown
 		}
@@ -164,7 +169,7 @@ func read(ctx context.Context, st registry.Store, root registry.Root, group stri
 	if err := registry.ValidateGroupName(group); err != nil {
 		return nil, nil, 0, err
 	}
-	keys, revision, err = registry.List(ctx, st, root.Group(group).Prefix(), 0)
+	keys, revision, err = readKeys(ctx, st, root, group)
 	if err != nil {
 		return nil, nil, 0, err
 	}
@@ -293,6 +298,7 @@ func (d *describer) readCommits(root registry.Root, topics []registry.KV, commit
 func (d *describer) readRegistered(g *groupkeys.Group, topics map[string]bool) *Description {
 	d.readPlaces(g)
 	out := &Description{Kind: KindRegistry, State: d.state, Strategy: unlessZero(d.picture.Strategy()), Members: d.members(), Waiting: []string{}}
+	out.Warnings = incompatible(g)
 	if err := d.picture.Refusal; err != nil {
 		out.Refusal = new(err.Error())
 	}
@@ -339,7 +345,7 @@ func (d *describer) members() []Member {
 	for _, info := range d.picture.Snapshot.Members {
 		rec := d.picture.Members[info.ID]
 		m := Member{ID: info.ID, Host: d.hostOf(info.ID), Pattern: rec.Pattern, Subscription: info.Subscription,
-			Strategy: info.Strategies, Lease: registry.LeaseText(rec.Lease), Owns: owns[info.ID]}
+			Strategy: info.Strategies, Lease: registry.LeaseText(rec.Lease), Owns: owns[info.ID], ZooKeeperClient: d.picture.clients[info.ID]}
 		if m.Subscription == nil {
 			m.Subscription = map[string]int32{}
 		}

@@ -22,7 +22,8 @@ const ActionEnded = "ended"
 const ActionRebalanced = "rebalanced"
 
 // Entry is what one transaction did to the owners of a group, and why; or with
-// ActionEnded what follows from those around it.
+// ActionEnded what follows from those around it. Consecutive transactions of a ZooKeeper
+// member make one Entry, with the revision and time of the first.
 type Entry struct {
 	Revision   int64           `json:"revision"` // of the transaction; with ActionEnded: by then it was over
 	Time       *time.Time      `json:"time"`     // by the clock of the member that wrote it; nil with ActionEnded
@@ -36,6 +37,8 @@ type Entry struct {
 	// With ActionRebalanced: the new generation and its size.
 	Generation *int32 `json:"generation,omitempty"`
 	Members    *int32 `json:"members,omitempty"`
+
+	single bool // it comes from one request of a ZooKeeper member
 }
 
 // PartitionName is a partition in JSON.
@@ -62,7 +65,7 @@ type HistoryFilter struct {
 // History returns what the registry has kept of who owned what, and why it moved,
 // oldest first, and what could not be read.
 func History(ctx context.Context, st registry.Store, root registry.Root, group string, f HistoryFilter) ([]Entry, []error, error) {
-	keys, revision, err := registry.List(ctx, st, root.Group(group).Prefix(), 0)
+	keys, revision, err := readKeys(ctx, st, root, group)
 	if err != nil {
 		return nil, nil, fmt.Errorf("history of group %s: %w", group, err)
 	}
@@ -99,6 +102,7 @@ func (f HistoryFilter) of(entries []Entry) []Entry {
 			found = append(found, e)
 		}
 	}
+	found = mergeSingles(found)
 	if f.Limit > 0 && len(found) > f.Limit {
 		found = found[len(found)-f.Limit:]
 	}
@@ -128,7 +132,7 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 	if err != nil {
 		return Entry{}, err
 	}
-	e := Entry{Revision: kv.CreateRevision, Member: rec.Member, Action: rec.Action, Partitions: []PartitionName{}}
+	e := Entry{Revision: kv.CreateRevision, Member: rec.Member, Action: rec.Action, Partitions: []PartitionName{}, single: rec.ZooKeeper}
 	if ms, err := strconv.ParseInt(rec.Time, 10, 64); err == nil {
 		at := time.UnixMilli(ms)
 		e.Time = &at
@@ -187,7 +191,7 @@ func (h past) told(revision int64, owners map[registry.Partition]int64) []Entry 
 				delete(holds, p)
 			}
 		}
-		list = append(append(list, endings(e.Revision, ended)...), e)
+		list = append(append(list, endings(e.Revision, e.single, ended)...), e)
 	}
 	ended := map[string][]registry.Partition{}
 	for p, was := range holds {
@@ -195,14 +199,14 @@ func (h past) told(revision int64, owners map[registry.Partition]int64) []Entry 
 			ended[was.member] = append(ended[was.member], p)
 		}
 	}
-	return append(list, endings(revision, ended)...)
+	return append(list, endings(revision, false, ended)...)
 }
 
-func endings(revision int64, ended map[string][]registry.Partition) []Entry {
+func endings(revision int64, single bool, ended map[string][]registry.Partition) []Entry {
 	var list []Entry
 	for _, member := range slices.Sorted(maps.Keys(ended)) {
 		why := "its session ended, or the owner key was deleted; nobody released it"
-		e := Entry{Revision: revision, Member: member, Action: ActionEnded, Reason: &why}
+		e := Entry{Revision: revision, Member: member, Action: ActionEnded, Reason: &why, single: single}
 		slices.SortFunc(ended[member], registry.ComparePartitions)
 		for _, p := range ended[member] {
 			e.Partitions = append(e.Partitions, nameOf(p))

@@ -66,11 +66,14 @@ func List(ctx context.Context, st registry.Store, root registry.Root, topic Topi
 
 // Overviews is like List, but adds the state of classic groups.
 func Overviews(ctx context.Context, st registry.Store, root registry.Root, topic Topic) ([]Overview, []error, error) {
-	kvs, _, err := registry.List(ctx, st, root.Groups(), 0)
+	kvs, revision, err := registry.List(ctx, st, root.Groups(), 0)
 	if err != nil {
 		return nil, nil, fmt.Errorf("list groups: %w", err)
 	}
 	found := listing{}
+	if err := found.addDirectories(ctx, st, root, revision); err != nil {
+		return nil, nil, fmt.Errorf("list groups: %w", err)
+	}
 	var bad []error
 	for i, kv := range kvs {
 		at := root.Locate(kv.Key)

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,16 +12,20 @@ import (
 )
 
 // Picture is a group as it stood at one revision: who is in it, who owns what, and
-// who is to own it. It is a pure function of the keys.
+// who is to own it.
 type Picture struct {
 	Group    string
 	Revision int64
 	Snapshot rebalance.Snapshot
 	Members  map[string]Registration // by consumer id
 	Owners   map[registry.Partition]Owner
-	// Due is what the strategy says; nil without members, or if Refusal is set.
+	// Due is what the strategy says; nil without members, if Refusal is set, or if ZooKeeper
+	// members divide by their own rule.
 	Due     *rebalance.Assignment
 	Refusal error // why the group cannot be divided
+
+	clients  map[string]string // of ZooKeeper members
+	inferred string            // their strategy, unless it is what the registrations say
 }
 
 // Registration is a member's key.
@@ -44,6 +49,9 @@ type Painter struct {
 	group  string
 	root   registry.Root
 	reader *rebalance.Reader
+
+	painted    bool
+	roundRobin bool // JVM consumers last divided the group by roundrobin
 }
 
 // NewPainter returns the Painter of a group.
@@ -52,7 +60,8 @@ func NewPainter(root registry.Root, group string) *Painter {
 }
 
 // Paint makes the Picture at a revision from the group's keys, of which it looks at
-// registrations, owners and the target, and from those of topics. Errors name keys
+// registrations, owners and the target, and from those of topics. It recognizes ZooKeeper
+// members if keys also has their session records. Errors name keys
 // that cannot be read, which are left out.
 func (pr *Painter) Paint(revision int64, keys, topics []registry.KV) (*Picture, []error) {
 	return pr.paint(revision, groupkeys.Parse(pr.root, pr.group, keys), topics)
@@ -60,10 +69,10 @@ func (pr *Painter) Paint(revision int64, keys, topics []registry.KV) (*Picture, 
 
 func (pr *Painter) paint(revision int64, g *groupkeys.Group, topics []registry.KV) (*Picture, []error) {
 	p := &Picture{Group: pr.group, Revision: revision, Members: map[string]Registration{}, Owners: map[registry.Partition]Owner{}}
-	s, bad := pr.reader.Read(revision, g.IDs, topics, g.Target)
-	p.Snapshot = s
+	s, bad := pr.reader.Read(revision, registrations(g), topics, g.Target)
+	p.Snapshot, p.clients = s, g.Clients
 	for id, k := range g.Members {
-		if k.Err == nil && k.Lease != 0 { // the reader reports the others
+		if k.Err == nil && k.Lease != 0 && !g.Registering(id) { // the reader reports the others
 			p.Members[id] = Registration{k.Record, k.Lease}
 		}
 	}
@@ -79,6 +88,8 @@ func (pr *Painter) paint(revision int64, g *groupkeys.Group, topics []registry.K
 			p.Due = nil
 		}
 	}
+	pr.inferStrategy(p, g, topics)
+	pr.painted = true
 	return p, append(bad, g.Errors(g.Paths.Owners())...)
 }
 
@@ -89,7 +100,7 @@ func (p *Picture) Strategy() string {
 	if len(p.Snapshot.Members) == 0 {
 		return ""
 	}
-	return rebalance.Agree(p.Snapshot.Members)
+	return cmp.Or(p.inferred, rebalance.Agree(p.Snapshot.Members))
 }
 
 // State is how a group stands as a whole.
@@ -166,6 +177,8 @@ func (p *Picture) Place(partition registry.Partition) Place {
 		pl.Standing, pl.Why = StandingOwnerless, undivided
 	case pl.Owner == nil && pl.Due != "":
 		pl.Standing, pl.Why = StandingOwnerless, pl.Due+" is due it and has not claimed it"
+	case pl.Owner == nil && p.inferred == strategyOfClient && p.subscribed(partition):
+		pl.Standing, pl.Why = StandingOwnerless, "no member has claimed it"
 	case pl.Owner == nil:
 	case p.Refusal != nil && pl.Owner.Member != "":
 		pl.Standing, pl.Why = StandingKept, undivided
@@ -187,6 +200,8 @@ func (p *Picture) wrong(pl Place) string {
 	waits := "nobody is due it; "
 	if pl.Due != "" {
 		waits = pl.Due + " waits for it; "
+	} else if p.inferred == strategyOfClient {
+		waits = ""
 	}
 	switch {
 	case o.Member == "":
@@ -195,6 +210,9 @@ func (p *Picture) wrong(pl Place) string {
 		return waits + "its owner key stands under another lease than the registration of " + o.Member
 	case o.Token < p.Snapshot.Incarnations[pl.Topic]:
 		return waits + "its owner key is older than the topic, and so worth nothing"
+	case p.inferred == strategyOfClient:
+	// The JVM consumer does not register whether its filter includes internal topics.
+	case pl.Due == "" && p.clients[o.Member] != "" && registry.InternalTopic(pl.Topic):
 	case pl.Due == "":
 		return waits + o.Value + " has not released it"
 	// A client without streams writes its id alone.

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -137,10 +138,15 @@ func (p *Picture) supposed(c Change) (s rebalance.Snapshot, gone []rebalance.Mem
 			added++
 		}
 	}
-	if c.Strategy != "" {
-		for i := range s.Members {
-			s.Members[i].Strategies = []string{c.Strategy}
-		}
+	strategy := c.Strategy
+	if slices.ContainsFunc(s.Members, func(m rebalance.MemberInfo) bool { return p.clients[m.ID] != "" }) || c.Add > 0 {
+		strategy = cmp.Or(strategy, p.inferred)
+	}
+	if strategy == strategyOfClient {
+		return s, nil, errClientPlan
+	}
+	if strategy != "" {
+		s = withStrategy(s, strategy)
 	}
 	// What only those subscribed to who are gone is nobody's any more.
 	s.Topology = maps.Clone(s.Topology)

@@ -35,6 +35,25 @@ func chooseStore(g *groupkeys.Group) storeChoice {
 	return storeChoice{store, store == phase && phase != registry.StorageDual}
 }
 
+// zooKeeperStores returns the choice for the partitions of ZooKeeper members, unless a
+// migration decides. They have no storage key, but a commit since the claim shows their store.
+func zooKeeperStores(g *groupkeys.Group, p *Picture) map[registry.Partition]storeChoice {
+	if m := g.Migration.Valid(); m != nil && !m.Automatic {
+		return nil
+	}
+	choices := map[registry.Partition]storeChoice{}
+	for _, k := range g.Offsets {
+		switch o := p.Owners[k.Partition]; {
+		case p.clients[o.Member] == "":
+		case k.ModRevision > o.Token:
+			choices[k.Partition] = storeChoice{store: registry.StorageRegistry}
+		case g.Migration.Key == "":
+			choices[k.Partition] = storeChoice{store: registry.StorageDual}
+		}
+	}
+	return choices
+}
+
 // apply sets the offset at which a consumer would start: that of its own store, or else
 // that of the other; with both stores, the larger one.
 func (c storeChoice) apply(r *Row, topicUnknown bool) {

@@ -23,10 +23,22 @@ type Tracker struct {
 	cause rebalance.CauseKind
 	owned map[registry.Partition]Owner // before it
 
+	latest change // of members or topics
+
 	gaps   map[registry.Partition]*gap
 	closed time.Duration // of gaps that are over
 	over   []ending      // gaps that were told of, not yet told to be over
 }
+
+type change struct {
+	at    time.Time
+	cause rebalance.CauseKind
+	why   string
+}
+
+// zooKeeperDelay is how long after a change a ZooKeeper member may still react to it. The JVM
+// consumer tries four times, 2 s apart, and releases even the partitions that it keeps.
+const zooKeeperDelay = 10 * time.Second
 
 type ending struct {
 	registry.Partition
@@ -128,7 +140,7 @@ func (t *Tracker) Step(from, to time.Time, p *Picture) []GroupChange {
 		out = append(out, c)
 	}
 	before := t.picture
-	cause, why := t.difference(p)
+	cause, why := t.explain(from, p)
 	if before != nil {
 		if was, is := before.Strategy(), p.Strategy(); was != is && was != "" && is != "" {
 			say(GroupChange{Kind: ChangeStrategy, Text: fmt.Sprintf("strategy %s, was %s", is, was)})
@@ -278,6 +290,18 @@ func (t *Tracker) Picture() *Picture { return t.picture }
 
 // State of the group at the newest Step.
 func (t *Tracker) State() State { return t.state }
+
+// explain is like difference, but attributes late moves of ZooKeeper members to the latest change.
+func (t *Tracker) explain(at time.Time, p *Picture) (rebalance.CauseKind, string) {
+	switch cause, why := t.difference(p); {
+	case cause == CauseOwners && t.began.IsZero() && len(p.clients) > 0 && at.Sub(t.latest.at) < zooKeeperDelay:
+	case cause == CauseOwners || cause == CauseFound:
+		return cause, why
+	default:
+		t.latest = change{at, cause, why}
+	}
+	return t.latest.cause, t.latest.why
+}
 
 // difference tells what a rebalance that begins with this Picture is due to.
 func (t *Tracker) difference(p *Picture) (kind rebalance.CauseKind, text string) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -55,7 +56,7 @@ func (pr *Painter) verdict(revision int64, keys, topics []registry.KV, c groupap
 	case !classicgroup.ReadTraces(pr.root, keys).IsClassic(c):
 		v.Members, v.Strategy, missing = len(p.Snapshot.Members), unlessZero(p.Strategy()), g.Missing(topicNames(pr.root, topics))
 		if v.Strategy != nil {
-			v.Reasons = append(v.Reasons, p.Unfit()...)
+			v.Reasons = append(append(v.Reasons, incompatible(g)...), p.Unfit()...)
 		}
 	case c.Err != nil:
 		return nil, bad, fmt.Errorf("verify group %s: its %w: %w", p.Group, ErrUnknownMembers, c.Err)
@@ -115,7 +116,8 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	painter, paths := NewPainter(root, group), root.Group(group)
-	view, err := registry.OpenView(ctx, st, []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.Protocol()}, registry.ViewOptions{}, nil)
+	prefixes := []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.Protocol()}
+	view, err := zkkeys.OpenView(ctx, st, root, prefixes, registry.ViewOptions{}, nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
@@ -135,7 +137,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 			}
 			poll = time.After(pollInterval)
 		}
-		v, bad, err := painter.verdict(s.Revision, s.WithPrefix(paths.Prefix()), s.Under(0), last)
+		v, bad, err := painter.verdict(s.Revision, append(s.WithPrefix(paths.Prefix()), zkkeys.SessionsOf(s, root, group)...), s.Under(0), last)
 		if err == nil && v.Members == 0 {
 			v.Right, v.Reasons = false, append(v.Reasons, "Consumer group "+group+" has no members")
 		}

@@ -1,0 +1,199 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/registry"
+)
+
+// ZooKeeper members do not register how they divide partitions. The JVM consumer uses
+// range-numeric or roundrobin, which its owner keys reveal. Other clients have rules of their
+// own, so any registered owner is right.
+
+// strategyOfClient is the strategy of a group whose rule Muster does not know.
+const strategyOfClient = "client-defined"
+
+var errClientPlan = errors.New("its members divide the partitions by their client's own rule: Muster cannot predict what would move")
+
+// readKeys lists a group's keys and the sessions of its ZooKeeper members. If it has no keys,
+// it returns the group's directories, which show that it exists.
+func readKeys(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.KV, int64, error) {
+	paths := root.Group(group)
+	keys, revision, err := registry.List(ctx, st, paths.Prefix(), 0)
+	if err != nil {
+		return nil, 0, err
+	}
+	var more []registry.RangeRequest
+	if dir := zkkeys.Node(root, paths.Prefix()); len(keys) == 0 {
+		more = []registry.RangeRequest{{Key: strings.TrimSuffix(dir, "/")}, {Key: dir, Prefix: true, Limit: 1}}
+	}
+	for _, kv := range keys {
+		if kv.Lease == 0 || !strings.HasPrefix(kv.Key, paths.IDs()) {
+			continue
+		}
+		if rec, _ := registry.ParseConsumer(kv); len(rec.Strategy) == 0 { // Muster's members state one
+			more = append(more, registry.RangeRequest{Key: zkkeys.Session(root, kv.Lease)})
+		}
+	}
+	for _, r := range more {
+		r.Revision = revision
+		res, err := st.Range(ctx, r)
+		if err != nil && !errors.Is(err, registry.ErrPermission) { // a role may be limited to the group
+			return nil, 0, err
+		}
+		keys = append(keys, res.KVs...)
+	}
+	return keys, revision, nil
+}
+
+// addDirectories adds the groups for which ZooKeeper clients have made directories.
+func (l listing) addDirectories(ctx context.Context, st registry.Store, root registry.Root, revision int64) error {
+	prefix := zkkeys.Node(root, root.Groups())
+	kvs, _, err := registry.List(ctx, st, prefix, revision)
+	if err != nil && !errors.Is(err, registry.ErrPermission) {
+		return err
+	}
+	for _, kv := range kvs {
+		element, _, _ := strings.Cut(strings.TrimPrefix(kv.Key, prefix), "/")
+		if name, err := registry.UnescapeName(element); err == nil && name != "" {
+			l.group(name)
+		}
+	}
+	return nil
+}
+
+// registrations returns g.IDs with the values of ZooKeeper members in Muster's form.
+func registrations(g *groupkeys.Group) []registry.KV {
+	if len(g.Clients) == 0 {
+		return g.IDs
+	}
+	var list []registry.KV
+	for _, kv := range g.IDs {
+		if id, _ := g.Paths.ParseID(kv.Key); g.Clients[id] == "" {
+			list = append(list, kv)
+		} else if !g.Registering(id) {
+			list = append(list, groupkeys.WithRecord(kv, g.Members[id].Record))
+		}
+	}
+	return list
+}
+
+// inferStrategy corrects the strategy and assignment of a group with ZooKeeper members.
+func (pr *Painter) inferStrategy(p *Picture, g *groupkeys.Group, topics []registry.KV) {
+	allJVM := p.Due != nil
+	for id := range p.Members {
+		switch p.clients[id] {
+		case "":
+			allJVM = false
+		case groupkeys.ClientJVM:
+		default:
+			p.inferred, p.Due, p.Refusal = strategyOfClient, nil, nil
+			pr.addOwnedTopics(p, topics)
+			return
+		}
+	}
+	if !allJVM {
+		return
+	}
+	dealt, err := rebalance.Assign(withStrategy(p.Snapshot, rebalance.StrategyRoundRobin))
+	if err != nil {
+		return
+	}
+	// The JVM claims everything anew after a join, so older keys say nothing.
+	var joined int64
+	for _, kv := range g.IDs {
+		joined = max(joined, kv.CreateRevision)
+	}
+	byRange, total := p.matches(p.Due, joined)
+	byTurns, _ := p.matches(dealt, joined)
+	// Half a rebalance may fit the wrong strategy, so only a whole one changes an earlier answer.
+	if byRange != byTurns && (!pr.painted || max(byRange, byTurns) == total) {
+		pr.roundRobin = byTurns > byRange
+	}
+	if pr.roundRobin {
+		p.inferred, p.Due = rebalance.StrategyRoundRobin, dealt
+	}
+}
+
+// matches counts the partitions of a, and those claimed as it says after a revision.
+func (p *Picture) matches(a *rebalance.Assignment, after int64) (n, total int) {
+	for partition, thread := range a.All() {
+		total++
+		if o := p.Owners[partition]; o.Token > after && o.Value == thread {
+			n++
+		}
+	}
+	return n, total
+}
+
+// withStrategy returns s with members that all state the strategy.
+func withStrategy(s rebalance.Snapshot, strategy string) rebalance.Snapshot {
+	s.Members = slices.Clone(s.Members)
+	for i := range s.Members {
+		s.Members[i].Strategies = []string{strategy}
+	}
+	return s
+}
+
+// addOwnedTopics counts a topic as subscribed if a member that states no subscription owns a
+// part of it.
+func (pr *Painter) addOwnedTopics(p *Picture, topics []registry.KV) {
+	owned := map[string]bool{}
+	for partition, o := range p.Owners {
+		if o.Member != "" && len(p.Members[o.Member].Subscription) == 0 {
+			owned[pr.root.Topic(partition.Topic)] = true
+		}
+	}
+	p.Snapshot.Topology = maps.Clone(p.Snapshot.Topology)
+	for _, kv := range topics {
+		if !owned[kv.Key] {
+			continue
+		}
+		if name, rec, ok, _ := pr.root.ParseTopic(kv); ok {
+			p.Snapshot.Topology[name] = rec.List(name)
+		}
+	}
+}
+
+// incompatible returns a sentence if the group's clients cannot share it.
+func incompatible(g *groupkeys.Group) []string {
+	if text := g.Incompatible(); text != "" {
+		return []string{"Consumers " + text + "; give each kind of client its own group"}
+	}
+	return nil
+}
+
+// mergeSingles joins the entries of a ZooKeeper member, which claims and releases one
+// partition at a time. It keeps the order of each member's and each partition's entries.
+func mergeSingles(entries []Entry) []Entry {
+	merged := []Entry{}
+	ofMember, ofPartition := map[string]int{}, map[PartitionName]int{} // their last places in merged
+	for _, e := range entries {
+		i, seen := ofMember[e.Member]
+		overtakes := func(p PartitionName) bool { j, ok := ofPartition[p]; return ok && j >= i }
+		if seen && e.continues(merged[i]) && !slices.ContainsFunc(e.Partitions, overtakes) {
+			merged[i].Partitions = append(merged[i].Partitions, e.Partitions...)
+		} else {
+			i, merged = len(merged), append(merged, e)
+		}
+		ofMember[e.Member] = i
+		for _, p := range e.Partitions {
+			ofPartition[p] = i
+		}
+	}
+	for _, e := range merged {
+		slices.SortFunc(e.Partitions, func(a, b PartitionName) int { return registry.ComparePartitions(a.partition(), b.partition()) })
+	}
+	return merged
+}
+
+func (e Entry) continues(last Entry) bool {
+	return e.single && e.Action == last.Action && e.Reason != nil && last.Reason != nil && *e.Reason == *last.Reason
+}
