@@ -96,13 +96,17 @@ type groupLines struct {
 
 // addEvents queues what members did, with the reasons that they wrote to the history.
 func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
-	reasons := map[int64]string{}
+	type author struct {
+		revision int64
+		member   string // ZooKeeper members share transactions
+	}
+	reasons := map[author]string{}
 	var news []registry.Event
 	for _, e := range events {
 		switch {
 		case strings.HasPrefix(e.Key, g.paths.History()):
 			if rec, err := registry.ParseHistory(e.KV); err == nil && !e.Deleted {
-				reasons[e.ModRevision] = rec.Reason
+				reasons[author{e.ModRevision, ""}], reasons[author{e.ModRevision, rec.Member}] = rec.Reason, rec.Reason
 				if rec.Generation > 0 {
 					news = append(news, e)
 				}
@@ -125,7 +129,11 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 	// Sessions explain the other events, and get no lines of their own.
 	lines := slices.DeleteFunc(Narrate(g.root, news, there), func(l Line) bool { return l.Group == nil })
 	for i, l := range lines {
-		if reason := reasons[l.Revision]; reason != "" && (l.Kind == KindClaimed || l.Kind == KindReleased) {
+		reason := reasons[author{l.Revision, ""}]
+		if l.Member != nil {
+			reason = cmp.Or(reasons[author{l.Revision, *l.Member}], reason)
+		}
+		if reason != "" && (l.Kind == KindClaimed || l.Kind == KindReleased) {
 			lines[i].Text += ": " + reason
 			lines[i].Reason = &reason
 		}

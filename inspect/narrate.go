@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -82,19 +83,24 @@ func Narrate(root registry.Root, events []registry.Event, there func(key string)
 }
 
 // sessionsEnded returns the leases of which a registration and other keys vanished
-// in one revision. A process that leaves in order deletes the others before.
+// in one revision. A process that leaves in order deletes the others before, or closes its
+// ZooKeeper session.
 func sessionsEnded(root registry.Root, events []registry.Event) map[registry.LeaseID]bool {
-	keys, registered := map[registry.LeaseID]int{}, map[registry.LeaseID]bool{}
+	keys, registered, closed := map[registry.LeaseID]int{}, map[registry.LeaseID]bool{}, map[registry.LeaseID]bool{}
 	for _, e := range events {
 		if !e.Deleted || e.Previous == nil || e.Previous.Lease == 0 || strings.HasPrefix(e.Key, zkkeys.Stat(root, root.Prefix())) {
 			continue
 		}
 		keys[e.Previous.Lease]++
+		var session zkkeys.SessionRecord
+		if strings.HasPrefix(e.Key, zkkeys.SessionPrefix(root)) && json.Unmarshal(e.Previous.Value, &session) == nil {
+			closed[e.Previous.Lease] = session.Closed
+		}
 		if k := root.Locate(e.Key).Kind; k == registry.KindMember || k == registry.KindBroker {
 			registered[e.Previous.Lease] = true
 		}
 	}
-	maps.DeleteFunc(registered, func(l registry.LeaseID, _ bool) bool { return keys[l] < 2 })
+	maps.DeleteFunc(registered, func(l registry.LeaseID, _ bool) bool { return keys[l] < 2 || closed[l] })
 	return registered
 }
 

@@ -75,7 +75,8 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 			return BackupHeader{}, fmt.Errorf("back up %s: a restore has not been finished there: run it again first", root)
 		}
 	}
-	kvs = slices.DeleteFunc(kvs, func(kv KV) bool { return kv.Lease != 0 || root.Locate(kv.Key).Kind == KindProtocol })
+	stale := staleStats(root, kvs)
+	kvs = slices.DeleteFunc(kvs, func(kv KV) bool { return kv.Lease != 0 || root.Locate(kv.Key).Kind == KindProtocol || stale[kv.Key] })
 	h.Keys = len(kvs)
 	hash := sha256.New()
 	buf := bufio.NewWriter(w)
@@ -94,6 +95,42 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 		return BackupHeader{}, fmt.Errorf("write backup: %w", err)
 	}
 	return h, nil
+}
+
+// The metadata of a ZooKeeper node counts only if it was written at or after the creation of
+// the node's key. Package zkkeys, which imports this one, describes these paths.
+const zooKeeperStats, zooKeeperNodes = "/zookeeper/stats/", "/zookeeper/nodes/"
+
+// staleStats returns the metadata keys among the sorted kvs that describe an earlier node. A
+// restore would make them count again.
+func staleStats(root Root, kvs []KV) map[string]bool {
+	stale := map[string]bool{}
+	for _, stat := range kvs {
+		path, ok := strings.CutPrefix(stat.Key, root.Key(zooKeeperStats))
+		if !ok {
+			continue
+		}
+		for _, key := range []string{root.Prefix() + path, root.Key(zooKeeperNodes + path)} {
+			i, found := slices.BinarySearchFunc(kvs, key, func(kv KV, key string) int { return strings.Compare(kv.Key, key) })
+			if found && kvs[i].CreateRevision > stat.ModRevision {
+				stale[stat.Key] = true
+			}
+		}
+	}
+	return stale
+}
+
+// statsLast returns the keys in the order in which they must be restored.
+func statsLast(keys []string) []string {
+	var others, stats []string
+	for _, key := range keys {
+		if strings.HasPrefix(key, zooKeeperStats) {
+			stats = append(stats, key)
+		} else {
+			others = append(others, key)
+		}
+	}
+	return append(others, stats...)
 }
 
 func lineOf(key string, value []byte) backupLine {
@@ -289,7 +326,7 @@ func (b *backup) write(ctx context.Context, st Store, root Root, marker Cond) er
 		ops, size = nil, 0
 		return err
 	}
-	for _, k := range b.keys {
+	for _, k := range statsLast(b.keys) {
 		key, value := root.Key(k), b.values[k]
 		if n := len(key) + len(value); len(ops) == MaxNested || len(ops) > 0 && size+n > maxRestoreBytes {
 			if err := flush(); err != nil {

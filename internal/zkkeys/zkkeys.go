@@ -44,4 +44,6 @@ type SessionRecord struct {
 	Password  string `json:"password_sha256"`
 	Broker    int32  `json:"broker"` // the daemon that the client last connected to
 	Host      string `json:"host"`   // the client's IP address
+	// Closed is set just before the lease is revoked at the client's request.
+	Closed bool `json:"closed,omitempty"`
 }
