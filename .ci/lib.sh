@@ -68,6 +68,9 @@ missing=()
 # need PROGRAM-OR-PATH PACKAGE notes a Debian package for install_missing.
 need() { command -v "$1" >/dev/null || [[ $1 == /* && -e $1 ]] || missing+=("$2"); }
 
+# The package has the server and its shell, and starts no service.
+need_zookeeper() { need /usr/share/zookeeper/bin/zkCli.sh zookeeper; }
+
 need_for_conformance() {
   need kcat kcat
   need etcdctl etcd-client
@@ -75,6 +78,7 @@ need_for_conformance() {
   need mvn maven
   need node nodejs
   need npm npm
+  need_zookeeper
   python3 -c 'import pip' 2>/dev/null || missing+=(python3-pip)
 }
 
