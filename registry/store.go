@@ -89,6 +89,7 @@ type KV struct {
 	CreateRevision int64
 	ModRevision    int64
 	Lease          LeaseID
+	Version        int64 // puts since the key was created; 0 if the store does not count them
 }
 
 // RangeRequest reads Key, or all keys that begin with Key if Prefix is set.

@@ -137,5 +137,5 @@ func convertResponse(r mvcc.WatchResponse) registry.WatchResponse {
 }
 
 func convertKV(kv *mvccpb.KeyValue) registry.KV {
-	return registry.KV{Key: string(kv.Key), Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Lease: registry.LeaseID(kv.Lease)}
+	return registry.KV{Key: string(kv.Key), Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Lease: registry.LeaseID(kv.Lease), Version: kv.Version}
 }

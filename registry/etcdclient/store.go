@@ -151,7 +151,7 @@ func convertKVs(kvs []*mvccpb.KeyValue) []registry.KV {
 
 func convertKV(kv *mvccpb.KeyValue) registry.KV {
 	return registry.KV{Key: string(kv.Key), Value: kv.Value, CreateRevision: kv.CreateRevision,
-		ModRevision: kv.ModRevision, Lease: registry.LeaseID(kv.Lease)}
+		ModRevision: kv.ModRevision, Lease: registry.LeaseID(kv.Lease), Version: kv.Version}
 }
 
 // Range implements registry.Store.

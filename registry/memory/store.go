@@ -377,7 +377,7 @@ func (tx *txn) stamp(res *registry.TxnResult) {
 func (tx *txn) put(op registry.Op) {
 	s := tx.s
 	kv := registry.KV{Key: op.Key, Value: slices.Clone(op.Value), CreateRevision: tx.revision + 1,
-		ModRevision: tx.revision + 1, Lease: op.Lease}
+		ModRevision: tx.revision + 1, Lease: op.Lease, Version: s.keys[op.Key].Version + 1}
 	e := registry.Event{}
 	if was, there := s.keys[op.Key]; there {
 		kv.CreateRevision = was.CreateRevision
