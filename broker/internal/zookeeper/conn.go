@@ -1,0 +1,237 @@
+package zookeeper
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// A conn is a client's connection. One goroutine reads and answers its requests in order.
+// Events start a second one for as long as they take to write.
+type conn struct {
+	session
+	server  *Server
+	replica *replica
+	socket  net.Conn
+	in      *bufio.Reader
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+
+	frameBytes  int           // charged to the server for the current request
+	renewed     time.Duration // on the store's clock
+	claims      int
+	offsetsRead map[string]int64 // before a claim, by owner key
+
+	writing sync.Mutex
+	spare   encoder // guarded by writing
+
+	// These are guarded by the replica's lock.
+	out        encoder
+	flushing   bool // a goroutine is about to take out
+	watches    map[watch]struct{}
+	watchBytes int
+}
+
+var (
+	errHungUp        = errors.New("the client closed the connection")
+	errSilent        = errors.New("the client sent nothing within its timeout")
+	errSessionClosed = errors.New("the client closed its session")
+	errSlowReader    = errors.New("the client does not read its replies")
+	errNoBuffer      = fmt.Errorf("requests and replies fill their %d MiB", maxBufferedBytes>>20)
+)
+
+// serve returns why the connection has ended.
+func (c *conn) serve() error {
+	defer context.AfterFunc(c.ctx, func() { c.socket.Close() })()
+	err := c.connect()
+	for err == nil && c.ctx.Err() == nil {
+		err = c.serveRequest()
+	}
+	if err != errHungUp && err != errSilent {
+		_ = c.flush() // the last reply; the connection ends in any case
+	}
+	c.socket.Close()
+
+	c.replica.mu.Lock()
+	defer c.replica.mu.Unlock()
+	for w := range c.watches {
+		c.removeWatch(w)
+	}
+	c.server.buffered.Add(-int64(c.frameBytes + len(c.out)))
+	c.out, c.watches, c.offsetsRead = nil, nil, nil
+	if c.ctx.Err() != nil {
+		return context.Cause(c.ctx)
+	}
+	return err
+}
+
+func (c *conn) connect() error {
+	frame, err := c.readFrame(maxHandshakeBytes)
+	if err != nil {
+		return err
+	}
+	h, err := decodeHandshake(frame)
+	if err != nil {
+		return errors.New("the first frame is no ZooKeeper handshake")
+	}
+	err = c.call(func(ctx context.Context) error { return c.attach(ctx, &h) })
+	if err == errSessionExpired {
+		h = handshake{password: make([]byte, passwordBytes), hasReadOnly: h.hasReadOnly}
+	} else if err != nil {
+		return err
+	}
+	c.replica.mu.Lock()
+	defer c.replica.mu.Unlock()
+	c.enqueue(h.encode)
+	return err
+}
+
+func (c *conn) serveRequest() error {
+	frame, err := c.readFrame(maxFrameBytes)
+	if err != nil {
+		return err
+	}
+	if len(frame) < requestHeaderBytes {
+		return fmt.Errorf("a request of %d bytes has no header", len(frame))
+	}
+	if err := c.touch(); err != nil {
+		return err
+	}
+	return c.handle(frame)
+}
+
+// call runs f, which waits for the registry, on a goroutine of its own. etcd's deep calls
+// would otherwise leave every idle connection with a large stack.
+func (c *conn) call(f func(context.Context) error) error {
+	done := make(chan error)
+	go func() {
+		ctx, cancel := context.WithTimeout(c.ctx, callTimeout)
+		defer cancel()
+		done <- f(ctx)
+	}()
+	return <-done
+}
+
+// readFrame sends the waiting replies, unless more can be added at once, and reads a frame.
+// Its memory grows with the bytes that arrive, not with the length that the client claims.
+func (c *conn) readFrame(limit int) ([]byte, error) {
+	c.server.buffered.Add(-int64(c.frameBytes))
+	c.frameBytes = 0
+	if !c.pipelined() {
+		if err := c.flush(); err != nil {
+			return nil, err
+		}
+		c.socket.SetReadDeadline(time.Now().Add(c.timeout))
+	}
+	head, err := c.in.Peek(4)
+	if err != nil {
+		return nil, socketError(err, errSilent)
+	}
+	size := int(int32(binary.BigEndian.Uint32(head)))
+	if size < 0 || size > limit {
+		return nil, fmt.Errorf("a frame of %d bytes exceeds the limit of %d", uint32(size), limit)
+	}
+	c.in.Discard(4)
+	var frame []byte
+	for len(frame) < size {
+		more := min(size-len(frame), max(len(frame), smallBuffer))
+		if c.frameBytes += more; !c.server.charge(more, c.frameBytes) {
+			return nil, errNoBuffer
+		}
+		frame = append(frame, make([]byte, more)...)
+		if _, err := io.ReadFull(c.in, frame[len(frame)-more:]); err != nil {
+			return nil, socketError(err, errSilent)
+		}
+	}
+	return frame, nil
+}
+
+// pipelined reports whether the next request has arrived, and the replies are still small.
+func (c *conn) pipelined() bool {
+	b, _ := c.in.Peek(c.in.Buffered())
+	if len(b) < 4 || uint32(len(b)-4) < binary.BigEndian.Uint32(b) {
+		return false
+	}
+	c.replica.mu.Lock()
+	defer c.replica.mu.Unlock()
+	return len(c.out) < smallBuffer/2
+}
+
+func socketError(err, timeout error) error {
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return timeout
+	}
+	return errHungUp
+}
+
+// send, enqueue and flushSoon need the replica's lock. body may be nil.
+func (c *conn) send(xid int32, zxid int64, err code, body func(*encoder)) {
+	c.enqueue(func(e *encoder) {
+		e.int32(xid)
+		e.int64(zxid)
+		if e.int32(int32(err)); err == 0 && body != nil {
+			body(e)
+		}
+	})
+}
+
+func (c *conn) enqueue(body func(*encoder)) {
+	before := len(c.out)
+	if before > maxBacklogBytes {
+		c.cancel(errSlowReader)
+	}
+	if c.ctx.Err() != nil {
+		return
+	}
+	if c.out.frame(body); !c.server.charge(len(c.out)-before, len(c.out)) {
+		c.cancel(errNoBuffer)
+	}
+}
+
+func (c *conn) flushSoon() {
+	if !c.flushing {
+		c.flushing = true
+		c.server.work.Go(func() { _ = c.flush() }) // the reader notices a failure too
+	}
+}
+
+func (c *conn) flush() error {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	c.replica.mu.Lock()
+	b := c.out
+	c.out, c.spare, c.flushing = c.spare, nil, false
+	c.replica.mu.Unlock()
+	if cap(b) <= smallBuffer {
+		c.spare = b[:0]
+	}
+	if len(b) == 0 {
+		return nil
+	}
+	defer c.server.buffered.Add(-int64(len(b)))
+	c.socket.SetWriteDeadline(time.Now().Add(c.timeout))
+	_, err := c.socket.Write(b)
+	if err == nil {
+		return nil
+	}
+	if err = socketError(err, errSlowReader); err == errSlowReader {
+		c.cancel(err)
+	}
+	return err
+}
+
+func (c *conn) warn(message string, args ...any) {
+	c.server.warn(c.socket, message, append(args, "session", sessionText(c.id))...)
+}
+
+// sessionText spells an id as ZooKeeper's clients log it.
+func sessionText(id registry.LeaseID) string { return fmt.Sprintf("%#x", int64(id)) }

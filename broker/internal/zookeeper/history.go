@@ -1,0 +1,78 @@
+package zookeeper
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	historyKept = 1000
+	// pruneEvery is how many claims of a connection share one trimming of the history.
+	pruneEvery = 50
+)
+
+// recordOwnership adds the history entry for a node, if it is an owner key of a member.
+func (p *plan) recordOwnership(s *session, z znode, action string) {
+	t := p.tree
+	g := t.inGroup(z.path)
+	if p.lean || g.dir != "owners" || !g.isPartition() || z.lease != s.id || t.member(g.group, s.id) == "" {
+		return
+	}
+	ids := t.nodes[t.ids(g.group)]
+	reason := "member " + wireName(ids.lastChild) + " joined"
+	if last := ids.children[ids.lastChild]; last == nil {
+		reason = "member " + wireName(ids.lastChild) + " left"
+	} else if last.kv.Lease == s.id {
+		reason = "joined"
+	}
+	p.ops = append(p.ops, t.historyEntry(s, g.group, action, reason, map[string][]string{g.name: {g.rest}}, p.nowMs))
+}
+
+// leaveEntries returns the history entries for a session that its client closes.
+func (t *tree) leaveEntries(s *session, nowMs int64) (ops []registry.Op) {
+	owned := map[string]map[string][]string{}
+	for path := range t.ephemerals[s.id] {
+		if g := t.inGroup(path); g.dir == "owners" && g.isPartition() {
+			setNested(owned, g.group, g.name, append(owned[g.group][g.name], g.rest))
+		}
+	}
+	for group, partitions := range owned {
+		for _, names := range partitions {
+			slices.Sort(names)
+		}
+		if t.member(group, s.id) != "" && len(ops) < registry.MaxNested {
+			ops = append(ops, t.historyEntry(s, group, registry.ActionReleased, "left", partitions, nowMs))
+		}
+	}
+	return ops
+}
+
+func (t *tree) historyEntry(s *session, group, action, reason string, partitions map[string][]string, nowMs int64) registry.Op {
+	name, _ := registry.UnescapeName(group)
+	member := wireName(t.member(group, s.id))
+	value, _ := registry.Encode(registry.HistoryRecord{Version: 1, Time: strconv.FormatInt(nowMs, 10), Member: member,
+		Action: action, Partitions: partitions, Reason: reason, Strategy: "range-numeric", Snapshot: t.revision}) // cannot fail
+	s.entries++
+	return registry.Put(t.root.Group(name).HistoryEntry(nowMs, member, s.entries), value, 0)
+}
+
+// deleteHistory removes the history of the group at path, which clients cannot see.
+func (p *plan) deleteHistory(path string) {
+	prefix := path + "/history/"
+	p.ops = slices.DeleteFunc(slices.Clone(p.ops), func(op registry.Op) bool { return strings.HasPrefix(op.Key, prefix) })
+	p.ops = append(p.ops, registry.Op{Kind: registry.OpDelete, Key: prefix, Prefix: true})
+}
+
+// pruneHistory is called after each claim.
+func (c *conn) pruneHistory(ctx context.Context, group string) {
+	if c.claims++; c.claims%pruneEvery != 1 {
+		return
+	}
+	if err := registry.PruneHistory(ctx, c.server.opts.Store, c.server.opts.Root.Group(group), historyKept); err != nil {
+		c.warn("history cannot be trimmed", "group", group, "error", err)
+	}
+}

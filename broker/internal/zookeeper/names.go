@@ -1,0 +1,158 @@
+package zookeeper
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/registry"
+)
+
+// Keep returns a filter for the keys that the server needs. The state of coordinators and
+// the history of groups are large, and of no use to ZooKeeper clients.
+func Keep(root registry.Root) func(key string) bool {
+	l, coordination := newLayout(root), root.Key("/coordination/")
+	return func(key string) bool {
+		return !strings.HasPrefix(key, coordination) && l.inGroup(key).dir != "history"
+	}
+}
+
+// A layout knows the parts of a registry.
+type layout struct {
+	root   registry.Root
+	groups string // the prefix of all groups
+}
+
+func newLayout(root registry.Root) layout { return layout{root, root.Groups()} }
+
+// A groupPath holds the escaped elements of /consumers/<group>/<dir>/<name>/<rest>.
+// Missing ones are empty.
+type groupPath struct{ group, dir, name, rest string }
+
+func (l layout) inGroup(path string) (g groupPath) {
+	if rest, ok := strings.CutPrefix(path, l.groups); ok {
+		g.group, rest, _ = strings.Cut(rest, "/")
+		g.dir, rest, _ = strings.Cut(rest, "/")
+		g.name, g.rest, _ = strings.Cut(rest, "/")
+	}
+	return g
+}
+
+// isPartition reports whether the path is an owner key or an offset.
+func (g groupPath) isPartition() bool {
+	return (g.dir == "owners" || g.dir == "offsets") && g.rest != "" && !strings.Contains(g.rest, "/")
+}
+
+// key returns where a node is stored. Other readers of /consumers expect only the documented
+// keys there.
+func (l layout) key(path string) string {
+	if g := l.inGroup(path); g.group != "" && !g.isPartition() && l.root.Locate(path).Kind == registry.KindUnknown {
+		return zkkeys.Node(l.root, path)
+	}
+	return path
+}
+
+// watchName returns what watches on path are filed under. It omits a partition's home, which
+// is unknown before the topic exists.
+func (l layout) watchName(path string) string {
+	if g := l.inGroup(path); g.isPartition() {
+		return strings.TrimSuffix(path, g.rest) + partitionNumber(g.rest)
+	}
+	return path
+}
+
+// partitionNumber returns "3" for both "3" and "1-3".
+func partitionNumber(name string) string {
+	if broker, number, ok := strings.Cut(name, "-"); ok {
+		if _, err := strconv.ParseUint(broker, 10, 31); err == nil {
+			return number
+		}
+	}
+	return name
+}
+
+func split(path string) (parent, name string) {
+	i := strings.LastIndexByte(path, '/')
+	return path[:max(i, 0)], path[i+1:]
+}
+
+func validName(name string) bool {
+	return name != "" && name != "." && name != ".." && !strings.ContainsFunc(name, func(r rune) bool {
+		return r < 0x20 || r == '/' || r >= 0x7f && r <= 0x9f || r >= 0xd800 && r <= 0xf8ff || r >= 0xfff0
+	})
+}
+
+func validPath(wirePath string) bool {
+	rest, absolute := strings.CutPrefix(wirePath, "/")
+	for name := range strings.SplitSeq(rest, "/") {
+		if !validName(name) {
+			return wirePath == "/"
+		}
+	}
+	return absolute
+}
+
+// wireName unescapes an element, unless the result is no name in ZooKeeper.
+func wireName(element string) string {
+	if strings.Contains(element, "%") {
+		if name, err := registry.UnescapeName(element); err == nil && validName(name) {
+			return name
+		}
+	}
+	return element
+}
+
+// resolve returns the path of the node that a wire path names, whether or not it exists.
+func (t *tree) resolve(wirePath string) string {
+	if wirePath == "/" {
+		return ""
+	}
+	rest, ok := strings.CutPrefix(wirePath, t.groups)
+	if !ok || !validPath(wirePath) {
+		return wirePath
+	}
+	b := append(make([]byte, 0, 128), t.groups[:len(t.groups)-1]...)
+	for name := range strings.SplitSeq(rest, "/") {
+		b = append(b, '/')
+		element, _ := registry.EscapeName(name) // a valid path has no NUL
+		if element != name && wireName(name) == name && t.nodes[string(b)+element] == nil && t.nodes[string(b)+name] != nil {
+			element = name
+		}
+		b = append(b, element...)
+	}
+	path := string(b)
+	if g := t.inGroup(path); g.isPartition() {
+		number := partitionNumber(g.rest)
+		if name, ok := t.partitions[g.name][number]; ok && (number == g.rest || t.nodes[path] == nil) {
+			return strings.TrimSuffix(path, g.rest) + name
+		}
+	}
+	return path
+}
+
+// hasPartition reports whether the partition of an owner key or offset exists.
+func (t *tree) hasPartition(g groupPath) bool {
+	return t.partitions[g.name][partitionNumber(g.rest)] == g.rest
+}
+
+// list returns the sorted wire names of the children of an existing node.
+func (t *tree) list(path string) []string {
+	children := t.nodes[path].children
+	names := make([]string, 0, len(children))
+	g, escaped := t.inGroup(path), strings.HasPrefix(path+"/", t.groups)
+	deep := g.rest != ""
+	for name := range children {
+		switch g.rest = name; {
+		case !deep && g.name != "" && g.isPartition() && t.hasPartition(g):
+			if name = t.znode(path + "/" + name).Name; name == "" {
+				name = partitionNumber(g.rest)
+			}
+		case escaped:
+			name = wireName(name)
+		}
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

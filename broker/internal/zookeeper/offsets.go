@@ -1,0 +1,113 @@
+package zookeeper
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// Offsets reaches the topic store, for groups with a migration record or settings.
+type Offsets interface {
+	// CarryOffset copies a commit from the registry to the topic, if the group uses that.
+	CarryOffset(ctx context.Context, group string, p registry.Partition, offset int64) error
+	// CurrentOffset returns the offset that counts, or -1.
+	CurrentOffset(ctx context.Context, group string, p registry.Partition) (int64, error)
+}
+
+const noOffset = -1
+
+// maxOffsetsRead bounds the offsets that a connection remembers for confirmClaim.
+const maxOffsetsRead = 10_000
+
+func (z znode) offset() int64 {
+	offset, err := registry.ParseOffset(registry.KV{Value: z.data})
+	if err != nil {
+		return noOffset
+	}
+	return offset
+}
+
+// mayUseTopic needs the replica's lock.
+func (r *replica) mayUseTopic(path string) bool {
+	t, g := r.tree, r.tree.inGroup(path)
+	return r.opts.Offsets != nil && t.hasPartition(g) &&
+		(t.nodes[t.groups+g.group+"/migration"] != nil || t.nodes[t.root.Key("/config/groups/")+g.group] != nil)
+}
+
+// carryOffset completes a commit. It looks at the group's phase after the registry has the
+// offset, so a migration that begins later copies it.
+func (c *conn) carryOffset(z znode) error {
+	r := c.replica
+	r.mu.Lock()
+	carry := r.mayUseTopic(z.path) && z.offset() != noOffset
+	r.mu.Unlock()
+	if !carry {
+		return nil
+	}
+	at := r.opts.Root.Locate(z.path)
+	return c.call(func(ctx context.Context) error {
+		if err := r.opts.Offsets.CarryOffset(ctx, at.Group, at.Partition, z.offset()); err != nil {
+			return fmt.Errorf("carry %s to the topic: %w", z.path, err)
+		}
+		return nil
+	})
+}
+
+// readOffset gives z the offset that counts, and remembers it for a member that may claim
+// the partition next. It needs the replica's lock, and may release it meanwhile.
+func (c *conn) readOffset(z *znode) error {
+	r, t := c.replica, c.replica.tree
+	if r.mayUseTopic(z.path) {
+		at := t.root.Locate(z.path)
+		var offset int64
+		r.mu.Unlock()
+		err := c.call(func(ctx context.Context) (err error) {
+			offset, err = r.opts.Offsets.CurrentOffset(ctx, at.Group, at.Partition)
+			return err
+		})
+		r.mu.Lock()
+		if err != nil {
+			return fmt.Errorf("read %s from the topic: %w", z.path, err)
+		}
+		if *z = t.znode(z.path); offset != noOffset {
+			z.exists, z.data = true, registry.FormatOffset(offset)
+		}
+	}
+	if g := t.inGroup(z.path); t.hasPartition(g) && t.member(g.group, c.id) != "" {
+		if owner := t.groups + g.group + "/owners/" + g.name + "/" + g.rest; t.ephemerals[c.id][owner] == nil {
+			if c.offsetsRead == nil || len(c.offsetsRead) == maxOffsetsRead {
+				c.offsetsRead = map[string]int64{}
+			}
+			c.offsetsRead[owner] = z.offset()
+		}
+	}
+	return nil
+}
+
+// confirmClaim takes a claim back if the partition's offset has changed since the client read
+// it. The consumer of 0.8 reads before it claims, and would repeat what the previous owner
+// has committed in between. A multi cannot be taken back.
+func (c *conn) confirmClaim(claim result, revocable bool) error {
+	r, t := c.replica, c.replica.tree
+	at := t.root.Locate(claim.node.path)
+	_ = c.call(func(ctx context.Context) error { c.pruneHistory(ctx, at.Group); return nil })
+	read, ok := c.offsetsRead[claim.node.path]
+	if delete(c.offsetsRead, claim.node.path); !ok || !revocable {
+		return nil
+	}
+	r.mu.Lock()
+	z := t.znode(t.root.Group(at.Group).Offset(at.Partition))
+	err := c.readOffset(&z)
+	r.mu.Unlock()
+	if err != nil || z.offset() == read {
+		return err
+	}
+	if _, err := r.submit(c.ctx, &c.session, operation{op: opDelete, wirePath: claim.wirePath, version: anyVersion}); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.fire(event{kind: childrenChanged, path: t.ids(t.inGroup(z.path).group), session: c.id}) // it may have been the last try
+	return errNodeExists
+}

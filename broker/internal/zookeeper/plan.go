@@ -1,0 +1,232 @@
+package zookeeper
+
+import (
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/registry"
+)
+
+// A plan tries writes on an overlay of the tree, and turns them into one transaction. That
+// compares each node that the plan has read, so it applies only if the tree was right.
+type plan struct {
+	tree   *tree
+	nowMs  int64
+	maxOps int
+	// lean omits optional puts, so that a full etcd takes deletions.
+	lean bool
+
+	drafts []draft
+	index  map[string]int  // into drafts, by path
+	conds  []registry.Cond // beside those of the drafts
+	ops    []registry.Op   // likewise
+
+	// These undo the write that is being added.
+	earlier int // drafts of the writes before it
+	saved   map[int]draft
+}
+
+// A draft is a node as the plan would leave it.
+type draft struct {
+	znode
+	keyChanged, statChanged bool
+}
+
+// pending stands for the revision of the plan's transaction.
+const pending = -1
+
+// errNextPlan means that a write cannot share a transaction with those before it.
+var errNextPlan = errors.New("the write needs another transaction")
+
+// A write is a request that changes nodes: a single operation or a multi.
+type write struct {
+	session *session // nil for the deletion of an expired node
+	items   []operation
+	// current is set once the tree has all that was written before the request arrived.
+	// Until then, a failure may be due to a stale tree.
+	current bool
+
+	results []result // up to the item that failed
+	err     error
+}
+
+type result struct {
+	op       opcode
+	wirePath string
+	node     znode
+}
+
+// committed fills in the revision of the write's transaction.
+func (w *write) committed(revision int64) {
+	for i := range w.results {
+		z := &w.results[i].node
+		for _, zxid := range []*int64{&z.czxid, &z.mzxid, &z.pzxid} {
+			if *zxid == pending {
+				*zxid = revision
+			}
+		}
+	}
+}
+
+func newPlan(t *tree, nowMs int64, maxOps int) *plan {
+	return &plan{tree: t, nowMs: nowMs, maxOps: maxOps, index: map[string]int{}, saved: map[int]draft{}}
+}
+
+// add plans w and sets its outcome, which holds if the transaction succeeds.
+func (p *plan) add(w *write) {
+	w.results = w.results[:0]
+	create := len(w.items) == 1 && w.items[0].op.creates()
+	w.err = p.atomically(w.session, func() error {
+		for _, o := range w.items {
+			r, err := p.operation(w.session, o)
+			if err != nil {
+				return err
+			}
+			w.results = append(w.results, r)
+		}
+		if create {
+			p.updateRefusals(w.session, w.results[0].node.path)
+		}
+		return nil
+	})
+	if create && w.current && w.err == errNodeExists {
+		// The client now relies on the directory, or waits for the owner key.
+		if err := p.atomically(w.session, func() error {
+			path := p.tree.resolve(w.items[0].wirePath)
+			if p.get(path).czxid == pending {
+				return errNextPlan
+			}
+			p.pin(path)
+			p.updateRefusals(w.session, path)
+			return nil
+		}); err != nil {
+			w.err = err
+		}
+	}
+}
+
+// atomically runs change under the fence of s, and undoes it if it fails or does not fit.
+func (p *plan) atomically(s *session, change func() error) error {
+	conds, ops := p.conds, p.ops
+	p.earlier = len(p.drafts)
+	clear(p.saved)
+	if s != nil {
+		if err := p.tree.checkFence(s); err != nil {
+			return err
+		}
+		p.conds = append(p.conds, s.guard(p.tree.root))
+	}
+	err := change()
+	switch shared := p.earlier > 0 || len(conds) > 0; {
+	case err != nil:
+	case shared && !p.fits(registry.MaxTxnOps): // every member of etcd takes that many
+		err = errNextPlan
+	case !shared && !p.fits(p.maxOps):
+		err = errSystem.because("the request exceeds one etcd transaction of %d operations and %d bytes; split it", p.maxOps, maxTxnBytes)
+	default:
+		return nil
+	}
+	for _, d := range p.drafts[p.earlier:] {
+		delete(p.index, d.path)
+	}
+	for i, d := range p.saved {
+		p.drafts[i] = d
+	}
+	p.drafts, p.conds, p.ops = p.drafts[:p.earlier], conds, ops
+	return err
+}
+
+func (t *tree) checkFence(s *session) error {
+	switch t.fences[s.id] {
+	case s.fence:
+		return nil
+	case 0:
+		return errSessionExpired
+	}
+	return errSessionMoved
+}
+
+// fits compares an upper bound of the transaction's size with etcd's limits.
+func (p *plan) fits(maxOps int) bool {
+	const framing, stat, escaped = 32, 256, 6 // JSON may need 6 bytes for one
+	bytes := 0
+	for i := range p.drafts {
+		d := &p.drafts[i]
+		if bytes += 4*(len(d.path)+framing) + stat + len(d.ACL)*escaped*maxIdentityBytes; d.keyChanged {
+			bytes += len(d.data)
+		}
+	}
+	for _, c := range p.conds {
+		bytes += 2*len(c.Key) + framing
+	}
+	for _, op := range p.ops {
+		bytes += 2*len(op.Key) + len(op.Value) + framing
+	}
+	return 2*len(p.drafts)+max(len(p.conds), len(p.ops)) <= maxOps && bytes <= maxTxnBytes
+}
+
+// get returns a node, and makes the transaction depend on it.
+func (p *plan) get(path string) draft {
+	i, ok := p.index[path]
+	if !ok {
+		i = len(p.drafts)
+		p.index[path] = i
+		p.drafts = append(p.drafts, draft{znode: p.tree.znode(path)})
+	}
+	return p.drafts[i]
+}
+
+// set replaces a draft that get has returned.
+func (p *plan) set(d draft) {
+	i := p.index[d.path]
+	if _, ok := p.saved[i]; !ok && i < p.earlier {
+		p.saved[i] = p.drafts[i]
+	}
+	p.drafts[i] = d
+}
+
+// require adds a condition once.
+func (p *plan) require(c registry.Cond) {
+	if !slices.ContainsFunc(p.conds, func(have registry.Cond) bool { return have.Key == c.Key && have.Field == c.Field }) {
+		p.conds = append(p.conds, c)
+	}
+}
+
+// txn returns the transaction. The tree must not have changed since newPlan.
+func (p *plan) txn() registry.Txn {
+	t := p.tree
+	txn := registry.Txn{If: p.conds, Then: p.ops}
+	var deleted []registry.Op // after the puts, which may pin their parents
+	for i := range p.drafts {
+		d := &p.drafts[i]
+		if len(d.path) < len(t.root) {
+			continue // etcd may not let the daemon read above the root
+		}
+		key, statKey := t.key(d.path), zkkeys.Stat(t.root, d.path)
+		var was registry.KV
+		if n := t.nodes[d.path]; n != nil {
+			was = n.kv
+		}
+		if txn.If = append(txn.If, registry.ModifiedAt(statKey, t.stats[d.path].revision)); !d.fixed {
+			txn.If = append(txn.If, registry.ModifiedAt(key, was.ModRevision))
+		}
+		if !d.exists {
+			if d.keyChanged && was.Key != "" {
+				deleted = append(deleted, registry.Delete(key), registry.Delete(statKey))
+			}
+			continue
+		}
+		if d.keyChanged {
+			txn.Then = append(txn.Then, registry.Put(key, d.data, d.lease))
+		}
+		if d.keyChanged || d.statChanged {
+			d.Null = d.data == nil
+			value, _ := json.Marshal(&d.metadata) // cannot fail
+			txn.Then = append(txn.Then, registry.Put(statKey, value, d.lease))
+		}
+	}
+	txn.Then = append(txn.Then, deleted...)
+	return txn
+}

@@ -1,0 +1,138 @@
+package zookeeper
+
+import "cmp"
+
+// handle answers a request. An error ends the connection.
+func (c *conn) handle(frame []byte) error {
+	req, err := decodeRequest(frame)
+	switch {
+	case !req.op.defined():
+		c.replyAt(req.xid, -1, errUnimplemented)
+		return err
+	case err != nil:
+		return c.reply(&req, err, nil)
+	}
+	switch req.op {
+	case opPing:
+		req.xid = xidPing
+		return c.reply(&req, nil, nil)
+	case opExists, opGetData, opGetChildren, opGetChildren2, opGetACL:
+		return c.read(&req)
+	case opSetWatches:
+		return c.setWatches(&req)
+	case opAuth:
+		err := c.identities.add(req.scheme, req.data)
+		answer, _ := codeOf(err)
+		c.replyAt(req.xid, 0, answer)
+		return err
+	}
+	// The other requests wait for etcd, and earlier replies should not. A client that has hung
+	// up may still have asked to close its session.
+	_ = c.flush()
+	switch req.op {
+	case opSync:
+		return c.reply(&req, c.call(c.replica.catchUp), func(e *encoder) { e.string(req.wirePath) })
+	case opCloseSession:
+		return cmp.Or(c.reply(&req, c.call(c.closeSession), nil), errSessionClosed)
+	case opMulti:
+		return c.multi(&req)
+	}
+	results, err := c.write(req.operation)
+	return c.reply(&req, err, func(e *encoder) { e.result(results[0]) })
+}
+
+// reply answers with err if it is a code, and with body if it is nil. It returns other errors.
+func (c *conn) reply(req *request, err error, body func(*encoder)) error {
+	answer, ok := codeOf(err)
+	if !ok {
+		return err
+	}
+	c.logRefusal(req.wirePath, err)
+	c.replica.mu.Lock()
+	defer c.replica.mu.Unlock()
+	c.send(req.xid, c.replica.tree.revision, answer, body)
+	return nil
+}
+
+func (c *conn) replyAt(xid int32, zxid int64, answer code) {
+	c.replica.mu.Lock()
+	defer c.replica.mu.Unlock()
+	c.send(xid, zxid, answer, nil)
+}
+
+func (c *conn) logRefusal(wirePath string, err error) {
+	if _, ordinary := err.(code); err != nil && !ordinary {
+		c.warn("ZooKeeper request refused", "path", wirePath, "error", err)
+	}
+}
+
+func (c *conn) multi(req *request) error {
+	results, err := c.write(req.items...)
+	answer, ok := codeOf(err)
+	if !ok || answer == errSystem || answer == errSessionExpired || answer == errSessionMoved {
+		return c.reply(req, err, nil) // no single item is at fault
+	}
+	if len(results) < len(req.items) {
+		c.logRefusal(req.items[len(results)].wirePath, err)
+	}
+	return c.reply(req, nil, func(e *encoder) { e.multi(len(req.items), results, answer) })
+}
+
+func (c *conn) write(items ...operation) ([]result, error) {
+	results, err := c.replica.submit(c.ctx, &c.session, items...)
+	if err != nil {
+		return results, err
+	}
+	for _, r := range results {
+		switch g := c.replica.tree.inGroup(r.node.path); {
+		case !g.isPartition() || !r.op.creates() && r.op != opSetData:
+		case g.dir == "offsets":
+			err = c.carryOffset(r.node)
+		default:
+			err = c.confirmClaim(r, len(items) == 1)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return results, nil
+}
+
+// read answers from the tree. It sets the watch and queues the reply in one step.
+func (c *conn) read(req *request) error {
+	r, t := c.replica, c.replica.tree
+	children := req.op == opGetChildren || req.op == opGetChildren2
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	z := t.znode(t.resolve(req.wirePath))
+	if g := t.inGroup(z.path); g.dir == "offsets" && g.isPartition() && !children {
+		if err := c.readOffset(&z); err != nil {
+			return err
+		}
+	}
+	var answer code
+	switch {
+	case !z.exists:
+		answer = errNoNode
+	case req.op == opExists || req.op == opGetACL && c.identities.may(permAdmin, z.ACL):
+	case !c.identities.may(permRead, z.ACL):
+		answer = errNoAuth
+	}
+	if req.watch && (answer == 0 || req.op == opExists) {
+		c.addWatch(z.path, req.wirePath, children)
+	}
+	c.send(req.xid, t.revision, answer, func(e *encoder) {
+		switch {
+		case children:
+			e.strings(t.list(z.path))
+		case req.op == opGetData:
+			e.buffer(z.data)
+		case req.op == opGetACL:
+			e.acl(c.identities.visible(z.ACL))
+		}
+		if req.op != opGetChildren {
+			e.stat(z)
+		}
+	})
+	return nil
+}

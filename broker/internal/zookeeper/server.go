@@ -1,0 +1,205 @@
+package zookeeper
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
+
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/registry"
+)
+
+// Options configure a Server. Only Store is required.
+type Options struct {
+	BrokerID int32
+	Store    registry.Store
+	Root     registry.Root
+	// MaxTxnOps is the store's limit, which bounds a multi. The default is registry.MaxTxnOps.
+	MaxTxnOps int
+	// Renew renews a lease once, or returns registry.ErrLeaseNotFound. The default opens a
+	// keep-alive stream for each call.
+	Renew func(context.Context, registry.LeaseID) error
+	// Allow lists the networks of clients, beside loopback.
+	Allow []netip.Prefix
+	// MaxConnections is called for each new connection.
+	MaxConnections func() int
+	Offsets        Offsets
+	Metrics        prometheus.Registerer
+	Logger         *slog.Logger
+}
+
+// A Server serves ZooKeeper clients.
+type Server struct {
+	opts     Options
+	ready    chan struct{}
+	work     sync.WaitGroup
+	warnings *rate.Limiter
+
+	replica     atomic.Pointer[replica] // nil while the registry is unavailable
+	connections atomic.Int64
+	buffered    atomic.Int64 // bytes of requests and replies
+}
+
+const (
+	readBufferBytes = 512
+	retryPause      = 200 * time.Millisecond
+	warningBurst    = 100 // then one a second
+)
+
+// New returns a server. It starts nothing.
+func New(o Options) *Server {
+	o.MaxTxnOps = cmp.Or(o.MaxTxnOps, registry.MaxTxnOps)
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	if o.Renew == nil {
+		o.Renew = func(ctx context.Context, id registry.LeaseID) error { return renewOnce(ctx, o.Store, id) }
+	}
+	if o.MaxConnections == nil {
+		o.MaxConnections = func() int { return defaultMaxConnections }
+	}
+	return &Server{opts: o, ready: make(chan struct{}), warnings: rate.NewLimiter(1, warningBurst)}
+}
+
+// Ready is closed when Serve has first loaded the registry.
+func (s *Server) Ready() <-chan struct{} { return s.ready }
+
+// Serve serves clients until ctx ends, and then closes ln and their connections. Their sessions
+// remain, for this daemon's next start or for another daemon.
+func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer s.work.Wait()
+	defer cancel()
+	s.work.Go(func() {
+		s.replicate(ctx)
+		ln.Close()
+	})
+	select {
+	case <-s.ready:
+	case <-ctx.Done():
+	}
+	for ctx.Err() == nil {
+		switch socket, err := ln.Accept(); {
+		case err == nil:
+			s.accept(ctx, socket)
+		case ctx.Err() != nil:
+		case errors.Is(err, net.ErrClosed):
+			return fmt.Errorf("accept a connection: %w", err)
+		default:
+			s.opts.Logger.Warn("ZooKeeper connection cannot be accepted", "error", err)
+			pause.Sleep(ctx, retryPause)
+		}
+	}
+	return nil
+}
+
+// replicate runs one replica after another until ctx ends.
+func (s *Server) replicate(ctx context.Context) {
+	ready, down := sync.OnceFunc(func() { close(s.ready) }), false
+	for {
+		r, err := loadReplica(ctx, &s.opts)
+		if err == nil {
+			if down {
+				s.opts.Logger.Info("ZooKeeper clients are served again", "rev", r.tree.base)
+			}
+			s.replica.Store(r)
+			ready()
+			err, down = r.run(), false
+			s.replica.Store(nil)
+		}
+		if !down && ctx.Err() == nil {
+			s.opts.Logger.Warn("ZooKeeper clients are turned away until the registry is loaded again", "error", err)
+		}
+		if down = true; !pause.Sleep(ctx, retryPause) {
+			return
+		}
+	}
+}
+
+func (s *Server) accept(ctx context.Context, socket net.Conn) {
+	if err := s.admit(remoteIP(socket)); err != nil {
+		s.warn(socket, "ZooKeeper connection refused", "error", err)
+		socket.Close()
+		return
+	}
+	s.connections.Add(1)
+	s.work.Go(func() { s.serveSocket(ctx, socket) })
+}
+
+func (s *Server) admit(ip netip.Addr) error {
+	if !ip.IsLoopback() && !slices.ContainsFunc(s.opts.Allow, func(p netip.Prefix) bool { return p.Contains(ip) }) {
+		return errors.New("the address is not in --zookeeper-allow")
+	}
+	if limit := s.opts.MaxConnections(); s.connections.Load() >= int64(limit) {
+		return fmt.Errorf("the daemon has its maximum of %d ZooKeeper connections", limit)
+	}
+	return nil
+}
+
+// remoteIP treats connections that are not TCP as local.
+func remoteIP(socket net.Conn) netip.Addr {
+	if a, ok := socket.RemoteAddr().(*net.TCPAddr); ok {
+		return a.AddrPort().Addr().Unmap().WithZone("")
+	}
+	return netip.IPv6Loopback()
+}
+
+func (s *Server) serveSocket(ctx context.Context, socket net.Conn) {
+	c := s.open(ctx, socket)
+	if c == nil {
+		socket.Close()
+		s.connections.Add(-1)
+		return
+	}
+	defer c.cancel(nil)
+	defer c.detach()
+	err := c.serve()
+	s.connections.Add(-1)
+	switch {
+	case err == errHungUp && c.id != 0:
+		c.expire()
+	case err != errHungUp && err != errSessionClosed && err != errSessionMoved && c.replica.ctx.Err() == nil:
+		c.warn("ZooKeeper connection closed", "error", err)
+	}
+}
+
+// open waits for the first bytes. It returns nil if no session can follow.
+func (s *Server) open(ctx context.Context, socket net.Conn) *conn {
+	defer context.AfterFunc(ctx, func() { socket.Close() })()
+	in := bufio.NewReaderSize(socket, readBufferBytes)
+	socket.SetDeadline(time.Now().Add(callTimeout))
+	first, err := in.Peek(4)
+	if err == nil && isWord(first) {
+		s.answerWord(socket, string(first))
+		return nil
+	}
+	r := s.replica.Load()
+	if err != nil || r == nil {
+		return nil
+	}
+	c := &conn{session: session{timeout: callTimeout}, server: s, replica: r, socket: socket, in: in, watches: map[watch]struct{}{}}
+	c.ctx, c.cancel = context.WithCancelCause(r.ctx)
+	return c
+}
+
+// charge counts n more bytes in a buffer of the given size, and reports whether there is room.
+func (s *Server) charge(n, size int) bool {
+	return s.buffered.Add(int64(n)) <= maxBufferedBytes || size <= smallBuffer
+}
+
+// warn logs what a client has caused, at a bounded rate.
+func (s *Server) warn(socket net.Conn, message string, args ...any) {
+	if s.warnings.Allow() {
+		s.opts.Logger.Warn(message, append(args, "client", socket.RemoteAddr().String())...)
+	}
+}

@@ -1,0 +1,201 @@
+package zookeeper
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/registry"
+)
+
+// A session is a lease, as one connection holds it.
+type session struct {
+	id registry.LeaseID
+	// fence is the revision at which the connection wrote the session's record. A later
+	// connection writes it again, which stops the writes of this one.
+	fence      int64
+	timeout    time.Duration
+	identities identities
+	entries    uint64 // written to histories; guarded by the replica's lock
+}
+
+func (s *session) guard(root registry.Root) registry.Cond {
+	return registry.ModifiedAt(zkkeys.Session(root, s.id), s.fence)
+}
+
+// ttl exceeds the timeout by at least half a second, and is whole seconds for etcd. Packets
+// within that margin after a renewal need no renewal of their own.
+func (s *session) ttl() time.Duration { return (s.timeout + time.Second).Round(time.Second) }
+
+const renewRetry = 100 * time.Millisecond
+
+func hashPassword(password []byte) string { return fmt.Sprintf("%x", sha256.Sum256(password)) }
+
+// attach gives the connection its session, and turns h into the response.
+func (c *conn) attach(ctx context.Context, h *handshake) error {
+	r, o := c.replica, &c.server.opts
+	if h.session != 0 {
+		if err := c.resume(ctx, h); err != nil {
+			return err
+		}
+	}
+	if h.lastZxid > r.revision() {
+		if err := r.catchUp(ctx); err != nil {
+			return err
+		}
+		if h.lastZxid > r.revision() {
+			return fmt.Errorf("the client has seen zxid %#x, which is not from this registry; restart it", h.lastZxid)
+		}
+	}
+	if h.session == 0 {
+		if err := c.grant(ctx, h); err != nil {
+			return err
+		}
+	}
+	h.session, h.timeout = c.id, c.timeout
+	value, _ := json.Marshal(zkkeys.SessionRecord{Version: 1, TimeoutMs: int32(c.timeout.Milliseconds()),
+		Password: hashPassword(h.password), Broker: o.BrokerID, Host: remoteIP(c.socket).String()}) // cannot fail
+	res, err := r.commit(ctx, registry.Txn{If: []registry.Cond{c.guard(o.Root)},
+		Then: []registry.Op{registry.Put(zkkeys.Session(o.Root, c.id), value, c.id)}})
+	if err != nil {
+		return fmt.Errorf("write the session's record: %w", err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if res.Succeeded {
+		c.fence = res.Revision
+	}
+	if err := r.tree.checkFence(&c.session); err != nil {
+		return err
+	}
+	r.conns[c.id] = c
+	return nil
+}
+
+func (c *conn) grant(ctx context.Context, h *handshake) error {
+	c.replica.mu.Lock()
+	sessions := len(c.replica.tree.fences)
+	c.replica.mu.Unlock()
+	if sessions >= maxSessions {
+		return fmt.Errorf("the cluster has its maximum of %d sessions", maxSessions)
+	}
+	c.timeout, c.renewed = min(max(h.timeout, minSessionTimeout), maxSessionTimeout), c.server.opts.Store.Now()
+	lease, err := c.server.opts.Store.Grant(ctx, c.ttl())
+	if err != nil {
+		return fmt.Errorf("grant a lease: %w", err)
+	}
+	c.id, h.password = lease.ID, make([]byte, passwordBytes)
+	rand.Read(h.password)
+	return nil
+}
+
+// resume checks the password of an existing session, which keeps its timeout.
+func (c *conn) resume(ctx context.Context, h *handshake) error {
+	kv, _, err := registry.GetKey(ctx, c.server.opts.Store, zkkeys.Session(c.server.opts.Root, h.session))
+	if err != nil {
+		return fmt.Errorf("read the session's record: %w", err)
+	}
+	var record zkkeys.SessionRecord
+	if kv == nil || json.Unmarshal(kv.Value, &record) != nil || record.Password != hashPassword(h.password) {
+		return errSessionExpired
+	}
+	c.id, c.fence, c.timeout = h.session, kv.ModRevision, time.Duration(record.TimeoutMs)*time.Millisecond
+	return c.renew(ctx)
+}
+
+// touch makes the lease last for the session's timeout from now. A packet is answered only
+// after that, so a client that gets answers has its session.
+func (c *conn) touch() error {
+	if c.server.opts.Store.Now()-c.renewed < c.ttl()-c.timeout {
+		return nil
+	}
+	return c.call(c.renew)
+}
+
+func (c *conn) renew(ctx context.Context) error {
+	for {
+		c.renewed = c.server.opts.Store.Now()
+		switch err := c.server.opts.Renew(ctx, c.id); {
+		case err == nil:
+			return nil
+		case errors.Is(err, registry.ErrLeaseNotFound):
+			return errSessionExpired
+		case !pause.Sleep(ctx, renewRetry):
+			return fmt.Errorf("renew the session's lease: %w", err)
+		}
+	}
+}
+
+// renewOnce is the default of Options.Renew.
+func renewOnce(ctx context.Context, st registry.Store, id registry.LeaseID) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := st.KeepAlive(ctx, id)
+	if err != nil {
+		return err
+	}
+	if err := stream.Send(); err != nil {
+		return err
+	}
+	ttl, err := stream.Recv()
+	if err == nil && ttl <= 0 {
+		return registry.ErrLeaseNotFound
+	}
+	return err
+}
+
+// closeSession ends the session at the client's request.
+func (c *conn) closeSession(ctx context.Context) error {
+	c.replica.mu.Lock()
+	entries := c.replica.tree.leaveEntries(&c.session, time.Now().UnixMilli())
+	c.replica.mu.Unlock()
+	err := c.endSession(ctx, entries)
+	if errors.Is(err, registry.ErrNoSpace) {
+		err = c.endSession(ctx, nil)
+	}
+	if err != nil {
+		return err
+	}
+	return c.replica.catchUp(ctx)
+}
+
+// expire ends the session of a client that has hung up, unless it reattaches in time. etcd
+// alone would take up to two seconds longer.
+func (c *conn) expire() {
+	if pause.Sleep(c.ctx, c.timeout) {
+		_ = c.call(func(ctx context.Context) error { return c.endSession(ctx, nil) }) // otherwise the lease runs out
+	}
+}
+
+// endSession deletes the session's record together with ops, and revokes its lease. The record
+// goes first, because a revocation cannot compare the fence.
+func (c *conn) endSession(ctx context.Context, ops []registry.Op) error {
+	o := &c.server.opts
+	c.detach()
+	res, err := o.Store.Txn(ctx, registry.Txn{If: []registry.Cond{c.guard(o.Root)}, Then: append(ops, registry.Delete(zkkeys.Session(o.Root, c.id)))})
+	if err != nil {
+		return fmt.Errorf("delete the session's record: %w", err)
+	}
+	if !res.Succeeded {
+		return errSessionMoved
+	}
+	if err := o.Store.Revoke(ctx, c.id); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
+		return fmt.Errorf("revoke the session's lease: %w", err)
+	}
+	return nil
+}
+
+// detach keeps later changes of the session from closing the connection.
+func (c *conn) detach() {
+	c.replica.mu.Lock()
+	defer c.replica.mu.Unlock()
+	if c.replica.conns[c.id] == c {
+		delete(c.replica.conns, c.id)
+	}
+}

@@ -1,0 +1,220 @@
+package zookeeper
+
+import (
+	"encoding/json"
+	"strconv"
+	"strings"
+
+	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/registry"
+)
+
+// A tree is the registry at one revision, as nodes.
+type tree struct {
+	layout
+	keep     func(key string) bool
+	revision int64
+	base     int64 // the revision that was listed; earlier deletions are unknown
+
+	nodes      map[string]*node
+	stats      map[string]storedMetadata
+	partitions map[string]map[string]string                // topic, "3": "1-3"
+	fences     map[registry.LeaseID]int64                  // of live sessions
+	ephemerals map[registry.LeaseID]map[string]*node       // by path
+	refusals   map[string]map[registry.LeaseID]refusedKeys // by escaped group
+
+	events []event // of the running apply
+}
+
+type node struct {
+	kv       registry.KV // zero if only the children imply the node
+	children map[string]*node
+	fixed    bool // it always exists
+	linked   bool // false for a topic of which only other keys remain
+
+	czxid, pzxid            int64
+	firstSeenMs, lastSeenMs int64
+	lastChild               string // the last one to be created or deleted
+}
+
+func (n *node) stored() bool { return n.kv.CreateRevision != 0 }
+
+type storedMetadata struct {
+	metadata
+	revision int64
+}
+
+// An event fires the watches on a path. If session is set, it is for that session only.
+type event struct {
+	kind    eventType
+	path    string
+	session registry.LeaseID
+}
+
+// sessionChanged tells of a session that has ended or has a new connection.
+const sessionChanged eventType = -1
+
+func newTree(root registry.Root, kvs []registry.KV, revision, nowMs int64) *tree {
+	t := &tree{layout: newLayout(root), keep: Keep(root), revision: revision, base: revision,
+		nodes: map[string]*node{"": {fixed: true, linked: true}}, stats: map[string]storedMetadata{},
+		partitions: map[string]map[string]string{}, fences: map[registry.LeaseID]int64{},
+		ephemerals: map[registry.LeaseID]map[string]*node{}, refusals: map[string]map[registry.LeaseID]refusedKeys{}}
+	// Clients expect what ZooKeeper and a broker of 0.8 would have created.
+	for _, path := range []string{"/admin/delete_topics", "/brokers/ids", "/brokers/topics", "/config/changes", "/config/topics", "/consumers", "/zookeeper/quota"} {
+		t.link(root.Key(path), t.node(root.Key(path)), 0, 0)
+	}
+	for _, n := range t.nodes {
+		n.fixed = true
+	}
+	for _, kv := range kvs {
+		t.apply(registry.Event{KV: kv}, nowMs)
+	}
+	return t
+}
+
+// apply takes a change of a key. The events are valid until the next call.
+func (t *tree) apply(e registry.Event, nowMs int64) []event {
+	t.events = t.events[:0]
+	rest, reserved := strings.CutPrefix(e.Key[len(t.root):], "/zookeeper/")
+	if !reserved {
+		t.applyNode(e.Key, e, nowMs)
+		return t.events
+	}
+	kind, _, _ := strings.Cut(rest, "/")
+	switch rest = rest[len(kind):]; kind {
+	case zkkeys.Nodes:
+		t.applyNode(t.root.Key(rest), e, nowMs)
+	case zkkeys.Stats:
+		if e.Deleted {
+			delete(t.stats, t.root.Key(rest))
+			break
+		}
+		s := storedMetadata{revision: e.ModRevision}
+		_ = json.Unmarshal(e.Value, &s.metadata) // what is unreadable has its default
+		t.stats[t.root.Key(rest)] = s
+	case zkkeys.Sessions:
+		id := leaseOf(rest)
+		if t.fences[id] = e.ModRevision; e.Deleted {
+			delete(t.fences, id)
+		}
+		t.events = append(t.events, event{kind: sessionChanged, session: id})
+	case zkkeys.Refusals:
+		group, _ := split(strings.TrimPrefix(rest, "/"))
+		t.applyRefusal(group, leaseOf(rest), e)
+	}
+	return t.events
+}
+
+// leaseOf parses the last element of a key. It returns 0, which no session has, for other text.
+func leaseOf(key string) registry.LeaseID {
+	_, name := split(key)
+	id, _ := strconv.ParseInt(name, 16, 64)
+	return registry.LeaseID(id)
+}
+
+func (t *tree) applyNode(path string, e registry.Event, nowMs int64) {
+	if n := t.nodes[path]; n == nil || n.kv.Key != e.Key {
+		if e.Deleted || !t.keep(path) || path == "/" || !validPath(path) || t.key(path) != e.Key {
+			return
+		}
+	}
+	n := t.node(path)
+	if t.isTopic(path) {
+		t.applyTopic(path, e)
+	}
+	deleteNested(t.ephemerals, n.kv.Lease, path)
+	if e.Deleted {
+		n.kv = registry.KV{}
+		t.prune(path, n, e.ModRevision)
+		t.wakeRefused(path)
+		return
+	}
+	if e.Lease != 0 {
+		setNested(t.ephemerals, e.Lease, path, n)
+	}
+	// An empty key for an implied directory changes nothing that clients watch.
+	if n.linked && (n.stored() || len(e.Value) > 0) {
+		t.events = append(t.events, event{kind: dataChanged, path: path})
+	}
+	n.kv, n.czxid, n.lastSeenMs = e.KV, e.CreateRevision, nowMs
+	t.link(path, n, e.CreateRevision, nowMs)
+}
+
+func (t *tree) isTopic(path string) bool {
+	parent, _ := split(path)
+	rest, ok := strings.CutPrefix(parent, string(t.root))
+	return ok && rest == "/brokers/topics"
+}
+
+func (t *tree) applyTopic(path string, e registry.Event) {
+	_, topic := split(path)
+	delete(t.partitions, topic)
+	if _, record, ok, err := t.root.ParseTopic(e.KV); ok && err == nil {
+		for _, p := range record.List(topic) {
+			setNested(t.partitions, topic, partitionNumber(p.Name()), p.Name())
+		}
+	}
+}
+
+// node returns the node at path, and adds an unlinked one if there is none.
+func (t *tree) node(path string) *node {
+	if t.nodes[path] == nil {
+		t.nodes[path] = &node{}
+	}
+	return t.nodes[path]
+}
+
+// link makes a node and its ancestors visible. A topic needs its record, because consumers
+// fail on a topic without data.
+func (t *tree) link(path string, n *node, revision, nowMs int64) {
+	if n.linked || !n.stored() && t.isTopic(path) {
+		return
+	}
+	above, name := split(path)
+	parent := t.node(above)
+	t.link(above, parent, revision, nowMs)
+	if parent.children == nil {
+		parent.children = map[string]*node{}
+	}
+	parent.children[name] = n
+	n.linked, n.czxid, n.firstSeenMs, n.lastSeenMs = true, revision, nowMs, nowMs
+	t.childChanged(nodeCreated, path, revision)
+}
+
+// prune removes a node and its ancestors as far as nothing implies them.
+func (t *tree) prune(path string, n *node, revision int64) {
+	if n.fixed || n.stored() || len(n.children) > 0 && !t.isTopic(path) {
+		return
+	}
+	if len(n.children) == 0 {
+		delete(t.nodes, path)
+	}
+	if n.linked {
+		n.linked = false
+		above, name := split(path)
+		delete(t.nodes[above].children, name)
+		t.childChanged(nodeDeleted, path, revision)
+		t.prune(above, t.nodes[above], revision)
+	}
+}
+
+func (t *tree) childChanged(kind eventType, path string, revision int64) {
+	above, name := split(path)
+	if parent := t.nodes[above]; revision >= parent.pzxid { // a list is not in order of revision
+		parent.pzxid, parent.lastChild = revision, name
+	}
+	t.events = append(t.events, event{kind: kind, path: path}, event{kind: childrenChanged, path: above})
+}
+
+func setNested[A, B comparable, V any](m map[A]map[B]V, a A, b B, v V) {
+	if m[a] == nil {
+		m[a] = map[B]V{}
+	}
+	m[a][b] = v
+}
+
+func deleteNested[A, B comparable, V any](m map[A]map[B]V, a A, b B) {
+	if delete(m[a], b); len(m[a]) == 0 {
+		delete(m, a)
+	}
+}

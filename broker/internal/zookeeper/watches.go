@@ -1,0 +1,170 @@
+package zookeeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/registry"
+)
+
+type watchKey struct {
+	name     string // from watchName
+	children bool
+}
+
+// A watcher gets its event with the path as it has spelled it.
+type watcher struct {
+	conn     *conn
+	wirePath string
+}
+
+// A watch is an entry of the replica's table, as its connection remembers it.
+type watch struct {
+	watchKey
+	wirePath string
+}
+
+func (w watch) cost() int { return len(w.name) + len(w.wirePath) + watchOverhead }
+
+var errTooManyWatches = errors.New("the client has set more watches than the daemon has room for")
+
+// addWatch, removeWatch, fire and notify need the replica's lock.
+func (c *conn) addWatch(path, wirePath string, children bool) {
+	r := c.replica
+	w := watch{watchKey{r.tree.watchName(path), children}, wirePath}
+	if _, set := c.watches[w]; set {
+		return
+	}
+	if c.watchBytes > maxConnWatchBytes || r.watchBytes > maxWatchBytes && c.watchBytes > smallBuffer {
+		c.cancel(errTooManyWatches)
+		return
+	}
+	c.watches[w] = struct{}{}
+	setNested(r.watches, w.watchKey, watcher{c, wirePath}, struct{}{})
+	c.watchBytes += w.cost()
+	r.watchBytes += w.cost()
+}
+
+func (c *conn) removeWatch(w watch) {
+	if _, set := c.watches[w]; set {
+		delete(c.watches, w)
+		deleteNested(c.replica.watches, w.watchKey, watcher{c, w.wirePath})
+		c.watchBytes -= w.cost()
+		c.replica.watchBytes -= w.cost()
+	}
+}
+
+// fire sends an event to its watchers, once each, and removes their watches.
+func (r *replica) fire(e event) {
+	name := r.tree.watchName(e.path)
+	keys := []watchKey{{name, e.kind == childrenChanged}, {name, true}}
+	if e.kind != nodeDeleted {
+		keys = keys[:1]
+	}
+	for _, key := range keys {
+		for w := range r.watches[key] {
+			if e.session != 0 && e.session != w.conn.id {
+				continue
+			}
+			for _, key := range keys {
+				w.conn.removeWatch(watch{key, w.wirePath})
+			}
+			w.conn.notify(e.kind, w.wirePath)
+		}
+	}
+}
+
+func (c *conn) notify(kind eventType, wirePath string) {
+	c.send(xidEvent, -1, 0, func(e *encoder) {
+		e.int32(int32(kind))
+		e.int32(stateConnected)
+		e.string(wirePath)
+	})
+	c.flushSoon()
+}
+
+// setWatches sets the watches of a client that has reconnected, or fires them if it has missed
+// their events.
+func (c *conn) setWatches(req *request) error {
+	r, t, since := c.replica, c.replica.tree, req.relativeZxid
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, wirePath := range req.dataWatches {
+		switch z := t.znode(t.resolve(wirePath)); {
+		case !z.exists:
+			c.notify(nodeDeleted, wirePath)
+		case z.mzxid > since:
+			c.notify(dataChanged, wirePath)
+		default:
+			c.addWatch(z.path, wirePath, false)
+		}
+	}
+	for _, wirePath := range req.existWatches {
+		if z := t.znode(t.resolve(wirePath)); z.exists {
+			c.notify(nodeCreated, wirePath)
+		} else {
+			c.addWatch(z.path, wirePath, false)
+		}
+	}
+	budget := maxOldKeys
+	for _, wirePath := range req.childWatches {
+		z := t.znode(t.resolve(wirePath))
+		lostChild := false
+		if z.exists && z.pzxid <= since && since < t.base && len(z.path) >= len(t.root) {
+			r.mu.Unlock()
+			children, err := r.childrenAt(c.ctx, z.path, since, &budget)
+			r.mu.Lock()
+			if err != nil && !errors.Is(err, registry.ErrCompacted) {
+				return fmt.Errorf("restore the watch on %s: %w", wirePath, err)
+			}
+			lostChild = err != nil
+			for child := range children {
+				lostChild = lostChild || !t.znode(child).exists
+			}
+			z = t.znode(z.path)
+		}
+		switch {
+		case !z.exists:
+			c.notify(nodeDeleted, wirePath)
+		case z.pzxid > since || lostChild || t.missedWakeup(z.path, c.id):
+			c.notify(childrenChanged, wirePath)
+		default:
+			c.addWatch(z.path, wirePath, true)
+		}
+	}
+	c.send(req.xid, t.revision, 0, nil)
+	return nil
+}
+
+// maxOldKeys bounds what one setWatches reads from etcd. A read counts as rangeCost keys.
+const maxOldKeys, rangeCost = 200_000, 200
+
+// childrenAt returns a node's children at a revision before the tree was loaded. Without them
+// the child watch would have to fire, and each restart of a daemon would rebalance its clients.
+// What exceeds the budget counts as compacted.
+func (r *replica) childrenAt(ctx context.Context, path string, revision int64, budget *int) (map[string]bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	children := map[string]bool{}
+	for _, prefix := range []string{path + "/", zkkeys.Node(r.opts.Root, path+"/")} {
+		if *budget -= rangeCost; *budget <= 0 || revision <= 0 {
+			return nil, registry.ErrCompacted
+		}
+		res, err := r.opts.Store.Range(ctx, registry.RangeRequest{Key: prefix, Prefix: true, Revision: revision, Limit: int64(*budget), KeysOnly: true})
+		if err != nil {
+			return nil, err
+		}
+		if *budget -= len(res.KVs); res.More {
+			return nil, registry.ErrCompacted
+		}
+		for _, kv := range res.KVs {
+			if name, _, _ := strings.Cut(kv.Key[len(prefix):], "/"); r.tree.keep(kv.Key) {
+				children[path+"/"+name] = true
+			}
+		}
+	}
+	return children, nil
+}

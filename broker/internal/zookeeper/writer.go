@@ -1,0 +1,120 @@
+package zookeeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// maxBatch bounds the writes that are planned at once.
+	maxBatch = 40
+	// After this many conflicts a write goes alone, so that it cannot hold up others.
+	maxSharedConflicts = 3
+)
+
+type queuedWrite struct {
+	write
+	ctx       context.Context
+	arrived   time.Time
+	conflicts int
+	lean      bool
+	done      chan struct{}
+}
+
+func (w *queuedWrite) alone() bool { return w.lean || w.conflicts >= maxSharedConflicts }
+
+// submit runs a write, and returns once the tree shows it.
+func (r *replica) submit(ctx context.Context, s *session, items ...operation) ([]result, error) {
+	w := &queuedWrite{write: write{session: s, items: items}, ctx: ctx, arrived: time.Now(), done: make(chan struct{})}
+	r.mu.Lock()
+	r.queue = append(r.queue, w)
+	r.mu.Unlock()
+	select {
+	case r.queued <- struct{}{}:
+	default:
+	}
+	select {
+	case <-w.done:
+		return w.results, w.err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+// writeLoop commits one transaction at a time. Waiting writes share it, and so do not
+// conflict with each other.
+func (r *replica) writeLoop() {
+	for r.ctx.Err() == nil {
+		batch, txn := r.nextBatch()
+		if len(batch) == 0 {
+			select {
+			case <-r.queued:
+			case <-r.ctx.Done():
+			}
+			continue
+		}
+		res, err := r.commit(r.ctx, txn)
+		r.mu.Lock()
+		for _, w := range batch {
+			if w.settle(res, err) {
+				close(w.done)
+			} else {
+				r.queue = append(r.queue, w)
+			}
+		}
+		r.mu.Unlock()
+	}
+}
+
+func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.queue) == 0 {
+		return nil, registry.Txn{}
+	}
+	p := newPlan(r.tree, time.Now().UnixMilli(), r.opts.MaxTxnOps)
+	for ; len(r.queue) > 0 && len(batch) < maxBatch; r.queue[0], r.queue = nil, r.queue[1:] {
+		w := r.queue[0]
+		if w.ctx.Err() != nil {
+			continue
+		}
+		if len(batch) > 0 && (w.alone() || batch[0].alone()) {
+			break
+		}
+		p.lean = w.lean
+		if p.add(&w.write); w.err == errNextPlan {
+			break
+		}
+		batch = append(batch, w)
+	}
+	return batch, p.txn()
+}
+
+// settle takes the result of w's transaction. It returns false if w must be planned again.
+func (w *queuedWrite) settle(res registry.TxnResult, err error) bool {
+	full := errors.Is(err, registry.ErrNoSpace)
+	switch {
+	case full && !w.lean && !slices.ContainsFunc(w.items, func(o operation) bool { return o.op != opDelete }):
+		w.lean = true
+		return false
+	case full: // a dropped client would lose its session, because reattaching is a write
+		w.results, w.err = nil, errSystem.because("%v", err)
+	case err != nil:
+		w.err = fmt.Errorf("write to the registry: %w", err)
+	case res.Succeeded && (w.err == nil || w.current):
+		w.committed(res.Revision)
+	case !res.Succeeded && time.Since(w.arrived) > callTimeout:
+		w.err = fmt.Errorf("write to the registry: others changed the same nodes for %v", callTimeout)
+	default:
+		if w.current = true; !res.Succeeded {
+			w.conflicts++
+		}
+		return false
+	}
+	return true
+}

@@ -1,0 +1,77 @@
+package zookeeper
+
+import (
+	"cmp"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// metadata is the value of a zkkeys.Stat key: what a node has and an etcd key lacks.
+type metadata struct {
+	Ctime int64 `json:"ctime"`
+	Mtime int64 `json:"mtime"`
+	Null  bool  `json:"null,omitempty"` // the data is null, not empty
+	// MergedWrites counts the writes that shared a put with another: a transaction can put
+	// a key only once.
+	MergedWrites int64      `json:"merged_writes,omitempty"`
+	Creations    int64      `json:"creations,omitempty"` // of children
+	ACLVersion   int32      `json:"aversion,omitempty"`
+	ACL          []aclEntry `json:"acl,omitempty"`
+	Container    bool       `json:"container,omitempty"`
+	TTLMs        int64      `json:"ttl_ms,omitempty"`
+	Name         string     `json:"name,omitempty"` // of a partition that was written as <broker>-<number>
+}
+
+// A znode is a copy of a node, as clients see it.
+type znode struct {
+	path     string
+	exists   bool
+	fixed    bool
+	data     []byte
+	lease    registry.LeaseID
+	puts     int64 // 0 if the node has no key
+	children int
+
+	czxid, mzxid, pzxid int64
+	metadata
+}
+
+// version wraps around, as ZooKeeper's does.
+func (z znode) version() int32 { return int32(max(z.puts-1, 0) + z.MergedWrites) }
+
+func (z znode) hasVersion(v int32) bool { return v == anyVersion || v == z.version() }
+
+// childVersion counts creations and deletions. It derives the latter, because the expiry
+// of a lease cannot update a counter.
+func (z znode) childVersion() int32 { return int32(2*z.Creations - int64(z.children)) }
+
+// implied reports whether the node would vanish with its last child.
+func (z znode) implied() bool { return z.exists && !z.fixed && z.puts == 0 }
+
+// expired reports whether a container or a node with a TTL is due for deletion.
+func (z znode) expired(nowMs int64) bool {
+	return z.children == 0 && (z.Container && z.Creations > 0 || z.TTLMs > 0 && nowMs-z.Mtime > z.TTLMs)
+}
+
+func (t *tree) znode(path string) znode {
+	n := t.nodes[path]
+	if n == nil || !n.linked {
+		return znode{path: path}
+	}
+	z := znode{path: path, exists: true, fixed: n.fixed, lease: n.kv.Lease, puts: n.kv.Version, children: len(n.children),
+		czxid: n.czxid, mzxid: cmp.Or(n.kv.ModRevision, n.czxid), pzxid: max(n.pzxid, n.czxid),
+		metadata: metadata{Ctime: n.firstSeenMs, Mtime: n.lastSeenMs, Null: !n.stored()}}
+	// Other writers ignore the metadata, so it may describe an earlier key or value.
+	if s, ok := t.stats[path]; ok && (n.fixed || n.stored() && s.revision >= n.kv.CreateRevision) {
+		if z.metadata = s.metadata; s.revision < n.kv.ModRevision {
+			z.Mtime, z.Null = n.lastSeenMs, false
+		}
+	}
+	z.Creations = max(z.Creations, int64(z.children))
+	if len(n.kv.Value) > 0 {
+		z.data = n.kv.Value
+	} else if !z.Null {
+		z.data = []byte{}
+	}
+	return z
+}
