@@ -138,7 +138,7 @@ func printPlan(w io.Writer, p *groups.Plan) {
 
 func groupsHistoryCommand() *cli.Command {
 	return &cli.Command{
-		Name: "history", Usage: "print who owned what when, and why it moved, a line a transaction, oldest first", ArgsUsage: "NAME",
+		Name: "history", Usage: "print who owned what when, and why it moved, oldest first", ArgsUsage: "NAME",
 		Flags: clientFlags(
 			&cli.StringFlag{Name: "partition", Usage: "only what is about this `TOPIC[/NUMBER]`"},
 			&cli.IntFlag{Name: "limit", Usage: "only the newest so many"},
