@@ -17,6 +17,10 @@ const DefaultPort = 9092
 // An IPv6 address has brackets if a port follows it; without brackets all of it
 // is the host. The host is returned without brackets, as the protocol wants it.
 func ParseAddress(text string) (host string, port int32, err error) {
+	return parseAddress(text, DefaultPort)
+}
+
+func parseAddress(text string, defaultPort int32) (host string, port int32, err error) {
 	fail := func(why string) (string, int32, error) {
 		return "", 0, fmt.Errorf("address %q: %s; want host:port, [IPv6]:port or a host alone", text, why)
 	}
@@ -45,7 +49,7 @@ func ParseAddress(text string) (host string, port int32, err error) {
 		return fail("no host")
 	}
 	if rest == "" {
-		return host, DefaultPort, nil
+		return host, defaultPort, nil
 	}
 	n, err := strconv.ParseUint(strings.TrimPrefix(rest, ":"), 10, 16)
 	if err != nil || rest[0] != ':' {
@@ -70,6 +74,14 @@ func Listen(flag, host string, port int32) (net.Listener, error) {
 		return nil, fmt.Errorf("listen on %s: %w: choose another %s", text, err, flag)
 	}
 	return ln, nil
+}
+
+// closeListener closes ln, unless its server has done so.
+func closeListener(ln net.Listener) error {
+	if err := ln.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
+		return fmt.Errorf("close listener: %w", err)
+	}
+	return nil
 }
 
 // wildcard tells whether a host stands for every address of the machine, which

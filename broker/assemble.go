@@ -42,7 +42,7 @@ func (d *Daemon) assemble() {
 	maxLogs, _, _ := shareOpenFiles(openFileLimit())
 	d.logs = logs.New(logs.Options{
 		DataDir: cfg.DataDir, FS: cfg.FS, Disk: d.disk, RetentionCheck: cfg.RetentionCheck,
-		MaxOpen: maxLogs, ExtraInternal: maxLogs / 8, ExpectedInternal: int(cfg.OffsetsTopicPartitions),
+		MaxOpen: maxLogs, ExtraInternal: maxLogs / 8, ExpectedInternal: int(cfg.OffsetsTopicPartitions), Borrowed: d.zk.connections,
 		VerifyCluster: d.registration.VerifyCluster, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
@@ -60,6 +60,7 @@ func (d *Daemon) assemble() {
 		Coordinator: d.offsets, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
 	})
 	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
+	d.assembleZooKeeper()
 	metric.BoolFunc(d.metrics, "ready", "1 while /readyz answers 200, else 0.", func() bool { ready, _ := d.Ready(); return ready })
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"strconv"
 	"time"
 
@@ -33,6 +34,13 @@ type Config struct {
 	// HTTP is --http, where probes and Prometheus read health and metrics: host:port.
 	// Empty for none. It only reads, so it may be open to the network.
 	HTTP string
+
+	// ZooKeeperListen is --zookeeper-listen, where ZooKeeper clients connect: host:port.
+	// Empty for none. Port 0 takes a free one.
+	ZooKeeperListen string
+	// ZooKeeperAllow is --zookeeper-allow: the networks that those clients may come from,
+	// besides loopback. It is required unless ZooKeeperListen is a loopback address.
+	ZooKeeperAllow []netip.Prefix
 
 	// LocalSocket is --local-socket, a socket file by which consumers in containers of
 	// this host are watched. Empty for none; consumers outside of containers need none.
@@ -152,7 +160,7 @@ func (c *Config) check() (listen, advertise address, err error) {
 	if c.RetentionCheck = cmp.Or(c.RetentionCheck, defaultRetentionCheck); c.RetentionCheck < 0 {
 		return fail("--log-retention-check-interval-ms: want 1 or more")
 	}
-	if err := cmp.Or(c.checkOffsets(), c.checkGroups()); err != nil {
+	if err := cmp.Or(c.checkOffsets(), c.checkGroups(), c.checkZooKeeper()); err != nil {
 		return fail("%w", err)
 	}
 	if c.EtcdName == "" {

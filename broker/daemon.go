@@ -62,6 +62,7 @@ type Daemon struct {
 	metrics      *telemetry.Metrics
 
 	wire        *wire.Server
+	zk          zooKeeperWire
 	serving     atomic.Bool   // the wire takes connections
 	topicsPulse monitor.Pulse // of the reconciler
 	phase       phase
@@ -138,6 +139,9 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	d.work.Go(func() { d.registration.Run(d.ctx) })
 	d.work.Go(func() { d.offsets.Run(d.ctx, d.direct) })
 	d.serve()
+	if err = d.serveZooKeeper(ctx); err != nil {
+		return nil, err
+	}
 	d.phase.enter(stepServing)
 	d.logReady()
 	return d, nil
@@ -153,13 +157,8 @@ func (d *Daemon) listen(listen, advertise address) error {
 	if advertise.port == 0 {
 		d.advertise.port = int32(ln.Addr().(*net.TCPAddr).Port)
 	}
-	d.undo = append(d.undo, func() error {
-		if err := ln.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
-			return fmt.Errorf("close listener: %w", err)
-		}
-		return nil
-	})
-	return nil
+	d.undo = append(d.undo, func() error { return closeListener(ln) })
+	return d.listenZooKeeper()
 }
 
 // openRegistry starts the embedded etcd, or finds the external one.
@@ -171,7 +170,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 		d.phase.enter(stepEtcd)
 		server, err := etcd.StartServer(ctx, etcd.ServerOptions{Name: d.cfg.EtcdName, Dir: d.dir.Etcd(),
 			ListenClient: d.cfg.EtcdListenClient, ListenPeer: d.cfg.EtcdListenPeer, AdvertiseClient: d.cfg.EtcdAdvertiseClient,
-			InitialCluster: d.cfg.EtcdInitialCluster, InitialClusterState: d.cfg.EtcdInitialClusterState,
+			InitialCluster: d.cfg.EtcdInitialCluster, InitialClusterState: d.cfg.EtcdInitialClusterState, MaxTxnOps: uint(d.cfg.maxTxnOps()),
 			CACert: o.CACert, Cert: o.Cert, Key: o.Key, Insecure: d.cfg.Insecure, Reserve: d.disk, Logger: d.log})
 		if err != nil {
 			return err
@@ -209,6 +208,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	if d.server != nil && o.User == "" && o.CACert == "" && o.Cert == "" { // direct calls carry no credentials
 		d.direct = registry.Measured(d.server.Direct(store), d.metrics.StoreCall)
 	}
+	d.connectZooKeeper(store)
 	return nil
 }
 

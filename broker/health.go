@@ -30,14 +30,15 @@ type startStep struct {
 
 // Steps of a start, in order, and what follows them.
 const (
-	stepDataDir  = "data_dir"
-	stepListen   = "listen"
-	stepEtcd     = "etcd"     // start the embedded server
-	stepConnect  = "connect"  // connect to etcd and check its version
-	stepIdentify = "identify" // the cluster's id
-	stepRegister = "register"
-	stepTopics   = "topics" // read the registry, open the logs
-	stepServe    = "serve"
+	stepDataDir   = "data_dir"
+	stepListen    = "listen"
+	stepEtcd      = "etcd"     // start the embedded server
+	stepConnect   = "connect"  // connect to etcd and check its version
+	stepIdentify  = "identify" // the cluster's id
+	stepRegister  = "register"
+	stepTopics    = "topics" // read the registry, open the logs
+	stepServe     = "serve"
+	stepZooKeeper = "zookeeper" // load the tree; only with --zookeeper-listen
 
 	stepServing  = "serving"
 	stepStopping = "stopping"
@@ -119,6 +120,9 @@ func (d *Daemon) Ready() (bool, []Check) {
 	checks := []Check{d.phase.check()}
 	if checks[0].OK {
 		checks = append(checks, d.checkSession(), d.checkRegistration(), d.checkView(), d.checkListener())
+		if d.zk.server != nil {
+			checks = append(checks, d.checkZooKeeper())
+		}
 		if err := d.offsetsError(); err != nil {
 			checks = append(checks, Check{Name: "offsets", Reason: err.Error()})
 		}

@@ -28,6 +28,7 @@ func openFileLimit() int {
 // shareOpenFiles divides a limit: one half is for logs, each of which keeps a file
 // open, at most a quarter for connections, and an eighth for processes that are
 // watched, each of which takes two. Logs of internal topics may take a sixteenth more.
+// ZooKeeper connections borrow what the logs do not need.
 // The rest is etcd's, which ends the process when it cannot open a file.
 func shareOpenFiles(limit int) (logs, connections, watched int) {
 	return limit / 2, max(1, min(wire.DefaultMaxConnections, limit/4)), max(1, min(vigil.DefaultMaxConnections, limit/16))

@@ -24,6 +24,8 @@ func serverCommand() *cli.Command {
 		&cli.StringFlag{Name: "listen", EnvVars: env("listen"), Value: "127.0.0.1:9092", Usage: "`HOST:PORT` to listen on for Kafka clients"},
 		&cli.StringFlag{Name: "advertise", EnvVars: env("advertise"), Usage: "`HOST:PORT` at which clients reach this broker; required if --listen is a wildcard (default: the --listen address)"},
 		&cli.StringFlag{Name: "http", EnvVars: env("http"), Usage: "`HOST:PORT` of /metrics, /healthz and /readyz (default: not served)"},
+		&cli.StringFlag{Name: "zookeeper-listen", EnvVars: env("zookeeper-listen"), Usage: "`HOST:PORT` to listen on for ZooKeeper clients, such as the consumers of Kafka 0.8 (default: not served)"},
+		&cli.StringSliceFlag{Name: "zookeeper-allow", EnvVars: env("zookeeper-allow"), Usage: "`NETWORK,…` from which ZooKeeper clients may connect, such as 10.1.0.0/16,10.2.0.7; required to listen beyond loopback (default: loopback only)"},
 		&cli.StringFlag{Name: "local-socket", EnvVars: env("local-socket"), Usage: "socket `FILE` through which the daemon watches consumers in containers on this host"},
 		&cli.StringFlag{Name: "etcd-listen-client", EnvVars: env("etcd-listen-client"), Value: defaultEndpoint, Usage: "`URL` on which the embedded etcd listens for clients"},
 		&cli.StringFlag{Name: "etcd-listen-peer", EnvVars: env("etcd-listen-peer"), Value: "http://127.0.0.1:2380", Usage: "`URL` on which the embedded etcd listens for peers"},
@@ -77,7 +79,11 @@ func server(c *cli.Context) error {
 	if err != nil {
 		return startError(err)
 	}
-	fmt.Fprintf(c.App.Writer, "ready broker=%d listen=%s etcd=%s\n", cfg.ID, d.Address(), strings.Join(d.EtcdEndpoints(), ","))
+	ready := fmt.Sprintf("ready broker=%d listen=%s etcd=%s", cfg.ID, d.Address(), strings.Join(d.EtcdEndpoints(), ","))
+	if address := d.ZooKeeperAddress(); address != "" {
+		ready += " zookeeper=" + address
+	}
+	fmt.Fprintln(c.App.Writer, ready)
 	stopping := notify(d, cfg.Logger)
 	ctx, cancel := context.WithCancel(c.Context)
 	var pacer sync.WaitGroup
@@ -138,6 +144,7 @@ func serverConfig(c *cli.Context) (broker.Config, error) {
 		Listen:                  c.String("listen"),
 		Advertise:               c.String("advertise"),
 		HTTP:                    c.String("http"),
+		ZooKeeperListen:         c.String("zookeeper-listen"),
 		LocalSocket:             c.String("local-socket"),
 		Etcd:                    options,
 		EtcdListenClient:        c.String("etcd-listen-client"),
@@ -162,7 +169,8 @@ func serverConfig(c *cli.Context) (broker.Config, error) {
 		Waiting:                 notifyWaiting,
 		Logger:                  log,
 	}
-	err = readGroupFlags(c, &cfg)
+	cfg.ZooKeeperAllow, err = allowedNetworks(c.StringSlice("zookeeper-allow"))
+	err = cmp.Or(err, readGroupFlags(c, &cfg))
 	return cfg, err
 }
 

@@ -57,10 +57,10 @@ func settingName(key string) string {
 
 // configFile applies the lines of a configuration file to a command's flags.
 type configFile struct {
-	c          *cli.Context
-	names      map[string]fileSetting
-	topicGiven bool             // topic-config came from a flag or the environment
-	units      map[string]int64 // of the topic settings seen under Kafka's names
+	c     *cli.Context
+	names map[string]fileSetting
+	lists map[string]bool  // the flags that each line adds to: lists that no flag or variable has set
+	units map[string]int64 // of the topic settings seen under Kafka's names
 }
 
 // readConfigFile sets the flags that a file names and that neither the command line nor
@@ -74,7 +74,8 @@ func readConfigFile(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("--config: %w", err)
 	}
-	f := configFile{c, fileSettings(c.Command.Flags), c.IsSet("topic-config"), map[string]int64{}}
+	lists := map[string]bool{"topic-config": !c.IsSet("topic-config"), "zookeeper-allow": !c.IsSet("zookeeper-allow")}
+	f := configFile{c, fileSettings(c.Command.Flags), lists, map[string]int64{}}
 	for i, line := range strings.Split(string(text), "\n") {
 		if line = strings.TrimSpace(line); line == "" || strings.ContainsAny(line[:1], "#!;") {
 			continue
@@ -113,7 +114,7 @@ func (f *configFile) applyLine(line string) error {
 	if !ok {
 		return fmt.Errorf("unknown setting %.80q%s", key, f.advice(name))
 	}
-	if f.c.IsSet(s.flag) && (s.flag != "topic-config" || f.topicGiven) {
+	if f.c.IsSet(s.flag) && !f.lists[s.flag] {
 		return nil
 	}
 	value := plainValue(raw)
@@ -127,6 +128,9 @@ func (f *configFile) applyLine(line string) error {
 func (f *configFile) advice(name string) string {
 	if name == "log-dirs" || name == "log-dir" { // no synonym, or a copied file would make Muster write among Kafka's logs
 		return ": use data-dir, with a directory that is not Kafka's"
+	}
+	if name == "zookeeper-connect" || name == "clientport" {
+		return ": Muster needs no ZooKeeper; to serve ZooKeeper's clients, use zookeeper-listen=HOST:PORT"
 	}
 	for s := range registry.TopicSettings() {
 		if settingName(s.Name) == name {

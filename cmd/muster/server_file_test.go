@@ -31,6 +31,16 @@ func TestConfigFileAsPeopleWriteIt(t *testing.T) {
 		"log.retention.hours=-1":               "[retention.ms:-1]",
 		"log.retention.hours=2\nlog.retention.ms=5\nlog.retention.minutes=1": "[retention.ms:5]",
 
+		"zookeeper.listen=[::1]:2181":                     "ZooKeeperListen:[::1]:2181 ZooKeeperAllow:[] ",
+		"zookeeper.allow=10.1.2.3/16 , 10.2.0.7,":         "Allow:[10.1.0.0/16 10.2.0.7/32]",
+		"zookeeper-allow=fd00::/64 [fd01::1]":             "Allow:[fd00::/64 fd01::1/128]",
+		"zookeeper-allow=::ffff:10.1.0.0/112":             "Allow:[10.1.0.0/16]",
+		"zookeeper-allow=::/0\nzookeeper-allow=0.0.0.0/0": "Allow:[::/0 0.0.0.0/0]",
+		"zookeeper-allow=10.0.0.0/33":                     `"10.0.0.0/33": want an IP address or a network`,
+		"zookeeper-allow=10.2.0.7,node1":                  `"node1": want an IP address`,
+		"zookeeper-allow=[fd00::1]:2181":                  "want an IP address",
+		"zookeeper.connect=zk:2181":                       "use zookeeper-listen",
+
 		"\nnode.id=seven":     `line 2: node.id="seven": want a whole number`,
 		"insecure=maybe":      `line 1: insecure="maybe": want true or false`,
 		"session-timeout=6":   "want a duration",

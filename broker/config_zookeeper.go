@@ -1,0 +1,46 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+)
+
+const (
+	defaultZooKeeperPort = 2181
+	// zooKeeperTxnOps fits the multi of 1,000 deletes that zkCli's deleteall sends.
+	zooKeeperTxnOps = 4096
+)
+
+// checkZooKeeper validates the settings of the ZooKeeper wire.
+func (c *Config) checkZooKeeper() error {
+	if c.ZooKeeperListen == "" {
+		return nil
+	}
+	host, _, err := parseAddress(c.ZooKeeperListen, defaultZooKeeperPort)
+	if err != nil {
+		return fmt.Errorf("--zookeeper-listen: %w", err)
+	}
+	if strings.Trim(host, "0123456789") == "" {
+		return fmt.Errorf("--zookeeper-listen %s: want HOST:PORT, such as 127.0.0.1:%d", c.ZooKeeperListen, defaultZooKeeperPort)
+	}
+	for _, network := range c.ZooKeeperAllow {
+		if !network.IsValid() {
+			return errors.New("--zookeeper-allow has an invalid network")
+		}
+	}
+	if ip, _ := netip.ParseAddr(host); len(c.ZooKeeperAllow) == 0 && !ip.IsLoopback() && !strings.EqualFold(host, "localhost") {
+		return fmt.Errorf("--zookeeper-listen %s is not a loopback address, and ZooKeeper clients need no password: "+
+			"name their networks, as in --zookeeper-allow 10.1.0.0/16,10.2.0.7, or listen on 127.0.0.1", c.ZooKeeperListen)
+	}
+	return nil
+}
+
+// maxTxnOps returns etcd's limit of operations in a transaction, or 0 for its default.
+func (c *Config) maxTxnOps() int {
+	if c.ZooKeeperListen == "" || len(c.Etcd.Endpoints) > 0 {
+		return 0
+	}
+	return zooKeeperTxnOps
+}

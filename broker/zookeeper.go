@@ -1,0 +1,206 @@
+package broker
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/broker/internal/zookeeper"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcd"
+)
+
+// maxZooKeeperConnections bounds their memory where open files do not.
+const maxZooKeeperConnections = 20_000
+
+// zooKeeperWire is what a daemon has with --zookeeper-listen, and zero without it.
+type zooKeeperWire struct {
+	listener     *net.TCPListener
+	stopRefusing func()
+	server       *zookeeper.Server
+
+	// connectZooKeeper sets these.
+	store connectedStore
+	renew func(context.Context, registry.LeaseID) error
+}
+
+// ZooKeeperAddress returns where the daemon listens for ZooKeeper clients, or "" if it does not.
+func (d *Daemon) ZooKeeperAddress() string {
+	if d.zk.listener == nil {
+		return ""
+	}
+	host, _, _ := parseAddress(d.cfg.ZooKeeperListen, defaultZooKeeperPort) // the listener calls 0.0.0.0 [::]
+	return JoinAddress(host, int32(d.zk.listener.Addr().(*net.TCPAddr).Port))
+}
+
+// listenZooKeeper takes the port early, so that a port in use ends the start at once.
+func (d *Daemon) listenZooKeeper() error {
+	if d.cfg.ZooKeeperListen == "" {
+		if len(d.cfg.ZooKeeperAllow) > 0 {
+			d.log.Warn("--zookeeper-allow has no effect without --zookeeper-listen")
+		}
+		return nil
+	}
+	host, port, _ := parseAddress(d.cfg.ZooKeeperListen, defaultZooKeeperPort) // checked before
+	ln, err := Listen("--zookeeper-listen", host, port)
+	if err != nil {
+		return err
+	}
+	d.zk.listener = ln.(*net.TCPListener)
+	d.zk.stopRefusing = refuseClients(d.zk.listener)
+	d.undo = append(d.undo, func() error {
+		d.zk.stopRefusing()
+		return closeListener(ln)
+	})
+	return nil
+}
+
+// refuseClients closes each new connection until stop is called. A client that waited in
+// the backlog during a long start would lose its session instead of trying another daemon.
+func refuseClients(ln *net.TCPListener) (stop func()) {
+	var refusing sync.WaitGroup
+	refusing.Go(func() {
+		for c, err := ln.Accept(); err == nil; c, err = ln.Accept() {
+			_ = c.Close()
+		}
+	})
+	return func() {
+		_ = ln.SetDeadline(time.Unix(1, 0)) // fails only if ln is closed
+		refusing.Wait()
+		_ = ln.SetDeadline(time.Time{})
+	}
+}
+
+func (d *Daemon) assembleZooKeeper() {
+	if d.zk.listener == nil {
+		return
+	}
+	d.zk.server = zookeeper.New(zookeeper.Options{
+		BrokerID: d.cfg.ID, Store: &d.zk.store, Root: d.cfg.Root, MaxTxnOps: d.cfg.maxTxnOps(), Allow: d.cfg.ZooKeeperAllow,
+		Renew:          func(ctx context.Context, id registry.LeaseID) error { return d.zk.renew(ctx, id) },
+		MaxConnections: func() int { return min(maxZooKeeperConnections, d.logs.SpareFiles()) },
+		Offsets:        d.offsets, Metrics: d.metrics, Logger: d.log,
+	})
+}
+
+func (w *zooKeeperWire) connections() int {
+	if w.server == nil {
+		return 0
+	}
+	return w.server.Connections()
+}
+
+// zooKeeperMode returns the embedded etcd's role in ZooKeeper's terms.
+func (d *Daemon) zooKeeperMode() string {
+	switch {
+	case d.server == nil || d.server.Alone():
+		return "standalone"
+	case d.server.IsLeader():
+		return "leader"
+	}
+	return "follower"
+}
+
+// connectZooKeeper gives the wire the shortest ways to etcd.
+func (d *Daemon) connectZooKeeper(client *etcd.Store) {
+	if d.zk.server == nil {
+		return
+	}
+	if d.server == nil {
+		d.zk.store.Store, d.zk.renew = d.store, client.Renew
+		if d.cfg.Root == "" {
+			d.log.Warn("ZooKeeper clients can read and change other applications' keys in the external etcd, because --registry-root is /; " +
+				"if that etcd is shared, give Muster a root of its own")
+		}
+		return
+	}
+	d.zk.store.Store = d.server.Filtered(directWhileAlone{d.store, d.direct, d.server}, zookeeper.Keep(d.cfg.Root))
+	d.zk.renew = func(ctx context.Context, id registry.LeaseID) error { return d.server.Renew(ctx, client, id) }
+	if d.server.Alone() {
+		d.work.Go(d.holdZooKeeperSessions)
+	}
+}
+
+// directWhileAlone uses direct transactions only while etcd has one member. In a cluster,
+// a direct transaction that went to a lost leader hangs until etcd's own timeout.
+type directWhileAlone struct {
+	registry.Store
+	direct registry.Store // may be nil
+	server *etcd.Server
+}
+
+func (s directWhileAlone) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if s.direct != nil && s.server.Alone() {
+		return s.direct.Txn(ctx, t)
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+// holdInterval is short compared with the shortest session timeout, 4 s.
+const holdInterval = 500 * time.Millisecond
+
+// holdZooKeeperSessions renews the sessions of this daemon's clients until they can
+// reconnect. Their leases run from the start of the embedded etcd, and the recovery of the
+// logs may take longer than they last.
+func (d *Daemon) holdZooKeeperSessions() {
+	ctx, cancel := context.WithTimeout(d.ctx, startLimit)
+	defer cancel()
+	sessions, _, err := registry.List(ctx, d.store, zkkeys.Prefix(d.cfg.Root)+zkkeys.Sessions+"/", 0)
+	if err != nil {
+		return // the start reports what is wrong with etcd
+	}
+	for pause.Sleep(ctx, holdInterval) {
+		select {
+		case <-d.zk.server.Ready():
+			return
+		default:
+		}
+		var renewals sync.WaitGroup
+		for _, kv := range sessions {
+			var r zkkeys.SessionRecord
+			if json.Unmarshal(kv.Value, &r) == nil && r.Broker == d.cfg.ID {
+				renewals.Go(func() { _ = d.zk.renew(ctx, kv.Lease) })
+			}
+		}
+		renewals.Wait()
+	}
+}
+
+// serveZooKeeper returns when clients can connect. The wire starts after the broker has
+// registered and ends with d.ctx, before it unregisters: a consumer of Kafka 0.8 that
+// rebalances while it finds no broker stops reading.
+func (d *Daemon) serveZooKeeper(ctx context.Context) error {
+	if d.zk.server == nil {
+		return nil
+	}
+	d.phase.enter(stepZooKeeper)
+	d.zk.stopRefusing()
+	d.work.Go(func() {
+		if err := d.zk.server.Serve(d.ctx, d.zk.listener); err != nil && d.ctx.Err() == nil {
+			d.fail(fmt.Errorf("serve ZooKeeper clients: %w", err))
+		}
+	})
+	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	defer cancel()
+	select {
+	case <-d.zk.server.Ready():
+		d.log.Info("serving ZooKeeper clients", "listen", d.ZooKeeperAddress(), "allow", d.cfg.ZooKeeperAllow, "chroot", d.cfg.Root.Key("/"))
+		return nil
+	case err := <-d.failed:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("load the tree for --zookeeper-listen: %w", ctx.Err())
+	}
+}
+
+func (d *Daemon) checkZooKeeper() Check {
+	if !d.zk.server.Serving() {
+		return Check{Name: "zookeeper", Reason: "refuses clients until the registry answers"}
+	}
+	return Check{Name: "zookeeper", OK: true, Reason: "serving at " + d.ZooKeeperAddress()}
+}
