@@ -107,6 +107,9 @@ func (d *decoder) multi() (items []operation) {
 		if done || d.err != nil {
 			return items
 		}
+		if !op.creates() && op != opDelete && op != opSetData && op != opCheck {
+			d.fail(errMarshalling)
+		}
 		if items = append(items, d.operation(op)); len(items) > maxMultiOps {
 			d.fail(errSystem.because("a multi has more than %d operations", maxMultiOps))
 		}
@@ -189,12 +192,15 @@ func (e *encoder) multi(n int, results []result, failure code) {
 		var c code
 		switch {
 		case failure == 0:
-			op := results[i].op
-			if op.creates() && op != opCreate {
-				op = opCreate2
+			r := results[i]
+			switch r.op { // as ZooKeeper 3.8 answers
+			case opCreate2:
+				r.op = opCreate
+			case opCreateContainer, opCreateTTL:
+				r.op = opCreate2
 			}
-			e.multiHeader(op, false, 0)
-			e.result(results[i])
+			e.multiHeader(r.op, false, 0)
+			e.result(r)
 			continue
 		case i == len(results):
 			c = failure

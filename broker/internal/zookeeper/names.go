@@ -115,6 +115,12 @@ func (t *tree) resolve(wirePath string) string {
 	b := append(make([]byte, 0, 128), t.groups[:len(t.groups)-1]...)
 	for name := range strings.SplitSeq(rest, "/") {
 		b = append(b, '/')
+		// pykafka on Python 3 spells a topic as a bytes literal. No topic has a quote.
+		if topic, ok := strings.CutPrefix(name, "b'"); ok {
+			if g := t.inGroup(string(b)); g.dir == "owners" && g.name == "" {
+				name = strings.TrimSuffix(topic, "'")
+			}
+		}
 		element, _ := registry.EscapeName(name) // a valid path has no NUL
 		if element != name && wireName(name) == name && t.nodes[string(b)+element] == nil && t.nodes[string(b)+name] != nil {
 			element = name

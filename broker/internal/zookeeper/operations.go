@@ -10,7 +10,8 @@ import (
 // operation plans one item of a write. Each makes its checks in ZooKeeper's order, and then
 // asks admit for the rules of the registry.
 func (p *plan) operation(s *session, o operation) (r result, err error) {
-	switch {
+	switch r.dropped = p.dropCommit(s, o); {
+	case r.dropped != nil:
 	case s == nil: // the sweeper names a path
 		if d := p.get(o.wirePath); d.expired(p.nowMs) {
 			err = p.remove(d)
@@ -55,9 +56,6 @@ func (p *plan) create(s *session, o *operation) (znode, error) {
 	acl, err := s.identities.expand(o.acl)
 	if err != nil {
 		return znode{}, err
-	}
-	if p.voidCommit(s, *o) {
-		return znode{}, nil
 	}
 	above, _ := split(o.wirePath)
 	parent, err := p.open(s, above, permCreate)
@@ -165,9 +163,6 @@ func (p *plan) pin(path string) {
 }
 
 func (p *plan) setData(s *session, o operation) (znode, error) {
-	if p.voidCommit(s, o) {
-		return znode{}, nil
-	}
 	d, err := p.open(s, o.wirePath, permWrite)
 	if err != nil {
 		return znode{}, err

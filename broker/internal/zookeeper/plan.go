@@ -56,6 +56,7 @@ type result struct {
 	op       opcode
 	wirePath string
 	node     znode
+	dropped  error // why a commit succeeds without effect
 }
 
 // committed fills in the revision of the write's transaction.

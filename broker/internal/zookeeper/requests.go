@@ -84,6 +84,7 @@ func (c *conn) write(items ...operation) ([]result, error) {
 		return results, err
 	}
 	for _, r := range results {
+		c.logRefusal(r.wirePath, r.dropped)
 		switch g := c.replica.tree.inGroup(r.node.path); {
 		case !g.isPartition() || !r.op.creates() && r.op != opSetData:
 		case g.dir == "offsets":

@@ -55,7 +55,11 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	}
 	if g.isPartition() && o.op.creates() {
 		if !t.hasPartition(g) {
-			return errBadArguments.because("topic %s has no partition %s; create the topic first", g.name, g.rest)
+			answer := errBadArguments
+			if t.member(g.group, s.id) != "" {
+				answer = errNodeExists // after any other error, the consumer of 0.8 forgets its other claims
+			}
+			return answer.because("topic %s has no partition %s; create the topic first", g.name, g.rest)
 		}
 		topic := t.root.Topics() + g.name
 		p.require(registry.CreatedAt(topic, t.nodes[topic].kv.CreateRevision))
@@ -70,44 +74,6 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 		return errNoAuth.because("only Muster writes this node, and only a stopped group can do without it")
 	}
 	return nil
-}
-
-// admitOffset fences a change of an offset by the partition's owner key.
-func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Location) error {
-	offset, err := registry.ParseOffset(registry.KV{Key: z.path, Value: o.data})
-	switch {
-	case o.op.creates() && o.mode != modePersistent:
-		return errBadArguments.because("an offset must be a persistent node")
-	case err != nil && (o.op == opSetData || len(o.data) > 0): // some clients create the node empty
-		return errBadArguments.because("%v", err)
-	}
-	owner := p.get(p.tree.root.Group(at.Group).Owner(at.Partition))
-	if !owner.exists || owner.lease == s.id {
-		return nil
-	}
-	// Some applications, such as Spark's, commit through a second session.
-	stored, _ := registry.ParseOffset(registry.KV{Value: z.data})
-	if o.op != opDelete && offset >= stored && p.tree.member(p.tree.inGroup(z.path).group, s.id) == "" {
-		return nil
-	}
-	return errNoAuth.because("partition %s is owned by %.200q; stop the group to change its offsets", at.Partition, owner.data)
-}
-
-// voidCommit reports whether o is a member's commit with nothing to store: of -1, before the
-// first fetch, or for a deleted topic. It succeeds, because the consumer of 0.8 cannot
-// rebalance while a commit fails.
-func (p *plan) voidCommit(s *session, o operation) bool {
-	t := p.tree
-	if g := t.inGroup(o.wirePath); g.dir != "offsets" || !g.isPartition() {
-		return false
-	}
-	g := t.inGroup(t.resolve(o.wirePath))
-	if string(o.data) != "-1" && t.hasPartition(g) || t.member(g.group, s.id) == "" {
-		return false
-	}
-	topic := t.root.Topics() + g.name
-	p.require(registry.ModifiedAt(topic, t.znode(topic).mzxid))
-	return true
 }
 
 // member returns the escaped id under which a session is registered in a group, or "".

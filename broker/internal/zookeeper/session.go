@@ -19,7 +19,9 @@ type session struct {
 	id registry.LeaseID
 	// fence is the revision at which the connection wrote the session's record. A later
 	// connection writes it again, which stops the writes of this one.
-	fence      int64
+	fence int64
+	// claimed has the owner keys that the client believes it has. The replica's lock guards it.
+	claimed    map[string]bool
 	timeout    time.Duration
 	identities identities
 	entries    uint64 // written to histories; guarded by the replica's lock
@@ -74,7 +76,10 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 	if err := r.tree.checkFence(&c.session); err != nil {
 		return err
 	}
-	r.conns[c.id] = c
+	r.conns[c.id], c.identities.ip = c, remoteIP(c.socket)
+	for path := range r.tree.ephemerals[c.id] {
+		c.noteClaim(r.tree.layout, path)
+	}
 	return nil
 }
 

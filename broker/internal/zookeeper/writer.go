@@ -62,6 +62,7 @@ func (r *replica) writeLoop() {
 		r.mu.Lock()
 		for _, w := range batch {
 			if w.settle(res, err) {
+				w.noteClaims(r.tree)
 				close(w.done)
 			} else {
 				r.queue = append(r.queue, w)

@@ -1,0 +1,85 @@
+package zookeeper
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// dropCommit returns a reason if o is a member's commit that must not be stored. It succeeds
+// nevertheless: the consumer of 0.8 commits before it releases anything, so an error would fail
+// every later rebalance, and all its partitions would stand still.
+func (p *plan) dropCommit(s *session, o operation) error {
+	t := p.tree
+	if g := t.inGroup(o.wirePath); g.dir != "offsets" || !g.isPartition() || o.op != opSetData && !o.op.creates() {
+		return nil
+	}
+	path := t.resolve(o.wirePath)
+	g := t.inGroup(path)
+	owner := p.get(t.groups + g.group + "/owners/" + g.name + "/" + g.rest)
+	unset := string(o.data) == "-1" // before the first fetch
+	if owner.lease == s.id && !unset || t.member(g.group, s.id) == "" {
+		return nil
+	}
+	switch offset := (znode{data: o.data}).offset(); {
+	case unset:
+		return errors.New("the commit of offset -1 is ignored")
+	case offset == noOffset:
+	case owner.exists:
+		return fmt.Errorf("the commit is ignored, because %.200q owns the partition", owner.data)
+	case s.claimed[owner.path] || offset < p.get(path).offset():
+		return errors.New("the commit is ignored, because the member has lost the partition")
+	case !t.hasPartition(g):
+		topic := t.root.Topics() + g.name
+		p.require(registry.ModifiedAt(topic, t.znode(topic).mzxid))
+		return errors.New("the commit is ignored, because the partition does not exist")
+	}
+	return nil
+}
+
+// admitOffset fences a change of an offset by the partition's owner key.
+func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Location) error {
+	t := p.tree
+	offset, err := registry.ParseOffset(registry.KV{Key: z.path, Value: o.data})
+	switch {
+	case o.op.creates() && o.mode != modePersistent:
+		return errBadArguments.because("an offset must be a persistent node")
+	case err != nil && (o.op == opSetData || len(o.data) > 0): // some clients create the node empty
+		return errBadArguments.because("%v", err)
+	}
+	owner := p.get(t.root.Group(at.Group).Owner(at.Partition))
+	backwards := o.op == opSetData && offset < z.offset()
+	switch {
+	case owner.lease == s.id:
+	// Some applications, such as Spark's, commit through a second session.
+	case owner.exists && (backwards || o.op == opDelete || t.fences[owner.lease] == 0):
+		return errNoAuth.because("partition %s is owned by %.200q; stop the group to change its offsets", at.Partition, owner.data)
+	// A consumer whose session has expired may commit before it registers again.
+	case backwards && t.znode(t.ids(t.inGroup(z.path).group)).children > 0:
+		return errNoAuth.because("the group has members; stop them to move an offset backwards")
+	}
+	return nil
+}
+
+// noteClaims follows what a finished write tells the client about its partitions.
+func (w *write) noteClaims(t *tree) {
+	for i, o := range w.items {
+		switch {
+		case w.session == nil:
+		case o.op.creates() && w.err == nil:
+			w.session.noteClaim(t.layout, w.results[i].node.path)
+		case o.op == opDelete && len(w.session.claimed) > 0:
+			delete(w.session.claimed, t.resolve(o.wirePath))
+		}
+	}
+}
+
+func (s *session) noteClaim(l layout, path string) {
+	if g := l.inGroup(path); g.dir == "owners" && g.isPartition() {
+		if s.claimed == nil {
+			s.claimed = map[string]bool{}
+		}
+		s.claimed[path] = true
+	}
+}
