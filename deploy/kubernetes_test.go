@@ -14,6 +14,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -27,6 +28,7 @@ type manifests struct {
 	services   []*corev1.Service
 	configMaps []*corev1.ConfigMap
 	budgets    []*policyv1.PodDisruptionBudget
+	policies   []*networkingv1.NetworkPolicy
 	sets       []*appsv1.StatefulSet
 }
 
@@ -58,6 +60,8 @@ func loadManifests(t *testing.T, files ...string) *manifests {
 				err = decode(doc, &m.configMaps)
 			case "policy/v1 PodDisruptionBudget":
 				err = decode(doc, &m.budgets)
+			case "networking.k8s.io/v1 NetworkPolicy":
+				err = decode(doc, &m.policies)
 			case "apps/v1 StatefulSet":
 				err = decode(doc, &m.sets)
 			default:
@@ -121,6 +125,38 @@ func TestManifests(t *testing.T) {
 			checkAntiAffinity(t, set, pod)
 			checkPod(t, m, set, service)
 		})
+	}
+}
+
+// The ZooKeeper port is closed by default. With zookeeper.yaml it is the only restricted one.
+func TestZooKeeperManifest(t *testing.T) {
+	for _, variant := range variants {
+		m := loadVariant(t, variant)
+		set := m.sets[0]
+		if listen := podEnv(t, m, set, 0)["MUSTER_ZOOKEEPER_LISTEN"]; listen != "" {
+			t.Errorf("%s listens on %s by default", variant, listen)
+		}
+		m = loadManifests(t, "zookeeper.yaml", "namespace.yaml", variant+"/muster.yaml")
+		service, policy := m.services[0], m.policies[0].Spec
+		checkPod(t, m, set, service)
+		env := podEnv(t, m, set, 0)
+		if env["MUSTER_ZOOKEEPER_LISTEN"] != fmt.Sprint("0.0.0.0:", service.Spec.Ports[0].Port) || env["MUSTER_ZOOKEEPER_ALLOW"] == "" {
+			t.Errorf("%s does not serve the service's port: %v", variant, env)
+		}
+		if pod := set.Spec.Template.Labels; !maps.Equal(policy.PodSelector.MatchLabels, pod) || !maps.Equal(service.Spec.Selector, pod) {
+			t.Errorf("%s: the policy or the service does not select the pods", variant)
+		}
+		open := map[int32]bool{}
+		for _, rule := range policy.Ingress {
+			for _, p := range rule.Ports {
+				open[p.Port.IntVal] = open[p.Port.IntVal] || len(rule.From) == 0
+			}
+		}
+		for _, p := range set.Spec.Template.Spec.Containers[0].Ports {
+			if toAll, named := open[p.ContainerPort]; !named || toAll == (p.Name == "zookeeper") {
+				t.Errorf("%s, port %s: in the policy %t, open to all %t", variant, p.Name, named, toAll)
+			}
+		}
 	}
 }
 
@@ -260,6 +296,9 @@ func podEnv(t *testing.T, m *manifests, set *appsv1.StatefulSet, i int32) map[st
 	env := map[string]string{}
 	for _, from := range c.EnvFrom {
 		at := slices.IndexFunc(m.configMaps, func(c *corev1.ConfigMap) bool { return c.Name == from.ConfigMapRef.Name })
+		if optional := from.ConfigMapRef.Optional; at < 0 && optional != nil && *optional {
+			continue
+		}
 		if at < 0 {
 			t.Fatalf("no ConfigMap %s", from.ConfigMapRef.Name)
 		}

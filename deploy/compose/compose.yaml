@@ -30,6 +30,9 @@ x-health: &health
 x-settings: &settings
   MUSTER_LISTEN: 0.0.0.0:9092
   MUSTER_HTTP: 0.0.0.0:8080
+  # To serve consumers of Kafka 0.8 at 172.30.92.11:2181, uncomment both lines.
+  #MUSTER_ZOOKEEPER_LISTEN: 0.0.0.0:2181
+  #MUSTER_ZOOKEEPER_ALLOW: 172.30.92.0/24
   MUSTER_INSECURE: "true"
   MUSTER_ETCD_LISTEN_CLIENT: http://0.0.0.0:2379
   MUSTER_ETCD_LISTEN_PEER: http://0.0.0.0:2380

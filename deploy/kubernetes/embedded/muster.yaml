@@ -73,6 +73,8 @@ spec:
         - name: muster
           image: muster
           args: [server]
+          envFrom:
+            - configMapRef: {name: muster-zookeeper, optional: true} # from ../zookeeper.yaml
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -99,6 +101,7 @@ spec:
             - {name: etcd-client, containerPort: 2379}
             - {name: etcd-peer, containerPort: 2380}
             - {name: http, containerPort: 8080}
+            - {name: zookeeper, containerPort: 2181} # closed without ../zookeeper.yaml
           # Not /readyz: a restart does not help a daemon that waits for etcd or recovers logs.
           startupProbe:
             httpGet: {path: /healthz, port: http}

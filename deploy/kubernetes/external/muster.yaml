@@ -83,6 +83,7 @@ spec:
           args: [server]
           envFrom:
             - configMapRef: {name: muster}
+            - configMapRef: {name: muster-zookeeper, optional: true} # from ../zookeeper.yaml
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -97,6 +98,7 @@ spec:
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: http, containerPort: 8080}
+            - {name: zookeeper, containerPort: 2181} # closed without ../zookeeper.yaml
           # Not /readyz: a restart does not help a daemon that waits for etcd or recovers logs.
           startupProbe:
             httpGet: {path: /healthz, port: http}
