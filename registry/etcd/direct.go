@@ -3,7 +3,7 @@ package etcd
 import (
 	"context"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 	"go.etcd.io/etcd/server/v3/proxy/grpcproxy/adapter"
 
@@ -15,12 +15,12 @@ import (
 // without authentication, and turns to no other member.
 type Direct struct {
 	*Store
-	kv clientv3.KV
+	kv pb.KVClient
 }
 
 // Direct returns the Store with its transactions made by s.
 func (s *Server) Direct(st *Store) *Direct {
-	return &Direct{Store: st, kv: clientv3.NewKVFromKVClient(adapter.KvServerToKvClient(v3rpc.NewQuotaKVServer(s.etcd.Server)), nil)}
+	return &Direct{Store: st, kv: adapter.KvServerToKvClient(v3rpc.NewQuotaKVServer(s.etcd.Server))}
 }
 
 // Txn implements registry.Store.

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/muster-io/muster/internal/etcdtest"
 	"github.com/muster-io/muster/registry"
 )
@@ -62,7 +64,7 @@ func TestOutcomeOfAFailedWrite(t *testing.T) {
 	} {
 		answer.Store(&c.answer)
 		_, err := st.Txn(t.Context(), write)
-		_, errVia := st.TxnVia(t.Context(), st.Client(), write)
+		_, errVia := st.TxnVia(t.Context(), clientv3.RetryKVClient(st.Client()), write)
 		for _, err := range []error{err, errVia} {
 			if err == nil || errors.Is(err, ErrUnknown) != c.unknown || c.also != nil && !errors.Is(err, c.also) {
 				t.Errorf("%v became %q; want unknown: %t, and %v", c.answer, err, c.unknown, c.also)
