@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/url"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -186,7 +188,7 @@ func (h *history) follow(r io.Reader) {
 		}
 		at := time.Now()
 		for _, e := range answer.Events {
-			ch := change{keyValue: e.KV, key: string(e.KV.Key), deleted: e.Type == 1, at: at}
+			ch := change{keyValue: e.KV, key: h.plainKey(e.KV.Key), deleted: e.Type == 1, at: at}
 			h.changes = append(h.changes, ch)
 			if ch.deleted {
 				delete(h.now, ch.key)
@@ -196,6 +198,15 @@ func (h *history) follow(r io.Reader) {
 		}
 		h.mu.Unlock()
 	}
+}
+
+// plainKey removes the registry root and the escaping of names.
+func (h *history) plainKey(key []byte) string {
+	path := strings.TrimPrefix(string(key), h.c.root)
+	if plain, err := url.PathUnescape(path); err == nil {
+		return plain
+	}
+	return path
 }
 
 // caughtUp waits until a watch has told all that was when it was called, and returns the

@@ -17,6 +17,8 @@
 //	                  and outsiders_programs_test.go are the clients
 //	group_test.go     stock clients share a classic group through faults; group_run_test.go drives them, group_judge_test.go judges,
 //	                  and group_members_test.go, group_go_test.go and group_kcat_test.go are the clients
+//	old_group_test.go consumers of Kafka 0.8.2.2 share a group with Muster's; old_group_run_test.go drives and judges them
+//	old_tools_test.go the tools of Kafka 0.8.2.2 and zkCli; burrow_test.go reads offsets as Burrow does
 //	streams_test.go   a word count on Kafka Streams
 //	health_test.go    what a service manager and probes see of a daemon
 //

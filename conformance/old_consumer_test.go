@@ -22,7 +22,8 @@ type oldConsumer struct {
 	session   time.Duration // 0 means longestZooKeeperSession
 	settings  []string      // more properties as NAME=VALUE; they override the others
 
-	// console runs Kafka's ConsoleConsumer, which has one stream and prints only values.
+	// console runs Kafka's ConsoleConsumer, which has one stream, prints only values, and
+	// starts at the log end where nothing is committed.
 	// Otherwise OldConsumer.java runs, and prints "topic partition offset value".
 	console bool
 }

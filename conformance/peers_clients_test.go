@@ -74,8 +74,7 @@ func lacks(out string, patterns ...string) (missing []string) {
 	return missing
 }
 
-// Clients of other makers keep their offsets with the daemon. (0.8.2.2's own
-// ConsumerOffsetChecker cannot: it finds groups in a ZooKeeper.)
+// Clients of other makers keep their offsets with the daemon.
 func TestPeerClients(t *testing.T) {
 	soakOnly(t, "downloads and runs two versions of Kafka's tools")
 	t.Parallel()

@@ -28,8 +28,9 @@ const patience = 90 * time.Second
 
 // sandbox is a test's directory and all processes that it starts there.
 type sandbox struct {
-	t   *testing.T
-	dir string
+	t    *testing.T
+	dir  string
+	root string // the registry root of all Muster processes; empty for the default
 
 	mu    sync.Mutex
 	procs []*process
@@ -128,6 +129,9 @@ func (b *sandbox) start(name string, stdin io.Reader, out io.Writer, argv ...str
 		p.cmd.Stdout = create(p.stdout)
 	}
 	p.cmd.Stdin, p.cmd.Dir, p.cmd.Env = stdin, b.dir, cleanEnvironment()
+	if b.root != "" {
+		p.cmd.Env = append(p.cmd.Env, "MUSTER_REGISTRY_ROOT="+b.root)
+	}
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := p.cmd.Start(); err != nil {
 		b.t.Fatalf("start %s: %v", name, err)
