@@ -19,6 +19,8 @@
 //	                  and group_members_test.go, group_go_test.go and group_kcat_test.go are the clients
 //	old_group_test.go consumers of Kafka 0.8.2.2 share a group with Muster's; old_group_run_test.go drives and judges them
 //	old_tools_test.go the tools of Kafka 0.8.2.2 and zkCli; burrow_test.go reads offsets as Burrow does
+//	zookeeper_suites_test.go  the suites of go-zookeeper and kazoo, which start daemons through zookeeper_shim_test.go
+//	zookeeper_libraries_test.go  groups of kafka-node and pykafka
 //	streams_test.go   a word count on Kafka Streams
 //	health_test.go    what a service manager and probes see of a daemon
 //
@@ -27,6 +29,7 @@
 //	main_test.go      the binary, the tools, the reaper
 //	process_test.go   processes: start, signal, freeze, logs
 //	peers_test.go     Kafka 0.8.2.2 with its ZooKeeper, and Kafka 4.4, resolved by Maven
+//	packages_test.go  Python and npm packages
 //	wire_test.go      requests about offsets as bytes, so that nothing is retried or hidden
 //	cluster_test.go   a daemon, its ports and tools
 //	three_test.go     three daemons that form one cluster
@@ -36,9 +39,10 @@
 //	traffic_test.go   what was acknowledged against what was printed, as it happens
 //	output_test.go    what consumers printed, against what the registry allowed
 //
-// Each test has its own ports and directory, and most run in parallel. Three run
+// Each test has its own ports and directory, and most run in parallel. Some run
 // alone: TestEndToEnd and TestRollingKills fail if a starved process loses its
-// lease, and TestOutsiders keeps all cores busy with compilers.
+// lease, the suites of ZooKeeper clients have short timeouts, and TestOutsiders
+// keeps all cores busy with compilers.
 package conformance
 
 import (
@@ -67,6 +71,10 @@ func TestMain(m *testing.M) {
 	}
 	if client := os.Getenv(memberVariable); client != "" {
 		runGoMember(client, os.Args[1:])
+		return
+	}
+	if dir := os.Getenv(shimVariable); dir != "" {
+		runShim(dir, os.Args[1:])
 		return
 	}
 	status := m.Run()
