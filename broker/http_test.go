@@ -353,7 +353,7 @@ func exposed(page string) map[string]string {
 
 // The page on metrics and a daemon at work agree, name by name.
 func TestMetricsAreDocumented(t *testing.T) {
-	d := start(t, withHTTP(t))
+	d := start(t, withHTTP(t, listenForZooKeeper))
 	k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("t"))
 	must(t, k.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
 	askInVain(t, k)

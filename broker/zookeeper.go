@@ -84,7 +84,7 @@ func (d *Daemon) assembleZooKeeper() {
 		BrokerID: d.cfg.ID, Store: &d.zk.store, Root: d.cfg.Root, MaxTxnOps: d.cfg.maxTxnOps(), Allow: d.cfg.ZooKeeperAllow,
 		Renew:          func(ctx context.Context, id registry.LeaseID) error { return d.zk.renew(ctx, id) },
 		MaxConnections: func() int { return min(maxZooKeeperConnections, d.logs.SpareFiles()) },
-		Offsets:        d.offsets, Metrics: d.metrics, Logger: d.log,
+		Offsets:        d.offsets, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
 	})
 }
 

@@ -25,6 +25,7 @@ type conn struct {
 	in      *bufio.Reader
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
+	stats   connStats
 
 	frameBytes  int           // charged to the server for the current request
 	renewed     time.Duration // on the store's clock
@@ -103,6 +104,7 @@ func (c *conn) serveRequest() error {
 	if len(frame) < requestHeaderBytes {
 		return fmt.Errorf("a request of %d bytes has no header", len(frame))
 	}
+	c.countRequest(frame)
 	if err := c.touch(); err != nil {
 		return err
 	}
@@ -175,6 +177,7 @@ func socketError(err, timeout error) error {
 
 // send, enqueue and flushSoon need the replica's lock. body may be nil.
 func (c *conn) send(xid int32, zxid int64, err code, body func(*encoder)) {
+	c.countSent(xid, zxid, err)
 	c.enqueue(func(e *encoder) {
 		e.int32(xid)
 		e.int64(zxid)

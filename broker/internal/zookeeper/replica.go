@@ -39,6 +39,7 @@ type replica struct {
 	watches    map[watchKey]map[watcher]struct{}
 	watchBytes int
 	queue      []*queuedWrite
+	traffic    traffic
 }
 
 func loadReplica(ctx context.Context, o *Options) (*replica, error) {

@@ -35,9 +35,11 @@ type Options struct {
 	Allow []netip.Prefix
 	// MaxConnections is called for each new connection.
 	MaxConnections func() int
-	Offsets        Offsets
-	Metrics        prometheus.Registerer
-	Logger         *slog.Logger
+	// Mode returns "leader", "follower" or, by default, "standalone", for the four-letter words.
+	Mode    func() string
+	Offsets Offsets
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
 }
 
 // A Server serves ZooKeeper clients.
@@ -46,6 +48,7 @@ type Server struct {
 	ready    chan struct{}
 	work     sync.WaitGroup
 	warnings *rate.Limiter
+	metrics  metrics
 
 	replica     atomic.Pointer[replica] // nil while the registry is unavailable
 	connections atomic.Int64
@@ -68,7 +71,12 @@ func New(o Options) *Server {
 	if o.MaxConnections == nil {
 		o.MaxConnections = func() int { return defaultMaxConnections }
 	}
-	return &Server{opts: o, ready: make(chan struct{}), warnings: rate.NewLimiter(1, warningBurst)}
+	if o.Mode == nil {
+		o.Mode = func() string { return "standalone" }
+	}
+	s := &Server{opts: o, ready: make(chan struct{}), warnings: rate.NewLimiter(1, warningBurst)}
+	s.metrics = newMetrics(s)
+	return s
 }
 
 // Ready is closed when Serve has first loaded the registry.
@@ -138,9 +146,11 @@ func (s *Server) accept(ctx context.Context, socket net.Conn) {
 
 func (s *Server) admit(ip netip.Addr) error {
 	if !ip.IsLoopback() && !slices.ContainsFunc(s.opts.Allow, func(p netip.Prefix) bool { return p.Contains(ip) }) {
+		s.metrics.refused.WithLabelValues("not_allowed").Inc()
 		return errors.New("the address is not in --zookeeper-allow")
 	}
 	if limit := s.opts.MaxConnections(); s.connections.Load() >= int64(limit) {
+		s.metrics.refused.WithLabelValues("limit").Inc()
 		return fmt.Errorf("the daemon has its maximum of %d ZooKeeper connections", limit)
 	}
 	return nil
@@ -164,6 +174,7 @@ func (s *Server) serveSocket(ctx context.Context, socket net.Conn) {
 	defer c.cancel(nil)
 	defer c.detach()
 	err := c.serve()
+	s.metrics.closed.WithLabelValues(c.closeReason(err)).Inc()
 	s.connections.Add(-1)
 	switch {
 	case err == errHungUp && c.id != 0:
@@ -184,10 +195,14 @@ func (s *Server) open(ctx context.Context, socket net.Conn) *conn {
 		return nil
 	}
 	r := s.replica.Load()
+	if r == nil {
+		s.metrics.refused.WithLabelValues("unavailable").Inc()
+	}
 	if err != nil || r == nil {
 		return nil
 	}
 	c := &conn{session: session{timeout: callTimeout}, server: s, replica: r, socket: socket, in: in, watches: map[watch]struct{}{}}
+	c.stats.opened = time.Now()
 	c.ctx, c.cancel = context.WithCancelCause(r.ctx)
 	return c
 }
