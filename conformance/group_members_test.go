@@ -2,8 +2,6 @@ package conformance
 
 import (
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -97,21 +95,10 @@ func goMember(client string) memberCommand {
 
 func pythonMember(client string) memberCommand {
 	return func(o *outside, a memberArgs) []string {
-		pip, err := exec.CommandContext(o.t.Context(), "python3", "-m", "pip", "--version").Output()
-		if err != nil {
-			missing(o.t, "pip is not installed: apt-get install python3-pip")
-		}
-		requirements := o.source("members", "requirements.txt")
-		dir := cached(o.t, "python", []string{requirements, string(pip)}, func(part string) {
-			download(o.t, part, "python3", "-m", "pip", "install", "-q", "--target", part, "-r", requirements)
-		})
-		return append([]string{"env", "PYTHONPATH=" + dir, "python3", o.source("members", "member.py"), client}, a.list()...)
+		return slices.Concat(o.pythonWith("members", "requirements.txt"), []string{o.source("members", "member.py"), client}, a.list())
 	}
 }
 
 func kafkaJSMember(o *outside, a memberArgs) []string {
-	need(o.t, "node", "npm")
-	manifest, lock := o.source("members", "package.json"), o.source("members", "package-lock.json")
-	dir := cached(o.t, "kafkajs", []string{manifest, lock}, func(part string) { o.installNode(part, manifest, lock) })
-	return append([]string{"env", "NODE_PATH=" + filepath.Join(dir, "node_modules"), "node", o.source("members", "member.js")}, a.list()...)
+	return append(o.nodeMember("member.js"), a.list()...)
 }
