@@ -175,6 +175,22 @@ func TestOldConsumerIsWoken(t *testing.T) {
 	}
 }
 
+// An old consumer that gave up in its first rebalance would exit.
+func TestOldConsumerStartsBehindSlowHandler(t *testing.T) {
+	soakOnly(t, "a handler takes 15 s")
+	t.Parallel()
+	g := startOldGroup(t)
+	block, release := g.addSlowMuster()
+	g.settle("muster consume joins")
+	block(11)
+	g.addOld(oldConsumer{name: "a", console: true, session: shortSession})
+	waiting := g.addOld(oldConsumer{name: "b", console: true, session: shortSession})
+	until(t, javaPatience, "a claim is refused", func() bool { return waiting.timesLogged("waiting for the partition ownership") > 0 })
+	release()
+	g.settle("the handler returns")
+	g.conclude()
+}
+
 // The partitions have three homes, so that range and range-numeric differ. The registry has
 // a root, members have several streams, one id needs escaping, and topics change.
 func TestOldGroupOnThreeDaemons(t *testing.T) {

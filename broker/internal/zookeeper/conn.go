@@ -31,6 +31,7 @@ type conn struct {
 	renewed     time.Duration // on the store's clock
 	claims      int
 	offsetsRead map[string]int64 // before a claim, by owner key
+	startup     startup
 
 	writing sync.Mutex
 	spare   encoder // guarded by writing

@@ -80,6 +80,7 @@ func (c *conn) readOffset(z *znode) error {
 				c.offsetsRead = map[string]int64{}
 			}
 			c.offsetsRead[owner] = z.offset()
+			c.startup.refused = false // a new try begins
 		}
 	}
 	return nil

@@ -38,6 +38,7 @@ func (c *conn) handle(frame []byte) error {
 		return c.multi(&req)
 	}
 	results, err := c.write(req.operation)
+	err = c.delayRefusal(req.operation, err)
 	return c.reply(&req, err, func(e *encoder) { e.result(results[0]) })
 }
 
