@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"testing"
@@ -58,11 +59,21 @@ func serveOn(t testing.TB, l net.Listener, o zookeeper.Options) (stop func()) {
 }
 
 // dial returns a connection on which nothing has been sent.
-func (s *server) dial() net.Conn {
+func (s *server) dial() net.Conn { return s.dialFrom("127.0.0.1") }
+
+// dialFrom is dial for a client that seems to have the given address.
+func (s *server) dialFrom(ip string) net.Conn {
 	near, far := net.Pipe()
-	s.pipes.offer(far)
+	s.pipes.offer(remoteConn{far, net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(ip), 5000))})
 	return near
 }
+
+type remoteConn struct {
+	net.Conn
+	remote net.Addr
+}
+
+func (c remoteConn) RemoteAddr() net.Addr { return c.remote }
 
 // attach opens or resumes a session, and does not ping.
 func (s *server) attach(session zk.Session) *zk.Client {

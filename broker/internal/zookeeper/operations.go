@@ -83,8 +83,8 @@ func (p *plan) create(s *session, o *operation) (znode, error) {
 		return znode{}, err
 	}
 	d = draft{keyChanged: true, znode: p.newNode(d.path)}
-	d.data, d.ACL, d.Container, d.TTLMs = o.data, acl, o.mode == modeContainer, max(o.ttlMs, 0)
-	if o.mode == modeEphemeral || o.mode == modeEphemeralSequential {
+	d.data, d.ACL, d.Container, d.TTLMs = o.data, acl, o.op == opCreateContainer, max(o.ttlMs, 0)
+	if !d.Container && (o.mode == modeEphemeral || o.mode == modeEphemeralSequential) {
 		d.lease = s.id
 	}
 	if _, name := split(o.wirePath); p.tree.inGroup(d.path).isPartition() && name != partitionNumber(name) {

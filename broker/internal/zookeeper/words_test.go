@@ -86,7 +86,7 @@ func TestWordsAndMetricsCountTraffic(t *testing.T) {
 		zxid := fmt.Sprintf("%#x", c.Must(zk.GetChildren(path, true)).Zxid)
 
 		const version = `3\.4\.14-muster, built on \d\d/\d\d/\d{4} \d\d:\d\d GMT\n`
-		const client = ` /pipe\[1\]\(queued=0,recved=5,sent=6`
+		const client = ` /127\.0\.0\.1:5000\[1\]\(queued=0,recved=5,sent=6`
 		summary := `Latency min/avg/max: 0/10/50\nReceived: 5\nSent: 6\nConnections: 2\nOutstanding: 0\nZxid: ` + zxid + `\nMode: follower\nNode count: \d\d\n$`
 		for word, pattern := range map[string]string{
 			"ruok": `^imok$`,
