@@ -10,7 +10,9 @@ import (
 // Error codes.
 const (
 	OK             = 0
+	SystemError    = -1
 	ConnectionLoss = -4 // made by Client when the server closes the connection
+	Marshalling    = -5
 	Unimplemented  = -6
 	BadArguments   = -8
 	NoNode         = -101
@@ -19,6 +21,8 @@ const (
 	NodeExists     = -110
 	NotEmpty       = -111
 	SessionExpired = -112
+	InvalidACL     = -114
+	AuthFailed     = -115
 	SessionMoved   = -118
 )
 

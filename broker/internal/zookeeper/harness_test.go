@@ -48,7 +48,13 @@ func serveOn(t testing.TB, l net.Listener, o zookeeper.Options) (stop func()) {
 			t.Errorf("Serve: %v", err)
 		}
 	}()
-	stop = sync.OnceFunc(func() { cancel(); <-done })
+	stop = sync.OnceFunc(func() {
+		cancel()
+		<-done
+		if s.Connections() != 0 || s.Buffered() != 0 {
+			t.Errorf("a stopped server counts %d connections and %d bytes", s.Connections(), s.Buffered())
+		}
+	})
 	t.Cleanup(stop)
 	select {
 	case <-s.Ready():

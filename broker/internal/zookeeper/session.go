@@ -61,10 +61,8 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 		}
 	}
 	h.session, h.timeout = c.id, c.timeout
-	value, _ := json.Marshal(zkkeys.SessionRecord{Version: 1, TimeoutMs: int32(c.timeout.Milliseconds()),
-		Password: hashPassword(h.password), Broker: o.BrokerID, Host: remoteIP(c.socket).String()}) // cannot fail
 	res, err := r.commit(ctx, registry.Txn{If: []registry.Cond{c.guard(o.Root)},
-		Then: []registry.Op{registry.Put(zkkeys.Session(o.Root, c.id), value, c.id)}})
+		Then: []registry.Op{c.putRecord(zkkeys.SessionRecord{Password: hashPassword(h.password)})}})
 	if err != nil {
 		return fmt.Errorf("write the session's record: %w", err)
 	}
@@ -81,6 +79,15 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 		c.noteClaim(r.tree.layout, path)
 	}
 	return nil
+}
+
+// putRecord completes the session's record, and returns the operation that writes it.
+func (c *conn) putRecord(record zkkeys.SessionRecord) registry.Op {
+	o := &c.server.opts
+	record.Version, record.TimeoutMs = 1, int32(c.timeout.Milliseconds())
+	record.Broker, record.Host = o.BrokerID, remoteIP(c.socket).String()
+	value, _ := json.Marshal(record) // cannot fail
+	return registry.Put(zkkeys.Session(o.Root, c.id), value, c.id)
 }
 
 func (c *conn) grant(ctx context.Context, h *handshake) error {
@@ -160,11 +167,7 @@ func (c *conn) closeSession(ctx context.Context) error {
 	c.replica.mu.Lock()
 	entries := c.replica.tree.leaveEntries(&c.session, time.Now().UnixMilli())
 	c.replica.mu.Unlock()
-	err := c.endSession(ctx, entries)
-	if errors.Is(err, registry.ErrNoSpace) {
-		err = c.endSession(ctx, nil)
-	}
-	if err != nil {
+	if err := c.endSession(ctx, append(entries, c.putRecord(zkkeys.SessionRecord{Closed: true}))...); err != nil {
 		return err
 	}
 	return c.replica.catchUp(ctx)
@@ -174,18 +177,25 @@ func (c *conn) closeSession(ctx context.Context) error {
 // alone would take up to two seconds longer.
 func (c *conn) expire() {
 	if pause.Sleep(c.ctx, c.timeout) {
-		_ = c.call(func(ctx context.Context) error { return c.endSession(ctx, nil) }) // otherwise the lease runs out
+		// After a failure the lease runs out.
+		_ = c.call(func(ctx context.Context) error { return c.endSession(ctx, c.putRecord(zkkeys.SessionRecord{})) })
 	}
 }
 
-// endSession deletes the session's record together with ops, and revokes its lease. The record
-// goes first, because a revocation cannot compare the fence.
-func (c *conn) endSession(ctx context.Context, ops []registry.Op) error {
+// endSession runs ops, which remove the password from the session's record, and revokes the
+// lease. A revocation alone could not compare the fence. The record lasts as long as the
+// session's nodes, because it tells other readers whose they are, and why they vanish.
+func (c *conn) endSession(ctx context.Context, ops ...registry.Op) error {
 	o := &c.server.opts
 	c.detach()
-	res, err := o.Store.Txn(ctx, registry.Txn{If: []registry.Cond{c.guard(o.Root)}, Then: append(ops, registry.Delete(zkkeys.Session(o.Root, c.id)))})
+	txn := registry.Txn{If: []registry.Cond{c.guard(o.Root)}, Then: ops}
+	res, err := o.Store.Txn(ctx, txn)
+	if errors.Is(err, registry.ErrNoSpace) {
+		txn.Then = []registry.Op{registry.Delete(zkkeys.Session(o.Root, c.id))}
+		res, err = o.Store.Txn(ctx, txn)
+	}
 	if err != nil {
-		return fmt.Errorf("delete the session's record: %w", err)
+		return fmt.Errorf("mark the session as ended: %w", err)
 	}
 	if !res.Succeeded {
 		return errSessionMoved

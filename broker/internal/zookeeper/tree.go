@@ -1,7 +1,9 @@
 package zookeeper
 
 import (
+	"cmp"
 	"encoding/json"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -66,6 +68,8 @@ func newTree(root registry.Root, kvs []registry.KV, revision, nowMs int64) *tree
 	for _, n := range t.nodes {
 		n.fixed = true
 	}
+	// An implied directory is as old as its oldest key. Otherwise it would seem to have changed.
+	slices.SortStableFunc(kvs, func(a, b registry.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	for _, kv := range kvs {
 		t.apply(registry.Event{KV: kv}, nowMs)
 	}
@@ -200,9 +204,8 @@ func (t *tree) prune(path string, n *node, revision int64) {
 
 func (t *tree) childChanged(kind eventType, path string, revision int64) {
 	above, name := split(path)
-	if parent := t.nodes[above]; revision >= parent.pzxid { // a list is not in order of revision
-		parent.pzxid, parent.lastChild = revision, name
-	}
+	parent := t.nodes[above]
+	parent.pzxid, parent.lastChild = revision, name
 	t.events = append(t.events, event{kind: kind, path: path}, event{kind: childrenChanged, path: above})
 }
 
