@@ -1,6 +1,7 @@
 package zookeeper
 
 import (
+	"iter"
 	"time"
 
 	"github.com/muster-io/muster/registry"
@@ -54,7 +55,7 @@ type request struct {
 
 	// These belong to setWatches.
 	relativeZxid                            int64
-	dataWatches, existWatches, childWatches []string
+	dataWatches, existWatches, childWatches iter.Seq[string]
 }
 
 const requestHeaderBytes = 8
@@ -125,9 +126,15 @@ func (d *decoder) path() string {
 	return string(b)
 }
 
-func (d *decoder) paths() (list []string) {
-	d.vector(func() { list = append(list, d.path()) })
-	return list
+// paths checks a list and leaves it in the frame. A slice could take four times the room.
+func (d *decoder) paths() iter.Seq[string] {
+	start := *d
+	d.vector(func() { d.path() })
+	return func(yield func(string) bool) {
+		list := start
+		for n := list.int32(); n > 0 && yield(list.path()); n-- {
+		}
+	}
 }
 
 func (d *decoder) acl() (list []aclEntry) {

@@ -92,7 +92,7 @@ func (c *conn) setWatches(req *request) error {
 	r, t, since := c.replica, c.replica.tree, req.relativeZxid
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, wirePath := range req.dataWatches {
+	for wirePath := range req.dataWatches {
 		switch z := t.znode(t.resolve(wirePath)); {
 		case !z.exists:
 			c.notify(nodeDeleted, wirePath)
@@ -102,7 +102,7 @@ func (c *conn) setWatches(req *request) error {
 			c.addWatch(z.path, wirePath, false)
 		}
 	}
-	for _, wirePath := range req.existWatches {
+	for wirePath := range req.existWatches {
 		if z := t.znode(t.resolve(wirePath)); z.exists {
 			c.notify(nodeCreated, wirePath)
 		} else {
@@ -110,7 +110,7 @@ func (c *conn) setWatches(req *request) error {
 		}
 	}
 	budget := maxOldKeys
-	for _, wirePath := range req.childWatches {
+	for wirePath := range req.childWatches {
 		z := t.znode(t.resolve(wirePath))
 		lostChild := false
 		if z.exists && z.pzxid <= since && since < t.base && len(z.path) >= len(t.root) {
