@@ -25,12 +25,15 @@ type threeDaemons struct {
 	live map[int32]*broker.Daemon
 }
 
-func startThree(t *testing.T) *threeDaemons {
+func startThree(t *testing.T, options ...func(*broker.Config)) *threeDaemons {
 	o := start(t, elsewhere(t))
 	c := &threeDaemons{t: t, st: openStore(t, o), cfg: map[int32]broker.Config{}, live: map[int32]*broker.Daemon{}}
 	for id := range int32(3) {
 		cfg := config(t, t.TempDir())
 		cfg.ID, cfg.Etcd.Endpoints, cfg.Listen = id+1, o.EtcdEndpoints(), freeport.Must()
+		for _, option := range options {
+			option(&cfg)
+		}
 		c.cfg[id+1] = cfg
 		c.live[id+1] = start(t, cfg)
 	}

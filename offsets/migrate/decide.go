@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -107,7 +108,8 @@ func (f Facts) StepOf(c Command) (step Step, ok bool) {
 }
 
 // Decide tells what is to be done next for a step. When it is Done for facts, every
-// offset of the other store, or a later one, was in step.To when they were read.
+// offset of the other store, or a later one, was in step.To when they were read, or was
+// still on its way there.
 func Decide(f Facts, step Step, force Force, now time.Time) Action {
 	if f.RecordErr == nil && f.Phase() == step.To {
 		return Action{Kind: Done}
@@ -126,7 +128,7 @@ func Decide(f Facts, step Step, force Force, now time.Time) Action {
 	if waiting := f.waiting(); len(waiting) > 0 {
 		return Action{Kind: Wait, Waiting: waiting}
 	}
-	if writes := f.writes(step.To, force); len(writes) > 0 {
+	if writes := f.writes(step.To, force); len(writes) > 0 && !f.caughtUp {
 		return Action{Kind: Carry, Writes: writes}
 	}
 	if !step.Final {
@@ -173,6 +175,23 @@ func (f Facts) writes(store string, force Force) []Write {
 		list = append(list, Write{Partition: r.Partition, Store: store, Offset: there.Offset, Previous: here, made: r.made})
 	}
 	return list
+}
+
+// covers reports whether the store has all that it lacked in earlier facts, in which every
+// member had obeyed. Later commits reach both stores before they are answered. A busy group
+// always has one under way, so waiting for equal stores would never end.
+func (f Facts) covers(earlier Facts, store string, force Force) bool {
+	if f.RecordAt != earlier.RecordAt || !reflect.DeepEqual(f.Members, earlier.Members) {
+		return false
+	}
+	lacked := map[registry.Partition]int64{}
+	for _, w := range earlier.writes(store, force) {
+		lacked[w.Partition] = w.Offset
+	}
+	return !slices.ContainsFunc(f.writes(store, force), func(w Write) bool {
+		due, ok := lacked[w.Partition]
+		return w.Previous.Problem != nil || w.Offset < w.Previous.Offset || ok && w.Previous.Offset < due
+	})
 }
 
 var noGroup = Refusal{ByGroup, "there is no such group: no member, no offset in either store"}

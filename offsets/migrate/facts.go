@@ -46,6 +46,8 @@ type Facts struct {
 
 	Revision int64 // of the registry when members and record were read
 
+	caughtUp bool // the target lacks only commits that are on their way to it; see covers
+
 	classicAt int64                        // create revision of the protocol key, 0 if there is none
 	resets    map[registry.Partition]Value // the readable ones of Resets
 }

@@ -163,6 +163,7 @@ func ended(ctx context.Context, group string, r *Result, err error) error {
 
 // walk goes from decision to decision until nothing is left to do.
 func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r *Result) error {
+	var carried *Facts // of the previous round, if it carried
 	for first := true; ; first = false {
 		if !first {
 			var err error
@@ -171,12 +172,13 @@ func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r 
 			}
 		}
 		r.look(f, step.To)
+		f.caughtUp = carried != nil && f.covers(*carried, step.To, force)
 		a := Decide(f, step, force, m.now())
 		if f.unasked && a.Kind != Refuse {
 			continue // something will be done, so that the coordinator must know of it
 		}
 		var err error
-		switch a.Kind {
+		switch carried = nil; a.Kind {
 		case Refuse:
 			r.refuse(a.Refusals...)
 			return nil
@@ -189,7 +191,7 @@ func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r 
 			r.wait("member " + some(a.Waiting) + " has not obeyed the record yet")
 			err = m.pause(ctx)
 		case Carry:
-			err = m.carry(ctx, f, a.Writes, r)
+			carried, err = new(f), m.carry(ctx, f, a.Writes, r)
 		}
 		if err != nil {
 			return err

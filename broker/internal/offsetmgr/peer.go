@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
@@ -87,9 +88,11 @@ func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Co
 	}
 }
 
-// localEcho returns the daemon's own commit, which is that of no member.
+// localEcho returns the daemon's own commit, which names no member. All commits have a
+// fence, or none has.
 func localEcho(group string, commits []api.OffsetCommit) *api.OffsetCommitRequest {
-	return &api.OffsetCommitRequest{Group: group, Generation: -1, Retention: -1, Version: coordclient.Version, Echo: true, Commits: commits}
+	fenced := len(commits) > 0 && commits[0].Fence != offsets.Fence{}
+	return &api.OffsetCommitRequest{Group: group, Generation: -1, Retention: -1, Version: coordclient.Version, Echo: true, Fenced: fenced, Commits: commits}
 }
 
 // echoRequest returns the request that forwards the last valid commit of each partition,
@@ -105,16 +108,20 @@ func echoRequest(group string, commits []api.OffsetCommit) (req coordclient.Comm
 			if c.Expects {
 				offsets.SetExpected(&o.Tags, c.Expected)
 			}
+			if c.Fence != (offsets.Fence{}) {
+				offsets.SetFences(&o.Tags, c.Fence)
+			}
 			req.Offsets = append(req.Offsets, o)
 		}
 	}
 	return req, indexes
 }
 
-// fetch reads the topic, wherever the group is coordinated.
+// fetch reads the topic, wherever the group is coordinated. All of list has a fence, or none has.
 func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch) error {
+	fenced := len(list) > 0 && list[0].Fence != offsets.Fence{}
 	if _, err := p.m.localPartition(group); !elsewhere(err) {
-		return p.m.fetchFromTopic(&api.OffsetFetchRequest{Group: group, List: list})(ctx)
+		return p.m.fetchFromTopic(&api.OffsetFetchRequest{Group: group, Fenced: fenced, List: list})(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
@@ -126,7 +133,16 @@ func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch)
 	for i, f := range list {
 		partitions[i] = coordclient.Partition{Topic: f.Topic, Number: f.Partition}
 	}
-	found, err := coordclient.Fetch(ctx, client, group, partitions, nil)
+	found, err := coordclient.Fetch(ctx, client, group, partitions, func(tags *kmsg.Tags, indexes []int) {
+		if !fenced {
+			return
+		}
+		fences := make([]offsets.Fence, len(indexes))
+		for i, n := range indexes {
+			fences[i] = list[n].Fence
+		}
+		offsets.SetFences(tags, fences...)
+	})
 	if err != nil {
 		return fmt.Errorf("ask the coordinator of group %s: %w", group, err)
 	}

@@ -20,8 +20,8 @@ import (
 // This file implements zookeeper.Offsets. It never uses a cached mode, because a migration
 // refreshes only the cache of the coordinator, and a ZooKeeper client may use any daemon.
 
-// loadRetry is the delay before a coordinator that is loading is asked again.
-const loadRetry = 50 * time.Millisecond
+// coordinatorRetry is the delay before a coordinator is asked again.
+const coordinatorRetry = 50 * time.Millisecond
 
 // partitionKeys is what the registry holds for one partition of a group, at one revision.
 type partitionKeys struct {
@@ -49,41 +49,99 @@ func (m *Manager) readPartitionKeys(ctx context.Context, group string, p registr
 	return k, nil
 }
 
-// fetchOne reads an offset in the topic, wherever the group is coordinated.
-func (m *Manager) fetchOne(ctx context.Context, group string, p registry.Partition) (api.OffsetFetch, error) {
+// afterLoading repeats f while the coordinator is loading.
+func afterLoading(ctx context.Context, f func() error) error {
 	for {
-		topic, _ := m.opts.Cluster.Snapshot().Topics.Get(p.Topic)
-		list := []api.OffsetFetch{{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None}}
-		err := m.peer.fetch(ctx, group, list)
-		if err == nil {
-			return list[0], list[0].Err
-		}
-		if !errors.Is(err, coordinator.ErrLoading) || !pause.Sleep(ctx, loadRetry) {
-			return api.OffsetFetch{}, err
+		if err := f(); !errors.Is(err, coordinator.ErrLoading) || !pause.Sleep(ctx, coordinatorRetry) {
+			return err
 		}
 	}
 }
 
-// CarryOffset copies a commit from the registry to the topic, if the group uses the topic.
-func (m *Manager) CarryOffset(ctx context.Context, group string, p registry.Partition, offset int64) error {
+// fetchOne reads an offset in the topic, wherever the group is coordinated. fence may be zero.
+func (m *Manager) fetchOne(ctx context.Context, group string, p registry.Partition, fence offsets.Fence) (int64, error) {
+	topic, _ := m.opts.Cluster.Snapshot().Topics.Get(p.Topic)
+	list := []api.OffsetFetch{{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None, Fence: fence}}
+	err := afterLoading(ctx, func() error { return m.peer.fetch(ctx, group, list) })
+	return list[0].Offset, cmp.Or(err, list[0].Err)
+}
+
+// commitOne completes c and stores it in the topic. It returns false if c's fence or
+// expectation is refused.
+func (m *Manager) commitOne(ctx context.Context, group string, p registry.Partition, c api.OffsetCommit) (bool, error) {
+	topic, _ := m.opts.Cluster.Snapshot().Topics.Get(p.Topic)
+	c.Topic, c.TopicID, c.Partition, c.Home, c.Epoch, c.Timestamp = p.Topic, topic.ID, p.Number, p.Home, -1, -1
+	var list []api.OffsetCommit
+	err := afterLoading(ctx, func() error {
+		list = []api.OffsetCommit{c}
+		return m.peer.commit(group, list)(ctx)
+	})
+	if err == nil && errors.Is(list[0].Err, kerr.IllegalGeneration) {
+		return false, nil
+	}
+	err = cmp.Or(err, list[0].Err)
+	return err == nil, err
+}
+
+// ClaimOffset follows a ZooKeeper client's claim, whose owner key was created at revision token.
+func (m *Manager) ClaimOffset(ctx context.Context, group string, p registry.Partition, token int64) error {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	if known, err := m.modes.read(ctx, group); err != nil || !known.dual && !known.topic {
+	k, err := m.readPartitionKeys(ctx, group, p)
+	if err != nil || !writesTopic(k.mode) {
+		return err
+	}
+	// The fence shuts out the late commits of Muster's consumers, which go to the topic directly.
+	offset, err := m.fetchOne(ctx, group, p, offsets.Fence{Token: token})
+	if errors.Is(err, kerr.IllegalGeneration) {
+		return nil // the claim is over, or has commits already
+	}
+	if err != nil || offset < 0 || k.written != 0 || !readsTopic(k.mode) {
+		return err
+	}
+	// A client that can read the node expects that it can set it.
+	paths := m.opts.Root.Group(group)
+	_, err = m.opts.Store.Txn(ctx, registry.Txn{
+		If:   []registry.Cond{registry.CreatedAt(paths.Owner(p), token), registry.Absent(paths.Offset(p))},
+		Then: []registry.Op{registry.Put(paths.Offset(p), registry.FormatOffset(offset), 0)},
+	})
+	return err
+}
+
+// CarryOffset copies a commit to the topic, if the group uses the topic. The registry has
+// stored it at revision. Unless rewinds is set, it never lowers the topic's offset.
+func (m *Manager) CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool) error {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	k, err := m.readPartitionKeys(ctx, group, p)
+	if err != nil || !writesTopic(k.mode) {
+		return err
+	}
+	if rewinds && k.token != 0 && k.token <= revision {
+		// The revision orders the owner's commits, whichever daemons carry them. After a refusal,
+		// the topic has a later commit or a later owner.
+		_, err := m.commitOne(ctx, group, p, api.OffsetCommit{Offset: offset, Fence: offsets.Fence{Token: k.token, Sequence: revision}})
 		return err
 	}
 	for {
-		old, err := m.fetchOne(ctx, group, p)
+		inTopic, err := m.fetchOne(ctx, group, p, offsets.Fence{})
 		if err != nil {
 			return err
 		}
-		k, err := m.readPartitionKeys(ctx, group, p)
-		if err != nil {
+		// Read the keys second: whoever changes the topic after them fails the comparison below.
+		if k, err = m.readPartitionKeys(ctx, group, p); err != nil {
 			return err
 		}
-		commits := []api.OffsetCommit{{Topic: p.Topic, TopicID: old.TopicID, Partition: p.Number, Home: p.Home, Offset: k.offset,
-			Epoch: -1, Timestamp: -1, Expects: old.Offset >= offsets.None, Expected: old.Offset}}
-		if err := m.peer.commit(group, commits)(ctx); err != nil || !errors.Is(commits[0].Err, kerr.IllegalGeneration) {
-			return cmp.Or(err, commits[0].Err)
+		newOwner, deleted := k.token > revision, k.offset == offsets.None
+		if newOwner || deleted || k.offset <= inTopic && !(rewinds && k.written == revision) {
+			return nil
+		}
+		stored, err := m.commitOne(ctx, group, p, api.OffsetCommit{Offset: k.offset, Expects: inTopic >= offsets.None, Expected: inTopic})
+		if stored || err != nil {
+			return err
+		}
+		if !pause.Sleep(ctx, coordinatorRetry) { // a fetch does not show the other commit until it is on disk
+			return context.Cause(ctx)
 		}
 	}
 }
@@ -96,9 +154,11 @@ func (m *Manager) CurrentOffset(ctx context.Context, group string, p registry.Pa
 	if err != nil || !readsTopic(k.mode) {
 		return k.offset, err
 	}
-	f, err := m.fetchOne(ctx, group, p)
-	return k.current(f.Offset), err
+	inTopic, err := m.fetchOne(ctx, group, p, offsets.Fence{})
+	return k.current(inTopic), err
 }
+
+func writesTopic(known mode) bool { return known.dual || known.topic }
 
 func readsTopic(known mode) bool { return known.topic || known.merged || known.protocol != 0 }
 

@@ -9,8 +9,11 @@ import (
 
 // Offsets reaches the topic store, for groups with a migration record or settings.
 type Offsets interface {
-	// CarryOffset copies a commit from the registry to the topic, if the group uses that.
-	CarryOffset(ctx context.Context, group string, p registry.Partition, offset int64) error
+	// ClaimOffset tells the topic of a new owner key, which was created at revision token.
+	ClaimOffset(ctx context.Context, group string, p registry.Partition, token int64) error
+	// CarryOffset copies a commit to the topic, if the group uses that. The registry has stored
+	// it at revision. Unless rewinds is set, it never lowers the topic's offset.
+	CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool) error
 	// CurrentOffset returns the offset that counts, or -1.
 	CurrentOffset(ctx context.Context, group string, p registry.Partition) (int64, error)
 }
@@ -38,17 +41,37 @@ func (r *replica) mayUseTopic(path string) bool {
 // carryOffset completes a commit. It looks at the group's phase after the registry has the
 // offset, so a migration that begins later copies it.
 func (c *conn) carryOffset(z znode) error {
-	r := c.replica
+	r, t := c.replica, c.replica.tree
 	r.mu.Lock()
-	carry := r.mayUseTopic(z.path) && z.offset() != noOffset
-	r.mu.Unlock()
-	if !carry {
+	if !r.mayUseTopic(z.path) || z.offset() == noOffset {
+		r.mu.Unlock()
 		return nil
 	}
-	at := r.opts.Root.Locate(z.path)
+	// admitOffset has compared the commit with the key, but the topic may be far ahead of that.
+	at := t.root.Locate(z.path)
+	rewinds := t.znode(t.root.Group(at.Group).Owner(at.Partition)).lease == c.id || t.znode(t.ids(t.inGroup(z.path).group)).children == 0
+	r.mu.Unlock()
 	return c.call(func(ctx context.Context) error {
-		if err := r.opts.Offsets.CarryOffset(ctx, at.Group, at.Partition, z.offset()); err != nil {
+		if err := r.opts.Offsets.CarryOffset(ctx, at.Group, at.Partition, z.offset(), z.mzxid, rewinds); err != nil {
 			return fmt.Errorf("carry %s to the topic: %w", z.path, err)
+		}
+		return nil
+	})
+}
+
+// claimOffset completes a claim, as carryOffset does a commit.
+func (c *conn) claimOffset(owner znode) error {
+	r := c.replica
+	r.mu.Lock()
+	usesTopic := r.mayUseTopic(owner.path)
+	r.mu.Unlock()
+	if !usesTopic {
+		return nil
+	}
+	at := r.opts.Root.Locate(owner.path)
+	return c.call(func(ctx context.Context) error {
+		if err := r.opts.Offsets.ClaimOffset(ctx, at.Group, at.Partition, owner.czxid); err != nil {
+			return fmt.Errorf("tell the topic of %s: %w", owner.path, err)
 		}
 		return nil
 	})
@@ -93,6 +116,9 @@ func (c *conn) confirmClaim(claim result, revocable bool) error {
 	r, t := c.replica, c.replica.tree
 	at := t.root.Locate(claim.node.path)
 	_ = c.call(func(ctx context.Context) error { c.pruneHistory(ctx, at.Group); return nil })
+	if err := c.claimOffset(claim.node); err != nil {
+		return err
+	}
 	read, ok := c.offsetsRead[claim.node.path]
 	if delete(c.offsetsRead, claim.node.path); !ok || !revocable {
 		return nil
