@@ -12,7 +12,9 @@ import (
 
 	zk "github.com/muster-io/muster/internal/zktest"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -335,7 +337,7 @@ func TestZooKeeperMemberFollowsAClassicGroup(t *testing.T) {
 			}
 			s.wantCode(classic.commit(at{topic: "t", offset: offset}), nil)
 			s.wantCode(&kmsg.LeaveGroupRequest{Group: "g", MemberID: classic.id}, nil)
-			eventually(t, func() string { return keys(t, g.st, "/consumers/g/")["/consumers/g/protocol"].Key })
+			g.awaitEndOfClassicGroup()
 
 			// Some libraries create the node only if they cannot read it.
 			member := g.join("a", 0)
@@ -347,4 +349,49 @@ func TestZooKeeperMemberFollowsAClassicGroup(t *testing.T) {
 			member.leave()
 		}
 	})
+}
+
+// wantDescribed checks the offset of partition 0 that groups describe shows.
+func (g *movingGroup) wantDescribed(when string, want int64) {
+	g.t.Helper()
+	topic, err := groupapi.Open(g.live[g.other].Address())
+	must(g.t, err)
+	defer topic.Close()
+	d, _, err := groups.Describe(g.t.Context(), g.st, "", "g", nil, topic)
+	if must(g.t, err); d.Partitions[0].Offset == nil {
+		g.t.Errorf("%s: no offset is shown, want %d", when, want)
+	} else if got := *d.Partitions[0].Offset; got != want {
+		g.t.Errorf("%s: offset %d is shown, want %d", when, got, want)
+	}
+}
+
+// A member with offsets.storage=kafka and dual.commit.enabled=false never writes its key, but
+// the daemons do.
+func TestDescribeZooKeeperMemberInTheTopic(t *testing.T) {
+	t.Parallel()
+	g := newMovingGroup(t, 1)
+	member := g.join("a", 0)
+	g.commitToTopic(10)
+	g.wantDescribed("at first", 10)
+	g.move(migrate.Migrate, registry.StorageDual)
+	g.commitToTopic(20)
+	g.move(migrate.Rollback, registry.StorageRegistry)
+	g.commitToTopic(30)
+	g.wantDescribed("after a rollback", 30)
+	member.commit(0, 25)
+	g.wantDescribed("after a commit to the registry", 25)
+
+	member.want(zk.Delete(offsetNode(0), -1), zk.OK)
+	member.leave()
+	s := g.kafka()
+	s.wantCode(&kmsg.LeaveGroupRequest{Group: "g", MemberID: s.formGroup(newJoin(3, "g", "t")).id}, nil)
+	g.awaitEndOfClassicGroup()
+	g.join("a", 0)
+	g.commitToTopic(40)
+	g.wantDescribed("after a classic group", 40)
+}
+
+func (g *movingGroup) awaitEndOfClassicGroup() {
+	g.t.Helper()
+	eventually(g.t, func() string { return keys(g.t, g.st, "/consumers/g/")["/consumers/g/protocol"].Key })
 }

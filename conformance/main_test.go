@@ -18,6 +18,7 @@
 //	group_test.go     stock clients share a classic group through faults; group_run_test.go drives them, group_judge_test.go judges,
 //	                  and group_members_test.go, group_go_test.go and group_kcat_test.go are the clients
 //	old_group_test.go consumers of Kafka 0.8.2.2 share a group with Muster's; old_group_run_test.go drives and judges them
+//	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/from-kafka-0.8.md
 //	old_tools_test.go the tools of Kafka 0.8.2.2 and zkCli; burrow_test.go reads offsets as Burrow does
 //	zookeeper_suites_test.go  the suites of go-zookeeper and kazoo, which start daemons through zookeeper_shim_test.go
 //	zookeeper_libraries_test.go  groups of kafka-node and pykafka

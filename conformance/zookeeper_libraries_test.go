@@ -56,6 +56,7 @@ func testLibraryGroup(t *testing.T, install func(*outside) []string) {
 	g.produceBatch()
 	first := g.join()
 	g.checkStep("the first member starts", first)
+	c.tool("offsets", "migrate", libraryGroupName)
 	second := g.join()
 	g.checkStep("a second member joins", first, second)
 
@@ -63,6 +64,7 @@ func testLibraryGroup(t *testing.T, install func(*outside) []string) {
 	g.produceBatch() // half of it waits for the end of the dead member's session
 	g.checkStep("the first member is killed", second)
 
+	c.tool("offsets", "migrate", "advance", libraryGroupName)
 	third := g.join()
 	g.checkStep("a third member joins", second, third)
 	g.stopMember(second)

@@ -65,9 +65,9 @@ func leastBusy(p *groups.Picture, topic string) (id string) {
 }
 
 // soleStore returns a member of Muster's that uses only one store beside ZooKeeper members,
-// and that store. It returns "" if there is none, or if a migration decides.
+// and that store. It returns "" if there is none, or if the daemons carry commits to the topic.
 func soleStore(g *groupkeys.Group) (id, store string) {
-	if len(g.Clients) == 0 || g.Migration.Key != "" {
+	if len(g.Clients) == 0 || g.Migration.Key != "" && g.Migration.Record.Phase != registry.StorageRegistry {
 		return "", ""
 	}
 	for _, id := range slices.Sorted(maps.Keys(g.Storages)) {
@@ -93,7 +93,7 @@ func (c *checker) checkZooKeeperStores(g *groupkeys.Group, p *groups.Picture) {
 	elsewhere, inRegistry := map[string]string{}, map[string]bool{}
 	for partition, o := range p.Owners {
 		k, inTopic := offsets[partition], committed[groupapi.Partition{Topic: partition.Topic, Number: partition.Number}]
-		written := k.ModRevision > o.Token
+		written := k.ModRevision > max(o.Token, g.Migration.ModRevision) // in phase dual the daemons write the key
 		inRegistry[o.Member] = inRegistry[o.Member] || written
 		switch {
 		case store == registry.StorageTopic && written && k.Record > inTopic:

@@ -124,3 +124,20 @@ func TestZooKeeperMemberInOtherStore(t *testing.T) {
 		})
 	}
 }
+
+// The daemons wrote the member's key in phase dual. After the rollback it commits to the topic alone.
+func TestZooKeeperMemberLeftInTheTopic(t *testing.T) {
+	for phase, healthy := range map[string]bool{"registry": false, "topic": true} {
+		bubble.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			leases := w.oldGroup(ofJVM, ofMuster, "a-0 a-0 b-0 b-0")
+			w.put("/consumers/old/offsets/t/1-0", "5", 0)
+			w.put("/consumers/old/migration", `{"version":1,"phase":"`+phase+`","from":"dual"}`, 0)
+			w.put("/consumers/old/storage/b", `{"version":1,"offsets":"`+phase+`"}`, leases['b'])
+			w.committed = map[string]map[groupapi.Partition]int64{"old": {{Topic: "t"}: 9}}
+			if r := w.examine(w.doctor()); r.Healthy != healthy {
+				t.Errorf("phase %s: found %v", phase, found(r))
+			}
+		})
+	}
+}

@@ -497,3 +497,34 @@ func TestLookingDoesNotCreateTheTopic(t *testing.T) {
 		t.Errorf("run: %v, %d", err, w.inTopic(group, 0))
 	}
 }
+
+// busyTopic lets others commit before each write of the tool.
+type busyTopic struct {
+	*world
+	commit func()
+}
+
+func (b busyTopic) Commit(ctx context.Context, g string, writes []migrate.Write) ([]error, error) {
+	b.commit()
+	return b.world.Commit(ctx, g, writes)
+}
+
+// The topic is always one commit behind. The step ends once it has what the registry had at first.
+func TestCommitsUnderWayDoNotHoldUpAStep(t *testing.T) {
+	w, m := still(t)
+	w.setRegistry(0, 10)
+	w.setTopic(group, 0, 7)
+	m.Topic = busyTopic{w, func() {
+		if w.inTopic(group, 0) > 20 {
+			t.Fatal("the step does not end")
+		}
+		w.setTopic(group, 0, w.inTopic(group, 0)+1)
+		if w.inTopic(group, 0) == w.inRegistry(0) {
+			w.setRegistry(0, w.inRegistry(0)+1)
+		}
+	}}
+	r, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{})
+	if got := w.inTopic(group, 0); err != nil || r.Phase != registry.StorageTopic || got != 10 {
+		t.Errorf("the topic has %d, want 10: %v, %+v", got, err, r)
+	}
+}

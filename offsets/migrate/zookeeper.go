@@ -56,7 +56,7 @@ func (f Facts) zooKeeperNote() string {
 	note := "in this phase, ZooKeeper members use the store of their own offsets.storage: " + some(ids)
 	for _, store := range []string{registry.StorageRegistry, registry.StorageTopic} {
 		if behind := f.Behind(store); len(behind) > 0 {
-			note += fmt.Sprintf("; the %s is behind on %s, so do not set a member to use it alone", store, namesOf(behind))
+			note += fmt.Sprintf("; the %s is behind on %s, so run muster offsets migrate %s before you set a member to use it alone", store, namesOf(behind), f.Group)
 		}
 	}
 	return note

@@ -35,20 +35,22 @@ func chooseStore(g *groupkeys.Group) storeChoice {
 	return storeChoice{store, store == phase && phase != registry.StorageDual}
 }
 
-// zooKeeperStores returns the choice for the partitions of ZooKeeper members, unless a
-// migration decides. They have no storage key, but a commit since the claim shows their store.
+// zooKeeperStores returns the choice for the partitions of ZooKeeper members in phase
+// registry. They have no storage key, but a commit since the claim and the rollback shows
+// their store. In other phases the daemons write the keys too.
 func zooKeeperStores(g *groupkeys.Group, p *Picture) map[registry.Partition]storeChoice {
-	if m := g.Migration.Valid(); m != nil && !m.Automatic {
+	if m := g.Migration.Valid(); m != nil && m.Phase != registry.StorageRegistry {
 		return nil
 	}
 	choices := map[registry.Partition]storeChoice{}
+	for partition, o := range p.Owners {
+		if p.clients[o.Member] != "" {
+			choices[partition] = storeChoice{store: registry.StorageDual}
+		}
+	}
 	for _, k := range g.Offsets {
-		switch o := p.Owners[k.Partition]; {
-		case p.clients[o.Member] == "":
-		case k.ModRevision > o.Token:
+		if o := p.Owners[k.Partition]; p.clients[o.Member] != "" && k.ModRevision > max(o.Token, g.Migration.ModRevision) {
 			choices[k.Partition] = storeChoice{store: registry.StorageRegistry}
-		case g.Migration.Key == "":
-			choices[k.Partition] = storeChoice{store: registry.StorageDual}
 		}
 	}
 	return choices

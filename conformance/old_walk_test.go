@@ -1,0 +1,191 @@
+package conformance
+
+import (
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kversion"
+)
+
+const walkPage = "../docs/from-kafka-0.8.md"
+
+// pageWalk runs the commands of walkPage against Kafka 0.8.2.2 and a daemon.
+type pageWalk struct {
+	*cluster
+	batches      *batches
+	kafka082     *peer
+	oldZooKeeper string
+	toOld, toNew *kgo.Client
+	ran          map[string]bool // all commands of the page
+}
+
+func newPageWalk(t *testing.T, ran map[string]bool) *pageWalk {
+	t.Helper()
+	need(t, "kcat")
+	c := newCluster(newSandbox(t)).withZooKeeper()
+	w := &pageWalk{cluster: c, batches: &batches{sandbox: c.sandbox, topic: "orders"}, ran: ran}
+	w.kafka082, w.oldZooKeeper = startKafka082(c.sandbox)
+	c.startDaemon(groupFlags...)
+	w.kafka082.tool("kafka.admin.TopicCommand", "--zookeeper", w.oldZooKeeper, "--create", "--topic", "orders", "--partitions", "3", "--replication-factor", "1")
+	producer := func(address string) *kgo.Client {
+		return (&outside{c.sandbox, address}).connect(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MaxVersions(kversion.V0_8_2()),
+			kgo.DisableIdempotentWrite(), kgo.ProduceRequestTimeout(patience))
+	}
+	w.toOld, w.toNew = producer(w.kafka082.address), producer(c.kafka)
+	return w
+}
+
+// words returns the command line for a command that must be on the page.
+func (w *pageWalk) words(command string) []string {
+	w.t.Helper()
+	if _, ok := w.ran[command]; !ok {
+		w.t.Fatalf("the page does not have %q", command)
+	}
+	w.ran[command] = true
+	words := strings.Fields(strings.NewReplacer("zk1:2181", w.oldZooKeeper, "node1:2181", w.zookeeper, "node1:9092", w.kafka).Replace(command))
+	switch words[0] {
+	case "muster":
+		return slices.Concat([]string{w.muster}, words[1:], []string{"--etcd-endpoints", w.etcd})
+	case "kafka-topics.sh":
+		return w.kafka082.java("kafka.admin.TopicCommand", words[1:]...)
+	case "kafka-consumer-offset-checker.sh":
+		return w.kafka082.java("kafka.tools.ConsumerOffsetChecker", words[1:]...)
+	case "kafka-run-class.sh":
+		return w.kafka082.java(words[1], words[2:]...)
+	}
+	return words
+}
+
+// do runs a command, whose output must match the patterns.
+func (w *pageWalk) do(command string, want ...string) string {
+	w.t.Helper()
+	out := string(w.run(w.words(command)...))
+	for _, problem := range lacks(out, want...) {
+		w.t.Errorf("%s: %s", command, problem)
+	}
+	return out
+}
+
+// startApplication starts the old consumer. As by default, it skips to the log end where it has no offset.
+func (w *pageWalk) startApplication(zookeeper string, settings ...string) *process {
+	w.t.Helper()
+	return w.batches.read(w.kafka082.startOldConsumer(oldConsumer{zookeeper: zookeeper, group: "billing", name: "a", topics: []string{"orders"},
+		settings: append([]string{"auto.offset.reset=largest"}, settings...)}))
+}
+
+// awaitDrained waits until ConsumerOffsetChecker shows no lag at zk1 or node1.
+func (w *pageWalk) awaitDrained(host string) {
+	w.t.Helper()
+	w.batches.awaitPrinted("the group reads from " + host)
+	until(w.t, javaPatience, host+" shows no lag", func() bool {
+		rows := checkedOffsets(w.do("kafka-consumer-offset-checker.sh --zookeeper " + host + ":2181 --group billing"))
+		return len(rows) == movePartitions && !slices.ContainsFunc(rows, func(row string) bool { return !strings.HasSuffix(row, " 0") })
+	})
+}
+
+// begin returns the application, which has read two batches of the old cluster.
+func (w *pageWalk) begin() *process {
+	w.t.Helper()
+	w.batches.produce(w.toOld)
+	w.batches.produce(w.toOld)
+	application := w.startApplication(w.oldZooKeeper, "auto.offset.reset=smallest")
+	w.awaitDrained("zk1")
+	w.do("kafka-topics.sh --zookeeper zk1:2181 --describe --topic orders", `PartitionCount:3`)
+	return application
+}
+
+func (w *pageWalk) wantOffsetsZero() {
+	w.t.Helper()
+	w.do("muster offsets show billing", `^orders +0 +1 +0 +none`, `^orders +1 +1 +0 +none`, `^orders +2 +1 +0 +none`)
+}
+
+func (w *pageWalk) drainAndSwitch() {
+	application := w.begin()
+	w.do("muster topics create orders --partitions 3")
+	w.do("muster offsets reset billing --topic orders --to-earliest --execute")
+	w.wantOffsetsZero()
+
+	// Day 2, back, and day 2 again.
+	for _, to := range []struct {
+		producer  *kgo.Client
+		zookeeper string
+		host      string
+	}{{w.toNew, w.zookeeper, "node1"}, {w.toOld, w.oldZooKeeper, "zk1"}, {w.toNew, w.zookeeper, "node1"}} {
+		w.batches.produce(to.producer)
+		application.stopInOrder()
+		application = w.startApplication(to.zookeeper)
+		w.awaitDrained(to.host)
+	}
+	w.do("muster groups verify billing --wait 1m")
+	w.do("muster groups describe billing", `billing_a-0`)
+
+	migrate := func(command, want string) {
+		w.do(command, want)
+		w.batches.produce(w.toNew)
+		w.batches.awaitPrinted(command)
+	}
+	w.do("muster offsets migrate billing", `phase registry -> dual`)
+	w.do("muster offsets migrate status billing", `^orders +0 .* equal`, `^orders +1 .* equal`, `^orders +2 .* equal`)
+	migrate("muster offsets migrate advance billing", `phase dual -> topic`)
+	migrate("muster offsets migrate rollback billing", `phase topic -> dual`)
+	migrate("muster offsets migrate rollback billing", `phase dual -> registry`)
+	migrate("muster offsets migrate billing", `phase registry -> dual`)
+	migrate("muster offsets migrate advance billing", `phase dual -> topic`)
+
+	application.stopInOrder()
+	w.batches.produce(w.toNew)
+	kcat := w.batches.readWithKcat(w.words("kcat -b node1:9092 -G billing -u orders")...)
+	w.batches.awaitPrinted("day 4")
+	kcat.stopInOrder()
+	w.batches.produce(w.toNew)
+	until(w.t, patience, "the group has no members", func() bool { return len(w.describe("billing").Members) == 0 })
+	w.startApplication(w.zookeeper)
+	w.awaitDrained("node1")
+	w.do("muster brokers clients --old", `^1 +billing .*Fetch_0`)
+}
+
+func (w *pageWalk) mirror() {
+	application := w.begin()
+	w.do("muster offsets import --zookeeper zk1:2181 --create-missing --out-of-range earliest")
+	w.wantOffsetsZero()
+
+	application.stopInOrder()
+	w.batches.produce(w.toOld)
+	w.kafka082.file("old.properties", "zookeeper.connect="+w.oldZooKeeper, "group.id=billing",
+		"auto.commit.interval.ms=200", "zookeeper.session.timeout.ms=40000")
+	w.kafka082.file("new.properties", "metadata.broker.list="+w.kafka, "request.required.acks=-1", "request.timeout.ms=60000")
+	w.start("mirror", nil, nil, w.words("kafka-run-class.sh kafka.tools.MirrorMaker --consumer.config old.properties --producer.config new.properties --whitelist orders")...)
+	w.startApplication(w.zookeeper)
+	w.batches.produce(w.toOld)
+	w.batches.produce(w.toNew)
+	w.awaitDrained("zk1")
+	w.awaitDrained("node1")
+}
+
+// Both ways of the page, with each way back, deliver every record once.
+func TestFromKafka08(t *testing.T) {
+	soakOnly(t, "runs Kafka 0.8.2.2 and its ZooKeeper")
+	t.Parallel()
+	page := must(t, func() ([]byte, error) { return os.ReadFile(walkPage) })
+	ran := map[string]bool{}
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllSubmatch(page, -1) {
+		for line := range strings.Lines(strings.TrimSpace(string(block[1]))) {
+			ran[strings.TrimSpace(line)] = false
+		}
+	}
+	ways := 0
+	for name, way := range map[string]func(*pageWalk){"drain": (*pageWalk).drainAndSwitch, "mirror": (*pageWalk).mirror} {
+		t.Run(name, func(t *testing.T) {
+			way(newPageWalk(t, ran))
+			ways++
+		})
+	}
+	if maps.DeleteFunc(ran, func(_ string, done bool) bool { return done }); ways == 2 && len(ran) > 0 {
+		t.Errorf("the test does not run %q", slices.Sorted(maps.Keys(ran)))
+	}
+}
