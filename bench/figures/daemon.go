@@ -20,11 +20,11 @@ type daemon struct {
 
 // ports are those of one daemon. They stay the same over its restarts: the etcd
 // in the data directory remembers its own.
-type ports struct{ kafka, client, peer int }
+type ports struct{ kafka, client, peer, zookeeper int }
 
 func freePorts() (p ports, err error) {
-	for _, to := range []*int{&p.kafka, &p.client, &p.peer} {
-		// All three are held until the last is found, so that they differ.
+	for _, to := range []*int{&p.kafka, &p.client, &p.peer, &p.zookeeper} {
+		// All are held until the last is found, so that they differ.
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return p, fmt.Errorf("find a free port: %w", err)
@@ -35,16 +35,17 @@ func freePorts() (p ports, err error) {
 	return p, nil
 }
 
+func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
+
 // startDaemon returns when the daemon is ready.
 func (b *bench) startDaemon(ctx context.Context, dir string, p ports, more ...string) (*daemon, error) {
-	address := func(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
-	d := &daemon{b: b, kafka: address(p.kafka), etcd: "http://" + address(p.client)}
+	d := &daemon{b: b, kafka: loopback(p.kafka), etcd: "http://" + loopback(p.client)}
 	ready := make(chan time.Time, 1)
 	var err error
 	d.process, err = b.start(spec{
 		name: "server",
 		args: append([]string{b.binary, "server", "--data-dir", dir, "--listen", d.kafka,
-			"--etcd-listen-client", d.etcd, "--etcd-listen-peer", "http://" + address(p.peer)}, more...),
+			"--etcd-listen-client", d.etcd, "--etcd-listen-peer", "http://" + loopback(p.peer)}, more...),
 		lines: func(line string, at time.Time) {
 			if strings.HasPrefix(line, "ready") {
 				select {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -112,9 +111,23 @@ func (b *bench) writeLines(name string, lines ...string) (string, error) {
 	return path, os.WriteFile(path, []byte(strings.Join(lines, "\n")+"\n"), 0o644)
 }
 
-// startKafka082 runs Kafka 0.8.2.2 and its ZooKeeper.
-func (b *bench) startKafka082(ctx context.Context, partitions int) (p *peer, err error) {
+// java082 returns a function that makes the command line of a class of Kafka 0.8.2.2.
+func (b *bench) java082(ctx context.Context) (func(class string, args ...string) []string, error) {
 	jars, err := b.jars(ctx, "kafka-0.8.2")
+	if err != nil {
+		return nil, err
+	}
+	log, err := b.writeLines("log4j.properties", "log4j.rootLogger=WARN, A", "log4j.appender.A=org.apache.log4j.ConsoleAppender",
+		"log4j.appender.A.target=System.err", "log4j.appender.A.layout=org.apache.log4j.PatternLayout", "log4j.appender.A.layout.ConversionPattern=%p %m%n")
+	return func(class string, args ...string) []string {
+		return java(jars, []string{"-Dlog4j.configuration=file:" + log}, class, args...)
+	}, err
+}
+
+// startKafka082 runs Kafka 0.8.2.2. Without the address of a ZooKeeper, it also runs the
+// one that comes with it.
+func (b *bench) startKafka082(ctx context.Context, partitions int, zookeeper string) (_ *peer, err error) {
+	command, err := b.java082(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -122,28 +135,31 @@ func (b *bench) startKafka082(ctx context.Context, partitions int) (p *peer, err
 	if err != nil {
 		return nil, err
 	}
-	p = &peer{name: "0.8.2.2", address: fmt.Sprintf("127.0.0.1:%d", ports.kafka)}
-	log, err1 := b.writeLines("log4j.properties", "log4j.rootLogger=WARN, A", "log4j.appender.A=org.apache.log4j.ConsoleAppender",
-		"log4j.appender.A.target=System.err", "log4j.appender.A.layout=org.apache.log4j.PatternLayout", "log4j.appender.A.layout.ConversionPattern=%p %m%n")
-	zookeeper, err2 := b.writeLines("zookeeper.properties", "dataDir="+filepath.Join(b.dir, "zookeeper"), fmt.Sprintf("clientPort=%d", ports.client),
-		"clientPortAddress=127.0.0.1", "maxClientCnxns=0")
-	broker, err3 := b.writeLines("kafka-082.properties", "broker.id=1", "host.name=127.0.0.1", fmt.Sprintf("port=%d", ports.kafka),
-		"log.dirs="+filepath.Join(b.dir, "kafka-082"), fmt.Sprintf("zookeeper.connect=127.0.0.1:%d", ports.client), "offsets.topic.replication.factor=1", fmt.Sprintf("num.partitions=%d", partitions))
-	if err := errors.Join(err1, err2, err3); err != nil {
-		return nil, err
+	p := &peer{name: "0.8.2.2", address: loopback(ports.kafka)}
+	defer func() {
+		if err != nil {
+			p.kill()
+		}
+	}()
+	if zookeeper == "" {
+		zookeeper = loopback(ports.zookeeper)
+		conf, err := b.writeLines("zookeeper.properties", "dataDir="+filepath.Join(b.dir, "zookeeper"), fmt.Sprintf("clientPort=%d", ports.zookeeper),
+			"clientPortAddress=127.0.0.1", "maxClientCnxns=0")
+		if err != nil {
+			return nil, err
+		}
+		err = p.serve(ctx, b, "zookeeper", command("org.apache.zookeeper.server.quorum.QuorumPeerMain", conf), func() bool { return answersRuok(zookeeper) })
+		if err != nil {
+			return nil, err
+		}
 	}
-	options := []string{"-Dlog4j.configuration=file:" + log}
-	err = p.serve(ctx, b, "zookeeper", java(jars, options, "org.apache.zookeeper.server.quorum.QuorumPeerMain", zookeeper), func() bool {
-		return answersRuok(fmt.Sprintf("127.0.0.1:%d", ports.client))
-	})
-	if err == nil {
-		err = p.serve(ctx, b, "kafka-0.8.2.2", java(jars, options, "kafka.Kafka", broker), func() bool { return p.answers() })
-	}
+	dir := filepath.Join(b.dir, fmt.Sprintf("kafka-082-%d", ports.kafka))
+	conf, err := b.writeLines(filepath.Base(dir)+".properties", "broker.id=1", "host.name=127.0.0.1", fmt.Sprintf("port=%d", ports.kafka), "log.dirs="+dir,
+		"zookeeper.connect="+zookeeper, "offsets.topic.replication.factor=1", fmt.Sprintf("num.partitions=%d", partitions))
 	if err != nil {
-		p.kill()
 		return nil, err
 	}
-	return p, nil
+	return p, p.serve(ctx, b, "kafka-0.8.2.2", command("kafka.Kafka", conf), p.answers)
 }
 
 // startKafka44 runs Kafka 4.4, one broker that is its own controller; with synced it

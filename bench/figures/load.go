@@ -25,6 +25,7 @@ type load struct {
 	of          int // partitions that the topic has
 	prefix      string
 	members     []*member // by group; nil commits without members
+	zookeeper   int32     // zkSetData or zkGetData, in place of OffsetCommit
 }
 
 // loaded is what came of a load.
@@ -40,8 +41,9 @@ func (l loaded) rate() float64 { return float64(l.commits) / l.took.Seconds() }
 type loadConn struct {
 	fd      int
 	frame   []byte
-	offsets []int // where the frame has offsets
-	codes   []int // where the answer has error codes
+	offsets []int  // where the frame has offsets
+	digits  []byte // the part of the frame that has an offset as text
+	codes   []int  // where the answer has error codes
 	answer  []byte
 	got     int
 	sent    time.Time
@@ -93,6 +95,9 @@ func (c *loadConn) send(now time.Time) error {
 	for _, at := range c.offsets {
 		binary.BigEndian.PutUint64(c.frame[at:], uint64(c.next))
 	}
+	for i, n := len(c.digits)-1, c.next; n > 0 && i >= 0; i, n = i-1, n/10 {
+		c.digits[i] = '0' + byte(n%10)
+	}
 	c.sent, c.got = now, 0
 	n, err := syscall.Write(c.fd, c.frame)
 	if err == nil && n < len(c.frame) {
@@ -131,29 +136,33 @@ func (c *loadConn) code() int16 {
 	return 0
 }
 
+// dial opens connection n and prepares its frame.
 func (l *load) dial(n int) (*loadConn, error) {
-	to, err := net.ResolveTCPAddr("tcp4", l.address)
+	nc, err := net.DialTimeout("tcp", l.address, loadStall)
 	if err != nil {
 		return nil, err
 	}
-	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	defer nc.Close()
+	c := &loadConn{}
+	switch {
+	case l.zookeeper != 0:
+		err = l.zooKeeperRequest(c, nc, n)
+	case l.members != nil:
+		l.request(c, l.members[n%l.groups], n)
+	default:
+		l.request(c, &member{group: l.group(n % l.groups), generation: -1}, n)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("socket: %w", err)
+		return nil, err
 	}
-	c := &loadConn{fd: fd}
-	err = errors.Join(
-		syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_NODELAY, 1),
-		syscall.Connect(fd, &syscall.SockaddrInet4{Port: to.Port, Addr: [4]byte(to.IP.To4())}),
-		syscall.SetNonblock(fd, true))
+	// The copy of the socket is unknown to Go's poller, and does not block either.
+	raw, err := nc.(*net.TCPConn).SyscallConn()
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("connect to %s: %w", l.address, err), syscall.Close(fd))
+		return nil, err
 	}
-	m := &member{group: l.group(n % l.groups), generation: -1}
-	if l.members != nil {
-		m = l.members[n%l.groups]
-	}
-	l.request(c, m, n)
-	return c, nil
+	var dupErr error
+	err = raw.Control(func(fd uintptr) { c.fd, dupErr = syscall.Dup(int(fd)) })
+	return c, errors.Join(err, dupErr)
 }
 
 // run commits for a time; with a limit above 0 it ends after that many commits instead.

@@ -14,6 +14,9 @@
 //	groups.go      classic groups: rebalances and commits
 //	groups_many.go 100,000 of them: memory, heartbeats and restarts
 //	member.go      their members, on raw connections
+//	zookeeper.go   the ZooKeeper port beside ZooKeeper 3.8: requests, watches, idle sessions
+//	zookeeper_kill.go  takeovers among consumers of Kafka 0.8.2.2
+//	zookeeper_client.go  a session on a raw connection
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
 //	topics.go      the topics of both servers for that
 //	compare.go     what a comparison is, and how it is printed
@@ -81,6 +84,7 @@ var sections = []struct {
 	{"dual", (*bench).measureDual},
 	{"reload", (*bench).measureReload},
 	{"groups", (*bench).measureGroups},
+	{"zookeeper", (*bench).measureZooKeeper},
 	{"produce", (*bench).measureProduce},
 	{"fetch", (*bench).measureFetch},
 }
@@ -104,9 +108,9 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, produce and fetch")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, zookeeper, produce and fetch")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
-	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without")
+	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
 	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection")
 	flag.IntVar(&o.joins, "joins", 10, "how many of the groups on a connection join at the same time")

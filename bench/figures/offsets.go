@@ -33,6 +33,9 @@ var commitKinds = []struct {
 	{"registry, 16 connections, 1 group", true, 16, 1, 1, 0},
 }
 
+// targetRegistry is the rate of registry commits in many groups, as a multiple of Kafka 0.8.2.2's.
+const targetRegistry = 2
+
 // server is what commits go to.
 type server struct {
 	name     string
@@ -74,6 +77,7 @@ func (b *bench) measureCommits(ctx context.Context) error {
 	}
 	for _, kind := range commitKinds {
 		for range b.runs {
+			var own float64
 			for _, s := range servers {
 				if kind.registry && !s.registry {
 					continue
@@ -88,6 +92,14 @@ func (b *bench) measureCommits(ctx context.Context) error {
 					return fmt.Errorf("%s: %s: %w", s.name, kind.name, err)
 				}
 				b.addCommits(s.name, kind.name, kind.partitions, kind.target, r, cpu)
+				if s.process == d.process {
+					own = r.rate()
+				} else if kind.registry {
+					f := b.figure("commits", kind.name+", of "+s.name, "times")
+					if f.add(own / r.rate()); kind.groups > 1 {
+						f.atLeast(targetRegistry)
+					}
+				}
 			}
 		}
 	}
@@ -134,7 +146,7 @@ func (b *bench) startCommits(ctx context.Context, dir string, more ...string) (*
 // startKafkas starts 0.8.2.2, 4.4 with fsync, and 4.4 as it comes.
 func (b *bench) startKafkas(ctx context.Context) (peers []*peer, err error) {
 	starts := []func() (*peer, error){
-		func() (*peer, error) { return b.startKafka082(ctx, commitOf) },
+		func() (*peer, error) { return b.startKafka082(ctx, commitOf, "") },
 		func() (*peer, error) { return b.startKafka44(ctx, commitOf, true) },
 		func() (*peer, error) { return b.startKafka44(ctx, commitOf, false) },
 	}
@@ -167,6 +179,9 @@ func (b *bench) commit(ctx context.Context, l *load, p *process) (r loaded, cpu 
 
 // warm commits until nothing is refused: topics are made, coordinators load.
 func (l *load) warm(ctx context.Context) error {
+	if l.zookeeper != 0 {
+		return nil // each connection creates its nodes
+	}
 	var refused *refusedError
 	err := until(ctx, 100*time.Millisecond, 2*time.Minute, "commit for the first time", func() (bool, error) {
 		refused = nil
@@ -193,7 +208,7 @@ func (l *load) warm(ctx context.Context) error {
 
 const (
 	dualClients = 8
-	targetDual  = 1.5
+	targetDual  = 1.3
 )
 
 // measureDual takes the latency of commits that a daemon carries to both stores, beside

@@ -1,0 +1,255 @@
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	watchers      = 1000
+	targetWatches = 50 // ms
+	idleSessions  = 10_000
+	targetIdle    = 150 // MB
+	// idleFor covers several rounds of pings and of garbage collection.
+	idleFor = 30 * time.Second
+	// openers is how many sessions are opened or closed at a time.
+	openers = 32
+)
+
+// keeper is a server of ZooKeeper's protocol.
+type keeper struct {
+	*process
+	b       *bench
+	label   string // precedes the names of its figures; empty for Muster
+	address string
+	kafka   string // Muster's own port; empty for ZooKeeper
+}
+
+// record adds a run to a figure. A target other than 0 applies to Muster.
+func (k *keeper) record(name, unit string, target, value float64) {
+	f := k.b.figure("zookeeper", k.label+name, unit)
+	if f.add(value); target > 0 && k.label == "" {
+		f.target(target)
+	}
+}
+
+// measureZooKeeper measures the ZooKeeper port and ZooKeeper 3.8 in turns. The idle sessions
+// get new servers, so that the memory is theirs alone.
+func (b *bench) measureZooKeeper(ctx context.Context) error {
+	return errors.Join(
+		b.withKeepers(ctx, "zookeeper-load", b.measureRequests, b.measureWatches, b.measureOldTakeover),
+		b.withKeepers(ctx, "zookeeper-idle", b.measureIdleSessions))
+}
+
+func (b *bench) withKeepers(ctx context.Context, dir string, measures ...func(context.Context, []*keeper) error) error {
+	root, err := repository()
+	if err != nil {
+		return err
+	}
+	d, address, err := b.startWire(ctx, dir)
+	if err != nil {
+		return err
+	}
+	defer d.kill()
+	p, err := freePorts()
+	if err != nil {
+		return err
+	}
+	real := &peer{address: loopback(p.zookeeper)}
+	defer real.kill()
+	argv := []string{"env", "JAVA_OPTS=" + strings.Join(javaOptions, " "), filepath.Join(root, "conformance", "peers", "zookeeper-3.8", "run"),
+		"serve", filepath.Join(b.dir, dir+"-3.8"), "--port", fmt.Sprint(p.zookeeper)}
+	err = real.serve(ctx, b, "zookeeper-3.8", argv, func() bool {
+		z, err := dialZooKeeper(real.address)
+		if err == nil {
+			z.close()
+		}
+		return err == nil
+	})
+	if err != nil {
+		return err
+	}
+	servers := []*keeper{{d.process, b, "", address, d.kafka}, {real.server, b, "ZooKeeper 3.8: ", real.address, ""}}
+	for _, measure := range measures {
+		if err := measure(ctx, servers); err != nil {
+			return err
+		}
+	}
+	return d.stop(ctx)
+}
+
+// startWire is startCommits with a ZooKeeper port, whose address it returns.
+func (b *bench) startWire(ctx context.Context, dir string) (*daemon, string, error) {
+	p, err := freePorts()
+	if err != nil {
+		return nil, "", err
+	}
+	d, err := b.startCommits(ctx, dir, "--zookeeper-listen", loopback(p.zookeeper))
+	return d, loopback(p.zookeeper), err
+}
+
+// measureRequests writes and reads offsets as their owners.
+func (b *bench) measureRequests(ctx context.Context, servers []*keeper) error {
+	const warmRuns = 2 // for the JVM's compiler
+	for i, kind := range []struct {
+		name        string
+		op          int32
+		connections int
+	}{
+		{"setData, 16 connections", zkSetData, 16}, {"setData, 1 connection", zkSetData, 1},
+		{"getData, 16 connections", zkGetData, 16}, {"getData, 1 connection", zkGetData, 1},
+	} {
+		for run := -warmRuns; run < b.runs; run++ {
+			var rates []float64
+			for _, s := range servers {
+				l := load{address: s.address, zookeeper: kind.op, topic: commitTopic, connections: kind.connections, of: commitOf,
+					prefix: fmt.Sprintf("load-%d-%d", i, run)}
+				r, cpu, err := b.commit(ctx, &l, s.process)
+				if err != nil {
+					return fmt.Errorf("%s%s: %w", s.label, kind.name, err)
+				}
+				if rates = append(rates, r.rate()); run >= 0 {
+					s.record(kind.name, "requests/s", 0, r.rate())
+					s.record("… "+kind.name+", p99", "ms", 0, ms(r.p99))
+					s.record("… "+kind.name+", CPU for 100,000", "s", 0, cpu.Seconds()/float64(r.commits)*100_000)
+				}
+			}
+			if run >= 0 {
+				b.figure("zookeeper", kind.name+", of ZooKeeper's", "times").atLeast(1).add(rates[0] / rates[1])
+			}
+		}
+	}
+	return nil
+}
+
+// withSessions opens n sessions, and calls open for each. Each then runs keep in a goroutine
+// of its own, while f runs.
+func withSessions(ctx context.Context, address string, n int, open func(zkSession) error, keep func(context.Context, zkSession) error, f func() error) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	keeping, stop := context.WithCancel(ctx)
+	var opening, running sync.WaitGroup
+	slots := make(chan struct{}, openers)
+	for i := 0; i < n && ctx.Err() == nil; i++ {
+		slots <- struct{}{}
+		opening.Add(1)
+		running.Go(func() {
+			z, err := dialZooKeeper(address)
+			if err == nil {
+				defer func() { slots <- struct{}{}; z.close(); <-slots }()
+				err = open(z)
+			}
+			if <-slots; err != nil {
+				fail(err)
+			}
+			if opening.Done(); err == nil {
+				if err := keep(keeping, z); err != nil {
+					fail(err)
+				}
+			}
+		})
+	}
+	if opening.Wait(); ctx.Err() == nil {
+		if err := f(); err != nil {
+			fail(err)
+		}
+	}
+	stop()
+	running.Wait()
+	return context.Cause(ctx)
+}
+
+// measureWatches takes the time from sending a setData until the last of many sessions has
+// read its event.
+func (b *bench) measureWatches(ctx context.Context, servers []*keeper) error {
+	for run := -2; run < 2*b.runs; run++ {
+		for _, s := range servers {
+			took, err := s.notifyAll(ctx, fmt.Sprintf("/watched-%d", run))
+			if err != nil {
+				return fmt.Errorf("%swatches: %w", s.label, err)
+			}
+			if run >= 0 {
+				s.record("a change reaches 1,000 watches", "ms", targetWatches, ms(took))
+			}
+		}
+	}
+	return nil
+}
+
+func (k *keeper) notifyAll(ctx context.Context, path string) (took time.Duration, err error) {
+	writer, err := dialZooKeeper(k.address)
+	if err != nil {
+		return 0, err
+	}
+	defer writer.close()
+	if err := writer.create(path, "", zkPersistent); err != nil {
+		return 0, err
+	}
+	arrived := make(chan struct{}, watchers)
+	watch := func(z zkSession) error { _, err := z.get(path, true); return err }
+	await := func(ctx context.Context, z zkSession) error {
+		event, err := z.receive()
+		if arrived <- struct{}{}; err == nil && int32(binary.BigEndian.Uint32(event)) != -1 {
+			err = errors.New("a reply in place of the event")
+		}
+		if err == nil {
+			<-ctx.Done() // closing the session would delay the events of others
+		}
+		return err
+	}
+	err = withSessions(ctx, k.address, watchers, watch, await, func() error {
+		began := time.Now()
+		if _, err := writer.do(zkSetData, path, "changed", -1); err != nil {
+			return err
+		}
+		for range watchers {
+			<-arrived
+		}
+		took = time.Since(began)
+		return nil
+	})
+	return took, err
+}
+
+// measureIdleSessions keeps sessions open as idle consumers do. A lost session fails the run.
+func (b *bench) measureIdleSessions(ctx context.Context, servers []*keeper) error {
+	ping := func(ctx context.Context, z zkSession) error {
+		for sleep(ctx, lease/3) == nil {
+			if _, err := z.do(zkPing); err != nil {
+				return fmt.Errorf("ping: %w", err)
+			}
+		}
+		return nil
+	}
+	for _, s := range servers {
+		err := withSessions(ctx, s.address, idleSessions, func(zkSession) error { return nil }, ping, func() error {
+			before, err := s.cpu()
+			if err != nil {
+				return err
+			}
+			for range b.runs {
+				if err := sleep(ctx, idleFor/time.Duration(b.runs)); err != nil {
+					return err
+				}
+				mib, err := s.memory("VmRSS")
+				if err != nil {
+					return err
+				}
+				s.record("10,000 idle sessions, VmRSS", "MB", targetIdle, mib*(1<<20)/1e6)
+			}
+			after, err := s.cpu()
+			s.record("… CPU for their pings", "% of a core", 0, 100*(after-before).Seconds()/idleFor.Seconds())
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("%sidle sessions: %w", s.label, err)
+		}
+	}
+	return nil
+}
