@@ -55,7 +55,7 @@ func (r room) prepare() {
 	case diskspace.ReallocationNeedsSpace(r.dir):
 		r.free(startBytes + 2*wal.SegmentSizeBytes) // etcd allocates the current segment and the next
 	default:
-		r.allocateWAL()
+		r.allocateWAL(false)
 		r.free(startBytes)
 	}
 }
@@ -77,7 +77,8 @@ func (r room) keep(s *Server) {
 			ahead /= 2 // use the headroom before the reserve
 		}
 		r.allocate(datadir.ToBackendFileName(r.dir), 0, size, size+ahead)
-		r.allocateWAL()
+		// Only a server that fills segments gains from zeros. The first call creates both files.
+		r.allocateWAL(lastRev != 0 && !r.reserve.Low())
 		// Near the end of the disk, drop history so that the database reuses its pages.
 		switch {
 		case !r.reserve.Low() || lastRev == 0 || used < leastUsed:
@@ -93,7 +94,7 @@ func (r room) keep(s *Server) {
 
 // allocateWAL covers the current segment and the next two. etcd prepares those under two
 // alternating names, and keeps the blocks of a file that it finds there.
-func (r room) allocateWAL() {
+func (r room) allocateWAL(zero bool) {
 	dir, walSegment := datadir.ToWALDir(r.dir), wal.SegmentSizeBytes
 	files, _ := os.ReadDir(dir)
 	files = slices.DeleteFunc(files, func(f os.DirEntry) bool { return filepath.Ext(f.Name()) != ".wal" })
@@ -102,9 +103,14 @@ func (r room) allocateWAL() {
 	}
 	current, size := files[len(files)-1].Name(), walSegment+walSlack
 	r.allocate(filepath.Join(dir, current), 0, walSegment, size)
-	if !diskspace.ReallocationNeedsSpace(dir) {
-		r.allocate(filepath.Join(dir, "0.tmp"), os.O_CREATE, 0, size)
-		r.allocate(filepath.Join(dir, "1.tmp"), os.O_CREATE, 0, size)
+	if diskspace.ReallocationNeedsSpace(dir) {
+		return
+	}
+	for _, name := range []string{"0.tmp", "1.tmp"} {
+		if zero {
+			_ = zeroSegment(filepath.Join(dir, name))
+		}
+		r.allocate(filepath.Join(dir, name), os.O_CREATE, 0, size)
 	}
 }
 
