@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/groupregistry"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/groupwatch"
+	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -99,7 +100,7 @@ func New(o Options) *Manager {
 		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.modes, m.peer.m = newModeCache(&m.opts), m
-	m.writer = &registryWriter{opts: &m.opts, modes: m.modes, stored: m.metrics.registry, wake: make(chan struct{}, 1)}
+	m.writer = &registryWriter{opts: &m.opts, modes: m.modes, stored: m.metrics.registry, queued: linger.New()}
 	m.names = groupregistry.New(groupregistry.Options{Store: o.Store, Root: o.Root, CheckSession: o.Session.CheckSession, Logger: o.Logger,
 		Settle: m.settleOffsets})
 	m.runtime = coordinator.New(coordinator.Options[*shard]{

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -31,7 +32,7 @@ type registryWriter struct {
 	mu      sync.Mutex
 	queue   []registryPut
 	stopped bool
-	wake    chan struct{}
+	queued  *linger.Signal
 }
 
 // registryPut is one offset to be stored.
@@ -87,33 +88,31 @@ func (w *registryWriter) enqueue(puts []registryPut) bool {
 		return false
 	}
 	w.queue = append(w.queue, puts...)
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
+	w.queued.Arrived()
 	return true
 }
 
 // writeLoop drains the queue until ctx ends.
 func (w *registryWriter) writeLoop(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			w.stop()
-			return
-		case <-w.wake:
+	defer w.stop()
+	for ctx.Err() == nil {
+		batch := w.nextBatch()
+		if batch.size == 0 {
+			w.queued.Wait(ctx)
+			continue
 		}
-		for batch := w.nextBatch(); batch.size > 0; batch = w.nextBatch() {
-			if err := w.write(ctx, batch.parts); err != nil && ctx.Err() == nil {
-				w.opts.Logger.Warn("offsets cannot be stored in the registry", "partitions", batch.size, "error", err)
-			}
+		began := time.Now()
+		if err := w.write(ctx, batch.parts); err != nil && ctx.Err() == nil {
+			w.opts.Logger.Warn("offsets cannot be stored in the registry", "partitions", batch.size, "error", err)
+		}
+		w.queued.Answer(batch.requests, time.Since(began), func() {
 			for _, part := range batch.parts {
 				completePuts(part.puts, part.err)
 				if part.err == nil {
 					w.stored.Add(float64(len(part.puts)))
 				}
 			}
-		}
+		})
 	}
 }
 
@@ -121,6 +120,8 @@ func (w *registryWriter) writeLoop(ctx context.Context) {
 type registryBatch struct {
 	parts []*registryPart
 	size  int
+	// requests is how many the batch completes, or 0 if more puts wait than it can hold.
+	requests int
 }
 
 type registryPart struct {
@@ -136,7 +137,7 @@ func (w *registryWriter) nextBatch() registryBatch {
 	var batch registryBatch
 	at := map[string]*registryPart{}
 	largest := 0
-	for _, p := range w.queue {
+	for i, p := range w.queue {
 		part := at[p.group]
 		if part != nil && part.puts[0].known != p.known {
 			break // they may share a key, which a transaction cannot write twice
@@ -153,10 +154,14 @@ func (w *registryWriter) nextBatch() registryBatch {
 		}
 		part.puts = append(part.puts, p)
 		largest = max(largest, len(part.puts))
-		batch.size++
+		if batch.size++; i == 0 || p.request != w.queue[i-1].request {
+			batch.requests++
+		}
 	}
 	if w.queue = w.queue[batch.size:]; len(w.queue) == 0 {
 		w.queue = nil
+	} else {
+		batch.requests = 0
 	}
 	return batch
 }

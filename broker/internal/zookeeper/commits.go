@@ -17,7 +17,7 @@ func (p *plan) dropCommit(s *session, o operation) error {
 	}
 	path := t.resolve(o.wirePath)
 	g := t.inGroup(path)
-	owner := p.get(t.groups + g.group + "/owners/" + g.name + "/" + g.rest)
+	owner := p.peek(t.groups + g.group + "/owners/" + g.name + "/" + g.rest)
 	unset := string(o.data) == "-1" // before the first fetch
 	if owner.lease == s.id && !unset || t.member(g.group, s.id) == "" {
 		return nil
@@ -48,7 +48,7 @@ func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Locatio
 	case err != nil && (o.op == opSetData || len(o.data) > 0): // some clients create the node empty
 		return errBadArguments.because("%v", err)
 	}
-	owner := p.get(t.root.Group(at.Group).Owner(at.Partition))
+	owner := p.peek(t.root.Group(at.Group).Owner(at.Partition))
 	backwards := o.op == opSetData && offset < z.offset()
 	switch {
 	case owner.lease == s.id:

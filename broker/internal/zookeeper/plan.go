@@ -179,6 +179,19 @@ func (p *plan) get(path string) draft {
 	return p.drafts[i]
 }
 
+// peek is get for a node of which only the key matters. That saves etcd a comparison.
+func (p *plan) peek(path string) znode {
+	if i, ok := p.index[path]; ok {
+		return p.drafts[i].znode
+	}
+	var revision int64
+	if n := p.tree.nodes[path]; n != nil {
+		revision = n.kv.ModRevision
+	}
+	p.require(registry.ModifiedAt(p.tree.key(path), revision))
+	return p.tree.znode(path)
+}
+
 // set replaces a draft that get has returned.
 func (p *plan) set(d draft) {
 	i := p.index[d.path]

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
@@ -30,7 +31,7 @@ type replica struct {
 	opts   *Options
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	queued chan struct{} // wakes writeLoop
+	queued *linger.Signal // wakes writeLoop
 
 	mu         sync.Mutex
 	tree       *tree
@@ -54,7 +55,7 @@ func loadReplica(ctx context.Context, o *Options) (*replica, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the registry: %w", err)
 	}
-	r := &replica{opts: o, queued: make(chan struct{}, 1), tree: newTree(o.Root, kvs, revision, time.Now().UnixMilli()),
+	r := &replica{opts: o, queued: linger.New(), tree: newTree(o.Root, kvs, revision, time.Now().UnixMilli()),
 		conns: map[registry.LeaseID]*conn{}, watches: map[watchKey]map[watcher]struct{}{}}
 	r.ctx, r.cancel = context.WithCancelCause(watchstream.Choose(ctx))
 	return r, nil

@@ -46,7 +46,10 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	if t.nodes[protocol] != nil {
 		return errNoAuth.because("%v; stop them, or use another group.id", registry.ErrGroupProtocol)
 	}
-	p.require(registry.Absent(protocol))
+	// No protocol key is created while the group has a member, which an owner is.
+	if at.Kind != registry.KindOffset || p.peek(t.root.Group(at.Group).Owner(at.Partition)).lease != s.id {
+		p.require(registry.Absent(protocol))
+	}
 	if z.lease != 0 && z.lease != s.id {
 		if o.op == opDelete && t.member(g.group, s.id) != "" {
 			return errNoNode // it releases what its previous session owned, and that is gone

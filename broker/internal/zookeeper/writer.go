@@ -34,10 +34,7 @@ func (r *replica) submit(ctx context.Context, s *session, items ...operation) ([
 	r.mu.Lock()
 	r.queue = append(r.queue, w)
 	r.mu.Unlock()
-	select {
-	case r.queued <- struct{}{}:
-	default:
-	}
+	r.queued.Arrived()
 	select {
 	case <-w.done:
 		return w.results, w.err
@@ -50,35 +47,44 @@ func (r *replica) submit(ctx context.Context, s *session, items ...operation) ([
 // conflict with each other.
 func (r *replica) writeLoop() {
 	for r.ctx.Err() == nil {
-		batch, txn := r.nextBatch()
+		began := time.Now()
+		batch, txn, full := r.nextBatch()
 		if len(batch) == 0 {
-			select {
-			case <-r.queued:
-			case <-r.ctx.Done():
-			}
+			r.queued.Wait(r.ctx)
 			continue
 		}
 		res, err := r.commit(r.ctx, txn)
+		var done []*queuedWrite
 		r.mu.Lock()
 		for _, w := range batch {
 			if w.settle(res, err) {
 				w.noteClaims(r.tree)
-				close(w.done)
+				done = append(done, w)
 			} else {
 				r.queue = append(r.queue, w)
 			}
 		}
 		r.mu.Unlock()
+		expected := len(done)
+		if full {
+			expected = 0 // the next batch is large enough already
+		}
+		r.queued.Answer(expected, time.Since(began), func() {
+			for _, w := range done {
+				close(w.done)
+			}
+		})
 	}
 }
 
-func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn) {
+func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.queue) == 0 {
-		return nil, registry.Txn{}
+		return nil, registry.Txn{}, false
 	}
 	p := newPlan(r.tree, time.Now().UnixMilli(), r.opts.MaxTxnOps)
+	p.drafts = make([]draft, 0, min(len(r.queue), maxBatch))
 	for ; len(r.queue) > 0 && len(batch) < maxBatch; r.queue[0], r.queue = nil, r.queue[1:] {
 		w := r.queue[0]
 		if w.ctx.Err() != nil {
@@ -93,7 +99,7 @@ func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn) {
 		}
 		batch = append(batch, w)
 	}
-	return batch, p.txn()
+	return batch, p.txn(), len(r.queue) > 0
 }
 
 // settle takes the result of w's transaction. It returns false if w must be planned again.
