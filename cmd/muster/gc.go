@@ -21,6 +21,9 @@ const (
 	gcRoom = 128 << 20
 	// gcPercent is Go's own.
 	gcPercent = 100
+	// With gcCrowd new goroutines in gcLook, many clients are connecting. They get no gcRoom:
+	// their state would be scattered among garbage, and keep all of it in use for good.
+	gcCrowd = 200
 
 	// A large heap that changes little need not double between collections. It may grow by
 	// the most of gcLeanPercent, gcLeanRoom, and what it allocates in gcLeanLooks.
@@ -68,9 +71,12 @@ func paceGC(ctx context.Context) {
 		now := readHeap()
 		allocated := now.allocated - before.allocated
 		paced = pacedPercent(paced, now.cycles-before.cycles, now.live)
+		if now.goroutines > before.goroutines+gcCrowd {
+			paced = gcPercent
+		}
 		next := paced
 		if paced == gcPercent {
-			next = leanPercent(allocated, now.live)
+			next = leanPercent(allocated, now.live+now.stacks) // the percent applies to both
 		}
 		if next != percent {
 			percent = next
@@ -78,7 +84,7 @@ func paceGC(ctx context.Context) {
 		}
 		if allocated > now.live/4 {
 			burst = true
-		} else if burst && percent <= 2*gcLeanPercent && time.Since(released) >= gcReleasePause {
+		} else if burst && percent <= gcPercent/2 && time.Since(released) >= gcReleasePause {
 			debug.FreeOSMemory()
 			burst, released = false, time.Now()
 		}
@@ -88,13 +94,15 @@ func paceGC(ctx context.Context) {
 
 type heapStats struct {
 	cycles, allocated uint64 // since the start
-	live              uint64
+	live, stacks      uint64
+	goroutines        uint64
 }
 
 func readHeap() heapStats {
-	s := []metrics.Sample{{Name: "/gc/cycles/automatic:gc-cycles"}, {Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	s := []metrics.Sample{{Name: "/gc/cycles/automatic:gc-cycles"}, {Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"},
+		{Name: "/gc/scan/stack:bytes"}, {Name: "/sched/goroutines:goroutines"}}
 	metrics.Read(s)
-	return heapStats{s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64()}
+	return heapStats{s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64(), s[3].Value.Uint64(), s[4].Value.Uint64()}
 }
 
 // leanPercent is the GC percent for a heap that has allocated so many bytes in gcLook.
