@@ -15,7 +15,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// A conn is a client's connection. One goroutine reads and answers its requests in order.
+// A conn is a client's connection. One goroutine at a time reads and answers its requests in order.
 // Events start a second one for as long as they take to write.
 type conn struct {
 	session
@@ -51,13 +51,36 @@ var (
 	errNoBuffer      = fmt.Errorf("requests and replies fill their %d MiB", maxBufferedBytes>>20)
 )
 
-// serve returns why the connection has ended.
-func (c *conn) serve() error {
-	defer context.AfterFunc(c.ctx, func() { c.socket.Close() })()
-	err := c.connect()
-	for err == nil && c.ctx.Err() == nil {
-		err = c.serveRequest()
+// idle sends the waiting replies, and leaves the connection to a new goroutine. That waits with
+// the smallest stack, half of what a request needs, and stacks are most of an idle session.
+func (c *conn) idle() {
+	if err := c.expectFrame(); err != nil {
+		c.server.finish(c, err)
+		return
 	}
+	c.server.work.Go(func() {
+		_, err := c.in.Peek(1)
+		c.serve(err)
+	})
+}
+
+// serve answers requests until the connection ends or its client pings.
+func (c *conn) serve(err error) {
+	if err != nil {
+		err = socketError(err, errSilent)
+	}
+	for err == nil && c.ctx.Err() == nil {
+		var op opcode
+		if op, err = c.serveRequest(); err == nil && op == opPing {
+			c.idle()
+			return
+		}
+	}
+	c.server.finish(c, err)
+}
+
+// close frees what the connection holds, and returns why it has ended.
+func (c *conn) close(err error) error {
 	if err != errHungUp && err != errSilent {
 		_ = c.flush() // the last reply; the connection ends in any case
 	}
@@ -97,19 +120,19 @@ func (c *conn) connect() error {
 	return err
 }
 
-func (c *conn) serveRequest() error {
+func (c *conn) serveRequest() (opcode, error) {
 	frame, err := c.readFrame(maxFrameBytes)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if len(frame) < requestHeaderBytes {
-		return fmt.Errorf("a request of %d bytes has no header", len(frame))
+		return 0, fmt.Errorf("a request of %d bytes has no header", len(frame))
 	}
 	c.countRequest(frame)
 	if err := c.touch(); err != nil {
-		return err
+		return 0, err
 	}
-	return c.handle(frame)
+	return opcode(binary.BigEndian.Uint32(frame[4:])), c.handle(frame)
 }
 
 // call runs f, which waits for the registry, on a goroutine of its own. etcd's deep calls
@@ -124,16 +147,26 @@ func (c *conn) call(f func(context.Context) error) error {
 	return <-done
 }
 
-// readFrame sends the waiting replies, unless more can be added at once, and reads a frame.
-// Its memory grows with the bytes that arrive, not with the length that the client claims.
-func (c *conn) readFrame(limit int) ([]byte, error) {
+// expectFrame sends the waiting replies, unless more can be added at once, and starts the
+// client's timeout.
+func (c *conn) expectFrame() error {
 	c.server.buffered.Add(-int64(c.frameBytes))
 	c.frameBytes = 0
-	if !c.pipelined() {
-		if err := c.flush(); err != nil {
-			return nil, err
-		}
-		c.socket.SetReadDeadline(time.Now().Add(c.timeout))
+	if c.pipelined() {
+		return nil
+	}
+	if err := c.flush(); err != nil {
+		return err
+	}
+	c.socket.SetReadDeadline(time.Now().Add(c.timeout))
+	return nil
+}
+
+// readFrame reads a frame. Its memory grows with the bytes that arrive, not with the length
+// that the client claims.
+func (c *conn) readFrame(limit int) ([]byte, error) {
+	if err := c.expectFrame(); err != nil {
+		return nil, err
 	}
 	head, err := c.in.Peek(4)
 	if err != nil {

@@ -171,9 +171,19 @@ func (s *Server) serveSocket(ctx context.Context, socket net.Conn) {
 		s.connections.Add(-1)
 		return
 	}
+	context.AfterFunc(c.ctx, func() { c.socket.Close() })
+	if err := c.connect(); err != nil {
+		s.finish(c, err)
+	} else {
+		c.idle()
+	}
+}
+
+// finish ends a connection for the given reason.
+func (s *Server) finish(c *conn, err error) {
 	defer c.cancel(nil)
 	defer c.detach()
-	err := c.serve()
+	err = c.close(err)
 	s.metrics.closed.WithLabelValues(c.closeReason(err)).Inc()
 	s.connections.Add(-1)
 	switch {
