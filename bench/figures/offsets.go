@@ -212,41 +212,56 @@ const (
 )
 
 // measureDual takes the latency of commits that a daemon carries to both stores, beside
-// that of each store alone, and the same of the two stores of a client.
+// that of each store alone.
 func (b *bench) measureDual(ctx context.Context) error {
-	d, err := b.startCommits(ctx, "dual")
+	d, wire, err := b.startWire(ctx, "dual")
 	if err != nil {
 		return err
 	}
 	defer d.kill()
-	l := load{address: d.kafka, topic: commitTopic, connections: dualClients, groups: dualClients, partitions: 1, of: commitOf}
-	for n := range dualClients {
-		l.prefix = "dual"
-		err := b.call(ctx, "etcdctl", "etcdctl", "--endpoints", d.etcd, "put", "/config/groups/"+l.group(n),
-			`{"version":1,"config":{"offsets.dual.commit":"true"}}`)
+	p50 := func(name string, l load, dual bool) (float64, error) {
+		l.topic, l.connections, l.groups, l.partitions, l.of = commitTopic, dualClients, dualClients, 1, commitOf
+		for n := 0; dual && n < dualClients; n++ {
+			err := b.call(ctx, "etcdctl", "etcdctl", "--endpoints", d.etcd, "put", "/config/groups/"+l.group(n),
+				`{"version":1,"config":{"offsets.dual.commit":"true"}}`)
+			if err != nil {
+				return 0, err
+			}
+		}
+		r, _, err := b.commit(ctx, &l, d.process)
+		if err != nil {
+			return 0, fmt.Errorf("%s: %w", name, err)
+		}
+		b.figure("dual", name+", p50", "ms").add(ms(r.p50))
+		b.figure("dual", "… "+name+", p99", "ms").add(ms(r.p99))
+		return ms(r.p50), nil
+	}
+	for run := range b.runs {
+		topic, err := p50("topic", load{address: d.kafka, version: 2, prefix: "topic"}, false)
 		if err != nil {
 			return err
 		}
-	}
-	kinds := []struct {
-		name, prefix string
-		version      int16
-	}{{"registry", "plain", 0}, {"topic", "plain", 2}, {"both, version 0", "dual", 0}, {"both, version 2", "dual", 2}}
-	for range b.runs {
-		var p50 []float64
-		for _, k := range kinds {
-			l.prefix, l.version = k.prefix, k.version
-			r, _, err := b.commit(ctx, &l, d.process)
+		v0, v2, port := load{address: d.kafka}, load{address: d.kafka, version: 2}, load{address: wire, zookeeper: zkSetData}
+		var registry float64
+		for i, k := range []struct {
+			name string
+			load load
+			dual bool
+		}{
+			{"registry", v0, false}, {"both, version 0", v0, true}, {"both, version 2", v2, true},
+			{"registry, ZooKeeper port", port, false}, {"both, ZooKeeper port", port, true},
+		} {
+			k.load.prefix = fmt.Sprintf("run-%d-kind-%d", run, i) // a session outlasts its connection
+			took, err := p50(k.name, k.load, k.dual)
 			if err != nil {
-				return fmt.Errorf("%s: %w", k.name, err)
+				return err
 			}
-			p50 = append(p50, ms(r.p50))
-			b.figure("dual", k.name+", p50", "ms").add(ms(r.p50))
-			b.figure("dual", "… "+k.name+", p99", "ms").add(ms(r.p99))
+			if k.dual {
+				b.figure("dual", k.name+", of the slower", "times").target(targetDual).add(took / max(topic, registry))
+			} else {
+				registry = took
+			}
 		}
-		slower := max(p50[0], p50[1])
-		b.figure("dual", "both, version 0, of the slower", "times").target(targetDual).add(p50[2] / slower)
-		b.figure("dual", "both, version 2, of the slower", "times").target(targetDual).add(p50[3] / slower)
 	}
 	return d.stop(ctx)
 }
