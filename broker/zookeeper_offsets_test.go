@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker"
 	zk "github.com/muster-io/muster/internal/zktest"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -28,7 +30,7 @@ type movingGroup struct {
 }
 
 func newMovingGroup(t *testing.T, partitions int32) *movingGroup {
-	g := &movingGroup{threeDaemons: startThree(t, listenForZooKeeper, onePromptCoordinator)}
+	g := &movingGroup{threeDaemons: startThree(t, listenForZooKeeper, onePromptCoordinator, func(c *broker.Config) { c.HTTP = "127.0.0.1:0" })}
 	create(t, g.st, "t", partitions, 1)
 	for _, d := range g.live {
 		shown(t, d, "t")
@@ -119,10 +121,13 @@ func (g *movingGroup) join(id string, partitions ...int) *oldClient {
 	g.t.Helper()
 	c := g.connectTo(g.attached)
 	c.mkdirs("", "/ids", "/owners", "/owners/t")
-	c.want(zk.Create("/consumers/g/ids/"+id, `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1"}`, zk.Ephemeral), zk.OK)
+	c.want(zk.Create("/consumers/g/ids/"+id, `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1"}`, zk.Ephemeral), zk.OK, zk.NodeExists)
 	for _, n := range partitions {
 		c.read(n)
-		c.want(zk.Create(ownerNode(n), id+"-0", zk.Ephemeral), zk.OK)
+		c.want(zk.Create(ownerNode(n), id+"-0", zk.Ephemeral), zk.OK, zk.NodeExists)
+		if owner := c.do(zk.GetData(ownerNode(n), false)).Data; string(owner) != id+"-0" {
+			g.t.Fatalf("%s has claimed partition %d, and its owner is %q", id, n, owner)
+		}
 	}
 	return c
 }
@@ -136,7 +141,12 @@ func (c *oldClient) mkdirs(dirs ...string) {
 
 func (c *oldClient) leave() {
 	c.t.Helper()
-	c.want(zk.CloseSession(), zk.OK)
+	eventually(c.t, func() string {
+		if c.conn.Do(zk.CloseSession()).Err == zk.OK || c.connect() == zk.SessionExpired {
+			return ""
+		}
+		return "the session is still open"
+	})
 }
 
 func (c *oldClient) read(n int) int64 {
@@ -312,14 +322,22 @@ func TestZooKeeperCommitWaitsForTheCoordinator(t *testing.T) {
 	member := g.join("a", 0)
 	member.commit(0, 10)
 	g.move(migrate.Migrate, registry.StorageDual)
-	g.commitToTopic(15)
+	member.commit(0, 15)
 	reader := g.connectTo(g.other)
 	g.stop(g.coordinator)
+	member.want(zk.Ping(), zk.OK) // on a live connection
 	member.conn.Send(zk.SetData(offsetNode(0), "20", -1))
 	reader.conn.Want(zk.ConnectionLoss, zk.GetData(offsetNode(0), false))
 	if code := member.conn.Receive().Err; code != zk.ConnectionLoss {
 		t.Errorf("a commit without the coordinator: error %d, want a closed connection", code)
 	}
+	eventually(t, func() string {
+		const want = `muster_offset_divergence{ahead="registry",group="g",partition="0",topic="t"} 5`
+		if _, metrics := get(t, g.live[g.other].HTTPAddress(), "/metrics", ""); !strings.Contains(metrics, want+"\n") {
+			return "the metrics lack " + want
+		}
+		return ""
+	})
 	g.start(g.coordinator)
 	member.commit(0, 20)
 	g.wantOffsets("the coordinator is back", 20, 20)
@@ -381,7 +399,7 @@ func TestDescribeZooKeeperMemberInTheTopic(t *testing.T) {
 	member.commit(0, 25)
 	g.wantDescribed("after a commit to the registry", 25)
 
-	member.want(zk.Delete(offsetNode(0), -1), zk.OK)
+	member.want(zk.Delete(offsetNode(0), -1), zk.OK, zk.NoNode)
 	member.leave()
 	s := g.kafka()
 	s.wantCode(&kmsg.LeaveGroupRequest{Group: "g", MemberID: s.formGroup(newJoin(3, "g", "t")).id}, nil)
@@ -394,4 +412,30 @@ func TestDescribeZooKeeperMemberInTheTopic(t *testing.T) {
 func (g *movingGroup) awaitEndOfClassicGroup() {
 	g.t.Helper()
 	eventually(g.t, func() string { return keys(g.t, g.st, "/consumers/g/")["/consumers/g/protocol"].Key })
+}
+
+// pykafka commits partitions that it has just released, and an error in some partitions stops it.
+func TestZooKeeperMemberCommitsALostPartitionToTheTopic(t *testing.T) {
+	t.Parallel()
+	g := newMovingGroup(t, 2)
+	member, s := g.join("a", 0, 1), g.kafka()
+	commit := func(offset int64) {
+		t.Helper()
+		req := commitRequest(1, "g", at{topic: "t", offset: offset}, at{topic: "t", number: 1, offset: offset})
+		req.MemberID = "a"
+		for _, p := range s.ask(req).(*kmsg.OffsetCommitResponse).Topics[0].Partitions {
+			if p.ErrorCode != 0 {
+				t.Errorf("commit of %d to partition %d: error %d", offset, p.Partition, p.ErrorCode)
+			}
+		}
+	}
+	g.move(migrate.Migrate, registry.StorageDual)
+	commit(10)
+	member.want(zk.Delete(ownerNode(0), -1), zk.OK, zk.NoNode)
+	g.join("b", 0).commit(0, 30)
+	commit(20)
+	g.wantOffsets("the lost partition", 30, 30)
+	if key := keys(t, g.st, "/consumers/g/")["/consumers/g/offsets/t/1-0"]; string(key.Value) != "30" || member.read(1) != 20 {
+		t.Errorf("the lost partition's key is %q, want 30; the other partition has %d, want 20", key.Value, member.read(1))
+	}
 }

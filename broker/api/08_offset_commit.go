@@ -25,9 +25,10 @@ import (
 // has and this daemon has not seen yet is an error that clients retry.
 //
 // Commits with a member id that is registered as a consumer of the group are stored only
-// for the partitions that it owns, else ILLEGAL_GENERATION. Muster's own consumer sends
-// a fence with each partition (offsets.TagFence), by which a late commit of a former
-// owner is told from one of the present owner.
+// for the partitions that it owns. The others get ILLEGAL_GENERATION, or no error if it is
+// a ZooKeeper member. Muster's own consumer sends a fence with each partition
+// (offsets.TagFence), by which a late commit of a former owner is told from one of the
+// present owner.
 //
 // Daemons and tools that write to both stores mark their requests (offsets.TagEcho), and
 // can make a commit a compare-and-swap (offsets.TagExpected).

@@ -131,6 +131,9 @@ func (c *topicCommit) wait(ctx context.Context, call *coordinator.Call) error {
 		return c.refusal
 	}
 	c.setErrors()
+	if c.tokens != nil {
+		c.m.ignoreLostPartitions(ctx, c.req)
+	}
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -13,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -120,16 +122,25 @@ func (m *Manager) CarryOffset(ctx context.Context, group string, p registry.Part
 	if rewinds && k.token != 0 && k.token <= revision {
 		// The revision orders the owner's commits, whichever daemons carry them. After a refusal,
 		// the topic has a later commit or a later owner.
-		_, err := m.commitOne(ctx, group, p, api.OffsetCommit{Offset: offset, Fence: offsets.Fence{Token: k.token, Sequence: revision}})
-		return err
+		_, err = m.commitOne(ctx, group, p, api.OffsetCommit{Offset: offset, Fence: offsets.Fence{Token: k.token, Sequence: revision}})
+	} else {
+		err = m.carryKey(ctx, group, p, revision, rewinds)
 	}
+	commit := []api.OffsetCommit{{Topic: p.Topic, Partition: p.Number, Offset: offset}}
+	m.metrics.dual.observe(group, commit, commit, err)
+	return err
+}
+
+// carryKey is CarryOffset for a client that does not own the partition, and so has no fence.
+func (m *Manager) carryKey(ctx context.Context, group string, p registry.Partition, revision int64, rewinds bool) error {
 	for {
 		inTopic, err := m.fetchOne(ctx, group, p, offsets.Fence{})
 		if err != nil {
 			return err
 		}
 		// Read the keys second: whoever changes the topic after them fails the comparison below.
-		if k, err = m.readPartitionKeys(ctx, group, p); err != nil {
+		k, err := m.readPartitionKeys(ctx, group, p)
+		if err != nil {
 			return err
 		}
 		newOwner, deleted := k.token > revision, k.offset == offsets.None
@@ -173,4 +184,34 @@ func (k partitionKeys) current(inTopic int64) int64 {
 		return max(k.offset, inTopic)
 	}
 	return inTopic
+}
+
+// errIgnored keeps a commit out of the registry too, and has the code of a success.
+var errIgnored = &kerr.Error{Message: "NONE", Description: "The commit is ignored, because the member has lost the partition."}
+
+// ignoreLostPartitions acknowledges the refused parts of a ZooKeeper member's commit to the
+// topic, as the ZooKeeper port does. pykafka commits partitions that it has just released,
+// and stops for good if only some partitions have an error.
+func (m *Manager) ignoreLostPartitions(ctx context.Context, req *api.OffsetCommitRequest) {
+	lost := func(c api.OffsetCommit) bool { return errors.Is(c.Err, kerr.IllegalGeneration) }
+	if !slices.ContainsFunc(req.Commits, lost) || !m.isZooKeeperMember(ctx, req.Group, req.Member) {
+		return
+	}
+	for i, c := range req.Commits {
+		if lost(c) {
+			req.Commits[i].Err = errIgnored
+		}
+	}
+}
+
+// isZooKeeperMember returns false if the registry does not answer.
+func (m *Manager) isZooKeeperMember(ctx context.Context, group, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	member, _, err := registry.GetKey(ctx, m.opts.Store, m.opts.Root.Group(group).ID(id))
+	if err != nil || member == nil {
+		return false
+	}
+	session, _, err := registry.GetKey(ctx, m.opts.Store, zkkeys.Session(m.opts.Root, member.Lease))
+	return err == nil && session != nil
 }
