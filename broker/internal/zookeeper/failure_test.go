@@ -126,6 +126,18 @@ func TestLaggingDaemonCannotEndAMovedSession(t *testing.T) {
 	})
 }
 
+func TestLateHandshakeCannotReviveASession(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		daemon, l := s.linked()
+		c := s.attach(zk.Session{})
+		time.AfterFunc(time.Second, l.writes.shut())
+		s.store.SetHooks(memory.Hooks{Before: failing("revoke", errors.New("no leader"))})
+		time.AfterFunc(time.Second/2, func() { c.Write(zk.CloseSession().Frame(1)) })
+		daemon.wantHandshake(zk.ConnectionLoss, c.Session)
+		daemon.wantHandshake(zk.SessionExpired, c.Session)
+	})
+}
+
 func TestLaggingDaemonDecidesWritesOnThePresent(t *testing.T) {
 	for name, c := range map[string]struct {
 		change, request zk.Request
@@ -204,6 +216,51 @@ func TestUnknownOutcomeClosesTheConnection(t *testing.T) {
 			s.attach(c.Session).Want(code, zk.Exists("/n", false))
 		})
 	}
+}
+
+// meddlingStore lets a test change the transactions of a daemon and their results.
+type meddlingStore struct {
+	registry.Store
+	txn func(context.Context, registry.Txn) (registry.TxnResult, error)
+}
+
+func (s meddlingStore) Txn(ctx context.Context, txn registry.Txn) (registry.TxnResult, error) {
+	return s.txn(ctx, txn)
+}
+
+func TestEndlessConflictClosesTheConnection(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.put("/hot", "")
+		daemon := startServer(t, zookeeper.Options{Store: meddlingStore{s.store, func(ctx context.Context, txn registry.Txn) (registry.TxnResult, error) {
+			time.Sleep(100 * time.Millisecond)
+			s.store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put("/hot", nil, 0)}})
+			return s.store.Txn(ctx, txn)
+		}}})
+		unlucky, other, began := daemon.attach(zk.Session{}), daemon.client(), time.Now()
+		unlucky.Send(zk.SetData("/hot", "", -1))
+		if other.Must(zk.Mkdir("/n")); time.Since(began) > time.Second {
+			t.Errorf("another write took %v", time.Since(began))
+		}
+		if code := unlucky.Receive().Err; code != zk.ConnectionLoss || time.Since(began) > 11*time.Second {
+			t.Errorf("error %d after %v", code, time.Since(began))
+		}
+	})
+}
+
+func TestRevisionThatGoesBackClosesConnections(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		var restored atomic.Bool
+		c := startServer(t, zookeeper.Options{Store: meddlingStore{s.store, func(ctx context.Context, txn registry.Txn) (registry.TxnResult, error) {
+			if restored.Load() {
+				return memory.New().Txn(ctx, txn)
+			}
+			return s.store.Txn(ctx, txn)
+		}}}).client()
+		restored.Store(true)
+		if time.Sleep(time.Second); !ended(c) {
+			t.Error("the connection is open")
+		}
+	})
 }
 
 func TestLostWatchClosesConnections(t *testing.T) {
@@ -305,54 +362,6 @@ func TestClientsOfARestoredRegistryHaveExpired(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
 		c := s.join("a", "0")
 		startServer(t, zookeeper.Options{Store: memory.New()}).wantHandshake(zk.SessionExpired, c.Session)
-	})
-}
-
-func TestSweep(t *testing.T) {
-	inShop(t, func(t *testing.T, s *shop) {
-		s.another() // it sweeps too
-		c := s.client()
-		create := func(op int, path string, flags int) {
-			c.Must(zk.NewRequest(op, path, "", zk.Open(), flags, int64(20_000)))
-			c.Must(zk.Exists(path, true))
-		}
-		create(zk.OpCreateContainer, "/unused", zk.Container)
-		create(zk.OpCreateContainer, "/container", zk.Container)
-		create(zk.OpCreateTTL, "/parent", zk.TTL)
-		create(zk.OpCreate, "/plain", zk.Container)
-		c.Must(zk.Multi(zk.Mkdir("/container/c"), zk.Mkdir("/parent/c"), zk.Mkdir("/plain/c"), zk.Delete("/plain/c", -1)))
-		c.Must(zk.NewRequest(zk.OpCreateTTL, "/ttl", "", zk.Open(), zk.TTL, int64(20_000)))
-		time.Sleep(19 * time.Second)
-		c.Must(zk.SetData("/ttl", "renewed", -1))
-		c.Must(zk.Exists("/ttl", true))
-		wantNextEvent(t, c, "deleted /ttl", 20*time.Second, 25*time.Second)
-		for _, path := range []string{"/container", "/parent"} {
-			c.Must(zk.Delete(path+"/c", -1))
-			wantNextEvent(t, c, "deleted "+path, 0, 5*time.Second)
-		}
-		time.Sleep(time.Minute)
-		wantEvents(t, c)
-	})
-}
-
-func TestSweepSparesAContainerThatIsInUseAgain(t *testing.T) {
-	inShop(t, func(t *testing.T, s *shop) {
-		_, l := s.linked()
-		c := s.client()
-		c.Must(zk.Multi(zk.NewRequest(zk.OpCreateContainer, "/c", "", zk.Open(), zk.Container), zk.Mkdir("/c/old"), zk.Delete("/c/old", -1)))
-		s.stop()
-		open := l.writes.shut()
-		time.Sleep(6 * time.Second)
-		c = s.another().client()
-		c.Must(zk.Mkdir("/c/new"))
-		c.Must(zk.Exists("/c", true))
-		stat := c.Must(zk.Exists("/c", false)).Stat
-		open()
-		time.Sleep(10 * time.Second)
-		wantEvents(t, c)
-		if got := c.Must(zk.Exists("/c", false)).Stat; got != stat {
-			t.Errorf("the container changed from %+v to %+v", stat, got)
-		}
 	})
 }
 

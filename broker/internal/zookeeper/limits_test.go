@@ -353,10 +353,27 @@ func TestLimitOfWatches(t *testing.T) {
 			t.Errorf("a connection got %d watches, want about %d", n, most)
 		}
 		a, b := s.client(), s.client()
-		if n := watchAll(a, nodes[:most]) + watchAll(b, nodes[:most]) + watchAll(s.client(), nodes[:most]); n < 2*most || n > 2*len(nodes) {
+		n := watchAll(a, nodes[:most]) + watchAll(b, nodes[:most])
+		// When the daemon is full, a connection still gets a few.
+		for more := 1; more > 0 && n < 3*most; n += more {
+			more = watchAll(s.client(), nodes[:250])
+		}
+		for range 250 {
+			s.client().Want(zk.NoNode, zk.Exists(nodes[0], true))
+		}
+		if n < 2*most || n > 2*len(nodes) {
 			t.Errorf("a daemon got %d watches, want about %d", n, 2*most)
 		}
-		a.Must(zk.Ping())
+
+		// Watches that have fired make room for others.
+		for chunk := range slices.Chunk(nodes[:most/10], 100) {
+			s.putAll(chunk)
+			a.Must(zk.Sync())
+			b.Must(zk.Sync())
+		}
+		if n := watchAll(a, nodes[most:]); n != len(nodes[most:]) {
+			t.Errorf("a connection got %d watches after %d had fired", n, most/10)
+		}
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -83,6 +84,39 @@ func TestConcurrentWritesAreCountedOnce(t *testing.T) {
 		if stat := clients[0].Must(zk.Exists("/q", false)).Stat; stat.Version != 50 || stat.Cversion != 50 {
 			t.Errorf("the parent has %+v", stat)
 		}
+	})
+}
+
+func TestCreationsAndDeletionsAlternate(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		clients, nodes := s.crowd(30), 0
+		for i, c := range clients {
+			c.Send(slices.Repeat([]zk.Request{[]zk.Request{zk.Mkdir("/n"), zk.Delete("/n", -1)}[i%2]}, 8)...)
+		}
+		for i, c := range clients {
+			for range 8 {
+				switch code := c.Receive().Err; code {
+				case zk.OK:
+					nodes += 1 - i%2*2
+				case zk.NodeExists, zk.NoNode:
+				default:
+					t.Errorf("error %d", code)
+				}
+			}
+		}
+		clients[0].Must(zk.Sync())
+		if code := clients[0].Do(zk.Exists("/n", false)).Err; !(nodes == 1 && code == zk.OK || nodes == 0 && code == zk.NoNode) {
+			t.Errorf("%d more creations than deletions, and exists has error %d", nodes, code)
+		}
+	})
+}
+
+func TestWaitingWritesFitEtcdsLimits(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		clients, large := s.crowd(24), strings.Repeat("x", 400_000)
+		clients[0].Must(zk.Mkdir("/n"))
+		compete(t, clients, zk.Multi(slices.Repeat([]zk.Request{zk.Create("/n/", "", zk.Sequential)}, 20)...), zk.OK)
+		compete(t, clients, zk.Create("/n/", large, zk.Sequential), zk.OK)
 	})
 }
 
