@@ -98,6 +98,16 @@ func TestPartitionNames(t *testing.T) {
 	})
 }
 
+func TestRegistryKeysHaveNoChildren(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		c := s.join("a")
+		for _, path := range []string{shopOffsets + "/0", shopOwners + "/2-1", shopIDs + "/b"} {
+			c.Must(zk.Mkdir(path))
+			c.Want(zk.NoAuth, zk.Mkdir(path+"/child"))
+		}
+	})
+}
+
 func TestEscapedNames(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
 		c := s.client()

@@ -40,6 +40,10 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	}
 	at := t.root.Locate(z.path)
 	if at.Kind == registry.KindUnknown {
+		// A child would keep the node alive after its key is deleted, and so block a claim.
+		if above, _ := split(z.path); o.op.creates() && t.root.Locate(above).Kind != registry.KindUnknown {
+			return errNoAuth.because("a key of the registry cannot have children")
+		}
 		return nil
 	}
 	protocol := t.root.Group(at.Group).Protocol()
