@@ -34,21 +34,30 @@ type partitionKeys struct {
 }
 
 func (m *Manager) readPartitionKeys(ctx context.Context, group string, p registry.Partition) (partitionKeys, error) {
-	paths, ops := m.opts.Root.Group(group), m.modes.readOps(group)
-	res, err := m.opts.Store.Txn(ctx, registry.Txn{Then: append(ops, registry.Get(paths.Offset(p)), registry.Get(paths.Owner(p)))})
+	res, err := m.opts.Store.Txn(ctx, registry.Txn{Then: m.partitionOps(group, p)})
 	if err != nil {
 		return partitionKeys{}, fmt.Errorf("read the keys of group %s: %w", group, err)
 	}
+	return m.parsePartitionKeys(group, res), nil
+}
+
+func (m *Manager) partitionOps(group string, p registry.Partition) []registry.Op {
+	paths := m.opts.Root.Group(group)
+	return append(m.modes.readOps(group), registry.Get(paths.Offset(p)), registry.Get(paths.Owner(p)))
+}
+
+// parsePartitionKeys takes the result of partitionOps.
+func (m *Manager) parsePartitionKeys(group string, res registry.TxnResult) partitionKeys {
 	k := partitionKeys{mode: m.modes.update(group, res.Revision, res.Items), offset: offsets.None}
-	for _, kv := range res.Items[len(ops)].KVs {
+	for _, kv := range res.Items[len(res.Items)-2].KVs {
 		if offset, err := registry.ParseOffset(kv); err == nil {
 			k.offset, k.written = offset, kv.ModRevision
 		}
 	}
-	for _, kv := range res.Items[len(ops)+1].KVs {
+	for _, kv := range res.Items[len(res.Items)-1].KVs {
 		k.token = kv.CreateRevision
 	}
-	return k, nil
+	return k
 }
 
 // afterLoading repeats f while the coordinator is loading.
@@ -111,14 +120,16 @@ func (m *Manager) ClaimOffset(ctx context.Context, group string, p registry.Part
 }
 
 // CarryOffset copies a commit to the topic, if the group uses the topic. The registry has
-// stored it at revision. Unless rewinds is set, it never lowers the topic's offset.
-func (m *Manager) CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool) error {
+// stored it at revision. Unless rewinds is set, it never lowers the topic's offset. get reads
+// keys at that revision or a later one.
+func (m *Manager) CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool,
+	get func([]registry.Op) registry.TxnResult) (err error) {
+	k := m.parsePartitionKeys(group, get(m.partitionOps(group, p)))
+	if !writesTopic(k.mode) {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	k, err := m.readPartitionKeys(ctx, group, p)
-	if err != nil || !writesTopic(k.mode) {
-		return err
-	}
 	if rewinds && k.token != 0 && k.token <= revision {
 		// The revision orders the owner's commits, whichever daemons carry them. After a refusal,
 		// the topic has a later commit or a later owner.

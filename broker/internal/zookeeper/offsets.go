@@ -12,8 +12,10 @@ type Offsets interface {
 	// ClaimOffset tells the topic of a new owner key, which was created at revision token.
 	ClaimOffset(ctx context.Context, group string, p registry.Partition, token int64) error
 	// CarryOffset copies a commit to the topic, if the group uses that. The registry has stored
-	// it at revision. Unless rewinds is set, it never lowers the topic's offset.
-	CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool) error
+	// it at revision. Unless rewinds is set, it never lowers the topic's offset. get reads keys
+	// at that revision or a later one, without asking etcd.
+	CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool,
+		get func([]registry.Op) registry.TxnResult) error
 	// CurrentOffset returns the offset that counts, or -1.
 	CurrentOffset(ctx context.Context, group string, p registry.Partition) (int64, error)
 }
@@ -52,11 +54,24 @@ func (c *conn) carryOffset(z znode) error {
 	rewinds := t.znode(t.root.Group(at.Group).Owner(at.Partition)).lease == c.id || t.znode(t.ids(t.inGroup(z.path).group)).children == 0
 	r.mu.Unlock()
 	return c.call(func(ctx context.Context) error {
-		if err := r.opts.Offsets.CarryOffset(ctx, at.Group, at.Partition, z.offset(), z.mzxid, rewinds); err != nil {
+		if err := r.opts.Offsets.CarryOffset(ctx, at.Group, at.Partition, z.offset(), z.mzxid, rewinds, r.get); err != nil {
 			return fmt.Errorf("carry %s to the topic: %w", z.path, err)
 		}
 		return nil
 	})
+}
+
+// get answers reads of single registry keys from the tree.
+func (r *replica) get(ops []registry.Op) registry.TxnResult {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	res := registry.TxnResult{Revision: r.tree.revision, Succeeded: true, Items: make([]registry.TxnItem, len(ops))}
+	for i, op := range ops {
+		if n := r.tree.nodes[op.Key]; n != nil && n.kv.Key == op.Key {
+			res.Items[i].KVs = []registry.KV{n.kv}
+		}
+	}
+	return res
 }
 
 // claimOffset completes a claim, as carryOffset does a commit.
@@ -75,6 +90,19 @@ func (c *conn) claimOffset(owner znode) error {
 		}
 		return nil
 	})
+}
+
+// completeClaim is called when a create has found its node. If that is the session's own owner
+// key, the connection that created it may have ended before claimOffset.
+func (c *conn) completeClaim(wirePath string) error {
+	r, t := c.replica, c.replica.tree
+	r.mu.Lock()
+	z := t.znode(t.resolve(wirePath))
+	r.mu.Unlock()
+	if g := t.inGroup(z.path); g.dir != "owners" || !g.isPartition() || z.lease != c.id {
+		return nil
+	}
+	return c.claimOffset(z)
 }
 
 // readOffset gives z the offset that counts, and remembers it for a member that may claim

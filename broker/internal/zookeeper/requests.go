@@ -81,6 +81,9 @@ func (c *conn) multi(req *request) error {
 
 func (c *conn) write(items ...operation) ([]result, error) {
 	results, err := c.replica.submit(c.ctx, &c.session, items...)
+	if err == errNodeExists {
+		err = cmp.Or(c.completeClaim(items[len(results)].wirePath), err)
+	}
 	if err != nil {
 		return results, err
 	}

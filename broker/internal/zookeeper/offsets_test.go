@@ -1,0 +1,48 @@
+package zookeeper_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/muster-io/muster/broker/internal/zookeeper"
+	"github.com/muster-io/muster/internal/bubble"
+	zk "github.com/muster-io/muster/internal/zktest"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+// flakyTopic is a topic store that fails its first claim.
+type flakyTopic struct {
+	zookeeper.Offsets
+	tokens chan int64
+}
+
+func (f flakyTopic) ClaimOffset(_ context.Context, _ string, _ registry.Partition, token int64) error {
+	if f.tokens <- token; len(f.tokens) == 1 {
+		return errors.New("the coordinator is down")
+	}
+	return nil
+}
+
+func TestRepeatedClaimReachesTheTopic(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, topic := &shop{store: memory.New()}, flakyTopic{tokens: make(chan int64, 10)}
+		s.server = startServer(t, zookeeper.Options{Store: s.store, Offsets: topic})
+		s.put(shopTopicPath, shopTopic)
+		s.put("/consumers/shop/migration", `{"version":1,"phase":"dual"}`)
+		a, b, claim := s.join("a"), s.join("b"), zk.Create(shopOwners+"/0", "a-0", zk.Ephemeral)
+		a.Want(zk.ConnectionLoss, claim)
+		b.Want(zk.NodeExists, claim)
+		a = s.attach(a.Session)
+		a.Want(zk.NodeExists, claim)
+
+		token := a.Must(zk.Exists(shopOwners+"/0", false)).Stat.Czxid
+		if n := len(topic.tokens); n != 2 {
+			t.Fatalf("the topic heard of %d claims, want the owner's two", n)
+		}
+		if first, second := <-topic.tokens, <-topic.tokens; first != token || second != token {
+			t.Errorf("tokens %d and %d, want %d", first, second, token)
+		}
+	})
+}
