@@ -2,9 +2,11 @@ package zookeeper
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/muster-io/muster/registry"
 )
@@ -13,7 +15,16 @@ const (
 	historyKept = 1000
 	// pruneEvery is how many claims of a connection share one trimming of the history.
 	pruneEvery = 50
+	// maxReaction is how long after a change a release is attributed to it. A claim may have
+	// waited longer, for the previous owner.
+	maxReaction = time.Minute
 )
+
+// A cause is a change that makes members rebalance. They never say which one they react to.
+type cause struct {
+	reason         string
+	revision, atMs int64
+}
 
 // recordOwnership adds the history entry for a node, if it is an owner key of a member.
 func (p *plan) recordOwnership(s *session, z znode, action string) {
@@ -22,14 +33,39 @@ func (p *plan) recordOwnership(s *session, z znode, action string) {
 	if p.lean || g.dir != "owners" || !g.isPartition() || z.lease != s.id || t.member(g.group, s.id) == "" {
 		return
 	}
-	ids := t.nodes[t.ids(g.group)]
+	why := t.latestCause(s, g.group)
+	if action == registry.ActionReleased && p.nowMs-why.atMs > maxReaction.Milliseconds() {
+		why.reason = "its client chose to"
+	}
+	p.ops = append(p.ops, t.historyEntry(s, g.group, action, why.reason, map[string][]string{g.name: {g.rest}}, p.nowMs))
+}
+
+// latestCause returns the latest change to which a member may be reacting.
+func (t *tree) latestCause(s *session, group string) cause {
+	ids := t.nodes[t.ids(group)]
+	if s.topicChange.revision > ids.pzxid {
+		return s.topicChange
+	}
 	reason := "member " + wireName(ids.lastChild) + " joined"
 	if last := ids.children[ids.lastChild]; last == nil {
 		reason = "member " + wireName(ids.lastChild) + " left"
 	} else if last.kv.Lease == s.id {
 		reason = "joined"
 	}
-	p.ops = append(p.ops, t.historyEntry(s, g.group, action, reason, map[string][]string{g.name: {g.rest}}, p.nowMs))
+	return cause{reason, ids.pzxid, ids.lastChildMs}
+}
+
+// topicReason describes a change of a topic's record in the words of Muster's own members.
+func topicReason(topic string, had, has int) string {
+	switch {
+	case had == 0:
+		return "topic " + topic + " was created"
+	case has == 0:
+		return "topic " + topic + " was deleted"
+	case has == had:
+		return "topic " + topic + " has changed"
+	}
+	return fmt.Sprintf("topic %s has %d partitions, had %d", topic, has, had)
 }
 
 // leaveEntries returns the history entries for a session that its client closes.
@@ -45,7 +81,7 @@ func (t *tree) leaveEntries(s *session, nowMs int64) (ops []registry.Op) {
 			slices.Sort(names)
 		}
 		if t.member(group, s.id) != "" && len(ops) < registry.MaxNested {
-			ops = append(ops, t.historyEntry(s, group, registry.ActionReleased, "left", partitions, nowMs))
+			ops = append(ops, t.historyEntry(s, group, registry.ActionReleased, "leaving", partitions, nowMs))
 		}
 	}
 	return ops
@@ -55,7 +91,7 @@ func (t *tree) historyEntry(s *session, group, action, reason string, partitions
 	name, _ := registry.UnescapeName(group)
 	member := wireName(t.member(group, s.id))
 	value, _ := registry.Encode(registry.HistoryRecord{Version: 1, Time: strconv.FormatInt(nowMs, 10), Member: member,
-		Action: action, Partitions: partitions, Reason: reason, Strategy: "range-numeric", Snapshot: t.revision}) // cannot fail
+		Action: action, Partitions: partitions, Reason: reason, Snapshot: t.revision, ZooKeeper: true}) // cannot fail
 	s.entries++
 	return registry.Put(t.root.Group(name).HistoryEntry(nowMs, member, s.entries), value, 0)
 }

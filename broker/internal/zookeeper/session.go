@@ -24,7 +24,10 @@ type session struct {
 	claimed    map[string]bool
 	timeout    time.Duration
 	identities identities
-	entries    uint64 // written to histories; guarded by the replica's lock
+
+	// These serve the history. The replica's lock guards them.
+	entries     uint64
+	topicChange cause // the latest that the client has watched
 }
 
 func (s *session) guard(root registry.Root) registry.Cond {

@@ -25,7 +25,8 @@ type tree struct {
 	ephemerals map[registry.LeaseID]map[string]*node       // by path
 	refusals   map[string]map[registry.LeaseID]refusedKeys // by escaped group
 
-	events []event // of the running apply
+	topicChange cause   // the latest
+	events      []event // of the running apply
 }
 
 type node struct {
@@ -37,6 +38,7 @@ type node struct {
 	czxid, pzxid            int64
 	firstSeenMs, lastSeenMs int64
 	lastChild               string // the last one to be created or deleted
+	lastChildMs             int64
 }
 
 func (n *node) stored() bool { return n.kv.CreateRevision != 0 }
@@ -124,12 +126,12 @@ func (t *tree) applyNode(path string, e registry.Event, nowMs int64) {
 	}
 	n := t.node(path)
 	if t.isTopic(path) {
-		t.applyTopic(path, e)
+		t.applyTopic(path, e, nowMs)
 	}
 	deleteNested(t.ephemerals, n.kv.Lease, path)
 	if e.Deleted {
 		n.kv = registry.KV{}
-		t.prune(path, n, e.ModRevision)
+		t.prune(path, n, e.ModRevision, nowMs)
 		t.wakeRefused(path)
 		return
 	}
@@ -150,14 +152,16 @@ func (t *tree) isTopic(path string) bool {
 	return ok && rest == "/brokers/topics"
 }
 
-func (t *tree) applyTopic(path string, e registry.Event) {
+func (t *tree) applyTopic(path string, e registry.Event, nowMs int64) {
 	_, topic := split(path)
+	had := len(t.partitions[topic])
 	delete(t.partitions, topic)
 	if _, record, ok, err := t.root.ParseTopic(e.KV); ok && err == nil {
 		for _, p := range record.List(topic) {
 			setNested(t.partitions, topic, partitionNumber(p.Name()), p.Name())
 		}
 	}
+	t.topicChange = cause{topicReason(topic, had, len(t.partitions[topic])), e.ModRevision, nowMs}
 }
 
 // node returns the node at path, and adds an unlinked one if there is none.
@@ -182,11 +186,11 @@ func (t *tree) link(path string, n *node, revision, nowMs int64) {
 	}
 	parent.children[name] = n
 	n.linked, n.czxid, n.firstSeenMs, n.lastSeenMs = true, revision, nowMs, nowMs
-	t.childChanged(nodeCreated, path, revision)
+	t.childChanged(nodeCreated, path, revision, nowMs)
 }
 
 // prune removes a node and its ancestors as far as nothing implies them.
-func (t *tree) prune(path string, n *node, revision int64) {
+func (t *tree) prune(path string, n *node, revision, nowMs int64) {
 	if n.fixed || n.stored() || len(n.children) > 0 && !t.isTopic(path) {
 		return
 	}
@@ -197,15 +201,15 @@ func (t *tree) prune(path string, n *node, revision int64) {
 		n.linked = false
 		above, name := split(path)
 		delete(t.nodes[above].children, name)
-		t.childChanged(nodeDeleted, path, revision)
-		t.prune(above, t.nodes[above], revision)
+		t.childChanged(nodeDeleted, path, revision, nowMs)
+		t.prune(above, t.nodes[above], revision, nowMs)
 	}
 }
 
-func (t *tree) childChanged(kind eventType, path string, revision int64) {
+func (t *tree) childChanged(kind eventType, path string, revision, nowMs int64) {
 	above, name := split(path)
 	parent := t.nodes[above]
-	parent.pzxid, parent.lastChild = revision, name
+	parent.pzxid, parent.lastChild, parent.lastChildMs = revision, name, nowMs
 	t.events = append(t.events, event{kind: kind, path: path}, event{kind: childrenChanged, path: above})
 }
 

@@ -60,6 +60,7 @@ func (c *conn) removeWatch(w watch) {
 // fire sends an event to its watchers, once each, and removes their watches.
 func (r *replica) fire(e event) {
 	name := r.tree.watchName(e.path)
+	ofTopic := e.kind == childrenChanged && r.tree.isTopic(e.path+"/") || e.kind != childrenChanged && r.tree.isTopic(e.path)
 	keys := []watchKey{{name, e.kind == childrenChanged}, {name, true}}
 	if e.kind != nodeDeleted {
 		keys = keys[:1]
@@ -71,6 +72,9 @@ func (r *replica) fire(e event) {
 			}
 			for _, key := range keys {
 				w.conn.removeWatch(watch{key, w.wirePath})
+			}
+			if ofTopic {
+				w.conn.topicChange = r.tree.topicChange
 			}
 			w.conn.notify(e.kind, w.wirePath)
 		}

@@ -1,0 +1,66 @@
+package zookeeper_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	zk "github.com/muster-io/muster/internal/zktest"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+func TestHistoryOfMembers(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		move := func(c *zk.Client, id string, released, claimed []string) {
+			c.Must(zk.GetData(shopTopicPath, true))
+			for _, p := range released {
+				c.Must(zk.Delete(shopOwners+"/"+p, -1))
+			}
+			for _, p := range claimed {
+				c.Must(zk.Create(shopOwners+"/"+p, id+"-0", zk.Ephemeral))
+			}
+		}
+		a, b := s.join("a", "0", "1"), s.join("b")
+		move(a, "a", []string{"1", "0"}, []string{"0"})
+		move(b, "b", nil, []string{"1"})
+		s.put("/brokers/topics/other", shopTopic)
+		b.Must(zk.CloseSession())
+		move(a, "a", nil, []string{"1"})
+		s.put(shopTopicPath, `{"version":1,"partitions":{"0":[1],"1":[2],"2":[1]}}`)
+		a.Must(zk.Sync())
+		move(a, "a", nil, []string{"2"})
+		time.Sleep(2 * time.Minute)
+		move(a, "a", []string{"2"}, nil)
+		a.Close()
+		time.Sleep(time.Minute)
+		s.join("c", "0", "1")
+
+		entries, bad, err := groups.History(t.Context(), s.store, "", "shop", groups.HistoryFilter{})
+		if err != nil || len(bad) > 0 {
+			t.Fatal(err, bad)
+		}
+		var got []string
+		for _, e := range entries {
+			var numbers []int32
+			for _, p := range e.Partitions {
+				numbers = append(numbers, p.Partition)
+			}
+			got = append(got, fmt.Sprintf("%s %s %d: %s", e.Member, e.Action, numbers, *e.Reason))
+		}
+		if want := []string{
+			"a claimed [0 1]: joined",
+			"a released [0 1]: member b joined",
+			"a claimed [0]: member b joined",
+			"b claimed [1]: joined",
+			"b released [1]: leaving",
+			"a claimed [1]: member b left",
+			"a claimed [2]: topic orders has 3 partitions, had 2",
+			"a released [2]: its client chose to",
+			"a ended [0 1]: its session ended, or the owner key was deleted; nobody released it",
+			"c claimed [0 1]: joined",
+		}; !slices.Equal(got, want) {
+			t.Errorf("history:\n%q\nwant:\n%q", got, want)
+		}
+	})
+}
