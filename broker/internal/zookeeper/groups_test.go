@@ -309,3 +309,19 @@ func TestUnknownPartition(t *testing.T) {
 		s.wantKeys(shopOwners)
 	})
 }
+
+func TestToolsFindTheDirectoriesOfAGroup(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		c := s.client()
+		c.Want(zk.NoNode, zk.GetChildren("/consumers/shop/offsets", false))
+		s.put(shopIDs+"/m", shopMember)
+		s.wantChildren(c, "/consumers/shop/offsets")
+		s.wantChildren(c, "/consumers/shop/owners")
+		s.put(shopOffsets+"/1-0", "5")
+		s.wantChildren(c, "/consumers/shop/owners", "orders")
+		// Consumers must still learn that they have to create it.
+		c.Want(zk.NoNode, zk.Exists("/consumers/shop/owners", false))
+		c.Want(zk.NoNode, zk.GetChildren("/consumers/shop/owners", true))
+		c.Want(zk.NoNode, zk.GetChildren(shopOwners, false))
+	})
+}

@@ -115,6 +115,12 @@ func (c *conn) read(req *request) error {
 			return err
 		}
 	}
+	if !z.exists && req.op == opGetChildren && !req.watch {
+		if names, ok := t.listMissing(z.path); ok {
+			c.send(req.xid, t.revision, 0, func(e *encoder) { e.strings(names) })
+			return nil
+		}
+	}
 	var answer code
 	switch {
 	case !z.exists:
