@@ -350,7 +350,7 @@ func (g *oldGroup) conclude() {
 			g.judgeOutput(a, extraTopic, claims)
 		}
 	})
-	g.judgeHistory()
+	g.judgeHistory(true)
 	g.tell("%s", g.sums())
 }
 

@@ -48,9 +48,9 @@ func TestOldGroup(t *testing.T) {
 	g.crash(victim)
 	g.settle("an old consumer is killed")
 	g.checkTools()
-	g.withoutRebalance("the daemon is killed", g.crashDaemon)
 	g.crash(native)
 	g.settle("muster consume is killed")
+	g.withoutRebalance("the daemon is killed", g.crashDaemon)
 	g.conclude()
 }
 

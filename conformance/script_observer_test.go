@@ -449,8 +449,16 @@ func violations(then, now *annals, all map[place]map[int64]*span) (list []string
 	return list
 }
 
-// judgeHistory wants every transfer in what muster groups history tells, with a reason.
-func (s *script) judgeHistory() {
+// transfer is what groups history tells of one partition.
+type transfer struct {
+	place
+	revision int64
+	action   string
+	member   string
+}
+
+// readHistory adds the transfers that groups history tells with these arguments.
+func (s *script) readHistory(told map[transfer]bool, args ...string) {
 	s.t.Helper()
 	var rows []struct {
 		Revision   int64
@@ -459,16 +467,9 @@ func (s *script) judgeHistory() {
 		Partitions []place
 		Reason     *string
 	}
-	if err := json.Unmarshal(s.tool("groups", "history", scriptGroup, "-o", "json"), &rows); err != nil {
+	if err := json.Unmarshal(s.tool(append([]string{"groups", "history", scriptGroup, "-o", "json"}, args...)...), &rows); err != nil {
 		s.t.Fatalf("groups history: %v", err)
 	}
-	type transfer struct {
-		place
-		revision int64
-		action   string
-		member   string
-	}
-	told := map[transfer]bool{}
 	for _, r := range rows {
 		if r.Reason == nil || *r.Reason == "" {
 			s.t.Errorf("groups history gives no reason: %+v", r)
@@ -477,9 +478,23 @@ func (s *script) judgeHistory() {
 			told[transfer{p, r.Revision, r.Action, r.Member}] = true
 		}
 	}
+}
+
+// judgeHistory wants every transfer in what muster groups history tells, with a reason. The
+// whole history merges the transfers of a ZooKeeper member, so only byPartition has their revisions.
+func (s *script) judgeHistory(byPartition bool) {
+	s.t.Helper()
 	a, err := s.chronicle()
 	if err != nil {
 		s.t.Fatal(err)
+	}
+	told := map[transfer]bool{}
+	if byPartition {
+		for p := range a.claims {
+			s.readHistory(told, "--partition", fmt.Sprintf("%s/%d", p.topic, p.partition))
+		}
+	} else {
+		s.readHistory(told)
 	}
 	transfers := 0
 	for where, claims := range a.claims {

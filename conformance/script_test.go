@@ -515,7 +515,7 @@ func (s *script) finish() {
 	}
 	s.caughtUp(s.history)
 	s.judge()
-	s.judgeHistory()
+	s.judgeHistory(false)
 	tr := s.readTree()
 	for key, kv := range tr {
 		if strings.HasPrefix(key, "/consumers/"+scriptGroup+"/ids/") || strings.HasPrefix(key, "/consumers/"+scriptGroup+"/owners/") {
