@@ -52,7 +52,7 @@ func (s *Signal) Wait(ctx context.Context) {
 // It lingers no longer than their write took, which is all that it could save. The loop must
 // look at its queue before it calls Wait.
 func (s *Signal) Answer(n int, took time.Duration, answer func()) {
-	if s.skips > 0 || n == 0 {
+	if s.skips > 0 || n <= 1 { // a timer would slow a lone client down
 		s.skips = max(s.skips-1, 0)
 		answer()
 		return
