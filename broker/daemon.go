@@ -137,7 +137,7 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	}
 	d.registration.Pulse.Beat()
 	d.work.Go(func() { d.registration.Run(d.ctx) })
-	d.work.Go(func() { d.offsets.Run(d.ctx, d.direct) })
+	d.work.Go(func() { d.offsets.Run(d.ctx, d.direct, d.server.Alone) })
 	d.serve()
 	if err = d.serveZooKeeper(ctx); err != nil {
 		return nil, err

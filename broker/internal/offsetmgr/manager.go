@@ -117,9 +117,10 @@ func New(o Options) *Manager {
 }
 
 // Run writes commits to the registry and expires offsets until ctx ends. direct, if not
-// nil, is a faster way to the same registry.
-func (m *Manager) Run(ctx context.Context, direct registry.Store) {
-	m.writer.direct = direct
+// nil, is a faster way to the same registry; alone then reports whether it leads to the only
+// member of etcd.
+func (m *Manager) Run(ctx context.Context, direct registry.Store, alone func() bool) {
+	m.writer.direct, m.writer.alone = direct, alone
 	var wg sync.WaitGroup
 	wg.Go(func() { m.sweepLoop(ctx) })
 	wg.Go(func() { m.auditLoop(ctx) })

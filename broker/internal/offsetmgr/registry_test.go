@@ -87,7 +87,7 @@ func TestLateCommitsToTheRegistry(t *testing.T) {
 					r := race(t)
 					st := &late{Store: r.st}
 					if direct {
-						r.writer.direct = st
+						r.writer.direct, r.writer.alone = st, func() bool { return false }
 					} else {
 						r.opts.Store = st
 					}

@@ -26,6 +26,7 @@ type registryWriter struct {
 	// failure the writer uses the client, which knows the other members, until directAfter.
 	direct      registry.Store
 	directAfter time.Time
+	alone       func() bool
 	// seen is the revision of the last answered transaction.
 	seen int64
 
@@ -179,8 +180,15 @@ func (w *registryWriter) write(ctx context.Context, parts []*registryPart) (err 
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	// Conflicts are rare, and a flat transaction costs etcd much less than nested ones.
-	if t := w.guarded(parts...); len(t.If) <= registry.MaxTxnOps {
-		res, err := w.txn(ctx, t)
+	store := w.store()
+	t := w.unguarded(parts...)
+	// The only member of etcd applies direct transactions in the order of their calls, so
+	// none comes late.
+	if store != w.direct || !w.alone() {
+		t = w.guarded(t)
+	}
+	if len(t.If) <= registry.MaxTxnOps {
+		res, err := w.txn(ctx, store, t)
 		if err != nil {
 			return err
 		}
@@ -191,11 +199,11 @@ func (w *registryWriter) write(ctx context.Context, parts []*registryPart) (err 
 	for len(parts) > 0 {
 		var t registry.Txn
 		for _, part := range parts {
-			own := w.guarded(part)
+			own := w.guarded(w.unguarded(part))
 			own.Else = w.modes.readOps(part.puts[0].group)
 			t.Then = append(t.Then, registry.Nested(own))
 		}
-		res, err := w.txn(ctx, t)
+		res, err := w.txn(ctx, w.store(), t)
 		if err != nil {
 			return err
 		}
@@ -205,15 +213,19 @@ func (w *registryWriter) write(ctx context.Context, parts []*registryPart) (err 
 	return nil
 }
 
-// guarded returns a transaction that stores all parts or none. Their modes must be
-// unchanged, and so must their keys since w.seen: a transaction that timed out may still
-// apply later, and must not then overwrite newer commits.
-func (w *registryWriter) guarded(parts ...*registryPart) registry.Txn {
+// unguarded returns a transaction that stores all parts if their modes are unchanged.
+func (w *registryWriter) unguarded(parts ...*registryPart) registry.Txn {
 	t := registry.Txn{If: make([]registry.Cond, 0, 4*len(parts)), Then: make([]registry.Op, 0, len(parts))}
 	for _, part := range parts {
 		t.If = w.modes.appendUnchanged(t.If, part.puts[0].group, part.puts[0].known)
 		t.Then = appendPuts(t.Then, part.puts)
 	}
+	return t
+}
+
+// guarded adds that the keys are unchanged since w.seen: a transaction that timed out may
+// still apply later, and must not then overwrite newer commits.
+func (w *registryWriter) guarded(t registry.Txn) registry.Txn {
 	for _, op := range t.Then {
 		t.If = append(t.If, registry.Cond{Key: op.Key, Field: registry.FieldModRevision, Relation: registry.Less, Number: w.seen + 1})
 	}
@@ -236,13 +248,17 @@ func (w *registryWriter) conflicts(parts []*registryPart, res registry.TxnResult
 	return stale
 }
 
-// txn prefers the direct store while that works.
-func (w *registryWriter) txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+// store prefers the direct store while that works.
+func (w *registryWriter) store() registry.Store {
 	if w.direct == nil || time.Now().Before(w.directAfter) {
-		return w.opts.Store.Txn(ctx, t)
+		return w.opts.Store
 	}
-	res, err := w.direct.Txn(ctx, t)
-	if err != nil {
+	return w.direct
+}
+
+func (w *registryWriter) txn(ctx context.Context, store registry.Store, t registry.Txn) (registry.TxnResult, error) {
+	res, err := store.Txn(ctx, t)
+	if err != nil && store == w.direct {
 		w.directAfter = time.Now().Add(directPause)
 	}
 	return res, err
