@@ -3,14 +3,19 @@ package etcdclient
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -27,6 +32,8 @@ const (
 	renewPace = 20 * time.Millisecond
 	// renewLimit is how long a batch may occupy its stream.
 	renewLimit = 10 * time.Second
+	// electionPoll is the delay before a member without a leader is asked again.
+	electionPoll = 100 * time.Millisecond
 )
 
 // renewer holds the streams that calls of Renew share.
@@ -85,12 +92,21 @@ func (s *Store) renewWaiting(stream *renewStream, first renewal) {
 			// The stream may have ended while it was idle, or its token may have expired.
 			batch, err = stream.exchange(ctx, c, batch)
 		}
+		for duringElection(err) && pause.Sleep(ctx, electionPoll) {
+			batch, err = stream.exchange(ctx, c, batch)
+		}
 		return err
 	})
 	for _, r := range batch {
 		r.result <- err
 	}
 	time.AfterFunc(time.Until(next), func() { s.renewer.idle <- stream })
+}
+
+// duringElection reports whether a member has ended a stream for want of a leader. One that
+// is busy with a renewal only says that it has canceled the stream.
+func duringElection(err error) bool {
+	return errors.Is(rpctypes.Error(err), rpctypes.ErrNoLeader) || status.Code(err) == codes.Canceled
 }
 
 // renewStream is a keep-alive stream that opens on demand and ends with its connection.
