@@ -27,6 +27,8 @@ type BrokerRecord struct {
 	Port      int32  `json:"port"`
 	JMXPort   int32  `json:"jmx_port"`
 	Timestamp string `json:"timestamp"`
+	// Format is the newest format of stored data that the daemon knows; 0 stands for 1.
+	Format int32 `json:"format,omitempty"`
 }
 
 // ParseBroker reads a broker record and the id off its key.
@@ -145,6 +147,8 @@ type PartitionState struct {
 	Version         int32   `json:"version"`
 	LeaderEpoch     int32   `json:"leader_epoch"`
 	ISR             []int32 `json:"isr"`
+	// Store is StoreEtcd, or empty if the records are on the leader's disk.
+	Store string `json:"store,omitempty"`
 }
 
 // ParsePartitionState reads a state and the partition off its key. ok is false

@@ -53,7 +53,8 @@ const (
 	week     = "604800000"
 )
 
-// topicSettings are the settings that Kafka knows for topics, from 0.8 to 4, by name.
+// topicSettings are the settings that Kafka knows for topics, from 0.8 to 4, and
+// SettingStore, by name.
 var topicSettings = []TopicSetting{
 	{Name: "cleanup.policy", Type: TypeList, Default: "delete", Synonym: "log.cleanup.policy", Honoured: true, internal: true, check: listOf("compact", "delete"),
 		Doc: "What removes old records: delete by age and size, compact by key, or both."},
@@ -109,6 +110,8 @@ var topicSettings = []TopicSetting{
 		Doc: "How long a record is left alone by compaction."},
 	{Name: "min.insync.replicas", Type: TypeInt, Default: "1", Synonym: "min.insync.replicas", Honoured: true, check: integer(1, math.MaxInt32),
 		Doc: "How many replicas must have what is produced with acks=all, if the partition has that many."},
+	{Name: SettingStore, Type: TypeString, Default: StoreDisk, Honoured: true, internal: true, check: oneOf(StoreDisk, StoreEtcd),
+		Doc: "Where __consumer_offsets is stored: on the disk of each partition's leader, or in etcd."},
 	{Name: "preallocate", Type: TypeBoolean, Default: "false", Synonym: "log.preallocate", check: oneOf("true", "false"),
 		Doc: "Whether the file of a segment gets its full size at once."},
 	{Name: "remote.copy.lag.bytes", Type: TypeLong, Default: "-1", Synonym: "log.remote.copy.lag.bytes", check: integer(-1, math.MaxInt64),

@@ -99,7 +99,7 @@ func (c TopicConfigs) All() []EffectiveSetting {
 	for i := range topicSettings {
 		s := &topicSettings[i]
 		own, set := c.Own[s.Name]
-		if s.Removed && !set {
+		if !set && (s.Removed || s.Name == SettingStore) {
 			continue
 		}
 		e := EffectiveSetting{TopicSetting: *s}
@@ -123,6 +123,9 @@ func (c TopicConfigs) All() []EffectiveSetting {
 func ValidateTopicDefaults(config map[string]string) error {
 	if err := ValidateTopicConfig(config); err != nil {
 		return err
+	}
+	if _, set := config[SettingStore]; set {
+		return fmt.Errorf("%w %q: it has no default; set it on %s", ErrTopicConfig, SettingStore, offsetsTopic)
 	}
 	for _, name := range slices.Sorted(maps.Keys(config)) {
 		if s, _ := LookupTopicSetting(name); !s.Honoured {

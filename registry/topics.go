@@ -75,6 +75,9 @@ func LiveBrokers(ctx context.Context, st Store, root Root) (map[int32]BrokerReco
 // Kafka's metrics cannot tell the two apart, so no client expects both.
 func CreateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, brokers []int32) (TopicRecord, error) {
 	rec, err := newTopic(spec, brokers)
+	if err == nil && !spec.NoLog {
+		err = checkStore(ctx, st, root, spec.Name, nil, spec.Config)
+	}
 	if err == nil {
 		err = createTopic(ctx, st, root, spec, rec)
 	}
@@ -87,6 +90,9 @@ func CreateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, broke
 // ValidateTopic tells what CreateTopic would return at this moment, and writes nothing.
 func ValidateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, brokers []int32) (TopicRecord, error) {
 	rec, err := newTopic(spec, brokers)
+	if err == nil && !spec.NoLog {
+		err = checkStore(ctx, st, root, spec.Name, nil, spec.Config)
+	}
 	if err == nil {
 		_, err = createRecord(ctx, st, root, spec.Name, nil)
 	}
@@ -144,7 +150,14 @@ func createTopic(ctx context.Context, st Store, root Root, spec TopicSpec, rec T
 	}
 	then := []Op{Put(root.Topic(spec.Name), record, 0), Put(root.TopicConfig(spec.Name), config, 0)}
 	n := min(len(states), MaxNested-len(then))
-	then = append(then, states[:n]...)
+	first := states[:n]
+	// The other partitions exist before their states do, so they begin on disk and then move.
+	if storeIsEtcd(settings) {
+		if first, err = vacantStates(root, spec.Name, n); err != nil {
+			return err
+		}
+	}
+	then = append(then, first...)
 	revision, err := createRecord(ctx, st, root, spec.Name, then)
 	if err != nil {
 		return err

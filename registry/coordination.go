@@ -1,0 +1,88 @@
+package registry
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// The topic setting that says where the records of __consumer_offsets are stored, and its
+// values. Partitions stay where they are while it is not set.
+const (
+	SettingStore = "muster.store"
+	StoreDisk    = "disk" // in a log on the disk of the partition's leader
+	StoreEtcd    = "etcd" // as keys below Root.Coordination, so that any daemon can lead
+)
+
+// FormatEtcdStore is the lowest BrokerRecord.Format of a daemon that supports StoreEtcd.
+const FormatEtcdStore = 2
+
+const offsetsTopic = "__consumer_offsets"
+
+// Coordination is the prefix of the records that coordinators store in etcd.
+func (r Root) Coordination() string { return r.Key("/coordination/") }
+
+// InEtcd reports whether the partition's records are in etcd.
+func (s PartitionState) InEtcd() bool { return s.Store == StoreEtcd }
+
+// EncodeOver encodes s as the successor of the value old, and keeps the fields of old that this
+// version does not know.
+func (s PartitionState) EncodeOver(old []byte) ([]byte, error) {
+	value, err := Encode(s)
+	var fields map[string]json.RawMessage
+	if err != nil || json.Unmarshal(old, &fields) != nil {
+		return value, err
+	}
+	for _, known := range []string{"controller_epoch", "leader", "version", "leader_epoch", "isr", "store"} {
+		delete(fields, known)
+	}
+	if len(fields) == 0 {
+		return value, nil
+	}
+	unknown, err := Encode(fields)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Concat(value[:len(value)-1], []byte(","), unknown[1:]), nil
+}
+
+// OldBrokers returns the ids of the brokers that do not support StoreEtcd, in order.
+func OldBrokers(brokers map[int32]BrokerRecord) []int32 {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(brokers)), func(id int32) bool { return brokers[id].Format >= FormatEtcdStore })
+}
+
+// checkStore refuses a change of SettingStore that the topic or the live daemons do not support.
+func checkStore(ctx context.Context, st Store, root Root, topic string, before, after map[string]string) error {
+	store, set := after[SettingStore]
+	switch {
+	case !set || store == before[SettingStore]:
+		return nil
+	case topic != offsetsTopic:
+		return fmt.Errorf("%w %q: only %s has it; the records of other topics are on the disk of their leader", ErrTopicConfig, SettingStore, offsetsTopic)
+	case !storeIsEtcd(after):
+		return nil
+	}
+	brokers, _, err := LiveBrokers(ctx, st, root)
+	if old := OldBrokers(brokers); len(old) > 0 {
+		return fmt.Errorf("%w %s=%s: the daemons with the ids %v are too old for it: upgrade them first", ErrTopicConfig, SettingStore, StoreEtcd, old)
+	}
+	return err
+}
+
+func storeIsEtcd(config map[string]string) bool {
+	return strings.TrimSpace(config[SettingStore]) == StoreEtcd
+}
+
+// vacantStates returns the puts that create the first n partitions of a topic in etcd. They have
+// no leader, so that a daemon that is too old is never named.
+func vacantStates(root Root, topic string, n int) ([]Op, error) {
+	state, err := Encode(PartitionState{Version: 1, Leader: -1, ISR: []int32{}, Store: StoreEtcd})
+	ops := make([]Op, n)
+	for p := range ops {
+		ops[p] = Put(root.PartitionState(topic, int32(p)), state, 0)
+	}
+	return ops, err
+}
