@@ -241,12 +241,18 @@ func parseLine(data []byte) (key string, value []byte, err error) {
 // While it is under way a marker stands at Root.Restoring. After a crash halfway the
 // same backup can be restored again, and only that: it goes on where it was.
 //
+// A partition whose records are in etcd is restored without a leader, and with an epoch that
+// is higher by 1,000.
+//
 // Create-revisions are new afterwards. They are what ownership is fenced by and what
 // tells a topic from a later one of its name, so daemons and consumers must be stopped
 // before, and started after it.
 func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeader, error) {
 	b, err := readBackup(r)
 	if err != nil {
+		return BackupHeader{}, err
+	}
+	if err := b.vacate(); err != nil {
 		return BackupHeader{}, err
 	}
 	marker, err := beginRestore(ctx, st, root, b)
@@ -260,6 +266,26 @@ func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeade
 		return BackupHeader{}, fmt.Errorf("restore to %s is not finished, run it again with the same file: %w", root, err)
 	}
 	return b.BackupHeader, nil
+}
+
+// restoredEpochGap puts a restored epoch above those that began after the backup. Clients
+// ignore a leader whose epoch is lower than one that they have seen.
+const restoredEpochGap = 1000
+
+// vacate removes the leaders of the partitions in etcd. The result depends only on the backup,
+// so a repeated restore recognizes what an earlier one wrote.
+func (b *backup) vacate() (err error) {
+	for key, value := range b.values {
+		_, _, s, ok, _ := Root("").ParsePartitionState(KV{Key: key, Value: value}) // an unreadable one stays as it is
+		if !ok || !s.InEtcd() {
+			continue
+		}
+		s.Leader, s.ISR, s.LeaderEpoch = -1, []int32{}, s.LeaderEpoch+restoredEpochGap
+		if b.values[key], err = s.EncodeOver(value); err != nil {
+			return fmt.Errorf("restore %s: %w", key, err)
+		}
+	}
+	return nil
 }
 
 // beginRestore puts the marker, or finds that of an earlier try, and returns the
