@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
+	"github.com/muster-io/muster/internal/bubble"
 	zk "github.com/muster-io/muster/internal/zktest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -387,6 +388,34 @@ func TestCoordinationIsNeverInTheTree(t *testing.T) {
 			if dump := askWord(t, daemon.dial(), "dump"); strings.Contains(dump, "coordination") {
 				t.Errorf("dump:\n%s", dump)
 			}
+		}
+	})
+}
+
+// countingStore counts the keys that are read.
+type countingStore struct {
+	registry.Store
+	keys atomic.Int64
+}
+
+func (s *countingStore) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
+	res, err := s.Store.Range(ctx, r)
+	s.keys.Add(int64(len(res.KVs)))
+	return res, err
+}
+
+func TestCoordinationIsNotListed(t *testing.T) {
+	const records = 12_000
+	st := &countingStore{Store: memory.New()}
+	for i := range records {
+		if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(fmt.Sprint("/coordination/", i), nil, 0)}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	bubble.Test(t, func(t *testing.T) {
+		startServer(t, zookeeper.Options{Store: st}).client()
+		if n := st.keys.Load(); n > records/2 {
+			t.Errorf("%d keys were read", n)
 		}
 	})
 }

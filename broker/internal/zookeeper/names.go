@@ -12,7 +12,7 @@ import (
 // Keep returns a filter for the keys that the server needs. The state of coordinators and
 // the history of groups are large, and of no use to ZooKeeper clients.
 func Keep(root registry.Root) func(key string) bool {
-	l, coordination := newLayout(root), root.Key("/coordination/")
+	l, coordination := newLayout(root), root.Coordination()
 	return func(key string) bool {
 		return !strings.HasPrefix(key, coordination) && l.inGroup(key).dir != "history"
 	}

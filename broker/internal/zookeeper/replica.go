@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/watchstream"
@@ -51,7 +52,7 @@ func loadReplica(ctx context.Context, o *Options) (*replica, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the registry: %w", err)
 	}
-	kvs, revision, err := registry.List(ctx, o.Store, o.Root.Prefix(), revision)
+	kvs, revision, err := registry.List(ctx, coordkeys.Skip(o.Store, o.Root), o.Root.Prefix(), revision)
 	if err != nil {
 		return nil, fmt.Errorf("list the registry: %w", err)
 	}
