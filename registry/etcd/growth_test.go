@@ -18,7 +18,7 @@ import (
 // as long, with the usual compaction.
 func TestTheFileStopsGrowing(t *testing.T) {
 	o := freePorts(t, t.TempDir())
-	o.compaction = compaction{keep: 500, every: 100 * time.Millisecond, step: 50}
+	o.compaction = compaction{keep: 500, every: 100 * time.Millisecond, step: 50, large: quotaBytes}
 	const enough = 10_000 // puts; or up to four times that, where the machine kept the compaction waiting
 	limit := 4 * time.Minute
 	measure, err := time.ParseDuration(os.Getenv("MUSTER_TEST_ETCD_GROWTH"))

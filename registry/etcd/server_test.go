@@ -361,3 +361,28 @@ func TestCompactTo(t *testing.T) {
 		}
 	}
 }
+
+// Three hours of looks at a database whose revisions all have the same size.
+func TestLargeHistoryIsKeptByTime(t *testing.T) {
+	const mib = 1 << 20
+	for name, c := range map[string]struct{ live, revisionsPerLook, revisionSize, maxInUse, maxCompactions int64 }{
+		"10,000 commits/s":  {25 * mib, 1000, 25_000, 300 * mib, 1080},
+		"small":             {mib, 100, 200, 64 * mib, 0},
+		"large, few writes": {1000 * mib, 100, 200, 1100 * mib, 1},
+	} {
+		h := history{compaction: usualCompaction()}
+		var first, newest, compactions int64
+		for range 1080 {
+			newest += c.revisionsPerLook
+			inUse := c.live + (newest-first)*c.revisionSize
+			if to := h.look(first, newest, inUse); to != 0 {
+				if first, compactions = to, compactions+1; newest-to != 6*c.revisionsPerLook {
+					t.Fatalf("%s: %d revisions are kept, want those of a minute", name, newest-to)
+				}
+			}
+			if inUse > c.maxInUse || compactions > c.maxCompactions {
+				t.Fatalf("%s: %d MiB after %d compactions", name, inUse/mib, compactions)
+			}
+		}
+	}
+}

@@ -3,6 +3,7 @@ package etcdclient
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -29,6 +30,10 @@ type Health struct {
 	Restricted bool
 }
 
+// CompactionFlags are the flags that an external etcd needs. A longer history can fill its
+// quota, because each commit of an offset adds to it.
+const CompactionFlags = "--auto-compaction-mode=periodic --auto-compaction-retention=2m"
+
 const (
 	// defaultQuota is etcd's default, which is assumed if etcd does not tell its quota.
 	defaultQuota = 2 << 30
@@ -38,6 +43,9 @@ const (
 	// longHistoryRestricted applies if no size can give a warning. So many commits of
 	// 200 offsets fill half of the default quota.
 	longHistoryRestricted = 100_000
+	// largeHistory applies because one revision may hold hundreds of a coordinator's records.
+	// The embedded etcd begins to compact at a quarter of it.
+	largeHistory = 256 << 20
 )
 
 // Health asks etcd for its state. A missing permission is not an error: the result
@@ -52,11 +60,27 @@ func (s *Store) Health(ctx context.Context, root registry.Root) (Health, error) 
 	if err != nil {
 		return Health{}, fmt.Errorf("ask etcd for its status: %w", err)
 	}
-	if revision > longHistory || h.Restricted && revision > longHistoryRestricted {
+	if revision > longHistory || h.InUse > largeHistory || h.Restricted && revision > longHistoryRestricted {
 		_, err := s.Range(ctx, registry.RangeRequest{Key: root.ClusterID(), Revision: 1})
 		h.Uncompacted = err == nil
 	}
 	return h, nil
+}
+
+// Members returns the number of etcd's voting members. Some versions of etcd tell that only
+// to the root role.
+func (s *Store) Members(ctx context.Context) (n int, err error) {
+	err = s.call(ctx, again, func(ctx context.Context, c *conn) error {
+		res, err := c.client.MemberList(ctx)
+		if err == nil {
+			n = len(slices.DeleteFunc(res.Members, (*pb.Member).GetIsLearner))
+		}
+		return err
+	})
+	if err != nil {
+		return 0, fmt.Errorf("ask etcd for its members: %w", err)
+	}
+	return n, nil
 }
 
 func (c *conn) health(ctx context.Context) (h Health, revision int64, err error) {
@@ -133,11 +157,11 @@ func (h Health) Warnings() []string {
 	}
 	if !h.NoSpace && quota > 0 && h.Size > quota/100*warnPercent {
 		list = append(list, fmt.Sprintf("etcd's database is over %d%% of %s, at which it stops taking writes: "+
-			"run muster registry compact; an external etcd also needs --auto-compaction-retention", warnPercent, name))
+			"run muster registry compact; an external etcd also needs %s", warnPercent, name, CompactionFlags))
 	}
 	if h.Uncompacted {
 		list = append(list, "etcd has never compacted its history, and will grow until it stops taking writes: "+
-			"start it with --auto-compaction-retention=1h")
+			"start it with "+CompactionFlags)
 	}
 	if h.Restricted {
 		list = append(list, "etcd tells its size only to the root role, so Muster cannot tell how full it is: "+

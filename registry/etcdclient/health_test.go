@@ -77,21 +77,28 @@ func TestUserWithoutRoot(t *testing.T) {
 
 func TestUncompacted(t *testing.T) {
 	t.Parallel()
-	st := openAt(t, intercepted(t, func(_ string, res any) error {
-		if status, ok := res.(*pb.StatusResponse); ok {
-			status.Header.Revision += longHistory
-		}
-		return nil
-	}))
-	revision := put(t, st, "/a", "")
-	if h := health(t, st); !h.Uncompacted {
-		t.Errorf("before a compaction: %+v", h)
-	}
-	if _, err := st.Client().Compact(t.Context(), revision); err != nil {
-		t.Fatal(err)
-	}
-	if h := health(t, st); h.Uncompacted {
-		t.Errorf("after a compaction: %+v", h)
+	for name, grow := range map[string]func(*pb.StatusResponse){
+		"many revisions":  func(s *pb.StatusResponse) { s.Header.Revision += longHistory },
+		"large revisions": func(s *pb.StatusResponse) { s.DbSizeInUse += largeHistory },
+	} {
+		t.Run(name, func(t *testing.T) {
+			st := openAt(t, intercepted(t, func(_ string, res any) error {
+				if status, ok := res.(*pb.StatusResponse); ok {
+					grow(status)
+				}
+				return nil
+			}))
+			revision := put(t, st, "/a", "")
+			if h := health(t, st); !h.Uncompacted {
+				t.Errorf("before a compaction: %+v", h)
+			}
+			if _, err := st.Client().Compact(t.Context(), revision); err != nil {
+				t.Fatal(err)
+			}
+			if h := health(t, st); h.Uncompacted {
+				t.Errorf("after a compaction: %+v", h)
+			}
+		})
 	}
 }
 
