@@ -123,7 +123,7 @@ func readBrokers(ctx context.Context, st registry.Store, root registry.Root) (*m
 }
 
 // eachPartition goes over the partitions of a topic by number, if they have a log. One without a state
-// is led by its first replica.
+// is led by its first replica. The only replica of one in etcd is its leader, as in Kafka's metadata.
 func (m *model) eachPartition(topic string, f func(number, leader int32, replicas []int32)) {
 	t := m.topics[topic]
 	if t == nil || t.rec == nil || t.rec.NoLog {
@@ -134,6 +134,9 @@ func (m *model) eachPartition(topic string, f func(number, leader int32, replica
 		leader := replicas[0]
 		if s := t.states[n]; s.rec != nil {
 			leader = s.rec.Leader
+		}
+		if t.inEtcd(n) {
+			replicas = slices.DeleteFunc([]int32{leader}, func(id int32) bool { return id < 0 })
 		}
 		f(n, leader, replicas)
 	}

@@ -18,7 +18,8 @@ type Probes struct {
 	// Kafka's group protocol.
 	Classic map[string]groupapi.Classic
 
-	disks map[int32]diskState // by broker
+	disks       map[int32]diskState // by broker
+	etcdMembers int                 // 0 if unknown
 }
 
 // Questions is what a tree gives reason to ask the brokers.
@@ -28,7 +29,7 @@ type Questions struct {
 	Groups     []string             // that commit to both stores, or may
 	Claimed    []string             // groups with the protocol key
 
-	led         map[int32][]groupapi.Partition // by broker
+	led         map[int32][]groupapi.Partition // the logs on each broker's disk
 	coordinated bool                           // the offsets topic exists
 }
 
@@ -37,9 +38,11 @@ func (t Tree) Questions() Questions { return t.read().questions() }
 
 func (m *model) questions() Questions {
 	q := Questions{Brokers: map[int32]registry.BrokerRecord{}, led: map[int32][]groupapi.Partition{}}
-	for name := range m.topics {
+	for name, t := range m.topics {
 		m.eachPartition(name, func(number, leader int32, _ []int32) {
-			q.led[leader] = append(q.led[leader], groupapi.Partition{Topic: name, Number: number})
+			if !t.inEtcd(number) {
+				q.led[leader] = append(q.led[leader], groupapi.Partition{Topic: name, Number: number})
+			}
 		})
 	}
 	for id, b := range m.brokers {
@@ -90,6 +93,7 @@ func (m *model) check(p Probes) []Finding {
 		}
 	}
 	c.leadersAlive()
+	c.checkCoordinators()
 	for topic, kv := range m.deletions {
 		c.deletion(topic, kv)
 	}

@@ -107,15 +107,20 @@ func (c *checker) checkClassicGroups() {
 	}
 }
 
-// coordinatorUnknown offers a repair only while the group's coordinator is not registered.
+// coordinatorUnknown offers a repair only while the group's coordinator is not registered,
+// and no other daemon can take its place.
 func (c *checker) coordinatorUnknown(group string, kv registry.KV, err error) {
 	f := c.suspect(CodeMembersUnknown, kv, fmt.Sprintf("the members of group %s are unknown: %v", group, err))
 	t := c.topics[offsetsTopic]
 	if t == nil || t.rec == nil || t.rec.GroupPartitions() == 0 {
 		return
 	}
+	partition := offsets.PartitionOf(group, t.rec.GroupPartitions())
+	if t.inEtcd(partition) {
+		return
+	}
 	var gone []registry.Cond
-	for _, id := range t.rec.Partitions[offsets.PartitionOf(group, t.rec.GroupPartitions())] {
+	for _, id := range t.rec.Partitions[partition] {
 		if _, alive := c.brokers[id]; alive {
 			return
 		}

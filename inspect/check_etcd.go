@@ -2,10 +2,29 @@ package inspect
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcdclient"
 )
+
+// largeDatabase is the size from which etcd is slow to start, to defragment and to copy to a
+// new member.
+const largeDatabase = 2 << 30
+
+// etcdMembers returns the number of etcd's members, or 0 if the store does not tell.
+func (d *Doctor) etcdMembers(ctx context.Context) int {
+	store, ok := d.Store.(interface {
+		Members(context.Context) (int, error)
+	})
+	if !ok {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
+	defer cancel()
+	n, _ := store.Members(ctx) // only an advice depends on it
+	return n
+}
 
 // checkEtcd returns the findings about etcd itself, or none for another kind of store.
 func (d *Doctor) checkEtcd(ctx context.Context) ([]Finding, error) {
@@ -32,6 +51,9 @@ func (d *Doctor) checkEtcd(ctx context.Context) ([]Finding, error) {
 	}
 	if h.NoSpace {
 		add(CodeEtcdFull, "etcd has raised the alarm NOSPACE")
+	}
+	if h.Size > largeDatabase && !h.NoSpace {
+		add(CodeEtcdLarge, fmt.Sprintf("etcd's database has %d MiB, of which %d MiB are in use", h.Size>>20, h.InUse>>20))
 	}
 	// An old version works, so it does not make the registry unhealthy.
 	version := etcdclient.Health{Version: h.Version, Restricted: h.Restricted}

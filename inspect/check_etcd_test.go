@@ -30,6 +30,8 @@ func TestEtcdFindings(t *testing.T) {
 		{etcdclient.Health{Corrupt: true}, "etcd-corrupt /", false},
 		{etcdclient.Health{Size: 90 << 20, Quota: 100 << 20}, "etcd-filling-up /", false},
 		{etcdclient.Health{Uncompacted: true}, "etcd-filling-up /", false},
+		{etcdclient.Health{Size: 2 << 30, Quota: 8 << 30}, "", true},
+		{etcdclient.Health{Size: 3 << 30, Quota: 8 << 30}, "etcd-large /", false},
 		{etcdclient.Health{Version: "3.5.16"}, "etcd-outdated /", true},
 	} {
 		bubble.Test(t, func(t *testing.T) {

@@ -105,7 +105,8 @@ func (c *checker) checkDisk(id int32, kv registry.KV) {
 		if len(list) > 1 {
 			what += fmt.Sprintf(" and %d more", len(list)-1)
 		}
-		f := c.suspect(code, kv, what, c.aroundTopic(list[0].Topic)...)
+		moving := span{c.root.PartitionState(list[0].Topic, list[0].Number), false}
+		f := c.suspect(code, kv, what, append(c.aroundTopic(list[0].Topic), moving)...)
 		f.lease = 0 // the broker is alive
 	}
 }

@@ -45,7 +45,7 @@ func (c *checker) checkTopic(name string, t *topicKeys) {
 		case t.rec.NoLog:
 		case !ok:
 			c.stateMissing(name, t, n)
-		case s.rec != nil:
+		case s.rec != nil && !s.rec.InEtcd():
 			c.checkState(t, s, t.rec.Partitions[n])
 		}
 	}
@@ -138,9 +138,9 @@ func (c *checker) leadersAlive() {
 		topic      string
 	}
 	away := map[int32]led{}
-	for name := range c.topics {
-		c.eachPartition(name, func(_, leader int32, replicas []int32) {
-			if _, alive := c.brokers[leader]; alive || !slices.Contains(replicas, leader) {
+	for name, t := range c.topics {
+		c.eachPartition(name, func(n, leader int32, replicas []int32) {
+			if _, alive := c.brokers[leader]; alive || t.inEtcd(n) || !slices.Contains(replicas, leader) {
 				return
 			}
 			l := away[leader]

@@ -117,7 +117,9 @@ func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
 func (d *Doctor) look(ctx context.Context, view *registry.View) (Tree, Look) {
 	tree := treeOf(d.Root, view.Snapshot())
 	m := tree.read()
-	return tree, Look{tree.Revision, m.check(d.Ask(ctx, m.questions()))}
+	probes := d.Ask(ctx, m.questions())
+	probes.etcdMembers = d.etcdMembers(ctx)
+	return tree, Look{tree.Revision, m.check(probes)}
 }
 
 func suspicions(list []Finding) (n int) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcdclient"
 )
 
 // Severity says how bad a finding is.
@@ -70,6 +71,10 @@ const (
 	CodeAssignmentFaulty       Code = "assignment-faulty"
 	CodeClientsIncompatible    Code = "clients-incompatible"
 	CodeZooKeeperMemberStuck   Code = "zookeeper-member-stuck"
+	CodeCoordinatorVacant      Code = "coordinator-vacant"
+	CodeMoveUnfinished         Code = "coordinator-move-unfinished"
+	CodeCoordinatorsOnDisk     Code = "coordinators-on-disk"
+	CodeEtcdLarge              Code = "etcd-large"
 )
 
 // Codes are all codes, in the order in which findings are shown.
@@ -80,12 +85,12 @@ func Codes() []Code {
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
-		CodeEtcdFilling, CodeMemberWithoutTopic,
+		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodeMemberWithoutTopic,
 		CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
 		CodeRebalanceStuck, CodeAssignmentFaulty, CodeMembersUnknown, CodeProtocolKeyStale, CodeProtocolKeyMissing,
 		CodeStoresDiffer, CodeResetNotObeyed, CodeDeletionUnfinished, CodeOffsetBeforeStart, CodeGroupInBothStores,
-		CodeTopicAwaited, CodeEtcdOutdated, CodeUnknownKey,
+		CodeTopicAwaited, CodeCoordinatorsOnDisk, CodeEtcdOutdated, CodeUnknownKey,
 	}
 }
 
@@ -151,13 +156,29 @@ func (c Code) explainClassic() Explanation {
 			"muster groups verify lists the partitions; clients notice new ones within metadata.max.age.ms; otherwise check their assignor"}
 	case CodeMembersUnknown:
 		return Explanation{Warning, "the coordinator of a classic group does not answer, so its members cannot commit or rebalance, and no consumer may register",
-			"start its daemon; if that is gone for good, stop the members and delete the key by naming the code with --only"}
+			"start its daemon, or any daemon if the offsets topic is in etcd; if its disk is gone for good, stop the members and delete the key by naming the code with --only"}
 	case CodeProtocolKeyStale:
 		return Explanation{Warning, "a group has the protocol key but no members of Kafka's group protocol, so consumers are refused for no reason",
 			"the coordinator removes the key at its next start or check for expired offsets, and logs why it cannot; or repair it"}
 	case CodeProtocolKeyMissing:
 		return Explanation{Warning, "a group has members of Kafka's group protocol but no protocol key, so consumers could register beside them",
 			"restart the coordinator, or wait for its next check for expired offsets; it then writes the key, unless a consumer is registered"}
+	default:
+		return c.explainCoordinators()
+	}
+}
+
+func (c Code) explainCoordinators() Explanation {
+	switch c {
+	case CodeCoordinatorVacant:
+		return Explanation{Warning, "partitions of the offsets topic are in etcd, but no daemon took the lead during the check, so their groups cannot commit or rebalance",
+			"start a daemon, or upgrade one that is too old; if one runs, its log names the cause"}
+	case CodeMoveUnfinished:
+		return Explanation{Warning, "partitions of the offsets topic are not yet where muster.store says; those on disk still depend on one daemon",
+			"start or upgrade the named daemon; if it runs, its log names the cause, such as a record that is too large for etcd"}
+	case CodeCoordinatorsOnDisk:
+		return Explanation{Notice, "the offsets topic is on disk, so groups wait while their coordinator's daemon is away; in etcd, another daemon would take over",
+			"run muster topics alter __consumer_offsets --config muster.store=etcd"}
 	default:
 		return c.explainStorage()
 	}
@@ -169,11 +190,14 @@ func (c Code) explainStorage() Explanation {
 		return Explanation{Error, "the data of etcd's members differ, so etcd refuses requests; the doctor examines no keys",
 			"replace the member that etcdctl alarm list names, or restore a backup; then run etcdctl alarm disarm"}
 	case CodeEtcdFull:
-		return Explanation{Error, "etcd has reached its quota and refuses writes, so nobody can join a group, commit to the registry or create a topic",
+		return Explanation{Error, "etcd has reached its quota and refuses writes, so nobody can join a group, commit offsets that are stored in etcd, or create a topic",
 			"run muster registry compact; if that frees too little, delete unused groups and topics, and run it again"}
 	case CodeEtcdFilling:
 		return Explanation{Warning, "etcd's database is near its quota, or is never compacted; at the quota etcd refuses writes",
-			"run muster registry compact, and start an external etcd with --auto-compaction-retention=1h"}
+			"run muster registry compact, and start an external etcd with " + etcdclient.CompactionFlags}
+	case CodeEtcdLarge:
+		return Explanation{Warning, "etcd's database is larger than 2 GiB, so starts, backups and new members are slow",
+			"run muster registry compact; if that frees too little, delete unused groups; start an external etcd with " + etcdclient.CompactionFlags}
 	case CodeEtcdOutdated:
 		return Explanation{Notice, "this version of etcd has known faults in leases or reads, or hides its size from Muster",
 			"upgrade etcd"}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/registry"
 )
@@ -17,7 +18,8 @@ import (
 type Follower struct {
 	Store registry.Store
 	Root  registry.Root
-	// Path limits it to the keys at and below that path, counted from the root; "" is all.
+	// Path limits it to the keys at and below that path, counted from the root; "" is all
+	// but the records of coordinators, below /coordination/.
 	Path string
 	// Started, if not nil, is called with the revision after which all is told.
 	Started func(revision int64)
@@ -40,15 +42,16 @@ func (f *Follower) Follow(ctx context.Context, emit func(at time.Time, l Line) b
 		return fmt.Errorf("read the registry: %w", err)
 	}
 	q.begin = now
-	if q.path == "" {
-		prefix = f.Root.Prefix()
+	st, o := f.Store, registry.ViewOptions{Stall: silenceLimit, Listener: q.viewEvent}
+	if coordination := f.Root.Coordination(); q.path == "" {
+		prefix, st = f.Root.Prefix(), coordkeys.Skip(st, f.Root)
+		o.Keep = func(key string) bool { return !strings.HasPrefix(key, coordination) }
 	}
 	var view *registry.View
-	o := registry.ViewOptions{Stall: silenceLimit, Listener: q.viewEvent}
 	if strings.HasPrefix(prefix+"/", f.Root.Groups()) {
-		view, err = zkkeys.OpenView(ctx, f.Store, f.Root, []string{prefix}, o, q.change)
+		view, err = zkkeys.OpenView(ctx, st, f.Root, []string{prefix}, o, q.change)
 	} else {
-		view, err = registry.OpenView(ctx, f.Store, []string{prefix}, o, q.change)
+		view, err = registry.OpenView(ctx, st, []string{prefix}, o, q.change)
 	}
 	if err != nil {
 		return fmt.Errorf("read the registry: %w", err)

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/internal/zkkeys"
@@ -182,13 +184,17 @@ func (t *teller) lease() string {
 
 // raw tells of a key whose meaning is not known, or whose value cannot be read.
 func (t *teller) raw() {
+	value := shown(t.now.Value)
+	if record := coordkeys.Readable(t.root, t.now); !bytes.Equal(record, t.now.Value) {
+		value = string(record) // in full, because the committed offset comes late
+	}
 	switch {
 	case t.e.Deleted:
 		t.say("deleted", "%s deleted", t.p.Path)
 	case t.created:
-		t.say("created", "%s = %s", t.p.Path, shown(t.now.Value))
+		t.say("created", "%s = %s", t.p.Path, value)
 	default:
-		t.say("changed", "%s = %s", t.p.Path, shown(t.now.Value))
+		t.say("changed", "%s = %s", t.p.Path, value)
 	}
 }
 

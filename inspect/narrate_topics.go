@@ -1,6 +1,8 @@
 package inspect
 
 import (
+	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -44,9 +46,19 @@ func (t *teller) state() {
 		t.line.Detail = true
 	case err != nil:
 		t.say("state-unreadable", "%sstate cannot be read", where)
+	case now.InEtcd() && now.Leader == -1 && (t.created || t.e.Previous == nil || errWas != nil):
+		t.say("state-written", "%sin etcd without a leader, epoch %d", where, now.LeaderEpoch)
+		t.line.Detail = t.created
 	case t.created || t.e.Previous == nil || errWas != nil:
 		t.say("state-written", "%sled by broker %d, epoch %d, in sync %v", where, now.Leader, now.LeaderEpoch, now.ISR)
 		t.line.Detail = t.created
+	case now.InEtcd() != was.InEtcd():
+		t.say("store-changed", "%smoved to %s, led by broker %d, epoch %d", where, cmp.Or(now.Store, registry.StoreDisk), now.Leader, now.LeaderEpoch)
+	case now.InEtcd() && now.Leader == -1 && was.Leader != -1:
+		t.say("leader-changed", "%sgiven up by broker %d", where, was.Leader)
+	case now.InEtcd() && bytes.Equal(t.now.Value, t.before.Value):
+		t.say("state-written", "%swritten again by broker %d, to refuse its earlier tries of a write", where, now.Leader)
+		t.line.Detail = true
 	case now.Leader != was.Leader || now.LeaderEpoch != was.LeaderEpoch:
 		t.say("leader-changed", "%sleader %d -> %d, epoch %d -> %d, in sync %v", where, was.Leader, now.Leader, was.LeaderEpoch, now.LeaderEpoch, now.ISR)
 	default:
