@@ -5,11 +5,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
+	"sort"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
@@ -43,10 +46,13 @@ type node struct {
 	Lease    *string `json:"lease"` // of an ephemeral key
 	Created  int64   `json:"create_revision"`
 	Modified int64   `json:"mod_revision"`
+	Unread   bool    `json:"unread,omitempty"` // it stands for keys below that were not read
 }
 
 func (cl *client) node(kv registry.KV) node {
 	n := node{Path: strings.TrimPrefix(kv.Key, string(cl.root)), Created: kv.CreateRevision, Modified: kv.ModRevision}
+	n.Unread = kv.CreateRevision == 0
+	kv.Value = coordkeys.Readable(cl.root, kv)
 	var v any
 	if len(kv.Value) > 0 && kv.Value[0] == '{' && json.Unmarshal(kv.Value, &v) == nil {
 		n.Value = json.RawMessage(kv.Value)
@@ -92,15 +98,16 @@ func path(c *cli.Context) (string, error) {
 const treeLimit = 100
 
 // below lists the keys under a path, the path itself included. That there are none
-// is an error, but for the root.
+// is an error, but for the root. There the many records of coordinators are not read, and
+// one key, cl.root.Coordination(), stands for them.
 func (cl *client) below(ctx context.Context, path string) ([]registry.KV, error) {
 	key := cl.root.Key(strings.TrimSuffix(path, "/"))
-	kvs, revision, err := registry.List(ctx, cl.store, key+"/", 0)
+	kvs, revision, err := registry.List(ctx, coordkeys.Skip(cl.store, cl.root), key+"/", 0)
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", path, err)
 	}
 	if path == "/" {
-		return kvs, nil
+		return cl.markCoordination(ctx, kvs, revision)
 	}
 	res, err := cl.store.Range(ctx, registry.RangeRequest{Key: key, Revision: revision})
 	if err != nil {
@@ -110,6 +117,19 @@ func (cl *client) below(ctx context.Context, path string) ([]registry.KV, error)
 		return nil, noKey(path)
 	}
 	return kvs, nil
+}
+
+func (cl *client) markCoordination(ctx context.Context, sorted []registry.KV, revision int64) ([]registry.KV, error) {
+	mark := registry.KV{Key: cl.root.Coordination()}
+	res, err := cl.store.Range(ctx, registry.RangeRequest{Key: mark.Key, Prefix: true, Revision: revision, Limit: 1, KeysOnly: true})
+	if err != nil {
+		return nil, fmt.Errorf("list %s: %w", mark.Key, err)
+	}
+	if len(res.KVs) == 0 {
+		return sorted, nil
+	}
+	i := sort.Search(len(sorted), func(i int) bool { return sorted[i].Key > mark.Key })
+	return slices.Insert(sorted, i, mark), nil
 }
 
 func noKey(path string) error {
@@ -146,6 +166,12 @@ func printTree(w io.Writer, nodes []node, limit int, revisions bool) {
 		beside, hidden = 0, 0
 	}
 	for _, n := range nodes {
+		if n.Unread {
+			flush()
+			say(w, "%s  (see: muster registry tree %s)", n.Path[1:], strings.TrimSuffix(n.Path, "/"))
+			last = nil
+			continue
+		}
 		parts := strings.Split(strings.TrimPrefix(n.Path, "/"), "/")
 		same := 0
 		for same < len(parts)-1 && same < len(last) && parts[same] == last[same] {
@@ -182,7 +208,8 @@ type entry struct {
 	Name     string  `json:"name"` // ends with a slash if it stands for keys below
 	Keys     int     `json:"keys"` // below; 0 for a key
 	Lease    *string `json:"lease"`
-	Modified int64   `json:"mod_revision"` // the newest
+	Modified int64   `json:"mod_revision"`     // the newest
+	Unread   bool    `json:"unread,omitempty"` // the keys below were not read, so Keys and Modified are 0
 }
 
 func registryLs(c *cli.Context) error {
@@ -207,6 +234,10 @@ func registryLs(c *cli.Context) error {
 			return show(c, entries, func(w io.Writer) {
 				row(w, "NAME", "KEYS", "LEASE", "REV")
 				for _, e := range entries {
+					if e.Unread {
+						row(w, e.Name, "-", "-", "-")
+						continue
+					}
 					row(w, safetext.Name(e.Name), e.Keys, or(e.Lease, "none"), e.Modified)
 				}
 			})
@@ -228,6 +259,9 @@ func appendEntry(entries []entry, rest string, n node) []entry {
 	name, _, deeper := strings.Cut(rest, "/")
 	if deeper {
 		name += "/"
+	}
+	if n.Unread {
+		return append(entries, entry{Name: name, Unread: true})
 	}
 	if len(entries) == 0 || entries[len(entries)-1].Name != name {
 		entries = append(entries, entry{Name: name})

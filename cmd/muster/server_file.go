@@ -132,6 +132,9 @@ func (f *configFile) advice(name string) string {
 	if name == "zookeeper-connect" || name == "clientport" {
 		return ": Muster needs no ZooKeeper; to serve ZooKeeper's clients, use zookeeper-listen=HOST:PORT"
 	}
+	if name == settingName(registry.SettingStore) {
+		return ": it is a setting of one topic: use muster topics alter " + offsetsTopic + " --config " + registry.SettingStore + "=VALUE"
+	}
 	for s := range registry.TopicSettings() {
 		if settingName(s.Name) == name {
 			return ": use topic-config=" + s.Name + "=VALUE"

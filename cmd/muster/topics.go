@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,6 +75,11 @@ func createTopic(c *cli.Context) error {
 			return err
 		}
 		cl.warn(bad)
+		_, chosen := config[registry.SettingStore]
+		unasked := name == offsetsTopic && !chosen && cl.suitsEtcdStore(ctx, brokers)
+		if unasked {
+			config[registry.SettingStore] = registry.StoreEtcd
+		}
 		spec := registry.TopicSpec{Name: name, Partitions: int32(c.Int("partitions")), ReplicationFactor: 1, Config: config, NoLog: noLog}
 		rec, err := registry.CreateTopic(ctx, cl.store, cl.root, spec, slices.Collect(maps.Keys(brokers)))
 		if errors.Is(err, registry.ErrNoBroker) {
@@ -83,11 +89,24 @@ func createTopic(c *cli.Context) error {
 			return err
 		}
 		cl.unhonoured(config)
+		if unasked {
+			notice(c, "set %s=%s, so that groups go on when a daemon is lost", registry.SettingStore, registry.StoreEtcd)
+		}
 		facts := map[string]any{"topic": name, "topic_id": rec.TopicID, "partitions": len(rec.Partitions), "no_log": noLog}
 		return show(c, facts, func(w io.Writer) {
 			fmt.Fprintf(w, "created topic %s with %d partitions%s\n", name, len(rec.Partitions), without(noLog))
 		})
 	})
+}
+
+// suitsEtcdStore reports whether a new offsets topic belongs in etcd. If etcd has two members,
+// the loss of either would stop all groups.
+func (cl *client) suitsEtcdStore(ctx context.Context, brokers map[int32]registry.BrokerRecord) bool {
+	if len(brokers) < 2 || len(registry.OldBrokers(brokers)) > 0 {
+		return false
+	}
+	members, _ := cl.store.Members(ctx) // an etcd that hides them is external, and has no daemon inside
+	return members != 2
 }
 
 // without says what a topic lacks.
@@ -147,6 +166,7 @@ type partitionRow struct {
 	Replicas    []int32 `json:"replicas"`
 	ISR         []int32 `json:"isr"`
 	Offline     []int32 `json:"offline"` // replicas on brokers that are not registered
+	Store       *string `json:"store"`   // disk or etcd; null without a log
 }
 
 type topicDescription struct {
@@ -181,12 +201,48 @@ func describeTopic(c *cli.Context) error {
 			for _, id := range d.BrokersDown {
 				fmt.Fprintf(w, "broker %d is down\n", id)
 			}
-			row(w, "PARTITION", "BROKER", "LEADER", "EPOCH", "REPLICAS", "ISR", "OFFLINE")
-			for _, p := range d.Partitions {
-				row(w, p.Partition, p.Broker, or(p.Leader, "-"), or(p.LeaderEpoch, "-"), ints(p.Replicas), ints(p.ISR), ints(p.Offline))
-			}
+			printPartitions(w, d)
 		})
 	})
+}
+
+// inEtcd counts the partitions whose records are in etcd.
+func (d *topicDescription) inEtcd() (n int) {
+	for _, p := range d.Partitions {
+		if or(p.Store, "") == registry.StoreEtcd {
+			n++
+		}
+	}
+	return n
+}
+
+// printPartitions shows the store only for a topic that is in etcd, or has the setting.
+func printPartitions(w io.Writer, d *topicDescription) {
+	header := []any{"PARTITION", "BROKER", "LEADER", "EPOCH", "REPLICAS", "ISR", "OFFLINE"}
+	if n := d.inEtcd(); n > 0 || d.Config[registry.SettingStore] != "" {
+		fmt.Fprintf(w, "%d partitions are in etcd, %d on disk\n", n, len(d.Partitions)-n)
+		header = append(header, "STORE")
+	}
+	row(w, header...)
+	for _, p := range d.Partitions {
+		cells := []any{p.Partition, p.Broker, or(p.Leader, "-"), or(p.LeaderEpoch, "-"), ints(p.Replicas), ints(p.ISR), ints(p.Offline), or(p.Store, "-")}
+		row(w, cells[:len(header)]...)
+	}
+}
+
+// newPartitionRow gives a partition in etcd its leader as the only replica, as Kafka's metadata does.
+func newPartitionRow(p registry.Partition, state registry.PartitionState, replicas []int32, live map[int32]registry.BrokerRecord) partitionRow {
+	r := partitionRow{p.Number, p.Home, &state.Leader, &state.LeaderEpoch, replicas, state.ISR, []int32{}, new(cmp.Or(state.Store, registry.StoreDisk))}
+	if state.InEtcd() {
+		r.Replicas = slices.DeleteFunc([]int32{state.Leader}, func(id int32) bool { return id < 0 })
+		r.ISR = r.Replicas
+	}
+	for _, id := range r.Replicas {
+		if _, ok := live[id]; !ok {
+			r.Offline = append(r.Offline, id)
+		}
+	}
+	return r
 }
 
 func readTopic(ctx context.Context, cl *client, name string) (*topicDescription, error) {
@@ -232,14 +288,8 @@ func readTopic(ctx context.Context, cl *client, name string) (*topicDescription,
 		if !ok {
 			state = registry.InitialState(record.Partitions[p.Number])
 		}
-		offline := []int32{}
-		for _, id := range record.Partitions[p.Number] {
-			if _, live := brokers[id]; !live {
-				offline = append(offline, id)
-			}
-		}
-		d.BrokersDown = append(d.BrokersDown, offline...)
-		d.Partitions = append(d.Partitions, partitionRow{p.Number, p.Home, &state.Leader, &state.LeaderEpoch, record.Partitions[p.Number], state.ISR, offline})
+		r := newPartitionRow(p, state, record.Partitions[p.Number], brokers)
+		d.Partitions, d.BrokersDown = append(d.Partitions, r), append(d.BrokersDown, r.Offline...)
 	}
 	slices.Sort(d.BrokersDown)
 	d.BrokersDown = slices.Compact(d.BrokersDown)

@@ -87,8 +87,26 @@ func alterTopic(c *cli.Context) error {
 			}
 			cl.unhonoured(set)
 		}
+		if _, named := set[registry.SettingStore]; name == offsetsTopic && (named || slices.Contains(remove, registry.SettingStore)) {
+			defer notice(c, "%s", nextMove(before, out.Config[registry.SettingStore]))
+		}
 		return show(c, out, func(w io.Writer) { printAltered(w, out, set, remove) })
 	})
+}
+
+// nextMove says what the daemons do after the offsets topic got that store setting.
+func nextMove(d *topicDescription, store string) string {
+	left := d.inEtcd()
+	switch store = strings.TrimSpace(store); store {
+	case "":
+		return fmt.Sprintf("partitions stay where they are: %d in etcd, %d on disk", left, len(d.Partitions)-left)
+	case registry.StoreEtcd:
+		left = len(d.Partitions) - left
+	}
+	if left == 0 {
+		return "no partition has to move"
+	}
+	return fmt.Sprintf("the daemons now move %d partitions to %s, one at a time; follow that with: muster topics describe %s", left, store, d.Topic)
 }
 
 func (cl *client) addPartitions(ctx context.Context, c *cli.Context, out *alteredTopic, total int32) error {
