@@ -55,9 +55,10 @@ func (d *Daemon) assemble() {
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
 		GroupMetrics: d.groupMetrics, Metrics: d.metrics, Logger: d.log,
 	})
+	d.assembleLeaders()
 	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
 		TopicDefaults: cfg.TopicConfig, Store: d.store, Root: cfg.Root,
-		Coordinator: d.offsets, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
+		Coordinator: d.offsets, Leaders: d.leaders, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
 	})
 	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
 	d.assembleZooKeeper()

@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/groupmetrics"
+	"github.com/muster-io/muster/broker/internal/leaders"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/offsetmgr"
@@ -54,6 +55,7 @@ type Daemon struct {
 	logs         *logs.Manager
 	state        *cluster.State
 	offsets      *offsetmgr.Manager
+	leaders      *leaders.Leaders
 	reconciler   *cluster.Reconciler
 	producerIDs  *admin.ProducerIDs
 	rosterStore  connectedStore
@@ -138,6 +140,7 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	d.registration.Pulse.Beat()
 	d.work.Go(func() { d.registration.Run(d.ctx) })
 	d.work.Go(func() { d.offsets.Run(d.ctx, d.direct, d.server.Alone) })
+	d.work.Go(func() { d.leaders.Run(d.ctx, d.direct) })
 	d.serve()
 	if err = d.serveZooKeeper(ctx); err != nil {
 		return nil, err
@@ -311,8 +314,8 @@ func (d *Daemon) EtcdEndpoints() []string {
 // Failed receives an error if the daemon cannot go on; Close it then.
 func (d *Daemon) Failed() <-chan error { return d.failed }
 
-// Close stops the daemon: it answers what is under way, takes its keys out of
-// the registry, closes its logs, and only then its etcd.
+// Close stops the daemon: it hands its partitions in etcd to other daemons, answers what is
+// under way, takes its keys out of the registry, closes its logs, and only then its etcd.
 func (d *Daemon) Close() error {
 	d.phase.enter(stepStopping)
 	var errs []error
@@ -326,6 +329,7 @@ func (d *Daemon) Close() error {
 		}
 	}
 	if d.wire != nil {
+		d.leaders.Leave(d.ctx)
 		stop() // requests under way still need everything else
 	}
 	d.cancel()

@@ -145,6 +145,9 @@ const diskHangsAfter = 10 * time.Second
 
 // offsetsError returns why some groups cannot commit to this daemon, or nil.
 func (d *Daemon) offsetsError() error {
+	if err := d.leaders.Trouble(); err != nil {
+		return fmt.Errorf("groups cannot commit to etcd: %w", err)
+	}
 	topic, _ := d.state.Snapshot().Topics.Get(d.offsets.Topic())
 	for _, p := range topic.Partitions {
 		e := d.logs.Get(logs.ID{Topic: topic.Name, Partition: p.Number})

@@ -17,8 +17,9 @@ import (
 // A group belongs to a partition of __consumer_offsets, and its coordinator leads that.
 // The first request of a cluster without that topic creates it. Version 0 then gets
 // COORDINATOR_NOT_AVAILABLE, as in 0.8.2. Later versions wait for a coordinator that is
-// starting, because clients back off for seconds after an error. A group whose broker is
-// not alive gets COORDINATOR_NOT_AVAILABLE at once.
+// starting, because clients back off for seconds after an error. They also wait for the
+// next leader of a partition in etcd. A group on the disk of a broker that is not alive gets
+// COORDINATOR_NOT_AVAILABLE at once.
 //
 // Not done: transactions. A transactional id is refused with
 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED, on which every client gives up at once. Nor
@@ -52,7 +53,7 @@ const coordinatorStartWait = 2 * time.Second
 
 // startingCoordinator is optionally implemented by Groups.
 type startingCoordinator interface {
-	// Starting reports whether a group's partition is being created, opened or loaded.
+	// Starting reports whether a group's partition is being created, taken over, opened or loaded.
 	Starting(group string) bool
 }
 

@@ -105,5 +105,5 @@ func isClosed(c <-chan struct{}) bool {
 // false if the request is older than limit, the server drains or ctx ends.
 func backOff(ctx context.Context, r *wire.Request, limit time.Duration) bool {
 	age := time.Since(r.Received)
-	return age < limit && awaitAny(ctx, time.After(min(5*time.Millisecond+age/8, limit-age)), r.Draining, nil) == wokenByTimer
+	return age < limit && awaitAny(ctx, time.After(min(5*time.Millisecond+age/32, limit-age)), r.Draining, nil) == wokenByTimer
 }

@@ -83,6 +83,7 @@ type PartitionInfo struct {
 	LeaderEpoch int32
 	Replicas    []int32
 	ISR         []int32
+	InEtcd      bool // its records are in etcd, not on the leader's disk
 }
 
 // Options are the daemon's settings for the handlers. The zero value of a field

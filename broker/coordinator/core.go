@@ -196,6 +196,9 @@ func (c *core[M]) setTimers(list []Timer) {
 // settle takes in an outcome that will not be reverted.
 func (c *core[M]) settle(o *outcome[M]) {
 	c.setTimers(o.result.Timers)
+	if o.call != nil && len(o.result.Records) == 0 {
+		o.call.needs = strictProof
+	}
 	if !o.waits() || o.after <= c.committed {
 		c.complete(o.call, nil)
 		return

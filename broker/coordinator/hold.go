@@ -21,6 +21,9 @@ func (r *Runtime[M]) Post(p int32, op func(m M, now time.Time) Result) {
 // takeEffect carries out the result of an operation that cannot be run again. It returns
 // what remains to be done, which is the write of its records, if any.
 func (c *core[M]) takeEffect(op *operation[M], r Result) (outcome[M], bool) {
+	if op.call != nil {
+		op.call.needs = freshProof
+	}
 	if op.hold {
 		if c.open == nil {
 			c.open = map[*Call]struct{}{}

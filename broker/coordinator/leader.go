@@ -26,11 +26,13 @@ type leader[M Machine] struct {
 	opts       *Options[M]
 	partition  int32
 	log        partition.Partition
+	confirmer  confirmer       // the same, or nil
 	ctx        context.Context // ends when the partition is resigned
 	resign     context.CancelFunc
 	ended      chan struct{}
 	unanswered atomic.Int64
 	wakeup     chan struct{} // something was submitted
+	refusal    string        // of the latest append, which was logged; "" after a success
 
 	mu       sync.Mutex
 	refuse   error // why nothing is submitted now
@@ -44,6 +46,7 @@ func newLeader[M Machine](opts *Options[M], p int32, log partition.Partition) *l
 		opts: opts, partition: p, log: log, refuse: ErrLoading,
 		ended: make(chan struct{}), wakeup: make(chan struct{}, 1),
 	}
+	l.confirmer, _ = log.(confirmer)
 	l.ctx, l.resign = context.WithCancel(context.Background())
 	return l
 }
@@ -58,7 +61,10 @@ func (l *leader[M]) submit(op *operation[M]) *Call {
 		l.mu.Unlock()
 		return ended(ErrOverloaded)
 	}
-	op.call = &Call{done: make(chan struct{})}
+	op.call = &Call{done: make(chan struct{}), lead: l.confirmer}
+	if l.confirmer != nil {
+		op.call.ticket = l.confirmer.Ticket()
+	}
 	if !op.unlimited {
 		l.unanswered.Add(1)
 		op.call.waiting = &l.unanswered
@@ -72,7 +78,7 @@ func (l *leader[M]) submit(op *operation[M]) *Call {
 	return op.call
 }
 
-// try runs op at once, unless a turn is running or due.
+// try runs op at once, unless a turn is running or due. It reports whether op may be answered.
 func (l *leader[M]) try(op func(m M, now time.Time)) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -80,7 +86,7 @@ func (l *leader[M]) try(op func(m M, now time.Time)) bool {
 		return false
 	}
 	op(l.resting.machine, l.opts.Now())
-	return true
+	return l.confirmer == nil || l.confirmer.Fresh()
 }
 
 // rest lends the machine of c to try. nil takes it back.
@@ -125,7 +131,8 @@ func (l *leader[M]) run(before <-chan struct{}) {
 		l.admit(c.failed)
 		c.begin(l.opts.Now(), l.take())
 		unread := errors.Is(err, errUnread)
-		if !resigned && !(unread && delay > reloadPause) {
+		deposed := l.confirmer != nil && errors.Is(err, kerr.NotLeaderForPartition)
+		if !resigned && !deposed && !(unread && delay > reloadPause) {
 			l.tellFailed(c.failed) // before anybody is answered
 		}
 		l.answer(c)
@@ -221,6 +228,7 @@ func (l *leader[M]) turn(c *core[M]) {
 			c.appendFailed(err)
 			l.tellAppendFailed(err)
 		} else {
+			l.refusal = ""
 			c.appended(at.Base, at.Next)
 			tell(l.opts.Listener.Appended, Appended{
 				Partition: l.partition, Records: int(at.Next - at.Base), Bytes: len(batch), Queued: int(l.unanswered.Load()),
@@ -330,7 +338,10 @@ func (l *leader[M]) tellBad(n, offset int64, why error) {
 }
 
 func (l *leader[M]) tellAppendFailed(err error) {
-	l.opts.Logger.Warn("a coordinator's records cannot be appended", "partition", l.partition, "err", err)
+	if l.refusal != err.Error() {
+		l.refusal = err.Error()
+		l.opts.Logger.Warn("a coordinator's records cannot be appended", "partition", l.partition, "err", err)
+	}
 	tell(l.opts.Listener.Failed, Failed{Partition: l.partition, Err: err, Append: true})
 }
 

@@ -166,7 +166,8 @@ func (r *Runtime[M]) Submit(p int32, op func(m M, now time.Time) Result) *Call {
 
 // Try runs op on the caller's goroutine if the partition is served and has run everything
 // submitted so far, and reports whether it did. That is much cheaper than Submit. op must be
-// brief and must not call the Runtime.
+// brief and must not call the Runtime. On a partition in etcd whose lead was not confirmed
+// recently, Try reports false although op has run.
 func (r *Runtime[M]) Try(p int32, op func(m M, now time.Time)) bool {
 	r.mu.RLock()
 	l := r.leaders[p]
@@ -193,6 +194,10 @@ type Call struct {
 	// written is set if a Result waits for the call, instead of a caller. It is a pointer to
 	// keep Call comparable.
 	written *func(error, time.Time) Result
+
+	lead   confirmer // nil if its partition needs no confirmations
+	ticket uint64    // taken when the call was submitted
+	needs  proof
 }
 
 // alreadyDone is the channel of calls that were never queued.
@@ -221,19 +226,24 @@ func (c *Call) dequeue() {
 // Wait returns nil when the records of the operation are committed, and, for a barrier,
 // those of all before it. Only then may be read what the operation wrote into its
 // variables: if ctx ends first, it is still going to be run.
+//
+// On a partition in etcd, an operation without records also waits until etcd confirms that
+// no other daemon has taken over.
 func (c *Call) Wait(ctx context.Context) error {
 	select {
 	case <-c.done:
-		return c.err
 	case <-ctx.Done():
+		select {
+		case <-c.done: // both, and what is known is of more use
+		default:
+			return ctx.Err()
+		}
 	}
-	select {
-	case <-c.done: // both, and what is known is of more use
+	if c.err != nil {
 		return c.err
-	default:
-		return ctx.Err()
 	}
+	return c.confirm(ctx)
 }
 
-// Done is closed when Wait would return.
+// Done is closed when Wait would return, or would wait only for a confirmation.
 func (c *Call) Done() <-chan struct{} { return c.done }

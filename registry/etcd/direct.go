@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
@@ -15,15 +16,34 @@ import (
 // without authentication, and turns to no other member.
 type Direct struct {
 	*Store
-	kv pb.KVClient
+	server *Server
+	kv     pb.KVClient
 }
 
 // Direct returns the Store with its transactions made by s.
 func (s *Server) Direct(st *Store) *Direct {
-	return &Direct{Store: st, kv: adapter.KvServerToKvClient(v3rpc.NewQuotaKVServer(s.etcd.Server))}
+	return &Direct{Store: st, server: s, kv: adapter.KvServerToKvClient(v3rpc.NewQuotaKVServer(s.etcd.Server))}
 }
 
-// Txn implements registry.Store.
+// Txn implements registry.Store. It fails with ErrUnknown when etcd gets a new leader, because
+// a transaction that went to the old one would hang until etcd's own timeout.
 func (d *Direct) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	return d.TxnVia(ctx, d.kv, t)
+	if d.server.Alone() {
+		return d.TxnVia(ctx, d.kv, t)
+	}
+	elected := d.server.etcd.Server.LeaderChangedNotify()
+	term, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		select {
+		case <-elected:
+			cancel(ErrUnknown)
+		case <-term.Done():
+		}
+	}()
+	res, err := d.TxnVia(term, d.kv, t)
+	if err != nil && ctx.Err() == nil && term.Err() != nil {
+		return res, fmt.Errorf("etcd has a new leader: %w", ErrUnknown)
+	}
+	return res, err
 }

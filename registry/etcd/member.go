@@ -131,4 +131,7 @@ func checkMembers(o ServerOptions, e *embed.Etcd) (differs string, err error) {
 }
 
 // Alone reports whether this is the only member of its cluster.
-func (s *Server) Alone() bool { return len(s.etcd.Server.Cluster().Members()) == 1 }
+func (s *Server) Alone() bool { return s.Members() == 1 }
+
+// Members returns the size of the cluster.
+func (s *Server) Members() int { return len(s.etcd.Server.Cluster().Members()) }

@@ -4,6 +4,7 @@ package catalog
 
 import (
 	"fmt"
+	"maps"
 
 	"github.com/google/uuid"
 
@@ -23,7 +24,9 @@ type Catalog struct {
 
 type liveBroker struct {
 	api.Broker
-	lease registry.LeaseID
+	lease   registry.LeaseID
+	created int64
+	format  int32
 }
 
 // topicEntry holds the keys of one topic.
@@ -34,7 +37,7 @@ type topicEntry struct {
 	created    int64 // its create-revision
 	unreadable bool
 	missingID  bool // the stored record has no id; record.TopicID is the last one known
-	states     map[int32]registry.PartitionState
+	states     map[int32]State
 	config     map[string]string
 }
 
@@ -102,7 +105,7 @@ func (c *Catalog) applyBroker(id int32, e *registry.Event, ch *Change) error {
 	if err != nil {
 		return err
 	}
-	c.brokers[id] = liveBroker{Broker: api.Broker{ID: id, Host: rec.Host, Port: rec.Port}, lease: e.Lease}
+	c.brokers[id] = liveBroker{Broker: api.Broker{ID: id, Host: rec.Host, Port: rec.Port}, lease: e.Lease, created: e.CreateRevision, format: rec.Format}
 	return nil
 }
 
@@ -111,7 +114,7 @@ func (c *Catalog) entry(name string, ch *Change) *topicEntry {
 	ch.Topics[name] = true
 	t := c.topics[name]
 	if t == nil {
-		t = &topicEntry{states: map[int32]registry.PartitionState{}}
+		t = &topicEntry{states: map[int32]State{}}
 		c.topics[name] = t
 	}
 	return t
@@ -127,6 +130,7 @@ func (c *Catalog) applyRecord(name string, e *registry.Event, ch *Change) error 
 	t := c.entry(name, ch)
 	defer c.dropIfEmpty(name)
 	if e.Deleted {
+		maps.DeleteFunc(t.states, func(_ int32, s State) bool { return s.Value == nil })
 		*t = topicEntry{states: t.states, config: t.config}
 		return nil
 	}
@@ -150,16 +154,25 @@ func (c *Catalog) applyRecord(name string, e *registry.Event, ch *Change) error 
 func (c *Catalog) applyState(name string, n int32, e *registry.Event, ch *Change) error {
 	t := c.entry(name, ch)
 	defer c.dropIfEmpty(name)
-	if e.Deleted {
+	last, known := t.states[n]
+	switch {
+	case e.Deleted && last.InEtcd() && t.record != nil:
+		// The initial state would begin an empty log. The next leader writes the key again.
+		last.Leader, last.ISR, last.Value, last.Revision = -1, []int32{}, nil, 0
+		t.states[n] = last
+		return nil
+	case e.Deleted:
 		delete(t.states, n)
 		return nil
 	}
 	_, _, state, _, err := c.root.ParsePartitionState(e.KV)
-	if err != nil {
-		return err // keep the last valid state
+	if err == nil {
+		t.states[n] = State{state, n, e.Value, e.ModRevision}
+	} else if known { // keep the last valid state
+		last.Revision = e.ModRevision
+		t.states[n] = last
 	}
-	t.states[n] = state
-	return nil
+	return err
 }
 
 func (c *Catalog) applyConfig(name string, e *registry.Event, ch *Change) error {

@@ -30,12 +30,12 @@ func (c *Catalog) Topic(name string) (api.Topic, bool) {
 	topic := api.Topic{Name: name, ID: t.record.ID(), Internal: registry.InternalTopic(name), OriginalPartitions: max(t.record.OriginalPartitions, 0),
 		Partitions: make([]api.PartitionInfo, 0, len(t.record.Partitions))}
 	for number, replicas := range t.record.Partitions {
-		state, ok := t.states[number]
-		if !ok {
-			state = registry.InitialState(replicas)
+		state := t.state(number)
+		if state.InEtcd() && state.Leader >= 0 { // clients expect the leader among the replicas
+			replicas = []int32{state.Leader}
 		}
 		topic.Partitions = append(topic.Partitions, api.PartitionInfo{Number: number, Home: t.record.Partition(name, number).Home, Leader: state.Leader,
-			LeaderEpoch: state.LeaderEpoch, Replicas: replicas, ISR: state.ISR})
+			LeaderEpoch: state.LeaderEpoch, Replicas: replicas, ISR: state.ISR, InEtcd: state.InEtcd()})
 	}
 	slices.SortFunc(topic.Partitions, func(a, b api.PartitionInfo) int { return cmp.Compare(a.Number, b.Number) })
 	return topic, true
@@ -89,7 +89,7 @@ func (c *Catalog) Deleted(name string, id uuid.UUID, ch Change) bool {
 	return id != uuid.Nil && (ch.deleted[id] || c.deletions[name] == id)
 }
 
-// Stray reports whether a log certainly belongs to no partition in the registry. id is
+// Stray reports whether a log certainly belongs to no partition on disk. id is
 // the topic id stored with the log, or uuid.Nil if a crash left the log without one.
 func (c *Catalog) Stray(name string, number int32, id uuid.UUID) bool {
 	t := c.topics[name]
@@ -100,5 +100,5 @@ func (c *Catalog) Stray(name string, number int32, id uuid.UUID) bool {
 		return false
 	}
 	_, ok := t.record.Partitions[number]
-	return !ok || t.record.ID() != id
+	return !ok || t.record.ID() != id || t.states[number].InEtcd()
 }

@@ -90,20 +90,20 @@ func (r *Reconciler) raiseEpochsOf(ctx context.Context, topic string, list []*lo
 		if !readable || record.ID() != e.TopicID || len(replicas) == 0 {
 			continue
 		}
-		state, revision, ok := registry.InitialState(replicas), int64(0), true
+		state, before, ok := registry.InitialState(replicas), registry.KV{}, true
 		if kvs := res.Items[i+1].KVs; len(kvs) > 0 {
 			_, _, state, ok, _ = root.ParsePartitionState(kvs[0])
-			revision = kvs[0].ModRevision
+			before = kvs[0]
 		}
-		if !ok || state.Leader != r.state.brokerID || state.LeaderEpoch >= e.Log.LeaderEpoch() {
+		if !ok || state.InEtcd() || state.Leader != r.state.brokerID || state.LeaderEpoch >= e.Log.LeaderEpoch() {
 			continue
 		}
 		state.LeaderEpoch = e.Log.LeaderEpoch()
-		value, err := registry.Encode(state)
+		value, err := state.EncodeOver(before.Value)
 		if err != nil {
 			return err
 		}
-		write.If = append(write.If, registry.ModifiedAt(reads[i+1].Key, revision))
+		write.If = append(write.If, registry.ModifiedAt(reads[i+1].Key, before.ModRevision))
 		write.Then = append(write.Then, registry.Put(reads[i+1].Key, value, 0))
 	}
 	_, err = r.opts.Store.Txn(ctx, write)

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/partition"
@@ -31,7 +32,7 @@ func newNode(t testing.TB, configure ...func(*logs.Options)) *node {
 	}
 	n := &node{dir: o.DataDir, counts: map[string]setCount{}}
 	n.Reconciler = NewReconciler(NewState(9, logs.New(o), o.Metrics),
-		Options{Store: memory.New(), Coordinator: n, Registration: n, Pulse: o.Pulse, Logger: o.Logger})
+		Options{Store: memory.New(), Coordinator: n, Leaders: n, Registration: n, Pulse: o.Pulse, Logger: o.Logger})
 	t.Cleanup(func() {
 		if err := n.logs.Close(); err != nil {
 			t.Error(err)
@@ -40,11 +41,12 @@ func newNode(t testing.TB, configure ...func(*logs.Options)) *node {
 	return n
 }
 
-func (*node) Topic() string                      { return "__consumer_offsets" }
-func (*node) Lead(map[int32]partition.Partition) {}
-func (*node) BlockCommits(string)                {}
-func (*node) PurgeCommits(string, uuid.UUID)     {}
-func (*node) CheckSession() error                { return registration.ErrNoSession }
+func (*node) Topic() string                  { return "__consumer_offsets" }
+func (*node) BlockCommits(string)            {}
+func (*node) PurgeCommits(string, uuid.UUID) {}
+func (*node) CheckSession() error            { return registration.ErrNoSession }
+
+func (*node) Follow(catalog.Coordination, map[int32]partition.Partition, int) {}
 
 func (n *node) SetCount(topic string, partitions int32, created int64) {
 	if n.counts[topic] = (setCount{topic, partitions, created}); partitions == 0 {

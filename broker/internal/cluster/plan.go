@@ -190,12 +190,14 @@ func (p *planner) diffTopic(c *logChanges, before, after api.Topic, settings log
 	for _, info := range after.Partitions {
 		id := logs.ID{Topic: after.Name, Partition: info.Number}
 		want := logs.Spec{TopicID: after.ID, Epoch: info.LeaderEpoch, Settings: settings}
-		led := info.Leader == p.brokerID && after.ID != uuid.Nil
+		led := info.Leader == p.brokerID && after.ID != uuid.Nil && !info.InEtcd
 		switch have := p.logs.Get(id); {
 		case have == nil || have.TopicID != after.ID: // none, or removed above
 			if led {
 				c.open = append(c.open, logs.Entry{ID: id, Spec: want})
 			}
+		case info.InEtcd:
+			c.remove = append(c.remove, logs.Removal{ID: id, Log: have.Log, Reason: logs.Moved})
 		case led && have.Spec == want: // open, in the backlog, or waiting for a retry
 		case led && have.Log != nil && (have.Epoch == want.Epoch || have.Log.LeaderEpoch() == want.Epoch):
 			changed := *have
@@ -216,6 +218,9 @@ func (p *planner) planAdoption(name string, topic api.Topic) scheduleAdoption {
 	s := scheduleAdoption{topic: name}
 	if former, missing := p.catalog.MissingID(name); missing {
 		s.former, s.logs = former, ledBy(topic, p.brokerID)
+		if i := slices.IndexFunc(topic.Partitions, func(info api.PartitionInfo) bool { return info.InEtcd }); i >= 0 && len(s.logs) == 0 {
+			s.logs = []logs.ID{{Topic: name, Partition: topic.Partitions[i].Number}} // any daemon may lead it
+		}
 		if len(s.logs) > 0 && topic.Partitions[0].Leader != p.brokerID {
 			s.delay = adoptionTurn
 		}
@@ -236,10 +241,10 @@ func (p *planner) planDeletion(name string, s api.Snapshot) scheduleDeletion {
 	return scheduleDeletion{name, !p.catalog.Deleting(name), time.Duration(turns) * deletionTurn}
 }
 
-// ledBy returns the partitions of a topic that a broker leads.
+// ledBy returns the partitions of a topic that a broker leads on its disk.
 func ledBy(topic api.Topic, broker int32) (ids []logs.ID) {
 	for _, p := range topic.Partitions {
-		if p.Leader == broker {
+		if p.Leader == broker && !p.InEtcd {
 			ids = append(ids, logs.ID{Topic: topic.Name, Partition: p.Number})
 		}
 	}

@@ -26,12 +26,17 @@ const silenceWarnInterval = time.Minute
 type Coordinator interface {
 	// Topic returns the name of that topic.
 	Topic() string
-	// Lead sets the partitions to coordinate. It returns when all others are released.
-	Lead(map[int32]partition.Partition)
 	// BlockCommits refuses commits for a topic until PurgeCommits has done its work.
 	BlockCommits(topic string)
 	// PurgeCommits starts removing the offsets of a deleted topic.
 	PurgeCommits(topic string, id uuid.UUID)
+}
+
+// Leaders hands the coordinator its partitions; see package leaders.
+type Leaders interface {
+	// Follow passes on the coordinator's topic, its open logs and its max.message.bytes. It
+	// returns when all other logs are released.
+	Follow(view catalog.Coordination, disk map[int32]partition.Partition, maxBatchBytes int)
 }
 
 // Registration is the daemon's presence in the registry; see package registration.
@@ -46,6 +51,7 @@ type Options struct {
 	Store         registry.Store
 	Root          registry.Root
 	Coordinator   Coordinator
+	Leaders       Leaders
 	Registration  Registration
 	Pulse         *monitor.Pulse // beats while Run makes progress
 	Logger        *slog.Logger
@@ -166,7 +172,7 @@ func (r *Reconciler) execute(steps []step) {
 		case publish:
 			r.state.publish(s)
 		case syncCoordinator:
-			r.opts.Coordinator.Lead(r.openLogs(r.opts.Coordinator.Topic(), s.except))
+			r.syncCoordinator(s.except)
 		case retireLogs:
 			r.logs.Retire(s)
 		case enqueueLogs:
@@ -190,6 +196,12 @@ func (r *Reconciler) execute(steps []step) {
 			panic(fmt.Sprintf("cluster: unknown step %T", s))
 		}
 	}
+}
+
+func (r *Reconciler) syncCoordinator(except []logs.Entry) {
+	name, known := r.opts.Coordinator.Topic(), r.planner.catalog
+	settings, _ := logs.ParseSettings(registry.TopicConfigs{Topic: name, Own: known.Config(name), Broker: r.opts.TopicDefaults}) // the planner reports errors
+	r.opts.Leaders.Follow(known.Coordination(name), r.openLogs(name, except), settings.MaxBatchBytes())
 }
 
 // openLogs returns the open logs of a published topic, by partition.

@@ -21,6 +21,7 @@ import (
 type State struct {
 	brokerID int32
 	logs     *logs.Manager
+	other    func(topic string, number int32) (partition.Partition, bool) // may be nil
 
 	mu       sync.RWMutex
 	snapshot api.Snapshot
@@ -34,13 +35,19 @@ func NewState(brokerID int32, local *logs.Manager, metrics prometheus.Registerer
 	s := &State{brokerID: brokerID, logs: local, snapshot: api.Snapshot{Controller: -1}, changed: make(chan struct{})}
 	metric.GaugeFunc(metrics, "brokers", "Live brokers in the registry, as this daemon sees it.", func() int { return len(s.Snapshot().Brokers) })
 	metric.GaugeFunc(metrics, "topics", "Topics in the registry, as this daemon sees it.", func() int { return s.Snapshot().Topics.Len() })
-	metric.GaugeFunc(metrics, "partitions_led", "Partitions whose leader is this daemon.", func() (n int) {
+	metric.GaugeFunc(metrics, "partitions_led", "Partitions on disk whose leader is this daemon.", func() (n int) {
 		for topic := range s.Snapshot().Topics.All() {
 			n += len(ledBy(topic, brokerID))
 		}
 		return n
 	})
 	return s
+}
+
+// SetOtherStore names the source of the partitions that are not on disk. Call it before any
+// other method.
+func (s *State) SetOtherStore(lookup func(topic string, number int32) (partition.Partition, bool)) {
+	s.other = lookup
 }
 
 // BrokerID implements api.Cluster.
@@ -64,8 +71,14 @@ func (s *State) Partition(topic string, number int32) (partition.Partition, erro
 		return e.Log, nil
 	}
 	known, _ := s.snapshot.Topics.Get(topic)
-	if _, ok := known.Partition(number); !ok {
+	info, ok := known.Partition(number)
+	if !ok {
 		return nil, kerr.UnknownTopicOrPartition
+	}
+	if info.InEtcd && s.other != nil {
+		if p, led := s.other(topic, number); led {
+			return p, nil
+		}
 	}
 	return nil, kerr.NotLeaderForPartition // or the log is not open yet
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/muster-io/muster/internal/atomicfile"
@@ -34,6 +35,7 @@ type Dir struct {
 
 	path string
 	lock *os.File
+	mu   sync.Mutex // guards the lease and version of id, which change while the daemon runs
 	id   identity
 	// fresh is true until a daemon has registered from here. A refused start must not claim
 	// the directory, because the next attempt may use another broker id.
@@ -48,8 +50,12 @@ type identity struct {
 	Lease     string `json:"lease,omitempty"` // hexadecimal
 }
 
-// dataVersion is the newest layout of the directory that this program knows.
-const dataVersion = 1
+// Versions of the directory. They have the same layout. Version 2 says that coordinators keep
+// records in etcd, which a program of version 1 would replace with empty logs.
+const (
+	diskVersion = 1
+	etcdVersion = 2
+)
 
 // Open locks the directory, creating it if needed. It refuses another broker's directory.
 func Open(ctx context.Context, path string, brokerID int32) (*Dir, error) {
@@ -71,7 +77,7 @@ func Open(ctx context.Context, path string, brokerID int32) (*Dir, error) {
 		}
 		return nil, fmt.Errorf("lock data directory %s: %w", path, err)
 	}
-	d := &Dir{path: path, lock: lock, id: identity{Version: dataVersion, BrokerID: brokerID}}
+	d := &Dir{path: path, lock: lock, id: identity{Version: diskVersion, BrokerID: brokerID}}
 	d.Spend = func(_ int64, write func() error) error { return write() }
 	if err := d.load(brokerID); err != nil {
 		lock.Close()
@@ -118,8 +124,8 @@ func (d *Dir) load(brokerID int32) error {
 	if err := json.Unmarshal(data, &id); err != nil {
 		return fmt.Errorf("%s cannot be read: %w", d.file(), err)
 	}
-	if id.Version > dataVersion {
-		return fmt.Errorf("data directory %s has version %d and this program knows up to %d: use a newer one", d.path, id.Version, dataVersion)
+	if id.Version > etcdVersion {
+		return fmt.Errorf("data directory %s has version %d and this program knows up to %d: use a newer one", d.path, id.Version, etcdVersion)
 	}
 	if id.BrokerID != brokerID {
 		return fmt.Errorf("data directory %s belongs to broker %d: start with --broker-id %d, or choose another --data-dir", d.path, id.BrokerID, id.BrokerID)
@@ -153,6 +159,8 @@ func (d *Dir) SetCluster(id string) error {
 
 // Lease returns the lease recorded last, or 0.
 func (d *Dir) Lease() registry.LeaseID {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	n, err := strconv.ParseUint(d.id.Lease, 16, 64)
 	if err != nil {
 		return 0
@@ -162,8 +170,28 @@ func (d *Dir) Lease() registry.LeaseID {
 
 // SetLease records a lease. Call it before registering anything under the lease.
 func (d *Dir) SetLease(id registry.LeaseID) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	d.id.Lease = strings.TrimPrefix(registry.LeaseText(id), "-")
 	return d.save()
+}
+
+// SetUsesEtcd records whether coordinators keep records in etcd. Call it before they do.
+func (d *Dir) SetUsesEtcd(uses bool) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	before := d.id.Version
+	if d.id.Version = diskVersion; uses {
+		d.id.Version = etcdVersion
+	}
+	if d.id.Version == before {
+		return nil
+	}
+	err := d.save()
+	if err != nil {
+		d.id.Version = before
+	}
+	return err
 }
 
 // Path returns the path given to Open.

@@ -39,11 +39,15 @@ type Config struct {
 	MaxMemory int64
 }
 
-// Env is what a Machine needs from its surroundings. All fields are required.
+// Env is what a Machine needs from its surroundings. All fields but Grace are required.
 type Env struct {
 	NewID      func() string           // returns the unique part of a member id
 	HasOffsets func(group string) bool // a group with offsets exists without a record
 	Memory     *atomic.Int64           // bytes in use, shared by the machines of a daemon
+
+	// Grace lengthens the first session of loaded members by the time for which a former
+	// coordinator may still accept their heartbeats.
+	Grace time.Duration
 }
 
 // Machine holds the groups of one partition of __consumer_offsets, and is the only writer

@@ -206,7 +206,7 @@ func (m *Machine) Loaded(now time.Time, setTimer func(group string, at time.Time
 	for name, g := range m.groups {
 		s := m.begin(name, now)
 		for _, mb := range g.members {
-			s.startSession(mb)
+			mb.expires = s.after(millis(mb.sessionMs) + m.env.Grace)
 		}
 		if len(g.members) > m.cfg.MaxSize {
 			s.rebalance(CauseCoordinator, nil, "the group exceeds --group-max-size")

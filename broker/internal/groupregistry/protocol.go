@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,7 +29,7 @@ const (
 var (
 	errStopped   = errors.New("the daemon is stopping")
 	errBusy      = errors.New("too many groups are waiting for the registry")
-	errRewritten = errors.New("the group's keys changed meanwhile")
+	errRewritten = errors.New("the group's keys or its coordinator changed meanwhile")
 )
 
 // step is the next transaction of an operation.
@@ -50,6 +51,7 @@ type operation struct {
 	inTopic  bool  // see Release
 	revision int64 // of the protocol key
 	record   int64 // revision of the migration record
+	lead     []registry.Cond
 	called   time.Time
 	done     func(error)
 }
@@ -74,7 +76,9 @@ func (w *Writer) Release(group string, inTopic bool, done func(error)) {
 }
 
 func (w *Writer) enqueue(op *operation) {
-	op.called = time.Now()
+	if op.called = time.Now(); w.opts.Lead != nil {
+		op.lead = w.opts.Lead(op.group)
+	}
 	if err := w.admit(op); err != nil {
 		op.done(err)
 	}
@@ -159,7 +163,9 @@ func (w *Writer) commitSteps(ctx context.Context, f *fence, batch []*operation) 
 	}
 	ops := make([]registry.Op, len(batch))
 	for i, op := range batch {
-		ops[i] = registry.Nested(op.txn(w.opts.Root.Group(op.group)))
+		t := op.txn(w.opts.Root.Group(op.group))
+		t.If = slices.Concat(t.If, op.lead)
+		ops[i] = registry.Nested(t)
 	}
 	items, err := f.commit(ctx, ops)
 	for i, op := range batch {
@@ -218,7 +224,7 @@ func noKeys(prefix string) registry.Cond {
 // advance continues an operation with the result of its txn.
 func (w *Writer) advance(op *operation, res *registry.TxnResult) {
 	switch {
-	case op.step == stepClaim && !res.Succeeded:
+	case op.step == stepClaim && !res.Succeeded && len(res.Items[0].KVs) > 0:
 		w.complete(op, newRefusal(w.opts.Root.Group(op.group), res.Items[0].KVs))
 	case !res.Succeeded && op.step != stepDeleteRecord:
 		w.fail(op, errRewritten)

@@ -25,7 +25,7 @@ const (
 	listPage = 40_000
 )
 
-// Options configure a Writer. All fields are required.
+// Options configure a Writer. All fields but Lead are required.
 type Options struct {
 	Store registry.Store
 	Root  registry.Root
@@ -35,6 +35,9 @@ type Options struct {
 	// before a release, if the group has offsets, resets or an operator's migration record
 	// in the registry. Its error fails the operation and leaves the protocol key in place.
 	Settle func(ctx context.Context, group string, releasing bool) error
+	// Lead, if set, returns the conditions under which the caller coordinates a group. A former
+	// coordinator must not touch the protocol key of its successor.
+	Lead   func(group string) []registry.Cond
 	Logger *slog.Logger
 }
 

@@ -24,6 +24,9 @@ const (
 	Vanished
 	// Deleted means that the topic was deleted. The directory is removed.
 	Deleted
+	// Moved means that the partition's records are in etcd now. The directory is kept aside
+	// for a day.
+	Moved
 )
 
 // Removal takes a partition off this node, in two steps: Withdraw, then Retire.
@@ -42,6 +45,7 @@ func (m *Manager) Withdraw(list []Removal) {
 			m.known.add(r.Topic, -1)
 		}
 		delete(m.entries, r.ID)
+		m.retiring[r.ID] = true
 		delete(m.queued, r.ID)
 		delete(m.retries, r.ID)
 	}
@@ -55,7 +59,7 @@ func (m *Manager) Retire(list []Removal) {
 			return
 		}
 		code := kerr.UnknownTopicOrPartition
-		if r.Reason == LeaderChanged {
+		if r.Reason == LeaderChanged || r.Reason == Moved {
 			code = kerr.NotLeaderForPartition
 		}
 		reported := r.Log.Trouble() != nil
@@ -71,10 +75,13 @@ func (m *Manager) Retire(list []Removal) {
 			continue
 		}
 		m.opts.Pulse.Beat()
-		if err := m.dirs.setAside(r.Topic, r.Partition, r.Reason == Vanished); err != nil {
+		if err := m.dirs.setAside(r.Topic, r.Partition, r.Reason); err != nil {
 			m.logger(r.ID).Error("log of a topic that is gone cannot be moved aside", "error", err)
 		}
 	}
+	m.mu.Lock()
+	clear(m.retiring)
+	m.mu.Unlock()
 	for id := range m.retries {
 		if errors.Is(m.Get(id).Err, ErrOpenFiles) {
 			m.retries[id] = time.Now() // it may fit now

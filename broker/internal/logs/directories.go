@@ -25,7 +25,7 @@ import (
 // removed, so that a crash cannot leave part of a log under a partition's name.
 //
 //	logs/       <topic>-<number>
-//	stray/      <topic>-<number>.<milliseconds>: unknown to the registry; kept for a day
+//	stray/      <topic>-<number>.<milliseconds>: unknown to the registry, or moved to etcd; kept for a day
 //	deleting/   <topic>-<number>.<nanoseconds>: of a topic that was deleted
 type directories struct {
 	path string
@@ -96,9 +96,9 @@ func freeName(base string, stamp int64) string {
 	}
 }
 
-// setAside moves a partition's directory, if any, to stray/ (keep) or deleting/.
-func (d *directories) setAside(topic string, number int32, keep bool) error {
-	to, stamp := d.deleting(), time.Now().UnixNano()
+// setAside moves a partition's directory, if any, to stray/ or, if Deleted, to deleting/.
+func (d *directories) setAside(topic string, number int32, why Reason) error {
+	to, stamp, keep := d.deleting(), time.Now().UnixNano(), why != Deleted
 	if keep {
 		to, stamp = d.stray(), time.Now().UnixMilli()
 	}
@@ -115,6 +115,11 @@ func (d *directories) setAside(topic string, number int32, keep bool) error {
 		d.mu.Lock()
 		d.strays[base] = append(d.strays[base], to)
 		d.mu.Unlock()
+	}
+	switch why {
+	case Moved:
+		d.log.Info("log of a partition in etcd was moved aside", "topic", topic, "partition", number, "to", to, "kept", strayRetention)
+	case Vanished:
 		d.log.Warn("log of no topic in the registry was moved aside", "topic", topic, "partition", number, "to", to, "kept", strayRetention)
 	}
 	d.wake()
@@ -158,7 +163,7 @@ func (d *directories) setAsideStrays(stray func(topic string, number int32, id u
 		if !stray(topic, number, uuid.UUID(id)) {
 			continue
 		}
-		if err := d.setAside(topic, number, true); err != nil {
+		if err := d.setAside(topic, number, Vanished); err != nil {
 			return err
 		}
 	}

@@ -35,7 +35,7 @@ func TestStraysThatCameBack(t *testing.T) {
 	}
 	aside := func() {
 		t.Helper()
-		if err := d.setAside("t", 0, true); err != nil {
+		if err := d.setAside("t", 0, Vanished); err != nil {
 			t.Fatal(err)
 		}
 		is(uuid.Nil)
@@ -80,7 +80,7 @@ func TestStraysOfAWipedRegistryStay(t *testing.T) {
 	if err := storage.EnsureIdentity(storage.OS{}, d.partition("t", 0), storage.TopicID(uuid.New())); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.setAside("t", 0, true); err != nil {
+	if err := d.setAside("t", 0, Vanished); err != nil {
 		t.Fatal(err)
 	}
 	later := time.Now().Add(strayRetention + time.Minute)

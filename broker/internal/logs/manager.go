@@ -90,8 +90,8 @@ func (e Entry) Successor(spec Spec) Entry {
 	return next
 }
 
-// Manager owns the logs of this node. Get, Usage, CheckCapacity and Run may be called
-// from any goroutine; all other methods belong to a single one.
+// Manager owns the logs of this node. Get, Usage, CheckCapacity, Import and Run may be
+// called from any goroutine; all other methods belong to a single one.
 type Manager struct {
 	opts    Options
 	dirs    *directories
@@ -112,6 +112,7 @@ type Manager struct {
 	diskError chan struct{}
 	mu        sync.RWMutex  // never held while calling a log
 	entries   map[ID]*Entry // replaced, never modified
+	retiring  map[ID]bool   // between Withdraw and the end of Retire
 	known     logCount      // of entries
 	reported  []ID          // disk errors that have no probe yet
 }
@@ -120,7 +121,7 @@ type Manager struct {
 func New(o Options) *Manager {
 	m := &Manager{opts: o, dirs: newDirectories(o.DataDir, o.Logger, o.VerifyCluster), diskError: make(chan struct{}, 1),
 		queued: map[ID]bool{}, retries: map[ID]time.Time{}, probes: map[ID]probe{}, entries: map[ID]*Entry{}}
-	m.expected, m.newEpoch = map[ID]bool{}, make(chan struct{}, 1)
+	m.expected, m.retiring, m.newEpoch = map[ID]bool{}, map[ID]bool{}, make(chan struct{}, 1)
 	m.metrics = newMetrics(o.Metrics, m.allEntries)
 	m.journal = &sharedJournal{opts: &m.opts, syncTimes: m.metrics.syncTimes}
 	m.dirs.forget, m.dirs.disk = m.journal.forget, o.Disk

@@ -97,7 +97,7 @@ func (m *Manager) openAndReport(e *Entry) (*partition.Local, error) {
 	p, recovery, err := m.openLog(e, log)
 	if wrong, ok := errors.AsType[*storage.IdentityError](err); ok && wrong.Reason == "" {
 		// The topic was deleted and recreated while this daemon was not watching.
-		if err = m.dirs.setAside(e.Topic, e.Partition, true); err == nil {
+		if err = m.dirs.setAside(e.Topic, e.Partition, Vanished); err == nil {
 			p, recovery, err = m.openLog(e, log)
 		}
 	}

@@ -1,6 +1,7 @@
 package offsetmgr
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -41,7 +42,7 @@ func (m *Manager) auditLoop(ctx context.Context) {
 			case <-m.audits: // this audit serves it
 			default:
 			}
-			err := m.audit(ctx)
+			err := cmp.Or(m.audit(ctx), m.purgeLoaded(ctx))
 			if err == nil || ctx.Err() != nil {
 				break
 			}

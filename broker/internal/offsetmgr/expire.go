@@ -29,7 +29,7 @@ func (m *Manager) sweepLoop(ctx context.Context) {
 		}
 		limited, cancel := context.WithTimeout(ctx, sweepTimeout)
 		for _, p := range m.ledPartitions() {
-			err := m.sweepPartition(limited, p)
+			err := m.sweepPartition(limited, p, true)
 			m.runtime.Post(p, m.expireGroups)
 			if err != nil && ctx.Err() == nil && !errors.Is(err, coordinator.ErrLoading) && !errors.Is(err, coordinator.ErrNotCoordinator) {
 				m.opts.Logger.Warn("offsets were not looked through for those that have expired", "partition", p, "error", err)
@@ -63,8 +63,8 @@ func (m *Manager) ledPartitions() []int32 {
 }
 
 // sweepPartition lists a partition's groups and topics, looks them up in the registry,
-// and removes what has expired.
-func (m *Manager) sweepPartition(ctx context.Context, p int32) error {
+// and removes the offsets of deleted topics. With expire, it also removes what has expired.
+func (m *Manager) sweepPartition(ctx context.Context, p int32, expire bool) error {
 	var names []string
 	var empty bool
 	var topics map[offsets.TopicID]bool
@@ -76,6 +76,9 @@ func (m *Manager) sweepPartition(ctx context.Context, p int32) error {
 	}).Wait(ctx)
 	if err != nil || empty {
 		return err
+	}
+	if !expire {
+		names = nil
 	}
 	groups := make(map[string]offsets.Members, len(names))
 	for _, group := range names {
@@ -99,7 +102,12 @@ func (m *Manager) sweepPartition(ctx context.Context, p int32) error {
 		},
 	}
 	return m.remove(ctx, p, func(t *shard, now time.Time) ([]offsets.Record, bool) {
-		facts.Members = func(name string) offsets.Members { return t.members(name, groups[name]) }
+		facts.Members = func(name string) offsets.Members {
+			if !expire {
+				return offsets.Members{}
+			}
+			return t.members(name, groups[name])
+		}
 		return t.Sweep(now, facts)
 	})
 }

@@ -42,10 +42,14 @@ func locate(snap *api.Snapshot, group string) (p int32, leader api.Broker, alive
 }
 
 // localPartition returns a group's partition, or why this daemon cannot serve the group
-// now.
+// now. It waits out a handover, which keeps the requests of a connection in order.
 func (m *Manager) localPartition(group string) (int32, error) {
 	snap := m.opts.Cluster.Snapshot()
 	p, leader, _, err := locate(&snap, group)
+	if err == nil && m.leaders.Await(m.ctx, p) {
+		snap = m.opts.Cluster.Snapshot()
+		p, leader, _, err = locate(&snap, group)
+	}
 	switch {
 	case err != nil:
 		return 0, err
@@ -65,7 +69,7 @@ var errNoOffsetsTopic = fmt.Errorf("%w: there is no topic %s yet", kerr.Coordina
 // Coordinator implements api.Groups.
 func (m *Manager) Coordinator(ctx context.Context, group string) (api.Broker, error) {
 	snap := m.opts.Cluster.Snapshot()
-	_, leader, alive, err := locate(&snap, group)
+	p, leader, alive, err := locate(&snap, group)
 	switch {
 	case errors.Is(err, errNoOffsetsTopic):
 		if err := m.CreateTopic(ctx); err != nil && ctx.Err() == nil {
@@ -74,15 +78,21 @@ func (m *Manager) Coordinator(ctx context.Context, group string) (api.Broker, er
 		return api.Broker{}, err
 	case err != nil:
 		return api.Broker{}, err
+	case m.leaders.Leaderless(p):
+		return api.Broker{}, fmt.Errorf("%w: partition %d of %s waits for a new leader", kerr.CoordinatorNotAvailable, p, offsetsTopic)
 	case !alive:
 		return api.Broker{}, fmt.Errorf("%w: broker %d is not alive", kerr.CoordinatorNotAvailable, leader.ID)
 	}
 	return leader, nil
 }
 
-// Starting reports whether the offsets topic is yet to appear, or this daemon is opening or
-// loading a group's partition.
+// Starting reports whether the offsets topic is yet to appear, a group's partition waits for a
+// new leader, or this daemon is opening or loading it.
 func (m *Manager) Starting(group string) bool {
+	snap := m.opts.Cluster.Snapshot()
+	if p, _, _, err := locate(&snap, group); err == nil && m.leaders.Leaderless(p) {
+		return true
+	}
 	p, err := m.localPartition(group)
 	if err == nil {
 		return m.runtime.Loading(p)
@@ -106,13 +116,14 @@ func (m *Manager) CreateTopic(ctx context.Context) error {
 	if _, exists := m.opts.Cluster.Snapshot().Topics.Get(offsetsTopic); exists {
 		return nil
 	}
-	_, err := registry.CreateTopic(ctx, m.opts.Store, m.opts.Root,
-		m.TopicSpec(registry.TopicSpec{Name: offsetsTopic, Partitions: -1, ReplicationFactor: 1}), m.opts.Cluster.LiveBrokers())
+	spec := m.TopicSpec(registry.TopicSpec{Name: offsetsTopic, Partitions: -1, ReplicationFactor: 1})
+	_, err := registry.CreateTopic(ctx, m.opts.Store, m.opts.Root, spec, m.opts.Cluster.LiveBrokers())
 	if errors.Is(err, registry.ErrTopicExists) {
 		return nil
 	}
 	if err == nil {
-		m.opts.Logger.Info("topic created for the offsets of groups", "topic", offsetsTopic, "partitions", m.opts.Partitions)
+		m.opts.Logger.Info("topic created for the offsets of groups", "topic", offsetsTopic, "partitions", m.opts.Partitions,
+			"store", cmp.Or(spec.Config[registry.SettingStore], registry.StoreDisk))
 	}
 	return err
 }
@@ -123,6 +134,9 @@ func (m *Manager) TopicSpec(spec registry.TopicSpec) registry.TopicSpec {
 		spec.Partitions = m.opts.Partitions
 	}
 	config := map[string]string{"cleanup.policy": "compact", "segment.bytes": offsetsSegmentBytes}
+	if m.leaders.Default() {
+		config[registry.SettingStore] = registry.StoreEtcd
+	}
 	maps.Copy(config, spec.Config)
 	spec.Config = config
 	return spec

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/etcdlog"
 	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/broker/internal/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/groupregistry"
@@ -38,6 +39,17 @@ type Cluster interface {
 type Session interface {
 	CheckSession() error
 	VerifyCluster(context.Context) error
+}
+
+// Leaders are the manager's questions about partitions in etcd; see package leaders.
+type Leaders struct {
+	// Await waits briefly while a partition changes its leader or store, and reports whether
+	// it has done so lately.
+	Await func(ctx context.Context, partition int32) bool
+	// Leaderless reports whether a partition waits for a new leader.
+	Leaderless func(partition int32) bool
+	// Default reports whether a new offsets topic is to be stored in etcd.
+	Default func() bool
 }
 
 // Options configure a Manager. All fields are required.
@@ -63,11 +75,12 @@ type Options struct {
 	GroupMetrics *groupmetrics.Collector
 }
 
-// Manager implements api.Groups and cluster.Coordinator.
+// Manager implements api.Groups, cluster.Coordinator and leaders.Coordinator.
 type Manager struct {
 	opts    Options
 	runtime *coordinator.Runtime[*shard]
 	leading map[int32]partition.Partition // used by Lead only
+	leaders Leaders
 	writer  *registryWriter
 	modes   *modeCache
 	peer    peers
@@ -80,9 +93,11 @@ type Manager struct {
 
 	latestMu sync.Mutex
 	latest   map[int32]predecessor
+	fences   sync.Map // by partition, the registry.Cond of each lead in etcd
 
 	names         *groupregistry.Writer
 	audits        chan struct{}
+	loaded        sync.Map // keys are the partitions that were loaded from etcd since the last audit
 	groupMemory   atomic.Int64
 	groupWarnings *rate.Limiter // refused clients retry, and would flood the log
 
@@ -98,11 +113,12 @@ const (
 func New(o Options) *Manager {
 	m := &Manager{opts: o, leading: map[int32]partition.Partition{}, latest: map[int32]predecessor{}, metrics: newOffsetMetrics(o.Metrics),
 		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
+	m.leaders = Leaders{Await: func(context.Context, int32) bool { return false }, Leaderless: func(int32) bool { return false }, Default: func() bool { return false }}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.modes, m.peer.m = newModeCache(&m.opts), m
 	m.writer = &registryWriter{opts: &m.opts, modes: m.modes, stored: m.metrics.registry, queued: linger.New()}
 	m.names = groupregistry.New(groupregistry.Options{Store: o.Store, Root: o.Root, CheckSession: o.Session.CheckSession, Logger: o.Logger,
-		Settle: m.settleOffsets})
+		Settle: m.settleOffsets, Lead: m.leadOf})
 	m.runtime = coordinator.New(coordinator.Options[*shard]{
 		New:           m.newShard,
 		OnTimer:       m.onTimer,
@@ -115,6 +131,9 @@ func New(o Options) *Manager {
 	m.exportGroups()
 	return m
 }
+
+// SetLeaders makes the manager aware of partitions in etcd. Call it before any other method.
+func (m *Manager) SetLeaders(l Leaders) { m.leaders = l }
 
 // Run writes commits to the registry and expires offsets until ctx ends. direct, if not
 // nil, is a faster way to the same registry; alone then reports whether it leads to the only
@@ -137,15 +156,39 @@ func (m *Manager) Lead(want map[int32]partition.Partition) {
 			m.runtime.Resign(p)
 			m.closeGroups(p)
 			delete(m.leading, p)
+			m.fences.Delete(p)
 		}
 	}
 	for p, log := range want {
 		if m.leading[p] == nil {
 			m.modes.forget() // a migration may have refreshed another daemon's cache instead
+			if inEtcd, ok := log.(*etcdlog.Log); ok {
+				m.fences.Store(p, inEtcd.Lead().Holds())
+			}
 			m.runtime.Lead(p, log)
 			m.leading[p] = log
 		}
 	}
+}
+
+// Loading reports whether a partition that is led here is still being read.
+func (m *Manager) Loading(p int32) bool { return m.runtime.Loading(p) }
+
+// inEtcd reports whether a partition that is led here is stored in etcd.
+func (m *Manager) inEtcd(p int32) bool {
+	_, is := m.fences.Load(p)
+	return is
+}
+
+// leadOf returns the condition that this daemon still coordinates a group, if another one could.
+func (m *Manager) leadOf(group string) []registry.Cond {
+	snap := m.opts.Cluster.Snapshot()
+	if p, _, _, err := locate(&snap, group); err == nil {
+		if holds, ok := m.fences.Load(p); ok {
+			return []registry.Cond{holds.(registry.Cond)}
+		}
+	}
+	return nil
 }
 
 // Close stops all background work and releases all partitions.

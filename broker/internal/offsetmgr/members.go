@@ -139,6 +139,9 @@ func (m *Manager) onTimer(t *shard, name string, now time.Time) coordinator.Resu
 
 func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 	r := coordinator.Result{Once: true}
+	if m.inEtcd(t.partition) {
+		m.loaded.Store(t.partition, true)
+	}
 	t.groups.Loaded(now, func(name string, at time.Time) { r.Timers = append(r.Timers, coordinator.Timer{Key: name, At: at}) })
 	m.requestAudit()
 	return r

@@ -1,7 +1,9 @@
 package offsetmgr
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -84,6 +86,21 @@ func (m *Manager) purge(p int32, topic string, id uuid.UUID) {
 				"topic", topic, "partition", p, "error", err)
 		}
 	}
+}
+
+// purgeLoaded removes the offsets of deleted topics from the partitions that were loaded from
+// etcd. They may have had no leader at the time of the deletion.
+func (m *Manager) purgeLoaded(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, sweepTimeout)
+	defer cancel()
+	for p := range m.loaded.Range {
+		m.loaded.Delete(p)
+		if err := m.sweepPartition(ctx, p.(int32), false); err != nil && !errors.Is(err, coordinator.ErrLoading) && !errors.Is(err, coordinator.ErrNotCoordinator) {
+			m.loaded.Store(p, true)
+			return fmt.Errorf("remove the offsets of deleted topics: %w", err)
+		}
+	}
+	return nil
 }
 
 // purgeRetry is the delay after a failed purge, usually of a partition that is loading.

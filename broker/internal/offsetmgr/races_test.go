@@ -343,14 +343,14 @@ func TestSweepWhileATopicHasNoID(t *testing.T) {
 	}
 	r.topic("t", 0) // as at a start
 	r.topic("t", noID)
-	if err := r.sweepPartition(t.Context(), 0); err != nil {
+	if err := r.sweepPartition(t.Context(), 0, true); err != nil {
 		t.Fatal(err)
 	}
 	if at, err := r.fetches(offsets.Fence{}); at != 10 || err != nil {
 		t.Errorf("offset %d, %v", at, err)
 	}
 	r.topic("t", 3)
-	if err := r.sweepPartition(t.Context(), 0); err != nil {
+	if err := r.sweepPartition(t.Context(), 0, true); err != nil {
 		t.Fatal(err)
 	}
 	if at, err := r.fetches(offsets.Fence{}); at != offsets.None || err != nil {
@@ -367,14 +367,14 @@ func TestSweepWhileTheRegistryIsEmpty(t *testing.T) {
 	}
 	r.topic("t", 0)
 	r.put(r.opts.Root.ClusterID(), "")
-	if err := r.sweepPartition(t.Context(), 0); err == nil {
+	if err := r.sweepPartition(t.Context(), 0, true); err == nil {
 		t.Error("it was swept")
 	}
 	if at, err := r.fetches(offsets.Fence{}); at != 10 || err != nil {
 		t.Errorf("offset %d, %v", at, err)
 	}
 	r.put(r.opts.Root.ClusterID(), "x")
-	if err := r.sweepPartition(t.Context(), 0); err != nil {
+	if err := r.sweepPartition(t.Context(), 0, true); err != nil {
 		t.Fatal(err)
 	}
 	if at, err := r.fetches(offsets.Fence{}); at != offsets.None || err != nil {
@@ -471,7 +471,7 @@ func TestWhatASweepLeaves(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.put(id, "")
-			if err := r.sweepPartition(t.Context(), 0); err != nil {
+			if err := r.sweepPartition(t.Context(), 0, true); err != nil {
 				t.Fatal(err)
 			}
 			if at, err := r.fetches(offsets.Fence{}); (at == 10) != c.stays || err != nil {

@@ -4,6 +4,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/etcdlog"
 	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/offsets"
 )
@@ -86,7 +87,11 @@ func (m *Manager) newShard(p int32) *shard {
 	m.latestMu.Lock()
 	defer m.latestMu.Unlock()
 	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), partition: p}
-	t.groups = group.New(m.opts.Groups, group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory})
+	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory}
+	if m.inEtcd(p) {
+		env.Grace = etcdlog.Freshness
+	}
+	t.groups = group.New(m.opts.Groups, env)
 	// Late commits can arrive on connections that outlive a table.
 	t.Inherit(m.latest[p].floors)
 	m.latest[p] = predecessor{t.Legacy(), t.groups}

@@ -168,7 +168,7 @@ func (r *Registration) brokerRecord(lease registry.LeaseID) ([]byte, error) {
 		return nil, err
 	}
 	return registry.Encode(registry.BrokerRecord{Version: 1, Host: r.opts.Host, Port: r.opts.Port,
-		JMXPort: -1, Timestamp: strconv.FormatInt(time.Now().UnixMilli(), 10)})
+		JMXPort: -1, Timestamp: strconv.FormatInt(time.Now().UnixMilli(), 10), Format: registry.FormatEtcdStore})
 }
 
 func (r *Registration) onAnnounceEvent(e registry.AnnounceEvent) {

@@ -1,0 +1,31 @@
+package broker
+
+import (
+	"net"
+
+	"github.com/muster-io/muster/broker/internal/leaders"
+	"github.com/muster-io/muster/broker/internal/offsetmgr"
+)
+
+// assembleLeaders creates the part that leads the offsets topic's partitions in etcd. It and
+// the coordinator use each other.
+func (d *Daemon) assembleLeaders() {
+	cfg := &d.cfg
+	d.leaders = leaders.New(leaders.Options{
+		BrokerID: cfg.ID, Topic: d.offsets.Topic(), SessionTimeout: cfg.SessionTimeout, CommitTimeout: cfg.OffsetsCommitTimeout,
+		Store: d.store, Root: cfg.Root, Session: d.registration, Coordinator: d.offsets, Dial: new(net.Dialer).DialContext,
+		MarkDirectory: d.dir.SetUsesEtcd, Import: d.logs.Import, Metrics: d.metrics, Logger: d.log,
+	})
+	d.offsets.SetLeaders(offsetmgr.Leaders{Await: d.leaders.Await, Leaderless: d.leaders.Leaderless, Default: d.prefersEtcd})
+	d.state.SetOtherStore(d.leaders.Partition)
+}
+
+// prefersEtcd reports whether a new offsets topic is to be stored in etcd. That helps only if
+// etcd and another daemon can outlive this one.
+func (d *Daemon) prefersEtcd() bool {
+	current, all := d.leaders.Daemons(), len(d.state.LiveBrokers())
+	if d.server != nil {
+		return current == all && d.server.Members() >= 3
+	}
+	return current == all && all >= 2
+}
