@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -143,7 +144,7 @@ func TestManualTellsErrors(t *testing.T) {
 			t.Errorf("a coordinator that comes back: %v, %d is committed", err, c.Offset("orders", 0))
 		}
 		c.Script(commitKey, offsetstest.Answer{Code: 16})
-		c.Script(lookupKey, offsetstest.Codes(15, 15, 15, 15)...)
+		c.Script(lookupKey, offsetstest.Codes(slices.Repeat([]int16{15}, 100)...)...)
 		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
 		defer cancel()
 		if err := o.Commit(ctx, map[offsets.Claim]int64{claims(0, 0)[0]: 1})[partition(0)]; !errors.Is(err, context.DeadlineExceeded) {

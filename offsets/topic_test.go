@@ -309,3 +309,34 @@ func TestTopicClose(t *testing.T) {
 		}
 	})
 }
+
+// The commit after the loss of a coordinator waits for the successor, and no longer.
+func TestTopicFindsTheSuccessor(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		lost, successor := offsetstest.New(), offsetstest.New()
+		defer successor.Close()
+		now := lost
+		o := offsets.NewTopic(offsets.TopicOptions{Store: memory.New(), Group: "g", Brokers: lost.Brokers,
+			Dial: func(ctx context.Context, address string) (net.Conn, error) { return now.Dial(ctx, address) }})
+		defer o.Close()
+		commit := func(offset int64, want time.Duration) {
+			t.Helper()
+			began := time.Now()
+			out, err := o.Commit(t.Context(), []offsets.Commit{{Partition: partition(0), Offset: offset, Token: 5}})
+			if took := time.Since(began); err != nil || !out[0].Stored || now.Offset("orders", 0) != offset || took != want {
+				t.Fatalf("offset %d: %v, %v after %v, want %v", offset, out, err, took, want)
+			}
+		}
+		commit(1, 0)
+		time.Sleep(time.Hour)
+		commit(2, 0)
+		if n := lost.Requests(lookupKey); n != 1 {
+			t.Errorf("%d lookups, though the connection was only idle", n)
+		}
+		lost.Close()
+		time.Sleep(time.Second)
+		now = successor
+		successor.Script(lookupKey, offsetstest.Codes(slices.Repeat([]int16{15}, 21)...)...)
+		commit(3, 20*100*time.Millisecond+offsets.DefaultBackoff)
+	})
+}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"strconv"
 	"time"
 
@@ -25,6 +26,9 @@ const (
 	LookupTimeout = 3 * time.Second
 	// maxFrame bounds the memory that a response may claim.
 	maxFrame = 64 << 20
+	// A Channel that has lost its coordinator repeats so many lookups after retryInterval,
+	// because another daemon takes over within moments.
+	quickLookups = 20
 )
 
 // Channel is a connection to the coordinator of one group. All exported fields are
@@ -40,17 +44,23 @@ type Channel struct {
 	conn  *conn    // nil while disconnected
 	known []string // the last successful result of Brokers
 	turn  int      // index in known of the broker that was asked last
+	quick int      // how many quickLookups are left
 }
 
 // Request connects if necessary and sends req once. After an error the request may or
 // may not have taken effect.
 func (c *Channel) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if c.conn != nil && c.conn.closedWhileIdle() {
+		c.Disconnect()
+	}
 	if _, err := c.Connect(ctx); err != nil {
 		return nil, err
 	}
 	res, err := c.conn.roundTrip(ctx, req, c.Timeout)
 	if err != nil || ctx.Err() != nil || coordinatorMoved(res) {
 		c.Disconnect()
+	} else {
+		c.conn.watchIdle()
 	}
 	return res, err
 }
@@ -69,7 +79,11 @@ func (c *Channel) Connect(ctx context.Context) (address string, err error) {
 		if ctx.Err() == nil {
 			c.Logger.Debug("no offset coordinator, looking again", "group", c.Group, "error", err)
 		}
-		if !pause.Sleep(ctx, c.Backoff) {
+		wait := c.Backoff
+		if c.quick > 0 {
+			wait, c.quick = min(wait, retryInterval), c.quick-1
+		}
+		if !pause.Sleep(ctx, wait) {
 			return "", fmt.Errorf("look up the offset coordinator of group %s: %w (%w)", c.Group, err, ctx.Err())
 		}
 	}
@@ -80,7 +94,7 @@ func (c *Channel) Connect(ctx context.Context) (address string, err error) {
 func (c *Channel) Disconnect() {
 	if c.conn != nil {
 		_ = c.conn.nc.Close()
-		c.conn = nil
+		c.conn, c.quick = nil, quickLookups
 	}
 }
 
@@ -164,7 +178,28 @@ type conn struct {
 	nc      net.Conn
 	address string
 	format  *kmsg.RequestFormatter
-	last    int32 // correlation ID
+	last    int32      // correlation ID
+	idle    chan error // receives the end of the read that watchIdle has begun
+}
+
+// watchIdle reads between two requests, to notice that the broker has closed the connection.
+// Otherwise the first commit after the loss of a coordinator would always fail.
+func (c *conn) watchIdle() {
+	c.idle = make(chan error, 1)
+	_ = c.nc.SetReadDeadline(time.Time{}) // if it fails, so does the read
+	go func() {
+		_, err := c.nc.Read(make([]byte, 1))
+		c.idle <- err
+	}()
+}
+
+// closedWhileIdle ends the read of watchIdle, and reports whether the connection is useless.
+func (c *conn) closedWhileIdle() bool {
+	if c.idle == nil {
+		return false
+	}
+	_ = c.nc.SetReadDeadline(time.Unix(1, 0)) // it fails only if the read has ended
+	return !errors.Is(<-c.idle, os.ErrDeadlineExceeded)
 }
 
 // roundTrip sends a request and reads its response. If it fails or ctx is done, the
