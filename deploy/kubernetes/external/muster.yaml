@@ -3,8 +3,9 @@
 # two things that docs/deployment.md says how to make: the ConfigMap muster-etcd-ca
 # with ca.crt, and the Secret muster-etcd-user with the user's password.
 #
-# That etcd must compact its history (--auto-compaction-retention=1h), or it fills up
-# and stops taking writes. The daemons do not compact an external etcd.
+# That etcd must compact its history (--auto-compaction-mode=periodic
+# --auto-compaction-retention=2m), or it fills up and stops taking writes. The daemons do
+# not compact an external etcd.
 apiVersion: v1
 kind: ConfigMap
 metadata:
