@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -35,12 +37,13 @@ type link struct {
 // Broker sends requests to one broker. It may send a request twice.
 type Broker struct {
 	Node
-	link *link
+	link     *link
+	refusals *sync.Map // of the Cluster
 }
 
 // Connect returns the broker n, once it has responded.
 func (c *Cluster) Connect(ctx context.Context, n Node) (*Broker, error) {
-	b := &Broker{n, c.linkTo(n.Address)}
+	b := &Broker{n, c.linkTo(n.Address), &c.refusals}
 	select {
 	case <-b.link.ready:
 	case <-b.link.ctx.Done():
@@ -56,7 +59,31 @@ func (b *Broker) unreachable(cause error) error {
 	if errors.Is(cause, context.Canceled) || errors.Is(cause, kgo.ErrClientClosed) {
 		return cause
 	}
-	return fmt.Errorf("%s %w: %w", b.Node, ErrUnreachable, cause)
+	err := fmt.Errorf("%s %w: %w", b.Node, ErrUnreachable, cause)
+	if b.ID >= 0 && errors.Is(cause, syscall.ECONNREFUSED) {
+		first, _ := b.refusals.LoadOrStore(b.Address, time.Now())
+		if time.Since(first.(time.Time)) < successionLimit {
+			return justLost{err}
+		}
+	}
+	return err
+}
+
+// successionLimit is how long a cluster may go on naming a dead broker as a coordinator before
+// another takes over. It covers an election in etcd.
+const successionLimit = 3 * time.Second
+
+// justLost is the error of a broker that the cluster names, but that has begun to refuse
+// connections within successionLimit.
+type justLost struct{ error }
+
+func (e justLost) Unwrap() error { return e.error }
+
+// Moving reports whether err may pass without a restart: the coordinator is loading, or
+// another broker may be about to take over.
+func Moving(err error) bool {
+	_, lost := errors.AsType[justLost](err)
+	return lost || kerr.IsRetriable(err)
 }
 
 func (c *Cluster) linkTo(address string) *link {
@@ -79,6 +106,7 @@ func (c *Cluster) maintain(l *link, address string) {
 	if err := c.negotiate(l, address); err != nil {
 		l.fail(err)
 	} else {
+		c.refusals.Delete(address)
 		close(l.ready)
 		<-l.ctx.Done()
 		l.client.Close()

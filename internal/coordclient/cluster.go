@@ -38,6 +38,8 @@ type Cluster struct {
 
 	mu    sync.Mutex
 	links map[string]*link // by address
+
+	refusals sync.Map // by address, the time.Time since which it refuses connections
 }
 
 // NewCluster returns the cluster at seeds (host:port). It connects on first use.

@@ -70,7 +70,7 @@ func (c *Client) DescribeClassic(ctx context.Context, groups ...string) map[stri
 		for part := range slices.Chunk(pending, describeBatch) {
 			c.describeOnce(ctx, part, found)
 		}
-		pending = slices.DeleteFunc(pending, func(group string) bool { return !kerr.IsRetriable(found[group].Err) })
+		pending = slices.DeleteFunc(pending, func(group string) bool { return !coordclient.Moving(found[group].Err) })
 		return len(pending) > 0
 	})
 	return found

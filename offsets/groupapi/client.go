@@ -118,7 +118,7 @@ func (c *Client) Fetch(ctx context.Context, groups ...string) (map[string]map[Pa
 		for part := range slices.Chunk(pending, fetchBatch) {
 			c.fetchOnce(ctx, part, found, failed)
 		}
-		pending = slices.DeleteFunc(pending, func(group string) bool { return !kerr.IsRetriable(failed[group]) })
+		pending = slices.DeleteFunc(pending, func(group string) bool { return !coordclient.Moving(failed[group]) })
 		return len(pending) > 0
 	})
 	if len(failed) > 0 {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -14,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/internal/coordclient"
 	"github.com/muster-io/muster/internal/soak"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
@@ -23,6 +25,8 @@ import (
 type kafka struct {
 	versions     *kversion.Versions
 	self, frozen net.Listener
+	// takeover, if not nil, counts down the lookups until broker 1 takes over from broker 2.
+	takeover *atomic.Int32
 }
 
 func listen(t *testing.T) net.Listener {
@@ -99,6 +103,10 @@ func (k kafka) coordinator(group string) kmsg.FindCoordinatorResponseCoordinator
 
 func (k kafka) respond(req kmsg.Request) kmsg.Response {
 	res := req.ResponseKind()
+	takenOver := false
+	if key := kmsg.Key(req.Key()); k.takeover != nil && (key == kmsg.Metadata || key == kmsg.FindCoordinator) {
+		takenOver = k.takeover.Add(-1) < 0
+	}
 	switch res := res.(type) {
 	case *kmsg.ApiVersionsResponse:
 		k.versions.EachMaxKeyVersion(func(key, v int16) {
@@ -111,13 +119,20 @@ func (k kafka) respond(req kmsg.Request) kmsg.Response {
 			res.Brokers = append(res.Brokers, kmsg.MetadataResponseBroker{NodeID: 2, Host: "127.0.0.1", Port: port(k.frozen)})
 			partitions[1].Leader = 2
 		}
+		if takenOver {
+			partitions[1].Leader = 1
+		}
 		res.Topics = []kmsg.MetadataResponseTopic{{Topic: new("t"), Partitions: partitions}, {Topic: new("__consumer_offsets"), Partitions: partitions}}
 	case *kmsg.FindCoordinatorResponse:
 		req := req.(*kmsg.FindCoordinatorRequest)
 		c := k.coordinator(req.CoordinatorKey)
 		res.ErrorCode, res.NodeID, res.Host, res.Port = c.ErrorCode, c.NodeID, c.Host, c.Port
 		for _, group := range req.CoordinatorKeys {
-			res.Coordinators = append(res.Coordinators, k.coordinator(group))
+			c := k.coordinator(group)
+			if takenOver {
+				c.NodeID, c.Port = 1, port(k.self)
+			}
+			res.Coordinators = append(res.Coordinators, c)
 		}
 	case *kmsg.OffsetFetchResponse:
 		res.Groups = []kmsg.OffsetFetchResponseGroup{{Group: "near", Topics: []kmsg.OffsetFetchResponseGroupTopic{
@@ -174,6 +189,20 @@ func TestOneBrokerDoesNotHideTheOthers(t *testing.T) {
 				t.Errorf("ListOffsets: %v, %v", ends, err)
 			}
 		})
+	}
+}
+
+func TestReadsFindTheSuccessorOfAKilledCoordinator(t *testing.T) {
+	k := kafka{versions: kversion.Stable(), frozen: listen(t), takeover: new(atomic.Int32)}
+	lister, describer := k.start(t, groupapi.Open), k.start(t, groupapi.Open)
+	k.frozen.Close()
+	k.takeover.Store(1)
+	if _, err := lister.Groups(t.Context()); err != nil {
+		t.Error(err)
+	}
+	k.takeover.Store(1)
+	if err := describer.DescribeClassic(t.Context(), "far")["far"].Err; errors.Is(err, coordclient.ErrUnreachable) {
+		t.Error(err)
 	}
 }
 

@@ -35,7 +35,7 @@ const (
 func (c *Client) Groups(ctx context.Context) (list []Group, err error) {
 	coordclient.Repeat(ctx, coordclient.Patience(ctx), func() bool {
 		list, err = c.listOnce(ctx)
-		return kerr.IsRetriable(err)
+		return coordclient.Moving(err)
 	})
 	if err != nil {
 		err = fmt.Errorf("list groups: %w", err)
@@ -87,7 +87,7 @@ func groupsOf(ctx context.Context, b *coordclient.Broker) (map[string]Group, err
 // Describe describes one group. A group that its coordinator does not know has the
 // state "Dead". For Kafka 0.8.2 the error is errors.ErrUnsupported.
 func (c *Client) Describe(ctx context.Context, group string) (g Group, err error) {
-	err = c.cluster.WithCoordinator(ctx, group, kerr.IsRetriable, func(b *coordclient.Broker) error {
+	err = c.cluster.WithCoordinator(ctx, group, coordclient.Moving, func(b *coordclient.Broker) error {
 		g, err = describeClassic(ctx, b, group)
 		if err == nil && g.State == StateDead && b.Supports(kmsg.ConsumerGroupDescribe, 0) && b.Supports(kmsg.ConsumerGroupHeartbeat, 0) {
 			g, err = describeNewer(ctx, b, group)

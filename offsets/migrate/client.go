@@ -38,7 +38,7 @@ func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartiti
 type impatient struct{ *Coordinator }
 
 func (c impatient) Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error) {
-	return c.fetch(ctx, group, kerr.IsRetriable)
+	return c.fetch(ctx, group, coordclient.Moving)
 }
 
 func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error) bool) (map[TopicPartition]int64, error) {
