@@ -49,7 +49,7 @@ func (d *Daemon) assemble() {
 	d.offsets = offsetmgr.New(offsetmgr.Options{
 		BrokerID: cfg.ID, Address: d.Address(), Partitions: cfg.OffsetsTopicPartitions,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
-		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
+		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes, PreferEtcd: d.prefersEtcd,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout,
 			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes},
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,

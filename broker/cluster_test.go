@@ -43,6 +43,14 @@ func startThree(t *testing.T, options ...func(*broker.Config)) *threeDaemons {
 	return c
 }
 
+// createOffsetsTopic creates __consumer_offsets in a store.
+func (c *threeDaemons) createOffsetsTopic(partitions int32, store string) {
+	c.t.Helper()
+	spec := registry.TopicSpec{Name: "__consumer_offsets", Partitions: partitions, ReplicationFactor: 1, Config: map[string]string{registry.SettingStore: store}}
+	_, err := registry.CreateTopic(c.t.Context(), c.st, "", spec, []int32{1, 2, 3})
+	must(c.t, err)
+}
+
 func (c *threeDaemons) metadata(of int32, topics ...string) *kmsg.MetadataResponse {
 	c.t.Helper()
 	req := kmsg.NewPtrMetadataRequest()

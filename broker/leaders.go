@@ -4,7 +4,6 @@ import (
 	"net"
 
 	"github.com/muster-io/muster/broker/internal/leaders"
-	"github.com/muster-io/muster/broker/internal/offsetmgr"
 )
 
 // assembleLeaders creates the part that leads the offsets topic's partitions in etcd. It and
@@ -16,7 +15,7 @@ func (d *Daemon) assembleLeaders() {
 		Store: d.store, Root: cfg.Root, Session: d.registration, Coordinator: d.offsets, Dial: new(net.Dialer).DialContext,
 		MarkDirectory: d.dir.SetUsesEtcd, Import: d.logs.Import, Metrics: d.metrics, Logger: d.log,
 	})
-	d.offsets.SetLeaders(offsetmgr.Leaders{Await: d.leaders.Await, Leaderless: d.leaders.Leaderless, Default: d.prefersEtcd})
+	d.offsets.SetLeaders(d.leaders)
 	d.state.SetOtherStore(d.leaders.Partition)
 }
 

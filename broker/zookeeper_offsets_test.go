@@ -30,7 +30,13 @@ type movingGroup struct {
 }
 
 func newMovingGroup(t *testing.T, partitions int32) *movingGroup {
+	return newMovingGroupIn(t, partitions, registry.StoreEtcd)
+}
+
+// newMovingGroupIn is newMovingGroup with a choice of the offsets topic's store.
+func newMovingGroupIn(t *testing.T, partitions int32, store string) *movingGroup {
 	g := &movingGroup{threeDaemons: startThree(t, listenForZooKeeper, onePromptCoordinator, func(c *broker.Config) { c.HTTP = "127.0.0.1:0" })}
+	g.createOffsetsTopic(1, store)
 	create(t, g.st, "t", partitions, 1)
 	for _, d := range g.live {
 		shown(t, d, "t")
@@ -316,9 +322,21 @@ func TestZooKeeperClientsBesideNegativeOffsets(t *testing.T) {
 	})
 }
 
-func TestZooKeeperCommitWaitsForTheCoordinator(t *testing.T) {
+func TestZooKeeperCommitFindsTheNextCoordinator(t *testing.T) {
 	t.Parallel()
 	g := newMovingGroup(t, 1)
+	member := g.join("a", 0)
+	g.move(migrate.Migrate, registry.StorageDual)
+	member.commit(0, 15)
+	g.stop(g.coordinator)
+	member.commit(0, 20)
+	g.coordinator = coordinated(t, g.live[g.other], "g")
+	g.wantOffsets("another daemon coordinates", 20, 20)
+}
+
+func TestZooKeeperCommitWaitsForTheCoordinator(t *testing.T) {
+	t.Parallel()
+	g := newMovingGroupIn(t, 1, registry.StoreDisk)
 	member := g.join("a", 0)
 	member.commit(0, 10)
 	g.move(migrate.Migrate, registry.StorageDual)

@@ -2,7 +2,9 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -20,6 +22,10 @@ import (
 // starting, because clients back off for seconds after an error. They also wait for the
 // next leader of a partition in etcd. A group on the disk of a broker that is not alive gets
 // COORDINATOR_NOT_AVAILABLE at once.
+//
+// A daemon that is cut off from etcd cannot tell who leads a partition there. It answers
+// COORDINATOR_NOT_AVAILABLE, or closes the connection, since Java's client would otherwise
+// never ask another daemon.
 //
 // Not done: transactions. A transactional id is refused with
 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED, on which every client gives up at once. Nor
@@ -57,6 +63,17 @@ type startingCoordinator interface {
 	Starting(group string) bool
 }
 
+// cutOffCoordinator is optionally implemented by Groups.
+type cutOffCoordinator interface {
+	// CutOff reports whether only another daemon can know a group's coordinator.
+	CutOff(group string) bool
+}
+
+// cutOffConnectionAge spares new connections, so that clients can still fetch in an outage of etcd.
+const cutOffConnectionAge = 3 * time.Second
+
+var errCutOff = errors.New("the client must ask another daemon for its coordinator, because this one is cut off from etcd")
+
 func (h *handlers) registerFindCoordinator(srv *wire.Server) {
 	srv.Register(int16(kmsg.FindCoordinator), findCoordinatorMin, findCoordinatorMax, h.findCoordinator)
 }
@@ -71,6 +88,10 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 		return wire.Fail(fmt.Errorf("%d keys in a request for coordinators, at most %d", len(keys), maxCoordinatorKeys))
 	}
 	return func(ctx context.Context) (kmsg.Response, error) {
+		c, ok := h.opts.Groups.(cutOffCoordinator)
+		if ok && !r.Connected.IsZero() && time.Since(r.Connected) > cutOffConnectionAge && slices.ContainsFunc(keys, c.CutOff) {
+			return nil, errCutOff
+		}
 		wait, cancel := context.WithTimeout(ctx, registryWait)
 		defer cancel()
 		resp := kmsg.NewPtrFindCoordinatorResponse()

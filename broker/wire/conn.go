@@ -58,6 +58,9 @@ type Request struct {
 	Remote   string       // address of the client
 	Received time.Time    // when its last byte arrived
 
+	// Connected is when the client has connected; zero without a connection.
+	Connected time.Time
+
 	// Draining is closed when the server begins to shut down. A long poll then answers
 	// with what it has.
 	Draining <-chan struct{}
@@ -101,6 +104,8 @@ type conn struct {
 	remote string
 	window window
 
+	connected time.Time
+
 	queue  chan pending // to the writer; nil while it dozes. Never full: window admits no more than its capacity
 	writer sync.WaitGroup
 	last   bool // the queue is closed for good
@@ -128,7 +133,9 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 		nc:     nc,
 		raw:    socket(nc),
 		remote: nc.RemoteAddr().String(),
-		window: newWindow(s.opts.MaxInFlight, s.opts.MaxInFlightBytes),
+
+		connected: time.Now(),
+		window:    newWindow(s.opts.MaxInFlight, s.opts.MaxInFlightBytes),
 	}
 	c.ctx, c.cancel = context.WithCancelCause(ctx)
 	return c
@@ -298,6 +305,7 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 		ClientID:      h.clientID,
 		Remote:        c.remote,
 		Received:      received,
+		Connected:     c.connected,
 		Draining:      c.srv.draining,
 		correlationID: h.correlationID,
 		bytes:         size,

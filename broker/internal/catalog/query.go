@@ -31,8 +31,9 @@ func (c *Catalog) Topic(name string) (api.Topic, bool) {
 		Partitions: make([]api.PartitionInfo, 0, len(t.record.Partitions))}
 	for number, replicas := range t.record.Partitions {
 		state := t.state(number)
-		if state.InEtcd() && state.Leader >= 0 { // clients expect the leader among the replicas
-			replicas = []int32{state.Leader}
+		if state.InEtcd() { // only the leader counts, and clients expect it among the replicas
+			replicas = slices.DeleteFunc([]int32{state.Leader}, func(id int32) bool { return id < 0 })
+			state.ISR = replicas
 		}
 		topic.Partitions = append(topic.Partitions, api.PartitionInfo{Number: number, Home: t.record.Partition(name, number).Home, Leader: state.Leader,
 			LeaderEpoch: state.LeaderEpoch, Replicas: replicas, ISR: state.ISR, InEtcd: state.InEtcd()})

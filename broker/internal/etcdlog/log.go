@@ -36,7 +36,7 @@ type Log struct {
 	lead     Lead // its Revision is guarded by mu
 	maxBatch atomic.Int64
 
-	listingMu sync.Mutex // held while the records are listed
+	lister chan struct{} // holds a token while a reader lists the records
 
 	mu  sync.Mutex
 	err error // why the log is closed
@@ -59,7 +59,7 @@ var _ partition.Partition = (*Log)(nil)
 
 // Open reads a partition whose lead the caller has taken, and returns it for the caller to Close.
 func (w *Writer) Open(ctx context.Context, lead Lead) (*Log, error) {
-	l := &Log{w: w, lead: lead, grown: map[int64]chan struct{}{}, followers: map[*func()]bool{}}
+	l := &Log{w: w, lead: lead, lister: make(chan struct{}, 1), grown: map[int64]chan struct{}{}, followers: map[*func()]bool{}}
 	found, err := l.list(ctx)
 	if err != nil {
 		return nil, err

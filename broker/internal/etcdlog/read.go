@@ -107,8 +107,8 @@ func (l *Log) from(offset int64) (records []coordkeys.Record, end int64, err err
 	if ok {
 		return records, end, err
 	}
-	l.listingMu.Lock()
-	defer l.listingMu.Unlock()
+	l.lister <- struct{}{} // each holder has a time limit
+	defer func() { <-l.lister }()
 	if records, end, ok, err = l.cached(offset); ok {
 		return records, end, err
 	}

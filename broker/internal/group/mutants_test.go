@@ -60,7 +60,7 @@ var mutants = []mutant{
 	{"write completes a later generation", "records.go", " && g.assigned", ""},
 	{"sync ignores a failed write", "records.go", "s.completeSync(err)", "s.completeSync(nil)"},
 	{"record without instance ids", "records.go", " InstanceID: mb.instance,", ""},
-	{"no sessions after a load", "records.go", "s.startSession(mb)", "_ = mb"},
+	{"no sessions after a load", "records.go", "mb.expires = s.after(millis(mb.sessionMs) + m.env.Grace)", "_ = mb"},
 	{"table deletes the record", "records.go", "case g == nil || !g.exists:", "case true:"},
 
 	{"leader outlives its leave", "leave.go", "case g.leader == mb:", "case false:"},

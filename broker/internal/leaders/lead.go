@@ -24,6 +24,7 @@ const (
 	swapTimeout = 2 * time.Second
 	// drainTimeout bounds the wait for the writes of a partition that is given up.
 	drainTimeout = 500 * time.Millisecond
+	leaveTimeout = 4 * time.Second
 
 	maxOpening  = 8
 	openTimeout = time.Minute
@@ -35,28 +36,29 @@ const (
 func (l *Leaders) leadLoop(ctx context.Context) {
 	for backoff := failurePause; ctx.Err() == nil; {
 		interval, failed := l.step(ctx)
+		wake := l.wakeLeads
 		if failed {
-			pause.Sleep(ctx, backoff)
-			backoff = min(backoff+failurePause, idleInterval)
-			continue
+			interval, wake, backoff = backoff, nil, min(backoff+failurePause, idleInterval)
+		} else {
+			backoff = failurePause
 		}
-		backoff = failurePause
 		var timer <-chan time.Time
 		if interval > 0 {
 			timer = time.After(interval)
 		}
 		select {
 		case <-ctx.Done():
-		case <-l.wakeLeads:
+		case <-wake:
 		case <-timer:
+		case left := <-l.leave:
+			l.giveUpAll(ctx)
+			close(left)
 		}
 	}
 }
 
 // step carries out one plan. It returns the time until the next, or 0 to wait for an event.
 func (l *Leaders) step(ctx context.Context) (interval time.Duration, failed bool) {
-	l.stepMu.Lock()
-	defer l.stepMu.Unlock()
 	view, next, vacancies := l.nextPlan()
 	l.syncProbes(ctx, &view)
 	if len(next.drop) > 0 {
@@ -292,10 +294,22 @@ func (l *Leaders) giveUp(ctx context.Context, partitions []int32) error {
 }
 
 // Leave hands the partitions in etcd to other daemons, and takes no more. It returns when they
-// have new leaders, or within a few seconds.
+// have new leaders, or after leaveTimeout.
 func (l *Leaders) Leave(ctx context.Context) {
-	l.stepMu.Lock()
-	defer l.stepMu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	defer cancel()
+	left := make(chan struct{})
+	select {
+	case l.leave <- left:
+	case <-ctx.Done():
+	}
+	select {
+	case <-left:
+	case <-ctx.Done():
+	}
+}
+
+func (l *Leaders) giveUpAll(ctx context.Context) {
 	l.mu.Lock()
 	l.leaving = true
 	partitions, others := slices.Sorted(maps.Keys(l.leads)), l.planner.othersLive(time.Now())

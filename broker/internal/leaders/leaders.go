@@ -71,7 +71,9 @@ type Leaders struct {
 	work                 sync.WaitGroup // of Run
 	opening              chan struct{}  // holds a token for each partition that is being listed
 
-	stepMu sync.Mutex // held for each step of the lead loop, and by Leave
+	leave chan chan struct{} // asks the lead loop to leave, and to close the channel then
+
+	// These belong to the lead loop.
 	probes map[catalog.Daemon]context.CancelFunc
 	warned time.Time
 
@@ -104,7 +106,8 @@ type handover struct {
 // New returns Leaders that lead nothing in etcd until Run.
 func New(o Options) *Leaders {
 	l := &Leaders{opts: o, planner: newPlanner(o.BrokerID), leads: map[int32]*lead{}, withheld: map[int32]bool{}, handovers: map[int32]handover{},
-		probes: map[catalog.Daemon]context.CancelFunc{}, wakeLeads: make(chan struct{}, 1), wakeMoves: make(chan struct{}, 1), opening: make(chan struct{}, maxOpening),
+		probes: map[catalog.Daemon]context.CancelFunc{}, wakeLeads: make(chan struct{}, 1), wakeMoves: make(chan struct{}, 1),
+		opening: make(chan struct{}, maxOpening), leave: make(chan chan struct{}),
 		events: metric.CountersBy(o.Metrics, "coordinator_leads_total", "Leads of partitions in etcd that began or ended at this daemon.",
 			"event", "taken", "given_up", "lost"),
 		moves: metric.CountersBy(o.Metrics, "coordinator_moves_total", "Partitions that this daemon has moved, by their new store.",
@@ -182,13 +185,19 @@ func (l *Leaders) Daemons() int {
 	return len(l.planner.view.Daemons)
 }
 
-// Leaderless reports whether a partition in etcd waits for a new leader, or this daemon cannot
-// tell who leads it.
+// Taken reports whether this daemon has taken a partition in etcd, or is moving it.
+func (l *Leaders) Taken(partition int32) bool {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.leads[partition] != nil || l.withheld[partition]
+}
+
+// Leaderless reports whether a partition in etcd waits for a new leader.
 func (l *Leaders) Leaderless(partition int32) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	s, _ := l.planner.view.State(partition)
-	return l.planner.leaderless(s, time.Now()) || s.InEtcd() && l.opts.Session.CheckSession() != nil
+	return l.planner.leaderless(s, time.Now())
 }
 
 // Await waits while this daemon takes, gives up or moves a partition, for up to handoverWait

@@ -55,13 +55,29 @@ func (m *Manager) localPartition(group string) (int32, error) {
 		return 0, err
 	case leader.ID != m.opts.BrokerID:
 		return 0, coordinator.ErrNotCoordinator
-	case !m.runtime.Leads(p):
+	case m.runtime.Leads(p):
+	case storedInEtcd(&snap, p) && !m.leaders.Taken(p): // the snapshot is out of date
+		return 0, coordinator.ErrNotCoordinator
+	default:
 		if _, err := m.opts.Cluster.Partition(offsetsTopic, p); errors.Is(err, kerr.KafkaStorageError) {
 			return 0, fmt.Errorf("%w: %w", kerr.CoordinatorNotAvailable, err)
 		}
 		return 0, coordinator.ErrLoading
 	}
 	return p, nil
+}
+
+func storedInEtcd(snap *api.Snapshot, p int32) bool {
+	topic, _ := snap.Topics.Get(offsetsTopic)
+	info, _ := topic.Partition(p)
+	return info.InEtcd
+}
+
+// CutOff reports whether a group's partition is in etcd, and this daemon has lost its session.
+func (m *Manager) CutOff(group string) bool {
+	snap := m.opts.Cluster.Snapshot()
+	p, _, _, err := locate(&snap, group)
+	return err == nil && storedInEtcd(&snap, p) && m.opts.Session.CheckSession() != nil
 }
 
 var errNoOffsetsTopic = fmt.Errorf("%w: there is no topic %s yet", kerr.CoordinatorNotAvailable, offsetsTopic)
@@ -78,6 +94,8 @@ func (m *Manager) Coordinator(ctx context.Context, group string) (api.Broker, er
 		return api.Broker{}, err
 	case err != nil:
 		return api.Broker{}, err
+	case m.CutOff(group):
+		return api.Broker{}, fmt.Errorf("%w: this daemon is cut off from etcd", kerr.CoordinatorNotAvailable)
 	case m.leaders.Leaderless(p):
 		return api.Broker{}, fmt.Errorf("%w: partition %d of %s waits for a new leader", kerr.CoordinatorNotAvailable, p, offsetsTopic)
 	case !alive:
@@ -91,7 +109,7 @@ func (m *Manager) Coordinator(ctx context.Context, group string) (api.Broker, er
 func (m *Manager) Starting(group string) bool {
 	snap := m.opts.Cluster.Snapshot()
 	if p, _, _, err := locate(&snap, group); err == nil && m.leaders.Leaderless(p) {
-		return true
+		return !m.CutOff(group)
 	}
 	p, err := m.localPartition(group)
 	if err == nil {
@@ -134,7 +152,7 @@ func (m *Manager) TopicSpec(spec registry.TopicSpec) registry.TopicSpec {
 		spec.Partitions = m.opts.Partitions
 	}
 	config := map[string]string{"cleanup.policy": "compact", "segment.bytes": offsetsSegmentBytes}
-	if m.leaders.Default() {
+	if m.opts.PreferEtcd != nil && m.opts.PreferEtcd() {
 		config[registry.SettingStore] = registry.StoreEtcd
 	}
 	maps.Copy(config, spec.Config)

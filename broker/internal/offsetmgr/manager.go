@@ -41,18 +41,18 @@ type Session interface {
 	VerifyCluster(context.Context) error
 }
 
-// Leaders are the manager's questions about partitions in etcd; see package leaders.
-type Leaders struct {
+// Leaders knows who leads the partitions in etcd; see package leaders.
+type Leaders interface {
 	// Await waits briefly while a partition changes its leader or store, and reports whether
 	// it has done so lately.
-	Await func(ctx context.Context, partition int32) bool
+	Await(ctx context.Context, partition int32) bool
 	// Leaderless reports whether a partition waits for a new leader.
-	Leaderless func(partition int32) bool
-	// Default reports whether a new offsets topic is to be stored in etcd.
-	Default func() bool
+	Leaderless(partition int32) bool
+	// Taken reports whether this daemon has taken a partition, or is moving it.
+	Taken(partition int32) bool
 }
 
-// Options configure a Manager. All fields are required.
+// Options configure a Manager. All fields but PreferEtcd are required.
 type Options struct {
 	BrokerID int32
 	Address  string // of this daemon; the seed for reaching other coordinators
@@ -63,6 +63,8 @@ type Options struct {
 	CommitTimeout    time.Duration // offsets.commit.timeout.ms
 	MetadataMaxBytes int           // offset.metadata.max.bytes
 	Groups           group.Config
+	// PreferEtcd, if set, reports whether a new offsets topic is to be stored in etcd.
+	PreferEtcd func() bool
 
 	Store   registry.Store
 	Root    registry.Root
@@ -113,7 +115,6 @@ const (
 func New(o Options) *Manager {
 	m := &Manager{opts: o, leading: map[int32]partition.Partition{}, latest: map[int32]predecessor{}, metrics: newOffsetMetrics(o.Metrics),
 		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
-	m.leaders = Leaders{Await: func(context.Context, int32) bool { return false }, Leaderless: func(int32) bool { return false }, Default: func() bool { return false }}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.modes, m.peer.m = newModeCache(&m.opts), m
 	m.writer = &registryWriter{opts: &m.opts, modes: m.modes, stored: m.metrics.registry, queued: linger.New()}
@@ -132,7 +133,7 @@ func New(o Options) *Manager {
 	return m
 }
 
-// SetLeaders makes the manager aware of partitions in etcd. Call it before any other method.
+// SetLeaders must be called before any other method.
 func (m *Manager) SetLeaders(l Leaders) { m.leaders = l }
 
 // Run writes commits to the registry and expires offsets until ctx ends. direct, if not

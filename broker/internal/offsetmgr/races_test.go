@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/cluster"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/groupmetrics"
+	"github.com/muster-io/muster/broker/internal/leaders"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/partition"
@@ -64,7 +65,9 @@ func race(t *testing.T) *raced {
 				(*f)()
 			}
 		}}})
-	r.reconciler = cluster.NewReconciler(r.state, cluster.Options{Store: r.st, Coordinator: r.Manager, Registration: r.session, Pulse: pulse, Logger: log})
+	onDisk := leaders.New(leaders.Options{BrokerID: 9, Coordinator: r.Manager, Metrics: metrics}) // it never runs
+	r.SetLeaders(onDisk)
+	r.reconciler = cluster.NewReconciler(r.state, cluster.Options{Store: r.st, Coordinator: r.Manager, Leaders: onDisk, Registration: r.session, Pulse: pulse, Logger: log})
 	r.work.Go(func() { r.reconciler.Run(t.Context(), nil) })
 	t.Cleanup(func() {
 		r.work.Wait()
