@@ -16,6 +16,7 @@ type daemon struct {
 	kafka  string        // host:port
 	etcd   string        // URL
 	toward time.Duration // from start to ready
+	ready  chan time.Time
 }
 
 // ports are those of one daemon. They stay the same over its restarts: the etcd
@@ -23,24 +24,44 @@ type daemon struct {
 type ports struct{ kafka, client, peer, zookeeper int }
 
 func freePorts() (p ports, err error) {
-	for _, to := range []*int{&p.kafka, &p.client, &p.peer, &p.zookeeper} {
-		// All are held until the last is found, so that they differ.
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return p, fmt.Errorf("find a free port: %w", err)
+	err = findPorts(&p)
+	return p, err
+}
+
+// findPorts fills in the ports of several daemons.
+func findPorts(all ...*ports) error {
+	for _, p := range all {
+		for _, to := range []*int{&p.kafka, &p.client, &p.peer, &p.zookeeper} {
+			// All are held until the last is found, so that they differ.
+			ln, err := net.Listen("tcp", "127.0.0.1:0")
+			if err != nil {
+				return fmt.Errorf("find a free port: %w", err)
+			}
+			defer ln.Close()
+			*to = ln.Addr().(*net.TCPAddr).Port
 		}
-		defer ln.Close()
-		*to = ln.Addr().(*net.TCPAddr).Port
 	}
-	return p, nil
+	return nil
 }
 
 func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
 
 // startDaemon returns when the daemon is ready.
 func (b *bench) startDaemon(ctx context.Context, dir string, p ports, more ...string) (*daemon, error) {
-	d := &daemon{b: b, kafka: loopback(p.kafka), etcd: "http://" + loopback(p.client)}
-	ready := make(chan time.Time, 1)
+	d, err := b.launchDaemon(dir, p, more...)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.awaitReady(ctx); err != nil {
+		d.kill()
+		return nil, err
+	}
+	return d, nil
+}
+
+// launchDaemon returns at once: a daemon of a cluster is not ready before the others run.
+func (b *bench) launchDaemon(dir string, p ports, more ...string) (*daemon, error) {
+	d := &daemon{b: b, kafka: loopback(p.kafka), etcd: "http://" + loopback(p.client), ready: make(chan time.Time, 1)}
 	var err error
 	d.process, err = b.start(spec{
 		name: "server",
@@ -49,30 +70,29 @@ func (b *bench) startDaemon(ctx context.Context, dir string, p ports, more ...st
 		lines: func(line string, at time.Time) {
 			if strings.HasPrefix(line, "ready") {
 				select {
-				case ready <- at:
+				case d.ready <- at:
 				default: // only the first counts
 				}
 			}
 		},
 	})
-	if err != nil {
-		return nil, err
-	}
+	return d, err
+}
+
+func (d *daemon) awaitReady(ctx context.Context) error {
 	limit := time.NewTimer(startLimit)
 	defer limit.Stop()
 	select {
-	case at := <-ready:
+	case at := <-d.ready:
 		d.toward = at.Sub(d.started)
-		return d, nil
+		return nil
 	case <-d.exited:
-		err = d.alive()
+		return d.alive()
 	case <-limit.C:
-		err = d.explain(fmt.Errorf("no ready line within %s", startLimit))
+		return d.explain(fmt.Errorf("no ready line within %s", startLimit))
 	case <-ctx.Done():
-		err = context.Cause(ctx)
+		return context.Cause(ctx)
 	}
-	d.kill()
-	return nil, err
 }
 
 // client is the command line of a client command of this daemon.

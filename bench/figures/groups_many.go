@@ -9,9 +9,6 @@ import (
 	"slices"
 	"syscall"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
@@ -156,21 +153,7 @@ func (c *crowd) heartbeat(way beat) error {
 // commit has each member commit its partitions, with the number of its link as the offset.
 func (c *crowd) commit(context.Context) error {
 	return together(len(c.links), func(i int) error {
-		request := func(m *member) kmsg.Request {
-			t := kmsg.OffsetCommitRequestTopic{Topic: commitTopic}
-			for _, p := range m.assigned {
-				t.Partitions = append(t.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: int64(i), LeaderEpoch: -1})
-			}
-			return &kmsg.OffsetCommitRequest{Version: 9, Group: m.group, MemberID: m.id, Generation: m.generation, Topics: []kmsg.OffsetCommitRequestTopic{t}}
-		}
-		return each(c.links[i], c.members[i], request, func(_ *member, r *kmsg.OffsetCommitResponse) (err error) {
-			for _, t := range r.Topics {
-				for _, p := range t.Partitions {
-					err = cmp.Or(err, kerr.ErrorForCode(p.ErrorCode))
-				}
-			}
-			return err
-		})
+		return c.links[i].commit(int64(i), c.members[i]...)
 	})
 }
 
@@ -201,16 +184,7 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 
 // verify checks that every offset has survived the restarts.
 func (c *crowd) verify(context.Context) error {
-	request := func(m *member) kmsg.Request {
-		return &kmsg.OffsetFetchRequest{Version: 7, Group: m.group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: commitTopic, Partitions: m.assigned}}}
-	}
 	return together(len(c.links), func(i int) error {
-		wrong := func(p kmsg.OffsetFetchResponseTopicPartition) bool { return p.Offset != int64(i) }
-		return each(c.links[i], c.members[i], request, func(_ *member, r *kmsg.OffsetFetchResponse) error {
-			if len(r.Topics) != 1 || len(r.Topics[0].Partitions) != offsetsPerGroup || slices.ContainsFunc(r.Topics[0].Partitions, wrong) {
-				return fmt.Errorf("got %+v, want offset %d", r, i)
-			}
-			return nil
-		})
+		return c.links[i].checkOffsets(int64(i), c.members[i]...)
 	})
 }

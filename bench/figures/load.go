@@ -16,8 +16,9 @@ import (
 // their numbers change; one thread serves all sockets by epoll. So it leaves the
 // processors to the server that it shares them with.
 type load struct {
-	address     string // host:port
-	version     int16  // of OffsetCommit, 0 to 2
+	address     string   // host:port
+	addresses   []string // by group, in place of address
+	version     int16    // of OffsetCommit, 0 to 2
 	topic       string
 	connections int
 	groups      int // connection n commits for group n modulo groups
@@ -138,7 +139,11 @@ func (c *loadConn) code() int16 {
 
 // dial opens connection n and prepares its frame.
 func (l *load) dial(n int) (*loadConn, error) {
-	nc, err := net.DialTimeout("tcp", l.address, loadStall)
+	address := l.address
+	if l.addresses != nil {
+		address = l.addresses[n%l.groups]
+	}
+	nc, err := net.DialTimeout("tcp", address, loadStall)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,10 @@
 //	groups.go      classic groups: rebalances and commits
 //	groups_many.go 100,000 of them: memory, heartbeats and restarts
 //	member.go      their members, on raw connections
+//	coordinators.go  three daemons: commits, loading offsets, idle groups
+//	coordinators_failover.go  the wait for a commit when one of them ends
+//	cluster.go     these daemons and their etcd
+//	router.go      a client that follows a group's coordinator
 //	zookeeper.go   the ZooKeeper port beside ZooKeeper 3.8: requests, watches, idle sessions
 //	zookeeper_kill.go  takeovers among consumers of Kafka 0.8.2.2
 //	zookeeper_client.go  a session on a raw connection
@@ -60,6 +64,7 @@ type options struct {
 	commits   time.Duration
 	seconds   float64
 	transfers string
+	parts     string
 }
 
 // bench is one run of this program.
@@ -84,6 +89,7 @@ var sections = []struct {
 	{"dual", (*bench).measureDual},
 	{"reload", (*bench).measureReload},
 	{"groups", (*bench).measureGroups},
+	{"coordinators", (*bench).measureCoordinators},
 	{"zookeeper", (*bench).measureZooKeeper},
 	{"produce", (*bench).measureProduce},
 	{"fetch", (*bench).measureFetch},
@@ -101,18 +107,21 @@ func main() {
 }
 
 func parseFlags() (o options, err error) {
-	var names []string
+	var names, parts []string
 	for _, s := range sections {
 		names = append(names, s.name)
+	}
+	for _, p := range coordinatorParts {
+		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, zookeeper, produce and fetch")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, zookeeper, produce and fetch")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
-	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection")
+	flag.IntVar(&o.groups, "groups", 100_000, "groups of one member in section groups, 100 on each connection; idle groups in coordinators")
 	flag.IntVar(&o.joins, "joins", 10, "how many of the groups on a connection join at the same time")
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
@@ -120,6 +129,7 @@ func parseFlags() (o options, err error) {
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce and fetch is counted")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of section coordinators, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 40*time.Minute, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	flag.Parse()
@@ -135,6 +145,11 @@ func parseFlags() (o options, err error) {
 	for _, name := range selected(o.only) {
 		if !slices.Contains(names, name) {
 			return o, fmt.Errorf("-only: no section %q; there are %s", name, strings.Join(names, ", "))
+		}
+	}
+	for _, name := range selected(o.parts) {
+		if !slices.Contains(parts, name) {
+			return o, fmt.Errorf("-parts: no part %q; there are %s", name, strings.Join(parts, ", "))
 		}
 	}
 	return o, nil

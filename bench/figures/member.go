@@ -116,6 +116,44 @@ func (m *member) heartbeatRequest() kmsg.Request {
 	return &kmsg.HeartbeatRequest{Version: 4, Group: m.group, MemberID: m.id, Generation: m.generation}
 }
 
+func (m *member) commitRequest(offset int64) *kmsg.OffsetCommitRequest {
+	t := kmsg.OffsetCommitRequestTopic{Topic: commitTopic}
+	for _, p := range m.assigned {
+		t.Partitions = append(t.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: offset, LeaderEpoch: -1})
+	}
+	return &kmsg.OffsetCommitRequest{Version: 9, Group: m.group, MemberID: m.id, Generation: m.generation, Topics: []kmsg.OffsetCommitRequestTopic{t}}
+}
+
+// checkCommit returns nil if the response acknowledges all of the member's partitions.
+func (m *member) checkCommit(r *kmsg.OffsetCommitResponse) (err error) {
+	if len(r.Topics) != 1 || len(r.Topics[0].Partitions) != len(m.assigned) {
+		return fmt.Errorf("got %+v, want %d partitions", r, len(m.assigned))
+	}
+	for _, p := range r.Topics[0].Partitions {
+		err = cmp.Or(err, kerr.ErrorForCode(p.ErrorCode))
+	}
+	return err
+}
+
+// commit has each member commit the offset for its partitions.
+func (l *link) commit(offset int64, members ...*member) error {
+	return each(l, members, func(m *member) kmsg.Request { return m.commitRequest(offset) }, (*member).checkCommit)
+}
+
+// checkOffsets fetches the partitions of each member, which must all be at the offset.
+func (l *link) checkOffsets(offset int64, members ...*member) error {
+	request := func(m *member) kmsg.Request {
+		return &kmsg.OffsetFetchRequest{Version: 7, Group: m.group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: commitTopic, Partitions: m.assigned}}}
+	}
+	wrong := func(p kmsg.OffsetFetchResponseTopicPartition) bool { return p.Offset != offset }
+	return each(l, members, request, func(m *member, r *kmsg.OffsetFetchResponse) error {
+		if r.ErrorCode == 0 && (len(r.Topics) != 1 || len(r.Topics[0].Partitions) != len(m.assigned) || slices.ContainsFunc(r.Topics[0].Partitions, wrong)) {
+			return fmt.Errorf("got %+v, want offset %d", r, offset)
+		}
+		return kerr.ErrorForCode(r.ErrorCode)
+	})
+}
+
 // identify gets the members their ids.
 func (l *link) identify(members ...*member) error {
 	return each(l, members, (*member).joinRequest, func(m *member, r *kmsg.JoinGroupResponse) error {

@@ -91,7 +91,7 @@ func (b *bench) measureCommits(ctx context.Context) error {
 				if err != nil {
 					return fmt.Errorf("%s: %s: %w", s.name, kind.name, err)
 				}
-				b.addCommits(s.name, kind.name, kind.partitions, kind.target, r, cpu)
+				b.addCommits("commits", s.name, kind.name, kind.partitions, kind.target, r, cpu)
 				if s.process == d.process {
 					own = r.rate()
 				} else if kind.registry {
@@ -106,7 +106,7 @@ func (b *bench) measureCommits(ctx context.Context) error {
 	return d.stop(ctx)
 }
 
-func (b *bench) addCommits(server, kind string, partitions int, target float64, r loaded, cpu time.Duration) {
+func (b *bench) addCommits(section, server, kind string, partitions int, target float64, r loaded, cpu time.Duration) {
 	name := kind
 	if server != "muster" {
 		name, target = server+": "+kind, 0
@@ -115,13 +115,13 @@ func (b *bench) addCommits(server, kind string, partitions int, target float64, 
 	if partitions > 1 {
 		unit = "offsets/s"
 	}
-	f := b.figure("commits", name, unit)
+	f := b.figure(section, name, unit)
 	if f.add(r.rate() * float64(partitions)); target > 0 {
 		f.atLeast(target)
 	}
-	b.figure("commits", "… "+name+", p50", "ms").add(ms(r.p50))
-	b.figure("commits", "… "+name+", p99", "ms").add(ms(r.p99))
-	b.figure("commits", "… "+name+", CPU for 100,000", "s").add(cpu.Seconds() / float64(r.commits) * 100_000)
+	b.figure(section, "… "+name+", p50", "ms").add(ms(r.p50))
+	b.figure(section, "… "+name+", p99", "ms").add(ms(r.p99))
+	b.figure(section, "… "+name+", CPU for 100,000", "s").add(cpu.Seconds() / float64(r.commits) * 100_000)
 }
 
 func ms(d time.Duration) float64 { return d.Seconds() * 1000 }

@@ -1,0 +1,214 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	busyGroups           = 64
+	targetClusterCommits = 5000
+
+	movedOffsets = 100_000
+	movedGroups  = movedOffsets / commitOf
+	targetMoved  = 1.5 // seconds
+
+	liveGroups = 300
+	idleWindow = 10 * time.Second // longer than a daemon's lease
+)
+
+// coordinatorParts are the parts of section coordinators, in the order in which they run.
+var coordinatorParts = []struct {
+	name string
+	run  func(*bench, context.Context) error
+}{
+	{"failover", (*bench).measureFailover},
+	{"commits", (*bench).measureClusterCommits},
+	{"load", (*bench).measureMovedOffsets},
+	{"idle", (*bench).measureIdleWrites},
+}
+
+// measureCoordinators measures three daemons that store __consumer_offsets in etcd.
+func (b *bench) measureCoordinators(ctx context.Context) (failed error) {
+	only := selected(b.parts)
+	for _, part := range coordinatorParts {
+		if ctx.Err() != nil || len(only) > 0 && !slices.Contains(only, part.name) {
+			continue
+		}
+		b.progress("coordinators: %s …", part.name)
+		if err := part.run(b, ctx); err != nil {
+			failed = errors.Join(failed, fmt.Errorf("%s: %w", part.name, err))
+		}
+	}
+	return failed
+}
+
+func (b *bench) measureClusterCommits(ctx context.Context) error {
+	return b.withCluster(ctx, func(ctx context.Context, c *cluster) error {
+		located, err := c.locate(ctx, simpleGroups("group", busyGroups, 1))
+		if err != nil {
+			return err
+		}
+		l := load{address: "the cluster", version: 2, topic: commitTopic, connections: busyGroups, groups: busyGroups, partitions: 1, of: commitOf}
+		for address, members := range located {
+			l.members = append(l.members, members...)
+			l.addresses = append(l.addresses, slices.Repeat([]string{address}, len(members))...)
+		}
+		if _, err := l.run(time.Second, 0); err != nil { // warms up
+			return err
+		}
+		for range b.runs {
+			before, err1 := c.cpu()
+			r, err2 := l.run(b.commits, 0)
+			after, err3 := c.cpu()
+			if err := cmp.Or(err1, err2, err3); err != nil {
+				return err
+			}
+			b.addCommits("coordinators", "muster", "64 connections, 64 groups", 1, targetClusterCommits, r, after-before)
+		}
+		return nil
+	})
+}
+
+// cpu is the time that all daemons have used.
+func (c *cluster) cpu() (sum time.Duration, err error) {
+	for _, d := range c.daemons {
+		used, err := d.cpu()
+		if err != nil {
+			return 0, err
+		}
+		sum += used
+	}
+	return sum, nil
+}
+
+// forGroups calls f for each group, at its coordinator, with that many clients at the same time.
+func (c *cluster) forGroups(ctx context.Context, clients int, members []*member, f func(*link, int) error) error {
+	return together(clients, func(client int) error {
+		r := c.newRouter()
+		for i := client; i < len(members); i += clients {
+			if err := r.do(ctx, members[i].group, func(l *link) error { return f(l, i) }); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// fill has each group commit offset 1. Pipelining would not help: the first commit of a group
+// reads its settings from etcd, and a connection does one such read at a time.
+func (c *cluster) fill(ctx context.Context, members []*member) error {
+	return c.forGroups(ctx, 250, members, func(l *link, i int) error { return l.commit(1, members[i]) })
+}
+
+func (b *bench) measureMovedOffsets(ctx context.Context) error {
+	for range b.runs {
+		if err := b.withCluster(ctx, b.moveOffsets); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// moveOffsets kills a daemon that has all the offsets, and fetches them from the others.
+func (b *bench) moveOffsets(ctx context.Context, c *cluster) error {
+	victim, err := c.chooseVictim(ctx, false)
+	if err != nil {
+		return err
+	}
+	located, err := c.locate(ctx, simpleGroups("moved", 50*movedGroups, commitOf)) // enough if it leads few partitions
+	if err != nil {
+		return err
+	}
+	members := located[victim.kafka]
+	if len(members) < movedGroups {
+		return fmt.Errorf("the daemon to kill coordinates %d groups, want %d", len(members), movedGroups)
+	}
+	members = members[:movedGroups]
+	if err := c.fill(ctx, members); err != nil {
+		return err
+	}
+	if err := sleep(ctx, calm); err != nil {
+		return err
+	}
+	const clients = 20
+	took := make([]time.Duration, len(members))
+	at := time.Now()
+	victim.kill()
+	err = c.forGroups(ctx, clients, members, func(l *link, i int) error {
+		err := l.checkOffsets(1, members[i])
+		took[i] = time.Since(at)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	b.figure("coordinators", "kill -9 until 100,000 offsets are fetched", "s").target(targetMoved).addTime(slices.Max(took))
+	b.figure("coordinators", "… until the first of them are", "s").addTime(slices.Min(took))
+	return nil
+}
+
+// measureIdleWrites counts the writes to etcd while many groups have offsets and commit
+// nothing, and the members of some others send heartbeats.
+func (b *bench) measureIdleWrites(ctx context.Context) error {
+	return b.withCluster(ctx, func(ctx context.Context, c *cluster) error {
+		live, err := c.joinGroups(ctx)
+		if err != nil {
+			return err
+		}
+		if err := c.fill(ctx, simpleGroups("idle", b.groups, 1)); err != nil {
+			return err
+		}
+		if err := live.heartbeat(beats[0]); err != nil { // while the history of the joins is written
+			return err
+		}
+		before, err := c.revision(ctx)
+		for began := time.Now(); err == nil && time.Since(began) < idleWindow; {
+			err = live.heartbeat(beats[0])
+		}
+		if err != nil {
+			return err
+		}
+		after, err := c.revision(ctx)
+		if err != nil {
+			return err
+		}
+		b.figure("coordinators", fmt.Sprintf("writes of %d idle groups in %s", b.groups, idleWindow), "revisions").target(0).add(float64(after - before))
+		return nil
+	})
+}
+
+// joinGroups forms classic groups of one member each, which commit once.
+func (c *cluster) joinGroups(ctx context.Context) (*crowd, error) {
+	located, err := c.locate(ctx, simpleGroups("live", liveGroups, 0))
+	if err != nil {
+		return nil, err
+	}
+	live := &crowd{}
+	for address, all := range located {
+		for members := range slices.Chunk(all, groupsPerLink) {
+			links, err := dialLinks(ctx, address, 1)
+			if err != nil {
+				return nil, err
+			}
+			live.links, live.members = append(live.links, links...), append(live.members, members)
+		}
+	}
+	err = together(len(live.links), func(i int) error {
+		for _, m := range live.members[i] {
+			m.generation = 0
+		}
+		if err := live.links[i].identify(live.members[i]...); err != nil {
+			return err
+		}
+		return live.links[i].join(offsetsPerGroup, live.members[i]...)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return live, live.commit(ctx)
+}
