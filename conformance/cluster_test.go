@@ -26,6 +26,7 @@ type cluster struct {
 	daemon *process
 
 	zookeeper string // host:port, after withZooKeeper
+	etcdProxy string // the URL that etcd advertises to clients, after newNetwork
 }
 
 // newCluster chooses ports and a directory; nothing runs yet.
@@ -99,6 +100,9 @@ func (c *cluster) serverArgs(more ...string) []string {
 		"--offsets-commit-timeout-ms", "60000"}
 	if c.zookeeper != "" {
 		args = append(args, "--zookeeper-listen", c.zookeeper)
+	}
+	if c.etcdProxy != "" {
+		args = append(args, "--etcd-advertise-client", c.etcdProxy)
 	}
 	return append(args, more...)
 }

@@ -39,10 +39,15 @@ func (c *cluster) etcdctl(args ...string) []byte {
 // readTree asks for all keys.
 func (c *cluster) readTree() tree {
 	c.t.Helper()
+	return c.readPrefix("")
+}
+
+func (c *cluster) readPrefix(prefix string) tree {
+	c.t.Helper()
 	var answer struct {
 		KVs []keyValue `json:"kvs"`
 	}
-	if err := json.Unmarshal(c.etcdctl("get", "--prefix", ""), &answer); err != nil {
+	if err := json.Unmarshal(c.etcdctl("get", "--prefix", prefix), &answer); err != nil {
 		c.t.Fatalf("etcdctl get: %v", err)
 	}
 	all := tree{}

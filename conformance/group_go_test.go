@@ -3,6 +3,7 @@ package conformance
 import (
 	"context"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"os/signal"
@@ -39,19 +40,24 @@ func runGoMember(client string, args []string) {
 }
 
 func franzMember(ctx context.Context, a memberArgs) error {
+	return franzMemberTo(ctx, a, os.Stdout, os.Stderr)
+}
+
+// franzMemberTo is franzMember for a process that has many members.
+func franzMemberTo(ctx context.Context, a memberArgs, out, logs io.Writer, more ...kgo.Opt) error {
 	balancer := map[string]kgo.GroupBalancer{"range": kgo.RangeBalancer(), "roundrobin": kgo.RoundRobinBalancer(),
 		"sticky": kgo.StickyBalancer(), "cooperative-sticky": kgo.CooperativeStickyBalancer()}[a.assignor]
 	options := []kgo.Opt{kgo.SeedBrokers(strings.Split(a.address, ",")...), kgo.ClientID(a.name), kgo.ConsumerGroup(a.group),
 		kgo.ConsumeTopics(a.topic), kgo.Balancers(balancer), kgo.SessionTimeout(a.session), kgo.HeartbeatInterval(memberHeartbeat),
-		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, nil)),
+		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.WithLogger(kgo.BasicLogger(logs, kgo.LogLevelInfo, func() string { return time.Now().Format("15:04:05.000 ") })),
 		kgo.OnPartitionsAssigned(func(_ context.Context, client *kgo.Client, _ map[string][]int32) {
 			_, generation := client.GroupMetadata()
-			fmt.Println("assigned", generation)
+			fmt.Fprintln(out, "assigned", generation)
 		})}
 	if a.instance != "" {
 		options = append(options, kgo.InstanceID(a.instance))
 	}
-	client, err := kgo.NewClient(options...)
+	client, err := kgo.NewClient(append(options, more...)...)
 	if err != nil {
 		return err
 	}
@@ -59,14 +65,14 @@ func franzMember(ctx context.Context, a memberArgs) error {
 	for ctx.Err() == nil {
 		records, next := client.PollFetches(ctx).Records(), map[int32]int64{}
 		for _, r := range records {
-			fmt.Println("read", r.Partition, r.Offset, string(r.Value))
+			fmt.Fprintln(out, "read", r.Partition, r.Offset, string(r.Value))
 			next[r.Partition] = r.Offset + 1
 		}
 		if err := client.CommitRecords(ctx, records...); err != nil {
-			log.Print("commit: ", err)
+			fmt.Fprintln(logs, "commit:", err)
 		} else {
 			for partition, offset := range next {
-				fmt.Println("committed", partition, offset)
+				fmt.Fprintln(out, "committed", partition, offset)
 			}
 		}
 		client.AllowRebalance()

@@ -102,7 +102,7 @@ func (l *groupLog) decodeGroup(data []byte) error {
 type groupEvidence struct {
 	produced map[position]string // the acknowledged records that the group must have read
 	members  []*memberOutput
-	log      groupLog
+	log      groupLog // empty if the topic is in etcd, which keeps only the newest record of each key
 }
 
 func (e *groupEvidence) violations() []string {
@@ -138,7 +138,7 @@ func (e *groupEvidence) sharedPartitions() (wrong []string) {
 			switch owner := owners[r.partition]; {
 			case readers[key] != "":
 				wrong = append(wrong, fmt.Sprintf("%s and %s both read partition %d in generation %d", readers[key], m.name, r.partition, r.generation))
-			case !stored:
+			case !stored && e.log.owners != nil:
 				wrong = append(wrong, fmt.Sprintf("%s read in generation %d, which has no group record", m.name, r.generation))
 			case owner != "" && owner != m.name:
 				wrong = append(wrong, fmt.Sprintf("%s read %+v, which was assigned to %s", m.name, r, owner))
@@ -159,7 +159,7 @@ func (e *groupEvidence) lostCommits() (wrong []string) {
 	committed := map[int32]map[tenancy]int64{}
 	for i, m := range e.members {
 		for _, c := range m.commits {
-			if !e.log.commits[c.position] {
+			if e.log.commits != nil && !e.log.commits[c.position] {
 				wrong = append(wrong, fmt.Sprintf("%s committed %+v, which is not in the log", m.name, c))
 			}
 			if committed[c.partition] == nil {

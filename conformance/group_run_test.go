@@ -33,6 +33,7 @@ type groupRun struct {
 	partitions int32
 	template   memberArgs // the arguments that all members share
 	static     bool
+	compacted  bool                // the log has only the newest record of each key
 	members    []*groupMember      // in the order of their start
 	due        map[position]string // what was produced before the last settle
 
@@ -194,17 +195,28 @@ func (g *groupRun) collect() {
 		if !m.stopped && !m.process.running() {
 			g.t.Fatalf("%s ended: %s", m.name, m.process.state())
 		}
-		data := append(m.partial, must(g.t, func() ([]byte, error) { return io.ReadAll(m.output) })...)
-		whole := bytes.LastIndexByte(data, '\n') + 1
-		m.partial = data[whole:]
-		for line := range strings.Lines(string(data[:whole])) {
-			for _, text := range m.translate(strings.TrimSpace(line)) {
-				if err := m.parse(text); err != nil {
-					g.t.Fatalf("%s printed %q: %v", m.name, line, err)
-				}
+		if err := m.collect(); err != nil {
+			g.t.Fatal(err)
+		}
+	}
+}
+
+func (m *groupMember) collect() error {
+	data, err := io.ReadAll(m.output)
+	if err != nil {
+		return err
+	}
+	data = append(m.partial, data...)
+	whole := bytes.LastIndexByte(data, '\n') + 1
+	m.partial = data[whole:]
+	for line := range strings.Lines(string(data[:whole])) {
+		for _, text := range m.translate(strings.TrimSpace(line)) {
+			if err := m.parse(text); err != nil {
+				return fmt.Errorf("%s printed %q: %w", m.name, line, err)
 			}
 		}
 	}
+	return nil
 }
 
 // settle waits until the live members share a generation in which each of them, and each
@@ -309,6 +321,9 @@ func (g *groupRun) verdict() []string {
 	g.t.Helper()
 	g.collect() // a member may have printed while the output of the next was parsed
 	e := groupEvidence{produced: g.due, log: g.readLog()}
+	if g.compacted {
+		e.log = groupLog{}
+	}
 	reads, commits := 0, 0
 	for _, m := range g.members {
 		e.members = append(e.members, &m.memberOutput)

@@ -234,17 +234,25 @@ func TestGroupRelay(t *testing.T) {
 // A group reads from three daemons, each of which is killed in turn, the coordinator among them.
 func TestGroupOnThreeDaemons(t *testing.T) {
 	soakOnly(t, "runs three daemons and all clients")
+	need(t, "etcdctl")
+	for _, store := range []string{"disk", "etcd"} {
+		t.Run(store, func(t *testing.T) { groupOnThreeDaemons(t, store) })
+	}
+}
+
+func groupOnThreeDaemons(t *testing.T, store string) {
 	c := newThree(newSandbox(t), "--offsets-topic-num-partitions", "3")
 	c.startAll()
+	c.storeOffsets(store)
 	clients := clientsWith("roundrobin")
 	g := newGroupRun(&outside{c.sandbox, c.kafka}, 2*len(clients), "roundrobin", shortSession)
+	g.compacted = store == "etcd"
 	g.addAll(clients)
 	for _, n := range c.nodes {
 		leader := g.leader()
 		leader.kill()
 		n.daemon.kill()
-		c.launch(n)
-		c.ready(n.daemon)
+		c.restart(n)
 		g.add(leader.client)
 		g.settle(fmt.Sprintf("daemon %d and %s are killed", n.id, leader.name))
 	}

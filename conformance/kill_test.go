@@ -315,6 +315,9 @@ func newKept(b *sandbox, n int, prefix func(one *cluster) []string) *kept {
 	}
 	keeper.startDaemon(keptFlags...)
 	k.ready(k.restart())
+	if n > 0 {
+		keeper.coordinatorID(b.t, "any") // a daemon whose etcd has one member creates the topic on disk
+	}
 	for i := 0; len(k.groups) < n; i++ {
 		if g := fmt.Sprintf("window%d", i); k.coordinatorID(b.t, g) == one.id {
 			k.groups = append(k.groups, g)
@@ -437,15 +440,17 @@ func TestF21(t *testing.T) {
 }
 
 // TestCoordinatorKilled: of three daemons the one that coordinates a group is killed.
-// Nobody else takes its place: commits and fetches of the topic are answered with codes
+// With muster.store=disk nobody takes its place: commits and fetches of the topic are answered with codes
 // after which clients come back, offsets in the registry go on, and when it is back all
 // that was acknowledged is there. Consumers that start in that window skip nothing, and
 // kadm, which commits and fetches in it, is answered when it is over.
 func TestCoordinatorKilled(t *testing.T) {
 	soakOnly(t, "waits for elections and a lease")
 	t.Parallel()
+	need(t, "etcdctl")
 	c := newThree(newSandbox(t))
 	c.startAll()
+	c.storeOffsets("disk")
 	groups := []string{"window0", "window1"}
 	c.late(t, groups)
 	for i, g := range groups {

@@ -17,6 +17,9 @@
 //	                  and outsiders_programs_test.go are the clients
 //	group_test.go     stock clients share a classic group through faults; group_run_test.go drives them, group_judge_test.go judges,
 //	                  and group_members_test.go, group_go_test.go and group_kcat_test.go are the clients
+//	coordinator_rounds_test.go  64 groups go on while daemons are away; crowd_test.go runs them, and crowd_judge_test.go judges
+//	coordinator_upgrade_test.go upgrade, moves between disk and etcd, and restore
+//	offsets_readers_test.go     clients read __consumer_offsets in etcd
 //	old_group_test.go consumers of Kafka 0.8.2.2 share a group with Muster's; old_group_run_test.go drives and judges them
 //	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/from-kafka-0.8.md
 //	old_tools_test.go the tools of Kafka 0.8.2.2 and zkCli; burrow_test.go reads offsets as Burrow does
@@ -34,6 +37,7 @@
 //	wire_test.go      requests about offsets as bytes, so that nothing is retried or hidden
 //	cluster_test.go   a daemon, its ports and tools
 //	three_test.go     three daemons that form one cluster
+//	network_test.go   proxies that cut one of them off from etcd
 //	etcdctl_test.go   the registry as etcdctl sees it, now and as it changed
 //	tree_test.go      what the registry's layout says that it holds
 //	lines_test.go     real text, and its way into kcat
@@ -42,8 +46,8 @@
 //
 // Each test has its own ports and directory, and most run in parallel. Some run
 // alone: TestEndToEnd and TestRollingKills fail if a starved process loses its
-// lease, the suites of ZooKeeper clients have short timeouts, and TestOutsiders
-// keeps all cores busy with compilers.
+// lease, TestCoordinatorRounds and the suites of ZooKeeper clients have short timeouts, and
+// TestOutsiders keeps all cores busy with compilers.
 package conformance
 
 import (
@@ -151,6 +155,19 @@ var musterBinary = sync.OnceValues(func() (string, error) {
 	}
 	return path, nil
 })
+
+// plainBinary builds the program without the race detector, for tests that the detector slows too much.
+func plainBinary(b *sandbox) string {
+	b.t.Helper()
+	if *binaryFlag != "" {
+		return must(b.t, musterBinary)
+	}
+	path := b.path("muster")
+	if out, err := exec.Command("go", "build", "-C", "..", "-o", path, "./cmd/muster").CombinedOutput(); err != nil {
+		b.t.Fatalf("go build: %v\n%s", err, out)
+	}
+	return path
+}
 
 // soaking reports whether this is the full run. It mirrors the product's
 // internal/soak, because this module does not depend on the product.

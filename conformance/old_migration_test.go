@@ -258,7 +258,7 @@ func TestOldConsumerMigrates(t *testing.T) {
 }
 
 // In each phase a member joins and is killed, and a daemon is killed. The group includes
-// muster consume, and one old consumer knows only a daemon that is not the coordinator.
+// muster consume, and one old consumer knows only a daemon that is not the first coordinator.
 func TestOldGroupMigrates(t *testing.T) {
 	soakOnly(t, "waits for the end of several sessions")
 	t.Parallel()
@@ -270,9 +270,8 @@ func TestOldGroupMigrates(t *testing.T) {
 		"--set", "auto.commit.interval.ms=200", "--set", fmt.Sprint("zookeeper.session.timeout.ms=", longestZooKeeperSession.Milliseconds())))
 	m.step("muster consume starts")
 	m.offsetChecker("phase registry", m.end()) // which creates the offsets topic
-	c.caughtUp(m.history)
-	home := m.history.snapshot().homes(t, consumerOffsets)[0]
-	coordinator, other := c.nodes[home-1], c.nodes[home%3]
+	c.awaitStore("etcd")
+	other := c.nodes[c.coordinatorID(t, scriptGroup)%3]
 	old := m.join(oldConsumer{name: "a", zookeeper: other.zookeeper})
 	m.step("an old consumer joins")
 
@@ -284,7 +283,10 @@ func TestOldGroupMigrates(t *testing.T) {
 		delete(m.members, victim)
 		m.step("a member is killed in phase " + s.phase)
 
-		n := []*cluster{coordinator, coordinator, other, other}[i]
+		n := other
+		if i < 2 {
+			n = c.nodes[c.coordinatorID(t, scriptGroup)-1]
+		}
 		m.batches.produce(m.client)
 		n.daemon.kill()
 		m.history.until(patience, "its registration expires", func(tr tree) bool { return tr[n.brokerKey()].Lease == 0 })

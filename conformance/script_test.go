@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -15,7 +16,7 @@ import (
 	"time"
 )
 
-var scriptRounds = flag.Int("rounds", shortOrFull(6, 20), "rounds of each script")
+var roundsFlag = flag.Int("rounds", 0, "rounds of each script and of TestCoordinatorRounds, in place of the usual number")
 
 const (
 	scriptGroup = "scripted"
@@ -59,7 +60,7 @@ func TestScripts(t *testing.T) {
 					soakOnly(t, "the short run plays one script")
 				}
 				t.Parallel()
-				play(t, c, seed, *scriptRounds)
+				play(t, c, seed, cmp.Or(*roundsFlag, shortOrFull(6, 20)))
 			})
 		}
 	}
@@ -104,14 +105,22 @@ func (p *producer) stop() {
 // newScript starts a daemon and a watch of its registry.
 func newScript(t *testing.T, c cast, seed uint64) *script {
 	t.Helper()
+	on := newCluster(newSandbox(t))
+	on.startDaemon()
+	return newScriptOn(on, c, seed)
+}
+
+// newScriptOn is newScript for daemons that run already.
+func newScriptOn(on *cluster, c cast, seed uint64) *script {
+	t := on.t
+	t.Helper()
 	t.Logf("seed %d", seed)
 	bin, err := scriptMember()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &script{cluster: newCluster(newSandbox(t)), cast: c, r: rand.New(rand.NewPCG(seed, uint64(len(c.name)))), bin: bin,
+	s := &script{cluster: on, cast: c, r: rand.New(rand.NewPCG(seed, uint64(len(c.name)))), bin: bin,
 		topics: map[string]int{}, harm: harm{map[string]bool{}, map[int64]bool{}}, seen: newObservation(), began: time.Now(), lease: scriptLease}
-	s.startDaemon()
 	s.history = s.watch()
 	return s
 }

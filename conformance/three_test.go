@@ -2,9 +2,11 @@ package conformance
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -46,6 +48,14 @@ func (c *three) withZooKeeper() *three {
 	}
 	c.zookeeper = strings.Join(addresses, ",")
 	return c
+}
+
+// use sets the program of the tools, and of all daemons from their next start on.
+func (c *three) use(binary string) {
+	c.muster = binary
+	for _, n := range c.nodes {
+		n.muster = binary
+	}
 }
 
 // launch starts a daemon; ready waits for it, since none is ready without a second.
@@ -148,4 +158,56 @@ func follow(path string, stop <-chan struct{}, f func(line string, at time.Time)
 		}
 		rest = append(rest[:0], from...)
 	}
+}
+
+// offsetsState is the state of a partition of __consumer_offsets.
+type offsetsState struct {
+	Leader int
+	Store  string
+}
+
+func (s offsetsState) in(store string) bool { return cmp.Or(s.Store, "disk") == store }
+
+// offsetsStates reads the states of all partitions of __consumer_offsets.
+func (c *cluster) offsetsStates() (states []offsetsState) {
+	c.t.Helper()
+	for key, kv := range c.readPrefix(c.root + "/brokers/topics/" + consumerOffsets + "/partitions/") {
+		var s offsetsState
+		if err := json.Unmarshal(kv.Value, &s); err != nil {
+			c.t.Fatalf("%s = %s: %v", key, kv.Value, err)
+		}
+		states = append(states, s)
+	}
+	return states
+}
+
+// awaitStore waits until all partitions of __consumer_offsets are in a store and have a leader.
+func (c *cluster) awaitStore(store string) {
+	c.t.Helper()
+	until(c.t, patience, consumerOffsets+" is in the store "+store, func() bool {
+		states := c.offsetsStates()
+		return len(states) > 0 && !slices.ContainsFunc(states, func(s offsetsState) bool { return s.Leader < 0 || !s.in(store) })
+	})
+}
+
+// storeOffsets creates __consumer_offsets and puts it in a store.
+func (c *cluster) storeOffsets(store string) {
+	c.t.Helper()
+	c.coordinatorID(c.t, "any")
+	c.tool("topics", "alter", consumerOffsets, "--config", "muster.store="+store)
+	c.awaitStore(store)
+}
+
+// restart starts a daemon that has ended, and waits until it is ready.
+func (c *three) restart(n *cluster) {
+	c.t.Helper()
+	c.launch(n)
+	c.ready(n.daemon)
+}
+
+// terminate ends the daemon in order.
+func (c *cluster) terminate() {
+	c.t.Helper()
+	c.daemon.signal(syscall.SIGTERM)
+	c.daemon.exits(0, patience)
 }

@@ -1,3 +1,4 @@
+import java.io.PrintStream;
 import java.lang.reflect.Field;
 import java.time.Duration;
 import java.util.Arrays;
@@ -28,13 +29,19 @@ final class Member implements ConsumerRebalanceListener {
         "cooperative-sticky", "CooperativeStickyAssignor");
 
     private final KafkaConsumer<String, String> consumer;
+    private final PrintStream out;
     private volatile boolean stopping;
 
-    private Member(Properties settings) {
+    Member(Properties settings, PrintStream out) {
+        this.out = out;
         consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
     }
 
     public static void main(String[] args) throws ReflectiveOperationException {
+        new Member(settings(args), System.out).consume(args[2]);
+    }
+
+    static Properties settings(String[] args) {
         var settings = new Properties();
         settings.put("bootstrap.servers", args[0]);
         settings.put("group.id", args[1]);
@@ -46,10 +53,10 @@ final class Member implements ConsumerRebalanceListener {
         settings.put("heartbeat.interval.ms", "500");
         settings.put("enable.auto.commit", "false");
         settings.put("auto.offset.reset", "earliest");
-        new Member(settings).consume(args[2]);
+        return settings;
     }
 
-    private void consume(String topic) throws ReflectiveOperationException {
+    void consume(String topic) throws ReflectiveOperationException {
         var closed = new CompletableFuture<Void>();
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
             stopping = true;
@@ -60,7 +67,7 @@ final class Member implements ConsumerRebalanceListener {
             while (!stopping) {
                 var next = new HashMap<TopicPartition, OffsetAndMetadata>();
                 for (var r : poll()) {
-                    System.out.println("read " + r.partition() + " " + r.offset() + " " + r.value());
+                    out.println("read " + r.partition() + " " + r.offset() + " " + r.value());
                     next.put(new TopicPartition(topic, r.partition()), new OffsetAndMetadata(r.offset() + 1));
                 }
                 if (!next.isEmpty()) commit(next);
@@ -78,7 +85,7 @@ final class Member implements ConsumerRebalanceListener {
     private void commit(Map<TopicPartition, OffsetAndMetadata> next) {
         try {
             consumer.commitSync(next);
-            next.forEach((p, o) -> System.out.println("committed " + p.partition() + " " + o.offset()));
+            next.forEach((p, o) -> out.println("committed " + p.partition() + " " + o.offset()));
         } catch (KafkaException e) {
             System.err.println("commit: " + e);
         }
@@ -90,7 +97,7 @@ final class Member implements ConsumerRebalanceListener {
     @Override
     public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
         try {
-            System.out.println("assigned " + generation());
+            out.println("assigned " + generation());
         } catch (ReflectiveOperationException e) {
             throw new IllegalStateException("read the generation", e);
         }
