@@ -72,6 +72,8 @@ need() { command -v "$1" >/dev/null || [[ $1 == /* && -e $1 ]] || missing+=("$2"
 need_zookeeper() { need /usr/share/zookeeper/bin/zkCli.sh zookeeper; }
 
 need_for_conformance() {
+  # One test builds the released commit, and CI systems often clone without history.
+  if [[ ${CI:-} == true && $(git rev-parse --is-shallow-repository) == true ]]; then git fetch -q --unshallow || true; fi
   need kcat kcat
   need etcdctl etcd-client
   need javac default-jdk-headless

@@ -53,6 +53,42 @@ func TestMigrationOfLegacyConsumers(t *testing.T) {
 	m.moved()
 }
 
+// A group goes there and back while __consumer_offsets is in etcd. Its coordinator is killed in
+// each step, and the next one must refuse the tokens of a member that was killed before.
+func TestMigrationInEtcd(t *testing.T) {
+	t.Parallel()
+	need(t, "etcdctl")
+	c := newThree(newSandbox(t), "--offsets-topic-num-partitions", "3")
+	c.startAll()
+	c.coordinatorID(t, scriptGroup) // creates the topic
+	c.awaitStore("etcd")
+	m := newMigrationOn(c.cluster, []kind{commandConsumer, libraryConsumer}, migrationLease, "")
+	for _, st := range steps {
+		var had map[place]held
+		until(t, patience, "a member that has delivered is killed", func() bool {
+			before := slices.Clone(m.slots)
+			m.listen()
+			all := []map[place]held{m.delivered(before[0]), m.delivered(before[1])}
+			id := m.kill()
+			had = all[slices.IndexFunc(before, func(a *actor) bool { return a.id == id })]
+			m.settled()
+			return len(had) > 0
+		})
+		victim := c.nodes[c.coordinatorID(t, scriptGroup)-1]
+		p, _ := m.under(st, true)
+		victim.daemon.kill()
+		m.refusesLateCommits(slices.DeleteFunc(slices.Clone(c.nodes), func(n *cluster) bool { return n == victim }), had)
+		c.restart(victim)
+		m.tell("%s -> %s: daemon %d is killed, and the command ends with %d%s", m.phase, st.phase, victim.id, m.ended(p), m.again(st))
+		m.settled()
+		m.obeyed(st)
+		m.agree(st.phase)
+		m.phase = st.phase
+	}
+	m.awaitRedelivery()
+	m.moved()
+}
+
 // migration is a group that is moved.
 type migration struct {
 	*script
@@ -67,13 +103,22 @@ type migration struct {
 func newMigration(t *testing.T, kinds []kind, lease time.Duration, storage string) *migration {
 	t.Helper()
 	need(t, "etcdctl")
+	c := newCluster(newSandbox(t))
+	c.startDaemon()
+	return newMigrationOn(c, kinds, lease, storage)
+}
+
+// newMigrationOn is newMigration for daemons that run already.
+func newMigrationOn(c *cluster, kinds []kind, lease time.Duration, storage string) *migration {
+	t := c.t
+	t.Helper()
 	seed := cmp.Or(*seedFlag, 1)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("to play it again: %sgo test -v -run '^%s$' -seed %d", shortOrFull("", "SOAK=1 "), t.Name(), seed)
 		}
 	})
-	s := newScript(t, cast{name: "migration", kinds: kinds}, seed)
+	s := newScriptOn(c, cast{name: "migration", kinds: kinds}, seed)
 	s.lease, s.rate, s.lists, s.storage = lease, migrationRate, []string{"range"}, storage
 	m := &migration{script: s, killed: map[string]int64{}, legacy: map[string]bool{}, phase: cmp.Or(storage, "registry"), done: map[string]int{}}
 	m.reader = m.start("commits", nil, nil, m.bin, "commits", "-brokers", m.kafka, "-group", scriptGroup)
@@ -185,8 +230,13 @@ func (m *migration) thereAndBack() {
 	if n := m.done["kills"]; n != consumerRounds*len(steps) {
 		m.t.Errorf("%d consumers were killed", n)
 	}
-	// finish requires that some kill left records uncommitted. A few kills can all
-	// come right after a commit.
+	m.awaitRedelivery()
+}
+
+// awaitRedelivery kills members until one has left records uncommitted, which finish requires.
+// A few kills can all come right after a commit.
+func (m *migration) awaitRedelivery() {
+	m.t.Helper()
 	until(m.t, commandLimit, "a kill causes a record to be delivered again", func() bool {
 		if m.redelivered() {
 			return true
@@ -506,8 +556,9 @@ func (m *migration) finish() (log []inTopic) {
 		m.t.Errorf("%d records were delivered again, %d of them committed before; %d were lost", v.repeated, v.beyond, v.lost)
 	}
 	m.history.p.kill()
-	m.daemon.signal(syscall.SIGTERM)
-	m.daemon.exits(0, patience)
+	if m.daemon != nil { // three daemons have no single one
+		m.terminate()
+	}
 	m.tell("%d records acknowledged, all delivered; %d delivered again, all of them uncommitted by one that lost its place; %v; %d commits in the topic",
 		len(want), v.repeated, m.done, len(log))
 	return log

@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"math"
+	"slices"
 	"testing"
 	"time"
 )
@@ -89,23 +90,7 @@ func (m *migration) stand(slot int, answering bool) {
 		}
 		return true
 	})
-	w := must(m.t, func() (*wire, error) { return dialWire(m.kafka) })
-	defer w.close()
-	for where, h := range had {
-		until(m.t, patience, "the answer to a late commit", func() bool {
-			code, err := w.commitFenced(scriptGroup, where.topic, int32(where.partition), h.next, "late", h.token, math.MaxInt64)
-			if err != nil || code != codeFenced && !retriableCommit(code) {
-				m.t.Fatalf("a commit of %d for %v under token %d, which is that of %s no more: code %d, %v", h.next, where, h.token, a.id, code, err)
-			}
-			if code == codeFenced {
-				return true
-			}
-			if _, _, err := w.coordinator(scriptGroup); err != nil {
-				m.t.Fatal(err)
-			}
-			return false
-		})
-	}
+	m.refusesLateCommits([]*cluster{m.cluster}, had)
 	m.slots = both
 	a.thaw()
 	m.settled()
@@ -113,6 +98,28 @@ func (m *migration) stand(slot int, answering bool) {
 		m.t.Errorf("%s is registered under lease %x again", a.id, now)
 	}
 	m.tell("%s stood with %d partitions and %d records to commit; a commit under way: %v", a.id, len(had), due, answering)
+}
+
+// refusesLateCommits commits under tokens of a former owner. One of the daemons must refuse each
+// as fenced, and none may accept it.
+func (m *migration) refusesLateCommits(daemons []*cluster, had map[place]held) {
+	m.t.Helper()
+	for where, h := range had {
+		until(m.t, patience, "the answer to a late commit", func() bool {
+			return slices.ContainsFunc(daemons, func(n *cluster) bool {
+				w := must(m.t, func() (*wire, error) { return dialWire(n.kafka) })
+				defer w.close()
+				if _, _, err := w.coordinator(scriptGroup); err != nil { // creates the offsets topic
+					m.t.Fatal(err)
+				}
+				code, err := w.commitFenced(scriptGroup, where.topic, int32(where.partition), h.next, "late", h.token, math.MaxInt64)
+				if err != nil || code != codeFenced && !retriableCommit(code) {
+					m.t.Fatalf("a commit of %d for %v under the former token %d: code %d, %v", h.next, where, h.token, code, err)
+				}
+				return code == codeFenced
+			})
+		})
+	}
 }
 
 // delivered is what a consumer has said of the partitions that it holds.

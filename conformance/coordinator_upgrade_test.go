@@ -1,0 +1,224 @@
+package conformance
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+)
+
+// releasedCommit is the commit that users run. It keeps __consumer_offsets on disk only.
+const releasedCommit = "214069f65ae58dd69ef5c32517e8493fc92b8d02"
+
+// releasedBinary builds that commit from the repository's history.
+func releasedBinary(t *testing.T) string {
+	t.Helper()
+	if exec.Command("git", "cat-file", "-e", releasedCommit+"^{commit}").Run() != nil {
+		missing(t, "the released commit "+releasedCommit[:7]+" is not in this clone; if it is shallow, run: git fetch --unshallow")
+	}
+	dir := cached(t, "released", []string{releasedCommit}, func(part string) {
+		build := exec.Command("sh", "-c", `git -C .. archive "$1" | tar -x -C "$2" && go build -C "$2" -buildvcs=false -o "$3" ./cmd/muster`,
+			"sh", releasedCommit, t.TempDir(), filepath.Join(part, "muster"))
+		if out, err := build.CombinedOutput(); err != nil {
+			t.Fatalf("build %s: %v\n%s", releasedCommit[:7], err, out)
+		}
+	})
+	return filepath.Join(dir, "muster")
+}
+
+// A cluster of the released version is upgraded under load, moves __consumer_offsets to etcd and
+// back, and is downgraded. A daemon is killed in each move.
+func TestUpgradeToEtcdAndBack(t *testing.T) {
+	t.Parallel()
+	need(t, "etcdctl", "kcat")
+	c := newThree(newSandbox(t))
+	old, current := releasedBinary(t), c.muster
+	c.use(old)
+	c.startAll()
+	w := newCrowd(c)
+	w.addGroups(byKadm, 12, 0) // the released version has no classic groups
+	w.addGroups("topic", 1, 1)
+	w.addGroups("dual", 1, 0)
+	c.muster = current
+	w.commitIdleGroups()
+	w.awaitCommits("on the released version", crowdPartitions)
+	idle := w.idleRecords()
+	check := func(when string) {
+		t.Helper()
+		t.Logf("%s: commits after %s", when, w.awaitCommits(when, 1))
+		if got := w.idleRecords(); !maps.Equal(got, idle) {
+			t.Fatalf("%s the %d records of idle groups differ from the %d before, in offset, time or value", when, len(got), len(idle))
+		}
+	}
+	roll := func(n *cluster, binary string) {
+		n.terminate()
+		n.muster = binary
+		c.restart(n)
+	}
+
+	for _, n := range c.nodes {
+		p := c.start("alter", nil, nil, current, "topics", "alter", consumerOffsets, "--config", "muster.store=etcd", "--etcd-endpoints", c.etcd)
+		<-p.done
+		if says := tail(p.stderr); p.cmd.ProcessState.Success() || len(lacks(says, fmt.Sprintf(`\[%d[ 0-9]*\] are too old`, n.id))) > 0 {
+			t.Fatalf("the setting before the upgrade of daemon %d: %s: %s", n.id, p.state(), says)
+		}
+		roll(n, current)
+	}
+	check("after the upgrade")
+	if slices.ContainsFunc(c.offsetsStates(), func(s offsetsState) bool { return s.in("etcd") }) {
+		t.Fatal("a partition has moved to etcd unasked")
+	}
+
+	w.moveWithKill("etcd", c.nodes[0])
+	check("after the move to etcd")
+	away := *c.nodes[1]
+	away.terminate()
+	check("without a daemon")
+	away.muster = old
+	away.refuses("the released version on a directory in etcd", away.serverArgs(c.flags...), "version 2")
+	c.restart(c.nodes[1])
+
+	w.moveWithKill("disk", c.nodes[2])
+	check("after the move to disk")
+	if left := c.readPrefix("/coordination/"); len(left) > 0 {
+		t.Errorf("%d keys are left in etcd, such as %s", len(left), slices.Min(slices.Collect(maps.Keys(left))))
+	}
+	for _, n := range c.nodes {
+		until(t, patience, "the data directory has version 1 again", func() bool {
+			var identity struct{ Version int }
+			data, err := os.ReadFile(filepath.Join(n.data, "muster.json"))
+			return err == nil && json.Unmarshal(data, &identity) == nil && identity.Version == 1
+		})
+		roll(n, old)
+	}
+	check("after the downgrade")
+	w.judge()
+}
+
+const idleGroups = 100
+
+// commitIdleGroups commits once for groups that then stay idle. Their metadata makes a move take a while.
+func (w *crowd) commitIdleGroups() {
+	w.t.Helper()
+	admin := kadm.NewClient(w.outside.connect())
+	for i := range idleGroups {
+		var offsets kadm.Offsets
+		for p := range int32(crowdPartitions) {
+			offsets.Add(kadm.Offset{Topic: crowdTopic, Partition: p, At: int64(i), LeaderEpoch: -1, Metadata: strings.Repeat("m", 4000)})
+		}
+		until(w.t, patience, "an idle group commits", func() bool { return admin.CommitAllOffsets(w.t.Context(), fmt.Sprint("idle-", i), offsets) == nil })
+	}
+}
+
+// idleRecords reads the newest records of the idle groups from __consumer_offsets, by key.
+func (w *crowd) idleRecords() map[string]offsetsRecord {
+	w.t.Helper()
+	records := map[string]offsetsRecord{}
+	for _, r := range parseKcatOffsets(w.t, w.run(w.kcatOffsetsArgs("-e")...)) {
+		if strings.Contains(r.key, "idle-") {
+			records[r.key] = r
+		}
+	}
+	if len(records) != idleGroups*crowdPartitions {
+		w.t.Fatalf("%s has %d offsets of idle groups, want %d", consumerOffsets, len(records), idleGroups*crowdPartitions)
+	}
+	return records
+}
+
+// moveWithKill moves __consumer_offsets, and kills a daemon as soon as it has moved a partition.
+func (w *crowd) moveWithKill(store string, victim *cluster) {
+	w.t.Helper()
+	moved := func(s offsetsState) bool { return s.in(store) }
+	alter := w.start("alter", nil, nil, w.muster, "topics", "alter", consumerOffsets, "--config", "muster.store="+store, "--etcd-endpoints", w.nodes[victim.id%3].etcd)
+	until(w.t, patience, "the move to "+store+" begins", func() bool {
+		return slices.ContainsFunc(victim.offsetsStates(), func(s offsetsState) bool { return s.Leader == victim.id && moved(s) })
+	})
+	victim.daemon.kill()
+	alter.exits(0, patience)
+	left := slices.DeleteFunc(w.offsetsStates(), moved)
+	w.t.Logf("daemon %d is killed with %d partitions still to move to %s", victim.id, len(left), store)
+	w.restart(victim)
+	w.awaitStore(store)
+}
+
+// A cluster loses all of etcd. After a restore, as docs/deployment.md describes it, its groups
+// go on from their offsets.
+func TestRestoreOfCoordinators(t *testing.T) {
+	t.Parallel()
+	need(t, "etcdctl", "kcat")
+	b := newSandbox(t)
+	b.root = "/muster"
+	c := newThree(b, "--group-initial-rebalance-delay-ms", "0")
+	c.startAll()
+	w := newCrowd(c)
+	groups := slices.Concat(w.addGroups(byFranz, 6, 0), w.addGroups("topic", 1, 0), w.addGroups("dual", 1, 0))
+	w.commitIdleGroups()
+	w.awaitCommits("before the backup", crowdPartitions)
+	c.awaitStore("etcd")
+	admin := kadm.NewClient(w.outside.connect())
+	for _, g := range groups {
+		m := w.dismiss(g)
+		if m.process != nil {
+			m.process.exits(0, patience)
+			continue
+		}
+		until(t, patience, g.name+" is empty", func() bool {
+			described, err := admin.DescribeGroups(t.Context(), g.name)
+			return err == nil && described[g.name].State == "Empty"
+		})
+	}
+	w.awaitAnswers("before the backup")
+	idle, want := w.idleRecords(), map[string]partitionOffsets{}
+	w.await("the offsets are noted", func(g *crowdGroup) bool { want[g.name] = g.acknowledged; return true })
+	c.tool("registry", "backup", "registry.backup")
+
+	for _, n := range c.nodes {
+		n.daemon.kill()
+	}
+	for _, n := range c.nodes {
+		// The other Kafka port keeps the crowd away from this empty cluster.
+		n.daemon = c.start("fresh", nil, nil, n.serverArgs(append(slices.Clone(c.flags),
+			"--data-dir", n.data+"-fresh", "--registry-root", "/none", "--listen", "127.0.0.1:"+freePorts(b, 1)[0])...)...)
+	}
+	for _, n := range c.nodes {
+		c.ready(n.daemon)
+	}
+	c.tool("registry", "restore", "registry.backup")
+	c.stopAll()
+	for _, n := range c.nodes {
+		if err := os.RemoveAll(filepath.Join(n.data, "etcd")); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Rename(filepath.Join(n.data+"-fresh", "etcd"), filepath.Join(n.data, "etcd")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.startAll()
+
+	w.awaitAnswers("after the restore")
+	if !maps.Equal(w.idleRecords(), idle) {
+		t.Error("the records of idle groups differ after the restore, in offset, time or value")
+	}
+	for _, g := range groups {
+		w.addMember(g)
+	}
+	w.awaitCommits("after the restore", crowdPartitions)
+	w.await("the members start at their offsets", func(g *crowdGroup) bool {
+		var first partitionOffsets
+		for _, r := range slices.Backward(g.members[1].reads) {
+			first[r.partition] = r.offset
+		}
+		if first != want[g.name] {
+			t.Errorf("%s starts at %v, want %v", g.name, first, want[g.name])
+		}
+		return true
+	})
+	c.tool("registry", "doctor")
+}
