@@ -102,6 +102,19 @@ func TestUncompacted(t *testing.T) {
 	}
 }
 
+func TestMembersAreThoseThatVote(t *testing.T) {
+	t.Parallel()
+	st := openAt(t, intercepted(t, func(_ string, res any) error {
+		if list, ok := res.(*pb.MemberListResponse); ok {
+			list.Members = append(list.Members, &pb.Member{ID: 1, IsLearner: true}, &pb.Member{ID: 2})
+		}
+		return nil
+	}))
+	if n, err := st.Members(t.Context()); n != 2 || err != nil {
+		t.Errorf("got %d, %v", n, err)
+	}
+}
+
 func TestWarnings(t *testing.T) {
 	for h, want := range map[Health]string{
 		{}:                                       "",
