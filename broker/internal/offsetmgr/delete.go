@@ -23,6 +23,9 @@ import (
 // later sets a floor with its first commit, which the deletion sees. If the floors were
 // cleared again in between, the client must retry. An earlier commit by a non-member is
 // deleted, as in Kafka.
+//
+// A deletion that finds nothing still waits for the log, because the tombstones of an earlier
+// attempt may not be durable yet.
 
 // Delete implements api.Groups.
 func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFetch) error {
@@ -75,7 +78,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 		}
 		records := t.records(t.Delete(group, keys))
 		t.groups.Keep(group) // as in Kafka, it outlives its last offset
-		return coordinator.Result{Records: records}
+		return coordinator.Result{Records: records, Barrier: true}
 	}).Wait(ctx)
 	switch {
 	case err != nil:
@@ -134,7 +137,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 			t.ForgetFloors(group)
 		}
 		mark = t.Mark()
-		return coordinator.Result{}
+		return coordinator.Result{Barrier: true}
 	}).Wait(ctx)
 	switch {
 	case err != nil:

@@ -120,7 +120,7 @@ func (m *Manager) remove(ctx context.Context, p int32, find func(*shard, time.Ti
 			var found []offsets.Record
 			found, more = find(t, now)
 			list = t.records(found)
-			return coordinator.Result{Records: list}
+			return coordinator.Result{Records: list, Barrier: true}
 		}).Wait(ctx)
 		if err != nil {
 			return err
