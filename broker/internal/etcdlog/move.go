@@ -35,6 +35,15 @@ func (w *Writer) BeginCopy(ctx context.Context, lead Lead, log partition.Partiti
 	return c, c.write(ctx, true, []registry.Op{deleteAll(lead)})
 }
 
+// DiscardCopy removes what a copy has left that is not going to be finished.
+func (w *Writer) DiscardCopy(ctx context.Context, lead Lead) error {
+	res, err := w.opts.Store.Range(ctx, registry.RangeRequest{Key: lead.Prefix, Prefix: true, KeysOnly: true, Limit: 1})
+	if err != nil || len(res.KVs) == 0 {
+		return err
+	}
+	return (&Copy{w: w, lead: lead}).write(ctx, true, []registry.Op{deleteAll(lead)})
+}
+
 func deleteAll(lead Lead) registry.Op {
 	return registry.Op{Kind: registry.OpDelete, Key: lead.Prefix, Prefix: true}
 }

@@ -3,20 +3,15 @@
 package group_test
 
 import (
-	"encoding/json"
-	"errors"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/mutate"
 	"github.com/muster-io/muster/internal/soak"
 )
 
 // A mutant removes one guard from the machine's source.
-type mutant struct{ name, file, guard, replacement string }
+type mutant mutate.Mutant
 
 var mutants = []mutant{
 	{"any generation", "group.go", "err == nil && generation != g.generation", "false"},
@@ -85,18 +80,9 @@ var mutants = []mutant{
 	{"failed write is not repeated", "timers.go", "s.save()", ""},
 }
 
-// source returns the mutated file.
-func (m mutant) source(t *testing.T) []byte {
-	text, err := os.ReadFile(m.file)
-	if n := strings.Count(string(text), m.guard); n != 1 {
-		t.Fatalf("update mutant %q: %s has %q %d times (read error: %v)", m.name, m.file, m.guard, n, err)
-	}
-	return []byte(strings.Replace(string(text), m.guard, m.replacement, 1))
-}
-
 func TestMutantsApply(t *testing.T) {
 	for _, m := range mutants {
-		m.source(t)
+		mutate.Mutant(m).Source(t)
 	}
 }
 
@@ -105,16 +91,8 @@ func TestMutantsAreCaught(t *testing.T) {
 	soak.Only(t, "it compiles the package once for each mutant")
 	violation := regexp.MustCompile(`SEED=\d+, at .{1,100}`)
 	for _, m := range mutants {
-		t.Run(m.name, func(t *testing.T) {
-			dir := t.TempDir()
-			mutated, overlay := filepath.Join(dir, m.file), filepath.Join(dir, "overlay.json")
-			text, err := json.Marshal(map[string]any{"Replace": map[string]string{m.file: mutated}})
-			if err = errors.Join(err, os.WriteFile(overlay, text, 0o644), os.WriteFile(mutated, m.source(t), 0o644)); err != nil {
-				t.Fatal(err)
-			}
-			cmd := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestSchedules$")
-			cmd.Env = append(os.Environ(), "SOAK=0", "SEED=1")
-			out, err := cmd.CombinedOutput()
+		t.Run(m.Name, func(t *testing.T) {
+			out, err := mutate.Mutant(m).Test(t, "TestSchedules", "SOAK=0", "SEED=1")
 			if !violation.Match(out) {
 				t.Fatalf("no schedule fails (%v):\n%s", err, out)
 			}

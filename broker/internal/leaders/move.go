@@ -24,7 +24,7 @@ import (
 
 const (
 	// The pause after a failed move doubles within these bounds.
-	minMoveRetry, maxMoveRetry = 250 * time.Millisecond, time.Minute
+	minMoveRetry, maxMoveRetry = 250 * time.Millisecond, 30 * time.Second
 	// withheldTimeout bounds the part of a move for which groups wait, up to the switch.
 	withheldTimeout = 30 * time.Second
 )
@@ -39,14 +39,25 @@ type move struct {
 }
 
 func (l *Leaders) moveLoop(ctx context.Context) {
-	logged := map[int32]string{}
+	logged, clean := map[int32]string{}, map[int32]bool{}
 	for retry := minMoveRetry; ctx.Err() == nil; {
 		failed := false
-		for _, p := range l.misplaced() {
-			err := l.move(ctx, p)
+		misplaced, staying := l.surveyStores()
+		note := func(p int32, err error) {
 			if failed = failed || err != nil; err != nil && ctx.Err() == nil && logged[p] != err.Error() {
 				logged[p] = err.Error()
 				l.opts.Logger.Warn("cannot move a partition to the other store; retrying", "topic", l.opts.Topic, "partition", p, "error", err)
+			}
+		}
+		for _, p := range misplaced {
+			delete(clean, p)
+			note(p, l.move(ctx, p))
+		}
+		for _, s := range staying {
+			if !clean[s.Partition] {
+				err := l.discardCopy(ctx, s)
+				clean[s.Partition] = err == nil
+				note(s.Partition, err)
 			}
 		}
 		if failed {
@@ -63,16 +74,26 @@ func (l *Leaders) moveLoop(ctx context.Context) {
 	}
 }
 
-// misplaced returns the partitions that are served here, but not from the wanted store.
-func (l *Leaders) misplaced() (list []int32) {
+// surveyStores returns the partitions that are served here but not from the wanted store, and
+// those that the setting keeps on this disk.
+func (l *Leaders) surveyStores() (misplaced []int32, staying []catalog.State) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	for _, s := range l.planner.view.States {
 		if l.source(s) != nil {
-			list = append(list, s.Partition)
+			misplaced = append(misplaced, s.Partition)
+		} else if l.planner.view.Store == registry.StoreDisk && l.disk[s.Partition] != nil && s.Value != nil {
+			staying = append(staying, s)
 		}
 	}
-	return list
+	return misplaced, staying
+}
+
+// discardCopy removes the keys of a move to etcd that was called off.
+func (l *Leaders) discardCopy(ctx context.Context, s catalog.State) error {
+	ctx, cancel := context.WithTimeout(ctx, withheldTimeout)
+	defer cancel()
+	return l.writer.DiscardCopy(ctx, l.newLead(s.Partition, s.LeaderEpoch, s.Value, s.Revision))
 }
 
 // source returns the log to move, or nil. The caller holds l.mu.
