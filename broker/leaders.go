@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"net"
 
 	"github.com/muster-io/muster/broker/internal/leaders"
@@ -13,10 +14,17 @@ func (d *Daemon) assembleLeaders() {
 	d.leaders = leaders.New(leaders.Options{
 		BrokerID: cfg.ID, Topic: d.offsets.Topic(), SessionTimeout: cfg.SessionTimeout, CommitTimeout: cfg.OffsetsCommitTimeout,
 		Store: d.store, Root: cfg.Root, Session: d.registration, Coordinator: d.offsets, Dial: new(net.Dialer).DialContext,
-		MarkDirectory: d.dir.SetUsesEtcd, Import: d.logs.Import, Metrics: d.metrics, Logger: d.log,
+		Died: d.replaceEtcdLeader, MarkDirectory: d.dir.SetUsesEtcd, Import: d.logs.Import, Metrics: d.metrics, Logger: d.log,
 	})
 	d.offsets.SetLeaders(d.leaders)
 	d.state.SetOtherStore(d.leaders.Partition)
+}
+
+// replaceEtcdLeader spares the takeover etcd's election timeout, if the dead daemon led etcd.
+func (d *Daemon) replaceEtcdLeader(ctx context.Context) {
+	if d.server != nil {
+		d.server.ReplaceDeadLeader(ctx)
+	}
 }
 
 // prefersEtcd reports whether a new offsets topic is to be stored in etcd. That helps only if

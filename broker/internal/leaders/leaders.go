@@ -39,7 +39,7 @@ type Session interface {
 	Lease() registry.LeaseID
 }
 
-// Options configure Leaders. All fields are required.
+// Options configure Leaders. All fields but Died are required.
 type Options struct {
 	BrokerID       int32
 	Topic          string
@@ -51,6 +51,8 @@ type Options struct {
 	Session     Session
 	Coordinator Coordinator
 	Dial        func(ctx context.Context, network, address string) (net.Conn, error)
+	// Died is called when another daemon is known to be dead.
+	Died func(context.Context)
 	// MarkDirectory records in the data directory whether the topic uses etcd.
 	MarkDirectory func(usesEtcd bool) error
 	// Import replaces a partition's log on disk; see logs.Manager.

@@ -87,7 +87,10 @@ func (l *Leaders) examine(ctx context.Context, d catalog.Daemon) net.Conn {
 			return conn
 		}
 		if refused == 2 {
-			l.observe(d, dead)
+			l.opts.Logger.Info("daemon has ended: its port refuses connections", "daemon", d.ID, "address", d.Address)
+			if l.observe(d, dead); l.opts.Died != nil {
+				l.opts.Died(ctx)
+			}
 			return nil
 		}
 		pause.Sleep(ctx, refusalPause)
@@ -103,9 +106,6 @@ func (l *Leaders) dial(ctx context.Context, d catalog.Daemon, limit time.Duratio
 }
 
 func (l *Leaders) observe(d catalog.Daemon, v verdict) {
-	if v == dead {
-		l.opts.Logger.Info("daemon has ended: its port refuses connections", "daemon", d.ID, "address", d.Address)
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.planner.observe(d, v, time.Now())
