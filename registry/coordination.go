@@ -36,7 +36,7 @@ func (s PartitionState) EncodeOver(old []byte) ([]byte, error) {
 	if err != nil || json.Unmarshal(old, &fields) != nil {
 		return value, err
 	}
-	for _, known := range []string{"controller_epoch", "leader", "version", "leader_epoch", "isr", "store"} {
+	for _, known := range []string{"controller_epoch", "leader", "version", "leader_epoch", "isr", "store", "moved_to_disk"} {
 		delete(fields, known)
 	}
 	if len(fields) == 0 {

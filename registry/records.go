@@ -149,6 +149,9 @@ type PartitionState struct {
 	ISR             []int32 `json:"isr"`
 	// Store is StoreEtcd, or empty if the records are on the leader's disk.
 	Store string `json:"store,omitempty"`
+	// MovedToDisk is set by a move from etcd. It tells that from a rewrite by an older program,
+	// which drops Store.
+	MovedToDisk bool `json:"moved_to_disk,omitempty"`
 }
 
 // ParsePartitionState reads a state and the partition off its key. ok is false

@@ -166,8 +166,11 @@ func (c *Catalog) applyState(name string, n int32, e *registry.Event, ch *Change
 		return nil
 	}
 	_, _, state, _, err := c.root.ParsePartitionState(e.KV)
+	if err == nil && last.InEtcd() && last.created == e.CreateRevision && !state.InEtcd() && !state.MovedToDisk {
+		err = fmt.Errorf("state %s: %w: the partition is in etcd, and the field store is gone", e.Key, registry.ErrRecord)
+	}
 	if err == nil {
-		t.states[n] = State{state, n, e.Value, e.ModRevision}
+		t.states[n] = State{state, n, e.Value, e.ModRevision, e.CreateRevision}
 	} else if known { // keep the last valid state
 		last.Revision = e.ModRevision
 		t.states[n] = last

@@ -17,6 +17,7 @@ type State struct {
 	Partition int32
 	Value     []byte // encoded; nil if the key is missing
 	Revision  int64  // of the key's last change; 0 if it is missing
+	created   int64
 }
 
 // Daemon is a live broker that supports partitions in etcd.

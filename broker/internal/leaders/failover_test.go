@@ -263,6 +263,7 @@ func TestStateIsChangedByHand(t *testing.T) {
 	for name, op := range map[string]registry.Op{
 		"deleted":        registry.Delete(key),
 		"unreadable":     registry.Put(key, []byte("oops"), 0),
+		"by an old tool": registry.Put(key, []byte(`{"leader":2,"leader_epoch":2,"isr":[2]}`), 0),
 		"another leader": registry.Put(key, []byte(`{"leader":3,"leader_epoch":1,"isr":[3],"store":"etcd","later":[1]}`), 0),
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -130,6 +130,7 @@ func (l *Leaders) markDirectory(view *catalog.Coordination) error {
 func (l *Leaders) successor(s catalog.State, leader, epoch int32, store string) ([]byte, error) {
 	next := s.PartitionState
 	next.Leader, next.LeaderEpoch, next.ISR, next.Store = leader, epoch, []int32{l.opts.BrokerID}, store
+	next.MovedToDisk = !next.InEtcd()
 	return next.EncodeOver(s.Value)
 }
 

@@ -195,16 +195,13 @@ func (s *simulation) changeStore() {
 		if n == nil || !n.link.lateSwitch.Swap(false) {
 			continue
 		}
-		switch s.intN(3) {
+		switch s.intN(4) {
 		case 0:
 			s.slander(n)
-		case 1:
+		case 1, 2:
 			s.kill(n.id)
-			if s.intN(2) == 0 { // so that no new move begins
-				s.store = registry.StoreDisk
-				s.configure(registry.SettingStore, s.store)
-			}
 			s.start(n.id)
+			s.node(n.id).link.full.Store(true) // so that no new move refuses the switch
 			return
 		}
 	}

@@ -266,7 +266,7 @@ type link struct {
 	cut           atomic.Bool // nothing passes
 	deaf          atomic.Bool // watches are held up
 	full          atomic.Bool // puts are refused
-	lateSwitch    atomic.Bool // a change of a partition's state is on its way, and late
+	lateSwitch    atomic.Bool // the switch of a partition's store is on its way, and late
 
 	slow atomic.Pointer[string] // transactions that name this key take a second
 }
@@ -337,7 +337,7 @@ func (l *link) Txn(ctx context.Context, t registry.Txn) (res registry.TxnResult,
 		res, err = l.Store.Txn(ctx, t)
 	default: // late
 		delay := l.w.upTo([]time.Duration{100 * time.Millisecond, time.Second, 5 * time.Second}[l.w.intN(3)])
-		l.lateSwitch.Store(state)
+		l.lateSwitch.Store(state && len(t.If) == 2 && t.Then[0].Kind == registry.OpPut && root.Locate(t.If[1].Key).Kind == registry.KindBroker)
 		l.w.work.Go(func() {
 			if pause.Sleep(l.w.ctx, delay) {
 				l.Store.Txn(l.w.ctx, t)
