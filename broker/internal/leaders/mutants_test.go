@@ -49,7 +49,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	violation := regexp.MustCompile(`SEED=\d+, at .{1,120}`)
 	for _, m := range soak.Choose(quickMutants, append(quickMutants, otherMutants...)) {
 		t.Run(m.Name, func(t *testing.T) {
-			out, err := mutate.Mutant(m).Test(t, "TestSimulation", "SEED=1", "SEEDS=400", "LOG=")
+			out, err := mutate.Mutant(m).Test(t, "TestSimulation", "SEED=1", "SEEDS=1000", "LOG=")
 			if !violation.Match(out) {
 				t.Fatalf("no run fails (%v):\n%s", err, out)
 			}

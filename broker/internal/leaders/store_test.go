@@ -212,3 +212,24 @@ func TestPartitionsStayWithoutTheSetting(t *testing.T) {
 		w.wantStore(registry.StoreEtcd)
 	})
 }
+
+// A switch that is still on its way must not take a partition from a daemon that has restarted.
+func TestLateSwitchAfterARestart(t *testing.T) {
+	inWorld(t, 1, 1, registry.StoreDisk, func(w *world) {
+		id, held := w.leader(0).id, make(chan registry.Txn, 1)
+		w.leader(0).link.holdSwitch.Store(&held)
+		w.configure(registry.SettingStore, registry.StoreEtcd)
+		late := <-held
+		w.kill(id)
+		w.start(id)
+		w.node(id).link.full.Store(true) // so that no new move begins
+		time.Sleep(time.Second)
+		w.must(w.leader(0).commit("g", 1, 7, ""))
+		_, err := w.etcd.Txn(w.ctx, late)
+		w.must(err)
+		w.node(id).link.full.Store(false)
+		time.Sleep(5 * time.Second)
+		w.wantStore(registry.StoreEtcd)
+		w.wantOffset(0, "g", 7)
+	})
+}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -28,6 +29,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/offsetmgr"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
@@ -268,7 +270,8 @@ type link struct {
 	full          atomic.Bool // puts are refused
 	lateSwitch    atomic.Bool // the switch of a partition's store is on its way, and late
 
-	slow atomic.Pointer[string] // transactions that name this key take a second
+	slow       atomic.Pointer[string]            // transactions that name this key take a second
+	holdSwitch atomic.Pointer[chan registry.Txn] // gets the switches instead of the registry
 }
 
 var errLink = errors.New("the connection to etcd was lost")
@@ -305,6 +308,14 @@ func puts(ops []registry.Op) (some, state bool) {
 	return some, state
 }
 
+// isSwitch reports whether a transaction changes a partition's store.
+func isSwitch(t registry.Txn) bool {
+	if len(t.Then) != 2 || root.Locate(t.Then[0].Key).Kind != registry.KindState {
+		return false
+	}
+	return strings.HasSuffix(t.Then[1].Key, coordkeys.Last) || t.Then[1].Prefix
+}
+
 func names(ops []registry.Op, key string) bool {
 	return slices.ContainsFunc(ops, func(op registry.Op) bool {
 		return op.Key == key || op.Kind == registry.OpTxn && names(op.Txn.Then, key)
@@ -317,6 +328,11 @@ func (l *link) Txn(ctx context.Context, t registry.Txn) (res registry.TxnResult,
 	}
 	if key := l.slow.Load(); key != nil && names(t.Then, *key) {
 		pause.Sleep(ctx, time.Second)
+	}
+	if held := l.holdSwitch.Load(); held != nil && isSwitch(t) {
+		*held <- t
+		<-ctx.Done()
+		return res, ctx.Err()
 	}
 	writes, state := puts(t.Then)
 	if writes && l.full.Load() {
@@ -337,7 +353,7 @@ func (l *link) Txn(ctx context.Context, t registry.Txn) (res registry.TxnResult,
 		res, err = l.Store.Txn(ctx, t)
 	default: // late
 		delay := l.w.upTo([]time.Duration{100 * time.Millisecond, time.Second, 5 * time.Second}[l.w.intN(3)])
-		l.lateSwitch.Store(state && len(t.If) == 2 && t.Then[0].Kind == registry.OpPut && root.Locate(t.If[1].Key).Kind == registry.KindBroker)
+		l.lateSwitch.Store(isSwitch(t))
 		l.w.work.Go(func() {
 			if pause.Sleep(l.w.ctx, delay) {
 				l.Store.Txn(l.w.ctx, t)
