@@ -684,7 +684,10 @@ func standing(tr tree, ids []string, topics map[string]int) string {
 			continue
 		}
 		thread := string(kv.Value)
-		owners[tr.inHomeOrder(where)] = thread
+		if len(members) > 0 && agreed(members) == "range" {
+			where = tr.inHomeOrder(where)
+		}
+		owners[where] = thread
 		if id := thread[:strings.LastIndexByte(thread, '-')]; kv.Lease != tr[groupBase+"/ids/"+id].Lease {
 			return fmt.Sprintf("%s = %s under lease %x", key, thread, kv.Lease)
 		}
@@ -692,8 +695,8 @@ func standing(tr tree, ids []string, topics map[string]int) string {
 	return wrong(members, topics, owners)
 }
 
-// inHomeOrder renumbers a partition as range sorts it, by its home first. That changes nothing
-// with one daemon; the tests on three use only range.
+// inHomeOrder renumbers a partition as range sorts it, by its home first, because ruled knows
+// only one home.
 func (tr tree) inHomeOrder(where place) place {
 	var topic struct{ Home map[int]int }
 	if json.Unmarshal(tr["/brokers/topics/"+where.topic].Value, &topic) != nil || where.partition >= len(topic.Home) {
