@@ -28,7 +28,7 @@ const (
 // the least time.
 var outages = []outage{
 	killed, frozen, etcdLeadKilled, cutOff, terminated, killed, etcdLeadKilled, killed, terminated, etcdFull,
-	killed, etcdLeadKilled, killed, frozen, killed, terminated, etcdLeadKilled, killed, cutOff, killed,
+	killed, etcdLeadKilled, killed, killed, killed, terminated, etcdLeadKilled, killed, cutOff, killed,
 }
 
 type coordinatorRounds struct {
@@ -104,12 +104,13 @@ func (r *coordinatorRounds) play(round int, o outage) {
 		victim.daemon.kill()
 	}
 	took := r.awaitCommits(when, 1)
+	away := since(began)
 	if resume == nil {
 		r.restart(victim)
 	} else {
 		r.resume(victim, resume)
 	}
-	r.t.Logf("round %d, %s: daemon %d led %d partitions; commits after %s; %v in all", round, o, victim.id, led, took, since(began))
+	r.t.Logf("round %d, %s: daemon %d led %d partitions; commits after %s; away for %v, back %v later", round, o, victim.id, led, took, away, since(began)-away)
 }
 
 // chooseVictim returns a daemon and the number of partitions of __consumer_offsets that it leads.
