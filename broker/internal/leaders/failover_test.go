@@ -221,6 +221,21 @@ func TestFullEtcd(t *testing.T) {
 	})
 }
 
+func TestRequestsDoNotWaitForTakesThatFail(t *testing.T) {
+	inEtcd(t, func(w *world) {
+		w.node(2).link.full.Store(true)
+		w.node(3).link.full.Store(true)
+		w.kill(1)
+		time.Sleep(time.Second)
+		for range 100 {
+			w.wantError("a commit to a vacant partition", w.node(2).commit(w.groupIn(0, 0), 1, 1, ""), kerr.NotCoordinator)
+		}
+		if took := time.Since(w.began); took > 3*time.Second {
+			t.Errorf("the commits end after %v", took)
+		}
+	})
+}
+
 func TestRepeatedDeletionWaitsForTheFirst(t *testing.T) {
 	inEtcd(t, func(w *world) {
 		n, group := w.leader(0), w.groupIn(0, 0)

@@ -165,10 +165,12 @@ func (l *Leaders) take(ctx context.Context, view *catalog.Coordination, states [
 
 	var won []int32
 	l.mu.Lock()
-	for i := 0; err == nil && i < len(res.Items); i++ {
-		if res.Items[i].Txn.Succeeded {
-			leads[i].Revision, won = res.Revision, append(won, leads[i].Partition)
-			l.begin(ctx, leads[i])
+	for i, ld := range leads {
+		if err == nil && res.Succeeded && res.Items[i].Txn.Succeeded {
+			ld.Revision, won = res.Revision, append(won, ld.Partition)
+			l.begin(ctx, ld)
+		} else {
+			delete(l.handovers, ld.Partition) // or repeated attempts would hold requests for ever
 		}
 	}
 	l.planner.took(won, res.Revision)
@@ -287,9 +289,17 @@ func (l *Leaders) giveUp(ctx context.Context, partitions []int32) error {
 			}
 			t.Then = append(t.Then, registry.Nested(registry.Txn{If: []registry.Cond{ld.Holds()}, Then: []registry.Op{registry.Put(ld.StateKey, value, 0)}}))
 		}
-		if _, err := l.opts.Store.Txn(ctx, t); err != nil {
+		res, err := l.opts.Store.Txn(ctx, t)
+		if err != nil {
 			return fmt.Errorf("give up %d partitions: %w", len(some), err)
 		}
+		l.mu.Lock()
+		for i, ld := range some {
+			if res.Items[i].Txn.Succeeded {
+				l.planner.gaveUp(ld.Partition, res.Revision)
+			}
+		}
+		l.mu.Unlock()
 	}
 	return nil
 }

@@ -42,6 +42,7 @@ type planner struct {
 
 	peers   map[int32]*peer
 	taken   map[int32]int64     // the partitions led here, with the revisions of their takes
+	given   map[int32]int64     // the revisions at which partitions were given up
 	vacant  map[int32]time.Time // since when each waits for a daemon
 	lost    bool                // the session was lost, and there is no new one yet
 	patient time.Time           // until when unregistered daemons keep their partitions
@@ -49,7 +50,7 @@ type planner struct {
 }
 
 func newPlanner(self int32) *planner {
-	return &planner{self: self, peers: map[int32]*peer{}, taken: map[int32]int64{}, vacant: map[int32]time.Time{}}
+	return &planner{self: self, peers: map[int32]*peer{}, taken: map[int32]int64{}, given: map[int32]int64{}, vacant: map[int32]time.Time{}}
 }
 
 // follow takes in a newer view.
@@ -149,6 +150,7 @@ func (p *planner) survey(next *plan, now time.Time) (counts map[int32]int, vacan
 		case !s.InEtcd():
 		case led:
 			counts[p.self]++
+		case s.Leader == p.self && s.Revision < p.given[s.Partition]: // the view lags
 		case s.Leader == p.self:
 			counts[p.self]++
 			next.take = append(next.take, s)
@@ -209,6 +211,9 @@ func (p *planner) took(won []int32, revision int64) {
 
 // released notes that a partition is no longer led here.
 func (p *planner) released(partition int32) { delete(p.taken, partition) }
+
+// gaveUp notes that a partition has been vacant since a revision.
+func (p *planner) gaveUp(partition int32, revision int64) { p.given[partition] = revision }
 
 // othersLive reports whether another daemon could take partitions.
 func (p *planner) othersLive(now time.Time) bool {
