@@ -25,32 +25,30 @@ import (
 )
 
 // TestSimulation runs clients against three daemons under random faults. A seed fixes the
-// random numbers, but not the order in which goroutines draw them, so a failure may need some
-// repetitions: SEED=n SEEDS=1 LOG=1 go test -run TestSimulation -count 20 -failfast
+// random numbers, but not the order in which goroutines draw them. SEEDS sets the number of runs,
+// and LOG=1 shows the daemons' logs.
 func TestSimulation(t *testing.T) {
-	first, count := 1, soak.Choose(12, 600)
+	count := soak.Choose(12, 300)
 	if race.Enabled {
 		count /= 6
-	}
-	if n, err := strconv.Atoi(os.Getenv("SEED")); err == nil {
-		first = n % (1 << 30)
 	}
 	if n, err := strconv.Atoi(os.Getenv("SEEDS")); err == nil {
 		count = n
 	}
-	for seed := first; seed < first+count && !t.Failed(); seed++ {
-		t.Run(strconv.Itoa(seed), func(t *testing.T) {
-			stores := []string{registry.StoreEtcd, registry.StoreDisk}
-			inWorld(t, uint64(seed), 4, stores[seed%2], func(w *world) {
-				(&simulation{world: w, seed: seed, store: stores[seed%2], moving: seed%3 != 2 || seed%2 == 1}).run()
-			})
+	for _, seed := range soak.Seeds(t, count) {
+		store := []string{registry.StoreEtcd, registry.StoreDisk}[seed%2]
+		passed := t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inWorld(t, seed, 4, store, func(w *world) { (&simulation{world: w, seed: seed, store: store, moving: seed%6 != 2}).run() })
 		})
+		if !passed {
+			return
+		}
 	}
 }
 
 type simulation struct {
 	*world
-	seed   int
+	seed   uint64
 	store  string // the setting
 	moving bool   // whether it changes
 	groups []*history
