@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 )
@@ -136,7 +137,7 @@ func (r *coordinatorRounds) chooseVictim(o outage) (victim *cluster, led int) {
 	return victim, leads[victim.id]
 }
 
-// resume lets a deposed daemon go on, with a question waiting that it must not answer from memory.
+// resume lets a deposed daemon go on, with questions waiting that it must not answer from memory.
 func (r *coordinatorRounds) resume(victim *cluster, goOn func()) {
 	r.t.Helper()
 	other := r.nodes[victim.id%len(r.nodes)]
@@ -145,7 +146,11 @@ func (r *coordinatorRounds) resume(victim *cluster, goOn func()) {
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		r.checkAnswers(victim)
+		var questions sync.WaitGroup
+		for range 32 { // they race with the daemon's notice that its session is over
+			questions.Go(func() { r.checkAnswers(victim) })
+		}
+		questions.Wait()
 	}()
 	select {
 	case <-answered:
