@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -42,15 +43,17 @@ type coordinatorRounds struct {
 // detector the load would take all of two cores, and the rounds three times as long.
 func TestCoordinatorRounds(t *testing.T) {
 	b := newSandbox(t)
-	playRounds(b, plainBinary(b), shortOrFull(5, 200))
+	playRounds(b, plainBinary(b), shortOrFull(5, 200), 12, 46)
 }
 
+// With 64 groups, the etcd of a daemon that was stopped can take over a minute to catch up under
+// the race detector, so this test has 16.
 func TestCoordinatorRoundsWithRaceDetector(t *testing.T) {
 	soakOnly(t, "keeps two cores busy for minutes")
-	playRounds(newSandbox(t), must(t, musterBinary), 10)
+	playRounds(newSandbox(t), must(t, musterBinary), 10, 3, 7)
 }
 
-func playRounds(b *sandbox, binary string, rounds int) {
+func playRounds(b *sandbox, binary string, rounds, java, franz int) {
 	t := b.t
 	need(t, "etcdctl", "kcat")
 	c := newThree(b, "--session-timeout", "3s", "--group-initial-rebalance-delay-ms", "0", "--offsets-commit-timeout-ms", "2000")
@@ -58,8 +61,8 @@ func playRounds(b *sandbox, binary string, rounds int) {
 	r := &coordinatorRounds{network: newNetwork(c), random: newRandom(t)}
 	c.startAll()
 	r.crowd = newCrowd(c)
-	r.addGroups(byJava, 12, 4)
-	franzPairs := r.addGroups(byFranz, 46, 8)[:8]
+	r.addGroups(byJava, java, java/3)
+	franzPairs := r.addGroups(byFranz, franz, franz/6+1)[:franz/6+1]
 	musterPairs := []*crowdGroup{r.addGroups("topic", 2, 1)[0], r.addGroups("dual", 2, 1)[0]}
 	r.addGroups(byKcat, 2, 1)
 	t.Logf("all groups work: %s", r.awaitCommits("at the start", crowdPartitions))
@@ -111,7 +114,23 @@ func (r *coordinatorRounds) play(round int, o outage) {
 	} else {
 		r.resume(victim, resume)
 	}
+	victim.awaitOwnMember()
 	r.t.Logf("round %d, %s: daemon %d led %d partitions; commits after %s; away for %v, back %v later", round, o, victim.id, led, took, away, since(began)-away)
+}
+
+// awaitOwnMember waits until the daemon's etcd has caught up, which the daemon does not need
+// while other members answer. If it hangs, the daemon is made to print its goroutines.
+func (c *cluster) awaitOwnMember() {
+	c.t.Helper()
+	for began := time.Now(); time.Since(began) < patience; {
+		p := c.start("tool", nil, nil, "etcdctl", "--endpoints", c.etcd, "get", "/")
+		if <-p.done; p.cmd.ProcessState.Success() {
+			return
+		}
+	}
+	c.daemon.signal(syscall.SIGQUIT)
+	<-c.daemon.done
+	c.t.Fatalf("the etcd of daemon %d does not answer; its goroutines are in %s", c.id, c.daemon.stderr)
 }
 
 // chooseVictim returns a daemon and the number of partitions of __consumer_offsets that it leads.
