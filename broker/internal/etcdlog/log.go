@@ -58,6 +58,7 @@ type Log struct {
 var _ partition.Partition = (*Log)(nil)
 
 // Open reads a partition whose lead the caller has taken, and returns it for the caller to Close.
+// It is closed already if the lead has ended, since it may then have the successor's records.
 func (w *Writer) Open(ctx context.Context, lead Lead) (*Log, error) {
 	l := &Log{w: w, lead: lead, lister: make(chan struct{}, 1), grown: map[int64]chan struct{}{}, followers: map[*func()]bool{}}
 	found, err := l.list(ctx)
@@ -69,7 +70,10 @@ func (w *Writer) Open(ctx context.Context, lead Lead) (*Log, error) {
 	w.mu.Lock()
 	w.logs[l] = false
 	w.mu.Unlock()
-	w.ask(l)
+	if err := l.Confirm(ctx, l.Ticket()); err != nil && !l.Closed() {
+		l.shut()
+		return nil, err
+	}
 	return l, nil
 }
 

@@ -140,6 +140,22 @@ func TestSecondInLineTakesOver(t *testing.T) {
 	})
 }
 
+// A firewall between the Kafka ports makes live daemons take each other for dead.
+func TestDaemonsDoNotFightForPartitions(t *testing.T) {
+	inEtcd(t, func(w *world) {
+		for id := int32(1); id <= 3; id++ {
+			w.refuse(w.node(id), true)
+		}
+		time.Sleep(10 * time.Second)
+		for p := range w.partitions {
+			if epoch := w.state(p).LeaderEpoch; epoch > 10 {
+				t.Errorf("partition %d has had %d leaders", p, epoch)
+			}
+			w.must(w.leader(p).commit(w.groupIn(p, 0), 1, 1, ""))
+		}
+	})
+}
+
 // A member must not be told that all is well after the next leader may have removed it.
 func TestHeartbeatsAtAFormerLeader(t *testing.T) {
 	inEtcd(t, func(w *world) {

@@ -173,7 +173,7 @@ func (l *Leaders) take(ctx context.Context, view *catalog.Coordination, states [
 			delete(l.handovers, ld.Partition) // or repeated attempts would hold requests for ever
 		}
 	}
-	l.planner.took(won, res.Revision)
+	l.planner.took(won, res.Revision, time.Now())
 	l.mu.Unlock()
 	if err != nil {
 		return 0, fmt.Errorf("take %d partitions: %w", len(states), err)
@@ -196,6 +196,7 @@ func (l *Leaders) begin(ctx context.Context, taken etcdlog.Lead) {
 			err := l.open(ctx, ld)
 			if err == nil {
 				l.hand()
+				signal(l.wakeLeads) // it may be deposed already
 				signal(l.wakeMoves)
 				return
 			}

@@ -174,7 +174,7 @@ func (l *Leaders) hand() {
 func (l *Leaders) Partition(topic string, number int32) (partition.Partition, bool) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	if ld := l.leads[number]; topic == l.opts.Topic && ld != nil && ld.log != nil {
+	if ld := l.leads[number]; topic == l.opts.Topic && ld != nil && ld.log != nil && !ld.log.Closed() {
 		return ld.log, true
 	}
 	return nil, false

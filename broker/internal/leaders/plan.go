@@ -32,7 +32,8 @@ type peer struct {
 	created   int64
 	settled   time.Time
 	deadUntil time.Time
-	suspect   bool // the connection to it has closed just now
+	deadAt    int64 // revision of this daemon's first take since then; 0 before it
+	suspect   bool  // the connection to it has closed just now
 }
 
 // planner is the state machine that distributes the partitions. It does no I/O.
@@ -80,8 +81,18 @@ const (
 func (p *planner) observe(d catalog.Daemon, v verdict, now time.Time) {
 	if known := p.peers[d.ID]; known != nil && known.created == d.Created {
 		if known.suspect = v == suspect; v == dead {
-			known.deadUntil = now.Add(deadTime)
+			known.deadUntil, known.deadAt = now.Add(deadTime), 0
 			known.settled = known.deadUntil.Add(settleTime)
+		}
+	}
+}
+
+// revive withdraws the verdict on daemons that have taken a partition since. Otherwise two that
+// cannot reach each other would take the same partitions in turns.
+func (p *planner) revive(now time.Time) {
+	for _, s := range p.view.States {
+		if known := p.peers[s.Leader]; known != nil && known.deadAt > 0 && s.Revision > known.deadAt {
+			*known = peer{created: known.created, settled: now.Add(settleTime)}
 		}
 	}
 }
@@ -128,6 +139,7 @@ func (p *planner) plan(own session, now time.Time) (next plan) {
 	if p.lost { // after an outage of etcd, the others are registering again too
 		p.lost, p.patient = false, now.Add(own.ttl)
 	}
+	p.revive(now)
 	counts, vacant := p.survey(&next, now)
 	p.distribute(&next, counts, vacant, now)
 	if len(next.take) == 0 && len(vacant) == 0 {
@@ -202,7 +214,13 @@ func (p *planner) rebalance(next *plan, counts map[int32]int, now time.Time) {
 }
 
 // took takes in the end of an attempt to take partitions, of which some were won at a revision.
-func (p *planner) took(won []int32, revision int64) {
+// That is 0 if the attempt has failed.
+func (p *planner) took(won []int32, revision int64, now time.Time) {
+	for id, known := range p.peers {
+		if known.deadAt == 0 && !p.living(id, now) {
+			known.deadAt = revision
+		}
+	}
 	for _, n := range won {
 		p.taken[n] = revision
 	}

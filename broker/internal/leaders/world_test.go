@@ -28,6 +28,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/offsetmgr"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/monitor"
@@ -178,7 +179,7 @@ func (w *world) start(id int32) {
 	w.must(err)
 	n := &node{id: id, link: &link{Store: w.etcd, w: w}}
 	n.session = registration.New(registration.Options{BrokerID: id, Host: "node", Port: id, SessionTimeout: sessionTimeout, Store: n.link, Dir: dir, Metrics: metrics, Logger: log})
-	local := logs.New(logs.Options{DataDir: dir.Path(), MaxOpen: 1000, Pulse: pulse, Metrics: metrics, Logger: log})
+	local := logs.New(logs.Options{DataDir: dir.Path(), FS: unsyncedFS{}, MaxOpen: 1000, Pulse: pulse, Metrics: metrics, Logger: log})
 	n.state = cluster.NewState(id, local, metrics)
 	n.offsets = offsetmgr.New(offsetmgr.Options{BrokerID: id, Retention: 24 * time.Hour, RetentionCheck: time.Hour, MetadataMaxBytes: 32000, CommitTimeout: 5 * time.Second,
 		Store: n.link, Cluster: n.state, Session: n.session, GroupMetrics: groupmetrics.New(metrics), Metrics: metrics, Logger: log})
@@ -208,6 +209,24 @@ func (w *world) start(id int32) {
 	defer w.mu.Unlock()
 	w.nodes[id] = n
 }
+
+// unsyncedFS spares the time of syncs. No machine loses its power here.
+type unsyncedFS struct{ storage.OS }
+
+type unsyncedFile struct{ storage.File }
+
+func (fs unsyncedFS) Create(name string) (storage.File, error) {
+	f, err := fs.OS.Create(name)
+	return unsyncedFile{f}, err
+}
+
+func (fs unsyncedFS) Open(name string) (storage.File, error) {
+	f, err := fs.OS.Open(name)
+	return unsyncedFile{f}, err
+}
+
+func (unsyncedFS) SyncDir(string) error { return nil }
+func (unsyncedFile) Sync() error        { return nil }
 
 // kill ends a daemon at once. Its lease stays, and its transactions stay on their way.
 func (w *world) kill(id int32) {
