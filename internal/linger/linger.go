@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// limit bounds the delay of a request.
+	// limit is the usual bound on the delay of a request.
 	limit = time.Millisecond
 	// maxSkips bounds the batches between two attempts that fail.
 	maxSkips = 255
@@ -20,6 +20,7 @@ const (
 
 // A Signal connects any number of clients with one loop.
 type Signal struct {
+	limit   time.Duration
 	wake    chan struct{}
 	missing atomic.Int64 // requests that the loop lingers for
 
@@ -28,7 +29,10 @@ type Signal struct {
 }
 
 // New returns a signal that has seen no request.
-func New() *Signal { return &Signal{wake: make(chan struct{}, 1)} }
+func New() *Signal { return NewWithLimit(limit) }
+
+// NewWithLimit is New for a loop with slow writes, which may delay a request for longer.
+func NewWithLimit(d time.Duration) *Signal { return &Signal{limit: d, wake: make(chan struct{}, 1)} }
 
 // Arrived is called after a request has been queued.
 func (s *Signal) Arrived() {
@@ -60,7 +64,7 @@ func (s *Signal) Answer(n int, took time.Duration, answer func()) {
 	s.missing.Store(int64(n))
 	defer s.missing.Store(0)
 	answer()
-	timeout := time.NewTimer(min(took, limit))
+	timeout := time.NewTimer(min(took, s.limit))
 	defer timeout.Stop()
 	for s.missing.Load() > 0 {
 		select {

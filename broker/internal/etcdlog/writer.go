@@ -24,6 +24,9 @@ const (
 	// may be cut off.
 	directRest = 10 * time.Second
 
+	// maxLinger is about the time of a transaction on a busy cluster. Each costs every member a sync.
+	maxLinger = 10 * time.Millisecond
+
 	warnInterval = time.Minute
 )
 
@@ -58,7 +61,7 @@ type Writer struct {
 // NewWriter returns a Writer. Its Logs make progress only during Run.
 func NewWriter(o Options) *Writer {
 	writes := metric.Counters(o.Metrics, "coordinator_etcd_writes_total", "Transactions that carried records of coordinators to etcd, by outcome.", "outcome")
-	return &Writer{opts: o, appended: linger.New(), asked: make(chan struct{}, 1), logs: map[*Log]bool{},
+	return &Writer{opts: o, appended: linger.NewWithLimit(maxLinger), asked: make(chan struct{}, 1), logs: map[*Log]bool{},
 		done: writes.WithLabelValues("done"), refused: writes.WithLabelValues("refused"), unclear: writes.WithLabelValues("unclear")}
 }
 
