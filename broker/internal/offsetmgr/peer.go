@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -27,6 +28,9 @@ type peers struct {
 	closed bool
 }
 
+// peerRetry is about the time of a takeover. The client's own backoff would add seconds to it.
+const peerRetry = 100 * time.Millisecond
+
 // open returns the client of the other daemons.
 func (p *peers) open() (*kgo.Client, error) {
 	p.mu.Lock()
@@ -37,7 +41,8 @@ func (p *peers) open() (*kgo.Client, error) {
 	if p.client != nil {
 		return p.client, nil
 	}
-	client, err := coordclient.Open([]string{p.m.opts.Address}, kgo.ClientID("muster-daemon"))
+	client, err := coordclient.Open([]string{p.m.opts.Address}, kgo.ClientID("muster-daemon"),
+		kgo.RetryBackoffFn(func(int) time.Duration { return peerRetry }), kgo.RequestRetries(int(registration.CallTimeout/peerRetry)))
 	p.client = client
 	return client, err
 }
