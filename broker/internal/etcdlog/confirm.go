@@ -23,7 +23,8 @@ const (
 	// confirmInterval keeps leads fresh through an election in etcd.
 	confirmInterval = 500 * time.Millisecond
 	// confirmWait is how long a request waits for a confirmation.
-	confirmWait = 2 * time.Second
+	confirmWait  = 2 * time.Second
+	confirmTicks = 8
 	// confirmRetry is the pause after a read that has failed.
 	confirmRetry = 20 * time.Millisecond
 )
@@ -42,33 +43,34 @@ func (l *Log) Fresh() bool {
 
 // Confirm waits for a confirmation that was sent after the ticket was taken.
 func (l *Log) Confirm(ctx context.Context, ticket uint64) error {
-	var timeout <-chan time.Time
-	for {
+	var tick <-chan time.Time
+	// Counting ticks keeps a stalled machine from using up the time.
+	for left := confirmTicks; left > 0; {
 		l.mu.Lock()
-		if err := l.err; l.confirmed.number > ticket || err != nil {
-			defer l.mu.Unlock()
-			if l.confirmed.number > ticket {
-				return nil
-			}
-			return err
-		}
 		if l.confirmation == nil {
 			l.confirmation = make(chan struct{})
 		}
-		confirmation := l.confirmation
+		confirmed, err, confirmation := l.confirmed.number > ticket, l.err, l.confirmation
 		l.mu.Unlock()
-		if timeout == nil {
-			timeout = time.After(confirmWait)
+		if confirmed {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if tick == nil {
+			tick = time.Tick(confirmWait / confirmTicks)
 			l.w.ask(l)
 		}
 		select {
 		case <-confirmation:
-		case <-timeout:
-			return errUnconfirmed
+		case <-tick:
+			left--
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
+	return errUnconfirmed
 }
 
 // confirm takes in a confirmation. The caller holds l.mu.
