@@ -30,9 +30,9 @@ func (d *Daemon) replaceEtcdLeader(ctx context.Context) {
 // prefersEtcd reports whether a new offsets topic is to be stored in etcd. That helps only if
 // etcd and another daemon can outlive this one.
 func (d *Daemon) prefersEtcd() bool {
-	current, all := d.leaders.Daemons(), len(d.state.LiveBrokers())
+	able, tooOld := d.leaders.Daemons()
 	if d.server != nil {
-		return current == all && d.server.Members() >= 3
+		return tooOld == 0 && d.server.Members() >= 3
 	}
-	return current == all && all >= 2
+	return tooOld == 0 && able >= 2
 }

@@ -46,13 +46,6 @@ func startMembers(t *testing.T, n int) *broker.Daemon {
 
 func TestDefaultStoreOfTheOffsetsTopic(t *testing.T) {
 	t.Parallel()
-	external := func(t *testing.T, stop ...int32) *threeDaemons {
-		c := startThree(t)
-		for _, id := range stop {
-			c.stop(id)
-		}
-		return c
-	}
 	for _, c := range []struct {
 		name   string
 		inEtcd bool
@@ -62,13 +55,17 @@ func TestDefaultStoreOfTheOffsetsTopic(t *testing.T) {
 		{"two members", false, func(t *testing.T) *broker.Daemon { return startMembers(t, 2) }},
 		{"three members", true, func(t *testing.T) *broker.Daemon { return startMembers(t, 3) }},
 		{"external, one daemon", false, func(t *testing.T) *broker.Daemon {
-			c := external(t, 2, 3)
-			c.sees(1, 1)
+			cfg := config(t, t.TempDir())
+			cfg.Etcd.Endpoints = start(t, elsewhere(t)).EtcdEndpoints()
+			return start(t, cfg)
+		}},
+		{"external, two daemons", true, func(t *testing.T) *broker.Daemon {
+			c := startThree(t)
+			c.stop(3)
 			return c.live[1]
 		}},
-		{"external, two daemons", true, func(t *testing.T) *broker.Daemon { return external(t, 3).live[1] }},
 		{"external, one daemon is too old", false, func(t *testing.T) *broker.Daemon {
-			c := external(t)
+			c := startThree(t)
 			_, err := c.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put("/brokers/ids/4", []byte(`{"version":1,"host":"127.0.0.1","port":1}`), 0)}})
 			must(t, err)
 			c.cfg[4] = broker.Config{Listen: "127.0.0.1:1"}

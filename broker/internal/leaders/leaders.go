@@ -180,11 +180,11 @@ func (l *Leaders) Partition(topic string, number int32) (partition.Partition, bo
 	return nil, false
 }
 
-// Daemons returns the number of live daemons that can lead partitions in etcd.
-func (l *Leaders) Daemons() int {
+// Daemons counts the live daemons that can lead partitions in etcd, and those that cannot.
+func (l *Leaders) Daemons() (able, tooOld int) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return len(l.planner.view.Daemons)
+	return len(l.planner.view.Daemons), l.planner.view.TooOld
 }
 
 // Taken reports whether this daemon has taken a partition in etcd, or is moving it.
