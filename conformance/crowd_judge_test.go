@@ -83,7 +83,7 @@ func (w *crowd) checkAnswers(n *cluster) {
 			continue
 		}
 		for p, offset := range got {
-			if offset < least[a.Group][p] || offset > most[p] {
+			if offset < least[a.Group][p] && !w.resent(groups[a.Group], position{int32(p), offset}) || offset > most[p] {
 				w.report("daemon %d has offset %d for partition %d of %s, want %d (acknowledged) to %d (produced)", n.id, offset, p, a.Group, least[a.Group][p], most[p])
 			}
 		}
@@ -91,6 +91,15 @@ func (w *crowd) checkAnswers(n *cluster) {
 		groups[a.Group].noteFetch(got, asked, now)
 		w.mu.Unlock()
 	}
+}
+
+// resent reports whether a member has sent the commit of exactly that offset again. librdkafka may
+// send a retry after a newer commit, and the coordinator then rightly stores the older offset.
+func (w *crowd) resent(g *crowdGroup, at position) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.collect()
+	return slices.ContainsFunc(g.members, func(m *crowdMember) bool { return m.kcat.resent[at] })
 }
 
 // offsetsOf returns the offsets in an answer, with 0 for none, or its first error code.

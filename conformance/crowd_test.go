@@ -66,6 +66,7 @@ type crowdMember struct {
 	groupMember
 	leave   func()
 	counted int // commits
+	kcat    kcatLog
 }
 
 // newCrowd creates the topic and starts its producers, and a check of each daemon's answers.
@@ -168,7 +169,7 @@ func (w *crowd) addMember(g *crowdGroup) memberArgs {
 			"api.version.request.timeout.ms": crowdTimeout, "max.poll.interval.ms": crowdSession, "coordinator.query.interval.ms": time.Second} {
 			argv = slices.Insert(argv, len(argv)-1, "-X", fmt.Sprint(name, "=", limit.Milliseconds()))
 		}
-		m.process, m.translate = w.start(a.name, nil, nil, argv...), new(kcatLog).translate
+		m.process, m.translate = w.start(a.name, nil, nil, argv...), m.kcat.translate
 	default:
 		args := []string{"--set", "consumer.id=" + a.name, "--from-beginning", "--format", `%f %N %p %o %s\n`}
 		for _, setting := range append([]string{"auto.commit.interval.ms=500", "offsets.channel.backoff.ms=200",

@@ -38,6 +38,9 @@ type kcatLog struct {
 	prepared   map[string]string // offsets for the next request, by partition
 	sent       []string          // the lines to print if the request in flight succeeds
 	inFlight   int
+
+	unanswered []position        // the offsets prepared since nothing was in flight
+	resent     map[position]bool // those of them that were in flight when librdkafka scheduled a retry
 }
 
 func (k *kcatLog) translate(line string) (lines []string) {
@@ -54,6 +57,9 @@ func (k *kcatLog) translate(line string) (lines []string) {
 	if m := kcatOffsets.FindStringSubmatch(line); m != nil {
 		if strings.Contains(line, "setting stored") {
 			k.prepared[m[1]] = m[2]
+			if n, err := numbers(m[1:3]); err == nil {
+				k.unanswered = append(k.unanswered, position{int32(n[0]), n[1]})
+			}
 		}
 		if m[3][0] != '-' {
 			return []string{"committed " + m[1] + " " + m[3]}
@@ -68,11 +74,22 @@ func (k *kcatLog) translate(line string) (lines []string) {
 		}
 		clear(k.prepared)
 	}
-	if m := kcatAnswered.FindStringSubmatch(line); m != nil && !strings.HasSuffix(line, "Operation in progress") {
-		if m[1] == "Success" {
-			lines = k.sent
+	switch m := kcatAnswered.FindStringSubmatch(line); {
+	case m == nil:
+	case strings.HasSuffix(line, "Operation in progress"):
+		if k.resent == nil {
+			k.resent = map[position]bool{}
 		}
-		k.sent, k.inFlight = nil, max(k.inFlight-1, 0)
+		for _, p := range k.unanswered {
+			k.resent[p] = true
+		}
+	default:
+		k.sent, k.inFlight, lines = nil, max(k.inFlight-1, 0), k.sent
+		if m[1] != "Success" {
+			lines = nil
+		} else if k.inFlight == 0 {
+			k.unanswered = nil
+		}
 	}
 	return lines
 }
