@@ -101,7 +101,8 @@ func (found *listing) from(offset int64) []coordkeys.Record {
 	return found.records[sort.Search(len(found.records), func(i int) bool { return found.records[i].Offset >= offset }):]
 }
 
-// from is cached, and lists the partition if necessary. end equals offset at the watermark.
+// from returns the records from an offset up to end, and lists the partition if they are not in
+// memory. end equals offset at the watermark.
 func (l *Log) from(offset int64) (records []coordkeys.Record, end int64, err error) {
 	records, end, ok, err := l.cached(offset)
 	if ok {

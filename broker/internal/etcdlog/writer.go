@@ -20,8 +20,8 @@ const (
 	minAttempt, maxAttempt = time.Second, 8 * time.Second
 	minPause, maxPause     = 5 * time.Millisecond, 500 * time.Millisecond
 
-	// directRest is how long Options.Direct is avoided after an error, because the local member
-	// may be cut off.
+	// directRest is how long Run avoids its direct store after an error, because the local
+	// member may be cut off.
 	directRest = 10 * time.Second
 
 	// maxLinger is about the time of a transaction on a busy cluster. Each costs every member a sync.

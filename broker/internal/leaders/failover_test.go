@@ -15,7 +15,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// inEtcd runs a test on a cluster with six partitions in etcd.
+// inEtcd runs a test on a cluster with six partitions in etcd. Time is virtual, so a sleep is exact
+// and checks that something has happened by then.
 func inEtcd(t *testing.T, test func(*world)) { inWorld(t, 1, 6, registry.StoreEtcd, test) }
 
 func (w *world) wantError(what string, got, want error) {

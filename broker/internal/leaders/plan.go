@@ -22,8 +22,8 @@ const (
 	settleTime = 30 * time.Second
 	// balanceInterval is the least time between two partitions that a daemon gives up.
 	balanceInterval = 250 * time.Millisecond
-	// deadTime is how long a daemon counts as dead. One that is registered for longer has
-	// renewed its lease, and was only out of reach.
+	// deadTime is how long a daemon counts as dead. One that stays registered for longer was
+	// probably only out of reach.
 	deadTime = 30 * time.Second
 )
 

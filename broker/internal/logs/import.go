@@ -27,6 +27,3 @@ func (m *Manager) Import(topic string, partition int32, topicID uuid.UUID, batch
 	}
 	return nil
 }
-
-// MaxBatchBytes returns max.message.bytes.
-func (s Settings) MaxBatchBytes() int { return int(s.maxBatch) }

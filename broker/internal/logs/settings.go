@@ -27,6 +27,9 @@ type Settings struct {
 	times                                 storage.Times
 }
 
+// MaxBatchBytes returns max.message.bytes.
+func (s Settings) MaxBatchBytes() int { return int(s.maxBatch) }
+
 func (s Settings) forPartition() partition.Settings {
 	return partition.Settings{MinInSync: s.minInSync, Log: func(o *storage.Options) {
 		o.SegmentBytes, o.IndexIntervalBytes, o.MaxBatchBytes = s.segmentBytes, s.indexInterval, int(s.maxBatch)
