@@ -15,10 +15,11 @@ type Summary struct {
 	Generation   int32
 	Members      int
 	Joining      bool // a client waits for the claim, or has a pending id
+	Consumer     bool // it is a consumer group, and Generation is its epoch
 }
 
 func (g *group) summary() Summary {
-	return Summary{g.name, g.state, g.protocolType, g.generation, len(g.members), len(g.pending) > 0 || g.hasQueuedJoins()}
+	return Summary{g.name, g.state, g.protocolType, g.generation, len(g.members), len(g.pending) > 0 || g.hasQueuedJoins(), false}
 }
 
 // Summary returns the summary of a group and whether it exists. Joining is valid either way.

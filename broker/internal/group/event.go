@@ -12,14 +12,17 @@ const (
 	CauseExpired     Cause = "expired"     // a member missed a deadline
 	CauseRejoined    Cause = "rejoined"    // a member joined again, usually with another subscription
 	CauseCoordinator Cause = "coordinator" // the coordinator could not keep the generation
+	CauseTopics      Cause = "topics"      // a consumer group's topic was created, grown or deleted
 )
 
-// Rebalance reports a join phase that has ended.
+// Rebalance reports a join phase that has ended. For a consumer group it reports a new target
+// in Output.Targets, and that all members have reached their target in Output.Rebalances.
 type Rebalance struct {
 	Group      string
-	Generation int32  // the new one
+	Consumer   bool   // it is a consumer group
+	Generation int32  // the new one, or the target's epoch
 	Members    int    // in the new generation
-	Protocol   string // empty without members
+	Protocol   string // or assignor; empty without members
 
 	Cause  Cause
 	Member string // whose event started it; may be empty for CauseCoordinator
@@ -28,4 +31,19 @@ type Rebalance struct {
 	Reason string
 
 	Started, Ended time.Time
+
+	// These are set in Output.Targets only.
+	Previous int32  // the epoch of the target before
+	Moved    int    // partitions that have another member in the new target
+	Moves    []Move // the first maxMoves of those
+}
+
+// maxMoves limits Rebalance.Moves.
+const maxMoves = 1000
+
+// Move is a partition that goes to another member. From or To is empty for nobody.
+type Move struct {
+	Topic     string
+	Partition int32
+	From, To  string
 }

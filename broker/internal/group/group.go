@@ -16,11 +16,13 @@ const (
 	PreparingRebalance        // collecting joins
 	CompletingRebalance       // waiting for the leader's assignment
 	Stable
+	Assigning   // a consumer group whose target is out of date
+	Reconciling // a consumer group with members that have yet to reach the target
 )
 
 // String returns Kafka's name of the state.
 func (s State) String() string {
-	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable"}[s]
+	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling"}[s]
 }
 
 // group is kept small, because a daemon may hold hundreds of thousands.

@@ -10,34 +10,11 @@
 package group
 
 import (
-	"cmp"
-	"math"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-// Defaults of the settings. All but DefaultMaxMemory are Kafka's.
-const (
-	DefaultMinSessionTimeout     = 6 * time.Second
-	DefaultMaxSessionTimeout     = 30 * time.Minute
-	DefaultInitialRebalanceDelay = 3 * time.Second
-	DefaultMaxSize               = math.MaxInt32
-	DefaultMaxMemory             = 512 << 20
-)
-
-// Config has the settings of groups. Zero means the default, except in InitialRebalanceDelay.
-type Config struct {
-	MinSessionTimeout     time.Duration // group.min.session.timeout.ms
-	MaxSessionTimeout     time.Duration // group.max.session.timeout.ms
-	InitialRebalanceDelay time.Duration // group.initial.rebalance.delay.ms
-	MaxSize               int           // group.max.size
-
-	// MaxMemory limits the bytes of all groups of a daemon. New groups are refused from half
-	// of it, which leaves existing ones room to rebalance.
-	MaxMemory int64
-}
 
 // Env is what a Machine needs from its surroundings. All fields but Grace are required.
 type Env struct {
@@ -62,10 +39,7 @@ type Machine struct {
 
 // New returns a machine without groups.
 func New(cfg Config, env Env) *Machine {
-	cfg.MinSessionTimeout = cmp.Or(cfg.MinSessionTimeout, DefaultMinSessionTimeout)
-	cfg.MaxSessionTimeout = cmp.Or(cfg.MaxSessionTimeout, DefaultMaxSessionTimeout)
-	cfg.MaxSize = cmp.Or(cfg.MaxSize, DefaultMaxSize)
-	cfg.MaxMemory = cmp.Or(cfg.MaxMemory, DefaultMaxMemory)
+	cfg.setDefaults()
 	return &Machine{cfg: cfg, env: env, groups: map[string]*group{}}
 }
 
@@ -89,6 +63,7 @@ type Output struct {
 	Answered   []*Call
 	Write      *Write
 	Rebalances []Rebalance
+	Targets    []Rebalance
 
 	// SetTimer replaces the group's timer with Timer, or cancels it if that is zero.
 	SetTimer bool

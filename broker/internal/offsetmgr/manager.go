@@ -63,6 +63,8 @@ type Options struct {
 	CommitTimeout    time.Duration // offsets.commit.timeout.ms
 	MetadataMaxBytes int           // offset.metadata.max.bytes
 	Groups           group.Config
+	// GroupSettings returns the settings of a consumer group. It must not block.
+	GroupSettings func(name string) group.Settings
 	// PreferEtcd, if set, reports whether a new offsets topic is to be stored in etcd.
 	PreferEtcd func() bool
 
