@@ -51,8 +51,9 @@ func (d *Daemon) assemble() {
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes, PreferEtcd: d.prefersEtcd,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout,
-			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes},
-		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
+			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes, Consumer: cfg.consumerConfig()},
+		GroupSettings: func(string) group.Settings { return cfg.groupLimits().Defaults() },
+		Store:         d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
 		GroupMetrics: d.groupMetrics, Metrics: d.metrics, Logger: d.log,
 	})
 	d.assembleLeaders()

@@ -91,6 +91,28 @@ type Config struct {
 	GroupInitialRebalanceDelay time.Duration // --group-initial-rebalance-delay-ms; 3 s; negative for no delay
 	GroupMaxMemoryBytes        int64         // --group-max-memory-bytes, for all groups together; 512 MiB
 
+	// Consumer groups (group.protocol=consumer); zero means the default. A group may set its own
+	// session timeout, heartbeat interval and assignment interval between Min and Max.
+	GroupConsumerSessionTimeout        time.Duration // --group-consumer-session-timeout-ms; 45 s
+	GroupConsumerMinSessionTimeout     time.Duration // --group-consumer-min-session-timeout-ms; 45 s
+	GroupConsumerMaxSessionTimeout     time.Duration // --group-consumer-max-session-timeout-ms; 60 s
+	GroupConsumerHeartbeatInterval     time.Duration // --group-consumer-heartbeat-interval-ms; 5 s
+	GroupConsumerMinHeartbeatInterval  time.Duration // --group-consumer-min-heartbeat-interval-ms; 5 s
+	GroupConsumerMaxHeartbeatInterval  time.Duration // --group-consumer-max-heartbeat-interval-ms; 15 s
+	GroupConsumerAssignmentInterval    time.Duration // --group-consumer-assignment-interval-ms; 1 s; negative for 0
+	GroupConsumerMinAssignmentInterval time.Duration // --group-consumer-min-assignment-interval-ms; 0
+	GroupConsumerMaxAssignmentInterval time.Duration // --group-consumer-max-assignment-interval-ms; 15 s; negative for 0
+	GroupConsumerMaxSize               int32         // --group-consumer-max-size, in members; 2147483647
+	GroupConsumerAssignors             []string      // --group-consumer-assignors, the default first; uniform and range
+	GroupConsumerMigrationPolicy       string        // --group-consumer-migration-policy; bidirectional
+	// GroupConsumerHeartbeatHold is --group-consumer-heartbeat-hold-ms: how long a heartbeat may
+	// wait for news. Zero answers at once.
+	GroupConsumerHeartbeatHold time.Duration
+	// GroupConsumerRebalanceHeartbeatInterval is --group-consumer-rebalance-heartbeat-interval-ms:
+	// the shortest heartbeat interval while a group rebalances. Zero means a tenth of
+	// GroupConsumerAssignmentInterval. Negative keeps the usual interval, as Kafka does.
+	GroupConsumerRebalanceHeartbeatInterval time.Duration
+
 	// Waiting, if set, is called several times a minute while Start waits for the end of an
 	// etcd alarm, so that a supervisor can extend its timeout.
 	Waiting func(reason error)
@@ -160,7 +182,7 @@ func (c *Config) check() (listen, advertise address, err error) {
 	if c.RetentionCheck = cmp.Or(c.RetentionCheck, defaultRetentionCheck); c.RetentionCheck < 0 {
 		return fail("--log-retention-check-interval-ms: want 1 or more")
 	}
-	if err := cmp.Or(c.checkOffsets(), c.checkGroups(), c.checkZooKeeper()); err != nil {
+	if err := cmp.Or(c.checkOffsets(), c.checkGroups(), c.checkConsumerGroups(), c.checkZooKeeper()); err != nil {
 		return fail("%w", err)
 	}
 	if c.EtcdName == "" {

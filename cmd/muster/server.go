@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -50,12 +51,12 @@ func serverCommand() *cli.Command {
 		&cli.Int64Flag{Name: "group-min-session-timeout-ms", EnvVars: env("group-min-session-timeout-ms"), Value: 6000, Usage: "shortest session timeout that a member of a classic group may ask for"},
 		&cli.Int64Flag{Name: "group-max-session-timeout-ms", EnvVars: env("group-max-session-timeout-ms"), Value: 1_800_000, Usage: "longest session timeout that a member of a classic group may ask for"},
 		&cli.Int64Flag{Name: "group-initial-rebalance-delay-ms", EnvVars: env("group-initial-rebalance-delay-ms"), Value: 3000, Usage: "time for which an empty classic group waits for more members after the first; 0 for no wait"},
-		&cli.Int64Flag{Name: "group-max-memory-bytes", EnvVars: env("group-max-memory-bytes"), Value: 512 << 20, Usage: "memory for all classic groups of this daemon; new groups are refused from half of it, and new members at all of it"},
+		&cli.Int64Flag{Name: "group-max-memory-bytes", EnvVars: env("group-max-memory-bytes"), Value: 512 << 20, Usage: "memory for all classic and consumer groups of this daemon; new groups are refused from half of it, and new members at all of it"},
 	}
 	return &cli.Command{
 		Name:   "server",
 		Usage:  "run the daemon of this node",
-		Flags:  append(flags, registryFlags("")...),
+		Flags:  slices.Concat(flags, consumerGroupFlags(), registryFlags("")),
 		Before: readConfigFile,
 		Action: server,
 		// Whatever keeps a daemon from starting is one failure to its supervisor.
@@ -170,7 +171,7 @@ func serverConfig(c *cli.Context) (broker.Config, error) {
 		Logger:                  log,
 	}
 	cfg.ZooKeeperAllow, err = allowedNetworks(c.StringSlice("zookeeper-allow"))
-	err = cmp.Or(err, readGroupFlags(c, &cfg))
+	err = cmp.Or(err, readGroupFlags(c, &cfg), readConsumerGroupFlags(c, &cfg))
 	return cfg, err
 }
 

@@ -59,6 +59,9 @@ func settingRow(flag cli.DocGenerationFlag) string {
 	if value != "" {
 		value = "`" + value + "`"
 	}
+	if n, ok := flag.(*cli.Int64Flag); ok && n.DefaultText != "" {
+		value = codeInHelp.ReplaceAllString(n.DefaultText, "`$0`")
+	}
 	// A default that depends on other settings ends the help text.
 	meaning, derived, _ := strings.Cut(codeInHelp.ReplaceAllString(flag.GetUsage(), "`$0`"), " (default: ")
 	return fmt.Sprintf("| `--%s` | `%s` | %s | %s |", flag.Names()[0], strings.Join(flag.GetEnvVars(), "`, `"),

@@ -1,0 +1,85 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/broker/internal/groupsettings"
+	"github.com/muster-io/muster/internal/assignor"
+)
+
+// checkConsumerGroups fills in the defaults of the settings of consumer groups.
+func (c *Config) checkConsumerGroups() error {
+	fill := func(value, least, most *time.Duration, standard groupsettings.Range) {
+		*value, *least, *most = cmp.Or(*value, standard.Value), cmp.Or(*least, standard.Min), cmp.Or(*most, standard.Max)
+	}
+	standard := groupsettings.Standard()
+	fill(&c.GroupConsumerSessionTimeout, &c.GroupConsumerMinSessionTimeout, &c.GroupConsumerMaxSessionTimeout, standard.Session)
+	fill(&c.GroupConsumerHeartbeatInterval, &c.GroupConsumerMinHeartbeatInterval, &c.GroupConsumerMaxHeartbeatInterval, standard.Heartbeat)
+	fill(&c.GroupConsumerAssignmentInterval, &c.GroupConsumerMinAssignmentInterval, &c.GroupConsumerMaxAssignmentInterval, standard.Assignment)
+	c.GroupConsumerAssignmentInterval = max(0, c.GroupConsumerAssignmentInterval)
+	c.GroupConsumerMinAssignmentInterval = max(0, c.GroupConsumerMinAssignmentInterval)
+	c.GroupConsumerMaxAssignmentInterval = max(0, c.GroupConsumerMaxAssignmentInterval)
+	if err := c.groupLimits().Check(); err != nil {
+		return err
+	}
+	c.GroupConsumerRebalanceHeartbeatInterval = max(0, cmp.Or(c.GroupConsumerRebalanceHeartbeatInterval, c.defaultRebalanceHeartbeatInterval()))
+	c.GroupConsumerMaxSize = cmp.Or(c.GroupConsumerMaxSize, group.DefaultMaxSize)
+	c.GroupConsumerMigrationPolicy = cmp.Or(strings.ToLower(c.GroupConsumerMigrationPolicy), string(group.MigrationBidirectional))
+	policies := []group.MigrationPolicy{group.MigrationBidirectional, group.MigrationUpgrade, group.MigrationDowngrade, group.MigrationDisabled}
+	switch {
+	case c.GroupConsumerMaxSize < 1:
+		return fmt.Errorf("--group-consumer-max-size %d: want 1 or more", c.GroupConsumerMaxSize)
+	case c.GroupConsumerHeartbeatHold < 0:
+		return fmt.Errorf("--group-consumer-heartbeat-hold-ms %d: want 0 or more", c.GroupConsumerHeartbeatHold.Milliseconds())
+	case !slices.Contains(policies, group.MigrationPolicy(c.GroupConsumerMigrationPolicy)):
+		return fmt.Errorf("--group-consumer-migration-policy %.80q: want bidirectional, upgrade, downgrade or disabled", c.GroupConsumerMigrationPolicy)
+	}
+	return c.checkAssignors()
+}
+
+// defaultRebalanceHeartbeatInterval is a tenth of the assignment interval, rounded up. Without
+// that interval it is zero, because fast members would chase every intermediate target.
+func (c *Config) defaultRebalanceHeartbeatInterval() time.Duration {
+	return time.Duration((c.GroupConsumerAssignmentInterval.Milliseconds()+9)/10) * time.Millisecond
+}
+
+// checkAssignors reduces GroupConsumerAssignors to distinct short names.
+func (c *Config) checkAssignors() error {
+	var names []string
+	for _, given := range c.GroupConsumerAssignors {
+		// Kafka's server.properties may name the Java class.
+		name := strings.TrimPrefix(strings.ToLower(given), "org.apache.kafka.coordinator.group.assignor.")
+		name = strings.TrimSuffix(name, "assignor")
+		if !assignor.Known(name) {
+			return fmt.Errorf("--group-consumer-assignors %.80q: want %s or %s", given, assignor.Uniform, assignor.Range)
+		}
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	if names == nil {
+		names = []string{assignor.Uniform, assignor.Range}
+	}
+	c.GroupConsumerAssignors = names
+	return nil
+}
+
+func (c *Config) groupLimits() groupsettings.Limits {
+	return groupsettings.Limits{
+		Session:    groupsettings.Range{Value: c.GroupConsumerSessionTimeout, Min: c.GroupConsumerMinSessionTimeout, Max: c.GroupConsumerMaxSessionTimeout},
+		Heartbeat:  groupsettings.Range{Value: c.GroupConsumerHeartbeatInterval, Min: c.GroupConsumerMinHeartbeatInterval, Max: c.GroupConsumerMaxHeartbeatInterval},
+		Assignment: groupsettings.Range{Value: c.GroupConsumerAssignmentInterval, Min: c.GroupConsumerMinAssignmentInterval, Max: c.GroupConsumerMaxAssignmentInterval},
+	}
+}
+
+func (c *Config) consumerConfig() group.ConsumerConfig {
+	return group.ConsumerConfig{
+		MaxSize: int(c.GroupConsumerMaxSize), Assignors: c.GroupConsumerAssignors, MigrationPolicy: group.MigrationPolicy(c.GroupConsumerMigrationPolicy),
+		RebalanceHeartbeatInterval: c.GroupConsumerRebalanceHeartbeatInterval, HeartbeatHold: c.GroupConsumerHeartbeatHold,
+	}
+}
