@@ -2,6 +2,7 @@ package grouprecord
 
 import (
 	"bytes"
+	"cmp"
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -36,6 +37,14 @@ func (c *codec) string(v *string) {
 
 func (c *codec) nullable(v **string) {
 	field(c, v, (*kbin.Reader).CompactNullableString, kbin.AppendCompactNullableString)
+}
+
+// optional is a nullable string for whose absence Kafka writes an empty string.
+func (c *codec) optional(v **string) {
+	s := cmp.Or(*v, new(""))
+	if c.nullable(&s); c.in != nil && s != nil && *s != "" {
+		*v = s
+	}
 }
 
 func (c *codec) bytes(v *[]byte) {

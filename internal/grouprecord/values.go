@@ -22,7 +22,7 @@ type Member struct {
 	Instance, Rack     *string
 	ClientID, Host     string
 	Topics             []string
-	Regex              *string
+	Regex              *string // nil for none; never empty after Decode
 	RebalanceTimeoutMs int32
 	Assignor           *string
 	Classic            *Classic // nil unless the member uses the classic protocol
@@ -46,11 +46,15 @@ func (v *Member) code(c *codec) {
 	c.string(&v.ClientID)
 	c.string(&v.Host)
 	array(c, &v.Topics, (*codec).string)
-	c.nullable(&v.Regex)
+	c.optional(&v.Regex)
 	c.int32(&v.RebalanceTimeoutMs)
 	c.nullable(&v.Assignor)
-	c.tags(tag{0, v.Classic != nil, func(c *codec) {
-		present := int8(1)
+	// The tag is always written: without it, Kafka takes the member for a classic one.
+	c.tags(tag{0, true, func(c *codec) {
+		present := int8(0)
+		if v.Classic != nil {
+			present = 1
+		}
 		if c.int8(&present); present <= 0 {
 			return
 		}
@@ -82,13 +86,16 @@ func (v *Target) code(c *codec) {
 type Topic struct {
 	ID         uuid.UUID
 	Partitions []int32
-	Epochs     []int32 // at which each was assigned; only in Current, and may be missing
+	Epochs     []int32 // at which each was assigned; only in Current; nil, or one for each partition
 }
 
 func codeTopic(c *codec, t *Topic) {
 	c.uuid(&t.ID)
 	array(c, &t.Partitions, (*codec).int32)
 	c.tags(tag{0, t.Epochs != nil, func(c *codec) { array(c, &t.Epochs, (*codec).int32) }})
+	if c.in != nil && len(t.Epochs) != len(t.Partitions) {
+		t.Epochs = nil
+	}
 }
 
 // MemberTarget is the value of TypeMemberTarget.
