@@ -3,6 +3,9 @@
 //
 //	/coordination/<topic>/<p>/<group>/offsets/<topic>/<partition>
 //	/coordination/<topic>/<p>/<group>/group
+//	/coordination/<topic>/<p>/<group>/consumer/{group,target,topics}
+//	/coordination/<topic>/<p>/<group>/consumer/members/<id>/{subscription,target,current}
+//	/coordination/<topic>/<p>/<group>/consumer/regexes/<regex>
 //	/coordination/<topic>/<p>/%/unknown/<the record's key in hexadecimal>
 //	/coordination/<topic>/<p>/.last
 //
@@ -19,6 +22,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/grouprecord"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -47,6 +51,10 @@ func Name(key []byte) string {
 			var k kmsg.GroupMetadataKey
 			if k.ReadFrom(key) == nil && len(key) == 2+2+len(k.Group) {
 				return escape(k.Group) + "/group"
+			}
+		default:
+			if k, err := grouprecord.DecodeKey(key); err == nil {
+				return escape(k.Group) + "/consumer/" + consumerName(k)
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/coordkeys"
+	"github.com/muster-io/muster/internal/grouprecord"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -24,6 +25,10 @@ func offsetKey(group, topic string, partition int32) []byte {
 
 func groupKey(group string) []byte {
 	return (&kmsg.GroupMetadataKey{Version: 2, Group: group}).AppendTo(nil)
+}
+
+func consumerKey(kind grouprecord.Type, group, name string) []byte {
+	return grouprecord.Key{Type: kind, Group: group, Name: name}.Encode()
 }
 
 var names = []struct {
@@ -40,7 +45,16 @@ var names = []struct {
 	{groupKey("%61%00"), "%2561%2500/group"},
 	{append(groupKey("g"), 0), "%/unknown/000200016700"},
 	{[]byte{0, 2, 0xff, 0xff}, "%/unknown/0002ffff"},
-	{[]byte{0, 3, 0, 0}, "%/unknown/00030000"},
+	{consumerKey(grouprecord.TypeGroup, "shop", ""), "shop/consumer/group"},
+	{consumerKey(grouprecord.TypeTopics, "", ""), "%/consumer/topics"},
+	{consumerKey(grouprecord.TypeTarget, "shop/consumer", ""), "shop%2Fconsumer/consumer/target"},
+	{consumerKey(grouprecord.TypeMember, "shop", "m"), "shop/consumer/members/m/subscription"},
+	{consumerKey(grouprecord.TypeMemberTarget, "shop", "m/current"), "shop/consumer/members/m%2Fcurrent/target"},
+	{consumerKey(grouprecord.TypeCurrent, "shop", "m\x00"), "shop/consumer/members/%6D%00/current"},
+	{consumerKey(grouprecord.TypeRegex, "shop", "orders-.*"), "shop/consumer/regexes/orders-.%2A"},
+	{[]byte{0, 3, 0, 0, 0}, "%/unknown/0003000000"},
+	{[]byte{0, 5, 0, 0, 0xff, 0xff}, "%/unknown/00050000ffff"},
+	{[]byte{0, 9, 0, 0}, "%/unknown/00090000"},
 	{[]byte{0}, "%/unknown/00"},
 	{nil, "%/unknown/"},
 }
@@ -77,6 +91,12 @@ func keyOf(name string) (key []byte) {
 		var partition int32
 		_, _ = fmt.Sscan(parts[3], &partition)
 		return offsetKey(unescape(parts[0]), unescape(parts[2]), partition)
+	case len(parts) == 3 && parts[1] == "consumer":
+		return consumerKey(map[string]grouprecord.Type{"group": 3, "topics": 4, "target": 6}[parts[2]], unescape(parts[0]), "")
+	case len(parts) == 4 && parts[2] == "regexes":
+		return consumerKey(grouprecord.TypeRegex, unescape(parts[0]), unescape(parts[3]))
+	case len(parts) == 5 && parts[2] == "members":
+		return consumerKey(map[string]grouprecord.Type{"subscription": 5, "target": 7, "current": 8}[parts[4]], unescape(parts[0]), unescape(parts[3]))
 	}
 	_, _ = fmt.Sscanf(strings.TrimPrefix(name, "%/unknown/"), "%x", &key)
 	return key
@@ -125,7 +145,25 @@ func readableCases() map[string]coordkeys.Record {
 				Assignment:   (&kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "t", Partitions: []int32{0}}}}).AppendTo(nil)}}}).AppendTo(nil)
 	}
 	const member = `"generation":4,"protocol":"range","leader":"m","members":[{"member":"m","client":"c","host":"h","session_timeout_ms":1,"rebalance_timeout_ms":2,`
+	consumer := func(kind grouprecord.Type, name string, v grouprecord.Value) coordkeys.Record {
+		return coordkeys.Record{Key: consumerKey(kind, "g", name), Value: grouprecord.Encode(v)}
+	}
+	const ofGroup, ofMember, topicID = `"key":{"group":"g"},"value":`, `"key":{"group":"g","member":"m"},"value":`, `"topic_id":"01000000-0000-0000-0000-000000000000"`
 	return map[string]coordkeys.Record{
+		ofGroup + `{"group_epoch":3,"metadata_hash":"-7","empty_since":"1970-01-01T00:00:01.500Z"}}`: consumer(grouprecord.TypeGroup, "",
+			&grouprecord.Group{Epoch: 3, MetadataHash: -7, EmptySince: 1500}),
+		ofGroup + `{"assignment_epoch":3}}`: consumer(grouprecord.TypeTarget, "", &grouprecord.Target{Epoch: 3}),
+		ofMember + `{"instance":"i","rack":"r","client":"c","host":"h","regex":"\u001b.*","rebalance_timeout_ms":2,"assignor":"range"}}`: consumer(grouprecord.TypeMember, "m",
+			&grouprecord.Member{Instance: new("i"), Rack: new("r"), ClientID: "c", Host: "h", Regex: new("\x1b.*"), RebalanceTimeoutMs: 2, Assignor: new("range")}),
+		ofMember + `{"client":"","host":"","subscription":["t"],"rebalance_timeout_ms":0,"classic":{"session_timeout_ms":1,"protocols":["range"]}}}`: consumer(grouprecord.TypeMember, "m",
+			&grouprecord.Member{Topics: []string{"t"}, Classic: &grouprecord.Classic{SessionTimeoutMs: 1, Protocols: []grouprecord.Protocol{{Name: "range"}}}}),
+		ofMember + `{"target":[{` + topicID + `,"partitions":[0,1]}]}}`: consumer(grouprecord.TypeMemberTarget, "m",
+			&grouprecord.MemberTarget{Topics: []grouprecord.Topic{{ID: [16]byte{1}, Partitions: []int32{0, 1}}}}),
+		ofMember + `{"member_epoch":3,"previous_epoch":2,"state":"unrevoked","assigned":[],"revoking":[{` + topicID + `,"partitions":[4],"assigned_at_epochs":[2]}]}}`: consumer(grouprecord.TypeCurrent, "m",
+			&grouprecord.Current{Epoch: 3, PreviousEpoch: 2, State: grouprecord.Unrevoked, Revoking: []grouprecord.Topic{{ID: [16]byte{1}, Partitions: []int32{4}, Epochs: []int32{2}}}}),
+		`"key":{"group":"g","regex":"t.*"},"value":{"topics":["t"],"topics_version":5,"resolved":"1970-01-01T00:00:01.500Z"}}`: consumer(grouprecord.TypeRegex, "t.*",
+			&grouprecord.Regex{Topics: []string{"t"}, Version: 5, Time: 1500}),
+		`"key":{"group":"g","member":"m"},"value_base64":"AAk="}`: {Key: consumerKey(grouprecord.TypeCurrent, "g", "m"), Value: []byte{0, 9}},
 		`"key":{"group":"g\u001b","topic":"t","partition":0},"value":{"offset":42,"leader_epoch":-1,"metadata":"","committed":"1970-01-01T00:00:01.500Z"}}`: {
 			Key: offsetKey("g\x1b", "t", 0), Value: offsets.AppendValue(nil, offsets.Value{Offset: 42, LeaderEpoch: -1, Timestamp: 1500, Expiry: offsets.NoExpiry})},
 		`"key":{"group":"g"},"value":{"protocol_type":"consumer",` + member + `"subscription":["t"],"assignment":{"t":[0]}}]}}`: {

@@ -22,8 +22,10 @@ func Readable(root registry.Root, kv registry.KV) []byte {
 		return kv.Value
 	}
 	out := recordJSON{Offset: r.Offset, Epoch: r.Epoch, Time: timeText(r.Time)}
-	if out.Key, out.Value = readOffset(r); out.Key == nil {
-		out.Key, out.Value = readGroup(r)
+	for _, read := range []func(Record) (key, value any){readOffset, readGroup, readConsumer} {
+		if out.Key, out.Value = read(r); out.Key != nil {
+			break
+		}
 	}
 	if out.Key == nil {
 		out.RawKey = r.Key
@@ -52,6 +54,8 @@ type keyJSON struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic,omitempty"`
 	Partition *int32 `json:"partition,omitempty"`
+	Member    string `json:"member,omitempty"`
+	Regex     string `json:"regex,omitempty"`
 }
 
 type offsetJSON struct {
@@ -99,7 +103,7 @@ func readOffset(r Record) (key, value any) {
 	if err != nil {
 		return nil, nil
 	}
-	key = keyJSON{k.Group, k.Topic, &k.Partition}
+	key = keyJSON{Group: k.Group, Topic: k.Topic, Partition: &k.Partition}
 	v, err := offsets.ReadValue(r.Value)
 	if err != nil {
 		return key, nil
