@@ -19,7 +19,8 @@ func (t *Target) Current(s Snapshot) bool {
 }
 
 func (t *Target) current(l *lineup, incarnations map[string]int64) bool {
-	if len(t.Assignment.Topics) != len(l.topics) || !slices.Equal(t.Assignment.Members, l.ids) || t.Group != l.fingerprint() {
+	// No fingerprint is empty, so a target without one saves computing it.
+	if t.Group == "" || len(t.Assignment.Topics) != len(l.topics) || !slices.Equal(t.Assignment.Members, l.ids) || t.Group != l.fingerprint() {
 		return false
 	}
 	streams := make([]int32, len(l.ids)) // of each member in the class at hand
@@ -86,7 +87,7 @@ func assignSticky(s Snapshot) *Assignment {
 	if s.Target != nil && s.Target.current(l, s.Incarnations) {
 		return s.Target.Assignment
 	}
-	return nextTarget(l, s).Assignment
+	return nextAssignment(l, s)
 }
 
 // NextTarget returns the target that follows the snapshot's own: a pure function of
@@ -109,15 +110,18 @@ func assignSticky(s Snapshot) *Assignment {
 //
 // A partition is where it was if topic, incarnation, home and number are the same. So
 // it changes nothing when nothing has changed that matters.
-func NextTarget(s Snapshot) *Target { return nextTarget(newLineup(s), s) }
+func NextTarget(s Snapshot) *Target {
+	l := newLineup(s)
+	return &Target{Snapshot: s.Revision, Assignment: nextAssignment(l, s), Incarnations: l.incarnations(s.Incarnations), Group: l.fingerprint()}
+}
 
-func nextTarget(l *lineup, s Snapshot) *Target {
+func nextAssignment(l *lineup, s Snapshot) *Assignment {
 	st := newSticky(l, s)
 	st.balance()
 	for k := range l.classes {
 		st.deal(k)
 	}
-	return &Target{Snapshot: s.Revision, Assignment: l.assignment(StrategySticky), Incarnations: l.incarnations(s.Incarnations), Group: l.fingerprint()}
+	return l.assignment(StrategySticky)
 }
 
 func (l *lineup) incarnations(all map[string]int64) map[string]int64 {
@@ -178,6 +182,7 @@ func newSticky(l *lineup, s Snapshot) *sticky {
 			streams[x.member] = max(streams[x.member], x.streams)
 		}
 	}
+	st.threads = make([]Thread, 0, len(l.ids))
 	for m, n := range streams {
 		st.first[m] = int32(len(st.threads))
 		for i := range n {
@@ -253,7 +258,7 @@ func (st *sticky) addClass(k int, was previous, pairOf []int32) {
 		j := 0
 		for i := range share.Partitions {
 			p := &share.Partitions[i]
-			for j < len(old.Partitions) && comparePlaces(old.Partitions[j], *p) < 0 {
+			for j < len(old.Partitions) && before(&old.Partitions[j], p) {
 				j++
 			}
 			owner := Nobody

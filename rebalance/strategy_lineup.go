@@ -132,6 +132,7 @@ func (l *lineup) classify() {
 			known[string(key)] = k
 			var c class
 			for _, x := range list {
+				c.consumers = slices.Grow(c.consumers, len(l.subs[x.sub].members))
 				for _, m := range l.subs[x.sub].members {
 					c.consumers = append(c.consumers, consumer{m, x.streams})
 				}
@@ -181,10 +182,14 @@ func (l *lineup) sortedThreads(c class) []Thread {
 // behind what all begin with are compared as a number, which decides for nearly all:
 // ids are names of hosts, mostly of one domain, with something random behind.
 func sortedPlaces(texts []string) []int32 {
-	common := 0
-	if len(texts) > 0 {
-		common = len(texts[0])
+	places := make([]int32, len(texts))
+	if slices.IsSorted(texts) {
+		for i := range places {
+			places[i] = int32(i)
+		}
+		return places
 	}
+	common := len(texts[0])
 	for _, text := range texts {
 		common = min(common, len(text))
 		for text[:common] != texts[0][:common] {
@@ -207,7 +212,6 @@ func sortedPlaces(texts []string) []int32 {
 		}
 		return strings.Compare(texts[a.at], texts[b.at])
 	})
-	places := make([]int32, len(texts))
 	for i, e := range sorted {
 		places[i] = e.at
 	}
@@ -217,7 +221,11 @@ func sortedPlaces(texts []string) []int32 {
 // byNumber returns the partitions of one topic by number; the list itself if that
 // is its order. Numbers are dense, so that each is its own place, nearly always.
 func byNumber(list []registry.Partition) []registry.Partition {
-	if slices.IsSortedFunc(list, comparePlaces) {
+	i := 1
+	for i < len(list) && !before(&list[i], &list[i-1]) {
+		i++
+	}
+	if i >= len(list) {
 		return list
 	}
 	sorted := make([]registry.Partition, len(list))
@@ -238,6 +246,11 @@ func comparePlaces(a, b registry.Partition) int {
 		return cmp.Compare(a.Number, b.Number)
 	}
 	return cmp.Compare(a.Home, b.Home)
+}
+
+// before is comparePlaces(*a, *b) < 0 in a form that the compiler inlines, for loops over all partitions.
+func before(a, b *registry.Partition) bool {
+	return a.Number < b.Number || a.Number == b.Number && a.Home < b.Home
 }
 
 // nobody returns the owners of so many partitions that nobody subscribes to.
