@@ -85,32 +85,48 @@ func Assign(name string, members []Member, topics []Topic) Result {
 		next = assignUniform(s, members, topics, previous)
 	}
 
-	var r Result
 	owners, sizes := make([][]rebalance.Thread, len(topics)), make([]int32, len(members))
+	moved := 0
 	for t, topic := range topics {
-		owners[t] = next.Topics[topic.Name].Owners
-		for n := range owners[t] {
-			to := &owners[t][n].Member
-			if *to != Nobody && order != nil {
-				*to = order[*to]
-			}
+		now, was := next.Topics[topic.Name].Owners, previous[t]
+		for n := range now {
+			to := &now[n].Member
 			if *to != Nobody {
+				if order != nil {
+					*to = order[*to]
+				}
 				sizes[*to]++
 			}
-			if from := previous[t][n].Member; from != *to {
-				r.Moves = append(r.Moves, Move{Partition{topic.ID, int32(n)}, from, *to})
+			if *to != was[n].Member {
+				moved++
+			}
+		}
+		owners[t] = now
+	}
+	moves := listMoves(topics, previous, owners, moved)
+	for i := range moves {
+		if from := moves[i].From; from != Nobody {
+			changed[from] = true
+		}
+		if to := moves[i].To; to != Nobody {
+			changed[to] = true
+		}
+	}
+	return Result{collect(members, topics, owners, sizes, changed), moves}
+}
+
+// listMoves returns the differences between two targets, of which there are count.
+func listMoves(topics []Topic, previous, next [][]rebalance.Thread, count int) []Move {
+	moves := slices.Grow([]Move(nil), count)
+	for t, topic := range topics {
+		was := previous[t]
+		for n, to := range next[t] {
+			if from := was[n]; from.Member != to.Member {
+				moves = append(moves, Move{Partition{topic.ID, int32(n)}, from.Member, to.Member})
 			}
 		}
 	}
-	for _, m := range r.Moves {
-		for _, i := range [...]int32{m.From, m.To} {
-			if i != Nobody {
-				changed[i] = true
-			}
-		}
-	}
-	r.Targets = collect(topics, owners, sizes, changed)
-	return r
+	return moves
 }
 
 // topology lists the partitions of topics. The strategies need only their numbers, so all
@@ -135,20 +151,24 @@ func topology(topics []Topic) rebalance.Topology {
 // whose target has a partition that no longer exists, or that another member has too.
 func previousOwners(members []Member, topics []Topic) (owners [][]rebalance.Thread, changed []bool) {
 	owners, changed = make([][]rebalance.Thread, len(topics)), make([]bool, len(members))
-	byID := make(map[uuid.UUID][]rebalance.Thread, len(topics))
+	byID := make(map[uuid.UUID]int32, len(topics))
 	for t, topic := range topics {
 		owners[t] = slices.Repeat([]rebalance.Thread{rebalance.Nobody}, int(topic.Partitions))
-		byID[topic.ID] = owners[t]
+		byID[topic.ID] = int32(t)
 	}
-	var id uuid.UUID
-	list := byID[id]
+	// Asking byID for every partition would be the slowest step of Assign. Topic ids are
+	// random, so their last bits usually tell them apart.
+	var recent [1 << 12]int32
 	for i := range members {
-		for _, p := range members[i].Target {
-			if p.Topic != id {
-				id, list = p.Topic, byID[p.Topic]
+		for j := range members[i].Target {
+			p := &members[i].Target[j]
+			t := &recent[int(binary.LittleEndian.Uint16(p.Topic[14:]))%len(recent)]
+			found := len(topics) > 0 && topics[*t].ID == p.Topic
+			if !found {
+				*t, found = byID[p.Topic]
 			}
-			if uint(p.Number) < uint(len(list)) && list[p.Number] == rebalance.Nobody {
-				list[p.Number].Member = int32(i)
+			if found && uint(p.Number) < uint(len(owners[*t])) && owners[*t][p.Number].Member == Nobody {
+				owners[*t][p.Number].Member = int32(i)
 			} else {
 				changed[i] = true
 			}
@@ -159,31 +179,36 @@ func previousOwners(members []Member, topics []Topic) (owners [][]rebalance.Thre
 
 func assignUniform(s rebalance.Snapshot, members []Member, topics []Topic, previous [][]rebalance.Thread) *rebalance.Assignment {
 	was := &rebalance.Assignment{Members: make([]string, len(members)), Topics: make(map[string]rebalance.TopicShare, len(topics))}
+	sticky := []string{rebalance.StrategySticky}
 	for i := range members {
-		was.Members[i], s.Members[i] = members[i].ID, rebalance.MemberInfo{ID: members[i].ID, Subscription: members[i].Topics}
+		m := &members[i]
+		was.Members[i], s.Members[i] = m.ID, rebalance.MemberInfo{ID: m.ID, Subscription: m.Topics, Strategies: sticky}
 	}
 	for t, topic := range topics {
 		was.Topics[topic.Name] = rebalance.TopicShare{Partitions: s.Topology[topic.Name], Owners: previous[t]}
 	}
 	s.Target = &rebalance.Target{Assignment: was}
-	return rebalance.NextTarget(s).Assignment
+	a, _ := rebalance.Assign(s) // sticky cannot fail
+	return a
 }
 
 // assignRange names the members by their rank, because the strategy sorts by name.
 func assignRange(s rebalance.Snapshot, members []Member) (_ *rebalance.Assignment, order []int32) {
-	var dynamic []int32
+	order = make([]int32, 0, len(members))
 	for i := range members {
 		if members[i].Instance != nil {
 			order = append(order, int32(i))
-		} else {
-			dynamic = append(dynamic, int32(i))
 		}
 	}
 	slices.SortFunc(order, func(a, b int32) int { return strings.Compare(*members[a].Instance, *members[b].Instance) })
-	order = append(order, dynamic...)
+	for i := range members {
+		if members[i].Instance == nil {
+			order = append(order, int32(i))
+		}
+	}
 
 	const width = 8 // hexadecimal digits of a rank
-	var ranks []byte
+	ranks := make([]byte, 0, len(order)*width/2)
 	for rank := range order {
 		ranks = binary.BigEndian.AppendUint32(ranks, uint32(rank))
 	}
@@ -195,22 +220,24 @@ func assignRange(s rebalance.Snapshot, members []Member) (_ *rebalance.Assignmen
 	return a, order
 }
 
-// collect returns the targets of the changed members.
-func collect(topics []Topic, owners [][]rebalance.Thread, sizes []int32, changed []bool) map[int32][]Partition {
-	lists := make([][]Partition, len(changed))
+// collect returns the targets that differ from the previous ones. Only changed members can have one.
+func collect(members []Member, topics []Topic, owners [][]rebalance.Thread, sizes []int32, changed []bool) map[int32][]Partition {
+	lists, count := make([][]Partition, len(changed)), 0
 	for t, topic := range topics {
 		for n, owner := range owners[t] {
 			if i := owner.Member; i != Nobody && changed[i] {
 				if lists[i] == nil {
 					lists[i] = make([]Partition, 0, sizes[i])
+					count++
 				}
 				lists[i] = append(lists[i], Partition{topic.ID, int32(n)})
 			}
 		}
 	}
-	targets := map[int32][]Partition{}
+	targets := make(map[int32][]Partition, count)
 	for i, is := range changed {
-		if is {
+		// A member may keep a partition that another had too.
+		if is && !slices.Equal(lists[i], members[i].Target) {
 			targets[int32(i)] = lists[i]
 		}
 	}
