@@ -34,6 +34,7 @@ import (
 // can make a commit a compare-and-swap (offsets.TagExpected).
 //
 // A classic group with members takes commits only from them, in its current generation. A
+// consumer group also takes an older epoch, for partitions that the member has had since. A
 // registry group with members refuses resets; see guardReset.
 //
 // Versions:

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -32,8 +33,9 @@ import (
 //
 // Its tools ask when each commit was made (offsets.TagTimes).
 //
-// Not done: transactions, so require-stable has nothing to wait for; and the members of
-// KIP-848 groups, whose id and epoch (version 9) are not looked at.
+// A request that names a member of a consumer group (KIP-848) must have its current epoch.
+//
+// Not done: transactions, so require-stable has nothing to wait for.
 //
 // Versions:
 //
@@ -54,6 +56,7 @@ const (
 	offsetFetchGroupErr = 2
 	offsetFetchFallback = 2
 	offsetFetchMany     = 8
+	offsetFetchMember   = 9
 	offsetFetchTopicID  = 10
 )
 
@@ -145,6 +148,9 @@ func (h *handlers) listFetches(req *kmsg.OffsetFetchRequest) ([]fetchGroup, erro
 			}
 			groups[i].times = offsets.AsksTimes(&in.UnknownTags)
 			groups[i].Group, groups[i].topics, groups[i].All = in.Group, in.Topics, in.Topics == nil
+			if req.Version >= offsetFetchMember && (in.MemberID != nil || in.MemberEpoch >= 0) {
+				groups[i].Member, groups[i].MemberEpoch = cmp.Or(in.MemberID, new("")), in.MemberEpoch
+			}
 			if err := groups[i].list(resolve, req.Version); err != nil {
 				return nil, err
 			}

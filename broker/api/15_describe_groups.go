@@ -2,7 +2,7 @@ package api
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"math"
 	"slices"
 
@@ -15,7 +15,7 @@ import (
 // DescribeGroups (key 15): the state and the members of groups.
 //
 // A group with members in the registry appears as a group of consumers. A group that does
-// not exist is Dead; from version 6 it also gets GROUP_ID_NOT_FOUND.
+// not exist, or is a consumer group (KIP-848), is Dead; from version 6 it also gets GROUP_ID_NOT_FOUND.
 //
 // Versions:
 //
@@ -50,67 +50,87 @@ func (h *handlers) describeGroups(_ context.Context, r *wire.Request) wire.Answe
 	req := r.Body.(*kmsg.DescribeGroupsRequest)
 	ownView := h.wantsOwnView(r, &req.UnknownTags)
 	return func(ctx context.Context) (kmsg.Response, error) {
-		found, err := h.describeOnce(ctx, req.Groups, ownView)
+		found, err := describeOnce(ctx, req.Groups, func(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error) {
+			return h.describer().DescribeGroups(ctx, names, ownView)
+		}, describedBytes)
 		if err != nil {
 			return nil, err
 		}
 		resp := kmsg.NewPtrDescribeGroupsResponse()
 		resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, len(req.Groups))
-		repeated := 0
 		for i, name := range req.Groups {
-			out, d := &resp.Groups[i], found[name]
-			if d.answered {
-				repeated += d.size
+			out := &resp.Groups[i]
+			d, err := found.next(name)
+			if err == nil && d.State == "" {
+				err = refuse(kerr.GroupIDNotFound, "Group %.1024s not found.", name)
 			}
+			notFound := errors.Is(err, kerr.GroupIDNotFound)
 			switch {
-			case d.group == nil || d.answered && d.size > 0 && repeated > maxRepeatedBytes:
-				out.ErrorCode, out.ErrorMessage = kerr.InvalidRequest.Code, new("response too large: ask for fewer groups")
-			case d.err != nil:
-				out.ErrorCode = h.code(d.err, "request", "describe_groups", "group", name)
-			case d.group.State != "":
-				*out = *d.group
+			case err == nil:
+				*out = *d
+			case notFound && req.Version < describeGroupsNotFound:
 			default:
+				out.ErrorCode, out.ErrorMessage = h.code(err, "request", "describe_groups", "group", name), detail(err)
+			}
+			if notFound {
 				out.State = stateDead
-				if req.Version >= describeGroupsNotFound {
-					out.ErrorCode, out.ErrorMessage = kerr.GroupIDNotFound.Code, new(fmt.Sprintf("Group %.1024s not found.", name))
-				}
 			}
 			out.Group, out.AuthorizedOperations = name, math.MinInt32
 			if req.IncludeAuthorizedOperations && out.ErrorCode == 0 {
 				out.AuthorizedOperations = groupOperations
 			}
-			d.answered = true
-			found[name] = d
 		}
 		return resp, nil
 	}
 }
 
-// description is the coordinator's answer for one group.
-type description struct {
-	group    *kmsg.DescribeGroupsResponseGroup
+// descriptions are the coordinator's answers for the groups of a request.
+type descriptions[G any] struct {
+	byName   map[string]*description[G]
+	repeated int // bytes of the groups that the response has more than once
+}
+
+type description[G any] struct {
+	group    *G
 	err      error
 	size     int
 	answered bool // the response already has the group
 }
 
 // describeOnce describes each of the groups once, until they reach maxDescribedBytes.
-func (h *handlers) describeOnce(ctx context.Context, names []string, ownView bool) (map[string]description, error) {
-	found, total := map[string]description{}, 0
+func describeOnce[G any](ctx context.Context, names []string, describe func(context.Context, []string) ([]G, []error), size func(*G) int) (*descriptions[G], error) {
+	found, total := &descriptions[G]{byName: map[string]*description[G]{}}, 0
 	for batch := range slices.Chunk(slices.Compact(slices.Sorted(slices.Values(names))), describeBatch) {
-		list, errs := h.describer().DescribeGroups(ctx, batch, ownView)
+		list, errs := describe(ctx, batch)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
 		for i, name := range batch {
-			size := describedBytes(&list[i])
-			found[name] = description{group: &list[i], err: errs[i], size: size}
-			if total += size; total >= maxDescribedBytes {
+			d := &description[G]{group: &list[i], err: errs[i], size: size(&list[i])}
+			found.byName[name] = d
+			if total += d.size; total >= maxDescribedBytes {
 				return found, nil
 			}
 		}
 	}
 	return found, nil
+}
+
+var errTooManyGroups = refuse(kerr.InvalidRequest, "response too large: ask for fewer groups")
+
+// next returns a group for the next entry of the response.
+func (f *descriptions[G]) next(name string) (*G, error) {
+	d := f.byName[name]
+	if d == nil {
+		return nil, errTooManyGroups
+	}
+	if d.answered && d.size > 0 {
+		if f.repeated += d.size; f.repeated > maxRepeatedBytes {
+			return nil, errTooManyGroups
+		}
+	}
+	d.answered = true
+	return d.group, d.err
 }
 
 // describedBytes estimates by how much a group's entry exceeds that of an empty group.
@@ -123,6 +143,7 @@ func describedBytes(g *kmsg.DescribeGroupsResponseGroup) int {
 		if m.InstanceID != nil {
 			n += len(*m.InstanceID)
 		}
+		m.UnknownTags.Each(func(_ uint32, value []byte) { n += len(value) })
 	}
 	return n
 }

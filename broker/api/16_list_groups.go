@@ -13,8 +13,8 @@ import (
 // ListGroups (key 16): the groups that this broker coordinates; clients ask every broker.
 // While one of its partitions is being loaded the answer is COORDINATOR_LOAD_IN_PROGRESS.
 //
-// Every group has the type classic. One that only commits is Empty and has no protocol
-// type. One with members in the registry has the protocol type consumer.
+// Every group but a consumer group (KIP-848) has the type classic. One that only commits is
+// Empty and has no protocol type. One with members in the registry has the protocol type consumer.
 //
 // Versions:
 //

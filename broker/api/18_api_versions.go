@@ -48,9 +48,6 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 		k.ApiKey, k.MinVersion, k.MaxVersion = v.Key, v.Min, v.Max
 		resp.ApiKeys = append(resp.ApiKeys, k)
 	}
-	if h.members != nil && isLibrdkafka(req) {
-		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: kmsg.ConsumerGroupHeartbeat.Int16(), MaxVersion: consumerGroupHeartbeatMax})
-	}
 	if h.opts.Usage == nil || req.Version < apiVersionsSoftware {
 		return wire.Ready(resp)
 	}

@@ -92,6 +92,10 @@ type OffsetFetchRequest struct {
 	Fenced bool          // each of List has a Fence
 	Bulk   bool          // one of Muster's tools asks for several groups, which no migration does
 	List   []OffsetFetch // answered in place
+
+	// Member, if not nil, must be in the consumer group (KIP-848) at MemberEpoch.
+	Member      *string
+	MemberEpoch int32
 }
 
 // OffsetFetch is one partition to be read, and what was read.

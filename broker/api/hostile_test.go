@@ -135,6 +135,14 @@ func (tableGroups) LeaveGroup(req *kmsg.LeaveGroupRequest) func(context.Context)
 	return wire.Ready(req.ResponseKind())
 }
 
+func (tableGroups) ConsumerGroupHeartbeat(*kmsg.ConsumerGroupHeartbeatRequest, string, string, string, <-chan struct{}) func(context.Context) (kmsg.Response, error) {
+	return wire.Ready(kmsg.NewPtrConsumerGroupHeartbeatResponse())
+}
+
+func (tableGroups) DescribeConsumerGroups(_ context.Context, names []string) ([]kmsg.ConsumerGroupDescribeResponseGroup, []error) {
+	return make([]kmsg.ConsumerGroupDescribeResponseGroup, len(names)), make([]error, len(names))
+}
+
 func (tableGroups) TryHeartbeat(*kmsg.HeartbeatRequest) bool { return false }
 
 func (tableGroups) Heartbeat(*kmsg.HeartbeatRequest) func(context.Context) error {

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// memberCoordinator is optionally implemented by Groups, to serve Kafka's group protocol.
+// memberCoordinator is optionally implemented by Groups, to serve Kafka's group protocols.
 // Each method submits its request at once, and the function that it returns waits. An error
 // comes without a response.
 type memberCoordinator interface {
@@ -19,6 +19,11 @@ type memberCoordinator interface {
 	SyncGroup(*kmsg.SyncGroupRequest) func(context.Context) (kmsg.Response, error)
 	LeaveGroup(*kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error)
 	Heartbeat(*kmsg.HeartbeatRequest) func(context.Context) error
+
+	// ConsumerGroupHeartbeat may hold the response, but no longer than until release is closed.
+	ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, clientID, host, software string, release <-chan struct{}) func(context.Context) (kmsg.Response, error)
+	// DescribeConsumerGroups returns an entry or an error for each name.
+	DescribeConsumerGroups(ctx context.Context, names []string) ([]kmsg.ConsumerGroupDescribeResponseGroup, []error)
 
 	// TryHeartbeat reports whether a heartbeat was accepted at once. If not, Heartbeat decides.
 	TryHeartbeat(*kmsg.HeartbeatRequest) bool
@@ -30,7 +35,7 @@ func (h *handlers) registerMembers(srv *wire.Server) {
 	h.registerLeaveGroup(srv)
 	h.registerSyncGroup(srv)
 	h.registerConsumerGroupHeartbeat(srv)
-	registerConsumerGroupDescribe(srv)
+	h.registerConsumerGroupDescribe(srv)
 }
 
 // parked returns the answer to a request that may wait for other members. When the server

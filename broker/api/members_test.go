@@ -2,7 +2,6 @@ package api_test
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -32,6 +31,10 @@ func (g *failingMembers) SyncGroup(*kmsg.SyncGroupRequest) func(context.Context)
 }
 
 func (g *failingMembers) LeaveGroup(*kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error) {
+	return wire.Fail(g.err)
+}
+
+func (g *failingMembers) ConsumerGroupHeartbeat(*kmsg.ConsumerGroupHeartbeatRequest, string, string, string, <-chan struct{}) func(context.Context) (kmsg.Response, error) {
 	return wire.Fail(g.err)
 }
 
@@ -77,25 +80,12 @@ func TestMembersGetErrorsThatClientsHandle(t *testing.T) {
 			if got != c.want {
 				t.Errorf("%+v: got %v", c, got)
 			}
+			resp, err := srv.Do(t.Context(), anyreq.Frame(&kmsg.ConsumerGroupHeartbeatRequest{Group: "g"}, "test", 1), "test")
+			if err != nil || c.group != "" && resp.(*kmsg.ConsumerGroupHeartbeatResponse).ErrorCode != c.want[0] {
+				t.Errorf("%+v: a consumer's heartbeat gets %+v, %v", c, resp, err)
+			}
 		}
 	})
-}
-
-// Clients choose the protocol of KIP-848 if ApiVersions has its heartbeat.
-func TestConsumerGroupHeartbeatIsRefused(t *testing.T) {
-	c := start(t, api.Options{Groups: tableGroups{}}).dial(t)
-	for software, want := range map[string]bool{"kgo": false, "apache-kafka-java": false, "librdkafka": true, "confluent-kafka-go": true} {
-		keys := ask[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: software, ClientSoftwareVersion: "1"}).ApiKeys
-		if got := slices.ContainsFunc(keys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == 68 }); got != want {
-			t.Errorf("advertised to %s: %t", software, got)
-		}
-	}
-	for epoch, want := range []*kerr.Error{kerr.UnsupportedVersion, kerr.GroupIDNotFound} {
-		resp := ask[*kmsg.ConsumerGroupHeartbeatResponse](c, &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberEpoch: int32(epoch)})
-		if resp.ErrorCode != want.Code || !containsAll(*resp.ErrorMessage, "group.protocol=classic") {
-			t.Errorf("epoch %d: %+v", epoch, resp)
-		}
-	}
 }
 
 // lateCoordinator is starting until a given time.

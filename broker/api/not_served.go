@@ -12,8 +12,7 @@ var notServed = []struct {
 	why  string
 	keys []int16
 }{
-	{"only classic groups have a coordinator", []int16{
-		68,                                             // ConsumerGroupHeartbeat: not advertised, but refused with an error code
+	{"only classic and consumer groups have a coordinator", []int16{
 		76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92, // share groups
 		88, 89, 93, // streams groups
 	}},

@@ -61,6 +61,10 @@ type Request struct {
 	// Connected is when the client has connected; zero without a connection.
 	Connected time.Time
 
+	// Software is the name and version of the client's software, separated by a space, if it has
+	// stated them in ApiVersions on this connection.
+	Software string
+
 	// Draining is closed when the server begins to shut down. A long poll then answers
 	// with what it has.
 	Draining <-chan struct{}
@@ -73,6 +77,16 @@ type Request struct {
 	ready         bool
 	released      bool
 	kept          int // bytes that stay in use after Release
+	followed      chan struct{}
+}
+
+// Followed returns a channel that is closed when the next request begins to arrive on the
+// connection. Only a Handler may call it.
+func (r *Request) Followed() <-chan struct{} {
+	if r.followed == nil {
+		r.followed = make(chan struct{})
+	}
+	return r.followed
 }
 
 // Reuse lets the memory of the frame, in which the byte slices of Body lie, be taken for
@@ -118,7 +132,10 @@ type conn struct {
 	ctx    context.Context // ends when the client is gone or the server must stop
 	cancel context.CancelCauseFunc
 
-	clientID string // of the latest request; the reader's own
+	// These are the reader's own.
+	clientID string        // of the latest request
+	followed chan struct{} // likewise; may be nil
+	software string
 
 	mu        sync.Mutex
 	draining  bool // the reader is to stop
@@ -171,6 +188,10 @@ func (c *conn) read() error {
 		if err := c.await(); err != nil {
 			return err
 		}
+		if c.followed != nil {
+			close(c.followed)
+			c.followed = nil
+		}
 		size, err := c.readSize()
 		if err != nil {
 			return err
@@ -192,7 +213,11 @@ func (c *conn) accept(size int) error {
 		return err
 	}
 	c.clientID = req.ClientID
+	if v, ok := req.Body.(*kmsg.ApiVersionsRequest); ok && v.ClientSoftwareName != "" {
+		c.software = fmt.Sprintf("%.64s %.64s", v.ClientSoftwareName, v.ClientSoftwareVersion)
+	}
 	answer := handler(c.ctx, req)
+	c.followed = req.followed
 	if req.reuse {
 		c.srv.memory.put(req.frame)
 		c.srv.frames.give(req.loan.frames)
@@ -306,6 +331,7 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 		Remote:        c.remote,
 		Received:      received,
 		Connected:     c.connected,
+		Software:      c.software,
 		Draining:      c.srv.draining,
 		correlationID: h.correlationID,
 		bytes:         size,

@@ -42,7 +42,6 @@ type VersionRange struct {
 type entry struct {
 	min, max int16
 	handler  Handler
-	unlisted bool
 	layouts  []layout // of each version, from min on
 }
 
@@ -73,9 +72,6 @@ func (s *Server) Register(key, min, max int16, h Handler) {
 	s.table.entries[key] = e
 }
 
-// Unlist omits a registered key from the version table, so that clients do not choose it.
-func (s *Server) Unlist(key int16) { s.table.entries[key].unlisted = true }
-
 // Decline notes why a key is not served; the log then tells it when a client asks for it
 // regardless.
 func (s *Server) Decline(key int16, why string) { s.table.declined[key] = why }
@@ -89,7 +85,7 @@ func (s *Server) Versions() []VersionRange { return s.table.versions() }
 func (t *table) versions() []VersionRange {
 	var all []VersionRange
 	for key := range t.entries {
-		if e := &t.entries[key]; e.handler != nil && !e.unlisted {
+		if e := &t.entries[key]; e.handler != nil {
 			all = append(all, VersionRange{Key: int16(key), Min: e.min, Max: e.max})
 		}
 	}

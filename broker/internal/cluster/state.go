@@ -27,12 +27,13 @@ type State struct {
 	snapshot api.Snapshot
 	lease    registry.LeaseID
 	revision int64
+	topics   uint64        // the version of snapshot.Topics
 	changed  chan struct{} // closed and replaced after each change
 }
 
 // NewState returns the state of a cluster without brokers or topics.
 func NewState(brokerID int32, local *logs.Manager, metrics prometheus.Registerer) *State {
-	s := &State{brokerID: brokerID, logs: local, snapshot: api.Snapshot{Controller: -1}, changed: make(chan struct{})}
+	s := &State{brokerID: brokerID, logs: local, snapshot: api.Snapshot{Controller: -1}, topics: 1, changed: make(chan struct{})}
 	metric.GaugeFunc(metrics, "brokers", "Live brokers in the registry, as this daemon sees it.", func() int { return len(s.Snapshot().Brokers) })
 	metric.GaugeFunc(metrics, "topics", "Topics in the registry, as this daemon sees it.", func() int { return s.Snapshot().Topics.Len() })
 	metric.GaugeFunc(metrics, "partitions_led", "Partitions on disk whose leader is this daemon.", func() (n int) {
@@ -104,6 +105,18 @@ func (s *State) AwaitRevision(ctx context.Context, revision int64) error {
 	return s.await(ctx, func() bool { return s.revision >= revision })
 }
 
+// TopicsVersion returns a number above 0 that rises with each change of the topics.
+func (s *State) TopicsVersion() uint64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.topics
+}
+
+// AwaitTopics waits until TopicsVersion differs from seen.
+func (s *State) AwaitTopics(ctx context.Context, seen uint64) error {
+	return s.await(ctx, func() bool { return s.topics != seen })
+}
+
 // AwaitTopic waits until clients see a topic with at least so many partitions, and this
 // node has tried to open those that it leads.
 func (s *State) AwaitTopic(ctx context.Context, name string, id uuid.UUID, partitions int32) error {
@@ -144,6 +157,9 @@ func (s *State) await(ctx context.Context, done func() bool) error {
 func (s *State) publish(p publish) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if p.snapshot.Topics != s.snapshot.Topics {
+		s.topics++
+	}
 	s.snapshot, s.lease = p.snapshot, p.lease
 	s.logs.Withdraw(p.withdraw)
 }

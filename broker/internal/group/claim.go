@@ -27,11 +27,18 @@ const (
 // 5 s for which librdkafka waits.
 const closeTimeout = 4 * time.Second
 
+// queuedJoin is a request of either protocol that waits for the claim.
+type queuedJoin interface {
+	size() int
+	// resume handles the request, or refuses it if the claim has failed with err.
+	resume(s *step, err error)
+}
+
 // waiters are the calls that wait for the registry.
 type waiters struct {
-	joins    []*joinRequest // for the claim
-	closers  []*Call        // for the group to be settled
-	deadline instant        // of the closers
+	joins    []queuedJoin // for the claim
+	closers  []*Call      // for the group to be settled
+	deadline instant      // of the closers
 }
 
 func (g *group) waiters() *waiters {
@@ -43,7 +50,7 @@ func (g *group) waiters() *waiters {
 
 func (g *group) hasQueuedJoins() bool { return g.waiting != nil && len(g.waiting.joins) > 0 }
 
-func (s *step) queueJoin(r *joinRequest) {
+func (s *step) queueJoin(r queuedJoin) {
 	if s.g == nil {
 		s.g = s.addGroup(s.out.Group)
 	}
@@ -80,22 +87,27 @@ func (m *Machine) Claimed(name string, err error, now time.Time) Output {
 	joins := g.waiters().joins
 	g.waiting.joins = nil
 	for _, r := range joins {
-		if s.charge(g, -r.size()); err != nil {
-			s.refuseJoin(r.call, "", err)
-		} else {
-			s.join(r)
-		}
+		s.charge(g, -r.size())
+		s.bumped = false
+		r.resume(&s, err)
 	}
 	return s.finish()
 }
 
 // evict empties a group that has lost its key to registry consumers.
 func (s *step) evict() {
+	const event = "was removed: the group has members in the registry"
+	if c := s.g.consumer; c != nil && len(c.members) > 0 {
+		for _, mb := range slices.Clone(c.members) {
+			s.removeConsumer(mb, CauseCoordinator, event)
+		}
+		s.afterRemoval()
+	}
 	for id := range s.g.pending {
 		s.dropPending(id)
 	}
 	for _, mb := range slices.Clone(s.g.members) {
-		s.remove(mb, CauseCoordinator, "was removed: the group has members in the registry")
+		s.remove(mb, CauseCoordinator, event)
 	}
 	if s.g.state != Empty {
 		s.completeJoin()

@@ -10,6 +10,9 @@ func (m *Machine) Coverage(name string, size func(topic string) int) (assigned, 
 	if g == nil || g.protocolType != ConsumerType {
 		return 0, 0
 	}
+	if g.consumer != nil {
+		return g.consumer.coverage()
+	}
 	counts := map[string]int{}
 	for _, mb := range g.members {
 		// Every version of an assignment begins with the version and the partitions by topic.

@@ -14,12 +14,20 @@ type Summary struct {
 	ProtocolType string
 	Generation   int32
 	Members      int
-	Joining      bool // a client waits for the claim, or has a pending id
-	Consumer     bool // it is a consumer group, and Generation is its epoch
+	Joining      bool      // a client waits for the claim, or has a pending id
+	Consumer     bool      // it is a consumer group, and Generation is its epoch
+	Since        time.Time // when it entered its state; zero if unknown
 }
 
 func (g *group) summary() Summary {
-	return Summary{g.name, g.state, g.protocolType, g.generation, len(g.members), len(g.pending) > 0 || g.hasQueuedJoins(), false}
+	s := Summary{Name: g.name, State: g.state, ProtocolType: g.protocolType, Generation: g.generation, Members: len(g.members), Joining: len(g.pending) > 0 || g.hasQueuedJoins()}
+	if g.consumer != nil {
+		s.Consumer, s.Members = true, len(g.consumer.members)
+	}
+	if g.since > 0 {
+		s.Since = time.UnixMilli(g.since)
+	}
+	return s
 }
 
 // Summary returns the summary of a group and whether it exists. Joining is valid either way.
@@ -52,6 +60,12 @@ type Description struct {
 	Joining    int       // pending ids, and joins that wait for the claim
 	Awaited    []string  // the first members that a rebalance waits for
 	Deadline   time.Time // of that wait
+
+	// These describe a consumer group.
+	Consumer        bool
+	AssignmentEpoch int32
+	Problem         string          // why it cannot take its next target
+	MemberDetails   []MemberDetails // for each of Members
 }
 
 // maxAwaited limits Description.Awaited.
@@ -68,7 +82,7 @@ func (m *Machine) Describe(name string) (Description, bool) {
 		d.Joining += len(g.waiting.joins)
 	}
 	if g.state != Stable && g.deadline != never {
-		d.Deadline = m.epoch.Add(time.Duration(g.deadline))
+		d.Deadline = m.timeOf(g.deadline)
 	}
 	d.Group, d.State, d.ProtocolType = name, g.state.String(), g.protocolType
 	if g.leader != nil {
@@ -79,6 +93,10 @@ func (m *Machine) Describe(name string) (Description, bool) {
 	}
 	if g.phase != nil {
 		d.Reason = g.phase.reason()
+	}
+	if g.consumer != nil {
+		m.describeConsumers(g.consumer, &d)
+		return d, true
 	}
 	d.Members = make([]kmsg.DescribeGroupsResponseGroupMember, len(g.members))
 	for i, mb := range g.members {

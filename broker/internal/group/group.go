@@ -39,6 +39,9 @@ type group struct {
 	phase   *joinPhase         // in PreparingRebalance
 	waiting *waiters
 
+	consumer *consumerGroup // nil for a classic group
+	journal  *journal
+
 	deadline  instant // of the join phase, and then of the syncs
 	retry     instant // of a failed write or release
 	timer     instant // what the driver's timer is set to
@@ -71,6 +74,10 @@ type member struct {
 	rebalanceMs int32
 	isNew       bool // it has not been part of a generation
 	mustSync    bool
+
+	// After the conversion of a consumer group, a member keeps its epoch until the next generation.
+	converted bool
+	epoch     int32
 }
 
 func (g *group) search(id string) (int, bool) {
@@ -107,7 +114,7 @@ func (g *group) identify(id string, instance *string) (*member, *kerr.Error) {
 // identifyIn is like identify, and also checks the generation.
 func (g *group) identifyIn(generation int32, id string, instance *string) (*member, *kerr.Error) {
 	mb, err := g.identify(id, instance)
-	if err == nil && generation != g.generation {
+	if err == nil && generation != g.generation && !(mb.converted && generation == mb.epoch) {
 		return nil, kerr.IllegalGeneration
 	}
 	return mb, err

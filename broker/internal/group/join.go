@@ -76,9 +76,21 @@ var (
 	errPendingStatic = fmt.Errorf("the client got its member id without an instance id, and now has one: %w", kerr.UnknownServerError)
 )
 
+func (r *joinRequest) resume(s *step, err error) {
+	if err != nil {
+		s.refuseJoin(r.call, "", err)
+	} else {
+		s.join(r)
+	}
+}
+
 func (s *step) join(r *joinRequest) {
 	g, id := s.g, r.applicant.id
 	switch {
+	case g != nil && g.consumer != nil && g.state != Empty:
+		if err := s.joinAsClassic(r); err != nil {
+			s.refuseJoin(r.call, "", err)
+		}
 	case id != "" && (g == nil || !g.exists):
 		s.answer(r.call, joinError(id, kerr.UnknownMemberID.Code))
 	case g != nil && s.full(id):

@@ -16,21 +16,27 @@ func (m *Machine) Leave(call *Call, req *kmsg.LeaveGroupRequest, now time.Time) 
 	s := m.begin(req.Group, now)
 	occupied := s.g != nil && s.g.occupied()
 	resp := &kmsg.LeaveGroupResponse{}
+	leave, consumers := s.leave, 0
+	if occupied && s.g.consumer != nil {
+		leave, consumers = s.leaveAsClassic, len(s.g.consumer.members)
+	}
 	switch {
 	case req.Group == "":
 		resp.ErrorCode = kerr.InvalidGroupID.Code
 	case req.Version < leaveBatch:
-		resp.ErrorCode = s.leave(kmsg.LeaveGroupRequestMember{MemberID: req.MemberID})
+		resp.ErrorCode = leave(kmsg.LeaveGroupRequestMember{MemberID: req.MemberID})
 	default:
 		resp.Members = make([]kmsg.LeaveGroupResponseMember, len(req.Members))
 		for i, in := range req.Members {
-			resp.Members[i] = kmsg.LeaveGroupResponseMember{MemberID: in.MemberID, InstanceID: in.InstanceID, ErrorCode: s.leave(in)}
+			resp.Members[i] = kmsg.LeaveGroupResponseMember{MemberID: in.MemberID, InstanceID: in.InstanceID, ErrorCode: leave(in)}
 		}
 	}
 	s.completeJoinIfReady()
-	if occupied && s.g.idle() {
-		call.Response = resp
-		s.addCloser(call)
+	if consumers > 0 && len(s.g.consumer.members) < consumers {
+		s.afterRemoval()
+	}
+	if occupied && (consumers > 0 || s.g.idle()) {
+		s.answerLeave(call, resp)
 	} else {
 		s.answer(call, resp)
 	}
@@ -98,6 +104,9 @@ func (s *step) delete() {
 	g := s.g
 	for id := range g.pending {
 		s.dropPending(id)
+	}
+	if g.consumer != nil {
+		s.dropConsumerGroup()
 	}
 	g.exists, g.deleted, g.generation = false, true, 0
 	s.setProtocolType(g, "")

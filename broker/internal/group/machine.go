@@ -1,12 +1,15 @@
-// Package group is the state machine of Kafka's classic group protocol. It does no I/O,
-// reads no clock and starts no goroutine.
+// Package group has the state machines of Kafka's group protocols: that of classic groups, and
+// that of consumer groups (KIP-848) in the files consumer*.go. It does no I/O, reads no clock
+// and starts no goroutine.
 //
 // A driver loads the log with Load and Loaded, and then passes in requests and events. Each
 // returns an Output, which the driver must carry out. The driver reports the end of a write,
-// claim or release with Written, Claimed or Released, and calls Tick when a timer fires.
+// claim, release or resolution with Written, Claimed, Released or Resolved, and calls Tick
+// when a timer fires.
 //
-// As in Kafka, the log has only complete generations and empty groups. A rebalance is kept
-// in memory, and no member learns an assignment before the log has it.
+// No member learns an assignment before the log has it. Of a classic group the log has only
+// complete generations and empty groups, as in Kafka; a rebalance is kept in memory. Of a
+// consumer group it has every step; see journal.go.
 package group
 
 import (
@@ -14,6 +17,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/assignor"
 )
 
 // Env is what a Machine needs from its surroundings. All fields but Grace are required.
@@ -25,6 +30,12 @@ type Env struct {
 	// Grace lengthens the first session of loaded members by the time for which a former
 	// coordinator may still accept their heartbeats.
 	Grace time.Duration
+
+	// These are for consumer groups.
+	Settings       func(group string) Settings
+	Topic          func(name string) (assignor.Topic, bool)
+	TopicsVersion  func() uint64 // is above 0, and changes after the results of Topic do
+	MaxRecordBytes func() int    // the limit of the log
 }
 
 // Machine holds the groups of one partition of __consumer_offsets, and is the only writer
@@ -35,12 +46,16 @@ type Machine struct {
 	groups map[string]*group
 	epoch  time.Time // of instants
 	writes WriteID   // the latest
+
+	populated map[*group]struct{}                  // the consumer groups with members
+	loading   map[string]map[recordID]loadedRecord // their records, by group, until Loaded
+	loaded    int                                  // how many there were
 }
 
 // New returns a machine without groups.
 func New(cfg Config, env Env) *Machine {
 	cfg.setDefaults()
-	return &Machine{cfg: cfg, env: env, groups: map[string]*group{}}
+	return &Machine{cfg: cfg, env: env, groups: map[string]*group{}, populated: map[*group]struct{}{}, loading: map[string]map[recordID]loadedRecord{}}
 }
 
 // Close drops all groups and returns their share of Env.Memory.
@@ -53,7 +68,7 @@ func (m *Machine) Close() {
 // Call is a request that the machine answers once, in this Output or a later one.
 type Call struct {
 	Handle   any           // for the driver
-	Response kmsg.Response // to Join, Sync or Leave
+	Response kmsg.Response // to Join, Sync, Leave or ConsumerHeartbeat
 	Err      error         // of Delete; otherwise why the daemon refused, for its log
 }
 
@@ -64,6 +79,8 @@ type Output struct {
 	Write      *Write
 	Rebalances []Rebalance
 	Targets    []Rebalance
+	Resolve    *Resolution
+	Problem    error // why a consumer group cannot take its next target, for the log
 
 	// SetTimer replaces the group's timer with Timer, or cancels it if that is zero.
 	SetTimer bool
@@ -81,6 +98,8 @@ type step struct {
 	time time.Time
 	now  instant
 	out  Output
+
+	bumped bool // the epoch of the consumer group was raised
 }
 
 func (m *Machine) begin(name string, now time.Time) step {
@@ -91,6 +110,9 @@ func (m *Machine) begin(name string, now time.Time) step {
 func (s *step) finish() Output {
 	if s.g != nil {
 		s.out.Group = s.g.name // so that timers share its memory
+		if s.g.consumer != nil {
+			s.advanceConsumerGroup()
+		}
 		s.advanceClaim()
 		s.answerClosers()
 		s.dropIfUnused()
@@ -113,6 +135,7 @@ func (m *Machine) addGroup(name string) *group {
 func (m *Machine) dropGroup(g *group) {
 	m.charge(g, -g.bytes)
 	delete(m.groups, g.name)
+	delete(m.populated, g)
 }
 
 // dropIfUnused drops a group that was refused or deleted, once nothing is left to do for it.

@@ -10,7 +10,7 @@ import (
 // ConsumerType is the protocol type of consumers. Only their metadata has a known format.
 const ConsumerType = "consumer"
 
-// CheckCommit decides whether a group accepts a commit, and reports whether it comes from a
+// CheckCommit decides whether a classic group accepts a commit, and reports whether it comes from a
 // member. It accepts any commit for a group that it does not have. It has no output and may
 // be repeated.
 func (m *Machine) CheckCommit(name string, generation int32, id string, instance *string, now time.Time) (isMember bool, err error) {
@@ -37,6 +37,14 @@ func (m *Machine) Subscriptions(name string) map[string]bool {
 		return nil
 	}
 	topics := map[string]bool{}
+	if c := g.consumer; c != nil {
+		if c.unresolved() {
+			return nil
+		}
+		for topic := range c.subscribed {
+			topics[topic] = true
+		}
+	}
 	for _, mb := range g.members {
 		// Every version of a subscription begins with the version, the topics and user data.
 		r := kbin.Reader{Src: mb.metadata(g.protocol)}

@@ -28,14 +28,14 @@ const (
 	maxClientText = 255
 )
 
-// note adds an event to the reason of the rebalance. mb may be nil.
-func (p *joinPhase) note(cause Cause, mb *member, event string) {
+// note adds an event to the reason of the rebalance. id is that of a member, or empty.
+func (p *joinPhase) note(cause Cause, id, event string) {
 	if len(p.events) >= maxEvents || len(p.events) >= maxJoinEvents && cause == CauseJoined {
 		p.omitted++
 		return
 	}
-	if mb != nil {
-		event = "member " + mb.id + " " + event
+	if id != "" {
+		event = "member " + id + " " + event
 	}
 	p.events = append(p.events, event)
 }
@@ -59,15 +59,15 @@ func clientReason(reason *string) string {
 // rebalance starts a join phase unless one is running, and notes the event. The caller
 // follows it with completeJoinIfReady.
 func (s *step) rebalance(cause Cause, mb *member, event string) {
-	g := s.g
+	g, id := s.g, ""
+	if mb != nil {
+		id = mb.id
+	}
 	if g.state == CompletingRebalance {
 		s.abortSync(kerr.RebalanceInProgress.Code)
 	}
 	if g.state != PreparingRebalance {
-		g.phase = &joinPhase{initial: g.state == Empty, report: Rebalance{Group: g.name, Cause: cause, Started: s.time}}
-		if mb != nil {
-			g.phase.report.Member = mb.id
-		}
+		g.phase = &joinPhase{initial: g.state == Empty, report: Rebalance{Group: g.name, Cause: cause, Member: id, Started: s.time}}
 		wait := g.rebalanceTimeout()
 		if g.phase.initial {
 			wait, g.phase.remaining = s.cfg.InitialRebalanceDelay, wait-s.cfg.InitialRebalanceDelay
@@ -75,7 +75,7 @@ func (s *step) rebalance(cause Cause, mb *member, event string) {
 		g.deadline = s.after(wait)
 		s.enter(PreparingRebalance)
 	}
-	g.phase.note(cause, mb, event)
+	g.phase.note(cause, id, event)
 }
 
 func (g *group) rebalanceTimeout() time.Duration {
@@ -131,7 +131,7 @@ func (s *step) completeJoin() {
 		s.enter(CompletingRebalance)
 	}
 	for _, mb := range g.members {
-		mb.isNew, mb.mustSync = false, true
+		mb.isNew, mb.mustSync, mb.converted = false, true, false
 		s.answerJoin(mb, g.joinResponse(mb))
 		s.startSession(mb) // also of an absent static member
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/grouprecord"
 )
 
 // Versions of Kafka's GroupMetadata record.
@@ -19,13 +21,19 @@ const (
 	maxValueVersion = 4 // read
 )
 
+// noLeader in a record makes the group rebalance when it is loaded.
+const noLeader = ""
+
 // WriteID numbers the writes of a machine.
 type WriteID uint64
 
-// Write is a record to append. A nil Value is a tombstone.
+// Record is a record of __consumer_offsets. A nil Value is a tombstone.
+type Record struct{ Key, Value []byte }
+
+// Write is records to append in their order.
 type Write struct {
-	ID         WriteID
-	Key, Value []byte
+	ID      WriteID
+	Records []Record
 }
 
 // writeState is the outcome of a group's latest write.
@@ -37,11 +45,19 @@ const (
 	writeFailed // the record may still be in the log
 )
 
-// IsKey reports whether a record of __consumer_offsets is a group record.
-func IsKey(key []byte) bool { return len(key) >= 2 && binary.BigEndian.Uint16(key) == keyVersion }
+// IsKey reports whether a record of __consumer_offsets belongs to a group of either type.
+func IsKey(key []byte) bool {
+	return len(key) >= 2 && binary.BigEndian.Uint16(key) == keyVersion || grouprecord.IsKey(key)
+}
 
-// create makes a group exist when its first client is admitted.
+// create makes a classic group exist when its first client is admitted.
 func (s *step) create() {
+	if s.g.consumer != nil { // it is empty
+		s.dropConsumerGroup()
+		s.g.generation = 0
+		s.enter(Empty)
+		s.save()
+	}
 	if s.g.exists {
 		return
 	}
@@ -53,25 +69,37 @@ func (s *step) create() {
 	}
 }
 
-// save writes the group, which must be empty or have an assignment.
+// save writes a classic group, which must be empty or have an assignment. It also deletes
+// what is left of the consumer group that it was.
 func (s *step) save() {
-	g := s.g
+	own := Record{Key: (&kmsg.GroupMetadataKey{Version: keyVersion, Group: s.g.name}).AppendTo(nil), Value: s.g.value()}
+	s.startWrite(append([]Record{own}, s.takeJournal()...))
+}
+
+func (s *step) startWrite(records []Record) {
 	s.writes++
-	g.lastWrite, g.write = s.writes, writing
-	s.out.Write = &Write{ID: s.writes, Key: (&kmsg.GroupMetadataKey{Version: keyVersion, Group: g.name}).AppendTo(nil)}
+	s.g.lastWrite, s.g.write = s.writes, writing
+	s.out.Write = &Write{ID: s.writes, Records: records}
+}
+
+// value returns the value of a classic group's record, or nil for a tombstone.
+func (g *group) value() []byte {
 	if !g.exists {
-		return
+		return nil
 	}
 	v := kmsg.GroupMetadataValue{Version: valueVersion, ProtocolType: g.protocolType, Generation: g.generation, CurrentStateTimestamp: g.since,
 		Members: make([]kmsg.GroupMetadataValueMember, len(g.members))}
 	if g.leader != nil {
 		v.Protocol, v.Leader = &g.protocol, &g.leader.id
 	}
+	if g.state == PreparingRebalance { // it was just converted
+		v.Leader = new(noLeader)
+	}
 	for i, mb := range g.members {
 		v.Members[i] = kmsg.GroupMetadataValueMember{MemberID: mb.id, InstanceID: mb.instance, ClientID: mb.clientID, ClientHost: mb.host,
 			RebalanceTimeoutMillis: mb.rebalanceMs, SessionTimeoutMillis: mb.sessionMs, Subscription: mb.metadata(g.protocol), Assignment: mb.assignment}
 	}
-	s.out.Write.Value = v.AppendTo(nil)
+	return v.AppendTo(nil)
 }
 
 // Written handles the end of a write. Without an error, the record is durable.
@@ -87,6 +115,7 @@ func (m *Machine) Written(name string, id WriteID, err error, now time.Time) Out
 	if g.write = written; err != nil {
 		g.write, g.retry = writeFailed, s.after(retryDelay)
 	}
+	s.journalWritten(err)
 	if g.state == CompletingRebalance && g.assigned {
 		s.completeSync(err)
 	}
@@ -124,6 +153,8 @@ func (m *Machine) Adopt(key, value []byte) ([]byte, bool) {
 		return nil, false
 	case g == nil || !g.exists:
 		return value, true
+	case g.consumer != nil: // a load takes the record for no classic group
+		return value, g.state == Empty
 	case g.state != Empty || value == nil:
 		return nil, false
 	default:
@@ -173,6 +204,9 @@ func checkValue(v *kmsg.GroupMetadataValue) error {
 
 // Load replays a group record. An unreadable one changes nothing.
 func (m *Machine) Load(key, value []byte) error {
+	if grouprecord.IsKey(key) {
+		return m.loadConsumerRecord(key, value)
+	}
 	name, v, err := decode(key, value)
 	if err != nil {
 		return err
@@ -197,14 +231,26 @@ func (m *Machine) Load(key, value []byte) error {
 	}
 	if len(g.members) > 0 {
 		g.state, g.claim, g.protocol, g.leader = Stable, claimed, *v.Protocol, cmp.Or(g.member(*v.Leader), g.members[0])
+		g.assigned = *v.Leader != noLeader
 	}
 	return nil
 }
 
 // Loaded starts the sessions of all loaded members, and calls setTimer for their groups.
 func (m *Machine) Loaded(now time.Time, setTimer func(group string, at time.Time)) {
+	for name := range m.loading {
+		if m.groups[name] == nil {
+			m.addGroup(name)
+		}
+	}
 	for name, g := range m.groups {
 		s := m.begin(name, now)
+		if records := m.loading[name]; records != nil {
+			s.restoreConsumerGroup(records)
+		}
+		if len(g.members) > 0 && !g.assigned {
+			s.rebalance(CauseCoordinator, nil, "the consumer group became a classic group")
+		}
 		for _, mb := range g.members {
 			mb.expires = s.after(millis(mb.sessionMs) + m.env.Grace)
 		}
@@ -215,4 +261,5 @@ func (m *Machine) Loaded(now time.Time, setTimer func(group string, at time.Time
 			setTimer(name, s.out.Timer)
 		}
 	}
+	m.loading = nil
 }

@@ -59,7 +59,7 @@ func (d *driver) load(key, value []byte) error {
 // checkReplay checks that the last record restores a group.
 func (d *driver) checkReplay(t *testing.T, groupName string) {
 	t.Helper()
-	other, last := newDriver(group.Config{}), d.writes[len(d.writes)-1]
+	other, last := newDriver(group.Config{}), d.writes[len(d.writes)-1].Records[0]
 	wantErr(t, other.load(last.Key, last.Value), nil)
 	want, _ := d.Describe(groupName)
 	if got, _ := other.Describe(groupName); !sameGroup(got, want) {
@@ -95,7 +95,7 @@ func TestWritesKafkasRecords(t *testing.T) {
 	created, stable := records[0], records[2]
 	check := func(d *driver, want kafkaRecord) {
 		t.Helper()
-		if got := d.writes[len(d.writes)-1]; !bytes.Equal(got.Key, want.Key) || !bytes.Equal(got.Value, want.Value) {
+		if got := d.writes[len(d.writes)-1].Records[0]; !bytes.Equal(got.Key, want.Key) || !bytes.Equal(got.Value, want.Value) {
 			t.Errorf("got  %x %x\nwant %x %x", got.Key, got.Value, want.Key, want.Value)
 		}
 	}

@@ -16,6 +16,10 @@ const syncProtocol = 5
 func (m *Machine) Sync(call *Call, req *kmsg.SyncGroupRequest, now time.Time) Output {
 	s := m.begin(req.Group, now)
 	g := s.g
+	if g != nil && g.consumer != nil {
+		s.syncAsClassic(call, req)
+		return s.finish()
+	}
 	switch mb, err := g.checkSync(req); {
 	case err != nil:
 		s.answer(call, syncError(err.Code))
@@ -41,6 +45,8 @@ func (g *group) checkSync(req *kmsg.SyncGroupRequest) (*member, *kerr.Error) {
 		return nil, kerr.InvalidGroupID
 	case err != nil:
 		return nil, err
+	case mb.converted: // it may have been told another protocol
+		return nil, kerr.RebalanceInProgress
 	case named && (*req.ProtocolType != g.protocolType || g.protocol != "" && *req.Protocol != g.protocol):
 		return nil, kerr.InconsistentGroupProtocol
 	case g.state == PreparingRebalance:

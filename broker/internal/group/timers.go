@@ -31,6 +31,8 @@ func (m *Machine) instant(now time.Time) instant {
 	return instant(now.Sub(m.epoch))
 }
 
+func (m *Machine) timeOf(at instant) time.Time { return m.epoch.Add(time.Duration(at)) }
+
 func millis(ms int32) time.Duration { return time.Duration(ms) * time.Millisecond }
 
 func seconds(d time.Duration) string {
@@ -63,6 +65,9 @@ func (m *Machine) Tick(name string, now time.Time) Output {
 		return s.finish()
 	}
 	g.timer = never
+	if g.consumer != nil {
+		s.expireConsumers()
+	}
 	for id, deadline := range g.pending {
 		if s.due(deadline) {
 			s.dropPending(id)
@@ -78,7 +83,7 @@ func (m *Machine) Tick(name string, now time.Time) Output {
 	}
 	s.completeJoinIfReady()
 	if s.due(g.retry) {
-		if g.retry = never; g.write == writeFailed && g.state == Empty {
+		if g.retry = never; g.write == writeFailed && g.consumer == nil && (g.state == Empty || g.state == Stable && g.journal != nil) {
 			s.save()
 		}
 	}
@@ -117,6 +122,9 @@ func (m *Machine) Heartbeat(req *kmsg.HeartbeatRequest, now time.Time) error {
 		return kerr.InvalidGroupID
 	}
 	g := m.groups[req.Group]
+	if g != nil && g.consumer != nil {
+		return m.heartbeatAsClassic(g.consumer, req, now)
+	}
 	mb, err := g.identifyIn(req.Generation, req.MemberID, req.InstanceID)
 	if err != nil {
 		return err

@@ -204,10 +204,10 @@ func (w *world) write(records []offsets.Record, done func(error)) {
 
 func (w *world) writeGroup(r *group.Write) {
 	w.note("write", r.ID)
-	if w.unconfirmed = r.ID; r.Value == nil {
+	if w.unconfirmed = r.ID; r.Records[0].Value == nil {
 		w.forgetGenerations()
 	}
-	w.write([]offsets.Record{{Key: r.Key, Value: r.Value}}, func(err error) {
+	w.write([]offsets.Record{offsets.Record(r.Records[0])}, func(err error) {
 		w.note("written", r.ID, err)
 		if err == nil && w.unconfirmed == r.ID {
 			w.unconfirmed = 0

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/internal/assignor"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -28,7 +29,7 @@ type topicCommit struct {
 	unverified []int        // partitions whose owner keys must be read first
 	askedAt    offsets.Mark // the table's mark when unverified was set
 	refusal    error        // of the whole commit
-	isMember   bool         // of a classic group
+	isMember   bool         // of a classic or consumer group
 	wasClassic bool         // the group is empty, but has had classic members
 }
 
@@ -178,12 +179,15 @@ func (c *topicCommit) partition(i int) registry.Partition {
 	return registry.Partition{Topic: in.Topic, Home: in.Home, Number: in.Partition}
 }
 
-// checkMember checks the committer against the classic group, and reports whether it is a
-// member. Version 1 names a generation too, which counts only for a classic group.
+// checkMember checks the committer against the group, and reports whether it is a member.
+// Version 1 names a generation too, which counts only for a group of Kafka's protocols.
 func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
 	req, generation := c.req, int32(-1)
 	if req.Joined || req.Version == 1 && req.Member != "" && req.Generation > 0 {
 		generation = req.Generation
+	}
+	if g, _ := t.groups.Summary(req.Group); g.Consumer {
+		return t.groups.CheckConsumerCommit(req.Group, req.Version, generation, req.Member, c.partitions)
 	}
 	switch isMember, err := t.groups.CheckCommit(req.Group, generation, req.Member, req.Instance, now); {
 	case isMember || err != nil || !req.Joined:
@@ -194,6 +198,15 @@ func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
 		return false, kerr.GroupIDNotFound
 	}
 	return false, kerr.IllegalGeneration
+}
+
+// partitions iterates over the partitions that are to be stored.
+func (c *topicCommit) partitions(yield func(assignor.Partition) bool) {
+	for i := range c.table.Partitions {
+		if p := &c.table.Partitions[i]; p.Refused == offsets.CodeNone && !yield(assignor.Partition{Topic: p.TopicID, Number: p.Partition}) {
+			return
+		}
+	}
 }
 
 // setErrors sets each partition's result. Duplicates get the result of the last one.

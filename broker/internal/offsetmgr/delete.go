@@ -166,7 +166,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	case unsure:
 		return errFloorsForgotten
 	}
-	return m.deleteClassic(ctx, group)
+	return m.deleteRecords(ctx, group)
 }
 
 var errFloorsForgotten = fmt.Errorf("%w: who owns what was forgotten meanwhile", kerr.CoordinatorLoadInProgress)

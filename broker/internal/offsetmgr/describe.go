@@ -22,22 +22,10 @@ import (
 // DescribeGroups returns an entry or an error for each name. A group that does not exist has
 // no State. With ownView, it adds coordclient.Details and omits the members in the registry.
 func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bool) ([]kmsg.DescribeGroupsResponseGroup, []error) {
-	list, errs := make([]kmsg.DescribeGroupsResponseGroup, len(names)), make([]error, len(names))
-	found, calls := make([]group.Description, len(names)), make([]*coordinator.Call, len(names))
-	for i, name := range names {
-		var p int32
-		if p, errs[i] = m.localPartition(name); errs[i] == nil {
-			calls[i] = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
-				found[i] = t.describe(name)
-				return coordinator.Result{}
-			})
-		}
-	}
+	list, found := make([]kmsg.DescribeGroupsResponseGroup, len(names)), make([]group.Description, len(names))
+	errs := m.readGroups(ctx, names, func(t *shard, i int) { found[i] = t.describe(names[i], ownView) })
 	readRegistry := sync.OnceValues(func() (registry.Snapshot, error) { return m.opts.Roster.Keys(ctx, true) })
-	for i, call := range calls {
-		if call != nil {
-			errs[i] = call.Wait(ctx)
-		}
+	for i := range names {
 		if errs[i] != nil {
 			continue
 		}
@@ -45,13 +33,16 @@ func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bo
 		list[i] = d.DescribeGroupsResponseGroup
 		switch {
 		case ownView && d.Group != "":
-			coordclient.SetDetails(&list[i].UnknownTags, coordclient.Details{Generation: d.Generation, Leader: d.Leader,
-				Since: d.Since, Joining: d.Joining, Reason: d.Reason, Awaited: d.Awaited, Deadline: d.Deadline})
+			addDetails(&list[i], d)
+		case d.Consumer && d.State != group.Empty.String():
+			errs[i] = errConsumerGroup
 		case !ownView && len(d.Members) == 0:
 			if keys, err := readRegistry(); err != nil { // Empty would invite a reset
 				errs[i] = fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
 			} else if g, active := describeRegistered(m.opts.Root, names[i], keys); active {
 				list[i] = g
+			} else if d.Consumer {
+				errs[i] = errConsumerGroup
 			}
 		}
 	}
@@ -61,10 +52,46 @@ func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bo
 	return list, errs
 }
 
-// describe describes a group. One that has only offsets has nothing but its State.
-func (t *shard) describe(name string) (d group.Description) {
-	if classic, exists := t.groups.Describe(name); exists || classic.Joining > 0 {
-		return classic
+var errConsumerGroup = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group is a consumer group: use ConsumerGroupDescribe"}
+
+// readGroups calls read for each name, on the goroutine of its partition. What read has written
+// may be used if the name's error is nil.
+func (m *Manager) readGroups(ctx context.Context, names []string, read func(t *shard, i int)) []error {
+	errs, calls := make([]error, len(names)), make([]*coordinator.Call, len(names))
+	for i, name := range names {
+		var p int32
+		if p, errs[i] = m.localPartition(name); errs[i] == nil {
+			calls[i] = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+				read(t, i)
+				return coordinator.Result{}
+			})
+		}
+	}
+	for i, call := range calls {
+		if call != nil {
+			errs[i] = call.Wait(ctx)
+		}
+	}
+	return errs
+}
+
+func addDetails(g *kmsg.DescribeGroupsResponseGroup, d *group.Description) {
+	coordclient.SetDetails(&g.UnknownTags, coordclient.Details{Generation: d.Generation, Leader: d.Leader, Since: d.Since, Joining: d.Joining,
+		Reason: d.Reason, Awaited: d.Awaited, Deadline: d.Deadline, Consumer: d.Consumer, AssignmentEpoch: d.AssignmentEpoch, Problem: d.Problem})
+	for i, details := range d.MemberDetails {
+		coordclient.SetDetails(&g.Members[i].UnknownTags, coordclient.MemberDetails(details))
+	}
+}
+
+// describe describes a group. One that has only offsets has nothing but its State, and so has a
+// consumer group without ownView.
+func (t *shard) describe(name string, ownView bool) (d group.Description) {
+	if g, _ := t.groups.Summary(name); g.Consumer && !ownView {
+		d.Consumer, d.State = true, g.State.String()
+		return d
+	}
+	if known, exists := t.groups.Describe(name); exists || known.Joining > 0 {
+		return known
 	}
 	if t.Has(name) {
 		d.State = group.Empty.String()
@@ -139,10 +166,12 @@ func (m *Manager) listShards(ctx context.Context, snap *api.Snapshot) ([]kmsg.Li
 
 func (t *shard) list() (list []kmsg.ListGroupsResponseGroup) {
 	for g := range t.groups.All() {
-		list = append(list, listed(g.Name, g.State, g.ProtocolType))
+		if list = append(list, listed(g.Name, g.State, g.ProtocolType)); g.Consumer {
+			list[len(list)-1].GroupType = "consumer"
+		}
 	}
 	for _, name := range t.Groups() {
-		if _, classic := t.groups.Summary(name); !classic {
+		if _, known := t.groups.Summary(name); !known {
 			list = append(list, listed(name, group.Empty, ""))
 		}
 	}

@@ -40,7 +40,7 @@ func (m *Manager) sweepLoop(ctx context.Context) {
 	}
 }
 
-// expireGroups deletes the empty classic groups that have no offsets left.
+// expireGroups deletes the empty groups that have no offsets left.
 func (m *Manager) expireGroups(t *shard, _ time.Time) coordinator.Result {
 	for g := range t.groups.All() {
 		if g.State == group.Empty && !t.Has(g.Name) {
@@ -106,7 +106,7 @@ func (m *Manager) sweepPartition(ctx context.Context, p int32, expire bool) erro
 			if !expire {
 				return offsets.Members{}
 			}
-			return t.members(name, groups[name])
+			return t.members(name, groups[name], now.Add(-m.opts.Retention))
 		}
 		return t.Sweep(now, facts)
 	})

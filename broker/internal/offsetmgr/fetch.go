@@ -50,7 +50,13 @@ func (m *Manager) fetchFromTopic(req *api.OffsetFetchRequest) func(context.Conte
 // readTable submits a read of committed offsets.
 func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.Context) error {
 	var all []offsets.Committed
+	var refusal error
 	call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		if req.Member != nil {
+			if refusal = t.groups.CheckFetch(req.Group, req.MemberEpoch, *req.Member); refusal != nil {
+				return coordinator.Result{}
+			}
+		}
 		if req.All {
 			all = t.All(req.Group)
 			return coordinator.Result{}
@@ -73,7 +79,7 @@ func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.C
 		if req.All {
 			req.List = m.currentOffsets(all)
 		}
-		return nil
+		return refusal
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package offsetmgr is the daemon's coordinator of offsets and classic groups. It serves
+// Package offsetmgr is the daemon's coordinator of offsets and groups. It serves
 // commits, fetches and deletions from __consumer_offsets, from the registry, or from both
 // while a group migrates. It drives an offsets.Table and a group.Machine for each partition
 // on the coordinator runtime.
@@ -30,6 +30,8 @@ import (
 // Cluster is the daemon's view of brokers and topics; see cluster.State.
 type Cluster interface {
 	Snapshot() api.Snapshot
+	TopicsVersion() uint64
+	AwaitTopics(ctx context.Context, seen uint64) error
 	LiveBrokers() []int32
 	Partition(topic string, number int32) (partition.Partition, error)
 }
@@ -90,14 +92,16 @@ type Manager struct {
 	peer    peers
 	metrics *offsetMetrics
 
-	blocked blockedTopics
-	purges  sync.WaitGroup
-	ctx     context.Context // of the purges
-	cancel  context.CancelFunc
+	blocked   blockedTopics
+	purges    sync.WaitGroup
+	resolvers sync.WaitGroup
+	ctx       context.Context // of the purges and resolvers
+	cancel    context.CancelFunc
 
 	latestMu sync.Mutex
 	latest   map[int32]predecessor
 	fences   sync.Map // by partition, the registry.Cond of each lead in etcd
+	logs     sync.Map // by partition, the partition.Partition of each lead
 
 	names         *groupregistry.Writer
 	audits        chan struct{}
@@ -146,6 +150,7 @@ func (m *Manager) Run(ctx context.Context, direct registry.Store, alone func() b
 	var wg sync.WaitGroup
 	wg.Go(func() { m.sweepLoop(ctx) })
 	wg.Go(func() { m.auditLoop(ctx) })
+	wg.Go(func() { m.topicsLoop(ctx) })
 	wg.Go(func() { m.names.Run(ctx) })
 	m.writer.writeLoop(ctx)
 	wg.Wait()
@@ -160,6 +165,7 @@ func (m *Manager) Lead(want map[int32]partition.Partition) {
 			m.closeGroups(p)
 			delete(m.leading, p)
 			m.fences.Delete(p)
+			m.logs.Delete(p)
 		}
 	}
 	for p, log := range want {
@@ -168,6 +174,7 @@ func (m *Manager) Lead(want map[int32]partition.Partition) {
 			if inEtcd, ok := log.(*etcdlog.Log); ok {
 				m.fences.Store(p, inEtcd.Lead().Holds())
 			}
+			m.logs.Store(p, log)
 			m.runtime.Lead(p, log)
 			m.leading[p] = log
 		}
@@ -200,4 +207,5 @@ func (m *Manager) Close() {
 	m.purges.Wait()
 	m.peer.close()
 	m.runtime.Close()
+	m.resolvers.Wait() // afterwards, because the runtime starts them
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/coordinator"
@@ -14,19 +15,19 @@ import (
 // JoinGroup submits a join, and returns a function that waits for the response. An error
 // means that this daemon does not coordinate the group now, or that the context has ended.
 func (m *Manager) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error) {
-	return m.hold(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
+	return m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
 		return g.Join(call, req, clientID, host, now)
-	})
+	}).wait
 }
 
 // SyncGroup is like JoinGroup.
 func (m *Manager) SyncGroup(req *kmsg.SyncGroupRequest) func(context.Context) (kmsg.Response, error) {
-	return m.hold(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Sync(call, req, now) })
+	return m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Sync(call, req, now) }).wait
 }
 
 // LeaveGroup is like JoinGroup.
 func (m *Manager) LeaveGroup(req *kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error) {
-	return m.hold(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Leave(call, req, now) })
+	return m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Leave(call, req, now) }).wait
 }
 
 // TryHeartbeat reports whether a heartbeat was accepted without waiting. If not, the caller
@@ -45,7 +46,9 @@ func (m *Manager) Heartbeat(req *kmsg.HeartbeatRequest) func(context.Context) er
 	}
 	var result error
 	call := m.runtime.Submit(p, func(t *shard, now time.Time) coordinator.Result {
-		result = t.groups.Heartbeat(req, now)
+		if result = t.groups.Heartbeat(req, now); result == kerr.RebalanceInProgress {
+			return m.carryOut(t, t.groups.AwaitRejoin(req, now))
+		}
 		return coordinator.Result{Once: true}
 	})
 	return func(ctx context.Context) error {
@@ -56,34 +59,46 @@ func (m *Manager) Heartbeat(req *kmsg.HeartbeatRequest) func(context.Context) er
 	}
 }
 
-// deleteClassic deletes the record of a classic group whose offsets are deleted.
-func (m *Manager) deleteClassic(ctx context.Context, name string) error {
-	_, err := m.hold(name, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Delete(call, name, now) })(ctx)
+// deleteRecords deletes the records of a group whose offsets are deleted.
+func (m *Manager) deleteRecords(ctx context.Context, name string) error {
+	_, err := m.submit(name, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Delete(call, name, now) }).wait(ctx)
 	return err
 }
 
-// hold submits a request that the group may answer after a later event.
-func (m *Manager) hold(name string, request func(*group.Machine, *group.Call, time.Time) group.Output) func(context.Context) (kmsg.Response, error) {
-	p, err := m.localPartition(name)
-	if err != nil {
-		return func(context.Context) (kmsg.Response, error) { return nil, err }
+// groupCall is a request that its group may answer after a later event.
+type groupCall struct {
+	group.Call
+	m         *Manager
+	name      string
+	partition int32
+	held      *coordinator.Call // nil after err
+	err       error
+}
+
+func (m *Manager) submit(name string, request func(*group.Machine, *group.Call, time.Time) group.Output) *groupCall {
+	c := &groupCall{m: m, name: name}
+	if c.partition, c.err = m.localPartition(name); c.err == nil {
+		c.held = m.runtime.Hold(c.partition, func(t *shard, held *coordinator.Call, now time.Time) coordinator.Result {
+			c.Handle = held
+			return m.carryOut(t, request(t.groups, &c.Call, now))
+		})
 	}
-	call := &group.Call{}
-	held := m.runtime.Hold(p, func(t *shard, held *coordinator.Call, now time.Time) coordinator.Result {
-		call.Handle = held
-		return m.carryOut(t, request(t.groups, call, now))
-	})
-	return func(ctx context.Context) (kmsg.Response, error) {
-		switch err := held.Wait(ctx); {
-		case err != nil:
-			return nil, err
-		case call.Response == nil:
-			return nil, call.Err
-		case call.Err != nil:
-			m.reportRefusal(name, call.Err)
-		}
-		return call.Response, nil
+	return c
+}
+
+func (c *groupCall) wait(ctx context.Context) (kmsg.Response, error) {
+	if c.err != nil {
+		return nil, c.err
 	}
+	switch err := c.held.Wait(ctx); {
+	case err != nil:
+		return nil, err
+	case c.Response == nil:
+		return nil, c.Err
+	case c.Err != nil:
+		c.m.reportRefusal(c.name, c.Err)
+	}
+	return c.Response, nil
 }
 
 // post passes an event to the groups of t, unless the partition has another shard by then.
@@ -106,14 +121,25 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 		r.Timers = []coordinator.Timer{{Key: name, At: out.Timer}}
 	}
 	if out.Write != nil {
-		id, size := out.Write.ID, len(out.Write.Value)
-		r.Records = []coordinator.Record{{Key: out.Write.Key, Value: out.Write.Value}}
+		id, size := out.Write.ID, 0
+		for _, record := range out.Write.Records {
+			r.Records, size = append(r.Records, coordinator.Record(record)), size+len(record.Value)
+		}
 		r.Written = func(err error, now time.Time) coordinator.Result {
 			if err != nil && m.groupWarnings.Allow() {
 				m.opts.Logger.Warn("cannot write the record of a group", "group", name, "bytes", size, "error", err)
 			}
 			return m.carryOut(t, t.groups.Written(name, id, err, now))
 		}
+	}
+	for _, target := range out.Targets {
+		m.names.Record(target)
+	}
+	if out.Problem != nil && m.groupWarnings.Allow() {
+		m.opts.Logger.Warn("a group keeps its old target assignment", "group", name, "error", out.Problem)
+	}
+	if out.Resolve != nil {
+		m.resolve(t, name, out.Resolve)
 	}
 	for _, rebalance := range out.Rebalances {
 		m.reportRebalance(rebalance)
@@ -148,7 +174,9 @@ func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 }
 
 func (m *Manager) reportRebalance(r group.Rebalance) {
-	m.names.Record(r)
+	if !r.Consumer { // whose history has the targets
+		m.names.Record(r)
+	}
 	m.opts.GroupMetrics.Rebalanced(r)
 	m.opts.Logger.Info("group rebalanced", "group", r.Group, "generation", r.Generation, "members", r.Members, "reason", r.Reason)
 }

@@ -1,15 +1,18 @@
 package offsetmgr
 
 import (
+	"time"
+
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/etcdlog"
 	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/offsets"
 )
 
-// shard is the state of one partition of __consumer_offsets: the offsets and the classic
+// shard is the state of one partition of __consumer_offsets: the offsets and the
 // groups. The table sees every record, because expiry depends on group records. The groups
 // see theirs only during a load; afterwards they have made each change before writing it.
 type shard struct {
@@ -42,19 +45,19 @@ func (t *shard) records(list []offsets.Record) []coordinator.Record {
 	return all
 }
 
-// exists reports whether a group has offsets or a classic group's record.
+// exists reports whether a group has offsets or records of its own.
 func (t *shard) exists(name string) bool {
 	_, exists := t.groups.Summary(name)
 	return exists || t.Has(name)
 }
 
-// active reports whether a classic group is in any state but Empty.
+// active reports whether a group is in any state but Empty.
 func (t *shard) active(name string) bool {
 	g, _ := t.groups.Summary(name)
 	return g.State != group.Empty
 }
 
-// subscribed returns a function that reports whether a classic member may be reading a topic.
+// subscribed returns a function that reports whether a member may be reading a topic.
 // foreign is true if the members are not consumers.
 func (t *shard) subscribed(name string) (mayRead func(topic string) bool, foreign bool) {
 	g, _ := t.groups.Summary(name)
@@ -63,13 +66,14 @@ func (t *shard) subscribed(name string) (mayRead func(topic string) bool, foreig
 }
 
 // members returns the members that decide about the expiry of a group's offsets, given those
-// in the registry. Nothing expires during a rebalance.
-func (t *shard) members(name string, registered offsets.Members) offsets.Members {
+// in the registry. Nothing expires during a rebalance, or in a consumer group that had members
+// after oldest. The table knows that time only of classic groups.
+func (t *shard) members(name string, registered offsets.Members, oldest time.Time) offsets.Members {
 	switch g, _ := t.groups.Summary(name); {
 	case g.State == group.Stable:
 		mayRead, _ := t.subscribed(name)
 		return offsets.Members{Known: true, Some: true, Subscribed: mayRead}
-	case g.State != group.Empty || g.Joining:
+	case g.State != group.Empty || g.Joining || g.Consumer && g.Since.After(oldest):
 		return offsets.Members{}
 	}
 	return registered
@@ -87,7 +91,11 @@ func (m *Manager) newShard(p int32) *shard {
 	m.latestMu.Lock()
 	defer m.latestMu.Unlock()
 	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), partition: p}
-	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory}
+	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory,
+		Settings: m.opts.GroupSettings, Topic: m.lookUpTopic, TopicsVersion: m.opts.Cluster.TopicsVersion}
+	if log, ok := m.logs.Load(p); ok {
+		env.MaxRecordBytes = log.(partition.Partition).MaxBatchBytes
+	}
 	if m.inEtcd(p) {
 		env.Grace = etcdlog.Freshness
 	}

@@ -1,0 +1,372 @@
+package group
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/grouprecord"
+)
+
+// ConsumerHeartbeat handles ConsumerGroupHeartbeat.
+func (m *Machine) ConsumerHeartbeat(call *Call, h *ConsumerHeartbeat, now time.Time) Output {
+	s := m.begin(h.group, now)
+	h.call = call
+	h.resume(&s, nil)
+	return s.finish()
+}
+
+// resume handles the request, unless the claim for which it waited has failed with err.
+func (h *ConsumerHeartbeat) resume(s *step, err error) {
+	switch g := s.g; {
+	case errors.Is(err, kerr.InconsistentGroupProtocol): // as for a classic group that cannot be converted
+		err = refusal(kerr.GroupIDNotFound, "%v", err)
+	case err != nil:
+	case h.epoch == epochJoin:
+		err = s.joinConsumer(h)
+	case g == nil || !g.exists:
+		err = refusal(kerr.GroupIDNotFound, "group %s does not exist", h.group)
+	case g.consumer == nil:
+		err = refusal(kerr.GroupIDNotFound, "group %s is a classic group", h.group)
+	default:
+		err = s.continueConsumer(h)
+	}
+	if err == nil {
+		return
+	}
+	if h.epoch == epochJoin {
+		h.call.Err = err
+	}
+	s.answer(h.call, HeartbeatError(err))
+}
+
+// continueConsumer handles the request of a client that claims to be a member.
+func (s *step) continueConsumer(h *ConsumerHeartbeat) error {
+	mb, unknown := s.g.consumer.identify(h.member, h.instance)
+	switch {
+	case unknown == kerr.FencedInstanceID:
+		return refusal(unknown, "instance id %q now belongs to another member", *h.instance)
+	case unknown != nil:
+		return refusal(unknown, "member %q is not in the group", h.member)
+	case h.epoch < epochJoin:
+		s.leaveConsumer(mb, h)
+		return nil
+	case h.epoch > mb.epoch:
+		return refusal(kerr.FencedMemberEpoch, "member epoch %d is ahead of the coordinator's %d: give up all partitions and join again", h.epoch, mb.epoch)
+	case h.epoch < mb.epoch && (h.epoch != mb.previous || h.owned == nil || !mb.hasAll(h.owned)): // else a response was lost
+		return refusal(kerr.FencedMemberEpoch, "member epoch %d is behind the coordinator's %d: give up all partitions and join again", h.epoch, mb.epoch)
+	}
+	p := h.profile(mb)
+	if err := s.checkProfile(mb, p, h.regexErr); err != nil {
+		return err
+	}
+	return s.beat(mb, p, h)
+}
+
+// joinConsumer handles a request with epoch 0.
+func (s *step) joinConsumer(h *ConsumerHeartbeat) error {
+	g := s.g
+	if strings.TrimSpace(h.member) == "" {
+		h.member = s.env.NewID()
+	}
+	if g != nil && g.consumer == nil && len(g.members) > 0 {
+		// A join that is going to be refused must not convert the group.
+		if err := s.checkUpgrade(h); err != nil {
+			return err
+		}
+		if err := s.checkProfile(nil, h.profile(nil), h.regexErr); err != nil {
+			return err
+		}
+		s.upgrade()
+	}
+	mb, err := s.placeOf(h.member, h.instance)
+	if err != nil {
+		return err
+	}
+	if mb != nil && mb.id != h.member && mb.sendsHeartbeats() {
+		return refusal(kerr.UnreleasedInstanceID, "instance id %q is in use by member %q, which has not left", *h.instance, mb.id)
+	}
+	p := h.profile(mb)
+	if err := s.checkProfile(mb, p, h.regexErr); err != nil {
+		return err
+	}
+	if g == nil || !g.occupied() && g.claim != claimed {
+		s.queueJoin(h)
+		return nil
+	}
+	if g.consumer == nil {
+		s.convertEmpty()
+	}
+	return s.beat(s.seat(mb, h.member, h.instance), p, h)
+}
+
+// placeOf returns the member whose place a client that joins takes, or nil for a newcomer.
+func (s *step) placeOf(id string, instance *string) (*consumer, error) {
+	if s.g == nil || s.g.consumer == nil {
+		return nil, nil
+	}
+	c := s.g.consumer
+	mb := c.member(id)
+	switch {
+	case mb != nil && instance != nil && c.static[*instance] != mb:
+		return nil, refusal(kerr.InvalidRequest, "member %q is in the group without instance id %q", id, *instance)
+	case mb != nil:
+		return mb, nil
+	case instance != nil && c.static[*instance] != nil:
+		return c.static[*instance], nil
+	}
+	return nil, s.checkSize(len(c.members))
+}
+
+// checkSize returns an error unless a consumer group of that size may get another member.
+func (s *step) checkSize(members int) error {
+	switch {
+	case members >= s.cfg.Consumer.MaxSize:
+		return refusal(kerr.GroupMaxSizeReached, "the group has reached --group-consumer-max-size, which is %d", s.cfg.Consumer.MaxSize)
+	case members >= maxMembers:
+		return refusal(kerr.GroupMaxSizeReached, "the group has reached the limit of %d members", maxMembers)
+	}
+	return nil
+}
+
+// seat returns the member for a client that joins in the place of old, which may be nil.
+func (s *step) seat(old *consumer, id string, instance *string) *consumer {
+	c := s.g.consumer
+	switch {
+	case old == nil:
+		if len(c.members) == 0 {
+			s.populate()
+			s.enter(Reconciling)
+			s.touch(grouprecord.TypeGroup, "") // it is no longer empty
+		}
+		mb := &consumer{id: id, instance: instance}
+		s.addConsumer(mb)
+		s.touchMember(id)
+		return mb
+	case old.id != id: // a static member's new process
+		mb := *old
+		mb.id, mb.epoch, mb.previous, mb.deadline, mb.pace = id, epochJoin, epochJoin, never, pace{}
+		mb.sub.members++ // so that it outlives old
+		s.dropConsumer(old)
+		s.addConsumer(&mb)
+		s.touchMember(id)
+		return &mb
+	}
+	return old
+}
+
+// profile is what a member states about itself.
+type profile struct {
+	rack           *string
+	clientID, host string
+	assignor       string
+	rebalanceMs    int32
+	names          []string
+	regex          string
+	classic        *grouprecord.Classic
+}
+
+// profile returns the member's profile after the request. mb may be nil.
+func (h *ConsumerHeartbeat) profile(mb *consumer) profile {
+	var p profile
+	if mb != nil {
+		p = profile{rack: mb.rack, assignor: mb.assignor, rebalanceMs: mb.rebalanceMs, names: mb.sub.names, regex: mb.sub.regex}
+	}
+	p.clientID, p.host, p.rack = h.client.ID, h.client.Host, cmp.Or(h.rack, p.rack)
+	if h.assignor != nil {
+		p.assignor = *h.assignor
+	}
+	if h.rebalanceMs != -1 {
+		p.rebalanceMs = h.rebalanceMs
+	}
+	if h.names != nil {
+		p.names = h.names
+	}
+	if h.regex != nil {
+		p.regex = *h.regex
+	}
+	return p
+}
+
+// matches reports whether a member has that profile. mb may be nil.
+func (mb *consumer) matches(p profile) bool {
+	return mb != nil && mb.sub.matches(p) && text(mb.rack) == text(p.rack) && mb.clientID == p.clientID && mb.host == p.host &&
+		mb.assignor == p.assignor && mb.rebalanceMs == p.rebalanceMs && mb.classic == p.classic
+}
+
+// setProfile gives a member a profile, and bumps the group epoch if that calls for a new target.
+func (s *step) setProfile(mb *consumer, p profile) {
+	if mb.matches(p) {
+		return
+	}
+	c, old := s.g.consumer, mb.sub
+	preferred := s.preferredAssignor(c)
+	s.count(mb, -1)
+	mb.rack, mb.clientID, mb.host, mb.assignor, mb.rebalanceMs, mb.classic = p.rack, intern(p.clientID), intern(p.host), p.assignor, p.rebalanceMs, p.classic
+	s.count(mb, 1)
+	s.touch(grouprecord.TypeMember, mb.id)
+
+	cause, event := CauseRejoined, "changed its subscription"
+	if old == nil {
+		cause, event = CauseJoined, "joined"
+	}
+	if !old.matches(p) {
+		mb.sub, mb.resubscribed = s.subscribe(p.names, p.regex), true
+		s.unsubscribe(old)
+		if c.needsTarget(old, mb.sub) {
+			s.bump(cause, mb.id, event)
+		}
+	}
+	if now := s.preferredAssignor(c); now != preferred {
+		s.bump(cause, mb.id, "made "+now+" the assignor")
+	}
+}
+
+// beat handles the heartbeat of a member, once it has passed all checks.
+func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
+	s.endHold(mb)
+	if mb.classic != nil && len(mb.revoking) > 0 {
+		s.await(mb)
+	} else if mb.classic != nil {
+		mb.deadline = never // of its join or sync
+	}
+	s.setProfile(mb, p)
+	s.refreshTopics()
+	s.assignIfDue()
+	if err := s.g.consumer.problem; err != nil && len(mb.assigned)+len(mb.revoking) == 0 && len(mb.target) == 0 {
+		// It would wait in vain. Members with partitions go on reading them.
+		s.removeConsumer(mb, CauseCoordinator, "was removed: "+err.Error())
+		s.afterRemoval()
+		return err
+	}
+	s.reconcile(mb, h.epoch, h.owned)
+	mb.expires, mb.habits = s.after(s.settings().SessionTimeout), habitsOf(h.client.Software)
+
+	knowsAll := h.epoch == mb.epoch && !mb.resend && (!h.full() || len(h.owned) == len(mb.assigned) && mb.hasAll(h.owned))
+	if mb.resend = mb.resend || h.full(); !knowsAll || !s.hold(mb, h.call) {
+		s.respond(mb, h.call)
+	}
+	return nil
+}
+
+// respond answers a member's heartbeat with its state.
+func (s *step) respond(mb *consumer, call *Call) {
+	resp := &kmsg.ConsumerGroupHeartbeatResponse{MemberID: new(mb.id), MemberEpoch: mb.epoch, HeartbeatIntervalMillis: int32(s.nextInterval(mb).Milliseconds())}
+	if mb.resend {
+		resp.Assignment, mb.resend = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}, false
+		for _, t := range byTopic(mb.assigned) {
+			resp.Assignment.Topics = append(resp.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: t.ID, Partitions: t.Partitions})
+		}
+	}
+	s.answerWritten(call, resp)
+}
+
+// leaveConsumer handles a request with epoch -1 or -2.
+func (s *step) leaveConsumer(mb *consumer, h *ConsumerHeartbeat) {
+	if h.epoch == epochLeave {
+		s.removeConsumer(mb, CauseLeft, "left")
+		s.afterRemoval()
+	} else {
+		s.endHold(mb)
+		s.g.consumer.release(mb.revoking)
+		mb.revoking, mb.deadline = nil, never
+		s.setState(mb, epochAway, mb.state)
+	}
+	s.answerLeave(h.call, &kmsg.ConsumerGroupHeartbeatResponse{MemberID: new(mb.id), MemberEpoch: h.epoch})
+}
+
+// answerLeave answers once the leave is durable and, after the last member, the name is released.
+func (s *step) answerLeave(call *Call, resp kmsg.Response) {
+	if s.g.idle() {
+		call.Response = resp
+		s.addCloser(call)
+	} else {
+		s.answerWritten(call, resp)
+	}
+}
+
+// removeConsumer removes a member. The caller follows it with afterRemoval.
+func (s *step) removeConsumer(mb *consumer, cause Cause, event string) {
+	c := s.g.consumer
+	s.dropConsumer(mb)
+	s.noteChange(cause, mb.id, event)
+	if len(mb.target) > 0 {
+		c.departed = append(c.departed, &consumer{id: mb.id, target: mb.target})
+	}
+}
+
+// afterRemoval lets the remaining members share the partitions, perhaps as a classic group.
+func (s *step) afterRemoval() {
+	g, c := s.g, s.g.consumer
+	if s.canDowngrade() {
+		s.downgrade(true)
+		return
+	}
+	s.bumped = false // each removal counts, as in Kafka
+	if s.raiseEpoch(); len(c.members) > 0 {
+		return
+	}
+	s.reportTarget(nil)
+	s.depopulate()
+	s.enter(Empty)
+	c.targetEpoch = g.generation
+	s.touch(grouprecord.TypeTarget, "")
+}
+
+// expireConsumers removes the members that have missed a deadline, and ends holds.
+func (s *step) expireConsumers() {
+	c := s.g.consumer
+	for _, mb := range slices.Clone(c.members) {
+		switch {
+		case s.due(mb.expires):
+			s.removeConsumer(mb, CauseExpired, "left: "+s.describeSilence(mb))
+		case s.due(mb.deadline):
+			s.removeConsumer(mb, CauseExpired, "was removed: "+mb.awaited()+" within "+seconds(millis(mb.rebalanceMs)))
+		default:
+			if mb.held != nil && s.due(mb.holdEnds) {
+				s.endHold(mb)
+			}
+			continue
+		}
+		if s.afterRemoval(); s.g.consumer == nil {
+			return
+		}
+	}
+}
+
+func (s *step) sessionTimeout(mb *consumer) time.Duration {
+	if mb.classic != nil {
+		return millis(mb.classic.SessionTimeoutMs)
+	}
+	return s.settings().SessionTimeout
+}
+
+func (s *step) describeSilence(mb *consumer) string {
+	if mb.epoch == epochAway {
+		return "it did not come back within " + seconds(s.sessionTimeout(mb))
+	}
+	return "no heartbeat for " + seconds(s.sessionTimeout(mb))
+}
+
+// awaited says what a member that misses its deadline has failed to do.
+func (mb *consumer) awaited() string {
+	switch {
+	case mb.classic == nil:
+		return "did not give partitions back"
+	case mb.syncing:
+		return "no SyncGroup"
+	}
+	return "did not rejoin"
+}
+
+// await starts a member's rebalance timeout.
+func (s *step) await(mb *consumer) {
+	mb.asked, mb.deadline = s.now, s.after(max(millis(mb.rebalanceMs), 0))
+}
+
+func (s *step) settings() Settings { return s.env.Settings(s.out.Group) }

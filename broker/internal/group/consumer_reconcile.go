@@ -1,0 +1,141 @@
+package group
+
+import (
+	"slices"
+
+	"github.com/muster-io/muster/internal/assignor"
+	"github.com/muster-io/muster/internal/grouprecord"
+)
+
+// reconcile moves a member towards its target. stated is the epoch that the member is known to
+// have. owned is what it reports to own, or nil if it does not say.
+func (s *step) reconcile(mb *consumer, stated int32, owned []partition) {
+	c := s.g.consumer
+	if c.reached(mb) && !mb.resubscribed {
+		return
+	}
+	blocked := ownsAny(owned, mb.revoking)
+	if blocked && !mb.resubscribed {
+		return
+	}
+	mb.resubscribed = false
+	if mb.previous != stated {
+		mb.previous = stated
+		s.touch(grouprecord.TypeCurrent, mb.id)
+	}
+	if !blocked {
+		c.release(mb.revoking)
+		mb.revoking = nil
+	}
+	var keep, revoke []grant
+	for _, p := range mb.assigned {
+		if c.subscribes(mb, p.partition) && (blocked || contains(mb.target, p.partition)) {
+			keep = append(keep, p)
+		} else {
+			revoke = append(revoke, p)
+		}
+	}
+	if len(revoke) > 0 {
+		mb.assigned, mb.resend = keep, true
+	}
+	switch {
+	case blocked && len(revoke) == 0:
+	case blocked || ownsAny(owned, revoke):
+		mb.revoking = sortGrants(slices.Concat(mb.revoking, revoke))
+		s.setState(mb, mb.epoch, grouprecord.Unrevoked)
+		s.await(mb)
+	default:
+		c.release(revoke)
+		mb.deadline = never
+		added, state := c.acquire(mb)
+		if len(added) > 0 {
+			mb.assigned, mb.resend = sortGrants(slices.Concat(keep, added)), true
+		}
+		if len(added)+len(revoke) > 0 || mb.epoch != c.targetEpoch || mb.state != state {
+			s.setState(mb, c.targetEpoch, state)
+		}
+	}
+}
+
+// acquire takes the free partitions of a member's target, and returns them with its next state.
+func (c *consumerGroup) acquire(mb *consumer) (added []grant, state grouprecord.State) {
+	for _, p := range mb.target {
+		switch owner := c.owners[p]; {
+		case owner == mb || !c.subscribes(mb, p):
+		case owner != nil:
+			c.wanted[p], state = mb, grouprecord.Unreleased
+		default:
+			c.owners[p], added = mb, append(added, grant{p, c.targetEpoch})
+		}
+	}
+	return added, state
+}
+
+// release frees partitions, and wakes the members that wait for them.
+func (c *consumerGroup) release(list []grant) {
+	for _, p := range list {
+		delete(c.owners, p.partition)
+		if next := c.wanted[p.partition]; next != nil {
+			delete(c.wanted, p.partition)
+			c.wake(next)
+		}
+	}
+}
+
+// setState completes a change of a member's current assignment.
+func (s *step) setState(mb *consumer, epoch int32, state grouprecord.State) {
+	s.count(mb, -1)
+	mb.epoch, mb.state = epoch, state
+	s.count(mb, 1)
+	s.touch(grouprecord.TypeCurrent, mb.id)
+	s.g.consumer.progress = s.now
+}
+
+// ownsAny reports whether a member may own one of list. Not saying what it owns is no proof.
+func ownsAny(owned []partition, list []grant) bool {
+	return slices.ContainsFunc(list, func(p grant) bool { return owned == nil || contains(owned, p.partition) })
+}
+
+// hasAll reports whether all of list is assigned to the member.
+func (mb *consumer) hasAll(list []partition) bool {
+	return !slices.ContainsFunc(list, func(p partition) bool { _, found := findGrant(mb.assigned, p); return !found })
+}
+
+func contains(sorted []partition, p partition) bool {
+	_, found := slices.BinarySearchFunc(sorted, p, assignor.Compare)
+	return found
+}
+
+func findGrant(sorted []grant, p partition) (grant, bool) {
+	i, found := slices.BinarySearchFunc(sorted, p, func(g grant, p partition) int { return assignor.Compare(g.partition, p) })
+	if !found {
+		return grant{}, false
+	}
+	return sorted[i], true
+}
+
+func sortGrants(list []grant) []grant {
+	slices.SortFunc(list, func(a, b grant) int { return assignor.Compare(a.partition, b.partition) })
+	return list
+}
+
+// grants returns partitions with an epoch.
+func grants(list []partition, epoch int32) []grant {
+	all := make([]grant, len(list))
+	for i, p := range list {
+		all[i] = grant{p, epoch}
+	}
+	return all
+}
+
+// byTopic groups a sorted list.
+func byTopic(list []grant) (topics []grouprecord.Topic) {
+	for i, p := range list {
+		if i == 0 || p.Topic != list[i-1].Topic {
+			topics = append(topics, grouprecord.Topic{ID: p.Topic})
+		}
+		t := &topics[len(topics)-1]
+		t.Partitions, t.Epochs = append(t.Partitions, p.Number), append(t.Epochs, p.epoch)
+	}
+	return topics
+}
