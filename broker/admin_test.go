@@ -274,7 +274,7 @@ func TestSettingsByRequest(t *testing.T) {
 		least    int
 	}{
 		{topics, "orders", nil, 30}, {brokers, "1", nil, 20}, {brokers, "", nil, 0}, {brokers, "2", kerr.InvalidRequest, 0},
-		{topics, "nosuch", kerr.UnknownTopicOrPartition, 0}, {topics, "a/b", kerr.InvalidTopicException, 0}, {kmsg.ConfigResourceTypeGroupConfig, "g", kerr.InvalidRequest, 0},
+		{topics, "nosuch", kerr.UnknownTopicOrPartition, 0}, {topics, "a/b", kerr.InvalidTopicException, 0}, {kmsg.ConfigResourceTypeClientMetrics, "m", kerr.InvalidRequest, 0},
 	} {
 		_, res := a.setting(want.kind, want.resource, "")
 		a.is(want.resource, res.ErrorCode, want.code, nil, "")

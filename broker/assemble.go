@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/broker/internal/groupmetrics"
+	"github.com/muster-io/muster/broker/internal/groupsettings"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/offsetmgr"
@@ -46,13 +47,14 @@ func (d *Daemon) assemble() {
 		VerifyCluster: d.registration.VerifyCluster, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
+	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)
 	d.offsets = offsetmgr.New(offsetmgr.Options{
 		BrokerID: cfg.ID, Address: d.Address(), Partitions: cfg.OffsetsTopicPartitions,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes, PreferEtcd: d.prefersEtcd,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout,
 			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes, Consumer: cfg.consumerConfig()},
-		GroupSettings: func(string) group.Settings { return cfg.groupLimits().Defaults() },
+		GroupSettings: d.groupSettings.Settings,
 		Store:         d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
 		GroupMetrics: d.groupMetrics, Metrics: d.metrics, Logger: d.log,
 	})
@@ -75,7 +77,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 	topics := &admin.Service{
 		DefaultPartitions: cfg.NumPartitions, TopicDefaults: cfg.TopicConfig,
 		Settings: cfg.kafkaSettings(d.listener.Addr().String(), d.Address(), d.logs.Usage().Path),
-		Store:    d.store, Root: cfg.Root, Cluster: d.state, Offsets: d.offsets,
+		Store:    d.store, Root: cfg.Root, Cluster: d.state, Offsets: d.offsets, Groups: d.groupSettings,
 		CheckSession: d.registration.CheckSession, CheckCapacity: d.logs.CheckCapacity, DiskUsage: d.logs.Usage, Logger: d.log,
 	}
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, api.Options{

@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/broker/internal/groupsettings"
 	"github.com/muster-io/muster/internal/assignor"
@@ -82,4 +86,34 @@ func (c *Config) consumerConfig() group.ConsumerConfig {
 		MaxSize: int(c.GroupConsumerMaxSize), Assignors: c.GroupConsumerAssignors, MigrationPolicy: group.MigrationPolicy(c.GroupConsumerMigrationPolicy),
 		RebalanceHeartbeatInterval: c.GroupConsumerRebalanceHeartbeatInterval, HeartbeatHold: c.GroupConsumerHeartbeatHold,
 	}
+}
+
+// consumerSettings is the part of kafkaSettings that concerns consumer groups.
+func (c *Config) consumerSettings() []api.Setting {
+	number := func(name string, value, standard int64, doc string) api.Setting {
+		return brokerSetting(name, kmsg.ConfigTypeInt, strconv.FormatInt(value, 10), strconv.FormatInt(standard, 10), doc)
+	}
+	ms := func(name string, value, standard time.Duration, doc string) api.Setting {
+		return number(name, value.Milliseconds(), standard.Milliseconds(), doc)
+	}
+	list := []api.Setting{
+		brokerSetting("group.consumer.assignors", kmsg.ConfigTypeList, strings.Join(c.GroupConsumerAssignors, ","), assignor.Uniform+","+assignor.Range,
+			"The assignors that members may ask for, the default first: --group-consumer-assignors."),
+		ms("group.consumer.heartbeat.hold.ms", c.GroupConsumerHeartbeatHold, 0,
+			"How long a heartbeat may be held until there is news for its member: --group-consumer-heartbeat-hold-ms."),
+		number("group.consumer.max.size", int64(c.GroupConsumerMaxSize), group.DefaultMaxSize,
+			"The maximum number of members of a consumer group: --group-consumer-max-size."),
+		brokerSetting("group.consumer.migration.policy", kmsg.ConfigTypeString, c.GroupConsumerMigrationPolicy, string(group.MigrationBidirectional),
+			"How a group with members may change between classic and consumer: --group-consumer-migration-policy."),
+		ms("group.consumer.rebalance.heartbeat.interval.ms", c.GroupConsumerRebalanceHeartbeatInterval, c.defaultRebalanceHeartbeatInterval(),
+			"The shortest heartbeat interval while a consumer group rebalances: --group-consumer-rebalance-heartbeat-interval-ms."),
+	}
+	standard := groupsettings.Standard().All()
+	for i, s := range c.groupLimits().All() {
+		list = append(list,
+			ms(s.BrokerName(""), s.Value, standard[i].Value, s.Doc+", unless it sets "+s.Name+": "+s.Flag("")+"."),
+			ms(s.BrokerName("min."), s.Min, standard[i].Min, "The lower bound of "+s.Name+": "+s.Flag("min.")+"."),
+			ms(s.BrokerName("max."), s.Max, standard[i].Max, "The upper bound of "+s.Name+": "+s.Flag("max.")+"."))
+	}
+	return list
 }

@@ -47,6 +47,7 @@ func (cfg *Config) kafkaSettings(listen, advertise, logDir string) []api.Setting
 		brokerSetting("offsets.topic.num.partitions", kmsg.ConfigTypeInt, number(int64(cfg.OffsetsTopicPartitions)), number(defaultOffsetsPartitions),
 			"Partitions of __consumer_offsets when it is created: --offsets-topic-num-partitions."),
 	}
+	list = append(list, cfg.consumerSettings()...)
 	topics := registry.TopicConfigs{Broker: cfg.TopicConfig}
 	for s := range registry.TopicSettings() {
 		if s.Synonym == "" || !s.Honoured {

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -56,6 +57,43 @@ func TestGroupDefaultsAndRanges(t *testing.T) {
 	} {
 		if err := c.checkGroups(); err == nil || !strings.HasPrefix(err.Error(), flag) {
 			t.Errorf("%s: got %v", flag, err)
+		}
+	}
+}
+
+func TestConsumerGroupDefaultsAndRanges(t *testing.T) {
+	const ms = time.Millisecond
+	for want, c := range map[string]Config{
+		"{2147483647 [uniform range] bidirectional 100ms 0s} {{45s 45s 1m0s} {5s 5s 15s} {1s 0s 15s}}": {},
+		"{4 [uniform range] bidirectional 0s 0s} {{45s 1s 1m0s} {5s 100ms 15s} {0s 0s 15s}}": {GroupConsumerMaxSize: 4, GroupConsumerAssignmentInterval: -1,
+			GroupConsumerMinSessionTimeout: time.Second, GroupConsumerMinHeartbeatInterval: 100 * ms},
+		"[range uniform] disabled 0s 4s}": {GroupConsumerMigrationPolicy: "DISABLED", GroupConsumerRebalanceHeartbeatInterval: -1, GroupConsumerHeartbeatHold: 4 * time.Second,
+			GroupConsumerAssignors: []string{"org.apache.kafka.coordinator.group.assignor.RangeAssignor", "Uniform", "range"}},
+		"bidirectional 1ms 0s}":  {GroupConsumerAssignmentInterval: 5 * ms},
+		"bidirectional 20ms 0s}": {GroupConsumerAssignmentInterval: -1, GroupConsumerRebalanceHeartbeatInterval: 20 * ms},
+		"{0s 0s 0s}}":            {GroupConsumerAssignmentInterval: -1, GroupConsumerMaxAssignmentInterval: -1},
+
+		"--group-consumer-session-timeout-ms 10000: want at least --group-consumer-min-session-timeout-ms, which is 45000": {GroupConsumerSessionTimeout: 10_000 * ms},
+		"--group-consumer-heartbeat-interval-ms 15001: want at most --group-consumer-max-heartbeat-interval-ms":            {GroupConsumerHeartbeatInterval: 15_001 * ms},
+		"--group-consumer-assignment-interval-ms 1000: want at most --group-consumer-max-assignment-interval-ms":           {GroupConsumerMaxAssignmentInterval: -1},
+		"--group-consumer-max-session-timeout-ms 1: want at least --group-consumer-min-session-timeout-ms":                 {GroupConsumerMaxSessionTimeout: ms},
+		"--group-consumer-heartbeat-interval-ms 5000: want less than --group-consumer-session-timeout-ms, which is 5000": {
+			GroupConsumerSessionTimeout: 5000 * ms, GroupConsumerMinSessionTimeout: ms},
+		"--group-consumer-min-heartbeat-interval-ms 0: want 1 or more": {GroupConsumerMinHeartbeatInterval: time.Microsecond},
+		"--group-consumer-max-session-timeout-ms 2147483648: want":     {GroupConsumerMaxSessionTimeout: 1 << 31 * ms},
+		"--group-consumer-max-size -1: want":                           {GroupConsumerMaxSize: -1},
+		"--group-consumer-heartbeat-hold-ms -1: want":                  {GroupConsumerHeartbeatHold: -ms},
+		`--group-consumer-assignors "sticky": want uniform or range`:   {GroupConsumerAssignors: []string{"range", "sticky"}},
+		`--group-consumer-migration-policy "both": want`:               {GroupConsumerMigrationPolicy: "both"},
+	} {
+		c.DataDir, c.Listen = "d", "127.0.0.1:0"
+		_, _, err := c.check()
+		got := fmt.Sprint(c.consumerConfig(), c.groupLimits())
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, want) || errors.Is(err, ErrConfig) != strings.HasPrefix(want, "--") {
+			t.Errorf("got %s, want %s", got, want)
 		}
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/groupmetrics"
+	"github.com/muster-io/muster/broker/internal/groupsettings"
 	"github.com/muster-io/muster/broker/internal/leaders"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
@@ -49,19 +50,20 @@ type Daemon struct {
 	direct    registry.Store // the embedded etcd without a connection, or nil
 	view      *registry.View
 
-	disk         *disk.Guard
-	alarms       *alarms.Monitor
-	registration *registration.Registration
-	logs         *logs.Manager
-	state        *cluster.State
-	offsets      *offsetmgr.Manager
-	leaders      *leaders.Leaders
-	reconciler   *cluster.Reconciler
-	producerIDs  *admin.ProducerIDs
-	rosterStore  connectedStore
-	roster       *groupwatch.Roster
-	groupMetrics *groupmetrics.Collector
-	metrics      *telemetry.Metrics
+	disk          *disk.Guard
+	alarms        *alarms.Monitor
+	registration  *registration.Registration
+	logs          *logs.Manager
+	state         *cluster.State
+	groupSettings *groupsettings.Table
+	offsets       *offsetmgr.Manager
+	leaders       *leaders.Leaders
+	reconciler    *cluster.Reconciler
+	producerIDs   *admin.ProducerIDs
+	rosterStore   connectedStore
+	roster        *groupwatch.Roster
+	groupMetrics  *groupmetrics.Collector
+	metrics       *telemetry.Metrics
 
 	wire        *wire.Server
 	zk          zooKeeperWire
@@ -258,8 +260,12 @@ const startRetry, alarmRetry = 200 * time.Millisecond, time.Second
 // loadTopics opens the partitions of this daemon and follows the registry from then on.
 // The calls of the registry are bounded by limited, the rest by ctx.
 func (d *Daemon) loadTopics(ctx, limited context.Context) error {
-	view, err := registry.OpenView(limited, d.store, catalog.Prefixes(d.cfg.Root),
-		registry.ViewOptions{Stall: d.cfg.SessionTimeout / 2, Listener: d.metrics.ViewEvent, Logger: d.log}, d.reconciler.Enqueue)
+	follow := func(now registry.Snapshot, events []registry.Event) {
+		d.groupSettings.Apply(now, events)
+		d.reconciler.Enqueue(now, events)
+	}
+	view, err := registry.OpenView(limited, d.store, append(catalog.Prefixes(d.cfg.Root), d.cfg.Root.GroupConfigs()),
+		registry.ViewOptions{Stall: d.cfg.SessionTimeout / 2, Listener: d.metrics.ViewEvent, Logger: d.log}, follow)
 	if err != nil {
 		return err
 	}

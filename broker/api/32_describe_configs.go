@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -11,13 +12,13 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// DescribeConfigs (key 32): the settings of topics, and those of this broker.
+// DescribeConfigs (key 32): the settings of topics, of groups, and of this broker.
 //
-// Each comes with where it is from: the topic's own, else the broker's, else the default.
+// Each comes with where it is from: its own, else the broker's, else the default.
 // The broker's are set where it is started, so all are read-only, and there are none of
 // the cluster as a whole: the broker "" has an empty list. What another broker is set to
-// must be asked there. Groups, loggers and client metrics have no settings by this
-// request: INVALID_REQUEST.
+// must be asked there. A group need not exist. Loggers and client metrics have no
+// settings: INVALID_REQUEST.
 //
 // Versions:
 //
@@ -37,15 +38,7 @@ func (h *handlers) registerDescribeConfigs(srv *wire.Server) {
 func (h *handlers) describeConfigs(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.DescribeConfigsRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
-		var topics []string
-		for i := range req.Resources {
-			if res := &req.Resources[i]; res.ResourceType == kmsg.ConfigResourceTypeTopic && validTopic(res.ResourceName) {
-				topics = append(topics, res.ResourceName)
-			}
-		}
-		wait, cancel := context.WithTimeout(ctx, registryWait)
-		defer cancel()
-		known, failed := h.opts.Admin.TopicSettings(wait, topics)
+		topics, groups := h.readSettings(ctx, req)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -53,7 +46,7 @@ func (h *handlers) describeConfigs(_ context.Context, r *wire.Request) wire.Answ
 		for i := range req.Resources {
 			in := &req.Resources[i]
 			out := kmsg.DescribeConfigsResponseResource{ResourceType: in.ResourceType, ResourceName: in.ResourceName}
-			settings, err := h.settings(in, known, failed)
+			settings, err := h.settings(in, topics, groups)
 			out.ErrorCode, out.ErrorMessage = h.code(err, "request", "describe_configs", "resource", in.ResourceName), detail(err)
 			for j := range settings {
 				if s := &settings[j]; len(in.ConfigNames) == 0 || slices.Contains(in.ConfigNames, s.Name) {
@@ -66,20 +59,50 @@ func (h *handlers) describeConfigs(_ context.Context, r *wire.Request) wire.Answ
 	}
 }
 
+// storedSettings is the result of reading the settings of topics or of groups.
+type storedSettings struct {
+	byName map[string][]Setting
+	err    error
+}
+
+// readSettings reads the settings of the valid names in a request.
+func (h *handlers) readSettings(ctx context.Context, req *kmsg.DescribeConfigsRequest) (topics, groups storedSettings) {
+	var topicNames, groupNames []string
+	for i := range req.Resources {
+		switch res := &req.Resources[i]; {
+		case res.ResourceType == kmsg.ConfigResourceTypeTopic && validTopic(res.ResourceName):
+			topicNames = append(topicNames, res.ResourceName)
+		case res.ResourceType == kmsg.ConfigResourceTypeGroupConfig && checkConfigGroup(res.ResourceName) == nil:
+			groupNames = append(groupNames, res.ResourceName)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, registryWait)
+	defer cancel()
+	topics.byName, topics.err = h.opts.Admin.TopicSettings(ctx, topicNames)
+	if admin, ok := h.opts.Admin.(groupAdmin); ok {
+		groups.byName, groups.err = admin.GroupSettings(ctx, groupNames)
+	} else {
+		groups.err = errNoGroupSettings
+	}
+	return topics, groups
+}
+
 // settings are those of what a request names.
-func (h *handlers) settings(in *kmsg.DescribeConfigsRequestResource, topics map[string][]Setting, failed error) ([]Setting, error) {
+func (h *handlers) settings(in *kmsg.DescribeConfigsRequestResource, topics, groups storedSettings) ([]Setting, error) {
 	switch in.ResourceType {
 	case kmsg.ConfigResourceTypeTopic:
-		switch settings, there := topics[in.ResourceName]; {
+		switch settings, there := topics.byName[in.ResourceName]; {
 		case !validTopic(in.ResourceName):
 			return nil, kerr.InvalidTopicException
-		case failed != nil:
-			return nil, failed
+		case topics.err != nil:
+			return nil, topics.err
 		case !there:
 			return nil, kerr.UnknownTopicOrPartition
 		default:
 			return settings, nil
 		}
+	case kmsg.ConfigResourceTypeGroupConfig:
+		return groups.byName[in.ResourceName], cmp.Or(checkConfigGroup(in.ResourceName), groups.err)
 	case kmsg.ConfigResourceTypeBroker:
 		if in.ResourceName == "" {
 			return nil, nil
@@ -89,7 +112,7 @@ func (h *handlers) settings(in *kmsg.DescribeConfigsRequestResource, topics map[
 		}
 		return h.opts.Admin.BrokerSettings(), nil
 	}
-	return nil, refuse(kerr.InvalidRequest, "settings are told of topics and brokers, not of resource type %d", in.ResourceType)
+	return nil, refuse(kerr.InvalidRequest, "settings are told of topics, groups and brokers, not of resource type %d", in.ResourceType)
 }
 
 func describeSetting(req *kmsg.DescribeConfigsRequest, s *Setting) kmsg.DescribeConfigsResponseResourceConfig {

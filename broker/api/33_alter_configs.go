@@ -9,8 +9,8 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// AlterConfigs (key 33): replaces the settings of topics. What is not named goes back to
-// its default, which is why Kafka has IncrementalAlterConfigs now.
+// AlterConfigs (key 33): replaces the settings of topics and groups. What is not named goes
+// back to its default, which is why Kafka has IncrementalAlterConfigs now.
 //
 // Errors are as there. Of a setting that is named twice the last counts.
 //
@@ -67,7 +67,11 @@ func (a *alteration) add(name string, op kmsg.IncrementalAlterConfigOp, value *s
 	case value != nil:
 		c.Value = *value
 	case op != kmsg.IncrementalAlterConfigOpDelete && a.err == nil:
-		a.err = refuse(kerr.InvalidConfig, "setting %q has no value", name)
+		code := kerr.InvalidConfig
+		if a.kind == kmsg.ConfigResourceTypeGroupConfig {
+			code = kerr.InvalidRequest // as in Kafka
+		}
+		a.err = refuse(code, "setting %.80q has no value", name)
 	}
 	a.Changes = append(a.Changes, c)
 }
@@ -87,8 +91,10 @@ func (h *handlers) alter(ctx context.Context, list []alteration) []alteration {
 			a.err = refuse(kerr.InvalidRequest, "the resource is named twice in the request")
 		case a.kind == kmsg.ConfigResourceTypeBroker:
 			a.err = refuse(kerr.InvalidRequest, "a broker's settings are those that it is started with")
+		case a.kind == kmsg.ConfigResourceTypeGroupConfig:
+			a.err = h.alterGroup(wait, a)
 		case a.kind != kmsg.ConfigResourceTypeTopic:
-			a.err = refuse(kerr.InvalidRequest, "settings can be altered of topics, not of resource type %d", a.kind)
+			a.err = refuse(kerr.InvalidRequest, "settings can be altered of topics and groups, not of resource type %d", a.kind)
 		case !validTopic(a.name):
 			a.err = kerr.InvalidTopicException
 		case a.err == nil:

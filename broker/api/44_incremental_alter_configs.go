@@ -9,11 +9,11 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// IncrementalAlterConfigs (key 44): sets settings of topics, puts them back to their
-// defaults, and adds to those that are lists or takes from them.
+// IncrementalAlterConfigs (key 44): sets settings of topics and groups, puts them back to
+// their defaults, and adds to those that are lists or takes from them.
 //
-// All changes of a topic are made or none. A setting that is not known, or that no daemon
-// honours, is refused by name, INVALID_CONFIG, and so is a value that cannot be. A topic or
+// All changes of a resource are made or none. A setting that is not known, or that no daemon
+// honours, is refused by name, INVALID_CONFIG, and so is a value that cannot be. A resource or
 // a setting that is named twice is INVALID_REQUEST. A broker's settings are those that it is
 // started with: INVALID_REQUEST.
 //

@@ -11,7 +11,8 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// ListConfigResources (key 74): what there is that has settings: topics and brokers.
+// ListConfigResources (key 74): what there is that has settings: topics, brokers, and the
+// groups that set something themselves.
 //
 // Versions:
 //
@@ -53,6 +54,11 @@ func (h *handlers) listConfigResources(_ context.Context, r *wire.Request) wire.
 	if wanted(kmsg.ConfigResourceTypeBroker) {
 		for _, b := range snap.Brokers {
 			add(kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(b.ID)))
+		}
+	}
+	if admin, ok := h.opts.Admin.(groupAdmin); ok && wanted(kmsg.ConfigResourceTypeGroupConfig) {
+		for _, name := range admin.ConfiguredGroups() {
+			add(kmsg.ConfigResourceTypeGroupConfig, name)
 		}
 	}
 	return wire.Ready(resp)

@@ -1,5 +1,5 @@
-// Package admin changes the registry on behalf of Kafka clients: topics, their settings,
-// and producer ids. It uses the same registry calls as the command line.
+// Package admin changes the registry on behalf of Kafka clients: topics, the settings of
+// topics and groups, and producer ids. It uses the same registry calls as the command line.
 package admin
 
 import (
@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/groupsettings"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -36,12 +37,13 @@ type OffsetsTopic interface {
 type Service struct {
 	DefaultPartitions int32
 	TopicDefaults     map[string]string
-	Settings          []api.Setting // of the daemon
+	Settings          []api.Setting // of the daemon, including those that groups inherit
 
 	Store         registry.Store
 	Root          registry.Root
 	Cluster       Cluster
 	Offsets       OffsetsTopic
+	Groups        *groupsettings.Table
 	CheckSession  func() error               // must succeed before each write
 	CheckCapacity func(partitions int) error // fails if this daemon cannot open so many more
 	DiskUsage     func() api.LogDir

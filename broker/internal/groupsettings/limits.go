@@ -1,13 +1,19 @@
-// Package groupsettings has the rules for the settings that a consumer group may set for
-// itself: the daemon's defaults and bounds, and the values that follow for a group.
+// Package groupsettings has the settings that a consumer group may set for itself: the daemon's
+// defaults and bounds, the rules for a group's own values, and the daemon's copy of those.
 package groupsettings
 
 import (
 	"fmt"
 	"math"
+	"strings"
 	"time"
+)
 
-	"github.com/muster-io/muster/broker/internal/group"
+// Kafka's names of the settings.
+const (
+	SessionTimeout     = "consumer.session.timeout.ms"
+	HeartbeatInterval  = "consumer.heartbeat.interval.ms"
+	AssignmentInterval = "consumer.assignment.interval.ms"
 )
 
 // A Range is the daemon's value of a setting, and the bounds for the values of groups.
@@ -25,35 +31,62 @@ func Standard() Limits {
 	}
 }
 
+// A Setting is one of the three, with its range.
+type Setting struct {
+	Name string
+	Doc  string // a sentence without its full stop
+	Range
+}
+
+// All returns the settings, sorted by name.
+func (l Limits) All() []Setting {
+	return []Setting{
+		{AssignmentInterval, "The minimum time between two target assignments of a consumer group", l.Assignment},
+		{HeartbeatInterval, "The interval between the heartbeats of a member of a stable consumer group", l.Heartbeat},
+		{SessionTimeout, "The time after which a silent member of a consumer group is removed", l.Session},
+	}
+}
+
+// BrokerName returns Kafka's name of the daemon's value, or of the bound "min." or "max.".
+func (s Setting) BrokerName(bound string) string {
+	return "group.consumer." + bound + strings.TrimPrefix(s.Name, "consumer.")
+}
+
+// Flag returns the flag for BrokerName.
+func (s Setting) Flag(bound string) string {
+	return "--" + strings.ReplaceAll(s.BrokerName(bound), ".", "-")
+}
+
+// checkBounds returns an error that names the flag of the bound that ms violates.
+func (s Setting) checkBounds(ms int64) error {
+	if least := s.Min.Milliseconds(); ms < least {
+		return fmt.Errorf("want at least %s, which is %d", s.Flag("min."), least)
+	}
+	if most := s.Max.Milliseconds(); ms > most {
+		return fmt.Errorf("want at most %s, which is %d", s.Flag("max."), most)
+	}
+	return nil
+}
+
 // Check returns an error that names the flag if the limits contradict each other.
 func (l Limits) Check() error {
-	for _, s := range []struct {
-		flag  string
-		least int64
-		Range
-	}{{"session-timeout-ms", 1, l.Session}, {"heartbeat-interval-ms", 1, l.Heartbeat}, {"assignment-interval-ms", 0, l.Assignment}} {
-		const prefix = "--group-consumer-"
+	for _, s := range l.All() {
 		value, least, most := s.Value.Milliseconds(), s.Min.Milliseconds(), s.Max.Milliseconds()
-		switch {
-		case least < s.least:
-			return fmt.Errorf("%smin-%s %d: want %d or more", prefix, s.flag, least, s.least)
-		case most > math.MaxInt32:
-			return fmt.Errorf("%smax-%s %d: want at most %d", prefix, s.flag, most, math.MaxInt32)
-		case most < least:
-			return fmt.Errorf("%[1]smax-%[2]s %[3]d: want at least %[1]smin-%[2]s, which is %[4]d", prefix, s.flag, most, least)
-		case value < least:
-			return fmt.Errorf("%[1]s%[2]s %[3]d: want at least %[1]smin-%[2]s, which is %[4]d", prefix, s.flag, value, least)
-		case value > most:
-			return fmt.Errorf("%[1]s%[2]s %[3]d: want at most %[1]smax-%[2]s, which is %[4]d", prefix, s.flag, value, most)
+		if least < 1 && s.Name != AssignmentInterval {
+			return fmt.Errorf("%s %d: want 1 or more", s.Flag("min."), least)
+		}
+		if most > math.MaxInt32 {
+			return fmt.Errorf("%s %d: want at most %d", s.Flag("max."), most, math.MaxInt32)
+		}
+		if err := s.checkBounds(most); err != nil {
+			return fmt.Errorf("%s %d: %w", s.Flag("max."), most, err)
+		}
+		if err := s.checkBounds(value); err != nil {
+			return fmt.Errorf("%s %d: %w", s.Flag(""), value, err)
 		}
 	}
 	if heartbeat, session := l.Heartbeat.Value.Milliseconds(), l.Session.Value.Milliseconds(); heartbeat >= session {
 		return fmt.Errorf("--group-consumer-heartbeat-interval-ms %d: want less than --group-consumer-session-timeout-ms, which is %d", heartbeat, session)
 	}
 	return nil
-}
-
-// Defaults returns the settings of a group that sets nothing.
-func (l Limits) Defaults() group.Settings {
-	return group.Settings{SessionTimeout: l.Session.Value, HeartbeatInterval: l.Heartbeat.Value, AssignmentInterval: l.Assignment.Value}
 }
