@@ -25,7 +25,8 @@ const (
 //
 // The coordinator writes an entry for each rebalance of members of Kafka's group protocol.
 // It has a Generation, and no Partitions or Snapshot. Member started the rebalance, and
-// Action is ActionReleased if no member is left.
+// Action is ActionReleased if no member is left. In a consumer group (KIP-848) there is an
+// entry for each target assignment, and Generation is its epoch.
 type HistoryRecord struct {
 	Version    int32               `json:"version"`
 	Time       string              `json:"timestamp"`
@@ -39,8 +40,21 @@ type HistoryRecord struct {
 	Generation int32 `json:"generation,omitempty"` // above 0 in the coordinator's entries only
 	Members    int32 `json:"members,omitempty"`    // in that generation
 
+	// These are set for a consumer group.
+	Consumer bool       `json:"consumer,omitempty"`
+	Moved    int        `json:"moved,omitempty"` // partitions that have another member in the new target
+	Moves    []Handover `json:"moves,omitempty"` // as many of those as fit
+
 	// ZooKeeper marks an entry that a daemon wrote for a ZooKeeper member.
 	ZooKeeper bool `json:"zookeeper,omitempty"`
+}
+
+// Handover is partitions of one topic that a new target gives to another member.
+type Handover struct {
+	Topic      string  `json:"topic"`
+	Partitions []int32 `json:"partitions"`     // sorted
+	From       string  `json:"from,omitempty"` // empty for nobody
+	To         string  `json:"to,omitempty"`   // empty for nobody
 }
 
 // ParseHistory reads an entry.

@@ -29,6 +29,9 @@ const (
 	maxNameBytes   = 256
 	maxReasonBytes = 1024
 
+	// maxMovesBytes bounds the moves in an entry, and so a group's history to about 10 MB.
+	maxMovesBytes = 8 << 10
+
 	retryPause   = time.Second
 	warningPause = time.Minute
 
@@ -60,8 +63,8 @@ func (c change) size() int64 {
 	return int64(len(c.group) + len(c.key) + len(c.value) + overhead)
 }
 
-// Record adds a rebalance to the group's history. It drops the entry if etcd or the
-// queue is full.
+// Record adds a rebalance, or a consumer group's new target, to the group's history. It
+// drops the entry if etcd or the queue is full.
 func (w *Writer) Record(r group.Rebalance) {
 	ms := max(r.Ended.UnixMilli(), 0)
 	rec := registry.HistoryRecord{
@@ -70,6 +73,7 @@ func (w *Writer) Record(r group.Rebalance) {
 		Reason:     clip(r.Reason, maxReasonBytes),
 		Strategy:   clip(r.Protocol, maxNameBytes),
 		Generation: r.Generation, Members: int32(r.Members),
+		Consumer: r.Consumer, Moved: r.Moved, Moves: handovers(r.Moves),
 	}
 	if r.Members == 0 {
 		rec.Action = registry.ActionReleased
@@ -81,7 +85,33 @@ func (w *Writer) Record(r group.Rebalance) {
 	}
 	// Readers order the entries of one transaction by key.
 	key := fmt.Sprintf("%s%s%013d-%06d", w.opts.Root.Group(r.Group).History(), entryMark, ms, r.Generation)
-	w.history.offer(change{group: r.Group, key: key, value: value, prune: r.Generation%pruneEvery == 0}, maxQueuedBytes)
+	previous := r.Generation - 1
+	if r.Consumer { // its epochs skip numbers
+		previous = r.Previous
+	}
+	w.history.offer(change{group: r.Group, key: key, value: value, prune: r.Generation/pruneEvery != previous/pruneEvery}, maxQueuedBytes)
+}
+
+// handovers groups moves by topic and members, and drops what exceeds maxMovesBytes.
+func handovers(moves []group.Move) (list []registry.Handover) {
+	index := map[group.Move]int{}
+	for _, m := range moves {
+		route := group.Move{Topic: m.Topic, From: m.From, To: m.To}
+		i, ok := index[route]
+		if !ok {
+			i, index[route] = len(list), len(list)
+			list = append(list, registry.Handover{Topic: m.Topic, From: clip(m.From, maxNameBytes), To: clip(m.To, maxNameBytes)})
+		}
+		list[i].Partitions = append(list[i].Partitions, m.Partition)
+	}
+	size := 0
+	for i, h := range list {
+		value, err := registry.Encode(h)
+		if size += len(value) + len(","); err != nil || size > maxMovesBytes {
+			return list[:i]
+		}
+	}
+	return list
 }
 
 // Forget deletes the entries of all earlier calls of Record for a group. Later entries

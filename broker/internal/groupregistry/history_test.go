@@ -131,3 +131,45 @@ func TestBacklogIsBoundedAndDelaysNoClaim(t *testing.T) {
 		}
 	})
 }
+
+func TestTargetsKeepTheMovesThatFit(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st := newFaultyStore()
+		w, _ := start(t, st, nil)
+		small, large := rebalance(2), rebalance(3)
+		small.Consumer, small.Moved = true, 3
+		small.Moves = []group.Move{{Topic: "t", From: "a", To: "x"}, {Topic: "t", Partition: 1, To: "x"}, {Topic: "t", Partition: 2, From: "a", To: "x"}}
+		large.Consumer, large.Moved = true, 5000
+		for i := range 1000 { // JSON needs six bytes for each of these characters
+			large.Moves = append(large.Moves, group.Move{Topic: "t", Partition: int32(i), To: fmt.Sprint(i, strings.Repeat("\x01", 1000))})
+		}
+		w.Record(small)
+		w.Record(large)
+		time.Sleep(time.Minute)
+		kvs, _, err := registry.List(t.Context(), st, "/", 0)
+		must(t, err)
+		const want = `"consumer":true,"moved":3,"moves":[{"topic":"t","partitions":[0,2],"from":"a","to":"x"},{"topic":"t","partitions":[1],"to":"x"}]}`
+		if got := string(kvs[0].Value); !strings.HasSuffix(got, want) {
+			t.Errorf("got %s", got)
+		}
+		rec, err := registry.ParseHistory(kvs[1])
+		if size := len(kvs[1].Value); err != nil || rec.Moved != 5000 || len(rec.Moves) == 0 || size > maxMovesBytes+500 {
+			t.Errorf("%d bytes hold %d handovers of %d partitions: %v", size, len(rec.Moves), rec.Moved, err)
+		}
+	})
+}
+
+func TestHistoryIsBoundedWhenEpochsSkip(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st := newFaultyStore()
+		w, _ := start(t, st, nil)
+		for epoch := int32(3); epoch < 2500; epoch += 2 {
+			r := rebalance(epoch)
+			r.Consumer, r.Previous = true, epoch-2
+			w.Record(r)
+		}
+		if n, lists := len(generations(t, st)), st.ranges.Load(); n > maxEntries || n < 900 || lists > 25 {
+			t.Errorf("%d entries after %d lists", n, lists)
+		}
+	})
+}
