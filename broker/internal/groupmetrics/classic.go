@@ -12,7 +12,7 @@ import (
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
-// Reasons that only classic groups have.
+// Reasons that only classic and consumer groups have.
 const (
 	causeExpired     rebalance.CauseKind = "member_expired"
 	causeRejoined    rebalance.CauseKind = "member_rejoined"
@@ -24,35 +24,63 @@ func reasons() []rebalance.CauseKind {
 }
 
 var classicReasons = map[group.Cause]rebalance.CauseKind{
-	group.CauseJoined: rebalance.CauseJoined, group.CauseLeft: rebalance.CauseLeft,
+	group.CauseJoined: rebalance.CauseJoined, group.CauseLeft: rebalance.CauseLeft, group.CauseTopics: rebalance.CauseTopics,
 	group.CauseExpired: causeExpired, group.CauseRejoined: causeRejoined, group.CauseCoordinator: causeCoordinator,
 }
 
-var classicStates = map[group.State]string{
-	group.Empty: "empty", group.PreparingRebalance: "preparing_rebalance", group.CompletingRebalance: "completing_rebalance", group.Stable: "stable",
+type kindAndState struct {
+	consumer bool
+	state    string
 }
 
-// Classic is a classic group at the time of a scrape.
+// stateLabels has the labels of muster_groups.
+var stateLabels = map[kindAndState][]string{
+	{false, "Empty"}:               {"classic", "empty"},
+	{false, "PreparingRebalance"}:  {"classic", "preparing_rebalance"},
+	{false, "CompletingRebalance"}: {"classic", "completing_rebalance"},
+	{false, "Stable"}:              {"classic", "stable"},
+	{true, "Empty"}:                {"consumer", "empty"},
+	{true, "Assigning"}:            {"consumer", "assigning"},
+	{true, "Reconciling"}:          {"consumer", "reconciling"},
+	{true, "Stable"}:               {"consumer", "stable"},
+}
+
+// Classic is a classic or consumer group at the time of a scrape.
 type Classic struct {
 	Name                      string
 	State                     group.State
 	Members, Owned, Ownerless int
+
+	Consumer      bool
+	Revoking      int       // partitions that members have been told to give back
+	RevokingSince time.Time // of the oldest of those
 }
 
-// SetClassic sets the source of the classic groups. Call it before the first scrape.
+// SetClassic sets the source of the classic and consumer groups. Call it before the first scrape.
 func (c *Collector) SetClassic(list func() []Classic) { c.classic = list }
 
-// Rebalanced counts a rebalance of a classic group.
+// Rebalanced counts a rebalance of a classic group, or that a consumer group has reached its target.
 func (c *Collector) Rebalanced(r group.Rebalance) {
 	reason := classicReasons[r.Cause]
 	c.took.WithLabelValues(string(reason)).Observe(r.Ended.Sub(r.Started).Seconds())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if g := c.seeClassic(r.Group); g != nil {
-		g.rebalances[reason]++
-	} else {
-		c.untracked.rebalances[reason]++
+	c.counters(r.Group).rebalances[reason]++
+}
+
+// Targeted counts a new target of a consumer group.
+func (c *Collector) Targeted(r group.Rebalance) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.counters(r.Group).add(totals{targets: 1, moved: r.Moved})
+}
+
+// counters returns the totals in which a classic or consumer group counts.
+func (c *Collector) counters(name string) *totals {
+	if g := c.seeClassic(name); g != nil {
+		return &g.totals
 	}
+	return &c.untracked
 }
 
 // Refused counts a refused join.
@@ -62,7 +90,7 @@ func (c *Collector) Refused(err error) {
 	c.refused.WithLabelValues(code.Message).Inc()
 }
 
-// seeClassic notes that a group has classic members, and returns its entry if it is named.
+// seeClassic notes that a group has Kafka clients, and returns its entry if it is named.
 // The others take no memory here.
 func (c *Collector) seeClassic(name string) *entry {
 	g := c.groups[name]
@@ -79,24 +107,27 @@ func (c *Collector) seeClassic(name string) *entry {
 
 // collectClassic exports the groups by state, and returns their gauges by label.
 func (c *Collector) collectClassic(to chan<- prometheus.Metric, list []Classic) map[string]totals {
-	gauges, states := map[string]totals{}, map[group.State]int{}
+	gauges, states := map[string]totals{}, map[kindAndState]int{}
 	for _, g := range list {
-		if states[g.State]++; g.State == group.Empty {
+		if states[kindAndState{g.Consumer, g.State.String()}]++; g.State == group.Empty {
 			continue
 		}
 		label := g.Name
 		if c.seeClassic(g.Name) == nil {
 			label = ""
 		}
-		sum := totals{members: g.Members, owned: g.Owned, ownerless: g.Ownerless}
+		sum := totals{members: g.Members, owned: g.Owned, ownerless: g.Ownerless, revoking: g.Revoking}
+		if g.Revoking > 0 {
+			sum.revokingFor = max(time.Since(g.RevokingSince), 0)
+		}
 		if g.State != group.Stable {
 			sum.rebalancing = 1
 		}
 		sum.add(gauges[label])
 		gauges[label] = sum
 	}
-	for state, label := range classicStates {
-		to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(states[state]), "classic", label)
+	for state, labels := range stateLabels {
+		to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(states[state]), labels...)
 	}
 	return gauges
 }

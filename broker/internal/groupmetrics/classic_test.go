@@ -23,7 +23,7 @@ func TestChangeOfKind(t *testing.T) {
 		s.delete("/consumers/g/ids/a")
 		s.evaluate()
 
-		list = []Classic{{"g", group.PreparingRebalance, 3, 2, 1}}
+		list = []Classic{{Name: "g", State: group.PreparingRebalance, Members: 3, Owned: 2, Ownerless: 1}}
 		s.c.Rebalanced(group.Rebalance{Group: "g", Cause: group.CauseJoined})
 		s.c.Rebalanced(group.Rebalance{Group: "g", Cause: group.CauseExpired, Started: time.Now(), Ended: time.Now().Add(2 * time.Second)})
 		want := map[string]float64{"members g": 3, "partitions_owned g": 2, "partitions_ownerless g": 1, "rebalancing g": 1,
@@ -48,9 +48,9 @@ func TestKindsShareTheLimit(t *testing.T) {
 	play(t, func(s *scene) {
 		s.join("registered", "a")
 		s.follow()
-		list := []Classic{{"\xff", group.Stable, 1, 0, 0}}
+		list := []Classic{{Name: "\xff", State: group.Stable, Members: 1}}
 		for i := range maxNamed + 5 {
-			list = append(list, Classic{fmt.Sprint(i), group.Stable, 1, 0, 0})
+			list = append(list, Classic{Name: fmt.Sprint(i), State: group.Stable, Members: 1})
 		}
 		s.c.SetClassic(func() []Classic { return list })
 		for _, g := range list {
@@ -62,5 +62,20 @@ func TestKindsShareTheLimit(t *testing.T) {
 		}
 		list = nil
 		s.want(map[string]float64{"members ": 0, "rebalances_total  member_joined": 7})
+	})
+}
+
+func TestUnnamedConsumerGroupsShowTheOldestRevocation(t *testing.T) {
+	play(t, func(s *scene) {
+		list := []Classic{{Name: "classic", State: group.Stable}}
+		for i, name := range []string{"g", "\xfd", "\xfe", "\xff"} {
+			list = append(list, Classic{Name: name, State: group.Stable, Consumer: true, Revoking: i, RevokingSince: time.Now().Add(-time.Duration(i) * time.Second)})
+			s.c.Targeted(group.Rebalance{Group: name, Consumer: true, Moved: 5})
+			s.c.Rebalanced(group.Rebalance{Group: name, Consumer: true, Cause: group.CauseTopics})
+		}
+		s.c.SetClassic(func() []Classic { return list })
+		s.want(map[string]float64{"muster_groups consumer stable": 4, "muster_groups classic stable": 1, "muster_groups consumer reconciling": 0,
+			"targets_total g": 1, "partitions_moved_total g": 5, "rebalances_total g topics_changed": 1, "revocation_age_seconds g": 0,
+			"targets_total ": 3, "partitions_moved_total ": 15, "partitions_revoking ": 6, "revocation_age_seconds ": 3})
 	})
 }

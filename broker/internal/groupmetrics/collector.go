@@ -20,7 +20,7 @@ import (
 const maxNamed = 100
 
 // Collector is a prometheus.Collector of the registry's groups and this daemon's classic
-// groups. A name has one set of series, whichever kind of members it has.
+// and consumer groups. A name has one set of series, whichever kind of members it has.
 type Collector struct {
 	classic func() []Classic
 
@@ -35,6 +35,7 @@ type Collector struct {
 
 	members, owned, ownerless, rebalancing *prometheus.Desc
 	gaps, rebalances, claims, states       *prometheus.Desc
+	revoking, revokingFor, targets, moved  *prometheus.Desc
 }
 
 // entry has a group's counters, and its gauges in the registry.
@@ -52,6 +53,10 @@ type totals struct {
 
 	gaps       time.Duration
 	rebalances map[rebalance.CauseKind]int
+
+	// These count only in a consumer group (KIP-848).
+	revoking, targets, moved int
+	revokingFor              time.Duration // the longest, not the sum
 }
 
 func newTotals() totals { return totals{rebalances: map[rebalance.CauseKind]int{}} }
@@ -63,6 +68,10 @@ func (t *totals) add(o totals) {
 	t.rebalancing += o.rebalancing
 	t.claims += o.claims
 	t.gaps += o.gaps
+	t.revoking += o.revoking
+	t.targets += o.targets
+	t.moved += o.moved
+	t.revokingFor = max(t.revokingFor, o.revokingFor)
 	for cause, n := range o.rebalances {
 		t.rebalances[cause] += n
 	}
@@ -84,6 +93,10 @@ func New(r prometheus.Registerer) *Collector {
 		gaps:        metric.Desc("group_ownerless_partition_seconds_total", "Time that partitions of a consumer group had no owner, all added up.", "group"),
 		rebalances:  metric.Desc("group_rebalances_total", "Rebalances of a consumer group that came to an end, by reason.", "group", "reason"),
 		claims:      metric.Desc("group_claims_total", "Owner keys of a consumer group that were created.", "group"),
+		revoking:    metric.Desc("group_partitions_revoking", "Partitions that members of a KIP-848 group have been told to give back.", "group"),
+		revokingFor: metric.Desc("group_revocation_age_seconds", "Age of the oldest pending revocation in a KIP-848 group.", "group"),
+		targets:     metric.Desc("group_targets_total", "Target assignments computed for a KIP-848 group.", "group"),
+		moved:       metric.Desc("group_partitions_moved_total", "Partitions that a new target of a KIP-848 group gave to another member.", "group"),
 	}
 	for _, cause := range reasons() {
 		c.took.WithLabelValues(string(cause))
@@ -145,7 +158,8 @@ func (c *Collector) forget(name string) {
 
 // Describe implements prometheus.Collector.
 func (c *Collector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.members, c.owned, c.ownerless, c.rebalancing, c.gaps, c.rebalances, c.claims, c.states} {
+	for _, d := range []*prometheus.Desc{c.members, c.owned, c.ownerless, c.rebalancing, c.gaps, c.rebalances, c.claims, c.states,
+		c.revoking, c.revokingFor, c.targets, c.moved} {
 		to <- d
 	}
 }
@@ -195,4 +209,8 @@ func (c *Collector) export(to chan<- prometheus.Metric, group string, n totals) 
 	for _, cause := range reasons() {
 		send(c.rebalances, prometheus.CounterValue, float64(n.rebalances[cause]), string(cause))
 	}
+	send(c.revoking, prometheus.GaugeValue, float64(n.revoking))
+	send(c.revokingFor, prometheus.GaugeValue, n.revokingFor.Seconds())
+	send(c.targets, prometheus.CounterValue, float64(n.targets))
+	send(c.moved, prometheus.CounterValue, float64(n.moved))
 }
