@@ -30,19 +30,19 @@ var classicReasons = map[group.Cause]rebalance.CauseKind{
 
 type kindAndState struct {
 	consumer bool
-	state    string
+	state    group.State
 }
 
 // stateLabels has the labels of muster_groups.
 var stateLabels = map[kindAndState][]string{
-	{false, "Empty"}:               {"classic", "empty"},
-	{false, "PreparingRebalance"}:  {"classic", "preparing_rebalance"},
-	{false, "CompletingRebalance"}: {"classic", "completing_rebalance"},
-	{false, "Stable"}:              {"classic", "stable"},
-	{true, "Empty"}:                {"consumer", "empty"},
-	{true, "Assigning"}:            {"consumer", "assigning"},
-	{true, "Reconciling"}:          {"consumer", "reconciling"},
-	{true, "Stable"}:               {"consumer", "stable"},
+	{false, group.Empty}:               {"classic", "empty"},
+	{false, group.PreparingRebalance}:  {"classic", "preparing_rebalance"},
+	{false, group.CompletingRebalance}: {"classic", "completing_rebalance"},
+	{false, group.Stable}:              {"classic", "stable"},
+	{true, group.Empty}:                {"consumer", "empty"},
+	{true, group.Assigning}:            {"consumer", "assigning"},
+	{true, group.Reconciling}:          {"consumer", "reconciling"},
+	{true, group.Stable}:               {"consumer", "stable"},
 }
 
 // Classic is a classic or consumer group at the time of a scrape.
@@ -109,7 +109,7 @@ func (c *Collector) seeClassic(name string) *entry {
 func (c *Collector) collectClassic(to chan<- prometheus.Metric, list []Classic) map[string]totals {
 	gauges, states := map[string]totals{}, map[kindAndState]int{}
 	for _, g := range list {
-		if states[kindAndState{g.Consumer, g.State.String()}]++; g.State == group.Empty {
+		if states[kindAndState{g.Consumer, g.State}]++; g.State == group.Empty {
 			continue
 		}
 		label := g.Name

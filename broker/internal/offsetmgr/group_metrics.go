@@ -17,13 +17,13 @@ const scrapeWait = 5 * time.Second
 
 func (m *Manager) exportGroups() {
 	m.opts.GroupMetrics.SetClassic(m.scrapeGroups)
-	metric.GaugeFunc(m.opts.Metrics, "group_memory_bytes", "Estimated memory of this daemon's classic groups.", m.groupMemory.Load)
+	metric.GaugeFunc(m.opts.Metrics, "group_memory_bytes", "Estimated memory of this daemon's classic and consumer groups.", m.groupMemory.Load)
 	metric.GaugeFunc(m.opts.Metrics, "group_memory_limit_bytes", "Limit of that memory. New groups are refused from half of it.",
 		func() int64 { return cmp.Or(m.opts.Groups.MaxMemory, group.DefaultMaxMemory) })
 }
 
-// scrapeGroups lists the classic groups of the partitions that are being served. It asks
-// one at a time, which leaves processors for requests.
+// scrapeGroups lists the groups of the partitions that are being served. It asks one
+// at a time, which leaves processors for requests.
 func (m *Manager) scrapeGroups() (all []groupmetrics.Classic) {
 	ctx, cancel := context.WithTimeout(m.ctx, scrapeWait)
 	defer cancel()
@@ -37,7 +37,9 @@ func (m *Manager) scrapeGroups() (all []groupmetrics.Classic) {
 		err := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 			for g := range t.groups.All() {
 				owned, ownerless := t.groups.Coverage(g.Name, size)
-				list = append(list, groupmetrics.Classic{Name: g.Name, State: g.State, Members: g.Members, Owned: owned, Ownerless: ownerless})
+				revoking, since := t.groups.Revoking(g.Name)
+				list = append(list, groupmetrics.Classic{Name: g.Name, State: g.State, Members: g.Members, Owned: owned, Ownerless: ownerless,
+					Consumer: g.Consumer, Revoking: revoking, RevokingSince: since})
 			}
 			return coordinator.Result{Once: true}
 		}).Wait(ctx)

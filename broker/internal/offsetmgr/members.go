@@ -134,6 +134,7 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 	}
 	for _, target := range out.Targets {
 		m.names.Record(target)
+		m.opts.GroupMetrics.Targeted(target)
 	}
 	if out.Problem != nil && m.groupWarnings.Allow() {
 		m.opts.Logger.Warn("a group keeps its old target assignment", "group", name, "error", out.Problem)
