@@ -99,7 +99,9 @@ func (c *checker) checkClassicGroups() {
 				c.suspect(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record)).lease = 0
 			}
 		}
-		if d.State == groupapi.StateStable {
+		if d.Consumer {
+			c.checkConsumerGroup(kv, d, classicgroup.Assigned(d, topics))
+		} else if d.State == groupapi.StateStable {
 			c.checkAssignment(kv, d, classicgroup.Assigned(d, topics))
 		} else if classicgroup.Rebalancing(d) {
 			c.checkRebalance(kv, d)

@@ -3,7 +3,8 @@
 // nothing, save for the repairs that it is told to make.
 //
 //	tree.go      the keys at one revision, read as records
-//	check.go     what is wrong with them (check_topics.go, check_groups.go, check_classic.go)
+//	check.go     what is wrong with them (check_topics.go, check_groups.go, check_classic.go,
+//	             check_consumer.go)
 //	finding.go   what each finding means, and what to do
 //	confirm.go   which suspicions are still true at a second look
 //	repair.go    what can be repaired without harm

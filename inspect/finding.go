@@ -69,6 +69,7 @@ const (
 	CodeProtocolKeyMissing     Code = "protocol-key-missing"
 	CodeRebalanceStuck         Code = "rebalance-stuck"
 	CodeAssignmentFaulty       Code = "assignment-faulty"
+	CodeTargetNotStored        Code = "target-not-stored"
 	CodeClientsIncompatible    Code = "clients-incompatible"
 	CodeZooKeeperMemberStuck   Code = "zookeeper-member-stuck"
 	CodeCoordinatorVacant      Code = "coordinator-vacant"
@@ -81,7 +82,7 @@ const (
 func Codes() []Code {
 	return []Code{
 		CodeEtcdCorrupt, CodeEtcdFull, CodeDiskFull, CodeCoordinatorOffline, CodeLogOffline, CodeMemberInClassicGroup,
-		CodeClientsIncompatible, CodeZooKeeperMemberStuck,
+		CodeTargetNotStored, CodeClientsIncompatible, CodeZooKeeperMemberStuck,
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
@@ -148,14 +149,17 @@ func (c Code) explainClassic() Explanation {
 	case CodeMemberInClassicGroup:
 		return Explanation{Error, "a consumer has registered in a group of Kafka clients, so both read the same records; older Muster consumers ignore the protocol key",
 			"stop the named consumer, then upgrade it or give it another group"}
+	case CodeTargetNotStored:
+		return Explanation{Error, "the coordinator cannot store a consumer group's next target, so new members get no partitions and those of departed ones stay unread",
+			"remove the named cause; if the group is too large for its store, split it or raise max.message.bytes of the offsets topic"}
 	case CodeRebalanceStuck:
-		return Explanation{Warning, "a classic group waited in one rebalance during the whole check, so its members may not be reading",
+		return Explanation{Warning, "a group of Kafka clients waited in one rebalance during the whole check, so its partitions may be unread",
 			"check the named member, and stop it if it hangs; the coordinator goes on after its session or rebalance timeout"}
 	case CodeAssignmentFaulty:
-		return Explanation{Warning, "the leader of a classic group assigned a partition to nobody, or to several members",
-			"muster groups verify lists the partitions; clients notice new ones within metadata.max.age.ms; otherwise check their assignor"}
+		return Explanation{Warning, "a partition of a classic or consumer group is assigned to nobody, or to several members",
+			"muster groups verify lists the partitions; classic members notice new ones within metadata.max.age.ms; otherwise check their assignor"}
 	case CodeMembersUnknown:
-		return Explanation{Warning, "the coordinator of a classic group does not answer, so its members cannot commit or rebalance, and no consumer may register",
+		return Explanation{Warning, "the coordinator of a classic or consumer group does not answer, so its members cannot commit or rebalance, and no consumer may register",
 			"start its daemon, or any daemon if the offsets topic is in etcd; if its disk is gone for good, stop the members and delete the key by naming the code with --only"}
 	case CodeProtocolKeyStale:
 		return Explanation{Warning, "a group has the protocol key but no members of Kafka's group protocol, so consumers are refused for no reason",
@@ -336,7 +340,7 @@ type Finding struct {
 	suspicion bool             // to be confirmed by a second look
 	quiet     []span           // nothing of this may change between the looks
 	lease     registry.LeaseID // that keeps the key alive: wait until it would have ended
-	episode   int64            // when a classic group entered its state; it must be the same at both looks
+	episode   int64            // identifies a group's state at its coordinator; it must be the same at both looks
 }
 
 // span is a key, or all keys that begin with it.

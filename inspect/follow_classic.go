@@ -17,7 +17,7 @@ import (
 // changeUnknown reports that the coordinator has stopped answering.
 const changeUnknown groups.ChangeKind = "unknown"
 
-// classicPoller follows a classic group by asking its coordinator, which cannot be watched.
+// classicPoller follows a classic or consumer group by asking its coordinator, which cannot be watched.
 // It can miss a short state; the history has every rebalance.
 type classicPoller struct {
 	client classicgroup.Client
@@ -26,10 +26,10 @@ type classicPoller struct {
 	claimed  bool  // the group has the protocol key
 	revision int64 // at which that was read
 	last     groupapi.Classic
-	owners   map[groupapi.Partition][]string // when the group was last stable
+	owners   map[groupapi.Partition][]string // as last reported
 }
 
-// start returns the group's state if it is a classic group.
+// start returns the group's state if it is a classic or consumer group.
 func (p *classicPoller) start(ctx context.Context) (state groups.GroupChange, classic bool) {
 	p.last = p.describe(ctx)
 	p.owners = classicgroup.Assigned(p.last, nil).Owners
@@ -78,6 +78,11 @@ func (p *classicPoller) advance(c groupapi.Classic) (lines []Line) {
 	switch {
 	case c.Err != nil:
 		change.Kind, changed = changeUnknown, last.Err == nil
+	case classicgroup.Rebalancing(c) && c.Consumer: // its owners are current while it moves
+		if change.Kind = groups.ChangeRebalancing; change.Text != classicText(last) {
+			lines = append(lines, p.lines.line(change))
+		}
+		return append(lines, p.moves(classicgroup.Assigned(c, nil).Owners)...)
 	case classicgroup.Rebalancing(c):
 		change.Kind, changed = groups.ChangeRebalancing, c.State != last.State || !c.Since.Equal(last.Since)
 	default:
@@ -127,5 +132,9 @@ func classicText(c groupapi.Classic) string {
 	if c.ProtocolType == groupapi.ConsumerProtocol {
 		owned = fmt.Sprintf("%d partitions owned", len(classicgroup.Assigned(c, nil).Owners))
 	}
-	return fmt.Sprintf("stable: %d members, strategy %s, %s, generation %d", len(c.Members), shown([]byte(c.Assignor)), owned, *cmp.Or(c.Generation, new(int32)))
+	counter := "generation"
+	if c.Consumer {
+		counter = "epoch"
+	}
+	return fmt.Sprintf("stable: %d members, strategy %s, %s, %s %d", len(c.Members), shown([]byte(c.Assignor)), owned, counter, *cmp.Or(c.Generation, new(int32)))
 }

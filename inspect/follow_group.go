@@ -30,7 +30,7 @@ type GroupFollower struct {
 }
 
 // tickEvery is how often to check for partitions that have long had no owner, and to ask
-// the coordinator of a classic group.
+// the coordinator of a classic or consumer group.
 const tickEvery = 200 * time.Millisecond
 
 // Follow gives each line to emit, as Follower.Follow does. The first one tells how the

@@ -351,7 +351,14 @@ func (t *teller) history() {
 		t.say("history-unreadable", "%sentry of history cannot be read", group)
 	case rec.Generation > 0:
 		t.line.Member, t.line.Reason = &rec.Member, &rec.Reason
-		t.say("rebalanced", "%srebalanced to generation %d with %d members: %s", group, rec.Generation, rec.Members, safetext.Escape(rec.Reason))
+		what := fmt.Sprintf("rebalanced to generation %d with %d members", rec.Generation, rec.Members)
+		if rec.Consumer {
+			what = fmt.Sprintf("new target at epoch %d with %d members", rec.Generation, rec.Members)
+		}
+		if rec.Moved > 0 {
+			what += fmt.Sprintf(" moves %d partitions", rec.Moved)
+		}
+		t.say("rebalanced", "%s%s: %s", group, what, safetext.Escape(rec.Reason))
 		return
 	default:
 		t.line.Member = &rec.Member

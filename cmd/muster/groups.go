@@ -75,15 +75,21 @@ func printGroup(w io.Writer, d *groups.Description, now time.Time) {
 		say(w, "group %s, %d members, strategy %s, %s", d.Group, len(d.Members), or(d.Strategy, "none"), d.State)
 	}
 	printClassicState(w, d.Classic, now)
+	printConsumerState(w, d.Consumer, now)
 	printClassicTroubles(w, d)
 	if d.Refusal != nil {
 		say(w, "refused: %s", *d.Refusal)
 	}
 	printWaiting(w, d.Waiting)
 	printTroubles(w, d, now)
+	printDeadlines(w, d.Members, now)
 	if len(d.Members) > 0 {
 		fmt.Fprintln(w)
-		printMembers(w, d, now)
+		if d.Consumer != nil {
+			printConsumerMembers(w, d.Members)
+		} else {
+			printMembers(w, d, now)
+		}
 	}
 	fmt.Fprintln(w)
 	inTopic := d.TopicError != nil || slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return r.InTopic != nil })
@@ -150,6 +156,13 @@ func printClassicTroubles(w io.Writer, d *groups.Description) {
 	case c == nil:
 	case c.Error != nil:
 		say(w, "the coordinator of this classic group is unavailable: %s", *c.Error)
+	case c.Rebalance != nil:
+		say(w, "rebalancing: %s", *c.Rebalance)
+	}
+	switch c := d.Consumer; {
+	case c == nil:
+	case c.Error != nil:
+		say(w, "the coordinator of this consumer group is unavailable: %s", *c.Error)
 	case c.Rebalance != nil:
 		say(w, "rebalancing: %s", *c.Rebalance)
 	}

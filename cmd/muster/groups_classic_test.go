@@ -30,9 +30,13 @@ type classicStage struct {
 	st     registry.Store
 }
 
-func newClassicStage(t *testing.T) classicStage {
-	d, err := broker.Start(t.Context(), broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must(), GroupInitialRebalanceDelay: time.Millisecond})
+func newClassicStage(t *testing.T, edit ...func(*broker.Config)) classicStage {
+	cfg := broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
+		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must(), GroupInitialRebalanceDelay: time.Millisecond}
+	for _, f := range edit {
+		f(&cfg)
+	}
+	d, err := broker.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,12 +46,15 @@ func newClassicStage(t *testing.T) classicStage {
 	s.must(err)
 	t.Cleanup(func() { st.Close() })
 	s.st = st
-	for _, name := range []string{offsetsTopic, "orders"} {
-		_, err := registry.CreateTopic(t.Context(), st, "", registry.TopicSpec{Name: name, Partitions: 2, ReplicationFactor: 1}, []int32{1})
-		s.must(err)
-		awaitTopic(t, st, "", name, 2)
-	}
+	s.createTopic(offsetsTopic, 2)
+	s.createTopic("orders", 2)
 	return s
+}
+
+func (s classicStage) createTopic(name string, partitions int32) {
+	_, err := registry.CreateTopic(s.Context(), s.st, "", registry.TopicSpec{Name: name, Partitions: partitions, ReplicationFactor: 1}, []int32{1})
+	s.must(err)
+	awaitTopic(s.T, s.st, "", name, int(partitions))
 }
 
 func (s classicStage) must(err error) {

@@ -43,7 +43,7 @@ func listGroups(c *cli.Context) error {
 			for i := range found {
 				g := &found[i]
 				list[i] = listedGroup{Group: g.Group, Overview: g}
-				if g.Classic == nil || g.Classic.Error == nil {
+				if (g.Classic == nil || g.Classic.Error == nil) && (g.Consumer == nil || g.Consumer.Error == nil) {
 					list[i].Members, list[i].Owned = &g.Members, &g.Owned
 				}
 			}
@@ -54,7 +54,7 @@ func listGroups(c *cli.Context) error {
 
 func printGroupList(w io.Writer, list []listedGroup, topicAsked bool) {
 	heads := []any{"GROUP", "MEMBERS", "OWNED", "IN-REGISTRY", "IN-TOPIC"}
-	if slices.ContainsFunc(list, func(g listedGroup) bool { return g.Classic != nil }) {
+	if slices.ContainsFunc(list, func(g listedGroup) bool { return g.Kind != "" }) {
 		heads = append(heads, "KIND", "STATE")
 	}
 	row(w, heads...)
@@ -62,6 +62,8 @@ func printGroupList(w io.Writer, list []listedGroup, topicAsked bool) {
 		state := "-"
 		if g.Classic != nil {
 			state = or(g.Classic.State, "unknown")
+		} else if g.Consumer != nil {
+			state = or(g.Consumer.State, "unknown")
 		}
 		cells := []any{cell(g.Group), or(g.Members, "unknown"), or(g.Owned, "unknown"), g.Offsets,
 			orUnknown(g.TopicOffsets, topicAsked && g.TopicOffsets == nil, "-"), cmp.Or(g.Kind, groups.KindRegistry), state}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/assignor"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -80,7 +81,7 @@ func groupsPlanCommand() *cli.Command {
 		Flags: clientFlags(
 			&cli.StringSliceFlag{Name: "without", Usage: "a `MEMBER` that leaves: its id, or a beginning that no other has; may be repeated"},
 			&cli.IntFlag{Name: "add", Usage: "so many members join, that subscribe as the lowest one does"},
-			&cli.StringFlag{Name: "strategy", Usage: "every member states this one"},
+			&cli.StringFlag{Name: "strategy", Aliases: []string{"assignor"}, Usage: "every member states this one; in a consumer group, uniform or range"},
 		),
 		Action: planGroup,
 	}
@@ -98,7 +99,7 @@ func planGroup(c *cli.Context) error {
 	if change.Add < 0 || change.Add > maxAdded {
 		return wrongUse("--add %d: want 0 to %d", change.Add, maxAdded)
 	}
-	if change.Strategy != "" && !rebalance.Known(change.Strategy) {
+	if change.Strategy != "" && !rebalance.Known(change.Strategy) && !assignor.Known(change.Strategy) {
 		return wrongUse("--strategy %q is not known", change.Strategy)
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
@@ -106,6 +107,9 @@ func planGroup(c *cli.Context) error {
 		cl.warn(bad)
 		if errors.Is(err, groups.ErrNoSuchMember) || errors.Is(err, groups.ErrManyMembers) {
 			return wrongUse("--without: %w", err)
+		}
+		if errors.Is(err, groups.ErrStrategy) {
+			return wrongUse("%w", err)
 		}
 		if err != nil {
 			return err
@@ -172,6 +176,10 @@ func groupHistory(c *cli.Context) error {
 				at := "-"
 				if e.Time != nil {
 					at = e.Time.Format(shortTime)
+				}
+				if e.Moved != nil {
+					printTarget(w, at, e)
+					continue
 				}
 				reason := or(e.Reason, "-")
 				if e.Action == groups.ActionRebalanced {

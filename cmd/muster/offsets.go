@@ -202,6 +202,8 @@ func printOffsets(w io.Writer, found *transfer.Comparison, want transfer.Which, 
 
 func phaseText(found *transfer.Comparison) string {
 	switch {
+	case found.Consumer:
+		return "consumer group, in the topic"
 	case found.Classic:
 		return "classic, in the topic"
 	case found.Phase == nil:

@@ -28,29 +28,42 @@ func ReadTopics(root registry.Root, kvs []registry.KV) Topics {
 	return topics
 }
 
-// Assignment is who owns what in a classic group.
+// Assignment is who owns what in a classic or consumer group.
 type Assignment struct {
 	// Owners has the member ids for each assigned partition, and none for every other
 	// partition of a subscribed topic.
 	Owners map[groupapi.Partition][]string
 	// Unreadable lists the members whose assignment cannot be read. They may own anything.
 	Unreadable []string
-	Missing    []groupkeys.Missing // subscribed topics that do not exist
+	// Missing lists the subscribed topics that do not exist, then the regular expressions that
+	// match none.
+	Missing []groupkeys.Missing
+	// Targets has the member that each partition is to reach, in a consumer group.
+	Targets map[groupapi.Partition]string
+
+	moving bool // a consumer group, whose partitions pass through having no owner
 }
 
 // Assigned compares the members' assignments and subscriptions with the topics.
 func Assigned(c groupapi.Classic, topics Topics) Assignment {
-	a := Assignment{Owners: map[groupapi.Partition][]string{}}
-	subscribed := map[string]groupkeys.Missing{}
+	a := Assignment{Owners: map[groupapi.Partition][]string{}, Targets: map[groupapi.Partition]string{}, moving: c.Consumer && Rebalancing(c)}
+	subscribed, unmatched, matches := map[string]groupkeys.Missing{}, map[string]groupkeys.Missing{}, regexMatches(c, topics)
 	for _, m := range c.Members {
 		for _, p := range m.Assigned {
 			a.Owners[p] = append(a.Owners[p], m.ID)
 		}
+		for _, p := range m.Target {
+			a.Targets[p] = m.ID
+		}
 		if m.BadAssignment {
 			a.Unreadable = append(a.Unreadable, m.ID)
 		}
-		idle := !slices.ContainsFunc(m.Topics, func(topic string) bool { return topics[topic] != nil })
-		for _, topic := range m.Topics {
+		wanted := slices.Concat(m.Topics, matches[m.Regex])
+		idle := !slices.ContainsFunc(wanted, func(topic string) bool { return topics[topic] != nil })
+		if m.Regex != "" && len(matches[m.Regex]) == 0 && !unmatched[m.Regex].Idle {
+			unmatched[m.Regex] = groupkeys.Missing{Text: "regex " + m.Regex + " matches no topic", Member: m.ID, Idle: idle}
+		}
+		for _, topic := range wanted {
 			if !subscribed[topic].Idle {
 				subscribed[topic] = groupkeys.Missing{Topic: topic, Member: m.ID, Idle: idle}
 			}
@@ -67,13 +80,17 @@ func Assigned(c groupapi.Classic, topics Topics) Assignment {
 			}
 		}
 	}
+	for _, regex := range slices.Sorted(maps.Keys(unmatched)) {
+		a.Missing = append(a.Missing, unmatched[regex])
+	}
 	return a
 }
 
-// Faulty returns the sorted partitions that have several owners, or certainly none.
+// Faulty returns the sorted partitions that have several owners, or certainly none. A
+// consumer group may lack owners while it moves.
 func (a Assignment) Faulty() (list []groupapi.Partition) {
 	for p, owners := range a.Owners {
-		if len(owners) > 1 || len(owners) == 0 && len(a.Unreadable) == 0 {
+		if len(owners) > 1 || len(owners) == 0 && len(a.Unreadable) == 0 && !a.moving {
 			list = append(list, p)
 		}
 	}
@@ -83,13 +100,19 @@ func (a Assignment) Faulty() (list []groupapi.Partition) {
 
 // Rebalancing reports whether the group is between two assignments.
 func Rebalancing(c groupapi.Classic) bool {
-	return c.State == groupapi.StatePreparing || c.State == groupapi.StateCompleting
+	switch c.State {
+	case groupapi.StatePreparing, groupapi.StateCompleting, groupapi.StateAssigning, groupapi.StateReconciling:
+		return true
+	}
+	return false
 }
 
 // Progress says why a group is rebalancing and whom it waits for.
 func Progress(c groupapi.Classic) string {
 	text := "waiting for more members to join"
 	switch {
+	case c.Consumer:
+		text = consumerProgress(c)
 	case c.State == groupapi.StateCompleting:
 		text = strings.TrimSpace("waiting for the assignment from the leader " + c.Leader)
 	case len(c.Awaited) > shownNames: // the coordinator does not list all

@@ -1,5 +1,6 @@
 // Package classicgroup is the tools' view of a group whose members use Kafka's group
-// protocol: it asks the coordinator, and compares the assignment with the topics.
+// protocol, in a classic group or a consumer group (KIP-848): it asks the coordinator, and
+// compares the assignment with the topics.
 package classicgroup
 
 import (

@@ -40,7 +40,22 @@ func ReadTraces(root registry.Root, kvs []registry.KV) (t Traces) {
 	return t
 }
 
-// IsClassic reports whether the group is a classic one, given what its coordinator says.
+// IsConsumer reports whether a group for which IsClassic holds is a consumer group. The
+// history decides while the coordinator does not answer.
+func (t Traces) IsConsumer(c groupapi.Classic) bool {
+	return c.Consumer || c.Err != nil && t.WasConsumer()
+}
+
+// WasConsumer reports whether the newest entry of the history is of a consumer group.
+func (t Traces) WasConsumer() bool {
+	if t.newest == nil {
+		return false
+	}
+	rec, err := registry.ParseHistory(*t.newest)
+	return err == nil && rec.Consumer
+}
+
+// IsClassic reports whether the group is a classic or consumer group, given what its coordinator says.
 // A group without members has the kind of its last members, until it migrates to the registry.
 func (t Traces) IsClassic(c groupapi.Classic) bool {
 	switch {

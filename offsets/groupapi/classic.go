@@ -21,12 +21,20 @@ const (
 	StateStable     = "Stable"
 )
 
+// Further states of a consumer group (KIP-848) with members.
+const (
+	StateAssigning   = "Assigning"   // a new target is due
+	StateReconciling = "Reconciling" // a member has not reached the target
+)
+
 // ConsumerProtocol is the protocol type of consumers and of Kafka Streams. The
 // subscriptions and assignments of other types are opaque.
 const ConsumerProtocol = "consumer"
 
 // Classic is a group of Kafka's group protocol, as its coordinator describes it. Its
 // strings come from clients and may contain anything.
+//
+// Muster also describes consumer groups (KIP-848) in this form. Kafka reports them as dead.
 type Classic struct {
 	// Err says why the coordinator did not describe the group. The other fields are then unset.
 	Err error
@@ -44,6 +52,13 @@ type Classic struct {
 	Reason     string    // for the running rebalance
 	Awaited    []string  // members that the running rebalance waits for
 	Deadline   time.Time // when it stops waiting
+
+	// Consumer marks a consumer group. Its Generation is the group epoch, its Since is when it
+	// last began or ceased to move, and its Reason is that of the current or the next target.
+	// Its Assignor, and its members' Topics and Assigned, are current also while it moves.
+	Consumer        bool
+	AssignmentEpoch int32
+	Problem         string // why the next target cannot be stored
 }
 
 // ClassicMember is a member of a classic group.
@@ -56,7 +71,21 @@ type ClassicMember struct {
 	Assigned []Partition
 	// These report that a consumer's bytes are not in the consumer protocol's format.
 	BadSubscription, BadAssignment bool
+
+	// The remaining fields are set in a consumer group.
+	Epoch       int32 // EpochAway for a static member that has left and may return
+	UsesClassic bool  // it uses the classic protocol
+	Rack        string
+	Regex       string      // Topics includes its matches
+	Target      []Partition // sorted
+	Revoking    []Partition // sorted; the part of Assigned that it has been told to give back
+	// Since is when it was told to give partitions back or to join again. It is removed at
+	// Deadline unless it obeys.
+	Since, Deadline time.Time
 }
+
+// EpochAway is the epoch of a static member that has left and keeps its partitions.
+const EpochAway = -2
 
 // describeBatch is the number of groups per DescribeGroups request.
 const describeBatch = 500
@@ -110,6 +139,10 @@ func classicOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 	if d, ok := coordclient.ReadDetails(&g.UnknownTags); ok {
 		c.Generation, c.Leader, c.Since, c.Joining = new(d.Generation), d.Leader, d.Since, d.Joining
 		c.Reason, c.Awaited, c.Deadline = d.Reason, d.Awaited, d.Deadline
+		c.Consumer, c.AssignmentEpoch, c.Problem = d.Consumer, d.AssignmentEpoch, d.Problem
+		if d.Consumer && len(g.Members) == 0 {
+			c.Assignor = ""
+		}
 	}
 	for _, in := range g.Members {
 		m := ClassicMember{ID: in.MemberID, ClientID: in.ClientID, Host: strings.TrimPrefix(in.ClientHost, "/"), InstanceID: in.InstanceID}
@@ -119,10 +152,24 @@ func classicOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 		if c.ProtocolType == ConsumerProtocol && len(in.MemberAssignment) > 0 {
 			m.Assigned, m.BadAssignment = readAssignment(in.MemberAssignment)
 		}
+		if d, ok := coordclient.ReadMemberDetails(&in.UnknownTags); ok {
+			m.Epoch, m.UsesClassic, m.Rack, m.Regex = d.Epoch, d.Classic, d.Rack, d.Regex
+			m.Target, m.Revoking, m.Since, m.Deadline = sortedPartitions(d.Target), sortedPartitions(d.Revoking), d.Since, d.Deadline
+		}
 		c.Members = append(c.Members, m)
 	}
 	slices.SortFunc(c.Members, func(a, b ClassicMember) int { return cmp.Compare(a.ID, b.ID) })
 	return c
+}
+
+func sortedPartitions(topics map[string][]int32) (list []Partition) {
+	for topic, numbers := range topics {
+		for _, number := range numbers {
+			list = append(list, Partition{topic, number})
+		}
+	}
+	slices.SortFunc(list, ComparePartitions)
+	return list
 }
 
 // readSubscription reads only the topics, with which every version begins: some clients

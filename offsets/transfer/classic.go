@@ -27,7 +27,9 @@ func (g *standing) readClassicMembers(ctx context.Context, topic Topic) {
 	found := describer.DescribeClassic(ctx, g.group)[g.group]
 	if found.Err != nil {
 		g.bad = append(g.bad, fmt.Errorf("the members of group %s are unknown: %w", g.group, found.Err))
+		return
 	}
+	g.consumer = found.Consumer
 	owners := map[groupapi.Partition]string{}
 	for _, m := range found.Members {
 		g.members = append(g.members, m.ID)

@@ -28,6 +28,8 @@ type Comparison struct {
 	GroupBase64 string `json:"group_base64,omitempty"`
 	// Classic is set while the group has members of Kafka's group protocol. The topic counts then.
 	Classic bool `json:"classic,omitempty"`
+	// Consumer is set beside Classic if they form a consumer group (KIP-848).
+	Consumer bool `json:"consumer,omitempty"`
 }
 
 // Row is one partition.
@@ -71,7 +73,7 @@ func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, e
 		}
 		c.Rows = append(c.Rows, r)
 	}
-	c.GroupBase64, c.Classic = exactBytes(group), g.classic
+	c.GroupBase64, c.Classic, c.Consumer = exactBytes(group), g.classic, g.consumer
 	if g.topicErr != nil {
 		c.TopicError, c.Differ = g.topicErr.Error(), 0
 	}
@@ -144,8 +146,9 @@ type Lag struct {
 	TopicError string `json:"topic_error,omitempty"`
 	// GroupBase64 holds Group if that is not UTF-8, which JSON requires.
 	GroupBase64 string `json:"group_base64,omitempty"`
-	// Classic is as in Comparison.
-	Classic bool `json:"classic,omitempty"`
+	// Classic and Consumer are as in Comparison.
+	Classic  bool `json:"classic,omitempty"`
+	Consumer bool `json:"consumer,omitempty"`
 }
 
 // LagRow is one partition.
@@ -214,7 +217,7 @@ func (s Stores) Lag(ctx context.Context, group string, logs Asker) (*Lag, []erro
 	if g.migration != nil {
 		l.Phase = g.migration.Phase
 	}
-	l.GroupBase64, l.Classic = exactBytes(group), g.classic
+	l.GroupBase64, l.Classic, l.Consumer = exactBytes(group), g.classic, g.consumer
 	if g.topicErr != nil {
 		l.TopicError = g.topicErr.Error()
 	}

@@ -29,6 +29,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -126,6 +127,7 @@ type standing struct {
 	topics     map[string]registry.TopicRecord
 	members    []string
 	classic    bool            // it has members of Kafka's group protocol
+	consumer   bool            // they form a consumer group (KIP-848)
 	wanted     map[string]bool // topics that a member subscribes to
 	owners     map[registry.Partition]Owner
 	leases     map[registry.Partition]registry.LeaseID // of the owners
@@ -170,6 +172,7 @@ func (s Stores) loadRegistry(ctx context.Context, group string) (*standing, erro
 		return nil, err
 	}
 	g.addKeys(groupkeys.Parse(s.Root, group, keys))
+	g.consumer = g.classic && classicgroup.ReadTraces(s.Root, keys).WasConsumer()
 	return g, nil
 }
 

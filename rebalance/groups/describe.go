@@ -31,19 +31,20 @@ type Description struct {
 	// TopicError says why the group's offsets in the topic are unknown; nil if they are not.
 	TopicError *string `json:"topic_error"`
 
-	Kind    string   `json:"kind"` // KindRegistry or KindClassic
-	Classic *Classic `json:"classic,omitempty"`
-	// Warnings names the registered consumers of a classic group, and its members whose
+	Kind     string    `json:"kind"` // KindRegistry, KindClassic or KindConsumer
+	Classic  *Classic  `json:"classic,omitempty"`
+	Consumer *Consumer `json:"consumer,omitempty"`
+	// Warnings names the registered consumers of a classic or consumer group, and its members whose
 	// subscription or assignment cannot be read. In a registry group it names clients that
 	// cannot share it.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Member is a registered consumer, or a member of a classic group.
+// Member is a registered consumer, or a member of a classic or consumer group.
 type Member struct {
 	ID      string `json:"id"`
 	Host    string `json:"host"`
-	Pattern string `json:"pattern"` // static, white_list or black_list
+	Pattern string `json:"pattern"` // static, white_list, black_list or PatternRegex
 	// Filter is the regular expression of a pattern that is not static; else nil.
 	Filter *string `json:"filter"`
 	// Subscription is topic -> streams; that of a filter are the topics it stands for now.
@@ -54,10 +55,12 @@ type Member struct {
 	Owns         int              `json:"owns"` // partitions
 	Due          *int             `json:"due"`  // partitions; nil if the group cannot be divided
 
-	ClientID   *string `json:"client_id,omitempty"`   // in a classic group
+	ClientID   *string `json:"client_id,omitempty"`   // in a classic or consumer group
 	InstanceID *string `json:"instance_id,omitempty"` // of a static member of one
 	// ZooKeeperClient is the client of a ZooKeeper member, judged by its registration.
 	ZooKeeperClient string `json:"zookeeper_client,omitempty"`
+
+	Consumer *ConsumerMember `json:"consumer,omitempty"` // in a consumer group
 }
 
 // Row is a partition that the group subscribes to, owns, or has an offset of.
@@ -72,7 +75,7 @@ type Row struct {
 	Lag       *int64  `json:"lag"`          // of Offset; below 0: past the end
 	InTopic   *int64  `json:"topic_offset"` // in the topic
 	TopicLag  *int64  `json:"topic_lag"`
-	Owner     *string `json:"owner"` // the owner key's value, verbatim, or a classic member's id
+	Owner     *string `json:"owner"` // the owner key's value, verbatim, or a Kafka client's member id
 	Host      *string `json:"host"`
 	// Stream is the number of the owner's stream; nil if the owner names none.
 	Stream *int32 `json:"stream"`
@@ -90,7 +93,7 @@ type Row struct {
 	// Store is where Offset is from, "registry" or "topic": the store that the members or the
 	// migration name, or the other if only that has an offset and no migration has left it.
 	// If both or neither are named, it is the store with the larger offset. For a classic
-	// group it is the topic.
+	// or consumer group it is the topic.
 	Store      *string `json:"store"`
 	InRegistry *int64  `json:"registry_offset"`
 	// OffsetUnknown reports that Offset is nil because the coordinator did not answer.
@@ -125,7 +128,9 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 		}
 		committed = found[group]
 	}
-	isClassic := classicgroup.ReadTraces(root, keys).IsClassic(classic)
+	traces := classicgroup.ReadTraces(root, keys)
+	isClassic := traces.IsClassic(classic)
+	classic.Consumer = traces.IsConsumer(classic)
 	switch {
 	case len(keys) > 0 || len(committed) > 0 || isClassic:
 	case len(unknown) > 0:

@@ -16,6 +16,7 @@ import (
 const (
 	KindRegistry = "registry" // its members register in the registry
 	KindClassic  = "classic"  // its members use Kafka's group protocol
+	KindConsumer = "consumer" // its coordinator assigns the partitions (KIP-848)
 )
 
 // Classic is what the coordinator says of a classic group. Nil stands for none or unknown.
@@ -30,6 +31,14 @@ type Classic struct {
 	Rebalance *string `json:"rebalance"`
 	// Error says why the coordinator did not describe the group.
 	Error *string `json:"error"`
+}
+
+// coordinated returns the kind of a group at a coordinator, and the one view that fits it.
+func coordinated(c groupapi.Classic) (string, *Classic, *Consumer) {
+	if c.Consumer {
+		return KindConsumer, nil, newConsumer(c)
+	}
+	return KindClassic, newClassic(c), nil
 }
 
 func newClassic(c groupapi.Classic) *Classic {
@@ -71,18 +80,18 @@ func askCoordinators(ctx context.Context, topic Topic, groups ...string) map[str
 	return found
 }
 
-// readClassic adds the owners to the rows, and returns the rest of the description.
+// readClassic adds the owners of a classic or consumer group to the rows, and returns the rest of the description.
 func (d *describer) readClassic(c groupapi.Classic, topics classicgroup.Topics) *Description {
-	out := &Description{Kind: KindClassic, Classic: newClassic(c), Strategy: unlessZero(c.Assignor), Waiting: []string{},
-		Warnings: slices.Concat(intruders(d.picture), unreadable(c))}
+	out := &Description{Strategy: unlessZero(c.Assignor), Waiting: []string{}, Warnings: slices.Concat(intruders(d.picture), unreadable(c))}
+	out.Kind, out.Classic, out.Consumer = coordinated(c)
 	if c.Err != nil {
 		out.State = StateUnknown
 		return out
 	}
-	hosts := map[string]string{}
+	members := map[string]*groupapi.ClassicMember{}
 	out.Members = []Member{}
-	for _, m := range c.Members {
-		hosts[m.ID] = m.Host
+	for i, m := range c.Members {
+		members[m.ID] = &c.Members[i]
 		out.Members = append(out.Members, classicMember(c, m))
 	}
 	a := classicgroup.Assigned(c, topics)
@@ -94,12 +103,16 @@ func (d *describer) readClassic(c groupapi.Classic, topics classicgroup.Topics) 
 		}
 		r := d.row(partition)
 		if len(owners) > 0 {
-			r.Owner, r.Host, r.OwnerRegistered = &owners[0], unlessZero(hosts[owners[0]]), new(true)
+			r.Owner, r.Host, r.OwnerRegistered = &owners[0], unlessZero(members[owners[0]].Host), new(true)
 			if o, ok := d.picture.Owners[partition]; ok {
 				owners = append(owners, o.Value)
 			}
 		}
-		judgeClassic(r, c, a, owners)
+		if c.Consumer {
+			judgeConsumer(r, owners, members, a.Targets[p])
+		} else {
+			judgeClassic(r, c, a, owners)
+		}
 		seen[r.Standing] = true
 	}
 	for _, m := range a.Missing {
@@ -108,10 +121,10 @@ func (d *describer) readClassic(c groupapi.Classic, topics classicgroup.Topics) 
 	switch {
 	case len(c.Members) == 0:
 		out.State = StateEmpty
-	case classicgroup.Rebalancing(c):
-		out.State = StateMoving
 	case seen[StandingShared]:
 		out.State = StateShared
+	case classicgroup.Rebalancing(c):
+		out.State = StateMoving
 	case seen[StandingOwnerless]:
 		out.State = StateOwnerless
 	default:
@@ -145,7 +158,12 @@ func classicMember(c groupapi.Classic, m groupapi.ClassicMember) Member {
 	if c.Assignor != "" {
 		out.Strategy = []string{c.Assignor}
 	}
-	if c.State == groupapi.StateStable && c.ProtocolType == groupapi.ConsumerProtocol && !m.BadAssignment {
+	if c.Consumer {
+		out.Due, out.Consumer = new(len(m.Target)), newConsumerMember(m)
+		if m.Regex != "" {
+			out.Pattern, out.Filter = PatternRegex, &m.Regex
+		}
+	} else if c.State == groupapi.StateStable && c.ProtocolType == groupapi.ConsumerProtocol && !m.BadAssignment {
 		out.Due = new(out.Owns)
 	}
 	return out

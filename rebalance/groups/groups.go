@@ -10,8 +10,8 @@ import (
 )
 
 // Topic is what groups have in the topic __consumer_offsets; *groupapi.Client is one.
-// Where a function takes one, nil is that nobody is asked. The members of classic groups
-// are unknown unless it also has the method [groupapi.Client.DescribeClassic].
+// Where a function takes one, nil is that nobody is asked. The members of classic and
+// consumer groups are unknown unless it also has [groupapi.Client.DescribeClassic].
 type Topic interface {
 	// Groups lists them.
 	Groups(ctx context.Context) ([]groupapi.Group, error)
@@ -25,8 +25,8 @@ type Topic interface {
 // coordinator that did not answer.
 var ErrUnknownOffsets = errors.New("offsets in the topic are unknown")
 
-// ErrUnknownMembers is wrapped by the errors about a classic group whose coordinator did
-// not answer.
+// ErrUnknownMembers is wrapped by the errors about a classic or consumer group whose
+// coordinator did not answer.
 var ErrUnknownMembers = errors.New("members are unknown")
 
 // ErrNotFound says that nothing of the group exists.

@@ -17,8 +17,8 @@ import (
 // without a release.
 const ActionEnded = "ended"
 
-// ActionRebalanced is the action of an Entry by the coordinator of a classic group. It has
-// no partitions, and its Member caused the rebalance.
+// ActionRebalanced is the action of an Entry by a group's coordinator. It has no partitions,
+// and its Member caused the rebalance. In a consumer group it is a new target, with Moves.
 const ActionRebalanced = "rebalanced"
 
 // Entry is what one transaction did to the owners of a group, and why; or with
@@ -34,9 +34,14 @@ type Entry struct {
 	Strategy   *string         `json:"strategy"`
 	Snapshot   *int64          `json:"snapshot"` // revision of what the member decided by
 
-	// With ActionRebalanced: the new generation and its size.
+	// With ActionRebalanced: the new generation or assignment epoch, and its size.
 	Generation *int32 `json:"generation,omitempty"`
 	Members    *int32 `json:"members,omitempty"`
+
+	// These are set for a target of a consumer group. A filter narrows only Moves.
+	Moved   *int                `json:"moved,omitempty"` // partitions that have another member in it
+	Moves   []registry.Handover `json:"moves,omitzero"`
+	Omitted int                 `json:"moves_omitted,omitempty"` // partitions that the record had no room for
 
 	single bool // it comes from one request of a ZooKeeper member
 }
@@ -96,9 +101,13 @@ func (f HistoryFilter) of(entries []Entry) []Entry {
 			continue
 		}
 		e.Partitions = slices.DeleteFunc(slices.Clone(e.Partitions), func(p PartitionName) bool {
-			return f.Topic != "" && (p.Topic != f.Topic || f.Partition != nil && p.Partition != *f.Partition)
+			return f.excludes(p.Topic, p.Partition)
 		})
-		if len(e.Partitions) > 0 || e.Action == ActionRebalanced { // which may have moved any
+		e.Moves = f.narrow(e.Moves)
+		// A rebalance may have moved any partition, unless it lists all its moves. That of
+		// the last member's departure lists none.
+		uncertain := e.Action == ActionRebalanced && (e.Moved == nil || e.Omitted > 0 || *e.Members == 0)
+		if f.Topic == "" && e.Moved != nil || len(e.Partitions)+len(e.Moves) > 0 || uncertain {
 			found = append(found, e)
 		}
 	}
@@ -107,6 +116,18 @@ func (f HistoryFilter) of(entries []Entry) []Entry {
 		found = found[len(found)-f.Limit:]
 	}
 	return found
+}
+
+func (f HistoryFilter) excludes(topic string, number int32) bool {
+	return f.Topic != "" && (topic != f.Topic || f.Partition != nil && number != *f.Partition)
+}
+
+// narrow removes the excluded partitions from moves, in place.
+func (f HistoryFilter) narrow(moves []registry.Handover) []registry.Handover {
+	for i, h := range moves {
+		moves[i].Partitions = slices.DeleteFunc(h.Partitions, func(number int32) bool { return f.excludes(h.Topic, number) })
+	}
+	return slices.DeleteFunc(moves, func(h registry.Handover) bool { return len(h.Partitions) == 0 })
 }
 
 // past is the history of a group as its members wrote it, by revision.
@@ -148,6 +169,12 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 	}
 	if rec.Generation > 0 {
 		e.Action, e.Generation, e.Members = ActionRebalanced, &rec.Generation, &rec.Members
+		if rec.Consumer {
+			e.Moved, e.Moves, e.Omitted = &rec.Moved, append([]registry.Handover{}, rec.Moves...), rec.Moved
+			for _, h := range rec.Moves {
+				e.Omitted = max(e.Omitted-len(h.Partitions), 0)
+			}
+		}
 	}
 	var list []registry.Partition
 	for topic, names := range rec.Partitions {

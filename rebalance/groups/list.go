@@ -24,12 +24,13 @@ type Summary struct {
 	TopicOffsets *int `json:"topic_offsets"`
 }
 
-// Overview is a Summary with two more fields, which are set only for a classic group. If
-// Classic has an Error, Members and Owned are unknown.
+// Overview is a Summary with more fields, which are not set for a registry group. If Classic
+// or Consumer has an Error, Members and Owned are unknown.
 type Overview struct {
 	Summary
-	Kind    string   `json:"kind,omitempty"`
-	Classic *Classic `json:"classic,omitempty"`
+	Kind     string    `json:"kind,omitempty"`
+	Classic  *Classic  `json:"classic,omitempty"`
+	Consumer *Consumer `json:"consumer,omitempty"`
 }
 
 // listed is a group while Overviews gathers it.
@@ -64,7 +65,7 @@ func List(ctx context.Context, st registry.Store, root registry.Root, topic Topi
 	return list, bad, nil
 }
 
-// Overviews is like List, but adds the state of classic groups.
+// Overviews is like List, but adds the state of classic and consumer groups.
 func Overviews(ctx context.Context, st registry.Store, root registry.Root, topic Topic) ([]Overview, []error, error) {
 	kvs, revision, err := registry.List(ctx, st, root.Groups(), 0)
 	if err != nil {
@@ -135,8 +136,8 @@ func (l listing) addTopic(ctx context.Context, topic Topic) error {
 	return cmp.Or(listErr, err)
 }
 
-// addClassic adds the members of classic groups, and returns one reason why some are
-// unknown. It does not wait again for a coordinator that has failed.
+// addClassic adds the members of classic and consumer groups, and returns one reason why
+// some are unknown. It does not wait again for a coordinator that has failed.
 func (l listing) addClassic(ctx context.Context, topic Topic) (err error) {
 	var names []string
 	for name, s := range l {
@@ -148,7 +149,8 @@ func (l listing) addClassic(ctx context.Context, topic Topic) (err error) {
 	for name, s := range l {
 		c := described[name]
 		if c.Err = cmp.Or(c.Err, s.unknown); s.traces.IsClassic(c) {
-			s.Kind, s.Classic = KindClassic, newClassic(c)
+			c.Consumer = s.traces.IsConsumer(c)
+			s.Kind, s.Classic, s.Consumer = coordinated(c)
 			s.Members, s.Owned = len(c.Members), len(classicgroup.Assigned(c, nil).Owners)
 			err = cmp.Or(err, c.Err)
 		}

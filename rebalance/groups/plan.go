@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/assignor"
 	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -18,7 +19,7 @@ import (
 type Change struct {
 	Without  []string // members by id, or by the beginning of one that no other has
 	Add      int      // members more, named new-1 and so on as far as nobody is, that subscribe as the lowest one does
-	Strategy string   // that every member states; empty leaves the strategies as they are
+	Strategy string   // that every member states, or a consumer group's assignor; empty for no change
 }
 
 // Errors of a Change that the group does not allow.
@@ -26,6 +27,7 @@ var (
 	ErrNoSuchMember = errors.New("no such member")
 	ErrManyMembers  = errors.New("more than one member")
 	ErrNoMembers    = errors.New("group has no members")
+	ErrStrategy     = errors.New("no such strategy")
 	ErrClassicPlan  = errors.New("its members use Kafka's group protocol, in which their leader assigns the partitions: Muster cannot predict what would move")
 )
 
@@ -45,26 +47,36 @@ type Move struct {
 	Topic     string  `json:"topic"`
 	Partition int32   `json:"partition"`
 	Broker    int32   `json:"broker"` // home
-	From      *string `json:"from"`   // owner key's value now; nil for none
+	From      *string `json:"from"`   // owner key's value now, or a consumer group's target; nil for none
 	To        *string `json:"to"`     // thread; nil if nobody would be due it
 }
 
 // PlanMember is a member before and after.
 type PlanMember struct {
 	ID     string `json:"id"`
-	Before *int   `json:"before"` // partitions owned; nil for a member that is added
+	Before *int   `json:"before"` // partitions owned, or in the target; nil for a member that is added
 	After  *int   `json:"after"`  // partitions due; nil for a member that is gone, or if refused
 }
 
 // MakePlan computes what a change would move, from what is registered and owned now.
-// Nothing is written.
+// A consumer group starts from its target, for which the coordinator is asked. Nothing is written.
 func MakePlan(ctx context.Context, st registry.Store, root registry.Root, group string, c Change) (*Plan, []error, error) {
 	keys, topics, revision, err := read(ctx, st, root, group, false)
-	if err == nil && classicgroup.ReadTraces(root, keys).Claimed {
-		err = ErrClassicPlan
-	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("plan for group %s: %w", group, err)
+	}
+	if traces := classicgroup.ReadTraces(root, keys); traces.Claimed {
+		g := classicgroup.Describe(ctx, st, root, group)
+		g.Consumer = traces.IsConsumer(g)
+		plan := &Plan{Group: group, Revision: revision, Moves: []Move{}}
+		if err := plan.retarget(g, readTopicRecords(root, topics), c); err != nil {
+			return nil, nil, fmt.Errorf("plan for group %s: %w", group, err)
+		}
+		return plan, nil, nil
+	}
+	if c.Strategy == assignor.Uniform {
+		return nil, nil, fmt.Errorf("plan for group %s: %w: %s is for consumer groups with members; registry groups have %s",
+			group, ErrStrategy, c.Strategy, rebalance.StrategySticky)
 	}
 	p, bad := NewPainter(root, group).Paint(revision, keys, topics)
 	plan, err := p.Plan(c)

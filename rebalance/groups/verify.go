@@ -15,7 +15,8 @@ import (
 
 // Verdict tells whether a group is in order: every partition of every topic that it
 // subscribes to is owned by the registered thread that the strategy says, and every member
-// has a topic that exists. A classic group must be stable, with one owner for each partition.
+// has a topic that exists. A classic or consumer group must be stable, with one owner for each
+// partition.
 type Verdict struct {
 	Group    string   `json:"group"`
 	Revision int64    `json:"revision"`
@@ -25,12 +26,13 @@ type Verdict struct {
 	Reasons  []string `json:"reasons"`  // why it is not right
 	// Waiting names subscribed topics that do not exist. If they leave a member without
 	// any topic, they are among the Reasons instead.
-	Waiting []string `json:"waiting"`
-	Classic *Classic `json:"classic,omitempty"` // nil for a registry group
+	Waiting  []string  `json:"waiting"`
+	Classic  *Classic  `json:"classic,omitempty"`  // of a classic group
+	Consumer *Consumer `json:"consumer,omitempty"` // of a consumer group
 }
 
 // Verify looks at a group once. One without members is right, as it was for 0.8.2's tool.
-// If the coordinator of a classic group does not answer, the error is ErrUnknownMembers.
+// If the coordinator of its members does not answer, the error is ErrUnknownMembers.
 func Verify(ctx context.Context, st registry.Store, root registry.Root, group string) (*Verdict, []error, error) {
 	keys, topics, revision, err := read(ctx, st, root, group, true)
 	if err != nil {
@@ -62,7 +64,8 @@ func (pr *Painter) verdict(revision int64, keys, topics []registry.KV, c groupap
 		return nil, bad, fmt.Errorf("verify group %s: its %w: %w", p.Group, ErrUnknownMembers, c.Err)
 	default:
 		a := classicgroup.Assigned(c, classicgroup.ReadTopics(pr.root, topics))
-		v.Members, v.Strategy, v.Classic, missing = len(c.Members), unlessZero(c.Assignor), newClassic(c), a.Missing
+		v.Members, v.Strategy, missing = len(c.Members), unlessZero(c.Assignor), a.Missing
+		_, v.Classic, v.Consumer = coordinated(c)
 		v.Reasons = append(v.Reasons, classicUnfit(p, c, a)...)
 	}
 	for _, m := range missing {
@@ -76,11 +79,14 @@ func (pr *Painter) verdict(revision int64, keys, topics []registry.KV, c groupap
 	return v, bad, nil
 }
 
-// classicUnfit is like Picture.Unfit for a classic group.
+// classicUnfit is like Picture.Unfit for a classic or consumer group.
 func classicUnfit(p *Picture, c groupapi.Classic, a classicgroup.Assignment) []string {
 	reasons := intruders(p)
 	if classicgroup.Rebalancing(c) {
-		return append(reasons, fmt.Sprintf("Consumer group %s is rebalancing: %s", p.Group, classicgroup.Progress(c)))
+		reasons = append(reasons, fmt.Sprintf("Consumer group %s is rebalancing: %s", p.Group, classicgroup.Progress(c)))
+		if !c.Consumer {
+			return reasons
+		}
 	}
 	for _, partition := range a.Faulty() {
 		name := fmt.Sprintf("[%s,%d]", partition.Topic, partition.Number)
@@ -104,7 +110,7 @@ func topicNames(root registry.Root, kvs []registry.KV) map[string]bool {
 	return names
 }
 
-// pollInterval is the pause between two questions to the coordinator of a classic group.
+// pollInterval is the pause between two questions to a group's coordinator.
 const pollInterval = 200 * time.Millisecond
 
 // VerifyUntil looks whenever the group changes, until it has members and is right,

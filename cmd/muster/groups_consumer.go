@@ -1,0 +1,91 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+func printConsumerState(w io.Writer, c *groups.Consumer, now time.Time) {
+	if c == nil || c.State == nil {
+		return
+	}
+	state := *c.State
+	if c.Since != nil {
+		state += " for " + age(c.Since, now)
+	}
+	say(w, "consumer group: %s, group epoch %s, assignment epoch %s", state, or(c.GroupEpoch, "none"), or(c.AssignmentEpoch, "none"))
+	if c.Rebalance == nil && c.Reason != nil {
+		say(w, "last change: %s", *c.Reason)
+	}
+}
+
+// printDeadlines says what members of a consumer group have been told to do, and by when.
+func printDeadlines(w io.Writer, members []groups.Member, now time.Time) {
+	for _, m := range members {
+		c := m.Consumer
+		if c == nil || c.Asked == nil {
+			continue
+		}
+		task := "join again"
+		if len(c.Revoking) > 0 {
+			task = "give back " + topicsText(c.Revoking)
+		}
+		if c.Deadline != nil {
+			task += " within " + age(&now, *c.Deadline) + ", or be removed"
+		}
+		say(w, "pending for %s: %s must %s", age(c.Asked, now), m.ID, task)
+	}
+}
+
+func printConsumerMembers(w io.Writer, members []groups.Member) {
+	row(w, "MEMBER", "PROTOCOL", "EPOCH", "SUBSCRIPTION", "CURRENT", "TARGET", "REVOKING", "HOST", "CLIENT", "INSTANCE")
+	for _, m := range members {
+		c := m.Consumer
+		epoch := fmt.Sprint(c.Epoch)
+		if c.Epoch == groupapi.EpochAway {
+			epoch = "away"
+		}
+		subscription := strings.Join(slices.Sorted(maps.Keys(m.Subscription)), ",")
+		if m.Filter != nil {
+			subscription = fmt.Sprintf("regex(%s)=%s", *m.Filter, subscription)
+		}
+		row(w, cell(m.ID), c.Protocol, epoch, cell(subscription), cell(topicsText(c.Current)), cell(topicsText(c.Target)), cell(topicsText(c.Revoking)),
+			cell(m.Host), cell(or(m.ClientID, "-")), cell(or(m.InstanceID, "-")))
+	}
+}
+
+// topicsText is like partitionsText for numbers by topic.
+func topicsText(topics map[string][]int32) string {
+	var parts []string
+	for _, topic := range slices.Sorted(maps.Keys(topics)) {
+		parts = append(parts, topic+"/"+ranges(topics[topic]))
+	}
+	return strings.Join(parts, " ")
+}
+
+// printTarget prints the rows of history for a new target: its reason, then its moves.
+func printTarget(w io.Writer, at string, e groups.Entry) {
+	facts := fmt.Sprintf("epoch %d, %s", *e.Generation, count(int(*e.Members), "member"))
+	if *e.Members > 0 {
+		facts += ", " + count(*e.Moved, "partition") + " moved"
+	}
+	if e.Omitted > 0 {
+		facts += fmt.Sprintf(", %d of them not recorded", e.Omitted)
+	}
+	row(w, at, e.Revision, cell(e.Member), e.Action, "", or(e.Reason, "-")+" ("+facts+")")
+	for _, h := range e.Moves {
+		member, action, detail := h.To, "assigned", "from "+cmp.Or(h.From, "nobody")
+		if h.To == "" {
+			member, action, detail = h.From, "unassigned", "to nobody"
+		}
+		row(w, at, e.Revision, cell(member), action, h.Topic+"/"+ranges(h.Partitions), detail)
+	}
+}

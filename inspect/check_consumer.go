@@ -1,0 +1,58 @@
+package inspect
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// heartbeatLimit is the longest heartbeat interval that a daemon allows by default. A
+	// healthy member may need that long to learn of a new target.
+	heartbeatLimit = 15 * time.Second
+
+	// maxStuck limits the members of one group that are suspected of delaying it.
+	maxStuck = 3
+)
+
+// checkConsumerGroup examines a group of KIP-848.
+func (c *checker) checkConsumerGroup(kv registry.KV, d groupapi.Classic, a classicgroup.Assignment) {
+	if d.Problem != "" {
+		c.suspect(CodeTargetNotStored, kv, d.Problem)
+	}
+	c.checkAssignment(kv, d, a)
+	if !classicgroup.Rebalancing(d) {
+		return
+	}
+	// Each member is a suspicion of its own, so that a large group that makes progress is no finding.
+	asked := slices.DeleteFunc(slices.Clone(d.Members), func(m groupapi.ClassicMember) bool { return m.Since.IsZero() })
+	slices.SortStableFunc(asked, func(a, b groupapi.ClassicMember) int { return a.Since.Compare(b.Since) })
+	for _, m := range asked[:min(len(asked), maxStuck)] {
+		task := "join again"
+		if len(m.Revoking) > 0 {
+			task = "give back " + m.Revoking[0].String()
+		}
+		if len(m.Revoking) > 1 {
+			task += fmt.Sprintf(" and %d more", len(m.Revoking)-1)
+		}
+		what := fmt.Sprintf("member %s was told at %s to %s", m.ID, m.Since.UTC().Format(time.RFC3339), task)
+		if !m.Deadline.IsZero() {
+			what += ", and has until " + m.Deadline.UTC().Format(time.RFC3339)
+		}
+		f := c.suspect(CodeRebalanceStuck, kv, what)
+		f.Member, f.episode = &m.ID, m.Since.UnixNano()
+	}
+	if time.Since(d.Since) < heartbeatLimit {
+		return
+	}
+	if i := slices.IndexFunc(d.Members, func(m groupapi.ClassicMember) bool { return m.Since.IsZero() && a.Delays(m) }); i >= 0 {
+		m := d.Members[i]
+		f := c.suspect(CodeRebalanceStuck, kv, fmt.Sprintf("%s since %s: partitions wait for a heartbeat of member %s",
+			d.State, d.Since.UTC().Format(time.RFC3339), m.ID))
+		f.Member, f.episode = &m.ID, int64(m.Epoch)
+	}
+}

@@ -1,0 +1,112 @@
+package groups
+
+import (
+	"time"
+
+	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/offsets/groupapi"
+)
+
+// PatternRegex is the Pattern of a consumer group's member that has a regular expression. Its
+// Subscription also has the topics that it names.
+const PatternRegex = "regex"
+
+// Consumer is what the coordinator says of a consumer group (KIP-848). Nil stands for none or unknown.
+type Consumer struct {
+	State           *string    `json:"state"` // Kafka's, such as Reconciling
+	Since           *time.Time `json:"since"` // when the group last began or ceased to move
+	Assignor        *string    `json:"assignor"`
+	GroupEpoch      *int32     `json:"group_epoch"`
+	AssignmentEpoch *int32     `json:"assignment_epoch"` // the group epoch that the target is for
+	Reason          *string    `json:"reason"`           // for the current or the next target
+	// Rebalance says why the group is moving and whom it waits for.
+	Rebalance *string `json:"rebalance"`
+	// Problem says why the next target cannot be stored.
+	Problem *string `json:"problem"`
+	// Error says why the coordinator did not describe the group.
+	Error *string `json:"error"`
+}
+
+// ConsumerMember is a member's state in a consumer group. Partitions are listed by topic.
+type ConsumerMember struct {
+	Protocol string             `json:"protocol"` // KindConsumer or KindClassic
+	Epoch    int32              `json:"epoch"`    // groupapi.EpochAway for a static member that has left
+	Rack     *string            `json:"rack"`
+	Current  map[string][]int32 `json:"current"` // includes Revoking
+	Target   map[string][]int32 `json:"target"`
+	Revoking map[string][]int32 `json:"revoking"` // it has been told to give these back
+	// Asked is when it was told to give partitions back or to join again. It is removed at
+	// Deadline unless it obeys.
+	Asked    *time.Time `json:"asked"`
+	Deadline *time.Time `json:"deadline"`
+}
+
+func newConsumer(c groupapi.Classic) *Consumer {
+	if c.Err != nil {
+		return &Consumer{Error: new(c.Err.Error())}
+	}
+	out := &Consumer{State: &c.State, Since: unlessZero(c.Since), Assignor: unlessZero(c.Assignor), GroupEpoch: c.Generation,
+		AssignmentEpoch: &c.AssignmentEpoch, Reason: unlessZero(c.Reason), Problem: unlessZero(c.Problem)}
+	if classicgroup.Rebalancing(c) {
+		out.Rebalance = new(classicgroup.Progress(c))
+	}
+	return out
+}
+
+func newConsumerMember(m groupapi.ClassicMember) *ConsumerMember {
+	out := &ConsumerMember{Protocol: KindConsumer, Epoch: m.Epoch, Rack: unlessZero(m.Rack), Asked: unlessZero(m.Since), Deadline: unlessZero(m.Deadline),
+		Current: numbersByTopic(m.Assigned), Target: numbersByTopic(m.Target), Revoking: numbersByTopic(m.Revoking)}
+	if m.UsesClassic {
+		out.Protocol = KindClassic
+	}
+	return out
+}
+
+func numbersByTopic(list []groupapi.Partition) map[string][]int32 {
+	topics := map[string][]int32{}
+	for _, p := range list {
+		topics[p.Topic] = append(topics[p.Topic], p.Number)
+	}
+	return topics
+}
+
+// judgeConsumer is like judgeClassic for a consumer group. due is the partition's member in
+// the target, or empty.
+func judgeConsumer(r *Row, owners []string, members map[string]*groupapi.ClassicMember, due string) {
+	r.Due = unlessZero(due)
+	switch {
+	case len(owners) > 1:
+		r.Standing, r.Why = StandingShared, new("owned by "+classicgroup.Names(owners))
+	case len(owners) == 1:
+		if r.Why = unlessZero(whyMoving(groupapi.Partition{Topic: r.Topic, Number: r.Partition}, members[owners[0]], due)); r.Why != nil {
+			r.Standing = StandingMoving
+		}
+	case due == "":
+		r.Standing, r.Why = StandingOwnerless, new("not in the target yet")
+	default:
+		r.Standing, r.Why = StandingOwnerless, new(due+" is due it and has not taken it yet")
+	}
+}
+
+// whyMoving returns an empty text if the partition is at rest with its owner.
+func whyMoving(p groupapi.Partition, owner *groupapi.ClassicMember, due string) string {
+	told, away := classicgroup.Has(owner.Revoking, p), owner.Epoch == groupapi.EpochAway
+	text := due + " waits for " + owner.ID
+	switch {
+	case due == owner.ID && away:
+		return "kept for " + owner.ID + ", which is away"
+	case due == owner.ID && told:
+		return owner.ID + " gets it again once it has given it back"
+	case due == owner.ID:
+		return ""
+	case due == "":
+		text = "nobody is due it; held by " + owner.ID
+	}
+	switch {
+	case away:
+		text += ", which is away"
+	case !told:
+		text += ", which has not been told yet"
+	}
+	return text
+}
