@@ -200,3 +200,70 @@ func groupSettingsNames(t *testing.T, a requester, _ registry.Store) {
 		}
 	}
 }
+
+// toldInterval returns the heartbeat interval of a member without topics. Its group is stable at
+// once, and joining again changes nothing.
+func toldInterval(s *socket, group string) int32 {
+	s.t.Helper()
+	return s.wantCode(&kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: group, MemberID: "m", RebalanceTimeoutMillis: 600_000,
+		SubscribedTopicNames: []string{"absent"}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}, nil).(*kmsg.ConsumerGroupHeartbeatResponse).HeartbeatIntervalMillis
+}
+
+func TestGroupSettingsReachTheCoordinator(t *testing.T) {
+	t.Parallel()
+	d := start(t, wideGroupBounds(t))
+	st, here := openStore(t, d), requests(t, d)
+	here.alterGroup("g", setTo(heartbeatSetting, "700"))
+	coordinated(t, d, "g")
+	settled(t, d, "g")
+	s := dial(t, d)
+	if own, other := toldInterval(s, "g"), toldInterval(s, "other"); own != 700 || other != 5000 {
+		t.Errorf("the group is told %d, and another one %d", own, other)
+	}
+	if here.alterGroup("g", setTo(heartbeatSetting, "800")); toldInterval(s, "g") != 800 {
+		t.Error("the change was answered before it applied")
+	}
+
+	cfg := wideGroupBounds(t)
+	cfg.ID, cfg.Etcd.Endpoints = 2, d.EtcdEndpoints()
+	there := requests(t, start(t, cfg))
+	if got := there.configuredGroups(); !slices.Equal(got, []string{"g"}) {
+		t.Errorf("a daemon that starts later lists %q", got)
+	}
+	becomes := func(want int32) {
+		t.Helper()
+		eventually(t, func() string {
+			if got := toldInterval(s, "g"); got != want {
+				return fmt.Sprintf("the interval is %d, want %d", got, want)
+			}
+			return ""
+		})
+	}
+	there.alterGroup("g", setTo(heartbeatSetting, "800")) // no change, and so no event to wait for
+	there.alterGroup("g", setTo(heartbeatSetting, "900"))
+	becomes(900)
+	put(t, st, "/config/groups/g", `{"version":1,"config":{"consumer.heartbeat.interval.ms":"0"}}`)
+	becomes(100)
+	there.alterGroup("g", unset(heartbeatSetting))
+	becomes(5000)
+}
+
+// Commits to the registry compare the revision of the key that a change of settings rewrites.
+func TestDualCommitOutlastsGroupSettings(t *testing.T) {
+	t.Parallel()
+	d := start(t, wideGroupBounds(t))
+	st := openStore(t, d)
+	create(t, st, "orders", 2, 1)
+	shown(t, d, "orders")
+	coordinated(t, d, "g")
+	settled(t, d, "g")
+	put(t, st, "/config/groups/g", dualCommitSettings)
+	s, a := dial(t, d), requests(t, d)
+	s.commits(0, "g", 5)
+	a.alterGroup("g", setTo(sessionSetting, "50000"))
+	s.commits(2, "g", 6)
+	s.both(st, "g", "by version 2", 6, 6, "6")
+	a.alterGroup("g", unset(sessionSetting))
+	s.commits(0, "g", 7)
+	s.both(st, "g", "by version 0", 7, 7, "7")
+}
