@@ -48,17 +48,21 @@ func (h *ConsumerHeartbeat) resume(s *step, err error) {
 // continueConsumer handles the request of a client that claims to be a member.
 func (s *step) continueConsumer(h *ConsumerHeartbeat) error {
 	mb, unknown := s.g.consumer.identify(h.member, h.instance)
-	switch {
+	switch full := s.checkSize(len(s.g.consumer.members)); {
+	case unknown == kerr.UnknownMemberID && h.epoch > epochJoin && full != nil && s.g.consumer.member(h.member) == nil: // as in Kafka
+		return full
 	case unknown == kerr.FencedInstanceID:
 		return refusal(unknown, "instance id %q now belongs to another member", *h.instance)
 	case unknown != nil:
 		return refusal(unknown, "member %q is not in the group", h.member)
+	case h.epoch == epochAway && mb.instance == nil:
+		return refusal(kerr.InvalidRequest, onlyStaticAway)
 	case h.epoch < epochJoin:
 		s.leaveConsumer(mb, h)
 		return nil
 	case h.epoch > mb.epoch:
 		return refusal(kerr.FencedMemberEpoch, "member epoch %d is ahead of the coordinator's %d: give up all partitions and join again", h.epoch, mb.epoch)
-	case h.epoch < mb.epoch && (h.epoch != mb.previous || h.owned == nil || !mb.hasAll(h.owned)): // else a response was lost
+	case h.epoch < mb.epoch && (h.epoch != mb.previous || h.owned == nil || !s.g.consumer.ownsAll(mb, h.owned)): // else a response was lost
 		return refusal(kerr.FencedMemberEpoch, "member epoch %d is behind the coordinator's %d: give up all partitions and join again", h.epoch, mb.epoch)
 	}
 	p := h.profile(mb)
@@ -245,9 +249,9 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 		return err
 	}
 	s.reconcile(mb, h.epoch, h.owned)
-	mb.expires, mb.habits = s.after(s.settings().SessionTimeout), habitsOf(h.client.Software)
+	mb.expires, mb.software = s.after(s.settings().SessionTimeout), softwareOf(h.client)
 
-	knowsAll := h.epoch == mb.epoch && !mb.resend && (!h.full() || len(h.owned) == len(mb.assigned) && mb.hasAll(h.owned))
+	knowsAll := h.epoch == mb.epoch && !mb.resend && (!h.full() || mb.hasExactly(h.owned))
 	if mb.resend = mb.resend || h.full(); !knowsAll || !s.hold(mb, h.call) {
 		s.respond(mb, h.call)
 	}

@@ -64,19 +64,23 @@ func (s *step) restoreConsumerGroup(records map[recordID]loadedRecord) {
 		s.becomeConsumerGroup(max(v.Epoch, firstEpoch))
 		c := g.consumer
 		g.since = cmp.Or(v.EmptySince, -1)
-		if t := loadedValue[grouprecord.Target](records, grouprecord.TypeTarget, ""); t != nil {
-			c.targetEpoch, c.targetTime = min(t.Epoch, g.generation), t.Time
+		target := cmp.Or(loadedValue[grouprecord.Target](records, grouprecord.TypeTarget, ""), &grouprecord.Target{})
+		if target.Epoch >= firstEpoch {
+			c.targetEpoch, c.targetTime = min(target.Epoch, g.generation), target.Time
 		}
 		s.populate()
 		s.restoreConsumers(records)
 		if c.hash, c.unverified = v.MetadataHash, true; len(c.members) > 0 {
 			g.claim, g.since = claimed, cmp.Or(c.targetTime, -1)
 			s.lookUpTopics(0) // the first heartbeat compares the hash
+			s.nameFormerTopics()
 		} else {
 			s.depopulate()
 			c.targetEpoch = g.generation
 		}
-		g.state = g.consumerState()
+		if g.state = g.consumerState(); c.targetEpoch != target.Epoch {
+			s.touch(grouprecord.TypeTarget, "")
+		}
 	}
 	for id := range records {
 		if s.consumerValue(id) == nil {
@@ -140,7 +144,7 @@ func (s *step) restoreAssignment(mb *consumer, v *grouprecord.Current) {
 	switch {
 	case len(mb.revoking) > 0:
 		mb.state = grouprecord.Unrevoked
-	case v.State != grouprecord.Stable || mb.epoch == c.targetEpoch && (len(mb.assigned) != len(mb.target) || !mb.hasAll(mb.target)):
+	case v.State != grouprecord.Stable || mb.epoch == c.targetEpoch && !mb.hasExactly(mb.target):
 		mb.state = grouprecord.Unreleased
 	}
 }

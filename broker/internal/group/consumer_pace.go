@@ -30,34 +30,34 @@ const (
 	holdPause = 100 * time.Millisecond
 )
 
-// habits is how a client's software treats the heartbeat interval.
-type habits uint8
+// software is a client library. The libraries treat the heartbeat interval differently.
+type software uint8
 
 const (
-	unknownHabits habits = iota
-	// pauses waits for the interval after each response, and cannot get news meanwhile.
-	pauses
-	// expects counts the interval from the request, and expects the response within it.
-	expects
-	// timesOut is like expects, and fails a request whose response takes longer.
-	timesOut
+	otherSoftware software = iota
+	// franzGo waits for the interval after each response, and cannot get news meanwhile.
+	franzGo
+	// java counts the interval from the request, and spins if the response takes longer.
+	java
+	// librdkafka counts like java, and reconnects if the response takes longer.
+	librdkafka
 )
 
-func habitsOf(software string) habits {
-	switch {
-	case strings.HasPrefix(software, "kgo "):
-		return pauses
-	case strings.HasPrefix(software, "apache-kafka-java "):
-		return expects
-	case strings.HasPrefix(software, "confluent-kafka"), strings.Contains(software, "rdkafka"):
-		return timesOut
+func softwareOf(client Client) software {
+	switch name := client.Software; {
+	case strings.HasPrefix(name, "kgo "):
+		return franzGo
+	case strings.HasPrefix(name, "apache-kafka-java "):
+		return java
+	case strings.HasPrefix(name, "confluent-kafka"), strings.Contains(name, "rdkafka"):
+		return librdkafka
 	}
-	return unknownHabits
+	return otherSoftware
 }
 
 // pace is the timing of a member's heartbeats. It is not in the log.
 type pace struct {
-	habits   habits
+	software software
 	hurried  bool          // it was last told the interval of a moving group
 	woken    bool          // it is in consumerGroup.woken
 	interval time.Duration // that it was last told
@@ -69,14 +69,14 @@ type pace struct {
 func (s *step) nextInterval(mb *consumer) time.Duration {
 	c, cfg, long := s.g.consumer, &s.cfg.Consumer, s.settings().HeartbeatInterval
 	short := max(cmp.Or(cfg.RebalanceHeartbeatInterval, holdPause), time.Duration(len(c.members))*intervalPerMember)
-	if mb.habits == timesOut {
+	if mb.software == librdkafka {
 		short = max(short, holdMargin)
 	}
 	wasHurried := mb.hurried
 	mb.interval, mb.hurried = long, false
 	switch {
 	case short >= long:
-	case cfg.HeartbeatHold > 0 && mb.habits == pauses && mb.state != grouprecord.Unrevoked:
+	case cfg.HeartbeatHold > 0 && mb.software == franzGo && mb.state != grouprecord.Unrevoked:
 		mb.interval = short // it is to spend its time in holds
 	case cfg.RebalanceHeartbeatInterval == 0:
 	case s.g.consumerState().moving() || c.unresolved():
@@ -91,7 +91,7 @@ func (s *step) nextInterval(mb *consumer) time.Duration {
 // hold parks a heartbeat that has no news, and reports whether it did.
 func (s *step) hold(mb *consumer, call *Call) bool {
 	limit := s.cfg.Consumer.HeartbeatHold
-	if mb.habits == expects || mb.habits == timesOut {
+	if mb.software == java || mb.software == librdkafka {
 		limit = min(limit, mb.interval-holdMargin)
 	}
 	// A member cannot report that it has given partitions back while a heartbeat is under way.

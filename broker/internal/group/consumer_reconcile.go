@@ -96,9 +96,14 @@ func ownsAny(owned []partition, list []grant) bool {
 	return slices.ContainsFunc(list, func(p grant) bool { return owned == nil || contains(owned, p.partition) })
 }
 
-// hasAll reports whether all of list is assigned to the member.
-func (mb *consumer) hasAll(list []partition) bool {
-	return !slices.ContainsFunc(list, func(p partition) bool { _, found := findGrant(mb.assigned, p); return !found })
+// ownsAll reports whether a member has each partition of list, or has yet to give it back.
+func (c *consumerGroup) ownsAll(mb *consumer, list []partition) bool {
+	return !slices.ContainsFunc(list, func(p partition) bool { return c.owners[p] != mb })
+}
+
+// hasExactly reports whether a sorted list is what is assigned to the member.
+func (mb *consumer) hasExactly(list []partition) bool {
+	return slices.EqualFunc(mb.assigned, list, func(a grant, b partition) bool { return a.partition == b })
 }
 
 func contains(sorted []partition, p partition) bool {

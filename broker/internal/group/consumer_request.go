@@ -41,7 +41,7 @@ type ConsumerHeartbeat struct {
 // request, and may run on any goroutine.
 func (c Config) ParseHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, client Client) (*ConsumerHeartbeat, error) {
 	c.setDefaults()
-	if problem := checkHeartbeat(req); problem != "" {
+	if problem := checkHeartbeat(req, softwareOf(client)); problem != "" {
 		return nil, refusal(kerr.InvalidRequest, "%s", problem)
 	}
 	if a := req.ServerAssignor; a != nil && !slices.Contains(c.Consumer.Assignors, *a) {
@@ -67,8 +67,10 @@ func (c Config) ParseHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, client C
 	return h, nil
 }
 
+const onlyStaticAway = "only a member with an instance id can leave with epoch -2"
+
 // checkHeartbeat returns what is wrong with a request, or "".
-func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) string {
+func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, client software) string {
 	blank := func(s *string) bool { return s != nil && strings.TrimSpace(*s) == "" }
 	switch epoch := req.MemberEpoch; {
 	case blank(&req.MemberID) && (req.Version > 0 || epoch > epochJoin || epoch == epochLeave):
@@ -85,8 +87,8 @@ func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) string {
 		return fmt.Sprintf("a member id, instance id or rack has at most %d bytes", maxMemberString)
 	case epoch < epochAway:
 		return fmt.Sprintf("member epoch %d is invalid", epoch)
-	case epoch == epochAway && req.InstanceID == nil:
-		return "only a member with an instance id can leave with epoch -2"
+	case epoch == epochAway && req.InstanceID == nil && client != franzGo: // which omits it
+		return onlyStaticAway
 	case epoch != epochJoin:
 	case req.RebalanceTimeoutMillis == -1:
 		return "a member that joins must state its rebalance timeout"

@@ -196,6 +196,24 @@ func hashTopics(topics map[string]assignor.Topic) (sum int64) {
 	return sum
 }
 
+// nameFormerTopics finds the names of topics that members have without subscribing to them.
+func (s *step) nameFormerTopics() {
+	c := s.g.consumer
+	name := func(p partition) {
+		if _, known := c.names[p.Topic]; !known {
+			c.names[p.Topic] = s.env.TopicName(p.Topic)
+		}
+	}
+	for p := range c.owners {
+		name(p)
+	}
+	for _, mb := range c.members {
+		for _, p := range mb.target {
+			name(p)
+		}
+	}
+}
+
 // forgetNames drops the names of topics that no member can have any more.
 func (c *consumerGroup) forgetNames() {
 	maps.DeleteFunc(c.names, func(id uuid.UUID, name string) bool { return c.topics[name].ID != id })

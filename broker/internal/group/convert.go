@@ -120,6 +120,7 @@ func (s *step) upgrade() {
 		mb.assigned = grants(mb.target, mb.epoch)
 	}
 	s.lookUpTopics(s.env.TopicsVersion())
+	s.nameFormerTopics()
 	c.hash, c.unverified = hashTopics(c.topics), true
 	if s.noteChange(CauseCoordinator, "", "the classic group became a consumer group"); !stable {
 		s.raiseEpoch()

@@ -16,11 +16,10 @@ import (
 
 // history is what a world has observed, for the invariants.
 type history struct {
-	generation  int32                              // the latest that was reported or loaded
-	planned     []string                           // the members with which it began
-	assigned    int32                              // the latest in which a member got its assignment
-	holders     [partitions]*kmsg.SyncGroupRequest // in that generation
-	unconfirmed group.WriteID                      // the latest write, until it has succeeded
+	generation int32                              // the latest that was reported or loaded
+	planned    []string                           // the members with which it began
+	assigned   int32                              // the latest in which a member got its assignment
+	holders    [partitions]*kmsg.SyncGroupRequest // in that generation
 
 	lastOffset, ackedOffset, deletedOffset int64
 
@@ -121,9 +120,22 @@ func (w *world) checkNoMemory() {
 }
 
 func (w *world) checkLoaded() {
-	w.generation, w.unconfirmed = w.stored().Generation, 0
+	w.generation = w.stored().Generation
 	if w.generation < w.assigned {
 		w.failf("the log has lost generation %d", w.assigned)
+	}
+}
+
+func (w *world) checkOutput(out group.Output, ofTick bool) {
+	if ofTick {
+		w.checkNoneExpired(out.Answered)
+	}
+	for _, r := range out.Rebalances {
+		w.checkRebalance(r)
+		w.checkAllJoined(out.Answered)
+	}
+	if out.Write != nil && out.Write.Records[0].Value == nil {
+		w.forgetGenerations()
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/assignor"
@@ -34,8 +35,9 @@ type Env struct {
 	// These are for consumer groups.
 	Settings       func(group string) Settings
 	Topic          func(name string) (assignor.Topic, bool)
-	TopicsVersion  func() uint64 // is above 0, and changes after the results of Topic do
-	MaxRecordBytes func() int    // the limit of the log
+	TopicName      func(id uuid.UUID) string // "" if there is none; may be slow
+	TopicsVersion  func() uint64             // is above 0, and changes after the results of Topic do
+	MaxRecordBytes func() int                // the limit of the log
 }
 
 // Machine holds the groups of one partition of __consumer_offsets, and is the only writer

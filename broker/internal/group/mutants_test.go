@@ -4,6 +4,7 @@ package group_test
 
 import (
 	"regexp"
+	"slices"
 	"testing"
 
 	"github.com/muster-io/muster/internal/mutate"
@@ -81,18 +82,24 @@ var mutants = []mutant{
 }
 
 func TestMutantsApply(t *testing.T) {
-	for _, m := range mutants {
+	for _, m := range slices.Concat(mutants, consumerMutants) {
 		mutate.Mutant(m).Source(t)
 	}
 }
 
 // TestMutantsAreCaught requires that TestSchedules fails without each guard.
-func TestMutantsAreCaught(t *testing.T) {
+func TestMutantsAreCaught(t *testing.T) { checkMutants(t, "TestSchedules", mutants) }
+
+func TestConsumerMutantsAreCaught(t *testing.T) {
+	checkMutants(t, "TestConsumerSchedules", consumerMutants)
+}
+
+func checkMutants(t *testing.T, test string, mutants []mutant) {
 	soak.Only(t, "it compiles the package once for each mutant")
 	violation := regexp.MustCompile(`SEED=\d+, at .{1,100}`)
 	for _, m := range mutants {
 		t.Run(m.Name, func(t *testing.T) {
-			out, err := mutate.Mutant(m).Test(t, "TestSchedules", "SOAK=0", "SEED=1")
+			out, err := mutate.Mutant(m).Test(t, test, "SOAK=0", "SEED=1")
 			if !violation.Match(out) {
 				t.Fatalf("no schedule fails (%v):\n%s", err, out)
 			}

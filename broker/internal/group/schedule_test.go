@@ -13,11 +13,12 @@ import (
 	"github.com/muster-io/muster/internal/soak"
 )
 
-var logSteps = flag.Bool("steps", false, "make TestSchedules run only the schedule of SEED, and log its steps")
+var logSteps = flag.Bool("steps", false, "run only the schedule of SEED, and log its steps")
 
 // TestSchedules runs a group through random faults, and checks the invariants after each event.
-func TestSchedules(t *testing.T) {
-	n := soak.Choose(1000, 50_000)
+func TestSchedules(t *testing.T) { runSchedules(t, soak.Choose(1000, 50_000), runSchedule) }
+
+func runSchedules(t *testing.T, n int, run func(t *testing.T, seed uint64, counts map[string]int)) {
 	if race.Enabled {
 		n /= 20 // a schedule has one goroutine
 	}
@@ -29,7 +30,7 @@ func TestSchedules(t *testing.T) {
 		firstSeed = soak.Seed(t)
 	}
 	for i := range uint64(n) {
-		runSchedule(t, firstSeed+i, counts)
+		run(t, firstSeed+i, counts)
 	}
 	t.Log(counts)
 }
@@ -57,11 +58,8 @@ func TestSchedulesReachEveryCase(t *testing.T) {
 
 func runSchedule(t *testing.T, seed uint64, counts map[string]int) {
 	w := &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), now: start, counts: counts}
-	defer func() {
-		if p := recover(); p != nil {
-			w.failf("panic: %v\n%s", p, debug.Stack())
-		}
-	}()
+	w.judge = w
+	defer w.reportPanic()
 	w.faults = []int{2, 10, 30}[w.rand.IntN(3)]
 	w.cfg = group.Config{MaxSize: 2 + w.rand.IntN(6), InitialRebalanceDelay: time.Duration(w.rand.IntN(2)) * 3 * time.Second}
 	w.reload(0)
@@ -80,6 +78,12 @@ func runSchedule(t *testing.T, seed uint64, counts map[string]int) {
 		w.checkRecovery()
 	}
 	w.checkQuiet()
+}
+
+func (w *world) reportPanic() {
+	if p := recover(); p != nil {
+		w.failf("panic: %v\n%s", p, debug.Stack())
+	}
 }
 
 // disturb makes one random thing happen.
@@ -162,9 +166,13 @@ func (w *world) checkRecovery() {
 // checkQuiet checks that a group whose clients are gone leaves nothing behind.
 func (w *world) checkQuiet() {
 	w.stopClients()
+	w.checkNothingLeft()
+}
+
+func (w *world) checkNothingLeft() {
 	// A session starts only when a parked call is answered, so two timeouts can follow each other.
 	w.advance(2*longestTimeout + time.Second)
-	if s, _ := w.machine.Summary(name); s.State != group.Empty || s.Joining || len(w.open) > 0 || w.key || w.unconfirmed != 0 {
+	if s, _ := w.machine.Summary(name); s.State != group.Empty || s.Joining || len(w.open) > 0 || w.key || w.unconfirmed != 0 && w.unconfirmed != unknownWrite {
 		w.failf("the group is stuck: %d open calls, claimed is %v, unconfirmed write %d", len(w.open), w.key, w.unconfirmed)
 	}
 	w.deleteGroup()

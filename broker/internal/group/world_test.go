@@ -54,8 +54,19 @@ type world struct {
 	registered bool      // the group has members in the registry
 	busyUntil  time.Time // of the registry, which handles a group's calls in order
 
-	clients []*client
+	judge       judge
+	env         group.Env     // the part for consumer groups
+	unconfirmed group.WriteID // the latest write, until it has succeeded
+
+	clients []*client // of a classic group
 	history
+}
+
+// A judge checks the invariants of a schedule. A world is the judge of a classic group.
+type judge interface {
+	checkStep()
+	checkLoaded()
+	checkOutput(out group.Output, ofTick bool)
 }
 
 type event struct {
@@ -71,7 +82,14 @@ type openCall struct {
 
 func (w *world) failf(format string, args ...any) {
 	w.t.Helper()
-	w.t.Fatalf("SEED=%d, at %v: %s\n%+v", w.seed, w.now.Sub(start), fmt.Sprintf(format, args...), w.describe())
+	d := w.describe()
+	state := fmt.Sprintf("%s in generation %d, leader %q, target %d: %s", d.State, d.Generation, d.Leader, d.AssignmentEpoch, d.Reason)
+	for i, mb := range d.Members {
+		if state += fmt.Sprintf("\n%s: %q", mb.MemberID, mb.MemberAssignment); d.Consumer {
+			state += fmt.Sprintf(" %+v", d.MemberDetails[i])
+		}
+	}
+	w.t.Fatalf("SEED=%d, at %v: %s\n%s", w.seed, w.now.Sub(start), fmt.Sprintf(format, args...), state)
 }
 
 // note counts something that happened, and logs it with -steps.
@@ -125,7 +143,7 @@ func (w *world) advance(d time.Duration) {
 		e := w.events[0]
 		w.events, w.now = w.events[1:], e.at
 		e.do()
-		w.checkStep()
+		w.judge.checkStep()
 	}
 	w.now = end
 }
@@ -136,14 +154,13 @@ func (w *world) newCall(answered func(*group.Call)) *group.Call {
 	return call
 }
 
-func (w *world) carryOut(out group.Output) {
+func (w *world) carryOut(out group.Output) { w.carryOutOf(out, false) }
+
+func (w *world) carryOutOf(out group.Output, tick bool) {
 	if out.SetTimer {
 		w.setTimer(out.Group, out.Timer)
 	}
-	for _, r := range out.Rebalances {
-		w.checkRebalance(r)
-		w.checkAllJoined(out.Answered)
-	}
+	w.judge.checkOutput(out, tick)
 	if out.Write != nil {
 		w.writeGroup(out.Write)
 	}
@@ -171,9 +188,7 @@ func (w *world) setTimer(_ string, at time.Time) {
 	timer := w.timers
 	w.unlessReloaded(at.Sub(w.now), func() {
 		if w.timers == timer {
-			out := w.machine.Tick(name, w.now)
-			w.checkNoneExpired(out.Answered)
-			w.carryOut(out)
+			w.carryOutOf(w.machine.Tick(name, w.now), true)
 		}
 	})
 }
@@ -204,10 +219,12 @@ func (w *world) write(records []offsets.Record, done func(error)) {
 
 func (w *world) writeGroup(r *group.Write) {
 	w.note("write", r.ID)
-	if w.unconfirmed = r.ID; r.Records[0].Value == nil {
-		w.forgetGenerations()
+	w.unconfirmed = r.ID
+	var records []offsets.Record
+	for _, record := range r.Records {
+		records = append(records, offsets.Record(record))
 	}
-	w.write([]offsets.Record{offsets.Record(r.Records[0])}, func(err error) {
+	w.write(records, func(err error) {
 		w.note("written", r.ID, err)
 		if err == nil && w.unconfirmed == r.ID {
 			w.unconfirmed = 0
@@ -275,8 +292,9 @@ func (w *world) reload(n int) {
 		w.checkNoMemory()
 	}
 	w.log, w.durable, w.table = w.log[:n], n, offsets.NewTable(offsets.DefaultMaxMetadata)
-	newID := func() string { w.ids++; return fmt.Sprint(w.ids) }
-	w.machine = group.New(w.cfg, group.Env{NewID: newID, HasOffsets: w.table.Has, Memory: &w.memory})
+	env := w.env
+	env.NewID, env.HasOffsets, env.Memory = func() string { w.ids++; return fmt.Sprint(w.ids) }, w.table.Has, &w.memory
+	w.machine = group.New(w.cfg, env)
 	for i, r := range w.log {
 		err := w.table.Load(int64(i), r.Key, r.Value)
 		if err == nil && group.IsKey(r.Key) {
@@ -288,7 +306,8 @@ func (w *world) reload(n int) {
 	}
 	w.table.Committed(int64(n))
 	w.machine.Loaded(w.now, w.setTimer)
-	w.checkLoaded()
+	w.unconfirmed = 0
+	w.judge.checkLoaded()
 	for _, call := range w.open {
 		call.Handle.(openCall).answered(&group.Call{Err: kerr.NotCoordinator})
 	}

@@ -25,6 +25,15 @@ func (m *Manager) lookUpTopic(name string) (assignor.Topic, bool) {
 	return assignor.Topic{Name: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions))}, true
 }
 
+func (m *Manager) topicName(id uuid.UUID) string {
+	for t := range m.opts.Cluster.Snapshot().Topics.All() {
+		if t.ID == id {
+			return t.Name
+		}
+	}
+	return ""
+}
+
 // topicsLoop tells consumer groups of changed topics until ctx ends.
 func (m *Manager) topicsLoop(ctx context.Context) {
 	for seen := m.opts.Cluster.TopicsVersion(); ctx.Err() == nil && m.opts.Cluster.AwaitTopics(ctx, seen) == nil; pause.Sleep(ctx, topicsPause) {

@@ -92,7 +92,7 @@ func (m *Manager) newShard(p int32) *shard {
 	defer m.latestMu.Unlock()
 	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), partition: p}
 	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory,
-		Settings: m.opts.GroupSettings, Topic: m.lookUpTopic, TopicsVersion: m.opts.Cluster.TopicsVersion}
+		Settings: m.opts.GroupSettings, Topic: m.lookUpTopic, TopicName: m.topicName, TopicsVersion: m.opts.Cluster.TopicsVersion}
 	if log, ok := m.logs.Load(p); ok {
 		env.MaxRecordBytes = log.(partition.Partition).MaxBatchBytes
 	}
