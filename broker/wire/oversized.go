@@ -25,6 +25,8 @@ func oversizedResponse(key int16) kmsg.Response {
 		return &kmsg.SyncGroupResponse{ErrorCode: code}
 	case kmsg.LeaveGroup:
 		return &kmsg.LeaveGroupResponse{ErrorCode: code}
+	case kmsg.ConsumerGroupHeartbeat:
+		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: code, ErrorMessage: new("the request exceeds the broker's limit of bytes or entries")}
 	}
 	return nil
 }

@@ -348,11 +348,24 @@ func (w *mixedWorld) checkSettled() {
 	if len(running) > 0 && w.cfg.Consumer.MigrationPolicy == "" && !slices.ContainsFunc(d.MemberDetails, func(mb group.MemberDetails) bool { return !mb.Classic }) {
 		w.failf("classic members remain in a consumer group")
 	}
+	if d.Protocol == assignor.Range {
+		w.checkRanges(d)
+	}
 	for _, t := range w.topics {
 		for n := range t.Partitions {
 			wanted := slices.ContainsFunc(w.readers, func(r *reader) bool { return !r.stopped && r.subscribes(t.Name) })
 			if got := readers[fmt.Sprint(t.Name, "/", n)]; wanted && got != 1 {
 				w.failf("partition %s/%d has %d readers", t.Name, n, got)
+			}
+		}
+	}
+}
+
+func (w *mixedWorld) checkRanges(d group.Description) {
+	for _, mb := range d.MemberDetails {
+		for topic, numbers := range mb.Target {
+			if int(numbers[len(numbers)-1]-numbers[0]) != len(numbers)-1 {
+				w.failf("%s/%v is no range", topic, numbers)
 			}
 		}
 	}

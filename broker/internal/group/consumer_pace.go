@@ -21,11 +21,16 @@ const (
 	stallDivisor = 8
 	// spreadFrom is the size from which a group's heartbeats are spread over the interval.
 	spreadFrom = 10
+	// librdkafkaInterval is the shortest that does not make a busy disk cost connections.
+	librdkafkaInterval = 500 * time.Millisecond
 
 	// maxHold is below the 10 s for which franz-go waits for a response.
 	maxHold = 8 * time.Second
 	// holdMargin is the time that a response gets to reach a client before its interval ends.
-	holdMargin = 500 * time.Millisecond
+	holdMargin = 200 * time.Millisecond
+	// holdPeriod is the longest interval of a client that holds must stay within. Each of its
+	// commits ends a hold, and it hears nothing for the rest of the interval.
+	holdPeriod = time.Second
 	// holdPause is the interval between holds if there is no rebalance heartbeat interval.
 	holdPause = 100 * time.Millisecond
 )
@@ -55,6 +60,8 @@ func softwareOf(client Client) software {
 	return otherSoftware
 }
 
+func (s software) countsFromRequest() bool { return s == java || s == librdkafka }
+
 // pace is the timing of a member's heartbeats. It is not in the log.
 type pace struct {
 	software software
@@ -70,7 +77,10 @@ func (s *step) nextInterval(mb *consumer) time.Duration {
 	c, cfg, long := s.g.consumer, &s.cfg.Consumer, s.settings().HeartbeatInterval
 	short := max(cmp.Or(cfg.RebalanceHeartbeatInterval, holdPause), time.Duration(len(c.members))*intervalPerMember)
 	if mb.software == librdkafka {
-		short = max(short, holdMargin)
+		short = max(short, librdkafkaInterval)
+	}
+	if cfg.HeartbeatHold > 0 && mb.software.countsFromRequest() {
+		long = min(long, max(holdPeriod, short))
 	}
 	wasHurried := mb.hurried
 	mb.interval, mb.hurried = long, false
@@ -91,7 +101,7 @@ func (s *step) nextInterval(mb *consumer) time.Duration {
 // hold parks a heartbeat that has no news, and reports whether it did.
 func (s *step) hold(mb *consumer, call *Call) bool {
 	limit := s.cfg.Consumer.HeartbeatHold
-	if mb.software == java || mb.software == librdkafka {
+	if mb.software.countsFromRequest() {
 		limit = min(limit, mb.interval-holdMargin)
 	}
 	// A member cannot report that it has given partitions back while a heartbeat is under way.

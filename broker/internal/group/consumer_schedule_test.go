@@ -248,6 +248,9 @@ func (w *mixedWorld) checkCalmChanges() {
 	}
 	w.advance(longestTimeout)
 	w.checkSettled()
+	newcomer.assignor, newcomer.full = new(assignor.Range), true
+	w.advance(longestTimeout)
+	w.checkSettled()
 	if !newcomer.stopped {
 		newcomer.leave()
 		w.advance(longestTimeout)

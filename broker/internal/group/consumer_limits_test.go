@@ -1,0 +1,182 @@
+package group_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/internal/assignor"
+)
+
+// A consumerDriver is a driver with one topic.
+type consumerDriver struct {
+	*driver
+	partitions  int32
+	version     uint64
+	recordBytes int
+	interval    time.Duration // of assignments
+	epochs      map[string]int32
+	told        map[string][]assignor.Partition
+}
+
+func newConsumerDriver(cfg group.Config, partitions int32) *consumerDriver {
+	d := &consumerDriver{driver: &driver{now: start}, partitions: partitions, version: 1, recordBytes: 1 << 20, epochs: map[string]int32{}, told: map[string][]assignor.Partition{}}
+	d.Machine = group.New(cfg, group.Env{NewID: uuid.NewString, HasOffsets: func(string) bool { return false }, Memory: &d.memory,
+		Settings: func(string) group.Settings {
+			return group.Settings{SessionTimeout: time.Hour, HeartbeatInterval: time.Second, AssignmentInterval: d.interval}
+		},
+		Topic: func(name string) (assignor.Topic, bool) {
+			return assignor.Topic{Name: topic, ID: uuid.UUID{1}, Partitions: d.partitions}, name == topic
+		},
+		TopicsVersion: func() uint64 { return d.version }, MaxRecordBytes: func() int { return d.recordBytes }})
+	return d
+}
+
+func (d *consumerDriver) grow(partitions int32) {
+	d.partitions, d.version, d.now = partitions, d.version+1, d.now.Add(time.Second)
+}
+
+// beat sends a member's heartbeat, which reports its latest assignment as owned.
+func (d *consumerDriver) beat(id string) error {
+	req := &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: name, MemberID: id, MemberEpoch: d.epochs[id], RebalanceTimeoutMillis: 600_000,
+		SubscribedTopicNames: []string{topic}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}
+	for _, p := range d.told[id] {
+		req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: p.Topic, Partitions: []int32{p.Number}})
+	}
+	h, err := group.Config{}.ParseHeartbeat(req, group.Client{ID: "c", Host: "/host"})
+	if err != nil {
+		return err
+	}
+	call := &group.Call{}
+	d.carryOut(d.ConsumerHeartbeat(call, h, d.now))
+	resp := call.Response.(*kmsg.ConsumerGroupHeartbeatResponse)
+	if resp.ErrorCode != 0 {
+		return fmt.Errorf("%s: %w", *resp.ErrorMessage, kerr.ErrorForCode(resp.ErrorCode))
+	}
+	if d.epochs[id] = resp.MemberEpoch; resp.Assignment != nil {
+		d.told[id] = partitionsOf(resp.Assignment)
+	}
+	return nil
+}
+
+func (d *consumerDriver) leave(id string) error {
+	d.epochs[id] = -1
+	defer delete(d.epochs, id)
+	defer delete(d.told, id)
+	return d.beat(id)
+}
+
+func wantRefusal(t *testing.T, err error, code *kerr.Error, cause string) {
+	t.Helper()
+	if !errors.Is(err, code) || !strings.Contains(err.Error(), cause) {
+		t.Fatalf("got %v, want %s with %q", err, code.Message, cause)
+	}
+}
+
+// The documentation states this limit.
+func TestLargestAssignmentFitsItsRecord(t *testing.T) {
+	d := newConsumerDriver(group.Config{}, 131_000)
+	wantRefusal(t, d.beat("a"), kerr.UnknownServerError, "max.message.bytes")
+	if d.memory.Load() != 0 || len(d.writes) > 0 {
+		t.Fatalf("the refusal leaves %d bytes and %d writes", d.memory.Load(), len(d.writes))
+	}
+	d.grow(130_000)
+	for _, id := range []string{strings.Repeat("a", 2048), "b", strings.Repeat("a", 2048)} {
+		wantErr(t, d.beat(id), nil)
+	}
+	for _, w := range d.writes {
+		for _, r := range w.Records {
+			if n := len(r.Key) + len(r.Value); n > d.recordBytes-100 {
+				t.Errorf("a record has %d bytes", n)
+			}
+		}
+	}
+}
+
+func TestGroupThatOutgrowsItsStoreGoesOnReading(t *testing.T) {
+	d := newConsumerDriver(group.Config{}, 4)
+	wantErr(t, d.beat("a"), nil)
+	d.recordBytes = 6000
+	d.grow(1600)
+	wantErr(t, d.beat("a"), nil)
+	if got, _ := d.Describe(name); len(d.told["a"]) != 4 || got.State != "Assigning" || !strings.Contains(got.Problem, "max.message.bytes") {
+		t.Fatalf("a has %d partitions, the group is %s: %s", len(d.told["a"]), got.State, got.Problem)
+	}
+	wantRefusal(t, d.beat("b"), kerr.UnknownServerError, "max.message.bytes")
+
+	d.recordBytes, d.now = 20_000, d.now.Add(time.Second)
+	wantErr(t, d.beat("a"), nil)
+	if got, _ := d.Describe(name); len(d.told["a"]) != 1600 || got.State != "Stable" || got.Problem != "" {
+		t.Fatalf("a has %d partitions, the group is %s: %s", len(d.told["a"]), got.State, got.Problem)
+	}
+}
+
+func TestConsumerGroupStaysWithinItsMemory(t *testing.T) {
+	d := newConsumerDriver(group.Config{}, 400_000)
+	d.recordBytes = 100 << 20
+	wantRefusal(t, d.beat("a"), kerr.GroupMaxSizeReached, "32 MiB")
+
+	d = newConsumerDriver(group.Config{MaxMemory: 1 << 20}, 1)
+	d.interval = time.Hour
+	var err error
+	for i := 0; err == nil; i++ {
+		err = d.beat(fmt.Sprint(i))
+	}
+	wantRefusal(t, err, kerr.CoordinatorNotAvailable, "--group-max-memory-bytes")
+	wantErr(t, d.beat("0"), nil)
+	if d.Close(); d.memory.Load() != 0 {
+		t.Errorf("%d bytes are left", d.memory.Load())
+	}
+}
+
+func TestHeartbeatReportsAFailedWrite(t *testing.T) {
+	d := newConsumerDriver(group.Config{}, 2)
+	d.writeErr = fmt.Errorf("the disk is full: %w", kerr.RequestTimedOut)
+	wantRefusal(t, d.beat("a"), kerr.CoordinatorNotAvailable, "the disk is full")
+	d.writeErr = nil
+	d.tick(time.Second)
+	if wantErr(t, d.beat("a"), nil); len(d.told["a"]) != 2 {
+		t.Errorf("a has %v", d.told["a"])
+	}
+}
+
+// BenchmarkConsumerChange measures all that the coordinator does when one member joins or leaves
+// a group of 10,000 with 100,000 partitions: the assignment, its report and its records.
+func BenchmarkConsumerChange(b *testing.B) {
+	d := newConsumerDriver(group.Config{}, 100_000)
+	d.interval = time.Hour
+	ids := make([]string, 10_000)
+	for i := range ids {
+		ids[i] = uuid.NewString()
+	}
+	for range 4 {
+		for _, id := range ids {
+			if err := d.beat(id); err != nil {
+				b.Fatal(err)
+			}
+		}
+		d.interval = 0
+	}
+	if s, _ := d.Summary(name); s.State != group.Stable {
+		b.Fatalf("%+v", s)
+	}
+	for i := 0; b.Loop(); i++ {
+		d.writes = nil
+		var err error
+		if i%2 == 0 {
+			err = d.beat("newcomer")
+		} else {
+			err = errors.Join(d.leave("newcomer"), d.beat(ids[0]))
+		}
+		if err != nil {
+			b.Fatal(err)
+		}
+	}
+}
