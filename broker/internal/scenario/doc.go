@@ -26,12 +26,15 @@
 // null. Bytes are a string, 0x00ff, subscription{Topics=[$orders]} or
 // assignment{Topics=[{Topic=$orders Partitions=[0]}]}.
 //
-// $orders is a name that only this run uses, or the id of the topic with that name. @a is
-// the first member id that client a received, and @a2 the second.
+// $orders is a name that only this run uses, or the id of the topic with that name. If
+// the topic is created again, its first id is $orders.old. @a is the first member id that
+// client a received, and @a2 the second.
 //
 // Omitted fields are those of an ordinary client: group $g, and the member id, generation,
 // instance id and protocol of its last join. A join has timeouts of 10 s, type consumer,
-// protocol range, and the client's name as metadata.
+// protocol range, and the client's name as metadata. A ConsumerGroupHeartbeat has the
+// epoch of the last response, or 0 at first. With epoch 0 it also has a member id, a
+// rebalance timeout of 10 s, and Topics=[].
 //
 // # Responses
 //

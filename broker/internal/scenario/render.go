@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"bytes"
 	"encoding/hex"
 	"fmt"
 	"reflect"
@@ -91,6 +92,10 @@ func (n *names) showBytes(b []byte) string {
 	}
 	if utf8.Valid(b) && !strings.ContainsFunc(string(b), unicode.IsControl) {
 		return n.show(string(b))
+	}
+	// The coordinator of a consumer group encodes the assignments of classic members itself.
+	if a := new(kmsg.ConsumerMemberAssignment); a.ReadFrom(b) == nil && bytes.Equal(a.AppendTo(nil), b) {
+		return "assignment{" + strings.Join(n.fields(reflect.ValueOf(a).Elem()), " ") + "}"
 	}
 	return "0x" + hex.EncodeToString(b)
 }

@@ -75,6 +75,9 @@ func (p *player) createTopic(word string, partitions int32) error {
 			return err
 		}
 		if len(known.Topics) == 1 && known.Topics[0].ErrorCode == 0 {
+			if id, again := p.names.topics[word]; again {
+				p.names.topics[word+".old"] = id
+			}
 			p.names.topics[word] = known.Topics[0].TopicID
 			time.Sleep(spread)
 			return nil
