@@ -33,11 +33,7 @@ var (
 //	go test ./broker -run TestScenarios/classic/NAME -record HOST:PORT
 func TestScenarios(t *testing.T) {
 	t.Parallel()
-	for dir, cfg := range map[string]Config{
-		"classic": {GroupMaxSize: 4},
-		"expiry":  {OffsetsRetention: time.Minute, OffsetsRetentionCheck: time.Second},
-		"restart": {GroupMaxSize: 4},
-	} {
+	for dir, cfg := range scenarioConfigs() {
 		paths, err := filepath.Glob(filepath.Join("testdata", "scenarios", dir, "*.txt"))
 		if err != nil || len(paths) == 0 {
 			t.Fatalf("no scenarios in %s: %v", dir, err)
@@ -56,6 +52,32 @@ func TestScenarios(t *testing.T) {
 			})
 		}
 	}
+}
+
+// scenarioConfigs returns the settings that each directory was recorded with.
+func scenarioConfigs() map[string]Config {
+	expiry := Config{OffsetsRetention: time.Minute, OffsetsRetentionCheck: time.Second}
+	consumer := Config{
+		GroupMaxSize:                      4,
+		GroupConsumerMaxSize:              4,
+		GroupConsumerAssignmentInterval:   -1,
+		GroupConsumerMinSessionTimeout:    time.Second,
+		GroupConsumerMinHeartbeatInterval: 100 * time.Millisecond,
+	}
+	configs := map[string]Config{
+		"classic":          {GroupMaxSize: 4},
+		"expiry":           expiry,
+		"restart":          {GroupMaxSize: 4},
+		"consumer":         consumer,
+		"consumer-restart": consumer,
+	}
+	expiry.GroupConsumerAssignmentInterval = -1
+	configs["consumer-expiry"] = expiry
+	for _, policy := range []string{"disabled", "downgrade", "upgrade"} {
+		consumer.GroupConsumerMigrationPolicy = policy
+		configs["policy-"+policy] = consumer
+	}
+	return configs
 }
 
 func checkScenario(t *testing.T, broker scenario.Broker, path, text string) {
