@@ -1,7 +1,9 @@
 package inspect
 
 import (
+	"cmp"
 	"fmt"
+	"hash/fnv"
 	"slices"
 	"time"
 
@@ -15,7 +17,7 @@ const (
 	// healthy member may need that long to learn of a new target.
 	heartbeatLimit = 15 * time.Second
 
-	// maxStuck limits the members of one group that are suspected of delaying it.
+	// maxStuck limits the members of a group that each check suspects.
 	maxStuck = 3
 )
 
@@ -25,10 +27,15 @@ func (c *checker) checkConsumerGroup(kv registry.KV, d groupapi.Classic, a class
 		c.suspect(CodeTargetNotStored, kv, d.Problem)
 	}
 	c.checkAssignment(kv, d, a)
-	if !classicgroup.Rebalancing(d) {
-		return
+	if classicgroup.Rebalancing(d) {
+		// Each member is a suspicion of its own, so that a large group that makes progress is no finding.
+		c.checkAsked(kv, d)
+		c.checkSilent(kv, d, a)
 	}
-	// Each member is a suspicion of its own, so that a large group that makes progress is no finding.
+}
+
+// checkAsked suspects the members that were told to give partitions back or to join again.
+func (c *checker) checkAsked(kv registry.KV, d groupapi.Classic) {
 	asked := slices.DeleteFunc(slices.Clone(d.Members), func(m groupapi.ClassicMember) bool { return m.Since.IsZero() })
 	slices.SortStableFunc(asked, func(a, b groupapi.ClassicMember) int { return a.Since.Compare(b.Since) })
 	for _, m := range asked[:min(len(asked), maxStuck)] {
@@ -46,13 +53,18 @@ func (c *checker) checkConsumerGroup(kv registry.KV, d groupapi.Classic, a class
 		f := c.suspect(CodeRebalanceStuck, kv, what)
 		f.Member, f.episode = &m.ID, m.Since.UnixNano()
 	}
-	if time.Since(d.Since) < heartbeatLimit {
-		return
-	}
-	if i := slices.IndexFunc(d.Members, func(m groupapi.ClassicMember) bool { return m.Since.IsZero() && a.Delays(m) }); i >= 0 {
-		m := d.Members[i]
+}
+
+// checkSilent suspects the members that a partition waits for although they were told nothing.
+func (c *checker) checkSilent(kv registry.KV, d groupapi.Classic, a classicgroup.Assignment) {
+	silent := slices.DeleteFunc(slices.Clone(d.Members), func(m groupapi.ClassicMember) bool { return !m.Since.IsZero() || !a.Delays(m) })
+	slices.SortStableFunc(silent, func(a, b groupapi.ClassicMember) int { return cmp.Compare(a.Epoch, b.Epoch) })
+	for _, m := range silent[:min(len(silent), maxStuck)] {
 		f := c.suspect(CodeRebalanceStuck, kv, fmt.Sprintf("%s since %s: partitions wait for a heartbeat of member %s",
 			d.State, d.Since.UTC().Format(time.RFC3339), m.ID))
-		f.Member, f.episode = &m.ID, int64(m.Epoch)
+		// Any heartbeat would have changed the member's epoch or partitions, or told it to revoke.
+		state := fnv.New64a()
+		fmt.Fprint(state, m.ID, m.Epoch, m.Assigned)
+		f.Member, f.episode, f.early = &m.ID, int64(state.Sum64()), time.Since(d.Since) < heartbeatLimit
 	}
 }

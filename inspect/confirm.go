@@ -42,7 +42,7 @@ func Confirm(first, second Look, changes Changes) (confirmed []Finding, unsettle
 	for _, f := range second.Findings {
 		// A broker that was silent and is unregistered now was unavailable at both looks.
 		died := f.Code == CodeLeaderNotAlive && before[name{CodeBrokerSilent, f.Key, 0}]
-		if f.suspicion && !died && (!before[name{f.Code, f.Key, f.episode}] || moved(f, changes, first.Revision)) {
+		if f.suspicion && !died && (f.early || !before[name{f.Code, f.Key, f.episode}] || moved(f, changes, first.Revision)) {
 			unsettled++
 			continue
 		}

@@ -338,6 +338,7 @@ type Finding struct {
 	Repaired  bool     `json:"repaired"`
 
 	suspicion bool             // to be confirmed by a second look
+	early     bool             // it has not lasted long enough: it may be confirmed later, but confirms nothing
 	quiet     []span           // nothing of this may change between the looks
 	lease     registry.LeaseID // that keeps the key alive: wait until it would have ended
 	episode   int64            // identifies a group's state at its coordinator; it must be the same at both looks

@@ -80,6 +80,10 @@ func (p *classicPoller) advance(c groupapi.Classic) (lines []Line) {
 		change.Kind, changed = changeUnknown, last.Err == nil
 	case classicgroup.Rebalancing(c) && c.Consumer: // its owners are current while it moves
 		if change.Kind = groups.ChangeRebalancing; change.Text != classicText(last) {
+			if classicgroup.Rebalancing(last) && last.Reason == c.Reason {
+				c.Reason = "" // an earlier line has it
+				change.Text = classicText(c)
+			}
 			lines = append(lines, p.lines.line(change))
 		}
 		return append(lines, p.moves(classicgroup.Assigned(c, nil).Owners)...)

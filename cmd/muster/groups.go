@@ -207,7 +207,11 @@ func printTroubles(w io.Writer, d *groups.Description, now time.Time) {
 		}
 		numbers[t] = append(numbers[t], r.Partition)
 	}
-	for _, t := range order {
+	for i, t := range order {
+		if i == shownTroubles && d.Consumer != nil {
+			say(w, "and %d more such lines; see the column DUE", len(order)-i)
+			break
+		}
 		say(w, "%s%s: %s/%s: %s", t.standing, t.since, t.topic, ranges(numbers[t]), t.why)
 	}
 }

@@ -54,6 +54,11 @@ func TestGroupsWhileABrokerIsDown(t *testing.T) {
 	s.expect("groups describe a", 0, "^group a, members unknown", "unavailable: broker 2", "^orders 0 1 unknown 0 - unknown")
 	s.expect("groups verify a", 1, "members are unknown: broker 2")
 	s.watch("groups watch a")("unknown: broker 2")
+	// The history tells the kind.
+	plant(t, st, root.Group("a").History()+"c1", `{"version":1,"timestamp":"1","member":"x","action":"claimed","generation":2,"members":1,"consumer":true}`, 0)
+	s.expect("groups list -o csv", 0, "^a,unknown,unknown,2,unknown,consumer,unknown$")
+	s.expect("groups describe a", 0, "^group a, members unknown", "this consumer group is unavailable: broker 2")
+	s.expect("groups plan a", 1, "members are unknown: broker 2")
 	s.expect("registry doctor --settle 1ms --fix --yes", 1, "members-unknown /consumers/a/protocol --only .*broker 2")
 	s.expect("registry doctor --settle 1ms --fix --yes --only members-unknown", 1, "members-unknown /consumers/a/protocol done")
 }

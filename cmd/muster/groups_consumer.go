@@ -13,6 +13,10 @@ import (
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
+// shownTroubles limits each kind of line above the tables of a consumer group, in which
+// thousands of members may move at once.
+const shownTroubles = 10
+
 func printConsumerState(w io.Writer, c *groups.Consumer, now time.Time) {
 	if c == nil || c.State == nil {
 		return
@@ -28,13 +32,16 @@ func printConsumerState(w io.Writer, c *groups.Consumer, now time.Time) {
 }
 
 // printDeadlines says what members of a consumer group have been told to do, and by when.
+// The longest wait comes first.
 func printDeadlines(w io.Writer, members []groups.Member, now time.Time) {
-	for _, m := range members {
-		c := m.Consumer
-		if c == nil || c.Asked == nil {
-			continue
+	asked := slices.DeleteFunc(slices.Clone(members), func(m groups.Member) bool { return m.Consumer == nil || m.Consumer.Asked == nil })
+	slices.SortStableFunc(asked, func(a, b groups.Member) int { return a.Consumer.Asked.Compare(*b.Consumer.Asked) })
+	for i, m := range asked {
+		if i == shownTroubles {
+			say(w, "and %d more pending; see the column REVOKING", len(asked)-i)
+			break
 		}
-		task := "join again"
+		c, task := m.Consumer, "join again"
 		if len(c.Revoking) > 0 {
 			task = "give back " + topicsText(c.Revoking)
 		}
@@ -57,18 +64,18 @@ func printConsumerMembers(w io.Writer, members []groups.Member) {
 		if m.Filter != nil {
 			subscription = fmt.Sprintf("regex(%s)=%s", *m.Filter, subscription)
 		}
-		row(w, cell(m.ID), c.Protocol, epoch, cell(subscription), cell(topicsText(c.Current)), cell(topicsText(c.Target)), cell(topicsText(c.Revoking)),
+		row(w, cell(m.ID), c.Protocol, epoch, cell(subscription), topicsText(c.Current), topicsText(c.Target), topicsText(c.Revoking),
 			cell(m.Host), cell(or(m.ClientID, "-")), cell(or(m.InstanceID, "-")))
 	}
 }
 
-// topicsText is like partitionsText for numbers by topic.
+// topicsText shows partitions as one word: audit/0,orders/0-3,7.
 func topicsText(topics map[string][]int32) string {
 	var parts []string
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
 		parts = append(parts, topic+"/"+ranges(topics[topic]))
 	}
-	return strings.Join(parts, " ")
+	return strings.Join(parts, ",")
 }
 
 // printTarget prints the rows of history for a new target: its reason, then its moves.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -95,13 +94,18 @@ func reconcile(members ...*beater) {
 // awaitHistory waits for an entry, which the coordinator writes in the background.
 func (s classicStage) awaitHistory(group string, epoch int32) {
 	s.Helper()
-	ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
-	defer cancel()
-	for tick := time.Tick(10 * time.Millisecond); ; <-tick {
-		list, _, err := registry.ReadHistory(ctx, s.st, registry.Root("").Group(group))
+	s.until("the history has the target", func() bool {
+		list, _, err := registry.ReadHistory(s.Context(), s.st, registry.Root("").Group(group))
 		s.must(err)
-		if len(list) > 0 && list[len(list)-1].Generation >= epoch {
-			return
+		return len(list) > 0 && list[len(list)-1].Generation >= epoch
+	})
+}
+
+func (s classicStage) until(what string, done func() bool) {
+	s.Helper()
+	for tick, limit := time.Tick(10*time.Millisecond), time.Now().Add(time.Minute); !done(); <-tick {
+		if time.Now().After(limit) {
+			s.Fatal("waited in vain until " + what)
 		}
 	}
 }
@@ -150,7 +154,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	b := s.join("cart", "b", func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID, r.RackID = new("pod1"), new("west") })
 	s.expect("groups describe cart", 0, "waiting for a to send a heartbeat$", "^moving: items/2-3: b waits for a, which has not been told yet$")
 	a.listen()
-	await("rebalancing: member b joined; waiting for a to give back partitions")
+	await("rebalancing: member b joined; waiting", "waiting for a to give back partitions")
 	s.expectOnPage("groups describe cart")
 	d := parse[groups.Description](t, s.expect("groups describe cart -o json", 0))
 	m := d.Members[0].Consumer
@@ -265,12 +269,15 @@ func TestMixedAndOddConsumerGroups(t *testing.T) {
 	s.expect("groups verify odd", 1, `Consumer x\\x1b\[2J\\ny has no topic`)
 	s.expect("registry doctor --settle 1ms", 1, "member-without-topic /consumers/odd/protocol .*late", " 1 findings$")
 	s.createTopic("later", 1200)
-	for tick := time.Tick(10 * time.Millisecond); len(odd.given) == 0; <-tick {
-		odd.obey()
-	}
+	s.until("the member has partitions", func() bool { odd.obey(); return len(odd.given) > 0 })
 	s.awaitHistory("odd", odd.req.MemberEpoch)
 	s.expect("groups history odd --partition later/1100", 0, strings.ReplaceAll("topic later was created.* 1200 partitions moved, 200 of them not recorded", " ", `\\x20`))
 	s.expect("groups verify odd", 0, "successful")
 	s.expect("groups plan odd --add 1", 0, "600 of 1200")
 	s.expectMetrics(`_rebalances_total{group="odd",reason="topics_changed"} 1`)
+
+	for i := range 12 {
+		s.join("odd", fmt.Sprint(i), func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = []string{"later"} })
+	}
+	s.expect("groups describe odd", 0, `^and 2 more such lines`)
 }
