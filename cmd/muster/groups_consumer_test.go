@@ -268,7 +268,9 @@ func TestMixedAndOddConsumerGroups(t *testing.T) {
 	s.expect("groups describe odd", 0, `^waiting: regex late\.\*\|\\x1b matches no topic$`)
 	s.expect("groups verify odd", 1, `Consumer x\\x1b\[2J\\ny has no topic`)
 	s.expect("registry doctor --settle 1ms", 1, "member-without-topic /consumers/odd/protocol .*late", " 1 findings$")
-	s.createTopic("later", 1200)
+	// No broker 2 runs, which saves opening so many logs.
+	_, err := registry.CreateTopic(t.Context(), s.st, "", registry.TopicSpec{Name: "later", Partitions: 1200, ReplicationFactor: 1}, []int32{2})
+	s.must(err)
 	s.until("the member has partitions", func() bool { odd.obey(); return len(odd.given) > 0 })
 	s.awaitHistory("odd", odd.req.MemberEpoch)
 	s.expect("groups history odd --partition later/1100", 0, strings.ReplaceAll("topic later was created.* 1200 partitions moved, 200 of them not recorded", " ", `\\x20`))
@@ -276,8 +278,9 @@ func TestMixedAndOddConsumerGroups(t *testing.T) {
 	s.expect("groups plan odd --add 1", 0, "600 of 1200")
 	s.expectMetrics(`_rebalances_total{group="odd",reason="topics_changed"} 1`)
 
-	for i := range 12 {
-		s.join("odd", fmt.Sprint(i), func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = []string{"later"} })
+	s.createTopic("many", 13)
+	for i := range 13 {
+		s.join("crowd", fmt.Sprint(i), func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = []string{"many"} })
 	}
-	s.expect("groups describe odd", 0, `^and 2 more such lines`)
+	s.expect("groups describe crowd", 0, `^and 2 more such lines`)
 }
