@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -21,30 +20,16 @@ const (
 	idleWindow = 10 * time.Second // longer than a daemon's lease
 )
 
-// coordinatorParts are the parts of section coordinators, in the order in which they run.
-var coordinatorParts = []struct {
-	name string
-	run  func(*bench, context.Context) error
-}{
+// coordinatorParts measure three daemons that store __consumer_offsets in etcd.
+var coordinatorParts = []part{
 	{"failover", (*bench).measureFailover},
 	{"commits", (*bench).measureClusterCommits},
 	{"load", (*bench).measureMovedOffsets},
 	{"idle", (*bench).measureIdleWrites},
 }
 
-// measureCoordinators measures three daemons that store __consumer_offsets in etcd.
-func (b *bench) measureCoordinators(ctx context.Context) (failed error) {
-	only := selected(b.parts)
-	for _, part := range coordinatorParts {
-		if ctx.Err() != nil || len(only) > 0 && !slices.Contains(only, part.name) {
-			continue
-		}
-		b.progress("coordinators: %s …", part.name)
-		if err := part.run(b, ctx); err != nil {
-			failed = errors.Join(failed, fmt.Errorf("%s: %w", part.name, err))
-		}
-	}
-	return failed
+func (b *bench) measureCoordinators(ctx context.Context) error {
+	return b.runParts(ctx, "coordinators", coordinatorParts)
 }
 
 func (b *bench) measureClusterCommits(ctx context.Context) error {

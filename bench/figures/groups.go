@@ -17,11 +17,13 @@ import (
 // group.initial.rebalance.delay.ms, and the same again because members came meanwhile.
 const firstWait = 2 * 3 * time.Second
 
+const kafkaLabel = "Kafka 4.4: "
+
 // coordinator is a server of section groups.
 type coordinator struct {
 	*process
 	b       *bench
-	label   string // precedes the names of its figures; empty for Muster
+	label   string // precedes the names of its figures; empty for Muster with its defaults
 	address string
 	start   func() (*process, error) // again, with the same data
 }
@@ -29,17 +31,27 @@ type coordinator struct {
 // record adds a run to a figure. A target other than 0 applies to Muster.
 func (c *coordinator) record(name, unit string, target, value float64) {
 	f := c.b.figure("groups", c.label+name, unit)
-	if f.add(value); target > 0 && c.label == "" {
+	if f.add(value); target > 0 && c.label != kafkaLabel {
 		f.target(target)
 	}
 }
 
-// measureGroups measures classic groups. The many groups get new servers, so that the
-// memory and the log are theirs alone.
+var groupParts = []part{
+	{"classic", (*bench).measureClassicGroups},
+	{"consumer", (*bench).measureConsumerGroups},
+	{"assignors", (*bench).measureAssignors},
+}
+
 func (b *bench) measureGroups(ctx context.Context) error {
+	return b.runParts(ctx, "groups", groupParts)
+}
+
+// measureClassicGroups gives the many groups new servers, so that the memory and the log
+// are theirs alone.
+func (b *bench) measureClassicGroups(ctx context.Context) error {
 	// Kafka serves one request of a connection at a time, so 100 first waits would add up.
-	err := b.withCoordinators(ctx, "many-groups", b.measureManyGroups, "group.initial.rebalance.delay.ms=0")
-	return errors.Join(err, b.withCoordinators(ctx, "groups", func(ctx context.Context, servers []*coordinator) error {
+	err := b.withCoordinators(ctx, "many-groups", nil, b.measureManyGroups, "group.initial.rebalance.delay.ms=0")
+	return errors.Join(err, b.withCoordinators(ctx, "groups", nil, func(ctx context.Context, servers []*coordinator) error {
 		for _, measure := range []func(context.Context, []*coordinator) error{b.measureJoin, b.measureColdGroup, b.measureMemberCommits} {
 			if err := measure(ctx, servers); err != nil {
 				return err
@@ -49,32 +61,28 @@ func (b *bench) measureGroups(ctx context.Context) error {
 	}))
 }
 
-// withCoordinators runs f with the daemon and, with -kafka, Kafka 4.4.
-func (b *bench) withCoordinators(ctx context.Context, dir string, f func(context.Context, []*coordinator) error, kafkaSettings ...string) error {
+// variant is a daemon with other flags than the defaults.
+type variant struct {
+	label string
+	flags []string
+}
+
+// withCoordinators runs f with the daemon, its variants and, with -kafka, Kafka 4.4.
+func (b *bench) withCoordinators(ctx context.Context, dir string, variants []variant, f func(context.Context, []*coordinator) error, kafkaSettings ...string) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	p, err := freePorts()
-	if err != nil {
-		return err
-	}
-	d, err := b.startDaemon(ctx, filepath.Join(b.dir, dir), p)
-	if err != nil {
-		return err
-	}
-	servers := []*coordinator{{d.process, b, "", d.kafka, func() (*process, error) {
-		again, err := b.startDaemon(ctx, filepath.Join(b.dir, dir), p)
-		if err != nil {
-			return nil, err
-		}
-		return again.process, nil
-	}}}
+	var servers []*coordinator
 	defer func() {
 		for _, s := range servers {
 			s.kill()
 		}
 	}()
-	if err := d.createTopic(ctx, commitTopic, commitOf); err != nil {
-		return err
+	for i, v := range append([]variant{{}}, variants...) {
+		s, err := b.startCoordinator(ctx, filepath.Join(b.dir, fmt.Sprint(dir, "-", i)), v)
+		if err != nil {
+			return err
+		}
+		servers = append(servers, s)
 	}
 	if b.kafkas {
 		k, err := b.startKafka44(ctx, commitOf, false, kafkaSettings...)
@@ -82,7 +90,7 @@ func (b *bench) withCoordinators(ctx context.Context, dir string, f func(context
 			return err
 		}
 		defer k.kill()
-		servers = append(servers, &coordinator{k.server, b, "Kafka 4.4: ", k.address, func() (*process, error) {
+		servers = append(servers, &coordinator{k.server, b, kafkaLabel, k.address, func() (*process, error) {
 			err := k.serve(ctx, b, k.server.name, k.server.cmd.Args, k.answers)
 			return k.server, err
 		}})
@@ -97,6 +105,28 @@ func (b *bench) withCoordinators(ctx context.Context, dir string, f func(context
 		return err
 	}
 	return f(ctx, servers)
+}
+
+func (b *bench) startCoordinator(ctx context.Context, dir string, v variant) (*coordinator, error) {
+	p, err := freePorts()
+	if err != nil {
+		return nil, err
+	}
+	d, err := b.startDaemon(ctx, dir, p, v.flags...)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.createTopic(ctx, commitTopic, commitOf); err != nil {
+		d.kill()
+		return nil, err
+	}
+	return &coordinator{d.process, b, v.label, d.kafka, func() (*process, error) {
+		again, err := b.startDaemon(ctx, dir, p, v.flags...)
+		if err != nil {
+			return nil, err
+		}
+		return again.process, nil
+	}}, nil
 }
 
 // inTurns calls f for each server in each run.

@@ -14,6 +14,8 @@
 //	groups.go      classic groups: rebalances and commits
 //	groups_many.go 100,000 of them: memory, heartbeats and restarts
 //	member.go      their members, on raw connections
+//	groups_consumer.go  consumer groups (KIP-848): joins, cold starts, heartbeats, assignors
+//	readers.go     their franz-go members
 //	coordinators.go  three daemons: commits, loading offsets, idle groups
 //	coordinators_failover.go  the wait for a commit when one of them ends
 //	cluster.go     these daemons and their etcd
@@ -76,11 +78,14 @@ type bench struct {
 	comparisons []*comparison
 }
 
-// sections in the order in which they run.
-var sections = []struct {
+// part is a section, or a part of one, that a flag can select.
+type part struct {
 	name string
 	run  func(*bench, context.Context) error
-}{
+}
+
+// sections in the order in which they run.
+var sections = []part{
 	{"start", (*bench).measureStart},
 	{"memory", (*bench).measureMemory},
 	{"takeover", (*bench).measureTakeover},
@@ -111,7 +116,7 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range coordinatorParts {
+	for _, p := range slices.Concat(groupParts, coordinatorParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
@@ -129,7 +134,7 @@ func parseFlags() (o options, err error) {
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce and fetch is counted")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of section coordinators, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections groups and coordinators, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 40*time.Minute, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	flag.Parse()
@@ -157,6 +162,21 @@ func parseFlags() (o options, err error) {
 
 func selected(only string) []string {
 	return strings.FieldsFunc(only, func(r rune) bool { return r == ',' || r == ' ' })
+}
+
+// runParts runs the parts of a section that -parts names, or all if it names none of them.
+func (b *bench) runParts(ctx context.Context, section string, parts []part) (failed error) {
+	named := func(p part) bool { return slices.Contains(selected(b.parts), p.name) }
+	for _, p := range parts {
+		if ctx.Err() != nil || !named(p) && slices.ContainsFunc(parts, named) {
+			continue
+		}
+		b.progress("%s: %s …", section, p.name)
+		if err := p.run(b, ctx); err != nil {
+			failed = errors.Join(failed, fmt.Errorf("%s: %w", p.name, err))
+		}
+	}
+	return failed
 }
 
 func run() (err error) {

@@ -1,0 +1,196 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"strconv"
+	"time"
+)
+
+const (
+	groupSize         = 100
+	heartbeatInterval = 5 * time.Second // the default of both servers
+	// countWindow is a multiple of the interval, so that it does not matter when it starts.
+	countWindow = 2 * heartbeatInterval
+
+	heldLabel  = "held heartbeats: "
+	plainLabel = "no short interval: "
+)
+
+var consumerVariants = []variant{
+	{heldLabel, []string{"--group-consumer-heartbeat-hold-ms", "5000"}},
+	{plainLabel, []string{"--group-consumer-rebalance-heartbeat-interval-ms", "0"}},
+}
+
+// Targets in seconds, by the label of the server.
+var (
+	joinTargets = map[string]float64{"": 2.5, heldLabel: 0.3}
+	coldTargets = map[string]float64{"": 3}
+)
+
+func (b *bench) measureConsumerGroups(ctx context.Context) error {
+	return b.withCoordinators(ctx, "consumer-groups", consumerVariants, func(ctx context.Context, servers []*coordinator) error {
+		err := inTurns(1, servers, func(_ int, s *coordinator) error {
+			// Neither server syncs the records, which are not what is measured.
+			return (&store{name: s.name, address: s.address}).create(ctx, readTopic, readPartitions, flushNever)
+		})
+		if err != nil {
+			return err
+		}
+		if err := b.measureStandingGroups(ctx, servers); err != nil {
+			return err
+		}
+		b.progress("consumer groups: cold starts …")
+		return inTurns(b.runs, servers, func(run int, s *coordinator) error { return s.measureColdReaders(ctx, run) })
+	})
+}
+
+// startReaders starts all members of a new group at once and waits until it has settled.
+// The group must be closed unless there is an error.
+func (c *coordinator) startReaders(ctx context.Context, group string) (_ *readers, began time.Time, err error) {
+	g, err := newReaders(c.address, group)
+	if err != nil {
+		return nil, began, err
+	}
+	err = g.produce(ctx, numbers(0, readPartitions)) // connects the driver, and waits for a new topic
+	began = time.Now()
+	for err == nil && len(g.members) < groupSize {
+		_, err = g.join(ctx)
+	}
+	if err == nil {
+		err = g.settle(ctx)
+	}
+	if err != nil {
+		g.close()
+	}
+	return g, began, err
+}
+
+func (c *coordinator) measureColdReaders(ctx context.Context, run int) error {
+	g, began, err := c.startReaders(ctx, fmt.Sprint("cold-", run))
+	if err != nil {
+		return err
+	}
+	defer g.close()
+	_, last := g.reads(nil)
+	c.record("100 members, cold, until the final owners read", "s", coldTargets[c.label], last.Sub(began).Seconds())
+	return nil
+}
+
+// measureStandingGroups keeps one group on each server, so that it rests during the turns
+// of the others.
+func (b *bench) measureStandingGroups(ctx context.Context, servers []*coordinator) error {
+	groups := map[*coordinator]*readers{}
+	defer func() {
+		for _, g := range groups {
+			g.close()
+		}
+	}()
+	err := inTurns(1, servers, func(_ int, s *coordinator) error {
+		g, _, err := s.startReaders(ctx, "standing")
+		if err == nil {
+			groups[s] = g
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	b.progress("consumer groups: joins …")
+	if err := sleep(ctx, countWindow); err != nil {
+		return err
+	}
+	if err := inTurns(b.runs, servers, func(_ int, s *coordinator) error { return s.measureNewReader(ctx, groups[s]) }); err != nil {
+		return err
+	}
+	b.progress("consumer groups: at rest …")
+	// The last leave and the commits after it are over by then.
+	if err := sleep(ctx, countWindow); err != nil {
+		return err
+	}
+	return measureRest(ctx, servers, groups)
+}
+
+// measureRest measures what stable groups cost. The load is so low that all servers share
+// one window.
+func measureRest(ctx context.Context, servers []*coordinator, groups map[*coordinator]*readers) error {
+	const window = 3 * countWindow
+	heartbeats, cpu := make([]int64, len(servers)), make([]time.Duration, len(servers))
+	err := together(len(servers), func(i int) error {
+		s, g := servers[i], groups[servers[i]]
+		sent := g.heartbeats.Load()
+		before, err1 := s.cpu()
+		err2 := sleep(ctx, window)
+		after, err3 := s.cpu()
+		heartbeats[i], cpu[i] = g.heartbeats.Load()-sent, after-before
+		return cmp.Or(err1, err2, err3)
+	})
+	if err != nil {
+		return err
+	}
+	for i, s := range servers {
+		s.record("a stable group of 100: heartbeats", "1/s", 0, float64(heartbeats[i])/window.Seconds())
+		s.record("… CPU of the server", "% of a core", 0, 100*cpu[i].Seconds()/window.Seconds())
+	}
+	return nil
+}
+
+// measureNewReader has one member join at a random point of the others' heartbeat interval.
+// The member leaves again.
+func (c *coordinator) measureNewReader(ctx context.Context, g *readers) error {
+	if err := g.settle(ctx); err != nil { // after the previous leave
+		return err
+	}
+	if err := sleep(ctx, rand.N(heartbeatInterval)); err != nil {
+		return err
+	}
+	began, before := time.Now(), g.heartbeats.Load()
+	counted := make(chan int64, 1)
+	defer time.AfterFunc(countWindow, func() { counted <- g.heartbeats.Load() - before }).Stop()
+	r, err := g.join(ctx)
+	if err != nil {
+		return err
+	}
+	defer g.leave(r)
+	if err := g.settle(ctx); err != nil {
+		return err
+	}
+	first, last := g.reads(r)
+	c.record("one member joins 100, until it reads", "s", joinTargets[c.label], first.Sub(began).Seconds())
+	c.record("… until it reads all its partitions", "s", 0, last.Sub(began).Seconds())
+	select {
+	case n := <-counted:
+		c.record("… heartbeats in the 10 s from the join", "requests", 0, float64(n))
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// measureAssignors runs the Go benchmark of the assignors, which no request isolates.
+func (b *bench) measureAssignors(ctx context.Context) error {
+	root, err := repository()
+	if err != nil {
+		return err
+	}
+	out, err := b.capture(ctx, 5*time.Minute, "assignors", "go", "test", "-C", root, "./internal/assignor",
+		"-run", "^$", "-bench", "^BenchmarkChange$", "-benchtime", "50x", "-count", strconv.Itoa(b.runs))
+	if err != nil {
+		return err
+	}
+	rows := regexp.MustCompile(`(?m)^BenchmarkChange/(\S+?)(?:-\d+)?\s+\d+\s+(\d+) ns/op`).FindAllStringSubmatch(out, -1)
+	if len(rows) == 0 {
+		return fmt.Errorf("the benchmark printed no results:\n%s", out)
+	}
+	for _, row := range rows {
+		ns, err := strconv.ParseFloat(row[2], 64)
+		if err != nil {
+			return err
+		}
+		b.figure("groups", "assignment for 10,000 members, "+row[1], "ms").target(10).add(ns / 1e6)
+	}
+	return nil
+}
