@@ -13,8 +13,9 @@ import (
 const (
 	groupSize         = 100
 	heartbeatInterval = 5 * time.Second // the default of both servers
-	// countWindow is a multiple of the interval, so that it does not matter when it starts.
+	// The windows are multiples of the interval, so that it does not matter when they start.
 	countWindow = 2 * heartbeatInterval
+	restWindow  = 4 * heartbeatInterval
 
 	heldLabel  = "held heartbeats: "
 	plainLabel = "no short interval: "
@@ -41,6 +42,9 @@ func (b *bench) measureConsumerGroups(ctx context.Context) error {
 			return err
 		}
 		if err := b.measureStandingGroups(ctx, servers); err != nil {
+			return err
+		}
+		if err := recordCPU(ctx, servers, "CPU without members"); err != nil {
 			return err
 		}
 		b.progress("consumer groups: cold starts …")
@@ -111,29 +115,34 @@ func (b *bench) measureStandingGroups(ctx context.Context, servers []*coordinato
 	if err := sleep(ctx, countWindow); err != nil {
 		return err
 	}
-	return measureRest(ctx, servers, groups)
+	for _, g := range groups {
+		g.heartbeats.Store(0)
+	}
+	if err := recordCPU(ctx, servers, "CPU with a stable group of 100"); err != nil {
+		return err
+	}
+	for _, s := range servers {
+		s.record("heartbeats of a stable group of 100", "1/s", 0, float64(groups[s].heartbeats.Load())/restWindow.Seconds())
+	}
+	return nil
 }
 
-// measureRest measures what stable groups cost. The load is so low that all servers share
-// one window.
-func measureRest(ctx context.Context, servers []*coordinator, groups map[*coordinator]*readers) error {
-	const window = 3 * countWindow
-	heartbeats, cpu := make([]int64, len(servers)), make([]time.Duration, len(servers))
+// recordCPU records what the servers use during restWindow. Their load is so low that they
+// need not take turns.
+func recordCPU(ctx context.Context, servers []*coordinator, name string) error {
+	used := make([]time.Duration, len(servers))
 	err := together(len(servers), func(i int) error {
-		s, g := servers[i], groups[servers[i]]
-		sent := g.heartbeats.Load()
-		before, err1 := s.cpu()
-		err2 := sleep(ctx, window)
-		after, err3 := s.cpu()
-		heartbeats[i], cpu[i] = g.heartbeats.Load()-sent, after-before
+		before, err1 := servers[i].cpu()
+		err2 := sleep(ctx, restWindow)
+		after, err3 := servers[i].cpu()
+		used[i] = after - before
 		return cmp.Or(err1, err2, err3)
 	})
 	if err != nil {
 		return err
 	}
 	for i, s := range servers {
-		s.record("a stable group of 100: heartbeats", "1/s", 0, float64(heartbeats[i])/window.Seconds())
-		s.record("… CPU of the server", "% of a core", 0, 100*cpu[i].Seconds()/window.Seconds())
+		s.record(name, "% of a core", 0, 100*used[i].Seconds()/restWindow.Seconds())
 	}
 	return nil
 }
