@@ -195,8 +195,10 @@ func newSticky(l *lineup, s Snapshot) *sticky {
 		was.members = l.follow(was.target)
 	}
 	pairOf := make([]int32, len(l.ids)) // in the class at hand, plus 1
+	kept := make([]int32, len(st.threads))
 	for k := range l.classes {
 		st.addClass(k, was, pairOf)
+		st.countKept(&st.classes[k], kept)
 	}
 	return st
 }
@@ -280,14 +282,33 @@ func (st *sticky) addClass(k int, was previous, pairOf []int32) {
 				c.pairs[x].had++
 				c.strays = append(c.strays, stray{at, x})
 			default:
-				c.pairs[x].had++
-				c.units[c.pairs[x].first+owner.Stream].had++
 				share.Owners[i] = owner
 			}
 		}
 	}
 	for _, x := range c.consumers {
 		pairOf[x.member] = 0
+	}
+}
+
+// countKept adds the partitions that addClass left in place to what units and pairs had. In
+// addClass's own loop, each count would have to wait for a chain of lookups. kept is zeroed
+// scratch space, by thread.
+func (st *sticky) countKept(c *stickyClass, kept []int32) {
+	for _, t := range c.topics {
+		for _, owner := range st.shares[t].Owners {
+			if owner != Nobody {
+				kept[st.first[owner.Member]+owner.Stream]++
+			}
+		}
+	}
+	for x := range c.pairs {
+		p := &c.pairs[x]
+		for i := p.first; i < p.end; i++ {
+			u := &c.units[i]
+			u.had, kept[u.thread] = kept[u.thread], 0
+			p.had += u.had
+		}
 	}
 }
 
