@@ -28,11 +28,12 @@ func (l *lineup) divideByRange(strategy string) *Assignment {
 		cg := l.sortedThreads(class) // one list for all topics with the same consumers
 		for _, t := range class.topics {
 			share := &l.shares[t]
-			share.Owners = nobody(len(share.Partitions))
+			pt := len(share.Partitions)
 			if len(cg) == 0 {
+				share.Owners = nobody(pt)
 				continue
 			}
-			pt := len(share.Partitions)
+			share.Owners = make([]Thread, pt)
 			var place []int32 // of the partitions in PT; nil is by number
 			if strategy == StrategyRange {
 				place = byHome(share.Partitions)

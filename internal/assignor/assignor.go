@@ -103,26 +103,32 @@ func Assign(name string, members []Member, topics []Topic) Result {
 		}
 		owners[t] = now
 	}
-	moves := listMoves(topics, previous, owners, moved)
-	for i := range moves {
-		if from := moves[i].From; from != Nobody {
-			changed[from] = true
-		}
-		if to := moves[i].To; to != Nobody {
-			changed[to] = true
-		}
-	}
+	moves := listMoves(topics, previous, owners, moved, changed)
 	return Result{collect(members, topics, owners, sizes, changed), moves}
 }
 
-// listMoves returns the differences between two targets, of which there are count.
-func listMoves(topics []Topic, previous, next [][]rebalance.Thread, count int) []Move {
-	moves := slices.Grow([]Move(nil), count)
-	for t, topic := range topics {
+// listMoves returns the differences between two targets, of which there are count. It marks
+// their members as changed.
+func listMoves(topics []Topic, previous, next [][]rebalance.Thread, count int, changed []bool) []Move {
+	if count == 0 {
+		return nil
+	}
+	moves := make([]Move, count)
+	rest := moves
+	for t := range topics {
 		was := previous[t]
-		for n, to := range next[t] {
-			if from := was[n]; from.Member != to.Member {
-				moves = append(moves, Move{Partition{topic.ID, int32(n)}, from.Member, to.Member})
+		for n, owner := range next[t] {
+			from, to := was[n].Member, owner.Member
+			if from == to {
+				continue
+			}
+			m := &rest[0] // in place: copying a literal is slower
+			m.Topic, m.Number, m.From, m.To, rest = topics[t].ID, int32(n), from, to, rest[1:]
+			if from != Nobody {
+				changed[from] = true
+			}
+			if to != Nobody {
+				changed[to] = true
 			}
 		}
 	}
@@ -223,14 +229,19 @@ func assignRange(s rebalance.Snapshot, members []Member) (_ *rebalance.Assignmen
 // collect returns the targets that differ from the previous ones. Only changed members can have one.
 func collect(members []Member, topics []Topic, owners [][]rebalance.Thread, sizes []int32, changed []bool) map[int32][]Partition {
 	lists, count := make([][]Partition, len(changed)), 0
-	for t, topic := range topics {
+	for i, is := range changed {
+		if is && sizes[i] > 0 {
+			lists[i] = make([]Partition, sizes[i])
+			count++
+		}
+	}
+	filled := make([]int32, len(changed))
+	for t := range topics {
 		for n, owner := range owners[t] {
 			if i := owner.Member; i != Nobody && changed[i] {
-				if lists[i] == nil {
-					lists[i] = make([]Partition, 0, sizes[i])
-					count++
-				}
-				lists[i] = append(lists[i], Partition{topic.ID, int32(n)})
+				p := &lists[i][filled[i]]
+				p.Topic, p.Number = topics[t].ID, int32(n)
+				filled[i]++
 			}
 		}
 	}
