@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -64,13 +65,81 @@ func TestKafkaConsumerGroupsTool(t *testing.T) {
 		return err == nil && got["orders"][0].At == 3
 	})
 
+	kafka.checkGroupsTool(c, consumerGroupsRuns)
+}
+
+// Kafka's tools describe a consumer group that has members of both protocols, reset it once it
+// is empty, and decode its records.
+func TestKafkaToolsOnConsumerGroup(t *testing.T) {
+	t.Parallel()
+	c, g := withHolds.start(t, 2, "cooperative-sticky")
+	kafka := newPeer(c.sandbox, "kafka-4.4")
+	g.addAs(clientNamed("franz-go"), "old")
+	g.settle("a classic member joins")
+	g.template.topic = "^eve"
+	g.addAs(franzConsumer, "new")
+	until(t, patience, "both members have a partition", func() bool {
+		members := g.awaitStable("the other joins").Members
+		return len(members[0].Assignment) > 0 && len(members[1].Assignment) > 0
+	})
+	epoch := fmt.Sprint(g.settle("the other joins"))
+	kafka.checkGroupsTool(c, [][]string{
+		{"--list --state stable --type consumer", `^stock +Consumer +Stable`},
+		{"--list --type classic", `\AGROUP +TYPE\s*\z`},
+		{"--describe --group stock", `^stock +events +[01] +\d+ +\d+ +-?\d+ +\S+ +/127.0.0.1 +old`, `^stock +events +[01] .* new`},
+		{"--describe --group stock --members --verbose",
+			`^stock .* old +1 +` + epoch + ` +events:[01] +` + epoch + ` +events:[01] +false`, `^stock .* new +1 +` + epoch + ` +events:[01] +` + epoch + ` +events:[01] +true`},
+		{"--describe --group stock --state --verbose", `^stock .* uniform +Stable +` + epoch + ` +` + epoch + ` +2`},
+		{"--reset-offsets --group stock --topic events --to-offset 1 --execute", `current state is Stable`},
+		{"--delete-offsets --group stock --topic events:0", `actively subscribed`},
+		{"--delete --group stock", `GroupNotEmpty`},
+	})
+	for _, m := range g.live() { // the classic member first, or the group would become a classic one
+		g.leave(m)
+	}
+	kafka.checkGroupsTool(c, [][]string{
+		{"--list --state --type", `^stock +Consumer +Empty`},
+		{"--reset-offsets --group stock --topic events:0 --to-offset 1 --execute", `^stock +events +0 +1`},
+		{"--describe --group stock", `^stock +events +0 +1 `},
+		{"--delete --group stock", `successful`},
+		{"--list", `\A\s*\z`},
+	})
+
+	c.terminate()
+	dump := c.dumpOffsetsLog()
+	for line := range strings.Lines(dump) {
+		if strings.HasPrefix(line, "|") && !strings.Contains(line, `key: {"type":"`) || strings.Contains(line, "rror") || strings.Contains(line, "isvalid: false") {
+			t.Errorf("kafka-dump-log: %s", line)
+		}
+	}
+	for _, record := range []string{
+		`"type":"3".*"epoch":` + epoch + `,"metadataHash":-?\d+`,
+		`"type":"5".*"clientId":"old".*"subscribedTopicNames":\["events"\].*"sessionTimeoutMs":290000,"supportedProtocols":\[\{"name":"cooperative-sticky"`,
+		`"type":"5".*"clientId":"new".*"subscribedTopicRegex":".*eve.*"serverAssignor":"uniform"`,
+		`"type":"6".*"assignmentEpoch":` + epoch + `\b`,
+		`"type":"7".*"topicPartitions":\[\{"topicId":"[\w-]{22}","partitions":\[[01]\]`,
+		`"type":"8".*"memberEpoch":` + epoch + `,.*"assignedPartitions":\[\{"topicId":"[\w-]{22}","partitions":\[[01]\],"assignmentEpochs":\[\d+\]`,
+		`"type":"16".*"topics":\["events"\]`,
+		`"type":"1".*"commitTimestamp":\d+,"topicId":"[\w-]{22}"`,
+		`"type":"3".*payload: <DELETE>`,
+	} {
+		if len(lacks(dump, record)) > 0 {
+			t.Errorf("kafka-dump-log prints no %s", record)
+		}
+	}
+}
+
+// checkGroupsTool runs kafka-consumer-groups with the first word of each run as its arguments,
+// and looks for the others in its output.
+func (p *peer) checkGroupsTool(c *cluster, runs [][]string) {
+	p.t.Helper()
 	var lines [][]string
-	for _, run := range consumerGroupsRuns {
+	for _, run := range runs {
 		lines = append(lines, strings.Fields("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand --timeout 60000 --bootstrap-server "+c.kafka+" "+run[0]))
 	}
-	for i, out := range kafka.tools(lines...) {
-		for _, wrong := range lacks(out, consumerGroupsRuns[i][1:]...) {
-			t.Errorf("%s: %s", consumerGroupsRuns[i][0], wrong)
+	for i, out := range p.tools(lines...) {
+		for _, wrong := range lacks(out, runs[i][1:]...) {
+			p.t.Errorf("%s: %s", runs[i][0], wrong)
 		}
 	}
 }

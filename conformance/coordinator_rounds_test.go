@@ -47,16 +47,19 @@ func TestCoordinatorRounds(t *testing.T) {
 }
 
 // With 64 groups, the etcd of a daemon that was stopped can take over a minute to catch up under
-// the race detector, so this test has 16.
+// the race detector, so this test has 16. Its daemons hold heartbeats, for less than the clients' timeout.
 func TestCoordinatorRoundsWithRaceDetector(t *testing.T) {
 	soakOnly(t, "keeps two cores busy for minutes")
-	playRounds(newSandbox(t), must(t, musterBinary), 10, 3, 7)
+	playRounds(newSandbox(t), must(t, musterBinary), 10, 3, 7, "--group-consumer-heartbeat-hold-ms", "500")
 }
 
-func playRounds(b *sandbox, binary string, rounds, java, franz int) {
+func playRounds(b *sandbox, binary string, rounds, java, franz int, flags ...string) {
 	t := b.t
 	need(t, "etcdctl", "kcat")
-	c := newThree(b, "--session-timeout", "3s", "--group-initial-rebalance-delay-ms", "0", "--offsets-commit-timeout-ms", "2000")
+	session := fmt.Sprint(crowdSession.Milliseconds())
+	c := newThree(b, append(flags, "--session-timeout", "3s", "--group-initial-rebalance-delay-ms", "0", "--offsets-commit-timeout-ms", "2000",
+		"--group-consumer-min-session-timeout-ms", session, "--group-consumer-session-timeout-ms", session,
+		"--group-consumer-min-heartbeat-interval-ms", "1000", "--group-consumer-heartbeat-interval-ms", "1000")...)
 	c.use(binary)
 	r := &coordinatorRounds{network: newNetwork(c), random: newRandom(t)}
 	c.startAll()

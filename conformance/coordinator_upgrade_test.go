@@ -170,8 +170,8 @@ func TestRestoreOfCoordinators(t *testing.T) {
 			continue
 		}
 		until(t, patience, g.name+" is empty", func() bool {
-			described, err := admin.DescribeGroups(t.Context(), g.name)
-			return err == nil && described[g.name].State == "Empty"
+			listed, err := admin.ListGroups(t.Context())
+			return err == nil && listed[g.name].State == "Empty"
 		})
 	}
 	w.awaitAnswers("before the backup")

@@ -52,6 +52,7 @@ type partitionOffsets [crowdPartitions]int64
 
 type crowdGroup struct {
 	name, client string
+	consumer     bool // it uses the consumer protocol
 	members      []*crowdMember
 	acknowledged partitionOffsets // the highest that a commit or an OffsetFetch has confirmed
 	committed    partitionOffsets // the highest that members were told; fetched for muster consume, which does not print it
@@ -128,12 +129,14 @@ func (w *crowd) produce(client *kgo.Client, p int32) {
 	}
 }
 
-// addGroups starts n groups of a client. The first pairs of them have two members.
+// addGroups starts n groups of a client. The first pairs of them have two members. Every third
+// group of Java or franz-go uses the consumer protocol.
 func (w *crowd) addGroups(client string, n, pairs int) (added []*crowdGroup) {
 	w.t.Helper()
 	var inJVM []string
 	for i := range n {
 		g := &crowdGroup{name: fmt.Sprintf("%s-%d", client, len(w.groups)), client: client}
+		g.consumer = i%3 == 1 && (client == byJava || client == byFranz)
 		for range 1 + min(max(pairs-i, 0), 1) {
 			if args := w.addMember(g); client == byJava {
 				inJVM = append(inJVM, args.list()...)
@@ -156,6 +159,9 @@ func (w *crowd) addGroups(client string, n, pairs int) (added []*crowdGroup) {
 func (w *crowd) addMember(g *crowdGroup) memberArgs {
 	w.t.Helper()
 	a := memberArgs{address: w.kafka, group: g.name, topic: crowdTopic, name: fmt.Sprintf("%s.%d", g.name, len(g.members)), assignor: "range", session: crowdSession}
+	if g.consumer {
+		a.assignor = "server-uniform"
+	}
 	m := &crowdMember{groupMember: groupMember{memberOutput: memberOutput{name: a.name}, translate: func(line string) []string { return []string{line} }}}
 	m.leave = func() { m.process.signal(syscall.SIGTERM) }
 	switch g.client {
@@ -271,7 +277,7 @@ func (w *crowd) await(what string, holds func(*crowdGroup) bool) string {
 		w.mu.Lock()
 		w.collect()
 		for _, g := range waiting {
-			took[g.client] = since(began)
+			took[g.client+map[bool]string{true: "-consumer"}[g.consumer]] = since(began)
 		}
 		waiting = slices.DeleteFunc(waiting, holds)
 		for _, g := range waiting {

@@ -46,14 +46,26 @@ func franzMember(ctx context.Context, a memberArgs) error {
 // franzMemberTo is franzMember for a process that has many members.
 func franzMemberTo(ctx context.Context, a memberArgs, out, logs io.Writer, more ...kgo.Opt) error {
 	balancer := map[string]kgo.GroupBalancer{"range": kgo.RangeBalancer(), "roundrobin": kgo.RoundRobinBalancer(),
-		"sticky": kgo.StickyBalancer(), "cooperative-sticky": kgo.CooperativeStickyBalancer()}[a.assignor]
+		"sticky": kgo.StickyBalancer(), "cooperative-sticky": kgo.CooperativeStickyBalancer(),
+		"server-uniform": kgo.StickyBalancer(), "server-range": kgo.RangeBalancer()}[a.assignor]
 	options := []kgo.Opt{kgo.SeedBrokers(strings.Split(a.address, ",")...), kgo.ClientID(a.name), kgo.ConsumerGroup(a.group),
 		kgo.ConsumeTopics(a.topic), kgo.Balancers(balancer), kgo.SessionTimeout(a.session), kgo.HeartbeatInterval(memberHeartbeat),
 		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.WithLogger(kgo.BasicLogger(logs, kgo.LogLevelInfo, func() string { return time.Now().Format("15:04:05.000 ") })),
 		kgo.OnPartitionsAssigned(func(_ context.Context, client *kgo.Client, _ map[string][]int32) {
 			_, generation := client.GroupMetadata()
 			fmt.Fprintln(out, "assigned", generation)
+		}),
+		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, lost map[string][]int32) {
+			if len(lost) > 0 {
+				fmt.Fprintln(out, "lost")
+			}
 		})}
+	if strings.HasPrefix(a.assignor, "server-") {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	if strings.HasPrefix(a.topic, "^") {
+		options = append(options, kgo.ConsumeRegex())
+	}
 	if a.instance != "" {
 		options = append(options, kgo.InstanceID(a.instance))
 	}
@@ -65,7 +77,7 @@ func franzMemberTo(ctx context.Context, a memberArgs, out, logs io.Writer, more 
 	for ctx.Err() == nil {
 		records, next := client.PollFetches(ctx).Records(), map[int32]int64{}
 		for _, r := range records {
-			fmt.Fprintln(out, "read", r.Partition, r.Offset, string(r.Value))
+			fmt.Fprintln(out, "read", r.Partition, r.Offset, string(r.Value), time.Now().UnixMicro())
 			next[r.Partition] = r.Offset + 1
 		}
 		if err := client.CommitRecords(ctx, records...); err != nil {

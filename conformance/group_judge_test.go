@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// position is an offset in a partition of a classic group's topic.
+// position is an offset in a partition of a group's topic.
 type position struct {
 	partition int32
 	offset    int64
@@ -22,6 +23,7 @@ type memberEvent struct {
 	position
 	generation int32 // negative if the client had lost its membership before it reported the assignment
 	value      string
+	at         int64 // when it was read, in µs; 0 if the program does not tell
 }
 
 // memberOutput is what one process printed.
@@ -29,6 +31,7 @@ type memberOutput struct {
 	name           string
 	generation     int32
 	reads, commits []memberEvent
+	losses         int
 }
 
 func (m *memberOutput) parse(line string) (err error) {
@@ -37,11 +40,13 @@ func (m *memberOutput) parse(line string) (err error) {
 	case "assigned":
 		_, err = fmt.Sscan(rest, &m.generation)
 	case "read":
-		_, err = fmt.Sscan(rest, &e.partition, &e.offset, &e.value)
+		_, err = fmt.Sscan(rest+" 0", &e.partition, &e.offset, &e.value, &e.at)
 		m.reads = append(m.reads, e)
 	case "committed":
 		_, err = fmt.Sscan(rest, &e.partition, &e.offset)
 		m.commits = append(m.commits, e)
+	case "lost":
+		m.losses++
 	default:
 		err = fmt.Errorf("unknown verb %q", verb)
 	}
@@ -56,7 +61,10 @@ type groupLog struct {
 }
 
 func (l *groupLog) decode(r *kgo.Record) error {
-	if r.Key[1] == 2 {
+	switch {
+	case r.Key[1] > 2, r.Key[1] == 2 && r.Value == nil: // the group is or becomes a consumer group
+		return nil
+	case r.Key[1] == 2:
 		return l.decodeGroup(r.Value)
 	}
 	var key kmsg.OffsetCommitKey
@@ -98,15 +106,16 @@ func (l *groupLog) decodeGroup(data []byte) error {
 	return nil
 }
 
-// groupEvidence is everything that is known of a classic group's run.
+// groupEvidence is everything that is known of a group's run.
 type groupEvidence struct {
 	produced map[position]string // the acknowledged records that the group must have read
 	members  []*memberOutput
 	log      groupLog // empty if the topic is in etcd, which keeps only the newest record of each key
+	timed    bool     // no session of a running member may end, so no two members ever read a partition at a time
 }
 
 func (e *groupEvidence) violations() []string {
-	return slices.Concat(e.lostRecords(), e.sharedPartitions(), e.lostCommits())
+	return slices.Concat(e.lostRecords(), e.sharedPartitions(), e.lostCommits(), e.overlaps())
 }
 
 func (e *groupEvidence) lostRecords() (wrong []string) {
@@ -149,6 +158,32 @@ func (e *groupEvidence) sharedPartitions() (wrong []string) {
 	return wrong
 }
 
+// overlaps finds members that read a partition after its next owner had begun.
+func (e *groupEvidence) overlaps() (wrong []string) {
+	type read struct {
+		memberEvent
+		by string
+	}
+	var reads []read
+	for _, m := range e.members {
+		for _, r := range m.reads {
+			if e.timed && r.at != 0 && r.generation >= 0 {
+				reads = append(reads, read{r, m.name})
+			}
+		}
+	}
+	slices.SortStableFunc(reads, func(a, b read) int { return cmp.Compare(a.at, b.at) })
+	newest := map[int32]read{}
+	for _, r := range reads {
+		if n := newest[r.partition]; r.generation >= n.generation {
+			newest[r.partition] = r
+		} else if r.by != n.by {
+			wrong = append(wrong, fmt.Sprintf("%s read %+v while %s was reading in generation %d", r.by, r.memberEvent, n.by, n.generation))
+		}
+	}
+	return wrong
+}
+
 // lostCommits finds acknowledged commits that are not in the log, or before which a
 // successor started: a member of a later generation, or a restarted static member.
 func (e *groupEvidence) lostCommits() (wrong []string) {
@@ -186,10 +221,12 @@ func (e *groupEvidence) lostCommits() (wrong []string) {
 
 // The judge accepts a handover in which an uncommitted record is read twice, and finds each kind of fault.
 func TestGroupJudge(t *testing.T) {
-	const first = "assigned 1,read 0 0 x,committed 0 1,read 0 1 y"
+	const first = "assigned 1,read 0 0 x,committed 0 1,read 0 1 y 20"
 	for _, c := range []struct{ name, output, want string }{
 		{"b", "assigned 2,read 0 1 y,read 0 2 z,committed 0 3", ""},
 		{"a", "assigned 1,read 0 1 y,read 0 2 z", ""},
+		{"b", "assigned 2,read 0 1 y 21,read 0 2 z 22", ""},
+		{"b", "assigned 2,read 0 1 y 19,read 0 2 z 22", "while b was reading"},
 		{"b", "assigned 2,read 0 1 y,committed 0 3", "nobody read"},
 		{"b", "assigned 2,read 0 2 y", "want the value z"},
 		{"b", "assigned 1,read 0 2 z", "a and b both read"},
@@ -203,6 +240,7 @@ func TestGroupJudge(t *testing.T) {
 		e := groupEvidence{
 			produced: map[position]string{{0, 0}: "x", {0, 1}: "y", {0, 2}: "z"},
 			members:  []*memberOutput{{name: "a"}, {name: c.name}},
+			timed:    true,
 			log:      groupLog{commits: map[position]bool{{0, 1}: true, {0, 3}: true}, owners: map[int32]map[int32]string{1: {0: "a"}, 2: {0: "b"}}},
 		}
 		for i, output := range []string{first, c.output} {

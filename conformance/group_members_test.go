@@ -19,6 +19,12 @@ import (
 //	committed PARTITION OFFSET    once the coordinator has acknowledged the commit
 //
 // and closes its client on SIGTERM.
+//
+// The programs of consumerClients also take the assignors server-uniform and server-range, which
+// select the consumer protocol. The generation is then the member epoch, and a topic that starts
+// with ^ is a regular expression. These programs end each read with the time in µs, and print
+//
+//	lost                          when the client finds that it is no longer a member
 
 // memberArgs are the arguments of a member program.
 type memberArgs struct {
@@ -34,16 +40,28 @@ func (a memberArgs) list() []string {
 // memberCommand installs what a member program needs and returns its command line.
 type memberCommand func(*outside, memberArgs) []string
 
-// groupClient is a client that can join a classic group.
+// groupClient is a client that can join a group.
 type groupClient struct {
 	client, version string
 	assignors       []string
 	static          bool // it supports instance ids
 	short           bool // it takes part in the short run
+	consumer        bool // it uses the consumer protocol
 	command         memberCommand
 }
 
-func (c *groupClient) String() string { return c.client + "-" + c.version }
+func (c *groupClient) String() string {
+	if c.consumer {
+		return c.client + "-" + c.version + "-consumer"
+	}
+	return c.client + "-" + c.version
+}
+
+// withConsumerProtocol returns the same client, set to the protocol of KIP-848.
+func (c groupClient) withConsumerProtocol() *groupClient {
+	c.consumer = true
+	return &c
+}
 
 var (
 	allAssignors        = []string{"range", "roundrobin", "sticky", "cooperative-sticky"}
@@ -63,6 +81,13 @@ var groupClients = []*groupClient{
 	{client: "Java", version: "0.10.2.2", assignors: allAssignors[:2], command: javaMember("0.10.2.2")},
 	{client: "Java", version: "0.9.0.1", assignors: allAssignors[:2], command: javaMember("0.9.0.1")},
 }
+
+// bilingualClients have both protocols, and consumerClients are the same with the newer one.
+var (
+	bilingualClients = []*groupClient{clientNamed("Java-4.4"), clientNamed("confluent-kafka"), clientNamed("franz-go")}
+	consumerClients  = []*groupClient{clientNamed("Java-4.4").withConsumerProtocol(), clientNamed("confluent-kafka").withConsumerProtocol(), franzConsumer}
+	franzConsumer    = clientNamed("franz-go").withConsumerProtocol()
+)
 
 // clientNamed returns the first client whose name and version start with a prefix.
 func clientNamed(prefix string) *groupClient {

@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -26,20 +27,21 @@ const (
 	longSession  = 290 * time.Second // outlasts every wait of a test
 )
 
-// groupRun is a classic group of member programs under a steady producer.
+// groupRun is a group of member programs under a steady producer.
 type groupRun struct {
 	*outside
-	client     *kgo.Client
-	partitions int32
-	template   memberArgs // the arguments that all members share
-	static     bool
-	compacted  bool                // the log has only the newest record of each key
-	members    []*groupMember      // in the order of their start
-	due        map[position]string // what was produced before the last settle
+	client    *kgo.Client
+	template  memberArgs // the arguments that all members share
+	server    string     // the assignor of members with the consumer protocol
+	static    bool
+	compacted bool                // the log has only the newest record of each key
+	members   []*groupMember      // in the order of their start
+	due       map[position]string // what was produced before the last settle
 
-	producing sync.Mutex // held during each write; guards the fields below
-	produced  map[position]string
-	ends      map[int32]int64
+	producing  sync.Mutex // held during each write; guards the fields below
+	partitions int32
+	produced   map[position]string
+	ends       map[int32]int64
 }
 
 // groupMember is one process of a member program.
@@ -53,13 +55,15 @@ type groupMember struct {
 	stopped   bool   // by the test
 }
 
-// newGroupRun creates the topic and starts the producer.
+// newGroupRun starts the producer. It creates the topic, unless that has no partitions yet.
 func newGroupRun(o *outside, partitions int, assignor string, session time.Duration) *groupRun {
 	o.t.Helper()
-	g := &groupRun{outside: o, partitions: int32(partitions), produced: map[position]string{}, ends: map[int32]int64{},
+	g := &groupRun{outside: o, partitions: int32(partitions), server: "uniform", produced: map[position]string{}, ends: map[int32]int64{},
 		template: memberArgs{address: o.kafka, group: classicGroup, topic: classicTopic, assignor: assignor, session: session}}
 	g.client = o.connect(kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	o.createTopic(g.client, classicTopic, g.partitions)
+	if partitions > 0 {
+		o.createTopic(g.client, classicTopic, g.partitions)
+	}
 	g.keepOffsetsLog()
 	var producer sync.WaitGroup
 	producer.Go(func() { g.produce(o.t.Context()) })
@@ -115,12 +119,12 @@ func (g *groupRun) produce(ctx context.Context) {
 }
 
 func (g *groupRun) produceRound(ctx context.Context, round int) error {
+	g.producing.Lock()
+	defer g.producing.Unlock()
 	var records []*kgo.Record
 	for i := range 5 * g.partitions {
 		records = append(records, &kgo.Record{Topic: classicTopic, Partition: i % g.partitions, Value: fmt.Appendf(nil, "%d.%d", round, i)})
 	}
-	g.producing.Lock()
-	defer g.producing.Unlock()
 	stuck := time.AfterFunc(javaPatience, g.client.Close)
 	defer stuck.Stop()
 	if err := g.client.ProduceSync(ctx, records...).FirstErr(); err != nil {
@@ -155,6 +159,9 @@ func (g *groupRun) addAs(c *groupClient, name string) *groupMember {
 	args := g.template
 	if args.name = name; g.static {
 		args.instance = name
+	}
+	if c.consumer {
+		args.assignor = "server-" + g.server
 	}
 	m := &groupMember{memberOutput: memberOutput{name: name}, client: c, translate: func(line string) []string { return []string{line} }}
 	if c.client == "kcat" {
@@ -221,18 +228,23 @@ func (m *groupMember) collect() error {
 
 // settle waits until the live members share a generation in which each of them, and each
 // partition, has a record read and committed that was produced after the call.
-// It returns that generation.
+// It returns that generation. Members of a consumer group do not notice every epoch, so there
+// it first waits until the coordinator calls the group stable, and returns the group's epoch.
 func (g *groupRun) settle(after string) int32 {
 	g.t.Helper()
+	began, epoch := time.Now(), int32(0)
+	if slices.ContainsFunc(g.live(), usesConsumerProtocol) {
+		epoch = g.awaitStable(after).Epoch
+	}
 	g.producing.Lock()
 	ends := maps.Clone(g.ends)
 	g.due = maps.Clone(g.produced)
 	g.producing.Unlock()
-	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+	for ; ; time.Sleep(50 * time.Millisecond) {
 		g.collect()
-		why := g.unsettled(ends)
+		why := g.unsettled(ends, epoch == 0)
 		if why == "" {
-			generation := g.live()[0].generation
+			generation := cmp.Or(epoch, g.live()[0].generation)
 			g.t.Logf("%s: generation %d works after %v", after, generation, since(began))
 			return generation
 		}
@@ -243,10 +255,10 @@ func (g *groupRun) settle(after string) int32 {
 }
 
 // unsettled says what settle still waits for, or returns "".
-func (g *groupRun) unsettled(ends map[int32]int64) string {
+func (g *groupRun) unsettled(ends map[int32]int64, classic bool) string {
 	live, served := g.live(), map[int32]bool{}
 	for _, m := range live {
-		if m.generation <= 0 || m.generation != live[0].generation {
+		if classic && (m.generation <= 0 || m.generation != live[0].generation) {
 			return fmt.Sprintf("%s is in generation %d and %s in %d", m.name, m.generation, live[0].name, live[0].generation)
 		}
 		read, works := map[position]bool{}, false
@@ -324,13 +336,22 @@ func (g *groupRun) verdict() []string {
 	if g.compacted {
 		e.log = groupLog{}
 	}
+	if slices.ContainsFunc(g.members, usesConsumerProtocol) {
+		e.log.owners, e.timed = nil, true // only classic groups have a record for each generation
+	}
 	reads, commits := 0, 0
 	for _, m := range g.members {
 		e.members = append(e.members, &m.memberOutput)
 		reads, commits = reads+len(m.reads), commits+len(m.commits)
 	}
 	g.t.Logf("%d records, %d deliveries, %d acknowledged commits, %d generations", len(e.produced), reads, commits, len(e.log.owners))
-	return e.violations()
+	wrong := e.violations()
+	for _, m := range g.members {
+		if m.client.consumer && m.losses > 0 {
+			wrong = append(wrong, m.name+" was fenced")
+		}
+	}
+	return wrong
 }
 
 func (g *groupRun) judge() {

@@ -100,6 +100,7 @@ func TestEveryClientLeads(t *testing.T) {
 // kafka-go labels its subscription as version 1, but writes and reads only the fields of
 // version 0. sarama's sticky assignor rejects the empty user data of a new Python member.
 // Brokers pass subscriptions on unread, so these pairs fail on Kafka as on Muster.
+// Neither broker converts a group of kafka-go, or one with sarama's sticky user data.
 func TestIncompatibleClients(t *testing.T) {
 	soakOnly(t, "downloads and runs Kafka")
 	t.Parallel()
@@ -123,14 +124,19 @@ func TestIncompatibleClients(t *testing.T) {
 			leader := g.add(clientNamed(pair.leader))
 			g.settle(leader.name + " joins")
 			follower := g.add(clientNamed(pair.follower))
-			until(o.t, javaPatience, leader.name+" says "+pair.says, func() bool {
-				return slices.ContainsFunc([]string{leader.process.stderr, leader.process.stdout}, func(path string) bool {
-					text, err := os.ReadFile(path)
-					return err == nil && strings.Contains(string(text), pair.says)
-				})
-			})
+			g.awaitLog(leader, pair.says)
 			leader.kill()
 			follower.kill()
+		}
+		for client, assignor := range map[string]string{"kafka-go": "range", "sarama": "sticky"} {
+			g.template.group, g.template.assignor = client+"-is-not-converted", assignor
+			classic := g.add(clientNamed(client))
+			g.settle(classic.name + " joins")
+			newer := g.add(franzConsumer)
+			g.awaitLog(newer, "GROUP_ID_NOT_FOUND")
+			newer.kill()
+			g.settle(newer.name + " is refused")
+			classic.kill()
 		}
 	}
 	t.Run("Muster", func(t *testing.T) {
@@ -140,6 +146,17 @@ func TestIncompatibleClients(t *testing.T) {
 	t.Run("Kafka", func(t *testing.T) {
 		p, address := startKafka44(newSandbox(t))
 		check(&outside{p.sandbox, address})
+	})
+}
+
+// awaitLog waits until a member has logged a text.
+func (g *groupRun) awaitLog(m *groupMember, text string) {
+	g.t.Helper()
+	until(g.t, javaPatience, m.name+" says "+text, func() bool {
+		return slices.ContainsFunc([]string{m.process.stderr, m.process.stdout}, func(path string) bool {
+			logged, err := os.ReadFile(path)
+			return err == nil && strings.Contains(string(logged), text)
+		})
 	})
 }
 
@@ -214,10 +231,7 @@ func TestGroupRelay(t *testing.T) {
 
 	c.daemon.signal(syscall.SIGTERM)
 	c.daemon.exits(0, patience)
-	files := must(t, func() ([]string, error) {
-		return filepath.Glob(filepath.Join(c.data, "logs", "__consumer_offsets-0", "*.log"))
-	})
-	dump := newPeer(c.sandbox, "kafka-4.4").tool("org.apache.kafka.tools.DumpLogSegments", "--offsets-decoder", "--files", strings.Join(files, ","))
+	dump := c.dumpOffsetsLog()
 	var records strings.Builder
 	for line := range strings.Lines(dump) {
 		if strings.Contains(line, `"generation"`) {
@@ -229,6 +243,15 @@ func TestGroupRelay(t *testing.T) {
 	if wrong := lacks(records.String(), want...); len(wrong) > 0 {
 		t.Errorf("kafka-dump-log: %d records are missing: %s", len(wrong), wrong[0])
 	}
+}
+
+// dumpOffsetsLog has Kafka's tool decode partition 0 of __consumer_offsets.
+func (c *cluster) dumpOffsetsLog() string {
+	c.t.Helper()
+	files := must(c.t, func() ([]string, error) {
+		return filepath.Glob(filepath.Join(c.data, "logs", "__consumer_offsets-0", "*.log"))
+	})
+	return newPeer(c.sandbox, "kafka-4.4").tool("org.apache.kafka.tools.DumpLogSegments", "--offsets-decoder", "--files", strings.Join(files, ","))
 }
 
 // A group reads from three daemons, each of which is killed in turn, the coordinator among them.
@@ -292,6 +315,11 @@ func TestClientsPageOnGroups(t *testing.T) {
 	for _, c := range groupClients {
 		static := map[bool]string{true: "yes", false: "no"}[c.static]
 		if row := fmt.Sprintf("\n| %s | %s | %s | %s |", c.client, c.version, strings.Join(c.assignors, ", "), static); !strings.Contains(string(page), row) {
+			t.Errorf("docs/clients.md has no row that begins with %q", row[1:])
+		}
+	}
+	for _, c := range consumerClients {
+		if row := fmt.Sprintf("\n| %s | %s | `", c.client, c.version); !strings.Contains(string(page), row) {
 			t.Errorf("docs/clients.md has no row that begins with %q", row[1:])
 		}
 	}

@@ -17,6 +17,7 @@
 //	                  and outsiders_programs_test.go are the clients
 //	group_test.go     stock clients share a classic group through faults; group_run_test.go drives them, group_judge_test.go judges,
 //	                  and group_members_test.go, group_go_test.go and group_kcat_test.go are the clients
+//	consumer_test.go  the same for consumer groups and conversions; consumer_run_test.go extends the driver
 //	coordinator_rounds_test.go  64 groups go on while daemons are away; crowd_test.go runs them, and crowd_judge_test.go judges
 //	coordinator_upgrade_test.go upgrade, moves between disk and etcd, and restore
 //	offsets_readers_test.go     clients read __consumer_offsets in etcd

@@ -1,6 +1,8 @@
 import java.io.PrintStream;
 import java.lang.reflect.Field;
 import java.time.Duration;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.HashMap;
@@ -46,11 +48,16 @@ final class Member implements ConsumerRebalanceListener {
         settings.put("bootstrap.servers", args[0]);
         settings.put("group.id", args[1]);
         settings.put("client.id", args[3]);
-        settings.put("partition.assignment.strategy", "org.apache.kafka.clients.consumer." + ASSIGNORS.get(args[4]));
-        settings.put("session.timeout.ms", args[5]);
+        if (args[4].startsWith("server-")) {
+            settings.put("group.protocol", "consumer");
+            settings.put("group.remote.assignor", args[4].substring("server-".length()));
+        } else {
+            settings.put("partition.assignment.strategy", "org.apache.kafka.clients.consumer." + ASSIGNORS.get(args[4]));
+            settings.put("session.timeout.ms", args[5]);
+            settings.put("heartbeat.interval.ms", "500");
+        }
         if (!args[6].isEmpty()) settings.put("group.instance.id", args[6]);
         if (OLD) settings.put("request.timeout.ms", "305000"); // must exceed the session timeout
-        settings.put("heartbeat.interval.ms", "500");
         settings.put("enable.auto.commit", "false");
         settings.put("auto.offset.reset", "earliest");
         return settings;
@@ -63,18 +70,29 @@ final class Member implements ConsumerRebalanceListener {
             closed.join();
         }));
         try (consumer) {
-            consumer.subscribe(List.of(topic), this);
+            subscribe(topic);
             while (!stopping) {
                 var next = new HashMap<TopicPartition, OffsetAndMetadata>();
                 for (var r : poll()) {
-                    out.println("read " + r.partition() + " " + r.offset() + " " + r.value());
-                    next.put(new TopicPartition(topic, r.partition()), new OffsetAndMetadata(r.offset() + 1));
+                    long now = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
+                    out.println("read " + r.partition() + " " + r.offset() + " " + r.value() + " " + now);
+                    next.put(new TopicPartition(r.topic(), r.partition()), new OffsetAndMetadata(r.offset() + 1));
                 }
                 if (!next.isEmpty()) commit(next);
             }
         } finally {
             closed.complete(null);
         }
+    }
+
+    private void subscribe(String topic) throws ReflectiveOperationException {
+        if (!topic.startsWith("^")) {
+            consumer.subscribe(List.of(topic), this);
+            return;
+        }
+        var pattern = Class.forName("org.apache.kafka.clients.consumer.SubscriptionPattern");
+        KafkaConsumer.class.getMethod("subscribe", pattern, ConsumerRebalanceListener.class)
+            .invoke(consumer, pattern.getConstructor(String.class).newInstance(topic), this);
     }
 
     private ConsumerRecords<?, ?> poll() throws ReflectiveOperationException {
@@ -93,6 +111,11 @@ final class Member implements ConsumerRebalanceListener {
 
     @Override
     public void onPartitionsRevoked(Collection<TopicPartition> partitions) {}
+
+    /** Overrides a method that the old versions lack. */
+    public void onPartitionsLost(Collection<TopicPartition> partitions) {
+        out.println("lost");
+    }
 
     @Override
     public void onPartitionsAssigned(Collection<TopicPartition> partitions) {

@@ -8,6 +8,7 @@ import logging
 import signal
 import struct
 import sys
+import time
 from threading import Event
 from typing import NamedTuple
 
@@ -129,7 +130,12 @@ async def run_aiokafka(args: Arguments, stop: Event) -> None:
 
 def run_confluent(args: Arguments, stop: Event) -> None:
     settings = {name.replace("_", "."): value for name, value in args.settings().items()}
-    consumer = confluent_kafka.Consumer({"partition.assignment.strategy": args.assignor, **settings})
+    if args.assignor.startswith("server-"):
+        del settings["session.timeout.ms"], settings["heartbeat.interval.ms"]
+        settings |= {"group.protocol": "consumer", "group.remote.assignor": args.assignor.removeprefix("server-")}
+    else:
+        settings["partition.assignment.strategy"] = args.assignor
+    consumer = confluent_kafka.Consumer(settings)
 
     def assigned(*_: object) -> None:
         # librdkafka serializes the metadata as a tag followed by the generation.
@@ -138,7 +144,7 @@ def run_confluent(args: Arguments, stop: Event) -> None:
             raise ValueError(f"unknown format of group metadata: {tag!r}")
         say(f"assigned {generation}")
 
-    consumer.subscribe([args.topic], on_assign=assigned)
+    consumer.subscribe([args.topic], on_assign=assigned, on_lost=lambda *_: say("lost"))
     while not stop.is_set():
         # Unlike consume, poll never returns a record from before a rebalance callback.
         timeout = 0.2
@@ -147,7 +153,7 @@ def run_confluent(args: Arguments, stop: Event) -> None:
             if r.error():
                 log.warning("poll: %s", r.error())
             else:
-                say(f"read {r.partition()} {r.offset()} {(r.value() or b'').decode()}")
+                say(f"read {r.partition()} {r.offset()} {(r.value() or b'').decode()} {time.time_ns() // 1000}")
         if timeout:
             continue
         try:
