@@ -297,6 +297,17 @@ func TestStopEndsAHold(t *testing.T) {
 	})
 }
 
+func TestGrownTopicReachesAGroupBeforeItsHeartbeat(t *testing.T) {
+	withGroups(t, Config{}, func(t *testing.T, br scenario.Broker, admin *groupClient) {
+		newGroupClient(t, br, "a", "test").beat()
+		admin.grow("orders", 5)
+		time.Sleep(100 * time.Millisecond)
+		if g := admin.ask(&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}}).(*kmsg.ConsumerGroupDescribeResponse).Groups[0]; g.State != "Assigning" {
+			t.Errorf("got %+v", g)
+		}
+	})
+}
+
 func TestNewTopicReachesARegexAtOnce(t *testing.T) {
 	cfg := holding
 	cfg.GroupConsumerAssignmentInterval = -1

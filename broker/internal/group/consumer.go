@@ -257,8 +257,7 @@ func (s *step) depopulate() {
 func (s *step) advanceConsumerGroup() {
 	g, c := s.g, s.g.consumer
 	// Otherwise the next heartbeat does this, which gathers changes as Kafka does.
-	if c.holds > 0 || c.classic > 0 && !slices.ContainsFunc(c.members, (*consumer).sendsHeartbeats) {
-		s.refreshTopics()
+	if c.holds > 0 || c.onlyClassic() {
 		if next := s.assignIfDue(); next != never {
 			s.due(next)
 		}
@@ -280,6 +279,11 @@ func (s *step) advanceConsumerGroup() {
 }
 
 func (s State) moving() bool { return s == Assigning || s == Reconciling }
+
+// onlyClassic reports whether the members that are running all use the classic protocol.
+func (c *consumerGroup) onlyClassic() bool {
+	return c.classic > 0 && !slices.ContainsFunc(c.members, (*consumer).sendsHeartbeats)
+}
 
 // sendsHeartbeats reports whether ConsumerGroupHeartbeat can be expected from a member.
 func (mb *consumer) sendsHeartbeats() bool { return mb.classic == nil && mb.epoch != epochAway }

@@ -2,6 +2,7 @@ package group
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"time"
 
@@ -20,7 +21,7 @@ const maxAssignmentVersion = 3
 // classicProfile returns the profile of a classic member, and its subscription.
 func classicProfile(in *member, protocol string) (p profile, meta kmsg.ConsumerMemberMetadata, err error) {
 	if err := meta.ReadFrom(in.metadata(protocol)); err != nil || meta.Version < 0 {
-		return p, meta, refusal(kerr.UnknownServerError, "the subscription of classic member %q cannot be read", in.id)
+		return p, meta, refusal(kerr.InconsistentGroupProtocol, "the subscription of classic member %q cannot be read", in.id)
 	}
 	p = profile{clientID: in.clientID, host: in.host, rebalanceMs: in.rebalanceMs, names: sortedNames(meta.Topics),
 		classic: &grouprecord.Classic{SessionTimeoutMs: in.sessionMs}}
@@ -67,9 +68,9 @@ func (s *step) joinAsClassic(r *joinRequest) error {
 	g, c, in := s.g, s.g.consumer, r.applicant
 	id := cmp.Or(in.id, s.newID(in))
 	mb, err := s.placeOf(id, in.instance)
-	if in.id != "" && in.instance != nil {
+	if in.id != "" && in.instance != nil && !errors.Is(err, kerr.GroupMaxSizeReached) {
 		if _, unknown := c.identify(id, in.instance); unknown != nil {
-			s.answer(r.call, joinError(in.id, unknown.Code))
+			s.answer(r.call, joinError("", unknown.Code))
 			return nil
 		}
 	}
@@ -94,23 +95,22 @@ func (s *step) joinAsClassic(r *joinRequest) error {
 		return err
 	}
 
-	wasConsumer := mb != nil && mb.classic == nil
+	replacesConsumer := mb != nil && mb.classic == nil && in.instance != nil
 	mb = s.seat(mb, id, in.instance)
 	s.refuseHeld(mb)
-	s.setProfile(mb, p)
-	s.refreshTopics()
-	s.assignIfDue()
-	s.reconcile(mb, mb.epoch, s.ownedPartitions(&meta))
-	mb.expires, mb.syncing = s.after(millis(in.sessionMs)), true
-	s.await(mb)
-
-	resp := &kmsg.JoinGroupResponse{Generation: mb.epoch, ProtocolType: new(ConsumerType), Protocol: new(in.protocols[0].name), MemberID: id}
-	if wasConsumer && s.canDowngrade() {
-		s.noteChange(CauseRejoined, id, "restarted")
-		busy := slices.ContainsFunc(c.members, func(o *consumer) bool { return o != mb && o.deadline != never })
-		s.downgrade(busy || g.consumerState() != Stable)
+	p.rack = cmp.Or(p.rack, mb.rack)
+	resp := &kmsg.JoinGroupResponse{ProtocolType: new(ConsumerType), Protocol: new(in.protocols[0].name), MemberID: id}
+	if replacesConsumer && s.downgradeFor(mb, p, s.ownedPartitions(&meta)) {
 		resp.Protocol = new(g.protocol)
+	} else {
+		s.setProfile(mb, p)
+		s.refreshTopics()
+		s.assignIfDue()
+		s.reconcile(mb, mb.epoch, s.ownedPartitions(&meta))
+		mb.expires, mb.syncing, mb.resend = s.after(millis(in.sessionMs)), true, false
+		s.await(mb)
 	}
+	resp.Generation = mb.epoch
 	s.answerWritten(r.call, resp)
 	return nil
 }

@@ -1,6 +1,7 @@
 package group_test
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -32,15 +33,16 @@ type reader struct {
 	regex                string
 	assignor             *string
 
-	id     string
-	epoch  int32
-	told   []assignor.Partition
-	reads  map[assignor.Partition]bool // false once the group may have removed the reader
-	full   bool                        // the next heartbeat states everything
-	report bool                        // the next heartbeat states what it reads
-	held   *group.ConsumerHeartbeat    // the latest that has arrived
-	joined *kmsg.JoinGroupResponse
-	synced bool
+	id         string
+	epoch      int32
+	firstEpoch int32 // of this process in a consumer group; it cannot commit with an older one
+	told       []assignor.Partition
+	reads      map[assignor.Partition]bool // false once the group may have removed the reader
+	full       bool                        // the next heartbeat states everything
+	report     bool                        // the next heartbeat states what it reads
+	held       *group.ConsumerHeartbeat    // the latest that has arrived
+	joined     *kmsg.JoinGroupResponse
+	synced     bool
 }
 
 func (r *reader) stop() {
@@ -52,7 +54,7 @@ func (r *reader) stop() {
 func (r *reader) restart(classic bool) {
 	w := r.w.world
 	r.stop()
-	r.lives++
+	r.lives, r.firstEpoch = r.lives+1, 0
 	r.stopped, r.classic, r.cooperative, r.timeoutMs = false, classic, w.rand.IntN(2) == 0, 6000+w.rand.Int32N(9000)
 	r.software, r.assignor = pick(w, "", "kgo 1", "apache-kafka-java 4", "librdkafka 2"), pick(w, nil, nil, nil, new(assignor.Range), new(assignor.Uniform))
 	if r.id = ""; !classic {
@@ -187,11 +189,12 @@ func (r *reader) sendHeartbeat(respond func(func())) {
 // receive starts reading new partitions at once, and gives others up after a while.
 func (r *reader) receive(resp *kmsg.ConsumerGroupHeartbeatResponse) {
 	w := r.w
-	r.epoch = resp.MemberEpoch
+	r.epoch, r.firstEpoch = resp.MemberEpoch, cmp.Or(r.firstEpoch, resp.MemberEpoch)
 	r.next(time.Duration(resp.HeartbeatIntervalMillis) * time.Millisecond)
 	if resp.Assignment == nil {
 		return
 	}
+	defer w.lateCommit(r)
 	r.told = partitionsOf(resp.Assignment)
 	for _, p := range r.told {
 		r.report, r.reads[p] = r.report || !r.reads[p], true
@@ -283,13 +286,13 @@ func (r *reader) sendJoin(respond func(func())) {
 		meta.OwnedPartitions = append(meta.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: w.topicName(p.Topic), Partitions: []int32{p.Number}})
 	}
 	req := &kmsg.JoinGroupRequest{Version: 9, Group: name, MemberID: r.id, InstanceID: r.instance, ProtocolType: group.ConsumerType, SessionTimeoutMillis: r.timeoutMs,
-		RebalanceTimeoutMillis: r.timeoutMs, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "common", Metadata: meta.AppendTo(nil)}}}
-	req.Protocols = slices.Insert(req.Protocols, r.lives%2, kmsg.JoinGroupRequestProtocol{Name: r.name, Metadata: meta.AppendTo(nil)})
+		RebalanceTimeoutMillis: r.timeoutMs, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "first", Metadata: meta.AppendTo(nil)}}}
+	req.Protocols = slices.Insert(req.Protocols, r.lives%2, kmsg.JoinGroupRequestProtocol{Name: "second", Metadata: meta.AppendTo(nil)})
 	answered := reply(r, respond, func(resp *kmsg.JoinGroupResponse) int16 { return resp.ErrorCode }, func(resp *kmsg.JoinGroupResponse) {
 		if r.id = resp.MemberID; resp.ErrorCode == 0 {
 			r.joined, r.epoch, r.synced = resp, resp.Generation, false
 		}
-		r.next(0)
+		r.next(r.work())
 	})
 	r.send(func() {
 		w.note("join", r.name, req.MemberID, meta)
@@ -298,6 +301,14 @@ func (r *reader) sendJoin(respond func(func())) {
 		}
 		w.carryOut(w.machine.Join(w.newCall(answered), req, r.name, "/host", w.now))
 	})
+}
+
+// work returns how long a classic reader takes to assign, or to give partitions up.
+func (r *reader) work() time.Duration {
+	if r.w.faults > 0 && r.w.rand.IntN(3) == 0 {
+		return r.w.upTo(3 * time.Second)
+	}
+	return r.w.delay()
 }
 
 // excuse notes that the group may have given the reader's partitions to others.
@@ -320,7 +331,7 @@ func (r *reader) sendSync(respond func(func())) {
 			r.reads[p] = true
 		}
 		r.turn++
-		r.inTurn(r.turn, w.delay(), func() {
+		r.inTurn(r.turn, r.work(), func() {
 			maps.DeleteFunc(r.reads, func(p assignor.Partition, _ bool) bool { return !slices.Contains(told, p) })
 			r.next(0)
 		})

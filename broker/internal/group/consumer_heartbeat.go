@@ -86,7 +86,7 @@ func (s *step) joinConsumer(h *ConsumerHeartbeat) error {
 		if err := s.checkProfile(nil, h.profile(nil), h.regexErr); err != nil {
 			return err
 		}
-		s.upgrade()
+		s.upgrade(h.member)
 	}
 	mb, err := s.placeOf(h.member, h.instance)
 	if err != nil {
@@ -117,7 +117,7 @@ func (s *step) placeOf(id string, instance *string) (*consumer, error) {
 	c := s.g.consumer
 	mb := c.member(id)
 	switch {
-	case mb != nil && instance != nil && c.static[*instance] != mb:
+	case mb != nil && instance != nil && c.static[*instance] != mb && (c.static[*instance] != nil || mb.instance != nil):
 		return nil, refusal(kerr.InvalidRequest, "member %q is in the group without instance id %q", id, *instance)
 	case mb != nil:
 		return mb, nil
@@ -160,6 +160,11 @@ func (s *step) seat(old *consumer, id string, instance *string) *consumer {
 		s.addConsumer(&mb)
 		s.touchMember(id)
 		return &mb
+	case old.instance == nil && instance != nil:
+		s.count(old, -1)
+		old.instance, c.static[*instance] = instance, old
+		s.count(old, 1)
+		s.touch(grouprecord.TypeMember, id)
 	}
 	return old
 }
@@ -248,7 +253,7 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 		s.afterRemoval()
 		return err
 	}
-	s.reconcile(mb, h.epoch, h.owned)
+	s.reconcile(mb, cmp.Or(h.epoch, mb.epoch), h.owned)
 	mb.expires, mb.software = s.after(s.settings().SessionTimeout), softwareOf(h.client)
 
 	knowsAll := h.epoch == mb.epoch && !mb.resend && (!h.full() || mb.hasExactly(h.owned))
@@ -278,7 +283,10 @@ func (s *step) leaveConsumer(mb *consumer, h *ConsumerHeartbeat) {
 	} else {
 		s.endHold(mb)
 		s.g.consumer.release(mb.revoking)
-		mb.revoking, mb.deadline = nil, never
+		mb.revoking, mb.deadline, mb.assigned = nil, never, slices.Clone(mb.assigned)
+		for i := range mb.assigned {
+			mb.assigned[i].epoch = epochJoin // the next process starts there
+		}
 		s.setState(mb, epochAway, mb.state)
 	}
 	s.answerLeave(h.call, &kmsg.ConsumerGroupHeartbeatResponse{MemberID: new(mb.id), MemberEpoch: h.epoch})

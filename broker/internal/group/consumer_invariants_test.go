@@ -1,6 +1,7 @@
 package group_test
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -24,6 +25,7 @@ type mixedHistory struct {
 	crashDuringWrite bool              // of the next write with several records
 	assignedAt       time.Time         // of the latest target that the next one must wait for
 	holds            map[*group.Call]string
+	removed          map[string]bool // the ids of members that have been removed, and may have come back
 	handovers        map[assignor.Partition]handover
 
 	compared *group.Machine // the latest replay that was compared with the machine
@@ -74,7 +76,7 @@ func (w *mixedWorld) checkOutput(out group.Output, _ bool) {
 	w.changed = true
 	for _, r := range out.Targets {
 		w.note("target: "+string(r.Cause), r.Generation, r.Reason, r.Moves)
-		if !w.last.Consumer || strings.Contains(r.Reason, "became") {
+		if !w.last.Consumer || strings.Contains(r.Reason, "converted") {
 			w.assignedAt = time.Time{}
 		}
 		if r.Members > 0 && w.now.Sub(w.assignedAt) < w.settings.AssignmentInterval || r.Generation <= r.Previous || r.Reason == "" {
@@ -111,6 +113,9 @@ func (w *mixedWorld) checkStep() {
 		w.checkClaimed()
 	}
 	w.checkConversion(d)
+	for _, id := range memberIDs(w.last) {
+		w.removed[id] = w.removed[id] || memberOf(d, id) == nil
+	}
 	if w.last = d; d.Consumer {
 		w.checkConsumerGroup(d)
 	} else {
@@ -125,6 +130,9 @@ func (w *mixedWorld) checkStep() {
 }
 
 func (w *mixedWorld) checkConversion(d group.Description) {
+	if stored, _ := w.stored().Summary(name); strings.Contains(d.Reason, "became") && w.unconfirmed == 0 && stored.State == group.Stable {
+		w.failf("a reload would skip the rebalance")
+	}
 	kept := slices.ContainsFunc(memberIDs(w.last), func(id string) bool { return memberOf(d, id) != nil })
 	if d.Consumer == w.last.Consumer || !kept {
 		return
@@ -135,6 +143,11 @@ func (w *mixedWorld) checkConversion(d group.Description) {
 	}
 	if w.note(string(direction)); w.cfg.Consumer.MigrationPolicy != "" && w.cfg.Consumer.MigrationPolicy != direction {
 		w.failf("%s under the policy %s", direction, w.cfg.Consumer.MigrationPolicy)
+	}
+	for _, mb := range w.last.MemberDetails {
+		if d.State == "Stable" && mb.Classic && mb.Epoch != d.Generation {
+			w.failf("the classic group does not rebalance for a member at epoch %d", mb.Epoch)
+		}
 	}
 }
 
@@ -276,9 +289,7 @@ func (w *mixedWorld) checkResponse(r *reader, resp *kmsg.ConsumerGroupHeartbeatR
 		if h.to != who {
 			h = handover{to: who, epoch: h.told}
 		}
-		if h.told = resp.MemberEpoch; w.handovers == nil {
-			w.handovers = map[assignor.Partition]handover{}
-		}
+		h.told = resp.MemberEpoch
 		w.handovers[p] = h
 	}
 }
@@ -289,7 +300,9 @@ func (w *mixedWorld) lateCommit(r *reader) {
 	if owned := r.owned(); len(owned) > 0 && w.rand.IntN(4) > 0 {
 		p = pick(w.world, owned...)
 	}
-	w.commitAs(max(r.epoch+1-w.rand.Int32N(5), 0), r.id, p)
+	if first := r.firstEpoch; first > 0 || r.classic {
+		w.commitAs(max(w.rand.Int32N(r.epoch+2), cmp.Or(first, r.epoch)), r.id, p)
+	}
 }
 
 // commitAs commits to a consumer group. No commit of a former owner may replace a later one's.

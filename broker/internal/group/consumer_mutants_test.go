@@ -2,7 +2,7 @@
 
 package group_test
 
-// consumerMutants must make TestConsumerSchedules fail.
+// consumerMutants must make TestConsumerSchedules or TestLoadRepairsPartialWrites fail.
 var consumerMutants = []mutant{
 	{"no fencing of instances", "consumer.go", "case mb.id != id:", "case false:"},
 	{"instance outlives its member", "consumer.go", "delete(c.static, *mb.instance)", ""},
@@ -11,7 +11,7 @@ var consumerMutants = []mutant{
 	{"removal is not written", "consumer.go", "s.touchMember(mb.id)", ""},
 	{"removal drops a held heartbeat", "consumer.go", "s.refuseHeld(mb)", "c.takeHeld(mb)"},
 	{"held members wait for a target", "consumer.go", "c.holds > 0 || ", ""},
-	{"classic members wait for a target", "consumer.go", " || c.classic > 0 && ", " || false && "},
+	{"classic members wait for a target", "consumer.go", " || c.onlyClassic()", ""},
 
 	{"epoch from the future", "consumer_heartbeat.go", "case h.epoch > mb.epoch:", "case false:"},
 	{"previous epoch without owned partitions", "consumer_heartbeat.go", " || h.owned == nil", ""},
@@ -43,7 +43,7 @@ var consumerMutants = []mutant{
 	{"waiting member is stable", "consumer_reconcile.go", "c.wanted[p], state = mb, grouprecord.Unreleased", "c.wanted[p] = mb"},
 	{"old target of a given up topic", "consumer_reconcile.go", " || !c.subscribes(mb, p):", ":"},
 	{"release wakes nobody", "consumer_reconcile.go", "c.wake(next)", ""},
-	{"previous epoch is not the stated one", "consumer_reconcile.go", "mb.previous = stated", "mb.previous = mb.epoch"},
+	{"previous epoch is not the stated one", "consumer_reconcile.go", "mb.previous != stated {\n\t\tmb.previous = stated", "true {\nmb.previous = mb.epoch"},
 	{"assignment is not written", "consumer_reconcile.go", "\ts.count(mb, 1)\n\ts.touch(grouprecord.TypeCurrent, mb.id)", "s.count(mb, 1)"},
 
 	{"no assignment interval", "consumer_target.go", "c.assignedAt != never && s.now < next", "false"},
@@ -67,9 +67,8 @@ var consumerMutants = []mutant{
 	{"classic member owns nothing", "consumer_classic.go", "s.reconcile(mb, mb.epoch, s.ownedPartitions(&meta))", "_ = meta; s.reconcile(mb, mb.epoch, []partition{})"},
 	{"classic member misses a target", "consumer_classic.go", "return mb.epoch < c.targetEpoch || ", "return "},
 	{"classic member misses free partitions", "consumer_classic.go", "!slices.ContainsFunc(mb.target, taken)", "taken == nil"},
-	{"sync before its write", "consumer_classic.go", "s.answerWritten(call, &kmsg.SyncGroupResponse", "s.answer(call, &kmsg.SyncGroupResponse"},
-	{"takeover keeps the consumer group", "consumer_classic.go", "wasConsumer && s.canDowngrade()", "wasConsumer && false"},
-	{"takeover never rebalances", "consumer_classic.go", "busy || g.consumerState() != Stable", "busy && false"},
+	{"takeover keeps the consumer group", "consumer_classic.go", "replacesConsumer && s.", "replacesConsumer && false && s."},
+	{"takeover never rebalances", "convert.go", "!same || busy || c.behind > 0", "busy && false"},
 
 	{"upgrade under any policy", "convert.go", "case !policy.allows(MigrationUpgrade):", "case false:"},
 	{"downgrade under any policy", "convert.go", " || !s.cfg.Consumer.MigrationPolicy.allows(MigrationDowngrade)", ""},
@@ -79,7 +78,7 @@ var consumerMutants = []mutant{
 	{"upgrade drops a parked sync", "convert.go", "s.answerSync(mb, syncError(kerr.RebalanceInProgress.Code))", ""},
 	{"classic record stays", "convert.go", `s.touch(classicRecord, "")`, ""},
 	{"downgrade forgets partitions", "convert.go", "has := slices.Collect(in.partitions)", "var has []grant"},
-	{"downgrade forgets epochs", "convert.go", "converted: rebalance,", ""},
+	{"downgrade forgets epochs", "convert.go", "converted: rebalance && in.epoch > epochJoin,", ""},
 	{"downgrade is loaded as stable", "records.go", "v.Leader = new(noLeader)", ""},
 
 	{"response ignores a failed write", "journal.go", "call.Response = s.writeError(call.Response, err)", ""},

@@ -57,7 +57,7 @@ func pick[T any](w *world, list ...T) T { return list[w.rand.IntN(len(list))] }
 
 func runMixedSchedule(t *testing.T, seed uint64, counts map[string]int) {
 	w := &mixedWorld{world: &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 1)), now: start, counts: counts}, topics: map[string]assignor.Topic{}}
-	w.judge = w
+	w.judge, w.removed, w.handovers = w, map[string]bool{}, map[assignor.Partition]handover{}
 	defer w.reportPanic()
 	w.faults = pick(w.world, 2, 10, 25)
 	w.settings = group.Settings{SessionTimeout: 10 * time.Second, HeartbeatInterval: 2 * time.Second, AssignmentInterval: pick(w.world, 0, time.Second)}
@@ -143,6 +143,8 @@ func (w *mixedWorld) disturb(classics int) {
 // crash keeps any prefix of the records that are not durable, and may compact the log.
 func (w *mixedWorld) crash() {
 	w.note("crash")
+	live := w.describe()
+	stored, _ := w.stored().Describe(name)
 	n := w.durable + w.rand.IntN(len(w.log)-w.durable+1)
 	if n > w.durable && n < len(w.log) {
 		w.note("torn write")
@@ -152,6 +154,11 @@ func (w *mixedWorld) crash() {
 		w.log = compact(w.log, func() bool { return w.rand.IntN(4) > 0 })
 	}
 	w.reload(len(w.log))
+	for _, id := range memberIDs(stored) {
+		if memberOf(live, id) != nil && memberOf(w.describe(), id) == nil && !w.removed[id] {
+			w.failf("the crash has removed %s", id)
+		}
+	}
 }
 
 // compact removes those of the replaced records for which drop returns true.
@@ -184,7 +191,7 @@ func (w *mixedWorld) changeTopic(topic string) {
 		return
 	}
 	w.unlessReloaded(w.delay(), func() {
-		for name := range w.machine.Watchers() {
+		for name := range w.machine.Outdated() {
 			w.carryOut(w.machine.TopicsChanged(name, w.now))
 		}
 	})
@@ -248,13 +255,25 @@ func (w *mixedWorld) checkCalmChanges() {
 	}
 	w.advance(longestTimeout)
 	w.checkSettled()
-	newcomer.assignor, newcomer.full = new(assignor.Range), true
+	// Each of these must take effect without the help of a later change.
+	for _, change := range []func(){
+		func() { newcomer.assignor = new(assignor.Range) },
+		func() { newcomer.names, newcomer.regex = []string{}, pick(w.world, "t.*", "u") },
+		func() { newcomer.regex = "none" },
+		func() { newcomer.names, w.crashDuringWrite = []string{"t", "u"}, true },
+	} {
+		if w.rand.IntN(2) == 0 {
+			change()
+			newcomer.full = true
+			w.advance(longestTimeout)
+			w.checkSettled()
+		}
+	}
+	w.crashDuringWrite = false
+	w.changeTopic("t")
+	w.advance(w.upTo(2 * time.Second))
+	newcomer.leave()
 	w.advance(longestTimeout)
 	w.checkSettled()
-	if !newcomer.stopped {
-		newcomer.leave()
-		w.advance(longestTimeout)
-		w.checkSettled()
-	}
 	w.calm = false
 }

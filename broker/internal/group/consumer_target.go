@@ -33,9 +33,9 @@ func (s *step) noteChange(cause Cause, id, event string) {
 func (s *step) raiseEpoch() {
 	if g := s.g; !s.bumped || g.generation == g.consumer.targetEpoch {
 		g.generation++
-		s.bumped, g.consumer.progress = true, s.now
 		s.touch(grouprecord.TypeGroup, "")
 	}
+	s.bumped, s.g.consumer.progress = true, s.now
 	s.refreshTopics()
 }
 

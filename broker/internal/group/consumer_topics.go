@@ -219,20 +219,38 @@ func (c *consumerGroup) forgetNames() {
 	maps.DeleteFunc(c.names, func(id uuid.UUID, name string) bool { return c.topics[name].ID != id })
 }
 
-// Watchers iterates over the groups that must be told of a change of topics with TopicsChanged.
-// The others notice it with their next heartbeat.
-func (m *Machine) Watchers() iter.Seq[string] {
+// Outdated iterates over the groups that a change of the daemon's topics may concern.
+func (m *Machine) Outdated() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for g := range m.populated {
-			if c := g.consumer; (c.holds > 0 || c.classic > 0 || len(c.regexes) > 0) && !yield(g.name) {
+			if m.outdated(g.consumer) && !yield(g.name) {
 				return
 			}
 		}
 	}
 }
 
-// TopicsChanged tells a group that Env.TopicsVersion has changed.
+func (m *Machine) outdated(c *consumerGroup) bool {
+	if len(c.regexes) > 0 {
+		return true
+	}
+	for name := range c.subscribed {
+		if now, _ := m.env.Topic(name); now != c.topics[name] {
+			return true
+		}
+	}
+	return false
+}
+
+// TopicsChanged tells a group that is Outdated to look at the topics.
 func (m *Machine) TopicsChanged(name string, now time.Time) Output {
 	s := m.begin(name, now)
+	if s.g == nil || s.g.consumer == nil || s.g.state == Empty {
+		return s.finish()
+	}
+	// At Kafka's pace, the next heartbeat raises the epoch, so that epochs are Kafka's too.
+	if cfg := &m.cfg.Consumer; cfg.RebalanceHeartbeatInterval > 0 || cfg.HeartbeatHold > 0 || s.g.consumer.onlyClassic() {
+		s.refreshTopics()
+	}
 	return s.finish()
 }

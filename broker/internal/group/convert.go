@@ -70,7 +70,7 @@ func (s *step) checkUpgrade(h *ConsumerHeartbeat) error {
 		place = g.static[*h.instance]
 	}
 	switch known := g.member(h.member); {
-	case known != nil && h.instance != nil && place != known:
+	case known != nil && h.instance != nil && place != known && (place != nil || known.instance != nil):
 		return refusal(kerr.InvalidRequest, "member %q is in the group without instance id %q", h.member, *h.instance)
 	case known == nil && place == nil:
 		return s.checkSize(len(g.members))
@@ -79,7 +79,7 @@ func (s *step) checkUpgrade(h *ConsumerHeartbeat) error {
 }
 
 // upgrade converts a classic group that has passed checkUpgrade.
-func (s *step) upgrade() {
+func (s *step) upgrade(joiner string) {
 	g := s.g
 	members, protocols, stable := slices.Clone(g.members), make([]string, len(g.members)), g.state == Stable
 	for i, mb := range members {
@@ -122,7 +122,7 @@ func (s *step) upgrade() {
 	s.lookUpTopics(s.env.TopicsVersion())
 	s.nameFormerTopics()
 	c.hash, c.unverified = hashTopics(c.topics), true
-	if s.noteChange(CauseCoordinator, "", "the classic group became a consumer group"); !stable {
+	if s.noteChange(CauseJoined, joiner, "converted the classic group"); !stable {
 		s.raiseEpoch()
 	}
 }
@@ -150,6 +150,27 @@ func (s *step) canDowngrade() bool {
 	return s.checkRecord("", bytes) == nil && slices.ContainsFunc(c.members[0].classic.Protocols, common)
 }
 
+// downgradeFor converts the group if the static member mb, which has joined with the classic
+// protocol and profile p, was its last consumer member. It reports whether it did.
+func (s *step) downgradeFor(mb *consumer, p profile, owned []partition) bool {
+	g, c := s.g, s.g.consumer
+	s.count(mb, -1)
+	mb.classic, mb.clientID, mb.host, mb.rebalanceMs = p.classic, p.clientID, p.host, p.rebalanceMs
+	s.count(mb, 1)
+	s.touch(grouprecord.TypeMember, mb.id)
+	if !s.canDowngrade() {
+		return false
+	}
+	same := mb.sub.matches(p) && g.generation == c.targetEpoch
+	if same {
+		s.reconcile(mb, mb.epoch, owned)
+	}
+	busy := slices.ContainsFunc(c.members, func(o *consumer) bool { return o.deadline != never })
+	s.noteChange(CauseRejoined, mb.id, "restarted")
+	s.downgrade(!same || busy || c.behind > 0)
+	return true
+}
+
 // downgrade converts a consumer group that has passed canDowngrade. Without rebalance, all
 // members must have reached the current target.
 func (s *step) downgrade(rebalance bool) {
@@ -162,7 +183,7 @@ func (s *step) downgrade(rebalance bool) {
 			}
 		}
 		mb := &member{id: in.id, instance: in.instance, clientID: in.clientID, host: in.host, sessionMs: in.classic.SessionTimeoutMs,
-			rebalanceMs: in.rebalanceMs, assignment: s.encodeAssignment(c, sortGrants(has), in.assignmentVersion()), converted: rebalance, epoch: in.epoch}
+			rebalanceMs: in.rebalanceMs, assignment: s.encodeAssignment(c, sortGrants(has), in.assignmentVersion()), converted: rebalance && in.epoch > epochJoin, epoch: in.epoch}
 		for _, p := range in.classic.Protocols {
 			mb.protocols = append(mb.protocols, protocol{p.Name, p.Metadata})
 		}

@@ -56,7 +56,8 @@ func (s *step) create() {
 		s.dropConsumerGroup()
 		s.g.generation = 0
 		s.enter(Empty)
-		s.save()
+		s.save() // with the protocol type, so that offsets expire from now
+		s.setProtocolType(s.g, "")
 	}
 	if s.g.exists {
 		return

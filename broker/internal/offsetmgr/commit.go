@@ -187,6 +187,7 @@ func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
 		generation = req.Generation
 	}
 	if g, _ := t.groups.Summary(req.Group); g.Consumer {
+		generation = min(generation, req.Generation) // a static member that is away has -2
 		return t.groups.CheckConsumerCommit(req.Group, req.Version, generation, req.Member, c.partitions)
 	}
 	switch isMember, err := t.groups.CheckCommit(req.Group, generation, req.Member, req.Instance, now); {

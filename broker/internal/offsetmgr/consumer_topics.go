@@ -12,8 +12,13 @@ import (
 	"github.com/muster-io/muster/internal/pause"
 )
 
-// topicsPause gathers the changes of topics, such as the creation of many.
-const topicsPause = 50 * time.Millisecond
+// While many topics are being created, the pause after each round gathers them. It grows by
+// topicsRest times the round's duration, which matters only with very many groups.
+const (
+	topicsPause    = 50 * time.Millisecond
+	topicsRest     = 4
+	maxTopicsPause = time.Second
+)
 
 // lookUpTopic returns a topic as a consumer group sees it. Members know topics by id, so one
 // that has yet to get its id does not count.
@@ -36,15 +41,23 @@ func (m *Manager) topicName(id uuid.UUID) string {
 
 // topicsLoop tells consumer groups of changed topics until ctx ends.
 func (m *Manager) topicsLoop(ctx context.Context) {
-	for seen := m.opts.Cluster.TopicsVersion(); ctx.Err() == nil && m.opts.Cluster.AwaitTopics(ctx, seen) == nil; pause.Sleep(ctx, topicsPause) {
+	for seen := m.opts.Cluster.TopicsVersion(); m.opts.Cluster.AwaitTopics(ctx, seen) == nil; {
 		seen = m.opts.Cluster.TopicsVersion()
+		began := time.Now()
 		for _, p := range m.ledPartitions() {
-			m.runtime.Post(p, func(t *shard, _ time.Time) coordinator.Result {
-				for name := range t.groups.Watchers() {
+			call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+				for name := range t.groups.Outdated() {
 					m.post(t, func(now time.Time) group.Output { return t.groups.TopicsChanged(name, now) })
 				}
 				return coordinator.Result{Once: true}
 			})
+			select { // after an error, the groups notice the change with their next heartbeat
+			case <-call.Done():
+			case <-ctx.Done():
+			}
+		}
+		if !pause.Sleep(ctx, min(topicsPause+topicsRest*time.Since(began), maxTopicsPause)) {
+			return
 		}
 	}
 }

@@ -66,11 +66,11 @@ func (t *shard) subscribed(name string) (mayRead func(topic string) bool, foreig
 }
 
 // members returns the members that decide about the expiry of a group's offsets, given those
-// in the registry. Nothing expires during a rebalance, or in a consumer group that had members
-// after oldest. The table knows that time only of classic groups.
+// in the registry. Nothing expires during a classic rebalance, or in a consumer group that had
+// members after oldest. The table knows that time only of classic groups.
 func (t *shard) members(name string, registered offsets.Members, oldest time.Time) offsets.Members {
 	switch g, _ := t.groups.Summary(name); {
-	case g.State == group.Stable:
+	case g.State == group.Stable || g.Consumer && g.State != group.Empty:
 		mayRead, _ := t.subscribed(name)
 		return offsets.Members{Known: true, Some: true, Subscribed: mayRead}
 	case g.State != group.Empty || g.Joining || g.Consumer && g.Since.After(oldest):
