@@ -216,6 +216,31 @@ func TestHeartbeatsSpreadOutAfterARebalance(t *testing.T) {
 	})
 }
 
+func TestLargeGroupWithDifferentSubscriptionsReachesItsTarget(t *testing.T) {
+	withGroups(t, Config{}, func(t *testing.T, br scenario.Broker, admin *groupClient) {
+		admin.createTopic("bills", 56)
+		var members []*groupClient
+		for i := range 60 {
+			m := newGroupClient(t, br, fmt.Sprint("member-", i), "test")
+			join := m.heartbeat()
+			join.SubscribedTopicNames = []string{"bills", "orders"}[:1+i%2]
+			m.send(join)
+			m.accept(0)
+			members = append(members, m)
+		}
+		time.Sleep(time.Second)
+		for range 6 {
+			for _, m := range members {
+				m.beat()
+			}
+			synctest.Wait()
+		}
+		for _, m := range members {
+			m.want(1, 5000)
+		}
+	})
+}
+
 var holding = Config{GroupConsumerHeartbeatHold: 3 * time.Second}
 
 func TestHeldHeartbeatsBringNewsAtOnce(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -111,4 +112,31 @@ func TestRegistryGroupsAreListedOnceInACluster(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+// Kafka's tools ask ConsumerGroupDescribe first, and would take the group for an empty one.
+func TestRegistryMembersFollowAConsumerGroup(t *testing.T) {
+	t.Parallel()
+	_, st, s := coordinating(t, few(t, onePromptCoordinator), map[string]int32{"t": 3})
+	join := &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberID: "a", RebalanceTimeoutMillis: 600_000,
+		SubscribedTopicNames: []string{"t"}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}
+	describe := &kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: []string{"g"}}
+	s.wantCode(join, nil)
+	s.wantCode(&kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: "g", MemberID: "a", MemberEpoch: -1}, nil)
+	s.wantCode(describe, nil)
+	eventually(t, func() string {
+		if key, _, err := registry.GetKey(t.Context(), st, registry.Root("").Group("g").Protocol()); key != nil || err != nil {
+			return "the protocol key is still there"
+		}
+		return ""
+	})
+
+	registerOwner(t, st, "g", "host:1", 0, 1, 2)
+	s.wantCode(describe, kerr.GroupIDNotFound)
+	if g := s.describe(6, "g"); len(g.Members) != 1 {
+		t.Errorf("got %+v", g)
+	}
+	if refusal := s.wantCode(join, kerr.GroupIDNotFound).(*kmsg.ConsumerGroupHeartbeatResponse); !strings.Contains(*refusal.ErrorMessage, "host:1") {
+		t.Errorf("the refusal says %q", *refusal.ErrorMessage)
+	}
 }

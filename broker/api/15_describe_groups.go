@@ -107,7 +107,9 @@ func describeOnce[G any](ctx context.Context, names []string, describe func(cont
 		}
 		for i, name := range batch {
 			d := &description[G]{group: &list[i], err: errs[i], size: size(&list[i])}
-			found.byName[name] = d
+			if found.byName[name] = d; d.size > 2*maxDescribedBytes { // members can share a long subscription in memory
+				d.err, d.size = refuse(kerr.InvalidRequest, "the description of the group exceeds %d MiB", 2*maxDescribedBytes>>20), 0
+			}
 			if total += d.size; total >= maxDescribedBytes {
 				return found, nil
 			}

@@ -31,7 +31,7 @@ func printHelp(out io.Writer, c *cli.Command) error {
 			name = ""
 		}
 		for _, line := range fillLines(strings.SplitAfter(text, " "), width-helpIndent) {
-			fmt.Fprintln(&b, padRight(name, helpIndent)+line)
+			fmt.Fprintln(&b, padRight(name, min(helpIndent, width-textWidth(line)))+line) // a long word starts further left
 			name = ""
 		}
 	}

@@ -35,23 +35,22 @@ type consumerGroup struct {
 	regexes       map[string]*regex
 	topics        map[string]assignor.Topic // the subscribed ones that exist
 	names         map[uuid.UUID]string      // of those, and of others that members may still have
-	topicsVersion uint64                    // of the daemon's topics when topics was filled
-	topicsStale   bool                      // subscribed has changed since
-	hash          int64                     // of topics
+	topicsVersion uint64                    // of the daemon's topics that topics was last compared with
 	regexVersion  uint64                    // of the daemon's topics that regexes were matched with
 	resolving     bool
 
 	targetEpoch int32
-	targetTime  int64   // in Unix ms; 0 if unknown
-	assignedAt  instant // when the assignor last ran; never if the next run need not wait
-	unverified  bool    // the target was loaded, and may be the result of a partial write
-	problem     error   // why the last run's target was not taken
+	targetTime  int64       // in Unix ms; 0 if unknown
+	assignedAt  instant     // when the assignor last finished; never if the next run need not wait
+	unverified  bool        // the target may not fit the members, for example after a load
+	assigning   *Assignment // that the driver is running
+	problem     error       // why the last run's target was not taken
 
-	changes   *joinPhase  // the events since the last target
-	departed  []*consumer // the members that have left since then
-	reason    string      // for the last target
-	rebalance *Rebalance  // while the group is moving
-	progress  instant     // of the latest change
+	changes   *joinPhase        // the events since the last target
+	departed  []assignor.Member // the members that have left since then
+	reason    string            // for the last target
+	rebalance *Rebalance        // while the group is moving
+	progress  instant           // of the latest change
 }
 
 // consumer is a member of a consumer group.
@@ -67,7 +66,7 @@ type consumer struct {
 	epoch    int32
 	previous int32 // the epoch that it had stated when its state last changed
 	state    grouprecord.State
-	target   []partition // these three are sorted, and replaced rather than changed
+	target   []partition // this and the next two lists are sorted; the assignor may be reading this one
 	assigned []grant
 	revoking []grant
 
@@ -248,7 +247,7 @@ func (s *step) populate() {
 // depopulate undoes populate once all members are dropped.
 func (s *step) depopulate() {
 	c := s.g.consumer
-	s.charge(s.g, -consumerGroupOverhead-topicsSize(c.topics))
+	s.charge(s.g, -consumerGroupOverhead)
 	*c = consumerGroup{targetEpoch: c.targetEpoch, reason: c.reason, rebalance: c.rebalance, resolving: c.resolving}
 	delete(s.populated, s.g)
 }
@@ -256,7 +255,7 @@ func (s *step) depopulate() {
 // advanceConsumerGroup ends every step of a consumer group.
 func (s *step) advanceConsumerGroup() {
 	g, c := s.g, s.g.consumer
-	// Otherwise the next heartbeat does this, which gathers changes as Kafka does.
+	// As in Kafka, the next heartbeat asks for the target. These groups cannot wait for one.
 	if c.holds > 0 || c.onlyClassic() {
 		if next := s.assignIfDue(); next != never {
 			s.due(next)
@@ -270,7 +269,7 @@ func (s *step) advanceConsumerGroup() {
 	if was != g.state && !(was.moving() && g.state.moving()) {
 		g.since = s.time.UnixMilli()
 	}
-	if r := c.rebalance; r != nil && !g.state.moving() {
+	if r := c.rebalance; r != nil && !g.state.moving() && !c.unverified && !c.unresolved() {
 		r.Generation, r.Members, r.Protocol, r.Reason, r.Ended = g.generation, len(c.members), s.preferredAssignor(c), c.reason, s.time
 		s.out.Rebalances, c.rebalance = append(s.out.Rebalances, *r), nil
 		c.forgetNames()

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -62,8 +63,12 @@ func (m *Machine) describeConsumers(c *consumerGroup, d *Description) {
 	if c.changes != nil {
 		d.Reason = c.changes.reason()
 	}
-	if c.problem != nil {
-		d.Problem = c.problem.Error()
+	problem := c.problem
+	for _, rx := range c.regexes {
+		problem = cmp.Or(problem, rx.problem)
+	}
+	if problem != nil {
+		d.Problem = problem.Error()
 	}
 	byName := func(list []grant) map[string][]int32 {
 		topics := map[string][]int32{}

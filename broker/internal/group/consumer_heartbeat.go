@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/assignor"
 	"github.com/muster-io/muster/internal/grouprecord"
 )
 
@@ -62,7 +63,8 @@ func (s *step) continueConsumer(h *ConsumerHeartbeat) error {
 		return nil
 	case h.epoch > mb.epoch:
 		return refusal(kerr.FencedMemberEpoch, "member epoch %d is ahead of the coordinator's %d: give up all partitions and join again", h.epoch, mb.epoch)
-	case h.epoch < mb.epoch && (h.epoch != mb.previous || h.owned == nil || !s.g.consumer.ownsAll(mb, h.owned)): // else a response was lost
+	// After a lost response, the member still has its previous epoch.
+	case h.epoch < mb.epoch && (h.epoch != mb.previous || h.owned == nil || !s.g.consumer.ownsAll(mb, h.owned)):
 		return refusal(kerr.FencedMemberEpoch, "member epoch %d is behind the coordinator's %d: give up all partitions and join again", h.epoch, mb.epoch)
 	}
 	p := h.profile(mb)
@@ -247,8 +249,8 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 	s.setProfile(mb, p)
 	s.refreshTopics()
 	s.assignIfDue()
-	if err := s.g.consumer.problem; err != nil && len(mb.assigned)+len(mb.revoking) == 0 && len(mb.target) == 0 {
-		// It would wait in vain. Members with partitions go on reading them.
+	if rx := s.g.consumer.regexes[p.regex]; rx != nil && rx.problem != nil && len(rx.Topics) == 0 {
+		err := rx.problem // it would wait in vain
 		s.removeConsumer(mb, CauseCoordinator, "was removed: "+err.Error())
 		s.afterRemoval()
 		return err
@@ -308,7 +310,7 @@ func (s *step) removeConsumer(mb *consumer, cause Cause, event string) {
 	s.dropConsumer(mb)
 	s.noteChange(cause, mb.id, event)
 	if len(mb.target) > 0 {
-		c.departed = append(c.departed, &consumer{id: mb.id, target: mb.target})
+		c.departed = append(c.departed, assignor.Member{ID: mb.id, Target: mb.target})
 	}
 }
 
@@ -321,12 +323,13 @@ func (s *step) afterRemoval() {
 	}
 	s.bumped = false // each removal counts, as in Kafka
 	if s.raiseEpoch(); len(c.members) > 0 {
+		s.refreshTopics()
 		return
 	}
-	s.reportTarget(nil)
+	s.reportTarget(&Assignment{epoch: g.generation})
 	s.depopulate()
 	s.enter(Empty)
-	c.targetEpoch = g.generation
+	c.targetEpoch, s.bumped = g.generation, false
 	s.touch(grouprecord.TypeTarget, "")
 }
 

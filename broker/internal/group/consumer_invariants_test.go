@@ -25,6 +25,7 @@ type mixedHistory struct {
 	crashDuringWrite bool              // of the next write with several records
 	assignedAt       time.Time         // of the latest target that the next one must wait for
 	holds            map[*group.Call]string
+	assigning        int             // runs of the assignor in the background
 	removed          map[string]bool // the ids of members that have been removed, and may have come back
 	handovers        map[assignor.Partition]handover
 
@@ -60,12 +61,22 @@ func (w *mixedWorld) stored() *group.Machine {
 
 func (w *mixedWorld) checkLoaded() {
 	w.replay, w.assignedAt, w.holds, w.last = nil, time.Time{}, map[*group.Call]string{}, w.describe()
+	w.assigning = 0
 	w.unconfirmed = unknownWrite // the load may have repaired something
 }
 
 const unknownWrite = ^group.WriteID(0)
 
 func (w *mixedWorld) checkOutput(out group.Output, _ bool) {
+	if a := out.Assign; a != nil {
+		w.note("assignment in the background")
+		w.assigning++
+		w.unlessReloaded(w.delay(), func() {
+			a.Run()
+			w.assigning--
+			w.carryOut(w.machine.Assigned(name, a, w.now))
+		})
+	}
 	if out.Resolve != nil {
 		w.resolve(out.Resolve)
 	}
@@ -235,7 +246,7 @@ func (w *mixedWorld) checkHold(d group.Description, id string, mb group.MemberDe
 				free = free || d.State == "Reconciling" && mb.Regex == "" && !slices.ContainsFunc(d.Members, has)
 			}
 		}
-		late := d.State == "Assigning" && w.now.Sub(w.assignedAt) > w.settings.AssignmentInterval+time.Second/10
+		late := d.State == "Assigning" && w.assigning == 0 && w.now.Sub(w.assignedAt) > w.settings.AssignmentInterval+time.Second/10
 		if free || late || mb.Epoch != d.AssignmentEpoch || len(mb.Revoking) > 0 || w.now.Sub(call.Handle.(openCall).since) > w.cfg.Consumer.HeartbeatHold+time.Second/10 {
 			w.failf("the heartbeat of %s is still held", id)
 		}

@@ -1,9 +1,9 @@
 package group
 
 import (
-	"github.com/twmb/franz-go/pkg/kerr"
+	"cmp"
 
-	"github.com/muster-io/muster/internal/assignor"
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // A consumer group changes in memory before its records are written, so a change whose record
@@ -50,38 +50,36 @@ func (s *step) checkProfile(mb *consumer, p profile, regexErr error) error {
 	if mb != nil {
 		growth -= mb.size()
 	}
-	var c consumerGroup
-	if s.g != nil && s.g.consumer != nil {
-		c = *s.g.consumer
-	}
-	if c.subscriptions[subscriptionKey(p.names, p.regex)] != nil {
+	if s.g != nil && s.g.consumer != nil && s.g.consumer.subscriptions[subscriptionKey(p.names, p.regex)] != nil {
 		return s.checkRoom(growth)
 	}
-	// The first member with a subscription may get all of its partitions.
+	return s.checkTopics(p.names, growth+2*(namesSize(p.names)+len(p.regex)))
+}
+
+// checkTopics returns an error unless the group can take on some topics, and grow by further
+// bytes. The first member that subscribes to topics may get all of their partitions.
+func (s *step) checkTopics(names []string, growth int) error {
 	assignment := maxMemberString
-	for _, name := range p.names {
-		if t, exists := s.env.Topic(name); exists && c.subscribed[name] == 0 {
+	for _, name := range names {
+		if t, exists := s.env.Topic(name); exists && (s.g == nil || s.g.consumer == nil || s.g.consumer.subscribed[name] == 0) {
 			assignment += recordTopicBytes + recordPartitionBytes*int(t.Partitions)
-			growth += partitionOverhead * int(t.Partitions)
+			growth += topicSize(t)
 		}
 	}
-	if err := s.checkRecord("the member's assignment", assignment); err != nil {
-		return err
-	}
-	return s.checkRoom(growth + 2*(namesSize(p.names)+len(p.regex)))
+	return cmp.Or(s.checkRecord("the member's assignment", assignment), s.checkRoom(growth))
+}
+
+// checkMatches returns an error unless a regular expression can have these matches.
+func (s *step) checkMatches(expr string, rx *regex, names []string) error {
+	return cmp.Or(s.checkRecord("the list of topics that match a regular expression", len(expr)+stringsBytes(names)),
+		s.checkTopics(names, topicOverhead*rx.subscriptions*(len(names)-len(rx.Topics))))
 }
 
 // checkTargets returns an error unless the group can store new targets. It covers what
-// checkProfile cannot: topics that grow or match a regular expression, and members that leave.
-func (s *step) checkTargets(result assignor.Result) error {
-	c := s.g.consumer
-	for expr, rx := range c.regexes {
-		if err := s.checkRegex(expr, rx); err != nil {
-			return err
-		}
-	}
-	for i, target := range result.Targets {
-		bytes := len(c.members[i].id) + recordPartitionBytes*len(target)
+// checkProfile cannot: topics that grow, and members that leave.
+func (s *step) checkTargets(a *Assignment) error {
+	for i, target := range a.result.Targets {
+		bytes := len(a.members[i].ID) + recordPartitionBytes*len(target)
 		for n := range target {
 			if n == 0 || target[n].Topic != target[n-1].Topic {
 				bytes += recordTopicBytes
@@ -95,8 +93,4 @@ func (s *step) checkTargets(result assignor.Result) error {
 		return errGroupBytes
 	}
 	return nil
-}
-
-func (s *step) checkRegex(expr string, rx *regex) error {
-	return s.checkRecord("the list of topics that match a regular expression", len(expr)+stringsBytes(rx.Topics))
 }

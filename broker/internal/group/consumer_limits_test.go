@@ -21,7 +21,8 @@ type consumerDriver struct {
 	partitions  int32
 	version     uint64
 	recordBytes int
-	interval    time.Duration // of assignments
+	interval    time.Duration     // of assignments
+	regexes     map[string]string // by member
 	epochs      map[string]int32
 	told        map[string][]assignor.Partition
 }
@@ -33,9 +34,12 @@ func newConsumerDriver(cfg group.Config, partitions int32) *consumerDriver {
 			return group.Settings{SessionTimeout: time.Hour, HeartbeatInterval: time.Second, AssignmentInterval: d.interval}
 		},
 		Topic: func(name string) (assignor.Topic, bool) {
-			return assignor.Topic{Name: topic, ID: uuid.UUID{1}, Partitions: d.partitions}, name == topic
+			if name != topic {
+				return assignor.Topic{}, false
+			}
+			return assignor.Topic{Name: topic, ID: uuid.UUID{1}, Partitions: d.partitions}, true
 		},
-		TopicsVersion: func() uint64 { return d.version }, MaxRecordBytes: func() int { return d.recordBytes }})
+		BackgroundFrom: 50, TopicsVersion: func() uint64 { return d.version }, MaxRecordBytes: func() int { return d.recordBytes }})
 	return d
 }
 
@@ -46,7 +50,7 @@ func (d *consumerDriver) grow(partitions int32) {
 // beat sends a member's heartbeat, which reports its latest assignment as owned.
 func (d *consumerDriver) beat(id string) error {
 	req := &kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: name, MemberID: id, MemberEpoch: d.epochs[id], RebalanceTimeoutMillis: 600_000,
-		SubscribedTopicNames: []string{topic}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}
+		SubscribedTopicNames: []string{topic}, SubscribedTopicRegex: new(d.regexes[id]), Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}
 	for _, p := range d.told[id] {
 		req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: p.Topic, Partitions: []int32{p.Number}})
 	}
@@ -109,12 +113,57 @@ func TestGroupThatOutgrowsItsStoreGoesOnReading(t *testing.T) {
 	if got, _ := d.Describe(name); len(d.told["a"]) != 4 || got.State != "Assigning" || !strings.Contains(got.Problem, "max.message.bytes") {
 		t.Fatalf("a has %d partitions, the group is %s: %s", len(d.told["a"]), got.State, got.Problem)
 	}
-	wantRefusal(t, d.beat("b"), kerr.UnknownServerError, "max.message.bytes")
 
 	d.recordBytes, d.now = 20_000, d.now.Add(time.Second)
 	wantErr(t, d.beat("a"), nil)
 	if got, _ := d.Describe(name); len(d.told["a"]) != 1600 || got.State != "Stable" || got.Problem != "" {
 		t.Fatalf("a has %d partitions, the group is %s: %s", len(d.told["a"]), got.State, got.Problem)
+	}
+}
+
+// resolve answers a group's request for matches with so many topics for each expression.
+func (d *consumerDriver) resolve(topics int) {
+	r := d.resolution
+	for range r.Regexes {
+		names := []string{topic}
+		for i := range topics - 1 {
+			names = append(names, fmt.Sprintf("u%06d", i))
+		}
+		r.Matches = append(r.Matches, names)
+	}
+	d.carryOut(d.Resolved(name, r, d.now))
+}
+
+func TestTooManyMatchesConcernOnlyTheirMembers(t *testing.T) {
+	for cause, prepare := range map[string]func(*consumerDriver){
+		"max.message.bytes":        func(d *consumerDriver) { d.recordBytes = 10_000 },
+		"--group-max-memory-bytes": func(d *consumerDriver) { d.memory.Add(group.DefaultMaxMemory - 100_000) },
+	} {
+		d := newConsumerDriver(group.Config{}, 1)
+		d.regexes = map[string]string{"wide": ".*"}
+		for _, id := range []string{"a", "standby", "wide"} {
+			wantErr(t, d.beat(id), nil)
+		}
+		prepare(d)
+		d.resolve(5000)
+		wantErr(t, d.beat("standby"), nil)
+		if err := d.beat("wide"); err == nil || !strings.Contains(err.Error(), cause) {
+			t.Errorf("got %v, want %q", err, cause)
+		}
+		for _, id := range []string{"newcomer", "a", "standby", "newcomer"} {
+			wantErr(t, d.beat(id), nil)
+		}
+		if got, _ := d.Describe(name); got.State != "Stable" || got.Problem != "" {
+			t.Errorf("the group is %s: %s", got.State, got.Problem)
+		}
+	}
+}
+
+func TestRegexMatchesWholeNames(t *testing.T) {
+	for expr, want := range map[string]bool{`ab`: true, `a`: false, `b`: false, `a|ab`: true, `a|b`: false, `\Qab`: true, `(?i)AB`: true, `a.*?`: true, strings.Repeat(`\S`, 8000): false} {
+		if re, err := group.CompileRegex(expr); err != nil || re.MatchString("ab") != want {
+			t.Errorf("%.20s: want a match to be %t; error %v", expr, want, err)
+		}
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 //     group was not complete, or that to a classic group was;
 //   - a member without all of its records: it had not been told that it joined, or it was removed;
 //   - a partition at two members: the one with the earlier record had given it up;
-//   - a target that does not fit the members: the assignor runs again.
+//   - a target that does not fit the members or the topics: the assignor runs again.
 
 // loadedRecord is the latest record of a key, with its place in the log.
 type loadedRecord struct {
@@ -70,13 +70,15 @@ func (s *step) restoreConsumerGroup(records map[recordID]loadedRecord) {
 		}
 		s.populate()
 		s.restoreConsumers(records)
-		if c.hash, c.unverified = v.MetadataHash, true; len(c.members) > 0 {
+		if c.unverified = true; len(c.members) > 0 {
 			g.claim, g.since = claimed, cmp.Or(c.targetTime, -1)
-			s.lookUpTopics(0) // the first heartbeat compares the hash
 			s.nameFormerTopics()
 		} else {
 			s.depopulate()
-			c.targetEpoch = g.generation
+			if c.targetEpoch = g.generation; g.since < 0 { // offsets expire from then
+				s.enter(Empty)
+				s.touch(grouprecord.TypeGroup, "")
+			}
 		}
 		if g.state = g.consumerState(); c.targetEpoch != target.Epoch {
 			s.touch(grouprecord.TypeTarget, "")
@@ -119,6 +121,7 @@ func (s *step) restoreConsumers(records map[recordID]loadedRecord) {
 		}
 		s.restoreAssignment(mb, current)
 		s.addConsumer(mb)
+		mb.resubscribed = slices.ContainsFunc(mb.assigned, func(p grant) bool { return !c.subscribes(mb, p.partition) })
 		if mb.expires = s.after(max(s.sessionTimeout(mb), 0) + s.env.Grace); len(mb.revoking) > 0 {
 			s.await(mb)
 			mb.deadline += instant(s.env.Grace)

@@ -42,6 +42,7 @@ func TestLoadRepairsPartialWrites(t *testing.T) {
 		"nothing":                    {[][]group.Record{epochs, a}, "a[0 1]"},
 		"a partition at two members": {[][]group.Record{epochs, a, memberRecords("b", 1)}, "a[0] b[1] +8a"},
 		"a join":                     {[][]group.Record{epochs, a, memberRecords("b")[:2]}, "a[0 1] -7b -5b"},
+		"the last leave":             {[][]group.Record{epochs, a[:2]}, "-7a -5a +3"},
 		"a new group":                {[][]group.Record{a[:1]}, "-2 -5a"},
 		"a conversion":               {[][]group.Record{classic(member), epochs, a}, "c +2 -8a -7a -6 -5a -3"},
 		"an empty group's":           {[][]group.Record{epochs, classic()}, "+2 -6 -3"},

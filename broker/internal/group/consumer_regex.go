@@ -27,7 +27,8 @@ type regex struct {
 	grouprecord.Regex
 	subscriptions int
 	resolved      bool
-	replaces      bool // a member has given up another one for it
+	replaces      bool  // a member has given up another one for it
+	problem       error // why the latest matches were not taken
 }
 
 // matches returns the topics that are known to match. rx may be nil.
@@ -49,7 +50,9 @@ func CompileRegex(expr string) (*regexp.Regexp, error) {
 	}
 	var re *regexp.Regexp
 	if err == nil {
-		re, err = regexp.Compile(`^(?:` + tree.String() + `)$`) // expr itself may end within \Q
+		if re, err = regexp.Compile(`^(?:` + expr + `)$`); err != nil { // expr may end within \Q
+			re, err = regexp.Compile(`^(?:` + expr + `\E)$`)
+		}
 	}
 	if cause, ok := errors.AsType[*syntax.Error](err); ok {
 		return nil, refusal(kerr.InvalidRegularExpression, "regular expression %.256q is invalid in RE2 syntax: %s", expr, cause.Code)
@@ -127,37 +130,49 @@ func (m *Machine) Resolved(name string, r *Resolution, now time.Time) Output {
 	}
 	c := r.of
 	c.resolving, c.regexVersion = false, r.version
+	if len(c.members) == 0 {
+		return s.finish()
+	}
+	s.refreshTopics() // it notices the matches that were deleted
+	subscriptions, first := map[string][]*subscription{}, map[string]string{}
+	for _, sub := range c.subscriptions {
+		subscriptions[sub.regex] = append(subscriptions[sub.regex], sub)
+	}
+	for _, mb := range slices.Backward(c.members) {
+		first[mb.sub.regex] = mb.id
+	}
 	for i, expr := range r.Regexes {
-		if rx := c.regexes[expr]; rx != nil && !(rx.resolved && slices.Equal(rx.Topics, r.Matches[i])) {
-			s.setMatches(expr, rx, grouprecord.Regex{Topics: r.Matches[i], Version: int64(r.version), Time: now.UnixMilli()})
+		if rx := c.regexes[expr]; rx != nil {
+			s.setMatches(expr, grouprecord.Regex{Topics: r.Matches[i], Version: int64(r.version), Time: now.UnixMilli()}, subscriptions[expr], first[expr])
 		}
 	}
 	return s.finish()
 }
 
-func (s *step) setMatches(expr string, rx *regex, found grouprecord.Regex) {
-	c, old := s.g.consumer, *rx
-	rx.Regex, rx.resolved, rx.replaces = found, true, false
-	s.touch(grouprecord.TypeRegex, expr)
-	for _, sub := range c.subscriptions {
-		if sub.regex == expr {
-			s.removeTopics(sub)
-			s.addTopics(sub)
-		}
+// setMatches gives the subscriptions with an expression its matches, if the group can hold them.
+// member is one that has the expression.
+func (s *step) setMatches(expr string, found grouprecord.Regex, subscriptions []*subscription, member string) {
+	rx := s.g.consumer.regexes[expr]
+	old := *rx
+	if rx.resolved, rx.replaces, rx.problem = true, false, nil; old.resolved && slices.Equal(old.Topics, found.Topics) {
+		return
 	}
-	// A topic that no longer matches was deleted, which refreshTopics notices.
+	if rx.problem = s.checkMatches(expr, rx, found.Topics); rx.problem != nil {
+		s.out.Problem, found = rx.problem, old.Regex
+	}
+	rx.Regex = found
+	s.touch(grouprecord.TypeRegex, expr)
+	for _, sub := range subscriptions {
+		s.setTopics(sub, slices.Concat(sub.names, rx.Topics))
+	}
 	isNew := func(name string) bool { _, known := slices.BinarySearch(old.Topics, name); return !known }
 	switch i := slices.IndexFunc(found.Topics, isNew); {
-	case old.resolved && i >= 0:
+	case old.replaces:
+		s.bump(CauseRejoined, member, "changed its subscription to "+clip(expr, maxClientText))
+	case i < 0:
+	case old.resolved:
 		s.bump(CauseTopics, "", "topic "+found.Topics[i]+" was created and matches "+clip(expr, maxClientText))
-	case i >= 0 || old.replaces:
-		first := c.members[slices.IndexFunc(c.members, func(mb *consumer) bool { return mb.sub.regex == expr })]
-		cause := CauseJoined
-		if old.replaces {
-			cause = CauseRejoined
-		}
-		s.bump(cause, first.id, "subscribed to "+clip(expr, maxClientText))
 	default:
-		s.refreshTopics()
+		s.bump(CauseJoined, member, "subscribed to "+clip(expr, maxClientText))
 	}
 }

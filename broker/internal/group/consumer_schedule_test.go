@@ -42,7 +42,7 @@ func TestConsumerSchedulesReachEveryCase(t *testing.T) {
 		runMixedSchedule(t, seed, counts)
 	}
 	for _, what := range []string{
-		"crash", "torn write", "compaction", "write fails", "write times out", "response lost", "claim refused", "upgrade", "downgrade", "held", "news",
+		"crash", "torn write", "compaction", "write fails", "write times out", "response lost", "claim refused", "upgrade", "downgrade", "held", "news", "assignment in the background",
 		"previous epoch", "FENCED_MEMBER_EPOCH", "UNKNOWN_MEMBER_ID", "UNRELEASED_INSTANCE_ID", "FENCED_INSTANCE_ID", "GROUP_MAX_SIZE_REACHED", "GROUP_ID_NOT_FOUND",
 		"commit", "commit with an older epoch", "commit: STALE_MEMBER_EPOCH",
 		"target: joined", "target: left", "target: expired", "target: rejoined", "target: topics", "target: coordinator",
@@ -67,6 +67,7 @@ func runMixedSchedule(t *testing.T, seed uint64, counts map[string]int) {
 	}}
 	w.env = group.Env{Settings: func(string) group.Settings { return w.settings }, TopicName: w.topicName, TopicsVersion: func() uint64 { return w.version },
 		Topic: func(name string) (t assignor.Topic, ok bool) { t, ok = w.topics[name]; return t, ok }, MaxRecordBytes: func() int { return 1 << 20 }}
+	w.env.BackgroundFrom = pick(w.world, 2, 50, 50)
 	w.changeTopic("t")
 	w.changeTopic("u")
 	w.reload(0)

@@ -31,19 +31,30 @@ func (s *step) noteChange(cause Cause, id, event string) {
 
 // raiseEpoch raises the group epoch, once for all that a request changes.
 func (s *step) raiseEpoch() {
-	if g := s.g; !s.bumped || g.generation == g.consumer.targetEpoch {
-		g.generation++
+	if !s.bumped {
+		s.g.generation++
+		s.bumped, s.g.consumer.progress = true, s.now
 		s.touch(grouprecord.TypeGroup, "")
 	}
-	s.bumped, s.g.consumer.progress = true, s.now
-	s.refreshTopics()
 }
 
-// assignIfDue computes a new target if the group needs one. If it is too early for that, it
+// Assignment is a run of the assignor on a copy of a group.
+type Assignment struct {
+	epoch    int32
+	assignor string
+	members  []assignor.Member
+	topics   []assignor.Topic
+	result   assignor.Result
+}
+
+// Run does the work. It may run on any goroutine.
+func (a *Assignment) Run() { a.result = assignor.Assign(a.assignor, a.members, a.topics) }
+
+// assignIfDue runs the assignor if the group needs a new target. If it is too early for that, it
 // returns when it will not be.
 func (s *step) assignIfDue() instant {
 	g, c := s.g, s.g.consumer
-	if g.generation == c.targetEpoch && !c.unverified {
+	if g.generation == c.targetEpoch && !c.unverified || c.assigning != nil {
 		return never
 	}
 	interval := s.settings().AssignmentInterval
@@ -53,20 +64,70 @@ func (s *step) assignIfDue() instant {
 	if next := c.assignedAt + instant(interval); c.assignedAt != never && s.now < next {
 		return next
 	}
-	result := assignor.Assign(s.preferredAssignor(c), c.assignorMembers(), c.sortedTopics())
-	if c.unverified = false; g.generation == c.targetEpoch {
-		if len(result.Targets) == 0 {
-			return never
-		}
-		s.bump(CauseCoordinator, "", "the stored target is out of date")
+	a := &Assignment{epoch: g.generation, assignor: s.preferredAssignor(c), members: c.assignorMembers(), topics: c.sortedTopics()}
+	// Balancing thousands of different subscriptions takes seconds, for which the other groups
+	// of the partition must not wait.
+	if len(c.subscriptions) > 1 && len(c.members) >= s.env.BackgroundFrom {
+		c.assigning, s.out.Assign = a, a
+		return never
 	}
-	c.assignedAt = s.now
-	if c.problem = s.checkTargets(result); c.problem != nil {
-		s.out.Problem = c.problem
+	a.Run()
+	if s.takeResult(a); c.problem != nil {
 		return s.now + instant(max(interval, retryDelay))
 	}
-	s.setTarget(result)
 	return never
+}
+
+// Assigned takes an Output.Assign that has run.
+func (m *Machine) Assigned(name string, a *Assignment, now time.Time) Output {
+	s := m.begin(name, now)
+	if s.g != nil && s.g.consumer != nil && s.g.consumer.assigning == a {
+		s.g.consumer.assigning = nil
+		s.takeResult(a)
+	}
+	return s.finish()
+}
+
+func (s *step) takeResult(a *Assignment) {
+	g, c := s.g, s.g.consumer
+	if c.unverified = false; a.epoch == c.targetEpoch { // the run was only to verify the target
+		switch {
+		case g.generation > a.epoch:
+			return
+		case len(a.result.Targets) == 0:
+			if c.changes != nil { // a conversion that moves nothing
+				c.reason, c.changes = c.changes.reason(), nil
+			}
+			return
+		}
+		s.bump(CauseCoordinator, "", "the stored target is out of date")
+		a.epoch = g.generation
+	}
+	c.assignedAt = s.now
+	if c.problem = s.checkTargets(a); c.problem != nil {
+		s.out.Problem = c.problem
+		return
+	}
+	s.reportTarget(a)
+	for i, target := range a.result.Targets {
+		mb := c.member(a.members[i].ID)
+		if instance := a.members[i].Instance; instance != nil {
+			mb = c.static[*instance] // it may have restarted meanwhile
+		}
+		if mb == nil {
+			c.unverified = true
+			continue
+		}
+		mb.target = target
+		s.touch(grouprecord.TypeMemberTarget, mb.id)
+	}
+	c.targetEpoch, c.targetTime, c.behind, c.progress = a.epoch, s.time.UnixMilli(), len(c.members), s.now
+	s.touch(grouprecord.TypeTarget, "")
+	s.bumped = false // a further change needs a further target
+	clear(c.wanted)
+	for _, mb := range c.members {
+		c.wake(mb)
+	}
 }
 
 func (c *consumerGroup) assignorMembers() []assignor.Member {
@@ -81,52 +142,38 @@ func (c *consumerGroup) sortedTopics() []assignor.Topic {
 	return slices.SortedFunc(maps.Values(c.topics), func(a, b assignor.Topic) int { return bytes.Compare(a.ID[:], b.ID[:]) })
 }
 
-func (s *step) setTarget(result assignor.Result) {
+// reportTarget reports the target that is about to replace the current one.
+func (s *step) reportTarget(a *Assignment) {
 	c := s.g.consumer
-	s.reportTarget(result.Moves)
-	for i, target := range result.Targets {
-		c.members[i].target = target
-		s.touch(grouprecord.TypeMemberTarget, c.members[i].id)
-	}
-	c.targetEpoch, c.targetTime, c.behind, c.progress = s.g.generation, s.time.UnixMilli(), len(c.members), s.now
-	s.touch(grouprecord.TypeTarget, "")
-	clear(c.wanted)
-	for _, mb := range c.members {
-		c.wake(mb)
-	}
-}
-
-// reportTarget reports the target of the current epoch, which differs from the last by moves.
-func (s *step) reportTarget(moves []assignor.Move) {
-	g, c := s.g, s.g.consumer
 	if c.changes == nil {
 		s.noteChange(CauseCoordinator, "", "the group had changed before this daemon loaded it")
 	}
 	r := c.changes.report
-	r.Generation, r.Previous, r.Members, r.Reason, r.Ended = g.generation, c.targetEpoch, len(c.members), c.changes.reason(), s.time
-	if len(c.members) > 0 {
-		r.Protocol = s.preferredAssignor(c)
+	r.Generation, r.Previous, r.Members, r.Protocol, r.Reason, r.Ended = a.epoch, c.targetEpoch, len(a.members), a.assignor, c.changes.reason(), s.time
+	r.Moved, r.Moves = len(a.result.Moves), c.nameMoves(a)
+	s.out.Targets, c.reason = append(s.out.Targets, r), r.Reason
+	if a.epoch == s.g.generation {
+		c.changes, c.departed = nil, nil
 	}
-	r.Moved, r.Moves = len(moves), c.nameMoves(moves[:min(len(moves), maxMoves)])
-	s.out.Targets = append(s.out.Targets, r)
-	c.changes, c.departed, c.reason = nil, nil, r.Reason
 }
 
-func (c *consumerGroup) nameMoves(moves []assignor.Move) []Move {
+// nameMoves returns the first moves of an assignment.
+func (c *consumerGroup) nameMoves(a *Assignment) []Move {
 	id := func(i int32) string {
 		if i == assignor.Nobody {
 			return ""
 		}
-		return c.members[i].id
+		return a.members[i].ID
 	}
+	moves := a.result.Moves[:min(len(a.result.Moves), maxMoves)]
 	list := make([]Move, len(moves))
 	for i, m := range moves {
 		list[i] = Move{Topic: c.names[m.Topic], Partition: m.Number, From: id(m.From), To: id(m.To)}
 	}
 	for _, gone := range c.departed {
-		for _, p := range gone.target {
+		for _, p := range gone.Target {
 			if i, found := slices.BinarySearchFunc(moves, p, func(m assignor.Move, p partition) int { return assignor.Compare(m.Partition, p) }); found {
-				list[i].From = gone.id
+				list[i].From = cmp.Or(list[i].From, gone.ID)
 			}
 		}
 	}

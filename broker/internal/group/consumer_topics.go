@@ -3,7 +3,6 @@ package group
 import (
 	"encoding/binary"
 	"fmt"
-	"hash/fnv"
 	"iter"
 	"maps"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/internal/assignor"
-	"github.com/muster-io/muster/internal/grouprecord"
 )
 
 // subscription is shared by the members that have the same names and regular expression.
@@ -37,8 +35,6 @@ func (sub *subscription) matches(p profile) bool {
 	return sub != nil && sub.regex == p.regex && slices.Equal(sub.names, p.names)
 }
 
-func (sub *subscription) size() int { return 2*len(sub.key) + topicOverhead*(len(sub.topics)+1) }
-
 func namesSize(names []string) (n int) {
 	for _, name := range names {
 		n += topicOverhead + len(name)
@@ -46,12 +42,7 @@ func namesSize(names []string) (n int) {
 	return n
 }
 
-func topicsSize(topics map[string]assignor.Topic) (n int) {
-	for _, t := range topics {
-		n += 3*topicOverhead + partitionOverhead*int(t.Partitions)
-	}
-	return n
-}
+func topicSize(t assignor.Topic) int { return partitionOverhead * int(t.Partitions) }
 
 // subscribe returns the subscription for one more member.
 func (s *step) subscribe(names []string, expr string) *subscription {
@@ -61,7 +52,8 @@ func (s *step) subscribe(names []string, expr string) *subscription {
 		sub = &subscription{key: key, names: names, regex: expr}
 		c.subscriptions[key] = sub
 		s.useRegex(expr, 1)
-		s.addTopics(sub)
+		s.setTopics(sub, slices.Concat(names, c.regexes[expr].matches()))
+		s.charge(s.g, 2*len(key)+topicOverhead)
 	}
 	sub.members++
 	return sub
@@ -74,34 +66,41 @@ func (s *step) unsubscribe(sub *subscription) {
 	}
 	if sub.members--; sub.members == 0 {
 		delete(s.g.consumer.subscriptions, sub.key)
-		s.removeTopics(sub)
+		s.setTopics(sub, nil)
+		s.charge(s.g, -2*len(sub.key)-topicOverhead)
 		s.useRegex(sub.regex, -1)
 	}
 }
 
-// addTopics fills in the topics of a subscription, and adds them to the group's.
-func (s *step) addTopics(sub *subscription) {
-	c := s.g.consumer
-	sub.topics = map[string]int32{}
-	for _, name := range slices.Concat(sub.names, c.regexes[sub.regex].matches()) {
+// setTopics replaces the topics of a subscription, and updates the group's.
+func (s *step) setTopics(sub *subscription, names []string) {
+	c, old := s.g.consumer, sub.topics
+	sub.topics = make(map[string]int32, len(names))
+	for _, name := range names {
 		sub.topics[name] = 1
 	}
 	for name := range sub.topics {
-		c.subscribed[name]++
-		c.topicsStale = c.topicsStale || c.subscribed[name] == 1
-	}
-	s.charge(s.g, sub.size())
-}
-
-func (s *step) removeTopics(sub *subscription) {
-	c := s.g.consumer
-	for name := range sub.topics {
-		if c.subscribed[name]--; c.subscribed[name] == 0 {
-			delete(c.subscribed, name)
-			c.topicsStale = true
+		if c.subscribed[name]++; c.subscribed[name] == 1 {
+			t, _ := s.env.Topic(name)
+			s.setTopic(name, t)
 		}
 	}
-	s.charge(s.g, -sub.size())
+	for name := range old {
+		if c.subscribed[name]--; c.subscribed[name] == 0 {
+			delete(c.subscribed, name)
+			s.setTopic(name, assignor.Topic{})
+		}
+	}
+	s.charge(s.g, topicOverhead*(len(sub.topics)-len(old)))
+}
+
+// setTopic notes a subscribed topic, or its absence if t is zero.
+func (s *step) setTopic(name string, t assignor.Topic) {
+	c := s.g.consumer
+	s.charge(s.g, topicSize(t)-topicSize(c.topics[name]))
+	if delete(c.topics, name); t != (assignor.Topic{}) {
+		c.topics[name], c.names[t.ID] = t, name
+	}
 }
 
 // needsTarget reports whether a member's change from one subscription to another calls for a
@@ -124,76 +123,41 @@ func (c *consumerGroup) subscribes(mb *consumer, p partition) bool {
 	return mb.sub.topics[name] > 0 && c.topics[name].ID == p.Topic
 }
 
-// refreshTopics looks the subscribed topics up, if they or the daemon's topics have changed, and
-// bumps the group epoch if they differ.
+// refreshTopics bumps the group epoch if a subscribed topic has changed.
 func (s *step) refreshTopics() {
 	c, version := s.g.consumer, s.env.TopicsVersion()
-	if version == c.topicsVersion && !(c.topicsStale && s.bumped) {
+	if version == c.topicsVersion {
 		return
 	}
-	old := c.topics
-	s.lookUpTopics(version)
-	hash := hashTopics(c.topics)
-	if hash == c.hash {
-		return
-	}
-	c.hash = hash
-	s.touch(grouprecord.TypeGroup, "")
-	if events := s.describeTopics(old); len(events) > 0 || !s.bumped {
-		for _, event := range events {
-			s.noteChange(CauseTopics, "", event)
-		}
-		if len(events) == 0 {
-			s.noteChange(CauseTopics, "", "the subscribed topics changed")
-		}
-		s.raiseEpoch()
+	c.topicsVersion = version
+	for _, name := range slices.Sorted(s.changedTopics(c)) {
+		now, _ := s.env.Topic(name)
+		s.bump(CauseTopics, "", "topic "+name+" "+describeChange(c.topics[name], now))
+		s.setTopic(name, now)
 	}
 }
 
-func (s *step) lookUpTopics(version uint64) {
-	c := s.g.consumer
-	s.charge(s.g, -topicsSize(c.topics))
-	c.topics, c.topicsVersion, c.topicsStale = map[string]assignor.Topic{}, version, false
-	for name := range c.subscribed {
-		if t, exists := s.env.Topic(name); exists {
-			c.topics[name], c.names[t.ID] = t, name
+// changedTopics iterates over the subscribed topics that differ from the daemon's.
+func (m *Machine) changedTopics(c *consumerGroup) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for name := range c.subscribed {
+			if now, _ := m.env.Topic(name); now != c.topics[name] && !yield(name) {
+				return
+			}
 		}
 	}
-	s.charge(s.g, topicsSize(c.topics))
 }
 
-// describeTopics says how the subscribed topics differ from old. It omits those that came with
-// a request of this step.
-func (s *step) describeTopics(old map[string]assignor.Topic) (events []string) {
-	c := s.g.consumer
-	for name := range c.subscribed {
-		was, existed := old[name]
-		switch now, exists := c.topics[name]; {
-		case was == now, !existed && s.bumped:
-		case !existed:
-			events = append(events, "topic "+name+" was created")
-		case !exists:
-			events = append(events, "topic "+name+" was deleted")
-		case was.ID != now.ID:
-			events = append(events, "topic "+name+" was created anew")
-		default:
-			events = append(events, fmt.Sprintf("topic %s grew from %d to %d partitions", name, was.Partitions, now.Partitions))
-		}
+func describeChange(was, now assignor.Topic) string {
+	switch {
+	case was.Partitions == 0:
+		return "was created"
+	case now.Partitions == 0:
+		return "was deleted"
+	case was.ID != now.ID:
+		return "was created anew"
 	}
-	slices.Sort(events)
-	return events
-}
-
-// hashTopics returns a hash that does not depend on the order, and 0 for no topics.
-func hashTopics(topics map[string]assignor.Topic) (sum int64) {
-	h := fnv.New64a()
-	for _, t := range topics {
-		h.Reset()
-		h.Write(binary.BigEndian.AppendUint32(nil, uint32(t.Partitions)))
-		h.Write(t.ID[:])
-		sum += int64(h.Sum64())
-	}
-	return sum
+	return fmt.Sprintf("grew from %d to %d partitions", was.Partitions, now.Partitions)
 }
 
 // nameFormerTopics finds the names of topics that members have without subscribing to them.
@@ -223,23 +187,12 @@ func (c *consumerGroup) forgetNames() {
 func (m *Machine) Outdated() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for g := range m.populated {
-			if m.outdated(g.consumer) && !yield(g.name) {
+			outdated := len(g.consumer.regexes) > 0 || len(slices.Collect(m.changedTopics(g.consumer))) > 0
+			if outdated && !yield(g.name) {
 				return
 			}
 		}
 	}
-}
-
-func (m *Machine) outdated(c *consumerGroup) bool {
-	if len(c.regexes) > 0 {
-		return true
-	}
-	for name := range c.subscribed {
-		if now, _ := m.env.Topic(name); now != c.topics[name] {
-			return true
-		}
-	}
-	return false
 }
 
 // TopicsChanged tells a group that is Outdated to look at the topics.

@@ -119,9 +119,8 @@ func (s *step) upgrade(joiner string) {
 		mb.target = sortedPartitions(mb.target)
 		mb.assigned = grants(mb.target, mb.epoch)
 	}
-	s.lookUpTopics(s.env.TopicsVersion())
 	s.nameFormerTopics()
-	c.hash, c.unverified = hashTopics(c.topics), true
+	c.unverified = true
 	if s.noteChange(CauseJoined, joiner, "converted the classic group"); !stable {
 		s.raiseEpoch()
 	}

@@ -100,6 +100,7 @@ func (s *step) takeJournal() []Record {
 
 // writeOrder is Kafka's order of records, except that the classic record is deleted last.
 // Removed members come first, and current assignments after the epochs that they refer to.
+// Tombstones of the remaining types have the places of their values.
 func writeOrder(kind grouprecord.Type, tombstone bool) int {
 	tombstones := [...]grouprecord.Type{grouprecord.TypeCurrent, grouprecord.TypeMemberTarget, grouprecord.TypeTarget, grouprecord.TypeMember}
 	others := [...]grouprecord.Type{grouprecord.TypeMember, grouprecord.TypeRegex, grouprecord.TypeTopics, grouprecord.TypeGroup,
@@ -145,7 +146,10 @@ func (s *step) writeError(resp kmsg.Response, err error) kmsg.Response {
 		return syncError(code)
 	case *kmsg.ConsumerGroupHeartbeatResponse:
 		if c := s.g.consumer; c != nil && resp.Assignment != nil && c.member(*resp.MemberID) != nil {
-			c.member(*resp.MemberID).resend = true
+			mb := c.member(*resp.MemberID)
+			if mb.resend = true; len(mb.revoking) > 0 {
+				s.await(mb) // it may not know yet what to give back
+			}
 		}
 		return HeartbeatError(fmt.Errorf("cannot store the group: %s: %w", writeProblem(err), kerr.ErrorForCode(code)))
 	}
@@ -160,7 +164,7 @@ func (s *step) consumerValue(id recordID) grouprecord.Value {
 	}
 	switch mb := c.member(id.name); {
 	case id.kind == grouprecord.TypeGroup:
-		v := &grouprecord.Group{Epoch: g.generation, MetadataHash: c.hash}
+		v := &grouprecord.Group{Epoch: g.generation}
 		if len(c.members) == 0 {
 			v.EmptySince = max(g.since, 0)
 		}
@@ -168,7 +172,7 @@ func (s *step) consumerValue(id recordID) grouprecord.Value {
 	case id.kind == grouprecord.TypeTarget:
 		return &grouprecord.Target{Epoch: c.targetEpoch, Time: c.targetTime}
 	case id.kind == grouprecord.TypeRegex:
-		if rx := c.regexes[id.name]; rx != nil && rx.resolved && s.checkRegex(id.name, rx) == nil {
+		if rx := c.regexes[id.name]; rx != nil && rx.resolved {
 			return &rx.Regex
 		}
 	case mb == nil:

@@ -4,8 +4,7 @@
 //
 // A driver loads the log with Load and Loaded, and then passes in requests and events. Each
 // returns an Output, which the driver must carry out. The driver reports the end of a write,
-// claim, release or resolution with Written, Claimed, Released or Resolved, and calls Tick
-// when a timer fires.
+// claim or release with Written, Claimed or Released, and calls Tick when a timer fires.
 //
 // No member learns an assignment before the log has it. Of a classic group the log has only
 // complete generations and empty groups, as in Kafka; a rebalance is kept in memory. Of a
@@ -34,10 +33,13 @@ type Env struct {
 
 	// These are for consumer groups.
 	Settings       func(group string) Settings
-	Topic          func(name string) (assignor.Topic, bool)
-	TopicName      func(id uuid.UUID) string // "" if there is none; may be slow
-	TopicsVersion  func() uint64             // is above 0, and changes after the results of Topic do
-	MaxRecordBytes func() int                // the limit of the log
+	Topic          func(name string) (assignor.Topic, bool) // zero if there is none
+	TopicName      func(id uuid.UUID) string                // "" if there is none; may be slow
+	TopicsVersion  func() uint64                            // is above 0, and changes after the results of Topic do
+	MaxRecordBytes func() int                               // the limit of the log
+	// BackgroundFrom is the size from which a group with different subscriptions has the driver
+	// run the assignor.
+	BackgroundFrom int
 }
 
 // Machine holds the groups of one partition of __consumer_offsets, and is the only writer
@@ -81,8 +83,9 @@ type Output struct {
 	Write      *Write
 	Rebalances []Rebalance
 	Targets    []Rebalance
-	Resolve    *Resolution
-	Problem    error // why a consumer group cannot take its next target, for the log
+	Resolve    *Resolution // to be completed on another goroutine, and passed to Resolved
+	Assign     *Assignment // likewise to be run, and passed to Assigned
+	Problem    error       // why a consumer group cannot take its next target, for the log
 
 	// SetTimer replaces the group's timer with Timer, or cancels it if that is zero.
 	SetTimer bool
@@ -101,7 +104,7 @@ type step struct {
 	now  instant
 	out  Output
 
-	bumped bool // the epoch of the consumer group was raised
+	bumped bool // this step has raised the epoch of the consumer group above that of its target
 }
 
 func (m *Machine) begin(name string, now time.Time) step {

@@ -1,6 +1,7 @@
 package group_test
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -23,6 +24,8 @@ type driver struct {
 	writeErr error
 	writes   []*group.Write
 	reasons  []string
+
+	resolution *group.Resolution // the latest that was asked for
 }
 
 func newDriver(cfg group.Config) *driver {
@@ -36,6 +39,7 @@ func (d *driver) carryOut(out group.Output) {
 	for _, r := range out.Rebalances {
 		d.reasons = append(d.reasons, r.Reason)
 	}
+	d.resolution = cmp.Or(out.Resolve, d.resolution)
 	if out.Write != nil {
 		d.writes = append(d.writes, out.Write)
 		d.carryOut(d.Written(out.Group, out.Write.ID, d.writeErr, d.now))

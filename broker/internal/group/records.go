@@ -154,7 +154,7 @@ func (m *Machine) Adopt(key, value []byte) ([]byte, bool) {
 		return nil, false
 	case g == nil || !g.exists:
 		return value, true
-	case g.consumer != nil: // a load takes the record for no classic group
+	case g.consumer != nil: // its generation 0 keeps a load from taking it for a classic group
 		return value, g.state == Empty
 	case g.state != Empty || value == nil:
 		return nil, false

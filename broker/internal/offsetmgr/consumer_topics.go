@@ -65,7 +65,7 @@ func (m *Manager) topicsLoop(ctx context.Context) {
 // resolve matches a group's regular expressions with the topics. Each group has a goroutine of
 // its own for that, so that a costly expression delays no other group.
 func (m *Manager) resolve(t *shard, name string, r *group.Resolution) {
-	m.resolvers.Go(func() {
+	m.workers.Go(func() {
 		topics := m.opts.Cluster.Snapshot().Topics
 		r.Matches = make([][]string, len(r.Regexes))
 		for i, expr := range r.Regexes {

@@ -2,6 +2,8 @@ package offsetmgr
 
 import (
 	"context"
+	"fmt"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/registry"
 )
 
 // ConsumerGroupHeartbeat is like JoinGroup. If the group holds the heartbeat, closing release
@@ -56,9 +59,19 @@ func (m *Manager) DescribeConsumerGroups(ctx context.Context, names []string) ([
 		}
 	})
 	list := make([]kmsg.ConsumerGroupDescribeResponseGroup, len(names))
-	for i, err := range errs {
-		if err == nil {
-			list[i], errs[i] = found[i], problems[i]
+	readRegistry := sync.OnceValues(func() (registry.Snapshot, error) { return m.opts.Roster.Keys(ctx, true) })
+	for i, name := range names {
+		if errs[i] != nil {
+			continue
+		}
+		if list[i], errs[i] = found[i], problems[i]; list[i].State != group.Empty.String() {
+			continue
+		}
+		// Empty would hide members in the registry. Tools go on to DescribeGroups, which shows them.
+		if keys, err := readRegistry(); err != nil {
+			errs[i] = fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
+		} else if len(keys.WithPrefix(m.opts.Root.Group(name).IDs())) > 0 {
+			errs[i] = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group has members in the registry"}
 		}
 	}
 	return list, errs

@@ -2,6 +2,9 @@
 // commits, fetches and deletions from __consumer_offsets, from the registry, or from both
 // while a group migrates. It drives an offsets.Table and a group.Machine for each partition
 // on the coordinator runtime.
+//
+// For offsets it does not matter which of Kafka's group protocols the members use. Names and
+// comments here call both kinds classic members, as opposed to members in the registry.
 package offsetmgr
 
 import (
@@ -92,11 +95,11 @@ type Manager struct {
 	peer    peers
 	metrics *offsetMetrics
 
-	blocked   blockedTopics
-	purges    sync.WaitGroup
-	resolvers sync.WaitGroup
-	ctx       context.Context // of the purges and resolvers
-	cancel    context.CancelFunc
+	blocked blockedTopics
+	purges  sync.WaitGroup
+	workers sync.WaitGroup  // match regular expressions and run assignors
+	ctx     context.Context // of the purges and workers
+	cancel  context.CancelFunc
 
 	latestMu sync.Mutex
 	latest   map[int32]predecessor
@@ -207,5 +210,5 @@ func (m *Manager) Close() {
 	m.purges.Wait()
 	m.peer.close()
 	m.runtime.Close()
-	m.resolvers.Wait() // afterwards, because the runtime starts them
+	m.workers.Wait() // afterwards, because the runtime starts them
 }

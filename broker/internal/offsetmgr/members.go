@@ -137,7 +137,13 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 		m.opts.GroupMetrics.Targeted(target)
 	}
 	if out.Problem != nil && m.groupWarnings.Allow() {
-		m.opts.Logger.Warn("a group keeps its old target assignment", "group", name, "error", out.Problem)
+		m.opts.Logger.Warn("a group keeps its old target assignment or matches", "group", name, "error", out.Problem)
+	}
+	if a := out.Assign; a != nil {
+		m.workers.Go(func() {
+			a.Run()
+			m.post(t, func(now time.Time) group.Output { return t.groups.Assigned(name, a, now) })
+		})
 	}
 	if out.Resolve != nil {
 		m.resolve(t, name, out.Resolve)

@@ -85,6 +85,9 @@ type predecessor struct {
 	groups *group.Machine
 }
 
+// backgroundFrom keeps small groups from waiting a heartbeat longer for their target.
+const backgroundFrom = 50
+
 // newShard returns an empty shard for a partition whose previous shard is out of use.
 func (m *Manager) newShard(p int32) *shard {
 	m.closeGroups(p)
@@ -92,7 +95,7 @@ func (m *Manager) newShard(p int32) *shard {
 	defer m.latestMu.Unlock()
 	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), partition: p}
 	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory,
-		Settings: m.opts.GroupSettings, Topic: m.lookUpTopic, TopicName: m.topicName, TopicsVersion: m.opts.Cluster.TopicsVersion}
+		Settings: m.opts.GroupSettings, Topic: m.lookUpTopic, TopicName: m.topicName, TopicsVersion: m.opts.Cluster.TopicsVersion, BackgroundFrom: backgroundFrom}
 	if log, ok := m.logs.Load(p); ok {
 		env.MaxRecordBytes = log.(partition.Partition).MaxBatchBytes
 	}
