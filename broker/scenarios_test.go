@@ -70,6 +70,8 @@ func scenarioConfigs() map[string]Config {
 		"restart":          {GroupMaxSize: 4},
 		"consumer":         consumer,
 		"consumer-restart": consumer,
+		"small-classic":    {GroupMaxSize: 1, GroupConsumerAssignmentInterval: -1},
+		"small-consumer":   {GroupConsumerMaxSize: 1, GroupConsumerAssignmentInterval: -1},
 	}
 	expiry.GroupConsumerAssignmentInterval = -1
 	configs["consumer-expiry"] = expiry
