@@ -127,10 +127,12 @@ func (w *mixedWorld) checkStep() {
 	for _, id := range memberIDs(w.last) {
 		w.removed[id] = w.removed[id] || memberOf(d, id) == nil
 	}
+	if !d.Consumer || d.Generation < w.last.Generation { // epochs begin again
+		clear(w.handovers)
+		w.assignedAt = time.Time{}
+	}
 	if w.last = d; d.Consumer {
 		w.checkConsumerGroup(d)
-	} else {
-		clear(w.handovers)
 	}
 	if len(w.open) > 0 && w.now.Sub(w.open[0].Handle.(openCall).since) > longestTimeout+4*longestDelay {
 		w.failf("a call is not answered")
@@ -300,8 +302,9 @@ func (w *mixedWorld) checkResponse(r *reader, resp *kmsg.ConsumerGroupHeartbeatR
 		if h.to != who {
 			h = handover{to: who, epoch: h.told}
 		}
-		h.told = resp.MemberEpoch
-		w.handovers[p] = h
+		if h.told = resp.MemberEpoch; memberOf(w.describe(), r.id) != nil {
+			w.handovers[p] = h
+		}
 	}
 }
 
