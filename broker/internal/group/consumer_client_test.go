@@ -33,16 +33,17 @@ type reader struct {
 	regex                string
 	assignor             *string
 
-	id         string
-	epoch      int32
-	firstEpoch int32 // of this process in a consumer group; it cannot commit with an older one
-	told       []assignor.Partition
-	reads      map[assignor.Partition]bool // false once the group may have removed the reader
-	full       bool                        // the next heartbeat states everything
-	report     bool                        // the next heartbeat states what it reads
-	held       *group.ConsumerHeartbeat    // the latest that has arrived
-	joined     *kmsg.JoinGroupResponse
-	synced     bool
+	id          string
+	epoch       int32
+	epochBefore int32
+	firstEpoch  int32 // of this process in a consumer group; it cannot commit with an older one
+	told        []assignor.Partition
+	reads       map[assignor.Partition]bool // false once the group may have removed the reader
+	full        bool                        // the next heartbeat states everything
+	report      bool                        // the next heartbeat states what it reads
+	held        *group.ConsumerHeartbeat    // the latest that has arrived
+	joined      *kmsg.JoinGroupResponse
+	synced      bool
 }
 
 func (r *reader) stop() {
@@ -189,6 +190,9 @@ func (r *reader) sendHeartbeat(respond func(func())) {
 // receive starts reading new partitions at once, and gives others up after a while.
 func (r *reader) receive(resp *kmsg.ConsumerGroupHeartbeatResponse) {
 	w := r.w
+	if r.epoch != resp.MemberEpoch {
+		r.epochBefore = r.epoch
+	}
 	r.epoch, r.firstEpoch = resp.MemberEpoch, cmp.Or(r.firstEpoch, resp.MemberEpoch)
 	r.next(time.Duration(resp.HeartbeatIntervalMillis) * time.Millisecond)
 	if resp.Assignment == nil {
@@ -292,7 +296,7 @@ func (r *reader) sendJoin(respond func(func())) {
 		if r.id = resp.MemberID; resp.ErrorCode == 0 {
 			r.joined, r.epoch, r.synced = resp, resp.Generation, false
 		}
-		r.next(r.work())
+		r.next(w.work())
 	})
 	r.send(func() {
 		w.note("join", r.name, req.MemberID, meta)
@@ -303,12 +307,12 @@ func (r *reader) sendJoin(respond func(func())) {
 	})
 }
 
-// work returns how long a classic reader takes to assign, or to give partitions up.
-func (r *reader) work() time.Duration {
-	if r.w.faults > 0 && r.w.rand.IntN(3) == 0 {
-		return r.w.upTo(3 * time.Second)
+// work returns how long it takes to assign, or for a classic reader to give partitions up.
+func (w *mixedWorld) work() time.Duration {
+	if w.faults > 0 && w.rand.IntN(3) == 0 {
+		return w.upTo(3 * time.Second)
 	}
-	return r.w.delay()
+	return w.delay()
 }
 
 // excuse notes that the group may have given the reader's partitions to others.
@@ -331,7 +335,7 @@ func (r *reader) sendSync(respond func(func())) {
 			r.reads[p] = true
 		}
 		r.turn++
-		r.inTurn(r.turn, r.work(), func() {
+		r.inTurn(r.turn, w.work(), func() {
 			maps.DeleteFunc(r.reads, func(p assignor.Partition, _ bool) bool { return !slices.Contains(told, p) })
 			r.next(0)
 		})

@@ -24,6 +24,7 @@ type mixedHistory struct {
 	changed          bool              // the machine has had an event since
 	crashDuringWrite bool              // of the next write with several records
 	assignedAt       time.Time         // of the latest target that the next one must wait for
+	lastTarget       time.Time
 	holds            map[*group.Call]string
 	assigning        int             // runs of the assignor in the background
 	removed          map[string]bool // the ids of members that have been removed, and may have come back
@@ -71,7 +72,7 @@ func (w *mixedWorld) checkOutput(out group.Output, _ bool) {
 	if a := out.Assign; a != nil {
 		w.note("assignment in the background")
 		w.assigning++
-		w.unlessReloaded(w.delay(), func() {
+		w.unlessReloaded(w.work(), func() {
 			a.Run()
 			w.assigning--
 			w.carryOut(w.machine.Assigned(name, a, w.now))
@@ -93,7 +94,7 @@ func (w *mixedWorld) checkOutput(out group.Output, _ bool) {
 		if r.Members > 0 && w.now.Sub(w.assignedAt) < w.settings.AssignmentInterval || r.Generation <= r.Previous || r.Reason == "" {
 			w.failf("target %+v follows that of %v", r, w.assignedAt)
 		}
-		if w.assignedAt = w.now; r.Members == 0 {
+		if w.assignedAt, w.lastTarget = w.now, w.now; r.Members == 0 {
 			w.assignedAt = time.Time{}
 		}
 	}
@@ -156,6 +157,13 @@ func (w *mixedWorld) checkConversion(d group.Description) {
 	}
 	if w.note(string(direction)); w.cfg.Consumer.MigrationPolicy != "" && w.cfg.Consumer.MigrationPolicy != direction {
 		w.failf("%s under the policy %s", direction, w.cfg.Consumer.MigrationPolicy)
+	}
+	for _, r := range w.readers {
+		for p, certain := range r.reads {
+			if mb := memberOf(d, r.id); certain && mb != nil && w.topicName(p.Topic) != "" && !slices.Contains(w.decode(mb.MemberAssignment), p) {
+				w.failf("the %s forgets that %s reads %s/%d", direction, r.id, w.topicName(p.Topic), p.Number)
+			}
+		}
 	}
 	for _, mb := range w.last.MemberDetails {
 		if d.State == "Stable" && mb.Classic && mb.Epoch != d.Generation {
@@ -248,7 +256,7 @@ func (w *mixedWorld) checkHold(d group.Description, id string, mb group.MemberDe
 				free = free || d.State == "Reconciling" && mb.Regex == "" && !slices.ContainsFunc(d.Members, has)
 			}
 		}
-		late := d.State == "Assigning" && w.assigning == 0 && w.now.Sub(w.assignedAt) > w.settings.AssignmentInterval+time.Second/10
+		late := d.State == "Assigning" && w.assigning == 0 && w.now.Sub(w.lastTarget) > w.settings.AssignmentInterval+time.Second/10
 		if free || late || mb.Epoch != d.AssignmentEpoch || len(mb.Revoking) > 0 || w.now.Sub(call.Handle.(openCall).since) > w.cfg.Consumer.HeartbeatHold+time.Second/10 {
 			w.failf("the heartbeat of %s is still held", id)
 		}

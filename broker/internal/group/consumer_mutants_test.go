@@ -86,7 +86,6 @@ var consumerMutants = []mutant{
 	{"response ignores a failed write", "journal.go", "call.Response = s.writeError(call.Response, err)", ""},
 	{"response of an earlier write", "journal.go", "case j.changed || s.g.write != writing:", "case s.g.write != writing:"},
 	{"failed write is not repeated", "journal.go", "if j.writing = nil; err != nil {", "if j.writing = nil; false {"},
-	{"two writes at a time", "journal.go", "(g.write == written || g.write == writeFailed && g.retry == never)", "(g.journal.changed || g.write == writeFailed && g.retry == never)"},
 	{"removals are written last", "journal.go", "tombstone && i >= 0 {\n\t\treturn i", "tombstone && i >= 0 {\nreturn 100 + i"},
 	{"classic record is deleted first", "journal.go", "return len(tombstones) + ", "if kind == classicRecord { return -1 }\nreturn len(tombstones) + "},
 

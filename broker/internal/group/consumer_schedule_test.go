@@ -110,7 +110,7 @@ func (w *mixedWorld) disturb(classics int) {
 		r.pause(w.upTo(2 * longestTimeout))
 	case n < 46: // it is confused
 		if !r.classic && r.epoch > 0 {
-			r.epoch = max(r.epoch+pick[int32](w.world, -3, -1, 9), 1)
+			r.epoch = max(pick(w.world, r.epochBefore, r.epochBefore, r.epoch-3, r.epoch+9), 1)
 		}
 	case n < 54:
 		r.resubscribe()

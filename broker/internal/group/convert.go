@@ -61,7 +61,7 @@ func (s *step) checkUpgrade(h *ConsumerHeartbeat) error {
 			return refuse("%v", err)
 		case len(mb.assignment) > 0 && a.ReadFrom(mb.assignment) != nil:
 			return refuse("the assignment of member %q cannot be read", mb.id)
-		case len(a.UserData) > 0:
+		case len(a.UserData) > 0 && g.protocol != "cooperative-sticky": // librdkafka's only remembers the owners there
 			return refuse("its assignor %.64q passes user data to the members", g.protocol)
 		}
 	}
