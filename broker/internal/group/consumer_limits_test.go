@@ -159,6 +159,23 @@ func TestTooManyMatchesConcernOnlyTheirMembers(t *testing.T) {
 	}
 }
 
+func TestAssignmentOfAGroupThatHasEmptiedIsDropped(t *testing.T) {
+	d := newConsumerDriver(group.Config{}, 100)
+	d.regexes = map[string]string{"0": "other"}
+	for i := range 50 {
+		wantErr(t, d.beat(fmt.Sprint(i)), nil)
+	}
+	for i := range 50 {
+		wantErr(t, d.leave(fmt.Sprint(i)), nil)
+	}
+	wantErr(t, d.beat("1"), nil)
+	d.assignment.Run()
+	d.carryOut(d.Assigned(name, d.assignment, d.now))
+	if got, _ := d.Describe(name); got.State != "Stable" {
+		t.Errorf("a late result leaves the group %s", got.State)
+	}
+}
+
 func TestRegexMatchesWholeNames(t *testing.T) {
 	for expr, want := range map[string]bool{`ab`: true, `a`: false, `b`: false, `a|ab`: true, `a|b`: false, `\Qab`: true, `(?i)AB`: true, `a.*?`: true, strings.Repeat(`\S`, 8000): false} {
 		if re, err := group.CompileRegex(expr); err != nil || re.MatchString("ab") != want {

@@ -2,7 +2,7 @@
 
 package group_test
 
-// consumerMutants must make TestConsumerSchedules or TestLoadRepairsPartialWrites fail.
+// consumerMutants must make TestConsumerSchedules fail, or one of two tests of cases that it rarely reaches.
 var consumerMutants = []mutant{
 	{"no fencing of instances", "consumer.go", "case mb.id != id:", "case false:"},
 	{"instance outlives its member", "consumer.go", "delete(c.static, *mb.instance)", ""},

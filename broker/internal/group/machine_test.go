@@ -25,7 +25,9 @@ type driver struct {
 	writes   []*group.Write
 	reasons  []string
 
-	resolution *group.Resolution // the latest that was asked for
+	// The latest work that was asked for.
+	resolution *group.Resolution
+	assignment *group.Assignment
 }
 
 func newDriver(cfg group.Config) *driver {
@@ -39,7 +41,7 @@ func (d *driver) carryOut(out group.Output) {
 	for _, r := range out.Rebalances {
 		d.reasons = append(d.reasons, r.Reason)
 	}
-	d.resolution = cmp.Or(out.Resolve, d.resolution)
+	d.resolution, d.assignment = cmp.Or(out.Resolve, d.resolution), cmp.Or(out.Assign, d.assignment)
 	if out.Write != nil {
 		d.writes = append(d.writes, out.Write)
 		d.carryOut(d.Written(out.Group, out.Write.ID, d.writeErr, d.now))

@@ -91,12 +91,12 @@ func TestMutantsApply(t *testing.T) {
 func TestMutantsAreCaught(t *testing.T) { checkMutants(t, "TestSchedules", mutants) }
 
 func TestConsumerMutantsAreCaught(t *testing.T) {
-	checkMutants(t, "(TestLoadRepairsPartialWrites|TestConsumerSchedules)", consumerMutants)
+	checkMutants(t, "(TestLoadRepairsPartialWrites|TestAssignmentOfAGroupThatHasEmptiedIsDropped|TestConsumerSchedules)", consumerMutants)
 }
 
 func checkMutants(t *testing.T, test string, mutants []mutant) {
 	soak.Only(t, "it compiles the package once for each mutant")
-	violation := regexp.MustCompile(`(SEED=\d+, at|repair of) .{1,100}`)
+	violation := regexp.MustCompile(`(SEED=\d+, at|repair of|a late result) .{1,100}`)
 	for _, m := range mutants {
 		t.Run(m.Name, func(t *testing.T) {
 			out, err := mutate.Mutant(m).Test(t, test, "SOAK=0", "SEED=1")
