@@ -1,0 +1,118 @@
+package group
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/assignor"
+	"github.com/muster-io/muster/internal/grouprecord"
+)
+
+// leaveConsumer handles a request with epoch -1 or -2.
+func (s *step) leaveConsumer(mb *consumer, h *ConsumerHeartbeat) {
+	if h.epoch == epochLeave {
+		s.removeConsumer(mb, CauseLeft, "left")
+		s.afterRemoval()
+	} else {
+		s.endHold(mb)
+		s.g.consumer.release(mb.revoking)
+		mb.revoking, mb.deadline, mb.assigned = nil, never, slices.Clone(mb.assigned)
+		for i := range mb.assigned {
+			mb.assigned[i].epoch = epochJoin // the next process starts there
+		}
+		s.setState(mb, epochAway, mb.state)
+	}
+	s.answerLeave(h.call, &kmsg.ConsumerGroupHeartbeatResponse{MemberID: new(mb.id), MemberEpoch: h.epoch})
+}
+
+// answerLeave answers once the leave is durable and, after the last member, the name is released.
+func (s *step) answerLeave(call *Call, resp kmsg.Response) {
+	if s.g.idle() {
+		call.Response = resp
+		s.addCloser(call)
+	} else {
+		s.answerWritten(call, resp)
+	}
+}
+
+// removeConsumer removes a member. The caller follows it with afterRemoval.
+func (s *step) removeConsumer(mb *consumer, cause Cause, event string) {
+	c := s.g.consumer
+	s.dropConsumer(mb)
+	s.noteChange(cause, mb.id, event)
+	if len(mb.target) > 0 {
+		c.departed = append(c.departed, assignor.Member{ID: mb.id, Target: mb.target})
+	}
+}
+
+// afterRemoval lets the remaining members share the partitions, perhaps as a classic group.
+func (s *step) afterRemoval() {
+	g, c := s.g, s.g.consumer
+	if s.canDowngrade() {
+		s.downgrade(true)
+		return
+	}
+	s.bumped = false // each removal counts, as in Kafka
+	if s.raiseEpoch(); len(c.members) > 0 {
+		s.refreshTopics()
+		return
+	}
+	s.reportTarget(&Assignment{epoch: g.generation})
+	s.depopulate()
+	s.enter(Empty)
+	c.targetEpoch, s.bumped = g.generation, false
+	s.touch(grouprecord.TypeTarget, "")
+}
+
+// expireConsumers removes the members that have missed a deadline, and ends holds.
+func (s *step) expireConsumers() {
+	c := s.g.consumer
+	for _, mb := range slices.Clone(c.members) {
+		switch {
+		case s.due(mb.expires):
+			s.removeConsumer(mb, CauseExpired, "left: "+s.describeSilence(mb))
+		case s.due(mb.deadline):
+			s.removeConsumer(mb, CauseExpired, "was removed: "+mb.awaited()+" within "+seconds(millis(mb.rebalanceMs)))
+		default:
+			if mb.held != nil && s.due(mb.holdEnds) {
+				s.endHold(mb)
+			}
+			continue
+		}
+		if s.afterRemoval(); s.g.consumer == nil {
+			return
+		}
+	}
+}
+
+func (s *step) sessionTimeout(mb *consumer) time.Duration {
+	if mb.classic != nil {
+		return millis(mb.classic.SessionTimeoutMs)
+	}
+	return s.settings().SessionTimeout
+}
+
+func (s *step) describeSilence(mb *consumer) string {
+	if mb.epoch == epochAway {
+		return "it did not come back within " + seconds(s.sessionTimeout(mb))
+	}
+	return "no heartbeat for " + seconds(s.sessionTimeout(mb))
+}
+
+// awaited says what a member that misses its deadline has failed to do.
+func (mb *consumer) awaited() string {
+	switch {
+	case mb.classic == nil:
+		return "did not give partitions back"
+	case mb.syncing:
+		return "no SyncGroup"
+	}
+	return "did not rejoin"
+}
+
+// await starts a member's rebalance timeout.
+func (s *step) await(mb *consumer) {
+	mb.asked, mb.deadline = s.now, s.after(max(millis(mb.rebalanceMs), 0))
+}
