@@ -58,7 +58,10 @@ func TestRollToConsumerProtocol(t *testing.T) {
 		for _, assignor := range shortOrFull([]string{"cooperative-sticky"}, []string{"cooperative-sticky", "range"}) {
 			t.Run(assignor, func(t *testing.T) {
 				c, g := mode.start(t, 12, assignor)
-				members := g.addAll(bilingualClients)
+				// confluent-kafka leads, because its cooperative assignments carry user data.
+				members := g.addAll(bilingualClients[1:2])
+				members = []*groupMember{g.add(bilingualClients[0]), members[0], g.add(bilingualClients[2])}
+				g.settle("the others join")
 				for _, clients := range [][]*groupClient{consumerClients, bilingualClients} {
 					for i, client := range clients {
 						old := members[i]

@@ -19,7 +19,8 @@ final class Crowd {
             settings.put("request.timeout.ms", args[0]);
             settings.put("socket.connection.setup.timeout.ms", args[0]);
             settings.put("socket.connection.setup.timeout.max.ms", args[0]);
-            settings.put("max.poll.interval.ms", own[5]); // bounds a join that a stopped daemon never answers
+            // This bounds a JoinGroup that a stopped daemon never answers.
+            if (!settings.containsKey("group.protocol")) settings.put("max.poll.interval.ms", own[5]);
             settings.put("fetch.max.wait.ms", "1000");
             var member = new Member(settings, new PrintStream(new FileOutputStream(own[3] + ".out", true), true));
             new Thread(() -> run(member, own[2]), own[3]).start();
