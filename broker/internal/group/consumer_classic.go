@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/assignor"
 	"github.com/muster-io/muster/internal/grouprecord"
 )
 
@@ -52,6 +53,25 @@ func (s *step) appendPartitions(list []partition, topic string, numbers []int32)
 		}
 	}
 	return list
+}
+
+// followName moves the classic members' partitions of former topics with t's name to t. These
+// members know topics by name, and go on reading.
+func (s *step) followName(t assignor.Topic) {
+	c := s.g.consumer
+	for _, mb := range c.members {
+		for _, list := range [...][]grant{mb.assigned, mb.revoking} {
+			for i, p := range list {
+				next := partition{Topic: t.ID, Number: p.Number}
+				if mb.classic != nil && c.names[p.Topic] == t.Name && p.Number < t.Partitions && c.owners[next] == nil {
+					delete(c.owners, p.partition)
+					c.owners[next], list[i].partition = mb, next
+					s.touch(grouprecord.TypeCurrent, mb.id)
+				}
+			}
+			sortGrants(list)
+		}
+	}
 }
 
 // allOffer reports whether every classic member offers a protocol.

@@ -327,12 +327,13 @@ func (r *reader) sendSync(respond func(func())) {
 	req := &kmsg.SyncGroupRequest{Version: 5, Group: name, Generation: r.epoch, MemberID: r.id, InstanceID: r.instance,
 		ProtocolType: r.joined.ProtocolType, Protocol: r.joined.Protocol, GroupAssignment: r.assign()}
 	var told []assignor.Partition
+	version := w.version
 	accept := reply(r, respond, func(resp *kmsg.SyncGroupResponse) int16 { return resp.ErrorCode }, func(*kmsg.SyncGroupResponse) {
 		if r.synced = true; slices.ContainsFunc(r.owned(), func(p assignor.Partition) bool { return !slices.Contains(told, p) }) {
 			r.joined = nil // a cooperative member reports at once what it has given up
 		}
 		for _, p := range told {
-			r.reads[p] = true
+			r.reads[p] = w.version == version // else the names may have meant other topics
 		}
 		r.turn++
 		r.inTurn(r.turn, w.work(), func() {

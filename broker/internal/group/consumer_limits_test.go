@@ -3,6 +3,7 @@ package group_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +19,7 @@ import (
 // A consumerDriver is a driver with one topic.
 type consumerDriver struct {
 	*driver
+	topicID     uuid.UUID
 	partitions  int32
 	version     uint64
 	recordBytes int
@@ -28,7 +30,7 @@ type consumerDriver struct {
 }
 
 func newConsumerDriver(cfg group.Config, partitions int32) *consumerDriver {
-	d := &consumerDriver{driver: &driver{now: start}, partitions: partitions, version: 1, recordBytes: 1 << 20, epochs: map[string]int32{}, told: map[string][]assignor.Partition{}}
+	d := &consumerDriver{driver: &driver{now: start}, topicID: uuid.UUID{1}, partitions: partitions, version: 1, recordBytes: 1 << 20, epochs: map[string]int32{}, told: map[string][]assignor.Partition{}}
 	d.Machine = group.New(cfg, group.Env{NewID: uuid.NewString, HasOffsets: func(string) bool { return false }, Memory: &d.memory,
 		Settings: func(string) group.Settings {
 			return group.Settings{SessionTimeout: time.Hour, HeartbeatInterval: time.Second, AssignmentInterval: d.interval}
@@ -37,7 +39,7 @@ func newConsumerDriver(cfg group.Config, partitions int32) *consumerDriver {
 			if name != topic {
 				return assignor.Topic{}, false
 			}
-			return assignor.Topic{Name: topic, ID: uuid.UUID{1}, Partitions: d.partitions}, true
+			return assignor.Topic{Name: topic, ID: d.topicID, Partitions: d.partitions}, true
 		},
 		BackgroundFrom: 50, TopicsVersion: func() uint64 { return d.version }, MaxRecordBytes: func() int { return d.recordBytes }})
 	return d
@@ -173,6 +175,26 @@ func TestAssignmentOfAGroupThatHasEmptiedIsDropped(t *testing.T) {
 	d.carryOut(d.Assigned(name, d.assignment, d.now))
 	if got, _ := d.Describe(name); got.State != "Stable" {
 		t.Errorf("a late result leaves the group %s", got.State)
+	}
+}
+
+func TestClassicMemberKeepsPartitionsOfATopicThatIsCreatedAnew(t *testing.T) {
+	d := newConsumerDriver(group.Config{}, 2)
+	wantErr(t, d.beat("z"), nil)
+	join := joinRequest(name, "classic", 0)
+	join.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{topic}}).AppendTo(nil)
+	for _, err := range []error{d.join(join), d.beat("z"), d.beat("z"), d.join(join)} {
+		wantErr(t, err, nil)
+	}
+	theirs := 1 - d.told["z"][0].Number
+
+	d.topicID[0]++
+	d.grow(2)
+	for range 3 {
+		wantErr(t, d.beat("z"), nil)
+		if slices.ContainsFunc(d.told["z"], func(p assignor.Partition) bool { return p.Number == theirs }) {
+			t.Fatalf("z is told %v while the classic member reads partition %d", d.told["z"], theirs)
+		}
 	}
 }
 

@@ -134,6 +134,9 @@ func (s *step) refreshTopics() {
 		now, _ := s.env.Topic(name)
 		s.bump(CauseTopics, "", "topic "+name+" "+describeChange(c.topics[name], now))
 		s.setTopic(name, now)
+		if c.classic > 0 && now.Partitions > 0 {
+			s.followName(now)
+		}
 	}
 }
 
