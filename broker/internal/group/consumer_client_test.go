@@ -46,6 +46,8 @@ type reader struct {
 	synced      bool
 }
 
+const librdkafka = "librdkafka 2"
+
 func (r *reader) stop() {
 	r.turn++
 	r.stopped, r.reads, r.told = true, nil, nil
@@ -57,7 +59,7 @@ func (r *reader) restart(classic bool) {
 	r.stop()
 	r.lives, r.firstEpoch = r.lives+1, 0
 	r.stopped, r.classic, r.cooperative, r.timeoutMs = false, classic, w.rand.IntN(2) == 0, 6000+w.rand.Int32N(9000)
-	r.software, r.assignor = pick(w, "", "kgo 1", "apache-kafka-java 4", "librdkafka 2"), pick(w, nil, nil, nil, new(assignor.Range), new(assignor.Uniform))
+	r.software, r.assignor = pick(w, "", "kgo 1", "apache-kafka-java 4", librdkafka), pick(w, nil, nil, nil, new(assignor.Range), new(assignor.Uniform))
 	if r.id = ""; !classic {
 		r.id = fmt.Sprint(r.name, r.lives)
 	}
@@ -109,11 +111,16 @@ func (r *reader) send(arrive func()) {
 }
 
 func (r *reader) sendNext() {
-	w, turn := r.w, r.turn
+	w, turn, full, report := r.w, r.turn, r.full, r.report
 	respond := func(receive func()) {
 		if r.lose > 0 || w.fault() {
 			w.note("response lost", r.name)
-			r.lose, receive = max(r.lose-1, 0), func() { r.pause(w.upTo(time.Second)) }
+			r.lose, receive = max(r.lose-1, 0), func() {
+				changed := r.full
+				if r.pause(w.upTo(time.Second)); r.software == librdkafka { // it only repeats its request
+					r.full, r.report = full || changed, r.report || report
+				}
+			}
 		}
 		r.inTurn(turn, w.delay(), receive)
 	}
@@ -149,7 +156,7 @@ func (r *reader) heartbeat() *kmsg.ConsumerGroupHeartbeatRequest {
 }
 
 func (r *reader) submit(req *kmsg.ConsumerGroupHeartbeatRequest, answered func(*group.Call)) {
-	w := r.w
+	w, software := r.w, r.software
 	h, err := w.cfg.ParseHeartbeat(req, group.Client{ID: r.name, Host: "/host", Software: r.software})
 	if err != nil {
 		w.failf("%s: %v", r.name, err)
@@ -159,7 +166,7 @@ func (r *reader) submit(req *kmsg.ConsumerGroupHeartbeatRequest, answered func(*
 		call, before := w.newCall(answered), w.describe()
 		r.held = h
 		out := w.machine.ConsumerHeartbeat(call, h, w.now)
-		w.checkHeartbeat(req, before, call)
+		w.checkHeartbeat(req, software, before, call)
 		w.carryOut(out)
 	})
 }

@@ -61,8 +61,8 @@ func (s *step) continueConsumer(h *ConsumerHeartbeat) error {
 		return nil
 	case h.epoch > mb.epoch:
 		return refusal(kerr.FencedMemberEpoch, "member epoch %d is ahead of the coordinator's %d: give up all partitions and join again", h.epoch, mb.epoch)
-	// After a lost response, the member still has its previous epoch.
-	case h.epoch < mb.epoch && (h.epoch != mb.previous || h.owned == nil || !s.g.consumer.ownsAll(mb, h.owned)):
+	// After a lost response, the member still has its previous epoch. librdkafka does not then say what it owns.
+	case h.epoch < mb.epoch && (h.epoch != mb.previous || h.owned == nil && softwareOf(h.client) != librdkafka || !s.g.consumer.ownsAll(mb, h.owned)):
 		return refusal(kerr.FencedMemberEpoch, "member epoch %d is behind the coordinator's %d: give up all partitions and join again", h.epoch, mb.epoch)
 	}
 	p := h.profile(mb)
@@ -186,8 +186,11 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 		s.afterRemoval()
 		return err
 	}
-	s.reconcile(mb, cmp.Or(h.epoch, mb.epoch), h.owned)
 	mb.expires, mb.software = s.after(s.settings().SessionTimeout), softwareOf(h.client)
+	if h.epoch == epochJoin {
+		mb.ackDue = never
+	}
+	s.reconcile(mb, cmp.Or(h.epoch, mb.epoch), h.owned)
 
 	knowsAll := h.epoch == mb.epoch && !mb.resend && (!h.full() || mb.hasExactly(h.owned))
 	if mb.resend = mb.resend || h.full(); !knowsAll || !s.hold(mb, h.call) {
@@ -199,7 +202,7 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 // respond answers a member's heartbeat with its state.
 func (s *step) respond(mb *consumer, call *Call) {
 	resp := &kmsg.ConsumerGroupHeartbeatResponse{MemberID: new(mb.id), MemberEpoch: mb.epoch, HeartbeatIntervalMillis: int32(s.nextInterval(mb).Milliseconds())}
-	if mb.resend {
+	if mb.resend || mb.software == librdkafka { // it does not ask again after a lost response
 		resp.Assignment, mb.resend = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}, false
 		for _, t := range byTopic(mb.assigned) {
 			resp.Assignment.Topics = append(resp.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: t.ID, Partitions: t.Partitions})

@@ -244,16 +244,19 @@ func normalized(d kmsg.ConsumerGroupDescribeResponseGroup) kmsg.ConsumerGroupDes
 // checkHold checks that a member's heartbeat is held only while there is no news for it.
 func (w *mixedWorld) checkHold(d group.Description, id string, mb group.MemberDetails) {
 	for call, holder := range w.holds {
-		if holder != id || call.Response != nil {
+		mayAwaitAck := slices.ContainsFunc(w.readers, func(r *reader) bool { return r.id == id && r.software == librdkafka })
+		if holder != id || call.Response != nil || mayAwaitAck && w.now.Sub(call.Handle.(openCall).since) < time.Second {
 			continue
 		}
+		var subscription kmsg.ConsumerMemberMetadata
+		_ = subscription.ReadFrom(memberOf(d, id).ProtocolMetadata)
 		free := false
 		for topic, numbers := range mb.Target {
 			for _, n := range numbers {
 				has := func(o kmsg.DescribeGroupsResponseGroupMember) bool {
 					return slices.Contains(w.decode(o.MemberAssignment), assignor.Partition{Topic: w.topics[topic].ID, Number: n})
 				}
-				free = free || d.State == "Reconciling" && mb.Regex == "" && !slices.ContainsFunc(d.Members, has)
+				free = free || d.State == "Reconciling" && slices.Contains(subscription.Topics, topic) && !slices.ContainsFunc(d.Members, has)
 			}
 		}
 		late := d.State == "Assigning" && w.assigning == 0 && w.now.Sub(w.lastTarget) > w.settings.AssignmentInterval+time.Second/10
@@ -264,7 +267,7 @@ func (w *mixedWorld) checkHold(d group.Description, id string, mb group.MemberDe
 }
 
 // checkHeartbeat checks the machine's decision about a heartbeat. before is the group before it.
-func (w *mixedWorld) checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, before group.Description, call *group.Call) {
+func (w *mixedWorld) checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, software string, before group.Description, call *group.Call) {
 	resp, _ := call.Response.(*kmsg.ConsumerGroupHeartbeatResponse)
 	if resp != nil && resp.ErrorCode != 0 || !before.Consumer {
 		return
@@ -275,7 +278,7 @@ func (w *mixedWorld) checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, bef
 		case twin && (req.MemberEpoch != 0 || !details.Classic && details.Epoch != -2):
 			w.failf("%s acts for %s, which has not left", req.MemberID, mb.MemberID)
 		case mb.MemberID != req.MemberID || req.MemberEpoch <= 0:
-		case req.MemberEpoch > details.Epoch, req.MemberEpoch < details.Epoch && req.Topics == nil:
+		case req.MemberEpoch > details.Epoch, req.MemberEpoch < details.Epoch && req.Topics == nil && software != librdkafka:
 			w.failf("%s is accepted with epoch %d", req.MemberID, req.MemberEpoch)
 		case req.MemberEpoch < details.Epoch:
 			w.note("previous epoch")

@@ -69,6 +69,11 @@ func (s *step) afterRemoval() {
 // expireConsumers removes the members that have missed a deadline, and ends holds.
 func (s *step) expireConsumers() {
 	c := s.g.consumer
+	if s.canDowngrade() { // for example, a crash has cut the conversion short
+		s.noteChange(CauseCoordinator, "", "only classic members remain")
+		s.downgrade(true)
+		return
+	}
 	for _, mb := range slices.Clone(c.members) {
 		switch {
 		case s.due(mb.expires):

@@ -70,6 +70,7 @@ type pace struct {
 	interval time.Duration // that it was last told
 	held     *Call
 	holdEnds instant
+	ackDue   instant // for the report of its latest partitions; never once it has come
 }
 
 // nextInterval chooses the interval that a member is told now.

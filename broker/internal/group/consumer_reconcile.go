@@ -2,6 +2,7 @@ package group
 
 import (
 	"slices"
+	"time"
 
 	"github.com/muster-io/muster/internal/assignor"
 	"github.com/muster-io/muster/internal/grouprecord"
@@ -11,7 +12,10 @@ import (
 // have. owned is what it reports to own, or nil if it does not say.
 func (s *step) reconcile(mb *consumer, stated int32, owned []partition) {
 	c := s.g.consumer
-	if c.reached(mb) && !mb.resubscribed {
+	if owned != nil && mb.hasExactly(owned) {
+		mb.ackDue = never
+	}
+	if !mb.resubscribed && (c.reached(mb) || s.awaitsAck(mb)) {
 		return
 	}
 	blocked := ownsAny(owned, mb.revoking)
@@ -49,12 +53,25 @@ func (s *step) reconcile(mb *consumer, stated int32, owned []partition) {
 		mb.deadline = never
 		added, state := c.acquire(mb)
 		if len(added) > 0 {
-			mb.assigned, mb.resend = sortGrants(slices.Concat(keep, added)), true
+			mb.assigned, mb.resend, mb.ackDue = sortGrants(slices.Concat(keep, added)), true, s.now+instant(ackWait)
 		}
 		if len(added)+len(revoke) > 0 || mb.epoch != c.targetEpoch || mb.state != state {
 			s.setState(mb, c.targetEpoch, state)
 		}
 	}
+}
+
+// ackWait limits awaitsAck, since a client reports no partition of a topic that it cannot find.
+const ackWait = 10 * time.Second
+
+// awaitsAck reports whether a member must first report its new partitions, before it is asked for
+// any. librdkafka reports only changes. If it has missed the response with these partitions, it
+// would not notice that they are taken away, and never report them as given back.
+func (s *step) awaitsAck(mb *consumer) bool {
+	leaves := func(p grant) bool {
+		return !s.g.consumer.subscribes(mb, p.partition) || !contains(mb.target, p.partition)
+	}
+	return mb.software == librdkafka && mb.classic == nil && s.now < mb.ackDue && len(mb.revoking) == 0 && slices.ContainsFunc(mb.assigned, leaves)
 }
 
 // acquire takes the free partitions of a member's target, and returns them with its next state.

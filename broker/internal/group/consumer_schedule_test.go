@@ -38,7 +38,7 @@ func TestConsumerSchedules(t *testing.T) { runSchedules(t, soak.Choose(600, 10_0
 
 func TestConsumerSchedulesReachEveryCase(t *testing.T) {
 	counts := map[string]int{}
-	for seed := range uint64(40) {
+	for seed := range uint64(80) {
 		runMixedSchedule(t, seed, counts)
 	}
 	for _, what := range []string{
