@@ -395,7 +395,7 @@ func TestBadHeartbeatsNameTheCause(t *testing.T) {
 
 func TestConsumerGroupKeepsItsOffsetsFromWhenItEmptied(t *testing.T) {
 	cfg := Config{OffsetsRetention: time.Minute, OffsetsRetentionCheck: time.Second}
-	withGroups(t, cfg, func(t *testing.T, br scenario.Broker, admin *groupClient) {
+	withGroups(t, cfg, func(t *testing.T, br scenario.Broker, _ *groupClient) {
 		a := newGroupClient(t, br, "a", "test")
 		a.beat()
 		a.ask(&kmsg.OffsetCommitRequest{Version: 9, Group: "g", MemberID: "a", Generation: a.epoch,
@@ -410,7 +410,7 @@ func TestConsumerGroupKeepsItsOffsetsFromWhenItEmptied(t *testing.T) {
 		if err := br.Restart(); err != nil {
 			t.Fatal(err)
 		}
-		admin = newGroupClient(t, br, "admin", "test")
+		admin := newGroupClient(t, br, "admin", "test")
 		time.Sleep(55 * time.Second)
 		if kept := admin.ask(&kmsg.OffsetFetchRequest{Version: 7, Group: "g"}).(*kmsg.OffsetFetchResponse); len(kept.Topics) != 1 {
 			t.Errorf("within the retention: %+v", kept)
