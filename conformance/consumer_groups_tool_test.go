@@ -113,7 +113,7 @@ func TestKafkaToolsOnConsumerGroup(t *testing.T) {
 		}
 	}
 	for _, record := range []string{
-		`"type":"3".*"epoch":` + epoch + `,"metadataHash":-?\d+`,
+		`"type":"3".*"epoch":` + epoch + `\}`, // without a hash of the topics
 		`"type":"5".*"clientId":"old".*"subscribedTopicNames":\["events"\].*"sessionTimeoutMs":290000,"supportedProtocols":\[\{"name":"cooperative-sticky"`,
 		`"type":"5".*"clientId":"new".*"subscribedTopicRegex":".*eve.*"serverAssignor":"uniform"`,
 		`"type":"6".*"assignmentEpoch":` + epoch + `\b`,

@@ -30,7 +30,7 @@ func consumerName(k grouprecord.Key) string {
 
 type consumerGroupJSON struct {
 	Epoch        int32  `json:"group_epoch"`
-	MetadataHash int64  `json:"metadata_hash,string"` // too large for readers that use floats
+	MetadataHash int64  `json:"metadata_hash,string,omitempty"` // only Kafka writes it; too large for a float
 	EmptySince   string `json:"empty_since,omitempty"`
 }
 
