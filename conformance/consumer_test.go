@@ -149,7 +149,8 @@ func TestRegexSubscription(t *testing.T) {
 	})
 }
 
-// A consumer group goes on unchanged on another daemon when its coordinator is killed.
+// A consumer group goes on unchanged on another daemon when its coordinator is killed, and when
+// its records move to another store.
 func TestConsumerGroupOnThreeDaemons(t *testing.T) {
 	soakOnly(t, "runs three daemons")
 	need(t, "etcdctl")
@@ -176,6 +177,10 @@ func TestConsumerGroupOnThreeDaemons(t *testing.T) {
 				old := g.live()[1]
 				g.leave(old)
 				g.addAll([]*groupClient{old.client})
+			}
+			for _, store := range []string{"disk", "etcd"} {
+				g.undisturbed("the offsets topic moves to "+store, func() { c.storeOffsets(store) })
+				g.addAll([]*groupClient{franzConsumer})
 			}
 			g.judge()
 		})
