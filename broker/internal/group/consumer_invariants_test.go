@@ -147,6 +147,9 @@ func (w *mixedWorld) checkConversion(d group.Description) {
 	if stored, _ := w.stored().Summary(name); strings.Contains(d.Reason, "became") && w.unconfirmed == 0 && stored.State == group.Stable {
 		w.failf("a reload would skip the rebalance")
 	}
+	if w.awaitsDowngrade(d) && !w.awaitsDowngrade(w.last) { // only a load may find it so
+		w.failf("the last consumer member has left a consumer group behind")
+	}
 	kept := slices.ContainsFunc(memberIDs(w.last), func(id string) bool { return memberOf(d, id) != nil })
 	if d.Consumer == w.last.Consumer || !kept {
 		return
@@ -170,6 +173,11 @@ func (w *mixedWorld) checkConversion(d group.Description) {
 			w.failf("the classic group does not rebalance for a member at epoch %d", mb.Epoch)
 		}
 	}
+}
+
+func (w *mixedWorld) awaitsDowngrade(d group.Description) bool {
+	return d.Consumer && len(d.Members) > 0 && w.cfg.Consumer.MigrationPolicy == "" &&
+		!slices.ContainsFunc(d.MemberDetails, func(mb group.MemberDetails) bool { return !mb.Classic })
 }
 
 // checkOneReader checks that two readers have a partition only if the log has removed one.
@@ -370,6 +378,9 @@ func (w *mixedWorld) checkSettled() {
 			running = append(running, r.id)
 		}
 		for p := range r.reads {
+			if t := w.topics[w.names[p.Topic]]; r.classic && p.Number < t.Partitions {
+				p.Topic = t.ID // it knows topics by name
+			}
 			if topic := w.topicName(p.Topic); r.subscribes(topic) {
 				readers[fmt.Sprint(topic, "/", p.Number)]++
 			} else if d.Consumer {
@@ -383,7 +394,7 @@ func (w *mixedWorld) checkSettled() {
 	if !d.Consumer { // the leader of a classic group does not look at topics again here
 		return
 	}
-	if len(running) > 0 && w.cfg.Consumer.MigrationPolicy == "" && !slices.ContainsFunc(d.MemberDetails, func(mb group.MemberDetails) bool { return !mb.Classic }) {
+	if w.awaitsDowngrade(d) {
 		w.failf("classic members remain in a consumer group")
 	}
 	if d.Protocol == assignor.Range {

@@ -171,6 +171,9 @@ func TestAssignmentOfAGroupThatHasEmptiedIsDropped(t *testing.T) {
 		wantErr(t, d.leave(fmt.Sprint(i)), nil)
 	}
 	wantErr(t, d.beat("1"), nil)
+	if d.assignment == nil {
+		t.Fatal("no assignment runs in the background")
+	}
 	d.assignment.Run()
 	d.carryOut(d.Assigned(name, d.assignment, d.now))
 	if got, _ := d.Describe(name); got.State != "Stable" {
@@ -195,6 +198,28 @@ func TestClassicMemberKeepsPartitionsOfATopicThatIsCreatedAnew(t *testing.T) {
 		if slices.ContainsFunc(d.told["z"], func(p assignor.Partition) bool { return p.Number == theirs }) {
 			t.Fatalf("z is told %v while the classic member reads partition %d", d.told["z"], theirs)
 		}
+	}
+}
+
+// The member would go on reading when the topic is created again, unknown to the group.
+func TestUpgradeRevokesPartitionsOfADeletedTopic(t *testing.T) {
+	for assigned, want := range map[string]error{topic: nil, "deleted": kerr.RebalanceInProgress} {
+		d := newConsumerDriver(group.Config{}, 1)
+		join := joinRequest(name, "", 0)
+		join.Protocols[0].Metadata = (&kmsg.ConsumerMemberMetadata{Topics: []string{topic, "deleted"}}).AppendTo(nil)
+		wantErr(t, d.join(join), nil)
+		d.tick(0)
+		g, _ := d.Describe(name)
+		plan := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: topic, Partitions: []int32{0}}, {Topic: assigned, Partitions: []int32{0}}}}
+		d.carryOut(d.Sync(&group.Call{}, &kmsg.SyncGroupRequest{Group: name, Generation: g.Generation, MemberID: g.Leader,
+			GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: g.Leader, MemberAssignment: plan.AppendTo(nil)}}}, d.now))
+
+		// Without a subscription, the new member itself is no reason for a new target.
+		h, err := group.Config{}.ParseHeartbeat(&kmsg.ConsumerGroupHeartbeatRequest{Version: 1, Group: name, MemberID: "z", RebalanceTimeoutMillis: 1000,
+			SubscribedTopicNames: []string{}, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{}}, group.Client{})
+		wantErr(t, err, nil)
+		d.carryOut(d.ConsumerHeartbeat(&group.Call{}, h, d.now))
+		wantErr(t, d.Heartbeat(&kmsg.HeartbeatRequest{Group: name, Generation: g.Generation, MemberID: g.Leader}, d.now), want)
 	}
 }
 

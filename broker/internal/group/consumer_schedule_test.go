@@ -27,6 +27,7 @@ type mixedWorld struct {
 	*world
 	settings group.Settings
 	topics   map[string]assignor.Topic
+	names    map[uuid.UUID]string // of all topics there have been
 	version  uint64
 	readers  []*reader
 	calm     bool // no member has a reason to lose its place
@@ -56,7 +57,7 @@ func TestConsumerSchedulesReachEveryCase(t *testing.T) {
 func pick[T any](w *world, list ...T) T { return list[w.rand.IntN(len(list))] }
 
 func runMixedSchedule(t *testing.T, seed uint64, counts map[string]int) {
-	w := &mixedWorld{world: &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 1)), now: start, counts: counts}, topics: map[string]assignor.Topic{}}
+	w := &mixedWorld{world: &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 1)), now: start, counts: counts}, topics: map[string]assignor.Topic{}, names: map[uuid.UUID]string{}}
 	w.judge, w.removed, w.handovers = w, map[string]bool{}, map[assignor.Partition]handover{}
 	defer w.reportPanic()
 	w.faults = pick(w.world, 2, 10, 25)
@@ -182,6 +183,7 @@ func (w *mixedWorld) changeTopic(topic string) {
 	switch n := w.rand.IntN(4); {
 	case !exists || n == 0:
 		w.topics[topic] = assignor.Topic{Name: topic, ID: uuid.UUID{byte(w.rand.Uint32()), byte(w.version)}, Partitions: 1 + w.rand.Int32N(6)}
+		w.names[w.topics[topic].ID] = topic
 	case n == 1:
 		delete(w.topics, topic)
 	default:

@@ -109,7 +109,9 @@ func (s *step) upgrade(joiner string) {
 		var a kmsg.ConsumerMemberAssignment
 		_ = a.ReadFrom(in.assignment) // it may be empty
 		for _, t := range a.Topics {
-			c.adopt(mb, s.appendPartitions(nil, t.Topic, t.Partitions))
+			existing := s.appendPartitions(nil, t.Topic, t.Partitions)
+			stable = stable && len(existing) == len(t.Partitions) // else it reads them if they come back
+			c.adopt(mb, existing)
 		}
 		owned[i] = s.ownedPartitions(&meta)
 	}
