@@ -77,7 +77,7 @@ var consumerMutants = []mutant{
 
 	{"upgrade under any policy", "convert.go", "case !policy.allows(MigrationUpgrade):", "case false:"},
 	{"downgrade under any policy", "convert.go", " || !s.cfg.Consumer.MigrationPolicy.allows(MigrationDowngrade)", ""},
-	{"upgrade forgets assignments", "convert.go", "c.adopt(mb, s.appendPartitions(nil, t.Topic, t.Partitions))", "_ = t"},
+	{"upgrade forgets assignments", "convert.go", "c.adopt(mb, existing)", ""},
 	{"upgrade forgets owned partitions", "convert.go", "c.adopt(mb, owned[i])", "_ = i"},
 	{"upgrade drops a parked join", "convert.go", "s.answerJoin(mb, joinError(mb.id, kerr.RebalanceInProgress.Code))", ""},
 	{"upgrade drops a parked sync", "convert.go", "s.answerSync(mb, syncError(kerr.RebalanceInProgress.Code))", ""},
