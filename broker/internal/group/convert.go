@@ -110,7 +110,8 @@ func (s *step) upgrade(joiner string) {
 		_ = a.ReadFrom(in.assignment) // it may be empty
 		for _, t := range a.Topics {
 			existing := s.appendPartitions(nil, t.Topic, t.Partitions)
-			stable = stable && len(existing) == len(t.Partitions) // else it reads them if they come back
+			// A member must give up deleted partitions, or it would read them if the topic came back.
+			stable = stable && len(existing) == len(t.Partitions)
 			c.adopt(mb, existing)
 		}
 		owned[i] = s.ownedPartitions(&meta)
