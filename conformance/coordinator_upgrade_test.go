@@ -121,7 +121,7 @@ func (w *crowd) commitIdleGroups() {
 func (w *crowd) idleRecords() map[string]offsetsRecord {
 	w.t.Helper()
 	records := map[string]offsetsRecord{}
-	for _, r := range parseKcatOffsets(w.t, w.run(w.kcatOffsetsArgs("-e")...)) {
+	for _, r := range parseKcatOffsets(w.t, w.readOffsetsTopic()) {
 		if strings.Contains(r.key, "idle-") {
 			records[r.key] = r
 		}

@@ -64,6 +64,14 @@ func (c *cluster) kcatOffsetsArgs(more ...string) []string {
 		"-X", "check.crcs=true", "-X", "auto.offset.reset=error", "-f", `%p %o %T %K %S\n%k%s`}, more...)
 }
 
+// readOffsetsTopic returns kcat's output for __consumer_offsets, from its start to its end.
+// librdkafka sees the end of a partition only in a response without records. A fetch that waits
+// would never get one from a daemon that leads a single busy partition.
+func (c *cluster) readOffsetsTopic() []byte {
+	c.t.Helper()
+	return c.run(c.kcatOffsetsArgs("-e", "-X", "fetch.wait.max.ms=0")...)
+}
+
 // parseKcatOffsets returns the whole records in kcat's output.
 func parseKcatOffsets(t *testing.T, out []byte) (records []offsetsRecord) {
 	t.Helper()
@@ -284,7 +292,7 @@ func (r *offsetsReaders) awaitReader(what string, read func() commitLog, complet
 func (r *offsetsReaders) readAnew(when string) {
 	r.t.Helper()
 	want := r.written.newest()
-	if got := kcatCommits(r.t, r.run(r.kcatOffsetsArgs("-e")...)).newest(); !maps.Equal(got, want) {
+	if got := kcatCommits(r.t, r.readOffsetsTopic()).newest(); !maps.Equal(got, want) {
 		r.t.Fatalf("%s kcat reads %v, want %v", when, got, want)
 	}
 	if soaking() {
