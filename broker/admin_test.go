@@ -25,7 +25,9 @@ type requester struct {
 	k *kgo.Client
 }
 
-func requests(t *testing.T, d *broker.Daemon) requester { return requester{t, newClient(t, d)} }
+func requests(t *testing.T, d *broker.Daemon) requester {
+	return requester{t, newClient(t, d, kgo.RequestTimeoutOverhead(patience))}
+}
 
 // answer is the response to a request in its newest version.
 func answer[R kmsg.Response](a requester, req kmsg.Request) R {

@@ -21,25 +21,35 @@ func EscapeName(name string) (string, error) {
 	case "..":
 		return "%2E%2E", nil
 	}
-	plain := true
-	for i := 0; i < len(name); i++ {
-		if name[i] == 0 {
-			return "", fmt.Errorf("name %q: %w", name, ErrName)
-		}
-		plain = plain && plainByte(name[i])
+	if err := refuseNUL(name); err != nil {
+		return "", err
 	}
-	if plain {
+	size := len(name)
+	for i := range len(name) {
+		if !plainByte(name[i]) {
+			size += 2
+		}
+	}
+	if size == len(name) {
 		return name, nil
 	}
-	var b strings.Builder
-	for i := 0; i < len(name); i++ {
+	const digits = "0123456789ABCDEF"
+	b := make([]byte, 0, size)
+	for i := range len(name) {
 		if c := name[i]; plainByte(c) {
-			b.WriteByte(c)
+			b = append(b, c)
 		} else {
-			fmt.Fprintf(&b, "%%%02X", c)
+			b = append(b, '%', digits[c>>4], digits[c&15])
 		}
 	}
-	return b.String(), nil
+	return string(b), nil
+}
+
+func refuseNUL(name string) error {
+	if strings.IndexByte(name, 0) >= 0 {
+		return fmt.Errorf("name %q: %w", name, ErrName)
+	}
+	return nil
 }
 
 // UnescapeName is the inverse of EscapeName. It refuses text that EscapeName

@@ -41,6 +41,28 @@ func TestNamesBecomeKeysOneToOne(t *testing.T) {
 	}
 }
 
+// A request can carry thousands of long names, and each is validated.
+func TestValidateGroupNameBuildsNoKey(t *testing.T) {
+	name := strings.Repeat("/", 1<<15)
+	var err error
+	if n := testing.AllocsPerRun(10, func() { err = ValidateGroupName(name) }); n > 0 || err != nil {
+		t.Errorf("%v allocations, error %v", n, err)
+	}
+	if err := ValidateGroupName("a\x00"); !errors.Is(err, ErrName) {
+		t.Errorf("a NUL byte gave %v", err)
+	}
+}
+
+func BenchmarkEscapeName(b *testing.B) {
+	name := strings.Repeat("/", 1<<15)
+	b.SetBytes(int64(len(name)))
+	for b.Loop() {
+		if _, err := EscapeName(name); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
 // Names that differ little are the likely ones to collide.
 func TestEscapeNameHasNoCollisions(t *testing.T) {
 	const seed = 1

@@ -300,8 +300,7 @@ func ValidateGroupName(name string) error {
 	if name == "" {
 		return errors.New("group name is empty")
 	}
-	_, err := EscapeName(name)
-	return err
+	return refuseNUL(name)
 }
 
 // ParseTopicConfig reads a topic's settings.

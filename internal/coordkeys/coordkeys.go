@@ -66,11 +66,8 @@ func escape(name string) string {
 	if escaped, err := registry.EscapeName(name); err == nil {
 		return escaped
 	}
-	var b strings.Builder
-	for i := range len(name) {
-		fmt.Fprintf(&b, "%%%02X", name[i])
-	}
-	return b.String()
+	// The verb separates the bytes by spaces.
+	return "%" + strings.ReplaceAll(fmt.Sprintf("% X", name), " ", "%")
 }
 
 // Record is a record with its place in the partition. Key and Value have Kafka's schemas.
