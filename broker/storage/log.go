@@ -278,8 +278,9 @@ func (l *Log) LatestEpoch() int32 {
 	return l.epochs.latest()
 }
 
-// Durable is one past the last record that a crash cannot take away.
-func (l *Log) Durable() int64 { return l.durable.load() }
+// Durable is one past the last record that a crash cannot take away. It is never below
+// what a read has returned.
+func (l *Log) Durable() int64 { return l.view.Load().durable }
 
 // Size is how many bytes of the log are durable, indexes left out.
 func (l *Log) Size() int64 {

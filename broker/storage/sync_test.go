@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -67,6 +68,28 @@ func TestAppendsShareOneSync(t *testing.T) {
 		t.Errorf("%d syncs for one append and then %d at once, not 2", n, appenders)
 	}
 	closeLog(t, l)
+}
+
+// A fetch must not have records beyond the high watermark that it reports.
+func TestDurableCoversWhatWasRead(t *testing.T) {
+	l, _ := open(t, storage.NewMemFS(), storage.Options{})
+	defer closeLog(t, l)
+	for range 20_000 {
+		at := appendTo(t, l, plain(1, 0, 10))
+		for read := false; !read; runtime.Gosched() {
+			l.DurablePast(at.Base) // competes with the sync for the list of waiters
+			r, err := l.Region(at.Base, 1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if read = r != nil; read {
+				durable := l.Durable()
+				if r.Release(); durable < at.Next {
+					t.Fatalf("offset %d was read while the log was durable below %d", at.Base, durable)
+				}
+			}
+		}
+	}
 }
 
 func TestNothingIsDurableBeforeTheSyncIsOver(t *testing.T) {

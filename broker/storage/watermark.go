@@ -24,12 +24,6 @@ func newWatermark(offset int64) *watermark {
 	return w
 }
 
-func (w *watermark) load() int64 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.offset
-}
-
 func (w *watermark) failure() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
