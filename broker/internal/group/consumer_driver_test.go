@@ -15,14 +15,17 @@ import (
 	"github.com/muster-io/muster/internal/assignor"
 )
 
-// A consumerDriver is a driver with one topic.
+// A consumerDriver is a driver with topics.
 type consumerDriver struct {
 	*driver
 	topicID     uuid.UUID
 	partitions  int32
+	second      string // the name of a further topic, if not empty
 	version     uint64
 	recordBytes int
 	interval    time.Duration     // of assignments
+	software    string            // of all members
+	silent      bool              // members do not say what they own
 	regexes     map[string]string // by member
 	epochs      map[string]int32
 	told        map[string][]assignor.Partition
@@ -35,10 +38,13 @@ func newConsumerDriver(cfg group.Config, partitions int32) *consumerDriver {
 			return group.Settings{SessionTimeout: time.Hour, HeartbeatInterval: time.Second, AssignmentInterval: d.interval}
 		},
 		Topic: func(name string) (assignor.Topic, bool) {
-			if name != topic {
-				return assignor.Topic{}, false
+			switch name {
+			case topic:
+				return assignor.Topic{Name: topic, ID: d.topicID, Partitions: d.partitions}, true
+			case d.second:
+				return assignor.Topic{Name: name, ID: uuid.UUID{9}, Partitions: 2}, name != ""
 			}
-			return assignor.Topic{Name: topic, ID: d.topicID, Partitions: d.partitions}, true
+			return assignor.Topic{}, false
 		},
 		BackgroundFrom: 50, TopicsVersion: func() uint64 { return d.version }, MaxRecordBytes: func() int { return d.recordBytes }})
 	return d
@@ -55,7 +61,10 @@ func (d *consumerDriver) beat(id string) error {
 	for _, p := range d.told[id] {
 		req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: p.Topic, Partitions: []int32{p.Number}})
 	}
-	h, err := group.Config{}.ParseHeartbeat(req, group.Client{ID: "c", Host: "/host"})
+	if d.silent {
+		req.Topics = nil
+	}
+	h, err := group.Config{}.ParseHeartbeat(req, group.Client{ID: "c", Host: "/host", Software: d.software})
 	if err != nil {
 		return err
 	}

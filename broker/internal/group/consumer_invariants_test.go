@@ -18,6 +18,9 @@ import (
 	"github.com/muster-io/muster/offsets"
 )
 
+// A holder is the member whose heartbeat is held. Its reader may have restarted since.
+type holder struct{ id, software string }
+
 // mixedHistory is what a mixedWorld has observed, for the invariants.
 type mixedHistory struct {
 	last             group.Description // after the previous event
@@ -25,7 +28,7 @@ type mixedHistory struct {
 	crashDuringWrite bool              // of the next write with several records
 	assignedAt       time.Time         // of the latest target that the next one must wait for
 	lastTarget       time.Time
-	holds            map[*group.Call]string
+	holds            map[*group.Call]holder
 	assigning        int             // runs of the assignor in the background
 	removed          map[string]bool // the ids of members that have been removed, and may have come back
 	handovers        map[assignor.Partition]handover
@@ -61,7 +64,7 @@ func (w *mixedWorld) stored() *group.Machine {
 }
 
 func (w *mixedWorld) checkLoaded() {
-	w.replay, w.assignedAt, w.holds, w.last = nil, time.Time{}, map[*group.Call]string{}, w.describe()
+	w.replay, w.assignedAt, w.holds, w.last = nil, time.Time{}, map[*group.Call]holder{}, w.describe()
 	w.assigning = 0
 	w.unconfirmed = unknownWrite // the load may have repaired something
 }
@@ -106,7 +109,7 @@ func (w *mixedWorld) checkOutput(out group.Output, _ bool) {
 		}
 	}
 	for _, call := range out.Answered {
-		if resp, ok := call.Response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && w.holds[call] != "" && resp.Assignment != nil {
+		if resp, ok := call.Response.(*kmsg.ConsumerGroupHeartbeatResponse); ok && w.holds[call] != (holder{}) && resp.Assignment != nil {
 			w.note("news")
 		}
 		delete(w.holds, call)
@@ -252,8 +255,8 @@ func normalized(d kmsg.ConsumerGroupDescribeResponseGroup) kmsg.ConsumerGroupDes
 // checkHold checks that a member's heartbeat is held only while there is no news for it.
 func (w *mixedWorld) checkHold(d group.Description, id string, mb group.MemberDetails) {
 	for call, holder := range w.holds {
-		mayAwaitAck := slices.ContainsFunc(w.readers, func(r *reader) bool { return r.id == id && r.software == librdkafka })
-		if holder != id || call.Response != nil || mayAwaitAck && w.now.Sub(call.Handle.(openCall).since) < time.Second {
+		mayAwaitAck := holder.software == librdkafka
+		if holder.id != id || call.Response != nil || mayAwaitAck && w.now.Sub(call.Handle.(openCall).since) < time.Second {
 			continue
 		}
 		var subscription kmsg.ConsumerMemberMetadata
@@ -294,7 +297,7 @@ func (w *mixedWorld) checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, sof
 	}
 	if resp == nil && req.MemberEpoch > 0 {
 		w.note("held")
-		w.holds[call] = req.MemberID
+		w.holds[call] = holder{req.MemberID, software}
 	}
 }
 

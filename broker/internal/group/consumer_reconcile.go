@@ -12,9 +12,7 @@ import (
 // have. owned is what it reports to own, or nil if it does not say.
 func (s *step) reconcile(mb *consumer, stated int32, owned []partition) {
 	c := s.g.consumer
-	if owned != nil && mb.hasExactly(owned) {
-		mb.ackDue = never
-	}
+	mb.noteAck(owned)
 	if !mb.resubscribed && (c.reached(mb) || s.awaitsAck(mb)) {
 		return
 	}
@@ -41,6 +39,7 @@ func (s *step) reconcile(mb *consumer, stated int32, owned []partition) {
 	}
 	if len(revoke) > 0 {
 		mb.assigned, mb.resend = keep, true
+		mb.noteAck(owned)
 	}
 	switch {
 	case blocked && len(revoke) == 0:
@@ -72,6 +71,13 @@ func (s *step) awaitsAck(mb *consumer) bool {
 		return !s.g.consumer.subscribes(mb, p.partition) || !contains(mb.target, p.partition)
 	}
 	return mb.software == librdkafka && mb.classic == nil && s.now < mb.ackDue && len(mb.revoking) == 0 && slices.ContainsFunc(mb.assigned, leaves)
+}
+
+// noteAck ends the wait of awaitsAck if the member reports exactly what is assigned to it.
+func (mb *consumer) noteAck(owned []partition) {
+	if owned != nil && mb.hasExactly(owned) {
+		mb.ackDue = never
+	}
 }
 
 // acquire takes the free partitions of a member's target, and returns them with its next state.

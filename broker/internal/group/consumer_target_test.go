@@ -31,6 +31,27 @@ func TestAssignmentOfAGroupThatHasEmptiedIsDropped(t *testing.T) {
 	}
 }
 
+// The wait for librdkafka's report of new partitions ends if these are taken away again.
+func TestLibrdkafkaNeedNotReportWhatItHasLostUnseen(t *testing.T) {
+	d := newConsumerDriver(group.Config{}, 2)
+	d.software, d.second, d.regexes = librdkafka, "u000000", map[string]string{"a": "u.*"}
+	wantErr(t, d.beat("a"), nil)
+	reported := d.told["a"]
+	d.resolve(2)
+	wantErr(t, d.beat("a"), nil)
+	if len(d.told["a"]) != 4 {
+		t.Fatalf("a is told %v", d.told["a"])
+	}
+	d.told["a"], d.regexes = reported, nil // the response is lost
+	wantErr(t, d.beat("a"), nil)
+
+	wantErr(t, d.beat("b"), nil)
+	d.silent = true
+	if wantErr(t, d.beat("a"), nil); len(d.told["a"]) != 1 {
+		t.Errorf("a keeps %v", d.told["a"])
+	}
+}
+
 // BenchmarkConsumerChange measures all that the coordinator does when one member joins or leaves
 // a group of 10,000 with 100,000 partitions: the assignment, its report and its records.
 func BenchmarkConsumerChange(b *testing.B) {
