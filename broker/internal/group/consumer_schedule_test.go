@@ -249,10 +249,11 @@ func (w *mixedWorld) checkCalmChanges() {
 	newcomer := &reader{w: w, name: "z"}
 	w.readers = append(w.readers, newcomer)
 	newcomer.restart(false)
+	unlucky := map[*reader]bool{} // more losses could outlast a member's rebalance timeout
 	for range 5 {
 		w.advance(w.upTo(time.Second))
-		if r := pick(w.world, w.readers...); !r.classic {
-			r.lose = 2
+		if r := pick(w.world, w.readers...); !r.classic && !unlucky[r] {
+			r.lose, unlucky[r] = 2, true
 		}
 		w.changeTopic("t")
 	}
