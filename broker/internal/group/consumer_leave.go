@@ -18,10 +18,9 @@ func (s *step) leaveConsumer(mb *consumer, h *ConsumerHeartbeat) {
 	} else {
 		s.endHold(mb)
 		s.g.consumer.release(mb.revoking)
-		mb.revoking, mb.deadline, mb.assigned = nil, never, slices.Clone(mb.assigned)
-		for i := range mb.assigned {
-			mb.assigned[i].epoch = epochJoin // the next process starts there
-		}
+		// Kafka also resets the epochs of the partitions. A former owner that takes this place
+		// under its old id could then land a late commit.
+		mb.revoking, mb.deadline = nil, never
 		s.setState(mb, epochAway, mb.state)
 	}
 	s.answerLeave(h.call, &kmsg.ConsumerGroupHeartbeatResponse{MemberID: new(mb.id), MemberEpoch: h.epoch})
