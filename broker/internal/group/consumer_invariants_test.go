@@ -94,6 +94,9 @@ func (w *mixedWorld) checkOutput(out group.Output, _ bool) {
 		if !w.last.Consumer || strings.Contains(r.Reason, "converted") {
 			w.assignedAt = time.Time{}
 		}
+		if r.Previous < w.last.AssignmentEpoch { // epochs have begun again, and may catch up within this step
+			clear(w.handovers)
+		}
 		if r.Members > 0 && w.now.Sub(w.assignedAt) < w.settings.AssignmentInterval || r.Generation <= r.Previous || r.Reason == "" {
 			w.failf("target %+v follows that of %v", r, w.assignedAt)
 		}
