@@ -76,7 +76,10 @@ func TestDurableCoversWhatWasRead(t *testing.T) {
 	defer closeLog(t, l)
 	for range 20_000 {
 		at := appendTo(t, l, plain(1, 0, 10))
-		for read := false; !read; runtime.Gosched() {
+		for read, began := false, time.Now(); !read; runtime.Gosched() {
+			if time.Since(began) > time.Minute {
+				t.Fatalf("offset %d cannot be read after a minute; the log's failure is %v", at.Base, l.Failure())
+			}
 			l.DurablePast(at.Base) // competes with the sync for the list of waiters
 			r, err := l.Region(at.Base, 1)
 			if err != nil {

@@ -18,8 +18,8 @@ func (s *step) leaveConsumer(mb *consumer, h *ConsumerHeartbeat) {
 	} else {
 		s.endHold(mb)
 		s.g.consumer.release(mb.revoking)
-		// Kafka also resets the epochs of the partitions. A former owner that takes this place
-		// under its old id could then land a late commit.
+		// Unlike in Kafka, the partitions keep their epochs. Otherwise a former owner that takes
+		// this place under its old id could land a late commit.
 		mb.revoking, mb.deadline = nil, never
 		s.setState(mb, epochAway, mb.state)
 	}
