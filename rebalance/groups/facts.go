@@ -1,0 +1,106 @@
+package groups
+
+import "time"
+
+// Facts is the summary of a group that the command line, the metrics and the page share.
+// Nil stands for none or unknown.
+type Facts struct {
+	Group      string `json:"group"`
+	Kind       string `json:"kind"`
+	State      State  `json:"state"`
+	Members    int    `json:"members"`    // 0 if State is unknown, as are the next three
+	Partitions int    `json:"partitions"` // that the members subscribe to or own
+	Owned      int    `json:"owned"`
+	Ownerless  int    `json:"ownerless"`
+
+	// Lag is the sum over the partitions with an offset in the store that counts. It is a
+	// lower bound if LagPartial is set, because a broker did not answer.
+	Lag        *int64     `json:"lag"`
+	LagPartial bool       `json:"lag_partial"`
+	Topics     []TopicLag `json:"topics"` // by name
+
+	Progress
+	LastMove *GroupMove `json:"last_move"` // without its handovers
+	// Migration is the phase of the group's migration. It is empty if nobody has begun one.
+	Migration string `json:"migration"`
+	// Troubles are the reasons why the group needs an operator, the gravest first.
+	Troubles []Trouble `json:"troubles"`
+
+	Description *Description `json:"-"`
+	// Moves has the newest moves, oldest first, while the group has a subscriber.
+	Moves []GroupMove `json:"-"`
+}
+
+// TopicLag is a group's lag in one topic.
+type TopicLag struct {
+	Topic   string `json:"topic"`
+	Lag     *int64 `json:"lag"`
+	Partial bool   `json:"partial"`
+}
+
+// Progress is what an Observer has learned about a group's commits.
+type Progress struct {
+	Trend Trend `json:"trend"`
+	// LastCommit is when an offset last changed. The registry stores no times, so it is nil
+	// if no offset there has changed since Observed.
+	LastCommit *time.Time `json:"last_commit"`
+	Observed   *time.Time `json:"observed"` // when the Observer first saw the group
+	// Stalls lists the partitions that are owned, behind, and not moving.
+	Stalls []Stall `json:"stalls"`
+}
+
+// Stall is a partition that is owned, behind, and not moving.
+type Stall struct {
+	Topic     string    `json:"topic"`
+	Partition int32     `json:"partition"`
+	Offset    int64     `json:"offset"`
+	Lag       int64     `json:"lag"`
+	Member    string    `json:"member"`
+	Since     time.Time `json:"since"`
+}
+
+// Trend says how a group's lag develops. It is empty while that is unknown.
+type Trend string
+
+// Trends.
+const (
+	TrendCaughtUp      Trend = "caught up" // no lag
+	TrendKeepingUp     Trend = "keeping up"
+	TrendCatchingUp    Trend = "catching up"
+	TrendFallingBehind Trend = "falling behind"
+	TrendStandingStill Trend = "standing still"
+)
+
+// Trouble is a reason why a group needs an operator.
+type Trouble struct {
+	Kind  TroubleKind `json:"kind"`
+	What  string      `json:"what"` // follows the group's name: "waits for a topic that does not exist"
+	Why   string      `json:"why"`  // the details: "topic odrers does not exist"
+	Since time.Time   `json:"since"`
+}
+
+// TroubleKind names a kind of Trouble.
+type TroubleKind string
+
+// Kinds of Trouble, the gravest first.
+const (
+	TroubleStalled       TroubleKind = "stalled"
+	TroubleUnknown       TroubleKind = "unknown"
+	TroubleShared        TroubleKind = "shared"
+	TroubleRefused       TroubleKind = "refused"
+	TroubleOwnerless     TroubleKind = "ownerless"
+	TroubleMoving        TroubleKind = "moving"
+	TroubleNoMembers     TroubleKind = "no_members"
+	TroublePastEnd       TroubleKind = "past_end"
+	TroubleMissingTopic  TroubleKind = "missing_topic"
+	TroubleFallingBehind TroubleKind = "falling_behind"
+)
+
+// Observation is what an Observer knows at one time. It is immutable. A group whose facts
+// have not changed has the same *Facts in the next Observation.
+type Observation struct {
+	At      time.Time // when the registry last answered; zero before that
+	Err     error     // why the latest attempt failed; the rest is then as of At
+	Groups  []*Facts  // worst first
+	Omitted int       // groups beyond the Observer's limit
+}
