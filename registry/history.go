@@ -45,6 +45,8 @@ type HistoryRecord struct {
 	Moved    int        `json:"moved,omitempty"` // partitions that have another member in the new target
 	Moves    []Handover `json:"moves,omitempty"` // as many of those as fit
 
+	CoordinatorDetails
+
 	// ZooKeeper marks an entry that a daemon wrote for a ZooKeeper member.
 	ZooKeeper bool `json:"zookeeper,omitempty"`
 }

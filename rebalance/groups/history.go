@@ -43,7 +43,8 @@ type Entry struct {
 	Moves   []registry.Handover `json:"moves,omitzero"`
 	Omitted int                 `json:"moves_omitted,omitempty"` // partitions that the record had no room for
 
-	single bool // it comes from one request of a ZooKeeper member
+	single bool                    // it comes from one request of a ZooKeeper member
+	record *registry.HistoryRecord // with ActionRebalanced: what the coordinator wrote
 }
 
 // PartitionName is a partition in JSON.
@@ -169,6 +170,7 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 	}
 	if rec.Generation > 0 {
 		e.Action, e.Generation, e.Members = ActionRebalanced, &rec.Generation, &rec.Members
+		e.record = &rec
 		if rec.Consumer {
 			e.Moved, e.Moves, e.Omitted = &rec.Moved, append([]registry.Handover{}, rec.Moves...), rec.Moved
 			for _, h := range rec.Moves {
