@@ -20,6 +20,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/diskspace"
 	"github.com/muster-io/muster/internal/groupwatch"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -32,6 +33,8 @@ func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store, d.metrics = &connectedStore{}, telemetry.New()
 	d.groupMetrics = groupmetrics.New(d.metrics)
+	d.observer = groups.NewObserver()
+	groupmetrics.RegisterLag(d.metrics, d.observer.Latest)
 	d.roster = groupwatch.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
 	d.alarms = alarms.New(cfg.Root, d.metrics, d.log)
 	d.disk = disk.New(disk.Options{DataDir: cfg.DataDir, Etcd: len(cfg.Etcd.Endpoints) == 0, Stat: diskspace.Stat, Metrics: d.metrics, Logger: d.log})
@@ -82,7 +85,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 	}
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
-		Groups: d.offsets, Admin: topics, Usage: d.metrics.Wire.Usage, Logger: d.log,
+		Groups: d.offsets, Admin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Logger: d.log,
 	})
 	return srv
 }

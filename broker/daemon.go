@@ -33,6 +33,7 @@ import (
 	"github.com/muster-io/muster/internal/groupwatch"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 	"github.com/muster-io/muster/registry/etcdclient"
@@ -62,6 +63,7 @@ type Daemon struct {
 	producerIDs   *admin.ProducerIDs
 	rosterStore   connectedStore
 	roster        *groupwatch.Roster
+	observer      *groups.Observer
 	groupMetrics  *groupmetrics.Collector
 	metrics       *telemetry.Metrics
 
@@ -144,6 +146,7 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	d.work.Go(func() { d.offsets.Run(d.ctx, d.direct, d.server.Alone) })
 	d.work.Go(func() { d.leaders.Run(d.ctx, d.direct) })
 	d.serve()
+	d.work.Go(d.observe)
 	if err = d.serveZooKeeper(ctx); err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/observed"
 )
 
 // ApiVersions (key 18): the version table of the server, as it was registered.
@@ -15,7 +16,7 @@ import (
 // A request of a version that is too new never gets here: package wire answers it
 // in version 0, because its body cannot be read. The response header has no tagged
 // fields in any version. Clients that have a tagged field of ours in the request get one
-// in the answer: see package usage.
+// in the answer: see packages usage and observed.
 //
 // Versions:
 //
@@ -47,6 +48,11 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 		k := kmsg.NewApiVersionsResponseApiKey()
 		k.ApiKey, k.MinVersion, k.MaxVersion = v.Key, v.Min, v.Max
 		resp.ApiKeys = append(resp.ApiKeys, k)
+	}
+	if group, asked := observed.Asked(&req.UnknownTags); asked && h.opts.Observer != nil {
+		return func(ctx context.Context) (kmsg.Response, error) {
+			return resp, observed.Tell(ctx, h.opts.Observer, group, &resp.UnknownTags)
+		}
 	}
 	if h.opts.Usage == nil || req.Version < apiVersionsSoftware {
 		return wire.Ready(resp)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/usage"
+	"github.com/muster-io/muster/rebalance/groups"
 )
 
 // Cluster is what the handlers ask of the daemon. Every method may be called by
@@ -115,6 +116,9 @@ type Options struct {
 
 	// Usage is told what software clients say to be, and is told of to who asks. May be nil.
 	Usage *usage.Table
+
+	// Observer tells Muster's tools about the progress of groups. May be nil.
+	Observer *groups.Observer
 
 	// OffsetMetadataMaxBytes bounds the metadata of a committed offset, in units of
 	// UTF-16, as Kafka counts them. Kafka: offset.metadata.max.bytes, 4096.

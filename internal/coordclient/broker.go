@@ -124,7 +124,7 @@ func (c *Cluster) maintain(l *link, address string) {
 func (c *Cluster) negotiate(l *link, address string) error {
 	probe := func(versions *kversion.Versions, req kmsg.Request) (err error) {
 		l.versions = versions
-		l.client, err = kgo.NewClient(kgo.SeedBrokers(address), kgo.ClientID(c.clientID), kgo.MaxVersions(versions), kgo.DisableClientMetrics())
+		l.client, err = kgo.NewClient(kgo.SeedBrokers(cmp.Or(c.Redirects[address], address)), kgo.ClientID(c.clientID), kgo.MaxVersions(versions), kgo.DisableClientMetrics())
 		if err != nil {
 			return err
 		}

@@ -28,6 +28,9 @@ var ErrUnreachable = errors.New("does not answer")
 // A franz-go client cannot do that, because it sends its lookups to all brokers in turn.
 // A Cluster is safe for concurrent use.
 type Cluster struct {
+	// Redirects maps advertised addresses to those to dial. Set it before the first use.
+	Redirects map[string]string
+
 	seeds    []string
 	clientID string
 	legacy   bool
@@ -70,7 +73,8 @@ type Node struct {
 	Address string
 }
 
-func newNode(id int32, host string, port int32) Node {
+// NewNode returns the Node of a broker.
+func NewNode(id int32, host string, port int32) Node {
 	return Node{id, net.JoinHostPort(host, strconv.Itoa(int(port)))}
 }
 
@@ -140,7 +144,7 @@ func (b *Broker) metadata(ctx context.Context, topics ...string) (Metadata, erro
 	}
 	m := Metadata{map[int32]Node{}, map[string]kmsg.MetadataResponseTopic{}}
 	for _, n := range res.Brokers {
-		m.Nodes[n.NodeID] = newNode(n.NodeID, n.Host, n.Port)
+		m.Nodes[n.NodeID] = NewNode(n.NodeID, n.Host, n.Port)
 	}
 	for _, t := range res.Topics {
 		if t.Topic != nil && (len(topics) == 0 || wanted[*t.Topic]) && t.ErrorCode != kerr.UnknownTopicOrPartition.Code {
@@ -194,7 +198,7 @@ func (c *Cluster) Coordinators(ctx context.Context, groups ...string) (map[Node]
 		case a.ErrorCode != 0:
 			failed[group] = kerr.ErrorForCode(a.ErrorCode)
 		default:
-			n := newNode(a.NodeID, a.Host, a.Port)
+			n := NewNode(a.NodeID, a.Host, a.Port)
 			found[n] = append(found[n], group)
 		}
 	}

@@ -80,6 +80,10 @@ func open(seeds []string, legacy bool) (*Client, error) {
 	return &Client{cluster}, nil
 }
 
+// Redirect makes the client dial another address for each of the advertised ones. Call it
+// before the first question.
+func (c *Client) Redirect(addresses map[string]string) { c.cluster.Redirects = addresses }
+
 // Close ends the connections.
 func (c *Client) Close() { c.cluster.Close() }
 

@@ -1,17 +1,13 @@
 package groups
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -38,6 +34,10 @@ type Description struct {
 	// subscription or assignment cannot be read. In a registry group it names clients that
 	// cannot share it.
 	Warnings []string `json:"warnings,omitempty"`
+
+	LastMove *GroupMove `json:"last_move"` // without its handovers
+	// Migration is the phase of the group's migration. It is empty if nobody has begun one.
+	Migration string `json:"migration,omitempty"`
 }
 
 // Member is a registered consumer, or a member of a classic or consumer group.
@@ -98,11 +98,22 @@ type Row struct {
 	InRegistry *int64  `json:"registry_offset"`
 	// OffsetUnknown reports that Offset is nil because the coordinator did not answer.
 	OffsetUnknown bool `json:"offset_unknown"`
+	// Member is the id of the member that Owner names.
+	Member *string `json:"member"`
+
+	endUnknown bool // it has a log, whose broker did not answer
 }
 
 // LogEnds tells where the logs of partitions end; those that it cannot tell are
 // left out.
 type LogEnds func(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64
+
+func (ends LogEnds) ask(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64 {
+	if ends == nil {
+		return nil
+	}
+	return ends(ctx, partitions)
+}
 
 // Describe reads a group at one revision, and what the topic has of it. ends and topic
 // may be nil. Records that cannot be parsed are left out and returned, and so is that the
@@ -113,59 +124,35 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
-	var committed map[groupapi.Partition]groupapi.Offset
-	var unknown []error
+	var at positions
 	classic := groupapi.Classic{Err: errNotAsked}
 	if topic != nil {
 		found, err := topic.Fetch(ctx, group)
 		if classic.Err = err; err == nil {
 			classic = askCoordinators(ctx, topic, group)[group]
 		} else {
-			unknown = append(unknown, fmt.Errorf("%w: %w", ErrUnknownOffsets, err))
+			at.topicErr = fmt.Errorf("%w: %w", ErrUnknownOffsets, err)
 		}
 		if partial, ok := errors.AsType[*groupapi.PartialError](err); ok {
 			classic.Err = partial.Err
 		}
-		committed = found[group]
+		at.inTopic = found[group]
 	}
-	traces := classicgroup.ReadTraces(root, keys)
-	isClassic := traces.IsClassic(classic)
-	classic.Consumer = traces.IsConsumer(classic)
+	index := indexTopics(root, topics, nil)
+	l, bad := layOut(root, group, revision, keys, index, classic)
 	switch {
-	case len(keys) > 0 || len(committed) > 0 || isClassic:
-	case len(unknown) > 0:
-		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, unknown[0])
+	case len(keys) > 0 || len(at.inTopic) > 0 || l.Kind != KindRegistry:
+	case at.topicErr != nil:
+		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, at.topicErr)
 	default:
 		return nil, nil, fmt.Errorf("describe group %s: %w: %s", group, ErrNotFound, group)
 	}
-	g := groupkeys.Parse(root, group, keys)
-	p, bad := NewPainter(root, group).paint(revision, g, topics)
-	d := describer{picture: p, rows: map[registry.Partition]*Row{}, bad: append(bad, unknown...)}
-	for _, k := range g.Offsets {
-		if k.Err == nil {
-			d.row(k.Partition).InRegistry = k.Valid()
-		}
+	if at.inRegistry = l.keys.Offsets; at.topicErr != nil {
+		bad = append(bad, at.topicErr)
 	}
-	var out *Description
-	choice := chooseStore(g)
-	if isClassic {
-		out, choice = d.readClassic(classic, classicgroup.ReadTopics(root, topics)), storeChoice{registry.StorageTopic, true}
-	} else {
-		out = d.readRegistered(g, topicNames(root, topics))
-	}
-	d.readCommits(root, topics, committed)
-	ofOwner := zooKeeperStores(g, p)
-	for partition, r := range d.rows {
-		cmp.Or(ofOwner[partition], choice).apply(r, len(unknown) > 0)
-		if out.State == StateUnknown {
-			r.Standing = StandingUnknown
-		}
-	}
-	out.Group, out.Revision, out.Partitions = group, revision, d.sortedRows(ctx, ends)
-	if len(unknown) > 0 {
-		out.TopicError = new(unknown[0].Error())
-	}
-	return out, append(d.bad, g.Errors(g.Paths.Offsets())...), nil
+	d := l.describe(index, at)
+	d.setEnds(index, ends.ask(ctx, d.withLogs()))
+	return d, bad, nil
 }
 
 // read lists a group and all topics at one revision. A group without any key is
@@ -199,11 +186,9 @@ func (d *describer) row(p registry.Partition) *Row {
 	return d.rows[p]
 }
 
-func (d *describer) readPlaces(g *groupkeys.Group) {
-	history, bad := readPast(g)
-	d.bad = append(d.bad, bad...)
-	claims := history.claims()
-	last := past(history.told(d.picture.Revision, ownerTokens(g))).last()
+// readPlaces adds the owners of a registry group. told is the history with its endings.
+func (d *describer) readPlaces(history, told past) {
+	claims, last := history.claims(), told.last()
 	places := d.picture.Places()
 	d.state = d.picture.State(places)
 	for _, pl := range places {
@@ -249,6 +234,7 @@ func before(e Entry, known bool) string {
 func (d *describer) own(r *Row, o Owner) {
 	registered := o.Member != ""
 	r.Owner, r.OwnerRegistered, r.Token = &o.Value, &registered, &o.Token
+	r.Member = unlessZero(o.Member)
 	if host := d.hostOf(o.Member); host != "" {
 		r.Host = &host
 	}
@@ -269,39 +255,8 @@ func (d *describer) hostOf(id string) string {
 	return ""
 }
 
-// noHome is the home of a partition that does not exist, and that only a coordinator knows.
-const noHome = -1
-
-// readCommits adds the offsets in the topic, and marks the partitions that have no log.
-func (d *describer) readCommits(root registry.Root, topics []registry.KV, committed map[groupapi.Partition]groupapi.Offset) {
-	noLog := map[string]bool{}
-	home := map[groupapi.Partition]registry.Partition{}
-	for p := range d.rows {
-		home[groupapi.Partition{Topic: p.Topic, Number: p.Number}] = p
-	}
-	for _, kv := range topics {
-		if name, rec, ok, err := root.ParseTopic(kv); ok && err == nil {
-			noLog[name] = rec.NoLog
-			for _, p := range rec.List(name) {
-				home[groupapi.Partition{Topic: name, Number: p.Number}] = p
-			}
-		}
-	}
-	for p, o := range committed {
-		known, ok := home[p]
-		if !ok {
-			known = registry.Partition{Topic: p.Topic, Home: noHome, Number: p.Number}
-		}
-		d.row(known).InTopic = &o.Offset
-	}
-	for p, r := range d.rows {
-		r.NoLog = noLog[p.Topic]
-	}
-}
-
 // readRegistered is like readClassic for a registry group.
 func (d *describer) readRegistered(g *groupkeys.Group, topics map[string]bool) *Description {
-	d.readPlaces(g)
 	out := &Description{Kind: KindRegistry, State: d.state, Strategy: unlessZero(d.picture.Strategy()), Members: d.members(), Waiting: []string{}}
 	out.Warnings = incompatible(g)
 	if err := d.picture.Refusal; err != nil {
@@ -311,33 +266,6 @@ func (d *describer) readRegistered(g *groupkeys.Group, topics map[string]bool) *
 		out.Waiting = append(out.Waiting, m.Text)
 	}
 	return out
-}
-
-// sortedRows returns the rows with their log ends and lags.
-func (d *describer) sortedRows(ctx context.Context, ends LogEnds) []Row {
-	rows := []Row{}
-	partitions := slices.SortedFunc(maps.Keys(d.rows), registry.ComparePartitions)
-	var logEnds map[registry.Partition]int64
-	if ends != nil {
-		logEnds = ends(ctx, slices.DeleteFunc(slices.Clone(partitions), func(p registry.Partition) bool { return d.rows[p].NoLog || p.Home == noHome }))
-	}
-	for _, p := range partitions {
-		r := d.rows[p]
-		if end, ok := logEnds[p]; ok {
-			r.LogEnd = &end
-			r.Lag, r.TopicLag = behind(end, r.Offset), behind(end, r.InTopic)
-		}
-		rows = append(rows, *r)
-	}
-	return rows
-}
-
-func behind(end int64, offset *int64) *int64 {
-	if offset == nil {
-		return nil
-	}
-	lag := end - *offset
-	return &lag
 }
 
 func (d *describer) members() []Member {

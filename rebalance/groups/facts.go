@@ -1,6 +1,9 @@
 package groups
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Facts is the summary of a group that the command line, the metrics and the page share.
 // Nil stands for none or unknown.
@@ -29,6 +32,66 @@ type Facts struct {
 	Description *Description `json:"-"`
 	// Moves has the newest moves, oldest first, while the group has a subscriber.
 	Moves []GroupMove `json:"-"`
+}
+
+// Facts returns the facts that one look can tell. An Observer knows the rest.
+func (d *Description) Facts() *Facts {
+	f := &Facts{Group: d.Group, Kind: d.Kind, State: d.State, Members: len(d.Members), Topics: []TopicLag{}, LastMove: d.LastMove,
+		Migration: d.Migration, Progress: Progress{Stalls: []Stall{}}, Troubles: []Trouble{}, Description: d}
+	for i := range d.Partitions {
+		r := &d.Partitions[i]
+		switch {
+		case r.Owner != nil:
+			f.Owned++
+		case r.Standing == StandingOwnerless, r.Standing == StandingMoving:
+			f.Ownerless++
+		}
+		partial := r.OffsetUnknown || r.endUnknown && r.Offset != nil
+		if r.Lag == nil && !partial {
+			continue
+		}
+		if n := len(f.Topics); n == 0 || f.Topics[n-1].Topic != r.Topic {
+			f.Topics = append(f.Topics, TopicLag{Topic: r.Topic})
+		}
+		t := &f.Topics[len(f.Topics)-1]
+		t.Partial, f.LagPartial = t.Partial || partial, f.LagPartial || partial
+		if r.Lag != nil { // an offset past the end must not hide the lag of others
+			add(&t.Lag, max(*r.Lag, 0))
+			add(&f.Lag, max(*r.Lag, 0))
+		}
+	}
+	f.Partitions = f.Owned + f.Ownerless
+	f.LagPartial = f.LagPartial || d.TopicError != nil && len(d.Partitions) == 0
+	if f.caughtUp() {
+		f.Trend = TrendCaughtUp
+	}
+	return f
+}
+
+func add(sum **int64, n int64) {
+	if *sum == nil {
+		*sum = new(int64)
+	}
+	**sum += n
+}
+
+func (f *Facts) caughtUp() bool { return f.Lag != nil && *f.Lag == 0 && !f.LagPartial }
+
+// Adopt adds what an Observer knew of the group a moment earlier, which may be nil.
+func (f *Facts) Adopt(observed *Facts) {
+	if observed == nil {
+		return
+	}
+	f.Progress, f.Troubles = observed.Progress, observed.Troubles
+	switch {
+	case f.caughtUp():
+		f.Trend, f.Stalls = TrendCaughtUp, []Stall{}
+		f.Troubles = slices.DeleteFunc(slices.Clone(f.Troubles), func(t Trouble) bool {
+			return t.Kind == TroubleStalled || t.Kind == TroubleNoMembers || t.Kind == TroubleFallingBehind
+		})
+	case f.Trend == TrendCaughtUp:
+		f.Trend = ""
+	}
 }
 
 // TopicLag is a group's lag in one topic.
@@ -102,5 +165,7 @@ type Observation struct {
 	At      time.Time // when the registry last answered; zero before that
 	Err     error     // why the latest attempt failed; the rest is then as of At
 	Groups  []*Facts  // worst first
-	Omitted int       // groups beyond the Observer's limit
+	Omitted int       // groups beyond MaxObserved
+
+	polled time.Time // when the latest poll of the stalled groups began
 }

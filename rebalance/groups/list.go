@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -39,6 +40,10 @@ type listed struct {
 	traces  classicgroup.Traces
 	joined  bool  // its coordinator lists it with a protocol type
 	unknown error // why its coordinator did not answer
+
+	keys      []registry.KV
+	committed map[groupapi.Partition]groupapi.Offset
+	classic   groupapi.Classic
 }
 
 type listing map[string]*listed
@@ -67,15 +72,77 @@ func List(ctx context.Context, st registry.Store, root registry.Root, topic Topi
 
 // Overviews is like List, but adds the state of classic and consumer groups.
 func Overviews(ctx context.Context, st registry.Store, root registry.Root, topic Topic) ([]Overview, []error, error) {
+	found, _, bad, err := gather(ctx, st, root, topic)
+	if err != nil {
+		return nil, nil, err
+	}
+	list := make([]Overview, 0, len(found))
+	for _, name := range slices.Sorted(maps.Keys(found)) {
+		list = append(list, found[name].Overview)
+	}
+	return list, bad, nil
+}
+
+// Surveyed is a group in a Survey.
+type Surveyed struct {
+	Overview Overview
+	Facts    *Facts
+}
+
+// Survey is like Overviews, but adds the facts that one look can tell. ends may be nil.
+func Survey(ctx context.Context, st registry.Store, root registry.Root, ends LogEnds, topic Topic) ([]Surveyed, []error, error) {
+	found, revision, bad, err := gather(ctx, st, root, topic)
+	if err != nil {
+		return nil, nil, err
+	}
+	topics, _, err := registry.List(ctx, st, root.Topics(), revision)
+	if err != nil {
+		return nil, nil, fmt.Errorf("list topics: %w", err)
+	}
+	kvs, _, err := registry.List(ctx, st, zkkeys.SessionPrefix(root), revision)
+	if err != nil && !errors.Is(err, registry.ErrPermission) {
+		return nil, nil, fmt.Errorf("list ZooKeeper sessions: %w", err)
+	}
+	index, sessions := indexTopics(root, topics, nil), zkkeys.FindSessions(root, kvs)
+	var described []*Description
+	logs := map[registry.Partition]bool{}
+	for _, name := range slices.Sorted(maps.Keys(found)) {
+		d := found[name].describe(root, revision, index, sessions)
+		for _, p := range d.withLogs() {
+			logs[p] = true
+		}
+		described = append(described, d)
+	}
+	logEnds := ends.ask(ctx, slices.Collect(maps.Keys(logs)))
+	list := make([]Surveyed, len(described))
+	for i, d := range described {
+		d.setEnds(index, logEnds)
+		list[i] = Surveyed{found[d.Group].Overview, d.Facts()}
+	}
+	return list, bad, nil
+}
+
+func (s *listed) describe(root registry.Root, revision int64, topics *topicIndex, sessions map[registry.LeaseID]registry.KV) *Description {
+	keys := s.keys
+	for _, kv := range s.keys {
+		if session, ok := sessions[kv.Lease]; ok {
+			keys = append(keys, session)
+		}
+	}
+	l, _ := layOut(root, s.Group, revision, keys, topics, s.classic) // describe and the doctor report unreadable records
+	return l.describe(topics, positions{l.keys.Offsets, s.committed, s.unknown})
+}
+
+// gather reads the keys of all groups at one revision, and asks the coordinators.
+func gather(ctx context.Context, st registry.Store, root registry.Root, topic Topic) (found listing, revision int64, bad []error, err error) {
 	kvs, revision, err := registry.List(ctx, st, root.Groups(), 0)
 	if err != nil {
-		return nil, nil, fmt.Errorf("list groups: %w", err)
+		return nil, 0, nil, fmt.Errorf("list groups: %w", err)
 	}
-	found := listing{}
+	found = listing{}
 	if err := found.addDirectories(ctx, st, root, revision); err != nil {
-		return nil, nil, fmt.Errorf("list groups: %w", err)
+		return nil, 0, nil, fmt.Errorf("list groups: %w", err)
 	}
-	var bad []error
 	for i, kv := range kvs {
 		at := root.Locate(kv.Key)
 		if at.Problem != nil {
@@ -85,6 +152,7 @@ func Overviews(ctx context.Context, st registry.Store, root registry.Root, topic
 			continue
 		}
 		s := found.group(at.Group)
+		s.keys = append(s.keys, kv)
 		s.traces.Add(at.Kind, &kvs[i])
 		switch at.Kind {
 		case registry.KindMember:
@@ -103,11 +171,7 @@ func Overviews(ctx context.Context, st registry.Store, root registry.Root, topic
 	if err := found.addClassic(ctx, topic); err != nil {
 		bad = append(bad, fmt.Errorf("some %w: %w", ErrUnknownMembers, err))
 	}
-	list := make([]Overview, 0, len(found))
-	for _, name := range slices.Sorted(maps.Keys(found)) {
-		list = append(list, found[name].Overview)
-	}
-	return list, bad, nil
+	return found, revision, bad, nil
 }
 
 // addTopic adds the groups of the topic to those found in the registry.
@@ -130,7 +194,7 @@ func (l listing) addTopic(ctx context.Context, topic Topic) error {
 			s.unknown = partial.Err
 		}
 		if s.unknown == nil {
-			s.TopicOffsets = new(len(committed[name]))
+			s.committed, s.TopicOffsets = committed[name], new(len(committed[name]))
 		}
 	}
 	return cmp.Or(listErr, err)
@@ -148,7 +212,8 @@ func (l listing) addClassic(ctx context.Context, topic Topic) (err error) {
 	described := askCoordinators(ctx, topic, names...)
 	for name, s := range l {
 		c := described[name]
-		if c.Err = cmp.Or(c.Err, s.unknown); s.traces.IsClassic(c) {
+		c.Err = cmp.Or(c.Err, s.unknown)
+		if s.classic = c; s.traces.IsClassic(c) {
 			c.Consumer = s.traces.IsConsumer(c)
 			s.Kind, s.Classic, s.Consumer = coordinated(c)
 			s.Members, s.Owned = len(c.Members), len(classicgroup.Assigned(c, nil).Owners)

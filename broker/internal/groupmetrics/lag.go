@@ -1,0 +1,80 @@
+package groupmetrics
+
+import (
+	"cmp"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+// maxLagSeries limits the pairs of group and topic. Beyond it, those with a stall and then
+// those with the largest lag keep their labels. The rest are added up under empty labels.
+const maxLagSeries = 1000
+
+type lagCollector struct {
+	latest       func() *groups.Observation
+	lag, stalled *prometheus.Desc
+}
+
+// RegisterLag exports the lag and the stalls in the latest Observation.
+func RegisterLag(r prometheus.Registerer, latest func() *groups.Observation) {
+	r.MustRegister(&lagCollector{latest,
+		metric.Desc("group_lag", "Records between a group's committed offsets and the ends of a topic's logs.", "group", "topic"),
+		metric.Desc("group_partitions_stalled", "Partitions that are owned, behind, and not moving.", "group", "topic")})
+}
+
+func (c *lagCollector) Describe(to chan<- *prometheus.Desc) {
+	to <- c.lag
+	to <- c.stalled
+}
+
+type lagSeries struct {
+	group, topic string
+	lag          int64
+	stalled      int
+}
+
+func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
+	latest := c.latest()
+	if latest.Err != nil { // an old value would pass for a current one
+		return
+	}
+	var list []lagSeries
+	for _, f := range latest.Groups {
+		stalled := map[string]int{}
+		for _, s := range f.Stalls {
+			stalled[s.Topic]++
+		}
+		for _, t := range f.Topics {
+			if t.Lag != nil {
+				list = append(list, lagSeries{f.Group, t.Topic, *t.Lag, stalled[t.Topic]})
+			}
+		}
+	}
+	for _, s := range limitSeries(list) {
+		to <- prometheus.MustNewConstMetric(c.lag, prometheus.GaugeValue, float64(s.lag), s.group, s.topic)
+		to <- prometheus.MustNewConstMetric(c.stalled, prometheus.GaugeValue, float64(s.stalled), s.group, s.topic)
+	}
+}
+
+func limitSeries(list []lagSeries) (named []lagSeries) {
+	slices.SortFunc(list, func(a, b lagSeries) int {
+		return cmp.Or(cmp.Compare(b.stalled, a.stalled), cmp.Compare(b.lag, a.lag), cmp.Compare(a.group, b.group), cmp.Compare(a.topic, b.topic))
+	})
+	var rest lagSeries
+	for _, s := range list {
+		if len(named) < maxLagSeries && s.group != "" && utf8.ValidString(s.group) && utf8.ValidString(s.topic) {
+			named = append(named, s)
+		} else {
+			rest.lag, rest.stalled = rest.lag+s.lag, rest.stalled+s.stalled
+		}
+	}
+	if len(named) < len(list) {
+		named = append(named, rest)
+	}
+	return named
+}

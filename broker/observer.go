@@ -1,0 +1,40 @@
+package broker
+
+import (
+	"time"
+
+	"github.com/muster-io/muster/internal/observed"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// seniorityCheck is how often a daemon checks whether it has become the oldest.
+const seniorityCheck = 3 * time.Second
+
+// Observer knows the facts of all groups. It runs if the daemon serves HTTP, and otherwise
+// from the time that the daemon is the oldest of its cluster, which the tools ask first.
+func (d *Daemon) Observer() *groups.Observer { return d.observer }
+
+func (d *Daemon) observe() {
+	for d.cfg.HTTP == "" && !d.isOldest() {
+		if !pause.Sleep(d.ctx, seniorityCheck) {
+			return
+		}
+	}
+	o := groups.ObserverOptions{Store: d.store, Root: d.cfg.Root, Logger: d.log,
+		// In a container, the advertised address may work only from outside.
+		Addresses: map[string]string{d.Address(): d.listener.Addr().String()}}
+	if d.direct != nil {
+		o.Store = d.direct
+	}
+	if d.server != nil {
+		o.Filter = func(keep func(string) bool) registry.Store { return d.server.Filtered(d.store, keep) }
+	}
+	d.observer.Run(d.ctx, o)
+}
+
+func (d *Daemon) isOldest() bool {
+	brokers := observed.OldestFirst(d.view.Snapshot().WithPrefix(d.cfg.Root.Brokers()))
+	return len(brokers) > 0 && brokers[0].Key == d.cfg.Root.Broker(d.cfg.ID)
+}

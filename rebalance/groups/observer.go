@@ -1,0 +1,139 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/registry"
+)
+
+// MaxObserved is how many groups an Observer follows. It prefers those with members.
+const MaxObserved = 5000
+
+// ObserverOptions are the settings of an Observer.
+type ObserverOptions struct {
+	Store registry.Store
+	Root  registry.Root
+	// Filter, if not nil, returns a Store whose lists and watches skip the keys that keep
+	// rejects, so that commits cost the Observer nothing.
+	Filter func(keep func(key string) bool) registry.Store
+	// Addresses maps the advertised address of a broker to the one to dial instead.
+	Addresses map[string]string
+	Logger    *slog.Logger // nil discards
+}
+
+// Observer follows all groups, and knows their Facts over time. It watches the registry
+// for changes of members and owners, and polls the offsets and the ends of logs. It is
+// safe for concurrent use.
+type Observer struct {
+	latest atomic.Pointer[Observation]
+	wake   chan struct{}
+
+	mu          sync.Mutex
+	subscribers map[chan struct{}]string // to the group, or ""
+}
+
+// NewObserver returns an Observer that knows nothing until it runs.
+func NewObserver() *Observer {
+	o := &Observer{wake: make(chan struct{}, 1), subscribers: map[chan struct{}]string{}}
+	o.latest.Store(&Observation{})
+	return o
+}
+
+// Latest returns what the Observer knows now.
+func (o *Observer) Latest() *Observation { return o.latest.Load() }
+
+// Subscribe returns a channel that receives after each new Observation, about once a second
+// or more often. The Observer polls faster until cancel is called, fastest for the group,
+// which may be empty.
+func (o *Observer) Subscribe(group string) (changed <-chan struct{}, cancel func()) {
+	c := make(chan struct{}, 1)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.subscribers[c] = group
+	signal(o.wake)
+	return c, func() {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		delete(o.subscribers, c)
+	}
+}
+
+// Current returns the facts of the group, or of all groups if it is empty. It first polls
+// those that have stalled again, as long as ctx allows: they may just have recovered.
+func (o *Observer) Current(ctx context.Context, group string) (list []*Facts) {
+	asked := time.Now()
+	var changed <-chan struct{}
+	for {
+		latest, unconfirmed := o.Latest(), false
+		list = nil
+		for _, f := range latest.Groups {
+			if group == "" || f.Group == group {
+				list = append(list, f)
+				unconfirmed = unconfirmed || len(f.Stalls) > 0 && latest.polled.Before(asked)
+			}
+		}
+		if !unconfirmed || ctx.Err() != nil {
+			return list
+		}
+		if changed == nil {
+			var cancel func()
+			changed, cancel = o.Subscribe("")
+			defer cancel()
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// wanted returns the groups that subscribers have named. It is empty without subscribers.
+func (o *Observer) wanted() map[string]bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	names := map[string]bool{}
+	for name := range maps.Values(o.subscribers) {
+		names[name] = true
+	}
+	return names
+}
+
+func (o *Observer) publish(latest *Observation) {
+	o.latest.Store(latest)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for c := range o.subscribers {
+		signal(c)
+	}
+}
+
+// Run observes until ctx ends. It tries again after failures, which the Observations report.
+// Call it once.
+func (o *Observer) Run(ctx context.Context, opts ObserverOptions) {
+	log := cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
+	w := newWatcher(o, opts)
+	defer w.poller.close()
+	for ok := true; ok; ok = pause.Sleep(ctx, time.Second) {
+		if err := w.run(ctx); ctx.Err() == nil {
+			log.Debug("cannot observe groups, trying again", "error", err)
+			if !errors.Is(err, registry.ErrCompacted) {
+				w.fail(err)
+			}
+		}
+	}
+}

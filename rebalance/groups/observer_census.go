@@ -1,0 +1,335 @@
+package groups
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// The pauses between polls. Each grows by pollCost for every group and partition in the
+// previous poll, which keeps an Observer below about 1 % of a processor.
+const (
+	idlePoll   = 3 * time.Second        // of all groups, without subscribers
+	heartbeat  = time.Second            // of all groups, with subscribers
+	urgentPoll = 500 * time.Millisecond // of the groups that have changed or are watched
+	pollCost   = time.Millisecond
+
+	// keptMoves is how many moves of a group subscribers get.
+	keptMoves = 200
+)
+
+// census is the state of an Observer. It is a state machine: layouts and polls go in, and it
+// tells what to read next.
+type census struct {
+	onFollow func(group string, followed bool)
+	symptoms []symptom
+	brokers  map[int32]registry.BrokerRecord
+	topics   *topicIndex
+
+	groups  map[string]*observed
+	changed map[string]*observed // whose keys have to be read
+	omitted map[string]bool      // true for groups with members
+
+	polling             bool
+	rounds              int // polls of all groups
+	lastAll, lastUrgent round
+	polled              time.Time // when the latest poll of the stalled groups began
+
+	shown    []*Facts // nil if it is outdated
+	wanted   map[string]bool
+	complete bool
+}
+
+// round is when a poll ended, and how large it was.
+type round struct {
+	ended time.Time
+	size  int
+}
+
+func (r round) next(least time.Duration) time.Time {
+	return r.ended.Add(max(least, time.Duration(r.size)*pollCost))
+}
+
+// observed is a group that the census follows.
+type observed struct {
+	name    string
+	layout  *layout // nil until it has been read
+	hasKeys bool
+	listed  bool // by its coordinator
+	joined  bool // with a protocol type
+	urgent  bool // it has changed since its last poll
+
+	classic groupapi.Classic
+	last    *polled // nil until it has been polled
+	ends    map[registry.Partition]int64
+
+	progress progress
+	troubles troubles
+	facts    *Facts // nil until it has been read and polled
+}
+
+func newCensus(onFollow func(string, bool)) *census {
+	return &census{onFollow: onFollow, symptoms: symptoms(), topics: indexTopics("", nil, nil),
+		groups: map[string]*observed{}, changed: map[string]*observed{}, omitted: map[string]bool{}}
+}
+
+// restart takes in the groups of the registry after a time in which changes were missed.
+func (c *census) restart(names map[string]bool) {
+	c.polling = false
+	maps.Copy(c.changed, c.groups)
+	c.choose(names)
+}
+
+// touch notes that a key of a group has changed.
+func (c *census) touch(name string, hasMembers bool) {
+	if g := c.groups[name]; g != nil {
+		c.changed[name] = g
+	} else if len(c.groups) < MaxObserved {
+		c.follow(name)
+	} else {
+		c.omitted[name] = c.omitted[name] || hasMembers
+	}
+}
+
+func (c *census) follow(name string) {
+	g := &observed{name: name}
+	c.groups[name], c.changed[name] = g, g
+	delete(c.omitted, name)
+	c.onFollow(name, true)
+}
+
+func (c *census) drop(name string) {
+	delete(c.groups, name)
+	delete(c.changed, name)
+	c.shown = nil
+	c.onFollow(name, false)
+}
+
+// choose follows as many of the groups as fit. One with members displaces one without.
+func (c *census) choose(names map[string]bool) {
+	maps.DeleteFunc(names, func(name string, _ bool) bool { return c.groups[name] != nil })
+	if c.omitted = names; len(names) == 0 {
+		return
+	}
+	var empty []string
+	for name, g := range c.groups {
+		if g.facts != nil && g.facts.State == StateEmpty {
+			empty = append(empty, name)
+		}
+	}
+	slices.SortFunc(empty, func(a, b string) int { // those that were active last stay longest
+		return cmp.Or(c.groups[a].troubles.active.Compare(c.groups[b].troubles.active), strings.Compare(a, b))
+	})
+	sorted := slices.Sorted(maps.Keys(names))
+	for _, withMembers := range []bool{true, false} {
+		for _, name := range sorted {
+			if hasMembers, ok := names[name]; !ok || hasMembers != withMembers {
+				continue
+			}
+			if len(c.groups) >= MaxObserved && withMembers && len(empty) > 0 {
+				c.drop(empty[0])
+				c.omitted[empty[0]], empty = false, empty[1:]
+			}
+			if len(c.groups) < MaxObserved {
+				c.follow(name)
+			}
+		}
+	}
+}
+
+func (c *census) setCluster(brokers map[int32]registry.BrokerRecord, topics *topicIndex) {
+	differ := c.topics.differences(topics)
+	c.brokers, c.topics = brokers, topics
+	for name, g := range c.groups {
+		if len(differ) > 0 && g.layout != nil && g.layout.uses(differ) {
+			c.changed[name] = g
+		}
+	}
+}
+
+// uses reports whether a change of the topics may change the layout.
+func (l *layout) uses(topics map[string]bool) bool {
+	for _, m := range l.Members {
+		for topic := range m.Subscription {
+			if topics[topic] {
+				return true
+			}
+		}
+		if m.Filter != nil {
+			return true
+		}
+	}
+	return len(l.Waiting) > 0 || slices.ContainsFunc(l.Partitions, func(r Row) bool { return topics[r.Topic] })
+}
+
+func (c *census) setLayout(now time.Time, g *observed, l *layout, hasKeys bool) {
+	delete(c.changed, g.name)
+	l.moves = slices.Clone(l.moves[max(len(l.moves)-keptMoves, 0):])
+	g.layout, g.hasKeys, g.urgent = l, hasKeys, true
+	if g.last != nil {
+		c.judge(now, g, false)
+	}
+}
+
+// plan returns the poll to start now, if any, and when to ask again at the latest.
+func (c *census) plan(now time.Time, wanted map[string]bool) (_ *poll, next time.Time) {
+	interval := idlePoll
+	if len(wanted) > 0 {
+		interval = heartbeat
+	}
+	if next = now.Add(interval); c.polling {
+		return nil, next
+	}
+	p := &poll{began: now, all: !now.Before(c.lastAll.next(interval)), crowded: len(c.omitted) > 0, brokers: c.brokers, topics: c.topics}
+	for name, g := range c.groups {
+		if g.layout == nil {
+			continue
+		}
+		unsettled := g.facts != nil && (len(g.facts.Stalls) > 0 || g.facts.Kind != KindRegistry && g.facts.State == StateMoving)
+		if p.all || g.urgent || wanted[name] || len(wanted) > 0 && unsettled {
+			p.groups = append(p.groups, polled{name: name, layout: g.layout, coordinated: g.joined || g.layout.keys.Protocol.Key != "" || g.layout.Kind != KindRegistry})
+		}
+	}
+	due := c.lastAll.next(interval)
+	if urgent := c.lastUrgent.next(urgentPoll); len(p.groups) > 0 && urgent.Before(due) {
+		due = urgent
+	}
+	if now.Before(due) {
+		return nil, slices.MinFunc([]time.Time{next, due}, time.Time.Compare)
+	}
+	for i := range p.groups {
+		c.groups[p.groups[i].name].urgent = false
+	}
+	p.stalled = p.all || len(wanted) > 0
+	c.polling = true
+	return p, next
+}
+
+// apply takes in the answers of a poll.
+func (c *census) apply(now time.Time, p *poll) {
+	c.polling = false
+	done := round{now, len(p.listed) + len(p.names)}
+	if p.all {
+		c.applyListing(p)
+	}
+	for i := range p.groups {
+		answer := &p.groups[i]
+		g := c.groups[answer.name]
+		if g == nil || g.layout == nil || answer.err != nil {
+			continue
+		}
+		done.size += max(len(g.layout.Partitions), len(answer.inRegistry), len(answer.inTopic), 1)
+		// Nothing tells of the deletion of a followed group's offsets.
+		emptied := g.last != nil && len(g.last.inRegistry) > 0 && len(answer.inRegistry) == 0
+		if emptied || !sameClassic(g.classic, answer.classic) {
+			g.classic, c.changed[g.name] = answer.classic, g
+		}
+		g.last, g.ends, answer.layout = answer, p.ends, nil
+		if g.facts != nil || c.changed[g.name] == nil {
+			c.judge(now, g, true)
+		}
+	}
+	if c.lastUrgent = (round{now, done.size}); p.all {
+		c.lastAll, c.lastUrgent.size = done, 0
+		c.rounds++
+	}
+	if p.stalled {
+		c.polled = p.began
+	}
+}
+
+func (c *census) applyListing(p *poll) {
+	names := p.names
+	if names == nil {
+		names = c.omitted
+	}
+	if p.listErr == nil {
+		for _, g := range c.groups {
+			g.listed, g.joined = false, false
+		}
+	}
+	for _, listed := range p.listed {
+		names[listed.Name] = names[listed.Name] || listed.State != groupapi.StateEmpty
+	}
+	c.choose(names)
+	for _, listed := range p.listed {
+		if g := c.groups[listed.Name]; g != nil {
+			g.listed, g.joined = true, listed.ProtocolType != ""
+		}
+	}
+}
+
+func sameClassic(a, b groupapi.Classic) bool {
+	if a.Err != nil || b.Err != nil {
+		return fmt.Sprint(a.Err) == fmt.Sprint(b.Err)
+	}
+	return reflect.DeepEqual(a, b)
+}
+
+// judge renews the facts of a group, after a poll or else after a change of its layout.
+func (c *census) judge(now time.Time, g *observed, polled bool) {
+	if !g.hasKeys && !g.listed && g.layout.Kind == KindRegistry && len(g.last.inTopic) == 0 && c.changed[g.name] == nil {
+		c.drop(g.name)
+		return
+	}
+	d := g.layout.describe(c.topics, g.last.positions)
+	d.setEnds(c.topics, g.ends)
+	if polled && g.facts != nil && d.sameAs(g.facts.Description) {
+		d = g.facts.Description
+	}
+	f := d.Facts()
+	if polled {
+		g.progress.step(now, f, g.last.inTopic)
+	}
+	f.Progress = g.progress.report(f)
+	f.Troubles = g.troubles.step(now, f, c.symptoms)
+	if c.wanted[g.name] {
+		f.Moves = g.layout.moves
+	}
+	if !reflect.DeepEqual(f, g.facts) {
+		g.facts, c.shown = f, nil
+	}
+}
+
+// sameAs compares two descriptions of one layout.
+func (d *Description) sameAs(o *Description) bool {
+	return equal(d.TopicError, o.TopicError) && slices.EqualFunc(d.Partitions, o.Partitions, func(a, b Row) bool {
+		return a.partition() == b.partition() && a.NoLog == b.NoLog && a.endUnknown == b.endUnknown && equal(a.Offset, b.Offset) &&
+			equal(a.LogEnd, b.LogEnd) && equal(a.InTopic, b.InTopic) && equal(a.InRegistry, b.InRegistry)
+	})
+}
+
+func equal[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
+
+// observation returns the facts as of a time, with the moves of the wanted groups.
+func (c *census) observation(at time.Time, wanted map[string]bool) *Observation {
+	c.wanted = wanted
+	for name := range wanted {
+		if g := c.groups[name]; g != nil && g.facts != nil && g.facts.Moves == nil {
+			f := *g.facts
+			f.Moves = g.layout.moves
+			g.facts, c.shown = &f, nil
+		}
+	}
+	if c.shown == nil {
+		c.shown = make([]*Facts, 0, len(c.groups))
+		for _, g := range c.groups {
+			if g.facts != nil {
+				c.shown = append(c.shown, g.facts)
+			}
+		}
+		worstFirst(c.shown, c.symptoms)
+	}
+	// An incomplete first list would pass for the whole. Groups may also keep coming.
+	if c.complete = c.complete || c.rounds > 0 && len(c.shown) == len(c.groups) || c.rounds > 2; !c.complete {
+		return &Observation{}
+	}
+	return &Observation{At: at, Groups: c.shown, Omitted: len(c.omitted), polled: c.polled}
+}

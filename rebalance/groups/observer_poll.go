@@ -1,0 +1,184 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/coordclient"
+	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// pollLimit bounds each step of a poll. A client waits half of it for a silent broker.
+const pollLimit = 10 * time.Second
+
+// poll is one round of questions about some groups, and its answers.
+type poll struct {
+	began   time.Time
+	all     bool // it also lists the groups of the coordinators
+	stalled bool // it includes all groups that have stalled
+	crowded bool // some groups are not followed
+	groups  []polled
+	brokers map[int32]registry.BrokerRecord
+	topics  *topicIndex
+
+	names   map[string]bool // of the registry if crowded, as from listNames
+	listed  []groupapi.Group
+	listErr error
+	ends    map[registry.Partition]int64
+}
+
+// polled is one group in a poll.
+type polled struct {
+	name        string
+	layout      *layout
+	coordinated bool // ask for its members
+
+	positions
+	classic groupapi.Classic
+	err     error // why inRegistry is unknown
+}
+
+// poller answers polls, one at a time.
+type poller struct {
+	store     registry.Store
+	root      registry.Root
+	addresses map[string]string
+
+	brokers map[int32]registry.BrokerRecord // that client was opened with
+	client  *groupapi.Client
+	err     error // why client is nil
+}
+
+func (r *poller) close() {
+	if r.client != nil {
+		r.client.Close()
+	}
+}
+
+// run reads the offsets before the ends of the logs, so that no offset is past its end.
+func (r *poller) run(ctx context.Context, p *poll) {
+	if r.client == nil || !maps.Equal(r.brokers, p.brokers) {
+		r.close()
+		if r.client, r.err = classicgroup.Connect(p.brokers); r.err == nil {
+			r.client.Redirect(r.addresses)
+		}
+		r.brokers = p.brokers
+	}
+	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readEnds} {
+		ctx, cancel := context.WithTimeout(ctx, pollLimit)
+		step(ctx, p)
+		cancel()
+	}
+}
+
+func (r *poller) readRegistry(ctx context.Context, p *poll) {
+	var asked []*polled
+	for i := range p.groups {
+		if g := &p.groups[i]; g.layout.Kind == KindRegistry {
+			asked = append(asked, g)
+		} else {
+			g.inRegistry = g.layout.keys.Offsets
+		}
+	}
+	for part := range slices.Chunk(asked, registry.MaxTxnOps) {
+		var t registry.Txn
+		for _, g := range part {
+			t.Then = append(t.Then, registry.Op{Kind: registry.OpGet, Key: g.layout.keys.Paths.Offsets(), Prefix: true})
+		}
+		res, err := r.store.Txn(ctx, t)
+		for i, g := range part {
+			if g.err = err; err == nil {
+				g.inRegistry = groupkeys.Parse(r.root, g.name, res.Items[i].KVs).Offsets
+			}
+		}
+	}
+}
+
+// hasCoordinators reports whether they may be asked. A question would create their topic.
+func (p *poll) hasCoordinators() bool { return p.topics.exists[coordclient.OffsetsTopic] }
+
+func (r *poller) listGroups(ctx context.Context, p *poll) {
+	if !p.all || !p.hasCoordinators() {
+		return
+	}
+	if p.listErr = r.err; r.err == nil {
+		p.listed, p.listErr = r.client.Groups(ctx)
+	}
+}
+
+func (r *poller) readTopic(ctx context.Context, p *poll) {
+	if !p.hasCoordinators() {
+		return
+	}
+	var names []string
+	for i := range p.groups {
+		names = append(names, p.groups[i].name)
+	}
+	var found map[string]map[groupapi.Partition]groupapi.Offset
+	err := r.err
+	if err == nil {
+		found, err = r.client.Fetch(ctx, names...)
+	}
+	partial, isPartial := errors.AsType[*groupapi.PartialError](err)
+	for i := range p.groups {
+		g := &p.groups[i]
+		if !isPartial {
+			g.classic.Err = err
+		} else if _, failed := slices.BinarySearch(partial.Groups, g.name); failed {
+			g.classic.Err = partial.Err
+		}
+		if g.inTopic = found[g.name]; g.classic.Err != nil {
+			g.topicErr = fmt.Errorf("%w: %w", ErrUnknownOffsets, g.classic.Err)
+		}
+	}
+}
+
+// readMembers does not wait again for a coordinator that has failed.
+func (r *poller) readMembers(ctx context.Context, p *poll) {
+	var names []string
+	for i := range p.groups {
+		if g := &p.groups[i]; g.coordinated && g.classic.Err == nil && p.hasCoordinators() {
+			names = append(names, g.name)
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	described := r.client.DescribeClassic(ctx, names...)
+	for i := range p.groups {
+		if c, ok := described[p.groups[i].name]; ok {
+			p.groups[i].classic = c
+		}
+	}
+}
+
+func (r *poller) readEnds(ctx context.Context, p *poll) {
+	logs := map[registry.Partition]bool{}
+	want := func(partition groupapi.Partition) {
+		if home, ok := p.topics.logs[partition.Topic][partition.Number]; ok {
+			logs[registry.Partition{Topic: partition.Topic, Home: home, Number: partition.Number}] = true
+		}
+	}
+	for i := range p.groups {
+		g := &p.groups[i]
+		for partition := range g.layout.index {
+			want(onBroker(partition))
+		}
+		for _, k := range g.inRegistry {
+			want(onBroker(k.Partition))
+		}
+		for partition := range g.inTopic {
+			want(partition)
+		}
+	}
+	if r.err == nil {
+		p.ends, _ = listOffsets(ctx, r.client, slices.Collect(maps.Keys(logs)), groupapi.Latest) // the rows show which are unknown
+	}
+}

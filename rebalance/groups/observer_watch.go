@@ -1,0 +1,243 @@
+package groups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/internal/watchstream"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// registryLimit bounds a call to the registry, so that subscribers soon learn of an outage.
+	registryLimit = 3 * time.Second
+	// listLimit bounds a list of all keys.
+	listLimit = 2 * time.Minute
+	// readSlice is how long the watcher reads groups before it publishes what it has.
+	readSlice = 250 * time.Millisecond
+	// readRatio is how much longer than the reading took the watcher pauses afterwards.
+	readRatio = 10
+	namesPage = 5000
+)
+
+// watcher is the driver of an Observer. It reads what its census asks for.
+type watcher struct {
+	out      *Observer
+	store    registry.Store
+	filtered registry.Store
+	root     registry.Root
+	census   *census
+	poller   poller
+	followed sync.Map // keys are the escaped names of the followed groups
+
+	heard    time.Time // from the registry
+	nextRead time.Time
+}
+
+func newWatcher(o *Observer, opts ObserverOptions) *watcher {
+	w := &watcher{out: o, store: opts.Store, filtered: opts.Store, root: opts.Root,
+		poller: poller{store: opts.Store, root: opts.Root, addresses: opts.Addresses}}
+	w.census = newCensus(func(group string, followed bool) {
+		name := strings.TrimSuffix(strings.TrimPrefix(w.root.Group(group).Prefix(), w.root.Groups()), "/")
+		if w.followed.Delete(name); followed {
+			w.followed.Store(name, nil)
+		}
+	})
+	if opts.Filter != nil {
+		w.filtered = opts.Filter(w.keeper())
+	}
+	return w
+}
+
+// keeper returns the filter of the keys that matter. An offset does only until its group is
+// followed, because it may be the group's only key.
+func (w *watcher) keeper() func(key string) bool {
+	prefix := w.root.Groups()
+	return func(key string) bool {
+		path, ok := strings.CutPrefix(key, prefix)
+		if !ok {
+			kind := w.root.Locate(key).Kind
+			return kind == registry.KindTopic || kind == registry.KindBroker
+		}
+		if name, rest, _ := strings.Cut(path, "/"); strings.HasPrefix(rest, "offsets/") {
+			_, followed := w.followed.Load(name)
+			return !followed
+		}
+		return true
+	}
+}
+
+// run observes until ctx ends or the watch fails.
+func (w *watcher) run(ctx context.Context) error {
+	var work sync.WaitGroup
+	defer work.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	keep := w.keeper()
+	limited, cancelList := context.WithTimeout(ctx, listLimit)
+	defer cancelList()
+	view, err := registry.OpenView(limited, w.filtered, []string{w.root.Brokers(), w.root.Topics()}, registry.ViewOptions{Keep: keep}, nil)
+	if err != nil {
+		return err
+	}
+	defer view.Close()
+	names, revision, err := w.listNames(ctx)
+	if err != nil {
+		return err
+	}
+	w.readCluster(view.Snapshot())
+	w.census.restart(names)
+	events := w.filtered.Watch(watchstream.Choose(ctx), w.root.Groups(), revision+1)
+	polled := make(chan *poll, 1)
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case r, ok := <-events:
+			if !ok || r.Err != nil {
+				return fmt.Errorf("watch the groups: %w", errors.Join(r.Err, ctx.Err(), errWatchEnded))
+			}
+			if !w.note(r.Events, keep) {
+				continue
+			}
+		case <-view.Changed():
+			w.readCluster(view.Snapshot())
+		case p := <-polled:
+			w.census.apply(time.Now(), p)
+		case <-w.out.wake:
+		case <-timer.C:
+		}
+		wanted := w.out.wanted()
+		err := w.read(ctx, len(wanted) > 0)
+		p, next := w.census.plan(time.Now(), wanted)
+		if p != nil {
+			work.Go(func() {
+				if p.all && p.crowded { // deletions of groups that are not followed go unnoticed
+					p.names, _, _ = w.listNames(ctx)
+				}
+				w.poller.run(ctx, p)
+				polled <- p
+			})
+		}
+		if err != nil {
+			w.fail(err)
+		} else {
+			w.out.publish(w.census.observation(w.heard, wanted))
+		}
+		if len(w.census.changed) > 0 && w.nextRead.Before(next) {
+			next = w.nextRead
+		}
+		timer.Reset(time.Until(next))
+	}
+}
+
+var errWatchEnded = errors.New("the watch has ended")
+
+func (w *watcher) fail(err error) {
+	latest := *w.out.Latest()
+	latest.Err = err
+	w.out.publish(&latest)
+}
+
+// note reports whether the events give the watcher something to read that it did not have.
+func (w *watcher) note(events []registry.Event, keep func(string) bool) bool {
+	idle := len(w.census.changed) == 0
+	for _, e := range events {
+		if !keep(e.Key) {
+			continue
+		}
+		if at := w.root.Locate(e.Key); at.Group != "" {
+			w.census.touch(at.Group, !e.Deleted && showsMembers(at))
+		}
+	}
+	return idle && len(w.census.changed) > 0
+}
+
+func showsMembers(at registry.Location) bool {
+	return at.Kind == registry.KindMember || at.Kind == registry.KindProtocol
+}
+
+// listNames returns the groups in the registry, and whether each has members. It may lack
+// followed groups that have only offsets.
+func (w *watcher) listNames(ctx context.Context) (names map[string]bool, revision int64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, listLimit)
+	defer cancel()
+	names = map[string]bool{}
+	for req := (registry.RangeRequest{Key: w.root.Groups(), Prefix: true, KeysOnly: true, Limit: namesPage}); ; {
+		res, err := w.filtered.Range(ctx, req)
+		if err != nil {
+			return nil, 0, fmt.Errorf("list the groups: %w", err)
+		}
+		if req.Revision == 0 {
+			req.Revision = res.Revision
+		}
+		for _, kv := range res.KVs {
+			if at := w.root.Locate(kv.Key); at.Group != "" {
+				names[at.Group] = names[at.Group] || showsMembers(at)
+			}
+			req.After = kv.Key
+		}
+		if !res.More {
+			return names, req.Revision, nil
+		}
+	}
+}
+
+func (w *watcher) readCluster(s registry.Snapshot) {
+	brokers := map[int32]registry.BrokerRecord{}
+	for kv := range s.All(0) {
+		if id, rec, err := w.root.ParseBroker(kv); err == nil {
+			brokers[id] = rec
+		}
+	}
+	w.census.setCluster(brokers, indexTopics(w.root, s.Under(1), w.census.topics))
+}
+
+// read reads the groups that have changed, if it is time to. For subscribers it also makes
+// sure that the registry still answers.
+func (w *watcher) read(ctx context.Context, subscribed bool) error {
+	ctx, cancel := context.WithTimeout(ctx, registryLimit)
+	defer cancel()
+	began, gap, patience := time.Now(), time.Second, idlePoll
+	if subscribed {
+		gap, patience = 50*time.Millisecond, heartbeat/2
+	}
+	if len(w.census.changed) > 0 && !began.Before(w.nextRead) {
+		err := w.readChanged(ctx, began)
+		if took := time.Since(began); err != nil || len(w.census.changed) == 0 {
+			w.nextRead = time.Now().Add(max(gap, min(readRatio*took, time.Second)))
+		}
+		if err != nil {
+			return err
+		}
+		w.heard = began
+	}
+	if began.Sub(w.heard) >= patience {
+		if _, _, err := registry.GetKey(ctx, w.store, w.root.ClusterID()); err != nil {
+			return fmt.Errorf("read the registry: %w", err)
+		}
+		w.heard = began
+	}
+	return nil
+}
+
+func (w *watcher) readChanged(ctx context.Context, began time.Time) error {
+	for name, g := range w.census.changed {
+		keys, revision, err := readKeys(ctx, w.store, w.root, name)
+		if err != nil {
+			return fmt.Errorf("read group %s: %w", name, err)
+		}
+		l, _ := layOut(w.root, name, revision, keys, w.census.topics, g.classic) // the doctor reports unreadable records
+		w.census.setLayout(time.Now(), g, l, len(keys) > 0)
+		if time.Since(began) > readSlice {
+			break
+		}
+	}
+	return nil
+}

@@ -1,0 +1,213 @@
+package groups
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-io/muster/internal/classicgroup"
+)
+
+// abandonedAfter is how long a group without members may count as waiting for them.
+const abandonedAfter = 24 * time.Hour
+
+// symptom is a condition that becomes a Trouble when it has lasted for grace. find returns
+// empty texts unless the group has it.
+type symptom struct {
+	kind  TroubleKind
+	grace time.Duration
+	find  func(*Facts) (what, why string)
+}
+
+// symptoms returns them all, the gravest first. Every rebalance and every restart of a
+// daemon shows some of them for a moment.
+func symptoms() []symptom {
+	return []symptom{
+		{TroubleStalled, 0, findStalled},
+		{TroubleUnknown, 10 * time.Second, findUnknown},
+		{TroubleShared, 10 * time.Second, findState(StateShared, StandingShared, "has partitions with several owners")},
+		{TroubleRefused, 0, findState(StateRefused, "", "cannot be divided among its members")},
+		{TroubleOwnerless, 10 * time.Second, findState(StateOwnerless, StandingOwnerless, "has partitions without an owner")},
+		{TroubleMoving, 30 * time.Second, findState(StateMoving, StandingMoving, "does not finish its rebalance")},
+		{TroubleNoMembers, 30 * time.Second, findNoMembers},
+		{TroublePastEnd, 10 * time.Second, findPastEnd},
+		{TroubleMissingTopic, 0, findMissingTopic},
+		{TroubleFallingBehind, time.Minute, findFallingBehind},
+	}
+}
+
+// troubles remembers since when a group has had each symptom. It is a state machine.
+type troubles struct {
+	since  map[TroubleKind]time.Time
+	active time.Time // when the group last had members
+}
+
+func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
+	if f.Members > 0 {
+		t.active = now
+	} else if f.LastMove != nil && f.LastMove.Time.After(t.active) {
+		t.active = f.LastMove.Time
+	}
+	found := []Trouble{}
+	for _, s := range symptoms {
+		what, why := s.find(f)
+		if what == "" || s.kind == TroubleNoMembers && now.Sub(t.active) > abandonedAfter {
+			delete(t.since, s.kind)
+			continue
+		}
+		if t.since == nil {
+			t.since = map[TroubleKind]time.Time{}
+		}
+		since := cmp.Or(t.since[s.kind], now)
+		if t.since[s.kind] = since; now.Sub(since) < s.grace {
+			continue
+		}
+		switch s.kind {
+		case TroubleStalled:
+			since = slices.MinFunc(f.Stalls, func(a, b Stall) int { return a.Since.Compare(b.Since) }).Since
+		case TroubleNoMembers:
+			since = t.active
+		}
+		found = append(found, Trouble{s.kind, what, why, since})
+	}
+	return found
+}
+
+func findStalled(f *Facts) (what, why string) {
+	if len(f.Stalls) == 0 {
+		return "", ""
+	}
+	var members, partitions []string
+	var lag int64
+	for _, s := range f.Stalls {
+		members, partitions, lag = append(members, s.Member), append(partitions, fmt.Sprintf("%s/%d", s.Topic, s.Partition)), lag+s.Lag
+	}
+	slices.Sort(members)
+	return "is owned, behind, and not moving", fmt.Sprintf("no commit from %s for %s; lag %d",
+		classicgroup.Names(slices.Compact(members)), classicgroup.Names(partitions), lag)
+}
+
+func findUnknown(f *Facts) (what, why string) {
+	const noCoordinator = "has a coordinator that does not answer"
+	switch d := f.Description; {
+	case d.Classic != nil && d.Classic.Error != nil:
+		return noCoordinator, *d.Classic.Error
+	case d.Consumer != nil && d.Consumer.Error != nil:
+		return noCoordinator, *d.Consumer.Error
+	case f.Members == 0 || !f.LagPartial:
+		return "", ""
+	case slices.ContainsFunc(d.Partitions, func(r Row) bool { return r.OffsetUnknown }):
+		return noCoordinator, *d.TopicError
+	}
+	if names := rowNames(f, func(r *Row) bool { return r.endUnknown }); names != "" {
+		return "reads from a broker that does not answer", "the end of " + names + " is unknown"
+	}
+	return "", ""
+}
+
+// findState explains a state by the group's own reason, or else by its first partition with
+// that standing.
+func findState(state State, standing Standing, what string) func(*Facts) (string, string) {
+	return func(f *Facts) (string, string) {
+		switch d := f.Description; {
+		case f.State != state:
+			return "", ""
+		case d.Refusal != nil:
+			return what, *d.Refusal
+		case state == StateMoving && d.Classic != nil && d.Classic.Rebalance != nil:
+			return what, *d.Classic.Rebalance
+		case state == StateMoving && d.Consumer != nil && d.Consumer.Rebalance != nil:
+			return what, *d.Consumer.Rebalance
+		}
+		var why *string
+		names := rowNames(f, func(r *Row) bool {
+			if r.Standing == standing {
+				why = cmp.Or(why, r.Why)
+			}
+			return r.Standing == standing
+		})
+		if why == nil {
+			return what, names
+		}
+		return what, names + ": " + *why
+	}
+}
+
+func findNoMembers(f *Facts) (what, why string) {
+	// Clients that choose their own partitions commit without being members.
+	if f.State != StateEmpty || f.Trend != TrendStandingStill {
+		return "", ""
+	}
+	if why = fmt.Sprintf("lag %d", *f.Lag); f.LastMove != nil {
+		why += "; last move: " + f.LastMove.Cause
+	}
+	return "has records to read, and no members", why
+}
+
+func findPastEnd(f *Facts) (what, why string) {
+	names := rowNames(f, func(r *Row) bool { return r.Lag != nil && *r.Lag < 0 })
+	if names == "" {
+		return "", ""
+	}
+	return "has an offset past the end of the log", names + ": the log has lost records, or the offset is from another log"
+}
+
+func findMissingTopic(f *Facts) (what, why string) {
+	if len(f.Description.Waiting) == 0 {
+		return "", ""
+	}
+	return "waits for a topic that does not exist", classicgroup.Names(f.Description.Waiting)
+}
+
+func findFallingBehind(f *Facts) (what, why string) {
+	if f.Trend != TrendFallingBehind || len(f.Stalls) > 0 {
+		return "", ""
+	}
+	return "is falling behind", fmt.Sprintf("records arrive faster than it commits them; lag %d", *f.Lag)
+}
+
+// rowNames names the first few partitions that match, and counts the others.
+func rowNames(f *Facts, match func(*Row) bool) string {
+	var names []string
+	for i := range f.Description.Partitions {
+		if r := &f.Description.Partitions[i]; match(r) {
+			names = append(names, fmt.Sprintf("%s/%d", r.Topic, r.Partition))
+		}
+	}
+	return classicgroup.Names(names)
+}
+
+// worstFirst sorts groups by their gravest trouble, and the others by their trend. Lag
+// orders only those that are behind, so that healthy groups keep their places.
+func worstFirst(list []*Facts, symptoms []symptom) {
+	rank := func(f *Facts) (class int, lag int64) {
+		if f.Lag != nil {
+			lag = *f.Lag
+		}
+		n := len(symptoms)
+		switch {
+		case len(f.Troubles) > 0:
+			return slices.IndexFunc(symptoms, func(s symptom) bool { return s.kind == f.Troubles[0].Kind }), lag
+		case f.State == StateUnknown:
+			return n + 2, 0
+		case f.Trend == TrendStandingStill && f.Members > 0:
+			return n, lag
+		case f.Trend == TrendFallingBehind:
+			return n + 1, lag
+		case f.Trend == TrendCatchingUp, f.Trend == "" && lag > 0 && f.Members > 0:
+			return n + 3, lag
+		case f.Members > 0:
+			return n + 4, 0
+		case f.Trend == TrendKeepingUp:
+			return n + 5, 0
+		}
+		return n + 5, lag
+	}
+	slices.SortFunc(list, func(a, b *Facts) int {
+		classA, lagA := rank(a)
+		classB, lagB := rank(b)
+		return cmp.Or(cmp.Compare(classA, classB), cmp.Compare(lagB, lagA), strings.Compare(a.Group, b.Group))
+	})
+}
