@@ -107,7 +107,7 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 		case strings.HasPrefix(e.Key, g.paths.History()):
 			if rec, err := registry.ParseHistory(e.KV); err == nil && !e.Deleted {
 				reasons[author{e.ModRevision, ""}], reasons[author{e.ModRevision, rec.Member}] = rec.Reason, rec.Reason
-				if rec.Generation > 0 {
+				if rec.Generation > 0 && e.CreateRevision == e.ModRevision { // a coordinator completes its entries later
 					news = append(news, e)
 				}
 			}

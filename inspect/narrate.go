@@ -349,6 +349,12 @@ func (t *teller) history() {
 		t.say("history-deleted", "%sentry of history deleted", group)
 	case err != nil:
 		t.say("history-unreadable", "%sentry of history cannot be read", group)
+	case rec.Generation > 0 && !t.created:
+		t.say("history-written", "%sentry of generation %d completed with the times of its moves", group, rec.Generation)
+	case rec.Restart:
+		t.line.Member, t.line.Reason = &rec.Member, &rec.Reason
+		t.say("restarted", "%sno rebalance: %s", group, safetext.Escape(rec.Reason))
+		return
 	case rec.Generation > 0:
 		t.line.Member, t.line.Reason = &rec.Member, &rec.Reason
 		what := fmt.Sprintf("rebalanced to generation %d with %d members", rec.Generation, rec.Members)

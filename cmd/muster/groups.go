@@ -86,7 +86,7 @@ func printGroup(w io.Writer, d *groups.Description, now time.Time) {
 	if len(d.Members) > 0 {
 		fmt.Fprintln(w)
 		if d.Consumer != nil {
-			printConsumerMembers(w, d.Members)
+			printConsumerMembers(w, d.Members, now)
 		} else {
 			printMembers(w, d, now)
 		}

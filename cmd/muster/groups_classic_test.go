@@ -161,7 +161,7 @@ func TestClassicGroupFromJoinToDeletion(t *testing.T) {
 
 	page, err := os.ReadFile("../../docs/groups.md")
 	s.must(err)
-	varying := regexp.MustCompile(`-[0-9a-f]{4}\S+|for \S+ generation \d+| +`)
+	varying := regexp.MustCompile(`-[0-9a-f]{4}\S+|for \S+ generation \d+|range +\d\S*s| +`)
 	if out := s.expect("groups describe shop", 0); !strings.Contains(varying.ReplaceAllString(string(page), " "), varying.ReplaceAllString(out, " ")) {
 		t.Errorf("docs/groups.md lacks\n%s", out)
 	}
@@ -179,7 +179,7 @@ func TestClassicGroupFromJoinToDeletion(t *testing.T) {
 	inGroup("partition=0 released by pod1-")
 	first.Close()
 	inGroup("with 0 members", "no longer reserved", "empty: no members")
-	s.expect("groups history shop --partition orders/0", 0, `rebalanced - member web-\S+ joined.*\(generation 1, 1 member\)`, `bye\\x1b`, `0 members\)$`)
+	s.expect("groups history shop --partition orders/0", 0, `rebalanced - web-\S+ joined.*\(generation 1, 1 member\)`, `bye\\x1b`, `0 members\)$`)
 	paths := registry.Root("").Group("shop")
 	plant(t, s.st, paths.Offset(registry.Partition{Topic: "orders", Home: 1}), "2", 0)
 	s.expect("groups describe shop", 0, "0 members, strategy none, empty", "classic group: Empty", "^orders 0 1 1 3 2 none")
@@ -216,8 +216,8 @@ func TestClassicGroupsInTrouble(t *testing.T) {
 	await := s.watch("groups watch g")
 	await("stable: 1 members")
 	s.consumer("g")
-	await(`rebalancing: member web-\S+ joined.*waiting for odd\\x1b`)
-	s.expect("groups describe g", 0, "2 members.* moving", "PreparingRebalance", "^rebalancing: member web-")
+	await(`rebalancing: web-\S+ joined.*waiting for odd\\x1b`)
+	s.expect("groups describe g", 0, "2 members.* moving", "PreparingRebalance", "^rebalancing: web-")
 	s.expect("groups verify g", 1, "is rebalancing")
 	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/g/protocol .*odd", " 1 findings$")
 	s.lead(k, leader, assignment)

@@ -52,8 +52,8 @@ func printDeadlines(w io.Writer, members []groups.Member, now time.Time) {
 	}
 }
 
-func printConsumerMembers(w io.Writer, members []groups.Member) {
-	row(w, "MEMBER", "PROTOCOL", "EPOCH", "SUBSCRIPTION", "CURRENT", "TARGET", "REVOKING", "HOST", "CLIENT", "INSTANCE")
+func printConsumerMembers(w io.Writer, members []groups.Member, now time.Time) {
+	row(w, "MEMBER", "PROTOCOL", "EPOCH", "SUBSCRIPTION", "CURRENT", "TARGET", "REVOKING", "HOST", "CLIENT", "INSTANCE", "FOR")
 	for _, m := range members {
 		c := m.Consumer
 		epoch := fmt.Sprint(c.Epoch)
@@ -65,7 +65,7 @@ func printConsumerMembers(w io.Writer, members []groups.Member) {
 			subscription = fmt.Sprintf("regex(%s)=%s", *m.Filter, subscription)
 		}
 		row(w, cell(m.ID), c.Protocol, epoch, cell(subscription), topicsText(c.Current), topicsText(c.Target), topicsText(c.Revoking),
-			cell(m.Host), cell(or(m.ClientID, "-")), cell(or(m.InstanceID, "-")))
+			cell(m.Host), cell(or(m.ClientID, "-")), cell(or(m.InstanceID, "-")), age(m.Since, now))
 	}
 }
 

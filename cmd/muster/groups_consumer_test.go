@@ -148,13 +148,13 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	s.expect("offsets reset cart --topic items --to-earliest --store topic --execute", 0)
 	await := s.watch("groups watch cart")
 	a := s.join("cart", "a")
-	await("stable: 1 members, strategy uniform, 4 partitions owned, epoch 2", "new target at epoch 2 with 1 members moves 4 partitions: member a joined")
+	await("stable: 1 members, strategy uniform, 4 partitions owned, epoch 2", "new target at epoch 2 with 1 members moves 4 partitions: a joined")
 	s.expect("groups verify cart", 0, "successful")
 
 	b := s.join("cart", "b", func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID, r.RackID = new("pod1"), new("west") })
 	s.expect("groups describe cart", 0, "waiting for a to send a heartbeat$", "^moving: items/2-3: b waits for a, which has not been told yet$")
 	a.listen()
-	await("rebalancing: member b joined; waiting", "waiting for a to give back partitions")
+	await("rebalancing: b joined; waiting", "waiting for a to give back partitions")
 	s.expectOnPage("groups describe cart")
 	d := parse[groups.Description](t, s.expect("groups describe cart -o json", 0))
 	m := d.Members[0].Consumer
@@ -163,7 +163,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 		t.Errorf("%+v, %+v, %+v", d, d.Consumer, m)
 	}
 	s.expect("groups list", 0, "^cart 2 4 0 4 consumer Reconciling$")
-	s.expect("groups verify cart", 1, "is rebalancing: member b joined", "for 1 reasons")
+	s.expect("groups verify cart", 1, "is rebalancing: b joined", "for 1 reasons")
 	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/cart/protocol .*member a was told at .* to give back items.2 and 1 more", " 1 findings$")
 	s.expectMetrics(`s{kind="consumer",state="reconciling"} 1`, `s{kind="classic",state="stable"} 0`, `_partitions_revoking{group="cart"} 2`,
 		`_revocation_age_seconds{group="cart"} (0\.|[1-9]).*`, `_rebalancing{group="cart"} 1`, `_partitions_owned{group="cart"} 4`, `_members{group="cart"} 2`)
@@ -176,7 +176,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	s.expectMetrics(`_partitions_ownerless{group="cart"} 2`, `_partitions_revoking{group="cart"} 0`, `_revocation_age_seconds{group="cart"} 0`)
 	b.obey()
 	await("partition=3 claimed by b", "stable: 2 members")
-	s.expect("groups describe cart", 0, ", stable$", "^last change: member b joined$", "^items 3 1 0 0 0 b 127.0.0.1 - - ")
+	s.expect("groups describe cart", 0, ", stable$", "^last change: b joined$", "^items 3 1 0 0 0 b 127.0.0.1 - - ")
 	s.expect("registry doctor", 0, `^healthy.* 0 findings`)
 	s.expect("offsets show cart", 0, "2 members, consumer group, in the topic")
 	s.expect("offsets lag cart -o json", 0, `"consumer": true`, `"members": 2`, `"owner": "b"`)
@@ -195,7 +195,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 
 	s.join("cart", "c", func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID = new("pod1") }).leave(-1)
 	await("empty: no members", "no longer reserved", "with 0 members")
-	s.expect("groups history cart --partition items/3 --limit 1", 0, "member c left")
+	s.expect("groups history cart --partition items/3 --limit 1", 0, "c left")
 	s.expect("groups describe cart", 0, "0 members, strategy none, empty", "^consumer group: Empty")
 	s.expect("groups verify cart", 0, "no members")
 	s.expect("groups plan cart", 1, "no members")

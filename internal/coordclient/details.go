@@ -9,11 +9,12 @@ import (
 
 // TagDetails is a private tagged field, which Kafka ignores. At the top of a ListGroups or
 // DescribeGroups request it is empty, and asks for the coordinator's own view, without the
-// members in the registry. In a group of the DescribeGroups response it holds Details as JSON.
+// members in the registry. In a group of the DescribeGroups response it holds Details as JSON,
+// and in a member MemberDetails.
 //
 // In the own view, DescribeGroups also describes consumer groups (KIP-848). Each member has its
 // subscription, with the topics that match its regular expression, and its current assignment,
-// with the partitions that it has yet to give back. Its tagged field holds MemberDetails.
+// with the partitions that it has yet to give back.
 const TagDetails = 10021
 
 // Details is what a daemon knows of a group beyond Kafka's DescribeGroups.
@@ -36,9 +37,12 @@ type Details struct {
 	Problem         string `json:"problem,omitempty"` // why the next target cannot be stored
 }
 
-// MemberDetails describes a member of a consumer group. Partitions are listed by topic name.
+// MemberDetails describes a member. Partitions are listed by topic name.
 type MemberDetails struct {
-	Epoch   int32  `json:"epoch"`             // -2 for a static member that is away
+	Joined time.Time `json:"joined,omitzero"` // zero if the coordinator has loaded the group since
+
+	// The remaining fields describe a member of a consumer group.
+	Epoch   int32  `json:"epoch,omitempty"`   // -2 for a static member that is away
 	Classic bool   `json:"classic,omitempty"` // it uses the classic protocol
 	Rack    string `json:"rack,omitempty"`
 	Regex   string `json:"regex,omitempty"`

@@ -71,6 +71,8 @@ type ClassicMember struct {
 	Assigned []Partition
 	// These report that a consumer's bytes are not in the consumer protocol's format.
 	BadSubscription, BadAssignment bool
+	// Joined is zero if the coordinator has loaded the group since, and with Kafka.
+	Joined time.Time
 
 	// The remaining fields are set in a consumer group.
 	Epoch       int32 // EpochAway for a static member that has left and may return
@@ -153,7 +155,7 @@ func classicOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 			m.Assigned, m.BadAssignment = readAssignment(in.MemberAssignment)
 		}
 		if d, ok := coordclient.ReadMemberDetails(&in.UnknownTags); ok {
-			m.Epoch, m.UsesClassic, m.Rack, m.Regex = d.Epoch, d.Classic, d.Rack, d.Regex
+			m.Joined, m.Epoch, m.UsesClassic, m.Rack, m.Regex = d.Joined, d.Epoch, d.Classic, d.Rack, d.Regex
 			m.Target, m.Revoking, m.Since, m.Deadline = sortedPartitions(d.Target), sortedPartitions(d.Revoking), d.Since, d.Deadline
 		}
 		c.Members = append(c.Members, m)

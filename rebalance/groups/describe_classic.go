@@ -151,7 +151,7 @@ func judgeClassic(r *Row, c groupapi.Classic, a classicgroup.Assignment, owners 
 
 func classicMember(c groupapi.Classic, m groupapi.ClassicMember) Member {
 	out := Member{ID: m.ID, Host: m.Host, Pattern: registry.PatternStatic, Subscription: map[string]int32{}, Strategy: []string{},
-		Owns: len(m.Assigned), ClientID: &m.ClientID, InstanceID: m.InstanceID}
+		Since: unlessZero(m.Joined), Owns: len(m.Assigned), ClientID: &m.ClientID, InstanceID: m.InstanceID}
 	for _, topic := range m.Topics {
 		out.Subscription[topic] = 1
 	}

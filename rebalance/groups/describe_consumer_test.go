@@ -35,7 +35,7 @@ func TestConsumerGroupInTrouble(t *testing.T) {
 		return list
 	}
 	d, _, err := groups.Describe(t.Context(), s.st, root, "g", nil, coordinatorOf{group: groupapi.Classic{
-		Consumer: true, State: groupapi.StateAssigning, Reason: "member c left", Problem: "too large", Members: []groupapi.ClassicMember{
+		Consumer: true, State: groupapi.StateAssigning, Reason: "c left", Problem: "too large", Members: []groupapi.ClassicMember{
 			{ID: "a", Topics: []string{"t"}, Assigned: list(0, 1, 2), Target: list(0, 1), Revoking: list(1, 2), Since: time.Unix(1, 0)},
 			{ID: "b", Topics: []string{"t"}, Assigned: list(0), UsesClassic: true, Since: time.Unix(1, 0)},
 		}}})
@@ -47,7 +47,7 @@ func TestConsumerGroupInTrouble(t *testing.T) {
 		got = append(got, *r.Why)
 	}
 	want := []string{"shared", "too large",
-		"member c left; the next target cannot be stored: too large; waiting for a to give back partitions, and for b to join again",
+		"c left; the next target cannot be stored: too large; waiting for a to give back partitions, and for b to join again",
 		"owned by a, b", "a gets it again once it has given it back", "nobody is due it; held by a", "not in the target yet"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q", got)

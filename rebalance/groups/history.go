@@ -45,6 +45,8 @@ type Entry struct {
 
 	single bool                    // it comes from one request of a ZooKeeper member
 	record *registry.HistoryRecord // with ActionRebalanced: what the coordinator wrote
+
+	restarts []Entry // of static members, before the coordinator's next entry
 }
 
 // PartitionName is a partition in JSON.
@@ -146,7 +148,7 @@ func readPast(g *groupkeys.Group) (past, []error) {
 		list = append(list, e)
 	}
 	slices.SortStableFunc(list, func(a, b Entry) int { return cmp.Compare(a.Revision, b.Revision) })
-	return list, bad
+	return foldRestarts(list), bad
 }
 
 func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {

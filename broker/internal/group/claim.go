@@ -96,7 +96,7 @@ func (m *Machine) Claimed(name string, err error, now time.Time) Output {
 
 // evict empties a group that has lost its key to registry consumers.
 func (s *step) evict() {
-	const event = "was removed: the group has members in the registry"
+	event := removed("the group has members in the registry")
 	if c := s.g.consumer; c != nil && len(c.members) > 0 {
 		for _, mb := range slices.Clone(c.members) {
 			s.removeConsumer(mb, CauseCoordinator, event)

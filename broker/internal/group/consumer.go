@@ -73,6 +73,8 @@ type consumer struct {
 	resubscribed bool // assigned may have topics that it has given up
 	resend       bool // it may not know assigned
 
+	since    int64   // when it joined, in Unix ms; 0 after a load
+	heard    instant // its latest sign of life; never after a load
 	expires  instant
 	deadline instant // to give partitions back; for a classic member, to join or sync
 	asked    instant // when the deadline was set

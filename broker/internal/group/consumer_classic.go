@@ -118,6 +118,7 @@ func (s *step) joinAsClassic(r *joinRequest) error {
 	replacesConsumer := mb != nil && mb.classic == nil && in.instance != nil
 	mb = s.seat(mb, id, in.instance)
 	s.refuseHeld(mb)
+	mb.heard = s.now
 	p.rack = cmp.Or(p.rack, mb.rack)
 	resp := &kmsg.JoinGroupResponse{ProtocolType: new(ConsumerType), Protocol: new(in.protocols[0].name), MemberID: id}
 	if replacesConsumer && s.downgradeFor(mb, p, s.ownedPartitions(&meta)) {
@@ -168,6 +169,7 @@ func (s *step) syncAsClassic(call *Call, req *kmsg.SyncGroupRequest) {
 		s.answer(call, syncError(err.Code))
 		return
 	}
+	mb.heard = s.now
 	if mb.expires = s.after(s.sessionTimeout(mb)); mb.syncing {
 		mb.deadline, mb.syncing = never, false
 	}
@@ -204,7 +206,8 @@ func (m *Machine) heartbeatAsClassic(c *consumerGroup, req *kmsg.HeartbeatReques
 	if err != nil {
 		return err
 	}
-	if mb.expires = m.instant(now) + instant(millis(mb.classic.SessionTimeoutMs)); c.mustRejoin(mb) {
+	mb.heard = m.instant(now)
+	if mb.expires = mb.heard + instant(millis(mb.classic.SessionTimeoutMs)); c.mustRejoin(mb) {
 		return kerr.RebalanceInProgress
 	}
 	return nil

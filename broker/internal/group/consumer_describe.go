@@ -48,8 +48,9 @@ func (m *Machine) namedTopics(c *consumerGroup, list []grant) (topics []kmsg.Ass
 	return topics
 }
 
-// MemberDetails is what DescribeGroups has no fields for, of a consumer group's member.
+// MemberDetails is what DescribeGroups has no fields for. In a classic group, only Joined is set.
 type MemberDetails struct {
+	Joined           time.Time // zero if unknown
 	Epoch            int32
 	Classic          bool
 	Rack, Regex      string
@@ -84,7 +85,7 @@ func (m *Machine) describeConsumers(c *consumerGroup, d *Description) {
 		}
 		d.Members = append(d.Members, kmsg.DescribeGroupsResponseGroupMember{MemberID: mb.id, InstanceID: mb.instance, ClientID: mb.clientID, ClientHost: mb.host,
 			ProtocolMetadata: encoded[mb.sub], MemberAssignment: m.encodeAssignment(c, sortGrants(slices.Collect(mb.partitions)), 0)})
-		details := MemberDetails{Epoch: mb.epoch, Classic: mb.classic != nil, Rack: text(mb.rack), Regex: mb.sub.regex,
+		details := MemberDetails{Joined: fromMillis(mb.since), Epoch: mb.epoch, Classic: mb.classic != nil, Rack: text(mb.rack), Regex: mb.sub.regex,
 			Target: byName(grants(mb.target, 0)), Revoking: byName(mb.revoking)}
 		if mb.deadline != never || len(mb.revoking) > 0 {
 			details.Since = m.timeOf(mb.asked)

@@ -141,6 +141,9 @@ func (s *step) checkSize(members int) error {
 // seat returns the member for a client that joins in the place of old, which may be nil.
 func (s *step) seat(old *consumer, id string, instance *string) *consumer {
 	c := s.g.consumer
+	if old != nil && (old.id != id || old.epoch == epochAway) {
+		s.restartConsumer(old, id)
+	}
 	switch {
 	case old == nil:
 		if len(c.members) == 0 {
@@ -148,7 +151,7 @@ func (s *step) seat(old *consumer, id string, instance *string) *consumer {
 			s.enter(Reconciling)
 			s.touch(grouprecord.TypeGroup, "") // it is no longer empty
 		}
-		mb := &consumer{id: id, instance: instance}
+		mb := &consumer{id: id, instance: instance, since: s.time.UnixMilli()}
 		s.addConsumer(mb)
 		s.touchMember(id)
 		return mb
@@ -172,6 +175,7 @@ func (s *step) seat(old *consumer, id string, instance *string) *consumer {
 // beat handles the heartbeat of a member, once it has passed all checks.
 func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 	s.endHold(mb)
+	mb.heard = s.now
 	if mb.classic != nil && len(mb.revoking) > 0 {
 		s.await(mb)
 	} else if mb.classic != nil {
@@ -182,7 +186,7 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 	s.assignIfDue()
 	if rx := s.g.consumer.regexes[p.regex]; rx != nil && rx.problem != nil && len(rx.Topics) == 0 {
 		err := rx.problem // it would wait in vain
-		s.removeConsumer(mb, CauseCoordinator, "was removed: "+err.Error())
+		s.removeConsumer(mb, CauseCoordinator, removed(err.Error()))
 		s.afterRemoval()
 		return err
 	}

@@ -17,6 +17,8 @@ func (s *step) leaveConsumer(mb *consumer, h *ConsumerHeartbeat) {
 		s.afterRemoval()
 	} else {
 		s.endHold(mb)
+		mb.heard = s.now
+		s.stopGrants(mb, mb.revoking, s.now)
 		s.g.consumer.release(mb.revoking)
 		// Unlike in Kafka, the partitions keep their epochs. Otherwise a former owner that takes
 		// this place under its old id could land a late commit.
@@ -38,7 +40,11 @@ func (s *step) answerLeave(call *Call, resp kmsg.Response) {
 
 // removeConsumer removes a member. The caller follows it with afterRemoval.
 func (s *step) removeConsumer(mb *consumer, cause Cause, event string) {
-	c := s.g.consumer
+	c, stopped := s.g.consumer, s.now
+	if event == eventDied || mb.epoch == epochAway {
+		stopped = mb.heard
+	}
+	s.stopGrants(mb, slices.Collect(mb.partitions), stopped)
 	s.dropConsumer(mb)
 	s.noteChange(cause, mb.id, event)
 	if len(mb.target) > 0 {
@@ -76,9 +82,9 @@ func (s *step) expireConsumers() {
 	for _, mb := range slices.Clone(c.members) {
 		switch {
 		case s.due(mb.expires):
-			s.removeConsumer(mb, CauseExpired, "left: "+s.describeSilence(mb))
+			s.removeConsumer(mb, CauseExpired, s.describeSilence(mb))
 		case s.due(mb.deadline):
-			s.removeConsumer(mb, CauseExpired, "was removed: "+mb.awaited()+" within "+seconds(millis(mb.rebalanceMs)))
+			s.removeConsumer(mb, CauseExpired, removed("it "+mb.awaited()+" within "+seconds(millis(mb.rebalanceMs))))
 		default:
 			if mb.held != nil && s.due(mb.holdEnds) {
 				s.endHold(mb)
@@ -100,9 +106,9 @@ func (s *step) sessionTimeout(mb *consumer) time.Duration {
 
 func (s *step) describeSilence(mb *consumer) string {
 	if mb.epoch == epochAway {
-		return "it did not come back within " + seconds(s.sessionTimeout(mb))
+		return "left (it did not come back within " + seconds(s.sessionTimeout(mb)) + ")"
 	}
-	return "no heartbeat for " + seconds(s.sessionTimeout(mb))
+	return eventDied
 }
 
 // awaited says what a member that misses its deadline has failed to do.
@@ -111,7 +117,7 @@ func (mb *consumer) awaited() string {
 	case mb.classic == nil:
 		return "did not give partitions back"
 	case mb.syncing:
-		return "no SyncGroup"
+		return "sent no SyncGroup"
 	}
 	return "did not rejoin"
 }

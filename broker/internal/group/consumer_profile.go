@@ -57,7 +57,7 @@ func (s *step) setProfile(mb *consumer, p profile) {
 	s.count(mb, 1)
 	s.touch(grouprecord.TypeMember, mb.id)
 
-	cause, event := CauseRejoined, "changed its subscription"
+	cause, event := CauseRejoined, eventResubscribed
 	if old == nil {
 		cause, event = CauseJoined, "joined"
 	}

@@ -26,6 +26,7 @@ func (s *step) reconcile(mb *consumer, stated int32, owned []partition) {
 		s.touch(grouprecord.TypeCurrent, mb.id)
 	}
 	if !blocked {
+		s.stopGrants(mb, mb.revoking, s.now)
 		c.release(mb.revoking)
 		mb.revoking = nil
 	}
@@ -48,9 +49,11 @@ func (s *step) reconcile(mb *consumer, stated int32, owned []partition) {
 		s.setState(mb, mb.epoch, grouprecord.Unrevoked)
 		s.await(mb)
 	default:
+		s.stopGrants(mb, revoke, s.now)
 		c.release(revoke)
 		mb.deadline = never
 		added, state := c.acquire(mb)
+		s.startGrants(mb, added)
 		if len(added) > 0 {
 			mb.assigned, mb.resend, mb.ackDue = sortGrants(slices.Concat(keep, added)), true, s.now+instant(ackWait)
 		}

@@ -168,7 +168,7 @@ func (s *step) setMatches(expr string, found grouprecord.Regex, subscriptions []
 	isNew := func(name string) bool { _, known := slices.BinarySearch(old.Topics, name); return !known }
 	switch i := slices.IndexFunc(found.Topics, isNew); {
 	case old.replaces:
-		s.bump(CauseRejoined, member, "changed its subscription to "+clip(expr, maxClientText))
+		s.bump(CauseRejoined, member, eventResubscribed+" to "+clip(expr, maxClientText))
 	case i < 0:
 	case old.resolved:
 		s.bump(CauseTopics, "", "topic "+found.Topics[i]+" was created and matches "+clip(expr, maxClientText))

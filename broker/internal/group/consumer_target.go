@@ -152,6 +152,7 @@ func (s *step) reportTarget(a *Assignment) {
 	r.Generation, r.Previous, r.Members, r.Protocol, r.Reason, r.Ended = a.epoch, c.targetEpoch, len(a.members), a.assignor, c.changes.reason(), s.time
 	r.Moved, r.Moves = len(a.result.Moves), c.nameMoves(a)
 	s.out.Targets, c.reason = append(s.out.Targets, r), r.Reason
+	s.addEntry(r)
 	if a.epoch == s.g.generation {
 		c.changes, c.departed = nil, nil
 	}

@@ -158,9 +158,9 @@ func describeChange(was, now assignor.Topic) string {
 	case now.Partitions == 0:
 		return "was deleted"
 	case was.ID != now.ID:
-		return "was created anew"
+		return "was deleted and created again"
 	}
-	return fmt.Sprintf("grew from %d to %d partitions", was.Partitions, now.Partitions)
+	return fmt.Sprintf("has %d partitions, had %d", now.Partitions, was.Partitions)
 }
 
 // nameFormerTopics finds the names of topics that members have without subscribing to them.

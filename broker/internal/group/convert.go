@@ -86,6 +86,7 @@ func (s *step) upgrade(joiner string) {
 		protocols[i] = g.currentProtocol(mb)
 		s.answerJoin(mb, joinError(mb.id, kerr.RebalanceInProgress.Code))
 		s.answerSync(mb, syncError(kerr.RebalanceInProgress.Code))
+		s.resume(mb) // it has its assignment again in the consumer group
 		s.unlink(g, mb)
 	}
 	generation := g.generation
@@ -99,7 +100,7 @@ func (s *step) upgrade(joiner string) {
 	for i, in := range members {
 		p, meta, _ := classicProfile(in, protocols[i])
 		mb := &consumer{id: in.id, instance: in.instance, rack: p.rack, clientID: p.clientID, host: p.host, rebalanceMs: p.rebalanceMs,
-			classic: p.classic, epoch: generation, expires: s.after(millis(in.sessionMs))}
+			classic: p.classic, epoch: generation, since: in.since, heard: in.heard, expires: s.after(millis(in.sessionMs))}
 		if in.converted {
 			mb.epoch = in.epoch
 		}
@@ -168,7 +169,7 @@ func (s *step) downgradeFor(mb *consumer, p profile, owned []partition) bool {
 		s.reconcile(mb, mb.epoch, owned)
 	}
 	busy := slices.ContainsFunc(c.members, func(o *consumer) bool { return o.deadline != never })
-	s.noteChange(CauseRejoined, mb.id, "restarted")
+	s.noteChange(CauseRejoined, mb.id, eventRestarted)
 	s.downgrade(!same || busy || c.behind > 0)
 	return true
 }
@@ -186,6 +187,7 @@ func (s *step) downgrade(rebalance bool) {
 		}
 		mb := &member{id: in.id, instance: in.instance, clientID: in.clientID, host: in.host, sessionMs: in.classic.SessionTimeoutMs,
 			rebalanceMs: in.rebalanceMs, assignment: s.encodeAssignment(c, sortGrants(has), in.assignmentVersion()), converted: rebalance && in.epoch > epochJoin, epoch: in.epoch}
+		mb.since, mb.heard = in.since, in.heard
 		for _, p := range in.classic.Protocols {
 			mb.protocols = append(mb.protocols, protocol{p.Name, p.Metadata})
 		}

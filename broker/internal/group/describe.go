@@ -24,10 +24,16 @@ func (g *group) summary() Summary {
 	if g.consumer != nil {
 		s.Consumer, s.Members = true, len(g.consumer.members)
 	}
-	if g.since > 0 {
-		s.Since = time.UnixMilli(g.since)
-	}
+	s.Since = fromMillis(g.since)
 	return s
+}
+
+// fromMillis returns the zero time unless ms is positive.
+func fromMillis(ms int64) time.Time {
+	if ms <= 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(ms)
 }
 
 // Summary returns the summary of a group and whether it exists. Joining is valid either way.
@@ -61,11 +67,12 @@ type Description struct {
 	Awaited    []string  // the first members that a rebalance waits for
 	Deadline   time.Time // of that wait
 
+	MemberDetails []MemberDetails // for each of Members
+
 	// These describe a consumer group.
 	Consumer        bool
 	AssignmentEpoch int32
-	Problem         string          // why it cannot take its next target
-	MemberDetails   []MemberDetails // for each of Members
+	Problem         string // why it cannot take its next target
 }
 
 // maxAwaited limits Description.Awaited.
@@ -99,7 +106,9 @@ func (m *Machine) Describe(name string) (Description, bool) {
 		return d, true
 	}
 	d.Members = make([]kmsg.DescribeGroupsResponseGroupMember, len(g.members))
+	d.MemberDetails = make([]MemberDetails, len(g.members))
 	for i, mb := range g.members {
+		d.MemberDetails[i].Joined = fromMillis(mb.since)
 		d.Members[i] = kmsg.DescribeGroupsResponseGroupMember{MemberID: mb.id, InstanceID: mb.instance, ClientID: mb.clientID, ClientHost: mb.host, MemberAssignment: mb.assignment}
 		if g.state == Stable {
 			d.Protocol, d.Members[i].ProtocolMetadata = g.protocol, mb.metadata(g.protocol)

@@ -41,6 +41,7 @@ type group struct {
 
 	consumer *consumerGroup // nil for a classic group
 	journal  *journal
+	ledger   *ledger
 
 	deadline  instant // of the join phase, and then of the syncs
 	retry     instant // of a failed write or release
@@ -50,6 +51,7 @@ type group struct {
 
 	generation int32
 	joined     int32 // members with a parked join
+	paused     int32 // members that are paused
 	state      State
 	claim      claimState
 	write      writeState
@@ -69,11 +71,14 @@ type member struct {
 	join    *parkedJoin
 	sync    *Call
 	expires instant
+	heard   instant // its latest sign of life; never after a load
+	since   int64   // when it joined, in Unix ms; 0 after a load
 
 	sessionMs   int32
 	rebalanceMs int32
 	isNew       bool // it has not been part of a generation
 	mustSync    bool
+	paused      bool // it has joined, or should have, and has not got its assignment since
 
 	// After the conversion of a consumer group, a member keeps its epoch until the next generation.
 	converted bool

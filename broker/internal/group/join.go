@@ -97,7 +97,7 @@ func (s *step) join(r *joinRequest) {
 		s.refuseJoin(r.call, "", errMaxSize)
 		s.dropPending(id)
 		if mb := g.member(id); mb != nil {
-			s.remove(mb, CauseCoordinator, "left: the group is full")
+			s.remove(mb, CauseCoordinator, removed("the group is full"))
 		}
 		s.completeJoinIfReady()
 	case !g.supports(r.protocolType, r.applicant.protocols):
@@ -197,8 +197,9 @@ func (s *step) addMember(r *joinRequest) {
 	if g.phase != nil {
 		g.phase.grown = true
 	}
-	mb.isNew, mb.expires = true, s.after(newMemberTimeout)
+	mb.isNew, mb.expires, mb.since = true, s.after(newMemberTimeout), s.time.UnixMilli()
 	s.link(g, mb)
+	g.setPaused(mb, true)
 	s.parkJoin(mb, r)
 	s.rebalance(CauseJoined, mb, "joined")
 }
@@ -217,18 +218,26 @@ func (s *step) rejoin(r *joinRequest) error {
 		s.answer(r.call, g.joinResponse(mb))
 		return nil
 	}
+	old := *mb
 	if err := s.update(mb, in); err != nil {
 		return err
 	}
+	had := g.holding(&old)
+	s.pause(mb, had, g.holding(in).kept, s.now)
 	s.parkJoin(mb, r)
 	switch {
 	case g.state == PreparingRebalance:
+	case !slices.Equal(g.subscribedTopics(&old), g.subscribedTopics(mb)):
+		s.rebalance(CauseRejoined, mb, eventResubscribed)
+	case !old.paused && had.mustGiveBack():
+		s.rebalance(CauseRejoined, mb, "gave partitions back (second round of a cooperative rebalance)")
+		g.phase.report.Continues = true
 	case r.reason != "":
 		s.rebalance(CauseRejoined, mb, "rejoined"+r.reason)
 	case same:
-		s.rebalance(CauseRejoined, mb, "rejoined: the leader wants to assign again")
+		s.rebalance(CauseRejoined, mb, "rejoined (as the leader, to assign again)")
 	default:
-		s.rebalance(CauseRejoined, mb, "rejoined: its subscription or owned partitions changed")
+		s.rebalance(CauseRejoined, mb, "rejoined (its metadata changed)")
 	}
 	return nil
 }
@@ -248,21 +257,28 @@ func (s *step) update(mb, in *member) error {
 // Kafka, the member keeps the client id and host of its first process.
 func (s *step) takeOver(mb *member, r *joinRequest) error {
 	g, in, leader := s.g, r.applicant, s.g.leader.id
+	old, had := *mb, g.holding(mb)
 	if err := s.update(mb, in); err != nil {
 		return err
 	}
 	s.answerJoin(mb, joinError(mb.id, kerr.FencedInstanceID.Code))
 	s.answerSync(mb, syncError(kerr.FencedInstanceID.Code))
+	stays := g.state == Stable && g.vote() == g.protocol
+	if !stays || mb.paused {
+		s.pause(mb, had, nil, mb.heard)
+	}
 	s.unlink(g, mb)
-	mb.id = s.newID(mb)
+	mb.id, mb.since = s.newID(mb), s.time.UnixMilli()
 	s.link(g, mb)
 	s.parkJoin(mb, r)
-	if g.state == Stable && g.vote() == g.protocol {
+	if stays {
+		s.addRestart(Rebalance{Member: mb.id, Generation: g.generation, Members: len(g.members), Protocol: g.protocol, Partial: had.unreadable},
+			old.id, old.heard, had.assigned)
 		// Without the record, a restart would restore the old id and fence the new one.
 		s.save()
 		mb.join.write, mb.join.leader = g.lastWrite, leader
 	} else {
-		s.rebalance(CauseRejoined, mb, "restarted")
+		s.rebalance(CauseRejoined, mb, eventRestarted)
 	}
 	return nil
 }
@@ -290,7 +306,7 @@ func (s *step) parkJoin(mb *member, r *joinRequest) {
 	if mb.join != nil { // the client has given up on it
 		s.answerJoin(mb, joinError(mb.id, kerr.RebalanceInProgress.Code))
 	}
-	mb.join = &parkedJoin{call: r.call, version: r.version}
+	mb.join, mb.heard = &parkedJoin{call: r.call, version: r.version}, s.now
 	s.g.joined++
 }
 

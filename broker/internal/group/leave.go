@@ -68,6 +68,8 @@ func (s *step) remove(mb *member, cause Cause, event string) {
 	g := s.g
 	s.answerJoin(mb, joinError("", kerr.UnknownMemberID.Code))
 	s.answerSync(mb, syncError(kerr.UnknownMemberID.Code))
+	s.pause(mb, g.holding(mb), nil, s.now)
+	g.setPaused(mb, false)
 	s.unlink(g, mb)
 	switch {
 	case len(g.members) == 0:

@@ -83,9 +83,10 @@ type Output struct {
 	Write      *Write
 	Rebalances []Rebalance
 	Targets    []Rebalance
-	Resolve    *Resolution // to be completed on another goroutine, and passed to Resolved
-	Assign     *Assignment // likewise to be run, and passed to Assigned
-	Problem    error       // why a consumer group cannot take its next target, for the log
+	History    []*Rebalance // entries to write, in this order
+	Resolve    *Resolution  // to be completed on another goroutine, and passed to Resolved
+	Assign     *Assignment  // likewise to be run, and passed to Assigned
+	Problem    error        // why a consumer group cannot take its next target, for the log
 
 	// SetTimer replaces the group's timer with Timer, or cancels it if that is zero.
 	SetTimer bool
@@ -118,6 +119,7 @@ func (s *step) finish() Output {
 		if s.g.consumer != nil {
 			s.advanceConsumerGroup()
 		}
+		s.closeLedger()
 		s.advanceClaim()
 		s.answerClosers()
 		s.dropIfUnused()

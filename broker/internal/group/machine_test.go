@@ -114,11 +114,11 @@ func TestRebalanceReasons(t *testing.T) {
 	}
 	d.tick(0)
 	want := []string{
-		"member c-00001 joined",
-		"member c-00001 rejoined: its subscription or owned partitions changed",
-		"member c-00002 joined; member c-00001 left: did not rejoin within 5 s",
-		"member c-00002 left: no heartbeat for 10 s",
-		"member c-00003 joined; member c-00004 joined; member c-00005 joined; and 2 more",
+		"c-00001 joined",
+		"c-00001 rejoined (its metadata changed)",
+		"c-00002 joined; c-00001 was removed (it did not rejoin within 5 s)",
+		"c-00002 died (its session expired)",
+		"c-00003 joined; c-00004 joined; c-00005 joined; and 2 more",
 	}
 	if !slices.Equal(d.reasons, want) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(d.reasons, "\n"), strings.Join(want, "\n"))

@@ -35,7 +35,7 @@ func (p *joinPhase) note(cause Cause, id, event string) {
 		return
 	}
 	if id != "" {
-		event = "member " + id + " " + event
+		event = id + " " + event
 	}
 	p.events = append(p.events, event)
 }
@@ -53,7 +53,7 @@ func clientReason(reason *string) string {
 	if reason == nil || *reason == "" {
 		return ""
 	}
-	return ": " + clip(*reason, maxClientText)
+	return " (" + clip(*reason, maxClientText) + ")"
 }
 
 // rebalance starts a join phase unless one is running, and notes the event. The caller
@@ -100,7 +100,7 @@ func (s *step) expireJoinPhase() {
 		p.grown, p.remaining, g.deadline = false, p.remaining-wait, s.after(wait)
 		return
 	}
-	event := "left: did not rejoin within " + seconds(g.rebalanceTimeout())
+	event := removed("it did not rejoin within " + seconds(g.rebalanceTimeout()))
 	for _, mb := range slices.Clone(g.members) {
 		if mb.join == nil && mb.instance == nil {
 			s.remove(mb, CauseExpired, event)
@@ -117,7 +117,8 @@ func (s *step) expireJoinPhase() {
 func (s *step) completeJoin() {
 	g, report := s.g, s.g.phase.report
 	report.Reason = g.phase.reason()
-	g.generation = max(g.generation+1, 1) // clients take a negative one for none
+	report.Continues = report.Continues && len(g.phase.events) == 1 // a further event makes it a move of its own
+	g.generation = max(g.generation+1, 1)                           // clients take a negative one for none
 	g.phase, g.assigned = nil, false
 	if len(g.members) == 0 {
 		g.protocol, g.deadline = "", never
@@ -131,10 +132,14 @@ func (s *step) completeJoin() {
 		s.enter(CompletingRebalance)
 	}
 	for _, mb := range g.members {
+		if mb.join == nil {
+			s.pause(mb, g.holding(mb), nil, mb.heard)
+		}
 		mb.isNew, mb.mustSync, mb.converted = false, true, false
 		s.answerJoin(mb, g.joinResponse(mb))
 		s.startSession(mb) // also of an absent static member
 	}
 	report.Generation, report.Members, report.Protocol, report.Ended = g.generation, len(g.members), g.protocol, s.time
 	s.out.Rebalances = append(s.out.Rebalances, report)
+	s.addEntry(report)
 }

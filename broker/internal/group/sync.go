@@ -24,11 +24,12 @@ func (m *Machine) Sync(call *Call, req *kmsg.SyncGroupRequest, now time.Time) Ou
 	case err != nil:
 		s.answer(call, syncError(err.Code))
 	case g.state == Stable:
-		mb.mustSync = false
+		mb.mustSync, mb.heard = false, s.now
+		s.resume(mb)
 		s.answer(call, g.syncResponse(mb))
 	default:
 		s.answerSync(mb, syncError(kerr.RebalanceInProgress.Code)) // the client has given up on it
-		mb.mustSync, mb.sync = false, call
+		mb.mustSync, mb.sync, mb.heard = false, call, s.now
 		if mb == g.leader && !g.assigned {
 			s.assign(req.GroupAssignment)
 		}
@@ -91,6 +92,10 @@ func (s *step) completeSync(err error) {
 	}
 	s.enter(Stable)
 	for _, mb := range s.g.members {
+		if mb.sync != nil {
+			mb.heard = s.now
+			s.resume(mb)
+		}
 		s.answerSync(mb, s.g.syncResponse(mb))
 	}
 }
@@ -110,7 +115,7 @@ func (s *step) expireSyncs() {
 	timeout := s.g.rebalanceTimeout()
 	for _, mb := range slices.Clone(s.g.members) {
 		if mb.mustSync {
-			s.remove(mb, CauseExpired, "left: no SyncGroup within "+seconds(timeout))
+			s.remove(mb, CauseExpired, removed("it sent no SyncGroup within "+seconds(timeout)))
 		}
 	}
 }

@@ -95,9 +95,10 @@ func (s *step) expireSessions() {
 		switch parked := mb.join != nil || mb.sync != nil; {
 		case parked && !mb.isNew, !s.due(mb.expires):
 		case mb.isNew:
-			s.remove(mb, CauseExpired, "left: its first join waited for "+seconds(newMemberTimeout))
+			s.remove(mb, CauseExpired, removed("its first join waited for "+seconds(newMemberTimeout)))
 		default:
-			s.remove(mb, CauseExpired, "left: no heartbeat for "+seconds(millis(mb.sessionMs)))
+			s.pause(mb, s.g.holding(mb), nil, mb.heard)
+			s.remove(mb, CauseExpired, eventDied)
 		}
 	}
 }
@@ -112,7 +113,8 @@ func (s *step) startSession(mb *member) {
 // extendSession is like startSession for a session that the timer covers already.
 func (m *Machine) extendSession(mb *member, now time.Time) {
 	if !mb.isNew {
-		mb.expires = m.instant(now) + instant(millis(mb.sessionMs))
+		mb.heard = m.instant(now)
+		mb.expires = mb.heard + instant(millis(mb.sessionMs))
 	}
 }
 

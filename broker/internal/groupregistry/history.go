@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,7 +30,7 @@ const (
 	maxNameBytes   = 256
 	maxReasonBytes = 1024
 
-	// maxMovesBytes bounds the moves in an entry, and so a group's history to about 10 MB.
+	// maxMovesBytes bounds the moves and transfers in an entry, and so a group's history to about 10 MB.
 	maxMovesBytes = 8 << 10
 
 	retryPause   = time.Second
@@ -63,18 +64,26 @@ func (c change) size() int64 {
 	return int64(len(c.group) + len(c.key) + len(c.value) + overhead)
 }
 
-// Record adds a rebalance, or a consumer group's new target, to the group's history. It
-// drops the entry if etcd or the queue is full.
+// Record adds a rebalance, a consumer group's new target or a static member's restart to the
+// group's history, or replaces its entry. It drops the entry if etcd or the queue is full.
 func (w *Writer) Record(r group.Rebalance) {
-	ms := max(r.Ended.UnixMilli(), 0)
+	ms := unixMillis(r.Ended)
+	moves, room := fit(handovers(r.Moves), maxMovesBytes)
 	rec := registry.HistoryRecord{
 		Version: 1, Time: strconv.FormatInt(ms, 10), Action: registry.ActionClaimed,
 		Member:     cmp.Or(clip(r.Member, maxNameBytes), "coordinator"),
 		Reason:     clip(r.Reason, maxReasonBytes),
 		Strategy:   clip(r.Protocol, maxNameBytes),
 		Generation: r.Generation, Members: int32(r.Members),
-		Consumer: r.Consumer, Moved: r.Moved, Moves: handovers(r.Moves),
+		Consumer: r.Consumer, Moved: r.Moved, Moves: moves,
 	}
+	rec.Started, rec.Continues, rec.Restart = unixMillis(r.Started), r.Continues, r.Restart
+	if r.Transfers != nil {
+		all := transfers(r.Transfers)
+		rec.Transfers, _ = fit(all, room)
+		rec.Partial = len(rec.Transfers) < len(all)
+	}
+	rec.Partial = rec.Partial || r.Partial
 	if r.Members == 0 {
 		rec.Action = registry.ActionReleased
 	}
@@ -89,29 +98,11 @@ func (w *Writer) Record(r group.Rebalance) {
 	if r.Consumer { // its epochs skip numbers
 		previous = r.Previous
 	}
-	w.history.offer(change{group: r.Group, key: key, value: value, prune: r.Generation/pruneEvery != previous/pruneEvery}, maxQueuedBytes)
-}
-
-// handovers groups moves by topic and members, and drops what exceeds maxMovesBytes.
-func handovers(moves []group.Move) (list []registry.Handover) {
-	index := map[group.Move]int{}
-	for _, m := range moves {
-		route := group.Move{Topic: m.Topic, From: m.From, To: m.To}
-		i, ok := index[route]
-		if !ok {
-			i, index[route] = len(list), len(list)
-			list = append(list, registry.Handover{Topic: m.Topic, From: clip(m.From, maxNameBytes), To: clip(m.To, maxNameBytes)})
-		}
-		list[i].Partitions = append(list[i].Partitions, m.Partition)
+	prune := r.Generation/pruneEvery != previous/pruneEvery && !r.Again
+	if r.Restart { // restarts share their generation, which therefore cannot count them
+		key, prune = fmt.Sprintf("%s-%08x", key, crc32.ChecksumIEEE([]byte(r.Member))), true
 	}
-	size := 0
-	for i, h := range list {
-		value, err := registry.Encode(h)
-		if size += len(value) + len(","); err != nil || size > maxMovesBytes {
-			return list[:i]
-		}
-	}
-	return list
+	w.history.offer(change{group: r.Group, key: key, value: value, prune: prune}, maxQueuedBytes)
 }
 
 // Forget deletes the entries of all earlier calls of Record for a group. Later entries
@@ -145,9 +136,11 @@ func (w *Writer) historyLoop(ctx context.Context) {
 			return
 		}
 		err := commitChanges(ctx, f, batch)
+		pruned := map[string]bool{}
 		for _, c := range batch {
 			h.bytes.Add(-c.size())
-			if c.prune {
+			if c.prune && !pruned[c.group] {
+				pruned[c.group] = true
 				w.pruneHistory(ctx, w.opts.Root.Group(c.group))
 			}
 		}

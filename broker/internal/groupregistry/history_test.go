@@ -15,7 +15,7 @@ import (
 
 func rebalance(generation int32) group.Rebalance {
 	return group.Rebalance{Group: "g", Generation: generation, Members: 2, Protocol: "range", Member: "x",
-		Reason: "member x joined", Ended: time.UnixMilli(1796009631365)}
+		Reason: "x joined", Ended: time.UnixMilli(1796009631365)}
 }
 
 // generations lets the Writer finish in virtual time, and reads the history of group g.
@@ -48,7 +48,7 @@ func TestEntries(t *testing.T) {
 		for _, kv := range kvs {
 			got[strings.TrimPrefix(kv.Key, "/kc/consumers/g/history/c1796009631365-")] = string(kv.Value)
 		}
-		const want = `{"version":1,"timestamp":"1796009631365","member":"x","action":"claimed","reason":"member x joined","strategy":"range","generation":9,"members":2}`
+		const want = `{"version":1,"timestamp":"1796009631365","member":"x","action":"claimed","reason":"x joined","strategy":"range","generation":9,"members":2}`
 		if got["000009"] != want || len(got["000010"]) > 2*maxReasonBytes || !strings.Contains(got["000010"], `"member":"coordinator","action":"released"`) {
 			t.Errorf("got %q", got)
 		}

@@ -132,8 +132,10 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 			return m.carryOut(t, t.groups.Written(name, id, err, now))
 		}
 	}
+	for _, entry := range out.History {
+		m.names.Record(*entry)
+	}
 	for _, target := range out.Targets {
-		m.names.Record(target)
 		m.opts.GroupMetrics.Targeted(target)
 	}
 	if out.Problem != nil && m.groupWarnings.Allow() {
@@ -181,9 +183,6 @@ func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 }
 
 func (m *Manager) reportRebalance(r group.Rebalance) {
-	if !r.Consumer { // whose history has the targets
-		m.names.Record(r)
-	}
 	m.opts.GroupMetrics.Rebalanced(r)
 	m.opts.Logger.Info("group rebalanced", "group", r.Group, "generation", r.Generation, "members", r.Members, "reason", r.Reason)
 }

@@ -1,0 +1,151 @@
+package group
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+// A ledger notes when partitions stop at one member and resume at the next, for the group's
+// history. It exists only while the group moves, is not in the log, and decides nothing.
+type ledger struct {
+	entry   *Rebalance                  // the latest in the history; nil if there is none to complete
+	stopped map[topicPartition]Transfer // the partitions that wait for an owner
+	done    []Transfer                  // since entry
+	partial bool                        // a partition has not been noted
+	bytes   int
+}
+
+// topicPartition names a partition in groups of both types, so that a ledger outlives a conversion.
+type topicPartition struct {
+	topic  string
+	number int32
+}
+
+// Estimates of memory, as in limits.go.
+const (
+	ledgerOverhead   = 768
+	moveOverhead     = 64
+	transferOverhead = 256
+)
+
+func (t Transfer) size() int { return transferOverhead + len(t.Topic) + len(t.From) }
+
+func (s *step) ledger() *ledger {
+	if s.g.ledger == nil {
+		s.g.ledger = &ledger{}
+		s.chargeLedger(ledgerOverhead)
+	}
+	return s.g.ledger
+}
+
+func (s *step) chargeLedger(bytes int) {
+	s.g.ledger.bytes += bytes
+	s.charge(s.g, bytes)
+}
+
+// reserve charges the ledger with so many bytes, or marks it as partial. It stays far from the
+// limits, so that no member is refused for the sake of the history.
+func (s *step) reserve(bytes int) bool {
+	if s.g.bytes+bytes > maxGroupBytes/2 || s.env.Memory.Load()+int64(bytes) > s.cfg.MaxMemory/4 {
+		s.ledger().partial = true
+		return false
+	}
+	s.chargeLedger(bytes)
+	return true
+}
+
+// admitTransfer reports whether the ledger takes one more partition.
+func (s *step) admitTransfer(t Transfer) bool {
+	l := s.ledger()
+	l.partial = l.partial || len(l.stopped)+len(l.done) >= maxMoves
+	return !l.partial && s.reserve(t.size())
+}
+
+// stop notes that a member ceased to own p at that time, unless p has stopped already.
+func (s *step) stop(p topicPartition, from string, at instant) {
+	l, t := s.ledger(), Transfer{Move: Move{Topic: p.topic, Partition: p.number, From: from}, Stopped: s.wallTime(at)}
+	if _, already := l.stopped[p]; !already && s.admitTransfer(t) {
+		if l.stopped == nil {
+			l.stopped = map[topicPartition]Transfer{}
+		}
+		l.stopped[p] = t
+	}
+}
+
+// start notes that a member gets p now. A partial ledger takes only partitions that it has seen
+// stop, because it cannot tell whether the others had an owner.
+func (s *step) start(p topicPartition, to string) {
+	l := s.ledger()
+	t, stopped := l.stopped[p]
+	t.Topic, t.Partition, t.To, t.Resumed = p.topic, p.number, to, s.time
+	if delete(l.stopped, p); stopped || s.admitTransfer(t) {
+		l.done = append(l.done, t)
+	}
+}
+
+// wallTime returns the zero time for never.
+func (s *step) wallTime(at instant) time.Time {
+	if at == never {
+		return time.Time{}
+	}
+	return s.time.Add(time.Duration(at - s.now))
+}
+
+// addEntry adds a rebalance or a target to the history. It gets the partitions that resume
+// before the next one.
+func (s *step) addEntry(r Rebalance) {
+	l := s.ledger()
+	s.completeEntry()
+	s.out.History = append(s.out.History, &r)
+	bytes := ledgerOverhead
+	for _, t := range l.stopped {
+		bytes += t.size()
+	}
+	s.chargeLedger(bytes - l.bytes)
+	if s.reserve(len(r.Reason) + moveOverhead*len(r.Moves)) {
+		l.entry = &r
+	}
+}
+
+// completeEntry reports the ledger's entry with the transfers that are done.
+func (s *step) completeEntry() {
+	l := s.g.ledger
+	r, done := l.entry, l.done
+	l.entry, l.done = nil, nil
+	if r == nil || len(done) == 0 && r.Moved == 0 && !l.partial {
+		return
+	}
+	if !slices.Contains(s.out.History, r) { // an earlier step has reported it
+		r = new(*r)
+		r.Again, s.out.History = true, append(s.out.History, r)
+	}
+	slices.SortStableFunc(done, func(a, b Transfer) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	r.Transfers, r.Partial = append([]Transfer{}, done...), l.partial
+}
+
+// closeLedger ends the ledger of a group that has come to rest. What is still stopped has gone to nobody.
+func (s *step) closeLedger() {
+	g, l := s.g, s.g.ledger
+	if l == nil || g.state != Stable && g.state != Empty || g.paused > 0 || g.consumer != nil && g.consumer.rebalance != nil {
+		return
+	}
+	l.done = slices.AppendSeq(l.done, maps.Values(l.stopped))
+	s.completeEntry()
+	s.charge(g, -l.bytes)
+	g.ledger = nil
+}
+
+// addRestart adds to the history that a static member's new process, r.Member, has taken over
+// the partitions of its old one without a rebalance.
+func (s *step) addRestart(r Rebalance, from string, stopped instant, list []topicPartition) {
+	r.Group, r.Restart, r.Cause, r.Reason, r.Started, r.Ended = s.g.name, true, CauseRejoined, r.Member+" "+eventRestarted, s.time, s.time
+	r.Partial = r.Partial || len(list) > maxMoves
+	for _, p := range list[:min(len(list), maxMoves)] {
+		r.Transfers = append(r.Transfers, Transfer{Move{p.topic, p.number, from, r.Member}, s.wallTime(stopped), s.time})
+	}
+	s.out.History = append(s.out.History, &r)
+}
