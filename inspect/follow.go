@@ -73,7 +73,7 @@ func (q *queue) deliver(ctx context.Context, emit func(at time.Time, l Line) boo
 		}
 		items, full := q.take()
 		for _, it := range items {
-			if !emit(it.at, it.line) {
+			if !emit(it.at, q.fates.complete(ctx, it)) {
 				return nil
 			}
 		}
@@ -94,6 +94,7 @@ type queue struct {
 	path  string
 	begin int64 // changes up to this revision are not told
 	kick  chan struct{}
+	fates fates
 
 	mu    sync.Mutex
 	items []queued
@@ -108,6 +109,7 @@ func (q *queue) change(s registry.Snapshot, events []registry.Event) {
 			news = append(news, e)
 		}
 	}
+	q.fates.learn(q.root, news)
 	lines := Narrate(q.root, news, func(key string) bool {
 		_, inPath := s.Get(0, key)
 		_, isSession := s.Get(1, key)

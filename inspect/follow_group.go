@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/cause"
 	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/internal/groupwatch"
 	"github.com/muster-io/muster/internal/zkkeys"
@@ -100,13 +101,15 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 		revision int64
 		member   string // ZooKeeper members share transactions
 	}
+	g.fates.learn(g.root, events)
 	reasons := map[author]string{}
 	var news []registry.Event
 	for _, e := range events {
 		switch {
 		case strings.HasPrefix(e.Key, g.paths.History()):
 			if rec, err := registry.ParseHistory(e.KV); err == nil && !e.Deleted {
-				reasons[author{e.ModRevision, ""}], reasons[author{e.ModRevision, rec.Member}] = rec.Reason, rec.Reason
+				reason := cause.Format(cause.Parse(rec.Reason, rec.Member))
+				reasons[author{e.ModRevision, ""}], reasons[author{e.ModRevision, rec.Member}] = reason, reason
 				if rec.Generation > 0 && e.CreateRevision == e.ModRevision { // a coordinator completes its entries later
 					news = append(news, e)
 				}
@@ -146,7 +149,11 @@ func (g *groupLines) addUpdate(u groupwatch.Update) {
 		if c.Kind == groups.ChangeEmpty && g.classic.Load() { // only the poller knows its other members
 			c.Kind, c.Text = groups.ChangeState, "no registered consumers are left in this classic group"
 		}
-		g.add(0, g.line(c))
+		l := g.line(c)
+		if _, why, ok := strings.Cut(c.Text, ": "); ok && c.Kind == groups.ChangeRebalancing {
+			l.Reason = &why
+		}
+		g.add(0, l)
 	}
 }
 

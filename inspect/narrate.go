@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/muster-io/muster/internal/cause"
 	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/internal/safetext"
@@ -32,7 +34,7 @@ type Line struct {
 	Lease          *string `json:"lease"`
 	Offset         *int64  `json:"offset"`
 	PreviousOffset *int64  `json:"previous_offset"`
-	Reason         *string `json:"reason"` // of a claim, release or rebalance, where the group's history tells it
+	Reason         *string `json:"reason"` // of a claim, release, departure or rebalance, where it is known
 	Text           string  `json:"text"`
 	// Detail is set on what would drown the rest: commits, counts, the keys below /zookeeper/,
 	// and the states that come and go with their topic.
@@ -59,13 +61,9 @@ func Narrate(root registry.Root, events []registry.Event, there func(key string)
 		}
 	}
 	var lines []Line
-	for len(events) > 0 {
-		n := slices.IndexFunc(events, func(e registry.Event) bool { return e.ModRevision != events[0].ModRevision })
-		if n < 0 {
-			n = len(events)
-		}
-		ended := sessionsEnded(root, events[:n])
-		for _, e := range events[:n] {
+	for revision := range revisions(events) {
+		ended, left := sessionsEnded(root, revision), membersLeft(root, revision)
+		for _, e := range revision {
 			t := teller{root: root, e: e, p: root.Locate(e.Key)}
 			t.registered = func(id string) bool { key := root.Group(t.p.Group).ID(id); return there(key) || gone[key] }
 			t.created = !e.Deleted && (e.Previous == nil && e.CreateRevision == e.ModRevision ||
@@ -76,12 +74,26 @@ func Narrate(root registry.Root, events []registry.Event, there func(key string)
 			}
 			session := zkkeys.Session(root, e.Lease)
 			t.zooKeeper = t.p.Kind == registry.KindMember && (there(session) || gone[session])
-			t.ended = ended[t.before.Lease]
+			t.ended, t.left = ended[t.before.Lease], left[e.Key] || t.zooKeeper
 			lines = append(lines, t.tell())
 		}
-		events = events[n:]
 	}
 	return lines
+}
+
+// revisions splits events by revision.
+func revisions(events []registry.Event) iter.Seq[[]registry.Event] {
+	return func(yield func([]registry.Event) bool) {
+		for start, i := 0, 1; i <= len(events); i++ {
+			if i < len(events) && events[i].ModRevision == events[start].ModRevision {
+				continue
+			}
+			if !yield(events[start:i]) {
+				return
+			}
+			start = i
+		}
+	}
 }
 
 // sessionsEnded returns the leases of which a registration and other keys vanished
@@ -106,12 +118,29 @@ func sessionsEnded(root registry.Root, events []registry.Event) map[registry.Lea
 	return registered
 }
 
+// membersLeft returns the registrations of the members whose history says that they have left.
+func membersLeft(root registry.Root, events []registry.Event) map[string]bool {
+	left := map[string]bool{}
+	if !slices.ContainsFunc(events, func(e registry.Event) bool { return e.Deleted }) {
+		return left
+	}
+	for _, e := range events {
+		if at := root.Locate(e.Key); at.Kind == registry.KindHistory && !e.Deleted {
+			if rec, err := registry.ParseHistory(e.KV); err == nil && rec.Departure == cause.Left {
+				left[root.Group(at.Group).ID(rec.Member)] = true
+			}
+		}
+	}
+	return left
+}
+
 type teller struct {
 	root        registry.Root
 	e           registry.Event
 	p           registry.Location
 	created     bool
 	ended       bool                 // the key went with its session
+	left        bool                 // it is a registration that its member gave up, unless ended is set
 	zooKeeper   bool                 // it is the registration of a ZooKeeper member
 	registered  func(id string) bool // now, or until a moment ago
 	before, now registry.KV
@@ -221,9 +250,11 @@ func (t *teller) member() {
 	}
 	switch {
 	case t.e.Deleted && t.ended:
-		t.say("session-ended", "%slost: its session ended, lease %s expired or was revoked", who, *t.line.Lease)
+		t.departure("session-ended", cause.Died)
+	case t.e.Deleted && t.left:
+		t.departure("left", cause.Left)
 	case t.e.Deleted:
-		t.say("left", "%sleft%s", who, t.lease())
+		t.departure("left", cause.Gone)
 	case err != nil:
 		t.say("member-unreadable", "%swrote a registration that cannot be read%s", who, t.lease())
 	case len(t.now.Value) == 0: // kafka-node writes the value in a second request
@@ -233,6 +264,11 @@ func (t *teller) member() {
 	default:
 		t.say("registration-changed", "%schanged its registration%s: %s", who, t.lease(), asks)
 	}
+}
+
+func (t *teller) departure(kind, how string) {
+	t.line.Reason = new(cause.Clause{Member: t.p.Member, Text: how}.String())
+	t.say(kind, "group=%s member=%s%s", t.p.Group, *t.line.Reason, t.lease())
 }
 
 func (t *teller) storage() {
@@ -277,6 +313,9 @@ func (t *teller) owner() {
 	owner := shown([]byte(value))
 	where := t.partition()
 	switch {
+	case t.e.Deleted && t.ended && t.line.Member != nil:
+		t.line.Reason = new(cause.Clause{Member: *t.line.Member, Text: cause.Died}.String())
+		t.say("lost", "%slost by %s: %s", where, owner, *t.line.Reason)
 	case t.e.Deleted && t.ended:
 		t.say("lost", "%slost by %s: its session ended", where, owner)
 	case t.e.Deleted:
@@ -366,13 +405,16 @@ func (t *teller) history() {
 		}
 		t.say("rebalanced", "%s%s: %s", group, what, safetext.Escape(rec.Reason))
 		return
-	default:
+	case rec.Departure != "" && len(rec.Partitions) == 0:
 		t.line.Member = &rec.Member
+		t.say("history-written", "%smember=%s", group, cause.Clause{Member: rec.Member, Text: rec.Departure})
+	default:
+		t.line.Member, t.line.Reason = &rec.Member, new(cause.Format(cause.Parse(rec.Reason, rec.Member)))
 		n := 0
 		for _, names := range rec.Partitions {
 			n += len(names)
 		}
-		t.say("history-written", "%smember=%s %s %d partitions: %s", group, shown([]byte(rec.Member)), rec.Action, n, shown([]byte(rec.Reason)))
+		t.say("history-written", "%smember=%s %s %d partitions: %s", group, shown([]byte(rec.Member)), rec.Action, n, *t.line.Reason)
 	}
 	t.line.Detail = err == nil || t.e.Deleted
 }

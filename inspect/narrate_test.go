@@ -66,10 +66,10 @@ func TestNarration(t *testing.T) {
 		{func(w *world) { w.del(offsets + "1-7") },
 			[]string{`offset-deleted: group=shop topic=orders partition=1-7 offset "x\ty" deleted`}},
 		{func(w *world) { w.st.Expire(second) }, []string{
-			"session-ended: group=shop member=node-b:1 lost: its session ended, lease 3 expired or was revoked",
-			"lost: group=shop topic=orders partition=1-1 lost by node-b:1-0: its session ended"}},
+			"session-ended: group=shop member=node-b:1 died (its session ended) (lease 3)",
+			"lost: group=shop topic=orders partition=1-1 lost by node-b:1-0: node-b:1 died (its session ended)"}},
 		{func(w *world) { l := w.grant(); w.put(ids+"c%20d", record, l); w.st.Expire(l) }, []string{
-			"joined: group=shop member=c d joined (lease 4): orders, streams 2", "left: group=shop member=c d left (lease 4)"}},
+			"joined: group=shop member=c d joined (lease 4): orders, streams 2", "left: group=shop member=c d is gone (lease 4)"}},
 		{func(w *world) { w.put(ids+"zz", "{}", 0) },
 			[]string{"member-unreadable: group=shop member=zz wrote a registration that cannot be read without a lease"}},
 		{func(w *world) { w.put("/brokers/ids/2", `{"version":1,"host":"::1","port":9093}`, w.member) },
@@ -112,7 +112,7 @@ func TestNarration(t *testing.T) {
 			w.put("/consumers/shop/history/1", `{"version":1,"timestamp":"1","member":"c d","action":"claimed","partitions":{"orders":["1-0","1-1"]},"reason":"joined"}`, 0)
 			w.put("/consumers/shop/history/2", "x", 0)
 			w.del("/consumers/shop/history/1")
-		}, []string{"*history-written: group=shop member=c d claimed 2 partitions: joined", "history-unreadable: group=shop entry of history cannot be read", "*history-deleted: group=shop entry of history deleted"}},
+		}, []string{"*history-written: group=shop member=c d claimed 2 partitions: c d joined", "history-unreadable: group=shop entry of history cannot be read", "*history-deleted: group=shop entry of history deleted"}},
 		{func(w *world) { w.put("/consumers/shop/offsets/orders/3", "5", 0) }, []string{"created: /consumers/shop/offsets/orders/3 = 5"}},
 		{func(w *world) { w.put("/else/where", "a\x1bb", 0); w.del("/else/where") },
 			[]string{`created: /else/where = "a\x1bb"`, "deleted: /else/where deleted"}},

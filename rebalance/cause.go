@@ -6,20 +6,20 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
+	"github.com/muster-io/muster/internal/cause"
 	"github.com/muster-io/muster/registry"
 )
 
 // Bounds of a reason: whoever reads it wants to know what happened, not all of it.
 const (
 	maxReason = 240 // bytes
-	maxName   = 64  // bytes of one name in it
 	maxNames  = 2   // names in a list, before it says how many more
 )
 
 // Cause tells, for people, what is different between two snapshots of a group, what
 // matters most first. It is empty if nothing is that could move a partition.
+// Snapshots do not show whether a member left or died, so it says "x is gone".
 func Cause(before, after Snapshot) string {
 	var list []string
 	was, is := Agree(before.Members), Agree(after.Members)
@@ -36,8 +36,8 @@ func Cause(before, after Snapshot) string {
 
 func membersCause(before, after []MemberInfo) []string {
 	left, joined, other := memberChanges(before, after)
-	return append(append(sentence("member", left, "left"), sentence("member", joined, "joined")...),
-		sentence("member", other, "changed its subscription", "changed their subscriptions")...)
+	return slices.Concat(sentence("", left, cause.Gone, "are gone"), sentence("", joined, cause.Joined),
+		sentence("", other, "changed its subscription", "changed their subscriptions"))
 }
 
 // memberChanges are the ids of those who left, joined, or ask for something else.
@@ -154,12 +154,15 @@ func sentence(kind string, names []string, verb string, verbs ...string) []strin
 		return nil
 	}
 	if len(names) == 1 {
-		return []string{kind + " " + name(names[0]) + " " + verb}
+		return []string{strings.TrimPrefix(kind+" ", " ") + name(names[0]) + " " + verb}
 	}
 	for _, other := range verbs {
 		verb = other
 	}
-	text := kind + "s "
+	var text string
+	if kind != "" {
+		text = kind + "s "
+	}
 	switch shown := min(len(names), maxNames); {
 	case len(names) == shown:
 		text += name(names[0]) + " and " + name(names[1])
@@ -175,20 +178,7 @@ func sentence(kind string, names []string, verb string, verbs ...string) []strin
 	return []string{text + " " + verb}
 }
 
-// name spells a name of any shape within bounds.
-func name(n string) string {
-	if strings.ContainsFunc(n, func(r rune) bool { return r < ' ' || r == utf8.RuneError || r == 0x7f }) {
-		n = fmt.Sprintf("%q", n)
-	}
-	if len(n) <= maxName {
-		return n
-	}
-	cut := maxName - len("…")
-	for !utf8.RuneStart(n[cut]) {
-		cut--
-	}
-	return n[:cut] + "…"
-}
+func name(n string) string { return cause.Short(n) }
 
 // bounded joins what fits into one reason, and says how much did not.
 func bounded(list []string) string {

@@ -35,12 +35,12 @@ func TestKindOfCause(t *testing.T) {
 		text          string
 	}{
 		{snapshot(2, a), snapshot(2, a), "", ""},
-		{snapshot(2, a), snapshot(2, b), rebalance.CauseLeft, "member a left"},
-		{snapshot(2, a), snapshot(2, a, b), rebalance.CauseJoined, "member b joined"},
-		{snapshot(2, a), snapshot(2, member("a", "range", 2)), rebalance.CauseSubscription, "member a changed"},
+		{snapshot(2, a), snapshot(2, b), rebalance.CauseLeft, "a is gone"},
+		{snapshot(2, a), snapshot(2, a, b), rebalance.CauseJoined, "b joined"},
+		{snapshot(2, a), snapshot(2, member("a", "range", 2)), rebalance.CauseSubscription, "a changed"},
 		{snapshot(2, a), snapshot(3, a), rebalance.CauseTopics, "topic t has 3 partitions"},
 		{snapshot(2, a), snapshot(3, a, member("c", "sticky", 1)), rebalance.CauseStrategy, "strategy changed to range-numeric"},
-		{snapshot(2), snapshot(2, a), rebalance.CauseJoined, "member a joined"},
+		{snapshot(2), snapshot(2, a), rebalance.CauseJoined, "a joined"},
 		{sticky, withTarget, rebalance.CauseTarget, "target was written anew"},
 	} {
 		kind, text := rebalance.KindOfCause(c.before, c.after), rebalance.Cause(c.before, c.after)

@@ -216,7 +216,7 @@ func (m *Member) Step(now time.Duration, e Event) []Action {
 		out = m.ownerSeen(e)
 	case Fenced:
 		if pt := m.parts[e.Partition]; pt != nil && pt.held() && (pt.token == e.Token || m.off.Token) {
-			out = m.dropHeld(e.Partition, pt, "commit was fenced")
+			out = m.dropHeld(e.Partition, pt, "commit was fenced", "commit was fenced")
 		}
 	case Leaving:
 		m.leave()

@@ -1,8 +1,10 @@
 package rebalance
 
 import (
+	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/cause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -144,7 +146,8 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 		pt.news = &e
 	case pt.held():
 		if !e.Exists || e.Token != pt.token {
-			out := m.dropHeld(e.Partition, pt, "owner key was deleted")
+			// The key may have gone with the session. If not, a claim follows that can say more.
+			out := m.dropHeld(e.Partition, pt, "owner key is gone", "owner key was deleted")
 			pt.doubt = e.Exists && e.Mine
 			return out
 		}
@@ -154,19 +157,22 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 		pt.state, pt.token, pt.doubt = idle, 0, true
 	case pt.state == waiting && !e.Exists:
 		pt.state, pt.token = idle, 0
-		pt.why = m.gone(pt.holder, e.Revision)
+		// After a release, the claim keeps the reason for which it became due.
+		if i := strings.LastIndexByte(pt.holder, '-'); i > 0 && !m.isMember(pt.holder) {
+			pt.why = name(pt.holder[:i]) + " " + cause.Gone
+		}
 	case pt.state == waiting:
 		pt.token, pt.holder = e.Token, e.Owner
 	}
 	return nil
 }
 
-// dropHeld notes that somebody took the owner key away.
-func (m *Member) dropHeld(p registry.Partition, pt *part, reason string) []Action {
+// dropHeld notes that the owner key is gone. reason is for the loss, why for the next claim.
+func (m *Member) dropHeld(p registry.Partition, pt *part, reason, why string) []Action {
 	var out []Action
 	if pt.state != releasing { // else it may be our own release, whose answer is to come
 		out = append(out, Lose{p, pt.token, reason})
-		pt.why = reason
+		pt.why = why
 	}
 	pt.state, pt.token = idle, 0
 	m.touch(p)

@@ -45,25 +45,25 @@ func group(revision int64, words string) rebalance.Snapshot {
 func TestCause(t *testing.T) {
 	for _, c := range []struct{ before, after, want string }{
 		{"a:t t=4", "a:t t=4", ""},
-		{"a:t t=4", "a:t b:t t=4", "member b joined"},
-		{"a:t b:t t=4", "a:t t=4", "member b left"},
-		{"b:t a:t t=4", "c:t a:t d:t t=4", "member b left; members c and d joined"},
-		{"a:t t=4", "a:t b:t c:t d:t t=4", "members b, c and 1 more joined"},
+		{"a:t t=4", "a:t b:t t=4", "b joined"},
+		{"a:t b:t t=4", "a:t t=4", "b is gone"},
+		{"b:t a:t t=4", "c:t a:t d:t t=4", "b is gone; c and d joined"},
+		{"a:t t=4", "a:t b:t c:t d:t t=4", "b, c and 1 more joined"},
 		{"a:t t=4", "a:t t=8", "topic t has 8 partitions, had 4"},
 		{"a:t,u t=4", "a:t,u t=4 u=1", "topic u was created"},
 		{"a:t,u t=4", "a:t,u t=4 u=1@20", "topic u was created"},
 		{"a:t,u t=4 u=1", "a:t,u t=4", "topic u was deleted"},
 		{"a:t t=4", "a:t t=4@20", "topic t was deleted and created again"},
-		{"a:t t=4", "a:t,u t=4 u=2", "member a changed its subscription"},
-		{"a:t,u t=4 u=2", "a:t t=4", "member a changed its subscription"},
-		{"a:t t=4", "a:t,u t=4 u=2@20", "member a changed its subscription; topic u was created"},
+		{"a:t t=4", "a:t,u t=4 u=2", "a changed its subscription"},
+		{"a:t,u t=4 u=2", "a:t t=4", "a changed its subscription"},
+		{"a:t t=4", "a:t,u t=4 u=2@20", "a changed its subscription; topic u was created"},
 		{"a~.*:t t=4", "a~.*:t,u t=4 u=2@20", "topic u was created"},
 		{"a~.*:t,u t=4 u=2", "a~.*:t t=4", "topic u was deleted"},
-		{"a~.*:t t=4", "a~t|u:t,u t=4 u=2", "member a changed its subscription"},
-		{"a~.*:t,u t=4 u=2", "b~.*:t t=4", "member a left; member b joined"},
-		{"a:t/sticky t=4", "a:t/sticky b:t/range t=4", "strategy changed to range-numeric; member b joined"},
-		{"a:t/range t=4", "a:t/sticky t=4", "strategy changed to sticky; member a changed its subscription"},
-		{"", "a:t/sticky t=4", "member a joined"},
+		{"a~.*:t t=4", "a~t|u:t,u t=4 u=2", "a changed its subscription"},
+		{"a~.*:t,u t=4 u=2", "b~.*:t t=4", "a is gone; b joined"},
+		{"a:t/sticky t=4", "a:t/sticky b:t/range t=4", "strategy changed to range-numeric; b joined"},
+		{"a:t/range t=4", "a:t/sticky t=4", "strategy changed to sticky; a changed its subscription"},
+		{"", "a:t/sticky t=4", "a joined"},
 		{"a:t,u,v,w", "a:t,u,v,w t=1 u=1 v=1 w=1", "topics t, u and 2 more were created"},
 		{"a:t,u,v,w t=1 u=1 v=1 w=1", "a:t,u,v,w t=2 u=2 v=2 w=2",
 			"topic t has 2 partitions, had 1; topic u has 2 partitions, had 1; 2 more topics have other partitions"},
@@ -103,11 +103,11 @@ func TestCauseIsBounded(t *testing.T) {
 		after.Members = append(after.Members, rebalance.MemberInfo{ID: "y" + long})
 	}
 	got := rebalance.Cause(before, after)
-	if len(got) > 300 || !utf8.ValidString(got) || !strings.HasPrefix(got, "members x000") || !strings.Contains(got, "and 498 more left; and 1 more") {
+	if len(got) > 300 || !utf8.ValidString(got) || !strings.HasPrefix(got, "x000") || !strings.Contains(got, "and 498 more are gone; and 1 more") {
 		t.Errorf("%d bytes: %s", len(got), got)
 	}
 	after.Members = append(before.Members[:0:0], rebalance.MemberInfo{ID: "a\nb\xff"})
-	if got := rebalance.Cause(rebalance.Snapshot{}, after); got != `member "a\nb\xff" joined` {
+	if got := rebalance.Cause(rebalance.Snapshot{}, after); got != `"a\nb\xff" joined` {
 		t.Errorf("%s", got)
 	}
 }

@@ -153,16 +153,3 @@ func (r *reasons) add(why string) {
 }
 
 func (r *reasons) String() string { return bounded(r.list) }
-
-// gone tells, for people, how the owner key of what was waited for came to be free.
-func (m *Member) gone(holder string, revision int64) string {
-	switch {
-	case holder == "":
-		return "its owner let go of it"
-	case !m.isMember(holder):
-		return "owner " + name(holder) + " is gone"
-	case m.snapshot.Revision >= revision:
-		return "owner " + name(holder) + " released it"
-	}
-	return "the owner key of " + name(holder) + " was deleted" // perhaps with its session
-}

@@ -47,6 +47,10 @@ type HistoryRecord struct {
 
 	CoordinatorDetails
 
+	// Departure is set if Member's session ends with this entry, which then needs no
+	// Partitions. It is "left", or "died" and in parentheses how that is known.
+	Departure string `json:"departure,omitempty"`
+
 	// ZooKeeper marks an entry that a daemon wrote for a ZooKeeper member.
 	ZooKeeper bool `json:"zookeeper,omitempty"`
 }

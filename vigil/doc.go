@@ -9,6 +9,7 @@
 //	server.go         the daemon's side: sockets, limits
 //	watch.go          one process and the sessions that it has named
 //	revoke.go         what is done when it is gone
+//	record.go         the entry in the group's history
 //	client.go         the consumer's side
 //
 // A consumer connects to a unix socket and names the lease, the key of its

@@ -108,6 +108,7 @@ func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again
 		defer mu.Unlock()
 		again, err = append(again, which...), e
 	}
+	var revoked []session
 	var work sync.WaitGroup
 	for len(list) > 0 {
 		part := list[:min(len(list), proofsAtOnce)]
@@ -132,6 +133,9 @@ func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again
 				switch err := s.revoke(a.lease); {
 				case err == nil:
 					s.settled(a, p, DeathRevoked, noticed, nil)
+					mu.Lock()
+					defer mu.Unlock()
+					revoked = append(revoked, a)
 				case errors.Is(err, registry.ErrLeaseNotFound):
 					s.settled(a, p, DeathOver, noticed, nil)
 				case errors.Is(err, registry.ErrPermission):
@@ -143,6 +147,7 @@ func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again
 		}
 	}
 	work.Wait()
+	s.work.Go(func() { s.record(revoked, noticed) })
 	return again, err
 }
 

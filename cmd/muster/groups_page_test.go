@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/cause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -51,12 +52,12 @@ var pageScenes = []scene{
 	}, "describe billing"},
 	{func(p *pageStage) {
 		p.member(nodeC, "range", `{"orders":1}`)
-		p.released(nodeA, "orders", p.at(60), "member "+nodeC+" joined", 2)
+		p.released(nodeA, "orders", p.at(60), nodeC+" joined", 2)
 	}, "describe billing"},
 	{func(*pageStage) {}, "verify billing"},
 	{func(p *pageStage) {
-		p.claimed(nodeB, "orders", p.at(61), "member "+nodeC+" joined", 2)
-		p.released(nodeB, "orders", p.at(120), "member "+nodeC+" joined", 4, 5)
+		p.claimed(nodeB, "orders", p.at(61), nodeC+" joined", 2)
+		p.released(nodeB, "orders", p.at(120), nodeC+" joined", 4, 5)
 		p.claimed(nodeC, "orders", p.at(121), "joined", 4, 5)
 	}, "plan billing --without node-c"},
 	{func(*pageStage) {}, "plan billing --strategy sticky"},
@@ -67,9 +68,11 @@ var pageScenes = []scene{
 		if _, err := p.st.Txn(p.t.Context(), txn); err != nil {
 			p.t.Fatal(err)
 		}
-		p.claimed(nodeB, "orders", p.at(200), "member "+nodeC+" left", 4, 5)
-		p.released(nodeB, "orders", p.at(200), "member "+nodeC+" left", 2)
-		p.claimed(nodeA, "orders", p.at(200), "member "+nodeC+" left", 2)
+		death := cause.Departure(p.paths, nodeC, cause.DiedWatched, p.at(200).Add(-14*time.Millisecond))
+		plant(p.t, p.st, death.Key, string(death.Value), 0)
+		p.claimed(nodeB, "orders", p.at(200), nodeC+" is gone", 4, 5)
+		p.released(nodeB, "orders", p.at(200), nodeC+" is gone", 2)
+		p.claimed(nodeA, "orders", p.at(200), nodeC+" is gone", 2)
 	}, "history billing"},
 }
 
@@ -206,7 +209,7 @@ func (p *pageStage) watchedOnce(ctx context.Context) string {
 	told(1)
 	p.member(nodeC, "range", `{"orders":1}`)
 	told(2)
-	why := "member " + nodeC + " joined"
+	why := nodeC + " joined"
 	p.released(nodeA, "orders", time.Now(), why, 2)
 	told(1)
 	p.claimed(nodeB, "orders", time.Now(), why, 2)

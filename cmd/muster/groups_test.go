@@ -344,15 +344,15 @@ func TestHistory(t *testing.T) {
 		}
 		return list
 	}
-	const ended = "dead ended t/1 its session ended, or the owner key was deleted; nobody released it"
+	const ended = "dead ended t/1 dead died (its session ended)"
 	for args, want := range map[string]string{
-		"":                                       "dead claimed t/1 joined|a claimed t/0 joined|" + ended + "|a claimed t/1 member dead left",
-		"--partition t/0":                        "a claimed t/0 joined",
-		"--partition t/1-0":                      "a claimed t/0 joined",
-		"--limit 1":                              "a claimed t/1 member dead left",
-		"--since 40m":                            "a claimed t/1 member dead left",
+		"":                                       "dead claimed t/1 dead joined|a claimed t/0 a joined|" + ended + "|a claimed t/1 dead died (its session ended)",
+		"--partition t/0":                        "a claimed t/0 a joined",
+		"--partition t/1-0":                      "a claimed t/0 a joined",
+		"--limit 1":                              "a claimed t/1 dead died (its session ended)",
+		"--since 40m":                            "a claimed t/1 dead died (its session ended)",
 		"--partition u":                          "",
-		"--since 2020-01-01T00:00:00Z --limit 2": ended + "|a claimed t/1 member dead left",
+		"--since 2020-01-01T00:00:00Z --limit 2": ended + "|a claimed t/1 dead died (its session ended)",
 	} {
 		if got := strings.Join(lines(strings.Fields(args)...), "|"); got != want {
 			t.Errorf("%s:\n%s\nwant\n%s", args, got, want)
@@ -428,10 +428,10 @@ func TestWatchGroup(t *testing.T) {
 	next("empty: 0 members, strategy none, 0 of 0 partitions owned")
 	s.member("a", "range", `{"t":1}`)
 	next("member=a joined: t, streams 1")
-	next("rebalancing: member a joined")
+	next("rebalancing: a joined")
 	next("topic=t partitions=0 ownerless for 1 s: a-0 is due it and has not claimed it")
 	s.claimed("a", "t", time.Now(), "joined", 0)
-	next("topic=t partition=1-0 claimed by a-0: joined")
+	next("topic=t partition=1-0 claimed by a-0: a joined")
 	if _, got, _ := strings.Cut(<-lines, " group=g topic=t partitions=0 owned again after "); got == "" {
 		t.Error("it is not told that the partition is owned")
 	}
@@ -498,8 +498,8 @@ func TestGroupOfConsumers(t *testing.T) {
 	if status != 0 || stderr != "" {
 		t.Fatal(stderr)
 	}
-	for _, want := range []string{`a:1 +claimed +real/0-3 +joined`, `a:1 +released +\S+ +member b:2 joined`, `b:2 +claimed +\S+ +`,
-		`a:1 +released +\S+ +leaving`, `b:2 +claimed +\S+ +member a:1 left`, `b:2 +released +\S+ +leaving`} {
+	for _, want := range []string{`a:1 +claimed +real/0-3 +a:1 joined`, `a:1 +released +\S+ +b:2 joined`, `b:2 +claimed +\S+ +b:2 joined`,
+		`a:1 +released +\S+ +a:1 left`, `b:2 +claimed +\S+ +a:1 left`, `b:2 +released +\S+ +b:2 left`} {
 		if !regexp.MustCompile(want).MatchString(out) {
 			t.Errorf("no %s in\n%s", want, out)
 		}

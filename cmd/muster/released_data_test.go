@@ -39,7 +39,7 @@ func TestReleasedData(t *testing.T) {
 	u.prints("topics describe orders", "2 partitions\nmax.message.bytes=20000\nretention.ms=-1\n")
 	u.prints("topics describe accounts", "\ncleanup.policy=compact\nmin.cleanable.dirty.ratio=0.01\nsegment.ms=1000\n")
 	u.prints("topics describe shards", "3 partitions", "no log")
-	u.prints("groups history migrating", "claimed", "joined", "released", "leaving")
+	u.prints("groups history migrating", "claimed", "joined", "released", " left")
 
 	u.checkRecords()
 

@@ -360,7 +360,7 @@ func TestWhatIsTakenAwayComesBack(t *testing.T) {
 	_, err := shared.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(paths.Owner(p))}})
 	must(t, err)
 	// Whichever says it first: the watch, or a commit.
-	if reason := isLost(); reason != "owner key was deleted" && reason != "commit was fenced" {
+	if reason := isLost(); reason != "owner key is gone" && reason != "commit was fenced" {
 		t.Errorf("lost: %s", reason)
 	}
 	eventually(t, func() string {

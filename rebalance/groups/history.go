@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -13,8 +12,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// ActionEnded is the action of an Entry that nobody wrote: an ownership was over
-// without a release.
+// ActionEnded is the action of an Entry for ownerships that were over without a release.
+// It has no partitions if its Member died without any.
 const ActionEnded = "ended"
 
 // ActionRebalanced is the action of an Entry by a group's coordinator. It has no partitions,
@@ -26,7 +25,7 @@ const ActionRebalanced = "rebalanced"
 // member make one Entry, with the revision and time of the first.
 type Entry struct {
 	Revision   int64           `json:"revision"` // of the transaction; with ActionEnded: by then it was over
-	Time       *time.Time      `json:"time"`     // by the clock of the member that wrote it; nil with ActionEnded
+	Time       *time.Time      `json:"time"`     // by the clock of the member that wrote it; with ActionEnded nil unless a daemon saw the end
 	Member     string          `json:"member"`
 	Action     string          `json:"action"`
 	Partitions []PartitionName `json:"partitions"`
@@ -43,8 +42,9 @@ type Entry struct {
 	Moves   []registry.Handover `json:"moves,omitzero"`
 	Omitted int                 `json:"moves_omitted,omitempty"` // partitions that the record had no room for
 
-	single bool                    // it comes from one request of a ZooKeeper member
-	record *registry.HistoryRecord // with ActionRebalanced: what the coordinator wrote
+	departure string                  // of the record
+	single    bool                    // it comes from one request of a ZooKeeper member
+	record    *registry.HistoryRecord // with ActionRebalanced: what the coordinator wrote
 
 	restarts []Entry // of static members, before the coordinator's next entry
 }
@@ -85,14 +85,6 @@ func History(ctx context.Context, st registry.Store, root registry.Root, group s
 	return f.of(past.told(revision, ownerTokens(g))), bad, nil
 }
 
-func ownerTokens(g *groupkeys.Group) map[registry.Partition]int64 {
-	tokens := map[registry.Partition]int64{}
-	for _, k := range g.Owners {
-		tokens[k.Partition] = k.CreateRevision
-	}
-	return tokens
-}
-
 func (f HistoryFilter) of(entries []Entry) []Entry {
 	found := []Entry{}
 	var latest time.Time // an entry that nobody wrote has the time of the one before
@@ -110,7 +102,7 @@ func (f HistoryFilter) of(entries []Entry) []Entry {
 		// A rebalance may have moved any partition, unless it lists all its moves. That of
 		// the last member's departure lists none.
 		uncertain := e.Action == ActionRebalanced && (e.Moved == nil || e.Omitted > 0 || *e.Members == 0)
-		if f.Topic == "" && e.Moved != nil || len(e.Partitions)+len(e.Moves) > 0 || uncertain {
+		if f.Topic == "" || len(e.Partitions)+len(e.Moves) > 0 || uncertain {
 			found = append(found, e)
 		}
 	}
@@ -156,7 +148,7 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 	if err != nil {
 		return Entry{}, err
 	}
-	e := Entry{Revision: kv.CreateRevision, Member: rec.Member, Action: rec.Action, Partitions: []PartitionName{}, single: rec.ZooKeeper}
+	e := Entry{Revision: kv.CreateRevision, Member: rec.Member, Action: rec.Action, Partitions: []PartitionName{}, single: rec.ZooKeeper, departure: rec.Departure}
 	if ms, err := strconv.ParseInt(rec.Time, 10, 64); err == nil {
 		at := time.UnixMilli(ms)
 		e.Time = &at
@@ -195,56 +187,6 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 		e.Partitions = append(e.Partitions, nameOf(p))
 	}
 	return e, nil
-}
-
-// told adds what nobody could write: that an ownership was over though its owner had
-// not released it. It is seen when the next one claims, or the owner key is not there
-// any more. owners are the tokens of the present keys.
-func (h past) told(revision int64, owners map[registry.Partition]int64) []Entry {
-	type holding struct {
-		member string
-		since  int64
-	}
-	holds := map[registry.Partition]holding{}
-	var list []Entry
-	for _, e := range h {
-		ended := map[string][]registry.Partition{}
-		for _, name := range e.Partitions {
-			p := name.partition()
-			was, held := holds[p]
-			switch {
-			case e.Action == registry.ActionClaimed:
-				if held {
-					ended[was.member] = append(ended[was.member], p)
-				}
-				holds[p] = holding{e.Member, e.Revision}
-			case held && was.member == e.Member:
-				delete(holds, p)
-			}
-		}
-		list = append(append(list, endings(e.Revision, e.single, ended)...), e)
-	}
-	ended := map[string][]registry.Partition{}
-	for p, was := range holds {
-		if owners[p] != was.since {
-			ended[was.member] = append(ended[was.member], p)
-		}
-	}
-	return append(list, endings(revision, false, ended)...)
-}
-
-func endings(revision int64, single bool, ended map[string][]registry.Partition) []Entry {
-	var list []Entry
-	for _, member := range slices.Sorted(maps.Keys(ended)) {
-		why := "its session ended, or the owner key was deleted; nobody released it"
-		e := Entry{Revision: revision, Member: member, Action: ActionEnded, Reason: &why, single: single}
-		slices.SortFunc(ended[member], registry.ComparePartitions)
-		for _, p := range ended[member] {
-			e.Partitions = append(e.Partitions, nameOf(p))
-		}
-		list = append(list, e)
-	}
-	return list
 }
 
 // claims is when each ownership began, by token.

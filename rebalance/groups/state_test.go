@@ -247,10 +247,10 @@ func TestHistory(t *testing.T) {
 	s.move(registry.ActionClaimed, "a", "t", 1, at(2), "joined")
 	s.move(registry.ActionReleased, "a", "t", 1, at(3), "member b joined")
 	s.move(registry.ActionClaimed, "b", "t", 2, at(4), "joined")
-	s.says(groups.StateOwnerless, "t/1 ownerless: a-0 is due it and has not claimed it; released by a (member b joined)")
+	s.says(groups.StateOwnerless, "t/1 ownerless: a-0 is due it and has not claimed it; released by a (b joined)")
 	s.dies("b")
-	s.says(groups.StateOwnerless, "t/1 ownerless: a-0 is due it and has not claimed it; released by a (member b joined)",
-		"t/2 ownerless: a-0 is due it and has not claimed it; b had it: its session ended, or the owner key was deleted; nobody released it")
+	s.says(groups.StateOwnerless, "t/1 ownerless: a-0 is due it and has not claimed it; released by a (b joined)",
+		"t/2 ownerless: a-0 is due it and has not claimed it; b had it: b died (its session ended)")
 	for i, want := range []string{at(1).String(), at(3).String(), "nil"} {
 		if got := show(s.describe().Partitions[i].Since); got != want {
 			t.Errorf("partition %d since %s, want %s", i, got, want)
@@ -268,12 +268,12 @@ func TestHistory(t *testing.T) {
 		}
 		return strings.Join(lines, "\n")
 	}
-	all := `a claimed [{t 0 1}] joined
-a claimed [{t 1 1}] joined
-a released [{t 1 1}] member b joined
-b claimed [{t 2 1}] joined
-b ended [{t 2 1}] its session ended, or the owner key was deleted; nobody released it
-a claimed [{t 2 1}] member b left`
+	all := `a claimed [{t 0 1}] a joined
+a claimed [{t 1 1}] a joined
+a released [{t 1 1}] b joined
+b claimed [{t 2 1}] b joined
+b ended [{t 2 1}] b died (its session ended)
+a claimed [{t 2 1}] b died (its session ended)`
 	two := int32(2)
 	lines := strings.Split(all, "\n")
 	for _, c := range []struct {

@@ -89,14 +89,14 @@ func TestTracker(t *testing.T) {
 	tr.topic("t", 2)
 	tr.tells(0)
 	tr.member("a", byRange, map[string]int32{"t": 1})
-	tr.tells(second, "rebalancing: (member_joined) rebalancing: member a joined")
+	tr.tells(second, "rebalancing: (member_joined) rebalancing: a joined")
 	tr.own("a", 0, "t", 0, 1)
 	tr.tells(second, "stable: (member_joined) stable after 1 s: 2 of 2 partitions changed owners")
 	tr.ownerless(0, 2*second)
 
 	// One that gets nothing moves nothing; one that gets something does.
 	tr.member("c", byRange, map[string]int32{"t": 1})
-	tr.tells(second, "rebalancing: (member_joined) rebalancing: member c joined")
+	tr.tells(second, "rebalancing: (member_joined) rebalancing: c joined")
 	tr.disown("t", 1)
 	tr.tells(second)
 	tr.own("c", 0, "t", 1)
@@ -109,7 +109,7 @@ func TestTracker(t *testing.T) {
 	tr.disown("t", 1)
 	tr.tells(second, "rebalancing: (owners_changed) rebalancing: owner keys changed")
 	tr.dies("c")
-	tr.tells(second, "rebalancing: (member_left) rebalancing anew: member c left")
+	tr.tells(second, "rebalancing: (member_left) rebalancing anew: c is gone")
 	tr.ticks(4*second, "ownerless: t [1] ownerless for 1 s: d-0 is due it and has not claimed it; owned by c-0 before")
 	tr.ticks(4 * second)
 	tr.ticks(second, "ownerless: t [1] ownerless for 10 s: d-0 is due it and has not claimed it; owned by c-0 before")
@@ -128,10 +128,10 @@ func TestTracker(t *testing.T) {
 
 	// A session that ends takes everything at once.
 	tr.dies("d")
-	tr.tells(second, "rebalancing: (member_left) rebalancing: member d left")
+	tr.tells(second, "rebalancing: (member_left) rebalancing: d is gone")
 	tr.ticks(second, "ownerless: t [2] ownerless for 1 s: a-0 is due it and has not claimed it; owned by d-0 before, which is gone")
 	tr.dies("a")
-	tr.tells(second, "rebalancing: (member_left) rebalancing anew: member a left", "empty: (member_left) no members are left")
+	tr.tells(second, "rebalancing: (member_left) rebalancing anew: a is gone", "empty: (member_left) no members are left")
 	tr.ownerless(0, 17*second)
 }
 
@@ -151,7 +151,7 @@ func TestTrackerBetweenLooks(t *testing.T) {
 	tr.own("a", 0, "t", 1)
 	tr.now = from.Add(3 * second)
 	tr.tracker.Owner(tr.now, partition("t", 1), true)
-	tr.told(tr.tracker.Step(from.Add(second), tr.now, tr.paint()), "rebalancing: (member_left) rebalancing: member b left",
+	tr.told(tr.tracker.Step(from.Add(second), tr.now, tr.paint()), "rebalancing: (member_left) rebalancing: b is gone",
 		"stable: (member_left) stable after 2 s: 1 of 2 partitions changed owners")
 	tr.ownerless(0, 2*second)
 }
@@ -169,7 +169,7 @@ func TestTrackerOfStrategies(t *testing.T) {
 	tr.dies("b")
 	tr.tells(second, "divided: can be divided again")
 	tr.member("c", []string{"range"}, map[string]int32{"u": 1})
-	tr.tells(second, "strategy: strategy range, was roundrobin", "rebalancing: (strategy_changed) rebalancing: strategy changed to range; member c joined")
+	tr.tells(second, "strategy: strategy range, was roundrobin", "rebalancing: (strategy_changed) rebalancing: strategy changed to range; c joined")
 }
 
 // Whatever happens, the time without owners never goes back, no more is counted than

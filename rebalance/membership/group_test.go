@@ -46,7 +46,12 @@ func TestHistory(t *testing.T) {
 		a.ownedAs(time.Second, "t/0:c2-0 t/1:c2-0")
 		c2.leave()
 		var told []string
+		var departures []string
 		for _, e := range a.history() {
+			if e.Departure != "" {
+				departures = append(departures, fmt.Sprint(e.Member, " ", e.Departure, " after ", len(told)))
+				continue
+			}
 			told = append(told, fmt.Sprint(e.Member, " ", e.Action, " ", e.Partitions["t"]))
 			if e.Strategy != rebalance.StrategyRange || e.Snapshot <= 0 || e.Snapshot >= e.Revision {
 				t.Errorf("strategy %s, snapshot %d at revision %d", e.Strategy, e.Snapshot, e.Revision)
@@ -55,6 +60,9 @@ func TestHistory(t *testing.T) {
 		slices.Sort(told[max(len(told)-2, 0):]) // c2 has both drained at once, whichever is first
 		if got := strings.Join(told, ", "); got != "c1 claimed [1-0 1-1], c1 released [1-1], c2 claimed [1-1], c1 released [1-0], c2 claimed [1-0], c2 released [1-0], c2 released [1-1]" {
 			t.Errorf("history: %s", got)
+		}
+		if got := strings.Join(departures, ", "); got != "c1 left after 4, c2 left after 7" {
+			t.Errorf("departures: %s", got)
 		}
 		a.nothingLeft()
 	})

@@ -3,9 +3,11 @@ package membership
 import (
 	"context"
 	"hash/fnv"
+	"math/rand/v2"
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/internal/cause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -42,6 +44,19 @@ func (m *Membership) note(action, reason, strategy string, snapshot int64) regis
 		}
 		return m.group.HistoryEntry(now, m.cfg.ID, n), value
 	}
+}
+
+// departure returns the write of the entry which says that this member has left. A group
+// that has nothing to divide gets none, because the entry would keep it in existence.
+func (m *Membership) departure() []registry.Op {
+	if !m.hadTopics && m.entries.Load() == 0 {
+		return nil
+	}
+	// Counting would not do: this may be the only entry of every run of the member.
+	if rand.N(pruneEvery) == 0 {
+		m.pruneDue.Store(true)
+	}
+	return []registry.Op{cause.Departure(m.group, m.cfg.ID, cause.Left, time.Now())}
 }
 
 // prune deletes old entries now and then.

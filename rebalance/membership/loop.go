@@ -124,6 +124,7 @@ func (m *Membership) takeSnapshot() {
 	m.complain(bad)
 	m.brokersKnown(keys)
 	m.reportTopics(snapshot)
+	m.hadTopics = m.hadTopics || len(snapshot.Topology) > 0
 	m.work.Snapshot(snapshot, keys)
 	m.step(snapshot)
 }
@@ -214,9 +215,10 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 			f(a.Reason)
 		}
 	case rebalance.Left:
-		s := m.session
+		s, departure := m.session, m.departure()
 		m.tasks.Go(func() {
-			err := m.unregister(s)
+			err := m.unregister(s, departure)
+			m.prune()
 			m.post(func() { m.finish(err) })
 		})
 	}

@@ -154,6 +154,8 @@ type Membership struct {
 	// strategy and snapshot of the newest division, for history
 	strategy string
 	revision int64
+	// hadTopics is set once the group has had partitions to divide.
+	hadTopics bool
 	// history; safe for concurrent use
 	entries   atomic.Uint64 // written
 	pruneFrom uint64

@@ -124,8 +124,8 @@ func TestOwnershipLastsUntilDrained(t *testing.T) {
 // work is told why, and begins anew under a larger token.
 func TestLost(t *testing.T) {
 	for what, reasons := range map[string][]string{
-		"lease":  {"owner key was deleted", "session lost"}, // all its keys go at once: whichever is noticed first
-		"key":    {"owner key was deleted"},
+		"lease":  {"owner key is gone", "session lost"}, // all its keys go at once: whichever is noticed first
+		"key":    {"owner key is gone"},
 		"fenced": {"commit was fenced"},
 	} {
 		t.Run(what, func(t *testing.T) {

@@ -47,10 +47,16 @@ func (m *Membership) join(former *registry.Session) {
 	})
 }
 
-// drop ends a session that nobody wants any more.
-func (m *Membership) drop(s *registry.Session) error {
+// drop ends a session that nobody wants any more, after it has written the departure, if any.
+func (m *Membership) drop(s *registry.Session, departure ...registry.Op) error {
 	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
 	defer cancel()
+	if len(departure) > 0 {
+		t := registry.Txn{If: []registry.Cond{registry.HeldBy(m.group.ID(m.cfg.ID), s.Lease())}, Then: departure}
+		if _, err := m.store.Txn(ctx, t); err != nil {
+			m.log.Debug("history is left without an entry", "error", err)
+		}
+	}
 	return s.Close(ctx)
 }
 
@@ -213,12 +219,16 @@ func (m *Membership) record(secret vigil.Secret) ([]byte, error) {
 func (m *Membership) sessionLost() {
 	former := m.session
 	m.watchNoMore(former)
+	var departure []registry.Op
+	if m.registered && errors.Is(former.Err(), registry.ErrSessionClosed) { // a stop took too long
+		departure = m.departure()
+	}
 	m.session, m.registered = nil, false
 	clear(m.waits)
 	m.step(rebalance.SessionLost{})
 	if m.leaving {
 		m.tasks.Go(func() {
-			err := m.drop(former)
+			err := m.drop(former, departure...)
 			m.post(func() { m.finish(err) })
 		})
 		return
@@ -228,16 +238,21 @@ func (m *Membership) sessionLost() {
 
 // unregister deletes the registration, which tells the group, and then ends the
 // session. By now no owner key is left.
-func (m *Membership) unregister(s *registry.Session) error {
+func (m *Membership) unregister(s *registry.Session, departure []registry.Op) error {
 	m.watchNoMore(s)
 	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
 	defer cancel()
 	key := m.group.ID(m.cfg.ID)
-	res, err := m.store.Txn(ctx, registry.Txn{
+	t := registry.Txn{
 		If:   []registry.Cond{registry.HeldBy(key, s.Lease())},
-		Then: []registry.Op{registry.Delete(key)},
+		Then: append([]registry.Op{registry.Delete(key)}, departure...),
 		Else: []registry.Op{registry.Get(key)},
-	})
+	}
+	res, err := m.store.Txn(ctx, t)
+	if errors.Is(err, registry.ErrNoSpace) || errors.Is(err, registry.ErrPermission) {
+		t.Then = t.Then[:1]
+		res, err = m.store.Txn(ctx, t)
+	}
 	switch {
 	case err != nil:
 		err = fmt.Errorf("unregister: %w", err)

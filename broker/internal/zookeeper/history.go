@@ -3,11 +3,13 @@ package zookeeper
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/cause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -20,8 +22,8 @@ const (
 	maxReaction = time.Minute
 )
 
-// A cause is a change that makes members rebalance. They never say which one they react to.
-type cause struct {
+// A trigger is a change that makes members rebalance. They never say which one they react to.
+type trigger struct {
 	reason         string
 	revision, atMs int64
 }
@@ -37,22 +39,22 @@ func (p *plan) recordOwnership(s *session, z znode, action string) {
 	if action == registry.ActionReleased && p.nowMs-why.atMs > maxReaction.Milliseconds() {
 		why.reason = "its client chose to"
 	}
-	p.ops = append(p.ops, t.historyEntry(s, g.group, action, why.reason, map[string][]string{g.name: {g.rest}}, p.nowMs))
+	p.ops = append(p.ops, t.historyEntry(s, g.group, action, why.reason, "", map[string][]string{g.name: {g.rest}}, p.nowMs))
 }
 
 // latestCause returns the latest change to which a member may be reacting.
-func (t *tree) latestCause(s *session, group string) cause {
+func (t *tree) latestCause(s *session, group string) trigger {
 	ids := t.nodes[t.ids(group)]
 	if s.topicChange.revision > ids.pzxid {
 		return s.topicChange
 	}
-	reason := "member " + wireName(ids.lastChild) + " joined"
+	reason := wireName(ids.lastChild) + " " + cause.Joined
 	if last := ids.children[ids.lastChild]; last == nil {
-		reason = "member " + wireName(ids.lastChild) + " left"
+		reason = wireName(ids.lastChild) + " " + cause.Gone
 	} else if last.kv.Lease == s.id {
-		reason = "joined"
+		reason = cause.Joined
 	}
-	return cause{reason, ids.pzxid, ids.lastChildMs}
+	return trigger{reason, ids.pzxid, ids.lastChildMs}
 }
 
 // topicReason describes a change of a topic's record in the words of Muster's own members.
@@ -68,30 +70,40 @@ func topicReason(topic string, had, has int) string {
 	return fmt.Sprintf("topic %s has %d partitions, had %d", topic, has, had)
 }
 
-// leaveEntries returns the history entries for a session that its client closes.
-func (t *tree) leaveEntries(s *session, nowMs int64) (ops []registry.Op) {
-	owned := map[string]map[string][]string{}
+// departures returns the history entries for a session that ends as how says, and their
+// groups. Closing a session releases its partitions; an expiry does not.
+func (t *tree) departures(s *session, how string, now time.Time) (ops []registry.Op, groups []string) {
+	owned, members := map[string]map[string][]string{}, map[string]bool{}
 	for path := range t.ephemerals[s.id] {
-		if g := t.inGroup(path); g.dir == "owners" && g.isPartition() {
+		if g := t.inGroup(path); g.dir == "ids" {
+			members[g.group] = true
+		} else if g.dir == "owners" && g.isPartition() {
 			setNested(owned, g.group, g.name, append(owned[g.group][g.name], g.rest))
 		}
 	}
-	for group, partitions := range owned {
-		for _, names := range partitions {
-			slices.Sort(names)
+	for group := range members {
+		member := t.member(group, s.id)
+		if member == "" || len(ops) == registry.MaxNested {
+			continue
 		}
-		if t.member(group, s.id) != "" && len(ops) < registry.MaxNested {
-			ops = append(ops, t.historyEntry(s, group, registry.ActionReleased, "leaving", partitions, nowMs))
+		name, _ := registry.UnescapeName(group)
+		op := cause.Departure(t.root.Group(name), wireName(member), how, now)
+		if partitions := owned[group]; how == cause.Left && len(partitions) > 0 {
+			for _, names := range partitions {
+				slices.Sort(names)
+			}
+			op = t.historyEntry(s, group, registry.ActionReleased, cause.Leaving, how, partitions, now.UnixMilli())
 		}
+		ops, groups = append(ops, op), append(groups, name)
 	}
-	return ops
+	return ops, groups
 }
 
-func (t *tree) historyEntry(s *session, group, action, reason string, partitions map[string][]string, nowMs int64) registry.Op {
+func (t *tree) historyEntry(s *session, group, action, reason, departure string, partitions map[string][]string, nowMs int64) registry.Op {
 	name, _ := registry.UnescapeName(group)
 	member := wireName(t.member(group, s.id))
 	value, _ := registry.Encode(registry.HistoryRecord{Version: 1, Time: strconv.FormatInt(nowMs, 10), Member: member,
-		Action: action, Partitions: partitions, Reason: reason, Snapshot: t.revision, ZooKeeper: true}) // cannot fail
+		Action: action, Partitions: partitions, Reason: reason, Departure: departure, Snapshot: t.revision, ZooKeeper: true}) // cannot fail
 	s.entries++
 	return registry.Put(t.root.Group(name).HistoryEntry(nowMs, member, s.entries), value, 0)
 }
@@ -105,9 +117,21 @@ func (p *plan) deleteHistory(path string) {
 
 // pruneHistory is called after each claim.
 func (c *conn) pruneHistory(ctx context.Context, group string) {
-	if c.claims++; c.claims%pruneEvery != 1 {
-		return
+	if c.claims++; c.claims%pruneEvery == 1 {
+		c.prune(ctx, group)
 	}
+}
+
+// pruneSometimes is called after a departure, which may be a session's only entry.
+func (c *conn) pruneSometimes(ctx context.Context, groups []string) {
+	for _, group := range groups {
+		if rand.N(pruneEvery) == 0 {
+			c.prune(ctx, group)
+		}
+	}
+}
+
+func (c *conn) prune(ctx context.Context, group string) {
 	if err := registry.PruneHistory(ctx, c.server.opts.Store, c.server.opts.Root.Group(group), historyKept); err != nil {
 		c.warn("history cannot be trimmed", "group", group, "error", err)
 	}

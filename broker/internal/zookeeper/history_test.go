@@ -49,16 +49,16 @@ func TestHistoryOfMembers(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s %s %d: %s", e.Member, e.Action, numbers, *e.Reason))
 		}
 		if want := []string{
-			"a claimed [0 1]: joined",
-			"a released [0 1]: member b joined",
-			"a claimed [0]: member b joined",
-			"b claimed [1]: joined",
-			"b released [1]: leaving",
-			"a claimed [1]: member b left",
+			"a claimed [0 1]: a joined",
+			"a released [0 1]: b joined",
+			"a claimed [0]: b joined",
+			"b claimed [1]: b joined",
+			"b released [1]: b left",
+			"a claimed [1]: b left",
 			"a claimed [2]: topic orders has 3 partitions, had 2",
 			"a released [2]: its client chose to",
-			"a ended [0 1]: its session ended, or the owner key was deleted; nobody released it",
-			"c claimed [0 1]: joined",
+			"a ended [0 1]: a died (its session expired)",
+			"c claimed [0 1]: c joined",
 		}; !slices.Equal(got, want) {
 			t.Errorf("history:\n%q\nwant:\n%q", got, want)
 		}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-io/muster/internal/cause"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/registry"
@@ -27,7 +28,7 @@ type session struct {
 
 	// These serve the history. The replica's lock guards them.
 	entries     uint64
-	topicChange cause // the latest that the client has watched
+	topicChange trigger // the latest that the client has watched
 }
 
 func (s *session) guard(root registry.Root) registry.Cond {
@@ -167,10 +168,7 @@ func renewOnce(ctx context.Context, st registry.Store, id registry.LeaseID) erro
 
 // closeSession ends the session at the client's request.
 func (c *conn) closeSession(ctx context.Context) error {
-	c.replica.mu.Lock()
-	entries := c.replica.tree.leaveEntries(&c.session, time.Now().UnixMilli())
-	c.replica.mu.Unlock()
-	if err := c.endSession(ctx, append(entries, c.putRecord(zkkeys.SessionRecord{Closed: true}))...); err != nil {
+	if err := c.endSession(ctx, cause.Left); err != nil {
 		return err
 	}
 	return c.replica.catchUp(ctx)
@@ -181,17 +179,20 @@ func (c *conn) closeSession(ctx context.Context) error {
 func (c *conn) expire() {
 	if pause.Sleep(c.ctx, c.timeout) {
 		// After a failure the lease runs out.
-		_ = c.call(func(ctx context.Context) error { return c.endSession(ctx, c.putRecord(zkkeys.SessionRecord{})) })
+		_ = c.call(func(ctx context.Context) error { return c.endSession(ctx, cause.DiedExpired) })
 	}
 }
 
-// endSession runs ops, which remove the password from the session's record, and revokes the
+// endSession writes the history, removes the password from the session's record, and revokes the
 // lease. A revocation alone could not compare the fence. The record lasts as long as the
 // session's nodes, because it tells other readers whose they are, and why they vanish.
-func (c *conn) endSession(ctx context.Context, ops ...registry.Op) error {
+func (c *conn) endSession(ctx context.Context, how string) error {
 	o := &c.server.opts
 	c.detach()
-	txn := registry.Txn{If: []registry.Cond{c.guard(o.Root)}, Then: ops}
+	c.replica.mu.Lock()
+	ops, groups := c.replica.tree.departures(&c.session, how, time.Now())
+	c.replica.mu.Unlock()
+	txn := registry.Txn{If: []registry.Cond{c.guard(o.Root)}, Then: append(ops, c.putRecord(zkkeys.SessionRecord{Closed: how == cause.Left}))}
 	res, err := o.Store.Txn(ctx, txn)
 	if errors.Is(err, registry.ErrNoSpace) {
 		txn.Then = []registry.Op{registry.Delete(zkkeys.Session(o.Root, c.id))}
@@ -206,6 +207,7 @@ func (c *conn) endSession(ctx context.Context, ops ...registry.Op) error {
 	if err := o.Store.Revoke(ctx, c.id); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
 		return fmt.Errorf("revoke the session's lease: %w", err)
 	}
+	c.pruneSometimes(ctx, groups)
 	return nil
 }
 

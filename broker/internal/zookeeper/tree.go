@@ -25,7 +25,7 @@ type tree struct {
 	ephemerals map[registry.LeaseID]map[string]*node       // by path
 	refusals   map[string]map[registry.LeaseID]refusedKeys // by escaped group
 
-	topicChange cause   // the latest
+	topicChange trigger // the latest
 	events      []event // of the running apply
 }
 
@@ -161,7 +161,7 @@ func (t *tree) applyTopic(path string, e registry.Event, nowMs int64) {
 			setNested(t.partitions, topic, partitionNumber(p.Name()), p.Name())
 		}
 	}
-	t.topicChange = cause{topicReason(topic, had, len(t.partitions[topic])), e.ModRevision, nowMs}
+	t.topicChange = trigger{topicReason(topic, had, len(t.partitions[topic])), e.ModRevision, nowMs}
 }
 
 // node returns the node at path, and adds an unlinked one if there is none.

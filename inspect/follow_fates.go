@@ -1,0 +1,175 @@
+package inspect
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// recordDelay is how long a line waits for a daemon's record of a death. The record
+	// follows the takeover, and never comes if the lease has expired.
+	recordDelay = time.Second
+	// maxFates bounds the members and partitions that a follower remembers.
+	maxFates = 50_000
+)
+
+// ownersChanged is what a Tracker says when it has seen only releases.
+const ownersChanged = "owner keys changed"
+
+// fates remembers how members went, so that lines give the causes in the words of the history.
+type fates struct {
+	mu      sync.Mutex
+	members map[memberOf]*fate
+	names   cause.Names
+
+	// Only the goroutine that delivers lines uses these.
+	freed    map[string][]cause.Clause // why an owner key went, by path
+	released string                    // the reason of the latest release in this rebalance
+}
+
+type memberOf struct{ group, id string }
+
+type fate struct {
+	text     string
+	recorded bool
+	past     bool          // the id has registered again
+	awaited  chan struct{} // closed by the record; nil if none is expected
+}
+
+// learn takes note of events before their lines are queued.
+func (f *fates) learn(root registry.Root, events []registry.Event) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	ended := sync.OnceValue(func() map[registry.LeaseID]bool { return leasesEnded(root, events) })
+	for _, e := range events {
+		switch at := root.Locate(e.Key); {
+		case at.Kind == registry.KindHistory && !e.Deleted:
+			if rec, err := registry.ParseHistory(e.KV); err == nil && rec.Generation == 0 {
+				f.learnEntry(at.Group, rec)
+			}
+		case at.Kind != registry.KindMember:
+		case !e.Deleted:
+			if m := f.members[memberOf{at.Group, at.Member}]; m != nil {
+				m.past = true
+			}
+		case e.Previous != nil:
+			m := f.current(at.Group, at.Member)
+			if m.recorded {
+				continue
+			}
+			if ended()[e.Previous.Lease] {
+				m.text = cause.Died
+			}
+			if rec, _ := registry.ParseConsumer(*e.Previous); rec.Notice != "" && m.text != cause.Left {
+				m.awaited = make(chan struct{})
+			}
+		}
+	}
+}
+
+func leasesEnded(root registry.Root, events []registry.Event) map[registry.LeaseID]bool {
+	all := map[registry.LeaseID]bool{}
+	for revision := range revisions(events) {
+		for lease := range sessionsEnded(root, revision) {
+			all[lease] = true
+		}
+	}
+	return all
+}
+
+func (f *fates) learnEntry(group string, rec registry.HistoryRecord) {
+	if rec.Departure == "" && rec.Reason != cause.Leaving {
+		return
+	}
+	m := f.current(group, rec.Member)
+	m.text = cause.Left
+	if rec.Departure != "" {
+		if m.awaited != nil {
+			close(m.awaited)
+		}
+		m.text, m.recorded, m.awaited = rec.Departure, true, nil
+	}
+}
+
+// current returns the fate of the member that has the id now.
+func (f *fates) current(group, id string) *fate {
+	if f.members == nil || len(f.members) > maxFates {
+		f.members, f.names = map[memberOf]*fate{}, cause.Names{}
+	}
+	key := memberOf{group, id}
+	if m := f.members[key]; m == nil || m.past {
+		f.members[key] = &fate{text: cause.Gone}
+		f.names.Add(id)
+	}
+	return f.members[key]
+}
+
+// complete returns a queued line with all that is known of its cause.
+func (f *fates) complete(ctx context.Context, q queued) Line {
+	l := q.line
+	if l.Kind == "group-"+string(groups.ChangeStable) || l.Kind == "group-"+string(groups.ChangeEmpty) {
+		f.released = ""
+	}
+	if l.Reason == nil || l.Group == nil || l.Kind == "rebalanced" {
+		return l
+	}
+	reason := *l.Reason
+	if reason == ownersChanged && f.released != "" {
+		reason = f.released
+	}
+	f.mu.Lock()
+	clauses := f.names.Parse(reason, "")
+	f.mu.Unlock()
+	for i, c := range clauses {
+		if c.Text == cause.Gone || c.Text == cause.Died {
+			clauses[i].Text = f.await(ctx, memberOf{*l.Group, c.Member}, c.Text, q.at.Add(recordDelay))
+		}
+	}
+	switch l.Kind {
+	case KindClaimed:
+		clauses = cause.OfClaim(f.freed[l.Path], clauses)
+		delete(f.freed, l.Path)
+	case KindReleased, "lost":
+		if f.freed == nil || len(f.freed) > maxFates {
+			f.freed = map[string][]cause.Clause{}
+		}
+		f.freed[l.Path], f.released = clauses, cause.Format(clauses)
+	case "left":
+		if slices.ContainsFunc(clauses, cause.Clause.IsDeath) {
+			l.Kind = "session-ended"
+		}
+	}
+	if i := strings.LastIndex(l.Text, *l.Reason); i >= 0 {
+		reason = cause.Format(clauses)
+		l.Text, l.Reason = l.Text[:i]+reason+l.Text[i+len(*l.Reason):], &reason
+	}
+	return l
+}
+
+// await returns how a member went, or known if there is nothing to add to that.
+func (f *fates) await(ctx context.Context, key memberOf, known string, deadline time.Time) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m := f.members[key]
+	if m != nil && m.awaited != nil {
+		recorded := m.awaited
+		f.mu.Unlock()
+		select {
+		case <-recorded:
+		case <-time.After(time.Until(deadline)):
+		case <-ctx.Done():
+		}
+		f.mu.Lock()
+	}
+	if m == nil || m.text == cause.Gone || known == cause.Died && m.text == cause.Left {
+		return known
+	}
+	return m.text
+}

@@ -1,0 +1,198 @@
+package groups
+
+import (
+	"slices"
+
+	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/registry"
+)
+
+// present is what the keys of a group say now.
+type present struct {
+	tokens     map[registry.Partition]int64
+	registered map[string]int64 // since which revision, by member
+}
+
+func ownerTokens(g *groupkeys.Group) present {
+	now := present{map[registry.Partition]int64{}, map[string]int64{}}
+	for _, k := range g.Owners {
+		now.tokens[k.Partition] = k.CreateRevision
+	}
+	for id, k := range g.Members {
+		now.registered[id] = k.CreateRevision
+	}
+	return now
+}
+
+// A life is one session of a member. A member with a fixed id has many.
+type life struct {
+	member   string
+	number   int // in the order of their first traces
+	previous *life
+	// fate is how it ended. It is cause.Gone if that is unknown, or if it has not.
+	fate string
+
+	departure *Entry
+	lastWrite int64 // revision of its last claim or release
+	endedBy   int64 // revision of the first sign that it is over
+	holds     int
+	leaving   bool // it has released partitions in order to leave
+	lost      bool // an owner key has vanished since its last write
+	died      bool
+
+	// The teller uses these.
+	told  map[registry.Partition]bool // what it holds
+	ended bool
+}
+
+type holding struct {
+	life  *life
+	since int64
+}
+
+// notes is what an entry says about lives.
+type notes struct {
+	life    *life // of its member
+	clauses []cause.Clause
+	gone    []*life // for each clause that says a member is gone
+}
+
+// study finds the lives in a history and how they ended, and returns notes for each entry.
+// It is a pass of its own, because the record of a death may follow the takeover.
+func (h past) study(now present) []notes {
+	s := student{names: cause.Names{}, current: map[string]*life{}, holders: map[registry.Partition]holding{}}
+	for _, e := range h {
+		s.names.Add(e.Member)
+	}
+	for id := range now.registered {
+		s.names.Add(id)
+	}
+	all := make([]notes, len(h))
+	for i := range h {
+		if h[i].Action != ActionRebalanced {
+			all[i] = s.read(&h[i])
+		}
+	}
+	for p, was := range s.holders {
+		was.life.lost = was.life.lost || now.tokens[p] != was.since
+	}
+	for _, l := range s.lives {
+		since, registered := now.registered[l.member]
+		switch {
+		case l.departure != nil:
+			l.fate = l.departure.departure
+		case l.died, l.lost && (!registered || since > l.lastWrite):
+			l.fate = cause.Died
+		case l.leaving:
+			l.fate = cause.Left
+		}
+	}
+	for i, n := range all {
+		for j, l := range n.gone {
+			// A slow member may still be reacting to the end of the life before.
+			if l != nil && (l.lastWrite > h[i].Revision || l.fate == cause.Gone && l.holds > 0) {
+				n.gone[j] = l.previous
+			}
+		}
+	}
+	return all
+}
+
+type student struct {
+	names   cause.Names
+	lives   []*life
+	current map[string]*life
+	holders map[registry.Partition]holding
+}
+
+func (s *student) begin(member string) *life {
+	l := &life{member: member, number: len(s.lives), previous: s.current[member], fate: cause.Gone, told: map[registry.Partition]bool{}}
+	s.lives, s.current[member] = append(s.lives, l), l
+	return l
+}
+
+func (s *student) lifeOf(member string) *life {
+	if l := s.current[member]; l != nil {
+		return l
+	}
+	return s.begin(member)
+}
+
+func (l *life) over() bool { return l.departure != nil || l.died || l.leaving }
+
+func (l *life) noteEnd(revision int64) {
+	if l.endedBy == 0 {
+		l.endedBy = revision
+	}
+}
+
+func (s *student) read(e *Entry) (n notes) {
+	if e.Reason != nil && len(e.Partitions) > 0 {
+		n.clauses = s.names.Parse(*e.Reason, e.Member)
+	}
+	n.life, n.gone = s.writer(e, n.clauses), make([]*life, len(n.clauses))
+	for i, c := range n.clauses {
+		switch l := s.current[c.Member]; {
+		case c.Member == e.Member && c.Text == cause.Left:
+			l.leaving = true
+			l.noteEnd(e.Revision)
+		case c.Member == "" || c.Member == e.Member:
+		case c.Text == cause.Gone:
+			if n.gone[i] = s.lifeOf(c.Member); n.gone[i].holds == 0 {
+				n.gone[i].noteEnd(e.Revision)
+			}
+		case c.Text == cause.Joined && l != nil && l.over() && l.holds == 0 && e.Snapshot != nil && *e.Snapshot > l.endedBy:
+			s.begin(c.Member)
+		}
+	}
+	if len(e.Partitions) > 0 {
+		n.life.lastWrite, n.life.lost = e.Revision, false
+	}
+	for _, name := range e.Partitions {
+		s.transfer(e, n, name.partition())
+	}
+	if e.departure != "" {
+		n.life.departure = e
+		n.life.noteEnd(e.Revision)
+	}
+	return n
+}
+
+// writer returns the life that an entry belongs to.
+func (s *student) writer(e *Entry, clauses []cause.Clause) *life {
+	l := s.lifeOf(e.Member)
+	again := l.departure != nil || l.died && (e.departure == "" || e.departure == cause.Left)
+	if e.Action == registry.ActionClaimed {
+		holdsIt := func(name PartitionName) bool { return s.holders[name.partition()].life == l }
+		joined := slices.Contains(clauses, cause.Clause{Member: e.Member, Text: cause.Joined})
+		if joined && (l.lost || slices.ContainsFunc(e.Partitions, holdsIt)) {
+			l.died = true
+		}
+		again = l.over() || joined && l.endedBy != 0
+	}
+	if again {
+		return s.begin(e.Member)
+	}
+	return l
+}
+
+func (s *student) transfer(e *Entry, n notes, p registry.Partition) {
+	was, held := s.holders[p]
+	claimed := e.Action == registry.ActionClaimed
+	if held && (claimed || was.life.member == e.Member) {
+		was.life.holds--
+		delete(s.holders, p)
+	}
+	if !claimed {
+		return
+	}
+	if held && was.life != n.life {
+		if was.life.lost = true; slices.Contains(n.gone, was.life) {
+			was.life.died = true
+			was.life.noteEnd(e.Revision)
+		}
+	}
+	s.holders[p] = holding{n.life, e.Revision}
+	n.life.holds++
+}

@@ -1,0 +1,61 @@
+package vigil
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/registry"
+)
+
+// historyKept is how many entries of a group's history are kept.
+const historyKept = 1000
+
+// record writes the deaths of revoked sessions to the histories of their groups. It runs
+// after the revocations, so a takeover neither waits for it nor depends on it.
+func (s *Server) record(revoked []session, noticed time.Time) {
+	byGroup := map[string][]string{}
+	for _, a := range revoked {
+		at := s.o.Root.Locate(a.key)
+		byGroup[at.Group] = append(byGroup[at.Group], at.Member)
+	}
+	for group, members := range byGroup {
+		err := s.recordGroup(s.o.Root.Group(group), members, noticed)
+		if err != nil {
+			s.log.Warn("a consumer's death is missing from its group's history", "group", group, "error", err)
+		}
+		if err != nil && !errors.Is(err, registry.ErrPermission) {
+			return // the other groups would fail too, and Close waits for this
+		}
+	}
+}
+
+func (s *Server) recordGroup(group registry.GroupPaths, members []string, noticed time.Time) error {
+	ctx, cancel := context.WithTimeout(context.Background(), s.o.call)
+	defer cancel()
+	// An entry must not create a group that never owned anything, nor revive a deleted one.
+	res, err := s.o.Store.Range(ctx, registry.RangeRequest{Key: group.History(), Prefix: true, KeysOnly: true, Limit: historyKept})
+	if err != nil || len(res.KVs) == 0 {
+		return err
+	}
+	witness := res.KVs[len(res.KVs)-1] // the last to be pruned
+	for part := range slices.Chunk(members, registry.MaxNested) {
+		t := registry.Txn{If: []registry.Cond{registry.CreatedAt(witness.Key, witness.CreateRevision)}}
+		for _, id := range part {
+			// If the id is in use again, the entry would seem to be about its new holder.
+			t.Then = append(t.Then, registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(group.ID(id))},
+				Then: []registry.Op{cause.Departure(group, id, cause.DiedWatched, noticed)}}))
+		}
+		if _, err := s.o.Store.Txn(ctx, t); err != nil {
+			return err
+		}
+	}
+	if len(res.KVs)+len(members) > historyKept {
+		if err := registry.PruneHistory(ctx, s.o.Store, group, historyKept); err != nil {
+			s.log.Debug("history is left to others to prune", "error", err)
+		}
+	}
+	return nil
+}
