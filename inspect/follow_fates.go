@@ -26,18 +26,20 @@ const ownersChanged = "owner keys changed"
 // fates remembers how members went, so that lines give the causes in the words of the history.
 type fates struct {
 	mu      sync.Mutex
-	members map[memberOf]*fate
+	members map[memberOf]*fate // the latest of each id
 	names   cause.Names
 
 	// Only the goroutine that delivers lines uses these.
 	freed    map[string][]cause.Clause // why an owner key went, by path
-	released string                    // the reason of the latest release in this rebalance
+	released Line                      // the latest release in this rebalance
 }
 
 type memberOf struct{ group, id string }
 
 type fate struct {
 	text     string
+	since    int64 // revision
+	previous *fate // for lines that are still queued
 	recorded bool
 	past     bool          // the id has registered again
 	awaited  chan struct{} // closed by the record; nil if none is expected
@@ -52,7 +54,7 @@ func (f *fates) learn(root registry.Root, events []registry.Event) {
 		switch at := root.Locate(e.Key); {
 		case at.Kind == registry.KindHistory && !e.Deleted:
 			if rec, err := registry.ParseHistory(e.KV); err == nil && rec.Generation == 0 {
-				f.learnEntry(at.Group, rec)
+				f.learnEntry(at.Group, rec, e.ModRevision)
 			}
 		case at.Kind != registry.KindMember:
 		case !e.Deleted:
@@ -60,7 +62,7 @@ func (f *fates) learn(root registry.Root, events []registry.Event) {
 				m.past = true
 			}
 		case e.Previous != nil:
-			m := f.current(at.Group, at.Member)
+			m := f.current(at.Group, at.Member, e.ModRevision)
 			if m.recorded {
 				continue
 			}
@@ -84,11 +86,11 @@ func leasesEnded(root registry.Root, events []registry.Event) map[registry.Lease
 	return all
 }
 
-func (f *fates) learnEntry(group string, rec registry.HistoryRecord) {
+func (f *fates) learnEntry(group string, rec registry.HistoryRecord, revision int64) {
 	if rec.Departure == "" && rec.Reason != cause.Leaving {
 		return
 	}
-	m := f.current(group, rec.Member)
+	m := f.current(group, rec.Member, revision)
 	m.text = cause.Left
 	if rec.Departure != "" {
 		if m.awaited != nil {
@@ -99,13 +101,16 @@ func (f *fates) learnEntry(group string, rec registry.HistoryRecord) {
 }
 
 // current returns the fate of the member that has the id now.
-func (f *fates) current(group, id string) *fate {
+func (f *fates) current(group, id string, revision int64) *fate {
 	if f.members == nil || len(f.members) > maxFates {
 		f.members, f.names = map[memberOf]*fate{}, cause.Names{}
 	}
 	key := memberOf{group, id}
 	if m := f.members[key]; m == nil || m.past {
-		f.members[key] = &fate{text: cause.Gone}
+		if m != nil {
+			m.previous = nil
+		}
+		f.members[key] = &fate{text: cause.Gone, since: revision, previous: m}
 		f.names.Add(id)
 	}
 	return f.members[key]
@@ -114,22 +119,23 @@ func (f *fates) current(group, id string) *fate {
 // complete returns a queued line with all that is known of its cause.
 func (f *fates) complete(ctx context.Context, q queued) Line {
 	l := q.line
-	if l.Kind == "group-"+string(groups.ChangeStable) || l.Kind == "group-"+string(groups.ChangeEmpty) {
-		f.released = ""
+	over := l.Kind == "group-"+string(groups.ChangeStable) || l.Kind == "group-"+string(groups.ChangeEmpty)
+	if over && l.Revision >= f.released.Revision {
+		f.released = Line{}
 	}
 	if l.Reason == nil || l.Group == nil || l.Kind == "rebalanced" {
 		return l
 	}
 	reason := *l.Reason
-	if reason == ownersChanged && f.released != "" {
-		reason = f.released
+	if reason == ownersChanged && f.released.Reason != nil {
+		reason = *f.released.Reason
 	}
 	f.mu.Lock()
 	clauses := f.names.Parse(reason, "")
 	f.mu.Unlock()
 	for i, c := range clauses {
 		if c.Text == cause.Gone || c.Text == cause.Died {
-			clauses[i].Text = f.await(ctx, memberOf{*l.Group, c.Member}, c.Text, q.at.Add(recordDelay))
+			clauses[i].Text = f.await(ctx, q, c)
 		}
 	}
 	switch l.Kind {
@@ -140,7 +146,7 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 		if f.freed == nil || len(f.freed) > maxFates {
 			f.freed = map[string][]cause.Clause{}
 		}
-		f.freed[l.Path], f.released = clauses, cause.Format(clauses)
+		f.freed[l.Path], f.released = clauses, l
 	case "left":
 		if slices.ContainsFunc(clauses, cause.Clause.IsDeath) {
 			l.Kind = "session-ended"
@@ -153,23 +159,26 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	return l
 }
 
-// await returns how a member went, or known if there is nothing to add to that.
-func (f *fates) await(ctx context.Context, key memberOf, known string, deadline time.Time) string {
+// await returns how the member went of which a line says that it is gone or has died.
+func (f *fates) await(ctx context.Context, q queued, c cause.Clause) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	m := f.members[key]
+	m := f.members[memberOf{*q.line.Group, c.Member}]
+	for m != nil && m.since > q.line.Revision {
+		m = m.previous
+	}
 	if m != nil && m.awaited != nil {
 		recorded := m.awaited
 		f.mu.Unlock()
 		select {
 		case <-recorded:
-		case <-time.After(time.Until(deadline)):
+		case <-time.After(time.Until(q.at.Add(recordDelay))):
 		case <-ctx.Done():
 		}
 		f.mu.Lock()
 	}
-	if m == nil || m.text == cause.Gone || known == cause.Died && m.text == cause.Left {
-		return known
+	if m == nil || m.text == cause.Gone || c.Text == cause.Died && m.text == cause.Left {
+		return c.Text
 	}
 	return m.text
 }

@@ -1,0 +1,149 @@
+package membership_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/rebalance/membership"
+	"github.com/muster-io/muster/registry"
+)
+
+// moves returns the group's moves, and checks that walking them leads to the present owners.
+func (a *arena) moves() []groups.GroupMove {
+	a.t.Helper()
+	history, bad, err := groups.History(a.t.Context(), a.st, a.root, "g", groups.HistoryFilter{})
+	if err != nil || len(bad) > 0 {
+		a.t.Fatal(err, bad)
+	}
+	moves, owners := groups.MovesOf(history), map[int32]string{}
+	for _, m := range moves {
+		for _, h := range m.Handovers {
+			if h.Stopped != nil && h.Resumed != nil && h.Resumed.Before(*h.Stopped) || (h.To != "") != (h.Resumed != nil) {
+				a.t.Errorf("%s: %+v", m.Cause, h)
+			}
+			for _, n := range h.Partitions {
+				if owners[n] != h.From {
+					a.t.Errorf("%s takes partition %d from %q, but %q has it", m.Cause, n, h.From, owners[n])
+				}
+				owners[n] = h.To
+			}
+		}
+	}
+	var walked []string
+	for _, n := range slices.Sorted(maps.Keys(owners)) {
+		if owners[n] != "" {
+			walked = append(walked, fmt.Sprintf("t/%d:%s-0", n, owners[n]))
+		}
+	}
+	if got := strings.Join(walked, " "); got != a.owners() {
+		a.t.Errorf("the moves lead to %s, the owners are %s", got, a.owners())
+	}
+	return moves
+}
+
+// oneSession is a store that grants one lease, so that a member cannot join again.
+type oneSession struct {
+	registry.Store
+	granted atomic.Bool
+}
+
+func (s *oneSession) Grant(ctx context.Context, ttl time.Duration) (registry.Lease, error) {
+	if s.granted.Swap(true) {
+		return registry.Lease{}, errors.New("the process is dead")
+	}
+	return s.Store.Grant(ctx, ttl)
+}
+
+// crash ends a member's session behind its back.
+func (m *member) crash() {
+	kv, _, err := registry.GetKey(m.a.t.Context(), m.a.st, m.a.group.ID(m.ID()))
+	m.a.must(err)
+	m.a.st.Expire(kv.Lease)
+	m.cancel()
+	<-m.done
+}
+
+// randomGroup starts and stops members at random, and returns the cause of each step.
+func randomGroup(a *arena, r *rand.Rand, settle func()) (causes []string) {
+	a.damaged = true
+	a.topic("t", 7)
+	strategy := []string{[]string{"range", "roundrobin", "sticky"}[r.IntN(3)]}
+	running := map[string]*member{}
+	a.t.Cleanup(func() {
+		for _, m := range running {
+			m.leave()
+		}
+	})
+	for range 25 {
+		id := []string{"a", "b", "c", strings.Repeat("long", 20) + ":1"}[r.IntN(4)]
+		m, how := running[id], cause.Joined
+		delete(running, id)
+		if m == nil {
+			pause := time.Duration(r.IntN(20)) * time.Millisecond
+			running[id] = a.join(membership.Config{Store: &oneSession{Store: a.st}, ID: id, Strategies: strategy},
+				func(*membership.Ownership) bool { time.Sleep(pause); return true })
+		} else if kv, _, _ := registry.GetKey(a.t.Context(), a.st, a.group.ID(id)); kv == nil || r.IntN(3) == 0 {
+			m.leave()
+			how = cause.Left
+		} else if m.crash(); r.IntN(2) == 0 {
+			how = cause.Died
+		} else {
+			time.Sleep(time.Duration(r.IntN(2)) * time.Millisecond) // before or after the takeover
+			a.write(cause.Departure(a.group, id, cause.DiedWatched, time.Now()))
+			how = cause.DiedWatched
+		}
+		causes = append(causes, id+" "+how)
+		settle()
+	}
+	return causes
+}
+
+func TestEachCauseIsOneMove(t *testing.T) {
+	seed := soak.Seed(t)
+	for i := range uint64(soak.Choose(20, 1000)) {
+		bubble.Test(t, func(t *testing.T) {
+			a := newArena(t)
+			want := randomGroup(a, rand.New(rand.NewPCG(uint64(seed), i)), func() { time.Sleep(time.Second); synctest.Wait() })
+			var got []string
+			for _, m := range a.moves() {
+				got = append(got, m.Cause)
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("run %d: moves\n%s\nwant\n%s", i, strings.Join(got, "\n"), strings.Join(want, "\n"))
+			}
+		})
+	}
+}
+
+func TestOverlappingMovesLeadToTheOwners(t *testing.T) {
+	seed := soak.Seed(t)
+	for i := range uint64(soak.Choose(20, 1000)) {
+		bubble.Test(t, func(t *testing.T) {
+			a, r := newArena(t), rand.New(rand.NewPCG(uint64(seed), i))
+			causes := randomGroup(a, r, func() { time.Sleep(time.Duration(1+r.IntN(15)) * time.Millisecond) })
+			time.Sleep(time.Minute)
+			synctest.Wait()
+			for _, m := range a.moves() {
+				for _, c := range cause.Parse(m.Cause, "") {
+					died := func(s string) bool { return strings.HasPrefix(s, c.Member+" died") }
+					if c.IsDeath() && !slices.ContainsFunc(causes, died) {
+						t.Errorf("run %d: %s, but it never did", i, c)
+					}
+				}
+			}
+		})
+	}
+}
