@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -18,8 +19,9 @@ type Probes struct {
 	// Kafka's group protocol.
 	Classic map[string]groupapi.Classic
 
-	disks       map[int32]diskState // by broker
-	etcdMembers int                 // 0 if unknown
+	disks       map[int32]diskState      // by broker
+	observed    map[string]*groups.Facts // by group; nil if no daemon tells
+	etcdMembers int                      // 0 if unknown
 }
 
 // Questions is what a tree gives reason to ask the brokers.
@@ -30,14 +32,17 @@ type Questions struct {
 	Claimed    []string             // groups with the protocol key
 
 	led         map[int32][]groupapi.Partition // the logs on each broker's disk
-	coordinated bool                           // the offsets topic exists
+	root        registry.Root
+	brokerKeys  map[int32]registry.KV
+	coordinated bool // the offsets topic exists
 }
 
 // Questions returns what Check would like to know.
 func (t Tree) Questions() Questions { return t.read().questions() }
 
 func (m *model) questions() Questions {
-	q := Questions{Brokers: map[int32]registry.BrokerRecord{}, led: map[int32][]groupapi.Partition{}}
+	q := Questions{Brokers: map[int32]registry.BrokerRecord{}, led: map[int32][]groupapi.Partition{},
+		root: m.root, brokerKeys: map[int32]registry.KV{}}
 	for name, t := range m.topics {
 		m.eachPartition(name, func(number, leader int32, _ []int32) {
 			if !t.inEtcd(number) {
@@ -47,7 +52,7 @@ func (m *model) questions() Questions {
 	}
 	for id, b := range m.brokers {
 		if b.rec.Host != "" {
-			q.Brokers[id] = b.rec
+			q.Brokers[id], q.brokerKeys[id] = b.rec, b.kv
 		}
 	}
 	q.coordinated = m.topics[offsetsTopic] != nil && m.topics[offsetsTopic].record != nil
@@ -101,6 +106,7 @@ func (m *model) check(p Probes) []Finding {
 		c.checkGroup(name, g)
 	}
 	c.checkClassicGroups()
+	c.checkStalls()
 	list := append(m.found, c.found...)
 	inOrder(list)
 	return list

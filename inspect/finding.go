@@ -76,6 +76,7 @@ const (
 	CodeMoveUnfinished         Code = "coordinator-move-unfinished"
 	CodeCoordinatorsOnDisk     Code = "coordinators-on-disk"
 	CodeEtcdLarge              Code = "etcd-large"
+	CodePartitionStalled       Code = "partition-stalled"
 )
 
 // Codes are all codes, in the order in which findings are shown.
@@ -86,7 +87,7 @@ func Codes() []Code {
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
-		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodeMemberWithoutTopic,
+		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodePartitionStalled, CodeMemberWithoutTopic,
 		CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
 		CodeRebalanceStuck, CodeAssignmentFaulty, CodeMembersUnknown, CodeProtocolKeyStale, CodeProtocolKeyMissing,
@@ -108,6 +109,9 @@ func (c Code) Explain() Explanation {
 	case CodeOwnerWithoutMember:
 		return Explanation{Error, "an owner key names a consumer that is not registered, so no member may claim the partition",
 			"repair it; the members claim the partition at once"}
+	case CodePartitionStalled:
+		return Explanation{Warning, "a partition is owned, behind, and not moving: it has had lag and no commit for 30 s and for twice its usual interval",
+			"check the named member: its handler may hang, or nobody reads its output; if you stop it, another member takes over"}
 	case CodeOwnerWithoutLease:
 		return Explanation{Error, "an owner key has no lease, so it would outlive its owner and block a takeover",
 			"repair it: the key gets the lease of the member that it names, or is deleted if it names none"}

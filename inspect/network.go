@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/observed"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -56,6 +57,11 @@ func Network(ctx context.Context, q Questions) Probes {
 	work.Wait()
 	work.Go(func() { p.Starts, p.Ends = groups.AskLogs(ctx, alive, q.Partitions) })
 	work.Go(func() { p.Classic = askClassic(ctx, alive, q) })
+	var keys []registry.KV
+	for id := range alive {
+		keys = append(keys, q.brokerKeys[id])
+	}
+	work.Go(func() { p.observed = observed.AskBrokers(ctx, q.root, keys, "") })
 	p.Committed = askCommitted(ctx, alive, q.Groups)
 	work.Wait()
 	return p

@@ -240,7 +240,8 @@ func TestCase53(t *testing.T) {
 	}
 	_, out, _ := cmd("groups", "list", "-o", "json")
 	list := parse[[]map[string]any](t, out)
-	if got := fmt.Sprint(list); got != "[map[group:oldlive members:1 offsets:1 owned:0 topic_offsets:<nil>]]" {
+	if got := fmt.Sprint(list); got != "[map[group:oldlive lag:<nil> lag_partial:false last_commit:<nil> last_move:<nil> members:1 observed:<nil> "+
+		"offsets:1 owned:0 ownerless:0 stalls:[] state:empty topic_offsets:<nil> topics:[] trend:<nil> troubles:[]]]" {
 		t.Error(got)
 	}
 }

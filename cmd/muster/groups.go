@@ -24,7 +24,7 @@ func groupsCommand() *cli.Command {
 		Name:  "groups",
 		Usage: "show consumer groups: who owns what, and why; delete them",
 		Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list groups", Flags: tableFlags(), Action: listGroups},
+			groupsListCommand(),
 			{Name: "describe", Usage: "show a group's members, and its partitions with owner, offset and lag", ArgsUsage: "NAME", Flags: tableFlags(), Action: describeGroup},
 			groupsVerifyCommand(),
 			groupsPlanCommand(),
@@ -54,21 +54,32 @@ func describeGroup(c *cli.Context) error {
 	}
 	return withTable(c, func(ctx context.Context, cl *client) error {
 		return cl.withBrokers(ctx, c, func(topic groups.Topic, ends groups.LogEnds) error {
-			d, bad, err := groups.Describe(ctx, cl.store, cl.root, name, ends, topic)
-			cl.warnOfGaps(c, bad)
+			var d *groups.Description
+			known, err := cl.withObserved(ctx, name, func() (err error) {
+				var bad []error
+				d, bad, err = groups.Describe(ctx, cl.store, cl.root, name, ends, topic)
+				cl.warnOfGaps(c, bad)
+				return err
+			})
 			if err != nil {
 				return err
 			}
+			f := d.Facts()
+			f.Adopt(known[name])
 			if c.String("output") == outputCSV { // which has only the partitions
 				printClassicTroubles(c.App.ErrWriter, d)
 				printWaiting(c.App.ErrWriter, d.Waiting)
 			}
-			return show(c, d, func(w io.Writer) { printGroup(w, d, time.Now()) })
+			return show(c, struct {
+				*groups.Description
+				lagFacts
+			}{d, newLagFacts(f)}, func(w io.Writer) { printGroup(w, f, time.Now()) })
 		})
 	})
 }
 
-func printGroup(w io.Writer, d *groups.Description, now time.Time) {
+func printGroup(w io.Writer, f *groups.Facts, now time.Time) {
+	d := f.Description
 	if d.State == groups.StateUnknown {
 		say(w, "group %s, members unknown", d.Group)
 	} else {
@@ -83,6 +94,7 @@ func printGroup(w io.Writer, d *groups.Description, now time.Time) {
 	printWaiting(w, d.Waiting)
 	printTroubles(w, d, now)
 	printDeadlines(w, d.Members, now)
+	printFacts(w, f, now)
 	if len(d.Members) > 0 {
 		fmt.Fprintln(w)
 		if d.Consumer != nil {

@@ -40,7 +40,7 @@ func TestGroupsWhileABrokerIsDown(t *testing.T) {
 		plant(t, st, root.Group(group).Offset(registry.Partition{Topic: "orders", Home: 2, Number: 1}), "7", 0)
 	}
 	plant(t, st, root.Group("a").Migration(), `{"version":1,"phase":"topic"}`, 0)
-	check("list -o csv", 0, "a,0,0,2,unknown\nb,0,0,2,0\n", "broker 2")
+	check("list -o csv", 0, `a,0,0,2,unknown,registry,empty,unknown,.*\nb,0,0,2,0,registry,empty,0\+,`, "broker 2")
 	check("describe a -o csv", 0, "orders,0,1,unknown,0,-,", "broker 2")
 	check("describe b -o csv", 0, "orders,0,1,0,0,0,.*\norders,1,2,7,-,-,", "broker 2")
 	check("delete a b", 1, "^deleted group b, 2 keys\n$", "broker 2")
@@ -49,14 +49,14 @@ func TestGroupsWhileABrokerIsDown(t *testing.T) {
 	// With the protocol key, only broker 2 knows the members.
 	plant(t, st, root.Group("a").Protocol(), `{"version":1,"type":"classic"}`, 0)
 	s := classicStage{t, d, st}
-	s.expect("groups list -o csv", 0, "^a,unknown,unknown,2,unknown,classic,unknown$", "members are unknown: broker 2")
+	s.expect("groups list -o csv", 0, "^a,unknown,unknown,2,unknown,classic,unknown,unknown,", "members are unknown: broker 2")
 	s.expect("groups list -o json", 0, `"members": null`, `"error": "broker 2`)
 	s.expect("groups describe a", 0, "^group a, members unknown", "unavailable: broker 2", "^orders 0 1 unknown 0 - unknown")
 	s.expect("groups verify a", 1, "members are unknown: broker 2")
 	s.watch("groups watch a")("unknown: broker 2")
 	// The history tells the kind.
 	plant(t, st, root.Group("a").History()+"c1", `{"version":1,"timestamp":"1","member":"x","action":"claimed","generation":2,"members":1,"consumer":true}`, 0)
-	s.expect("groups list -o csv", 0, "^a,unknown,unknown,2,unknown,consumer,unknown$")
+	s.expect("groups list -o csv", 0, "^a,unknown,unknown,2,unknown,consumer,unknown,unknown,")
 	s.expect("groups describe a", 0, "^group a, members unknown", "this consumer group is unavailable: broker 2")
 	s.expect("groups plan a", 1, "members are unknown: broker 2")
 	s.expect("registry doctor --settle 1ms --fix --yes", 1, "members-unknown /consumers/a/protocol --only .*broker 2")

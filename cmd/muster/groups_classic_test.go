@@ -162,11 +162,12 @@ func TestClassicGroupFromJoinToDeletion(t *testing.T) {
 	page, err := os.ReadFile("../../docs/groups.md")
 	s.must(err)
 	varying := regexp.MustCompile(`-[0-9a-f]{4}\S+|for \S+ generation \d+|range +\d\S*s| +`)
-	if out := s.expect("groups describe shop", 0); !strings.Contains(varying.ReplaceAllString(string(page), " "), varying.ReplaceAllString(out, " ")) {
+	fixed := func(text string) string { return varying.ReplaceAllString(withoutProgress(withoutLastMove(text)), " ") }
+	if out := s.expect("groups describe shop", 0); !strings.Contains(fixed(string(page)), fixed(out)) {
 		t.Errorf("docs/groups.md lacks\n%s", out)
 	}
 	s.expect("groups describe shop -o json", 0, `"kind": "classic"`, `"state": "Stable"`, `"assignor": "range"`, `"instance_id": "pod1"`, `"store": "topic"`)
-	s.expect("groups list -o csv", 0, `STATE\nold,1,2,0,0,registry,-\nshop,2,2,0,1,classic,Stable\n\z`)
+	s.expect("groups list -o csv", 0, `STATE,LAG,TREND,LAST-COMMIT\nold,1,2,0,0,registry,stable,-,-,-\nshop,2,2,0,1,classic,stable,2,.*\n\z`)
 	s.expect("groups describe old -o json", 0, `"kind": "registry"`)
 	s.expect("groups plan shop --add 1", 1, "leader assigns")
 	s.expect("groups delete shop", 1, `has members: pod1-\S+ on 127.0.0.1, web-`)

@@ -129,7 +129,7 @@ func (s classicStage) expectOnPage(args string) {
 	s.Helper()
 	page, err := os.ReadFile("../../docs/groups.md")
 	s.must(err)
-	if out := s.expect(args, 0); !strings.Contains(settled(string(page)), settled(out)) {
+	if out := s.expect(args, 0); !strings.Contains(settled(withoutLastMove(string(page))), settled(withoutLastMove(out))) {
 		s.Errorf("docs/groups.md lacks\n%s", out)
 	}
 }
@@ -162,7 +162,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 		fmt.Sprint(m.Current, m.Target, m.Revoking) != "map[items:[0 1 2 3]] map[items:[0 1]] map[items:[2 3]]" || m.Deadline.Sub(*m.Asked).Round(time.Minute) != 50*time.Minute {
 		t.Errorf("%+v, %+v, %+v", d, d.Consumer, m)
 	}
-	s.expect("groups list", 0, "^cart 2 4 0 4 consumer Reconciling$")
+	s.expect("groups list", 0, "^cart 2 4 0 4 consumer moving 0 caught-up ")
 	s.expect("groups verify cart", 1, "is rebalancing: b joined", "for 1 reasons")
 	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/cart/protocol .*member a was told at .* to give back items.2 and 1 more", " 1 findings$")
 	s.expectMetrics(`s{kind="consumer",state="reconciling"} 1`, `s{kind="classic",state="stable"} 0`, `_partitions_revoking{group="cart"} 2`,

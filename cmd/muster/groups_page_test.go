@@ -79,8 +79,18 @@ var pageScenes = []scene{
 // fleeting is what differs from run to run.
 var fleeting = regexp.MustCompile(`\d{4}-\d\d-\d\dT\S+ +\d+|- +\d+ +(node)|\b\d+m\d\ds\b|\b\d+(\.\d+)? ?m?s\b|\d\d:\d\d:\d\d\.\d+ rev=\d+|\(lease [0-9a-f]+\)|TIME +REVISION`)
 
+// withoutProgress removes what depends on how far the daemon has come in observing a group.
+func withoutProgress(text string) string {
+	return regexp.MustCompile(`(?m)^(lag \d+), .*`).ReplaceAllString(text, "$1")
+}
+
+// withoutLastMove is for the history of a coordinator, which is written after the move.
+func withoutLastMove(text string) string {
+	return regexp.MustCompile(`(?m)^last move .*\n`).ReplaceAllString(text, "")
+}
+
 func settled(text string) string {
-	text = fleeting.ReplaceAllString(text, "#$1")
+	text = fleeting.ReplaceAllString(withoutProgress(text), "#$1")
 	return regexp.MustCompile(` +`).ReplaceAllString(text, " ")
 }
 

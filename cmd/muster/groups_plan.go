@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,17 +41,32 @@ func verifyGroup(c *cli.Context) error {
 		if wait > 0 {
 			limited, cancel := context.WithTimeout(ctx, wait)
 			defer cancel()
-			v, bad, err = groups.VerifyUntil(limited, cl.store, cl.root, name)
-		} else {
-			limited, cancel := context.WithTimeout(ctx, callLimit)
-			defer cancel()
-			v, bad, err = groups.Verify(limited, cl.store, cl.root, name)
+			if v, bad, err = groups.VerifyUntil(limited, cl.store, cl.root, name); err != nil {
+				return err
+			}
 		}
+		limited, cancel := context.WithTimeout(ctx, callLimit)
+		defer cancel()
+		known, err := cl.withObserved(limited, name, func() (err error) {
+			if v == nil {
+				v, bad, err = groups.Verify(limited, cl.store, cl.root, name)
+			}
+			return err
+		})
 		if err != nil {
 			return err
 		}
 		cl.warn(bad)
-		err := show(c, v, func(w io.Writer) { printVerdict(w, c.App.ErrWriter, v) })
+		f := cmp.Or(known[name], &groups.Facts{})
+		err = show(c, struct {
+			*groups.Verdict
+			Stalls []groups.Stall `json:"stalls"` // nil if unknown
+		}{v, f.Stalls}, func(w io.Writer) {
+			if len(f.Troubles) > 0 && f.Troubles[0].Kind == groups.TroubleStalled {
+				say(c.App.ErrWriter, "%s", troubleText(name, f.Troubles[0], time.Now()))
+			}
+			printVerdict(w, c.App.ErrWriter, v)
+		})
 		if !v.Right {
 			err = errors.Join(err, fmt.Errorf("group %s is not in order, for %d reasons", name, len(v.Reasons)))
 		}

@@ -49,7 +49,7 @@ func Asked(tags *kmsg.Tags) (group string, asked bool) {
 
 // Tell puts the answer into the tags of a response, unless o knows nothing.
 func Tell(ctx context.Context, o *groups.Observer, group string, tags *kmsg.Tags) error {
-	if latest := o.Latest(); latest.At.IsZero() || latest.Err != nil {
+	if o.Latest().Outdated() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmLimit)

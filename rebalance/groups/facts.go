@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"encoding/json"
 	"slices"
 	"time"
 )
@@ -134,6 +135,9 @@ const (
 	TrendStandingStill Trend = "standing still"
 )
 
+// MarshalJSON writes null for an unknown trend.
+func (t Trend) MarshalJSON() ([]byte, error) { return json.Marshal(unlessZero(string(t))) }
+
 // Trouble is a reason why a group needs an operator.
 type Trouble struct {
 	Kind  TroubleKind `json:"kind"`
@@ -168,4 +172,12 @@ type Observation struct {
 	Omitted int       // groups beyond MaxObserved
 
 	polled time.Time // when the latest poll of the stalled groups began
+}
+
+// outdatedAfter is longer than an election in etcd takes.
+const outdatedAfter = 10 * time.Second
+
+// Outdated reports whether the Observer knows nothing yet, or has been failing for a while.
+func (o *Observation) Outdated() bool {
+	return o.At.IsZero() || o.Err != nil && time.Since(o.At) > outdatedAfter
 }

@@ -40,7 +40,7 @@ type lagSeries struct {
 
 func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
 	latest := c.latest()
-	if latest.Err != nil { // an old value would pass for a current one
+	if latest.Outdated() { // an old value would pass for a current one
 		return
 	}
 	var list []lagSeries

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/internal/observed"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+// lagFacts is the part of groups.Facts that list and describe add to their JSON.
+type lagFacts struct {
+	Ownerless  *int              `json:"ownerless"`
+	Lag        *int64            `json:"lag"`
+	LagPartial bool              `json:"lag_partial"`
+	Topics     []groups.TopicLag `json:"topics"`
+	groups.Progress
+	Troubles []groups.Trouble `json:"troubles"`
+}
+
+func newLagFacts(f *groups.Facts) lagFacts {
+	out := lagFacts{&f.Ownerless, f.Lag, f.LagPartial, f.Topics, f.Progress, f.Troubles}
+	if f.State == groups.StateUnknown {
+		out.Ownerless = nil
+	}
+	return out
+}
+
+// withObserved calls look, and returns what the daemons have observed of a group, or of all
+// groups if it is empty. It asks meanwhile, so that a silent daemon is waited for only once.
+func (cl *client) withObserved(ctx context.Context, group string, look func() error) (known map[string]*groups.Facts, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var asking sync.WaitGroup
+	asking.Go(func() { known = observed.Ask(ctx, cl.store, cl.root, group) })
+	if err = look(); err != nil {
+		cancel()
+	}
+	asking.Wait()
+	return known, err
+}
+
+func lagText(f *groups.Facts) string {
+	switch {
+	case f.LagPartial && f.Lag == nil:
+		return "unknown"
+	case f.LagPartial:
+		return fmt.Sprintf("%d+", *f.Lag)
+	}
+	return or(f.Lag, "-")
+}
+
+func lastCommitText(f *groups.Facts, now time.Time) string {
+	if f.LastCommit == nil && f.Observed != nil && f.Lag != nil {
+		return ">" + age(f.Observed, now)
+	}
+	return age(f.LastCommit, now)
+}
+
+// printFacts prints the lines of describe about lag, the last move and troubles.
+func printFacts(w io.Writer, f *groups.Facts, now time.Time) {
+	if f.Lag != nil {
+		text := "lag " + lagText(f)
+		if f.Trend != "" {
+			text += ", " + string(f.Trend)
+		}
+		if f.LastCommit != nil || f.Observed != nil {
+			text += ", last commit " + lastCommitText(f, now) + " ago"
+		}
+		say(w, "%s", text)
+	}
+	if m := f.LastMove; m != nil {
+		say(w, "last move %s ago: %s", age(&m.Time, now), m.Cause)
+	}
+	for _, t := range f.Troubles {
+		switch t.Kind { // other lines explain the others
+		case groups.TroubleStalled, groups.TroubleNoMembers, groups.TroublePastEnd, groups.TroubleFallingBehind:
+			say(w, "%s", troubleText(f.Group, t, now))
+		}
+	}
+}
+
+func troubleText(group string, t groups.Trouble, now time.Time) string {
+	return fmt.Sprintf("group %s %s, for %s: %s", group, t.What, age(&t.Since, now), cmp.Or(t.Why, "see: muster groups describe"))
+}

@@ -1,0 +1,24 @@
+package inspect
+
+import (
+	"time"
+
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// checkStalls reports each group once. It needs no second look, because a daemon has
+// watched the partitions for longer than that would.
+func (c *checker) checkStalls() {
+	for name, facts := range c.probes.observed {
+		for _, t := range facts.Troubles {
+			if t.Kind != groups.TroubleStalled || len(facts.Stalls) == 0 {
+				continue
+			}
+			f := c.find(CodePartitionStalled, registry.KV{Key: c.root.Group(name).Prefix()},
+				"owned, behind, and not moving since "+t.Since.UTC().Format(time.RFC3339)+": "+t.Why)
+			s := facts.Stalls[0]
+			f.Group, f.Member, f.Topic, f.Partition = &name, &s.Member, &s.Topic, &s.Partition
+		}
+	}
+}

@@ -1,0 +1,167 @@
+package groups_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+const registration = `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1"}`
+
+func observe(t *testing.T, st registry.Store) *groups.Observer {
+	o := groups.NewObserver()
+	var running sync.WaitGroup
+	running.Go(func() { o.Run(t.Context(), groups.ObserverOptions{Store: st, Root: root}) })
+	t.Cleanup(running.Wait)
+	return o
+}
+
+func remove(t *testing.T, st registry.Store, prefix string) {
+	t.Helper()
+	if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{{Kind: registry.OpDelete, Key: prefix, Prefix: true}}}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestObserverAgreesWithDescribeAndSurvey(t *testing.T) {
+	for _, seed := range soak.Seeds(t, soak.Choose(10, 500)) {
+		bubble.Test(t, func(t *testing.T) {
+			st, r := memory.New(), rand.New(rand.NewPCG(seed, 0))
+			o := observe(t, st)
+			for range 5 {
+				for range 30 {
+					changeSomething(t, st, r)
+					time.Sleep(time.Duration(r.IntN(3)*r.IntN(800)) * time.Millisecond)
+				}
+				st.HoldWatches(false)
+				time.Sleep(20 * time.Second)
+				surveyed, _, err := groups.Survey(t.Context(), st, root, nil, nil)
+				if latest := o.Latest(); err != nil || latest.Err != nil || len(latest.Groups) != len(surveyed) {
+					t.Fatalf("seed %d: %v, %v; %d groups, want %d", seed, err, latest.Err, len(latest.Groups), len(surveyed))
+				}
+				for _, s := range surveyed {
+					d, _, _ := groups.Describe(t.Context(), st, root, s.Facts.Group, nil, nil)
+					want, listed, got := timeless(d), timeless(s.Facts.Description), timeless(o.Current(t.Context(), d.Group)[0].Description)
+					if got != want || listed != want {
+						t.Fatalf("seed %d:\nobserved %s\n  listed %s\n    want %s", seed, got, listed, want)
+					}
+				}
+			}
+		})
+	}
+}
+
+func timeless(d *groups.Description) string {
+	copied := *d
+	copied.Revision = 0
+	text, _ := json.Marshal(copied)
+	return string(text)
+}
+
+func changeSomething(t *testing.T, st *memory.Store, r *rand.Rand) {
+	g, member := root.Group([]string{"a", "a b", "ab"}[r.IntN(3)]), fmt.Sprint("m", r.IntN(2))
+	p := registry.Partition{Topic: "t", Home: 1, Number: r.Int32N(3)}
+	switch r.IntN(14) {
+	case 0:
+		put(t, st, root.Topic("t"), []string{`{"version":1,"partitions":{"0":[1]}}`, `{"version":1,"partitions":{"0":[1],"1":[1]}}`}[r.IntN(2)])
+	case 1:
+		remove(t, st, root.Topic("t"))
+	case 2:
+		put(t, st, g.ID(member), registration)
+	case 3:
+		put(t, st, g.ID(member), `{"version":1,"subscription":{"t.*":1},"pattern":"white_list","timestamp":"1"}`)
+	case 4:
+		remove(t, st, g.ID(member))
+	case 5:
+		put(t, st, g.Owner(p), member+"-0")
+	case 6:
+		remove(t, st, g.Owner(p))
+	case 7, 8:
+		put(t, st, g.Offset(p), fmt.Sprint(r.IntN(100)))
+	case 9:
+		remove(t, st, g.Offsets())
+	case 10:
+		remove(t, st, g.Prefix())
+	case 11:
+		put(t, st, g.Migration(), `{"version":1,"phase":"`+[]string{"registry", "topic"}[r.IntN(2)]+`"}`)
+	case 12:
+		st.HoldWatches(r.IntN(2) == 0)
+	case 13:
+		st.Compact(st.Revision())
+	}
+}
+
+func TestObserverTellsSubscribers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st := memory.New()
+		put(t, st, root.Topic("t"), `{"version":1,"partitions":{"0":[1]}}`)
+		put(t, st, root.Group("quiet").ID("a"), registration)
+		put(t, st, root.Group("quiet").Owners()+"t/1-0", "a-0")
+		put(t, st, root.Group("g").ID("a"), registration)
+		o := observe(t, st)
+		changed, cancel := o.Subscribe("g")
+		defer cancel()
+		within := func(limit time.Duration, what string, done func(*groups.Observation) bool) *groups.Observation {
+			t.Helper()
+			for deadline := time.After(limit); ; {
+				select {
+				case <-changed:
+					if latest := o.Latest(); done(latest) {
+						return latest
+					}
+				case <-deadline:
+					t.Fatalf("%s: not within %s: %+v", what, limit, o.Latest())
+				}
+			}
+		}
+		first := within(time.Second, "the first list", func(l *groups.Observation) bool { return !l.At.IsZero() })
+		if len(first.Groups) != 2 || first.Groups[0].Moves == nil || first.Groups[1].Moves != nil {
+			t.Fatalf("want both groups, and the moves of the first: %+v", first.Groups)
+		}
+		within(12*time.Second, "the trouble", func(l *groups.Observation) bool { return len(l.Groups[0].Troubles) == 1 })
+		put(t, st, root.Group("g").Owners()+"t/1-0", "a-0")
+		second := within(100*time.Millisecond, "the claim", func(l *groups.Observation) bool { return l.Groups[0].Owned == 1 })
+		if len(second.Groups[0].Troubles) > 0 || second.Groups[1] != first.Groups[1] {
+			t.Errorf("want no trouble, and the same facts of the quiet group: %+v", second.Groups)
+		}
+		st.SetHooks(memory.Hooks{Before: func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }})
+		silent := within(5*time.Second, "the outage", func(l *groups.Observation) bool { return l.Err != nil })
+		if !errors.Is(silent.Err, context.DeadlineExceeded) || !slices.Equal(silent.Groups, second.Groups) {
+			t.Errorf("want the old facts: %+v", silent)
+		}
+		st.SetHooks(memory.Hooks{})
+		within(5*time.Second, "the recovery", func(l *groups.Observation) bool { return l.Err == nil && l.At.After(silent.At) })
+	})
+}
+
+func TestObserverPrefersGroupsWithMembers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow with the race detector")
+	}
+	bubble.Test(t, func(t *testing.T) {
+		st := memory.New()
+		for i := range groups.MaxObserved + 10 {
+			put(t, st, root.Group(fmt.Sprintf("g%05d", i)).Migration(), `{"version":1,"phase":"topic"}`)
+		}
+		o := observe(t, st)
+		time.Sleep(time.Second)
+		put(t, st, root.Group("zz").ID("a"), registration)
+		remove(t, st, root.Group(fmt.Sprintf("g%05d", groups.MaxObserved+5)).Prefix())
+		time.Sleep(15 * time.Second)
+		if l := o.Latest(); len(l.Groups) != groups.MaxObserved || l.Omitted != 10 || l.Groups[0].Group != "zz" {
+			t.Errorf("%d groups, %d omitted", len(l.Groups), l.Omitted)
+		}
+	})
+}

@@ -1,0 +1,265 @@
+package groups
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/offsets/groupapi"
+)
+
+// flow is a partition with a producer and a consumer, in whole seconds.
+type flow struct {
+	produce, consume int64 // records in a second
+	commitEvery      int
+	unowned          bool
+
+	end, read, committed int64
+}
+
+// flows is a group with a partition for each flow, as a census would judge it.
+type flows struct {
+	list      []*flow
+	pollEvery int
+	second    int
+	progress  progress
+	troubles  troubles
+	facts     *Facts
+}
+
+func newFlows(pollEvery int, list ...*flow) *flows {
+	g := &flows{list: list, pollEvery: pollEvery}
+	g.poll()
+	return g
+}
+
+func (g *flows) now() time.Time { return time.Unix(1e9+int64(g.second), 0) }
+
+func (g *flows) run(seconds int, each ...func()) *Facts {
+	for range seconds {
+		g.second++
+		for _, f := range g.list {
+			f.end += f.produce
+			if f.read = min(f.read+f.consume, f.end); g.second%max(f.commitEvery, 1) == 0 {
+				f.committed = f.read
+			}
+		}
+		if g.second%g.pollEvery == 0 {
+			g.poll()
+			for _, f := range each {
+				f()
+			}
+		}
+	}
+	return g.facts
+}
+
+func (g *flows) poll() {
+	d := &Description{Group: "g", State: StateEmpty}
+	for i, f := range g.list {
+		r := Row{Topic: "t", Partition: int32(i), Offset: new(f.committed), LogEnd: new(f.end), Lag: new(f.end - f.committed)}
+		if !f.unowned {
+			r.Owner, r.Member, d.State, d.Members = new("a-0"), new("a"), StateStable, []Member{{ID: "a"}}
+		}
+		d.Partitions = append(d.Partitions, r)
+	}
+	g.facts = d.Facts()
+	g.progress.step(g.now(), g.facts, nil)
+	g.facts.Progress = g.progress.report(g.facts)
+	g.facts.Troubles = g.troubles.step(g.now(), g.facts, symptoms())
+}
+
+func (g *flows) expect(t *testing.T, seconds int, want string) {
+	t.Helper()
+	f := g.run(seconds)
+	got := string(f.Trend)
+	for _, trouble := range f.Troubles {
+		got += " " + string(trouble.Kind)
+	}
+	if got != want {
+		t.Fatalf("second %d, lag %d: %q, want %q", g.second, *f.Lag, got, want)
+	}
+}
+
+func TestTrendsFollowAConsumerThatSlowsDownAndRecovers(t *testing.T) {
+	f := &flow{produce: 100, consume: 1000, commitEvery: 5}
+	g := newFlows(1, f)
+	g.expect(t, 20, "caught up")
+	g.expect(t, 4, "keeping up")
+	f.consume = 40
+	g.expect(t, 16, "falling behind")
+	g.expect(t, 70, "falling behind falling_behind")
+	f.consume = 100
+	g.expect(t, 30, "keeping up")
+	f.consume = 200
+	g.expect(t, 15, "catching up")
+	g.expect(t, 100, "caught up")
+}
+
+func TestABacklogIsCaughtUpFromTheSecondCommit(t *testing.T) {
+	g := newFlows(1, &flow{consume: 1000, end: 1e9})
+	g.expect(t, 0, "")
+	g.expect(t, 1, "catching up")
+	g.expect(t, 600, "catching up")
+}
+
+func TestAStallNeeds30Seconds(t *testing.T) {
+	f := &flow{produce: 10, consume: 10}
+	g := newFlows(1, f, &flow{})
+	g.expect(t, 100, "caught up")
+	f.consume = 0
+	g.expect(t, 10, "keeping up")
+	g.expect(t, 1, "standing still")
+	g.expect(t, 19, "standing still")
+	g.expect(t, 1, "standing still stalled")
+	want := Trouble{TroubleStalled, "is owned, behind, and not moving", "no commit from a for t/0; lag 310", g.now().Add(-30 * time.Second)}
+	if got := g.facts; got.Troubles[0] != want || len(got.Stalls) != 1 || !got.LastCommit.Equal(g.now().Add(-31*time.Second)) {
+		t.Errorf("%+v", got)
+	}
+	f.consume = 1000
+	g.expect(t, 1, "caught up")
+}
+
+func TestAStallNeedsTwiceTheUsualInterval(t *testing.T) {
+	f := &flow{produce: 10, consume: 10, commitEvery: 60}
+	g := newFlows(1, f)
+	g.run(60)
+	g.run(600, func() {
+		if len(g.facts.Troubles) > 0 || g.facts.Trend == TrendStandingStill {
+			t.Fatalf("second %d: %+v", g.second, g.facts)
+		}
+	})
+	f.consume = 0
+	g.expect(t, 115, "keeping up")
+	g.expect(t, 5, "standing still stalled")
+}
+
+func TestQuietTimeNeitherCausesNorHidesAStall(t *testing.T) {
+	f := &flow{consume: 10, commitEvery: 5}
+	g := newFlows(1, f)
+	for range 10 {
+		g.run(3600)
+		f.end++
+		g.run(5, func() {
+			if len(g.facts.Troubles) > 0 {
+				t.Fatalf("%+v", g.facts)
+			}
+		})
+	}
+	f.consume, f.end = 0, f.end+1
+	g.expect(t, 31, "standing still stalled")
+}
+
+func TestOnlyOwnedTimeCountsForAStall(t *testing.T) {
+	f := &flow{end: 100, unowned: true}
+	g := newFlows(1, f)
+	g.expect(t, 3600, "standing still") // it has never had members
+	for range 3 {                       // a crash loop
+		f.unowned = false
+		g.expect(t, 10, "standing still")
+		f.unowned = true
+		g.expect(t, 5, "standing still")
+	}
+	f.unowned = false
+	g.expect(t, 4, "standing still stalled")
+	f.unowned = true
+	g.expect(t, 31, "standing still no_members")
+	g.expect(t, int(abandonedAfter.Seconds()), "standing still")
+}
+
+func TestOneStalledPartitionAmongMovingOnes(t *testing.T) {
+	g := newFlows(3, &flow{produce: 1000, consume: 1000}, &flow{end: 1})
+	g.expect(t, 33, "keeping up stalled")
+	if s := g.facts.Stalls; len(s) != 1 || s[0].Partition != 1 || s[0].Lag != 1 {
+		t.Errorf("%+v", s)
+	}
+}
+
+func TestAConsumerThatKeepsUpNeverNeedsHelp(t *testing.T) {
+	seed := soak.Seed(t)
+	for run := range 300 {
+		r := rand.New(rand.NewPCG(uint64(seed), uint64(run)))
+		var list []*flow
+		every := 1 + r.IntN(20)
+		for range 1 + r.IntN(4) {
+			list = append(list, &flow{consume: 1e6, commitEvery: every})
+		}
+		g := newFlows(1+r.IntN(6), list...)
+		g.run(1000, func() {
+			if len(g.facts.Troubles) > 0 {
+				t.Fatalf("run %d, second %d: %+v", run, g.second, g.facts)
+			}
+			list[r.IntN(len(list))].produce = r.Int64N(1000) * r.Int64N(2)
+		})
+	}
+}
+
+func TestTheTopicTellsTheTimeOfACommit(t *testing.T) {
+	now, at := time.Unix(1e9, 0), time.Unix(1e9-500, 0)
+	f := (&Description{Partitions: []Row{{Topic: "t", Offset: new(int64(7)), Lag: new(int64(1))}}}).Facts()
+	var inTopic, inRegistry progress
+	inTopic.step(now, f, map[groupapi.Partition]groupapi.Offset{{Topic: "t"}: {Offset: 7, At: &at}})
+	inTopic.step(now, f, map[groupapi.Partition]groupapi.Offset{{Topic: "t"}: {Offset: 7, At: &now}}) // the same offset again
+	inRegistry.step(now, f, nil)
+	if a, b := inTopic.report(f), inRegistry.report(f); !a.LastCommit.Equal(at) || b.LastCommit != nil || !b.Observed.Equal(now) {
+		t.Errorf("%+v, %+v", a, b)
+	}
+}
+
+func TestTroublesOfADescription(t *testing.T) {
+	members := []Member{{ID: "a"}}
+	row := func(s Standing) []Row { return []Row{{Topic: "t", Standing: s, Why: new("because")}} }
+	for _, c := range []struct {
+		d     Description
+		after time.Duration
+		want  string
+	}{
+		{Description{State: StateUnknown, Classic: &Classic{Error: new("down")}}, 10, "has a coordinator that does not answer: down"},
+		{Description{Members: members, TopicError: new("down"), Partitions: []Row{{OffsetUnknown: true}}}, 10, "has a coordinator that does not answer: down"},
+		{Description{Members: members, Partitions: []Row{{Topic: "t", Offset: new(int64(1)), endUnknown: true}}}, 10, "reads from a broker that does not answer: the end of t/0 is unknown"},
+		{Description{State: StateShared, Partitions: row(StandingShared)}, 10, "has partitions with several owners: t/0: because"},
+		{Description{State: StateRefused, Refusal: new("because")}, 0, "cannot be divided among its members: because"},
+		{Description{State: StateOwnerless, Partitions: row(StandingOwnerless)}, 10, "has partitions without an owner: t/0: because"},
+		{Description{State: StateMoving, Partitions: row(StandingMoving)}, 30, "does not finish its rebalance: t/0: because"},
+		{Description{State: StateMoving, Consumer: &Consumer{Rebalance: new("waiting")}}, 30, "does not finish its rebalance: waiting"},
+		{Description{Partitions: []Row{{Topic: "t", Lag: new(int64(-1))}}}, 10, "has an offset past the end of the log: t/0: the log has lost records, or the offset is from another log"},
+		{Description{Waiting: []string{"topic odrers does not exist"}}, 0, "waits for a topic that does not exist: topic odrers does not exist"},
+	} {
+		var seen troubles
+		start, grace := time.Unix(1e9, 0), c.after*time.Second
+		step := func(d *Description, after time.Duration) []Trouble { return seen.step(start.Add(after), d.Facts(), symptoms()) }
+		step(&c.d, -time.Hour)
+		step(&Description{}, -time.Second) // it has passed, so the wait starts again
+		if step(&c.d, 0); grace > 0 && len(step(&c.d, grace-1)) > 0 {
+			t.Errorf("%s: too early", c.want)
+		}
+		if got := step(&c.d, grace); len(got) != 1 || got[0].What+": "+got[0].Why != c.want || !got[0].Since.Equal(start) {
+			t.Errorf("%+v, want %s", got, c.want)
+		}
+	}
+}
+
+func TestWorstFirst(t *testing.T) {
+	var want []*Facts
+	add := func(members int, lag int64, trend Trend, troubles ...Trouble) {
+		want = append(want, &Facts{Group: fmt.Sprint(99 - len(want)), Members: members, Lag: &lag, Progress: Progress{Trend: trend}, Troubles: troubles})
+	}
+	add(1, 5, TrendStandingStill, Trouble{Kind: TroubleStalled})
+	add(1, 900, TrendKeepingUp, Trouble{Kind: TroubleMissingTopic})
+	add(1, 1, TrendStandingStill)
+	add(1, 900, TrendFallingBehind)
+	add(1, 1e6, TrendCatchingUp)
+	add(1, 1e3, TrendCatchingUp)
+	add(1, 0, TrendCaughtUp)
+	add(0, 1e9, TrendStandingStill)
+	got := slices.Clone(want)
+	slices.Reverse(got)
+	if worstFirst(got, symptoms()); !slices.Equal(got, want) {
+		for _, f := range got {
+			t.Error(f.Group, f.Trend)
+		}
+	}
+}
