@@ -374,6 +374,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	dial(t, d).commit(0, "both", at{topic: "t"})
 	eventually(t, func() string {
 		for series, want := range map[string]float64{`muster_group_members{group="g"}`: 1, `muster_group_partitions_ownerless{group="g"}`: 2,
+			`muster_group_partitions_stalled{group="idle",topic="t"}`: 0,
 			`muster_log_dirty_bytes{partition="0",topic="compacted"}`: 0, `muster_offset_dual_commits_total{stored="both"}`: 1} {
 			if n, ok := sample(t, d.HTTPAddress(), series); n != want || !ok {
 				return fmt.Sprintf("%s is %v, want %v", series, n, want)
@@ -385,8 +386,8 @@ func TestMetricsAreDocumented(t *testing.T) {
 	if status != http.StatusOK {
 		t.Fatal(page)
 	}
-	if strings.Contains(page, `group="idle"`) {
-		t.Error("a group of which there are only offsets is shown")
+	if strings.Count(page, `group="idle"`) != 2 {
+		t.Error("a group of which there are only offsets must have its lag and its stalls, and nothing else")
 	}
 	docs, shown := documented(t), exposed(page)
 	for name, what := range docs {
