@@ -142,7 +142,7 @@ func TestCompletion(t *testing.T) {
 	}
 	for line, want := range map[string]string{
 		"-o json group des": "describe", "groups ls -o c": "csv", "topics ls -o c": "", "help topics cr": "create",
-		"completion z": "zsh", "run -- ls --": "", "server --config ": "", "doc": "doctor", "get gr": "groups",
+		"completion z": "zsh", "demo join k": "kill", "run -- ls --": "", "server --config ": "", "doc": "doctor", "get gr": "groups",
 	} {
 		if got := strings.Join(offers(line), " "); got != want {
 			t.Errorf("%q: offered %q, want %q", line, got, want)
@@ -174,6 +174,8 @@ func TestUsageHints(t *testing.T) {
 		"groups --delete --group g --topic one": "no flag --topic",
 		"produce a -t b":                        "one topic",
 		"topics list --\x1b[2J":                 `--\x1b[2J`,
+		"demo join kil":                         `no scene "kil": want join, leave, kill,`,
+		"demo --pause -1s":                      "--pause -1s: want 0 or more",
 		"completion csh":                        "bash, zsh or fish",
 	} {
 		if status, _, stderr := call(t, strings.Fields(line)...); status != 2 || !strings.Contains(stderr, want) {

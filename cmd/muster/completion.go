@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/internal/demo"
 )
 
 // completionScripts ask the binary for candidates, so they stay right after an upgrade.
@@ -87,6 +89,10 @@ func completions(before []string, last string) (words []string) {
 	case strings.HasPrefix(last, "-"):
 		for _, name := range flagNames(l.command) {
 			words = append(words, "--"+name)
+		}
+	case l.command.Name == "demo":
+		for _, scene := range demo.Scenes() {
+			words = append(words, scene.Name)
 		}
 	case len(l.args) > 0:
 	case l.command.Name == "completion":

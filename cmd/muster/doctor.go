@@ -126,9 +126,11 @@ func repair(ctx context.Context, c *cli.Context, d *inspect.Doctor, r *inspect.R
 	return d.Repair(ctx, r, indexes)
 }
 
-// saysYes reads a line. A terminal that nobody types at does not hold up a signal:
+func saysYes(ctx context.Context, from io.Reader) bool { return readAnswer(ctx, from) == "yes" }
+
+// readAnswer reads a line. A terminal that nobody types at does not hold up a signal:
 // the read is then left to the end of the process.
-func saysYes(ctx context.Context, from io.Reader) bool {
+func readAnswer(ctx context.Context, from io.Reader) string {
 	line := make(chan string, 1)
 	go func() {
 		text, _ := bufio.NewReader(from).ReadString('\n')
@@ -136,9 +138,9 @@ func saysYes(ctx context.Context, from io.Reader) bool {
 	}()
 	select {
 	case text := <-line:
-		return text == "yes"
+		return text
 	case <-ctx.Done():
-		return false
+		return ""
 	}
 }
 

@@ -53,8 +53,9 @@ func TestMain(m *testing.M) {
 }
 
 // asMuster in the environment has the test binary be the command itself, for tests
-// with processes that are stopped and killed.
-const asMuster = "MUSTER_TEST_AS_MUSTER"
+// with processes that are stopped and killed. It does not begin with MUSTER_, because
+// muster demo hides such variables from its children.
+const asMuster = "TEST_AS_MUSTER"
 
 var liveDir string
 

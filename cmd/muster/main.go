@@ -130,6 +130,8 @@ func rootCommand() *cli.Command {
   help COMMAND         COMMAND --help`,
 		Subcommands: []*cli.Command{
 			serverCommand(),
+			demoCommand(),
+			demoChildCommand(),
 			topicsCommand(),
 			produceCommand(),
 			consumeCommand(),

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-io/muster/internal/safetext"
 )
 
-// askOnTerminal is like ask, with stdout on a terminal of 80 columns.
-func askOnTerminal(t *testing.T, args ...string) string {
+// openTerminal returns both sides of a terminal of 80 columns. The caller closes tty.
+func openTerminal(t *testing.T) (master, tty *os.File) {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
@@ -25,7 +25,7 @@ func askOnTerminal(t *testing.T, args ...string) string {
 		}
 		t.Skipf("no terminal: %v", err)
 	}
-	defer master.Close()
+	t.Cleanup(func() { master.Close() })
 	check := func(err error) {
 		if err != nil {
 			t.Fatal(err)
@@ -36,8 +36,15 @@ func askOnTerminal(t *testing.T, args ...string) string {
 	check(unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: 24, Col: 80}))
 	n, err := unix.IoctlGetUint32(fd, unix.TIOCGPTN)
 	check(err)
-	tty, err := os.OpenFile(fmt.Sprint("/dev/pts/", n), os.O_WRONLY|unix.O_NOCTTY, 0)
+	tty, err = os.OpenFile(fmt.Sprint("/dev/pts/", n), os.O_RDWR|unix.O_NOCTTY, 0)
 	check(err)
+	return master, tty
+}
+
+// askOnTerminal is like ask, with stdout on a terminal of 80 columns.
+func askOnTerminal(t *testing.T, args ...string) string {
+	t.Helper()
+	master, tty := openTerminal(t)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -1,4 +1,4 @@
-// Package freeport finds TCP ports for servers that tests start, and start again:
+// Package freeport finds TCP ports for servers that tests and muster demo start:
 // ports that nobody else is given while the server is down.
 package freeport
 
