@@ -252,8 +252,11 @@ func (c *treeCheck) group(group, topic string, h homes, consumers ...string) {
 			c.t.Errorf("%s is under lease %x, want that of the registration, %x", store.Key, store.Lease, leases[id+"-0"])
 		}
 	}
-	for key := range c.left {
-		if strings.HasPrefix(key, base+"/history/") {
+	for key, kv := range c.left {
+		if strings.HasPrefix(key, base+"/history/") && strings.Contains(string(kv.Value), `"departure":`) {
+			c.record(key, false, map[string]any{"version": 1.0, "timestamp": millis, "member": matches(anyText), "action": "released",
+				"reason": matches(anyText), "strategy": "", "departure": matches(anyText)})
+		} else if strings.HasPrefix(key, base+"/history/") {
 			c.record(key, false, map[string]any{"version": 1.0, "timestamp": millis, "member": matches(anyText), "action": matches(actionText),
 				"partitions": func(v any) bool { m, ok := v.(map[string]any); return ok && len(m) > 0 }, "reason": matches(anyText),
 				"strategy": "range", "snapshot": matches(decimalText)})

@@ -123,6 +123,11 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	if over && l.Revision >= f.released.Revision {
 		f.released = Line{}
 	}
+	if l.Kind == KindReleased && l.Reason == nil && l.Member != nil && f.hasLeft(l) {
+		// A ZooKeeper member's entry precedes the revocation that deletes its owner keys.
+		l.Reason = new(cause.Clause{Member: *l.Member, Text: cause.Left}.String())
+		l.Text += ": " + *l.Reason
+	}
 	if l.Reason == nil || l.Group == nil || l.Kind == "rebalanced" {
 		return l
 	}
@@ -157,6 +162,13 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 		l.Text, l.Reason = l.Text[:i]+reason+l.Text[i+len(*l.Reason):], &reason
 	}
 	return l
+}
+
+func (f *fates) hasLeft(l Line) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m := f.members[memberOf{*l.Group, *l.Member}]
+	return m != nil && !m.past && m.since < l.Revision && m.text == cause.Left
 }
 
 // await returns how the member went of which a line says that it is gone or has died.

@@ -14,7 +14,7 @@ const repeatAfter = time.Minute
 
 // registryMoves is MovesOf for the entries of members in the registry.
 func registryMoves(entries []Entry) []GroupMove {
-	m := mover{latest: map[string]mention{}, last: map[PartitionName]*step{}}
+	m := mover{latest: map[string]mention{}, deaths: map[string]int{}, last: map[PartitionName]*step{}}
 	for _, e := range entries {
 		m.add(e)
 	}
@@ -53,6 +53,7 @@ type mention struct {
 type mover struct {
 	drafts  []draft
 	latest  map[string]mention // by member
+	deaths  map[string]int     // the move of each member's latest death
 	last    map[PartitionName]*step
 	untimed []int     // moves without a time so far
 	seen    time.Time // of the previous entry
@@ -104,14 +105,9 @@ func (m *mover) moveOf(e Entry) int {
 	move, next := -1, len(m.drafts)
 	clauses := cause.Parse(text, e.Member)
 	for _, c := range clauses {
-		if c.Member == "" {
-			continue
+		if c.Member != "" {
+			move = max(move, m.moveOfMember(e, c))
 		}
-		// An entry without partitions is the first about a departure.
-		if m.latest[c.Member].text != c.Text || len(e.Partitions) == 0 {
-			m.latest[c.Member] = mention{c.Text, next}
-		}
-		move = max(move, m.latest[c.Member].move)
 	}
 	if move < 0 {
 		move = m.moveOfText(e, text)
@@ -121,6 +117,22 @@ func (m *mover) moveOf(e Entry) int {
 		m.untimed = append(m.untimed, move)
 	}
 	return move
+}
+
+// moveOfMember is moveOf for what a cause says of one member.
+func (m *mover) moveOfMember(e Entry, c cause.Clause) int {
+	// A death begins with its own row. Others may still react after the id has joined again.
+	if move, known := m.deaths[c.Member]; known && c.IsDeath() && e.Member != c.Member {
+		return move
+	}
+	// An entry without partitions is the first about a departure.
+	if m.latest[c.Member].text != c.Text || len(e.Partitions) == 0 {
+		m.latest[c.Member] = mention{c.Text, len(m.drafts)}
+	}
+	if c.IsDeath() {
+		m.deaths[c.Member] = m.latest[c.Member].move
+	}
+	return m.latest[c.Member].move
 }
 
 // moveOfText is moveOf for a cause that names no member, such as a new topic.

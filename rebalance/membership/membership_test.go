@@ -189,6 +189,9 @@ func TestLeftBehind(t *testing.T) {
 		if got := m.story(); got != "begin 0, lost 0: session lost" {
 			t.Errorf("told: %s", got)
 		}
+		if moves := a.moves(); len(moves) != 2 || moves[1].Cause != "c1 left" {
+			t.Errorf("moves: %+v", moves)
+		}
 		a.nothingLeft()
 	})
 }

@@ -147,3 +147,37 @@ func TestOverlappingMovesLeadToTheOwners(t *testing.T) {
 		})
 	}
 }
+
+// The record of a departure must not keep a group that never had a partition.
+func TestLeavingWithoutATopicLeavesNoKey(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		m := a.join(membership.Config{ID: "c1"}, nil)
+		time.Sleep(time.Second)
+		m.leave()
+		if left := a.list(a.group.Prefix()); len(left) > 0 {
+			t.Errorf("%s is left behind", left[0].Key)
+		}
+	})
+}
+
+// fullStore refuses the transactions that write a departure.
+type fullStore struct{ registry.Store }
+
+func (s fullStore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if slices.ContainsFunc(t.Then, func(op registry.Op) bool { return strings.Contains(string(op.Value), `"departure"`) }) {
+		return registry.TxnResult{}, registry.ErrNoSpace
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func TestLeavingNeedsNoSpace(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.topic("t", 1)
+		m := a.join(membership.Config{Store: fullStore{a.st}, ID: "c1"}, nil)
+		a.ownedAs(time.Second, "t/0:c1-0")
+		m.leave()
+		a.nothingLeft()
+	})
+}

@@ -1,0 +1,77 @@
+//go:build linux
+
+package vigil
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+func TestRecordOfADeath(t *testing.T) {
+	group := registry.Root("").Group("g")
+	for name, c := range map[string]struct {
+		entries, want int
+		returned      bool
+	}{
+		"it is added":              {entries: 1, want: 2},
+		"the history is bounded":   {entries: historyKept + 5, want: historyKept},
+		"the group has no history": {},
+		"the id is in use again":   {entries: 1, want: 1, returned: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			st := memory.New()
+			put := func(op registry.Op) {
+				_, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{op}})
+				must(t, err)
+			}
+			for i := range c.entries {
+				put(cause.Departure(group, "x", cause.Left, time.UnixMilli(int64(i))))
+			}
+			if c.returned {
+				put(registry.Put(key("a:1"), nil, 0))
+			}
+			s := &Server{o: ServerOptions{Store: st, call: patience}, log: slog.New(slog.DiscardHandler)}
+			s.record([]session{{key: key("a:1")}}, time.UnixMilli(5000))
+			list, _, err := registry.ReadHistory(t.Context(), st, group)
+			must(t, err)
+			found := slices.ContainsFunc(list, func(e registry.HistoryEntry) bool {
+				return e.Member == "a:1" && e.Time == "5000" && e.Departure == cause.DiedWatched
+			})
+			if len(list) != c.want || found != (c.entries > 0 && !c.returned) {
+				t.Errorf("%d entries, want %d; the death is among them: %t", len(list), c.want, found)
+			}
+		})
+	}
+}
+
+// stuckHistory is a store that does not answer for the history until free is closed.
+type stuckHistory struct {
+	registry.Store
+	free chan struct{}
+}
+
+func (s stuckHistory) Range(context.Context, registry.RangeRequest) (registry.RangeResult, error) {
+	<-s.free
+	return registry.RangeResult{}, registry.ErrPermission
+}
+
+func TestRevocationDoesNotWaitForTheRecord(t *testing.T) {
+	f := newFixture(t)
+	st := stuckHistory{f.st, make(chan struct{})}
+	defer close(st.free)
+	f.serve(func(o *ServerOptions) { o.Store = st })
+	for _, id := range []string{"one", "two"} {
+		c := f.child(t, id)
+		c.says("watched by 1")
+		c.signal(syscall.SIGKILL)
+		f.gone(id + "0")
+	}
+}
