@@ -72,7 +72,7 @@ func TestMovesOfKafkaClients(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newConsumerStage(t)
-			a := s.reader("a", c.opts...)
+			s.reader("a", c.opts...)
 			s.awaitMove(1, "A joined", "nobody to A: 4")
 			b := s.reader("b", c.opts...)
 			s.awaitMove(2, "B joined", c.joined...)
@@ -82,9 +82,11 @@ func TestMovesOfKafkaClients(t *testing.T) {
 			b = s.reader("b", append(c.opts, kgo.InstanceID("pod"))...)
 			s.awaitMove(4, "C joined", strings.Split(strings.ReplaceAll(strings.Join(c.joined, ","), "B", "C"), ",")...)
 			b.Close()
+			await := s.watch("groups watch g")
 			restarted := time.Now().Truncate(time.Millisecond)
 			s.reader("b", append(c.opts, kgo.InstanceID("pod"))...)
 			s.awaitMove(5, "D restarted", "C to D: 2")
+			await(`no rebalance: \S+ restarted`)
 
 			if rows := strings.Count(s.expect("groups history g", 0), " rebalanced "); rows != 2*c.rowsAfterJoin {
 				t.Errorf("the history has %d rows, want %d", rows, 2*c.rowsAfterJoin)
@@ -94,7 +96,6 @@ func TestMovesOfKafkaClients(t *testing.T) {
 					t.Errorf("%s joined at %v, and the restart was at %v", m.ID, m.Since, restarted)
 				}
 			}
-			a.Close()
 		})
 	}
 }

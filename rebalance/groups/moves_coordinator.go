@@ -22,13 +22,12 @@ func foldRestarts(entries past) (list past) {
 
 // coordinatorMoves is MovesOf for the entries of a coordinator.
 func coordinatorMoves(entries []Entry) (moves []GroupMove) {
-	first := -1 // the move that a further round continues
 	for _, e := range entries {
-		if m := coordinatorMove(e); e.record != nil && e.record.Continues && first >= 0 {
-			moves[first].Handovers = append(moves[first].Handovers, m.Handovers...)
-			moves[first].Partial = moves[first].Partial || m.Partial
+		if m := coordinatorMove(e); e.record != nil && e.record.Continues && len(moves) > 0 {
+			last := &moves[len(moves)-1]
+			last.Handovers, last.Partial = append(last.Handovers, m.Handovers...), last.Partial || m.Partial
 		} else {
-			first, moves = len(moves), append(moves, m)
+			moves = append(moves, m)
 		}
 		for _, restart := range e.restarts {
 			moves = append(moves, coordinatorMove(restart))

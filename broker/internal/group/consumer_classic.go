@@ -66,6 +66,7 @@ func (s *step) followName(t assignor.Topic) {
 				if mb.classic != nil && c.names[p.Topic] == t.Name && p.Number < t.Partitions && c.owners[next] == nil {
 					delete(c.owners, p.partition)
 					c.owners[next], list[i].partition = mb, next
+					s.start(topicPartition{t.Name, p.Number}, mb.id)
 					s.touch(grouprecord.TypeCurrent, mb.id)
 				}
 			}

@@ -397,6 +397,7 @@ func (w *mixedWorld) checkSettled() {
 	if slices.Sort(running); !slices.Equal(running, memberIDs(d)) || len(running) > 0 && (d.State != "Stable" || !w.key) {
 		w.failf("no recovery: %v are running, claimed is %v", running, w.key)
 	}
+	w.checkTransfers(d)
 	if !d.Consumer { // the leader of a classic group does not look at topics again here
 		return
 	}

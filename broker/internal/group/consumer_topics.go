@@ -133,6 +133,9 @@ func (s *step) refreshTopics() {
 	for _, name := range slices.Sorted(s.changedTopics(c)) {
 		now, _ := s.env.Topic(name)
 		s.bump(CauseTopics, "", "topic "+name+" "+describeChange(c.topics[name], now))
+		if was := c.topics[name]; was.ID != now.ID {
+			s.stopTopic(was)
+		}
 		s.setTopic(name, now)
 		if c.classic > 0 && now.Partitions > 0 {
 			s.followName(now)

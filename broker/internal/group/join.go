@@ -272,8 +272,8 @@ func (s *step) takeOver(mb *member, r *joinRequest) error {
 	s.link(g, mb)
 	s.parkJoin(mb, r)
 	if stays {
-		s.addRestart(Rebalance{Member: mb.id, Generation: g.generation, Members: len(g.members), Protocol: g.protocol, Partial: had.unreadable},
-			old.id, old.heard, had.assigned)
+		s.addRestart(Rebalance{Member: mb.id, Generation: g.generation, Members: len(g.members), Protocol: g.protocol}, old.id, old.heard, had.assigned)
+		s.ledger().partial = s.ledger().partial || had.unreadable
 		// Without the record, a restart would restore the old id and fence the new one.
 		s.save()
 		mb.join.write, mb.join.leader = g.lastWrite, leader

@@ -93,7 +93,7 @@ func (s *step) wallTime(at instant) time.Time {
 	return s.time.Add(time.Duration(at - s.now))
 }
 
-// addEntry adds a rebalance or a target to the history. It gets the partitions that resume
+// addEntry adds a rebalance, a target or a restart to the history. It gets the partitions that resume
 // before the next one.
 func (s *step) addEntry(r Rebalance) {
 	l := s.ledger()
@@ -143,9 +143,9 @@ func (s *step) closeLedger() {
 // the partitions of its old one without a rebalance.
 func (s *step) addRestart(r Rebalance, from string, stopped instant, list []topicPartition) {
 	r.Group, r.Restart, r.Cause, r.Reason, r.Started, r.Ended = s.g.name, true, CauseRejoined, r.Member+" "+eventRestarted, s.time, s.time
-	r.Partial = r.Partial || len(list) > maxMoves
-	for _, p := range list[:min(len(list), maxMoves)] {
-		r.Transfers = append(r.Transfers, Transfer{Move{p.topic, p.number, from, r.Member}, s.wallTime(stopped), s.time})
+	s.addEntry(r)
+	for _, p := range list {
+		s.stop(p, from, stopped)
+		s.start(p, r.Member)
 	}
-	s.out.History = append(s.out.History, &r)
 }

@@ -93,16 +93,17 @@ func (s *step) pause(mb *member, had holding, keeps []topicPartition, at instant
 	s.g.setPaused(mb, true)
 }
 
-// resume notes that a member has its assignment.
+// resume notes that a member has its assignment. A conversion may have added partitions to it.
 func (s *step) resume(mb *member) {
-	if !mb.paused {
+	paused := mb.paused
+	if !paused && !mb.converted {
 		return
 	}
 	s.g.setPaused(mb, false)
 	h, l := s.g.holding(mb), s.ledger()
 	l.partial = l.partial || h.unreadable
 	for _, p := range h.assigned {
-		if _, stopped := l.stopped[p]; stopped || !p.in(h.kept) {
+		if _, stopped := l.stopped[p]; stopped || paused && !p.in(h.kept) {
 			s.start(p, mb.id)
 		}
 	}

@@ -24,6 +24,7 @@ type driver struct {
 	writeErr error
 	writes   []*group.Write
 	reasons  []string
+	entries  entries
 
 	// The latest work that was asked for.
 	resolution *group.Resolution
@@ -38,6 +39,7 @@ func newDriver(cfg group.Config) *driver {
 }
 
 func (d *driver) carryOut(out group.Output) {
+	d.entries.add(out)
 	for _, r := range out.Rebalances {
 		d.reasons = append(d.reasons, r.Reason)
 	}

@@ -54,6 +54,7 @@ type world struct {
 	registered bool      // the group has members in the registry
 	busyUntil  time.Time // of the registry, which handles a group's calls in order
 
+	entries     entries // since the latest load
 	judge       judge
 	env         group.Env     // the part for consumer groups
 	unconfirmed group.WriteID // the latest write, until it has succeeded
@@ -159,6 +160,10 @@ func (w *world) carryOut(out group.Output) { w.carryOutOf(out, false) }
 func (w *world) carryOutOf(out group.Output, tick bool) {
 	if out.SetTimer {
 		w.setTimer(out.Group, out.Timer)
+	}
+	w.entries.add(out)
+	for _, e := range out.History {
+		w.note("entry", e.Generation, e.Reason, e.Transfers)
 	}
 	w.judge.checkOutput(out, tick)
 	if out.Write != nil {
@@ -306,7 +311,7 @@ func (w *world) reload(n int) {
 	}
 	w.table.Committed(int64(n))
 	w.machine.Loaded(w.now, w.setTimer)
-	w.unconfirmed = 0
+	w.unconfirmed, w.entries = 0, nil
 	w.judge.checkLoaded()
 	for _, call := range w.open {
 		call.Handle.(openCall).answered(&group.Call{Err: kerr.NotCoordinator})

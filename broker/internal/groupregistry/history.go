@@ -98,11 +98,11 @@ func (w *Writer) Record(r group.Rebalance) {
 	if r.Consumer { // its epochs skip numbers
 		previous = r.Previous
 	}
-	prune := r.Generation/pruneEvery != previous/pruneEvery && !r.Again
+	prune := r.Generation/pruneEvery != previous/pruneEvery
 	if r.Restart { // restarts share their generation, which therefore cannot count them
 		key, prune = fmt.Sprintf("%s-%08x", key, crc32.ChecksumIEEE([]byte(r.Member))), true
 	}
-	w.history.offer(change{group: r.Group, key: key, value: value, prune: prune}, maxQueuedBytes)
+	w.history.offer(change{group: r.Group, key: key, value: value, prune: prune && !r.Again}, maxQueuedBytes)
 }
 
 // Forget deletes the entries of all earlier calls of Record for a group. Later entries

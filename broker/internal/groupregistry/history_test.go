@@ -173,3 +173,51 @@ func TestHistoryIsBoundedWhenEpochsSkip(t *testing.T) {
 		}
 	})
 }
+
+func TestTransfersCompleteTheirEntry(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st := newFaultyStore()
+		w, _ := start(t, st, nil)
+		small, large := rebalance(2), rebalance(3)
+		small.Started, large.Consumer = time.UnixMilli(5), true
+		w.Record(small)
+		small.Again = true
+		for i := range int32(1000) {
+			move := group.Move{Topic: "t", Partition: i, From: "a", To: "x"}
+			if i < 3 {
+				small.Transfers = append(small.Transfers, group.Transfer{Move: move, Resumed: time.UnixMilli(7 + int64(i%2))})
+			}
+			large.Moves, large.Transfers = append(large.Moves, move), append(large.Transfers, group.Transfer{Move: move, Stopped: time.UnixMilli(int64(i))})
+		}
+		w.Record(large)
+		w.Record(small)
+		if got := generations(t, st); !slices.Equal(got, []int32{2, 3}) {
+			t.Fatalf("generations %v", got)
+		}
+		kvs, _, err := registry.List(t.Context(), st, "/", 0)
+		must(t, err)
+		const want = `"started":"5","transfers":[{"topic":"t","partitions":[0,2],"from":"a","to":"x","resumed":"7"},{"topic":"t","partitions":[1],"from":"a","to":"x","resumed":"8"}]}`
+		if got := string(kvs[0].Value); !strings.HasSuffix(got, want) {
+			t.Errorf("got %s", got)
+		}
+		rec, err := registry.ParseHistory(kvs[1])
+		if size := len(kvs[1].Value); err != nil || !rec.Partial || len(rec.Transfers) == 0 || len(rec.Moves[0].Partitions) != 1000 || size > maxMovesBytes+500 {
+			t.Errorf("%d bytes hold %d transfers, partial is %v: %v", size, len(rec.Transfers), rec.Partial, err)
+		}
+	})
+}
+
+func TestHistoryIsBoundedWithinAGeneration(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st := newFaultyStore()
+		w, _ := start(t, st, nil)
+		for i := range 1500 { // all in one millisecond
+			r := rebalance(7)
+			r.Restart, r.Member = true, fmt.Sprint(i)
+			w.Record(r)
+		}
+		if n := len(generations(t, st)); n > maxEntries || n < 900 {
+			t.Errorf("%d entries", n)
+		}
+	})
+}

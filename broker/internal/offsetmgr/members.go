@@ -133,7 +133,9 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 		}
 	}
 	for _, entry := range out.History {
-		m.names.Record(*entry)
+		if m.names.Record(*entry); entry.Restart && !entry.Again {
+			m.opts.Logger.Info("static member restarted without a rebalance", "group", name, "reason", entry.Reason)
+		}
 	}
 	for _, target := range out.Targets {
 		m.opts.GroupMetrics.Targeted(target)
