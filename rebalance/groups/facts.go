@@ -78,6 +78,10 @@ func add(sum **int64, n int64) {
 
 func (f *Facts) caughtUp() bool { return f.Lag != nil && *f.Lag == 0 && !f.LagPartial }
 
+func (f *Facts) mayStall() bool {
+	return len(f.Stalls) > 0 || f.Trend == TrendStandingStill && f.Owned > 0
+}
+
 // Adopt adds what an Observer knew of the group a moment earlier, which may be nil.
 func (f *Facts) Adopt(observed *Facts) {
 	if observed == nil {

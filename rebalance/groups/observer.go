@@ -67,7 +67,7 @@ func (o *Observer) Subscribe(group string) (changed <-chan struct{}, cancel func
 }
 
 // Current returns the facts of the group, or of all groups if it is empty. It first polls
-// those that have stalled again, as long as ctx allows: they may just have recovered.
+// those that stand still again, as long as ctx allows: they may just have stalled or recovered.
 func (o *Observer) Current(ctx context.Context, group string) (list []*Facts) {
 	asked := time.Now()
 	var changed <-chan struct{}
@@ -77,7 +77,7 @@ func (o *Observer) Current(ctx context.Context, group string) (list []*Facts) {
 		for _, f := range latest.Groups {
 			if group == "" || f.Group == group {
 				list = append(list, f)
-				unconfirmed = unconfirmed || len(f.Stalls) > 0 && latest.polled.Before(asked)
+				unconfirmed = unconfirmed || f.mayStall() && latest.polled.Before(asked)
 			}
 		}
 		if !unconfirmed || ctx.Err() != nil {

@@ -192,7 +192,7 @@ func (c *census) plan(now time.Time, wanted map[string]bool) (_ *poll, next time
 		if g.layout == nil {
 			continue
 		}
-		unsettled := g.facts != nil && (len(g.facts.Stalls) > 0 || g.facts.Kind != KindRegistry && g.facts.State == StateMoving)
+		unsettled := g.facts != nil && (g.facts.mayStall() || g.facts.Kind != KindRegistry && g.facts.State == StateMoving)
 		if p.all || g.urgent || wanted[name] || len(wanted) > 0 && unsettled {
 			p.groups = append(p.groups, polled{name: name, layout: g.layout, coordinated: g.joined || g.layout.keys.Protocol.Key != "" || g.layout.Kind != KindRegistry})
 		}
