@@ -1,6 +1,10 @@
 package group
 
-import "time"
+import (
+	"time"
+
+	"github.com/muster-io/muster/internal/cause"
+)
 
 // Cause classifies the event that starts a rebalance.
 type Cause string
@@ -17,7 +21,7 @@ const (
 
 // Events that groups of both types have. They follow the member's id.
 const (
-	eventDied         = "died (its session expired)"
+	eventDied         = cause.DiedExpired
 	eventRestarted    = "restarted"
 	eventResubscribed = "changed its subscription"
 )
