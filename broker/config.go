@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/http"
 	"net/netip"
 	"strconv"
 	"time"
@@ -34,6 +35,12 @@ type Config struct {
 	// HTTP is --http, where probes and Prometheus read health and metrics: host:port.
 	// Empty for none. It only reads, so it may be open to the network.
 	HTTP string
+	// Page, if set, gets the GET requests to HTTP for all other paths. On a loopback address
+	// it gets only those whose Host is local. On any other address it needs HTTPPage.
+	Page http.Handler
+	// HTTPPage is --http-page: serve Page beyond loopback too. It has no authentication, and
+	// shows the names of groups, topics and hosts.
+	HTTPPage bool
 
 	// ZooKeeperListen is --zookeeper-listen, where ZooKeeper clients connect: host:port.
 	// Empty for none. Port 0 takes a free one.
@@ -158,6 +165,9 @@ func (c *Config) check() (listen, advertise address, err error) {
 		}
 	case wildcard(listen.host):
 		return fail("--listen %s is a wildcard: say with --advertise host:port where clients reach this daemon", c.Listen)
+	}
+	if c.HTTPPage && c.HTTP == "" {
+		return fail("--http-page needs --http HOST:PORT")
 	}
 	if c.HTTP != "" {
 		if _, _, err := ParseAddress(c.HTTP); err != nil {

@@ -47,6 +47,7 @@ type Daemon struct {
 	listener  net.Listener
 	advertise address
 	server    *etcd.Server // nil with an external etcd
+	client    *etcd.Store  // below store, whose wrappers hide what only etcd can tell
 	store     *connectedStore
 	direct    registry.Store // the embedded etcd without a connection, or nil
 	view      *registry.View
@@ -207,7 +208,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.store.Store = registry.Measured(store, d.metrics.StoreCall)
+	d.client, d.store.Store = store, registry.Measured(store, d.metrics.StoreCall)
 	if d.rosterStore.Store = d.store; d.server != nil {
 		d.rosterStore.Store = d.server.Filtered(d.store, groupwatch.Keep(d.cfg.Root))
 	}

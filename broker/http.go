@@ -6,9 +6,10 @@ import (
 	"net/http"
 
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/registry"
 )
 
-// serveHTTP serves health and metrics, if asked to, until the daemon has stopped
+// serveHTTP serves health, metrics and the page, if asked to, until the daemon has stopped
 // everything else: probes see it start and stop.
 func (d *Daemon) serveHTTP() error {
 	if d.cfg.HTTP == "" {
@@ -25,7 +26,7 @@ func (d *Daemon) serveHTTP() error {
 	return nil
 }
 
-// HTTPAddress is where health and metrics are served, "" if nowhere.
+// HTTPAddress is where health, metrics and the page are served, "" if nowhere.
 func (d *Daemon) HTTPAddress() string {
 	if d.http == nil {
 		return ""
@@ -41,8 +42,24 @@ func (d *Daemon) httpHandler() http.Handler {
 	}
 	mux.Handle("GET /healthz", probe("healthy", d.Healthy))
 	mux.Handle("GET /readyz", probe("ready", d.Ready))
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = fmt.Fprintf(w, "muster broker %d: /metrics /healthz /readyz\n", d.cfg.ID)
-	})
+	index := func(hint string) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = fmt.Fprintf(w, "muster broker %d: /metrics /healthz /readyz\n%s", d.cfg.ID, hint)
+		}
+	}
+	switch {
+	case d.cfg.Page == nil:
+		mux.Handle("GET /{$}", index(""))
+	case monitor.IsLoopback(d.http):
+		mux.Handle("GET /", monitor.LocalOnly(d.cfg.Page))
+	case d.cfg.HTTPPage:
+		d.log.Info("serving the page, read-only and without authentication, to the network", "listen", d.HTTPAddress())
+		mux.Handle("GET /", d.cfg.Page)
+	default:
+		mux.Handle("GET /{$}", index("The page is off because --http is not a loopback address. Start the daemon with --http-page to serve it.\n"))
+	}
 	return mux
 }
+
+// Registry returns the daemon's connection to etcd. It is valid until Close.
+func (d *Daemon) Registry() registry.Store { return d.client }

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-func page(t *testing.T, url string) (status int, body string) {
+func readPage(t *testing.T, url string) (status int, body string) {
 	t.Helper()
 	res, err := http.Get(url)
 	if err != nil {
@@ -58,10 +58,10 @@ func TestProbesOfAMember(t *testing.T) {
 		{fakeMember{err: errors.New("it hangs")}, 503, 503, "not healthy: loop: has not come round", "not ready: loop: has not come round"},
 	} {
 		s := httptest.NewServer(memberPages(slog.New(slog.DiscardHandler), &c.member, membership.NewMetrics(), time.Millisecond))
-		if status, body := page(t, s.URL+"/healthz"); status != c.health || !strings.HasPrefix(body, c.healthy) {
+		if status, body := readPage(t, s.URL+"/healthz"); status != c.health || !strings.HasPrefix(body, c.healthy) {
 			t.Errorf("%+v: %d %s", c.member, status, body)
 		}
-		if status, body := page(t, s.URL+"/readyz?verbose"); status != c.ready || !strings.Contains(body, c.about) {
+		if status, body := readPage(t, s.URL+"/readyz?verbose"); status != c.ready || !strings.Contains(body, c.about) {
 			t.Errorf("%+v: %d %s", c.member, status, body)
 		}
 		s.Close()
@@ -92,7 +92,7 @@ func TestConsumerServesMetrics(t *testing.T) {
 		ended <- status
 	}()
 	for {
-		status, body := page(t, "http://"+at+"/metrics")
+		status, body := readPage(t, "http://"+at+"/metrics")
 		if status == 200 && strings.Contains(body, "\nmuster_member_partitions_owned{group=\"measured\"} 2\n") {
 			for _, want := range []string{"\nmuster_member_claims_total{group=\"measured\",outcome=\"claimed\"} 2\n", "\ngo_goroutines ", "\nprocess_open_fds "} {
 				if !strings.Contains(body, want) {
@@ -107,11 +107,11 @@ func TestConsumerServesMetrics(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	for path, want := range map[string]string{"/healthz": "healthy\n", "/readyz": "ready\n"} {
-		if status, body := page(t, "http://"+at+path); status != 200 || body != want {
+		if status, body := readPage(t, "http://"+at+path); status != 200 || body != want {
 			t.Errorf("%s: %d %s", path, status, body)
 		}
 	}
-	if _, body := page(t, "http://"+at+"/"); !strings.HasPrefix(body, "muster member ") {
+	if _, body := readPage(t, "http://"+at+"/"); !strings.HasPrefix(body, "muster member ") {
 		t.Error(body)
 	}
 	if status, stderr := consume(ctx, at); status != 1 || !strings.Contains(stderr, at+" is in use") {
@@ -124,7 +124,7 @@ func TestConsumerServesMetrics(t *testing.T) {
 	if status := <-ended; status != 0 {
 		t.Error("exit status", status)
 	}
-	if status, body := page(t, "http://"+at+"/healthz"); status != 0 {
+	if status, body := readPage(t, "http://"+at+"/healthz"); status != 0 {
 		t.Errorf("it still serves: %d %s", status, body)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/inspect/page"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -24,7 +25,8 @@ func serverCommand() *cli.Command {
 		&cli.StringFlag{Name: "data-dir", EnvVars: env("data-dir"), Value: "muster-data", Usage: "directory for the partition logs and the embedded etcd"},
 		&cli.StringFlag{Name: "listen", EnvVars: env("listen"), Value: "127.0.0.1:9092", Usage: "`HOST:PORT` to listen on for Kafka clients"},
 		&cli.StringFlag{Name: "advertise", EnvVars: env("advertise"), Usage: "`HOST:PORT` at which clients reach this broker; required if --listen is a wildcard (default: the --listen address)"},
-		&cli.StringFlag{Name: "http", EnvVars: env("http"), Usage: "`HOST:PORT` of /metrics, /healthz and /readyz (default: not served)"},
+		&cli.StringFlag{Name: "http", EnvVars: env("http"), Usage: "`HOST:PORT` of the web page, /metrics, /healthz and /readyz (default: not served)"},
+		&cli.BoolFlag{Name: "http-page", EnvVars: env("http-page"), Usage: "serve the web page even if --http is not a loopback address; it only reads, and has no authentication"},
 		&cli.StringFlag{Name: "zookeeper-listen", EnvVars: env("zookeeper-listen"), Usage: "`HOST:PORT` to listen on for ZooKeeper clients, such as the consumers of Kafka 0.8 (default: not served)"},
 		&cli.StringSliceFlag{Name: "zookeeper-allow", EnvVars: env("zookeeper-allow"), Usage: "`NETWORK,…` from which ZooKeeper clients may connect, such as 10.1.0.0/16,10.2.0.7; required to listen beyond loopback (default: loopback only)"},
 		&cli.StringFlag{Name: "local-socket", EnvVars: env("local-socket"), Usage: "socket `FILE` through which the daemon watches consumers in containers on this host"},
@@ -72,6 +74,8 @@ func server(c *cli.Context) error {
 		return startError(err)
 	}
 	limitMemory(cfg.Logger)
+	web := page.New()
+	cfg.Page = web
 	d, err := broker.Start(c.Context, cfg)
 	if err != nil && c.Context.Err() != nil {
 		cfg.Logger.Info("stopped while starting", "reason", err)
@@ -84,6 +88,10 @@ func server(c *cli.Context) error {
 	if address := d.ZooKeeperAddress(); address != "" {
 		ready += " zookeeper=" + address
 	}
+	if address := d.HTTPAddress(); address != "" {
+		ready += " http=" + address
+	}
+	web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Root: cfg.Root, Endpoints: d.EtcdEndpoints(), Broker: cfg.ID})
 	fmt.Fprintln(c.App.Writer, ready)
 	stopping := notify(d, cfg.Logger)
 	ctx, cancel := context.WithCancel(c.Context)
@@ -97,6 +105,7 @@ func server(c *cli.Context) error {
 	case err = <-d.Failed():
 	}
 	stopping()
+	web.Close()
 	return errors.Join(err, d.Close())
 }
 
@@ -145,6 +154,7 @@ func serverConfig(c *cli.Context) (broker.Config, error) {
 		Listen:                  c.String("listen"),
 		Advertise:               c.String("advertise"),
 		HTTP:                    c.String("http"),
+		HTTPPage:                c.Bool("http-page"),
 		ZooKeeperListen:         c.String("zookeeper-listen"),
 		LocalSocket:             c.String("local-socket"),
 		Etcd:                    options,

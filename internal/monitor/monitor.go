@@ -65,7 +65,7 @@ func Serve(ln net.Listener, h http.Handler, log *slog.Logger) (stop func()) {
 			log.Error("metrics and health are not served any more", "error", err)
 		}
 	}()
-	if ip, ok := ln.Addr().(*net.TCPAddr); ok && ip.IP.IsLoopback() {
+	if IsLoopback(ln) {
 		log.Info("serving metrics and health", "listen", ln.Addr().String())
 	} else {
 		log.Info("serving metrics and health, read-only and without authentication, to the network", "listen", ln.Addr().String())

@@ -1,0 +1,168 @@
+package page
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// groupView shows one group.
+type groupView struct {
+	*site
+	watcher   *watcher
+	group     string
+	rendered  *groups.Facts
+	migration *poll[migration] // nil until the group has one
+}
+
+func newGroupView(s *site, w *watcher, group string) *groupView {
+	return &groupView{site: s, watcher: w, group: group}
+}
+
+// groupHead is what the view says above its lists.
+type groupHead struct {
+	Name     name      `json:"name"`
+	Group    *groupRow `json:"group"` // nil if there is no such group
+	Strategy text      `json:"strategy"`
+	Notes    []text    `json:"notes"`
+}
+
+type memberRow struct {
+	ID         name   `json:"id"`
+	Label      text   `json:"label"`
+	Host       name   `json:"host"`
+	Owns       int    `json:"owns"`
+	Partitions text   `json:"partitions"`
+	Lag        *int64 `json:"lag"`
+	Since      int64  `json:"since"`
+	Stalled    bool   `json:"stalled,omitempty"`
+	Command    string `json:"command"`
+}
+
+type partitionRow struct {
+	Topic     name   `json:"topic"`
+	Partition int32  `json:"partition"`
+	Owner     text   `json:"owner"` // a member's label
+	Offset    *int64 `json:"offset"`
+	End       *int64 `json:"end"`
+	Lag       *int64 `json:"lag"`
+	Since     int64  `json:"since"`
+	Stalled   int64  `json:"stalled,omitempty"` // since when
+	Problem   text   `json:"problem,omitempty"`
+	Command   string `json:"command"`
+}
+
+// partition is a partition without its home broker, which moves and stalls do not name.
+type partition struct {
+	topic  string
+	number int32
+}
+
+func (v *groupView) render(o *groups.Observation, f *frame) {
+	i := slices.IndexFunc(o.Groups, func(g *groups.Facts) bool { return g.Group == v.group })
+	if i < 0 {
+		v.rendered = nil
+		single(f, "head", &groupHead{Name: name(v.group), Notes: []text{}})
+		return
+	}
+	g := o.Groups[i]
+	v.renderMigration(g, f)
+	if g == v.rendered {
+		return
+	}
+	v.rendered = g
+	d := cmp.Or(g.Description, &groups.Description{})
+	labels := labelMembers(d, g.Moves)
+	single(f, "head", v.head(g, d))
+	f.list("members", v.members(g, d, labels))
+	f.list("partitions", v.partitions(g, d, labels))
+	f.list("moves", v.moves(g.Moves, labels))
+	single(f, "picture", drawPicture(d.Partitions, g.Moves, labels))
+}
+
+func (v *groupView) head(g *groups.Facts, d *groups.Description) *groupHead {
+	classic, consumer := orZero(d.Classic), orZero(d.Consumer)
+	h := &groupHead{Name: name(g.Group), Group: new(v.groupRow(g)), Notes: texts(d.Warnings),
+		Strategy: text(orZero(cmp.Or(d.Strategy, classic.Assignor, consumer.Assignor)))}
+	for _, note := range []*string{classic.Rebalance, consumer.Rebalance, consumer.Problem, d.TopicError} {
+		if note != nil {
+			h.Notes = append(h.Notes, text(*note))
+		}
+	}
+	return h
+}
+
+func (v *groupView) members(g *groups.Facts, d *groups.Description, labels labels) []row {
+	owned, lags := map[string][]partition{}, map[string]*int64{}
+	for _, p := range d.Partitions {
+		id := orZero(p.Member)
+		owned[id] = append(owned[id], partition{p.Topic, p.Partition})
+		if p.Lag != nil {
+			lags[id] = new(orZero(lags[id]) + max(*p.Lag, 0))
+		}
+	}
+	stalled := map[string]bool{}
+	for _, s := range g.Stalls {
+		stalled[s.Member] = true
+	}
+	var rows []row
+	for _, m := range d.Members {
+		command := v.commands.on("groups describe -o wide", v.group)
+		if d.Kind == groups.KindRegistry {
+			command = v.commands.on("registry get", registry.Root("").Group(v.group).ID(m.ID)) // it takes paths without the root
+		}
+		rows = append(rows, row{url.QueryEscape(m.ID), memberRow{ID: name(m.ID), Label: labels[m.ID], Host: name(m.Host),
+			Owns: m.Owns, Partitions: listPartitions(owned[m.ID]), Lag: lags[m.ID], Since: millis(m.Since),
+			Stalled: stalled[m.ID], Command: command}})
+	}
+	return rows
+}
+
+func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels labels) []row {
+	stalls := map[partition]int64{}
+	for _, s := range g.Stalls {
+		stalls[partition{s.Topic, s.Partition}] = millis(&s.Since)
+	}
+	var rows []row
+	for _, p := range d.Partitions {
+		r := partitionRow{Topic: name(p.Topic), Partition: p.Partition, Owner: labels.ofOwner(p), Offset: p.Offset, End: p.LogEnd,
+			Lag: p.Lag, Since: millis(p.Since), Stalled: stalls[partition{p.Topic, p.Partition}], Problem: text(orZero(p.Why))}
+		r.Command = v.commands.on("groups history --partition="+shellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
+		rows = append(rows, row{fmt.Sprint(url.QueryEscape(p.Topic), "/", p.Broker, "/", p.Partition), r})
+	}
+	return rows
+}
+
+// maxRanges is how many ranges of partitions a sentence names before it counts the rest.
+const maxRanges = 8
+
+// listPartitions writes sorted partitions as "orders 0–3, 7; payments 1".
+func listPartitions(list []partition) text {
+	var b strings.Builder
+	for i, ranges := 0, 0; i < len(list); ranges++ {
+		first, end := list[i], i+1
+		for end < len(list) && list[end] == (partition{first.topic, list[end-1].number + 1}) {
+			end++
+		}
+		switch {
+		case ranges == maxRanges:
+			return text(fmt.Sprintf("%s and %d more", &b, len(list)-i))
+		case i == 0:
+			fmt.Fprintf(&b, "%s %d", first.topic, first.number)
+		case first.topic != list[i-1].topic:
+			fmt.Fprintf(&b, "; %s %d", first.topic, first.number)
+		default:
+			fmt.Fprintf(&b, ", %d", first.number)
+		}
+		if end > i+1 {
+			fmt.Fprintf(&b, "–%d", list[end-1].number)
+		}
+		i = end
+	}
+	return text(b.String())
+}

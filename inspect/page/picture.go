@@ -1,0 +1,158 @@
+package page
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+// Limits of the picture, which keep it cheap to draw.
+const (
+	maxColumns = 20 // moves
+	maxLanes   = 100
+)
+
+// A picture shows who owned what. It has a column for each move, and one for the time before
+// the first. A scale of time would not do: pauses last milliseconds, and moves come in
+// bursts that are hours apart.
+type picture struct {
+	Columns []column `json:"columns"`
+	Lanes   []lane   `json:"lanes"`
+	Omitted int      `json:"omitted"` // partitions beyond maxLanes
+}
+
+type column struct {
+	Time  int64 `json:"time"` // 0 for the time before the first move
+	Cause text  `json:"cause"`
+
+	partial bool // a partition without a handover may have moved too
+}
+
+// A lane stands for the partitions of one topic that have had the same owners and pauses.
+type lane struct {
+	Partitions text  `json:"partitions"`
+	Bars       []bar `json:"bars"`
+
+	list []partition
+}
+
+// A bar is one ownership without a pause.
+type bar struct {
+	Owner   text   `json:"owner"` // empty for nobody
+	Columns int    `json:"columns"`
+	Pause   *int64 `json:"pause"` // before it, in milliseconds
+}
+
+// A step is a handover in a column of the picture.
+type step struct {
+	column   int
+	handover *groups.Handover
+}
+
+// unknownOwner stands between moves whose record is incomplete.
+const unknownOwner text = "(unknown)"
+
+// drawPicture returns nil if there is nothing to show.
+func drawPicture(rows []groups.Row, moves []groups.GroupMove, labels labels) *picture {
+	moves = slices.DeleteFunc(slices.Clone(moves), func(m groups.GroupMove) bool { return len(m.Handovers) == 0 && !m.Partial })
+	moves = moves[max(len(moves)-maxColumns, 0):]
+	if len(moves) == 0 || len(rows) == 0 {
+		return nil
+	}
+	p := &picture{Columns: []column{{}}}
+	steps := map[partition][]step{}
+	for _, m := range moves {
+		for i, h := range m.Handovers {
+			for _, n := range h.Partitions {
+				steps[partition{h.Topic, n}] = append(steps[partition{h.Topic, n}], step{len(p.Columns), &m.Handovers[i]})
+			}
+		}
+		p.Columns = append(p.Columns, column{millis(&m.Time), text(m.Cause), m.Partial})
+	}
+	lanes := map[string]int{} // indexes, by topic and bars
+	for _, r := range rows {
+		part := partition{r.Topic, r.Partition}
+		bars := p.drawBars(steps[part], labels.ofOwner(r), labels)
+		key := laneKey(r.Topic, bars)
+		i, ok := lanes[key]
+		if !ok {
+			i, lanes[key] = len(p.Lanes), len(p.Lanes)
+			p.Lanes = append(p.Lanes, lane{Bars: bars})
+		}
+		p.Lanes[i].list = append(p.Lanes[i].list, part)
+	}
+	p.limitLanes()
+	p.dropEmptyStart()
+	for i, l := range p.Lanes {
+		p.Lanes[i].Partitions = listPartitions(l.list)
+	}
+	return p
+}
+
+// drawBars fills the columns of one partition, given its steps and its present owner.
+func (p *picture) drawBars(steps []step, owner text, labels labels) []bar {
+	// Going back from the present, each step tells the owner before it.
+	cells := make([]bar, len(p.Columns))
+	moved := make([]bool, len(cells))
+	for c := len(cells) - 1; c >= 0; c-- {
+		cells[c] = bar{Owner: owner, Columns: 1}
+		if p.Columns[c].partial {
+			owner = unknownOwner
+		}
+		// If one move hands a partition over twice, the last owner counts, and both pauses.
+		for ; len(steps) > 0 && steps[len(steps)-1].column == c; steps = steps[:len(steps)-1] {
+			h := steps[len(steps)-1].handover
+			if !moved[c] {
+				cells[c].Owner = labels[h.To]
+			}
+			if pause := pauseOf(*h); pause != nil {
+				cells[c].Pause = new(orZero(cells[c].Pause) + *pause)
+			}
+			owner, moved[c] = labels[h.From], true
+		}
+	}
+	bars := cells[:1]
+	for c := 1; c < len(cells); c++ {
+		last := &bars[len(bars)-1]
+		if cells[c].Pause == nil && (cells[c].Owner == last.Owner || !moved[c] && !p.Columns[c].partial) {
+			last.Columns++
+		} else {
+			bars = append(bars, cells[c])
+		}
+	}
+	return bars
+}
+
+func laneKey(topic string, bars []bar) string {
+	key := []byte(topic)
+	for _, b := range bars {
+		key = fmt.Appendf(key, "\x00%s\x00%d %t %d", b.Owner, b.Columns, b.Pause != nil, orZero(b.Pause))
+	}
+	return string(key)
+}
+
+// limitLanes keeps the lanes that moved last.
+func (p *picture) limitLanes() {
+	if len(p.Lanes) <= maxLanes {
+		return
+	}
+	slices.SortStableFunc(p.Lanes, func(a, b lane) int { return a.Bars[len(a.Bars)-1].Columns - b.Bars[len(b.Bars)-1].Columns })
+	for _, l := range p.Lanes[maxLanes:] {
+		p.Omitted += len(l.list)
+	}
+	p.Lanes = p.Lanes[:maxLanes]
+}
+
+// dropEmptyStart removes the first column if nobody owned anything then, as in a new group.
+func (p *picture) dropEmptyStart() {
+	if slices.ContainsFunc(p.Lanes, func(l lane) bool { return l.Bars[0].Owner != "" }) {
+		return
+	}
+	p.Columns = p.Columns[1:]
+	for i, l := range p.Lanes {
+		if l.Bars[0].Columns--; l.Bars[0].Columns == 0 {
+			p.Lanes[i].Bars = l.Bars[1:]
+		}
+	}
+}

@@ -1,0 +1,82 @@
+// The view of daemons, topics and the doctor's findings.
+
+import { at, since } from './clock.js';
+import { commandLine, copyButton } from './copy.js';
+import { byId, fill, h } from './dom.js';
+import { count, number, sentence } from './format.js';
+import { List } from './list.js';
+import { cell, commandCell, groupLink, rowHead, status } from './parts.js';
+
+const findings = new List('findings', findingCard);
+const daemons = new List('daemons', daemonRow);
+const topics = new List('topics', topicRow, 100);
+
+/** @param {import('./store.js').Store} store */
+export function render(store) {
+  const doctor = store.single('doctor');
+  const inventory = store.single('inventory');
+  findings.update(store.list('findings'));
+  if (doctor) fill(byId('doctor'), verdict(doctor, store.list('findings').length));
+  if (!inventory) return;
+  const [daemonRows, topicRows] = [store.list('daemons'), store.list('topics')];
+  const silent = daemonRows.filter(([, d]) => d.trouble).length;
+  fill(byId('cluster-summary'), inventory.problem ? 'The cluster cannot be read'
+    : `${count(daemonRows.length, 'daemon')}${silent ? ` (${silent} silent)` : ''}, ${count(topicRows.length, 'topic')}`);
+  fill(byId('cluster-problem'), inventory.problem);
+  daemons.update(daemonRows);
+  topics.update(topicRows);
+  fill(byId('no-topics'), topicRows.length === 0 && !inventory.problem && 'No topics yet. Create one with: muster topics create NAME');
+}
+
+/**
+ * @param {import('./types.js').Examination} e
+ * @param {number} shown findings
+ */
+function verdict(e, shown) {
+  if (!e.at) {
+    return h('p', '', status('idle', 'Examining the registry…'), h('span', 'quiet', ' If something looks wrong, the doctor looks again, which takes up to a minute.'));
+  }
+  const result = e.problem ? status('bad', `The examination failed: ${e.problem}.`)
+    : e.healthy ? status('good', e.findings ? `Nothing is wrong; ${count(e.findings, 'notice')}.` : 'Nothing is wrong.')
+      : status('bad', `${count(e.findings, 'finding')}.`);
+  return h('p', '', result,
+    h('span', 'quiet', e.problem ? ' Tried at ' : ` Examined ${count(e.keys, 'key')} at `, at(e.at), '.',
+      e.unsettled > 0 && ` ${number(e.unsettled)} could not be judged while things were changing.`,
+      e.findings > shown && ` The first ${shown} are shown.`,
+      e.busy && ' Examining again…'),
+    copyButton(e.command));
+}
+
+/** @param {import('./types.js').Finding} f */
+function findingCard(f) {
+  const tone = f.severity === 'error' ? 'bad' : f.severity === 'warning' ? 'warn' : 'idle';
+  return h('li', `card ${f.severity}`, h('div', 'trouble',
+    h('p', 'what', status(tone, `${f.severity}: `, f.groupId !== '' && groupLink(f.groupId, f.group), f.groupId !== '' && ': ', f.what || f.code)),
+    h('p', 'when', f.code),
+    h('div', 'why',
+      h('p', '', sentence(f.means), f.path !== '/' && h('span', 'quiet name', ` ${f.path}`)),
+      h('p', '', h('strong', '', 'What to do: '), `${f.do}.`)),
+    commandLine(f.command)));
+}
+
+/** @param {import('./types.js').Daemon} d */
+function daemonRow(d) {
+  return h('tr', d.trouble ? 'needy' : '',
+    rowHead(`daemon ${d.id}`),
+    cell('', 'state', d.trouble ? status('bad', 'silent') : status('good', 'answers'), d.trouble !== '' && h('span', 'detail', d.trouble)),
+    cell('', 'name', d.address),
+    cell('partitions led', 'num', number(d.leads)),
+    cell('age', 'num', since(d.since)),
+    commandCell(d.command));
+}
+
+/** @param {import('./types.js').Topic} t */
+function topicRow(t) {
+  return h('tr', '',
+    rowHead(t.name),
+    t.noLog ? cell('', 'quiet', 'no log') : cell('on daemons', '', t.daemons.join(', ') || '–'),
+    cell('partitions', 'num', number(t.partitions)),
+    cell('groups', 'num', number(t.groups)),
+    cell('largest lag', t.lag ? 'num strong' : 'num', number(t.lag)),
+    commandCell(t.command));
+}

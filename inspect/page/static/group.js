@@ -1,0 +1,146 @@
+// The view of one group.
+
+import { current, go, href } from './address.js';
+import { at, since } from './clock.js';
+import { copyButton } from './copy.js';
+import { byId, fill, h, show } from './dom.js';
+import { count, duration, number } from './format.js';
+import { List } from './list.js';
+import { migration } from './migration.js';
+import {
+  cell, commandCell, forgetHues, groupLag, groupMembers, groupOwned, groupState, lastCommit, member, rowHead, status, trouble,
+} from './parts.js';
+import { renderPicture } from './picture.js';
+
+/** @typedef {import('./types.js').Partition} Partition */
+
+/** @type {Map<string, (a: Partition, b: Partition) => number>} */
+const orders = new Map([
+  ['', (a, b) => Number(isTroubled(b)) - Number(isTroubled(a))],
+  ['lag', (a, b) => (b.lag ?? -1) - (a.lag ?? -1)],
+  ['owner', (a, b) => Number(a.owner > b.owner) - Number(a.owner < b.owner)],
+]);
+
+const kinds = new Map([['registry', 'registry group'], ['classic', 'classic group'], ['consumer', 'consumer group']]);
+
+const order = /** @type {HTMLSelectElement} */ (byId('order'));
+const members = new List('members', memberRow, 20);
+const partitions = new List('partitions', partitionRow, 50);
+const moves = new List('moves', moveItem, 10);
+
+order.addEventListener('change', () => go(href({ order: order.value })));
+
+/** Sets the controls from the address. */
+export function readAddress() {
+  order.value = orders.has(current().order) ? current().order : '';
+}
+
+/** Empties the view for another group. */
+export function clear() {
+  for (const list of [members, partitions, moves]) list.clear();
+  for (const id of ['group-state', 'group-head', 'migration', 'picture']) fill(byId(id));
+  fill(byId('group-name'), 'Reading the group…');
+  show(byId('group-body'), false);
+  forgetHues();
+}
+
+/** @param {import('./store.js').Store} store */
+export function render(store) {
+  const head = store.single('head');
+  if (!head) return;
+  const g = head.group;
+  fill(byId('group-name'), h('span', 'name', head.name));
+  fill(byId('group-state'), g !== null && groupState(g));
+  fill(byId('group-head'), ...(g ? facts(g, head) : [unknownGroup()]));
+  fill(byId('migration'), ...migration(g ? store.single('migration') : undefined));
+  show(byId('group-body'), g !== null);
+  if (!g) return;
+
+  const compare = orders.get(order.value) ?? (() => 0);
+  members.update(store.list('members').sort(([, a], [, b]) => Number(!a.stalled) - Number(!b.stalled)));
+  partitions.update(store.list('partitions').sort(([, a], [, b]) => compare(a, b)));
+  moves.update(store.list('moves'));
+  renderPicture(store.single('picture'));
+  const note = (/** @type {'members' | 'partitions' | 'moves'} */ name, /** @type {string} */ text) =>
+    fill(byId(`no-${name}`), store.list(name).length === 0 && text);
+  note('members', g.state === 'unknown' ? 'The members are unknown, because the coordinator does not answer.' : 'No consumer is running in this group.');
+  note('partitions', 'The group has no partitions and no offsets.');
+  note('moves', 'No move is on record.');
+}
+
+function unknownGroup() {
+  return h('p', 'empty', 'There is no such group. It will appear here when a consumer joins it or commits an offset. ',
+    h('a', { href: href({ group: '', order: '' }) }, 'Show all groups'));
+}
+
+/**
+ * @param {import('./types.js').Group} g
+ * @param {import('./types.js').Head} head
+ */
+function facts(g, head) {
+  const fact = (/** @type {string} */ name, /** @type {import('./dom.js').Child[]} */ ...value) => h('div', '', h('dt', '', name), h('dd', '', ...value));
+  return [
+    h('p', 'about', [kinds.get(g.kind), head.strategy, g.troubles.length > 0 && g.state].filter(Boolean).join(' · '), copyButton(g.command)),
+    g.troubles.length > 0 && h('div', 'card', ...g.troubles.map((t) => trouble('This group', t))),
+    h('dl', 'facts',
+      fact('Members', groupMembers(g)),
+      fact('Partitions owned', groupOwned(g)),
+      fact('Lag', groupLag(g)),
+      fact('Trend', g.trend || '–'),
+      fact('Last commit', lastCommit(g))),
+    ...head.notes.map((text) => h('p', 'remark', status('warn', text))),
+  ];
+}
+
+/** @param {import('./types.js').Member} m */
+function memberRow(m) {
+  return h('tr', m.stalled ? 'needy' : '',
+    rowHead(member(m.label), m.label !== m.id && h('span', 'detail name', m.id), !!m.stalled && h('span', 'detail', status('bad', 'not moving'))),
+    cell('host', 'name', m.host || '–'),
+    cell('owns', '', m.partitions || 'nothing', m.owns > 8 && h('span', 'quiet', ` (${number(m.owns)})`)),
+    cell('lag', m.lag ? 'num strong' : 'num', number(m.lag)),
+    cell('age', 'num', since(m.since)),
+    commandCell(m.command));
+}
+
+/** @param {Partition} p */
+function isTroubled(p) {
+  return Boolean(p.stalled || p.problem) || (p.lag ?? 0) < 0;
+}
+
+/** @param {Partition} p */
+function partitionRow(p) {
+  const problem = p.stalled ? status('bad', 'not moving since ', at(p.stalled))
+    : p.problem ? status('warn', p.problem)
+      : (p.lag ?? 0) < 0 && status('bad', 'past the end of the log');
+  return h('tr', p.stalled ? 'needy' : '',
+    rowHead(`${p.topic} ${p.partition}`),
+    cell('', 'state', member(p.owner), problem && h('span', 'detail', problem)),
+    cell('offset', 'num', number(p.offset)),
+    cell('log end', 'num', number(p.end)),
+    cell('lag', p.lag ? 'num strong' : 'num', number(p.lag)),
+    cell('held for', 'num', p.owner ? since(p.since) : '–'),
+    commandCell(p.command));
+}
+
+/** @param {import('./types.js').Move} m */
+function moveItem(m) {
+  return h('li', '',
+    at(m.time),
+    h('div', '',
+      h('p', 'cause', m.cause),
+      ...m.handovers.map(handover),
+      m.more > 0 && h('p', '', `And ${count(m.more, 'more handover')}`, m.pause !== null && `; the longest pause was ${duration(m.pause)}`, '.'),
+      m.partial && h('p', '', 'The history has only a part of this move.')),
+    copyButton(m.command));
+}
+
+/** @param {import('./types.js').Handover} o */
+function handover({ partitions, from, to, pause }) {
+  const name = (/** @type {string} */ label) => h('span', 'name', label);
+  const words = from === to ? [' stayed with ', name(to || 'nobody')]
+    : !to ? [' left ', name(from), ' and had no owner']
+      : !from ? [' went to ', name(to)]
+        : [' went from ', name(from), ' to ', name(to)];
+  return h('p', '', partitions, ...words, pause !== null && ', ', pause !== null && h('span', 'paused', `paused ${duration(pause)}`));
+}

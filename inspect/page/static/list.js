@@ -1,0 +1,87 @@
+// Keeps the children of an element in step with a list of rows.
+
+import { byId, draw, fill, show } from './dom.js';
+import { number } from './format.js';
+
+/**
+ * @template T
+ */
+export class List {
+  /** @type {Map<string, {row: T, node: ChildNode}>} */
+  #items = new Map();
+  /** @type {[string, T][]} */
+  #rows = [];
+  #expanded = false;
+  #parent;
+  #sketch;
+  #limit;
+  #more;
+
+  /**
+   * @param {string} id of the parent
+   * @param {(row: T) => import('./dom.js').Sketch} sketch
+   * @param {number} [limit] how many rows show until the button "more-ID" is pressed
+   */
+  constructor(id, sketch, limit = Infinity) {
+    this.#parent = byId(id);
+    this.#sketch = sketch;
+    this.#limit = limit;
+    this.#more = limit < Infinity ? byId(`more-${id}`) : null;
+    this.#more?.addEventListener('click', () => {
+      this.#expanded = !this.#expanded;
+      this.update(this.#rows);
+    });
+  }
+
+  /**
+   * Draws the rows that are new objects, and moves those that have a new place.
+   * @param {[string, T][]} rows with their keys
+   */
+  update(rows) {
+    this.#rows = rows;
+    if (this.#more) {
+      show(this.#more, rows.length > this.#limit);
+      fill(this.#more, this.#expanded ? `Show only the first ${this.#limit}` : `Show all ${number(rows.length)} ${this.#parent.id}`);
+    }
+    const items = new Map();
+    for (const [key, row] of this.#expanded ? rows : rows.slice(0, this.#limit)) {
+      const item = this.#items.get(key);
+      items.set(key, item?.row === row ? item : { row, node: draw(item?.node ?? null, this.#sketch(row)) });
+    }
+    for (const [key, item] of this.#items) {
+      if (!items.has(key)) item.node.remove();
+    }
+    this.#items = items;
+    arrange(this.#parent, Array.from(items.values(), (item) => item.node));
+  }
+
+  /** Empties and collapses the list. */
+  clear() {
+    this.#expanded = false;
+    this.update([]);
+  }
+}
+
+/**
+ * Puts nodes in order. Moving a node takes the focus and the selection from it, so the others
+ * move around a node that has them.
+ * @param {Element} parent
+ * @param {ChildNode[]} nodes all of its present and new children
+ */
+function arrange(parent, nodes) {
+  const selection = document.getSelection();
+  const range = selection?.type === 'Range' ? selection.getRangeAt(0) : null;
+  const inUse = (/** @type {Node | null} */ node) => node?.parentNode === parent && (node.contains(document.activeElement) || range?.intersectsNode(node));
+  /** @type {Set<Node>} */
+  const skipped = new Set(); // they stand before next, and move when their turn comes
+  let next = parent.firstChild;
+  for (const node of nodes) {
+    // Skipping one node keeps a row that has dropped from making all those after it move.
+    if (node === next || (node === next?.nextSibling && !inUse(next)) || (!skipped.has(node) && inUse(node))) {
+      for (; next && next !== node; next = next.nextSibling) skipped.add(next);
+      next = node.nextSibling;
+    } else {
+      parent.insertBefore(node, next);
+    }
+  }
+}

@@ -1,0 +1,83 @@
+// Shows the view that the address names, and keeps a stream open for it.
+
+import { current, followLinks, href } from './address.js';
+import { setClock } from './clock.js';
+import * as cluster from './cluster.js';
+import { listenForCopies } from './copy.js';
+import { byId, show } from './dom.js';
+import * as freshness from './freshness.js';
+import * as group from './group.js';
+import * as overview from './overview.js';
+import { Store } from './store.js';
+import { follow } from './stream.js';
+
+const views = { overview, group, cluster };
+
+/** @type {keyof views} */
+let view = 'overview';
+/** @type {string | undefined} names the view to the daemon */
+let query;
+/** The query whose group the group view shows. */
+let groupQuery = '';
+let store = new Store();
+/** @type {import('./types.js').Frame | undefined} the latest with facts */
+let frame;
+let stream = new AbortController();
+
+function readAddress() {
+  const address = current();
+  view = address.view === 'cluster' ? 'cluster' : address.group ? 'group' : 'overview';
+  overview.readAddress();
+  group.readAddress();
+  byId('to-groups').setAttribute('href', href({ view: '', group: '', order: '' }));
+  byId('to-cluster').setAttribute('href', href({ view: 'cluster', group: '', order: '' }));
+  byId('to-groups').ariaCurrent = view === 'overview' ? 'page' : null;
+  byId('to-cluster').ariaCurrent = view === 'cluster' ? 'page' : null;
+
+  const wanted = { overview: '', group: `?group=${address.group}`, cluster: '?view=cluster' }[view];
+  if (wanted === query) return render();
+  // A view keeps its elements while it is hidden, so that Back finds its place in them.
+  if (view === 'group' && wanted !== groupQuery) {
+    groupQuery = wanted;
+    group.clear();
+  }
+  for (const name in views) show(byId(name), name === view);
+  if (query !== undefined) byId(view).querySelector('h1')?.focus({ preventScroll: true });
+  query = wanted;
+  store = new Store();
+  frame = undefined;
+  connect();
+}
+
+// A hidden tab gives up its stream, because a browser allows only six connections to a host.
+function connect() {
+  stream.abort();
+  if (document.hidden) return freshness.rest();
+  stream = new AbortController();
+  freshness.expect();
+  void follow(query ?? '', stream.signal, receive, freshness.lost);
+}
+
+/** @param {import('./types.js').Frame} next */
+function receive(next) {
+  if (next.at) {
+    const changed = store.apply(next) || next.groups !== frame?.groups || next.needy !== frame.needy;
+    frame = next;
+    setClock(next.problem ? next.at : next.now, byId(view));
+    if (changed) render();
+  }
+  freshness.heard(next);
+}
+
+function render() {
+  if (!frame) return;
+  views[view].render(store, frame);
+  const subject = { overview: '', group: store.single('head')?.name, cluster: 'Cluster' }[view];
+  freshness.setTitle([subject, overview.summary(frame), 'Muster'].filter(Boolean).join(' · '));
+}
+
+addEventListener('popstate', readAddress);
+document.addEventListener('visibilitychange', connect);
+followLinks();
+listenForCopies();
+readAddress();

@@ -1,0 +1,126 @@
+// The view of all groups.
+
+import { current, go, href } from './address.js';
+import { ago } from './clock.js';
+import { byId, fill, h, show } from './dom.js';
+import { count, number } from './format.js';
+import { List } from './list.js';
+import { cell, commandCell, groupLag, groupLink, groupMembers, groupOwned, groupState, lastCommit, rowHead, trouble } from './parts.js';
+
+/** @typedef {import('./types.js').Group} Group */
+
+/** More cards than this would push the list out of sight. */
+const maxCards = 5;
+
+const collator = new Intl.Collator('en', { numeric: true });
+
+/** @type {Map<string, (a: Group, b: Group) => number>} the daemon's own order is worst first */
+const orders = new Map([
+  ['name', (a, b) => collator.compare(a.name, b.name)],
+  ['lag', (a, b) => (b.lag ?? -1) - (a.lag ?? -1)],
+  ['commit', (a, b) => a.lastCommit - b.lastCommit],
+  ['move', (a, b) => b.lastMove - a.lastMove],
+]);
+
+const filter = /** @type {HTMLInputElement} */ (byId('filter'));
+const sort = /** @type {HTMLSelectElement} */ (byId('sort'));
+const sortButtons = document.querySelectorAll('[data-sort]');
+const cards = new List('needy', card);
+const table = new List('groups', row);
+
+filter.addEventListener('input', () => go(href({ filter: filter.value }), true));
+filter.addEventListener('keydown', (event) => {
+  if (event.key === 'Enter') byId('groups').querySelector('a')?.click();
+});
+sort.addEventListener('change', () => go(href({ sort: sort.value })));
+for (const button of sortButtons) {
+  const by = button.getAttribute('data-sort') ?? '';
+  button.addEventListener('click', () => go(href({ sort: current().sort === by ? '' : by })));
+}
+document.addEventListener('keydown', (event) => {
+  if (event.key !== '/' || event.target === filter || event.ctrlKey || event.metaKey || byId('overview').hidden) return;
+  event.preventDefault();
+  filter.focus();
+});
+
+/**
+ * "23 groups, 2 need you"
+ * @param {import('./types.js').Frame} frame
+ */
+export function summary({ groups, needy }) {
+  if (groups === 0) return 'No groups yet';
+  return `${count(groups, 'group')}, ${needy ? number(needy) : 'none'} ${needy > 1 ? 'need' : 'needs'} you`;
+}
+
+/** Sets the controls from the address. */
+export function readAddress() {
+  const address = current();
+  if (filter.value !== address.filter) filter.value = address.filter;
+  sort.value = orders.has(address.sort) ? address.sort : '';
+  for (const button of sortButtons) {
+    const by = button.getAttribute('data-sort');
+    const direction = by === 'name' || by === 'commit' ? 'ascending' : 'descending';
+    /** @type {Element} */ (button.parentElement).ariaSort = by === sort.value ? direction : null;
+  }
+}
+
+/**
+ * @param {import('./store.js').Store} store
+ * @param {import('./types.js').Frame} frame
+ */
+export function render(store, frame) {
+  const all = store.list('groups');
+  const needy = all.filter(([, g]) => g.troubles.length);
+  const words = filter.value.toLowerCase().split(/\s+/).filter(Boolean);
+  const shown = words.length ? all.filter(([, g]) => matches(g, words)) : all;
+  const order = orders.get(sort.value);
+  if (order) shown.sort(([, a], [, b]) => order(a, b));
+
+  fill(byId('summary'), summary(frame));
+  cards.update(needy.slice(0, maxCards));
+  fill(byId('more-needy'), needy.length > maxCards && `And ${number(needy.length - maxCards)} more, marked "needs you" in the list.`);
+  show(byId('all'), all.length > 0);
+  fill(byId('matches'), words.length > 0 && `${number(shown.length)} of ${number(all.length)}`,
+    frame.omitted > 0 && ` (${number(frame.omitted)} more are beyond the daemon's limit)`);
+  table.update(shown);
+  fill(byId('no-groups'), all.length === 0 ? noGroups() : shown.length === 0 && noMatch());
+}
+
+/**
+ * @param {Group} g
+ * @param {string[]} words
+ */
+function matches(g, words) {
+  const text = [g.name, g.state, g.trend, g.troubles.length ? 'needs you' : '', ...g.topics].join('\n').toLowerCase();
+  return words.every((word) => text.includes(word));
+}
+
+function noGroups() {
+  return h('div', '',
+    h('p', '', 'A group appears here as soon as a consumer joins it or commits an offset. Any Kafka client will do, or:'),
+    h('p', '', h('code', '', 'muster consume --group NAME --topic TOPIC')));
+}
+
+function noMatch() {
+  return h('p', '', `No group matches “${filter.value}”. The filter looks at names, topics, states and trends. `,
+    h('a', { href: href({ filter: '' }) }, 'Show all groups'));
+}
+
+/** @param {Group} g */
+function card(g) {
+  return h('li', 'card', ...g.troubles.map((t) => trouble(groupLink(g.id, g.name), t)));
+}
+
+/** @param {Group} g */
+function row(g) {
+  return h('tr', g.troubles.length ? 'needy' : '',
+    rowHead(groupLink(g.id, g.name), g.migration === 'dual' && h('span', 'tag', 'migrating')),
+    cell('', 'state', groupState(g)),
+    cell('members', 'num', groupMembers(g)),
+    cell('owned', 'num', groupOwned(g)),
+    cell('lag', g.lag ? 'num strong' : 'num', groupLag(g)),
+    cell('', g.lag ? '' : 'quiet', g.trend),
+    cell('last commit', '', lastCommit(g)),
+    g.lastMove ? cell('last move', 'cause', ago(g.lastMove), ' ', h('span', { class: 'quiet', title: g.lastCause }, g.lastCause)) : cell('', 'cause'),
+    commandCell(g.command));
+}

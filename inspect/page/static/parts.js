@@ -1,0 +1,112 @@
+// Pieces that several views share.
+
+import { ago, at, since } from './clock.js';
+import { commandLine, copyButton } from './copy.js';
+import { h } from './dom.js';
+import { number } from './format.js';
+
+/** @typedef {import('./dom.js').Child} Child */
+/** @typedef {import('./types.js').Group} Group */
+
+/**
+ * Words with a mark. Each tone has its own shape as well as its own colour.
+ * @param {'good' | 'warn' | 'bad' | 'idle'} tone
+ * @param {...Child} words
+ */
+export function status(tone, ...words) {
+  return h('span', `status ${tone}`, ...words);
+}
+
+/**
+ * A cell of a table. A narrow screen has no head row, and shows the label in the cell.
+ * @param {string} label
+ * @param {string} className
+ * @param {...Child} children
+ */
+export function cell(label, className, ...children) {
+  return h('td', { class: className || false, 'data-label': label || false }, ...children);
+}
+
+/** @param {...Child} children */
+export function rowHead(...children) {
+  return h('th', { scope: 'row' }, ...children);
+}
+
+/** @param {string} command */
+export function commandCell(command) {
+  return h('td', 'act', copyButton(command));
+}
+
+/**
+ * @param {string} id
+ * @param {string} name
+ */
+export function groupLink(id, name) {
+  return h('a', { class: 'name', href: `?group=${id}`, 'data-group': id }, name);
+}
+
+/** @param {Group} g */
+export function groupState(g) {
+  if (g.troubles.length) return status('bad', 'needs you');
+  return status(g.state === 'stable' ? 'good' : g.state === 'empty' ? 'idle' : 'warn', g.state);
+}
+
+/** @param {Group} g */
+export function groupLag(g) {
+  return g.lagPartial && g.lag !== null ? `≥ ${number(g.lag)}` : number(g.lag);
+}
+
+/** @param {Group} g */
+export function groupMembers(g) {
+  return g.state === 'unknown' ? '–' : number(g.members);
+}
+
+/** @param {Group} g */
+export function groupOwned(g) {
+  return g.partitions ? `${number(g.owned)} of ${number(g.partitions)}` : '–';
+}
+
+/**
+ * The registry stores no times, so the daemon knows only of commits that it has seen.
+ * @param {Group} g
+ */
+export function lastCommit(g) {
+  if (g.lastCommit) return ago(g.lastCommit);
+  return g.observed && g.lag !== null ? h('span', 'quiet', 'none in ', since(g.observed)) : '–';
+}
+
+/**
+ * What is wrong, since when, and why.
+ * @param {Child} subject
+ * @param {import('./types.js').Trouble} t
+ */
+export function trouble(subject, t) {
+  return h('div', 'trouble',
+    h('p', 'what', status('bad', subject, ` ${t.what}`)),
+    t.since > 0 && h('p', 'when', 'since ', at(t.since), ' (', since(t.since), ')'),
+    h('p', 'why', t.why),
+    commandLine(t.command));
+}
+
+const hueCount = 6; // see page.css
+
+/** @type {Map<string, number>} */
+const hues = new Map();
+
+/**
+ * Returns the class that colours a member. Colours repeat, so the label always stands beside it.
+ * @param {string} label
+ */
+export function hue(label) {
+  if (!hues.has(label)) hues.set(label, hues.size % hueCount);
+  return `hue${hues.get(label)}`;
+}
+
+export function forgetHues() {
+  hues.clear();
+}
+
+/** @param {string} label empty for nobody */
+export function member(label) {
+  return label ? h('span', `name member ${hue(label)}`, label) : h('span', 'quiet', 'nobody');
+}

@@ -1,0 +1,34 @@
+// The picture of who owned what. It is a table, so that a screen reader can walk through it.
+
+import { at } from './clock.js';
+import { byId, fill, h, show } from './dom.js';
+import { count, duration } from './format.js';
+import { hue } from './parts.js';
+
+/** @type {import('./types.js').Picture | undefined} */
+let drawn;
+
+/** @param {import('./types.js').Picture | undefined} picture */
+export function renderPicture(picture) {
+  show(byId('picture-section'), picture !== undefined);
+  if (!picture || picture === drawn) return;
+  drawn = picture;
+  fill(byId('picture-note'), 'one column for each move; stripes mark a pause',
+    picture.omitted > 0 && `; ${count(picture.omitted, 'partition')} that moved less recently not shown`);
+  fill(byId('picture'), h('table', { 'aria-labelledby': 'picture-title' },
+    h('thead', '', h('tr', '', h('th', { scope: 'col' }, 'Partitions'), ...picture.columns.map(column))),
+    h('tbody', '', ...picture.lanes.map((lane) =>
+      h('tr', '', h('th', { scope: 'row', title: lane.partitions }, h('span', 'clip', lane.partitions)), ...lane.bars.map(bar))))));
+}
+
+/** @param {{time: number, cause: string}} c */
+function column({ time, cause }) {
+  return h('th', { scope: 'col', title: cause || false }, time ? at(time) : 'Before', ' ', h('span', 'clip', cause));
+}
+
+/** @param {import('./types.js').Bar} b */
+function bar({ owner, columns, pause }) {
+  return h('td', { colspan: columns }, h('div', 'span',
+    pause !== null && h('span', 'pause', h('span', 'unseen', 'paused '), duration(pause), h('span', 'unseen', ', then ')),
+    h('span', owner && owner !== '(unknown)' ? `owner ${hue(owner)}` : 'owner nobody', h('span', 'name', owner || 'nobody'))));
+}

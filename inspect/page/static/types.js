@@ -1,0 +1,55 @@
+// The data that the daemon sends, as the Go files of this package define it. Only the type
+// checker reads this file. Times are Unix milliseconds, and 0 is unknown.
+
+/**
+ * @typedef {object} Frame
+ * @property {number} now
+ * @property {number} at when the facts were read
+ * @property {string} [problem]
+ * @property {number} broker
+ * @property {number} groups
+ * @property {number} needy
+ * @property {number} omitted
+ * @property {Record<string, {rows: Record<string, object>, order?: string[]}>} [lists]
+ */
+
+/**
+ * The type of each list's rows.
+ * @typedef {{groups: Group, head: Head, members: Member, partitions: Partition, moves: Move, picture: Picture, migration: Migration,
+ *   doctor: Examination, findings: Finding, inventory: {problem: string}, daemons: Daemon, topics: Topic}} Lists
+ */
+
+/** @typedef {number | null} Amount null is unknown */
+
+/**
+ * @typedef {{id: string, name: string, kind: string, state: string, members: number, partitions: number, owned: number,
+ *   lag: Amount, lagPartial?: boolean, trend: string, topics: string[], lastCommit: number, observed: number,
+ *   lastMove: number, lastCause: string, migration?: string, troubles: Trouble[], command: string}} Group
+ * @typedef {{what: string, why: string, since: number, command: string}} Trouble
+ */
+
+/**
+ * @typedef {{name: string, group: Group | null, strategy: string, notes: string[]}} Head
+ * @typedef {{id: string, label: string, host: string, owns: number, partitions: string, lag: Amount, since: number,
+ *   stalled?: boolean, command: string}} Member
+ * @typedef {{topic: string, partition: number, owner: string, offset: Amount, end: Amount, lag: Amount, since: number,
+ *   stalled?: number, problem?: string, command: string}} Partition
+ * @typedef {{time: number, cause: string, handovers: Handover[], more: number, partial: boolean, pause: Amount, command: string}} Move
+ * @typedef {{partitions: string, from: string, to: string, pause: Amount}} Handover
+ * @typedef {{columns: {time: number, cause: string}[], lanes: {partitions: string, bars: Bar[]}[], omitted: number}} Picture
+ * @typedef {{owner: string, columns: number, pause: Amount}} Bar
+ * @typedef {{phase: string, to: string, since: number, steps: Step[], notes: string[], command: string}} Migration
+ * @typedef {{leads: string, back: boolean, ready: boolean, missing: string[], command: string}} Step
+ */
+
+/**
+ * @typedef {{at: number, busy: boolean, problem: string, keys: number, findings: number, healthy: boolean, unsettled: number,
+ *   command: string}} Examination
+ * @typedef {{severity: string, code: string, path: string, group: string, groupId: string, what: string, means: string,
+ *   do: string, command: string}} Finding
+ * @typedef {{id: number, address: string, trouble: string, leads: number, since: number, command: string}} Daemon
+ * @typedef {{name: string, partitions: number, noLog: boolean, daemons: number[], groups: number, lag: Amount,
+ *   command: string}} Topic
+ */
+
+export {};
