@@ -115,7 +115,7 @@ type change struct {
 // history is the registry from its first revision on, as etcdctl watch tells it.
 // The watch goes on by itself after a restart of the daemon.
 type history struct {
-	t     *testing.T
+	t     testing.TB
 	c     *cluster
 	p     *process
 	ended chan struct{} // closed when the output of p is no longer read

@@ -260,13 +260,13 @@ func (c *cluster) late(t *testing.T, groups []string) {
 
 // coordinatorOf is a connection to the daemon that coordinates a group. Its addresses are
 // in the order of the broker ids, from 1.
-func (c *cluster) coordinatorOf(t *testing.T, group string) *wire {
+func (c *cluster) coordinatorOf(t testing.TB, group string) *wire {
 	t.Helper()
 	addresses := strings.Split(c.kafka, ",")
 	return must(t, func() (*wire, error) { return dialWire(addresses[c.coordinatorID(t, group)-1]) })
 }
 
-func (c *cluster) coordinatorID(t *testing.T, group string) (id int) {
+func (c *cluster) coordinatorID(t testing.TB, group string) (id int) {
 	t.Helper()
 	w := must(t, func() (*wire, error) { return dialWire(strings.Split(c.kafka, ",")[0]) })
 	defer w.close()
@@ -281,7 +281,7 @@ func (c *cluster) coordinatorID(t *testing.T, group string) (id int) {
 	return id
 }
 
-func must[T any](t *testing.T, f func() (T, error)) T {
+func must[T any](t testing.TB, f func() (T, error)) T {
 	t.Helper()
 	v, err := f()
 	if err != nil {

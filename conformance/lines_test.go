@@ -23,7 +23,7 @@ const keyDelimiter = "|"
 // source, always the same. Each begins with its number, by which order and
 // completeness are seen, and its key is the name of its file with a digit, so that
 // keys repeat, at all distances, and all partitions get some of every stretch.
-func realText(t *testing.T, n int) []line {
+func realText(t testing.TB, n int) []line {
 	t.Helper()
 	out, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {
@@ -69,7 +69,7 @@ func realText(t *testing.T, n int) []line {
 // feeder gives lines to one producer, a kcat as a rule, at a pace that the test sets. So there is load
 // when a fault needs it, and text left for the next one.
 type feeder struct {
-	t     *testing.T
+	t     testing.TB
 	kcat  *process
 	lines []line
 	in    *os.File

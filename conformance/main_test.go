@@ -193,7 +193,7 @@ func shortOrFull[T any](short, full T) T {
 var seedFlag = flag.Uint64("seed", 0, "seed of scripts, migrations and kills, in place of the usual ones")
 
 // newRandom returns a generator seeded by -seed or the clock, and logs the seed.
-func newRandom(t *testing.T) *rand.Rand {
+func newRandom(t testing.TB) *rand.Rand {
 	t.Helper()
 	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
 	t.Logf("seed %d", seed)
@@ -202,10 +202,10 @@ func newRandom(t *testing.T) *rand.Rand {
 
 // need asks for the clients of others. In CI a missing one is a failure: a check
 // that nobody runs protects nobody.
-func need(t *testing.T, tools ...string) {
+func need(t testing.TB, tools ...string) {
 	t.Helper()
 	packages := map[string]string{"kcat": "kcat", "etcdctl": "etcd-client", "java": "default-jdk-headless", "javac": "default-jdk-headless", "mvn": "maven",
-		"node": "nodejs", "npm": "npm", "make": "make", "g++": "g++", debianPython: "python3"}
+		"chromium": "chromium", "node": "nodejs", "npm": "npm", "make": "make", "g++": "g++", debianPython: "python3"}
 	for _, tool := range tools {
 		if _, err := exec.LookPath(tool); err == nil {
 			continue
@@ -215,7 +215,7 @@ func need(t *testing.T, tools ...string) {
 }
 
 // missing ends a test that lacks something: as a failure in CI.
-func missing(t *testing.T, text string) {
+func missing(t testing.TB, text string) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {
 		t.Fatal(text)

@@ -73,7 +73,7 @@ func (c *cluster) readOffsetsTopic() []byte {
 }
 
 // parseKcatOffsets returns the whole records in kcat's output.
-func parseKcatOffsets(t *testing.T, out []byte) (records []offsetsRecord) {
+func parseKcatOffsets(t testing.TB, out []byte) (records []offsetsRecord) {
 	t.Helper()
 	for {
 		head, rest, whole := bytes.Cut(out, []byte("\n"))
@@ -94,7 +94,7 @@ func parseKcatOffsets(t *testing.T, out []byte) (records []offsetsRecord) {
 	}
 }
 
-func kcatCommits(t *testing.T, out []byte) commitLog {
+func kcatCommits(t testing.TB, out []byte) commitLog {
 	t.Helper()
 	log := commitLog{}
 	for _, r := range parseKcatOffsets(t, out) {

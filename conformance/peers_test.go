@@ -59,7 +59,7 @@ func (p *peer) compile(sources ...string) {
 // cached returns a directory of the user's cache, which build fills once for each content of
 // the files that the key names, and each other word of it. Who else wants the same waits;
 // the directory appears by one rename, so that a build that breaks off leaves nothing.
-func cached(t *testing.T, name string, key []string, build func(part string)) string {
+func cached(t testing.TB, name string, key []string, build func(part string)) string {
 	t.Helper()
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -111,7 +111,7 @@ const (
 )
 
 // download runs a command that fills a directory.
-func download(t *testing.T, part string, argv ...string) {
+func download(t testing.TB, part string, argv ...string) {
 	t.Helper()
 	for left := downloadAttempts - 1; ; left-- {
 		ctx, cancel := context.WithTimeout(t.Context(), downloadLimit)

@@ -28,7 +28,7 @@ const patience = 90 * time.Second
 
 // sandbox is a test's directory and all processes that it starts there.
 type sandbox struct {
-	t    *testing.T
+	t    testing.TB
 	dir  string
 	root string // the registry root of all Muster processes; empty for the default
 
@@ -38,7 +38,7 @@ type sandbox struct {
 	ports []*net.UDPConn // one for each port that was given away
 }
 
-func newSandbox(t *testing.T) *sandbox {
+func newSandbox(t testing.TB) *sandbox {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "muster-conformance-")
 	if err != nil {
@@ -95,7 +95,7 @@ func tail(path string) string {
 
 // process is a running program with its output in two files.
 type process struct {
-	t              *testing.T
+	t              testing.TB
 	name           string
 	cmd            *exec.Cmd
 	stdout, stderr string
@@ -283,7 +283,7 @@ func (p *process) size() int64 {
 }
 
 // until polls a condition, and fails the test if it does not come true.
-func until(t *testing.T, limit time.Duration, what string, is func() bool) {
+func until(t testing.TB, limit time.Duration, what string, is func() bool) {
 	t.Helper()
 	for end := time.Now().Add(limit); !is(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {

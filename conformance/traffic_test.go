@@ -16,7 +16,7 @@ import (
 // a producer sends the lines of a partition in order, and each place in a log holds
 // one line.
 type traffic struct {
-	t     *testing.T
+	t     testing.TB
 	lines []line
 	parts int
 	stop  chan struct{}
@@ -44,7 +44,7 @@ func (s *silence) mark(at time.Time) {
 	s.longest, s.last = max(s.longest, at.Sub(s.last)), at
 }
 
-func newTraffic(t *testing.T, lines []line, parts int) *traffic {
+func newTraffic(t testing.TB, lines []line, parts int) *traffic {
 	tr := &traffic{t: t, lines: lines, parts: parts, stop: make(chan struct{}), outputs: map[string][]record{}, silences: map[string]*silence{}}
 	for range parts {
 		tr.acked, tr.printed = append(tr.acked, map[int64]int{}), append(tr.printed, map[int64]int{})

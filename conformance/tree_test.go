@@ -120,7 +120,7 @@ func (tr tree) shared(group, topic string, h homes, consumers ...string) bool {
 // treeCheck compares the tree with the registry's layout, key by key. What it has seen
 // it ticks off; what remains should not be there.
 type treeCheck struct {
-	t    *testing.T
+	t    testing.TB
 	left tree
 }
 
@@ -281,7 +281,7 @@ func (c *treeCheck) nothingElse() {
 }
 
 // homes reads where the partitions of a topic are at home.
-func (tr tree) homes(t *testing.T, topic string) homes {
+func (tr tree) homes(t testing.TB, topic string) homes {
 	t.Helper()
 	var rec struct {
 		Home map[string]int `json:"home"`
