@@ -10,8 +10,13 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// historyKept is how many entries of a group's history are kept.
-const historyKept = 1000
+const (
+	// historyKept is how many entries of a group's history are kept.
+	historyKept = 1000
+	// recordPause lets the takeover go first: its claims would wait for the record's fsync.
+	// It is shorter than a supervisor takes to start a member with the same id again.
+	recordPause = 50 * time.Millisecond
+)
 
 // record writes the deaths of revoked sessions to the histories of their groups. It runs
 // after the revocations, so a takeover neither waits for it nor depends on it.

@@ -147,7 +147,10 @@ func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again
 		}
 	}
 	work.Wait()
-	s.work.Go(func() { s.record(revoked, noticed) })
+	s.work.Go(func() {
+		pause.Sleep(s.ctx, recordPause)
+		s.record(revoked, noticed)
+	})
 	return again, err
 }
 
