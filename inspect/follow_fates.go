@@ -41,6 +41,7 @@ type fate struct {
 	since    int64 // revision
 	previous *fate // for lines that are still queued
 	recorded bool
+	closed   bool          // a ZooKeeper member has closed its session
 	past     bool          // the id has registered again
 	awaited  chan struct{} // closed by the record; nil if none is expected
 }
@@ -91,7 +92,7 @@ func (f *fates) learnEntry(group string, rec registry.HistoryRecord, revision in
 		return
 	}
 	m := f.current(group, rec.Member, revision)
-	m.text = cause.Left
+	m.text, m.closed = cause.Left, rec.ZooKeeper
 	if rec.Departure != "" {
 		if m.awaited != nil {
 			close(m.awaited)
@@ -123,7 +124,7 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	if over && l.Revision >= f.released.Revision {
 		f.released = Line{}
 	}
-	if l.Kind == KindReleased && l.Reason == nil && l.Member != nil && f.hasLeft(l) {
+	if l.Kind == KindReleased && l.Reason == nil && l.Member != nil && f.hasClosed(l) {
 		// A ZooKeeper member's entry precedes the revocation that deletes its owner keys.
 		l.Reason = new(cause.Clause{Member: *l.Member, Text: cause.Left}.String())
 		l.Text += ": " + *l.Reason
@@ -164,11 +165,11 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	return l
 }
 
-func (f *fates) hasLeft(l Line) bool {
+func (f *fates) hasClosed(l Line) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m := f.members[memberOf{*l.Group, *l.Member}]
-	return m != nil && !m.past && m.since < l.Revision && m.text == cause.Left
+	return m != nil && !m.past && m.since < l.Revision && m.closed
 }
 
 // await returns how the member went of which a line says that it is gone or has died.
