@@ -73,7 +73,9 @@ func printFacts(w io.Writer, f *groups.Facts, now time.Time) {
 		}
 		say(w, "%s", text)
 	}
-	if m := f.LastMove; m != nil {
+	if m := f.LastMove; m != nil && m.Time.IsZero() {
+		say(w, "last move: %s", m.Cause)
+	} else if m != nil {
 		say(w, "last move %s ago: %s", age(&m.Time, now), m.Cause)
 	}
 	for _, t := range f.Troubles {

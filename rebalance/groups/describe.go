@@ -200,7 +200,7 @@ func (d *describer) readPlaces(history, told past) {
 		why := pl.Why
 		if pl.Owner == nil {
 			e, known := last[pl.Partition]
-			if known && e.Action == registry.ActionReleased {
+			if known && e.Action != registry.ActionClaimed {
 				r.Since = e.Time
 			}
 			if pl.Standing == StandingOwnerless {

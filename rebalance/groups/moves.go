@@ -4,9 +4,9 @@ import "time"
 
 // GroupMove is one change of a group, such as a member's death, and all that followed from it.
 type GroupMove struct {
-	Revision  int64      `json:"revision"` // of its first entry in the history
-	Time      time.Time  `json:"time"`     // zero for a death that no entry records or follows
-	Cause     string     `json:"cause"`    // such as "node-b died (seen by the daemon on its host)"
+	Revision  int64      `json:"revision"`      // of its first entry in the history
+	Time      time.Time  `json:"time,omitzero"` // zero for a death that no entry records or follows
+	Cause     string     `json:"cause"`         // such as "node-b died (seen by the daemon on its host)"
 	Handovers []Handover `json:"handovers,omitempty"`
 	Partial   bool       `json:"partial,omitempty"` // the history lacks some of its handovers, or their times
 }

@@ -172,9 +172,26 @@ func (l *layout) uses(topics map[string]bool) bool {
 func (c *census) setLayout(now time.Time, g *observed, l *layout, hasKeys bool) {
 	delete(c.changed, g.name)
 	l.moves = slices.Clone(l.moves[max(len(l.moves)-keptMoves, 0):])
+	if g.layout != nil {
+		l.dateMoves(now, g.layout.moves)
+	}
 	g.layout, g.hasKeys, g.urgent = l, hasKeys, true
 	if g.last != nil {
 		c.judge(now, g, false)
+	}
+}
+
+// dateMoves gives the deaths that nobody has recorded the time at which they were first seen.
+func (l *layout) dateMoves(now time.Time, before []GroupMove) {
+	for i := len(l.moves) - 1; i >= 0 && l.moves[i].Time.IsZero(); i-- {
+		m := &l.moves[i]
+		m.Time = now
+		if i < len(before) && before[i].Cause == m.Cause {
+			m.Time = before[i].Time
+		}
+		if i == len(l.moves)-1 {
+			l.LastMove.Time = m.Time
+		}
 	}
 }
 

@@ -146,6 +146,32 @@ func TestObserverTellsSubscribers(t *testing.T) {
 	})
 }
 
+func TestObserverDatesADeathThatNobodyRecords(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st, g := memory.New(), root.Group("g")
+		put(t, st, root.Topic("t"), `{"version":1,"partitions":{"0":[1]}}`)
+		o := observe(t, st)
+		for range 2 { // the second death has the same cause
+			put(t, st, g.ID("a"), registration)
+			claim := `{"version":1,"timestamp":"1","member":"a","action":"claimed","partitions":{"t":["1-0"]},"reason":"a joined"}`
+			if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(g.Owners()+"t/1-0", []byte("a-0"), 0),
+				registry.Put(g.HistoryEntry(time.Now().UnixMilli(), "a", 1), []byte(claim), 0)}}); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Minute)
+			remove(t, st, g.IDs())
+			remove(t, st, g.Owners())
+			died := time.Now()
+			time.Sleep(time.Minute)
+			put(t, st, g.Migration(), `{"version":1,"phase":"topic"}`) // so that it is read again
+			time.Sleep(time.Minute)
+			if m := o.Latest().Groups[0].LastMove; m.Cause != "a died (its session ended)" || m.Time.Sub(died).Abs() > time.Second {
+				t.Fatalf("%+v, want the death at %v", m, died)
+			}
+		}
+	})
+}
+
 func TestObserverPrefersGroupsWithMembers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow with the race detector")

@@ -230,7 +230,9 @@ func TestTroublesOfADescription(t *testing.T) {
 	} {
 		var seen troubles
 		start, grace := time.Unix(1e9, 0), c.after*time.Second
-		step := func(d *Description, after time.Duration) []Trouble { return seen.step(start.Add(after), d.Facts(), symptoms()) }
+		step := func(d *Description, after time.Duration) []Trouble {
+			return seen.step(start.Add(after), d.Facts(), symptoms())
+		}
 		step(&c.d, -time.Hour)
 		step(&Description{}, -time.Second) // it has passed, so the wait starts again
 		if step(&c.d, 0); grace > 0 && len(step(&c.d, grace-1)) > 0 {
