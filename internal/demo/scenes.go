@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/muster-io/muster/internal/cause"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -52,11 +53,11 @@ func (s *show) change(ctx context.Context, g *group, act func(context.Context, s
 	if err := g.settle(ctx); err != nil {
 		return tally{}, err
 	}
-	cause, err := g.cause(ctx, name, did)
+	why, err := g.cause(ctx, name, did)
 	if err != nil {
 		return tally{}, err
 	}
-	return s.showOutcome(g, cause), nil
+	return s.showOutcome(g, why), nil
 }
 
 func (s *show) showOutcome(g *group, headline string) tally {
@@ -72,7 +73,7 @@ func (s *show) join(ctx context.Context) error {
 		return err
 	}
 	s.announce(s.shop, "node-a and node-b share the partitions. We start node-c.", "A third member appears and gets its share.")
-	t, err := s.change(ctx, s.shop, s.shop.start, nodeC, "joined")
+	t, err := s.change(ctx, s.shop, s.shop.start, nodeC, cause.Joined)
 	if err != nil {
 		return err
 	}
@@ -86,7 +87,7 @@ func (s *show) leave(ctx context.Context) error {
 		return err
 	}
 	s.announce(s.shop, "We ask node-b to stop, as a deployment would (SIGTERM).", "node-b disappears, and the newest move says why.")
-	t, err := s.change(ctx, s.shop, s.shop.stop, nodeB, "left")
+	t, err := s.change(ctx, s.shop, s.shop.stop, nodeB, cause.Left)
 	if err != nil {
 		return err
 	}
@@ -100,13 +101,15 @@ func (s *show) kill(ctx context.Context) error {
 		return err
 	}
 	s.announce(s.shop, "We kill node-c with kill -9. It cannot commit or say goodbye.", "The newest move says that node-c died.")
-	t, err := s.change(ctx, s.shop, s.shop.kill, nodeC, "died")
+	// The daemon records what it saw after the takeover. Until then the history says less.
+	died, noticed := cause.DiedWatched, "The daemon watches the members on its host, so it frees their partitions at once. "+
+		"On a host without a daemon, the group waits for a timeout. "
+	if runtime.GOOS != "linux" {
+		died, noticed = "died", "The group waits until node-c's session times out. On Linux, the daemon sees the death at once. "
+	}
+	t, err := s.change(ctx, s.shop, s.shop.kill, nodeC, died)
 	if err != nil {
 		return err
-	}
-	noticed := "The daemon watches the members on its host, so it frees their partitions at once. On a host without a daemon, the group waits for a timeout. "
-	if runtime.GOOS != "linux" {
-		noticed = "The group waits until node-c's session times out. On Linux, the daemon sees the death at once. "
 	}
 	return s.explain(t.skipped == 0, "no skipped record",
 		noticed+"Members commit once a second, so the next owner repeats what node-c did after its last commit.", "groups history shop")
@@ -145,7 +148,7 @@ func (s *show) slow(ctx context.Context) error {
 	}
 	return s.explain(g.outcome().tally() == tally{}, "that nothing moves",
 		"A slow member is still alive, so it keeps its partitions, and node-b cannot help. Only the lag shows the trouble. "+
-			"Its trend tells you whether to act or to wait.", "groups describe slow")
+			"Its trend tells you whether to act or to wait.", "groups list --sort lag")
 }
 
 // kafkaJoin adds a third Kafka client to a new group of two.
@@ -156,7 +159,7 @@ func (s *show) kafkaJoin(ctx context.Context, r role, action, watch string) (tal
 		return tally{}, err
 	}
 	s.announce(g, fmt.Sprintf("%s Each needs %s to put its work away when it gives up partitions, as a real application might.", action, brief(wrapUp)), watch)
-	return s.change(ctx, g, g.start, nodeC, "joined")
+	return s.change(ctx, g, g.start, nodeC, cause.Joined)
 }
 
 func (s *show) eager(ctx context.Context) error {
