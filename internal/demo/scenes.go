@@ -165,7 +165,7 @@ func (s *show) kafkaJoin(ctx context.Context, r role, action, watch string) (tal
 func (s *show) eager(ctx context.Context) error {
 	t, err := s.kafkaJoin(ctx, role{Group: "eager"},
 		"Two ordinary Kafka clients (franz-go) form the group \"eager\". We start a third, so they must divide the partitions again. That is a rebalance.",
-		"The picture of the owners has a gap in every partition.")
+		"The newest move lists every partition. Its pauses are shorter than those below: the daemon cannot see a client put its work away.")
 	if err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (s *show) eager(ctx context.Context) error {
 func (s *show) cooperative(ctx context.Context) error {
 	t, err := s.kafkaJoin(ctx, role{Group: "cooperative", Cooperative: true},
 		"Two Kafka clients with the cooperative-sticky assignor form the group \"cooperative\". We start a third.",
-		"Only the partitions that move have a gap.")
+		"The newest move lists only the partitions that changed hands.")
 	if err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func (s *show) static(ctx context.Context) error {
 	}
 	const away = 2 * time.Second
 	s.announce(g, fmt.Sprintf("Two eager Kafka clients have fixed names (group.instance.id), which makes them static. "+
-		"We stop node-b, and start it again after %.0f s.", away.Seconds()), "node-b stays in the group while it is away.")
+		"We stop node-b, and start it again after %.0f s.", away.Seconds()), "node-b keeps its partitions while it is away.")
 	before := g.outcome()
 	if err := g.stop(ctx, nodeB); err != nil {
 		return err
