@@ -31,7 +31,7 @@ type Facts struct {
 	Troubles []Trouble `json:"troubles"`
 
 	Description *Description `json:"-"`
-	// Moves has the newest moves, oldest first, while the group has a subscriber.
+	// Moves has the newest moves, oldest first. Only an Observer sets it.
 	Moves []GroupMove `json:"-"`
 }
 

@@ -21,7 +21,7 @@ const (
 	urgentPoll = 500 * time.Millisecond // of the groups that have changed or are watched
 	pollCost   = time.Millisecond
 
-	// keptMoves is how many moves of a group subscribers get.
+	// keptMoves is how many moves of a group the census keeps.
 	keptMoves = 200
 )
 
@@ -43,7 +43,6 @@ type census struct {
 	polled              time.Time // when the latest poll of the stalled groups began
 
 	shown    []*Facts // nil if it is outdated
-	wanted   map[string]bool
 	complete bool
 }
 
@@ -307,9 +306,7 @@ func (c *census) judge(now time.Time, g *observed, polled bool) {
 	}
 	f.Progress = g.progress.report(f)
 	f.Troubles = g.troubles.step(now, f, c.symptoms)
-	if c.wanted[g.name] {
-		f.Moves = g.layout.moves
-	}
+	f.Moves = g.layout.moves
 	if !reflect.DeepEqual(f, g.facts) {
 		g.facts, c.shown = f, nil
 	}
@@ -325,16 +322,8 @@ func (d *Description) sameAs(o *Description) bool {
 
 func equal[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
 
-// observation returns the facts as of a time, with the moves of the wanted groups.
-func (c *census) observation(at time.Time, wanted map[string]bool) *Observation {
-	c.wanted = wanted
-	for name := range wanted {
-		if g := c.groups[name]; g != nil && g.facts != nil && g.facts.Moves == nil {
-			f := *g.facts
-			f.Moves = g.layout.moves
-			g.facts, c.shown = &f, nil
-		}
-	}
+// observation returns the facts as of a time.
+func (c *census) observation(at time.Time) *Observation {
 	if c.shown == nil {
 		c.shown = make([]*Facts, 0, len(c.groups))
 		for _, g := range c.groups {

@@ -127,8 +127,8 @@ func TestObserverTellsSubscribers(t *testing.T) {
 			}
 		}
 		first := within(time.Second, "the first list", func(l *groups.Observation) bool { return !l.At.IsZero() })
-		if len(first.Groups) != 2 || first.Groups[0].Moves == nil || first.Groups[1].Moves != nil {
-			t.Fatalf("want both groups, and the moves of the first: %+v", first.Groups)
+		if len(first.Groups) != 2 {
+			t.Fatalf("want both groups: %+v", first.Groups)
 		}
 		within(12*time.Second, "the trouble", func(l *groups.Observation) bool { return len(l.Groups[0].Troubles) == 1 })
 		put(t, st, root.Group("g").Owners()+"t/1-0", "a-0")
@@ -165,7 +165,8 @@ func TestObserverDatesADeathThatNobodyRecords(t *testing.T) {
 			time.Sleep(time.Minute)
 			put(t, st, g.Migration(), `{"version":1,"phase":"topic"}`) // so that it is read again
 			time.Sleep(time.Minute)
-			if m := o.Latest().Groups[0].LastMove; m.Cause != "a died (its session ended)" || m.Time.Sub(died).Abs() > time.Second {
+			f := o.Latest().Groups[0]
+			if m := f.LastMove; f.Moves[len(f.Moves)-1].Time != m.Time || m.Cause != "a died (its session ended)" || m.Time.Sub(died).Abs() > time.Second {
 				t.Fatalf("%+v, want the death at %v", m, died)
 			}
 		}

@@ -128,7 +128,7 @@ func (w *watcher) run(ctx context.Context) error {
 		if err != nil {
 			w.fail(err)
 		} else {
-			w.out.publish(w.census.observation(w.heard, wanted))
+			w.out.publish(w.census.observation(w.heard))
 		}
 		if len(w.census.changed) > 0 && w.nextRead.Before(next) {
 			next = w.nextRead

@@ -18,6 +18,8 @@ const (
 	// trendWindow is how far back the trend looks, unless that holds fewer than trendPoints.
 	trendWindow = 20 * time.Second
 	trendPoints = 3
+	// behindAfter is how old a backlog must be to count as falling behind. A rebalance leaves a younger one.
+	behindAfter = 3 * time.Second
 	// usualOf is how many waits make the usual one, which is their median.
 	usualOf = 5
 )
@@ -188,7 +190,7 @@ func (g *progress) trend(f *Facts) Trend {
 		switch {
 		case first.lag <= consumed: // that backlog is gone
 			continue
-		case grown > consumed/10:
+		case grown > consumed/10 && last.at.Sub(first.at) >= behindAfter:
 			return TrendFallingBehind
 		case -grown > consumed/10:
 			return TrendCatchingUp

@@ -106,6 +106,14 @@ func TestABacklogIsCaughtUpFromTheSecondCommit(t *testing.T) {
 	g.expect(t, 600, "catching up")
 }
 
+func TestAShortPauseIsNotFallingBehind(t *testing.T) {
+	f := &flow{produce: 100, consume: 100, end: 30}
+	g := newFlows(1, f)
+	g.expect(t, 10, "keeping up")
+	f.consume = 10
+	g.expect(t, 2, "keeping up")
+}
+
 func TestAStallNeeds30Seconds(t *testing.T) {
 	f := &flow{produce: 10, consume: 10}
 	g := newFlows(1, f, &flow{})
