@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -75,14 +76,21 @@ func (v *groupView) render(o *groups.Observation, f *frame) {
 	if g == v.rendered {
 		return
 	}
+	old := v.rendered
 	v.rendered = g
 	d := cmp.Or(g.Description, &groups.Description{})
 	labels := labelMembers(d, g.Moves)
 	single(f, "head", v.head(g, d))
 	f.list("members", v.members(g, d, labels))
 	f.list("partitions", v.partitions(g, d, labels))
-	f.list("moves", v.moves(g.Moves, labels))
-	single(f, "picture", drawPicture(d.Partitions, g.Moves, labels))
+	if old == nil || !reflect.DeepEqual(old.Moves, g.Moves) || !slices.EqualFunc(orZero(old.Description).Partitions, d.Partitions, sameOwner) {
+		f.list("moves", v.moves(g.Moves, labels))
+		single(f, "picture", drawPicture(d.Partitions, g.Moves, labels))
+	}
+}
+
+func sameOwner(a, b groups.Row) bool {
+	return a.Topic == b.Topic && a.Partition == b.Partition && orZero(a.Owner) == orZero(b.Owner)
 }
 
 func (v *groupView) head(g *groups.Facts, d *groups.Description) *groupHead {
@@ -139,7 +147,7 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 }
 
 // maxRanges is how many ranges of partitions a sentence names before it counts the rest.
-const maxRanges = 8
+const maxRanges = 4
 
 // listPartitions writes sorted partitions as "orders 0–3, 7; payments 1".
 func listPartitions(list []partition) text {

@@ -39,9 +39,12 @@ func labelMembers(d *groups.Description, moves []groups.GroupMove) labels {
 	return out
 }
 
+// brief shortens the UUIDs in a sentence, whose verb would not fit into a narrow column.
+func brief(sentence string) text { return text(uuidTail.ReplaceAllString(sentence, "$1")) }
+
 // shorten keeps eight digits of a UUID, and then both ends of what is still too long.
 func shorten(id string) text {
-	r := []rune(safetext.Name(uuidTail.ReplaceAllString(id, "$1")))
+	r := []rune(safetext.Name(string(brief(id))))
 	if len(r) > maxLabel {
 		return text(string(r[:maxLabel/2-1]) + "…" + string(r[len(r)-maxLabel/2:]))
 	}

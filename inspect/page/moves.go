@@ -9,7 +9,7 @@ import (
 
 // maxHandovers is how many handovers of one move the page lists. A move of a large eager
 // group has one for each member and topic.
-const maxHandovers = 6
+const maxHandovers = 4
 
 type moveRow struct {
 	Time      int64         `json:"time"`

@@ -10,7 +10,7 @@ import (
 // Limits of the picture, which keep it cheap to draw.
 const (
 	maxColumns = 20 // moves
-	maxLanes   = 100
+	maxLanes   = 64
 )
 
 // A picture shows who owned what. It has a column for each move, and one for the time before
@@ -31,8 +31,9 @@ type column struct {
 
 // A lane stands for the partitions of one topic that have had the same owners and pauses.
 type lane struct {
-	Partitions text  `json:"partitions"`
-	Bars       []bar `json:"bars"`
+	Topic   name  `json:"topic"`
+	Numbers text  `json:"numbers"`
+	Bars    []bar `json:"bars"`
 
 	list []partition
 }
@@ -60,6 +61,22 @@ func drawPicture(rows []groups.Row, moves []groups.GroupMove, labels labels) *pi
 	if len(moves) == 0 || len(rows) == 0 {
 		return nil
 	}
+	// All partitions over fewer moves tell more than some of them over many.
+	p := drawLanes(rows, moves, labels)
+	for n := len(moves) / 2; n > 0 && len(p.Lanes) > maxLanes; n /= 2 {
+		if shorter := drawLanes(rows, moves[len(moves)-n:], labels); len(shorter.Lanes) <= maxLanes {
+			p = shorter
+		}
+	}
+	p.limitLanes()
+	p.dropEmptyStart()
+	for i, l := range p.Lanes {
+		p.Lanes[i].Numbers = listPartitions(l.list)[len(l.Topic)+1:]
+	}
+	return p
+}
+
+func drawLanes(rows []groups.Row, moves []groups.GroupMove, labels labels) *picture {
 	p := &picture{Columns: []column{{}}}
 	steps := map[partition][]step{}
 	for _, m := range moves {
@@ -68,7 +85,7 @@ func drawPicture(rows []groups.Row, moves []groups.GroupMove, labels labels) *pi
 				steps[partition{h.Topic, n}] = append(steps[partition{h.Topic, n}], step{len(p.Columns), &m.Handovers[i]})
 			}
 		}
-		p.Columns = append(p.Columns, column{millis(&m.Time), text(m.Cause), m.Partial})
+		p.Columns = append(p.Columns, column{millis(&m.Time), brief(m.Cause), m.Partial})
 	}
 	lanes := map[string]int{} // indexes, by topic and bars
 	for _, r := range rows {
@@ -78,14 +95,9 @@ func drawPicture(rows []groups.Row, moves []groups.GroupMove, labels labels) *pi
 		i, ok := lanes[key]
 		if !ok {
 			i, lanes[key] = len(p.Lanes), len(p.Lanes)
-			p.Lanes = append(p.Lanes, lane{Bars: bars})
+			p.Lanes = append(p.Lanes, lane{Topic: name(r.Topic), Bars: bars})
 		}
 		p.Lanes[i].list = append(p.Lanes[i].list, part)
-	}
-	p.limitLanes()
-	p.dropEmptyStart()
-	for i, l := range p.Lanes {
-		p.Lanes[i].Partitions = listPartitions(l.list)
 	}
 	return p
 }

@@ -2,7 +2,7 @@
 // moves only with the frames, so ages stand still while the facts do.
 
 import { fill, h } from './dom.js';
-import { age, timeOfDay } from './format.js';
+import { age, ageStepMs, timeOfDay } from './format.js';
 
 let now = 0;
 
@@ -12,9 +12,9 @@ let now = 0;
  * @param {Element} root
  */
 export function setClock(time, root) {
-  const sameSecond = Math.floor(time / 1000) === Math.floor(now / 1000);
+  const sameStep = Math.floor(time / ageStepMs) === Math.floor(now / ageStepMs);
   now = time;
-  if (sameSecond) return;
+  if (sameStep) return;
   for (const element of root.querySelectorAll('[data-since]')) {
     fill(element, ageText(Number(element.getAttribute('data-since')), element.hasAttribute('data-ago')));
   }

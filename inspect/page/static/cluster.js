@@ -16,7 +16,7 @@ export function render(store) {
   const doctor = store.single('doctor');
   const inventory = store.single('inventory');
   findings.update(store.list('findings'));
-  if (doctor) fill(byId('doctor'), verdict(doctor, store.list('findings').length));
+  if (doctor) fill(byId('doctor'), verdict(doctor, store.list('findings').map(([, f]) => f)));
   if (!inventory) return;
   const [daemonRows, topicRows] = [store.list('daemons'), store.list('topics')];
   const silent = daemonRows.filter(([, d]) => d.trouble).length;
@@ -30,7 +30,7 @@ export function render(store) {
 
 /**
  * @param {import('./types.js').Examination} e
- * @param {number} shown findings
+ * @param {import('./types.js').Finding[]} shown the gravest first
  */
 function verdict(e, shown) {
   if (!e.at) {
@@ -38,11 +38,11 @@ function verdict(e, shown) {
   }
   const result = e.problem ? status('bad', `The examination failed: ${e.problem}.`)
     : e.healthy ? status('good', e.findings ? `Nothing is wrong; ${count(e.findings, 'notice')}.` : 'Nothing is wrong.')
-      : status('bad', `${count(e.findings, 'finding')}.`);
+      : status(shown[0]?.severity === 'error' ? 'bad' : 'warn', `${count(e.findings, 'finding')}.`);
   return h('p', '', result,
     h('span', 'quiet', e.problem ? ' Tried at ' : ` Examined ${count(e.keys, 'key')} at `, at(e.at), '.',
       e.unsettled > 0 && ` ${number(e.unsettled)} could not be judged while things were changing.`,
-      e.findings > shown && ` The first ${shown} are shown.`,
+      e.findings > shown.length && ` The first ${shown.length} are shown.`,
       e.busy && ' Examining again…'),
     copyButton(e.command));
 }

@@ -18,7 +18,8 @@ export function copyButton(command) {
  * @param {string} command
  */
 export function commandLine(command) {
-  return command !== '' && h('p', 'command', h('code', '', command), copyButton(command));
+  const words = command.split(/( )/).map((word) => (word.startsWith('--') ? h('span', 'flag', word) : word));
+  return command !== '' && h('p', 'command', h('code', '', ...words), copyButton(command));
 }
 
 export function listenForCopies() {

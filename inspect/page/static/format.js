@@ -3,6 +3,9 @@
 const digits = new Intl.NumberFormat('en-US');
 const day = new Intl.DateTimeFormat('en-US', { month: 'short', day: 'numeric' });
 
+/** Ages advance in steps, because numbers that tick each second distract, and cost a repaint each. */
+export const ageStepMs = 5000;
+
 /** @param {number | null} n null is unknown */
 export function number(n) {
   return n === null ? '–' : digits.format(n);
@@ -28,13 +31,14 @@ export function timeOfDay(time, now) {
 }
 
 /**
- * Writes an age in one unit, so that it seldom changes.
+ * Writes an age in one unit.
  * @param {number} ms
  */
 export function age(ms) {
-  const s = Math.max(Math.floor(ms / 1000), 0);
-  if (s < 100) return `${s} s`;
-  if (s < 100 * 60) return `${Math.round(s / 60)} min`;
+  const s = Math.floor(ms / ageStepMs) * (ageStepMs / 1000);
+  if (s <= 0) return `<${ageStepMs / 1000} s`;
+  if (s < 60) return `${s} s`;
+  if (s < 100 * 60) return `${Math.floor(s / 60)} min`;
   if (s < 48 * 3600) return `${Math.round(s / 3600)} h`;
   return `${Math.round(s / 86400)} d`;
 }

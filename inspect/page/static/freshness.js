@@ -66,9 +66,9 @@ function expireIn(ms, reason) {
  */
 function paint(live, reason) {
   document.body.classList.toggle('live', live);
-  fill(byId('link'), live ? `Live from ${broker}` : reason ? 'Not live' : 'Connecting');
+  fill(byId('link'), live ? 'Live' : reason ? 'Not live' : 'Connecting', live && h('span', '', ` from ${broker}`));
   const when = asOf ? h('strong', '', 'Everything here is as of ', at(asOf), '. ') : false;
-  fill(byId('banner'), reason !== '' && h('p', '', when, `${sentence(reason)} The page goes on by itself.`));
+  fill(byId('banner'), reason !== '' && h('p', '', when, `${sentence(reason)} The page will resume by itself.`));
   stale = reason !== '';
   setTitle(title);
 }

@@ -25,7 +25,7 @@ const kinds = new Map([['registry', 'registry group'], ['classic', 'classic grou
 
 const order = /** @type {HTMLSelectElement} */ (byId('order'));
 const members = new List('members', memberRow, 20);
-const partitions = new List('partitions', partitionRow, 50);
+const partitions = new List('partitions', partitionRow, 30);
 const moves = new List('moves', moveItem, 10);
 
 order.addEventListener('change', () => go(href({ order: order.value })));
@@ -65,7 +65,7 @@ export function render(store) {
     fill(byId(`no-${name}`), store.list(name).length === 0 && text);
   note('members', g.state === 'unknown' ? 'The members are unknown, because the coordinator does not answer.' : 'No consumer is running in this group.');
   note('partitions', 'The group has no partitions and no offsets.');
-  note('moves', 'No move is on record.');
+  note('moves', g.lastMove ? 'Reading the moves…' : 'No move is on record.');
 }
 
 function unknownGroup() {
@@ -110,7 +110,7 @@ function isTroubled(p) {
 
 /** @param {Partition} p */
 function partitionRow(p) {
-  const problem = p.stalled ? status('bad', 'not moving since ', at(p.stalled))
+  const problem = p.stalled ? status('bad', 'not moving for ', since(p.stalled))
     : p.problem ? status('warn', p.problem)
       : (p.lag ?? 0) < 0 && status('bad', 'past the end of the log');
   return h('tr', p.stalled ? 'needy' : '',
@@ -140,7 +140,7 @@ function handover({ partitions, from, to, pause }) {
   const name = (/** @type {string} */ label) => h('span', 'name', label);
   const words = from === to ? [' stayed with ', name(to || 'nobody')]
     : !to ? [' left ', name(from), ' and had no owner']
-      : !from ? [' went to ', name(to)]
-        : [' went from ', name(from), ' to ', name(to)];
+      : !from ? [' to ', name(to)]
+        : [' from ', name(from), ' to ', name(to)];
   return h('p', '', partitions, ...words, pause !== null && ', ', pause !== null && h('span', 'paused', `paused ${duration(pause)}`));
 }

@@ -34,25 +34,29 @@ export class List {
   }
 
   /**
-   * Draws the rows that are new objects, and moves those that have a new place.
+   * Draws the rows that are new objects, and moves those that have a new place. A row with the
+   * focus or the selection stays, even if it drops beyond the limit.
    * @param {[string, T][]} rows with their keys
+   * @param {number} [limit]
    */
-  update(rows) {
+  update(rows, limit = this.#expanded ? Infinity : this.#limit) {
     this.#rows = rows;
-    if (this.#more) {
-      show(this.#more, rows.length > this.#limit);
-      fill(this.#more, this.#expanded ? `Show only the first ${this.#limit}` : `Show all ${number(rows.length)} ${this.#parent.id}`);
-    }
+    const used = childrenInUse(this.#parent);
     const items = new Map();
-    for (const [key, row] of this.#expanded ? rows : rows.slice(0, this.#limit)) {
+    rows.forEach(([key, row], i) => {
       const item = this.#items.get(key);
+      if (i >= limit && !used.has(item?.node)) return;
       items.set(key, item?.row === row ? item : { row, node: draw(item?.node ?? null, this.#sketch(row)) });
-    }
+    });
     for (const [key, item] of this.#items) {
       if (!items.has(key)) item.node.remove();
     }
     this.#items = items;
-    arrange(this.#parent, Array.from(items.values(), (item) => item.node));
+    arrange(this.#parent, Array.from(items.values(), (item) => item.node), used);
+    if (this.#more) {
+      show(this.#more, rows.length > this.#limit);
+      fill(this.#more, this.#expanded ? `Show only the first ${this.#limit}` : `Show all ${number(rows.length)} ${this.#parent.id}`);
+    }
   }
 
   /** Empties and collapses the list. */
@@ -62,22 +66,36 @@ export class List {
   }
 }
 
+/** @type {Range | null} the selection; asking for it during an update would force a layout */
+let selected = null;
+document.addEventListener('selectionchange', () => {
+  const selection = getSelection();
+  selected = selection?.type === 'Range' ? selection.getRangeAt(0) : null;
+});
+
+/**
+ * @param {Element} parent
+ * @returns {Set<Node | null | undefined>}
+ */
+function childrenInUse(parent) {
+  const focused = parent.contains(document.activeElement);
+  if (!focused && !selected) return new Set();
+  return new Set(Array.from(parent.children).filter((child) => child.contains(document.activeElement) || selected?.intersectsNode(child)));
+}
+
 /**
  * Puts nodes in order. Moving a node takes the focus and the selection from it, so the others
- * move around a node that has them.
+ * move around the used ones.
  * @param {Element} parent
  * @param {ChildNode[]} nodes all of its present and new children
+ * @param {Set<Node | null | undefined>} used
  */
-function arrange(parent, nodes) {
-  const selection = document.getSelection();
-  const range = selection?.type === 'Range' ? selection.getRangeAt(0) : null;
-  const inUse = (/** @type {Node | null} */ node) => node?.parentNode === parent && (node.contains(document.activeElement) || range?.intersectsNode(node));
-  /** @type {Set<Node>} */
+function arrange(parent, nodes, used) {
   const skipped = new Set(); // they stand before next, and move when their turn comes
   let next = parent.firstChild;
   for (const node of nodes) {
     // Skipping one node keeps a row that has dropped from making all those after it move.
-    if (node === next || (node === next?.nextSibling && !inUse(next)) || (!skipped.has(node) && inUse(node))) {
+    if (node === next || (node === next?.nextSibling && !used.has(next)) || (used.has(node) && !skipped.has(node))) {
       for (; next && next !== node; next = next.nextSibling) skipped.add(next);
       next = node.nextSibling;
     } else {

@@ -31,7 +31,7 @@ function readAddress() {
   group.readAddress();
   byId('to-groups').setAttribute('href', href({ view: '', group: '', order: '' }));
   byId('to-cluster').setAttribute('href', href({ view: 'cluster', group: '', order: '' }));
-  byId('to-groups').ariaCurrent = view === 'overview' ? 'page' : null;
+  byId('to-groups').ariaCurrent = { overview: 'page', group: 'true', cluster: null }[view];
   byId('to-cluster').ariaCurrent = view === 'cluster' ? 'page' : null;
 
   const wanted = { overview: '', group: `?group=${address.group}`, cluster: '?view=cluster' }[view];

@@ -28,6 +28,16 @@ const sortButtons = document.querySelectorAll('[data-sort]');
 const cards = new List('needy', card);
 const table = new List('groups', row);
 
+// Drawing hundreds of rows costs more than all the rest, so the table ends a little below the
+// window, and grows as that scrolls. Filter and order apply to all groups.
+const minRowHeight = 31;
+const spareRows = 10;
+/** @type {[string, Group][]} */
+let shown = [];
+let limit = rowsToWindowEnd();
+
+addEventListener('scroll', followWindow);
+addEventListener('resize', followWindow);
 filter.addEventListener('input', () => go(href({ filter: filter.value }), true));
 filter.addEventListener('keydown', (event) => {
   if (event.key === 'Enter') byId('groups').querySelector('a')?.click();
@@ -72,7 +82,7 @@ export function render(store, frame) {
   const all = store.list('groups');
   const needy = all.filter(([, g]) => g.troubles.length);
   const words = filter.value.toLowerCase().split(/\s+/).filter(Boolean);
-  const shown = words.length ? all.filter(([, g]) => matches(g, words)) : all;
+  shown = words.length ? all.filter(([, g]) => matches(g, words)) : all;
   const order = orders.get(sort.value);
   if (order) shown.sort(([, a], [, b]) => order(a, b));
 
@@ -82,8 +92,24 @@ export function render(store, frame) {
   show(byId('all'), all.length > 0);
   fill(byId('matches'), words.length > 0 && `${number(shown.length)} of ${number(all.length)}`,
     frame.omitted > 0 && ` (${number(frame.omitted)} more are beyond the daemon's limit)`);
-  table.update(shown);
+  drawRows();
   fill(byId('no-groups'), all.length === 0 ? noGroups() : shown.length === 0 && noMatch());
+}
+
+function rowsToWindowEnd() {
+  return Math.ceil((scrollY + innerHeight) / minRowHeight) + spareRows;
+}
+
+function followWindow() {
+  if (byId('overview').hidden || rowsToWindowEnd() === limit) return;
+  limit = rowsToWindowEnd();
+  drawRows();
+}
+
+function drawRows() {
+  table.update(shown, limit);
+  // The rows that are left out keep their room, so that the scroll bar is true and End works.
+  byId('all').style.paddingBottom = `${Math.max(shown.length - limit, 0) * minRowHeight}px`;
 }
 
 /**

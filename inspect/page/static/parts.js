@@ -18,13 +18,14 @@ export function status(tone, ...words) {
 }
 
 /**
- * A cell of a table. A narrow screen has no head row, and shows the label in the cell.
+ * A cell of a table. A narrow screen has no head row, and shows the label in the cell,
+ * unless the value is unknown.
  * @param {string} label
  * @param {string} className
  * @param {...Child} children
  */
 export function cell(label, className, ...children) {
-  return h('td', { class: className || false, 'data-label': label || false }, ...children);
+  return h('td', { class: className || false, 'data-label': label || false, 'data-unknown': children[0] === '–' && '' }, ...children);
 }
 
 /** @param {...Child} children */

@@ -18,17 +18,22 @@ export function renderPicture(picture) {
   fill(byId('picture'), h('table', { 'aria-labelledby': 'picture-title' },
     h('thead', '', h('tr', '', h('th', { scope: 'col' }, 'Partitions'), ...picture.columns.map(column))),
     h('tbody', '', ...picture.lanes.map((lane) =>
-      h('tr', '', h('th', { scope: 'row', title: lane.partitions }, h('span', 'clip', lane.partitions)), ...lane.bars.map(bar))))));
+      h('tr', '', laneHead(lane), ...lane.bars.map(bar))))));
+}
+
+/** @param {import('./types.js').Lane} lane */
+function laneHead({ topic, numbers }) {
+  return h('th', { scope: 'row', title: `${topic} ${numbers}` }, h('span', 'lane', h('span', 'quiet', topic), ' ', h('span', '', numbers)));
 }
 
 /** @param {{time: number, cause: string}} c */
 function column({ time, cause }) {
-  return h('th', { scope: 'col', title: cause || false }, time ? at(time) : 'Before', ' ', h('span', 'clip', cause));
+  return h('th', { scope: 'col', title: cause || false }, time ? at(time) : 'Before', ' ', h('span', 'clip', cause.replace(/ \(.*\)$/, '')));
 }
 
 /** @param {import('./types.js').Bar} b */
 function bar({ owner, columns, pause }) {
   return h('td', { colspan: columns }, h('div', 'span',
-    pause !== null && h('span', 'pause', h('span', 'unseen', 'paused '), duration(pause), h('span', 'unseen', ', then ')),
+    pause !== null && h('span', { class: 'pause', role: 'img', 'aria-label': `paused ${duration(pause)}, then` }, duration(pause)),
     h('span', owner && owner !== '(unknown)' ? `owner ${hue(owner)}` : 'owner nobody', h('span', 'name', owner || 'nobody'))));
 }
