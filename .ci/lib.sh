@@ -80,6 +80,8 @@ need_for_conformance() {
   need mvn maven
   need node nodejs
   need npm npm
+  need chromium chromium
+  need /usr/share/fonts/truetype/liberation fonts-liberation
   need_zookeeper
   python3 -c 'import pip' 2>/dev/null || missing+=(python3-pip)
 }

@@ -27,6 +27,8 @@
 //	zookeeper_suites_test.go  the suites of go-zookeeper and kazoo, which start daemons through zookeeper_shim_test.go
 //	zookeeper_libraries_test.go  groups of kafka-node and pykafka
 //	streams_test.go   a word count on Kafka Streams
+//	page_test.go      the web page in a browser; page_tour_test.go runs what it shows, page_review_test.go checks that it can be read,
+//	                  and page_bench_test.go measures it
 //	health_test.go    what a service manager and probes see of a daemon
 //
 // and what those stand on:
@@ -37,6 +39,7 @@
 //	packages_test.go  Python and npm packages
 //	wire_test.go      requests about offsets as bytes, so that nothing is retried or hidden
 //	cluster_test.go   a daemon, its ports and tools
+//	browser_test.go   a headless Chromium
 //	three_test.go     three daemons that form one cluster
 //	network_test.go   proxies that cut one of them off from etcd
 //	etcdctl_test.go   the registry as etcdctl sees it, now and as it changed
