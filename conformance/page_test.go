@@ -305,8 +305,8 @@ func TestPageBehindProxy(t *testing.T) {
 	defer w.open("about:blank") // the proxy waits for the stream to end
 	base := strings.Replace(proxy.URL, "127.0.0.1", proxyHost, 1) + "/ops/muster/"
 
-	w.open(base + "?group=nobody&filter=it&sort=lag")
-	w.shows("#group", `^nobody There is no such group`)
+	w.open(base + "?group=no;body%&filter=it&sort=lag")
+	w.shows("#group", `^no;body% There is no such group`)
 	w.click("#group-head a")
 	w.shows("#groups tr", `^-it's stable `)
 	w.holds(`location.href === %s && navigator.clipboard === undefined`, base+"?filter=it&sort=lag")
@@ -362,6 +362,9 @@ func (p *pageRun) watchManyGroups() {
 	w.holds(`document.querySelectorAll('#groups tr').length < 61`)
 	w.press(kb.End)
 	w.shows("#groups th", `\A-it's.*\nidle-0\n(.*\n){58}idle-59\z`)
+	if found := w.inspect("badReorders"); len(found) > 0 {
+		p.t.Errorf("a list is out of order, or has lost the focus: %q", found)
+	}
 	w.focusFilter()
 	w.press("idle-59" + kb.Enter)
 	w.shows("#group h1", `^idle-59$`)

@@ -72,3 +72,25 @@ export function greens() {
       .some((s) => [s.color, s.backgroundColor, s.borderLeftColor].map(channels).some(isGreen)))
     .map(describe);
 }
+
+/** Changes of a list after which its order is wrong or the focus is gone: all from "abcd" to any four of five rows. */
+export async function badReorders() {
+  const { List } = await import(new URL('static/list.js', location.href).href);
+  const parent = document.body.appendChild(Object.assign(document.createElement('div'), { id: 'scratch' }));
+  const list = new List('scratch', (/** @type {string} */ key) => ({ tag: 'button', attributes: {}, children: [key] }));
+  const update = (/** @type {string} */ keys) => list.update(Array.from(keys, (key) => [key, key]));
+  let orders = [''];
+  for (let i = 0; i < 4; i++) orders = orders.flatMap((o) => Array.from('abcde').filter((key) => !o.includes(key)).map((key) => o + key));
+  const bad = [];
+  for (const order of orders) {
+    for (const key of Array.from('abcd').filter((key) => order.includes(key))) {
+      update('abcd');
+      const button = parent.querySelectorAll('button')['abcd'.indexOf(key)];
+      button.focus({ preventScroll: true });
+      update(order);
+      if (parent.textContent !== order || document.activeElement !== button) bad.push(`${order} with the focus on ${key}`);
+    }
+  }
+  parent.remove();
+  return bad;
+}

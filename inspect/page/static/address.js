@@ -13,7 +13,8 @@
 export function current() {
   const query = new URLSearchParams(location.search);
   const get = (/** @type {string} */ name) => query.get(name) ?? '';
-  const group = /[?&]group=([^&]*)/.exec(location.search)?.[1] ?? '';
+  // In an address that somebody has typed, the daemon would refuse a bare % or ;.
+  const group = /[?&]group=([^&]*)/.exec(location.search)?.[1].replace(/%(?![\da-f]{2})|;/gi, encodeURIComponent) ?? '';
   return { view: get('view'), group, filter: get('filter'), sort: get('sort'), order: get('order') };
 }
 
