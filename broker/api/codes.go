@@ -58,6 +58,12 @@ func ErrorCodes(resp kmsg.Response, yield func(code int16)) {
 				}
 			}
 		}
+	case *kmsg.ListOffsetsResponse:
+		for i := range r.Topics {
+			for j := range r.Topics[i].Partitions {
+				some(r.Topics[i].Partitions[j].ErrorCode)
+			}
+		}
 	case nil:
 	default:
 		errorCodes(reflect.ValueOf(resp), some)

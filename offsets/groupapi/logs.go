@@ -46,7 +46,7 @@ const (
 
 // ListOffsets is like Logs, but also returns why partitions were left out.
 func (c *Client) ListOffsets(ctx context.Context, partitions []Partition, timestamp int64) (map[Partition]int64, error) {
-	found, failed := map[Partition]int64{}, map[Partition]error{}
+	found, failed := make(map[Partition]int64, len(partitions)), make(map[Partition]error, len(partitions))
 	if len(partitions) == 0 {
 		return found, nil
 	}
@@ -68,6 +68,7 @@ func (c *Client) ListOffsets(ctx context.Context, partitions []Partition, timest
 		})
 		return len(pending) > 0
 	})
+	maps.DeleteFunc(failed, func(_ Partition, err error) bool { return err == nil })
 	return found, coordclient.JoinErrors(slices.Collect(maps.Values(failed))...)
 }
 
@@ -112,8 +113,12 @@ func Logs(ctx context.Context, client *kgo.Client, partitions []Partition, time 
 // byTopic returns the distinct partition numbers of each topic, sorted.
 func byTopic(partitions []Partition) map[string][]int32 {
 	topics := map[string][]int32{}
-	for _, p := range slices.Compact(slices.SortedFunc(slices.Values(partitions), ComparePartitions)) {
+	for _, p := range partitions {
 		topics[p.Topic] = append(topics[p.Topic], p.Number)
+	}
+	for topic, numbers := range topics {
+		slices.Sort(numbers)
+		topics[topic] = slices.Compact(numbers)
 	}
 	return topics
 }
@@ -121,7 +126,7 @@ func byTopic(partitions []Partition) map[string][]int32 {
 func listOffsetsRequest(partitions []Partition, timestamp int64) *kmsg.ListOffsetsRequest {
 	req := kmsg.NewPtrListOffsetsRequest()
 	for topic, numbers := range byTopic(partitions) {
-		t := kmsg.ListOffsetsRequestTopic{Topic: topic}
+		t := kmsg.ListOffsetsRequestTopic{Topic: topic, Partitions: make([]kmsg.ListOffsetsRequestTopicPartition, 0, len(numbers))}
 		for _, n := range numbers {
 			p := kmsg.NewListOffsetsRequestTopicPartition()
 			p.Partition, p.Timestamp, p.MaxNumOffsets = n, timestamp, 1

@@ -74,7 +74,7 @@ func listOffsets(ctx context.Context, client *groupapi.Client, partitions []regi
 		asked[i] = groupapi.Partition{Topic: p.Topic, Number: p.Number}
 	}
 	logs, err := client.ListOffsets(ctx, asked, timestamp)
-	found := map[registry.Partition]int64{}
+	found := make(map[registry.Partition]int64, len(logs))
 	for i, p := range partitions { // more than one of a number if offsets are kept under several homes
 		if offset, ok := logs[asked[i]]; ok {
 			found[p] = offset

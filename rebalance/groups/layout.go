@@ -99,7 +99,7 @@ func (l *layout) describe(topics *topicIndex, at positions) *Description {
 
 // rows returns the sorted rows of the layout and of all offsets.
 func (l *layout) rows(topics *topicIndex, at positions) []Row {
-	rows := append([]Row{}, l.Partitions...)
+	rows := append(make([]Row, 0, max(len(l.Partitions), len(at.inRegistry), len(at.inTopic))), l.Partitions...)
 	added := map[registry.Partition]int{}
 	row := func(p registry.Partition) *Row {
 		i, ok := l.index[p]

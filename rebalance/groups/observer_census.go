@@ -13,13 +13,13 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// The pauses between polls. Each grows by pollCost for every group and partition in the
-// previous poll, which keeps an Observer below about 1 % of a processor.
+// The pauses between polls. Each is at least pollCost for every group and partition in the
+// previous poll, which keeps an Observer below about 2 % of a processor.
 const (
 	idlePoll   = 3 * time.Second        // of all groups, without subscribers
 	heartbeat  = time.Second            // of all groups, with subscribers
 	urgentPoll = 500 * time.Millisecond // of the groups that have changed or are watched
-	pollCost   = time.Millisecond
+	pollCost   = 2 * time.Millisecond
 
 	// keptMoves is how many moves of a group the census keeps.
 	keptMoves = 200

@@ -186,7 +186,7 @@ func TestObserverPrefersGroupsWithMembers(t *testing.T) {
 		time.Sleep(time.Second)
 		put(t, st, root.Group("zz").ID("a"), registration)
 		remove(t, st, root.Group(fmt.Sprintf("g%05d", groups.MaxObserved+5)).Prefix())
-		time.Sleep(15 * time.Second)
+		time.Sleep(30 * time.Second)
 		if l := o.Latest(); len(l.Groups) != groups.MaxObserved || l.Omitted != 10 || l.Groups[0].Group != "zz" {
 			t.Errorf("%d groups, %d omitted", len(l.Groups), l.Omitted)
 		}

@@ -19,8 +19,11 @@ const (
 	listLimit = 2 * time.Minute
 	// readSlice is how long the watcher reads groups before it publishes what it has.
 	readSlice = 250 * time.Millisecond
-	// readRatio is how much longer than the reading took the watcher pauses afterwards.
-	readRatio = 10
+	// For subscribers, the watcher then pauses readRatio times as long, within these bounds.
+	readRatio    = 10
+	minReadPause = 50 * time.Millisecond
+	maxReadPause = time.Second
+
 	namesPage = 5000
 )
 
@@ -35,7 +38,8 @@ type watcher struct {
 	followed sync.Map // keys are the escaped names of the followed groups
 
 	heard    time.Time // from the registry
-	nextRead time.Time
+	readAt   time.Time // when it last finished reading groups
+	readTook time.Duration
 }
 
 func newWatcher(o *Observer, opts ObserverOptions) *watcher {
@@ -130,8 +134,8 @@ func (w *watcher) run(ctx context.Context) error {
 		} else {
 			w.out.publish(w.census.observation(w.heard))
 		}
-		if len(w.census.changed) > 0 && w.nextRead.Before(next) {
-			next = w.nextRead
+		if due := w.nextRead(len(wanted) > 0); len(w.census.changed) > 0 && due.Before(next) {
+			next = due
 		}
 		timer.Reset(time.Until(next))
 	}
@@ -204,14 +208,14 @@ func (w *watcher) readCluster(s registry.Snapshot) {
 func (w *watcher) read(ctx context.Context, subscribed bool) error {
 	ctx, cancel := context.WithTimeout(ctx, registryLimit)
 	defer cancel()
-	began, gap, patience := time.Now(), time.Second, idlePoll
+	began, patience := time.Now(), idlePoll
 	if subscribed {
-		gap, patience = 50*time.Millisecond, heartbeat/2
+		patience = heartbeat / 2
 	}
-	if len(w.census.changed) > 0 && !began.Before(w.nextRead) {
+	if len(w.census.changed) > 0 && !began.Before(w.nextRead(subscribed)) {
 		err := w.readChanged(ctx, began)
-		if took := time.Since(began); err != nil || len(w.census.changed) == 0 {
-			w.nextRead = time.Now().Add(max(gap, min(readRatio*took, time.Second)))
+		if err != nil || len(w.census.changed) == 0 {
+			w.readAt, w.readTook = time.Now(), time.Since(began)
 		}
 		if err != nil {
 			return err
@@ -225,6 +229,13 @@ func (w *watcher) read(ctx context.Context, subscribed bool) error {
 		w.heard = began
 	}
 	return nil
+}
+
+func (w *watcher) nextRead(subscribed bool) time.Time {
+	if !subscribed {
+		return w.readAt.Add(maxReadPause)
+	}
+	return w.readAt.Add(min(max(readRatio*w.readTook, minReadPause), maxReadPause))
 }
 
 func (w *watcher) readChanged(ctx context.Context, began time.Time) error {

@@ -115,7 +115,7 @@ func TestAShortPauseIsNotFallingBehind(t *testing.T) {
 }
 
 func TestAStallNeeds30Seconds(t *testing.T) {
-	f := &flow{produce: 10, consume: 10}
+	f := &flow{produce: 100_000, consume: 100_000}
 	g := newFlows(1, f, &flow{})
 	g.expect(t, 100, "caught up")
 	f.consume = 0
@@ -123,11 +123,11 @@ func TestAStallNeeds30Seconds(t *testing.T) {
 	g.expect(t, 1, "standing still")
 	g.expect(t, 19, "standing still")
 	g.expect(t, 1, "standing still stalled")
-	want := Trouble{TroubleStalled, "is owned, behind, and not moving", "no commit from a for t/0; lag 310", g.now().Add(-30 * time.Second)}
+	want := Trouble{TroubleStalled, "is owned, behind, and not moving", "no commit from a for t/0; lag 3,100,000", g.now().Add(-30 * time.Second)}
 	if got := g.facts; got.Troubles[0] != want || len(got.Stalls) != 1 || !got.LastCommit.Equal(g.now().Add(-31*time.Second)) {
 		t.Errorf("%+v", got)
 	}
-	f.consume = 1000
+	f.consume = 1e7
 	g.expect(t, 1, "caught up")
 }
 

@@ -85,8 +85,8 @@ func findStalled(f *Facts) (what, why string) {
 		members, partitions, lag = append(members, s.Member), append(partitions, fmt.Sprintf("%s/%d", s.Topic, s.Partition)), lag+s.Lag
 	}
 	slices.Sort(members)
-	return "is owned, behind, and not moving", fmt.Sprintf("no commit from %s for %s; lag %d",
-		classicgroup.Names(slices.Compact(members)), classicgroup.Names(partitions), lag)
+	return "is owned, behind, and not moving", fmt.Sprintf("no commit from %s for %s; %s",
+		classicgroup.Names(slices.Compact(members)), classicgroup.Names(partitions), lagText(lag))
 }
 
 func findUnknown(f *Facts) (what, why string) {
@@ -140,7 +140,7 @@ func findNoMembers(f *Facts) (what, why string) {
 	if f.State != StateEmpty || f.Trend != TrendStandingStill {
 		return "", ""
 	}
-	if why = fmt.Sprintf("lag %d", *f.Lag); f.LastMove != nil {
+	if why = lagText(*f.Lag); f.LastMove != nil {
 		why += "; last move: " + f.LastMove.Cause
 	}
 	return "has records to read, and no members", why
@@ -165,7 +165,16 @@ func findFallingBehind(f *Facts) (what, why string) {
 	if f.Trend != TrendFallingBehind || len(f.Stalls) > 0 {
 		return "", ""
 	}
-	return "is falling behind", fmt.Sprintf("records arrive faster than it commits them; lag %d", *f.Lag)
+	return "is falling behind", "records arrive faster than it commits them; " + lagText(*f.Lag)
+}
+
+// lagText separates the thousands of a lag, which is not negative.
+func lagText(lag int64) string {
+	digits := fmt.Sprint(lag)
+	for i := len(digits) - 3; i > 0; i -= 3 {
+		digits = digits[:i] + "," + digits[i:]
+	}
+	return "lag " + digits
 }
 
 // rowNames names the first few partitions that match, and counts the others.
