@@ -177,6 +177,7 @@ func (p *pageRun) watchKafkaClients() {
 	}
 	w.shows("#members tr", `\A(indexer-[[:xdigit:]]{8} indexer-[-[:xdigit:]]{36} .* clicks \d+–\d+ .*\n?){3}\z`)
 	w.shows("#picture tbody tr", `^clicks \d+–\d+ .* [\d.]+ m?s indexer-[[:xdigit:]]{8}$`)
+	w.shows("#partitions tr", `\Aclicks 0 indexer-\S+ .* <?\d+ (s|min)$`)
 	p.review("large-group")
 	w.holds(`document.querySelectorAll('#partitions tr').length === 30`)
 	w.click("#more-partitions")

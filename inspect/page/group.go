@@ -136,8 +136,12 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 	for _, s := range g.Stalls {
 		stalls[partition{s.Topic, s.Partition}] = millis(&s.Since)
 	}
+	arrivals := lastHandovers(g.Moves) // a coordinator does not say since when a member has a partition
 	var rows []row
 	for _, p := range d.Partitions {
+		if h := arrivals[partition{p.Topic, p.Partition}]; p.Since == nil && h != nil && h.To == orZero(p.Member) {
+			p.Since = h.Resumed
+		}
 		r := partitionRow{Topic: name(p.Topic), Partition: p.Partition, Owner: labels.ofOwner(p), Offset: p.Offset, End: p.LogEnd,
 			Lag: p.Lag, Since: millis(p.Since), Stalled: stalls[partition{p.Topic, p.Partition}], Problem: text(orZero(p.Why))}
 		r.Command = v.commands.on("groups history --partition="+shellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)

@@ -55,6 +55,24 @@ func (v *groupView) moves(moves []groups.GroupMove, labels labels) []row {
 	return rows
 }
 
+// lastHandovers returns the latest change of owner of each partition, as far as it is known.
+func lastHandovers(moves []groups.GroupMove) map[partition]*groups.Handover {
+	last := map[partition]*groups.Handover{}
+	for _, m := range moves {
+		if m.Partial {
+			clear(last)
+		}
+		for i, h := range m.Handovers {
+			for _, number := range h.Partitions {
+				if h.From != h.To {
+					last[partition{h.Topic, number}] = &m.Handovers[i]
+				}
+			}
+		}
+	}
+	return last
+}
+
 // pauseOf returns the milliseconds for which nobody had the partitions, or nil if unknown.
 func pauseOf(h groups.Handover) *int64 {
 	if h.Stopped == nil || h.Resumed == nil {

@@ -25,7 +25,7 @@ const (
 
 	// These are the defaults of muster server.
 	root     registry.Root = ""
-	brokerID               = 1
+	brokerID int32         = 1
 )
 
 // cluster is the daemon, the producer, and the connections to them.

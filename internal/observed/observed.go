@@ -27,7 +27,7 @@ const (
 	confirmLimit = 1500 * time.Millisecond
 	// askLimit is how long a tool waits for one daemon, and maxAsked how many it tries.
 	askLimit = 5 * time.Second
-	maxAsked = 3
+	maxAsked = 5
 )
 
 // entry is one group in the answer.

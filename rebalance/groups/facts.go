@@ -173,7 +173,7 @@ type Observation struct {
 	At      time.Time // when the registry last answered; zero before that
 	Err     error     // why the latest attempt failed; the rest is then as of At
 	Groups  []*Facts  // worst first
-	Omitted int       // groups beyond MaxObserved
+	Omitted int       // groups beyond the Observer's limits
 
 	polled time.Time // when the latest poll of the stalled groups began
 }

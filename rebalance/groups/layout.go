@@ -55,6 +55,7 @@ func layOut(root registry.Root, group string, revision int64, keys []registry.KV
 	if m := g.Migration.Valid(); m != nil && !m.Automatic {
 		l.Migration = m.Phase
 	}
+	l.Partitions = make([]Row, 0, len(d.rows))
 	for i, partition := range slices.SortedFunc(maps.Keys(d.rows), registry.ComparePartitions) {
 		l.Partitions = append(l.Partitions, *d.rows[partition])
 		l.index[partition] = i

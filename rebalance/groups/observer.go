@@ -14,8 +14,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// MaxObserved is how many groups an Observer follows. It prefers those with members.
-const MaxObserved = 5000
+// tooManyPause is how long an Observer with AllOrNothing rests before it counts again.
+const tooManyPause = 10 * time.Minute
 
 // ObserverOptions are the settings of an Observer.
 type ObserverOptions struct {
@@ -26,7 +26,9 @@ type ObserverOptions struct {
 	Filter func(keep func(key string) bool) registry.Store
 	// Addresses maps the advertised address of a broker to the one to dial instead.
 	Addresses map[string]string
-	Logger    *slog.Logger // nil discards
+	// AllOrNothing makes the Observer rest, and free its memory, while the groups exceed its limits.
+	AllOrNothing bool
+	Logger       *slog.Logger // nil discards
 }
 
 // Observer follows all groups, and knows their Facts over time. It watches the registry
@@ -126,14 +128,28 @@ func (o *Observer) publish(latest *Observation) {
 // Call it once.
 func (o *Observer) Run(ctx context.Context, opts ObserverOptions) {
 	log := cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
+	for ok := true; ok; ok = pause.Sleep(ctx, tooManyPause) {
+		if o.observe(ctx, opts, log); ctx.Err() == nil {
+			log.Info("too many groups to observe; their trends and stalls are unknown", "max_groups", MaxObserved, "max_partitions", MaxObservedPartitions)
+			o.publish(&Observation{Err: errTooMany})
+		}
+	}
+}
+
+var errTooMany = errors.New("there are too many groups to observe")
+
+// observe returns when ctx ends or there are too many groups.
+func (o *Observer) observe(ctx context.Context, opts ObserverOptions, log *slog.Logger) {
 	w := newWatcher(o, opts)
 	defer w.poller.close()
 	for ok := true; ok; ok = pause.Sleep(ctx, time.Second) {
-		if err := w.run(ctx); ctx.Err() == nil {
-			log.Debug("cannot observe groups, trying again", "error", err)
-			if !errors.Is(err, registry.ErrCompacted) {
-				w.fail(err)
-			}
+		err := w.run(ctx)
+		if ctx.Err() != nil || errors.Is(err, errTooMany) {
+			return
+		}
+		log.Debug("cannot observe groups, trying again", "error", err)
+		if !errors.Is(err, registry.ErrCompacted) {
+			w.fail(err)
 		}
 	}
 }

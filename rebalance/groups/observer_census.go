@@ -1,25 +1,24 @@
 package groups
 
 import (
-	"cmp"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
-// The pauses between polls. Each is at least pollCost for every group and partition in the
+// The pauses between polls. Each is at least pollCost for every partition in the
 // previous poll, which keeps an Observer below about 2 % of a processor.
 const (
 	idlePoll   = 3 * time.Second        // of all groups, without subscribers
 	heartbeat  = time.Second            // of all groups, with subscribers
 	urgentPoll = 500 * time.Millisecond // of the groups that have changed or are watched
 	pollCost   = 2 * time.Millisecond
+	// namesPerPartition is how many listed groups cost as much as one polled partition.
+	namesPerPartition = 4
 
 	// keptMoves is how many moves of a group the census keeps.
 	keptMoves = 200
@@ -33,9 +32,10 @@ type census struct {
 	brokers  map[int32]registry.BrokerRecord
 	topics   *topicIndex
 
-	groups  map[string]*observed
-	changed map[string]*observed // whose keys have to be read
-	omitted map[string]bool      // true for groups with members
+	groups     map[string]*observed
+	changed    map[string]*observed // whose keys have to be read
+	partitions int                  // of the groups
+	omitted    map[string]bool      // true for groups with members
 
 	polling             bool
 	rounds              int // polls of all groups
@@ -58,12 +58,14 @@ func (r round) next(least time.Duration) time.Time {
 
 // observed is a group that the census follows.
 type observed struct {
-	name    string
-	layout  *layout // nil until it has been read
-	hasKeys bool
-	listed  bool // by its coordinator
-	joined  bool // with a protocol type
-	urgent  bool // it has changed since its last poll
+	name       string
+	layout     *layout // nil until it has been read
+	hasKeys    bool
+	hadMembers bool // when it was first followed
+	partitions int
+	listed     bool // by its coordinator
+	joined     bool // with a protocol type
+	urgent     bool // it has changed since its last poll
 
 	classic groupapi.Classic
 	last    *polled // nil until it has been polled
@@ -77,70 +79,6 @@ type observed struct {
 func newCensus(onFollow func(string, bool)) *census {
 	return &census{onFollow: onFollow, symptoms: symptoms(), topics: indexTopics("", nil, nil),
 		groups: map[string]*observed{}, changed: map[string]*observed{}, omitted: map[string]bool{}}
-}
-
-// restart takes in the groups of the registry after a time in which changes were missed.
-func (c *census) restart(names map[string]bool) {
-	c.polling = false
-	maps.Copy(c.changed, c.groups)
-	c.choose(names)
-}
-
-// touch notes that a key of a group has changed.
-func (c *census) touch(name string, hasMembers bool) {
-	if g := c.groups[name]; g != nil {
-		c.changed[name] = g
-	} else if len(c.groups) < MaxObserved {
-		c.follow(name)
-	} else {
-		c.omitted[name] = c.omitted[name] || hasMembers
-	}
-}
-
-func (c *census) follow(name string) {
-	g := &observed{name: name}
-	c.groups[name], c.changed[name] = g, g
-	delete(c.omitted, name)
-	c.onFollow(name, true)
-}
-
-func (c *census) drop(name string) {
-	delete(c.groups, name)
-	delete(c.changed, name)
-	c.shown = nil
-	c.onFollow(name, false)
-}
-
-// choose follows as many of the groups as fit. One with members displaces one without.
-func (c *census) choose(names map[string]bool) {
-	maps.DeleteFunc(names, func(name string, _ bool) bool { return c.groups[name] != nil })
-	if c.omitted = names; len(names) == 0 {
-		return
-	}
-	var empty []string
-	for name, g := range c.groups {
-		if g.facts != nil && g.facts.State == StateEmpty {
-			empty = append(empty, name)
-		}
-	}
-	slices.SortFunc(empty, func(a, b string) int { // those that were active last stay longest
-		return cmp.Or(c.groups[a].troubles.active.Compare(c.groups[b].troubles.active), strings.Compare(a, b))
-	})
-	sorted := slices.Sorted(maps.Keys(names))
-	for _, withMembers := range []bool{true, false} {
-		for _, name := range sorted {
-			if hasMembers, ok := names[name]; !ok || hasMembers != withMembers {
-				continue
-			}
-			if len(c.groups) >= MaxObserved && withMembers && len(empty) > 0 {
-				c.drop(empty[0])
-				c.omitted[empty[0]], empty = false, empty[1:]
-			}
-			if len(c.groups) < MaxObserved {
-				c.follow(name)
-			}
-		}
-	}
 }
 
 func (c *census) setCluster(brokers map[int32]registry.BrokerRecord, topics *topicIndex) {
@@ -175,6 +113,7 @@ func (c *census) setLayout(now time.Time, g *observed, l *layout, hasKeys bool) 
 		l.dateMoves(now, g.layout.moves)
 	}
 	g.layout, g.hasKeys, g.urgent = l, hasKeys, true
+	c.resize(g, max(len(l.Partitions), len(l.keys.Offsets), g.partitions))
 	if g.last != nil {
 		c.judge(now, g, false)
 	}
@@ -204,9 +143,13 @@ func (c *census) plan(now time.Time, wanted map[string]bool) (_ *poll, next time
 		return nil, next
 	}
 	p := &poll{began: now, all: !now.Before(c.lastAll.next(interval)), crowded: len(c.omitted) > 0, brokers: c.brokers, topics: c.topics}
+	lastUrgent := c.lastUrgent
 	for name, g := range c.groups {
 		if g.layout == nil {
 			continue
+		}
+		if g.last == nil { // it is not shown before its first poll
+			lastUrgent.size = 0
 		}
 		unsettled := g.facts != nil && (g.facts.mayStall() || g.facts.Kind != KindRegistry && g.facts.State == StateMoving)
 		if p.all || g.urgent || wanted[name] || len(wanted) > 0 && unsettled {
@@ -214,7 +157,7 @@ func (c *census) plan(now time.Time, wanted map[string]bool) (_ *poll, next time
 		}
 	}
 	due := c.lastAll.next(interval)
-	if urgent := c.lastUrgent.next(urgentPoll); len(p.groups) > 0 && urgent.Before(due) {
+	if urgent := lastUrgent.next(urgentPoll); len(p.groups) > 0 && urgent.Before(due) {
 		due = urgent
 	}
 	if now.Before(due) {
@@ -231,7 +174,7 @@ func (c *census) plan(now time.Time, wanted map[string]bool) (_ *poll, next time
 // apply takes in the answers of a poll.
 func (c *census) apply(now time.Time, p *poll) {
 	c.polling = false
-	done := round{now, len(p.listed) + len(p.names)}
+	done := round{now, (len(p.listed) + len(p.names)) / namesPerPartition}
 	if p.all {
 		c.applyListing(p)
 	}
@@ -241,7 +184,11 @@ func (c *census) apply(now time.Time, p *poll) {
 		if g == nil || g.layout == nil || answer.err != nil {
 			continue
 		}
-		done.size += max(len(g.layout.Partitions), len(answer.inRegistry), len(answer.inTopic), 1)
+		size := max(len(g.layout.Partitions), len(answer.inRegistry), len(answer.inTopic))
+		if done.size += max(size, 1); !c.admit(g) {
+			continue
+		}
+		c.resize(g, size)
 		// Nothing tells of the deletion of a followed group's offsets.
 		emptied := g.last != nil && len(g.last.inRegistry) > 0 && len(answer.inRegistry) == 0
 		if emptied || !sameClassic(g.classic, answer.classic) {
@@ -292,7 +239,7 @@ func sameClassic(a, b groupapi.Classic) bool {
 // judge renews the facts of a group, after a poll or else after a change of its layout.
 func (c *census) judge(now time.Time, g *observed, polled bool) {
 	if !g.hasKeys && !g.listed && g.layout.Kind == KindRegistry && len(g.last.inTopic) == 0 && c.changed[g.name] == nil {
-		c.drop(g.name)
+		c.drop(g)
 		return
 	}
 	d := g.layout.describe(c.topics, g.last.positions)

@@ -21,9 +21,13 @@ import (
 const registration = `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1"}`
 
 func observe(t *testing.T, st registry.Store) *groups.Observer {
+	return observeWith(t, groups.ObserverOptions{Store: st, Root: root})
+}
+
+func observeWith(t *testing.T, opts groups.ObserverOptions) *groups.Observer {
 	o := groups.NewObserver()
 	var running sync.WaitGroup
-	running.Go(func() { o.Run(t.Context(), groups.ObserverOptions{Store: st, Root: root}) })
+	running.Go(func() { o.Run(t.Context(), opts) })
 	t.Cleanup(running.Wait)
 	return o
 }
@@ -189,6 +193,36 @@ func TestObserverPrefersGroupsWithMembers(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		if l := o.Latest(); len(l.Groups) != groups.MaxObserved || l.Omitted != 10 || l.Groups[0].Group != "zz" {
 			t.Errorf("%d groups, %d omitted", len(l.Groups), l.Omitted)
+		}
+	})
+}
+
+func TestObserverLimitsPartitions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow with the race detector")
+	}
+	bubble.Test(t, func(t *testing.T) {
+		const size, fit = groups.MaxObservedPartitions / 10, 10
+		st := memory.New()
+		if _, err := registry.CreateTopic(t.Context(), st, root, registry.TopicSpec{Name: "t", Partitions: size, NoLog: true}, nil); err != nil {
+			t.Fatal(err)
+		}
+		for i := range fit + 3 {
+			put(t, st, root.Group(fmt.Sprint("g", i)).ID("a"), registration)
+		}
+		some, all := observe(t, st), observeWith(t, groups.ObserverOptions{Store: st, Root: root, AllOrNothing: true})
+		time.Sleep(time.Minute)
+		if l := some.Latest(); len(l.Groups) != fit || l.Omitted != 3 || !all.Latest().Outdated() || all.Latest().Groups != nil {
+			t.Fatalf("%d groups, %d omitted; all or nothing: %+v", len(l.Groups), l.Omitted, all.Latest())
+		}
+		for _, f := range some.Latest().Groups[:4] {
+			remove(t, st, root.Group(f.Group).Prefix())
+		}
+		time.Sleep(10 * time.Minute)
+		for _, o := range []*groups.Observer{some, all} {
+			if l := o.Latest(); len(l.Groups) != fit-1 || l.Omitted != 0 {
+				t.Errorf("%d groups, %d omitted", len(l.Groups), l.Omitted)
+			}
 		}
 	})
 }

@@ -29,13 +29,14 @@ const (
 
 // watcher is the driver of an Observer. It reads what its census asks for.
 type watcher struct {
-	out      *Observer
-	store    registry.Store
-	filtered registry.Store
-	root     registry.Root
-	census   *census
-	poller   poller
-	followed sync.Map // keys are the escaped names of the followed groups
+	out          *Observer
+	store        registry.Store
+	filtered     registry.Store
+	root         registry.Root
+	allOrNothing bool
+	census       *census
+	poller       poller
+	followed     sync.Map // keys are the escaped names of the followed groups
 
 	heard    time.Time // from the registry
 	readAt   time.Time // when it last finished reading groups
@@ -43,7 +44,7 @@ type watcher struct {
 }
 
 func newWatcher(o *Observer, opts ObserverOptions) *watcher {
-	w := &watcher{out: o, store: opts.Store, filtered: opts.Store, root: opts.Root,
+	w := &watcher{out: o, store: opts.Store, filtered: opts.Store, root: opts.Root, allOrNothing: opts.AllOrNothing,
 		poller: poller{store: opts.Store, root: opts.Root, addresses: opts.Addresses}}
 	w.census = newCensus(func(group string, followed bool) {
 		name := strings.TrimSuffix(strings.TrimPrefix(w.root.Group(group).Prefix(), w.root.Groups()), "/")
@@ -117,6 +118,9 @@ func (w *watcher) run(ctx context.Context) error {
 		case <-w.out.wake:
 		case <-timer.C:
 		}
+		if w.allOrNothing && len(w.census.omitted) > 0 {
+			return errTooMany
+		}
 		wanted := w.out.wanted()
 		err := w.read(ctx, len(wanted) > 0)
 		p, next := w.census.plan(time.Now(), wanted)
@@ -187,6 +191,9 @@ func (w *watcher) listNames(ctx context.Context) (names map[string]bool, revisio
 			}
 			req.After = kv.Key
 		}
+		if w.allOrNothing && len(names) > MaxObserved {
+			return nil, 0, errTooMany
+		}
 		if !res.More {
 			return names, req.Revision, nil
 		}
@@ -240,6 +247,9 @@ func (w *watcher) nextRead(subscribed bool) time.Time {
 
 func (w *watcher) readChanged(ctx context.Context, began time.Time) error {
 	for name, g := range w.census.changed {
+		if !w.census.admit(g) {
+			continue
+		}
 		keys, revision, err := readKeys(ctx, w.store, w.root, name)
 		if err != nil {
 			return fmt.Errorf("read group %s: %w", name, err)

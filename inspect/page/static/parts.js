@@ -73,7 +73,7 @@ export function groupOwned(g) {
  */
 export function lastCommit(g) {
   if (g.lastCommit) return ago(g.lastCommit);
-  return g.observed && g.lag !== null ? h('span', 'quiet', 'none in ', since(g.observed)) : '–';
+  return g.observed && g.lag !== null ? h('span', 'quiet', 'before ', at(g.observed)) : '–';
 }
 
 /**
