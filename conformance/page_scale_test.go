@@ -27,7 +27,7 @@ const (
 // groups are "muster consume" processes; the others are classic and consumer groups of franz-go.
 // Every topic gets a record each second, so every row changes at every poll.
 //
-//	go test -run '^$' -bench PageAtScale -benchtime 7x -timeout 20m -binary PATH
+//	go test -run '^$' -bench PageAtScale -benchtime 5x -timeout 20m -binary PATH
 func BenchmarkPageAtScale(b *testing.B) {
 	p := newPageRun(b)
 	w, stop := p.browser, p.startManyGroups()
@@ -42,14 +42,15 @@ func BenchmarkPageAtScale(b *testing.B) {
 		shares["daemon-"+name] = append(shares["daemon-"+name], 100*(cpuTime(b, p.daemon.cmd.Process.Pid)-daemon).Seconds()/scaleWindow.Seconds())
 		shares["browser-"+name] = append(shares["browser-"+name], 100*(browserTime(b)-browser).Seconds()/scaleWindow.Seconds())
 	}
+	show := func() {
+		w.open(p.url)
+		w.shows("#summary", fmt.Sprintf(`^%d groups`, scaleGroups))
+		w.shows("#groups tr:first-child", `^group-`)
+	}
 	for b.Loop() {
 		w.open("about:blank")
 		spend("closed")
-		times.measure("first-view", func() {
-			w.open(p.url)
-			w.shows("#summary", fmt.Sprintf(`^%d groups`, scaleGroups))
-			w.shows("#groups tr:first-child", `10 of 10`)
-		})
+		times.measure("first-view", show)
 		spend("open")
 		for range 50 { // the list grows as it is scrolled
 			eval[bool](w, `new Promise((done) => { scrollTo(0, 1e6); requestAnimationFrame(() => setTimeout(done, 0, true)); })`)
@@ -62,8 +63,10 @@ func BenchmarkPageAtScale(b *testing.B) {
 	}
 	// Without clients, all that the daemon does is to observe the groups and to serve the page.
 	stop()
-	time.Sleep(45 * time.Second) // until all groups have become troubles
+	time.Sleep(scaleWindow) // the daemon sees them leave
 	for range 3 {
+		w.open("about:blank")
+		times.measure("first-view-quiet", show)
 		spend("quiet")
 	}
 	times.report(b)

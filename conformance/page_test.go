@@ -363,10 +363,20 @@ func (p *pageRun) watchManyGroups() {
 	w.holds(`document.querySelectorAll('#groups tr').length < 61`)
 	w.press(kb.End)
 	w.shows("#groups th", `\A-it's.*\nidle-0\n(.*\n){58}idle-59\z`)
+	// A row above the window sleeps, and catches up when it comes into sight.
+	w.resize(narrowScreen)
+	w.holds(`(scrollBy(0, innerHeight), document.querySelector('#groups tr:first-child[data-asleep]'))`)
+	p.tool("groups", "delete", "idle-59")
+	p.start("late", nil, nil, p.consumeArgs("idle-0", "late", "orders")...)
+	w.shows("#summary", `^60 groups`)
+	w.press(kb.Home)
+	w.shows("#groups tr", `^idle-0 stable 1 `)
+	w.holds(`!document.querySelector('[data-asleep]')`)
+	w.resize(wideScreen)
 	if found := w.inspect("badReorders"); len(found) > 0 {
 		p.t.Errorf("a list is out of order, or has lost the focus: %q", found)
 	}
 	w.focusFilter()
-	w.press("idle-59" + kb.Enter)
-	w.shows("#group h1", `^idle-59$`)
+	w.press("idle-58" + kb.Enter)
+	w.shows("#group h1", `^idle-58$`)
 }

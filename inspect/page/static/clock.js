@@ -15,7 +15,7 @@ export function setClock(time, root) {
   const sameStep = Math.floor(time / ageStepMs) === Math.floor(now / ageStepMs);
   now = time;
   if (sameStep) return;
-  for (const element of root.querySelectorAll('[data-since]')) {
+  for (const element of root.querySelectorAll('[data-since]:not([data-asleep] *)')) {
     fill(element, ageText(Number(element.getAttribute('data-since')), element.hasAttribute('data-ago')));
   }
 }

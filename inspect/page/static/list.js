@@ -7,7 +7,7 @@ import { number } from './format.js';
  * @template T
  */
 export class List {
-  /** @type {Map<string, {row: T, node: ChildNode}>} */
+  /** @type {Map<string, {row: T, node: ChildNode, asleep: boolean}>} */
   #items = new Map();
   /** @type {[string, T][]} */
   #rows = [];
@@ -38,15 +38,20 @@ export class List {
    * focus or the selection stays, even if it drops beyond the limit.
    * @param {[string, T][]} rows with their keys
    * @param {number} [limit]
+   * @param {number} [above] how many rows are out of sight; they stay as they are until they are not
    */
-  update(rows, limit = this.#expanded ? Infinity : this.#limit) {
+  update(rows, limit = this.#expanded ? Infinity : this.#limit, above = 0) {
     this.#rows = rows;
     const used = childrenInUse(this.#parent);
     const items = new Map();
     rows.forEach(([key, row], i) => {
       const item = this.#items.get(key);
       if (i >= limit && !used.has(item?.node)) return;
-      items.set(key, item?.row === row ? item : { row, node: draw(item?.node ?? null, this.#sketch(row)) });
+      const asleep = i < above && item !== undefined;
+      const keep = item && (asleep || (item.row === row && !item.asleep));
+      const next = keep ? item : { row, node: draw(item?.node ?? null, this.#sketch(row)), asleep: item?.asleep ?? false };
+      if (next.asleep !== asleep) /** @type {Element} */ (next.node).toggleAttribute('data-asleep', (next.asleep = asleep));
+      items.set(key, next);
     });
     for (const [key, item] of this.#items) {
       if (!items.has(key)) item.node.remove();

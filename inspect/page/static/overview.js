@@ -29,7 +29,8 @@ const cards = new List('needy', card);
 const table = new List('groups', row);
 
 // Drawing hundreds of rows costs more than all the rest, so the table ends a little below the
-// window, and grows as that scrolls. Filter and order apply to all groups.
+// window, and grows as that scrolls. Rows above the window are not updated.
+// Filter and order apply to all groups.
 const minRowHeight = 31;
 const spareRows = 10;
 /** @type {[string, Group][]} */
@@ -100,6 +101,12 @@ function rowsToWindowEnd() {
   return Math.ceil((scrollY + innerHeight) / minRowHeight) + spareRows;
 }
 
+/** Rows differ in height, so only the layout can tell. */
+function rowsAboveWindow() {
+  const first = Array.from(byId('groups').children).findIndex((row) => row.getBoundingClientRect().bottom > 0);
+  return Math.max(first - spareRows, 0);
+}
+
 function followWindow() {
   if (byId('overview').hidden || rowsToWindowEnd() === limit) return;
   limit = rowsToWindowEnd();
@@ -107,7 +114,7 @@ function followWindow() {
 }
 
 function drawRows() {
-  table.update(shown, limit);
+  table.update(shown, limit, rowsAboveWindow());
   // The rows that are left out keep their room, so that the scroll bar is true and End works.
   byId('all').style.paddingBottom = `${Math.max(shown.length - limit, 0) * minRowHeight}px`;
 }
