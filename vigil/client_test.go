@@ -185,12 +185,12 @@ func TestRevocationIsTriedAgain(t *testing.T) {
 	st.mu.Lock()
 	st.txns = []error{away, away}
 	st.mu.Unlock()
-	s.settle([]session{{lease, a.key, a.secret.Notice()}}, &process{})
+	s.settle([]session{{lease: lease, key: a.key, notice: a.secret.Notice()}}, &process{})
 	f.gone("a")
 	st.mu.Lock()
 	st.revoke = []error{registry.ErrPermission}
 	st.mu.Unlock()
-	s.settle([]session{{leaseB, b.key, b.secret.Notice()}}, &process{})
+	s.settle([]session{{lease: leaseB, key: b.key, notice: b.secret.Notice()}}, &process{})
 	eventually(t, func() string {
 		if n := f.results(); n[DeathFailed] != 1 || n[DeathRevoked] != 1 {
 			return "not settled"

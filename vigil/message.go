@@ -58,6 +58,8 @@ type session struct {
 	lease  registry.LeaseID
 	key    string
 	notice string // the hash of the secret that was shown
+	// outlived is set once the registration has been seen after the end of its process.
+	outlived bool
 }
 
 // SocketName is the abstract unix socket of a daemon.

@@ -303,7 +303,7 @@ func TestDeathDuringTheProof(t *testing.T) {
 	a, lease := f.registered("a")
 	w := &watch{s: s, p: &process{}, sessions: map[registry.LeaseID]session{}}
 	w.end()
-	if _, err := w.add(session{lease, a.key, a.secret.Notice()}); err != nil {
+	if _, err := w.add(session{lease: lease, key: a.key, notice: a.secret.Notice()}); err != nil {
 		t.Fatal(err)
 	}
 	f.gone("a")

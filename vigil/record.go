@@ -16,18 +16,23 @@ const (
 	// recordPause lets the takeover go first: its claims would wait for the record's fsync.
 	// It is shorter than a supervisor takes to start a member with the same id again.
 	recordPause = 50 * time.Millisecond
+	// recordTries outlasts an election in etcd.
+	recordTries = 3
 )
 
-// record writes the deaths of revoked sessions to the histories of their groups. It runs
+// record writes the deaths of sessions to the histories of their groups. It runs
 // after the revocations, so a takeover neither waits for it nor depends on it.
-func (s *Server) record(revoked []session, noticed time.Time) {
+func (s *Server) record(dead []session, noticed time.Time) {
 	byGroup := map[string][]string{}
-	for _, a := range revoked {
+	for _, a := range dead {
 		at := s.o.Root.Locate(a.key)
 		byGroup[at.Group] = append(byGroup[at.Group], at.Member)
 	}
 	for group, members := range byGroup {
 		err := s.recordGroup(s.o.Root.Group(group), members, noticed)
+		for try := 1; try < recordTries && err != nil && !errors.Is(err, registry.ErrPermission) && s.ctx.Err() == nil; try++ {
+			err = s.recordGroup(s.o.Root.Group(group), members, noticed) // it writes the same keys
+		}
 		if err != nil {
 			s.log.Warn("a consumer's death is missing from its group's history", "group", group, "error", err)
 		}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -74,4 +75,46 @@ func TestRevocationDoesNotWaitForTheRecord(t *testing.T) {
 		c.signal(syscall.SIGKILL)
 		f.gone(id + "0")
 	}
+}
+
+// lateStore lets the first revocation and the first read of the history take effect, but
+// loses their replies, as a stalled machine does.
+type lateStore struct {
+	registry.Store
+	revoked, read atomic.Bool
+}
+
+func (s *lateStore) Revoke(ctx context.Context, id registry.LeaseID) error {
+	err := s.Store.Revoke(ctx, id)
+	if !s.revoked.Swap(true) {
+		return context.DeadlineExceeded
+	}
+	return err
+}
+
+func (s *lateStore) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
+	if !s.read.Swap(true) {
+		return registry.RangeResult{}, context.DeadlineExceeded
+	}
+	return s.Store.Range(ctx, r)
+}
+
+func TestDeathIsRecordedDespiteLostReplies(t *testing.T) {
+	f, group := newFixture(t), registry.Root("").Group("g")
+	_, err := f.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{cause.Departure(group, "x", cause.Left, time.UnixMilli(1))}})
+	must(t, err)
+	f.serve(func(o *ServerOptions) { o.Store = &lateStore{Store: f.st} })
+	c := f.child(t, "one")
+	c.says("watched by 1")
+	c.signal(syscall.SIGKILL)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	for r := range f.st.Watch(ctx, group.History(), 1) {
+		for _, e := range r.Events {
+			if rec, _ := registry.ParseHistory(e.KV); rec.Departure == cause.DiedWatched {
+				return
+			}
+		}
+	}
+	t.Error("the death is not in the history")
 }

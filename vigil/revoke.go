@@ -108,7 +108,16 @@ func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again
 		defer mu.Unlock()
 		again, err = append(again, which...), e
 	}
-	var revoked []session
+	// A session may be over because a revocation took effect whose reply was lost.
+	var dead []session
+	ended := func(a session, result DeathResult) {
+		s.settled(a, p, result, noticed, nil)
+		mu.Lock()
+		defer mu.Unlock()
+		if a.outlived {
+			dead = append(dead, a)
+		}
+	}
 	var work sync.WaitGroup
 	for len(list) > 0 {
 		part := list[:min(len(list), proofsAtOnce)]
@@ -124,20 +133,18 @@ func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again
 		}
 		for _, a := range part {
 			if !lasting[a.lease] {
-				s.settled(a, p, DeathOver, noticed, nil)
+				ended(a, DeathOver)
 				continue
 			}
+			a.outlived = true
 			s.calls <- struct{}{}
 			work.Go(func() {
 				defer func() { <-s.calls }()
 				switch err := s.revoke(a.lease); {
 				case err == nil:
-					s.settled(a, p, DeathRevoked, noticed, nil)
-					mu.Lock()
-					defer mu.Unlock()
-					revoked = append(revoked, a)
+					ended(a, DeathRevoked)
 				case errors.Is(err, registry.ErrLeaseNotFound):
-					s.settled(a, p, DeathOver, noticed, nil)
+					ended(a, DeathOver)
 				case errors.Is(err, registry.ErrPermission):
 					s.settled(a, p, DeathFailed, noticed, err)
 				default:
@@ -149,7 +156,7 @@ func (s *Server) revokeAll(list []session, p *process, noticed time.Time) (again
 	work.Wait()
 	s.work.Go(func() {
 		pause.Sleep(s.ctx, recordPause)
-		s.record(revoked, noticed)
+		s.record(dead, noticed)
 	})
 	return again, err
 }
