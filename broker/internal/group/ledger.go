@@ -13,6 +13,7 @@ type ledger struct {
 	entry   *Rebalance                  // the latest in the history; nil if there is none to complete
 	stopped map[topicPartition]Transfer // the partitions that wait for an owner
 	done    []Transfer                  // since entry
+	resumed map[topicPartition]string   // after a restart, to the member, until they stop again
 	partial bool                        // a partition has not been noted
 	bytes   int
 }
@@ -66,6 +67,7 @@ func (s *step) admitTransfer(t Transfer) bool {
 // stop notes that a member ceased to own p at that time, unless p has stopped already.
 func (s *step) stop(p topicPartition, from string, at instant) {
 	l, t := s.ledger(), Transfer{Move: Move{Topic: p.topic, Partition: p.number, From: from}, Stopped: s.wallTime(at)}
+	delete(l.resumed, p)
 	if _, already := l.stopped[p]; !already && s.admitTransfer(t) {
 		if l.stopped == nil {
 			l.stopped = map[topicPartition]Transfer{}
@@ -80,6 +82,7 @@ func (s *step) start(p topicPartition, to string) {
 	l := s.ledger()
 	t, stopped := l.stopped[p]
 	t.Topic, t.Partition, t.To, t.Resumed = p.topic, p.number, to, s.time
+	delete(l.resumed, p)
 	if delete(l.stopped, p); stopped || s.admitTransfer(t) {
 		l.done = append(l.done, t)
 	}
@@ -133,6 +136,10 @@ func (s *step) closeLedger() {
 	if l == nil || g.state != Stable && g.state != Empty || g.paused > 0 || g.consumer != nil && g.consumer.rebalance != nil {
 		return
 	}
+	if l.entry == nil && len(l.stopped) > 0 && g.consumer != nil && len(g.consumer.members) > 0 {
+		return // a member has dropped a topic, and the target for that is still to come
+	}
+	s.stopDropped()
 	l.done = slices.AppendSeq(l.done, maps.Values(l.stopped))
 	s.completeEntry()
 	s.charge(g, -l.bytes)
@@ -147,5 +154,31 @@ func (s *step) addRestart(r Rebalance, from string, stopped instant, list []topi
 	for _, p := range list {
 		s.stop(p, from, stopped)
 		s.start(p, r.Member)
+		if l := s.g.ledger; !l.partial {
+			if l.resumed == nil {
+				l.resumed = map[topicPartition]string{}
+			}
+			l.resumed[p] = r.Member
+		}
+	}
+}
+
+// stopDropped stops the partitions that a restarted member has taken over but does not have.
+// Its new subscription, or a conversion in the same step, drops them without a revocation.
+func (s *step) stopDropped() {
+	g, has := s.g, map[string][]topicPartition{}
+	for p, id := range g.ledger.resumed {
+		if _, known := has[id]; !known {
+			var list []topicPartition
+			if c := g.consumer; c != nil {
+				list = c.heldBy(c.member(id))
+			} else if mb := g.member(id); mb != nil {
+				list = g.holding(mb).assigned
+			}
+			has[id] = list
+		}
+		if !p.in(has[id]) {
+			s.stop(p, id, never)
+		}
 	}
 }

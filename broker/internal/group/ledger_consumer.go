@@ -20,6 +20,16 @@ func (c *consumerGroup) named(list []grant) (named []topicPartition) {
 	return named
 }
 
+// heldBy returns the sorted partitions of mb, which may be nil.
+func (c *consumerGroup) heldBy(mb *consumer) []topicPartition {
+	if mb == nil {
+		return nil
+	}
+	list := c.named(slices.Collect(mb.partitions))
+	slices.SortFunc(list, topicPartition.compare)
+	return list
+}
+
 // stopTopic stops the partitions of a topic that was deleted.
 func (s *step) stopTopic(t assignor.Topic) {
 	for n := range t.Partitions {

@@ -79,6 +79,12 @@ func (w *mixedWorld) checkTransfers(d group.Description) {
 	}
 }
 
+func TestPartitionsThatARestartDropsStop(t *testing.T) {
+	runMixedSchedule(t, 76357263856886, map[string]int{})  // the group becomes classic before it notices a deletion
+	runMixedSchedule(t, 267777374980686, map[string]int{}) // a member drops a topic before there is a target for that
+	runMixedSchedule(t, 17444762439739, map[string]int{})  // a member restarts with fewer topics
+}
+
 const second = "c-00002"
 
 // enter sends the join of a consumer that keeps some partitions, a second later.

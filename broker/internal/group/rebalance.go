@@ -132,7 +132,7 @@ func (s *step) completeJoin() {
 		s.enter(CompletingRebalance)
 	}
 	for _, mb := range g.members {
-		if mb.join == nil {
+		if mb.join == nil || !mb.paused { // a restart pauses only if it ends in a rebalance
 			s.pause(mb, g.holding(mb), nil, mb.heard)
 		}
 		mb.isNew, mb.mustSync, mb.converted = false, true, false
