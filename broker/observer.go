@@ -14,6 +14,7 @@ const seniorityCheck = 3 * time.Second
 
 // Observer knows the facts of all groups. It runs if the daemon serves HTTP, and otherwise
 // from the time that the daemon is the oldest of its cluster, which the tools ask first.
+// Without HTTP it rests while the groups exceed its limits.
 func (d *Daemon) Observer() *groups.Observer { return d.observer }
 
 func (d *Daemon) observe() {

@@ -1,6 +1,7 @@
 package page
 
 import (
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -14,7 +15,9 @@ func TestCommandsInRealShells(t *testing.T) {
 	names := []string{"shop", "", "two words", "it's", `"quoted"`, `back\slash`, `\\`, "$HOME", "$(echo no)", "`echo no`", "a;b|c&d", "*", "~", "#", "!!", "=a", "{a,b}",
 		"-o", "--help", "-", "help", "<img src=x onerror=alert(1)>", "grüße", "a\nb", "ends\n\n", "\n", "tab\t1", "-\x1b[2J", "%s\r!'\\", "a\u202eb", "\xff\xfe7", "\x7f\n"}
 	for _, shell := range []string{"sh", "bash"} {
-		if _, err := exec.LookPath(shell); err != nil {
+		if _, err := exec.LookPath(shell); err != nil && os.Getenv("CI") == "true" {
+			t.Fatal(err)
+		} else if err != nil {
 			t.Skip(err)
 		}
 		for _, name := range names {

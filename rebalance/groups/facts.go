@@ -57,8 +57,8 @@ func (d *Description) Facts() *Facts {
 		t := &f.Topics[len(f.Topics)-1]
 		t.Partial, f.LagPartial = t.Partial || partial, f.LagPartial || partial
 		if r.Lag != nil { // an offset past the end must not hide the lag of others
-			add(&t.Lag, max(*r.Lag, 0))
-			add(&f.Lag, max(*r.Lag, 0))
+			addLag(&t.Lag, max(*r.Lag, 0))
+			addLag(&f.Lag, max(*r.Lag, 0))
 		}
 	}
 	f.Partitions = f.Owned + f.Ownerless
@@ -69,7 +69,7 @@ func (d *Description) Facts() *Facts {
 	return f
 }
 
-func add(sum **int64, n int64) {
+func addLag(sum **int64, n int64) {
 	if *sum == nil {
 		*sum = new(int64)
 	}

@@ -82,7 +82,7 @@ func History(ctx context.Context, st registry.Store, root registry.Root, group s
 	}
 	g := groupkeys.Parse(root, group, keys)
 	past, bad := readPast(g)
-	return f.of(past.told(revision, ownerTokens(g))), bad, nil
+	return f.of(past.told(revision, readPresent(g))), bad, nil
 }
 
 func (f HistoryFilter) of(entries []Entry) []Entry {

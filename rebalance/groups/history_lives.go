@@ -14,7 +14,7 @@ type present struct {
 	registered map[string]int64 // since which revision, by member
 }
 
-func ownerTokens(g *groupkeys.Group) present {
+func readPresent(g *groupkeys.Group) present {
 	now := present{map[registry.Partition]int64{}, map[string]int64{}}
 	for _, k := range g.Owners {
 		now.tokens[k.Partition] = k.CreateRevision

@@ -35,7 +35,7 @@ func layOut(root registry.Root, group string, revision int64, keys []registry.KV
 	p, bad := NewPainter(root, group).paint(revision, g, topics.usedBy(g))
 	d := describer{picture: p, rows: map[registry.Partition]*Row{}, bad: bad}
 	history, bad := readPast(g)
-	told := history.told(revision, ownerTokens(g))
+	told := history.told(revision, readPresent(g))
 	l := &layout{index: map[registry.Partition]int{}, keys: g, picture: p}
 	if traces := classicgroup.ReadTraces(root, keys); traces.IsClassic(classic) {
 		classic.Consumer = traces.IsConsumer(classic)
