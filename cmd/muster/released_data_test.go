@@ -71,7 +71,7 @@ func startUpgraded(t *testing.T, dir string) *upgraded {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	const century = 100 * 365 * 24 * time.Hour // the archive's offsets must not expire
-	d, err := broker.Start(ctx, broker.Config{ID: 1, DataDir: dir, Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
+	d, err := broker.Start(ctx, broker.Config{ID: 1, DataDir: dir, Listen: "127.0.0.1:0", ZooKeeperListen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
 		OffsetsRetention: century, OffsetsCommitTimeout: time.Minute,
 		EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
 	if err != nil {
