@@ -77,7 +77,7 @@ type Config struct {
 	NumPartitions    int32 // --num-partitions of a topic that is created automatically; zero means 1
 	SegmentBytes     int64 // --segment-bytes, short for segment.bytes in TopicConfig
 	// TopicConfig is --topic-config: the settings of topics that do not set them
-	// themselves, by their names. Only those that are honoured can be given.
+	// themselves, by their names. registry.ValidateTopicDefaults says which can be given.
 	TopicConfig map[string]string
 
 	// RetentionCheck is --log-retention-check-interval-ms: how often old segments are looked

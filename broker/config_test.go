@@ -25,7 +25,9 @@ func TestTopicDefaults(t *testing.T) {
 		{0, map[string]string{"segment.bytes": "3097152"}, "3097152", false},
 		{1, nil, "--segment-bytes 1", true},
 		{0, map[string]string{"retention.hours": "1"}, "no such setting", true},
-		{0, map[string]string{"preallocate": "true"}, "no daemon honours it", true},
+		{0, map[string]string{"preallocate": "true"}, "", false},
+		{0, map[string]string{"remote.storage.enable": "False"}, "", false},
+		{0, map[string]string{"remote.storage.enable": "true"}, "Muster has no remote storage", true},
 	} {
 		cfg := Config{SegmentBytes: c.segmentBytes, TopicConfig: c.defaults}
 		err := cfg.checkTopicConfig()
@@ -38,7 +40,7 @@ func TestTopicDefaults(t *testing.T) {
 			t.Errorf("%+v: %v, %v", c, cfg.TopicConfig, err)
 		}
 	}
-	_, _, err := (&Config{DataDir: "d", Listen: "127.0.0.1:0", TopicConfig: map[string]string{"preallocate": "true"}}).check()
+	_, _, err := (&Config{DataDir: "d", Listen: "127.0.0.1:0", TopicConfig: map[string]string{"remote.storage.enable": "true"}}).check()
 	if !errors.Is(err, ErrConfig) || !errors.Is(err, registry.ErrTopicConfig) {
 		t.Errorf("the daemon's settings: %v", err)
 	}

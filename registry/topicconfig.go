@@ -46,6 +46,9 @@ type TopicSetting struct {
 
 	internal bool // the daemon's own topics have it, too; of the others they have the defaults
 	check    func(value string) error
+	// unmet says why Muster cannot keep what a value other than the default promises. A
+	// setting that is not honoured and has no such reason only tunes Kafka, and does no harm.
+	unmet string
 }
 
 const (
@@ -88,7 +91,7 @@ var topicSettings = []TopicSetting{
 		Doc: "What stays on the broker of a topic in remote storage, by age."},
 	{Name: "max.compaction.lag.ms", Type: TypeLong, Default: maxInt64, Synonym: "log.cleaner.max.compaction.lag.ms", Honoured: true, internal: true, check: integer(1, math.MaxInt64),
 		Doc: "The longest time for which a record is not looked at by compaction."},
-	{Name: "max.decompressed.message.bytes", Type: TypeInt, Default: "2147483639", Synonym: "max.decompressed.message.bytes", check: integer(0, math.MaxInt32),
+	{Name: "max.decompressed.message.bytes", Type: TypeInt, Default: "2147483639", Synonym: "max.decompressed.message.bytes", unmet: "Muster has no such limit for a topic; use max.message.bytes", check: integer(0, math.MaxInt32),
 		Doc: "The largest size of a batch once it is decompressed."},
 	{Name: "max.message.bytes", Type: TypeInt, Default: "1048588", Synonym: "message.max.bytes", Honoured: true, check: integer(0, math.MaxInt32),
 		Doc: "The largest batch that is taken, compressed as it came."},
@@ -101,7 +104,8 @@ var topicSettings = []TopicSetting{
 	{Name: "message.timestamp.before.max.ms", Type: TypeLong, Default: maxInt64, Synonym: "log.message.timestamp.before.max.ms", Honoured: true, check: integer(0, math.MaxInt64),
 		Doc: "How far a record's time may be behind the broker's clock."},
 	{Name: "message.timestamp.difference.max.ms", Type: TypeLong, Default: maxInt64, Synonym: "log.message.timestamp.difference.max.ms", Removed: true, check: integer(0, math.MaxInt64),
-		Doc: "How far a record's time may be from the broker's clock."},
+		unmet: "use message.timestamp.before.max.ms and message.timestamp.after.max.ms",
+		Doc:   "How far a record's time may be from the broker's clock."},
 	{Name: "message.timestamp.type", Type: TypeString, Default: "CreateTime", Synonym: "log.message.timestamp.type", Honoured: true, check: oneOf("CreateTime", "LogAppendTime"),
 		Doc: "Whose time records have: their producer's, or that of the append."},
 	{Name: "min.cleanable.dirty.ratio", Type: TypeDouble, Default: "0.5", Synonym: "log.cleaner.min.cleanable.ratio", Honoured: true, internal: true, check: ratio,
@@ -122,7 +126,7 @@ var topicSettings = []TopicSetting{
 		Doc: "Whether nothing more is copied to remote storage."},
 	{Name: "remote.log.delete.on.disable", Type: TypeBoolean, Default: "false", check: oneOf("true", "false"),
 		Doc: "Whether what is in remote storage goes when that is switched off."},
-	{Name: "remote.storage.enable", Type: TypeBoolean, Default: "false", check: oneOf("true", "false"),
+	{Name: "remote.storage.enable", Type: TypeBoolean, Default: "false", unmet: "Muster has no remote storage", check: oneOf("true", "false"),
 		Doc: "Whether old segments go to remote storage."},
 	{Name: "retention.bytes", Type: TypeLong, Default: "-1", Synonym: "log.retention.bytes", Honoured: true, check: integer(math.MinInt64, math.MaxInt64),
 		Doc: "The size above which the oldest segments of a partition are removed; -1 for none."},

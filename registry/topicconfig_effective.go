@@ -119,7 +119,9 @@ func (c TopicConfigs) All() []EffectiveSetting {
 }
 
 // ValidateTopicDefaults refuses what cannot be a daemon's default for topics: what
-// ValidateTopicConfig refuses, and settings that no daemon honours.
+// ValidateTopicConfig refuses, and settings that promise something that Muster does not
+// do, such as remote.storage.enable=true. It accepts those that only tune Kafka, and
+// default values, because some tools send every setting that they know.
 func ValidateTopicDefaults(config map[string]string) error {
 	if err := ValidateTopicConfig(config); err != nil {
 		return err
@@ -128,8 +130,8 @@ func ValidateTopicDefaults(config map[string]string) error {
 		return fmt.Errorf("%w %q: it has no default; set it on %s", ErrTopicConfig, SettingStore, offsetsTopic)
 	}
 	for _, name := range slices.Sorted(maps.Keys(config)) {
-		if s, _ := LookupTopicSetting(name); !s.Honoured {
-			return fmt.Errorf("%w %q: no daemon honours it", ErrTopicConfig, name)
+		if s, _ := LookupTopicSetting(name); s.unmet != "" && s.normalize(config[name]) != s.Default {
+			return fmt.Errorf("%w %q: %s", ErrTopicConfig, name, s.unmet)
 		}
 	}
 	return nil

@@ -15,8 +15,8 @@ import (
 // moment that the registry takes to tell them, and a client that is faster is told to
 // ask again. Partitions may be placed by hand, on one broker each, numbered from 0; the
 // other two numbers must then be -1. A topic that the request names twice is refused with
-// INVALID_REQUEST, and nothing is created of that name. Settings that no daemon honours
-// are INVALID_CONFIG, since a client could not be told otherwise that they do nothing.
+// INVALID_REQUEST, and nothing is created of that name. A setting that promises what
+// Muster does not do is INVALID_CONFIG. One that only tunes Kafka is stored without effect.
 //
 // Versions:
 //

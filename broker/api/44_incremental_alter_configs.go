@@ -12,10 +12,10 @@ import (
 // IncrementalAlterConfigs (key 44): sets settings of topics and groups, puts them back to
 // their defaults, and adds to those that are lists or takes from them.
 //
-// All changes of a resource are made or none. A setting that is not known, or that no daemon
-// honours, is refused by name, INVALID_CONFIG, and so is a value that cannot be. A resource or
-// a setting that is named twice is INVALID_REQUEST. A broker's settings are those that it is
-// started with: INVALID_REQUEST.
+// All changes of a resource are made or none. A setting that is not known, or that promises
+// what Muster does not do, is refused by name, INVALID_CONFIG, and so is an invalid value. A
+// resource or a setting that is named twice is INVALID_REQUEST. A broker's settings are those
+// that it is started with: INVALID_REQUEST.
 //
 // Versions:
 //

@@ -81,7 +81,7 @@ func (a *Service) AlterTopic(ctx context.Context, alter api.AlterTopic) error {
 		}
 		fresh := maps.Clone(config)
 		maps.DeleteFunc(fresh, func(name, value string) bool { was, set := before.Own[name]; return set && was == value })
-		return checkHonoured(fresh)
+		return checkPromises(fresh)
 	})
 	if err != nil || alter.ValidateOnly {
 		return clientError(err)
@@ -129,15 +129,14 @@ func splitList(list string) []string {
 	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-// checkHonoured refuses settings that Muster would ignore. It accepts default values,
-// because some tools send every setting that they know.
-func checkHonoured(config map[string]string) error {
-	changed := maps.Clone(config)
-	maps.DeleteFunc(changed, func(name, value string) bool {
-		s, known := registry.LookupTopicSetting(name)
-		return known && strings.EqualFold(strings.TrimSpace(value), s.Default)
-	})
-	return registry.ValidateTopicDefaults(changed)
+// checkPromises refuses the settings that Muster cannot keep. It accepts muster.store=disk,
+// which is no default of a daemon, but is that of a topic.
+func checkPromises(config map[string]string) error {
+	config = maps.Clone(config)
+	if strings.EqualFold(strings.TrimSpace(config[registry.SettingStore]), registry.StoreDisk) {
+		delete(config, registry.SettingStore)
+	}
+	return registry.ValidateTopicDefaults(config)
 }
 
 // BrokerSettings implements api.Admin.

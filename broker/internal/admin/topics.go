@@ -115,7 +115,7 @@ func (a *Service) CreateTopic(ctx context.Context, t api.NewTopic) (api.CreatedT
 	if spec.ReplicationFactor == -1 {
 		spec.ReplicationFactor = 1
 	}
-	if err := checkHonoured(t.Config); err != nil {
+	if err := checkPromises(t.Config); err != nil {
 		return api.CreatedTopic{}, clientError(err)
 	}
 	rec, err := a.createRecord(ctx, spec, t.ValidateOnly)
