@@ -55,12 +55,22 @@ func settingName(key string) string {
 	return strings.NewReplacer(".", "-", "_", "-").Replace(strings.ToLower(key))
 }
 
-// configFile applies the lines of a configuration file to a command's flags.
-type configFile struct {
-	c     *cli.Context
-	names map[string]fileSetting
-	lists map[string]bool  // the flags that each line adds to: lists that no flag or variable has set
-	units map[string]int64 // of the topic settings seen under Kafka's names
+// A fileLine is a line of the configuration file that sets something.
+type fileLine struct {
+	fileSetting
+	number     int
+	key, value string
+}
+
+// sets names the one value that the line sets. It is empty if the line adds to a list.
+func (l fileLine) sets() string {
+	switch l.flag {
+	case "segment-bytes":
+		return "segment.bytes"
+	case "topic-config", "zookeeper-allow":
+		return l.topic
+	}
+	return l.flag
 }
 
 // readConfigFile sets the flags that a file names and that neither the command line nor
@@ -74,15 +84,12 @@ func readConfigFile(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("--config: %w", err)
 	}
-	lists := map[string]bool{"topic-config": !c.IsSet("topic-config"), "zookeeper-allow": !c.IsSet("zookeeper-allow")}
-	f := configFile{c, fileSettings(c.Command.Flags), lists, map[string]int64{}}
-	for i, line := range strings.Split(string(text), "\n") {
-		if line = strings.TrimSpace(line); line == "" || strings.ContainsAny(line[:1], "#!;") {
-			continue
-		}
-		if err := f.applyLine(line); err != nil {
-			return fmt.Errorf("%s line %d: %w", name, i+1, err)
-		}
+	lines, err := parseConfigFile(string(text), fileSettings(c.Command.Flags))
+	if err == nil {
+		err = applyConfigFile(c, lines)
+	}
+	if err != nil {
+		return fmt.Errorf("%s %w", name, err)
 	}
 	return nil
 }
@@ -103,29 +110,78 @@ func readConfigText(name string) ([]byte, error) {
 	return textfile.Decode(data)
 }
 
-func (f *configFile) applyLine(line string) error {
-	key, raw, ok := strings.Cut(line, "=")
-	if !ok {
-		return fmt.Errorf("unknown setting %.80q: want name=value", line)
+func parseConfigFile(text string, names map[string]fileSetting) ([]fileLine, error) {
+	var lines []fileLine
+	for i, line := range strings.Split(text, "\n") {
+		line = strings.TrimSpace(line)
+		if line == "" || strings.ContainsAny(line[:1], "#!;") {
+			continue
+		}
+		key, raw, ok := strings.Cut(line, "=")
+		if !ok {
+			return nil, fmt.Errorf("line %d: unknown setting %.80q: want name=value", i+1, line)
+		}
+		key = strings.TrimSpace(key)
+		s, ok := names[settingName(key)]
+		if !ok {
+			return nil, fmt.Errorf("line %d: unknown setting %.80q%s", i+1, key, settingAdvice(settingName(key), names))
+		}
+		lines = append(lines, fileLine{s, i + 1, key, plainValue(raw)})
 	}
-	key = strings.TrimSpace(key)
-	name := settingName(key)
-	s, ok := f.names[name]
-	if !ok {
-		return fmt.Errorf("unknown setting %.80q%s", key, f.advice(name))
+	return lines, nil
+}
+
+// applyConfigFile sets the flags from the lines that count, and warns of the others.
+func applyConfigFile(c *cli.Context, lines []fileLine) error {
+	givenTopicConfig := slices.Clone(c.StringSlice("topic-config"))
+	lines = slices.DeleteFunc(lines, func(l fileLine) bool {
+		return l.flag != "topic-config" && c.IsSet(l.flag) || l.topic == "segment.bytes" && c.IsSet("segment-bytes")
+	})
+	winners := winningLines(lines)
+	var overridden []fileLine
+	for _, l := range lines {
+		var err error
+		switch winner, single := winners[l.sets()]; {
+		case !single || winner == l:
+			err = l.apply(c)
+		case winner.value == l.value && winner.unit == l.unit:
+		case l.flag == "data-dir": // the wrong choice would start an empty daemon
+			l, err = winner, fmt.Errorf("line %d names another directory; remove one of the lines", l.number)
+		default:
+			overridden = append(overridden, l)
+		}
+		if err != nil {
+			return fmt.Errorf("line %d: %s=%.80q: %w", l.number, l.key, l.value, err)
+		}
 	}
-	if f.c.IsSet(s.flag) && !f.lists[s.flag] {
-		return nil
+	// These come last, so that they override only the topic settings that they name.
+	for _, setting := range givenTopicConfig {
+		if err := c.Set("topic-config", setting); err != nil {
+			return err
+		}
 	}
-	value := plainValue(raw)
-	if err := f.setValue(name, s, value); err != nil {
-		return fmt.Errorf("%s=%.80q: %w", key, value, err)
+	if log, err := logger(c); err == nil { // serverConfig reports the error
+		for _, l := range overridden {
+			log.Warn("line of the configuration file has no effect", "setting", l.key, "line", l.number, "overridden_by_line", winners[l.sets()].number)
+		}
 	}
 	return nil
 }
 
-// advice suggests a replacement for an unknown name.
-func (f *configFile) advice(name string) string {
+// winningLines returns the line that counts for each value. As in Kafka, that is the last
+// of those with the finest unit.
+func winningLines(lines []fileLine) map[string]fileLine {
+	winners := map[string]fileLine{}
+	for _, l := range lines {
+		if before, seen := winners[l.sets()]; l.sets() != "" && (!seen || l.unit <= before.unit) {
+			winners[l.sets()] = l
+		}
+	}
+	return winners
+}
+
+// settingAdvice suggests a replacement for an unknown name.
+func settingAdvice(name string, names map[string]fileSetting) string {
 	if name == "log-dirs" || name == "log-dir" { // no synonym, or a copied file would make Muster write among Kafka's logs
 		return ": use data-dir, with a directory that is not Kafka's"
 	}
@@ -140,7 +196,7 @@ func (f *configFile) advice(name string) string {
 			return ": use topic-config=" + s.Name + "=VALUE"
 		}
 	}
-	return didYouMean("", closestNames(name, slices.Sorted(maps.Keys(f.names))))
+	return didYouMean("", closestNames(name, slices.Sorted(maps.Keys(names))))
 }
 
 var (
@@ -160,21 +216,22 @@ func plainValue(raw string) string {
 	return strings.TrimSpace(trailingComment.ReplaceAllString(raw, ""))
 }
 
-func (f *configFile) setValue(name string, s fileSetting, value string) error {
-	if s.topic != "" {
-		return f.setTopicDefault(s, value)
+func (l fileLine) apply(c *cli.Context) error {
+	if l.topic != "" {
+		return l.applyTopicDefault(c)
 	}
-	if strings.HasSuffix(name, "listeners") {
+	value := l.value
+	if strings.HasSuffix(settingName(l.key), "listeners") {
 		value = strings.TrimPrefix(value, "PLAINTEXT://")
 		if strings.ContainsAny(value, ",/") {
 			return errors.New("want a single PLAINTEXT://HOST:PORT")
 		}
 	}
-	err := f.c.Set(s.flag, value)
+	err := c.Set(l.flag, value)
 	if err == nil {
 		return nil
 	}
-	switch f.c.Value(s.flag).(type) { // package flag says only "parse error"
+	switch c.Value(l.flag).(type) { // package flag says only "parse error"
 	case bool:
 		return errors.New("want true or false")
 	case int, int64:
@@ -185,21 +242,17 @@ func (f *configFile) setValue(name string, s fileSetting, value string) error {
 	return err
 }
 
-// setTopicDefault lets the finest unit win, as Kafka does, and otherwise the first line.
-func (f *configFile) setTopicDefault(s fileSetting, value string) error {
-	if unit, seen := f.units[s.topic]; seen && unit <= s.unit || s.topic == "segment.bytes" && f.c.IsSet("segment-bytes") {
-		return nil
-	}
-	f.units[s.topic] = s.unit
-	if s.unit != 0 {
+func (l fileLine) applyTopicDefault(c *cli.Context) error {
+	value := l.value
+	if l.unit != 0 {
 		n, err := strconv.ParseInt(value, 10, 32)
 		if err != nil {
 			return errors.New("want a whole number")
 		}
-		value = strconv.FormatInt(max(n*s.unit, -1), 10)
+		value = strconv.FormatInt(max(n*l.unit, -1), 10)
 	}
-	if err := registry.ValidateTopicDefaults(map[string]string{s.topic: value}); err != nil {
+	if err := registry.ValidateTopicDefaults(map[string]string{l.topic: value}); err != nil {
 		return err
 	}
-	return f.c.Set(s.flag, s.topic+"="+value)
+	return c.Set(l.flag, l.topic+"="+value)
 }
