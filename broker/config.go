@@ -48,6 +48,10 @@ type Config struct {
 	// ZooKeeperAllow is --zookeeper-allow: the networks that those clients may come from,
 	// besides loopback. It is required unless ZooKeeperListen is a loopback address.
 	ZooKeeperAllow []netip.Prefix
+	// ZooKeeperMaxBytes is --zookeeper-max-bytes, the limit of the nodes that those clients write.
+	// Zero means a quarter of the process's memory limit or of etcd's quota, whichever is less,
+	// with at most 32 MiB outside groups.
+	ZooKeeperMaxBytes int64
 
 	// LocalSocket is --local-socket, a socket file by which consumers in containers of
 	// this host are watched. Empty for none; consumers outside of containers need none.

@@ -1,10 +1,12 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"net"
+	"runtime/debug"
 	"sync"
 	"time"
 
@@ -15,14 +17,16 @@ import (
 	"github.com/muster-io/muster/registry/etcd"
 )
 
-// maxZooKeeperConnections bounds their memory where open files do not.
-const maxZooKeeperConnections = 20_000
+// etcdLogEntries is the most entries that the embedded etcd keeps in memory.
+const etcdLogEntries = 5100
 
 // zooKeeperWire is what a daemon has with --zookeeper-listen, and zero without it.
 type zooKeeperWire struct {
 	listener     *net.TCPListener
 	stopRefusing func()
 	server       *zookeeper.Server
+
+	maxTreeBytes int64 // set before the server serves
 
 	// connectZooKeeper sets these.
 	store connectedStore
@@ -80,11 +84,21 @@ func (d *Daemon) assembleZooKeeper() {
 	if d.zk.listener == nil {
 		return
 	}
+	logEntries, otherBytes := etcdLogEntries, int64(defaultOtherZooKeeperBytes)
+	if len(d.cfg.Etcd.Endpoints) > 0 {
+		logEntries = 0
+	}
+	if d.cfg.ZooKeeperMaxBytes != 0 {
+		otherBytes = 0
+	}
 	d.zk.server = zookeeper.New(zookeeper.Options{
 		BrokerID: d.cfg.ID, Store: &d.zk.store, Root: d.cfg.Root, MaxTxnOps: d.cfg.maxTxnOps(), Allow: d.cfg.ZooKeeperAllow,
 		Renew:          func(ctx context.Context, id registry.LeaseID) error { return d.zk.renew(ctx, id) },
-		MaxConnections: func() int { return min(maxZooKeeperConnections, d.logs.SpareFiles()) },
-		Offsets:        d.offsets, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
+		MaxConnections: func() int { return d.logs.SpareFiles() },
+		MaxTreeBytes:   func() int64 { return d.zk.maxTreeBytes },
+		MaxOtherBytes:  otherBytes,
+		Memory:         debug.SetMemoryLimit(-1), LogEntries: logEntries, // -1 only reads the limit
+		Offsets: d.offsets, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
 	})
 }
 
@@ -179,17 +193,23 @@ func (d *Daemon) serveZooKeeper(ctx context.Context) error {
 		return nil
 	}
 	d.phase.enter(stepZooKeeper)
+	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	defer cancel()
+	health, err := d.client.Health(ctx, d.cfg.Root)
+	if err != nil {
+		d.log.Warn("the limit of the ZooKeeper tree assumes etcd's default quota", "error", err)
+	}
+	d.zk.maxTreeBytes = cmp.Or(d.cfg.ZooKeeperMaxBytes, defaultZooKeeperBytes(debug.SetMemoryLimit(-1), health.Quota))
 	d.zk.stopRefusing()
 	d.work.Go(func() {
 		if err := d.zk.server.Serve(d.ctx, d.zk.listener); err != nil && d.ctx.Err() == nil {
 			d.fail(fmt.Errorf("serve ZooKeeper clients: %w", err))
 		}
 	})
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
-	defer cancel()
 	select {
 	case <-d.zk.server.Ready():
-		d.log.Info("serving ZooKeeper clients", "listen", d.ZooKeeperAddress(), "allow", d.cfg.ZooKeeperAllow, "chroot", d.cfg.Root.Key("/"))
+		d.log.Info("serving ZooKeeper clients", "listen", d.ZooKeeperAddress(), "allow", d.cfg.ZooKeeperAllow, "chroot", d.cfg.Root.Key("/"),
+			"max_bytes", d.zk.maxTreeBytes)
 		return nil
 	case err := <-d.failed:
 		return err

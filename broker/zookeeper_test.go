@@ -223,3 +223,20 @@ func TestZooKeeperSessionSurvivesAFullEtcd(t *testing.T) {
 	alarm(pb.AlarmRequest_DEACTIVATE)
 	c.want(zk.SetData("/mine", "stored", -1), zk.OK)
 }
+
+func TestZooKeeperTreeFollowsTheQuotaOrItsFlag(t *testing.T) {
+	t.Parallel()
+	cfg := withHTTP(t, listenForZooKeeper)
+	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, func(c *embed.Config) { c.QuotaBackendBytes = 8 << 20 })}
+	large := zk.Create("/large", strings.Repeat("x", 600<<10), zk.Persistent)
+	d := start(t, cfg)
+	(&resumingClient{t: t, address: d.ZooKeeperAddress()}).want(large, zk.SystemError)
+	must(t, d.Close())
+
+	cfg.ZooKeeperMaxBytes = 1000
+	if got := startError(t, cfg); !strings.Contains(got, "--zookeeper-max-bytes 1000") {
+		t.Error(got)
+	}
+	cfg.ZooKeeperMaxBytes = 4 << 20
+	(&resumingClient{t: t, address: start(t, cfg).ZooKeeperAddress()}).want(large, zk.OK, zk.NodeExists)
+}

@@ -48,7 +48,7 @@ var (
 	errSilent        = errors.New("the client sent nothing within its timeout")
 	errSessionClosed = errors.New("the client closed its session")
 	errSlowReader    = errors.New("the client does not read its replies")
-	errNoBuffer      = fmt.Errorf("requests and replies fill their %d MiB", maxBufferedBytes>>20)
+	errNoBuffer      = errors.New("requests and replies fill their share of the daemon's memory")
 )
 
 // idle sends the waiting replies, and leaves the connection to a new goroutine. That waits with

@@ -1,6 +1,10 @@
 package zookeeper
 
-import "time"
+import (
+	"cmp"
+	"math"
+	"time"
+)
 
 // docs/zookeeper.md lists the limits that clients can reach.
 const (
@@ -17,8 +21,10 @@ const (
 	minSessionTimeout = 4 * time.Second
 	maxSessionTimeout = 40 * time.Second
 
-	defaultMaxConnections = 20_000
-	maxSessions           = 100_000 // in the cluster; they outlive connections
+	maxConnections = 20_000
+	maxSessions    = 100_000 // in the cluster; they outlive connections
+
+	defaultMaxTreeBytes = 512 << 20
 
 	// A connection may always buffer smallBuffer bytes in each direction. More than that
 	// needs room in maxBufferedBytes, which all connections share.
@@ -27,11 +33,21 @@ const (
 	maxBacklogBytes  = 8 << 20 // unsent to one client
 
 	// A watch costs twice its path and watchOverhead. Beyond maxWatchBytes, only connections
-	// with less than smallBuffer get more.
-	watchOverhead     = 400
-	maxConnWatchBytes = 128 << 20
-	maxWatchBytes     = 256 << 20
+	// with less than smallBuffer get more. One connection gets half of it.
+	watchOverhead = 400
+	maxWatchBytes = 256 << 20
 
 	// callTimeout bounds the handshake and each wait for the registry.
 	callTimeout = 10 * time.Second
 )
+
+// clientLimits are the limits above that a process with little memory lowers.
+type clientLimits struct{ connections, sessions, bufferedBytes, watchBytes int }
+
+// limitsFor returns the limits for Options.Memory. A connection takes about 16 KiB, and so does a
+// session until it expires.
+func limitsFor(memory int64) clientLimits {
+	part := func(most, divisor int64) int { return int(min(most, cmp.Or(memory, math.MaxInt64)/divisor)) }
+	return clientLimits{connections: part(maxConnections, 64<<10), sessions: part(maxSessions, 32<<10),
+		bufferedBytes: part(maxBufferedBytes, 8), watchBytes: part(maxWatchBytes, 8)}
+}

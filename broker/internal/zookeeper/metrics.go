@@ -31,9 +31,9 @@ var codeNames = map[code]string{
 }
 
 type metrics struct {
-	durations               map[opcode]prometheus.Observer
-	errors, refused, closed *prometheus.CounterVec
-	events                  prometheus.Counter
+	durations                       map[opcode]prometheus.Observer
+	errors, refused, closed, noRoom *prometheus.CounterVec
+	events                          prometheus.Counter
 }
 
 func newMetrics(s *Server) metrics {
@@ -43,14 +43,18 @@ func newMetrics(s *Server) metrics {
 	}
 	metric.BoolFunc(reg, "zookeeper_serving", "1 while the daemon takes ZooKeeper sessions, else 0.", s.Serving)
 	metric.GaugeFunc(reg, "zookeeper_connections", "Open connections of ZooKeeper clients.", s.Connections)
-	metric.GaugeFunc(reg, "zookeeper_connections_limit", "Connections that the daemon has room for.", s.opts.MaxConnections)
+	metric.GaugeFunc(reg, "zookeeper_connections_limit", "Connections that the daemon has room for.", s.connectionLimit)
 	metric.GaugeFunc(reg, "zookeeper_sessions", "ZooKeeper sessions in the cluster.", s.gauge(func(r *replica) int { return len(r.tree.fences) }))
 	metric.GaugeFunc(reg, "zookeeper_nodes", "Nodes in the daemon's tree.", s.gauge(func(r *replica) int { return len(r.tree.nodes) }))
 	metric.GaugeFunc(reg, "zookeeper_watches", "Watches of the daemon's clients.", s.gauge(func(r *replica) int { return r.load().watches }))
+	reg.MustRegister(treeCollector{s,
+		metric.Desc("zookeeper_tree_bytes", "What the nodes count towards --zookeeper-max-bytes.", "account"),
+		metric.Desc("zookeeper_tree_limit_bytes", "An account's share of --zookeeper-max-bytes.", "account")})
 	m := metrics{
 		durations: map[opcode]prometheus.Observer{},
 		events:    metric.Counter(reg, "zookeeper_events_total", "Watch events for the daemon's clients."),
 		errors:    metric.CountersBy(reg, "zookeeper_errors_total", "Error codes in replies.", "error", slices.Collect(maps.Values(codeNames))...),
+		noRoom:    metric.CountersBy(reg, "zookeeper_writes_refused_total", "Writes beyond --zookeeper-max-bytes.", "reason", "size", "rate"),
 		refused: metric.CountersBy(reg, "zookeeper_connections_refused_total", "Connections closed before their handshake.",
 			"reason", "not_allowed", "limit", "unavailable"),
 		closed: metric.CountersBy(reg, "zookeeper_connections_closed_total", "Connections that ended during or after their handshake.",
@@ -61,6 +65,23 @@ func newMetrics(s *Server) metrics {
 		m.durations[op] = durations.WithLabelValues(name.label)
 	}
 	return m
+}
+
+// A treeCollector reports the accounts of the tree.
+type treeCollector struct {
+	server      *Server
+	used, limit *prometheus.Desc
+}
+
+func (c treeCollector) Describe(out chan<- *prometheus.Desc) { out <- c.used; out <- c.limit }
+
+func (c treeCollector) Collect(out chan<- prometheus.Metric) {
+	for a, name := range accountNames {
+		used := c.server.gauge(func(r *replica) int { return int(r.tree.used[a]) })
+		limit := c.server.gauge(func(r *replica) int { return int(r.shares[a]) })
+		out <- prometheus.MustNewConstMetric(c.used, prometheus.GaugeValue, float64(used()), name)
+		out <- prometheus.MustNewConstMetric(c.limit, prometheus.GaugeValue, float64(limit()), name)
+	}
 }
 
 // Connections returns the number of open connections. It takes no lock.

@@ -90,7 +90,9 @@ func (p *plan) create(s *session, o *operation) (znode, error) {
 	if _, name := split(o.wirePath); p.tree.inGroup(d.path).isPartition() && name != partitionNumber(name) {
 		d.Name = name
 	}
-	p.set(d)
+	if err := p.store(s, d); err != nil {
+		return znode{}, err
+	}
 	p.countChild(parent.path, +1)
 	p.recordOwnership(s, d.znode, registry.ActionClaimed)
 	return d.znode, nil
@@ -131,6 +133,8 @@ func (p *plan) remove(d draft) error {
 	}
 	// A child from a client changes the node's metadata, but one from another writer does not.
 	p.conds = append(p.conds, registry.UnmodifiedSince(d.path+"/", p.tree.revision))
+	freed, _ := p.tree.usage(d.znode)
+	p.room.used = p.room.used.minus(freed)
 	p.set(draft{znode: znode{path: d.path}, keyChanged: true})
 	above, _ := split(d.path)
 	p.countChild(above, -1)
@@ -180,8 +184,7 @@ func (p *plan) setData(s *session, o operation) (znode, error) {
 		d.puts++
 	}
 	d.data, d.mzxid, d.Mtime, d.keyChanged = o.data, pending, p.nowMs, true
-	p.set(d)
-	return d.znode, nil
+	return d.znode, p.store(s, d)
 }
 
 func (p *plan) setACL(s *session, o operation) (znode, error) {
@@ -202,8 +205,7 @@ func (p *plan) setACL(s *session, o operation) (znode, error) {
 	p.pin(d.path)
 	d = p.get(d.path)
 	d.ACL, d.ACLVersion, d.statChanged = acl, d.ACLVersion+1, true
-	p.set(d)
-	return d.znode, nil
+	return d.znode, p.store(s, d)
 }
 
 func (p *plan) check(s *session, o operation) (znode, error) {

@@ -17,6 +17,7 @@ type plan struct {
 	maxOps int
 	// lean omits optional puts, so that a full etcd takes deletions.
 	lean bool
+	room room
 
 	drafts []draft
 	index  map[string]int  // into drafts, by path
@@ -71,8 +72,8 @@ func (w *write) committed(revision int64) {
 	}
 }
 
-func newPlan(t *tree, nowMs int64, maxOps int) *plan {
-	return &plan{tree: t, nowMs: nowMs, maxOps: maxOps, index: map[string]int{}, saved: map[int]draft{}}
+func newPlan(t *tree, nowMs int64, maxOps int, r room) *plan {
+	return &plan{tree: t, nowMs: nowMs, maxOps: maxOps, room: r, index: map[string]int{}, saved: map[int]draft{}}
 }
 
 // add plans w and sets its outcome, which holds if the transaction succeeds.
@@ -110,8 +111,8 @@ func (p *plan) add(w *write) {
 
 // atomically runs change under the fence of s, and undoes it if it fails or does not fit.
 func (p *plan) atomically(s *session, change func() error) error {
-	conds, ops := p.conds, p.ops
-	p.earlier = len(p.drafts)
+	conds, ops, room := p.conds, p.ops, p.room
+	p.earlier, p.room.small = len(p.drafts), smallWriteBytes
 	clear(p.saved)
 	if s != nil {
 		if err := p.tree.checkFence(s); err != nil {
@@ -135,7 +136,7 @@ func (p *plan) atomically(s *session, change func() error) error {
 	for i, d := range p.saved {
 		p.drafts[i] = d
 	}
-	p.drafts, p.conds, p.ops = p.drafts[:p.earlier], conds, ops
+	p.drafts, p.conds, p.ops, p.room = p.drafts[:p.earlier], conds, ops, room
 	return err
 }
 

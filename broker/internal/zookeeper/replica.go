@@ -34,6 +34,8 @@ type replica struct {
 	cancel context.CancelCauseFunc
 	queued *linger.Signal // wakes writeLoop
 
+	shares usage // of the limit of the tree
+
 	mu         sync.Mutex
 	tree       *tree
 	advanced   chan struct{} // closed at the next revision; nil if nobody waits
@@ -41,6 +43,7 @@ type replica struct {
 	watches    map[watchKey]map[watcher]struct{}
 	watchBytes int
 	queue      []*queuedWrite
+	written    usage // see room
 	traffic    traffic
 }
 
@@ -56,7 +59,7 @@ func loadReplica(ctx context.Context, o *Options) (*replica, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the registry: %w", err)
 	}
-	r := &replica{opts: o, queued: linger.New(), tree: newTree(o.Root, kvs, revision, time.Now().UnixMilli()),
+	r := &replica{opts: o, queued: linger.New(), shares: o.shares(), tree: newTree(o.Root, kvs, revision, time.Now().UnixMilli()),
 		conns: map[registry.LeaseID]*conn{}, watches: map[watchKey]map[watcher]struct{}{}}
 	r.ctx, r.cancel = context.WithCancelCause(watchstream.Choose(ctx))
 	return r, nil
@@ -69,6 +72,7 @@ func (r *replica) run() error {
 	work.Go(func() { r.cancel(r.follow()) })
 	work.Go(r.writeLoop)
 	work.Go(r.sweepLoop)
+	work.Go(r.periodLoop)
 	work.Go(func() {
 		for pause.Sleep(r.ctx, probeEvery) {
 			if r.catchUp(r.ctx) == nil {

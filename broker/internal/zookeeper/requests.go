@@ -1,6 +1,9 @@
 package zookeeper
 
-import "cmp"
+import (
+	"cmp"
+	"errors"
+)
 
 // handle answers a request. An error ends the connection.
 func (c *conn) handle(frame []byte) error {
@@ -62,8 +65,15 @@ func (c *conn) replyAt(xid int32, zxid int64, answer code) {
 }
 
 func (c *conn) logRefusal(wirePath string, err error) {
-	if _, ordinary := err.(code); err != nil && !ordinary {
-		c.warn("ZooKeeper request refused", "path", wirePath, "error", err)
+	if _, ordinary := err.(code); err == nil || ordinary {
+		return
+	}
+	c.warn("ZooKeeper request refused", "path", wirePath, "error", err)
+	switch {
+	case errors.Is(err, errTreeFull):
+		c.server.metrics.noRoom.WithLabelValues("size").Inc()
+	case errors.Is(err, errWriteRate):
+		c.server.metrics.noRoom.WithLabelValues("rate").Inc()
 	}
 }
 

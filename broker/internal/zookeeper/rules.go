@@ -3,6 +3,7 @@ package zookeeper
 import (
 	"strings"
 
+	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -14,12 +15,10 @@ func (l layout) isSpecial(path string) bool {
 // writable refuses the parts of the tree that only Muster writes. The tools of 0.8 would, for
 // example, rewrite a topic's record without its id.
 func (l layout) writable(path string) error {
-	rest, ok := strings.CutPrefix(path+"/", l.root.Prefix())
-	if !ok {
+	if !strings.HasPrefix(path+"/", l.root.Prefix()) {
 		return errNoNode.because("the path is outside --registry-root; add %s to zookeeper.connect", l.root)
 	}
-	switch part, _, _ := strings.Cut(rest, "/"); part {
-	case "admin", "brokers", "cluster", "config", "coordination", "producer_ids", "restoring", "zookeeper":
+	if part := zkkeys.ReservedPart(l.root, path); part != "" {
 		return errNoAuth.because("/%s is read-only for ZooKeeper clients; use the muster command", part)
 	}
 	return nil
@@ -62,11 +61,7 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	}
 	if g.isPartition() && o.op.creates() {
 		if !t.hasPartition(g) {
-			answer := errBadArguments
-			if t.member(g.group, s.id) != "" {
-				answer = errNodeExists // after any other error, the consumer of 0.8 forgets its other claims
-			}
-			return answer.because("topic %s has no partition %s; create the topic first", g.name, g.rest)
+			return t.refuseClaim(s, g, errBadArguments).because("topic %s has no partition %s; create the topic first", g.name, g.rest)
 		}
 		topic := t.root.Topics() + g.name
 		p.require(registry.CreatedAt(topic, t.nodes[topic].kv.CreateRevision))
@@ -81,6 +76,15 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 		return errNoAuth.because("only Muster writes this node, and only a stopped group can do without it")
 	}
 	return nil
+}
+
+// refuseClaim returns answer, unless s is a member. After any error but errNodeExists, the
+// consumer of 0.8 forgets its other claims.
+func (t *tree) refuseClaim(s *session, g groupPath, answer code) code {
+	if t.member(g.group, s.id) != "" {
+		return errNodeExists
+	}
+	return answer
 }
 
 // member returns the escaped id under which a session is registered in a group, or "".

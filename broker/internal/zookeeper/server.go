@@ -33,8 +33,17 @@ type Options struct {
 	Renew func(context.Context, registry.LeaseID) error
 	// Allow lists the networks of clients, beside loopback.
 	Allow []netip.Prefix
-	// MaxConnections is called for each new connection.
+	// MaxConnections is called for each new connection. Memory may lower its result.
 	MaxConnections func() int
+	// Memory is the process's memory limit. Connections, sessions, buffers and watches each
+	// get a share of it. Zero means no limit.
+	Memory int64
+	// MaxTreeBytes limits the nodes that clients write; see room.go. It is called at each load of the tree.
+	MaxTreeBytes func() int64
+	// MaxOtherBytes, if not zero, lowers the share of the nodes that do not belong to groups.
+	MaxOtherBytes int64
+	// LogEntries is how many of its latest writes the store keeps in this process's memory.
+	LogEntries int
 	// Mode returns "leader", "follower" or, by default, "standalone", for the four-letter words.
 	Mode    func() string
 	Offsets Offsets
@@ -45,6 +54,7 @@ type Options struct {
 // A Server serves ZooKeeper clients.
 type Server struct {
 	opts     Options
+	limits   clientLimits
 	ready    chan struct{}
 	work     sync.WaitGroup
 	warnings *rate.Limiter
@@ -69,12 +79,15 @@ func New(o Options) *Server {
 		o.Renew = func(ctx context.Context, id registry.LeaseID) error { return renewOnce(ctx, o.Store, id) }
 	}
 	if o.MaxConnections == nil {
-		o.MaxConnections = func() int { return defaultMaxConnections }
+		o.MaxConnections = func() int { return maxConnections }
+	}
+	if o.MaxTreeBytes == nil {
+		o.MaxTreeBytes = func() int64 { return defaultMaxTreeBytes }
 	}
 	if o.Mode == nil {
 		o.Mode = func() string { return "standalone" }
 	}
-	s := &Server{opts: o, ready: make(chan struct{}), warnings: rate.NewLimiter(1, warningBurst)}
+	s := &Server{opts: o, limits: limitsFor(o.Memory), ready: make(chan struct{}), warnings: rate.NewLimiter(1, warningBurst)}
 	s.metrics = newMetrics(s)
 	return s
 }
@@ -149,12 +162,14 @@ func (s *Server) admit(ip netip.Addr) error {
 		s.metrics.refused.WithLabelValues("not_allowed").Inc()
 		return errors.New("the address is not in --zookeeper-allow")
 	}
-	if limit := s.opts.MaxConnections(); s.connections.Load() >= int64(limit) {
+	if limit := s.connectionLimit(); s.connections.Load() >= int64(limit) {
 		s.metrics.refused.WithLabelValues("limit").Inc()
 		return fmt.Errorf("the daemon has its maximum of %d ZooKeeper connections", limit)
 	}
 	return nil
 }
+
+func (s *Server) connectionLimit() int { return min(s.opts.MaxConnections(), s.limits.connections) }
 
 // remoteIP treats connections that are not TCP as local.
 func remoteIP(socket net.Conn) netip.Addr {
@@ -219,7 +234,7 @@ func (s *Server) open(ctx context.Context, socket net.Conn) *conn {
 
 // charge counts n more bytes in a buffer of the given size, and reports whether there is room.
 func (s *Server) charge(n, size int) bool {
-	return s.buffered.Add(int64(n)) <= maxBufferedBytes || size <= smallBuffer
+	return s.buffered.Add(int64(n)) <= int64(s.limits.bufferedBytes) || size <= smallBuffer
 }
 
 // warn logs what a client has caused, at a bounded rate.

@@ -98,8 +98,8 @@ func (c *conn) grant(ctx context.Context, h *handshake) error {
 	c.replica.mu.Lock()
 	sessions := len(c.replica.tree.fences)
 	c.replica.mu.Unlock()
-	if sessions >= maxSessions {
-		return fmt.Errorf("the cluster has its maximum of %d sessions", maxSessions)
+	if limit := c.server.limits.sessions; sessions >= limit {
+		return fmt.Errorf("the cluster has its maximum of %d sessions", limit)
 	}
 	c.timeout, c.renewed = min(max(h.timeout, minSessionTimeout), maxSessionTimeout), c.server.opts.Store.Now()
 	lease, err := c.server.opts.Store.Grant(ctx, c.ttl())

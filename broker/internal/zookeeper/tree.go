@@ -25,6 +25,8 @@ type tree struct {
 	ephemerals map[registry.LeaseID]map[string]*node       // by path
 	refusals   map[string]map[registry.LeaseID]refusedKeys // by escaped group
 
+	used usage // by all nodes
+
 	topicChange trigger // the latest
 	events      []event // of the running apply
 }
@@ -39,6 +41,7 @@ type node struct {
 	firstSeenMs, lastSeenMs int64
 	lastChild               string // the last one to be created or deleted
 	lastChildMs             int64
+	usage                   usage
 }
 
 func (n *node) stored() bool { return n.kv.CreateRevision != 0 }
@@ -91,13 +94,7 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 	case zkkeys.Nodes:
 		t.applyNode(t.root.Key(rest), e, nowMs)
 	case zkkeys.Stats:
-		if e.Deleted {
-			delete(t.stats, t.root.Key(rest))
-			break
-		}
-		s := storedMetadata{revision: e.ModRevision}
-		_ = json.Unmarshal(e.Value, &s.metadata) // what is unreadable has its default
-		t.stats[t.root.Key(rest)] = s
+		t.applyStat(t.root.Key(rest), e)
 	case zkkeys.Sessions:
 		id := leaseOf(rest)
 		if t.fences[id] = e.ModRevision; e.Deleted {
@@ -109,6 +106,17 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 		t.applyRefusal(group, leaseOf(rest), e)
 	}
 	return t.events
+}
+
+func (t *tree) applyStat(path string, e registry.Event) {
+	if e.Deleted {
+		delete(t.stats, path)
+	} else {
+		s := storedMetadata{revision: e.ModRevision}
+		_ = json.Unmarshal(e.Value, &s.metadata) // what is unreadable has its default
+		t.stats[path] = s
+	}
+	t.recount(path)
 }
 
 // leaseOf parses the last element of a key. It returns 0, which no session has, for other text.
@@ -131,6 +139,7 @@ func (t *tree) applyNode(path string, e registry.Event, nowMs int64) {
 	deleteNested(t.ephemerals, n.kv.Lease, path)
 	if e.Deleted {
 		n.kv = registry.KV{}
+		t.recount(path)
 		t.prune(path, n, e.ModRevision, nowMs)
 		t.wakeRefused(path)
 		return
@@ -144,6 +153,7 @@ func (t *tree) applyNode(path string, e registry.Event, nowMs int64) {
 	}
 	n.kv, n.czxid, n.lastSeenMs = e.KV, e.CreateRevision, nowMs
 	t.link(path, n, e.CreateRevision, nowMs)
+	t.recount(path)
 }
 
 func (t *tree) isTopic(path string) bool {

@@ -38,7 +38,7 @@ func (c *conn) addWatch(path, wirePath string, children bool) {
 	if _, set := c.watches[w]; set {
 		return
 	}
-	if c.watchBytes > maxConnWatchBytes || r.watchBytes > maxWatchBytes && c.watchBytes > smallBuffer {
+	if limit := c.server.limits.watchBytes; c.watchBytes > limit/2 || r.watchBytes > limit && c.watchBytes > smallBuffer {
 		c.cancel(errTooManyWatches)
 		return
 	}

@@ -83,7 +83,7 @@ func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) 
 	if len(r.queue) == 0 {
 		return nil, registry.Txn{}, false
 	}
-	p := newPlan(r.tree, time.Now().UnixMilli(), r.opts.MaxTxnOps)
+	p := newPlan(r.tree, time.Now().UnixMilli(), r.opts.MaxTxnOps, room{shares: r.shares, used: r.tree.used, written: r.written})
 	p.drafts = make([]draft, 0, min(len(r.queue), maxBatch))
 	for ; len(r.queue) > 0 && len(batch) < maxBatch; r.queue[0], r.queue = nil, r.queue[1:] {
 		w := r.queue[0]
@@ -99,6 +99,7 @@ func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) 
 		}
 		batch = append(batch, w)
 	}
+	r.written = p.room.written // a transaction that fails is in etcd's log too
 	return batch, p.txn(), len(r.queue) > 0
 }
 

@@ -1,0 +1,198 @@
+package zookeeper
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/registry"
+)
+
+// Each daemon holds the tree in memory, and etcd stores it, so it has a limit in bytes. The limit
+// is divided into accounts. Whatever fills one of them, or has filled it before there was a limit,
+// leaves the others to running consumers.
+type account int
+
+const (
+	ofMembers account = iota // ephemeral registrations and owner keys
+	ofGroups                 // the directories and offsets of groups
+	ofOthers
+	accounts
+)
+
+var accountNames = [accounts]string{"members", "groups", "other"}
+
+func (o *Options) shares() usage {
+	quarter := o.MaxTreeBytes() / 4
+	return usage{ofMembers: quarter, ofGroups: 2 * quarter, ofOthers: min(quarter, cmp.Or(o.MaxOtherBytes, quarter))}
+}
+
+const (
+	// nodeBytes is about the memory of an empty node, in the tree and in etcd's index. Its path
+	// is in both, and so is that of its metadata.
+	nodeBytes, pathCopies = 1024, 4
+	aclEntryBytes         = 64
+	// The content of a group's node is free up to groupContentBytes, so that a commit never needs
+	// room. That of a member's node has room for a thousand topics. The rest is charged to ofOthers.
+	groupContentBytes, memberContentBytes = 256, 64 << 10
+
+	// Old values stay in etcd's history and in its log. So the content that requests have beyond
+	// smallWriteBytes is limited too: to writtenShares times an account's share in each writePeriod.
+	smallWriteBytes = 1024
+	writtenShares   = 2
+	writePeriod     = time.Minute
+)
+
+// A usage is a number of bytes for each account.
+type usage [accounts]int64
+
+func (u usage) plus(v usage) usage {
+	for a := range u {
+		u[a] += v[a]
+	}
+	return u
+}
+
+func (u usage) minus(v usage) usage {
+	for a := range u {
+		u[a] -= v[a]
+	}
+	return u
+}
+
+func (u usage) total() int64 { return u[ofMembers] + u[ofGroups] + u[ofOthers] }
+
+// account returns false for a node that only Muster writes.
+func (l layout) account(z znode) (account, bool) {
+	switch g := l.inGroup(z.path); {
+	case g.group == "":
+		return ofOthers, !z.fixed && zkkeys.ReservedPart(l.root, z.path) == ""
+	case z.lease != 0 && (g.dir == "ids" && g.name != "" && g.rest == "" || g.dir == "owners" && g.isPartition()):
+		return ofMembers, true
+	case g.dir == "" || g.dir == "ids" || g.dir == "owners" || g.dir == "offsets":
+		return ofGroups, true
+	}
+	return ofOthers, l.key(z.path) != z.path
+}
+
+// usage returns what a node counts, and how much of that is its content.
+func (l layout) usage(z znode) (all, content usage) {
+	a, counts := l.account(z)
+	if !z.exists || !counts {
+		return all, content
+	}
+	bytes := int64(len(z.data) + len(z.Name))
+	for _, e := range z.ACL {
+		bytes += int64(aclEntryBytes + len(e.ID))
+	}
+	switch a {
+	case ofMembers:
+		content[a] = min(bytes, memberContentBytes)
+		bytes -= content[a]
+	case ofGroups:
+		bytes -= min(bytes, groupContentBytes)
+	}
+	content[ofOthers] = bytes
+	all[a] = int64(nodeBytes + pathCopies*len(z.path))
+	return all.plus(content), content
+}
+
+// recount follows a change of a node's key or metadata.
+func (t *tree) recount(path string) {
+	n := t.nodes[path]
+	if n == nil {
+		return
+	}
+	t.used, n.usage = t.used.minus(n.usage), usage{}
+	if n.stored() {
+		n.usage, _ = t.usage(t.znode(path))
+		t.used = t.used.plus(n.usage)
+	}
+}
+
+// A room is the accounts as a plan would leave them.
+type room struct {
+	shares  usage
+	used    usage
+	written usage // in this period
+	small   int64 // what is left of smallWriteBytes for the current write
+}
+
+var (
+	errTreeFull  = errors.New("the tree is full")
+	errWriteRate = errors.New("too many large writes")
+)
+
+// store is set for a node that a client has created or changed. It refuses one that has no room.
+func (p *plan) store(s *session, d draft) error {
+	t, r := p.tree, &p.room
+	before, _ := t.usage(p.get(d.path).znode)
+	after, content := t.usage(d.znode)
+	growth := after.minus(before)
+	r.used = r.used.plus(growth)
+	for a := range accounts {
+		free := min(content[a], r.small)
+		r.small, r.written[a] = r.small-free, r.written[a]+content[a]-free
+		switch share := r.shares[a]; {
+		// New groups and tools get half, so that running groups can still commit to a new partition.
+		case growth[a] > 0 && r.used[a] > share/2 && a == ofGroups && t.member(t.inGroup(d.path).group, s.id) == "":
+			return p.noRoom(s, d, errTreeFull, a, share/2)
+		case growth[a] > 0 && r.used[a] > share:
+			return p.noRoom(s, d, errTreeFull, a, share)
+		case content[a] > free && r.written[a] > writtenShares*share && growth.total() >= 0:
+			return p.noRoom(s, d, errWriteRate, a, writtenShares*share)
+		}
+	}
+	p.set(d)
+	return nil
+}
+
+// noRoom answers with errSystem. ZooKeeper has a code for quotas since 3.7, but older clients fail
+// on a code that they do not know.
+func (p *plan) noRoom(s *session, d draft, reason error, a account, limit int64) error {
+	answer, advice := errSystem, "delete nodes"
+	if g := p.tree.inGroup(d.path); g.dir == "owners" && g.isPartition() {
+		answer = p.tree.refuseClaim(s, g, answer)
+	}
+	if reason == errWriteRate {
+		advice = "write less often"
+	}
+	return fmt.Errorf("%w: %w", reason, answer.because("%.200s would take the account %s beyond %d bytes; %s, or raise --zookeeper-max-bytes",
+		d.path, accountNames[a], limit, advice))
+}
+
+// periodLoop gives room for large writes back. An embedded etcd keeps a number of recent writes
+// in memory, however large and old they are, so they must first be displaced.
+func (r *replica) periodLoop() {
+	for pause.Sleep(r.ctx, writePeriod) {
+		r.mu.Lock()
+		written := r.written
+		r.mu.Unlock()
+		if written.total() < r.shares[ofOthers] {
+			continue // they count on in the next period
+		}
+		if err := r.displaceLog(); err != nil {
+			continue // the replica notices if etcd is gone
+		}
+		r.mu.Lock()
+		r.written = r.written.minus(written)
+		r.mu.Unlock()
+	}
+}
+
+// displaceLog fills etcd's log with small entries that change nothing.
+func (r *replica) displaceLog() error {
+	nothing := registry.Txn{Then: []registry.Op{registry.Delete(zkkeys.Prefix(r.opts.Root))}}
+	for range r.opts.LogEntries {
+		ctx, cancel := context.WithTimeout(r.ctx, callTimeout)
+		_, err := r.opts.Store.Txn(ctx, nothing)
+		if cancel(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
