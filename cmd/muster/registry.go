@@ -30,6 +30,7 @@ func registryCommand() *cli.Command {
 				&cli.BoolFlag{Name: "long", Aliases: []string{"l"}, Usage: "also leases, revisions, and how many keys are below"},
 			), Action: registryLs},
 			{Name: "get", Usage: "print the value of a key", ArgsUsage: "PATH", Flags: clientFlags(), Action: registryGet},
+			registryDeleteCommand(),
 			watchCommand(),
 			doctorCommand(),
 			backupCommand(),
@@ -100,16 +101,16 @@ const treeLimit = 100
 // below lists the keys under a path, the path itself included. That there are none
 // is an error, but for the root. There the many records of coordinators are not read, and
 // one key, cl.root.Coordination(), stands for them.
-func (cl *client) below(ctx context.Context, path string) ([]registry.KV, error) {
+func (cl *client) below(ctx context.Context, st registry.Store, path string) ([]registry.KV, error) {
 	key := cl.root.Key(strings.TrimSuffix(path, "/"))
-	kvs, revision, err := registry.List(ctx, coordkeys.Skip(cl.store, cl.root), key+"/", 0)
+	kvs, revision, err := registry.List(ctx, coordkeys.Skip(st, cl.root), key+"/", 0)
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", path, err)
 	}
 	if path == "/" {
 		return cl.markCoordination(ctx, kvs, revision)
 	}
-	res, err := cl.store.Range(ctx, registry.RangeRequest{Key: key, Revision: revision})
+	res, err := st.Range(ctx, registry.RangeRequest{Key: key, Revision: revision})
 	if err != nil {
 		return nil, fmt.Errorf("get %s: %w", path, err)
 	}
@@ -142,7 +143,7 @@ func registryTree(c *cli.Context) error {
 		return err
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
-		kvs, err := cl.below(ctx, at)
+		kvs, err := cl.below(ctx, cl.store, at)
 		if err != nil {
 			return err
 		}
@@ -212,13 +213,25 @@ type entry struct {
 	Unread   bool    `json:"unread,omitempty"` // the keys below were not read, so Keys and Modified are 0
 }
 
+// keysOnly reads no values, so that a registry can be listed when they have filled it.
+type keysOnly struct{ registry.Store }
+
+func (s keysOnly) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
+	r.KeysOnly = true
+	return s.Store.Range(ctx, r)
+}
+
 func registryLs(c *cli.Context) error {
 	at, err := path(c)
 	if err != nil {
 		return err
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
-		kvs, err := cl.below(ctx, at)
+		var st registry.Store = keysOnly{cl.store}
+		if c.Bool("long") { // it shows leases
+			st = cl.store
+		}
+		kvs, err := cl.below(ctx, st, at)
 		if err != nil {
 			return err
 		}

@@ -41,7 +41,7 @@ func registryCompact(c *cli.Context) error {
 			return err
 		}
 		if err == nil && slices.ContainsFunc(done, nearlyFull) {
-			notice(c, "live keys nearly fill etcd: remove what is not needed (muster groups delete, muster topics delete), then compact again")
+			notice(c, "live keys nearly fill etcd: remove what is not needed (muster groups delete, muster topics delete, muster registry delete), then compact again")
 		}
 		return errors.Join(err, showReclaimed(c, done))
 	})

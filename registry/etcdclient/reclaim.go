@@ -61,7 +61,7 @@ func (s *Store) Reclaim(ctx context.Context) ([]Reclaimed, error) {
 }
 
 var errLiveKeys = errors.New("etcd is still full without its history: remove what is not needed " +
-	"(muster groups delete, muster topics delete), then run muster registry compact again")
+	"(muster groups delete, muster topics delete, muster registry delete), then run muster registry compact again")
 
 // reclaimMember uses a connection of its own, because the Store leaves a member that
 // is silent, as this one is while it is defragmented.

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/internal/zkkeys"
+)
+
+func registryDeleteCommand() *cli.Command {
+	return &cli.Command{
+		Name: "delete", Usage: "delete a node of ZooKeeper clients and all below it, also when etcd is full", ArgsUsage: "PATH",
+		Description: "Refuses Muster's own keys, and keeps the nodes of live sessions. Any other key below --registry-root counts\n" +
+			"as a node, whoever wrote it. Without --execute, the command only counts the nodes.",
+		Flags:  clientFlags(&cli.BoolFlag{Name: "execute", Usage: "delete the nodes; this cannot be undone"}),
+		Action: registryDelete,
+	}
+}
+
+// deletedNodes is the result of registry delete.
+type deletedNodes struct {
+	Path     string `json:"path"`
+	Nodes    int    `json:"nodes"`
+	Deleted  int    `json:"deleted"`
+	Executed bool   `json:"executed"`
+}
+
+func registryDelete(c *cli.Context) error {
+	if c.Args().Len() != 1 {
+		return wrongUse("want one argument, a path")
+	}
+	at, err := path(c)
+	if err != nil {
+		return err
+	}
+	return withLimit(c, longLimit, func(ctx context.Context, cl *client) error {
+		nodes, err := zkkeys.ListForeign(ctx, cl.store, cl.root, cl.root.Key(at))
+		switch {
+		case errors.Is(err, zkkeys.ErrOwnKeys):
+			return fmt.Errorf("delete %s: %w: use muster groups delete, muster offsets delete or muster topics delete", at, err)
+		case err != nil:
+			return err
+		case len(nodes) == 0:
+			return noKey(at)
+		}
+		result := deletedNodes{Path: at, Nodes: len(nodes), Executed: c.Bool("execute")}
+		if result.Executed {
+			if result.Deleted, err = zkkeys.DeleteForeign(ctx, cl.store, nodes); err != nil {
+				return fmt.Errorf("delete %s, after %s: %w; run the command again", at, count(result.Deleted, "node"), err)
+			}
+		}
+		if err := show(c, result, result.print); err != nil || !result.Executed || result.Deleted == result.Nodes {
+			return err
+		}
+		return fmt.Errorf("kept %s, held by a live session or changed meanwhile: stop the client, and run the command again", count(result.Nodes-result.Deleted, "node"))
+	})
+}
+
+func (d deletedNodes) print(w io.Writer) {
+	if d.Executed {
+		say(w, "deleted %s at and below %s; if etcd is full, run: muster registry compact", count(d.Deleted, "node"), safetext.Name(d.Path))
+		return
+	}
+	say(w, "%s at and below %s; nothing was changed: --execute deletes them", count(d.Nodes, "node"), safetext.Name(d.Path))
+}
