@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/watchstream"
 )
 
 // ErrTakenAway ends an ownership, or a registration, whose key was deleted or
@@ -25,7 +26,7 @@ const (
 func waitFree(ctx context.Context, st Store, seen KV) {
 	watch, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for r := range st.WatchKey(watch, seen.Key, seen.ModRevision+1) {
+	for r := range st.WatchKey(watchstream.WithoutPrevious(watch), seen.Key, seen.ModRevision+1) {
 		if r.Err != nil {
 			break
 		}
@@ -89,7 +90,7 @@ func watchHeld(ctx context.Context, st Store, key string, created int64, lease L
 func watchOnce(ctx context.Context, st Store, key string, from int64, lost func(KV) error) (int64, error) {
 	watch, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for r := range st.WatchKey(watch, key, from) {
+	for r := range st.WatchKey(watchstream.WithoutPrevious(watch), key, from) {
 		if r.Err != nil {
 			break
 		}

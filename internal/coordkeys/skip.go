@@ -4,12 +4,13 @@ import (
 	"context"
 	"strings"
 
+	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )
 
 // Skip returns st for readers of the whole registry that have no use for the many keys of
 // coordinators. A list of a prefix above root.Coordination() omits them, and jumps to their end
-// when a page has reached them. Watches are unchanged.
+// when a page has reached them. A watch of such a prefix omits them if the store can.
 func Skip(st registry.Store, root registry.Root) registry.Store {
 	return skipping{st, root.Coordination()}
 }
@@ -17,6 +18,10 @@ func Skip(st registry.Store, root registry.Root) registry.Store {
 type skipping struct {
 	registry.Store
 	prefix string
+}
+
+func (s skipping) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+	return s.Store.Watch(watchstream.Omit(ctx, s.prefix), prefix, from)
 }
 
 func (s skipping) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {

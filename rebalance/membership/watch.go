@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -44,7 +45,7 @@ func (m *Membership) watch(a rebalance.Watch) {
 // followOwner reports changes until the watch ends, and returns the revision up
 // to which they were reported.
 func (m *Membership) followOwner(ctx context.Context, p registry.Partition, key string, after int64) int64 {
-	for r := range m.store.WatchKey(ctx, key, after+1) {
+	for r := range m.store.WatchKey(watchstream.WithoutPrevious(ctx), key, after+1) {
 		for _, e := range r.Events {
 			seen := rebalance.OwnerSeen{Partition: p, Revision: e.ModRevision, Exists: !e.Deleted}
 			if seen.Exists {

@@ -1,6 +1,7 @@
 package etcdclient
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -25,17 +26,33 @@ func watchContext(ctx context.Context, stream string) context.Context {
 }
 
 // Watch implements registry.Store.
+func (s *Store) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+	if omitted := watchstream.Omitted(ctx); len(omitted) > len(prefix) && strings.HasPrefix(omitted, prefix) {
+		return s.watchAround(ctx, prefix, omitted, from)
+	}
+	return s.watchRange(ctx, prefix, registry.PrefixEnd(prefix), from)
+}
+
+// watchOptions adds previous values, unless the watch has declined them.
+func watchOptions(ctx context.Context, options ...clientv3.OpOption) []clientv3.OpOption {
+	if watchstream.WantsPrevious(ctx) {
+		return append(options, clientv3.WithPrevKV())
+	}
+	return options
+}
+
+// watchRange watches the keys from first up to, but not including, end.
 //
 // It begins one revision early and leaves that out: etcd answers no progress
 // request of a stream as long as one of its watches begins in the future, and
 // "after what I have read" is the future until somebody writes.
-func (s *Store) Watch(ctx context.Context, prefix string, from int64) <-chan registry.WatchResponse {
+func (s *Store) watchRange(ctx context.Context, first, end string, from int64) <-chan registry.WatchResponse {
 	stream := watchstream.Name(ctx)
 	w := &watch{s: s, out: make(chan registry.WatchResponse), from: from}
 	w.open = func(ctx context.Context, c *conn) clientv3.WatchChan {
 		// Without a connection this blocks until there is one.
-		return c.client.Watch(watchContext(ctx, stream), prefix, clientv3.WithPrefix(), clientv3.WithRev(max(w.from-1, 1)),
-			clientv3.WithPrevKV(), clientv3.WithProgressNotify())
+		return c.client.Watch(watchContext(ctx, stream), cmp.Or(first, "\x00"), // the client's word for the first key
+			watchOptions(ctx, clientv3.WithRange(end), clientv3.WithRev(max(w.from-1, 1)), clientv3.WithProgressNotify())...)
 	}
 	s.streams.Store(w, stream)
 	go func() {
@@ -53,7 +70,7 @@ func (s *Store) WatchKey(ctx context.Context, key string, from int64) <-chan reg
 	w := &watch{s: s, out: make(chan registry.WatchResponse), from: from}
 	w.open = func(ctx context.Context, c *conn) clientv3.WatchChan {
 		stream := metadata.AppendToOutgoingContext(watchContext(ctx, ""), "muster-watch", "keys")
-		return c.client.Watch(stream, key, clientv3.WithCreatedNotify(), clientv3.WithPrevKV())
+		return c.client.Watch(stream, key, watchOptions(ctx, clientv3.WithCreatedNotify())...)
 	}
 	w.created = func(ctx context.Context) registry.WatchResponse { return s.present(ctx, key, w.from) }
 	go w.run(ctx)

@@ -90,7 +90,7 @@ func (r *replica) run() error {
 }
 
 func (r *replica) follow() error {
-	for res := range r.opts.Store.Watch(r.ctx, r.opts.Root.Prefix(), r.tree.base+1) {
+	for res := range coordkeys.Skip(r.opts.Store, r.opts.Root).Watch(r.ctx, r.opts.Root.Prefix(), r.tree.base+1) {
 		if res.Err != nil {
 			return fmt.Errorf("watch the registry: %w", res.Err)
 		}
