@@ -342,6 +342,8 @@ func (t *teller) offset() {
 	switch {
 	case t.e.Deleted:
 		t.say("offset-deleted", "%soffset %s deleted", where, shown(t.before.Value))
+	case registry.IsEmptyOffset(t.now):
+		t.say("offset-empty", "%soffset key without a value: nothing is committed", where)
 	case now == nil:
 		t.say("offset-unreadable", "%soffset cannot be read: %s", where, shown(t.now.Value))
 	case was == nil || t.created:

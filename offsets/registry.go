@@ -21,7 +21,7 @@ import (
 const None int64 = -1
 
 // Position is a committed offset: of the next record to read. Revision is that
-// of the key's last change, 0 if there is no key; it makes the next commit
+// of the key's last change, 0 if there is no key or it is empty; it makes the next commit
 // conditional on nothing having come between.
 type Position struct {
 	Offset   int64
@@ -80,6 +80,9 @@ func (r *Registry) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error)
 }
 
 func position(kv registry.KV) (Position, error) {
+	if registry.IsEmptyOffset(kv) {
+		return Position{Offset: None}, nil
+	}
 	offset, err := registry.ParseOffset(kv)
 	return Position{Offset: offset, Revision: kv.ModRevision}, err
 }
@@ -134,8 +137,29 @@ func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Out
 		for i, item := range res.Items {
 			outcomes = append(outcomes, outcome(part[i], item.Txn))
 		}
+		r.replaceEmpty(ctx, part, res.Items, outcomes[len(outcomes)-len(part):])
 	}
 	return outcomes, nil
+}
+
+// replaceEmpty repeats the commits that expected no offset and found an empty key, and
+// updates their outcomes.
+func (r *Registry) replaceEmpty(ctx context.Context, commits []Commit, results []registry.TxnItem, outcomes []Outcome) {
+	var again []Commit
+	var index []int
+	for i, c := range commits {
+		if c.Previous != 0 || outcomes[i].Stored || outcomes[i].Fenced {
+			continue
+		}
+		if kvs := results[i].Txn.Items[1].KVs; len(kvs) > 0 && registry.IsEmptyOffset(kvs[0]) {
+			c.Previous = kvs[0].ModRevision
+			again, index = append(again, c), append(index, i)
+		}
+	}
+	repeated, err := r.Commit(ctx, again)
+	for k, i := range index {
+		outcomes[i] = decided(repeated, k, err)
+	}
 }
 
 func outcome(c Commit, res *registry.TxnResult) Outcome {
@@ -176,7 +200,9 @@ func (r *Registry) List(ctx context.Context) (map[registry.Partition]Position, [
 			bad = append(bad, err)
 			continue
 		}
-		list[p] = pos
+		if pos.Offset != None {
+			list[p] = pos
+		}
 	}
 	return list, bad, nil
 }

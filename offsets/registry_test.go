@@ -155,7 +155,7 @@ func TestManyPartitions(t *testing.T) {
 func TestUnreadableOffset(t *testing.T) {
 	st := memory.New()
 	o := offsets.NewRegistry(st, group)
-	for i, text := range []string{"abc", "-5", "", "9223372036854775808", "1.5"} {
+	for i, text := range []string{"abc", "-5", " ", "9223372036854775808", "1.5"} {
 		write(t, st, registry.Put(group.Offset(partition(i)), []byte(text), 0))
 		got, err := o.Fetch(t.Context(), []offsets.Claim{{Partition: partition(i)}, {Partition: partition(99)}})
 		if err != nil {
@@ -219,5 +219,23 @@ func TestSinceIsTheFirstCommit(t *testing.T) {
 	}
 	if got := since(); got != first {
 		t.Errorf("since %d, want %d", got, first)
+	}
+}
+
+func TestEmptyKeyIsNoOffset(t *testing.T) {
+	st := memory.New()
+	o := offsets.NewRegistry(st, group)
+	former := own(t, st, 0)
+	write(t, st, registry.Delete(group.Owner(partition(0))))
+	token := own(t, st, 0)
+	write(t, st, registry.Put(group.Offset(partition(0)), nil, 0))
+	if list, bad, err := o.List(t.Context()); len(list)+len(bad) > 0 || err != nil || value(t, o, 0) != offsets.None {
+		t.Errorf("List: %v, %v, %v", list, bad, err)
+	}
+	if out := commitOne(t, o, offsets.Commit{Partition: partition(0), Offset: 9, Token: former}); !out.Fenced {
+		t.Errorf("a former owner: %+v", out)
+	}
+	if out := commitOne(t, o, offsets.Commit{Partition: partition(0), Offset: 7, Token: token}); !out.Stored || value(t, o, 0) != 7 {
+		t.Errorf("the first commit: %+v", out)
 	}
 }

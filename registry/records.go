@@ -246,6 +246,11 @@ func ParseOffset(kv KV) (int64, error) {
 	return n, nil
 }
 
+// IsEmptyOffset reports whether an offset key has no value, which means that nothing is
+// committed. Some ZooKeeper clients, such as Flink's, create the key before their first commit.
+// Ask before [ParseOffset], which refuses such a key.
+func IsEmptyOffset(kv KV) bool { return len(kv.Value) == 0 }
+
 // FormatOffset is the inverse of ParseOffset.
 func FormatOffset(offset int64) []byte { return strconv.AppendInt(nil, offset, 10) }
 

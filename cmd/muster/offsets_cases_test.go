@@ -141,7 +141,7 @@ func (p *migrationStage) imports(store, lines string) {
 func TestCase27(t *testing.T) {
 	p := newMigrationStage(t)
 	p.ends(0, "topics create gaps --partitions 6")
-	for n, text := range map[int32]string{0: "42", 3: "", 4: "-1", 5: "abc"} {
+	for n, text := range map[int32]string{0: "42", 2: "", 3: " ", 4: "-1", 5: "abc"} {
 		p.sets("g", "gaps", n, text)
 	}
 	before := p.keysOf("g")

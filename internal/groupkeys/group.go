@@ -40,6 +40,7 @@ type Group struct {
 	Storages  map[string]Key[registry.StorageRecord]  // by consumer id
 	Owners    []Key[string]
 	Offsets   []Key[int64]
+	Empty     []Key[int64] // offset keys without a value, which only a writer needs to know
 	Resets    []Key[registry.ResetRecord]
 	Migration Key[registry.MigrationRecord]
 	LastReset Key[registry.LastReset]
@@ -90,6 +91,8 @@ func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
 		g.Storages[at.Member] = parseKey(at, kv, registry.ParseStorage, &err)
 	case at.Kind == registry.KindOwner:
 		g.Owners = append(g.Owners, Key[string]{KV: kv, Partition: at.Partition, Record: string(kv.Value)})
+	case at.Kind == registry.KindOffset && registry.IsEmptyOffset(kv):
+		g.Empty = append(g.Empty, Key[int64]{KV: kv, Partition: at.Partition})
 	case at.Kind == registry.KindOffset:
 		g.Offsets = append(g.Offsets, parseKey(at, kv, registry.ParseOffset, &err))
 	case at.Kind == registry.KindReset:

@@ -100,7 +100,7 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 	own, taken := map[registry.Partition]Row{}, 0
 	for _, r := range f.Rows {
 		own[r.Partition] = r
-		if r.InRegistry.Revision != 0 {
+		if r.InRegistry.present() {
 			taken++
 		}
 	}
@@ -114,7 +114,7 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 			there = o.InTopic
 		}
 		r.InTopic = there
-		if there.Offset != offsets.None || r.InRegistry.Revision != 0 {
+		if there.Offset != offsets.None || r.InRegistry.present() {
 			f.Rows = append(f.Rows, r)
 		}
 	}

@@ -52,6 +52,9 @@ type Facts struct {
 	resets    map[registry.Partition]Value // the readable ones of Resets
 }
 
+// present reports whether the store has an offset, or something unusable in its place.
+func (v Value) present() bool { return v.Offset != offsets.None || v.Problem != nil }
+
 // Member is a live consumer of the group.
 type Member struct {
 	ID      string

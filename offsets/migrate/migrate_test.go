@@ -49,7 +49,7 @@ func refusalsOf(r *migrate.Result) []string {
 func TestNothingStaysNothing(t *testing.T) {
 	w, m := still(t)
 	w.setRegistry(0, 42)
-	for n, text := range map[int32]string{3: "", 4: "-1", 5: "abc"} {
+	for n, text := range map[int32]string{2: "", 3: " ", 4: "-1", 5: "abc"} {
 		w.putText(w.paths.Offset(w.partition(n)), text)
 	}
 	before, _, err := registry.List(t.Context(), w.st, w.paths.Offsets(), 0)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -116,6 +117,9 @@ func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
 			v.Offset = k.Record
 		}
 		f.Rows = append(f.Rows, Row{Partition: k.Partition, InRegistry: v, InTopic: none()})
+	}
+	for _, k := range g.Empty {
+		f.Rows = append(f.Rows, Row{Partition: k.Partition, InRegistry: Value{Offset: offsets.None, Revision: k.ModRevision}, InTopic: none()})
 	}
 	return nil
 }

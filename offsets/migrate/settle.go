@@ -72,7 +72,7 @@ func (m *Migrator) outdatedInTopic(f Facts) func(Row) bool {
 // outdatedKey reports whether the registry's offset is missing or no longer counts.
 func (f Facts) outdatedKey(r Row) bool {
 	switch written := r.InRegistry.Revision; {
-	case written == 0:
+	case !r.InRegistry.present():
 		return true
 	case r.InTopic.Offset != offsets.None && (written < r.made || written > f.classicAt):
 		return true // it was kept from an earlier topic of that name, or written beside classic members

@@ -50,7 +50,7 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 	}
 	var inRegistry, inTopic []registry.Partition
 	if d.From.Registry {
-		inRegistry = append(d.chosen(maps.Keys(g.registry)), d.chosen(maps.Keys(g.unreadable))...)
+		inRegistry = slices.Concat(d.chosen(maps.Keys(g.registry)), d.chosen(maps.Keys(g.unreadable)), d.chosen(maps.Keys(g.emptyKeys)))
 	}
 	if d.From.Topic {
 		inTopic = d.chosen(maps.Keys(g.topic))

@@ -363,7 +363,7 @@ func (g *standing) choose(only []Selection) ([]registry.Partition, error) {
 
 func (g *standing) planRow(p registry.Partition, known extents) PlanRow {
 	before := g.before(p)
-	row := PlanRow{Topic: p.Topic, Partition: p.Number, How: HowWrite, place: p, seen: g.registry[p].Revision,
+	row := PlanRow{Topic: p.Topic, Partition: p.Number, How: HowWrite, place: p, seen: max(g.registry[p].Revision, g.emptyKeys[p]),
 		inTopic: offsets.None, Registry: Change{Before: before.registry}, InTopic: Change{Before: before.topic}}
 	if before.topic != nil {
 		row.inTopic = *before.topic

@@ -124,6 +124,7 @@ type standing struct {
 	topic    map[registry.Partition]groupapi.Offset
 	// unreadable are the revisions of keys in the registry that hold no offset.
 	unreadable map[registry.Partition]int64
+	emptyKeys  map[registry.Partition]int64 // likewise, of those without a value
 	topics     map[string]registry.TopicRecord
 	members    []string
 	classic    bool            // it has members of Kafka's group protocol
@@ -143,7 +144,7 @@ type standing struct {
 func (s Stores) newStanding(group string) *standing {
 	return &standing{group: group, paths: s.Root.Group(group), registry: map[registry.Partition]offsets.Position{},
 		topic: map[registry.Partition]groupapi.Offset{}, unreadable: map[registry.Partition]int64{}, wanted: map[string]bool{}, owners: map[registry.Partition]Owner{},
-		storages: map[string]Which{}, leases: map[registry.Partition]registry.LeaseID{}}
+		storages: map[string]Which{}, leases: map[registry.Partition]registry.LeaseID{}, emptyKeys: map[registry.Partition]int64{}}
 }
 
 // load reads a group from both stores, in order to change its offsets.
@@ -225,6 +226,9 @@ func (g *standing) addKeys(keys *groupkeys.Group) {
 		} else {
 			g.registry[k.Partition] = offsets.Position{Offset: k.Record, Revision: k.ModRevision}
 		}
+	}
+	for _, k := range keys.Empty {
+		g.emptyKeys[k.Partition] = k.ModRevision
 	}
 	for _, k := range keys.Owners {
 		g.owners[k.Partition], g.leases[k.Partition] = Owner{k.Record, k.CreateRevision}, k.Lease

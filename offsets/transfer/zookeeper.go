@@ -20,7 +20,7 @@ import (
 type ZooKeeper struct {
 	Lines      []Line
 	Partitions map[string]int32 // of its topics
-	Bad        []error          // nodes that hold no offset, which are left out
+	Bad        []error          // nodes whose value is no offset, which are left out
 }
 
 // ParseZooKeeper reads host:port,…[/chroot]. A port that is not given is 2181. An IPv6
@@ -201,7 +201,7 @@ func (w *zkWalk) offset(group, topic, partition string) error {
 	if errors.Is(err, zk.ErrNoNode) {
 		return nil // deleted meanwhile
 	}
-	if err != nil {
+	if err != nil || registry.IsEmptyOffset(registry.KV{Value: value}) {
 		return err
 	}
 	l, err := zkLine(group, topic, partition, value)

@@ -160,7 +160,9 @@ func gather(ctx context.Context, st registry.Store, root registry.Root, topic To
 		case registry.KindOwner:
 			s.Owned++
 		case registry.KindOffset:
-			s.Offsets++
+			if !registry.IsEmptyOffset(kv) {
+				s.Offsets++
+			}
 		}
 	}
 	if topic != nil {

@@ -61,7 +61,7 @@ func (m *Manager) readRegistry(ctx context.Context, group string, list []api.Off
 		}
 		for i, n := range part {
 			kvs := res.Items[len(res.Items)-len(part)+i].KVs
-			if len(kvs) == 0 {
+			if len(kvs) == 0 || registry.IsEmptyOffset(kvs[0]) {
 				continue
 			}
 			if offset, err := registry.ParseOffset(kvs[0]); err == nil {

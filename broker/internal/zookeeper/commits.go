@@ -41,11 +41,12 @@ func (p *plan) dropCommit(s *session, o operation) error {
 // admitOffset fences a change of an offset by the partition's owner key.
 func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Location) error {
 	t := p.tree
-	offset, err := registry.ParseOffset(registry.KV{Key: z.path, Value: o.data})
+	kv := registry.KV{Key: z.path, Value: o.data}
+	offset, err := registry.ParseOffset(kv)
 	switch {
 	case o.op.creates() && o.mode != modePersistent:
 		return errBadArguments.because("an offset must be a persistent node")
-	case err != nil && (o.op == opSetData || len(o.data) > 0): // some clients create the node empty
+	case err != nil && (o.op == opSetData || !registry.IsEmptyOffset(kv)):
 		return errBadArguments.because("%v", err)
 	}
 	owner := p.peek(t.root.Group(at.Group).Owner(at.Partition))

@@ -126,6 +126,9 @@ func (c *conn) readOffset(z *znode) error {
 		}
 	}
 	if g := t.inGroup(z.path); t.hasPartition(g) && t.member(g.group, c.id) != "" {
+		if z.exists && registry.IsEmptyOffset(registry.KV{Value: z.data}) {
+			z.data = registry.FormatOffset(noOffset) // the consumer of 0.8 cannot parse an empty node
+		}
 		if owner := t.groups + g.group + "/owners/" + g.name + "/" + g.rest; t.ephemerals[c.id][owner] == nil {
 			if c.offsetsRead == nil || len(c.offsetsRead) == maxOffsetsRead {
 				c.offsetsRead = map[string]int64{}

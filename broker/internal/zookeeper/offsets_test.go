@@ -46,3 +46,17 @@ func TestRepeatedClaimReachesTheTopic(t *testing.T) {
 		}
 	})
 }
+
+func TestMemberReadsAnEmptyOffsetAsUnset(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		member, tool := s.join("a"), s.client()
+		tool.Must(zk.Mkdir(shopOffsets + "/0"))
+		for c, want := range map[*zk.Client]string{member: "-1", tool: ""} {
+			if got := c.Must(zk.GetData(shopOffsets+"/0", false)).Data; string(got) != want {
+				t.Errorf("the node has %q, want %q", got, want)
+			}
+		}
+		member.Must(zk.Create(shopOwners+"/0", "a-0", zk.Ephemeral))
+		member.Must(zk.SetData(shopOffsets+"/0", "5", 0))
+	})
+}
