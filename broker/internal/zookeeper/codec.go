@@ -45,6 +45,7 @@ type operation struct {
 	version  int32
 	ttlMs    int64
 	watch    bool
+	shown    bool // setData may create the node; see isShown
 }
 
 type request struct {

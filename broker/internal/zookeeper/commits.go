@@ -48,6 +48,10 @@ func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Locatio
 		return errBadArguments.because("an offset must be a persistent node")
 	case err != nil && (o.op == opSetData || !registry.IsEmptyOffset(kv)):
 		return errBadArguments.because("%v", err)
+	case t.takesPosition(z) && len(o.data) > maxPositionBytes:
+		return errBadArguments.because("an offset has at most %d bytes", maxPositionBytes)
+	case t.takesPosition(z):
+		return nil
 	}
 	owner := p.peek(t.root.Group(at.Group).Owner(at.Partition))
 	backwards := o.op == opSetData && offset < z.offset()

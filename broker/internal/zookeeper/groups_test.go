@@ -202,7 +202,6 @@ func TestClassicGroupRefusesMembers(t *testing.T) {
 		s.put("/consumers/shop/protocol", "{}")
 		c.Want(zk.NoAuth, zk.Create(shopIDs+"/a", shopMember, zk.Ephemeral))
 		c.Want(zk.NoAuth, zk.Create(shopOwners+"/0", "a-0", zk.Ephemeral))
-		c.Want(zk.NoAuth, zk.Create(shopOffsets+"/0", "1", zk.Persistent))
 		s.write(registry.Delete("/consumers/shop/protocol"))
 		c.Must(zk.Create(shopIDs+"/a", shopMember, zk.Ephemeral))
 	})

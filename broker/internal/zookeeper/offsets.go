@@ -45,7 +45,7 @@ func (r *replica) mayUseTopic(path string) bool {
 func (c *conn) carryOffset(z znode) error {
 	r, t := c.replica, c.replica.tree
 	r.mu.Lock()
-	if !r.mayUseTopic(z.path) || z.offset() == noOffset {
+	if !r.mayUseTopic(z.path) || z.offset() == noOffset || z.positioned {
 		r.mu.Unlock()
 		return nil
 	}
@@ -109,7 +109,7 @@ func (c *conn) completeClaim(wirePath string) error {
 // the partition next. It needs the replica's lock, and may release it meanwhile.
 func (c *conn) readOffset(z *znode) error {
 	r, t := c.replica, c.replica.tree
-	if r.mayUseTopic(z.path) {
+	if r.mayUseTopic(z.path) && !z.positioned {
 		at := t.root.Locate(z.path)
 		var offset int64
 		r.mu.Unlock()
@@ -121,7 +121,7 @@ func (c *conn) readOffset(z *znode) error {
 		if err != nil {
 			return fmt.Errorf("read %s from the topic: %w", z.path, err)
 		}
-		if *z = t.znode(z.path); offset != noOffset {
+		if *z = t.znode(z.path); offset != noOffset && !z.positioned {
 			z.exists, z.data = true, registry.FormatOffset(offset)
 		}
 	}

@@ -90,6 +90,9 @@ func (p *plan) create(s *session, o *operation) (znode, error) {
 	if _, name := split(o.wirePath); p.tree.inGroup(d.path).isPartition() && name != partitionNumber(name) {
 		d.Name = name
 	}
+	if p.tree.takesPosition(d.znode) {
+		d.setPosition(o.data)
+	}
 	if err := p.store(s, d); err != nil {
 		return znode{}, err
 	}
@@ -167,6 +170,11 @@ func (p *plan) pin(path string) {
 }
 
 func (p *plan) setData(s *session, o operation) (znode, error) {
+	if o.shown {
+		if err := p.createShown(s, o); err != nil {
+			return znode{}, err
+		}
+	}
 	d, err := p.open(s, o.wirePath, permWrite)
 	if err != nil {
 		return znode{}, err
@@ -178,12 +186,17 @@ func (p *plan) setData(s *session, o operation) (znode, error) {
 		return znode{}, err
 	}
 	p.pin(d.path)
-	if d = p.get(d.path); d.keyChanged {
+	switch d = p.get(d.path); {
+	case p.tree.takesPosition(d.znode):
 		d.MergedWrites++
-	} else {
+		d.setPosition(o.data)
+	case d.keyChanged:
+		d.MergedWrites++
+	default:
 		d.puts++
+		d.Position, d.keyChanged = nil, true
 	}
-	d.data, d.mzxid, d.Mtime, d.keyChanged = o.data, pending, p.nowMs, true
+	d.data, d.mzxid, d.Mtime = o.data, pending, p.nowMs
 	return d.znode, p.store(s, d)
 }
 

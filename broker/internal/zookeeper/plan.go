@@ -233,7 +233,9 @@ func (p *plan) txn() registry.Txn {
 			}
 			continue
 		}
-		if d.keyChanged {
+		if d.keyChanged && d.positioned {
+			txn.Then = append(txn.Then, registry.Put(key, nil, 0)) // the group has no offset here
+		} else if d.keyChanged {
 			txn.Then = append(txn.Then, registry.Put(key, d.data, d.lease))
 		}
 		if d.keyChanged || d.statChanged {

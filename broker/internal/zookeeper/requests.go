@@ -91,6 +91,16 @@ func (c *conn) multi(req *request) error {
 
 func (c *conn) write(items ...operation) ([]result, error) {
 	results, err := c.replica.submit(c.ctx, &c.session, items...)
+	if err == errNoNode {
+		shown, err := c.isShown(items[len(results)])
+		if err != nil {
+			return nil, err
+		}
+		if shown {
+			items[len(results)].shown = true
+			return c.write(items...)
+		}
+	}
 	if err == errNodeExists {
 		err = cmp.Or(c.completeClaim(items[len(results)].wirePath), err)
 	}

@@ -45,12 +45,13 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 		}
 		return nil
 	}
-	protocol := t.root.Group(at.Group).Protocol()
-	if t.nodes[protocol] != nil {
+	switch protocol := t.root.Group(at.Group).Protocol(); {
+	case t.takesPosition(z):
+		p.require(registry.CreatedAt(protocol, t.znode(protocol).czxid))
+	case t.hasKafkaMembers(g.group):
 		return errNoAuth.because("%v; stop them, or use another group.id", registry.ErrGroupProtocol)
-	}
 	// No protocol key is created while the group has a member, which an owner is.
-	if at.Kind != registry.KindOffset || p.peek(t.root.Group(at.Group).Owner(at.Partition)).lease != s.id {
+	case at.Kind != registry.KindOffset || p.peek(t.root.Group(at.Group).Owner(at.Partition)).lease != s.id:
 		p.require(registry.Absent(protocol))
 	}
 	if z.lease != 0 && z.lease != s.id {

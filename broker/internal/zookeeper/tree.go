@@ -114,6 +114,9 @@ func (t *tree) applyStat(path string, e registry.Event) {
 	} else {
 		s := storedMetadata{revision: e.ModRevision}
 		_ = json.Unmarshal(e.Value, &s.metadata) // what is unreadable has its default
+		if s.Position != nil && s.MergedWrites > t.stats[path].MergedWrites {
+			t.events = append(t.events, event{kind: dataChanged, path: path})
+		}
 		t.stats[path] = s
 	}
 	t.recount(path)

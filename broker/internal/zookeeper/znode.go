@@ -19,18 +19,20 @@ type metadata struct {
 	ACL          []aclEntry `json:"acl,omitempty"`
 	Container    bool       `json:"container,omitempty"`
 	TTLMs        int64      `json:"ttl_ms,omitempty"`
-	Name         string     `json:"name,omitempty"` // of a partition that was written as <broker>-<number>
+	Name         string     `json:"name,omitempty"`     // of a partition that was written as <broker>-<number>
+	Position     *string    `json:"position,omitempty"` // of an offset node; see positions.go
 }
 
 // A znode is a copy of a node, as clients see it.
 type znode struct {
-	path     string
-	exists   bool
-	fixed    bool
-	data     []byte
-	lease    registry.LeaseID
-	puts     int64 // 0 if the node has no key
-	children int
+	path       string
+	exists     bool
+	fixed      bool
+	data       []byte
+	lease      registry.LeaseID
+	puts       int64 // 0 if the node has no key
+	children   int
+	positioned bool // data is the Position
 
 	czxid, mzxid, pzxid int64
 	metadata
@@ -61,15 +63,20 @@ func (t *tree) znode(path string) znode {
 	z := znode{path: path, exists: true, fixed: n.fixed, lease: n.kv.Lease, puts: n.kv.Version, children: len(n.children),
 		czxid: n.czxid, mzxid: cmp.Or(n.kv.ModRevision, n.czxid), pzxid: max(n.pzxid, n.czxid),
 		metadata: metadata{Ctime: n.firstSeenMs, Mtime: n.lastSeenMs, Null: !n.stored()}}
+	value := n.kv.Value
 	// Other writers ignore the metadata, so it may describe an earlier key or value.
 	if s, ok := t.stats[path]; ok && (n.fixed || n.stored() && s.revision >= n.kv.CreateRevision) {
 		if z.metadata = s.metadata; s.revision < n.kv.ModRevision {
 			z.Mtime, z.Null = n.lastSeenMs, false
 		}
+		if z.positioned = s.Position != nil && t.showsPositions(path); z.positioned {
+			value = []byte(*s.Position)
+			z.mzxid, z.Mtime, z.Null = max(z.mzxid, s.revision), s.Mtime, s.Null
+		}
 	}
 	z.Creations = max(z.Creations, int64(z.children))
-	if len(n.kv.Value) > 0 {
-		z.data = n.kv.Value
+	if len(value) > 0 {
+		z.data = value
 	} else if !z.Null {
 		z.data = []byte{}
 	}
