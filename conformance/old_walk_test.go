@@ -151,7 +151,7 @@ func (w *pageWalk) drainAndSwitch() {
 
 func (w *pageWalk) mirror() {
 	application := w.begin()
-	w.do("muster offsets import --zookeeper zk1:2181 --create-missing --out-of-range earliest")
+	w.do("muster offsets import --zookeeper zk1:2181 --create-missing --to-earliest")
 	w.wantOffsetsZero()
 
 	application.stopInOrder()

@@ -124,6 +124,7 @@ func offsetsImportCommand() *cli.Command {
 			kafkaFlag("read the Kafka that brokers `HOST:PORT,…` lead to"),
 			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this each offset goes where it came from, or else where its group keeps them"},
 			&cli.BoolFlag{Name: "create-missing", Usage: "create topics that do not exist"},
+			&cli.BoolFlag{Name: "to-earliest", Usage: "start each group at the beginning of its topics, for logs that do not have the source's records"},
 		}, moveFlags()...)...),
 		Action: importOffsets,
 	}
@@ -162,6 +163,9 @@ func importOffsets(c *cli.Context) error {
 	}
 	if c.Bool("skip-missing") && c.Bool("create-missing") {
 		return wrongUse("want one of --skip-missing and --create-missing")
+	}
+	if in.ToEarliest = c.Bool("to-earliest"); in.ToEarliest && in.OutOfRange != "" && in.OutOfRange != transfer.UseEarliest {
+		return wrongUse("want one of --to-earliest and --out-of-range or --clamp")
 	}
 	if c.IsSet("zookeeper") {
 		if _, _, err := transfer.ParseZooKeeper(c.String("zookeeper")); err != nil {
@@ -283,12 +287,53 @@ func printImported(w io.Writer, result []transfer.Imported, dry bool) {
 	if unchecked > 0 {
 		say(w, "%s could not be compared with the log; check with muster offsets lag before the group starts", count(unchecked, "offset"))
 	}
+	printCreated(w, result, dry)
+	printSkips(w, result)
 	written := "written"
 	if dry {
 		written = "would be written"
 	}
 	say(w, "%s %s, %d unchanged, %d kept, %d skipped", count(n[transfer.Written], "offset"), written, n[transfer.Unchanged],
 		n[transfer.Kept], n[transfer.Skipped])
+}
+
+// printCreated lists the topics that an import creates.
+func printCreated(w io.Writer, result []transfer.Imported, dry bool) {
+	topics, created := map[string]int32{}, "created"
+	for _, r := range result {
+		if r.CreatedPartitions > 0 {
+			topics[r.Topic] = r.CreatedPartitions
+		}
+	}
+	if dry {
+		created = "would be created"
+	}
+	for _, topic := range slices.Sorted(maps.Keys(topics)) {
+		say(w, "topic %s %s with %s", topic, created, count(int(topics[topic]), "partition"))
+	}
+}
+
+// printSkips says how many records each group skips in each topic. Only the user knows whether it
+// has read them elsewhere. result is sorted.
+func printSkips(w io.Writer, result []transfer.Imported) {
+	skips, advice := map[int32]int64{}, ""
+	for i, r := range result {
+		skips[r.Partition] = max(skips[r.Partition], r.Skips) // it may have a line for each store
+		if i+1 < len(result) && result[i+1].Group == r.Group && result[i+1].Topic == r.Topic {
+			continue
+		}
+		var sum int64
+		for _, n := range skips {
+			sum += n
+		}
+		if clear(skips); sum > 0 {
+			say(w, "group %s skips %s of %s", safetext.Name(r.Group), count(int(sum), "record"), r.Topic)
+			advice = "if these are not the records that were read at the source, import with --to-earliest --backwards"
+		}
+	}
+	if advice != "" && result[0].Into != "kafka" {
+		say(w, "%s", advice)
+	}
 }
 
 // hinted says what may be done about a refusal.

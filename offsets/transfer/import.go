@@ -38,6 +38,9 @@ type Import struct {
 	// if it is an Asker. Without either, all offsets are written Unchecked.
 	Logs       Asker
 	OutOfRange OutOfRange
+	// ToEarliest writes the log start instead of each line's offset, and also to the other
+	// partitions of its topic. It is for a log that does not have the source's records.
+	ToEarliest bool
 	// Progress, if not nil, is called with how many lines have been written so far.
 	Progress func(done int)
 }
@@ -64,6 +67,11 @@ type Imported struct {
 	Note string `json:"note,omitempty"`
 	// Unchecked is set if no broker reported the partition's log.
 	Unchecked bool `json:"unchecked,omitempty"`
+	// Skips is how many records of the log the group will not read because of a Written
+	// offset: those since its offset Before, or else since the log start.
+	Skips int64 `json:"skips,omitempty"`
+	// CreatedPartitions is the size of the topic if the import creates it, and else 0.
+	CreatedPartitions int32 `json:"created_partitions,omitempty"`
 }
 
 // target is a store that is written into.
@@ -101,6 +109,9 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 		in.Logs, _ = s.Topic.(Asker)
 	}
 	need := in.missing(topics)
+	if in.ToEarliest {
+		in.Lines = wholeTopics(in.Lines, imagined(topics, need))
+	}
 	jobs, err := s.jobs(in, imagined(topics, need), need)
 	if err != nil {
 		return nil, err
@@ -223,7 +234,7 @@ func (j *job) plan(ctx context.Context, bad *problems) error {
 		l.Source = cmp.Or(l.Source, "the "+cmp.Or(l.Store, "source"))
 		at := slot{l.Group, groupapi.Partition{Topic: l.Topic, Number: l.Partition}}
 		if other, twice := seen[at]; twice {
-			if other.Offset != l.Offset {
+			if other.Offset != l.Offset && (!j.ToEarliest || j.topics[l.Topic].NoLog) {
 				bad.add(l.Source, fmt.Errorf("%s is %d, and %d in %s; both cannot go into the %s", l, l.Offset, other.Offset, other.Source, j.target.name()))
 			}
 			continue
@@ -273,7 +284,7 @@ func (j *job) extents(ctx context.Context, lines []Line) extents {
 // planLine decides what becomes of l, or returns why it is refused.
 func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) error {
 	p := groupapi.Partition{Topic: l.Topic, Number: l.Partition}
-	r := Imported{Line: l, Into: j.target.name(), Action: Written}
+	r := Imported{Line: l, Into: j.target.name(), Action: Written, CreatedPartitions: j.created[l.Topic]}
 	home, why := j.exists(l)
 	before, there := have[p]
 	if there && before.offset >= 0 {
@@ -282,15 +293,18 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 	start, hasStart := known.starts[p]
 	end, hasEnd := known.ends[p]
 	checked := hasStart && hasEnd
-	if checked {
+	switch choice := j.choice(); {
+	case checked && j.ToEarliest:
+		r.Offset = start
+	case checked:
 		if err := j.confine(&r, start, end); err != nil {
 			return err
 		}
-	} else if why == "" && !j.topics[l.Topic].NoLog && j.OutOfRange != "" && j.OutOfRange != UseAsGiven {
-		return fmt.Errorf("%s: no broker reports the log, so its %s offset is unknown", l, j.OutOfRange)
+	case why == "" && !j.topics[l.Topic].NoLog && choice != "" && choice != UseAsGiven:
+		return fmt.Errorf("%s: no broker reports the log, so its %s offset is unknown", l, choice)
 	}
 	// A stored offset past the log end is no progress that a replacement could undo.
-	backwards := j.Backwards || r.Offset != l.Offset && before.offset > end
+	backwards := j.Backwards || (j.ToEarliest && checked || r.Offset != l.Offset) && before.offset > end
 	switch {
 	case why != "" && j.Missing != MissingSkipped: // a topic that is there is not made larger
 		return errors.New(why)
@@ -302,6 +316,9 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 		r.Action, r.Why = Kept, fmt.Sprintf("%d >= %d", before.offset, r.Offset)
 	default:
 		r.Unchecked = !checked && !j.topics[l.Topic].NoLog
+		if checked && r.Offset <= end {
+			r.Skips = max(r.Offset-max(start, before.offset), 0)
+		}
 		j.entries[l.Group] = append(j.entries[l.Group], entry{at: len(j.result), home: home, offset: r.Offset, metadata: l.Metadata, before: before})
 	}
 	j.result = append(j.result, r)

@@ -3,6 +3,9 @@ package transfer
 import (
 	"errors"
 	"fmt"
+	"slices"
+
+	"github.com/muster-io/muster/registry"
 )
 
 // ErrOutOfRange accompanies ErrRefused if an offset is outside its log. A consumer would
@@ -39,6 +42,37 @@ func (o OutOfRange) resolve(offset, start, end int64) (to int64, note string, er
 		return offset, outside.Error(), outside
 	}
 	return to, fmt.Sprintf("%v: %d is used", outside, to), nil
+}
+
+// choice returns what the import may write instead of a line's offset.
+func (in Import) choice() OutOfRange {
+	if in.ToEarliest {
+		return UseEarliest
+	}
+	return in.OutOfRange
+}
+
+// wholeTopics adds a line for each partition of a log in which a group has only other partitions.
+// Without an offset, a consumer would by default start at the log end.
+func wholeTopics(lines []Line, topics map[string]registry.TopicRecord) []Line {
+	type reader struct{ group, topic, store string }
+	has := map[reader]map[int32]bool{}
+	for _, l := range lines {
+		r := reader{l.Group, l.Topic, l.Store}
+		if has[r] == nil {
+			has[r] = map[int32]bool{}
+		}
+		has[r][l.Partition] = true
+	}
+	lines = slices.Clone(lines)
+	for r, partitions := range has {
+		for n := range topics[r.topic].Partitions {
+			if !partitions[n] && !topics[r.topic].NoLog {
+				lines = append(lines, Line{Group: r.group, Topic: r.topic, Partition: n, Store: r.store})
+			}
+		}
+	}
+	return lines
 }
 
 // confine compares an imported offset with its log, and replaces it if the import says so.
