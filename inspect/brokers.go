@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/millis"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -145,9 +145,8 @@ func (m *model) eachPartition(topic string, f func(number, leader int32, replica
 func (m *model) broker(id int32) Broker {
 	b := m.brokers[id]
 	out := Broker{ID: id, Host: b.rec.Host, Port: b.rec.Port, Revision: b.kv.CreateRevision}
-	if ms, err := strconv.ParseInt(b.rec.Timestamp, 10, 64); err == nil && ms > 0 {
-		at := time.UnixMilli(ms)
-		out.Registered = &at
+	if at := millis.Parse(b.rec.Timestamp); at != nil && at.UnixMilli() > 0 {
+		out.Registered = at
 	}
 	if b.kv.Lease != 0 {
 		text := registry.LeaseText(b.kv.Lease)

@@ -22,6 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/coordclient"
+	"github.com/muster-io/muster/internal/millis"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -160,8 +161,8 @@ func offsetsOf(topics []coordclient.FetchedTopic) map[Partition]Offset {
 				continue
 			}
 			o := Offset{Offset: p.Offset, Metadata: p.Metadata}
-			if times != nil && times[i] >= 0 {
-				o.At = new(time.UnixMilli(times[i]))
+			if times != nil {
+				o.At = millis.Time(times[i])
 			}
 			list[Partition(p.Partition)] = o
 		}

@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/millis"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -87,9 +87,8 @@ func (f Facts) status(now time.Time) *Status {
 		s.TopicError = f.TopicErr.Error()
 	}
 	if f.Record != nil {
-		if ms, err := strconv.ParseInt(f.Record.Time, 10, 64); err == nil {
-			at := time.UnixMilli(ms).UTC()
-			s.Since = &at
+		if at := millis.Parse(f.Record.Time); at != nil {
+			s.Since = new(at.UTC())
 		}
 		if to := f.toward(); to != "" {
 			s.To = &to

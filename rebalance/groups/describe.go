@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/millis"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -290,10 +290,7 @@ func (d *describer) members() []Member {
 				m.Filter = &text
 			}
 		}
-		if ms, err := strconv.ParseInt(rec.Timestamp, 10, 64); err == nil {
-			at := time.UnixMilli(ms)
-			m.Since = &at
-		}
+		m.Since = millis.Parse(rec.Timestamp)
 		if d.picture.Due != nil {
 			n := due[info.ID]
 			m.Due = &n

@@ -68,7 +68,11 @@ func askLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, parti
 	return found
 }
 
-func listOffsets(ctx context.Context, client *groupapi.Client, partitions []registry.Partition, timestamp int64) (map[registry.Partition]int64, error) {
+type offsetLister interface {
+	ListOffsets(ctx context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error)
+}
+
+func listOffsets(ctx context.Context, client offsetLister, partitions []registry.Partition, timestamp int64) (map[registry.Partition]int64, error) {
 	asked := make([]groupapi.Partition, len(partitions))
 	for i, p := range partitions {
 		asked[i] = groupapi.Partition{Topic: p.Topic, Number: p.Number}

@@ -3,6 +3,7 @@ package groups
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -88,15 +89,24 @@ func (f *Facts) Adopt(observed *Facts) {
 		return
 	}
 	f.Progress, f.Troubles = observed.Progress, observed.Troubles
+	// What this look contradicts is outdated. A broker that has not answered contradicts nothing.
+	f.Stalls = slices.DeleteFunc(slices.Clone(f.Stalls), func(s Stall) bool { return f.hasNoLagIn(s.Topic) })
+	noLag := f.caughtUp() || f.Lag == nil && !f.LagPartial
+	f.Troubles = slices.DeleteFunc(slices.Clone(f.Troubles), func(t Trouble) bool {
+		return t.Kind == TroubleStalled && len(f.Stalls) == 0 || noLag && (t.Kind == TroubleNoMembers || t.Kind == TroubleFallingBehind)
+	})
 	switch {
 	case f.caughtUp():
-		f.Trend, f.Stalls = TrendCaughtUp, []Stall{}
-		f.Troubles = slices.DeleteFunc(slices.Clone(f.Troubles), func(t Trouble) bool {
-			return t.Kind == TroubleStalled || t.Kind == TroubleNoMembers || t.Kind == TroubleFallingBehind
-		})
-	case f.Trend == TrendCaughtUp:
+		f.Trend = TrendCaughtUp
+	case f.Trend == TrendCaughtUp || f.Lag == nil:
 		f.Trend = ""
 	}
+}
+
+// hasNoLagIn reports whether the group is known to have nothing to read in a topic.
+func (f *Facts) hasNoLagIn(topic string) bool {
+	i, found := slices.BinarySearchFunc(f.Topics, topic, func(t TopicLag, name string) int { return strings.Compare(t.Topic, name) })
+	return f.caughtUp() || !found && !f.LagPartial || found && !f.Topics[i].Partial && equal(f.Topics[i].Lag, new(int64))
 }
 
 // TopicLag is a group's lag in one topic.

@@ -5,10 +5,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/millis"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -149,10 +149,7 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 		return Entry{}, err
 	}
 	e := Entry{Revision: kv.CreateRevision, Member: rec.Member, Action: rec.Action, Partitions: []PartitionName{}, single: rec.ZooKeeper, departure: rec.Departure}
-	if ms, err := strconv.ParseInt(rec.Time, 10, 64); err == nil {
-		at := time.UnixMilli(ms)
-		e.Time = &at
-	}
+	e.Time = millis.Parse(rec.Time)
 	if rec.Reason != "" {
 		e.Reason = &rec.Reason
 	}

@@ -149,11 +149,11 @@ func (d *Description) withLogs() (list []registry.Partition) {
 	return list
 }
 
-// setEnds adds the log ends and lags.
+// setEnds adds the log ends and lags. The ends may be older than the deletion of a topic.
 func (d *Description) setEnds(topics *topicIndex, ends map[registry.Partition]int64) {
 	for i := range d.Partitions {
 		r := &d.Partitions[i]
-		if end, ok := ends[r.partition()]; ok {
+		if end, ok := ends[r.partition()]; ok && topics.exists[r.Topic] {
 			r.LogEnd, r.Lag, r.TopicLag = new(end), behind(end, r.Offset), behind(end, r.InTopic)
 		} else {
 			_, r.endUnknown = topics.logs[r.Topic][r.Partition]

@@ -1,9 +1,11 @@
 package groups
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/millis"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -43,10 +45,8 @@ func coordinatorMove(e Entry) GroupMove {
 	}
 	// Older daemons recorded no partitions, except those of a target.
 	m := GroupMove{Revision: e.Revision, Partial: d.Partial || d.Started == 0 && e.Moved == nil}
-	if d.Started != 0 {
-		m.Time = time.UnixMilli(d.Started)
-	} else if e.Time != nil {
-		m.Time = *e.Time
+	if at := cmp.Or(millisOrNil(d.Started), e.Time); at != nil {
+		m.Time = *at
 	}
 	if e.Reason != nil {
 		m.Cause = *e.Reason
@@ -77,5 +77,5 @@ func millisOrNil(ms int64) *time.Time {
 	if ms == 0 {
 		return nil
 	}
-	return new(time.UnixMilli(ms))
+	return millis.Time(ms)
 }

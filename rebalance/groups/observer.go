@@ -35,8 +35,9 @@ type ObserverOptions struct {
 // for changes of members and owners, and polls the offsets and the ends of logs. It is
 // safe for concurrent use.
 type Observer struct {
-	latest atomic.Pointer[Observation]
-	wake   chan struct{}
+	latest  atomic.Pointer[Observation]
+	wake    chan struct{}
+	connect connector
 
 	mu          sync.Mutex
 	subscribers map[chan struct{}]string // to the group, or ""
@@ -44,7 +45,7 @@ type Observer struct {
 
 // NewObserver returns an Observer that knows nothing until it runs.
 func NewObserver() *Observer {
-	o := &Observer{wake: make(chan struct{}, 1), subscribers: map[chan struct{}]string{}}
+	o := &Observer{wake: make(chan struct{}, 1), connect: connectBrokers, subscribers: map[chan struct{}]string{}}
 	o.latest.Store(&Observation{})
 	return o
 }

@@ -82,10 +82,14 @@ func newCensus(onFollow func(string, bool)) *census {
 }
 
 func (c *census) setCluster(brokers map[int32]registry.BrokerRecord, topics *topicIndex) {
-	differ := c.topics.differences(topics)
+	differ, deleted := c.topics.differences(topics), c.topics.deletedIn(topics)
 	c.brokers, c.topics = brokers, topics
 	for name, g := range c.groups {
 		if len(differ) > 0 && g.layout != nil && g.layout.uses(differ) {
+			c.changed[name] = g
+		}
+		if len(deleted) > 0 && g.facts != nil && g.facts.Description.hasRows(deleted) {
+			g.progress.forgetTopics(deleted)
 			c.changed[name] = g
 		}
 	}
@@ -103,7 +107,11 @@ func (l *layout) uses(topics map[string]bool) bool {
 			return true
 		}
 	}
-	return len(l.Waiting) > 0 || slices.ContainsFunc(l.Partitions, func(r Row) bool { return topics[r.Topic] })
+	return len(l.Waiting) > 0 || l.hasRows(topics)
+}
+
+func (d *Description) hasRows(topics map[string]bool) bool {
+	return slices.ContainsFunc(d.Partitions, func(r Row) bool { return topics[r.Topic] })
 }
 
 func (c *census) setLayout(now time.Time, g *observed, l *layout, hasKeys bool) {

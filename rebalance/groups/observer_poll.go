@@ -45,14 +45,35 @@ type polled struct {
 	err     error // why inRegistry is unknown
 }
 
+// brokerClient is what a poller needs of a groupapi.Client.
+type brokerClient interface {
+	Topic
+	classicDescriber
+	offsetLister
+	Close()
+}
+
+// connector returns a client of the brokers that dials other addresses for some of them.
+type connector func(brokers map[int32]registry.BrokerRecord, addresses map[string]string) (brokerClient, error)
+
+func connectBrokers(brokers map[int32]registry.BrokerRecord, addresses map[string]string) (brokerClient, error) {
+	client, err := classicgroup.Connect(brokers)
+	if err != nil {
+		return nil, err
+	}
+	client.Redirect(addresses)
+	return client, nil
+}
+
 // poller answers polls, one at a time.
 type poller struct {
 	store     registry.Store
 	root      registry.Root
+	connect   connector
 	addresses map[string]string
 
 	brokers map[int32]registry.BrokerRecord // that client was opened with
-	client  *groupapi.Client
+	client  brokerClient
 	err     error // why client is nil
 }
 
@@ -66,9 +87,7 @@ func (r *poller) close() {
 func (r *poller) run(ctx context.Context, p *poll) {
 	if r.client == nil || !maps.Equal(r.brokers, p.brokers) {
 		r.close()
-		if r.client, r.err = classicgroup.Connect(p.brokers); r.err == nil {
-			r.client.Redirect(r.addresses)
-		}
+		r.client, r.err = r.connect(p.brokers, r.addresses)
 		r.brokers = p.brokers
 	}
 	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readEnds} {

@@ -26,10 +26,14 @@ func observe(t *testing.T, st registry.Store) *groups.Observer {
 
 func observeWith(t *testing.T, opts groups.ObserverOptions) *groups.Observer {
 	o := groups.NewObserver()
+	runObserver(t, o, opts)
+	return o
+}
+
+func runObserver(t *testing.T, o *groups.Observer, opts groups.ObserverOptions) {
 	var running sync.WaitGroup
 	running.Go(func() { o.Run(t.Context(), opts) })
 	t.Cleanup(running.Wait)
-	return o
 }
 
 func remove(t *testing.T, st registry.Store, prefix string) {

@@ -45,7 +45,7 @@ type watcher struct {
 
 func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 	w := &watcher{out: o, store: opts.Store, filtered: opts.Store, root: opts.Root, allOrNothing: opts.AllOrNothing,
-		poller: poller{store: opts.Store, root: opts.Root, addresses: opts.Addresses}}
+		poller: poller{store: opts.Store, root: opts.Root, connect: o.connect, addresses: opts.Addresses}}
 	w.census = newCensus(func(group string, followed bool) {
 		name := strings.TrimSuffix(strings.TrimPrefix(w.root.Group(group).Prefix(), w.root.Groups()), "/")
 		if w.followed.Delete(name); followed {

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -101,7 +102,7 @@ func (g *progress) step(now time.Time, f *Facts, inTopic map[groupapi.Partition]
 		g.consumed, committed = g.consumed+max(p.offset-before, 0), true
 		at := now
 		if o := inTopic[onBroker(r.partition())]; o.At != nil && o.Offset == p.offset {
-			at = *o.At
+			at = slices.MinFunc([]time.Time{now, *o.At}, time.Time.Compare) // a time in the future would hide all later commits
 		} else if first {
 			continue
 		}
@@ -126,6 +127,15 @@ func (g *progress) forget(d *Description) {
 		}
 	}
 	g.partitions = kept
+}
+
+// forgetTopics drops what it knows of deleted topics, whose names may return.
+func (g *progress) forgetTopics(deleted map[string]bool) {
+	known := len(g.partitions)
+	maps.DeleteFunc(g.partitions, func(p registry.Partition, _ *pace) bool { return deleted[p.Topic] })
+	if len(g.partitions) < known {
+		g.points, g.behindSince = nil, time.Time{}
+	}
 }
 
 func (g *progress) notePoint(f *Facts, committed bool) {
@@ -175,7 +185,7 @@ func (g *progress) trend(f *Facts) Trend {
 	if f.caughtUp() {
 		return TrendCaughtUp
 	}
-	if len(g.points) == 0 {
+	if len(g.points) == 0 || f.Lag == nil || f.LagPartial { // the layout may have changed since the latest step
 		return ""
 	}
 	if g.standsStill() {

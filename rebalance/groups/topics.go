@@ -60,6 +60,17 @@ func (x *topicIndex) differences(y *topicIndex) map[string]bool {
 	return changed
 }
 
+// deletedIn returns the topics of x that y lacks, or has as a new topic of the same name.
+func (x *topicIndex) deletedIn(y *topicIndex) map[string]bool {
+	deleted := map[string]bool{}
+	for name, t := range x.byName {
+		if y.byName[name].kv.CreateRevision != t.kv.CreateRevision {
+			deleted[name] = true
+		}
+	}
+	return deleted
+}
+
 // usedBy returns the records that a Picture of the group needs.
 func (x *topicIndex) usedBy(g *groupkeys.Group) []registry.KV {
 	names := map[string]bool{}
