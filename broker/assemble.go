@@ -31,11 +31,13 @@ type connectedStore struct{ registry.Store }
 // assemble creates the daemon's parts, each from those before it. It starts nothing.
 func (d *Daemon) assemble() {
 	cfg := &d.cfg
-	d.store, d.metrics = &connectedStore{}, telemetry.New()
+	d.store, d.metrics = &connectedStore{}, telemetry.New(d.log)
 	d.groupMetrics = groupmetrics.New(d.metrics)
+	d.groupMetrics.Guard = d.metrics.Guard
 	d.observer = groups.NewObserver()
 	groupmetrics.RegisterLag(d.metrics, d.observer.Latest)
 	d.roster = groupwatch.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
+	d.roster.Guard = d.metrics.Guard
 	d.alarms = alarms.New(cfg.Root, d.metrics, d.log)
 	d.disk = disk.New(disk.Options{DataDir: cfg.DataDir, Etcd: len(cfg.Etcd.Endpoints) == 0, Stat: diskspace.Stat, Metrics: d.metrics, Logger: d.log})
 	d.dir.Spend = d.disk.Spend
@@ -59,7 +61,7 @@ func (d *Daemon) assemble() {
 			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes, Consumer: cfg.consumerConfig()},
 		GroupSettings: d.groupSettings.Settings,
 		Store:         d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
-		GroupMetrics: d.groupMetrics, Metrics: d.metrics, Logger: d.log,
+		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
 	})
 	d.assembleLeaders()
 	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
@@ -85,7 +87,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 	}
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
-		Groups: d.offsets, Admin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Logger: d.log,
+		Groups: d.offsets, Admin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Guard: d.metrics.Guard, Logger: d.log,
 	})
 	return srv
 }

@@ -21,7 +21,7 @@ func (d *Daemon) serveHTTP() error {
 		return err
 	}
 	d.http = ln
-	stop := monitor.Serve(ln, d.httpHandler(), d.log)
+	stop := monitor.Serve(ln, d.metrics.Guard.Handler(d.httpHandler()), d.log)
 	d.undo = append(d.undo, func() error { stop(); return nil })
 	return nil
 }

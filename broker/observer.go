@@ -3,6 +3,7 @@ package broker
 import (
 	"time"
 
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/observed"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -33,7 +34,7 @@ func (d *Daemon) observe() {
 	if d.server != nil {
 		o.Filter = func(keep func(string) bool) registry.Store { return d.server.Filtered(d.store, keep) }
 	}
-	d.observer.Run(d.ctx, o)
+	d.metrics.Guard.Run(d.ctx, contain.Observer, func() { d.observer.Run(d.ctx, o) })
 }
 
 func (d *Daemon) isOldest() bool {

@@ -212,7 +212,7 @@ func (p *process) exits(status int, limit time.Duration) {
 	}
 }
 
-// checkRaces fails the test if the process, which has ended, saw a data race.
+// checkRaces fails the test if the process, which has ended, saw a data race or survived a panic.
 func (p *process) checkRaces() {
 	p.races.Do(func() {
 		data, err := os.ReadFile(p.stderr)
@@ -221,6 +221,9 @@ func (p *process) checkRaces() {
 		}
 		if i := bytes.Index(data, []byte("DATA RACE")); i >= 0 {
 			p.t.Errorf("data race in %s:\n%s", p.name, data[max(i-100, 0):min(i+6000, len(data))])
+		}
+		if i := bytes.Index(data, []byte("an observing part panicked and starts again")); i >= 0 {
+			p.t.Errorf("%s: %s", p.name, data[i:min(i+6000, len(data))])
 		}
 		if p.cmd.ProcessState.ExitCode() == raceStatus {
 			p.t.Errorf("%s ended with the status of a data race", p.name)

@@ -237,6 +237,8 @@ func (m *machine) up() {
 		return m.command("systemctl", "is-active", "-q", "boot.target").Run() == nil
 	}, m.p)
 	m.t.Cleanup(func() {
+		journal, _ := m.command("journalctl", "--no-pager", "-u", "muster").Output() // the machine may be off
+		checkPanics(m.t, m.name, string(journal))
 		if m.t.Failed() {
 			out, err := m.command("journalctl", "--no-pager", "-u", "muster", "-n", "60").CombinedOutput()
 			m.t.Logf("--- journal of %s (%v)\n%s", m.name, err, out)

@@ -68,11 +68,20 @@ func start(t testing.TB, name string, cmd *exec.Cmd) *process {
 	t.Cleanup(func() {
 		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		<-p.done
+		checkPanics(t, name, p.stdout.String()+p.stderr.String())
 		if t.Failed() {
 			t.Logf("--- %s (%s)\n%s%s", name, cmd.ProcessState, tail(p.stdout.String()), tail(p.stderr.String()))
 		}
 	})
 	return p
+}
+
+// checkPanics fails the test if a log tells of a panic that its process has survived.
+func checkPanics(t testing.TB, name, log string) {
+	t.Helper()
+	if i := strings.Index(log, "an observing part panicked and starts again"); i >= 0 {
+		t.Errorf("%s: %.6000s", name, log[i:])
+	}
 }
 
 func tail(text string) string {

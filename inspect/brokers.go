@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/millis"
 	"github.com/muster-io/muster/registry"
 )
@@ -57,7 +57,7 @@ func Brokers(ctx context.Context, st registry.Store, root registry.Root) ([]Brok
 			bad = append(bad, fmt.Errorf("%s: %s", f.Key, f.What))
 		}
 	}
-	var work sync.WaitGroup
+	var work contain.Group
 	slots := make(chan struct{}, askedAtOnce)
 	for i := range list {
 		slots <- struct{}{}

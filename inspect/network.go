@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/observed"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -31,7 +32,7 @@ const askedAtOnce = 16
 func Network(ctx context.Context, q Questions) Probes {
 	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}}
 	var mu sync.Mutex
-	var work sync.WaitGroup
+	var work contain.Group
 	slots := make(chan struct{}, askedAtOnce)
 	alive := map[int32]registry.BrokerRecord{}
 	for id, rec := range q.Brokers {

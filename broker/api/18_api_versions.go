@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/observed"
 )
 
@@ -50,8 +51,9 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 		resp.ApiKeys = append(resp.ApiKeys, k)
 	}
 	if group, asked := observed.Asked(&req.UnknownTags); asked && h.opts.Observer != nil {
-		return func(ctx context.Context) (kmsg.Response, error) {
-			return resp, observed.Tell(ctx, h.opts.Observer, group, &resp.UnknownTags)
+		return func(ctx context.Context) (_ kmsg.Response, err error) {
+			h.opts.Guard.Do(contain.Observer, func() { err = observed.Tell(ctx, h.opts.Observer, group, &resp.UnknownTags) })
+			return resp, err
 		}
 	}
 	if h.opts.Usage == nil || req.Version < apiVersionsSoftware {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/usage"
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
@@ -119,6 +120,8 @@ type Options struct {
 
 	// Observer tells Muster's tools about the progress of groups. May be nil.
 	Observer *groups.Observer
+	// Guard contains a panic while the Observer is asked. May be nil.
+	Guard *contain.Guard
 
 	// OffsetMetadataMaxBytes bounds the metadata of a committed offset, in units of
 	// UTF-16, as Kafka counts them. Kafka: offset.metadata.max.bytes, 4096.

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/rebalance/membership"
 )
@@ -50,7 +51,8 @@ func serveMember(c *cli.Context, log *slog.Logger, m standing, metrics *membersh
 
 func memberPages(log *slog.Logger, m standing, metrics *membership.Metrics, limit time.Duration) http.Handler {
 	r := prometheus.NewRegistry()
-	r.MustRegister(metrics, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	guard := contain.New(r, log)
+	guard.Registerer(r).MustRegister(metrics, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	ask := func(ctx context.Context) (membership.Standing, monitor.Check) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
@@ -77,5 +79,5 @@ func memberPages(log *slog.Logger, m standing, metrics *membership.Metrics, limi
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "muster member "+m.ID()+": /metrics /healthz /readyz\n")
 	})
-	return mux
+	return guard.Handler(mux)
 }

@@ -3,6 +3,7 @@
 //
 // Create a Handler with New, give it to the daemon as broker.Config.Page, call Start once the
 // daemon has started, and Close before it stops. The daemon decides who may see the page.
+// A panic of any goroutine of a request continues in ServeHTTP.
 package page
 
 import (

@@ -2,10 +2,10 @@ package page
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/pause"
 )
 
@@ -31,17 +31,19 @@ func newPoll[T any](interval time.Duration, read func(context.Context) *T) *poll
 
 // A watcher owns the goroutines of one stream's polls.
 type watcher struct {
-	ctx  context.Context
-	work sync.WaitGroup
-	wake chan struct{} // signalled after each read; other watchers notice at their heartbeat
+	ctx    context.Context
+	cancel context.CancelFunc
+	work   contain.Group
+	wake   chan struct{} // signalled after each read; other watchers notice at their heartbeat
 }
 
 // watch keeps p fresh until the watcher's context ends.
 func (p *poll[T]) watch(w *watcher) {
 	w.work.Go(func() {
+		defer w.cancel() // a panic must end the stream, in whose handler it continues
 		select {
 		case p.turn <- struct{}{}:
-			defer func() { <-p.turn }()
+			defer func() { p.busy.Store(false); <-p.turn }()
 		case <-w.ctx.Done():
 			return
 		}

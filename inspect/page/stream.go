@@ -114,7 +114,7 @@ type view interface {
 // stream sends the view that query names, and then its changes, until ctx ends or send fails.
 func (s *site) stream(ctx context.Context, query url.Values, send func([]byte) error) {
 	ctx, cancel := context.WithCancel(ctx)
-	w := &watcher{ctx: ctx, wake: make(chan struct{}, 1)}
+	w := &watcher{ctx: ctx, cancel: cancel, wake: make(chan struct{}, 1)}
 	defer w.work.Wait()
 	defer cancel()
 

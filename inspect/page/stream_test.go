@@ -184,7 +184,7 @@ func TestPollIsSharedAndBounded(t *testing.T) {
 		})
 		watch := func() (leave func()) {
 			ctx, cancel := context.WithCancel(t.Context())
-			w := &watcher{ctx: ctx}
+			w := &watcher{ctx: ctx, cancel: cancel}
 			p.watch(w)
 			synctest.Wait()
 			return func() { cancel(); w.work.Wait() }

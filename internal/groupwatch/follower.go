@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -37,6 +38,9 @@ type Options struct {
 	// that results from it. It must not block.
 	OnEvents func(registry.Snapshot, []registry.Event)
 	Extra    []string // further prefixes of Group to watch for OnEvents
+	// Guard, if not nil, contains a panic of the evaluation, which then starts again for all
+	// groups. The View goes on meanwhile.
+	Guard *contain.Guard
 }
 
 // Update is the state of a group and what has happened since its previous Update.
@@ -64,6 +68,7 @@ type Follower struct {
 	// Only Open and Run use these.
 	groups map[string]*group
 	topics []registry.KV
+	intact bool // no panic has left groups half changed
 }
 
 type group struct {
@@ -128,7 +133,7 @@ func Open(ctx context.Context, st registry.Store, o Options, report func(Update)
 		return nil, err
 	}
 	f.record(f.view.Snapshot(), nil) // a View without keys has not called it
-	f.evaluate(f.initial, true, report)
+	f.intact = o.Guard.Do(contain.Roster, func() { f.evaluate(f.initial, true, report) })
 	f.initial = batch{}
 	return f, nil
 }
@@ -201,6 +206,43 @@ func (f *Follower) record(s registry.Snapshot, events []registry.Event) {
 
 // Run passes Updates to report until ctx ends.
 func (f *Follower) Run(ctx context.Context, report func(Update)) {
+	f.o.Guard.Run(ctx, contain.Roster, func() {
+		if !f.intact {
+			f.startOver(report)
+		}
+		f.intact = false
+		f.follow(ctx, report)
+		f.intact = true
+	})
+}
+
+// startOver evaluates all groups as if for the first time, including those that have gone.
+func (f *Follower) startOver(report func(Update)) {
+	f.take()
+	now, b := time.Now(), batch{snapshot: f.view.Snapshot()}
+	b.topics.include(now)
+	for name := range f.groups {
+		b.changed(name, now)
+		f.groups[name] = &group{painter: groups.NewPainter(f.o.Root, name)}
+	}
+	for kv := range b.snapshot.All(1) {
+		if at := f.o.Root.Locate(kv.Key); inPicture(at) {
+			b.changed(at.Group, now)
+		}
+	}
+	f.evaluate(b, true, report)
+}
+
+// take returns the pending batch, and begins the next.
+func (f *Follower) take() batch {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	b := f.pending
+	f.pending = batch{}
+	return b
+}
+
+func (f *Follower) follow(ctx context.Context, report func(Update)) {
 	tick := time.Tick(f.o.Tick)
 	changed := f.view.Changed() // nil during a pause
 	var resume <-chan time.Time
@@ -216,11 +258,7 @@ func (f *Follower) Run(ctx context.Context, report func(Update)) {
 			}
 		case <-changed:
 			began := time.Now()
-			f.mu.Lock()
-			b := f.pending
-			f.pending = batch{}
-			f.mu.Unlock()
-			f.evaluate(b, false, report)
+			f.evaluate(f.take(), false, report)
 			f.forgetEmpty(began, report)
 			changed, resume = nil, time.After(max(f.o.MinPause, pauseRatio*time.Since(began)))
 		case <-resume:

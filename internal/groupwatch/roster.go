@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -24,6 +25,8 @@ const (
 // Roster is a daemon's Follower of all groups. It knows which of them have members in the
 // registry. It starts on demand, because an external etcd also sends it every commit.
 type Roster struct {
+	Guard *contain.Guard // as in Options; set it before Run
+
 	store  registry.Store
 	o      Options
 	report func(Update)
@@ -52,6 +55,7 @@ func (r *Roster) Run(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
+	r.o.Guard = r.Guard
 	for ok := true; ok; ok = pause.Sleep(ctx, time.Second) {
 		limited, cancel := context.WithTimeout(ctx, openTimeout)
 		f, err := Open(limited, r.store, r.o, r.observe)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/coordclient"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -86,12 +87,15 @@ func AskBrokers(ctx context.Context, root registry.Root, brokers []registry.KV, 
 	brokers = OldestFirst(brokers)[:min(len(brokers), maxAsked)]
 	// All are asked at once, so that silent ones do not add up.
 	answers := make([]chan map[string]*groups.Facts, len(brokers))
+	var asking contain.Group
+	defer asking.Wait()
 	for i, kv := range brokers {
 		answers[i] = make(chan map[string]*groups.Facts, 1)
-		go func() {
+		asking.Go(func() {
+			defer close(answers[i])
 			found, _ := askBroker(ctx, root, kv, group)
 			answers[i] <- found
-		}()
+		})
 	}
 	var first map[string]*groups.Facts
 	for _, answer := range answers {

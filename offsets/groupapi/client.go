@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/coordclient"
 	"github.com/muster-io/muster/internal/millis"
 	"github.com/muster-io/muster/offsets"
@@ -91,7 +92,7 @@ func (c *Client) Close() { c.cluster.Close() }
 // askEach calls ask for each broker in work concurrently, and collect with one result at
 // a time.
 func askEach[W, R any](ctx context.Context, c *Client, work map[coordclient.Node]W, ask func(*coordclient.Broker, W) (R, error), collect func(W, R, error)) {
-	var wg sync.WaitGroup
+	var wg contain.Group // the daemon's observer asks too
 	var mu sync.Mutex
 	for node, w := range work {
 		wg.Go(func() {

@@ -2,10 +2,10 @@ package groups
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -60,7 +60,7 @@ func askLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, parti
 		return found
 	}
 	defer client.Close()
-	var wg sync.WaitGroup
+	var wg contain.Group
 	for i, timestamp := range timestamps {
 		wg.Go(func() { found[i], _ = listOffsets(ctx, client, partitions, timestamp) })
 	}

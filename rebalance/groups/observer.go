@@ -126,8 +126,14 @@ func (o *Observer) publish(latest *Observation) {
 }
 
 // Run observes until ctx ends. It tries again after failures, which the Observations report.
-// Call it once.
+// A panic of any of its goroutines continues in the caller's, which may then call Run again.
+// Otherwise call it once.
 func (o *Observer) Run(ctx context.Context, opts ObserverOptions) {
+	defer func() {
+		if ctx.Err() == nil { // a panic: what it knew would pass for current
+			o.publish(&Observation{Err: errPanicked})
+		}
+	}()
 	log := cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	for ok := true; ok; ok = pause.Sleep(ctx, tooManyPause) {
 		if o.observe(ctx, opts, log); ctx.Err() == nil {
@@ -137,7 +143,10 @@ func (o *Observer) Run(ctx context.Context, opts ObserverOptions) {
 	}
 }
 
-var errTooMany = errors.New("there are too many groups to observe")
+var (
+	errTooMany  = errors.New("there are too many groups to observe")
+	errPanicked = errors.New("the observer has failed and starts again; see the daemon's log")
+)
 
 // observe returns when ctx ends or there are too many groups.
 func (o *Observer) observe(ctx context.Context, opts ObserverOptions, log *slog.Logger) {

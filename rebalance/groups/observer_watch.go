@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )
@@ -78,7 +79,7 @@ func (w *watcher) keeper() func(key string) bool {
 
 // run observes until ctx ends or the watch fails.
 func (w *watcher) run(ctx context.Context) error {
-	var work sync.WaitGroup
+	var work contain.Group
 	defer work.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -114,6 +115,7 @@ func (w *watcher) run(ctx context.Context) error {
 		case <-view.Changed():
 			w.readCluster(view.Snapshot())
 		case p := <-polled:
+			work.Wait() // resumes its panic
 			w.census.apply(time.Now(), p)
 		case <-w.out.wake:
 		case <-timer.C:
@@ -126,11 +128,11 @@ func (w *watcher) run(ctx context.Context) error {
 		p, next := w.census.plan(time.Now(), wanted)
 		if p != nil {
 			work.Go(func() {
+				defer func() { polled <- p }()
 				if p.all && p.crowded { // deletions of groups that are not followed go unnoticed
 					p.names, _, _ = w.listNames(ctx)
 				}
 				w.poller.run(ctx, p)
-				polled <- p
 			})
 		}
 		if err != nil {

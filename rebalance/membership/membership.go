@@ -21,6 +21,7 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -201,7 +202,7 @@ func New(cfg Config) (*Membership, error) {
 		store: cfg.Store, member: rebalance.NewMember(cfg.ID), posts: make(chan func()),
 		owned: map[registry.Partition]*Ownership{}, watches: map[registry.Partition]context.CancelFunc{},
 		reported: map[string]bool{}, waits: map[registry.Partition]*wait{}, pruneFrom: pruneStart(cfg.ID),
-		meter: meter{metrics: cfg.Metrics, group: cfg.Group}}
+		meter: meter{metrics: cfg.Metrics, group: strings.ToValidUTF8(cfg.Group, "\uFFFD")}} // a label must be UTF-8
 	return m, nil
 }
 

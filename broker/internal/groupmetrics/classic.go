@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -61,18 +62,23 @@ func (c *Collector) SetClassic(list func() []Classic) { c.classic = list }
 
 // Rebalanced counts a rebalance of a classic group, or that a consumer group has reached its target.
 func (c *Collector) Rebalanced(r group.Rebalance) {
-	reason := classicReasons[r.Cause]
-	c.took.WithLabelValues(string(reason)).Observe(r.Ended.Sub(r.Started).Seconds())
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.counters(r.Group).rebalances[reason]++
+	c.count(func() {
+		reason := classicReasons[r.Cause]
+		c.took.WithLabelValues(string(reason)).Observe(r.Ended.Sub(r.Started).Seconds())
+		c.counters(r.Group).rebalances[reason]++
+	})
 }
 
 // Targeted counts a new target of a consumer group.
 func (c *Collector) Targeted(r group.Rebalance) {
+	c.count(func() { c.counters(r.Group).add(totals{targets: 1, moved: r.Moved}) })
+}
+
+// count calls f under the lock and the Guard, because it runs on a coordinator's goroutine.
+func (c *Collector) count(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.counters(r.Group).add(totals{targets: 1, moved: r.Moved})
+	c.Guard.Do(contain.Metrics, f)
 }
 
 // counters returns the totals in which a classic or consumer group counts.
@@ -87,7 +93,7 @@ func (c *Collector) counters(name string) *totals {
 func (c *Collector) Refused(err error) {
 	code := kerr.UnknownServerError
 	errors.As(err, &code)
-	c.refused.WithLabelValues(code.Message).Inc()
+	c.count(func() { c.refused.WithLabelValues(code.Message).Inc() })
 }
 
 // seeClassic notes that a group has Kafka clients, and returns its entry if it is named.

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/groupwatch"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -22,6 +23,9 @@ const maxNamed = 100
 // Collector is a prometheus.Collector of the registry's groups and this daemon's classic
 // and consumer groups. A name has one set of series, whichever kind of members it has.
 type Collector struct {
+	// Guard, if not nil, contains the panics of the methods that coordinators call. Set it first.
+	Guard *contain.Guard
+
 	classic func() []Classic
 
 	mu        sync.Mutex

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -67,6 +68,10 @@ func (c change) size() int64 {
 // Record adds a rebalance, a consumer group's new target or a static member's restart to the
 // group's history, or replaces its entry. It drops the entry if etcd or the queue is full.
 func (w *Writer) Record(r group.Rebalance) {
+	w.opts.Guard.Do(contain.History, func() { w.record(r) })
+}
+
+func (w *Writer) record(r group.Rebalance) {
 	ms := unixMillis(r.Ended)
 	moves, room := fit(handovers(r.Moves), maxMovesBytes)
 	rec := registry.HistoryRecord{
@@ -135,10 +140,9 @@ func (w *Writer) historyLoop(ctx context.Context) {
 		if batch == nil {
 			return
 		}
-		err := commitChanges(ctx, f, batch)
+		err := h.commit(ctx, f, batch)
 		pruned := map[string]bool{}
 		for _, c := range batch {
-			h.bytes.Add(-c.size())
 			if c.prune && !pruned[c.group] {
 				pruned[c.group] = true
 				w.pruneHistory(ctx, w.opts.Root.Group(c.group))
@@ -152,6 +156,16 @@ func (w *Writer) historyLoop(ctx context.Context) {
 			w.opts.Logger.Warn("changes to the history of groups were dropped", "count", h.dropped.Swap(0), "error", cmp.Or(err, errBusy))
 		}
 	}
+}
+
+// commit writes a batch, and gives its room back even after a panic.
+func (h *history) commit(ctx context.Context, f *fence, batch []change) error {
+	defer func() {
+		for _, c := range batch {
+			h.bytes.Add(-c.size())
+		}
+	}()
+	return commitChanges(ctx, f, batch)
 }
 
 // countChanges returns how many changes fit into a transaction. Puts and deletes do not mix:

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -25,7 +26,7 @@ const (
 	listPage = 40_000
 )
 
-// Options configure a Writer. All fields but Lead are required.
+// Options configure a Writer. All fields but Lead and Guard are required.
 type Options struct {
 	Store registry.Store
 	Root  registry.Root
@@ -38,6 +39,7 @@ type Options struct {
 	// Lead, if set, returns the conditions under which the caller coordinates a group. A former
 	// coordinator must not touch the protocol key of its successor.
 	Lead   func(group string) []registry.Cond
+	Guard  *contain.Guard // of the history
 	Logger *slog.Logger
 }
 
@@ -68,7 +70,7 @@ func (w *Writer) Run(ctx context.Context) {
 	for range maxSettling {
 		wg.Go(func() { w.settleLoop(ctx) })
 	}
-	wg.Go(func() { w.historyLoop(ctx) })
+	wg.Go(func() { w.opts.Guard.Run(ctx, contain.History, func() { w.historyLoop(ctx) }) })
 	w.protocolLoop(ctx)
 	wg.Wait()
 

@@ -3,6 +3,7 @@ package offsetmgr
 import (
 	"strconv"
 	"sync"
+	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -81,6 +82,10 @@ func (m *dualMetrics) observe(group string, topic, put []api.OffsetCommit, topic
 		case inTopic:
 			outcome = dualTopicOnly
 			m.diverged[p] = divergence{offset - m.last[p], "topic"}
+		}
+		if !utf8.ValidString(group) || !utf8.ValidString(p.topic) { // a label must be
+			delete(m.last, p)
+			delete(m.diverged, p)
 		}
 		m.outcomes[outcome].Inc()
 	}

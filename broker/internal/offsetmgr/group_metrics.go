@@ -9,6 +9,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/broker/internal/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/contain"
 )
 
 // scrapeWait is half of Prometheus's default timeout, so that a stuck disk costs only the
@@ -35,12 +36,14 @@ func (m *Manager) scrapeGroups() (all []groupmetrics.Classic) {
 	for _, p := range m.ledPartitions() {
 		var list []groupmetrics.Classic
 		err := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
-			for g := range t.groups.All() {
-				owned, ownerless := t.groups.Coverage(g.Name, size)
-				revoking, since := t.groups.Revoking(g.Name)
-				list = append(list, groupmetrics.Classic{Name: g.Name, State: g.State, Members: g.Members, Owned: owned, Ownerless: ownerless,
-					Consumer: g.Consumer, Revoking: revoking, RevokingSince: since})
-			}
+			m.opts.Guard.Do(contain.Metrics, func() {
+				for g := range t.groups.All() {
+					owned, ownerless := t.groups.Coverage(g.Name, size)
+					revoking, since := t.groups.Revoking(g.Name)
+					list = append(list, groupmetrics.Classic{Name: g.Name, State: g.State, Members: g.Members, Owned: owned, Ownerless: ownerless,
+						Consumer: g.Consumer, Revoking: revoking, RevokingSince: since})
+				}
+			})
 			return coordinator.Result{Once: true}
 		}).Wait(ctx)
 		if err == nil {

@@ -25,6 +25,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/groupregistry"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/groupwatch"
 	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/registry"
@@ -82,6 +83,7 @@ type Options struct {
 	Logger  *slog.Logger
 
 	GroupMetrics *groupmetrics.Collector
+	Guard        *contain.Guard // of the metrics and the history; may be nil
 }
 
 // Manager implements api.Groups, cluster.Coordinator and leaders.Coordinator.
@@ -128,7 +130,7 @@ func New(o Options) *Manager {
 	m.modes, m.peer.m = newModeCache(&m.opts), m
 	m.writer = &registryWriter{opts: &m.opts, modes: m.modes, stored: m.metrics.registry, queued: linger.New()}
 	m.names = groupregistry.New(groupregistry.Options{Store: o.Store, Root: o.Root, CheckSession: o.Session.CheckSession, Logger: o.Logger,
-		Settle: m.settleOffsets, Lead: m.leadOf})
+		Settle: m.settleOffsets, Lead: m.leadOf, Guard: o.Guard})
 	m.runtime = coordinator.New(coordinator.Options[*shard]{
 		New:           m.newShard,
 		OnTimer:       m.onTimer,

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -16,14 +17,18 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"
 )
 
 // Metrics is the registry and the hooks that feed it.
 type Metrics struct {
-	*prometheus.Registry
-	Wire *Wire
+	prometheus.Registerer                // guards what it registers
+	Guard                 *contain.Guard // of all parts of the daemon that only observe
+	Wire                  *Wire
+
+	registry *prometheus.Registry
 
 	viewTroubles prometheus.Counter
 	viewRelists  *prometheus.CounterVec
@@ -40,11 +45,15 @@ type Metrics struct {
 const relistWatch, relistCompacted = "watch_ended", "compacted"
 
 // New returns a registry with the metrics of this package and of the process.
-func New() *Metrics {
-	r := prometheus.NewRegistry()
+func New(log *slog.Logger) *Metrics {
+	all := prometheus.NewRegistry()
+	guard := contain.New(all, log)
+	r := guard.Registerer(all)
 	storeBuckets := []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5}
 	m := &Metrics{
-		Registry:     r,
+		Registerer:   r,
+		Guard:        guard,
+		registry:     all,
 		Wire:         newWire(r),
 		viewTroubles: metric.Counter(r, "view_troubles_total", "Times that the registry was silent for half of a session timeout."),
 		viewRelists: metric.CountersBy(r, "view_relists_total",
@@ -90,12 +99,15 @@ func buildInfo() (version, revision, goVersion string) {
 	return cmp.Or(info.Main.Version, "unknown"), cmp.Or(revision, "unknown"), info.GoVersion
 }
 
+// Gather implements prometheus.Gatherer.
+func (m *Metrics) Gather() ([]*dto.MetricFamily, error) { return m.registry.Gather() }
+
 // Gatherer returns the source of /metrics, including those of an embedded etcd.
 func (m *Metrics) Gatherer(embedded bool) prometheus.Gatherer {
 	if !embedded {
-		return m.Registry
+		return m.registry
 	}
-	return prometheus.Gatherers{m.Registry, prometheus.GathererFunc(gatherEtcd)}
+	return prometheus.Gatherers{m.registry, prometheus.GathererFunc(gatherEtcd)}
 }
 
 // gatherEtcd picks etcd's stable metrics from Prometheus' default registry.

@@ -1,0 +1,54 @@
+package main
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/contain"
+	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/rebalance/membership"
+	"github.com/muster-io/muster/registry"
+)
+
+type panickingMember struct{ fakeMember }
+
+func (*panickingMember) Standing(context.Context) (membership.Standing, error) { panic(contain.Drill) }
+
+func TestMemberCountsAPanicOfItsEndpoint(t *testing.T) {
+	s := httptest.NewServer(memberPages(slog.New(slog.DiscardHandler), &panickingMember{}, membership.NewMetrics(), time.Minute))
+	defer s.Close()
+	readPage(t, s.URL+"/readyz")
+	if _, body := readPage(t, s.URL+"/metrics"); !strings.Contains(body, `muster_panics_total{part="http"} 1`) {
+		t.Error(body)
+	}
+}
+
+func TestMemberMetricsOfANameThatIsNoText(t *testing.T) {
+	const group = "label\xff"
+	clearAfter(t, openLive(t), registry.Root("").Group(group).Prefix())
+	if status, _, stderr := ask(t, "", "topics", "create", "labelled", "--partitions", "1"); status != 0 {
+		t.Fatal(stderr)
+	}
+	t.Cleanup(func() { ask(t, "", "topics", "delete", "labelled") })
+	var consuming sync.WaitGroup
+	defer consuming.Wait()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	at := freeport.Must()
+	consuming.Go(func() {
+		run(ctx, []string{"muster", "consume", "--group", group, "--topic", "labelled", "--http", at, "--etcd-endpoints", live.daemon.EtcdEndpoints()[0]},
+			strings.NewReader(""), io.Discard, io.Discard)
+	})
+	for body := ""; !strings.Contains(body, "muster_member_partitions_owned{group=\"label\uFFFD\"} 1"); _, body = readPage(t, "http://"+at+"/metrics") {
+		if !pause.Sleep(ctx, 20*time.Millisecond) {
+			t.Fatal(body)
+		}
+	}
+}
