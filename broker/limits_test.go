@@ -14,7 +14,7 @@ func TestRequestsLeaveMemoryForOthers(t *testing.T) {
 }
 
 func TestShareOpenFiles(t *testing.T) {
-	for limit, want := range map[int][3]int{1024: {512, 256, 64}, 1 << 20: {1 << 19, 10_000, 4096}, 3: {1, 1, 1}} {
+	for limit, want := range map[int][3]int{1024: {512, 256, 32}, 1 << 20: {1 << 19, 10_000, 4096}, 3: {1, 1, 1}} {
 		if logs, connections, watched := shareOpenFiles(limit); [3]int{logs, connections, watched} != want {
 			t.Errorf("of %d: %d logs, %d connections, %d processes", limit, logs, connections, watched)
 		}

@@ -1,6 +1,7 @@
 package page
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/internal/pause"
@@ -31,6 +33,7 @@ type site struct {
 	commands  commands
 	inventory *poll[inventory]
 	doctor    *poll[examination]
+	rows      atomic.Int64 // that the streams have reserved
 }
 
 func newSite(sources Sources) *site {
@@ -77,6 +80,12 @@ func (h *Handler) serveStream(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer h.release()
+	query, held := r.URL.Query(), int64(0)
+	defer func() { s.rows.Add(-held) }()
+	if err := s.reserve(&held, query); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // or nginx would hold frames back
 	w.Header().Set("Muster-Build", h.build)
@@ -94,9 +103,9 @@ func (h *Handler) serveStream(w http.ResponseWriter, r *http.Request) {
 		<-ctx.Done()
 		_ = control.SetWriteDeadline(time.Now().Add(frameGap))
 	})
-	s.stream(ctx, r.URL.Query(), func(data []byte) error {
+	s.stream(ctx, query, func(data []byte) error {
 		_ = control.SetWriteDeadline(time.Now().Add(readerLimit)) // replaces the server's, which is for a whole response
-		if err := ctx.Err(); err != nil {
+		if err := cmp.Or(ctx.Err(), s.reserve(&held, query)); err != nil {
 			return err
 		}
 		if _, err := fmt.Fprintf(w, "data: %s\n\n", data); err != nil {

@@ -46,7 +46,8 @@ func Summary(checks []Check) string {
 	return strings.Join(bad, "; ")
 }
 
-// Serve serves on ln, which it closes, until stop, which lets answers under way end.
+// Serve serves on ln, which it closes, until stop, which lets answers under way end. Its
+// connections take a thirty-second of the process's open files at most.
 func Serve(ln net.Listener, h http.Handler, log *slog.Logger) (stop func()) {
 	srv := &http.Server{
 		Handler:           h,
@@ -55,6 +56,7 @@ func Serve(ln net.Listener, h http.Handler, log *slog.Logger) (stop func()) {
 		WriteTimeout:      writeLimit,
 		IdleTimeout:       idleLimit,
 		MaxHeaderBytes:    headerBytes,
+		ConnState:         newConnections(maxConnections(OpenFileLimit()), log).track,
 		ErrorLog:          slog.NewLogLogger(log.With("part", "http").Handler(), slog.LevelDebug),
 	}
 	done := make(chan struct{})
