@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/rebalance"
@@ -26,13 +27,21 @@ func (c *checker) checkGroup(name string, g *groupkeys.Group) {
 		c.checkOffset(g, o)
 	}
 	if len(g.Members) > 0 {
-		p := c.paint(name, g)
-		c.checkUnowned(g, p)
-		c.checkZooKeeperMembers(g, p)
+		c.checkMembers(g, c.paint(name, g))
 	}
 	c.checkStores(name, g)
 	c.checkIntruders(g)
-	for _, m := range g.Missing(c.existing) {
+}
+
+func (c *checker) checkMembers(g *groupkeys.Group, p *groups.Picture) {
+	if p.TooCostly != nil {
+		f := c.find(CodeGroupTooCostly, registry.KV{Key: strings.TrimSuffix(g.Paths.IDs(), "/")}, p.TooCostly.Error())
+		// A large sticky group is too costly for the moment between a change and its next target.
+		f.Group, f.suspicion = &p.Group, p.Strategy() == rebalance.StrategySticky
+	}
+	c.checkUnowned(g, p)
+	c.checkZooKeeperMembers(g, p)
+	for _, m := range g.Missing(c.existing, p.Snapshot.Members) {
 		c.missingTopic(g.Members[m.Member].KV, m)
 	}
 }
@@ -179,7 +188,7 @@ func (c *checker) paint(name string, g *groupkeys.Group) *groups.Picture {
 // checkUnowned notes partitions that a member is due and that have no owner key.
 // While a group rebalances that is how it works, for a moment.
 func (c *checker) checkUnowned(g *groupkeys.Group, p *groups.Picture) {
-	if p.Refusal != nil {
+	if p.Refusal != nil || p.TooCostly != nil {
 		return
 	}
 	suspects := map[string]string{} // by topic

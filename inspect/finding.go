@@ -77,6 +77,7 @@ const (
 	CodeCoordinatorsOnDisk     Code = "coordinators-on-disk"
 	CodeEtcdLarge              Code = "etcd-large"
 	CodePartitionStalled       Code = "partition-stalled"
+	CodeGroupTooCostly         Code = "group-too-costly"
 )
 
 // Codes are all codes, in the order in which findings are shown.
@@ -87,7 +88,7 @@ func Codes() []Code {
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
-		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodePartitionStalled, CodeMemberWithoutTopic,
+		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodePartitionStalled, CodeMemberWithoutTopic, CodeGroupTooCostly,
 		CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
 		CodeRebalanceStuck, CodeAssignmentFaulty, CodeMembersUnknown, CodeProtocolKeyStale, CodeProtocolKeyMissing,
@@ -140,6 +141,9 @@ func (c Code) Explain() Explanation {
 	case CodeMemberWithoutTopic:
 		return Explanation{Warning, "no existing topic matches a member's subscription, so it does nothing",
 			"compare the subscription with muster topics list; correct it, or create the topic"}
+	case CodeGroupTooCostly:
+		return Explanation{Warning, "a group's registrations are beyond a limit, so daemons and tools do not check who is due which partition",
+			"simplify its filters, or give its members fewer streams and the same subscription; the members work as before"}
 	case CodeTopicAwaited:
 		return Explanation{Notice, "one of a member's topics does not exist; the member works on the others and waits for it",
 			"nothing if the topic is yet to be created; otherwise correct the subscription"}

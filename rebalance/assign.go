@@ -1,6 +1,6 @@
 // Package rebalance decides who owns what in a consumer group: pure functions
 // from topology and members to an assignment, and the state machine of one
-// member. Nothing in it does I/O or reads a clock.
+// member. Nothing in it does I/O, and only the limits of filters read a clock.
 //
 // Where to look: Assign (assign.go) is how partitions are shared, by the rule of
 // strategy_range.go, roundrobin.go or sticky.go; Member.Step (member.go) decides
@@ -8,8 +8,11 @@
 package rebalance
 
 import (
+	"errors"
+	"fmt"
 	"iter"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -126,14 +129,39 @@ func (a *Assignment) All() iter.Seq2[registry.Partition, string] {
 // by the strategy that they agree on. A group whose strategy cannot divide it is
 // refused with an error, such as ErrNotUniform. With sticky the answer is the
 // snapshot's target if that is current, else what the next target will be.
-func Assign(s Snapshot) (*Assignment, error) {
-	strategy := Agree(s.Members)
-	switch strategy {
-	case StrategySticky:
-		return assignSticky(s), nil
-	case StrategyRoundRobin:
-		return assignRoundRobin(s)
-	default:
-		return assignRange(s, strategy), nil
+func Assign(s Snapshot) (*Assignment, error) { return assign(s, math.MaxInt, math.MaxInt) }
+
+// ErrTooCostly is why those who only look at a group do not work out who is due what. Its members
+// have no such limit: they pay for their own group, and must all come to the same result.
+var ErrTooCostly = errors.New("too costly to check")
+
+const (
+	// maxConsumers is for members times the sets of topics that have different subscribers.
+	maxConsumers = 1_000_000
+	// maxStickyStreams is for streams times those sets, while sticky has no current target.
+	maxStickyStreams = 100_000
+)
+
+// AssignWithinLimits is like Assign for those who only look at a group. It returns an
+// ErrTooCostly at once where Assign would take long or need much memory.
+func AssignWithinLimits(s Snapshot) (*Assignment, error) {
+	return assign(s, maxConsumers, maxStickyStreams)
+}
+
+func assign(s Snapshot, consumers, stickyStreams int) (*Assignment, error) {
+	l := newLineupWithin(s, consumers)
+	if l == nil {
+		return nil, fmt.Errorf("%w: its members times the sets of topics with different subscribers are more than %d", ErrTooCostly, consumers)
 	}
+	switch strategy := Agree(s.Members); {
+	case strategy == StrategyRoundRobin:
+		return l.divideByTurns()
+	case strategy != StrategySticky:
+		return l.divideByRange(strategy), nil
+	case s.Target != nil && s.Target.current(l, s.Incarnations):
+		return s.Target.Assignment, nil
+	case l.streams() > stickyStreams:
+		return nil, fmt.Errorf("%w: it has no current target, and its streams times the sets of topics with different subscribers are more than %d", ErrTooCostly, stickyStreams)
+	}
+	return nextAssignment(l, s), nil
 }

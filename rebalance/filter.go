@@ -27,7 +27,8 @@ type Filter struct {
 	regex           string // that the text stands for
 	black           bool
 	excludeInternal bool
-	matches         func(topic string) (bool, error)
+	matches         func(topic string) (bool, error) // matchOnce, repeated
+	matchOnce       func(topic string) (bool, error)
 }
 
 // ParseFilter reads the filter of a registration, whose pattern is
@@ -41,9 +42,10 @@ func ParseFilter(pattern, text string, excludeInternal bool) (*Filter, error) {
 		return nil, fmt.Errorf("%w: pattern is %q, want %s or %s", ErrFilter, pattern, registry.PatternWhiteList, registry.PatternBlackList)
 	}
 	var err error
-	if f.matches, err = compileJava(f.regex); err != nil {
+	if f.matchOnce, err = compileJava(f.regex); err != nil {
 		return nil, fmt.Errorf("%w: %s is an invalid regex: %w", ErrFilter, f.regex, err)
 	}
+	f.matches = repeated(f.matchOnce)
 	return f, nil
 }
 
@@ -68,7 +70,7 @@ func compileJava(regex string) (func(topic string) (bool, error), error) {
 	// The timeout is kept by a goroutine of the package, which goes away a second after
 	// the last match; so no such filter is for tests in virtual time.
 	re.MatchTimeout = matchTimeout
-	return repeated(re.MatchString), nil
+	return re.MatchString, nil
 }
 
 // matchAttempts is how often a match is tried that takes too long.
@@ -100,11 +102,13 @@ func (f *Filter) Text() string { return f.text }
 
 // Allows tells whether the filter chooses the topic. What cannot be the name of a
 // topic is not chosen. It fails if the expression takes too long to match.
-func (f *Filter) Allows(topic string) (bool, error) {
+func (f *Filter) Allows(topic string) (bool, error) { return f.allows(topic, f.matches) }
+
+func (f *Filter) allows(topic string, matches func(string) (bool, error)) (bool, error) {
 	if f.excludeInternal && registry.InternalTopic(topic) || registry.ValidateTopicName(topic) != nil {
 		return false, nil
 	}
-	matched, err := f.matches(topic)
+	matched, err := matches(topic)
 	if err != nil {
 		return false, fmt.Errorf("filter %s: topic %s: %w", f.regex, topic, err)
 	}

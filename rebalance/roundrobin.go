@@ -15,27 +15,25 @@ import (
 // the same topics, each with one number of streams for all of them.
 var ErrNotUniform = errors.New("roundrobin needs members that all subscribe to the same topics, each with one number of streams for all of them")
 
-// assignRoundRobin is the rule of 0.8.2: the partitions of all topics, in the order
+// divideByTurns is the rule of 0.8.2: the partitions of all topics, in the order
 // of the hashes of their names, go to the sorted threads in turn. It needs every
 // thread to be one of every topic; then all topics that exist are of one class.
 // Partitions of equal hash, which 0.8.2 left in any order, are by topic and number.
-func assignRoundRobin(s Snapshot) (*Assignment, error) {
-	l := newLineup(s)
+func (l *lineup) divideByTurns() (*Assignment, error) {
 	if err := l.uniform(); err != nil {
 		return nil, err
 	}
 	type entry struct{ hash, topic, place int32 }
 	var all []entry
-	var threads []Thread
+	var taken class
 	for _, class := range l.classes {
-		cg := l.sortedThreads(class)
-		if len(cg) > 0 {
-			threads = cg
+		if len(class.consumers) > 0 {
+			taken = class
 		}
 		for _, t := range class.topics {
 			list := l.shares[t].Partitions
 			l.shares[t].Owners = nobody(len(list))
-			if len(cg) == 0 {
+			if len(class.consumers) == 0 {
 				continue
 			}
 			prefix := javaHash(0, "["+l.topics[t]+",")
@@ -47,6 +45,7 @@ func assignRoundRobin(s Snapshot) (*Assignment, error) {
 	slices.SortFunc(all, func(a, b entry) int {
 		return cmp.Or(cmp.Compare(a.hash, b.hash), cmp.Compare(a.topic, b.topic), cmp.Compare(a.place, b.place))
 	})
+	threads := l.firstThreads(taken, len(all))
 	for i, e := range all {
 		l.shares[e.topic].Owners[e.place] = threads[i%len(threads)]
 	}
@@ -63,9 +62,10 @@ func (l *lineup) uniform() error {
 			usual = sub
 		}
 	}
+	const most = 3 // people read it
 	var found []string
 	for _, sub := range l.subs {
-		if len(sub.streams) == 0 {
+		if len(sub.streams) == 0 || len(found) > most {
 			continue
 		}
 		if text := topicsApart(sub.streams, usual.streams); text != "" {
@@ -78,7 +78,6 @@ func (l *lineup) uniform() error {
 	if len(found) == 0 {
 		return nil
 	}
-	const most = 3 // people read it
 	if len(found) > most {
 		found = append(found[:most], "and others")
 	}

@@ -15,9 +15,10 @@ import (
 // changed. What the snapshots hold is shared between them and must not be changed.
 // A Reader must not be used concurrently.
 type Reader struct {
-	root  registry.Root
-	group registry.GroupPaths
-	self  string
+	root   registry.Root
+	group  registry.GroupPaths
+	self   string
+	allows func(*Filter, string) (bool, error) // ReadInTime replaces it
 
 	ids      []registration
 	topics   []*topicEntry
@@ -81,7 +82,7 @@ type expansion struct {
 // NewReader returns a reader for the consumer with id self, or for an observer if
 // self is empty.
 func NewReader(root registry.Root, group registry.GroupPaths, self string) *Reader {
-	return &Reader{root: root, group: group, self: self, byTopic: map[string]*topicEntry{}, filters: map[filterID]*expansion{},
+	return &Reader{root: root, group: group, self: self, allows: (*Filter).Allows, byTopic: map[string]*topicEntry{}, filters: map[filterID]*expansion{},
 		statics: map[uint64][]*staticSubscription{}, seed: maphash.MakeSeed(), wanted: map[string]int{}, dirty: map[string]bool{}, topology: Topology{}, incarnations: map[string]int64{}}
 }
 
@@ -359,7 +360,7 @@ func (r *Reader) expand(came, went []string, errs *[]error) (changed bool) {
 // ask lets the filter look at names that are new to it.
 func (r *Reader) ask(x *expansion, names []string) error {
 	for _, name := range names {
-		yes, err := x.filter.Allows(name)
+		yes, err := r.allows(x.filter, name)
 		if err != nil {
 			return err
 		}

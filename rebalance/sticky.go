@@ -81,15 +81,6 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// assignSticky is the target's assignment, if that is current, else the next one's.
-func assignSticky(s Snapshot) *Assignment {
-	l := newLineup(s)
-	if s.Target != nil && s.Target.current(l, s.Incarnations) {
-		return s.Target.Assignment
-	}
-	return nextAssignment(l, s)
-}
-
 // NextTarget returns the target that follows the snapshot's own: a pure function of
 // that, of the topics and of the members, whatever their order. Where there is none,
 // or one whose members have all gone, it follows the division by range, so that a

@@ -39,11 +39,15 @@ func Agree(members []MemberInfo) string {
 		return StrategyRangeNumeric
 	}
 	lowest := slices.MinFunc(members, func(a, b MemberInfo) int { return strings.Compare(a.ID, b.ID) })
+	var tried []string // a list may repeat one any number of times
 	for _, s := range lowest.Strategies {
-		stated := func(m MemberInfo) bool { return slices.Contains(m.Strategies, s) }
-		if Known(s) && !slices.ContainsFunc(members, func(m MemberInfo) bool { return !stated(m) }) {
+		if !Known(s) || slices.Contains(tried, s) {
+			continue
+		}
+		if !slices.ContainsFunc(members, func(m MemberInfo) bool { return !slices.Contains(m.Strategies, s) }) {
 			return s
 		}
+		tried = append(tried, s)
 	}
 	return StrategyRangeNumeric
 }

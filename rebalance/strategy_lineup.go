@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"hash/maphash"
 	"maps"
+	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -42,7 +43,10 @@ type consumer struct {
 }
 
 // newLineup sorts both: partitions of each topic by number, members by id.
-func newLineup(s Snapshot) *lineup {
+func newLineup(s Snapshot) *lineup { return newLineupWithin(s, math.MaxInt) }
+
+// newLineupWithin returns nil if all classes together have more than so many consumers.
+func newLineupWithin(s Snapshot, consumers int) *lineup {
 	names := make([]string, 0, len(s.Topology))
 	for topic := range s.Topology {
 		names = append(names, topic)
@@ -55,7 +59,9 @@ func newLineup(s Snapshot) *lineup {
 		l.shares[t].Partitions = byNumber(s.Topology[topic])
 	}
 	l.addMembers(s.Members)
-	l.classify()
+	if !l.classify(consumers) {
+		return nil
+	}
 	return l
 }
 
@@ -104,8 +110,8 @@ func sameSubscription(a, b map[string]int32) bool {
 	return reflect.ValueOf(a).Pointer() == reflect.ValueOf(b).Pointer() || maps.Equal(a, b)
 }
 
-// classify finds the consumers of each topic.
-func (l *lineup) classify() {
+// classify finds the consumers of each topic, and reports whether there was room for them.
+func (l *lineup) classify(room int) bool {
 	type taker struct{ sub, streams int32 }
 	takers := make([][]taker, len(l.topics))
 	place := make(map[string]int, len(l.topics))
@@ -137,6 +143,9 @@ func (l *lineup) classify() {
 					c.consumers = append(c.consumers, consumer{m, x.streams})
 				}
 			}
+			if room -= len(c.consumers); room < 0 {
+				return false
+			}
 			if len(list) > 1 {
 				slices.SortFunc(c.consumers, func(a, b consumer) int { return cmp.Compare(a.member, b.member) })
 			}
@@ -144,6 +153,17 @@ func (l *lineup) classify() {
 		}
 		l.classes[k].topics = append(l.classes[k].topics, int32(t))
 	}
+	return true
+}
+
+// streams counts the threads of all classes.
+func (l *lineup) streams() (n int) {
+	for _, c := range l.classes {
+		for _, x := range c.consumers {
+			n += int(x.streams)
+		}
+	}
+	return n
 }
 
 // assignment makes the answer out of the shares.
@@ -155,27 +175,55 @@ func (l *lineup) assignment(strategy string) *Assignment {
 	return a
 }
 
-// sortedThreads lists the threads of a class by their ids, as the JVM sorts them.
-func (l *lineup) sortedThreads(c class) []Thread {
-	list := make([]Thread, 0, len(c.consumers))
-	for _, m := range c.consumers {
-		for n := range m.streams {
-			list = append(list, Thread{m.member, n})
-		}
+// firstThreads lists the first n threads of a class, or all if it has fewer, by their ids as the
+// JVM sorts them. It merges the streams of the members, so that idle streams cost nothing.
+func (l *lineup) firstThreads(c class, n int) []Thread {
+	type cursor struct {
+		Thread
+		streams int32
 	}
-	plain := true
-	for _, m := range c.consumers {
-		plain = plain && ascii(l.ids[m.member])
+	next, plain := make([]cursor, len(c.consumers)), true
+	for i, m := range c.consumers {
+		next[i], plain = cursor{Thread{m.member, 0}, m.streams}, plain && ascii(l.ids[m.member])
 	}
-	order := func(a, b Thread) int {
+	order := func(a, b cursor) int {
 		x, y := l.ids[a.Member], l.ids[b.Member]
 		if plain && !strings.HasPrefix(x, y) && !strings.HasPrefix(y, x) {
 			return strings.Compare(x, y) // the numbers after the ids do not matter
 		}
 		return compareUTF16(ThreadID(x, a.Stream), ThreadID(y, b.Stream))
 	}
-	slices.SortFunc(list, order)
+	slices.SortFunc(next, order)
+	list := make([]Thread, 0, min(n, len(next)))
+	for len(list) < n && len(next) > 0 {
+		t := next[0]
+		list = append(list, t.Thread)
+		if t.Stream = nextAsText(t.Stream, t.streams); t.Stream == 0 {
+			next = next[1:]
+			continue
+		}
+		at := 0
+		if len(next) > 1 && order(next[1], t) < 0 { // as a-1-0 comes between a-1 and a-2
+			at, _ = slices.BinarySearchFunc(next[1:], t, order)
+			copy(next, next[1:at+1])
+		}
+		next[at] = t
+	}
 	return list
+}
+
+// nextAsText returns the number below end that follows n when they are sorted as text, as in
+// 0, 1, 10, 11, 2. After the last it returns 0.
+func nextAsText(n, end int32) int32 {
+	if n > 0 && int64(n)*10 < int64(end) {
+		return n * 10
+	}
+	for n%10 == 9 || n+1 >= end {
+		if n /= 10; n == 0 {
+			return 0
+		}
+	}
+	return n + 1
 }
 
 // sortedPlaces lists the places of texts in the order of the texts. The eight bytes

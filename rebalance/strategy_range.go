@@ -25,7 +25,13 @@ func assignRange(s Snapshot, strategy string) *Assignment {
 
 func (l *lineup) divideByRange(strategy string) *Assignment {
 	for _, class := range l.classes {
-		cg := l.sortedThreads(class) // one list for all topics with the same consumers
+		largest := 0
+		for _, t := range class.topics {
+			largest = max(largest, len(l.shares[t].Partitions))
+		}
+		// One list serves all topics with the same consumers. Further threads get nothing, and
+		// without them the others get the same: one partition each.
+		cg := l.firstThreads(class, largest)
 		for _, t := range class.topics {
 			share := &l.shares[t]
 			pt := len(share.Partitions)

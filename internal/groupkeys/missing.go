@@ -17,10 +17,13 @@ type Missing struct {
 	Idle   bool   // Member has no other topic, and so does nothing
 }
 
-// Missing returns what the members wait for, given the set of existing topics.
-func (g *Group) Missing(exists map[string]bool) []Missing {
-	found := map[string]Missing{}
-	matches := map[filter]bool{} // most members of a group share one
+// Missing returns what the members wait for, given the set of existing topics, and the members as
+// a rebalance.Reader has expanded their filters.
+func (g *Group) Missing(exists map[string]bool, expanded []rebalance.MemberInfo) []Missing {
+	found, unmatched := map[string]Missing{}, map[string]bool{}
+	for _, m := range expanded {
+		unmatched[m.ID] = len(m.Subscription) == 0 && (m.Filter != "" || len(g.Members[m.ID].Record.Subscription) > 1)
+	}
 	add := func(m Missing) {
 		if old, ok := found[m.Text]; !ok || m.Idle && !old.Idle {
 			found[m.Text] = m
@@ -40,12 +43,8 @@ func (g *Group) Missing(exists map[string]bool) []Missing {
 			continue
 		}
 		for _, text := range names {
-			f := filter{k.Record.Pattern, text, k.Record.ExcludesInternal()}
-			if _, known := matches[f]; !known {
-				matches[f] = f.matchesAny(exists)
-			}
-			if !matches[f] {
-				add(Missing{Text: fmt.Sprintf("pattern %s(%s) matches no topic", f.pattern, text), Member: id, Idle: true})
+			if unmatched[id] {
+				add(Missing{Text: fmt.Sprintf("pattern %s(%s) matches no topic", k.Record.Pattern, text), Member: id, Idle: true})
 			}
 		}
 	}
@@ -54,23 +53,4 @@ func (g *Group) Missing(exists map[string]bool) []Missing {
 		list = append(list, found[text])
 	}
 	return list
-}
-
-type filter struct {
-	pattern, text   string
-	excludeInternal bool
-}
-
-// matchesAny follows the members: an invalid or too slow filter subscribes to nothing.
-func (f filter) matchesAny(topics map[string]bool) bool {
-	parsed, err := rebalance.ParseFilter(f.pattern, f.text, f.excludeInternal)
-	if err != nil {
-		return false
-	}
-	for topic := range topics {
-		if allowed, err := parsed.Allows(topic); allowed || err != nil {
-			return err == nil
-		}
-	}
-	return false
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/contain"
+	"github.com/muster-io/muster/internal/lanes"
 	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -22,6 +23,8 @@ import (
 const (
 	// pauseRatio limits evaluation to about a tenth of a processor.
 	pauseRatio = 10
+	// maxRest bounds the pause of a group that is slow to evaluate, which holds up no other.
+	maxRest = 10 * time.Second
 	// ForgetAfter is how long a Follower of all groups remembers one without members.
 	ForgetAfter = time.Hour
 )
@@ -66,9 +69,11 @@ type Follower struct {
 	pending batch
 
 	// Only Open and Run use these.
-	groups map[string]*group
-	topics []registry.KV
-	intact bool // no panic has left groups half changed
+	groups  map[string]*group
+	topics  []registry.KV
+	lanes   *lanes.Lanes
+	waiting batch // of the groups whose lane is not free yet
+	intact  bool  // no panic has left groups half changed
 }
 
 type group struct {
@@ -86,7 +91,8 @@ type batch struct {
 
 type changes struct {
 	period
-	owners []ownerChange
+	owners  []ownerChange
+	initial bool // the group was there before the Follower
 }
 
 type ownerChange struct {
@@ -119,9 +125,10 @@ func (b *batch) changed(name string, at time.Time) *changes {
 }
 
 // Open reads the groups, bounded by ctx, and passes their initial state to report, that of
-// Options.Group even if it has no keys. The caller then calls Run, and finally Close.
+// Options.Group even if it has no keys. Of all groups, Run reports those that are slow to
+// evaluate. The caller then calls Run, and finally Close.
 func Open(ctx context.Context, st registry.Store, o Options, report func(Update)) (*Follower, error) {
-	f := &Follower{o: o, groups: map[string]*group{}}
+	f := &Follower{o: o, groups: map[string]*group{}, lanes: lanes.New(maxRest)}
 	prefixes := []string{o.Root.Topics(), o.Root.Groups()}
 	if o.Group == "" {
 		o.View.Keep = Keep(o.Root)
@@ -133,13 +140,21 @@ func Open(ctx context.Context, st registry.Store, o Options, report func(Update)
 		return nil, err
 	}
 	f.record(f.view.Snapshot(), nil) // a View without keys has not called it
-	f.intact = o.Guard.Do(contain.Roster, func() { f.evaluate(f.initial, true, report) })
+	f.intact = o.Guard.Do(contain.Roster, func() {
+		f.evaluate(f.initial, true, report)
+		if f.lanes.Busy(o.Group) {
+			(<-f.lanes.Done())()
+		}
+	})
 	f.initial = batch{}
 	return f, nil
 }
 
 // Close stops watching the registry.
-func (f *Follower) Close() { f.view.Close() }
+func (f *Follower) Close() {
+	f.view.Close()
+	f.lanes.Close()
+}
 
 func picturePrefixes(g registry.GroupPaths) []string {
 	return []string{g.IDs(), g.Owners(), g.Target()}
@@ -219,6 +234,8 @@ func (f *Follower) Run(ctx context.Context, report func(Update)) {
 // startOver evaluates all groups as if for the first time, including those that have gone.
 func (f *Follower) startOver(report func(Update)) {
 	f.take()
+	f.lanes.Close()
+	f.lanes, f.waiting = lanes.New(maxRest), batch{}
 	now, b := time.Now(), batch{snapshot: f.view.Snapshot()}
 	b.topics.include(now)
 	for name := range f.groups {
@@ -247,54 +264,93 @@ func (f *Follower) follow(ctx context.Context, report func(Update)) {
 	changed := f.view.Changed() // nil during a pause
 	var resume <-chan time.Time
 	for {
+		var retry <-chan time.Time
+		if changed != nil && len(f.waiting.groups) > 0 {
+			retry = time.After(lanes.Patience)
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case now := <-tick:
-			for _, g := range f.groups {
-				if found := g.tracker.Tick(now); len(found) > 0 {
-					report(g.complete(Update{At: now, Changes: found}))
-				}
-			}
+			f.tick(now, report)
+		case finish := <-f.lanes.Done():
+			finish()
 		case <-changed:
-			began := time.Now()
-			f.evaluate(f.take(), false, report)
-			f.forgetEmpty(began, report)
-			changed, resume = nil, time.After(max(f.o.MinPause, pauseRatio*time.Since(began)))
+			changed, resume = nil, time.After(f.evaluatePending(report))
+		case <-retry:
+			changed, resume = nil, time.After(f.evaluatePending(report))
 		case <-resume:
 			changed = f.view.Changed()
 		}
 	}
 }
 
-// evaluate reports an Update for each group that the batch affects.
+func (f *Follower) tick(now time.Time, report func(Update)) {
+	for name, g := range f.groups {
+		if f.lanes.Busy(name) {
+			continue
+		}
+		if found := g.tracker.Tick(now); len(found) > 0 {
+			report(g.complete(Update{At: now, Changes: found}))
+		}
+	}
+}
+
+// evaluatePending returns the pause until the next batch.
+func (f *Follower) evaluatePending(report func(Update)) time.Duration {
+	began := time.Now()
+	f.evaluate(f.take(), false, report)
+	f.forgetEmpty(began, report)
+	return max(f.o.MinPause, pauseRatio*time.Since(began))
+}
+
+// evaluate reports an Update for each group that the batch affects, now or when its lane is free.
 func (f *Follower) evaluate(b batch, initial bool, report func(Update)) {
 	if !b.topics.from.IsZero() {
 		f.topics = b.snapshot.Under(0)
 		for name, g := range f.groups {
-			if g.emptied.IsZero() { // a member's filter may match any topic
+			if f.lanes.Busy(name) || g.emptied.IsZero() { // a member's filter may match any topic
 				b.changed(name, b.topics.from).include(b.topics.to)
 			}
 		}
 	}
-	for name, c := range b.groups {
-		keys := b.snapshot.WithPrefix(picturePrefixes(f.o.Root.Group(name))...)
-		g := f.groups[name]
-		if g == nil {
-			if len(keys) == 0 && !initial {
-				continue
-			}
-			g = &group{painter: groups.NewPainter(f.o.Root, name)}
-			f.groups[name] = g
-			if !initial { // it was empty before, so its first rebalance has a known cause
-				empty, _ := g.painter.Paint(b.snapshot.Revision, nil, f.topics)
-				g.tracker.Step(c.from, c.from, empty)
-			}
-		}
-		keys = append(keys, zkkeys.SessionsOf(b.snapshot, f.o.Root, name)...)
-		p, _ := g.painter.Paint(b.snapshot.Revision, keys, f.topics) // the doctor reports unreadable keys
-		report(g.advance(c, p))
+	if b.snapshot.Revision > 0 {
+		f.waiting.snapshot = b.snapshot
 	}
+	for name, c := range b.groups {
+		all := f.waiting.changed(name, c.from)
+		all.include(c.to)
+		all.owners, all.initial = append(all.owners, c.owners...), all.initial || initial
+	}
+	for name, c := range f.waiting.groups {
+		if f.lanes.Free(name) {
+			delete(f.waiting.groups, name)
+			f.evaluateGroup(name, c, report)
+		}
+	}
+}
+
+// evaluateGroup leaves the group to its lane, which owns it while it is busy.
+func (f *Follower) evaluateGroup(name string, c *changes, report func(Update)) {
+	s, topics, g := f.waiting.snapshot, f.topics, f.groups[name]
+	keys, wasEmpty := s.WithPrefix(picturePrefixes(f.o.Root.Group(name))...), g == nil && !c.initial
+	if wasEmpty && len(keys) == 0 {
+		return
+	}
+	if g == nil {
+		g = &group{painter: groups.NewPainter(f.o.Root, name)}
+		f.groups[name] = g
+	}
+	keys = append(keys, zkkeys.SessionsOf(s, f.o.Root, name)...)
+	var u Update
+	f.lanes.Run(name, func() {
+		if wasEmpty { // so that its first rebalance has a known cause
+			empty, _ := g.painter.Paint(s.Revision, nil, topics)
+			g.tracker.Step(c.from, c.from, empty)
+		}
+		p, _ := g.painter.Paint(s.Revision, keys, topics) // the doctor reports unreadable keys
+		u = g.advance(c, p)
+	}, func() { report(u) })
 }
 
 // advance gives the tracker the changes and the Picture that they led to.
@@ -322,7 +378,7 @@ func (g *group) complete(u Update) Update {
 
 func (f *Follower) forgetEmpty(now time.Time, report func(Update)) {
 	for name, g := range f.groups {
-		if name != f.o.Group && !g.emptied.IsZero() && now.Sub(g.emptied) > ForgetAfter {
+		if name != f.o.Group && !f.lanes.Busy(name) && !g.emptied.IsZero() && now.Sub(g.emptied) > ForgetAfter {
 			delete(f.groups, name)
 			report(g.complete(Update{At: now, Forgotten: true}))
 		}

@@ -22,6 +22,8 @@ type Description struct {
 	Refusal    *string  `json:"refusal"`  // why it cannot divide the group; nil if it can
 	Members    []Member `json:"members"`  // nil if State is unknown
 	Partitions []Row    `json:"partitions"`
+	// TooCostly says why nobody is shown as due a partition, if a limit is the reason.
+	TooCostly *string `json:"too_costly,omitempty"`
 	// Waiting names the subscribed topics that do not exist, and the patterns that match none.
 	Waiting []string `json:"waiting"`
 	// TopicError says why the group's offsets in the topic are unknown; nil if they are not.
@@ -32,7 +34,7 @@ type Description struct {
 	Consumer *Consumer `json:"consumer,omitempty"`
 	// Warnings names the registered consumers of a classic or consumer group, and its members whose
 	// subscription or assignment cannot be read. In a registry group it names clients that
-	// cannot share it.
+	// cannot share it, and repeats TooCostly.
 	Warnings []string `json:"warnings,omitempty"`
 
 	LastMove *GroupMove `json:"last_move"` // without its handovers
@@ -262,7 +264,10 @@ func (d *describer) readRegistered(g *groupkeys.Group, topics map[string]bool) *
 	if err := d.picture.Refusal; err != nil {
 		out.Refusal = new(err.Error())
 	}
-	for _, m := range g.Missing(topics) {
+	if err := d.picture.TooCostly; err != nil {
+		out.TooCostly, out.Warnings = new(err.Error()), append(out.Warnings, "The group is "+err.Error())
+	}
+	for _, m := range g.Missing(topics, d.picture.Snapshot.Members) {
 		out.Waiting = append(out.Waiting, m.Text)
 	}
 	return out

@@ -88,6 +88,7 @@ func (f *Facts) Adopt(observed *Facts) {
 	if observed == nil {
 		return
 	}
+	seen := f.Troubles
 	f.Progress, f.Troubles = observed.Progress, observed.Troubles
 	// What this look contradicts is outdated. A broker that has not answered contradicts nothing.
 	f.Stalls = slices.DeleteFunc(slices.Clone(f.Stalls), func(s Stall) bool { return f.hasNoLagIn(s.Topic) })
@@ -95,6 +96,11 @@ func (f *Facts) Adopt(observed *Facts) {
 	f.Troubles = slices.DeleteFunc(slices.Clone(f.Troubles), func(t Trouble) bool {
 		return t.Kind == TroubleStalled && len(f.Stalls) == 0 || noLag && (t.Kind == TroubleNoMembers || t.Kind == TroubleFallingBehind)
 	})
+	for _, t := range seen {
+		if !slices.ContainsFunc(f.Troubles, func(o Trouble) bool { return o.Kind == t.Kind }) {
+			f.Troubles = append(f.Troubles, t)
+		}
+	}
 	switch {
 	case f.caughtUp():
 		f.Trend = TrendCaughtUp
@@ -175,6 +181,7 @@ const (
 	TroublePastEnd       TroubleKind = "past_end"
 	TroubleMissingTopic  TroubleKind = "missing_topic"
 	TroubleFallingBehind TroubleKind = "falling_behind"
+	TroubleTooCostly     TroubleKind = "too_costly"
 )
 
 // Observation is what an Observer knows at one time. It is immutable. A group whose facts

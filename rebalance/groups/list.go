@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/muster-io/muster/internal/classicgroup"
 	"github.com/muster-io/muster/internal/zkkeys"
@@ -117,7 +118,11 @@ func Survey(ctx context.Context, st registry.Store, root registry.Root, ends Log
 	list := make([]Surveyed, len(described))
 	for i, d := range described {
 		d.setEnds(index, logEnds)
-		list[i] = Surveyed{found[d.Group].Overview, d.Facts()}
+		f := d.Facts()
+		if what, why := findTooCostly(f); what != "" { // it qualifies the state, so it cannot wait for an Observer
+			f.Troubles = append(f.Troubles, Trouble{TroubleTooCostly, what, why, time.Now()})
+		}
+		list[i] = Surveyed{found[d.Group].Overview, f}
 	}
 	return list, bad, nil
 }

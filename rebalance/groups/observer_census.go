@@ -65,6 +65,7 @@ type observed struct {
 	partitions int
 	listed     bool // by its coordinator
 	joined     bool // with a protocol type
+	reading    bool // its keys are being read; a change meanwhile puts it into changed again
 	urgent     bool // it has changed since its last poll
 
 	classic groupapi.Classic
@@ -85,7 +86,7 @@ func (c *census) setCluster(brokers map[int32]registry.BrokerRecord, topics *top
 	differ, deleted := c.topics.differences(topics), c.topics.deletedIn(topics)
 	c.brokers, c.topics = brokers, topics
 	for name, g := range c.groups {
-		if len(differ) > 0 && g.layout != nil && g.layout.uses(differ) {
+		if len(differ) > 0 && (g.reading || g.layout != nil && g.layout.uses(differ)) {
 			c.changed[name] = g
 		}
 		if len(deleted) > 0 && g.facts != nil && g.facts.Description.hasRows(deleted) {
@@ -114,8 +115,25 @@ func (d *Description) hasRows(topics map[string]bool) bool {
 	return slices.ContainsFunc(d.Partitions, func(r Row) bool { return topics[r.Topic] })
 }
 
-func (c *census) setLayout(now time.Time, g *observed, l *layout, hasKeys bool) {
+// beginRead notes that a group is being read. endRead follows.
+func (c *census) beginRead(g *observed) {
 	delete(c.changed, g.name)
+	g.reading = true
+}
+
+// outdated reports whether another layout of the group is to come.
+func (c *census) outdated(g *observed) bool { return g.reading || c.changed[g.name] != nil }
+
+// endRead takes in the layout of a group, which is nil if the read has failed.
+func (c *census) endRead(now time.Time, g *observed, l *layout, hasKeys bool) {
+	g.reading = false
+	if c.groups[g.name] != g {
+		return
+	}
+	if l == nil {
+		c.changed[g.name] = g
+		return
+	}
 	l.moves = slices.Clone(l.moves[max(len(l.moves)-keptMoves, 0):])
 	if g.layout != nil {
 		l.dateMoves(now, g.layout.moves)
@@ -203,7 +221,7 @@ func (c *census) apply(now time.Time, p *poll) {
 			g.classic, c.changed[g.name] = answer.classic, g
 		}
 		g.last, g.ends, answer.layout = answer, p.ends, nil
-		if g.facts != nil || c.changed[g.name] == nil {
+		if g.facts != nil || !c.outdated(g) {
 			c.judge(now, g, true)
 		}
 	}
@@ -246,7 +264,7 @@ func sameClassic(a, b groupapi.Classic) bool {
 
 // judge renews the facts of a group, after a poll or else after a change of its layout.
 func (c *census) judge(now time.Time, g *observed, polled bool) {
-	if !g.hasKeys && !g.listed && g.layout.Kind == KindRegistry && len(g.last.inTopic) == 0 && c.changed[g.name] == nil {
+	if !g.hasKeys && !g.listed && g.layout.Kind == KindRegistry && len(g.last.inTopic) == 0 && !c.outdated(g) {
 		c.drop(g)
 		return
 	}

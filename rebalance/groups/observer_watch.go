@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/contain"
+	"github.com/muster-io/muster/internal/lanes"
 	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )
@@ -16,6 +17,8 @@ import (
 const (
 	// registryLimit bounds a call to the registry, so that subscribers soon learn of an outage.
 	registryLimit = 3 * time.Second
+	// groupLimit bounds the read of one group, which may be large and holds up no other.
+	groupLimit = 30 * time.Second
 	// listLimit bounds a list of all keys.
 	listLimit = 2 * time.Minute
 	// readSlice is how long the watcher reads groups before it publishes what it has.
@@ -38,6 +41,9 @@ type watcher struct {
 	census       *census
 	poller       poller
 	followed     sync.Map // keys are the escaped names of the followed groups
+
+	lanes   *lanes.Lanes // of one run
+	readErr error        // of a group, not reported yet
 
 	heard    time.Time // from the registry
 	readAt   time.Time // when it last finished reading groups
@@ -81,6 +87,8 @@ func (w *watcher) keeper() func(key string) bool {
 func (w *watcher) run(ctx context.Context) error {
 	var work contain.Group
 	defer work.Wait()
+	w.lanes = lanes.New(maxReadPause)
+	defer w.lanes.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	keep := w.keeper()
@@ -117,6 +125,9 @@ func (w *watcher) run(ctx context.Context) error {
 		case p := <-polled:
 			work.Wait() // resumes its panic
 			w.census.apply(time.Now(), p)
+		case finish := <-w.lanes.Done():
+			finish()
+			w.readAt = time.Time{} // others may have waited for its lane
 		case <-w.out.wake:
 		case <-timer.C:
 		}
@@ -127,13 +138,7 @@ func (w *watcher) run(ctx context.Context) error {
 		err := w.read(ctx, len(wanted) > 0)
 		p, next := w.census.plan(time.Now(), wanted)
 		if p != nil {
-			work.Go(func() {
-				defer func() { polled <- p }()
-				if p.all && p.crowded { // deletions of groups that are not followed go unnoticed
-					p.names, _, _ = w.listNames(ctx)
-				}
-				w.poller.run(ctx, p)
-			})
+			work.Go(func() { w.poll(ctx, p, polled) })
 		}
 		if err != nil {
 			w.fail(err)
@@ -145,6 +150,15 @@ func (w *watcher) run(ctx context.Context) error {
 		}
 		timer.Reset(time.Until(next))
 	}
+}
+
+// poll answers p, and then sends it, even after a panic.
+func (w *watcher) poll(ctx context.Context, p *poll, to chan<- *poll) {
+	defer func() { to <- p }()
+	if p.all && p.crowded { // deletions of groups that are not followed go unnoticed
+		p.names, _, _ = w.listNames(ctx)
+	}
+	w.poller.run(ctx, p)
 }
 
 var errWatchEnded = errors.New("the watch has ended")
@@ -215,23 +229,20 @@ func (w *watcher) readCluster(s registry.Snapshot) {
 // read reads the groups that have changed, if it is time to. For subscribers it also makes
 // sure that the registry still answers.
 func (w *watcher) read(ctx context.Context, subscribed bool) error {
-	ctx, cancel := context.WithTimeout(ctx, registryLimit)
-	defer cancel()
 	began, patience := time.Now(), idlePoll
 	if subscribed {
 		patience = heartbeat / 2
 	}
-	if len(w.census.changed) > 0 && !began.Before(w.nextRead(subscribed)) {
-		err := w.readChanged(ctx, began)
-		if err != nil || len(w.census.changed) == 0 {
-			w.readAt, w.readTook = time.Now(), time.Since(began)
-		}
-		if err != nil {
-			return err
-		}
-		w.heard = began
+	if len(w.census.changed) > 0 && !began.Before(w.nextRead(subscribed)) && w.readChanged(ctx, began) {
+		w.readAt, w.readTook = time.Now(), time.Since(began)
+	}
+	if err := w.readErr; err != nil {
+		w.readErr, w.readAt = nil, time.Now()
+		return err
 	}
 	if began.Sub(w.heard) >= patience {
+		ctx, cancel := context.WithTimeout(ctx, registryLimit)
+		defer cancel()
 		if _, _, err := registry.GetKey(ctx, w.store, w.root.ClusterID()); err != nil {
 			return fmt.Errorf("read the registry: %w", err)
 		}
@@ -247,20 +258,39 @@ func (w *watcher) nextRead(subscribed bool) time.Time {
 	return w.readAt.Add(min(max(readRatio*w.readTook, minReadPause), maxReadPause))
 }
 
-func (w *watcher) readChanged(ctx context.Context, began time.Time) error {
+// readChanged reads the changed groups that need not wait for a lane, and reports whether it
+// has come to all of them.
+func (w *watcher) readChanged(ctx context.Context, began time.Time) bool {
 	for name, g := range w.census.changed {
-		if !w.census.admit(g) {
-			continue
+		if w.readErr != nil || time.Since(began) > readSlice {
+			return false
 		}
-		keys, revision, err := readKeys(ctx, w.store, w.root, name)
-		if err != nil {
-			return fmt.Errorf("read group %s: %w", name, err)
-		}
-		l, _ := layOut(w.root, name, revision, keys, w.census.topics, g.classic) // the doctor reports unreadable records
-		w.census.setLayout(time.Now(), g, l, len(keys) > 0)
-		if time.Since(began) > readSlice {
-			break
+		if w.lanes.Free(name) && w.census.admit(g) {
+			w.readGroup(ctx, g)
 		}
 	}
-	return nil
+	return true
+}
+
+func (w *watcher) readGroup(ctx context.Context, g *observed) {
+	w.census.beginRead(g)
+	began, topics, classic := time.Now(), w.census.topics, g.classic
+	var l *layout
+	var keys []registry.KV
+	var err error
+	w.lanes.Run(g.name, func() {
+		ctx, cancel := context.WithTimeout(ctx, groupLimit)
+		defer cancel()
+		var revision int64
+		if keys, revision, err = readKeys(ctx, w.store, w.root, g.name); err == nil {
+			l, _ = layOut(w.root, g.name, revision, keys, topics, classic) // the doctor reports unreadable records
+		}
+	}, func() {
+		if err != nil {
+			w.readErr = fmt.Errorf("read group %s: %w", g.name, err)
+		} else if began.After(w.heard) {
+			w.heard = began
+		}
+		w.census.endRead(time.Now(), g, l, len(keys) > 0)
+	})
 }

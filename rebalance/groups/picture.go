@@ -2,9 +2,11 @@ package groups
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/muster-io/muster/internal/groupkeys"
 	"github.com/muster-io/muster/rebalance"
@@ -19,10 +21,13 @@ type Picture struct {
 	Snapshot rebalance.Snapshot
 	Members  map[string]Registration // by consumer id
 	Owners   map[registry.Partition]Owner
-	// Due is what the strategy says; nil without members, if Refusal is set, or if ZooKeeper
-	// members divide by their own rule.
+	// Due is what the strategy says; nil without members, if Refusal or TooCostly is set, or if
+	// ZooKeeper members divide by their own rule.
 	Due     *rebalance.Assignment
 	Refusal error // why the group cannot be divided
+	// TooCostly is a rebalance.ErrTooCostly if the group is beyond a limit. Any registered owner
+	// then counts as right, and filters may be shown without their topics.
+	TooCostly error
 
 	clients  map[string]string // of ZooKeeper members
 	inferred string            // their strategy, unless it is what the registrations say
@@ -69,8 +74,7 @@ func (pr *Painter) Paint(revision int64, keys, topics []registry.KV) (*Picture, 
 
 func (pr *Painter) paint(revision int64, g *groupkeys.Group, topics []registry.KV) (*Picture, []error) {
 	p := &Picture{Group: pr.group, Revision: revision, Members: map[string]Registration{}, Owners: map[registry.Partition]Owner{}}
-	s, bad := pr.reader.Read(revision, registrations(g), topics, g.Target)
-	p.Snapshot, p.clients = s, g.Clients
+	p.clients = g.Clients
 	for id, k := range g.Members {
 		if k.Err == nil && k.Lease != 0 && !g.Registering(id) { // the reader reports the others
 			p.Members[id] = Registration{k.Record, k.Lease}
@@ -83,15 +87,59 @@ func (pr *Painter) paint(revision int64, g *groupkeys.Group, topics []registry.K
 		}
 		p.Owners[k.Partition] = o
 	}
-	if len(s.Members) > 0 {
-		if p.Due, p.Refusal = rebalance.Assign(s); p.Refusal != nil {
-			p.Due = nil
+	bad := pr.readSnapshot(p, g, topics)
+	if len(p.Snapshot.Members) > 0 && p.TooCostly == nil {
+		if p.Due, p.Refusal = rebalance.AssignWithinLimits(p.Snapshot); errors.Is(p.Refusal, rebalance.ErrTooCostly) {
+			p.TooCostly, p.Refusal = p.Refusal, nil
 		}
 	}
 	pr.inferStrategy(p, g, topics)
 	pr.painted = true
 	return p, append(bad, g.Errors(g.Paths.Owners())...)
 }
+
+// readSnapshot sets the Snapshot of p. If the filters are too costly, they subscribe to nothing in it.
+func (pr *Painter) readSnapshot(p *Picture, g *groupkeys.Group, topics []registry.KV) (bad []error) {
+	var filtered []registry.ConsumerRecord
+	for _, m := range p.Members {
+		if m.Pattern != registry.PatternStatic {
+			filtered = append(filtered, m.ConsumerRecord)
+		}
+	}
+	if len(filtered) > 0 {
+		p.TooCostly = rebalance.CheckFilters(filtered, countTopics(pr.root, topics))
+	}
+	ids := slices.Clone(registrations(g))
+	if p.TooCostly == nil {
+		if p.Snapshot, bad, p.TooCostly = pr.reader.ReadInTime(p.Revision, ids, topics, g.Target); p.TooCostly == nil {
+			return bad
+		}
+	}
+	for i, kv := range ids {
+		id, _ := g.Paths.ParseID(kv.Key)
+		if m, ok := p.Members[id]; ok && m.Pattern != registry.PatternStatic {
+			m.Pattern, m.Subscription = registry.PatternStatic, map[string]int32{}
+			ids[i] = groupkeys.WithRecord(kv, m.ConsumerRecord)
+		}
+	}
+	pr.reader = rebalance.NewReader(pr.root, g.Paths, "")
+	p.Snapshot, bad = rebalance.NewReader(pr.root, g.Paths, "").Read(p.Revision, ids, topics, g.Target)
+	return bad
+}
+
+// countTopics leaves out the keys below topics.
+func countTopics(root registry.Root, kvs []registry.KV) (n int) {
+	prefix := root.Topics()
+	for i := range kvs {
+		if !strings.Contains(strings.TrimPrefix(kvs[i].Key, prefix), "/") {
+			n++
+		}
+	}
+	return n
+}
+
+// anyOwner reports whether it is unknown who is due what, so that any registered owner is right.
+func (p *Picture) anyOwner() bool { return p.inferred == strategyOfClient || p.TooCostly != nil }
 
 func (p *Picture) registered(id string) bool { _, ok := p.Members[id]; return ok }
 
@@ -177,7 +225,7 @@ func (p *Picture) Place(partition registry.Partition) Place {
 		pl.Standing, pl.Why = StandingOwnerless, undivided
 	case pl.Owner == nil && pl.Due != "":
 		pl.Standing, pl.Why = StandingOwnerless, pl.Due+" is due it and has not claimed it"
-	case pl.Owner == nil && p.inferred == strategyOfClient && p.subscribed(partition):
+	case pl.Owner == nil && p.anyOwner() && p.subscribed(partition):
 		pl.Standing, pl.Why = StandingOwnerless, "no member has claimed it"
 	case pl.Owner == nil:
 	case p.Refusal != nil && pl.Owner.Member != "":
@@ -191,7 +239,8 @@ func (p *Picture) Place(partition registry.Partition) Place {
 }
 
 func (p *Picture) subscribed(partition registry.Partition) bool {
-	return slices.Contains(p.Snapshot.Topology[partition.Topic], partition)
+	list, n := p.Snapshot.Topology[partition.Topic], int(partition.Number)
+	return n >= 0 && n < len(list) && list[n] == partition || slices.Contains(list, partition) // numbers are nearly always dense
 }
 
 // wrong tells what is wrong with the owner of a partition.
@@ -200,7 +249,7 @@ func (p *Picture) wrong(pl Place) string {
 	waits := "nobody is due it; "
 	if pl.Due != "" {
 		waits = pl.Due + " waits for it; "
-	} else if p.inferred == strategyOfClient {
+	} else if p.anyOwner() {
 		waits = ""
 	}
 	switch {
@@ -210,7 +259,7 @@ func (p *Picture) wrong(pl Place) string {
 		return waits + "its owner key stands under another lease than the registration of " + o.Member
 	case o.Token < p.Snapshot.Incarnations[pl.Topic]:
 		return waits + "its owner key is older than the topic, and so worth nothing"
-	case p.inferred == strategyOfClient:
+	case p.anyOwner():
 	// The JVM consumer does not register whether its filter includes internal topics.
 	case pl.Due == "" && p.clients[o.Member] != "" && registry.InternalTopic(pl.Topic):
 	case pl.Due == "":
@@ -247,6 +296,9 @@ func (p *Picture) Unfit() []string {
 	say := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
 	if p.Refusal != nil {
 		say("Consumer group %s cannot be divided: %v", p.Group, p.Refusal)
+	}
+	if p.TooCostly != nil {
+		say("Consumer group %s is %v", p.Group, p.TooCostly)
 	}
 	owned := map[string]bool{}
 	for partition := range p.Owners {

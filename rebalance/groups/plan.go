@@ -88,6 +88,9 @@ func MakePlan(ctx context.Context, st registry.Store, root registry.Root, group 
 
 // Plan is what a change would move.
 func (p *Picture) Plan(c Change) (*Plan, error) {
+	if p.TooCostly != nil {
+		return nil, p.TooCostly
+	}
 	s, gone, err := p.supposed(c)
 	if err != nil {
 		return nil, err
@@ -97,7 +100,9 @@ func (p *Picture) Plan(c Change) (*Plan, error) {
 	if len(s.Members) > 0 {
 		strategy := rebalance.Agree(s.Members)
 		plan.Strategy = &strategy
-		if after, err = rebalance.Assign(s); err != nil {
+		if after, err = rebalance.AssignWithinLimits(s); errors.Is(err, rebalance.ErrTooCostly) {
+			return nil, err
+		} else if err != nil {
 			text := err.Error()
 			plan.Refusal, after = &text, nil
 		}

@@ -35,6 +35,7 @@ func symptoms() []symptom {
 		{TroublePastEnd, 10 * time.Second, findPastEnd},
 		{TroubleMissingTopic, 0, findMissingTopic},
 		{TroubleFallingBehind, time.Minute, findFallingBehind},
+		{TroubleTooCostly, 10 * time.Second, findTooCostly},
 	}
 }
 
@@ -166,6 +167,14 @@ func findFallingBehind(f *Facts) (what, why string) {
 		return "", ""
 	}
 	return "is falling behind", "records arrive faster than it commits them; " + lagText(*f.Lag)
+}
+
+func findTooCostly(f *Facts) (what, why string) {
+	if f.Description.TooCostly == nil {
+		return "", ""
+	}
+	what, why, _ = strings.Cut(*f.Description.TooCostly, ": ")
+	return "is " + what, why
 }
 
 // lagText separates the thousands of a lag, which is not negative.

@@ -56,7 +56,7 @@ func (pr *Painter) verdict(revision int64, keys, topics []registry.KV, c groupap
 	var missing []groupkeys.Missing
 	switch {
 	case !classicgroup.ReadTraces(pr.root, keys).IsClassic(c):
-		v.Members, v.Strategy, missing = len(p.Snapshot.Members), unlessZero(p.Strategy()), g.Missing(topicNames(pr.root, topics))
+		v.Members, v.Strategy, missing = len(p.Snapshot.Members), unlessZero(p.Strategy()), g.Missing(topicNames(pr.root, topics), p.Snapshot.Members)
 		if v.Strategy != nil {
 			v.Reasons = append(append(v.Reasons, incompatible(g)...), p.Unfit()...)
 		}

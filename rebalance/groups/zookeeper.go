@@ -22,6 +22,9 @@ const strategyOfClient = "client-defined"
 
 var errClientPlan = errors.New("its members divide the partitions by their client's own rule: Muster cannot predict what would move")
 
+// maxSessionReads is how many sessions readKeys reads one by one. For more it lists them all.
+const maxSessionReads = 32
+
 // readKeys lists a group's keys and the sessions of its ZooKeeper members. If it has no keys,
 // it returns the group's directories, which show that it exists.
 func readKeys(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.KV, int64, error) {
@@ -34,13 +37,20 @@ func readKeys(ctx context.Context, st registry.Store, root registry.Root, group 
 	if dir := zkkeys.Node(root, paths.Prefix()); len(keys) == 0 {
 		more = []registry.RangeRequest{{Key: strings.TrimSuffix(dir, "/")}, {Key: dir, Prefix: true, Limit: 1}}
 	}
+	leases := map[registry.LeaseID]bool{}
 	for _, kv := range keys {
 		if kv.Lease == 0 || !strings.HasPrefix(kv.Key, paths.IDs()) {
 			continue
 		}
 		if rec, _ := registry.ParseConsumer(kv); len(rec.Strategy) == 0 { // Muster's members state one
-			more = append(more, registry.RangeRequest{Key: zkkeys.Session(root, kv.Lease)})
+			leases[kv.Lease] = true
 		}
+	}
+	for lease := range leases {
+		more = append(more, registry.RangeRequest{Key: zkkeys.Session(root, lease)})
+	}
+	if len(leases) > maxSessionReads {
+		more = []registry.RangeRequest{{Key: zkkeys.SessionPrefix(root), Prefix: true}}
 	}
 	for _, r := range more {
 		r.Revision = revision

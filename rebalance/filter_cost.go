@@ -1,0 +1,118 @@
+package rebalance
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// The limits of what the filters of one group may cost those who only look at it.
+const (
+	// maxFilterSize is for all different filters together, as filterSize counts. It bounds
+	// the time to compile them, and their memory.
+	maxFilterSize = 200_000
+	// maxFilterTopics is for topics times the different pairs of filter and number of streams.
+	maxFilterTopics = 1_000_000
+	// maxFilterTime is for all matches of one look. The cost of a match cannot be told in advance.
+	maxFilterTime = 250 * time.Millisecond
+	// doubtfulMatch is the time beyond which a match may have been interrupted, and is measured again.
+	doubtfulMatch = time.Millisecond
+)
+
+// CheckFilters returns an ErrTooCostly if the filters of a group's registrations are too large,
+// or too many for that number of topics. It compiles none.
+func CheckFilters(records []registry.ConsumerRecord, topics int) error {
+	type expanded struct {
+		filterID
+		streams int32
+	}
+	filters, expansions, size := map[filterID]bool{}, map[expanded]bool{}, 0
+	for _, rec := range records {
+		if !hasFilter(rec) {
+			continue
+		}
+		for text, streams := range rec.Subscription {
+			id := filterID{rec.Pattern, text, rec.ExcludesInternal()}
+			if !filters[id] {
+				size += filterSize(text)
+			}
+			filters[id], expansions[expanded{id, streams}] = true, true
+		}
+		if size > maxFilterSize {
+			return fmt.Errorf("%w: its filters have more than %d characters, with their repetitions written out", ErrTooCostly, maxFilterSize)
+		}
+	}
+	if len(expansions)*topics > maxFilterTopics {
+		return fmt.Errorf("%w: %d different filters or numbers of streams times %d topics are more than %d", ErrTooCostly, len(expansions), topics, maxFilterTopics)
+	}
+	return nil
+}
+
+func hasFilter(rec registry.ConsumerRecord) bool {
+	return (rec.Pattern == registry.PatternWhiteList || rec.Pattern == registry.PatternBlackList) && len(rec.Subscription) == 1
+}
+
+// filterSize returns the length of a filter, or about that with its counted repetitions written
+// out if that is more. It stops counting just above maxFilterSize.
+func filterSize(text string) int {
+	translated, _, err := javaRegexp(filterRegex(text))
+	if err != nil {
+		return min(len(text), maxRegexp)
+	}
+	sizes, closed := []int64{0}, int64(0) // of the open groups, and of the last closed one
+	for _, token := range translationToken.FindAllString(translated, -1) {
+		size := int64(1)
+		switch token[0] {
+		case '(':
+			sizes = append(sizes, 0)
+			continue
+		case ')':
+			closed, sizes = max(sizes[len(sizes)-1], 1), sizes[:len(sizes)-1]
+			size = closed
+		case '{':
+			n, _ := strconv.ParseInt(strings.Trim(token, "{}"), 10, 32) // javaRegexp has checked it
+			size = closed * max(n-1, 0)
+		}
+		sizes[len(sizes)-1] = min(sizes[len(sizes)-1]+size, maxFilterSize+1)
+	}
+	return max(int(sizes[0]), len(text))
+}
+
+// translationToken matches one part of what javaRegexp returns. There no bracket is literal, and
+// a count always follows a group.
+var translationToken = regexp.MustCompile(`\(\?:|\[[^]]*]|\{\d+}|\\x..|.`)
+
+// ReadInTime is like Read for those who only look at a group. It returns an ErrTooCostly if the
+// filters take too long to match, and the Reader is then of no more use.
+func (r *Reader) ReadInTime(revision int64, ids, topics []registry.KV, target *registry.KV) (Snapshot, []error, error) {
+	var spent time.Duration
+	var tooCostly error
+	r.allows = func(f *Filter, topic string) (allowed bool, err error) {
+		if tooCostly != nil {
+			return false, tooCostly
+		}
+		timed := func() time.Duration {
+			began := time.Now()
+			allowed, err = f.allows(topic, f.matchOnce)
+			return time.Since(began)
+		}
+		took := timed()
+		if took > doubtfulMatch {
+			took = min(took, timed())
+		}
+		if spent += took; spent > maxFilterTime || err != nil {
+			tooCostly = fmt.Errorf("%w: its filters, such as %.80s, take longer than %v for all topics, or %v for one", ErrTooCostly, f.text, maxFilterTime, matchTimeout)
+		}
+		return allowed, tooCostly
+	}
+	defer func() { r.allows = (*Filter).Allows }()
+	s, bad := r.Read(revision, ids, topics, target)
+	if tooCostly != nil {
+		return Snapshot{}, nil, tooCostly
+	}
+	return s, bad, nil
+}
