@@ -102,9 +102,7 @@ func (m *model) check(p Probes) []Finding {
 	for topic, kv := range m.deletions {
 		c.deletion(topic, kv)
 	}
-	for name, g := range m.groups {
-		c.checkGroup(name, g)
-	}
+	c.checkGroups()
 	c.checkClassicGroups()
 	c.checkStalls()
 	list := append(m.found, c.found...)

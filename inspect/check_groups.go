@@ -6,14 +6,33 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/lanes"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
-func (c *checker) checkGroup(name string, g *groupkeys.Group) {
+// checkGroups paints several groups at a time, which only reads, and checks one at a time.
+func (c *checker) checkGroups() {
+	var mu sync.Mutex
+	names := slices.Collect(maps.Keys(c.groups))
+	lanes.Each(len(names), func(i int) {
+		g := c.groups[names[i]]
+		var p *groups.Picture
+		if len(g.Members) > 0 {
+			p = c.paint(names[i], g)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		c.checkGroup(names[i], g, p)
+	})
+}
+
+// checkGroup takes the Picture of the group, or nil if it has no members.
+func (c *checker) checkGroup(name string, g *groupkeys.Group, p *groups.Picture) {
 	for id, m := range g.Members {
 		if m.Lease == 0 {
 			f := c.find(CodeMemberWithoutLease, m.KV, "the registration of "+id+" has no lease")
@@ -26,8 +45,8 @@ func (c *checker) checkGroup(name string, g *groupkeys.Group) {
 	for _, o := range g.Offsets {
 		c.checkOffset(g, o)
 	}
-	if len(g.Members) > 0 {
-		c.checkMembers(g, c.paint(name, g))
+	if p != nil {
+		c.checkMembers(g, p)
 	}
 	c.checkStores(name, g)
 	c.checkIntruders(g)

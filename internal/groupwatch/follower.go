@@ -298,10 +298,11 @@ func (f *Follower) tick(now time.Time, report func(Update)) {
 
 // evaluatePending returns the pause until the next batch.
 func (f *Follower) evaluatePending(report func(Update)) time.Duration {
-	began := time.Now()
+	began, waited := time.Now(), f.lanes.Waited()
 	f.evaluate(f.take(), false, report)
 	f.forgetEmpty(began, report)
-	return max(f.o.MinPause, pauseRatio*time.Since(began))
+	took := time.Since(began) - (f.lanes.Waited() - waited) // a slow group has a pause of its own
+	return max(f.o.MinPause, pauseRatio*took)
 }
 
 // evaluate reports an Update for each group that the batch affects, now or when its lane is free.

@@ -5,6 +5,7 @@ package lanes
 import (
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/internal/contain"
@@ -31,6 +32,7 @@ type Lanes struct {
 	busy     map[string]bool
 	slow     map[string]time.Time // until when each rests
 	slowBusy bool
+	waited   time.Duration
 }
 
 // New returns Lanes in which a group rests for maxRest at most. The caller must Close them.
@@ -71,10 +73,14 @@ func (l *Lanes) Run(group string, work, finish func()) {
 		case finish := <-l.done:
 			finish()
 		case <-late:
+			l.waited += Patience
 			return
 		}
 	}
 }
+
+// Waited returns how long Run has waited for work that it then left behind, in all.
+func (l *Lanes) Waited() time.Duration { return l.waited }
 
 func (l *Lanes) release(group string, took time.Duration) {
 	delete(l.busy, group)
@@ -90,3 +96,18 @@ func (l *Lanes) Done() <-chan func() { return l.done }
 
 // Close waits for the work under way, and drops its results.
 func (l *Lanes) Close() { l.work.Wait() }
+
+// Each calls work for the numbers below n, a few at a time, so that slow groups do not add up
+// for those who look once.
+func Each(n int, work func(i int)) {
+	var next atomic.Int64
+	var workers contain.Group
+	for range min(n, maxAside) {
+		workers.Go(func() {
+			for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
+				work(i)
+			}
+		})
+	}
+	workers.Wait()
+}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/lanes"
 	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -105,14 +106,13 @@ func Survey(ctx context.Context, st registry.Store, root registry.Root, ends Log
 		return nil, nil, fmt.Errorf("list ZooKeeper sessions: %w", err)
 	}
 	index, sessions := indexTopics(root, topics, nil), zkkeys.FindSessions(root, kvs)
-	var described []*Description
+	names, described := slices.Sorted(maps.Keys(found)), make([]*Description, len(found))
+	lanes.Each(len(names), func(i int) { described[i] = found[names[i]].describe(root, revision, index, sessions) })
 	logs := map[registry.Partition]bool{}
-	for _, name := range slices.Sorted(maps.Keys(found)) {
-		d := found[name].describe(root, revision, index, sessions)
+	for _, d := range described {
 		for _, p := range d.withLogs() {
 			logs[p] = true
 		}
-		described = append(described, d)
 	}
 	logEnds := ends.ask(ctx, slices.Collect(maps.Keys(logs)))
 	list := make([]Surveyed, len(described))
