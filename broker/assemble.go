@@ -77,7 +77,10 @@ func (d *Daemon) assemble() {
 func (d *Daemon) newWireServer() *wire.Server {
 	cfg := &d.cfg
 	_, connections, _ := shareOpenFiles(openFileLimit())
-	srv := wire.New(wire.Options{Logger: d.log, Hooks: d.metrics.Wire.Hooks(), MaxConnections: connections,
+	hooks := d.metrics.Wire.Hooks()
+	count := hooks.OnConnect
+	hooks.OnConnect = func(remote string) { count(remote); d.offsets.Connected() }
+	srv := wire.New(wire.Options{Logger: d.log, Hooks: hooks, MaxConnections: connections,
 		MaxRequestMemory: requestMemory(debug.SetMemoryLimit(-1))}) // -1 only reads the limit
 	topics := &admin.Service{
 		DefaultPartitions: cfg.NumPartitions, TopicDefaults: cfg.TopicConfig,

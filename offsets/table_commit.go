@@ -152,6 +152,12 @@ func (t *Table) decide(req *CommitRequest, p *CommitPartition) Code {
 	return CodeNone
 }
 
+// Replaces returns the offset that a partition of a commit would replace, or None. It returns
+// false if Commit would refuse the partition.
+func (t *Table) Replaces(req *CommitRequest, p *CommitPartition) (int64, bool) {
+	return t.newest(req.Group, p.Topic, p.TopicID, p.Partition), t.decide(req, p) == CodeNone
+}
+
 // newest is the offset that stands there, committed or not; None if there is none, or it
 // is that of another topic.
 func (t *Table) newest(group, topic string, id uuid.UUID, partition int32) int64 {

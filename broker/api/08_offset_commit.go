@@ -37,6 +37,8 @@ import (
 // consumer group also takes an older epoch, for partitions that the member has had since. A
 // registry group with members refuses resets; see guardReset.
 //
+// A commit that may have been overtaken by one on a newer connection is refused; see Sender.
+//
 // Versions:
 //
 //	0    to the registry
@@ -72,7 +74,7 @@ type commitList struct {
 
 func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.OffsetCommitRequest)
-	c, err := h.listCommits(req)
+	c, err := h.listCommits(req, senderOf(r, req))
 	if err != nil {
 		return wire.Fail(fmt.Errorf("offset commit: %w", err))
 	}
@@ -82,6 +84,9 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 		err := wait(ctx)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
+		}
+		if onOldConnection(err, c.list) {
+			r.Outdated()
 		}
 		h.confirmCommits(ctx, req.Version, c.list)
 		return h.commitResponse(req, &c, err), nil
@@ -116,7 +121,7 @@ var errNoGroup = fmt.Errorf("%w: the group has no name for the registry", kerr.U
 
 // listCommits reads the partitions off a request, and refuses those that cannot be
 // stored. The error is about fences that are none.
-func (h *handlers) listCommits(req *kmsg.OffsetCommitRequest) (c commitList, err error) {
+func (h *handlers) listCommits(req *kmsg.OffsetCommitRequest, sender *Sender) (c commitList, err error) {
 	n := 0
 	for i := range req.Topics {
 		n += len(req.Topics[i].Partitions)
@@ -139,6 +144,7 @@ func (h *handlers) listCommits(req *kmsg.OffsetCommitRequest) (c commitList, err
 		for j := range in.Partitions {
 			part := &in.Partitions[j]
 			commit := h.oneCommit(req, ref, topic, part)
+			commit.Sender = sender
 			if req.Version >= offsetCommitFlexible && part.UnknownTags.Len() > 0 {
 				list, err := offsets.Fences(&part.UnknownTags, 1)
 				if err != nil {

@@ -82,6 +82,7 @@ type OffsetCommit struct {
 	Fence     offsets.Fence
 	Expects   bool // it is to replace exactly the offset Expected, offsets.None for none
 	Expected  int64
+	Sender    *Sender // the same for all of a request; nil for the daemon's own commits
 	Err       error
 }
 

@@ -51,6 +51,8 @@ var (
 	errStopped    = errors.New("the server stopped before the answer was ready")
 )
 
+var errOutdated = errors.New("the client must repeat a request on a new connection")
+
 // Request is what a Handler gets.
 type Request struct {
 	Body     kmsg.Request // its byte slices belong to the handler
@@ -69,6 +71,7 @@ type Request struct {
 	// with what it has.
 	Draining <-chan struct{}
 
+	conn          *conn // nil in Server.Do
 	correlationID int32
 	bytes         int
 	loan          loan
@@ -87,6 +90,16 @@ func (r *Request) Followed() <-chan struct{} {
 		r.followed = make(chan struct{})
 	}
 	return r.followed
+}
+
+// Outdated says that the request can succeed only on a new connection. The first time, the client
+// is left to reconnect by itself. The second time, the connection ends once the requests that have
+// been read are answered. Only an Answer may call it.
+func (r *Request) Outdated() {
+	if c := r.conn; c != nil && c.outdated.Swap(true) {
+		c.setReason(errOutdated)
+		c.drain()
+	}
 }
 
 // Reuse lets the memory of the frame, in which the byte slices of Body lie, be taken for
@@ -119,6 +132,7 @@ type conn struct {
 	window window
 
 	connected time.Time
+	outdated  atomic.Bool // see Request.Outdated
 
 	queue  chan pending // to the writer; nil while it dozes. Never full: window admits no more than its capacity
 	writer sync.WaitGroup
@@ -333,6 +347,7 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 		Connected:     c.connected,
 		Software:      c.software,
 		Draining:      c.srv.draining,
+		conn:          c,
 		correlationID: h.correlationID,
 		bytes:         size,
 		loan:          l,

@@ -14,6 +14,7 @@ import (
 	"bytes"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/registry"
@@ -39,6 +40,9 @@ type Lead struct {
 	State     []byte
 	Revision  int64  // of the state
 	Prefix    string // of the records
+
+	// Taken is a time before any client could learn of the lead. It is zero after a move from disk.
+	Taken time.Time
 }
 
 // Holds returns the condition that the lead still lasts.

@@ -151,6 +151,7 @@ func (l *Leaders) take(ctx context.Context, view *catalog.Coordination, states [
 			return 0, err
 		}
 		leads[i] = l.newLead(s.Partition, s.LeaderEpoch+1, value, 0)
+		leads[i].Taken = time.Now()
 		t.Then = append(t.Then, registry.Nested(registry.Txn{
 			If: []registry.Cond{registry.ModifiedAt(leads[i].StateKey, s.Revision)}, Then: []registry.Op{registry.Put(leads[i].StateKey, value, 0)}}))
 	}

@@ -102,6 +102,7 @@ func (s *simulation) run() {
 		}
 		s.groups = append(s.groups, rising, churning)
 		clients.Go(func() { s.follow(ctx, p) })
+		clients.Go(func() { s.commitLate(ctx, s.groupIn(p, 2)) })
 	}
 	for _, h := range s.groups {
 		clients.Go(func() { s.commit(ctx, h) })

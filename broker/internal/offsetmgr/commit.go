@@ -89,6 +89,9 @@ func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
 			p.Refused = offsets.CodeFenced // a later owner has already fetched
 		}
 	}
+	if c.refusal = c.checkOrder(t); c.refusal != nil {
+		return coordinator.Result{}
+	}
 	list, codes := t.Commit(&c.table, now)
 	c.codes = codes
 	for i, token := range c.tokens {

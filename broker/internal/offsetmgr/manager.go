@@ -97,6 +97,9 @@ type Manager struct {
 	peer    peers
 	metrics *offsetMetrics
 
+	order    *commitOrder
+	sawPeers atomic.Bool
+
 	blocked blockedTopics
 	purges  sync.WaitGroup
 	workers sync.WaitGroup  // match regular expressions and run assignors
@@ -107,6 +110,7 @@ type Manager struct {
 	latest   map[int32]predecessor
 	fences   sync.Map // by partition, the registry.Cond of each lead in etcd
 	logs     sync.Map // by partition, the partition.Partition of each lead
+	taken    sync.Map // by partition, the time.Time of the last takeover; it outlasts a move to disk
 
 	names         *groupregistry.Writer
 	audits        chan struct{}
@@ -128,7 +132,9 @@ func New(o Options) *Manager {
 		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.modes, m.peer.m = newModeCache(&m.opts), m
-	m.writer = &registryWriter{opts: &m.opts, modes: m.modes, stored: m.metrics.registry, queued: linger.New()}
+	m.order = newCommitOrder()
+	m.writer = &registryWriter{opts: &m.opts, modes: m.modes, stored: m.metrics.registry, queued: linger.New(),
+		order: m.order, hasPeers: m.hasPeers, keys: map[uint64]storedKey{}}
 	m.names = groupregistry.New(groupregistry.Options{Store: o.Store, Root: o.Root, CheckSession: o.Session.CheckSession, Logger: o.Logger,
 		Settle: m.settleOffsets, Lead: m.leadOf, Guard: o.Guard})
 	m.runtime = coordinator.New(coordinator.Options[*shard]{
@@ -178,6 +184,9 @@ func (m *Manager) Lead(want map[int32]partition.Partition) {
 			m.modes.forget() // a migration may have refreshed another daemon's cache instead
 			if inEtcd, ok := log.(*etcdlog.Log); ok {
 				m.fences.Store(p, inEtcd.Lead().Holds())
+				if taken := inEtcd.Lead().Taken; !taken.IsZero() && m.hasPeers() {
+					m.taken.Store(p, taken)
+				}
 			}
 			m.logs.Store(p, log)
 			m.runtime.Lead(p, log)

@@ -176,6 +176,9 @@ func (m *Manager) onTimer(t *shard, name string, now time.Time) coordinator.Resu
 
 func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 	r := coordinator.Result{Once: true}
+	if t.Stats().Offsets == 0 {
+		t.taken = time.Time{}
+	}
 	if m.inEtcd(t.partition) {
 		m.loaded.Store(t.partition, true)
 	}

@@ -83,7 +83,7 @@ func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Co
 			if errors.Is(e, coordclient.ErrNoAnswer) {
 				err = e
 			} else {
-				commits[indexes[n]].Err = e
+				commits[indexes[n]].Err = forwardedError(e)
 			}
 		}
 		if err != nil {
@@ -105,6 +105,9 @@ func localEcho(group string, commits []api.OffsetCommit) *api.OffsetCommitReques
 func echoRequest(group string, commits []api.OffsetCommit) (req coordclient.CommitRequest, indexes []int) {
 	req.Group = group
 	req.Tags.Set(offsets.TagEcho, nil)
+	if s := senderOf(commits); s != nil {
+		s.Forward(&req.Tags)
+	}
 	seen := map[coordclient.Partition]bool{}
 	for i, c := range slices.Backward(commits) {
 		if p := (coordclient.Partition{Topic: c.Topic, Number: c.Partition}); c.Err == nil && !seen[p] {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -27,8 +28,13 @@ type registryWriter struct {
 	direct      registry.Store
 	directAfter time.Time
 	alone       func() bool
-	// seen is the revision of the last answered transaction.
-	seen int64
+
+	// These are for registry_order.go.
+	order     *commitOrder
+	hasPeers  func() bool
+	keys      map[uint64]storedKey // by the hash of the key
+	samples   []revisionSample
+	connected atomic.Bool // a client has connected since the last sample
 
 	mu      sync.Mutex
 	queue   []registryPut
@@ -40,10 +46,11 @@ type registryWriter struct {
 type registryPut struct {
 	group   string
 	key     string
-	value   []byte
 	known   mode              // the put is conditional on this mode
 	commit  *api.OffsetCommit // gets the error
 	request *registryRequest
+
+	overtaken bool // it is refused with api.ErrOldConnection
 }
 
 // registryRequest tracks the puts of one request.
@@ -64,7 +71,7 @@ func (m *Manager) putToRegistry(group string, known mode, commits []api.OffsetCo
 			continue
 		}
 		p := registry.Partition{Topic: c.Topic, Home: c.Home, Number: c.Partition}
-		puts = append(puts, registryPut{group: group, key: paths.Offset(p), value: registry.FormatOffset(c.Offset), known: known, commit: c, request: r})
+		puts = append(puts, registryPut{group: group, key: paths.Offset(p), known: known, commit: c, request: r})
 	}
 	if r.left = len(puts); r.left == 0 || !m.writer.enqueue(puts) {
 		for i := range puts {
@@ -98,6 +105,7 @@ func (w *registryWriter) writeLoop(ctx context.Context) {
 	defer w.stop()
 	for ctx.Err() == nil {
 		batch := w.nextBatch()
+		w.sampleRevision(ctx) // second, so that it covers the connections of the batch
 		if batch.size == 0 {
 			w.queued.Wait(ctx)
 			continue
@@ -108,10 +116,7 @@ func (w *registryWriter) writeLoop(ctx context.Context) {
 		}
 		w.queued.Answer(batch.requests, time.Since(began), func() {
 			for _, part := range batch.parts {
-				completePuts(part.puts, part.err)
-				if part.err == nil {
-					w.stored.Add(float64(len(part.puts)))
-				}
+				w.stored.Add(float64(completePuts(part.puts, part.err)))
 			}
 		})
 	}
@@ -127,6 +132,7 @@ type registryBatch struct {
 
 type registryPart struct {
 	puts []registryPut
+	ops  []registry.Op // set by screen
 	err  error
 }
 
@@ -179,55 +185,57 @@ func (w *registryWriter) write(ctx context.Context, parts []*registryPart) (err 
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	// Conflicts are rare, and a flat transaction costs etcd much less than nested ones.
-	store := w.store()
-	t := w.unguarded(parts...)
-	// The only member of etcd applies direct transactions in the order of their calls, so
-	// none comes late.
-	if store != w.direct || !w.alone() {
-		t = w.guarded(t)
+	if len(w.keys) >= maxStoredKeys {
+		clear(w.keys)
 	}
-	if len(t.If) <= registry.MaxTxnOps {
+	// Conflicts are rare, and a flat transaction costs etcd much less than nested ones. The only
+	// member of etcd applies direct transactions in the order of their calls, so none comes late.
+	store := w.store()
+	if t := w.transaction(store == w.direct && w.alone(), parts...); len(t.If) <= registry.MaxTxnOps {
 		res, err := w.txn(ctx, store, t)
 		if err != nil {
 			return err
 		}
-		if w.seen = res.Revision; res.Succeeded {
+		if res.Succeeded {
+			for _, part := range parts {
+				w.wrote(part, res.Revision)
+			}
 			return nil
 		}
 	}
 	for len(parts) > 0 {
 		var t registry.Txn
 		for _, part := range parts {
-			own := w.guarded(w.unguarded(part))
+			own := w.transaction(false, part)
 			own.Else = w.modes.readOps(part.puts[0].group)
+			for _, p := range part.puts {
+				own.Else = append(own.Else, registry.Get(p.key))
+			}
 			t.Then = append(t.Then, registry.Nested(own))
 		}
 		res, err := w.txn(ctx, w.store(), t)
 		if err != nil {
 			return err
 		}
-		w.seen = res.Revision
 		parts = w.conflicts(parts, res)
 	}
 	return nil
 }
 
-// unguarded returns a transaction that stores all parts if their modes are unchanged.
-func (w *registryWriter) unguarded(parts ...*registryPart) registry.Txn {
+// transaction returns one that stores all parts if their modes and keys are unchanged. The keys
+// count because a transaction that timed out may still apply later, and must not then overwrite
+// newer commits. ordered says that this cannot happen.
+func (w *registryWriter) transaction(ordered bool, parts ...*registryPart) registry.Txn {
 	t := registry.Txn{If: make([]registry.Cond, 0, 4*len(parts)), Then: make([]registry.Op, 0, len(parts))}
 	for _, part := range parts {
+		depends := w.screen(part)
 		t.If = w.modes.appendUnchanged(t.If, part.puts[0].group, part.puts[0].known)
-		t.Then = appendPuts(t.Then, part.puts)
-	}
-	return t
-}
-
-// guarded adds that the keys are unchanged since w.seen: a transaction that timed out may
-// still apply later, and must not then overwrite newer commits.
-func (w *registryWriter) guarded(t registry.Txn) registry.Txn {
-	for _, op := range t.Then {
-		t.If = append(t.If, registry.Cond{Key: op.Key, Field: registry.FieldModRevision, Relation: registry.Less, Number: w.seen + 1})
+		t.Then = append(t.Then, part.ops...)
+		if depends || !ordered {
+			for _, p := range part.puts {
+				t.If = append(t.If, registry.ModifiedAt(p.key, w.lookUp(p.key).revision))
+			}
+		}
 	}
 	return t
 }
@@ -236,12 +244,18 @@ func (w *registryWriter) guarded(t registry.Txn) registry.Txn {
 // whose mode has changed.
 func (w *registryWriter) conflicts(parts []*registryPart, res registry.TxnResult) (stale []*registryPart) {
 	for i, part := range parts {
-		first := part.puts[0]
-		switch item := res.Items[i].Txn; {
-		case item.Succeeded:
-		case w.modes.update(first.group, res.Revision, item.Items) == first.known:
+		first, item := part.puts[0], res.Items[i].Txn
+		if item.Succeeded {
+			w.wrote(part, res.Revision)
+			continue
+		}
+		keys := item.Items[len(item.Items)-len(part.puts):]
+		for n, p := range part.puts {
+			w.learn(p.key, keys[n].KVs)
+		}
+		if w.modes.update(first.group, res.Revision, item.Items) == first.known {
 			stale = append(stale, part)
-		default:
+		} else {
 			part.err = errModeChanged
 		}
 	}
@@ -264,41 +278,29 @@ func (w *registryWriter) txn(ctx context.Context, store registry.Store, t regist
 	return res, err
 }
 
-// appendPuts appends one operation for each key, with its last value.
-func appendPuts(ops []registry.Op, puts []registryPut) []registry.Op {
-	var at map[string]int
-	if len(puts) > 1 {
-		at = make(map[string]int, len(puts))
-	}
-	for _, p := range puts {
-		op := registry.Put(p.key, p.value, 0)
-		if i, twice := at[p.key]; twice {
-			ops[i] = op
-			continue
-		}
-		if at != nil {
-			at[p.key] = len(ops)
-		}
-		ops = append(ops, op)
-	}
-	return ops
-}
-
 // directPause is how long the direct store is avoided after a failure.
 const directPause = 10 * time.Second
 
-// completePuts reports a result to the requests. After an error the outcome is unknown,
-// and the client must commit again.
-func completePuts(batch []registryPut, err error) {
+// completePuts reports a result to the requests, and returns how many puts are stored. After an
+// error the outcome is unknown, and the client must commit again.
+func completePuts(batch []registryPut, err error) (stored int) {
 	if err != nil && !errors.Is(err, errModeChanged) {
 		err = fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
 	}
 	for _, p := range batch {
-		p.commit.Err = err
+		switch {
+		case err != nil:
+			p.commit.Err = err
+		case p.overtaken:
+			p.commit.Err = api.ErrOldConnection
+		default:
+			stored++
+		}
 		if p.request.left--; p.request.left == 0 {
 			close(p.request.done)
 		}
 	}
+	return stored
 }
 
 func (w *registryWriter) stop() {

@@ -19,6 +19,9 @@ type shard struct {
 	*offsets.Table
 	groups    *group.Machine
 	partition int32
+	// taken is when this daemon took the partition over with its offsets; zero if no other can
+	// have stored any.
+	taken time.Time
 }
 
 // Load replays a record of the log.
@@ -98,6 +101,9 @@ func (m *Manager) newShard(p int32) *shard {
 		Settings: m.opts.GroupSettings, Topic: m.lookUpTopic, TopicName: m.topicName, TopicsVersion: m.opts.Cluster.TopicsVersion, BackgroundFrom: backgroundFrom}
 	if log, ok := m.logs.Load(p); ok {
 		env.MaxRecordBytes = log.(partition.Partition).MaxBatchBytes
+	}
+	if taken, ok := m.taken.Load(p); ok {
+		t.taken = taken.(time.Time)
 	}
 	if m.inEtcd(p) {
 		env.Grace = etcdlog.Freshness
