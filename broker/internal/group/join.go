@@ -227,7 +227,7 @@ func (s *step) rejoin(r *joinRequest) error {
 	s.parkJoin(mb, r)
 	switch {
 	case g.state == PreparingRebalance:
-	case !slices.Equal(g.subscribedTopics(&old), g.subscribedTopics(mb)):
+	case !g.sameTopics(&old, mb):
 		s.rebalance(CauseRejoined, mb, eventResubscribed)
 	case !old.paused && had.mustGiveBack():
 		s.rebalance(CauseRejoined, mb, "gave partitions back (second round of a cooperative rebalance)")
@@ -263,7 +263,9 @@ func (s *step) takeOver(mb *member, r *joinRequest) error {
 	}
 	s.answerJoin(mb, joinError(mb.id, kerr.FencedInstanceID.Code))
 	s.answerSync(mb, syncError(kerr.FencedInstanceID.Code))
-	stays := g.state == Stable && g.vote() == g.protocol
+	// Kafka ignores the topics, and leaves the new ones unread until the next rebalance.
+	resubscribed := !g.sameTopics(&old, mb)
+	stays := g.state == Stable && g.vote() == g.protocol && !resubscribed
 	if !stays || mb.paused {
 		s.pause(mb, had, nil, mb.heard)
 	}
@@ -271,13 +273,16 @@ func (s *step) takeOver(mb *member, r *joinRequest) error {
 	mb.id, mb.since = s.newID(mb), s.time.UnixMilli()
 	s.link(g, mb)
 	s.parkJoin(mb, r)
-	if stays {
+	switch {
+	case stays:
 		s.addRestart(Rebalance{Member: mb.id, Generation: g.generation, Members: len(g.members), Protocol: g.protocol}, old.id, old.heard, had.assigned)
 		s.ledger().partial = s.ledger().partial || had.unreadable
 		// Without the record, a restart would restore the old id and fence the new one.
 		s.save()
 		mb.join.write, mb.join.leader = g.lastWrite, leader
-	} else {
+	case resubscribed:
+		s.rebalance(CauseRejoined, mb, eventRestarted+" and "+eventResubscribed)
+	default:
 		s.rebalance(CauseRejoined, mb, eventRestarted)
 	}
 	return nil

@@ -118,17 +118,3 @@ func (g *group) setPaused(mb *member, paused bool) {
 	}
 	mb.paused = paused
 }
-
-// subscribedTopics returns the sorted topics of a classic consumer, or nil.
-func (g *group) subscribedTopics(mb *member) (topics []string) {
-	r := kbin.Reader{Src: mb.metadata(g.currentProtocol(mb))}
-	r.Int16()
-	for n := r.Int32(); n > 0 && r.Ok() && len(topics) < maxListed; n-- {
-		topics = append(topics, r.UnsafeString())
-	}
-	if g.protocolType != ConsumerType || !r.Ok() {
-		return nil
-	}
-	slices.Sort(topics)
-	return topics
-}

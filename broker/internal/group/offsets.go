@@ -1,6 +1,8 @@
 package group
 
 import (
+	"bytes"
+	"maps"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -46,19 +48,39 @@ func (m *Machine) Subscriptions(name string) map[string]bool {
 		}
 	}
 	for _, mb := range g.members {
-		// Every version of a subscription begins with the version, the topics and user data.
-		r := kbin.Reader{Src: mb.metadata(g.protocol)}
-		r.Int16()
-		n := r.ArrayLen()
-		for ; n > 0 && r.Ok(); n-- {
-			topics[r.String()] = true
-		}
-		r.NullableBytes()
-		if n < 0 || !r.Ok() {
+		if !addTopics(topics, mb.metadata(g.protocol)) {
 			return nil
 		}
 	}
 	return topics
+}
+
+// maxSubscribed bounds the topics that are read from subscriptions. No heartbeat can name more.
+const maxSubscribed = 200_000
+
+// addTopics adds the topics of a classic consumer's subscription, and reports whether that is readable.
+func addTopics(topics map[string]bool, subscription []byte) bool {
+	// Every version of a subscription begins with the version, the topics and user data.
+	r := kbin.Reader{Src: subscription}
+	r.Int16()
+	n := r.ArrayLen()
+	for ; n > 0 && r.Ok() && len(topics) < maxSubscribed; n-- {
+		topics[r.String()] = true
+	}
+	r.NullableBytes()
+	return n == 0 && r.Ok()
+}
+
+// sameTopics reports whether two members subscribe to the same topics, as far as that can be read.
+func (g *group) sameTopics(a, b *member) bool {
+	one, other := a.metadata(g.currentProtocol(a)), b.metadata(g.currentProtocol(b))
+	if g.protocolType != ConsumerType || bytes.Equal(one, other) {
+		return true
+	}
+	ofA, ofB := map[string]bool{}, map[string]bool{}
+	addTopics(ofA, one)
+	addTopics(ofB, other)
+	return maps.Equal(ofA, ofB)
 }
 
 // Keep makes a group that has only offsets outlive them until Expire or a reload, as in Kafka.
