@@ -59,8 +59,8 @@ func (d *Daemon) assemble() {
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes, PreferEtcd: d.prefersEtcd,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout,
 			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes, Consumer: cfg.consumerConfig()},
-		GroupSettings: d.groupSettings.Settings,
-		Store:         d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
+		GroupSettings: d.groupSettings.Settings, MaxOffsetMemory: coordinatorMemory(),
+		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
 		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
 	})
 	d.assembleLeaders()

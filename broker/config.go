@@ -100,7 +100,7 @@ type Config struct {
 	GroupMinSessionTimeout     time.Duration // --group-min-session-timeout-ms; 6 s
 	GroupMaxSessionTimeout     time.Duration // --group-max-session-timeout-ms; 30 minutes
 	GroupInitialRebalanceDelay time.Duration // --group-initial-rebalance-delay-ms; 3 s; negative for no delay
-	GroupMaxMemoryBytes        int64         // --group-max-memory-bytes, for all groups together; 512 MiB
+	GroupMaxMemoryBytes        int64         // --group-max-memory-bytes, for all groups together; 512 MiB, or a quarter of Go's memory limit if that is less
 
 	// Consumer groups (group.protocol=consumer); zero means the default. A group may set its own
 	// session timeout, heartbeat interval and assignment interval between Min and Max.

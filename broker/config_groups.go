@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/group"
@@ -15,7 +16,7 @@ func (c *Config) checkGroups() error {
 	c.GroupMinSessionTimeout = cmp.Or(c.GroupMinSessionTimeout, group.DefaultMinSessionTimeout)
 	c.GroupMaxSessionTimeout = cmp.Or(c.GroupMaxSessionTimeout, group.DefaultMaxSessionTimeout)
 	c.GroupInitialRebalanceDelay = max(0, cmp.Or(c.GroupInitialRebalanceDelay, group.DefaultInitialRebalanceDelay))
-	c.GroupMaxMemoryBytes = cmp.Or(c.GroupMaxMemoryBytes, group.DefaultMaxMemory)
+	c.GroupMaxMemoryBytes = cmp.Or(c.GroupMaxMemoryBytes, defaultGroupMemory())
 	switch {
 	case c.GroupMaxSize < 1:
 		return fmt.Errorf("--group-max-size %d: want 1 or more", c.GroupMaxSize)
@@ -29,6 +30,14 @@ func (c *Config) checkGroups() error {
 	}
 	return nil
 }
+
+// coordinatorMemory returns the share of the process's memory limit that groups may use, and that
+// offsets may use besides.
+func coordinatorMemory() int64 {
+	return max(debug.SetMemoryLimit(-1)/4, minGroupMemory) // -1 only reads the limit
+}
+
+func defaultGroupMemory() int64 { return min(group.DefaultMaxMemory, coordinatorMemory()) }
 
 // minGroupMemory catches a value that was meant as megabytes.
 const minGroupMemory = 1 << 20

@@ -25,7 +25,7 @@ func (cfg *Config) kafkaSettings(listen, advertise, logDir string) []api.Setting
 		brokerSetting("default.replication.factor", kmsg.ConfigTypeInt, "1", "1", "Replicas of the partitions of a new topic."),
 		brokerSetting("group.initial.rebalance.delay.ms", kmsg.ConfigTypeInt, ms(cfg.GroupInitialRebalanceDelay), ms(group.DefaultInitialRebalanceDelay),
 			"How long an empty group waits for more members after the first: --group-initial-rebalance-delay-ms."),
-		brokerSetting("group.max.memory.bytes", kmsg.ConfigTypeLong, number(cfg.GroupMaxMemoryBytes), number(group.DefaultMaxMemory),
+		brokerSetting("group.max.memory.bytes", kmsg.ConfigTypeLong, number(cfg.GroupMaxMemoryBytes), number(defaultGroupMemory()),
 			"The memory of all classic and consumer groups of this broker: --group-max-memory-bytes."),
 		brokerSetting("group.max.session.timeout.ms", kmsg.ConfigTypeInt, ms(cfg.GroupMaxSessionTimeout), ms(group.DefaultMaxSessionTimeout),
 			"The longest session timeout that a member may ask for: --group-max-session-timeout-ms."),

@@ -46,6 +46,7 @@ type Table struct {
 
 	offsets int // entries, and groups that have any, in the newest state
 	alive   int
+	strings int64 // bytes of the names of groups, and of extras
 	skipped int64
 	bad     int64
 
@@ -194,7 +195,7 @@ func (t *Table) applyOffset(offset int64, k rawKey, value []byte) error {
 		s := &single{group: group{name: string(k.group), members: neverMembers}}
 		g, topic = &s.group, &s.topic
 		g.topics, topic.entries = s.topics[:0], s.entries[:0]
-		t.groups[g.name] = g
+		t.addGroup(g)
 		t.addTopic(g, topic, k.topic)
 	} else if topic = t.findTopic(g, k.topic); topic == nil {
 		topic = &topicOffsets{}
@@ -247,6 +248,7 @@ func (t *Table) set(g *group, topic *topicOffsets, i int, now entry, ext *extra)
 		t.alive--
 	}
 	*e = now
+	t.strings += ext.size() - topic.extra[now.partition].size()
 	switch {
 	case ext != nil:
 		if topic.extra == nil {
@@ -277,9 +279,15 @@ func (t *Table) clean(g *group, topic *topicOffsets, i int) {
 	t.cleanGroup(g)
 }
 
+func (t *Table) addGroup(g *group) {
+	t.groups[g.name] = g
+	t.strings += int64(len(g.name))
+}
+
 func (t *Table) cleanGroup(g *group) {
-	if len(g.topics) == 0 && g.members == neverMembers && g.pending == 0 {
+	if len(g.topics) == 0 && g.members == neverMembers && g.pending == 0 && t.groups[g.name] == g {
 		delete(t.groups, g.name)
+		t.strings -= int64(len(g.name))
 	}
 }
 
@@ -297,7 +305,7 @@ func (t *Table) applyGroup(offset int64, k rawKey, value []byte) error {
 			return nil
 		}
 		g = &group{name: string(k.group), members: neverMembers}
-		t.groups[g.name] = g
+		t.addGroup(g)
 	}
 	if offset >= t.watermark {
 		t.pending = append(t.pending, change{at: offset, group: g, members: g.members})

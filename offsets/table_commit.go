@@ -161,23 +161,28 @@ func (t *Table) Replaces(req *CommitRequest, p *CommitPartition) (int64, bool) {
 // newest is the offset that stands there, committed or not; None if there is none, or it
 // is that of another topic.
 func (t *Table) newest(group, topic string, id uuid.UUID, partition int32) int64 {
-	g := t.groups[group]
-	if g == nil {
-		return None
-	}
-	i, found := slices.BinarySearchFunc(g.topics, topic, byName)
-	if !found {
-		return None
-	}
-	o := g.topics[i]
-	if i, found = o.find(partition); !found {
-		return None
-	}
-	e := o.entries[i]
-	if e.id == gone || !(Value{TopicID: t.topicID(e.id)}).For(id) {
+	o, e := t.newestEntry(group, topic, partition)
+	if o == nil || !(Value{TopicID: t.topicID(e.id)}).For(id) {
 		return None
 	}
 	return e.offset
+}
+
+// newestEntry returns the entry of a partition and the list that has it, or nil.
+func (t *Table) newestEntry(group, topic string, partition int32) (*topicOffsets, entry) {
+	g := t.groups[group]
+	if g == nil {
+		return nil, entry{}
+	}
+	i, found := slices.BinarySearchFunc(g.topics, topic, byName)
+	if !found {
+		return nil, entry{}
+	}
+	o := g.topics[i]
+	if i, found = o.find(partition); !found || o.entries[i].id == gone {
+		return nil, entry{}
+	}
+	return o, o.entries[i]
 }
 
 // markSuperseded marks the partitions that come again further on.

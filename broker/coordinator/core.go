@@ -126,10 +126,13 @@ func (c *core[M]) nextBatch() []byte {
 	}
 }
 
+// maxKeptBatch bounds the buffer that each partition keeps for its next batch.
+const maxKeptBatch = 128 << 10
+
 // takeBatches returns the batches built so far, or nil. The caller owns them.
 func (c *core[M]) takeBatches() []byte {
 	b := c.batches.Finish()
-	if len(b) > c.maxBatchBytes { // rare, and too large to keep for reuse
+	if len(b) > maxKeptBatch {
 		c.batches.Reset(nil)
 		return b
 	}

@@ -54,7 +54,7 @@ func serverCommand() *cli.Command {
 		&cli.Int64Flag{Name: "group-min-session-timeout-ms", EnvVars: env("group-min-session-timeout-ms"), Value: 6000, Usage: "shortest session timeout that a member of a classic group may ask for"},
 		&cli.Int64Flag{Name: "group-max-session-timeout-ms", EnvVars: env("group-max-session-timeout-ms"), Value: 1_800_000, Usage: "longest session timeout that a member of a classic group may ask for"},
 		&cli.Int64Flag{Name: "group-initial-rebalance-delay-ms", EnvVars: env("group-initial-rebalance-delay-ms"), Value: 3000, Usage: "time for which an empty classic group waits for more members after the first; 0 for no wait"},
-		&cli.Int64Flag{Name: "group-max-memory-bytes", EnvVars: env("group-max-memory-bytes"), Value: 512 << 20, Usage: "memory for all classic and consumer groups of this daemon; new groups are refused from half of it, and new members at all of it"},
+		&cli.Int64Flag{Name: "group-max-memory-bytes", EnvVars: env("group-max-memory-bytes"), Value: 512 << 20, DefaultText: "512 MiB, or a quarter of the daemon's memory limit if that is less", Usage: "memory for all classic and consumer groups of this daemon; new groups are refused from half of it, and new members at all of it"},
 	}
 	return &cli.Command{
 		Name:   "server",
@@ -75,6 +75,9 @@ func server(c *cli.Context) error {
 		return startError(err)
 	}
 	limitMemory(cfg.Logger)
+	if !c.IsSet("group-max-memory-bytes") {
+		cfg.GroupMaxMemoryBytes = 0 // the daemon derives it from that limit
+	}
 	web := page.New()
 	cfg.Page = web
 	d, err := broker.Start(c.Context, cfg)

@@ -98,10 +98,11 @@ const (
 
 // Estimates of memory, as in limits.go.
 const (
-	consumerGroupOverhead = 1024
+	consumerGroupOverhead = 2048
 	consumerOverhead      = 320
 	partitionOverhead     = 112 // in a target, a current assignment and the owners
 	topicOverhead         = 48  // in a subscription
+	nameOverhead          = 80  // of a topic that any member subscribes to
 )
 
 func (c *consumerGroup) search(id string) (int, bool) {

@@ -61,7 +61,11 @@ func (s *step) checkProfile(mb *consumer, p profile, regexErr error) error {
 func (s *step) checkTopics(names []string, growth int) error {
 	assignment := maxMemberString
 	for _, name := range names {
-		if t, exists := s.env.Topic(name); exists && (s.g == nil || s.g.consumer == nil || s.g.consumer.subscribed[name] == 0) {
+		if s.g != nil && s.g.consumer != nil && s.g.consumer.subscribed[name] > 0 {
+			continue
+		}
+		growth += nameOverhead
+		if t, exists := s.env.Topic(name); exists {
 			assignment += recordTopicBytes + recordPartitionBytes*int(t.Partitions)
 			growth += topicSize(t)
 		}

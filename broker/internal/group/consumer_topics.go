@@ -75,6 +75,7 @@ func (s *step) unsubscribe(sub *subscription) {
 // setTopics replaces the topics of a subscription, and updates the group's.
 func (s *step) setTopics(sub *subscription, names []string) {
 	c, old := s.g.consumer, sub.topics
+	before := len(c.subscribed)
 	sub.topics = make(map[string]int32, len(names))
 	for _, name := range names {
 		sub.topics[name] = 1
@@ -91,7 +92,7 @@ func (s *step) setTopics(sub *subscription, names []string) {
 			s.setTopic(name, assignor.Topic{})
 		}
 	}
-	s.charge(s.g, topicOverhead*(len(sub.topics)-len(old)))
+	s.charge(s.g, topicOverhead*(len(sub.topics)-len(old))+nameOverhead*(len(c.subscribed)-before))
 }
 
 // setTopic notes a subscribed topic, or its absence if t is zero.

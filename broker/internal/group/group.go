@@ -48,6 +48,7 @@ type group struct {
 	timer     instant // what the driver's timer is set to
 	lastWrite WriteID
 	bytes     int
+	granted   int // bytes that it may take even if Config.MaxMemory is used up
 
 	generation int32
 	joined     int32 // members with a parked join

@@ -23,6 +23,10 @@ const (
 	// maxGroupBytes keeps one group from using up Config.MaxMemory.
 	maxGroupBytes = 32 << 20
 
+	// loadedGrowth is how many times its size a loaded group may take, however much memory is left.
+	// Its record has only one protocol of each member, and a rebalance brings the others back.
+	loadedGrowth = 4
+
 	// maxIDPrefix is how much of a client or instance id goes into a member id.
 	maxIDPrefix = 1024
 
@@ -32,10 +36,10 @@ const (
 
 // Estimates of the memory that things take beside their strings and bytes.
 const (
-	groupOverhead    = 512 // with its timer and its entry in the offsets table
+	groupOverhead    = 1024 // with its timer, its entry in the offsets table and its row in the observer
 	memberOverhead   = 192
 	protocolOverhead = 48
-	pendingOverhead  = 64
+	pendingOverhead  = 80
 )
 
 func validName(name string) bool {
@@ -81,15 +85,15 @@ var (
 
 // checkRoom returns an error unless the group may grow by so many bytes.
 func (s *step) checkRoom(bytes int) error {
-	used, limit := 0, s.cfg.MaxMemory/2
+	used, granted, limit := 0, 0, s.cfg.MaxMemory/2
 	if s.g != nil {
-		used, limit = s.g.bytes, s.cfg.MaxMemory
+		used, granted, limit = s.g.bytes, s.g.granted, s.cfg.MaxMemory
 	}
 	switch {
 	case bytes <= 0:
 	case used+bytes > maxGroupBytes:
 		return errGroupBytes
-	case s.env.Memory.Load()+int64(bytes) > limit:
+	case used+bytes > granted && s.env.Memory.Load()+int64(bytes) > limit:
 		return errMemory
 	}
 	return nil

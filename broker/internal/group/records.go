@@ -249,6 +249,7 @@ func (m *Machine) Loaded(now time.Time, setTimer func(group string, at time.Time
 		if records := m.loading[name]; records != nil {
 			s.restoreConsumerGroup(records)
 		}
+		g.granted = loadedGrowth * g.bytes
 		if len(g.members) > 0 && !g.assigned {
 			s.rebalance(CauseCoordinator, nil, "the consumer group became a classic group")
 		}

@@ -1,6 +1,7 @@
 package offsetmgr
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -89,7 +90,7 @@ func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
 			p.Refused = offsets.CodeFenced // a later owner has already fetched
 		}
 	}
-	if c.refusal = c.checkOrder(t); c.refusal != nil {
+	if c.refusal = cmp.Or(c.checkMemory(t), c.checkOrder(t)); c.refusal != nil {
 		return coordinator.Result{}
 	}
 	list, codes := t.Commit(&c.table, now)
@@ -131,6 +132,9 @@ func (c *topicCommit) wait(ctx context.Context, call *coordinator.Call) error {
 	case err != nil:
 		return err
 	case c.refusal != nil:
+		if c.refusal == errOffsetMemory && c.m.groupWarnings.Allow() {
+			c.m.opts.Logger.Warn("commit refused", "group", fmt.Sprintf("%.256s", c.req.Group), "limit", c.m.opts.MaxOffsetMemory, "error", c.refusal)
+		}
 		c.m.metrics.commits(false, 0, len(c.req.Commits))
 		return c.refusal
 	}

@@ -91,6 +91,9 @@ func (t *shard) describe(name string, ownView bool) (d group.Description) {
 		return d
 	}
 	if known, exists := t.groups.Describe(name); exists || known.Joining > 0 {
+		if ownView {
+			known.Trim()
+		}
 		return known
 	}
 	if t.Has(name) {

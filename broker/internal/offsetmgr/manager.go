@@ -69,6 +69,8 @@ type Options struct {
 	CommitTimeout    time.Duration // offsets.commit.timeout.ms
 	MetadataMaxBytes int           // offset.metadata.max.bytes
 	Groups           group.Config
+	// MaxOffsetMemory limits the bytes of the offsets that this daemon coordinates; zero does not.
+	MaxOffsetMemory int64
 	// GroupSettings returns the settings of a consumer group. It must not block.
 	GroupSettings func(name string) group.Settings
 	// PreferEtcd, if set, reports whether a new offsets topic is to be stored in etcd.
@@ -116,6 +118,7 @@ type Manager struct {
 	audits        chan struct{}
 	loaded        sync.Map // keys are the partitions that were loaded from etcd since the last audit
 	groupMemory   atomic.Int64
+	offsetMemory  atomic.Int64
 	groupWarnings *rate.Limiter // refused clients retry, and would flood the log
 
 	creating sync.Mutex // serializes CreateTopic
@@ -147,6 +150,7 @@ func New(o Options) *Manager {
 		Listener:      m.metrics.listener(),
 	})
 	m.exportGroups()
+	m.exportOffsetMemory()
 	return m
 }
 

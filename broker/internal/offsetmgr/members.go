@@ -176,6 +176,7 @@ func (m *Manager) onTimer(t *shard, name string, now time.Time) coordinator.Resu
 
 func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 	r := coordinator.Result{Once: true}
+	t.chargeOffsets()
 	if t.Stats().Offsets == 0 {
 		t.taken = time.Time{}
 	}

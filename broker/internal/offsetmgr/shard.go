@@ -18,6 +18,7 @@ import (
 type shard struct {
 	*offsets.Table
 	groups    *group.Machine
+	memory    *offsetMemory
 	partition int32
 	// taken is when this daemon took the partition over with its offsets; zero if no other can
 	// have stored any.
@@ -86,6 +87,7 @@ func (t *shard) members(name string, registered offsets.Members, oldest time.Tim
 type predecessor struct {
 	floors offsets.Legacy
 	groups *group.Machine
+	memory *offsetMemory
 }
 
 // backgroundFrom keeps small groups from waiting a heartbeat longer for their target.
@@ -96,7 +98,7 @@ func (m *Manager) newShard(p int32) *shard {
 	m.closeGroups(p)
 	m.latestMu.Lock()
 	defer m.latestMu.Unlock()
-	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), partition: p}
+	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), memory: &offsetMemory{total: &m.offsetMemory}, partition: p}
 	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory,
 		Settings: m.opts.GroupSettings, Topic: m.lookUpTopic, TopicName: m.topicName, TopicsVersion: m.opts.Cluster.TopicsVersion, BackgroundFrom: backgroundFrom}
 	if log, ok := m.logs.Load(p); ok {
@@ -106,21 +108,22 @@ func (m *Manager) newShard(p int32) *shard {
 		t.taken = taken.(time.Time)
 	}
 	if m.inEtcd(p) {
-		env.Grace = etcdlog.Freshness
+		env.Grace, t.memory.perOffset = etcdlog.Freshness, keyBytes
 	}
 	t.groups = group.New(m.opts.Groups, env)
 	// Late commits can arrive on connections that outlive a table.
 	t.Inherit(m.latest[p].floors)
-	m.latest[p] = predecessor{t.Legacy(), t.groups}
+	m.latest[p] = predecessor{t.Legacy(), t.groups, t.memory}
 	return t
 }
 
-// closeGroups frees the groups of a partition whose shard is out of use.
+// closeGroups frees the groups and offsets of a partition whose shard is out of use.
 func (m *Manager) closeGroups(p int32) {
 	m.latestMu.Lock()
 	defer m.latestMu.Unlock()
 	if old := m.latest[p]; old.groups != nil {
 		old.groups.Close()
+		old.memory.set(0)
 		m.latest[p] = predecessor{floors: old.floors}
 	}
 }
