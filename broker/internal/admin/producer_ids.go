@@ -3,8 +3,11 @@ package admin
 import (
 	"context"
 	"fmt"
+	"math"
+	"math/rand/v2"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -14,7 +17,8 @@ import (
 )
 
 // ProducerIDs allocates producer ids. The registry holds the first free id, and each
-// daemon reserves a block at a time by compare-and-swap.
+// daemon reserves a block at a time by compare-and-swap. See blockStart for a registry
+// that has gone back.
 type ProducerIDs struct {
 	store        registry.Store
 	key          string
@@ -27,6 +31,24 @@ type ProducerIDs struct {
 
 // producerBlock is the size of a block, as in Kafka.
 const producerBlock = 1000
+
+const (
+	// maxClockSkew is how far the counter may be ahead of a clock that is still trusted.
+	maxClockSkew = time.Minute
+	// maxIDJump leaves room for two billion blocks.
+	maxIDJump = 1 << 32
+)
+
+// blockStart returns the first id of the next block. A restore sets the counter back, and a log
+// drops the first batch of a producer whose id it knows. Nothing but the time survives every
+// loss, so ids begin at the microseconds since 1970; a block uses up one millisecond. If the
+// counter is far ahead, some clock is or was wrong, and a random jump separates the blocks.
+func blockStart(counter int64, now time.Time) int64 {
+	if counter > now.Add(maxClockSkew).UnixMicro() {
+		return counter + rand.Int64N(maxIDJump)
+	}
+	return max(counter, now.UnixMicro())
+}
 
 // NewProducerIDs returns an allocator. checkSession must succeed before each write.
 func NewProducerIDs(store registry.Store, root registry.Root, checkSession func() error, metrics prometheus.Registerer) *ProducerIDs {
@@ -62,6 +84,10 @@ func (p *ProducerIDs) reserveBlock(ctx context.Context) error {
 			}
 			revision = kv.ModRevision
 		}
+		if first > math.MaxInt64-maxIDJump-producerBlock {
+			return fmt.Errorf("%s is %d, which leaves no ids: delete that key", p.key, first)
+		}
+		first = blockStart(first, time.Now())
 		var res registry.TxnResult
 		res, err = p.store.Txn(ctx, registry.Txn{
 			If:   []registry.Cond{registry.ModifiedAt(p.key, revision)},
