@@ -104,6 +104,9 @@ type queue struct {
 
 func (q *queue) change(s registry.Snapshot, events []registry.Event) {
 	var news []registry.Event
+	if s.Restores > 0 {
+		q.begin = 0 // it is a revision from before the restore
+	}
 	for _, e := range events {
 		if e.ModRevision > q.begin && (q.within(e.Key) || strings.HasPrefix(e.Key, zkkeys.SessionPrefix(q.root))) {
 			news = append(news, e)

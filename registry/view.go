@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"bytes"
 	"cmp"
 	"iter"
 	"slices"
@@ -17,6 +18,9 @@ type keyMap = btree.Map[string, KV]
 // immutable, and taking one costs no more in a big View than in a small one.
 type Snapshot struct {
 	Revision int64
+	// Restores counts the times that the View has found the store set back to an earlier
+	// state. Revisions are comparable only between snapshots with the same count.
+	Restores int
 	keys     []*keyMap // by prefix, in the order of the View
 }
 
@@ -78,6 +82,7 @@ func (s Snapshot) Len(i int) int {
 type viewMachine struct {
 	parts    []viewPart
 	revision int64 // of the state in parts[i].keys: the least that all have reached
+	restores int
 }
 
 type viewPart struct {
@@ -103,6 +108,11 @@ func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 		events = appendDifference(events, revision, old, list)
 		parts[i] = viewPart{keys: keys, reached: revision}
 	}
+	// What was written up to the former revision is known, unless the history is another.
+	rewritten := func(e Event) bool { return !e.Deleted && e.ModRevision <= m.revision }
+	if revision < m.revision || slices.ContainsFunc(events, rewritten) {
+		m.restores++
+	}
 	m.parts, m.revision = parts, revision
 	inOrder(events)
 	return events
@@ -127,8 +137,7 @@ func appendDifference(events []Event, revision int64, old *keyMap, now []KV) []E
 			more = before.Next()
 		}
 		if more && before.Key() == is.Key {
-			if before.Value().ModRevision != is.ModRevision {
-				was := before.Value()
+			if was := before.Value(); was.ModRevision != is.ModRevision || was.CreateRevision != is.CreateRevision || !bytes.Equal(was.Value, is.Value) {
 				events = append(events, Event{KV: is, Previous: &was})
 			}
 			more = before.Next()
@@ -217,7 +226,7 @@ func (p *viewPart) put(e Event) Event {
 
 // snapshot hands out the present state.
 func (m *viewMachine) snapshot() Snapshot {
-	s := Snapshot{Revision: m.revision, keys: make([]*keyMap, len(m.parts))}
+	s := Snapshot{Revision: m.revision, Restores: m.restores, keys: make([]*keyMap, len(m.parts))}
 	for i := range m.parts {
 		s.keys[i] = m.parts[i].keys.Copy()
 	}

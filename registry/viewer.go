@@ -79,6 +79,9 @@ type View struct {
 	watching chan struct{} // closed when every watch has been brought up to the present
 	troubled bool          // Trouble was told, Recovered not yet; of the View's goroutine
 
+	reloads chan chan struct{} // from Reload; each is closed after a later list
+	waiting []chan struct{}    // those that were received; of the View's goroutine
+
 	mu       sync.Mutex
 	machine  viewMachine
 	onChange func(Snapshot, []Event)
@@ -89,7 +92,8 @@ type View struct {
 // out: with what is there already before OpenView returns, later from the View's
 // goroutine. It must not block, nor call the View. After a gap in the watch it is
 // given the difference; there a key that was deleted and created again is one
-// event whose Previous has another create-revision.
+// event whose Previous has another create-revision. When Snapshot.Restores rises it is
+// called even if there is no difference.
 func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, onChange func(Snapshot, []Event)) (*View, error) {
 	if o.Stall == 0 {
 		o.Stall = DefaultTTL / 2
@@ -97,7 +101,7 @@ func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, o
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	v := &View{store: st, prefixes: prefixes, o: o, onChange: onChange,
+	v := &View{store: st, prefixes: prefixes, o: o, onChange: onChange, reloads: make(chan chan struct{}),
 		stopped: make(chan struct{}), changed: make(chan struct{}, 1), trouble: make(chan struct{}, 1), watching: make(chan struct{})}
 	if err := v.list(ctx, 0); err != nil {
 		return nil, err
@@ -140,6 +144,35 @@ func (v *View) Changed() <-chan struct{} { return v.changed }
 // of the end too, use ViewOptions.Listener.
 func (v *View) Trouble() <-chan struct{} { return v.trouble }
 
+// Reload lists the prefixes again, and returns when the View shows that list. Call it after
+// the loss of a session: a watch goes on without an error in a store that was restored.
+func (v *View) Reload(ctx context.Context) error {
+	done := make(chan struct{})
+	for ask := v.reloads; ; ask = nil {
+		select {
+		case ask <- done:
+		case <-done:
+			return nil
+		case <-v.stopped:
+			return errors.New("list again: the view is closed")
+		case <-ctx.Done():
+			return fmt.Errorf("list again: %w", context.Cause(ctx))
+		}
+	}
+}
+
+// gatherReloads lets one list answer all calls of Reload that wait.
+func (v *View) gatherReloads() {
+	for {
+		select {
+		case done := <-v.reloads:
+			v.waiting = append(v.waiting, done)
+		default:
+			return
+		}
+	}
+}
+
 // Close ends the View and waits for its goroutines.
 func (v *View) Close() {
 	v.cancel()
@@ -161,17 +194,16 @@ func (v *View) list(ctx context.Context, limit time.Duration) error {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	events := v.machine.load(revision, lists)
-	v.publish(events)
+	restores := v.machine.restores
+	if events := v.machine.load(revision, lists); len(events) > 0 || v.machine.restores != restores {
+		v.publish(events)
+	}
 	v.heard.Store(int64(v.store.Now()))
 	return nil
 }
 
 // publish is called with the lock held.
 func (v *View) publish(events []Event) {
-	if len(events) == 0 {
-		return
-	}
 	if v.onChange != nil {
 		v.onChange(v.machine.snapshot(), events)
 	}
@@ -213,6 +245,7 @@ func (v *View) run(ctx context.Context) {
 			}
 			delay = min(2*delay, longest)
 			heard := time.Duration(v.heard.Load())
+			v.gatherReloads()
 			err := v.list(ctx, limit)
 			if ctx.Err() != nil {
 				return
@@ -241,6 +274,10 @@ func (v *View) tell(e ViewEvent) {
 }
 
 func (v *View) relisted(silent time.Duration, why error) {
+	for _, done := range v.waiting {
+		close(done)
+	}
+	v.waiting = nil
 	v.tell(ViewEvent{Kind: ViewRelisted, Silent: silent, Err: why})
 	if v.troubled {
 		v.troubled = false
@@ -297,12 +334,12 @@ func (v *View) follow(parent context.Context) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
+		case done := <-v.reloads:
+			v.waiting = append(v.waiting, done)
+			return errors.New("a reload was asked for")
 		case r := <-responses:
-			switch {
-			case r.closed:
-				return errors.New("watch closed")
-			case r.Err != nil:
-				return r.Err
+			if err := v.ends(r, from); err != nil {
+				return err
 			}
 			heard[r.part] = int64(v.store.Now())
 			v.heard.Store(slices.Min(heard)) // one watch that hangs must not hide behind the others
@@ -339,6 +376,21 @@ func (v *View) follow(parent context.Context) error {
 	}
 }
 
+// ends returns why the watches that began at from cannot go on with this response, or nil.
+func (v *View) ends(r partResponse, from int64) error {
+	switch {
+	case r.closed:
+		return errors.New("watch closed")
+	case r.Err != nil:
+		return r.Err
+	case r.Progress && r.Revision < from-1:
+		return fmt.Errorf("the store is back at revision %d", r.Revision)
+	case v.Heard() >= v.o.Stall/2: // the process stood still, and another store may be answering
+		return errSilent
+	}
+	return nil
+}
+
 // upToDate tells that every watch is; only the View's goroutine calls it.
 func (v *View) upToDate() {
 	select {
@@ -370,7 +422,9 @@ func (v *View) take(r partResponse) (wanted, reached int64) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.publish(v.machine.step(r.part, r.WatchResponse))
+	if events := v.machine.step(r.part, r.WatchResponse); len(events) > 0 {
+		v.publish(events)
+	}
 	return v.machine.wanted(), v.machine.revision
 }
 

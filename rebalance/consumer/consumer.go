@@ -253,7 +253,7 @@ func New(cfg Config, h Handler) (*Consumer, error) {
 	}
 	c := &Consumer{cfg: cfg, group: cfg.Root.Group(cfg.Group), handler: h, filtered: group.Subscription.Pattern != ""}
 	group.Prepare = func(ctx context.Context, lease registry.LeaseID) error {
-		return c.driver.Load().storage.prepare(ctx, lease)
+		return c.driver.Load().prepare(ctx, lease)
 	}
 	group.Listener.Rebalanced = func(r rebalance.Rebalanced) {
 		c.driver.Load().share.Store(&r.Share)

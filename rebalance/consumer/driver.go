@@ -37,6 +37,8 @@ type driver struct {
 	failing sync.Once
 
 	view       atomic.Pointer[registry.Snapshot] // the newest
+	requests   atomic.Pointer[registry.View]     // of follow, once it is open
+	prepared   atomic.Int64                      // the lease that prepare has seen last
 	table      *table                            // safe for concurrent use
 	fetch      *fetcher                          // likewise
 	commits    *committer                        // likewise
@@ -86,6 +88,23 @@ func (d *driver) close() {
 	_ = d.storage.Close()
 }
 
+// prepare precedes each registration. The former lease may have ended with a restore of the
+// registry, after which the revisions that were seen would hide all news. Nothing is owned
+// under a new lease, so they can be forgotten.
+func (d *driver) prepare(ctx context.Context, lease registry.LeaseID) error {
+	if former := d.prepared.Load(); former != 0 && former != int64(lease) {
+		if v := d.requests.Load(); v != nil {
+			if err := v.Reload(ctx); err != nil {
+				return fmt.Errorf("see what the group is asked for: %w", err)
+			}
+		}
+		d.storage.forgetRevision()
+		d.resets.forgetRevisions()
+	}
+	d.prepared.Store(int64(lease))
+	return d.storage.prepare(ctx, lease)
+}
+
 // follow learns, until the driver closes, what the group is asked for: to keep offsets
 // elsewhere, or to go on from others.
 func (d *driver) follow() {
@@ -102,6 +121,7 @@ func (d *driver) follow() {
 	for delay := minRetryPause; ; delay = min(2*delay, maxRetryPause) {
 		v, err := registry.OpenView(d.ctx, d.store, prefixes, registry.ViewOptions{Stall: d.c.cfg.SessionTimeout / 2, Logger: d.log}, learn)
 		if err == nil {
+			d.requests.Store(v)
 			<-d.ctx.Done()
 			v.Close()
 			return

@@ -68,6 +68,14 @@ func (r *resets) learn(kvs []registry.KV, revision int64) {
 	}
 }
 
+// forgetRevisions makes learn accept requests of any revision.
+func (r *resets) forgetRevisions() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.revision = 0
+	clear(r.obeyed)
+}
+
 // read learns what is requested now, so that a new owner does not begin elsewhere first.
 func (r *resets) read(ctx context.Context) error {
 	kvs, revision, err := registry.List(ctx, r.d.store, r.d.c.group.Resets(), 0)

@@ -215,6 +215,13 @@ func (s *storage) learn(kv *registry.KV, revision int64) {
 	notify(s.changed)
 }
 
+// forgetRevision makes learn accept a record of any revision.
+func (s *storage) forgetRevision() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wanted.seen = 0
+}
+
 // errRecordChanged: the migration record is not what was obeyed any more.
 var errRecordChanged = errors.New("the group's migration record has changed")
 

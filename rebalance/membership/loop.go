@@ -2,6 +2,7 @@ package membership
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -121,12 +122,31 @@ func (m *Membership) admissible() error {
 // takeSnapshot tells the member, and the work, what the registry looks like now.
 func (m *Membership) takeSnapshot() {
 	keys, snapshot, bad := m.seat.read()
+	if keys.Restores != m.restores {
+		m.restores = keys.Restores
+		m.startOver()
+	}
 	m.complain(bad)
 	m.brokersKnown(keys)
 	m.reportTopics(snapshot)
 	m.hadTopics = m.hadTopics || len(snapshot.Topology) > 0
 	m.work.Snapshot(snapshot, keys)
 	m.step(snapshot)
+}
+
+// errRestored ends a session whose keys may be gone, or those of an earlier time.
+var errRestored = errors.New("the registry was set back to an earlier state")
+
+// startOver drops the session and the state machine, whose revisions mean nothing any more.
+func (m *Membership) startOver() {
+	if m.looping.Load() {
+		m.log.Warn("the registry was set back to an earlier state; joining again")
+	}
+	if m.session != nil {
+		m.session.Abandon(errRestored)
+		m.sessionLost()
+	}
+	m.member = rebalance.NewMember(m.cfg.ID)
 }
 
 // maxReported bounds what is remembered of bad records.
@@ -195,9 +215,9 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 		m.watches[a.Partition]()
 		delete(m.watches, a.Partition)
 	case rebalance.Reregister:
-		s := m.session
+		s, lost := m.session, m.registeredAt
 		m.log.Warn("registration was deleted by somebody; registering again")
-		m.tasks.Go(func() { m.register(s, true) })
+		m.tasks.Go(func() { m.register(s, lost) })
 	case rebalance.Rebalanced:
 		m.strategy, m.revision = a.Strategy, a.Revision
 		m.log.Debug("rebalanced", "rev", a.Revision, "strategy", a.Strategy, "members", a.Members, "share", a.Share, "reason", a.Reason)

@@ -155,6 +155,10 @@ type Membership struct {
 	// strategy and snapshot of the newest division, for history
 	strategy string
 	revision int64
+	// restores is that of the snapshots that member has seen.
+	restores int
+	// registeredAt is the revision of the newest registration.
+	registeredAt int64
 	// hadTopics is set once the group has had partitions to divide.
 	hadTopics bool
 	// history; safe for concurrent use

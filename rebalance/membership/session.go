@@ -28,7 +28,7 @@ func (m *Membership) join(former *registry.Session) {
 			s, err := m.open(former)
 			if err == nil {
 				if m.post(func() { m.session = s }) {
-					m.register(s, false)
+					m.register(s, 0)
 				} else {
 					if err := m.drop(s); err != nil {
 						m.log.Warn("lease is left to run out", "error", err)
@@ -61,14 +61,27 @@ func (m *Membership) drop(s *registry.Session, departure ...registry.Op) error {
 }
 
 func (m *Membership) open(former *registry.Session) (*registry.Session, error) {
-	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
-	defer cancel()
 	if former != nil {
+		ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+		defer cancel()
 		if err := former.Close(ctx); err != nil {
 			return nil, err
 		}
+		m.reload()
 	}
+	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+	defer cancel()
 	return registry.OpenSession(ctx, m.store, registry.SessionOptions{TTL: m.cfg.SessionTimeout, Logger: m.log})
+}
+
+// reload has the view find out whether the registry was restored. If that takes long, the
+// member goes on, and starts over when the view knows.
+func (m *Membership) reload() {
+	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
+	defer cancel()
+	if err := m.seat.view.Reload(ctx); err != nil {
+		m.log.Debug("view is not reloaded yet", "error", err)
+	}
 }
 
 // holderGrace is how much longer than its lease a former process's registration is
@@ -93,10 +106,10 @@ func (c *conflict) alive(now time.Duration, held *registry.HeldError) bool {
 	return now > c.until
 }
 
-// register puts this member into the group, or with again back into it. Registration
-// step 1: register. An id that another process lives under ends a member that has not
-// been registered yet, rather than both waiting for ever.
-func (m *Membership) register(s *registry.Session, again bool) {
+// register puts this member into the group, or back into it if the view has lost the
+// registration of the revision lost. Registration step 1: register. An id that another process
+// lives under ends a member that has not been registered yet, rather than both waiting for ever.
+func (m *Membership) register(s *registry.Session, lost int64) {
 	var other conflict
 	secret := vigil.NewSecret() // one for all attempts: any of them may have taken effect
 	for delay := minJoinPause; m.ctx.Err() == nil && s.Alive(); delay = min(2*delay, maxJoinPause) {
@@ -109,6 +122,9 @@ func (m *Membership) register(s *registry.Session, again bool) {
 		reg, err := m.registerOnce(ctx, s, value)
 		cancel()
 		if err == nil {
+			if reg.Revision == lost { // it was never gone, so the view is wrong and would ask again at once
+				m.reload()
+			}
 			m.log.Info("registered", "lease", registry.LeaseText(s.Lease()), "rev", reg.Revision)
 			m.wasRegistered.Store(true)
 			if f := m.cfg.Listener.Registered; f != nil {
@@ -116,7 +132,7 @@ func (m *Membership) register(s *registry.Session, again bool) {
 			}
 			m.post(func() {
 				if m.session == s {
-					m.registered = true
+					m.registered, m.registeredAt = true, reg.Revision
 					m.watchMe(s, reg, secret)
 					// Registration step 5: force a first rebalance.
 					m.step(rebalance.Registered{Registration: reg})
@@ -138,7 +154,7 @@ func (m *Membership) register(s *registry.Session, again bool) {
 		var held *registry.HeldError
 		if errors.As(err, &held) {
 			err = fmt.Errorf("another process has this consumer id: %w", err)
-			if again && held.KV.Lease != 0 {
+			if lost != 0 && held.KV.Lease != 0 {
 				m.post(func() { m.displaced(s, err) })
 				return
 			}

@@ -33,6 +33,8 @@ type View struct {
 	reader *rebalance.Reader
 	last   rebalance.Snapshot // what was read last
 	bad    []error            // records that could not be
+	// restores is that of the keys that reader has seen. It remembers them by revision.
+	restores int
 
 	notices notices
 }
@@ -125,6 +127,9 @@ func (s *seat) read() (registry.Snapshot, rebalance.Snapshot, []error) {
 	keys := s.view.Snapshot()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if keys.Restores != s.restores {
+		s.restores, s.reader, s.last = keys.Restores, rebalance.NewReader(s.root, s.group, ""), rebalance.Snapshot{}
+	}
 	if keys.Revision != s.last.Revision {
 		s.last, s.bad = read(s.reader, s.group, keys, keys.Under(ViewIDs))
 	}

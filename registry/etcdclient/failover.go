@@ -167,6 +167,8 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 		clear(f.fails)
 		return ""
 	case a.err != "":
+	case a.cluster != f.cluster && a.endpoint == f.current:
+		f.cluster = a.cluster // it was rebuilt, as for a restore
 	case a.cluster != f.cluster:
 		// What an address means depends on where one stands: 127.0.0.1 is
 		// somebody else here.

@@ -55,6 +55,9 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 		if err := r.catchUp(ctx); err != nil {
 			return err
 		}
+		if h.lastZxid > r.revision() && h.session != 0 {
+			return errSessionExpired // it has outlived a restore of etcd, which has undone its writes
+		}
 		if h.lastZxid > r.revision() {
 			return fmt.Errorf("the client has seen zxid %#x, which is not from this registry; restart it", h.lastZxid)
 		}
