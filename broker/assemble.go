@@ -43,13 +43,13 @@ func (d *Daemon) assemble() {
 	d.dir.Spend = d.disk.Spend
 	d.registration = registration.New(registration.Options{
 		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, SessionTimeout: cfg.SessionTimeout,
-		Store: d.store, Root: cfg.Root, Dir: d.dir, Metrics: d.metrics, Logger: d.log,
+		Store: d.store, Root: cfg.Root, Dir: d.dir, Fail: d.fail, Metrics: d.metrics, Logger: d.log,
 	})
 	maxLogs, _, _ := shareOpenFiles(openFileLimit())
 	d.logs = logs.New(logs.Options{
 		DataDir: cfg.DataDir, FS: cfg.FS, Disk: d.disk, RetentionCheck: cfg.RetentionCheck,
 		MaxOpen: maxLogs, ExtraInternal: maxLogs / 8, ExpectedInternal: int(cfg.OffsetsTopicPartitions), Borrowed: d.zk.connections,
-		VerifyCluster: d.registration.VerifyCluster, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
+		VerifyCluster: d.registration.VerifyStrays, Pulse: &d.topicsPulse, Metrics: d.metrics, Logger: d.log,
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)

@@ -127,6 +127,9 @@ type Config struct {
 	// Waiting, if set, is called several times a minute while Start waits for the end of an
 	// etcd alarm, so that a supervisor can extend its timeout.
 	Waiting func(reason error)
+	// AwaitRestore makes Start wait, instead of failing, while the registry has lost its keys or
+	// is being restored.
+	AwaitRestore bool
 
 	// FS is where logs are kept; nil for the machine's own file system. For tests.
 	FS storage.FS

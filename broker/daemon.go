@@ -177,10 +177,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	var isLeader func() bool
 	if len(o.Endpoints) == 0 {
 		d.phase.enter(stepEtcd)
-		server, err := etcd.StartServer(ctx, etcd.ServerOptions{Name: d.cfg.EtcdName, Dir: d.dir.Etcd(),
-			ListenClient: d.cfg.EtcdListenClient, ListenPeer: d.cfg.EtcdListenPeer, AdvertiseClient: d.cfg.EtcdAdvertiseClient,
-			InitialCluster: d.cfg.EtcdInitialCluster, InitialClusterState: d.cfg.EtcdInitialClusterState, MaxTxnOps: uint(d.cfg.maxTxnOps()),
-			CACert: o.CACert, Cert: o.Cert, Key: o.Key, Insecure: d.cfg.Insecure, Reserve: d.disk, Logger: d.log})
+		server, err := d.startEtcd(ctx)
 		if err != nil {
 			return err
 		}
@@ -240,7 +237,7 @@ func (d *Daemon) retryStep(ctx context.Context, step func(context.Context) error
 		cancel()
 		delay := startRetry
 		switch {
-		case errors.Is(err, etcdclient.ErrNoSpace) || errors.Is(err, etcdclient.ErrCorrupt):
+		case errors.Is(err, etcdclient.ErrNoSpace) || errors.Is(err, etcdclient.ErrCorrupt) || d.awaitsRestore(err):
 			if !waiting {
 				d.log.Warn("start waits until the registry takes writes", "error", err)
 			}
@@ -265,6 +262,10 @@ const startRetry, alarmRetry = 200 * time.Millisecond, time.Second
 // The calls of the registry are bounded by limited, the rest by ctx.
 func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 	follow := func(now registry.Snapshot, events []registry.Event) {
+		if now.Restores > 0 {
+			d.fail(ErrRestored)
+			return
+		}
 		d.groupSettings.Apply(now, events)
 		d.reconciler.Enqueue(now, events)
 	}
@@ -274,6 +275,7 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 		return err
 	}
 	d.view = view
+	d.registration.SetView(view)
 	d.undo = append(d.undo, func() error {
 		view.Close()
 		d.offsets.Close() // before the logs that it uses

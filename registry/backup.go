@@ -76,7 +76,9 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 		}
 	}
 	stale := staleStats(root, kvs)
-	kvs = slices.DeleteFunc(kvs, func(kv KV) bool { return kv.Lease != 0 || root.Locate(kv.Key).Kind == KindProtocol || stale[kv.Key] })
+	kvs = slices.DeleteFunc(kvs, func(kv KV) bool {
+		return kv.Lease != 0 || root.Locate(kv.Key).Kind == KindProtocol || stale[kv.Key] || kv.Key == root.Restored()
+	})
 	h.Keys = len(kvs)
 	hash := sha256.New()
 	buf := bufio.NewWriter(w)
@@ -118,19 +120,6 @@ func staleStats(root Root, kvs []KV) map[string]bool {
 		}
 	}
 	return stale
-}
-
-// statsLast returns the keys in the order in which they must be restored.
-func statsLast(keys []string) []string {
-	var others, stats []string
-	for _, key := range keys {
-		if strings.HasPrefix(key, zooKeeperStats) {
-			stats = append(stats, key)
-		} else {
-			others = append(others, key)
-		}
-	}
-	return append(others, stats...)
 }
 
 func lineOf(key string, value []byte) backupLine {
@@ -232,135 +221,4 @@ func parseLine(data []byte) (key string, value []byte, err error) {
 		return "", nil, fmt.Errorf("key %q does not begin with a slash", key)
 	}
 	return key, value, nil
-}
-
-// Restore writes the keys of a backup under root, which may be another than theirs and
-// must be empty of keys, those under leases included. The file is read and checked as a
-// whole before anything is written. It may have a byte-order mark, CRLF or UTF-16.
-//
-// While it is under way a marker stands at Root.Restoring. After a crash halfway the
-// same backup can be restored again, and only that: it goes on where it was.
-//
-// A partition whose records are in etcd is restored without a leader, and with an epoch that
-// is higher by 1,000.
-//
-// Create-revisions are new afterwards. They are what ownership is fenced by and what
-// tells a topic from a later one of its name, so daemons and consumers must be stopped
-// before, and started after it.
-func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeader, error) {
-	b, err := readBackup(r)
-	if err != nil {
-		return BackupHeader{}, err
-	}
-	if err := b.vacate(); err != nil {
-		return BackupHeader{}, err
-	}
-	marker, err := beginRestore(ctx, st, root, b)
-	if err != nil {
-		return BackupHeader{}, fmt.Errorf("restore to %s: %w", root, err)
-	}
-	if marker.Key == "" {
-		return b.BackupHeader, nil
-	}
-	if err := b.write(ctx, st, root, marker); err != nil {
-		return BackupHeader{}, fmt.Errorf("restore to %s is not finished, run it again with the same file: %w", root, err)
-	}
-	return b.BackupHeader, nil
-}
-
-// restoredEpochGap puts a restored epoch above those that began after the backup. Clients
-// ignore a leader whose epoch is lower than one that they have seen.
-const restoredEpochGap = 1000
-
-// vacate removes the leaders of the partitions in etcd. The result depends only on the backup,
-// so a repeated restore recognizes what an earlier one wrote.
-func (b *backup) vacate() (err error) {
-	for key, value := range b.values {
-		_, _, s, ok, _ := Root("").ParsePartitionState(KV{Key: key, Value: value}) // an unreadable one stays as it is
-		if !ok || !s.InEtcd() {
-			continue
-		}
-		s.Leader, s.ISR, s.LeaderEpoch = -1, []int32{}, s.LeaderEpoch+restoredEpochGap
-		if b.values[key], err = s.EncodeOver(value); err != nil {
-			return fmt.Errorf("restore %s: %w", key, err)
-		}
-	}
-	return nil
-}
-
-// beginRestore puts the marker, or finds that of an earlier try, and returns the
-// condition that it stands: none if there is nothing left to do.
-func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, error) {
-	key := root.Restoring()
-	res, err := st.Txn(ctx, Txn{
-		// Holds if there is no key at all: one that exists was created at 1 or later.
-		If:   []Cond{{Key: root.Prefix(), Prefix: true, Field: FieldCreateRevision, Relation: Less, Number: 1}},
-		Then: []Op{Put(key, []byte(b.hash), 0)},
-	})
-	if err != nil {
-		return Cond{}, err
-	}
-	if res.Succeeded {
-		return CreatedAt(key, res.Revision), nil
-	}
-	kvs, _, err := List(ctx, st, root.Prefix(), 0)
-	if err != nil {
-		return Cond{}, err
-	}
-	var marker Cond
-	var other string
-	same := 0
-	for _, kv := range kvs {
-		value, ours := b.values[strings.TrimPrefix(kv.Key, string(root))]
-		switch {
-		case kv.Key == key && string(kv.Value) != b.hash:
-			return Cond{}, fmt.Errorf("%w: another backup, with hash %s, was being restored: restore that one again, or delete everything under %s first", ErrNotEmpty, clip(kv.Value), root)
-		case kv.Key == key:
-			marker = CreatedAt(key, kv.CreateRevision)
-		case ours && kv.Lease == 0 && bytes.Equal(value, kv.Value):
-			same++
-		case other == "":
-			other = kv.Key
-		}
-	}
-	switch {
-	case other == "" && marker.Key != "":
-		return marker, nil
-	case other == "" && same == len(b.keys):
-		return Cond{}, nil // an earlier try has done it all; its answer was lost
-	}
-	if other == "" && len(kvs) > 0 {
-		other = kvs[0].Key
-	}
-	return Cond{}, fmt.Errorf("%w: it has %d keys, such as %s: stop what uses it, and delete them or choose another --registry-root",
-		ErrNotEmpty, len(kvs), other)
-}
-
-// maxRestoreBytes of keys and values go into one transaction, unless a single one is
-// larger: etcd takes requests of up to 1.5 MiB.
-const maxRestoreBytes = 512 << 10
-
-// write creates the keys that are not there yet, and then takes the marker away.
-func (b *backup) write(ctx context.Context, st Store, root Root, marker Cond) error {
-	var ops []Op
-	size := 0
-	flush := func(last ...Op) error {
-		res, err := st.Txn(ctx, Txn{If: []Cond{marker}, Then: append(ops, last...)})
-		if err == nil && !res.Succeeded {
-			err = errors.New("somebody has taken its marker away, perhaps another restore")
-		}
-		ops, size = nil, 0
-		return err
-	}
-	for _, k := range statsLast(b.keys) {
-		key, value := root.Key(k), b.values[k]
-		if n := len(key) + len(value); len(ops) == MaxNested || len(ops) > 0 && size+n > maxRestoreBytes {
-			if err := flush(); err != nil {
-				return err
-			}
-		}
-		ops = append(ops, Nested(Txn{If: []Cond{Absent(key)}, Then: []Op{Put(key, value, 0)}}))
-		size += len(key) + len(value)
-	}
-	return flush(Delete(marker.Key))
 }

@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,6 +37,8 @@ type TopicSpec struct {
 	// NoLog makes partitions that are only owned. They need no broker, and have
 	// neither replicas nor settings: the two fields above are not looked at.
 	NoLog bool
+	// ID is the id of a former topic whose logs the daemons still have; zero makes a new one.
+	ID uuid.UUID
 }
 
 // InternalTopic tells whether Kafka keeps its own state in the topic. Clients are
@@ -104,7 +107,7 @@ func ValidateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, bro
 
 // newTopic is the record of a topic to create.
 func newTopic(spec TopicSpec, brokers []int32) (TopicRecord, error) {
-	rec := TopicRecord{Version: 1, TopicID: uuid.NewString(), NoLog: spec.NoLog}
+	rec := TopicRecord{Version: 1, TopicID: cmp.Or(spec.ID, uuid.New()).String(), NoLog: spec.NoLog}
 	err := checkSpec(spec, brokers)
 	if err == nil {
 		err = rec.extend(spec.Name, spec.Partitions, spec.Placement, brokers)

@@ -130,6 +130,7 @@ func rootCommand() *cli.Command {
   help COMMAND         COMMAND --help`,
 		Subcommands: []*cli.Command{
 			serverCommand(),
+			recoverCommand(),
 			demoCommand(),
 			demoChildCommand(),
 			topicsCommand(),

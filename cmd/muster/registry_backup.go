@@ -25,7 +25,7 @@ func backupCommand() *cli.Command {
 
 func restoreCommand() *cli.Command {
 	return &cli.Command{
-		Name: "restore", Usage: "write the keys of a backup to an empty registry, daemons and consumers being stopped", ArgsUsage: "FILE|-",
+		Name: "restore", Usage: "write the keys of a backup to an empty root of a running etcd; for the embedded etcd, see muster recover", ArgsUsage: "FILE|-",
 		Flags:  clientFlags(&cli.StringFlag{Name: "file", Usage: "`FILE` to read; - is stdin"}),
 		Action: registryRestore,
 	}
@@ -94,6 +94,14 @@ func backupFile(c *cli.Context) (string, error) {
 	return oneArgument(c, "a file or -")
 }
 
+// openBackup opens a file, or stdin for "-".
+func openBackup(c *cli.Context, name string) (io.ReadCloser, error) {
+	if name == "-" {
+		return io.NopCloser(c.App.Reader), nil
+	}
+	return os.Open(name)
+}
+
 func registryRestore(c *cli.Context) error {
 	name, err := backupFile(c)
 	if err != nil {
@@ -102,19 +110,18 @@ func registryRestore(c *cli.Context) error {
 	if err := checkOutput(c); err != nil {
 		return err
 	}
-	in := c.App.Reader
-	if name != "-" {
-		f, err := os.Open(name)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		in = f
+	in, err := openBackup(c, name)
+	if err != nil {
+		return err
 	}
+	defer in.Close()
 	return withStore(c, func(ctx context.Context, cl *client) error {
 		h, err := registry.Restore(ctx, cl.store, cl.root, in)
 		if err != nil {
 			return err
+		}
+		if _, now, err := registry.GetKey(ctx, cl.store, cl.root.ClusterID()); err == nil && now < h.Revision {
+			notice(c, "etcd is at revision %d, below the backup's %d: fencing tokens begin again, so reset the systems that remember them", now, h.Revision)
 		}
 		r := resultOf(name, h)
 		return show(c, r, func(w io.Writer) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"slices"
 	"strings"
@@ -78,16 +79,40 @@ func server(c *cli.Context) error {
 	if !c.IsSet("group-max-memory-bytes") {
 		cfg.GroupMaxMemoryBytes = 0 // the daemon derives it from that limit
 	}
-	web := page.New()
-	cfg.Page = web
-	d, err := broker.Start(c.Context, cfg)
-	if err != nil && c.Context.Err() != nil {
-		cfg.Logger.Info("stopped while starting", "reason", err)
-		return nil
+	var current currentDaemon
+	var stopping func()
+	for start := broker.Start; ; start = startAgain {
+		web := page.New()
+		cfg.Page = web
+		d, err := start(c.Context, cfg)
+		if err != nil && c.Context.Err() != nil {
+			cfg.Logger.Info("stopped while starting", "reason", err)
+			return nil
+		}
+		if err != nil {
+			return startError(err)
+		}
+		current.Store(d)
+		web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Root: cfg.Root, Endpoints: d.EtcdEndpoints(), Broker: cfg.ID})
+		fmt.Fprintln(c.App.Writer, readyLine(cfg, d))
+		if stopping == nil {
+			stopping = notify(&current, cfg.Logger)
+		}
+		if err = awaitEnd(c.Context, d, cfg.Logger); !errors.Is(err, broker.ErrRestored) {
+			stopping()
+			web.Close()
+			return errors.Join(err, d.Close())
+		}
+		cfg.Logger.Warn("starting again", "reason", err)
+		current.Store(nil)
+		web.Close()
+		if err := d.Close(); err != nil {
+			cfg.Logger.Warn("stop was not clean", "error", err)
+		}
 	}
-	if err != nil {
-		return startError(err)
-	}
+}
+
+func readyLine(cfg broker.Config, d *broker.Daemon) string {
 	ready := fmt.Sprintf("ready broker=%d listen=%s etcd=%s", cfg.ID, d.Address(), strings.Join(d.EtcdEndpoints(), ","))
 	if address := d.ZooKeeperAddress(); address != "" {
 		ready += " zookeeper=" + address
@@ -95,22 +120,23 @@ func server(c *cli.Context) error {
 	if address := d.HTTPAddress(); address != "" {
 		ready += " http=" + address
 	}
-	web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Root: cfg.Root, Endpoints: d.EtcdEndpoints(), Broker: cfg.ID})
-	fmt.Fprintln(c.App.Writer, ready)
-	stopping := notify(d, cfg.Logger)
-	ctx, cancel := context.WithCancel(c.Context)
+	return ready
+}
+
+// awaitEnd paces the garbage collector until ctx ends or the daemon fails.
+func awaitEnd(ctx context.Context, d *broker.Daemon, log *slog.Logger) error {
+	ctx, cancel := context.WithCancel(ctx)
 	var pacer sync.WaitGroup
 	pacer.Go(func() { paceGC(ctx) })
 	defer pacer.Wait()
 	defer cancel()
 	select {
-	case <-c.Context.Done():
-		cfg.Logger.Info("stopping")
-	case err = <-d.Failed():
+	case <-ctx.Done():
+		log.Info("stopping")
+		return nil
+	case err := <-d.Failed():
+		return err
 	}
-	stopping()
-	web.Close()
-	return errors.Join(err, d.Close())
 }
 
 // startError keeps the message to one line and the status to 1.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/google/uuid"
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/registry"
@@ -27,6 +28,7 @@ func topicsCommand() *cli.Command {
 					&cli.IntFlag{Name: "replication-factor", Value: 1, Usage: "replicas of each partition; more than 1 is refused so far"},
 					&cli.StringSliceFlag{Name: "config", Usage: "`NAME=VALUE`, a setting of the topic; may be repeated"},
 					&cli.BoolFlag{Name: "no-log", Usage: "partitions that are only owned: no records, no daemon needed"},
+					&cli.StringFlag{Name: "topic-id", Usage: "`UUID` of a topic that a restore has lost; the daemons bring its logs back"},
 				),
 				Action: createTopic,
 			},
@@ -65,6 +67,10 @@ func createTopic(c *cli.Context) error {
 	if c.Int("replication-factor") != 1 {
 		return wrongUse("--replication-factor %d: %w", c.Int("replication-factor"), registry.ErrReplicationFactor)
 	}
+	id, err := uuid.Parse(cmp.Or(c.String("topic-id"), uuid.Nil.String()))
+	if err != nil {
+		return wrongUse("--topic-id: %w: want the topic_id in the daemon's log", err)
+	}
 	noLog := c.Bool("no-log")
 	if noLog && len(config) > 0 {
 		return wrongUse("--no-log and --config: settings are about logs")
@@ -80,7 +86,7 @@ func createTopic(c *cli.Context) error {
 		if unasked {
 			config[registry.SettingStore] = registry.StoreEtcd
 		}
-		spec := registry.TopicSpec{Name: name, Partitions: int32(c.Int("partitions")), ReplicationFactor: 1, Config: config, NoLog: noLog}
+		spec := registry.TopicSpec{Name: name, Partitions: int32(c.Int("partitions")), ReplicationFactor: 1, Config: config, NoLog: noLog, ID: id}
 		rec, err := registry.CreateTopic(ctx, cl.store, cl.root, spec, slices.Collect(maps.Keys(brokers)))
 		if errors.Is(err, registry.ErrNoBroker) {
 			return fmt.Errorf("%w: start one with: muster server; or make a topic whose partitions are only owned: --no-log", err)

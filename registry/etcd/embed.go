@@ -115,21 +115,22 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 	said := time.NewTicker(waitSaid)
 	defer said.Stop()
 	began := time.Now()
+	removed := "if the cluster has removed this member, move " + o.Dir + " away and start again"
 	for {
 		select {
 		case <-s.etcd.Server.ReadyNotify():
 			return nil
 		case err := <-s.etcd.Err():
-			return fmt.Errorf("start embedded etcd: %w", err)
+			return fmt.Errorf("start embedded etcd: %w; %s", err, removed)
 		case <-s.etcd.Server.StopNotify():
-			return errors.New("start embedded etcd: it stopped while starting")
+			return errors.New("start embedded etcd: it stopped while starting; " + removed)
 		case <-ctx.Done():
 			if o.InitialCluster != "" {
 				return fmt.Errorf("embedded etcd %s has waited in vain for most of %s: %w", o.Name, o.InitialCluster, ctx.Err())
 			}
 			return fmt.Errorf("start embedded etcd: %w", ctx.Err())
 		case <-said.C:
-			s.log.log.Warn("waiting for most members of the etcd cluster: start them, and see that they reach each other",
+			s.log.log.Warn("waiting for most members of the etcd cluster: start them, and see that they reach each other; if their data is lost, stop this node and run muster recover",
 				"name", o.Name, "initial_cluster", o.InitialCluster, "for", time.Since(began).Round(time.Second))
 		}
 	}

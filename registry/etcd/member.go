@@ -32,6 +32,26 @@ const memberVersion = 1
 
 func memberFile(dir string) string { return filepath.Join(dir, "muster.json") }
 
+// Empty files beside the member record.
+const (
+	// markRecovered lets a member run alone although its settings name others.
+	markRecovered = "recovered"
+	// markJoins keeps a member without data from founding a cluster, because it has seen one.
+	markJoins = "joins"
+)
+
+func marked(dir, mark string) bool {
+	_, err := os.Stat(filepath.Join(dir, mark))
+	return err == nil
+}
+
+func setMark(dir, mark string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return errors.Join(atomicfile.WriteFile(filepath.Join(dir, mark), nil, 0o600), atomicfile.SyncDir(filepath.Dir(dir)))
+}
+
 // checkMemberDir refuses data of a newer etcd and of a member of another name.
 func checkMemberDir(o ServerOptions) error {
 	data, err := os.ReadFile(memberFile(o.Dir))
@@ -116,7 +136,7 @@ func checkMembers(o ServerOptions, e *embed.Etcd) (differs string, err error) {
 		}
 	}
 	switch {
-	case len(said) > 1 && len(actual) == 1:
+	case len(said) > 1 && len(actual) == 1 && !marked(o.Dir, markRecovered):
 		return "", fmt.Errorf("the etcd data in %s are those of a cluster of one member, and --etcd-initial-cluster names %d: leave the flag out, or choose an empty --data-dir, or make the cluster grow with etcdctl member add",
 			o.Dir, len(said))
 	case len(said) == 0 && len(actual) > 1:
@@ -124,7 +144,8 @@ func checkMembers(o ServerOptions, e *embed.Etcd) (differs string, err error) {
 	}
 	slices.Sort(urls)
 	slices.Sort(said)
-	if len(said) > 0 && !slices.Equal(urls, said) {
+	growing := marked(o.Dir, markRecovered) && len(urls) < len(said)
+	if len(said) > 0 && !slices.Equal(urls, said) && !growing {
 		differs = strings.Join(actual, ",")
 	}
 	return differs, nil

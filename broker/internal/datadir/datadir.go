@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -202,6 +203,35 @@ func (d *Dir) ClusterID() string { return d.id.ClusterID }
 
 // Etcd returns the directory of the embedded etcd.
 func (d *Dir) Etcd() string { return filepath.Join(d.path, "etcd") }
+
+// HandOver gives the lock and etcd's files to the user who owns the lock or the directory. A
+// recovery by root would otherwise leave files that the daemon cannot open.
+func (d *Dir) HandOver() error {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	root, err := os.OpenRoot(d.path)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	var owner syscall.Stat_t
+	if err := syscall.Fstat(int(d.lock.Fd()), &owner); err != nil {
+		return fmt.Errorf("find the owner of %s: %w", d.path, err)
+	}
+	if owner.Uid == 0 { // the lock may be new
+		if err := syscall.Stat(d.path, &owner); err != nil {
+			return fmt.Errorf("find the owner of %s: %w", d.path, err)
+		}
+	}
+	chown := func(path string, _ fs.DirEntry, err error) error {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return errors.Join(err, root.Lchown(path, int(owner.Uid), int(owner.Gid)))
+	}
+	return errors.Join(fs.WalkDir(root.FS(), "lock", chown), fs.WalkDir(root.FS(), "etcd", chown))
+}
 
 // Keep makes the identity of a new directory permanent.
 func (d *Dir) Keep() { d.fresh = false }

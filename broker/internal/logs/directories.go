@@ -120,7 +120,8 @@ func (d *directories) setAside(topic string, number int32, why Reason) error {
 	case Moved:
 		d.log.Info("log of a partition in etcd was moved aside", "topic", topic, "partition", number, "to", to, "kept", strayRetention)
 	case Vanished:
-		d.log.Warn("log of no topic in the registry was moved aside", "topic", topic, "partition", number, "to", to, "kept", strayRetention)
+		id, _ := storage.ReadIdentity(storage.OS{}, to) // only for the message
+		d.log.Warn("log of no topic in the registry was moved aside", "topic", topic, "partition", number, "topic_id", uuid.UUID(id), "to", to, "kept", strayRetention)
 	}
 	d.wake()
 	return nil

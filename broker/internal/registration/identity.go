@@ -3,12 +3,21 @@ package registration
 import (
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
+	"strconv"
+	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/registry"
 )
+
+// ErrRestored means that the registry is not the one that the daemon has started with.
+var ErrRestored = errors.New("the registry was restored, or has lost its keys")
+
+// AwaitsRestore is an error of Identify that a restore will mend.
+type AwaitsRestore struct{ error }
 
 // Identify reads the cluster id and records it in the data directory. Only a daemon that
 // belongs to no cluster creates a missing id; for any other, the registry has lost its
@@ -26,14 +35,75 @@ func (r *Registration) Identify(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("read the cluster id: %w", err)
 	case res.Succeeded && len(t.Then) == 0:
-		return fmt.Errorf("data directory %s belongs to cluster %s, the registry has no %s: choose another --data-dir, or the right etcd and --registry-root; if its keys are lost, restore them: muster registry restore",
-			r.opts.Dir.Path(), r.opts.Dir.ClusterID(), key)
+		return AwaitsRestore{fmt.Errorf("data directory %s belongs to cluster %s, the registry has no %s: choose another --data-dir, or the right etcd and --registry-root; if its keys are lost, restore them: muster registry restore, or for an embedded etcd muster recover --backup FILE",
+			r.opts.Dir.Path(), r.opts.Dir.ClusterID(), key)}
 	case res.Succeeded:
+		r.identified = res.Revision
 		return r.opts.Dir.SetCluster(fresh)
 	case len(res.Items[1].KVs) > 0:
-		return fmt.Errorf("a restore of the registry has not been finished (%s stands): run muster registry restore again, with the same file", restoring)
+		return AwaitsRestore{fmt.Errorf("a restore of the registry has not been finished (%s stands): run muster registry restore again, with the same file", restoring)}
 	}
+	r.identified = res.Items[0].KVs[0].CreateRevision
 	return r.opts.Dir.SetCluster(string(res.Items[0].KVs[0].Value))
+}
+
+// SetView names the daemon's view, which is reloaded before the daemon registers again.
+func (r *Registration) SetView(v *registry.View) { r.view.Store(v) }
+
+// checkUnchanged precedes each registration but the first. Every part of a daemon remembers
+// revisions, epochs and offsets that a restore sets back, so the daemon must start again.
+// Meanwhile it has no session, and writes nothing that would be in the way of the restore.
+func (r *Registration) checkUnchanged() error {
+	view := r.view.Load()
+	if view == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), CallTimeout)
+	defer cancel()
+	kv, _, err := registry.GetKey(ctx, r.opts.Store, r.opts.Root.ClusterID())
+	if err != nil {
+		return fmt.Errorf("read the cluster id: %w", err)
+	}
+	if kv != nil && kv.CreateRevision == r.identified && string(kv.Value) == r.opts.Dir.ClusterID() {
+		// A snapshot of etcd keeps that key as it was. A long list must not cost the registration,
+		// and the view reports a restore whenever it is done.
+		limited, cancel := context.WithTimeout(ctx, reloadPatience)
+		defer cancel()
+		_ = view.Reload(limited)
+		if view.Snapshot().Restores == 0 {
+			return nil
+		}
+	}
+	r.opts.Fail(ErrRestored)
+	return ErrRestored
+}
+
+const reloadPatience = time.Second
+
+// straysAfterRestore is how long a restore suspends the removal of stray logs.
+const straysAfterRestore = 30 * 24 * time.Hour
+
+// VerifyStrays returns an error unless logs that the registry does not know may be removed. After
+// a restore, they may hold the only copy of a topic that is younger than the backup.
+func (r *Registration) VerifyStrays(ctx context.Context) error {
+	if err := r.VerifyCluster(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	defer cancel()
+	kv, _, err := registry.GetKey(ctx, r.opts.Store, r.opts.Root.Restored())
+	if err != nil {
+		return fmt.Errorf("read the time of the last restore: %w", err)
+	}
+	if kv == nil {
+		return nil
+	}
+	ms, _ := strconv.ParseInt(string(kv.Value), 10, 64) // an unreadable time counts as long ago
+	if until := time.UnixMilli(ms).Add(straysAfterRestore); time.Now().Before(until) {
+		return fmt.Errorf("the registry was restored, so they stay until %s: bring their topics back with muster topics create --topic-id, or delete them from stray/",
+			until.UTC().Format(time.DateOnly))
+	}
+	return nil
 }
 
 // VerifyCluster returns an error unless the registry still has this daemon's cluster id.

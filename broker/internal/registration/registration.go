@@ -10,6 +10,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -39,6 +40,7 @@ type Options struct {
 	Store          registry.Store
 	Root           registry.Root
 	Dir            *datadir.Dir
+	Fail           func(error) // gets ErrRestored; needed only with SetView
 	Metrics        prometheus.Registerer
 	Logger         *slog.Logger
 }
@@ -52,6 +54,8 @@ type Registration struct {
 	attempts, sessionsLost *prometheus.CounterVec
 	sessionStalls          prometheus.Counter
 	kick                   chan struct{} // wakes Run
+	identified             int64         // the revision at which the cluster id was created
+	view                   atomic.Pointer[registry.View]
 
 	mu           sync.Mutex
 	announcement *registry.Announcement
@@ -163,6 +167,9 @@ func (r *Registration) servedElsewhere(ctx context.Context, kv registry.KV) bool
 
 // brokerRecord returns the value to register under a lease.
 func (r *Registration) brokerRecord(lease registry.LeaseID) ([]byte, error) {
+	if err := r.checkUnchanged(); err != nil {
+		return nil, err
+	}
 	// Save the lease first, so that a crash cannot leave a record that nobody may revoke.
 	if err := r.opts.Dir.SetLease(lease); err != nil {
 		return nil, err

@@ -1,0 +1,87 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/muster-io/muster/broker/internal/datadir"
+	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcd"
+)
+
+// ErrRestored comes from [Daemon.Failed] when the registry was set back or emptied under the
+// daemon. Close it, and start another with Config.AwaitRestore.
+var ErrRestored = registration.ErrRestored
+
+// Recovered describes the result of [Recover].
+type Recovered struct {
+	etcd.Recovered
+	Backup registry.BackupHeader // zero without a backup
+}
+
+// Recover lets a stopped node go on without the other members of its embedded etcd: from its own
+// data, or from a backup if that is not nil. The node then starts with the same configuration, and
+// the others join it when they start without etcd data. See [etcd.Recover].
+func Recover(ctx context.Context, cfg Config, backup io.Reader) (result Recovered, err error) {
+	if _, _, err := cfg.check(); err != nil {
+		return result, err
+	}
+	if len(cfg.Etcd.Endpoints) > 0 {
+		return result, errors.New("a node with --etcd-external has no etcd of its own: use that etcd's tools, or muster registry restore")
+	}
+	from := etcd.Recovery{Root: cfg.Root}
+	if backup != nil {
+		if result.Backup, from.Keys, err = registry.ReadBackup(cfg.Root, backup); err != nil {
+			return result, err
+		}
+		from.Revision = result.Backup.Revision
+	}
+	dir, err := datadir.Open(ctx, cfg.DataDir, cfg.ID)
+	if err != nil {
+		return result, err
+	}
+	defer func() { err = errors.Join(err, dir.HandOver(), dir.Close()) }()
+	for _, kv := range from.Keys {
+		if id := dir.ClusterID(); kv.Key == cfg.Root.ClusterID() && id != "" && id != string(kv.Value) {
+			return result, fmt.Errorf("data directory %s belongs to cluster %s, and the backup to cluster %.40q: choose the right backup, or an empty --data-dir", dir.Path(), id, kv.Value)
+		}
+	}
+	result.Recovered, err = etcd.Recover(ctx, cfg.etcdServer(dir), from)
+	return result, err
+}
+
+// etcdServer returns the options of the embedded etcd.
+func (c *Config) etcdServer(dir *datadir.Dir) etcd.ServerOptions {
+	return etcd.ServerOptions{Name: c.EtcdName, Dir: dir.Etcd(),
+		ListenClient: c.EtcdListenClient, ListenPeer: c.EtcdListenPeer, AdvertiseClient: c.EtcdAdvertiseClient,
+		InitialCluster: c.EtcdInitialCluster, InitialClusterState: c.EtcdInitialClusterState, MaxTxnOps: uint(c.maxTxnOps()),
+		CACert: c.Etcd.CACert, Cert: c.Etcd.Cert, Key: c.Etcd.Key, Insecure: c.Insecure}
+}
+
+// startEtcd starts the embedded etcd as a voting member of its cluster.
+func (d *Daemon) startEtcd(ctx context.Context) (*etcd.Server, error) {
+	o := d.cfg.etcdServer(d.dir)
+	o.Reserve, o.Logger = d.disk, d.log
+	o, err := etcd.Admit(ctx, o, d.dir.ClusterID() != "", d.cfg.Etcd)
+	if err != nil {
+		return nil, err
+	}
+	server, err := etcd.StartServer(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	if err := server.Promote(ctx); err != nil {
+		server.Close()
+		return nil, err
+	}
+	return server, nil
+}
+
+// awaitsRestore reports whether a start is to wait for a restore that mends err.
+func (d *Daemon) awaitsRestore(err error) bool {
+	_, mends := errors.AsType[registration.AwaitsRestore](err)
+	return mends && d.cfg.AwaitRestore
+}

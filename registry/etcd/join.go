@@ -1,0 +1,307 @@
+package etcd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/etcd/server/v3/storage/datadir"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.uber.org/zap"
+
+	"github.com/muster-io/muster/internal/pause"
+)
+
+const (
+	// peerLimit bounds a question to another member. A start waits so long for a host that is down.
+	peerLimit = time.Second
+	// joinRetry is the pause between attempts to join, and joinLimit bounds one.
+	joinRetry, joinLimit = 250 * time.Millisecond, 10 * time.Second
+	// maxMemberList is far more than the list of any cluster takes.
+	maxMemberList = 1 << 20
+)
+
+// peer is what is known of the member at a peer URL.
+type peer struct {
+	url     string
+	listens bool // it has taken the connection
+	cluster types.ID
+	members []*membership.Member // nil without an answer
+}
+
+// member returns the entry for a peer URL in this peer's list, or nil.
+func (p peer) member(url string) *membership.Member {
+	for _, m := range p.members {
+		if slices.Contains(m.PeerURLs, url) {
+			return m
+		}
+	}
+	return nil
+}
+
+// started reports whether a member has ever run in its cluster.
+func started(m *membership.Member) bool { return m != nil && len(m.ClientURLs) > 0 }
+
+// askPeers asks all URLs for their members at once.
+func askPeers(ctx context.Context, cfg *embed.Config, urls []string) ([]peer, error) {
+	transport := &http.Transport{DisableKeepAlives: true}
+	if !cfg.PeerTLSInfo.Empty() {
+		var err error
+		if transport.TLSClientConfig, err = cfg.PeerTLSInfo.ClientConfig(); err != nil {
+			return nil, fmt.Errorf("ask the other etcd members: %w", err)
+		}
+	}
+	limited, cancel := context.WithTimeout(ctx, peerLimit)
+	defer cancel()
+	peers := make([]peer, len(urls))
+	var asking sync.WaitGroup
+	for i, url := range urls {
+		asking.Go(func() { peers[i] = askPeer(limited, transport, url) })
+	}
+	asking.Wait()
+	return peers, ctx.Err()
+}
+
+func askPeer(ctx context.Context, transport http.RoundTripper, url string) peer {
+	var connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{ConnectDone: func(_, _ string, err error) {
+		connected.CompareAndSwap(false, err == nil)
+	}})
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/members", nil)
+	if err != nil {
+		return peer{url: url}
+	}
+	res, err := transport.RoundTrip(req)
+	if err != nil {
+		// A proxy in front of a member that is down takes the connection too, but closes it.
+		return peer{url: url, listens: connected.Load() && ctx.Err() != nil}
+	}
+	defer res.Body.Close()
+	p := peer{url: url}
+	if p.cluster, err = types.IDFromString(res.Header.Get("X-Etcd-Cluster-ID")); err != nil {
+		return p
+	}
+	p.listens = true
+	if json.NewDecoder(io.LimitReader(res.Body, maxMemberList)).Decode(&p.members) != nil || slices.Contains(p.members, nil) {
+		p.members = nil
+	}
+	return p
+}
+
+// founders returns the cluster that the settings would found, and the peer URLs of its other members.
+func founders(cfg *embed.Config) (cluster *membership.RaftCluster, others []string, err error) {
+	urls, err := types.NewURLsMap(cfg.InitialCluster)
+	if err == nil {
+		cluster, err = membership.NewClusterFromURLsMap(zap.NewNop(), cfg.InitialClusterToken, urls)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("--etcd-initial-cluster: %w", err)
+	}
+	return cluster, slices.DeleteFunc(cluster.PeerURLs(), func(u string) bool { return u == ownPeerURL(cfg) }), nil
+}
+
+func ownPeerURL(cfg *embed.Config) string { return cfg.AdvertisePeerUrls[0].String() }
+
+func hasData(dir string) bool { return wal.Exist(datadir.ToWALDir(dir)) }
+
+// Admit compares a member's directory with what the other members know, and returns the options
+// for [StartServer]. Call [Server.Promote] after that. known says that the node has been part of
+// a cluster, so that it must not found one. client has the credentials for the other members.
+//
+// A member without data is refused if the cluster still counts on its data. If the cluster does
+// not list it, it is added as a learner, which cannot cost the quorum. Admit waits for the
+// cluster until ctx ends.
+func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (ServerOptions, error) {
+	cfg, err := serverConfig(o)
+	if err != nil {
+		return o, err
+	}
+	founded, others, err := founders(cfg)
+	if err != nil {
+		return o, err
+	}
+	a := admission{o: o, cfg: cfg, client: client, founded: founded.ID(), others: others}
+	if hasData(o.Dir) {
+		if err := a.checkData(ctx); err != nil || hasData(o.Dir) {
+			return o, err
+		}
+	}
+	a.joins = known || cfg.ClusterState == embed.ClusterStateFlagExisting || marked(o.Dir, markJoins)
+	if len(others) == 0 && known {
+		return o, fmt.Errorf("%s is empty, but this node has been part of a cluster: put that directory back, or restore a backup with muster recover --backup FILE and this node's settings", o.Dir)
+	}
+	if len(others) == 0 {
+		return o, nil
+	}
+	for said := time.Now(); ; {
+		waits, err := a.try(ctx)
+		if waits == "" || err != nil {
+			return a.o, err
+		}
+		if time.Since(said) >= 0 && o.Logger != nil {
+			said = time.Now().Add(waitSaid)
+			o.Logger.Warn("this node's etcd directory is empty, and it waits to join its cluster", "dir", o.Dir, "reason", waits)
+		}
+		if !pause.Sleep(ctx, joinRetry) {
+			return o, fmt.Errorf("%s is empty, and the node has not joined its cluster: %s: %w", o.Dir, waits, ctx.Err())
+		}
+	}
+}
+
+// admission is one call of Admit.
+type admission struct {
+	o       ServerOptions
+	cfg     *embed.Config
+	client  Options
+	founded types.ID // the id of a cluster that these settings found
+	others  []string
+	joins   bool // the cluster is known to exist
+}
+
+// checkData looks for a majority of a cluster that does not know this member's data. If the member has
+// run before, that is another cluster, which may have the same ids and would overwrite the data.
+// If it has never been ready, it has tried to found a cluster that existed, and begins again.
+func (a *admission) checkData(ctx context.Context) error {
+	peers, err := askPeers(ctx, a.cfg, a.others)
+	if err != nil {
+		return err
+	}
+	_, err = os.Stat(memberFile(a.o.Dir))
+	ran := !errors.Is(err, os.ErrNotExist)
+	var strangers []string
+	for _, p := range peers {
+		self := p.member(ownPeerURL(a.cfg))
+		if !started(p.member(p.url)) || started(self) || !ran && (self != nil || p.cluster != a.founded) {
+			continue
+		}
+		strangers = append(strangers, p.url)
+		switch {
+		case len(strangers) <= len(p.members)/2:
+		case ran:
+			return fmt.Errorf("the etcd at %s does not know the data in %s. If those nodes have started on empty disks, stop them, empty their data directories, and run muster recover here. "+
+				"If they have the cluster's data, move %[2]s away and start this node again", strings.Join(strangers, " and "), a.o.Dir)
+		default:
+			if err := setMark(a.o.Dir, markJoins); err != nil {
+				return err
+			}
+			return os.Rename(datadir.ToMemberDir(a.o.Dir), fmt.Sprintf("%s.unused-%d", datadir.ToMemberDir(a.o.Dir), time.Now().UnixMilli()))
+		}
+	}
+	return nil
+}
+
+// try takes one step for a member without data. It returns what it waits for, or "".
+func (a *admission) try(ctx context.Context) (waits string, err error) {
+	peers, err := askPeers(ctx, a.cfg, a.others)
+	if err != nil {
+		return "", err
+	}
+	own := ownPeerURL(a.cfg)
+	// All peers count, since the first to answer may be just as empty as this one.
+	if i := slices.IndexFunc(peers, func(p peer) bool { return started(p.member(own)) }); i >= 0 {
+		return "", a.refuse(peers[i], peers[i].member(own))
+	}
+	for _, p := range peers {
+		switch self := p.member(own); {
+		case !started(p.member(p.url)):
+		case self == nil && p.cluster != a.founded && !a.joins:
+			return "", fmt.Errorf("%s is empty, and the etcd at %s was founded with another --etcd-initial-cluster: to join it, add --etcd-initial-cluster-state existing", a.o.Dir, p.url)
+		case self == nil:
+			return a.add(ctx, p)
+		case self.Name == "" || a.joins:
+			a.join(p)
+			return "", nil
+		}
+	}
+	if i := slices.IndexFunc(peers, func(p peer) bool { return p.listens && p.members == nil }); i >= 0 {
+		return peers[i].url + " takes connections and does not answer; it may have the cluster's data", nil
+	}
+	if a.joins {
+		return "no other member runs: start them; if only one has its data, run muster recover there; if none has, run muster recover --backup FILE on one", nil
+	}
+	return "", nil
+}
+
+// refuse explains how to replace a member that has lost its data. The mark keeps two such
+// nodes from founding a cluster while the survivor is stopped for its recovery.
+func (a *admission) refuse(p peer, self *membership.Member) error {
+	return errors.Join(fmt.Errorf("the data directory is empty (no etcd data in %s), but %s knows this node as member %s, which had data. If its disk is not mounted, mount it. "+
+		"If the data is lost and most nodes still have theirs, run etcdctl member remove %[3]s on one of those. If most have lost theirs, stop a node that has its data, run muster recover there and start it. "+
+		"Then start this node again, and it joins (docs/recovery.md)", a.o.Dir, p.url, self.ID), setMark(a.o.Dir, markJoins))
+}
+
+// add has the cluster of p add this member as a learner. The next try finds it listed.
+func (a *admission) add(ctx context.Context, p peer) (waits string, err error) {
+	if err := setMark(a.o.Dir, markJoins); err != nil {
+		return "", err
+	}
+	a.joins = true
+	if i := slices.IndexFunc(p.members, func(m *membership.Member) bool { return m.IsLearner }); i >= 0 {
+		return fmt.Sprintf("member %s at %s is joining, and etcd takes one at a time", p.members[i].ID, p.members[i].PeerURLs), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, joinLimit)
+	defer cancel()
+	client := a.client
+	client.Endpoints, client.FailFast = p.member(p.url).ClientURLs, true
+	st, err := Open(ctx, client)
+	if err != nil {
+		return err.Error(), nil
+	}
+	defer st.Close()
+	list, err := st.Client().MemberList(ctx)
+	switch {
+	case err != nil:
+		return "list the members: " + err.Error(), nil
+	case types.ID(list.Header.ClusterId) != p.cluster:
+		return fmt.Sprintf("%s advertises %s, where another etcd answers: correct its --etcd-advertise-client", p.url, client.Endpoints), nil
+	}
+	if _, err := st.Client().MemberAddAsLearner(ctx, []string{ownPeerURL(a.cfg)}); err != nil {
+		return "etcd does not add a member yet: " + err.Error(), nil
+	}
+	return "it has been added as a learner", nil
+}
+
+// join sets the options to the members that the cluster has now, as etcd demands.
+func (a *admission) join(p peer) {
+	var entries []string
+	for _, m := range p.members {
+		name := m.ID.String() // only the own name matters, and those that have not started have none
+		if m == p.member(ownPeerURL(a.cfg)) {
+			name = a.o.Name
+		}
+		for _, url := range m.PeerURLs {
+			entries = append(entries, name+"="+url)
+		}
+	}
+	a.o.InitialCluster, a.o.InitialClusterState = strings.Join(entries, ","), embed.ClusterStateFlagExisting
+}
+
+// Promote gives this member its vote if it is a learner, which serves no clients. It waits until
+// the member has caught up, or ctx ends.
+func (s *Server) Promote(ctx context.Context) error {
+	server := s.etcd.Server
+	for said := time.Now(); server.IsLearner(); {
+		_, err := server.PromoteMember(ctx, uint64(server.MemberID()))
+		if err != nil && time.Since(said) >= waitSaid {
+			said = time.Now()
+			s.log.log.Warn("this member has no vote yet; if etcd has users, run etcdctl member promote as root", "member", server.MemberID().String(), "error", err)
+		}
+		if !pause.Sleep(ctx, joinRetry) {
+			return fmt.Errorf("promote etcd member %s: %w", server.MemberID(), ctx.Err())
+		}
+	}
+	return nil
+}

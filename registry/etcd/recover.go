@@ -1,0 +1,340 @@
+package etcd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/datadir"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/muster-io/muster/internal/atomicfile"
+	"github.com/muster-io/muster/registry"
+)
+
+// Recovery says what [Recover] starts from.
+type Recovery struct {
+	Root registry.Root
+	// Keys are those of [registry.ReadBackup], and Revision is the backup's. If Keys is nil, the
+	// member's own data is used.
+	Keys     []registry.KV
+	Revision int64
+}
+
+// Recovered describes the result of [Recover].
+type Recovered struct {
+	Revision int64  // from which the registry goes on
+	Former   string // where the member's data from before is kept; empty after a backup
+}
+
+// Recover makes a stopped member the only one of its cluster, which the others can then join
+// through [Admit]. The cluster keeps its id, so running clients accept it. All leases end, and the
+// revision jumps above any that the lost members can have reached.
+//
+// It refuses while another member runs. It works on a copy, so a failure changes nothing. The
+// caller must keep the member from starting meanwhile.
+func Recover(ctx context.Context, o ServerOptions, r Recovery) (_ Recovered, err error) {
+	cfg, err := serverConfig(o)
+	if err != nil {
+		return Recovered{}, err
+	}
+	switch had := hasData(o.Dir); {
+	case had && r.Keys != nil:
+		return Recovered{}, fmt.Errorf("%s has etcd data: to go on from it, leave out --backup; to replace it by the backup, move it away first, on every node", o.Dir)
+	case !had && r.Keys == nil:
+		return Recovered{}, fmt.Errorf("%s has no etcd data: run this on a node that has its data, or restore a backup with --backup FILE", o.Dir)
+	}
+	if err := checkMemberDir(o); err != nil {
+		return Recovered{}, err
+	}
+	draft := o
+	draft.Dir = o.Dir + ".recovering"
+	cfg.Dir = draft.Dir
+	defer func() { err = errors.Join(err, os.RemoveAll(draft.Dir)) }()
+	if err := errors.Join(os.RemoveAll(draft.Dir), os.Mkdir(draft.Dir, 0o700)); err != nil {
+		return Recovered{}, err
+	}
+	var result Recovered
+	err = withoutPanic(func() (err error) {
+		if err := prepareDraft(ctx, cfg, o.Dir, r); err != nil {
+			return err
+		}
+		if err := runAlone(ctx, cfg); err != nil {
+			return err
+		}
+		result.Revision, err = rewriteKeys(ctx, draft.Dir, r, time.Now())
+		return err
+	})
+	if err == nil {
+		err = errors.Join(saveMember(draft), setMark(draft.Dir, markRecovered), ctx.Err())
+	}
+	if err != nil {
+		return Recovered{}, fmt.Errorf("recover %s: %w", o.Dir, err)
+	}
+	result.Former, err = replaceDir(o.Dir, draft.Dir)
+	return result, err
+}
+
+// withoutPanic returns the panic with which etcd reports a damaged file.
+func withoutPanic(f func() error) (err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("etcd cannot use the data: %v: recover on another node, or from a backup", r)
+		}
+	}()
+	return f()
+}
+
+// quiet discards etcd's log, and turns what would end the process into a panic.
+func quiet() *zap.Logger {
+	core := newLogCore(nil)
+	core.starting.Store(true)
+	return zap.New(core, zap.WithFatalHook(core))
+}
+
+// prepareDraft fills cfg.Dir with a member of the whole cluster, unless another one runs.
+func prepareDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery) error {
+	founded, others, err := founders(cfg)
+	if err == nil {
+		err = refuseLivePeers(ctx, cfg, others)
+	}
+	if err != nil {
+		return err
+	}
+	if r.Keys != nil {
+		return foundingLog(cfg, founded)
+	}
+	if err := copyMember(dir, cfg.Dir); err != nil {
+		return fmt.Errorf("copy the data: %w", err)
+	}
+	self, err := commitLog(cfg.Dir)
+	if err != nil {
+		return fmt.Errorf("read etcd's log: %w", err)
+	}
+	db := backend.NewDefaultBackend(quiet(), datadir.ToBackendFileName(cfg.Dir))
+	defer db.Close()
+	members, _ := schema.NewMembershipBackend(quiet(), db).MustReadMembersFromBackend()
+	if len(members) == 1 {
+		return errors.New("this node is already the only member of its cluster: start it with muster server")
+	}
+	var later []string // members that the settings do not name
+	for id, m := range members {
+		if uint64(id) != self {
+			later = append(later, slices.DeleteFunc(m.PeerURLs, func(u string) bool { return slices.Contains(others, u) })...)
+		}
+	}
+	return refuseLivePeers(ctx, cfg, later)
+}
+
+func refuseLivePeers(ctx context.Context, cfg *embed.Config, urls []string) error {
+	peers, err := askPeers(ctx, cfg, urls)
+	if i := slices.IndexFunc(peers, func(p peer) bool { return p.listens }); i >= 0 {
+		return fmt.Errorf("the member at %s runs, so a recovery would split the cluster: if most nodes have their data, start them instead; otherwise stop that one first", peers[i].url)
+	}
+	return err
+}
+
+// copyMember copies the database and the log, and syncs them.
+func copyMember(from, to string) error {
+	if err := os.CopyFS(datadir.ToMemberDir(to), os.DirFS(datadir.ToMemberDir(from))); err != nil {
+		return err
+	}
+	return filepath.WalkDir(to, func(path string, entry os.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		mode := os.FileMode(0o600)
+		if entry.IsDir() {
+			mode = 0o700
+		}
+		return errors.Join(f.Chmod(mode), f.Sync(), f.Close())
+	})
+}
+
+// foundingLog writes the log with which the cluster once began. The recovery then removes the
+// other members, so that it turns away any that still has the old data.
+func foundingLog(cfg *embed.Config, cluster *membership.RaftCluster) error {
+	var entries []*raftpb.Entry
+	for i, m := range cluster.Members() {
+		member, err := json.Marshal(m)
+		if err != nil {
+			return err
+		}
+		change, err := proto.Marshal(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: new(uint64(m.ID)), Context: member})
+		if err != nil {
+			return err
+		}
+		entries = append(entries, &raftpb.Entry{Type: raftpb.EntryConfChange.Enum(), Term: new(uint64(1)), Index: new(uint64(i + 1)), Data: change})
+	}
+	metadata, err := proto.Marshal(&pb.Metadata{NodeID: new(uint64(cluster.MemberByName(cfg.Name).ID)), ClusterID: new(uint64(cluster.ID()))})
+	if err != nil {
+		return err
+	}
+	w, err := wal.Create(quiet(), datadir.ToWALDir(cfg.Dir), metadata)
+	if err != nil {
+		return err
+	}
+	return errors.Join(w.Save(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(len(entries)))}, entries), w.Close())
+}
+
+// commitLog marks the whole log as committed, and returns the member's id. A follower learns of a
+// commit after the client does, and etcd would drop those last entries.
+func commitLog(dir string) (self uint64, err error) {
+	dir = datadir.ToWALDir(dir)
+	wal.Repair(quiet(), dir) // cuts off a torn write; other damage shows below
+	snapshots, err := wal.ValidSnapshotEntries(quiet(), dir)
+	if err != nil || len(snapshots) == 0 {
+		return 0, errors.Join(err, errors.New("it has no beginning"))
+	}
+	w, err := wal.Open(quiet(), dir, snapshots[len(snapshots)-1])
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, w.Close()) }()
+	metadata, state, entries, err := w.ReadAll()
+	if err != nil {
+		return 0, err
+	}
+	var ids pb.Metadata
+	if err := proto.Unmarshal(metadata, &ids); err != nil || len(entries) == 0 {
+		return ids.GetNodeID(), err
+	}
+	last := entries[len(entries)-1]
+	return ids.GetNodeID(), w.Save(&raftpb.HardState{Term: new(max(state.GetTerm(), last.GetTerm())), Vote: new(state.GetVote()), Commit: new(last.GetIndex())}, nil)
+}
+
+// runAlone has etcd apply its log and remove the other members. Nothing listens meanwhile.
+//
+// It leaves a snapshot in the log. A member that joins later therefore gets the database, with the
+// changes of rewriteKeys, instead of replaying the log from its start.
+func runAlone(ctx context.Context, cfg *embed.Config) error {
+	cfg.ForceNewCluster, cfg.ClusterState, cfg.SnapshotCount = true, embed.ClusterStateFlagNew, 1
+	cfg.ListenClientUrls, cfg.ListenPeerUrls = nil, nil
+	cfg.TickMs, cfg.ElectionMs = aloneTickMS, aloneElectionMS
+	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(quiet())
+	e, err := embed.StartEtcd(cfg)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-e.Server.ReadyNotify():
+	case <-e.Server.StopNotify():
+		err = errors.New("etcd stopped while it read the data")
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	e.Server.HardStop()
+	e.Close()
+	if err != nil {
+		return err
+	}
+	snapshots, err := wal.ValidSnapshotEntries(quiet(), datadir.ToWALDir(cfg.Dir))
+	if err != nil || len(snapshots) == 0 || snapshots[len(snapshots)-1].GetIndex() == 0 {
+		return errors.Join(err, errors.New("etcd has left no snapshot"))
+	}
+	return nil
+}
+
+// revisionGap is for a clock that is behind: it is the writes of a day at 10,000 a second.
+const revisionGap = 1_000_000_000
+
+// rewriteKeys changes the database of a stopped member, and returns its new revision.
+//
+// Revisions are fencing tokens, so they must not repeat, even if one backup is restored twice. They
+// go on from the microseconds since 1970, which grow faster than etcd can write. The history before
+// is marked as compacted, which makes every watcher list again.
+func rewriteKeys(ctx context.Context, dir string, r Recovery, now time.Time) (_ int64, err error) {
+	db := backend.NewDefaultBackend(quiet(), datadir.ToBackendFileName(dir))
+	defer func() { err = errors.Join(err, db.Close()) }()
+	store := mvcc.NewStore(quiet(), db, &lease.FakeLessor{}, mvcc.StoreConfig{})
+	floor := max(now.UnixMicro(), max(store.Rev(), r.Revision)+revisionGap)
+	if err := store.Close(); err != nil {
+		return 0, err
+	}
+	tx := db.BatchTx()
+	tx.LockOutsideApply()
+	mvcc.UnsafeSetScheduledCompact(tx, floor)
+	tx.UnsafeDeleteBucket(schema.Lease)
+	tx.Unlock()
+	db.ForceCommit()
+
+	store = mvcc.NewStore(quiet(), db, &lease.FakeLessor{}, mvcc.StoreConfig{})
+	defer func() { err = errors.Join(err, store.Close()) }()
+	put := func(kvs []registry.KV) {
+		for _, kv := range kvs {
+			store.Put([]byte(kv.Key), kv.Value, lease.NoLease)
+		}
+	}
+	put(r.Keys)
+	var topics []registry.KV
+	clustered := false
+	err = scanKeys(ctx, store, func(kv registry.KV) {
+		switch {
+		case kv.Lease != 0:
+			store.DeleteRange([]byte(kv.Key), nil)
+		case kv.Key == r.Root.ClusterID():
+			clustered = true
+		case r.Root.Locate(kv.Key).Kind == registry.KindState:
+			topics = append(topics, kv)
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	if !clustered {
+		return 0, fmt.Errorf("there is no %s: use the --registry-root of the daemons", r.Root.ClusterID())
+	}
+	writes, err := registry.Resumption(r.Root, topics, now)
+	put(writes)
+	return store.Rev(), err
+}
+
+// scanKeys passes every key of the store to f, a page at a time.
+func scanKeys(ctx context.Context, store mvcc.KV, f func(registry.KV)) error {
+	for from := []byte{0}; ; {
+		page, err := store.Range(ctx, from, []byte{}, mvcc.RangeOptions{Limit: scanPage})
+		if err != nil || len(page.KVs) == 0 {
+			return err
+		}
+		for _, kv := range page.KVs {
+			f(convertKV(kv))
+			from = append(slices.Clone(kv.Key), 0)
+		}
+	}
+}
+
+// replaceDir puts draft in the place of dir. It returns where it keeps dir, if that had data.
+func replaceDir(dir, draft string) (former string, err error) {
+	if hasData(dir) {
+		former = fmt.Sprintf("%s.before-%d", dir, time.Now().UnixMilli())
+		err = os.Rename(dir, former)
+	} else {
+		err = os.RemoveAll(dir)
+	}
+	if err != nil {
+		return "", fmt.Errorf("move the former data away (%s must not be a mount point): %w", dir, err)
+	}
+	if err := os.Rename(draft, dir); err != nil {
+		return former, fmt.Errorf("put the recovered data in place: %w; the former data is in %s", err, former)
+	}
+	return former, atomicfile.SyncDir(filepath.Dir(dir))
+}

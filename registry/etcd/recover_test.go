@@ -1,0 +1,185 @@
+package etcd_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/etcd"
+)
+
+// luckless is three members whose disks a test takes away.
+type luckless struct {
+	t       *testing.T
+	ctx     context.Context
+	options [3]etcd.ServerOptions
+	servers [3]*etcd.Server
+}
+
+func newLuckless(t *testing.T) *luckless {
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	c := &luckless{t: t, ctx: ctx}
+	t.Cleanup(func() { cancel(); c.stop(0, 1, 2) })
+	var members []string
+	for i := range c.options {
+		o := etcd.ServerOptions{Name: fmt.Sprint("n", i), Dir: filepath.Join(t.TempDir(), "etcd"), ListenClient: "http://" + freeport.Must(), ListenPeer: "http://" + freeport.Must()}
+		c.options[i], members = o, append(members, o.Name+"="+o.ListenPeer)
+	}
+	for i := range c.options {
+		c.options[i].InitialCluster = strings.Join(members, ",")
+	}
+	c.start(0, 1, 2)
+	return c
+}
+
+func (c *luckless) must(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *luckless) start(members ...int) {
+	c.t.Helper()
+	var starting sync.WaitGroup
+	for _, i := range members {
+		starting.Go(func() {
+			o, err := etcd.Admit(c.ctx, c.options[i], false, etcd.Options{})
+			if err == nil {
+				c.servers[i], err = etcd.StartServer(c.ctx, o)
+			}
+			if err == nil {
+				err = c.servers[i].Promote(c.ctx)
+			}
+			if err != nil {
+				c.t.Errorf("member %d: %v", i, err)
+			}
+		})
+	}
+	if starting.Wait(); c.t.Failed() {
+		c.t.FailNow()
+	}
+}
+
+func (c *luckless) stop(members ...int) {
+	for _, i := range members {
+		if c.servers[i] != nil {
+			c.servers[i].Close()
+			c.servers[i] = nil
+		}
+	}
+}
+
+func (c *luckless) lose(members ...int) {
+	c.stop(members...)
+	for _, i := range members {
+		c.must(os.RemoveAll(c.options[i].Dir))
+	}
+}
+
+func (c *luckless) store(i int) *etcd.Store {
+	st, err := etcd.Open(c.ctx, etcd.Options{Endpoints: []string{c.servers[i].Endpoint}, DialTimeout: time.Minute})
+	c.must(err)
+	c.t.Cleanup(func() { st.Close() })
+	return st
+}
+
+func (c *luckless) write(st registry.Store, ops ...registry.Op) int64 {
+	c.t.Helper()
+	for {
+		res, err := st.Txn(c.ctx, registry.Txn{Then: ops})
+		if err == nil || c.ctx.Err() != nil { // the leader may change
+			c.must(err)
+			return res.Revision
+		}
+	}
+}
+
+func (c *luckless) refused(err error, want ...string) {
+	c.t.Helper()
+	for _, text := range want {
+		if err == nil || !strings.Contains(err.Error(), text) {
+			c.t.Fatalf("error %v, want %q", err, text)
+		}
+	}
+}
+
+func (c *luckless) admit(i int, state string) error {
+	o := c.options[i]
+	o.InitialClusterState = state
+	_, err := etcd.Admit(c.ctx, o, false, etcd.Options{})
+	return err
+}
+
+func (c *luckless) recover(i int) error {
+	_, err := etcd.Recover(c.ctx, c.options[i], etcd.Recovery{})
+	return err
+}
+
+func TestRecoverFromALaggingSurvivor(t *testing.T) {
+	t.Parallel()
+	const root = registry.Root("")
+	c := newLuckless(t)
+	st := c.store(2)
+	lease, err := st.Grant(c.ctx, time.Hour)
+	c.must(err)
+	state := root.PartitionState("__consumer_offsets", 0)
+	c.write(st, registry.Put(root.ClusterID(), []byte("id"), 0), registry.Put("/owner", nil, lease.ID),
+		registry.Put(state, []byte(`{"controller_epoch":0,"leader":1,"version":1,"leader_epoch":7,"isr":[1],"store":"etcd"}`), 0))
+	c.stop(2)
+	lost := c.write(c.store(0), registry.Put("/later", nil, 0))
+	c.refused(c.recover(2), "runs, so a recovery would split the cluster")
+
+	c.lose(0)
+	for _, state := range []string{"new", "existing"} { // with the second, raft would panic
+		c.refused(c.admit(0, state), "the data directory is empty", "etcdctl member remove", "muster recover")
+	}
+	c.lose(1)
+	c.refused(c.recover(1), "has no etcd data")
+	// The first has seen the cluster, and founds no other while nobody answers.
+	brief, cancel := context.WithTimeout(c.ctx, 300*time.Millisecond)
+	defer cancel()
+	if _, err := etcd.Admit(brief, c.options[0], false, etcd.Options{}); err == nil {
+		t.Fatal("an empty member may found a cluster")
+	}
+
+	c.must(c.recover(2))
+	c.refused(c.recover(2), "already the only member")
+	c.start(2)
+	c.start(0)
+	for _, st := range []registry.Store{st, c.store(0)} { // a client from before, and the member that has joined
+		written := c.write(st, registry.Put("/after", nil, 0))
+		kvs, _, err := registry.List(c.ctx, st, "/", 0)
+		c.must(err)
+		var keys []string
+		for _, kv := range kvs {
+			keys = append(keys, kv.Key)
+			if _, _, s, ok, _ := root.ParsePartitionState(kv); ok && (s.Leader != -1 || s.LeaderEpoch < 1007) {
+				t.Errorf("state %+v", s)
+			}
+		}
+		if got, want := fmt.Sprint(keys), fmt.Sprint([]string{"/after", state, root.ClusterID(), root.Restored()}); got != want || written < lost+1e9 {
+			t.Errorf("keys %s at revision %d, want %s far above %d", got, written, want, lost)
+		}
+		if _, err := st.Remaining(c.ctx, lease.ID); err == nil {
+			t.Error("a lease has survived")
+		}
+	}
+}
+
+// Two empty members that cannot reach the third found a cluster with the same ids.
+func TestSurvivorAvoidsANewCluster(t *testing.T) {
+	t.Parallel()
+	c := newLuckless(t)
+	c.stop(2)
+	c.lose(0, 1)
+	c.start(0, 1)
+	c.refused(c.admit(2, "new"), "does not know the data in "+c.options[2].Dir, "muster recover")
+}

@@ -1,0 +1,226 @@
+package registry
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Restored holds the time of the last restore or recovery, in milliseconds. Backups omit it.
+func (r Root) Restored() string { return r.Key("/cluster/restored") }
+
+func restoredAt(root Root, now time.Time) KV {
+	return KV{Key: root.Restored(), Value: strconv.AppendInt(nil, now.UnixMilli(), 10)}
+}
+
+// Restore writes the keys of a backup under root, which may be another than theirs. The
+// root must be empty, but for what running consumers write there, and for the keys of
+// other programs under the root "/". The file is read and checked as a whole before
+// anything is written. It may have a byte-order mark, CRLF or UTF-16.
+//
+// While it is under way a marker stands at Root.Restoring. After a crash halfway the
+// same backup can be restored again, and only that: it goes on where it was.
+//
+// A partition whose records are in etcd is restored without a leader, and with an epoch that
+// is higher by 1,000.
+//
+// The keys get the revisions of st, so fencing tokens may be lower than earlier ones.
+func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeader, error) {
+	b, err := readBackup(r)
+	if err != nil {
+		return BackupHeader{}, err
+	}
+	for key, value := range b.values {
+		// The result depends only on the backup, so a repeated restore recognizes its keys.
+		if b.values[key], _, err = vacated("", KV{Key: key, Value: value}, 0); err != nil {
+			return BackupHeader{}, err
+		}
+	}
+	marker, err := beginRestore(ctx, st, root, b)
+	if err != nil {
+		return BackupHeader{}, fmt.Errorf("restore to %s: %w", root, err)
+	}
+	if marker.Key == "" {
+		return b.BackupHeader, nil
+	}
+	if err := b.write(ctx, st, root, marker); err != nil {
+		return BackupHeader{}, fmt.Errorf("restore to %s is not finished, run it again with the same file: %w", root, err)
+	}
+	return b.BackupHeader, nil
+}
+
+// ReadBackup returns the keys of a backup under root, in the order in which to write them. It is
+// for a store that is built offline; write the result of [Resumption] after them.
+func ReadBackup(root Root, r io.Reader) (BackupHeader, []KV, error) {
+	b, err := readBackup(r)
+	if err != nil {
+		return BackupHeader{}, nil, err
+	}
+	kvs := make([]KV, 0, len(b.keys))
+	for _, key := range slices.Concat(b.stages()...) {
+		kvs = append(kvs, KV{Key: root.Key(key), Value: b.values[key]})
+	}
+	return b.BackupHeader, kvs, nil
+}
+
+// Resumption returns the writes that let daemons go on from a registry whose latest changes may
+// be lost. topics are the keys below Root.Topics.
+func Resumption(root Root, topics []KV, now time.Time) ([]KV, error) {
+	// The clock separates two recoveries from the same state. Seconds since 2026 last until 2060.
+	least := int32(min(max(now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))/time.Second, 0), 1<<30))
+	writes := []KV{restoredAt(root, now)}
+	for _, kv := range topics {
+		value, changed, err := vacated(root, kv, least)
+		if err != nil {
+			return nil, err
+		}
+		if changed {
+			writes = append(writes, KV{Key: kv.Key, Value: value})
+		}
+	}
+	return writes, nil
+}
+
+// restoredEpochGap puts a restored epoch above those that began after the backup. Clients
+// ignore a leader whose epoch is lower than one that they have seen.
+const restoredEpochGap = 1000
+
+// vacated returns the state of a partition in etcd without its leader, and with an epoch that is
+// restoredEpochGap above both its own and least. Any other value stays as it is.
+func vacated(root Root, kv KV, least int32) (value []byte, changed bool, err error) {
+	_, _, s, ok, _ := root.ParsePartitionState(kv)
+	if !ok || !s.InEtcd() {
+		return kv.Value, false, nil
+	}
+	s.Leader, s.ISR, s.LeaderEpoch = -1, []int32{}, max(s.LeaderEpoch, least)+restoredEpochGap
+	if value, err = s.EncodeOver(kv.Value); err != nil {
+		return nil, false, fmt.Errorf("restore %s: %w", kv.Key, err)
+	}
+	return value, true, nil
+}
+
+// stages divides the keys into lists, each of which must get later revisions than the one
+// before, because readers compare them:
+//   - An offset that is newer than its group's migration record would count as a new commit.
+//   - A running consumer claims a topic as soon as it appears, and must then find its offsets. It
+//     reads a partition without an offset from the start only if the topic is newer than the group.
+//   - The metadata of a ZooKeeper node must not be older than the node.
+func (b *backup) stages() [][]string {
+	var others, migrations, topics, stats []string
+	for _, key := range b.keys {
+		switch kind := Root("").Locate(key).Kind; {
+		case key == Root("").Restored(): // an older program has backed it up
+		case kind == KindMigration:
+			migrations = append(migrations, key)
+		case kind == KindTopic:
+			topics = append(topics, key)
+		case strings.HasPrefix(key, zooKeeperStats):
+			stats = append(stats, key)
+		default:
+			others = append(others, key)
+		}
+	}
+	return [][]string{others, migrations, topics, stats}
+}
+
+// mayStay reports whether a key that is already there leaves the root fit for a restore.
+func (b *backup) mayStay(root Root, kv KV) bool {
+	switch root.Locate(kv.Key).Kind {
+	case KindMember, KindStorage, KindOwner: // consumers register as soon as etcd answers
+		return kv.Lease != 0
+	case KindTarget, KindHistory:
+		return true
+	case KindForeign:
+		// Keys at the backup's own root suggest that --registry-root was forgotten.
+		ours := []string{root.Coordination(), root.Key("/zookeeper/"), strings.TrimSuffix(b.Root, "/") + "/cluster/"}
+		return root == "" && !slices.ContainsFunc(ours, func(prefix string) bool { return strings.HasPrefix(kv.Key, prefix) })
+	}
+	return kv.Key == root.Restored()
+}
+
+// beginRestore puts the marker, or finds that of an earlier try, and returns the
+// condition that it stands: none if there is nothing left to do.
+func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, error) {
+	key := root.Restoring()
+	kvs, _, err := List(ctx, st, root.Prefix(), 0)
+	if err != nil {
+		return Cond{}, err
+	}
+	var marker Cond
+	var other, same string // a key that is in the way, and one that is as in the backup
+	missing := len(b.keys)
+	for _, kv := range kvs {
+		value, ours := b.values[strings.TrimPrefix(kv.Key, string(root))]
+		if ours {
+			missing--
+		}
+		switch {
+		case kv.Key == key && string(kv.Value) != b.hash:
+			return Cond{}, fmt.Errorf("%w: another backup, with hash %s, was being restored: restore that one again, or delete everything under %s first", ErrNotEmpty, clip(kv.Value), root)
+		case kv.Key == key:
+			marker = CreatedAt(key, kv.CreateRevision)
+		case b.mayStay(root, kv):
+		case ours && kv.Lease == 0 && bytes.Equal(value, kv.Value):
+			same = kv.Key
+		case other == "":
+			other = kv.Key
+		}
+	}
+	switch {
+	case other == "" && marker.Key != "":
+		return marker, nil
+	case other == "" && same != "" && missing == 0:
+		return Cond{}, nil // an earlier try has done it all; its answer was lost
+	case other != "" || same != "":
+		return Cond{}, fmt.Errorf("%w: it has %d keys, such as %s: stop what uses it, and delete them or choose another --registry-root",
+			ErrNotEmpty, len(kvs), cmp.Or(other, same))
+	}
+	res, err := st.Txn(ctx, Txn{If: []Cond{Absent(key), Absent(root.ClusterID())}, Then: []Op{Put(key, []byte(b.hash), 0)}})
+	if err == nil && !res.Succeeded {
+		err = fmt.Errorf("%w: a daemon or another restore has just begun there", ErrNotEmpty)
+	}
+	return CreatedAt(key, res.Revision), err
+}
+
+// maxRestoreBytes of keys and values go into one transaction, unless a single one is
+// larger: etcd takes requests of up to 1.5 MiB.
+const maxRestoreBytes = 512 << 10
+
+// write creates the keys that are not there yet, and then takes the marker away.
+func (b *backup) write(ctx context.Context, st Store, root Root, marker Cond) error {
+	var ops []Op
+	size := 0
+	flush := func() error {
+		res, err := st.Txn(ctx, Txn{If: []Cond{marker}, Then: ops})
+		if err == nil && !res.Succeeded {
+			err = errors.New("somebody has taken its marker away, perhaps another restore")
+		}
+		ops, size = nil, 0
+		return err
+	}
+	for _, stage := range b.stages() {
+		for i, k := range stage {
+			key, value := root.Key(k), b.values[k]
+			if n := len(key) + len(value); len(ops) == MaxNested || len(ops) > 0 && (i == 0 || size+n > maxRestoreBytes) {
+				if err := flush(); err != nil {
+					return err
+				}
+			}
+			ops = append(ops, Nested(Txn{If: []Cond{Absent(key)}, Then: []Op{Put(key, value, 0)}}))
+			size += len(key) + len(value)
+		}
+	}
+	ops = append(ops, Delete(marker.Key))
+	if _, cluster := b.values[Root("").ClusterID()]; cluster {
+		at := restoredAt(root, time.Now())
+		ops = append(ops, Put(at.Key, at.Value, 0))
+	}
+	return flush()
+}

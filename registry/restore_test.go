@@ -1,0 +1,75 @@
+package registry_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+func TestRestoreToTheDefaultRoot(t *testing.T) {
+	const root = registry.Root("")
+	g := root.Group("g")
+	source := memory.New()
+	txn(t, source, registry.Put(root.ClusterID(), []byte("ours"), 0), registry.Put(g.Target(), []byte("old"), 0),
+		registry.Put("/none/cluster/id", []byte("left by the last restore"), 0))
+	text := backUp(t, source, root)
+	beside := func() *memory.Store { // a temporary daemon, and a consumer that has kept running
+		st := memory.New()
+		lease, err := st.Grant(t.Context(), registry.MaxTTL)
+		if err != nil {
+			t.Fatal(err)
+		}
+		txn(t, st, registry.Put("/none/cluster/id", []byte("temporary"), 0), registry.Put("/none/brokers/ids/1", nil, lease.ID),
+			registry.Put(g.ID("c"), nil, lease.ID), registry.Put(g.Storage("c"), nil, lease.ID), registry.Put(g.Target(), []byte("new"), 0))
+		return st
+	}
+	st := beside()
+	for range 2 {
+		if _, err := registry.Restore(t.Context(), st, root, strings.NewReader(text)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := listed(t, st, root); got[root.ClusterID()] != "ours" || got["/none/cluster/id"] != "temporary" || got[root.Restored()] == "" {
+		t.Errorf("restored %v", got)
+	}
+	if strings.Contains(backUp(t, st, root), root.Restored()) {
+		t.Error("a backup has the time of the restore")
+	}
+	for _, key := range []string{root.ClusterID(), root.Topic("t"), root.Broker(1), g.Offsets() + "t/1-0", root.Coordination() + "x", "/zookeeper/nodes/x"} {
+		st := beside()
+		txn(t, st, registry.Put(key, []byte("1"), 0))
+		if _, err := registry.Restore(t.Context(), st, root, strings.NewReader(text)); !errors.Is(err, registry.ErrNotEmpty) {
+			t.Errorf("beside %s: %v", key, err)
+		}
+	}
+	st = beside()
+	if _, err := registry.Restore(t.Context(), st, root, strings.NewReader(backUp(t, st, "/none"))); !errors.Is(err, registry.ErrNotEmpty) {
+		t.Errorf("to the root /, beside the cluster of the backup: %v", err)
+	}
+}
+
+func TestRestoreOrdersRevisions(t *testing.T) {
+	const root = registry.Root("/a")
+	st, g := memory.New(), root.Group("g")
+	last := g.Offsets() + "t/1-999"
+	for i := range 200 {
+		txn(t, st, registry.Put(fmt.Sprint(g.Offsets(), "t/1-", 800+i), []byte("1"), 0))
+	}
+	txn(t, st, registry.Put(g.Migration(), nil, 0), registry.Put(root.Topic("t"), nil, 0))
+	to := memory.New()
+	if _, err := registry.Restore(t.Context(), to, root, strings.NewReader(backUp(t, st, root))); err != nil {
+		t.Fatal(err)
+	}
+	var before int64
+	for _, key := range []string{last, g.Migration(), root.Topic("t")} {
+		kv, _, err := registry.GetKey(t.Context(), to, key)
+		if err != nil || kv.ModRevision <= before {
+			t.Fatalf("%+v is not after revision %d; error %v", kv, before, err)
+		}
+		before = kv.ModRevision
+	}
+}
