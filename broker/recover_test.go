@@ -35,7 +35,7 @@ func startOutliver(t *testing.T, st registry.Store) *outliver {
 		func(_ context.Context, r *consumer.Record) error {
 			o.mu.Lock()
 			defer o.mu.Unlock()
-			o.tokens[string(r.Value)] = append(o.tokens[string(r.Value)], r.Token)
+			o.tokens[string(r.Value)] = append(o.tokens[string(r.Value)], r.Token())
 			return nil
 		})
 	must(t, err)

@@ -239,11 +239,13 @@ func (v *View) run(ctx context.Context) {
 			delay = min(minRelistPause, longest)
 		}
 		limit := v.o.Stall / 4
-		for listed := false; !listed; {
-			if !pause.Sleep(ctx, delay) {
-				return
+		for listed, asked := false, len(v.waiting) > 0; !listed; asked = false {
+			if !asked { // a reload follows no failure, and somebody waits for it
+				if !pause.Sleep(ctx, delay) {
+					return
+				}
+				delay = min(2*delay, longest)
 			}
-			delay = min(2*delay, longest)
 			heard := time.Duration(v.heard.Load())
 			v.gatherReloads()
 			err := v.list(ctx, limit)

@@ -124,6 +124,7 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 		if err == nil {
 			if reg.Revision == lost { // it was never gone, so the view is wrong and would ask again at once
 				m.reload()
+				pause.Sleep(m.ctx, minJoinPause)
 			}
 			m.log.Info("registered", "lease", registry.LeaseText(s.Lease()), "rev", reg.Revision)
 			m.wasRegistered.Store(true)
