@@ -262,14 +262,14 @@ const startRetry, alarmRetry = 200 * time.Millisecond, time.Second
 // The calls of the registry are bounded by limited, the rest by ctx.
 func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 	follow := func(now registry.Snapshot, events []registry.Event) {
-		if now.Restores > 0 {
+		if d.registration.Restored(now) { // clients must not hear that all topics are gone
 			d.fail(ErrRestored)
 			return
 		}
 		d.groupSettings.Apply(now, events)
 		d.reconciler.Enqueue(now, events)
 	}
-	view, err := registry.OpenView(limited, d.store, append(catalog.Prefixes(d.cfg.Root), d.cfg.Root.GroupConfigs()),
+	view, err := registry.OpenView(limited, d.store, append(catalog.Prefixes(d.cfg.Root), d.cfg.Root.GroupConfigs(), d.cfg.Root.ClusterID()),
 		registry.ViewOptions{Stall: d.cfg.SessionTimeout / 2, Listener: d.metrics.ViewEvent, Logger: d.log}, follow)
 	if err != nil {
 		return err

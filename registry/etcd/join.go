@@ -28,6 +28,9 @@ import (
 const (
 	// peerLimit bounds a question to another member. A start waits so long for a host that is down.
 	peerLimit = time.Second
+	// silentPatience is how long a new member waits for one that takes connections and is silent.
+	// That may be a survivor that stands still, but also a proxy with nothing behind it.
+	silentPatience = 15 * time.Second
 	// joinRetry is the pause between attempts to join, and joinLimit bounds one.
 	joinRetry, joinLimit = 250 * time.Millisecond, 10 * time.Second
 	// maxMemberList is far more than the list of any cluster takes.
@@ -38,6 +41,7 @@ const (
 type peer struct {
 	url     string
 	listens bool // it has taken the connection
+	silent  bool // and has kept it without an answer
 	cluster types.ID
 	members []*membership.Member // nil without an answer
 }
@@ -56,7 +60,7 @@ func (p peer) member(url string) *membership.Member {
 func started(m *membership.Member) bool { return m != nil && len(m.ClientURLs) > 0 }
 
 // askPeers asks all URLs for their members at once.
-func askPeers(ctx context.Context, cfg *embed.Config, urls []string) ([]peer, error) {
+func askPeers(ctx context.Context, cfg *embed.Config, urls []string, limit time.Duration) ([]peer, error) {
 	transport := &http.Transport{DisableKeepAlives: true}
 	if !cfg.PeerTLSInfo.Empty() {
 		var err error
@@ -64,7 +68,7 @@ func askPeers(ctx context.Context, cfg *embed.Config, urls []string) ([]peer, er
 			return nil, fmt.Errorf("ask the other etcd members: %w", err)
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, peerLimit)
+	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	peers := make([]peer, len(urls))
 	var asking sync.WaitGroup
@@ -86,15 +90,13 @@ func askPeer(ctx context.Context, transport http.RoundTripper, url string) peer 
 	}
 	res, err := transport.RoundTrip(req)
 	if err != nil {
-		// A proxy in front of a member that is down takes the connection too, but closes it.
-		return peer{url: url, listens: connected.Load() && ctx.Err() != nil}
+		return peer{url: url, listens: connected.Load(), silent: connected.Load() && ctx.Err() != nil}
 	}
 	defer res.Body.Close()
-	p := peer{url: url}
+	p := peer{url: url, listens: true}
 	if p.cluster, err = types.IDFromString(res.Header.Get("X-Etcd-Cluster-ID")); err != nil {
 		return p
 	}
-	p.listens = true
 	if json.NewDecoder(io.LimitReader(res.Body, maxMemberList)).Decode(&p.members) != nil || slices.Contains(p.members, nil) {
 		p.members = nil
 	}
@@ -133,7 +135,7 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	if err != nil {
 		return o, err
 	}
-	a := admission{o: o, cfg: cfg, client: client, founded: founded.ID(), others: others}
+	a := admission{o: o, cfg: cfg, client: client, founded: founded.ID(), others: others, began: time.Now()}
 	if hasData(o.Dir) {
 		if err := a.checkData(ctx); err != nil || hasData(o.Dir) {
 			return o, err
@@ -146,13 +148,13 @@ func Admit(ctx context.Context, o ServerOptions, known bool, client Options) (Se
 	if len(others) == 0 {
 		return o, nil
 	}
-	for said := time.Now(); ; {
+	for due := time.Now(); ; {
 		waits, err := a.try(ctx)
 		if waits == "" || err != nil {
 			return a.o, err
 		}
-		if time.Since(said) >= 0 && o.Logger != nil {
-			said = time.Now().Add(waitSaid)
+		if !time.Now().Before(due) && o.Logger != nil {
+			due = time.Now().Add(waitSaid)
 			o.Logger.Warn("this node's etcd directory is empty, and it waits to join its cluster", "dir", o.Dir, "reason", waits)
 		}
 		if !pause.Sleep(ctx, joinRetry) {
@@ -168,6 +170,7 @@ type admission struct {
 	client  Options
 	founded types.ID // the id of a cluster that these settings found
 	others  []string
+	began   time.Time
 	joins   bool // the cluster is known to exist
 }
 
@@ -175,7 +178,7 @@ type admission struct {
 // run before, that is another cluster, which may have the same ids and would overwrite the data.
 // If it has never been ready, it has tried to found a cluster that existed, and begins again.
 func (a *admission) checkData(ctx context.Context) error {
-	peers, err := askPeers(ctx, a.cfg, a.others)
+	peers, err := askPeers(ctx, a.cfg, a.others, peerLimit)
 	if err != nil {
 		return err
 	}
@@ -205,7 +208,7 @@ func (a *admission) checkData(ctx context.Context) error {
 
 // try takes one step for a member without data. It returns what it waits for, or "".
 func (a *admission) try(ctx context.Context) (waits string, err error) {
-	peers, err := askPeers(ctx, a.cfg, a.others)
+	peers, err := askPeers(ctx, a.cfg, a.others, peerLimit)
 	if err != nil {
 		return "", err
 	}
@@ -226,7 +229,7 @@ func (a *admission) try(ctx context.Context) (waits string, err error) {
 			return "", nil
 		}
 	}
-	if i := slices.IndexFunc(peers, func(p peer) bool { return p.listens && p.members == nil }); i >= 0 {
+	if i := slices.IndexFunc(peers, func(p peer) bool { return p.silent }); i >= 0 && time.Since(a.began) < silentPatience {
 		return peers[i].url + " takes connections and does not answer; it may have the cluster's data", nil
 	}
 	if a.joins {

@@ -141,8 +141,11 @@ func prepareDraft(ctx context.Context, cfg *embed.Config, dir string, r Recovery
 	return refuseLivePeers(ctx, cfg, later)
 }
 
+// livePeerLimit outlasts a few lost packets, since a member that is overlooked splits the cluster.
+const livePeerLimit = 5 * time.Second
+
 func refuseLivePeers(ctx context.Context, cfg *embed.Config, urls []string) error {
-	peers, err := askPeers(ctx, cfg, urls)
+	peers, err := askPeers(ctx, cfg, urls, livePeerLimit)
 	if i := slices.IndexFunc(peers, func(p peer) bool { return p.listens }); i >= 0 {
 		return fmt.Errorf("the member at %s runs, so a recovery would split the cluster: if most nodes have their data, start them instead; otherwise stop that one first", peers[i].url)
 	}

@@ -181,5 +181,9 @@ func TestSurvivorAvoidsANewCluster(t *testing.T) {
 	c.stop(2)
 	c.lose(0, 1)
 	c.start(0, 1)
-	c.refused(c.admit(2, "new"), "does not know the data in "+c.options[2].Dir, "muster recover")
+	err := c.admit(2, "new")
+	for err == nil { // a start does not wait for slow answers; the context ends this
+		err = c.admit(2, "new")
+	}
+	c.refused(err, "does not know the data in "+c.options[2].Dir, "muster recover")
 }

@@ -200,7 +200,7 @@ func (o *Options) first(given context.Context, secrets *tls.Config) (*conn, *ans
 	return found.conn, found.answer, final
 }
 
-var errNoQuorum = errors.New("it answers, but most members of its cluster do not: start them, or if their data is lost, run muster recover on this node")
+var errNoQuorum = errors.New("it answers, but most members of its cluster do not: start them, or if their data is lost, run muster recover on the survivor")
 
 // firstAnswer asks one endpoint until it answers. A slow endpoint has until ctx ends; a
 // failing one is retried for half of DialTimeout. The error is the last failure.

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -49,6 +50,16 @@ func (r *Registration) Identify(ctx context.Context) error {
 
 // SetView names the daemon's view, which is reloaded before the daemon registers again.
 func (r *Registration) SetView(v *registry.View) { r.view.Store(v) }
+
+// Restored reports whether a snapshot is of another registry than the daemon has started with. The
+// view must have the cluster id and the brokers. The loss of the id alone stops no daemon.
+func (r *Registration) Restored(s registry.Snapshot) bool {
+	root := r.opts.Root
+	same := func(kv registry.KV) bool { return kv.CreateRevision == r.identified }
+	registered := func(kv registry.KV) bool { return kv.Key == root.Broker(r.opts.BrokerID) }
+	return s.Restores > 0 ||
+		!slices.ContainsFunc(s.WithPrefix(root.ClusterID()), same) && !slices.ContainsFunc(s.WithPrefix(root.Brokers()), registered)
+}
 
 // checkUnchanged precedes each registration but the first. Every part of a daemon remembers
 // revisions, epochs and offsets that a restore sets back, so the daemon must start again.
