@@ -40,7 +40,7 @@ func enableAuth(t *testing.T, endpoint string) {
 	}
 }
 
-// cheapBcrypt is the least cost: passwords are checked for each stream, and with the
+// cheapBcrypt is the least cost: passwords are checked for each login, and with the
 // race detector each takes seconds.
 const cheapBcrypt = 4
 

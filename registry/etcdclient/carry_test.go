@@ -357,7 +357,7 @@ func TestLostIsNotUsed(t *testing.T) {
 	st := openOwn(t, silentEndpoint(t))
 	m := st.conns
 	c, _ := m.use(t.Context())
-	lost, err := m.dial(t.Context(), c.endpoint) // as it is before it connects
+	lost, err := m.dial(t.Context(), c.endpoint, nil) // as it is before it connects
 	if err != nil {
 		t.Fatal(err)
 	}

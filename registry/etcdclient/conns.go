@@ -24,6 +24,7 @@ type conn struct {
 	endpoint string
 	client   *clientv3.Client
 	leases   pb.LeaseClient
+	login    *login
 	ctx      context.Context // for streams: ends when the Store turns away
 	leave    context.CancelFunc
 	calls    context.Context // for calls: ends soon after that
@@ -88,7 +89,7 @@ const (
 // conns holds the connection in use, and drives failover. Its goroutine alone opens
 // and leaves connections.
 type conns struct {
-	dial   func(ctx context.Context, endpoint string) (*conn, error)
+	dial   func(ctx context.Context, endpoint string, shared *login) (*conn, error)
 	log    *slog.Logger
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -115,7 +116,7 @@ type connEvent struct {
 }
 
 // newConns takes over c, the member that gave the first answer.
-func newConns(o Options, dial func(context.Context, string) (*conn, error), c *conn, first *answer) *conns {
+func newConns(o Options, dial func(context.Context, string, *login) (*conn, error), c *conn, first *answer) *conns {
 	m := &conns{dial: dial, log: o.Logger, events: make(chan connEvent), current: c, began: time.Now()}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	f := newFailover(0, o.Endpoints, first)
@@ -323,7 +324,7 @@ func (m *conns) ask(endpoint string, c *conn) {
 		ctx, cancel := context.WithTimeout(m.ctx, dialLimit)
 		defer cancel()
 		var err error
-		if c, err = m.dial(ctx, endpoint); err != nil {
+		if c, err = m.dial(ctx, endpoint, nil); err != nil {
 			m.tell(connEvent{answer: failedAnswer(endpoint, err)})
 			return
 		}
@@ -402,6 +403,7 @@ func (m *conns) watch(c *conn) {
 				return
 			}
 			if s := cc.GetState(); s != connectivity.Ready {
+				c.login.forget()
 				if !m.tell(connEvent{conn: c, lost: true}) || !cc.WaitForStateChange(c.ctx, s) {
 					return
 				}
@@ -410,8 +412,8 @@ func (m *conns) watch(c *conn) {
 	})
 }
 
-// renew replaces the connection by a new one to the same member, with a new token.
-// It returns when that is done or has failed.
+// renew replaces the connection by a new one to the same member, whose streams get a
+// valid token. It returns when that is done or has failed.
 func (m *conns) renew(c *conn) {
 	m.renewing.Lock()
 	defer m.renewing.Unlock()
@@ -420,7 +422,7 @@ func (m *conns) renew(c *conn) {
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, dialLimit)
 	defer cancel()
-	next, err := m.dial(ctx, c.endpoint)
+	next, err := m.dial(ctx, c.endpoint, c.login)
 	if err != nil {
 		return // the next use of c says what is wrong
 	}

@@ -73,7 +73,9 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		return nil, err
 	}
 	o.Endpoints = spelled(o.Endpoints, secrets != nil)
-	dial := func(ctx context.Context, endpoint string) (*conn, error) { return o.dial(ctx, endpoint, secrets) }
+	dial := func(ctx context.Context, endpoint string, l *login) (*conn, error) {
+		return o.dial(ctx, endpoint, secrets, l)
+	}
 	limited, cancel := context.WithTimeout(ctx, o.DialTimeout)
 	defer cancel()
 	c, first, err := o.first(limited, secrets)
@@ -115,31 +117,27 @@ func clientTLS(o Options) (*tls.Config, error) {
 	return secrets, nil
 }
 
-// dial prepares a connection to one member. With a user it takes a token, which
-// shows that the member is there; without, it returns at once.
-func (o *Options) dial(ctx context.Context, endpoint string, secrets *tls.Config) (*conn, error) {
-	c := &conn{endpoint: endpoint}
+// dial prepares a connection to one member, and shares l if that is not nil. With a user
+// it takes a token, which shows that the member is there; without, it returns at once.
+func (o *Options) dial(ctx context.Context, endpoint string, secrets *tls.Config, l *login) (*conn, error) {
+	if l == nil && o.User != "" {
+		l = &login{user: o.User, password: o.Password}
+	}
+	c := &conn{endpoint: endpoint, login: l}
 	c.ctx, c.leave = context.WithCancel(context.Background())
-	stop := context.AfterFunc(ctx, c.leave)
 	client, err := clientv3.New(clientv3.Config{
 		Context:              c.ctx,
 		Endpoints:            []string{endpoint},
-		Username:             o.User,
-		Password:             o.Password,
 		TLS:                  secrets,
 		DialKeepAliveTime:    keepAliveTime,
 		DialKeepAliveTimeout: keepAliveTimeout,
 		Logger:               zap.NewNop(),
 		BackoffWaitBetween:   50 * time.Millisecond,
-		DialOptions: []grpc.DialOption{grpc.WithChainStreamInterceptor(watchProgress), grpc.WithConnectParams(grpc.ConnectParams{
+		DialOptions: append(l.dialOptions(), grpc.WithChainStreamInterceptor(watchProgress), grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: minReconnect, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxReconnect},
 			MinConnectTimeout: connectTimeout,
-		})},
+		})),
 	})
-	if !stop() && err == nil {
-		client.Close()
-		err = ctx.Err()
-	}
 	if err != nil {
 		c.leave()
 		return nil, err
@@ -147,6 +145,13 @@ func (o *Options) dial(ctx context.Context, endpoint string, secrets *tls.Config
 	c.calls, c.endCalls = context.WithCancel(context.Background())
 	c.newTerm()
 	c.client, c.leases = client, clientv3.RetryLeaseClient(client)
+	if l == nil {
+		return c, nil
+	}
+	if _, err := l.checkedToken(ctx, client.ActiveConnection()); err != nil {
+		c.close()
+		return nil, clientv3.ContextError(ctx, err)
+	}
 	return c, nil
 }
 
@@ -245,7 +250,7 @@ func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Con
 			return nil, err
 		}
 	}
-	c, err := o.dial(ctx, endpoint, secrets)
+	c, err := o.dial(ctx, endpoint, secrets, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -258,7 +263,7 @@ func (o *Options) connect(ctx context.Context, endpoint string, secrets *tls.Con
 
 // reachable returns an error if no gRPC server answers at the endpoint.
 func reachable(ctx context.Context, endpoint string, secrets *tls.Config) error {
-	c, err := new(Options).dial(ctx, endpoint, secrets)
+	c, err := new(Options).dial(ctx, endpoint, secrets, nil)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ import (
 const (
 	// renewStreams is more than one because etcd serves a stream in sequence: a follower
 	// asks the leader for each lease, and a lease that has just expired blocks the stream
-	// until it is revoked. It is small because each new stream costs a password check.
+	// until it is revoked. It is small so that renewals share their batches.
 	renewStreams = 8
 	// renewBatch keeps a batch's responses within gRPC's window, so that all requests can
 	// be sent before any response is read.

@@ -1,0 +1,161 @@
+package etcdclient
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/muster-io/muster/internal/pause"
+)
+
+// maxLogins is how many new tokens in a row etcd may refuse to one call.
+const maxLogins = 10
+
+// login holds the token that all calls and streams to one member share. etcd's client would
+// log in for each refused call and each new stream, and each login costs etcd a bcrypt check.
+// A nil login has no user.
+type login struct {
+	user, password string
+
+	mu     sync.Mutex
+	latest *token
+}
+
+// token is the outcome of one attempt to log in.
+type token struct {
+	done chan struct{} // closed when the other fields are set
+	text string        // empty if etcd asks for no user
+	err  error
+}
+
+func (t *token) finished() bool {
+	select {
+	case <-t.done:
+		return true
+	default:
+		return false
+	}
+}
+
+func (t *token) attach(ctx context.Context) context.Context {
+	if t.text == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, t.text)
+}
+
+func (l *login) dialOptions() []grpc.DialOption {
+	if l == nil {
+		return nil
+	}
+	return []grpc.DialOption{grpc.WithChainUnaryInterceptor(l.interceptCall), grpc.WithChainStreamInterceptor(l.interceptStream)}
+}
+
+// token returns a token other than stale. It logs in unless another caller has, or is at it.
+func (l *login) token(ctx context.Context, cc *grpc.ClientConn, stale *token) (*token, error) {
+	for {
+		t := l.attempt(cc, stale)
+		select {
+		case <-t.done:
+		case <-ctx.Done():
+			return nil, status.FromContextError(ctx.Err()).Err()
+		}
+		// The attempt's own limit, or the end of another connection, is no failure of this caller.
+		cut := status.Code(t.err) == codes.Canceled || status.Code(t.err) == codes.DeadlineExceeded
+		if !cut || cc.GetState() == connectivity.Shutdown {
+			return t, t.err
+		}
+		pause.Sleep(ctx, retryOpen)
+	}
+}
+
+func (l *login) attempt(cc *grpc.ClientConn, stale *token) *token {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.latest == nil || l.latest == stale || l.latest.finished() && l.latest.err != nil {
+		l.latest = &token{done: make(chan struct{})}
+		go l.authenticate(cc, l.latest) // serves other callers too, so it ends with cc, not with the caller
+	}
+	return l.latest
+}
+
+func (l *login) authenticate(cc *grpc.ClientConn, t *token) {
+	defer close(t.done)
+	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
+	defer cancel()
+	res, err := pb.NewAuthClient(cc).Authenticate(ctx, &pb.AuthenticateRequest{Name: l.user, Password: l.password}, grpc.WaitForReady(true))
+	if !errors.Is(rpctypes.Error(err), rpctypes.ErrAuthNotEnabled) {
+		t.text, t.err = res.GetToken(), err
+	}
+}
+
+// forget drops the token after the loss of a connection. If the member was restored from a
+// snapshot meanwhile, it would not refuse a simple token but wait for the raft index in it.
+func (l *login) forget() {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.latest != nil && l.latest.finished() {
+		l.latest = nil
+	}
+}
+
+// interceptCall repeats a call whose token is refused. etcd has not applied such a call.
+func (l *login) interceptCall(ctx context.Context, method string, req, res any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) (err error) {
+	if method == pb.Auth_Authenticate_FullMethodName {
+		return invoke(ctx, method, req, res, cc, opts...)
+	}
+	var t *token
+	for range maxLogins {
+		if t, err = l.token(ctx, cc, t); err != nil {
+			return err
+		}
+		if err = invoke(t.attach(ctx), method, req, res, cc, opts...); !tokenRefused(err) {
+			break
+		}
+	}
+	return err
+}
+
+func tokenRefused(err error) bool {
+	err = rpctypes.Error(err)
+	return errors.Is(err, rpctypes.ErrInvalidAuthToken) || errors.Is(err, rpctypes.ErrAuthOldRevision) || errors.Is(err, rpctypes.ErrUserEmpty)
+}
+
+func (l *login) interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	t, err := l.checkedToken(ctx, cc)
+	if err != nil {
+		return nil, err
+	}
+	return open(t.attach(ctx), desc, cc, method, opts...)
+}
+
+// checkedToken returns a token that etcd has just accepted, if it answers. A stream needs one,
+// because it cannot change its token later.
+func (l *login) checkedToken(ctx context.Context, cc *grpc.ClientConn) (*token, error) {
+	t, err := l.token(ctx, cc, nil)
+	if err != nil {
+		return nil, err
+	}
+	if t.text == "" { // only a login shows whether etcd asks for a user by now
+		return l.token(ctx, cc, t)
+	}
+	// An empty transaction needs neither a permission nor a quorum, and interceptCall replaces
+	// the token if it is refused. The stream meets any other failure by itself.
+	limited, cancel := context.WithTimeout(ctx, questionLimit)
+	defer cancel()
+	if _, err := pb.NewKVClient(cc).Txn(limited, &pb.TxnRequest{}, grpc.WaitForReady(true)); refused(err) {
+		return nil, err
+	}
+	return l.token(ctx, cc, nil)
+}

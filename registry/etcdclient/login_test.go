@@ -1,0 +1,172 @@
+package etcdclient
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/embed"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/muster-io/muster/internal/etcdtest"
+	"github.com/muster-io/muster/internal/watchstream"
+	"github.com/muster-io/muster/registry"
+)
+
+// guardedEtcd has the users root and alice, whose passwords are their names. Alice may use /a/.
+type guardedEtcd struct {
+	endpoint string
+	root     *clientv3.Client
+	logins   atomic.Int32 // of alice
+}
+
+func startWithUsers(t *testing.T, jwt bool) *guardedEtcd {
+	t.Helper()
+	e := &guardedEtcd{}
+	e.endpoint = etcdtest.Start(t, func(c *embed.Config) {
+		c.BcryptCost = 4
+		if jwt {
+			key := filepath.Join(t.TempDir(), "key")
+			if err := os.WriteFile(key, []byte("the key of this test"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			c.AuthToken = "jwt,sign-method=HS256,ttl=1h,priv-key=" + key
+		}
+		c.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainUnaryInterceptor(
+			func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+				if r, ok := req.(*pb.AuthenticateRequest); ok && r.Name == "alice" {
+					e.logins.Add(1)
+				}
+				return handle(ctx, req)
+			})}
+	})
+	e.root = e.open(t, "root").Client() // it has no token until etcd asks for one
+	ctx := within(t, longEnough)
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, name := range []string{"root", "alice"} {
+		must(e.root.UserAdd(ctx, name, name))
+		must(e.root.RoleAdd(ctx, name))
+		must(e.root.UserGrantRole(ctx, name, name))
+	}
+	must(e.root.RoleGrantPermission(ctx, "alice", "/a/", "/a0", clientv3.PermissionType(clientv3.PermReadWrite)))
+	must(e.root.AuthEnable(ctx))
+	return e
+}
+
+func (e *guardedEtcd) open(t *testing.T, user string) *Store {
+	t.Helper()
+	st, err := Open(t.Context(), Options{Endpoints: []string{e.endpoint}, User: user, Password: user, DialTimeout: longEnough})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { st.Close() })
+	return st
+}
+
+// Any change of users or roles makes etcd refuse all JWT tokens.
+func TestCallsAndStreamsShareALogin(t *testing.T) {
+	t.Parallel()
+	e := startWithUsers(t, true)
+	st, ctx := e.open(t, "alice"), within(t, longEnough)
+	lease, err := st.Grant(ctx, registry.MaxTTL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	watch := func(ctx context.Context) error {
+		key := "/a/watched"
+		res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key, nil, 0)}})
+		for r := range st.Watch(ctx, key, res.Revision) {
+			if r.Err != nil || len(r.Events) > 0 {
+				return r.Err
+			}
+		}
+		return fmt.Errorf("the watch has ended (write: %v)", err)
+	}
+	calls := map[string]func() error{
+		"read": func() error { _, err := st.Range(ctx, registry.RangeRequest{Key: "/a/x"}); return err },
+		"write": func() error {
+			_, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put("/a/x", nil, lease.ID)}})
+			return err
+		},
+		"renewal":    func() error { return st.Renew(ctx, lease.ID) },
+		"new stream": func() error { return watch(watchstream.Choose(ctx)) },
+	}
+	for round := range 3 {
+		var work sync.WaitGroup
+		for name, call := range calls {
+			for range 5 {
+				work.Go(func() {
+					if err := call(); err != nil {
+						t.Errorf("round %d, %s: %v", round, name, err)
+					}
+				})
+			}
+		}
+		work.Wait()
+		// A stream keeps the token that it began with, so later rounds replace the connection.
+		if err := watch(ctx); err != nil {
+			t.Errorf("round %d, watch on an old stream: %v", round, err)
+		}
+		if n := e.logins.Swap(0); n != 1 {
+			t.Errorf("round %d: %d logins", round, n)
+		}
+		if _, err := e.root.RoleAdd(ctx, fmt.Sprint("other-", round)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// A member that was restored from a snapshot neither accepts nor refuses a token of before: it
+// waits for the index in it.
+func TestTokenEndsWithItsConnection(t *testing.T) {
+	t.Parallel()
+	e := startWithUsers(t, false)
+	way := newBreaker(t, strings.TrimPrefix(e.endpoint, "http://"))
+	e.endpoint = way.endpoint
+	st := e.open(t, "alice")
+	e.logins.Store(0)
+	way.breakAll()
+	for ctx := within(t, longEnough); e.logins.Load() == 0; {
+		if _, err := st.Range(ctx, registry.RangeRequest{Key: "/a/x"}); err != nil {
+			t.Fatal(err)
+		}
+		way.breakAll()
+	}
+}
+
+// A connection and its replacement share their login, and either may close during an attempt.
+func TestLoginOutlivesAnotherConnection(t *testing.T) {
+	t.Parallel()
+	c, _ := startWithUsers(t, false).open(t, "alice").conns.use(t.Context())
+	cut := &token{done: make(chan struct{}), err: status.Error(codes.Canceled, "grpc: the client connection is closing")}
+	l := &login{user: "alice", password: "alice", latest: cut}
+	ctx := waitNoticed{within(t, longEnough), sync.OnceFunc(func() { close(cut.done) })}
+	if got, err := l.token(ctx, c.client.ActiveConnection(), nil); err != nil || got.text == "" {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+// waitNoticed calls waits when somebody begins to wait for the context.
+type waitNoticed struct {
+	context.Context
+	waits func()
+}
+
+func (c waitNoticed) Done() <-chan struct{} {
+	c.waits()
+	return c.Context.Done()
+}
