@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -25,6 +26,7 @@ type conn struct {
 	client   *clientv3.Client
 	leases   pb.LeaseClient
 	login    *login
+	isMember atomic.Bool     // checkMember has passed
 	ctx      context.Context // for streams: ends when the Store turns away
 	leave    context.CancelFunc
 	calls    context.Context // for calls: ends soon after that
@@ -349,6 +351,9 @@ func failedAnswer(endpoint string, err error) *answer {
 func (c *conn) ask(ctx context.Context) (*answer, error) {
 	ctx, cancel := bind(ctx, c.ctx)
 	defer cancel()
+	if err := c.checkMember(ctx); err != nil {
+		return nil, err
+	}
 	a, err := c.listMembers(ctx)
 	if !denied(err) {
 		return a, err
@@ -366,6 +371,9 @@ func (c *conn) listMembers(ctx context.Context) (*answer, error) {
 	res, err := c.client.MemberList(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if res.Header == nil {
+		return nil, errIncomplete
 	}
 	a := &answer{endpoint: c.endpoint, cluster: res.Header.ClusterId, member: res.Header.MemberId, term: res.Header.RaftTerm}
 	for _, m := range res.Members {

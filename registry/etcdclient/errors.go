@@ -118,6 +118,9 @@ var (
 	ErrCorrupt = errors.New("etcd's data is corrupt and it takes no writes (alarm CORRUPT): replace the member that etcdctl alarm list names, then run etcdctl alarm disarm")
 )
 
+// errIncomplete stands for a response that lacks a part which etcd always sends.
+var errIncomplete = errors.New("the response is incomplete, so it is not from a member of etcd: use the addresses of etcd's members")
+
 // matching is an error that also matches another, without repeating its text.
 type matching struct {
 	error

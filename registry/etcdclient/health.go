@@ -133,6 +133,9 @@ func (c *conn) header(ctx context.Context) (*pb.ResponseHeader, error) {
 	if err != nil {
 		return nil, err
 	}
+	if res.Header == nil {
+		return nil, errIncomplete
+	}
 	return res.Header, nil
 }
 

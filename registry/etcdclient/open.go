@@ -283,7 +283,7 @@ func askFirst(ctx context.Context, c *conn, patience time.Duration) (*conn, *ans
 		return c, a, nil
 	}
 	c.close()
-	if !refused(err) {
+	if !refused(err) && !errors.Is(err, errProxy) && !errors.Is(err, errIncomplete) {
 		err = errNoQuorum
 	}
 	return nil, nil, err

@@ -2,9 +2,11 @@ package etcdclient
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 )
@@ -46,6 +48,9 @@ func (s *progressStream) RecvMsg(m any) error {
 			return err
 		}
 		r, ok := m.(*pb.WatchResponse)
+		if ok && slices.ContainsFunc(r.Events, func(e *mvccpb.Event) bool { return e.Kv == nil }) {
+			return errIncomplete // etcd's client would panic
+		}
 		if !ok || r.Header == nil {
 			return nil
 		}

@@ -39,7 +39,7 @@ func TestProgressFromBeforeAWatch(t *testing.T) {
 			return &pb.WatchResponse{Header: &pb.ResponseHeader{Revision: rev}, WatchId: id}
 		}
 		created, event := at(10, 3), at(10, 3)
-		created.Created, event.Events = true, []*mvccpb.Event{{}}
+		created.Created, event.Events = true, []*mvccpb.Event{{Kv: &mvccpb.KeyValue{}}}
 		s := &progressStream{ClientStream: &script{left: []*pb.WatchResponse{
 			at(9, clientv3.InvalidWatchID), created, at(9, clientv3.InvalidWatchID), at(10, clientv3.InvalidWatchID),
 			at(10, 2), event, at(10, clientv3.InvalidWatchID), at(11, clientv3.InvalidWatchID),

@@ -119,6 +119,9 @@ func (s *Store) dialStatus(ctx context.Context, endpoint string) (*conn, *pb.Sta
 		return nil, nil, err
 	}
 	status, err := c.status(ctx)
+	if err == nil {
+		err = c.checkMember(ctx)
+	}
 	if err != nil {
 		c.close()
 		return nil, nil, err

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -138,22 +137,18 @@ func (s *renewStream) exchange(ctx context.Context, c *conn, batch []renewal) (r
 			break // Recv returns the cause
 		}
 	}
-	for len(batch) > 0 {
+	for ; len(batch) > 0; batch = batch[1:] { // etcd answers in order
 		res, err := s.client.Recv()
 		if err != nil {
 			return batch, cmp.Or(ctx.Err(), err)
 		}
-		// etcd answers in order, but its gRPC proxy does not.
-		i := slices.IndexFunc(batch, func(r renewal) bool { return int64(r.id) == res.ID })
-		if i < 0 {
-			continue
+		if res.ID != int64(batch[0].id) {
+			return batch, errIncomplete
 		}
 		if res.TTL <= 0 {
-			err = fmt.Errorf("lease %s: %w", registry.LeaseText(batch[i].id), registry.ErrLeaseNotFound)
+			err = fmt.Errorf("lease %s: %w", registry.LeaseText(batch[0].id), registry.ErrLeaseNotFound)
 		}
-		batch[i].result <- err
-		batch[i] = batch[0]
-		batch = batch[1:]
+		batch[0].result <- err
 	}
 	return nil, nil
 }

@@ -92,6 +92,9 @@ func (s *Store) Range(ctx context.Context, r registry.RangeRequest) (registry.Ra
 	if err != nil {
 		return registry.RangeResult{}, err
 	}
+	if res.Header == nil || res.More && len(res.Kvs) == 0 {
+		return registry.RangeResult{}, errIncomplete
+	}
 	kvs := convertKVs(res.Kvs)
 	if r.KeysOnly {
 		for i := range kvs {

@@ -3,6 +3,7 @@ package etcdclient
 import (
 	"context"
 	"math"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -27,7 +28,7 @@ func (s *Store) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, er
 	if err != nil {
 		return registry.TxnResult{}, s.txnError(ctx, t, err)
 	}
-	return txnResult(res, res.Header.Revision), nil
+	return s.checkedResult(ctx, t, res)
 }
 
 // TxnVia is Txn through kv instead of the Store's connection, and so without failover.
@@ -37,7 +38,7 @@ func (s *Store) TxnVia(ctx context.Context, kv pb.KVClient, t registry.Txn) (reg
 	if err != nil {
 		return registry.TxnResult{}, s.txnError(ctx, t, s.explain(clientv3.ContextError(ctx, err)))
 	}
-	return txnResult(res, res.Header.Revision), nil
+	return s.checkedResult(ctx, t, res)
 }
 
 // txnRequest avoids clientv3's builders, which clone each condition up to four times by
@@ -93,6 +94,24 @@ func keyRange(key string, prefix bool) (first, end []byte) {
 		return []byte(key), nil
 	}
 	return []byte(max(key, "\x00")), []byte(registry.PrefixEnd(key)) // etcd refuses the empty key
+}
+
+func (s *Store) checkedResult(ctx context.Context, t registry.Txn, res *pb.TxnResponse) (registry.TxnResult, error) {
+	if res.GetHeader() == nil || !answersAll(t, res) {
+		return registry.TxnResult{}, s.txnError(ctx, t, errIncomplete)
+	}
+	return txnResult(res, res.Header.Revision), nil
+}
+
+// answersAll reports whether res has a result for each operation, which callers take by index.
+func answersAll(t registry.Txn, res *pb.TxnResponse) bool {
+	ops := t.Else
+	if res.GetSucceeded() {
+		ops = t.Then
+	}
+	return res != nil && slices.EqualFunc(ops, res.Responses, func(op registry.Op, r *pb.ResponseOp) bool {
+		return op.Kind != registry.OpTxn || answersAll(*op.Txn, r.GetResponseTxn())
+	})
 }
 
 // txnResult takes the revision from the outermost header: nested answers have none.

@@ -1,0 +1,38 @@
+package etcdclient
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+)
+
+var errProxy = errors.New("that is etcd's gRPC proxy, which cannot tell a watch how far it has come; use the addresses of etcd's members")
+
+// checkMember returns errProxy unless a member of etcd answers on the connection.
+//
+// The proxy can pass on every other question, so this one asks to watch an empty range. A
+// member names its cluster in the refusal. The proxy refuses by itself, and names none.
+func (c *conn) checkMember(ctx context.Context) error {
+	if c.isMember.Load() {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := pb.NewWatchClient(c.client.ActiveConnection()).Watch(ctx, grpc.WaitForReady(true))
+	if err != nil {
+		return err
+	}
+	empty := &pb.WatchCreateRequest{Key: []byte("/"), RangeEnd: []byte("/")}
+	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: empty}}) // Recv returns the cause
+	res, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	if res.Header.GetClusterId() == 0 {
+		return errProxy
+	}
+	c.isMember.Store(true)
+	return nil
+}
