@@ -64,7 +64,7 @@ func TestCloseEndsEarlierTerms(t *testing.T) {
 	st := openOwn(t)
 	c, before := st.conns.use(t.Context())
 	began := time.Now()
-	st.conns.elected()
+	st.conns.elected(0)
 	if before.Err() != nil && time.Since(began) < electedLimit {
 		t.Error("the calls of before an election ended at once")
 	}
@@ -129,7 +129,7 @@ func TestRefusalIsNotLost(t *testing.T) {
 		context.Canceled: ErrUnknown, status.Error(codes.Unavailable, "EOF"): ErrUnknown} {
 		err := st.call(t.Context(), once, func(context.Context, *conn) error {
 			_, endTerm := st.conns.current.term, st.conns.current.endTerm
-			st.conns.elected()
+			st.conns.elected(0)
 			endTerm()
 			return fails
 		})

@@ -176,10 +176,10 @@ func patience(ctx context.Context) time.Duration {
 }
 
 // elected gives the calls under way a limit.
-func (m *conns) elected() {
+func (m *conns) elected(slack time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	time.AfterFunc(electedLimit, m.current.endTerm)
+	time.AfterFunc(electedLimit+slack, m.current.endTerm)
 	m.current.newTerm()
 }
 
@@ -263,10 +263,10 @@ func (m *conns) run(f *failover) {
 		if c := spare[act.use]; c != nil {
 			delete(spare, act.use)
 			m.log.Info("turned to another etcd member", "from", m.current.endpoint, "to", c.endpoint, "reason", m.doubt())
-			m.turnTo(c, 0)
+			m.turnTo(c, act.slack)
 		}
 		if act.elected {
-			m.elected()
+			m.elected(act.slack)
 		}
 		m.show(f)
 		if e.taken != nil {
@@ -304,8 +304,8 @@ func (m *conns) show(f *failover) {
 	m.settled = nil
 }
 
-// turnTo makes c the connection in use, and ends what runs on the former: streams at
-// once, calls after linger.
+// turnTo makes c the connection in use, and ends what runs on the former: streams and
+// calls that may be repeated at once, other calls after linger.
 func (m *conns) turnTo(c *conn, linger time.Duration) {
 	m.mu.Lock()
 	former := m.current
@@ -387,7 +387,7 @@ func (c *conn) listMembers(ctx context.Context) (*answer, error) {
 // reason spells an error that a person reads beside the name of the endpoint.
 func reason(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || status.Code(err) == codes.DeadlineExceeded || status.Code(err) == codes.Canceled {
-		return "no answer"
+		return noAnswer
 	}
 	text := err.Error()
 	if s, ok := status.FromError(err); ok {

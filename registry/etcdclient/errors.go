@@ -38,7 +38,12 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 	for {
 		c, term := s.conns.use(ctx)
 		bound, release := bind(ctx, term)
+		stop := func() bool { return false }
+		if r == again {
+			stop = context.AfterFunc(c.ctx, release)
+		}
 		err := f(bound, c)
+		stop()
 		release()
 		if transportFailed(err) {
 			// The next call is to find what this one has found out. gRPC itself comes to
@@ -48,7 +53,8 @@ func (s *Store) call(ctx context.Context, r repeat, f func(ctx context.Context, 
 		if r == once && sentInVain(err) {
 			return fmt.Errorf("%w (asked of %s): %w", ErrUnknown, c.endpoint, err)
 		}
-		if err == nil || ctx.Err() != nil || term.Err() == nil || s.conns.ctx.Err() != nil {
+		cut := term.Err() != nil || r == again && c.ctx.Err() != nil
+		if err == nil || ctx.Err() != nil || !cut || s.conns.ctx.Err() != nil {
 			return s.explain(err)
 		}
 		if r == once {

@@ -14,8 +14,9 @@ import (
 // A Store speaks to one member at a time, so that what it has written it also sees in
 // its watches, and so that there is one connection whose silence must be noticed. The
 // member in use is asked now and then whether it can serve, which one cut off from
-// its quorum cannot. When it gives no answer it is in doubt: all are asked, and the
-// first that can serve is used, be it the old one.
+// its quorum cannot. When it gives no answer it is in doubt, and all are asked. If it has
+// failed, the first that can serve is used. If it is only silent, another must prove to be
+// quicker, because a turn costs the writes under way and all members may be slow.
 type failover struct {
 	given   []string // endpoints of the options
 	current string
@@ -24,10 +25,14 @@ type failover struct {
 	learned map[string]uint64 // endpoint -> id, of the other members of the cluster
 	targets []string          // whom to ask when the current one is in doubt, that one included
 
-	doubt bool
-	asked map[string]time.Duration // questions under way, and since when
-	next  map[string]time.Duration // when to ask again
-	fails map[string]string        // why, of those that were asked last in vain
+	slowest time.Duration // of the recent answers; it fades with each new one
+
+	doubt  bool
+	failed bool                     // with doubt: the current one is not merely silent
+	passed map[string]bool          // with doubt: others that have said that they can serve
+	asked  map[string]time.Duration // questions under way, and since when
+	next   map[string]time.Duration // when to ask again
+	fails  map[string]string        // why, of those that were asked last in vain
 }
 
 const (
@@ -39,9 +44,16 @@ const (
 	// silence of that length puts a member in doubt. With askEvery it is noticed
 	// well before a session of 6 s is in danger, which has 5.4 s and renews at 2 s.
 	silence = 700 * time.Millisecond
+	// longestSilence applies instead while answers are slow. Such a session still survives.
+	longestSilence = 2 * time.Second
+	// prompt is the time of an answer which shows that the cluster itself is not slow.
+	prompt = silence / 4
 	// askAgain is the pause before one that cannot serve is asked again.
 	askAgain = 200 * time.Millisecond
 )
+
+// noAnswer is the err of a question that has timed out.
+const noAnswer = "no answer"
 
 // answer is what a member said to the question whether it can serve.
 type answer struct {
@@ -70,13 +82,16 @@ type failoverAction struct {
 	// elected: the member in use has a new leader, and has caught up with it. What it
 	// had sent to the former leader has an answer by now, or is lost.
 	elected bool
-	wake    time.Duration
+	// slack is how much longer than usual the calls under way may take after a turn or an
+	// election. It is zero unless answers are slow.
+	slack time.Duration
+	wake  time.Duration
 }
 
 // newFailover begins with a member that has just said that it can serve.
 func newFailover(now time.Duration, given []string, a *answer) *failover {
 	f := &failover{given: given, current: a.endpoint, cluster: a.cluster, term: a.term,
-		asked: map[string]time.Duration{}, next: map[string]time.Duration{}, fails: map[string]string{}}
+		asked: map[string]time.Duration{}, next: map[string]time.Duration{}, fails: map[string]string{}, passed: map[string]bool{}}
 	f.settle(now, a)
 	return f
 }
@@ -84,10 +99,22 @@ func newFailover(now time.Duration, given []string, a *answer) *failover {
 // alone tells whether there is nobody else to turn to.
 func (f *failover) alone() bool { return len(f.targets) < 2 }
 
+// allowedSilence is how long the member in use may take for an answer.
+func (f *failover) allowedSilence() time.Duration {
+	return min(max(silence, 2*f.slowest), longestSilence)
+}
+
+// trust ends the doubt.
+func (f *failover) trust() {
+	f.doubt, f.failed = false, false
+	clear(f.fails)
+	clear(f.passed)
+}
+
 // settle makes the member that answered the one in use.
 func (f *failover) settle(now time.Duration, a *answer) {
-	f.current, f.doubt = a.endpoint, false
-	clear(f.fails)
+	f.current = a.endpoint
+	f.trust()
 	clear(f.next)
 	f.learned = map[string]uint64{}
 	for _, m := range a.members {
@@ -128,10 +155,13 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 		}
 	}
 	since, waiting := f.asked[f.current]
-	if !f.alone() && !f.doubt && (in.broken == f.current || waiting && now-since >= silence) {
+	allowed, broken := f.allowedSilence(), in.broken == f.current
+	if !f.alone() && !f.doubt && (broken || waiting && now-since >= allowed) {
 		f.doubt = true
-		f.fails[f.current] = "no answer"
+		f.fails[f.current] = noAnswer
 	}
+	f.failed = f.doubt && (f.failed || broken)
+	act.slack = allowed - silence
 	asks := f.targets
 	if !f.doubt {
 		asks = f.targets[:1]
@@ -140,7 +170,7 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 	for _, e := range asks {
 		if since, waiting := f.asked[e]; waiting {
 			if e == f.current && !f.doubt {
-				wake = min(wake, since+silence)
+				wake = min(wake, since+allowed)
 			}
 			continue
 		}
@@ -150,7 +180,7 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 		}
 		f.asked[e] = now
 		act.ask = append(act.ask, e)
-		wake = min(wake, now+silence)
+		wake = min(wake, now+allowed)
 	}
 	act.wake = wake - now
 	return act
@@ -158,13 +188,14 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 
 // heard takes an answer and returns whom to turn to, if it is another.
 func (f *failover) heard(now time.Duration, a *answer) (use string) {
+	took := now - f.asked[a.endpoint]
 	delete(f.asked, a.endpoint)
 	f.next[a.endpoint] = now + askAgain
 	id, isLearned := f.learned[a.endpoint]
 	switch {
 	case a.refused && a.endpoint == f.current:
-		f.doubt, f.next[f.current] = false, now+askEvery
-		clear(f.fails)
+		f.next[f.current] = now + askEvery
+		f.trust()
 		return ""
 	case a.err != "":
 	case a.cluster != f.cluster && a.endpoint == f.current:
@@ -181,16 +212,33 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 			return ""
 		}
 		f.fails[a.endpoint] = a.err
+		delete(f.passed, a.endpoint)
 		if a.endpoint == f.current && !f.alone() {
-			f.doubt = true
+			f.doubt, f.failed = true, f.failed || a.err != noAnswer
+			if !f.failed {
+				f.next[f.current] -= took // or another would answer first when a stall ends
+			}
 		}
 		return ""
+	}
+	if a.term == f.term { // an election says nothing of the pace
+		f.slowest = max(took, f.slowest-f.slowest/50)
 	}
 	if a.endpoint == f.current {
 		f.settle(now, a)
 		return ""
 	}
 	if !f.doubt {
+		return ""
+	}
+	// An answer that was held up, or that follows a failure, may only mark the end of a stall
+	// of the whole cluster. The current one then has until a second answer.
+	if !f.failed && !f.passed[a.endpoint] && (took > prompt || f.fails[a.endpoint] != "") {
+		f.passed[a.endpoint] = true
+		delete(f.fails, a.endpoint)
+		if a.term != f.term {
+			f.next[a.endpoint] = now // the election has used up the sessions' time to spare
+		}
 		return ""
 	}
 	f.settle(now, a)

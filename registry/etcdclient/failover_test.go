@@ -18,6 +18,9 @@ type world struct {
 	f       *failover
 	members []*simMember
 	flights []flight
+	takes   func() time.Duration // for an answer of a member that serves; nil means up to 50 ms
+	broken  string               // the input of the next run
+	turns   int
 }
 
 type simMember struct {
@@ -75,10 +78,12 @@ func (w *world) say(m *simMember) *answer {
 // to one that did not say it can serve, or has nothing more to do.
 func (w *world) run(t *testing.T, until time.Duration) {
 	t.Helper()
-	in := failoverInput{}
+	in := failoverInput{broken: w.broken}
+	w.broken = ""
 	for {
 		act := w.f.step(w.now, in)
 		if act.use != "" {
+			w.turns++
 			if in.answer == nil || in.answer.endpoint != act.use || in.answer.err != "" || act.use == "http://x" || w.f.current != act.use {
 				t.Fatalf("at %s: turned to %s after %+v", w.now, act.use, in.answer)
 			}
@@ -89,14 +94,13 @@ func (w *world) run(t *testing.T, until time.Duration) {
 			}
 			m := w.member(e)
 			f := flight{at: w.now + time.Duration(1+w.rnd.IntN(50))*time.Millisecond, answer: w.say(m)}
-			if m.state == silent {
-				f = flight{w.now + questionLimit, &answer{endpoint: e, err: "no answer"}}
-			}
 			if m.state == slow {
 				f.at = w.now + 3*silence
-				if f.at > w.now+questionLimit {
-					f = flight{w.now + questionLimit, &answer{endpoint: e, err: "no answer"}}
-				}
+			} else if w.takes != nil {
+				f.at = w.now + w.takes()
+			}
+			if m.state == silent || f.at > w.now+questionLimit {
+				f = flight{w.now + questionLimit, &answer{endpoint: e, err: "no answer"}}
 			}
 			w.flights = append(w.flights, f)
 		}
