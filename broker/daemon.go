@@ -289,6 +289,10 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 	}
 	d.work.Go(func() { d.reconciler.Run(d.ctx, view.Trouble()) })
 	d.work.Go(func() { d.logs.Run(d.ctx) })
+	if d.server != nil {
+		d.work.Go(func() { d.server.WatchBacklog(d.ctx, view.Revision) })
+	}
+	d.roster.Lags = d.server.Lags
 	d.work.Go(func() { d.roster.Run(d.ctx) })
 	if d.cfg.HTTP != "" { // /metrics counts rebalances from the start
 		d.roster.Start()

@@ -114,14 +114,18 @@ func (d *Daemon) Healthy() (bool, []Check) {
 }
 
 // Ready reports whether clients should use this daemon: it has a session, is registered,
-// has heard from the registry recently, and accepts connections. The checks of etcd's
-// alarms, the offsets topic and the disk are listed only if they have something to report.
+// has heard from the registry recently, and accepts connections. The checks of its etcd
+// member, etcd's alarms, the offsets topic and the disk are listed only if they have something
+// to report.
 func (d *Daemon) Ready() (bool, []Check) {
 	checks := []Check{d.phase.check()}
 	if checks[0].OK {
 		checks = append(checks, d.checkSession(), d.checkRegistration(), d.checkView(), d.checkListener())
 		if d.zk.server != nil {
 			checks = append(checks, d.checkZooKeeper())
+		}
+		if d.server.Behind() {
+			checks = append(checks, Check{Name: "member", Reason: "this daemon's etcd member is behind the cluster, and has yet to catch up"})
 		}
 		if err := d.offsetsError(); err != nil {
 			checks = append(checks, Check{Name: "offsets", Reason: err.Error()})

@@ -3,6 +3,7 @@ package groupwatch
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -18,14 +19,21 @@ const (
 	rosterPause = 20 * time.Millisecond
 	// openTimeout is long because a registry may hold very many keys.
 	openTimeout = 2 * time.Minute
-	// catchUpTimeout is how long Active waits for the registry before it answers from memory.
+	// catchUpTimeout is how long a question waits for the Roster to reach the registry's revision.
 	catchUpTimeout = 5 * time.Second
+	// maxCatchUpPause bounds the pause between two looks at the revision.
+	maxCatchUpPause = 100 * time.Millisecond
 )
+
+// ErrBehind means that the Roster could not catch up with the registry. Ask again later.
+var ErrBehind = errors.New("this daemon has not caught up with the groups in the registry")
 
 // Roster is a daemon's Follower of all groups. It knows which of them have members in the
 // registry. It starts on demand, because an external etcd also sends it every commit.
 type Roster struct {
 	Guard *contain.Guard // as in Options; set it before Run
+	// Lags, if set, reports whether the store is known to show the past. Set it before Run.
+	Lags func() bool
 
 	store  registry.Store
 	o      Options
@@ -95,13 +103,12 @@ func (r *Roster) await(ctx context.Context) error {
 	}
 }
 
-// Active returns the groups that have members in the registry. While the registry answers,
-// it reflects all joins and leaves before the call. The states may be one batch behind.
+// Active returns the groups that have members in the registry. It reflects all joins and
+// leaves before the call, or fails with ErrBehind. The states may be one batch behind.
 func (r *Roster) Active(ctx context.Context) (map[string]groups.State, error) {
-	if err := r.await(ctx); err != nil {
+	if err := r.catchUp(ctx); err != nil {
 		return nil, err
 	}
-	r.catchUp(ctx)
 	active := map[string]groups.State{}
 	for kv := range r.follower.view.Snapshot().All(1) {
 		if at := r.o.Root.Locate(kv.Key); at.Kind == registry.KindMember {
@@ -117,13 +124,22 @@ func (r *Roster) Active(ctx context.Context) (map[string]groups.State, error) {
 }
 
 // catchUp waits until the View has reached the registry's current revision.
-func (r *Roster) catchUp(ctx context.Context) {
+func (r *Roster) catchUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	_, revision, err := registry.GetKey(ctx, r.store, r.o.Root.ClusterID())
-	for delay := time.Millisecond; err == nil && r.follower.view.Revision() < revision; delay *= 2 {
-		if err = r.store.RequestProgress(ctx); !pause.Sleep(ctx, delay) {
-			return
+	var revision int64
+	err := r.await(ctx)
+	if err == nil {
+		_, revision, err = registry.GetKey(ctx, r.store, r.o.Root.ClusterID())
+	}
+	for delay := time.Millisecond; err == nil && r.follower.view.Revision() < revision; delay = min(2*delay, maxCatchUpPause) {
+		_ = r.store.RequestProgress(ctx) // it is repeated
+		if !pause.Sleep(ctx, delay) {
+			err = fmt.Errorf("at revision %d of %d", r.follower.view.Revision(), revision)
 		}
 	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrBehind, err)
+	}
+	return nil
 }

@@ -1,6 +1,7 @@
 package groupwatch
 
 import (
+	"errors"
 	"maps"
 	"testing"
 	"time"
@@ -45,5 +46,34 @@ func TestRoster(t *testing.T) {
 		}
 		write(registry.Delete("/consumers/g/ids/a"), put("/consumers/h/ids/a", member))
 		check(map[string]groups.State{"h": groups.StateOwnerless})
+	})
+}
+
+func TestRosterGivesNoOldAnswer(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st, lags := memory.New(), false
+		r := NewRoster(st, "", registry.ViewOptions{Stall: time.Hour}, func(Update) {})
+		r.Lags = func() bool { return lags }
+		go r.Run(t.Context())
+		check := func(current bool, want error, members int) {
+			t.Helper()
+			if keys, err := r.Keys(t.Context(), current); !errors.Is(err, want) || err == nil && keys.Len(1) != members {
+				t.Errorf("current %v, lags %v: %v, want %v and %d members", current, lags, err, want, members)
+			}
+		}
+		check(true, nil, 0)
+		st.HoldWatches(true)
+		if _, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put("/consumers/g/ids/a", []byte("{}"), 0)}}); err != nil {
+			t.Fatal(err)
+		}
+		if active, err := r.Active(t.Context()); !errors.Is(err, ErrBehind) {
+			t.Errorf("active are %v: %v", active, err)
+		}
+		check(true, ErrBehind, 0)
+		check(false, nil, 0)
+		lags = true
+		check(false, ErrBehind, 0)
+		time.AfterFunc(catchUpTimeout-2*maxCatchUpPause, func() { st.HoldWatches(false) })
+		check(false, nil, 1)
 	})
 }

@@ -32,6 +32,8 @@ type Server struct {
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 
+	lags, behind atomic.Bool // see WatchBacklog
+
 	mu   sync.Mutex
 	apis []*grpc.Server // what clients speak to, one a listener
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/group"
-	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/coordclient"
 	"github.com/muster-io/muster/registry"
 )
@@ -110,11 +109,9 @@ func (m *Manager) ListGroups(ctx context.Context, ownView bool) ([]kmsg.ListGrou
 	if err != nil || ownView {
 		return list, err
 	}
-	limited, cancel := context.WithTimeout(ctx, registration.CallTimeout)
-	defer cancel()
-	active, err := m.opts.Roster.Active(limited)
-	if err != nil && ctx.Err() == nil { // classic groups go on without the registry
-		m.opts.Logger.Warn("groups are listed without those in the registry", "error", err)
+	active, err := m.opts.Roster.Active(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
 	}
 	for i, g := range list {
 		if state, ok := active[g.Group]; ok && g.GroupState == group.Empty.String() {

@@ -1,13 +1,16 @@
 package offsetmgr
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/groupwatch"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -15,21 +18,24 @@ import (
 var errActiveGroup = fmt.Errorf("%w: the group has members in the registry", kerr.UnknownMemberID)
 
 // RefuseReset refuses commits without a member id while a group has members in the registry.
-// It accepts from memory, and catches up with the registry before it refuses, so that a reset
-// works as soon as the last member has left. Commits do not depend on the registry, so it
-// accepts them if that cannot be read.
+// It catches up with the registry before it refuses, so that a reset works as soon as the last
+// member has left, and before it accepts a tool's reset. If it cannot, the client must try again.
+// Other commits do not depend on the registry, so it accepts them from memory, or without any.
 func (m *Manager) RefuseReset(ctx context.Context, group, clientID string, commits []api.OffsetCommit) {
 	paths := m.opts.Root.Group(group)
 	admin := strings.HasPrefix(clientID, "adminclient-") // Java's Admin is no consumer
-	keys, err := m.opts.Roster.Keys(ctx, false)
-	if err != nil || len(resets(keys, paths, commits, admin)) == 0 {
-		return
+	keys, err := m.opts.Roster.Keys(ctx, admin)
+	if err == nil && !admin && len(resets(keys, paths, commits, admin)) > 0 {
+		keys, err = m.opts.Roster.Keys(ctx, true)
 	}
-	if keys, err = m.opts.Roster.Keys(ctx, true); err != nil {
-		return
-	}
-	for _, c := range resets(keys, paths, commits, admin) {
-		c.Err = errActiveGroup
+	if errors.Is(err, groupwatch.ErrBehind) {
+		for i := range commits {
+			commits[i].Err = cmp.Or(commits[i].Err, fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err))
+		}
+	} else if err == nil {
+		for _, c := range resets(keys, paths, commits, admin) {
+			c.Err = errActiveGroup
+		}
 	}
 }
 
