@@ -330,8 +330,9 @@ func (d *Daemon) EtcdEndpoints() []string {
 // Failed receives an error if the daemon cannot go on; Close it then.
 func (d *Daemon) Failed() <-chan error { return d.failed }
 
-// Close stops the daemon: it hands its partitions in etcd to other daemons, answers what is
-// under way, takes its keys out of the registry, closes its logs, and only then its etcd.
+// Close stops the daemon. While it still serves, it hands the lead of etcd and its partitions
+// in etcd to other daemons. It then answers what is under way, takes its keys out of the
+// registry, closes its logs, and only then its etcd.
 func (d *Daemon) Close() error {
 	d.phase.enter(stepStopping)
 	var errs []error
@@ -345,6 +346,9 @@ func (d *Daemon) Close() error {
 		}
 	}
 	if d.wire != nil {
+		if d.server != nil {
+			d.server.HandOver(d.ctx)
+		}
 		d.leaders.Leave(d.ctx)
 		stop() // requests under way still need everything else
 	}

@@ -18,6 +18,7 @@
 //	readers.go     their franz-go members
 //	coordinators.go  three daemons: commits, loading offsets, idle groups
 //	coordinators_failover.go  the wait for a commit when one of them ends
+//	restart.go     how long its partitions are away when it restarts
 //	cluster.go     these daemons and their etcd
 //	router.go      a client that follows a group's coordinator
 //	zookeeper.go   the ZooKeeper port beside ZooKeeper 3.8: requests, watches, idle sessions
@@ -95,6 +96,7 @@ var sections = []part{
 	{"reload", (*bench).measureReload},
 	{"groups", (*bench).measureGroups},
 	{"coordinators", (*bench).measureCoordinators},
+	{"restart", (*bench).measureRolling},
 	{"zookeeper", (*bench).measureZooKeeper},
 	{"produce", (*bench).measureProduce},
 	{"fetch", (*bench).measureFetch},
@@ -122,7 +124,7 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, zookeeper, produce and fetch")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, produce and fetch")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")

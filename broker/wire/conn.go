@@ -35,6 +35,9 @@ const (
 	// lingerTime bounds how long a connection that we end waits for the client to
 	// end it too. Closing with unread bytes makes TCP throw away answers on the way.
 	lingerTime = time.Second
+	// drainLingerTime applies instead at a shutdown. An idle client does not close its
+	// side, and the partitions are away until the next start.
+	drainLingerTime = 100 * time.Millisecond
 
 	// maxSpareFrame is the largest frame whose memory is used again after Respond.
 	maxSpareFrame = 256

@@ -80,8 +80,12 @@ func (c *conn) finish() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.finished = true
+	wait := lingerTime
+	if c.draining {
+		wait = drainLingerTime
+	}
 	if tcp, ok := c.nc.(interface{ CloseWrite() error }); ok && tcp.CloseWrite() == nil {
-		_ = c.nc.SetReadDeadline(time.Now().Add(lingerTime))
+		_ = c.nc.SetReadDeadline(time.Now().Add(wait))
 		return
 	}
 	_ = c.nc.Close()

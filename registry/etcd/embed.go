@@ -146,20 +146,44 @@ func (s *Server) Err() <-chan error { return s.etcd.Err() }
 // nobody can connect, and the sessions run out.
 const closeGrace = 200 * time.Millisecond
 
-// Close stops the server and waits for it.
+// handOverLimit is etcd's election timeout, after which a leader gives up a transfer.
+const handOverLimit = electionMS * time.Millisecond
+
+// HandOver makes another member the leader, if this one is. Close does that too, but a
+// caller that is about to stop can do it while it still serves its own clients.
+func (s *Server) HandOver(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, handOverLimit)
+	defer cancel()
+	go func() { // etcd takes no context, and waits for 7 s or until it stops
+		defer cancel()
+		_ = s.etcd.Server.TryTransferLeadershipOnShutdown() // Close tries again
+	}()
+	<-ctx.Done()
+}
+
+// Close stops the server, and waits until its data and its ports are closed.
+//
+// It does not wait for the connections of other members, to which etcd then gives one more
+// second. They usually use it up: etcd sets a new deadline for each read, which undoes the one
+// by which net/http ends a connection's pending read.
 func (s *Server) Close() {
 	s.cancel()
 	s.work.Wait()
 	s.log.mute()
-	ctx, closed := context.WithCancel(context.Background())
-	s.work.Go(func() {
-		if pause.Sleep(ctx, closeGrace) {
-			s.cut()
-		}
-	})
-	s.etcd.Close()
-	closed()
-	s.work.Wait()
+	go s.etcd.Close()
+	stopped := s.etcd.Server.StopNotify()
+	select {
+	case <-stopped:
+	case <-time.After(closeGrace):
+	}
+	s.cut()
+	<-stopped
+	for _, ln := range s.etcd.Clients {
+		_ = ln.Close() // etcd may have been first
+	}
+	for _, ln := range s.etcd.Peers {
+		_ = ln.Close()
+	}
 }
 
 // cut ends all calls and streams of clients.
@@ -240,11 +264,22 @@ func (c *slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 		attrs = append(attrs, k, v)
 	}
 	level := slog.LevelError
-	if e.Message == "failed to update storage version" && strings.Contains(fmt.Sprint(enc.Fields["error"]), "missing term information") {
-		level = slog.LevelDebug // a new database has no term until its first commit; etcd retries
+	if harmless(e.Message, fmt.Sprint(enc.Fields["error"])) {
+		level = slog.LevelDebug
 	}
 	c.log.Log(context.Background(), level, e.Message, attrs...)
 	return nil
+}
+
+// harmless reports whether an error that etcd logs needs nobody's attention.
+func harmless(message, cause string) bool {
+	switch message {
+	case "failed to update storage version": // a new database has no term until its first commit; etcd retries
+		return strings.Contains(cause, "missing term information")
+	case "unexpected error during readonly txn": // the client has given up
+		return strings.Contains(cause, context.Canceled.Error()) || strings.Contains(cause, context.DeadlineExceeded.Error())
+	}
+	return false
 }
 
 func (c *slogCore) Sync() error { return nil }
