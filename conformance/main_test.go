@@ -20,6 +20,7 @@
 //	consumer_test.go  the same for consumer groups and conversions; consumer_run_test.go extends the driver
 //	coordinator_rounds_test.go  64 groups go on while daemons are away; crowd_test.go runs them, and crowd_judge_test.go judges
 //	coordinator_upgrade_test.go upgrade, moves between disk and etcd, and restore
+//	errors_test.go    the coordinator fails as clients ask for their offsets; errors_gate_test.go holds their requests
 //	offsets_readers_test.go     clients read __consumer_offsets in etcd
 //	old_group_test.go consumers of Kafka 0.8.2.2 share a group with Muster's; old_group_run_test.go drives and judges them
 //	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/from-kafka-0.8.md

@@ -51,7 +51,6 @@ import (
 const (
 	produceMin           = 0
 	produceRecordBatches = 3
-	produceStorageError  = 4
 	produceMax           = 13
 	produceCurrentLeader = 10
 	produceTopicID       = 13
@@ -199,7 +198,7 @@ func (h *handlers) appendOne(req *kmsg.ProduceRequest, ref topicRef, out *kmsg.P
 }
 
 func (h *handlers) refusePartition(version int16, out *kmsg.ProduceResponseTopicPartition, err error, who []any) {
-	out.ErrorCode = produceCode(version, h.code(err, append(who, "request", "produce")...))
+	out.ErrorCode = produceCode(version, h.codeFor(kmsg.Produce, version, err, append(who, "request", "produce")...))
 	out.ErrorMessage = detail(err)
 	out.BaseOffset, out.LogAppendTime, out.LogStartOffset = -1, -1, -1
 }

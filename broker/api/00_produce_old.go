@@ -16,12 +16,9 @@ func (h *handlers) converted(p partition.Partition, set []byte) ([]byte, error) 
 	return messageset.ToBatches(set, p.MaxBatchBytes())
 }
 
-// produceCode puts codes that came later than a version into those that its clients know.
+// produceCode replaces a refusal that came later than a version by one that its clients know.
 func produceCode(version, code int16) int16 {
-	switch {
-	case code == kerr.KafkaStorageError.Code && version < produceStorageError:
-		return kerr.NotLeaderForPartition.Code // so they look for the partition and try again
-	case code == kerr.InvalidRecord.Code && version < produceRecordBatches:
+	if code == kerr.InvalidRecord.Code && version < produceRecordBatches {
 		return kerr.CorruptMessage.Code
 	}
 	return code

@@ -58,7 +58,6 @@ const (
 	fetchMagic1        = 2
 	fetchWholeMessages = 3
 	fetchRecordBatches = 4
-	fetchStorageError  = 6
 	fetchMax           = 18
 	fetchSessions      = 7
 	fetchCurrentLeader = 12

@@ -1,8 +1,6 @@
 package api
 
 import (
-	"github.com/twmb/franz-go/pkg/kerr"
-
 	"github.com/muster-io/muster/broker/messageset"
 	"github.com/muster-io/muster/broker/partition"
 )
@@ -50,12 +48,4 @@ func (h *handlers) oldMessages(p partition.Partition, w messageset.Wanted) (mess
 		}
 		w.Offset = set.Next
 	}
-}
-
-// fetchCode is the code that clients of a version know for one that came later.
-func fetchCode(version, code int16) int16 {
-	if code == kerr.KafkaStorageError.Code && version < fetchStorageError {
-		return kerr.NotLeaderForPartition.Code // so they look for the partition and try again
-	}
-	return code
 }

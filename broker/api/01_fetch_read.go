@@ -188,7 +188,7 @@ func (f *fetching) fail(part *fetchPart, err error) {
 	f.failed = true
 	part.release()
 	out := &part.out
-	out.ErrorCode = fetchCode(f.version, f.h.code(err, "topic", part.ref.name, "partition", out.Partition, "request", "fetch"))
+	out.ErrorCode = f.h.codeFor(kmsg.Fetch, f.version, err, "topic", part.ref.name, "partition", out.Partition, "request", "fetch")
 	out.HighWatermark, out.LastStableOffset, out.LogStartOffset = -1, -1, -1
 	if part.p != nil && f.version >= fetchRecordBatches && errors.Is(err, kerr.OffsetOutOfRange) {
 		part.tellOffsets() // the client sees from them on which side it is

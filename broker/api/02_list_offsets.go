@@ -122,7 +122,7 @@ func (h *handlers) listOffset(wait context.Context, version int16, topic string,
 	if ok {
 		out.Offset, out.Timestamp, out.LeaderEpoch = at.Offset, at.Timestamp, at.Epoch
 	}
-	out.ErrorCode = h.code(err, "topic", topic, "partition", in.Partition, "request", "list_offsets")
+	out.ErrorCode = h.codeFor(kmsg.ListOffsets, version, err, "topic", topic, "partition", in.Partition, "request", "list_offsets")
 	return out
 }
 

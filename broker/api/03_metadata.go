@@ -134,7 +134,7 @@ func (h *handlers) createMissing(ctx context.Context, req *kmsg.MetadataRequest)
 			return nil, context.Cause(ctx)
 		}
 		if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) && wait.Err() == nil {
-			failed[*name] = h.code(err, "topic", *name, "request", "metadata")
+			failed[*name] = h.codeFor(kmsg.Metadata, req.Version, err, "topic", *name, "request", "metadata")
 		}
 	}
 	return failed, nil

@@ -88,7 +88,7 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 		if onOldConnection(err, c.list) {
 			r.Outdated()
 		}
-		h.confirmCommits(ctx, req.Version, c.list)
+		h.confirmCommits(ctx, c.list)
 		return h.commitResponse(req, &c, err), nil
 	}
 }
@@ -226,16 +226,12 @@ func longerUTF16(text string, n int) bool {
 }
 
 // confirmCommits makes sure that "unknown" is what the registry says, too.
-func (h *handlers) confirmCommits(ctx context.Context, version int16, list []OffsetCommit) {
+func (h *handlers) confirmCommits(ctx context.Context, list []OffsetCommit) {
 	var u unknown
 	for i := range list {
 		u.note(list[i].Topic, list[i].Partition, &list[i].Err)
 	}
-	behind := kerr.CoordinatorLoadInProgress
-	if version < offsetCommitTopic {
-		behind = kerr.LeaderNotAvailable // 14 is nothing that version 0 could say
-	}
-	h.confirm(ctx, &u, behind)
+	h.confirm(ctx, &u)
 }
 
 // unknown is partitions that the snapshot does not have.
@@ -254,7 +250,7 @@ func (u *unknown) note(topic string, partition int32, err *error) {
 // confirm asks the registry for what the snapshot does not have: only what it does not
 // have either is unknown. The rest is behind, which is an error that clients retry; a
 // client of 0.8 would take "unknown" for "no offset".
-func (h *handlers) confirm(ctx context.Context, u *unknown, behind *kerr.Error) {
+func (h *handlers) confirm(ctx context.Context, u *unknown) {
 	if len(u.topics) == 0 {
 		return
 	}
@@ -263,7 +259,7 @@ func (h *handlers) confirm(ctx context.Context, u *unknown, behind *kerr.Error) 
 	there, err := h.opts.Groups.Partitions(wait, u.topics)
 	for i, topic := range u.topics {
 		if err != nil || there[topic][u.parts[i]] {
-			*u.errs[i] = behind
+			*u.errs[i] = kerr.CoordinatorLoadInProgress
 		}
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, context.DeadlineExceeded) {
@@ -286,7 +282,7 @@ func (h *handlers) commitResponse(req *kmsg.OffsetCommitRequest, c *commitList, 
 			}
 			parts[j].Partition = rest[j].Partition
 			if err != nil { // the arguments cost an allocation each
-				parts[j].ErrorCode = h.code(err, "request", "offset_commit", "group", req.Group, "topic", rest[j].Topic, "partition", rest[j].Partition)
+				parts[j].ErrorCode = h.codeFor(kmsg.OffsetCommit, req.Version, err, "request", "offset_commit", "group", req.Group, "topic", rest[j].Topic, "partition", rest[j].Partition)
 			}
 		}
 		rest, parts = rest[n:], parts[n:]

@@ -17,8 +17,8 @@ import (
 // Version 0 reads the registry, on any daemon; later versions the topic
 // __consumer_offsets, on the daemon that coordinates the group. What is read is on disk.
 // "None" is offset -1: with UNKNOWN_TOPIC_OR_PARTITION in version 0, without an error
-// in the others. While the coordinator loads its partition the answer is
-// COORDINATOR_LOAD_IN_PROGRESS, never "none".
+// in the others. A failure that may pass is COORDINATOR_LOAD_IN_PROGRESS or
+// NOT_COORDINATOR, never "none"; librdkafka needs more, see askAgain.
 //
 // From version 2, the registry supplies the offsets that the topic lacks; see startFetch.
 // Version 1 stays as in 0.8.2, whose consumers read each store themselves.
@@ -55,6 +55,7 @@ const (
 	offsetFetchTopic    = 1
 	offsetFetchGroupErr = 2
 	offsetFetchFallback = 2
+	offsetFetchStable   = 7
 	offsetFetchMany     = 8
 	offsetFetchMember   = 9
 	offsetFetchTopicID  = 10
@@ -84,6 +85,8 @@ type fetchGroup struct {
 	err     error
 	times   bool        // Muster's tools ask for the times of commits
 	repeats *fetchGroup // an earlier entry that also asks for all offsets of the group
+
+	needsUnstable bool // see askAgain
 }
 
 func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer {
@@ -125,9 +128,10 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 				return nil, context.Cause(ctx)
 			}
 			h.confirmFetches(ctx, req.Version, g.List)
+			g.needsUnstable = needsUnstable(r, req)
 		}
 		if req.Version >= offsetFetchMany {
-			return h.fetchResponse(groups), nil
+			return h.fetchResponse(req.Version, groups), nil
 		}
 		return h.fetchResponseOfOne(req.Version, &groups[0]), nil
 	}
@@ -228,11 +232,7 @@ func (h *handlers) confirmFetches(ctx context.Context, version int16, list []Off
 	for i := range list {
 		u.note(list[i].Topic, list[i].Partition, &list[i].Err)
 	}
-	behind := kerr.CoordinatorLoadInProgress
-	if version < offsetFetchTopic {
-		behind = kerr.LeaderNotAvailable
-	}
-	h.confirm(ctx, &u, behind)
+	h.confirm(ctx, &u)
 	if version >= offsetFetchTopic {
 		return
 	}
@@ -243,11 +243,20 @@ func (h *handlers) confirmFetches(ctx context.Context, version int16, list []Off
 	}
 }
 
+func (h *handlers) fetchCode(version int16, g *fetchGroup, err error) int16 {
+	if err == nil { // the arguments cost an allocation
+		return 0
+	}
+	return h.codeFor(kmsg.OffsetFetch, version, err, "request", "offset_fetch", "group", g.Group)
+}
+
 func (h *handlers) fetchResponseOfOne(version int16, g *fetchGroup) kmsg.Response {
 	resp := kmsg.NewPtrOffsetFetchResponse()
 	if g.err != nil && version >= offsetFetchGroupErr {
-		resp.ErrorCode = h.code(g.err, "request", "offset_fetch", "group", g.Group)
-		return resp
+		resp.ErrorCode = h.fetchCode(version, g, g.err)
+		if !g.askAgain(resp.ErrorCode) {
+			return resp
+		}
 	}
 	if g.All {
 		g.topics = topicsOf(g.List)
@@ -259,12 +268,12 @@ func (h *handlers) fetchResponseOfOne(version int16, g *fetchGroup) kmsg.Respons
 		n := len(g.topics[i].Partitions)
 		for j := range n {
 			f := &rest[j]
-			if g.err != nil && !final(f.Err) {
+			if g.err != nil && version < offsetFetchGroupErr && !final(f.Err) {
 				f.Err = g.err
 			}
 			parts[j] = kmsg.OffsetFetchResponseTopicPartition{Partition: f.Partition, Offset: f.Offset, LeaderEpoch: f.Epoch, Metadata: &f.Metadata}
 			if f.Err != nil {
-				parts[j].Offset, parts[j].ErrorCode = offsets.None, h.code(f.Err, "request", "offset_fetch", "group", g.Group, "topic", f.Topic)
+				parts[j].Offset, parts[j].ErrorCode = min(f.Offset, offsets.None), h.fetchCode(version, g, f.Err)
 			}
 		}
 		resp.Topics = append(resp.Topics, kmsg.OffsetFetchResponseTopic{Topic: g.topics[i].Topic, Partitions: parts[:n:n]})
@@ -273,13 +282,13 @@ func (h *handlers) fetchResponseOfOne(version int16, g *fetchGroup) kmsg.Respons
 	return resp
 }
 
-func (h *handlers) fetchResponse(groups []fetchGroup) kmsg.Response {
+func (h *handlers) fetchResponse(version int16, groups []fetchGroup) kmsg.Response {
 	resp := kmsg.NewPtrOffsetFetchResponse()
 	resp.Groups = make([]kmsg.OffsetFetchResponseGroup, len(groups))
 	for i := range groups {
 		g, out := &groups[i], &resp.Groups[i]
-		if out.Group = g.Group; g.err != nil {
-			out.ErrorCode = h.code(g.err, "request", "offset_fetch", "group", g.Group)
+		out.Group, out.ErrorCode = g.Group, h.fetchCode(version, g, g.err)
+		if g.err != nil && !g.askAgain(out.ErrorCode) {
 			continue
 		}
 		if g.All {
@@ -293,7 +302,7 @@ func (h *handlers) fetchResponse(groups []fetchGroup) kmsg.Response {
 				f := &rest[k]
 				parts[k] = kmsg.OffsetFetchResponseGroupTopicPartition{Partition: f.Partition, Offset: f.Offset, LeaderEpoch: f.Epoch, Metadata: &f.Metadata}
 				if f.Err != nil {
-					parts[k].Offset, parts[k].ErrorCode = offsets.None, h.code(f.Err, "request", "offset_fetch", "group", g.Group, "topic", f.Topic)
+					parts[k].Offset, parts[k].ErrorCode = min(f.Offset, offsets.None), h.fetchCode(version, g, f.Err)
 				}
 			}
 			topic := kmsg.OffsetFetchResponseGroupTopic{Topic: g.topics[j].Topic, TopicID: g.topics[j].TopicID, Partitions: parts[:n:n]}

@@ -96,9 +96,9 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 		defer cancel()
 		resp := kmsg.NewPtrFindCoordinatorResponse()
 		for _, key := range keys {
-			one := h.coordinator(wait, req.CoordinatorType, key)
+			one := h.coordinator(wait, req, key)
 			if req.Version > 0 && req.CoordinatorType == coordinatorOfGroup && h.awaitStart(wait, r, key) {
-				one = h.coordinator(wait, req.CoordinatorType, key)
+				one = h.coordinator(wait, req, key)
 			}
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
@@ -123,12 +123,12 @@ func (h *handlers) awaitStart(ctx context.Context, r *wire.Request, group string
 	return ok
 }
 
-func (h *handlers) coordinator(ctx context.Context, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
+func (h *handlers) coordinator(ctx context.Context, req *kmsg.FindCoordinatorRequest, key string) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.NewFindCoordinatorResponseCoordinator()
 	out.Key = key
 	var b Broker
 	var err error
-	switch kind {
+	switch kind := req.CoordinatorType; kind {
 	case coordinatorOfGroup:
 		b, err = h.opts.Groups.Coordinator(ctx, key)
 	case coordinatorOfTransaction:
@@ -138,7 +138,7 @@ func (h *handlers) coordinator(ctx context.Context, kind int8, key string) kmsg.
 	}
 	if err != nil {
 		out.NodeID, out.Port = -1, -1
-		out.ErrorCode, out.ErrorMessage = h.code(err, "request", "find_coordinator", "key", key), detail(err)
+		out.ErrorCode, out.ErrorMessage = h.codeFor(kmsg.FindCoordinator, req.Version, err, "request", "find_coordinator", "key", key), detail(err)
 		return out
 	}
 	out.NodeID, out.Host, out.Port = b.ID, b.Host, b.Port

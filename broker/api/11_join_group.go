@@ -32,9 +32,9 @@ func (h *handlers) registerJoinGroup(srv *wire.Server) {
 
 func (h *handlers) joinGroup(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.JoinGroupRequest)
-	group, member := req.Group, req.MemberID
+	version, group, member := req.Version, req.Group, req.MemberID
 	refuse := func(err error) kmsg.Response {
-		return &kmsg.JoinGroupResponse{ErrorCode: h.memberCode(err, "join_group", group), Generation: -1, MemberID: member}
+		return &kmsg.JoinGroupResponse{ErrorCode: h.codeFor(kmsg.JoinGroup, version, err, "request", "join_group", "group", group), Generation: -1, MemberID: member}
 	}
 	if group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))

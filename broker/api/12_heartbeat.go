@@ -49,6 +49,6 @@ func (h *handlers) heartbeat(_ context.Context, r *wire.Request) wire.Answer {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		return &kmsg.HeartbeatResponse{ErrorCode: h.memberCode(err, "heartbeat", req.Group)}, nil
+		return &kmsg.HeartbeatResponse{ErrorCode: h.codeFor(kmsg.Heartbeat, req.Version, err, "request", "heartbeat", "group", req.Group)}, nil
 	}
 }

@@ -27,7 +27,7 @@ func (h *handlers) registerLeaveGroup(srv *wire.Server) {
 func (h *handlers) leaveGroup(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.LeaveGroupRequest)
 	refuse := func(err error) kmsg.Response {
-		return &kmsg.LeaveGroupResponse{ErrorCode: h.memberCode(err, "leave_group", req.Group)}
+		return &kmsg.LeaveGroupResponse{ErrorCode: h.codeFor(kmsg.LeaveGroup, req.Version, err, "request", "leave_group", "group", req.Group)}
 	}
 	if req.Group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -34,12 +33,9 @@ func (h *handlers) registerSyncGroup(srv *wire.Server) {
 
 func (h *handlers) syncGroup(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.SyncGroupRequest)
-	group := req.Group
+	version, group := req.Version, req.Group
 	refuse := func(err error) kmsg.Response {
-		if errors.Is(err, kerr.CoordinatorLoadInProgress) {
-			err = kerr.RebalanceInProgress
-		}
-		return &kmsg.SyncGroupResponse{ErrorCode: h.memberCode(err, "sync_group", group)}
+		return &kmsg.SyncGroupResponse{ErrorCode: h.codeFor(kmsg.SyncGroup, version, err, "request", "sync_group", "group", group)}
 	}
 	if req.Version >= syncGroupProtocol && (req.ProtocolType == nil || req.Protocol == nil) {
 		return wire.Ready(refuse(kerr.InconsistentGroupProtocol))

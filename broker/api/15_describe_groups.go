@@ -70,7 +70,7 @@ func (h *handlers) describeGroups(_ context.Context, r *wire.Request) wire.Answe
 				*out = *d
 			case notFound && req.Version < describeGroupsNotFound:
 			default:
-				out.ErrorCode, out.ErrorMessage = h.code(err, "request", "describe_groups", "group", name), detail(err)
+				out.ErrorCode, out.ErrorMessage = h.codeFor(kmsg.DescribeGroups, req.Version, err, "request", "describe_groups", "group", name), detail(err)
 			}
 			if notFound {
 				out.State = stateDead

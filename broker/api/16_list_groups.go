@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -11,7 +12,9 @@ import (
 )
 
 // ListGroups (key 16): the groups that this broker coordinates; clients ask every broker.
-// While one of its partitions is being loaded the answer is COORDINATOR_LOAD_IN_PROGRESS.
+// While the list may lack groups, because a partition loads or is vacant, the response waits for
+// up to coordinatorStartWait, since not all clients retry. Then it has the groups that are
+// known, and COORDINATOR_LOAD_IN_PROGRESS.
 //
 // Every group but a consumer group (KIP-848) has the type classic. One that only commits is
 // Empty and has no protocol type. One with members in the registry has the protocol type consumer.
@@ -24,6 +27,9 @@ import (
 //	4    states, as a filter and in the answer
 //	5    types, likewise
 const listGroupsMax = 5
+
+// listRetry is longer than the pauses of backOff, because each attempt lists all groups.
+const listRetry = 200 * time.Millisecond
 
 // What is said of groups that only commit.
 const (
@@ -42,10 +48,13 @@ func (h *handlers) listGroups(_ context.Context, r *wire.Request) wire.Answer {
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrListGroupsResponse()
 		groups, err := h.describer().ListGroups(ctx, ownView)
+		for err != nil && time.Since(r.Received) < coordinatorStartWait && awaitAny(ctx, time.After(listRetry), r.Draining, nil) == wokenByTimer {
+			groups, err = h.describer().ListGroups(ctx, ownView)
+		}
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
-		resp.ErrorCode = h.code(err, "request", "list_groups")
+		resp.ErrorCode = h.codeFor(kmsg.ListGroups, req.Version, err, "request", "list_groups")
 		states, types := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
 		resp.Groups = slices.DeleteFunc(groups, func(g kmsg.ListGroupsResponseGroup) bool {
 			return !states(g.GroupState) || !types(g.GroupType)

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -61,11 +60,8 @@ func (h *handlers) initProducerID(_ context.Context, r *wire.Request) wire.Answe
 			resp.ProducerID, resp.ProducerEpoch = id, 0
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
-		case errors.Is(err, context.DeadlineExceeded):
-			// What Kafka says while it waits for a block of ids. Clients try again.
-			resp.ErrorCode = kerr.CoordinatorLoadInProgress.Code
 		default:
-			resp.ErrorCode = h.code(err, "request", "init_producer_id")
+			resp.ErrorCode = h.codeFor(kmsg.InitProducerID, req.Version, err, "request", "init_producer_id")
 		}
 		return resp, nil
 	}

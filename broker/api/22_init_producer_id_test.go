@@ -57,7 +57,7 @@ func TestInitProducerIDWithoutTheRegistry(t *testing.T) {
 	for _, test := range []struct {
 		err  error
 		code int16
-	}{{context.DeadlineExceeded, 14}, {kerr.CoordinatorNotAvailable, 15}, {errors.New("etcd is away"), -1}} {
+	}{{context.DeadlineExceeded, 14}, {kerr.CoordinatorNotAvailable, 14}, {errors.New("etcd is away"), -1}} {
 		b := start(t, api.Options{})
 		b.idErr = test.err
 		if resp := ask[*kmsg.InitProducerIDResponse](b.dial(t), initRequest(4)); resp.ErrorCode != test.code || resp.ProducerID != -1 {

@@ -42,7 +42,7 @@ func (h *handlers) offsetForLeaderEpoch(_ context.Context, r *wire.Request) wire
 			if err == nil {
 				end.LeaderEpoch, end.EndOffset = p.EpochEnd(asked.LeaderEpoch)
 			}
-			end.ErrorCode = h.code(err, "request", "offset_for_leader_epoch", "topic", in.Topic, "partition", asked.Partition)
+			end.ErrorCode = h.codeFor(kmsg.OffsetForLeaderEpoch, req.Version, err, "request", "offset_for_leader_epoch", "topic", in.Topic, "partition", asked.Partition)
 			out.Partitions = append(out.Partitions, end)
 		}
 		resp.Topics = append(resp.Topics, out)

@@ -41,7 +41,7 @@ func (h *handlers) deleteGroups(_ context.Context, r *wire.Request) wire.Answer 
 				return nil, context.Cause(ctx)
 			}
 			resp.Groups = append(resp.Groups, kmsg.DeleteGroupsResponseGroup{Group: name,
-				ErrorCode: h.code(err, "request", "delete_groups", "group", name), ErrorMessage: detail(err)})
+				ErrorCode: h.codeFor(kmsg.DeleteGroups, req.Version, err, "request", "delete_groups", "group", name), ErrorMessage: detail(err)})
 		}
 		return resp, nil
 	}

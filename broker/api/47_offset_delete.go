@@ -53,7 +53,7 @@ func (h *handlers) offsetDelete(_ context.Context, r *wire.Request) wire.Answer 
 			return nil, context.Cause(ctx)
 		}
 		if err != nil {
-			resp.ErrorCode = h.code(err, "request", "offset_delete", "group", req.Group)
+			resp.ErrorCode = h.codeFor(kmsg.OffsetDelete, req.Version, err, "request", "offset_delete", "group", req.Group)
 			return resp, nil
 		}
 		rest := list
@@ -61,7 +61,7 @@ func (h *handlers) offsetDelete(_ context.Context, r *wire.Request) wire.Answer 
 			out := kmsg.OffsetDeleteResponseTopic{Topic: req.Topics[i].Topic}
 			for range req.Topics[i].Partitions {
 				out.Partitions = append(out.Partitions, kmsg.OffsetDeleteResponseTopicPartition{Partition: rest[0].Partition,
-					ErrorCode: h.code(rest[0].Err, "request", "offset_delete", "group", req.Group, "topic", rest[0].Topic)})
+					ErrorCode: h.codeFor(kmsg.OffsetDelete, req.Version, rest[0].Err, "request", "offset_delete", "group", req.Group, "topic", rest[0].Topic)})
 				rest = rest[1:]
 			}
 			resp.Topics = append(resp.Topics, out)

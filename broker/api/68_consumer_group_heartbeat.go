@@ -35,6 +35,6 @@ func (h *handlers) consumerGroupHeartbeat(_ context.Context, r *wire.Request) wi
 	}
 	wait := h.members.ConsumerGroupHeartbeat(req, r.ClientID, clientHost(r.Remote), r.Software, release)
 	return parked(r.Draining, wait, func(err error) kmsg.Response {
-		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: h.memberCode(err, "consumer_group_heartbeat", req.Group)}
+		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: h.codeFor(kmsg.ConsumerGroupHeartbeat, req.Version, err, "request", "consumer_group_heartbeat", "group", req.Group)}
 	})
 }

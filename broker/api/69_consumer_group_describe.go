@@ -40,7 +40,7 @@ func (h *handlers) consumerGroupDescribe(_ context.Context, r *wire.Request) wir
 			case name == "":
 				out.ErrorCode = kerr.InvalidGroupID.Code
 			case err != nil:
-				out.ErrorCode, out.ErrorMessage = h.code(err, "request", "consumer_group_describe", "group", name), detail(err)
+				out.ErrorCode, out.ErrorMessage = h.codeFor(kmsg.ConsumerGroupDescribe, req.Version, err, "request", "consumer_group_describe", "group", name), detail(err)
 			default:
 				*out = *d
 			}

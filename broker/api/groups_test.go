@@ -53,32 +53,31 @@ func TestUnknownIsWhatTheRegistrySays(t *testing.T) {
 	b.addTopic("orders", 1)
 	client := b.dial(t)
 	for name, c := range map[string]struct {
-		there map[string]map[int32]bool
-		err   error
-		v0    int16
-		v1    int16
+		there  map[string]map[int32]bool
+		err    error
+		fetch  int16
+		commit [2]int16 // by version
 	}{
-		"the registry has it neither":  {v0: 3, v1: 3},
-		"the registry has it":          {there: map[string]map[int32]bool{"new": {0: true}, "orders": {7: true}}, v0: 5, v1: 14},
-		"the registry does not answer": {err: errors.New("no answer"), v0: 5, v1: 14},
+		"the registry has it neither":  {fetch: 3, commit: [2]int16{3, 3}},
+		"the registry has it":          {there: map[string]map[int32]bool{"new": {0: true}, "orders": {7: true}}, fetch: 14, commit: [2]int16{5, 14}},
+		"the registry does not answer": {err: errors.New("no answer"), fetch: 14, commit: [2]int16{5, 14}},
 	} {
 		groups.there, groups.err = c.there, c.err
 		for version := range int16(2) {
-			want := []int16{c.v0, c.v1}[version]
 			for topic, partition := range map[string]int32{"new": 0, "orders": 7} {
 				fetch := kmsg.NewPtrOffsetFetchRequest()
 				fetch.Version, fetch.Group = version, "g"
 				fetch.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{partition}}}
-				if p := ask[*kmsg.OffsetFetchResponse](client, fetch).Topics[0].Partitions[0]; p.ErrorCode != want || p.Offset != -1 {
-					t.Errorf("%s: fetch version %d of %s: %+v, want error %d", name, version, topic, p, want)
+				if p := ask[*kmsg.OffsetFetchResponse](client, fetch).Topics[0].Partitions[0]; p.ErrorCode != c.fetch || p.Offset != -1 {
+					t.Errorf("%s: fetch version %d of %s: %+v, want error %d", name, version, topic, p, c.fetch)
 				}
 				commit := kmsg.NewPtrOffsetCommitRequest()
 				commit.Version, commit.Group = version, "g"
 				part := kmsg.NewOffsetCommitRequestTopicPartition()
 				part.Partition = partition
 				commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{part}}}
-				if code := ask[*kmsg.OffsetCommitResponse](client, commit).Topics[0].Partitions[0].ErrorCode; code != want {
-					t.Errorf("%s: commit version %d of %s: error %d, want %d", name, version, topic, code, want)
+				if code := ask[*kmsg.OffsetCommitResponse](client, commit).Topics[0].Partitions[0].ErrorCode; code != c.commit[version] {
+					t.Errorf("%s: commit version %d of %s: error %d, want %d", name, version, topic, code, c.commit[version])
 				}
 			}
 		}

@@ -79,17 +79,3 @@ func (h *handlers) release(ctx context.Context, r *wire.Request, group, member s
 		r.Release(len(group) + len(member))
 	}
 }
-
-// memberCode returns the error code for a member. Like Kafka, it replaces the errors of a
-// failed write, which consumers treat as fatal in these responses.
-func (h *handlers) memberCode(err error, request, group string) int16 {
-	switch {
-	case err == nil:
-		return 0
-	case errors.Is(err, kerr.RequestTimedOut), errors.Is(err, context.DeadlineExceeded):
-		return kerr.CoordinatorNotAvailable.Code
-	case errors.Is(err, kerr.KafkaStorageError):
-		return kerr.NotCoordinator.Code
-	}
-	return h.code(err, "request", request, "group", group)
-}

@@ -29,7 +29,8 @@ const (
 	confirmRetry = 20 * time.Millisecond
 )
 
-var errUnconfirmed = fmt.Errorf("etcd does not confirm that this daemon still leads the partition: %w", kerr.NotLeaderForPartition)
+// errUnconfirmed is a timeout, because the lead usually outlasts a slow etcd.
+var errUnconfirmed = fmt.Errorf("etcd does not confirm that this daemon still leads the partition: %w", kerr.RequestTimedOut)
 
 // Ticket marks the present for Confirm.
 func (l *Log) Ticket() uint64 { return l.w.rounds.Load() }

@@ -1,16 +1,19 @@
 package leaders_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/recordbatch"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/anyreq"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -69,18 +72,26 @@ func (n *node) commit(group string, partitions int, offset int64, metadata strin
 	return err
 }
 
-// fetch returns a group's offset in a partition of topic t.
-func (n *node) fetch(group string, partition int32) (int64, error) {
+// ask sends a request through the daemon's handlers, as one of Muster's tools. The error is that of
+// the first code in the response.
+func (n *node) ask(req kmsg.Request) (kmsg.Response, error) {
 	if n == nil {
-		return 0, kerr.CoordinatorNotAvailable
+		return nil, kerr.CoordinatorNotAvailable
 	}
 	ctx, cancel := context.WithTimeout(n.link.w.ctx, requestTimeout)
 	defer cancel()
-	req := &api.OffsetFetchRequest{Group: group, List: []api.OffsetFetch{{Topic: "t", Partition: partition, Offset: offsets.None}}}
-	if err := n.offsets.Fetch(req)(ctx); err != nil {
+	resp, err := n.server.Do(ctx, anyreq.Frame(req, "muster-offsets", 1), "test")
+	api.ErrorCodes(resp, func(code int16) { err = cmp.Or(err, kerr.ErrorForCode(code)) })
+	return resp, err
+}
+
+// fetch returns a group's offset in a partition of topic t.
+func (n *node) fetch(group string, partition int32) (int64, error) {
+	resp, err := n.ask(&kmsg.OffsetFetchRequest{Version: 2, Group: group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{partition}}}})
+	if err != nil {
 		return 0, err
 	}
-	return req.List[0].Offset, req.List[0].Err
+	return resp.(*kmsg.OffsetFetchResponse).Topics[0].Partitions[0].Offset, nil
 }
 
 func (n *node) deleteGroup(group string) error {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/cluster"
 	"github.com/muster-io/muster/broker/internal/datadir"
@@ -29,6 +30,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/offsetmgr"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/monitor"
@@ -158,6 +160,7 @@ type node struct {
 	offsets *offsetmgr.Manager
 	leaders *leaders.Leaders
 	session *registration.Registration
+	server  *wire.Server // without a listener
 	close   func()
 
 	// Guarded by world.mu.
@@ -187,6 +190,8 @@ func (w *world) start(id int32) {
 		Session: n.session, Coordinator: n.offsets, Dial: w.dial, MarkDirectory: dir.SetUsesEtcd, Import: local.Import, Metrics: metrics, Logger: log})
 	n.offsets.SetLeaders(n.leaders)
 	n.state.SetOtherStore(n.leaders.Partition)
+	n.server = wire.New(wire.Options{})
+	api.Register(n.server, readOnlyCluster{State: n.state}, api.Options{Groups: n.offsets})
 	reconciler := cluster.NewReconciler(n.state, cluster.Options{Store: n.link, Coordinator: n.offsets, Leaders: n.leaders, Registration: n.session, Pulse: pulse, Logger: log})
 
 	w.must(errors.Join(n.session.Identify(ctx), n.session.Register(ctx)))
@@ -209,6 +214,12 @@ func (w *world) start(id int32) {
 	defer w.mu.Unlock()
 	w.nodes[id] = n
 }
+
+// readOnlyCluster serves no request that creates a topic or a producer id.
+type readOnlyCluster struct{ *cluster.State }
+
+func (readOnlyCluster) CreateTopic(context.Context, string) error { return errors.ErrUnsupported }
+func (readOnlyCluster) ProducerID(context.Context) (int64, error) { return 0, errors.ErrUnsupported }
 
 // unsyncedFS spares the time of syncs. No machine loses its power here.
 type unsyncedFS struct{ storage.OS }
