@@ -1,17 +1,14 @@
 package offsetmgr
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/internal/coordclient"
@@ -99,87 +96,6 @@ func (t *shard) describe(name string, ownView bool) (d group.Description) {
 		d.State = group.Empty.String()
 	}
 	return d
-}
-
-// ListGroups returns the groups that this daemon coordinates. With ownView, it disregards the
-// members in the registry.
-func (m *Manager) ListGroups(ctx context.Context, ownView bool) ([]kmsg.ListGroupsResponseGroup, error) {
-	snap := m.opts.Cluster.Snapshot()
-	list, err := m.listShards(ctx, &snap)
-	if err != nil || ownView {
-		return list, err
-	}
-	active, err := m.opts.Roster.Active(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
-	}
-	for i, g := range list {
-		if state, ok := active[g.Group]; ok && g.GroupState == group.Empty.String() {
-			list[i] = listed(g.Group, kafkaState(state), group.ConsumerType)
-		}
-		delete(active, g.Group)
-	}
-	for name, state := range active {
-		if len(name) <= maxString && lister(&snap, name) == m.opts.BrokerID {
-			list = append(list, listed(name, kafkaState(state), group.ConsumerType))
-		}
-	}
-	return list, nil
-}
-
-// lister returns the broker that lists a group: its coordinator or, before there are
-// coordinators, the live broker with the lowest id.
-func lister(snap *api.Snapshot, name string) int32 {
-	if _, leader, _, err := locate(snap, name); err == nil {
-		return leader.ID
-	}
-	if len(snap.Brokers) == 0 {
-		return -1
-	}
-	return slices.MinFunc(snap.Brokers, func(a, b api.Broker) int { return cmp.Compare(a.ID, b.ID) }).ID
-}
-
-// listShards lists the groups in the partitions that this daemon leads.
-func (m *Manager) listShards(ctx context.Context, snap *api.Snapshot) ([]kmsg.ListGroupsResponseGroup, error) {
-	topic, _ := snap.Topics.Get(offsetsTopic)
-	var calls []*coordinator.Call
-	found := make([][]kmsg.ListGroupsResponseGroup, len(topic.Partitions))
-	for i, info := range topic.Partitions {
-		if info.Leader != m.opts.BrokerID {
-			continue
-		}
-		if !m.runtime.Leads(info.Number) {
-			return nil, coordinator.ErrLoading
-		}
-		calls = append(calls, m.runtime.Submit(info.Number, func(t *shard, _ time.Time) coordinator.Result {
-			found[i] = t.list()
-			return coordinator.Result{}
-		}))
-	}
-	for _, call := range calls {
-		if err := call.Wait(ctx); err != nil {
-			return nil, err
-		}
-	}
-	return slices.Concat(found...), nil
-}
-
-func (t *shard) list() (list []kmsg.ListGroupsResponseGroup) {
-	for g := range t.groups.All() {
-		if list = append(list, listed(g.Name, g.State, g.ProtocolType)); g.Consumer {
-			list[len(list)-1].GroupType = "consumer"
-		}
-	}
-	for _, name := range t.Groups() {
-		if _, known := t.groups.Summary(name); !known {
-			list = append(list, listed(name, group.Empty, ""))
-		}
-	}
-	return list
-}
-
-func listed(name string, state group.State, protocolType string) kmsg.ListGroupsResponseGroup {
-	return kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: protocolType, GroupState: state.String(), GroupType: "classic"}
 }
 
 // Groups implements api.Groups.

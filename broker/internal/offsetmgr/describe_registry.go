@@ -2,11 +2,13 @@ package offsetmgr
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/group"
@@ -54,7 +56,7 @@ func describeRegistered(root registry.Root, name string, keys registry.Snapshot)
 }
 
 // describeStopped marks as Empty the unknown groups whose offsets OffsetFetch finds in the
-// registry, so that Kafka's tools show their lag. They stay unknown if the registry fails.
+// registry, so that Kafka's tools show their lag.
 func (m *Manager) describeStopped(ctx context.Context, names []string, list []kmsg.DescribeGroupsResponseGroup, errs []error) {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
@@ -63,10 +65,16 @@ func (m *Manager) describeStopped(ctx context.Context, names []string, list []km
 			continue
 		}
 		res, err := m.opts.Store.Range(ctx, registry.RangeRequest{Key: m.opts.Root.Group(name).Offsets(), Prefix: true, Limit: 1, KeysOnly: true})
-		if err != nil || len(res.KVs) == 0 {
+		if err == nil && len(res.KVs) == 0 {
 			continue
 		}
-		if known, err := m.modes.read(ctx, name); err == nil && !known.topic {
+		var known mode
+		if err == nil {
+			known, err = m.modes.read(ctx, name)
+		}
+		if err != nil { // Dead would say that the group has no offsets
+			errs[i] = fmt.Errorf("%w: look for offsets in the registry: %w", kerr.CoordinatorLoadInProgress, err)
+		} else if !known.topic {
 			list[i].State = group.Empty.String()
 		}
 	}

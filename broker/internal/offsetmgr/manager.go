@@ -121,7 +121,8 @@ type Manager struct {
 	offsetMemory  atomic.Int64
 	groupWarnings *rate.Limiter // refused clients retry, and would flood the log
 
-	creating sync.Mutex // serializes CreateTopic
+	creating   sync.Mutex // serializes CreateTopic
+	handedOver handedOver
 }
 
 const (
@@ -176,6 +177,7 @@ func (m *Manager) Run(ctx context.Context, direct registry.Store, alone func() b
 func (m *Manager) Lead(want map[int32]partition.Partition) {
 	for p, log := range m.leading {
 		if want[p] != log {
+			m.keepListing(p)
 			m.runtime.Resign(p)
 			m.closeGroups(p)
 			delete(m.leading, p)
