@@ -325,7 +325,7 @@ func deleteGroups(c *cli.Context) error {
 			return wrongUse("%w", err)
 		}
 	}
-	return withTool(c, func(ctx context.Context, cl *client) error {
+	return withLimit(c, longLimit, func(ctx context.Context, cl *client) error {
 		return cl.withBrokers(ctx, c, func(topic groups.Topic, _ groups.LogEnds) error {
 			return deleteEach(ctx, c, cl, topic)
 		})

@@ -352,7 +352,7 @@ func offsetsDeleteCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			return withTool(c, func(ctx context.Context, cl *client) error {
+			return withLimit(c, longLimit, func(ctx context.Context, cl *client) error {
 				return cl.openStores(ctx, d.From, false, func(s stores) error { return deleteOffsets(ctx, c, s, d) })
 			})
 		},

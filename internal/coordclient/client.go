@@ -26,9 +26,12 @@ import (
 // versions use topic IDs, which cannot be resolved once a topic is deleted.
 const Version = 9
 
-// A coordinator creates or loads the offsets topic within seconds.
 const (
-	RetryLimit    = 15 * time.Second
+	// RetryLimit bounds the wait for a broker that is down or silent.
+	RetryLimit = 15 * time.Second
+	// notReadyLimit bounds the wait for a coordinator that says it is not ready. A busy cluster may
+	// take that long to create or load the offsets topic.
+	notReadyLimit = time.Minute
 	retryInterval = 100 * time.Millisecond
 )
 

@@ -227,18 +227,34 @@ func (b *Broker) findCoordinators(ctx context.Context, groups []string) (map[str
 }
 
 // WithCoordinator calls f with the group's coordinator, and starts over while retry
-// accepts the error. See [Repeat].
-func (c *Cluster) WithCoordinator(ctx context.Context, group string, retry func(error) bool, f func(*Broker) error) (err error) {
-	Repeat(ctx, Patience(ctx), func() bool {
+// accepts the error. See [Retry].
+func (c *Cluster) WithCoordinator(ctx context.Context, group string, retry func(error) bool, f func(*Broker) error) error {
+	return Retry(ctx, retry, func() error {
 		found, failed := c.Coordinators(ctx, group)
-		err = failed[group]
 		for n := range found {
-			var b *Broker
-			if b, err = c.Connect(ctx, n); err == nil {
-				err = f(b)
+			b, err := c.Connect(ctx, n)
+			if err != nil {
+				return err
 			}
+			return f(b)
 		}
-		return retry(err)
+		return failed[group]
+	})
+}
+
+// notReady reports whether a cluster has answered that a coordinator is starting or moving.
+func notReady(err error) bool {
+	return errors.Is(err, kerr.CoordinatorLoadInProgress) || errors.Is(err, kerr.CoordinatorNotAvailable) ||
+		errors.Is(err, kerr.NotCoordinator) || errors.Is(err, kerr.LeaderNotAvailable)
+}
+
+// Retry calls attempt again while retry accepts its error, and returns the last. It goes on for
+// [Patience], and after an error that is notReady for up to notReadyLimit.
+func Retry(ctx context.Context, retry func(error) bool, attempt func() error) (err error) {
+	short := time.Now().Add(Patience(ctx))
+	Repeat(ctx, halfOf(ctx, notReadyLimit), func() bool {
+		err = attempt()
+		return retry(err) && (notReady(err) || time.Now().Before(short))
 	})
 	return err
 }
@@ -255,12 +271,15 @@ func Repeat(ctx context.Context, limit time.Duration, again func() bool) {
 
 // Patience is how long to wait for one broker. It leaves half of the time of ctx for the
 // others, but stays between silenceLimit and RetryLimit.
-func Patience(ctx context.Context) time.Duration {
+func Patience(ctx context.Context) time.Duration { return halfOf(ctx, RetryLimit) }
+
+// halfOf returns half of the time that ctx has left, between silenceLimit and limit.
+func halfOf(ctx context.Context, limit time.Duration) time.Duration {
 	deadline, ok := ctx.Deadline()
 	if !ok {
-		return RetryLimit
+		return limit
 	}
-	return min(max(time.Until(deadline)/2, silenceLimit), RetryLimit).Round(time.Second)
+	return min(max(time.Until(deadline)/2, silenceLimit), limit).Round(time.Second)
 }
 
 // JoinErrors is like errors.Join, but gives each message once, sorted and on one line.

@@ -96,14 +96,7 @@ const describeBatch = 500
 // are in the registry.
 func (c *Client) DescribeClassic(ctx context.Context, groups ...string) map[string]Classic {
 	found := make(map[string]Classic, len(groups))
-	pending := slices.Compact(slices.Sorted(slices.Values(groups)))
-	coordclient.Repeat(ctx, coordclient.Patience(ctx), func() bool {
-		for part := range slices.Chunk(pending, describeBatch) {
-			c.describeOnce(ctx, part, found)
-		}
-		pending = slices.DeleteFunc(pending, func(group string) bool { return !coordclient.Moving(found[group].Err) })
-		return len(pending) > 0
-	})
+	retryGroups(ctx, groups, describeBatch, func(part []string) { c.describeOnce(ctx, part, found) }, func(group string) error { return found[group].Err })
 	return found
 }
 

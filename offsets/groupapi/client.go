@@ -61,8 +61,9 @@ func (e *PartialError) Error() string {
 func (e *PartialError) Unwrap() error { return e.Err }
 
 // Client asks brokers. A read gives up on a broker that is down or silent, and returns
-// what the others know. A write waits up to 15 s for the broker to return. A Client is
-// safe for concurrent use.
+// what the others know. A write waits up to 15 s for the broker to return. Both wait up to a
+// minute, or half of the context's time, for a coordinator that is loading or moving. A Client
+// is safe for concurrent use.
 type Client struct{ cluster *coordclient.Cluster }
 
 // Open returns a client of the brokers that seeds, host:port each, lead to. It connects
@@ -112,6 +113,21 @@ func askEach[W, R any](ctx context.Context, c *Client, work map[coordclient.Node
 	wg.Wait()
 }
 
+// retryGroups calls ask with batches of the groups, and again with those whose coordinator is moving.
+func retryGroups(ctx context.Context, groups []string, batch int, ask func([]string), errOf func(group string) error) {
+	pending := slices.Compact(slices.Sorted(slices.Values(groups)))
+	_ = coordclient.Retry(ctx, coordclient.Moving, func() error { // each group keeps its own error
+		for part := range slices.Chunk(pending, batch) {
+			ask(part)
+		}
+		pending = slices.DeleteFunc(pending, func(group string) bool { return !coordclient.Moving(errOf(group)) })
+		if len(pending) == 0 {
+			return nil
+		}
+		return errOf(pending[0])
+	})
+}
+
 // fetchBatch is how many groups one request asks for.
 const fetchBatch = 200
 
@@ -119,14 +135,7 @@ const fetchBatch = 200
 // If some groups cannot be read, it returns the others with a *PartialError.
 func (c *Client) Fetch(ctx context.Context, groups ...string) (map[string]map[Partition]Offset, error) {
 	found, failed := map[string]map[Partition]Offset{}, map[string]error{}
-	pending := slices.Compact(slices.Sorted(slices.Values(groups)))
-	coordclient.Repeat(ctx, coordclient.Patience(ctx), func() bool {
-		for part := range slices.Chunk(pending, fetchBatch) {
-			c.fetchOnce(ctx, part, found, failed)
-		}
-		pending = slices.DeleteFunc(pending, func(group string) bool { return !coordclient.Moving(failed[group]) })
-		return len(pending) > 0
-	})
+	retryGroups(ctx, groups, fetchBatch, func(part []string) { c.fetchOnce(ctx, part, found, failed) }, func(group string) error { return failed[group] })
 	if len(failed) > 0 {
 		return found, &PartialError{slices.Sorted(maps.Keys(failed)), coordclient.JoinErrors(slices.Collect(maps.Values(failed))...)}
 	}

@@ -33,9 +33,9 @@ const (
 // coordinator fails, it returns the groups of the others with an error that names it.
 // For a Kafka before 0.10.1 the error is errors.ErrUnsupported.
 func (c *Client) Groups(ctx context.Context) (list []Group, err error) {
-	coordclient.Repeat(ctx, coordclient.Patience(ctx), func() bool {
+	err = coordclient.Retry(ctx, coordclient.Moving, func() (err error) {
 		list, err = c.listOnce(ctx)
-		return coordclient.Moving(err)
+		return err
 	})
 	if err != nil {
 		err = fmt.Errorf("list groups: %w", err)
