@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 
@@ -51,15 +52,10 @@ func (g *offsetGate) reach(group string, stage offsetsStage) <-chan struct{} {
 	return g.opened
 }
 
-func (g *offsetGate) await(groups []string, stage offsetsStage) {
-	g.t.Helper()
-	for _, group := range groups {
-		until(g.t, javaPatience, "the OffsetFetch of "+group+" is held or answered", func() bool {
-			g.mu.Lock()
-			defer g.mu.Unlock()
-			return g.groups[group] >= stage
-		})
-	}
+func (g *offsetGate) reached(stage offsetsStage, groups ...string) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !slices.ContainsFunc(groups, func(group string) bool { return g.groups[group] < stage })
 }
 
 // before returns the flags that make a daemon's clients come through the gate.

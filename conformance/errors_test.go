@@ -18,12 +18,15 @@ import (
 const (
 	halfReadTopic  = "half-read"
 	halfReadOffset = 10
+	// longestFault is for clients that lose their connection, and cannot ask again before they have joined.
+	longestFault = 10 * time.Second
 )
 
 // offsetReader is a client that prints the records after its group's offset.
 type offsetReader struct {
-	name  string // of its group
-	start func(c *cluster, name string) *process
+	name string // of its group
+	// install does what may take minutes, because the other readers would time out meanwhile.
+	install func(c *cluster, name string) (start func() *process)
 }
 
 var firstOffsetRead = regexp.MustCompile(`(?m)^(?:read|` + halfReadTopic + `) 0 (\d+) `)
@@ -31,22 +34,28 @@ var firstOffsetRead = regexp.MustCompile(`(?m)^(?:read|` + halfReadTopic + `) 0 
 // offsetReaders returns all readers, or in the short run those whose names have one of the prefixes.
 func offsetReaders(short ...string) []offsetReader {
 	readers := []offsetReader{
-		{"Scala-0.8.2.2", func(c *cluster, name string) *process {
-			return newKafka082(c.sandbox).startOldConsumer(oldConsumer{zookeeper: c.zookeeper, group: name, name: name, topics: []string{halfReadTopic},
-				settings: []string{"offsets.storage=kafka", "dual.commit.enabled=false"}})
+		{"Scala-0.8.2.2", func(c *cluster, name string) func() *process {
+			p := newKafka082(c.sandbox)
+			return func() *process {
+				return p.startOldConsumer(oldConsumer{zookeeper: c.zookeeper, group: name, name: name, topics: []string{halfReadTopic},
+					settings: []string{"offsets.storage=kafka", "dual.commit.enabled=false"}})
+			}
 		}},
-		{"muster", func(c *cluster, name string) *process {
-			return c.startConsumer(name, name, halfReadTopic, "--format", `read %p %o %s\n`, "--set", "offsets.storage=kafka", "--set", "dual.commit.enabled=false")
+		{"muster", func(c *cluster, name string) func() *process {
+			return func() *process {
+				return c.startConsumer(name, name, halfReadTopic, "--format", `read %p %o %s\n`, "--set", "offsets.storage=kafka", "--set", "dual.commit.enabled=false")
+			}
 		}},
 	}
 	clients := []*groupClient{clientNamed("kcat"), clientNamed("sarama"), clientNamed("Java-0.10"), clientNamed("Java-0.9")}
 	for _, client := range slices.Concat(clients, bilingualClients, consumerClients) {
-		readers = append(readers, offsetReader{client.String(), func(c *cluster, name string) *process {
+		readers = append(readers, offsetReader{client.String(), func(c *cluster, name string) func() *process {
 			args := memberArgs{address: c.kafka, group: name, topic: halfReadTopic, name: name, assignor: "range", session: longSession}
 			if client.consumer {
 				args.assignor = "server-range"
 			}
-			return c.start(name, nil, nil, client.command(&outside{c.sandbox, c.kafka}, args)...)
+			argv := client.command(&outside{c.sandbox, c.kafka}, args)
+			return func() *process { return c.start(name, nil, nil, argv...) }
 		}})
 	}
 	return slices.DeleteFunc(readers, func(r offsetReader) bool {
@@ -70,22 +79,27 @@ func (c *cluster) fillHalfRead() (commit func(group string)) {
 }
 
 // readThrough starts the readers, holds their OffsetFetch requests, and calls fail. It calls mend
-// when each reader has had a response.
+// when each reader has had a response, or after longestFault.
 func (c *cluster) readThrough(gate *offsetGate, readers []offsetReader, commit func(string), fail func() (mend func())) {
 	c.t.Helper()
 	var names []string
-	var processes []*process
+	var starts []func() *process
 	for _, r := range readers {
 		commit(r.name)
+		names, starts = append(names, r.name), append(starts, r.install(c, r.name))
 	}
 	gate.shut()
-	for _, r := range readers {
-		names, processes = append(names, r.name), append(processes, r.start(c, r.name))
+	var processes []*process
+	for _, start := range starts {
+		processes = append(processes, start())
 	}
-	gate.await(names, offsetsAsked)
+	for _, name := range names {
+		until(c.t, javaPatience, name+" asks for its offset", func() bool { return gate.reached(offsetsAsked, name) })
+	}
 	mend := fail()
 	gate.open()
-	gate.await(names, offsetsAnswered)
+	opened := time.Now()
+	until(c.t, patience, "the fault is over", func() bool { return gate.reached(offsetsAnswered, names...) || time.Since(opened) > longestFault })
 	mend()
 	for i, p := range processes {
 		until(c.t, patience, names[i]+" reads", func() bool {
@@ -171,8 +185,14 @@ var coordinatorFaults = []coordinatorFault{
 		until(c.t, 2*patience, "the coordinator loses its session", func() bool { return n.daemon.timesLogged("no longer led here") > 0 })
 		return thaw
 	}},
-	{"stopped", false, func(_ *three, n *cluster, _ []*cluster) func() { n.terminate(); return func() {} }},
-	{"killed", false, func(_ *three, n *cluster, _ []*cluster) func() { n.daemon.kill(); return func() {} }},
+	{"stopped", false, func(_ *three, n *cluster, _ []*cluster) func() { n.terminate(); return n.startAgain }},
+	{"killed", false, func(_ *three, n *cluster, _ []*cluster) func() { n.daemon.kill(); return n.startAgain }},
+}
+
+// startAgain starts the daemon with its last arguments. The topic's only log may be on its disk.
+func (c *cluster) startAgain() {
+	c.daemon = c.start("daemon-again", nil, nil, c.daemon.cmd.Args...)
+	c.ready(c.daemon)
 }
 
 func freezeAll(nodes []*cluster) (thaw func()) {
@@ -228,10 +248,13 @@ func TestReaderWhoseAssignmentChangesOutlastsItsCoordinator(t *testing.T) {
 		}
 		t.Run(fault.name, func(t *testing.T) {
 			var p *process
-			reader := offsetReader{"growing", func(c *cluster, name string) *process {
+			reader := offsetReader{"growing", func(c *cluster, name string) func() *process {
 				o := &outside{c.sandbox, c.kafka}
-				p = c.start(name, nil, nil, append(o.pythonWith("members", "requirements.txt"), o.source("members", "growing_assignment.py"), c.kafka, name, halfReadTopic)...)
-				return p
+				argv := append(o.pythonWith("members", "requirements.txt"), o.source("members", "growing_assignment.py"), c.kafka, name, halfReadTopic)
+				return func() *process {
+					p = c.start(name, nil, nil, argv...)
+					return p
+				}
 			}}
 			readThroughFault(t, fault, []offsetReader{reader}, func() {
 				size := p.size()
