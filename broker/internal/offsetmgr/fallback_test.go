@@ -57,3 +57,16 @@ func TestMembersGoOnWithoutRegistry(t *testing.T) {
 		t.Errorf("commit: %v, %v", err, commits[0].Err)
 	}
 }
+
+// Without the registry, a group that may have offsets there is not Dead.
+func TestStoppedGroupWithoutRegistry(t *testing.T) {
+	t.Parallel()
+	r := race(t)
+	r.st.SetHooks(memory.Hooks{Before: func(context.Context, string) error { return errors.New("etcd is down") }})
+	defer r.st.SetHooks(memory.Hooks{})
+	errs := make([]error, 1)
+	r.describeStopped(t.Context(), []string{"g"}, make([]kmsg.DescribeGroupsResponseGroup, 1), errs)
+	if !errors.Is(errs[0], kerr.CoordinatorLoadInProgress) {
+		t.Errorf("the group's error is %v", errs[0])
+	}
+}
