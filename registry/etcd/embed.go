@@ -53,7 +53,8 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	core.starting.Store(true) // what goes wrong now is returned, and to be said once
 	room := room{dir: o.Dir, reserve: o.Reserve}
 	room.prepare()
-	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook()), zap.WithFatalHook(core)))
+	var raftLog raftLog
+	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(zapcore.NewTee(core, room.hook(), raftLog.hook()), zap.WithFatalHook(core)))
 	s := &Server{log: core, Endpoint: ownEndpoint(cfg)}
 	cfg.ServiceRegister = func(api *grpc.Server) {
 		s.mu.Lock()
@@ -71,6 +72,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	s.etcd = e
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.work.Go(func() { room.keep(s) }) // at once: a member that catches up writes much
+	s.work.Go(func() { raftLog.trim(s, o.memoryLimit) })
 	differs, err := checkMembers(o, e)
 	if err == nil {
 		core.starting.Store(false)

@@ -40,8 +40,9 @@ type ServerOptions struct {
 	// MaxTxnOps limits the operations of a transaction. Zero means etcd's default, 128.
 	MaxTxnOps uint
 
-	compaction compaction // zero means the usual one
-	bcryptCost uint       // zero means etcd's default
+	compaction  compaction // zero means the usual one
+	bcryptCost  uint       // zero means etcd's default
+	memoryLimit int64      // zero means the process's
 }
 
 const (
@@ -54,10 +55,10 @@ const (
 	aloneTickMS     = 50
 	aloneElectionMS = 250
 	// snapshotEvery bounds the entries that a start replays. One may hold the keys of 120 groups.
+	// raftLog bounds their bytes, and those of the entries in memory.
 	snapshotEvery = 1000
 	// etcd keeps 5,000 entries in memory, so that a member that lags need not fetch the
-	// whole database. A server that is alone saves most of that memory: an entry that
-	// serves a batch of groups takes 30 kB.
+	// whole database. A server that is alone has no such member.
 	aloneCatchUpEntries = 100
 )
 
