@@ -23,6 +23,9 @@ type CompactOptions struct {
 	// TombstoneGrace is delete.retention.ms: how long a tombstone stays after it was
 	// first cleaned, for readers that are behind to see it.
 	TombstoneGrace time.Duration
+	// KeepLast keeps the log's last record even if it is a tombstone whose time is over, for
+	// readers that wait for it. In Kafka it is in the active segment, which is never compacted.
+	KeepLast bool
 	// MaxMemory bounds the bytes of the map of keys; 80 MiB by default, which is enough
 	// for 1.5 million keys. A sixteenth of it comes on top for what is kept of offsets. With more, the log is gone through several times.
 	MaxMemory int64
@@ -363,7 +366,10 @@ func (r *compactRun) walk(s *segment, f func(b []byte, h *Header) error) error {
 // deletes.
 func (r *compactRun) pass(keys *keyMap, needed *offsetSet, upTo int64) error {
 	sv := &sieve{log: r.l, keys: keys, needed: needed, end: upTo, now: r.opts.Now,
-		grace: r.opts.TombstoneGrace.Milliseconds(), out: &r.out}
+		grace: r.opts.TombstoneGrace.Milliseconds(), last: -1, out: &r.out}
+	if r.opts.KeepLast {
+		sv.last = r.l.End() - 1
+	}
 	segments := r.sealed(upTo)
 	for len(segments) > 0 {
 		n := r.group(segments)

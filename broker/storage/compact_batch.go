@@ -14,6 +14,7 @@ type sieve struct {
 	end    int64      // records from here on stay: the map does not know of all that may follow them
 	now    int64
 	grace  int64 // milliseconds for which tombstones stay after this
+	last   int64 // the offset of a record that stays in any case, or -1
 	out    *Compacted
 	// The earliest time at which a tombstone that stayed may go; 0 if there is none.
 	horizon int64
@@ -64,7 +65,8 @@ func (s *sieve) batch(b []byte, h *Header, pinned bool) ([]byte, verdict, error)
 	s.out.RecordsAfter += int64(len(kept))
 	marked := h.Attributes&recordbatch.DeleteHorizon != 0
 	mark := tombstones && !marked && h.lastOffset() < s.end
-	if tombstones && (marked || mark) {
+	overdue := marked && h.FirstTimestamp <= s.now && h.lastOffset() == s.last // it goes with the next records
+	if tombstones && (marked || mark) && !overdue {
 		horizon := h.FirstTimestamp
 		if mark {
 			horizon = s.now + min(s.grace, math.MaxInt64-s.now)
@@ -100,7 +102,7 @@ func (s *sieve) without(h *Header, pinned bool) ([]byte, verdict, error) {
 // keeps decides about one record.
 func (s *sieve) keeps(rec *recordbatch.Record, h *Header) bool {
 	offset := h.BaseOffset + int64(rec.OffsetDelta)
-	if offset >= s.end {
+	if offset >= s.end || offset == s.last {
 		return true
 	}
 	if rec.Key == nil {

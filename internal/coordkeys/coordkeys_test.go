@@ -126,7 +126,11 @@ func TestRoundTripAndDamage(t *testing.T) {
 	if got, err := coordkeys.Decode(registry.KV{Value: value}); err != nil || !reflect.DeepEqual(got, want) || want.Size() != len(value) {
 		t.Errorf("got %+v, %v from %d bytes", got, err, len(value))
 	}
-	damaged := [][]byte{append([]byte{2}, value[1:]...), (&coordkeys.Record{Offset: -1}).Encode(), (&coordkeys.Record{Offset: 1<<63 - 1}).Encode()}
+	want.Value = nil
+	if got, err := coordkeys.Decode(registry.KV{Value: want.Encode()}); err != nil || !reflect.DeepEqual(got, want) || want.Encode()[0] == value[0] {
+		t.Errorf("a tombstone comes back as %+v, %v", got, err)
+	}
+	damaged := [][]byte{append([]byte{3}, value[1:]...), append(want.Encode(), 0), (&coordkeys.Record{Offset: -1}).Encode(), (&coordkeys.Record{Offset: 1<<63 - 1}).Encode()}
 	for n := range value {
 		damaged = append(damaged, value[:n])
 	}

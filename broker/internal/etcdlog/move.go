@@ -81,7 +81,7 @@ func (c *Copy) readNewest(ctx context.Context) ([]coordkeys.Record, error) {
 		}
 		for _, r := range records {
 			r.Key, r.Value = bytes.Clone(r.Key), bytes.Clone(r.Value) // so that the chunk can go
-			if name := coordkeys.Name(r.Key); r.Value == nil && empty {
+			if name := coordkeys.Name(r.Key); r.Value == nil && empty && r.Offset < end-1 {
 				delete(newest, name)
 			} else {
 				newest[name] = r

@@ -23,7 +23,7 @@ import (
 const (
 	// listingIdle is how long a listing is kept without a reader.
 	listingIdle = 10 * time.Second
-	// listTimeout bounds a listing for a reader.
+	// listTimeout bounds each page of a listing, and the wait for the write that it has met.
 	listTimeout = 20 * time.Second
 	// maxBatchSpan keeps the offsets of a batch within 32 bits.
 	maxBatchSpan = 1 << 30
@@ -31,7 +31,7 @@ const (
 	maxLoggedBad = 10
 )
 
-// listing has the live records of a partition below an offset, in order.
+// listing has the live records of a partition below an offset, in order, and the last one.
 type listing struct {
 	records []coordkeys.Record
 	end     int64
@@ -40,18 +40,21 @@ type listing struct {
 
 // list reads the partition's keys. It skips those that it cannot decode.
 func (l *Log) list(ctx context.Context) (*listing, error) {
-	kvs, _, err := registry.List(ctx, l.w.opts.Store, l.lead.Prefix, 0)
+	kvs, _, err := registry.List(ctx, pageLimited{l.w.opts.Store}, l.lead.Prefix, 0)
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", l.lead.Prefix, err)
 	}
 	found, bad := &listing{records: make([]coordkeys.Record, 0, len(kvs)), used: time.Now()}, 0
+	var tombstone *coordkeys.Record
 	for _, kv := range kvs {
 		var r coordkeys.Record
 		if kv.Key[len(l.lead.Prefix):] == coordkeys.Last {
 			if r.Offset, err = registry.ParseOffset(kv); err == nil {
 				found.end = max(found.end, r.Offset)
 			}
-		} else if r, err = coordkeys.Decode(kv); err == nil {
+		} else if r, err = coordkeys.Decode(kv); err == nil && r.Value == nil {
+			tombstone = new(r)
+		} else if err == nil {
 			found.records, found.end = append(found.records, r), max(found.end, r.Offset+1)
 		}
 		if err != nil && bad < maxLoggedBad {
@@ -61,7 +64,17 @@ func (l *Log) list(ctx context.Context) (*listing, error) {
 	}
 	slices.SortFunc(found.records, byOffset)
 	found.records = slices.CompactFunc(found.records, func(a, b coordkeys.Record) bool { return a.Offset == b.Offset })
+	found.complete(tombstone)
 	return found, nil
+}
+
+// pageLimited gives each page of a list its own time, so that a partition of any size can be read.
+type pageLimited struct{ registry.Store }
+
+func (s pageLimited) Range(ctx context.Context, r registry.RangeRequest) (registry.RangeResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	return s.Store.Range(ctx, r)
 }
 
 func byOffset(a, b coordkeys.Record) int { return cmp.Compare(a.Offset, b.Offset) }
@@ -108,14 +121,12 @@ func (l *Log) from(offset int64) (records []coordkeys.Record, end int64, err err
 	if ok {
 		return records, end, err
 	}
-	l.lister <- struct{}{} // each holder has a time limit
+	l.lister <- struct{}{} // each step of its holder has a time limit
 	defer func() { <-l.lister }()
 	if records, end, ok, err = l.cached(offset); ok {
 		return records, end, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), listTimeout) // Read has no context
-	defer cancel()
-	found, err := l.relist(ctx)
+	found, err := l.relist(context.Background()) // Read has no context
 	if err != nil {
 		return nil, 0, fmt.Errorf("%w: %w", kerr.NotLeaderForPartition, err)
 	}
@@ -140,6 +151,8 @@ func (l *Log) relist(ctx context.Context) (*listing, error) {
 	if found.end > l.End() {
 		return nil, fmt.Errorf("somebody else has written to %s", l.lead.Prefix)
 	}
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
 	return found, l.AwaitHighWatermark(ctx, found.end)
 }
 

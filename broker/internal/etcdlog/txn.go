@@ -70,7 +70,7 @@ func (b *budget) take(prefix string, records []coordkeys.Record) (ops []registry
 	for ; n < len(records) && b.records > 0; n++ {
 		r := &records[n]
 		op := registry.Delete(prefix + coordkeys.Name(r.Key))
-		size := len(op.Key) + r.Size()
+		size := len(op.Key) + r.Size() // of a tombstone too, which may be the last
 		if size > b.bytes && b.records < maxTxnRecords {
 			break
 		}
@@ -88,7 +88,7 @@ func (b *budget) take(prefix string, records []coordkeys.Record) (ops []registry
 		ops = append(ops, op)
 	}
 	if n > 0 && records[n-1].Value == nil {
-		ops = append(ops, putLast(prefix, records[n-1].Offset+1))
+		ops = append(ops, putLast(prefix, records[n-1].Offset+1), registry.Put(prefix+coordkeys.Tombstone, records[n-1].Encode(), 0))
 	}
 	return ops, n
 }

@@ -26,9 +26,8 @@ const (
 	drainTimeout = 500 * time.Millisecond
 	leaveTimeout = 4 * time.Second
 
-	maxOpening  = 8
-	openTimeout = time.Minute
-	openRetry   = 200 * time.Millisecond
+	maxOpening = 8
+	openRetry  = 200 * time.Millisecond
 
 	warnInterval = time.Minute
 )
@@ -217,9 +216,7 @@ func (l *Leaders) open(ctx context.Context, ld *lead) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	limited, cancel := context.WithTimeout(ctx, openTimeout)
-	defer cancel()
-	log, err := l.writer.Open(limited, ld.Lead)
+	log, err := l.writer.Open(ctx, ld.Lead) // each of its calls has a time limit
 	if err != nil {
 		return err
 	}

@@ -64,8 +64,8 @@ func TestRecordsKeepTheirOffsetsInBothStores(t *testing.T) {
 		w.wantRecords(0, 5, 5, 6, 7, 8)
 
 		w.moveTo(registry.StoreEtcd)
-		w.wantRecords(0, 0, 4, 5, 8)
-		w.wantRecords(0, 6, 8)
+		w.wantRecords(0, 0, 4, 5, 7, 8)
+		w.wantRecords(0, 6, 7, 8)
 		w.kill(w.leader(0).id)
 		time.Sleep(time.Second)
 		w.must(w.leader(0).commit("a", 1, 3, ""))

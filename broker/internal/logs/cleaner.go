@@ -149,7 +149,7 @@ func (c *cleaner) dirtyLogs(now time.Time) []dirtyLog {
 func (c *cleaner) compact(ctx context.Context, j dirtyLog) {
 	began := time.Now()
 	done, err := j.log.Compact(ctx, storage.CompactOptions{
-		Now: began.UnixMilli(), MinLag: j.settings.minLag, TombstoneGrace: j.settings.grace,
+		Now: began.UnixMilli(), MinLag: j.settings.minLag, TombstoneGrace: j.settings.grace, KeepLast: true,
 	})
 	if err != nil {
 		c.backOff(j, err)

@@ -7,7 +7,10 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/etcdlog"
 	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/pause"
 )
 
@@ -42,6 +45,7 @@ func (m *Manager) auditLoop(ctx context.Context) {
 			case <-m.audits: // this audit serves it
 			default:
 			}
+			m.restoreLastRecords()
 			err := cmp.Or(m.audit(ctx), m.purgeLoaded(ctx))
 			if err == nil || ctx.Err() != nil {
 				break
@@ -63,8 +67,21 @@ func (m *Manager) awaitLoads(ctx context.Context) {
 	}
 }
 
-// audit tells each group whether its key exists, unless it has both members and a key. It
-// skips partitions that are loading, since each load requests another audit.
+// restoreLastRecords appends a tombstone that deletes nothing to the logs on disk that end
+// without a record.
+func (m *Manager) restoreLastRecords() {
+	for _, p := range m.ledPartitions() {
+		if log, ok := m.logs.Load(p); ok && !m.inEtcd(p) && etcdlog.LacksLastRecord(log.(partition.Partition)) {
+			m.runtime.Post(p, func(*shard, time.Time) coordinator.Result {
+				return coordinator.Result{Records: []coordinator.Record{{Key: coordkeys.Nothing()}}}
+			})
+		}
+	}
+}
+
+// audit tells each group whether its key exists, unless it has both members and a key, and
+// removes what deleted groups have left. It skips partitions that are loading, since each load
+// requests another audit.
 func (m *Manager) audit(ctx context.Context) error {
 	keys := map[int32]map[string]bool{}
 	for _, p := range m.ledPartitions() {
