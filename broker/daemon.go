@@ -125,6 +125,9 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	if err = d.retryStep(ctx, d.registration.Identify); err != nil {
 		return nil, err
 	}
+	if err = d.checkEtcdLimits(ctx); err != nil {
+		return nil, err
+	}
 	d.phase.enter(stepRegister)
 	if err = d.retryStep(ctx, d.registration.Register); err != nil {
 		return nil, err
@@ -215,6 +218,19 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 		d.direct = registry.Measured(d.server.Direct(store), d.metrics.StoreCall)
 	}
 	d.connectZooKeeper(store)
+	return nil
+}
+
+// checkEtcdLimits refuses an external etcd that takes smaller transactions than the daemon sends.
+func (d *Daemon) checkEtcdLimits(ctx context.Context) error {
+	if d.server != nil {
+		return nil
+	}
+	err := d.client.CheckLimits(ctx, d.cfg.Root)
+	if err == nil || errors.Is(err, registry.ErrTxnLimit) {
+		return err
+	}
+	d.log.Warn("cannot test etcd's limits", "error", err) // the next step waits for etcd
 	return nil
 }
 

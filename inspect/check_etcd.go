@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/muster-io/muster/registry"
@@ -24,6 +25,17 @@ func (d *Doctor) etcdMembers(ctx context.Context) int {
 	defer cancel()
 	n, _ := store.Members(ctx) // only an advice depends on it
 	return n
+}
+
+// etcdLimits tests the limits of etcd's transactions, if the store can.
+func (d *Doctor) etcdLimits(ctx context.Context) error {
+	store, ok := d.Store.(interface {
+		CheckLimits(context.Context, registry.Root) error
+	})
+	if !ok {
+		return nil
+	}
+	return store.CheckLimits(ctx, d.Root)
 }
 
 // checkEtcd returns the findings about etcd itself, or none for another kind of store.
@@ -51,6 +63,9 @@ func (d *Doctor) checkEtcd(ctx context.Context) ([]Finding, error) {
 	}
 	if h.NoSpace {
 		add(CodeEtcdFull, "etcd has raised the alarm NOSPACE")
+	}
+	if err := d.etcdLimits(ctx); errors.Is(err, registry.ErrTxnLimit) { // other failures show in the examination
+		add(CodeEtcdLimited, err.Error())
 	}
 	if h.Size > largeDatabase && !h.NoSpace {
 		add(CodeEtcdLarge, fmt.Sprintf("etcd's database has %d MiB, of which %d MiB are in use", h.Size>>20, h.InUse>>20))

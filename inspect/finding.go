@@ -59,6 +59,7 @@ const (
 	CodeEtcdCorrupt            Code = "etcd-corrupt"
 	CodeEtcdFull               Code = "etcd-full"
 	CodeEtcdFilling            Code = "etcd-filling-up"
+	CodeEtcdLimited            Code = "etcd-limits-too-low"
 	CodeEtcdOutdated           Code = "etcd-outdated"
 	CodeDiskFull               Code = "disk-full"
 	CodeCoordinatorOffline     Code = "coordinator-offline"
@@ -83,7 +84,7 @@ const (
 // Codes are all codes, in the order in which findings are shown.
 func Codes() []Code {
 	return []Code{
-		CodeEtcdCorrupt, CodeEtcdFull, CodeDiskFull, CodeCoordinatorOffline, CodeLogOffline, CodeMemberInClassicGroup,
+		CodeEtcdCorrupt, CodeEtcdFull, CodeEtcdLimited, CodeDiskFull, CodeCoordinatorOffline, CodeLogOffline, CodeMemberInClassicGroup,
 		CodeTargetNotStored, CodeClientsIncompatible, CodeZooKeeperMemberStuck,
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
@@ -204,6 +205,9 @@ func (c Code) explainStorage() Explanation {
 	case CodeEtcdFull:
 		return Explanation{Error, "etcd has reached its quota and refuses writes, so nobody can join a group, commit offsets that are stored in etcd, or create a topic",
 			"run muster registry compact; if that frees too little, delete unused groups and topics, and run it again"}
+	case CodeEtcdLimited:
+		return Explanation{Error, "etcd takes smaller transactions than Muster sends, so daemons do not start, and large writes fail",
+			"restart each member of etcd without --max-txn-ops and --max-request-bytes, or with higher values"}
 	case CodeEtcdFilling:
 		return Explanation{Warning, "etcd's database is near its quota, or is never compacted; at the quota etcd refuses writes",
 			"run muster registry compact, and start an external etcd with " + etcdclient.CompactionFlags}

@@ -172,6 +172,8 @@ func convert(err error) error {
 		return fmt.Errorf("%w: %w", registry.ErrLeaseNotFound, err)
 	case is(rpctypes.ErrPermissionDenied):
 		return fmt.Errorf("%w: %w", registry.ErrPermission, err)
+	case exceededFlag(err) != "":
+		return fmt.Errorf("%w: %w", err, limitError{exceededFlag(err)})
 	case is(rpctypes.ErrAuthFailed):
 		return fmt.Errorf("etcd refuses the user or the password (--etcd-user, --etcd-password-file): %w", err)
 	case is(rpctypes.ErrNoSpace):

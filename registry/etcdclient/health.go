@@ -34,6 +34,9 @@ type Health struct {
 // quota, because each commit of an offset adds to it.
 const CompactionFlags = "--auto-compaction-mode=periodic --auto-compaction-retention=2m"
 
+// upgradeAdvice names the first versions that count nested puts towards the quota.
+const upgradeAdvice = "upgrade to etcd 3.5.33, 3.6.14, 3.7.1 or later"
+
 const (
 	// defaultQuota is etcd's default, which is assumed if etcd does not tell its quota.
 	defaultQuota = 2 << 30
@@ -168,10 +171,10 @@ func (h Health) Warnings() []string {
 	}
 	if h.Restricted {
 		list = append(list, "etcd tells its size only to the root role, so Muster cannot tell how full it is: "+
-			"upgrade to etcd 3.5.32, 3.6.12 or later")
+			upgradeAdvice)
 	}
 	if faults := knownFaults(h.Version); faults != "" {
-		list = append(list, fmt.Sprintf("etcd %s may %s: upgrade to etcd 3.5.32, 3.6.12 or later", h.Version, faults))
+		list = append(list, fmt.Sprintf("etcd %s may %s: %s", h.Version, faults, upgradeAdvice))
 	}
 	return list
 }

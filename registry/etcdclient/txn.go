@@ -17,18 +17,31 @@ const maxSendBytes = 2 << 20
 
 // Txn implements registry.Store.
 func (s *Store) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	req := txnRequest(t)
+	sent, wrapped := exposePuts(t)
+	req := txnRequest(sent)
 	var res *pb.TxnResponse
 	err := s.call(ctx, once, func(ctx context.Context, c *conn) (err error) {
-		// These are the options of clientv3's own calls.
-		res, err = clientv3.RetryKVClient(c.client).Txn(ctx, req,
-			grpc.WaitForReady(true), grpc.MaxCallSendMsgSize(maxSendBytes), grpc.MaxCallRecvMsgSize(math.MaxInt32))
-		return clientv3.ContextError(ctx, err)
+		res, err = c.txn(ctx, req)
+		return err
 	})
 	if err != nil {
 		return registry.TxnResult{}, s.txnError(ctx, t, err)
 	}
-	return s.checkedResult(ctx, t, res)
+	result, err := s.checkedResult(ctx, sent, res)
+	if err == nil && wrapped {
+		if !result.Succeeded { // the wrapper has no conditions
+			return registry.TxnResult{}, s.txnError(ctx, t, errIncomplete)
+		}
+		result = *result.Items[0].Txn
+	}
+	return result, err
+}
+
+// txn has the options of clientv3's own calls.
+func (c *conn) txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
+	res, err := clientv3.RetryKVClient(c.client).Txn(ctx, req,
+		grpc.WaitForReady(true), grpc.MaxCallSendMsgSize(maxSendBytes), grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	return res, clientv3.ContextError(ctx, err)
 }
 
 // TxnVia is Txn through kv instead of the Store's connection, and so without failover.

@@ -150,9 +150,9 @@ func (s *Store) HoldWatches(hold bool) {
 }
 
 var (
-	errTooManyOps = errors.New("too many operations in one transaction")
+	errTooManyOps = fmt.Errorf("%w: too many operations in one transaction", registry.ErrTxnLimit)
 	errNoKey      = errors.New("key is not provided")
-	errTooLarge   = errors.New("request is too large")
+	errTooLarge   = fmt.Errorf("%w: request is too large", registry.ErrTxnLimit)
 	errFuture     = errors.New("revision is in the future")
 )
 
@@ -168,7 +168,7 @@ func (s *Store) Txn(ctx context.Context, t registry.Txn) (res registry.TxnResult
 				return err
 			}
 		}
-		if size(t) > maxRequest {
+		if size(t) > registry.MaxTxnBytes {
 			return errTooLarge
 		}
 		way := s.decide(t)
@@ -190,9 +190,6 @@ func (s *Store) Txn(ctx context.Context, t registry.Txn) (res registry.TxnResult
 	}
 	return res, nil
 }
-
-// maxRequest is etcd's default limit in bytes.
-const maxRequest = 3 << 19
 
 // size is that of the keys and values of a transaction, all branches included: a
 // little less than what etcd counts.

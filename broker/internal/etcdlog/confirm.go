@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/refusal"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -131,16 +132,16 @@ func (w *Writer) confirmLoop(ctx context.Context) {
 			}
 		}
 		for some := range slices.Chunk(logs, registry.MaxTxnOps) {
-			if !w.readStates(ctx, some) {
-				pause.Sleep(ctx, confirmRetry)
-				w.ask(some...)
-			}
+			refusal.Split(some, func(some []*Log) error { return w.readStates(ctx, some) }, func(failed []*Log, _ error) {
+				pause.Sleep(ctx, confirmRetry) // the daemon's session reports such trouble
+				w.ask(failed...)
+			})
 		}
 	}
 }
 
-// readStates confirms or deposes logs, and reports whether etcd has answered.
-func (w *Writer) readStates(ctx context.Context, logs []*Log) bool {
+// readStates confirms or deposes logs.
+func (w *Writer) readStates(ctx context.Context, logs []*Log) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmWait)
 	defer cancel()
 	var t registry.Txn
@@ -150,7 +151,7 @@ func (w *Writer) readStates(ctx context.Context, logs []*Log) bool {
 	sent := w.nextRound()
 	res, err := w.opts.Store.Txn(ctx, t)
 	if err != nil {
-		return false // the daemon's session reports such trouble
+		return err
 	}
 	for i, l := range logs {
 		if !l.lead.heldIn(res.Items[i]) {
@@ -161,5 +162,5 @@ func (w *Writer) readStates(ctx context.Context, logs []*Log) bool {
 		l.confirm(sent)
 		l.mu.Unlock()
 	}
-	return true
+	return nil
 }

@@ -46,6 +46,7 @@ type Log struct {
 	first, watermark         int64
 	tailBytes, unstoredBytes int
 	progress                 time.Time // of the unstored records
+	denied                   error     // of their latest write
 	listing                  *listing  // of the records before the tail, or nil
 
 	grown     map[int64]chan struct{} // by the offset that the watermark must pass
@@ -282,11 +283,11 @@ func (l *Log) HighWatermark() int64 {
 	return l.watermark
 }
 
-// SetMaxBatchBytes applies the topic's max.message.bytes, up to MaxRecordBytes.
-func (l *Log) SetMaxBatchBytes(n int) { l.maxBatch.Store(int64(min(n, MaxRecordBytes))) }
+// SetMaxBatchBytes applies the topic's max.message.bytes, up to what etcd takes.
+func (l *Log) SetMaxBatchBytes(n int) { l.maxBatch.Store(int64(n)) }
 
 // MaxBatchBytes implements partition.Partition.
-func (l *Log) MaxBatchBytes() int { return int(l.maxBatch.Load()) }
+func (l *Log) MaxBatchBytes() int { return min(int(l.maxBatch.Load()), l.w.maxRecordBytes()) }
 
 // LeaderEpoch implements partition.Partition.
 func (l *Log) LeaderEpoch() int32 { return l.lead.Epoch }

@@ -2,6 +2,7 @@ package etcdlog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/recordbatch"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/coordkeys"
+	"github.com/muster-io/muster/internal/refusal"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -32,7 +34,7 @@ type Copy struct {
 // the state of a partition on disk.
 func (w *Writer) BeginCopy(ctx context.Context, lead Lead, log partition.Partition) (*Copy, error) {
 	c := &Copy{w: w, lead: lead, log: log, next: log.Start()}
-	return c, c.write(ctx, true, []registry.Op{deleteAll(lead)})
+	return c, c.write(ctx, &write{rewrite: true}, deleteAll(lead))
 }
 
 // DiscardCopy removes what a copy has left that is not going to be finished.
@@ -41,16 +43,17 @@ func (w *Writer) DiscardCopy(ctx context.Context, lead Lead) error {
 	if err != nil || len(res.KVs) == 0 {
 		return err
 	}
-	return (&Copy{w: w, lead: lead}).write(ctx, true, []registry.Op{deleteAll(lead)})
+	return (&Copy{w: w, lead: lead}).write(ctx, &write{rewrite: true}, deleteAll(lead))
 }
 
 func deleteAll(lead Lead) registry.Op {
 	return registry.Op{Kind: registry.OpDelete, Key: lead.Prefix, Prefix: true}
 }
 
-func (c *Copy) write(ctx context.Context, rewrite bool, ops []registry.Op) error {
+func (c *Copy) write(ctx context.Context, wr *write, ops ...registry.Op) error {
 	p := &part{lead: &c.lead, ops: ops}
-	if _, err := c.w.commit(ctx, c.w.opts.Store, &write{parts: []*part{p}, rewrite: rewrite}); err != nil || !p.deposed {
+	wr.parts = []*part{p}
+	if _, err := c.w.commit(ctx, c.w.opts.Store, wr); err != nil || !p.deposed {
 		return err
 	}
 	return ErrDeposed
@@ -59,10 +62,16 @@ func (c *Copy) write(ctx context.Context, rewrite bool, ops []registry.Op) error
 // CatchUp copies what has been appended to the log so far. After an error the Copy is useless.
 func (c *Copy) CatchUp(ctx context.Context) error {
 	records, err := c.readNewest(ctx)
-	for err == nil && len(records) > 0 {
+	for most := len(records); err == nil && len(records) > 0; {
 		room := newBudget()
-		ops, n := room.take(c.lead.Prefix, records)
-		records, err = records[n:], c.write(ctx, false, ops)
+		ops, n := room.take(c.lead.Prefix, records[:min(most, len(records))])
+		wr := &write{}
+		// An earlier attempt that may still be applied would undo the writes after it.
+		if err = c.write(ctx, wr, ops...); errors.Is(err, registry.ErrTxnLimit) && n > 1 && !wr.rewrite {
+			most, err = n/2, nil
+			continue
+		}
+		records = records[n:]
 	}
 	return err
 }
@@ -139,10 +148,15 @@ func (w *Writer) replaceState(ctx context.Context, lead Lead, state []byte, guar
 		Then: []registry.Op{registry.Put(lead.StateKey, state, 0), op},
 		Else: []registry.Op{registry.Get(lead.StateKey)},
 	}
+	var refused error
+	unclear := false
 	err = w.repeat(ctx, func(ctx context.Context) (bool, error) {
 		res, err := w.opts.Store.Txn(ctx, t)
 		switch {
+		case refusal.Final(err) && !unclear:
+			refused = err
 		case err != nil:
+			unclear = true
 			return false, err
 		case res.Succeeded:
 			revision = res.Revision
@@ -151,5 +165,5 @@ func (w *Writer) replaceState(ctx context.Context, lead Lead, state []byte, guar
 		}
 		return true, nil
 	})
-	return revision, err
+	return revision, cmp.Or(err, refused)
 }

@@ -8,6 +8,8 @@
 // writer therefore repeats it until there is a result, and the repetition also rewrites the
 // states. Their new revisions refuse all earlier attempts. Applying a transaction twice in a row
 // is harmless.
+//
+// A transaction that etcd refuses for good is not repeated; see Writer.store.
 package etcdlog
 
 import (
@@ -17,6 +19,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/coordkeys"
+	"github.com/muster-io/muster/internal/refusal"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -25,9 +28,9 @@ const (
 	MaxRecordBytes = 1280 << 10
 
 	// Limits of a transaction. etcd adds up the lengths of the nested lists of operations, and
-	// applies nothing else meanwhile.
+	// applies nothing else meanwhile. The client needs one to have etcd check its quota.
 	maxParts      = 60
-	maxNestedOps  = registry.MaxTxnOps - maxParts
+	maxNestedOps  = registry.MaxTxnOps - maxParts - 1
 	maxTxnRecords = 2000
 	maxTxnBytes   = 1 << 20 // unless it has only one record
 )
@@ -109,6 +112,7 @@ type part struct {
 type write struct {
 	parts   []*part // that have no result yet
 	rewrite bool    // an earlier attempt may still be applied
+	refused error   // why etcd will not take the parts
 }
 
 // txn returns the next attempt.
@@ -133,6 +137,9 @@ func (w *write) txn() (t registry.Txn) {
 // result takes in the outcome of the latest attempt, and reports whether the write is over.
 func (w *write) result(res registry.TxnResult, err error) (over bool) {
 	switch {
+	case refusal.Final(err):
+		w.refused = err
+		return true
 	case err != nil:
 		w.rewrite = true
 		return false

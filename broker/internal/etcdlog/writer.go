@@ -1,8 +1,11 @@
 package etcdlog
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,8 +13,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/refusal"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -50,50 +55,45 @@ type Writer struct {
 	rounds   atomic.Uint64 // transactions sent; see Log.Ticket
 	appended *linger.Signal
 	asked    chan struct{} // wakes confirmLoop
+	tooLarge atomic.Pointer[refusedSize]
+
+	// Only Run uses these.
+	work         sync.WaitGroup
+	direct       registry.Store
+	directFailed time.Time
 
 	mu      sync.Mutex
-	logs    map[*Log]bool // the open ones; true if a confirmation is asked for
-	dirty   []*Log        // with records to store, in order of arrival
-	warned  time.Time
-	trouble error // of a write that has taken longer than Patience
+	logs    map[*Log]bool        // the open ones; true if a confirmation is asked for
+	dirty   []*Log               // with records to store, in order of arrival
+	warned  map[string]time.Time // by message
+	trouble error                // of a write that has taken longer than Patience
 }
 
 // NewWriter returns a Writer. Its Logs make progress only during Run.
 func NewWriter(o Options) *Writer {
 	writes := metric.Counters(o.Metrics, "coordinator_etcd_writes_total", "Transactions that carried records of coordinators to etcd, by outcome.", "outcome")
-	return &Writer{opts: o, appended: linger.NewWithLimit(maxLinger), asked: make(chan struct{}, 1), logs: map[*Log]bool{},
+	return &Writer{opts: o, appended: linger.NewWithLimit(maxLinger), asked: make(chan struct{}, 1), logs: map[*Log]bool{}, warned: map[string]time.Time{},
 		done: writes.WithLabelValues("done"), refused: writes.WithLabelValues("refused"), unclear: writes.WithLabelValues("unclear")}
 }
 
 // Run works until ctx ends. direct, if not nil, is a faster way to the same etcd.
 func (w *Writer) Run(ctx context.Context, direct registry.Store) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() { w.confirmLoop(ctx) })
-	var failed time.Time
+	defer w.work.Wait()
+	w.work.Go(func() { w.confirmLoop(ctx) })
+	w.direct = direct
 	for ctx.Err() == nil {
 		shares := w.gather()
 		if len(shares) == 0 {
 			w.appended.Wait(ctx)
 			continue
 		}
-		wr, first, began := &write{}, w.opts.Store, time.Now()
-		for i := range shares {
-			wr.parts = append(wr.parts, &shares[i].part)
-		}
-		if direct != nil && began.Sub(failed) > directRest {
-			first = direct
-		}
-		sent, err := w.commit(ctx, first, wr)
-		if err != nil {
+		began := time.Now()
+		if w.store(ctx, shares); ctx.Err() != nil {
 			return
 		}
-		if wr.rewrite {
-			failed = time.Now()
-		}
 		w.appended.Answer(len(shares), time.Since(began), func() {
-			for i := range shares {
-				shares[i].finish(sent)
+			for _, s := range shares {
+				w.finish(ctx, s)
 			}
 		})
 	}
@@ -102,16 +102,44 @@ func (w *Writer) Run(ctx context.Context, direct registry.Store) {
 // share is the part of a write that comes from a Log.
 type share struct {
 	part
-	log *Log
-	end int64 // of its records
+	log     *Log
+	records []coordkeys.Record
+	sent    round // the attempt that has stored them
+	denied  error // why they are not stored
 }
 
-func (s *share) finish(sent round) {
+// store writes shares and notes the outcomes in them, unless ctx ends. What etcd refuses for good
+// is divided, so that the rest is stored.
+func (w *Writer) store(ctx context.Context, shares []*share) {
+	wr, first := &write{}, w.opts.Store
+	for _, s := range shares {
+		wr.parts = append(wr.parts, &s.part)
+	}
+	if w.direct != nil && time.Since(w.directFailed) > directRest {
+		first = w.direct
+	}
+	sent, _ := w.commit(ctx, first, wr) // the error is wr.refused, or that of ctx
+	if wr.rewrite {
+		w.directFailed = time.Now()
+	}
+	for _, s := range shares {
+		s.sent = sent
+	}
+	if wr.refused != nil {
+		w.divide(ctx, shares, wr)
+	}
+}
+
+func (w *Writer) finish(ctx context.Context, s *share) {
 	if s.deposed {
 		s.log.depose()
-	} else {
-		s.log.stored(s.end, s.lead.Revision, sent)
+		return
 	}
+	if s.log.deny(s.denied); s.denied != nil {
+		w.postpone(ctx, s)
+		return
+	}
+	s.log.stored(s.records[len(s.records)-1].Offset+1, s.lead.Revision, s.sent)
 }
 
 // schedule notes that a Log has records to store.
@@ -123,7 +151,7 @@ func (w *Writer) schedule(l *Log) {
 }
 
 // gather returns the content of the next transaction. A Log that has more comes back last.
-func (w *Writer) gather() (shares []share) {
+func (w *Writer) gather() (shares []*share) {
 	for room := newBudget(); len(shares) < maxParts; {
 		w.mu.Lock()
 		if len(w.dirty) == 0 {
@@ -141,7 +169,7 @@ func (w *Writer) gather() (shares []share) {
 		w.dirty = w.dirty[1:]
 		w.mu.Unlock()
 		if n > 0 {
-			shares = append(shares, share{part{lead: &lead, ops: ops}, l, records[n-1].Offset + 1})
+			shares = append(shares, &share{part: part{lead: &lead, ops: ops}, log: l, records: records[:n]})
 		}
 	}
 	return shares
@@ -156,12 +184,14 @@ type round struct {
 func (w *Writer) nextRound() round { return round{w.rounds.Add(1), w.opts.Store.Now()} }
 
 // commit repeats a write until it is over, and returns the last attempt. It fails only when
-// ctx ends.
+// ctx ends, or etcd refuses the write for good.
 func (w *Writer) commit(ctx context.Context, first registry.Store, wr *write) (sent round, err error) {
 	err = w.repeat(ctx, func(ctx context.Context) (bool, error) {
 		sent = w.nextRound()
 		res, err := first.Txn(ctx, wr.txn())
 		switch {
+		case refusal.Final(err):
+			w.refused.Inc()
 		case err != nil:
 			first = w.opts.Store
 			w.unclear.Inc()
@@ -172,7 +202,7 @@ func (w *Writer) commit(ctx context.Context, first registry.Store, wr *write) (s
 		}
 		return wr.result(res, err), err
 	})
-	return sent, err
+	return sent, cmp.Or(err, wr.refused)
 }
 
 // repeat calls attempt until it reports that it is over, or ctx ends.
@@ -209,16 +239,30 @@ func (w *Writer) repeat(ctx context.Context, attempt func(context.Context) (over
 // report sets the result of Trouble.
 func (w *Writer) report(err error) {
 	w.mu.Lock()
+	w.trouble = err
+	w.mu.Unlock()
+	if err != nil {
+		w.warn("cannot write the records of groups to etcd; retrying", "error", err)
+	}
+}
+
+// warn logs at most once in warnInterval.
+func (w *Writer) warn(message string, args ...any) {
+	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.trouble = err; err != nil && time.Since(w.warned) > warnInterval {
-		w.warned = time.Now()
-		w.opts.Logger.Warn("cannot write the records of groups to etcd; retrying", "error", err)
+	if time.Since(w.warned[message]) > warnInterval {
+		w.warned[message] = time.Now()
+		w.opts.Logger.Warn(message, args...)
 	}
 }
 
 // Trouble returns why a write has been failing for longer than Options.Patience, or nil.
 func (w *Writer) Trouble() error {
 	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.trouble
+	err, logs := w.trouble, slices.Collect(maps.Keys(w.logs))
+	w.mu.Unlock()
+	for _, l := range logs {
+		err = cmp.Or(err, l.denial())
+	}
+	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/muster-io/muster/internal/refusal"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -59,7 +60,7 @@ func (f *fence) commit(ctx context.Context, ops []registry.Op) ([]registry.TxnIt
 
 // refused reports whether err is a final answer of the store.
 func refused(err error) bool {
-	return errors.Is(err, registry.ErrNoSpace) || errors.Is(err, registry.ErrPermission)
+	return errors.Is(err, registry.ErrNoSpace) || refusal.Final(err)
 }
 
 // modRevision returns the revision of the key that a Get has read, or 0 if it is absent.

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/group"
 	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/refusal"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -148,9 +149,6 @@ func (w *Writer) historyLoop(ctx context.Context) {
 				w.pruneHistory(ctx, w.opts.Root.Group(c.group))
 			}
 		}
-		if refused(err) {
-			h.dropped.Add(int64(len(batch)))
-		}
 		if h.dropped.Load() > 0 && time.Since(h.warned) >= warningPause {
 			h.warned = time.Now()
 			w.opts.Logger.Warn("changes to the history of groups were dropped", "count", h.dropped.Swap(0), "error", cmp.Or(err, errBusy))
@@ -159,13 +157,19 @@ func (w *Writer) historyLoop(ctx context.Context) {
 }
 
 // commit writes a batch, and gives its room back even after a panic.
-func (h *history) commit(ctx context.Context, f *fence, batch []change) error {
+func (h *history) commit(ctx context.Context, f *fence, batch []change) (err error) {
 	defer func() {
 		for _, c := range batch {
 			h.bytes.Add(-c.size())
 		}
 	}()
-	return commitChanges(ctx, f, batch)
+	refusal.Split(batch, func(some []change) error { return commitChanges(ctx, f, some) }, func(failed []change, cause error) {
+		err = cause
+		if refused(cause) {
+			h.dropped.Add(int64(len(failed)))
+		}
+	})
+	return err
 }
 
 // countChanges returns how many changes fit into a transaction. Puts and deletes do not mix:

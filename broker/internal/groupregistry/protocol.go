@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/refusal"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -161,24 +162,34 @@ func (w *Writer) commitSteps(ctx context.Context, f *fence, batch []*operation) 
 	if len(batch) == 0 {
 		return
 	}
+	refusal.Split(batch, func(some []*operation) error { return w.trySteps(ctx, f, some) }, func(failed []*operation, err error) {
+		for _, op := range failed {
+			w.fail(op, err)
+		}
+	})
+}
+
+// trySteps advances all operations in one transaction, or none.
+func (w *Writer) trySteps(ctx context.Context, f *fence, batch []*operation) error {
 	ops := make([]registry.Op, len(batch))
 	for i, op := range batch {
-		t := op.txn(w.opts.Root.Group(op.group))
+		t := op.txn(w.opts.Root)
 		t.If = slices.Concat(t.If, op.lead)
 		ops[i] = registry.Nested(t)
 	}
 	items, err := f.commit(ctx, ops)
-	for i, op := range batch {
-		if err != nil {
-			w.fail(op, err)
-		} else {
-			w.advance(op, items[i].Txn)
-		}
+	if err != nil {
+		return err
 	}
+	for i, op := range batch {
+		w.advance(op, items[i].Txn)
+	}
+	return nil
 }
 
 // txn returns the transaction of the operation's next step.
-func (op *operation) txn(paths registry.GroupPaths) registry.Txn {
+func (op *operation) txn(root registry.Root) registry.Txn {
+	paths := root.Group(op.group)
 	key, record := paths.Protocol(), paths.Migration()
 	noOffsets := []registry.Cond{noKeys(paths.Offsets()), noKeys(paths.Resets())}
 	probe := registry.Nested(registry.Txn{If: noOffsets, Then: []registry.Op{registry.Get(record)}})
@@ -285,17 +296,17 @@ func (w *Writer) settled(op *operation) {
 
 func one([]*operation) int { return 1 }
 
-// refusal lists the registry members that are in the way of a claim. Its message omits
+// inTheWay lists the registry members for which a claim is refused. Its message omits
 // Kafka's description of the code, which blames the client's protocols.
-type refusal string
+type inTheWay string
 
-func (r refusal) Error() string {
+func (r inTheWay) Error() string {
 	return "the group has members in the registry: " + string(r) + "; stop them, or use another group.id"
 }
 
-func (refusal) Unwrap() error { return kerr.InconsistentGroupProtocol }
+func (inTheWay) Unwrap() error { return kerr.InconsistentGroupProtocol }
 
-func newRefusal(paths registry.GroupPaths, members []registry.KV) refusal {
+func newRefusal(paths registry.GroupPaths, members []registry.KV) inTheWay {
 	var names []string
 	for _, kv := range members[:min(len(members), shownMembers)] {
 		name := clip(strings.TrimPrefix(kv.Key, paths.IDs()), maxNameBytes)
@@ -307,5 +318,5 @@ func newRefusal(paths registry.GroupPaths, members []registry.KV) refusal {
 	if more := len(members) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("and %d more", more))
 	}
-	return refusal(strings.Join(names, ", "))
+	return inTheWay(strings.Join(names, ", "))
 }

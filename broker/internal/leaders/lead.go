@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/etcdlog"
 	"github.com/muster-io/muster/internal/coordkeys"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/refusal"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -69,7 +70,11 @@ func (l *Leaders) step(ctx context.Context) (interval time.Duration, failed bool
 	for states := range slices.Chunk(next.take, registry.MaxNested) {
 		won := 0
 		if err == nil {
-			won, err = l.take(ctx, &view, states)
+			refusal.Split(states, func(some []catalog.State) error {
+				n, err := l.take(ctx, &view, some)
+				won += n
+				return err
+			}, func(_ []catalog.State, cause error) { err = cause })
 		}
 		failed = failed || won < len(states)
 	}

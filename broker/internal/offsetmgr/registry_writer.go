@@ -111,7 +111,7 @@ func (w *registryWriter) writeLoop(ctx context.Context) {
 			continue
 		}
 		began := time.Now()
-		if err := w.write(ctx, batch.parts); err != nil && ctx.Err() == nil {
+		if err := w.writeDivided(ctx, batch.parts); err != nil && ctx.Err() == nil {
 			w.opts.Logger.Warn("offsets cannot be stored in the registry", "partitions", batch.size, "error", err)
 		}
 		w.queued.Answer(batch.requests, time.Since(began), func() {

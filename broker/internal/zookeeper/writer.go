@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/refusal"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -57,7 +58,10 @@ func (r *replica) writeLoop() {
 		var done []*queuedWrite
 		r.mu.Lock()
 		for _, w := range batch {
-			if w.settle(res, err) {
+			if len(batch) > 1 && refusal.Final(err) { // it may be another write's fault
+				w.conflicts = maxSharedConflicts
+				r.queue = append(r.queue, w)
+			} else if w.settle(res, err) {
 				w.noteClaims(r.tree)
 				done = append(done, w)
 			} else {
