@@ -31,11 +31,7 @@ func newJanitor(o Options) *janitor {
 	return &janitor{opts: o, adoptions: map[string]adoption{}, deletions: map[string]time.Time{}, kick: make(chan struct{}, 1)}
 }
 
-const (
-	// deletionTimeout bounds one attempt at a deletion, which visits every group.
-	deletionTimeout = 2 * time.Minute
-	janitorRetry    = 2 * time.Second
-)
+const janitorRetry = 2 * time.Second
 
 func (j *janitor) scheduleAdoption(s scheduleAdoption) {
 	j.mu.Lock()
@@ -143,9 +139,8 @@ func (j *janitor) adoptTopic(ctx context.Context, topic string, a adoption) bool
 }
 
 func (j *janitor) finishDeletion(ctx context.Context, topic string, at time.Time) bool {
-	limited, cancel := context.WithTimeout(ctx, deletionTimeout)
-	defer cancel()
-	done, err := registry.FinishDeletion(limited, j.opts.Store, j.opts.Root, topic)
+	// It visits every group, so only the store's limit for each call applies.
+	done, err := registry.FinishDeletion(ctx, j.opts.Store, j.opts.Root, topic)
 	switch {
 	case errors.Is(err, registry.ErrNoTopic):
 	case errors.Is(err, registry.ErrInternalTopic), errors.Is(err, registry.ErrRecord):

@@ -78,7 +78,14 @@ func keysUnder(t *testing.T, st registry.Store, prefix string) (keys []string) {
 
 func wantClaimed(t *testing.T, w *Writer, want ...string) {
 	t.Helper()
-	if got, err := w.Claimed(t.Context()); err != nil || !slices.Equal(got, want) {
+	found, err := w.Survey(t.Context())
+	var got []string
+	for _, g := range found {
+		if g.Claimed {
+			got = append(got, g.Group)
+		}
+	}
+	if err != nil || !slices.Equal(got, want) {
 		t.Fatalf("claimed: %q, %v; want %q", got, err, want)
 	}
 }

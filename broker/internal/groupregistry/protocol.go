@@ -41,20 +41,21 @@ const (
 	stepRead                     // of a release: read the key's revision
 	stepDelete                   // of a release: delete that revision, and so never a later claim
 	stepDeclare                  // of a release: stepDelete, and write the migration record
-	stepReadRecord               // of Forget: read the migration record
-	stepDeleteRecord             // of Forget: delete that revision
+	stepReadRecord               // of Forget and Tidy: read the migration record
+	stepDeleteRecord             // of Forget and Tidy: delete that revision
 )
 
 // operation is a claim, a release, or the deletion of a migration record.
 type operation struct {
-	group    string
-	step     step
-	inTopic  bool  // see Release
-	revision int64 // of the protocol key
-	record   int64 // revision of the migration record
-	lead     []registry.Cond
-	called   time.Time
-	done     func(error)
+	group     string
+	step      step
+	inTopic   bool  // see Release
+	leftovers bool  // of Tidy
+	revision  int64 // of the protocol key
+	record    int64 // revision of the migration record
+	lead      []registry.Cond
+	called    time.Time
+	done      func(error)
 }
 
 // Claim writes the group's protocol key unless the group has registry members, and then
@@ -74,6 +75,13 @@ func (w *Writer) Claim(group string, done func(error)) {
 // migration record that sends the next consumer there, so the release fails while etcd is full.
 func (w *Writer) Release(group string, inTopic bool, done func(error)) {
 	w.enqueue(&operation{group: group, step: stepRead, inTopic: inTopic, done: done})
+}
+
+// Tidy deletes what Forget would have, for a group that no longer exists. It leaves the group
+// alone if the registry has its members, offsets, resets or protocol key, or an operator's
+// settings or migration record. See Claim for the order and for done.
+func (w *Writer) Tidy(group string, done func(error)) {
+	w.enqueue(&operation{group: group, step: stepReadRecord, leftovers: true, done: done})
 }
 
 func (w *Writer) enqueue(op *operation) {
@@ -120,11 +128,14 @@ func (w *Writer) complete(op *operation, err error) {
 }
 
 func (w *Writer) fail(op *operation, err error) {
-	verb := "delete"
-	if op.step == stepClaim {
-		verb = "write"
+	attempt := "delete the group's protocol key"
+	switch op.step {
+	case stepClaim:
+		attempt = "write the group's protocol key"
+	case stepReadRecord, stepDeleteRecord:
+		attempt = "delete what a group has left"
 	}
-	w.complete(op, fmt.Errorf("%s the group's protocol key: %w", verb, err))
+	w.complete(op, fmt.Errorf("%s: %w", attempt, err))
 }
 
 func (w *Writer) protocolLoop(ctx context.Context) {
@@ -149,7 +160,7 @@ func (w *Writer) protocolLoop(ctx context.Context) {
 
 // countOperations returns how many of ops fit into a transaction.
 func (w *Writer) countOperations(ops []*operation) int {
-	const keysPerStep, escapedByte = 6, len("%00")
+	const keysPerStep, escapedByte = 9, len("%00")
 	n, size := 0, 0
 	for ; n < min(len(ops), registry.MaxNested) && size < maxTxnBytes; n++ {
 		// A prefix travels as two keys.
@@ -204,10 +215,15 @@ func (op *operation) txn(root registry.Root) registry.Txn {
 			Then: []registry.Op{registry.Delete(key), registry.Put(record, groupkeys.AutomaticMigration(time.Now()), 0)},
 		}
 	case stepDeleteRecord:
-		return registry.Txn{
-			If:   append(noOffsets, noKeys(paths.IDs()), registry.ModifiedAt(record, op.record)),
-			Then: []registry.Op{registry.Delete(record), registry.Delete(paths.Since())},
+		t := registry.Txn{If: append(noOffsets, noKeys(paths.IDs()), registry.ModifiedAt(record, op.record))}
+		if op.record != 0 {
+			t.Then = []registry.Op{registry.Delete(record), registry.Delete(paths.Since())}
 		}
+		if op.leftovers {
+			t.If = append(t.If, registry.Absent(key), registry.Absent(root.GroupConfig(op.group)))
+			t.Then = append(t.Then, registry.Op{Kind: registry.OpDelete, Key: paths.History() + entryMark, Prefix: true})
+		}
+		return t
 	}
 	return registry.Txn{
 		If:   []registry.Cond{noKeys(paths.IDs())},
@@ -253,7 +269,7 @@ func (w *Writer) advance(op *operation, res *registry.TxnResult) {
 			w.settling.push(op)
 		}
 	case op.step == stepReadRecord:
-		if record, settled := readProbe(res.Items[1].Txn); settled && record != 0 {
+		if record, settled := readProbe(res.Items[1].Txn); settled && (record != 0 || op.leftovers) {
 			op.step, op.record = stepDeleteRecord, record
 			w.ready.push(op)
 		} else {

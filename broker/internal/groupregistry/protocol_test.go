@@ -295,7 +295,7 @@ func TestOperationsEndWithoutRegistry(t *testing.T) {
 
 func TestClaimedReadsAllPages(t *testing.T) {
 	st := memory.New()
-	for i := range listPage {
+	for i := range 3 * maxPage {
 		put(t, st, root.Group("m").HistoryEntry(1, "protocol", uint64(i)))
 	}
 	put(t, st, root.Group("a").Protocol(), root.Group("m").ID("protocol"), root.Group("z").Protocol(), root.Groups()+"%zz/protocol")

@@ -7,7 +7,6 @@ package groupregistry
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -20,10 +19,6 @@ const (
 	callTimeout   = 5 * time.Second  // of one call of the store
 	settleTimeout = 30 * time.Second // of Options.Settle
 	maxSettling   = 32               // concurrent calls of Options.Settle
-
-	// listPage is how many keys Claimed reads at a time. It is large because etcd counts all
-	// remaining keys for each page.
-	listPage = 40_000
 )
 
 // Options configure a Writer. All fields but Lead and Guard are required.
@@ -43,7 +38,7 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// Writer queues operations, which Run carries out. Only Run and Claimed block.
+// Writer queues operations, which Run carries out. Only Run and Survey block.
 type Writer struct {
 	opts Options
 
@@ -82,28 +77,5 @@ func (w *Writer) Run(ctx context.Context) {
 		for _, op := range ops {
 			op.done(errStopped)
 		}
-	}
-}
-
-// Claimed returns the groups that have a protocol key. It may miss concurrent changes.
-func (w *Writer) Claimed(ctx context.Context) (groups []string, err error) {
-	root := w.opts.Root
-	req := registry.RangeRequest{Key: root.Groups(), Prefix: true, KeysOnly: true, Limit: listPage}
-	for {
-		limited, cancel := context.WithTimeout(ctx, callTimeout)
-		res, err := w.opts.Store.Range(limited, req)
-		cancel()
-		if err != nil {
-			return nil, fmt.Errorf("list the protocol keys of groups: %w", err)
-		}
-		for _, kv := range res.KVs {
-			if at := root.Locate(kv.Key); at.Kind == registry.KindProtocol && at.Problem == nil {
-				groups = append(groups, at.Group)
-			}
-		}
-		if !res.More || len(res.KVs) == 0 {
-			return groups, nil
-		}
-		req.After = res.KVs[len(res.KVs)-1].Key
 	}
 }

@@ -3,6 +3,7 @@ package offsetmgr
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -21,9 +22,11 @@ const (
 	maxLoadWait = 10 * time.Second
 	// auditRetry is the delay after a failed audit.
 	auditRetry = 2 * time.Second
+	// tidyBatch is how many groups are tidied at a time. Joins wait behind them.
+	tidyBatch = 1000
 )
 
-// requestAudit has the protocol keys compared with the classic groups soon.
+// requestAudit has the registry's keys compared with the classic groups soon.
 func (m *Manager) requestAudit() {
 	select {
 	case m.audits <- struct{}{}:
@@ -90,15 +93,21 @@ func (m *Manager) audit(ctx context.Context) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, sweepTimeout)
-	defer cancel()
-	names, err := m.names.Claimed(ctx)
+	found, err := m.names.Survey(ctx)
 	if err != nil {
 		return err
 	}
-	for _, name := range names {
-		if p, err := m.localPartition(name); err == nil && keys[p] != nil {
-			keys[p][name] = true
+	traced := map[int32][]string{}
+	for _, g := range found {
+		p, err := m.localPartition(g.Group)
+		if err != nil || keys[p] == nil {
+			continue
+		}
+		if g.Claimed {
+			keys[p][g.Group] = true
+		}
+		if g.Tidy {
+			traced[p] = append(traced[p], g.Group)
 		}
 	}
 	for p, hasKey := range keys {
@@ -117,5 +126,53 @@ func (m *Manager) audit(ctx context.Context) error {
 			return coordinator.Result{Once: true}
 		})
 	}
+	for p, names := range traced {
+		for some := range slices.Chunk(names, tidyBatch) {
+			if err := m.tidy(ctx, p, some); err != nil && !notLoaded(err) && ctx.Err() == nil && m.groupWarnings.Allow() {
+				m.opts.Logger.Warn("the keys of deleted groups are left for the next check", "partition", p, "error", err)
+			}
+		}
+	}
 	return nil
+}
+
+// tidy removes the registry's keys of those groups that do not exist. A crash or a change of
+// leader can come between a group's deletion and that of its keys.
+func (m *Manager) tidy(ctx context.Context, p int32, names []string) error {
+	// The barrier waits until the deletions are durable.
+	err := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		names = slices.DeleteFunc(slices.Clone(names), t.exists)
+		return coordinator.Result{Barrier: len(names) > 0}
+	}).Wait(ctx)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	results, started := make(chan error, len(names)), 0
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		for _, name := range names {
+			if !t.exists(name) { // here, so that it is in order with the group's claims
+				m.names.Tidy(name, func(err error) { results <- err })
+				started++
+			}
+		}
+		return coordinator.Result{Once: true}
+	}).Wait(ctx)
+	if err != nil {
+		return err
+	}
+	for range started {
+		select {
+		case result := <-results:
+			err = cmp.Or(err, result)
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return err
+}
+
+// notLoaded reports whether err means that a partition is loading or has moved. Its next load
+// requests an audit.
+func notLoaded(err error) bool {
+	return errors.Is(err, coordinator.ErrLoading) || errors.Is(err, coordinator.ErrNotCoordinator)
 }

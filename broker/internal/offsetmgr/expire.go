@@ -2,7 +2,6 @@ package offsetmgr
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -14,8 +13,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// sweepTimeout bounds one sweep, which reads the registrations of every group.
-const sweepTimeout = 5 * time.Minute
+// sweepCallTimeout bounds a step of a sweep that reads the registry.
+const sweepCallTimeout = time.Minute
 
 // sweepLoop periodically removes expired offsets until ctx ends.
 func (m *Manager) sweepLoop(ctx context.Context) {
@@ -27,15 +26,13 @@ func (m *Manager) sweepLoop(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		limited, cancel := context.WithTimeout(ctx, sweepTimeout)
 		for _, p := range m.ledPartitions() {
-			err := m.sweepPartition(limited, p, true)
+			err := m.sweepPartition(ctx, p, true)
 			m.runtime.Post(p, m.expireGroups)
-			if err != nil && ctx.Err() == nil && !errors.Is(err, coordinator.ErrLoading) && !errors.Is(err, coordinator.ErrNotCoordinator) {
+			if err != nil && ctx.Err() == nil && !notLoaded(err) {
 				m.opts.Logger.Warn("offsets were not looked through for those that have expired", "partition", p, "error", err)
 			}
 		}
-		cancel()
 		m.requestAudit()
 	}
 }
@@ -64,6 +61,7 @@ func (m *Manager) ledPartitions() []int32 {
 
 // sweepPartition lists a partition's groups and topics, looks them up in the registry,
 // and removes the offsets of deleted topics. With expire, it also removes what has expired.
+// Only its steps have time limits, because the groups may be any number.
 func (m *Manager) sweepPartition(ctx context.Context, p int32, expire bool) error {
 	var names []string
 	var empty bool
@@ -86,12 +84,14 @@ func (m *Manager) sweepPartition(ctx context.Context, p int32, expire bool) erro
 			return err
 		}
 	}
-	ids, err := m.topicIDs(ctx, topics)
+	limited, cancel := context.WithTimeout(ctx, sweepCallTimeout)
+	defer cancel()
+	ids, err := m.topicIDs(limited, topics)
 	if err != nil {
 		return err
 	}
 	// Verify after reading: a registry that has lost its keys shows no topics or members.
-	if err := m.opts.Session.VerifyCluster(ctx); err != nil {
+	if err := m.opts.Session.VerifyCluster(limited); err != nil {
 		return err
 	}
 	facts := offsets.Facts{
@@ -133,6 +133,8 @@ func (m *Manager) remove(ctx context.Context, p int32, find func(*shard, time.Ti
 
 // readMembers reads a group's registrations.
 func (m *Manager) readMembers(ctx context.Context, group string) (offsets.Members, error) {
+	ctx, cancel := context.WithTimeout(ctx, sweepCallTimeout)
+	defer cancel()
 	kvs, _, err := registry.List(ctx, m.opts.Store, m.opts.Root.Group(group).IDs(), 0)
 	if err != nil {
 		return offsets.Members{}, err

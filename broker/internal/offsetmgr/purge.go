@@ -91,11 +91,9 @@ func (m *Manager) purge(p int32, topic string, id uuid.UUID) {
 // purgeLoaded removes the offsets of deleted topics from the partitions that were loaded from
 // etcd. They may have had no leader at the time of the deletion.
 func (m *Manager) purgeLoaded(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, sweepTimeout)
-	defer cancel()
 	for p := range m.loaded.Range {
 		m.loaded.Delete(p)
-		if err := m.sweepPartition(ctx, p.(int32), false); err != nil && !errors.Is(err, coordinator.ErrLoading) && !errors.Is(err, coordinator.ErrNotCoordinator) {
+		if err := m.sweepPartition(ctx, p.(int32), false); err != nil && !notLoaded(err) {
 			m.loaded.Store(p, true)
 			return fmt.Errorf("remove the offsets of deleted topics: %w", err)
 		}

@@ -3,6 +3,7 @@ package offsetmgr
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -81,11 +82,12 @@ func (m *Manager) DeleteGroupEverywhere(ctx context.Context, group string) error
 	if err != nil {
 		return err
 	}
-	if err := m.DeleteGroup(ctx, group); err != nil || !was {
+	// An earlier request may have been cut short here, and have left only the keys.
+	if err := m.DeleteGroup(ctx, group); !was || err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return err
 	}
 	paths := m.opts.Root.Group(group)
-	// A second request would find no group, so finish even if the client has gone.
+	// Finish even if the client has gone: it may not ask again.
 	return m.writeUnregistered(m.ctx, paths, []registry.Op{
 		{Kind: registry.OpDelete, Key: paths.Offsets(), Prefix: true}, {Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true},
 		registry.Delete(paths.Migration()), registry.Delete(paths.Since()), registry.Delete(paths.LastReset()),
