@@ -17,9 +17,6 @@ import (
 	"github.com/muster-io/muster/registry/etcd"
 )
 
-// etcdLogEntries is the most entries that the embedded etcd keeps in memory.
-const etcdLogEntries = 5100
-
 // zooKeeperWire is what a daemon has with --zookeeper-listen, and zero without it.
 type zooKeeperWire struct {
 	listener     *net.TCPListener
@@ -84,10 +81,7 @@ func (d *Daemon) assembleZooKeeper() {
 	if d.zk.listener == nil {
 		return
 	}
-	logEntries, otherBytes := etcdLogEntries, int64(defaultOtherZooKeeperBytes)
-	if len(d.cfg.Etcd.Endpoints) > 0 {
-		logEntries = 0
-	}
+	otherBytes := int64(defaultOtherZooKeeperBytes)
 	if d.cfg.ZooKeeperMaxBytes != 0 {
 		otherBytes = 0
 	}
@@ -97,8 +91,8 @@ func (d *Daemon) assembleZooKeeper() {
 		MaxConnections: func() int { return d.logs.SpareFiles() },
 		MaxTreeBytes:   func() int64 { return d.zk.maxTreeBytes },
 		MaxOtherBytes:  otherBytes,
-		Memory:         debug.SetMemoryLimit(-1), LogEntries: logEntries, // -1 only reads the limit
-		Offsets: d.offsets, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
+		Memory:         debug.SetMemoryLimit(-1), // -1 only reads the limit
+		Offsets:        d.offsets, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
 	})
 }
 

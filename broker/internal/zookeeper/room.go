@@ -2,14 +2,12 @@ package zookeeper
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/zkkeys"
-	"github.com/muster-io/muster/registry"
 )
 
 // Each daemon holds the tree in memory, and etcd stores it, so it has a limit in bytes. The limit
@@ -165,34 +163,11 @@ func (p *plan) noRoom(s *session, d draft, reason error, a account, limit int64)
 		d.path, accountNames[a], limit, advice))
 }
 
-// periodLoop gives room for large writes back. An embedded etcd keeps a number of recent writes
-// in memory, however large and old they are, so they must first be displaced.
+// periodLoop gives the room for large writes back.
 func (r *replica) periodLoop() {
 	for pause.Sleep(r.ctx, writePeriod) {
 		r.mu.Lock()
-		written := r.written
-		r.mu.Unlock()
-		if written.total() < r.shares[ofOthers] {
-			continue // they count on in the next period
-		}
-		if err := r.displaceLog(); err != nil {
-			continue // the replica notices if etcd is gone
-		}
-		r.mu.Lock()
-		r.written = r.written.minus(written)
+		r.written = usage{}
 		r.mu.Unlock()
 	}
-}
-
-// displaceLog fills etcd's log with small entries that change nothing.
-func (r *replica) displaceLog() error {
-	nothing := registry.Txn{Then: []registry.Op{registry.Delete(zkkeys.Prefix(r.opts.Root))}}
-	for range r.opts.LogEntries {
-		ctx, cancel := context.WithTimeout(r.ctx, callTimeout)
-		_, err := r.opts.Store.Txn(ctx, nothing)
-		if cancel(); err != nil {
-			return err
-		}
-	}
-	return nil
 }

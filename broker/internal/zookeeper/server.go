@@ -42,8 +42,6 @@ type Options struct {
 	MaxTreeBytes func() int64
 	// MaxOtherBytes, if not zero, lowers the share of the nodes that do not belong to groups.
 	MaxOtherBytes int64
-	// LogEntries is how many of its latest writes the store keeps in this process's memory.
-	LogEntries int
 	// Mode returns "leader", "follower" or, by default, "standalone", for the four-letter words.
 	Mode    func() string
 	Offsets Offsets
