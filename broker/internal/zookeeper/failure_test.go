@@ -205,6 +205,22 @@ func TestClientNeverSeesThePast(t *testing.T) {
 	})
 }
 
+// A snapshot of etcd brings back sessions whose clients have seen later writes.
+func TestSessionOfAClientFromTheFutureExpires(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		c := s.attach(zk.Session{TimeoutMs: 10_000})
+		future := c.Session
+		future.Zxid = s.store.Revision() + 1000
+		c.Close()
+		for range 3 {
+			time.Sleep(3 * time.Second)
+			s.wantHandshake(zk.ConnectionLoss, future)
+		}
+		time.Sleep(4 * time.Second)
+		s.wantHandshake(zk.SessionExpired, future)
+	})
+}
+
 func TestUnknownOutcomeClosesTheConnection(t *testing.T) {
 	lost := failing("txn", errors.New("the connection broke"))
 	for code, hooks := range map[int]memory.Hooks{zk.NoNode: {Before: lost}, zk.OK: {After: lost}} {

@@ -55,17 +55,19 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 		if err := r.catchUp(ctx); err != nil {
 			return err
 		}
-		if h.lastZxid > r.revision() && h.session != 0 {
-			return errSessionExpired // it has outlived a restore of etcd, which has undone its writes
-		}
 		if h.lastZxid > r.revision() {
 			return fmt.Errorf("the client has seen zxid %#x, which is not from this registry; restart it", h.lastZxid)
 		}
 	}
+	// Only now, so that the session of a client that has outlived a restore of etcd expires.
+	var err error
 	if h.session == 0 {
-		if err := c.grant(ctx, h); err != nil {
-			return err
-		}
+		err = c.grant(ctx, h)
+	} else {
+		err = c.renew(ctx)
+	}
+	if err != nil {
+		return err
 	}
 	h.session, h.timeout = c.id, c.timeout
 	res, err := r.commit(ctx, registry.Txn{If: []registry.Cond{c.guard(o.Root)},
@@ -125,7 +127,7 @@ func (c *conn) resume(ctx context.Context, h *handshake) error {
 		return errSessionExpired
 	}
 	c.id, c.fence, c.timeout = h.session, kv.ModRevision, time.Duration(record.TimeoutMs)*time.Millisecond
-	return c.renew(ctx)
+	return nil
 }
 
 // touch makes the lease last for the session's timeout from now. A packet is answered only
