@@ -54,7 +54,10 @@ func counted(t *testing.T, d *Daemon, name, label string) float64 {
 func twinDaemon(t *testing.T, st registry.Store) *Daemon {
 	t.Helper()
 	d := assembled(t, st, registry.DefaultTTL)
-	err := d.registration.Register(t.Context())
+	err := d.registration.Identify(t.Context())
+	if err == nil {
+		err = d.registration.Register(t.Context())
+	}
 	if err == nil {
 		err = d.loadTopics(t.Context(), t.Context())
 	}
