@@ -149,6 +149,12 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 // condition that it stands: none if there is nothing left to do.
 func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, error) {
 	key := root.Restoring()
+	mark := []Op{Put(key, []byte(b.hash), 0)}
+	// An empty root needs no list, and a user who may not write learns that first.
+	res, err := st.Txn(ctx, Txn{If: []Cond{{Key: root.Prefix(), Prefix: true, Field: FieldCreateRevision, Relation: Less, Number: 1}}, Then: mark})
+	if err != nil || res.Succeeded {
+		return CreatedAt(key, res.Revision), err
+	}
 	kvs, _, err := List(ctx, st, root.Prefix(), 0)
 	if err != nil {
 		return Cond{}, err
@@ -182,7 +188,7 @@ func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, er
 		return Cond{}, fmt.Errorf("%w: it has %d keys, such as %s: stop what uses it, and delete them or choose another --registry-root",
 			ErrNotEmpty, len(kvs), cmp.Or(other, same))
 	}
-	res, err := st.Txn(ctx, Txn{If: []Cond{Absent(key), Absent(root.ClusterID())}, Then: []Op{Put(key, []byte(b.hash), 0)}})
+	res, err = st.Txn(ctx, Txn{If: []Cond{Absent(key), Absent(root.ClusterID())}, Then: mark})
 	if err == nil && !res.Succeeded {
 		err = fmt.Errorf("%w: a daemon or another restore has just begun there", ErrNotEmpty)
 	}
