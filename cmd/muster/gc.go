@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"runtime/debug"
@@ -48,6 +49,23 @@ func limitMemory(log *slog.Logger) {
 	if _, err := memlimit.Set(memlimit.WithProvider(available), memlimit.WithRatio(heapShare)); err != nil {
 		log.Warn("how much memory there is cannot be told; GOMEMLIMIT can tell it", "error", err)
 	}
+}
+
+// cautiousGroupMemory is the default of --group-max-memory-bytes in a container of unknown size.
+const cautiousGroupMemory = 128 << 20
+
+// defaultGroupMemory returns the value of broker.Config.GroupMaxMemoryBytes without the flag. That
+// is zero, for a share of the memory limit, unless the process is in a cgroup whose limit it cannot
+// read. A sandbox may hide the cgroup's files, as "ip netns exec" does.
+func defaultGroupMemory(cgroupLimit memlimit.Provider, log *slog.Logger) int64 {
+	_, err := cgroupLimit()
+	known := err == nil || errors.Is(err, memlimit.ErrNoLimit) || errors.Is(err, memlimit.ErrNoCgroup) || errors.Is(err, memlimit.ErrCgroupsNotSupported)
+	if known || os.Getenv("GOMEMLIMIT") != "" {
+		return 0
+	}
+	log.Info("cannot read the container's memory limit, so groups get little memory; set GOMEMLIMIT to half of it",
+		"group_max_memory_bytes", cautiousGroupMemory, "reason", err)
+	return cautiousGroupMemory
 }
 
 // paceGC lets the heap of a daemon that is busy grow further between two collections,

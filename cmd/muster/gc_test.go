@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"log/slog"
 	"os"
 	"runtime/debug"
@@ -18,6 +19,27 @@ func TestMemoryIsLimited(t *testing.T) {
 	total, err := memlimit.FromSystem()
 	if got := debug.SetMemoryLimit(-1); err != nil || got < 1<<20 || uint64(got) > total/2 {
 		t.Errorf("the limit is %d of %d bytes, %v", got, total, err)
+	}
+}
+
+func TestGroupsGetLittleMemoryInAHiddenCgroup(t *testing.T) {
+	hidden := errors.New("no cgroup2 mount found")
+	for _, c := range []struct {
+		err      error
+		variable string
+		want     int64
+	}{
+		{nil, "", 0},
+		{memlimit.ErrNoLimit, "", 0},
+		{memlimit.ErrNoCgroup, "", 0},
+		{memlimit.ErrCgroupsNotSupported, "", 0},
+		{hidden, "", cautiousGroupMemory},
+		{hidden, "1GiB", 0},
+	} {
+		t.Setenv("GOMEMLIMIT", c.variable)
+		if got := defaultGroupMemory(func() (uint64, error) { return 1 << 30, c.err }, slog.New(slog.DiscardHandler)); got != c.want {
+			t.Errorf("with the error %v and GOMEMLIMIT=%s, groups get %d, want %d", c.err, c.variable, got, c.want)
+		}
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/broker"
@@ -77,7 +78,7 @@ func server(c *cli.Context) error {
 	}
 	limitMemory(cfg.Logger)
 	if !c.IsSet("group-max-memory-bytes") {
-		cfg.GroupMaxMemoryBytes = 0 // the daemon derives it from that limit
+		cfg.GroupMaxMemoryBytes = defaultGroupMemory(memlimit.FromCgroup, cfg.Logger)
 	}
 	var current currentDaemon
 	var stopping func()
