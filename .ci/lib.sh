@@ -6,7 +6,7 @@ trap 'exit 130' INT # or Ctrl-C would only fail the current step
 logs=$(mktemp -d "${TMPDIR:-/tmp}/muster-tests.XXXXXX")
 report=$logs/testreport
 jobs_started=()
-go build -o "$report" ./internal/testreport
+go build -o "$report" ./internal/testkit/testreport
 
 # step NAME COMMAND... runs a command and records its status and time. The run
 # goes on after a failure. "set -e" does not apply inside the command.

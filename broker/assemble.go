@@ -8,18 +8,18 @@ import (
 	"github.com/muster-io/muster/broker/internal/admin"
 	"github.com/muster-io/muster/broker/internal/alarms"
 	"github.com/muster-io/muster/broker/internal/cluster"
+	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/coord/groupcoord"
+	"github.com/muster-io/muster/broker/internal/coord/groupmetrics"
+	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
 	"github.com/muster-io/muster/broker/internal/disk"
-	"github.com/muster-io/muster/broker/internal/group"
-	"github.com/muster-io/muster/broker/internal/groupmetrics"
-	"github.com/muster-io/muster/broker/internal/groupsettings"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/broker/internal/offsetmgr"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/diskspace"
-	"github.com/muster-io/muster/internal/groupwatch"
+	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -36,7 +36,7 @@ func (d *Daemon) assemble() {
 	d.groupMetrics.Guard = d.metrics.Guard
 	d.observer = groups.NewObserver()
 	groupmetrics.RegisterLag(d.metrics, d.observer.Latest)
-	d.roster = groupwatch.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
+	d.roster = watch.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
 	d.roster.Guard = d.metrics.Guard
 	d.alarms = alarms.New(cfg.Root, d.metrics, d.log)
 	d.disk = disk.New(disk.Options{DataDir: cfg.DataDir, Etcd: len(cfg.Etcd.Endpoints) == 0, Stat: diskspace.Stat, Metrics: d.metrics, Logger: d.log})
@@ -53,7 +53,7 @@ func (d *Daemon) assemble() {
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)
-	d.offsets = offsetmgr.New(offsetmgr.Options{
+	d.offsets = groupcoord.New(groupcoord.Options{
 		BrokerID: cfg.ID, Address: d.Address(), Partitions: cfg.OffsetsTopicPartitions,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes, PreferEtcd: d.prefersEtcd,

@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/internal/group"
-	"github.com/muster-io/muster/broker/internal/groupsettings"
-	"github.com/muster-io/muster/internal/assignor"
+	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
+	"github.com/muster-io/muster/internal/kafka/assignor"
 )
 
 // checkConsumerGroups fills in the defaults of the settings of consumer groups.

@@ -7,7 +7,7 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/broker/internal/coord/group"
 )
 
 // checkGroups fills in the defaults of the settings of classic groups.

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/internal/group"
+	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -19,18 +19,18 @@ import (
 	"github.com/muster-io/muster/broker/internal/alarms"
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/cluster"
+	"github.com/muster-io/muster/broker/internal/coord/groupcoord"
+	"github.com/muster-io/muster/broker/internal/coord/groupmetrics"
+	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
+	"github.com/muster-io/muster/broker/internal/coord/leaders"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/disk"
-	"github.com/muster-io/muster/broker/internal/groupmetrics"
-	"github.com/muster-io/muster/broker/internal/groupsettings"
-	"github.com/muster-io/muster/broker/internal/leaders"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
-	"github.com/muster-io/muster/broker/internal/offsetmgr"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/broker/wire"
-	"github.com/muster-io/muster/internal/groupwatch"
+	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -58,12 +58,12 @@ type Daemon struct {
 	logs          *logs.Manager
 	state         *cluster.State
 	groupSettings *groupsettings.Table
-	offsets       *offsetmgr.Manager
+	offsets       *groupcoord.Manager
 	leaders       *leaders.Leaders
 	reconciler    *cluster.Reconciler
 	producerIDs   *admin.ProducerIDs
 	rosterStore   connectedStore
-	roster        *groupwatch.Roster
+	roster        *watch.Roster
 	observer      *groups.Observer
 	groupMetrics  *groupmetrics.Collector
 	metrics       *telemetry.Metrics
@@ -210,7 +210,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	}
 	d.client, d.store.Store = store, registry.Measured(store, d.metrics.StoreCall)
 	if d.rosterStore.Store = d.store; d.server != nil {
-		d.rosterStore.Store = d.server.Filtered(d.store, groupwatch.Keep(d.cfg.Root))
+		d.rosterStore.Store = d.server.Filtered(d.store, watch.Keep(d.cfg.Root))
 	}
 	d.undo = append(d.undo, store.Close)
 	d.work.Go(func() { d.alarms.Run(d.ctx, store, isLeader) })

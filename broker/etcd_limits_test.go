@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/registry"
 )
 

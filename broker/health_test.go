@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/datadir"
-	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )

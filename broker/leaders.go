@@ -4,7 +4,7 @@ import (
 	"context"
 	"net"
 
-	"github.com/muster-io/muster/broker/internal/leaders"
+	"github.com/muster-io/muster/broker/internal/coord/leaders"
 )
 
 // assembleLeaders creates the part that leads the offsets topic's partitions in etcd. It and

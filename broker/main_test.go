@@ -3,8 +3,8 @@ package broker_test
 import (
 	"testing"
 
-	"github.com/muster-io/muster/internal/race"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 func TestMain(m *testing.M) {

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/coordclient"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -66,7 +66,7 @@ func TestRegistryGroupIsActiveForKafkaTools(t *testing.T) {
 
 	// Muster's tools reset running groups, if the coordinator has no members of its own.
 	tagged := &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"g"}}
-	coordclient.AskDetails(&tagged.UnknownTags)
+	client.AskDetails(&tagged.UnknownTags)
 	older, fetch := dial(t, d), &kmsg.OffsetFetchRequest{Version: 8, Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g"}}}
 	offsets.AskTimes(&fetch.Groups[0].UnknownTags)
 	older.ask(fetch)

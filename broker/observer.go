@@ -3,8 +3,8 @@ package broker
 import (
 	"time"
 
-	"github.com/muster-io/muster/internal/contain"
-	"github.com/muster-io/muster/internal/observed"
+	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -38,6 +38,6 @@ func (d *Daemon) observe() {
 }
 
 func (d *Daemon) isOldest() bool {
-	brokers := observed.OldestFirst(d.view.Snapshot().WithPrefix(d.cfg.Root.Brokers()))
+	brokers := watch.OldestFirst(d.view.Snapshot().WithPrefix(d.cfg.Root.Brokers()))
 	return len(brokers) > 0 && brokers[0].Key == d.cfg.Root.Broker(d.cfg.ID)
 }

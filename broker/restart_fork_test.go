@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry/registrytest"
 )
 

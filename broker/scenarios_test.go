@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/broker/internal/scenario"
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/scenario"
 	"github.com/muster-io/muster/registry/memory"
 )
 

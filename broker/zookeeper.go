@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -158,7 +158,7 @@ const holdInterval = 500 * time.Millisecond
 func (d *Daemon) holdZooKeeperSessions() {
 	ctx, cancel := context.WithTimeout(d.ctx, startLimit)
 	defer cancel()
-	sessions, _, err := registry.List(ctx, d.store, zkkeys.Prefix(d.cfg.Root)+zkkeys.Sessions+"/", 0)
+	sessions, _, err := registry.List(ctx, d.store, keys.Prefix(d.cfg.Root)+keys.Sessions+"/", 0)
 	if err != nil {
 		return // the start reports what is wrong with etcd
 	}
@@ -170,7 +170,7 @@ func (d *Daemon) holdZooKeeperSessions() {
 		}
 		var renewals sync.WaitGroup
 		for _, kv := range sessions {
-			var r zkkeys.SessionRecord
+			var r keys.SessionRecord
 			if json.Unmarshal(kv.Value, &r) == nil && r.Broker == d.cfg.ID {
 				renewals.Go(func() { _ = d.zk.renew(ctx, kv.Lease) })
 			}

@@ -7,8 +7,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/muster-io/muster/internal/etcdtest"
-	zk "github.com/muster-io/muster/internal/zktest"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker"
-	zk "github.com/muster-io/muster/internal/zktest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 )
 
 func TestZooKeeperConnectionsShareFilesWithLogs(t *testing.T) {

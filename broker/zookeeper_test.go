@@ -19,9 +19,9 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/etcdtest"
 	"github.com/muster-io/muster/internal/freeport"
-	zk "github.com/muster-io/muster/internal/zktest"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )

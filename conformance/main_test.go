@@ -175,7 +175,7 @@ func plainBinary(b *sandbox) string {
 }
 
 // soaking reports whether this is the full run. It mirrors the product's
-// internal/soak, because this module does not depend on the product.
+// internal/testkit/soak, because this module does not depend on the product.
 func soaking() bool { return os.Getenv("SOAK") == "1" }
 
 // soakOnly skips the test in the short run. The reason says what makes it slow.

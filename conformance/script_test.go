@@ -651,7 +651,7 @@ var scriptMember = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	path := filepath.Join(filepath.Dir(muster), "scriptmember")
-	cmd := exec.Command("go", "build", "-race", "-o", path, "github.com/muster-io/muster/rebalance/internal/scriptmember")
+	cmd := exec.Command("go", "build", "-race", "-o", path, "github.com/muster-io/muster/internal/testkit/scriptmember")
 	cmd.Dir = ".."
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", errors.Join(fmt.Errorf("go build -race: %w", err), errors.New(string(out)))

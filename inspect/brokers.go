@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/contain"
-	"github.com/muster-io/muster/internal/millis"
+	"github.com/muster-io/muster/internal/kafka/millis"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/classicgroup"
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -24,7 +24,7 @@ func askClassic(ctx context.Context, alive map[int32]registry.BrokerRecord, q Qu
 	}
 	answer := groupapi.Classic{State: groupapi.StateDead}
 	if q.coordinated { // else asking would create the offsets topic
-		client, err := classicgroup.Connect(alive)
+		client, err := kafkagroup.Connect(alive)
 		if err == nil {
 			defer client.Close()
 			return describeActive(ctx, client, q.Claimed)
@@ -55,7 +55,7 @@ func describeActive(ctx context.Context, client *groupapi.Client, claimed []stri
 
 // checkIntruders names the registered consumers of a classic group. No change under way
 // looks like that, because the key is created only while nobody is registered.
-func (c *checker) checkIntruders(g *groupkeys.Group) {
+func (c *checker) checkIntruders(g *keys.Group) {
 	if g.Protocol.Key == "" {
 		return
 	}
@@ -74,14 +74,14 @@ func intruderText(id string, rec registry.ConsumerRecord) string {
 // checkClassicGroups compares what the coordinators said with the keys. They answered
 // later than the keys were read, so every difference is only a suspicion.
 func (c *checker) checkClassicGroups() {
-	topics := classicgroup.Topics{}
+	topics := kafkagroup.Topics{}
 	for name, t := range c.topics {
 		if t.rec != nil && !t.rec.NoLog {
 			topics[name] = t.homes
 		}
 	}
 	for name, d := range c.probes.Classic {
-		g := cmp.Or(c.groups[name], &groupkeys.Group{})
+		g := cmp.Or(c.groups[name], &keys.Group{})
 		kv, claimed := g.Protocol.KV, g.Protocol.Key != ""
 		kv.Key = c.root.Group(name).Protocol()
 		switch {
@@ -100,10 +100,10 @@ func (c *checker) checkClassicGroups() {
 			}
 		}
 		if d.Consumer {
-			c.checkConsumerGroup(kv, d, classicgroup.Assigned(d, topics))
+			c.checkConsumerGroup(kv, d, kafkagroup.Assigned(d, topics))
 		} else if d.State == groupapi.StateStable {
-			c.checkAssignment(kv, d, classicgroup.Assigned(d, topics))
-		} else if classicgroup.Rebalancing(d) {
+			c.checkAssignment(kv, d, kafkagroup.Assigned(d, topics))
+		} else if kafkagroup.Rebalancing(d) {
 			c.checkRebalance(kv, d)
 		}
 	}
@@ -137,7 +137,7 @@ func (c *checker) checkRebalance(kv registry.KV, d groupapi.Classic) {
 	if d.State == groupapi.StatePreparing && len(d.Awaited) == 0 && d.Joining == 0 {
 		return
 	}
-	what := d.State + " since " + d.Since.UTC().Format(time.RFC3339) + ": " + classicgroup.Progress(d)
+	what := d.State + " since " + d.Since.UTC().Format(time.RFC3339) + ": " + kafkagroup.Progress(d)
 	if !d.Deadline.IsZero() {
 		what += ", until " + d.Deadline.UTC().Format(time.RFC3339) + " at most"
 	}
@@ -150,10 +150,10 @@ func (c *checker) checkRebalance(kv registry.KV, d groupapi.Classic) {
 
 // checkAssignment reports each kind of fault once per group. A cooperative rebalance leaves
 // partitions without an owner for one generation.
-func (c *checker) checkAssignment(kv registry.KV, d groupapi.Classic, a classicgroup.Assignment) {
+func (c *checker) checkAssignment(kv registry.KV, d groupapi.Classic, a kafkagroup.Assignment) {
 	if faulty := a.Faulty(); len(faulty) > 0 {
 		p := faulty[0]
-		what := fmt.Sprintf("%s is assigned to %s", p, cmp.Or(classicgroup.Names(a.Owners[p]), "nobody"))
+		what := fmt.Sprintf("%s is assigned to %s", p, cmp.Or(kafkagroup.Names(a.Owners[p]), "nobody"))
 		if len(faulty) > 1 {
 			what += fmt.Sprintf(", and %d more partitions have no owner or several", len(faulty)-1)
 		}
@@ -161,7 +161,7 @@ func (c *checker) checkAssignment(kv registry.KV, d groupapi.Classic, a classicg
 		f.Topic, f.Partition, f.episode = &p.Topic, &p.Number, d.Since.UnixNano()
 	}
 	if len(a.Missing) > 0 {
-		idle := slices.IndexFunc(a.Missing, func(m groupkeys.Missing) bool { return m.Idle })
+		idle := slices.IndexFunc(a.Missing, func(m keys.Missing) bool { return m.Idle })
 		c.missingTopic(kv, a.Missing[max(idle, 0)])
 	}
 }

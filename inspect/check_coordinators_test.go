@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/bubble"
-	"github.com/muster-io/muster/internal/coordkeys"
+	"github.com/muster-io/muster/internal/kafka/coordkeys"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"

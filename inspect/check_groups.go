@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/muster-io/muster/internal/groupkeys"
-	"github.com/muster-io/muster/internal/lanes"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/lanes"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -32,7 +32,7 @@ func (c *checker) checkGroups() {
 }
 
 // checkGroup takes the Picture of the group, or nil if it has no members.
-func (c *checker) checkGroup(name string, g *groupkeys.Group, p *groups.Picture) {
+func (c *checker) checkGroup(name string, g *keys.Group, p *groups.Picture) {
 	for id, m := range g.Members {
 		if m.Lease == 0 {
 			f := c.find(CodeMemberWithoutLease, m.KV, "the registration of "+id+" has no lease")
@@ -52,7 +52,7 @@ func (c *checker) checkGroup(name string, g *groupkeys.Group, p *groups.Picture)
 	c.checkIntruders(g)
 }
 
-func (c *checker) checkMembers(g *groupkeys.Group, p *groups.Picture) {
+func (c *checker) checkMembers(g *keys.Group, p *groups.Picture) {
 	if p.TooCostly != nil {
 		f := c.find(CodeGroupTooCostly, registry.KV{Key: strings.TrimSuffix(g.Paths.IDs(), "/")}, p.TooCostly.Error())
 		// A large sticky group is too costly for the moment between a change and its next target.
@@ -67,7 +67,7 @@ func (c *checker) checkMembers(g *groupkeys.Group, p *groups.Picture) {
 
 // missingTopic notes a topic that members wait for. That may be intended, unless a
 // member has nothing else to do.
-func (c *checker) missingTopic(kv registry.KV, m groupkeys.Missing) {
+func (c *checker) missingTopic(kv registry.KV, m keys.Missing) {
 	var f *Finding
 	if m.Idle {
 		f = c.suspect(CodeMemberWithoutTopic, kv, m.Text)
@@ -79,7 +79,7 @@ func (c *checker) missingTopic(kv registry.KV, m groupkeys.Missing) {
 	}
 }
 
-func (c *checker) checkOwner(g *groupkeys.Group, o groupkeys.Key[string]) {
+func (c *checker) checkOwner(g *keys.Group, o keys.Key[string]) {
 	value := o.Record
 	id, _, registered := rebalance.ParseThread(value, func(id string) bool {
 		m, ok := g.Members[id]
@@ -116,7 +116,7 @@ func (c *checker) foreign(p registry.Partition) bool {
 }
 
 // ownerWithoutLease is not a matter of time: nobody writes an owner key like that.
-func (c *checker) ownerWithoutLease(o groupkeys.Key[string], member registry.KV, registered bool) {
+func (c *checker) ownerWithoutLease(o keys.Key[string], member registry.KV, registered bool) {
 	f := c.find(CodeOwnerWithoutLease, o.KV, fmt.Sprintf("owned by %q without a lease", o.Value))
 	if !registered {
 		f.Repair = deleteKey(o.KV)
@@ -132,7 +132,7 @@ func (c *checker) ownerWithoutLease(o groupkeys.Key[string], member registry.KV,
 }
 
 // nobodyNamed holds if no consumer is registered whom the value of an owner key could name.
-func nobodyNamed(g *groupkeys.Group, value string) []registry.Cond {
+func nobodyNamed(g *keys.Group, value string) []registry.Cond {
 	conds := []registry.Cond{registry.Absent(g.Paths.ID(value))}
 	for i := len(value) - 1; i > 0; i-- {
 		if value[i] == '-' {
@@ -142,7 +142,7 @@ func nobodyNamed(g *groupkeys.Group, value string) []registry.Cond {
 	return conds
 }
 
-func (c *checker) checkOffset(g *groupkeys.Group, o groupkeys.Key[int64]) {
+func (c *checker) checkOffset(g *keys.Group, o keys.Key[int64]) {
 	if n, below := belowZero(o.KV); below {
 		f := c.find(CodeOffsetBelowZero, o.KV, fmt.Sprintf("the offset is %d", n))
 		f.Repair = deleteKey(o.KV)
@@ -174,7 +174,7 @@ func (c *checker) checkOffset(g *groupkeys.Group, o groupkeys.Key[int64]) {
 }
 
 // paint returns the Picture of a group. It reads only the topics that the group may use.
-func (c *checker) paint(name string, g *groupkeys.Group) *groups.Picture {
+func (c *checker) paint(name string, g *keys.Group) *groups.Picture {
 	keys, wanted, filters := slices.Clone(g.IDs), map[string]bool{}, false
 	for id, m := range g.Members {
 		if g.Clients[id] != "" {
@@ -206,7 +206,7 @@ func (c *checker) paint(name string, g *groupkeys.Group) *groups.Picture {
 
 // checkUnowned notes partitions that a member is due and that have no owner key.
 // While a group rebalances that is how it works, for a moment.
-func (c *checker) checkUnowned(g *groupkeys.Group, p *groups.Picture) {
+func (c *checker) checkUnowned(g *keys.Group, p *groups.Picture) {
 	if p.Refusal != nil || p.TooCostly != nil {
 		return
 	}

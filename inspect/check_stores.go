@@ -3,14 +3,14 @@ package inspect
 import (
 	"fmt"
 
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
 // checkStores looks at what a group has in the registry and in the topic, and who
 // commits where.
-func (c *checker) checkStores(name string, g *groupkeys.Group) {
+func (c *checker) checkStores(name string, g *keys.Group) {
 	for _, s := range g.Storages {
 		if why := misplaced(g, s.Record); s.Err == nil && why != "" {
 			c.suspect(CodeMemberInOtherStore, s.KV, why, span{g.Paths.Migration(), false})
@@ -33,7 +33,7 @@ func (c *checker) checkStores(name string, g *groupkeys.Group) {
 }
 
 // compareStores notes where one of two stores has not what the other has.
-func (c *checker) compareStores(g *groupkeys.Group, inTopic map[groupapi.Partition]int64) {
+func (c *checker) compareStores(g *keys.Group, inTopic map[groupapi.Partition]int64) {
 	seen := map[groupapi.Partition]bool{}
 	for _, o := range g.Offsets {
 		inRegistry := o.Record
@@ -62,13 +62,13 @@ func (c *checker) compareStores(g *groupkeys.Group, inTopic map[groupapi.Partiti
 }
 
 // inBoth tells whether the group's migration has it commit to both stores.
-func inBoth(g *groupkeys.Group) bool {
+func inBoth(g *keys.Group) bool {
 	return g.Migration.Valid() != nil && g.Migration.Record.Phase == registry.StorageDual
 }
 
 // misplaced says why a consumer that keeps its offsets like that does not fit its
 // group: it leaves out a store from which others may read. Both stores at once always fit.
-func misplaced(g *groupkeys.Group, rec registry.StorageRecord) string {
+func misplaced(g *keys.Group, rec registry.StorageRecord) string {
 	if rec.Offsets == registry.StorageDual {
 		return ""
 	}
@@ -91,7 +91,7 @@ func misplaced(g *groupkeys.Group, rec registry.StorageRecord) string {
 }
 
 // checkReset suspects a request that stays: an owner obeys within moments.
-func (c *checker) checkReset(g *groupkeys.Group, r groupkeys.Key[registry.ResetRecord]) {
+func (c *checker) checkReset(g *keys.Group, r keys.Key[registry.ResetRecord]) {
 	rec := r.Record
 	if r.Err != nil {
 		return // a finding already
@@ -110,6 +110,6 @@ func (c *checker) checkReset(g *groupkeys.Group, r groupkeys.Key[registry.ResetR
 
 // differ suspects that a store stays behind. Commits reach both within moments of
 // each other, so it counts only if nothing is committed in between.
-func (c *checker) differ(g *groupkeys.Group, p registry.Partition, kv registry.KV, what string) {
+func (c *checker) differ(g *keys.Group, p registry.Partition, kv registry.KV, what string) {
 	c.suspect(CodeStoresDiffer, kv, what, span{g.Paths.Migration(), false}, span{g.Paths.Owner(p), false})
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"

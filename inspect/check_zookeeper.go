@@ -7,14 +7,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
 // checkZooKeeperMembers finds the troubles that only ZooKeeper members have.
-func (c *checker) checkZooKeeperMembers(g *groupkeys.Group, p *groups.Picture) {
+func (c *checker) checkZooKeeperMembers(g *keys.Group, p *groups.Picture) {
 	if text := g.Incompatible(); text != "" {
 		// The oldest member may be a killed process that another client replaces.
 		oldest := slices.MinFunc(g.IDs, func(a, b registry.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
@@ -30,7 +30,7 @@ func (c *checker) checkZooKeeperMembers(g *groupkeys.Group, p *groups.Picture) {
 
 // checkShare suspects a JVM consumer that lacks a part of its share. Unlike Muster's members,
 // it then gives up the rest too.
-func (c *checker) checkShare(g *groupkeys.Group, p *groups.Picture, id string) {
+func (c *checker) checkShare(g *keys.Group, p *groups.Picture, id string) {
 	share := slices.SortedFunc(maps.Keys(p.Due.Of(id)), registry.ComparePartitions)
 	quiet := []span{{g.Paths.IDs(), true}}
 	owns, blocked, lease := 0, "", g.Members[id].Lease
@@ -66,7 +66,7 @@ func leastBusy(p *groups.Picture, topic string) (id string) {
 
 // soleStore returns a member of Muster's that uses only one store beside ZooKeeper members,
 // and that store. It returns "" if there is none, or if the daemons carry commits to the topic.
-func soleStore(g *groupkeys.Group) (id, store string) {
+func soleStore(g *keys.Group) (id, store string) {
 	if len(g.Clients) == 0 || g.Migration.Key != "" && g.Migration.Record.Phase != registry.StorageRegistry {
 		return "", ""
 	}
@@ -80,13 +80,13 @@ func soleStore(g *groupkeys.Group) (id, store string) {
 
 // checkZooKeeperStores suspects ZooKeeper members whose commits miss the store that Muster's
 // members read. They have no storage key, so their offsets are the evidence.
-func (c *checker) checkZooKeeperStores(g *groupkeys.Group, p *groups.Picture) {
+func (c *checker) checkZooKeeperStores(g *keys.Group, p *groups.Picture) {
 	reader, store := soleStore(g)
 	committed, known := c.probes.Committed[p.Group]
 	if store == "" || !known {
 		return
 	}
-	offsets := map[registry.Partition]groupkeys.Key[int64]{}
+	offsets := map[registry.Partition]keys.Key[int64]{}
 	for _, k := range g.Offsets {
 		offsets[k.Partition] = k
 	}

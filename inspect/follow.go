@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/coordkeys"
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -49,7 +49,7 @@ func (f *Follower) Follow(ctx context.Context, emit func(at time.Time, l Line) b
 	}
 	var view *registry.View
 	if strings.HasPrefix(prefix+"/", f.Root.Groups()) {
-		view, err = zkkeys.OpenView(ctx, st, f.Root, []string{prefix}, o, q.change)
+		view, err = keys.OpenView(ctx, st, f.Root, []string{prefix}, o, q.change)
 	} else {
 		view, err = registry.OpenView(ctx, st, []string{prefix}, o, q.change)
 	}
@@ -108,7 +108,7 @@ func (q *queue) change(s registry.Snapshot, events []registry.Event) {
 		q.begin = 0 // it is a revision from before the restore
 	}
 	for _, e := range events {
-		if e.ModRevision > q.begin && (q.within(e.Key) || strings.HasPrefix(e.Key, zkkeys.SessionPrefix(q.root))) {
+		if e.ModRevision > q.begin && (q.within(e.Key) || strings.HasPrefix(e.Key, keys.SessionPrefix(q.root))) {
 			news = append(news, e)
 		}
 	}

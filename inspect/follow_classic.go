@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -20,7 +20,7 @@ const changeUnknown groups.ChangeKind = "unknown"
 // classicPoller follows a classic or consumer group by asking its coordinator, which cannot be watched.
 // It can miss a short state; the history has every rebalance.
 type classicPoller struct {
-	client classicgroup.Client
+	client kafkagroup.Client
 	lines  *groupLines
 
 	claimed  bool  // the group has the protocol key
@@ -32,7 +32,7 @@ type classicPoller struct {
 // start returns the group's state if it is a classic or consumer group.
 func (p *classicPoller) start(ctx context.Context) (state groups.GroupChange, classic bool) {
 	p.last = p.describe(ctx)
-	p.owners = classicgroup.Assigned(p.last, nil).Owners
+	p.owners = kafkagroup.Assigned(p.last, nil).Owners
 	return groups.GroupChange{Kind: groups.ChangeState, Revision: p.revision, Text: classicText(p.last)}, p.claimed
 }
 
@@ -78,19 +78,19 @@ func (p *classicPoller) advance(c groupapi.Classic) (lines []Line) {
 	switch {
 	case c.Err != nil:
 		change.Kind, changed = changeUnknown, last.Err == nil
-	case classicgroup.Rebalancing(c) && c.Consumer: // its owners are current while it moves
+	case kafkagroup.Rebalancing(c) && c.Consumer: // its owners are current while it moves
 		if change.Kind = groups.ChangeRebalancing; change.Text != classicText(last) {
-			if classicgroup.Rebalancing(last) && last.Reason == c.Reason {
+			if kafkagroup.Rebalancing(last) && last.Reason == c.Reason {
 				c.Reason = "" // an earlier line has it
 				change.Text = classicText(c)
 			}
 			lines = append(lines, p.lines.line(change))
 		}
-		return append(lines, p.moves(classicgroup.Assigned(c, nil).Owners)...)
-	case classicgroup.Rebalancing(c):
+		return append(lines, p.moves(kafkagroup.Assigned(c, nil).Owners)...)
+	case kafkagroup.Rebalancing(c):
 		change.Kind, changed = groups.ChangeRebalancing, c.State != last.State || !c.Since.Equal(last.Since)
 	default:
-		lines = p.moves(classicgroup.Assigned(c, nil).Owners)
+		lines = p.moves(kafkagroup.Assigned(c, nil).Owners)
 		change.Kind, changed = groups.ChangeStable, len(lines) > 0 || change.Text != classicText(last)
 		if len(c.Members) == 0 {
 			change.Kind = groups.ChangeEmpty
@@ -127,14 +127,14 @@ func classicText(c groupapi.Classic) string {
 	switch {
 	case c.Err != nil:
 		return "unknown: " + c.Err.Error()
-	case classicgroup.Rebalancing(c):
-		return "rebalancing: " + classicgroup.Progress(c)
+	case kafkagroup.Rebalancing(c):
+		return "rebalancing: " + kafkagroup.Progress(c)
 	case len(c.Members) == 0:
 		return "empty: no members"
 	}
 	owned := "protocol type " + shown([]byte(c.ProtocolType))
 	if c.ProtocolType == groupapi.ConsumerProtocol {
-		owned = fmt.Sprintf("%d partitions owned", len(classicgroup.Assigned(c, nil).Owners))
+		owned = fmt.Sprintf("%d partitions owned", len(kafkagroup.Assigned(c, nil).Owners))
 	}
 	counter := "generation"
 	if c.Consumer {

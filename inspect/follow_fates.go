@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -27,11 +27,11 @@ const ownersChanged = "owner keys changed"
 type fates struct {
 	mu      sync.Mutex
 	members map[memberOf]*fate // the latest of each id
-	names   cause.Names
+	names   history.Names
 
 	// Only the goroutine that delivers lines uses these.
-	freed    map[string][]cause.Clause // why an owner key went, by path
-	released Line                      // the latest release in this rebalance
+	freed    map[string][]history.Clause // why an owner key went, by path
+	released Line                        // the latest release in this rebalance
 }
 
 type memberOf struct{ group, id string }
@@ -68,9 +68,9 @@ func (f *fates) learn(root registry.Root, events []registry.Event) {
 				continue
 			}
 			if ended()[e.Previous.Lease] {
-				m.text = cause.Died
+				m.text = history.Died
 			}
-			if rec, _ := registry.ParseConsumer(*e.Previous); rec.Notice != "" && m.text != cause.Left {
+			if rec, _ := registry.ParseConsumer(*e.Previous); rec.Notice != "" && m.text != history.Left {
 				m.awaited = make(chan struct{})
 			}
 		}
@@ -88,11 +88,11 @@ func leasesEnded(root registry.Root, events []registry.Event) map[registry.Lease
 }
 
 func (f *fates) learnEntry(group string, rec registry.HistoryRecord, revision int64) {
-	if rec.Departure == "" && rec.Reason != cause.Leaving {
+	if rec.Departure == "" && rec.Reason != history.Leaving {
 		return
 	}
 	m := f.current(group, rec.Member, revision)
-	m.text, m.closed = cause.Left, rec.ZooKeeper
+	m.text, m.closed = history.Left, rec.ZooKeeper
 	if rec.Departure != "" {
 		if m.awaited != nil {
 			close(m.awaited)
@@ -104,14 +104,14 @@ func (f *fates) learnEntry(group string, rec registry.HistoryRecord, revision in
 // current returns the fate of the member that has the id now.
 func (f *fates) current(group, id string, revision int64) *fate {
 	if f.members == nil || len(f.members) > maxFates {
-		f.members, f.names = map[memberOf]*fate{}, cause.Names{}
+		f.members, f.names = map[memberOf]*fate{}, history.Names{}
 	}
 	key := memberOf{group, id}
 	if m := f.members[key]; m == nil || m.past {
 		if m != nil {
 			m.previous = nil
 		}
-		f.members[key] = &fate{text: cause.Gone, since: revision, previous: m}
+		f.members[key] = &fate{text: history.Gone, since: revision, previous: m}
 		f.names.Add(id)
 	}
 	return f.members[key]
@@ -126,7 +126,7 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	}
 	if l.Kind == KindReleased && l.Reason == nil && l.Member != nil && f.hasClosed(l) {
 		// A ZooKeeper member's entry precedes the revocation that deletes its owner keys.
-		l.Reason = new(cause.Clause{Member: *l.Member, Text: cause.Left}.String())
+		l.Reason = new(history.Clause{Member: *l.Member, Text: history.Left}.String())
 		l.Text += ": " + *l.Reason
 	}
 	if l.Reason == nil || l.Group == nil || l.Kind == "rebalanced" {
@@ -140,26 +140,26 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	clauses := f.names.Parse(reason, "")
 	f.mu.Unlock()
 	for i, c := range clauses {
-		if c.Text == cause.Gone || c.Text == cause.Died {
+		if c.Text == history.Gone || c.Text == history.Died {
 			clauses[i].Text = f.await(ctx, q, c)
 		}
 	}
 	switch l.Kind {
 	case KindClaimed:
-		clauses = cause.OfClaim(f.freed[l.Path], clauses)
+		clauses = history.OfClaim(f.freed[l.Path], clauses)
 		delete(f.freed, l.Path)
 	case KindReleased, "lost":
 		if f.freed == nil || len(f.freed) > maxFates {
-			f.freed = map[string][]cause.Clause{}
+			f.freed = map[string][]history.Clause{}
 		}
 		f.freed[l.Path], f.released = clauses, l
 	case "left":
-		if slices.ContainsFunc(clauses, cause.Clause.IsDeath) {
+		if slices.ContainsFunc(clauses, history.Clause.IsDeath) {
 			l.Kind = "session-ended"
 		}
 	}
 	if i := strings.LastIndex(l.Text, *l.Reason); i >= 0 {
-		reason = cause.Format(clauses)
+		reason = history.Format(clauses)
 		l.Text, l.Reason = l.Text[:i]+reason+l.Text[i+len(*l.Reason):], &reason
 	}
 	return l
@@ -173,7 +173,7 @@ func (f *fates) hasClosed(l Line) bool {
 }
 
 // await returns how the member went of which a line says that it is gone or has died.
-func (f *fates) await(ctx context.Context, q queued, c cause.Clause) string {
+func (f *fates) await(ctx context.Context, q queued, c history.Clause) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m := f.members[memberOf{*q.line.Group, c.Member}]
@@ -190,7 +190,7 @@ func (f *fates) await(ctx context.Context, q queued, c cause.Clause) string {
 		}
 		f.mu.Lock()
 	}
-	if m == nil || m.text == cause.Gone || c.Text == cause.Died && m.text == cause.Left {
+	if m == nil || m.text == history.Gone || c.Text == history.Died && m.text == history.Left {
 		return c.Text
 	}
 	return m.text

@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/bubble"
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 )
 
 // Lines about a death wait for the daemon's record, but not for ever.
 func TestLinesWaitForTheRecordOfADeath(t *testing.T) {
-	for delay, how := range map[time.Duration]string{recordDelay / 2: cause.DiedWatched, 2 * recordDelay: cause.Died} {
+	for delay, how := range map[time.Duration]string{recordDelay / 2: history.DiedWatched, 2 * recordDelay: history.Died} {
 		bubble.Test(t, func(t *testing.T) {
 			st, _ := watchable(t, 1)
 			paths := registry.Root("").Group(watchedGroup)
@@ -23,7 +23,7 @@ func TestLinesWaitForTheRecordOfADeath(t *testing.T) {
 			}
 			put(t, st, paths.ID("A"), `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1","strategy":["range"],"notice":"x"}`, lease.ID)
 			put(t, st, paths.Owner(registry.Partition{Topic: "t", Home: 1}), "A-0", lease.ID)
-			record := cause.Departure(paths, "A", cause.DiedWatched, time.Now())
+			record := history.Departure(paths, "A", history.DiedWatched, time.Now())
 			f := GroupFollower{Store: st, Group: watchedGroup, Started: func(int64) {
 				if err := st.Revoke(t.Context(), lease.ID); err != nil {
 					t.Error(err)
@@ -48,7 +48,7 @@ func TestLinesWaitForTheRecordOfADeath(t *testing.T) {
 
 func TestClosedZooKeeperSessionReadsLeft(t *testing.T) {
 	var f fates
-	f.learnEntry("g", registry.HistoryRecord{Member: "a", Reason: cause.Leaving, Departure: cause.Left, ZooKeeper: true}, 5)
+	f.learnEntry("g", registry.HistoryRecord{Member: "a", Reason: history.Leaving, Departure: history.Left, ZooKeeper: true}, 5)
 	l := Line{Revision: 6, Kind: KindReleased, Group: new("g"), Member: new("a"), Text: "released by a-0"}
 	if got := f.complete(t.Context(), queued{line: l}).Text; got != "released by a-0: a left" {
 		t.Error(got)

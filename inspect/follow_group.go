@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
-	"github.com/muster-io/muster/internal/classicgroup"
-	"github.com/muster-io/muster/internal/groupwatch"
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -42,18 +42,18 @@ func (f *GroupFollower) Follow(ctx context.Context, emit func(at time.Time, l Li
 	}
 	paths := f.Root.Group(f.Group)
 	g := &groupLines{queue: queue{root: f.Root, kick: make(chan struct{}, 1)}, group: f.Group, paths: paths, claimed: make(chan struct{}, 1)}
-	o := groupwatch.Options{Root: f.Root, Group: f.Group, Tick: tickEvery, OnEvents: g.addEvents, Extra: []string{paths.History(), paths.Protocol()},
+	o := watch.Options{Root: f.Root, Group: f.Group, Tick: tickEvery, OnEvents: g.addEvents, Extra: []string{paths.History(), paths.Protocol()},
 		View: registry.ViewOptions{Stall: silenceLimit, Listener: g.viewEvent}}
 	if f.Offsets {
 		o.Extra = append(o.Extra, paths.Offsets())
 	}
-	var first groupwatch.Update
-	follower, err := groupwatch.Open(ctx, f.Store, o, func(u groupwatch.Update) { first = u })
+	var first watch.Update
+	follower, err := watch.Open(ctx, f.Store, o, func(u watch.Update) { first = u })
 	if err != nil {
 		return fmt.Errorf("read the registry: %w", err)
 	}
 	defer follower.Close()
-	poller := classicPoller{client: classicgroup.Client{Store: f.Store, Root: f.Root}, lines: g}
+	poller := classicPoller{client: kafkagroup.Client{Store: f.Store, Root: f.Root}, lines: g}
 	defer poller.client.Close()
 	state, classic := poller.start(ctx)
 	if !classic {
@@ -77,7 +77,7 @@ func (f *GroupFollower) Follow(ctx context.Context, emit func(at time.Time, l Li
 	return g.deliver(ctx, emit)
 }
 
-func summary(u groupwatch.Update) groups.GroupChange {
+func summary(u watch.Update) groups.GroupChange {
 	p, due := u.Picture, 0
 	for _, list := range p.Snapshot.Topology {
 		due += len(list)
@@ -108,7 +108,7 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 		switch {
 		case strings.HasPrefix(e.Key, g.paths.History()):
 			if rec, err := registry.ParseHistory(e.KV); err == nil && !e.Deleted {
-				reason := cause.Format(cause.Parse(rec.Reason, rec.Member))
+				reason := history.Format(history.Parse(rec.Reason, rec.Member))
 				reasons[author{e.ModRevision, ""}], reasons[author{e.ModRevision, rec.Member}] = reason, reason
 				if rec.Generation > 0 && e.CreateRevision == e.ModRevision { // a coordinator completes its entries later
 					news = append(news, e)
@@ -120,7 +120,7 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 			case g.claimed <- struct{}{}:
 			default:
 			}
-		case strings.HasPrefix(e.Key, g.paths.Prefix()), strings.HasPrefix(e.Key, zkkeys.SessionPrefix(g.root)):
+		case strings.HasPrefix(e.Key, g.paths.Prefix()), strings.HasPrefix(e.Key, keys.SessionPrefix(g.root)):
 			news = append(news, e)
 		}
 	}
@@ -144,7 +144,7 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 	g.add(s.Revision, lines...)
 }
 
-func (g *groupLines) addUpdate(u groupwatch.Update) {
+func (g *groupLines) addUpdate(u watch.Update) {
 	for _, c := range u.Changes {
 		if c.Kind == groups.ChangeEmpty && g.classic.Load() { // only the poller knows its other members
 			c.Kind, c.Text = groups.ChangeState, "no registered consumers are left in this classic group"

@@ -11,11 +11,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/muster-io/muster/internal/cause"
-	"github.com/muster-io/muster/internal/coordkeys"
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -72,7 +71,7 @@ func Narrate(root registry.Root, events []registry.Event, there func(key string)
 			if e.Previous != nil {
 				t.before = *e.Previous
 			}
-			session := zkkeys.Session(root, e.Lease)
+			session := keys.Session(root, e.Lease)
 			t.zooKeeper = t.p.Kind == registry.KindMember && (there(session) || gone[session])
 			t.ended, t.left = ended[t.before.Lease], left[e.Key] || t.zooKeeper
 			lines = append(lines, t.tell())
@@ -100,21 +99,21 @@ func revisions(events []registry.Event) iter.Seq[[]registry.Event] {
 // in one revision. A process that leaves in order deletes the others before, or closes its
 // ZooKeeper session.
 func sessionsEnded(root registry.Root, events []registry.Event) map[registry.LeaseID]bool {
-	keys, registered, closed := map[registry.LeaseID]int{}, map[registry.LeaseID]bool{}, map[registry.LeaseID]bool{}
+	deleted, registered, closed := map[registry.LeaseID]int{}, map[registry.LeaseID]bool{}, map[registry.LeaseID]bool{}
 	for _, e := range events {
-		if !e.Deleted || e.Previous == nil || e.Previous.Lease == 0 || strings.HasPrefix(e.Key, zkkeys.Stat(root, root.Prefix())) {
+		if !e.Deleted || e.Previous == nil || e.Previous.Lease == 0 || strings.HasPrefix(e.Key, keys.Stat(root, root.Prefix())) {
 			continue
 		}
-		keys[e.Previous.Lease]++
-		var session zkkeys.SessionRecord
-		if strings.HasPrefix(e.Key, zkkeys.SessionPrefix(root)) && json.Unmarshal(e.Previous.Value, &session) == nil {
+		deleted[e.Previous.Lease]++
+		var session keys.SessionRecord
+		if strings.HasPrefix(e.Key, keys.SessionPrefix(root)) && json.Unmarshal(e.Previous.Value, &session) == nil {
 			closed[e.Previous.Lease] = session.Closed
 		}
 		if k := root.Locate(e.Key).Kind; k == registry.KindMember || k == registry.KindBroker {
 			registered[e.Previous.Lease] = true
 		}
 	}
-	maps.DeleteFunc(registered, func(l registry.LeaseID, _ bool) bool { return keys[l] < 2 || closed[l] })
+	maps.DeleteFunc(registered, func(l registry.LeaseID, _ bool) bool { return deleted[l] < 2 || closed[l] })
 	return registered
 }
 
@@ -126,7 +125,7 @@ func membersLeft(root registry.Root, events []registry.Event) map[string]bool {
 	}
 	for _, e := range events {
 		if at := root.Locate(e.Key); at.Kind == registry.KindHistory && !e.Deleted {
-			if rec, err := registry.ParseHistory(e.KV); err == nil && rec.Departure == cause.Left {
+			if rec, err := registry.ParseHistory(e.KV); err == nil && rec.Departure == history.Left {
 				left[root.Group(at.Group).ID(rec.Member)] = true
 			}
 		}
@@ -189,7 +188,7 @@ func (t *teller) tell() Line {
 		t.protocol()
 	default:
 		t.raw()
-		t.line.Detail = strings.HasPrefix(t.e.Key, zkkeys.Prefix(t.root))
+		t.line.Detail = strings.HasPrefix(t.e.Key, keys.Prefix(t.root))
 	}
 	return t.line
 }
@@ -245,16 +244,16 @@ func (t *teller) member() {
 	rec, err := registry.ParseConsumer(t.now)
 	asks := subscription(rec)
 	if t.zooKeeper {
-		rec, client := groupkeys.ParseZooKeeperMember(t.now)
+		rec, client := keys.ParseZooKeeperMember(t.now)
 		asks, err = strings.TrimPrefix(subscription(rec)+"; ZooKeeper client "+client, "; "), nil
 	}
 	switch {
 	case t.e.Deleted && t.ended:
-		t.departure("session-ended", cause.Died)
+		t.departure("session-ended", history.Died)
 	case t.e.Deleted && t.left:
-		t.departure("left", cause.Left)
+		t.departure("left", history.Left)
 	case t.e.Deleted:
-		t.departure("left", cause.Gone)
+		t.departure("left", history.Gone)
 	case err != nil:
 		t.say("member-unreadable", "%swrote a registration that cannot be read%s", who, t.lease())
 	case len(t.now.Value) == 0: // kafka-node writes the value in a second request
@@ -267,7 +266,7 @@ func (t *teller) member() {
 }
 
 func (t *teller) departure(kind, how string) {
-	t.line.Reason = new(cause.Clause{Member: t.p.Member, Text: how}.String())
+	t.line.Reason = new(history.Clause{Member: t.p.Member, Text: how}.String())
 	t.say(kind, "group=%s member=%s%s", t.p.Group, *t.line.Reason, t.lease())
 }
 
@@ -314,7 +313,7 @@ func (t *teller) owner() {
 	where := t.partition()
 	switch {
 	case t.e.Deleted && t.ended && t.line.Member != nil:
-		t.line.Reason = new(cause.Clause{Member: *t.line.Member, Text: cause.Died}.String())
+		t.line.Reason = new(history.Clause{Member: *t.line.Member, Text: history.Died}.String())
 		t.say("lost", "%slost by %s: %s", where, owner, *t.line.Reason)
 	case t.e.Deleted && t.ended:
 		t.say("lost", "%slost by %s: its session ended", where, owner)
@@ -409,9 +408,9 @@ func (t *teller) history() {
 		return
 	case rec.Departure != "" && len(rec.Partitions) == 0:
 		t.line.Member = &rec.Member
-		t.say("history-written", "%smember=%s", group, cause.Clause{Member: rec.Member, Text: rec.Departure})
+		t.say("history-written", "%smember=%s", group, history.Clause{Member: rec.Member, Text: rec.Departure})
 	default:
-		t.line.Member, t.line.Reason = &rec.Member, new(cause.Format(cause.Parse(rec.Reason, rec.Member)))
+		t.line.Member, t.line.Reason = &rec.Member, new(history.Format(history.Parse(rec.Reason, rec.Member)))
 		n := 0
 		for _, names := range rec.Partitions {
 			n += len(names)

@@ -14,9 +14,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/classicgroup"
-	"github.com/muster-io/muster/internal/contain"
-	"github.com/muster-io/muster/internal/observed"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -62,7 +62,7 @@ func Network(ctx context.Context, q Questions) Probes {
 	for id := range alive {
 		keys = append(keys, q.brokerKeys[id])
 	}
-	work.Go(func() { p.observed = observed.AskBrokers(ctx, q.root, keys, "") })
+	work.Go(func() { p.observed = watch.AskBrokers(ctx, q.root, keys, "") })
 	p.Committed = askCommitted(ctx, alive, q.Groups)
 	work.Wait()
 	return p
@@ -73,7 +73,7 @@ func askCommitted(ctx context.Context, alive map[int32]registry.BrokerRecord, li
 	if len(list) == 0 {
 		return nil
 	}
-	client, err := classicgroup.Connect(alive)
+	client, err := kafkagroup.Connect(alive)
 	if err != nil {
 		return nil
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )

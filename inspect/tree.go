@@ -5,8 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-io/muster/internal/groupkeys"
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -32,7 +31,7 @@ type model struct {
 	root      registry.Root
 	brokers   map[int32]brokerKey
 	topics    map[string]*topicKeys
-	groups    map[string]*groupkeys.Group
+	groups    map[string]*keys.Group
 	deletions map[string]registry.KV
 	sessions  map[registry.LeaseID]registry.KV // of ZooKeeper clients
 	found     []Finding                        // what could not be read
@@ -67,7 +66,7 @@ func (m *model) topic(name string) *topicKeys {
 // read sorts the keys by what they are about, and notes those that nobody can read.
 func (t Tree) read() *model {
 	m := &model{root: t.Root, brokers: map[int32]brokerKey{}, topics: map[string]*topicKeys{},
-		groups: map[string]*groupkeys.Group{}, deletions: map[string]registry.KV{}, sessions: zkkeys.FindSessions(t.Root, t.Keys)}
+		groups: map[string]*keys.Group{}, deletions: map[string]registry.KV{}, sessions: keys.FindSessions(t.Root, t.Keys)}
 	for _, kv := range t.Keys {
 		p := t.Root.Locate(kv.Key)
 		switch {
@@ -159,7 +158,7 @@ func (m *model) addKey(p registry.Location, kv registry.KV) {
 
 func (m *model) addGroupKey(p registry.Location, kv registry.KV) error {
 	if m.groups[p.Group] == nil {
-		m.groups[p.Group] = groupkeys.Parse(m.root, p.Group, nil)
+		m.groups[p.Group] = keys.Parse(m.root, p.Group, nil)
 		m.groups[p.Group].Sessions = m.sessions
 	}
 	err := m.groups[p.Group].Add(p, kv)

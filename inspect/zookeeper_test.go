@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/internal/bubble"
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -27,7 +27,7 @@ const (
 func (w *world) join(id, registration string) registry.LeaseID {
 	lease := w.grant()
 	if registration != ofMuster {
-		w.txn(registry.Put(zkkeys.Session(root, lease), []byte(`{"version":1,"host":"10.0.0.7"}`), lease))
+		w.txn(registry.Put(keys.Session(root, lease), []byte(`{"version":1,"host":"10.0.0.7"}`), lease))
 	}
 	w.put("/consumers/old/ids/"+id, registration, lease)
 	return lease

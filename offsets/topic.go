@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/coordclient"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -62,7 +62,7 @@ type Topic struct {
 	// lock guards the fields below. It is held for a whole request, so that requests leave
 	// in the order of their sequence numbers.
 	lock     chan struct{}
-	channel  *coordclient.Channel
+	channel  *client.Channel
 	sequence int64 // of the last request
 	begun    bool  // the group's Since is there
 }
@@ -87,7 +87,7 @@ func NewTopic(o TopicOptions) *Topic {
 	}
 	group := o.Root.Group(o.Group)
 	t := &Topic{o: o, group: group, since: NewRegistry(o.Store, group), lock: make(chan struct{}, 1)}
-	t.channel = &coordclient.Channel{Group: o.Group, Brokers: o.Brokers, Dial: o.Dial, Backoff: o.Backoff, Timeout: o.SocketTimeout, Logger: o.Logger}
+	t.channel = &client.Channel{Group: o.Group, Brokers: o.Brokers, Dial: o.Dial, Backoff: o.Backoff, Timeout: o.SocketTimeout, Logger: o.Logger}
 	t.closed, t.cancel = context.WithCancel(context.Background())
 	return t
 }
@@ -168,9 +168,9 @@ func passing(err error) bool {
 // fetchOnce fetches the claims at the indexes into list. Either all of them have a token
 // or none has. It fails only if the coordinator does not serve the group.
 func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, list []Fetched) error {
-	partitions := make([]coordclient.Partition, len(indexes))
+	partitions := make([]client.Partition, len(indexes))
 	for n, i := range indexes {
-		partitions[n] = coordclient.Partition{Topic: claims[i].Partition.Topic, Number: claims[i].Partition.Number}
+		partitions[n] = client.Partition{Topic: claims[i].Partition.Topic, Number: claims[i].Partition.Number}
 	}
 	setFences := func(tags *kmsg.Tags, ofTopic []int) {
 		var fences []Fence
@@ -181,9 +181,9 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 			SetFences(tags, fences...)
 		}
 	}
-	found, err := withLock(ctx, t, func(ctx context.Context) ([]coordclient.Fetched, error) {
+	found, err := withLock(ctx, t, func(ctx context.Context) ([]client.Fetched, error) {
 		t.sequence++
-		return coordclient.Fetch(ctx, t.channel, t.o.Group, partitions, setFences)
+		return client.Fetch(ctx, t.channel, t.o.Group, partitions, setFences)
 	})
 	if err != nil {
 		return err
@@ -198,7 +198,7 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 			err = fmt.Errorf("%d is no offset", offset)
 		case errors.Is(err, kerr.IllegalGeneration):
 			err = ErrFenced
-		case passing(err) && !errors.Is(err, coordclient.ErrNoAnswer):
+		case passing(err) && !errors.Is(err, client.ErrNoAnswer):
 			return err
 		}
 		// Without the error the consumer would start elsewhere, and skip or repeat records.
@@ -218,14 +218,14 @@ func (t *Topic) Commit(ctx context.Context, commits []Commit) ([]Outcome, error)
 			return nil, err
 		}
 		t.sequence++
-		list := make([]coordclient.Offset, len(commits))
+		list := make([]client.Offset, len(commits))
 		for i, c := range commits {
-			list[i] = coordclient.NewOffset(c.Partition.Topic, c.Partition.Number, c.Offset)
+			list[i] = client.NewOffset(c.Partition.Topic, c.Partition.Number, c.Offset)
 			if c.Token > 0 {
 				SetFences(&list[i].Tags, Fence{Token: c.Token, Sequence: t.sequence})
 			}
 		}
-		return coordclient.Commit(ctx, t.channel, coordclient.CommitRequest{Group: t.o.Group, Member: t.o.Member, Offsets: list})
+		return client.Commit(ctx, t.channel, client.CommitRequest{Group: t.o.Group, Member: t.o.Member, Offsets: list})
 	})
 	if err != nil {
 		return nil, fmt.Errorf("commit offsets of %d partitions of group %s: %w", len(commits), t.o.Group, err)
@@ -280,7 +280,7 @@ func (t *Topic) Since(ctx context.Context) (int64, error) {
 // registered lists the brokers that are in the registry.
 func registered(st registry.Store, root registry.Root) func(ctx context.Context) ([]string, error) {
 	return func(ctx context.Context) ([]string, error) {
-		ctx, cancel := context.WithTimeout(ctx, coordclient.LookupTimeout)
+		ctx, cancel := context.WithTimeout(ctx, client.LookupTimeout)
 		defer cancel()
 		kvs, _, err := registry.List(ctx, st, root.Brokers(), 0)
 		if err != nil {

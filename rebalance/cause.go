@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -36,7 +36,7 @@ func Cause(before, after Snapshot) string {
 
 func membersCause(before, after []MemberInfo) []string {
 	left, joined, other := memberChanges(before, after)
-	return slices.Concat(sentence("", left, cause.Gone, "are gone"), sentence("", joined, cause.Joined),
+	return slices.Concat(sentence("", left, history.Gone, "are gone"), sentence("", joined, history.Joined),
 		sentence("", other, "changed its subscription", "changed their subscriptions"))
 }
 
@@ -178,7 +178,7 @@ func sentence(kind string, names []string, verb string, verbs ...string) []strin
 	return []string{text + " " + verb}
 }
 
-func name(n string) string { return cause.Short(n) }
+func name(n string) string { return history.Short(n) }
 
 // bounded joins what fits into one reason, and says how much did not.
 func bounded(list []string) string {

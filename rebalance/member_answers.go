@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -159,7 +159,7 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 		pt.state, pt.token = idle, 0
 		// After a release, the claim keeps the reason for which it became due.
 		if i := strings.LastIndexByte(pt.holder, '-'); i > 0 && !m.isMember(pt.holder) {
-			pt.why = name(pt.holder[:i]) + " " + cause.Gone
+			pt.why = name(pt.holder[:i]) + " " + history.Gone
 		}
 	case pt.state == waiting:
 		pt.token, pt.holder = e.Token, e.Owner

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -123,7 +123,7 @@ func (m *Member) divide(now time.Duration) []Action {
 		return m.refuse(err.Error())
 	}
 	out := m.refuse("")
-	reason, kind := cause.Joined, CauseJoined
+	reason, kind := history.Joined, CauseJoined
 	if m.shared != nil {
 		reason, kind = Cause(*m.shared, *s), KindOfCause(*m.shared, *s)
 	}
@@ -173,7 +173,7 @@ func (m *Member) leave() {
 	m.storm.divideAt, m.expecting, m.frozen = 0, false, false
 	// A stop does not sit out the pause after what failed before it.
 	m.retryAt, m.retrying = 0, minRetryPause
-	m.setShare(nil, cause.Leaving)
+	m.setShare(nil, history.Leaving)
 	for p := range m.parts {
 		m.touch(p)
 	}

@@ -100,7 +100,7 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 }
 
 // The metadata of a ZooKeeper node counts only if it was written at or after the creation of
-// the node's key. Package zkkeys, which imports this one, describes these paths.
+// the node's key. Package keys, which imports this one, describes these paths.
 const zooKeeperStats, zooKeeperNodes = "/zookeeper/stats/", "/zookeeper/nodes/"
 
 // staleStats returns the metadata keys among the sorted kvs that describe an earlier node. A

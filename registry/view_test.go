@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // viewWorld is a store as a list of states, one for each revision, and watches

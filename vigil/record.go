@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -56,7 +56,7 @@ func (s *Server) recordGroup(group registry.GroupPaths, members []string, notice
 		for _, id := range part {
 			// If the id is in use again, the entry would seem to be about its new holder.
 			t.Then = append(t.Then, registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(group.ID(id))},
-				Then: []registry.Op{cause.Departure(group, id, cause.DiedWatched, noticed)}}))
+				Then: []registry.Op{history.Departure(group, id, history.DiedWatched, noticed)}}))
 		}
 		if _, err := s.o.Store.Txn(ctx, t); err != nil {
 			return err

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -34,7 +34,7 @@ func TestRecordOfADeath(t *testing.T) {
 				must(t, err)
 			}
 			for i := range c.entries {
-				put(cause.Departure(group, "x", cause.Left, time.UnixMilli(int64(i))))
+				put(history.Departure(group, "x", history.Left, time.UnixMilli(int64(i))))
 			}
 			if c.returned {
 				put(registry.Put(key("a:1"), nil, 0))
@@ -44,7 +44,7 @@ func TestRecordOfADeath(t *testing.T) {
 			list, _, err := registry.ReadHistory(t.Context(), st, group)
 			must(t, err)
 			found := slices.ContainsFunc(list, func(e registry.HistoryEntry) bool {
-				return e.Member == "a:1" && e.Time == "5000" && e.Departure == cause.DiedWatched
+				return e.Member == "a:1" && e.Time == "5000" && e.Departure == history.DiedWatched
 			})
 			if len(list) != c.want || found != (c.entries > 0 && !c.returned) {
 				t.Errorf("%d entries, want %d; the death is among them: %t", len(list), c.want, found)
@@ -101,7 +101,7 @@ func (s *lateStore) Range(ctx context.Context, r registry.RangeRequest) (registr
 
 func TestDeathIsRecordedDespiteLostReplies(t *testing.T) {
 	f, group := newFixture(t), registry.Root("").Group("g")
-	_, err := f.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{cause.Departure(group, "x", cause.Left, time.UnixMilli(1))}})
+	_, err := f.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{history.Departure(group, "x", history.Left, time.UnixMilli(1))}})
 	must(t, err)
 	f.serve(func(o *ServerOptions) { o.Store = &lateStore{Store: f.st} })
 	c := f.child(t, "one")
@@ -111,7 +111,7 @@ func TestDeathIsRecordedDespiteLostReplies(t *testing.T) {
 	defer cancel()
 	for r := range f.st.Watch(ctx, group.History(), 1) {
 		for _, e := range r.Events {
-			if rec, _ := registry.ParseHistory(e.KV); rec.Departure == cause.DiedWatched {
+			if rec, _ := registry.ParseHistory(e.KV); rec.Departure == history.DiedWatched {
 				return
 			}
 		}

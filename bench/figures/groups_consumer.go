@@ -185,7 +185,7 @@ func (b *bench) measureAssignors(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	out, err := b.capture(ctx, 5*time.Minute, "assignors", "go", "test", "-C", root, "./internal/assignor",
+	out, err := b.capture(ctx, 5*time.Minute, "assignors", "go", "test", "-C", root, "./internal/kafka/assignor",
 		"-run", "^$", "-bench", "^BenchmarkChange$", "-benchtime", "50x", "-count", strconv.Itoa(b.runs))
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ const probeLimit = 4 * time.Minute
 
 // measureLeaves has members of a large group leave and come back, one after the other.
 func (b *bench) measureLeaves(ctx context.Context) error {
-	probe, err := b.goBuild(ctx, ".", "./rebalance/internal/probe")
+	probe, err := b.goBuild(ctx, ".", "./internal/testkit/probe")
 	if err != nil {
 		return err
 	}

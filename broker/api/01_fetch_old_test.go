@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/internal/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // offsetsIn returns the offsets of the whole messages in a set, and how many bytes follow them.

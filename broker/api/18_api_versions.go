@@ -8,8 +8,8 @@ import (
 
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/broker/wire"
-	"github.com/muster-io/muster/internal/contain"
-	"github.com/muster-io/muster/internal/observed"
+	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/monitor/contain"
 )
 
 // ApiVersions (key 18): the version table of the server, as it was registered.
@@ -50,9 +50,9 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 		k.ApiKey, k.MinVersion, k.MaxVersion = v.Key, v.Min, v.Max
 		resp.ApiKeys = append(resp.ApiKeys, k)
 	}
-	if group, asked := observed.Asked(&req.UnknownTags); asked && h.opts.Observer != nil {
+	if group, asked := watch.Asked(&req.UnknownTags); asked && h.opts.Observer != nil {
 		return func(ctx context.Context) (_ kmsg.Response, err error) {
-			h.opts.Guard.Do(contain.Observer, func() { err = observed.Tell(ctx, h.opts.Observer, group, &resp.UnknownTags) })
+			h.opts.Guard.Do(contain.Observer, func() { err = watch.Tell(ctx, h.opts.Observer, group, &resp.UnknownTags) })
 			return resp, err
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/usage"
-	"github.com/muster-io/muster/internal/contain"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 

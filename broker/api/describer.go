@@ -6,11 +6,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
-	"github.com/muster-io/muster/internal/coordclient"
+	"github.com/muster-io/muster/internal/kafka/client"
 )
 
 // groupDescriber is optionally implemented by Groups whose groups can have members. With
-// ownView, the methods omit the members in the registry; see coordclient.TagDetails.
+// ownView, the methods omit the members in the registry; see client.TagDetails.
 type groupDescriber interface {
 	// DescribeGroups returns an entry or an error for each name. A group that does not
 	// exist has no State.
@@ -62,5 +62,5 @@ func (h *handlers) noteTool(ctx context.Context, remote string) {
 // registry themselves.
 func (h *handlers) wantsOwnView(r *wire.Request, tags *kmsg.Tags) bool {
 	_, tool := h.tools.Load(r.Remote)
-	return tool || r.ClientID == offsetsTool || coordclient.AskedDetails(tags)
+	return tool || r.ClientID == offsetsTool || client.AskedDetails(tags)
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/wire"
-	"github.com/muster-io/muster/internal/anyreq"
-	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/testkit/anyreq"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 // failingMembers fails a number of requests of members.

@@ -19,8 +19,8 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
-	"github.com/muster-io/muster/internal/anyreq"
-	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/testkit/anyreq"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 // failingDaemon has partition 0 of the topic t, and fails at everything with err.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 func leadMemLog(t *testing.T, opts Options[*toy]) (*Runtime[*toy], *memLog) {

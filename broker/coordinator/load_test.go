@@ -19,9 +19,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/internal/recordbatch"
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 // loadLog leads a log in a bubble, and returns what came of it.

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"math/bits"
 
-	"github.com/muster-io/muster/broker/internal/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // decompress and compress are for what is in wrappers.

@@ -1,7 +1,7 @@
 package messageset
 
 import (
-	"github.com/muster-io/muster/broker/internal/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // reader gives the records of a batch as messages, one after the other.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/internal/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // ToBatches returns the record batches of a message set, as a producer sent it. Messages

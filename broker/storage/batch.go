@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/internal/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 const headerSize = recordbatch.HeaderSize

@@ -1,7 +1,7 @@
 package storage
 
 import (
-	"github.com/muster-io/muster/broker/internal/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // Codecs of records, as in the attributes of a batch.

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-io/muster/broker/internal/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // CompactOptions say how a log is compacted.

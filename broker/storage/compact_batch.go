@@ -3,7 +3,7 @@ package storage
 import (
 	"math"
 
-	"github.com/muster-io/muster/broker/internal/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // sieve decides which records of a batch stay.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/race"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // lyingFS is a file system that leaves out one of the operations that make things

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // countedFS counts the segment files that are open.

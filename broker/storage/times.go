@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/muster-io/muster/broker/internal/recordbatch"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // TimedOffset is a record's offset with its timestamp and the leader epoch of its batch.

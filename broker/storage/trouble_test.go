@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/race"
+	"github.com/muster-io/muster/internal/testkit/race"
 )
 
 // After a sync that failed the system may show what is not on the disk. Nobody who opens

@@ -16,8 +16,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 // patience is how long a test waits for what should happen at once.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/muster-io/muster/internal/demo"
+	"github.com/muster-io/muster/cmd/muster/internal/demo"
 )
 
 // completionScripts ask the binary for candidates, so they stay right after an upgrade.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/muster-io/muster/internal/demo"
+	"github.com/muster-io/muster/cmd/muster/internal/demo"
 	"github.com/muster-io/muster/internal/pause"
 )
 

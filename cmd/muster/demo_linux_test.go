@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/demo"
+	"github.com/muster-io/muster/cmd/muster/internal/demo"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // demoRun is a muster demo in a process of its own.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/observed"
+	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
@@ -36,7 +36,7 @@ func (cl *client) withObserved(ctx context.Context, group string, look func() er
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var asking sync.WaitGroup
-	asking.Go(func() { known = observed.Ask(ctx, cl.store, cl.root, group) })
+	asking.Go(func() { known = watch.Ask(ctx, cl.store, cl.root, group) })
 	if err = look(); err != nil {
 		cancel()
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -68,7 +68,7 @@ var pageScenes = []scene{
 		if _, err := p.st.Txn(p.t.Context(), txn); err != nil {
 			p.t.Fatal(err)
 		}
-		death := cause.Departure(p.paths, nodeC, cause.DiedWatched, p.at(200).Add(-14*time.Millisecond))
+		death := history.Departure(p.paths, nodeC, history.DiedWatched, p.at(200).Add(-14*time.Millisecond))
 		plant(p.t, p.st, death.Key, string(death.Value), 0)
 		p.claimed(nodeB, "orders", p.at(200), nodeC+" is gone", 4, 5)
 		p.released(nodeB, "orders", p.at(200), nodeC+" is gone", 2)

@@ -13,8 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/contain"
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/rebalance/membership"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/race"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // cappedMiB is the memory limit of a daemon in a container of 512 MiB.

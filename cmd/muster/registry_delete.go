@@ -8,8 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/internal/zkkeys"
 )
 
 func registryDeleteCommand() *cli.Command {
@@ -39,9 +39,9 @@ func registryDelete(c *cli.Context) error {
 		return err
 	}
 	return withLimit(c, longLimit, func(ctx context.Context, cl *client) error {
-		nodes, err := zkkeys.ListForeign(ctx, cl.store, cl.root, cl.root.Key(at))
+		nodes, err := keys.ListForeign(ctx, cl.store, cl.root, cl.root.Key(at))
 		switch {
-		case errors.Is(err, zkkeys.ErrOwnKeys):
+		case errors.Is(err, keys.ErrOwnKeys):
 			return fmt.Errorf("delete %s: %w: use muster groups delete, muster offsets delete or muster topics delete", at, err)
 		case err != nil:
 			return err
@@ -50,7 +50,7 @@ func registryDelete(c *cli.Context) error {
 		}
 		result := deletedNodes{Path: at, Nodes: len(nodes), Executed: c.Bool("execute")}
 		if result.Executed {
-			if result.Deleted, err = zkkeys.DeleteForeign(ctx, cl.store, nodes); err != nil {
+			if result.Deleted, err = keys.DeleteForeign(ctx, cl.store, nodes); err != nil {
 				return fmt.Errorf("delete %s, after %s: %w; run the command again", at, count(result.Deleted, "node"), err)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/muster-io/muster/internal/zktest"
+	"github.com/muster-io/muster/internal/testkit/zktest"
 )
 
 // TestReleasedGroups opens the data directories that the binary of commit f773cf7 left after

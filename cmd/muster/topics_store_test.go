@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/internal/coordkeys"
+	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )

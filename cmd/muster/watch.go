@@ -22,7 +22,7 @@ func watchCommand() *cli.Command {
 			&cli.BoolFlag{Name: "all", Usage: "also committed offsets, counts, keys below /zookeeper, and states that come and go with their topic"},
 			&cli.IntFlag{Name: "count", Usage: "end after that many lines"},
 		),
-		Action: untilStopped(watch),
+		Action: untilStopped(watchEvents),
 	}
 }
 
@@ -32,7 +32,7 @@ type told struct {
 	inspect.Line
 }
 
-func watch(c *cli.Context) error {
+func watchEvents(c *cli.Context) error {
 	at, err := path(c)
 	if err != nil {
 		return err

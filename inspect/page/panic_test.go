@@ -6,8 +6,8 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/muster-io/muster/internal/bubble"
-	"github.com/muster-io/muster/internal/contain"
+	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/coordclient"
+	"github.com/muster-io/muster/internal/kafka/client"
 )
 
 // States of a classic group with members.
@@ -105,13 +105,13 @@ func (c *Client) describeOnce(ctx context.Context, groups []string, found map[st
 	for group, err := range errs {
 		found[group] = Classic{Err: err}
 	}
-	askEach(ctx, c, work, func(b *coordclient.Broker, groups []string) (*kmsg.DescribeGroupsResponse, error) {
+	askEach(ctx, c, work, func(b *client.Broker, groups []string) (*kmsg.DescribeGroupsResponse, error) {
 		req := &kmsg.DescribeGroupsRequest{Groups: groups}
-		coordclient.AskDetails(&req.UnknownTags)
+		client.AskDetails(&req.UnknownTags)
 		return req.RequestWith(ctx, b)
 	}, func(groups []string, res *kmsg.DescribeGroupsResponse, err error) {
 		for _, group := range groups {
-			found[group] = Classic{Err: cmp.Or(err, coordclient.ErrNoAnswer)}
+			found[group] = Classic{Err: cmp.Or(err, client.ErrNoAnswer)}
 		}
 		if err != nil {
 			return
@@ -131,7 +131,7 @@ func classicOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 		return Classic{Err: kerr.ErrorForCode(g.ErrorCode)}
 	}
 	c := Classic{State: g.State, ProtocolType: g.ProtocolType, Assignor: g.Protocol}
-	if d, ok := coordclient.ReadDetails(&g.UnknownTags); ok {
+	if d, ok := client.ReadDetails(&g.UnknownTags); ok {
 		c.Generation, c.Leader, c.Since, c.Joining = new(d.Generation), d.Leader, d.Since, d.Joining
 		c.Reason, c.Awaited, c.Deadline = d.Reason, d.Awaited, d.Deadline
 		c.Consumer, c.AssignmentEpoch, c.Problem = d.Consumer, d.AssignmentEpoch, d.Problem
@@ -147,7 +147,7 @@ func classicOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 		if c.ProtocolType == ConsumerProtocol && len(in.MemberAssignment) > 0 {
 			m.Assigned, m.BadAssignment = readAssignment(in.MemberAssignment)
 		}
-		if d, ok := coordclient.ReadMemberDetails(&in.UnknownTags); ok {
+		if d, ok := client.ReadMemberDetails(&in.UnknownTags); ok {
 			m.Joined, m.Epoch, m.UsesClassic, m.Rack, m.Regex = d.Joined, d.Epoch, d.Classic, d.Rack, d.Regex
 			m.Target, m.Revoking, m.Since, m.Deadline = sortedPartitions(d.Target), sortedPartitions(d.Revoking), d.Since, d.Deadline
 		}

@@ -21,9 +21,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/contain"
-	"github.com/muster-io/muster/internal/coordclient"
-	"github.com/muster-io/muster/internal/millis"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/millis"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -64,7 +64,7 @@ func (e *PartialError) Unwrap() error { return e.Err }
 // what the others know. A write waits up to 15 s for the broker to return. Both wait up to a
 // minute, or half of the context's time, for a coordinator that is loading or moving. A Client
 // is safe for concurrent use.
-type Client struct{ cluster *coordclient.Cluster }
+type Client struct{ cluster *client.Cluster }
 
 // Open returns a client of the brokers that seeds, host:port each, lead to. It connects
 // when it is first asked.
@@ -76,7 +76,7 @@ func OpenKafka(seeds ...string) (*Client, error) { return open(seeds, true) }
 
 func open(seeds []string, legacy bool) (*Client, error) {
 	// Daemons serve this client id from the topic alone.
-	cluster, err := coordclient.NewCluster(seeds, "muster-offsets", legacy)
+	cluster, err := client.NewCluster(seeds, "muster-offsets", legacy)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (c *Client) Close() { c.cluster.Close() }
 
 // askEach calls ask for each broker in work concurrently, and collect with one result at
 // a time.
-func askEach[W, R any](ctx context.Context, c *Client, work map[coordclient.Node]W, ask func(*coordclient.Broker, W) (R, error), collect func(W, R, error)) {
+func askEach[W, R any](ctx context.Context, c *Client, work map[client.Node]W, ask func(*client.Broker, W) (R, error), collect func(W, R, error)) {
 	var wg contain.Group // the daemon's observer asks too
 	var mu sync.Mutex
 	for node, w := range work {
@@ -116,11 +116,11 @@ func askEach[W, R any](ctx context.Context, c *Client, work map[coordclient.Node
 // retryGroups calls ask with batches of the groups, and again with those whose coordinator is moving.
 func retryGroups(ctx context.Context, groups []string, batch int, ask func([]string), errOf func(group string) error) {
 	pending := slices.Compact(slices.Sorted(slices.Values(groups)))
-	_ = coordclient.Retry(ctx, coordclient.Moving, func() error { // each group keeps its own error
+	_ = client.Retry(ctx, client.Moving, func() error { // each group keeps its own error
 		for part := range slices.Chunk(pending, batch) {
 			ask(part)
 		}
-		pending = slices.DeleteFunc(pending, func(group string) bool { return !coordclient.Moving(errOf(group)) })
+		pending = slices.DeleteFunc(pending, func(group string) bool { return !client.Moving(errOf(group)) })
 		if len(pending) == 0 {
 			return nil
 		}
@@ -137,7 +137,7 @@ func (c *Client) Fetch(ctx context.Context, groups ...string) (map[string]map[Pa
 	found, failed := map[string]map[Partition]Offset{}, map[string]error{}
 	retryGroups(ctx, groups, fetchBatch, func(part []string) { c.fetchOnce(ctx, part, found, failed) }, func(group string) error { return failed[group] })
 	if len(failed) > 0 {
-		return found, &PartialError{slices.Sorted(maps.Keys(failed)), coordclient.JoinErrors(slices.Collect(maps.Values(failed))...)}
+		return found, &PartialError{slices.Sorted(maps.Keys(failed)), client.JoinErrors(slices.Collect(maps.Values(failed))...)}
 	}
 	return found, nil
 }
@@ -146,11 +146,11 @@ func (c *Client) Fetch(ctx context.Context, groups ...string) (map[string]map[Pa
 func (c *Client) fetchOnce(ctx context.Context, groups []string, found map[string]map[Partition]Offset, failed map[string]error) {
 	work, errs := c.cluster.Coordinators(ctx, groups...)
 	maps.Copy(failed, errs)
-	askEach(ctx, c, work, func(b *coordclient.Broker, groups []string) (map[string][]coordclient.FetchedTopic, error) {
+	askEach(ctx, c, work, func(b *client.Broker, groups []string) (map[string][]client.FetchedTopic, error) {
 		var tags kmsg.Tags
 		offsets.AskTimes(&tags)
-		return coordclient.FetchAll(ctx, b, groups, tags)
-	}, func(groups []string, res map[string][]coordclient.FetchedTopic, err error) {
+		return client.FetchAll(ctx, b, groups, tags)
+	}, func(groups []string, res map[string][]client.FetchedTopic, err error) {
 		for _, group := range groups {
 			delete(failed, group)
 			if err != nil {
@@ -162,7 +162,7 @@ func (c *Client) fetchOnce(ctx context.Context, groups []string, found map[strin
 	})
 }
 
-func offsetsOf(topics []coordclient.FetchedTopic) map[Partition]Offset {
+func offsetsOf(topics []client.FetchedTopic) map[Partition]Offset {
 	list := map[Partition]Offset{}
 	for _, t := range topics {
 		times := offsets.Times(&t.Tags, len(t.Partitions))
@@ -192,13 +192,13 @@ func (c *Client) Commit(ctx context.Context, group string, list map[Partition]Of
 // be this one, from an attempt whose answer was lost. Only our daemons compare.
 func (c *Client) Replace(ctx context.Context, group string, list map[Partition]Offset, seen map[Partition]int64) (changed []Partition, err error) {
 	var failed []error
-	for part := range slices.Chunk(slices.SortedFunc(maps.Keys(list), ComparePartitions), coordclient.CommitBatch) {
-		req := coordclient.CommitRequest{Group: group}
+	for part := range slices.Chunk(slices.SortedFunc(maps.Keys(list), ComparePartitions), client.CommitBatch) {
+		req := client.CommitRequest{Group: group}
 		if seen != nil { // or a daemon would write to the registry even what the topic refuses
 			req.Tags.Set(offsets.TagEcho, nil)
 		}
 		for _, p := range part {
-			o := coordclient.NewOffset(p.Topic, p.Number, list[p].Offset)
+			o := client.NewOffset(p.Topic, p.Number, list[p].Offset)
 			o.Metadata = list[p].Metadata
 			if expected, ok := seen[p]; ok {
 				offsets.SetExpected(&o.Tags, expected)
@@ -206,8 +206,8 @@ func (c *Client) Replace(ctx context.Context, group string, list map[Partition]O
 			req.Offsets = append(req.Offsets, o)
 		}
 		var errs []error
-		err := c.cluster.WithCoordinator(ctx, group, coordclient.Transient, func(b *coordclient.Broker) (err error) {
-			errs, err = coordclient.Commit(ctx, b, req)
+		err := c.cluster.WithCoordinator(ctx, group, client.Transient, func(b *client.Broker) (err error) {
+			errs, err = client.Commit(ctx, b, req)
 			if i := slices.IndexFunc(errs, kerr.IsRetriable); i >= 0 {
 				err = errs[i]
 			}
@@ -254,7 +254,7 @@ func (c *Client) DeleteOffsets(ctx context.Context, group string, list []Partiti
 		return nil
 	}
 	var res *kmsg.OffsetDeleteResponse
-	err := c.cluster.WithCoordinator(ctx, group, coordclient.Transient, func(b *coordclient.Broker) (err error) {
+	err := c.cluster.WithCoordinator(ctx, group, client.Transient, func(b *client.Broker) (err error) {
 		if res, err = req.RequestWith(ctx, b); err != nil {
 			return err
 		}
@@ -279,10 +279,10 @@ func (c *Client) DeleteOffsets(ctx context.Context, group string, list []Partiti
 // DeleteGroup removes a group with all its offsets. One that its coordinator does not
 // know is ErrNotFound, one with members ErrInUse.
 func (c *Client) DeleteGroup(ctx context.Context, group string) error {
-	err := c.cluster.WithCoordinator(ctx, group, coordclient.Transient, func(b *coordclient.Broker) error {
+	err := c.cluster.WithCoordinator(ctx, group, client.Transient, func(b *client.Broker) error {
 		res, err := (&kmsg.DeleteGroupsRequest{Groups: []string{group}}).RequestWith(ctx, b)
 		if err != nil || len(res.Groups) != 1 {
-			return cmp.Or(err, coordclient.ErrNoAnswer)
+			return cmp.Or(err, client.ErrNoAnswer)
 		}
 		return kerr.ErrorForCode(res.Groups[0].ErrorCode)
 	})

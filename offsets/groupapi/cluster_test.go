@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/muster-io/muster/internal/coordclient"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
 
@@ -201,7 +201,7 @@ func TestReadsFindTheSuccessorOfAKilledCoordinator(t *testing.T) {
 		t.Error(err)
 	}
 	k.takeover.Store(1)
-	if err := describer.DescribeClassic(t.Context(), "far")["far"].Err; errors.Is(err, coordclient.ErrUnreachable) {
+	if err := describer.DescribeClassic(t.Context(), "far")["far"].Err; errors.Is(err, client.ErrUnreachable) {
 		t.Error(err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/coordclient"
+	"github.com/muster-io/muster/internal/kafka/client"
 )
 
 // Group is a group that a coordinator has.
@@ -33,7 +33,7 @@ const (
 // coordinator fails, it returns the groups of the others with an error that names it.
 // For a Kafka before 0.10.1 the error is errors.ErrUnsupported.
 func (c *Client) Groups(ctx context.Context) (list []Group, err error) {
-	err = coordclient.Retry(ctx, coordclient.Moving, func() (err error) {
+	err = client.Retry(ctx, client.Moving, func() (err error) {
 		list, err = c.listOnce(ctx)
 		return err
 	})
@@ -44,35 +44,35 @@ func (c *Client) Groups(ctx context.Context) (list []Group, err error) {
 }
 
 func (c *Client) listOnce(ctx context.Context) ([]Group, error) {
-	m, err := c.cluster.Metadata(ctx, coordclient.OffsetsTopic)
+	m, err := c.cluster.Metadata(ctx, client.OffsetsTopic)
 	if err != nil {
 		return nil, err
 	}
 	// Only leaders of the offsets topic have groups. If we may not see it, any broker can.
-	partitions := m.Topics[coordclient.OffsetsTopic].Partitions
-	work := map[coordclient.Node]bool{}
+	partitions := m.Topics[client.OffsetsTopic].Partitions
+	work := map[client.Node]bool{}
 	for id, node := range m.Nodes {
 		if len(partitions) == 0 || slices.ContainsFunc(partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader == id }) {
 			work[node] = true
 		}
 	}
 	found, errs := map[string]Group{}, []error{m.MissingCoordinators()}
-	askEach(ctx, c, work, func(b *coordclient.Broker, _ bool) (map[string]Group, error) {
+	askEach(ctx, c, work, func(b *client.Broker, _ bool) (map[string]Group, error) {
 		return groupsOf(ctx, b)
 	}, func(_ bool, groups map[string]Group, err error) {
 		maps.Copy(found, groups)
 		errs = append(errs, err)
 	})
-	return slices.SortedFunc(maps.Values(found), func(a, b Group) int { return cmp.Compare(a.Name, b.Name) }), coordclient.JoinErrors(errs...)
+	return slices.SortedFunc(maps.Values(found), func(a, b Group) int { return cmp.Compare(a.Name, b.Name) }), client.JoinErrors(errs...)
 }
 
-func groupsOf(ctx context.Context, b *coordclient.Broker) (map[string]Group, error) {
+func groupsOf(ctx context.Context, b *client.Broker) (map[string]Group, error) {
 	var incomplete error
 	if !b.Supports(kmsg.ListOffsets, 1) { // which came with the same release
 		incomplete = fmt.Errorf("%w: Kafka before 0.10.1 cannot list the groups that have offsets", errors.ErrUnsupported)
 	}
 	req := kmsg.NewPtrListGroupsRequest()
-	coordclient.AskDetails(&req.UnknownTags)
+	client.AskDetails(&req.UnknownTags)
 	res, err := req.RequestWith(ctx, b)
 	if err != nil {
 		return nil, cmp.Or(incomplete, err)
@@ -87,7 +87,7 @@ func groupsOf(ctx context.Context, b *coordclient.Broker) (map[string]Group, err
 // Describe describes one group. A group that its coordinator does not know has the
 // state "Dead". For Kafka 0.8.2 the error is errors.ErrUnsupported.
 func (c *Client) Describe(ctx context.Context, group string) (g Group, err error) {
-	err = c.cluster.WithCoordinator(ctx, group, coordclient.Moving, func(b *coordclient.Broker) error {
+	err = c.cluster.WithCoordinator(ctx, group, client.Moving, func(b *client.Broker) error {
 		g, err = describeClassic(ctx, b, group)
 		if err == nil && g.State == StateDead && b.Supports(kmsg.ConsumerGroupDescribe, 0) && b.Supports(kmsg.ConsumerGroupHeartbeat, 0) {
 			g, err = describeNewer(ctx, b, group)
@@ -100,12 +100,12 @@ func (c *Client) Describe(ctx context.Context, group string) (g Group, err error
 	return g, nil
 }
 
-func describeClassic(ctx context.Context, b *coordclient.Broker, group string) (Group, error) {
+func describeClassic(ctx context.Context, b *client.Broker, group string) (Group, error) {
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{group}}
-	coordclient.AskDetails(&req.UnknownTags)
+	client.AskDetails(&req.UnknownTags)
 	res, err := req.RequestWith(ctx, b)
 	if err != nil || len(res.Groups) != 1 {
-		return Group{}, cmp.Or(err, coordclient.ErrNoAnswer)
+		return Group{}, cmp.Or(err, client.ErrNoAnswer)
 	}
 	d := res.Groups[0]
 	if d.ErrorCode == kerr.GroupIDNotFound.Code {
@@ -116,10 +116,10 @@ func describeClassic(ctx context.Context, b *coordclient.Broker, group string) (
 
 // describeNewer finds the groups that DescribeGroups does not know: consumer groups of
 // KIP-848 and, without their members, share and streams groups.
-func describeNewer(ctx context.Context, b *coordclient.Broker, group string) (Group, error) {
+func describeNewer(ctx context.Context, b *client.Broker, group string) (Group, error) {
 	res, err := (&kmsg.ConsumerGroupDescribeRequest{Groups: []string{group}}).RequestWith(ctx, b)
 	if err != nil || len(res.Groups) != 1 {
-		return Group{}, cmp.Or(err, coordclient.ErrNoAnswer)
+		return Group{}, cmp.Or(err, client.ErrNoAnswer)
 	}
 	if d := res.Groups[0]; d.ErrorCode != kerr.GroupIDNotFound.Code && d.ErrorCode != kerr.UnsupportedVersion.Code {
 		return Group{Name: group, State: d.State, Members: len(d.Members)}, kerr.ErrorForCode(d.ErrorCode)

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/coordclient"
+	"github.com/muster-io/muster/internal/kafka/client"
 )
 
 // Times that Logs can be asked for, beside milliseconds since 1970.
@@ -51,13 +51,13 @@ func (c *Client) ListOffsets(ctx context.Context, partitions []Partition, timest
 		return found, nil
 	}
 	pending, start := slices.Clone(partitions), time.Now()
-	coordclient.Repeat(ctx, openingLimit, func() bool {
+	client.Repeat(ctx, openingLimit, func() bool {
 		late := time.Since(start) > unknownTopicLimit
-		askEach(ctx, c, c.leaders(ctx, pending, failed), func(b *coordclient.Broker, list []Partition) (*kmsg.ListOffsetsResponse, error) {
+		askEach(ctx, c, c.leaders(ctx, pending, failed), func(b *client.Broker, list []Partition) (*kmsg.ListOffsetsResponse, error) {
 			return listOffsetsRequest(list, timestamp).RequestWith(ctx, b)
 		}, func(list []Partition, res *kmsg.ListOffsetsResponse, err error) {
 			for _, p := range list {
-				failed[p] = cmp.Or(err, coordclient.ErrNoAnswer)
+				failed[p] = cmp.Or(err, client.ErrNoAnswer)
 			}
 			if err == nil {
 				readListOffsets(res, found, failed)
@@ -69,17 +69,17 @@ func (c *Client) ListOffsets(ctx context.Context, partitions []Partition, timest
 		return len(pending) > 0
 	})
 	maps.DeleteFunc(failed, func(_ Partition, err error) bool { return err == nil })
-	return found, coordclient.JoinErrors(slices.Collect(maps.Values(failed))...)
+	return found, client.JoinErrors(slices.Collect(maps.Values(failed))...)
 }
 
 // leaders sorts partitions by their leader, and adds those without one to failed.
-func (c *Client) leaders(ctx context.Context, partitions []Partition, failed map[Partition]error) map[coordclient.Node][]Partition {
+func (c *Client) leaders(ctx context.Context, partitions []Partition, failed map[Partition]error) map[client.Node][]Partition {
 	topics := byTopic(partitions)
 	m, err := c.cluster.Metadata(ctx, slices.Collect(maps.Keys(topics))...)
 	for _, p := range partitions {
 		failed[p] = cmp.Or(err, kerr.ErrorForCode(m.Topics[p.Topic].ErrorCode), error(kerr.UnknownTopicOrPartition))
 	}
-	work := map[coordclient.Node][]Partition{}
+	work := map[client.Node][]Partition{}
 	for name, t := range m.Topics {
 		for _, info := range t.Partitions {
 			if _, asked := slices.BinarySearch(topics[name], info.Partition); !asked {

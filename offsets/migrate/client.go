@@ -9,17 +9,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/coordclient"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 )
 
 // Coordinator is a Topic that asks the daemons.
-type Coordinator struct{ cluster *coordclient.Cluster }
+type Coordinator struct{ cluster *client.Cluster }
 
 // NewCoordinator returns a Topic of the brokers that seeds, host:port each, lead to. It
 // connects when it is first asked.
 func NewCoordinator(seeds ...string) (*Coordinator, error) {
-	cluster, err := coordclient.NewCluster(seeds, "muster-migrate", false)
+	cluster, err := client.NewCluster(seeds, "muster-migrate", false)
 	if err != nil {
 		return nil, err
 	}
@@ -31,20 +31,20 @@ func (c *Coordinator) Close() { c.cluster.Close() }
 
 // Fetch implements Topic.
 func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error) {
-	return c.fetch(ctx, group, coordclient.Transient)
+	return c.fetch(ctx, group, client.Transient)
 }
 
 // impatient is a Coordinator whose Fetch does not wait for a broker to return.
 type impatient struct{ *Coordinator }
 
 func (c impatient) Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error) {
-	return c.fetch(ctx, group, coordclient.Moving)
+	return c.fetch(ctx, group, client.Moving)
 }
 
 func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error) bool) (map[TopicPartition]int64, error) {
-	var res map[string][]coordclient.FetchedTopic
-	err := c.cluster.WithCoordinator(ctx, group, retry, func(b *coordclient.Broker) (err error) {
-		res, err = coordclient.FetchAll(ctx, b, []string{group}, kmsg.Tags{})
+	var res map[string][]client.FetchedTopic
+	err := c.cluster.WithCoordinator(ctx, group, retry, func(b *client.Broker) (err error) {
+		res, err = client.FetchAll(ctx, b, []string{group}, kmsg.Tags{})
 		return err
 	})
 	if err != nil {
@@ -64,9 +64,9 @@ func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error)
 // Commit implements Topic.
 func (c *Coordinator) Commit(ctx context.Context, group string, writes []Write) ([]error, error) {
 	var all []error
-	for part := range slices.Chunk(writes, coordclient.CommitBatch) {
+	for part := range slices.Chunk(writes, client.CommitBatch) {
 		var errs []error
-		err := c.cluster.WithCoordinator(ctx, group, coordclient.Transient, func(b *coordclient.Broker) (err error) {
+		err := c.cluster.WithCoordinator(ctx, group, client.Transient, func(b *client.Broker) (err error) {
 			errs, err = commitOnce(ctx, b, group, part)
 			return err
 		})
@@ -80,15 +80,15 @@ func (c *Coordinator) Commit(ctx context.Context, group string, writes []Write) 
 
 // commitOnce fails as a whole if an error concerns the coordinator rather than a partition.
 // Repeating it is safe, because each write is a compare-and-swap.
-func commitOnce(ctx context.Context, b *coordclient.Broker, group string, writes []Write) ([]error, error) {
-	req := coordclient.CommitRequest{Group: group}
+func commitOnce(ctx context.Context, b *client.Broker, group string, writes []Write) ([]error, error) {
+	req := client.CommitRequest{Group: group}
 	req.Tags.Set(offsets.TagEcho, nil) // the registry already has these offsets
 	for _, w := range writes {
-		o := coordclient.NewOffset(w.Topic, w.Number, w.Offset)
+		o := client.NewOffset(w.Topic, w.Number, w.Offset)
 		offsets.SetExpected(&o.Tags, w.Previous.Offset)
 		req.Offsets = append(req.Offsets, o)
 	}
-	errs, err := coordclient.Commit(ctx, b, req)
+	errs, err := client.Commit(ctx, b, req)
 	for i, err := range errs {
 		if errors.Is(err, kerr.IllegalGeneration) {
 			errs[i] = ErrChanged

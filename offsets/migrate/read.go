@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -62,19 +62,19 @@ const offsetsTopic = "__consumer_offsets"
 // readMembers reads everything but the offsets, at one revision.
 func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 	paths := m.Root.Group(f.Group)
-	var keys []registry.KV
+	var listed []registry.KV
 	for _, prefix := range []string{paths.IDs(), paths.Storages(), paths.Resets(), paths.Migration(), paths.Protocol()} {
 		kvs, revision, err := registry.List(ctx, m.Store, prefix, f.Revision)
 		if err != nil {
 			return err
 		}
-		keys, f.Revision = append(keys, kvs...), revision
+		listed, f.Revision = append(listed, kvs...), revision
 	}
 	brokers, _, err := registry.List(ctx, m.Store, m.Root.Brokers(), f.Revision)
 	if err != nil {
 		return err
 	}
-	g := groupkeys.Parse(m.Root, f.Group, keys)
+	g := keys.Parse(m.Root, f.Group, listed)
 	f.Brokers, f.Members = len(brokers), membersOf(g)
 	if err := m.markZooKeeperMembers(ctx, f, g); err != nil {
 		return err
@@ -105,7 +105,7 @@ func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
 	if err != nil {
 		return err
 	}
-	g := groupkeys.Parse(m.Root, f.Group, kvs)
+	g := keys.Parse(m.Root, f.Group, kvs)
 	for _, p := range g.Problems {
 		if p.Misnamed {
 			m.warn(p.Err) // it names no partition, so there is nothing to copy
@@ -134,7 +134,7 @@ func (m *Migrator) get(ctx context.Context, key string, revision int64) (*regist
 }
 
 // membersOf includes consumers that have only a storage key: they are about to register.
-func membersOf(g *groupkeys.Group) []Member {
+func membersOf(g *keys.Group) []Member {
 	var list []Member
 	for id, k := range g.Storages {
 		list = append(list, Member{ID: id, Storage: k.Valid(), Problem: k.Err})

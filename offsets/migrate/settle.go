@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -137,7 +137,7 @@ func (m *Migrator) declareSettled(ctx context.Context, f Facts) error {
 			registry.ModifiedAt(paths.Migration(), f.RecordAt),
 			registry.UnmodifiedSince(paths.Resets(), f.Revision),
 		},
-		Then: []registry.Op{registry.Put(paths.Migration(), groupkeys.AutomaticMigration(m.now()), 0), {Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true}},
+		Then: []registry.Op{registry.Put(paths.Migration(), keys.AutomaticMigration(m.now()), 0), {Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true}},
 	})
 	if err == nil && !res.Succeeded {
 		err = errors.New("the group's keys changed meanwhile")

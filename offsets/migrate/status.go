@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/millis"
+	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )

@@ -5,17 +5,16 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/muster-io/muster/internal/groupkeys"
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
 // markZooKeeperMembers finds the members that have registered through ZooKeeper's protocol.
-func (m *Migrator) markZooKeeperMembers(ctx context.Context, f *Facts, g *groupkeys.Group) error {
+func (m *Migrator) markZooKeeperMembers(ctx context.Context, f *Facts, g *keys.Group) error {
 	for i, member := range f.Members {
 		if lease := g.Members[member.ID].Lease; lease != 0 && member.Storage == nil {
-			kv, err := m.get(ctx, zkkeys.Session(m.Root, lease), f.Revision)
+			kv, err := m.get(ctx, keys.Session(m.Root, lease), f.Revision)
 			if err != nil {
 				return err
 			}

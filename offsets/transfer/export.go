@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -75,12 +75,12 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 		g := e.newStanding(name)
 		g.topics = topics
 		if e.from.orEither().Registry {
-			keys, _, err := registry.List(ctx, e.Registry, g.paths.Prefix(), 0)
+			kvs, _, err := registry.List(ctx, e.Registry, g.paths.Prefix(), 0)
 			if err != nil {
 				return fmt.Errorf("read group %s: %w", name, err)
 			}
 			g.bad, bad = bad, nil
-			g.addKeys(groupkeys.Parse(e.Root, name, keys))
+			g.addKeys(keys.Parse(e.Root, name, kvs))
 		}
 		groups = append(groups, g)
 		if e.from.Topic || !g.uses().Registry || g.migration == nil && (len(g.registry) == 0 || g.memberStores() == Which{Topic: true}) {

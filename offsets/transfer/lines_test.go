@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets/transfer"
 )
 

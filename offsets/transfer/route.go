@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -23,10 +23,10 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 	if err != nil {
 		return nil, err
 	}
-	keys := map[string][]registry.KV{}
+	listed := map[string][]registry.KV{}
 	for _, kv := range kvs {
 		group := s.Root.Locate(kv.Key).Group
-		keys[group] = append(keys[group], kv)
+		listed[group] = append(listed[group], kv)
 	}
 	topic := &export{Stores: s}
 	found, _ := topic.fetch(ctx, names)
@@ -36,7 +36,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 	for _, name := range names {
 		g := s.newStanding(name)
 		g.addCommits(found[name])
-		g.addKeys(groupkeys.Parse(s.Root, name, keys[name]))
+		g.addKeys(keys.Parse(s.Root, name, listed[name]))
 		if note := g.route(byGroup[name]); note != "" && !g.classic { // Import refuses a classic group
 			notes = append(notes, note)
 		}

@@ -29,8 +29,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/classicgroup"
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -164,7 +164,7 @@ func (s Stores) loadRegistry(ctx context.Context, group string) (*standing, erro
 		return nil, err
 	}
 	g := s.newStanding(group)
-	keys, revision, err := registry.List(ctx, s.Registry, g.paths.Prefix(), 0)
+	kvs, revision, err := registry.List(ctx, s.Registry, g.paths.Prefix(), 0)
 	if err != nil {
 		return nil, fmt.Errorf("read group %s: %w", group, err)
 	}
@@ -172,8 +172,8 @@ func (s Stores) loadRegistry(ctx context.Context, group string) (*standing, erro
 	if g.topics, g.bad, err = readTopics(ctx, s, revision); err != nil {
 		return nil, err
 	}
-	g.addKeys(groupkeys.Parse(s.Root, group, keys))
-	g.consumer = g.classic && classicgroup.ReadTraces(s.Root, keys).WasConsumer()
+	g.addKeys(keys.Parse(s.Root, group, kvs))
+	g.consumer = g.classic && kafkagroup.ReadTraces(s.Root, kvs).WasConsumer()
 	return g, nil
 }
 
@@ -215,7 +215,7 @@ func readTopics(ctx context.Context, s Stores, revision int64) (map[string]regis
 	return topics, bad, nil
 }
 
-func (g *standing) addKeys(keys *groupkeys.Group) {
+func (g *standing) addKeys(keys *keys.Group) {
 	g.migration, g.movedAt = keys.Migration.Valid(), keys.Migration.ModRevision
 	g.classic = keys.Protocol.Key != ""
 	g.last, g.lastAt = keys.LastReset.Valid(), keys.LastReset.ModRevision

@@ -5,8 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/muster-io/muster/internal/groupkeys"
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -21,7 +20,7 @@ func (s Stores) ownedThroughZooKeeper(ctx context.Context, rows []*PlanRow) (lis
 			continue
 		}
 		if _, known := sessions[r.lease]; !known {
-			kv, _, err := registry.GetKey(ctx, s.Registry, zkkeys.Session(s.Root, r.lease))
+			kv, _, err := registry.GetKey(ctx, s.Registry, keys.Session(s.Root, r.lease))
 			if err != nil {
 				return nil, fmt.Errorf("read the session of owner %s: %w", *r.Owner, err)
 			}
@@ -61,7 +60,7 @@ func (e *execution) followOwners(ctx context.Context) error {
 		return fmt.Errorf("look for owners in group %s: %w", e.plan.Group, err)
 	}
 	owners := map[registry.Partition]registry.KV{}
-	for _, k := range groupkeys.Parse(e.Root, e.plan.Group, kvs).Owners {
+	for _, k := range keys.Parse(e.Root, e.plan.Group, kvs).Owners {
 		owners[k.Partition] = k.KV
 	}
 	var moved []*PlanRow

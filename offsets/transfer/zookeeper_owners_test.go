@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/bubble"
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
@@ -17,7 +17,7 @@ func TestResetOfAZooKeeperMember(t *testing.T) {
 	paths, p := root.Group("g"), partition(1, 0)
 	claim := func(w *world) {
 		lease := w.lease()
-		w.putUnder(zkkeys.Session(root, lease), "{}", lease)
+		w.putUnder(keys.Session(root, lease), "{}", lease)
 		if _, err := w.st.Txn(w.t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(paths.Owner(p))}}); err != nil {
 			w.t.Fatal(err)
 		}

@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 func appendRecord(b []byte, r kmsg.Record) []byte {

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
-	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -74,7 +74,7 @@ func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, grou
 	own := []registry.Op{{Kind: registry.OpDelete, Key: paths.Prefix(), Prefix: true}, registry.Delete(root.GroupConfig(group))}
 	t := registry.Txn{
 		If:   []registry.Cond{nothingUnder(paths.IDs()), unclaimed},
-		Then: append(zkkeys.DeleteGroup(root, group), own...),
+		Then: append(keys.DeleteGroup(root, group), own...),
 		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}},
 	}
 	res, err := st.Txn(ctx, t)
@@ -106,7 +106,7 @@ func noClassicMembers(ctx context.Context, st registry.Store, root registry.Root
 	if err != nil || kv == nil {
 		return registry.Absent(key), err
 	}
-	switch c := classicgroup.Describe(ctx, st, root, group); {
+	switch c := kafkagroup.Describe(ctx, st, root, group); {
 	case c.Err != nil:
 		err = fmt.Errorf("its %w: %w", ErrUnknownMembers, c.Err)
 	case len(c.Members) > 0 || c.Joining > 0:
@@ -127,7 +127,7 @@ func (e classicInUse) Error() string {
 	for _, m := range e.members {
 		names = append(names, m.ID+" on "+m.Host)
 	}
-	return "group has members: " + safetext.Escape(classicgroup.Names(names)) + "; stop them first"
+	return "group has members: " + safetext.Escape(kafkagroup.Names(names)) + "; stop them first"
 }
 
 func (classicInUse) Unwrap() []error { return []error{ErrLiveMembers, groupapi.ErrInUse} }

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/groupkeys"
-	"github.com/muster-io/muster/internal/millis"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -258,7 +258,7 @@ func (d *describer) hostOf(id string) string {
 }
 
 // readRegistered is like readClassic for a registry group.
-func (d *describer) readRegistered(g *groupkeys.Group, topics map[string]bool) *Description {
+func (d *describer) readRegistered(g *keys.Group, topics map[string]bool) *Description {
 	out := &Description{Kind: KindRegistry, State: d.state, Strategy: unlessZero(d.picture.Strategy()), Members: d.members(), Waiting: []string{}}
 	out.Warnings = incompatible(g)
 	if err := d.picture.Refusal; err != nil {

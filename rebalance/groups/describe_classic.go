@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -44,8 +44,8 @@ func coordinated(c groupapi.Classic) (string, *Classic, *Consumer) {
 func newClassic(c groupapi.Classic) *Classic {
 	out := &Classic{State: unlessZero(c.State), Since: unlessZero(c.Since), ProtocolType: unlessZero(c.ProtocolType),
 		Assignor: unlessZero(c.Assignor), Generation: c.Generation, Leader: unlessZero(c.Leader)}
-	if classicgroup.Rebalancing(c) {
-		out.Rebalance = new(classicgroup.Progress(c))
+	if kafkagroup.Rebalancing(c) {
+		out.Rebalance = new(kafkagroup.Progress(c))
 	}
 	if c.Err != nil {
 		out.Error = new(c.Err.Error())
@@ -81,7 +81,7 @@ func askCoordinators(ctx context.Context, topic Topic, groups ...string) map[str
 }
 
 // readClassic adds the owners of a classic or consumer group to the rows, and returns the rest of the description.
-func (d *describer) readClassic(c groupapi.Classic, topics classicgroup.Topics) *Description {
+func (d *describer) readClassic(c groupapi.Classic, topics kafkagroup.Topics) *Description {
 	out := &Description{Strategy: unlessZero(c.Assignor), Waiting: []string{}, Warnings: slices.Concat(intruders(d.picture), unreadable(c))}
 	out.Kind, out.Classic, out.Consumer = coordinated(c)
 	if c.Err != nil {
@@ -94,7 +94,7 @@ func (d *describer) readClassic(c groupapi.Classic, topics classicgroup.Topics) 
 		members[m.ID] = &c.Members[i]
 		out.Members = append(out.Members, classicMember(c, m))
 	}
-	a := classicgroup.Assigned(c, topics)
+	a := kafkagroup.Assigned(c, topics)
 	seen := map[Standing]bool{}
 	for p, owners := range a.Owners {
 		partition := registry.Partition{Topic: p.Topic, Home: noHome, Number: p.Number}
@@ -123,7 +123,7 @@ func (d *describer) readClassic(c groupapi.Classic, topics classicgroup.Topics) 
 		out.State = StateEmpty
 	case seen[StandingShared]:
 		out.State = StateShared
-	case classicgroup.Rebalancing(c):
+	case kafkagroup.Rebalancing(c):
 		out.State = StateMoving
 	case seen[StandingOwnerless]:
 		out.State = StateOwnerless
@@ -134,12 +134,12 @@ func (d *describer) readClassic(c groupapi.Classic, topics classicgroup.Topics) 
 }
 
 // judgeClassic sets the standing of a partition with those owners.
-func judgeClassic(r *Row, c groupapi.Classic, a classicgroup.Assignment, owners []string) {
+func judgeClassic(r *Row, c groupapi.Classic, a kafkagroup.Assignment, owners []string) {
 	switch {
-	case classicgroup.Rebalancing(c):
+	case kafkagroup.Rebalancing(c):
 		r.Standing, r.Why = StandingMoving, new("the owners are those of the last assignment")
 	case len(owners) > 1:
-		r.Standing, r.Why = StandingShared, new("owned by "+classicgroup.Names(owners))
+		r.Standing, r.Why = StandingShared, new("owned by "+kafkagroup.Names(owners))
 	case len(owners) == 1:
 		r.Due = r.Owner
 	case len(a.Unreadable) > 0:

@@ -3,7 +3,7 @@ package groups
 import (
 	"time"
 
-	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
 
@@ -47,8 +47,8 @@ func newConsumer(c groupapi.Classic) *Consumer {
 	}
 	out := &Consumer{State: &c.State, Since: unlessZero(c.Since), Assignor: unlessZero(c.Assignor), GroupEpoch: c.Generation,
 		AssignmentEpoch: &c.AssignmentEpoch, Reason: unlessZero(c.Reason), Problem: unlessZero(c.Problem)}
-	if classicgroup.Rebalancing(c) {
-		out.Rebalance = new(classicgroup.Progress(c))
+	if kafkagroup.Rebalancing(c) {
+		out.Rebalance = new(kafkagroup.Progress(c))
 	}
 	return out
 }
@@ -76,7 +76,7 @@ func judgeConsumer(r *Row, owners []string, members map[string]*groupapi.Classic
 	r.Due = unlessZero(due)
 	switch {
 	case len(owners) > 1:
-		r.Standing, r.Why = StandingShared, new("owned by "+classicgroup.Names(owners))
+		r.Standing, r.Why = StandingShared, new("owned by "+kafkagroup.Names(owners))
 	case len(owners) == 1:
 		if r.Why = unlessZero(whyMoving(groupapi.Partition{Topic: r.Topic, Number: r.Partition}, members[owners[0]], due)); r.Why != nil {
 			r.Standing = StandingMoving
@@ -90,7 +90,7 @@ func judgeConsumer(r *Row, owners []string, members map[string]*groupapi.Classic
 
 // whyMoving returns an empty text if the partition is at rest with its owner.
 func whyMoving(p groupapi.Partition, owner *groupapi.ClassicMember, due string) string {
-	told, away := classicgroup.Has(owner.Revoking, p), owner.Epoch == groupapi.EpochAway
+	told, away := kafkagroup.Has(owner.Revoking, p), owner.Epoch == groupapi.EpochAway
 	text := due + " waits for " + owner.ID
 	switch {
 	case due == owner.ID && away:

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/muster-io/muster/internal/classicgroup"
-	"github.com/muster-io/muster/internal/contain"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -55,7 +55,7 @@ func askLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, parti
 	if len(partitions) == 0 {
 		return found
 	}
-	client, err := classicgroup.Connect(brokers)
+	client, err := kafkagroup.Connect(brokers)
 	if err != nil {
 		return found
 	}

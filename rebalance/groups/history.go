@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/groupkeys"
-	"github.com/muster-io/muster/internal/millis"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -73,14 +73,14 @@ type HistoryFilter struct {
 // History returns what the registry has kept of who owned what, and why it moved,
 // oldest first, and what could not be read.
 func History(ctx context.Context, st registry.Store, root registry.Root, group string, f HistoryFilter) ([]Entry, []error, error) {
-	keys, revision, err := readKeys(ctx, st, root, group)
+	kvs, revision, err := readKeys(ctx, st, root, group)
 	if err != nil {
 		return nil, nil, fmt.Errorf("history of group %s: %w", group, err)
 	}
-	if len(keys) == 0 {
+	if len(kvs) == 0 {
 		return nil, nil, fmt.Errorf("%w: %s", ErrNotFound, group)
 	}
-	g := groupkeys.Parse(root, group, keys)
+	g := keys.Parse(root, group, kvs)
 	past, bad := readPast(g)
 	return f.of(past.told(revision, readPresent(g))), bad, nil
 }
@@ -128,7 +128,7 @@ func (f HistoryFilter) narrow(moves []registry.Handover) []registry.Handover {
 // past is the history of a group as its members wrote it, by revision.
 type past []Entry
 
-func readPast(g *groupkeys.Group) (past, []error) {
+func readPast(g *keys.Group) (past, []error) {
 	var list past
 	var bad []error
 	for _, kv := range g.History {

@@ -4,14 +4,14 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 )
 
 // told returns the history as people read it. It gives each cause one wording, and adds
 // the ownerships that ended without a release.
 func (h past) told(revision int64, now present) []Entry {
-	t := teller{holders: map[registry.Partition]*holding{}, freed: map[registry.Partition][]cause.Clause{}}
+	t := teller{holders: map[registry.Partition]*holding{}, freed: map[registry.Partition][]history.Clause{}}
 	for i, n := range h.study(now) {
 		t.tell(h[i], n, now)
 	}
@@ -22,7 +22,7 @@ func (h past) told(revision int64, now present) []Entry {
 type teller struct {
 	list    []Entry
 	holders map[registry.Partition]*holding
-	freed   map[registry.Partition][]cause.Clause // why a partition has no owner
+	freed   map[registry.Partition][]history.Clause // why a partition has no owner
 }
 
 func (t *teller) tell(e Entry, n notes, now present) {
@@ -32,14 +32,14 @@ func (t *teller) tell(e Entry, n notes, now present) {
 		return
 	}
 	for i, l := range n.gone {
-		if l != nil && l.fate != cause.Gone {
+		if l != nil && l.fate != history.Gone {
 			n.clauses[i].Text = l.fate
 			t.endLife(l, e.Revision)
 		}
 	}
 	if e.Action == registry.ActionClaimed && len(e.Partitions) > 0 {
 		t.endOverwritten(e, n)
-		n.clauses = cause.OfClaim(t.freed[e.Partitions[0].partition()], n.clauses)
+		n.clauses = history.OfClaim(t.freed[e.Partitions[0].partition()], n.clauses)
 	}
 	for _, name := range e.Partitions {
 		p := name.partition()
@@ -52,7 +52,7 @@ func (t *teller) tell(e Entry, n notes, now present) {
 	}
 	if len(e.Partitions) > 0 {
 		if len(n.clauses) > 0 {
-			e.Reason = new(cause.Format(n.clauses))
+			e.Reason = new(history.Format(n.clauses))
 		}
 		t.list = append(t.list, e)
 	}
@@ -61,7 +61,7 @@ func (t *teller) tell(e Entry, n notes, now present) {
 	}
 }
 
-func (t *teller) free(p registry.Partition, why []cause.Clause) {
+func (t *teller) free(p registry.Partition, why []history.Clause) {
 	if was := t.holders[p]; was != nil {
 		delete(was.life.told, p)
 	}
@@ -75,11 +75,11 @@ func (t *teller) endLife(l *life, revision int64) {
 		return
 	}
 	l.ended = true
-	why := cause.Clause{Member: l.member, Text: l.fate}
+	why := history.Clause{Member: l.member, Text: l.fate}
 	if len(l.told) == 0 && (l.departure == nil || l.leaving && !why.IsDeath()) {
 		return
 	}
-	e := t.ending(l, revision, slices.Collect(maps.Keys(l.told)), []cause.Clause{why})
+	e := t.ending(l, revision, slices.Collect(maps.Keys(l.told)), []history.Clause{why})
 	if l.departure != nil {
 		e.Time = l.departure.Time
 	}
@@ -98,12 +98,12 @@ func (t *teller) endOverwritten(e Entry, n notes) {
 		}
 	}
 	for _, l := range inOrder(lost) {
-		if l.fate != cause.Gone && l.lastWrite < e.Revision {
+		if l.fate != history.Gone && l.lastWrite < e.Revision {
 			t.endLife(l, e.Revision)
 			continue
 		}
 		why := n.clauses // such as a topic that was deleted
-		if len(why) == 0 || slices.ContainsFunc(why, func(c cause.Clause) bool { return c.Member != "" || c == cause.LetGo }) {
+		if len(why) == 0 || slices.ContainsFunc(why, func(c history.Clause) bool { return c.Member != "" || c == history.LetGo }) {
 			why = lostKey(l)
 		}
 		t.list = append(t.list, t.ending(l, e.Revision, lost[l], why))
@@ -119,7 +119,7 @@ func (t *teller) endMissing(revision int64, now present) {
 		}
 	}
 	for _, l := range inOrder(lost) {
-		if l.fate != cause.Gone && !l.ended {
+		if l.fate != history.Gone && !l.ended {
 			t.endLife(l, revision)
 		} else {
 			t.list = append(t.list, t.ending(l, revision, lost[l], lostKey(l)))
@@ -127,8 +127,8 @@ func (t *teller) endMissing(revision int64, now present) {
 	}
 }
 
-func lostKey(l *life) []cause.Clause {
-	return []cause.Clause{{Text: l.member + " lost its owner key"}}
+func lostKey(l *life) []history.Clause {
+	return []history.Clause{{Text: l.member + " lost its owner key"}}
 }
 
 func inOrder(lost map[*life][]registry.Partition) []*life {
@@ -136,8 +136,8 @@ func inOrder(lost map[*life][]registry.Partition) []*life {
 }
 
 // ending frees the partitions, and returns the row that says so.
-func (t *teller) ending(l *life, revision int64, lost []registry.Partition, why []cause.Clause) Entry {
-	e := Entry{Revision: revision, Member: l.member, Action: ActionEnded, Partitions: []PartitionName{}, Reason: new(cause.Format(why))}
+func (t *teller) ending(l *life, revision int64, lost []registry.Partition, why []history.Clause) Entry {
+	e := Entry{Revision: revision, Member: l.member, Action: ActionEnded, Partitions: []PartitionName{}, Reason: new(history.Format(why))}
 	slices.SortFunc(lost, registry.ComparePartitions)
 	for _, p := range lost {
 		e.Partitions = append(e.Partitions, nameOf(p))

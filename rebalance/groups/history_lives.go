@@ -3,8 +3,8 @@ package groups
 import (
 	"slices"
 
-	"github.com/muster-io/muster/internal/cause"
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -14,7 +14,7 @@ type present struct {
 	registered map[string]int64 // since which revision, by member
 }
 
-func readPresent(g *groupkeys.Group) present {
+func readPresent(g *keys.Group) present {
 	now := present{map[registry.Partition]int64{}, map[string]int64{}}
 	for _, k := range g.Owners {
 		now.tokens[k.Partition] = k.CreateRevision
@@ -30,7 +30,7 @@ type life struct {
 	member   string
 	number   int // in the order of their first traces
 	previous *life
-	// fate is how it ended. It is cause.Gone if that is unknown, or if it has not.
+	// fate is how it ended. It is history.Gone if that is unknown, or if it has not.
 	fate string
 
 	departure *Entry
@@ -54,14 +54,14 @@ type holding struct {
 // notes is what an entry says about lives.
 type notes struct {
 	life    *life // of its member
-	clauses []cause.Clause
+	clauses []history.Clause
 	gone    []*life // for each clause that says a member is gone
 }
 
 // study finds the lives in a history and how they ended, and returns notes for each entry.
 // It is a pass of its own, because the record of a death may follow the takeover.
 func (h past) study(now present) []notes {
-	s := student{names: cause.Names{}, current: map[string]*life{}, holders: map[registry.Partition]holding{}}
+	s := student{names: history.Names{}, current: map[string]*life{}, holders: map[registry.Partition]holding{}}
 	for _, e := range h {
 		s.names.Add(e.Member)
 	}
@@ -83,15 +83,15 @@ func (h past) study(now present) []notes {
 		case l.departure != nil:
 			l.fate = l.departure.departure
 		case l.died, l.lost && (!registered || since > l.lastWrite):
-			l.fate = cause.Died
+			l.fate = history.Died
 		case l.leaving:
-			l.fate = cause.Left
+			l.fate = history.Left
 		}
 	}
 	for i, n := range all {
 		for j, l := range n.gone {
 			// A slow member may still be reacting to the end of the life before.
-			if l != nil && (l.lastWrite > h[i].Revision || l.fate == cause.Gone && l.holds > 0) {
+			if l != nil && (l.lastWrite > h[i].Revision || l.fate == history.Gone && l.holds > 0) {
 				n.gone[j] = l.previous
 			}
 		}
@@ -100,14 +100,14 @@ func (h past) study(now present) []notes {
 }
 
 type student struct {
-	names   cause.Names
+	names   history.Names
 	lives   []*life
 	current map[string]*life
 	holders map[registry.Partition]holding
 }
 
 func (s *student) begin(member string) *life {
-	l := &life{member: member, number: len(s.lives), previous: s.current[member], fate: cause.Gone, told: map[registry.Partition]bool{}}
+	l := &life{member: member, number: len(s.lives), previous: s.current[member], fate: history.Gone, told: map[registry.Partition]bool{}}
 	s.lives, s.current[member] = append(s.lives, l), l
 	return l
 }
@@ -134,15 +134,15 @@ func (s *student) read(e *Entry) (n notes) {
 	n.life, n.gone = s.writer(e, n.clauses), make([]*life, len(n.clauses))
 	for i, c := range n.clauses {
 		switch l := s.current[c.Member]; {
-		case c.Member == e.Member && c.Text == cause.Left:
+		case c.Member == e.Member && c.Text == history.Left:
 			l.leaving = true
 			l.noteEnd(e.Revision)
 		case c.Member == "" || c.Member == e.Member:
-		case c.Text == cause.Gone:
+		case c.Text == history.Gone:
 			if n.gone[i] = s.lifeOf(c.Member); n.gone[i].holds == 0 {
 				n.gone[i].noteEnd(e.Revision)
 			}
-		case c.Text == cause.Joined && l != nil && l.over() && l.holds == 0 && e.Snapshot != nil && *e.Snapshot > l.endedBy:
+		case c.Text == history.Joined && l != nil && l.over() && l.holds == 0 && e.Snapshot != nil && *e.Snapshot > l.endedBy:
 			s.begin(c.Member)
 		}
 	}
@@ -160,12 +160,12 @@ func (s *student) read(e *Entry) (n notes) {
 }
 
 // writer returns the life that an entry belongs to.
-func (s *student) writer(e *Entry, clauses []cause.Clause) *life {
+func (s *student) writer(e *Entry, clauses []history.Clause) *life {
 	l := s.lifeOf(e.Member)
-	again := l.departure != nil || l.died && (e.departure == "" || e.departure == cause.Left)
+	again := l.departure != nil || l.died && (e.departure == "" || e.departure == history.Left)
 	if e.Action == registry.ActionClaimed {
 		holdsIt := func(name PartitionName) bool { return s.holders[name.partition()].life == l }
-		joined := slices.Contains(clauses, cause.Clause{Member: e.Member, Text: cause.Joined})
+		joined := slices.Contains(clauses, history.Clause{Member: e.Member, Text: history.Joined})
 		if joined && (l.lost || slices.ContainsFunc(e.Partitions, holdsIt)) {
 			l.died = true
 		}

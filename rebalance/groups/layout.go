@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/muster-io/muster/internal/classicgroup"
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -16,28 +16,28 @@ import (
 type layout struct {
 	Description                            // without offsets and log ends
 	index       map[registry.Partition]int // of Partitions
-	keys        *groupkeys.Group           // without the history
+	keys        *keys.Group                // without the history
 	picture     *Picture
 	moves       []GroupMove
 }
 
 // positions is what both stores have of a group.
 type positions struct {
-	inRegistry []groupkeys.Key[int64]
+	inRegistry []keys.Key[int64]
 	inTopic    map[groupapi.Partition]groupapi.Offset
 	topicErr   error // why inTopic is unknown
 }
 
 // layOut reads a group's keys and what its coordinator said. It also returns the errors of
 // unreadable records.
-func layOut(root registry.Root, group string, revision int64, keys []registry.KV, topics *topicIndex, classic groupapi.Classic) (*layout, []error) {
-	g := groupkeys.Parse(root, group, keys)
+func layOut(root registry.Root, group string, revision int64, kvs []registry.KV, topics *topicIndex, classic groupapi.Classic) (*layout, []error) {
+	g := keys.Parse(root, group, kvs)
 	p, bad := NewPainter(root, group).paint(revision, g, topics.usedBy(g))
 	d := describer{picture: p, rows: map[registry.Partition]*Row{}, bad: bad}
 	history, bad := readPast(g)
 	told := history.told(revision, readPresent(g))
 	l := &layout{index: map[registry.Partition]int{}, keys: g, picture: p}
-	if traces := classicgroup.ReadTraces(root, keys); traces.IsClassic(classic) {
+	if traces := kafkagroup.ReadTraces(root, kvs); traces.IsClassic(classic) {
 		classic.Consumer = traces.IsConsumer(classic)
 		l.Description = *d.readClassic(classic, topics.logs)
 		for _, r := range d.rows {

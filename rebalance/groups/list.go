@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/classicgroup"
-	"github.com/muster-io/muster/internal/lanes"
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/lanes"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -39,7 +39,7 @@ type Overview struct {
 // listed is a group while Overviews gathers it.
 type listed struct {
 	Overview
-	traces  classicgroup.Traces
+	traces  kafkagroup.Traces
 	joined  bool  // its coordinator lists it with a protocol type
 	unknown error // why its coordinator did not answer
 
@@ -101,11 +101,11 @@ func Survey(ctx context.Context, st registry.Store, root registry.Root, ends Log
 	if err != nil {
 		return nil, nil, fmt.Errorf("list topics: %w", err)
 	}
-	kvs, _, err := registry.List(ctx, st, zkkeys.SessionPrefix(root), revision)
+	kvs, _, err := registry.List(ctx, st, keys.SessionPrefix(root), revision)
 	if err != nil && !errors.Is(err, registry.ErrPermission) {
 		return nil, nil, fmt.Errorf("list ZooKeeper sessions: %w", err)
 	}
-	index, sessions := indexTopics(root, topics, nil), zkkeys.FindSessions(root, kvs)
+	index, sessions := indexTopics(root, topics, nil), keys.FindSessions(root, kvs)
 	names, described := slices.Sorted(maps.Keys(found)), make([]*Description, len(found))
 	lanes.Each(len(names), func(i int) { described[i] = found[names[i]].describe(root, revision, index, sessions) })
 	logs := map[registry.Partition]bool{}
@@ -223,7 +223,7 @@ func (l listing) addClassic(ctx context.Context, topic Topic) (err error) {
 		if s.classic = c; s.traces.IsClassic(c) {
 			c.Consumer = s.traces.IsConsumer(c)
 			s.Kind, s.Classic, s.Consumer = coordinated(c)
-			s.Members, s.Owned = len(c.Members), len(classicgroup.Assigned(c, nil).Owners)
+			s.Members, s.Owned = len(c.Members), len(kafkagroup.Assigned(c, nil).Owners)
 			err = cmp.Or(err, c.Err)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/millis"
+	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -103,7 +103,7 @@ func (m *mover) moveOf(e Entry) int {
 		text = *e.Reason
 	}
 	move, next := -1, len(m.drafts)
-	clauses := cause.Parse(text, e.Member)
+	clauses := history.Parse(text, e.Member)
 	for _, c := range clauses {
 		if c.Member != "" {
 			move = max(move, m.moveOfMember(e, c))
@@ -113,14 +113,14 @@ func (m *mover) moveOf(e Entry) int {
 		move = m.moveOfText(e, text)
 	}
 	if move == next {
-		m.drafts = append(m.drafts, draft{GroupMove: GroupMove{Revision: e.Revision, Cause: text}, death: slices.ContainsFunc(clauses, cause.Clause.IsDeath)})
+		m.drafts = append(m.drafts, draft{GroupMove: GroupMove{Revision: e.Revision, Cause: text}, death: slices.ContainsFunc(clauses, history.Clause.IsDeath)})
 		m.untimed = append(m.untimed, move)
 	}
 	return move
 }
 
 // moveOfMember is moveOf for what a cause says of one member.
-func (m *mover) moveOfMember(e Entry, c cause.Clause) int {
+func (m *mover) moveOfMember(e Entry, c history.Clause) int {
 	// A death begins with its own row. Others may still react after the id has joined again.
 	if move, known := m.deaths[c.Member]; known && c.IsDeath() && e.Member != c.Member {
 		return move

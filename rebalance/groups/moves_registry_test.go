@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
@@ -30,7 +30,7 @@ func (s *stage) playHistory(script string) {
 		case "loses":
 			s.disown("t", int32(number))
 		case "record":
-			op := cause.Departure(s.paths, id, strings.TrimSpace(strings.Join(f[3:], " ")), at)
+			op := history.Departure(s.paths, id, strings.TrimSpace(strings.Join(f[3:], " ")), at)
 			s.put(op.Key, string(op.Value), 0)
 		}
 	}

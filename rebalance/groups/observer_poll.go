@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/classicgroup"
-	"github.com/muster-io/muster/internal/coordclient"
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -57,7 +57,7 @@ type brokerClient interface {
 type connector func(brokers map[int32]registry.BrokerRecord, addresses map[string]string) (brokerClient, error)
 
 func connectBrokers(brokers map[int32]registry.BrokerRecord, addresses map[string]string) (brokerClient, error) {
-	client, err := classicgroup.Connect(brokers)
+	client, err := kafkagroup.Connect(brokers)
 	if err != nil {
 		return nil, err
 	}
@@ -114,14 +114,14 @@ func (r *poller) readRegistry(ctx context.Context, p *poll) {
 		res, err := r.store.Txn(ctx, t)
 		for i, g := range part {
 			if g.err = err; err == nil {
-				g.inRegistry = groupkeys.Parse(r.root, g.name, res.Items[i].KVs).Offsets
+				g.inRegistry = keys.Parse(r.root, g.name, res.Items[i].KVs).Offsets
 			}
 		}
 	}
 }
 
 // hasCoordinators reports whether they may be asked. A question would create their topic.
-func (p *poll) hasCoordinators() bool { return p.topics.exists[coordclient.OffsetsTopic] }
+func (p *poll) hasCoordinators() bool { return p.topics.exists[client.OffsetsTopic] }
 
 func (r *poller) listGroups(ctx context.Context, p *poll) {
 	if !p.all || !p.hasCoordinators() {

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect/page"
-	"github.com/muster-io/muster/internal/bubble"
-	"github.com/muster-io/muster/internal/churn"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/churn"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/contain"
-	"github.com/muster-io/muster/internal/lanes"
+	"github.com/muster-io/muster/internal/group/lanes"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -68,11 +68,11 @@ func NewPainter(root registry.Root, group string) *Painter {
 // registrations, owners and the target, and from those of topics. It recognizes ZooKeeper
 // members if keys also has their session records. Errors name keys
 // that cannot be read, which are left out.
-func (pr *Painter) Paint(revision int64, keys, topics []registry.KV) (*Picture, []error) {
-	return pr.paint(revision, groupkeys.Parse(pr.root, pr.group, keys), topics)
+func (pr *Painter) Paint(revision int64, kvs, topics []registry.KV) (*Picture, []error) {
+	return pr.paint(revision, keys.Parse(pr.root, pr.group, kvs), topics)
 }
 
-func (pr *Painter) paint(revision int64, g *groupkeys.Group, topics []registry.KV) (*Picture, []error) {
+func (pr *Painter) paint(revision int64, g *keys.Group, topics []registry.KV) (*Picture, []error) {
 	p := &Picture{Group: pr.group, Revision: revision, Members: map[string]Registration{}, Owners: map[registry.Partition]Owner{}}
 	p.clients = g.Clients
 	for id, k := range g.Members {
@@ -99,7 +99,7 @@ func (pr *Painter) paint(revision int64, g *groupkeys.Group, topics []registry.K
 }
 
 // readSnapshot sets the Snapshot of p. If the filters are too costly, they subscribe to nothing in it.
-func (pr *Painter) readSnapshot(p *Picture, g *groupkeys.Group, topics []registry.KV) (bad []error) {
+func (pr *Painter) readSnapshot(p *Picture, g *keys.Group, topics []registry.KV) (bad []error) {
 	var filtered []registry.ConsumerRecord
 	for _, m := range p.Members {
 		if m.Pattern != registry.PatternStatic {
@@ -119,7 +119,7 @@ func (pr *Painter) readSnapshot(p *Picture, g *groupkeys.Group, topics []registr
 		id, _ := g.Paths.ParseID(kv.Key)
 		if m, ok := p.Members[id]; ok && m.Pattern != registry.PatternStatic {
 			m.Pattern, m.Subscription = registry.PatternStatic, map[string]int32{}
-			ids[i] = groupkeys.WithRecord(kv, m.ConsumerRecord)
+			ids[i] = keys.WithRecord(kv, m.ConsumerRecord)
 		}
 	}
 	pr.reader = rebalance.NewReader(pr.root, g.Paths, "")

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/assignor"
-	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -65,8 +65,8 @@ func MakePlan(ctx context.Context, st registry.Store, root registry.Root, group 
 	if err != nil {
 		return nil, nil, fmt.Errorf("plan for group %s: %w", group, err)
 	}
-	if traces := classicgroup.ReadTraces(root, keys); traces.Claimed {
-		g := classicgroup.Describe(ctx, st, root, group)
+	if traces := kafkagroup.ReadTraces(root, keys); traces.Claimed {
+		g := kafkagroup.Describe(ctx, st, root, group)
 		g.Consumer = traces.IsConsumer(g)
 		plan := &Plan{Group: group, Revision: revision, Moves: []Move{}}
 		if err := plan.retarget(g, readTopicRecords(root, topics), c); err != nil {

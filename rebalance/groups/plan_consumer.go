@@ -9,8 +9,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/muster-io/muster/internal/assignor"
-	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -55,7 +55,7 @@ func (plan *Plan) retarget(g groupapi.Classic, topics map[string]registry.TopicR
 		names[t.ID] = t.Name
 		plan.Total += int(t.Partitions)
 	}
-	before, after := classicgroup.Assigned(g, nil).Targets, map[groupapi.Partition]string{}
+	before, after := kafkagroup.Assigned(g, nil).Targets, map[groupapi.Partition]string{}
 	plan.Members = gone
 	for i, m := range members {
 		target, changed := next.Targets[int32(i)]

@@ -3,7 +3,7 @@ package groups
 import (
 	"slices"
 
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -15,10 +15,10 @@ type storeChoice struct {
 
 // chooseStore returns the store that all members commit to, or else that of the group's
 // migration phase.
-func chooseStore(g *groupkeys.Group) storeChoice {
+func chooseStore(g *keys.Group) storeChoice {
 	phase := registry.StorageDual
 	// After a classic group, consumers that are set to the registry may go on there.
-	newer := func(k groupkeys.Key[int64]) bool { return k.ModRevision > g.Migration.ModRevision }
+	newer := func(k keys.Key[int64]) bool { return k.ModRevision > g.Migration.ModRevision }
 	if m := g.Migration.Valid(); m != nil && !(m.Automatic && slices.ContainsFunc(g.Offsets, newer)) {
 		phase = m.Phase
 	}
@@ -38,7 +38,7 @@ func chooseStore(g *groupkeys.Group) storeChoice {
 // zooKeeperStores returns the choice for the partitions of ZooKeeper members in phase
 // registry. They have no storage key, but a commit since the claim and the rollback shows
 // their store. In other phases the daemons write the keys too.
-func zooKeeperStores(g *groupkeys.Group, p *Picture) map[registry.Partition]storeChoice {
+func zooKeeperStores(g *keys.Group, p *Picture) map[registry.Partition]storeChoice {
 	if m := g.Migration.Valid(); m != nil && m.Phase != registry.StorageRegistry {
 		return nil
 	}

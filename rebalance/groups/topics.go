@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/classicgroup"
-	"github.com/muster-io/muster/internal/groupkeys"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -15,7 +15,7 @@ type topicIndex struct {
 	records []registry.KV // in byte order
 	byName  map[string]indexedTopic
 	exists  map[string]bool
-	logs    classicgroup.Topics
+	logs    kafkagroup.Topics
 }
 
 type indexedTopic struct {
@@ -26,7 +26,7 @@ type indexedTopic struct {
 
 // indexTopics indexes the records among kvs. It reuses those that old has, which may be nil.
 func indexTopics(root registry.Root, kvs []registry.KV, old *topicIndex) *topicIndex {
-	x := &topicIndex{byName: map[string]indexedTopic{}, exists: map[string]bool{}, logs: classicgroup.Topics{}}
+	x := &topicIndex{byName: map[string]indexedTopic{}, exists: map[string]bool{}, logs: kafkagroup.Topics{}}
 	for _, kv := range kvs {
 		at := root.Locate(kv.Key)
 		if at.Kind != registry.KindTopic || at.Problem != nil {
@@ -72,7 +72,7 @@ func (x *topicIndex) deletedIn(y *topicIndex) map[string]bool {
 }
 
 // usedBy returns the records that a Picture of the group needs.
-func (x *topicIndex) usedBy(g *groupkeys.Group) []registry.KV {
+func (x *topicIndex) usedBy(g *keys.Group) []registry.KV {
 	names := map[string]bool{}
 	for _, m := range g.Members {
 		if m.Record.Pattern != registry.PatternStatic {

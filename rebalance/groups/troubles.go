@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/classicgroup"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 )
 
 // abandonedAfter is how long a group without members may count as waiting for them.
@@ -87,7 +87,7 @@ func findStalled(f *Facts) (what, why string) {
 	}
 	slices.Sort(members)
 	return "is owned, behind, and not moving", fmt.Sprintf("no commit from %s for %s; %s",
-		classicgroup.Names(slices.Compact(members)), classicgroup.Names(partitions), lagText(lag))
+		kafkagroup.Names(slices.Compact(members)), kafkagroup.Names(partitions), lagText(lag))
 }
 
 func findUnknown(f *Facts) (what, why string) {
@@ -159,7 +159,7 @@ func findMissingTopic(f *Facts) (what, why string) {
 	if len(f.Description.Waiting) == 0 {
 		return "", ""
 	}
-	return "waits for a topic that does not exist", classicgroup.Names(f.Description.Waiting)
+	return "waits for a topic that does not exist", kafkagroup.Names(f.Description.Waiting)
 }
 
 func findFallingBehind(f *Facts) (what, why string) {
@@ -194,7 +194,7 @@ func rowNames(f *Facts, match func(*Row) bool) string {
 			names = append(names, fmt.Sprintf("%s/%d", r.Topic, r.Partition))
 		}
 	}
-	return classicgroup.Names(names)
+	return kafkagroup.Names(names)
 }
 
 // worstFirst sorts groups by their gravest trouble, and the others by their trend. Lag

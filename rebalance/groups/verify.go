@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/muster-io/muster/internal/classicgroup"
-	"github.com/muster-io/muster/internal/groupkeys"
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -39,9 +38,9 @@ func Verify(ctx context.Context, st registry.Store, root registry.Root, group st
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	var c groupapi.Classic
-	traces := classicgroup.ReadTraces(root, keys)
+	traces := kafkagroup.ReadTraces(root, keys)
 	if traces.Claimed || !traces.Registered {
-		c = classicgroup.Describe(ctx, st, root, group)
+		c = kafkagroup.Describe(ctx, st, root, group)
 	}
 	if len(keys) == 0 && !traces.IsClassic(c) {
 		return nil, nil, fmt.Errorf("verify group %s: %w: %s", group, ErrNotFound, group)
@@ -49,13 +48,13 @@ func Verify(ctx context.Context, st registry.Store, root registry.Root, group st
 	return NewPainter(root, group).verdict(revision, keys, topics, c)
 }
 
-func (pr *Painter) verdict(revision int64, keys, topics []registry.KV, c groupapi.Classic) (*Verdict, []error, error) {
-	g := groupkeys.Parse(pr.root, pr.group, keys)
+func (pr *Painter) verdict(revision int64, kvs, topics []registry.KV, c groupapi.Classic) (*Verdict, []error, error) {
+	g := keys.Parse(pr.root, pr.group, kvs)
 	p, bad := pr.paint(revision, g, topics)
 	v := &Verdict{Group: p.Group, Revision: p.Revision, Reasons: []string{}, Waiting: []string{}}
-	var missing []groupkeys.Missing
+	var missing []keys.Missing
 	switch {
-	case !classicgroup.ReadTraces(pr.root, keys).IsClassic(c):
+	case !kafkagroup.ReadTraces(pr.root, kvs).IsClassic(c):
 		v.Members, v.Strategy, missing = len(p.Snapshot.Members), unlessZero(p.Strategy()), g.Missing(topicNames(pr.root, topics), p.Snapshot.Members)
 		if v.Strategy != nil {
 			v.Reasons = append(append(v.Reasons, incompatible(g)...), p.Unfit()...)
@@ -63,7 +62,7 @@ func (pr *Painter) verdict(revision int64, keys, topics []registry.KV, c groupap
 	case c.Err != nil:
 		return nil, bad, fmt.Errorf("verify group %s: its %w: %w", p.Group, ErrUnknownMembers, c.Err)
 	default:
-		a := classicgroup.Assigned(c, classicgroup.ReadTopics(pr.root, topics))
+		a := kafkagroup.Assigned(c, kafkagroup.ReadTopics(pr.root, topics))
 		v.Members, v.Strategy, missing = len(c.Members), unlessZero(c.Assignor), a.Missing
 		_, v.Classic, v.Consumer = coordinated(c)
 		v.Reasons = append(v.Reasons, classicUnfit(p, c, a)...)
@@ -80,10 +79,10 @@ func (pr *Painter) verdict(revision int64, keys, topics []registry.KV, c groupap
 }
 
 // classicUnfit is like Picture.Unfit for a classic or consumer group.
-func classicUnfit(p *Picture, c groupapi.Classic, a classicgroup.Assignment) []string {
+func classicUnfit(p *Picture, c groupapi.Classic, a kafkagroup.Assignment) []string {
 	reasons := intruders(p)
-	if classicgroup.Rebalancing(c) {
-		reasons = append(reasons, fmt.Sprintf("Consumer group %s is rebalancing: %s", p.Group, classicgroup.Progress(c)))
+	if kafkagroup.Rebalancing(c) {
+		reasons = append(reasons, fmt.Sprintf("Consumer group %s is rebalancing: %s", p.Group, kafkagroup.Progress(c)))
 		if !c.Consumer {
 			return reasons
 		}
@@ -93,7 +92,7 @@ func classicUnfit(p *Picture, c groupapi.Classic, a classicgroup.Assignment) []s
 		if owners := a.Owners[partition]; len(owners) == 0 {
 			reasons = append(reasons, "No owner for partition "+name)
 		} else {
-			reasons = append(reasons, fmt.Sprintf("Partition %s has %d owners: %s", name, len(owners), classicgroup.Names(owners)))
+			reasons = append(reasons, fmt.Sprintf("Partition %s has %d owners: %s", name, len(owners), kafkagroup.Names(owners)))
 		}
 	}
 	return append(reasons, unreadable(c)...)
@@ -123,12 +122,12 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	}
 	painter, paths := NewPainter(root, group), root.Group(group)
 	prefixes := []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.Protocol()}
-	view, err := zkkeys.OpenView(ctx, st, root, prefixes, registry.ViewOptions{}, nil)
+	view, err := keys.OpenView(ctx, st, root, prefixes, registry.ViewOptions{}, nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	defer view.Close()
-	coordinator := classicgroup.Client{Store: st, Root: root}
+	coordinator := kafkagroup.Client{Store: st, Root: root}
 	defer coordinator.Close()
 	var last groupapi.Classic
 	for {
@@ -143,7 +142,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 			}
 			poll = time.After(pollInterval)
 		}
-		v, bad, err := painter.verdict(s.Revision, append(s.WithPrefix(paths.Prefix()), zkkeys.SessionsOf(s, root, group)...), s.Under(0), last)
+		v, bad, err := painter.verdict(s.Revision, append(s.WithPrefix(paths.Prefix()), keys.SessionsOf(s, root, group)...), s.Under(0), last)
 		if err == nil && v.Members == 0 {
 			v.Right, v.Reasons = false, append(v.Reasons, "Consumer group "+group+" has no members")
 		}

@@ -7,8 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-io/muster/internal/groupkeys"
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -29,16 +28,16 @@ const maxSessionReads = 32
 // it returns the group's directories, which show that it exists.
 func readKeys(ctx context.Context, st registry.Store, root registry.Root, group string) ([]registry.KV, int64, error) {
 	paths := root.Group(group)
-	keys, revision, err := registry.List(ctx, st, paths.Prefix(), 0)
+	kvs, revision, err := registry.List(ctx, st, paths.Prefix(), 0)
 	if err != nil {
 		return nil, 0, err
 	}
 	var more []registry.RangeRequest
-	if dir := zkkeys.Node(root, paths.Prefix()); len(keys) == 0 {
+	if dir := keys.Node(root, paths.Prefix()); len(kvs) == 0 {
 		more = []registry.RangeRequest{{Key: strings.TrimSuffix(dir, "/")}, {Key: dir, Prefix: true, Limit: 1}}
 	}
 	leases := map[registry.LeaseID]bool{}
-	for _, kv := range keys {
+	for _, kv := range kvs {
 		if kv.Lease == 0 || !strings.HasPrefix(kv.Key, paths.IDs()) {
 			continue
 		}
@@ -47,10 +46,10 @@ func readKeys(ctx context.Context, st registry.Store, root registry.Root, group 
 		}
 	}
 	for lease := range leases {
-		more = append(more, registry.RangeRequest{Key: zkkeys.Session(root, lease)})
+		more = append(more, registry.RangeRequest{Key: keys.Session(root, lease)})
 	}
 	if len(leases) > maxSessionReads {
-		more = []registry.RangeRequest{{Key: zkkeys.SessionPrefix(root), Prefix: true}}
+		more = []registry.RangeRequest{{Key: keys.SessionPrefix(root), Prefix: true}}
 	}
 	for _, r := range more {
 		r.Revision = revision
@@ -58,14 +57,14 @@ func readKeys(ctx context.Context, st registry.Store, root registry.Root, group 
 		if err != nil && !errors.Is(err, registry.ErrPermission) { // a role may be limited to the group
 			return nil, 0, err
 		}
-		keys = append(keys, res.KVs...)
+		kvs = append(kvs, res.KVs...)
 	}
-	return keys, revision, nil
+	return kvs, revision, nil
 }
 
 // addDirectories adds the groups for which ZooKeeper clients have made directories.
 func (l listing) addDirectories(ctx context.Context, st registry.Store, root registry.Root, revision int64) error {
-	prefix := zkkeys.Node(root, root.Groups())
+	prefix := keys.Node(root, root.Groups())
 	kvs, _, err := registry.List(ctx, st, prefix, revision)
 	if err != nil && !errors.Is(err, registry.ErrPermission) {
 		return err
@@ -80,7 +79,7 @@ func (l listing) addDirectories(ctx context.Context, st registry.Store, root reg
 }
 
 // registrations returns g.IDs with the values of ZooKeeper members in Muster's form.
-func registrations(g *groupkeys.Group) []registry.KV {
+func registrations(g *keys.Group) []registry.KV {
 	if len(g.Clients) == 0 {
 		return g.IDs
 	}
@@ -89,20 +88,20 @@ func registrations(g *groupkeys.Group) []registry.KV {
 		if id, _ := g.Paths.ParseID(kv.Key); g.Clients[id] == "" {
 			list = append(list, kv)
 		} else if !g.Registering(id) {
-			list = append(list, groupkeys.WithRecord(kv, g.Members[id].Record))
+			list = append(list, keys.WithRecord(kv, g.Members[id].Record))
 		}
 	}
 	return list
 }
 
 // inferStrategy corrects the strategy and assignment of a group with ZooKeeper members.
-func (pr *Painter) inferStrategy(p *Picture, g *groupkeys.Group, topics []registry.KV) {
+func (pr *Painter) inferStrategy(p *Picture, g *keys.Group, topics []registry.KV) {
 	allJVM := p.Due != nil
 	for id := range p.Members {
 		switch p.clients[id] {
 		case "":
 			allJVM = false
-		case groupkeys.ClientJVM:
+		case keys.ClientJVM:
 		default:
 			p.inferred, p.Due, p.Refusal = strategyOfClient, nil, nil
 			pr.addOwnedTopics(p, topics)
@@ -173,7 +172,7 @@ func (pr *Painter) addOwnedTopics(p *Picture, topics []registry.KV) {
 }
 
 // incompatible returns a sentence if the group's clients cannot share it.
-func incompatible(g *groupkeys.Group) []string {
+func incompatible(g *keys.Group) []string {
 	if text := g.Incompatible(); text != "" {
 		return []string{"Consumers " + text + "; give each kind of client its own group"}
 	}

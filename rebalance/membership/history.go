@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -56,7 +56,7 @@ func (m *Membership) departure() []registry.Op {
 	if rand.N(pruneEvery) == 0 {
 		m.pruneDue.Store(true)
 	}
-	return []registry.Op{cause.Departure(m.group, m.cfg.ID, cause.Left, time.Now())}
+	return []registry.Op{history.Departure(m.group, m.cfg.ID, history.Left, time.Now())}
 }
 
 // prune deletes old entries now and then.

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/muster-io/muster/internal/bubble"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"

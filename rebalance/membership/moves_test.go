@@ -13,9 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/muster-io/muster/internal/bubble"
-	"github.com/muster-io/muster/internal/cause"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -89,7 +89,7 @@ func randomGroup(a *arena, r *rand.Rand, settle func()) (causes []string) {
 	})
 	for range 25 {
 		id := []string{"a", "b", "c", strings.Repeat("long", 20) + ":1"}[r.IntN(4)]
-		m, how := running[id], cause.Joined
+		m, how := running[id], history.Joined
 		delete(running, id)
 		if m == nil {
 			pause := time.Duration(r.IntN(20)) * time.Millisecond
@@ -97,13 +97,13 @@ func randomGroup(a *arena, r *rand.Rand, settle func()) (causes []string) {
 				func(*membership.Ownership) bool { time.Sleep(pause); return true })
 		} else if kv, _, _ := registry.GetKey(a.t.Context(), a.st, a.group.ID(id)); kv == nil || r.IntN(3) == 0 {
 			m.leave()
-			how = cause.Left
+			how = history.Left
 		} else if m.crash(); r.IntN(2) == 0 {
-			how = cause.Died
+			how = history.Died
 		} else {
 			time.Sleep(time.Duration(r.IntN(2)) * time.Millisecond) // before or after the takeover
-			a.write(cause.Departure(a.group, id, cause.DiedWatched, time.Now()))
-			how = cause.DiedWatched
+			a.write(history.Departure(a.group, id, history.DiedWatched, time.Now()))
+			how = history.DiedWatched
 		}
 		causes = append(causes, id+" "+how)
 		settle()
@@ -137,7 +137,7 @@ func TestOverlappingMovesLeadToTheOwners(t *testing.T) {
 			time.Sleep(time.Minute)
 			synctest.Wait()
 			for _, m := range a.moves() {
-				for _, c := range cause.Parse(m.Cause, "") {
+				for _, c := range history.Parse(m.Cause, "") {
 					died := func(s string) bool { return strings.HasPrefix(s, c.Member+" died") }
 					if c.IsDeath() && !slices.ContainsFunc(causes, died) {
 						t.Errorf("run %d: %s, but it never did", i, c)

@@ -5,7 +5,7 @@ package simulation
 import (
 	"testing"
 
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // With a guard switched off something goes wrong in one of the first schedules.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // Under load there is always a gap. Only its age counts, and it changes the verdict once each way.

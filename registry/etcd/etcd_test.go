@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/storetest"
 )

@@ -15,7 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/muster-io/muster/internal/etcdtest"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -12,8 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/muster-io/muster/internal/etcdtest"
 	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
 )
 
 func TestFailFast(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/coordkeys"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/kafka/coordkeys"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
 )

@@ -3,7 +3,7 @@ package memory_test
 import (
 	"testing"
 
-	"github.com/muster-io/muster/internal/bubble"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry/memory"
 	"github.com/muster-io/muster/registry/storetest"
 )

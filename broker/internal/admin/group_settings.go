@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/internal/groupsettings"
+	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
 	"github.com/muster-io/muster/registry"
 )
 

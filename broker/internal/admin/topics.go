@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/internal/groupsettings"
+	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -26,7 +26,7 @@ type Cluster interface {
 	AwaitRevision(ctx context.Context, revision int64) error
 }
 
-// OffsetsTopic knows how __consumer_offsets is created; see offsetmgr.Manager.
+// OffsetsTopic knows how __consumer_offsets is created; see groupcoord.Manager.
 type OffsetsTopic interface {
 	Topic() string
 	TopicSpec(registry.TopicSpec) registry.TopicSpec

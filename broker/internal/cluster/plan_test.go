@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/internal/logs"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/storage"
-	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/internal/diskspace"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 func newGuard(t *testing.T, total int64, free *int64) (*Guard, *strings.Builder) {

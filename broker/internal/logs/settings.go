@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/muster-io/muster/broker/internal/recordbatch"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/registry"
 )
 

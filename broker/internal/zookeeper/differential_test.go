@@ -13,9 +13,9 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/soak"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 	"github.com/muster-io/muster/registry/registrytest"

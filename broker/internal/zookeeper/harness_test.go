@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	zk "github.com/muster-io/muster/internal/zktest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 )
 
 // server is a Server that listens on pipes, so that it can run in virtual time.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -48,11 +48,11 @@ func (t *tree) latestCause(s *session, group string) trigger {
 	if s.topicChange.revision > ids.pzxid {
 		return s.topicChange
 	}
-	reason := wireName(ids.lastChild) + " " + cause.Joined
+	reason := wireName(ids.lastChild) + " " + history.Joined
 	if last := ids.children[ids.lastChild]; last == nil {
-		reason = wireName(ids.lastChild) + " " + cause.Gone
+		reason = wireName(ids.lastChild) + " " + history.Gone
 	} else if last.kv.Lease == s.id {
-		reason = cause.Joined
+		reason = history.Joined
 	}
 	return trigger{reason, ids.pzxid, ids.lastChildMs}
 }
@@ -87,12 +87,12 @@ func (t *tree) departures(s *session, how string, now time.Time) (ops []registry
 			continue
 		}
 		name, _ := registry.UnescapeName(group)
-		op := cause.Departure(t.root.Group(name), wireName(member), how, now)
-		if partitions := owned[group]; how == cause.Left && len(partitions) > 0 {
+		op := history.Departure(t.root.Group(name), wireName(member), how, now)
+		if partitions := owned[group]; how == history.Left && len(partitions) > 0 {
 			for _, names := range partitions {
 				slices.Sort(names)
 			}
-			op = t.historyEntry(s, group, registry.ActionReleased, cause.Leaving, how, partitions, now.UnixMilli())
+			op = t.historyEntry(s, group, registry.ActionReleased, history.Leaving, how, partitions, now.UnixMilli())
 		}
 		ops, groups = append(ops, op), append(groups, name)
 	}

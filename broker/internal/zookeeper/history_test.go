@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	zk "github.com/muster-io/muster/internal/zktest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 

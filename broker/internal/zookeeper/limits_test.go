@@ -15,11 +15,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	"github.com/muster-io/muster/internal/bubble"
-	"github.com/muster-io/muster/internal/race"
-	"github.com/muster-io/muster/internal/soak"
-	"github.com/muster-io/muster/internal/zkkeys"
-	zk "github.com/muster-io/muster/internal/zktest"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/internal/testkit/soak"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -208,7 +208,7 @@ func TestLimitOfSessions(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
 		var others []string
 		for i := range 99_999 {
-			others = append(others, zkkeys.Session("", registry.LeaseID(1000+i)))
+			others = append(others, keys.Session("", registry.LeaseID(1000+i)))
 		}
 		s.putAll(others)
 		synctest.Wait()

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -48,7 +48,7 @@ func (g groupPath) isPartition() bool {
 // keys there.
 func (l layout) key(path string) string {
 	if g := l.inGroup(path); g.group != "" && !g.isPartition() && l.root.Locate(path).Kind == registry.KindUnknown {
-		return zkkeys.Node(l.root, path)
+		return keys.Node(l.root, path)
 	}
 	return path
 }

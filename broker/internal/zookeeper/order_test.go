@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	zk "github.com/muster-io/muster/internal/zktest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 )
 
 // crowd returns n clients of three daemons whose transactions take a millisecond, so that

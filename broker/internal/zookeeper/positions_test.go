@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	zk "github.com/muster-io/muster/internal/zktest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-io/muster/internal/coordkeys"
+	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/watchstream"

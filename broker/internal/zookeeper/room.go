@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/zkkeys"
 )
 
 // Each daemon holds the tree in memory, and etcd stores it, so it has a limit in bytes. The limit
@@ -68,7 +68,7 @@ func (u usage) total() int64 { return u[ofMembers] + u[ofGroups] + u[ofOthers] }
 func (l layout) account(z znode) (account, bool) {
 	switch g := l.inGroup(z.path); {
 	case g.group == "":
-		return ofOthers, !z.fixed && zkkeys.ReservedPart(l.root, z.path) == ""
+		return ofOthers, !z.fixed && keys.ReservedPart(l.root, z.path) == ""
 	case z.lease != 0 && (g.dir == "ids" && g.name != "" && g.rest == "" || g.dir == "owners" && g.isPartition()):
 		return ofMembers, true
 	case g.dir == "" || g.dir == "ids" || g.dir == "owners" || g.dir == "offsets":

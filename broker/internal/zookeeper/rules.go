@@ -3,7 +3,7 @@ package zookeeper
 import (
 	"strings"
 
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -18,7 +18,7 @@ func (l layout) writable(path string) error {
 	if !strings.HasPrefix(path+"/", l.root.Prefix()) {
 		return errNoNode.because("the path is outside --registry-root; add %s to zookeeper.connect", l.root)
 	}
-	if part := zkkeys.ReservedPart(l.root, path); part != "" {
+	if part := keys.ReservedPart(l.root, path); part != "" {
 		return errNoAuth.because("/%s is read-only for ZooKeeper clients; use the muster command", part)
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	zk "github.com/muster-io/muster/internal/zktest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 )
 
 // A player runs the steps of a script against one ZooKeeper service, and describes the

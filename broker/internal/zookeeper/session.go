@@ -9,9 +9,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/muster-io/muster/internal/cause"
+	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/zkkeys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -32,7 +32,7 @@ type session struct {
 }
 
 func (s *session) guard(root registry.Root) registry.Cond {
-	return registry.ModifiedAt(zkkeys.Session(root, s.id), s.fence)
+	return registry.ModifiedAt(keys.Session(root, s.id), s.fence)
 }
 
 // ttl exceeds the timeout by at least half a second, and is whole seconds for etcd. Packets
@@ -71,7 +71,7 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 	}
 	h.session, h.timeout = c.id, c.timeout
 	res, err := r.commit(ctx, registry.Txn{If: []registry.Cond{c.guard(o.Root)},
-		Then: []registry.Op{c.putRecord(zkkeys.SessionRecord{Password: hashPassword(h.password)})}})
+		Then: []registry.Op{c.putRecord(keys.SessionRecord{Password: hashPassword(h.password)})}})
 	if err != nil {
 		return fmt.Errorf("write the session's record: %w", err)
 	}
@@ -91,12 +91,12 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 }
 
 // putRecord completes the session's record, and returns the operation that writes it.
-func (c *conn) putRecord(record zkkeys.SessionRecord) registry.Op {
+func (c *conn) putRecord(record keys.SessionRecord) registry.Op {
 	o := &c.server.opts
 	record.Version, record.TimeoutMs = 1, int32(c.timeout.Milliseconds())
 	record.Broker, record.Host = o.BrokerID, remoteIP(c.socket).String()
 	value, _ := json.Marshal(record) // cannot fail
-	return registry.Put(zkkeys.Session(o.Root, c.id), value, c.id)
+	return registry.Put(keys.Session(o.Root, c.id), value, c.id)
 }
 
 func (c *conn) grant(ctx context.Context, h *handshake) error {
@@ -118,11 +118,11 @@ func (c *conn) grant(ctx context.Context, h *handshake) error {
 
 // resume checks the password of an existing session, which keeps its timeout.
 func (c *conn) resume(ctx context.Context, h *handshake) error {
-	kv, _, err := registry.GetKey(ctx, c.server.opts.Store, zkkeys.Session(c.server.opts.Root, h.session))
+	kv, _, err := registry.GetKey(ctx, c.server.opts.Store, keys.Session(c.server.opts.Root, h.session))
 	if err != nil {
 		return fmt.Errorf("read the session's record: %w", err)
 	}
-	var record zkkeys.SessionRecord
+	var record keys.SessionRecord
 	if kv == nil || json.Unmarshal(kv.Value, &record) != nil || record.Password != hashPassword(h.password) {
 		return errSessionExpired
 	}
@@ -173,7 +173,7 @@ func renewOnce(ctx context.Context, st registry.Store, id registry.LeaseID) erro
 
 // closeSession ends the session at the client's request.
 func (c *conn) closeSession(ctx context.Context) error {
-	if err := c.endSession(ctx, cause.Left); err != nil {
+	if err := c.endSession(ctx, history.Left); err != nil {
 		return err
 	}
 	return c.replica.catchUp(ctx)
@@ -184,7 +184,7 @@ func (c *conn) closeSession(ctx context.Context) error {
 func (c *conn) expire() {
 	if pause.Sleep(c.ctx, c.timeout) {
 		// After a failure the lease runs out.
-		_ = c.call(func(ctx context.Context) error { return c.endSession(ctx, cause.DiedExpired) })
+		_ = c.call(func(ctx context.Context) error { return c.endSession(ctx, history.DiedExpired) })
 	}
 }
 
@@ -197,10 +197,10 @@ func (c *conn) endSession(ctx context.Context, how string) error {
 	c.replica.mu.Lock()
 	ops, groups := c.replica.tree.departures(&c.session, how, time.Now())
 	c.replica.mu.Unlock()
-	txn := registry.Txn{If: []registry.Cond{c.guard(o.Root)}, Then: append(ops, c.putRecord(zkkeys.SessionRecord{Closed: how == cause.Left}))}
+	txn := registry.Txn{If: []registry.Cond{c.guard(o.Root)}, Then: append(ops, c.putRecord(keys.SessionRecord{Closed: how == history.Left}))}
 	res, err := o.Store.Txn(ctx, txn)
 	if errors.Is(err, registry.ErrNoSpace) {
-		txn.Then = []registry.Op{registry.Delete(zkkeys.Session(o.Root, c.id))}
+		txn.Then = []registry.Op{registry.Delete(keys.Session(o.Root, c.id))}
 		res, err = o.Store.Txn(ctx, txn)
 	}
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
 	"github.com/muster-io/muster/inspect"
-	zk "github.com/muster-io/muster/internal/zktest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	zk "github.com/muster-io/muster/internal/zktest"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-io/muster/internal/zkkeys"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -91,17 +91,17 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 	}
 	kind, _, _ := strings.Cut(rest, "/")
 	switch rest = rest[len(kind):]; kind {
-	case zkkeys.Nodes:
+	case keys.Nodes:
 		t.applyNode(t.root.Key(rest), e, nowMs)
-	case zkkeys.Stats:
+	case keys.Stats:
 		t.applyStat(t.root.Key(rest), e)
-	case zkkeys.Sessions:
+	case keys.Sessions:
 		id := leaseOf(rest)
 		if t.fences[id] = e.ModRevision; e.Deleted {
 			delete(t.fences, id)
 		}
 		t.events = append(t.events, event{kind: sessionChanged, session: id})
-	case zkkeys.Refusals:
+	case keys.Refusals:
 		group, _ := split(strings.TrimPrefix(rest, "/"))
 		t.applyRefusal(group, leaseOf(rest), e)
 	}

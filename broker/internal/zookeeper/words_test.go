@@ -17,9 +17,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
-	"github.com/muster-io/muster/internal/bubble"
 	"github.com/muster-io/muster/internal/pause"
-	zk "github.com/muster-io/muster/internal/zktest"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )

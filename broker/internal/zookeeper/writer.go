@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/refusal"
+	"github.com/muster-io/muster/broker/internal/refusal"
 	"github.com/muster-io/muster/registry"
 )
 

@@ -6,7 +6,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// metadata is the value of a zkkeys.Stat key: what a node has and an etcd key lacks.
+// metadata is the value of a keys.Stat key: what a node has and an etcd key lacks.
 type metadata struct {
 	Ctime int64 `json:"ctime"`
 	Mtime int64 `json:"mtime"`

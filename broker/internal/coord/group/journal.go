@@ -1,0 +1,196 @@
+package group
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/grouprecord"
+)
+
+// A consumer group changes in memory, and notes which of its records are out of date. It has
+// one write under way at a time, which carries the current values of all those records. No
+// member learns of a change before the log has it. A write that fails is repeated.
+//
+// The log may keep only the first records of a write. They are ordered so that any such prefix
+// is safe to load; see writeOrder and consumer_load.go.
+
+// recordID identifies a record within its group.
+type recordID struct {
+	kind grouprecord.Type
+	name string
+}
+
+// classicRecord stands for the classic group's record, which a consumer group deletes.
+const classicRecord grouprecord.Type = keyVersion
+
+// journal is what a group has yet to get into the log. It exists only while there is any.
+type journal struct {
+	dirty   map[recordID]bool // false if it has not changed since the latest write began
+	waiting []*Call           // for the next write
+	writing []*Call           // for the latest write
+	changed bool              // since the latest write began
+}
+
+// touch notes that a record is out of date.
+func (s *step) touch(kind grouprecord.Type, name string) {
+	if s.g.journal == nil {
+		s.g.journal = &journal{dirty: map[recordID]bool{}}
+	}
+	s.g.journal.dirty[recordID{kind, name}], s.g.journal.changed = true, true
+}
+
+func (s *step) touchMember(id string) {
+	s.touch(grouprecord.TypeMember, id)
+	s.touch(grouprecord.TypeMemberTarget, id)
+	s.touch(grouprecord.TypeCurrent, id)
+}
+
+// answerWritten answers a call once the log has the group's present state.
+func (s *step) answerWritten(call *Call, resp kmsg.Response) {
+	switch j := s.g.journal; {
+	case j == nil:
+		s.answer(call, resp)
+	case j.changed || s.g.write != writing:
+		call.Response, j.waiting = resp, append(j.waiting, call)
+	default:
+		call.Response, j.writing = resp, append(j.writing, call)
+	}
+}
+
+// flush starts a consumer group's next write, unless it must wait.
+func (s *step) flush() {
+	if g := s.g; g.journal != nil && (g.write == written || g.write == writeFailed && g.retry == never) {
+		s.startWrite(s.takeJournal())
+	}
+}
+
+// takeJournal returns the records that are out of date, for a write that begins now.
+func (s *step) takeJournal() []Record {
+	j := s.g.journal
+	if j == nil {
+		return nil
+	}
+	type entry struct {
+		order int
+		id    recordID
+		value grouprecord.Value
+	}
+	entries := make([]entry, 0, len(j.dirty))
+	for id := range j.dirty {
+		j.dirty[id] = false
+		v := s.consumerValue(id)
+		if id.kind != classicRecord || s.g.consumer != nil { // else the write has the classic record
+			entries = append(entries, entry{writeOrder(id.kind, v == nil), id, v})
+		}
+	}
+	slices.SortFunc(entries, func(a, b entry) int { return cmp.Or(a.order-b.order, cmp.Compare(a.id.name, b.id.name)) })
+	records := make([]Record, len(entries))
+	for i, e := range entries {
+		if records[i].Key = (grouprecord.Key{Type: e.id.kind, Group: s.g.name, Name: e.id.name}).Encode(); e.value != nil {
+			records[i].Value = grouprecord.Encode(e.value)
+		}
+	}
+	j.writing, j.waiting, j.changed = append(j.writing, j.waiting...), nil, false
+	return records
+}
+
+// writeOrder is Kafka's order of records, except that the classic record is deleted last.
+// Removed members come first, and current assignments after the epochs that they refer to.
+// Tombstones of the remaining types have the places of their values.
+func writeOrder(kind grouprecord.Type, tombstone bool) int {
+	tombstones := [...]grouprecord.Type{grouprecord.TypeCurrent, grouprecord.TypeMemberTarget, grouprecord.TypeTarget, grouprecord.TypeMember}
+	others := [...]grouprecord.Type{grouprecord.TypeMember, grouprecord.TypeRegex, grouprecord.TypeTopics, grouprecord.TypeGroup,
+		grouprecord.TypeMemberTarget, grouprecord.TypeTarget, grouprecord.TypeCurrent, classicRecord}
+	if i := slices.Index(tombstones[:], kind); tombstone && i >= 0 {
+		return i
+	}
+	return len(tombstones) + slices.Index(others[:], kind)
+}
+
+// journalWritten answers the calls that waited for the group's latest write.
+func (s *step) journalWritten(err error) {
+	j := s.g.journal
+	if j == nil {
+		return
+	}
+	for _, call := range j.writing {
+		if err != nil {
+			call.Response = s.writeError(call.Response, err)
+		}
+		s.answer(call, call.Response)
+	}
+	if j.writing = nil; err != nil {
+		return
+	}
+	for id, again := range j.dirty {
+		if !again {
+			delete(j.dirty, id)
+		}
+	}
+	if !j.changed {
+		s.g.journal = nil
+	}
+}
+
+// writeError returns the response that replaces resp after a failed write.
+func (s *step) writeError(resp kmsg.Response, err error) kmsg.Response {
+	code := writeCode(err)
+	switch resp := resp.(type) {
+	case *kmsg.JoinGroupResponse:
+		return joinError("", code)
+	case *kmsg.SyncGroupResponse:
+		return syncError(code)
+	case *kmsg.ConsumerGroupHeartbeatResponse:
+		if c := s.g.consumer; c != nil && resp.Assignment != nil && c.member(*resp.MemberID) != nil {
+			mb := c.member(*resp.MemberID)
+			if mb.resend = true; len(mb.revoking) > 0 {
+				s.await(mb) // it may not know yet what to give back
+			}
+		}
+		return HeartbeatError(fmt.Errorf("cannot store the group: %s: %w", writeProblem(err), kerr.ErrorForCode(code)))
+	}
+	return &kmsg.LeaveGroupResponse{ErrorCode: code}
+}
+
+// consumerValue returns the present value of a consumer group's record, or nil for none.
+func (s *step) consumerValue(id recordID) grouprecord.Value {
+	g, c := s.g, s.g.consumer
+	if c == nil {
+		return nil
+	}
+	switch mb := c.member(id.name); {
+	case id.kind == grouprecord.TypeGroup:
+		v := &grouprecord.Group{Epoch: g.generation}
+		if len(c.members) == 0 {
+			v.EmptySince = max(g.since, 0)
+		}
+		return v
+	case id.kind == grouprecord.TypeTarget:
+		return &grouprecord.Target{Epoch: c.targetEpoch, Time: c.targetTime}
+	case id.kind == grouprecord.TypeRegex:
+		if rx := c.regexes[id.name]; rx != nil && rx.resolved {
+			return &rx.Regex
+		}
+	case mb == nil:
+	case id.kind == grouprecord.TypeMember:
+		v := &grouprecord.Member{Instance: mb.instance, Rack: mb.rack, ClientID: mb.clientID, Host: mb.host, Topics: mb.sub.names, Regex: &mb.sub.regex,
+			RebalanceTimeoutMs: mb.rebalanceMs, Classic: mb.classic}
+		if mb.assignor != "" {
+			v.Assignor = &mb.assignor
+		}
+		return v
+	case id.kind == grouprecord.TypeMemberTarget:
+		v := &grouprecord.MemberTarget{Topics: byTopic(grants(mb.target, 0))}
+		for i := range v.Topics {
+			v.Topics[i].Epochs = nil
+		}
+		return v
+	case id.kind == grouprecord.TypeCurrent:
+		return &grouprecord.Current{Epoch: mb.epoch, PreviousEpoch: mb.previous, State: mb.state, Assigned: byTopic(mb.assigned), Revoking: byTopic(mb.revoking)}
+	}
+	return nil
+}

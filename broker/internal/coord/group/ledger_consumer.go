@@ -1,0 +1,61 @@
+package group
+
+import (
+	"slices"
+
+	"github.com/muster-io/muster/internal/kafka/assignor"
+)
+
+// In a consumer group a partition stops when its member reports it as given back or is removed,
+// and resumes when the coordinator gives it to the next member.
+
+// named omits the partitions of deleted topics. They have stopped with their topic, and its
+// name may belong to another one by now.
+func (c *consumerGroup) named(list []grant) (named []topicPartition) {
+	for _, p := range list {
+		if name := c.names[p.Topic]; name != "" && (c.subscribed[name] == 0 || c.topics[name].ID == p.Topic) {
+			named = append(named, topicPartition{name, p.Number})
+		}
+	}
+	return named
+}
+
+// heldBy returns the sorted partitions of mb, which may be nil.
+func (c *consumerGroup) heldBy(mb *consumer) []topicPartition {
+	if mb == nil {
+		return nil
+	}
+	list := c.named(slices.Collect(mb.partitions))
+	slices.SortFunc(list, topicPartition.compare)
+	return list
+}
+
+// stopTopic stops the partitions of a topic that was deleted.
+func (s *step) stopTopic(t assignor.Topic) {
+	for n := range t.Partitions {
+		if mb := s.g.consumer.owners[partition{Topic: t.ID, Number: n}]; mb != nil {
+			s.stop(topicPartition{t.Name, n}, mb.id, s.now)
+		}
+	}
+}
+
+func (s *step) stopGrants(mb *consumer, list []grant, at instant) {
+	for _, p := range s.g.consumer.named(list) {
+		s.stop(p, mb.id, at)
+	}
+}
+
+func (s *step) startGrants(mb *consumer, list []grant) {
+	for _, p := range s.g.consumer.named(list) {
+		s.start(p, mb.id)
+	}
+}
+
+// restartConsumer notes that a process with that id takes the place of the static member mb.
+func (s *step) restartConsumer(mb *consumer, id string) {
+	c := s.g.consumer
+	list := c.named(slices.Collect(mb.partitions))
+	s.addRestart(Rebalance{Consumer: true, Member: id, Generation: c.targetEpoch, Members: len(c.members), Protocol: s.preferredAssignor(c)},
+		mb.id, mb.heard, list)
+	mb.since = s.time.UnixMilli()
+}

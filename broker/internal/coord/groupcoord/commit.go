@@ -1,0 +1,250 @@
+package groupcoord
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/internal/kafka/assignor"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
+)
+
+// topicCommit is a commit to the topic in progress. The coordinator's goroutine writes
+// its results, which may be read once the call has ended.
+type topicCommit struct {
+	m     *Manager
+	p     int32
+	req   *api.OffsetCommitRequest
+	table offsets.CommitRequest
+	// tokens are the owner keys' tokens, for a registered committer that sends no fences.
+	tokens     []int64
+	verifiedAt offsets.Mark // the table's mark before the owner keys were read
+
+	codes      []offsets.Code
+	unverified []int        // partitions whose owner keys must be read first
+	askedAt    offsets.Mark // the table's mark when unverified was set
+	refusal    error        // of the whole commit
+	isMember   bool         // of a classic or consumer group
+	wasClassic bool         // the group is empty, but has had classic members
+}
+
+// commitToTopic submits a commit at once, which preserves the order of a connection. A
+// commit that needs owner keys is submitted again later; its fences order it.
+func (m *Manager) commitToTopic(req *api.OffsetCommitRequest) func(context.Context) error {
+	return (&topicCommit{m: m, req: req}).submit()
+}
+
+func (c *topicCommit) submit() func(context.Context) error {
+	p, err := c.m.localPartition(c.req.Group)
+	if err != nil {
+		return func(context.Context) error { return err }
+	}
+	c.p = p
+	c.buildRequest()
+	call := c.m.runtime.Submit(p, c.apply)
+	return func(ctx context.Context) error { return c.wait(ctx, call) }
+}
+
+// buildRequest converts the commit for the table.
+func (c *topicCommit) buildRequest() {
+	c.table = offsets.CommitRequest{Group: c.req.Group, Members: c.req.Fenced, Retention: c.req.Retention,
+		Partitions: make([]offsets.CommitPartition, len(c.req.Commits))}
+	for i := range c.req.Commits {
+		in, out := &c.req.Commits[i], &c.table.Partitions[i]
+		*out = offsets.CommitPartition{Topic: in.Topic, TopicID: in.TopicID, Partition: in.Partition, Offset: in.Offset,
+			LeaderEpoch: in.Epoch, Metadata: in.Metadata, Timestamp: in.Timestamp, Fence: in.Fence,
+			Expects: in.Expects, Expected: in.Expected}
+		if in.Err == nil && c.m.blocked.has(in.Topic, c.p) {
+			in.Err = errPurging
+		}
+		if in.Err != nil {
+			out.Refused = offsets.CodeUnknownPartition // in.Err has the real cause
+		}
+	}
+}
+
+var errPurging = fmt.Errorf("%w: commits for a deleted topic of that name are being removed", kerr.CoordinatorLoadInProgress)
+
+// apply runs on the coordinator's goroutine, possibly more than once.
+func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
+	c.codes, c.unverified = nil, nil
+	if c.isMember, c.refusal = c.checkMember(t, now); c.refusal != nil {
+		return coordinator.Result{}
+	}
+	c.wasClassic = !c.isMember && t.wasClassic(c.req.Group)
+	if !c.isMember && c.verifiedAt != t.Mark() {
+		if c.unverified = c.needOwners(t.Table); len(c.unverified) > 0 {
+			c.askedAt = t.Mark()
+			return coordinator.Result{}
+		}
+	}
+	for i, token := range c.tokens {
+		p := &c.table.Partitions[i]
+		if floor, known := t.Floor(c.req.Group, p.Topic, p.Partition); known && floor.Token > token && p.Refused == offsets.CodeNone {
+			p.Refused = offsets.CodeFenced // a later owner has already fetched
+		}
+	}
+	if c.refusal = cmp.Or(c.checkMemory(t), c.checkOrder(t)); c.refusal != nil {
+		return coordinator.Result{}
+	}
+	list, codes := t.Commit(&c.table, now)
+	c.codes = codes
+	for i, token := range c.tokens {
+		if p := &c.table.Partitions[i]; codes[i] == offsets.CodeNone {
+			t.SetFloor(c.req.Group, p.Topic, p.Partition, token) // so that a concurrent deletion sees the owner
+		}
+	}
+	return coordinator.Result{Records: t.records(list)}
+}
+
+// needOwners returns the partitions whose owner keys must be read. A client with a
+// member id but no fences may be a registered consumer, which may commit only what it
+// owns.
+func (c *topicCommit) needOwners(t *offsets.Table) []int {
+	switch {
+	case c.req.Fenced:
+		return t.Unproven(&c.table)
+	case c.req.Member == "":
+		return nil
+	}
+	all := make([]int, len(c.table.Partitions))
+	for i := range all {
+		all[i] = i
+	}
+	return all
+}
+
+func (c *topicCommit) wait(ctx context.Context, call *coordinator.Call) error {
+	err := call.Wait(ctx)
+	for err == nil && len(c.unverified) > 0 {
+		if err := c.verifyOwners(ctx); err != nil {
+			return err
+		}
+		err = c.m.runtime.Submit(c.p, c.apply).Wait(ctx)
+	}
+	switch {
+	case err != nil:
+		return err
+	case c.refusal != nil:
+		if c.refusal == errOffsetMemory && c.m.groupWarnings.Allow() {
+			c.m.opts.Logger.Warn("commit refused", "group", fmt.Sprintf("%.256s", c.req.Group), "limit", c.m.opts.MaxOffsetMemory, "error", c.refusal)
+		}
+		c.m.metrics.commits(false, 0, len(c.req.Commits))
+		return c.refusal
+	}
+	c.setErrors()
+	if c.tokens != nil {
+		c.m.ignoreLostPartitions(ctx, c.req)
+	}
+	return nil
+}
+
+// verifyOwners reads the owner keys of the unverified partitions.
+func (c *topicCommit) verifyOwners(ctx context.Context) error {
+	list := make([]registry.Partition, len(c.unverified))
+	for i, n := range c.unverified {
+		list[i] = c.partition(n)
+	}
+	registered, owners, err := c.m.readOwners(ctx, c.req.Group, c.req.Member, list)
+	if err != nil {
+		return fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
+	}
+	c.verifiedAt = c.askedAt
+	if !c.req.Fenced {
+		c.refuseUnowned(registered, owners)
+		return nil
+	}
+	for i, n := range c.unverified {
+		c.table.Partitions[n].Owner = owners[i].token
+	}
+	return nil
+}
+
+// refuseUnowned refuses the partitions that a registered consumer does not own.
+func (c *topicCommit) refuseUnowned(registered bool, owners []ownership) {
+	c.buildRequest()
+	if c.tokens = nil; !registered {
+		return
+	}
+	c.table.Members, c.tokens = true, make([]int64, len(owners))
+	for i, o := range owners {
+		c.tokens[i] = o.token
+		if p := &c.table.Partitions[i]; o.consumer == "" && p.Refused == offsets.CodeNone {
+			p.Refused = offsets.CodeFenced
+		}
+	}
+}
+
+func (c *topicCommit) partition(i int) registry.Partition {
+	in := &c.req.Commits[i]
+	return registry.Partition{Topic: in.Topic, Home: in.Home, Number: in.Partition}
+}
+
+// checkMember checks the committer against the group, and reports whether it is a member.
+// Version 1 names a generation too, which counts only for a group of Kafka's protocols.
+func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
+	req, generation := c.req, int32(-1)
+	if req.Joined || req.Version == 1 && req.Member != "" && req.Generation > 0 {
+		generation = req.Generation
+	}
+	if g, _ := t.groups.Summary(req.Group); g.Consumer {
+		generation = min(generation, req.Generation) // a static member that is away has -2
+		return t.groups.CheckConsumerCommit(req.Group, req.Version, generation, req.Member, c.partitions)
+	}
+	switch isMember, err := t.groups.CheckCommit(req.Group, generation, req.Member, req.Instance, now); {
+	case isMember || err != nil || !req.Joined:
+		return isMember, err
+	case t.Has(req.Group):
+		return false, kerr.UnknownMemberID
+	case req.Version >= 9: // it may have named the epoch of a KIP-848 member
+		return false, kerr.GroupIDNotFound
+	}
+	return false, kerr.IllegalGeneration
+}
+
+// partitions iterates over the partitions that are to be stored.
+func (c *topicCommit) partitions(yield func(assignor.Partition) bool) {
+	for i := range c.table.Partitions {
+		if p := &c.table.Partitions[i]; p.Refused == offsets.CodeNone && !yield(assignor.Partition{Topic: p.TopicID, Number: p.Partition}) {
+			return
+		}
+	}
+}
+
+// setErrors sets each partition's result. Duplicates get the result of the last one.
+func (c *topicCommit) setErrors() {
+	var last map[offsets.TopicPartition]error
+	stored, fenced := 0, 0
+	for i := len(c.codes) - 1; i >= 0; i-- {
+		in := &c.req.Commits[i]
+		switch code := c.codes[i]; {
+		case code == offsets.CodeSuperseded:
+			if last == nil {
+				last = map[offsets.TopicPartition]error{}
+				for j := range c.codes {
+					if c.codes[j] != offsets.CodeSuperseded {
+						last[offsets.TopicPartition{Topic: c.req.Commits[j].Topic, Partition: c.req.Commits[j].Partition}] = c.req.Commits[j].Err
+					}
+				}
+			}
+			if in.Err == nil {
+				in.Err = last[offsets.TopicPartition{Topic: in.Topic, Partition: in.Partition}]
+			}
+		case in.Err != nil:
+		case code == offsets.CodeNone:
+			stored++
+		default:
+			if code == offsets.CodeFenced {
+				fenced++
+			}
+			in.Err = kerr.ErrorForCode(int16(code))
+		}
+	}
+	c.m.metrics.commits(c.req.Fenced || c.isMember || c.tokens != nil, stored, fenced)
+}

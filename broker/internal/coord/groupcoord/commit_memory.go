@@ -1,0 +1,79 @@
+package groupcoord
+
+import (
+	"fmt"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/offsets"
+)
+
+const (
+	// keyBytes is about what an offset in etcd takes there and in the observer.
+	keyBytes = 512
+	// ordinaryMetadata is the size up to which metadata keeps no running client from committing.
+	ordinaryMetadata = 256
+)
+
+var errOffsetMemory = fmt.Errorf("offsets have used up their share of the daemon's memory; delete groups, or give it more: %w", kerr.CoordinatorNotAvailable)
+
+// offsetMemory is a shard's part of Manager.offsetMemory.
+type offsetMemory struct {
+	total     *atomic.Int64
+	charged   int64
+	perOffset int64 // outside the table
+}
+
+func (m *Manager) exportOffsetMemory() {
+	metric.GaugeFunc(m.opts.Metrics, "offsets_memory_bytes", "Estimated memory of the offsets that this daemon coordinates.", m.offsetMemory.Load)
+	metric.GaugeFunc(m.opts.Metrics, "offsets_memory_limit_bytes", "Limit of that memory. New groups without members are refused from half of it.",
+		func() int64 { return m.opts.MaxOffsetMemory })
+}
+
+// Committed also brings the shard's part of the memory up to date.
+func (t *shard) Committed(offset int64) {
+	t.Table.Committed(offset)
+	t.chargeOffsets()
+}
+
+func (t *shard) chargeOffsets() {
+	t.memory.set(t.Bytes() + t.memory.perOffset*int64(t.Stats().Offsets))
+}
+
+func (m *offsetMemory) set(bytes int64) {
+	if bytes != m.charged {
+		m.total.Add(bytes - m.charged)
+		m.charged = bytes
+	}
+}
+
+// checkMemory refuses a client's commit that needs more memory than offsets have left. Those who
+// are reading can go on in any case, since their commits need none or little.
+func (c *topicCommit) checkMemory(t *shard) error {
+	limit, hasMembers := c.m.opts.MaxOffsetMemory, c.isMember || c.table.Members
+	if limit == 0 || senderOf(c.req.Commits) == nil {
+		return nil
+	}
+	if !hasMembers && !t.Has(c.req.Group) {
+		limit /= 2
+	}
+	var growth int64
+	for i := range c.table.Partitions {
+		p := &c.table.Partitions[i]
+		if p.Refused != offsets.CodeNone || hasMembers && len(p.Metadata) <= ordinaryMetadata {
+			continue
+		}
+		switch bytes, exists := t.Growth(c.req.Group, p); {
+		case !exists:
+			growth += bytes + t.memory.perOffset
+		case len(p.Metadata) > ordinaryMetadata:
+			growth += bytes
+		}
+	}
+	if t.chargeOffsets(); growth > 0 && t.memory.total.Load()+growth > limit {
+		return errOffsetMemory
+	}
+	return nil
+}

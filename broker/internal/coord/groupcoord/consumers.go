@@ -1,0 +1,78 @@
+package groupcoord
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/registry"
+)
+
+// ConsumerGroupHeartbeat is like JoinGroup. If the group holds the heartbeat, closing release
+// ends the hold.
+func (m *Manager) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, clientID, host, software string, release <-chan struct{}) func(context.Context) (kmsg.Response, error) {
+	h, err := m.opts.Groups.ParseHeartbeat(req, group.Client{ID: clientID, Host: host, Software: software})
+	if err != nil {
+		if req.MemberEpoch == 0 {
+			m.reportRefusal(req.Group, err)
+		}
+		return func(context.Context) (kmsg.Response, error) { return group.HeartbeatError(err), nil }
+	}
+	r := m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
+		return g.ConsumerHeartbeat(call, h, now)
+	})
+	if r.held == nil || m.opts.Groups.Consumer.HeartbeatHold == 0 {
+		return r.wait
+	}
+	return func(ctx context.Context) (kmsg.Response, error) {
+		select {
+		case <-r.held.Done():
+			return r.wait(ctx)
+		case <-release:
+		case <-ctx.Done(): // news must not go to a client that is gone
+		}
+		m.runtime.Post(r.partition, func(t *shard, now time.Time) coordinator.Result {
+			return m.carryOut(t, t.groups.EndHold(h, now))
+		})
+		return r.wait(ctx)
+	}
+}
+
+// DescribeConsumerGroups returns an entry or an error for each name.
+func (m *Manager) DescribeConsumerGroups(ctx context.Context, names []string) ([]kmsg.ConsumerGroupDescribeResponseGroup, []error) {
+	found, problems := make([]kmsg.ConsumerGroupDescribeResponseGroup, len(names)), make([]error, len(names))
+	errs := m.readGroups(ctx, names, func(t *shard, i int) {
+		var ok bool
+		switch found[i], ok = t.groups.DescribeConsumerGroup(names[i]); {
+		case ok:
+			problems[i] = nil
+		case t.exists(names[i]):
+			problems[i] = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group is a classic group"}
+		default:
+			problems[i] = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group does not exist"}
+		}
+	})
+	list := make([]kmsg.ConsumerGroupDescribeResponseGroup, len(names))
+	readRegistry := sync.OnceValues(func() (registry.Snapshot, error) { return m.opts.Roster.Keys(ctx, true) })
+	for i, name := range names {
+		if errs[i] != nil {
+			continue
+		}
+		if list[i], errs[i] = found[i], problems[i]; list[i].State != group.Empty.String() {
+			continue
+		}
+		// Empty would hide members in the registry. Tools go on to DescribeGroups, which shows them.
+		if keys, err := readRegistry(); err != nil {
+			errs[i] = fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
+		} else if len(keys.WithPrefix(m.opts.Root.Group(name).IDs())) > 0 {
+			errs[i] = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group has members in the registry"}
+		}
+	}
+	return list, errs
+}

@@ -1,0 +1,183 @@
+package groupcoord
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
+)
+
+// A deletion removes only offsets without an owner, but a member may join and commit
+// after the registry was read. Kafka prevents that with the group's lock. Here a
+// deletion first clears the floors and then reads the registry. A member that joins
+// later sets a floor with its first commit, which the deletion sees. If the floors were
+// cleared again in between, the client must retry. An earlier commit by a non-member is
+// deleted, as in Kafka.
+//
+// A deletion that finds nothing still waits for the log, because the tombstones of an earlier
+// attempt may not be durable yet.
+
+// Delete implements api.Groups.
+func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFetch) error {
+	p, err := m.localPartition(group)
+	if err != nil {
+		return err
+	}
+	owned, err := m.ownedTopics(ctx, group, list)
+	if err != nil {
+		return err
+	}
+	var mark offsets.Mark
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		for topic, is := range owned {
+			if !is {
+				t.ForgetFloorsOf(group, topic)
+			}
+		}
+		mark = t.Mark()
+		return coordinator.Result{}
+	}).Wait(ctx)
+	if err != nil {
+		return err
+	}
+	if owned, err = m.ownedTopics(ctx, group, list); err != nil {
+		return err
+	}
+	var exists, unsure, foreign bool
+	var removed, refused []bool
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		if unsure = t.Mark() != mark; unsure {
+			return coordinator.Result{}
+		}
+		var keys []offsets.TopicPartition
+		removed, refused = make([]bool, len(list)), make([]bool, len(list))
+		exists = t.exists(group) || slices.Contains(slices.Collect(maps.Values(owned)), true)
+		var subscribed func(string) bool
+		if subscribed, foreign = t.subscribed(group); foreign {
+			return coordinator.Result{}
+		}
+		for i := range list {
+			f := &list[i]
+			if refused[i] = owned[f.Topic] || t.HasFloorsOf(group, f.Topic) || f.Err == nil && subscribed(f.Topic); refused[i] {
+				continue
+			}
+			if _, committed := t.Fetch(group, f.Topic, uuid.Nil, f.Partition); committed {
+				keys = append(keys, offsets.TopicPartition{Topic: f.Topic, Partition: f.Partition})
+				removed[i] = true
+			}
+		}
+		records := t.records(t.Delete(group, keys))
+		t.groups.Keep(group) // as in Kafka, it outlives its last offset
+		return coordinator.Result{Records: records, Barrier: true}
+	}).Wait(ctx)
+	switch {
+	case err != nil:
+		return err
+	case unsure:
+		return errFloorsForgotten
+	case !exists:
+		return kerr.GroupIDNotFound
+	case foreign:
+		return kerr.NonEmptyGroup
+	}
+	for i := range list {
+		switch f := &list[i]; {
+		case refused[i]:
+			f.Err = kerr.GroupSubscribedToTopic
+		case removed[i]:
+			f.Err = nil // even if the topic no longer exists
+		}
+	}
+	return nil
+}
+
+// ownedTopics reports for each topic in list whether the group owns a partition of it.
+func (m *Manager) ownedTopics(ctx context.Context, group string, list []api.OffsetFetch) (map[string]bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	owned := map[string]bool{}
+	paths := m.opts.Root.Group(group)
+	for _, f := range list {
+		if _, seen := owned[f.Topic]; seen {
+			continue
+		}
+		res, err := m.opts.Store.Range(ctx, registry.RangeRequest{Key: paths.TopicOwners(f.Topic), Prefix: true, Limit: 1, KeysOnly: true})
+		if err != nil {
+			return nil, fmt.Errorf("%w: look for owners: %w", kerr.CoordinatorNotAvailable, err)
+		}
+		owned[f.Topic] = len(res.KVs) > 0
+	}
+	return owned, nil
+}
+
+// DeleteGroup implements api.Groups.
+func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
+	p, err := m.localPartition(group)
+	if err != nil {
+		return err
+	}
+	members, err := m.hasMembers(ctx, group)
+	if err != nil {
+		return err
+	}
+	var exists bool
+	var mark offsets.Mark
+	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		if exists = t.exists(group); exists && !members {
+			t.ForgetFloors(group)
+		}
+		mark = t.Mark()
+		return coordinator.Result{Barrier: true}
+	}).Wait(ctx)
+	switch {
+	case err != nil:
+		return err
+	case !exists && !members:
+		return kerr.GroupIDNotFound
+	}
+	if !members {
+		members, err = m.hasMembers(ctx, group)
+	}
+	unsure := false
+	if err == nil && !members {
+		err = m.remove(ctx, p, func(t *shard, _ time.Time) ([]offsets.Record, bool) {
+			unsure, members = t.Mark() != mark, t.HasFloors(group) || t.active(group)
+			if unsure || members {
+				return nil, false
+			}
+			return t.DeleteGroup(group)
+		})
+	}
+	switch {
+	case err != nil:
+		return err
+	case members:
+		return kerr.NonEmptyGroup
+	case unsure:
+		return errFloorsForgotten
+	}
+	return m.deleteRecords(ctx, group)
+}
+
+var errFloorsForgotten = fmt.Errorf("%w: who owns what was forgotten meanwhile", kerr.CoordinatorLoadInProgress)
+
+// hasMembers reports whether any consumer is registered in a group.
+func (m *Manager) hasMembers(ctx context.Context, group string) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	res, err := m.opts.Store.Range(ctx, registry.RangeRequest{Key: m.opts.Root.Group(group).IDs(), Prefix: true, Limit: 1, KeysOnly: true})
+	if err != nil {
+		return false, fmt.Errorf("%w: look for consumers: %w", kerr.CoordinatorNotAvailable, err)
+	}
+	return len(res.KVs) > 0, nil
+}

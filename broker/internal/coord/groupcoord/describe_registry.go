@@ -1,0 +1,111 @@
+package groupcoord
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// The prefixes in the roster's keys.
+const rosterTopics, rosterGroups = 0, 1
+
+// maxString is the length of the longest string in Kafka's protocol. The registry has no such limit.
+const maxString = math.MaxInt16
+
+func clip(s string) string { return s[:min(len(s), maxString)] }
+
+// describeRegistered presents a group's members in the registry as Kafka's consumers, and
+// reports whether there are any. A member's assignment is what it owns now.
+func describeRegistered(root registry.Root, name string, keys registry.Snapshot) (kmsg.DescribeGroupsResponseGroup, bool) {
+	paths := root.Group(name)
+	ids := keys.WithPrefix(paths.IDs())
+	if len(ids) == 0 {
+		return kmsg.DescribeGroupsResponseGroup{}, false
+	}
+	// The doctor reports unreadable keys.
+	p, _ := groups.NewPainter(root, name).Paint(keys.Revision, slices.Concat(ids, keys.WithPrefix(paths.Owners(), paths.Target())), keys.Under(rosterTopics))
+	topics, owned := map[string][]string{}, map[string][]registry.Partition{}
+	for _, member := range p.Snapshot.Members {
+		topics[member.ID] = slices.Sorted(maps.Keys(member.Subscription))
+	}
+	for partition, owner := range p.Owners {
+		owned[owner.Member] = append(owned[owner.Member], partition)
+	}
+	g := kmsg.DescribeGroupsResponseGroup{State: kafkaState(p.State(p.Places())).String(), ProtocolType: group.ConsumerType, Protocol: clip(p.Strategy())}
+	for _, kv := range ids {
+		id := root.Locate(kv.Key).Member
+		g.Members = append(g.Members, kmsg.DescribeGroupsResponseGroupMember{
+			MemberID: clip(id), ClientHost: clip(memberHost(id, p.Members[id].Host)),
+			ClientID:         clip(name), // as in the members' fetches
+			ProtocolMetadata: (&kmsg.ConsumerMemberMetadata{Topics: topics[id]}).AppendTo(nil),
+			MemberAssignment: encodeAssignment(owned[id]),
+		})
+	}
+	return g, true
+}
+
+// describeStopped marks as Empty the unknown groups whose offsets OffsetFetch finds in the
+// registry, so that Kafka's tools show their lag.
+func (m *Manager) describeStopped(ctx context.Context, names []string, list []kmsg.DescribeGroupsResponseGroup, errs []error) {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	for i, name := range names {
+		if errs[i] != nil || list[i].State != "" {
+			continue
+		}
+		res, err := m.opts.Store.Range(ctx, registry.RangeRequest{Key: m.opts.Root.Group(name).Offsets(), Prefix: true, Limit: 1, KeysOnly: true})
+		if err == nil && len(res.KVs) == 0 {
+			continue
+		}
+		var known mode
+		if err == nil {
+			known, err = m.modes.read(ctx, name)
+		}
+		if err != nil { // Dead would say that the group has no offsets
+			errs[i] = fmt.Errorf("%w: look for offsets in the registry: %w", kerr.CoordinatorLoadInProgress, err)
+		} else if !known.topic {
+			list[i].State = group.Empty.String()
+		}
+	}
+}
+
+// kafkaState translates the state of a registry group with members. Those of a group that
+// cannot be divided keep their partitions, so it is stable.
+func kafkaState(s groups.State) group.State {
+	if s == groups.StateStable || s == groups.StateRefused {
+		return group.Stable
+	}
+	return group.PreparingRebalance
+}
+
+// memberHost returns, in Kafka's form, the registered host or else that in an id <host>:<uuid>.
+func memberHost(id, host string) string {
+	if i := strings.LastIndexByte(id, ':'); host == "" && i > 0 {
+		host = id[:i]
+	}
+	return "/" + host
+}
+
+func encodeAssignment(list []registry.Partition) []byte {
+	slices.SortFunc(list, registry.ComparePartitions)
+	var a kmsg.ConsumerMemberAssignment
+	for i, p := range list {
+		if i == 0 || p.Topic != list[i-1].Topic {
+			a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: p.Topic})
+		}
+		last := &a.Topics[len(a.Topics)-1]
+		last.Partitions = append(last.Partitions, p.Number)
+	}
+	return a.AppendTo(nil)
+}

@@ -1,0 +1,190 @@
+package groupcoord
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+)
+
+// CommitToRegistry implements api.Groups. The registry write is conditional on the
+// cached mode, so that a stale daemon cannot leave a commit in a store that nobody
+// reads. If the mode has changed, the commit starts again.
+func (m *Manager) CommitToRegistry(group string, commits []api.OffsetCommit) func(context.Context) {
+	d := &dualCommit{m: m, group: group, v0: true, commits: commits}
+	known, settled := m.modes.settled(group)
+	if !settled {
+		return func(ctx context.Context) { d.waitV0(ctx, d.startV0(m.modes.cached(group))) }
+	}
+	wait := d.startV0(known)
+	return func(ctx context.Context) { d.waitV0(ctx, wait) }
+}
+
+// Commit implements api.Groups. A client with fences writes to both stores itself.
+func (m *Manager) Commit(req *api.OffsetCommitRequest) func(context.Context) error {
+	c := &topicCommit{m: m, req: req}
+	wait := c.submit()
+	if req.Fenced || req.Echo && req.ClientID != offsetsTool {
+		return wait
+	}
+	d := &dualCommit{m: m, group: req.Group, commits: req.Commits}
+	begin := func(known mode) {
+		// Where membership or ownership matters, the topic must accept the commit first.
+		if known.dual && req.Member == "" && !req.Joined && !req.Echo && known.protocol == 0 {
+			d.startRegistry(known)
+		}
+	}
+	known, settled := m.modes.settled(req.Group)
+	if settled {
+		begin(known)
+	}
+	return func(ctx context.Context) error {
+		if !settled { // earlier requests of the connection have finished by now
+			begin(m.modes.cached(req.Group))
+		}
+		if err := wait(ctx); err != nil {
+			return err
+		}
+		// Check the mode after the topic has the commit. A migration refreshes this cache and
+		// then reads the topic, so either the new mode is cached or the migration sees the
+		// commit.
+		known, err := m.modes.recent(ctx, req.Group, c.isMember)
+		if err != nil {
+			return fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
+		}
+		if req.Echo || !known.dual {
+			if c.isReset(known) {
+				return m.resetKeys(ctx, req.Group, req.Commits)
+			}
+			return nil
+		}
+		for known.dual {
+			if d.put == nil || d.known != known {
+				d.startRegistry(known)
+			}
+			if d.wait(ctx); ctx.Err() != nil {
+				return context.Cause(ctx) // the writer still has the commits
+			}
+			if !d.modeChanged() {
+				break
+			}
+			known = m.modes.cached(req.Group)
+			d.put = nil
+		}
+		if known.dual {
+			m.metrics.dual.observe(req.Group, req.Commits, d.put, nil)
+			d.merge(d.put)
+		}
+		return nil
+	}
+}
+
+// dualCommit is a commit that may go to both stores.
+type dualCommit struct {
+	m       *Manager
+	group   string
+	v0      bool
+	commits []api.OffsetCommit // answered in place
+
+	known mode
+	put   []api.OffsetCommit // the registry's part; nil if there is none
+	topic []api.OffsetCommit // the topic's part
+	wait  func(context.Context)
+}
+
+// startRegistry starts the write to the registry.
+func (d *dualCommit) startRegistry(known mode) {
+	d.known, d.put = known, append([]api.OffsetCommit{}, d.commits...)
+	d.wait = d.m.putToRegistry(d.group, known, d.put)
+}
+
+// modeChanged reports whether the registry write found a different mode.
+func (d *dualCommit) modeChanged() bool {
+	for i := range d.put {
+		if errors.Is(d.put[i].Err, errModeChanged) {
+			return true
+		}
+	}
+	return false
+}
+
+// startV0 starts a version 0 commit in all stores of a mode at once.
+func (d *dualCommit) startV0(known mode) (topic func(context.Context) error) {
+	d.known, d.put, d.topic, d.wait = known, nil, nil, nil
+	classic := known.protocol != 0 // the coordinator refuses the commit if there are members
+	if known.dual || known.topic || classic {
+		d.topic = append([]api.OffsetCommit{}, d.commits...)
+		topic = d.m.peer.commit(d.group, d.topic)
+	}
+	if !classic && (known.dual || !known.topic) {
+		d.startRegistry(known)
+	}
+	return topic
+}
+
+// waitV0 waits until a version 0 commit is in all stores of the group's current mode,
+// and sets the errors.
+func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) error) {
+	for {
+		var err error
+		if topic != nil {
+			err = topic(ctx)
+		}
+		now := d.known
+		if d.put != nil {
+			if d.wait(ctx); ctx.Err() != nil {
+				return
+			}
+			if d.modeChanged() {
+				now = d.m.modes.cached(d.group)
+			}
+		} else if err == nil {
+			// Read the mode after the topic has the commit: a rollback writes the migration record
+			// and then reads the topic.
+			now, err = d.m.modes.read(ctx, d.group)
+		}
+		if err == nil && now != d.known || d.modeChanged() {
+			topic = d.startV0(now)
+			continue
+		}
+		if d.topic != nil {
+			d.merge(d.topic)
+			d.fail(err)
+		}
+		if d.put != nil {
+			d.merge(d.put)
+		}
+		d.m.metrics.dual.observe(d.group, d.topic, d.put, err)
+		return
+	}
+}
+
+// merge copies the errors of one store. A commit that either store lacks has failed, and
+// the client repeats it.
+func (d *dualCommit) merge(part []api.OffsetCommit) {
+	for i := range part {
+		if err := part[i].Err; err != nil && d.commits[i].Err == nil {
+			d.commits[i].Err = d.clientError(err)
+		}
+	}
+}
+
+// fail sets err for every partition without an error.
+func (d *dualCommit) fail(err error) {
+	for i := range d.commits {
+		if err != nil && d.commits[i].Err == nil {
+			d.commits[i].Err = d.clientError(err)
+		}
+	}
+}
+
+// clientError hides coordinator errors from version 0, which does not know them.
+func (d *dualCommit) clientError(err error) error {
+	if d.v0 && !errors.Is(err, kerr.OffsetMetadataTooLarge) && !errors.Is(err, kerr.UnknownTopicOrPartition) && !errors.Is(err, kerr.UnknownMemberID) {
+		return fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
+	}
+	return err
+}

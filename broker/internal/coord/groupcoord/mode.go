@@ -1,0 +1,177 @@
+package groupcoord
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// mode says which stores hold a group's offsets, according to its migration record and
+// settings. In the zero mode, each request version uses its own store.
+type mode struct {
+	dual   bool // commits go to both stores
+	topic  bool // all offsets are in the topic
+	merged bool // phase dual: fetches read both stores
+	// automatic is set if classic members, not an operator, moved the group to the topic.
+	automatic bool
+
+	record, config int64 // revisions of the keys' last changes; 0 for none
+	protocol       int64 // create revision of the protocol key; 0 without classic members
+}
+
+// modeTTL is how long a cached mode is used. It only limits how late commits of version
+// 1 and later notice a changed setting: version 0 compares the mode in its transaction,
+// and a migration refreshes the cache by fetching all offsets.
+const modeTTL = 30 * time.Second
+
+// maxModes bounds the cache, which is cleared when it is full.
+const maxModes = 250_000
+
+// modeCache caches the modes of groups.
+type modeCache struct {
+	opts    *Options
+	reading chan struct{} // holds a token for each running read
+	waiting chan modeRead
+
+	mu    sync.Mutex
+	known map[string]cachedMode
+}
+
+func newModeCache(o *Options) *modeCache {
+	return &modeCache{opts: o, reading: make(chan struct{}, maxModeReads), waiting: make(chan modeRead)}
+}
+
+type cachedMode struct {
+	mode
+	revision int64 // of the registry when it was read
+	at       time.Time
+	since    time.Time // when the mode last changed, or zero
+}
+
+// modeSettleTime is how long commits are not pipelined after a change of mode. Commits
+// started in the old mode may have to start again, and later ones must not overtake
+// them. It exceeds the timeouts of clients.
+const modeSettleTime = time.Minute
+
+// errModeChanged makes a commit start again. Clients never see it.
+var errModeChanged = errors.New("the group is in another mode by now")
+
+// cached returns the cached mode, which may be stale.
+func (g *modeCache) cached(group string) mode {
+	known, _ := g.settled(group)
+	return known
+}
+
+// settled returns the cached mode, and reports whether commits may be pipelined.
+func (g *modeCache) settled(group string) (mode, bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	k := g.known[group]
+	return k.mode, k.since.IsZero() || time.Since(k.since) >= modeSettleTime
+}
+
+// recent returns a mode no older than modeTTL. While the registry is unavailable it
+// returns the cached mode, so that commits to the topic continue; nobody can migrate the
+// group then. With classic members it does so even if nothing is cached, because only
+// the topic counts for them.
+func (g *modeCache) recent(ctx context.Context, group string, classic bool) (mode, error) {
+	g.mu.Lock()
+	k, ok := g.known[group]
+	g.mu.Unlock()
+	if !ok && !classic {
+		return g.read(ctx, group)
+	}
+	if time.Since(k.at) < modeTTL {
+		return k.mode, nil
+	}
+	limited, cancel := context.WithTimeout(ctx, modeWait)
+	defer cancel()
+	now, err := g.read(limited, group)
+	if err != nil {
+		return g.extend(group, k), ctx.Err()
+	}
+	return now, nil
+}
+
+// modeWait is how long a commit waits for the refresh of a cached mode.
+const modeWait = time.Second
+
+// extend renews k for another modeTTL, unless the cache has changed.
+func (g *modeCache) extend(group string, k cachedMode) mode {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now, ok := g.known[group]
+	if !ok {
+		now = k // not cached; the next call reads it
+	} else if now == k {
+		now.at = time.Now()
+		g.known[group] = now
+	}
+	return now.mode
+}
+
+// readOps returns the operations whose results update expects.
+func (g *modeCache) readOps(group string) []registry.Op {
+	root := g.opts.Root
+	return []registry.Op{registry.Get(root.Group(group).Migration()), registry.Get(root.GroupConfig(group)), registry.Get(root.Group(group).Protocol())}
+}
+
+// appendUnchanged appends the conditions under which a group is still in the known mode.
+func (g *modeCache) appendUnchanged(conds []registry.Cond, group string, known mode) []registry.Cond {
+	paths := g.opts.Root.Group(group)
+	return append(conds,
+		registry.ModifiedAt(paths.Migration(), known.record),
+		registry.ModifiedAt(g.opts.Root.GroupConfig(group), known.config),
+		registry.CreatedAt(paths.Protocol(), known.protocol))
+}
+
+// update parses the results of readOps, and caches them unless the cache is newer.
+func (g *modeCache) update(group string, revision int64, items []registry.TxnItem) mode {
+	now := cachedMode{revision: revision, at: time.Now()}
+	if kvs := items[0].KVs; len(kvs) > 0 {
+		now.record = kvs[0].ModRevision
+		rec, err := registry.ParseMigration(kvs[0])
+		if err != nil {
+			g.opts.Logger.Warn("record skipped", "group", group, "error", err)
+		}
+		now.merged = rec.Phase == registry.StorageDual
+		now.dual, now.topic = now.merged, rec.Phase == registry.StorageTopic
+		now.automatic = rec.Automatic
+	}
+	if kvs := items[1].KVs; len(kvs) > 0 {
+		now.config = kvs[0].ModRevision
+		rec, err := registry.ParseGroupConfig(kvs[0])
+		if err != nil {
+			g.opts.Logger.Warn("record skipped", "group", group, "error", err)
+		}
+		now.dual = now.dual || registry.DualCommit(rec) && (!now.topic || now.automatic)
+	}
+	if len(items) > 2 && len(items[2].KVs) > 0 {
+		now.protocol = items[2].KVs[0].CreateRevision
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.known) >= maxModes {
+		clear(g.known)
+	}
+	if g.known == nil {
+		g.known = map[string]cachedMode{}
+	}
+	if old, ok := g.known[group]; !ok || old.revision <= revision {
+		if now.since = old.since; now.mode != old.mode {
+			now.since = now.at
+		}
+		g.known[group] = now
+	}
+	return now.mode
+}
+
+// forget empties the cache.
+func (g *modeCache) forget() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	clear(g.known)
+}

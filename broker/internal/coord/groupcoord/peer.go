@@ -1,0 +1,164 @@
+package groupcoord
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/offsets"
+)
+
+// peers forwards requests to the coordinator of a group. Clients of version 0 know no
+// coordinators and may ask any daemon.
+type peers struct {
+	m *Manager
+
+	mu     sync.Mutex
+	client *kgo.Client
+	closed bool
+}
+
+// peerRetry is about the time of a takeover. The client's own backoff would add seconds to it.
+const peerRetry = 100 * time.Millisecond
+
+// open returns the client of the other daemons.
+func (p *peers) open() (*kgo.Client, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return nil, errStopping
+	}
+	if p.client != nil {
+		return p.client, nil
+	}
+	client, err := client.Open([]string{p.m.opts.Address}, kgo.ClientID("muster-daemon"),
+		kgo.RetryBackoffFn(func(int) time.Duration { return peerRetry }), kgo.RequestRetries(int(registration.CallTimeout/peerRetry)))
+	p.client = client
+	return client, err
+}
+
+func (p *peers) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	if p.client != nil {
+		p.client.Close()
+	}
+}
+
+// elsewhere reports whether err means that the request must be forwarded. If there is no
+// offsets topic yet, looking up the coordinator creates it.
+func elsewhere(err error) bool {
+	return errors.Is(err, coordinator.ErrNotCoordinator) || errors.Is(err, errNoOffsetsTopic)
+}
+
+// commit stores commits in the topic and nowhere else, wherever the group is coordinated.
+func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Context) error {
+	if _, err := p.m.localPartition(group); !elsewhere(err) {
+		return p.m.commitToTopic(localEcho(group, commits))
+	}
+	return func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+		defer cancel()
+		kc, err := p.open()
+		if err != nil {
+			return err
+		}
+		req, indexes := echoRequest(group, commits)
+		if len(indexes) == 0 {
+			return nil
+		}
+		errs, err := client.Commit(ctx, kc, req)
+		for n, e := range errs {
+			if errors.Is(e, client.ErrNoAnswer) {
+				err = e
+			} else {
+				commits[indexes[n]].Err = forwardedError(e)
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("pass %d offsets of group %s on to its coordinator: %w", len(indexes), group, err)
+		}
+		return nil
+	}
+}
+
+// localEcho returns the daemon's own commit, which names no member. All commits have a
+// fence, or none has.
+func localEcho(group string, commits []api.OffsetCommit) *api.OffsetCommitRequest {
+	fenced := len(commits) > 0 && commits[0].Fence != offsets.Fence{}
+	return &api.OffsetCommitRequest{Group: group, Generation: -1, Retention: -1, Version: client.Version, Echo: true, Fenced: fenced, Commits: commits}
+}
+
+// echoRequest returns the request that forwards the last valid commit of each partition,
+// and the indexes of those commits.
+func echoRequest(group string, commits []api.OffsetCommit) (req client.CommitRequest, indexes []int) {
+	req.Group = group
+	req.Tags.Set(offsets.TagEcho, nil)
+	if s := senderOf(commits); s != nil {
+		s.Forward(&req.Tags)
+	}
+	seen := map[client.Partition]bool{}
+	for i, c := range slices.Backward(commits) {
+		if p := (client.Partition{Topic: c.Topic, Number: c.Partition}); c.Err == nil && !seen[p] {
+			seen[p], indexes = true, append(indexes, i)
+			o := client.Offset{Partition: p, Offset: c.Offset, Epoch: c.Epoch, Metadata: c.Metadata}
+			if c.Expects {
+				offsets.SetExpected(&o.Tags, c.Expected)
+			}
+			if c.Fence != (offsets.Fence{}) {
+				offsets.SetFences(&o.Tags, c.Fence)
+			}
+			req.Offsets = append(req.Offsets, o)
+		}
+	}
+	return req, indexes
+}
+
+// fetch reads the topic, wherever the group is coordinated. All of list has a fence, or none has.
+func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch) error {
+	fenced := len(list) > 0 && list[0].Fence != offsets.Fence{}
+	if _, err := p.m.localPartition(group); !elsewhere(err) {
+		return p.m.fetchFromTopic(&api.OffsetFetchRequest{Group: group, Fenced: fenced, List: list})(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	kc, err := p.open()
+	if err != nil {
+		return err
+	}
+	partitions := make([]client.Partition, len(list))
+	for i, f := range list {
+		partitions[i] = client.Partition{Topic: f.Topic, Number: f.Partition}
+	}
+	found, err := client.Fetch(ctx, kc, group, partitions, func(tags *kmsg.Tags, indexes []int) {
+		if !fenced {
+			return
+		}
+		fences := make([]offsets.Fence, len(indexes))
+		for i, n := range indexes {
+			fences[i] = list[n].Fence
+		}
+		offsets.SetFences(tags, fences...)
+	})
+	if err != nil {
+		return fmt.Errorf("ask the coordinator of group %s: %w", group, err)
+	}
+	for i, f := range found {
+		if errors.Is(f.Err, client.ErrNoAnswer) {
+			return fmt.Errorf("the coordinator of group %s did not answer for %s/%d", group, f.Topic, f.Number)
+		}
+		list[i].Offset, list[i].Err = f.Offset, f.Err
+	}
+	return nil
+}

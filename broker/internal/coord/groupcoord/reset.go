@@ -1,0 +1,67 @@
+package groupcoord
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/registry"
+)
+
+var errActiveGroup = fmt.Errorf("%w: the group has members in the registry", kerr.UnknownMemberID)
+
+// RefuseReset refuses commits without a member id while a group has members in the registry.
+// It catches up with the registry before it refuses, so that a reset works as soon as the last
+// member has left, and before it accepts a tool's reset. If it cannot, the client must try again.
+// Other commits do not depend on the registry, so it accepts them from memory, or without any.
+func (m *Manager) RefuseReset(ctx context.Context, group, clientID string, commits []api.OffsetCommit) {
+	paths := m.opts.Root.Group(group)
+	admin := strings.HasPrefix(clientID, "adminclient-") // Java's Admin is no consumer
+	keys, err := m.opts.Roster.Keys(ctx, admin)
+	if err == nil && !admin && len(resets(keys, paths, commits, admin)) > 0 {
+		keys, err = m.opts.Roster.Keys(ctx, true)
+	}
+	if errors.Is(err, watch.ErrBehind) {
+		for i := range commits {
+			commits[i].Err = cmp.Or(commits[i].Err, fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err))
+		}
+	} else if err == nil {
+		for _, c := range resets(keys, paths, commits, admin) {
+			c.Err = errActiveGroup
+		}
+	}
+}
+
+// resets returns the commits that cannot come from a member, if the group has members.
+func resets(keys registry.Snapshot, paths registry.GroupPaths, commits []api.OffsetCommit, admin bool) (list []*api.OffsetCommit) {
+	for i := range commits {
+		c := &commits[i]
+		if c.Err != nil || !admin && foreignOwner(keys, paths, registry.Partition{Topic: c.Topic, Home: c.Home, Number: c.Partition}) {
+			continue
+		}
+		if list == nil && len(keys.WithPrefix(paths.IDs())) == 0 {
+			return nil
+		}
+		list = append(list, c)
+	}
+	return list
+}
+
+// foreignOwner reports whether a partition's owner is a member without a storage key, such as
+// another library's consumer or a child of muster run. Those may commit without a member id.
+func foreignOwner(keys registry.Snapshot, paths registry.GroupPaths, p registry.Partition) bool {
+	owner, owned := keys.Get(rosterGroups, paths.Owner(p))
+	if !owned {
+		return false
+	}
+	has := func(key string) bool { _, ok := keys.Get(rosterGroups, key); return ok }
+	id, _, registered := rebalance.ParseThread(string(owner.Value), func(id string) bool { return has(paths.ID(id)) })
+	return registered && !has(paths.Storage(id))
+}

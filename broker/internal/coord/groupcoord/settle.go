@@ -1,0 +1,82 @@
+package groupcoord
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/offsets/migrate"
+)
+
+// settleOffsets makes both stores agree when a group gains its first classic member or
+// loses its last. The caller holds the protocol key.
+func (m *Manager) settleOffsets(ctx context.Context, group string, releasing bool) error {
+	log := m.opts.Logger.With("group", group)
+	migrator := migrate.Migrator{Store: m.opts.Store, Root: m.opts.Root, Topic: &localTopic{m: m}, Logger: log,
+		Progress: func(string) { log.Info("offsets copied from the registry to the topic for Kafka clients") }}
+	err := migrator.Settle(ctx, group)
+	if errors.Is(err, migrate.ErrUnusable) {
+		if releasing { // the protocol key would block the repair
+			return nil
+		}
+		return fmt.Errorf("%w; run muster offsets reset or muster offsets delete", err)
+	}
+	if err == nil {
+		_, err = m.modes.read(ctx, group)
+	}
+	return err
+}
+
+// localTopic is a migrate.TimedTopic for one group that this daemon coordinates.
+type localTopic struct {
+	m     *Manager
+	times map[migrate.TopicPartition]int64
+}
+
+func (t *localTopic) CommittedAt(p migrate.TopicPartition) int64 { return t.times[p] }
+
+func (t *localTopic) Fetch(ctx context.Context, group string) (map[migrate.TopicPartition]int64, error) {
+	req := &api.OffsetFetchRequest{Group: group, All: true}
+	if err := t.m.fetchFromTopic(req)(ctx); err != nil {
+		return nil, err
+	}
+	found := make(map[migrate.TopicPartition]int64, len(req.List))
+	t.times = make(map[migrate.TopicPartition]int64, len(req.List))
+	for _, f := range req.List {
+		// Negative offsets stay in, because a write must name what it replaces.
+		p := migrate.TopicPartition{Topic: f.Topic, Partition: f.Partition}
+		found[p], t.times[p] = f.Offset, f.Time
+	}
+	return found, nil
+}
+
+func (t *localTopic) Commit(ctx context.Context, group string, writes []migrate.Write) (errs []error, err error) {
+	topics := t.m.opts.Cluster.Snapshot().Topics
+	for part := range slices.Chunk(writes, client.CommitBatch) {
+		commits := make([]api.OffsetCommit, len(part))
+		for i, w := range part {
+			topic, _ := topics.Get(w.Topic)
+			commits[i] = api.OffsetCommit{Topic: w.Topic, TopicID: topic.ID, Partition: w.Number, Home: w.Home, Offset: w.Offset,
+				Epoch: -1, Timestamp: -1, Expects: true, Expected: w.Previous.Offset}
+		}
+		switch err := t.m.commitToTopic(localEcho(group, commits))(ctx); {
+		case errors.Is(err, kerr.UnknownMemberID):
+			// The key was lost and claimed again under live members, whose offsets count.
+			return make([]error, len(writes)), nil
+		case err != nil:
+			return nil, err
+		}
+		for _, c := range commits {
+			if errors.Is(c.Err, kerr.IllegalGeneration) {
+				c.Err = migrate.ErrChanged
+			}
+			errs = append(errs, c.Err)
+		}
+	}
+	return errs, nil
+}

@@ -1,0 +1,129 @@
+package groupcoord
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
+	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/offsets"
+)
+
+// shard is the state of one partition of __consumer_offsets: the offsets and the
+// groups. The table sees every record, because expiry depends on group records. The groups
+// see theirs only during a load; afterwards they have made each change before writing it.
+type shard struct {
+	*offsets.Table
+	groups    *group.Machine
+	memory    *offsetMemory
+	partition int32
+	// taken is when this daemon took the partition over with its offsets; zero if no other can
+	// have stored any.
+	taken time.Time
+}
+
+// Load replays a record of the log.
+func (t *shard) Load(offset int64, key, value []byte) error {
+	t.Committed(offset + 1) // a load reads only committed records, so the table need keep no undo
+	if err := t.Table.Load(offset, key, value); err != nil || !group.IsKey(key) {
+		return err
+	}
+	return t.groups.Load(key, value)
+}
+
+// records converts the table's records for the runtime. The groups decide about group records.
+func (t *shard) records(list []offsets.Record) []coordinator.Record {
+	all := make([]coordinator.Record, 0, len(list))
+	for _, r := range list {
+		keep := true
+		if group.IsKey(r.Key) {
+			r.Value, keep = t.groups.Adopt(r.Key, r.Value)
+		}
+		if keep {
+			all = append(all, coordinator.Record(r))
+		}
+	}
+	return all
+}
+
+// exists reports whether a group has offsets or records of its own.
+func (t *shard) exists(name string) bool {
+	_, exists := t.groups.Summary(name)
+	return exists || t.Has(name)
+}
+
+// active reports whether a group is in any state but Empty.
+func (t *shard) active(name string) bool {
+	g, _ := t.groups.Summary(name)
+	return g.State != group.Empty
+}
+
+// subscribed returns a function that reports whether a member may be reading a topic.
+// foreign is true if the members are not consumers.
+func (t *shard) subscribed(name string) (mayRead func(topic string) bool, foreign bool) {
+	g, _ := t.groups.Summary(name)
+	active, topics := g.State != group.Empty, t.groups.Subscriptions(name)
+	return func(topic string) bool { return active && (topics == nil || topics[topic]) }, active && g.ProtocolType != group.ConsumerType
+}
+
+// members returns the members that decide about the expiry of a group's offsets, given those
+// in the registry. Nothing expires during a classic rebalance, or in a consumer group that had
+// members after oldest. The table knows that time only of classic groups.
+func (t *shard) members(name string, registered offsets.Members, oldest time.Time) offsets.Members {
+	switch g, _ := t.groups.Summary(name); {
+	case g.State == group.Stable || g.Consumer && g.State != group.Empty:
+		mayRead, _ := t.subscribed(name)
+		return offsets.Members{Known: true, Some: true, Subscribed: mayRead}
+	case g.State != group.Empty || g.Joining || g.Consumer && g.Since.After(oldest):
+		return offsets.Members{}
+	}
+	return registered
+}
+
+// predecessor is what the manager keeps of a partition's latest shard.
+type predecessor struct {
+	floors offsets.Legacy
+	groups *group.Machine
+	memory *offsetMemory
+}
+
+// backgroundFrom keeps small groups from waiting a heartbeat longer for their target.
+const backgroundFrom = 50
+
+// newShard returns an empty shard for a partition whose previous shard is out of use.
+func (m *Manager) newShard(p int32) *shard {
+	m.closeGroups(p)
+	m.latestMu.Lock()
+	defer m.latestMu.Unlock()
+	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), memory: &offsetMemory{total: &m.offsetMemory}, partition: p}
+	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory,
+		Settings: m.opts.GroupSettings, Topic: m.lookUpTopic, TopicName: m.topicName, TopicsVersion: m.opts.Cluster.TopicsVersion, BackgroundFrom: backgroundFrom}
+	if log, ok := m.logs.Load(p); ok {
+		env.MaxRecordBytes = log.(partition.Partition).MaxBatchBytes
+	}
+	if taken, ok := m.taken.Load(p); ok {
+		t.taken = taken.(time.Time)
+	}
+	if m.inEtcd(p) {
+		env.Grace, t.memory.perOffset = etcdlog.Freshness, keyBytes
+	}
+	t.groups = group.New(m.opts.Groups, env)
+	// Late commits can arrive on connections that outlive a table.
+	t.Inherit(m.latest[p].floors)
+	m.latest[p] = predecessor{t.Legacy(), t.groups, t.memory}
+	return t
+}
+
+// closeGroups frees the groups and offsets of a partition whose shard is out of use.
+func (m *Manager) closeGroups(p int32) {
+	m.latestMu.Lock()
+	defer m.latestMu.Unlock()
+	if old := m.latest[p]; old.groups != nil {
+		old.groups.Close()
+		old.memory.set(0)
+		m.latest[p] = predecessor{floors: old.floors}
+	}
+}

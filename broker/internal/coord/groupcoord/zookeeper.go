@@ -1,0 +1,228 @@
+package groupcoord
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
+)
+
+// This file implements zookeeper.Offsets. It never uses a cached mode, because a migration
+// refreshes only the cache of the coordinator, and a ZooKeeper client may use any daemon.
+
+// coordinatorRetry is the delay before a coordinator is asked again.
+const coordinatorRetry = 50 * time.Millisecond
+
+// partitionKeys is what the registry holds for one partition of a group, at one revision.
+type partitionKeys struct {
+	mode
+	offset  int64 // offsets.None if the key is missing or invalid
+	written int64 // the last revision of the offset key
+	token   int64 // the create revision of the owner key, or 0
+}
+
+func (m *Manager) readPartitionKeys(ctx context.Context, group string, p registry.Partition) (partitionKeys, error) {
+	res, err := m.opts.Store.Txn(ctx, registry.Txn{Then: m.partitionOps(group, p)})
+	if err != nil {
+		return partitionKeys{}, fmt.Errorf("read the keys of group %s: %w", group, err)
+	}
+	return m.parsePartitionKeys(group, res), nil
+}
+
+func (m *Manager) partitionOps(group string, p registry.Partition) []registry.Op {
+	paths := m.opts.Root.Group(group)
+	return append(m.modes.readOps(group), registry.Get(paths.Offset(p)), registry.Get(paths.Owner(p)))
+}
+
+// parsePartitionKeys takes the result of partitionOps.
+func (m *Manager) parsePartitionKeys(group string, res registry.TxnResult) partitionKeys {
+	k := partitionKeys{mode: m.modes.update(group, res.Revision, res.Items), offset: offsets.None}
+	for _, kv := range res.Items[len(res.Items)-2].KVs {
+		if offset, err := registry.ParseOffset(kv); err == nil {
+			k.offset, k.written = offset, kv.ModRevision
+		}
+	}
+	for _, kv := range res.Items[len(res.Items)-1].KVs {
+		k.token = kv.CreateRevision
+	}
+	return k
+}
+
+// afterLoading repeats f while the coordinator is loading.
+func afterLoading(ctx context.Context, f func() error) error {
+	for {
+		if err := f(); !errors.Is(err, coordinator.ErrLoading) || !pause.Sleep(ctx, coordinatorRetry) {
+			return err
+		}
+	}
+}
+
+// fetchOne reads an offset in the topic, wherever the group is coordinated. fence may be zero.
+func (m *Manager) fetchOne(ctx context.Context, group string, p registry.Partition, fence offsets.Fence) (int64, error) {
+	topic, _ := m.opts.Cluster.Snapshot().Topics.Get(p.Topic)
+	list := []api.OffsetFetch{{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None, Fence: fence}}
+	err := afterLoading(ctx, func() error { return m.peer.fetch(ctx, group, list) })
+	return list[0].Offset, cmp.Or(err, list[0].Err)
+}
+
+// commitOne completes c and stores it in the topic. It returns false if c's fence or
+// expectation is refused.
+func (m *Manager) commitOne(ctx context.Context, group string, p registry.Partition, c api.OffsetCommit) (bool, error) {
+	topic, _ := m.opts.Cluster.Snapshot().Topics.Get(p.Topic)
+	c.Topic, c.TopicID, c.Partition, c.Home, c.Epoch, c.Timestamp = p.Topic, topic.ID, p.Number, p.Home, -1, -1
+	var list []api.OffsetCommit
+	err := afterLoading(ctx, func() error {
+		list = []api.OffsetCommit{c}
+		return m.peer.commit(group, list)(ctx)
+	})
+	if err == nil && errors.Is(list[0].Err, kerr.IllegalGeneration) {
+		return false, nil
+	}
+	err = cmp.Or(err, list[0].Err)
+	return err == nil, err
+}
+
+// ClaimOffset follows a ZooKeeper client's claim, whose owner key was created at revision token.
+func (m *Manager) ClaimOffset(ctx context.Context, group string, p registry.Partition, token int64) error {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	k, err := m.readPartitionKeys(ctx, group, p)
+	if err != nil || !writesTopic(k.mode) {
+		return err
+	}
+	// The fence shuts out the late commits of Muster's consumers, which go to the topic directly.
+	offset, err := m.fetchOne(ctx, group, p, offsets.Fence{Token: token})
+	if errors.Is(err, kerr.IllegalGeneration) {
+		return nil // the claim is over, or has commits already
+	}
+	if err != nil || offset < 0 || k.written != 0 || !readsTopic(k.mode) {
+		return err
+	}
+	// A client that can read the node expects that it can set it.
+	paths := m.opts.Root.Group(group)
+	_, err = m.opts.Store.Txn(ctx, registry.Txn{
+		If:   []registry.Cond{registry.CreatedAt(paths.Owner(p), token), registry.Absent(paths.Offset(p))},
+		Then: []registry.Op{registry.Put(paths.Offset(p), registry.FormatOffset(offset), 0)},
+	})
+	return err
+}
+
+// CarryOffset copies a commit to the topic, if the group uses the topic. The registry has
+// stored it at revision. Unless rewinds is set, it never lowers the topic's offset. get reads
+// keys at that revision or a later one.
+func (m *Manager) CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool,
+	get func([]registry.Op) registry.TxnResult) (err error) {
+	k := m.parsePartitionKeys(group, get(m.partitionOps(group, p)))
+	if !writesTopic(k.mode) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	if rewinds && k.token != 0 && k.token <= revision {
+		// The revision orders the owner's commits, whichever daemons carry them. After a refusal,
+		// the topic has a later commit or a later owner.
+		_, err = m.commitOne(ctx, group, p, api.OffsetCommit{Offset: offset, Fence: offsets.Fence{Token: k.token, Sequence: revision}})
+	} else {
+		err = m.carryKey(ctx, group, p, revision, rewinds)
+	}
+	commit := []api.OffsetCommit{{Topic: p.Topic, Partition: p.Number, Offset: offset}}
+	m.metrics.dual.observe(group, commit, commit, err)
+	return err
+}
+
+// carryKey is CarryOffset for a client that does not own the partition, and so has no fence.
+func (m *Manager) carryKey(ctx context.Context, group string, p registry.Partition, revision int64, rewinds bool) error {
+	for {
+		inTopic, err := m.fetchOne(ctx, group, p, offsets.Fence{})
+		if err != nil {
+			return err
+		}
+		// Read the keys second: whoever changes the topic after them fails the comparison below.
+		k, err := m.readPartitionKeys(ctx, group, p)
+		if err != nil {
+			return err
+		}
+		newOwner, deleted := k.token > revision, k.offset == offsets.None
+		if newOwner || deleted || k.offset <= inTopic && !(rewinds && k.written == revision) {
+			return nil
+		}
+		stored, err := m.commitOne(ctx, group, p, api.OffsetCommit{Offset: k.offset, Expects: inTopic >= offsets.None, Expected: inTopic})
+		if stored || err != nil {
+			return err
+		}
+		if !pause.Sleep(ctx, coordinatorRetry) { // a fetch does not show the other commit until it is on disk
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// CurrentOffset returns the offset at which a ZooKeeper client continues, or offsets.None.
+func (m *Manager) CurrentOffset(ctx context.Context, group string, p registry.Partition) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	k, err := m.readPartitionKeys(ctx, group, p)
+	if err != nil || !readsTopic(k.mode) {
+		return k.offset, err
+	}
+	inTopic, err := m.fetchOne(ctx, group, p, offsets.Fence{})
+	return k.current(inTopic), err
+}
+
+func writesTopic(known mode) bool { return known.dual || known.topic }
+
+func readsTopic(known mode) bool { return known.topic || known.merged || known.protocol != 0 }
+
+// current chooses between the key and the topic's offset.
+func (k partitionKeys) current(inTopic int64) int64 {
+	switch {
+	case inTopic < 0: // offsets expire in the topic, but never in ZooKeeper
+		return k.offset
+	case !k.topic,
+		k.automatic && k.protocol == 0 && k.written > k.record, // as in migrate.Settle
+		k.token != 0 && k.written > max(k.token, k.record):     // the owner's commit may be on its way to the topic
+		return max(k.offset, inTopic)
+	}
+	return inTopic
+}
+
+// errIgnored keeps a commit out of the registry too, and has the code of a success.
+var errIgnored = &kerr.Error{Message: "NONE", Description: "The commit is ignored, because the member has lost the partition."}
+
+// ignoreLostPartitions acknowledges the refused parts of a ZooKeeper member's commit to the
+// topic, as the ZooKeeper port does. pykafka commits partitions that it has just released,
+// and stops for good if only some partitions have an error.
+func (m *Manager) ignoreLostPartitions(ctx context.Context, req *api.OffsetCommitRequest) {
+	lost := func(c api.OffsetCommit) bool { return errors.Is(c.Err, kerr.IllegalGeneration) }
+	if !slices.ContainsFunc(req.Commits, lost) || !m.isZooKeeperMember(ctx, req.Group, req.Member) {
+		return
+	}
+	for i, c := range req.Commits {
+		if lost(c) {
+			req.Commits[i].Err = errIgnored
+		}
+	}
+}
+
+// isZooKeeperMember returns false if the registry does not answer.
+func (m *Manager) isZooKeeperMember(ctx context.Context, group, id string) bool {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	member, _, err := registry.GetKey(ctx, m.opts.Store, m.opts.Root.Group(group).ID(id))
+	if err != nil || member == nil {
+		return false
+	}
+	session, _, err := registry.GetKey(ctx, m.opts.Store, keys.Session(m.opts.Root, member.Lease))
+	return err == nil && session != nil
+}

@@ -1,0 +1,139 @@
+package groupmetrics
+
+import (
+	"errors"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+// Reasons that only classic and consumer groups have.
+const (
+	causeExpired     rebalance.CauseKind = "member_expired"
+	causeRejoined    rebalance.CauseKind = "member_rejoined"
+	causeCoordinator rebalance.CauseKind = "coordinator"
+)
+
+func reasons() []rebalance.CauseKind {
+	return append(groups.Causes(), causeExpired, causeRejoined, causeCoordinator)
+}
+
+var classicReasons = map[group.Cause]rebalance.CauseKind{
+	group.CauseJoined: rebalance.CauseJoined, group.CauseLeft: rebalance.CauseLeft, group.CauseTopics: rebalance.CauseTopics,
+	group.CauseExpired: causeExpired, group.CauseRejoined: causeRejoined, group.CauseCoordinator: causeCoordinator,
+}
+
+type kindAndState struct {
+	consumer bool
+	state    group.State
+}
+
+// stateLabels has the labels of muster_groups.
+var stateLabels = map[kindAndState][]string{
+	{false, group.Empty}:               {"classic", "empty"},
+	{false, group.PreparingRebalance}:  {"classic", "preparing_rebalance"},
+	{false, group.CompletingRebalance}: {"classic", "completing_rebalance"},
+	{false, group.Stable}:              {"classic", "stable"},
+	{true, group.Empty}:                {"consumer", "empty"},
+	{true, group.Assigning}:            {"consumer", "assigning"},
+	{true, group.Reconciling}:          {"consumer", "reconciling"},
+	{true, group.Stable}:               {"consumer", "stable"},
+}
+
+// Classic is a classic or consumer group at the time of a scrape.
+type Classic struct {
+	Name                      string
+	State                     group.State
+	Members, Owned, Ownerless int
+
+	Consumer      bool
+	Revoking      int       // partitions that members have been told to give back
+	RevokingSince time.Time // of the oldest of those
+}
+
+// SetClassic sets the source of the classic and consumer groups. Call it before the first scrape.
+func (c *Collector) SetClassic(list func() []Classic) { c.classic = list }
+
+// Rebalanced counts a rebalance of a classic group, or that a consumer group has reached its target.
+func (c *Collector) Rebalanced(r group.Rebalance) {
+	c.count(func() {
+		reason := classicReasons[r.Cause]
+		c.took.WithLabelValues(string(reason)).Observe(r.Ended.Sub(r.Started).Seconds())
+		c.counters(r.Group).rebalances[reason]++
+	})
+}
+
+// Targeted counts a new target of a consumer group.
+func (c *Collector) Targeted(r group.Rebalance) {
+	c.count(func() { c.counters(r.Group).add(totals{targets: 1, moved: r.Moved}) })
+}
+
+// count calls f under the lock and the Guard, because it runs on a coordinator's goroutine.
+func (c *Collector) count(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.Guard.Do(contain.Metrics, f)
+}
+
+// counters returns the totals in which a classic or consumer group counts.
+func (c *Collector) counters(name string) *totals {
+	if g := c.seeClassic(name); g != nil {
+		return &g.totals
+	}
+	return &c.untracked
+}
+
+// Refused counts a refused join.
+func (c *Collector) Refused(err error) {
+	code := kerr.UnknownServerError
+	errors.As(err, &code)
+	c.count(func() { c.refused.WithLabelValues(code.Message).Inc() })
+}
+
+// seeClassic notes that a group has Kafka clients, and returns its entry if it is named.
+// The others take no memory here.
+func (c *Collector) seeClassic(name string) *entry {
+	g := c.groups[name]
+	if g == nil && c.canName(name) {
+		g = c.track(name)
+	}
+	if g == nil || !g.named {
+		c.overflow = true
+		return nil
+	}
+	g.classicAt = time.Now()
+	return g
+}
+
+// collectClassic exports the groups by state, and returns their gauges by label.
+func (c *Collector) collectClassic(to chan<- prometheus.Metric, list []Classic) map[string]totals {
+	gauges, states := map[string]totals{}, map[kindAndState]int{}
+	for _, g := range list {
+		if states[kindAndState{g.Consumer, g.State}]++; g.State == group.Empty {
+			continue
+		}
+		label := g.Name
+		if c.seeClassic(g.Name) == nil {
+			label = ""
+		}
+		sum := totals{members: g.Members, owned: g.Owned, ownerless: g.Ownerless, revoking: g.Revoking}
+		if g.Revoking > 0 {
+			sum.revokingFor = max(time.Since(g.RevokingSince), 0)
+		}
+		if g.State != group.Stable {
+			sum.rebalancing = 1
+		}
+		sum.add(gauges[label])
+		gauges[label] = sum
+	}
+	for state, labels := range stateLabels {
+		to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(states[state]), labels...)
+	}
+	return gauges
+}

@@ -1,0 +1,220 @@
+// Package groupmetrics exports the state and the rebalances of consumer groups to Prometheus.
+package groupmetrics
+
+import (
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+// maxNamed limits the values of the label "group". Further groups are added up under the
+// empty name, which no group can have.
+const maxNamed = 100
+
+// Collector is a prometheus.Collector of the registry's groups and this daemon's classic
+// and consumer groups. A name has one set of series, whichever kind of members it has.
+type Collector struct {
+	// Guard, if not nil, contains the panics of the methods that coordinators call. Set it first.
+	Guard *contain.Guard
+
+	classic func() []Classic
+
+	mu        sync.Mutex
+	groups    map[string]*entry
+	named     int    // groups that are exported under their own names
+	overflow  bool   // a group has been exported under the empty name
+	untracked totals // counters of unnamed groups that are classic or gone
+
+	took    *prometheus.HistogramVec
+	refused *prometheus.CounterVec
+
+	members, owned, ownerless, rebalancing *prometheus.Desc
+	gaps, rebalances, claims, states       *prometheus.Desc
+	revoking, revokingFor, targets, moved  *prometheus.Desc
+}
+
+// entry has a group's counters, and its gauges in the registry.
+type entry struct {
+	named     bool         // fixed while the group is known, so that no counter jumps
+	state     groups.State // empty unless the follower knows the group
+	classicAt time.Time    // when it last had classic members
+	at        time.Time    // of the totals
+	totals
+}
+
+// totals are the values of one group, or the sum of several.
+type totals struct {
+	members, owned, ownerless, rebalancing, claims int
+
+	gaps       time.Duration
+	rebalances map[rebalance.CauseKind]int
+
+	// These count only in a consumer group (KIP-848).
+	revoking, targets, moved int
+	revokingFor              time.Duration // the longest, not the sum
+}
+
+func newTotals() totals { return totals{rebalances: map[rebalance.CauseKind]int{}} }
+
+func (t *totals) add(o totals) {
+	t.members += o.members
+	t.owned += o.owned
+	t.ownerless += o.ownerless
+	t.rebalancing += o.rebalancing
+	t.claims += o.claims
+	t.gaps += o.gaps
+	t.revoking += o.revoking
+	t.targets += o.targets
+	t.moved += o.moved
+	t.revokingFor = max(t.revokingFor, o.revokingFor)
+	for cause, n := range o.rebalances {
+		t.rebalances[cause] += n
+	}
+}
+
+// New returns a Collector that is registered with r.
+func New(r prometheus.Registerer) *Collector {
+	c := &Collector{groups: map[string]*entry{}, untracked: newTotals(), classic: func() []Classic { return nil },
+		refused: metric.CountersBy(r, "group_joins_refused_total", "JoinGroup requests that the coordinator refused, by error.", "error",
+			kerr.InconsistentGroupProtocol.Message, kerr.InvalidSessionTimeout.Message, kerr.GroupMaxSizeReached.Message,
+			kerr.CoordinatorNotAvailable.Message, kerr.InvalidGroupID.Message, kerr.InvalidRequest.Message),
+		took: metric.Histogram(r, "group_rebalance_duration_seconds",
+			"Duration of rebalances, by reason. For a classic group, that of the join phase.", metric.RequestBuckets, "reason"),
+		states:      metric.Desc("groups", "Consumer groups, by kind and state.", "kind", "state"),
+		members:     metric.Desc("group_members", "Members of a consumer group.", "group"),
+		owned:       metric.Desc("group_partitions_owned", "Partitions of a consumer group that have an owner.", "group"),
+		ownerless:   metric.Desc("group_partitions_ownerless", "Partitions that a consumer group subscribes to and nobody owns.", "group"),
+		rebalancing: metric.Desc("group_rebalancing", "1 while a consumer group rebalances.", "group"),
+		gaps:        metric.Desc("group_ownerless_partition_seconds_total", "Time that partitions of a consumer group had no owner, all added up.", "group"),
+		rebalances:  metric.Desc("group_rebalances_total", "Rebalances of a consumer group that came to an end, by reason.", "group", "reason"),
+		claims:      metric.Desc("group_claims_total", "Owner keys of a consumer group that were created.", "group"),
+		revoking:    metric.Desc("group_partitions_revoking", "Partitions that members of a KIP-848 group have been told to give back.", "group"),
+		revokingFor: metric.Desc("group_revocation_age_seconds", "Age of the oldest pending revocation in a KIP-848 group.", "group"),
+		targets:     metric.Desc("group_targets_total", "Target assignments computed for a KIP-848 group.", "group"),
+		moved:       metric.Desc("group_partitions_moved_total", "Partitions that a new target of a KIP-848 group gave to another member.", "group"),
+	}
+	for _, cause := range reasons() {
+		c.took.WithLabelValues(string(cause))
+	}
+	r.MustRegister(c)
+	return c
+}
+
+// Observe records an Update of a registry group.
+func (c *Collector) Observe(u watch.Update) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	name := u.Picture.Group
+	g := c.groups[name]
+	if g == nil {
+		g = c.track(name)
+	}
+	g.at, g.state, g.ownerless, g.gaps = u.At, u.State, u.Ownerless, u.OwnerlessTime
+	g.members, g.owned, g.rebalancing = len(u.Picture.Members), len(u.Picture.Owners), 0
+	if u.State == groups.StateMoving || u.State == groups.StateOwnerless {
+		g.rebalancing = 1
+	}
+	g.claims += u.Claims
+	for _, change := range u.Changes {
+		if change.Cause != "" && change.Kind != groups.ChangeRebalancing {
+			g.rebalances[change.Cause]++
+			c.took.WithLabelValues(string(change.Cause)).Observe(change.Took.Seconds())
+		}
+	}
+	if u.Forgotten {
+		g.state, g.owned = "", 0
+		if g.classicAt.IsZero() { // otherwise the next scrape decides
+			c.forget(name)
+		}
+	}
+}
+
+func (c *Collector) canName(name string) bool { return c.named < maxNamed && utf8.ValidString(name) }
+
+func (c *Collector) track(name string) *entry {
+	g := &entry{named: c.canName(name), totals: newTotals()}
+	c.groups[name] = g
+	if g.named {
+		c.named++
+	} else {
+		c.overflow = true
+	}
+	return g
+}
+
+func (c *Collector) forget(name string) {
+	if g := c.groups[name]; g.named {
+		c.named--
+	} else {
+		c.untracked.add(totals{claims: g.claims, gaps: g.gaps, rebalances: g.rebalances})
+	}
+	delete(c.groups, name)
+}
+
+// Describe implements prometheus.Collector.
+func (c *Collector) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{c.members, c.owned, c.ownerless, c.rebalancing, c.gaps, c.rebalances, c.claims, c.states,
+		c.revoking, c.revokingFor, c.targets, c.moved} {
+		to <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c *Collector) Collect(to chan<- prometheus.Metric) {
+	list := c.classic() // without the lock, which the coordinator takes in Rebalanced
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	classic, states := c.collectClassic(to, list), map[groups.State]int{}
+	unnamed := newTotals()
+	unnamed.add(c.untracked)
+	unnamed.add(classic[""])
+	for name, g := range c.groups {
+		if g.state == "" && time.Since(g.classicAt) > watch.ForgetAfter {
+			c.forget(name)
+			continue
+		}
+		states[g.state]++
+		n := g.totals
+		n.gaps += time.Duration(g.ownerless) * time.Since(g.at) // open gaps keep growing
+		if g.named {
+			n.add(classic[name])
+			c.export(to, name, n)
+		} else {
+			unnamed.add(n)
+		}
+	}
+	for _, state := range []groups.State{groups.StateStable, groups.StateMoving, groups.StateOwnerless, groups.StateRefused} {
+		to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(states[state]), "registry", string(state))
+	}
+	if c.overflow {
+		c.export(to, "", unnamed)
+	}
+}
+
+func (c *Collector) export(to chan<- prometheus.Metric, group string, n totals) {
+	send := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
+		to <- prometheus.MustNewConstMetric(d, kind, v, append([]string{group}, labels...)...)
+	}
+	send(c.members, prometheus.GaugeValue, float64(n.members))
+	send(c.owned, prometheus.GaugeValue, float64(n.owned))
+	send(c.ownerless, prometheus.GaugeValue, float64(n.ownerless))
+	send(c.rebalancing, prometheus.GaugeValue, float64(n.rebalancing))
+	send(c.gaps, prometheus.CounterValue, n.gaps.Seconds())
+	send(c.claims, prometheus.CounterValue, float64(n.claims))
+	for _, cause := range reasons() {
+		send(c.rebalances, prometheus.CounterValue, float64(n.rebalances[cause]), string(cause))
+	}
+	send(c.revoking, prometheus.GaugeValue, float64(n.revoking))
+	send(c.revokingFor, prometheus.GaugeValue, n.revokingFor.Seconds())
+	send(c.targets, prometheus.CounterValue, float64(n.targets))
+	send(c.moved, prometheus.CounterValue, float64(n.moved))
+}

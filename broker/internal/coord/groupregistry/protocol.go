@@ -1,0 +1,338 @@
+package groupregistry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/internal/refusal"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// maxPending bounds the claims and releases that are not done.
+	maxPending = 250_000
+	// maxWait is how long after its call an operation may begin another step. It exceeds
+	// settleTimeout, so that a release can follow a slow Settle.
+	maxWait = 45 * time.Second
+	// shownMembers is how many registry members a refusal names.
+	shownMembers = 3
+
+	classicRecord = `{"version":1,"type":"` + registry.ProtocolClassic + `"}`
+)
+
+var (
+	errStopped   = errors.New("the daemon is stopping")
+	errBusy      = errors.New("too many groups are waiting for the registry")
+	errRewritten = errors.New("the group's keys or its coordinator changed meanwhile")
+)
+
+// step is the next transaction of an operation.
+type step int
+
+const (
+	stepClaim        step = iota // write the key
+	stepRead                     // of a release: read the key's revision
+	stepDelete                   // of a release: delete that revision, and so never a later claim
+	stepDeclare                  // of a release: stepDelete, and write the migration record
+	stepReadRecord               // of Forget and Tidy: read the migration record
+	stepDeleteRecord             // of Forget and Tidy: delete that revision
+)
+
+// operation is a claim, a release, or the deletion of a migration record.
+type operation struct {
+	group     string
+	step      step
+	inTopic   bool  // see Release
+	leftovers bool  // of Tidy
+	revision  int64 // of the protocol key
+	record    int64 // revision of the migration record
+	lead      []registry.Cond
+	called    time.Time
+	done      func(error)
+}
+
+// Claim writes the group's protocol key unless the group has registry members, and then
+// settles its offsets. An error that wraps kerr.InconsistentGroupProtocol is a refusal and
+// names those members. After any other error the key may or may not exist.
+//
+// The claims and releases of a group take effect in the order of their calls. done is called
+// exactly once, possibly before the call returns, and must not block.
+func (w *Writer) Claim(group string, done func(error)) {
+	w.enqueue(&operation{group: group, step: stepClaim, done: done})
+}
+
+// Release settles the group's offsets and deletes its protocol key, if it has one. See
+// Claim for the order and for done.
+//
+// inTopic says that classic members leave offsets in the topic. The key then gives way to a
+// migration record that sends the next consumer there, so the release fails while etcd is full.
+func (w *Writer) Release(group string, inTopic bool, done func(error)) {
+	w.enqueue(&operation{group: group, step: stepRead, inTopic: inTopic, done: done})
+}
+
+// Tidy deletes what Forget would have, for a group that no longer exists. It leaves the group
+// alone if the registry has its members, offsets, resets or protocol key, or an operator's
+// settings or migration record. See Claim for the order and for done.
+func (w *Writer) Tidy(group string, done func(error)) {
+	w.enqueue(&operation{group: group, step: stepReadRecord, leftovers: true, done: done})
+}
+
+func (w *Writer) enqueue(op *operation) {
+	if op.called = time.Now(); w.opts.Lead != nil {
+		op.lead = w.opts.Lead(op.group)
+	}
+	if err := w.admit(op); err != nil {
+		op.done(err)
+	}
+}
+
+func (w *Writer) admit(op *operation) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case w.stopped:
+		return errStopped
+	case w.pending == maxPending:
+		return errBusy
+	case w.groups == nil:
+		w.groups = map[string][]*operation{}
+	}
+	w.pending++
+	if w.groups[op.group] = append(w.groups[op.group], op); len(w.groups[op.group]) == 1 {
+		w.ready.push(op)
+	}
+	return nil
+}
+
+// complete reports the result of op, and starts the group's next operation.
+func (w *Writer) complete(op *operation, err error) {
+	op.done(err)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if rest := w.groups[op.group][1:]; len(rest) > 0 {
+		w.groups[op.group] = rest
+		w.ready.push(rest[0])
+	} else {
+		delete(w.groups, op.group)
+	}
+	if w.pending--; w.pending == 0 {
+		w.groups = nil // a map never shrinks
+	}
+}
+
+func (w *Writer) fail(op *operation, err error) {
+	attempt := "delete the group's protocol key"
+	switch op.step {
+	case stepClaim:
+		attempt = "write the group's protocol key"
+	case stepReadRecord, stepDeleteRecord:
+		attempt = "delete what a group has left"
+	}
+	w.complete(op, fmt.Errorf("%s: %w", attempt, err))
+}
+
+func (w *Writer) protocolLoop(ctx context.Context) {
+	f := &fence{opts: &w.opts}
+	for ctx.Err() == nil {
+		// A full etcd refuses a transaction with a put, so the other steps get their own.
+		var puts, others []*operation
+		for _, op := range w.ready.pop(ctx, w.countOperations) {
+			switch {
+			case time.Since(op.called) > maxWait:
+				w.fail(op, errBusy)
+			case op.step == stepClaim, op.step == stepDeclare:
+				puts = append(puts, op)
+			default:
+				others = append(others, op)
+			}
+		}
+		w.commitSteps(ctx, f, puts)
+		w.commitSteps(ctx, f, others)
+	}
+}
+
+// countOperations returns how many of ops fit into a transaction.
+func (w *Writer) countOperations(ops []*operation) int {
+	const keysPerStep, escapedByte = 9, len("%00")
+	n, size := 0, 0
+	for ; n < min(len(ops), registry.MaxNested) && size < maxTxnBytes; n++ {
+		// A prefix travels as two keys.
+		size += 2 * keysPerStep * (len(w.opts.Root) + escapedByte*len(ops[n].group))
+	}
+	return n
+}
+
+func (w *Writer) commitSteps(ctx context.Context, f *fence, batch []*operation) {
+	if len(batch) == 0 {
+		return
+	}
+	refusal.Split(batch, func(some []*operation) error { return w.trySteps(ctx, f, some) }, func(failed []*operation, err error) {
+		for _, op := range failed {
+			w.fail(op, err)
+		}
+	})
+}
+
+// trySteps advances all operations in one transaction, or none.
+func (w *Writer) trySteps(ctx context.Context, f *fence, batch []*operation) error {
+	ops := make([]registry.Op, len(batch))
+	for i, op := range batch {
+		t := op.txn(w.opts.Root)
+		t.If = slices.Concat(t.If, op.lead)
+		ops[i] = registry.Nested(t)
+	}
+	items, err := f.commit(ctx, ops)
+	if err != nil {
+		return err
+	}
+	for i, op := range batch {
+		w.advance(op, items[i].Txn)
+	}
+	return nil
+}
+
+// txn returns the transaction of the operation's next step.
+func (op *operation) txn(root registry.Root) registry.Txn {
+	paths := root.Group(op.group)
+	key, record := paths.Protocol(), paths.Migration()
+	noOffsets := []registry.Cond{noKeys(paths.Offsets()), noKeys(paths.Resets())}
+	probe := registry.Nested(registry.Txn{If: noOffsets, Then: []registry.Op{registry.Get(record)}})
+	switch op.step {
+	case stepRead, stepReadRecord:
+		return registry.Txn{Then: []registry.Op{registry.Get(key), probe}}
+	case stepDelete:
+		return registry.Txn{If: []registry.Cond{registry.ModifiedAt(key, op.revision)}, Then: []registry.Op{registry.Delete(key)}}
+	case stepDeclare:
+		return registry.Txn{
+			If:   append(noOffsets, registry.ModifiedAt(key, op.revision), registry.ModifiedAt(record, op.record)),
+			Then: []registry.Op{registry.Delete(key), registry.Put(record, keys.AutomaticMigration(time.Now()), 0)},
+		}
+	case stepDeleteRecord:
+		t := registry.Txn{If: append(noOffsets, noKeys(paths.IDs()), registry.ModifiedAt(record, op.record))}
+		if op.record != 0 {
+			t.Then = []registry.Op{registry.Delete(record), registry.Delete(paths.Since())}
+		}
+		if op.leftovers {
+			t.If = append(t.If, registry.Absent(key), registry.Absent(root.GroupConfig(op.group)))
+			t.Then = append(t.Then, registry.Op{Kind: registry.OpDelete, Key: paths.History() + entryMark, Prefix: true})
+		}
+		return t
+	}
+	return registry.Txn{
+		If:   []registry.Cond{noKeys(paths.IDs())},
+		Then: []registry.Op{registry.Put(key, []byte(classicRecord), 0), probe},
+		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}},
+	}
+}
+
+// readProbe reports whether a group has nothing to settle: no offsets or resets in the
+// registry, and at most an automatic migration record, whose revision it returns.
+func readProbe(res *registry.TxnResult) (record int64, settled bool) {
+	if !res.Succeeded || len(res.Items[0].KVs) == 0 {
+		return 0, res.Succeeded
+	}
+	rec, err := registry.ParseMigration(res.Items[0].KVs[0])
+	return modRevision(res.Items[0]), err == nil && rec.Automatic
+}
+
+func noKeys(prefix string) registry.Cond {
+	c := registry.Absent(prefix)
+	c.Prefix = true
+	return c
+}
+
+// advance continues an operation with the result of its txn.
+func (w *Writer) advance(op *operation, res *registry.TxnResult) {
+	switch {
+	case op.step == stepClaim && !res.Succeeded && len(res.Items[0].KVs) > 0:
+		w.complete(op, newRefusal(w.opts.Root.Group(op.group), res.Items[0].KVs))
+	case !res.Succeeded && op.step != stepDeleteRecord:
+		w.fail(op, errRewritten)
+	case op.step == stepClaim, op.step == stepRead && len(res.Items[0].KVs) > 0:
+		record, settled := readProbe(res.Items[1].Txn)
+		if op.step == stepRead {
+			op.step, op.revision, op.record = stepDelete, modRevision(res.Items[0]), record
+			if settled && op.inTopic { // otherwise Settle writes the record
+				op.step = stepDeclare
+			}
+		}
+		if settled {
+			w.settled(op)
+		} else {
+			w.settling.push(op)
+		}
+	case op.step == stepReadRecord:
+		if record, settled := readProbe(res.Items[1].Txn); settled && (record != 0 || op.leftovers) {
+			op.step, op.record = stepDeleteRecord, record
+			w.ready.push(op)
+		} else {
+			w.complete(op, nil)
+		}
+	default:
+		w.complete(op, nil)
+	}
+}
+
+func (w *Writer) settleLoop(ctx context.Context) {
+	for ctx.Err() == nil {
+		for _, op := range w.settling.pop(ctx, one) {
+			if err := w.settle(ctx, op); err != nil {
+				w.complete(op, fmt.Errorf("carry the group's offsets: %w", err))
+			} else {
+				w.settled(op)
+			}
+		}
+	}
+}
+
+func (w *Writer) settle(ctx context.Context, op *operation) error {
+	if time.Since(op.called) > maxWait {
+		return errBusy
+	}
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	return w.opts.Settle(ctx, op.group, op.step != stepClaim)
+}
+
+// settled continues an operation whose group needs no offsets carried.
+func (w *Writer) settled(op *operation) {
+	if op.step == stepClaim {
+		w.complete(op, nil)
+	} else {
+		w.ready.push(op)
+	}
+}
+
+func one([]*operation) int { return 1 }
+
+// inTheWay lists the registry members for which a claim is refused. Its message omits
+// Kafka's description of the code, which blames the client's protocols.
+type inTheWay string
+
+func (r inTheWay) Error() string {
+	return "the group has members in the registry: " + string(r) + "; stop them, or use another group.id"
+}
+
+func (inTheWay) Unwrap() error { return kerr.InconsistentGroupProtocol }
+
+func newRefusal(paths registry.GroupPaths, members []registry.KV) inTheWay {
+	var names []string
+	for _, kv := range members[:min(len(members), shownMembers)] {
+		name := clip(strings.TrimPrefix(kv.Key, paths.IDs()), maxNameBytes)
+		if kv.Lease == 0 {
+			name += " (without a lease; see: muster registry doctor)"
+		}
+		names = append(names, name)
+	}
+	if more := len(members) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	return inTheWay(strings.Join(names, ", "))
+}

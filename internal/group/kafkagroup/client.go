@@ -1,0 +1,76 @@
+// Package kafkagroup is the tools' view of a group whose members use Kafka's group
+// protocol, in a classic group or a consumer group (KIP-848): it asks the coordinator, and
+// compares the assignment with the topics.
+package kafkagroup
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strconv"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// Client finds coordinators through the registry. It connects on first use and again after
+// a failure, because a daemon may return at another address. It is not safe for concurrent use.
+type Client struct {
+	Store registry.Store
+	Root  registry.Root
+
+	brokers *groupapi.Client
+}
+
+// Describe asks once, with a Client of its own.
+func Describe(ctx context.Context, st registry.Store, root registry.Root, group string) groupapi.Classic {
+	c := Client{Store: st, Root: root}
+	defer c.Close()
+	return c.Describe(ctx, group)
+}
+
+// Describe returns what the coordinator says of the group.
+func (c *Client) Describe(ctx context.Context, group string) groupapi.Classic {
+	if c.brokers == nil {
+		topic, _, err := registry.GetKey(ctx, c.Store, c.Root.Topic(client.OffsetsTopic))
+		if err != nil {
+			return groupapi.Classic{Err: fmt.Errorf("look for topic %s: %w", client.OffsetsTopic, err)}
+		}
+		if topic == nil { // asking would create it
+			return groupapi.Classic{State: groupapi.StateDead}
+		}
+		live, _, err := registry.LiveBrokers(ctx, c.Store, c.Root)
+		if err == nil {
+			c.brokers, err = Connect(live)
+		}
+		if err != nil {
+			return groupapi.Classic{Err: err}
+		}
+	}
+	found := c.brokers.DescribeClassic(ctx, group)[group]
+	if found.Err != nil {
+		c.Close()
+	}
+	return found
+}
+
+// Close ends the connections.
+func (c *Client) Close() {
+	if c.brokers != nil {
+		c.brokers.Close()
+		c.brokers = nil
+	}
+}
+
+// Connect returns a client of the brokers, or registry.ErrNoBroker if there are none.
+func Connect(brokers map[int32]registry.BrokerRecord) (*groupapi.Client, error) {
+	if len(brokers) == 0 {
+		return nil, registry.ErrNoBroker
+	}
+	var seeds []string
+	for _, b := range brokers {
+		seeds = append(seeds, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
+	}
+	return groupapi.Open(seeds...)
+}

@@ -1,0 +1,139 @@
+// Package keys parses the keys that a consumer group has in the registry. It does no
+// I/O, and leaves it to the caller what an unreadable key means.
+package keys
+
+import (
+	"strings"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// Key is a key with a valid name. Record is its parsed value, unless Err is set.
+type Key[T any] struct {
+	registry.KV
+	Partition registry.Partition // of an owner key, an offset or a reset
+	Record    T
+	Err       error
+}
+
+// Valid returns the record, or nil if the key is absent or unreadable.
+func (k Key[T]) Valid() *T {
+	if k.Key == "" || k.Err != nil {
+		return nil
+	}
+	return &k.Record
+}
+
+// Problem is a key whose name or value cannot be read.
+type Problem struct {
+	Key      string
+	Kind     registry.Kind // KindUnknown if its path is too long or too short
+	Misnamed bool          // the name is at fault, so there is no Key for it
+	Err      error
+}
+
+// Group is the keys of one group. Slices keep the order in which the keys were added.
+type Group struct {
+	Paths     registry.GroupPaths
+	Members   map[string]Key[registry.ConsumerRecord] // by consumer id
+	Storages  map[string]Key[registry.StorageRecord]  // by consumer id
+	Owners    []Key[string]
+	Offsets   []Key[int64]
+	Empty     []Key[int64] // offset keys without a value, which only a writer needs to know
+	Resets    []Key[registry.ResetRecord]
+	Migration Key[registry.MigrationRecord]
+	LastReset Key[registry.LastReset]
+	Protocol  Key[registry.ProtocolRecord] // it bars registrations even if it is unreadable
+	Problems  []Problem
+
+	// Sessions marks the leases of ZooKeeper clients. Set it before adding their registrations.
+	Sessions map[registry.LeaseID]registry.KV
+	Clients  map[string]string // of ZooKeeper members, by consumer id
+
+	// These stay unparsed. A rebalance.Reader takes IDs and Target as they are, and
+	// few callers need the long history.
+	IDs, History []registry.KV
+	Target       *registry.KV
+}
+
+// Parse returns the group with those of the keys that belong to it. It recognizes the
+// ZooKeeper members whose session records are among them.
+func Parse(root registry.Root, name string, kvs []registry.KV) *Group {
+	g := &Group{Paths: root.Group(name), Members: map[string]Key[registry.ConsumerRecord]{}, Storages: map[string]Key[registry.StorageRecord]{}}
+	g.Sessions = FindSessions(root, kvs)
+	for _, kv := range kvs {
+		if at := root.Locate(kv.Key); at.Group == name {
+			g.Add(at, kv) // the error is in Problems
+		}
+	}
+	return g
+}
+
+// Add adds a key of the group. If it is unreadable, Add notes and returns the error.
+func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
+	if strings.HasPrefix(kv.Key, g.Paths.IDs()) {
+		g.IDs = append(g.IDs, kv)
+	}
+	misnamed := at.Problem != nil || at.Kind == registry.KindUnknown
+	switch {
+	case strings.HasPrefix(kv.Key, g.Paths.History()):
+		g.History = append(g.History, kv)
+	case misnamed:
+		err = g.nameError(kv.Key)
+	case at.Kind == registry.KindTarget:
+		g.Target = new(kv)
+	case at.Kind == registry.KindMember && g.Sessions[kv.Lease].Key != "":
+		g.addZooKeeperMember(at.Member, kv)
+	case at.Kind == registry.KindMember:
+		g.Members[at.Member] = parseKey(at, kv, registry.ParseConsumer, &err)
+	case at.Kind == registry.KindStorage:
+		g.Storages[at.Member] = parseKey(at, kv, registry.ParseStorage, &err)
+	case at.Kind == registry.KindOwner:
+		g.Owners = append(g.Owners, Key[string]{KV: kv, Partition: at.Partition, Record: string(kv.Value)})
+	case at.Kind == registry.KindOffset && registry.IsEmptyOffset(kv):
+		g.Empty = append(g.Empty, Key[int64]{KV: kv, Partition: at.Partition})
+	case at.Kind == registry.KindOffset:
+		g.Offsets = append(g.Offsets, parseKey(at, kv, registry.ParseOffset, &err))
+	case at.Kind == registry.KindReset:
+		g.Resets = append(g.Resets, parseKey(at, kv, registry.ParseReset, &err))
+	case at.Kind == registry.KindMigration:
+		g.Migration = parseKey(at, kv, registry.ParseMigration, &err)
+	case at.Kind == registry.KindLastReset:
+		g.LastReset = parseKey(at, kv, registry.ParseLastReset, &err)
+	case at.Kind == registry.KindProtocol:
+		g.Protocol = parseKey(at, kv, registry.ParseProtocol, &err)
+	}
+	if err != nil {
+		g.Problems = append(g.Problems, Problem{kv.Key, at.Kind, misnamed, err})
+	}
+	return err
+}
+
+func parseKey[T any](at registry.Location, kv registry.KV, parse func(registry.KV) (T, error), err *error) Key[T] {
+	k := Key[T]{KV: kv, Partition: at.Partition}
+	k.Record, k.Err = parse(kv)
+	*err = k.Err
+	return k
+}
+
+func (g *Group) nameError(key string) (err error) {
+	switch {
+	case strings.HasPrefix(key, g.Paths.IDs()):
+		_, err = g.Paths.ParseID(key)
+	case strings.HasPrefix(key, g.Paths.Storages()):
+		_, err = g.Paths.ParseStorage(key)
+	default:
+		_, err = g.Paths.ParsePartition(key)
+	}
+	return err
+}
+
+// Errors returns the errors of the Problems below a prefix.
+func (g *Group) Errors(prefix string) (errs []error) {
+	for _, p := range g.Problems {
+		if strings.HasPrefix(p.Key, prefix) {
+			errs = append(errs, p.Err)
+		}
+	}
+	return errs
+}

@@ -1,0 +1,34 @@
+package watch
+
+import (
+	"context"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// Keys returns the topics (prefix 0), the keys of groups (1) and the ZooKeeper sessions (2)
+// from memory. With current, and while the store lags, it first catches up with the registry
+// or fails with ErrBehind. Otherwise it only waits for the Roster's first read.
+func (r *Roster) Keys(ctx context.Context, current bool) (_ registry.Snapshot, err error) {
+	if current || r.Lags != nil && r.Lags() {
+		err = r.catchUp(ctx)
+	} else {
+		err = r.awaitBriefly(ctx)
+	}
+	if err != nil {
+		return registry.Snapshot{}, err
+	}
+	return r.follower.view.Snapshot(), nil
+}
+
+// awaitBriefly sets no timer once the Roster has read the groups, because commits call it.
+func (r *Roster) awaitBriefly(ctx context.Context) error {
+	select {
+	case <-r.opened:
+		return nil
+	default:
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	defer cancel()
+	return r.await(ctx)
+}

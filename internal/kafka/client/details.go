@@ -1,0 +1,88 @@
+package client
+
+import (
+	"encoding/json"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// TagDetails is a private tagged field, which Kafka ignores. At the top of a ListGroups or
+// DescribeGroups request it is empty, and asks for the coordinator's own view, without the
+// members in the registry. In a group of the DescribeGroups response it holds Details as JSON,
+// and in a member MemberDetails.
+//
+// In the own view, DescribeGroups also describes consumer groups (KIP-848). Each member has its
+// subscription, with the topics that match its regular expression, and its current assignment,
+// with the partitions that it has yet to give back.
+const TagDetails = 10021
+
+// Details is what a daemon knows of a group beyond Kafka's DescribeGroups.
+type Details struct {
+	Generation int32     `json:"generation"`
+	Leader     string    `json:"leader,omitempty"`
+	Since      time.Time `json:"since,omitzero"` // when the group entered its state
+	// Joining counts the clients that hold the group's name but are not members yet.
+	Joining int `json:"joining,omitempty"`
+
+	// These describe a running rebalance.
+	Reason   string    `json:"reason,omitempty"`
+	Awaited  []string  `json:"awaited,omitempty"` // members that have yet to join or sync
+	Deadline time.Time `json:"deadline,omitzero"` // when the coordinator stops waiting for them
+
+	// These describe a consumer group. Its Generation is the group epoch, and its Since is when
+	// it last began or ceased to move. Reason says what led to the current or the next target.
+	Consumer        bool   `json:"consumer,omitempty"`
+	AssignmentEpoch int32  `json:"assignment_epoch,omitempty"`
+	Problem         string `json:"problem,omitempty"` // why the next target cannot be stored
+}
+
+// MemberDetails describes a member. Partitions are listed by topic name.
+type MemberDetails struct {
+	Joined time.Time `json:"joined,omitzero"` // zero if the coordinator has loaded the group since
+
+	// The remaining fields describe a member of a consumer group.
+	Epoch   int32  `json:"epoch,omitempty"`   // -2 for a static member that is away
+	Classic bool   `json:"classic,omitempty"` // it uses the classic protocol
+	Rack    string `json:"rack,omitempty"`
+	Regex   string `json:"regex,omitempty"`
+
+	Target   map[string][]int32 `json:"target,omitempty"`
+	Revoking map[string][]int32 `json:"revoking,omitempty"` // it has been told to give these back
+	// Since is when it was told to give partitions back or to join again. It is removed at Deadline.
+	Since    time.Time `json:"since,omitzero"`
+	Deadline time.Time `json:"deadline,omitzero"`
+}
+
+// AskDetails adds the question to the tags of a request.
+func AskDetails(tags *kmsg.Tags) { tags.Set(TagDetails, []byte{}) }
+
+// AskedDetails reports whether the tags of a request have the question.
+func AskedDetails(tags *kmsg.Tags) (asked bool) {
+	tags.Each(func(key uint32, _ []byte) { asked = asked || key == TagDetails })
+	return asked
+}
+
+// SetDetails adds d to the tags of a described group or member, unless a time is out of JSON's range.
+func SetDetails[T Details | MemberDetails](tags *kmsg.Tags, d T) {
+	if b, err := json.Marshal(d); err == nil {
+		tags.Set(TagDetails, b)
+	}
+}
+
+// ReadDetails returns the details in the tags of a described group, if it has valid ones.
+func ReadDetails(tags *kmsg.Tags) (Details, bool) { return readDetails[Details](tags) }
+
+// ReadMemberDetails is like ReadDetails for a member.
+func ReadMemberDetails(tags *kmsg.Tags) (MemberDetails, bool) {
+	return readDetails[MemberDetails](tags)
+}
+
+func readDetails[T any](tags *kmsg.Tags) (d T, ok bool) {
+	tags.Each(func(key uint32, b []byte) {
+		if key == TagDetails {
+			ok = json.Unmarshal(b, &d) == nil
+		}
+	})
+	return d, ok
+}

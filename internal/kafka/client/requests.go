@@ -1,0 +1,202 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// CommitBatch is the number of partitions per request that suits bulk commits.
+const CommitBatch = 1000
+
+// taggedVersion is the first version of both requests that can carry fences. A Channel
+// sends it as is; franz-go negotiates its own.
+const taggedVersion = 8
+
+// ErrNoAnswer is the error of a partition or group that is missing from a response.
+var ErrNoAnswer = errors.New("the coordinator left it out")
+
+// Partition identifies a partition.
+type Partition struct {
+	Topic  string
+	Number int32
+}
+
+// Offset is an offset to commit.
+type Offset struct {
+	Partition
+	Offset   int64
+	Epoch    int32
+	Metadata string
+	Tags     kmsg.Tags
+}
+
+// NewOffset returns an Offset without a leader epoch.
+func NewOffset(topic string, number int32, offset int64) Offset {
+	return Offset{Partition: Partition{topic, number}, Offset: offset, Epoch: -1}
+}
+
+// CommitRequest is a commit that belongs to no generation of the group.
+type CommitRequest struct {
+	Group, Member string
+	Offsets       []Offset
+	Tags          kmsg.Tags
+}
+
+// Commit sends c and returns an error for each offset, nil if it was stored. If the
+// request as a whole fails, it may still have taken effect.
+func Commit(ctx context.Context, r kmsg.Requestor, c CommitRequest) ([]error, error) {
+	req := kmsg.NewPtrOffsetCommitRequest()
+	req.Version, req.Group, req.Generation, req.MemberID, req.UnknownTags = taggedVersion, c.Group, -1, c.Member, c.Tags
+	for _, indexes := range byTopic(c.Offsets, func(o Offset) string { return o.Topic }) {
+		t := kmsg.OffsetCommitRequestTopic{Topic: c.Offsets[indexes[0]].Topic}
+		for _, i := range indexes {
+			o, p := &c.Offsets[i], kmsg.NewOffsetCommitRequestTopicPartition()
+			p.Partition, p.Offset, p.LeaderEpoch, p.Metadata, p.UnknownTags = o.Number, o.Offset, o.Epoch, &o.Metadata, o.Tags
+			t.Partitions = append(t.Partitions, p)
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	res, err := req.RequestWith(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	codes := make(map[Partition]int16, len(c.Offsets))
+	for _, t := range res.Topics {
+		for _, p := range t.Partitions {
+			codes[Partition{t.Topic, p.Partition}] = p.ErrorCode
+		}
+	}
+	errs := make([]error, len(c.Offsets))
+	for i, o := range c.Offsets {
+		errs[i] = ErrNoAnswer
+		if code, ok := codes[o.Partition]; ok {
+			errs[i] = kerr.ErrorForCode(code)
+		}
+	}
+	return errs, nil
+}
+
+// Fetched is the coordinator's answer for one partition.
+type Fetched struct {
+	Partition
+	Offset   int64 // -1 if nothing is committed
+	Metadata string
+	Err      error
+}
+
+// FetchedTopic is the coordinator's answer for one topic of a group.
+type FetchedTopic struct {
+	Partitions []Fetched
+	Tags       kmsg.Tags
+}
+
+// Fetch returns the group's offset for each of the partitions. If tag is not nil, it
+// sets the tags of each topic, given the indexes of that topic's partitions.
+func Fetch(ctx context.Context, r kmsg.Requestor, group string, partitions []Partition, tag func(tags *kmsg.Tags, indexes []int)) ([]Fetched, error) {
+	var topics []kmsg.OffsetFetchRequestGroupTopic
+	for _, indexes := range byTopic(partitions, func(p Partition) string { return p.Topic }) {
+		t := kmsg.OffsetFetchRequestGroupTopic{Topic: partitions[indexes[0]].Topic}
+		for _, i := range indexes {
+			t.Partitions = append(t.Partitions, partitions[i].Number)
+		}
+		if tag != nil {
+			tag(&t.UnknownTags, indexes)
+		}
+		topics = append(topics, t)
+	}
+	res, err := fetchTopics(ctx, r, []string{group}, topics, kmsg.Tags{})
+	if err != nil {
+		return nil, err
+	}
+	found := make(map[Partition]Fetched, len(partitions))
+	for _, t := range res[group] {
+		for _, f := range t.Partitions {
+			found[f.Partition] = f
+		}
+	}
+	list := make([]Fetched, len(partitions))
+	for i, p := range partitions {
+		list[i] = cmp.Or(found[p], Fetched{Partition: p, Offset: -1, Err: ErrNoAnswer})
+	}
+	return list, nil
+}
+
+// FetchAll returns all offsets of the groups, by group. It fails if any of them cannot
+// be read. The tags are sent with each group.
+func FetchAll(ctx context.Context, r kmsg.Requestor, groups []string, tags kmsg.Tags) (map[string][]FetchedTopic, error) {
+	res, err := fetchTopics(ctx, r, groups, nil, tags)
+	if err != nil {
+		return nil, err
+	}
+	for _, group := range groups {
+		if res[group] == nil {
+			return nil, groupError(groups, group, ErrNoAnswer)
+		}
+		for _, t := range res[group] {
+			for _, f := range t.Partitions {
+				if f.Err != nil {
+					return nil, groupError(groups, group, fmt.Errorf("%s/%d: %w", f.Topic, f.Number, f.Err))
+				}
+			}
+		}
+	}
+	return res, nil
+}
+
+// fetchTopics sends one OffsetFetch. Nil topics means all.
+func fetchTopics(ctx context.Context, r kmsg.Requestor, groups []string, topics []kmsg.OffsetFetchRequestGroupTopic, tags kmsg.Tags) (map[string][]FetchedTopic, error) {
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Version = taggedVersion
+	for _, name := range groups {
+		g := kmsg.NewOffsetFetchRequestGroup()
+		g.Group, g.Topics, g.UnknownTags = name, topics, tags
+		req.Groups = append(req.Groups, g)
+	}
+	res, err := req.RequestWith(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	found := map[string][]FetchedTopic{}
+	for _, g := range res.Groups {
+		if err := kerr.ErrorForCode(g.ErrorCode); err != nil {
+			return nil, groupError(groups, g.Group, err)
+		}
+		list := make([]FetchedTopic, len(g.Topics))
+		for i, t := range g.Topics {
+			list[i].Tags = t.UnknownTags
+			for _, p := range t.Partitions {
+				f := Fetched{Partition{t.Topic, p.Partition}, p.Offset, *cmp.Or(p.Metadata, new(string)), kerr.ErrorForCode(p.ErrorCode)}
+				list[i].Partitions = append(list[i].Partitions, f)
+			}
+		}
+		found[g.Group] = list
+	}
+	return found, nil
+}
+
+// groupError names the group that failed if the request had several.
+func groupError(groups []string, group string, err error) error {
+	if len(groups) == 1 {
+		return err
+	}
+	return fmt.Errorf("group %s: %w", group, err)
+}
+
+// byTopic groups the indexes of list by topic, keeping their order.
+func byTopic[T any](list []T, topic func(T) string) (indexes [][]int) {
+	positions := map[string]int{}
+	for i, v := range list {
+		at, ok := positions[topic(v)]
+		if !ok {
+			at, indexes = len(indexes), append(indexes, nil)
+			positions[topic(v)] = at
+		}
+		indexes[at] = append(indexes[at], i)
+	}
+	return indexes
+}

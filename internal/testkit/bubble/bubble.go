@@ -1,0 +1,47 @@
+// Package bubble runs tests in virtual time.
+package bubble
+
+import (
+	"runtime"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/muster-io/muster/internal/testkit/race"
+)
+
+// Test is synctest.Test, but runs on one processor while the race detector is on. The
+// timers of a bubble share one context of the detector, which only one thread may use at
+// a time, and two goroutines that look at their timers at once are two: the process
+// crashes in one way or another (golang/go#78156).
+func Test(t *testing.T, f func(*testing.T)) {
+	t.Helper()
+	if race.Enabled {
+		narrow()
+		defer widen()
+	}
+	synctest.Test(t, f)
+}
+
+// processors counts the bubbles of parallel tests, the last of which gives back what the
+// first has taken.
+var processors struct {
+	sync.Mutex
+	bubbles, before int
+}
+
+func narrow() {
+	processors.Lock()
+	defer processors.Unlock()
+	if processors.bubbles++; processors.bubbles == 1 {
+		processors.before = runtime.GOMAXPROCS(1)
+	}
+}
+
+func widen() {
+	processors.Lock()
+	defer processors.Unlock()
+	if processors.bubbles--; processors.bubbles == 0 {
+		runtime.GOMAXPROCS(processors.before)
+	}
+}
