@@ -461,7 +461,7 @@ func TestDeleteRecordsByRequest(t *testing.T) {
 // The page on requests tells the versions that are served, all of them.
 func TestRequestsPage(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../docs/requests.md")
+	text, err := os.ReadFile("../docs/reference/requests.md")
 	must(t, err)
 	said := map[string]bool{}
 	for _, row := range regexp.MustCompile(`(?m)^\| (\d+) \| (\w+) \| (\d+-\d+) \|`).FindAllStringSubmatch(string(text), -1) {
@@ -474,10 +474,10 @@ func TestRequestsPage(t *testing.T) {
 	for _, k := range served {
 		row := fmt.Sprintf("%d %s %d-%d", k.ApiKey, strings.Replace(kmsg.NameForKey(k.ApiKey), "ID", "Id", 1), k.MinVersion, k.MaxVersion)
 		if !said[row] {
-			t.Errorf("docs/requests.md has no row %s", row)
+			t.Errorf("docs/reference/requests.md has no row %s", row)
 		}
 	}
 	if len(said) != len(served) {
-		t.Errorf("docs/requests.md has %d rows, and %d requests are served", len(said), len(served))
+		t.Errorf("docs/reference/requests.md has %d rows, and %d requests are served", len(said), len(served))
 	}
 }

@@ -313,10 +313,10 @@ func TestReadinessWhileStarting(t *testing.T) {
 	}
 }
 
-// documented reads the tables of docs/metrics.md: name -> type and labels.
+// documented reads the tables of docs/reference/metrics.md: name -> type and labels.
 func documented(t *testing.T) map[string]string {
 	t.Helper()
-	page, err := os.ReadFile("../docs/metrics.md")
+	page, err := os.ReadFile("../docs/reference/metrics.md")
 	must(t, err)
 	all := map[string]string{}
 	row := regexp.MustCompile("(?m)^\\| `(muster_[a-z_]+)` \\| ([a-z]+) \\|([^|]*)\\|")
@@ -400,7 +400,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 			t.Errorf("shown, but not documented: %s %s", name, what)
 		}
 	}
-	text, err := os.ReadFile("../docs/metrics.md")
+	text, err := os.ReadFile("../docs/reference/metrics.md")
 	must(t, err)
 	for _, m := range regexp.MustCompile(`(?m)^muster_.*\b((?:step|call|result|reason|outcome)="([a-z_]+)")`).FindAllStringSubmatch(page, -1) {
 		if !strings.Contains(string(text), "`"+m[2]+"`") {

@@ -63,7 +63,7 @@ var recordedOrder = []string{
 	"produce-v0/offsets-topic", "fetch-v0/offsets-topic-empty-partition", "joingroup*", "heartbeat*", "framing*",
 }
 
-// differences is what docs/wire-0.8.2.md says: our answer where it is another, and what
+// differences is what broker/testdata/wire-0.8.2.md says: our answer where it is another, and what
 // is not replayed here.
 type differences struct {
 	answers map[string]string
@@ -74,7 +74,7 @@ var codeSpan = regexp.MustCompile("`([^`]+)`")
 
 func readDifferences(t *testing.T) differences {
 	t.Helper()
-	page, err := os.ReadFile("../docs/wire-0.8.2.md")
+	page, err := os.ReadFile("testdata/wire-0.8.2.md")
 	must(t, err)
 	d := differences{map[string]string{}, map[string]bool{}}
 	for line := range strings.Lines(string(page)) {
@@ -108,7 +108,7 @@ func unfold(text string) []byte {
 }
 
 // Requests are answered as Kafka 0.8.2.2 answered them, byte for byte, but for what
-// docs/wire-0.8.2.md explains.
+// broker/testdata/wire-0.8.2.md explains.
 func TestAnswersAreThoseOf0822(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile("testdata/wire-0.8.2.json")

@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-const walkPage = "../docs/from-kafka-0.8.md"
+const walkPage = "../docs/guides/from-kafka-0.8.md"
 
 // pageWalk runs the commands of walkPage against Kafka 0.8.2.2 and a daemon.
 type pageWalk struct {

@@ -1,7 +1,7 @@
 //go:build linux
 
 // Package deploy runs what this directory holds, and the commands of
-// docs/deployment.md, as they stand: the very flags, paths, ports and environment.
+// docs/guides/deploy.md, as they stand: the very flags, paths, ports and environment.
 //
 //	main_test.go        builds the programs and enters the namespaces
 //	host_test.go        that host: networks, containers, machines with systemd
@@ -11,7 +11,7 @@
 //	compose_test.go     compose.yaml
 //	kubernetes_test.go  the manifests, as types; kubernetes_run_test.go: as nodes
 //	systemd_test.go     the unit
-//	page_test.go        docs/deployment.md
+//	page_test.go        docs/guides/deploy.md
 //	tour_test.go        the tour in README.md
 //	cut_test.go         recovery from a network partition
 //

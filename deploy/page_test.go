@@ -24,7 +24,7 @@ import (
 // for anything within a line, or alone for any number of lines.
 
 const (
-	page = "docs/deployment.md"
+	page = "docs/guides/deploy.md"
 	// blockLimit bounds a block; an election and a lease are in it.
 	blockLimit = 3 * time.Minute
 )
@@ -84,7 +84,7 @@ func readPage(text string) ([]*chapter, error) {
 	return list, nil
 }
 
-// onPage returns the chapters of docs/deployment.md.
+// onPage returns the chapters of docs/guides/deploy.md.
 func onPage(t *testing.T) []*chapter {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(in.Repo, page))

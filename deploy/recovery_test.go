@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-const recoveryPage = "docs/recovery.md"
+const recoveryPage = "docs/guides/recover.md"
 
 // afterRecovery requires three brokers, and that the consumer's tokens have not gone back.
 const afterRecovery = `

@@ -12,9 +12,28 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
+
+const fieldCases = "../conformance/field-cases.md"
+
+// manual lists the pages in this directory and its folders.
+func manual(t *testing.T) (pages []string) {
+	t.Helper()
+	for _, pattern := range []string{"*.md", "*/*.md"} {
+		found, err := filepath.Glob(pattern)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pages = append(pages, found...)
+	}
+	return pages
+}
+
+// outside lists the pages of the repository that are not part of the manual.
+var outside = []string{"../README.md", "../CONTRIBUTING.md", fieldCases, "../broker/testdata/wire-0.8.2.md"}
 
 // rows returns the cells of a page's tables whose first cell matches, by that cell.
 func rows(t *testing.T, page, first string) map[string][]string {
@@ -91,7 +110,7 @@ func testsOf(t *testing.T, dir string) map[string]bool {
 // Every test that the pages on failures name is there, and every row names one.
 func TestTestsThatPagesName(t *testing.T) {
 	known := map[string]map[string]bool{}
-	const page = "field-cases.md"
+	const page = fieldCases
 	for _, first := range []string{`F-\d\d`, `\d\d`} {
 		list := rows(t, page, first)
 		if len(list) < 10 {
@@ -127,7 +146,7 @@ func TestTestsThatPagesName(t *testing.T) {
 
 // The flaws that consumers of 0.8.2 had are all there, each with a test.
 func TestFlawsOf082(t *testing.T) {
-	list := rows(t, "field-cases.md", `F-\d\d`)
+	list := rows(t, fieldCases, `F-\d\d`)
 	for _, name := range strings.Fields("F-01 F-02 F-03 F-04 F-05 F-06 F-07 F-08 F-09 F-10 F-11 F-12 F-13 F-14 F-15 F-16 F-17 F-18 F-19 F-20 F-21 F-22 F-23 F-24 F-25 F-26 F-27 F-28 F-29 F-30 F-31 F-32 F-33 F-34 F-35 F-36 F-37 F-38 F-39 F-40") {
 		cells := list[name]
 		if cells == nil {
@@ -158,13 +177,10 @@ func anchors(text string) map[string]bool {
 
 // Links between the pages lead somewhere, and the README leads to all pages.
 func TestLinks(t *testing.T) {
-	pages, err := filepath.Glob("*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	pages := manual(t)
 	readme := filepath.Join("..", "README.md")
 	linked := map[string]bool{}
-	for _, page := range append([]string{readme}, pages...) {
+	for _, page := range slices.Concat(outside, pages, []string{"../bench/README.md", "../conformance/README.md", "../deploy/README.md"}) {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
@@ -228,12 +244,8 @@ func TestNamesOnPages(t *testing.T) {
 	for dir := range dirs {
 		maps.Copy(tests, testsOf(t, dir))
 	}
-	pages, err := fs.Glob(repo, "docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, page := range append(pages, "README.md") {
-		text, err := fs.ReadFile(repo, page)
+	for _, page := range slices.Concat(outside, manual(t)) {
+		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -10,11 +10,11 @@ import (
 	"github.com/muster-io/muster/inspect"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the table of docs/doctor.md anew")
+var rewrite = flag.Bool("rewrite", false, "write the table of docs/reference/findings.md anew")
 
 // The page for users has a row for each finding, in the words of the program.
 func TestPageOfFindings(t *testing.T) {
-	const page, begin, end = "../docs/doctor.md", "<!-- findings -->\n", "<!-- end of findings -->\n"
+	const page, begin, end = "../docs/reference/findings.md", "<!-- findings -->\n", "<!-- end of findings -->\n"
 	data, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func TestPageOfFindings(t *testing.T) {
 		return
 	}
 	if !*rewrite {
-		t.Fatal("docs/doctor.md is not what the program says: run go test ./inspect -run PageOfFindings -rewrite")
+		t.Fatal("docs/reference/findings.md is not what the program says: run go test ./inspect -run PageOfFindings -rewrite")
 	}
 	if err := os.WriteFile(page, []byte(head+begin+b.String()+end+tail), 0o644); err != nil {
 		t.Fatal(err)

@@ -190,7 +190,7 @@ func TestTargetRecordsReadBack(t *testing.T) {
 
 // The page shows a record that is what we write.
 func TestStrategiesPage(t *testing.T) {
-	page, err := os.ReadFile("../docs/strategies.md")
+	page, err := os.ReadFile("../docs/concepts/registry-groups.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 // The page on the registry cannot rot: its examples are what we write, and its names
 // are spelled as we spell them.
 func TestRegistryPage(t *testing.T) {
-	data, err := os.ReadFile("../docs/registry.md")
+	data, err := os.ReadFile("../docs/reference/registry.md")
 	if err != nil {
 		t.Fatal(err)
 	}

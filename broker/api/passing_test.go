@@ -109,7 +109,7 @@ var failuresByColumn = [][]error{
 
 // codesOnPage returns the rows of the table of codes: by request, a version and a code for each column.
 func codesOnPage(t *testing.T) map[string][][]int16 {
-	text, err := os.ReadFile("../../docs/errors.md")
+	text, err := os.ReadFile("../../docs/reference/errors.md")
 	if err != nil {
 		t.Fatal(err)
 	}

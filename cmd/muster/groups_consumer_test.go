@@ -124,13 +124,13 @@ func (s classicStage) expectMetrics(patterns ...string) {
 	}
 }
 
-// expectOnPage checks that docs/groups.md shows the output of a command.
+// expectOnPage checks that docs/guides/inspect.md shows the output of a command.
 func (s classicStage) expectOnPage(args string) {
 	s.Helper()
-	page, err := os.ReadFile("../../docs/groups.md")
+	page, err := os.ReadFile("../../docs/guides/inspect.md")
 	s.must(err)
 	if out := s.expect(args, 0); !strings.Contains(settled(withoutLastMove(string(page))), settled(withoutLastMove(out))) {
-		s.Errorf("docs/groups.md lacks\n%s", out)
+		s.Errorf("docs/guides/inspect.md lacks\n%s", out)
 	}
 }
 

@@ -96,7 +96,7 @@ func settled(text string) string {
 
 // The page for users shows what the commands print.
 func TestGroupsPage(t *testing.T) {
-	const page = "../../docs/groups.md"
+	const page = "../../docs/guides/inspect.md"
 	st := openLive(t)
 	p := &pageStage{&stage{t, st, "", registry.Root("").Group("billing"), keptAlive(t, st).Lease()}, time.Now().Add(-5 * time.Minute)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

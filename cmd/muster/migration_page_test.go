@@ -21,7 +21,7 @@ import (
 	"github.com/muster-io/muster/registry/etcd"
 )
 
-const migrationPage = "../../docs/migration.md"
+const migrationPage = "../../docs/guides/migrate.md"
 
 // migrationStage is the cluster that the page is about: a daemon, and the topic orders.
 type migrationStage struct {

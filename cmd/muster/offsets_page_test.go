@@ -27,7 +27,7 @@ var operatorName = regexp.MustCompile(`last reset: .*`)
 
 // The page for users shows what the commands print.
 func TestOffsetsPage(t *testing.T) {
-	page, err := filepath.Abs("../../docs/offsets.md")
+	page, err := filepath.Abs("../../docs/guides/change-offsets.md")
 	if err != nil {
 		t.Fatal(err)
 	}

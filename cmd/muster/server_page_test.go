@@ -15,7 +15,7 @@ import (
 // TestServerSettingsPage checks that the page has exactly one row for each flag
 // of muster server, with the flag's variable, default and help text.
 func TestServerSettingsPage(t *testing.T) {
-	const page = "../../docs/settings.md"
+	const page = "../../docs/reference/settings.md"
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func TestServerSettingsPage(t *testing.T) {
 		return want
 	})
 	for _, row := range unseen {
-		t.Errorf("add this row to docs/settings.md:\n%s", row)
+		t.Errorf("add this row to docs/reference/settings.md:\n%s", row)
 	}
 	if *rewrite {
 		if err := os.WriteFile(page, []byte(updated), 0o644); err != nil {

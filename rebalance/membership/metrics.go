@@ -11,7 +11,7 @@ import (
 
 // Metrics counts what happens to the memberships of a process, by group. It is a
 // Collector of Prometheus: register it where the application registers its own.
-// docs/metrics.md explains every name.
+// docs/reference/metrics.md explains every name.
 type Metrics struct {
 	owned      *prometheus.GaugeVec
 	rebalances *prometheus.CounterVec

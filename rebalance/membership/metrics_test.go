@@ -89,7 +89,7 @@ rebalances_total g member_joined 2`; got != want {
 
 // The page for users has a row for each.
 func TestMetricsAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/metrics.md")
+	page, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}

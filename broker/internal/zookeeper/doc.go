@@ -1,5 +1,5 @@
 // Package zookeeper serves ZooKeeper's protocol from the registry, for the consumers and
-// tools of Kafka 0.8. docs/zookeeper.md describes what clients see.
+// tools of Kafka 0.8. docs/reference/kafka-0.8.md describes what clients see.
 //
 // A daemon acts like a ZooKeeper follower:
 //
