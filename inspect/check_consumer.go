@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -43,9 +44,7 @@ func (c *checker) checkAsked(kv registry.KV, d groupapi.Classic) {
 		if len(m.Revoking) > 0 {
 			task = "give back " + m.Revoking[0].String()
 		}
-		if len(m.Revoking) > 1 {
-			task += fmt.Sprintf(" and %d more", len(m.Revoking)-1)
-		}
+		task = safetext.More(task, len(m.Revoking)-1)
 		what := fmt.Sprintf("member %s was told at %s to %s", m.ID, m.Since.UTC().Format(time.RFC3339), task)
 		if !m.Deadline.IsZero() {
 			what += ", and has until " + m.Deadline.UTC().Format(time.RFC3339)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -93,9 +94,6 @@ func (c *checker) adviseEtcd(t *topicKeys, onDisk int) {
 
 // partitionList names the first partitions, and counts the rest.
 func partitionList(list []int32) string {
-	const most = 20
-	if len(list) > most {
-		return fmt.Sprintf("partitions %v and %d more", list[:most], len(list)-most)
-	}
-	return fmt.Sprintf("partitions %v", list)
+	shown := list[:min(len(list), 20)]
+	return safetext.More(fmt.Sprintf("partitions %v", shown), len(list)-len(shown))
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -101,10 +102,7 @@ func (c *checker) checkDisk(id int32, kv registry.KV) {
 		byCode[code] = append(byCode[code], p)
 	}
 	for code, list := range byCode {
-		what := fmt.Sprintf("broker %d cannot use the log of %s", id, list[0])
-		if len(list) > 1 {
-			what += fmt.Sprintf(" and %d more", len(list)-1)
-		}
+		what := safetext.More(fmt.Sprintf("broker %d cannot use the log of %s", id, list[0]), len(list)-1)
 		moving := span{c.root.PartitionState(list[0].Topic, list[0].Number), false}
 		f := c.suspect(code, kv, what, append(c.aroundTopic(list[0].Topic), moving)...)
 		f.lease = 0 // the broker is alive

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -164,10 +165,7 @@ func (q *queue) add(revision int64, lines ...Line) {
 		}
 		q.items = append(q.items, queued{now, l})
 	}
-	select {
-	case q.kick <- struct{}{}:
-	default:
-	}
+	pause.Signal(q.kick)
 }
 
 func (q *queue) take() (items []queued, full bool) {

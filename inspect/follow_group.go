@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -116,10 +117,7 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 			}
 		case e.Key == g.paths.Protocol():
 			news = append(news, e)
-			select {
-			case g.claimed <- struct{}{}:
-			default:
-			}
+			pause.Signal(g.claimed)
 		case strings.HasPrefix(e.Key, g.paths.Prefix()), strings.HasPrefix(e.Key, keys.SessionPrefix(g.root)):
 			news = append(news, e)
 		}

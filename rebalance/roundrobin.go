@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf16"
+
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // ErrNotUniform refuses roundrobin to a group in which not all members subscribe to
@@ -89,16 +91,16 @@ func (l *lineup) names(sub subscription) string {
 	for i, m := range sub.members {
 		ids[i] = l.ids[m]
 	}
-	return some(ids)
+	return safetext.List(ids, 3)
 }
 
 // topicsApart says what a subscription lacks of the usual one, and what it has besides.
 func topicsApart(streams, usual map[string]int32) (text string) {
 	if topics := missing(usual, streams); len(topics) > 0 {
-		text += " without " + some(topics)
+		text += " without " + safetext.List(topics, 3)
 	}
 	if topics := missing(streams, usual); len(topics) > 0 {
-		text += " with " + some(topics) + " besides"
+		text += " with " + safetext.List(topics, 3) + " besides"
 	}
 	return text
 }
@@ -122,15 +124,6 @@ func streamsApart(streams map[string]int32) string {
 		}
 	}
 	return ""
-}
-
-// some lists the first few of what is named in an error.
-func some(list []string) string {
-	const most = 3
-	if len(list) > most {
-		return strings.Join(list[:most], ", ") + " and " + strconv.Itoa(len(list)-most) + " more"
-	}
-	return strings.Join(list, ", ")
 }
 
 // javaHash goes on with a String.hashCode, which is over UTF-16 code units.

@@ -296,7 +296,8 @@ func (a *Announcement) hold(s *Session, reg Registration) error {
 // again registers anew, as long as it takes; false when Close came before. It returns
 // the session that is left in either case.
 func (a *Announcement) again(s *Session) (*Session, Registration, bool) {
-	for delay := minAnnouncePause; ; delay = min(2*delay, maxAnnouncePause) {
+	backoff := pause.Backoff{Min: minAnnouncePause, Max: maxAnnouncePause}
+	for {
 		ctx, cancel := context.WithTimeout(a.ctx, announceCallLimit)
 		var reg Registration
 		var err error
@@ -312,8 +313,8 @@ func (a *Announcement) again(s *Session) (*Session, Registration, bool) {
 			a.tell(AnnounceEvent{Kind: AnnounceHeld, Held: held})
 			a.waitHeld(s, held)
 		default:
-			a.tell(AnnounceEvent{Kind: AnnounceFailed, Err: err, Pause: delay})
-			pause.Sleep(a.ctx, delay)
+			a.tell(AnnounceEvent{Kind: AnnounceFailed, Err: err, Pause: backoff.Next()})
+			pause.Sleep(a.ctx, backoff.Last())
 		}
 	}
 }

@@ -21,7 +21,7 @@ type HeldError struct {
 }
 
 func (e *HeldError) Error() string {
-	held := fmt.Sprintf("%s is held by %q", e.KV.Key, clip(e.KV.Value))
+	held := fmt.Sprintf("%s is held by %q", e.KV.Key, excerpt(e.KV.Value))
 	switch {
 	case e.KV.Lease == 0:
 		return held + " (without a lease: it stays until somebody deletes it)"

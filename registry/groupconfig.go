@@ -23,7 +23,7 @@ func ParseGroupConfig(kv KV) (GroupConfig, error) {
 	}
 	if text, ok := rec.Config[GroupDualCommit]; ok {
 		if _, err := strconv.ParseBool(text); err != nil {
-			return rec, fmt.Errorf("settings %s: %w: %s %q: want true or false", kv.Key, ErrRecord, GroupDualCommit, clip([]byte(text)))
+			return rec, fmt.Errorf("settings %s: %w: %s %q: want true or false", kv.Key, ErrRecord, GroupDualCommit, excerpt([]byte(text)))
 		}
 	}
 	return rec, nil

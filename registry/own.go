@@ -109,7 +109,7 @@ func (s *Session) endOwn(o *Ownership) {
 func (s *Session) claimOne(ctx context.Context, key string, value []byte) (int64, error) {
 	waiting, cancel := s.Context(ctx)
 	defer cancel()
-	began, delay := s.store.Now(), minOwnPause
+	began, backoff := s.store.Now(), pause.Backoff{Min: minOwnPause, Max: maxOwnPause}
 	for waiting.Err() == nil {
 		kv, mine, err := s.tryOwn(key, value)
 		switch {
@@ -120,8 +120,7 @@ func (s *Session) claimOne(ctx context.Context, key string, value []byte) (int64
 			return 0, err
 		case err != nil:
 			if waiting.Err() == nil && s.store.Now()-began < ownPatience {
-				pause.Sleep(waiting, delay)
-				delay = min(2*delay, maxOwnPause)
+				backoff.Wait(waiting)
 			}
 			if waiting.Err() != nil || s.store.Now()-began >= ownPatience {
 				s.giveBack(key, 0) // the reply may be what was lost
@@ -138,7 +137,8 @@ func (s *Session) claimOne(ctx context.Context, key string, value []byte) (int64
 		default:
 			waitFree(waiting, s.store, kv)
 		}
-		began, delay = s.store.Now(), minOwnPause
+		began = s.store.Now()
+		backoff.Reset()
 	}
 	return 0, context.Cause(waiting)
 }
@@ -160,12 +160,13 @@ func (s *Session) giveBack(key string, token int64) {
 	defer cancel()
 	ctx, cancelLimit := context.WithTimeout(session, giveBackLimit)
 	defer cancelLimit()
-	for delay := minOwnPause; ; delay = min(2*delay, maxOwnPause) {
+	backoff := pause.Backoff{Min: minOwnPause, Max: maxOwnPause}
+	for {
 		_, err := Release(ctx, s.store, s.lease, []OwnerRelease{{Key: key, Token: token}}, nil)
 		if err == nil {
 			return
 		}
-		if !pause.Sleep(ctx, delay) {
+		if !backoff.Wait(ctx) {
 			s.log.Warn("a claim that came late may stay until the session ends", "key", key, "error", err)
 			return
 		}

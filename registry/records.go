@@ -9,6 +9,8 @@ import (
 	"strconv"
 
 	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // ErrRecord marks a value in the registry that cannot be read as what its key
@@ -241,7 +243,7 @@ const MaxStreams = 10_000
 func ParseOffset(kv KV) (int64, error) {
 	n, err := strconv.ParseInt(string(bytes.TrimSpace(kv.Value)), 10, 64)
 	if err != nil || n < 0 {
-		return 0, fmt.Errorf("offset %s: %w: %q", kv.Key, ErrRecord, clip(kv.Value))
+		return 0, fmt.Errorf("offset %s: %w: %q", kv.Key, ErrRecord, excerpt(kv.Value))
 	}
 	return n, nil
 }
@@ -272,13 +274,8 @@ func decode(kv KV, into any) error {
 	return nil
 }
 
-func clip(value []byte) string {
-	const most = 40
-	if len(value) > most {
-		return string(value[:most]) + "…"
-	}
-	return string(value)
-}
+// excerpt returns the start of a value for an error message.
+func excerpt(value []byte) string { return safetext.Abridge(string(value), 40) }
 
 // MaxTopicName is Kafka's limit since it had to fit file names with a suffix.
 const MaxTopicName = 249
@@ -290,11 +287,11 @@ var ErrTopicName = errors.New("invalid topic name")
 // "._-", other than "." and "..".
 func ValidateTopicName(name string) error {
 	if name == "" || name == "." || name == ".." || len(name) > MaxTopicName {
-		return fmt.Errorf("%w %q: want 1 to %d characters, and neither . nor .. alone", ErrTopicName, clip([]byte(name)), MaxTopicName)
+		return fmt.Errorf("%w %q: want 1 to %d characters, and neither . nor .. alone", ErrTopicName, excerpt([]byte(name)), MaxTopicName)
 	}
 	for i := 0; i < len(name); i++ {
 		if !plainByte(name[i]) || name[i] == ':' {
-			return fmt.Errorf("%w %q: only letters, digits and ._- are allowed", ErrTopicName, clip([]byte(name)))
+			return fmt.Errorf("%w %q: only letters, digits and ._- are allowed", ErrTopicName, excerpt([]byte(name)))
 		}
 	}
 	return nil

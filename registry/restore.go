@@ -169,7 +169,7 @@ func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, er
 		}
 		switch {
 		case kv.Key == key && string(kv.Value) != b.hash:
-			return Cond{}, fmt.Errorf("%w: another backup, with hash %s, was being restored: restore that one again, or delete everything under %s first", ErrNotEmpty, clip(kv.Value), root)
+			return Cond{}, fmt.Errorf("%w: another backup, with hash %s, was being restored: restore that one again, or delete everything under %s first", ErrNotEmpty, excerpt(kv.Value), root)
 		case kv.Key == key:
 			marker = CreatedAt(key, kv.CreateRevision)
 		case b.mayStay(root, kv):

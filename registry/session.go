@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // Why a session ended.
@@ -150,7 +152,7 @@ func (s *Session) Renewed() time.Duration { return s.store.Now() - time.Duration
 // Check makes the session ask the store at once, on a new stream, how it stands:
 // for whoever has reason to doubt it, such as a View in trouble. It does not wait;
 // where the lease is gone, Done is closed with the answer.
-func (s *Session) Check() { notify(s.checks) }
+func (s *Session) Check() { pause.Signal(s.checks) }
 
 // note keeps what the machine knows where all can read it.
 func (s *Session) note(m *renewal) {

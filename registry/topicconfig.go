@@ -153,7 +153,7 @@ func ValidateTopicConfig(config map[string]string) error {
 			return fmt.Errorf("%w %q: no such setting", ErrTopicConfig, name)
 		}
 		if err := setting.check(setting.normalize(config[name])); err != nil {
-			return fmt.Errorf("%w %s=%q: %w", ErrTopicConfig, name, clip([]byte(config[name])), err)
+			return fmt.Errorf("%w %s=%q: %w", ErrTopicConfig, name, excerpt([]byte(config[name])), err)
 		}
 	}
 	return nil

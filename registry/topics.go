@@ -85,7 +85,7 @@ func CreateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, broke
 		err = createTopic(ctx, st, root, spec, rec)
 	}
 	if err != nil {
-		return TopicRecord{}, fmt.Errorf("create topic %s: %w", clip([]byte(spec.Name)), err)
+		return TopicRecord{}, fmt.Errorf("create topic %s: %w", excerpt([]byte(spec.Name)), err)
 	}
 	return rec, nil
 }
@@ -100,7 +100,7 @@ func ValidateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, bro
 		_, err = createRecord(ctx, st, root, spec.Name, nil)
 	}
 	if err != nil {
-		return TopicRecord{}, fmt.Errorf("create topic %s: %w", clip([]byte(spec.Name)), err)
+		return TopicRecord{}, fmt.Errorf("create topic %s: %w", excerpt([]byte(spec.Name)), err)
 	}
 	return rec, nil
 }

@@ -38,7 +38,7 @@ func AddPartitions(ctx context.Context, st Store, root Root, topic string, total
 // Groups stay in their partitions of __consumer_offsets: see TopicRecord.GroupPartitions.
 func GrowTopic(ctx context.Context, st Store, root Root, topic string, g Growth, liveBrokers []int32) (TopicRecord, error) {
 	fail := func(err error) (TopicRecord, error) {
-		return TopicRecord{}, fmt.Errorf("add partitions to topic %s: %w", clip([]byte(topic)), err)
+		return TopicRecord{}, fmt.Errorf("add partitions to topic %s: %w", excerpt([]byte(topic)), err)
 	}
 	if g.Total < 1 || g.Total > MaxPartitions {
 		return fail(fmt.Errorf("%w, not %d", ErrPartitions, g.Total))
@@ -185,12 +185,12 @@ func AdoptTopic(ctx context.Context, st Store, root Root, topic, id string) (ado
 			return false, nil
 		}
 		if err != nil {
-			return false, fmt.Errorf("adopt topic %s: %w", clip([]byte(topic)), err)
+			return false, fmt.Errorf("adopt topic %s: %w", excerpt([]byte(topic)), err)
 		}
 		rec.TopicID = id
 		revision, err := swapTopic(ctx, st, root, kv, rec, nil)
 		if err != nil {
-			return false, fmt.Errorf("adopt topic %s: %w", clip([]byte(topic)), err)
+			return false, fmt.Errorf("adopt topic %s: %w", excerpt([]byte(topic)), err)
 		}
 		if revision != 0 {
 			return true, nil
@@ -221,7 +221,7 @@ func AlterTopicConfig(ctx context.Context, st Store, root Root, topic string, se
 // called again if somebody else was faster. With validateOnly nothing is written.
 func ChangeTopicConfig(ctx context.Context, st Store, root Root, topic string, validateOnly bool, change func(config map[string]string) error) (map[string]string, error) {
 	fail := func(err error) (map[string]string, error) {
-		return nil, fmt.Errorf("alter topic %s: %w", clip([]byte(topic)), err)
+		return nil, fmt.Errorf("alter topic %s: %w", excerpt([]byte(topic)), err)
 	}
 	for {
 		key := root.TopicConfig(topic)

@@ -82,9 +82,9 @@ func DeleteTopic(ctx context.Context, st Store, root Root, topic string, o Delet
 	d, err := deleteTopic(ctx, w, topic, o)
 	switch {
 	case err != nil && w.marked:
-		return d, fmt.Errorf("delete topic %s: the record is gone, the rest is not yet: %w (a daemon goes on with it; or call again)", clip([]byte(topic)), err)
+		return d, fmt.Errorf("delete topic %s: the record is gone, the rest is not yet: %w (a daemon goes on with it; or call again)", excerpt([]byte(topic)), err)
 	case err != nil:
-		return d, fmt.Errorf("delete topic %s: %w", clip([]byte(topic)), err)
+		return d, fmt.Errorf("delete topic %s: %w", excerpt([]byte(topic)), err)
 	}
 	return d, nil
 }
@@ -95,7 +95,7 @@ func DeleteTopic(ctx context.Context, st Store, root Root, topic string, o Delet
 func FinishDeletion(ctx context.Context, st Store, root Root, topic string) (Deletion, error) {
 	d, err := deleteTopic(ctx, &deletion{st: st, root: root, marked: true}, topic, DeleteOptions{})
 	if err != nil {
-		return d, fmt.Errorf("finish the deletion of topic %s: %w", clip([]byte(topic)), err)
+		return d, fmt.Errorf("finish the deletion of topic %s: %w", excerpt([]byte(topic)), err)
 	}
 	return d, nil
 }

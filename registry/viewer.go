@@ -207,14 +207,7 @@ func (v *View) publish(events []Event) {
 	if v.onChange != nil {
 		v.onChange(v.machine.snapshot(), events)
 	}
-	notify(v.changed)
-}
-
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	pause.Signal(v.changed)
 }
 
 const (
@@ -231,20 +224,19 @@ const (
 func (v *View) run(ctx context.Context) {
 	defer close(v.stopped)
 	longest := min(maxRelistPause, v.o.Stall/4)
-	delay := min(minRelistPause, longest)
+	backoff := pause.Backoff{Min: minRelistPause, Max: longest}
 	for {
 		began := v.store.Now()
 		why := v.follow(ctx)
 		if v.store.Now()-began > maxRelistPause {
-			delay = min(minRelistPause, longest)
+			backoff.Reset()
 		}
 		limit := v.o.Stall / 4
 		for listed, asked := false, len(v.waiting) > 0; !listed; asked = false {
 			if !asked { // a reload follows no failure, and somebody waits for it
-				if !pause.Sleep(ctx, delay) {
+				if !backoff.Wait(ctx) {
 					return
 				}
-				delay = min(2*delay, longest)
 			}
 			heard := time.Duration(v.heard.Load())
 			v.gatherReloads()
@@ -296,7 +288,7 @@ func (v *View) notListed(err error) {
 		v.troubled = true
 		v.tell(ViewEvent{Kind: ViewTrouble, Silent: silent, Err: err})
 	}
-	notify(v.trouble)
+	pause.Signal(v.trouble)
 }
 
 type partResponse struct {

@@ -56,16 +56,17 @@ func watchHeld(ctx context.Context, st Store, key string, created int64, lease L
 		}
 		return nil
 	}
-	for delay := minWatchPause; ; delay = min(2*delay, maxWatchPause) {
+	backoff := pause.Backoff{Min: minWatchPause, Max: maxWatchPause}
+	for {
 		next, err := watchOnce(ctx, st, key, from, lost)
 		if err != nil {
 			return err
 		}
 		if next > from {
-			delay = minWatchPause
+			backoff.Reset()
 		}
 		from = next
-		if !pause.Sleep(ctx, delay) {
+		if !backoff.Wait(ctx) {
 			return context.Cause(ctx)
 		}
 		// History may be gone: what the key shows now takes its place.

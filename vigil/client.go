@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -127,10 +128,7 @@ func (c *Client) change(f func() bool) {
 	if !f() {
 		return
 	}
-	select {
-	case c.changed <- struct{}{}:
-	default:
-	}
+	pause.Signal(c.changed)
 }
 
 // wanted is how things stand: what is to be watched, and where.
@@ -151,7 +149,7 @@ func (c *Client) wanted() (sessions map[registry.LeaseID]wish, sockets []string)
 }
 
 func (c *Client) run(ctx context.Context) {
-	last, pause := "", minAskPause
+	last, backoff := "", pause.Backoff{Min: minAskPause, Max: maxAskPause}
 	for ctx.Err() == nil {
 		sessions, sockets := c.wanted()
 		if len(sessions) == 0 || len(sockets) == 0 {
@@ -176,7 +174,7 @@ func (c *Client) run(ctx context.Context) {
 				c.log.Debug("a daemon on this host does not watch any more", "socket", name, "error", err)
 			}
 			if k.served {
-				pause = minAskPause
+				backoff.Reset()
 			}
 			if k.served || err == nil {
 				break
@@ -185,12 +183,11 @@ func (c *Client) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		timer := time.NewTimer(pause)
+		timer := time.NewTimer(backoff.Next())
 		select {
 		case <-c.changed:
-			pause = minAskPause
+			backoff.Reset()
 		case <-timer.C:
-			pause = min(2*pause, maxAskPause)
 		case <-ctx.Done():
 		}
 		timer.Stop()
@@ -316,10 +313,7 @@ func (in *inbox) put(a answer, err error) bool {
 		in.answers = append(in.answers, a)
 	}
 	in.err = err
-	select {
-	case in.news <- struct{}{}:
-	default:
-	}
+	pause.Signal(in.news)
 	return err == nil
 }
 

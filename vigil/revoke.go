@@ -84,12 +84,13 @@ func (s *Server) proves(kv registry.KV, a session) bool {
 func (s *Server) settle(list []session, p *process) {
 	noticed := time.Now()
 	s.work.Go(func() {
-		for delay := minRevokePause; ; delay = min(2*delay, maxRevokePause) {
+		backoff := pause.Backoff{Min: minRevokePause, Max: maxRevokePause}
+		for {
 			var err error
 			if list, err = s.revokeAll(list, p, noticed); len(list) == 0 {
 				return
 			}
-			if time.Since(noticed) > revokeLimit || !pause.Sleep(s.ctx, delay) {
+			if time.Since(noticed) > revokeLimit || !backoff.Wait(s.ctx) {
 				for _, a := range list {
 					s.settled(a, p, DeathFailed, noticed, err)
 				}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // This file is what fetch sessions do: it brings them to the requests that go on with
@@ -68,10 +69,7 @@ func (w *sessionWaker) tell(part *sessionPart) {
 	w.mu.Lock()
 	w.changed = append(w.changed, part)
 	w.mu.Unlock()
-	select {
-	case w.signal <- struct{}{}:
-	default:
-	}
+	pause.Signal(w.signal)
 }
 
 // take returns the partitions that have changed. Who changes from now on is told anew.

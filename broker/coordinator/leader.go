@@ -71,10 +71,7 @@ func (l *leader[M]) submit(op *operation[M]) *Call {
 	}
 	l.incoming = append(l.incoming, op)
 	l.mu.Unlock()
-	select {
-	case l.wakeup <- struct{}{}:
-	default:
-	}
+	pause.Signal(l.wakeup)
 	return op.call
 }
 
@@ -120,7 +117,8 @@ func (l *leader[M]) run(before <-chan struct{}) {
 	if before != nil {
 		<-before
 	}
-	for delay := reloadPause; l.ctx.Err() == nil; {
+	backoff := pause.Backoff{Min: reloadPause, Max: maxReloadPause}
+	for l.ctx.Err() == nil {
 		c := l.newCore()
 		err := l.lead(c)
 		resigned := l.ctx.Err() != nil
@@ -132,16 +130,15 @@ func (l *leader[M]) run(before <-chan struct{}) {
 		c.begin(l.opts.Now(), l.take())
 		unread := errors.Is(err, errUnread)
 		deposed := l.confirmer != nil && errors.Is(err, kerr.NotLeaderForPartition)
-		if !resigned && !deposed && !(unread && delay > reloadPause) {
+		if !resigned && !deposed && !(unread && backoff.Last() > 0) {
 			l.tellFailed(c.failed) // before anybody is answered
 		}
 		l.answer(c)
 		switch {
 		case errors.Is(c.failed, errForeign):
-			delay = reloadPause
+			backoff.Reset()
 		case unread:
-			pause.Sleep(l.ctx, delay)
-			delay = min(2*delay, maxReloadPause)
+			backoff.Wait(l.ctx)
 		default:
 			<-l.ctx.Done() // only the next Lead can help
 		}

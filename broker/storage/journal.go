@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // Journal makes what many logs append durable with one sync. A log that is opened with it
@@ -155,15 +157,8 @@ func (j *Journal) push(l *Log, base, next int64, b []byte) error {
 		l.in.queued = true
 		j.touched = append(j.touched, l)
 	}
-	signal(j.kick) // under mu: Close closes it
+	pause.Signal(j.kick) // under mu: Close closes it
 	return nil
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // round is one turn of the writer: what it took from the queue.

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 const journalSuffix = ".journal"
@@ -161,7 +163,7 @@ func (j *Journal) rotate() {
 		return
 	}
 	j.writing, j.busy = false, true
-	signal(j.tidy)
+	pause.Signal(j.tidy)
 }
 
 // tidyLoop checkpoints files that were left, until tidy is closed.
@@ -237,7 +239,7 @@ func (j *Journal) settle(key journalKey, end int64) {
 		}
 		delete(file.next, key)
 		if len(file.next) == 0 && !j.closed && (!j.writing || i < len(j.files)-1) {
-			signal(j.tidy)
+			pause.Signal(j.tidy)
 		}
 	}
 }
@@ -273,7 +275,7 @@ func (j *Journal) Forget(gone func(JournalID) bool) {
 		}
 	}
 	if !j.closed {
-		signal(j.tidy)
+		pause.Signal(j.tidy)
 	}
 }
 

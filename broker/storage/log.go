@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // Log is the log of one partition. It is safe for concurrent use.
@@ -387,7 +389,7 @@ func (l *Log) shut(finish func() error) error {
 	l.mu.Unlock()
 	l.compaction.end()
 
-	signal(l.durable.wanted) // nothing is left to gather
+	pause.Signal(l.durable.wanted) // nothing is left to gather
 	close(l.kick)
 	<-l.syncDone
 	l.awaitJournal()

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // gatherTime is how long appends are left to gather while nobody waits for them to be
@@ -180,8 +182,5 @@ func (l *Log) fail(op string, err error) *FailedError {
 // wakeSyncer asks for a sync. One request that waits is enough: the sync takes all
 // that is there when it begins. It is called with mu held, and the log open.
 func (l *Log) wakeSyncer() {
-	select {
-	case l.kick <- struct{}{}:
-	default:
-	}
+	pause.Signal(l.kick)
 }

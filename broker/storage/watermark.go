@@ -3,6 +3,8 @@ package storage
 import (
 	"context"
 	"sync"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // watermark is an offset that only grows, and those who wait for it. It costs
@@ -42,7 +44,7 @@ func (w *watermark) passed(offset int64) <-chan struct{} {
 	if c == nil {
 		c = make(chan struct{})
 		w.waiters[offset] = c
-		signal(w.wanted)
+		pause.Signal(w.wanted)
 	}
 	return c
 }
@@ -81,7 +83,7 @@ func (w *watermark) follow(f func()) (stop func()) {
 		w.followers = map[*func()]struct{}{}
 	}
 	w.followers[&f] = struct{}{}
-	signal(w.wanted)
+	pause.Signal(w.wanted)
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // Limits, so that memory stays bounded whatever clients call themselves.
@@ -106,14 +108,12 @@ func (t *Table) Software(id, name, version string) {
 		return
 	}
 	if s := c.software.Load(); s == nil || s.name != name || s.version != version {
-		c.software.Store(&software{strings.Clone(cut(name)), strings.Clone(cut(version))})
+		c.software.Store(&software{strings.Clone(safetext.Clip(name, maxID)), strings.Clone(safetext.Clip(version, maxID))})
 	}
 }
 
-func cut(s string) string { return s[:min(len(s), maxID)] }
-
 func (t *Table) client(id string) *client {
-	id = cut(id)
+	id = safetext.Clip(id, maxID)
 	t.mu.RLock()
 	c := t.clients[id]
 	t.mu.RUnlock()

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // Defaults of Options, and limits that are no option.
@@ -162,12 +164,12 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 }
 
 func (s *Server) accept(ctx context.Context, ln net.Listener, connections *sync.WaitGroup) error {
-	backoff := minAcceptBackoff
+	backoff := pause.Backoff{Min: minAcceptBackoff, Max: maxAcceptBackoff}
 	for {
 		nc, err := ln.Accept()
 		switch {
 		case err == nil:
-			backoff = minAcceptBackoff
+			backoff.Reset()
 			if c := s.connect(ctx, nc); c != nil {
 				connections.Go(c.serve)
 			}
@@ -175,13 +177,13 @@ func (s *Server) accept(ctx context.Context, ln net.Listener, connections *sync.
 		case errors.Is(err, net.ErrClosed) || ctx.Err() != nil || isClosed(s.draining):
 			return fmt.Errorf("accept on %s: %w", ln.Addr(), err)
 		}
-		s.opts.Logger.Error("accept failed", "listener", ln.Addr().String(), "retry_in", backoff, "error", err)
+		delay := backoff.Next()
+		s.opts.Logger.Error("accept failed", "listener", ln.Addr().String(), "retry_in", delay, "error", err)
 		select {
-		case <-time.After(backoff):
+		case <-time.After(delay):
 		case <-s.draining:
 		case <-ctx.Done():
 		}
-		backoff = min(2*backoff, maxAcceptBackoff)
 	}
 }
 

@@ -3,6 +3,8 @@ package wire
 import (
 	"context"
 	"sync"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // window bounds the requests of a connection that are read but not answered. The
@@ -62,10 +64,7 @@ func (w *window) leave(n, memory int) {
 	w.bytes -= n
 	w.memory -= memory
 	w.mu.Unlock()
-	select {
-	case w.left <- struct{}{}:
-	default: // the reader has not looked since; one wake-up is enough
-	}
+	pause.Signal(w.left) // the reader has not looked since; one wake-up is enough
 }
 
 // empty tells whether every request has been answered.

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 func brokersCommand() *cli.Command {
@@ -124,24 +124,6 @@ func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic) {
 	fmt.Fprintf(w, "leads %d partitions, has %d replicas of %d topics\n", b.Leads, b.Replicas, b.Topics)
 	row(w, "TOPIC", "LEADS", "REPLICAS")
 	for _, t := range topics {
-		row(w, t.Topic, ranges(t.Leads), ranges(t.Replicas))
+		row(w, t.Topic, safetext.Ranges(t.Leads), safetext.Ranges(t.Replicas))
 	}
-}
-
-// ranges shows sorted numbers shortly: 0-5,7.
-func ranges(list []int32) string {
-	var parts []string
-	for len(list) > 0 {
-		n := 1
-		for n < len(list) && list[n] == list[0]+int32(n) {
-			n++
-		}
-		text := fmt.Sprint(list[0])
-		if n > 1 {
-			text += fmt.Sprintf("-%d", list[n-1])
-		}
-		parts = append(parts, text)
-		list = list[n:]
-	}
-	return strings.Join(parts, ",")
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // brokerClients shows who connects, and who is still old.
@@ -96,7 +97,7 @@ func refused(c usage.Client) string {
 		versions[v.Request] = append(versions[v.Request], int32(v.Version))
 	}
 	for i, name := range order {
-		order[i] = name + " " + ranges(versions[name])
+		order[i] = name + " " + safetext.Ranges(versions[name])
 	}
 	return strings.Join(order, ", ")
 }

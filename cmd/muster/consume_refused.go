@@ -54,8 +54,5 @@ func refusalDetails(g groupapi.Classic) string {
 	for _, m := range g.Members[:min(len(g.Members), refusalMembers)] {
 		names = append(names, safetext.Name(fmt.Sprintf("%.80s", m.ClientID))+" on "+safetext.Name(strings.TrimPrefix(m.Host, "/")))
 	}
-	if more := len(g.Members) - len(names); more > 0 {
-		names = append(names, fmt.Sprintf("and %d more", more))
-	}
-	return " (" + strings.Join(names, ", ") + "); stop them, or use another --group"
+	return " (" + safetext.More(strings.Join(names, ", "), len(g.Members)-len(names)) + "); stop them, or use another --group"
 }

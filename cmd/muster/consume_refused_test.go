@@ -114,7 +114,7 @@ func awaitProtocolKey(ctx context.Context, st registry.Store, g registry.GroupPa
 func TestRefusalStaysOneShortLine(t *testing.T) {
 	m := groupapi.ClassicMember{ClientID: "a\n\x1b" + strings.Repeat("x", 30_000), Host: "/10.0.0.7"}
 	got := refusalDetails(groupapi.Classic{Members: slices.Repeat([]groupapi.ClassicMember{m}, 100)})
-	if strings.ContainsAny(got, "\n\x1b") || len(got) > 500 || !strings.Contains(got, "on 10.0.0.7, and 97 more") {
+	if strings.ContainsAny(got, "\n\x1b") || len(got) > 500 || !strings.Contains(got, "on 10.0.0.7 and 97 more") {
 		t.Errorf("got %q", got)
 	}
 }

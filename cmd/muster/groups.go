@@ -14,6 +14,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -224,7 +225,7 @@ func printTroubles(w io.Writer, d *groups.Description, now time.Time) {
 			say(w, "and %d more such lines; see the column DUE", len(order)-i)
 			break
 		}
-		say(w, "%s%s: %s/%s: %s", t.standing, t.since, t.topic, ranges(numbers[t]), t.why)
+		say(w, "%s%s: %s/%s: %s", t.standing, t.since, t.topic, safetext.Ranges(numbers[t]), t.why)
 	}
 }
 
@@ -267,7 +268,7 @@ func partitionsText(list []groups.PartitionName) string {
 			numbers = append(numbers, list[0].Partition)
 			list = list[1:]
 		}
-		parts = append(parts, topic+"/"+ranges(numbers))
+		parts = append(parts, topic+"/"+safetext.Ranges(numbers))
 	}
 	return strings.Join(parts, " ")
 }

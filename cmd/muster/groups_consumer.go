@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -73,16 +74,16 @@ func printConsumerMembers(w io.Writer, members []groups.Member, now time.Time) {
 func topicsText(topics map[string][]int32) string {
 	var parts []string
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
-		parts = append(parts, topic+"/"+ranges(topics[topic]))
+		parts = append(parts, topic+"/"+safetext.Ranges(topics[topic]))
 	}
 	return strings.Join(parts, ",")
 }
 
 // printTarget prints the rows of history for a new target: its reason, then its moves.
 func printTarget(w io.Writer, at string, e groups.Entry) {
-	facts := fmt.Sprintf("epoch %d, %s", *e.Generation, count(int(*e.Members), "member"))
+	facts := fmt.Sprintf("epoch %d, %s", *e.Generation, safetext.Count(int(*e.Members), "member"))
 	if *e.Members > 0 {
-		facts += ", " + count(*e.Moved, "partition") + " moved"
+		facts += ", " + safetext.Count(*e.Moved, "partition") + " moved"
 	}
 	if e.Omitted > 0 {
 		facts += fmt.Sprintf(", %d of them not recorded", e.Omitted)
@@ -93,6 +94,6 @@ func printTarget(w io.Writer, at string, e groups.Entry) {
 		if h.To == "" {
 			member, action, detail = h.From, "unassigned", "to nobody"
 		}
-		row(w, at, e.Revision, cell(member), action, h.Topic+"/"+ranges(h.Partitions), detail)
+		row(w, at, e.Revision, cell(member), action, h.Topic+"/"+safetext.Ranges(h.Partitions), detail)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/internal/kafka/assignor"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -199,7 +200,7 @@ func groupHistory(c *cli.Context) error {
 				}
 				reason := or(e.Reason, "-")
 				if e.Action == groups.ActionRebalanced {
-					reason += fmt.Sprintf(" (generation %d, %s)", *e.Generation, count(int(*e.Members), "member"))
+					reason += fmt.Sprintf(" (generation %d, %s)", *e.Generation, safetext.Count(int(*e.Members), "member"))
 				}
 				row(w, at, e.Revision, cell(e.Member), e.Action, partitionsText(e.Partitions), reason)
 			}

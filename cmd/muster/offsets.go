@@ -152,7 +152,7 @@ func (a *logAsker) Logs(ctx context.Context, partitions []groupapi.Partition, ti
 	}
 	if err != nil && !a.said {
 		a.said = true
-		notice(a.c, "the log is unknown for %s: %v", count(len(partitions)-len(found), "partition"), err)
+		notice(a.c, "the log is unknown for %s: %v", safetext.Count(len(partitions)-len(found), "partition"), err)
 	}
 	return found
 }
@@ -328,19 +328,12 @@ func totalText(t transfer.Total) string {
 	}
 	text := fmt.Sprintf("lag %d", t.Lag)
 	if t.Unknown > 0 {
-		text += fmt.Sprintf(", unknown for %s", count(t.Unknown, "partition"))
+		text += fmt.Sprintf(", unknown for %s", safetext.Count(t.Unknown, "partition"))
 	}
 	if t.PastEnd > 0 {
-		text += fmt.Sprintf(", %s past the end", count(t.PastEnd, "partition"))
+		text += fmt.Sprintf(", %s past the end", safetext.Count(t.PastEnd, "partition"))
 	}
 	return text
-}
-
-func count(n int, what string) string {
-	if n != 1 {
-		what += "s"
-	}
-	return strconv.Itoa(n) + " " + what
 }
 
 func offsetsDeleteCommand() *cli.Command {
@@ -377,10 +370,10 @@ func deleteOffsets(ctx context.Context, c *cli.Context, s stores, d transfer.Del
 	}
 	return show(c, out, func(w io.Writer) {
 		if out.Registry != nil {
-			say(w, "deleted %s of group %s from the registry", count(*out.Registry, "offset"), safetext.Name(out.Group))
+			say(w, "deleted %s of group %s from the registry", safetext.Count(*out.Registry, "offset"), safetext.Name(out.Group))
 		}
 		if out.InTopic != nil {
-			say(w, "deleted %s of group %s from the topic", count(*out.InTopic, "offset"), safetext.Name(out.Group))
+			say(w, "deleted %s of group %s from the topic", safetext.Count(*out.InTopic, "offset"), safetext.Name(out.Group))
 		}
 		if out.Migration {
 			say(w, "deleted the migration record of group %s", safetext.Name(out.Group))

@@ -84,7 +84,7 @@ func exportOffsets(c *cli.Context) error {
 				err = errors.Join(err, writeExport(c, file, format, lines, partial))
 			}
 			if len(bad) > 0 && err == nil {
-				err = fmt.Errorf("%s could not be read and are left out", count(len(bad), "record"))
+				err = fmt.Errorf("%s could not be read and are left out", safetext.Count(len(bad), "record"))
 			}
 			return err
 		})
@@ -155,12 +155,12 @@ func writeExport(c *cli.Context, name string, format transfer.Format, lines []tr
 		name += ".partial"
 	}
 	if c.Bool("dry-run") {
-		notice(c, "would write %s to %s", count(len(lines), "offset"), name)
+		notice(c, "would write %s to %s", safetext.Count(len(lines), "offset"), name)
 		return nil
 	}
 	if err := atomicfile.Write(name, 0o644, func(w io.Writer) error { return write(w, format, lines) }); err != nil {
 		return err
 	}
-	notice(c, "wrote %s to %s", count(len(lines), "offset"), name)
+	notice(c, "wrote %s to %s", safetext.Count(len(lines), "offset"), name)
 	return nil
 }

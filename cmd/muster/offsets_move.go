@@ -196,7 +196,7 @@ func importOffsets(c *cli.Context) error {
 			}
 			err = showImported(c, result, in.DryRun)
 			if len(bad) > 0 && err == nil {
-				err = fmt.Errorf("%s of the source hold no offset and are left out", count(len(bad), "node"))
+				err = fmt.Errorf("%s of the source hold no offset and are left out", safetext.Count(len(bad), "node"))
 			}
 			return err
 		})
@@ -279,13 +279,13 @@ func printImported(w io.Writer, result []transfer.Imported, dry bool) {
 		}
 	}
 	for _, why := range slices.Sorted(maps.Keys(skipped)) {
-		say(w, "%s skipped: %s", count(skipped[why], "offset"), why)
+		say(w, "%s skipped: %s", safetext.Count(skipped[why], "offset"), why)
 	}
 	if outside > maxImportNotes {
 		say(w, "%d offsets in all are outside of the log; -o json lists them", outside)
 	}
 	if unchecked > 0 {
-		say(w, "%s could not be compared with the log; check with muster offsets lag before the group starts", count(unchecked, "offset"))
+		say(w, "%s could not be compared with the log; check with muster offsets lag before the group starts", safetext.Count(unchecked, "offset"))
 	}
 	printCreated(w, result, dry)
 	printSkips(w, result)
@@ -293,7 +293,7 @@ func printImported(w io.Writer, result []transfer.Imported, dry bool) {
 	if dry {
 		written = "would be written"
 	}
-	say(w, "%s %s, %d unchanged, %d kept, %d skipped", count(n[transfer.Written], "offset"), written, n[transfer.Unchanged],
+	say(w, "%s %s, %d unchanged, %d kept, %d skipped", safetext.Count(n[transfer.Written], "offset"), written, n[transfer.Unchanged],
 		n[transfer.Kept], n[transfer.Skipped])
 }
 
@@ -309,7 +309,7 @@ func printCreated(w io.Writer, result []transfer.Imported, dry bool) {
 		created = "would be created"
 	}
 	for _, topic := range slices.Sorted(maps.Keys(topics)) {
-		say(w, "topic %s %s with %s", topic, created, count(int(topics[topic]), "partition"))
+		say(w, "topic %s %s with %s", topic, created, safetext.Count(int(topics[topic]), "partition"))
 	}
 }
 
@@ -327,7 +327,7 @@ func printSkips(w io.Writer, result []transfer.Imported) {
 			sum += n
 		}
 		if clear(skips); sum > 0 {
-			say(w, "group %s skips %s of %s", safetext.Name(r.Group), count(int(sum), "record"), r.Topic)
+			say(w, "group %s skips %s of %s", safetext.Name(r.Group), safetext.Count(int(sum), "record"), r.Topic)
 			advice = "if these are not the records that were read at the source, import with --to-earliest --backwards"
 		}
 	}

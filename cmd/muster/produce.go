@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -105,7 +106,7 @@ func produceLines(ctx context.Context, c *cli.Context, k *kgo.Client, s *lineSpl
 		notice(c, "%s", warning)
 	}
 	if err := cmp.Or(context.Cause(sending), unread); err != nil {
-		return fmt.Errorf("produce: %w (%s acknowledged)", err, count(int(acknowledged.Load()), "record"))
+		return fmt.Errorf("produce: %w (%s acknowledged)", err, safetext.Count(int(acknowledged.Load()), "record"))
 	}
 	return nil
 }

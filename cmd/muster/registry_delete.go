@@ -51,20 +51,20 @@ func registryDelete(c *cli.Context) error {
 		result := deletedNodes{Path: at, Nodes: len(nodes), Executed: c.Bool("execute")}
 		if result.Executed {
 			if result.Deleted, err = keys.DeleteForeign(ctx, cl.store, nodes); err != nil {
-				return fmt.Errorf("delete %s, after %s: %w; run the command again", at, count(result.Deleted, "node"), err)
+				return fmt.Errorf("delete %s, after %s: %w; run the command again", at, safetext.Count(result.Deleted, "node"), err)
 			}
 		}
 		if err := show(c, result, result.print); err != nil || !result.Executed || result.Deleted == result.Nodes {
 			return err
 		}
-		return fmt.Errorf("kept %s, held by a live session or changed meanwhile: stop the client, and run the command again", count(result.Nodes-result.Deleted, "node"))
+		return fmt.Errorf("kept %s, held by a live session or changed meanwhile: stop the client, and run the command again", safetext.Count(result.Nodes-result.Deleted, "node"))
 	})
 }
 
 func (d deletedNodes) print(w io.Writer) {
 	if d.Executed {
-		say(w, "deleted %s at and below %s; if etcd is full, run: muster registry compact", count(d.Deleted, "node"), safetext.Name(d.Path))
+		say(w, "deleted %s at and below %s; if etcd is full, run: muster registry compact", safetext.Count(d.Deleted, "node"), safetext.Name(d.Path))
 		return
 	}
-	say(w, "%s at and below %s; nothing was changed: --execute deletes them", count(d.Nodes, "node"), safetext.Name(d.Path))
+	say(w, "%s at and below %s; nothing was changed: --execute deletes them", safetext.Count(d.Nodes, "node"), safetext.Name(d.Path))
 }

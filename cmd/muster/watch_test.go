@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
@@ -188,7 +189,7 @@ func liveBroker(t *testing.T, st registry.Store) registry.KV {
 
 func TestRanges(t *testing.T) {
 	for want, list := range map[string][]int32{"": nil, "3": {3}, "0-2,4,6-7": {0, 1, 2, 4, 6, 7}} {
-		if got := ranges(list); got != want {
+		if got := safetext.Ranges(list); got != want {
 			t.Errorf("%v: %q", list, got)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -156,14 +157,11 @@ const maxRanges = 4
 // listPartitions writes sorted partitions as "orders 0–3, 7; payments 1".
 func listPartitions(list []partition) text {
 	var b strings.Builder
-	for i, ranges := 0, 0; i < len(list); ranges++ {
-		first, end := list[i], i+1
-		for end < len(list) && list[end] == (partition{first.topic, list[end-1].number + 1}) {
-			end++
-		}
-		switch {
+	i, ranges := 0, 0
+	for run := range safetext.Runs(list, func(a, b partition) bool { return b == partition{a.topic, a.number + 1} }) {
+		switch first := run[0]; {
 		case ranges == maxRanges:
-			return text(fmt.Sprintf("%s and %d more", &b, len(list)-i))
+			return text(safetext.More(b.String(), len(list)-i))
 		case i == 0:
 			fmt.Fprintf(&b, "%s %d", first.topic, first.number)
 		case first.topic != list[i-1].topic:
@@ -171,10 +169,10 @@ func listPartitions(list []partition) text {
 		default:
 			fmt.Fprintf(&b, ", %d", first.number)
 		}
-		if end > i+1 {
-			fmt.Fprintf(&b, "–%d", list[end-1].number)
+		if len(run) > 1 {
+			fmt.Fprintf(&b, "–%d", run[len(run)-1].number)
 		}
-		i = end
+		i, ranges = i+len(run), ranges+1
 	}
 	return text(b.String())
 }

@@ -55,10 +55,7 @@ func (p *poll[T]) watch(w *watcher) {
 				p.next = time.Now().Add(p.interval)
 			}
 			p.busy.Store(false)
-			select {
-			case w.wake <- struct{}{}:
-			default:
-			}
+			pause.Signal(w.wake)
 		}
 	})
 }

@@ -9,6 +9,8 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 const (
@@ -37,10 +39,7 @@ func NewWithLimit(d time.Duration) *Signal { return &Signal{limit: d, wake: make
 // Arrived is called after a request has been queued.
 func (s *Signal) Arrived() {
 	if s.missing.Add(-1) <= 0 {
-		select {
-		case s.wake <- struct{}{}:
-		default:
-		}
+		pause.Signal(s.wake)
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package pause provides waits that a context can interrupt.
+// Package pause provides waits that a context can interrupt, delays between attempts, and wakeups.
 package pause
 
 import (
@@ -27,5 +27,14 @@ func WhileHeld(ctx context.Context, acquire func() (held bool)) {
 		if !Sleep(ctx, 10*time.Millisecond) {
 			return
 		}
+	}
+}
+
+// Signal wakes the goroutine that waits on c, and never blocks. If c has a buffer of one, a signal
+// is kept for the next wait, and further ones merge with it.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }

@@ -1,4 +1,4 @@
-// Package safetext makes text from clients safe to show in a terminal or a spreadsheet.
+// Package safetext prepares text from clients for a terminal or a spreadsheet: it escapes, shortens and lists it.
 package safetext
 
 import (

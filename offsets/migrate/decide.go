@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -308,8 +308,5 @@ func NameOf(p registry.Partition) string { return fmt.Sprintf("%s-%d", p.Topic, 
 
 // some names the first few of a list.
 func some(names []string) string {
-	if len(names) <= shownNames {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(slices.Clone(names[:shownNames]), ", "), len(names)-shownNames)
+	return safetext.List(names, shownNames)
 }

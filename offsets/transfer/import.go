@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -461,10 +461,7 @@ func refuseLive(members []string) error {
 	if len(members) == 0 {
 		return nil
 	}
-	if n := len(members); n > 3 {
-		members = append(members[:3:3], fmt.Sprintf("and %d more", n-3))
-	}
-	return fmt.Errorf("%w, who would overwrite it: %s; stop them first", ErrLive, strings.Join(members, ", "))
+	return fmt.Errorf("%w, who would overwrite it: %s; stop them first", ErrLive, safetext.List(members, 3))
 }
 
 func (t registryTarget) have(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]held, error) {

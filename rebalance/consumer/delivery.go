@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -260,8 +261,8 @@ type queued struct {
 
 func newQueue(all *budget) *queue { return &queue{all: all, ready: make(chan struct{}, 1)} }
 
-// push adds to the queue; pause tells to stop fetching for now.
-func (q *queue) push(b queued, limit int) (pause bool) {
+// push adds to the queue; full tells to stop fetching for now.
+func (q *queue) push(b queued, limit int) (full bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed {
@@ -269,13 +270,10 @@ func (q *queue) push(b queued, limit int) (pause bool) {
 	}
 	q.list = append(q.list, b)
 	q.add(b.bytes)
-	pause = (q.bytes > limit || q.all.over()) && !q.paused
-	q.paused = q.paused || pause
-	select {
-	case q.ready <- struct{}{}:
-	default:
-	}
-	return pause
+	full = (q.bytes > limit || q.all.over()) && !q.paused
+	q.paused = q.paused || full
+	pause.Signal(q.ready)
+	return full
 }
 
 func (q *queue) add(bytes int) {

@@ -118,7 +118,8 @@ func (d *driver) follow() {
 		d.storage.learn(record, s.Revision)
 		d.resets.learn(s.Under(requests), s.Revision)
 	}
-	for delay := minRetryPause; ; delay = min(2*delay, maxRetryPause) {
+	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause}
+	for {
 		v, err := registry.OpenView(d.ctx, d.store, prefixes, registry.ViewOptions{Stall: d.c.cfg.SessionTimeout / 2, Logger: d.log}, learn)
 		if err == nil {
 			d.requests.Store(v)
@@ -129,7 +130,7 @@ func (d *driver) follow() {
 		if d.ctx.Err() == nil {
 			d.log.Warn("cannot see what the group is asked for, trying again", "error", err)
 		}
-		if !pause.Sleep(d.ctx, delay) {
+		if !backoff.Wait(d.ctx) {
 			return
 		}
 	}

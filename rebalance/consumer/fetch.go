@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 )
 
@@ -124,7 +125,7 @@ func (f *fetcher) topics(incarnations map[string]int64) {
 	defer f.mu.Unlock()
 	if !maps.Equal(incarnations, f.incarnations) {
 		f.incarnations = incarnations
-		notify(f.wake)
+		pause.Signal(f.wake)
 	}
 }
 
@@ -156,7 +157,7 @@ func (f *fetcher) addNow(o *delivery, offset int64, epoch int32) uint64 {
 	}
 	f.adds++
 	f.want[o.number()] = source{o: o, offset: offset, epoch: epoch, number: f.adds}
-	notify(f.wake)
+	pause.Signal(f.wake)
 	return f.adds
 }
 
@@ -195,7 +196,7 @@ func (f *fetcher) remove(o *delivery) {
 	defer f.mu.Unlock()
 	if f.want[o.number()].o == o {
 		delete(f.want, o.number())
-		notify(f.wake)
+		pause.Signal(f.wake)
 	}
 }
 
@@ -207,14 +208,7 @@ func (f *fetcher) drained(o *delivery) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.resume = append(f.resume, o)
-	notify(f.wake)
-}
-
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	pause.Signal(f.wake)
 }
 
 // brokers waits for the client.
@@ -405,7 +399,7 @@ func (r *reading) stopReading(tn topicNumber, s source) bool {
 		return false
 	}
 	delete(r.f.want, tn)
-	notify(r.f.wake)
+	pause.Signal(r.f.wake)
 	return true
 }
 

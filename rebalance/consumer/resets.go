@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -64,7 +65,7 @@ func (r *resets) learn(kvs []registry.KV, revision int64) {
 		o.hold(there)
 	}
 	if len(r.list) > 0 {
-		notify(r.changed)
+		pause.Signal(r.changed)
 	}
 }
 
@@ -97,7 +98,7 @@ func (r *resets) of(p registry.Partition) (reset, bool) {
 // begun has the committer look whether there is a request for a delivery.
 func (r *resets) begun(o *delivery) {
 	if _, there := r.of(o.Partition); there {
-		notify(r.changed)
+		pause.Signal(r.changed)
 	}
 }
 

@@ -22,7 +22,8 @@ import (
 // more; or where the reset policy says, which is then committed at once. Errors
 // are tried again, never taken for "nothing committed".
 func (d *driver) start(list []*delivery) {
-	for delay := minRetryPause; len(list) > 0; delay = min(2*delay, maxRetryPause) {
+	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause}
+	for len(list) > 0 {
 		again := d.startOnce(list)
 		for _, o := range list {
 			if !slices.Contains(again, o) {
@@ -30,7 +31,7 @@ func (d *driver) start(list []*delivery) {
 			}
 		}
 		list = again
-		if len(list) > 0 && !pause.Sleep(d.ctx, delay) {
+		if len(list) > 0 && !backoff.Wait(d.ctx) {
 			return
 		}
 	}
@@ -373,7 +374,8 @@ func timestampOf(r Reset) int64 {
 // the offset is not in its log.
 func (d *driver) restart(was source) {
 	o := was.o
-	for delay := minRetryPause; o.waiting(); delay = min(2*delay, maxRetryPause) {
+	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause}
+	for o.waiting() {
 		r := d.listOffsets(o.Context(), []*delivery{o}, []int64{timestampOf(d.c.cfg.Reset)})[0]
 		if r.err == nil {
 			d.log.Warn("offset out of range, starting anew", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
@@ -382,7 +384,7 @@ func (d *driver) restart(was source) {
 			return
 		}
 		d.log.Warn("offset out of range, and no answer where to start; trying again", "error", r.err)
-		if !pause.Sleep(d.ctx, delay) {
+		if !backoff.Wait(d.ctx) {
 			return
 		}
 	}

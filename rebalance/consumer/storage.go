@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -174,7 +175,7 @@ func (s *storage) prepare(ctx context.Context, lease registry.LeaseID) error {
 		obeyed = want.revision
 	}
 	// Who looked before there was a lease has left it to this.
-	defer notify(s.changed)
+	defer pause.Signal(s.changed)
 	return s.tell(ctx, lease, mode, obeyed, want)
 }
 
@@ -212,7 +213,7 @@ func (s *storage) learn(kv *registry.KV, revision int64) {
 		w.mode = cmp.Or(s.mode, offsets.InBoth)
 	}
 	s.wanted = w
-	notify(s.changed)
+	pause.Signal(s.changed)
 }
 
 // forgetRevision makes learn accept a record of any revision.

@@ -143,11 +143,7 @@ const shownMembers = 3
 
 func whoIsThere(paths registry.GroupPaths, kvs []registry.KV) string {
 	var names []string
-	for _, kv := range kvs {
-		if len(names) == shownMembers {
-			names = append(names, fmt.Sprintf("and %d more", len(kvs)-shownMembers))
-			break
-		}
+	for _, kv := range kvs[:min(len(kvs), shownMembers)] {
 		name, err := paths.ParseID(kv.Key)
 		if err != nil {
 			name = kv.Key
@@ -157,5 +153,5 @@ func whoIsThere(paths registry.GroupPaths, kvs []registry.KV) string {
 		}
 		names = append(names, name)
 	}
-	return strings.Join(names, ", ")
+	return safetext.More(strings.Join(names, ", "), len(kvs)-len(names))
 }

@@ -61,7 +61,7 @@ func (o *Observer) Subscribe(group string) (changed <-chan struct{}, cancel func
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.subscribers[c] = group
-	signal(o.wake)
+	pause.Signal(o.wake)
 	return c, func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
@@ -98,13 +98,6 @@ func (o *Observer) Current(ctx context.Context, group string) (list []*Facts) {
 	}
 }
 
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // wanted returns the groups that subscribers have named. It is empty without subscribers.
 func (o *Observer) wanted() map[string]bool {
 	o.mu.Lock()
@@ -121,7 +114,7 @@ func (o *Observer) publish(latest *Observation) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for c := range o.subscribers {
-		signal(c)
+		pause.Signal(c)
 	}
 }
 

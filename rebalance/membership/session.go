@@ -24,7 +24,8 @@ const (
 func (m *Membership) join(former *registry.Session) {
 	m.tasks.Go(func() {
 		m.seat.await(m.ctx)
-		for delay := minJoinPause; ; delay = min(2*delay, maxJoinPause) {
+		backoff := pause.Backoff{Min: minJoinPause, Max: maxJoinPause}
+		for {
 			s, err := m.open(former)
 			if err == nil {
 				if m.post(func() { m.session = s }) {
@@ -40,7 +41,7 @@ func (m *Membership) join(former *registry.Session) {
 				return
 			}
 			m.log.Warn("cannot join, trying again", "error", err)
-			if !pause.Sleep(m.ctx, delay) {
+			if !backoff.Wait(m.ctx) {
 				return
 			}
 		}
@@ -112,7 +113,8 @@ func (c *conflict) alive(now time.Duration, held *registry.HeldError) bool {
 func (m *Membership) register(s *registry.Session, lost int64) {
 	var other conflict
 	secret := vigil.NewSecret() // one for all attempts: any of them may have taken effect
-	for delay := minJoinPause; m.ctx.Err() == nil && s.Alive(); delay = min(2*delay, maxJoinPause) {
+	backoff := pause.Backoff{Min: minJoinPause, Max: maxJoinPause}
+	for m.ctx.Err() == nil && s.Alive() {
 		value, err := m.record(secret)
 		if err != nil {
 			m.post(func() { m.leave(err) })
@@ -166,7 +168,7 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 		}
 		m.log.Warn("cannot register, trying again", "error", err)
 		m.doubt(s, err)
-		pause.Sleep(m.ctx, delay)
+		backoff.Wait(m.ctx)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -79,10 +80,7 @@ func (v *View) tell(channel func(*seat) chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for s := range v.seats {
-		select {
-		case channel(s) <- struct{}{}:
-		default:
-		}
+		pause.Signal(channel(s))
 	}
 }
 

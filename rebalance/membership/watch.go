@@ -18,9 +18,10 @@ func (m *Membership) watch(a rebalance.Watch) {
 	m.tasks.Go(func() {
 		defer cancel()
 		after := a.After
-		for delay := minJoinPause; ; delay = min(2*delay, maxJoinPause) {
+		backoff := pause.Backoff{Min: minJoinPause, Max: maxJoinPause}
+		for {
 			after = m.followOwner(ctx, a.Partition, key, after)
-			if !pause.Sleep(ctx, delay) {
+			if !backoff.Wait(ctx) {
 				return
 			}
 			// The watch ended, perhaps by a compaction: what the key is now says all
@@ -37,7 +38,8 @@ func (m *Membership) watch(a rebalance.Watch) {
 				seen.Exists, seen.Token = true, kv.CreateRevision
 			}
 			m.ownerSeen(ctx, seen, kv)
-			after, delay = max(after, revision), minJoinPause
+			after = max(after, revision)
+			backoff.Reset()
 		}
 	})
 }

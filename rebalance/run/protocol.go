@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -89,7 +90,7 @@ func (l *lines) send(v any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.queue = append(l.queue, append(line, '\n'))
-	notify(l.queued)
+	pause.Signal(l.queued)
 }
 
 // close ends run when all is written.
@@ -97,14 +98,7 @@ func (l *lines) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
-	notify(l.queued)
-}
-
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	pause.Signal(l.queued)
 }
 
 // run writes until close, or until the other end is gone; then it closes w.

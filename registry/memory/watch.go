@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -146,10 +147,7 @@ func (w *watcher) push(r registry.WatchResponse) {
 	w.mu.Lock()
 	w.queue = append(w.queue, r)
 	w.mu.Unlock()
-	select {
-	case w.ready <- struct{}{}:
-	default:
-	}
+	pause.Signal(w.ready)
 }
 
 func (w *watcher) next(ctx context.Context) (registry.WatchResponse, bool) {

@@ -104,7 +104,7 @@ func (m *Monitor) poll(ctx context.Context, store Store) {
 
 // reclaim tries to make room until the alarm or ctx ends.
 func (m *Monitor) reclaim(ctx context.Context, store Store, leader bool) {
-	due, backoff := time.Now(), minBackoff
+	due, backoff := time.Now(), pause.Backoff{Min: minBackoff, Max: maxBackoff}
 	if !leader {
 		due = due.Add(followerDelay)
 	}
@@ -116,9 +116,9 @@ func (m *Monitor) reclaim(ctx context.Context, store Store, leader bool) {
 		limited, cancel := context.WithTimeout(ctx, reclaimTimeout)
 		_, err := store.Reclaim(limited)
 		cancel()
+		due = time.Now().Add(backoff.Next())
 		if err != nil && ctx.Err() == nil {
-			m.log.Error("cannot make room in the registry, trying again", "pause", backoff, "error", err)
+			m.log.Error("cannot make room in the registry, trying again", "pause", backoff.Last(), "error", err)
 		}
-		due, backoff = time.Now().Add(backoff), min(2*backoff, maxBackoff)
 	}
 }

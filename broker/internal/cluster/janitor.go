@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -44,7 +45,7 @@ func (j *janitor) scheduleAdoption(s scheduleAdoption) {
 		s.delay = 0
 	}
 	j.adoptions[s.topic] = adoption{s.former, time.Now().Add(s.delay)}
-	signal(j.kick)
+	pause.Signal(j.kick)
 }
 
 func (j *janitor) scheduleDeletion(s scheduleDeletion) {
@@ -55,7 +56,7 @@ func (j *janitor) scheduleDeletion(s scheduleDeletion) {
 		return
 	}
 	j.deletions[s.topic] = time.Now().Add(s.delay)
-	signal(j.kick)
+	pause.Signal(j.kick)
 }
 
 // loop does the scheduled work until ctx ends.

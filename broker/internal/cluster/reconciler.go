@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -83,7 +84,7 @@ func (r *Reconciler) Enqueue(_ registry.Snapshot, events []registry.Event) {
 	r.mu.Lock()
 	r.queue = append(r.queue, events...)
 	r.mu.Unlock()
-	signal(r.queued)
+	pause.Signal(r.queued)
 }
 
 func (r *Reconciler) dequeue() []registry.Event {
@@ -128,7 +129,7 @@ func (r *Reconciler) Run(ctx context.Context, silent <-chan struct{}) {
 		if r.logs.Backlog() > 0 {
 			r.execute(planBacklog())
 			r.state.notify(0)
-			signal(r.queued) // look for events, then continue
+			pause.Signal(r.queued) // look for events, then continue
 		}
 		wait := monitor.BeatInterval
 		if due, ok := r.logs.NextRetry(); ok {
@@ -219,12 +220,4 @@ func (r *Reconciler) openLogs(name string, except []logs.Entry) map[int32]partit
 		}
 	}
 	return open
-}
-
-// signal wakes the receiver of a channel with capacity 1, without blocking.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -128,10 +129,7 @@ func (d *directories) setAside(topic string, number int32, why Reason) error {
 }
 
 func (d *directories) wake() {
-	select {
-	case d.kick <- struct{}{}:
-	default:
-	}
+	pause.Signal(d.kick)
 }
 
 // move renames a directory without a sync. If a crash undoes the rename, the next start

@@ -1,6 +1,10 @@
 package logs
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/muster-io/muster/internal/pause"
+)
 
 // A log that may have lost records begins a new leader epoch by itself, so it does not
 // have to wait for the registry. The registry is updated afterwards.
@@ -20,10 +24,7 @@ func (e *Entry) ahead() bool { return e.Log != nil && e.Log.LeaderEpoch() > e.Ep
 func (m *Manager) noteOpened(e *Entry) {
 	delete(m.expected, e.ID)
 	if e.ahead() {
-		select {
-		case m.newEpoch <- struct{}{}:
-		default:
-		}
+		pause.Signal(m.newEpoch)
 	}
 }
 

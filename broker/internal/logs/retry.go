@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -28,10 +29,7 @@ func (m *Manager) reportDiskError(id ID) {
 	m.mu.Lock()
 	m.reported = append(m.reported, id)
 	m.mu.Unlock()
-	select {
-	case m.diskError <- struct{}{}:
-	default:
-	}
+	pause.Signal(m.diskError)
 }
 
 // DiskError receives a value when a log has a new disk error. Call Retry then.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -42,10 +43,7 @@ func (r *Registration) SetCount(topic string, partitions int32, record int64) {
 }
 
 func (r *Registration) wake() {
-	select {
-	case r.kick <- struct{}{}:
-	default:
-	}
+	pause.Signal(r.kick)
 }
 
 // Run writes changed partition counts until ctx ends. Call it after Register.

@@ -1,12 +1,12 @@
 package kafkagroup
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -132,8 +132,5 @@ const shownNames = 3
 
 // Names joins the first few ids and counts the others.
 func Names(ids []string) string {
-	if len(ids) <= shownNames {
-		return strings.Join(ids, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(ids[:shownNames], ", "), len(ids)-shownNames)
+	return safetext.List(ids, shownNames)
 }

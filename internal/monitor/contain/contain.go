@@ -90,15 +90,16 @@ func (g *Guard) Do(part Part, f func()) bool {
 // Run calls run again after each panic, until it returns or ctx ends. Each call must build
 // its state anew.
 func (g *Guard) Run(ctx context.Context, part Part, run func()) {
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	backoff := pause.Backoff{Min: minBackoff, Max: maxBackoff}
+	for {
 		began := time.Now()
 		if g.Do(part, run) {
 			return
 		}
 		if time.Since(began) >= maxBackoff {
-			backoff = minBackoff
+			backoff.Reset()
 		}
-		if !pause.Sleep(ctx, backoff) {
+		if !backoff.Wait(ctx) {
 			return
 		}
 	}

@@ -95,10 +95,7 @@ func (w *Writer) ask(logs ...*Log) {
 			w.logs[l] = true
 		}
 	}
-	select {
-	case w.asked <- struct{}{}:
-	default:
-	}
+	pause.Signal(w.asked)
 }
 
 // takeAsked returns the logs that are to be confirmed, or all.

@@ -213,7 +213,8 @@ func (w *Writer) repeat(ctx context.Context, attempt func(context.Context) (over
 			w.report(nil)
 		}
 	}()
-	for limit, delay := minAttempt, minPause; ; {
+	backoff := pause.Backoff{Min: minPause, Max: maxPause}
+	for limit := minAttempt; ; {
 		limited, cancel := context.WithTimeout(ctx, limit)
 		over, err := attempt(limited)
 		if limited.Err() != nil {
@@ -230,8 +231,7 @@ func (w *Writer) repeat(ctx context.Context, attempt func(context.Context) (over
 				troubled = true
 				w.report(err)
 			}
-			pause.Sleep(ctx, delay)
-			delay = min(2*delay, maxPause)
+			backoff.Wait(ctx)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // Matching takes as long as clients and the number of topics make it, so the driver does it on
@@ -168,11 +169,11 @@ func (s *step) setMatches(expr string, found grouprecord.Regex, subscriptions []
 	isNew := func(name string) bool { _, known := slices.BinarySearch(old.Topics, name); return !known }
 	switch i := slices.IndexFunc(found.Topics, isNew); {
 	case old.replaces:
-		s.bump(CauseRejoined, member, eventResubscribed+" to "+clip(expr, maxClientText))
+		s.bump(CauseRejoined, member, eventResubscribed+" to "+safetext.Clip(expr, maxClientText))
 	case i < 0:
 	case old.resolved:
-		s.bump(CauseTopics, "", "topic "+found.Topics[i]+" was created and matches "+clip(expr, maxClientText))
+		s.bump(CauseTopics, "", "topic "+found.Topics[i]+" was created and matches "+safetext.Clip(expr, maxClientText))
 	default:
-		s.bump(CauseJoined, member, "subscribed to "+clip(expr, maxClientText))
+		s.bump(CauseJoined, member, "subscribed to "+safetext.Clip(expr, maxClientText))
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/assignor"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // maxMemberString limits the member id, instance id and rack of a consumer group's member.
@@ -142,7 +143,7 @@ func (r *Refusal) Unwrap() error { return r.Code }
 func HeartbeatError(err error) *kmsg.ConsumerGroupHeartbeatResponse {
 	code := codeOf(err)
 	message := strings.TrimSuffix(err.Error(), ": "+kerr.ErrorForCode(code).Error())
-	return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: code, ErrorMessage: new(clip(message, maxErrorMessage))}
+	return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: code, ErrorMessage: new(safetext.Clip(message, maxErrorMessage))}
 }
 
 const maxErrorMessage = 1024

@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // The first versions of JoinGroup with a feature.
@@ -156,7 +158,7 @@ func (s *step) newID(mb *member) string {
 	if mb.instance != nil {
 		prefix = *mb.instance
 	}
-	return clip(prefix, maxIDPrefix) + "-" + s.env.NewID()
+	return safetext.Clip(prefix, maxIDPrefix) + "-" + s.env.NewID()
 }
 
 // addPending hands out the id with which a client is to join.

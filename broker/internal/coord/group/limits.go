@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"strings"
-	"unicode/utf8"
 	"unique"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -105,15 +104,4 @@ func codeOf(err error) int16 {
 		return known.Code
 	}
 	return kerr.UnknownServerError.Code
-}
-
-// clip shortens text to at most n bytes without splitting a character.
-func clip(text string, n int) string {
-	if len(text) <= n {
-		return text
-	}
-	for n > 0 && !utf8.RuneStart(text[n]) {
-		n--
-	}
-	return text[:n]
 }

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // joinPhase is the state of a group that collects joins.
@@ -53,7 +55,7 @@ func clientReason(reason *string) string {
 	if reason == nil || *reason == "" {
 		return ""
 	}
-	return " (" + clip(*reason, maxClientText) + ")"
+	return " (" + safetext.Clip(*reason, maxClientText) + ")"
 }
 
 // rebalance starts a join phase unless one is running, and notes the event. The caller

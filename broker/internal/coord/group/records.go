@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // Versions of Kafka's GroupMetadata record.
@@ -142,7 +143,7 @@ func writeProblem(err error) string {
 	if tooLarge(err) {
 		return "the group's record exceeds max.message.bytes of __consumer_offsets"
 	}
-	return clip(err.Error(), maxClientText)
+	return safetext.Clip(err.Error(), maxClientText)
 }
 
 // Adopt decides about a group record that the offsets table proposes, to note when registry

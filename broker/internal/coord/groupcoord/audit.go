@@ -28,10 +28,7 @@ const (
 
 // requestAudit has the registry's keys compared with the classic groups soon.
 func (m *Manager) requestAudit() {
-	select {
-	case m.audits <- struct{}{}:
-	default:
-	}
+	pause.Signal(m.audits)
 }
 
 // auditLoop runs the requested audits until ctx ends.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -23,7 +24,7 @@ const rosterTopics, rosterGroups = 0, 1
 // maxString is the length of the longest string in Kafka's protocol. The registry has no such limit.
 const maxString = math.MaxInt16
 
-func clip(s string) string { return s[:min(len(s), maxString)] }
+func clip(s string) string { return safetext.Clip(s, maxString) }
 
 // describeRegistered presents a group's members in the registry as Kafka's consumers, and
 // reports whether there are any. A member's assignment is what it owns now.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/refusal"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -331,8 +332,5 @@ func newRefusal(paths registry.GroupPaths, members []registry.KV) inTheWay {
 		}
 		names = append(names, name)
 	}
-	if more := len(members) - len(names); more > 0 {
-		names = append(names, fmt.Sprintf("and %d more", more))
-	}
-	return inTheWay(strings.Join(names, ", "))
+	return inTheWay(safetext.More(strings.Join(names, ", "), len(members)-len(names)))
 }

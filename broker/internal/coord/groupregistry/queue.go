@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"sync"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // queue is a FIFO queue that, unlike a channel, holds no memory while it is empty.
@@ -20,14 +22,7 @@ func (q *queue[T]) push(item T) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.items = append(q.items, item)
-	signal(q.wake)
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	pause.Signal(q.wake)
 }
 
 // pop waits for items, and removes the first count(items). It returns nil if ctx ends.
@@ -56,7 +51,7 @@ func (q *queue[T]) tryPop(count func([]T) int) []T {
 	if q.items = q.items[n:]; len(q.items) == 0 {
 		q.items = nil
 	} else {
-		signal(q.wake) // for another reader
+		pause.Signal(q.wake) // for another reader
 	}
 	return batch
 }

@@ -201,8 +201,8 @@ func (l *Leaders) begin(ctx context.Context, taken etcdlog.Lead) {
 			err := l.open(ctx, ld)
 			if err == nil {
 				l.hand()
-				signal(l.wakeLeads) // it may be deposed already
-				signal(l.wakeMoves)
+				pause.Signal(l.wakeLeads) // it may be deposed already
+				pause.Signal(l.wakeMoves)
 				return
 			}
 			if ctx.Err() == nil && err.Error() != logged {

@@ -115,7 +115,7 @@ func New(o Options) *Leaders {
 		moves: metric.CountersBy(o.Metrics, "coordinator_moves_total", "Partitions that this daemon has moved, by their new store.",
 			"store", registry.StoreEtcd, registry.StoreDisk),
 	}
-	l.writer = etcdlog.NewWriter(etcdlog.Options{Store: o.Store, Patience: o.CommitTimeout, Deposed: func() { signal(l.wakeLeads) }, Metrics: o.Metrics, Logger: o.Logger})
+	l.writer = etcdlog.NewWriter(etcdlog.Options{Store: o.Store, Patience: o.CommitTimeout, Deposed: func() { pause.Signal(l.wakeLeads) }, Metrics: o.Metrics, Logger: o.Logger})
 	metric.GaugeFunc(o.Metrics, "coordinator_partitions_in_etcd", "Partitions in etcd that this daemon leads.", func() int {
 		l.mu.RLock()
 		defer l.mu.RUnlock()
@@ -146,8 +146,8 @@ func (l *Leaders) Follow(view catalog.Coordination, disk map[int32]partition.Par
 	}
 	l.mu.Unlock()
 	l.hand()
-	signal(l.wakeLeads)
-	signal(l.wakeMoves)
+	pause.Signal(l.wakeLeads)
+	pause.Signal(l.wakeMoves)
 }
 
 // hand gives the coordinator the partitions that it is to serve now.
@@ -235,11 +235,3 @@ func (l *Leaders) beginHandover(p int32, draining bool) {
 
 // Trouble returns why records cannot be written to etcd, or nil.
 func (l *Leaders) Trouble() error { return l.writer.Trouble() }
-
-// signal wakes the receiver of a channel with capacity 1, without blocking.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

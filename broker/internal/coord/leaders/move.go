@@ -251,7 +251,7 @@ func (l *Leaders) release(ctx context.Context, p int32) {
 	l.mu.Unlock()
 	if withheld {
 		l.hand()
-		signal(l.wakeLeads)
+		pause.Signal(l.wakeLeads)
 	}
 }
 

@@ -109,5 +109,5 @@ func (l *Leaders) observe(d catalog.Daemon, v verdict) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.planner.observe(d, v, time.Now())
-	signal(l.wakeLeads)
+	pause.Signal(l.wakeLeads)
 }

@@ -1,0 +1,27 @@
+package pause
+
+import (
+	"context"
+	"time"
+)
+
+// A Backoff gives the delays between attempts: Min at first, then twice the last one, up to Max.
+type Backoff struct {
+	Min, Max time.Duration
+	last     time.Duration
+}
+
+// Next returns the next delay.
+func (b *Backoff) Next() time.Duration {
+	b.last = min(max(2*b.last, b.Min), b.Max)
+	return b.last
+}
+
+// Wait sleeps for the next delay and reports true, or reports false as soon as ctx is done.
+func (b *Backoff) Wait(ctx context.Context) bool { return Sleep(ctx, b.Next()) }
+
+// Last returns the delay that Next last returned, or 0 if there is none since Reset.
+func (b *Backoff) Last() time.Duration { return b.last }
+
+// Reset makes Min the next delay.
+func (b *Backoff) Reset() { b.last = 0 }
