@@ -19,7 +19,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/registrytest"
@@ -677,9 +676,9 @@ func TestRunDone(t *testing.T) {
 		data, _ := os.ReadFile(g.journal + ".done")
 		return strings.Count(string(data), line)
 	}
-	g.eventually("what failed was not started again", func() bool { return safetext.Count("done 3\n") >= 3 })
+	g.eventually("what failed was not started again", func() bool { return count("done 3\n") >= 3 })
 	for p := range 3 {
-		if n := safetext.Count(fmt.Sprintf("done %d\n", p)); n != 1 {
+		if n := count(fmt.Sprintf("done %d\n", p)); n != 1 {
 			t.Errorf("partition %d was done %d times", p, n)
 		}
 	}
