@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+
+	"github.com/muster-io/muster/internal/group/position"
 )
 
 // Dual keeps the offsets of a group in two stores at once, while the group moves from
@@ -47,7 +49,8 @@ func (d *Dual) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 // Larger is the position of a partition by what both stores say.
 func Larger(inRegistry, inTopic Fetched) Fetched {
 	f := inRegistry
-	f.Offset, f.Err = max(inRegistry.Offset, inTopic.Offset), errors.Join(inRegistry.Err, inTopic.Err)
+	f.Offset, _ = position.Choose(position.Member, position.Facts{Own: string(InBoth)}, inRegistry.Offset, inTopic.Offset)
+	f.Err = errors.Join(inRegistry.Err, inTopic.Err)
 	if smaller := min(inRegistry.Offset, inTopic.Offset); smaller != None && smaller != f.Offset {
 		f.Smaller = &smaller
 	}

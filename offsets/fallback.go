@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -14,6 +15,7 @@ const offsetsTopic = "__consumer_offsets"
 // for the partitions. It returns their offsets in the other store, in order. They are None
 // if a finished migration has left that store, because its offsets are stale.
 //
+// If own is InRegistry, it notes there that the reader's commits are newer than what it found.
 // It asks no daemon unless __consumer_offsets exists, so it never creates that topic.
 func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []registry.Partition) ([]Fetched, error) {
 	list := slices.Repeat([]Fetched{{Position: Position{Offset: None}}}, len(partitions))
@@ -32,7 +34,29 @@ func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []reg
 	for i, p := range partitions {
 		claims[i].Partition = p
 	}
-	return other.Fetch(ctx, claims)
+	list, err = other.Fetch(ctx, claims)
+	if err == nil && own == InRegistry {
+		t.supersede(ctx, partitions, list)
+	}
+	return list, err
+}
+
+// supersede notes that the keys which the reader is about to create are newer than the offsets
+// found in the topic. Without the note, a Kafka group would start at the larger offset. That must
+// not keep the reader from starting, so a failure is only logged.
+func (t *Topic) supersede(ctx context.Context, partitions []registry.Partition, found []Fetched) {
+	var ops []registry.Op
+	for i, f := range found {
+		if f.Err == nil && f.Offset >= 0 {
+			ops = append(ops, t.group.Supersede(partitions[i], f.Offset, nil))
+		}
+	}
+	for part := range slices.Chunk(ops, registry.MaxTxnOps) {
+		if _, err := t.o.Store.Txn(ctx, registry.Txn{Then: part}); err != nil {
+			t.o.Logger.Warn("cannot note that the group goes on in the registry", "error", err)
+			return
+		}
+	}
 }
 
 // otherStore returns the store that is not own, or nil if it cannot have a valid offset.
@@ -41,10 +65,14 @@ func (t *Topic) otherStore(ctx context.Context, own Storage) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
+	facts := position.Facts{Own: string(own)}
 	if kv != nil {
-		if rec, err := registry.ParseMigration(*kv); err == nil && Storage(rec.Phase) == own {
-			return nil, nil
+		if rec, err := registry.ParseMigration(*kv); err == nil {
+			facts.Phase = rec.Phase
 		}
+	}
+	if rule := position.For(position.Member, facts); rule != position.RegistryFirst && rule != position.TopicFirst {
+		return nil, nil
 	}
 	if own == InTopic {
 		return t.since, nil

@@ -71,7 +71,7 @@ func (r *Registry) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error)
 		for _, item := range res.Items {
 			f := Fetched{Position: Position{Offset: None}}
 			if len(item.KVs) > 0 {
-				f.Position, f.Err = position(item.KVs[0])
+				f.Position, f.Err = parsePosition(item.KVs[0])
 			}
 			list = append(list, f)
 		}
@@ -79,7 +79,7 @@ func (r *Registry) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error)
 	return list, nil
 }
 
-func position(kv registry.KV) (Position, error) {
+func parsePosition(kv registry.KV) (Position, error) {
 	if registry.IsEmptyOffset(kv) {
 		return Position{Offset: None}, nil
 	}
@@ -171,7 +171,7 @@ func outcome(c Commit, res *registry.TxnResult) Outcome {
 		out.Fenced = true
 	}
 	if kvs := res.Items[1].KVs; len(kvs) > 0 {
-		pos, err := position(kvs[0])
+		pos, err := parsePosition(kvs[0])
 		if err != nil {
 			pos.Offset = None // whatever stands there is no offset; the commit may replace it
 		}
@@ -195,7 +195,7 @@ func (r *Registry) List(ctx context.Context) (map[registry.Partition]Position, [
 			bad = append(bad, err)
 			continue
 		}
-		pos, err := position(kv)
+		pos, err := parsePosition(kv)
 		if err != nil {
 			bad = append(bad, err)
 			continue

@@ -32,6 +32,7 @@ const (
 	KindLastReset
 	KindSince
 	KindProtocol
+	KindSuperseded
 )
 
 // Location is what a key says by its path alone. Only the fields of its kind are set.
@@ -134,8 +135,8 @@ func (p *Location) ofGroup(parts []string) {
 	case parts[0] == "storage" && len(parts) == 2:
 		p.Kind = KindStorage
 		p.Member = p.name(parts[1])
-	case (parts[0] == "owners" || parts[0] == "offsets" || parts[0] == "resets") && len(parts) == 3:
-		p.Kind = map[string]Kind{"owners": KindOwner, "offsets": KindOffset, "resets": KindReset}[parts[0]]
+	case (parts[0] == "owners" || parts[0] == "offsets" || parts[0] == "resets" || parts[0] == "superseded") && len(parts) == 3:
+		p.Kind = map[string]Kind{"owners": KindOwner, "offsets": KindOffset, "resets": KindReset, "superseded": KindSuperseded}[parts[0]]
 		p.Topic = p.name(parts[1])
 		home, number, err := parsePartitionName(parts[2])
 		p.fail(err)

@@ -159,7 +159,7 @@ func (g GroupPaths) Since() string { return g.base + "/since" }
 // ParsePartition reads the partition off an owner key, offset or reset of the group.
 func (g GroupPaths) ParsePartition(key string) (Partition, error) {
 	p := g.locate(key)
-	if p.Problem == nil && p.Kind != KindOwner && p.Kind != KindOffset && p.Kind != KindReset {
+	if p.Problem == nil && p.Kind != KindOwner && p.Kind != KindOffset && p.Kind != KindReset && p.Kind != KindSuperseded {
 		return Partition{}, fmt.Errorf("key %s names no partition of the group", key)
 	}
 	return p.Partition, p.Problem

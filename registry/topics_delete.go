@@ -267,6 +267,9 @@ func (w *deletion) emptyGroups(ctx context.Context, guard Cond) (bool, error) {
 		var resets int64
 		current, err = w.empty(ctx, guard, groups, touched, &resets, func(g GroupPaths) string { return g.TopicResets(w.Topic) })
 	}
+	if err == nil && current {
+		current, err = w.empty(ctx, guard, groups, touched, new(int64), func(g GroupPaths) string { return g.TopicSuperseded(w.Topic) })
+	}
 	if err == nil && current && !w.OffsetsKept {
 		current, err = w.empty(ctx, guard, groups, touched, &w.Offsets, func(g GroupPaths) string { return g.TopicOffsets(w.Topic) })
 	}

@@ -50,6 +50,8 @@ type Facts struct {
 
 	classicAt int64                        // create revision of the protocol key, 0 if there is none
 	resets    map[registry.Partition]Value // the readable ones of Resets
+
+	superseded map[registry.Partition]int64 // only Settle reads them
 }
 
 // present reports whether the store has an offset, or something unusable in its place.

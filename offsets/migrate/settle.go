@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -32,6 +33,11 @@ func (m *Migrator) Settle(ctx context.Context, group string) error {
 	if err = errors.Join(err, f.TopicErr); err != nil || f.classicAt == 0 {
 		return err
 	}
+	kvs, _, err := registry.List(ctx, m.Store, m.Root.Group(group).Superseded(), 0)
+	if err != nil {
+		return fmt.Errorf("read the keys of group %s: %w", group, err)
+	}
+	f.superseded = keys.Parse(m.Root, group, kvs).SupersededOffsets()
 	writes, err := f.settlement(m.outdatedInTopic(f))
 	if err != nil {
 		return err
@@ -69,36 +75,37 @@ func (m *Migrator) outdatedInTopic(f Facts) func(Row) bool {
 	}
 }
 
-// outdatedKey reports whether the registry's offset is missing or no longer counts.
-func (f Facts) outdatedKey(r Row) bool {
-	switch written := r.InRegistry.Revision; {
-	case !r.InRegistry.present():
-		return true
-	case r.InTopic.Offset != offsets.None && (written < r.made || written > f.classicAt):
-		return true // it was kept from an earlier topic of that name, or written beside classic members
-	case f.Phase() == registry.StorageTopic:
-		// Only an operator's migration gives up the registry for good.
-		return written < f.RecordAt || !f.Record.Automatic
+// positionFacts returns the facts by which the offset of a row is chosen.
+func (f Facts) positionFacts(r Row, outdatedInTopic bool) position.Facts {
+	written := r.InRegistry.Revision
+	old, superseded := f.superseded[r.Partition]
+	facts := position.Facts{KeyAfterSwitch: written > f.RecordAt, KeyStale: written < r.made || written > f.classicAt,
+		TopicStale: outdatedInTopic || superseded && old == r.InTopic.Offset}
+	if f.Record != nil {
+		facts.Phase, facts.Automatic = f.Record.Phase, f.Record.Automatic
 	}
-	return false
+	return facts
 }
 
-// settlement returns the offsets that the topic lacks. A pending reset counts first. If
-// neither store's offset is outdated, their order is unknown and the larger one counts.
+// settlement returns the offsets that the topic lacks. A pending reset counts first.
 func (f Facts) settlement(outdatedInTopic func(Row) bool) ([]Write, error) {
 	var writes []Write
 	var problems []string
 	for _, r := range f.Rows {
-		offset := r.InTopic.Offset
+		inRegistry := r.InRegistry.Offset
+		if r.InRegistry.Problem != nil {
+			inRegistry = math.MaxInt64 // it is in the way if any offset in its place would count
+		}
+		offset, store := position.Choose(position.FirstJoin, f.positionFacts(r, outdatedInTopic(r)), inRegistry, r.InTopic.Offset)
 		switch reset := f.resets[r.Partition]; {
 		case r.Gone:
+			continue
 		case reset.Revision > r.made:
 			offset = reset.Offset
-		case f.outdatedKey(r):
+		case store == registry.StorageTopic || !r.InRegistry.present():
+			continue
 		case r.InRegistry.Problem != nil:
 			problems = append(problems, r.InRegistry.Problem.Error())
-		case r.InRegistry.Offset > offset || outdatedInTopic(r):
-			offset = r.InRegistry.Offset
 		}
 		if offset != r.InTopic.Offset {
 			writes = append(writes, Write{Partition: r.Partition, Store: registry.StorageTopic, Offset: offset, Previous: r.InTopic})
@@ -137,7 +144,8 @@ func (m *Migrator) declareSettled(ctx context.Context, f Facts) error {
 			registry.ModifiedAt(paths.Migration(), f.RecordAt),
 			registry.UnmodifiedSince(paths.Resets(), f.Revision),
 		},
-		Then: []registry.Op{registry.Put(paths.Migration(), keys.AutomaticMigration(m.now()), 0), {Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true}},
+		Then: []registry.Op{registry.Put(paths.Migration(), keys.AutomaticMigration(m.now()), 0),
+			{Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true}, {Kind: registry.OpDelete, Key: paths.Superseded(), Prefix: true}},
 	})
 	if err == nil && !res.Succeeded {
 		err = errors.New("the group's keys changed meanwhile")

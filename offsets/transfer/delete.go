@@ -63,7 +63,7 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 	if d.From.Registry {
 		n := 0
 		out.Registry = &n
-		for part := range slices.Chunk(inRegistry, writeBatch) {
+		for part := range slices.Chunk(inRegistry, writeBatch/2) {
 			if err := s.deleteKeys(ctx, g.paths, part); err != nil {
 				return out, fmt.Errorf("delete offsets of group %s, after %d from the registry: %w", d.Group, n, err)
 			}
@@ -103,7 +103,7 @@ func (d Deletion) chosen(all func(yield func(registry.Partition) bool)) []regist
 func (s Stores) deleteKeys(ctx context.Context, paths registry.GroupPaths, list []registry.Partition) error {
 	var keys []string
 	for _, p := range list {
-		keys = append(keys, paths.Offset(p))
+		keys = append(keys, paths.Offset(p), paths.SupersededOf(p))
 	}
 	return s.deleteUnregistered(ctx, paths, keys)
 }

@@ -83,7 +83,7 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 			g.addKeys(keys.Parse(e.Root, name, kvs))
 		}
 		groups = append(groups, g)
-		if e.from.Topic || !g.uses().Registry || g.migration == nil && (len(g.registry) == 0 || g.memberStores() == Which{Topic: true}) {
+		if e.from.Topic || !g.current().Registry || g.migration == nil && (len(g.registry) == 0 || g.memberStores() == Which{Topic: true}) {
 			ask = append(ask, name)
 		}
 	}

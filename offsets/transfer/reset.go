@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -433,25 +434,18 @@ func (r *PlanRow) confine(offset int64, choice OutOfRange) (int64, bool) {
 	return to, !r.outside
 }
 
-// position is where the group is: in dual, the larger of both.
+// position returns the offset that counts for a partition, or nil.
 func (g *standing) position(p registry.Partition) *int64 {
-	uses, b := g.current(), g.before(p)
-	switch {
-	case g.migration == nil && (b.registry == nil || b.topic == nil): // a consumer takes either
-	case g.migration != nil && g.migration.Automatic && g.registry[p].Revision > g.movedAt: // a pinned consumer went on
-	case !uses.Topic:
-		return b.registry
-	case !uses.Registry:
-		return b.topic
-	}
-	return larger(b.registry, b.topic)
+	b := g.before(p)
+	return b.choose(g.positions.Rule(p, position.Value(b.topic)))
 }
 
-func larger(a, b *int64) *int64 {
-	if a == nil || b != nil && *b > *a {
-		return b
+// choose returns the offset that counts by a rule, or nil.
+func (b pair) choose(rule position.Rule) *int64 {
+	if _, store := rule.Apply(position.Value(b.registry), position.Value(b.topic)); store == registry.StorageTopic {
+		return b.topic
 	}
-	return a
+	return b.registry
 }
 
 // PlanUndo is PlanUndoWith for UseAsGiven: it only notes offsets outside the log.
@@ -535,7 +529,7 @@ func (r *PlanRow) undo(uses Which, inRegistry, inTopic saved) {
 	case !uses.Registry && inTopic.kept:
 		r.ask = inTopic.offset
 	default:
-		r.ask = larger(inRegistry.offset, inTopic.offset)
+		r.ask = pair{inRegistry.offset, inTopic.offset}.choose(position.Larger)
 	}
 	if uses.Registry && !inRegistry.kept && r.ask != nil {
 		inRegistry = saved{r.ask, true}

@@ -21,7 +21,6 @@
 package transfer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -135,6 +134,8 @@ type standing struct {
 	migration  *registry.MigrationRecord
 	movedAt    int64            // revision of the migration record, 0 if there is none
 	storages   map[string]Which // that members tell of, by id
+	own        string           // the store that all of them commit to, or empty
+	positions  *keys.Positions
 	last       *registry.LastReset
 	lastAt     int64 // revision of that
 	bad        []error
@@ -218,6 +219,7 @@ func readTopics(ctx context.Context, s Stores, revision int64) (map[string]regis
 func (g *standing) addKeys(keys *keys.Group) {
 	g.migration, g.movedAt = keys.Migration.Valid(), keys.Migration.ModRevision
 	g.classic = keys.Protocol.Key != ""
+	g.own, g.positions = keys.MemberStore(), keys.Positions(g.classic)
 	g.last, g.lastAt = keys.LastReset.Valid(), keys.LastReset.ModRevision
 	g.members = slices.SortedFunc(maps.Keys(keys.Members), func(a, b string) int { return strings.Compare(keys.Members[a].Key, keys.Members[b].Key) })
 	for _, k := range keys.Offsets {
@@ -338,14 +340,13 @@ func (g *standing) memberStores() (w Which) {
 	return w
 }
 
-// current are the stores whose offsets count. If both have offsets and there is no
-// migration, only the members can tell which one is stale.
+// current returns the stores that the group goes on from: that of its members, unless only the
+// other one has offsets, or else those that it uses.
 func (g *standing) current() Which {
-	w := g.uses()
-	if g.migration == nil && w.Registry && w.Topic {
-		return cmp.Or(g.memberStores(), w)
+	if w := g.uses(); g.own == "" || g.migration == nil && w.Registry != w.Topic {
+		return w
 	}
-	return w
+	return whichOf(g.own)
 }
 
 // unregistered holds while nobody is registered in the group: every key that is there

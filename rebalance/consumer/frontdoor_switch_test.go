@@ -49,6 +49,8 @@ func TestSwitchBetweenKinds(t *testing.T) {
 		"version-0-second":  "kafka no-history v0 kafka v0",
 		"manual":            "manual kafka manual kafka manual:2 kafka",
 		"reset":             "muster reset:2 kafka reset:1 kafka reset:50 registry reset:3 kafka reset:0 dual",
+		"shift-pinned":      "muster:30 advance advance shift:95 registry:97",
+		"seeks-below-tool":  "tool:50 muster:3 kafka",
 		"reset-classic":     "kafka reset:2 kafka muster reset:1 kafka",
 		"kafka-reset":       "muster adminclient-1:2 kafka registry tool:1 kafka tool:0 dual kafka tool:50 registry",
 		"kafka-reset-later": "kafka muster tool:2 muster tool:1 kafka",
@@ -120,7 +122,9 @@ func (r *relay) step(word string, to int64) {
 		r.startsAt(found[r.p])
 		must(t, m.Commit(r.ctx, map[offsets.Claim]int64{{Partition: r.p}: to})[r.p])
 	case "reset":
-		r.reset(to)
+		r.reset(transfer.ToOffset(to))
+	case "shift":
+		r.shift(to + 5)
 	case "tool", "adminclient-1":
 		must(t, r.commit(r.client(kgo.ClientID(word)), -1, "", to))
 	case "pending":
@@ -262,14 +266,14 @@ func (r *relay) awaitRelease() {
 	eventually(r.t, func() string { return r.values(r.paths.Protocol()) })
 }
 
-func (r *relay) reset(to int64) {
+func (r *relay) reset(aim transfer.Aim) {
 	c, err := groupapi.Open(shared.daemon.Address())
 	must(r.t, err)
 	defer c.Close()
 	s := transfer.Stores{Registry: shared.store, Topic: c}
-	plan, _, err := s.PlanReset(r.ctx, transfer.Reset{Group: r.group, Aim: transfer.ToOffset(to)}, c)
+	plan, _, err := s.PlanReset(r.ctx, transfer.Reset{Group: r.group, Aim: aim}, c)
 	must(r.t, err)
-	must(r.t, s.Execute(r.ctx, plan, transfer.Execution{Now: time.Now()}))
+	must(r.t, s.Execute(r.ctx, plan, transfer.Execution{Now: time.Now(), Wait: patience}))
 }
 
 func (r *relay) commit(k *kgo.Client, generation int32, member string, offset int64) error {
@@ -318,4 +322,29 @@ func (r *relay) values(prefix string) (all string) {
 		all += string(kv.Value)
 	}
 	return all
+}
+
+// shift shifts the group by -5 beside a member that stays in the registry, and is at offset from.
+func (r *relay) shift(from int64) {
+	t := r.t
+	read := make(chan int64, 2*relayRecords)
+	c := start(t, consumer.Config{Group: r.group, Topics: map[string]int32{r.p.Topic: 1}, ManualCommit: true, Storage: offsets.InRegistry},
+		func(_ context.Context, rec *consumer.Record) error { read <- rec.Offset; return nil })
+	next := func() int64 {
+		select {
+		case offset := <-read:
+			return offset
+		case <-r.ctx.Done():
+			t.Fatal("no record arrives")
+			return 0
+		}
+	}
+	for next() < relayRecords-1 {
+	}
+	must(t, c.Commit(r.ctx, map[registry.Partition]int64{r.p: from})[r.p])
+	r.reset(transfer.ShiftBy(-5))
+	if got := next(); got != from-5 {
+		t.Fatalf("the member goes on at %d, want %d", got, from-5)
+	}
+	c.stop(t)
 }

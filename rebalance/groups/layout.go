@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -80,14 +79,11 @@ func (l *layout) describe(topics *topicIndex, at positions) *Description {
 	out.Partitions = l.rows(topics, at)
 	g := *l.keys
 	g.Offsets = at.inRegistry
-	choice, ofOwner := chooseStore(&g), zooKeeperStores(&g, l.picture)
-	if l.Kind != KindRegistry {
-		choice = storeChoice{registry.StorageTopic, true}
-	}
+	positions := g.Positions(l.Kind != KindRegistry)
 	for i := range out.Partitions {
 		r := &out.Partitions[i]
 		r.NoLog = topics.byName[r.Topic].noLog
-		cmp.Or(ofOwner[r.partition()], choice).apply(r, at.topicErr != nil)
+		chooseOffset(r, positions, at.topicErr != nil)
 		if l.State == StateUnknown {
 			r.Standing = StandingUnknown
 		}

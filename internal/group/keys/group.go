@@ -46,6 +46,8 @@ type Group struct {
 	Protocol  Key[registry.ProtocolRecord] // it bars registrations even if it is unreadable
 	Problems  []Problem
 
+	Superseded []Key[registry.SupersededRecord]
+
 	// Sessions marks the leases of ZooKeeper clients. Set it before adding their registrations.
 	Sessions map[registry.LeaseID]registry.KV
 	Clients  map[string]string // of ZooKeeper members, by consumer id
@@ -96,6 +98,8 @@ func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
 		g.Offsets = append(g.Offsets, parseKey(at, kv, registry.ParseOffset, &err))
 	case at.Kind == registry.KindReset:
 		g.Resets = append(g.Resets, parseKey(at, kv, registry.ParseReset, &err))
+	case at.Kind == registry.KindSuperseded:
+		g.Superseded = append(g.Superseded, parseKey(at, kv, registry.ParseSuperseded, &err))
 	case at.Kind == registry.KindMigration:
 		g.Migration = parseKey(at, kv, registry.ParseMigration, &err)
 	case at.Kind == registry.KindLastReset:

@@ -1,0 +1,79 @@
+package keys
+
+import (
+	"github.com/muster-io/muster/internal/group/position"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/registry"
+)
+
+// Positions gathers the facts by which a tool chooses between the two offsets of a partition.
+type Positions struct {
+	group      position.Facts
+	switched   int64 // the revision of the migration record
+	written    map[registry.Partition]int64
+	zooKeeper  map[registry.Partition]int64 // the tokens of ZooKeeper members
+	superseded map[registry.Partition]int64
+}
+
+// Positions indexes the group's keys. kafkaGroup says whether its present or last members are
+// Kafka members.
+func (g *Group) Positions(kafkaGroup bool) *Positions {
+	p := &Positions{group: position.Facts{KafkaGroup: kafkaGroup, Own: g.MemberStore()}, switched: g.Migration.ModRevision,
+		written: make(map[registry.Partition]int64, len(g.Offsets)), zooKeeper: map[registry.Partition]int64{}, superseded: g.SupersededOffsets()}
+	if m := g.Migration.Valid(); m != nil {
+		p.group.Phase, p.group.Automatic = m.Phase, m.Automatic
+	}
+	for _, k := range g.Offsets {
+		p.written[k.Partition] = k.ModRevision
+	}
+	// In the other phases, the daemons carry the commits of ZooKeeper members to the topic.
+	if len(g.Clients) > 0 && (p.group.Phase == "" || p.group.Phase == registry.StorageRegistry) {
+		for _, k := range g.Owners {
+			if _, _, ok := rebalance.ParseThread(k.Record, func(id string) bool { return g.Clients[id] != "" }); ok {
+				p.zooKeeper[k.Partition] = k.CreateRevision
+			}
+		}
+	}
+	return p
+}
+
+// Rule returns the rule for a partition whose offset in the topic is inTopic.
+func (p *Positions) Rule(partition registry.Partition, inTopic int64) position.Rule {
+	f, written := p.group, p.written[partition]
+	f.KeyAfterSwitch = written > p.switched
+	if old, ok := p.superseded[partition]; ok {
+		f.TopicStale = old == inTopic
+	}
+	// ZooKeeper members have no storage key, but a commit shows their store.
+	if token, ok := p.zooKeeper[partition]; ok && written > max(token, p.switched) {
+		f.Own = registry.StorageRegistry
+	} else if ok {
+		f.Own = registry.StorageDual
+	}
+	return position.For(position.Tool, f)
+}
+
+// MemberStore returns the store that all members with a storage key commit to, or else "".
+func (g *Group) MemberStore() (store string) {
+	for _, k := range g.Storages {
+		switch {
+		case k.Err != nil:
+		case store != "" && store != k.Record.Offsets:
+			return ""
+		default:
+			store = k.Record.Offsets
+		}
+	}
+	return store
+}
+
+// SupersededOffsets returns the offsets in the topic that the offset keys are known to be newer than.
+func (g *Group) SupersededOffsets() map[registry.Partition]int64 {
+	offsets := make(map[registry.Partition]int64, len(g.Superseded))
+	for _, k := range g.Superseded {
+		if k.Err == nil {
+			offsets[k.Partition] = k.Record.InTopic
+		}
+	}
+	return offsets
+}

@@ -1,0 +1,140 @@
+// Package position decides which of a partition's two offsets counts, and which stores a commit
+// goes to. The daemon, the consumer and the tools gather the facts and ask here. It does no I/O.
+package position
+
+import "github.com/muster-io/muster/registry"
+
+// None stands for the offset of a store that has none.
+const None = -1
+
+// A Reader is a set of those who ask for an offset.
+type Reader uint8
+
+const (
+	// Member is Muster's consumer. It keeps its offsets in [Facts].Own.
+	Member Reader = 1 << iota
+	// ZooKeeper is a client that reads an offset node.
+	ZooKeeper
+	// FirstJoin is the coordinator, which fills the topic for the members of a Kafka group.
+	FirstJoin
+	// Version0, Version1 and Version2 are clients of OffsetFetch. Version2 includes later versions.
+	Version0
+	Version1
+	Version2
+	// Tool shows or shifts the position of a group. It follows the members, if there are any.
+	Tool
+)
+
+// Facts describe a group and one of its partitions. A caller sets those that its reader's rules use.
+type Facts struct {
+	// Phase is that of the migration record, or empty if the group has none.
+	Phase string
+	// Automatic means that Kafka members, not an operator, moved the group to phase topic.
+	Automatic bool
+	// KafkaGroup means that the group has Kafka members. For a Tool, its last members count too.
+	KafkaGroup bool
+	// Own is the store that the partition's member commits to, named like a phase, or empty.
+	Own string
+
+	// KeyAfterSwitch means that the offset key was written after the migration record.
+	KeyAfterSwitch bool
+	// KeyByOwner means that, in addition, it was written after the present owner's claim.
+	KeyByOwner bool
+	// KeyStale means that it was written beside Kafka members, or kept from a deleted topic.
+	KeyStale bool
+	// TopicStale means that the topic's offset is known to be older than the key.
+	TopicStale bool
+}
+
+// A Rule says how the two offsets of a partition give one.
+type Rule uint8
+
+const (
+	RegistryOnly Rule = iota
+	TopicOnly
+	RegistryFirst // the topic's if the registry has none
+	TopicFirst    // the registry's if the topic has none
+	Larger
+)
+
+// A row applies to its readers if its condition holds.
+type row struct {
+	readers Reader
+	when    string // the condition in the manual's words
+	holds   func(Facts) bool
+	rule    Rule
+}
+
+func always(Facts) bool { return true }
+
+func (f Facts) in(phase string) bool { return f.Phase == phase }
+
+const inRegistry, inBoth, inTopic = registry.StorageRegistry, registry.StorageDual, registry.StorageTopic
+
+// rows is the whole rule. The first row that applies decides. "make docs" copies it to the manual.
+var rows = []row{
+	{Version1, "always", always, TopicOnly},
+	{Version2 | Tool, "the group is a Kafka group", func(f Facts) bool { return f.KafkaGroup }, TopicOnly},
+
+	{Member | Tool, "the member commits to both stores", func(f Facts) bool { return f.Own == inBoth }, Larger},
+	{Member | Tool, "it commits to the registry, in phase `registry`", func(f Facts) bool { return f.Own == inRegistry && f.in(inRegistry) }, RegistryOnly},
+	{Member | Tool, "it commits to the registry", func(f Facts) bool { return f.Own == inRegistry }, RegistryFirst},
+	{Member | Tool, "it commits to the topic, in phase `topic`", func(f Facts) bool { return f.Own == inTopic && f.in(inTopic) }, TopicOnly},
+	{Member | Tool, "it commits to the topic", func(f Facts) bool { return f.Own == inTopic }, TopicFirst},
+
+	{Version0 | Version2, "the phase is `topic`", func(f Facts) bool { return f.in(inTopic) }, TopicOnly},
+	{FirstJoin | Tool, "the phase is `topic`, unless Kafka members set it and the key was written since",
+		func(f Facts) bool { return f.in(inTopic) && !(f.Automatic && f.KeyAfterSwitch) }, TopicOnly},
+	{FirstJoin, "the key was written beside Kafka members, or kept from a deleted topic", func(f Facts) bool { return f.KeyStale }, TopicFirst},
+	{ZooKeeper | FirstJoin | Version0 | Tool, "the phase is `dual`", func(f Facts) bool { return f.in(inBoth) }, Larger},
+
+	// The migration record is written only when the first members leave.
+	{ZooKeeper | Version0, "Kafka members are there before phase `topic`", func(f Facts) bool { return f.KafkaGroup && !f.in(inTopic) }, Larger},
+	{ZooKeeper | Version0, "the phase is not `topic`", func(f Facts) bool { return !f.in(inTopic) }, RegistryOnly},
+	// The owner's commit may be on its way to the topic.
+	{ZooKeeper, "the owner has written the key, or anybody has since the Kafka members left",
+		func(f Facts) bool { return f.KeyByOwner || f.Automatic && !f.KafkaGroup && f.KeyAfterSwitch }, Larger},
+	// Offsets expire in the topic, but never in ZooKeeper.
+	{ZooKeeper | Version2, "otherwise", always, TopicFirst},
+
+	{Tool, "the phase is `registry`", func(f Facts) bool { return f.in(inRegistry) }, RegistryOnly},
+	{FirstJoin | Tool, "the topic's offset is [known to be older](#which-commit-is-the-last) than the key", func(f Facts) bool { return f.TopicStale }, RegistryFirst},
+	{Member | FirstJoin | Tool, "otherwise", always, Larger},
+}
+
+// For returns the rule for a reader. It tells the caller which stores it must read.
+func For(reader Reader, f Facts) Rule { return rows[find(reader, f)].rule }
+
+func find(reader Reader, f Facts) int {
+	for i := range rows {
+		if r := &rows[i]; r.readers&reader != 0 && r.holds(f) {
+			return i
+		}
+	}
+	panic("position: no rule for the reader") // each has a last row that always holds
+}
+
+// Choose returns the offset that counts for a reader, and the store that it comes from.
+func Choose(reader Reader, f Facts, inRegistry, inTopic int64) (offset int64, store string) {
+	return For(reader, f).Apply(inRegistry, inTopic)
+}
+
+// Apply returns the offset that counts, and the store that it comes from. A negative offset is none.
+func (r Rule) Apply(inRegistry, inTopic int64) (offset int64, store string) {
+	switch {
+	case r == TopicOnly,
+		r == RegistryFirst && inRegistry < 0,
+		r == TopicFirst && inTopic >= 0,
+		r == Larger && inTopic > inRegistry:
+		return inTopic, registry.StorageTopic
+	}
+	return inRegistry, registry.StorageRegistry
+}
+
+// Value returns *offset, or None for nil.
+func Value(offset *int64) int64 {
+	if offset == nil {
+		return None
+	}
+	return *offset
+}
