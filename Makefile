@@ -9,7 +9,8 @@ test:
 build:
 	go build -trimpath -o bin/muster ./cmd/muster
 
-# All tests in full. SUITES="test race" chooses suites, SEED=N replays a run.
+# The long tests, within an hour. HOURS=4 searches longer, SUITES="test race" chooses suites,
+# and SEED=N replays a run.
 soak:
 	@.ci/soak $(SUITES)
 

@@ -129,7 +129,7 @@ func sendPendingIDs(s *socket) {
 	req := newJoin(4, "pending")
 	s.wantCode(req, kerr.MemberIDRequired)
 	frames := slices.Repeat(framed(req), 1000)
-	for range soak.Choose(21, 1000) {
+	for range soak.Rounds(21, 1000) {
 		var writer sync.WaitGroup
 		writer.Go(func() { _, _ = s.nc.Write(frames) }) // a failure also ends the reads
 		for range 1000 {

@@ -25,7 +25,7 @@ func TestRestartWhileProcessesStart(t *testing.T) {
 			}
 		})
 	}
-	rounds := soak.Choose(4, 50)
+	rounds := soak.Rounds(4, 50)
 	t.Run("daemon", func(t *testing.T) {
 		cfg := config(t, t.TempDir())
 		cfg.Listen, cfg.HTTP = freeport.Must(), freeport.Must()

@@ -117,7 +117,7 @@ func inOrder(t *testing.T, c *cluster, topic string, want map[int32]int) (total 
 func TestKillUnderProducers(t *testing.T) {
 	t.Parallel()
 	need(t, "kcat")
-	kills := shortOrFull(5, 50)
+	kills := soakRounds(5, 50)
 	random := newRandom(t)
 	c := newCluster(newSandbox(t))
 	c.startDaemon()

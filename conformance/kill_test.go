@@ -146,7 +146,7 @@ func (m *committer) check(t *testing.T, w *wire) {
 // sent later, and none has moved back.
 func TestKillUnderCommits(t *testing.T) {
 	t.Parallel()
-	kills := shortOrFull(5, 50)
+	kills := soakRounds(5, 50)
 	const connections = 16
 	const everybody = 10 // in each round of this number all connections get something acknowledged
 	random := newRandom(t)

@@ -194,6 +194,23 @@ func shortOrFull[T any](short, full T) T {
 	return short
 }
 
+// soakRounds returns the number of rounds, which grows with the length of the soak run. They are
+// full in a run of four hours, or without make soak.
+func soakRounds(short, full int) int {
+	if hours, err := strconv.Atoi(os.Getenv("SOAK_HOURS")); err == nil && soaking() {
+		return max(short, full*hours/4)
+	}
+	return shortOrFull(short, full)
+}
+
+// skipIfLate keeps make soak within its time.
+func skipIfLate(t testing.TB) {
+	t.Helper()
+	if until, err := strconv.ParseInt(os.Getenv("SOAK_UNTIL"), 10, 64); err == nil && time.Now().Unix() > until {
+		t.Skip("the soak run is out of time")
+	}
+}
+
 var seedFlag = flag.Uint64("seed", 0, "seed of scripts, migrations and kills, in place of the usual ones")
 
 // newRandom returns a generator seeded by -seed or the clock, and logs the seed.

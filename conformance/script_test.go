@@ -60,7 +60,7 @@ func TestScripts(t *testing.T) {
 					soakOnly(t, "the short run plays one script")
 				}
 				t.Parallel()
-				play(t, c, seed, cmp.Or(*roundsFlag, shortOrFull(6, 20)))
+				play(t, c, seed, cmp.Or(*roundsFlag, soakRounds(6, 20)))
 			})
 		}
 	}

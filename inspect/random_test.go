@@ -17,7 +17,7 @@ import (
 
 // underChurn runs each of the loops until a World has taken 150 random steps.
 func underChurn(t *testing.T, brokers bool, loops func(t *testing.T, w *churn.World) []func(context.Context) error) {
-	for _, seed := range soak.Seeds(t, soak.Choose(8, 400)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(8, 400)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				w := churn.New(seed)

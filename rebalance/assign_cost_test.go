@@ -13,7 +13,7 @@ import (
 )
 
 func TestFirstThreadsAgainstASortOfAll(t *testing.T) {
-	for _, seed := range soak.Seeds(t, soak.Choose(200, 20_000)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(200, 20_000)) {
 		r, s := rand.New(rand.NewPCG(seed, 0)), Snapshot{Topology: Topology{"t": nil}}
 		var want, got []string
 		for _, id := range []string{"a", "a-", "a-!", "a-1", "a-1-1", "a-10", "a-2", "a1", "b", "\xfe", "\xff", "\uE000", "\U00010000"} {

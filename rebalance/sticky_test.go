@@ -238,7 +238,7 @@ func owners(t *testing.T, list []place, a *rebalance.Assignment) []string {
 // as good, none moves fewer partitions to other members, or then to other streams.
 func TestStickyIsTheBestOfAllAssignments(t *testing.T) {
 	seed := soak.Seed(t)
-	for i := range soak.Choose[uint64](400, 4000) {
+	for i := range soak.Rounds[uint64](400, 4000) {
 		g := newStickyGroup(seed+i, 3, 3, 3, 2)
 		if i%2 == 0 {
 			g = newStickyGroup(seed+i, 2, 4, 2, 3)
@@ -270,7 +270,7 @@ func TestStickyIsTheBestOfAllAssignments(t *testing.T) {
 // order of the input; nothing moves when nothing changed; what is current is.
 func TestStickyProperties(t *testing.T) {
 	seed := soak.Seed(t)
-	for i := range soak.Choose[uint64](40, 200) {
+	for i := range soak.Rounds[uint64](40, 200) {
 		g := newStickyGroup(seed+i, 6, 30, 12, 3)
 		for step := range 6 {
 			list := places(g.s)

@@ -65,7 +65,7 @@ func contradiction(f *groups.Facts) string {
 }
 
 func TestObserverAndPageUnderRandomEvents(t *testing.T) {
-	for _, seed := range soak.Seeds(t, soak.Choose(8, 400)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(8, 400)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				w := churn.New(seed)

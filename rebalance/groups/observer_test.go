@@ -44,7 +44,7 @@ func remove(t *testing.T, st registry.Store, prefix string) {
 }
 
 func TestObserverAgreesWithDescribeAndSurvey(t *testing.T) {
-	for _, seed := range soak.Seeds(t, soak.Choose(10, 500)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(10, 500)) {
 		bubble.Test(t, func(t *testing.T) {
 			st, r := memory.New(), rand.New(rand.NewPCG(seed, 0))
 			o := observe(t, st)

@@ -83,7 +83,7 @@ func TestLogsFollowRandomChanges(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	nd := newNode(t, func(o *logs.Options) { o.MaxOpen = 4 })
 	id := someID
-	for round := range soak.Choose(20, 300) {
+	for round := range soak.Rounds(20, 300) {
 		for range 1 + r.IntN(8) {
 			switch r.IntN(7) {
 			case 0:

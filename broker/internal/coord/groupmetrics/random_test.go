@@ -17,7 +17,7 @@ import (
 )
 
 func TestScrapesUnderRandomEvents(t *testing.T) {
-	for _, seed := range soak.Seeds(t, soak.Choose(4, 200)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(4, 200)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				w, r, latest := churn.New(seed), prometheus.NewRegistry(), &groups.Observation{At: time.Now()}

@@ -82,7 +82,7 @@ func testRace(t *testing.T, st registry.Store) {
 	s, err := registry.OpenSession(t.Context(), st, registry.SessionOptions{TTL: registry.MaxTTL})
 	must(t, err)
 	defer s.Close(t.Context())
-	for i := range soak.Choose(60, 3000) {
+	for i := range soak.Rounds(60, 3000) {
 		name := fmt.Sprint("g", i)
 		registered, claimed := make(chan error, 1), make(chan error, 1)
 		racers := []func(){

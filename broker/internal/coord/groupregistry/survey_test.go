@@ -64,7 +64,7 @@ func TestSurveyCosts(t *testing.T) {
 }
 
 func TestSurveyOfRandomKeys(t *testing.T) {
-	for _, seed := range soak.Seeds(t, soak.Choose(30, 1000)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(30, 1000)) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		keys, want := []string{root.Groups(), root.Groups() + "a", root.Groups() + "%zz/protocol", root.Groups() + "\xff\xff"}, map[string]Traces{}
 		for range r.IntN(200) {
