@@ -9,8 +9,6 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
-
-	"github.com/muster-io/muster/internal/pause"
 )
 
 const (
@@ -39,7 +37,10 @@ func NewWithLimit(d time.Duration) *Signal { return &Signal{limit: d, wake: make
 // Arrived is called after a request has been queued.
 func (s *Signal) Arrived() {
 	if s.missing.Add(-1) <= 0 {
-		pause.Signal(s.wake)
+		select {
+		case s.wake <- struct{}{}:
+		default:
+		}
 	}
 }
 
