@@ -11,12 +11,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
-const offsetsTopic = "__consumer_offsets"
+const offsetsTopic = private.OffsetsTopic
 
 // partitionsPerProbe keeps a request well below a broker's limits.
 const partitionsPerProbe = 2000

@@ -6,10 +6,11 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/group/position"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
-const offsetsTopic = "__consumer_offsets"
+const offsetsTopic = private.OffsetsTopic
 
 // FetchFallback is for a reader that keeps its offsets in own and has found none there
 // for the partitions. It returns their offsets in the other store, in order. They are None

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // Tagged fields of ours in requests of Kafka's protocol. Servers that do not know a
@@ -12,15 +14,15 @@ import (
 const (
 	// TagFence carries fences: in OffsetCommit from version 8 the one of each partition,
 	// in OffsetFetch from version 8 those of the partitions of each topic, in their order.
-	TagFence = 10001
+	TagFence = private.TagFence
 	// TagEcho marks an OffsetCommit that a daemon passes on to another, which is not to
 	// be carried into the other store again.
-	TagEcho = 10002
+	TagEcho = private.TagEcho
 	// TagExpected makes an OffsetCommit from version 8 a compare-and-swap: on each
 	// partition it is the offset that is to be replaced, -1 for none. Where another one
 	// stands the commit changes nothing and is refused with ILLEGAL_GENERATION, as one
 	// that comes too late.
-	TagExpected = 10004
+	TagExpected = private.TagExpected
 )
 
 // Fence orders the commits of a partition: by owner, and those of one owner by the

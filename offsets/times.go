@@ -4,13 +4,15 @@ import (
 	"encoding/binary"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // TagTimes asks for the times of commits, in the tags of a group of an OffsetFetch
 // request from version 8; and tells them, in those of each topic of the response:
 // milliseconds since 1970 of each of its partitions, in their order, 8 bytes each.
 // Kafka has no place for them.
-const TagTimes = 10003
+const TagTimes = private.TagTimes
 
 // AskTimes puts the question into the tags of a group of a request.
 func AskTimes(tags *kmsg.Tags) { tags.Set(TagTimes, nil) }

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // The topic setting that says where the records of __consumer_offsets are stored, and its
@@ -20,7 +22,7 @@ const (
 // FormatEtcdStore is the lowest BrokerRecord.Format of a daemon that supports StoreEtcd.
 const FormatEtcdStore = 2
 
-const offsetsTopic = "__consumer_offsets"
+const offsetsTopic = private.OffsetsTopic
 
 // Coordination is the prefix of the records that coordinators store in etcd.
 func (r Root) Coordination() string { return r.Key("/coordination/") }

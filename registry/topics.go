@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // MaxPartitions is the most partitions that a topic may have: its record is one
@@ -44,7 +46,7 @@ type TopicSpec struct {
 // InternalTopic tells whether Kafka keeps its own state in the topic. Clients are
 // told, and it cannot be deleted.
 func InternalTopic(name string) bool {
-	return name == "__consumer_offsets" || name == "__transaction_state"
+	return name == private.OffsetsTopic || name == "__transaction_state"
 }
 
 // LiveBrokers reads the broker records. Those that cannot be parsed are left out
@@ -122,7 +124,7 @@ func checkSpec(spec TopicSpec, brokers []int32) error {
 	switch {
 	case spec.Partitions < 1 || spec.Partitions > MaxPartitions:
 		return fmt.Errorf("%w, not %d", ErrPartitions, spec.Partitions)
-	case spec.NoLog && spec.Name == "__consumer_offsets":
+	case spec.NoLog && spec.Name == private.OffsetsTopic:
 		return fmt.Errorf("%w: the offsets of groups need a log", ErrTopicConfig)
 	case spec.NoLog:
 		return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // Sender is the client that has sent a commit, and its connection. A client may give a connection
@@ -27,12 +28,9 @@ type Sender struct {
 // A client that is still alive retries after this code.
 var ErrOldConnection = fmt.Errorf("%w: the client may have committed on a newer connection", kerr.NotCoordinator)
 
-// tagOrigin is the tagged field of a request that holds Sender.Origin.
-const tagOrigin = 10005
-
 // Forward names s as the origin in the tags of a commit for another daemon.
 func (s *Sender) Forward(tags *kmsg.Tags) {
-	tags.Set(tagOrigin, append(binary.BigEndian.AppendUint64(nil, uint64(s.Connected.UnixNano())), s.Client...))
+	tags.Set(private.TagOrigin, append(binary.BigEndian.AppendUint64(nil, uint64(s.Connected.UnixNano())), s.Client...))
 }
 
 // senderOf returns nil for a request without a connection.
@@ -45,7 +43,7 @@ func senderOf(r *wire.Request, req *kmsg.OffsetCommitRequest) *Sender {
 		s.Client = clientHost(r.Remote) + " " + r.ClientID
 	}
 	req.UnknownTags.Each(func(tag uint32, value []byte) {
-		if tag != tagOrigin || len(value) < 8 {
+		if tag != private.TagOrigin || len(value) < 8 {
 			return
 		}
 		s.Origin = &Sender{Client: string(value[8:]), Connected: time.Unix(0, int64(binary.BigEndian.Uint64(value)))}

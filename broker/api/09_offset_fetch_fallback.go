@@ -1,6 +1,10 @@
 package api
 
-import "context"
+import (
+	"context"
+
+	"github.com/muster-io/muster/internal/kafka/private"
+)
 
 // fallbackFetcher is optionally implemented by Groups.
 type fallbackFetcher interface {
@@ -20,7 +24,7 @@ func (h *handlers) startFetch(version int16, clientID string, g *fetchGroup) fun
 // topic alone. Released versions do not always send a tagged field, hence the ids.
 func ownClient(clientID string, g *fetchGroup) bool {
 	switch clientID {
-	case "muster", "muster-daemon", "muster-migrate", "muster-offsets":
+	case private.ClientConsumer, private.ClientDaemon, private.ClientMigrate, private.ClientOffsets:
 		return true
 	}
 	return g.Fenced || g.times

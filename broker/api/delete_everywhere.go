@@ -1,6 +1,10 @@
 package api
 
-import "context"
+import (
+	"context"
+
+	"github.com/muster-io/muster/internal/kafka/private"
+)
 
 // everywhereDeleter is optionally implemented by Groups. Its methods are like DeleteGroup
 // and Delete, but also remove a classic group's offsets from the registry.
@@ -10,7 +14,7 @@ type everywhereDeleter interface {
 }
 
 // offsetsTool is the client id of Muster's commands, which choose their stores themselves.
-const offsetsTool = "muster-offsets"
+const offsetsTool = private.ClientOffsets
 
 func (h *handlers) deleteGroupFor(ctx context.Context, clientID, group string) error {
 	if d, ok := h.opts.Groups.(everywhereDeleter); ok && clientID != offsetsTool {

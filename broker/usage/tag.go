@@ -5,11 +5,13 @@ import (
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // Tag is a private tagged field of ApiVersions, from version 3 on: empty in a request, it
 // asks for the table; in the answer it holds the Report as JSON. Kafka ignores it.
-const Tag = 10011
+const Tag = private.TagUsage
 
 // Ask puts the question into the tags of a request.
 func Ask(tags *kmsg.Tags) { tags.Set(Tag, []byte{}) }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -114,7 +115,7 @@ func (cl *client) openStores(ctx context.Context, want transfer.Which, toWrite b
 	return f(s)
 }
 
-const offsetsTopic = "__consumer_offsets"
+const offsetsTopic = private.OffsetsTopic
 
 // readStores is openStores for a command that shows the registry even if no broker is alive.
 func (cl *client) readStores(ctx context.Context, want transfer.Which, f func(s stores) error) error {

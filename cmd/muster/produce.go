@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
@@ -50,7 +51,7 @@ func produce(c *cli.Context) error {
 			return err
 		}
 		k, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.DefaultProduceTopic(topics[0]),
-			kgo.AllowAutoTopicCreation(), kgo.ClientID("muster-produce"), kgo.MetadataMinAge(metadataMinAge))
+			kgo.AllowAutoTopicCreation(), kgo.ClientID(private.ClientProduce), kgo.MetadataMinAge(metadataMinAge))
 		if err != nil {
 			return err
 		}

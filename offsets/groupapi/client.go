@@ -23,6 +23,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/millis"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/offsets"
 )
@@ -76,7 +77,7 @@ func OpenKafka(seeds ...string) (*Client, error) { return open(seeds, true) }
 
 func open(seeds []string, legacy bool) (*Client, error) {
 	// Daemons serve this client id from the topic alone.
-	cluster, err := client.NewCluster(seeds, "muster-offsets", legacy)
+	cluster, err := client.NewCluster(seeds, private.ClientOffsets, legacy)
 	if err != nil {
 		return nil, err
 	}

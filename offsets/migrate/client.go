@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -19,7 +20,7 @@ type Coordinator struct{ cluster *client.Cluster }
 // NewCoordinator returns a Topic of the brokers that seeds, host:port each, lead to. It
 // connects when it is first asked.
 func NewCoordinator(seeds ...string) (*Coordinator, error) {
-	cluster, err := client.NewCluster(seeds, "muster-migrate", false)
+	cluster, err := client.NewCluster(seeds, private.ClientMigrate, false)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -57,7 +58,7 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 	return f, nil
 }
 
-const offsetsTopic = "__consumer_offsets"
+const offsetsTopic = private.OffsetsTopic
 
 // readMembers reads everything but the offsets, at one revision.
 func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {

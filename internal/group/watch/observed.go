@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -21,7 +22,7 @@ import (
 // groups.Observer in a private tagged field of ApiVersions, which holds the name of a group, or
 // nothing for all. The same field of the response holds the answer as JSON.
 const (
-	tag = 10012
+	tag = private.TagObserved
 	// confirmLimit is how long a daemon may poll stalled groups again before it answers.
 	confirmLimit = 1500 * time.Millisecond
 	// askLimit is how long a tool waits for one daemon, and maxAsked how many it tries.
@@ -111,7 +112,7 @@ func askBroker(ctx context.Context, root registry.Root, kv registry.KV, group st
 		return nil, err
 	}
 	node := client.NewNode(id, rec.Host, rec.Port)
-	cluster, err := client.NewCluster([]string{node.Address}, "muster-offsets", false)
+	cluster, err := client.NewCluster([]string{node.Address}, private.ClientOffsets, false)
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/pause"
 )
 
@@ -145,7 +146,7 @@ func (c *Channel) dial(ctx context.Context, address string) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &conn{nc: nc, address: address, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID("muster"))}, nil
+	return &conn{nc: nc, address: address, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(private.ClientConsumer))}, nil
 }
 
 // coordinatorMoved reports whether any error code in res calls for a new lookup.

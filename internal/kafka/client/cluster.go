@@ -15,11 +15,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/pause"
 )
 
 // OffsetsTopic is the topic whose partition leaders coordinate groups.
-const OffsetsTopic = "__consumer_offsets"
+const OffsetsTopic = private.OffsetsTopic
 
 // ErrUnreachable marks the error of a broker that is down or silent.
 var ErrUnreachable = errors.New("does not answer")

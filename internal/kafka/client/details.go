@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // TagDetails is a private tagged field, which Kafka ignores. At the top of a ListGroups or
@@ -15,7 +17,7 @@ import (
 // In the own view, DescribeGroups also describes consumer groups (KIP-848). Each member has its
 // subscription, with the topics that match its regular expression, and its current assignment,
 // with the partitions that it has yet to give back.
-const TagDetails = 10021
+const TagDetails = private.TagDetails
 
 // Details is what a daemon knows of a group beyond Kafka's DescribeGroups.
 type Details struct {

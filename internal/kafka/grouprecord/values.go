@@ -1,9 +1,13 @@
 package grouprecord
 
-import "github.com/google/uuid"
+import (
+	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/internal/kafka/private"
+)
 
 // tagEmptySince is a private tagged field, which Kafka ignores.
-const tagEmptySince = 10021
+const tagEmptySince = private.TagEmptySince
 
 // Group is the value of TypeGroup.
 type Group struct {

@@ -13,13 +13,14 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
 // offsetsTopic stores the offsets of groups. Each group maps to one partition, whose
 // leader is the group's coordinator.
-const offsetsTopic = "__consumer_offsets"
+const offsetsTopic = private.OffsetsTopic
 
 // locate returns a group's partition and its leader. It uses the number of partitions that
 // the topic was created with: any other would move groups away from their offsets.

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -41,7 +42,7 @@ func (p *peers) open() (*kgo.Client, error) {
 	if p.client != nil {
 		return p.client, nil
 	}
-	client, err := client.Open([]string{p.m.opts.Address}, kgo.ClientID("muster-daemon"),
+	client, err := client.Open([]string{p.m.opts.Address}, kgo.ClientID(private.ClientDaemon),
 		kgo.RetryBackoffFn(func(int) time.Duration { return peerRetry }), kgo.RequestRetries(int(registration.CallTimeout/peerRetry)))
 	p.client = client
 	return client, err

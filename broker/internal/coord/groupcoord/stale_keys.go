@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -22,7 +23,7 @@ import (
 // with the offsets in the registry, so the coordinator changes those too.
 
 // offsetsTool is the client id of muster offsets.
-const offsetsTool = "muster-offsets"
+const offsetsTool = private.ClientOffsets
 
 // isReset reports whether a finished commit replaces the registry's offsets. Other
 // commits leave the two stores independent, as in Kafka 0.8.2.

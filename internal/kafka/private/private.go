@@ -1,0 +1,37 @@
+// Package private has the names and numbers to which Muster gives a meaning in Kafka's protocol:
+// its tagged fields, its client ids and the name of the offsets topic.
+//
+// Daemons, members and tools of several releases run in one cluster, so no value may change.
+package private
+
+// OffsetsTopic stores the offsets and the records of groups. Each group maps to one of its
+// partitions, whose leader is the group's coordinator.
+const OffsetsTopic = "__consumer_offsets"
+
+// The tagged fields of requests and responses. Kafka ignores them. The package that encodes a
+// field describes it.
+const (
+	TagFence    = 10001 // OffsetCommit and OffsetFetch; see offsets.TagFence
+	TagEcho     = 10002 // OffsetCommit; see offsets.TagEcho
+	TagTimes    = 10003 // OffsetFetch; see offsets.TagTimes
+	TagExpected = 10004 // OffsetCommit; see offsets.TagExpected
+	TagOrigin   = 10005 // OffsetCommit; see api.Sender
+	TagUsage    = 10011 // ApiVersions; see usage.Tag
+	TagObserved = 10012 // ApiVersions; see package watch
+	TagDetails  = 10021 // ListGroups and DescribeGroups; see client.TagDetails
+)
+
+// TagEmptySince is a tagged field of a group's record in OffsetsTopic; see package grouprecord.
+// Records and requests number their fields separately.
+const TagEmptySince = 10021
+
+// The client ids by which a daemon recognizes Muster's own clients.
+const (
+	ClientConsumer = "muster"         // a member's requests to its coordinator
+	ClientDaemon   = "muster-daemon"  // a daemon that forwards a request to the coordinator
+	ClientMigrate  = "muster-migrate" // a migration
+	ClientOffsets  = "muster-offsets" // the other commands that read or change groups and offsets
+)
+
+// ClientProduce is the client id of muster produce, which daemons treat like any other client.
+const ClientProduce = "muster-produce"
