@@ -12,6 +12,9 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/groupcoord"
 	"github.com/muster-io/muster/broker/internal/coord/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
+	"github.com/muster-io/muster/broker/internal/coord/host"
+	"github.com/muster-io/muster/broker/internal/coord/offsetroute"
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
@@ -53,24 +56,41 @@ func (d *Daemon) assemble() {
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)
-	d.offsets = groupcoord.New(groupcoord.Options{
-		BrokerID: cfg.ID, Address: d.Address(), Partitions: cfg.OffsetsTopicPartitions,
+	d.assembleCoordinator()
+	d.assembleLeaders()
+	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
+		TopicDefaults: cfg.TopicConfig, Store: d.store, Root: cfg.Root,
+		Coordinator: d.coordinator, Leaders: d.leaders, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
+	})
+	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
+	d.assembleZooKeeper()
+	metric.BoolFunc(d.metrics, "ready", "1 while /readyz answers 200, else 0.", func() bool { ready, _ := d.Ready(); return ready })
+}
+
+// assembleCoordinator creates the host of the offsets topic, the coordinator that runs on it, and
+// the router of offsets in front of that.
+func (d *Daemon) assembleCoordinator() {
+	cfg := &d.cfg
+	d.host = host.New(host.Options{
+		BrokerID: cfg.ID, Topic: groupcoord.Topic(cfg.OffsetsTopicPartitions), PreferEtcd: d.prefersEtcd,
+		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Logger: d.log,
+	})
+	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(d.metrics)
+	d.coordinator = groupcoord.New(groupcoord.Options{
+		BrokerID: cfg.ID, Host: d.host, Order: order, Commits: commits,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
-		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes, PreferEtcd: d.prefersEtcd,
+		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout,
 			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes, Consumer: cfg.consumerConfig()},
 		GroupSettings: d.groupSettings.Settings, MaxOffsetMemory: coordinatorMemory(),
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
 		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
 	})
-	d.assembleLeaders()
-	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
-		TopicDefaults: cfg.TopicConfig, Store: d.store, Root: cfg.Root,
-		Coordinator: d.offsets, Leaders: d.leaders, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
+	d.offsets = offsetroute.New(offsetroute.Options{
+		BrokerID: cfg.ID, Address: d.Address(), Topic: d.coordinator, Order: order, Commits: commits,
+		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster, Metrics: d.metrics, Logger: d.log,
 	})
-	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
-	d.assembleZooKeeper()
-	metric.BoolFunc(d.metrics, "ready", "1 while /readyz answers 200, else 0.", func() bool { ready, _ := d.Ready(); return ready })
+	d.coordinator.SetRouter(d.offsets)
 }
 
 // newWireServer returns a Kafka server whose handlers use the daemon's parts.
@@ -85,12 +105,13 @@ func (d *Daemon) newWireServer() *wire.Server {
 	topics := &admin.Service{
 		DefaultPartitions: cfg.NumPartitions, TopicDefaults: cfg.TopicConfig,
 		Settings: cfg.kafkaSettings(d.listener.Addr().String(), d.Address(), d.logs.Usage().Path),
-		Store:    d.store, Root: cfg.Root, Cluster: d.state, Offsets: d.offsets, Groups: d.groupSettings,
+		Store:    d.store, Root: cfg.Root, Cluster: d.state, Offsets: d.host, Groups: d.groupSettings,
 		CheckSession: d.registration.CheckSession, CheckCapacity: d.logs.CheckCapacity, DiskUsage: d.logs.Usage, Logger: d.log,
 	}
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
-		Groups: d.offsets, Admin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Guard: d.metrics.Guard, Logger: d.log,
+		Offsets: d.offsets, Members: d.coordinator, Describer: d.coordinator, Locators: api.Locators{Group: d.host},
+		Admin: topics, GroupAdmin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Guard: d.metrics.Guard, Logger: d.log,
 	})
 	return srv
 }

@@ -22,7 +22,9 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/groupcoord"
 	"github.com/muster-io/muster/broker/internal/coord/groupmetrics"
 	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
+	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/leaders"
+	"github.com/muster-io/muster/broker/internal/coord/offsetroute"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/logs"
@@ -58,7 +60,9 @@ type Daemon struct {
 	logs          *logs.Manager
 	state         *cluster.State
 	groupSettings *groupsettings.Table
-	offsets       *groupcoord.Manager
+	host          *host.Host // of the offsets topic
+	coordinator   *groupcoord.Manager
+	offsets       *offsetroute.Router
 	leaders       *leaders.Leaders
 	reconciler    *cluster.Reconciler
 	producerIDs   *admin.ProducerIDs
@@ -147,6 +151,7 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	}
 	d.registration.Pulse.Beat()
 	d.work.Go(func() { d.registration.Run(d.ctx) })
+	d.work.Go(func() { d.coordinator.Run(d.ctx) })
 	d.work.Go(func() { d.offsets.Run(d.ctx, d.direct, d.server.Alone) })
 	d.work.Go(func() { d.leaders.Run(d.ctx, d.direct) })
 	d.serve()
@@ -294,7 +299,8 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 	d.registration.SetView(view)
 	d.undo = append(d.undo, func() error {
 		view.Close()
-		d.offsets.Close() // before the logs that it uses
+		d.offsets.Close()
+		d.coordinator.Close() // before the logs that it uses
 		return d.logs.Close()
 	})
 	metric.GaugeFunc(d.metrics, "view_lag_seconds", "Time since the registry last confirmed the view of brokers and topics.",

@@ -152,7 +152,7 @@ func (d *Daemon) offsetsError() error {
 	if err := d.leaders.Trouble(); err != nil {
 		return fmt.Errorf("groups cannot commit to etcd: %w", err)
 	}
-	topic, _ := d.state.Snapshot().Topics.Get(d.offsets.Topic())
+	topic, _ := d.state.Snapshot().Topics.Get(d.host.Topic())
 	for _, p := range topic.Partitions {
 		e := d.logs.Get(logs.ID{Topic: topic.Name, Partition: p.Number})
 		if e == nil {

@@ -12,11 +12,11 @@ import (
 func (d *Daemon) assembleLeaders() {
 	cfg := &d.cfg
 	d.leaders = leaders.New(leaders.Options{
-		BrokerID: cfg.ID, Topic: d.offsets.Topic(), SessionTimeout: cfg.SessionTimeout, CommitTimeout: cfg.OffsetsCommitTimeout,
-		Store: d.store, Root: cfg.Root, Session: d.registration, Coordinator: d.offsets, Dial: new(net.Dialer).DialContext,
+		BrokerID: cfg.ID, Topic: d.host.Topic(), SessionTimeout: cfg.SessionTimeout, CommitTimeout: cfg.OffsetsCommitTimeout,
+		Store: d.store, Root: cfg.Root, Session: d.registration, Coordinator: d.host, Dial: new(net.Dialer).DialContext,
 		Died: d.replaceEtcdLeader, MarkDirectory: d.dir.SetUsesEtcd, Import: d.logs.Import, Metrics: d.metrics, Logger: d.log,
 	})
-	d.offsets.SetLeaders(d.leaders)
+	d.host.SetLeaders(d.leaders)
 	d.state.SetOtherStore(d.leaders.Partition)
 }
 

@@ -34,6 +34,7 @@ func startVirtual(cfg Config, store registry.Store, ln net.Listener) (*Daemon, e
 	}
 	d.undo = append(d.undo, d.registration.Close)
 	d.work.Go(func() { d.registration.Run(d.ctx) })
+	d.work.Go(func() { d.coordinator.Run(d.ctx) })
 	d.work.Go(func() { d.offsets.Run(d.ctx, nil, nil) })
 	d.work.Go(func() { d.leaders.Run(d.ctx, nil) })
 	d.serve()

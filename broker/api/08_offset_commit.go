@@ -34,7 +34,7 @@ import (
 // can make a commit a compare-and-swap (offsets.TagExpected).
 //
 // A classic group with members takes commits only from them, in its current generation. A
-// consumer group also takes an older epoch, for partitions that the member has had since. A
+// consumer-protocol group also takes an older epoch, for partitions that the member has had since. A
 // registry group with members refuses resets; see guardReset.
 //
 // A commit that may have been overtaken by one on a newer connection is refused; see Sender.
@@ -78,8 +78,9 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 	if err != nil {
 		return wire.Fail(fmt.Errorf("offset commit: %w", err))
 	}
-	h.guardReset(ctx, req, r.ClientID, &c)
-	wait := h.storeCommits(req, &c, r.ClientID)
+	caller := callerOf(r)
+	h.guardReset(ctx, req, &c, caller)
+	wait := h.storeCommits(req, &c, caller, r.ClientID)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		err := wait(ctx)
 		if ctx.Err() != nil {
@@ -93,8 +94,17 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 	}
 }
 
+// guardReset checks a commit that names neither a member nor a generation, as the resets of
+// Kafka's tools do. It runs on the connection's reader, so that commits keep their order.
+func (h *handlers) guardReset(ctx context.Context, req *kmsg.OffsetCommitRequest, c *commitList, caller Caller) {
+	bare := req.Version >= offsetCommitGeneration && req.Generation < 0 && req.MemberID == ""
+	if bare && !c.fenced && !marked(&req.UnknownTags, offsets.TagEcho) {
+		h.opts.Offsets.RefuseReset(ctx, caller, req.Group, c.list)
+	}
+}
+
 // storeCommits hands over what can be stored.
-func (h *handlers) storeCommits(req *kmsg.OffsetCommitRequest, c *commitList, client string) (wait func(context.Context) error) {
+func (h *handlers) storeCommits(req *kmsg.OffsetCommitRequest, c *commitList, caller Caller, client string) (wait func(context.Context) error) {
 	none := func(err error) func(context.Context) error {
 		return func(context.Context) error { return err }
 	}
@@ -105,13 +115,13 @@ func (h *handlers) storeCommits(req *kmsg.OffsetCommitRequest, c *commitList, cl
 		if req.Group == "" || strings.IndexByte(req.Group, 0) >= 0 {
 			return none(errNoGroup)
 		}
-		wait := h.opts.Groups.CommitToRegistry(req.Group, c.list)
+		wait := h.opts.Offsets.CommitToRegistry(req.Group, c.list)
 		return func(ctx context.Context) error { wait(ctx); return nil }
 	}
-	return h.opts.Groups.Commit(&OffsetCommitRequest{
+	return h.opts.Offsets.Commit(&OffsetCommitRequest{
 		Group: req.Group, Member: req.MemberID, Joined: req.Version >= offsetCommitGeneration && req.Generation >= 0,
 		Retention: req.RetentionTimeMillis, ClientID: client, Version: req.Version, Fenced: c.fenced, Echo: marked(&req.UnknownTags, offsets.TagEcho), Commits: c.list,
-		Generation: req.Generation, Instance: req.InstanceID,
+		Generation: req.Generation, Instance: req.InstanceID, Caller: caller,
 	})
 }
 
@@ -256,7 +266,7 @@ func (h *handlers) confirm(ctx context.Context, u *unknown) {
 	}
 	wait, cancel := context.WithTimeout(ctx, registryWait)
 	defer cancel()
-	there, err := h.opts.Groups.Partitions(wait, u.topics)
+	there, err := h.opts.Offsets.Partitions(wait, u.topics)
 	for i, topic := range u.topics {
 		if err != nil || there[topic][u.parts[i]] {
 			*u.errs[i] = kerr.CoordinatorLoadInProgress

@@ -20,7 +20,7 @@ import (
 // in the others. A failure that may pass is COORDINATOR_LOAD_IN_PROGRESS or
 // NOT_COORDINATOR, never "none"; librdkafka needs more, see askAgain.
 //
-// From version 2, the registry supplies the offsets that the topic lacks; see startFetch.
+// From version 2, the registry supplies the offsets that the topic lacks; but see readsRegistry.
 // Version 1 stays as in 0.8.2, whose consumers read each store themselves.
 //
 // A partition that the registry does not have is UNKNOWN_TOPIC_OR_PARTITION in versions
@@ -33,7 +33,7 @@ import (
 //
 // Its tools ask when each commit was made (offsets.TagTimes).
 //
-// A request that names a member of a consumer group (KIP-848) must have its current epoch.
+// A request that names a member of a consumer-protocol group must have its current epoch.
 //
 // Not done: transactions, so require-stable has nothing to wait for.
 //
@@ -99,10 +99,12 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 		h.noteTool(ctx, r.Remote)
 	}
 	if req.Version >= offsetFetchTopic {
+		caller := callerOf(r)
 		for i := range groups {
 			if g := &groups[i]; len(g.List) > 0 || g.All && g.repeats == nil {
-				g.Bulk = len(groups) > 1 && ownClient(r.ClientID, g)
-				g.wait = h.startFetch(req.Version, r.ClientID, g)
+				own := g.readsRegistry(caller)
+				g.Bulk, g.Fallback = own && len(groups) > 1, !own && req.Version >= offsetFetchFallback
+				g.wait = h.opts.Offsets.Fetch(&g.OffsetFetchRequest)
 			}
 		}
 	}
@@ -223,7 +225,7 @@ func (g *fetchGroup) list(resolve *resolver, version int16) error {
 func (h *handlers) fetchFromRegistry(ctx context.Context, g *fetchGroup) {
 	wait, cancel := context.WithTimeout(ctx, registryWait)
 	defer cancel()
-	h.opts.Groups.FetchFromRegistry(wait, g.Group, g.List)
+	h.opts.Offsets.FetchFromRegistry(wait, g.Group, g.List)
 }
 
 // confirmFetches makes sure that "unknown" is what the registry says, too.

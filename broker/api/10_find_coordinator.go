@@ -27,9 +27,9 @@ import (
 // COORDINATOR_NOT_AVAILABLE, or closes the connection, since Java's client would otherwise
 // never ask another daemon.
 //
-// Not done: transactions. A transactional id is refused with
-// TRANSACTIONAL_ID_AUTHORIZATION_FAILED, on which every client gives up at once. Nor
-// share groups: INVALID_REQUEST.
+// The daemon has a Locator only for groups. Without one, a transactional id is refused with
+// TRANSACTIONAL_ID_AUTHORIZATION_FAILED, on which every client gives up at once, and
+// the key of a share group with INVALID_REQUEST.
 //
 // Versions:
 //
@@ -49,25 +49,27 @@ const (
 const (
 	coordinatorOfGroup       = 0
 	coordinatorOfTransaction = 1
+	coordinatorOfShare       = 2
 )
+
+// of returns the Locator of a type of key, or nil.
+func (l Locators) of(keyType int8) Locator {
+	switch keyType {
+	case coordinatorOfGroup:
+		return l.Group
+	case coordinatorOfTransaction:
+		return l.Transaction
+	case coordinatorOfShare:
+		return l.Share
+	}
+	return nil
+}
 
 // maxCoordinatorKeys bounds what one request may ask, far above what clients do.
 const maxCoordinatorKeys = 10_000
 
 // coordinatorStartWait bounds the wait for coordinators that are starting.
 const coordinatorStartWait = 2 * time.Second
-
-// startingCoordinator is optionally implemented by Groups.
-type startingCoordinator interface {
-	// Starting reports whether a group's partition is being created, taken over, opened or loaded.
-	Starting(group string) bool
-}
-
-// cutOffCoordinator is optionally implemented by Groups.
-type cutOffCoordinator interface {
-	// CutOff reports whether only another daemon can know a group's coordinator.
-	CutOff(group string) bool
-}
 
 // cutOffConnectionAge spares new connections, so that clients can still fetch in an outage of etcd.
 const cutOffConnectionAge = 3 * time.Second
@@ -87,18 +89,18 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 	if len(keys) > maxCoordinatorKeys {
 		return wire.Fail(fmt.Errorf("%d keys in a request for coordinators, at most %d", len(keys), maxCoordinatorKeys))
 	}
+	locator := h.opts.Locators.of(req.CoordinatorType)
 	return func(ctx context.Context) (kmsg.Response, error) {
-		c, ok := h.opts.Groups.(cutOffCoordinator)
-		if ok && !r.Connected.IsZero() && time.Since(r.Connected) > cutOffConnectionAge && slices.ContainsFunc(keys, c.CutOff) {
+		if locator != nil && !r.Connected.IsZero() && time.Since(r.Connected) > cutOffConnectionAge && slices.ContainsFunc(keys, locator.CutOff) {
 			return nil, errCutOff
 		}
 		wait, cancel := context.WithTimeout(ctx, registryWait)
 		defer cancel()
 		resp := kmsg.NewPtrFindCoordinatorResponse()
 		for _, key := range keys {
-			one := h.coordinator(wait, req, key)
-			if req.Version > 0 && req.CoordinatorType == coordinatorOfGroup && h.awaitStart(wait, r, key) {
-				one = h.coordinator(wait, req, key)
+			one := h.coordinator(wait, locator, req, key)
+			if req.Version > 0 && locator != nil && awaitStart(wait, r, locator, key) {
+				one = h.coordinator(wait, locator, req, key)
 			}
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
@@ -114,24 +116,25 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 	}
 }
 
-// awaitStart waits while a group's coordinator is starting, and reports whether that is over.
-func (h *handlers) awaitStart(ctx context.Context, r *wire.Request, group string) bool {
-	c, ok := h.opts.Groups.(startingCoordinator)
-	for ok && c.Starting(group) {
-		ok = backOff(ctx, r, coordinatorStartWait)
+// awaitStart waits while a key's coordinator is starting, and reports whether that is over.
+func awaitStart(ctx context.Context, r *wire.Request, locator Locator, key string) bool {
+	for locator.Starting(ctx, key) {
+		if !backOff(ctx, r, coordinatorStartWait) {
+			return false
+		}
 	}
-	return ok
+	return true
 }
 
-func (h *handlers) coordinator(ctx context.Context, req *kmsg.FindCoordinatorRequest, key string) kmsg.FindCoordinatorResponseCoordinator {
+func (h *handlers) coordinator(ctx context.Context, locator Locator, req *kmsg.FindCoordinatorRequest, key string) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.NewFindCoordinatorResponseCoordinator()
 	out.Key = key
 	var b Broker
 	var err error
-	switch kind := req.CoordinatorType; kind {
-	case coordinatorOfGroup:
-		b, err = h.opts.Groups.Coordinator(ctx, key)
-	case coordinatorOfTransaction:
+	switch kind := req.CoordinatorType; {
+	case locator != nil:
+		b, err = locator.Coordinator(ctx, key)
+	case kind == coordinatorOfTransaction:
 		err = fmt.Errorf("transactions are not supported (transactional id %q): %w", key, kerr.TransactionalIDAuthorizationFailed)
 	default:
 		err = fmt.Errorf("no coordinator of type %d: %w", kind, kerr.InvalidRequest)

@@ -37,14 +37,14 @@ func (h *handlers) heartbeat(_ context.Context, r *wire.Request) wire.Answer {
 	if req.Group == "" {
 		return wire.Ready(&kmsg.HeartbeatResponse{ErrorCode: kerr.InvalidGroupID.Code})
 	}
-	if h.members.TryHeartbeat(req) {
+	if h.opts.Members.TryHeartbeat(req) {
 		return r.Respond(&kmsg.HeartbeatResponse{})
 	}
-	wait := h.members.Heartbeat(req)
+	wait := h.opts.Members.Heartbeat(req)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		err := wait(ctx)
 		for errors.Is(err, kerr.CoordinatorLoadInProgress) && backOff(ctx, r, heartbeatLoadWait) {
-			err = h.members.Heartbeat(req)(ctx)
+			err = h.opts.Members.Heartbeat(req)(ctx)
 		}
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)

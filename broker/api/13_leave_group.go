@@ -33,5 +33,5 @@ func (h *handlers) leaveGroup(_ context.Context, r *wire.Request) wire.Answer {
 		return wire.Ready(refuse(kerr.InvalidGroupID))
 	}
 	// It waits only for writes, which a stop lets finish.
-	return parked(nil, h.members.LeaveGroup(req), refuse)
+	return parked(nil, h.opts.Members.LeaveGroup(req), refuse)
 }

@@ -43,7 +43,7 @@ func (h *handlers) syncGroup(ctx context.Context, r *wire.Request) wire.Answer {
 	if group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))
 	}
-	wait := h.members.SyncGroup(req)
+	wait := h.opts.Members.SyncGroup(req)
 	h.release(ctx, r, group, "")
 	return parked(r.Draining, wait, refuse)
 }

@@ -15,7 +15,7 @@ import (
 // DescribeGroups (key 15): the state and the members of groups.
 //
 // A group with members in the registry appears as a group of consumers. A group that does
-// not exist, or is a consumer group (KIP-848), is Dead; from version 6 it also gets GROUP_ID_NOT_FOUND.
+// not exist, or is a consumer-protocol group, is Dead; from version 6 it also gets GROUP_ID_NOT_FOUND.
 //
 // Versions:
 //
@@ -51,7 +51,7 @@ func (h *handlers) describeGroups(_ context.Context, r *wire.Request) wire.Answe
 	ownView := h.wantsOwnView(r, &req.UnknownTags)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		found, err := describeOnce(ctx, req.Groups, func(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error) {
-			return h.describer().DescribeGroups(ctx, names, ownView)
+			return h.opts.Describer.DescribeGroups(ctx, names, ownView)
 		}, describedBytes)
 		if err != nil {
 			return nil, err

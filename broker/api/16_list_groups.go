@@ -16,7 +16,7 @@ import (
 // up to coordinatorStartWait, since not all clients retry. Then it has the groups that are
 // known, and COORDINATOR_LOAD_IN_PROGRESS.
 //
-// Every group but a consumer group (KIP-848) has the type classic. One that only commits is
+// Every group but a consumer-protocol group has the type classic. One that only commits is
 // Empty and has no protocol type. One with members in the registry has the protocol type consumer.
 //
 // Versions:
@@ -47,9 +47,9 @@ func (h *handlers) listGroups(_ context.Context, r *wire.Request) wire.Answer {
 	ownView := h.wantsOwnView(r, &req.UnknownTags)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrListGroupsResponse()
-		groups, err := h.describer().ListGroups(ctx, ownView)
+		groups, err := h.opts.Describer.ListGroups(ctx, ownView)
 		for err != nil && time.Since(r.Received) < coordinatorStartWait && awaitAny(ctx, time.After(listRetry), r.Draining, nil) == wokenByTimer {
-			groups, err = h.describer().ListGroups(ctx, ownView)
+			groups, err = h.opts.Describer.ListGroups(ctx, ownView)
 		}
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)

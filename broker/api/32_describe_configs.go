@@ -79,7 +79,7 @@ func (h *handlers) readSettings(ctx context.Context, req *kmsg.DescribeConfigsRe
 	ctx, cancel := context.WithTimeout(ctx, registryWait)
 	defer cancel()
 	topics.byName, topics.err = h.opts.Admin.TopicSettings(ctx, topicNames)
-	if admin, ok := h.opts.Admin.(groupAdmin); ok {
+	if admin := h.opts.GroupAdmin; admin != nil {
 		groups.byName, groups.err = admin.GroupSettings(ctx, groupNames)
 	} else {
 		groups.err = errNoGroupSettings

@@ -9,7 +9,7 @@ import (
 )
 
 // DeleteGroups (key 42): removes groups with their offsets in the topic. What a group has
-// in the registry stays, except for the offsets of a group that has had classic members.
+// in the registry stays, except for the offsets of a group that has been a Kafka group.
 //
 // A group that is not there is GROUP_ID_NOT_FOUND; one with members of either kind
 // is NON_EMPTY_GROUP. A repeated name is answered once.
@@ -28,6 +28,7 @@ func (h *handlers) registerDeleteGroups(srv *wire.Server) {
 
 func (h *handlers) deleteGroups(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.DeleteGroupsRequest)
+	caller := callerOf(r)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrDeleteGroupsResponse()
 		seen := map[string]bool{}
@@ -36,7 +37,7 @@ func (h *handlers) deleteGroups(_ context.Context, r *wire.Request) wire.Answer 
 				continue
 			}
 			seen[name] = true
-			err := h.deleteGroupFor(ctx, r.ClientID, name)
+			err := h.opts.Offsets.DeleteGroup(ctx, caller, name)
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}

@@ -10,12 +10,12 @@ import (
 )
 
 // OffsetDelete (key 47): removes offsets of a group from the topic __consumer_offsets, and
-// from the registry if the group has had classic members.
+// from the registry if the group has been a Kafka group.
 //
 // A group that is not there is GROUP_ID_NOT_FOUND; a topic of which somebody owns a
 // partition is GROUP_SUBSCRIBED_TO_TOPIC. A partition without an offset is no error, one
 // that the registry does not have is UNKNOWN_TOPIC_OR_PARTITION if there is no offset of
-// it either. In a classic group with members, subscribed topics are refused likewise, and
+// it either. In a Kafka group with members, subscribed topics are refused likewise, and
 // everything with NON_EMPTY_GROUP if the members are not consumers.
 //
 // Versions:
@@ -48,7 +48,7 @@ func (h *handlers) offsetDelete(_ context.Context, r *wire.Request) wire.Answer 
 	}
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrOffsetDeleteResponse()
-		err := h.deleteOffsetsFor(ctx, r.ClientID, req.Group, list)
+		err := h.opts.Offsets.Delete(ctx, callerOf(r), req.Group, list)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// ConsumerGroupHeartbeat (key 68): the only membership request of a consumer group (KIP-848).
+// ConsumerGroupHeartbeat (key 68): the only membership request of a consumer-protocol group.
 // It joins, renews the session, reports what the member owns, or leaves. The response has the
 // member's epoch, its next interval, and its assignment if that is news.
 //
@@ -33,7 +33,7 @@ func (h *handlers) consumerGroupHeartbeat(_ context.Context, r *wire.Request) wi
 		close(now)
 		release = now
 	}
-	wait := h.members.ConsumerGroupHeartbeat(req, r.ClientID, clientHost(r.Remote), r.Software, release)
+	wait := h.opts.Members.ConsumerGroupHeartbeat(req, r.ClientID, clientHost(r.Remote), r.Software, release)
 	return parked(r.Draining, wait, func(err error) kmsg.Response {
 		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: h.codeFor(kmsg.ConsumerGroupHeartbeat, req.Version, err, "request", "consumer_group_heartbeat", "group", req.Group)}
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// ConsumerGroupDescribe (key 69): the epochs of consumer groups (KIP-848), and the current and
+// ConsumerGroupDescribe (key 69): the epochs of consumer-protocol groups, and the current and
 // target assignment of their members. Any other group gets GROUP_ID_NOT_FOUND, on which tools
 // ask again with DescribeGroups. The limits are those of DescribeGroups.
 //
@@ -28,7 +28,7 @@ func (h *handlers) registerConsumerGroupDescribe(srv *wire.Server) {
 func (h *handlers) consumerGroupDescribe(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ConsumerGroupDescribeRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
-		found, err := describeOnce(ctx, req.Groups, h.members.DescribeConsumerGroups, describedConsumerBytes)
+		found, err := describeOnce(ctx, req.Groups, h.opts.Members.DescribeConsumerGroups, describedConsumerBytes)
 		if err != nil {
 			return nil, err
 		}

@@ -56,7 +56,7 @@ func (h *handlers) listConfigResources(_ context.Context, r *wire.Request) wire.
 			add(kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(b.ID)))
 		}
 	}
-	if admin, ok := h.opts.Admin.(groupAdmin); ok && wanted(kmsg.ConfigResourceTypeGroupConfig) {
+	if admin := h.opts.GroupAdmin; admin != nil && wanted(kmsg.ConfigResourceTypeGroupConfig) {
 		for _, name := range admin.ConfiguredGroups() {
 			add(kmsg.ConfigResourceTypeGroupConfig, name)
 		}

@@ -45,7 +45,6 @@ const (
 type handlers struct {
 	cluster  Cluster
 	opts     Options
-	members  memberCoordinator // opts.Groups, if it serves members
 	versions func() []wire.VersionRange
 	ids      topicIDs
 	sessions sessionTable
@@ -74,6 +73,7 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 	if o.ProduceMaxWait <= 0 {
 		o.ProduceMaxWait = DefaultProduceMaxWait
 	}
+	o.defaultToGroups()
 	h := &handlers{cluster: c, opts: o, versions: srv.Versions, sessions: sessionTable{cache: newSessionCache()},
 		converting: make(chan struct{}, runtime.GOMAXPROCS(0))}
 	declineNotServed(srv)
@@ -90,16 +90,20 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 	if o.Admin != nil {
 		h.registerAdmin(srv)
 	}
-	if o.Groups != nil {
+	if o.Locators != (Locators{}) {
 		h.registerFindCoordinator(srv)
+	}
+	if o.Offsets != nil {
 		h.registerOffsetCommit(srv)
 		h.registerOffsetFetch(srv)
 		h.registerOffsetDelete(srv)
-		h.registerDescribeGroups(srv)
-		h.registerListGroups(srv)
 		h.registerDeleteGroups(srv)
 	}
-	if h.members, _ = o.Groups.(memberCoordinator); h.members != nil {
+	if o.Describer != nil {
+		h.registerDescribeGroups(srv)
+		h.registerListGroups(srv)
+	}
+	if o.Members != nil {
 		h.registerMembers(srv)
 	}
 }

@@ -109,12 +109,23 @@ type Options struct {
 	// client should be able to ask for hours. 5 minutes.
 	FetchMaxWait time.Duration
 
-	// Groups answers what is about consumer groups. Without it those requests are not
-	// served.
+	// Offsets serves OffsetCommit, OffsetFetch, OffsetDelete and DeleteGroups, Describer serves
+	// ListGroups and DescribeGroups, and Locators serve FindCoordinator. Without a field its
+	// requests are not served, unless Groups is set.
+	Offsets   Offsets
+	Describer Describer
+	Locators  Locators
+
+	// Groups stands in for those of Offsets, Describer and Locators.Group that are nil.
 	Groups Groups
+
+	// Members serves the requests of the members of Kafka groups. Without it they are not served.
+	Members Members
 
 	// Admin answers what administers topics. Without it those requests are not served.
 	Admin Admin
+	// GroupAdmin adds the settings of groups to Admin. Without it that type of resource is refused.
+	GroupAdmin GroupAdmin
 
 	// Usage is told what software clients say to be, and is told of to who asks. May be nil.
 	Usage *usage.Table

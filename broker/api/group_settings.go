@@ -10,9 +10,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// groupAdmin is an Admin that also has the settings of groups, which need not exist. Without it,
-// that type of resource is refused.
-type groupAdmin interface {
+// GroupAdmin reads and changes the settings of groups, which need not exist.
+type GroupAdmin interface {
 	// GroupSettings returns the settings of groups, own and inherited.
 	GroupSettings(ctx context.Context, groups []string) (map[string][]Setting, error)
 	// AlterGroup is AlterTopic for a group. Errors: INVALID_CONFIG.
@@ -32,12 +31,11 @@ func checkConfigGroup(name string) error {
 var errNoGroupSettings = refuse(kerr.InvalidRequest, "this broker has no settings of groups")
 
 func (h *handlers) alterGroup(ctx context.Context, a *alteration) error {
-	admin, ok := h.opts.Admin.(groupAdmin)
-	if !ok {
+	if h.opts.GroupAdmin == nil {
 		return errNoGroupSettings
 	}
 	if err := cmp.Or(checkConfigGroup(a.name), a.err); err != nil {
 		return err
 	}
-	return admin.AlterGroup(ctx, a.name, a.Changes, a.Replace, a.ValidateOnly)
+	return h.opts.GroupAdmin.AlterGroup(ctx, a.name, a.Changes, a.Replace, a.ValidateOnly)
 }

@@ -4,15 +4,60 @@ import (
 	"context"
 
 	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/offsets"
 )
 
-// Groups is what the handlers ask of the daemon about consumer groups. What a method
-// does in the order of the connection it does at once, without waiting; the function
-// that it returns waits, and is called once.
+// Offsets stores the offsets of groups. A method that returns a function puts the request in the
+// connection's order at once, without waiting. The function waits, and is called once.
 //
 // Errors are as those of Cluster.
+type Offsets interface {
+	// These are as in Groups.
+	Partitions(ctx context.Context, topics []string) (map[string]map[int32]bool, error)
+	CommitToRegistry(group string, commits []OffsetCommit) (wait func(context.Context))
+	FetchFromRegistry(ctx context.Context, group string, list []OffsetFetch)
+	Commit(req *OffsetCommitRequest) (wait func(context.Context) error)
+	Fetch(req *OffsetFetchRequest) (wait func(context.Context) error)
+
+	// These are as in Groups, but may also remove offsets from the registry.
+	Delete(ctx context.Context, caller Caller, group string, list []OffsetFetch) error
+	DeleteGroup(ctx context.Context, caller Caller, group string) error
+
+	// RefuseReset sets Err for the commits that would change the offsets of a group behind
+	// the back of its members in the registry. It rarely waits, and only for seconds.
+	RefuseReset(ctx context.Context, caller Caller, group string, commits []OffsetCommit)
+}
+
+// Describer lists and describes groups. With ownView, its methods omit the members in the
+// registry, which Muster's tools read themselves.
+type Describer interface {
+	// DescribeGroups returns an entry or an error for each name. A group that does not
+	// exist has no State.
+	DescribeGroups(ctx context.Context, names []string, ownView bool) ([]kmsg.DescribeGroupsResponseGroup, []error)
+	// ListGroups returns the groups that this broker coordinates, in any order.
+	ListGroups(ctx context.Context, ownView bool) ([]kmsg.ListGroupsResponseGroup, error)
+}
+
+// Locator finds the coordinators of one type of key.
+type Locator interface {
+	// Coordinator returns the broker that coordinates a key. While there is none, the error is
+	// COORDINATOR_NOT_AVAILABLE.
+	Coordinator(ctx context.Context, key string) (Broker, error)
+	// Starting reports whether a key's partition is being created, taken over, opened or loaded.
+	Starting(ctx context.Context, key string) bool
+	// CutOff reports whether only another daemon can know a key's coordinator.
+	CutOff(key string) bool
+}
+
+// Locators has a Locator for each type of key in FindCoordinator. A type without one is refused.
+type Locators struct {
+	Group, Transaction, Share Locator
+}
+
+// Groups serves groups that have offsets but no members, in place of Offsets, Describer and
+// Locators.Group. The rules of Offsets hold for its methods.
 type Groups interface {
 	// Coordinator is the broker that coordinates a group. A cluster that has no place
 	// for coordinators yet gets one; until then the error is COORDINATOR_NOT_AVAILABLE.
@@ -67,6 +112,7 @@ type OffsetCommitRequest struct {
 
 	Generation int32
 	Instance   *string // of a static member
+	Caller     Caller
 }
 
 // OffsetCommit is the offset of one partition to be committed.
@@ -94,9 +140,12 @@ type OffsetFetchRequest struct {
 	Bulk   bool          // one of Muster's tools asks for several groups, which no migration does
 	List   []OffsetFetch // answered in place
 
-	// Member, if not nil, must be in the consumer group (KIP-848) at MemberEpoch.
+	// Member, if not nil, must be in the consumer-protocol group at MemberEpoch.
 	Member      *string
 	MemberEpoch int32
+
+	// Fallback asks that the registry supply the offsets that the topic lacks.
+	Fallback bool
 }
 
 // OffsetFetch is one partition to be read, and what was read.

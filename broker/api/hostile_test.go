@@ -48,6 +48,15 @@ func (closedCluster) CreateTopic(context.Context, string) error { return kerr.Po
 // closedAdmin says that it does what it is asked.
 type closedAdmin struct{ fakeAdmin }
 
+func (closedAdmin) GroupSettings(context.Context, []string) (map[string][]api.Setting, error) {
+	return nil, nil
+}
+
+func (closedAdmin) AlterGroup(context.Context, string, []api.SettingChange, bool, bool) error {
+	return nil
+}
+func (closedAdmin) ConfiguredGroups() []string { return []string{"g"} }
+
 func (a closedAdmin) CreateTopic(context.Context, api.NewTopic) (api.CreatedTopic, error) {
 	return api.CreatedTopic{Partitions: 1, ReplicationFactor: 1, Settings: a.BrokerSettings()}, nil
 }
@@ -71,12 +80,16 @@ func serveEverything(t testing.TB) (*wire.Server, *fakeCluster) {
 		FetchMaxWait:     time.Microsecond,
 		ProduceMaxWait:   time.Microsecond,
 		Groups:           tableGroups{},
+		Members:          tableGroups{},
 		Admin:            closedAdmin{fakeAdmin{c}},
+		GroupAdmin:       closedAdmin{},
 		Usage:            usage.New(time.Now),
 	}
 	for i, v := 0, reflect.ValueOf(o); i < v.NumField(); i++ {
-		if f := v.Field(i); f.Kind() == reflect.Interface && f.IsNil() {
-			t.Fatalf("Options.%s is not set: its requests would not be tried", v.Type().Field(i).Name)
+		name := v.Type().Field(i).Name
+		byGroups := name == "Offsets" || name == "Describer"
+		if f := v.Field(i); f.Kind() == reflect.Interface && f.IsNil() && !byGroups {
+			t.Fatalf("Options.%s is not set: its requests would not be tried", name)
 		}
 	}
 	srv := wire.New(wire.Options{})

@@ -11,10 +11,10 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// memberCoordinator is optionally implemented by Groups, to serve Kafka's group protocols.
+// Members serves both of Kafka's group protocols.
 // Each method submits its request at once, and the function that it returns waits. An error
 // comes without a response.
-type memberCoordinator interface {
+type Members interface {
 	JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error)
 	SyncGroup(*kmsg.SyncGroupRequest) func(context.Context) (kmsg.Response, error)
 	LeaveGroup(*kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error)
@@ -75,7 +75,7 @@ func (h *handlers) release(ctx context.Context, r *wire.Request, group, member s
 	}
 	// A group takes requests in order. Once it has refused a later heartbeat of nobody, it
 	// has copied what it needs, within its own limit of memory.
-	if err := h.members.Heartbeat(&kmsg.HeartbeatRequest{Group: group})(ctx); errors.Is(err, kerr.UnknownMemberID) {
+	if err := h.opts.Members.Heartbeat(&kmsg.HeartbeatRequest{Group: group})(ctx); errors.Is(err, kerr.UnknownMemberID) {
 		r.Release(len(group) + len(member))
 	}
 }

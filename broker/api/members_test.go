@@ -52,7 +52,7 @@ func (g *failingMembers) Heartbeat(*kmsg.HeartbeatRequest) func(context.Context)
 func TestMembersGetErrorsThatClientsHandle(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		srv, groups := wire.New(wire.Options{}), &failingMembers{}
-		api.Register(srv, nil, api.Options{Groups: groups})
+		api.Register(srv, nil, api.Options{Members: groups})
 		for _, c := range []struct {
 			group      string
 			err        error
@@ -94,10 +94,12 @@ type lateCoordinator struct {
 	ready time.Time
 }
 
-func (g *lateCoordinator) Starting(string) bool { return time.Now().Before(g.ready) }
+func (*lateCoordinator) CutOff(string) bool { return false }
 
-func (g *lateCoordinator) Coordinator(_ context.Context, group string) (api.Broker, error) {
-	if g.Starting(group) {
+func (g *lateCoordinator) Starting(context.Context, string) bool { return time.Now().Before(g.ready) }
+
+func (g *lateCoordinator) Coordinator(ctx context.Context, group string) (api.Broker, error) {
+	if g.Starting(ctx, group) {
 		return api.Broker{}, kerr.CoordinatorNotAvailable
 	}
 	return api.Broker{}, nil
@@ -106,7 +108,7 @@ func (g *lateCoordinator) Coordinator(_ context.Context, group string) (api.Brok
 func TestFindCoordinatorWaitsForAStart(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		srv, groups := wire.New(wire.Options{}), &lateCoordinator{}
-		api.Register(srv, nil, api.Options{Groups: groups})
+		api.Register(srv, nil, api.Options{Locators: api.Locators{Group: groups}})
 		for _, c := range []struct {
 			version, want int16
 			start         time.Duration

@@ -128,7 +128,7 @@ func codesOnPage(t *testing.T) map[string][][]int16 {
 // eachFailedResponse sends every version of the page's requests to a daemon that fails with err.
 func eachFailedResponse(t *testing.T, failure error, check func(name string, version int16, codes []int16)) {
 	srv, d := wire.New(wire.Options{}), newFailingDaemon(failure)
-	api.Register(srv, d, api.Options{Groups: d, AutoCreateTopics: true})
+	api.Register(srv, d, api.Options{Groups: d, Members: d, AutoCreateTopics: true})
 	served := srv.Versions()
 	for name, req := range d.requests() {
 		versions := served[slices.IndexFunc(served, func(v wire.VersionRange) bool { return v.Key == req.Key() })]

@@ -26,7 +26,7 @@ type Cluster interface {
 	AwaitRevision(ctx context.Context, revision int64) error
 }
 
-// OffsetsTopic knows how __consumer_offsets is created; see groupcoord.Manager.
+// OffsetsTopic knows how __consumer_offsets is created; see host.Host.
 type OffsetsTopic interface {
 	Topic() string
 	TopicSpec(registry.TopicSpec) registry.TopicSpec

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,6 +23,8 @@ type State struct {
 	brokerID int32
 	logs     *logs.Manager
 	other    func(topic string, number int32) (partition.Partition, bool) // may be nil
+
+	sawPeers atomic.Bool
 
 	mu       sync.RWMutex
 	snapshot api.Snapshot
@@ -59,6 +62,14 @@ func (s *State) Snapshot() api.Snapshot {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.snapshot
+}
+
+// HasPeers reports whether this daemon sees another one, or has seen one in an earlier call.
+func (s *State) HasPeers() bool {
+	if !s.sawPeers.Load() && len(s.Snapshot().Brokers) > 1 {
+		s.sawPeers.Store(true)
+	}
+	return s.sawPeers.Load()
 }
 
 // Partition implements api.Cluster.

@@ -10,7 +10,6 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
 	"github.com/muster-io/muster/broker/internal/coord/group"
-	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/pause"
 )
@@ -26,7 +25,7 @@ const (
 	tidyBatch = 1000
 )
 
-// requestAudit has the registry's keys compared with the classic groups soon.
+// requestAudit has the registry's keys compared with the Kafka groups soon.
 func (m *Manager) requestAudit() {
 	pause.Signal(m.audits)
 }
@@ -62,7 +61,7 @@ func (m *Manager) auditLoop(ctx context.Context) {
 func (m *Manager) awaitLoads(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, maxLoadWait)
 	defer cancel()
-	for ctx.Err() == nil && slices.ContainsFunc(m.ledPartitions(), m.runtime.Loading) {
+	for ctx.Err() == nil && slices.ContainsFunc(m.host.Led(), m.runtime.Loading) {
 		pause.Sleep(ctx, auditDelay/4)
 	}
 }
@@ -70,8 +69,8 @@ func (m *Manager) awaitLoads(ctx context.Context) {
 // restoreLastRecords appends a tombstone that deletes nothing to the logs on disk that end
 // without a record.
 func (m *Manager) restoreLastRecords() {
-	for _, p := range m.ledPartitions() {
-		if log, ok := m.logs.Load(p); ok && !m.inEtcd(p) && etcdlog.LacksLastRecord(log.(partition.Partition)) {
+	for _, p := range m.host.Led() {
+		if term := m.host.Term(p); term.Log != nil && !term.InEtcd && etcdlog.LacksLastRecord(term.Log) {
 			m.runtime.Post(p, func(*shard, time.Time) coordinator.Result {
 				return coordinator.Result{Records: []coordinator.Record{{Key: coordkeys.Nothing()}}}
 			})
@@ -84,7 +83,7 @@ func (m *Manager) restoreLastRecords() {
 // requests another audit.
 func (m *Manager) audit(ctx context.Context) error {
 	keys := map[int32]map[string]bool{}
-	for _, p := range m.ledPartitions() {
+	for _, p := range m.host.Led() {
 		keys[p] = map[string]bool{}
 	}
 	if len(keys) == 0 {

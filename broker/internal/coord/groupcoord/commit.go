@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -21,34 +22,31 @@ type topicCommit struct {
 	m     *Manager
 	p     int32
 	req   *api.OffsetCommitRequest
+	call  *coordinator.Call // nil after err
+	err   error
 	table offsets.CommitRequest
 	// tokens are the owner keys' tokens, for a registered committer that sends no fences.
 	tokens     []int64
 	verifiedAt offsets.Mark // the table's mark before the owner keys were read
 
-	codes      []offsets.Code
-	unverified []int        // partitions whose owner keys must be read first
-	askedAt    offsets.Mark // the table's mark when unverified was set
-	refusal    error        // of the whole commit
-	isMember   bool         // of a classic or consumer group
-	wasClassic bool         // the group is empty, but has had classic members
+	codes         []offsets.Code
+	unverified    []int        // partitions whose owner keys must be read first
+	askedAt       offsets.Mark // the table's mark when unverified was set
+	refusal       error        // of the whole commit
+	isMember      bool         // of the Kafka group
+	wasKafkaGroup bool         // the committer is no member, but the group has had some
 }
 
-// commitToTopic submits a commit at once, which preserves the order of a connection. A
-// commit that needs owner keys is submitted again later; its fences order it.
-func (m *Manager) commitToTopic(req *api.OffsetCommitRequest) func(context.Context) error {
-	return (&topicCommit{m: m, req: req}).submit()
-}
-
-func (c *topicCommit) submit() func(context.Context) error {
-	p, err := c.m.localPartition(c.req.Group)
-	if err != nil {
-		return func(context.Context) error { return err }
+// Commit implements offsetroute.TopicStore. It submits the commit at once, which preserves the
+// order of a connection. A commit that needs owner keys is submitted again later; its fences order it.
+func (m *Manager) Commit(req *api.OffsetCommitRequest) offsetstore.Pending {
+	c := &topicCommit{m: m, req: req}
+	c.p, c.err = m.localPartition(req.Group)
+	if c.err == nil {
+		c.buildRequest()
+		c.call = m.runtime.Submit(c.p, c.apply)
 	}
-	c.p = p
-	c.buildRequest()
-	call := c.m.runtime.Submit(p, c.apply)
-	return func(ctx context.Context) error { return c.wait(ctx, call) }
+	return c
 }
 
 // buildRequest converts the commit for the table.
@@ -77,7 +75,7 @@ func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
 	if c.isMember, c.refusal = c.checkMember(t, now); c.refusal != nil {
 		return coordinator.Result{}
 	}
-	c.wasClassic = !c.isMember && t.wasClassic(c.req.Group)
+	c.wasKafkaGroup = !c.isMember && t.formed(c.req.Group)
 	if !c.isMember && c.verifiedAt != t.Mark() {
 		if c.unverified = c.needOwners(t.Table); len(c.unverified) > 0 {
 			c.askedAt = t.Mark()
@@ -120,29 +118,29 @@ func (c *topicCommit) needOwners(t *offsets.Table) []int {
 	return all
 }
 
-func (c *topicCommit) wait(ctx context.Context, call *coordinator.Call) error {
-	err := call.Wait(ctx)
+// Wait implements offsetstore.Pending.
+func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
+	err := c.err
+	if err == nil {
+		err = c.call.Wait(ctx)
+	}
 	for err == nil && len(c.unverified) > 0 {
-		if err := c.verifyOwners(ctx); err != nil {
-			return err
+		if err = c.verifyOwners(ctx); err == nil {
+			err = c.m.runtime.Submit(c.p, c.apply).Wait(ctx)
 		}
-		err = c.m.runtime.Submit(c.p, c.apply).Wait(ctx)
 	}
 	switch {
 	case err != nil:
-		return err
+		return offsetstore.Committer{}, err
 	case c.refusal != nil:
 		if c.refusal == errOffsetMemory && c.m.groupWarnings.Allow() {
 			c.m.opts.Logger.Warn("commit refused", "group", fmt.Sprintf("%.256s", c.req.Group), "limit", c.m.opts.MaxOffsetMemory, "error", c.refusal)
 		}
 		c.m.metrics.commits(false, 0, len(c.req.Commits))
-		return c.refusal
+		return offsetstore.Committer{}, c.refusal
 	}
 	c.setErrors()
-	if c.tokens != nil {
-		c.m.ignoreLostPartitions(ctx, c.req)
-	}
-	return nil
+	return offsetstore.Committer{IsMember: c.isMember, Registered: c.tokens != nil, WasKafkaGroup: c.wasKafkaGroup}, nil
 }
 
 // verifyOwners reads the owner keys of the unverified partitions.
@@ -151,7 +149,7 @@ func (c *topicCommit) verifyOwners(ctx context.Context) error {
 	for i, n := range c.unverified {
 		list[i] = c.partition(n)
 	}
-	registered, owners, err := c.m.readOwners(ctx, c.req.Group, c.req.Member, list)
+	registered, owners, err := c.m.registry.readOwners(ctx, c.req.Group, c.req.Member, list)
 	if err != nil {
 		return fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
 	}
@@ -187,7 +185,7 @@ func (c *topicCommit) partition(i int) registry.Partition {
 }
 
 // checkMember checks the committer against the group, and reports whether it is a member.
-// Version 1 names a generation too, which counts only for a group of Kafka's protocols.
+// Version 1 names a generation too, which counts only for a Kafka group.
 func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
 	req, generation := c.req, int32(-1)
 	if req.Joined || req.Version == 1 && req.Member != "" && req.Generation > 0 {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/offsets"
 )
@@ -53,7 +54,7 @@ func (m *offsetMemory) set(bytes int64) {
 // are reading can go on in any case, since their commits need none or little.
 func (c *topicCommit) checkMemory(t *shard) error {
 	limit, hasMembers := c.m.opts.MaxOffsetMemory, c.isMember || c.table.Members
-	if limit == 0 || senderOf(c.req.Commits) == nil {
+	if limit == 0 || offsetstore.SenderOf(c.req.Commits) == nil {
 		return nil
 	}
 	if !hasMembers && !t.Has(c.req.Group) {

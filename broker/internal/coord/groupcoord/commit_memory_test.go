@@ -20,7 +20,7 @@ func TestOffsetsHaveAMemoryLimit(t *testing.T) {
 	sender := &api.Sender{Client: "c", Connected: time.Now()}
 	commit := func(group string, partition int32, metadata int) error {
 		commits := []api.OffsetCommit{{Topic: "t", Partition: partition, Epoch: -1, Timestamp: -1, Metadata: strings.Repeat("m", metadata), Sender: sender}}
-		return errors.Join(r.Commit(&api.OffsetCommitRequest{Group: group, Version: 8, Generation: -1, Retention: -1, Echo: true, Commits: commits})(t.Context()), commits[0].Err)
+		return errors.Join(r.routed.Commit(&api.OffsetCommitRequest{Group: group, Version: 8, Generation: -1, Retention: -1, Echo: true, Commits: commits})(t.Context()), commits[0].Err)
 	}
 	fill := func(next func(i int32) error, to int64) {
 		t.Helper()
@@ -53,7 +53,8 @@ func TestOffsetsHaveAMemoryLimit(t *testing.T) {
 	must(r.DeleteGroup(t.Context(), "g0"))
 	must(r.DeleteGroup(t.Context(), "g1"))
 	must(commit("new", 0, 4000))
-	if r.Lead(nil); r.offsetMemory.Load() != 0 {
+	r.host.Lead(nil)
+	if r.offsetMemory.Load() != 0 {
 		t.Errorf("%d bytes are in use without a partition", r.offsetMemory.Load())
 	}
 }

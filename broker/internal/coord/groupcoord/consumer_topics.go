@@ -20,18 +20,21 @@ const (
 	maxTopicsPause = time.Second
 )
 
-// lookUpTopic returns a topic as a consumer group sees it. Members know topics by id, so one
+// clusterTopics looks topics up for the groups.
+type clusterTopics struct{ Cluster }
+
+// byName returns a topic as a consumer-protocol group sees it. Members know topics by id, so one
 // that has yet to get its id does not count.
-func (m *Manager) lookUpTopic(name string) (assignor.Topic, bool) {
-	t, _ := m.opts.Cluster.Snapshot().Topics.Get(name)
+func (c clusterTopics) byName(name string) (assignor.Topic, bool) {
+	t, _ := c.Snapshot().Topics.Get(name)
 	if t.ID == uuid.Nil || len(t.Partitions) == 0 {
 		return assignor.Topic{}, false
 	}
 	return assignor.Topic{Name: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions))}, true
 }
 
-func (m *Manager) topicName(id uuid.UUID) string {
-	for t := range m.opts.Cluster.Snapshot().Topics.All() {
+func (c clusterTopics) nameOf(id uuid.UUID) string {
+	for t := range c.Snapshot().Topics.All() {
 		if t.ID == id {
 			return t.Name
 		}
@@ -39,12 +42,12 @@ func (m *Manager) topicName(id uuid.UUID) string {
 	return ""
 }
 
-// topicsLoop tells consumer groups of changed topics until ctx ends.
+// topicsLoop tells consumer-protocol groups of changed topics until ctx ends.
 func (m *Manager) topicsLoop(ctx context.Context) {
 	for seen := m.opts.Cluster.TopicsVersion(); m.opts.Cluster.AwaitTopics(ctx, seen) == nil; {
 		seen = m.opts.Cluster.TopicsVersion()
 		began := time.Now()
-		for _, p := range m.ledPartitions() {
+		for _, p := range m.host.Led() {
 			call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 				for name := range t.groups.Outdated() {
 					m.post(t, func(now time.Time) group.Output { return t.groups.TopicsChanged(name, now) })

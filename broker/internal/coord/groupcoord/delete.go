@@ -12,9 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
-	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/registry"
 )
 
 // A deletion removes only offsets without an owner, but a member may join and commit
@@ -27,13 +25,13 @@ import (
 // A deletion that finds nothing still waits for the log, because the tombstones of an earlier
 // attempt may not be durable yet.
 
-// Delete implements api.Groups.
+// Delete implements offsetroute.TopicStore.
 func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFetch) error {
 	p, err := m.localPartition(group)
 	if err != nil {
 		return err
 	}
-	owned, err := m.ownedTopics(ctx, group, list)
+	owned, err := m.registry.ownedTopics(ctx, group, list)
 	if err != nil {
 		return err
 	}
@@ -50,7 +48,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 	if err != nil {
 		return err
 	}
-	if owned, err = m.ownedTopics(ctx, group, list); err != nil {
+	if owned, err = m.registry.ownedTopics(ctx, group, list); err != nil {
 		return err
 	}
 	var exists, unsure, foreign bool
@@ -101,32 +99,13 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 	return nil
 }
 
-// ownedTopics reports for each topic in list whether the group owns a partition of it.
-func (m *Manager) ownedTopics(ctx context.Context, group string, list []api.OffsetFetch) (map[string]bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
-	defer cancel()
-	owned := map[string]bool{}
-	paths := m.opts.Root.Group(group)
-	for _, f := range list {
-		if _, seen := owned[f.Topic]; seen {
-			continue
-		}
-		res, err := m.opts.Store.Range(ctx, registry.RangeRequest{Key: paths.TopicOwners(f.Topic), Prefix: true, Limit: 1, KeysOnly: true})
-		if err != nil {
-			return nil, fmt.Errorf("%w: look for owners: %w", kerr.CoordinatorNotAvailable, err)
-		}
-		owned[f.Topic] = len(res.KVs) > 0
-	}
-	return owned, nil
-}
-
-// DeleteGroup implements api.Groups.
+// DeleteGroup implements offsetroute.TopicStore.
 func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	p, err := m.localPartition(group)
 	if err != nil {
 		return err
 	}
-	members, err := m.hasMembers(ctx, group)
+	members, err := m.registry.hasMembers(ctx, group)
 	if err != nil {
 		return err
 	}
@@ -146,7 +125,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 		return kerr.GroupIDNotFound
 	}
 	if !members {
-		members, err = m.hasMembers(ctx, group)
+		members, err = m.registry.hasMembers(ctx, group)
 	}
 	unsure := false
 	if err == nil && !members {
@@ -170,14 +149,3 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 }
 
 var errFloorsForgotten = fmt.Errorf("%w: who owns what was forgotten meanwhile", kerr.CoordinatorLoadInProgress)
-
-// hasMembers reports whether any consumer is registered in a group.
-func (m *Manager) hasMembers(ctx context.Context, group string) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
-	defer cancel()
-	res, err := m.opts.Store.Range(ctx, registry.RangeRequest{Key: m.opts.Root.Group(group).IDs(), Prefix: true, Limit: 1, KeysOnly: true})
-	if err != nil {
-		return false, fmt.Errorf("%w: look for consumers: %w", kerr.CoordinatorNotAvailable, err)
-	}
-	return len(res.KVs) > 0, nil
-}

@@ -80,7 +80,7 @@ func addDetails(g *kmsg.DescribeGroupsResponseGroup, d *group.Description) {
 }
 
 // describe describes a group. One that has only offsets has nothing but its State, and so has a
-// consumer group without ownView.
+// consumer-protocol group without ownView.
 func (t *shard) describe(name string, ownView bool) (d group.Description) {
 	if g, _ := t.groups.Summary(name); g.Consumer && !ownView {
 		d.Consumer, d.State = true, g.State.String()
@@ -96,19 +96,4 @@ func (t *shard) describe(name string, ownView bool) (d group.Description) {
 		d.State = group.Empty.String()
 	}
 	return d
-}
-
-// Groups implements api.Groups.
-func (m *Manager) Groups(ctx context.Context) (names []string, err error) {
-	list, err := m.ListGroups(ctx, true)
-	for _, g := range list {
-		names = append(names, g.Group)
-	}
-	return names, err
-}
-
-// Describe implements api.Groups.
-func (m *Manager) Describe(ctx context.Context, name string) (bool, error) {
-	list, errs := m.DescribeGroups(ctx, []string{name}, true)
-	return list[0].State != "", errs[0]
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // ListGroups returns the groups that this daemon coordinates, or has just handed over. With
@@ -59,22 +60,22 @@ func (m *Manager) addRegistered(ctx context.Context, list []kmsg.ListGroupsRespo
 // lists reports whether a group belongs to one of the listed partitions. Before there are
 // coordinators, the live broker with the lowest id lists all groups.
 func (m *Manager) lists(snap *api.Snapshot, shards map[int32][]kmsg.ListGroupsResponseGroup, name string) bool {
-	if p, _, _, err := locate(snap, name); err == nil {
+	if p, exists := m.host.PartitionOf(snap, name); exists {
 		_, isListed := shards[p]
 		return isListed
 	}
 	return len(snap.Brokers) > 0 && slices.MinFunc(snap.Brokers, func(a, b api.Broker) int { return cmp.Compare(a.ID, b.ID) }).ID == m.opts.BrokerID
 }
 
-var errVacant = fmt.Errorf("%w: a partition of %s waits for a new leader", kerr.CoordinatorLoadInProgress, offsetsTopic)
+var errVacant = fmt.Errorf("%w: a partition of %s waits for a new leader", kerr.CoordinatorLoadInProgress, private.OffsetsTopic)
 
 // listShards returns the groups by partition. It fails while a partition in etcd is vacant, whoever
 // will take it, because no daemon would list its groups.
 func (m *Manager) listShards(ctx context.Context, snap *api.Snapshot) (shards map[int32][]kmsg.ListGroupsResponseGroup, err error) {
-	topic, _ := snap.Topics.Get(offsetsTopic)
+	topic, _ := snap.Topics.Get(private.OffsetsTopic)
 	calls, found := make([]*coordinator.Call, len(topic.Partitions)), make([][]kmsg.ListGroupsResponseGroup, len(topic.Partitions))
 	for i, info := range topic.Partitions {
-		if info.InEtcd && (info.Leader < 0 || m.leaders.Leaderless(info.Number)) {
+		if m.host.Vacant(info) {
 			err = errVacant
 		} else if info.Leader == m.opts.BrokerID {
 			calls[i] = m.submitList(info.Number, &found[i])

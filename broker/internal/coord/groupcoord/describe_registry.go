@@ -13,13 +13,11 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
-
-// The prefixes in the roster's keys.
-const rosterTopics, rosterGroups = 0, 1
 
 // maxString is the length of the longest string in Kafka's protocol. The registry has no such limit.
 const maxString = math.MaxInt16
@@ -35,7 +33,7 @@ func describeRegistered(root registry.Root, name string, keys registry.Snapshot)
 		return kmsg.DescribeGroupsResponseGroup{}, false
 	}
 	// The doctor reports unreadable keys.
-	p, _ := groups.NewPainter(root, name).Paint(keys.Revision, slices.Concat(ids, keys.WithPrefix(paths.Owners(), paths.Target())), keys.Under(rosterTopics))
+	p, _ := groups.NewPainter(root, name).Paint(keys.Revision, slices.Concat(ids, keys.WithPrefix(paths.Owners(), paths.Target())), keys.Under(watch.RosterTopics))
 	topics, owned := map[string][]string{}, map[string][]registry.Partition{}
 	for _, member := range p.Snapshot.Members {
 		topics[member.ID] = slices.Sorted(maps.Keys(member.Subscription))
@@ -65,17 +63,9 @@ func (m *Manager) describeStopped(ctx context.Context, names []string, list []km
 		if errs[i] != nil || list[i].State != "" {
 			continue
 		}
-		res, err := m.opts.Store.Range(ctx, registry.RangeRequest{Key: m.opts.Root.Group(name).Offsets(), Prefix: true, Limit: 1, KeysOnly: true})
-		if err == nil && len(res.KVs) == 0 {
-			continue
-		}
-		var known mode
-		if err == nil {
-			known, err = m.modes.read(ctx, name)
-		}
-		if err != nil { // Dead would say that the group has no offsets
+		if has, err := m.router.HasRegistryOffsets(ctx, name); err != nil { // Dead would say that the group has no offsets
 			errs[i] = fmt.Errorf("%w: look for offsets in the registry: %w", kerr.CoordinatorLoadInProgress, err)
-		} else if !known.topic {
+		} else if has {
 			list[i].State = group.Empty.String()
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/offsets"
-	"github.com/muster-io/muster/registry"
 )
 
 // sweepCallTimeout bounds a step of a sweep that reads the registry.
@@ -26,7 +25,7 @@ func (m *Manager) sweepLoop(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		for _, p := range m.ledPartitions() {
+		for _, p := range m.host.Led() {
 			err := m.sweepPartition(ctx, p, true)
 			m.runtime.Post(p, m.expireGroups)
 			if err != nil && ctx.Err() == nil && !notLoaded(err) {
@@ -45,18 +44,6 @@ func (m *Manager) expireGroups(t *shard, _ time.Time) coordinator.Result {
 		}
 	}
 	return coordinator.Result{Once: true}
-}
-
-// ledPartitions returns the partitions that this daemon coordinates.
-func (m *Manager) ledPartitions() []int32 {
-	topic, _ := m.opts.Cluster.Snapshot().Topics.Get(offsetsTopic)
-	var list []int32
-	for _, p := range topic.Partitions {
-		if m.runtime.Leads(p.Number) {
-			list = append(list, p.Number)
-		}
-	}
-	return list
 }
 
 // sweepPartition lists a partition's groups and topics, looks them up in the registry,
@@ -80,13 +67,13 @@ func (m *Manager) sweepPartition(ctx context.Context, p int32, expire bool) erro
 	}
 	groups := make(map[string]offsets.Members, len(names))
 	for _, group := range names {
-		if groups[group], err = m.readMembers(ctx, group); err != nil {
+		if groups[group], err = m.registry.readMembers(ctx, group); err != nil {
 			return err
 		}
 	}
 	limited, cancel := context.WithTimeout(ctx, sweepCallTimeout)
 	defer cancel()
-	ids, err := m.topicIDs(limited, topics)
+	ids, err := m.registry.topicIDs(limited, topics)
 	if err != nil {
 		return err
 	}
@@ -129,53 +116,4 @@ func (m *Manager) remove(ctx context.Context, p int32, find func(*shard, time.Ti
 		m.metrics.removed.Add(float64(len(list)))
 	}
 	return nil
-}
-
-// readMembers reads a group's registrations.
-func (m *Manager) readMembers(ctx context.Context, group string) (offsets.Members, error) {
-	ctx, cancel := context.WithTimeout(ctx, sweepCallTimeout)
-	defer cancel()
-	kvs, _, err := registry.List(ctx, m.opts.Store, m.opts.Root.Group(group).IDs(), 0)
-	if err != nil {
-		return offsets.Members{}, err
-	}
-	members := offsets.Members{Known: true, Some: len(kvs) > 0}
-	subscribed := map[string]bool{}
-	for _, kv := range kvs {
-		rec, err := registry.ParseConsumer(kv)
-		if err != nil || rec.Pattern != registry.PatternStatic {
-			return members, nil // it may subscribe to any topic
-		}
-		for topic := range rec.Subscription {
-			subscribed[topic] = true
-		}
-	}
-	members.Subscribed = func(topic string) bool { return subscribed[topic] }
-	return members, nil
-}
-
-// topicIDs returns the current ids of topics, uuid.Nil for deleted ones. It omits topics
-// whose id is unknown.
-func (m *Manager) topicIDs(ctx context.Context, topics map[offsets.TopicID]bool) (map[string]uuid.UUID, error) {
-	ids := map[string]uuid.UUID{}
-	snap := m.opts.Cluster.Snapshot()
-	var absent []string
-	for of := range topics {
-		switch topic, exists := snap.Topics.Get(of.Topic); {
-		case !exists:
-			absent = append(absent, of.Topic)
-		case topic.ID != uuid.Nil: // else it is about to get its id back
-			ids[of.Topic] = topic.ID
-		}
-	}
-	exists, err := m.Partitions(ctx, absent)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range absent {
-		if _, is := exists[name]; !is {
-			ids[name] = uuid.Nil
-		}
-	}
-	return ids, nil
 }

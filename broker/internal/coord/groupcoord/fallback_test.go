@@ -15,23 +15,6 @@ import (
 	"github.com/muster-io/muster/registry/memory"
 )
 
-// Without the registry, committed offsets are served, and missing ones are not "none".
-func TestFallbackWithoutRegistry(t *testing.T) {
-	t.Parallel()
-	r := race(t)
-	if err := r.commits("", 10, offsets.Fence{}); err != nil {
-		t.Fatal(err)
-	}
-	r.st.SetHooks(memory.Hooks{Before: func(context.Context, string) error { return errors.New("etcd is down") }})
-	defer r.st.SetHooks(memory.Hooks{})
-	for number, want := range []error{nil, kerr.CoordinatorLoadInProgress} {
-		list := []api.OffsetFetch{{Topic: "t", Partition: int32(number), Home: 9, Offset: offsets.None}}
-		if err := r.FetchWithFallback(&api.OffsetFetchRequest{Group: "g", List: list})(t.Context()); !errors.Is(err, want) {
-			t.Errorf("partition %d: %v, want %v", number, err, want)
-		}
-	}
-}
-
 // A member that takes over a partition without a commit reads and commits without the registry.
 func TestMembersGoOnWithoutRegistry(t *testing.T) {
 	t.Parallel()
@@ -49,11 +32,11 @@ func TestMembersGoOnWithoutRegistry(t *testing.T) {
 		t.Fatal(err, loadErr)
 	}
 	list := []api.OffsetFetch{{Topic: "t", Home: 9, Offset: offsets.None}}
-	if err := r.FetchWithFallback(&api.OffsetFetchRequest{Group: "g", List: list})(t.Context()); err != nil || list[0].Offset != offsets.None {
+	if err := r.routed.Fetch(&api.OffsetFetchRequest{Group: "g", Fallback: true, List: list})(t.Context()); err != nil || list[0].Offset != offsets.None {
 		t.Errorf("fetch: offset %d, %v", list[0].Offset, err)
 	}
 	commits := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: 1, Timestamp: -1}}
-	if err := r.Commit(&api.OffsetCommitRequest{Group: "g", Member: "a", Generation: 1, Joined: true, Commits: commits})(t.Context()); err != nil || commits[0].Err != nil {
+	if err := r.routed.Commit(&api.OffsetCommitRequest{Group: "g", Member: "a", Generation: 1, Joined: true, Commits: commits})(t.Context()); err != nil || commits[0].Err != nil {
 		t.Errorf("commit: %v, %v", err, commits[0].Err)
 	}
 }

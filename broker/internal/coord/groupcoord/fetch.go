@@ -13,25 +13,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Fetch implements api.Groups. A fetch of all offsets may be part of a migration, so it
-// refreshes the cached mode first.
+// Fetch implements offsetroute.TopicStore.
 func (m *Manager) Fetch(req *api.OffsetFetchRequest) func(context.Context) error {
-	if !req.All || req.Bulk {
-		return m.fetchFromTopic(req)
-	}
-	if _, err := m.localPartition(req.Group); err != nil {
-		return func(context.Context) error { return err }
-	}
-	return func(ctx context.Context) error {
-		if _, err := m.modes.read(ctx, req.Group); err != nil {
-			return fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
-		}
-		return m.fetchFromTopic(req)(ctx)
-	}
-}
-
-// fetchFromTopic reads committed offsets from the topic.
-func (m *Manager) fetchFromTopic(req *api.OffsetFetchRequest) func(context.Context) error {
 	p, err := m.localPartition(req.Group)
 	if err != nil {
 		return func(context.Context) error { return err }
@@ -77,15 +60,14 @@ func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.C
 			return err
 		}
 		if req.All {
-			req.List = m.currentOffsets(all)
+			req.List = currentOffsets(all, m.opts.Cluster.Snapshot().Topics)
 		}
 		return refusal
 	}
 }
 
 // currentOffsets omits the offsets of topics that have been recreated since.
-func (m *Manager) currentOffsets(all []offsets.Committed) []api.OffsetFetch {
-	topics := m.opts.Cluster.Snapshot().Topics
+func currentOffsets(all []offsets.Committed, topics api.TopicSet) []api.OffsetFetch {
 	list := make([]api.OffsetFetch, 0, len(all))
 	for i := range all {
 		c := &all[i]
@@ -137,7 +119,7 @@ func (m *Manager) claim(ctx context.Context, p int32, req *api.OffsetFetchReques
 			f := &req.List[n]
 			list[i] = registry.Partition{Topic: f.Topic, Home: f.Home, Number: f.Partition}
 		}
-		if _, owners, err = m.readOwners(ctx, req.Group, "", list); err != nil {
+		if _, owners, err = m.registry.readOwners(ctx, req.Group, "", list); err != nil {
 			return fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
 		}
 		verified, verifiedAt = unverified, askedAt

@@ -33,7 +33,7 @@ func (m *Manager) scrapeGroups() (all []groupmetrics.Classic) {
 		topic, _ := topics.Get(name)
 		return len(topic.Partitions)
 	}
-	for _, p := range m.ledPartitions() {
+	for _, p := range m.host.Led() {
 		var list []groupmetrics.Classic
 		err := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 			m.opts.Guard.Do(contain.Metrics, func() {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 )
 
 // JoinGroup submits a join, and returns a function that waits for the response. An error
@@ -57,6 +58,18 @@ func (m *Manager) Heartbeat(req *kmsg.HeartbeatRequest) func(context.Context) er
 		}
 		return result
 	}
+}
+
+// Members implements offsetroute.TopicStore.
+func (m *Manager) Members(ctx context.Context, name string) (offsetstore.Members, error) {
+	var found offsetstore.Members
+	errs := m.readGroups(ctx, []string{name}, func(t *shard, _ int) {
+		found = offsetstore.Members{Active: t.active(name), Formed: t.formed(name)}
+	})
+	if errs[0] != nil {
+		return offsetstore.Members{}, errs[0]
+	}
+	return found, nil
 }
 
 // deleteRecords deletes the records of a group whose offsets are deleted.
@@ -161,7 +174,7 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Claimed(name, err, now) })
 		})
 	case out.Release:
-		m.names.Release(name, t.wasClassic(name) && t.Has(name), func(err error) {
+		m.names.Release(name, t.formed(name) && t.Has(name), func(err error) {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Released(name, err, now) })
 		})
 	case out.Forget:
@@ -180,7 +193,7 @@ func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 	if t.Stats().Offsets == 0 {
 		t.taken = time.Time{}
 	}
-	if m.inEtcd(t.partition) {
+	if m.host.Term(t.partition).InEtcd {
 		m.loaded.Store(t.partition, true)
 	}
 	t.groups.Loaded(now, func(name string, at time.Time) { r.Timers = append(r.Timers, coordinator.Timer{Key: name, At: at}) })

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 )
@@ -50,7 +51,7 @@ func (b *blockedTopics) has(topic string, partition int32) bool {
 // BlockCommits refuses commits for a deleted topic. Call it before clients see another
 // topic of that name, and follow it with one call of PurgeCommits.
 func (m *Manager) BlockCommits(topic string) {
-	if topic != offsetsTopic {
+	if topic != private.OffsetsTopic {
 		m.blocked.add(topic, allPartitions, 1)
 	}
 }
@@ -58,10 +59,10 @@ func (m *Manager) BlockCommits(topic string) {
 // PurgeCommits removes the offsets of a deleted topic in the background. Each partition
 // accepts commits for the name again when its purge is done.
 func (m *Manager) PurgeCommits(topic string, id uuid.UUID) {
-	if topic == offsetsTopic {
+	if topic == private.OffsetsTopic {
 		return
 	}
-	for _, p := range m.ledPartitions() {
+	for _, p := range m.host.Led() {
 		m.blocked.add(topic, p, 1)
 		m.purges.Go(func() {
 			defer m.blocked.add(topic, p, -1)

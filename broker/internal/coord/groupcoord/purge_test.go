@@ -33,7 +33,7 @@ func TestFailedPurgeIsLogged(t *testing.T) {
 	lines := make(logLines, 100)
 	r.opts.Logger = slog.New(slog.NewTextHandler(lines, nil))
 	r.runtime.Resign(0)
-	r.runtime.Lead(0, unwritable{r.leading[0]})
+	r.runtime.Lead(0, unwritable{r.host.Term(0).Log})
 	r.loaded()
 	r.topic("t", 3)
 	select {

@@ -18,11 +18,15 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/cluster"
 	"github.com/muster-io/muster/broker/internal/coord/groupmetrics"
+	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/leaders"
+	"github.com/muster-io/muster/broker/internal/coord/offsetroute"
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -33,6 +37,7 @@ import (
 type raced struct {
 	*testing.T
 	*Manager
+	routed     *offsetroute.Router // in front of the Manager
 	st         *memory.Store
 	rev        int64
 	session    *registration.Registration
@@ -57,7 +62,9 @@ func race(t *testing.T) *raced {
 	r.session = registration.New(registration.Options{BrokerID: 9, SessionTimeout: registry.MaxTTL, Store: r.st, Dir: dir, Metrics: metrics, Logger: log})
 	local := logs.New(logs.Options{DataDir: dir.Path(), MaxOpen: 100, Pulse: pulse, Metrics: metrics, Logger: log})
 	r.state = cluster.NewState(9, local, metrics)
-	r.Manager = New(Options{BrokerID: 9, Retention: 7 * 24 * time.Hour, MetadataMaxBytes: 4096, CommitTimeout: time.Minute,
+	h := host.New(host.Options{BrokerID: 9, Topic: Topic(1), Store: r.st, Cluster: r.state, Session: r.session, Logger: log})
+	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(metrics)
+	r.Manager = New(Options{BrokerID: 9, Host: h, Order: order, Commits: commits, Retention: 7 * 24 * time.Hour, MetadataMaxBytes: 4096, CommitTimeout: time.Minute,
 		GroupMetrics: groupmetrics.New(prometheus.NewRegistry()),
 		Cluster:      r.state, Session: r.session, Metrics: metrics, Logger: log,
 		Store: &during{r.st, func() {
@@ -65,8 +72,11 @@ func race(t *testing.T) *raced {
 				(*f)()
 			}
 		}}})
-	onDisk := leaders.New(leaders.Options{BrokerID: 9, Coordinator: r.Manager, Metrics: metrics}) // it never runs
-	r.SetLeaders(onDisk)
+	r.routed = offsetroute.New(offsetroute.Options{BrokerID: 9, Topic: r.Manager, Order: order, Commits: commits,
+		Store: r.st, Cluster: r.state, Session: r.session, Metrics: metrics, Logger: log})
+	r.SetRouter(r.routed)
+	onDisk := leaders.New(leaders.Options{BrokerID: 9, Coordinator: h, Metrics: metrics}) // it never runs
+	h.SetLeaders(onDisk)
 	r.reconciler = cluster.NewReconciler(r.state, cluster.Options{Store: r.st, Coordinator: r.Manager, Leaders: onDisk, Registration: r.session, Pulse: pulse, Logger: log})
 	r.work.Go(func() { r.reconciler.Run(t.Context(), nil) })
 	t.Cleanup(func() {
@@ -80,7 +90,7 @@ func race(t *testing.T) *raced {
 	if err := r.session.Identify(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	r.topic(offsetsTopic, 1)
+	r.topic(private.OffsetsTopic, 1)
 	r.topic("t", 2)
 	r.loaded()
 	return r
@@ -150,7 +160,7 @@ func (r *raced) loaded() {
 // reload has the coordinator begin anew, as after it has moved away and come back.
 func (r *raced) reload() {
 	r.Helper()
-	log := r.leading[0]
+	log := r.host.Term(0).Log
 	r.runtime.Resign(0)
 	r.runtime.Lead(0, log)
 	r.loaded()
@@ -177,7 +187,7 @@ func (r *raced) commits(member string, offset int64, f offsets.Fence) error {
 	r.Helper()
 	topic, _ := r.opts.Cluster.Snapshot().Topics.Get("t")
 	commits := []api.OffsetCommit{{Topic: "t", TopicID: topic.ID, Home: 9, Offset: offset, Epoch: -1, Timestamp: r.timestamp, Fence: f}}
-	err := r.Commit(&api.OffsetCommitRequest{Group: "g", Member: member, Version: 8, Retention: r.retention, Fenced: f != offsets.Fence{}, Commits: commits})(r.Context())
+	err := r.routed.Commit(&api.OffsetCommitRequest{Group: "g", Member: member, Version: 8, Retention: r.retention, Fenced: f != offsets.Fence{}, Commits: commits})(r.Context())
 	return errors.Join(err, commits[0].Err)
 }
 
@@ -246,7 +256,7 @@ func TestOwnersReadBeforeFloorsWereForgotten(t *testing.T) {
 			}
 			happen := func() { forget(r) }
 			r.meanwhile.Store(&happen)
-			err := r.Commit(&api.OffsetCommitRequest{Group: "g", Member: "c", Version: 8, Retention: -1, Fenced: true, Commits: commits})(t.Context())
+			err := r.routed.Commit(&api.OffsetCommitRequest{Group: "g", Member: "c", Version: 8, Retention: -1, Fenced: true, Commits: commits})(t.Context())
 			if err = errors.Join(err, commits[0].Err, commits[1].Err); err != nil || r.meanwhile.Load() != nil {
 				t.Error("it is told:", err)
 			}
@@ -274,65 +284,6 @@ func TestLateCommitAfterTheCoordinatorBeganAnew(t *testing.T) {
 	}
 	if err := r.commits("c", 30, offsets.Fence{Token: token, Sequence: 7}); err != nil {
 		t.Error(err)
-	}
-}
-
-// deaf is a registry that cannot be reached while it is down.
-type deaf struct {
-	registry.Store
-	down atomic.Bool
-	asks atomic.Int32
-}
-
-var errDown = errors.New("down")
-
-func (s *deaf) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
-	if s.down.Load() {
-		s.asks.Add(1)
-		<-ctx.Done()
-		return registry.TxnResult{}, errDown
-	}
-	return s.Store.Txn(ctx, t)
-}
-
-// While the registry is away, clients without membership, and owners that are known,
-// commit to the topic as before, and wait for it once and not for long.
-func TestCommitsGoOnWithoutTheRegistry(t *testing.T) {
-	t.Parallel()
-	r := race(t)
-	st := &deaf{Store: r.st}
-	r.opts.Store = st
-	token := r.owned("c-0")
-	if _, err := r.fetches(offsets.Fence{Token: token, Sequence: 1}); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.commits("", 1, offsets.Fence{}); err != nil {
-		t.Fatal(err)
-	}
-	r.modes.mu.Lock()
-	k := r.modes.known["g"]
-	k.at = k.at.Add(-2 * modeTTL)
-	r.modes.known["g"] = k
-	r.modes.mu.Unlock()
-	st.down.Store(true)
-	for i := range int64(3) {
-		if err := r.commits("", 10+i, offsets.Fence{}); err != nil {
-			t.Errorf("without membership: %v", err)
-		}
-	}
-	if n := st.asks.Load(); n != 1 {
-		t.Errorf("the registry was asked %d times", n)
-	}
-	if err := r.commits("c", 20, offsets.Fence{Token: token, Sequence: 2}); err != nil {
-		t.Errorf("the owner: %v", err)
-	}
-	if at, err := r.fetches(offsets.Fence{}); at != 20 || err != nil {
-		t.Errorf("offset %d, %v", at, err)
-	}
-	// A group whose mode is not known may be one of both stores.
-	r.modes.forget()
-	if err := r.commits("", 30, offsets.Fence{}); !errors.Is(err, kerr.RequestTimedOut) {
-		t.Errorf("in a mode that is not known: %v", err)
 	}
 }
 
@@ -406,7 +357,7 @@ func TestCommitsForATopicMadeAnewStay(t *testing.T) {
 	if err := r.commits("", 10, offsets.Fence{}); err != nil {
 		t.Fatal(err)
 	}
-	log := &slow{r.leading[0], make(chan struct{})}
+	log := &slow{r.host.Term(0).Log, make(chan struct{})}
 	r.runtime.Resign(0)
 	r.runtime.Lead(0, log)
 	r.topic("t", 3)
@@ -490,7 +441,7 @@ func TestErrorOfTheLastCountsForAll(t *testing.T) {
 	r := race(t)
 	commits := []api.OffsetCommit{{Topic: "t", Offset: 1, Timestamp: -1}, {Topic: "t", Offset: 2, Timestamp: -1, Err: kerr.OffsetMetadataTooLarge},
 		{Topic: "t", Partition: 1, Offset: 3, Timestamp: -1}}
-	if err := r.Commit(&api.OffsetCommitRequest{Group: "g", Version: 8, Retention: -1, Commits: commits})(t.Context()); err != nil {
+	if err := r.routed.Commit(&api.OffsetCommitRequest{Group: "g", Version: 8, Retention: -1, Commits: commits})(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if commits[0].Err != kerr.OffsetMetadataTooLarge || commits[2].Err != nil {
@@ -531,7 +482,7 @@ func (l *held) Grown(offset int64) <-chan struct{} {
 func TestOwnersFetchWaitsForCommits(t *testing.T) {
 	t.Parallel()
 	r := race(t)
-	log := &held{Partition: r.leading[0]}
+	log := &held{Partition: r.host.Term(0).Log}
 	r.runtime.Resign(0)
 	r.runtime.Lead(0, log)
 	r.loaded()
@@ -644,7 +595,8 @@ func TestDescribeForAClientThatIsGone(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 			return coordinator.Result{}
 		})
-		exists, err = r.Describe(gone, "g")
+		list, errs := r.DescribeGroups(gone, []string{"g"}, true)
+		exists, err = list[0].State != "", errs[0]
 	}
 	if exists || !errors.Is(err, context.Canceled) {
 		t.Errorf("it is told: %v, %v", exists, err)
@@ -675,66 +627,20 @@ func TestFollowLeavesWhatIsLed(t *testing.T) {
 	}
 }
 
-// What was read of a group's mode earlier does not take the place of what was read later,
-// though it comes after it.
-func TestLateModeIsNotLearned(t *testing.T) {
+// An owner that the table knows commits without the registry.
+func TestKnownOwnerGoesOnWithoutTheRegistry(t *testing.T) {
 	t.Parallel()
 	r := race(t)
-	gone := []registry.TxnItem{{}, {}}
-	dual := []registry.TxnItem{{KVs: []registry.KV{{Key: registry.Root("").Group("g").Migration(), Value: []byte(`{"version":1,"phase":"dual"}`), ModRevision: 7}}}, {}}
-	r.modes.update("g", 8, dual)
-	r.modes.update("g", 6, gone)
-	if !r.modes.cached("g").dual {
-		t.Error("what is older was learned")
+	token := r.owned("c-0")
+	if _, err := r.fetches(offsets.Fence{Token: token, Sequence: 1}); err != nil {
+		t.Fatal(err)
 	}
-	r.modes.update("g", 9, gone)
-	if r.modes.cached("g") != (mode{}) {
-		t.Error("what is newer was not learned")
+	r.st.SetHooks(memory.Hooks{Before: func(context.Context, string) error { return errors.New("etcd is down") }})
+	defer r.st.SetHooks(memory.Hooks{})
+	if err := r.commits("c", 20, offsets.Fence{Token: token, Sequence: 2}); err != nil {
+		t.Error(err)
 	}
-}
-
-// A mode that has been known for long lets commits begin ahead of their turn again.
-func TestModesSettle(t *testing.T) {
-	t.Parallel()
-	r := race(t)
-	k := cachedMode{mode: mode{dual: true}, since: time.Now()}
-	for _, settles := range []bool{false, true} {
-		r.modes.mu.Lock()
-		r.modes.known = map[string]cachedMode{"g": k}
-		r.modes.mu.Unlock()
-		if _, settled := r.modes.settled("g"); settled != settles {
-			t.Errorf("after %s: %v", time.Since(k.since), settled)
-		}
-		k.since = k.since.Add(-modeSettleTime)
-	}
-}
-
-// A commit of a group that has both stores written waits for them at once, also in the
-// first minute in which that is known.
-func TestBothStoresAreWrittenAtOnce(t *testing.T) {
-	t.Parallel()
-	r := race(t)
-	r.put(r.opts.Root.GroupConfig("g"), `{"version":1,"config":{"offsets.dual.commit":"true"}}`)
-	if known, err := r.modes.read(t.Context(), "g"); err != nil || !known.dual {
-		t.Fatalf("%+v, %v", known, err)
-	}
-	free, done := make(chan struct{}), make(chan error)
-	r.runtime.Submit(0, func(*shard, time.Time) coordinator.Result { <-free; return coordinator.Result{} })
-	go func() { done <- r.commits("", 5, offsets.Fence{}) }()
-	waiting := func() int {
-		r.writer.mu.Lock()
-		defer r.writer.mu.Unlock()
-		return len(r.writer.queue)
-	}
-	for deadline := time.Now().Add(10 * time.Second); waiting() == 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Error("the registry's part waits for the topic's")
-			break
-		}
-	}
-	close(free)
-	r.writer.stop()
-	if err := <-done; !errors.Is(err, errStopping) {
-		t.Errorf("the registry does not have it: %v", err)
+	if at, err := r.fetches(offsets.Fence{}); at != 20 || err != nil {
+		t.Errorf("offset %d, %v", at, err)
 	}
 }

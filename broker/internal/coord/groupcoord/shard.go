@@ -8,7 +8,6 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
 	"github.com/muster-io/muster/broker/internal/coord/group"
-	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -61,6 +60,12 @@ func (t *shard) active(name string) bool {
 	return g.State != group.Empty
 }
 
+// formed reports whether members have formed a generation of a Kafka group.
+func (t *shard) formed(name string) bool {
+	g, _ := t.groups.Summary(name)
+	return g.Generation > 0
+}
+
 // subscribed returns a function that reports whether a member may be reading a topic.
 // foreign is true if the members are not consumers.
 func (t *shard) subscribed(name string) (mayRead func(topic string) bool, foreign bool) {
@@ -70,7 +75,7 @@ func (t *shard) subscribed(name string) (mayRead func(topic string) bool, foreig
 }
 
 // members returns the members that decide about the expiry of a group's offsets, given those
-// in the registry. Nothing expires during a classic rebalance, or in a consumer group that had
+// in the registry. Nothing expires during a classic rebalance, or in a consumer-protocol group that had
 // members after oldest. The table knows that time only of classic groups.
 func (t *shard) members(name string, registered offsets.Members, oldest time.Time) offsets.Members {
 	switch g, _ := t.groups.Summary(name); {
@@ -98,16 +103,14 @@ func (m *Manager) newShard(p int32) *shard {
 	m.closeGroups(p)
 	m.latestMu.Lock()
 	defer m.latestMu.Unlock()
-	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), memory: &offsetMemory{total: &m.offsetMemory}, partition: p}
+	term, topics := m.host.Term(p), clusterTopics{m.opts.Cluster}
+	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), memory: &offsetMemory{total: &m.offsetMemory}, partition: p, taken: term.Taken}
 	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory,
-		Settings: m.opts.GroupSettings, Topic: m.lookUpTopic, TopicName: m.topicName, TopicsVersion: m.opts.Cluster.TopicsVersion, BackgroundFrom: backgroundFrom}
-	if log, ok := m.logs.Load(p); ok {
-		env.MaxRecordBytes = log.(partition.Partition).MaxBatchBytes
+		Settings: m.opts.GroupSettings, Topic: topics.byName, TopicName: topics.nameOf, TopicsVersion: topics.TopicsVersion, BackgroundFrom: backgroundFrom}
+	if term.Log != nil {
+		env.MaxRecordBytes = term.Log.MaxBatchBytes
 	}
-	if taken, ok := m.taken.Load(p); ok {
-		t.taken = taken.(time.Time)
-	}
-	if m.inEtcd(p) {
+	if term.InEtcd {
 		env.Grace, t.memory.perOffset = etcdlog.Freshness, keyBytes
 	}
 	t.groups = group.New(m.opts.Groups, env)

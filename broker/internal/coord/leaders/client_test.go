@@ -33,7 +33,7 @@ func (w *world) groupIn(p int32, i int) string {
 // coordinator asks any daemon for a group's coordinator, and returns it if it runs.
 func (w *world) coordinator(group string) *node {
 	if n := w.node(w.anyID()); n != nil {
-		if b, err := n.offsets.Coordinator(w.ctx, group); err == nil {
+		if b, err := n.host.Coordinator(w.ctx, group); err == nil {
 			return w.node(b.ID)
 		}
 	}
@@ -100,7 +100,7 @@ func (n *node) deleteGroup(group string) error {
 	}
 	ctx, cancel := context.WithTimeout(n.link.w.ctx, requestTimeout)
 	defer cancel()
-	if err := n.offsets.DeleteGroup(ctx, group); !errors.Is(err, kerr.GroupIDNotFound) {
+	if err := n.groups.DeleteGroup(ctx, group); !errors.Is(err, kerr.GroupIDNotFound) {
 		return err
 	}
 	return nil

@@ -57,7 +57,7 @@ func (w *world) firstJoin(n *node, group string) member {
 	join.Version, join.Group, join.ProtocolType = 3, group, "consumer"
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = int32(memberSession.Milliseconds()), 60_000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"t"}}).AppendTo(nil)}}
-	resp, err := n.offsets.JoinGroup(join, "client", "/host")(w.ctx)
+	resp, err := n.groups.JoinGroup(join, "client", "/host")(w.ctx)
 	w.must(err)
 	joined := resp.(*kmsg.JoinGroupResponse)
 	w.must(kerr.ErrorForCode(joined.ErrorCode))
@@ -67,7 +67,7 @@ func (w *world) firstJoin(n *node, group string) member {
 func (w *world) join(n *node, group string) member {
 	w.t.Helper()
 	m := w.firstJoin(n, group)
-	resp, err := n.offsets.SyncGroup(&kmsg.SyncGroupRequest{Version: 2, Group: group, MemberID: m.id, Generation: m.generation})(w.ctx)
+	resp, err := n.groups.SyncGroup(&kmsg.SyncGroupRequest{Version: 2, Group: group, MemberID: m.id, Generation: m.generation})(w.ctx)
 	w.must(err)
 	w.must(kerr.ErrorForCode(resp.(*kmsg.SyncGroupResponse).ErrorCode))
 	return m
@@ -76,10 +76,10 @@ func (w *world) join(n *node, group string) member {
 // heartbeat is what the request's handler does.
 func (m member) heartbeat(n *node) error {
 	req := &kmsg.HeartbeatRequest{Group: m.group, MemberID: m.id, Generation: m.generation}
-	if n.offsets.TryHeartbeat(req) {
+	if n.groups.TryHeartbeat(req) {
 		return nil
 	}
-	return n.offsets.Heartbeat(req)(m.w.ctx)
+	return n.groups.Heartbeat(req)(m.w.ctx)
 }
 
 func TestOthersShareThePartitionsOfAKilledDaemon(t *testing.T) {
@@ -175,7 +175,7 @@ func TestHeartbeatsAtAFormerLeader(t *testing.T) {
 		}
 		time.Sleep(accepted + memberSession - time.Since(began))
 		w.wantError("a heartbeat without a session", m.heartbeat(old), kerr.NotCoordinator)
-		_, err := old.offsets.Coordinator(w.ctx, m.group)
+		_, err := old.host.Coordinator(w.ctx, m.group)
 		w.wantError("FindCoordinator without a session", err, kerr.CoordinatorNotAvailable)
 		w.must(m.heartbeat(w.leader(0)))
 	})
@@ -188,7 +188,7 @@ func TestFormerLeaderLeavesTheProtocolKeyAlone(t *testing.T) {
 		// The empty group is stored, and then the release is held up.
 		old.link.deaf.Store(true)
 		old.link.slow.Store(new(root.Group(group).Protocol()))
-		w.work.Go(func() { old.offsets.LeaveGroup(&kmsg.LeaveGroupRequest{Group: group, MemberID: m.id})(w.ctx) })
+		w.work.Go(func() { old.groups.LeaveGroup(&kmsg.LeaveGroupRequest{Group: group, MemberID: m.id})(w.ctx) })
 		time.Sleep(20 * time.Millisecond)
 		w.refuse(old, true)
 		time.Sleep(50 * time.Millisecond)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
@@ -79,7 +80,7 @@ func TestSecondRequestFinishesADeletion(t *testing.T) {
 	inWorld(t, 1, 1, registry.StoreEtcd, func(w *world) {
 		w.coordinatorKeys("g")
 		w.write(registry.Put(root.Group("g").Offset(registry.Partition{Topic: "t", Home: 9}), []byte("1"), 0))
-		w.must(w.leader(0).offsets.DeleteGroupEverywhere(w.ctx, "g"))
+		w.must(w.leader(0).offsets.DeleteGroup(w.ctx, api.CallerKafkaClient, "g"))
 		w.restartLeader()
 		if left := w.keyNames(root.Groups()); len(left) > 0 {
 			t.Errorf("the group has the keys %q", left)

@@ -154,7 +154,7 @@ func TestOffsetsByTime(t *testing.T) {
 func (w *world) syncLarge(group string, size int) error {
 	n := w.leader(0)
 	m := w.firstJoin(n, group)
-	resp, err := n.offsets.SyncGroup(&kmsg.SyncGroupRequest{Version: 2, Group: group, MemberID: m.id, Generation: m.generation,
+	resp, err := n.groups.SyncGroup(&kmsg.SyncGroupRequest{Version: 2, Group: group, MemberID: m.id, Generation: m.generation,
 		GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: m.id, MemberAssignment: make([]byte, size)}}})(w.ctx)
 	w.must(err)
 	return kerr.ErrorForCode(resp.(*kmsg.SyncGroupResponse).ErrorCode)

@@ -25,7 +25,10 @@ import (
 	"github.com/muster-io/muster/broker/internal/cluster"
 	"github.com/muster-io/muster/broker/internal/coord/groupcoord"
 	"github.com/muster-io/muster/broker/internal/coord/groupmetrics"
+	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/leaders"
+	"github.com/muster-io/muster/broker/internal/coord/offsetroute"
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/registration"
@@ -157,7 +160,9 @@ type node struct {
 	id      int32
 	link    *link
 	state   *cluster.State
-	offsets *groupcoord.Manager
+	host    *host.Host
+	groups  *groupcoord.Manager
+	offsets *offsetroute.Router
 	leaders *leaders.Leaders
 	session *registration.Registration
 	server  *wire.Server // without a listener
@@ -184,15 +189,20 @@ func (w *world) start(id int32) {
 	n.session = registration.New(registration.Options{BrokerID: id, Host: "node", Port: id, SessionTimeout: sessionTimeout, Store: n.link, Dir: dir, Metrics: metrics, Logger: log})
 	local := logs.New(logs.Options{DataDir: dir.Path(), FS: unsyncedFS{}, MaxOpen: 1000, Pulse: pulse, Metrics: metrics, Logger: log})
 	n.state = cluster.NewState(id, local, metrics)
-	n.offsets = groupcoord.New(groupcoord.Options{BrokerID: id, Retention: 24 * time.Hour, RetentionCheck: time.Hour, MetadataMaxBytes: 32000, CommitTimeout: 5 * time.Second,
-		Store: n.link, Cluster: n.state, Session: n.session, GroupMetrics: groupmetrics.New(metrics), Metrics: metrics, Logger: log})
+	n.host = host.New(host.Options{BrokerID: id, Topic: groupcoord.Topic(w.partitions), Store: n.link, Cluster: n.state, Session: n.session, Logger: log})
+	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(metrics)
+	n.groups = groupcoord.New(groupcoord.Options{BrokerID: id, Retention: 24 * time.Hour, RetentionCheck: time.Hour, MetadataMaxBytes: 32000, CommitTimeout: 5 * time.Second,
+		Host: n.host, Order: order, Commits: commits, Store: n.link, Cluster: n.state, Session: n.session, GroupMetrics: groupmetrics.New(metrics), Metrics: metrics, Logger: log})
+	n.offsets = offsetroute.New(offsetroute.Options{BrokerID: id, Topic: n.groups, Order: order, Commits: commits,
+		Store: n.link, Cluster: n.state, Session: n.session, Metrics: metrics, Logger: log})
+	n.groups.SetRouter(n.offsets)
 	n.leaders = leaders.New(leaders.Options{BrokerID: id, Topic: offsetsTopic, SessionTimeout: sessionTimeout, CommitTimeout: 5 * time.Second, Store: n.link,
-		Session: n.session, Coordinator: n.offsets, Dial: w.dial, MarkDirectory: dir.SetUsesEtcd, Import: local.Import, Metrics: metrics, Logger: log})
-	n.offsets.SetLeaders(n.leaders)
+		Session: n.session, Coordinator: n.host, Dial: w.dial, MarkDirectory: dir.SetUsesEtcd, Import: local.Import, Metrics: metrics, Logger: log})
+	n.host.SetLeaders(n.leaders)
 	n.state.SetOtherStore(n.leaders.Partition)
 	n.server = wire.New(wire.Options{})
-	api.Register(n.server, readOnlyCluster{State: n.state}, api.Options{Groups: n.offsets})
-	reconciler := cluster.NewReconciler(n.state, cluster.Options{Store: n.link, Coordinator: n.offsets, Leaders: n.leaders, Registration: n.session, Pulse: pulse, Logger: log})
+	api.Register(n.server, readOnlyCluster{State: n.state}, api.Options{Offsets: n.offsets, Members: n.groups, Describer: n.groups, Locators: api.Locators{Group: n.host}})
+	reconciler := cluster.NewReconciler(n.state, cluster.Options{Store: n.link, Coordinator: n.groups, Leaders: n.leaders, Registration: n.session, Pulse: pulse, Logger: log})
 
 	w.must(errors.Join(n.session.Identify(ctx), n.session.Register(ctx)))
 	view, err := registry.OpenView(ctx, n.link, catalog.Prefixes(root), registry.ViewOptions{Stall: sessionTimeout / 2}, reconciler.Enqueue)
@@ -201,6 +211,7 @@ func (w *world) start(id int32) {
 	n.link.started.Store(true)
 	var work sync.WaitGroup
 	work.Go(func() { reconciler.Run(ctx, view.Trouble()) })
+	work.Go(func() { n.groups.Run(ctx) })
 	work.Go(func() { n.offsets.Run(ctx, nil, nil) })
 	work.Go(func() { n.leaders.Run(ctx, nil) })
 	n.close = func() {
@@ -208,6 +219,7 @@ func (w *world) start(id int32) {
 		work.Wait()
 		view.Close()
 		n.offsets.Close()
+		n.groups.Close()
 		w.must(errors.Join(n.session.Close(), local.Close(), dir.Close()))
 	}
 	w.mu.Lock()

@@ -1,14 +1,14 @@
-package groupcoord
+package offsetroute
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
@@ -20,9 +20,8 @@ import (
 // registryWriter writes commits to the registry. Waiting commits share a transaction.
 // One transaction runs at a time, which keeps the commits of a partition in order.
 type registryWriter struct {
-	opts   *Options
-	modes  *modeCache
-	stored prometheus.Counter
+	opts  *Options
+	modes *modeCache
 	// direct reaches the embedded etcd without a connection, in half the time. After a
 	// failure the writer uses the client, which knows the other members, until directAfter.
 	direct      registry.Store
@@ -30,8 +29,7 @@ type registryWriter struct {
 	alone       func() bool
 
 	// These are for registry_order.go.
-	order     *commitOrder
-	hasPeers  func() bool
+	seed      maphash.Seed
 	keys      map[uint64]storedKey // by the hash of the key
 	samples   []revisionSample
 	connected atomic.Bool // a client has connected since the last sample
@@ -61,9 +59,9 @@ type registryRequest struct {
 
 // putToRegistry stores the commits without an error, and sets Err on those that fail.
 // The error is errModeChanged if the group is not in the given mode.
-func (m *Manager) putToRegistry(group string, known mode, commits []api.OffsetCommit) (wait func(context.Context)) {
-	paths := m.opts.Root.Group(group)
-	r := &registryRequest{done: make(chan struct{})}
+func (r *Router) putToRegistry(group string, known mode, commits []api.OffsetCommit) (wait func(context.Context)) {
+	paths := r.opts.Root.Group(group)
+	req := &registryRequest{done: make(chan struct{})}
 	puts := make([]registryPut, 0, len(commits))
 	for i := range commits {
 		c := &commits[i]
@@ -71,9 +69,10 @@ func (m *Manager) putToRegistry(group string, known mode, commits []api.OffsetCo
 			continue
 		}
 		p := registry.Partition{Topic: c.Topic, Home: c.Home, Number: c.Partition}
-		puts = append(puts, registryPut{group: group, key: paths.Offset(p), known: known, commit: c, request: r})
+		puts = append(puts, registryPut{group: group, key: paths.Offset(p), known: known, commit: c, request: req})
 	}
-	if r.left = len(puts); r.left == 0 || !m.writer.enqueue(puts) {
+	req.left = len(puts)
+	if req.left == 0 || !r.writer.enqueue(puts) {
 		for i := range puts {
 			puts[i].commit.Err = errStopping
 		}
@@ -81,7 +80,7 @@ func (m *Manager) putToRegistry(group string, known mode, commits []api.OffsetCo
 	}
 	return func(ctx context.Context) {
 		select {
-		case <-r.done:
+		case <-req.done:
 		case <-ctx.Done(): // the connection is gone, so nobody reads the results
 		}
 	}
@@ -116,7 +115,7 @@ func (w *registryWriter) writeLoop(ctx context.Context) {
 		}
 		w.queued.Answer(batch.requests, time.Since(began), func() {
 			for _, part := range batch.parts {
-				w.stored.Add(float64(completePuts(part.puts, part.err)))
+				w.opts.Commits.Registry.Add(float64(completePuts(part.puts, part.err)))
 			}
 		})
 	}

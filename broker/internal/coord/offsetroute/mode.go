@@ -1,4 +1,4 @@
-package groupcoord
+package offsetroute
 
 import (
 	"context"
@@ -15,11 +15,11 @@ type mode struct {
 	dual   bool // commits go to both stores
 	topic  bool // all offsets are in the topic
 	merged bool // phase dual: fetches read both stores
-	// automatic is set if classic members, not an operator, moved the group to the topic.
+	// automatic is set if the members of a Kafka group, not an operator, moved the group to the topic.
 	automatic bool
 
 	record, config int64 // revisions of the keys' last changes; 0 for none
-	protocol       int64 // create revision of the protocol key; 0 without classic members
+	protocol       int64 // create revision of the protocol key; 0 unless it is a Kafka group
 }
 
 // modeTTL is how long a cached mode is used. It only limits how late commits of version
@@ -75,13 +75,13 @@ func (g *modeCache) settled(group string) (mode, bool) {
 
 // recent returns a mode no older than modeTTL. While the registry is unavailable it
 // returns the cached mode, so that commits to the topic continue; nobody can migrate the
-// group then. With classic members it does so even if nothing is cached, because only
-// the topic counts for them.
-func (g *modeCache) recent(ctx context.Context, group string, classic bool) (mode, error) {
+// group then. For a member of a Kafka group it does so even if nothing is cached, because only
+// the topic counts then.
+func (g *modeCache) recent(ctx context.Context, group string, isMember bool) (mode, error) {
 	g.mu.Lock()
 	k, ok := g.known[group]
 	g.mu.Unlock()
-	if !ok && !classic {
+	if !ok && !isMember {
 		return g.read(ctx, group)
 	}
 	if time.Since(k.at) < modeTTL {

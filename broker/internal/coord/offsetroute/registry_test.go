@@ -1,4 +1,4 @@
-package groupcoord
+package offsetroute
 
 import (
 	"context"
@@ -14,17 +14,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// registered has the daemon's offsets written to the registry, too.
-func (r *raced) registered() {
-	r.Helper()
-	if err := r.session.Register(r.Context()); err != nil {
-		r.Fatal(err)
-	}
-	r.work.Go(func() { r.writer.writeLoop(r.Context()) })
-}
-
 // commitsV0 commits an offset of each partition of topic t.
-func (r *raced) commitsV0(list ...int64) error {
+func (r *routed) commitsV0(list ...int64) error {
 	r.Helper()
 	commits := make([]api.OffsetCommit, len(list))
 	for i, offset := range list {
@@ -38,7 +29,7 @@ func (r *raced) commitsV0(list ...int64) error {
 	return err
 }
 
-func (r *raced) inRegistry(number int32) string {
+func (r *routed) inRegistry(number int32) string {
 	r.Helper()
 	kv, _, err := registry.GetKey(r.Context(), r.st, registry.Root("").Group("g").Offset(registry.Partition{Topic: "t", Home: 9, Number: number}))
 	if err != nil {
@@ -75,16 +66,16 @@ func (s *late) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, err
 func TestLateCommitsToTheRegistry(t *testing.T) {
 	t.Parallel()
 	for what, direct := range map[string]bool{"by the connection": false, "directly": true} {
-		for whose, since := range map[string]func(r *raced) error{
-			"by this daemon": func(r *raced) error { return r.commitsV0(20) },
-			"by another": func(r *raced) error {
+		for whose, since := range map[string]func(r *routed) error{
+			"by this daemon": func(r *routed) error { return r.commitsV0(20) },
+			"by another": func(r *routed) error {
 				r.put(registry.Root("").Group("g").Offset(registry.Partition{Topic: "t", Home: 9}), "20")
 				return nil
 			},
 		} {
 			for _, before := range []string{"", "5"} {
 				t.Run(what+", "+whose+" after "+before, func(t *testing.T) {
-					r := race(t)
+					r := route(t)
 					st := &late{Store: r.st}
 					if direct {
 						r.writer.direct, r.writer.alone = st, func() bool { return false }
@@ -94,7 +85,7 @@ func TestLateCommitsToTheRegistry(t *testing.T) {
 					if before != "" {
 						r.put(registry.Root("").Group("g").Offset(registry.Partition{Topic: "t", Home: 9}), before)
 					}
-					r.registered()
+					r.run()
 					if err := r.commitsV0(6); err != nil {
 						t.Fatal(err)
 					}
@@ -125,8 +116,8 @@ func TestLateCommitsToTheRegistry(t *testing.T) {
 // What others have written since the daemon looked last does not keep a commit away.
 func TestOffsetsThatOthersWrote(t *testing.T) {
 	t.Parallel()
-	r := race(t)
-	r.registered()
+	r := route(t)
+	r.run()
 	for i, offset := range []string{"3", "20", "7"} {
 		r.put(registry.Root("").Group("g").Offset(registry.Partition{Topic: "t", Home: 9}), offset)
 		if err := r.commitsV0(int64(10+i), 1); err != nil {
@@ -142,13 +133,13 @@ func TestOffsetsThatOthersWrote(t *testing.T) {
 // group's mode becomes known in between and the first has to begin anew.
 func TestCommitsInOrderWhileTheModeChanges(t *testing.T) {
 	t.Parallel()
-	begins := map[string]func(*raced, int64) (wait func() error){
-		"version 0": func(r *raced, offset int64) func() error {
+	begins := map[string]func(*routed, int64) (wait func() error){
+		"version 0": func(r *routed, offset int64) func() error {
 			commits := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: offset, Epoch: -1, Timestamp: -1}}
 			wait := r.CommitToRegistry("g", commits)
 			return func() error { wait(r.Context()); return commits[0].Err }
 		},
-		"version 2": func(r *raced, offset int64) func() error {
+		"version 2": func(r *routed, offset int64) func() error {
 			commits := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: offset, Epoch: -1, Timestamp: -1}}
 			wait := r.Commit(&api.OffsetCommitRequest{Group: "g", Version: 2, Retention: -1, Commits: commits})
 			return func() error { return errors.Join(wait(r.Context()), commits[0].Err) }
@@ -157,8 +148,8 @@ func TestCommitsInOrderWhileTheModeChanges(t *testing.T) {
 	for version, begin := range begins {
 		for _, phase := range []string{registry.StorageDual, registry.StorageTopic} {
 			t.Run(version+", "+phase, func(t *testing.T) {
-				r := race(t)
-				r.registered()
+				r := route(t)
+				r.run()
 				if err := r.commitsV0(5); err != nil {
 					t.Fatal(err)
 				}
@@ -191,7 +182,7 @@ func TestCommitsInOrderWhileTheModeChanges(t *testing.T) {
 // spoil each other.
 func TestCommitsOfTwoModesTogether(t *testing.T) {
 	t.Parallel()
-	r := race(t)
+	r := route(t)
 	r.put(registry.Root("").Group("g").Migration(), `{"version":1,"phase":"dual"}`)
 	known, err := r.modes.read(t.Context(), "g")
 	if err != nil {
@@ -200,7 +191,7 @@ func TestCommitsOfTwoModesTogether(t *testing.T) {
 	former := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: 10}}
 	present := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: 20}}
 	waits := []func(context.Context){r.putToRegistry("g", mode{}, former), r.putToRegistry("g", known, present)}
-	r.registered()
+	r.run()
 	for _, wait := range waits {
 		wait(t.Context())
 	}

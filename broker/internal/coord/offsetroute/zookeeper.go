@@ -1,4 +1,4 @@
-package groupcoord
+package offsetroute
 
 import (
 	"cmp"
@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/pause"
@@ -33,22 +33,22 @@ type partitionKeys struct {
 	token   int64 // the create revision of the owner key, or 0
 }
 
-func (m *Manager) readPartitionKeys(ctx context.Context, group string, p registry.Partition) (partitionKeys, error) {
-	res, err := m.opts.Store.Txn(ctx, registry.Txn{Then: m.partitionOps(group, p)})
+func (r *Router) readPartitionKeys(ctx context.Context, group string, p registry.Partition) (partitionKeys, error) {
+	res, err := r.opts.Store.Txn(ctx, registry.Txn{Then: r.partitionOps(group, p)})
 	if err != nil {
 		return partitionKeys{}, fmt.Errorf("read the keys of group %s: %w", group, err)
 	}
-	return m.parsePartitionKeys(group, res), nil
+	return r.parsePartitionKeys(group, res), nil
 }
 
-func (m *Manager) partitionOps(group string, p registry.Partition) []registry.Op {
-	paths := m.opts.Root.Group(group)
-	return append(m.modes.readOps(group), registry.Get(paths.Offset(p)), registry.Get(paths.Owner(p)))
+func (r *Router) partitionOps(group string, p registry.Partition) []registry.Op {
+	paths := r.opts.Root.Group(group)
+	return append(r.modes.readOps(group), registry.Get(paths.Offset(p)), registry.Get(paths.Owner(p)))
 }
 
 // parsePartitionKeys takes the result of partitionOps.
-func (m *Manager) parsePartitionKeys(group string, res registry.TxnResult) partitionKeys {
-	k := partitionKeys{mode: m.modes.update(group, res.Revision, res.Items), offset: offsets.None}
+func (r *Router) parsePartitionKeys(group string, res registry.TxnResult) partitionKeys {
+	k := partitionKeys{mode: r.modes.update(group, res.Revision, res.Items), offset: offsets.None}
 	for _, kv := range res.Items[len(res.Items)-2].KVs {
 		if offset, err := registry.ParseOffset(kv); err == nil {
 			k.offset, k.written = offset, kv.ModRevision
@@ -63,29 +63,29 @@ func (m *Manager) parsePartitionKeys(group string, res registry.TxnResult) parti
 // afterLoading repeats f while the coordinator is loading.
 func afterLoading(ctx context.Context, f func() error) error {
 	for {
-		if err := f(); !errors.Is(err, coordinator.ErrLoading) || !pause.Sleep(ctx, coordinatorRetry) {
+		if err := f(); !errors.Is(err, offsetstore.ErrLoading) || !pause.Sleep(ctx, coordinatorRetry) {
 			return err
 		}
 	}
 }
 
 // fetchOne reads an offset in the topic, wherever the group is coordinated. fence may be zero.
-func (m *Manager) fetchOne(ctx context.Context, group string, p registry.Partition, fence offsets.Fence) (int64, error) {
-	topic, _ := m.opts.Cluster.Snapshot().Topics.Get(p.Topic)
+func (r *Router) fetchOne(ctx context.Context, group string, p registry.Partition, fence offsets.Fence) (int64, error) {
+	topic, _ := r.opts.Cluster.Snapshot().Topics.Get(p.Topic)
 	list := []api.OffsetFetch{{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None, Fence: fence}}
-	err := afterLoading(ctx, func() error { return m.peer.fetch(ctx, group, list) })
+	err := afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list) })
 	return list[0].Offset, cmp.Or(err, list[0].Err)
 }
 
 // commitOne completes c and stores it in the topic. It returns false if c's fence or
 // expectation is refused.
-func (m *Manager) commitOne(ctx context.Context, group string, p registry.Partition, c api.OffsetCommit) (bool, error) {
-	topic, _ := m.opts.Cluster.Snapshot().Topics.Get(p.Topic)
+func (r *Router) commitOne(ctx context.Context, group string, p registry.Partition, c api.OffsetCommit) (bool, error) {
+	topic, _ := r.opts.Cluster.Snapshot().Topics.Get(p.Topic)
 	c.Topic, c.TopicID, c.Partition, c.Home, c.Epoch, c.Timestamp = p.Topic, topic.ID, p.Number, p.Home, -1, -1
 	var list []api.OffsetCommit
 	err := afterLoading(ctx, func() error {
 		list = []api.OffsetCommit{c}
-		return m.peer.commit(group, list)(ctx)
+		return r.peer.commit(group, list)(ctx)
 	})
 	if err == nil && errors.Is(list[0].Err, kerr.IllegalGeneration) {
 		return false, nil
@@ -95,15 +95,15 @@ func (m *Manager) commitOne(ctx context.Context, group string, p registry.Partit
 }
 
 // ClaimOffset follows a ZooKeeper client's claim, whose owner key was created at revision token.
-func (m *Manager) ClaimOffset(ctx context.Context, group string, p registry.Partition, token int64) error {
+func (r *Router) ClaimOffset(ctx context.Context, group string, p registry.Partition, token int64) error {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	k, err := m.readPartitionKeys(ctx, group, p)
+	k, err := r.readPartitionKeys(ctx, group, p)
 	if err != nil || !writesTopic(k.mode) {
 		return err
 	}
 	// The fence shuts out the late commits of Muster's consumers, which go to the topic directly.
-	offset, err := m.fetchOne(ctx, group, p, offsets.Fence{Token: token})
+	offset, err := r.fetchOne(ctx, group, p, offsets.Fence{Token: token})
 	if errors.Is(err, kerr.IllegalGeneration) {
 		return nil // the claim is over, or has commits already
 	}
@@ -111,8 +111,8 @@ func (m *Manager) ClaimOffset(ctx context.Context, group string, p registry.Part
 		return err
 	}
 	// A client that can read the node expects that it can set it.
-	paths := m.opts.Root.Group(group)
-	_, err = m.opts.Store.Txn(ctx, registry.Txn{
+	paths := r.opts.Root.Group(group)
+	_, err = r.opts.Store.Txn(ctx, registry.Txn{
 		If:   []registry.Cond{registry.CreatedAt(paths.Owner(p), token), registry.Absent(paths.Offset(p))},
 		Then: []registry.Op{registry.Put(paths.Offset(p), registry.FormatOffset(offset), 0)},
 	})
@@ -122,9 +122,9 @@ func (m *Manager) ClaimOffset(ctx context.Context, group string, p registry.Part
 // CarryOffset copies a commit to the topic, if the group uses the topic. The registry has
 // stored it at revision. Unless rewinds is set, it never lowers the topic's offset. get reads
 // keys at that revision or a later one.
-func (m *Manager) CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool,
+func (r *Router) CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool,
 	get func([]registry.Op) registry.TxnResult) (err error) {
-	k := m.parsePartitionKeys(group, get(m.partitionOps(group, p)))
+	k := r.parsePartitionKeys(group, get(r.partitionOps(group, p)))
 	if !writesTopic(k.mode) {
 		return nil
 	}
@@ -133,24 +133,24 @@ func (m *Manager) CarryOffset(ctx context.Context, group string, p registry.Part
 	if rewinds && k.token != 0 && k.token <= revision {
 		// The revision orders the owner's commits, whichever daemons carry them. After a refusal,
 		// the topic has a later commit or a later owner.
-		_, err = m.commitOne(ctx, group, p, api.OffsetCommit{Offset: offset, Fence: offsets.Fence{Token: k.token, Sequence: revision}})
+		_, err = r.commitOne(ctx, group, p, api.OffsetCommit{Offset: offset, Fence: offsets.Fence{Token: k.token, Sequence: revision}})
 	} else {
-		err = m.carryKey(ctx, group, p, revision, rewinds)
+		err = r.carryKey(ctx, group, p, revision, rewinds)
 	}
 	commit := []api.OffsetCommit{{Topic: p.Topic, Partition: p.Number, Offset: offset}}
-	m.metrics.dual.observe(group, commit, commit, err)
+	r.dual.observe(group, commit, commit, err)
 	return err
 }
 
 // carryKey is CarryOffset for a client that does not own the partition, and so has no fence.
-func (m *Manager) carryKey(ctx context.Context, group string, p registry.Partition, revision int64, rewinds bool) error {
+func (r *Router) carryKey(ctx context.Context, group string, p registry.Partition, revision int64, rewinds bool) error {
 	for {
-		inTopic, err := m.fetchOne(ctx, group, p, offsets.Fence{})
+		inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{})
 		if err != nil {
 			return err
 		}
 		// Read the keys second: whoever changes the topic after them fails the comparison below.
-		k, err := m.readPartitionKeys(ctx, group, p)
+		k, err := r.readPartitionKeys(ctx, group, p)
 		if err != nil {
 			return err
 		}
@@ -158,7 +158,7 @@ func (m *Manager) carryKey(ctx context.Context, group string, p registry.Partiti
 		if newOwner || deleted || k.offset <= inTopic && !(rewinds && k.written == revision) {
 			return nil
 		}
-		stored, err := m.commitOne(ctx, group, p, api.OffsetCommit{Offset: k.offset, Expects: inTopic >= offsets.None, Expected: inTopic})
+		stored, err := r.commitOne(ctx, group, p, api.OffsetCommit{Offset: k.offset, Expects: inTopic >= offsets.None, Expected: inTopic})
 		if stored || err != nil {
 			return err
 		}
@@ -169,14 +169,14 @@ func (m *Manager) carryKey(ctx context.Context, group string, p registry.Partiti
 }
 
 // CurrentOffset returns the offset at which a ZooKeeper client continues, or offsets.None.
-func (m *Manager) CurrentOffset(ctx context.Context, group string, p registry.Partition) (int64, error) {
+func (r *Router) CurrentOffset(ctx context.Context, group string, p registry.Partition) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	k, err := m.readPartitionKeys(ctx, group, p)
+	k, err := r.readPartitionKeys(ctx, group, p)
 	if err != nil || !readsTopic(k.mode) {
 		return k.offset, err
 	}
-	inTopic, err := m.fetchOne(ctx, group, p, offsets.Fence{})
+	inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{})
 	return k.current(inTopic), err
 }
 
@@ -203,9 +203,9 @@ var errIgnored = &kerr.Error{Message: "NONE", Description: "The commit is ignore
 // ignoreLostPartitions acknowledges the refused parts of a ZooKeeper member's commit to the
 // topic, as the ZooKeeper port does. pykafka commits partitions that it has just released,
 // and stops for good if only some partitions have an error.
-func (m *Manager) ignoreLostPartitions(ctx context.Context, req *api.OffsetCommitRequest) {
+func (r *Router) ignoreLostPartitions(ctx context.Context, req *api.OffsetCommitRequest) {
 	lost := func(c api.OffsetCommit) bool { return errors.Is(c.Err, kerr.IllegalGeneration) }
-	if !slices.ContainsFunc(req.Commits, lost) || !m.isZooKeeperMember(ctx, req.Group, req.Member) {
+	if !slices.ContainsFunc(req.Commits, lost) || !r.isZooKeeperMember(ctx, req.Group, req.Member) {
 		return
 	}
 	for i, c := range req.Commits {
@@ -216,13 +216,13 @@ func (m *Manager) ignoreLostPartitions(ctx context.Context, req *api.OffsetCommi
 }
 
 // isZooKeeperMember returns false if the registry does not answer.
-func (m *Manager) isZooKeeperMember(ctx context.Context, group, id string) bool {
+func (r *Router) isZooKeeperMember(ctx context.Context, group, id string) bool {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	member, _, err := registry.GetKey(ctx, m.opts.Store, m.opts.Root.Group(group).ID(id))
+	member, _, err := registry.GetKey(ctx, r.opts.Store, r.opts.Root.Group(group).ID(id))
 	if err != nil || member == nil {
 		return false
 	}
-	session, _, err := registry.GetKey(ctx, m.opts.Store, keys.Session(m.opts.Root, member.Lease))
+	session, _, err := registry.GetKey(ctx, r.opts.Store, keys.Session(r.opts.Root, member.Lease))
 	return err == nil && session != nil
 }

@@ -1,4 +1,4 @@
-package groupcoord
+package offsetroute
 
 import (
 	"context"
@@ -13,11 +13,11 @@ import (
 	"github.com/muster-io/muster/offsets/migrate"
 )
 
-// settleOffsets makes both stores agree when a group gains its first classic member or
+// Settle makes both stores agree when a Kafka group gains its first member or
 // loses its last. The caller holds the protocol key.
-func (m *Manager) settleOffsets(ctx context.Context, group string, releasing bool) error {
-	log := m.opts.Logger.With("group", group)
-	migrator := migrate.Migrator{Store: m.opts.Store, Root: m.opts.Root, Topic: &localTopic{m: m}, Logger: log,
+func (r *Router) Settle(ctx context.Context, group string, releasing bool) error {
+	log := r.opts.Logger.With("group", group)
+	migrator := migrate.Migrator{Store: r.opts.Store, Root: r.opts.Root, Topic: &localTopic{r: r}, Logger: log,
 		Progress: func(string) { log.Info("offsets copied from the registry to the topic for Kafka clients") }}
 	err := migrator.Settle(ctx, group)
 	if errors.Is(err, migrate.ErrUnusable) {
@@ -27,14 +27,14 @@ func (m *Manager) settleOffsets(ctx context.Context, group string, releasing boo
 		return fmt.Errorf("%w; run muster offsets reset or muster offsets delete", err)
 	}
 	if err == nil {
-		_, err = m.modes.read(ctx, group)
+		_, err = r.modes.read(ctx, group)
 	}
 	return err
 }
 
 // localTopic is a migrate.TimedTopic for one group that this daemon coordinates.
 type localTopic struct {
-	m     *Manager
+	r     *Router
 	times map[migrate.TopicPartition]int64
 }
 
@@ -42,7 +42,7 @@ func (t *localTopic) CommittedAt(p migrate.TopicPartition) int64 { return t.time
 
 func (t *localTopic) Fetch(ctx context.Context, group string) (map[migrate.TopicPartition]int64, error) {
 	req := &api.OffsetFetchRequest{Group: group, All: true}
-	if err := t.m.fetchFromTopic(req)(ctx); err != nil {
+	if err := t.r.opts.Topic.Fetch(req)(ctx); err != nil {
 		return nil, err
 	}
 	found := make(map[migrate.TopicPartition]int64, len(req.List))
@@ -56,7 +56,7 @@ func (t *localTopic) Fetch(ctx context.Context, group string) (map[migrate.Topic
 }
 
 func (t *localTopic) Commit(ctx context.Context, group string, writes []migrate.Write) (errs []error, err error) {
-	topics := t.m.opts.Cluster.Snapshot().Topics
+	topics := t.r.opts.Cluster.Snapshot().Topics
 	for part := range slices.Chunk(writes, client.CommitBatch) {
 		commits := make([]api.OffsetCommit, len(part))
 		for i, w := range part {
@@ -64,7 +64,7 @@ func (t *localTopic) Commit(ctx context.Context, group string, writes []migrate.
 			commits[i] = api.OffsetCommit{Topic: w.Topic, TopicID: topic.ID, Partition: w.Number, Home: w.Home, Offset: w.Offset,
 				Epoch: -1, Timestamp: -1, Expects: true, Expected: w.Previous.Offset}
 		}
-		switch err := t.m.commitToTopic(localEcho(group, commits))(ctx); {
+		switch err := t.r.commitToTopic(localEcho(group, commits))(ctx); {
 		case errors.Is(err, kerr.UnknownMemberID):
 			// The key was lost and claimed again under live members, whose offsets count.
 			return make([]error, len(writes)), nil

@@ -1,11 +1,10 @@
-package groupcoord
+package offsetroute
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -21,12 +20,12 @@ var errActiveGroup = fmt.Errorf("%w: the group has members in the registry", ker
 // It catches up with the registry before it refuses, so that a reset works as soon as the last
 // member has left, and before it accepts a tool's reset. If it cannot, the client must try again.
 // Other commits do not depend on the registry, so it accepts them from memory, or without any.
-func (m *Manager) RefuseReset(ctx context.Context, group, clientID string, commits []api.OffsetCommit) {
-	paths := m.opts.Root.Group(group)
-	admin := strings.HasPrefix(clientID, "adminclient-") // Java's Admin is no consumer
-	keys, err := m.opts.Roster.Keys(ctx, admin)
+func (r *Router) RefuseReset(ctx context.Context, caller api.Caller, group string, commits []api.OffsetCommit) {
+	paths := r.opts.Root.Group(group)
+	admin := caller == api.CallerJavaAdmin // Java's Admin is no consumer
+	keys, err := r.opts.Roster.Keys(ctx, admin)
 	if err == nil && !admin && len(resets(keys, paths, commits, admin)) > 0 {
-		keys, err = m.opts.Roster.Keys(ctx, true)
+		keys, err = r.opts.Roster.Keys(ctx, true)
 	}
 	if errors.Is(err, watch.ErrBehind) {
 		for i := range commits {
@@ -57,11 +56,11 @@ func resets(keys registry.Snapshot, paths registry.GroupPaths, commits []api.Off
 // foreignOwner reports whether a partition's owner is a member without a storage key, such as
 // another library's consumer or a child of muster run. Those may commit without a member id.
 func foreignOwner(keys registry.Snapshot, paths registry.GroupPaths, p registry.Partition) bool {
-	owner, owned := keys.Get(rosterGroups, paths.Owner(p))
+	owner, owned := keys.Get(watch.RosterGroups, paths.Owner(p))
 	if !owned {
 		return false
 	}
-	has := func(key string) bool { _, ok := keys.Get(rosterGroups, key); return ok }
+	has := func(key string) bool { _, ok := keys.Get(watch.RosterGroups, key); return ok }
 	id, _, registered := rebalance.ParseThread(string(owner.Value), func(id string) bool { return has(paths.ID(id)) })
 	return registered && !has(paths.Storage(id))
 }

@@ -1,4 +1,4 @@
-package groupcoord
+package offsetroute
 
 import (
 	"context"
@@ -13,9 +13,9 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// FetchFromRegistry implements api.Groups. It reads the mode in the same transaction as
+// FetchFromRegistry implements api.Offsets. It reads the mode in the same transaction as
 // the first offsets.
-func (m *Manager) FetchFromRegistry(ctx context.Context, group string, list []api.OffsetFetch) {
+func (r *Router) FetchFromRegistry(ctx context.Context, group string, list []api.OffsetFetch) {
 	var at []int
 	for i := range list {
 		if list[i].Err == nil {
@@ -23,9 +23,9 @@ func (m *Manager) FetchFromRegistry(ctx context.Context, group string, list []ap
 			at = append(at, i)
 		}
 	}
-	known, err := m.readRegistry(ctx, group, list, at)
+	known, err := r.readRegistry(ctx, group, list, at)
 	if err == nil && (known.topic || known.merged || known.protocol != 0) {
-		err = m.mergeTopic(ctx, group, known, list, at)
+		err = r.mergeTopic(ctx, group, known, list, at)
 	}
 	if err == nil {
 		return
@@ -36,28 +36,28 @@ func (m *Manager) FetchFromRegistry(ctx context.Context, group string, list []ap
 		}
 	}
 	if !errors.Is(err, context.Canceled) {
-		m.opts.Logger.Warn("offsets cannot be read", "group", group, "error", err)
+		r.opts.Logger.Warn("offsets cannot be read", "group", group, "error", err)
 	}
 }
 
 // readRegistry fills in the offsets of list at the given indexes.
-func (m *Manager) readRegistry(ctx context.Context, group string, list []api.OffsetFetch, at []int) (known mode, err error) {
+func (r *Router) readRegistry(ctx context.Context, group string, list []api.OffsetFetch, at []int) (known mode, err error) {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	paths := m.opts.Root.Group(group)
+	paths := r.opts.Root.Group(group)
 	for first := true; first || len(at) > 0; first = false {
 		part := at[:min(len(at), registry.MaxNested)]
 		at = at[len(part):]
-		t := registry.Txn{Then: m.modes.readOps(group)}
+		t := registry.Txn{Then: r.modes.readOps(group)}
 		for _, n := range part {
 			t.Then = append(t.Then, registry.Get(paths.Offset(registry.Partition{Topic: list[n].Topic, Home: list[n].Home, Number: list[n].Partition})))
 		}
-		res, err := m.opts.Store.Txn(ctx, t)
+		res, err := r.opts.Store.Txn(ctx, t)
 		if err != nil {
 			return known, fmt.Errorf("fetch offsets of %d partitions: %w", len(part), err)
 		}
 		if first {
-			known = m.modes.update(group, res.Revision, res.Items)
+			known = r.modes.update(group, res.Revision, res.Items)
 		}
 		for i, n := range part {
 			kvs := res.Items[len(res.Items)-len(part)+i].KVs
@@ -75,16 +75,16 @@ func (m *Manager) readRegistry(ctx context.Context, group string, list []api.Off
 }
 
 // mergeTopic replaces the registry's offsets with the topic's. In phase dual the larger
-// one wins, because the migration will copy it to the other store. So it does under a
-// group's first classic members, which have no migration record yet.
-func (m *Manager) mergeTopic(ctx context.Context, group string, known mode, list []api.OffsetFetch, at []int) error {
+// one wins, because the migration will copy it to the other store. So it does in a new
+// Kafka group, which has no migration record yet.
+func (r *Router) mergeTopic(ctx context.Context, group string, known mode, list []api.OffsetFetch, at []int) error {
 	found := make([]api.OffsetFetch, 0, len(at))
 	for _, n := range at {
 		f := list[n]
 		f.Offset, f.Err = offsets.None, nil
 		found = append(found, f)
 	}
-	if err := m.peer.fetch(ctx, group, found); err != nil {
+	if err := r.peer.fetch(ctx, group, found); err != nil {
 		return err
 	}
 	for i, n := range at {

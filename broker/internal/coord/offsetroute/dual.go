@@ -1,4 +1,4 @@
-package groupcoord
+package offsetroute
 
 import (
 	"context"
@@ -8,56 +8,57 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 )
 
-// CommitToRegistry implements api.Groups. The registry write is conditional on the
+// CommitToRegistry implements api.Offsets. The registry write is conditional on the
 // cached mode, so that a stale daemon cannot leave a commit in a store that nobody
 // reads. If the mode has changed, the commit starts again.
-func (m *Manager) CommitToRegistry(group string, commits []api.OffsetCommit) func(context.Context) {
-	d := &dualCommit{m: m, group: group, v0: true, commits: commits}
-	known, settled := m.modes.settled(group)
+func (r *Router) CommitToRegistry(group string, commits []api.OffsetCommit) func(context.Context) {
+	d := &dualCommit{r: r, group: group, v0: true, commits: commits}
+	known, settled := r.modes.settled(group)
 	if !settled {
-		return func(ctx context.Context) { d.waitV0(ctx, d.startV0(m.modes.cached(group))) }
+		return func(ctx context.Context) { d.waitV0(ctx, d.startV0(r.modes.cached(group))) }
 	}
 	wait := d.startV0(known)
 	return func(ctx context.Context) { d.waitV0(ctx, wait) }
 }
 
-// Commit implements api.Groups. A client with fences writes to both stores itself.
-func (m *Manager) Commit(req *api.OffsetCommitRequest) func(context.Context) error {
-	c := &topicCommit{m: m, req: req}
-	wait := c.submit()
-	if req.Fenced || req.Echo && req.ClientID != offsetsTool {
-		return wait
+// Commit implements api.Offsets. A client with fences writes to both stores itself.
+func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) error {
+	if req.Fenced || req.Echo && req.Caller != api.CallerTool {
+		return r.commitToTopic(req)
 	}
-	d := &dualCommit{m: m, group: req.Group, commits: req.Commits}
+	pending := r.opts.Topic.Commit(req)
+	d := &dualCommit{r: r, group: req.Group, commits: req.Commits}
 	begin := func(known mode) {
 		// Where membership or ownership matters, the topic must accept the commit first.
 		if known.dual && req.Member == "" && !req.Joined && !req.Echo && known.protocol == 0 {
 			d.startRegistry(known)
 		}
 	}
-	known, settled := m.modes.settled(req.Group)
+	known, settled := r.modes.settled(req.Group)
 	if settled {
 		begin(known)
 	}
 	return func(ctx context.Context) error {
 		if !settled { // earlier requests of the connection have finished by now
-			begin(m.modes.cached(req.Group))
+			begin(r.modes.cached(req.Group))
 		}
-		if err := wait(ctx); err != nil {
+		by, err := r.awaitTopic(ctx, req, pending)
+		if err != nil {
 			return err
 		}
 		// Check the mode after the topic has the commit. A migration refreshes this cache and
 		// then reads the topic, so either the new mode is cached or the migration sees the
 		// commit.
-		known, err := m.modes.recent(ctx, req.Group, c.isMember)
+		known, err := r.modes.recent(ctx, req.Group, by.IsMember)
 		if err != nil {
 			return fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
 		}
 		if req.Echo || !known.dual {
-			if c.isReset(known) {
-				return m.resetKeys(ctx, req.Group, req.Commits)
+			if isReset(req.Caller, by, known) {
+				return r.resetKeys(ctx, req.Group, req.Commits)
 			}
 			return nil
 		}
@@ -71,20 +72,38 @@ func (m *Manager) Commit(req *api.OffsetCommitRequest) func(context.Context) err
 			if !d.modeChanged() {
 				break
 			}
-			known = m.modes.cached(req.Group)
+			known = r.modes.cached(req.Group)
 			d.put = nil
 		}
 		if known.dual {
-			m.metrics.dual.observe(req.Group, req.Commits, d.put, nil)
+			r.dual.observe(req.Group, req.Commits, d.put, nil)
 			d.merge(d.put)
 		}
 		return nil
 	}
 }
 
+// commitToTopic starts a commit to the topic on this daemon, and to no other store.
+func (r *Router) commitToTopic(req *api.OffsetCommitRequest) func(context.Context) error {
+	pending := r.opts.Topic.Commit(req)
+	return func(ctx context.Context) error {
+		_, err := r.awaitTopic(ctx, req, pending)
+		return err
+	}
+}
+
+// awaitTopic waits for the topic's part of a commit.
+func (r *Router) awaitTopic(ctx context.Context, req *api.OffsetCommitRequest, pending offsetstore.Pending) (offsetstore.Committer, error) {
+	by, err := pending.Wait(ctx)
+	if err == nil && by.Registered {
+		r.ignoreLostPartitions(ctx, req)
+	}
+	return by, err
+}
+
 // dualCommit is a commit that may go to both stores.
 type dualCommit struct {
-	m       *Manager
+	r       *Router
 	group   string
 	v0      bool
 	commits []api.OffsetCommit // answered in place
@@ -98,7 +117,7 @@ type dualCommit struct {
 // startRegistry starts the write to the registry.
 func (d *dualCommit) startRegistry(known mode) {
 	d.known, d.put = known, append([]api.OffsetCommit{}, d.commits...)
-	d.wait = d.m.putToRegistry(d.group, known, d.put)
+	d.wait = d.r.putToRegistry(d.group, known, d.put)
 }
 
 // modeChanged reports whether the registry write found a different mode.
@@ -114,12 +133,12 @@ func (d *dualCommit) modeChanged() bool {
 // startV0 starts a version 0 commit in all stores of a mode at once.
 func (d *dualCommit) startV0(known mode) (topic func(context.Context) error) {
 	d.known, d.put, d.topic, d.wait = known, nil, nil, nil
-	classic := known.protocol != 0 // the coordinator refuses the commit if there are members
-	if known.dual || known.topic || classic {
+	kafkaGroup := known.protocol != 0 // the coordinator refuses the commit if there are members
+	if known.dual || known.topic || kafkaGroup {
 		d.topic = append([]api.OffsetCommit{}, d.commits...)
-		topic = d.m.peer.commit(d.group, d.topic)
+		topic = d.r.peer.commit(d.group, d.topic)
 	}
-	if !classic && (known.dual || !known.topic) {
+	if !kafkaGroup && (known.dual || !known.topic) {
 		d.startRegistry(known)
 	}
 	return topic
@@ -139,12 +158,12 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 				return
 			}
 			if d.modeChanged() {
-				now = d.m.modes.cached(d.group)
+				now = d.r.modes.cached(d.group)
 			}
 		} else if err == nil {
 			// Read the mode after the topic has the commit: a rollback writes the migration record
 			// and then reads the topic.
-			now, err = d.m.modes.read(ctx, d.group)
+			now, err = d.r.modes.read(ctx, d.group)
 		}
 		if err == nil && now != d.known || d.modeChanged() {
 			topic = d.startV0(now)
@@ -157,7 +176,7 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 		if d.put != nil {
 			d.merge(d.put)
 		}
-		d.m.metrics.dual.observe(d.group, d.topic, d.put, err)
+		d.r.dual.observe(d.group, d.topic, d.put, err)
 		return
 	}
 }

@@ -1,4 +1,4 @@
-package groupcoord
+package offsetroute
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -22,7 +22,7 @@ import (
 // peers forwards requests to the coordinator of a group. Clients of version 0 know no
 // coordinators and may ask any daemon.
 type peers struct {
-	m *Manager
+	r *Router
 
 	mu     sync.Mutex
 	client *kgo.Client
@@ -42,7 +42,7 @@ func (p *peers) open() (*kgo.Client, error) {
 	if p.client != nil {
 		return p.client, nil
 	}
-	client, err := client.Open([]string{p.m.opts.Address}, kgo.ClientID(private.ClientDaemon),
+	client, err := client.Open([]string{p.r.opts.Address}, kgo.ClientID(private.ClientDaemon),
 		kgo.RetryBackoffFn(func(int) time.Duration { return peerRetry }), kgo.RequestRetries(int(registration.CallTimeout/peerRetry)))
 	p.client = client
 	return client, err
@@ -57,16 +57,10 @@ func (p *peers) close() {
 	}
 }
 
-// elsewhere reports whether err means that the request must be forwarded. If there is no
-// offsets topic yet, looking up the coordinator creates it.
-func elsewhere(err error) bool {
-	return errors.Is(err, coordinator.ErrNotCoordinator) || errors.Is(err, errNoOffsetsTopic)
-}
-
 // commit stores commits in the topic and nowhere else, wherever the group is coordinated.
 func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Context) error {
-	if _, err := p.m.localPartition(group); !elsewhere(err) {
-		return p.m.commitToTopic(localEcho(group, commits))
+	if local, _ := p.r.opts.Topic.IsLocal(group); local {
+		return p.r.commitToTopic(localEcho(group, commits))
 	}
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
@@ -84,7 +78,7 @@ func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Co
 			if errors.Is(e, client.ErrNoAnswer) {
 				err = e
 			} else {
-				commits[indexes[n]].Err = forwardedError(e)
+				commits[indexes[n]].Err = offsetstore.ForwardedError(e)
 			}
 		}
 		if err != nil {
@@ -106,7 +100,7 @@ func localEcho(group string, commits []api.OffsetCommit) *api.OffsetCommitReques
 func echoRequest(group string, commits []api.OffsetCommit) (req client.CommitRequest, indexes []int) {
 	req.Group = group
 	req.Tags.Set(offsets.TagEcho, nil)
-	if s := senderOf(commits); s != nil {
+	if s := offsetstore.SenderOf(commits); s != nil {
 		s.Forward(&req.Tags)
 	}
 	seen := map[client.Partition]bool{}
@@ -129,8 +123,8 @@ func echoRequest(group string, commits []api.OffsetCommit) (req client.CommitReq
 // fetch reads the topic, wherever the group is coordinated. All of list has a fence, or none has.
 func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch) error {
 	fenced := len(list) > 0 && list[0].Fence != offsets.Fence{}
-	if _, err := p.m.localPartition(group); !elsewhere(err) {
-		return p.m.fetchFromTopic(&api.OffsetFetchRequest{Group: group, Fenced: fenced, List: list})(ctx)
+	if local, _ := p.r.opts.Topic.IsLocal(group); local {
+		return p.r.opts.Topic.Fetch(&api.OffsetFetchRequest{Group: group, Fenced: fenced, List: list})(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()

@@ -1,4 +1,4 @@
-package groupcoord
+package offsetroute
 
 import (
 	"context"
@@ -6,12 +6,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
-// This file applies the rules of commit_order.go to the registry. Any daemon writes its keys, so
+// This file applies the rules of offsetstore.Order to the registry. Any daemon writes its keys, so
 // the writer decides by what it last saw of a key, and its transaction compares the key's revision.
 
 // storedKey is what the writer last saw of an offset key. The zero value stands for a missing key.
@@ -25,11 +26,11 @@ type storedKey struct {
 const maxStoredKeys = 250_000
 
 func (w *registryWriter) lookUp(key string) storedKey {
-	return w.keys[maphash.String(w.order.seed, key)]
+	return w.keys[maphash.String(w.seed, key)]
 }
 
 func (w *registryWriter) remember(key string, k storedKey) {
-	w.keys[maphash.String(w.order.seed, key)] = k
+	w.keys[maphash.String(w.seed, key)] = k
 }
 
 // learn takes in the result of a Get.
@@ -60,7 +61,7 @@ func (w *registryWriter) wrote(part *registryPart, revision int64) {
 // screen marks the puts that may have been overtaken, and keeps only the others in part.ops. It
 // reports whether that depends on the present values of the keys.
 func (w *registryWriter) screen(part *registryPart) (depends bool) {
-	shared := w.hasPeers()
+	shared := w.opts.Cluster.HasPeers()
 	part.ops = part.ops[:0]
 	type earlier struct {
 		index  int // in part.ops
@@ -75,10 +76,10 @@ func (w *registryWriter) screen(part *registryPart) (depends bool) {
 			k.offset = before.offset
 		}
 		if s := c.Sender; s != nil {
-			depends = depends || shared || w.order.isOld(p.group, s)
-			p.overtaken = shared && k.foreign > w.revisionAt(s.Connected) &&
-				!w.order.admitOver(foreignOffset{p.group, c.Topic, c.Partition, k.foreign, s.Connected.UnixNano()}, k.offset, c.Offset) ||
-				!w.order.admit(p.group, s, c.Offset < k.offset)
+			depends = depends || shared || w.opts.Order.IsOld(p.group, s)
+			foreign := offsetstore.ForeignOffset{Group: p.group, Topic: c.Topic, Partition: c.Partition, Stored: k.foreign, Connected: s.Connected.UnixNano()}
+			p.overtaken = shared && k.foreign > w.revisionAt(s.Connected) && !w.opts.Order.AdmitOver(foreign, k.offset, c.Offset) ||
+				!w.opts.Order.Admit(p.group, s, c.Offset < k.offset)
 		}
 		if p.overtaken {
 			continue
@@ -102,9 +103,9 @@ type revisionSample struct {
 const maxSamples = 1 << 16
 
 // Connected is called for each new connection of a Kafka client.
-func (m *Manager) Connected() {
-	m.writer.connected.Store(true)
-	m.writer.queued.Arrived()
+func (r *Router) Connected() {
+	r.writer.connected.Store(true)
+	r.writer.queued.Arrived()
 }
 
 // sampleRevision notes the revision for the connections that were opened since its last call.
@@ -113,7 +114,7 @@ func (w *registryWriter) sampleRevision(ctx context.Context) {
 		return
 	}
 	sample := revisionSample{at: time.Now()}
-	if w.hasPeers() {
+	if w.opts.Cluster.HasPeers() {
 		ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 		defer cancel()
 		_, sample.revision, _ = registry.GetKey(ctx, w.opts.Store, w.opts.Root.Broker(w.opts.BrokerID))

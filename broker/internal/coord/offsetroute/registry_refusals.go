@@ -1,4 +1,4 @@
-package groupcoord
+package offsetroute
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package groupcoord
+package offsetroute
 
 import (
 	"bytes"
@@ -7,44 +7,38 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
 // Kafka's tools reset and delete offsets in the topic only. The next join would undo that
-// with the offsets in the registry, so the coordinator changes those too.
-
-// offsetsTool is the client id of muster offsets.
-const offsetsTool = private.ClientOffsets
+// with the offsets in the registry, so the router changes those too.
 
 // isReset reports whether a finished commit replaces the registry's offsets. Other
 // commits leave the two stores independent, as in Kafka 0.8.2.
-func (c *topicCommit) isReset(known mode) bool {
+func isReset(caller api.Caller, by offsetstore.Committer, known mode) bool {
 	switch {
-	case c.isMember || c.tokens != nil:
+	case by.IsMember || by.Registered:
 		return false
 	case known.topic:
 		return known.automatic
-	case c.req.ClientID == offsetsTool: // it chooses its stores
+	case caller == api.CallerTool: // it chooses its stores
 		return false
 	}
-	return c.wasClassic || strings.HasPrefix(c.req.ClientID, "adminclient-")
+	return by.WasKafkaGroup || caller == api.CallerJavaAdmin
 }
 
 // resetKeys writes the stored commits to the offset keys that exist, and withdraws older
 // requests to reset them.
-func (m *Manager) resetKeys(ctx context.Context, group string, commits []api.OffsetCommit) error {
+func (r *Router) resetKeys(ctx context.Context, group string, commits []api.OffsetCommit) error {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	paths := m.opts.Root.Group(group)
+	paths := r.opts.Root.Group(group)
 	wanted := map[string]registry.Op{}
 	for _, c := range commits {
 		if c.Err != nil {
@@ -63,7 +57,7 @@ func (m *Manager) resetKeys(ctx context.Context, group string, commits []api.Off
 		for _, key := range keys {
 			read.Then = append(read.Then, registry.Get(key))
 		}
-		res, err := m.opts.Store.Txn(ctx, read)
+		res, err := r.opts.Store.Txn(ctx, read)
 		if err != nil {
 			return staleKeysError(err)
 		}
@@ -73,76 +67,67 @@ func (m *Manager) resetKeys(ctx context.Context, group string, commits []api.Off
 			}
 		}
 	}
-	return m.writeUnregistered(ctx, paths, ops)
+	return r.writeUnregistered(ctx, paths, ops)
 }
 
-// DeleteGroupEverywhere is DeleteGroup for Kafka clients. If the group has had classic
-// members, it also deletes the offsets in the registry.
-func (m *Manager) DeleteGroupEverywhere(ctx context.Context, group string) error {
-	was, err := m.hadClassicMembers(ctx, group) // first, because the evidence goes with the group
+// DeleteGroup implements api.Offsets. See deletesKeys for the offsets in the registry.
+func (r *Router) DeleteGroup(ctx context.Context, caller api.Caller, group string) error {
+	keysToo, err := r.deletesKeys(ctx, caller, group) // first, because the evidence goes with the group
 	if err != nil {
 		return err
 	}
 	// An earlier request may have been cut short here, and have left only the keys.
-	if err := m.DeleteGroup(ctx, group); !was || err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+	if err := r.opts.Topic.DeleteGroup(ctx, group); !keysToo || err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return err
 	}
-	paths := m.opts.Root.Group(group)
+	paths := r.opts.Root.Group(group)
 	// Finish even if the client has gone: it may not ask again.
-	return m.writeUnregistered(m.ctx, paths, []registry.Op{
+	return r.writeUnregistered(context.WithoutCancel(ctx), paths, []registry.Op{
 		{Kind: registry.OpDelete, Key: paths.Offsets(), Prefix: true}, {Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true},
 		registry.Delete(paths.Migration()), registry.Delete(paths.Since()), registry.Delete(paths.LastReset()),
 	})
 }
 
-// DeleteEverywhere is to Delete what DeleteGroupEverywhere is to DeleteGroup.
-func (m *Manager) DeleteEverywhere(ctx context.Context, group string, list []api.OffsetFetch) error {
-	was, err := m.hadClassicMembers(ctx, group)
+// Delete implements api.Offsets. See deletesKeys for the offsets in the registry.
+func (r *Router) Delete(ctx context.Context, caller api.Caller, group string, list []api.OffsetFetch) error {
+	keysToo, err := r.deletesKeys(ctx, caller, group)
 	if err != nil {
 		return err
 	}
-	if err := m.Delete(ctx, group, list); err != nil || !was {
+	if err := r.opts.Topic.Delete(ctx, group, list); err != nil || !keysToo {
 		return err
 	}
 	deleted := make([]api.OffsetCommit, len(list))
 	for i, f := range list {
 		deleted[i] = api.OffsetCommit{Topic: f.Topic, Home: f.Home, Partition: f.Partition, Offset: -1, Err: f.Err}
 	}
-	return m.resetKeys(ctx, group, deleted)
+	return r.resetKeys(ctx, group, deleted)
 }
 
-// hadClassicMembers reports whether a group has had classic members. Its migration record
-// may outlive its generation.
-func (m *Manager) hadClassicMembers(ctx context.Context, group string) (bool, error) {
-	p, err := m.localPartition(group)
-	if err != nil {
+// deletesKeys reports whether a deletion extends to the offsets in the registry. It does if the
+// group has been a Kafka group, whose migration record may outlive its generation.
+func (r *Router) deletesKeys(ctx context.Context, caller api.Caller, group string) (bool, error) {
+	if caller == api.CallerTool { // it chooses its stores
+		return false, nil
+	}
+	if _, err := r.opts.Topic.IsLocal(group); err != nil {
 		return false, err
 	}
-	known, err := m.modes.read(ctx, group)
+	known, err := r.modes.read(ctx, group)
 	if err != nil || known.automatic {
 		return known.automatic, staleKeysError(err)
 	}
-	var was bool
-	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
-		was = t.wasClassic(group)
-		return coordinator.Result{}
-	}).Wait(ctx)
-	return err == nil && was, err
-}
-
-// wasClassic reports whether classic members have formed a generation of the group.
-func (t *shard) wasClassic(name string) bool {
-	g, _ := t.groups.Summary(name)
-	return g.Generation > 0
+	members, err := r.opts.Topic.Members(ctx, group)
+	return members.Formed, err
 }
 
 // writeUnregistered runs ops unless the group has registry members, who own its keys.
-func (m *Manager) writeUnregistered(ctx context.Context, paths registry.GroupPaths, ops []registry.Op) error {
+func (r *Router) writeUnregistered(ctx context.Context, paths registry.GroupPaths, ops []registry.Op) error {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	nobody := registry.Cond{Key: paths.IDs(), Prefix: true, Field: registry.FieldCreateRevision}
 	for part := range slices.Chunk(ops, registry.MaxNested) {
-		if _, err := m.opts.Store.Txn(ctx, registry.Txn{If: []registry.Cond{nobody}, Then: part}); err != nil {
+		if _, err := r.opts.Store.Txn(ctx, registry.Txn{If: []registry.Cond{nobody}, Then: part}); err != nil {
 			return staleKeysError(err)
 		}
 	}

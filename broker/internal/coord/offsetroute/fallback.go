@@ -1,0 +1,128 @@
+package offsetroute
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
+)
+
+// Fetch implements api.Offsets. With req.Fallback, the registry supplies the offsets that the
+// topic lacks, so that a Kafka client continues where Muster's consumer stopped. The registry is
+// read only if an offset is missing, or all are requested.
+func (r *Router) Fetch(req *api.OffsetFetchRequest) func(context.Context) error {
+	wait := r.fetchFromTopic(req)
+	if !req.Fallback {
+		return wait
+	}
+	return func(ctx context.Context) error {
+		if err := wait(ctx); err != nil {
+			return err
+		}
+		fill := r.fillNamed
+		if req.All {
+			fill = r.fillAll
+		}
+		// "None" would make the client reset, so it must retry instead.
+		if err := fill(ctx, req); err != nil {
+			return fmt.Errorf("%w: look for offsets in the registry: %w", kerr.CoordinatorLoadInProgress, err)
+		}
+		return nil
+	}
+}
+
+// fetchFromTopic reads the topic. A fetch of all offsets may be part of a migration, so it
+// refreshes the cached mode first.
+func (r *Router) fetchFromTopic(req *api.OffsetFetchRequest) func(context.Context) error {
+	if !req.All || req.Bulk {
+		return r.opts.Topic.Fetch(req)
+	}
+	if _, err := r.opts.Topic.IsLocal(req.Group); err != nil {
+		return func(context.Context) error { return err }
+	}
+	return func(ctx context.Context) error {
+		if _, err := r.modes.read(ctx, req.Group); err != nil {
+			return fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
+		}
+		return r.opts.Topic.Fetch(req)(ctx)
+	}
+}
+
+// fillNamed looks up the requested partitions that have no commit in the topic.
+func (r *Router) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) error {
+	var missing []int
+	for i := range req.List {
+		if f := &req.List[i]; f.Err == nil && f.Offset == offsets.None {
+			missing = append(missing, i)
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	if members, err := r.opts.Topic.Members(ctx, req.Group); err == nil && members.Active {
+		// The members of a Kafka group must not wait for the registry. Its offsets were copied
+		// before the first of them joined, perhaps since the first read.
+		return r.opts.Topic.Fetch(req)(ctx)
+	}
+	found := slices.Clone(req.List)
+	known, err := r.readRegistry(ctx, req.Group, found, missing)
+	switch {
+	case known.topic || err != nil && r.modes.cached(req.Group).topic:
+		// The migration may have copied its offsets since the first read.
+		return r.opts.Topic.Fetch(req)(ctx)
+	case err != nil:
+		return err
+	}
+	for _, i := range missing {
+		req.List[i].Offset = found[i].Offset // still None if the key is unreadable
+	}
+	return nil
+}
+
+// fillAll adds the registry's offsets of existing partitions that are not in the list.
+func (r *Router) fillAll(ctx context.Context, req *api.OffsetFetchRequest) error {
+	known, err := r.modes.recent(ctx, req.Group, false) // fetchFromTopic has just refreshed it
+	if err != nil || known.topic {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	paths := r.opts.Root.Group(req.Group)
+	kvs, _, err := registry.List(ctx, r.opts.Store, paths.Offsets(), 0)
+	if err != nil {
+		return err
+	}
+	topics := r.opts.Cluster.Snapshot().Topics
+	for _, kv := range kvs {
+		p, errKey := paths.ParsePartition(kv.Key)
+		offset, errValue := registry.ParseOffset(kv)
+		topic, _ := topics.Get(p.Topic)
+		if info, exists := topic.Partition(p.Number); exists && info.Home == p.Home && errKey == nil && errValue == nil {
+			req.List = append(req.List, api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Offset: offset, Epoch: -1})
+		}
+	}
+	// The topic's offsets come first, so they survive the compaction.
+	order := func(a, b api.OffsetFetch) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	}
+	slices.SortStableFunc(req.List, order)
+	req.List = slices.CompactFunc(req.List, func(a, b api.OffsetFetch) bool { return order(a, b) == 0 })
+	return nil
+}
+
+// HasRegistryOffsets reports whether a fetch would find offsets of a group in the registry.
+func (r *Router) HasRegistryOffsets(ctx context.Context, group string) (bool, error) {
+	res, err := r.opts.Store.Range(ctx, registry.RangeRequest{Key: r.opts.Root.Group(group).Offsets(), Prefix: true, Limit: 1, KeysOnly: true})
+	if err != nil || len(res.KVs) == 0 {
+		return false, err
+	}
+	known, err := r.modes.read(ctx, group)
+	return err == nil && !known.topic, err
+}

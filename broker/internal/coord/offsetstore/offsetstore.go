@@ -1,0 +1,86 @@
+// Package offsetstore has what the stores of offsets and their router share: the results that a
+// topic store reports, the order of a client's commits, and the counters of commits. With it, a
+// store and package offsetroute need not import each other.
+package offsetstore
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/registry"
+)
+
+// ErrLoading means that a topic store will serve the group soon.
+var ErrLoading = coordinator.ErrLoading
+
+// Pending is a commit that a topic store has put in order.
+type Pending interface {
+	// Wait returns when the commit is durable or refused, and is called once. The error is about
+	// the whole commit; each partition has its own in the request.
+	Wait(ctx context.Context) (Committer, error)
+}
+
+// Committer is what a topic store has found out about the sender of a commit.
+type Committer struct {
+	// IsMember means that the sender is a member of the Kafka group.
+	IsMember bool
+	// Registered means that the sender is a member in the registry, and has sent no fences.
+	Registered bool
+	// WasKafkaGroup means that the sender is no member, but the group has been a Kafka group.
+	WasKafkaGroup bool
+}
+
+// Members is what a topic store knows of the members of a Kafka group.
+type Members struct {
+	Active bool // the group is in any state but Empty
+	Formed bool // members have formed a generation, now or earlier
+}
+
+// Counters count the committed offsets of all stores, which share one metric.
+type Counters struct {
+	Fenced, Unfenced, Refused prometheus.Counter // of the topic
+	Registry                  prometheus.Counter
+}
+
+// NewCounters registers the metric.
+func NewCounters(r prometheus.Registerer) *Counters {
+	commits := metric.Counters(r, "offset_commits_total",
+		"Offsets committed, by the store and by whether they came from a known owner.", "store", "kind")
+	return &Counters{Fenced: commits.WithLabelValues("topic", "fenced"), Unfenced: commits.WithLabelValues("topic", "unfenced"),
+		Refused: commits.WithLabelValues("topic", "refused"), Registry: commits.WithLabelValues("registry", "unfenced")}
+}
+
+// ReadPartitions implements api.Offsets.Partitions on a registry.
+func ReadPartitions(ctx context.Context, store registry.Store, root registry.Root, topics []string) (map[string]map[int32]bool, error) {
+	exists := map[string]map[int32]bool{}
+	for part := range slices.Chunk(slices.Compact(slices.Sorted(slices.Values(topics))), registry.MaxNested) {
+		var t registry.Txn
+		for _, name := range part {
+			t.Then = append(t.Then, registry.Get(root.Topic(name)))
+		}
+		res, err := store.Txn(ctx, t)
+		if err != nil {
+			return nil, fmt.Errorf("look for %d topics: %w", len(part), err)
+		}
+		for i, item := range res.Items {
+			if len(item.KVs) == 0 {
+				continue
+			}
+			_, rec, ok, err := root.ParseTopic(item.KVs[0])
+			if err != nil {
+				return nil, fmt.Errorf("look for topics: %w", err) // an unreadable topic is not a deleted one
+			}
+			numbers := map[int32]bool{}
+			for n := range rec.Partitions {
+				numbers[n] = ok && !rec.NoLog
+			}
+			exists[part[i]] = numbers
+		}
+	}
+	return exists, nil
+}

@@ -1,0 +1,141 @@
+package offsetstore
+
+import (
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+)
+
+// A client that gives a connection up cannot take back what it has sent, and TCP may deliver that
+// after its commits on the next connection. Two rules keep such a commit from undoing them:
+//
+//   - This daemon knows the newest connection on which each client has committed here. An older
+//     one moves no offset back. After a step back it moves none at all, since that would skip
+//     the records which the client wants to read again.
+//   - It does not know the connections to other daemons. So a connection does not move an offset
+//     back that another daemon may have stored since it was opened, unless it has passed that offset.
+//
+// Either rule can hit a living client, such as the second of two processes with one client id.
+// That client gets api.ErrOldConnection, and succeeds on its next connection.
+
+// maxRemembered bounds each map of Order, to about 4 MB. A full map is cleared, which makes
+// the connections that are open count as old.
+const maxRemembered = 100_000
+
+// Order applies these rules for both stores. Its keys are hashes, so that long names take
+// no memory.
+type Order struct {
+	seed  maphash.Seed
+	began time.Time
+
+	mu        sync.Mutex
+	clients   map[uint64]clientConnections // by group and client
+	forgotten time.Duration                // when clients was last cleared
+	passed    map[uint64]struct{}          // of ForeignOffset
+}
+
+// clientConnections names connections by when they were opened, counted from Order.began.
+type clientConnections struct {
+	newest  time.Duration
+	rewound time.Duration // the newest that has moved an offset back
+}
+
+const noConnection = time.Duration(math.MinInt64)
+
+// NewOrder returns an Order that knows no client.
+func NewOrder() *Order {
+	return &Order{seed: maphash.MakeSeed(), began: time.Now(), forgotten: noConnection,
+		clients: map[uint64]clientConnections{}, passed: map[uint64]struct{}{}}
+}
+
+// client returns the key of a client and what is known of it. The caller holds o.mu.
+func (o *Order) client(group string, s *api.Sender) (uint64, clientConnections) {
+	key := maphash.Comparable(o.seed, [2]string{group, s.Client})
+	c, known := o.clients[key]
+	if !known {
+		c = clientConnections{newest: o.forgotten, rewound: noConnection}
+	}
+	return key, c
+}
+
+// IsOld reports whether a client has committed on a newer connection.
+func (o *Order) IsOld(group string, s *api.Sender) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	_, c := o.client(group, s)
+	return s.Connected.Sub(o.began) < c.newest
+}
+
+// Admit applies the first rule to a commit, and notes it. back says that it moves an offset back.
+func (o *Order) Admit(group string, s *api.Sender, back bool) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	key, was := o.client(group, s)
+	opened := s.Connected.Sub(o.began)
+	if opened < was.rewound || back && opened < was.newest {
+		return false
+	}
+	c := clientConnections{newest: max(was.newest, opened), rewound: was.rewound}
+	if back {
+		c.rewound = opened
+	}
+	if c == was {
+		return true
+	}
+	if len(o.clients) >= maxRemembered {
+		clear(o.clients)
+		o.forgotten = time.Since(o.began)
+	}
+	o.clients[key] = c
+	return true
+}
+
+// ForeignOffset is an offset that another daemon may have stored after a connection was opened.
+type ForeignOffset struct {
+	Group, Topic string
+	Partition    int32
+	Stored       int64 // tells this write from later ones of other daemons
+	Connected    int64
+}
+
+// AdmitOver applies the second rule to a commit that would replace the offset from with to.
+func (o *Order) AdmitOver(f ForeignOffset, from, to int64) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	key := maphash.Comparable(o.seed, f)
+	_, passed := o.passed[key]
+	if to > from && !passed {
+		if len(o.passed) >= maxRemembered {
+			clear(o.passed)
+		}
+		o.passed[key] = struct{}{}
+	}
+	return to >= from || passed
+}
+
+// ErrOldOrigin is api.ErrOldConnection for the client of a forwarding daemon. It has a code of its
+// own, since that daemon would repeat the commit in vain after the other.
+var ErrOldOrigin = fmt.Errorf("%w: the origin may have committed on a newer connection", kerr.StaleMemberEpoch)
+
+// ForwardedError returns the error for a client whose commit has got err from the coordinator.
+func ForwardedError(err error) error {
+	if errors.Is(err, kerr.StaleMemberEpoch) {
+		return api.ErrOldConnection
+	}
+	return err
+}
+
+// SenderOf returns nil if commits are the daemon's own.
+func SenderOf(commits []api.OffsetCommit) *api.Sender {
+	if len(commits) == 0 {
+		return nil
+	}
+	return commits[0].Sender
+}
