@@ -91,6 +91,7 @@ func (d *Daemon) assembleCoordinator() {
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster, Metrics: d.metrics, Logger: d.log,
 	})
 	d.coordinator.SetRouter(d.offsets)
+	d.roster.OnOffsetKey = d.offsets.SawOffsetKey
 }
 
 // newWireServer returns a Kafka server whose handlers use the daemon's parts.

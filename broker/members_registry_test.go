@@ -51,10 +51,10 @@ func TestRegistryGroupIsActiveForKafkaTools(t *testing.T) {
 	for version := int16(2); version <= 9; version++ {
 		same(t, "reset", s.commit(version, "g", reset...), map[string]int16{"t-0": 25, "t-2": 0, "u-0": 25})
 	}
-	_, err := s.exchange(kmsg.NewRequestFormatter(kmsg.FormatterClientID("adminclient-1")).AppendRequest(nil, commitRequest(9, "g", at{topic: "t", number: 2}), 1))
+	_, err := s.exchange(kmsg.NewRequestFormatter(kmsg.FormatterClientID("adminclient-1")).AppendRequest(nil, commitRequest(9, "g", at{topic: "t", offset: 6}, at{topic: "t", number: 2, offset: 6}), 1))
 	must(t, err)
 	got, _ := s.fetch(8, "g")
-	same(t, "only the foreign owner's commit", got, map[string]value{"t-2": {offset: 5}})
+	same(t, "only the foreign owner's commit, whatever the client id", got, map[string]value{"t-2": {offset: 6}})
 	echo := commitRequest(9, "g", reset...)
 	echo.UnknownTags.Set(offsets.TagEcho, nil)
 	for _, req := range []kmsg.Request{commitRequest(0, "g", reset...), commitRequest(1, "g", reset...), echo} {

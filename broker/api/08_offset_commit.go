@@ -79,7 +79,7 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 		return wire.Fail(fmt.Errorf("offset commit: %w", err))
 	}
 	caller := callerOf(r)
-	h.guardReset(ctx, req, &c, caller)
+	h.guardReset(ctx, req, &c)
 	wait := h.storeCommits(req, &c, caller, r.ClientID)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		err := wait(ctx)
@@ -96,10 +96,10 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 
 // guardReset checks a commit that names neither a member nor a generation, as the resets of
 // Kafka's tools do. It runs on the connection's reader, so that commits keep their order.
-func (h *handlers) guardReset(ctx context.Context, req *kmsg.OffsetCommitRequest, c *commitList, caller Caller) {
+func (h *handlers) guardReset(ctx context.Context, req *kmsg.OffsetCommitRequest, c *commitList) {
 	bare := req.Version >= offsetCommitGeneration && req.Generation < 0 && req.MemberID == ""
 	if bare && !c.fenced && !marked(&req.UnknownTags, offsets.TagEcho) {
-		h.opts.Offsets.RefuseReset(ctx, caller, req.Group, c.list)
+		h.opts.Offsets.RefuseReset(ctx, req.Group, c.list)
 	}
 }
 

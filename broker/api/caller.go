@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -19,7 +18,6 @@ type Caller int
 // The kinds of callers.
 const (
 	CallerKafkaClient Caller = iota // any client that is none of the following
-	CallerJavaAdmin                 // Java's Admin with its default id, as in Kafka's tools
 	CallerConsumer                  // Muster's consumer
 	CallerTool                      // Muster's commands, which choose their stores themselves
 	CallerMigration                 // Muster's migration of offsets
@@ -37,8 +35,6 @@ func callerOf(r *wire.Request) Caller {
 		return CallerMigration
 	case id == private.ClientDaemon:
 		return CallerDaemon
-	case strings.HasPrefix(id, "adminclient-"):
-		return CallerJavaAdmin
 	}
 	return CallerKafkaClient
 }
@@ -46,7 +42,7 @@ func callerOf(r *wire.Request) Caller {
 // readsRegistry reports whether a fetch comes from one of Muster's clients, which read the
 // registry themselves and need the topic alone.
 func (g *fetchGroup) readsRegistry(c Caller) bool {
-	return c != CallerKafkaClient && c != CallerJavaAdmin || g.Fenced || g.times
+	return c != CallerKafkaClient || g.Fenced || g.times
 }
 
 // noteTool remembers that a connection, whose context is ctx, belongs to one of Muster's

@@ -30,9 +30,7 @@ func (o *callerOffsets) Fetch(req *api.OffsetFetchRequest) func(context.Context)
 	return o.tableGroups.Fetch(req)
 }
 
-func (o *callerOffsets) RefuseReset(_ context.Context, c api.Caller, _ string, _ []api.OffsetCommit) {
-	o.callers = append(o.callers, c)
-}
+func (o *callerOffsets) RefuseReset(_ context.Context, _ string, _ []api.OffsetCommit) {}
 
 func (o *callerOffsets) Delete(_ context.Context, c api.Caller, _ string, _ []api.OffsetFetch) error {
 	o.callers = append(o.callers, c)
@@ -53,7 +51,7 @@ func TestCallerByClientID(t *testing.T) {
 	}{
 		"":               {api.CallerKafkaClient, true},
 		"muster-produce": {api.CallerKafkaClient, true},
-		"adminclient-1":  {api.CallerJavaAdmin, true},
+		"adminclient-1":  {api.CallerKafkaClient, true},
 		"muster":         {api.CallerConsumer, false},
 		"muster-offsets": {api.CallerTool, false},
 		"muster-migrate": {api.CallerMigration, false},
@@ -68,7 +66,7 @@ func TestCallerByClientID(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if !slices.Equal(got.callers, slices.Repeat([]api.Caller{want.caller}, 4)) || got.fallback != want.fallback {
+		if !slices.Equal(got.callers, slices.Repeat([]api.Caller{want.caller}, 3)) || got.fallback != want.fallback {
 			t.Errorf("client id %q: callers %v and fallback %v, want %+v", id, got.callers, got.fallback, want)
 		}
 	}

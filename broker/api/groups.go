@@ -27,7 +27,7 @@ type Offsets interface {
 
 	// RefuseReset sets Err for the commits that would change the offsets of a group behind
 	// the back of its members in the registry. It rarely waits, and only for seconds.
-	RefuseReset(ctx context.Context, caller Caller, group string, commits []OffsetCommit)
+	RefuseReset(ctx context.Context, group string, commits []OffsetCommit)
 }
 
 // Describer lists and describes groups. With ownView, its methods omit the members in the

@@ -27,9 +27,9 @@ func (o *Options) defaultToGroups() {
 // and it treats all callers alike.
 type groupsOnly struct{ Groups }
 
-func (groupsOnly) Starting(context.Context, string) bool                       { return false }
-func (groupsOnly) CutOff(string) bool                                          { return false }
-func (groupsOnly) RefuseReset(context.Context, Caller, string, []OffsetCommit) {}
+func (groupsOnly) Starting(context.Context, string) bool               { return false }
+func (groupsOnly) CutOff(string) bool                                  { return false }
+func (groupsOnly) RefuseReset(context.Context, string, []OffsetCommit) {}
 
 func (g groupsOnly) Delete(ctx context.Context, _ Caller, group string, list []OffsetFetch) error {
 	return g.Groups.Delete(ctx, group, list)

@@ -53,6 +53,15 @@ func TestSwitchBetweenKinds(t *testing.T) {
 		"seeks-below-tool":  "tool:50 muster:3 kafka",
 		"reset-classic":     "kafka reset:2 kafka muster reset:1 kafka",
 		"kafka-reset":       "muster adminclient-1:2 kafka registry tool:1 kafka tool:0 dual kafka tool:50 registry",
+		"any-client":        "muster:80 ops:10 kafka",
+		"any-client-muster": "ops:5 muster:80 ops:10 muster ops:3 v0 muster",
+		"version-1":         "muster:80 v1:10 v0-stays:80 v1:9 v0-stays:80 muster v1:3 kafka",
+		"version-1-then-0":  "v0:80 v1:10 v0-stays:80 v0-commit:10 v0:8 kafka",
+		"version-0-lower":   "ops:80 v0-commit:10 kafka",
+		"version-0-later":   "v0:50 ops:80 v0:10 kafka v0:3 registry",
+		"seeks-after-reset": "muster:80 ops:50 muster:3 kafka",
+		"deleted-simple":    "v0:2 ops:10 delete:0 v0 ops:10 delete-offsets:0 muster delete:0 kafka",
+		"deleted-migrated":  "muster advance advance muster delete:0 registry",
 		"kafka-reset-later": "kafka muster tool:2 muster tool:1 kafka",
 		"pending-reset":     "muster pending:2 kafka muster pending:1 reset:4 kafka pending:0 tool:3 kafka",
 		"only-a-reset":      "pending:7 kafka muster",
@@ -108,11 +117,8 @@ func (r *relay) step(word string, to int64) {
 	case "kafka", "idle", "intruded", "mirrored":
 		to = r.kafka(word, to)
 	case "v0":
-		k := r.client(kgo.MaxVersions(offsetsV0()))
-		res, err := (&kmsg.OffsetFetchRequest{Group: r.group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: r.p.Topic, Partitions: []int32{0}}}}).RequestWith(r.ctx, k.Broker(1))
-		must(t, err)
-		r.startsAt(res.Topics[0].Partitions[0].Offset)
-		must(t, r.commit(k, -1, "", to))
+		r.startsAt(r.fetchV0())
+		r.step("v0-commit", to)
 	case "manual":
 		m, err := offsets.NewManual(offsets.InRegistry, offsets.TopicOptions{Store: shared.store, Group: r.group})
 		must(t, err)
@@ -125,7 +131,16 @@ func (r *relay) step(word string, to int64) {
 		r.reset(transfer.ToOffset(to))
 	case "shift":
 		r.shift(to + 5)
-	case "tool", "adminclient-1":
+	case "v1":
+		must(t, r.commit(r.client(kgo.MaxVersions(offsetsUpTo(1))), -1, "", to))
+	case "v0-commit":
+		must(t, r.commit(r.client(kgo.MaxVersions(offsetsUpTo(0))), -1, "", to))
+	case "v0-stays":
+		if got := r.fetchV0(); got != to {
+			t.Fatalf("version 0 reads %d, want %d", got, to)
+		}
+		return
+	case "tool", "ops", "adminclient-1":
 		must(t, r.commit(r.client(kgo.ClientID(word)), -1, "", to))
 	case "pending":
 		r.put(r.paths.Reset(r.p), fmt.Sprintf(`{"version":1,"offset":"%d"}`, to))
@@ -234,7 +249,7 @@ func (r *relay) kafka(word string, to int64) int64 {
 		inRegistry = fmt.Sprint(to)
 	}
 	if word == "mirrored" || word == "intruded" {
-		got := []error{r.commit(r.client(kgo.MaxVersions(offsetsV0())), -1, "", 90), r.commit(k, -1, "", 91),
+		got := []error{r.commit(r.client(kgo.MaxVersions(offsetsUpTo(0))), -1, "", 90), r.commit(k, -1, "", 91),
 			r.commit(k, generation, "", 92), r.commit(k, generation+1, member, 93)}
 		if want := []error{kerr.UnknownMemberID, kerr.UnknownMemberID, kerr.UnknownMemberID, kerr.IllegalGeneration}; !slices.Equal(got, want) {
 			t.Fatalf("commits of others: %v, want %v", got, want)
@@ -283,10 +298,10 @@ func (r *relay) commit(k *kgo.Client, generation int32, member string, offset in
 	return kerr.ErrorForCode(res.Topics[0].Partitions[0].ErrorCode)
 }
 
-func offsetsV0() *kversion.Versions {
+func offsetsUpTo(version int16) *kversion.Versions {
 	v := kversion.V3_7_0()
-	v.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 0)
-	v.SetMaxKeyVersion(int16(kmsg.OffsetFetch), 0)
+	v.SetMaxKeyVersion(int16(kmsg.OffsetCommit), version)
+	v.SetMaxKeyVersion(int16(kmsg.OffsetFetch), version)
 	return v
 }
 
@@ -347,4 +362,11 @@ func (r *relay) shift(from int64) {
 		t.Fatalf("the member goes on at %d, want %d", got, from-5)
 	}
 	c.stop(t)
+}
+
+func (r *relay) fetchV0() int64 {
+	k := r.client(kgo.MaxVersions(offsetsUpTo(0)))
+	res, err := (&kmsg.OffsetFetchRequest{Group: r.group, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: r.p.Topic, Partitions: []int32{0}}}}).RequestWith(r.ctx, k.Broker(1))
+	must(r.t, err)
+	return res.Topics[0].Partitions[0].Offset
 }

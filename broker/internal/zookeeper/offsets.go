@@ -45,7 +45,9 @@ func (r *replica) mayUseTopic(path string) bool {
 func (c *conn) carryOffset(z znode) error {
 	r, t := c.replica, c.replica.tree
 	r.mu.Lock()
-	if !r.mayUseTopic(z.path) || z.offset() == noOffset || z.positioned {
+	// A new node supersedes the topic's offset, even if the group does not use the topic.
+	isNew := z.czxid == z.mzxid && r.opts.Offsets != nil && t.hasPartition(t.inGroup(z.path))
+	if !isNew && !r.mayUseTopic(z.path) || z.offset() == noOffset || z.positioned {
 		r.mu.Unlock()
 		return nil
 	}

@@ -31,6 +31,8 @@ type Facts struct {
 	Phase string
 	// Automatic means that Kafka members, not an operator, moved the group to phase topic.
 	Automatic bool
+	// DualCommit means that the group has the setting offsets.dual.commit.
+	DualCommit bool
 	// KafkaGroup means that the group has Kafka members. For a Tool, its last members count too.
 	KafkaGroup bool
 	// Own is the store that the partition's member commits to, named like a phase, or empty.

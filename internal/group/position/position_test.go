@@ -84,7 +84,8 @@ func TestEveryReaderHasARule(t *testing.T) {
 	names := []string{"", inRegistry, inBoth, inTopic, "unknown"}
 	for n := range len(names) * len(names) << 6 {
 		bit := func(i int) bool { return n>>i&1 == 1 }
-		f := Facts{names[n>>6%len(names)], bit(0), bit(1), names[n>>6/len(names)], bit(2), bit(3), bit(4), bit(5)}
+		f := Facts{Phase: names[n>>6%len(names)], Own: names[n>>6/len(names)], Automatic: bit(0), KafkaGroup: bit(1),
+			KeyAfterSwitch: bit(2), KeyByOwner: bit(3), KeyStale: bit(4), TopicStale: bit(5)}
 		for reader := Member; reader <= Tool; reader <<= 1 {
 			if offset, _ := Choose(reader, f, low, high); offset != low && offset != high {
 				t.Fatalf("%s gets %d for %+v", readerNames[reader], offset, f)
@@ -95,3 +96,27 @@ func TestEveryReaderHasARule(t *testing.T) {
 
 var readerNames = map[Reader]string{Member: "member", ZooKeeper: "ZooKeeper", FirstJoin: "first join",
 	Version0: "version 0", Version1: "version 1", Version2: "version 2", Tool: "tool"}
+
+func TestWhereACommitGoes(t *testing.T) {
+	registry, topic, both := Stores{Registry: true}, Stores{Topic: true}, Stores{Registry: true, Topic: true}
+	oldKey := Stores{Topic: true, OldKey: true}
+	for _, c := range []struct {
+		facts Facts
+		want  [5]Stores // by ZooKeeper, version 0, a member, an outsider and a tool
+	}{
+		{Facts{}, [5]Stores{registry, registry, topic, oldKey, topic}},
+		{Facts{Phase: inRegistry}, [5]Stores{registry, registry, topic, oldKey, topic}},
+		{Facts{Phase: inBoth}, [5]Stores{both, both, both, both, topic}},
+		{Facts{DualCommit: true}, [5]Stores{both, both, both, both, topic}},
+		{Facts{Phase: inTopic, DualCommit: true}, [5]Stores{both, topic, topic, topic, topic}},
+		{Facts{Phase: inTopic, Automatic: true}, [5]Stores{both, oldKey, topic, oldKey, oldKey}},
+		{Facts{Phase: inTopic, Automatic: true, DualCommit: true}, [5]Stores{both, both, both, both, oldKey}},
+		{Facts{KafkaGroup: true}, [5]Stores{registry, topic, topic, oldKey, topic}},
+	} {
+		for by, want := range c.want {
+			if got := Route(Writer(by), c.facts); got != want {
+				t.Errorf("writer %d with %+v: got %+v, want %+v", by, c.facts, got, want)
+			}
+		}
+	}
+}

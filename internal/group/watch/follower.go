@@ -41,6 +41,9 @@ type Options struct {
 	// that results from it. It must not block.
 	OnEvents func(registry.Snapshot, []registry.Event)
 	Extra    []string // further prefixes of Group to watch for OnEvents
+	// OnOffsetKey, if not nil, is called when a Follower of all groups finds an offset or a reset
+	// of a group, or sees it change. It must not block.
+	OnOffsetKey func(group string)
 	// Guard, if not nil, contains a panic of the evaluation, which then starts again for all
 	// groups. The View goes on meanwhile.
 	Guard *contain.Guard
@@ -131,7 +134,7 @@ func Open(ctx context.Context, st registry.Store, o Options, report func(Update)
 	f := &Follower{o: o, groups: map[string]*group{}, lanes: lanes.New(maxRest)}
 	prefixes := []string{o.Root.Topics(), o.Root.Groups()}
 	if o.Group == "" {
-		o.View.Keep = Keep(o.Root)
+		o.View.Keep = tellOffsetKeys(o.Root, o.OnOffsetKey, Keep(o.Root))
 	} else {
 		prefixes = slices.Concat(prefixes[:1], picturePrefixes(o.Root.Group(o.Group)), o.Extra)
 	}
@@ -174,6 +177,25 @@ func Keep(root registry.Root) func(key string) bool {
 		}
 		at := root.Locate(key)
 		return inPicture(at) || at.Kind == registry.KindStorage // for Roster.Keys
+	}
+}
+
+// tellOffsetKeys adds the calls of OnOffsetKey to a filter. The View delivers no events for the
+// keys that it does not keep, so only the filter sees them.
+func tellOffsetKeys(root registry.Root, tell func(group string), keep func(key string) bool) func(string) bool {
+	if tell == nil {
+		return keep
+	}
+	prefix := root.Groups()
+	return func(key string) bool {
+		path, inGroup := strings.CutPrefix(key, prefix)
+		name, path, _ := strings.Cut(path, "/")
+		if inGroup && (strings.HasPrefix(path, "offsets/") || strings.HasPrefix(path, "resets/")) {
+			if group, err := registry.UnescapeName(name); err == nil {
+				tell(group)
+			}
+		}
+		return keep(key)
 	}
 }
 

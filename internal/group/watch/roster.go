@@ -34,6 +34,8 @@ type Roster struct {
 	Guard *contain.Guard // as in Options; set it before Run
 	// Lags, if set, reports whether the store is known to show the past. Set it before Run.
 	Lags func() bool
+	// OnOffsetKey is as in Options. Set it before Run.
+	OnOffsetKey func(group string)
 
 	store  registry.Store
 	o      Options
@@ -63,7 +65,7 @@ func (r *Roster) Run(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	r.o.Guard = r.Guard
+	r.o.Guard, r.o.OnOffsetKey = r.Guard, r.OnOffsetKey
 	for ok := true; ok; ok = pause.Sleep(ctx, time.Second) {
 		limited, cancel := context.WithTimeout(ctx, openTimeout)
 		f, err := Open(limited, r.store, r.o, r.observe)

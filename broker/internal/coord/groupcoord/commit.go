@@ -29,12 +29,11 @@ type topicCommit struct {
 	tokens     []int64
 	verifiedAt offsets.Mark // the table's mark before the owner keys were read
 
-	codes         []offsets.Code
-	unverified    []int        // partitions whose owner keys must be read first
-	askedAt       offsets.Mark // the table's mark when unverified was set
-	refusal       error        // of the whole commit
-	isMember      bool         // of the Kafka group
-	wasKafkaGroup bool         // the committer is no member, but the group has had some
+	codes      []offsets.Code
+	unverified []int        // partitions whose owner keys must be read first
+	askedAt    offsets.Mark // the table's mark when unverified was set
+	refusal    error        // of the whole commit
+	isMember   bool         // of the Kafka group
 }
 
 // Commit implements offsetroute.TopicStore. It submits the commit at once, which preserves the
@@ -75,7 +74,6 @@ func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
 	if c.isMember, c.refusal = c.checkMember(t, now); c.refusal != nil {
 		return coordinator.Result{}
 	}
-	c.wasKafkaGroup = !c.isMember && t.formed(c.req.Group)
 	if !c.isMember && c.verifiedAt != t.Mark() {
 		if c.unverified = c.needOwners(t.Table); len(c.unverified) > 0 {
 			c.askedAt = t.Mark()
@@ -140,7 +138,7 @@ func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
 		return offsetstore.Committer{}, c.refusal
 	}
 	c.setErrors()
-	return offsetstore.Committer{IsMember: c.isMember, Registered: c.tokens != nil, WasKafkaGroup: c.wasKafkaGroup}, nil
+	return offsetstore.Committer{IsMember: c.isMember, Registered: c.tokens != nil}, nil
 }
 
 // verifyOwners reads the owner keys of the unverified partitions.

@@ -64,7 +64,7 @@ func (m *Manager) Heartbeat(req *kmsg.HeartbeatRequest) func(context.Context) er
 func (m *Manager) Members(ctx context.Context, name string) (offsetstore.Members, error) {
 	var found offsetstore.Members
 	errs := m.readGroups(ctx, []string{name}, func(t *shard, _ int) {
-		found = offsetstore.Members{Active: t.active(name), Formed: t.formed(name)}
+		found = offsetstore.Members{Active: t.active(name)}
 	})
 	if errs[0] != nil {
 		return offsetstore.Members{}, errs[0]

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/internal/group/position"
 )
 
 // CommitToRegistry implements api.Offsets. The registry write is conditional on the
@@ -33,7 +34,7 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 	d := &dualCommit{r: r, group: req.Group, commits: req.Commits}
 	begin := func(known mode) {
 		// Where membership or ownership matters, the topic must accept the commit first.
-		if known.dual && req.Member == "" && !req.Joined && !req.Echo && known.protocol == 0 {
+		if req.Member == "" && !req.Joined && known.protocol == 0 && known.stores(writerOf(req, offsetstore.Committer{}, known)).Registry {
 			d.startRegistry(known)
 		}
 	}
@@ -56,13 +57,8 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 		if err != nil {
 			return fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
 		}
-		if req.Echo || !known.dual {
-			if isReset(req.Caller, by, known) {
-				return r.resetKeys(ctx, req.Group, req.Commits)
-			}
-			return nil
-		}
-		for known.dual {
+		to := known.stores(writerOf(req, by, known))
+		for to.Registry {
 			if d.put == nil || d.known != known {
 				d.startRegistry(known)
 			}
@@ -73,14 +69,31 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 				break
 			}
 			known = r.modes.cached(req.Group)
-			d.put = nil
+			to, d.put = known.stores(writerOf(req, by, known)), nil
 		}
-		if known.dual {
+		if to.OldKey {
+			return r.replaceKeys(ctx, req.Group, req.Version, req.Commits)
+		}
+		if to.Registry {
 			r.dual.observe(req.Group, req.Commits, d.put, nil)
 			d.merge(d.put)
 		}
 		return nil
 	}
+}
+
+// writerOf classifies the sender of a commit of version 1 or later.
+func writerOf(req *api.OffsetCommitRequest, by offsetstore.Committer, known mode) position.Writer {
+	switch {
+	case by.IsMember || by.Registered:
+		return position.ByMember
+	case req.Echo:
+		return position.ByTool
+	// Muster's programs choose their stores. Without the mark, they leave dual commit to the daemon.
+	case (req.Caller == api.CallerTool || req.Caller == api.CallerConsumer) && !known.stores(position.ByMember).Registry:
+		return position.ByTool
+	}
+	return position.ByOutsider
 }
 
 // commitToTopic starts a commit to the topic on this daemon, and to no other store.
@@ -111,7 +124,7 @@ type dualCommit struct {
 	known mode
 	put   []api.OffsetCommit // the registry's part; nil if there is none
 	topic []api.OffsetCommit // the topic's part
-	wait  func(context.Context)
+	wait  func(context.Context) (newKeys bool)
 }
 
 // startRegistry starts the write to the registry.
@@ -133,12 +146,12 @@ func (d *dualCommit) modeChanged() bool {
 // startV0 starts a version 0 commit in all stores of a mode at once.
 func (d *dualCommit) startV0(known mode) (topic func(context.Context) error) {
 	d.known, d.put, d.topic, d.wait = known, nil, nil, nil
-	kafkaGroup := known.protocol != 0 // the coordinator refuses the commit if there are members
-	if known.dual || known.topic || kafkaGroup {
+	to := known.stores(position.ByVersion0)
+	if to.Topic {
 		d.topic = append([]api.OffsetCommit{}, d.commits...)
 		topic = d.r.peer.commit(d.group, d.topic)
 	}
-	if !kafkaGroup && (known.dual || !known.topic) {
+	if to.Registry {
 		d.startRegistry(known)
 	}
 	return topic
@@ -152,9 +165,10 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 		if topic != nil {
 			err = topic(ctx)
 		}
-		now := d.known
+		now, newKeys := d.known, false
 		if d.put != nil {
-			if d.wait(ctx); ctx.Err() != nil {
+			newKeys = d.wait(ctx)
+			if ctx.Err() != nil {
 				return
 			}
 			if d.modeChanged() {
@@ -168,6 +182,11 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 		if err == nil && now != d.known || d.modeChanged() {
 			topic = d.startV0(now)
 			continue
+		}
+		if err == nil && now.stores(position.ByVersion0).OldKey {
+			err = d.r.replaceKeys(ctx, d.group, 0, d.topic)
+		} else if newKeys && d.topic == nil {
+			d.r.supersedeTopic(ctx, d.group, d.put)
 		}
 		if d.topic != nil {
 			d.merge(d.topic)

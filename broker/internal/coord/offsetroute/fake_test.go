@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
@@ -117,8 +118,11 @@ type routed struct {
 func route(t *testing.T) *routed {
 	r := &routed{T: t, st: memory.New(), topic: &fakeTopic{offsets: map[offsets.TopicPartition]int64{}}}
 	metrics := prometheus.NewRegistry()
+	roster := watch.NewRoster(r.st, "", registry.ViewOptions{}, func(watch.Update) {})
 	r.Router = New(Options{BrokerID: 9, Topic: r.topic, Order: offsetstore.NewOrder(), Commits: offsetstore.NewCounters(metrics),
-		Store: r.st, Cluster: loneDaemon{}, Session: loneDaemon{}, Metrics: metrics, Logger: slog.New(slog.DiscardHandler)})
+		Store: r.st, Roster: roster, Cluster: loneDaemon{}, Session: loneDaemon{}, Metrics: metrics, Logger: slog.New(slog.DiscardHandler)})
+	roster.OnOffsetKey = r.SawOffsetKey
+	r.work.Go(func() { roster.Run(t.Context()) })
 	t.Cleanup(func() {
 		r.work.Wait()
 		r.Close()

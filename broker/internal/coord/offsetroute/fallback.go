@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -72,9 +73,9 @@ func (r *Router) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) err
 		return r.opts.Topic.Fetch(req)(ctx)
 	}
 	found := slices.Clone(req.List)
-	known, err := r.readRegistry(ctx, req.Group, found, missing)
+	known, err := r.readRegistry(ctx, position.Version2, req.Group, found, missing)
 	switch {
-	case known.topic || err != nil && r.modes.cached(req.Group).topic:
+	case !known.fallsBack() || err != nil && !r.modes.cached(req.Group).fallsBack():
 		// The migration may have copied its offsets since the first read.
 		return r.opts.Topic.Fetch(req)(ctx)
 	case err != nil:
@@ -89,7 +90,7 @@ func (r *Router) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) err
 // fillAll adds the registry's offsets of existing partitions that are not in the list.
 func (r *Router) fillAll(ctx context.Context, req *api.OffsetFetchRequest) error {
 	known, err := r.modes.recent(ctx, req.Group, false) // fetchFromTopic has just refreshed it
-	if err != nil || known.topic {
+	if err != nil || !known.fallsBack() {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
@@ -124,5 +125,5 @@ func (r *Router) HasRegistryOffsets(ctx context.Context, group string) (bool, er
 		return false, err
 	}
 	known, err := r.modes.read(ctx, group)
-	return err == nil && !known.topic, err
+	return err == nil && known.fallsBack(), err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -23,9 +24,9 @@ func (r *Router) FetchFromRegistry(ctx context.Context, group string, list []api
 			at = append(at, i)
 		}
 	}
-	known, err := r.readRegistry(ctx, group, list, at)
-	if err == nil && (known.topic || known.merged || known.protocol != 0) {
-		err = r.mergeTopic(ctx, group, known, list, at)
+	known, err := r.readRegistry(ctx, position.Version0, group, list, at)
+	if rule := position.For(position.Version0, known.facts()); err == nil && rule != position.RegistryOnly {
+		err = r.mergeTopic(ctx, group, rule, list, at)
 	}
 	if err == nil {
 		return
@@ -41,16 +42,17 @@ func (r *Router) FetchFromRegistry(ctx context.Context, group string, list []api
 }
 
 // readRegistry fills in the offsets of list at the given indexes.
-func (r *Router) readRegistry(ctx context.Context, group string, list []api.OffsetFetch, at []int) (known mode, err error) {
+func (r *Router) readRegistry(ctx context.Context, reader position.Reader, group string, list []api.OffsetFetch, at []int) (known mode, err error) {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	paths := r.opts.Root.Group(group)
 	for first := true; first || len(at) > 0; first = false {
-		part := at[:min(len(at), registry.MaxNested)]
+		part := at[:min(len(at), registry.MaxNested/2)]
 		at = at[len(part):]
 		t := registry.Txn{Then: r.modes.readOps(group)}
 		for _, n := range part {
-			t.Then = append(t.Then, registry.Get(paths.Offset(registry.Partition{Topic: list[n].Topic, Home: list[n].Home, Number: list[n].Partition})))
+			p := registry.Partition{Topic: list[n].Topic, Home: list[n].Home, Number: list[n].Partition}
+			t.Then = append(t.Then, registry.Get(paths.Offset(p)), registry.Get(paths.SupersededOf(p)))
 		}
 		res, err := r.opts.Store.Txn(ctx, t)
 		if err != nil {
@@ -59,14 +61,19 @@ func (r *Router) readRegistry(ctx context.Context, group string, list []api.Offs
 		if first {
 			known = r.modes.update(group, res.Revision, res.Items)
 		}
+		rule := position.For(reader, known.facts())
 		for i, n := range part {
-			kvs := res.Items[len(res.Items)-len(part)+i].KVs
+			items := res.Items[len(res.Items)-2*(len(part)-i):]
+			kvs := items[0].KVs
 			if len(kvs) == 0 || registry.IsEmptyOffset(kvs[0]) {
 				continue
 			}
-			if offset, err := registry.ParseOffset(kvs[0]); err == nil {
+			switch offset, err := registry.ParseOffset(kvs[0]); {
+			case err == nil && rule == position.RegistryOnly:
+				list[n].Offset = version0Offset(kvs[0], offset, items[1].KVs)
+			case err == nil:
 				list[n].Offset = offset
-			} else if !known.topic {
+			case rule != position.TopicOnly:
 				list[n].Err = fmt.Errorf("%w: %w", kerr.UnknownServerError, err)
 			}
 		}
@@ -74,10 +81,8 @@ func (r *Router) readRegistry(ctx context.Context, group string, list []api.Offs
 	return known, nil
 }
 
-// mergeTopic replaces the registry's offsets with the topic's. In phase dual the larger
-// one wins, because the migration will copy it to the other store. So it does in a new
-// Kafka group, which has no migration record yet.
-func (r *Router) mergeTopic(ctx context.Context, group string, known mode, list []api.OffsetFetch, at []int) error {
+// mergeTopic reads the topic, and replaces the registry's offsets with those that count.
+func (r *Router) mergeTopic(ctx context.Context, group string, rule position.Rule, list []api.OffsetFetch, at []int) error {
 	found := make([]api.OffsetFetch, 0, len(at))
 	for _, n := range at {
 		f := list[n]
@@ -91,10 +96,8 @@ func (r *Router) mergeTopic(ctx context.Context, group string, known mode, list 
 		switch {
 		case found[i].Err != nil && list[n].Err == nil:
 			list[n].Err = fmt.Errorf("%w: %w", kerr.RequestTimedOut, found[i].Err)
-		case known.topic:
-			list[n].Offset = found[i].Offset
 		case list[n].Err == nil:
-			list[n].Offset = max(list[n].Offset, found[i].Offset)
+			list[n].Offset, _ = rule.Apply(list[n].Offset, found[i].Offset)
 		}
 	}
 	return nil

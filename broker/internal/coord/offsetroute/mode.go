@@ -6,20 +6,32 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/registry"
 )
 
-// mode says which stores hold a group's offsets, according to its migration record and
-// settings. In the zero mode, each request version uses its own store.
+// mode is what a group's keys say about its stores. In the zero mode, each request version uses
+// its own store.
 type mode struct {
-	dual   bool // commits go to both stores
-	topic  bool // all offsets are in the topic
-	merged bool // phase dual: fetches read both stores
-	// automatic is set if the members of a Kafka group, not an operator, moved the group to the topic.
-	automatic bool
+	phase      string // of the migration record; empty without one
+	automatic  bool   // Kafka members, not an operator, moved the group to the topic
+	dualCommit bool   // the group's setting
 
 	record, config int64 // revisions of the keys' last changes; 0 for none
-	protocol       int64 // create revision of the protocol key; 0 unless it is a Kafka group
+	protocol       int64 // create revision of the protocol key; 0 without Kafka members
+}
+
+func (m mode) facts() position.Facts {
+	return position.Facts{Phase: m.phase, Automatic: m.automatic, DualCommit: m.dualCommit, KafkaGroup: m.protocol != 0}
+}
+
+// stores returns where a commit goes.
+func (m mode) stores(by position.Writer) position.Stores { return position.Route(by, m.facts()) }
+
+// fallsBack reports whether a Kafka client gets the registry's offset if the topic has none.
+// The caller has asked the coordinator about Kafka members, which knows before the key does.
+func (m mode) fallsBack() bool {
+	return position.For(position.Version2, position.Facts{Phase: m.phase}) != position.TopicOnly
 }
 
 // modeTTL is how long a cached mode is used. It only limits how late commits of version
@@ -49,6 +61,10 @@ type cachedMode struct {
 	revision int64 // of the registry when it was read
 	at       time.Time
 	since    time.Time // when the mode last changed, or zero
+	// keyless is when a read last found no offsets or resets of the group in the registry. It is zero
+	// if there are some, or may be.
+	keyless time.Time
+	keyed   bool // a read has found some
 }
 
 // modeSettleTime is how long commits are not pipelined after a change of mode. Commits
@@ -137,9 +153,7 @@ func (g *modeCache) update(group string, revision int64, items []registry.TxnIte
 		if err != nil {
 			g.opts.Logger.Warn("record skipped", "group", group, "error", err)
 		}
-		now.merged = rec.Phase == registry.StorageDual
-		now.dual, now.topic = now.merged, rec.Phase == registry.StorageTopic
-		now.automatic = rec.Automatic
+		now.phase, now.automatic = rec.Phase, rec.Automatic
 	}
 	if kvs := items[1].KVs; len(kvs) > 0 {
 		now.config = kvs[0].ModRevision
@@ -147,7 +161,7 @@ func (g *modeCache) update(group string, revision int64, items []registry.TxnIte
 		if err != nil {
 			g.opts.Logger.Warn("record skipped", "group", group, "error", err)
 		}
-		now.dual = now.dual || registry.DualCommit(rec) && (!now.topic || now.automatic)
+		now.dualCommit = registry.DualCommit(rec)
 	}
 	if len(items) > 2 && len(items[2].KVs) > 0 {
 		now.protocol = items[2].KVs[0].CreateRevision
@@ -161,7 +175,8 @@ func (g *modeCache) update(group string, revision int64, items []registry.TxnIte
 		g.known = map[string]cachedMode{}
 	}
 	if old, ok := g.known[group]; !ok || old.revision <= revision {
-		if now.since = old.since; now.mode != old.mode {
+		now.since, now.keyless, now.keyed = old.since, old.keyless, old.keyed
+		if now.mode != old.mode {
 			now.since = now.at
 		}
 		g.known[group] = now

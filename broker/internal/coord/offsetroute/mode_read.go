@@ -3,6 +3,7 @@ package offsetroute
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
@@ -53,20 +54,25 @@ func (g *modeCache) read(ctx context.Context, name string) (_ mode, err error) {
 
 // readBatch serves first, and as many waiting reads as fit into its transaction.
 func (g *modeCache) readBatch(ctx context.Context, first modeRead) error {
-	batch, ops := []modeRead{first}, g.readOps(first.group)
+	opsOf := func(group string) []registry.Op { return append(g.readOps(group), registry.Nested(g.keyless(group))) }
+	batch, ops := []modeRead{first}, opsOf(first.group)
 	each := len(ops)
-	for more := true; more && len(ops)+each <= registry.MaxTxnOps; {
+	for more := true; more && len(ops)+each <= registry.MaxNested; {
 		select {
 		case r := <-g.waiting:
-			batch, ops = append(batch, r), append(ops, g.readOps(r.group)...)
+			batch, ops = append(batch, r), append(ops, opsOf(r.group)...)
 		default:
 			more = false
 		}
 	}
+	sent := time.Now()
 	res, err := g.opts.Store.Txn(ctx, registry.Txn{Then: ops})
 	for i, r := range batch {
 		if err == nil {
-			r.result <- g.update(r.group, res.Revision, res.Items[i*each:][:each])
+			items := res.Items[i*each:][:each]
+			known := g.update(r.group, res.Revision, items)
+			g.noteKeys(r.group, items[each-1].Txn.Succeeded, sent)
+			r.result <- known
 		}
 		close(r.result)
 	}

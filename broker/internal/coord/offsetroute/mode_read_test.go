@@ -45,7 +45,7 @@ func TestModeReadsShareTransactions(t *testing.T) {
 			wg.Go(func() {
 				if known, err := modes.read(t.Context(), fmt.Sprint(i)); err != nil {
 					failed.Add(1)
-				} else if known.dual != (i%3 == 0) {
+				} else if known.dualCommit != (i%3 == 0) {
 					t.Errorf("group %d: %+v", i, known)
 				}
 			})

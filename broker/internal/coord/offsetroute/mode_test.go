@@ -25,7 +25,7 @@ func TestLateModeIsNotLearned(t *testing.T) {
 	dual := []registry.TxnItem{{KVs: []registry.KV{{Key: registry.Root("").Group("g").Migration(), Value: []byte(`{"version":1,"phase":"dual"}`), ModRevision: 7}}}, {}}
 	r.modes.update("g", 8, dual)
 	r.modes.update("g", 6, gone)
-	if !r.modes.cached("g").dual {
+	if r.modes.cached("g").phase != registry.StorageDual {
 		t.Error("what is older was learned")
 	}
 	r.modes.update("g", 9, gone)
@@ -38,7 +38,7 @@ func TestLateModeIsNotLearned(t *testing.T) {
 func TestModesSettle(t *testing.T) {
 	t.Parallel()
 	r := route(t)
-	k := cachedMode{mode: mode{dual: true}, since: time.Now()}
+	k := cachedMode{mode: mode{dualCommit: true}, since: time.Now()}
 	for _, settles := range []bool{false, true} {
 		r.modes.mu.Lock()
 		r.modes.known = map[string]cachedMode{"g": k}
@@ -56,7 +56,7 @@ func TestBothStoresAreWrittenAtOnce(t *testing.T) {
 	t.Parallel()
 	r := route(t)
 	r.put(r.opts.Root.GroupConfig("g"), `{"version":1,"config":{"offsets.dual.commit":"true"}}`)
-	if known, err := r.modes.read(t.Context(), "g"); err != nil || !known.dual {
+	if known, err := r.modes.read(t.Context(), "g"); err != nil || !known.dualCommit {
 		t.Fatalf("%+v, %v", known, err)
 	}
 	r.topic.waiting = func() {

@@ -53,7 +53,9 @@ func (w *registryWriter) learn(key string, kvs []registry.KV) {
 func (w *registryWriter) wrote(part *registryPart, revision int64) {
 	for _, p := range part.puts {
 		if !p.overtaken {
-			w.remember(p.key, storedKey{offset: p.commit.Offset, revision: revision, foreign: w.lookUp(p.key).foreign})
+			was := w.lookUp(p.key)
+			w.remember(p.key, storedKey{offset: p.commit.Offset, revision: revision, foreign: was.foreign})
+			p.request.newKeys = p.request.newKeys || was.revision == 0
 		}
 	}
 }

@@ -55,11 +55,13 @@ type registryPut struct {
 type registryRequest struct {
 	left int // used by writeLoop only
 	done chan struct{}
+	// newKeys is set before done is closed, if the writer has written a key that it did not know.
+	newKeys bool
 }
 
 // putToRegistry stores the commits without an error, and sets Err on those that fail.
 // The error is errModeChanged if the group is not in the given mode.
-func (r *Router) putToRegistry(group string, known mode, commits []api.OffsetCommit) (wait func(context.Context)) {
+func (r *Router) putToRegistry(group string, known mode, commits []api.OffsetCommit) (wait func(context.Context) (newKeys bool)) {
 	paths := r.opts.Root.Group(group)
 	req := &registryRequest{done: make(chan struct{})}
 	puts := make([]registryPut, 0, len(commits))
@@ -76,12 +78,14 @@ func (r *Router) putToRegistry(group string, known mode, commits []api.OffsetCom
 		for i := range puts {
 			puts[i].commit.Err = errStopping
 		}
-		return func(context.Context) {}
+		return func(context.Context) bool { return false }
 	}
-	return func(ctx context.Context) {
+	return func(ctx context.Context) bool {
 		select {
 		case <-req.done:
+			return req.newKeys
 		case <-ctx.Done(): // the connection is gone, so nobody reads the results
+			return false
 		}
 	}
 }

@@ -18,13 +18,12 @@ var errActiveGroup = fmt.Errorf("%w: the group has members in the registry", ker
 
 // RefuseReset refuses commits without a member id while a group has members in the registry.
 // It catches up with the registry before it refuses, so that a reset works as soon as the last
-// member has left, and before it accepts a tool's reset. If it cannot, the client must try again.
-// Other commits do not depend on the registry, so it accepts them from memory, or without any.
-func (r *Router) RefuseReset(ctx context.Context, caller api.Caller, group string, commits []api.OffsetCommit) {
+// member has left. If it cannot, the client must try again. Commits that it accepts do not wait
+// for the registry.
+func (r *Router) RefuseReset(ctx context.Context, group string, commits []api.OffsetCommit) {
 	paths := r.opts.Root.Group(group)
-	admin := caller == api.CallerJavaAdmin // Java's Admin is no consumer
-	keys, err := r.opts.Roster.Keys(ctx, admin)
-	if err == nil && !admin && len(resets(keys, paths, commits, admin)) > 0 {
+	keys, err := r.opts.Roster.Keys(ctx, false)
+	if err == nil && len(resets(keys, paths, commits)) > 0 {
 		keys, err = r.opts.Roster.Keys(ctx, true)
 	}
 	if errors.Is(err, watch.ErrBehind) {
@@ -32,17 +31,17 @@ func (r *Router) RefuseReset(ctx context.Context, caller api.Caller, group strin
 			commits[i].Err = cmp.Or(commits[i].Err, fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err))
 		}
 	} else if err == nil {
-		for _, c := range resets(keys, paths, commits, admin) {
+		for _, c := range resets(keys, paths, commits) {
 			c.Err = errActiveGroup
 		}
 	}
 }
 
 // resets returns the commits that cannot come from a member, if the group has members.
-func resets(keys registry.Snapshot, paths registry.GroupPaths, commits []api.OffsetCommit, admin bool) (list []*api.OffsetCommit) {
+func resets(keys registry.Snapshot, paths registry.GroupPaths, commits []api.OffsetCommit) (list []*api.OffsetCommit) {
 	for i := range commits {
 		c := &commits[i]
-		if c.Err != nil || !admin && foreignOwner(keys, paths, registry.Partition{Topic: c.Topic, Home: c.Home, Number: c.Partition}) {
+		if c.Err != nil || foreignOwner(keys, paths, partitionOf(*c)) {
 			continue
 		}
 		if list == nil && len(keys.WithPrefix(paths.IDs())) == 0 {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -69,21 +70,23 @@ func TestWhichStoresACommitGoesTo(t *testing.T) {
 		by    committer
 		want  stores
 	}{
-		"version 0":                        {"", request{}, committer{}, stores{5, 20}},
-		"version 0 in phase dual":          {phaseDual, request{}, committer{}, stores{5, 5}},
-		"version 0 in phase topic":         {phaseTopic, request{}, committer{}, stores{10, 5}},
-		"version 1":                        {"", request{Version: 1}, committer{}, stores{10, 5}},
-		"version 1 in phase dual":          {phaseDual, request{Version: 1}, committer{}, stores{5, 5}},
-		"a registered member in dual":      {phaseDual, request{Version: 1, Member: "c"}, committer{Registered: true}, stores{5, 5}},
-		"fences in phase dual":             {phaseDual, request{Version: 8, Fenced: true}, committer{}, stores{10, 5}},
-		"a daemon's echo in phase dual":    {phaseDual, request{Version: 8, Echo: true, Caller: api.CallerDaemon}, committer{}, stores{10, 5}},
-		"a tool's echo in phase dual":      {phaseDual, request{Version: 8, Echo: true, Caller: api.CallerTool}, committer{}, stores{10, 5}},
-		"Java's Admin":                     {"", request{Version: 8, Caller: api.CallerJavaAdmin}, committer{}, stores{5, 5}},
-		"Java's Admin in phase topic":      {phaseTopic, request{Version: 8, Caller: api.CallerJavaAdmin}, committer{}, stores{10, 5}},
-		"a reset of a former Kafka group":  {"", request{Version: 8}, committer{WasKafkaGroup: true}, stores{5, 5}},
-		"a tool in a former Kafka group":   {"", request{Version: 8, Caller: api.CallerTool}, committer{WasKafkaGroup: true}, stores{10, 5}},
-		"a reset after an automatic move":  {phaseAutomatic, request{Version: 8, Echo: true, Caller: api.CallerTool}, committer{}, stores{5, 5}},
-		"a member after an automatic move": {phaseAutomatic, request{Version: 8, Member: "m", Joined: true}, committer{IsMember: true}, stores{10, 5}},
+		"version 0":                         {"", request{}, committer{}, stores{5, 20}},
+		"version 0 in phase dual":           {phaseDual, request{}, committer{}, stores{5, 5}},
+		"version 0 in phase topic":          {phaseTopic, request{}, committer{}, stores{10, 5}},
+		"version 1":                         {"", request{Version: 1}, committer{}, stores{5, 5}},
+		"version 0 after an automatic move": {phaseAutomatic, request{}, committer{}, stores{5, 5}},
+		"a registered member":               {"", request{Version: 1, Member: "c"}, committer{Registered: true}, stores{10, 5}},
+		"version 1 in phase dual":           {phaseDual, request{Version: 1}, committer{}, stores{5, 5}},
+		"a registered member in dual":       {phaseDual, request{Version: 1, Member: "c"}, committer{Registered: true}, stores{5, 5}},
+		"fences in phase dual":              {phaseDual, request{Version: 8, Fenced: true}, committer{}, stores{10, 5}},
+		"a daemon's echo in phase dual":     {phaseDual, request{Version: 8, Echo: true, Caller: api.CallerDaemon}, committer{}, stores{10, 5}},
+		"a tool's echo in phase dual":       {phaseDual, request{Version: 8, Echo: true, Caller: api.CallerTool}, committer{}, stores{10, 5}},
+		"an outsider":                       {"", request{Version: 8}, committer{}, stores{5, 5}},
+		"an outsider in phase topic":        {phaseTopic, request{Version: 8}, committer{}, stores{10, 5}},
+		"Muster's consumer":                 {"", request{Version: 8, Caller: api.CallerConsumer}, committer{}, stores{10, 5}},
+		"Muster's tool":                     {"", request{Version: 8, Caller: api.CallerTool}, committer{}, stores{10, 5}},
+		"a reset after an automatic move":   {phaseAutomatic, request{Version: 8, Echo: true, Caller: api.CallerTool}, committer{}, stores{5, 5}},
+		"a member after an automatic move":  {phaseAutomatic, request{Version: 8, Member: "m", Joined: true}, committer{IsMember: true}, stores{10, 5}},
 	} {
 		r := routeWith(t, c.phase, stores{10, 20})
 		r.topic.committer = c.by
@@ -135,13 +138,12 @@ func TestWhichDeletionsReachTheRegistry(t *testing.T) {
 	for name, c := range map[string]struct {
 		phase  string
 		caller api.Caller
-		formed bool
 		want   int64
 	}{
-		"a registry group":        {"", api.CallerJavaAdmin, false, 10},
-		"a former Kafka group":    {"", api.CallerKafkaClient, true, none},
-		"after an automatic move": {phaseAutomatic, api.CallerKafkaClient, false, none},
-		"by Muster's tool":        {phaseAutomatic, api.CallerTool, true, 10},
+		"a registry group":        {"", api.CallerKafkaClient, none},
+		"after a migration":       {phaseTopic, api.CallerKafkaClient, none},
+		"after an automatic move": {phaseAutomatic, api.CallerKafkaClient, none},
+		"by Muster's tool":        {phaseAutomatic, api.CallerTool, 10},
 	} {
 		for what, remove := range map[string]func(*routed) error{
 			"group": func(r *routed) error { return r.DeleteGroup(t.Context(), c.caller, "g") },
@@ -150,7 +152,6 @@ func TestWhichDeletionsReachTheRegistry(t *testing.T) {
 			},
 		} {
 			r := routeWith(t, c.phase, stores{10, 20})
-			r.topic.members.Formed = c.formed
 			if err := remove(r); err != nil || r.stores() != (stores{c.want, none}) {
 				t.Errorf("%s, deleting the %s: the stores have %v; error %v", name, what, r.stores(), err)
 			}
@@ -225,4 +226,19 @@ func TestFirstJoinCarriesOffsetsToTheTopic(t *testing.T) {
 	if has, err := r.HasRegistryOffsets(t.Context(), "g"); has || err != nil {
 		t.Errorf("after the join the registry's offsets still count; error %v", err)
 	}
+}
+
+// A client with an old connection is served from the cache, which the watch keeps true.
+func TestCommitReplacesAKeyThatHasAppeared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := routeWith(t, "", stores{none, none})
+		for _, want := range []stores{{none, 5}, {4, 4}} {
+			if err := r.commits("", want.topic, offsets.Fence{}); err != nil || r.stores() != want {
+				t.Fatalf("the stores have %v, want %v; error %v", r.stores(), want, err)
+			}
+			synctest.Wait()
+			r.put(paths.Offset(first), "80")
+			synctest.Wait()
+		}
+	})
 }

@@ -34,7 +34,7 @@ type TopicStore interface {
 	Delete(ctx context.Context, group string, list []api.OffsetFetch) error
 	// DeleteGroup removes a group without members, and its offsets.
 	DeleteGroup(ctx context.Context, group string) error
-	// Members tells whether a group is or has been a Kafka group. After an error the result is zero.
+	// Members tells whether a group has Kafka members. After an error the result is zero.
 	Members(ctx context.Context, group string) (offsetstore.Members, error)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -30,6 +31,7 @@ type partitionKeys struct {
 	mode
 	offset  int64 // offsets.None if the key is missing or invalid
 	written int64 // the last revision of the offset key
+	created int64 // its create revision
 	token   int64 // the create revision of the owner key, or 0
 }
 
@@ -51,7 +53,7 @@ func (r *Router) parsePartitionKeys(group string, res registry.TxnResult) partit
 	k := partitionKeys{mode: r.modes.update(group, res.Revision, res.Items), offset: offsets.None}
 	for _, kv := range res.Items[len(res.Items)-2].KVs {
 		if offset, err := registry.ParseOffset(kv); err == nil {
-			k.offset, k.written = offset, kv.ModRevision
+			k.offset, k.written, k.created = offset, kv.ModRevision, kv.CreateRevision
 		}
 	}
 	for _, kv := range res.Items[len(res.Items)-1].KVs {
@@ -99,7 +101,7 @@ func (r *Router) ClaimOffset(ctx context.Context, group string, p registry.Parti
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	k, err := r.readPartitionKeys(ctx, group, p)
-	if err != nil || !writesTopic(k.mode) {
+	if err != nil || !k.stores(position.ByZooKeeper).Topic {
 		return err
 	}
 	// The fence shuts out the late commits of Muster's consumers, which go to the topic directly.
@@ -107,7 +109,7 @@ func (r *Router) ClaimOffset(ctx context.Context, group string, p registry.Parti
 	if errors.Is(err, kerr.IllegalGeneration) {
 		return nil // the claim is over, or has commits already
 	}
-	if err != nil || offset < 0 || k.written != 0 || !readsTopic(k.mode) {
+	if err != nil || offset < 0 || k.written != 0 || k.rule() == position.RegistryOnly {
 		return err
 	}
 	// A client that can read the node expects that it can set it.
@@ -125,7 +127,10 @@ func (r *Router) ClaimOffset(ctx context.Context, group string, p registry.Parti
 func (r *Router) CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool,
 	get func([]registry.Op) registry.TxnResult) (err error) {
 	k := r.parsePartitionKeys(group, get(r.partitionOps(group, p)))
-	if !writesTopic(k.mode) {
+	if !k.stores(position.ByZooKeeper).Topic {
+		if k.created == revision {
+			r.supersedeTopic(ctx, group, []api.OffsetCommit{{Topic: p.Topic, Home: p.Home, Partition: p.Number}})
+		}
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
@@ -173,28 +178,19 @@ func (r *Router) CurrentOffset(ctx context.Context, group string, p registry.Par
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	k, err := r.readPartitionKeys(ctx, group, p)
-	if err != nil || !readsTopic(k.mode) {
+	if err != nil || k.rule() == position.RegistryOnly {
 		return k.offset, err
 	}
 	inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{})
-	return k.current(inTopic), err
+	offset, _ := k.rule().Apply(k.offset, inTopic)
+	return offset, err
 }
 
-func writesTopic(known mode) bool { return known.dual || known.topic }
-
-func readsTopic(known mode) bool { return known.topic || known.merged || known.protocol != 0 }
-
-// current chooses between the key and the topic's offset.
-func (k partitionKeys) current(inTopic int64) int64 {
-	switch {
-	case inTopic < 0: // offsets expire in the topic, but never in ZooKeeper
-		return k.offset
-	case !k.topic,
-		k.automatic && k.protocol == 0 && k.written > k.record, // as in migrate.Settle
-		k.token != 0 && k.written > max(k.token, k.record):     // the owner's commit may be on its way to the topic
-		return max(k.offset, inTopic)
-	}
-	return inTopic
+// rule returns the rule for a read of the node.
+func (k partitionKeys) rule() position.Rule {
+	f := k.facts()
+	f.KeyAfterSwitch, f.KeyByOwner = k.written > k.record, k.token != 0 && k.written > max(k.token, k.record)
+	return position.For(position.ZooKeeper, f)
 }
 
 // errIgnored keeps a commit out of the registry too, and has the code of a success.

@@ -31,14 +31,11 @@ type Committer struct {
 	IsMember bool
 	// Registered means that the sender is a member in the registry, and has sent no fences.
 	Registered bool
-	// WasKafkaGroup means that the sender is no member, but the group has been a Kafka group.
-	WasKafkaGroup bool
 }
 
 // Members is what a topic store knows of the members of a Kafka group.
 type Members struct {
 	Active bool // the group is in any state but Empty
-	Formed bool // members have formed a generation, now or earlier
 }
 
 // Counters count the committed offsets of all stores, which share one metric.

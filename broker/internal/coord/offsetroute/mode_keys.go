@@ -1,0 +1,62 @@
+package offsetroute
+
+import (
+	"context"
+	"time"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// Most groups that commit to the topic have no offsets in the registry, and their commits must not
+// wait for it. So the cache of modes remembers that, until the daemon's watch shows such a key.
+
+// keyless returns a transaction that succeeds if a group has no offsets or resets in the registry.
+func (g *modeCache) keyless(group string) registry.Txn {
+	paths := g.opts.Root.Group(group)
+	return registry.Txn{If: []registry.Cond{noKeys(paths.Offsets()), noKeys(paths.Resets())}}
+}
+
+// noteKeys caches the result of that transaction, which was sent at a time.
+func (g *modeCache) noteKeys(group string, keyless bool, sent time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if k, ok := g.known[group]; ok {
+		k.keyed, k.keyless = !keyless, time.Time{}
+		if keyless {
+			k.keyless = sent
+		}
+		g.known[group] = k
+	}
+}
+
+// SawOffsetKey must be called when an offset or reset of a group changes in the registry.
+func (r *Router) SawOffsetKey(group string) {
+	g := r.modes
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if k := g.known[group]; !k.keyless.IsZero() {
+		k.keyless, k.keyed = time.Time{}, true
+		g.known[group] = k
+	}
+}
+
+// mayHaveKeys reports whether a group may have offsets or resets in the registry. The watch can be
+// a moment behind, so a client that has connected since the last read causes another. While the
+// registry is unavailable, the last answer stands.
+func (g *modeCache) mayHaveKeys(ctx context.Context, group string, connected time.Time) bool {
+	cached := func() cachedMode {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return g.known[group]
+	}
+	if k := cached(); k.keyed || k.keyless.After(connected) {
+		return k.keyed
+	}
+	began := time.Now()
+	limited, cancel := context.WithTimeout(ctx, modeWait)
+	defer cancel()
+	if _, err := g.read(limited, group); err != nil && !cached().keyless.IsZero() {
+		g.noteKeys(group, true, began) // or each commit would wait
+	}
+	return cached().keyless.IsZero()
+}
