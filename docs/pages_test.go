@@ -19,17 +19,42 @@ import (
 
 const fieldCases = "../conformance/field-cases.md"
 
-// manual lists the pages in this directory and its folders.
-func manual(t *testing.T) (pages []string) {
+// ignored names the directories whose files are not part of the repository.
+var ignored = []string{".git", "bin", "muster-data", "node_modules"}
+
+// files lists the files below a directory.
+func files(t *testing.T, dir string) (found []string) {
 	t.Helper()
-	for _, pattern := range []string{"*.md", "*/*.md"} {
-		found, err := filepath.Glob(pattern)
-		if err != nil {
-			t.Fatal(err)
+	err := filepath.WalkDir(dir, func(file string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && slices.Contains(ignored, entry.Name()):
+			return fs.SkipDir
+		case entry.Type().IsRegular():
+			found = append(found, filepath.ToSlash(file))
 		}
-		pages = append(pages, found...)
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
-	return pages
+	return found
+}
+
+// pagesIn lists the pages in a directory and all its folders.
+func pagesIn(t *testing.T, dir string) []string {
+	t.Helper()
+	return slices.DeleteFunc(files(t, dir), func(file string) bool { return path.Ext(file) != ".md" })
+}
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
 
 // outside lists the pages of the repository that are not part of the manual.
@@ -38,12 +63,8 @@ var outside = []string{"../README.md", "../CONTRIBUTING.md", fieldCases, "../bro
 // rows returns the cells of a page's tables whose first cell matches, by that cell.
 func rows(t *testing.T, page, first string) map[string][]string {
 	t.Helper()
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
 	found := map[string][]string{}
-	for line := range strings.Lines(string(text)) {
+	for line := range strings.Lines(read(t, page)) {
 		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), " | ")
 		name := strings.TrimSpace(cells[0])
 		if !strings.HasPrefix(line, "|") || !regexp.MustCompile(`^(?:`+first+`)$`).MatchString(name) {
@@ -87,13 +108,13 @@ func named(cell string) (tests map[string][]string, packages []string) {
 // testsOf lists the tests of a package, or fails if there is no such package.
 func testsOf(t *testing.T, dir string) map[string]bool {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join("..", filepath.FromSlash(dir), "*.go"))
-	if err != nil || len(files) == 0 {
+	sources, err := filepath.Glob(filepath.Join("..", filepath.FromSlash(dir), "*.go"))
+	if err != nil || len(sources) == 0 {
 		t.Errorf("there is no package %s", dir)
 		return nil
 	}
 	found := map[string]bool{}
-	for _, file := range files {
+	for _, file := range sources {
 		f, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
 		if err != nil {
 			t.Fatal(err)
@@ -163,58 +184,82 @@ var (
 	link    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	heading = regexp.MustCompile(`(?m)^#+ +(.+)$`)
 	fence   = regexp.MustCompile("(?ms)^```.*?^```$")
+	dropped = regexp.MustCompile(`[^\p{L}\p{N} _-]`) // from a heading, in its anchor
 )
 
 // anchors are the names under which a page's headings can be linked to.
 func anchors(text string) map[string]bool {
 	found := map[string]bool{}
 	for _, m := range heading.FindAllStringSubmatch(fence.ReplaceAllString(text, ""), -1) {
-		name := regexp.MustCompile(`[^\p{L}\p{N} _-]`).ReplaceAllString(strings.ToLower(m[1]), "")
+		name := dropped.ReplaceAllString(strings.ToLower(m[1]), "")
 		found[strings.ReplaceAll(name, " ", "-")] = true
 	}
 	return found
 }
 
-// Links between the pages lead somewhere, and the README leads to all pages.
+// targets holds the anchors of the files that have been referred to.
+type targets map[string]map[string]bool
+
+// check reports a reference to a file or heading that does not exist.
+func (known targets) check(t *testing.T, from, file, anchor string) {
+	t.Helper()
+	there, err := os.Stat(file)
+	if err != nil {
+		t.Errorf("%s refers to %s, which does not exist", from, file)
+		return
+	}
+	if anchor == "" || there.IsDir() {
+		return
+	}
+	if known[file] == nil {
+		known[file] = anchors(read(t, file))
+	}
+	if !known[file][anchor] {
+		t.Errorf("%s refers to %s#%s, and there is no such heading", from, file, anchor)
+	}
+}
+
+// Every link on a page of the repository leads somewhere, and the index leads to every page of the manual.
 func TestLinks(t *testing.T) {
-	pages := manual(t)
-	readme := filepath.Join("..", "README.md")
-	linked := map[string]bool{}
-	for _, page := range slices.Concat(outside, pages, []string{"../bench/README.md", "../conformance/README.md", "../deploy/README.md"}) {
-		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, m := range link.FindAllStringSubmatch(fence.ReplaceAllString(string(text), ""), -1) {
+	const index = "../docs/README.md"
+	known, indexed := targets{}, map[string]bool{index: true}
+	for _, page := range pagesIn(t, "..") {
+		for _, m := range link.FindAllStringSubmatch(fence.ReplaceAllString(read(t, page), ""), -1) {
 			if strings.Contains(m[1], "://") {
 				continue
 			}
 			file, anchor, _ := strings.Cut(m[1], "#")
 			target := page
 			if file != "" {
-				target = filepath.Join(filepath.Dir(page), file)
+				target = path.Join(path.Dir(page), file)
 			}
-			if page == readme {
-				linked[target] = true
-			}
-			there, err := os.Stat(target)
-			switch {
-			case err != nil:
-				t.Errorf("%s links to %s, which is not there", page, m[1])
-			case anchor != "" && !there.IsDir():
-				of, err := os.ReadFile(target)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if !anchors(string(of))[anchor] {
-					t.Errorf("%s links to %s, and there is no such heading", page, m[1])
-				}
+			known.check(t, page, target, anchor)
+			if page == index {
+				indexed[target] = true
 			}
 		}
 	}
-	for _, page := range pages {
-		if !linked[filepath.Join("..", "docs", page)] {
-			t.Errorf("README does not link to docs/%s", page)
+	for _, page := range pagesIn(t, "../docs") {
+		if !indexed[page] {
+			t.Errorf("%s does not link to %s", index, page)
+		}
+	}
+}
+
+var pagePath = regexp.MustCompile(`docs/[\w./-]+\.md(?:#[\w-]+)?`)
+
+// Every page that a source, script or deployment file names exists.
+func TestPagesThatSourcesName(t *testing.T) {
+	const largestSource = 1 << 20 // larger files are binaries or data
+	known := targets{}
+	for _, file := range files(t, "..") {
+		info, err := os.Stat(file)
+		if err != nil || info.Size() > largestSource || path.Ext(file) == ".md" {
+			continue
+		}
+		for _, name := range pagePath.FindAllString(read(t, file), -1) {
+			page, anchor, _ := strings.Cut(name, "#")
+			known.check(t, file, path.Join("..", page), anchor)
 		}
 	}
 }
@@ -226,35 +271,24 @@ var (
 
 // Every source path and test that a page names exists.
 func TestNamesOnPages(t *testing.T) {
-	repo := os.DirFS("..")
 	dirs := map[string]bool{}
-	err := fs.WalkDir(repo, ".", func(file string, entry fs.DirEntry, err error) error {
-		if file == ".git" && entry.IsDir() {
-			return fs.SkipDir
-		}
+	for _, file := range files(t, "..") {
 		if strings.HasSuffix(file, "_test.go") {
-			dirs[path.Dir(file)] = true
+			dirs[path.Dir(strings.TrimPrefix(file, "../"))] = true
 		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 	tests := map[string]bool{}
 	for dir := range dirs {
 		maps.Copy(tests, testsOf(t, dir))
 	}
-	for _, page := range slices.Concat(outside, manual(t)) {
-		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, m := range sourcePath.FindAllStringSubmatch(string(text), -1) {
-			if _, err := fs.Stat(repo, path.Clean(m[1])); err != nil {
+	for _, page := range slices.Concat(outside, pagesIn(t, ".")) {
+		text := read(t, page)
+		for _, m := range sourcePath.FindAllStringSubmatch(text, -1) {
+			if _, err := os.Stat(path.Join("..", m[1])); err != nil {
 				t.Errorf("%s: %v", page, err)
 			}
 		}
-		for _, name := range testName.FindAllString(string(text), -1) {
+		for _, name := range testName.FindAllString(text, -1) {
 			if !tests[name] && !strings.HasSuffix(name, "…") {
 				t.Errorf("%s: there is no test %s", page, name)
 			}

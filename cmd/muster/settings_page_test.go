@@ -19,7 +19,7 @@ const settings082 = `group.id consumer.id zookeeper.connect zookeeper.session.ti
 // The page on 0.8.2 has every consumer setting of then, and says of each whether it is
 // taken as muster consume does.
 func TestSettingsPage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/kafka-0.8.2.md")
+	page, err := os.ReadFile("../../docs/reference/kafka-0.8.md")
 	if err != nil {
 		t.Fatal(err)
 	}
