@@ -1,4 +1,4 @@
-.PHONY: run test build soak simulation
+.PHONY: run test build docs soak simulation
 
 run:
 	go run ./cmd/muster server
@@ -8,6 +8,11 @@ test:
 
 build:
 	go build -trimpath -o bin/muster ./cmd/muster
+
+# Rewrites the generated parts of docs/. Packages take turns, because several write to one page.
+docs:
+	REWRITE_DOCS=1 go test -p 1 -count 1 -run '^TestGenerated' \
+		$(sort $(dir $(shell grep -rl --include='*_test.go' '^func TestGenerated' .)))
 
 # The long tests, within an hour. HOURS=4 searches longer, SUITES="test race" chooses suites,
 # and SEED=N replays a run.

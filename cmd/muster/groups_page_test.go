@@ -3,9 +3,7 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -14,11 +12,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/muster-io/muster/internal/group/history"
+	"github.com/muster-io/muster/internal/testkit/pages"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
-
-var rewrite = flag.Bool("rewrite", false, "write the outputs of the pages anew")
 
 // scene is what happens before a command of the page is run.
 type scene struct {
@@ -95,19 +92,15 @@ func settled(text string) string {
 }
 
 // The page for users shows what the commands print.
-func TestGroupsPage(t *testing.T) {
-	const page = "../../docs/guides/inspect.md"
+func TestGeneratedGroupsPage(t *testing.T) {
+	const page = "guides/inspect.md"
 	st := openLive(t)
 	p := &pageStage{&stage{t, st, "", registry.Root("").Group("billing"), keptAlive(t, st).Lease()}, time.Now().Add(-5 * time.Minute)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	clearAfter(t, st, p.paths.Prefix())
 	fillTopic(t, ctx, st)
-	data, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text := string(data)
+	text := pages.Read(t, page)
 	blocks := regexp.MustCompile("(?s)```console\n\\$ muster groups ([^\n]*)\n(.*?)```\n").FindAllStringSubmatchIndex(text, -1)
 	if len(blocks) != len(pageScenes)+1 {
 		t.Fatalf("the page has %d outputs, want %d", len(blocks), len(pageScenes)+1)
@@ -120,10 +113,7 @@ func TestGroupsPage(t *testing.T) {
 		if got := text[m[2]:m[3]]; got != command {
 			t.Fatalf("output %d is of %q, want %q", i, got, command)
 		}
-		if shown := text[m[4]:m[5]]; settled(shown) != settled(printed) && !*rewrite {
-			t.Errorf("muster groups %s prints\n%s\nthe page shows\n%s\nrun go test ./cmd/muster -run GroupsPage -rewrite", command, printed, shown)
-		}
-		b.WriteString(text[at:m[4]] + printed)
+		b.WriteString(text[at:m[4]] + outputForPage(t, text[m[4]:m[5]], printed, settled))
 		at = m[5]
 	}
 	for i, s := range pageScenes {
@@ -131,12 +121,17 @@ func TestGroupsPage(t *testing.T) {
 		check(i, s.command, p.asked(s.command, text[blocks[i][4]:blocks[i][5]]))
 	}
 	check(len(pageScenes), "watch billing --count 10", p.watched(ctx))
-	b.WriteString(text[at:])
-	if *rewrite {
-		if err := os.WriteFile(page, []byte(b.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	pages.Check(t, page, b.String()+text[at:])
+}
+
+// outputForPage returns shown if it differs from printed only in what changes from run to run.
+func outputForPage(t *testing.T, shown, printed string, normalize func(string) string) string {
+	t.Helper()
+	if normalize(shown) == normalize(printed) {
+		return shown
 	}
+	t.Logf("the command prints\n%s\nthe page shows\n%s", printed, shown)
+	return printed
 }
 
 // asked is what a command prints. Brokers have 3 s to tell where their logs end: where they

@@ -2,12 +2,12 @@ package main
 
 import (
 	"context"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/muster-io/muster/internal/testkit/pages"
 )
 
 // offsetsCommands are those of the page, in its order.
@@ -26,11 +26,8 @@ var offsetsCommands = []string{
 var operatorName = regexp.MustCompile(`last reset: .*`)
 
 // The page for users shows what the commands print.
-func TestOffsetsPage(t *testing.T) {
-	page, err := filepath.Abs("../../docs/guides/change-offsets.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+func TestGeneratedOffsetsPage(t *testing.T) {
+	const page = "guides/change-offsets.md"
 	st := openLive(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
@@ -39,11 +36,7 @@ func TestOffsetsPage(t *testing.T) {
 	committed(t, "topic", "billing orders 0 5", "billing orders 1 3", "billing orders 2 7")
 	t.Chdir(t.TempDir())
 	write(t, "saved.txt", "/consumers/billing/offsets/orders/1-0:2\n/consumers/billing/offsets/orders/1-1:3\n/consumers/billing/offsets/orders/1-5:1\n")
-	data, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text := string(data)
+	text := pages.Read(t, page)
 	blocks := regexp.MustCompile("(?s)```console\n\\$ muster offsets ([^\n]*)\n(.*?)```\n").FindAllStringSubmatchIndex(text, -1)
 	if len(blocks) != len(offsetsCommands) {
 		t.Fatalf("the page has %d outputs, want %d", len(blocks), len(offsetsCommands))
@@ -55,19 +48,10 @@ func TestOffsetsPage(t *testing.T) {
 		if command != offsetsCommands[i] {
 			t.Fatalf("output %d is of %q, want %q", i, command, offsetsCommands[i])
 		}
-		printed := offsetsPrinted(t, command, shown)
-		if plain(shown) != plain(printed) && !*rewrite {
-			t.Errorf("muster offsets %s prints\n%s\nthe page shows\n%s\nrun go test ./cmd/muster -run OffsetsPage -rewrite", command, printed, shown)
-		}
-		b.WriteString(text[at:m[4]] + printed)
+		b.WriteString(text[at:m[4]] + outputForPage(t, shown, offsetsPrinted(t, command, shown), plain))
 		at = m[5]
 	}
-	b.WriteString(text[at:])
-	if *rewrite {
-		if err := os.WriteFile(page, []byte(b.String()), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
+	pages.Check(t, page, b.String()+text[at:])
 }
 
 func plain(text string) string { return settled(operatorName.ReplaceAllString(text, "last reset")) }
