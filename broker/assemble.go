@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"runtime/debug"
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/admin"
@@ -102,7 +101,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 	count := hooks.OnConnect
 	hooks.OnConnect = func(remote string) { count(remote); d.offsets.Connected() }
 	srv := wire.New(wire.Options{Logger: d.log, Hooks: hooks, MaxConnections: connections,
-		MaxRequestMemory: requestMemory(debug.SetMemoryLimit(-1))}) // -1 only reads the limit
+		MaxRequestMemory: requestMemory(memoryLimit())})
 	topics := &admin.Service{
 		DefaultPartitions: cfg.NumPartitions, TopicDefaults: cfg.TopicConfig,
 		Settings: cfg.kafkaSettings(d.listener.Addr().String(), d.Address(), d.logs.Usage().Path),

@@ -1,43 +1,69 @@
 package broker
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
-	"runtime/debug"
-	"time"
+	"slices"
+	"strings"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
+	"github.com/muster-io/muster/internal/kafka/assignor"
 )
 
-// checkGroups fills in the defaults of the settings of classic groups.
-func (c *Config) checkGroups() error {
-	c.GroupMaxSize = cmp.Or(c.GroupMaxSize, group.DefaultMaxSize)
-	c.GroupMinSessionTimeout = cmp.Or(c.GroupMinSessionTimeout, group.DefaultMinSessionTimeout)
-	c.GroupMaxSessionTimeout = cmp.Or(c.GroupMaxSessionTimeout, group.DefaultMaxSessionTimeout)
-	c.GroupInitialRebalanceDelay = max(0, cmp.Or(c.GroupInitialRebalanceDelay, group.DefaultInitialRebalanceDelay))
-	c.GroupMaxMemoryBytes = cmp.Or(c.GroupMaxMemoryBytes, defaultGroupMemory())
-	switch {
-	case c.GroupMaxSize < 1:
-		return fmt.Errorf("--group-max-size %d: want 1 or more", c.GroupMaxSize)
-	case c.GroupMinSessionTimeout < time.Millisecond:
-		return errors.New("--group-min-session-timeout-ms: want 1 or more")
-	case c.GroupMaxSessionTimeout < c.GroupMinSessionTimeout:
+// checkGroupBounds checks that the timeouts and intervals of Kafka groups agree with their bounds.
+func (c *Config) checkGroupBounds() error {
+	if c.GroupMaxSessionTimeout < c.GroupMinSessionTimeout {
 		return fmt.Errorf("--group-max-session-timeout-ms %d: want at least --group-min-session-timeout-ms, which is %d",
 			c.GroupMaxSessionTimeout.Milliseconds(), c.GroupMinSessionTimeout.Milliseconds())
-	case c.GroupMaxMemoryBytes < minGroupMemory:
-		return fmt.Errorf("--group-max-memory-bytes %d: want %d or more", c.GroupMaxMemoryBytes, minGroupMemory)
 	}
+	return c.groupLimits().Check()
+}
+
+// defaultRebalanceHeartbeatMillis is a tenth of the assignment interval, rounded up. Without
+// that interval it is zero, because fast members would chase every intermediate target.
+func (c *Config) defaultRebalanceHeartbeatMillis() int64 {
+	return (c.GroupConsumerAssignmentInterval.Milliseconds() + 9) / 10
+}
+
+// checkMigrationPolicy validates GroupConsumerMigrationPolicy and converts it to lower case.
+func (c *Config) checkMigrationPolicy() error {
+	c.GroupConsumerMigrationPolicy = strings.ToLower(c.GroupConsumerMigrationPolicy)
+	switch group.MigrationPolicy(c.GroupConsumerMigrationPolicy) {
+	case group.MigrationBidirectional, group.MigrationUpgrade, group.MigrationDowngrade, group.MigrationDisabled:
+		return nil
+	}
+	return fmt.Errorf("--group-consumer-migration-policy %.80q: want bidirectional, upgrade, downgrade or disabled", c.GroupConsumerMigrationPolicy)
+}
+
+// checkAssignors reduces GroupConsumerAssignors to distinct short names.
+func (c *Config) checkAssignors() error {
+	var names []string
+	for _, given := range c.GroupConsumerAssignors {
+		// Kafka's server.properties may name the Java class.
+		name := strings.TrimPrefix(strings.ToLower(given), "org.apache.kafka.coordinator.group.assignor.")
+		name = strings.TrimSuffix(name, "assignor")
+		if !assignor.Known(name) {
+			return fmt.Errorf("--group-consumer-assignors %.80q: want %s or %s", given, assignor.Uniform, assignor.Range)
+		}
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	c.GroupConsumerAssignors = names
 	return nil
 }
 
-// coordinatorMemory returns the share of the process's memory limit that groups may use, and that
-// offsets may use besides.
-func coordinatorMemory() int64 {
-	return max(debug.SetMemoryLimit(-1)/4, minGroupMemory) // -1 only reads the limit
+func (c *Config) groupLimits() groupsettings.Limits {
+	return groupsettings.Limits{
+		Session:    groupsettings.Range{Value: c.GroupConsumerSessionTimeout, Min: c.GroupConsumerMinSessionTimeout, Max: c.GroupConsumerMaxSessionTimeout},
+		Heartbeat:  groupsettings.Range{Value: c.GroupConsumerHeartbeatInterval, Min: c.GroupConsumerMinHeartbeatInterval, Max: c.GroupConsumerMaxHeartbeatInterval},
+		Assignment: groupsettings.Range{Value: c.GroupConsumerAssignmentInterval, Min: c.GroupConsumerMinAssignmentInterval, Max: c.GroupConsumerMaxAssignmentInterval},
+	}
 }
 
-func defaultGroupMemory() int64 { return min(group.DefaultMaxMemory, coordinatorMemory()) }
-
-// minGroupMemory catches a value that was meant as megabytes.
-const minGroupMemory = 1 << 20
+func (c *Config) consumerConfig() group.ConsumerConfig {
+	return group.ConsumerConfig{
+		MaxSize: int(c.GroupConsumerMaxSize), Assignors: c.GroupConsumerAssignors, MigrationPolicy: group.MigrationPolicy(c.GroupConsumerMigrationPolicy),
+		RebalanceHeartbeatInterval: c.GroupConsumerRebalanceHeartbeatInterval, HeartbeatHold: c.GroupConsumerHeartbeatHold,
+	}
+}

@@ -13,8 +13,8 @@ func TestGroupMemoryFollowsTheMemoryLimit(t *testing.T) {
 		{8 << 30, 0, 512 << 20},
 	} {
 		debug.SetMemoryLimit(tt.process)
-		cfg := Config{GroupMaxMemoryBytes: tt.given}
-		if err := cfg.checkGroups(); err != nil || cfg.GroupMaxMemoryBytes != tt.want {
+		cfg := Config{DataDir: "d", GroupMaxMemoryBytes: tt.given}
+		if err := cfg.checkSettings(); err != nil || cfg.GroupMaxMemoryBytes != tt.want {
 			t.Errorf("%+v: got %d, %v", tt, cfg.GroupMaxMemoryBytes, err)
 		}
 	}

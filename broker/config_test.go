@@ -21,7 +21,7 @@ func TestTopicDefaults(t *testing.T) {
 		{0, nil, "", false},
 		{2 << 20, nil, "2097152", false},
 		{2 << 20, map[string]string{"segment.bytes": "2097152"}, "2097152", false},
-		{2 << 20, map[string]string{"segment.bytes": "3097152"}, "say the same thing differently", true},
+		{2 << 20, map[string]string{"segment.bytes": "3097152"}, "disagree", true},
 		{0, map[string]string{"segment.bytes": "3097152"}, "3097152", false},
 		{1, nil, "--segment-bytes 1", true},
 		{0, map[string]string{"retention.hours": "1"}, "no such setting", true},
@@ -29,8 +29,8 @@ func TestTopicDefaults(t *testing.T) {
 		{0, map[string]string{"remote.storage.enable": "False"}, "", false},
 		{0, map[string]string{"remote.storage.enable": "true"}, "Muster has no remote storage", true},
 	} {
-		cfg := Config{SegmentBytes: c.segmentBytes, TopicConfig: c.defaults}
-		err := cfg.checkTopicConfig()
+		cfg := Config{DataDir: "d", SegmentBytes: c.segmentBytes, TopicConfig: c.defaults}
+		err := cfg.checkSettings()
 		switch {
 		case c.bad:
 			if err == nil || !strings.Contains(err.Error(), c.want) {
@@ -47,8 +47,8 @@ func TestTopicDefaults(t *testing.T) {
 }
 
 func TestGroupDefaultsAndRanges(t *testing.T) {
-	var c Config
-	if err := c.checkGroups(); err != nil || c.GroupInitialRebalanceDelay != 3*time.Second || c.GroupMinSessionTimeout != 6*time.Second {
+	c := Config{DataDir: "d"}
+	if err := c.checkSettings(); err != nil || c.GroupInitialRebalanceDelay != 3*time.Second || c.GroupMinSessionTimeout != 6*time.Second {
 		t.Errorf("the defaults are %+v, %v", c, err)
 	}
 	for flag, c := range map[string]Config{
@@ -57,7 +57,8 @@ func TestGroupDefaultsAndRanges(t *testing.T) {
 		"--group-max-session-timeout-ms": {GroupMaxSessionTimeout: time.Second},
 		"--group-max-memory-bytes":       {GroupMaxMemoryBytes: 512},
 	} {
-		if err := c.checkGroups(); err == nil || !strings.HasPrefix(err.Error(), flag) {
+		c.DataDir = "d"
+		if err := c.checkSettings(); err == nil || !strings.HasPrefix(err.Error(), flag) {
 			t.Errorf("%s: got %v", flag, err)
 		}
 	}
@@ -81,12 +82,12 @@ func TestConsumerGroupDefaultsAndRanges(t *testing.T) {
 		"--group-consumer-max-session-timeout-ms 1: want at least --group-consumer-min-session-timeout-ms":                 {GroupConsumerMaxSessionTimeout: ms},
 		"--group-consumer-heartbeat-interval-ms 5000: want less than --group-consumer-session-timeout-ms, which is 5000": {
 			GroupConsumerSessionTimeout: 5000 * ms, GroupConsumerMinSessionTimeout: ms},
-		"--group-consumer-min-heartbeat-interval-ms 0: want 1 or more": {GroupConsumerMinHeartbeatInterval: time.Microsecond},
-		"--group-consumer-max-session-timeout-ms 2147483648: want":     {GroupConsumerMaxSessionTimeout: 1 << 31 * ms},
-		"--group-consumer-max-size -1: want":                           {GroupConsumerMaxSize: -1},
-		"--group-consumer-heartbeat-hold-ms -1: want":                  {GroupConsumerHeartbeatHold: -ms},
-		`--group-consumer-assignors "sticky": want uniform or range`:   {GroupConsumerAssignors: []string{"range", "sticky"}},
-		`--group-consumer-migration-policy "both": want`:               {GroupConsumerMigrationPolicy: "both"},
+		"--group-consumer-min-heartbeat-interval-ms 0: want 1 to":    {GroupConsumerMinHeartbeatInterval: time.Microsecond},
+		"--group-consumer-max-session-timeout-ms 2147483648: want":   {GroupConsumerMaxSessionTimeout: 1 << 31 * ms},
+		"--group-consumer-max-size -1: want":                         {GroupConsumerMaxSize: -1},
+		"--group-consumer-heartbeat-hold-ms -1: want":                {GroupConsumerHeartbeatHold: -ms},
+		`--group-consumer-assignors "sticky": want uniform or range`: {GroupConsumerAssignors: []string{"range", "sticky"}},
+		`--group-consumer-migration-policy "both": want`:             {GroupConsumerMigrationPolicy: "both"},
 	} {
 		c.DataDir, c.Listen = "d", "127.0.0.1:0"
 		_, _, err := c.check()

@@ -11,28 +11,10 @@ const (
 	defaultZooKeeperPort = 2181
 	// zooKeeperTxnOps fits the multi of 1,000 deletes that zkCli's deleteall sends.
 	zooKeeperTxnOps = 4096
-
-	minZooKeeperBytes = 1 << 20
-	// defaultOtherZooKeeperBytes bounds the default for nodes outside groups. Consumers need few of
-	// them, and a process cannot always see the memory limit of its container.
-	defaultOtherZooKeeperBytes = 32 << 20
-	// assumedEtcdQuota is etcd's default, for an etcd that tells no quota.
-	assumedEtcdQuota = 2 << 30
 )
 
-// defaultZooKeeperBytes returns the limit of the tree for the process's memory limit and etcd's quota.
-func defaultZooKeeperBytes(memory, quota int64) int64 {
-	if quota <= 0 {
-		quota = assumedEtcdQuota
-	}
-	return max(min(memory, quota)/4, minZooKeeperBytes)
-}
-
-// checkZooKeeper validates the settings of the ZooKeeper wire.
+// checkZooKeeper validates the address and the networks of the ZooKeeper port.
 func (c *Config) checkZooKeeper() error {
-	if c.ZooKeeperMaxBytes != 0 && c.ZooKeeperMaxBytes < minZooKeeperBytes {
-		return fmt.Errorf("--zookeeper-max-bytes %d: want %d or more, or 0 for the default", c.ZooKeeperMaxBytes, minZooKeeperBytes)
-	}
 	if c.ZooKeeperListen == "" {
 		return nil
 	}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -91,7 +90,7 @@ func (d *Daemon) assembleZooKeeper() {
 		MaxConnections: func() int { return d.logs.SpareFiles() },
 		MaxTreeBytes:   func() int64 { return d.zk.maxTreeBytes },
 		MaxOtherBytes:  otherBytes,
-		Memory:         debug.SetMemoryLimit(-1), // -1 only reads the limit
+		Memory:         memoryLimit(),
 		Offsets:        d.offsets, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,
 	})
 }
@@ -193,7 +192,7 @@ func (d *Daemon) serveZooKeeper(ctx context.Context) error {
 	if err != nil {
 		d.log.Warn("the limit of the ZooKeeper tree assumes etcd's default quota", "error", err)
 	}
-	d.zk.maxTreeBytes = cmp.Or(d.cfg.ZooKeeperMaxBytes, defaultZooKeeperBytes(debug.SetMemoryLimit(-1), health.Quota))
+	d.zk.maxTreeBytes = cmp.Or(d.cfg.ZooKeeperMaxBytes, defaultZooKeeperBytes(memoryLimit(), health.Quota))
 	d.zk.stopRefusing()
 	d.work.Go(func() {
 		if err := d.zk.server.Serve(d.ctx, d.zk.listener); err != nil && d.ctx.Err() == nil {

@@ -234,7 +234,7 @@ func (l fileLine) apply(c *cli.Context) error {
 	switch c.Value(l.flag).(type) { // package flag says only "parse error"
 	case bool:
 		return errors.New("want true or false")
-	case int, int64:
+	case int64:
 		return errors.New("want a whole number")
 	case time.Duration:
 		return errors.New("want a duration such as 6s")

@@ -11,7 +11,7 @@ import (
 
 func TestServerGroupFlags(t *testing.T) {
 	for args, want := range map[string]string{
-		"":                                      "GroupMaxSize:2147483647 GroupMinSessionTimeout:6s GroupMaxSessionTimeout:30m0s GroupInitialRebalanceDelay:3s GroupMaxMemoryBytes:536870912",
+		"":                                      "GroupMaxSize:2147483647 GroupMinSessionTimeout:6s GroupMaxSessionTimeout:30m0s GroupInitialRebalanceDelay:3s GroupMaxMemoryBytes:0",
 		"--group-initial-rebalance-delay-ms 0":  "GroupInitialRebalanceDelay:-",
 		"--group-initial-rebalance-delay-ms -1": "want 0 to 2147483647",
 		"--group-min-session-timeout-ms 0":      "GroupMinSessionTimeout:1ms",

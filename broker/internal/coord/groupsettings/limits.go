@@ -4,7 +4,6 @@ package groupsettings
 
 import (
 	"fmt"
-	"math"
 	"strings"
 	"time"
 )
@@ -41,9 +40,9 @@ type Setting struct {
 // All returns the settings, sorted by name.
 func (l Limits) All() []Setting {
 	return []Setting{
-		{AssignmentInterval, "The minimum time between two target assignments of a consumer group", l.Assignment},
-		{HeartbeatInterval, "The interval between the heartbeats of a member of a stable consumer group", l.Heartbeat},
-		{SessionTimeout, "The time after which a silent member of a consumer group is removed", l.Session},
+		{AssignmentInterval, "The minimum time between two target assignments of the group", l.Assignment},
+		{HeartbeatInterval, "The interval between a member's heartbeats while the group is stable", l.Heartbeat},
+		{SessionTimeout, "The time after which the group removes a silent member", l.Session},
 	}
 }
 
@@ -71,13 +70,7 @@ func (s Setting) checkBounds(ms int64) error {
 // Check returns an error that names the flag if the limits contradict each other.
 func (l Limits) Check() error {
 	for _, s := range l.All() {
-		value, least, most := s.Value.Milliseconds(), s.Min.Milliseconds(), s.Max.Milliseconds()
-		if least < 1 && s.Name != AssignmentInterval {
-			return fmt.Errorf("%s %d: want 1 or more", s.Flag("min."), least)
-		}
-		if most > math.MaxInt32 {
-			return fmt.Errorf("%s %d: want at most %d", s.Flag("max."), most, math.MaxInt32)
-		}
+		value, most := s.Value.Milliseconds(), s.Max.Milliseconds()
 		if err := s.checkBounds(most); err != nil {
 			return fmt.Errorf("%s %d: %w", s.Flag("max."), most, err)
 		}

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/broker"
+)
+
+// settingFlag returns the flag for a setting of the daemon.
+func settingFlag(s broker.Setting) cli.Flag {
+	name, vars := s.Flag, env(s.Flag)
+	switch value := s.Default.(type) {
+	case bool:
+		return &cli.BoolFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: value}
+	case int64:
+		return &cli.Int64Flag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: value}
+	case time.Duration:
+		return &cli.DurationFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: value}
+	case string:
+		return &cli.StringFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: value}
+	case []string:
+		return &cli.StringFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: strings.Join(value, ",")}
+	default: // networks and topic settings, whose flags may be repeated
+		return &cli.StringSliceFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText}
+	}
+}
+
+// readSettings copies the flags that settingFlag has made into cfg.
+func readSettings(c *cli.Context, cfg *broker.Config) error {
+	for _, s := range cfg.Settings() {
+		if s.DefaultText != "" && !c.IsSet(s.Flag) {
+			continue
+		}
+		value, err := settingValue(c, s)
+		if err = cmp.Or(err, s.Set(value)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// settingValue returns the value of a setting's flag in the type of its default.
+func settingValue(c *cli.Context, s broker.Setting) (any, error) {
+	switch s.Default.(type) {
+	case []string:
+		return listItems(c.String(s.Flag)), nil
+	case []netip.Prefix:
+		return allowedNetworks(c.StringSlice(s.Flag))
+	case map[string]string:
+		return topicDefaults(c.StringSlice(s.Flag))
+	}
+	return c.Value(s.Flag), nil
+}
+
+// listItems splits text at commas and spaces.
+func listItems(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+
+// topicDefaults reads --topic-config. Settings come one by one or with commas between
+// them; the comma in cleanup.policy=compact,delete belongs to the value.
+func topicDefaults(given []string) (map[string]string, error) {
+	config := map[string]string{}
+	last := ""
+	for _, text := range given {
+		for i, part := range strings.Split(text, ",") {
+			name, value, ok := strings.Cut(part, "=")
+			switch name = strings.TrimSpace(name); {
+			case ok && name != "":
+				last, config[name] = name, strings.TrimSpace(value)
+			case !ok && i > 0:
+				config[last] += "," + name
+			default:
+				return nil, fmt.Errorf("--topic-config %q: want NAME=VALUE", text)
+			}
+		}
+	}
+	return config, nil
+}
+
+// allowedNetworks reads --zookeeper-allow: networks and single addresses, separated by
+// commas or spaces.
+func allowedNetworks(given []string) ([]netip.Prefix, error) {
+	var networks []netip.Prefix
+	for _, text := range listItems(strings.Join(given, " ")) {
+		plain := strings.NewReplacer("[", "", "]", "").Replace(text)
+		network, err := netip.ParsePrefix(plain)
+		if ip, ipErr := netip.ParseAddr(plain); ipErr == nil && ip.Zone() == "" {
+			network, err = ip.Prefix(ip.BitLen())
+		}
+		if err != nil || strings.Contains(text, "]:") {
+			return nil, fmt.Errorf("--zookeeper-allow %.80q: want an IP address or a network, such as 10.2.0.7, 10.1.0.0/16 or fd00::/64", text)
+		}
+		if network = network.Masked(); network.Addr().Is4In6() { // IPv4 clients are matched as IPv4
+			network = netip.PrefixFrom(network.Addr().Unmap(), network.Bits()-96)
+		}
+		networks = append(networks, network)
+	}
+	return networks, nil
+}
