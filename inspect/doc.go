@@ -1,6 +1,5 @@
-// Package inspect looks at a registry from outside and says what it sees: whether
-// something in it is wrong, who did what, which brokers there are. It changes
-// nothing, save for the repairs that it is told to make.
+// Package inspect finds and repairs inconsistencies in a registry, describes its events, and lists
+// its brokers. It writes only the repairs that its caller asks for.
 //
 //	tree.go      the keys at one revision, read as records
 //	check.go     what is wrong with them (check_topics.go, check_groups.go, check_classic.go,

@@ -1,5 +1,5 @@
-// Package vigil lets a death be noticed at once: a daemon watches the consumers on
-// its host, and when the process of one is gone, it revokes the lease of its session.
+// Package vigil lets a daemon notice at once that a member on its node has died. The daemon watches
+// the member's process, and revokes the lease of its session when it exits.
 // What the dead consumer owned is free within milliseconds then, not when the lease
 // has run out. Where no daemon is near, the lease alone decides.
 //

@@ -1,6 +1,6 @@
-// Package api is what Kafka's requests mean here: one file for each request that is
-// served, named by its key, each opening with its behaviour and its notes per
-// version, each registering its own version range. not_served.go lists the rest.
+// Package api handles Kafka's requests. Each request has a file that is named by its key, opens
+// with its behaviour and its notes per version, and registers its own version range. not_served.go
+// lists the rest.
 package api
 
 import (

@@ -1,5 +1,5 @@
-// Package coordinator runs coordinators: whatever keeps its state in a partition of a
-// compacted topic, such as the offsets of groups. It knows nothing of what they keep.
+// Package coordinator runs a state machine on each partition of a compacted topic, such as the one
+// with the offsets of groups. It knows nothing about the machine's state.
 //
 // A request is a function that looks at the machine of its partition and returns
 // records, and the answer of the request leaves when the high watermark has passed

@@ -1,8 +1,7 @@
-// Package partition says what one partition of a topic is to the rest of the
-// broker: a place to append record batches, to read them back up to the high
-// watermark, and to wait for more. Local keeps a partition in a log of this
-// daemon; other homes (a replicated log, a topic of another Kafka cluster) fit
-// behind the same interface.
+// Package partition defines a partition of a topic for the rest of the daemon: it appends record
+// batches, reads them up to the high watermark, and waits for more. Local keeps a partition in a
+// log of this daemon; other homes (a replicated log, a topic of another Kafka cluster) fit behind
+// the same interface.
 package partition
 
 import (

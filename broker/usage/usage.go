@@ -1,6 +1,5 @@
-// Package usage remembers which clients send which requests in which versions: who is
-// still old? It is what one looks at before old clients are to talk to a Kafka of today,
-// which has dropped their versions.
+// Package usage records which request versions each client sends. Operators use it to find the
+// clients that Kafka 4 would refuse.
 package usage
 
 import (

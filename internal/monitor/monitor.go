@@ -1,5 +1,4 @@
-// Package monitor serves health and metrics over HTTP: the probes of a process, and
-// what Prometheus reads.
+// Package monitor serves the health probes and the Prometheus metrics of a process over HTTP.
 package monitor
 
 import (

@@ -1,5 +1,4 @@
-// Package offsetstest has a stand-in for the offset coordinator of a group, which
-// answers as a test tells it to.
+// Package offsetstest provides a fake group coordinator whose answers a test controls.
 package offsetstest
 
 import (

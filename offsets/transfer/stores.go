@@ -1,5 +1,5 @@
-// Package transfer shows, compares, moves and changes the offsets of groups from
-// outside, in the registry and in the topic __consumer_offsets.
+// Package transfer shows, resets, imports and exports the offsets of groups, in the registry and in
+// the topic __consumer_offsets.
 //
 //	stores.go     what both stores hold of a group
 //	classic.go    groups with members of Kafka's group protocol

@@ -1,5 +1,5 @@
-// Package groups looks at consumer groups from outside: who is in them, who owns
-// what, how far they are; and deletes those that nobody is in.
+// Package groups describes the members, owners, offsets and history of groups, and deletes groups
+// that have no members.
 package groups
 
 import (

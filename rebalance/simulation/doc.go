@@ -1,5 +1,5 @@
-// Package simulation proves by random schedules what a consumer group promises. It
-// holds tests only.
+// Package simulation checks the guarantees of a registry group under random schedules.
+// It holds tests only.
 //
 // A schedule is 2 to 50 members in one goroutine and in virtual time: the real
 // rebalance.Member, registry.Claim, Release, WriteTarget, offsets.Registry and

@@ -1,5 +1,5 @@
-// Package etcdclient is the registry.Store on an etcd cluster: an external one, or the
-// one inside the daemons. It does not link etcd's server; package registry/etcd does.
+// Package etcdclient implements registry.Store on an external or embedded etcd cluster. It does not
+// link etcd's server; package registry/etcd does.
 //
 // Call [Open], pass the [Store] to whatever needs a registry, and close it last.
 package etcdclient

@@ -1,6 +1,6 @@
-// Package memory is a registry.Store in this process, for tests and
-// simulations: revisions, leases, watches and compaction behave as etcd's do, and
-// time is that of package time, so that testing/synctest can make it virtual.
+// Package memory implements registry.Store in memory, for tests and simulations. Revisions, leases,
+// watches and compaction behave as in etcd. The clock is that of package time, so testing/synctest
+// can make it virtual.
 package memory
 
 import (

@@ -1,5 +1,5 @@
-// Package registrytest gives the tests of those who use package registry a real
-// etcd in one line:
+// Package registrytest starts a real etcd for the tests of programs that use package registry. It
+// takes one line:
 //
 //	st := registrytest.Start(t)
 //

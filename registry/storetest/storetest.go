@@ -1,5 +1,5 @@
-// Package storetest holds every registry.Store to the same contract: what package
-// registry relies on, and so what the twin in memory must share with etcd.
+// Package storetest checks that a registry.Store keeps the contract on which package registry
+// relies. The store in memory and etcd must both pass.
 package storetest
 
 import (

@@ -1,5 +1,5 @@
-// Package refusal keeps a transaction that the store refuses for good from failing all the work
-// that shares it.
+// Package refusal divides a shared transaction that etcd refuses permanently, so that not all of
+// its writes fail.
 package refusal
 
 import (

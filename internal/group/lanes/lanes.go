@@ -1,5 +1,5 @@
-// Package lanes lets a loop that works through groups go on without those that take long,
-// so that only they are late.
+// Package lanes moves slow groups out of a loop over all groups, so that they do not delay the
+// others.
 package lanes
 
 import (

@@ -1,5 +1,5 @@
-// Package anyreq makes Kafka requests of every key and version for tests: whatever
-// the codec knows, so that a request that is served from today on is covered too.
+// Package anyreq makes Kafka requests of every key and version that the codec knows. A test that
+// uses them also covers the requests that the daemon serves later.
 package anyreq
 
 import (

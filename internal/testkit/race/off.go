@@ -1,6 +1,6 @@
 //go:build !race
 
-// Package race tells tests of the race detector.
+// Package race tells tests whether the race detector is on.
 package race
 
 // Enabled is whether this program has the detector, which makes it ten times slower.

@@ -1,6 +1,6 @@
-// Command scriptmember is what package conformance runs beside muster itself: members
-// of a group that stand on the library, a producer, and the child of muster run. It
-// says what happens in lines on stdout, one write a line; times are in nanoseconds
+// Command scriptmember runs processes for the conformance tests: members that use the library, a
+// producer, and a child of muster run.
+// It says what happens in lines on stdout, one write a line; times are in nanoseconds
 // since 1970, and taken before it is seen that the partition is owned.
 //
 //	scriptmember consume …   delivered TOPIC PARTITION TOKEN TIME OFFSET VALUE

@@ -1,4 +1,4 @@
-// Testreport condenses the output of "go test -json" for the scripts in .ci.
+// Command testreport condenses the output of "go test -json" for the scripts in .ci.
 //
 //	testreport follow       read one run from stdin; print each package and each failure
 //	testreport seeds DIR    print the seeds that tests logged

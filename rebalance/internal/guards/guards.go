@@ -1,6 +1,5 @@
-// Package guards names the checks of the member machine that safety or
-// convergence rests on, so that a simulation can leave one out and see that its
-// loss is noticed. Nothing outside rebalance can reach it.
+// Package guards names the checks of the member machine on which safety or convergence rests. The
+// simulation disables each in turn, and must then fail. Nothing outside rebalance can reach it.
 package guards
 
 // Off says which checks a machine leaves out. The zero value leaves out none.

@@ -1,6 +1,6 @@
-// Package group has the state machines of Kafka's group protocols: that of classic groups, and
-// that of consumer groups (KIP-848) in the files consumer*.go. It does no I/O, reads no clock
-// and starts no goroutine.
+// Package group has the state machines of classic groups and of consumer-protocol groups (KIP-848).
+// The latter are in the files consumer*.go. The package does no I/O, reads no clock and starts no
+// goroutine.
 //
 // A driver loads the log with Load and Loaded, and then passes in requests and events. Each
 // returns an Output, which the driver must carry out. The driver reports the end of a write,

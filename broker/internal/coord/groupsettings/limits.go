@@ -1,5 +1,5 @@
-// Package groupsettings has the settings that a consumer group may set for itself: the daemon's
-// defaults and bounds, the rules for a group's own values, and the daemon's copy of those.
+// Package groupsettings has the settings that a consumer-protocol group may override. It holds the
+// daemon's defaults and bounds, the rules for a group's own values, and the daemon's copy of those.
 package groupsettings
 
 import (
