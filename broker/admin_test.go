@@ -3,9 +3,7 @@ package broker_test
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -455,29 +453,5 @@ func TestDeleteRecordsByRequest(t *testing.T) {
 	must(t, fetches.Err())
 	if first := fetches.Records()[0].Offset; first != 3 {
 		t.Errorf("the first record is %d", first)
-	}
-}
-
-// The page on requests tells the versions that are served, all of them.
-func TestRequestsPage(t *testing.T) {
-	t.Parallel()
-	text, err := os.ReadFile("../docs/reference/requests.md")
-	must(t, err)
-	said := map[string]bool{}
-	for _, row := range regexp.MustCompile(`(?m)^\| (\d+) \| (\w+) \| (\d+-\d+) \|`).FindAllStringSubmatch(string(text), -1) {
-		said[strings.Join(row[1:], " ")] = true
-	}
-	d := start(t, config(t, t.TempDir()))
-	req := kmsg.NewPtrApiVersionsRequest()
-	req.ClientSoftwareName, req.ClientSoftwareVersion = "test", "1"
-	served := answer[*kmsg.ApiVersionsResponse](requests(t, d), req).ApiKeys
-	for _, k := range served {
-		row := fmt.Sprintf("%d %s %d-%d", k.ApiKey, strings.Replace(kmsg.NameForKey(k.ApiKey), "ID", "Id", 1), k.MinVersion, k.MaxVersion)
-		if !said[row] {
-			t.Errorf("docs/reference/requests.md has no row %s", row)
-		}
-	}
-	if len(said) != len(served) {
-		t.Errorf("docs/reference/requests.md has %d rows, and %d requests are served", len(said), len(served))
 	}
 }

@@ -305,7 +305,7 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 	})
 	metric.GaugeFunc(d.metrics, "view_lag_seconds", "Time since the registry last confirmed the view of brokers and topics.",
 		func() float64 { return view.Heard().Seconds() })
-	metric.GaugeFunc(d.metrics, "view_revision", "Revision of the registry up to which the daemon has followed it.", view.Revision)
+	metric.GaugeFunc(d.metrics, "view_revision", "Latest revision of the registry that the daemon has applied.", view.Revision)
 	if err := d.reconciler.Load(ctx, d.dir.ClusterID()); err != nil {
 		return err
 	}

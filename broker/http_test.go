@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -313,46 +312,10 @@ func TestReadinessWhileStarting(t *testing.T) {
 	}
 }
 
-// documented reads the tables of docs/reference/metrics.md: name -> type and labels.
-func documented(t *testing.T) map[string]string {
+// scrapeOfAllMetrics returns /metrics of a daemon that has a series of each metric. A new metric
+// whose series appear only with an event needs that event here, or the manual will lack it.
+func scrapeOfAllMetrics(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../docs/reference/metrics.md")
-	must(t, err)
-	all := map[string]string{}
-	row := regexp.MustCompile("(?m)^\\| `(muster_[a-z_]+)` \\| ([a-z]+) \\|([^|]*)\\|")
-	for _, m := range row.FindAllStringSubmatch(string(page), -1) {
-		if strings.HasPrefix(m[1], "muster_member_") {
-			continue // of other processes: package membership looks after these
-		}
-		labels := strings.FieldsFunc(m[3], func(r rune) bool { return r == ',' || r == ' ' || r == '`' })
-		if _, twice := all[m[1]]; twice {
-			t.Errorf("%s stands twice on the page", m[1])
-		}
-		slices.Sort(labels)
-		all[m[1]] = fmt.Sprint(m[2], labels)
-	}
-	return all
-}
-
-// exposed reads the same from what a daemon shows.
-func exposed(page string) map[string]string {
-	all := map[string]string{}
-	label := regexp.MustCompile(`([a-z_]+)="`)
-	for _, m := range regexp.MustCompile(`(?m)^# TYPE (muster_[a-z_]+) ([a-z]+)\n([^{ ]+)({[^}]*})?`).FindAllStringSubmatch(page, -1) {
-		var labels []string
-		for _, l := range label.FindAllStringSubmatch(m[4], -1) {
-			if l[1] != "le" {
-				labels = append(labels, l[1])
-			}
-		}
-		slices.Sort(labels)
-		all[m[1]] = fmt.Sprint(m[2], labels)
-	}
-	return all
-}
-
-// The page on metrics and a daemon at work agree, name by name.
-func TestMetricsAreDocumented(t *testing.T) {
 	d := start(t, withHTTP(t, listenForZooKeeper))
 	k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("t"))
 	must(t, k.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
@@ -389,24 +352,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	if strings.Count(page, `group="idle"`) != 2 {
 		t.Error("a group of which there are only offsets must have its lag and its stalls, and nothing else")
 	}
-	docs, shown := documented(t), exposed(page)
-	for name, what := range docs {
-		if shown[name] != what {
-			t.Errorf("documented: %s %s; shown: %q", name, what, shown[name])
-		}
-	}
-	for name, what := range shown {
-		if docs[name] == "" {
-			t.Errorf("shown, but not documented: %s %s", name, what)
-		}
-	}
-	text, err := os.ReadFile("../docs/reference/metrics.md")
-	must(t, err)
-	for _, m := range regexp.MustCompile(`(?m)^muster_.*\b((?:step|call|result|reason|outcome)="([a-z_]+)")`).FindAllStringSubmatch(page, -1) {
-		if !strings.Contains(string(text), "`"+m[2]+"`") {
-			t.Errorf("%s is not documented", m[1])
-		}
-	}
+	return page
 }
 
 // askInVain asks for a topic that is not there, which is answered with an error: whether

@@ -16,8 +16,8 @@ func (d *Daemon) serveVigil() error {
 	if err != nil {
 		return fmt.Errorf("%w (--local-socket)", err)
 	}
-	metric.GaugeFunc(d.metrics, "vigil_processes", "Processes on this host that are connected to be watched.", s.Connections)
-	metric.GaugeFunc(d.metrics, "vigil_sessions", "Sessions of those processes.", s.Sessions)
+	metric.GaugeFunc(d.metrics, "vigil_processes", "Processes on this node that the daemon watches.", s.Connections)
+	metric.GaugeFunc(d.metrics, "vigil_sessions", "Sessions of the processes that the daemon watches.", s.Sessions)
 	d.undo = append(d.undo, s.Close)
 	return nil
 }

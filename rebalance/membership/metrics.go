@@ -38,12 +38,12 @@ func NewMetrics() *Metrics {
 		rebalances: prometheus.NewCounterVec(prometheus.CounterOpts(opts("rebalances_total",
 			"Rebalances that gave a member other partitions, by reason.")), []string{"group", "reason"}),
 		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{Namespace: "muster", Subsystem: "member", Name: "rebalance_duration_seconds",
-			Help:    "Time from a new division until a member owned its share and nothing else, by reason.",
+			Help:    "Time from a new assignment until a member owns exactly its share, by reason.",
 			Buckets: []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30}}, []string{"reason"}),
 		claims: prometheus.NewCounterVec(prometheus.CounterOpts(opts("claims_total",
 			"Partitions that members tried to claim, by outcome.")), []string{"group", "outcome"}),
 		losses: prometheus.NewCounterVec(prometheus.CounterOpts(opts("partitions_lost_total",
-			"Partitions that were lost, not given up.")), []string{"group"}),
+			"Partitions that members lost without a release.")), []string{"group"}),
 	}
 }
 

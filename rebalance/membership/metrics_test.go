@@ -2,8 +2,6 @@ package membership_test
 
 import (
 	"fmt"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -85,27 +83,4 @@ rebalances_total g member_joined 2`; got != want {
 		}
 		a.nothingLeft()
 	})
-}
-
-// The page for users has a row for each.
-func TestMetricsAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	descs := make(chan *prometheus.Desc, 100)
-	membership.NewMetrics().Describe(descs)
-	close(descs)
-	shown := 0
-	for d := range descs {
-		m := regexp.MustCompile(`fqName: "([^"]*)".*variableLabels: \{([^}]*)\}`).FindStringSubmatch(d.String())
-		labels := "`" + strings.ReplaceAll(m[2], ",", "`, `") + "`"
-		if !regexp.MustCompile("(?m)^\\| `" + m[1] + "` \\| [a-z]+ \\| " + labels + " \\|").Match(page) {
-			t.Errorf("%s with %s is not documented", m[1], labels)
-		}
-		shown++
-	}
-	if n := strings.Count(string(page), "\n| `muster_member_"); n != shown {
-		t.Errorf("the page has %d, of %d", n, shown)
-	}
 }

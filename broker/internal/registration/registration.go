@@ -72,7 +72,7 @@ func New(o Options) *Registration {
 			"reason", "deadline", "lease_gone", "abandoned"),
 		sessionStalls: metric.Counter(o.Metrics, "session_stalls_total", "Times that half of the session's time to live passed without a renewal."),
 	}
-	metric.GaugeFunc(o.Metrics, "session_remaining_seconds", "Time until the daemon's session is dead unless it is renewed; 0 if it is dead.",
+	metric.GaugeFunc(o.Metrics, "session_remaining_seconds", "Time until the daemon's session expires without a renewal; 0 once it has expired.",
 		func() float64 { left, _ := r.Remaining(); return left.Seconds() })
 	metric.GaugeFunc(o.Metrics, "session_ttl_seconds", "Time to live that the registry granted the session.",
 		func() float64 { _, ttl := r.Remaining(); return ttl.Seconds() })

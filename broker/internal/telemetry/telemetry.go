@@ -60,11 +60,11 @@ func New(log *slog.Logger) *Metrics {
 			"Times that brokers and topics were listed again because a watch could not continue, by reason.", "reason", relistWatch, relistCompacted),
 		startSeconds: metric.Gauges(r, "start_seconds", "Time that each step of the daemon's start took.", "step"),
 		vigilDeaths: metric.CountersBy(r, "vigil_revocations_total",
-			"Sessions of consumers on this host whose process has ended, by the result of revoking their lease.", "result", vigil.DeathResults[:]...),
+			"Sessions of members on this node whose process exited without closing them, by the result of revoking their lease.", "result", vigil.DeathResults[:]...),
 		vigilRefused: metric.CountersBy(r, "vigil_refusals_total",
-			"Processes and sessions on this host whose request to be watched was refused, by reason.", "reason", vigil.RefusalReasons[:]...),
+			"Refused requests to watch a process or session, by reason.", "reason", vigil.RefusalReasons[:]...),
 		vigilTimes: metric.Histogram(r, "vigil_revocation_duration_seconds",
-			"Time from the end of a consumer's process until its lease is revoked.", storeBuckets).WithLabelValues(),
+			"Time from the exit of a member's process until its lease is revoked.", storeBuckets).WithLabelValues(),
 	}
 	calls := metric.Counters(r, "store_calls_total", "Calls to the registry's store, by call and result.", "call", "result")
 	times := metric.Histogram(r, "store_call_duration_seconds", "Time of calls to the registry's store; watches are left out.", storeBuckets, "call")
@@ -79,7 +79,7 @@ func New(log *slog.Logger) *Metrics {
 			m.storeTimes[kind] = times.WithLabelValues(kind.String())
 		}
 	}
-	metric.Gauges(r, "build_info", "Constant 1, labelled by what this program was built from.", "version", "revision", "go_version").
+	metric.Gauges(r, "build_info", "Always 1; the labels identify the build.", "version", "revision", "go_version").
 		WithLabelValues(buildInfo()).Set(1)
 	r.MustRegister(collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))

@@ -71,15 +71,15 @@ func newWire(r prometheus.Registerer) *Wire {
 	w := &Wire{
 		Usage:    usage.New(time.Now),
 		requests: metric.Counters(r, "wire_requests_total", "Kafka requests, by key, version and result.", "api", "version", "result"),
-		errors:   metric.Counters(r, "wire_errors_total", "Error codes in answers, one for each partition or topic they are about.", "api", "error"),
+		errors:   metric.Counters(r, "wire_errors_total", "Error codes in responses, one per partition or topic.", "api", "error"),
 		times: metric.Histogram(r, "wire_request_duration_seconds",
-			"Time from a request's last byte to its answer's last, the time it waits on purpose included.", metric.RequestBuckets, "api"),
+			"Time from the last byte of a request to the last byte of its response.", metric.RequestBuckets, "api"),
 		received: metric.Counters(r, "wire_received_bytes_total", "Bytes of requests.", "api"),
-		sent:     metric.Counters(r, "wire_sent_bytes_total", "Bytes of answers.", "api"),
+		sent:     metric.Counters(r, "wire_sent_bytes_total", "Bytes of responses.", "api"),
 		open:     metric.Gauges(r, "wire_connections", "Connections that are open.").WithLabelValues(),
 		accepted: metric.Counter(r, "wire_connections_accepted_total", "Connections that were accepted."),
 		refused:  metric.Counter(r, "wire_connections_refused_total", "Connections closed at once since there were too many."),
-		frames:   metric.Counters(r, "wire_frames_refused_total", "Frames that ended their connection, by reason.", "reason"),
+		frames:   metric.Counters(r, "wire_frames_refused_total", "Invalid frames that closed their connection, by reason.", "reason"),
 	}
 	r.MustRegister(oldRequests{w.Usage})
 	for _, reason := range frameReasons {

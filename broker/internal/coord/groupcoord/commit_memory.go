@@ -29,7 +29,7 @@ type offsetMemory struct {
 
 func (m *Manager) exportOffsetMemory() {
 	metric.GaugeFunc(m.opts.Metrics, "offsets_memory_bytes", "Estimated memory of the offsets that this daemon coordinates.", m.offsetMemory.Load)
-	metric.GaugeFunc(m.opts.Metrics, "offsets_memory_limit_bytes", "Limit of that memory. New groups without members are refused from half of it.",
+	metric.GaugeFunc(m.opts.Metrics, "offsets_memory_limit_bytes", "Limit of the memory of offsets. New groups without members are refused from half of it.",
 		func() int64 { return m.opts.MaxOffsetMemory })
 }
 

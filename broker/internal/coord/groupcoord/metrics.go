@@ -25,9 +25,9 @@ func newOffsetMetrics(r prometheus.Registerer, commits *offsetstore.Counters) *o
 		removed: metric.Counter(r, "offsets_removed_total", "Records that remove offsets which have expired, or whose group or topic was deleted."),
 		loads: metric.Histogram(r, "coordinator_load_duration_seconds",
 			"Time that it took to read the log of a coordinator's partition.", loadBuckets).WithLabelValues(),
-		bad:      metric.Counter(r, "coordinator_bad_records_total", "Records in the logs of coordinators that could not be read and were passed over."),
+		bad:      metric.Counter(r, "coordinator_bad_records_total", "Records in the logs of coordinators that were unreadable and skipped."),
 		appends:  metric.Counter(r, "coordinator_appends_total", "Batches that coordinators have appended."),
-		appended: metric.Counter(r, "coordinator_appended_records_total", "Records in those."),
+		appended: metric.Counter(r, "coordinator_appended_records_total", "Records that coordinators have appended."),
 	}
 }
 

@@ -44,13 +44,13 @@ const maxDiverged = 10_000
 
 func newDualMetrics(r prometheus.Registerer) *dualMetrics {
 	outcomes := metric.Counters(r, "offset_dual_commits_total",
-		"Offsets that this daemon was to store in the registry and in the topic, by which of them took them.", "stored")
+		"Offsets that this daemon had to write to both stores, by the stores that took them.", "stored")
 	m := &dualMetrics{last: map[dualPartition]int64{}, diverged: map[dualPartition]divergence{}}
 	for outcome, name := range [dualOutcomes]string{"both", "registry_only", "topic_only", "neither"} {
 		m.outcomes[outcome] = outcomes.WithLabelValues(name)
 	}
 	m.desc = metric.Desc("offset_divergence",
-		"How far the last commit for both stores, if only one took it, is ahead of the last that both took; else 0.", "group", "topic", "partition", "ahead")
+		"Distance between the last dual commit, if only one store took it, and the last that both took; else 0.", "group", "topic", "partition", "ahead")
 	r.MustRegister(m)
 	return m
 }
