@@ -387,6 +387,32 @@ func TestZooKeeperMemberFollowsAClassicGroup(t *testing.T) {
 	})
 }
 
+// Without a migration, a ZooKeeper member and a Kafka member still start at the last commit.
+func TestZooKeeperMemberStartsAtTheLastCommit(t *testing.T) {
+	t.Parallel()
+	g := newMovingGroup(t, 1)
+	for _, offset := range []int64{80, 10} { // the second one finds a key
+		g.commitToTopic(offset)
+		member := g.join("a", 0)
+		if got := member.read(0); got != offset {
+			t.Errorf("the member starts at %d, want %d", got, offset)
+		}
+		member.commit(0, offset+5)
+		member.leave()
+		s := g.kafka() // a reset succeeds once the coordinator has seen the member leave
+		same(t, "reset", s.commit(2, "g", at{topic: "t", offset: 50}), map[string]int16{"t-0": 0})
+	}
+	tool := g.connectTo(g.attached)
+	tool.want(zk.Delete(offsetNode(0), -1), zk.OK, zk.NoNode)
+	g.commitToTopic(70)
+	tool.commit(0, 3)
+	g.wantDescribed("after a lower commit to the registry", 3)
+	g.kafka().formGroup(newJoin(3, "g", "t"))
+	if got := g.inTopic(); got != 3 {
+		t.Errorf("the Kafka member starts at %d, want 3", got)
+	}
+}
+
 // wantDescribed checks the offset of partition 0 that groups describe shows.
 func (g *movingGroup) wantDescribed(when string, want int64) {
 	g.t.Helper()

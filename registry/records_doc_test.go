@@ -35,7 +35,7 @@ func TestRegistryPage(t *testing.T) {
 				t.Fatal(err)
 			}
 			switch kind {
-			case "deletion", "history", "groupconfig", "migration", "storage", "reset", "last_reset", "protocol": // 0.8.2 does not look at those
+			case "deletion", "history", "groupconfig", "migration", "storage", "reset", "last_reset", "protocol", "superseded": // 0.8.2 does not look at those
 			default:
 				if _, err := as082(kind, kv.Value); err != nil {
 					t.Errorf("%s: 0.8.2 cannot read it: %v", kv.Key, err)
@@ -61,7 +61,7 @@ func TestRegistryPage(t *testing.T) {
 		}
 	}
 	for _, kind := range []string{"cluster", "producer", "broker", "topic", "count", "state", "config", "deletion", "consumer", "owner", "offset", "target", "history",
-		"groupconfig", "migration", "storage", "reset", "last_reset", "since", "protocol"} {
+		"groupconfig", "migration", "storage", "reset", "last_reset", "since", "protocol", "superseded"} {
 		if kinds[kind] == 0 {
 			t.Errorf("no example of kind %s", kind)
 		}

@@ -98,6 +98,9 @@ func parse(root Root, kv KV) (kind string, rec any, err error) {
 	case KindProtocol:
 		rec, err := ParseProtocol(kv)
 		return "protocol", rec, err
+	case KindSuperseded:
+		rec, err := ParseSuperseded(kv)
+		return "superseded", rec, err
 	case KindSince:
 		ms, err := ParseSince(kv)
 		return "since", ms, err

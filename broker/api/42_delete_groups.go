@@ -8,8 +8,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// DeleteGroups (key 42): removes groups with their offsets in the topic. What a group has
-// in the registry stays, except for the offsets of a group that has been a Kafka group.
+// DeleteGroups (key 42): removes groups with their offsets in both stores.
 //
 // A group that is not there is GROUP_ID_NOT_FOUND; one with members of either kind
 // is NON_EMPTY_GROUP. A repeated name is answered once.

@@ -9,8 +9,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 )
 
-// OffsetDelete (key 47): removes offsets of a group from the topic __consumer_offsets, and
-// from the registry if the group has been a Kafka group.
+// OffsetDelete (key 47): removes offsets of a group from both stores.
 //
 // A group that is not there is GROUP_ID_NOT_FOUND; a topic of which somebody owns a
 // partition is GROUP_SUBSCRIBED_TO_TOPIC. A partition without an offset is no error, one

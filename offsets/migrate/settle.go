@@ -79,7 +79,7 @@ func (m *Migrator) outdatedInTopic(f Facts) func(Row) bool {
 func (f Facts) positionFacts(r Row, outdatedInTopic bool) position.Facts {
 	written := r.InRegistry.Revision
 	old, superseded := f.superseded[r.Partition]
-	facts := position.Facts{KeyAfterSwitch: written > f.RecordAt, KeyStale: written < r.made || written > f.classicAt,
+	facts := position.Facts{KeyAfterSwitch: written > f.RecordAt, KeyStale: written < r.made || written > f.classicAt || superseded && old == r.InRegistry.Offset,
 		TopicStale: outdatedInTopic || superseded && old == r.InTopic.Offset}
 	if f.Record != nil {
 		facts.Phase, facts.Automatic = f.Record.Phase, f.Record.Automatic

@@ -31,6 +31,7 @@ type conn struct {
 	renewed     time.Duration // on the store's clock
 	claims      int
 	offsetsRead map[string]int64 // before a claim, by owner key
+	inherited   map[string]bool  // the directories of offsets for which InheritOffsets was called
 	startup     startup
 
 	writing sync.Mutex
@@ -92,7 +93,7 @@ func (c *conn) close(err error) error {
 		c.removeWatch(w)
 	}
 	c.server.buffered.Add(-int64(c.frameBytes + len(c.out)))
-	c.out, c.watches, c.offsetsRead = nil, nil, nil
+	c.out, c.watches, c.offsetsRead, c.inherited = nil, nil, nil, nil
 	if c.ctx.Err() != nil {
 		return context.Cause(c.ctx)
 	}

@@ -16,6 +16,9 @@ type Offsets interface {
 	// at that revision or a later one, without asking etcd.
 	CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool,
 		get func([]registry.Op) registry.TxnResult) error
+	// InheritOffsets gives a group without a migration the offset keys of a topic that it lacks, if
+	// the offsets topic has their offsets. It returns the revision of its last write, or 0.
+	InheritOffsets(ctx context.Context, group, topic string) (revision int64)
 	// CurrentOffset returns the offset that counts, or -1.
 	CurrentOffset(ctx context.Context, group string, p registry.Partition) (int64, error)
 }
@@ -111,6 +114,9 @@ func (c *conn) completeClaim(wirePath string) error {
 // the partition next. It needs the replica's lock, and may release it meanwhile.
 func (c *conn) readOffset(z *znode) error {
 	r, t := c.replica, c.replica.tree
+	if err := c.inheritOffsets(z); err != nil {
+		return err
+	}
 	if r.mayUseTopic(z.path) && !z.positioned {
 		at := t.root.Locate(z.path)
 		var offset int64
@@ -140,6 +146,29 @@ func (c *conn) readOffset(z *znode) error {
 		}
 	}
 	return nil
+}
+
+// inheritOffsets lets a member that finds no offset in z start at the group's commit to the topic.
+// It asks once for each topic. It needs the replica's lock, and may release it meanwhile.
+func (c *conn) inheritOffsets(z *znode) error {
+	r, t := c.replica, c.replica.tree
+	g := t.inGroup(z.path)
+	dir, _ := split(z.path)
+	if r.opts.Offsets == nil || !t.hasPartition(g) || z.offset() != noOffset || c.inherited[dir] || t.member(g.group, c.id) == "" {
+		return nil
+	}
+	if c.inherited == nil || len(c.inherited) == maxOffsetsRead {
+		c.inherited = map[string]bool{}
+	}
+	c.inherited[dir] = true
+	at := t.root.Locate(z.path)
+	r.mu.Unlock()
+	err := c.call(func(ctx context.Context) error {
+		return r.await(ctx, r.opts.Offsets.InheritOffsets(ctx, at.Group, at.Topic), true)
+	})
+	r.mu.Lock()
+	*z = t.znode(z.path)
+	return err
 }
 
 // confirmClaim takes a claim back if the partition's offset has changed since the client read

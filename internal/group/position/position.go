@@ -42,7 +42,8 @@ type Facts struct {
 	KeyAfterSwitch bool
 	// KeyByOwner means that, in addition, it was written after the present owner's claim.
 	KeyByOwner bool
-	// KeyStale means that it was written beside Kafka members, or kept from a deleted topic.
+	// KeyStale means that it is a copy of the topic's offset, was written beside Kafka members, or
+	// was kept from a deleted topic.
 	KeyStale bool
 	// TopicStale means that the topic's offset is known to be older than the key.
 	TopicStale bool
@@ -87,7 +88,8 @@ var rows = []row{
 	{Version0 | Version2, "the phase is `topic`", func(f Facts) bool { return f.in(inTopic) }, TopicOnly},
 	{FirstJoin | Tool, "the phase is `topic`, unless Kafka members set it and the key was written since",
 		func(f Facts) bool { return f.in(inTopic) && !(f.Automatic && f.KeyAfterSwitch) }, TopicOnly},
-	{FirstJoin, "the key was written beside Kafka members, or kept from a deleted topic", func(f Facts) bool { return f.KeyStale }, TopicFirst},
+	{FirstJoin, "the key is a copy of the topic's, was written beside Kafka members, or was kept from a deleted topic",
+		func(f Facts) bool { return f.KeyStale }, TopicFirst},
 	{ZooKeeper | FirstJoin | Version0 | Tool, "the phase is `dual`", func(f Facts) bool { return f.in(inBoth) }, Larger},
 
 	// The migration record is written only when the first members leave.

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/internal/group/position"
+	"github.com/muster-io/muster/registry"
 )
 
 // CommitToRegistry implements api.Offsets. The registry write is conditional on the
@@ -186,7 +187,11 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 		if err == nil && now.stores(position.ByVersion0).OldKey {
 			err = d.r.replaceKeys(ctx, d.group, 0, d.topic)
 		} else if newKeys && d.topic == nil {
-			d.r.supersedeTopic(ctx, d.group, d.put)
+			var stored []registry.Partition
+			for _, c := range lastOfEach(d.put) {
+				stored = append(stored, partitionOf(c))
+			}
+			d.r.supersedeTopic(ctx, d.group, stored)
 		}
 		if d.topic != nil {
 			d.merge(d.topic)

@@ -104,34 +104,74 @@ func version0Offset(key registry.KV, offset int64, record []registry.KV) int64 {
 }
 
 // supersedeTopic notes that new offset keys are newer than the topic's offsets of their partitions.
-// Without the note the larger offset counts, which is no reason to fail or hold up a commit.
-func (r *Router) supersedeTopic(ctx context.Context, group string, commits []api.OffsetCommit) {
+func (r *Router) supersedeTopic(ctx context.Context, group string, partitions []registry.Partition) {
+	paths := r.opts.Root.Group(group)
+	r.afterTopic(ctx, group, partitions, func(p registry.Partition, inTopic int64) registry.Op {
+		return paths.Supersede(p, inTopic, nil)
+	})
+}
+
+// InheritOffsets implements zookeeper.Offsets. Muster's consumer reads the topic itself if it has no key.
+func (r *Router) InheritOffsets(ctx context.Context, group, topic string) (revision int64) {
+	paths := r.opts.Root.Group(group)
+	known, _ := r.opts.Cluster.Snapshot().Topics.Get(topic)
+	var partitions []registry.Partition
+	for _, p := range known.Partitions {
+		partitions = append(partitions, registry.Partition{Topic: topic, Home: p.Home, Number: p.Number})
+	}
+	return r.afterTopic(ctx, group, partitions, func(p registry.Partition, inTopic int64) registry.Op {
+		return registry.Nested(registry.Txn{
+			If:   []registry.Cond{registry.Absent(paths.Offset(p)), registry.Absent(paths.Migration()), registry.Absent(paths.Protocol())},
+			Then: []registry.Op{registry.Put(paths.Offset(p), registry.FormatOffset(inTopic), 0), paths.Supersede(p, inTopic, nil)},
+		})
+	})
+}
+
+// afterTopic runs an operation for each partition that has an offset in the topic, and returns the
+// last revision, or 0. Clients of the registry do not depend on a coordinator, so it soon gives up.
+func (r *Router) afterTopic(ctx context.Context, group string, partitions []registry.Partition, op func(registry.Partition, int64) registry.Op) (revision int64) {
 	topics := r.opts.Cluster.Snapshot().Topics
 	if _, exists := topics.Get(private.OffsetsTopic); !exists { // asking would create it
-		return
+		return 0
 	}
-	ctx, cancel := context.WithTimeout(ctx, modeWait)
+	if _, failed := r.unanswered.Load(group); failed {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, topicWait)
 	defer cancel()
 	var list []api.OffsetFetch
-	for _, c := range lastOfEach(commits) {
-		topic, _ := topics.Get(c.Topic)
-		list = append(list, api.OffsetFetch{Topic: c.Topic, TopicID: topic.ID, Partition: c.Partition, Home: c.Home, Offset: offsets.None})
+	for _, p := range partitions {
+		topic, _ := topics.Get(p.Topic)
+		list = append(list, api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None})
 	}
 	err := afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list) })
-	list = slices.DeleteFunc(list, func(f api.OffsetFetch) bool { return err != nil || f.Err != nil || f.Offset < 0 })
-	for part := range slices.Chunk(list, registry.MaxTxnOps) {
-		var t registry.Txn
-		for _, f := range part {
-			t.Then = append(t.Then, r.opts.Root.Group(group).Supersede(registry.Partition{Topic: f.Topic, Home: f.Home, Number: f.Partition}, f.Offset, nil))
+	var ops []registry.Op
+	for i, f := range list {
+		if err == nil && f.Err == nil && f.Offset >= 0 {
+			ops = append(ops, op(partitions[i], f.Offset))
 		}
-		if _, err = r.opts.Store.Txn(ctx, t); err != nil {
+	}
+	for part := range slices.Chunk(ops, registry.MaxNested/2) {
+		var res registry.TxnResult
+		if res, err = r.opts.Store.Txn(ctx, registry.Txn{Then: part}); err != nil {
 			break
 		}
+		revision = res.Revision
 	}
 	if err != nil {
-		r.opts.Logger.Debug("cannot note that the group goes on in the registry", "group", group, "error", err)
+		r.unanswered.Store(group, nil)
+		time.AfterFunc(topicPause, func() { r.unanswered.Delete(group) })
+		r.opts.Logger.Warn("cannot compare new offset keys with the topic; its offsets may be ignored or count instead", "group", group, "error", err)
 	}
+	return revision
 }
+
+const (
+	// topicWait bounds afterTopic. A ZooKeeper client with the default session waits for 4 s.
+	topicWait = 3500 * time.Millisecond
+	// topicPause is how long afterTopic skips a group after a failure, or each partition would wait.
+	topicPause = 30 * time.Second
+)
 
 // lastOfEach returns the last successful commit of each partition.
 func lastOfEach(commits []api.OffsetCommit) (list []api.OffsetCommit) {

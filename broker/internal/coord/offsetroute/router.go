@@ -7,6 +7,7 @@ import (
 	"context"
 	"hash/maphash"
 	"log/slog"
+	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -75,6 +76,8 @@ type Router struct {
 	writer *registryWriter
 	peer   peers
 	dual   *dualMetrics
+
+	unanswered sync.Map // the groups that afterTopic skips
 }
 
 // New returns a Router. The caller must Run and Close it.

@@ -129,7 +129,7 @@ func (r *Router) CarryOffset(ctx context.Context, group string, p registry.Parti
 	k := r.parsePartitionKeys(group, get(r.partitionOps(group, p)))
 	if !k.stores(position.ByZooKeeper).Topic {
 		if k.created == revision {
-			r.supersedeTopic(ctx, group, []api.OffsetCommit{{Topic: p.Topic, Home: p.Home, Partition: p.Number}})
+			r.supersedeTopic(ctx, group, []registry.Partition{p})
 		}
 		return nil
 	}
