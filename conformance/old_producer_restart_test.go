@@ -9,11 +9,11 @@ import (
 )
 
 // Both producers of Kafka 0.8.2.2 lose no record in a rolling restart, with the settings that
-// the deployment page gives them.
+// the guide to upgrades gives them.
 func TestOldProducersInARollingRestart(t *testing.T) {
 	soakOnly(t, "restarts three daemons under two JVMs")
 	need(t, "kcat")
-	page := must(t, func() ([]byte, error) { return os.ReadFile("../docs/guides/deploy.md") })
+	page := must(t, func() ([]byte, error) { return os.ReadFile("../docs/guides/operate.md") })
 	setting := func(name string) string {
 		found := regexp.MustCompile("`" + regexp.QuoteMeta(name) + `=(-?\d+)`).FindSubmatch(page)
 		if found == nil {

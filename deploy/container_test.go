@@ -304,7 +304,7 @@ func TestContainer(t *testing.T) {
 // checkMetrics: what the page tells to watch is there to be watched.
 func checkMetrics(t *testing.T, url string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(in.Repo, page))
+	text, err := os.ReadFile(filepath.Join(in.Repo, operatePage))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -184,7 +184,7 @@ func TestKubernetesExternal(t *testing.T) {
 // own, which it returns.
 func runBlock(t *testing.T, title, text string, env map[string]string) string {
 	t.Helper()
-	for _, c := range onPage(t) {
+	for _, c := range deployment(t) {
 		for _, b := range c.blocks {
 			if c.title != title || !b.runs() || !strings.Contains(b.text, text) {
 				continue
@@ -195,12 +195,12 @@ func runBlock(t *testing.T, title, text string, env map[string]string) string {
 			p := start(t, "block", cmd)
 			until(t, blockLimit, "the block has ended", p.ended)
 			if !cmd.ProcessState.Success() {
-				t.Fatalf("%s line %d: %s\n%s%s", page, b.line, cmd.ProcessState, p.stdout.String(), p.stderr.String())
+				t.Fatalf("%s line %d: %s\n%s%s", b.file, b.line, cmd.ProcessState, p.stdout.String(), p.stderr.String())
 			}
 			return dir
 		}
 	}
-	t.Fatalf("%s: no block with %q in %q", page, text, title)
+	t.Fatalf("no block with %q in %q", text, title)
 	return ""
 }
 

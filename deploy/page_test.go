@@ -18,13 +18,17 @@ import (
 	"time"
 )
 
-// The page marks what is run: the fence "```sh run" is for the reader's own machine,
+// A page marks what is run: the fence "```sh run" is for the reader's own machine,
 // "```sh run on=node1" for that machine, "on=each" for all three, one after the other.
 // A block "```text output" after it is what it prints: spaces count as one, "…" stands
 // for anything within a line, or alone for any number of lines.
 
 const (
-	page = "docs/guides/deploy.md"
+	deployPage   = "docs/guides/deploy.md"
+	operatePage  = "docs/guides/operate.md"
+	recoveryPage = "docs/guides/recover.md"
+	// underSystemd is the chapter of recoveryPage that needs the three machines of deployPage.
+	underSystemd = "Replace a node under systemd"
 	// blockLimit bounds a block; an election and a lease are in it.
 	blockLimit = 3 * time.Minute
 )
@@ -49,7 +53,7 @@ type block struct {
 func (b *block) runs() bool { return b.info == "run" || strings.HasPrefix(b.info, "run on=") }
 
 // readPage finds the chapters of a page and their blocks.
-func readPage(text string) ([]*chapter, error) {
+func readPage(file, text string) ([]*chapter, error) {
 	list := []*chapter{{title: "introduction"}}
 	var open *block
 	var fence string
@@ -73,7 +77,7 @@ func readPage(text string) ([]*chapter, error) {
 		case open != nil:
 			open.text += line + "\n"
 		case strings.HasPrefix(line, "```"):
-			fence, open = line[3:], &block{file: page, line: i + 1}
+			fence, open = line[3:], &block{file: file, line: i + 1}
 		case strings.HasPrefix(line, "## "):
 			list = append(list, &chapter{title: line[3:]})
 		}
@@ -84,21 +88,38 @@ func readPage(text string) ([]*chapter, error) {
 	return list, nil
 }
 
-// onPage returns the chapters of docs/guides/deploy.md.
-func onPage(t *testing.T) []*chapter {
+// onPage returns those chapters of a page that have commands to run.
+func onPage(t *testing.T, page string) []*chapter {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(in.Repo, page))
 	if err != nil {
 		t.Fatal(err)
 	}
-	chapters, err := readPage(string(text))
+	chapters, err := readPage(page, string(text))
 	if err != nil {
 		t.Fatalf("%s: %v", page, err)
 	}
-	return chapters
+	return slices.DeleteFunc(chapters, func(c *chapter) bool { return len(c.blocks) == 0 })
 }
 
-// TestPage runs the page from top to bottom, as a reader with a fresh checkout would.
+// deployment returns the chapters of the two pages that set up a cluster.
+func deployment(t *testing.T) []*chapter {
+	t.Helper()
+	return slices.Concat(onPage(t, deployPage), onPage(t, "docs/guides/containers.md"))
+}
+
+// titled returns the chapter with that title.
+func titled(t *testing.T, chapters []*chapter, title string) *chapter {
+	t.Helper()
+	i := slices.IndexFunc(chapters, func(c *chapter) bool { return c.title == title })
+	if i < 0 {
+		t.Fatalf("there are no commands under %q", title)
+	}
+	return chapters[i]
+}
+
+// TestPage runs the pages on deployment and containers from top to bottom, as a reader with
+// a fresh checkout would. The three machines go on to an upgrade and to the loss of a disk.
 func TestPage(t *testing.T) {
 	soakOnly(t, "builds a static binary and boots three machines")
 	need(t, "ip", "kcat", "openssl", "curl", "etcdctl", "/lib/systemd/systemd")
@@ -108,14 +129,12 @@ func TestPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(t, time.Minute, "cp", "testdata/scp", bin)
-	for _, c := range onPage(t) {
-		any := false
-		for _, b := range c.blocks {
-			any = any || b.runs()
-		}
-		if !any {
-			continue
-		}
+	chapters := deployment(t)
+	machines := titled(t, chapters, "Three machines with systemd and TLS")
+	machines.blocks = slices.Concat(machines.blocks,
+		titled(t, onPage(t, operatePage), "Upgrade").blocks,
+		titled(t, onPage(t, recoveryPage), underSystemd).blocks)
+	for _, c := range chapters {
 		ok := t.Run(c.title, func(t *testing.T) { c.run(t, checkout, bin) })
 		if !ok && c.title == "Build" {
 			t.FailNow()
@@ -126,18 +145,13 @@ func TestPage(t *testing.T) {
 // TestFirstChapter runs the part of the page that fits into the short run. The
 // installed binary stands in for the static one.
 func TestFirstChapter(t *testing.T) {
-	const title = "Three nodes on one machine"
 	need(t, "ip", "kcat", "curl")
-	chapters := onPage(t)
-	i := slices.IndexFunc(chapters, func(c *chapter) bool { return c.title == title })
-	if i < 0 || len(chapters[i].blocks) == 0 {
-		t.Fatalf("%s has no commands under %q", page, title)
-	}
+	first := titled(t, onPage(t, deployPage), "Three nodes on one machine")
 	dir := t.TempDir()
 	if err := os.Symlink(filepath.Join(in.Bin, "muster"), filepath.Join(dir, "muster")); err != nil {
 		t.Fatal(err)
 	}
-	chapters[i].run(t, dir, in.Bin)
+	first.run(t, dir, in.Bin)
 }
 
 // overlay is a directory with the content of another, which stays as it is.
@@ -161,6 +175,12 @@ func overlay(t *testing.T, lower string) string {
 // run runs the blocks of a chapter in order, each in the shell of its place.
 func (c *chapter) run(t *testing.T, checkout, bin string) {
 	machines := t.TempDir()
+	for _, name := range machineNames {
+		// Root's home directory, which scp needs before the machine boots.
+		if err := os.Mkdir(filepath.Join(machines, name), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
 	env := append(cleanEnvironment(), "PATH="+bin+":"+os.Getenv("PATH"), "MACHINES="+machines)
 	here := exec.Command("bash", filepath.Join(in.Repo, "deploy/testdata/shell.sh"))
 	here.Dir, here.Env = checkout, env
@@ -344,7 +364,7 @@ func TestMatches(t *testing.T) {
 
 func TestReadPage(t *testing.T) {
 	const text = "## One\n```sh run\na\n```\n\n```text output\nx\n```\n```\nno\n```\n## Two\n```sh run on=each\nb\n```\n"
-	list, err := readPage(text)
+	list, err := readPage("page", text)
 	if err != nil || len(list) != 3 || len(list[1].blocks) != 1 || len(list[2].blocks) != 1 {
 		t.Fatalf("%v %v", list, err)
 	}
@@ -352,7 +372,7 @@ func TestReadPage(t *testing.T) {
 		t.Errorf("%+v", b)
 	}
 	for _, bad := range []string{"```sh run\na\n", "```text output\n```\n", "```sh ruin\n```\n"} {
-		if _, err := readPage(bad); err == nil {
+		if _, err := readPage("page", bad); err == nil {
 			t.Errorf("%q is taken", bad)
 		}
 	}
@@ -369,11 +389,7 @@ func bootAll(t *testing.T, homes string) map[string]*machine {
 	setHosts(t, hosts)
 	all := map[string]*machine{}
 	for i, name := range machineNames {
-		home := filepath.Join(homes, name)
-		if err := os.MkdirAll(home, 0o755); err != nil {
-			t.Fatal(err)
-		}
-		all[name] = n.boot(name, n.address(11+i), hosts, home)
+		all[name] = n.boot(name, n.address(11+i), hosts, filepath.Join(homes, name))
 	}
 	for _, m := range all {
 		m.up()

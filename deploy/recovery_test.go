@@ -9,8 +9,6 @@ import (
 	"testing"
 )
 
-const recoveryPage = "docs/guides/recover.md"
-
 // afterRecovery requires three brokers, and that the consumer's tokens have not gone back.
 const afterRecovery = `
 until [ $(./muster brokers list -o json | grep -c '"broker"') -eq 3 ]; do sleep 0.2; done
@@ -19,24 +17,13 @@ grep -o 'msg=registered .* rev=[0-9]*' shop.log | sed 's/.*=//' | sort -c -n -u
 crash 1 2 3
 `
 
-// TestRecoveryPage runs each chapter on a cluster of its own.
+// TestRecoveryPage runs each chapter on a cluster of its own. TestPage runs the one that needs systemd.
 func TestRecoveryPage(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(in.Repo, recoveryPage))
-	if err != nil {
-		t.Fatal(err)
-	}
-	chapters, err := readPage(string(text))
-	if err != nil {
-		t.Fatalf("%s: %v", recoveryPage, err)
-	}
-	chapters = slices.DeleteFunc(chapters, func(c *chapter) bool { return len(c.blocks) == 0 })
-	const short = "Most nodes have lost their disks"
-	if !slices.ContainsFunc(chapters, func(c *chapter) bool { return c.title == short }) {
-		t.Fatalf("%s has no commands under %q", recoveryPage, short)
-	}
+	chapters := slices.DeleteFunc(onPage(t, recoveryPage), func(c *chapter) bool { return c.title == underSystemd })
+	short := titled(t, chapters, "Most nodes have lost their disks")
 	for _, c := range chapters[1:] {
 		t.Run(c.title, func(t *testing.T) {
-			if c.title != short {
+			if c != short {
 				soakOnly(t, "builds a cluster and grows it again")
 				need(t, "etcdctl")
 			}
@@ -45,10 +32,7 @@ func TestRecoveryPage(t *testing.T) {
 			if err := os.Symlink(filepath.Join(in.Bin, "muster"), filepath.Join(dir, "muster")); err != nil {
 				t.Fatal(err)
 			}
-			whole := chapter{blocks: slices.Concat(chapters[0].blocks, c.blocks, []*block{{info: "run", text: afterRecovery}})}
-			for _, b := range whole.blocks {
-				b.file = recoveryPage
-			}
+			whole := chapter{blocks: slices.Concat(chapters[0].blocks, c.blocks, []*block{{file: "afterRecovery", info: "run", text: afterRecovery}})}
 			whole.run(t, dir, in.Bin)
 		})
 	}

@@ -288,7 +288,7 @@ func TestDemoFailsWhenDisturbed(t *testing.T) {
 func TestDemoListsScenes(t *testing.T) {
 	t.Parallel()
 	_, out, _ := spawn(t, "", "demo", "--list")
-	page, err := os.ReadFile("../../docs/guides/demo.md")
+	page, err := os.ReadFile("../../docs/guides/inspect.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,8 +10,6 @@ import (
 	"github.com/muster-io/muster/registry/etcd"
 )
 
-// These are the examples of the README.
-
 func ExampleNew() {
 	ctx := context.Background()
 	store, err := etcd.Open(ctx, etcd.Options{Endpoints: []string{"http://127.0.0.1:2379"}})

@@ -1,0 +1,52 @@
+package consumer_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"go/format"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+)
+
+// The programs of the guide compile as they are printed.
+func TestProgramsOfTheGuide(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/guides/go.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	write := func(name string, data []byte) string {
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, data, 0o644); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	// An overlay puts each program into this module without a write to the checkout.
+	files := map[string]string{}
+	var packages []string
+	for i, block := range regexp.MustCompile("(?ms)^```go\n(.*?)^```$").FindAllSubmatch(page, -1) {
+		name, source := fmt.Sprint("program", i+1), block[1]
+		if formatted, err := format.Source(source); err != nil || string(formatted) != string(source) {
+			t.Errorf("%s is not as gofmt writes it: %v", name, err)
+		}
+		files[filepath.Join(name, "main.go")] = write(name+".go", source)
+		packages = append(packages, "./"+name)
+	}
+	if len(packages) == 0 {
+		t.Fatal("the guide has no programs")
+	}
+	overlay, err := json.Marshal(map[string]any{"Replace": files})
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Unlike go build, go list -export compiles without linking.
+	args := append([]string{"list", "-export", "-overlay", write("overlay.json", overlay)}, packages...)
+	if out, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput(); err != nil {
+		t.Errorf("the guide's programs do not compile: %v\n%s", err, out)
+	}
+}
