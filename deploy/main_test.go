@@ -1,7 +1,7 @@
 //go:build linux
 
 // Package deploy runs what this directory holds, and the commands of
-// docs/guides/deploy.md, as they stand: the very flags, paths, ports and environment.
+// docs/guides, as they stand: the very flags, paths, ports and environment.
 //
 //	main_test.go        builds the programs and enters the namespaces
 //	host_test.go        that host: networks, containers, machines with systemd
@@ -11,8 +11,9 @@
 //	compose_test.go     compose.yaml
 //	kubernetes_test.go  the manifests, as types; kubernetes_run_test.go: as nodes
 //	systemd_test.go     the unit
-//	page_test.go        docs/guides/deploy.md
-//	tour_test.go        the tour in README.md
+//	page_test.go        the guides to deployment, containers and upgrades
+//	recovery_test.go    the guide to recovery
+//	tour_test.go        the first command and the tour in README.md
 //	cut_test.go         recovery from a network partition
 //
 // Nothing needs to be mapped, because the tests run in Linux namespaces: with
@@ -34,7 +35,11 @@ import (
 	"testing"
 )
 
-const insideVariable = "MUSTER_DEPLOY_INSIDE"
+const (
+	insideVariable = "MUSTER_DEPLOY_INSIDE"
+	// installCommand is the README's. It runs with a GOBIN outside the checkout.
+	installCommand = "go install ./cmd/muster"
+)
 
 // prepared is what is made before the network is gone.
 type prepared struct {
@@ -134,7 +139,7 @@ func (p *prepared) build() (err error) {
 		return fmt.Errorf("build context: %w", err)
 	}
 	p.Bin = filepath.Join(p.Dir, "bin")
-	install := exec.Command("go", "install", "./cmd/muster")
+	install := exec.Command("sh", "-c", installCommand)
 	install.Dir, install.Env = p.Repo, append(cleanEnvironment(), "GOBIN="+p.Bin)
 	if text, err := install.CombinedOutput(); err != nil {
 		return fmt.Errorf("go install: %w\n%s", err, text)

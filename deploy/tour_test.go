@@ -14,23 +14,29 @@ import (
 	"testing"
 )
 
-// TestTour runs the README's tour as written, in an empty directory, with the
-// binary from "go install". The first block starts the daemon in one terminal and
-// the others run in a second. Every command must succeed.
+// TestTour follows the README as a reader does. Its first block installs the binary
+// outside the checkout and starts the daemon. The blocks of the tour then run in a second
+// terminal, in an empty directory. Every command must succeed.
 func TestTour(t *testing.T) {
 	need(t, "ip", "kcat")
-	blocks, dir := readTour(t), t.TempDir()
-	bash := func(args ...string) *exec.Cmd {
+	first, blocks := readTour(t)
+	// TestMain has run the installation, before the network was gone.
+	server, ok := strings.CutPrefix(first.text, installCommand+" && ")
+	if !ok {
+		t.Fatalf("the README's first block is %q, which does not begin with %q", first.text, installCommand)
+	}
+	bash := func(dir string, args ...string) *exec.Cmd {
 		cmd := exec.Command("bash", args...)
 		cmd.Dir, cmd.Env = dir, append(cleanEnvironment(), "PATH="+in.Bin+":"+os.Getenv("PATH"))
 		return cmd
 	}
-	daemon := start(t, "daemon", bash("-c", "exec "+blocks[0].text))
+	daemon := start(t, "daemon", bash(t.TempDir(), "-c", "exec "+server))
 	until(t, patience, "the daemon is ready", func() bool { return strings.HasPrefix(daemon.stdout.String(), "ready") }, daemon)
 
-	terminal := startShell(t, "the second terminal", bash(filepath.Join(in.Repo, "deploy/testdata/shell.sh")), nil)
+	dir := t.TempDir()
+	terminal := startShell(t, "the second terminal", bash(dir, filepath.Join(in.Repo, "deploy/testdata/shell.sh")), nil)
 	consumers := 0
-	for _, b := range blocks[1:] {
+	for _, b := range blocks {
 		terminal.do(b)
 		if strings.Contains(b.text, "muster consume --group") {
 			consumers = 3
@@ -68,8 +74,8 @@ func TestTour(t *testing.T) {
 	}
 }
 
-// readTour returns the code blocks of the tour.
-func readTour(t *testing.T) (blocks []*block) {
+// readTour returns the README's first code block, and those of its tour.
+func readTour(t *testing.T) (first *block, blocks []*block) {
 	t.Helper()
 	const file, heading = "README.md", "\n## Five minutes\n"
 	text, err := os.ReadFile(filepath.Join(in.Repo, file))
@@ -78,14 +84,19 @@ func readTour(t *testing.T) (blocks []*block) {
 	}
 	before, tour, _ := strings.Cut(string(text), heading)
 	tour, _, _ = strings.Cut(tour, "\n## ")
-	for _, at := range regexp.MustCompile("(?ms)^```\\w*\n(.*?)^```$").FindAllStringSubmatchIndex(tour, -1) {
+	fenced := regexp.MustCompile("(?ms)^```\\w*\n(.*?)^```$")
+	found := fenced.FindStringSubmatch(before)
+	if found == nil {
+		t.Fatalf("%s has no code block before %q", file, heading)
+	}
+	for _, at := range fenced.FindAllStringSubmatchIndex(tour, -1) {
 		line := 1 + strings.Count(before+heading+tour[:at[0]], "\n")
 		blocks = append(blocks, &block{file: file, line: line, text: tour[at[2]:at[3]]})
 	}
 	if len(blocks) < 2 {
 		t.Fatalf("%s has %d code blocks under %q", file, len(blocks), heading)
 	}
-	return blocks
+	return &block{file: file, text: found[1]}, blocks
 }
 
 // tourSettled reports whether the tour's group has that many members, with equal
