@@ -259,7 +259,7 @@ func (c *treeCheck) group(group, topic string, h homes, consumers ...string) {
 		} else if strings.HasPrefix(key, base+"/history/") {
 			c.record(key, false, map[string]any{"version": 1.0, "timestamp": millis, "member": matches(anyText), "action": matches(actionText),
 				"partitions": func(v any) bool { m, ok := v.(map[string]any); return ok && len(m) > 0 }, "reason": matches(anyText),
-				"strategy": "range", "snapshot": matches(decimalText)})
+				"causes": func(v any) bool { l, ok := v.([]any); return ok && len(l) > 0 }, "strategy": "range", "snapshot": matches(decimalText)})
 		}
 	}
 	for p, thread := range share(h, consumers...) {

@@ -114,7 +114,7 @@ func (q *queue) change(s registry.Snapshot, events []registry.Event) {
 		}
 	}
 	q.fates.learn(q.root, news)
-	lines := Narrate(q.root, news, func(key string) bool {
+	lines := q.fates.narrate(q.root, news, func(key string) bool {
 		_, inPath := s.Get(0, key)
 		_, isSession := s.Get(1, key)
 		return inPath || isSession

@@ -3,7 +3,6 @@ package inspect
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -20,9 +19,6 @@ const (
 	maxFates = 50_000
 )
 
-// ownersChanged is what a Tracker says when it has seen only releases.
-const ownersChanged = "owner keys changed"
-
 // fates remembers how members went, so that lines give the causes in the words of the history.
 type fates struct {
 	mu      sync.Mutex
@@ -30,17 +26,20 @@ type fates struct {
 	names   history.Names
 
 	// Only the goroutine that delivers lines uses these.
-	freed    map[string][]history.Clause // why an owner key went, by path
-	released Line                        // the latest release in this rebalance
+	freed      map[string][]history.Cause // why an owner key went, by path
+	released   []history.Cause            // of the latest release in this rebalance
+	releasedAt int64                      // its revision
 }
 
 type memberOf struct{ group, id string }
 
+// keyOf gives an id the same key whether it comes from a path or from an entry.
+func keyOf(group, id string) memberOf { return memberOf{group, history.Valid(id)} }
+
 type fate struct {
-	text     string
-	since    int64 // revision
-	previous *fate // for lines that are still queued
-	recorded bool
+	history.Evidence
+	since    int64         // revision
+	previous *fate         // for lines that are still queued
 	closed   bool          // a ZooKeeper member has closed its session
 	past     bool          // the id has registered again
 	awaited  chan struct{} // closed by the record; nil if none is expected
@@ -59,18 +58,18 @@ func (f *fates) learn(root registry.Root, events []registry.Event) {
 			}
 		case at.Kind != registry.KindMember:
 		case !e.Deleted:
-			if m := f.members[memberOf{at.Group, at.Member}]; m != nil {
+			f.addName(at.Member)
+			if m := f.members[keyOf(at.Group, at.Member)]; m != nil {
 				m.past = true
 			}
 		case e.Previous != nil:
+			f.addName(at.Member)
 			m := f.current(at.Group, at.Member, e.ModRevision)
-			if m.recorded {
+			if m.Departure != "" {
 				continue
 			}
-			if ended()[e.Previous.Lease] {
-				m.text = history.Died
-			}
-			if rec, _ := registry.ParseConsumer(*e.Previous); rec.Notice != "" && m.text != history.Left {
+			m.LostKeys = m.LostKeys || ended()[e.Previous.Lease]
+			if rec, _ := registry.ParseConsumer(*e.Previous); rec.Notice != "" && m.Fate() != history.Left {
 				m.awaited = make(chan struct{})
 			}
 		}
@@ -88,95 +87,106 @@ func leasesEnded(root registry.Root, events []registry.Event) map[registry.Lease
 }
 
 func (f *fates) learnEntry(group string, rec registry.HistoryRecord, revision int64) {
-	if rec.Departure == "" && rec.Reason != history.Leaving {
+	f.addName(rec.Member)
+	if rec.Departure == "" && !history.Says(history.Read(rec, f.names), rec.Member, history.Left) {
 		return
 	}
 	m := f.current(group, rec.Member, revision)
-	m.text, m.closed = history.Left, rec.ZooKeeper
+	m.Leaving, m.closed = true, rec.ZooKeeper
 	if rec.Departure != "" {
 		if m.awaited != nil {
 			close(m.awaited)
 		}
-		m.text, m.recorded, m.awaited = rec.Departure, true, nil
+		m.Departure, m.awaited = rec.Departure, nil
 	}
+}
+
+func (f *fates) addName(id string) {
+	if f.names == nil || len(f.names) > maxFates {
+		f.names = history.Names{}
+	}
+	f.names.Add(id)
+}
+
+// read returns the causes of an entry.
+func (f *fates) read(rec registry.HistoryRecord) []history.Cause {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return history.Read(rec, f.names)
 }
 
 // current returns the fate of the member that has the id now.
 func (f *fates) current(group, id string, revision int64) *fate {
 	if f.members == nil || len(f.members) > maxFates {
-		f.members, f.names = map[memberOf]*fate{}, history.Names{}
+		f.members = map[memberOf]*fate{}
 	}
-	key := memberOf{group, id}
+	key := keyOf(group, id)
 	if m := f.members[key]; m == nil || m.past {
 		if m != nil {
 			m.previous = nil
 		}
-		f.members[key] = &fate{text: history.Gone, since: revision, previous: m}
-		f.names.Add(id)
+		f.members[key] = &fate{since: revision, previous: m}
 	}
 	return f.members[key]
 }
 
-// complete returns a queued line with all that is known of its cause.
+// complete words a queued line, with all that is known of its causes by now.
 func (f *fates) complete(ctx context.Context, q queued) Line {
 	l := q.line
 	over := l.Kind == "group-"+string(groups.ChangeStable) || l.Kind == "group-"+string(groups.ChangeEmpty)
-	if over && l.Revision >= f.released.Revision {
-		f.released = Line{}
+	if over && l.Revision >= f.releasedAt {
+		f.released, f.releasedAt = nil, 0
 	}
-	if l.Kind == KindReleased && l.Reason == nil && l.Member != nil && f.hasClosed(l) {
-		// A ZooKeeper member's entry precedes the revocation that deletes its owner keys.
-		l.Reason = new(history.Clause{Member: *l.Member, Text: history.Left}.String())
-		l.Text += ": " + *l.Reason
-	}
-	if l.Reason == nil || l.Group == nil || l.Kind == "rebalanced" {
+	if l.draft == nil {
 		return l
 	}
-	reason := *l.Reason
-	if reason == ownersChanged && f.released.Reason != nil {
-		reason = *f.released.Reason
+	written := l.draft.causes
+	switch {
+	case len(written) == 0 && l.Kind == KindReleased && l.Member != nil && f.hasClosed(l):
+		// A ZooKeeper member's entry precedes the revocation that deletes its owner keys.
+		written = history.Of(*l.Member, history.Left)
+	case len(written) == 0:
+		return l.worded()
+	case written[0].Event == history.OwnersChanged && f.released != nil:
+		written = f.released // a Tracker sees releases, but not their entries
 	}
-	f.mu.Lock()
-	clauses := f.names.Parse(reason, "")
-	f.mu.Unlock()
-	for i, c := range clauses {
-		if c.Text == history.Gone || c.Text == history.Died {
-			clauses[i].Text = f.await(ctx, q, c)
+	causes := slices.Clone(written)
+	for i, c := range causes {
+		if c.Member != "" && (c.Event == history.Gone || c.Event == history.Died) {
+			causes[i].Event = f.await(ctx, q, c)
 		}
 	}
 	switch l.Kind {
 	case KindClaimed:
-		clauses = history.OfClaim(f.freed[l.Path], clauses)
+		causes = history.OfClaim(f.freed[l.Path], causes)
 		delete(f.freed, l.Path)
-	case KindReleased, "lost":
+	case KindReleased, kindLost:
 		if f.freed == nil || len(f.freed) > maxFates {
-			f.freed = map[string][]history.Clause{}
+			f.freed = map[string][]history.Cause{}
 		}
-		f.freed[l.Path], f.released = clauses, l
-	case "left":
-		if slices.ContainsFunc(clauses, history.Clause.IsDeath) {
-			l.Kind = "session-ended"
+		f.freed[l.Path], f.released, f.releasedAt = causes, written, l.Revision
+	case kindLeft:
+		if slices.ContainsFunc(causes, history.IsDeath) {
+			l.Kind = kindSessionEnded
 		}
 	}
-	if i := strings.LastIndex(l.Text, *l.Reason); i >= 0 {
-		reason = history.Format(clauses)
-		l.Text, l.Reason = l.Text[:i]+reason+l.Text[i+len(*l.Reason):], &reason
-	}
-	return l
+	l.draft.causes = causes
+	return l.worded()
 }
 
 func (f *fates) hasClosed(l Line) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	m := f.members[memberOf{*l.Group, *l.Member}]
+	m := f.members[keyOf(*l.Group, *l.Member)]
 	return m != nil && !m.past && m.since < l.Revision && m.closed
 }
 
-// await returns how the member went of which a line says that it is gone or has died.
-func (f *fates) await(ctx context.Context, q queued, c history.Clause) string {
+// await returns the event that ended the session of a member that is gone or has died. It
+// waits for the daemon's record if one is expected.
+func (f *fates) await(ctx context.Context, q queued, c history.Cause) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	m := f.members[memberOf{*q.line.Group, c.Member}]
+	m := f.members[keyOf(*q.line.Group, c.Member)]
 	for m != nil && m.since > q.line.Revision {
 		m = m.previous
 	}
@@ -190,8 +200,8 @@ func (f *fates) await(ctx context.Context, q queued, c history.Clause) string {
 		}
 		f.mu.Lock()
 	}
-	if m == nil || m.text == history.Gone || c.Text == history.Died && m.text == history.Left {
-		return c.Text
+	if m == nil || m.Fate() == history.Gone || c.Event == history.Died && m.Fate() == history.Left {
+		return c.Event
 	}
-	return m.text
+	return m.Fate()
 }

@@ -48,8 +48,8 @@ func TestLinesWaitForTheRecordOfADeath(t *testing.T) {
 
 func TestClosedZooKeeperSessionReadsLeft(t *testing.T) {
 	var f fates
-	f.learnEntry("g", registry.HistoryRecord{Member: "a", Reason: history.Leaving, Departure: history.Left, ZooKeeper: true}, 5)
-	l := Line{Revision: 6, Kind: KindReleased, Group: new("g"), Member: new("a"), Text: "released by a-0"}
+	f.learnEntry("g", registry.HistoryRecord{Member: "a", Reason: "leaving", Departure: history.Left, ZooKeeper: true}, 5)
+	l := Line{Revision: 6, Kind: KindReleased, Group: new("g"), Member: new("a"), draft: &draft{before: "released by a-0", optional: true}}
 	if got := f.complete(t.Context(), queued{line: l}).Text; got != "released by a-0: a left" {
 		t.Error(got)
 	}

@@ -96,21 +96,21 @@ type groupLines struct {
 	classic atomic.Bool   // the key existed at the latest event
 }
 
-// addEvents queues what members did, with the reasons that they wrote to the history.
+// addEvents queues what members did, with the causes that they wrote to the history.
 func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 	type author struct {
 		revision int64
 		member   string // ZooKeeper members share transactions
 	}
 	g.fates.learn(g.root, events)
-	reasons := map[author]string{}
+	causes := map[author][]history.Cause{}
 	var news []registry.Event
 	for _, e := range events {
 		switch {
 		case strings.HasPrefix(e.Key, g.paths.History()):
 			if rec, err := registry.ParseHistory(e.KV); err == nil && !e.Deleted {
-				reason := history.Format(history.Parse(rec.Reason, rec.Member))
-				reasons[author{e.ModRevision, ""}], reasons[author{e.ModRevision, rec.Member}] = reason, reason
+				why := g.fates.read(rec)
+				causes[author{e.ModRevision, ""}], causes[author{e.ModRevision, rec.Member}] = why, why
 				if rec.Generation > 0 && e.CreateRevision == e.ModRevision { // a coordinator completes its entries later
 					news = append(news, e)
 				}
@@ -128,15 +128,14 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 	}
 	g.classic.Store(there(g.paths.Protocol()))
 	// Sessions explain the other events, and get no lines of their own.
-	lines := slices.DeleteFunc(Narrate(g.root, news, there), func(l Line) bool { return l.Group == nil })
-	for i, l := range lines {
-		reason := reasons[author{l.Revision, ""}]
-		if l.Member != nil {
-			reason = cmp.Or(reasons[author{l.Revision, *l.Member}], reason)
+	lines := slices.DeleteFunc(g.fates.narrate(g.root, news, there), func(l Line) bool { return l.Group == nil })
+	for _, l := range lines {
+		if l.Kind != KindClaimed && l.Kind != KindReleased {
+			continue
 		}
-		if reason != "" && (l.Kind == KindClaimed || l.Kind == KindReleased) {
-			lines[i].Text += ": " + reason
-			lines[i].Reason = &reason
+		l.draft.causes = causes[author{l.Revision, ""}]
+		if l.Member != nil && len(causes[author{l.Revision, *l.Member}]) > 0 {
+			l.draft.causes = causes[author{l.Revision, *l.Member}]
 		}
 	}
 	g.add(s.Revision, lines...)
@@ -147,18 +146,27 @@ func (g *groupLines) addUpdate(u watch.Update) {
 		if c.Kind == groups.ChangeEmpty && g.classic.Load() { // only the poller knows its other members
 			c.Kind, c.Text = groups.ChangeState, "no registered consumers are left in this classic group"
 		}
-		l := g.line(c)
-		if _, why, ok := strings.Cut(c.Text, ": "); ok && c.Kind == groups.ChangeRebalancing {
-			l.Reason = &why
+		l, where := g.locate(c)
+		if len(c.Causes) > 0 {
+			l.draft = &draft{before: where + c.Headline, causes: c.Causes}
+		} else {
+			l.Text = where + c.Text
 		}
 		g.add(0, l)
 	}
 }
 
 func (g *groupLines) line(c groups.GroupChange) Line {
-	l := Line{Revision: c.Revision, Kind: "group-" + string(c.Kind), Path: strings.TrimSuffix(strings.TrimPrefix(g.paths.Prefix(), string(g.root)), "/"),
+	l, where := g.locate(c)
+	l.Text = where + c.Text
+	return l
+}
+
+// locate returns the line for a change without its text, and the words that begin the text.
+func (g *groupLines) locate(c groups.GroupChange) (l Line, where string) {
+	l = Line{Revision: c.Revision, Kind: "group-" + string(c.Kind), Path: strings.TrimSuffix(strings.TrimPrefix(g.paths.Prefix(), string(g.root)), "/"),
 		Group: &g.group}
-	where := "group=" + g.group + " "
+	where = "group=" + g.group + " "
 	if c.Topic != "" {
 		l.Topic = &c.Topic
 		where += "topic=" + c.Topic + " partitions=" + numbers(c.Numbers) + " "
@@ -166,8 +174,7 @@ func (g *groupLines) line(c groups.GroupChange) Line {
 			l.Partition = &c.Numbers[0]
 		}
 	}
-	l.Text = where + c.Text
-	return l
+	return l, where
 }
 
 // numbers shows partitions, not all if they are many.

@@ -38,6 +38,34 @@ type Line struct {
 	// Detail is set on what would drown the rest: commits, counts, the keys below /zookeeper/,
 	// and the states that come and go with their topic.
 	Detail bool `json:"detail"`
+
+	draft *draft // stands for Text and Reason until the line leaves the package
+}
+
+// A draft is a line whose causes are not in words yet, because a follower may learn more
+// about them before it prints the line.
+type draft struct {
+	before, after string // the text around the causes
+	causes        []history.Cause
+	optional      bool // before is a whole sentence; a colon follows it if there are causes
+}
+
+// worded returns the line with its Text and Reason.
+func (l Line) worded() Line {
+	d := l.draft
+	l.draft = nil
+	switch {
+	case d == nil:
+	case d.optional && len(d.causes) == 0:
+		l.Text = d.before
+	case d.optional:
+		l.Reason = new(history.Format(d.causes))
+		l.Text = d.before + ": " + *l.Reason
+	default:
+		l.Reason = new(history.Format(d.causes))
+		l.Text = d.before + *l.Reason + d.after
+	}
+	return l
 }
 
 // Kinds of Line that a reader filters by.
@@ -50,9 +78,25 @@ const (
 	KindRecovered = "registry-recovered"
 )
 
-// Narrate tells what events mean: who did what. They are whole revisions, in
-// order, as a View gives them. there tells whether a key is there after them.
+// Kinds of Line that a follower completes.
+const (
+	kindLeft         = "left"
+	kindSessionEnded = "session-ended"
+	kindLost         = "lost"
+)
+
+// Narrate returns a line for each event. The events are whole revisions in order, as a View
+// delivers them. there reports whether a key exists after them.
 func Narrate(root registry.Root, events []registry.Event, there func(key string) bool) []Line {
+	lines := new(fates).narrate(root, events, there)
+	for i, l := range lines {
+		lines[i] = l.worded()
+	}
+	return lines
+}
+
+// narrate is like Narrate, but leaves the lines that have causes as drafts.
+func (f *fates) narrate(root registry.Root, events []registry.Event, there func(key string) bool) []Line {
 	gone := map[string]bool{}
 	for _, e := range events {
 		if e.Deleted {
@@ -63,7 +107,7 @@ func Narrate(root registry.Root, events []registry.Event, there func(key string)
 	for revision := range revisions(events) {
 		ended, left := sessionsEnded(root, revision), membersLeft(root, revision)
 		for _, e := range revision {
-			t := teller{root: root, e: e, p: root.Locate(e.Key)}
+			t := narrator{root: root, fates: f, e: e, p: root.Locate(e.Key)}
 			t.registered = func(id string) bool { key := root.Group(t.p.Group).ID(id); return there(key) || gone[key] }
 			t.created = !e.Deleted && (e.Previous == nil && e.CreateRevision == e.ModRevision ||
 				e.Previous != nil && e.Previous.CreateRevision != e.CreateRevision)
@@ -133,8 +177,10 @@ func membersLeft(root registry.Root, events []registry.Event) map[string]bool {
 	return left
 }
 
-type teller struct {
+// A narrator makes the line for one event.
+type narrator struct {
 	root        registry.Root
+	fates       *fates
 	e           registry.Event
 	p           registry.Location
 	created     bool
@@ -146,7 +192,7 @@ type teller struct {
 	line        Line
 }
 
-func (t *teller) tell() Line {
+func (t *narrator) tell() Line {
 	f := newFinding("", t.p, "")
 	t.line = Line{Revision: t.e.ModRevision, Path: t.p.Path, Group: f.Group, Member: f.Member, Topic: f.Topic,
 		Partition: f.Partition, Broker: f.Broker}
@@ -193,17 +239,22 @@ func (t *teller) tell() Line {
 	return t.line
 }
 
-func (t *teller) setLease(id registry.LeaseID) {
+func (t *narrator) setLease(id registry.LeaseID) {
 	text := registry.LeaseText(id)
 	t.line.Lease = &text
 }
 
-func (t *teller) say(kind, format string, args ...any) {
+func (t *narrator) say(kind, format string, args ...any) {
 	t.line.Kind, t.line.Text = kind, fmt.Sprintf(format, args...)
 }
 
-// lease is how a text ends that speaks of a key with a lease.
-func (t *teller) lease() string {
+// sayWhy is like say for a line to which causes may be added.
+func (t *narrator) sayWhy(kind string, causes []history.Cause, format string, args ...any) {
+	t.line.Kind, t.line.draft = kind, &draft{before: fmt.Sprintf(format, args...), causes: causes, optional: true}
+}
+
+// lease returns the words about the key's lease.
+func (t *narrator) lease() string {
 	if t.line.Lease == nil {
 		return " without a lease"
 	}
@@ -211,7 +262,7 @@ func (t *teller) lease() string {
 }
 
 // raw tells of a key whose meaning is not known, or whose value cannot be read.
-func (t *teller) raw() {
+func (t *narrator) raw() {
 	value := shown(t.now.Value)
 	if record := coordkeys.Readable(t.root, t.now); !bytes.Equal(record, t.now.Value) {
 		value = string(record) // in full, because the committed offset comes late
@@ -239,7 +290,7 @@ func shown(value []byte) string {
 	return text
 }
 
-func (t *teller) member() {
+func (t *narrator) member() {
 	who := fmt.Sprintf("group=%s member=%s ", t.p.Group, shown([]byte(t.p.Member)))
 	rec, err := registry.ParseConsumer(t.now)
 	asks := subscription(rec)
@@ -248,12 +299,13 @@ func (t *teller) member() {
 		asks, err = strings.TrimPrefix(subscription(rec)+"; ZooKeeper client "+client, "; "), nil
 	}
 	switch {
-	case t.e.Deleted && t.ended:
-		t.departure("session-ended", history.Died)
-	case t.e.Deleted && t.left:
-		t.departure("left", history.Left)
 	case t.e.Deleted:
-		t.departure("left", history.Gone)
+		fate := history.Evidence{LostKeys: t.ended, Leaving: t.left}.Fate()
+		t.line.draft = &draft{before: "group=" + t.p.Group + " member=", causes: history.Of(t.p.Member, fate), after: t.lease()}
+		t.line.Kind = kindLeft
+		if t.ended {
+			t.line.Kind = kindSessionEnded
+		}
 	case err != nil:
 		t.say("member-unreadable", "%swrote a registration that cannot be read%s", who, t.lease())
 	case len(t.now.Value) == 0: // kafka-node writes the value in a second request
@@ -265,12 +317,7 @@ func (t *teller) member() {
 	}
 }
 
-func (t *teller) departure(kind, how string) {
-	t.line.Reason = new(history.Clause{Member: t.p.Member, Text: how}.String())
-	t.say(kind, "group=%s member=%s%s", t.p.Group, *t.line.Reason, t.lease())
-}
-
-func (t *teller) storage() {
+func (t *narrator) storage() {
 	who := fmt.Sprintf("group=%s member=%s ", t.p.Group, shown([]byte(t.p.Member)))
 	rec, err := registry.ParseStorage(t.now)
 	switch {
@@ -296,11 +343,11 @@ func subscription(rec registry.ConsumerRecord) string {
 }
 
 // partition is how an owner or offset begins.
-func (t *teller) partition() string {
+func (t *narrator) partition() string {
 	return fmt.Sprintf("group=%s topic=%s partition=%s ", t.p.Group, shown([]byte(t.p.Topic)), t.p.Partition.Name())
 }
 
-func (t *teller) owner() {
+func (t *narrator) owner() {
 	value := string(t.now.Value)
 	if t.e.Deleted {
 		value = string(t.before.Value)
@@ -313,22 +360,21 @@ func (t *teller) owner() {
 	where := t.partition()
 	switch {
 	case t.e.Deleted && t.ended && t.line.Member != nil:
-		t.line.Reason = new(history.Clause{Member: *t.line.Member, Text: history.Died}.String())
-		t.say("lost", "%slost by %s: %s", where, owner, *t.line.Reason)
+		t.sayWhy(kindLost, history.Of(*t.line.Member, history.Died), "%slost by %s", where, owner)
 	case t.e.Deleted && t.ended:
-		t.say("lost", "%slost by %s: its session ended", where, owner)
+		t.say(kindLost, "%slost by %s: its session ended", where, owner)
 	case t.e.Deleted:
-		t.say(KindReleased, "%sreleased by %s", where, owner)
+		t.sayWhy(KindReleased, nil, "%sreleased by %s", where, owner)
 	case t.created && t.e.Previous == nil:
-		t.say(KindClaimed, "%sclaimed by %s%s", where, owner, t.lease())
+		t.sayWhy(KindClaimed, nil, "%sclaimed by %s%s", where, owner, t.lease())
 	case t.created:
-		t.say(KindClaimed, "%sclaimed by %s%s; it was owned by %s", where, owner, t.lease(), shown(t.before.Value))
+		t.sayWhy(KindClaimed, nil, "%sclaimed by %s%s; it was owned by %s", where, owner, t.lease(), shown(t.before.Value))
 	default:
 		t.say("owner-rewritten", "%sowner key rewritten: %s%s, was %s", where, owner, t.lease(), shown(t.before.Value))
 	}
 }
 
-func (t *teller) offset() {
+func (t *narrator) offset() {
 	where := t.partition()
 	var was, now *int64
 	if n, err := registry.ParseOffset(t.before); err == nil && (t.e.Previous != nil) {
@@ -353,7 +399,7 @@ func (t *teller) offset() {
 	t.line.Detail = t.line.Kind == KindCommitted
 }
 
-func (t *teller) target() {
+func (t *narrator) target() {
 	group := fmt.Sprintf("group=%s ", t.p.Group)
 	target, err := rebalance.ReadTarget(t.now)
 	switch {
@@ -366,7 +412,7 @@ func (t *teller) target() {
 	}
 }
 
-func (t *teller) protocol() {
+func (t *narrator) protocol() {
 	_, err := registry.ParseProtocol(t.now)
 	switch {
 	case t.e.Deleted:
@@ -381,7 +427,7 @@ func (t *teller) protocol() {
 
 // history reports a member's entry as detail, because its claims and releases have their
 // own lines. A coordinator's entry is the only trace of its rebalance.
-func (t *teller) history() {
+func (t *narrator) history() {
 	group := fmt.Sprintf("group=%s ", t.p.Group)
 	rec, err := registry.ParseHistory(t.now)
 	switch {
@@ -408,19 +454,20 @@ func (t *teller) history() {
 		return
 	case rec.Departure != "" && len(rec.Partitions) == 0:
 		t.line.Member = &rec.Member
-		t.say("history-written", "%smember=%s", group, history.Clause{Member: rec.Member, Text: rec.Departure})
+		t.say("history-written", "%smember=%s", group, history.Format(t.fates.read(rec)))
 	default:
-		t.line.Member, t.line.Reason = &rec.Member, new(history.Format(history.Parse(rec.Reason, rec.Member)))
+		t.line.Member, t.line.Kind = &rec.Member, "history-written"
 		n := 0
 		for _, names := range rec.Partitions {
 			n += len(names)
 		}
-		t.say("history-written", "%smember=%s %s %d partitions: %s", group, shown([]byte(rec.Member)), rec.Action, n, *t.line.Reason)
+		before := fmt.Sprintf("%smember=%s %s %d partitions: ", group, shown([]byte(rec.Member)), rec.Action, n)
+		t.line.draft = &draft{before: before, causes: t.fates.read(rec)}
 	}
 	t.line.Detail = err == nil || t.e.Deleted
 }
 
-func (t *teller) broker() {
+func (t *narrator) broker() {
 	_, rec, err := t.root.ParseBroker(t.now)
 	switch {
 	case t.e.Deleted:

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-func (t *teller) topic() {
+func (t *narrator) topic() {
 	name := "topic=" + shown([]byte(t.p.Topic)) + " "
 	_, now, _, err := t.root.ParseTopic(t.now)
 	_, was, _, errWas := t.root.ParseTopic(t.before)
@@ -36,7 +36,7 @@ func (t *teller) topic() {
 	}
 }
 
-func (t *teller) state() {
+func (t *narrator) state() {
 	where := fmt.Sprintf("topic=%s partition=%d ", shown([]byte(t.p.Topic)), t.p.Partition.Number)
 	_, _, now, _, err := t.root.ParsePartitionState(t.now)
 	_, _, was, _, errWas := t.root.ParsePartitionState(t.before)
@@ -66,7 +66,7 @@ func (t *teller) state() {
 	}
 }
 
-func (t *teller) count() {
+func (t *narrator) count() {
 	where := fmt.Sprintf("topic=%s broker=%d ", shown([]byte(t.p.Topic)), t.p.Broker)
 	if t.e.Deleted {
 		t.say("count-deleted", "%sstates no partitions any more", where)
@@ -76,7 +76,7 @@ func (t *teller) count() {
 	t.line.Detail = true
 }
 
-func (t *teller) config() {
+func (t *narrator) config() {
 	what := "topic=" + shown([]byte(t.p.Topic))
 	if t.p.Kind == registry.KindGroupConfig {
 		what = "group=" + shown([]byte(t.p.Group))
@@ -94,7 +94,8 @@ func (t *teller) config() {
 	default:
 		changes := settings(was.Config, now.Config)
 		t.say("config-changed", "%s settings: %s", what, changes)
-		if t.line.Detail = changes == ""; t.line.Detail {
+		t.line.Detail = changes == ""
+		if t.line.Detail {
 			t.say("config-changed", "%s has no settings of its own", what)
 		}
 	}
@@ -124,7 +125,7 @@ func settings(was, now map[string]string) string {
 	return strings.Join(parts, "; ")
 }
 
-func (t *teller) deletion() {
+func (t *narrator) deletion() {
 	name := "topic=" + shown([]byte(t.p.Topic)) + " "
 	if t.e.Deleted {
 		t.say("deletion-finished", "%sdeletion finished", name)

@@ -1,10 +1,12 @@
 package rebalance
 
-// CauseKind is what a Cause is first of all about, from a set that labels of metrics
-// can be made of.
+import "github.com/muster-io/muster/internal/group/history"
+
+// CauseKind classifies the most important change between two snapshots. The kinds are a
+// small set, so they can serve as labels of metrics.
 type CauseKind string
 
-// Kinds of a Cause, in the order in which it tells of them.
+// The kinds, the most important first.
 const (
 	CauseStrategy     CauseKind = "strategy_changed"
 	CauseLeft         CauseKind = "member_left"
@@ -14,28 +16,30 @@ const (
 	CauseTarget       CauseKind = "target_changed"
 )
 
-// CauseKinds are all of them.
+// CauseKinds returns all kinds.
 func CauseKinds() []CauseKind {
 	return []CauseKind{CauseStrategy, CauseLeft, CauseJoined, CauseSubscription, CauseTopics, CauseTarget}
 }
 
-// KindOfCause is the kind of Cause(before, after); empty if that is.
-func KindOfCause(before, after Snapshot) CauseKind {
-	was, is := Agree(before.Members), Agree(after.Members)
-	left, joined, other := memberChanges(before.Members, after.Members)
-	switch {
-	case was != is && len(before.Members) > 0 && len(after.Members) > 0:
+// KindOfCause returns the kind of the first of Changes(before, after). It is empty if there
+// are no changes.
+func KindOfCause(before, after Snapshot) CauseKind { return kindOf(Changes(before, after)) }
+
+func kindOf(changes []history.Cause) CauseKind {
+	if len(changes) == 0 {
+		return ""
+	}
+	switch changes[0].Event {
+	case history.StrategyChanged:
 		return CauseStrategy
-	case len(left) > 0:
+	case history.Gone:
 		return CauseLeft
-	case len(joined) > 0:
+	case history.Joined:
 		return CauseJoined
-	case len(other) > 0:
+	case history.SubscriptionChanged:
 		return CauseSubscription
-	case len(topicsCause(before, after)) > 0:
-		return CauseTopics
-	case (&before).record() != (&after).record() && is == StrategySticky:
+	case history.TargetChanged:
 		return CauseTarget
 	}
-	return ""
+	return CauseTopics
 }

@@ -124,7 +124,8 @@ type Claim struct {
 	// Target is the mod-revision that the group's target record must still have; 0 if
 	// the group does not follow one.
 	Target int64
-	Reason string // what made the partitions due, for people
+	Reason string                  // Causes in words
+	Causes []registry.HistoryCause // what made the partitions due
 }
 
 // Propose: write the group's target record, if its mod-revision is Replace (0: if
@@ -170,7 +171,8 @@ type Lose struct {
 type Release struct {
 	Number uint64
 	Held   []Held
-	Reason string // why they are given up, for people
+	Reason string                  // Causes in words
+	Causes []registry.HistoryCause // why the partitions are given up
 }
 
 // Held is an owner key of this member; Token 0 means whatever stands there under

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance/internal/guards"
 	"github.com/muster-io/muster/registry"
 )
@@ -101,10 +102,9 @@ type part struct {
 	doubt bool
 	// news of the owner key that came while its fate was under way: it may be newer
 	// than the answer.
-	news *OwnerSeen
-	// holder is the thread that has what is waited for, as far as it is known; why the
-	// partition is due or given up, for people.
-	holder, why string
+	news   *OwnerSeen
+	holder string          // the thread that owns a partition which the member waits for, if known
+	why    []history.Cause // why the partition is due or given up; parts share these lists
 }
 
 func (p *part) held() bool { return p.state >= owned }
@@ -216,7 +216,7 @@ func (m *Member) Step(now time.Duration, e Event) []Action {
 		out = m.ownerSeen(e)
 	case Fenced:
 		if pt := m.parts[e.Partition]; pt != nil && pt.held() && (pt.token == e.Token || m.off.Token) {
-			out = m.dropHeld(e.Partition, pt, "commit was fenced", "commit was fenced")
+			out = m.dropHeld(e.Partition, pt, "commit was fenced", history.Fenced)
 		}
 	case Leaving:
 		m.leave()

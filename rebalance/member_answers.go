@@ -147,7 +147,7 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 	case pt.held():
 		if !e.Exists || e.Token != pt.token {
 			// The key may have gone with the session. If not, a claim follows that can say more.
-			out := m.dropHeld(e.Partition, pt, "owner key is gone", "owner key was deleted")
+			out := m.dropHeld(e.Partition, pt, "owner key is gone", history.KeyDeleted)
 			pt.doubt = e.Exists && e.Mine
 			return out
 		}
@@ -159,7 +159,7 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 		pt.state, pt.token = idle, 0
 		// After a release, the claim keeps the reason for which it became due.
 		if i := strings.LastIndexByte(pt.holder, '-'); i > 0 && !m.isMember(pt.holder) {
-			pt.why = name(pt.holder[:i]) + " " + history.Gone
+			pt.why = history.Of(pt.holder[:i], history.Gone)
 		}
 	case pt.state == waiting:
 		pt.token, pt.holder = e.Token, e.Owner
@@ -167,12 +167,12 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 	return nil
 }
 
-// dropHeld notes that the owner key is gone. reason is for the loss, why for the next claim.
-func (m *Member) dropHeld(p registry.Partition, pt *part, reason, why string) []Action {
+// dropHeld notes that the owner key is gone. reason explains the loss, and event the next claim.
+func (m *Member) dropHeld(p registry.Partition, pt *part, reason, event string) []Action {
 	var out []Action
 	if pt.state != releasing { // else it may be our own release, whose answer is to come
 		out = append(out, Lose{p, pt.token, reason})
-		pt.why = why
+		pt.why = history.About(event)
 	}
 	pt.state, pt.token = idle, 0
 	m.touch(p)

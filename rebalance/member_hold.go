@@ -3,6 +3,7 @@ package rebalance
 import (
 	"slices"
 
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -64,7 +65,7 @@ func (m *Member) sendRelease() []Action {
 	for _, h := range m.release.Held {
 		why.add(m.parts[h.Partition].why)
 	}
-	m.release.Reason = why.String()
+	m.release.Causes, m.release.Reason = history.Join(m.id, why)
 	return []Action{*m.release}
 }
 
@@ -93,7 +94,7 @@ func (m *Member) sendClaim() []Action {
 		pt.state, pt.stream = claiming, w.Stream
 		why.add(pt.why)
 	}
-	m.claim.Reason = why.String()
+	m.claim.Causes, m.claim.Reason = history.Join(m.id, why)
 	return []Action{*m.claim}
 }
 
@@ -142,14 +143,13 @@ func (m *Member) forget(p registry.Partition, pt *part) []Action {
 	return nil
 }
 
-// reasons are those of the partitions of one action, each once.
-type reasons struct{ list []string }
+// reasons collects the different causes of the partitions in one claim or release.
+type reasons [][]history.Cause
 
-func (r *reasons) add(why string) {
-	const most = 3 // with more the text says less
-	if why != "" && len(r.list) < most && !slices.Contains(r.list, why) {
-		r.list = append(r.list, why)
+func (r *reasons) add(why []history.Cause) {
+	const most = 3 // a longer reason is hard to read
+	same := func(other []history.Cause) bool { return slices.EqualFunc(why, other, history.Equal) }
+	if len(why) > 0 && len(*r) < most && !slices.ContainsFunc(*r, same) {
+		*r = append(*r, why)
 	}
 }
-
-func (r *reasons) String() string { return bounded(r.list) }

@@ -59,7 +59,7 @@ func (m *Member) outlive() []Action {
 	var out []Action
 	for _, p := range old {
 		pt := m.parts[p]
-		pt.state, pt.why = releasing, "topic "+name(p.Topic)+" was deleted and created again"
+		pt.state, pt.why = releasing, history.About(history.TopicRecreated, p.Topic)
 		m.touch(p)
 		out = append(out, Lose{p, pt.token, "topic was deleted and created again"})
 	}
@@ -96,13 +96,14 @@ func (m *Member) divide(now time.Duration) []Action {
 		// The registration stands but cannot be read: nobody counts on us.
 		m.frozen, m.outdated, m.expecting = false, false, false
 		out := m.refuse("")
-		m.setShare(nil, "registration cannot be read")
+		m.setShare(nil, history.About(history.Unreadable))
 		m.shared = s
 		return out
 	}
 	sticky := Agree(s.Members) == StrategySticky
 	m.outdated = sticky && !s.Target.Current(*s)
-	if m.frozen = m.outdated; m.outdated {
+	m.frozen = m.outdated
+	if m.outdated {
 		// What is held goes on as the former target has it, until there is a new one.
 		m.expectTarget(now)
 		return nil // perhaps it cannot be written
@@ -123,14 +124,14 @@ func (m *Member) divide(now time.Duration) []Action {
 		return m.refuse(err.Error())
 	}
 	out := m.refuse("")
-	reason, kind := history.Joined, CauseJoined
+	why := history.Of(m.id, history.Joined)
 	if m.shared != nil {
-		reason, kind = Cause(*m.shared, *s), KindOfCause(*m.shared, *s)
+		why = Changes(*m.shared, *s)
 	}
-	m.setShare(assignment.Of(m.id), reason)
+	m.setShare(assignment.Of(m.id), why)
 	m.shared = s
 	return append(out, Rebalanced{Revision: s.Revision, Strategy: assignment.Strategy,
-		Members: len(s.Members), Share: len(m.share), Reason: reason, Kind: kind})
+		Members: len(s.Members), Share: len(m.share), Reason: history.Reason(m.id, why), Kind: kindOf(why)})
 }
 
 // refuse notes why the group cannot be divided, or with an empty reason that it can.
@@ -143,7 +144,7 @@ func (m *Member) refuse(reason string) []Action {
 }
 
 // setShare notes what is due from now on, and why what is different is so.
-func (m *Member) setShare(share map[registry.Partition]int32, why string) {
+func (m *Member) setShare(share map[registry.Partition]int32, why []history.Cause) {
 	for p := range m.share {
 		if _, still := share[p]; !still {
 			m.changed(p, why)
@@ -160,7 +161,7 @@ func (m *Member) setShare(share map[registry.Partition]int32, why string) {
 	m.share = share
 }
 
-func (m *Member) changed(p registry.Partition, why string) {
+func (m *Member) changed(p registry.Partition, why []history.Cause) {
 	if pt := m.parts[p]; pt != nil {
 		pt.why = why
 	}
@@ -173,7 +174,7 @@ func (m *Member) leave() {
 	m.storm.divideAt, m.expecting, m.frozen = 0, false, false
 	// A stop does not sit out the pause after what failed before it.
 	m.retryAt, m.retrying = 0, minRetryPause
-	m.setShare(nil, history.Leaving)
+	m.setShare(nil, history.Of(m.id, history.Left))
 	for p := range m.parts {
 		m.touch(p)
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// What a HistoryRecord tells.
+// Actions of a HistoryRecord.
 const (
 	ActionClaimed  = "claimed"
 	ActionReleased = "released"
@@ -21,7 +21,8 @@ const (
 //	{"version":1,"timestamp":"1796009631365","member":"node-b:5c97…","action":"claimed","partitions":{"orders":["1-0"]},"reason":"joined","strategy":"range","snapshot":"812"}
 //
 // Partitions lists by topic the names of the partitions (Partition.Name). Snapshot is
-// the revision that the member had computed it from, Reason why the partitions moved.
+// the revision that the member had computed it from. Causes say why the partitions moved,
+// and Reason says the same in words. Entries of older members have only Reason.
 //
 // The coordinator writes an entry for each rebalance of members of Kafka's group protocol.
 // It has a Generation, and no Partitions or Snapshot. Member started the rebalance, and
@@ -34,6 +35,7 @@ type HistoryRecord struct {
 	Action     string              `json:"action"`
 	Partitions map[string][]string `json:"partitions,omitzero"`
 	Reason     string              `json:"reason"`
+	Causes     []HistoryCause      `json:"causes,omitempty"`
 	Strategy   string              `json:"strategy"`
 	Snapshot   int64               `json:"snapshot,string,omitzero"`
 
@@ -53,6 +55,28 @@ type HistoryRecord struct {
 
 	// ZooKeeper marks an entry that a daemon wrote for a ZooKeeper member.
 	ZooKeeper bool `json:"zookeeper,omitempty"`
+}
+
+// HistoryCause is one reason why partitions of a registry group moved. Its Event is one of:
+//
+//   - "joined", "left" or "gone", of Member. A member that is gone has left or died.
+//   - "strategy_changed" or "subscription_changed", with the strategy or the members in Names.
+//   - "topic_created", "topic_deleted", "topic_recreated", "topic_resized", "topic_moved" or
+//     "topic_changed", with the topics in Names.
+//   - "target_changed", "key_deleted", "fenced", "unreadable" or "client_chose".
+//   - "omitted", which ends a list that had no room for More further changes.
+//
+// Later versions may add events. In a stored entry, a name of more than 256 bytes is cut
+// and ends with a checksum.
+type HistoryCause struct {
+	Event  string   `json:"event"`
+	Member string   `json:"member,omitempty"`
+	Names  []string `json:"names,omitempty"`
+	More   int      `json:"more,omitempty"` // how many further members or topics had the event
+
+	// With "topic_resized": how many partitions the topic has, and had before.
+	Partitions int `json:"partitions,omitempty"`
+	Had        int `json:"had,omitempty"`
 }
 
 // Handover is partitions of one topic that a new target gives to another member.
@@ -95,9 +119,9 @@ type HistoryEntry struct {
 	HistoryRecord
 }
 
-// ReadHistory reads what is told of the group's past, the newest last, and what could
-// not be read of it. The order is that of the transactions, whatever the clocks of
-// the members said; of entries that were restored from a backup, that of their keys.
+// ReadHistory returns a group's entries, oldest first, and an error for each that it cannot
+// read. It orders them by transaction, not by the members' clocks. Entries that were restored
+// from a backup are in the order of their keys.
 func ReadHistory(ctx context.Context, st Store, group GroupPaths) (list []HistoryEntry, bad []error, err error) {
 	kvs, _, err := List(ctx, st, group.History(), 0)
 	if err != nil {
@@ -116,8 +140,7 @@ func ReadHistory(ctx context.Context, st Store, group GroupPaths) (list []Histor
 }
 
 // PruneHistory deletes the oldest entries of the group's history until keep are left.
-// Several may do it at once: an entry is written once, so whichever was among the
-// older ones stays so.
+// Several callers may prune at once, because an entry's place in the order never changes.
 func PruneHistory(ctx context.Context, st Store, group GroupPaths, keep int) error {
 	keep = max(keep, 0)
 	req := RangeRequest{Key: group.History(), Prefix: true, KeysOnly: true, Limit: int64(keep + listPage)}
@@ -129,7 +152,7 @@ func PruneHistory(ctx context.Context, st Store, group GroupPaths, keep int) err
 		slices.SortFunc(res.KVs, func(a, b KV) int {
 			return cmp.Or(cmp.Compare(a.CreateRevision, b.CreateRevision), strings.Compare(a.Key, b.Key))
 		})
-		// Where there are more, these are old all the same: so many newer ones are here.
+		// Even if this page lacks some entries, it has keep entries that are newer than these.
 		old := res.KVs[:max(len(res.KVs)-keep, 0)]
 		for part := range slices.Chunk(old, MaxTxnOps) {
 			var t Txn

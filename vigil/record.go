@@ -11,8 +11,6 @@ import (
 )
 
 const (
-	// historyKept is how many entries of a group's history are kept.
-	historyKept = 1000
 	// recordPause lets the takeover go first: its claims would wait for the record's fsync.
 	// It is shorter than a supervisor takes to start a member with the same id again.
 	recordPause = 50 * time.Millisecond
@@ -46,7 +44,7 @@ func (s *Server) recordGroup(group registry.GroupPaths, members []string, notice
 	ctx, cancel := context.WithTimeout(context.Background(), s.o.call)
 	defer cancel()
 	// An entry must not create a group that never owned anything, nor revive a deleted one.
-	res, err := s.o.Store.Range(ctx, registry.RangeRequest{Key: group.History(), Prefix: true, KeysOnly: true, Limit: historyKept})
+	res, err := s.o.Store.Range(ctx, registry.RangeRequest{Key: group.History(), Prefix: true, KeysOnly: true, Limit: history.Kept})
 	if err != nil || len(res.KVs) == 0 {
 		return err
 	}
@@ -62,8 +60,8 @@ func (s *Server) recordGroup(group registry.GroupPaths, members []string, notice
 			return err
 		}
 	}
-	if len(res.KVs)+len(members) > historyKept {
-		if err := registry.PruneHistory(ctx, s.o.Store, group, historyKept); err != nil {
+	if len(res.KVs)+len(members) > history.Kept {
+		if err := history.Prune(ctx, s.o.Store, group, 0); err != nil {
 			s.log.Debug("history is left to others to prune", "error", err)
 		}
 	}

@@ -23,7 +23,7 @@ func TestRecordOfADeath(t *testing.T) {
 		returned      bool
 	}{
 		"it is added":              {entries: 1, want: 2},
-		"the history is bounded":   {entries: historyKept + 5, want: historyKept},
+		"the history is bounded":   {entries: history.Kept + 5, want: history.Kept},
 		"the group has no history": {},
 		"the id is in use again":   {entries: 1, want: 1, returned: true},
 	} {

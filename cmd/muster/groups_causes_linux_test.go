@@ -61,22 +61,22 @@ func TestCausesReadTheSameEverywhere(t *testing.T) {
 		})
 	}
 	const died = " died (seen by the daemon on its host)"
-	a := start("a")
-	caused("a joined")
-	b := start("b")
-	caused("b joined")
-	c := start("c")
-	caused("c joined")
+	a := start("A")
+	caused("A joined")
+	b := start("B")
+	caused("B joined")
+	c := start("R and D")
+	caused("R and D joined")
 	stop(start("idle"), syscall.SIGTERM)
 	caused("idle left")
 	stop(start("idle"), syscall.SIGKILL)
 	caused("idle" + died)
 	stop(c, syscall.SIGKILL)
-	caused("c" + died)
+	caused("R and D" + died)
 	stop(a, syscall.SIGTERM)
-	caused("a left")
+	caused("A left")
 	stop(b, syscall.SIGKILL)
-	caused("b" + died)
+	caused("B" + died)
 
 	var got []string
 	for _, m := range moves[5:] {
@@ -87,7 +87,7 @@ func TestCausesReadTheSameEverywhere(t *testing.T) {
 			}
 		}
 	}
-	if got, want := strings.Join(got, ", "), "[2] c>b, [1] b>a, [0 1] a>b, [0 1 2] b>"; got != want {
+	if got, want := strings.Join(got, ", "), "[2] R and D>B, [1] B>A, [0 1] A>B, [0 1 2] B>"; got != want {
 		t.Errorf("handovers %s, want %s", got, want)
 	}
 	_, out, _ := ask(t, "", "groups", "history", name, "-o", "json")
@@ -103,7 +103,7 @@ func TestCausesReadTheSameEverywhere(t *testing.T) {
 	// A follower waits only a second for the record of a death, so inspect tests the rest in virtual time.
 	var watched string
 	for line := range lines {
-		if watched += line + "\n"; strings.Contains(line, "lost by b-0") {
+		if watched += line + "\n"; strings.Contains(line, "lost by B-0") {
 			cancel()
 		}
 	}
@@ -112,12 +112,12 @@ func TestCausesReadTheSameEverywhere(t *testing.T) {
 			t.Log(watched)
 		}
 	}()
-	for _, text := range []string{"released by b-0: c joined", "member=idle left", ": c died (", "released by a-0: a left", "member=b died ("} {
+	for _, text := range []string{"released by B-0: R and D joined", "member=idle left", ": R and D died (", "released by A-0: A left", "member=B died ("} {
 		if !strings.Contains(watched, text) {
 			t.Errorf("watch does not say %q", text)
 		}
 	}
-	for _, text := range []string{"c left", "b left", "deleted", "leaving", ": joined", "owner keys changed"} {
+	for _, text := range []string{"D left", "B left", "are gone", "deleted", "leaving", ": joined", "owner keys changed"} {
 		if strings.Contains(watched, text) {
 			t.Errorf("watch says %q", text)
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/registry"
@@ -42,11 +43,21 @@ type Entry struct {
 	Moves   []registry.Handover `json:"moves,omitzero"`
 	Omitted int                 `json:"moves_omitted,omitempty"` // partitions that the record had no room for
 
+	// Causes is Reason as data. It is nil with ActionRebalanced. Where it is known how a
+	// member went, the event is "left", or "died" and in parentheses how that is known.
+	Causes []registry.HistoryCause `json:"-"`
+
 	departure string                  // of the record
 	single    bool                    // it comes from one request of a ZooKeeper member
 	record    *registry.HistoryRecord // with ActionRebalanced: what the coordinator wrote
+	written   *registry.HistoryRecord // otherwise: what the member wrote
 
 	restarts []Entry // of static members, before the coordinator's next entry
+}
+
+// explain sets the causes and their words.
+func (e *Entry) explain(causes []history.Cause) {
+	e.Causes, e.Reason = causes, new(history.Format(causes))
 }
 
 // PartitionName is a partition in JSON.
@@ -159,9 +170,11 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 	if rec.Snapshot != 0 {
 		e.Snapshot = &rec.Snapshot
 	}
-	if rec.Generation > 0 {
-		e.Action, e.Generation, e.Members = ActionRebalanced, &rec.Generation, &rec.Members
+	if rec.Generation <= 0 {
+		e.written = &rec
+	} else {
 		e.record = &rec
+		e.Action, e.Generation, e.Members = ActionRebalanced, &rec.Generation, &rec.Members
 		if rec.Consumer {
 			e.Moved, e.Moves, e.Omitted = &rec.Moved, append([]registry.Handover{}, rec.Moves...), rec.Moved
 			for _, h := range rec.Moves {

@@ -11,137 +11,138 @@ import (
 // told returns the history as people read it. It gives each cause one wording, and adds
 // the ownerships that ended without a release.
 func (h past) told(revision int64, now present) []Entry {
-	t := teller{holders: map[registry.Partition]*holding{}, freed: map[registry.Partition][]history.Clause{}}
-	for i, n := range h.study(now) {
-		t.tell(h[i], n, now)
+	x := explainer{holders: map[registry.Partition]*holding{}, freed: map[registry.Partition][]history.Cause{}}
+	for i, n := range h.findSessions(now) {
+		x.add(h[i], n, now)
 	}
-	t.endMissing(revision, now)
-	return t.list
+	x.endMissing(revision, now)
+	return x.list
 }
 
-type teller struct {
+// An explainer walks a history and completes the causes of its entries.
+type explainer struct {
 	list    []Entry
 	holders map[registry.Partition]*holding
-	freed   map[registry.Partition][]history.Clause // why a partition has no owner
+	freed   map[registry.Partition][]history.Cause // why a partition has no owner
 }
 
-func (t *teller) tell(e Entry, n notes, now present) {
+func (x *explainer) add(e Entry, n notes, now present) {
 	if e.Action == ActionRebalanced {
-		t.endMissing(e.Revision, now) // the registered members are gone by now
-		t.list = append(t.list, e)
+		x.endMissing(e.Revision, now) // the registered members are gone by now
+		x.list = append(x.list, e)
 		return
 	}
 	for i, l := range n.gone {
 		if l != nil && l.fate != history.Gone {
-			n.clauses[i].Text = l.fate
-			t.endLife(l, e.Revision)
+			n.causes[i].Event = l.fate
+			x.endLife(l, e.Revision)
 		}
 	}
 	if e.Action == registry.ActionClaimed && len(e.Partitions) > 0 {
-		t.endOverwritten(e, n)
-		n.clauses = history.OfClaim(t.freed[e.Partitions[0].partition()], n.clauses)
+		x.endOverwritten(e, n)
+		n.causes = history.OfClaim(x.freed[e.Partitions[0].partition()], n.causes)
 	}
 	for _, name := range e.Partitions {
 		p := name.partition()
 		if e.Action == registry.ActionClaimed {
-			t.holders[p] = &holding{n.life, e.Revision}
+			x.holders[p] = &holding{n.life, e.Revision}
 			n.life.told[p] = true
-		} else if was := t.holders[p]; was == nil || was.life.member == e.Member {
-			t.free(p, n.clauses)
+		} else if was := x.holders[p]; was == nil || was.life.member == e.Member {
+			x.free(p, n.causes)
 		}
 	}
 	if len(e.Partitions) > 0 {
-		if len(n.clauses) > 0 {
-			e.Reason = new(history.Format(n.clauses))
+		if len(n.causes) > 0 {
+			e.explain(n.causes)
 		}
-		t.list = append(t.list, e)
+		x.list = append(x.list, e)
 	}
 	if e.departure != "" {
-		t.endLife(n.life, e.Revision)
+		x.endLife(n.life, e.Revision)
 	}
 }
 
-func (t *teller) free(p registry.Partition, why []history.Clause) {
-	if was := t.holders[p]; was != nil {
+func (x *explainer) free(p registry.Partition, why []history.Cause) {
+	if was := x.holders[p]; was != nil {
 		delete(was.life.told, p)
 	}
-	delete(t.holders, p)
-	t.freed[p] = why
+	delete(x.holders, p)
+	x.freed[p] = why
 }
 
 // endLife adds the one row for the end of a session, unless its releases have said it all.
-func (t *teller) endLife(l *life, revision int64) {
+func (x *explainer) endLife(l *life, revision int64) {
 	if l.ended {
 		return
 	}
 	l.ended = true
-	why := history.Clause{Member: l.member, Text: l.fate}
-	if len(l.told) == 0 && (l.departure == nil || l.leaving && !why.IsDeath()) {
+	why := history.Of(l.member, l.fate)
+	died := history.IsDeath(why[0])
+	if len(l.told) == 0 && (l.departure == nil || l.leaving && !died) {
 		return
 	}
-	e := t.ending(l, revision, slices.Collect(maps.Keys(l.told)), []history.Clause{why})
+	e := x.ending(l, revision, slices.Collect(maps.Keys(l.told)), why)
 	if l.departure != nil {
 		e.Time = l.departure.Time
 	}
-	if len(e.Partitions) == 0 && !why.IsDeath() {
+	if len(e.Partitions) == 0 && !died {
 		e.Action = registry.ActionReleased
 	}
-	t.list = append(t.list, e)
+	x.list = append(x.list, e)
 }
 
 // endOverwritten ends the ownerships of the partitions that a claim found free.
-func (t *teller) endOverwritten(e Entry, n notes) {
+func (x *explainer) endOverwritten(e Entry, n notes) {
 	lost := map[*life][]registry.Partition{}
 	for _, name := range e.Partitions {
-		if was := t.holders[name.partition()]; was != nil {
+		if was := x.holders[name.partition()]; was != nil {
 			lost[was.life] = append(lost[was.life], name.partition())
 		}
 	}
 	for _, l := range inOrder(lost) {
 		if l.fate != history.Gone && l.lastWrite < e.Revision {
-			t.endLife(l, e.Revision)
+			x.endLife(l, e.Revision)
 			continue
 		}
-		why := n.clauses // such as a topic that was deleted
-		if len(why) == 0 || slices.ContainsFunc(why, func(c history.Clause) bool { return c.Member != "" || c == history.LetGo }) {
+		why := n.causes // such as a topic that was deleted
+		if len(why) == 0 || slices.ContainsFunc(why, history.IsOfSession) || history.Says(why, "", history.LetGo) {
 			why = lostKey(l)
 		}
-		t.list = append(t.list, t.ending(l, e.Revision, lost[l], why))
+		x.list = append(x.list, x.ending(l, e.Revision, lost[l], why))
 	}
 }
 
 // endMissing ends the ownerships whose keys are not there any more.
-func (t *teller) endMissing(revision int64, now present) {
+func (x *explainer) endMissing(revision int64, now present) {
 	lost := map[*life][]registry.Partition{}
-	for p, was := range t.holders {
+	for p, was := range x.holders {
 		if now.tokens[p] != was.since {
 			lost[was.life] = append(lost[was.life], p)
 		}
 	}
 	for _, l := range inOrder(lost) {
 		if l.fate != history.Gone && !l.ended {
-			t.endLife(l, revision)
+			x.endLife(l, revision)
 		} else {
-			t.list = append(t.list, t.ending(l, revision, lost[l], lostKey(l)))
+			x.list = append(x.list, x.ending(l, revision, lost[l], lostKey(l)))
 		}
 	}
 }
 
-func lostKey(l *life) []history.Clause {
-	return []history.Clause{{Text: l.member + " lost its owner key"}}
-}
+func lostKey(l *life) []history.Cause { return history.About(history.LostKey, l.member) }
 
 func inOrder(lost map[*life][]registry.Partition) []*life {
 	return slices.SortedFunc(maps.Keys(lost), func(a, b *life) int { return a.number - b.number })
 }
 
 // ending frees the partitions, and returns the row that says so.
-func (t *teller) ending(l *life, revision int64, lost []registry.Partition, why []history.Clause) Entry {
-	e := Entry{Revision: revision, Member: l.member, Action: ActionEnded, Partitions: []PartitionName{}, Reason: new(history.Format(why))}
+func (x *explainer) ending(l *life, revision int64, lost []registry.Partition, why []history.Cause) Entry {
+	e := Entry{Revision: revision, Member: l.member, Action: ActionEnded, Partitions: []PartitionName{}}
+	e.explain(why)
 	slices.SortFunc(lost, registry.ComparePartitions)
 	for _, p := range lost {
 		e.Partitions = append(e.Partitions, nameOf(p))
-		t.free(p, why)
+		x.free(p, why)
 	}
 	return e
 }

@@ -41,7 +41,7 @@ type life struct {
 	lost      bool // an owner key has vanished since its last write
 	died      bool
 
-	// The teller uses these.
+	// The explainer uses these.
 	told  map[registry.Partition]bool // what it holds
 	ended bool
 }
@@ -53,15 +53,15 @@ type holding struct {
 
 // notes is what an entry says about lives.
 type notes struct {
-	life    *life // of its member
-	clauses []history.Clause
-	gone    []*life // for each clause that says a member is gone
+	life   *life // of its member
+	causes []history.Cause
+	gone   []*life // for each cause that says a member is gone
 }
 
-// study finds the lives in a history and how they ended, and returns notes for each entry.
+// findSessions finds the lives in a history and how they ended, and returns notes for each entry.
 // It is a pass of its own, because the record of a death may follow the takeover.
-func (h past) study(now present) []notes {
-	s := student{names: history.Names{}, current: map[string]*life{}, holders: map[registry.Partition]holding{}}
+func (h past) findSessions(now present) []notes {
+	s := sessionFinder{names: history.Names{}, current: map[string]*life{}, holders: map[registry.Partition]holding{}}
 	for _, e := range h {
 		s.names.Add(e.Member)
 	}
@@ -79,14 +79,11 @@ func (h past) study(now present) []notes {
 	}
 	for _, l := range s.lives {
 		since, registered := now.registered[l.member]
-		switch {
-		case l.departure != nil:
-			l.fate = l.departure.departure
-		case l.died, l.lost && (!registered || since > l.lastWrite):
-			l.fate = history.Died
-		case l.leaving:
-			l.fate = history.Left
+		known := history.Evidence{LostKeys: l.died || l.lost && (!registered || since > l.lastWrite), Leaving: l.leaving}
+		if l.departure != nil {
+			known.Departure = l.departure.departure
 		}
+		l.fate = known.Fate()
 	}
 	for i, n := range all {
 		for j, l := range n.gone {
@@ -99,20 +96,21 @@ func (h past) study(now present) []notes {
 	return all
 }
 
-type student struct {
+// A sessionFinder assigns the entries of a history to the lives of their members.
+type sessionFinder struct {
 	names   history.Names
 	lives   []*life
 	current map[string]*life
 	holders map[registry.Partition]holding
 }
 
-func (s *student) begin(member string) *life {
+func (s *sessionFinder) begin(member string) *life {
 	l := &life{member: member, number: len(s.lives), previous: s.current[member], fate: history.Gone, told: map[registry.Partition]bool{}}
 	s.lives, s.current[member] = append(s.lives, l), l
 	return l
 }
 
-func (s *student) lifeOf(member string) *life {
+func (s *sessionFinder) lifeOf(member string) *life {
 	if l := s.current[member]; l != nil {
 		return l
 	}
@@ -127,22 +125,23 @@ func (l *life) noteEnd(revision int64) {
 	}
 }
 
-func (s *student) read(e *Entry) (n notes) {
-	if e.Reason != nil && len(e.Partitions) > 0 {
-		n.clauses = s.names.Parse(*e.Reason, e.Member)
+func (s *sessionFinder) read(e *Entry) (n notes) {
+	if len(e.Partitions) > 0 {
+		n.causes = history.Read(*e.written, s.names)
 	}
-	n.life, n.gone = s.writer(e, n.clauses), make([]*life, len(n.clauses))
-	for i, c := range n.clauses {
+	n.life, n.gone = s.writer(e, n.causes), make([]*life, len(n.causes))
+	for i, c := range n.causes {
 		switch l := s.current[c.Member]; {
-		case c.Member == e.Member && c.Text == history.Left:
+		case c.Member == e.Member && c.Event == history.Left:
 			l.leaving = true
 			l.noteEnd(e.Revision)
 		case c.Member == "" || c.Member == e.Member:
-		case c.Text == history.Gone:
-			if n.gone[i] = s.lifeOf(c.Member); n.gone[i].holds == 0 {
+		case c.Event == history.Gone:
+			n.gone[i] = s.lifeOf(c.Member)
+			if n.gone[i].holds == 0 {
 				n.gone[i].noteEnd(e.Revision)
 			}
-		case c.Text == history.Joined && l != nil && l.over() && l.holds == 0 && e.Snapshot != nil && *e.Snapshot > l.endedBy:
+		case c.Event == history.Joined && l != nil && l.over() && l.holds == 0 && e.Snapshot != nil && *e.Snapshot > l.endedBy:
 			s.begin(c.Member)
 		}
 	}
@@ -160,12 +159,12 @@ func (s *student) read(e *Entry) (n notes) {
 }
 
 // writer returns the life that an entry belongs to.
-func (s *student) writer(e *Entry, clauses []history.Clause) *life {
+func (s *sessionFinder) writer(e *Entry, causes []history.Cause) *life {
 	l := s.lifeOf(e.Member)
 	again := l.departure != nil || l.died && (e.departure == "" || e.departure == history.Left)
 	if e.Action == registry.ActionClaimed {
 		holdsIt := func(name PartitionName) bool { return s.holders[name.partition()].life == l }
-		joined := slices.Contains(clauses, history.Clause{Member: e.Member, Text: history.Joined})
+		joined := history.Says(causes, e.Member, history.Joined)
 		if joined && (l.lost || slices.ContainsFunc(e.Partitions, holdsIt)) {
 			l.died = true
 		}
@@ -177,7 +176,7 @@ func (s *student) writer(e *Entry, clauses []history.Clause) *life {
 	return l
 }
 
-func (s *student) transfer(e *Entry, n notes, p registry.Partition) {
+func (s *sessionFinder) transfer(e *Entry, n notes, p registry.Partition) {
 	was, held := s.holders[p]
 	claimed := e.Action == registry.ActionClaimed
 	if held && (claimed || was.life.member == e.Member) {
@@ -188,7 +187,8 @@ func (s *student) transfer(e *Entry, n notes, p registry.Partition) {
 		return
 	}
 	if held && was.life != n.life {
-		if was.life.lost = true; slices.Contains(n.gone, was.life) {
+		was.life.lost = true
+		if slices.Contains(n.gone, was.life) {
 			was.life.died = true
 			was.life.noteEnd(e.Revision)
 		}

@@ -14,7 +14,7 @@ const repeatAfter = time.Minute
 
 // registryMoves is MovesOf for the entries of members in the registry.
 func registryMoves(entries []Entry) []GroupMove {
-	m := mover{latest: map[string]mention{}, deaths: map[string]int{}, last: map[PartitionName]*step{}}
+	m := mover{latest: map[subject]mention{}, deaths: map[string]int{}, last: map[PartitionName]*step{}}
 	for _, e := range entries {
 		m.add(e)
 	}
@@ -46,14 +46,20 @@ type draft struct {
 
 // A mention is the latest thing that was said of a member, and the move that it caused.
 type mention struct {
-	text string
-	move int
+	event string
+	move  int
+}
+
+// A subject is one member, or a number of members that an entry does not name.
+type subject struct {
+	member string
+	more   int
 }
 
 type mover struct {
 	drafts  []draft
-	latest  map[string]mention // by member
-	deaths  map[string]int     // the move of each member's latest death
+	latest  map[subject]mention
+	deaths  map[string]int // the move of each member's latest death
 	last    map[PartitionName]*step
 	untimed []int     // moves without a time so far
 	seen    time.Time // of the previous entry
@@ -98,14 +104,16 @@ func (m *mover) newStep(p PartitionName, move int) *step {
 
 // moveOf returns the move that an entry belongs to, and begins one if its cause is new.
 func (m *mover) moveOf(e Entry) int {
-	text := "the cause is unknown"
+	text, causes := "the cause is unknown", e.Causes
 	if e.Reason != nil {
 		text = *e.Reason
 	}
+	if causes == nil { // the caller has built the entry, or decoded it from JSON
+		causes = history.Read(registry.HistoryRecord{Member: e.Member, Reason: text}, nil)
+	}
 	move, next := -1, len(m.drafts)
-	clauses := history.Parse(text, e.Member)
-	for _, c := range clauses {
-		if c.Member != "" {
+	for _, c := range causes {
+		if history.IsOfSession(c) {
 			move = max(move, m.moveOfMember(e, c))
 		}
 	}
@@ -113,26 +121,27 @@ func (m *mover) moveOf(e Entry) int {
 		move = m.moveOfText(e, text)
 	}
 	if move == next {
-		m.drafts = append(m.drafts, draft{GroupMove: GroupMove{Revision: e.Revision, Cause: text}, death: slices.ContainsFunc(clauses, history.Clause.IsDeath)})
+		m.drafts = append(m.drafts, draft{GroupMove: GroupMove{Revision: e.Revision, Cause: text}, death: slices.ContainsFunc(causes, history.IsDeath)})
 		m.untimed = append(m.untimed, move)
 	}
 	return move
 }
 
 // moveOfMember is moveOf for what a cause says of one member.
-func (m *mover) moveOfMember(e Entry, c history.Clause) int {
+func (m *mover) moveOfMember(e Entry, c history.Cause) int {
 	// A death begins with its own row. Others may still react after the id has joined again.
-	if move, known := m.deaths[c.Member]; known && c.IsDeath() && e.Member != c.Member {
+	if move, known := m.deaths[c.Member]; known && history.IsDeath(c) && e.Member != c.Member {
 		return move
 	}
 	// An entry without partitions is the first about a departure.
-	if m.latest[c.Member].text != c.Text || len(e.Partitions) == 0 {
-		m.latest[c.Member] = mention{c.Text, len(m.drafts)}
+	who := subject{c.Member, c.More}
+	if m.latest[who].event != c.Event || len(e.Partitions) == 0 {
+		m.latest[who] = mention{c.Event, len(m.drafts)}
 	}
-	if c.IsDeath() {
-		m.deaths[c.Member] = m.latest[c.Member].move
+	if history.IsDeath(c) {
+		m.deaths[c.Member] = m.latest[who].move
 	}
-	return m.latest[c.Member].move
+	return m.latest[who].move
 }
 
 // moveOfText is moveOf for a cause that names no member, such as a new topic.

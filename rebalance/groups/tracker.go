@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
@@ -33,7 +34,7 @@ type Tracker struct {
 type change struct {
 	at    time.Time
 	cause rebalance.CauseKind
-	why   string
+	why   []history.Cause
 }
 
 // zooKeeperDelay is how long after a change a ZooKeeper member may still react to it. The JVM
@@ -89,6 +90,14 @@ type GroupChange struct {
 	Took     time.Duration       // a rebalance that is over, or a partition without an owner so far
 	Topic    string              // of partitions without an owner
 	Numbers  []int32
+
+	// When a rebalance begins, Text is Headline and then Causes in words.
+	Headline string
+	Causes   []registry.HistoryCause
+}
+
+func rebalancing(headline string, kind rebalance.CauseKind, why []history.Cause) GroupChange {
+	return GroupChange{Kind: ChangeRebalancing, Cause: kind, Text: headline + history.Reason("", why), Headline: headline, Causes: why}
 }
 
 // Owner takes in that a partition's owner key came or went, so that gaps between two
@@ -160,12 +169,12 @@ func (t *Tracker) Step(from, to time.Time, p *Picture) []GroupChange {
 		if before != nil {
 			t.owned = before.Owners
 		}
-		say(GroupChange{Kind: ChangeRebalancing, Cause: cause, Text: "rebalancing: " + why})
+		say(rebalancing("rebalancing: ", cause, why))
 	} else if !t.began.IsZero() && cause != CauseOwners && cause != rebalance.CauseTarget { // which follow from what was told
 		if t.cause == CauseOwners {
 			t.cause = cause // whoever leaves in order releases first
 		}
-		say(GroupChange{Kind: ChangeRebalancing, Cause: t.cause, Text: "rebalancing anew: " + why})
+		say(rebalancing("rebalancing anew: ", t.cause, why))
 	}
 	out = append(out, t.settleGaps(from, to, p, places)...)
 	if !t.began.IsZero() && !restless {
@@ -292,7 +301,7 @@ func (t *Tracker) Picture() *Picture { return t.picture }
 func (t *Tracker) State() State { return t.state }
 
 // explain is like difference, but attributes late moves of ZooKeeper members to the latest change.
-func (t *Tracker) explain(at time.Time, p *Picture) (rebalance.CauseKind, string) {
+func (t *Tracker) explain(at time.Time, p *Picture) (rebalance.CauseKind, []history.Cause) {
 	switch cause, why := t.difference(p); {
 	case cause == CauseOwners && t.began.IsZero() && len(p.clients) > 0 && at.Sub(t.latest.at) < zooKeeperDelay:
 	case cause == CauseOwners || cause == CauseFound:
@@ -304,14 +313,14 @@ func (t *Tracker) explain(at time.Time, p *Picture) (rebalance.CauseKind, string
 }
 
 // difference tells what a rebalance that begins with this Picture is due to.
-func (t *Tracker) difference(p *Picture) (kind rebalance.CauseKind, text string) {
+func (t *Tracker) difference(p *Picture) (kind rebalance.CauseKind, why []history.Cause) {
 	if t.picture == nil {
-		return CauseFound, "it was under way"
+		return CauseFound, history.About(history.UnderWay)
 	}
 	if kind = rebalance.KindOfCause(t.picture.Snapshot, p.Snapshot); kind == "" {
-		return CauseOwners, "owner keys changed"
+		return CauseOwners, history.About(history.OwnersChanged)
 	}
-	return kind, rebalance.Cause(t.picture.Snapshot, p.Snapshot)
+	return kind, rebalance.Changes(t.picture.Snapshot, p.Snapshot)
 }
 
 // seconds shows a length of time for people.

@@ -4,45 +4,35 @@ import (
 	"context"
 	"hash/fnv"
 	"math/rand/v2"
-	"strconv"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/registry"
 )
 
-const (
-	// historyKept is how many entries of a group's history are kept.
-	historyKept = 1000
-	// pruneEvery: after so many entries of its own a member deletes the old ones. Each
-	// begins to count elsewhere, so that many members that write few do it as often.
-	pruneEvery = 100
-)
+// pruneEvery is how many entries a member writes before it prunes the history. Each member
+// starts counting at a different number, so many members that write few entries prune too.
+const pruneEvery = 100
 
-// note returns what writes the group's history: an entry for each transaction that
-// claims or releases, in that transaction.
-func (m *Membership) note(action, reason, strategy string, snapshot int64) registry.Note {
+// note returns the function that adds an entry to each transaction of a claim or release.
+func (m *Membership) note(action, reason string, causes []history.Cause, snapshot int64) registry.Note {
+	strategy := m.strategy
 	return func(keys []string) (string, []byte) {
 		partitions := map[string][]string{}
 		for _, key := range keys {
 			p, err := m.group.ParsePartition(key)
 			if err != nil {
-				continue // it is a key of ours: it can be parsed
+				continue // impossible for a key that the member has built
 			}
 			partitions[p.Topic] = append(partitions[p.Topic], p.Name())
-		}
-		now := time.Now().UnixMilli()
-		value, err := registry.Encode(registry.HistoryRecord{Version: 1, Time: strconv.FormatInt(now, 10), Member: m.cfg.ID, Action: action,
-			Partitions: partitions, Reason: reason, Strategy: strategy, Snapshot: snapshot})
-		if err != nil {
-			m.log.Warn("history is left without an entry", "error", err)
-			return "", nil
 		}
 		n := m.entries.Add(1)
 		if (n+m.pruneFrom)%pruneEvery == 0 {
 			m.pruneDue.Store(true)
 		}
-		return m.group.HistoryEntry(now, m.cfg.ID, n), value
+		op := history.Put(m.group, registry.HistoryRecord{Member: m.cfg.ID, Action: action, Partitions: partitions,
+			Reason: reason, Causes: causes, Strategy: strategy, Snapshot: snapshot}, time.Now().UnixMilli(), n)
+		return op.Key, op.Value
 	}
 }
 
@@ -66,7 +56,7 @@ func (m *Membership) prune() {
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
 	defer cancel()
-	if err := registry.PruneHistory(ctx, m.store, m.group, historyKept); err != nil && m.ctx.Err() == nil {
+	if err := history.Prune(ctx, m.store, m.group, 0); err != nil && m.ctx.Err() == nil {
 		m.log.Debug("history is left to others to prune", "error", err)
 	}
 }

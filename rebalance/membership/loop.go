@@ -191,10 +191,10 @@ func (m *Membership) step(e rebalance.Event) {
 func (m *Membership) act(a rebalance.Action) *Ownership {
 	switch a := a.(type) {
 	case rebalance.Claim:
-		s, note := m.session, m.note(registry.ActionClaimed, a.Reason, m.strategy, a.Snapshot)
+		s, note := m.session, m.note(registry.ActionClaimed, a.Reason, a.Causes, a.Snapshot)
 		m.tasks.Go(func() { m.claim(s, a, note) })
 	case rebalance.Release:
-		s, note := m.session, m.note(registry.ActionReleased, a.Reason, m.strategy, m.revision)
+		s, note := m.session, m.note(registry.ActionReleased, a.Reason, a.Causes, m.revision)
 		m.tasks.Go(func() { m.release(s, a, note) })
 	case rebalance.Propose:
 		s := m.session

@@ -136,11 +136,14 @@ func TestOverlappingMovesLeadToTheOwners(t *testing.T) {
 			causes := randomGroup(a, r, func() { time.Sleep(time.Duration(1+r.IntN(15)) * time.Millisecond) })
 			time.Sleep(time.Minute)
 			synctest.Wait()
-			for _, m := range a.moves() {
-				for _, c := range history.Parse(m.Cause, "") {
+			a.moves()
+			entries, _, err := groups.History(t.Context(), a.st, a.root, "g", groups.HistoryFilter{})
+			a.must(err)
+			for _, e := range entries {
+				for _, c := range e.Causes {
 					died := func(s string) bool { return strings.HasPrefix(s, c.Member+" died") }
-					if c.IsDeath() && !slices.ContainsFunc(causes, died) {
-						t.Errorf("run %d: %s, but it never did", i, c)
+					if history.IsDeath(c) && !slices.ContainsFunc(causes, died) {
+						t.Errorf("run %d: %s %s, but it never did", i, c.Member, c.Event)
 					}
 				}
 			}

@@ -2,10 +2,8 @@ package zookeeper
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -14,7 +12,6 @@ import (
 )
 
 const (
-	historyKept = 1000
 	// pruneEvery is how many claims of a connection share one trimming of the history.
 	pruneEvery = 50
 	// maxReaction is how long after a change a release is attributed to it. A claim may have
@@ -24,7 +21,7 @@ const (
 
 // A trigger is a change that makes members rebalance. They never say which one they react to.
 type trigger struct {
-	reason         string
+	causes         []history.Cause
 	revision, atMs int64
 }
 
@@ -37,9 +34,9 @@ func (p *plan) recordOwnership(s *session, z znode, action string) {
 	}
 	why := t.latestCause(s, g.group)
 	if action == registry.ActionReleased && p.nowMs-why.atMs > maxReaction.Milliseconds() {
-		why.reason = "its client chose to"
+		why.causes = history.About(history.ClientChose)
 	}
-	p.ops = append(p.ops, t.historyEntry(s, g.group, action, why.reason, "", map[string][]string{g.name: {g.rest}}, p.nowMs))
+	p.ops = append(p.ops, t.historyEntry(s, g.group, action, why.causes, "", map[string][]string{g.name: {g.rest}}, p.nowMs))
 }
 
 // latestCause returns the latest change to which a member may be reacting.
@@ -48,26 +45,26 @@ func (t *tree) latestCause(s *session, group string) trigger {
 	if s.topicChange.revision > ids.pzxid {
 		return s.topicChange
 	}
-	reason := wireName(ids.lastChild) + " " + history.Joined
-	if last := ids.children[ids.lastChild]; last == nil {
-		reason = wireName(ids.lastChild) + " " + history.Gone
+	member, event := ids.lastChild, history.Joined
+	if last := ids.children[member]; last == nil {
+		event = history.Gone
 	} else if last.kv.Lease == s.id {
-		reason = history.Joined
+		member = t.member(group, s.id) // a session may have several registrations
 	}
-	return trigger{reason, ids.pzxid, ids.lastChildMs}
+	return trigger{history.Of(wireName(member), event), ids.pzxid, ids.lastChildMs}
 }
 
-// topicReason describes a change of a topic's record in the words of Muster's own members.
-func topicReason(topic string, had, has int) string {
+// topicCauses returns the cause for a change of a topic's record.
+func topicCauses(topic string, had, has int) []history.Cause {
 	switch {
 	case had == 0:
-		return "topic " + topic + " was created"
+		return history.About(history.TopicCreated, topic)
 	case has == 0:
-		return "topic " + topic + " was deleted"
+		return history.About(history.TopicDeleted, topic)
 	case has == had:
-		return "topic " + topic + " has changed"
+		return history.About(history.TopicChanged, topic)
 	}
-	return fmt.Sprintf("topic %s has %d partitions, had %d", topic, has, had)
+	return []history.Cause{{Event: history.TopicResized, Names: []string{topic}, Partitions: has, Had: had}}
 }
 
 // departures returns the history entries for a session that ends as how says, and their
@@ -92,20 +89,19 @@ func (t *tree) departures(s *session, how string, now time.Time) (ops []registry
 			for _, names := range partitions {
 				slices.Sort(names)
 			}
-			op = t.historyEntry(s, group, registry.ActionReleased, history.Leaving, how, partitions, now.UnixMilli())
+			op = t.historyEntry(s, group, registry.ActionReleased, history.Of(wireName(member), how), how, partitions, now.UnixMilli())
 		}
 		ops, groups = append(ops, op), append(groups, name)
 	}
 	return ops, groups
 }
 
-func (t *tree) historyEntry(s *session, group, action, reason, departure string, partitions map[string][]string, nowMs int64) registry.Op {
+func (t *tree) historyEntry(s *session, group, action string, causes []history.Cause, departure string, partitions map[string][]string, nowMs int64) registry.Op {
 	name, _ := registry.UnescapeName(group)
 	member := wireName(t.member(group, s.id))
-	value, _ := registry.Encode(registry.HistoryRecord{Version: 1, Time: strconv.FormatInt(nowMs, 10), Member: member,
-		Action: action, Partitions: partitions, Reason: reason, Departure: departure, Snapshot: t.revision, ZooKeeper: true}) // cannot fail
 	s.entries++
-	return registry.Put(t.root.Group(name).HistoryEntry(nowMs, member, s.entries), value, 0)
+	return history.Put(t.root.Group(name), registry.HistoryRecord{Member: member, Action: action, Partitions: partitions,
+		Reason: history.ZooKeeperReason(member, causes), Causes: causes, Departure: departure, Snapshot: t.revision, ZooKeeper: true}, nowMs, s.entries)
 }
 
 // deleteHistory removes the history of the group at path, which clients cannot see.
@@ -117,7 +113,8 @@ func (p *plan) deleteHistory(path string) {
 
 // pruneHistory is called after each claim.
 func (c *conn) pruneHistory(ctx context.Context, group string) {
-	if c.claims++; c.claims%pruneEvery == 1 {
+	c.claims++
+	if c.claims%pruneEvery == 1 {
 		c.prune(ctx, group)
 	}
 }
@@ -132,7 +129,7 @@ func (c *conn) pruneSometimes(ctx context.Context, groups []string) {
 }
 
 func (c *conn) prune(ctx context.Context, group string) {
-	if err := registry.PruneHistory(ctx, c.server.opts.Store, c.server.opts.Root.Group(group), historyKept); err != nil {
+	if err := history.Prune(ctx, c.server.opts.Store, c.server.opts.Root.Group(group), 0); err != nil {
 		c.warn("history cannot be trimmed", "group", group, "error", err)
 	}
 }

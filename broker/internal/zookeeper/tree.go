@@ -174,7 +174,7 @@ func (t *tree) applyTopic(path string, e registry.Event, nowMs int64) {
 			setNested(t.partitions, topic, partitionNumber(p.Name()), p.Name())
 		}
 	}
-	t.topicChange = trigger{topicReason(topic, had, len(t.partitions[topic])), e.ModRevision, nowMs}
+	t.topicChange = trigger{topicCauses(topic, had, len(t.partitions[topic])), e.ModRevision, nowMs}
 }
 
 // node returns the node at path, and adds an unlinked one if there is none.

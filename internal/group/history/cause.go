@@ -1,191 +1,151 @@
-// Package history words the reasons why the partitions of a registry group move.
+// Package history writes, reads and words the causes for which a group's partitions move.
 //
-// A member writes only what it knows: that it has "joined", that it is "leaving", or that
-// another member "is gone". Readers parse these reasons, add how the member went, and
-// format them again. Entries of older members therefore read like new ones.
+// A cause is data from the member that notices it to the tool that prints it. A member
+// records only what it knows: that it has joined, that it is leaving, or that another member
+// is gone. A reader adds how that member went, and calls Format last.
+//
+// An entry also has its causes as a sentence, for readers that know no other field. Read
+// parses that sentence if the entry comes from a writer of that age.
 package history
 
 import (
-	"fmt"
+	"cmp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
-	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
 )
 
-// What a Clause says of a member.
+// Cause is one thing that has moved partitions. Its Event is one of the constants below.
+type Cause = registry.HistoryCause
+
+// Events that begin or end the session of a Cause's Member. Left and the deaths are also the
+// values of an entry's Departure.
 const (
 	Joined = "joined"
 	Left   = "left"
-	Gone   = "is gone" // it left or died
+	Gone   = "gone" // it left or died
 
 	Died        = "died (its session ended)" // by expiry or revocation
 	DiedExpired = "died (its session expired)"
 	DiedWatched = "died (seen by the daemon on its host)"
 )
 
-// Leaving is the reason that a member writes when it releases its partitions to leave.
-const Leaving = "leaving"
+// Other events that entries record. The table phrases says what each means.
+const (
+	StrategyChanged     = "strategy_changed"
+	SubscriptionChanged = "subscription_changed"
+	TargetChanged       = "target_changed"
+	TopicCreated        = "topic_created"
+	TopicDeleted        = "topic_deleted"
+	TopicRecreated      = "topic_recreated"
+	TopicResized        = "topic_resized"
+	TopicMoved          = "topic_moved"
+	TopicChanged        = "topic_changed"
+	KeyDeleted          = "key_deleted"
+	Fenced              = "fenced"
+	Unreadable          = "unreadable"
+	ClientChose         = "client_chose"
+	Omitted             = "omitted" // the entry had no room for More further sentences
+)
 
-// LetGo is the Clause of an older member that had waited for the previous owner.
-var LetGo = Clause{Text: "its owner let go of it"}
+// Events that only readers find.
+const (
+	LostKey       = "lost_key"
+	OwnersChanged = "owners_changed"
+	UnderWay      = "under_way"
+	LetGo         = "let_go" // an older member had waited for the previous owner
+	verbatim      = "verbatim"
+)
 
-// Clause is one statement of a reason.
-type Clause struct {
-	Member string // empty if it is not about a member joining or going
-	Text   string
+// Of returns the single cause that is an event of one member's session.
+func Of(member, event string) []Cause { return []Cause{{Event: event, Member: member}} }
+
+// About returns the single cause that is any other event.
+func About(event string, names ...string) []Cause { return []Cause{{Event: event, Names: names}} }
+
+// mostNames is how many names of a list an entry has. It counts the others.
+const mostNames = 2
+
+// OfAll returns the causes for an event of the sessions of any number of members.
+func OfAll(members []string, event string) []Cause {
+	return each(members, func(member string) Cause { return Cause{Event: event, Member: member} })
 }
 
-// IsDeath reports whether the clause says that a member died.
-func (c Clause) IsDeath() bool { return c.Member != "" && strings.HasPrefix(c.Text, "died (") }
+// AboutEach is like AboutAll for an event that needs a cause for each name.
+func AboutEach(event string, names []string) []Cause {
+	return each(names, func(name string) Cause { return Cause{Event: event, Names: []string{name}} })
+}
 
-// String returns the clause as a sentence.
-func (c Clause) String() string { return Format([]Clause{c}) }
-
-// Parse splits a reason that author wrote. Members other than author have the names that
-// Short gives them.
-func Parse(reason, author string) (list []Clause) {
-	for text := range strings.SplitSeq(reason, "; ") {
-		if text != "" {
-			list = append(list, parseClause(text, author)...)
+func each(names []string, of func(name string) Cause) (list []Cause) {
+	for i, name := range names {
+		if i == mostNames {
+			return append(list, Cause{Event: list[0].Event, More: len(names) - i})
 		}
+		list = append(list, of(name))
 	}
 	return list
 }
 
-func parseClause(text, author string) []Clause {
-	switch {
-	case text == Joined:
-		return []Clause{{author, Joined}}
-	case text == Leaving:
-		return []Clause{{author, Left}}
-	case strings.HasPrefix(text, "the owner key of "),
-		strings.HasPrefix(text, "owner ") && (strings.HasSuffix(text, " released it") || strings.HasSuffix(text, " is gone")):
-		return []Clause{LetGo}
+// AboutAll returns the cause for another event of any number of topics or members.
+func AboutAll(event string, names []string) []Cause {
+	if len(names) == 0 {
+		return nil
 	}
-	// Older members wrote "member x left" of a member that had died, too.
-	for _, prefix := range []string{"member ", "members "} {
-		if rest, old := strings.CutPrefix(text, prefix); old {
-			if text = rest; strings.HasSuffix(rest, " left") {
-				text = strings.TrimSuffix(rest, Left) + Gone
-			}
-			break
-		}
-	}
-	for _, verb := range []string{Joined, Left, Gone, "are gone", Died, DiedExpired, DiedWatched} {
-		if names, ok := strings.CutSuffix(text, " "+verb); ok {
-			return about(names, strings.Replace(verb, "are gone", Gone, 1))
-		}
-	}
-	return []Clause{{Text: text}}
+	n := min(len(names), mostNames)
+	return []Cause{{Event: event, Names: slices.Clone(names[:n]), More: len(names) - n}}
 }
 
-// about returns a clause for each of "a", "a and b" or "a, b and 3 more".
-func about(names, verb string) (list []Clause) {
-	first, last, several := strings.Cut(names, " and ")
-	if !several {
-		return []Clause{{names, verb}}
-	}
-	for _, name := range append(strings.Split(first, ", "), last) {
-		list = append(list, Clause{name, verb})
-	}
-	return list
+// IsDeath reports whether c says that a member died.
+func IsDeath(c Cause) bool { return strings.HasPrefix(c.Event, "died (") }
+
+// IsOfSession reports whether c says that members came or went.
+func IsOfSession(c Cause) bool {
+	return c.Member != "" || c.Event == Joined || c.Event == Left || c.Event == Gone
 }
 
-// Format joins clauses into a reason that is safe to print. It drops repetitions.
-func Format(list []Clause) string {
-	var unique []Clause
-	for _, c := range list {
-		if !slices.Contains(unique, c) {
-			unique = append(unique, c)
-		}
-	}
-	var parts []string
-	for len(unique) > 0 {
-		c, n := unique[0], 1
-		for c.Member != "" && !c.IsDeath() && n < len(unique) && unique[n].Member != "" && unique[n].Text == c.Text {
-			n++
-		}
-		parts, unique = append(parts, sentence(unique[:n])), unique[n:]
-	}
-	return safetext.Escape(strings.Join(parts, "; "))
+// Says reports whether one of the causes is that event of that member. The member of an
+// event that is not of a session is empty.
+func Says(list []Cause, member, event string) bool {
+	return slices.ContainsFunc(list, func(c Cause) bool { return c.Event == event && c.Member == member })
 }
 
-// sentence formats clauses that say the same of different members.
-func sentence(same []Clause) string {
-	names, verb := same[0].Member, same[0].Text
-	if names == "" {
-		return verb
-	}
-	for i, c := range same[1:] {
-		if i == len(same)-2 {
-			names += " and " + c.Member
-		} else {
-			names += ", " + c.Member
-		}
-	}
-	if verb == Gone && (len(same) > 1 || strings.HasSuffix(names, " more") && names != "1 more") {
-		verb = "are gone"
-	}
-	return names + " " + verb
+// Equal reports whether two causes say the same.
+func Equal(a, b Cause) bool {
+	return a.Event == b.Event && a.Member == b.Member && slices.Equal(a.Names, b.Names) &&
+		a.More == b.More && a.Partitions == b.Partitions && a.Had == b.Had
 }
 
-// OfClaim returns the cause of a claim, given that of the release before it and what the
-// claimer wrote.
-func OfClaim(release, own []Clause) []Clause {
-	other := func(c Clause) bool { return c.Text != Joined }
+// OfClaim returns the causes of a claim, given those of the release before it and those
+// that the claimer wrote.
+func OfClaim(release, own []Cause) []Cause {
+	other := func(c Cause) bool { return c.Event != Joined }
 	switch {
 	case len(release) == 0 || len(own) == 0:
 		return own
 	case !slices.ContainsFunc(release, other) && !slices.ContainsFunc(own, other):
 		return release // of members that join together, each names only itself
-	case slices.Contains(own, LetGo):
-		return slices.Concat(release, slices.DeleteFunc(slices.Clone(own), func(c Clause) bool { return c == LetGo }))
+	case Says(own, "", LetGo):
+		return slices.Concat(release, slices.DeleteFunc(slices.Clone(own), func(c Cause) bool { return c.Event == LetGo }))
 	}
 	return own
 }
 
-// maxName bounds one name in a stored reason, in bytes.
-const maxName = 64
-
-// Short returns a name of any shape as a stored reason has it.
-func Short(name string) string {
-	if strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r == utf8.RuneError || r == 0x7f }) {
-		name = fmt.Sprintf("%q", name)
-	}
-	if len(name) <= maxName {
-		return name
-	}
-	cut := maxName - len("…")
-	for !utf8.RuneStart(name[cut]) {
-		cut--
-	}
-	return name[:cut] + "…"
+// Evidence is what a reader knows about the end of a member's session. A reader of the
+// history gathers it from entries and owner keys, and a follower from the deletions it sees.
+type Evidence struct {
+	Departure string // of the entry that records the end, if there is one
+	LostKeys  bool   // its keys went with its lease
+	Leaving   bool   // it had begun to leave in order
 }
 
-// Names restores the ids that Short has changed.
-type Names map[string]string
-
-// Add makes an id known.
-func (n Names) Add(id string) {
-	short := Short(id)
-	if short == id {
-		return
+// Fate returns the event that ended the session. It is Gone if the evidence does not tell.
+func (e Evidence) Fate() string {
+	switch {
+	case e.LostKeys:
+		return cmp.Or(e.Departure, Died)
+	case e.Leaving:
+		return cmp.Or(e.Departure, Left)
 	}
-	if other, taken := n[short]; taken && other != id {
-		id = short // it could be either
-	}
-	n[short] = id
-}
-
-// Parse is the function Parse with the known ids in full.
-func (n Names) Parse(reason, author string) []Clause {
-	list := Parse(reason, author)
-	for i, c := range list {
-		if id, known := n[c.Member]; known {
-			list[i].Member = id
-		}
-	}
-	return list
+	return cmp.Or(e.Departure, Gone)
 }

@@ -6,22 +6,21 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/refusal"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
 const (
-	// A group keeps at most maxEntries: every pruneEvery generations, room is made for as
-	// many more. The generation serves as the counter because it survives restarts.
-	maxEntries = 1000
+	// Every pruneEvery generations, the coordinator makes room for as many more entries. The
+	// generation serves as the counter because it survives restarts.
 	pruneEvery = 100
 
 	// maxQueuedBytes bounds the entries that wait for the registry. Deletions may use as
@@ -43,8 +42,8 @@ const (
 	entryMark = "c"
 )
 
-// history has its own goroutine and transactions, so that no claim waits behind it.
-type history struct {
+// historyQueue has its own goroutine and transactions, so that no claim waits behind it.
+type historyQueue struct {
 	queue   *queue[change]
 	bytes   atomic.Int64 // in the queue
 	dropped atomic.Int64 // changes, since the last warning
@@ -76,10 +75,10 @@ func (w *Writer) record(r group.Rebalance) {
 	ms := unixMillis(r.Ended)
 	moves, room := fit(handovers(r.Moves), maxMovesBytes)
 	rec := registry.HistoryRecord{
-		Version: 1, Time: strconv.FormatInt(ms, 10), Action: registry.ActionClaimed,
-		Member:     cmp.Or(clip(r.Member, maxNameBytes), "coordinator"),
-		Reason:     clip(r.Reason, maxReasonBytes),
-		Strategy:   clip(r.Protocol, maxNameBytes),
+		Action:     registry.ActionClaimed,
+		Member:     cmp.Or(safetext.Abridge(r.Member, maxNameBytes), "coordinator"),
+		Reason:     safetext.Abridge(r.Reason, maxReasonBytes),
+		Strategy:   safetext.Abridge(r.Protocol, maxNameBytes),
 		Generation: r.Generation, Members: int32(r.Members),
 		Consumer: r.Consumer, Moved: r.Moved, Moves: moves,
 	}
@@ -93,11 +92,6 @@ func (w *Writer) record(r group.Rebalance) {
 	if r.Members == 0 {
 		rec.Action = registry.ActionReleased
 	}
-	value, err := registry.Encode(rec)
-	if err != nil {
-		w.history.dropped.Add(1)
-		return
-	}
 	// Readers order the entries of one transaction by key.
 	key := fmt.Sprintf("%s%s%013d-%06d", w.opts.Root.Group(r.Group).History(), entryMark, ms, r.Generation)
 	previous := r.Generation - 1
@@ -108,7 +102,7 @@ func (w *Writer) record(r group.Rebalance) {
 	if r.Restart { // restarts share their generation, which therefore cannot count them
 		key, prune = fmt.Sprintf("%s-%08x", key, crc32.ChecksumIEEE([]byte(r.Member))), true
 	}
-	w.history.offer(change{group: r.Group, key: key, value: value, prune: prune && !r.Again}, maxQueuedBytes)
+	w.history.offer(change{group: r.Group, key: key, value: history.Encode(rec, ms), prune: prune && !r.Again}, maxQueuedBytes)
 }
 
 // Forget deletes the entries of all earlier calls of Record for a group. Later entries
@@ -125,7 +119,7 @@ func (w *Writer) Forget(group string) {
 	w.history.offer(change{group: group, key: w.opts.Root.Group(group).History() + entryMark}, 2*maxQueuedBytes)
 }
 
-func (h *history) offer(c change, limit int64) {
+func (h *historyQueue) offer(c change, limit int64) {
 	if h.bytes.Add(c.size()) > limit {
 		h.bytes.Add(-c.size())
 		h.dropped.Add(1)
@@ -157,7 +151,7 @@ func (w *Writer) historyLoop(ctx context.Context) {
 }
 
 // commit writes a batch, and gives its room back even after a panic.
-func (h *history) commit(ctx context.Context, f *fence, batch []change) (err error) {
+func (h *historyQueue) commit(ctx context.Context, f *fence, batch []change) (err error) {
 	defer func() {
 		for _, c := range batch {
 			h.bytes.Add(-c.size())
@@ -190,7 +184,8 @@ func countChanges(list []change) int {
 func commitChanges(ctx context.Context, f *fence, batch []change) error {
 	ops := make([]registry.Op, len(batch))
 	for i, c := range batch {
-		if ops[i] = registry.Put(c.key, c.value, 0); c.deletes() {
+		ops[i] = registry.Put(c.key, c.value, 0)
+		if c.deletes() {
 			ops[i] = registry.Op{Kind: registry.OpDelete, Key: c.key, Prefix: true}
 		}
 	}
@@ -204,15 +199,7 @@ func commitChanges(ctx context.Context, f *fence, batch []change) error {
 func (w *Writer) pruneHistory(ctx context.Context, paths registry.GroupPaths) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if err := registry.PruneHistory(ctx, w.opts.Store, paths, maxEntries-pruneEvery); err != nil {
+	if err := history.Prune(ctx, w.opts.Store, paths, pruneEvery); err != nil {
 		w.opts.Logger.Debug("history is left for the next pruning", "key", paths.History(), "error", err)
 	}
-}
-
-// clip shortens text to about limit bytes.
-func clip(text string, limit int) string {
-	if len(text) <= limit {
-		return text
-	}
-	return strings.ToValidUTF8(text[:limit], "") + "…"
 }

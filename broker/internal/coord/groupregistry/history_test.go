@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
 )
@@ -168,7 +169,7 @@ func TestHistoryIsBoundedWhenEpochsSkip(t *testing.T) {
 			r.Consumer, r.Previous = true, epoch-2
 			w.Record(r)
 		}
-		if n, lists := len(generations(t, st)), st.ranges.Load(); n > maxEntries || n < 900 || lists > 25 {
+		if n, lists := len(generations(t, st)), st.ranges.Load(); n > history.Kept || n < 900 || lists > 25 {
 			t.Errorf("%d entries after %d lists", n, lists)
 		}
 	})
@@ -216,7 +217,7 @@ func TestHistoryIsBoundedWithinAGeneration(t *testing.T) {
 			r.Restart, r.Member = true, fmt.Sprint(i)
 			w.Record(r)
 		}
-		if n := len(generations(t, st)); n > maxEntries || n < 900 {
+		if n := len(generations(t, st)); n > history.Kept || n < 900 {
 			t.Errorf("%d entries", n)
 		}
 	})

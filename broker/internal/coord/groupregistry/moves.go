@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -31,7 +32,7 @@ func transfers(partitions []group.Transfer) []registry.Transfer {
 		i, ok := index[r]
 		if !ok {
 			i, index[r] = len(list), len(list)
-			h := registry.Handover{Topic: r.topic, From: clip(r.from, maxNameBytes), To: clip(r.to, maxNameBytes)}
+			h := registry.Handover{Topic: r.topic, From: safetext.Abridge(r.from, maxNameBytes), To: safetext.Abridge(r.to, maxNameBytes)}
 			list = append(list, registry.Transfer{Handover: h, Stopped: r.stopped, Resumed: r.resumed})
 		}
 		list[i].Partitions = append(list[i].Partitions, t.Partition)

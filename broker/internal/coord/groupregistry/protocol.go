@@ -326,7 +326,7 @@ func (inTheWay) Unwrap() error { return kerr.InconsistentGroupProtocol }
 func newRefusal(paths registry.GroupPaths, members []registry.KV) inTheWay {
 	var names []string
 	for _, kv := range members[:min(len(members), shownMembers)] {
-		name := clip(strings.TrimPrefix(kv.Key, paths.IDs()), maxNameBytes)
+		name := safetext.Abridge(strings.TrimPrefix(kv.Key, paths.IDs()), maxNameBytes)
 		if kv.Lease == 0 {
 			name += " (without a lease; see: muster registry doctor)"
 		}

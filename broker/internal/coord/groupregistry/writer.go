@@ -44,7 +44,7 @@ type Writer struct {
 
 	ready    *queue[*operation] // waiting for a transaction
 	settling *queue[*operation] // waiting for Options.Settle
-	history  history
+	history  historyQueue
 
 	mu      sync.Mutex
 	groups  map[string][]*operation // in the order of the calls; only the first is under way
