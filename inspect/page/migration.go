@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/muster-io/muster/offsets/migrate"
@@ -84,10 +83,8 @@ func (v *groupView) describeMigration(s *migrate.Status) *migration {
 		m.Notes = append(m.Notes, text(s.TopicError))
 	}
 	for _, n := range s.Next {
-		// Next.Command ends with the name as it is, which a shell must not see.
-		words := strings.TrimPrefix(strings.TrimSuffix(n.Command, " "+v.group), "muster ")
-		m.Steps = append(m.Steps, migrationStep{Leads: text(n.Leads), Back: strings.HasSuffix(words, string(migrate.Rollback)),
-			Ready: n.Ready, Missing: texts(n.Missing), Command: v.commands.on(words, v.group)})
+		m.Steps = append(m.Steps, migrationStep{Leads: text(n.Leads), Back: n.Back,
+			Ready: n.Ready, Missing: texts(n.Missing), Command: v.commands.on(n.Words, v.group)})
 	}
 	return m
 }

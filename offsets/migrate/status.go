@@ -62,6 +62,9 @@ type Next struct {
 	Leads   string   `json:"leads"` // to which phase
 	Ready   bool     `json:"ready"` // nothing stands against it, and no member has to obey first
 	Missing []string `json:"missing"`
+
+	Words string `json:"-"` // Command without the program and the group
+	Back  bool   `json:"-"` // it is a rollback
 }
 
 // Status reads where a group stands.
@@ -171,10 +174,11 @@ func (f Facts) next(c Command, now time.Time) (Next, bool) {
 	if !ok {
 		return Next{}, false
 	}
-	n := Next{Command: fmt.Sprintf("muster offsets migrate %s %s", c, f.Group), Leads: registry.StorageDual, Missing: []string{}}
+	n := Next{Words: fmt.Sprint("offsets migrate ", c), Back: c == Rollback, Leads: registry.StorageDual, Missing: []string{}}
 	if c == Advance && f.Phase() == registry.StorageRegistry {
-		n.Command = "muster offsets migrate " + f.Group
+		n.Words = "offsets migrate"
 	}
+	n.Command = "muster " + n.Words + " " + f.Group
 	if step.Final {
 		n.Leads = step.To
 	}
