@@ -12,13 +12,14 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Member is the state machine of one consumer in a group: what it is due by the
-// newest snapshot, what it holds, and the steps between. Events and the time go
-// in, actions come out; the driver carries them out and reports back. Step must
-// not be called concurrently.
+// Member is the state machine of one member of a registry group. It computes its share of the
+// partitions from the newest snapshot, and claims and releases partitions until it owns
+// exactly that share. It does no I/O: a driver passes events and the time to Step, carries out
+// the actions, and reports their results as events. Package membership has such a driver. A
+// Member is not safe for concurrent use.
 //
-// Each partition is in one of these states. Only owned and draining partitions
-// are delivered, and only under the token by which they were claimed.
+// A partition is due if it is in the share. Each partition is in one of the states below. The
+// member delivers only owned and draining partitions, under the token of their claim.
 //
 //	          want          granted            not due        drained         done
 //	(none) ───────► claiming ─────► owned ──────────► draining ──────► releasing ──► (none)
@@ -26,14 +27,13 @@ import (
 //	            held ▼    │ owner key gone
 //	                 waiting
 //
-// A claim is sent only from (none), one transaction at a time, so that every
-// claim is computed from the newest snapshot; so are releases. What a step costs
-// grows with what it changes, not with what is held.
+// The member has at most one claim and one release under way, so it computes each from the
+// newest snapshot. The cost of a step grows with the partitions that it changes, not with
+// those that the member holds.
 //
-// The files: member_share.go, what is due (steps 1 to 7 of the rebalancing
-// algorithm); member_storm.go, changes that come too fast for that; member_target.go,
-// the target record of the strategy sticky; member_hold.go, giving up and claiming
-// (steps 8 and 9); member_answers.go, what became of it.
+// Steps 1 to 7 of the rebalancing algorithm are in member_share.go, and steps 8 and 9 in
+// member_hold.go. member_answers.go handles their results, member_storm.go paces fast changes,
+// and member_target.go writes the target record of the strategy sticky.
 type Member struct {
 	id           string
 	registration *registry.Registration
@@ -44,11 +44,11 @@ type Member struct {
 	left         bool
 	asked        bool // Reregister is under way
 
-	// snapshot is the newest; considered the newest that divide has looked at, which is
-	// the same one unless others come too fast; shared the one that share comes from.
+	// snapshot is the newest snapshot. considered is the newest that divide has seen; it lags
+	// while changes come fast. shared is the one from which share was computed.
 	snapshot, considered, shared *Snapshot
-	// frozen: what is due cannot be told for now, so that share stays as it is and nothing
-	// is claimed. refused says why, if it is that the group cannot be divided.
+	// frozen is set while the share cannot be computed. The member then keeps its share and
+	// claims nothing. refused is the reason if the group cannot be divided.
 	frozen  bool
 	refused string
 	storm   storm
@@ -56,16 +56,16 @@ type Member struct {
 	number   uint64 // of the last claim, release or proposal
 	claim    *Claim // under way
 	release  *Release
-	stales   int           // claims that were stale, since one was not
-	claimAt  time.Duration // no claim before; 0 is now
-	retryAt  time.Duration // no claim or release before; 0 is now
+	stales   int           // consecutive stale claims
+	claimAt  time.Duration // earliest time of the next claim; 0 is now
+	retryAt  time.Duration // earliest time of the next claim or release; 0 is now
 	retrying time.Duration // the pause before the next retry
 
 	proposal  *Propose // under way
-	outdated  bool     // the target record is not one for the snapshot considered
-	awaited   int64    // mod-revision of the target record when that was decided
-	adopted   *Target  // the last one that was written by us
-	expecting bool     // a target; if there is none by proposeAt, it is proposed
+	outdated  bool     // the target record does not fit the considered snapshot
+	awaited   int64    // mod-revision of the target record when proposeAt was set
+	adopted   *Target  // the last target that this member wrote
+	expecting bool     // the member waits for a target, and proposes one at proposeAt
 	proposeAt time.Duration
 
 	touched []registry.Partition            // by this step, to be reconciled
@@ -76,11 +76,11 @@ type Member struct {
 type partState int
 
 const (
-	idle      partState = iota // not held; claimed as soon as may be, if due
+	idle      partState = iota // not held; the next claim includes it if it is due
 	claiming                   // in the claim under way
-	waiting                    // somebody else holds it; watched
+	waiting                    // another member holds it, and this one watches its owner key
 	owned                      // held and delivered
-	draining                   // held; delivery is coming to its end
+	draining                   // held; delivery is stopping
 	releasing                  // held; delivery has ended
 )
 
@@ -93,15 +93,17 @@ type part struct {
 	stream int32
 	token  int64
 	seen   int64 // the revision up to which the owner key is known
-	// watched: a watch is armed. It stays while the partition is held or waited for.
+	// watched is set while the driver watches the owner key. The watch lasts as long as the
+	// member holds the partition or waits for it.
 	watched bool
-	// suspect: a claim was sent whose outcome never came. It may take effect at any
-	// later time, so the watch stays as long as the session does.
+	// suspect is set once the answer to a claim was lost. That claim may take effect at any
+	// later time, so the watch lasts as long as the session.
 	suspect bool
-	// doubt: the key may stand under our lease though we do not hold it.
+	// doubt is set if the owner key may exist under this member's lease, although the member
+	// does not hold the partition.
 	doubt bool
-	// news of the owner key that came while its fate was under way: it may be newer
-	// than the answer.
+	// news is a change of the owner key that arrived during a claim or release. It may be
+	// newer than the answer.
 	news   *OwnerSeen
 	holder string          // the thread that owns a partition which the member waits for, if known
 	why    []history.Cause // why the partition is due or given up; parts share these lists
@@ -109,13 +111,15 @@ type part struct {
 
 func (p *part) held() bool { return p.state >= owned }
 
-// NewMember returns the machine of the consumer with that id, not yet registered.
+// NewMember returns the machine of the member with that id. It does nothing until it has
+// received Registered and a Snapshot.
 func NewMember(id string) *Member {
 	return &Member{id: id, retrying: minRetryPause, parts: make(map[registry.Partition]*part),
 		wanting: make(map[registry.Partition]struct{}), giving: make(map[registry.Partition]struct{})}
 }
 
-// NewMemberWithout is NewMember for simulations that leave out a check.
+// NewMemberWithout is like NewMember, but turns off safety checks. Simulations use it to prove
+// that they notice a missing check.
 func NewMemberWithout(id string, off guards.Off) *Member {
 	m := NewMember(id)
 	m.off = off
@@ -134,7 +138,7 @@ func (m *Member) Owned() []registry.Partition {
 	return list
 }
 
-// Settled tells whether the member holds exactly its share of the newest snapshot.
+// Settled reports whether the member holds exactly its share of the newest snapshot.
 func (m *Member) Settled() bool {
 	if m.registration == nil || m.snapshot == nil || m.considered != m.snapshot || m.frozen ||
 		m.claim != nil || m.release != nil || m.proposal != nil {
@@ -154,7 +158,7 @@ func (m *Member) Settled() bool {
 	return true
 }
 
-// String shows what the member holds and is due, for people.
+// String describes the member's partitions and its share, for debugging.
 func (m *Member) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "registered %v, leaving %v, claim under way %v, release under way %v", m.registration != nil, m.leaving, m.claim != nil, m.release != nil)
@@ -169,12 +173,12 @@ func (m *Member) String() string {
 	return b.String()
 }
 
-// Wake returns when the next Tick is due, on the clock of Step; ok is false if
-// none is.
+// Wake returns the time at which the driver must send the next Tick, on the clock of Step. ok
+// is false if the member needs none.
 func (m *Member) Wake() (at time.Duration, ok bool) {
 	claimAt := m.claimAt
 	if claimAt <= m.retryAt {
-		claimAt = 0 // of no use before the other
+		claimAt = 0 // no claim can be sent before retryAt
 	}
 	proposeAt := m.proposeAt
 	if !m.expecting {
@@ -188,14 +192,14 @@ func (m *Member) Wake() (at time.Duration, ok bool) {
 	return at, at != 0
 }
 
-// Step takes one event and returns what is to be done, in order. now is on a clock
-// that never goes back; 0 is before all.
+// Step handles one event and returns the actions that the driver must carry out, in order. now
+// must never decrease; the member uses the time 0 to mean none.
 func (m *Member) Step(now time.Duration, e Event) []Action {
 	var out []Action
 	switch e := e.(type) {
 	case Registered:
-		// Registration step 5: a first rebalance is forced, as soon as a snapshot shows the
-		// registration, which may have come before this.
+		// Registration step 5: rebalance as soon as a snapshot shows the registration. That
+		// snapshot may have arrived already.
 		m.registration, m.asked = &e.Registration, false
 		if m.snapshot != nil {
 			out = m.divide(now)
@@ -226,7 +230,7 @@ func (m *Member) Step(now time.Duration, e Event) []Action {
 	return append(out, m.reconcile()...)
 }
 
-// due does what time has come for.
+// due handles the timers that have expired.
 func (m *Member) due(now time.Duration) []Action {
 	for _, at := range []*time.Duration{&m.retryAt, &m.claimAt} {
 		if now >= *at {
@@ -240,7 +244,7 @@ func (m *Member) due(now time.Duration) []Action {
 	return append(out, m.propose(now)...)
 }
 
-// lose forgets everything that hung on the session.
+// lose drops all state that depends on the session.
 func (m *Member) lose() []Action {
 	var out []Action
 	for _, p := range m.sorted() {
@@ -262,7 +266,7 @@ func (m *Member) lose() []Action {
 	return out
 }
 
-// touch has a partition looked at by reconcile.
+// touch marks a partition for the next reconcile.
 func (m *Member) touch(p registry.Partition) { m.touched = append(m.touched, p) }
 
 // sorted lists the partitions in a fixed order, so that the same events always

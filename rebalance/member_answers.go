@@ -15,9 +15,9 @@ const (
 	maxRetryPause = 2 * time.Second
 )
 
-// A claim that was stale is made again at once from a newer snapshot. If that one
-// was stale too, many members are at it, and each further claim waits for a pause
-// that doubles from this to longestPause.
+// The member repeats a stale claim as soon as it has a newer snapshot. A second stale claim
+// means that many members are changing. Each further claim then waits for a pause that doubles
+// from minHerdPause to longestPause.
 const minHerdPause = 5 * time.Millisecond
 
 func (m *Member) claimAnswered(now time.Duration, e ClaimAnswered) []Action {
@@ -61,14 +61,14 @@ func (m *Member) claimAnswered(now time.Duration, e ClaimAnswered) []Action {
 func (m *Member) stale(now time.Duration, c *Claim) {
 	m.stales++
 	if m.snapshot.Revision == c.Snapshot {
-		m.pause(now) // a newer snapshot ends this
+		m.pause(now) // a newer snapshot ends the pause
 	}
 	if m.stales > 1 {
 		m.claimAt = now + min(minHerdPause<<min(m.stales-2, 10), longestPause(len(m.snapshot.Members)))
 	}
 }
 
-// outcome enters what became of one claim.
+// outcome applies the result of the claim of one partition.
 func (m *Member) outcome(w Want, pt *part, last int64, o ClaimOutcome) []Action {
 	revision := last
 	if o.Revision != 0 {
@@ -94,8 +94,8 @@ func (m *Member) outcome(w Want, pt *part, last int64, o ClaimOutcome) []Action 
 	case !o.Mine:
 		pt.state = waiting
 	case !due || stream != o.Stream || m.outlived(w.Partition, o.Token):
-		// Not due any more, or claimed for another stream or a former topic by a claim
-		// whose reply was lost. It was never delivered: nothing to drain.
+		// The partition is no longer due, or a claim whose answer was lost took it for another
+		// stream or for a deleted topic. It was never delivered, so it needs no draining.
 		pt.state = releasing
 	default:
 		pt.state, pt.stream = owned, stream
@@ -125,19 +125,19 @@ func (m *Member) releaseAnswered(now time.Duration, e ReleaseAnswered) []Action 
 		}
 		news := pt.news
 		pt.state, pt.token, pt.news = idle, 0, nil
-		// A claim that was given up may have arrived after the release, or between its
-		// transactions.
+		// A claim whose answer was lost may have taken effect after the release, or between
+		// its transactions.
 		pt.doubt = news != nil && news.Exists && news.Mine
 	}
 	return nil
 }
 
-// ownerSeen takes news of an owner key: what was waited for is free, what was
-// held is gone, or a claim that was given up has arrived after all.
+// ownerSeen handles a change of an owner key. An awaited partition may have become free, a
+// held one may be lost, or a claim whose answer was lost may have taken effect.
 func (m *Member) ownerSeen(e OwnerSeen) []Action {
 	pt := m.parts[e.Partition]
 	if pt == nil || e.Revision <= pt.seen {
-		return nil // our own doing, known from the answer
+		return nil // an answer has already reported this revision
 	}
 	pt.seen = e.Revision
 	m.touch(e.Partition)
@@ -146,18 +146,20 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 		pt.news = &e
 	case pt.held():
 		if !e.Exists || e.Token != pt.token {
-			// The key may have gone with the session. If not, a claim follows that can say more.
+			// The session may have ended. If it has not, the next claim finds out who owns the
+			// key.
 			out := m.dropHeld(e.Partition, pt, "owner key is gone", history.KeyDeleted)
 			pt.doubt = e.Exists && e.Mine
 			return out
 		}
 	case e.Exists && e.Mine:
-		// A claim that was given up has arrived. If it is due, the next claim will find
-		// it ours; if not, it is taken back.
+		// A claim whose answer was lost has taken effect. If the partition is due, the next
+		// claim finds that the key is this member's. Otherwise the member releases it.
 		pt.state, pt.token, pt.doubt = idle, 0, true
 	case pt.state == waiting && !e.Exists:
 		pt.state, pt.token = idle, 0
-		// After a release, the claim keeps the reason for which it became due.
+		// If the owner has only released the partition, the claim keeps the cause that made it
+		// due.
 		if i := strings.LastIndexByte(pt.holder, '-'); i > 0 && !m.isMember(pt.holder) {
 			pt.why = history.Of(pt.holder[:i], history.Gone)
 		}
@@ -170,7 +172,7 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 // dropHeld notes that the owner key is gone. reason explains the loss, and event the next claim.
 func (m *Member) dropHeld(p registry.Partition, pt *part, reason, event string) []Action {
 	var out []Action
-	if pt.state != releasing { // else it may be our own release, whose answer is to come
+	if pt.state != releasing { // otherwise the member's own release may have deleted it
 		out = append(out, Lose{p, pt.token, reason})
 		pt.why = history.About(event)
 	}

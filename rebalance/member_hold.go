@@ -7,9 +7,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// reconcile compares what is due with what is held, of the partitions that were
-// touched: first it gives up what it must (rebalancing step 8), then it claims what
-// it lacks (rebalancing step 9). What stays is not touched.
+// reconcile brings the touched partitions closer to the share. It first releases those that
+// are not due (rebalancing step 8), and then claims those that are (step 9).
 func (m *Member) reconcile() []Action {
 	touched := m.touched
 	m.touched = nil
@@ -28,7 +27,8 @@ func (m *Member) reconcile() []Action {
 		stream, due := m.share[p]
 		switch {
 		case pt.state == owned && (!due || stream != pt.stream):
-			// Another stream of our own counts as another owner: the key names the thread.
+			// Another stream of this member counts as another owner, because the key names the
+			// thread.
 			pt.state = draining
 			out = append(out, Revoke{p, pt.token})
 		case pt.state == releasing:
@@ -36,7 +36,7 @@ func (m *Member) reconcile() []Action {
 		case pt.state == idle && due:
 			m.wanting[p] = struct{}{}
 		case pt.state == idle && !due && pt.doubt:
-			// Claimed with unknown outcome, and not due any more: take it back.
+			// A claim may have taken effect, and the partition is no longer due.
 			pt.state, pt.token = releasing, 0
 			m.giving[p] = struct{}{}
 		case (pt.state == idle || pt.state == waiting) && !due && !pt.suspect:
@@ -48,8 +48,7 @@ func (m *Member) reconcile() []Action {
 	return append(out, m.sayLeft()...)
 }
 
-// sendRelease is rebalancing step 8: my entries that are due to others are removed,
-// now that nothing of them is delivered any more.
+// sendRelease is rebalancing step 8. It releases the partitions whose delivery has ended.
 func (m *Member) sendRelease() []Action {
 	if len(m.giving) == 0 || m.release != nil || m.retryAt != 0 {
 		return nil
@@ -69,9 +68,8 @@ func (m *Member) sendRelease() []Action {
 	return []Action{*m.release}
 }
 
-// sendClaim is rebalancing step 9: my new entries are added, each as soon as its
-// former owner has released it. It waits while the share may be another one a
-// moment later: a newer snapshot is not looked at yet, or a target is awaited.
+// sendClaim is rebalancing step 9. It claims the due partitions that may be free. It waits
+// while the share is about to change, because a snapshot is postponed or a target is awaited.
 func (m *Member) sendClaim() []Action {
 	if len(m.wanting) == 0 || m.claim != nil || m.retryAt != 0 || m.claimAt != 0 ||
 		m.frozen || m.snapshot == nil || m.considered != m.snapshot {
@@ -98,7 +96,7 @@ func (m *Member) sendClaim() []Action {
 	return []Action{*m.claim}
 }
 
-// sayLeft says Left once nothing is held and nothing is under way.
+// sayLeft returns Left once a leaving member holds nothing and has no request under way.
 func (m *Member) sayLeft() []Action {
 	if !m.leaving || m.left || m.claim != nil || m.release != nil {
 		return nil
@@ -118,7 +116,7 @@ func (m *Member) drained(e Drained) []Action {
 		return nil
 	}
 	if stream, due := m.share[e.Partition]; due && stream == pt.stream && !m.leaving {
-		// Due again before it was given up: the key still stands, so go on under it.
+		// The partition is due again and its owner key still exists, so delivery resumes.
 		pt.state = owned
 		return []Action{Deliver{Want{e.Partition, stream}, pt.token}}
 	}

@@ -8,18 +8,18 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// take looks at a new snapshot: nothing is computed anew unless it differs in
-// substance.
+// take handles a new snapshot. It computes the share again only if the snapshot differs in
+// something that the share depends on.
 func (m *Member) take(now time.Duration, s Snapshot) []Action {
 	if m.snapshot != nil && s.Revision < m.snapshot.Revision {
 		return nil
 	}
 	if m.adopted != nil && s.Revision < m.adopted.Record {
-		s.Target, s.TargetRecord = m.adopted, m.adopted.Record // it has not seen our own record yet
+		s.Target, s.TargetRecord = m.adopted, m.adopted.Record // the snapshot predates this member's record
 	}
 	before := m.snapshot
 	m.snapshot = &s
-	// A stale claim waits for this: it need not sit out its pause.
+	// A stale claim waits only for a newer snapshot, so its pause ends here.
 	m.retryAt = 0
 	if before == nil {
 		return m.divide(now)
@@ -28,7 +28,7 @@ func (m *Member) take(now time.Duration, s Snapshot) []Action {
 	if !target && !rest && m.considered == before {
 		m.considered = m.snapshot
 		if m.refused == "" {
-			m.expectTarget(now) // one that was stale may be proposed from this
+			m.expectTarget(now) // a stale proposal can be repeated with this snapshot
 		}
 		return nil
 	}
@@ -38,16 +38,16 @@ func (m *Member) take(now time.Duration, s Snapshot) []Action {
 	}
 	switch {
 	case !rest && m.storm.divideAt != 0:
-		return out // what was put off is still to come
+		return out // the postponed divide will see the new target
 	case !rest || m.registration == nil || m.storm.change(now, len(s.Members)):
 		return append(out, m.divide(now)...)
 	}
 	return out
 }
 
-// outlive drops what is held of topics that were deleted and created again: the
-// position reached in the former one means nothing in the new one, so that the
-// owner key is given up without a commit, and claimed anew if due.
+// outlive drops the held partitions of topics that were deleted and created again. A position
+// in the old topic means nothing in the new one. The member therefore releases them without a
+// commit, and claims them again if they are due.
 func (m *Member) outlive() []Action {
 	var old []registry.Partition
 	for p, pt := range m.parts {
@@ -66,25 +66,24 @@ func (m *Member) outlive() []Action {
 	return out
 }
 
-// outlived tells whether an owner key is older than the topic it names.
+// outlived reports whether an owner key is older than its topic.
 func (m *Member) outlived(p registry.Partition, token int64) bool {
 	return token < m.snapshot.Incarnations[p.Topic] && !m.off.Outlived
 }
 
-// divide is the rebalancing algorithm, up to what this member is due. Rebalancing
-// steps 1 to 7 (1 for each topic that I subscribe to, 2 its partitions, 3 its
-// consumers, 4 and 5 both sorted, 6 my place among them and the number N for each, 7
-// my slice) are those of Assign, by a strategy that all agree on; here they are done
-// for one snapshot, in which partitions and consumers are of one moment.
+// divide computes this member's share. These are steps 1 to 7 of the rebalancing algorithm:
+// for each subscribed topic, sort its partitions and consumers, and take the slice that
+// belongs to this member's place. Assign does that by the strategy that all members agree on.
+// All steps use one snapshot, so they see the partitions and consumers of one moment.
 func (m *Member) divide(now time.Duration) []Action {
 	if m.leaving || m.registration == nil {
 		return nil
 	}
 	s := m.snapshot
 	if s.Registered != m.registration.Revision && !m.off.Registration {
-		// Older than the registration: a newer snapshot is on its way. Newer: somebody
-		// deleted the registration. What is held stays, for it stands under a lease that
-		// lives; nothing is claimed until the registration is back.
+		// If the snapshot is older than the registration, a newer one will come. If it is
+		// newer, somebody has deleted the registration. The member keeps its partitions,
+		// because its lease is alive, and claims nothing until it has registered again.
 		if s.Revision > m.registration.Revision && !m.asked {
 			m.asked = true
 			return []Action{Reregister{}}
@@ -93,7 +92,7 @@ func (m *Member) divide(now time.Duration) []Action {
 	}
 	m.considered = s
 	if !slices.ContainsFunc(s.Members, func(x MemberInfo) bool { return x.ID == m.id }) {
-		// The registration stands but cannot be read: nobody counts on us.
+		// The registration exists but cannot be read, so the other members leave this one out.
 		m.frozen, m.outdated, m.expecting = false, false, false
 		out := m.refuse("")
 		m.setShare(nil, history.About(history.Unreadable))
@@ -104,15 +103,15 @@ func (m *Member) divide(now time.Duration) []Action {
 	m.outdated = sticky && !s.Target.Current(*s)
 	m.frozen = m.outdated
 	if m.outdated {
-		// What is held goes on as the former target has it, until there is a new one.
+		// The member follows the previous target until there is a new one.
 		m.expectTarget(now)
-		return nil // perhaps it cannot be written
+		return nil // a refusal stays in force, because the new target may not fit either
 	}
 	m.expecting = false
 	var assignment *Assignment
 	var err error
 	if sticky {
-		assignment = s.Target.Assignment // Assign would look anew whether it is current
+		assignment = s.Target.Assignment // Assign would check again that the target is current
 	} else {
 		assignment, err = Assign(*s)
 	}
@@ -134,7 +133,8 @@ func (m *Member) divide(now time.Duration) []Action {
 		Members: len(s.Members), Share: len(m.share), Reason: history.Reason(m.id, why), Kind: kindOf(why)})
 }
 
-// refuse notes why the group cannot be divided, or with an empty reason that it can.
+// refuse reports why the group cannot be divided. An empty reason reports that it can be
+// again.
 func (m *Member) refuse(reason string) []Action {
 	if reason == m.refused {
 		return nil
@@ -143,7 +143,7 @@ func (m *Member) refuse(reason string) []Action {
 	return []Action{Refused{Reason: reason}}
 }
 
-// setShare notes what is due from now on, and why what is different is so.
+// setShare replaces the share, and gives the causes to each partition that changes.
 func (m *Member) setShare(share map[registry.Partition]int32, why []history.Cause) {
 	for p := range m.share {
 		if _, still := share[p]; !still {
@@ -168,11 +168,11 @@ func (m *Member) changed(p registry.Partition, why []history.Cause) {
 	m.touch(p)
 }
 
-// leave has everything given up.
+// leave starts to release all partitions.
 func (m *Member) leave() {
 	m.leaving = true
 	m.storm.divideAt, m.expecting, m.frozen = 0, false, false
-	// A stop does not sit out the pause after what failed before it.
+	// Leaving does not wait for the pause after an earlier failure.
 	m.retryAt, m.retrying = 0, minRetryPause
 	m.setShare(nil, history.Of(m.id, history.Left))
 	for p := range m.parts {
@@ -180,10 +180,10 @@ func (m *Member) leave() {
 	}
 }
 
-// isMember tells whether a thread is one of a member of the newest snapshot.
+// isMember reports whether a thread belongs to a member of the newest snapshot.
 func (m *Member) isMember(thread string) bool {
 	_, _, ok := ParseThread(thread, func(id string) bool {
-		// Of hand-made snapshots the members may be in any order.
+		// A caller that builds its own snapshots may list the members in any order.
 		return slices.ContainsFunc(m.snapshot.Members, func(x MemberInfo) bool { return x.ID == id })
 	})
 	return ok

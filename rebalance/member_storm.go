@@ -2,18 +2,17 @@ package rebalance
 
 import "time"
 
-// A change is acted on at once. When others follow fast, as when many members
-// join, the snapshots between are passed over: what is claimed by them is stale
-// before it arrives. The share is then computed at most once in a pause, which
-// doubles as long as changes come; a calm of several pauses forgets it.
+// The member reacts to a single change at once. When changes follow each other fast, as when
+// many members join, it skips snapshots, because their claims would be stale on arrival. It
+// then computes its share at most once per pause. The pause doubles while changes keep coming,
+// and is reset after stormCalm pauses without a change.
 const (
 	minStormPause = 5 * time.Millisecond
 	stormCalm     = 4 // pauses
 )
 
-// longestPause bounds such a pause, and the one after claims that were stale. What
-// they save grows with the members that would claim in vain: among a few, nothing
-// is worth a delay.
+// longestPause bounds that pause, and the pause after stale claims. The pauses save more the
+// more members would claim in vain, so a small group does not pause at all.
 func longestPause(members int) time.Duration {
 	const each, most = 500 * time.Microsecond, 200 * time.Millisecond
 	if longest := time.Duration(members) * each; longest >= minStormPause {
@@ -25,14 +24,14 @@ func longestPause(members int) time.Duration {
 // storm limits how often the share is computed.
 type storm struct {
 	pause     time.Duration
-	longest   time.Duration // that the pause may become
+	longest   time.Duration // bounds pause
 	changedAt time.Duration // the last change
 	dividedAt time.Duration // when the share was last computed
-	divideAt  time.Duration // when it is to be; 0 is never
+	divideAt  time.Duration // when it is computed next; 0 if nothing is postponed
 }
 
-// change notes a change of a group of so many members, and tells whether it is to
-// be acted on at once.
+// change notes a change in a group with that many members. It reports whether to compute the
+// share at once.
 func (s *storm) change(now time.Duration, members int) bool {
 	s.longest = longestPause(members)
 	if now-s.changedAt >= stormCalm*max(s.pause, minStormPause) {
@@ -50,7 +49,7 @@ func (s *storm) change(now time.Duration, members int) bool {
 	return true
 }
 
-// over tells whether the time has come for what was put off.
+// over reports whether it is time for a postponed computation of the share.
 func (s *storm) over(now time.Duration) bool {
 	if s.divideAt == 0 || now < s.divideAt {
 		return false

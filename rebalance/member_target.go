@@ -2,10 +2,9 @@ package rebalance
 
 import "time"
 
-// Under sticky all members follow one record, the target, and any of them may
-// write it. So that a change costs one proposal and not one of each member, the
-// member with the lowest id proposes at once, and each other only if by its turn
-// nobody has.
+// With the strategy sticky, all members follow the target record, and any of them may write
+// it. They take turns, so that a change costs one proposal. The member with the lowest id
+// proposes at once, and each other member only if no new target exists when its turn comes.
 const (
 	firstTurn = 50 * time.Millisecond
 	nextTurn  = 25 * time.Millisecond
@@ -20,8 +19,8 @@ func turn(rank int) time.Duration {
 	return min(firstTurn+time.Duration(rank-1)*nextTurn, lastTurn)
 }
 
-// record is the mod-revision of a snapshot's target record, readable or not; 0 if
-// there is none.
+// record returns the mod-revision of the snapshot's target record, even an unreadable one. It
+// returns 0 if there is none.
 func (s *Snapshot) record() int64 {
 	if s.Target != nil {
 		return s.Target.Record
@@ -29,9 +28,9 @@ func (s *Snapshot) record() int64 {
 	return s.TargetRecord
 }
 
-// expectTarget sets the time at which this member is to propose a target. As long
-// as the record stays the same, so does the time: a record that changes shows that
-// somebody is at work, even if it is outdated again.
+// expectTarget sets the time at which this member proposes a target. The wait starts again
+// only when the record changes. Such a change shows that another member is proposing, even if
+// its target is already outdated.
 func (m *Member) expectTarget(now time.Duration) {
 	if !m.outdated || m.proposal != nil {
 		return
@@ -55,7 +54,7 @@ func (m *Member) propose(now time.Duration) []Action {
 	}
 	m.expecting = false
 	if m.considered != m.snapshot {
-		return nil // what was put off comes, and with it another time
+		return nil // the postponed divide sets a new time
 	}
 	target := NextTarget(*m.snapshot)
 	value, err := target.Encode()
@@ -78,7 +77,7 @@ func (m *Member) proposeAnswered(now time.Duration, e ProposeAnswered) []Action 
 	if e.Stale || e.Unknown {
 		m.expectTarget(now)
 		if m.expecting && m.snapshot.Revision == p.Snapshot {
-			// From the same snapshot it would be refused again, or fail again.
+			// A proposal from the same snapshot would probably fail again.
 			m.proposeAt = max(m.proposeAt, now+m.retrying)
 			m.retrying = min(2*m.retrying, maxRetryPause)
 		}
@@ -87,17 +86,16 @@ func (m *Member) proposeAnswered(now time.Duration, e ProposeAnswered) []Action 
 	m.retrying = minRetryPause
 	if m.snapshot.Revision >= e.Revision {
 		m.expectTarget(now)
-		return nil // it shows the record, or what came after
+		return nil // the snapshot has this record or a later one
 	}
 	written := *p.Target
 	written.Record = e.Revision
 	m.adopted = &written
 	s := *m.snapshot
 	s.Target, s.TargetRecord = m.adopted, e.Revision
-	put := m.storm.divideAt != 0
 	m.snapshot = &s
-	if put {
-		return nil // the snapshot has changed since, and that is still to be looked at
+	if m.storm.divideAt != 0 {
+		return nil // the postponed divide will use the new target
 	}
 	return m.divide(now)
 }
