@@ -83,6 +83,10 @@ func TestRegistryGroupIsActiveForKafkaTools(t *testing.T) {
 	must(t, st.Revoke(t.Context(), own))
 	s.wantCode(commitRequest(9, "g", reset...), nil)
 	s.wantCode(&kmsg.DeleteGroupsRequest{Groups: []string{"g"}}, nil)
+	if g := s.describe(6, "g"); g.State != "Dead" {
+		t.Errorf("after the deletion: %+v", g)
+	}
+	s.wantCode(commitRequest(0, "g", reset...), nil)
 	if g := s.describe(6, "g"); g.State != "Empty" {
 		t.Errorf("with offsets in the registry only: %+v", g)
 	}

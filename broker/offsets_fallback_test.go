@@ -45,15 +45,24 @@ func TestKafkaClientsSeeRegistryOffsets(t *testing.T) {
 	put(t, st, fill("migrated").Migration(), `{"version":1,"phase":"topic"}`)
 	has("migrated", map[string]int64{"a-1": 5})
 
-	// Kafka's requests never delete from the registry.
-	inRegistry := map[string]int64{"a-0": 10, "a-1": 11, "b-0": 12}
+	// A deletion leaves no offset, also of a group that only the registry has.
 	fill("deleted")
 	s.deleteOffsets("deleted", "a", 1, 0)
-	has("deleted", inRegistry)
+	has("deleted", map[string]int64{"a-0": 10, "b-0": 12})
 	fill("deleted")
 	s.deleteGroup("deleted", 0)
-	has("deleted", inRegistry)
+	has("deleted", nil)
 	s.deleteGroup("deleted", kerr.GroupIDNotFound.Code)
+	s.commit(0, "old", at{topic: "a", offset: 10}, at{topic: "b", offset: 12})
+	s.deleteOffsets("old", "a", 0, 0)
+	has("old", map[string]int64{"b-0": 12})
+	s.deleteGroup("old", 0)
+	has("old", nil)
+	for _, group := range []string{"deleted", "old"} {
+		if left := keys(t, st, registry.Root("").Group(group).Prefix()); len(left) > 0 {
+			t.Errorf("group %s has left %v", group, left)
+		}
+	}
 
 	paths = fill("running")
 	put(t, st, paths.ID("c"), `{"version":1,"subscription":{"a":1},"pattern":"static"}`)
@@ -74,7 +83,7 @@ func TestKafkaClientsSeeRegistryOffsets(t *testing.T) {
 		t.Errorf("a migration reads %v, %v", got, err)
 	}
 	must(t, tool.DeleteGroup(t.Context(), "tools"))
-	has("tools", inRegistry)
+	has("tools", merged) // from the keys
 }
 
 func (s *socket) deleteGroup(group string, want int16) {
