@@ -86,7 +86,7 @@ func (d *Daemon) assembleCoordinator() {
 		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
 	})
 	d.offsets = offsetroute.New(offsetroute.Options{
-		BrokerID: cfg.ID, Address: d.Address(), Topic: d.coordinator, Order: order, Commits: commits,
+		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, Order: order, Commits: commits,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster, Metrics: d.metrics, Logger: d.log,
 	})
 	d.coordinator.SetRouter(d.offsets)

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"net"
 
 	"github.com/muster-io/muster/broker/internal/coord/leaders"
 )
@@ -13,7 +12,7 @@ func (d *Daemon) assembleLeaders() {
 	cfg := &d.cfg
 	d.leaders = leaders.New(leaders.Options{
 		BrokerID: cfg.ID, Topic: d.host.Topic(), SessionTimeout: cfg.SessionTimeout, CommitTimeout: cfg.OffsetsCommitTimeout,
-		Store: d.store, Root: cfg.Root, Session: d.registration, Coordinator: d.host, Dial: new(net.Dialer).DialContext,
+		Store: d.store, Root: cfg.Root, Session: d.registration, Coordinator: d.host, Dial: d.Dialer().DialContext,
 		Died: d.replaceEtcdLeader, MarkDirectory: d.dir.SetUsesEtcd, Import: d.logs.Import, Metrics: d.metrics, Logger: d.log,
 	})
 	d.host.SetLeaders(d.leaders)

@@ -26,8 +26,7 @@ func (d *Daemon) observe() {
 	}
 	o := groups.ObserverOptions{Store: d.store, Root: d.cfg.Root, Logger: d.log,
 		AllOrNothing: d.cfg.HTTP == "", // nobody has asked for it, so it must cost little
-		// In a container, the advertised address may work only from outside.
-		Addresses: map[string]string{d.Address(): d.listener.Addr().String()}}
+		Addresses:    d.Dialer().Redirects}
 	if d.direct != nil {
 		o.Store = d.direct
 	}

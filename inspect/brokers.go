@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -40,6 +41,11 @@ type BrokerTopic struct {
 // Brokers returns the registered brokers by id, and what could not be read. Each is
 // asked whether it answers.
 func Brokers(ctx context.Context, st registry.Store, root registry.Root) ([]Broker, []error, error) {
+	return BrokersWith(ctx, groupapi.Dialer{}, st, root)
+}
+
+// BrokersWith is like Brokers, but connects through d.
+func BrokersWith(ctx context.Context, d groupapi.Dialer, st registry.Store, root registry.Root) ([]Broker, []error, error) {
 	m, err := readBrokers(ctx, st, root)
 	if err != nil {
 		return nil, nil, err
@@ -69,7 +75,7 @@ func Brokers(ctx context.Context, st registry.Store, root registry.Root) ([]Brok
 				seconds := left.Seconds()
 				b.LeaseSeconds = &seconds
 			}
-			requests, err := ask(ctx, rec.rec)
+			requests, err := ask(ctx, d, rec.rec)
 			if b.Answers = err == nil; b.Answers {
 				b.Requests = &requests
 			} else {

@@ -32,6 +32,7 @@ type Questions struct {
 	Claimed    []string             // groups with the protocol key
 
 	led         map[int32][]groupapi.Partition // the logs on each broker's disk
+	dialer      groupapi.Dialer
 	root        registry.Root
 	brokerKeys  map[int32]registry.KV
 	coordinated bool // the offsets topic exists

@@ -24,7 +24,7 @@ func askClassic(ctx context.Context, alive map[int32]registry.BrokerRecord, q Qu
 	}
 	answer := groupapi.Classic{State: groupapi.StateDead}
 	if q.coordinated { // else asking would create the offsets topic
-		client, err := kafkagroup.Connect(alive)
+		client, err := kafkagroup.Connect(q.dialer, alive)
 		if err == nil {
 			defer client.Close()
 			return describeActive(ctx, client, q.Claimed)

@@ -3,12 +3,9 @@ package inspect
 import (
 	"context"
 	"fmt"
-	"net"
 	"slices"
-	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -30,8 +27,8 @@ type diskState struct {
 
 // askDisk asks a broker whether it has room, and which of the partitions that it leads
 // have no usable log.
-func askDisk(ctx context.Context, rec registry.BrokerRecord, led []groupapi.Partition) (state diskState, err error) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(net.JoinHostPort(rec.Host, strconv.Itoa(int(rec.Port)))))
+func askDisk(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, led []groupapi.Partition) (state diskState, err error) {
+	client, err := d.NewClient([]string{rec.Address()})
 	if err != nil {
 		return state, err
 	}

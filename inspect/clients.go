@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/usage"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -59,7 +60,7 @@ func Clients(ctx context.Context, st registry.Store, root registry.Root, only *i
 func askClients(ctx context.Context, rec registry.BrokerRecord) (usage.Report, error) {
 	var tags kmsg.Tags
 	usage.Ask(&tags)
-	versions, err := askVersions(ctx, rec, tags)
+	versions, err := askVersions(ctx, client.Dialer{}, rec, tags)
 	if err != nil {
 		return usage.Report{}, err
 	}

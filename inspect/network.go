@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -28,6 +26,14 @@ const answerLimit = 3 * time.Second
 // askedAtOnce bounds how many brokers are asked at a time.
 const askedAtOnce = 16
 
+// NetworkWith returns a function that is like Network, but connects through d.
+func NetworkWith(d groupapi.Dialer) func(context.Context, Questions) Probes {
+	return func(ctx context.Context, q Questions) Probes {
+		q.dialer = d
+		return Network(ctx, q)
+	}
+}
+
 // Network puts the questions to the brokers themselves.
 func Network(ctx context.Context, q Questions) Probes {
 	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}}
@@ -40,9 +46,9 @@ func Network(ctx context.Context, q Questions) Probes {
 		work.Go(func() {
 			defer func() { <-slots }()
 			var disk diskState
-			_, err := ask(ctx, rec)
+			_, err := ask(ctx, q.dialer, rec)
 			if err == nil {
-				disk, err = askDisk(ctx, rec, q.led[id])
+				disk, err = askDisk(ctx, q.dialer, rec, q.led[id])
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -56,24 +62,24 @@ func Network(ctx context.Context, q Questions) Probes {
 		})
 	}
 	work.Wait()
-	work.Go(func() { p.Starts, p.Ends = groups.AskLogs(ctx, alive, q.Partitions) })
+	work.Go(func() { p.Starts, p.Ends = groups.AskLogsWith(ctx, q.dialer, alive, q.Partitions) })
 	work.Go(func() { p.Classic = askClassic(ctx, alive, q) })
 	var keys []registry.KV
 	for id := range alive {
 		keys = append(keys, q.brokerKeys[id])
 	}
-	work.Go(func() { p.observed = watch.AskBrokers(ctx, q.root, keys, "") })
-	p.Committed = askCommitted(ctx, alive, q.Groups)
+	work.Go(func() { p.observed = watch.AskBrokers(ctx, q.dialer, q.root, keys, "") })
+	p.Committed = askCommitted(ctx, q.dialer, alive, q.Groups)
 	work.Wait()
 	return p
 }
 
 // askCommitted asks the coordinators what groups have in the topic.
-func askCommitted(ctx context.Context, alive map[int32]registry.BrokerRecord, list []string) map[string]map[groupapi.Partition]int64 {
+func askCommitted(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord, list []string) map[string]map[groupapi.Partition]int64 {
 	if len(list) == 0 {
 		return nil
 	}
-	client, err := kafkagroup.Connect(alive)
+	client, err := kafkagroup.Connect(d, alive)
 	if err != nil {
 		return nil
 	}
@@ -96,20 +102,19 @@ func askCommitted(ctx context.Context, alive map[int32]registry.BrokerRecord, li
 }
 
 // ask returns how many kinds of requests a broker supports, or why it does not answer.
-func ask(ctx context.Context, rec registry.BrokerRecord) (int, error) {
-	versions, err := askVersions(ctx, rec, kmsg.Tags{})
+func ask(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord) (int, error) {
+	versions, err := askVersions(ctx, d, rec, kmsg.Tags{})
 	if err != nil {
 		return 0, err
 	}
 	return len(versions.ApiKeys), nil
 }
 
-// askVersions asks a broker what it serves, and whatever else tags say.
-func askVersions(ctx context.Context, rec registry.BrokerRecord, tags kmsg.Tags) (*kmsg.ApiVersionsResponse, error) {
+// askVersions sends ApiVersions to a broker. tags may hold further questions.
+func askVersions(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, tags kmsg.Tags) (*kmsg.ApiVersionsResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
-	address := net.JoinHostPort(rec.Host, strconv.Itoa(int(rec.Port)))
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.RequestRetries(0), kgo.DialTimeout(answerLimit))
+	client, err := d.NewClient([]string{rec.Address()}, kgo.RequestRetries(0))
 	if err != nil {
 		return nil, err
 	}

@@ -6,11 +6,9 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/group/position"
-	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )
-
-const offsetsTopic = private.OffsetsTopic
 
 // FetchFallback is for a reader that keeps its offsets in own and has found none there
 // for the partitions. It returns their offsets in the other store, in order. They are None
@@ -78,7 +76,7 @@ func (t *Topic) otherStore(ctx context.Context, own Storage) (Store, error) {
 	if own == InTopic {
 		return t.since, nil
 	}
-	if kv, _, err = registry.GetKey(ctx, t.o.Store, t.o.Root.Topic(offsetsTopic)); kv == nil {
+	if exists, err := client.HasOffsetsTopic(ctx, t.o.Store, t.o.Root); !exists {
 		return nil, err
 	}
 	return t, nil

@@ -80,14 +80,9 @@ func NewTopic(o TopicOptions) *Topic {
 	if o.Brokers == nil {
 		o.Brokers = registered(o.Store, o.Root)
 	}
-	if o.Dial == nil {
-		o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", address)
-		}
-	}
 	group := o.Root.Group(o.Group)
 	t := &Topic{o: o, group: group, since: NewRegistry(o.Store, group), lock: make(chan struct{}, 1)}
-	t.channel = &client.Channel{Group: o.Group, Brokers: o.Brokers, Dial: o.Dial, Backoff: o.Backoff, Timeout: o.SocketTimeout, Logger: o.Logger}
+	t.channel = &client.Channel{Group: o.Group, Brokers: o.Brokers, Dialer: client.Dialer{Dial: o.Dial}, Backoff: o.Backoff, Timeout: o.SocketTimeout, Logger: o.Logger}
 	t.closed, t.cancel = context.WithCancel(context.Background())
 	return t
 }
@@ -282,16 +277,7 @@ func registered(st registry.Store, root registry.Root) func(ctx context.Context)
 	return func(ctx context.Context) ([]string, error) {
 		ctx, cancel := context.WithTimeout(ctx, client.LookupTimeout)
 		defer cancel()
-		kvs, _, err := registry.List(ctx, st, root.Brokers(), 0)
-		if err != nil {
-			return nil, fmt.Errorf("list brokers: %w", err)
-		}
-		var list []string
-		for _, kv := range kvs {
-			if _, rec, err := root.ParseBroker(kv); err == nil {
-				list = append(list, net.JoinHostPort(rec.Host, strconv.Itoa(int(rec.Port))))
-			}
-		}
-		return list, nil
+		seeds, _, err := client.Seeds(ctx, st, root)
+		return seeds, err
 	}
 }

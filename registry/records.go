@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 
@@ -32,6 +33,9 @@ type BrokerRecord struct {
 	// Format is the newest format of stored data that the daemon knows; 0 stands for 1.
 	Format int32 `json:"format,omitempty"`
 }
+
+// Address returns the broker's address as host:port.
+func (r BrokerRecord) Address() string { return net.JoinHostPort(r.Host, strconv.Itoa(int(r.Port))) }
 
 // ParseBroker reads a broker record and the id off its key.
 func (r Root) ParseBroker(kv KV) (id int32, rec BrokerRecord, err error) {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/muster-io/muster/broker"
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/textfile"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -104,9 +104,10 @@ func readPassword(name string) (string, error) {
 
 // client is an open registry.
 type client struct {
-	store *etcd.Store
-	root  registry.Root
-	log   *slog.Logger
+	dialer kafkaclient.Dialer // reaches the brokers
+	store  *etcd.Store
+	root   registry.Root
+	log    *slog.Logger
 }
 
 // callLimit bounds one call of a tool to the registry.
@@ -192,19 +193,9 @@ func (cl *client) warn(bad []error) {
 	}
 }
 
-// seeds are the addresses of the live brokers.
+// seeds returns the addresses of the live brokers, which may be none.
 func (cl *client) seeds(ctx context.Context) ([]string, error) {
-	brokers, bad, err := registry.LiveBrokers(ctx, cl.store, cl.root)
-	if err != nil {
-		return nil, err
-	}
+	seeds, bad, err := kafkaclient.Seeds(ctx, cl.store, cl.root)
 	cl.warn(bad)
-	if len(brokers) == 0 {
-		return nil, fmt.Errorf("%w: start one with: muster server", registry.ErrNoBroker)
-	}
-	var list []string
-	for _, b := range brokers {
-		list = append(list, broker.JoinAddress(b.Host, b.Port))
-	}
-	return list, nil
+	return seeds, err
 }

@@ -35,7 +35,7 @@ func (cl *client) describeBriefly(ctx context.Context, group string) groupapi.Cl
 	if err != nil {
 		return groupapi.Classic{Err: err}
 	}
-	brokers, err := groupapi.Open(seeds...)
+	brokers, err := groupapi.OpenWith(cl.dialer, seeds...)
 	if err != nil {
 		return groupapi.Classic{Err: err}
 	}

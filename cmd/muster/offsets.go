@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -79,36 +80,31 @@ type stores struct {
 	brokers *groupapi.Client
 }
 
-// openStores gives f both stores. Where nothing was ever committed to the topic, it is
-// not asked, since that would create it, unless it is to be written to.
+// openStores gives f both stores. If the offsets topic does not exist, f gets it only with
+// toWrite, because any request would create it.
 func (cl *client) openStores(ctx context.Context, want transfer.Which, toWrite bool, f func(s stores) error) error {
 	s := stores{Stores: transfer.Stores{Registry: cl.store, Root: cl.root}}
-	brokers, bad, err := registry.LiveBrokers(ctx, cl.store, cl.root)
+	seeds, err := cl.seeds(ctx)
 	if err != nil {
 		return err
 	}
-	cl.warn(bad)
-	if len(brokers) > 0 {
-		seeds, err := cl.seeds(ctx)
-		if err != nil {
-			return err
-		}
-		if s.brokers, err = groupapi.Open(seeds...); err != nil {
+	if len(seeds) > 0 {
+		if s.brokers, err = groupapi.OpenWith(cl.dialer, seeds...); err != nil {
 			return err
 		}
 		defer s.brokers.Close()
 	}
 	if want.Topic {
-		kv, _, err := registry.GetKey(ctx, cl.store, cl.root.Topic(offsetsTopic))
+		exists, err := kafkaclient.HasOffsetsTopic(ctx, cl.store, cl.root)
 		if err != nil {
-			return fmt.Errorf("look for topic %s: %w", offsetsTopic, err)
+			return err
 		}
 		switch {
-		case s.brokers != nil && (kv != nil || toWrite):
+		case s.brokers != nil && (exists || toWrite):
 			s.Topic = s.brokers
 		case s.brokers != nil:
 			s.Unborn = true
-		case kv != nil:
+		case exists:
 			return fmt.Errorf("%w; the others are shown by --store registry", transfer.ErrNoTopic)
 		}
 	}

@@ -102,17 +102,12 @@ func withMigrator(c *cli.Context, f func(ctx context.Context, m *migrate.Migrato
 	}
 	return withClient(c, func(ctx context.Context, cl *client) error {
 		m := &migrate.Migrator{Store: cl.store, Root: cl.root, Topic: noBrokers{}, Logger: cl.log}
-		brokers, bad, err := registry.LiveBrokers(ctx, cl.store, cl.root)
+		seeds, err := cl.seeds(ctx)
 		if err != nil {
 			return err
 		}
-		cl.warn(bad)
-		if len(brokers) > 0 {
-			seeds, err := cl.seeds(ctx)
-			if err != nil {
-				return err
-			}
-			topic, err := migrate.NewCoordinator(seeds...)
+		if len(seeds) > 0 {
+			topic, err := migrate.NewCoordinatorWith(cl.dialer, seeds...)
 			if err != nil {
 				return err
 			}

@@ -50,7 +50,10 @@ func produce(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		k, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.DefaultProduceTopic(topics[0]),
+		if len(seeds) == 0 {
+			return fmt.Errorf("%w: start one with: muster server", registry.ErrNoBroker)
+		}
+		k, err := cl.dialer.NewClient(seeds, kgo.DefaultProduceTopic(topics[0]),
 			kgo.AllowAutoTopicCreation(), kgo.ClientID(private.ClientProduce), kgo.MetadataMinAge(metadataMinAge))
 		if err != nil {
 			return err

@@ -125,7 +125,7 @@ func (s *site) readInventory(ctx context.Context) *inventory {
 	ctx, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()
 	inv := &inventory{}
-	brokers, _, err := inspect.Brokers(ctx, s.Store, s.Root) // the doctor reports unreadable records
+	brokers, _, err := inspect.BrokersWith(ctx, s.Dialer, s.Store, s.Root) // the doctor reports unreadable records
 	for _, b := range brokers {
 		id := strconv.Itoa(int(b.ID))
 		inv.daemons = append(inv.daemons, row{id, daemonRow{ID: b.ID, Address: name(net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))),
@@ -164,7 +164,7 @@ func (s *site) readTopics(ctx context.Context) ([]topicRow, error) {
 func (s *site) examine(ctx context.Context) *examination {
 	ctx, cancel := context.WithTimeout(ctx, doctorLimit)
 	defer cancel()
-	report, err := (&inspect.Doctor{Store: s.Store, Root: s.Root, Ask: inspect.Network}).Examine(ctx)
+	report, err := (&inspect.Doctor{Store: s.Store, Root: s.Root, Ask: inspect.NetworkWith(s.Dialer)}).Examine(ctx)
 	if err != nil {
 		return &examination{At: time.Now().UnixMilli(), Problem: errorText(err)}
 	}

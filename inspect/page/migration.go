@@ -2,13 +2,11 @@ package page
 
 import (
 	"context"
-	"net"
-	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/rebalance/groups"
-	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -57,18 +55,11 @@ func (v *groupView) readMigration(ctx context.Context) *migration {
 }
 
 func (v *groupView) migrationStatus(ctx context.Context) (*migrate.Status, error) {
-	brokers, _, err := registry.LiveBrokers(ctx, v.Store, v.Root) // the doctor reports unreadable ones
+	seeds, _, err := client.Seeds(ctx, v.Store, v.Root) // the doctor reports unreadable ones
 	if err != nil {
 		return nil, err
 	}
-	if len(brokers) == 0 {
-		return nil, registry.ErrNoBroker
-	}
-	var seeds []string
-	for _, b := range brokers {
-		seeds = append(seeds, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
-	}
-	topic, err := migrate.NewCoordinator(seeds...)
+	topic, err := migrate.NewCoordinatorWith(v.Dialer, seeds...)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"path"
 	"sync"
 
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -29,6 +30,8 @@ type Sources struct {
 	}
 	Store registry.Store
 	Root  registry.Root
+	// Dialer reaches the daemons. It is usually that of the daemon that serves the page.
+	Dialer groupapi.Dialer
 	// Endpoints are those of etcd, for the commands that the page offers.
 	Endpoints []string
 	// Broker is the id of the daemon that serves the page.

@@ -67,17 +67,25 @@ func (e *PartialError) Unwrap() error { return e.Err }
 // is safe for concurrent use.
 type Client struct{ cluster *client.Cluster }
 
-// Open returns a client of the brokers that seeds, host:port each, lead to. It connects
-// when it is first asked.
-func Open(seeds ...string) (*Client, error) { return open(seeds, false) }
+// A Dialer says how to reach brokers. Its field Dial opens a connection to host:port, and its
+// field Redirects maps the advertised address of a broker to the one to dial instead. The zero
+// value dials the advertised addresses over TCP.
+type Dialer = client.Dialer
+
+// Open returns a client of the cluster at seeds (host:port). It connects on first use.
+// Without seeds it fails with registry.ErrNoBroker.
+func Open(seeds ...string) (*Client, error) { return OpenWith(Dialer{}, seeds...) }
+
+// OpenWith is like Open, but connects through d.
+func OpenWith(d Dialer, seeds ...string) (*Client, error) { return open(d, seeds, false) }
 
 // OpenKafka is like Open, but also works with Kafka 0.8.2 and 0.9, which cannot report
 // their versions. It takes twice as long to give up on a silent broker.
-func OpenKafka(seeds ...string) (*Client, error) { return open(seeds, true) }
+func OpenKafka(seeds ...string) (*Client, error) { return open(Dialer{}, seeds, true) }
 
-func open(seeds []string, legacy bool) (*Client, error) {
+func open(d Dialer, seeds []string, legacy bool) (*Client, error) {
 	// Daemons serve this client id from the topic alone.
-	cluster, err := client.NewCluster(seeds, private.ClientOffsets, legacy)
+	cluster, err := d.NewCluster(seeds, private.ClientOffsets, legacy)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +94,7 @@ func open(seeds []string, legacy bool) (*Client, error) {
 
 // Redirect makes the client dial another address for each of the advertised ones. Call it
 // before the first question.
-func (c *Client) Redirect(addresses map[string]string) { c.cluster.Redirects = addresses }
+func (c *Client) Redirect(addresses map[string]string) { c.cluster.Dialer.Redirects = addresses }
 
 // Close ends the connections.
 func (c *Client) Close() { c.cluster.Close() }

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/offsets/groupapi"
 )
 
 // Coordinator is a Topic that asks the daemons.
@@ -20,7 +21,12 @@ type Coordinator struct{ cluster *client.Cluster }
 // NewCoordinator returns a Topic of the brokers that seeds, host:port each, lead to. It
 // connects when it is first asked.
 func NewCoordinator(seeds ...string) (*Coordinator, error) {
-	cluster, err := client.NewCluster(seeds, private.ClientMigrate, false)
+	return NewCoordinatorWith(groupapi.Dialer{}, seeds...)
+}
+
+// NewCoordinatorWith is like NewCoordinator, but connects through d.
+func NewCoordinatorWith(d groupapi.Dialer, seeds ...string) (*Coordinator, error) {
+	cluster, err := d.NewCluster(seeds, private.ClientMigrate, false)
 	if err != nil {
 		return nil, err
 	}

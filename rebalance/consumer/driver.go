@@ -5,12 +5,11 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
@@ -145,22 +144,22 @@ func (d *driver) fail(err error) {
 // Snapshot tells the fetcher where the brokers are and what the topics are.
 func (d *driver) Snapshot(s rebalance.Snapshot, view registry.Snapshot) {
 	d.view.Store(&view)
-	d.fetch.seed(d.brokerAddresses(view.Under(membership.ViewBrokers)))
+	d.fetch.seed(client.SeedsOf(d.parseBrokers(view.Under(membership.ViewBrokers))))
 	d.fetch.topics(s.Incarnations)
 }
 
-// brokerAddresses lists where the live brokers listen.
-func (d *driver) brokerAddresses(kvs []registry.KV) []string {
-	var list []string
+// parseBrokers returns the broker records by id, and logs those that it cannot parse.
+func (d *driver) parseBrokers(kvs []registry.KV) map[int32]registry.BrokerRecord {
+	brokers := map[int32]registry.BrokerRecord{}
 	for _, kv := range kvs {
-		_, rec, err := d.c.cfg.Root.ParseBroker(kv)
+		id, rec, err := d.c.cfg.Root.ParseBroker(kv)
 		if err != nil {
 			d.complain(err)
 			continue
 		}
-		list = append(list, net.JoinHostPort(rec.Host, strconv.Itoa(int(rec.Port))))
+		brokers[id] = rec
 	}
-	return list
+	return brokers
 }
 
 // maxReported bounds what is remembered of bad records.

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 )
@@ -72,9 +73,8 @@ const (
 	recordOverhead = 128
 )
 
-// seed says where the live brokers are.
+// seed gives the client the sorted addresses of the live brokers. The first call creates it.
 func (f *fetcher) seed(addresses []string) {
-	slices.Sort(addresses)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(addresses) == 0 || slices.Equal(addresses, f.seeds) {
@@ -87,8 +87,8 @@ func (f *fetcher) seed(addresses []string) {
 		}
 		return
 	}
-	client, err := kgo.NewClient(append(rawfetch.Options(brokerSilence),
-		kgo.SeedBrokers(addresses...),
+	var dialer client.Dialer
+	created, err := dialer.NewClient(addresses, append(rawfetch.Options(dialer, brokerSilence),
 		kgo.ClientID(clientID(f.d.c.cfg.Group)),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.FetchMaxWait(fetchMaxWait),
@@ -106,7 +106,7 @@ func (f *fetcher) seed(addresses []string) {
 		f.seeds = nil
 		return
 	}
-	f.client = client
+	f.client = created
 	close(f.ready)
 }
 

@@ -23,7 +23,7 @@ func AskBrokers(st registry.Store, root registry.Root) LogEnds {
 		if err != nil {
 			return nil
 		}
-		return askLogs(ctx, brokers, partitions, groupapi.Latest)[0]
+		return askLogs(ctx, groupapi.Dialer{}, brokers, partitions, groupapi.Latest)[0]
 	}
 }
 
@@ -42,20 +42,25 @@ func AskClient(client *groupapi.Client, failed func(error)) LogEnds {
 // AskLogs asks the given brokers where the logs of partitions start and end; those
 // that no broker tells in 3 s are left out.
 func AskLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, partitions []registry.Partition) (starts, ends map[registry.Partition]int64) {
+	return AskLogsWith(ctx, groupapi.Dialer{}, brokers, partitions)
+}
+
+// AskLogsWith is like AskLogs, but connects through d.
+func AskLogsWith(ctx context.Context, d groupapi.Dialer, brokers map[int32]registry.BrokerRecord, partitions []registry.Partition) (starts, ends map[registry.Partition]int64) {
 	ctx, cancel := context.WithTimeout(ctx, endsLimit)
 	defer cancel()
-	found := askLogs(ctx, brokers, partitions, groupapi.Earliest, groupapi.Latest)
+	found := askLogs(ctx, d, brokers, partitions, groupapi.Earliest, groupapi.Latest)
 	return found[0], found[1]
 }
 
 // askLogs returns the offsets for each timestamp. It asks concurrently, so that a silent
 // broker does not use up the time of the later questions.
-func askLogs(ctx context.Context, brokers map[int32]registry.BrokerRecord, partitions []registry.Partition, timestamps ...int64) []map[registry.Partition]int64 {
+func askLogs(ctx context.Context, d groupapi.Dialer, brokers map[int32]registry.BrokerRecord, partitions []registry.Partition, timestamps ...int64) []map[registry.Partition]int64 {
 	found := make([]map[registry.Partition]int64, len(timestamps))
 	if len(partitions) == 0 {
 		return found
 	}
-	client, err := kafkagroup.Connect(brokers)
+	client, err := kafkagroup.Connect(d, brokers)
 	if err != nil {
 		return found
 	}

@@ -57,11 +57,10 @@ type brokerClient interface {
 type connector func(brokers map[int32]registry.BrokerRecord, addresses map[string]string) (brokerClient, error)
 
 func connectBrokers(brokers map[int32]registry.BrokerRecord, addresses map[string]string) (brokerClient, error) {
-	client, err := kafkagroup.Connect(brokers)
+	client, err := kafkagroup.Connect(client.Dialer{Redirects: addresses}, brokers)
 	if err != nil {
 		return nil, err
 	}
-	client.Redirect(addresses)
 	return client, nil
 }
 

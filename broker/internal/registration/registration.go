@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
 )
@@ -155,13 +155,14 @@ func (r *Registration) servedElsewhere(ctx context.Context, kv registry.KV) bool
 	if err != nil || rec.Host == r.opts.Host && rec.Port == r.opts.Port {
 		return false
 	}
-	dialer := net.Dialer{Timeout: dialTimeout}
-	conn, err := dialer.DialContext(ctx, "tcp", address(rec))
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	conn, err := client.Dialer{}.DialContext(ctx, "tcp", rec.Address())
 	if err != nil {
 		return false
 	}
 	_ = conn.Close() // nothing was sent
-	r.opts.Logger.Warn("data directory may be a copy of one in use: somebody serves at the address that it last registered", "address", address(rec))
+	r.opts.Logger.Warn("data directory may be a copy of one in use: somebody serves at the address that it last registered", "address", rec.Address())
 	return true
 }
 
@@ -210,14 +211,10 @@ func (r *Registration) onSessionEvent(e registry.SessionEvent) {
 	}
 }
 
-func address(rec registry.BrokerRecord) string {
-	return net.JoinHostPort(rec.Host, strconv.Itoa(int(rec.Port)))
-}
-
 func (r *Registration) heldError(held *registry.HeldError) error {
 	where := "an unreadable record"
 	if _, rec, err := r.opts.Root.ParseBroker(held.KV); err == nil {
-		where = address(rec)
+		where = rec.Address()
 	}
 	return fmt.Errorf("broker id %d is taken by %s, whose lease has %.0f s left: choose another --broker-id, or stop that daemon",
 		r.opts.BrokerID, where, held.Left.Seconds())

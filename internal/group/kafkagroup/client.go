@@ -5,9 +5,6 @@ package kafkagroup
 
 import (
 	"context"
-	"fmt"
-	"net"
-	"strconv"
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -33,16 +30,16 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 // Describe returns what the coordinator says of the group.
 func (c *Client) Describe(ctx context.Context, group string) groupapi.Classic {
 	if c.brokers == nil {
-		topic, _, err := registry.GetKey(ctx, c.Store, c.Root.Topic(client.OffsetsTopic))
+		exists, err := client.HasOffsetsTopic(ctx, c.Store, c.Root)
 		if err != nil {
-			return groupapi.Classic{Err: fmt.Errorf("look for topic %s: %w", client.OffsetsTopic, err)}
+			return groupapi.Classic{Err: err}
 		}
-		if topic == nil { // asking would create it
+		if !exists { // asking would create it
 			return groupapi.Classic{State: groupapi.StateDead}
 		}
-		live, _, err := registry.LiveBrokers(ctx, c.Store, c.Root)
+		seeds, _, err := client.Seeds(ctx, c.Store, c.Root)
 		if err == nil {
-			c.brokers, err = Connect(live)
+			c.brokers, err = groupapi.Open(seeds...)
 		}
 		if err != nil {
 			return groupapi.Classic{Err: err}
@@ -64,13 +61,6 @@ func (c *Client) Close() {
 }
 
 // Connect returns a client of the brokers, or registry.ErrNoBroker if there are none.
-func Connect(brokers map[int32]registry.BrokerRecord) (*groupapi.Client, error) {
-	if len(brokers) == 0 {
-		return nil, registry.ErrNoBroker
-	}
-	var seeds []string
-	for _, b := range brokers {
-		seeds = append(seeds, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
-	}
-	return groupapi.Open(seeds...)
+func Connect(d client.Dialer, brokers map[int32]registry.BrokerRecord) (*groupapi.Client, error) {
+	return groupapi.OpenWith(d, client.SeedsOf(brokers)...)
 }

@@ -76,11 +76,11 @@ func OldestFirst(brokers []registry.KV) []registry.KV {
 // the facts are then unknown, and the tools name a silent broker for other reasons.
 func Ask(ctx context.Context, st registry.Store, root registry.Root, group string) map[string]*groups.Facts {
 	brokers, _, _ := registry.List(ctx, st, root.Brokers(), 0)
-	return AskBrokers(ctx, root, brokers, group)
+	return AskBrokers(ctx, client.Dialer{}, root, brokers, group)
 }
 
 // AskBrokers is like Ask for the brokers with those keys.
-func AskBrokers(ctx context.Context, root registry.Root, brokers []registry.KV, group string) map[string]*groups.Facts {
+func AskBrokers(ctx context.Context, d client.Dialer, root registry.Root, brokers []registry.KV, group string) map[string]*groups.Facts {
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
 	brokers = OldestFirst(brokers)[:min(len(brokers), maxAsked)]
@@ -92,7 +92,7 @@ func AskBrokers(ctx context.Context, root registry.Root, brokers []registry.KV, 
 		answers[i] = make(chan map[string]*groups.Facts, 1)
 		asking.Go(func() {
 			defer close(answers[i])
-			found, _ := askBroker(ctx, root, kv, group)
+			found, _ := askBroker(ctx, d, root, kv, group)
 			answers[i] <- found
 		})
 	}
@@ -106,13 +106,13 @@ func AskBrokers(ctx context.Context, root registry.Root, brokers []registry.KV, 
 	return first
 }
 
-func askBroker(ctx context.Context, root registry.Root, kv registry.KV, group string) (map[string]*groups.Facts, error) {
+func askBroker(ctx context.Context, d client.Dialer, root registry.Root, kv registry.KV, group string) (map[string]*groups.Facts, error) {
 	id, rec, err := root.ParseBroker(kv)
 	if err != nil {
 		return nil, err
 	}
 	node := client.NewNode(id, rec.Host, rec.Port)
-	cluster, err := client.NewCluster([]string{node.Address}, private.ClientOffsets, false)
+	cluster, err := d.NewCluster([]string{node.Address}, private.ClientOffsets, false)
 	if err != nil {
 		return nil, err
 	}

@@ -124,7 +124,7 @@ func (c *Cluster) maintain(l *link, address string) {
 func (c *Cluster) negotiate(l *link, address string) error {
 	probe := func(versions *kversion.Versions, req kmsg.Request) (err error) {
 		l.versions = versions
-		l.client, err = kgo.NewClient(kgo.SeedBrokers(cmp.Or(c.Redirects[address], address)), kgo.ClientID(c.clientID), kgo.MaxVersions(versions), kgo.DisableClientMetrics())
+		l.client, err = c.Dialer.NewClient([]string{address}, kgo.ClientID(c.clientID), kgo.MaxVersions(versions), kgo.DisableClientMetrics())
 		if err != nil {
 			return err
 		}
@@ -136,12 +136,9 @@ func (c *Cluster) negotiate(l *link, address string) error {
 		}
 		return err
 	}
-	current := kversion.Stable()
-	current.SetMaxKeyVersion(kmsg.OffsetCommit.Int16(), Version)
-	current.SetMaxKeyVersion(kmsg.OffsetFetch.Int16(), Version)
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.ClientSoftwareName, req.ClientSoftwareVersion = "muster", "unknown"
-	err := probe(current, req)
+	err := probe(newestVersions(), req)
 	if err == nil || !c.legacy {
 		return err
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/pause"
 )
 
@@ -32,12 +31,12 @@ const (
 	quickLookups = 20
 )
 
-// Channel is a connection to the coordinator of one group. All exported fields are
-// required. It is not safe for concurrent use.
+// Channel is a connection to the coordinator of one group. All exported fields but Dialer
+// are required. It is not safe for concurrent use.
 type Channel struct {
 	Group   string
 	Brokers func(ctx context.Context) ([]string, error) // addresses to ask for the coordinator
-	Dial    func(ctx context.Context, address string) (net.Conn, error)
+	Dialer  Dialer
 	Backoff time.Duration // between lookups
 	Timeout time.Duration // of a request
 	Logger  *slog.Logger
@@ -71,7 +70,7 @@ func (c *Channel) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 func (c *Channel) Connect(ctx context.Context) (address string, err error) {
 	for c.conn == nil {
 		if address, err = c.findCoordinator(ctx); err == nil {
-			c.conn, err = c.dial(ctx, address)
+			c.conn, err = c.Dialer.connect(ctx, address)
 		}
 		if err == nil {
 			c.Logger.Debug("connected to the offset coordinator", "group", c.Group, "address", address)
@@ -131,22 +130,12 @@ func (c *Channel) findCoordinator(ctx context.Context) (address string, err erro
 func (c *Channel) askBroker(ctx context.Context, address string) (kmsg.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, LookupTimeout)
 	defer cancel()
-	conn, err := c.dial(ctx, address)
+	conn, err := c.Dialer.connect(ctx, address)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.nc.Close()
 	return conn.roundTrip(ctx, &kmsg.FindCoordinatorRequest{Version: 3, CoordinatorKey: c.Group}, LookupTimeout)
-}
-
-func (c *Channel) dial(ctx context.Context, address string) (*conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, LookupTimeout)
-	defer cancel()
-	nc, err := c.Dial(ctx, address)
-	if err != nil {
-		return nil, err
-	}
-	return &conn{nc: nc, address: address, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(private.ClientConsumer))}, nil
 }
 
 // coordinatorMoved reports whether any error code in res calls for a new lookup.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/registry"
 )
 
 // OffsetsTopic is the topic whose partition leaders coordinate groups.
@@ -29,8 +30,8 @@ var ErrUnreachable = errors.New("does not answer")
 // A franz-go client cannot do that, because it sends its lookups to all brokers in turn.
 // A Cluster is safe for concurrent use.
 type Cluster struct {
-	// Redirects maps advertised addresses to those to dial. Set it before the first use.
-	Redirects map[string]string
+	// Dialer opens the connections. It may be changed before the first use.
+	Dialer Dialer
 
 	seeds    []string
 	clientID string
@@ -46,16 +47,20 @@ type Cluster struct {
 	refusals sync.Map // by address, the time.Time since which it refuses connections
 }
 
-// NewCluster returns the cluster at seeds (host:port). It connects on first use.
+// NewCluster returns the cluster at seeds (host:port). It connects on first use. Without
+// seeds it fails with registry.ErrNoBroker.
 //
 // With legacy, a broker that does not answer ApiVersions is tried as Kafka 0.9 and 0.8.2.
 // Do not set it for Muster's daemons: one that was merely slow would then get requests
 // without their tagged conditions.
-func NewCluster(seeds []string, clientID string, legacy bool) (*Cluster, error) {
+func (d Dialer) NewCluster(seeds []string, clientID string, legacy bool) (*Cluster, error) {
+	if len(seeds) == 0 {
+		return nil, registry.ErrNoBroker
+	}
 	if err := kgo.ValidateOpts(kgo.SeedBrokers(seeds...)); err != nil {
 		return nil, fmt.Errorf("client of brokers %v: %w", seeds, err)
 	}
-	c := &Cluster{seeds: slices.Clone(seeds), clientID: clientID, legacy: legacy, links: map[string]*link{}}
+	c := &Cluster{Dialer: d, seeds: slices.Clone(seeds), clientID: clientID, legacy: legacy, links: map[string]*link{}}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	return c, nil
 }

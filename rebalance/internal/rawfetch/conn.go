@@ -20,19 +20,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/client"
 )
 
 // maxResponse is franz-go's default limit for a response.
 const maxResponse = 100 << 20
 
-// Options makes a client return envelopes instead of records. An envelope has the last
+// Options makes a client of d return envelopes instead of records. An envelope has the last
 // offset of its batches. A record without a value marks their first offset, unless the
 // client has asked for a later one.
 //
 // CORRUPT_MESSAGE becomes INVALID_RECORD, because the client would retry it in silence.
-func Options(dialTimeout time.Duration) []kgo.Opt {
+func Options(d client.Dialer, dialTimeout time.Duration) []kgo.Opt {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		nc, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
+		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		defer cancel()
+		nc, err := d.DialContext(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}

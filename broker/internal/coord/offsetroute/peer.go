@@ -42,7 +42,7 @@ func (p *peers) open() (*kgo.Client, error) {
 	if p.client != nil {
 		return p.client, nil
 	}
-	client, err := client.Open([]string{p.r.opts.Address}, kgo.ClientID(private.ClientDaemon),
+	client, err := p.r.opts.Dialer.NewClient([]string{p.r.opts.Address}, kgo.ClientID(private.ClientDaemon),
 		kgo.RetryBackoffFn(func(int) time.Duration { return peerRetry }), kgo.RequestRetries(int(registration.CallTimeout/peerRetry)))
 	p.client = client
 	return client, err

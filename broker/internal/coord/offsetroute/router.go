@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/registry"
 )
@@ -54,6 +55,7 @@ type Session interface {
 type Options struct {
 	BrokerID int32
 	Address  string // of this daemon; the seed for reaching other coordinators
+	Dialer   client.Dialer
 
 	Topic TopicStore
 	// Order and Commits are shared with Topic.

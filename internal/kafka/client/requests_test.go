@@ -109,7 +109,7 @@ func TestChannelRejectsMalformedResponses(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			c := Channel{Group: "g", Backoff: time.Hour, Timeout: time.Hour, Logger: slog.New(slog.DiscardHandler)}
 			c.Brokers = func(context.Context) ([]string, error) { return []string{"pipe"}, nil }
-			c.Dial = func(context.Context, string) (net.Conn, error) {
+			c.Dialer.Dial = func(context.Context, string) (net.Conn, error) {
 				client, server := net.Pipe()
 				go io.Copy(io.Discard, server)
 				go io.WriteString(server, response)

@@ -1,0 +1,35 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// Seeds returns the sorted addresses of the live brokers, and an error for each broker record
+// that it cannot parse.
+func Seeds(ctx context.Context, st registry.Store, root registry.Root) (seeds []string, skipped []error, err error) {
+	brokers, skipped, err := registry.LiveBrokers(ctx, st, root)
+	return SeedsOf(brokers), skipped, err
+}
+
+// SeedsOf returns the sorted addresses of brokers.
+func SeedsOf(brokers map[int32]registry.BrokerRecord) (seeds []string) {
+	for _, b := range brokers {
+		seeds = append(seeds, b.Address())
+	}
+	slices.Sort(seeds)
+	return seeds
+}
+
+// HasOffsetsTopic reports whether the offsets topic exists. Looking up a coordinator creates
+// it, so a caller that only reads checks this first.
+func HasOffsetsTopic(ctx context.Context, st registry.Store, root registry.Root) (bool, error) {
+	kv, _, err := registry.GetKey(ctx, st, root.Topic(OffsetsTopic))
+	if err != nil {
+		return false, fmt.Errorf("look for topic %s: %w", OffsetsTopic, err)
+	}
+	return kv != nil, nil
+}
