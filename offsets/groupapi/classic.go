@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
 
 // States of a classic group with members.
@@ -142,10 +142,15 @@ func classicOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 	for _, in := range g.Members {
 		m := ClassicMember{ID: in.MemberID, ClientID: in.ClientID, Host: strings.TrimPrefix(in.ClientHost, "/"), InstanceID: in.InstanceID}
 		if c.ProtocolType == ConsumerProtocol && (c.State == StateStable || len(in.ProtocolMetadata) > 0) {
-			m.Topics, m.BadSubscription = readSubscription(in.ProtocolMetadata)
+			topics, err := consumerproto.Topics(in.ProtocolMetadata)
+			m.Topics, m.BadSubscription = topics, err != nil
 		}
 		if c.ProtocolType == ConsumerProtocol && len(in.MemberAssignment) > 0 {
-			m.Assigned, m.BadAssignment = readAssignment(in.MemberAssignment)
+			assigned, err := consumerproto.Partitions(in.MemberAssignment)
+			for _, p := range assigned {
+				m.Assigned = append(m.Assigned, Partition(p))
+			}
+			m.BadAssignment = err != nil
 		}
 		if d, ok := client.ReadMemberDetails(&in.UnknownTags); ok {
 			m.Joined, m.Epoch, m.UsesClassic, m.Rack, m.Regex = d.Joined, d.Epoch, d.Classic, d.Rack, d.Regex
@@ -165,43 +170,4 @@ func sortedPartitions(topics map[string][]int32) (list []Partition) {
 	}
 	slices.SortFunc(list, ComparePartitions)
 	return list
-}
-
-// readSubscription reads only the topics, with which every version begins: some clients
-// state a version whose later fields they omit. It allocates nothing for announced counts.
-func readSubscription(b []byte) (topics []string, bad bool) {
-	r := kbin.Reader{Src: b}
-	version, n := r.Int16(), r.Int32()
-	for ; n > 0 && r.Ok(); n-- {
-		topics = append(topics, r.String())
-	}
-	if version < 0 || n < 0 || !r.Ok() {
-		return nil, true
-	}
-	slices.Sort(topics)
-	return slices.Compact(topics), false
-}
-
-// maxTopicName is Kafka's limit. A longer name, repeated for each of its partitions, would
-// turn a small assignment into gigabytes of output.
-const maxTopicName = 249
-
-// readAssignment is like readSubscription for the partitions of an assignment.
-func readAssignment(b []byte) (list []Partition, bad bool) {
-	r := kbin.Reader{Src: b}
-	version, n := r.Int16(), r.Int32()
-	for ; n > 0 && r.Ok(); n-- {
-		topic := r.String()
-		if len(topic) > maxTopicName {
-			return nil, true
-		}
-		for count := r.Int32(); count > 0 && r.Ok(); count-- {
-			list = append(list, Partition{topic, r.Int32()})
-		}
-	}
-	if version < 0 || n < -1 || !r.Ok() {
-		return nil, true
-	}
-	slices.SortFunc(list, ComparePartitions)
-	return slices.Compact(list), false
 }

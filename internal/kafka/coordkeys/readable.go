@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -140,12 +141,10 @@ func readMember(m kmsg.GroupMetadataValueMember, consumer bool) memberJSON {
 	out := memberJSON{ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost,
 		SessionTimeoutMs: m.SessionTimeoutMillis, RebalanceTimeoutMs: m.RebalanceTimeoutMillis,
 		RawSubscription: m.Subscription, RawAssignment: m.Assignment}
-	var subscription kmsg.ConsumerMemberMetadata
-	if consumer && subscription.ReadFrom(m.Subscription) == nil {
+	if subscription, err := consumerproto.ParseSubscription(m.Subscription); consumer && err == nil {
 		out.Subscription, out.RawSubscription = subscription.Topics, nil
 	}
-	var assignment kmsg.ConsumerMemberAssignment
-	if consumer && assignment.ReadFrom(m.Assignment) == nil {
+	if assignment, err := consumerproto.ParseAssignment(m.Assignment); consumer && err == nil {
 		out.Assignment, out.RawAssignment = map[string][]int32{}, nil
 		for _, t := range assignment.Topics {
 			out.Assignment[t.Topic] = append(out.Assignment[t.Topic], t.Partitions...)

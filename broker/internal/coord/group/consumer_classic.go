@@ -10,18 +10,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/assignor"
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
 )
 
 // A classic member of a consumer group has a generation of its own, which is its member epoch.
 // Its JoinGroup does what a heartbeat does for others, and its SyncGroup fetches the result.
 
-// maxAssignmentVersion is the latest version of the consumers' assignment.
-const maxAssignmentVersion = 3
-
 // classicProfile returns the profile of a classic member, and its subscription.
-func classicProfile(in *member, protocol string) (p profile, meta kmsg.ConsumerMemberMetadata, err error) {
-	if err := meta.ReadFrom(in.metadata(protocol)); err != nil || meta.Version < 0 {
+func classicProfile(in *member, protocol string) (p profile, meta consumerproto.Subscription, err error) {
+	if meta, err = consumerproto.ParseSubscription(in.metadata(protocol)); err != nil || meta.Version < 0 {
 		return p, meta, refusal(kerr.InconsistentGroupProtocol, "the subscription of classic member %q cannot be read", in.id)
 	}
 	p = profile{clientID: in.clientID, host: in.host, rebalanceMs: in.rebalanceMs, names: sortedNames(meta.Topics),
@@ -37,7 +35,7 @@ func classicProfile(in *member, protocol string) (p profile, meta kmsg.ConsumerM
 
 // ownedPartitions returns the partitions that a classic member's subscription claims. It is
 // never nil: a member that cannot state them gives up all partitions before it joins.
-func (s *step) ownedPartitions(meta *kmsg.ConsumerMemberMetadata) []partition {
+func (s *step) ownedPartitions(meta *consumerproto.Subscription) []partition {
 	list := []partition{}
 	for _, t := range meta.OwnedPartitions {
 		list = s.appendPartitions(list, t.Topic, t.Partitions)
@@ -66,7 +64,7 @@ func (s *step) followName(t assignor.Topic) {
 				if mb.classic != nil && c.names[p.Topic] == t.Name && p.Number < t.Partitions && c.owners[next] == nil {
 					delete(c.owners, p.partition)
 					c.owners[next], list[i].partition = mb, next
-					s.start(topicPartition{t.Name, p.Number}, mb.id)
+					s.start(topicPartition{Topic: t.Name, Number: p.Number}, mb.id)
 					s.touch(grouprecord.TypeCurrent, mb.id)
 				}
 			}
@@ -180,19 +178,18 @@ func (s *step) syncAsClassic(call *Call, req *kmsg.SyncGroupRequest) {
 
 // assignmentVersion returns the version of assignments that a member can read.
 func (mb *consumer) assignmentVersion() int16 {
-	if mb.classic == nil || len(mb.classic.Protocols[0].Metadata) < 2 {
+	if mb.classic == nil {
 		return 0
 	}
-	b := mb.classic.Protocols[0].Metadata
-	return min(max(int16(b[0])<<8|int16(b[1]), 0), maxAssignmentVersion)
+	return consumerproto.AssignmentVersion(mb.classic.Protocols[0].Metadata)
 }
 
 func (m *Machine) encodeAssignment(c *consumerGroup, list []grant, version int16) []byte {
-	a := kmsg.ConsumerMemberAssignment{Version: version}
+	var topics []consumerproto.AssignedTopic
 	for _, t := range m.namedTopics(c, list) {
-		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Topic, Partitions: t.Partitions})
+		topics = append(topics, consumerproto.AssignedTopic{Topic: t.Topic, Partitions: t.Partitions})
 	}
-	return a.AppendTo(nil)
+	return consumerproto.EncodeAssignment(version, topics)
 }
 
 // mustRejoin reports whether a classic member's next JoinGroup would move it on.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
 
 // The member types of ConsumerGroupDescribe.
@@ -81,7 +83,7 @@ func (m *Machine) describeConsumers(c *consumerGroup, d *Description) {
 	encoded := map[*subscription][]byte{}
 	for _, mb := range c.members {
 		if encoded[mb.sub] == nil {
-			encoded[mb.sub] = (&kmsg.ConsumerMemberMetadata{Topics: slices.Sorted(maps.Keys(mb.sub.topics))}).AppendTo(nil)
+			encoded[mb.sub] = consumerproto.EncodeSubscription(slices.Sorted(maps.Keys(mb.sub.topics)))
 		}
 		d.Members = append(d.Members, kmsg.DescribeGroupsResponseGroupMember{MemberID: mb.id, InstanceID: mb.instance, ClientID: mb.clientID, ClientHost: mb.host,
 			ProtocolMetadata: encoded[mb.sub], MemberAssignment: m.encodeAssignment(c, sortGrants(slices.Collect(mb.partitions)), 0)})

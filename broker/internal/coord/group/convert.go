@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
 )
 
@@ -55,11 +55,11 @@ func (s *step) checkUpgrade(h *ConsumerHeartbeat) error {
 		if err == nil {
 			err = s.checkRecord("a member's subscription", mb.size()+stringsBytes(p.names)+len(mb.assignment))
 		}
-		var a kmsg.ConsumerMemberAssignment
+		a, unreadable := consumerproto.ParseAssignment(mb.assignment)
 		switch {
 		case err != nil:
 			return refuse("%v", err)
-		case len(mb.assignment) > 0 && a.ReadFrom(mb.assignment) != nil:
+		case len(mb.assignment) > 0 && unreadable != nil:
 			return refuse("the assignment of member %q cannot be read", mb.id)
 		case len(a.UserData) > 0 && g.protocol != "cooperative-sticky": // librdkafka's only remembers the owners there
 			return refuse("its assignor %.64q passes user data to the members", g.protocol)
@@ -107,8 +107,7 @@ func (s *step) upgrade(joiner string) {
 		mb.previous, mb.sub = mb.epoch, s.subscribe(p.names, "")
 		s.addConsumer(mb)
 		s.touchMember(mb.id)
-		var a kmsg.ConsumerMemberAssignment
-		_ = a.ReadFrom(in.assignment) // it may be empty
+		a, _ := consumerproto.ParseAssignment(in.assignment) // it may be empty
 		for _, t := range a.Topics {
 			existing := s.appendPartitions(nil, t.Topic, t.Partitions)
 			// A member must give up deleted partitions, or it would read them if the topic came back.

@@ -1,6 +1,6 @@
 package group
 
-import "github.com/twmb/franz-go/pkg/kbin"
+import "github.com/muster-io/muster/internal/kafka/consumerproto"
 
 // Coverage counts the partitions that are assigned to a group's consumers, and the other
 // partitions of their topics. During a rebalance it uses the previous assignment of the
@@ -15,16 +15,10 @@ func (m *Machine) Coverage(name string, size func(topic string) int) (assigned, 
 	}
 	counts := map[string]int{}
 	for _, mb := range g.members {
-		// Every version of an assignment begins with the version and the partitions by topic.
-		r := kbin.Reader{Src: mb.assignment}
-		r.Int16()
-		for topics := r.ArrayLen(); topics > 0 && r.Ok(); topics-- {
-			topic, n := r.UnsafeString(), int(r.ArrayLen())
-			if r.Span(4 * n); r.Ok() {
-				counts[topic] += n
-				assigned += n
-			}
-		}
+		consumerproto.CountAssigned(counts, mb.assignment)
+	}
+	for _, n := range counts {
+		assigned += n
 	}
 	for topic := range m.Subscriptions(name) {
 		unassigned += max(size(topic)-counts[topic], 0)

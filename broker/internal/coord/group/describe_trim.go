@@ -1,6 +1,6 @@
 package group
 
-import "github.com/twmb/franz-go/pkg/kbin"
+import "github.com/muster-io/muster/internal/kafka/consumerproto"
 
 // maxUnread is how many bytes of a subscription or assignment Trim leaves that tools do not read.
 const maxUnread = 1024
@@ -10,25 +10,16 @@ const maxUnread = 1024
 func (d *Description) Trim() {
 	for i := range d.Members {
 		mb := &d.Members[i]
-		mb.ProtocolMetadata = d.trim(mb.ProtocolMetadata, func(*kbin.Reader) {})
-		mb.MemberAssignment = d.trim(mb.MemberAssignment, func(r *kbin.Reader) { r.Span(4 * int(r.ArrayLen())) })
+		mb.ProtocolMetadata = d.trim(mb.ProtocolMetadata, consumerproto.TopicsEnd)
+		mb.MemberAssignment = d.trim(mb.MemberAssignment, consumerproto.PartitionsEnd)
 	}
 }
 
-// trim keeps the version and the list of topics with which b begins. skip passes over what follows
-// each name.
-func (d *Description) trim(b []byte, skip func(*kbin.Reader)) []byte {
-	if len(b) <= maxUnread {
-		return b
+// trim keeps what tools read of b, which ends at end(b), and maxUnread bytes more.
+func (d *Description) trim(b []byte, end func([]byte) int) []byte {
+	keep := maxUnread
+	if len(b) > keep && d.ProtocolType == ConsumerType {
+		keep += end(b)
 	}
-	r := kbin.Reader{Src: b}
-	r.Int16()
-	for n := r.Int32(); n > 0 && r.Ok(); n-- {
-		r.UnsafeString()
-		skip(&r)
-	}
-	if d.ProtocolType != ConsumerType || !r.Ok() {
-		return b[:maxUnread]
-	}
-	return b[:len(b)-max(len(r.Src)-maxUnread, 0)]
+	return b[:min(len(b), keep)]
 }

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
 
 // A ledger notes when partitions stop at one member and resume at the next, for the group's
@@ -19,10 +21,7 @@ type ledger struct {
 }
 
 // topicPartition names a partition in groups of both types, so that a ledger outlives a conversion.
-type topicPartition struct {
-	topic  string
-	number int32
-}
+type topicPartition = consumerproto.Partition
 
 // Estimates of memory, as in limits.go.
 const (
@@ -66,7 +65,7 @@ func (s *step) admitTransfer(t Transfer) bool {
 
 // stop notes that a member ceased to own p at that time, unless p has stopped already.
 func (s *step) stop(p topicPartition, from string, at instant) {
-	l, t := s.ledger(), Transfer{Move: Move{Topic: p.topic, Partition: p.number, From: from}, Stopped: s.wallTime(at)}
+	l, t := s.ledger(), Transfer{Move: Move{Topic: p.Topic, Partition: p.Number, From: from}, Stopped: s.wallTime(at)}
 	delete(l.resumed, p)
 	if _, already := l.stopped[p]; !already && s.admitTransfer(t) {
 		if l.stopped == nil {
@@ -81,7 +80,7 @@ func (s *step) stop(p topicPartition, from string, at instant) {
 func (s *step) start(p topicPartition, to string) {
 	l := s.ledger()
 	t, stopped := l.stopped[p]
-	t.Topic, t.Partition, t.To, t.Resumed = p.topic, p.number, to, s.time
+	t.Topic, t.Partition, t.To, t.Resumed = p.Topic, p.Number, to, s.time
 	delete(l.resumed, p)
 	if delete(l.stopped, p); stopped || s.admitTransfer(t) {
 		l.done = append(l.done, t)
@@ -177,7 +176,7 @@ func (s *step) stopDropped() {
 			}
 			has[id] = list
 		}
-		if !p.in(has[id]) {
+		if !inSorted(p, has[id]) {
 			s.stop(p, id, never)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 func (c *consumerGroup) named(list []grant) (named []topicPartition) {
 	for _, p := range list {
 		if name := c.names[p.Topic]; name != "" && (c.subscribed[name] == 0 || c.topics[name].ID == p.Topic) {
-			named = append(named, topicPartition{name, p.Number})
+			named = append(named, topicPartition{Topic: name, Number: p.Number})
 		}
 	}
 	return named
@@ -26,7 +26,7 @@ func (c *consumerGroup) heldBy(mb *consumer) []topicPartition {
 		return nil
 	}
 	list := c.named(slices.Collect(mb.partitions))
-	slices.SortFunc(list, topicPartition.compare)
+	slices.SortFunc(list, topicPartition.Compare)
 	return list
 }
 
@@ -34,7 +34,7 @@ func (c *consumerGroup) heldBy(mb *consumer) []topicPartition {
 func (s *step) stopTopic(t assignor.Topic) {
 	for n := range t.Partitions {
 		if mb := s.g.consumer.owners[partition{Topic: t.ID, Number: n}]; mb != nil {
-			s.stop(topicPartition{t.Name, n}, mb.id, s.now)
+			s.stop(topicPartition{Topic: t.Name, Number: n}, mb.id, s.now)
 		}
 	}
 }

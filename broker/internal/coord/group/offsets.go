@@ -5,8 +5,9 @@ import (
 	"maps"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
 
 // ConsumerType is the protocol type of consumers. Only their metadata has a known format.
@@ -48,7 +49,7 @@ func (m *Machine) Subscriptions(name string) map[string]bool {
 		}
 	}
 	for _, mb := range g.members {
-		if !addTopics(topics, mb.metadata(g.protocol)) {
+		if !consumerproto.AddTopics(topics, mb.metadata(g.protocol), maxSubscribed) {
 			return nil
 		}
 	}
@@ -58,19 +59,6 @@ func (m *Machine) Subscriptions(name string) map[string]bool {
 // maxSubscribed bounds the topics that are read from subscriptions. No heartbeat can name more.
 const maxSubscribed = 200_000
 
-// addTopics adds the topics of a classic consumer's subscription, and reports whether that is readable.
-func addTopics(topics map[string]bool, subscription []byte) bool {
-	// Every version of a subscription begins with the version, the topics and user data.
-	r := kbin.Reader{Src: subscription}
-	r.Int16()
-	n := r.ArrayLen()
-	for ; n > 0 && r.Ok() && len(topics) < maxSubscribed; n-- {
-		topics[r.String()] = true
-	}
-	r.NullableBytes()
-	return n == 0 && r.Ok()
-}
-
 // sameTopics reports whether two members subscribe to the same topics, as far as that can be read.
 func (g *group) sameTopics(a, b *member) bool {
 	one, other := a.metadata(g.currentProtocol(a)), b.metadata(g.currentProtocol(b))
@@ -78,8 +66,8 @@ func (g *group) sameTopics(a, b *member) bool {
 		return true
 	}
 	ofA, ofB := map[string]bool{}, map[string]bool{}
-	addTopics(ofA, one)
-	addTopics(ofB, other)
+	consumerproto.AddTopics(ofA, one, maxSubscribed)
+	consumerproto.AddTopics(ofB, other, maxSubscribed)
 	return maps.Equal(ofA, ofB)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -47,7 +48,7 @@ func describeRegistered(root registry.Root, name string, keys registry.Snapshot)
 		g.Members = append(g.Members, kmsg.DescribeGroupsResponseGroupMember{
 			MemberID: clip(id), ClientHost: clip(memberHost(id, p.Members[id].Host)),
 			ClientID:         clip(name), // as in the members' fetches
-			ProtocolMetadata: (&kmsg.ConsumerMemberMetadata{Topics: topics[id]}).AppendTo(nil),
+			ProtocolMetadata: consumerproto.EncodeSubscription(topics[id]),
 			MemberAssignment: encodeAssignment(owned[id]),
 		})
 	}
@@ -90,13 +91,13 @@ func memberHost(id, host string) string {
 
 func encodeAssignment(list []registry.Partition) []byte {
 	slices.SortFunc(list, registry.ComparePartitions)
-	var a kmsg.ConsumerMemberAssignment
+	var topics []consumerproto.AssignedTopic
 	for i, p := range list {
 		if i == 0 || p.Topic != list[i-1].Topic {
-			a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: p.Topic})
+			topics = append(topics, consumerproto.AssignedTopic{Topic: p.Topic})
 		}
-		last := &a.Topics[len(a.Topics)-1]
+		last := &topics[len(topics)-1]
 		last.Partitions = append(last.Partitions, p.Number)
 	}
-	return a.AppendTo(nil)
+	return consumerproto.EncodeAssignment(0, topics)
 }

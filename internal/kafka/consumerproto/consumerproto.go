@@ -1,0 +1,71 @@
+// Package consumerproto reads and writes the subscriptions and assignments that classic
+// consumers exchange through JoinGroup and SyncGroup.
+//
+// Every version of a subscription begins with the version, the topics and user data. From
+// version 1 on, the partitions that the member owns follow. Every version of an assignment
+// begins with the version and the partitions by topic.
+//
+// [ParseSubscription] and [ParseAssignment] require all fields of the stated version. Use them
+// to convert or print a whole value. The other readers stop after the field that they return,
+// because some clients state a version whose later fields they omit. All readers accept
+// future versions, and take memory only for bytes that are there.
+package consumerproto
+
+import (
+	"cmp"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+type (
+	// A Subscription is what a member sends with its join.
+	Subscription = kmsg.ConsumerMemberMetadata
+	// An Assignment is what a member gets with its sync.
+	Assignment = kmsg.ConsumerMemberAssignment
+	// AssignedTopic is one topic of an Assignment.
+	AssignedTopic = kmsg.ConsumerMemberAssignmentTopic
+)
+
+// Partition names a partition.
+type Partition struct {
+	Topic  string
+	Number int32
+}
+
+// Compare orders partitions by topic and number.
+func (p Partition) Compare(o Partition) int {
+	return cmp.Or(cmp.Compare(p.Topic, o.Topic), cmp.Compare(p.Number, o.Number))
+}
+
+// ParseSubscription reads a whole subscription.
+func ParseSubscription(b []byte) (s Subscription, err error) {
+	err = s.ReadFrom(b)
+	return s, err
+}
+
+// ParseAssignment reads a whole assignment.
+func ParseAssignment(b []byte) (a Assignment, err error) {
+	err = a.ReadFrom(b)
+	return a, err
+}
+
+// EncodeSubscription returns a subscription of version 0.
+func EncodeSubscription(topics []string) []byte {
+	return (&Subscription{Topics: topics}).AppendTo(nil)
+}
+
+// EncodeAssignment returns an assignment without user data.
+func EncodeAssignment(version int16, topics []AssignedTopic) []byte {
+	return (&Assignment{Version: version, Topics: topics}).AppendTo(nil)
+}
+
+// newestVersion is the newest version of an assignment.
+const newestVersion = 3
+
+// AssignmentVersion returns the newest version of an assignment that the member with this
+// subscription can read.
+func AssignmentVersion(subscription []byte) int16 {
+	r := kbin.Reader{Src: subscription}
+	return min(max(r.Int16(), 0), newestVersion)
+}
