@@ -166,11 +166,6 @@ func quietFor(ctx context.Context, view *registry.View, wait time.Duration) erro
 	}
 }
 
-const (
-	catchUpPoll  = 20 * time.Millisecond
-	catchUpRetry = 10 // polls between two requests for progress
-)
-
 // catchUp waits until the View shows what the store holds now. It lags a little, and
 // what it does not show yet may be the very end of what is suspected.
 func (d *Doctor) catchUp(ctx context.Context, view *registry.View) error {
@@ -180,18 +175,8 @@ func (d *Doctor) catchUp(ctx context.Context, view *registry.View) error {
 	if err != nil {
 		return fmt.Errorf("read the registry: %w", err)
 	}
-	tick := time.NewTicker(catchUpPoll)
-	defer tick.Stop()
-	for n := 0; view.Revision() < now; n++ {
-		if n%catchUpRetry == 0 {
-			// If it fails, the next may not; the view asks now and then, too.
-			_ = d.Store.RequestProgress(limited)
-		}
-		select {
-		case <-tick.C:
-		case <-limited.Done():
-			return ErrSilent
-		}
+	if view.CatchUp(limited, now) != nil {
+		return ErrSilent
 	}
 	return nil
 }

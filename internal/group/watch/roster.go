@@ -21,8 +21,6 @@ const (
 	openTimeout = 2 * time.Minute
 	// catchUpTimeout is how long a question waits for the Roster to reach the registry's revision.
 	catchUpTimeout = 5 * time.Second
-	// maxCatchUpPause bounds the pause between two looks at the revision.
-	maxCatchUpPause = 100 * time.Millisecond
 )
 
 // ErrBehind means that the Roster could not catch up with the registry. Ask again later.
@@ -134,11 +132,8 @@ func (r *Roster) catchUp(ctx context.Context) error {
 	if err == nil {
 		_, revision, err = registry.GetKey(ctx, r.store, r.o.Root.ClusterID())
 	}
-	for delay := time.Millisecond; err == nil && r.follower.view.Revision() < revision; delay = min(2*delay, maxCatchUpPause) {
-		_ = r.store.RequestProgress(ctx) // it is repeated
-		if !pause.Sleep(ctx, delay) {
-			err = fmt.Errorf("at revision %d of %d", r.follower.view.Revision(), revision)
-		}
+	if err == nil {
+		err = r.follower.view.CatchUp(ctx, revision)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrBehind, err)

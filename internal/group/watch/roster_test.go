@@ -73,7 +73,7 @@ func TestRosterGivesNoOldAnswer(t *testing.T) {
 		check(false, nil, 0)
 		lags = true
 		check(false, ErrBehind, 0)
-		time.AfterFunc(catchUpTimeout-2*maxCatchUpPause, func() { st.HoldWatches(false) })
+		time.AfterFunc(catchUpTimeout-200*time.Millisecond, func() { st.HoldWatches(false) })
 		check(false, nil, 1)
 	})
 }
