@@ -36,7 +36,8 @@ const (
 	// ChecksumStart is the position of the first byte that Header.CRC covers.
 	ChecksumStart = atAttributes
 
-	magic = 2
+	// Magic is the format of record batches.
+	Magic = 2
 )
 
 // Bits of Header.Attributes.
@@ -76,14 +77,9 @@ func (h *Header) Next() int64 { return h.BaseOffset + int64(h.LastOffsetDelta) +
 // Codec returns the compression of the records.
 func (h *Header) Codec() int8 { return int8(h.Attributes & CodecMask) }
 
-// Parse reads the header at the start of b. The rest of the batch may be missing.
-func (h *Header) Parse(b []byte) error {
-	if len(b) < HeaderSize {
-		return fmt.Errorf("%d bytes are less than a batch header", len(b))
-	}
-	if b[atMagic] != magic {
-		return fmt.Errorf("magic %d where %d is stored", int8(b[atMagic]), magic)
-	}
+// Load is like Parse, but checks nothing. b must have HeaderSize bytes.
+func (h *Header) Load(b []byte) {
+	_ = b[HeaderSize-1]
 	h.BaseOffset = int64(binary.BigEndian.Uint64(b))
 	h.Length = int32(binary.BigEndian.Uint32(b[atLength:]))
 	h.LeaderEpoch = int32(binary.BigEndian.Uint32(b[atLeaderEpoch:]))
@@ -96,6 +92,20 @@ func (h *Header) Parse(b []byte) error {
 	h.ProducerEpoch = int16(binary.BigEndian.Uint16(b[atProducerEpoch:]))
 	h.BaseSequence = int32(binary.BigEndian.Uint32(b[atBaseSequence:]))
 	h.NumRecords = int32(binary.BigEndian.Uint32(b[atNumRecords:]))
+}
+
+// MagicOf returns the format of the batch at the start of b, which must have HeaderSize bytes.
+func MagicOf(b []byte) byte { return b[atMagic] }
+
+// Parse reads the header at the start of b. The rest of the batch may be missing.
+func (h *Header) Parse(b []byte) error {
+	if len(b) < HeaderSize {
+		return fmt.Errorf("%d bytes are less than a batch header", len(b))
+	}
+	if b[atMagic] != Magic {
+		return fmt.Errorf("magic %d where %d is stored", int8(b[atMagic]), Magic)
+	}
+	h.Load(b)
 	if h.Size() < HeaderSize {
 		return fmt.Errorf("length %d is less than a batch header", h.Length)
 	}
@@ -107,8 +117,15 @@ func (h *Header) Parse(b []byte) error {
 
 // Seal writes h over the start of a whole batch, and updates Length and CRC in both.
 func (h *Header) Seal(batch []byte) {
+	h.Put(batch)
+	h.CRC = Checksum(batch)
+	binary.BigEndian.PutUint32(batch[atCRC:], h.CRC)
+}
+
+// Put is like Seal, but leaves the CRC as it is.
+func (h *Header) Put(batch []byte) {
 	h.Length = int32(len(batch) - LengthPrefix)
-	batch[atMagic] = magic
+	batch[atMagic] = Magic
 	binary.BigEndian.PutUint64(batch, uint64(h.BaseOffset))
 	binary.BigEndian.PutUint32(batch[atLength:], uint32(h.Length))
 	binary.BigEndian.PutUint32(batch[atLeaderEpoch:], uint32(h.LeaderEpoch))
@@ -120,8 +137,6 @@ func (h *Header) Seal(batch []byte) {
 	binary.BigEndian.PutUint16(batch[atProducerEpoch:], uint16(h.ProducerEpoch))
 	binary.BigEndian.PutUint32(batch[atBaseSequence:], uint32(h.BaseSequence))
 	binary.BigEndian.PutUint32(batch[atNumRecords:], uint32(h.NumRecords))
-	h.CRC = Checksum(batch)
-	binary.BigEndian.PutUint32(batch[atCRC:], h.CRC)
 }
 
 // Stamp is a faster Seal for the fields that a log assigns: BaseOffset, LeaderEpoch and

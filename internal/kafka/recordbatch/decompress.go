@@ -99,10 +99,7 @@ func (d *decoder) stream(codec int8, src []byte, maxBlock int) (_ io.Reader, err
 	case Gzip:
 		return &d.gzip, d.gzip.Reset(&d.src)
 	case Snappy:
-		d.snappy = snappyReader{src: src, maxBlock: maxBlock, buf: d.snappy.buf}
-		if len(src) >= xerialHeader && string(src[:len(xerialMagic)]) == xerialMagic {
-			d.snappy.src, d.snappy.framed = src[xerialHeader:], true
-		}
+		d.snappy = snappyReader{blocks: NewSnappyBlocks(src), maxBlock: maxBlock, buf: d.snappy.buf}
 		return &d.snappy, nil
 	case Lz4:
 		if d.lz4 == nil {
@@ -128,17 +125,49 @@ const (
 	xerialHeader = len(xerialMagic) + 8
 )
 
-// snappyReader reads one bare block, or framed blocks.
+// SnappyBlocks splits compressed records into blocks. They are one bare block, or have the
+// framing of Java producers.
+type SnappyBlocks struct {
+	rest   []byte
+	framed bool
+}
+
+// NewSnappyBlocks returns the blocks of src.
+func NewSnappyBlocks(src []byte) SnappyBlocks {
+	if len(src) >= xerialHeader && string(src[:len(xerialMagic)]) == xerialMagic {
+		return SnappyBlocks{src[xerialHeader:], true}
+	}
+	return SnappyBlocks{src, false}
+}
+
+// More reports whether any bytes are left.
+func (s *SnappyBlocks) More() bool { return len(s.rest) > 0 }
+
+// Next returns the next block and its decompressed size.
+func (s *SnappyBlocks) Next() (block []byte, size int, err error) {
+	block, rest := s.rest, []byte(nil)
+	if s.framed {
+		if len(block) < 4 || uint64(binary.BigEndian.Uint32(block)) > uint64(len(block)-4) {
+			return nil, 0, errors.New("a block is cut off")
+		}
+		end := 4 + int(binary.BigEndian.Uint32(block))
+		block, rest = block[4:end], block[end:]
+	}
+	s.rest = rest
+	size, err = snappy.DecodedLen(block)
+	return block, size, err
+}
+
+// snappyReader decompresses one block at a time.
 type snappyReader struct {
-	src         []byte
-	framed      bool
+	blocks      SnappyBlocks
 	maxBlock    int
 	buf, unread []byte
 }
 
 func (r *snappyReader) Read(b []byte) (int, error) {
 	for len(r.unread) == 0 {
-		if len(r.src) == 0 {
+		if !r.blocks.More() {
 			return 0, io.EOF
 		}
 		if err := r.decodeBlock(); err != nil {
@@ -151,15 +180,7 @@ func (r *snappyReader) Read(b []byte) (int, error) {
 }
 
 func (r *snappyReader) decodeBlock() error {
-	block, rest := r.src, []byte(nil)
-	if r.framed {
-		if len(block) < 4 || uint64(binary.BigEndian.Uint32(block)) > uint64(len(block)-4) {
-			return errors.New("a block is cut off")
-		}
-		end := 4 + int(binary.BigEndian.Uint32(block))
-		block, rest = block[4:end], block[end:]
-	}
-	n, err := snappy.DecodedLen(block)
+	block, n, err := r.blocks.Next()
 	if err != nil {
 		return err
 	}
@@ -167,6 +188,6 @@ func (r *snappyReader) decodeBlock() error {
 		return ErrTooLong
 	}
 	r.buf, err = snappy.Decode(r.buf[:cap(r.buf)], block)
-	r.src, r.unread = rest, r.buf
+	r.unread = r.buf
 	return err
 }

@@ -1,68 +1,56 @@
 package rawfetch
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
-	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
-// Positions in the header of a batch.
-const (
-	atLength     = 8
-	atEpoch      = 12 // the length counts from here
-	atMagic      = 16
-	atCRC        = 17
-	atAttributes = 21 // the CRC counts from here
-	atLastDelta  = 23
-	headerSize   = 61
-)
-
-const (
-	magic = 2
-
-	codecMask     = 0x07
-	logAppendTime = 0x08
-	control       = 0x20
-
-	// headerOverhead is the memory that a decoded record header takes besides its text.
-	headerOverhead = 40
-)
+// headerOverhead is the memory that a decoded record header takes besides its text.
+const headerOverhead = 40
 
 // Batch is an encoded record batch.
 type Batch []byte
 
-// Cut returns the first batch in data, or nil if there is no whole one.
+// Cut returns the first batch in data, or nil if there is no whole one. Unlike recordbatch.Cut
+// it accepts a damaged header, so that the consumer can report the offsets of the batch.
 func Cut(data []byte) (b Batch, rest []byte) {
-	if len(data) < headerSize {
+	if len(data) < recordbatch.HeaderSize {
 		return nil, data
 	}
-	size := atEpoch + int64(Batch(data).int32At(atLength))
-	if size < headerSize || size > int64(len(data)) {
+	h := Batch(data).header()
+	size := h.Size()
+	if size < recordbatch.HeaderSize || size > int64(len(data)) {
 		return nil, data
 	}
 	return data[:size], data[size:]
 }
 
-func (b Batch) int32At(at int) int32 { return int32(binary.BigEndian.Uint32(b[at:])) }
-func (b Batch) epoch() int32         { return b.int32At(atEpoch) }
+func (b Batch) header() (h recordbatch.Header) {
+	h.Load(b)
+	return h
+}
 
 // First returns the first offset of the batch.
-func (b Batch) First() int64 { return int64(binary.BigEndian.Uint64(b)) }
+func (b Batch) First() int64 { return b.header().BaseOffset }
 
-// Next returns the offset after the batch.
-func (b Batch) Next() int64 { return b.First() + int64(max(b.int32At(atLastDelta), 0)) + 1 }
+// Next returns the offset after the batch. It is past First, even if the header is damaged.
+func (b Batch) Next() int64 {
+	h := b.header()
+	h.LastOffsetDelta = max(h.LastOffsetDelta, 0)
+	return h.Next()
+}
 
 // Verify reports damage on the disk or on the way.
 func (b Batch) Verify() error {
-	if b[atMagic] != magic {
-		return fmt.Errorf("its format %d is unknown", b[atMagic])
+	if magic := recordbatch.MagicOf(b); magic != recordbatch.Magic {
+		return fmt.Errorf("its format %d is unknown", magic)
 	}
-	if crc32.Checksum(b[atAttributes:], crc32.MakeTable(crc32.Castagnoli)) != uint32(b.int32At(atCRC)) {
+	if recordbatch.Checksum(b) != b.header().CRC {
 		return errors.New("its CRC does not match")
 	}
 	return nil
@@ -97,7 +85,7 @@ type Cursor struct {
 	Record // the current one, if Valid
 	Valid  bool
 
-	header kmsg.RecordBatch
+	header recordbatch.Header
 	rest   []byte
 }
 
@@ -111,11 +99,11 @@ func (c *Cursor) Advance() {
 	c.rest = c.rest[n:][length:]
 	in.Int8() // attributes
 	ms := c.header.FirstTimestamp + in.Varlong()
-	if c.header.Attributes&logAppendTime != 0 {
+	if c.header.Attributes&recordbatch.LogAppendTime != 0 {
 		ms = c.header.MaxTimestamp
 	}
 	c.Timestamp = time.UnixMilli(ms)
-	c.Offset = c.header.FirstOffset + int64(in.Varint())
+	c.Offset = c.header.BaseOffset + int64(in.Varint())
 	c.Key, c.Value = in.VarintBytes(), in.VarintBytes()
 	c.NumHeaders = int(max(in.VarintArrayLen(), 0))
 	c.headers = in.Src
@@ -128,7 +116,7 @@ func (c *Cursor) Advance() {
 // validate checks all records against the header, on a copy of the cursor. A wrong offset
 // would make the consumer skip the records of later batches.
 func (c Cursor) validate(limit int) error {
-	previous, last := c.header.FirstOffset-1, c.header.FirstOffset+int64(c.header.LastOffsetDelta)
+	previous, last := c.header.BaseOffset-1, c.header.BaseOffset+int64(c.header.LastOffsetDelta)
 	for i := range c.header.NumRecords {
 		switch c.Advance(); {
 		case !c.Valid:

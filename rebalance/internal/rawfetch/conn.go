@@ -22,6 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // maxResponse is franz-go's default limit for a response.
@@ -118,7 +119,7 @@ func (c *conn) readResponse() ([]byte, error) {
 }
 
 // envelopeOverhead is the most that envelope adds.
-const envelopeOverhead = 2 * (headerSize + 20)
+const envelopeOverhead = 2 * (recordbatch.HeaderSize + recordbatch.RecordOverhead)
 
 // envelope packs the whole batches in data.
 func envelope(data []byte) []byte {
@@ -132,16 +133,16 @@ func envelope(data []byte) []byte {
 	}
 	out := make([]byte, 0, len(data)+envelopeOverhead)
 	if first.First() < last.Next()-1 {
-		out = appendBatch(out, first.First(), first.epoch(), nil)
+		out = appendBatch(out, first.First(), first.header().LeaderEpoch, nil)
 	}
-	return appendBatch(out, last.Next()-1, last.epoch(), data[:len(data)-len(rest)])
+	return appendBatch(out, last.Next()-1, last.header().LeaderEpoch, data[:len(data)-len(rest)])
 }
 
-// appendBatch appends a batch of one record.
+// appendBatch appends a batch of one record, without a CRC.
 func appendBatch(out []byte, offset int64, epoch int32, value []byte) []byte {
-	const emptyFields = 5 // attributes, two deltas, key and headers take one byte each
-	r := kmsg.Record{Length: int32(emptyFields + kbin.VarintLen(int32(len(value))) + len(value)), Value: value}
-	b := kmsg.RecordBatch{FirstOffset: offset, PartitionLeaderEpoch: epoch, Magic: magic, NumRecords: 1,
-		Length: headerSize - atEpoch + int32(kbin.VarintLen(r.Length)) + r.Length}
-	return r.AppendTo(b.AppendTo(out))
+	start := len(out)
+	out = append(out, make([]byte, recordbatch.HeaderSize)...)
+	out = (&recordbatch.Record{Value: value}).Append(out)
+	(&recordbatch.Header{BaseOffset: offset, LeaderEpoch: epoch, NumRecords: 1}).Put(out[start:])
+	return out
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/klauspost/compress/s2"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
-	"github.com/twmb/franz-go/pkg/kbin"
-	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // ErrTooLarge reports a batch that exceeds the limit of an [Opener].
@@ -54,16 +54,17 @@ type Memory interface {
 // Open returns a cursor at the first record. If b is compressed, Open reserves its
 // decompressed size.
 func (o *Opener) Open(ctx context.Context, b Batch, memory Memory) (c Cursor, err error) {
-	if err := c.header.ReadFrom(b); err != nil || c.header.Attributes&control != 0 {
-		return c, err
+	c.header.Load(b)
+	if c.header.Attributes&recordbatch.Control != 0 {
+		return c, nil
 	}
-	switch codec := kgo.CompressionCodecType(c.header.Attributes & codecMask); codec {
-	case kgo.CodecNone:
-		c.rest = c.header.Records
-	case kgo.CodecSnappy:
-		c.rest, err = o.decompressSnappy(c.header.Records, memory)
+	switch body, codec := b[recordbatch.HeaderSize:], c.header.Codec(); codec {
+	case recordbatch.None:
+		c.rest = body
+	case recordbatch.Snappy:
+		c.rest, err = o.decompressSnappy(body, memory)
 	default:
-		c.rest, err = o.decompressStream(ctx, codec, c.header.Records, memory)
+		c.rest, err = o.decompressStream(ctx, codec, body, memory)
 	}
 	if err == nil {
 		err = c.validate(o.limit)
@@ -75,7 +76,7 @@ func (o *Opener) Open(ctx context.Context, b Batch, memory Memory) (c Cursor, er
 	return c, nil
 }
 
-func (o *Opener) decompressStream(ctx context.Context, codec kgo.CompressionCodecType, src []byte, memory Memory) (out []byte, err error) {
+func (o *Opener) decompressStream(ctx context.Context, codec int8, src []byte, memory Memory) (out []byte, err error) {
 	var size int64
 	err = o.withReader(ctx, codec, src, func(r io.Reader, scratch *bytes.Buffer) (err error) {
 		r = io.LimitReader(r, min(int64(o.limit), math.MaxInt64-1)+1)
@@ -110,7 +111,7 @@ func (o *Opener) decompressStream(ctx context.Context, codec kgo.CompressionCode
 }
 
 // withReader calls read with the decompressed stream of src and an empty buffer.
-func (o *Opener) withReader(ctx context.Context, codec kgo.CompressionCodecType, src []byte, read func(io.Reader, *bytes.Buffer) error) error {
+func (o *Opener) withReader(ctx context.Context, codec int8, src []byte, read func(io.Reader, *bytes.Buffer) error) error {
 	select {
 	case o.slots <- struct{}{}:
 		defer func() { <-o.slots }()
@@ -137,18 +138,18 @@ type decoder struct {
 	zstd    *zstd.Decoder // has no goroutines, so it needs no Close
 }
 
-func (d *decoder) reset(codec kgo.CompressionCodecType, src io.Reader) (_ io.Reader, err error) {
+func (d *decoder) reset(codec int8, src io.Reader) (_ io.Reader, err error) {
 	d.scratch.Reset()
 	switch codec {
-	case kgo.CodecGzip:
+	case recordbatch.Gzip:
 		return &d.gzip, d.gzip.Reset(src)
-	case kgo.CodecLz4:
+	case recordbatch.Lz4:
 		if d.lz4 == nil {
 			d.lz4 = lz4.NewReader(nil)
 		}
 		d.lz4.Reset(src)
 		return d.lz4, nil
-	case kgo.CodecZstd:
+	case recordbatch.Zstd:
 		if d.zstd == nil {
 			d.zstd, err = zstd.NewReader(src, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxWindow))
 			return d.zstd, err
@@ -161,41 +162,26 @@ func (d *decoder) reset(codec kgo.CompressionCodecType, src io.Reader) (_ io.Rea
 // decompressSnappy needs no pass to measure, because each block states its size.
 func (o *Opener) decompressSnappy(src []byte, memory Memory) ([]byte, error) {
 	size := 0
-	err := eachSnappyBlock(src, func(block []byte) error {
-		n, err := s2.DecodedLen(block)
+	for blocks := recordbatch.NewSnappyBlocks(src); blocks.More(); {
+		_, n, err := blocks.Next()
+		if err != nil {
+			return nil, err
+		}
 		if n > o.limit-size {
-			return ErrTooLarge
+			return nil, ErrTooLarge
 		}
 		size += n
-		return err
-	})
-	if err == nil {
-		err = memory.Reserve(size)
 	}
-	if err != nil {
+	if err := memory.Reserve(size); err != nil {
 		return nil, err
 	}
 	out := make([]byte, size)
-	free := out
-	return out, eachSnappyBlock(src, func(block []byte) error {
-		decoded, err := s2.Decode(free, block)
-		free = free[len(decoded):]
-		return err
-	})
-}
-
-// eachSnappyBlock accepts one bare block, or the framing of Java producers.
-func eachSnappyBlock(src []byte, f func(block []byte) error) error {
-	framed, ok := bytes.CutPrefix(src, []byte("\x82SNAPPY\x00"))
-	if !ok {
-		return f(src)
-	}
-	in := kbin.Reader{Src: framed}
-	in.Int64() // two version numbers
-	for len(in.Src) > 0 {
-		if err := f(in.Bytes()); err != nil {
-			return err
+	for blocks, free := recordbatch.NewSnappyBlocks(src), out; blocks.More(); {
+		block, n, _ := blocks.Next() // the first pass has checked it
+		if _, err := s2.Decode(free, block); err != nil {
+			return nil, err
 		}
+		free = free[n:]
 	}
-	return in.Complete()
+	return out, nil
 }
