@@ -89,7 +89,7 @@ func (s *step) restoreConsumerGroup(records map[recordID]loadedRecord) {
 			s.touch(id.kind, id.name)
 		}
 	}
-	if g.journal != nil {
+	if g.dirty != nil {
 		g.write, g.retry = writeFailed, s.after(0)
 	}
 	if g.consumer != nil && g.state != Empty {

@@ -86,11 +86,11 @@ var consumerMutants = []mutant{
 	{"downgrade forgets epochs", "convert.go", "converted: rebalance && in.epoch > epochJoin,", ""},
 	{"downgrade is loaded as stable", "records.go", "v.Leader = new(noLeader)", ""},
 
-	{"response ignores a failed write", "journal.go", "call.Response = s.writeError(call.Response, err)", ""},
-	{"response of an earlier write", "journal.go", "case j.changed || s.g.write != writing:", "case s.g.write != writing:"},
-	{"failed write is not repeated", "journal.go", "if j.writing = nil; err != nil {", "if j.writing = nil; false {"},
-	{"removals are written last", "journal.go", "tombstone && i >= 0 {\n\t\treturn i", "tombstone && i >= 0 {\nreturn 100 + i"},
-	{"classic record is deleted first", "journal.go", "return len(tombstones) + ", "if kind == classicRecord { return -1 }\nreturn len(tombstones) + "},
+	{"response ignores a failed write", "dirty_records.go", "call.Response = s.writeError(call.Response, err)", ""},
+	{"response of an earlier write", "dirty_records.go", "case d.changed || s.g.write != writing:", "case s.g.write != writing:"},
+	{"failed write is not repeated", "dirty_records.go", "d.writing = nil\n\tif err != nil {", "d.writing = nil\nif false {"},
+	{"removals are written last", "dirty_records.go", "tombstone && i >= 0 {\n\t\treturn i", "tombstone && i >= 0 {\nreturn 100 + i"},
+	{"classic record is deleted first", "dirty_records.go", "return len(tombstones) + ", "if kind == classicRecord { return -1 }\nreturn len(tombstones) + "},
 
 	{"load keeps a partition at two members", "consumer_load.go", "if c.owners[p.partition] != nil {", "if false {"},
 	{"load prefers the consumer group", "consumer_load.go", "v != nil && !g.exists", "v != nil && len(g.members) == 0"},

@@ -39,9 +39,9 @@ type group struct {
 	phase   *joinPhase         // in PreparingRebalance
 	waiting *waiters
 
-	consumer *consumerGroup // nil for a classic group
-	journal  *journal
-	ledger   *ledger
+	consumer  *consumerGroup // nil for a classic group
+	dirty     *dirtyRecords
+	transfers *transferLog
 
 	deadline  instant // of the join phase, and then of the syncs
 	retry     instant // of a failed write or release

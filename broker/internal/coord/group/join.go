@@ -278,7 +278,7 @@ func (s *step) takeOver(mb *member, r *joinRequest) error {
 	switch {
 	case stays:
 		s.addRestart(Rebalance{Member: mb.id, Generation: g.generation, Members: len(g.members), Protocol: g.protocol}, old.id, old.heard, had.assigned)
-		s.ledger().partial = s.ledger().partial || had.unreadable
+		s.transferLog().partial = s.transferLog().partial || had.unreadable
 		// Without the record, a restart would restore the old id and fence the new one.
 		s.save()
 		mb.join.write, mb.join.leader = g.lastWrite, leader

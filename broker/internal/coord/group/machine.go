@@ -8,7 +8,7 @@
 //
 // No member learns an assignment before the log has it. Of a classic group the log has only
 // complete generations and empty groups, as in Kafka; a rebalance is kept in memory. Of a
-// consumer group it has every step; see journal.go.
+// consumer group it has every step; see dirty_records.go.
 package group
 
 import (
@@ -119,7 +119,7 @@ func (s *step) finish() Output {
 		if s.g.consumer != nil {
 			s.advanceConsumerGroup()
 		}
-		s.closeLedger()
+		s.closeTransferLog()
 		s.advanceClaim()
 		s.answerClosers()
 		s.dropIfUnused()

@@ -75,7 +75,7 @@ func (s *step) create() {
 // what is left of the consumer group that it was.
 func (s *step) save() {
 	own := Record{Key: (&kmsg.GroupMetadataKey{Version: keyVersion, Group: s.g.name}).AppendTo(nil), Value: s.g.value()}
-	s.startWrite(append([]Record{own}, s.takeJournal()...))
+	s.startWrite(append([]Record{own}, s.takeDirty()...))
 }
 
 func (s *step) startWrite(records []Record) {
@@ -117,7 +117,7 @@ func (m *Machine) Written(name string, id WriteID, err error, now time.Time) Out
 	if g.write = written; err != nil {
 		g.write, g.retry = writeFailed, s.after(retryDelay)
 	}
-	s.journalWritten(err)
+	s.dirtyWritten(err)
 	if g.state == CompletingRebalance && g.assigned {
 		s.completeSync(err)
 	}

@@ -83,7 +83,7 @@ func (m *Machine) Tick(name string, now time.Time) Output {
 	}
 	s.completeJoinIfReady()
 	if s.due(g.retry) {
-		if g.retry = never; g.write == writeFailed && g.consumer == nil && (g.state == Empty || g.state == Stable && g.journal != nil) {
+		if g.retry = never; g.write == writeFailed && g.consumer == nil && (g.state == Empty || g.state == Stable && g.dirty != nil) {
 			s.save()
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // A classic member gives partitions up before it joins, and names in its subscription those that
 // it keeps: none if it is eager. It gets the others with the response to its sync.
 
-// maxListed limits the time and memory that the ledger spends on one member's bytes.
+// maxListed limits the time and memory that the transfer log spends on one member's bytes.
 const maxListed = 10 * maxMoves
 
 // holding is what a classic member's bytes say about its partitions. The lists are sorted.
@@ -48,7 +48,7 @@ func (h holding) mustGiveBack() bool {
 // pause notes that a member has given up what it had, except for keeps, and waits for an assignment.
 func (s *step) pause(mb *member, had holding, keeps []topicPartition, at instant) {
 	if had.unreadable {
-		s.ledger().partial = true
+		s.transferLog().partial = true
 	}
 	for _, p := range slices.Concat(had.assigned, had.kept) {
 		if !inSorted(p, keeps) {
@@ -65,7 +65,7 @@ func (s *step) resume(mb *member) {
 		return
 	}
 	s.g.setPaused(mb, false)
-	h, l := s.g.holding(mb), s.ledger()
+	h, l := s.g.holding(mb), s.transferLog()
 	l.partial = l.partial || h.unreadable
 	for _, p := range h.assigned {
 		if _, stopped := l.stopped[p]; stopped || paused && !inSorted(p, h.kept) {

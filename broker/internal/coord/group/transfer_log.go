@@ -9,9 +9,9 @@ import (
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
 
-// A ledger notes when partitions stop at one member and resume at the next, for the group's
-// history. It exists only while the group moves, is not in the log, and decides nothing.
-type ledger struct {
+// A transferLog notes when partitions stop at one member and resume at the next, for the
+// group's history. It exists only in memory, while partitions move, and affects no assignment.
+type transferLog struct {
 	entry   *Rebalance                  // the latest in the history; nil if there is none to complete
 	stopped map[topicPartition]Transfer // the partitions that wait for an owner
 	done    []Transfer                  // since entry
@@ -20,52 +20,52 @@ type ledger struct {
 	bytes   int
 }
 
-// topicPartition names a partition in groups of both types, so that a ledger outlives a conversion.
+// topicPartition names a partition under both protocols, so that a transferLog outlives a conversion.
 type topicPartition = consumerproto.Partition
 
 // Estimates of memory, as in limits.go.
 const (
-	ledgerOverhead   = 768
-	moveOverhead     = 64
-	transferOverhead = 256
+	transferLogOverhead = 768
+	moveOverhead        = 64
+	transferOverhead    = 256
 )
 
 func (t Transfer) size() int { return transferOverhead + len(t.Topic) + len(t.From) }
 
-func (s *step) ledger() *ledger {
-	if s.g.ledger == nil {
-		s.g.ledger = &ledger{}
-		s.chargeLedger(ledgerOverhead)
+func (s *step) transferLog() *transferLog {
+	if s.g.transfers == nil {
+		s.g.transfers = &transferLog{}
+		s.chargeTransferLog(transferLogOverhead)
 	}
-	return s.g.ledger
+	return s.g.transfers
 }
 
-func (s *step) chargeLedger(bytes int) {
-	s.g.ledger.bytes += bytes
+func (s *step) chargeTransferLog(bytes int) {
+	s.g.transfers.bytes += bytes
 	s.charge(s.g, bytes)
 }
 
-// reserve charges the ledger with so many bytes, or marks it as partial. It stays far from the
+// reserve charges bytes to the transfer log, or marks it as partial. It stays far from the memory
 // limits, so that no member is refused for the sake of the history.
 func (s *step) reserve(bytes int) bool {
 	if s.g.bytes+bytes > maxGroupBytes/2 || s.env.Memory.Load()+int64(bytes) > s.cfg.MaxMemory/4 {
-		s.ledger().partial = true
+		s.transferLog().partial = true
 		return false
 	}
-	s.chargeLedger(bytes)
+	s.chargeTransferLog(bytes)
 	return true
 }
 
-// admitTransfer reports whether the ledger takes one more partition.
+// admitTransfer reports whether the transfer log takes one more partition.
 func (s *step) admitTransfer(t Transfer) bool {
-	l := s.ledger()
+	l := s.transferLog()
 	l.partial = l.partial || len(l.stopped)+len(l.done) >= maxMoves
 	return !l.partial && s.reserve(t.size())
 }
 
 // stop notes that a member ceased to own p at that time, unless p has stopped already.
 func (s *step) stop(p topicPartition, from string, at instant) {
-	l, t := s.ledger(), Transfer{Move: Move{Topic: p.Topic, Partition: p.Number, From: from}, Stopped: s.wallTime(at)}
+	l, t := s.transferLog(), Transfer{Move: Move{Topic: p.Topic, Partition: p.Number, From: from}, Stopped: s.wallTime(at)}
 	delete(l.resumed, p)
 	if _, already := l.stopped[p]; !already && s.admitTransfer(t) {
 		if l.stopped == nil {
@@ -75,10 +75,10 @@ func (s *step) stop(p topicPartition, from string, at instant) {
 	}
 }
 
-// start notes that a member gets p now. A partial ledger takes only partitions that it has seen
-// stop, because it cannot tell whether the others had an owner.
+// start notes that a member gets p now. A partial transfer log takes only partitions that it
+// has seen stop, because it cannot tell whether the others had an owner.
 func (s *step) start(p topicPartition, to string) {
-	l := s.ledger()
+	l := s.transferLog()
 	t, stopped := l.stopped[p]
 	t.Topic, t.Partition, t.To, t.Resumed = p.Topic, p.Number, to, s.time
 	delete(l.resumed, p)
@@ -98,22 +98,22 @@ func (s *step) wallTime(at instant) time.Time {
 // addEntry adds a rebalance, a target or a restart to the history. It gets the partitions that resume
 // before the next one.
 func (s *step) addEntry(r Rebalance) {
-	l := s.ledger()
+	l := s.transferLog()
 	s.completeEntry()
 	s.out.History = append(s.out.History, &r)
-	bytes := ledgerOverhead
+	bytes := transferLogOverhead
 	for _, t := range l.stopped {
 		bytes += t.size()
 	}
-	s.chargeLedger(bytes - l.bytes)
+	s.chargeTransferLog(bytes - l.bytes)
 	if s.reserve(len(r.Reason) + moveOverhead*len(r.Moves)) {
 		l.entry = &r
 	}
 }
 
-// completeEntry reports the ledger's entry with the transfers that are done.
+// completeEntry reports the transfer log's entry with the transfers that are done.
 func (s *step) completeEntry() {
-	l := s.g.ledger
+	l := s.g.transfers
 	r, done := l.entry, l.done
 	l.entry, l.done = nil, nil
 	if r == nil || len(done) == 0 && r.Moved == 0 && !l.partial {
@@ -129,9 +129,10 @@ func (s *step) completeEntry() {
 	r.Transfers, r.Partial = append([]Transfer{}, done...), l.partial
 }
 
-// closeLedger ends the ledger of a group that has come to rest. What is still stopped has gone to nobody.
-func (s *step) closeLedger() {
-	g, l := s.g, s.g.ledger
+// closeTransferLog ends the transfer log once no partition of the group is moving. Partitions that
+// are still stopped have no new owner.
+func (s *step) closeTransferLog() {
+	g, l := s.g, s.g.transfers
 	if l == nil || g.state != Stable && g.state != Empty || g.paused > 0 || g.consumer != nil && g.consumer.rebalance != nil {
 		return
 	}
@@ -142,7 +143,7 @@ func (s *step) closeLedger() {
 	l.done = slices.AppendSeq(l.done, maps.Values(l.stopped))
 	s.completeEntry()
 	s.charge(g, -l.bytes)
-	g.ledger = nil
+	g.transfers = nil
 }
 
 // addRestart adds to the history that a static member's new process, r.Member, has taken over
@@ -153,7 +154,7 @@ func (s *step) addRestart(r Rebalance, from string, stopped instant, list []topi
 	for _, p := range list {
 		s.stop(p, from, stopped)
 		s.start(p, r.Member)
-		if l := s.g.ledger; !l.partial {
+		if l := s.g.transfers; !l.partial {
 			if l.resumed == nil {
 				l.resumed = map[topicPartition]string{}
 			}
@@ -166,7 +167,7 @@ func (s *step) addRestart(r Rebalance, from string, stopped instant, list []topi
 // Its new subscription, or a conversion in the same step, drops them without a revocation.
 func (s *step) stopDropped() {
 	g, has := s.g, map[string][]topicPartition{}
-	for p, id := range g.ledger.resumed {
+	for p, id := range g.transfers.resumed {
 		if _, known := has[id]; !known {
 			var list []topicPartition
 			if c := g.consumer; c != nil {

@@ -189,7 +189,7 @@ func TestTimesAreUnknownAfterALoad(t *testing.T) {
 	d.entries.wantLast(t, "m1 died (its session expired), 0 m1> ?-?, 1 m1> ?-?")
 }
 
-func TestLedgerIsBounded(t *testing.T) {
+func TestTransferLogIsBounded(t *testing.T) {
 	numbers := func(n int32) (list []int32) {
 		for i := range n {
 			list = append(list, i)

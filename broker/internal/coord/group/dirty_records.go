@@ -27,9 +27,10 @@ type recordID struct {
 // classicRecord stands for the classic group's record, which a consumer group deletes.
 const classicRecord grouprecord.Type = keyVersion
 
-// journal is what a group has yet to get into the log. It exists only while there is any.
-type journal struct {
-	dirty   map[recordID]bool // false if it has not changed since the latest write began
+// dirtyRecords lists the records of a group that are out of date in the log, and the calls that
+// wait for them. It exists only while there are such records.
+type dirtyRecords struct {
+	ids     map[recordID]bool // false if the record has not changed since the latest write began
 	waiting []*Call           // for the next write
 	writing []*Call           // for the latest write
 	changed bool              // since the latest write began
@@ -37,10 +38,10 @@ type journal struct {
 
 // touch notes that a record is out of date.
 func (s *step) touch(kind grouprecord.Type, name string) {
-	if s.g.journal == nil {
-		s.g.journal = &journal{dirty: map[recordID]bool{}}
+	if s.g.dirty == nil {
+		s.g.dirty = &dirtyRecords{ids: map[recordID]bool{}}
 	}
-	s.g.journal.dirty[recordID{kind, name}], s.g.journal.changed = true, true
+	s.g.dirty.ids[recordID{kind, name}], s.g.dirty.changed = true, true
 }
 
 func (s *step) touchMember(id string) {
@@ -51,27 +52,27 @@ func (s *step) touchMember(id string) {
 
 // answerWritten answers a call once the log has the group's present state.
 func (s *step) answerWritten(call *Call, resp kmsg.Response) {
-	switch j := s.g.journal; {
-	case j == nil:
+	switch d := s.g.dirty; {
+	case d == nil:
 		s.answer(call, resp)
-	case j.changed || s.g.write != writing:
-		call.Response, j.waiting = resp, append(j.waiting, call)
+	case d.changed || s.g.write != writing:
+		call.Response, d.waiting = resp, append(d.waiting, call)
 	default:
-		call.Response, j.writing = resp, append(j.writing, call)
+		call.Response, d.writing = resp, append(d.writing, call)
 	}
 }
 
 // flush starts a consumer group's next write, unless it must wait.
 func (s *step) flush() {
-	if g := s.g; g.journal != nil && (g.write == written || g.write == writeFailed && g.retry == never) {
-		s.startWrite(s.takeJournal())
+	if g := s.g; g.dirty != nil && (g.write == written || g.write == writeFailed && g.retry == never) {
+		s.startWrite(s.takeDirty())
 	}
 }
 
-// takeJournal returns the records that are out of date, for a write that begins now.
-func (s *step) takeJournal() []Record {
-	j := s.g.journal
-	if j == nil {
+// takeDirty returns the records that are out of date, for a write that begins now.
+func (s *step) takeDirty() []Record {
+	d := s.g.dirty
+	if d == nil {
 		return nil
 	}
 	type entry struct {
@@ -79,9 +80,9 @@ func (s *step) takeJournal() []Record {
 		id    recordID
 		value grouprecord.Value
 	}
-	entries := make([]entry, 0, len(j.dirty))
-	for id := range j.dirty {
-		j.dirty[id] = false
+	entries := make([]entry, 0, len(d.ids))
+	for id := range d.ids {
+		d.ids[id] = false
 		v := s.consumerValue(id)
 		if id.kind != classicRecord || s.g.consumer != nil { // else the write has the classic record
 			entries = append(entries, entry{writeOrder(id.kind, v == nil), id, v})
@@ -94,7 +95,7 @@ func (s *step) takeJournal() []Record {
 			records[i].Value = grouprecord.Encode(e.value)
 		}
 	}
-	j.writing, j.waiting, j.changed = append(j.writing, j.waiting...), nil, false
+	d.writing, d.waiting, d.changed = append(d.writing, d.waiting...), nil, false
 	return records
 }
 
@@ -111,28 +112,29 @@ func writeOrder(kind grouprecord.Type, tombstone bool) int {
 	return len(tombstones) + slices.Index(others[:], kind)
 }
 
-// journalWritten answers the calls that waited for the group's latest write.
-func (s *step) journalWritten(err error) {
-	j := s.g.journal
-	if j == nil {
+// dirtyWritten answers the calls that waited for the group's latest write.
+func (s *step) dirtyWritten(err error) {
+	d := s.g.dirty
+	if d == nil {
 		return
 	}
-	for _, call := range j.writing {
+	for _, call := range d.writing {
 		if err != nil {
 			call.Response = s.writeError(call.Response, err)
 		}
 		s.answer(call, call.Response)
 	}
-	if j.writing = nil; err != nil {
+	d.writing = nil
+	if err != nil {
 		return
 	}
-	for id, again := range j.dirty {
+	for id, again := range d.ids {
 		if !again {
-			delete(j.dirty, id)
+			delete(d.ids, id)
 		}
 	}
-	if !j.changed {
-		s.g.journal = nil
+	if !d.changed {
+		s.g.dirty = nil
 	}
 }
 
