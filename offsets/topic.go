@@ -24,33 +24,35 @@ const (
 	DefaultSocketTimeout = 10 * time.Second
 )
 
-// TopicOptions describe the store of a group in the topic. Store and Group are
-// required.
+// TopicOptions are the settings of a Topic. Store and Group are required.
 type TopicOptions struct {
-	// Store holds the registry, which tells where brokers are.
+	// Store holds the registry, which lists the brokers.
 	Store registry.Store
 	Root  registry.Root
 	Group string
-	// Member is the consumer id that commits are made under. Empty is nobody: commits
-	// without a token are then not held against any owner.
+	// Member is the id of the member that commits. If it is empty, the coordinator does not
+	// check commits without a token against the owners of their partitions.
 	Member string
-	// Backoff is offsets.channel.backoff.ms: the pause before the coordinator is looked
-	// up or asked again. Zero means 1 s.
+	// Backoff is offsets.channel.backoff.ms: the pause before the Topic repeats a lookup of
+	// the coordinator, or a fetch. Zero means 1 s.
 	Backoff time.Duration
 	// SocketTimeout is offsets.channel.socket.timeout.ms: how long the coordinator may
 	// take to answer. Zero means 10 s.
 	SocketTimeout time.Duration
 	Logger        *slog.Logger // nil discards
-	// Brokers lists the addresses of brokers that know the coordinator. Nil means those
-	// that are in the registry.
+	// Brokers returns the addresses (host:port) of the brokers to ask for the coordinator.
+	// Nil means the brokers in the registry.
 	Brokers func(ctx context.Context) ([]string, error)
-	// Dial connects to one. Nil means TCP.
+	// Dial connects to a broker. Nil means TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
-// Topic is the offsets of one group in the topic __consumer_offsets, by way of the
-// group's coordinator. A token is only as good as the order of what is asked under it:
-// one Topic must serve an ownership from its first fetch to its last commit.
+// Topic is a Store that keeps the offsets of one group in the topic __consumer_offsets,
+// through the group's coordinator.
+//
+// Use the same Topic for a partition from the first fetch after a claim to the last commit
+// under that claim. A Topic numbers its requests, and the coordinator uses these numbers to
+// refuse a commit that arrives after a later one.
 type Topic struct {
 	o     TopicOptions
 	group registry.GroupPaths
@@ -64,14 +66,14 @@ type Topic struct {
 	lock     chan struct{}
 	channel  *client.Channel
 	sequence int64 // of the last request
-	begun    bool  // the group's Since is there
+	begun    bool  // the group's Since key exists
 }
 
 var _ Store = (*Topic)(nil)
 
 var errClosed = errors.New("the store is closed")
 
-// NewTopic returns the offsets of a group. Nothing is connected before it is needed.
+// NewTopic returns the store of a group. It connects on first use.
 func NewTopic(o TopicOptions) *Topic {
 	o.Backoff, o.SocketTimeout = cmp.Or(o.Backoff, DefaultBackoff), cmp.Or(o.SocketTimeout, DefaultSocketTimeout)
 	if o.Logger == nil {
@@ -87,7 +89,7 @@ func NewTopic(o TopicOptions) *Topic {
 	return t
 }
 
-// Close implements Store. Calls that are under way end with an error.
+// Close implements Store. Calls in progress return an error.
 func (t *Topic) Close() error {
 	t.cancel()
 	t.lock <- struct{}{}
@@ -116,17 +118,18 @@ func withLock[T any](ctx context.Context, t *Topic, f func(context.Context) (T, 
 	return v, err
 }
 
-// Coordinator is the address of the coordinator, which is looked up until it is found
-// and connected to, or ctx ends.
+// Coordinator connects to the group's coordinator and returns its address. It retries until
+// ctx ends.
 func (t *Topic) Coordinator(ctx context.Context) (string, error) {
 	return withLock(ctx, t, t.channel.Connect)
 }
 
-// Fetch implements Store. While the coordinator loads, moves or cannot be reached it
-// is asked again until ctx ends.
+// Fetch implements Store. While the coordinator is loading, moving or unreachable, Fetch
+// retries until ctx ends.
 func (t *Topic) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	list := make([]Fetched, len(claims))
-	// A topic's tag has the fences of all its partitions that are asked for.
+	// One tag holds the fences of all requested partitions of a topic, so claims with and
+	// without a token need separate requests.
 	var owned, free []int
 	for i, c := range claims {
 		if c.Token > 0 {
@@ -150,8 +153,7 @@ func (t *Topic) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	return list, nil
 }
 
-// passing tells whether it is worth while to ask again, the coordinator or its
-// successor.
+// passing reports whether a retry may succeed, with this coordinator or the next.
 func passing(err error) bool {
 	var code *kerr.Error
 	if errors.As(err, &code) {
@@ -202,8 +204,8 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 	return nil
 }
 
-// Commit implements Store: one attempt. An outcome whose Err is set may yet have been
-// stored; a later commit of this Topic cannot be overtaken by it.
+// Commit implements Store. It makes one attempt. An offset whose outcome has Err set may
+// still have been stored. If it has a token, it cannot overwrite a later commit of this Topic.
 func (t *Topic) Commit(ctx context.Context, commits []Commit) ([]Outcome, error) {
 	if len(commits) == 0 {
 		return nil, nil
@@ -255,8 +257,8 @@ func (t *Topic) recordSince(ctx context.Context) error {
 	return nil
 }
 
-// Since implements Store. What the group has committed to the registry, before it came
-// to the topic, counts too.
+// Since implements Store. It also counts commits that the group made to the registry before
+// it moved to the topic.
 func (t *Topic) Since(ctx context.Context) (int64, error) {
 	kv, _, err := registry.GetKey(ctx, t.o.Store, t.group.Since())
 	if err != nil {
@@ -272,7 +274,7 @@ func (t *Topic) Since(ctx context.Context) (int64, error) {
 	return since, nil
 }
 
-// registered lists the brokers that are in the registry.
+// registered returns the default of TopicOptions.Brokers.
 func registered(st registry.Store, root registry.Root) func(ctx context.Context) ([]string, error) {
 	return func(ctx context.Context) ([]string, error) {
 		ctx, cancel := context.WithTimeout(ctx, client.LookupTimeout)

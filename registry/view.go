@@ -10,15 +10,15 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// keyMap is what stands under one prefix, in byte order. A copy costs nothing: the
-// two share what neither has changed since.
+// keyMap holds the keys under one prefix, in byte order. Copying it is cheap, because the
+// copies share their nodes until one of them changes.
 type keyMap = btree.Map[string, KV]
 
-// A Snapshot is what stood under a View's prefixes at one revision. It is
-// immutable, and taking one costs no more in a big View than in a small one.
+// A Snapshot holds the keys under a View's prefixes at one revision. It is immutable.
+// The cost of taking one does not depend on the number of keys.
 type Snapshot struct {
 	Revision int64
-	// Restores counts the times that the View has found the store set back to an earlier
+	// Restores counts how often the View has found that the store was restored to an earlier
 	// state. Revisions are comparable only between snapshots with the same count.
 	Restores int
 	keys     []*keyMap // by prefix, in the order of the View
@@ -30,7 +30,7 @@ func (s Snapshot) Under(i int) []KV {
 	return slices.AppendSeq(kvs, s.All(i))
 }
 
-// All goes through the keys under the i-th prefix of the View, in byte order,
+// All iterates over the keys under the i-th prefix of the View, in byte order,
 // without copying them.
 func (s Snapshot) All(i int) iter.Seq[KV] {
 	return func(yield func(KV) bool) {
@@ -40,8 +40,8 @@ func (s Snapshot) All(i int) iter.Seq[KV] {
 	}
 }
 
-// WithPrefix returns the keys of the View that begin with each of the prefixes in turn.
-// It does not go through the other keys.
+// WithPrefix returns the keys that begin with the first prefix, then those that begin with
+// the second, and so on. It does not scan the other keys.
 func (s Snapshot) WithPrefix(prefixes ...string) []KV {
 	var kvs []KV
 	for _, prefix := range prefixes {
@@ -66,7 +66,7 @@ func (s Snapshot) Get(i int, key string) (KV, bool) {
 	return s.keys[i].Get(key)
 }
 
-// Len is how many keys stand under the i-th prefix of the View.
+// Len returns the number of keys under the i-th prefix of the View.
 func (s Snapshot) Len(i int) int {
 	if i >= len(s.keys) {
 		return 0
@@ -74,14 +74,13 @@ func (s Snapshot) Len(i int) int {
 	return s.keys[i].Len()
 }
 
-// viewMachine keeps several prefixes in step. Each has a watch of its own that
-// comes along at its own pace; a snapshot is taken only at a revision that all of
-// them have reached, since a decision over several prefixes must not mix an old
-// state of one with a new state of another. What a watch brings from beyond that
-// revision waits. It has no clock and does no I/O.
+// viewMachine keeps several prefixes at the same revision. Each prefix has its own watch,
+// and the watches advance independently. The machine shows only a revision that all of them
+// have reached, and holds later events back, because a decision must not mix an old state of
+// one prefix with a new state of another. It has no clock and does no I/O.
 type viewMachine struct {
 	parts    []viewPart
-	revision int64 // of the state in parts[i].keys: the least that all have reached
+	revision int64 // of the state in parts[i].keys: the lowest that a watch has reached
 	restores int
 }
 
@@ -91,8 +90,8 @@ type viewPart struct {
 	ahead   []WatchResponse // events beyond the machine's revision
 }
 
-// load replaces everything by lists taken at one revision, each in byte order, and
-// returns the difference as events: the one right answer to a gap in a watch.
+// load replaces all keys with lists, which were read at one revision and are in byte order.
+// It returns the difference as events, which stand in for those that a broken watch has missed.
 func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 	var events []Event
 	parts := make([]viewPart, len(lists))
@@ -108,7 +107,7 @@ func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 		events = appendDifference(events, revision, old, list)
 		parts[i] = viewPart{keys: keys, reached: revision}
 	}
-	// What was written up to the former revision is known, unless the history is another.
+	// The machine has seen every write up to its revision. Another such write proves a restore.
 	rewritten := func(e Event) bool { return !e.Deleted && e.ModRevision <= m.revision }
 	if revision < m.revision || slices.ContainsFunc(events, rewritten) {
 		m.restores++
@@ -118,12 +117,12 @@ func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 	return events
 }
 
-// inOrder sorts by revision; within one the order of the prefixes stays.
+// inOrder sorts events by revision. Events of one revision keep the order of their prefixes.
 func inOrder(events []Event) {
 	slices.SortStableFunc(events, func(a, b Event) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
 }
 
-// appendDifference walks the old state and the new list side by side.
+// appendDifference appends the events that turn old into now.
 func appendDifference(events []Event, revision int64, old *keyMap, now []KV) []Event {
 	events = slices.Grow(events, max(len(now)-old.Len(), 0))
 	gone := func(was KV) {
@@ -172,8 +171,8 @@ func (m *viewMachine) step(i int, r WatchResponse) (events []Event) {
 	return events
 }
 
-// wanted is the newest revision of the events that are held back since some prefix
-// has not come as far, so that progress should be asked for; 0 if there are none.
+// wanted returns the newest revision of the events that are held back, or 0 if there are none.
+// The driver asks the store for progress until all watches have reached it.
 func (m *viewMachine) wanted() (revision int64) {
 	for _, p := range m.parts {
 		if n := len(p.ahead); n > 0 {
@@ -183,13 +182,13 @@ func (m *viewMachine) wanted() (revision int64) {
 	return revision
 }
 
-// apply brings into effect what lies at or before the machine's revision.
+// apply applies the held events up to the machine's revision, and returns them.
 func (m *viewMachine) apply() []Event {
 	var events []Event
 	for i := range m.parts {
 		p := &m.parts[i]
 		for len(p.ahead) > 0 {
-			// A response may hold several revisions; one beyond the machine's splits it.
+			// A response may hold several revisions. Those after the machine's stay held.
 			r := &p.ahead[0]
 			n := slices.IndexFunc(r.Events, func(e Event) bool { return e.ModRevision > m.revision })
 			if n < 0 {
@@ -224,7 +223,7 @@ func (p *viewPart) put(e Event) Event {
 	return e
 }
 
-// snapshot hands out the present state.
+// snapshot returns the current state.
 func (m *viewMachine) snapshot() Snapshot {
 	s := Snapshot{Revision: m.revision, Restores: m.restores, keys: make([]*keyMap, len(m.parts))}
 	for i := range m.parts {

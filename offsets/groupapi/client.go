@@ -1,11 +1,11 @@
-// Package groupapi asks brokers, ours or Kafka's, about the offsets that groups keep
-// in the topic __consumer_offsets, and about where logs start and end; and changes
-// those offsets for groups that nobody is in.
+// Package groupapi asks Muster's daemons or Kafka's brokers about groups, about their offsets
+// in the topic __consumer_offsets, and about where logs start and end. It also changes the
+// offsets of groups that have no members.
 //
-//	client.go   the connection, and offsets
-//	groups.go   groups and their states
-//	classic.go  members and assignments of Kafka's group protocol
-//	logs.go     topics and their logs
+//	client.go      the connection, and offsets
+//	groups.go      groups and their states
+//	kafkagroup.go  members and assignments of Kafka groups
+//	logs.go        topics and their logs
 package groupapi
 
 import (

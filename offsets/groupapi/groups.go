@@ -88,7 +88,7 @@ func groupsOf(ctx context.Context, b *client.Broker) (map[string]Group, error) {
 // state "Dead". For Kafka 0.8.2 the error is errors.ErrUnsupported.
 func (c *Client) Describe(ctx context.Context, group string) (g Group, err error) {
 	err = c.cluster.WithCoordinator(ctx, group, client.Moving, func(b *client.Broker) error {
-		g, err = describeClassic(ctx, b, group)
+		g, err = describeKafkaGroup(ctx, b, group)
 		if err == nil && g.State == StateDead && b.Supports(kmsg.ConsumerGroupDescribe, 0) && b.Supports(kmsg.ConsumerGroupHeartbeat, 0) {
 			g, err = describeNewer(ctx, b, group)
 		}
@@ -100,7 +100,9 @@ func (c *Client) Describe(ctx context.Context, group string) (g Group, err error
 	return g, nil
 }
 
-func describeClassic(ctx context.Context, b *client.Broker, group string) (Group, error) {
+// describeKafkaGroup sends DescribeGroups. Muster answers it for both protocols, and Kafka only for
+// classic groups.
+func describeKafkaGroup(ctx context.Context, b *client.Broker, group string) (Group, error) {
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{group}}
 	client.AskDetails(&req.UnknownTags)
 	res, err := req.RequestWith(ctx, b)
@@ -114,8 +116,8 @@ func describeClassic(ctx context.Context, b *client.Broker, group string) (Group
 	return Group{Name: group, State: d.State, Members: len(d.Members)}, kerr.ErrorForCode(d.ErrorCode)
 }
 
-// describeNewer finds the groups that DescribeGroups does not know: consumer groups of
-// KIP-848 and, without their members, share and streams groups.
+// describeNewer finds the groups that DescribeGroups does not know: consumer-protocol groups
+// (KIP-848) and, without their members, share and streams groups.
 func describeNewer(ctx context.Context, b *client.Broker, group string) (Group, error) {
 	res, err := (&kmsg.ConsumerGroupDescribeRequest{Groups: []string{group}}).RequestWith(ctx, b)
 	if err != nil || len(res.Groups) != 1 {

@@ -21,7 +21,7 @@ const (
 	StateStable     = "Stable"
 )
 
-// Further states of a consumer group (KIP-848) with members.
+// Further states of a consumer-protocol group (KIP-848) with members.
 const (
 	StateAssigning   = "Assigning"   // a new target is due
 	StateReconciling = "Reconciling" // a member has not reached the target
@@ -31,10 +31,11 @@ const (
 // subscriptions and assignments of other types are opaque.
 const ConsumerProtocol = "consumer"
 
-// Classic is a group of Kafka's group protocol, as its coordinator describes it. Its
-// strings come from clients and may contain anything.
+// Classic is a Kafka group, as its coordinator describes it. Its strings come from clients
+// and may contain anything.
 //
-// Muster also describes consumer groups (KIP-848) in this form. Kafka reports them as dead.
+// Despite its name it covers both protocols: Muster also describes consumer-protocol groups
+// (KIP-848) in this form. Kafka reports them as dead.
 type Classic struct {
 	// Err says why the coordinator did not describe the group. The other fields are then unset.
 	Err error
@@ -53,15 +54,15 @@ type Classic struct {
 	Awaited    []string  // members that the running rebalance waits for
 	Deadline   time.Time // when it stops waiting
 
-	// Consumer marks a consumer group. Its Generation is the group epoch, its Since is when it
-	// last began or ceased to move, and its Reason is that of the current or the next target.
-	// Its Assignor, and its members' Topics and Assigned, are current also while it moves.
+	// Consumer marks a consumer-protocol group. Its Generation is the group epoch, its Since is
+	// when its last rebalance began or ended, and its Reason is that of the current or the next
+	// target. Its Assignor, and its members' Topics and Assigned, stay current during a rebalance.
 	Consumer        bool
 	AssignmentEpoch int32
 	Problem         string // why the next target cannot be stored
 }
 
-// ClassicMember is a member of a classic group.
+// ClassicMember is a member of a Kafka group of either protocol.
 type ClassicMember struct {
 	ID, ClientID, Host string
 	InstanceID         *string // of a static member
@@ -74,7 +75,7 @@ type ClassicMember struct {
 	// Joined is zero if the coordinator has loaded the group since, and with Kafka.
 	Joined time.Time
 
-	// The remaining fields are set in a consumer group.
+	// The remaining fields are set in a consumer-protocol group.
 	Epoch       int32 // EpochAway for a static member that has left and may return
 	UsesClassic bool  // it uses the classic protocol
 	Rack        string
@@ -92,8 +93,8 @@ const EpochAway = -2
 // describeBatch is the number of groups per DescribeGroups request.
 const describeBatch = 500
 
-// DescribeClassic returns an entry for each of the groups. It does not report members that
-// are in the registry.
+// DescribeClassic describes Kafka groups of both protocols, and returns an entry for each of
+// the names. It does not report members that are in the registry.
 func (c *Client) DescribeClassic(ctx context.Context, groups ...string) map[string]Classic {
 	found := make(map[string]Classic, len(groups))
 	retryGroups(ctx, groups, describeBatch, func(part []string) { c.describeOnce(ctx, part, found) }, func(group string) error { return found[group].Err })
@@ -118,13 +119,13 @@ func (c *Client) describeOnce(ctx context.Context, groups []string, found map[st
 		}
 		for _, g := range res.Groups {
 			if _, asked := found[g.Group]; asked {
-				found[g.Group] = classicOf(g)
+				found[g.Group] = kafkaGroupOf(g)
 			}
 		}
 	})
 }
 
-func classicOf(g kmsg.DescribeGroupsResponseGroup) Classic {
+func kafkaGroupOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 	if g.ErrorCode == kerr.GroupIDNotFound.Code {
 		g.State = StateDead
 	} else if g.ErrorCode != 0 {
