@@ -1,0 +1,102 @@
+// Package layers has the tests that keep imports pointing down.
+package layers
+
+import (
+	"maps"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const (
+	module = "github.com/muster-io/muster/"
+	root   = "../../.."
+	leaves = `internal/(atomicfile|diskspace|freeport|linger|monitor|pause|safetext|textfile|watchstream)`
+	coord  = `broker/internal/coord/`
+	ours   = `(broker|cmd|inspect|internal|offsets|rebalance|registry|vigil)(/.*)?`
+)
+
+// A layer forbids the packages that match from to reach those that match to. Packages of this
+// module are named without its path.
+type layer struct {
+	from, to string
+	direct   bool   // only direct imports count
+	example  string // an import that the layer must refuse
+}
+
+var layers = []layer{
+	{from: `cmd/muster`, to: `internal/testkit/.*`, example: "registry internal/testkit/soak"},
+	{from: leaves, to: ours, example: "internal/pause registry"},
+	{from: `registry`, to: `(broker|cmd|inspect|offsets|rebalance|vigil|registry/|internal/group|internal/kafka/client).*`, example: "registry offsets"},
+	{from: `(rebalance|offsets|inspect|vigil|internal/(group|kafka))(/.*)?`, to: `broker|broker/(api|coordinator|internal|partition|storage|wire).*|cmd/.*`, example: "offsets broker/api"},
+	{from: `broker/.*`, to: `broker|cmd/.*`, example: "broker/internal/logs broker"},
+	{from: coord + `groupcoord`, to: coord + `offsetroute`, example: coord + "groupcoord " + coord + "offsetroute"},
+	{from: coord + `offsetroute`, to: coord + `groupcoord`, example: coord + "offsetroute " + coord + "groupcoord"},
+	{from: coord + `host`, to: coord + `(group|groupcoord|offsetroute)`, direct: true, example: coord + "host " + coord + "group"},
+	// A program that uses the library chooses whether it links etcd.
+	{from: `registry|offsets|rebalance|rebalance/(consumer|membership)`, to: `go\.etcd\.io/.*`, example: "internal/kafka/client registry/etcdclient"},
+	// State machines do no I/O.
+	{from: `rebalance|internal/group/position|internal/kafka/assignor|` + coord + `group`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
+		example: "internal/group/position net"},
+}
+
+// graph maps each package to its imports, without those of its tests.
+type graph map[string][]string
+
+func readGraph(t *testing.T) graph {
+	t.Helper()
+	out, err := exec.Command("go", "list", "-C", root, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...").Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	g := graph{}
+	for line := range strings.Lines(strings.ReplaceAll(string(out), module, "")) {
+		names := strings.Fields(line)
+		g[names[0]] = names[1:]
+	}
+	return g
+}
+
+// violations returns the chains of imports that the layer forbids.
+func (l layer) violations(g graph) (chains []string) {
+	from, to := regexp.MustCompile(`^(`+l.from+`)$`), regexp.MustCompile(`^(`+l.to+`)$`)
+	seen := map[string]bool{}
+	var walk func(name, chain string)
+	walk = func(name, chain string) {
+		if seen[name] {
+			return
+		}
+		seen[name] = true
+		for _, imported := range g[name] {
+			if to.MatchString(imported) {
+				chains = append(chains, chain+" -> "+imported)
+			} else if !l.direct {
+				walk(imported, chain+" -> "+imported)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(g)) {
+		if from.MatchString(name) {
+			walk(name, name)
+		}
+	}
+	return chains
+}
+
+func TestImports(t *testing.T) {
+	g := readGraph(t)
+	for _, l := range layers {
+		for _, chain := range l.violations(g) {
+			t.Errorf("forbidden import: %s", chain)
+		}
+		// The example also fails once a package has been renamed.
+		from, to, _ := strings.Cut(l.example, " ")
+		broken := maps.Clone(g)
+		broken[from] = append(slices.Clip(g[from]), to)
+		if _, exists := g[from]; !exists || len(l.violations(broken)) == 0 {
+			t.Errorf("the layer of %s does not refuse %s -> %s", l.from, from, to)
+		}
+	}
+}

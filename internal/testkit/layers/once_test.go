@@ -1,0 +1,46 @@
+package layers
+
+import (
+	"io/fs"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestWrittenOnce keeps what every feature needs in its one place.
+func TestWrittenOnce(t *testing.T) {
+	rules := []struct{ text, place *regexp.Regexp }{
+		{regexp.MustCompile(`kgo\.NewClient\(`), regexp.MustCompile(`^(internal/kafka/client|cmd/muster/internal/demo)/`)},
+		{regexp.MustCompile(`"__consumer_offsets"`), regexp.MustCompile(`^internal/kafka/private/`)},
+		{regexp.MustCompile(`"muster-(daemon|migrate|offsets)"`), regexp.MustCompile(`^internal/kafka/private/`)},
+	}
+	found := make([]bool, len(rules))
+	repo := os.DirFS(root)
+	skipped := regexp.MustCompile(`^(\..+|bench|conformance|deploy|internal/testkit|.*test|.*/testdata)$`)
+	err := fs.WalkDir(repo, ".", func(file string, entry fs.DirEntry, err error) error {
+		switch {
+		case err == nil && entry.IsDir() && skipped.MatchString(file):
+			return fs.SkipDir
+		case err != nil || !strings.HasSuffix(file, ".go") || strings.HasSuffix(file, "_test.go"):
+			return err
+		}
+		source, err := fs.ReadFile(repo, file)
+		for i, r := range rules {
+			if text := r.text.Find(source); text != nil && !r.place.MatchString(file) {
+				t.Errorf("%s has %s, which belongs in %s", file, text, r.place)
+			} else if text != nil {
+				found[i] = true
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, r := range rules {
+		if !found[i] {
+			t.Errorf("%s has no %s", r.place, r.text)
+		}
+	}
+}
