@@ -26,8 +26,15 @@ import (
 // classicStage is a daemon with the topic orders, of two partitions.
 type classicStage struct {
 	*testing.T
-	daemon *broker.Daemon
+	daemon stageDaemon
 	st     registry.Store
+}
+
+// stageDaemon is a broker.Daemon, or a daemon in another process.
+type stageDaemon interface {
+	Address() string
+	HTTPAddress() string
+	EtcdEndpoints() []string
 }
 
 func newClassicStage(t *testing.T, edit ...func(*broker.Config)) classicStage {

@@ -73,7 +73,7 @@ func TestToolsFindGroupsThatStandStill(t *testing.T) {
 	s.expect("groups list --sort size", 2, "want name or lag")
 
 	stalled := func() (names string) {
-		for _, f := range s.daemon.Observer().Latest().Groups {
+		for _, f := range s.daemon.(*broker.Daemon).Observer().Latest().Groups {
 			if len(f.Stalls) > 0 {
 				names += f.Group + " "
 			}
