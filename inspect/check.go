@@ -1,6 +1,9 @@
 package inspect
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -90,21 +93,24 @@ func (m *model) knows(p registry.Partition) bool {
 func Check(t Tree, p Probes) []Finding { return t.read().check(p) }
 
 func (m *model) check(p Probes) []Finding {
-	c := checker{model: m, probes: p, existing: map[string]bool{}}
+	c := checker{model: m, probes: p}
 	c.brokersAnswer()
+	var records []registry.KV
 	for name, topic := range m.topics {
 		c.checkTopic(name, topic)
 		if topic.record != nil {
-			c.existing[name] = true
+			records = append(records, *topic.record)
 		}
 	}
+	slices.SortFunc(records, func(a, b registry.KV) int { return strings.Compare(a.Key, b.Key) })
+	c.topicIndex = groups.IndexTopics(m.root, records)
 	c.leadersAlive()
 	c.checkCoordinators()
 	for topic, kv := range m.deletions {
 		c.deletion(topic, kv)
 	}
 	c.checkGroups()
-	c.checkClassicGroups()
+	c.checkKafkaGroups()
 	c.checkStalls()
 	list := append(m.found, c.found...)
 	inOrder(list)
@@ -113,9 +119,9 @@ func (m *model) check(p Probes) []Finding {
 
 type checker struct {
 	*model
-	probes   Probes
-	existing map[string]bool // topics
-	found    []Finding
+	probes     Probes
+	topicIndex groups.TopicIndex
+	found      []Finding
 }
 
 // find notes a finding about a key. It returns a pointer that is good until the next one.

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -23,15 +24,15 @@ const (
 )
 
 // checkConsumerGroup examines a group of KIP-848.
-func (c *checker) checkConsumerGroup(kv registry.KV, d groupapi.Classic, a kafkagroup.Assignment) {
+func (c *checker) checkConsumerGroup(kv registry.KV, d groupapi.Classic, l *groups.Layout) {
 	if d.Problem != "" {
 		c.suspect(CodeTargetNotStored, kv, d.Problem)
 	}
-	c.checkAssignment(kv, d, a)
+	c.checkAssignment(kv, d, l)
 	if kafkagroup.Rebalancing(d) {
 		// Each member is a suspicion of its own, so that a large group that makes progress is no finding.
 		c.checkAsked(kv, d)
-		c.checkSilent(kv, d, a)
+		c.checkSilent(kv, d)
 	}
 }
 
@@ -55,7 +56,8 @@ func (c *checker) checkAsked(kv registry.KV, d groupapi.Classic) {
 }
 
 // checkSilent suspects the members that a partition waits for although they were told nothing.
-func (c *checker) checkSilent(kv registry.KV, d groupapi.Classic, a kafkagroup.Assignment) {
+func (c *checker) checkSilent(kv registry.KV, d groupapi.Classic) {
+	a := kafkagroup.Assigned(d, nil)
 	silent := slices.DeleteFunc(slices.Clone(d.Members), func(m groupapi.ClassicMember) bool { return !m.Since.IsZero() || !a.Delays(m) })
 	slices.SortStableFunc(silent, func(a, b groupapi.ClassicMember) int { return cmp.Compare(a.Epoch, b.Epoch) })
 	for _, m := range silent[:min(len(silent), maxStuck)] {

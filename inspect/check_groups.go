@@ -10,29 +10,30 @@ import (
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/lanes"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
-// checkGroups paints several groups at a time, which only reads, and checks one at a time.
+// checkGroups lays out several groups at a time, which only reads, and checks one at a time.
 func (c *checker) checkGroups() {
 	var mu sync.Mutex
 	names := slices.Collect(maps.Keys(c.groups))
 	lanes.Each(len(names), func(i int) {
 		g := c.groups[names[i]]
-		var p *groups.Picture
-		if len(g.Members) > 0 {
-			p = c.paint(names[i], g)
+		var l *groups.Layout
+		if len(g.Members) > 0 { // unreadable keys are findings already
+			l, _ = groups.Read(c.root, names[i], 0, g.Membership(), c.topicIndex, groupapi.Classic{})
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		c.checkGroup(names[i], g, p)
+		c.checkGroup(names[i], g, l)
 	})
 }
 
-// checkGroup takes the Picture of the group, or nil if it has no members.
-func (c *checker) checkGroup(name string, g *keys.Group, p *groups.Picture) {
+// checkGroup takes the Layout of the group's registered members, or nil if it has none.
+func (c *checker) checkGroup(name string, g *keys.Group, l *groups.Layout) {
 	for id, m := range g.Members {
 		if m.Lease == 0 {
 			f := c.find(CodeMemberWithoutLease, m.KV, "the registration of "+id+" has no lease")
@@ -45,22 +46,23 @@ func (c *checker) checkGroup(name string, g *keys.Group, p *groups.Picture) {
 	for _, o := range g.Offsets {
 		c.checkOffset(g, o)
 	}
-	if p != nil {
-		c.checkMembers(g, p)
+	if l != nil {
+		c.checkMembers(g, l)
 	}
 	c.checkStores(name, g)
 	c.checkIntruders(g)
 }
 
-func (c *checker) checkMembers(g *keys.Group, p *groups.Picture) {
+func (c *checker) checkMembers(g *keys.Group, l *groups.Layout) {
+	p := l.Picture()
 	if p.TooCostly != nil {
 		f := c.find(CodeGroupTooCostly, registry.KV{Key: strings.TrimSuffix(g.Paths.IDs(), "/")}, p.TooCostly.Error())
 		// A large sticky group is too costly for the moment between a change and its next target.
 		f.Group, f.suspicion = &p.Group, p.Strategy() == rebalance.StrategySticky
 	}
-	c.checkUnowned(g, p)
+	c.checkUnowned(g, l)
 	c.checkZooKeeperMembers(g, p)
-	for _, m := range g.Missing(c.existing, p.Snapshot.Members) {
+	for _, m := range l.Missing {
 		c.missingTopic(g.Members[m.Member].KV, m)
 	}
 }
@@ -74,7 +76,8 @@ func (c *checker) missingTopic(kv registry.KV, m keys.Missing) {
 	} else {
 		f = c.find(CodeTopicAwaited, kv, m.Text)
 	}
-	if f.Member = &m.Member; m.Topic != "" {
+	f.Member = &m.Member
+	if m.Topic != "" {
 		f.Topic = &m.Topic
 	}
 }
@@ -173,59 +176,30 @@ func (c *checker) checkOffset(g *keys.Group, o keys.Key[int64]) {
 	}
 }
 
-// paint returns the Picture of a group. It reads only the topics that the group may use.
-func (c *checker) paint(name string, g *keys.Group) *groups.Picture {
-	keys, wanted, filters := slices.Clone(g.IDs), map[string]bool{}, false
-	for id, m := range g.Members {
-		if g.Clients[id] != "" {
-			keys = append(keys, g.Sessions[m.Lease])
-		}
-		filters = filters || m.Record.Pattern != registry.PatternStatic
-		for topic := range m.Record.Subscription {
-			wanted[topic] = true
-		}
-	}
-	for _, o := range g.Owners {
-		keys, wanted[o.Partition.Topic] = append(keys, o.KV), true
-	}
-	if g.Target != nil {
-		keys = append(keys, *g.Target)
-	}
-	if filters {
-		wanted = c.existing
-	}
-	var topics []registry.KV
-	for _, topic := range slices.Sorted(maps.Keys(wanted)) {
-		if c.existing[topic] {
-			topics = append(topics, *c.topics[topic].record)
-		}
-	}
-	p, _ := groups.NewPainter(c.root, name).Paint(0, keys, topics) // unreadable keys are findings already
-	return p
-}
-
-// checkUnowned notes partitions that a member is due and that have no owner key.
-// While a group rebalances that is how it works, for a moment.
-func (c *checker) checkUnowned(g *keys.Group, p *groups.Picture) {
-	if p.Refusal != nil || p.TooCostly != nil {
+// checkUnowned notes the partitions that a member is due and that have no owner key.
+// Every rebalance has some for a moment.
+func (c *checker) checkUnowned(g *keys.Group, l *groups.Layout) {
+	if l.Refusal != nil || l.TooCostly != nil {
 		return
 	}
 	suspects := map[string]string{} // by topic
-	for _, pl := range p.Places() {
-		if pl.Standing != groups.StandingOwnerless {
+	for _, r := range l.Faults() {
+		if r.Standing != groups.StandingOwnerless {
 			continue
 		}
-		what := "no owner; " + pl.Due + " is due it"
-		id, _, due := rebalance.ParseThread(pl.Due, func(id string) bool { _, ok := g.Members[id]; return ok })
-		if !due {
-			if suspects[pl.Topic] == "" {
-				suspects[pl.Topic] = leastBusy(p, pl.Topic)
+		var id, what string
+		if r.Due != nil {
+			id, _, _ = rebalance.ParseThread(*r.Due, func(id string) bool { _, ok := g.Members[id]; return ok })
+			what = "no owner; " + *r.Due + " is due it"
+		} else {
+			if suspects[r.Topic] == "" {
+				suspects[r.Topic] = leastBusy(l.Picture(), r.Topic)
 			}
-			id = suspects[pl.Topic]
+			id = suspects[r.Topic]
 			what = "no owner; " + id + " owns the fewest partitions of the topic"
 		}
-		f := c.suspect(CodePartitionUnowned, registry.KV{Key: g.Paths.Owner(pl.Partition)}, what,
-			span{g.Paths.IDs(), true}, span{c.root.Topic(pl.Topic), false})
+		key := g.Paths.Owner(registry.Partition{Topic: r.Topic, Home: r.Broker, Number: r.Partition})
+		f := c.suspect(CodePartitionUnowned, registry.KV{Key: key}, what, span{g.Paths.IDs(), true}, span{c.root.Topic(r.Topic), false})
 		// A member that was killed before it could claim is registered until its lease runs out.
 		f.lease = g.Members[id].Lease
 	}

@@ -54,7 +54,7 @@ func (f *GroupFollower) Follow(ctx context.Context, emit func(at time.Time, l Li
 		return fmt.Errorf("read the registry: %w", err)
 	}
 	defer follower.Close()
-	poller := classicPoller{client: kafkagroup.Client{Store: f.Store, Root: f.Root}, lines: g}
+	poller := kafkaPoller{client: kafkagroup.Client{Store: f.Store, Root: f.Root}, lines: g}
 	defer poller.client.Close()
 	state, classic := poller.start(ctx)
 	if !classic {

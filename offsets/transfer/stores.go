@@ -28,6 +28,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
@@ -174,7 +175,7 @@ func (s Stores) loadRegistry(ctx context.Context, group string) (*standing, erro
 		return nil, err
 	}
 	g.addKeys(keys.Parse(s.Root, group, kvs))
-	g.consumer = g.classic && kafkagroup.ReadTraces(s.Root, kvs).WasConsumer()
+	g.consumer = g.classic && kafkagroup.ReadTraces(s.Root, kvs).LastKafkaKind() == groupkind.Consumer
 	return g, nil
 }
 

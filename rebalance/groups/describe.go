@@ -122,34 +122,36 @@ func (ends LogEnds) ask(ctx context.Context, partitions []registry.Partition) ma
 // topic did not answer.
 func Describe(ctx context.Context, st registry.Store, root registry.Root, group string, ends LogEnds, topic Topic) (*Description, []error, error) {
 	// The registry comes first, because a silent broker may use up the caller's time.
-	keys, topics, revision, err := read(ctx, st, root, group, topic != nil)
+	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, topic != nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("describe group %s: %w", group, err)
 	}
 	var at positions
-	classic := groupapi.Classic{Err: errNotAsked}
+	answer := groupapi.Classic{Err: errNotAsked}
 	if topic != nil {
 		found, err := topic.Fetch(ctx, group)
-		if classic.Err = err; err == nil {
-			classic = askCoordinators(ctx, topic, group)[group]
+		answer.Err = err
+		if err == nil {
+			answer = askCoordinators(ctx, topic, group)[group]
 		} else {
 			at.topicErr = fmt.Errorf("%w: %w", ErrUnknownOffsets, err)
 		}
 		if partial, ok := errors.AsType[*groupapi.PartialError](err); ok {
-			classic.Err = partial.Err
+			answer.Err = partial.Err
 		}
 		at.inTopic = found[group]
 	}
-	index := indexTopics(root, topics, nil)
-	l, bad := layOut(root, group, revision, keys, index, classic)
+	index := keys.IndexTopics(root, topics, nil)
+	l, bad := Read(root, group, revision, kvs, TopicIndex{index}, answer)
 	switch {
-	case len(keys) > 0 || len(at.inTopic) > 0 || l.Kind != KindRegistry:
+	case len(kvs) > 0 || len(at.inTopic) > 0 || l.kind.IsKafka():
 	case at.topicErr != nil:
 		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, at.topicErr)
 	default:
 		return nil, nil, fmt.Errorf("describe group %s: %w: %s", group, ErrNotFound, group)
 	}
-	if at.inRegistry = l.keys.Offsets; at.topicErr != nil {
+	at.inRegistry = l.keys.Offsets
+	if at.topicErr != nil {
 		bad = append(bad, at.topicErr)
 	}
 	d := l.describe(index, at)
@@ -157,28 +159,30 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 	return d, bad, nil
 }
 
-// read lists a group and all topics at one revision. A group without any key is
-// ErrNotFound, unless it may be elsewhere.
-func read(ctx context.Context, st registry.Store, root registry.Root, group string, elsewhere bool) (keys, topics []registry.KV, revision int64, err error) {
+// listWithTopics lists the keys of a group and of all topics at one revision. A group without
+// any key is ErrNotFound, unless it may be elsewhere.
+func listWithTopics(ctx context.Context, st registry.Store, root registry.Root, group string, elsewhere bool) (kvs, topics []registry.KV, revision int64, err error) {
 	if err := registry.ValidateGroupName(group); err != nil {
 		return nil, nil, 0, err
 	}
-	keys, revision, err = readKeys(ctx, st, root, group)
+	kvs, revision, err = readKeys(ctx, st, root, group)
 	if err != nil {
 		return nil, nil, 0, err
 	}
-	if len(keys) == 0 && !elsewhere {
+	if len(kvs) == 0 && !elsewhere {
 		return nil, nil, 0, fmt.Errorf("%w: %s", ErrNotFound, group)
 	}
 	topics, _, err = registry.List(ctx, st, root.Topics(), revision)
-	return keys, topics, revision, err
+	return kvs, topics, revision, err
 }
 
+// describer collects the rows of a Layout.
 type describer struct {
 	picture *Picture
 	state   State
 	rows    map[registry.Partition]*Row
-	bad     []error
+	shared  map[registry.Partition][]string
+	missing []Missing
 }
 
 func (d *describer) row(p registry.Partition) *Row {
@@ -257,9 +261,9 @@ func (d *describer) hostOf(id string) string {
 	return ""
 }
 
-// readRegistered is like readClassic for a registry group.
+// readRegistered is like readKafka for a registry group.
 func (d *describer) readRegistered(g *keys.Group, topics map[string]bool) *Description {
-	out := &Description{Kind: KindRegistry, State: d.state, Strategy: unlessZero(d.picture.Strategy()), Members: d.members(), Waiting: []string{}}
+	out := &Description{State: d.state, Strategy: unlessZero(d.picture.Strategy()), Members: d.members()}
 	out.Warnings = incompatible(g)
 	if err := d.picture.Refusal; err != nil {
 		out.Refusal = new(err.Error())
@@ -267,9 +271,7 @@ func (d *describer) readRegistered(g *keys.Group, topics map[string]bool) *Descr
 	if err := d.picture.TooCostly; err != nil {
 		out.TooCostly, out.Warnings = new(err.Error()), append(out.Warnings, "The group is "+err.Error())
 	}
-	for _, m := range g.Missing(topics, d.picture.Snapshot.Members) {
-		out.Waiting = append(out.Waiting, m.Text)
-	}
+	d.missing = g.Missing(topics, d.picture.Snapshot.Members)
 	return out
 }
 

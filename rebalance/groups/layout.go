@@ -1,23 +1,45 @@
 package groups
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
-// layout is who is in a group and who owns what. Offsets change far more often, so they
-// are added separately.
-type layout struct {
-	Description                            // without offsets and log ends
-	index       map[registry.Partition]int // of Partitions
-	keys        *keys.Group                // without the history
-	picture     *Picture
-	moves       []GroupMove
+// Layout is who is in a group and who owns what. It has no offsets and log ends, which change
+// far more often.
+type Layout struct {
+	Description
+	// Missing has the details of Description.Waiting.
+	Missing []Missing
+
+	kind    groupkind.Kind
+	index   map[registry.Partition]int      // of Partitions
+	shared  map[registry.Partition][]string // the owners of the partitions that have several
+	keys    *keys.Group                     // without the history
+	picture *Picture
+	moves   []GroupMove
+	bad     []error // of the keys that decide who owns what
+}
+
+// Missing is a subscribed topic that does not exist, or a pattern that matches none. Text
+// says which. Topic is empty for a pattern, Member is one of the subscribers, and Idle
+// reports that Member has no other topic.
+type Missing = keys.Missing
+
+// TopicIndex is the topic records of a registry, parsed once for any number of calls to Read.
+// The zero value has no topics.
+type TopicIndex struct{ topics *keys.Topics }
+
+// IndexTopics indexes the topic records among kvs, which must be in the order of their keys.
+func IndexTopics(root registry.Root, kvs []registry.KV) TopicIndex {
+	return TopicIndex{keys.IndexTopics(root, kvs, nil)}
 }
 
 // positions is what both stores have of a group.
@@ -27,26 +49,34 @@ type positions struct {
 	topicErr   error // why inTopic is unknown
 }
 
-// layOut reads a group's keys and what its coordinator said. It also returns the errors of
-// unreadable records.
-func layOut(root registry.Root, group string, revision int64, kvs []registry.KV, topics *topicIndex, classic groupapi.Classic) (*layout, []error) {
-	g := keys.Parse(root, group, kvs)
-	p, bad := NewPainter(root, group).paint(revision, g, topics.usedBy(g))
-	d := describer{picture: p, rows: map[registry.Partition]*Row{}, bad: bad}
+// Read lays out a group of any kind and judges each of its partitions. It does no I/O.
+//
+// kvs has the group's keys at the revision, and the session records of its ZooKeeper members.
+// answer is what its coordinator says; the zero value means that it has no members there.
+// The errors name the records that cannot be read, which are left out.
+func Read(root registry.Root, group string, revision int64, kvs []registry.KV, topics TopicIndex, answer groupapi.Classic) (*Layout, []error) {
+	return NewPainter(root, group).read(revision, kvs, cmp.Or(topics.topics, &keys.Topics{}), answer)
+}
+
+func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, answer groupapi.Classic) (*Layout, []error) {
+	g := keys.Parse(pr.root, pr.group, kvs)
+	l := &Layout{kind: kafkagroup.ReadTraces(pr.root, kvs).Kind(answer), index: map[registry.Partition]int{}, keys: g}
+	l.picture, l.bad = pr.paint(revision, g, topics.UsedBy(g))
+	d := describer{picture: l.picture, rows: map[registry.Partition]*Row{}, shared: map[registry.Partition][]string{}}
 	history, bad := readPast(g)
 	told := history.told(revision, readPresent(g))
-	l := &layout{index: map[registry.Partition]int{}, keys: g, picture: p}
-	if traces := kafkagroup.ReadTraces(root, kvs); traces.IsClassic(classic) {
-		classic.Consumer = traces.IsConsumer(classic)
-		l.Description = *d.readClassic(classic, topics.logs)
-		for _, r := range d.rows {
-			r.Member = r.Owner
-		}
+	if l.kind.IsKafka() {
+		l.Description, bad = *d.readKafka(l.kind, answer, topics), nil // its rows do not use the history
 	} else {
 		d.readPlaces(history, told)
-		l.Description, d.bad = *d.readRegistered(g, topics.exists), append(d.bad, bad...)
+		l.Description = *d.readRegistered(g, topics.Exists)
 	}
-	l.Group, l.Revision, l.moves, g.History = group, revision, MovesOf(HistoryFilter{}.of(told)), nil
+	l.Group, l.Revision, l.Kind, l.shared = pr.group, revision, l.kind.String(), d.shared
+	l.Missing, l.Waiting = d.missing, []string{}
+	for _, m := range l.Missing {
+		l.Waiting = append(l.Waiting, m.Text)
+	}
+	l.moves, g.History = MovesOf(HistoryFilter{}.of(told)), nil
 	if n := len(l.moves); n > 0 {
 		last := l.moves[n-1]
 		last.Handovers, l.LastMove = nil, &last
@@ -59,7 +89,18 @@ func layOut(root registry.Root, group string, revision int64, kvs []registry.KV,
 		l.Partitions = append(l.Partitions, *d.rows[partition])
 		l.index[partition] = i
 	}
-	return l, append(d.bad, g.Errors(g.Paths.Offsets())...)
+	return l, slices.Concat(l.bad, bad, g.Errors(g.Paths.Offsets()))
+}
+
+// Picture returns the registrations and owner keys of the group.
+func (l *Layout) Picture() *Picture { return l.picture }
+
+// Owners returns all owners of a row, which names only the first.
+func (l *Layout) Owners(r Row) []string {
+	if owners := l.shared[r.partition()]; owners != nil || r.Owner == nil {
+		return owners
+	}
+	return []string{*r.Owner}
 }
 
 func onBroker(p registry.Partition) groupapi.Partition {
@@ -74,15 +115,15 @@ func (r *Row) partition() registry.Partition {
 const noHome = -1
 
 // describe returns the layout with offsets, but without log ends.
-func (l *layout) describe(topics *topicIndex, at positions) *Description {
+func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 	out := l.Description
 	out.Partitions = l.rows(topics, at)
 	g := *l.keys
 	g.Offsets = at.inRegistry
-	positions := g.Positions(l.Kind != KindRegistry)
+	positions := g.Positions(l.kind.IsKafka())
 	for i := range out.Partitions {
 		r := &out.Partitions[i]
-		r.NoLog = topics.byName[r.Topic].noLog
+		r.NoLog = topics.NoLog(r.Topic)
 		chooseOffset(r, positions, at.topicErr != nil)
 		if l.State == StateUnknown {
 			r.Standing = StandingUnknown
@@ -95,7 +136,7 @@ func (l *layout) describe(topics *topicIndex, at positions) *Description {
 }
 
 // rows returns the sorted rows of the layout and of all offsets.
-func (l *layout) rows(topics *topicIndex, at positions) []Row {
+func (l *Layout) rows(topics *keys.Topics, at positions) []Row {
 	rows := append(make([]Row, 0, max(len(l.Partitions), len(at.inRegistry), len(at.inTopic))), l.Partitions...)
 	added := map[registry.Partition]int{}
 	row := func(p registry.Partition) *Row {
@@ -115,7 +156,7 @@ func (l *layout) rows(topics *topicIndex, at positions) []Row {
 	}
 	var homes map[groupapi.Partition]int32 // of the rows, for partitions that do not exist
 	for p, o := range at.inTopic {
-		home, ok := topics.byName[p.Topic].homes[p.Number]
+		home, ok := topics.Home(p.Topic, p.Number)
 		if !ok {
 			if homes == nil {
 				homes = map[groupapi.Partition]int32{}
@@ -146,13 +187,13 @@ func (d *Description) withLogs() (list []registry.Partition) {
 }
 
 // setEnds adds the log ends and lags. The ends may be older than the deletion of a topic.
-func (d *Description) setEnds(topics *topicIndex, ends map[registry.Partition]int64) {
+func (d *Description) setEnds(topics *keys.Topics, ends map[registry.Partition]int64) {
 	for i := range d.Partitions {
 		r := &d.Partitions[i]
-		if end, ok := ends[r.partition()]; ok && topics.exists[r.Topic] {
+		if end, ok := ends[r.partition()]; ok && topics.Exists[r.Topic] {
 			r.LogEnd, r.Lag, r.TopicLag = new(end), behind(end, r.Offset), behind(end, r.InTopic)
 		} else {
-			_, r.endUnknown = topics.logs[r.Topic][r.Partition]
+			_, r.endUnknown = topics.Logs[r.Topic][r.Partition]
 		}
 	}
 }

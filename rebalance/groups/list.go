@@ -45,7 +45,7 @@ type listed struct {
 
 	keys      []registry.KV
 	committed map[groupapi.Partition]groupapi.Offset
-	classic   groupapi.Classic
+	answer    groupapi.Classic
 }
 
 type listing map[string]*listed
@@ -105,7 +105,7 @@ func Survey(ctx context.Context, st registry.Store, root registry.Root, ends Log
 	if err != nil && !errors.Is(err, registry.ErrPermission) {
 		return nil, nil, fmt.Errorf("list ZooKeeper sessions: %w", err)
 	}
-	index, sessions := indexTopics(root, topics, nil), keys.FindSessions(root, kvs)
+	index, sessions := keys.IndexTopics(root, topics, nil), keys.FindSessions(root, kvs)
 	names, described := slices.Sorted(maps.Keys(found)), make([]*Description, len(found))
 	lanes.Each(len(names), func(i int) { described[i] = found[names[i]].describe(root, revision, index, sessions) })
 	logs := map[registry.Partition]bool{}
@@ -127,14 +127,14 @@ func Survey(ctx context.Context, st registry.Store, root registry.Root, ends Log
 	return list, bad, nil
 }
 
-func (s *listed) describe(root registry.Root, revision int64, topics *topicIndex, sessions map[registry.LeaseID]registry.KV) *Description {
-	keys := s.keys
+func (s *listed) describe(root registry.Root, revision int64, topics *keys.Topics, sessions map[registry.LeaseID]registry.KV) *Description {
+	kvs := s.keys
 	for _, kv := range s.keys {
 		if session, ok := sessions[kv.Lease]; ok {
-			keys = append(keys, session)
+			kvs = append(kvs, session)
 		}
 	}
-	l, _ := layOut(root, s.Group, revision, keys, topics, s.classic) // describe and the doctor report unreadable records
+	l, _ := Read(root, s.Group, revision, kvs, TopicIndex{topics}, s.answer) // describe and the doctor report unreadable records
 	return l.describe(topics, positions{l.keys.Offsets, s.committed, s.unknown})
 }
 
@@ -175,7 +175,7 @@ func gather(ctx context.Context, st registry.Store, root registry.Root, topic To
 			bad = append(bad, fmt.Errorf("groups may be missing, and %w: %w", ErrUnknownOffsets, err))
 		}
 	}
-	if err := found.addClassic(ctx, topic); err != nil {
+	if err := found.addKafkaMembers(ctx, topic); err != nil {
 		bad = append(bad, fmt.Errorf("some %w: %w", ErrUnknownMembers, err))
 	}
 	return found, revision, bad, nil
@@ -207,9 +207,9 @@ func (l listing) addTopic(ctx context.Context, topic Topic) error {
 	return cmp.Or(listErr, err)
 }
 
-// addClassic adds the members of classic and consumer groups, and returns one reason why
+// addKafkaMembers adds the members of classic and consumer groups, and returns one reason why
 // some are unknown. It does not wait again for a coordinator that has failed.
-func (l listing) addClassic(ctx context.Context, topic Topic) (err error) {
+func (l listing) addKafkaMembers(ctx context.Context, topic Topic) (err error) {
 	var names []string
 	for name, s := range l {
 		if s.unknown == nil && (s.joined || s.traces.Claimed) {
@@ -220,9 +220,10 @@ func (l listing) addClassic(ctx context.Context, topic Topic) (err error) {
 	for name, s := range l {
 		c := described[name]
 		c.Err = cmp.Or(c.Err, s.unknown)
-		if s.classic = c; s.traces.IsClassic(c) {
-			c.Consumer = s.traces.IsConsumer(c)
-			s.Kind, s.Classic, s.Consumer = coordinated(c)
+		s.answer = c
+		if kind := s.traces.Kind(c); kind.IsKafka() {
+			s.Kind = kind.String()
+			s.Classic, s.Consumer = kafkaViews(kind, c)
 			s.Members, s.Owned = len(c.Members), len(kafkagroup.Assigned(c, nil).Owners)
 			err = cmp.Or(err, c.Err)
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -30,7 +31,7 @@ type census struct {
 	onFollow func(group string, followed bool)
 	symptoms []symptom
 	brokers  map[int32]registry.BrokerRecord
-	topics   *topicIndex
+	topics   *keys.Topics
 
 	groups     map[string]*observed
 	changed    map[string]*observed // whose keys have to be read
@@ -59,7 +60,7 @@ func (r round) next(least time.Duration) time.Time {
 // observed is a group that the census follows.
 type observed struct {
 	name       string
-	layout     *layout // nil until it has been read
+	layout     *Layout // nil until it has been read
 	hasKeys    bool
 	hadMembers bool // when it was first followed
 	partitions int
@@ -68,9 +69,9 @@ type observed struct {
 	reading    bool // its keys are being read; a change meanwhile puts it into changed again
 	urgent     bool // it has changed since its last poll
 
-	classic groupapi.Classic
-	last    *polled // nil until it has been polled
-	ends    map[registry.Partition]int64
+	answer groupapi.Classic // of its coordinator
+	last   *polled          // nil until it has been polled
+	ends   map[registry.Partition]int64
 
 	progress progress
 	troubles troubles
@@ -78,12 +79,12 @@ type observed struct {
 }
 
 func newCensus(onFollow func(string, bool)) *census {
-	return &census{onFollow: onFollow, symptoms: symptoms(), topics: indexTopics("", nil, nil),
+	return &census{onFollow: onFollow, symptoms: symptoms(), topics: &keys.Topics{},
 		groups: map[string]*observed{}, changed: map[string]*observed{}, omitted: map[string]bool{}}
 }
 
-func (c *census) setCluster(brokers map[int32]registry.BrokerRecord, topics *topicIndex) {
-	differ, deleted := c.topics.differences(topics), c.topics.deletedIn(topics)
+func (c *census) setCluster(brokers map[int32]registry.BrokerRecord, topics *keys.Topics) {
+	differ, deleted := c.topics.Differences(topics), c.topics.DeletedIn(topics)
 	c.brokers, c.topics = brokers, topics
 	for name, g := range c.groups {
 		if len(differ) > 0 && (g.reading || g.layout != nil && g.layout.uses(differ)) {
@@ -97,7 +98,7 @@ func (c *census) setCluster(brokers map[int32]registry.BrokerRecord, topics *top
 }
 
 // uses reports whether a change of the topics may change the layout.
-func (l *layout) uses(topics map[string]bool) bool {
+func (l *Layout) uses(topics map[string]bool) bool {
 	for _, m := range l.Members {
 		for topic := range m.Subscription {
 			if topics[topic] {
@@ -125,7 +126,7 @@ func (c *census) beginRead(g *observed) {
 func (c *census) outdated(g *observed) bool { return g.reading || c.changed[g.name] != nil }
 
 // endRead takes in the layout of a group, which is nil if the read has failed.
-func (c *census) endRead(now time.Time, g *observed, l *layout, hasKeys bool) {
+func (c *census) endRead(now time.Time, g *observed, l *Layout, hasKeys bool) {
 	g.reading = false
 	if c.groups[g.name] != g {
 		return
@@ -146,7 +147,7 @@ func (c *census) endRead(now time.Time, g *observed, l *layout, hasKeys bool) {
 }
 
 // dateMoves gives the deaths that nobody has recorded the time at which they were first seen.
-func (l *layout) dateMoves(now time.Time, before []GroupMove) {
+func (l *Layout) dateMoves(now time.Time, before []GroupMove) {
 	for i := len(l.moves) - 1; i >= 0 && l.moves[i].Time.IsZero(); i-- {
 		m := &l.moves[i]
 		m.Time = now
@@ -179,7 +180,7 @@ func (c *census) plan(now time.Time, wanted map[string]bool) (_ *poll, next time
 		}
 		unsettled := g.facts != nil && (g.facts.mayStall() || g.facts.Kind != KindRegistry && g.facts.State == StateMoving)
 		if p.all || g.urgent || wanted[name] || len(wanted) > 0 && unsettled {
-			p.groups = append(p.groups, polled{name: name, layout: g.layout, coordinated: g.joined || g.layout.keys.Protocol.Key != "" || g.layout.Kind != KindRegistry})
+			p.groups = append(p.groups, polled{name: name, layout: g.layout, coordinated: g.joined || g.layout.keys.Protocol.Key != "" || g.layout.kind.IsKafka()})
 		}
 	}
 	due := c.lastAll.next(interval)
@@ -205,22 +206,22 @@ func (c *census) apply(now time.Time, p *poll) {
 		c.applyListing(p)
 	}
 	for i := range p.groups {
-		answer := &p.groups[i]
-		g := c.groups[answer.name]
-		if g == nil || g.layout == nil || answer.err != nil {
+		news := &p.groups[i]
+		g := c.groups[news.name]
+		if g == nil || g.layout == nil || news.err != nil {
 			continue
 		}
-		size := max(len(g.layout.Partitions), len(answer.inRegistry), len(answer.inTopic))
+		size := max(len(g.layout.Partitions), len(news.inRegistry), len(news.inTopic))
 		if done.size += max(size, 1); !c.admit(g) {
 			continue
 		}
 		c.resize(g, size)
 		// Nothing tells of the deletion of a followed group's offsets.
-		emptied := g.last != nil && len(g.last.inRegistry) > 0 && len(answer.inRegistry) == 0
-		if emptied || !sameClassic(g.classic, answer.classic) {
-			g.classic, c.changed[g.name] = answer.classic, g
+		emptied := g.last != nil && len(g.last.inRegistry) > 0 && len(news.inRegistry) == 0
+		if emptied || !sameAnswer(g.answer, news.answer) {
+			g.answer, c.changed[g.name] = news.answer, g
 		}
-		g.last, g.ends, answer.layout = answer, p.ends, nil
+		g.last, g.ends, news.layout = news, p.ends, nil
 		if g.facts != nil || !c.outdated(g) {
 			c.judge(now, g, true)
 		}
@@ -255,7 +256,7 @@ func (c *census) applyListing(p *poll) {
 	}
 }
 
-func sameClassic(a, b groupapi.Classic) bool {
+func sameAnswer(a, b groupapi.Classic) bool {
 	if a.Err != nil || b.Err != nil {
 		return fmt.Sprint(a.Err) == fmt.Sprint(b.Err)
 	}
@@ -264,7 +265,7 @@ func sameClassic(a, b groupapi.Classic) bool {
 
 // judge renews the facts of a group, after a poll or else after a change of its layout.
 func (c *census) judge(now time.Time, g *observed, polled bool) {
-	if !g.hasKeys && !g.listed && g.layout.Kind == KindRegistry && len(g.last.inTopic) == 0 && !c.outdated(g) {
+	if !g.hasKeys && !g.listed && !g.layout.kind.IsKafka() && len(g.last.inTopic) == 0 && !c.outdated(g) {
 		c.drop(g)
 		return
 	}

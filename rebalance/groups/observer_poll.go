@@ -26,7 +26,7 @@ type poll struct {
 	crowded bool // some groups are not followed
 	groups  []polled
 	brokers map[int32]registry.BrokerRecord
-	topics  *topicIndex
+	topics  *keys.Topics
 
 	names   map[string]bool // of the registry if crowded, as from listNames
 	listed  []groupapi.Group
@@ -37,18 +37,18 @@ type poll struct {
 // polled is one group in a poll.
 type polled struct {
 	name        string
-	layout      *layout
+	layout      *Layout
 	coordinated bool // ask for its members
 
 	positions
-	classic groupapi.Classic
-	err     error // why inRegistry is unknown
+	answer groupapi.Classic
+	err    error // why inRegistry is unknown
 }
 
 // brokerClient is what a poller needs of a groupapi.Client.
 type brokerClient interface {
 	Topic
-	classicDescriber
+	memberDescriber
 	offsetLister
 	Close()
 }
@@ -99,7 +99,7 @@ func (r *poller) run(ctx context.Context, p *poll) {
 func (r *poller) readRegistry(ctx context.Context, p *poll) {
 	var asked []*polled
 	for i := range p.groups {
-		if g := &p.groups[i]; g.layout.Kind == KindRegistry {
+		if g := &p.groups[i]; !g.layout.kind.IsKafka() {
 			asked = append(asked, g)
 		} else {
 			g.inRegistry = g.layout.keys.Offsets
@@ -120,7 +120,7 @@ func (r *poller) readRegistry(ctx context.Context, p *poll) {
 }
 
 // hasCoordinators reports whether they may be asked. A question would create their topic.
-func (p *poll) hasCoordinators() bool { return p.topics.exists[client.OffsetsTopic] }
+func (p *poll) hasCoordinators() bool { return p.topics.Exists[client.OffsetsTopic] }
 
 func (r *poller) listGroups(ctx context.Context, p *poll) {
 	if !p.all || !p.hasCoordinators() {
@@ -148,12 +148,12 @@ func (r *poller) readTopic(ctx context.Context, p *poll) {
 	for i := range p.groups {
 		g := &p.groups[i]
 		if !isPartial {
-			g.classic.Err = err
+			g.answer.Err = err
 		} else if _, failed := slices.BinarySearch(partial.Groups, g.name); failed {
-			g.classic.Err = partial.Err
+			g.answer.Err = partial.Err
 		}
-		if g.inTopic = found[g.name]; g.classic.Err != nil {
-			g.topicErr = fmt.Errorf("%w: %w", ErrUnknownOffsets, g.classic.Err)
+		if g.inTopic = found[g.name]; g.answer.Err != nil {
+			g.topicErr = fmt.Errorf("%w: %w", ErrUnknownOffsets, g.answer.Err)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func (r *poller) readTopic(ctx context.Context, p *poll) {
 func (r *poller) readMembers(ctx context.Context, p *poll) {
 	var names []string
 	for i := range p.groups {
-		if g := &p.groups[i]; g.coordinated && g.classic.Err == nil && p.hasCoordinators() {
+		if g := &p.groups[i]; g.coordinated && g.answer.Err == nil && p.hasCoordinators() {
 			names = append(names, g.name)
 		}
 	}
@@ -172,7 +172,7 @@ func (r *poller) readMembers(ctx context.Context, p *poll) {
 	described := r.client.DescribeClassic(ctx, names...)
 	for i := range p.groups {
 		if c, ok := described[p.groups[i].name]; ok {
-			p.groups[i].classic = c
+			p.groups[i].answer = c
 		}
 	}
 }
@@ -180,7 +180,7 @@ func (r *poller) readMembers(ctx context.Context, p *poll) {
 func (r *poller) readEnds(ctx context.Context, p *poll) {
 	logs := map[registry.Partition]bool{}
 	want := func(partition groupapi.Partition) {
-		if home, ok := p.topics.logs[partition.Topic][partition.Number]; ok {
+		if home, ok := p.topics.Logs[partition.Topic][partition.Number]; ok {
 			logs[registry.Partition{Topic: partition.Topic, Home: home, Number: partition.Number}] = true
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/lanes"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/watchstream"
@@ -223,7 +224,7 @@ func (w *watcher) readCluster(s registry.Snapshot) {
 			brokers[id] = rec
 		}
 	}
-	w.census.setCluster(brokers, indexTopics(w.root, s.Under(1), w.census.topics))
+	w.census.setCluster(brokers, keys.IndexTopics(w.root, s.Under(1), w.census.topics))
 }
 
 // read reads the groups that have changed, if it is time to. For subscribers it also makes
@@ -274,16 +275,16 @@ func (w *watcher) readChanged(ctx context.Context, began time.Time) bool {
 
 func (w *watcher) readGroup(ctx context.Context, g *observed) {
 	w.census.beginRead(g)
-	began, topics, classic := time.Now(), w.census.topics, g.classic
-	var l *layout
-	var keys []registry.KV
+	began, topics, answer := time.Now(), TopicIndex{w.census.topics}, g.answer
+	var l *Layout
+	var kvs []registry.KV
 	var err error
 	w.lanes.Run(g.name, func() {
 		ctx, cancel := context.WithTimeout(ctx, groupLimit)
 		defer cancel()
 		var revision int64
-		if keys, revision, err = readKeys(ctx, w.store, w.root, g.name); err == nil {
-			l, _ = layOut(w.root, g.name, revision, keys, topics, classic) // the doctor reports unreadable records
+		if kvs, revision, err = readKeys(ctx, w.store, w.root, g.name); err == nil {
+			l, _ = Read(w.root, g.name, revision, kvs, topics, answer) // the doctor reports unreadable records
 		}
 	}, func() {
 		if err != nil {
@@ -291,6 +292,6 @@ func (w *watcher) readGroup(ctx context.Context, g *observed) {
 		} else if began.After(w.heard) {
 			w.heard = began
 		}
-		w.census.endRead(time.Now(), g, l, len(keys) > 0)
+		w.census.endRead(time.Now(), g, l, len(kvs) > 0)
 	})
 }

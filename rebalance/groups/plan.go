@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/rebalance"
@@ -61,13 +62,15 @@ type PlanMember struct {
 // MakePlan computes what a change would move, from what is registered and owned now.
 // A consumer group starts from its target, for which the coordinator is asked. Nothing is written.
 func MakePlan(ctx context.Context, st registry.Store, root registry.Root, group string, c Change) (*Plan, []error, error) {
-	keys, topics, revision, err := read(ctx, st, root, group, false)
+	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, false)
 	if err != nil {
 		return nil, nil, fmt.Errorf("plan for group %s: %w", group, err)
 	}
-	if traces := kafkagroup.ReadTraces(root, keys); traces.Claimed {
+	if traces := kafkagroup.ReadTraces(root, kvs); traces.Claimed {
 		g := kafkagroup.Describe(ctx, st, root, group)
-		g.Consumer = traces.IsConsumer(g)
+		if traces.KafkaKind(g) != groupkind.Consumer {
+			return nil, nil, fmt.Errorf("plan for group %s: %w", group, ErrClassicPlan)
+		}
 		plan := &Plan{Group: group, Revision: revision, Moves: []Move{}}
 		if err := plan.retarget(g, readTopicRecords(root, topics), c); err != nil {
 			return nil, nil, fmt.Errorf("plan for group %s: %w", group, err)
@@ -78,7 +81,7 @@ func MakePlan(ctx context.Context, st registry.Store, root registry.Root, group 
 		return nil, nil, fmt.Errorf("plan for group %s: %w: %s is for consumer groups with members; registry groups have %s",
 			group, ErrStrategy, c.Strategy, rebalance.StrategySticky)
 	}
-	p, bad := NewPainter(root, group).Paint(revision, keys, topics)
+	p, bad := NewPainter(root, group).Paint(revision, kvs, topics)
 	plan, err := p.Plan(c)
 	if err != nil {
 		return nil, bad, fmt.Errorf("plan for group %s: %w", group, err)

@@ -32,8 +32,6 @@ func readTopicRecords(root registry.Root, kvs []registry.KV) map[string]registry
 func (plan *Plan) retarget(g groupapi.Classic, topics map[string]registry.TopicRecord, c Change) error {
 	name := cmp.Or(c.Strategy, g.Assignor)
 	switch {
-	case !g.Consumer:
-		return ErrClassicPlan
 	case g.Err != nil:
 		return fmt.Errorf("its %w: %w", ErrUnknownMembers, g.Err)
 	case len(g.Members) == 0:

@@ -93,10 +93,8 @@ func findStalled(f *Facts) (what, why string) {
 func findUnknown(f *Facts) (what, why string) {
 	const noCoordinator = "has a coordinator that does not answer"
 	switch d := f.Description; {
-	case d.Classic != nil && d.Classic.Error != nil:
-		return noCoordinator, *d.Classic.Error
-	case d.Consumer != nil && d.Consumer.Error != nil:
-		return noCoordinator, *d.Consumer.Error
+	case d.coordinatorError() != nil:
+		return noCoordinator, *d.coordinatorError()
 	case f.Members == 0 || !f.LagPartial:
 		return "", ""
 	case slices.ContainsFunc(d.Partitions, func(r Row) bool { return r.OffsetUnknown }):
@@ -117,10 +115,8 @@ func findState(state State, standing Standing, what string) func(*Facts) (string
 			return "", ""
 		case d.Refusal != nil:
 			return what, *d.Refusal
-		case state == StateMoving && d.Classic != nil && d.Classic.Rebalance != nil:
-			return what, *d.Classic.Rebalance
-		case state == StateMoving && d.Consumer != nil && d.Consumer.Rebalance != nil:
-			return what, *d.Consumer.Rebalance
+		case state == StateMoving && d.rebalance() != nil:
+			return what, *d.rebalance()
 		}
 		var why *string
 		names := rowNames(f, func(r *Row) bool {

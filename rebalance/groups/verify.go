@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
@@ -33,41 +34,35 @@ type Verdict struct {
 // Verify looks at a group once. One without members is right, as it was for 0.8.2's tool.
 // If the coordinator of its members does not answer, the error is ErrUnknownMembers.
 func Verify(ctx context.Context, st registry.Store, root registry.Root, group string) (*Verdict, []error, error) {
-	keys, topics, revision, err := read(ctx, st, root, group, true)
+	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, true)
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
-	var c groupapi.Classic
-	traces := kafkagroup.ReadTraces(root, keys)
-	if traces.Claimed || !traces.Registered {
-		c = kafkagroup.Describe(ctx, st, root, group)
+	var answer groupapi.Classic
+	if traces := kafkagroup.ReadTraces(root, kvs); traces.Claimed || !traces.Registered {
+		answer = kafkagroup.Describe(ctx, st, root, group)
 	}
-	if len(keys) == 0 && !traces.IsClassic(c) {
+	l, _ := Read(root, group, revision, kvs, IndexTopics(root, topics), answer) // offsets and history do not matter here
+	if len(kvs) == 0 && !l.kind.IsKafka() {
 		return nil, nil, fmt.Errorf("verify group %s: %w: %s", group, ErrNotFound, group)
 	}
-	return NewPainter(root, group).verdict(revision, keys, topics, c)
+	v, err := l.verdict(answer)
+	return v, l.bad, err
 }
 
-func (pr *Painter) verdict(revision int64, kvs, topics []registry.KV, c groupapi.Classic) (*Verdict, []error, error) {
-	g := keys.Parse(pr.root, pr.group, kvs)
-	p, bad := pr.paint(revision, g, topics)
-	v := &Verdict{Group: p.Group, Revision: p.Revision, Reasons: []string{}, Waiting: []string{}}
-	var missing []keys.Missing
+// verdict takes the answer that l was read with. It fails if the members are unknown.
+func (l *Layout) verdict(answer groupapi.Classic) (*Verdict, error) {
+	v := &Verdict{Group: l.Group, Revision: l.Revision, Members: len(l.Members), Strategy: l.Strategy,
+		Reasons: []string{}, Waiting: []string{}, Classic: l.Classic, Consumer: l.Consumer}
 	switch {
-	case !kafkagroup.ReadTraces(pr.root, kvs).IsClassic(c):
-		v.Members, v.Strategy, missing = len(p.Snapshot.Members), unlessZero(p.Strategy()), g.Missing(topicNames(pr.root, topics), p.Snapshot.Members)
-		if v.Strategy != nil {
-			v.Reasons = append(append(v.Reasons, incompatible(g)...), p.Unfit()...)
-		}
-	case c.Err != nil:
-		return nil, bad, fmt.Errorf("verify group %s: its %w: %w", p.Group, ErrUnknownMembers, c.Err)
-	default:
-		a := kafkagroup.Assigned(c, kafkagroup.ReadTopics(pr.root, topics))
-		v.Members, v.Strategy, missing = len(c.Members), unlessZero(c.Assignor), a.Missing
-		_, v.Classic, v.Consumer = coordinated(c)
-		v.Reasons = append(v.Reasons, classicUnfit(p, c, a)...)
+	case l.State == StateUnknown:
+		return nil, fmt.Errorf("verify group %s: its %w: %w", l.Group, ErrUnknownMembers, answer.Err)
+	case l.kind.IsKafka():
+		v.Reasons = append(v.Reasons, slices.Concat(intruders(l.picture), l.kafkaUnfit(), unreadable(answer))...)
+	case v.Members > 0:
+		v.Reasons = append(append(v.Reasons, incompatible(l.keys)...), l.picture.Unfit()...)
 	}
-	for _, m := range missing {
+	for _, m := range l.Missing {
 		if m.Idle {
 			v.Reasons = append(v.Reasons, fmt.Sprintf("Consumer %s has no topic: %s", m.Member, m.Text))
 		} else {
@@ -75,38 +70,60 @@ func (pr *Painter) verdict(revision int64, kvs, topics []registry.KV, c groupapi
 		}
 	}
 	v.Right = len(v.Reasons) == 0
-	return v, bad, nil
+	return v, nil
 }
 
-// classicUnfit is like Picture.Unfit for a classic or consumer group.
-func classicUnfit(p *Picture, c groupapi.Classic, a kafkagroup.Assignment) []string {
-	reasons := intruders(p)
-	if kafkagroup.Rebalancing(c) {
-		reasons = append(reasons, fmt.Sprintf("Consumer group %s is rebalancing: %s", p.Group, kafkagroup.Progress(c)))
-		if !c.Consumer {
-			return reasons
+// Unfit is what keeps a group from being in order, in the words of 0.8.2's tool
+// where it has words for it.
+func (p *Picture) Unfit() []string {
+	var reasons []string
+	say := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
+	if p.Refusal != nil {
+		say("Consumer group %s cannot be divided: %v", p.Group, p.Refusal)
+	}
+	if p.TooCostly != nil {
+		say("Consumer group %s is %v", p.Group, p.TooCostly)
+	}
+	owned := map[string]bool{}
+	for partition := range p.Owners {
+		owned[partition.Topic] = true
+	}
+	told := map[string]bool{}
+	for _, pl := range p.Places() {
+		name := fmt.Sprintf("[%s,%d]", pl.Topic, pl.Number)
+		switch {
+		case pl.Standing == StandingRight || pl.Standing == StandingKept:
+		case pl.Owner == nil && !owned[pl.Topic]:
+			if !told[pl.Topic] {
+				told[pl.Topic] = true
+				say("No owners for any partitions for topic %s", pl.Topic)
+			}
+		case pl.Owner == nil:
+			say("No owner for partition %s", name)
+		case len(p.Members) == 0: // keys on their way out
+		case pl.Owner.Member == "":
+			say("Owner %s for partition %s is not a valid member of consumer group %s", pl.Owner.Value, name, p.Group)
+		default:
+			say("Owner %s for partition %s is not right: %s", pl.Owner.Value, name, pl.Why)
 		}
 	}
-	for _, partition := range a.Faulty() {
-		name := fmt.Sprintf("[%s,%d]", partition.Topic, partition.Number)
-		if owners := a.Owners[partition]; len(owners) == 0 {
+	return reasons
+}
+
+// kafkaUnfit is like Picture.Unfit for a Kafka group.
+func (l *Layout) kafkaUnfit() (reasons []string) {
+	if why := l.rebalance(); why != nil {
+		reasons = append(reasons, fmt.Sprintf("Consumer group %s is rebalancing: %s", l.Group, *why))
+	}
+	for _, r := range l.Faults() {
+		name := fmt.Sprintf("[%s,%d]", r.Topic, r.Partition)
+		if owners := l.Owners(r); len(owners) == 0 {
 			reasons = append(reasons, "No owner for partition "+name)
 		} else {
 			reasons = append(reasons, fmt.Sprintf("Partition %s has %d owners: %s", name, len(owners), kafkagroup.Names(owners)))
 		}
 	}
-	return append(reasons, unreadable(c)...)
-}
-
-// topicNames returns the set of topics that have a record among the keys.
-func topicNames(root registry.Root, kvs []registry.KV) map[string]bool {
-	names := map[string]bool{}
-	for _, kv := range kvs {
-		if at := root.Locate(kv.Key); at.Kind == registry.KindTopic && at.Problem == nil {
-			names[at.Topic] = true
-		}
-	}
-	return names
+	return reasons
 }
 
 // pollInterval is the pause between two questions to a group's coordinator.
@@ -130,6 +147,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	coordinator := kafkagroup.Client{Store: st, Root: root}
 	defer coordinator.Close()
 	var last groupapi.Classic
+	var topics *keys.Topics
 	for {
 		s := view.Snapshot()
 		var poll <-chan time.Time
@@ -142,19 +160,21 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 			}
 			poll = time.After(pollInterval)
 		}
-		v, bad, err := painter.verdict(s.Revision, append(s.WithPrefix(paths.Prefix()), keys.SessionsOf(s, root, group)...), s.Under(0), last)
+		topics = keys.IndexTopics(root, s.Under(0), topics)
+		l, _ := painter.read(s.Revision, append(s.WithPrefix(paths.Prefix()), keys.SessionsOf(s, root, group)...), topics, last)
+		v, err := l.verdict(last)
 		if err == nil && v.Members == 0 {
 			v.Right, v.Reasons = false, append(v.Reasons, "Consumer group "+group+" has no members")
 		}
 		if err == nil && v.Right {
-			return v, bad, nil
+			return v, l.bad, nil
 		}
 		select {
 		case <-ctx.Done():
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return nil, nil, fmt.Errorf("verify group %s: %w", group, ctx.Err())
 			}
-			return v, bad, err
+			return v, l.bad, err
 		case <-view.Changed():
 		case <-poll:
 		}

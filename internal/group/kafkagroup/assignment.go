@@ -5,28 +5,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/registry"
 )
-
-// Topics holds the home broker of each partition that has a log, by topic and number.
-type Topics map[string]map[int32]int32
-
-// ReadTopics returns the readable topics among the keys.
-func ReadTopics(root registry.Root, kvs []registry.KV) Topics {
-	topics := Topics{}
-	for _, kv := range kvs {
-		if name, rec, ok, err := root.ParseTopic(kv); ok && err == nil && !rec.NoLog {
-			topics[name] = map[int32]int32{}
-			for _, p := range rec.List(name) {
-				topics[name][p.Number] = p.Home
-			}
-		}
-	}
-	return topics
-}
 
 // Assignment is who owns what in a classic or consumer group.
 type Assignment struct {
@@ -40,13 +23,12 @@ type Assignment struct {
 	Missing []keys.Missing
 	// Targets has the member that each partition is to reach, in a consumer group.
 	Targets map[groupapi.Partition]string
-
-	moving bool // a consumer group, whose partitions pass through having no owner
 }
 
-// Assigned compares the members' assignments and subscriptions with the topics.
-func Assigned(c groupapi.Classic, topics Topics) Assignment {
-	a := Assignment{Owners: map[groupapi.Partition][]string{}, Targets: map[groupapi.Partition]string{}, moving: c.Consumer && Rebalancing(c)}
+// Assigned compares the members' assignments and subscriptions with the topics, which are
+// as in keys.Topics.Logs and may be nil.
+func Assigned(c groupapi.Classic, topics map[string]map[int32]int32) Assignment {
+	a := Assignment{Owners: map[groupapi.Partition][]string{}, Targets: map[groupapi.Partition]string{}}
 	subscribed, unmatched, matches := map[string]keys.Missing{}, map[string]keys.Missing{}, regexMatches(c, topics)
 	for _, m := range c.Members {
 		for _, p := range m.Assigned {
@@ -86,18 +68,6 @@ func Assigned(c groupapi.Classic, topics Topics) Assignment {
 	return a
 }
 
-// Faulty returns the sorted partitions that have several owners, or certainly none. A
-// consumer group may lack owners while it moves.
-func (a Assignment) Faulty() (list []groupapi.Partition) {
-	for p, owners := range a.Owners {
-		if len(owners) > 1 || len(owners) == 0 && len(a.Unreadable) == 0 && !a.moving {
-			list = append(list, p)
-		}
-	}
-	slices.SortFunc(list, groupapi.ComparePartitions)
-	return list
-}
-
 // Rebalancing reports whether the group is between two assignments.
 func Rebalancing(c groupapi.Classic) bool {
 	switch c.State {
@@ -111,7 +81,7 @@ func Rebalancing(c groupapi.Classic) bool {
 func Progress(c groupapi.Classic) string {
 	text := "waiting for more members to join"
 	switch {
-	case c.Consumer:
+	case KindOf(c) == groupkind.Consumer:
 		text = consumerProgress(c)
 	case c.State == groupapi.StateCompleting:
 		text = strings.TrimSpace("waiting for the assignment from the leader " + c.Leader)

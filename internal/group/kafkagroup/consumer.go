@@ -10,7 +10,7 @@ import (
 
 // regexMatches returns the topics that match each regular expression of the members. They may be
 // more than the members' Topics, because the coordinator resolves expressions in the background.
-func regexMatches(c groupapi.Classic, topics Topics) map[string][]string {
+func regexMatches(c groupapi.Classic, topics map[string]map[int32]int32) map[string][]string {
 	found := map[string][]string{"": nil}
 	for _, m := range c.Members {
 		if _, done := found[m.Regex]; done {

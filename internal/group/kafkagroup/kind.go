@@ -1,6 +1,7 @@
 package kafkagroup
 
 import (
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -40,24 +41,43 @@ func ReadTraces(root registry.Root, kvs []registry.KV) (t Traces) {
 	return t
 }
 
-// IsConsumer reports whether a group for which IsClassic holds is a consumer group. The
-// history decides while the coordinator does not answer.
-func (t Traces) IsConsumer(c groupapi.Classic) bool {
-	return c.Consumer || c.Err != nil && t.WasConsumer()
-}
-
-// WasConsumer reports whether the newest entry of the history is of a consumer group.
-func (t Traces) WasConsumer() bool {
-	if t.newest == nil {
-		return false
+// KindOf returns the kind of a group that its coordinator has described.
+func KindOf(c groupapi.Classic) groupkind.Kind {
+	if c.Consumer {
+		return groupkind.Consumer
 	}
-	rec, err := registry.ParseHistory(*t.newest)
-	return err == nil && rec.Consumer
+	return groupkind.Classic
 }
 
-// IsClassic reports whether the group is a classic or consumer group, given what its coordinator says.
-// A group without members has the kind of its last members, until it migrates to the registry.
-func (t Traces) IsClassic(c groupapi.Classic) bool {
+// Kind returns the kind of the group, given its coordinator's answer. A group without members
+// has the kind of its last members, until it migrates to the registry.
+func (t Traces) Kind(c groupapi.Classic) groupkind.Kind {
+	if !t.isKafka(c) {
+		return groupkind.Registry
+	}
+	return t.KafkaKind(c)
+}
+
+// KafkaKind is like Kind for a group that is known to be a Kafka group. The history decides
+// while the coordinator does not answer.
+func (t Traces) KafkaKind(c groupapi.Classic) groupkind.Kind {
+	if c.Err != nil {
+		return t.LastKafkaKind()
+	}
+	return KindOf(c)
+}
+
+// LastKafkaKind returns the kind that a Kafka group had at the newest entry of its history.
+func (t Traces) LastKafkaKind() groupkind.Kind {
+	if t.newest != nil {
+		if rec, err := registry.ParseHistory(*t.newest); err == nil && rec.Consumer {
+			return groupkind.Consumer
+		}
+	}
+	return groupkind.Classic
+}
+
+func (t Traces) isKafka(c groupapi.Classic) bool {
 	switch {
 	case len(c.Members) > 0, t.Claimed && (c.Err != nil || !t.Registered):
 		return true

@@ -3,6 +3,7 @@
 package keys
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/muster-io/muster/registry"
@@ -130,6 +131,22 @@ func (g *Group) nameError(key string) (err error) {
 		_, err = g.Paths.ParsePartition(key)
 	}
 	return err
+}
+
+// Membership returns the keys that decide who owns what: the registrations with their
+// ZooKeeper sessions, the owner keys and the target.
+func (g *Group) Membership() []registry.KV {
+	kvs := slices.Clone(g.IDs)
+	for id := range g.Clients {
+		kvs = append(kvs, g.Sessions[g.Members[id].Lease])
+	}
+	for _, o := range g.Owners {
+		kvs = append(kvs, o.KV)
+	}
+	if g.Target != nil {
+		kvs = append(kvs, *g.Target)
+	}
+	return kvs
 }
 
 // Errors returns the errors of the Problems below a prefix.

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -33,12 +35,34 @@ type Classic struct {
 	Error *string `json:"error"`
 }
 
-// coordinated returns the kind of a group at a coordinator, and the one view that fits it.
-func coordinated(c groupapi.Classic) (string, *Classic, *Consumer) {
-	if c.Consumer {
-		return KindConsumer, nil, newConsumer(c)
+// kafkaViews returns the one view that fits a Kafka group of that kind.
+func kafkaViews(kind groupkind.Kind, c groupapi.Classic) (*Classic, *Consumer) {
+	if kind == groupkind.Consumer {
+		return nil, newConsumer(c)
 	}
-	return KindClassic, newClassic(c), nil
+	return newClassic(c), nil
+}
+
+// rebalance says why a Kafka group is rebalancing. It returns nil for any other group.
+func (d *Description) rebalance() *string {
+	switch {
+	case d.Classic != nil:
+		return d.Classic.Rebalance
+	case d.Consumer != nil:
+		return d.Consumer.Rebalance
+	}
+	return nil
+}
+
+// coordinatorError says why the members of a Kafka group are unknown. It returns nil if they are known.
+func (d *Description) coordinatorError() *string {
+	switch {
+	case d.Classic != nil:
+		return d.Classic.Error
+	case d.Consumer != nil:
+		return d.Consumer.Error
+	}
+	return nil
 }
 
 func newClassic(c groupapi.Classic) *Classic {
@@ -61,8 +85,8 @@ func unlessZero[T comparable](v T) *T {
 	return &v
 }
 
-// classicDescriber is the optional method of a Topic.
-type classicDescriber interface {
+// memberDescriber is the optional method of a Topic.
+type memberDescriber interface {
 	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
 }
 
@@ -70,7 +94,7 @@ var errNotAsked = errors.New("there is no coordinator to ask")
 
 // askCoordinators returns an entry for each of the groups. topic may be nil.
 func askCoordinators(ctx context.Context, topic Topic, groups ...string) map[string]groupapi.Classic {
-	if d, ok := topic.(classicDescriber); ok {
+	if d, ok := topic.(memberDescriber); ok {
 		return d.DescribeClassic(ctx, groups...)
 	}
 	found := map[string]groupapi.Classic{}
@@ -80,76 +104,46 @@ func askCoordinators(ctx context.Context, topic Topic, groups ...string) map[str
 	return found
 }
 
-// readClassic adds the owners of a classic or consumer group to the rows, and returns the rest of the description.
-func (d *describer) readClassic(c groupapi.Classic, topics kafkagroup.Topics) *Description {
-	out := &Description{Strategy: unlessZero(c.Assignor), Waiting: []string{}, Warnings: slices.Concat(intruders(d.picture), unreadable(c))}
-	out.Kind, out.Classic, out.Consumer = coordinated(c)
+// readKafka adds the owners of a Kafka group to the rows, and returns the rest of the description.
+func (d *describer) readKafka(kind groupkind.Kind, c groupapi.Classic, topics *keys.Topics) *Description {
+	out := &Description{Strategy: unlessZero(c.Assignor), Warnings: slices.Concat(intruders(d.picture), unreadable(c))}
+	out.Classic, out.Consumer = kafkaViews(kind, c)
 	if c.Err != nil {
 		out.State = StateUnknown
 		return out
 	}
-	members := map[string]*groupapi.ClassicMember{}
+	j := kafkaJudge{kafkagroup.Assigned(c, topics.Logs), kind, kafkagroup.Rebalancing(c), map[string]*groupapi.ClassicMember{}}
 	out.Members = []Member{}
 	for i, m := range c.Members {
-		members[m.ID] = &c.Members[i]
-		out.Members = append(out.Members, classicMember(c, m))
+		j.members[m.ID] = &c.Members[i]
+		out.Members = append(out.Members, kafkaMember(kind, c, m))
 	}
-	a := kafkagroup.Assigned(c, topics)
 	seen := map[Standing]bool{}
-	for p, owners := range a.Owners {
+	for p, owners := range j.Owners {
 		partition := registry.Partition{Topic: p.Topic, Home: noHome, Number: p.Number}
-		if home, ok := topics[p.Topic][p.Number]; ok {
+		if home, ok := topics.Logs[p.Topic][p.Number]; ok {
 			partition.Home = home
 		}
 		r := d.row(partition)
 		if len(owners) > 0 {
-			r.Owner, r.Host, r.OwnerRegistered = &owners[0], unlessZero(members[owners[0]].Host), new(true)
+			r.Owner, r.Member, r.OwnerRegistered = &owners[0], &owners[0], new(true)
+			r.Host = unlessZero(j.members[owners[0]].Host)
 			if o, ok := d.picture.Owners[partition]; ok {
 				owners = append(owners, o.Value)
 			}
 		}
-		if c.Consumer {
-			judgeConsumer(r, owners, members, a.Targets[p])
-		} else {
-			judgeClassic(r, c, a, owners)
+		if len(owners) > 1 {
+			d.shared[partition] = owners
 		}
-		seen[r.Standing] = true
+		standing, why, due := j.judge(p, owners)
+		r.Standing, r.Why, r.Due = standing, unlessZero(why), unlessZero(due)
+		seen[standing] = true
 	}
-	for _, m := range a.Missing {
-		out.Waiting = append(out.Waiting, m.Text)
-	}
-	switch {
-	case len(c.Members) == 0:
-		out.State = StateEmpty
-	case seen[StandingShared]:
-		out.State = StateShared
-	case kafkagroup.Rebalancing(c):
-		out.State = StateMoving
-	case seen[StandingOwnerless]:
-		out.State = StateOwnerless
-	default:
-		out.State = StateStable
-	}
+	out.State, d.missing = j.state(seen), j.Missing
 	return out
 }
 
-// judgeClassic sets the standing of a partition with those owners.
-func judgeClassic(r *Row, c groupapi.Classic, a kafkagroup.Assignment, owners []string) {
-	switch {
-	case kafkagroup.Rebalancing(c):
-		r.Standing, r.Why = StandingMoving, new("the owners are those of the last assignment")
-	case len(owners) > 1:
-		r.Standing, r.Why = StandingShared, new("owned by "+kafkagroup.Names(owners))
-	case len(owners) == 1:
-		r.Due = r.Owner
-	case len(a.Unreadable) > 0:
-		r.Standing, r.Why = StandingUnknown, new("an assignment cannot be read")
-	default:
-		r.Standing, r.Why = StandingOwnerless, new("not in the leader's assignment")
-	}
-}
-
-func classicMember(c groupapi.Classic, m groupapi.ClassicMember) Member {
+func kafkaMember(kind groupkind.Kind, c groupapi.Classic, m groupapi.ClassicMember) Member {
 	out := Member{ID: m.ID, Host: m.Host, Pattern: registry.PatternStatic, Subscription: map[string]int32{}, Strategy: []string{},
 		Since: unlessZero(m.Joined), Owns: len(m.Assigned), ClientID: &m.ClientID, InstanceID: m.InstanceID}
 	for _, topic := range m.Topics {
@@ -158,7 +152,7 @@ func classicMember(c groupapi.Classic, m groupapi.ClassicMember) Member {
 	if c.Assignor != "" {
 		out.Strategy = []string{c.Assignor}
 	}
-	if c.Consumer {
+	if kind == groupkind.Consumer {
 		out.Due, out.Consumer = new(len(m.Target)), newConsumerMember(m)
 		if m.Regex != "" {
 			out.Pattern, out.Filter = PatternRegex, &m.Regex

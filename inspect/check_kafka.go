@@ -7,15 +7,17 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
-// classicLimit bounds the description of all classic groups, of which there may be 100,000.
-const classicLimit = 30 * time.Second
+// describeLimit bounds the description of all classic groups, of which there may be 100,000.
+const describeLimit = 30 * time.Second
 
 // askClassic describes the groups that have the protocol key, and all others with members.
 func askClassic(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions) map[string]groupapi.Classic {
@@ -39,7 +41,7 @@ func askClassic(ctx context.Context, alive map[int32]registry.BrokerRecord, q Qu
 }
 
 func describeActive(ctx context.Context, client *groupapi.Client, claimed []string) map[string]groupapi.Classic {
-	ctx, cancel := context.WithTimeout(ctx, classicLimit)
+	ctx, cancel := context.WithTimeout(ctx, describeLimit)
 	defer cancel()
 	listing, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
@@ -71,15 +73,9 @@ func intruderText(id string, rec registry.ConsumerRecord) string {
 	return "consumer " + id + " is registered in a group that uses Kafka's group protocol"
 }
 
-// checkClassicGroups compares what the coordinators said with the keys. They answered
+// checkKafkaGroups compares what the coordinators said with the keys. They answered
 // later than the keys were read, so every difference is only a suspicion.
-func (c *checker) checkClassicGroups() {
-	topics := kafkagroup.Topics{}
-	for name, t := range c.topics {
-		if t.rec != nil && !t.rec.NoLog {
-			topics[name] = t.homes
-		}
-	}
+func (c *checker) checkKafkaGroups() {
 	for name, d := range c.probes.Classic {
 		g := cmp.Or(c.groups[name], &keys.Group{})
 		kv, claimed := g.Protocol.KV, g.Protocol.Key != ""
@@ -99,12 +95,15 @@ func (c *checker) checkClassicGroups() {
 				c.suspect(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record)).lease = 0
 			}
 		}
-		if d.Consumer {
-			c.checkConsumerGroup(kv, d, kafkagroup.Assigned(d, topics))
-		} else if d.State == groupapi.StateStable {
-			c.checkAssignment(kv, d, kafkagroup.Assigned(d, topics))
-		} else if kafkagroup.Rebalancing(d) {
+		// The keys are older than the answer, so the assignment is judged without them.
+		l, _ := groups.Read(c.root, name, 0, nil, c.topicIndex, d)
+		switch {
+		case kafkagroup.KindOf(d) == groupkind.Consumer:
+			c.checkConsumerGroup(kv, d, l)
+		case kafkagroup.Rebalancing(d):
 			c.checkRebalance(kv, d)
+		default:
+			c.checkAssignment(kv, d, l)
 		}
 	}
 }
@@ -150,18 +149,22 @@ func (c *checker) checkRebalance(kv registry.KV, d groupapi.Classic) {
 
 // checkAssignment reports each kind of fault once per group. A cooperative rebalance leaves
 // partitions without an owner for one generation.
-func (c *checker) checkAssignment(kv registry.KV, d groupapi.Classic, a kafkagroup.Assignment) {
-	if faulty := a.Faulty(); len(faulty) > 0 {
-		p := faulty[0]
-		what := fmt.Sprintf("%s is assigned to %s", p, cmp.Or(kafkagroup.Names(a.Owners[p]), "nobody"))
-		if len(faulty) > 1 {
-			what += fmt.Sprintf(", and %d more partitions have no owner or several", len(faulty)-1)
+func (c *checker) checkAssignment(kv registry.KV, d groupapi.Classic, l *groups.Layout) {
+	if faults := l.Faults(); len(faults) > 0 {
+		r := faults[0]
+		what := fmt.Sprintf("%s is assigned to %s", partitionOf(r), cmp.Or(kafkagroup.Names(l.Owners(r)), "nobody"))
+		if len(faults) > 1 {
+			what += fmt.Sprintf(", and %d more partitions have no owner or several", len(faults)-1)
 		}
-		f := c.suspect(CodeAssignmentFaulty, kv, what, span{c.root.Topic(p.Topic), false})
-		f.Topic, f.Partition, f.episode = &p.Topic, &p.Number, d.Since.UnixNano()
+		f := c.suspect(CodeAssignmentFaulty, kv, what, span{c.root.Topic(r.Topic), false})
+		f.Topic, f.Partition, f.episode = &r.Topic, &r.Partition, d.Since.UnixNano()
 	}
-	if len(a.Missing) > 0 {
-		idle := slices.IndexFunc(a.Missing, func(m keys.Missing) bool { return m.Idle })
-		c.missingTopic(kv, a.Missing[max(idle, 0)])
+	if len(l.Missing) > 0 {
+		idle := slices.IndexFunc(l.Missing, func(m keys.Missing) bool { return m.Idle })
+		c.missingTopic(kv, l.Missing[max(idle, 0)])
 	}
+}
+
+func partitionOf(r groups.Row) groupapi.Partition {
+	return groupapi.Partition{Topic: r.Topic, Number: r.Partition}
 }

@@ -17,27 +17,33 @@ import (
 // changeUnknown reports that the coordinator has stopped answering.
 const changeUnknown groups.ChangeKind = "unknown"
 
-// classicPoller follows a classic or consumer group by asking its coordinator, which cannot be watched.
+// kafkaPoller follows a classic or consumer group by asking its coordinator, which cannot be watched.
 // It can miss a short state; the history has every rebalance.
-type classicPoller struct {
+type kafkaPoller struct {
 	client kafkagroup.Client
 	lines  *groupLines
 
 	claimed  bool  // the group has the protocol key
 	revision int64 // at which that was read
-	last     groupapi.Classic
+	last     kafkaLook
 	owners   map[groupapi.Partition][]string // as last reported
 }
 
-// start returns the group's state if it is a classic or consumer group.
-func (p *classicPoller) start(ctx context.Context) (state groups.GroupChange, classic bool) {
-	p.last = p.describe(ctx)
-	p.owners = kafkagroup.Assigned(p.last, nil).Owners
-	return groups.GroupChange{Kind: groups.ChangeState, Revision: p.revision, Text: classicText(p.last)}, p.claimed
+// kafkaLook is one answer of the coordinator, with its rows.
+type kafkaLook struct {
+	groupapi.Classic
+	layout *groups.Layout
+}
+
+// start returns the group's state if it is a Kafka group.
+func (p *kafkaPoller) start(ctx context.Context) (state groups.GroupChange, isKafka bool) {
+	p.last = p.look(ctx)
+	p.owners = p.last.owners()
+	return groups.GroupChange{Kind: groups.ChangeState, Revision: p.revision, Text: p.last.text()}, p.claimed
 }
 
 // run polls while the group has the protocol key or members, until ctx ends.
-func (p *classicPoller) run(ctx context.Context) {
+func (p *kafkaPoller) run(ctx context.Context) {
 	for pause.Sleep(ctx, tickEvery) {
 		if !p.active() {
 			select {
@@ -46,15 +52,21 @@ func (p *classicPoller) run(ctx context.Context) {
 			case <-ctx.Done():
 			}
 		}
-		if c := p.describe(ctx); ctx.Err() == nil {
+		if c := p.look(ctx); ctx.Err() == nil {
 			p.lines.add(0, p.advance(c)...)
 		}
 	}
 }
 
-func (p *classicPoller) active() bool { return p.claimed || len(p.last.Members) > 0 }
+func (p *kafkaPoller) active() bool { return p.claimed || len(p.last.Members) > 0 }
 
-func (p *classicPoller) describe(ctx context.Context) groupapi.Classic {
+func (p *kafkaPoller) look(ctx context.Context) kafkaLook {
+	answer := p.describe(ctx)
+	l, _ := groups.Read(p.lines.root, p.lines.group, p.revision, nil, groups.TopicIndex{}, answer)
+	return kafkaLook{answer, l}
+}
+
+func (p *kafkaPoller) describe(ctx context.Context) groupapi.Classic {
 	limited, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
 	// The View reports a registry that is silent.
@@ -70,29 +82,30 @@ func (p *classicPoller) describe(ctx context.Context) groupapi.Classic {
 }
 
 // advance returns the lines for the step from the last description to c.
-func (p *classicPoller) advance(c groupapi.Classic) (lines []Line) {
+func (p *kafkaPoller) advance(c kafkaLook) (lines []Line) {
 	last := p.last
 	p.last = c
-	change := groups.GroupChange{Revision: p.revision, Text: classicText(c)}
+	change := groups.GroupChange{Revision: p.revision, Text: c.text()}
 	var changed bool
 	switch {
 	case c.Err != nil:
 		change.Kind, changed = changeUnknown, last.Err == nil
-	case kafkagroup.Rebalancing(c) && c.Consumer: // its owners are current while it moves
-		if change.Kind = groups.ChangeRebalancing; change.Text != classicText(last) {
-			if kafkagroup.Rebalancing(last) && last.Reason == c.Reason {
+	case c.rebalancing() && c.layout.Kind == groups.KindConsumer: // its owners are current while it moves
+		change.Kind = groups.ChangeRebalancing
+		if change.Text != last.text() {
+			if last.rebalancing() && last.Reason == c.Reason {
 				c.Reason = "" // an earlier line has it
-				change.Text = classicText(c)
+				change.Text = c.text()
 			}
 			lines = append(lines, p.lines.line(change))
 		}
-		return append(lines, p.moves(kafkagroup.Assigned(c, nil).Owners)...)
-	case kafkagroup.Rebalancing(c):
+		return append(lines, p.moves(c.owners())...)
+	case c.rebalancing():
 		change.Kind, changed = groups.ChangeRebalancing, c.State != last.State || !c.Since.Equal(last.Since)
 	default:
-		lines = p.moves(kafkagroup.Assigned(c, nil).Owners)
-		change.Kind, changed = groups.ChangeStable, len(lines) > 0 || change.Text != classicText(last)
-		if len(c.Members) == 0 {
+		lines = p.moves(c.owners())
+		change.Kind, changed = groups.ChangeStable, len(lines) > 0 || change.Text != last.text()
+		if c.layout.State == groups.StateEmpty {
 			change.Kind = groups.ChangeEmpty
 		}
 	}
@@ -103,7 +116,7 @@ func (p *classicPoller) advance(c groupapi.Classic) (lines []Line) {
 }
 
 // moves returns a line for each ownership that has ended or begun.
-func (p *classicPoller) moves(owners map[groupapi.Partition][]string) (lines []Line) {
+func (p *kafkaPoller) moves(owners map[groupapi.Partition][]string) (lines []Line) {
 	report := func(kind string, in, notIn map[groupapi.Partition][]string) {
 		for _, partition := range slices.SortedFunc(maps.Keys(in), groupapi.ComparePartitions) {
 			for _, id := range in[partition] {
@@ -123,22 +136,37 @@ func (p *classicPoller) moves(owners map[groupapi.Partition][]string) (lines []L
 	return lines
 }
 
-func classicText(c groupapi.Classic) string {
+func (c kafkaLook) rebalancing() bool { return kafkagroup.Rebalancing(c.Classic) }
+
+// owners returns the sorted owners of each partition. A layout without topics has only the
+// partitions that are owned.
+func (c kafkaLook) owners() map[groupapi.Partition][]string {
+	owners := map[groupapi.Partition][]string{}
+	for _, r := range c.layout.Partitions {
+		owners[partitionOf(r)] = c.layout.Owners(r)
+	}
+	return owners
+}
+
+// text returns the state line. It says "stable" as the coordinator does, even if the
+// assignment has faults.
+func (c kafkaLook) text() string {
+	l := c.layout
 	switch {
 	case c.Err != nil:
 		return "unknown: " + c.Err.Error()
-	case kafkagroup.Rebalancing(c):
-		return "rebalancing: " + kafkagroup.Progress(c)
-	case len(c.Members) == 0:
+	case c.rebalancing():
+		return "rebalancing: " + kafkagroup.Progress(c.Classic)
+	case l.State == groups.StateEmpty:
 		return "empty: no members"
 	}
 	owned := "protocol type " + shown([]byte(c.ProtocolType))
 	if c.ProtocolType == groupapi.ConsumerProtocol {
-		owned = fmt.Sprintf("%d partitions owned", len(kafkagroup.Assigned(c, nil).Owners))
+		owned = fmt.Sprintf("%d partitions owned", len(l.Partitions))
 	}
 	counter := "generation"
-	if c.Consumer {
+	if l.Kind == groups.KindConsumer {
 		counter = "epoch"
 	}
-	return fmt.Sprintf("stable: %d members, strategy %s, %s, %s %d", len(c.Members), shown([]byte(c.Assignor)), owned, counter, *cmp.Or(c.Generation, new(int32)))
+	return fmt.Sprintf("stable: %d members, strategy %s, %s, %s %d", len(l.Members), shown([]byte(c.Assignor)), owned, counter, *cmp.Or(c.Generation, new(int32)))
 }

@@ -1,0 +1,30 @@
+// Package groupkind names the kinds of groups, for the daemon and for the tools.
+package groupkind
+
+// Kind is the protocol by which members divide their partitions. All members of a group
+// have the same Kind, except that a consumer-protocol group also admits classic members.
+// Switch on a Kind or compare it with the one that you mean: there may be more of them.
+type Kind uint8
+
+// The kinds. The zero value is Classic, as which every group at a coordinator begins.
+const (
+	Classic  Kind = iota // the members' leader assigns the partitions
+	Consumer             // the coordinator assigns them (KIP-848)
+	Registry             // each member claims its share in the registry
+)
+
+// IsKafka reports whether a daemon coordinates the group.
+func (k Kind) IsKafka() bool { return k != Registry }
+
+// String returns the name that the tools print and the metrics use as a label.
+func (k Kind) String() string {
+	switch k {
+	case Classic:
+		return "classic"
+	case Consumer:
+		return "consumer"
+	case Registry:
+		return "registry"
+	}
+	return "unknown"
+}

@@ -1,0 +1,111 @@
+package keys
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// Topics is the topic records, parsed once for all groups. It is immutable. The zero value
+// has no topics.
+type Topics struct {
+	// Exists has the topics that have a record, even an unreadable one.
+	Exists map[string]bool
+	// Logs has the home broker of each partition that has a log, by topic and number.
+	Logs map[string]map[int32]int32
+
+	records []registry.KV // in byte order
+	byName  map[string]indexedTopic
+}
+
+type indexedTopic struct {
+	kv    registry.KV
+	homes map[int32]int32 // nil if the record cannot be read
+	noLog bool
+}
+
+// IndexTopics indexes the topic records among kvs. It reuses those that old has, which may be nil.
+func IndexTopics(root registry.Root, kvs []registry.KV, old *Topics) *Topics {
+	x := &Topics{byName: map[string]indexedTopic{}, Exists: map[string]bool{}, Logs: map[string]map[int32]int32{}}
+	for _, kv := range kvs {
+		at := root.Locate(kv.Key)
+		if at.Kind != registry.KindTopic || at.Problem != nil {
+			continue
+		}
+		t := indexedTopic{kv: kv}
+		if old != nil && old.byName[at.Topic].kv.ModRevision == kv.ModRevision {
+			t = old.byName[at.Topic]
+		} else if _, rec, ok, err := root.ParseTopic(kv); ok && err == nil {
+			t.homes, t.noLog = map[int32]int32{}, rec.NoLog
+			for _, p := range rec.List(at.Topic) {
+				t.homes[p.Number] = p.Home
+			}
+		}
+		x.records, x.byName[at.Topic], x.Exists[at.Topic] = append(x.records, kv), t, true
+		if t.homes != nil && !t.noLog {
+			x.Logs[at.Topic] = t.homes
+		}
+	}
+	return x
+}
+
+// Home returns the home broker of a partition, with or without a log.
+func (x *Topics) Home(topic string, number int32) (broker int32, exists bool) {
+	broker, exists = x.byName[topic].homes[number]
+	return broker, exists
+}
+
+// NoLog reports whether the topic exists and has no log.
+func (x *Topics) NoLog(topic string) bool { return x.byName[topic].noLog }
+
+// Differences returns the topics that only one of x and y has, or that have changed.
+func (x *Topics) Differences(y *Topics) map[string]bool {
+	changed := map[string]bool{}
+	maps.Copy(changed, x.Exists)
+	for name, t := range y.byName {
+		if x.byName[name].kv.ModRevision == t.kv.ModRevision {
+			delete(changed, name)
+		} else {
+			changed[name] = true
+		}
+	}
+	return changed
+}
+
+// DeletedIn returns the topics of x that y lacks, or has as a new topic of the same name.
+func (x *Topics) DeletedIn(y *Topics) map[string]bool {
+	deleted := map[string]bool{}
+	for name, t := range x.byName {
+		if y.byName[name].kv.CreateRevision != t.kv.CreateRevision {
+			deleted[name] = true
+		}
+	}
+	return deleted
+}
+
+// UsedBy returns the records of the topics that g subscribes to or owns, in byte order. It
+// returns all records if a member has a filter.
+func (x *Topics) UsedBy(g *Group) []registry.KV {
+	names := map[string]bool{}
+	for _, m := range g.Members {
+		if m.Record.Pattern != registry.PatternStatic {
+			return x.records
+		}
+		for topic := range m.Record.Subscription {
+			names[topic] = true
+		}
+	}
+	for _, o := range g.Owners {
+		names[o.Partition.Topic] = true
+	}
+	var records []registry.KV
+	for name := range names {
+		if t, ok := x.byName[name]; ok {
+			records = append(records, t.kv)
+		}
+	}
+	slices.SortFunc(records, func(a, b registry.KV) int { return strings.Compare(a.Key, b.Key) })
+	return records
+}

@@ -1,0 +1,247 @@
+package groups
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/muster-io/muster/internal/group/groupkind"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/registry"
+)
+
+// This file judges the partitions of every kind of group. The tools, the doctor, the page and
+// the Tracker take their verdicts from here.
+
+// State is how a group stands as a whole.
+type State string
+
+// States of a group, the graver first where several are true.
+const (
+	StateEmpty     State = "empty"     // nobody is registered
+	StateRefused   State = "refused"   // the strategy cannot divide it: its members keep what they hold
+	StateOwnerless State = "ownerless" // a partition that a member is due has no owner key
+	StateMoving    State = "moving"    // a partition is owned by another than the strategy says
+	StateStable    State = "stable"    // every partition has the owner that the strategy says
+)
+
+// Further states of a classic or consumer group, which is moving while it rebalances.
+const (
+	StateShared  State = "shared"  // a partition has several owners
+	StateUnknown State = "unknown" // the coordinator did not answer
+)
+
+// Standing is how one partition stands.
+type Standing string
+
+// Standings of a partition.
+const (
+	StandingRight     Standing = "right"     // owned by the thread that the strategy says, or by nobody as it says
+	StandingMoving    Standing = "moving"    // owned by another
+	StandingOwnerless Standing = "ownerless" // owned by nobody, though the group subscribes to it
+	StandingKept      Standing = "kept"      // owned, in a group that cannot be divided
+	StandingShared    Standing = "shared"    // owned by several members of a classic or consumer group
+	StandingUnknown   Standing = "unknown"   // the coordinator did not answer, or an assignment cannot be read
+)
+
+// Place is a partition that the group subscribes to or owns.
+type Place struct {
+	registry.Partition
+	Due      string // the thread that is to own it; empty for nobody
+	Owner    *Owner // nil for none
+	Standing Standing
+	Why      string // of a standing that is not right
+}
+
+// undivided is why, while the group's Refusal is set.
+const undivided = "the group cannot be divided"
+
+// Places returns all of them by topic and number.
+func (p *Picture) Places() []Place {
+	all := maps.Clone(p.Owners)
+	for _, partitions := range p.Snapshot.Topology {
+		for _, partition := range partitions {
+			if _, owned := all[partition]; !owned {
+				all[partition] = Owner{}
+			}
+		}
+	}
+	list := make([]Place, 0, len(all))
+	for _, partition := range slices.SortedFunc(maps.Keys(all), registry.ComparePartitions) {
+		list = append(list, p.Place(partition))
+	}
+	return list
+}
+
+// Place tells how one partition stands.
+func (p *Picture) Place(partition registry.Partition) Place {
+	pl := Place{Partition: partition, Standing: StandingRight}
+	if p.Due != nil {
+		pl.Due, _ = p.Due.Owner(partition)
+	}
+	if o, owned := p.Owners[partition]; owned {
+		pl.Owner = &o
+	}
+	switch {
+	case pl.Owner == nil && p.Refusal != nil && p.subscribed(partition):
+		pl.Standing, pl.Why = StandingOwnerless, undivided
+	case pl.Owner == nil && pl.Due != "":
+		pl.Standing, pl.Why = StandingOwnerless, pl.Due+" is due it and has not claimed it"
+	case pl.Owner == nil && p.anyOwner() && p.subscribed(partition):
+		pl.Standing, pl.Why = StandingOwnerless, "no member has claimed it"
+	case pl.Owner == nil:
+	case p.Refusal != nil && pl.Owner.Member != "":
+		pl.Standing, pl.Why = StandingKept, undivided
+	default:
+		if why := p.wrong(pl); why != "" {
+			pl.Standing, pl.Why = StandingMoving, why
+		}
+	}
+	return pl
+}
+
+func (p *Picture) subscribed(partition registry.Partition) bool {
+	list, n := p.Snapshot.Topology[partition.Topic], int(partition.Number)
+	return n >= 0 && n < len(list) && list[n] == partition || slices.Contains(list, partition) // numbers are nearly always dense
+}
+
+// wrong tells what is wrong with the owner of a partition.
+func (p *Picture) wrong(pl Place) string {
+	o := pl.Owner
+	waits := "nobody is due it; "
+	if pl.Due != "" {
+		waits = pl.Due + " waits for it; "
+	} else if p.anyOwner() {
+		waits = ""
+	}
+	switch {
+	case o.Member == "":
+		return waits + "its owner " + o.Value + " is not registered"
+	case o.Lease != p.Members[o.Member].Lease:
+		return waits + "its owner key stands under another lease than the registration of " + o.Member
+	case o.Token < p.Snapshot.Incarnations[pl.Topic]:
+		return waits + "its owner key is older than the topic, and so worth nothing"
+	case p.anyOwner():
+	// The JVM consumer does not register whether its filter includes internal topics.
+	case pl.Due == "" && p.clients[o.Member] != "" && registry.InternalTopic(pl.Topic):
+	case pl.Due == "":
+		return waits + o.Value + " has not released it"
+	// A client without streams writes its id alone.
+	case o.Value != pl.Due && !(o.Stream < 0 && pl.Due == rebalance.ThreadID(o.Member, 0)):
+		return pl.Due + " waits for " + o.Value
+	}
+	return ""
+}
+
+// State of the group, given its Places.
+func (p *Picture) State(places []Place) State {
+	has := func(s Standing) bool {
+		return slices.ContainsFunc(places, func(pl Place) bool { return pl.Standing == s })
+	}
+	switch {
+	case len(p.Snapshot.Members) == 0:
+		return StateEmpty
+	case p.Refusal != nil:
+		return StateRefused
+	case has(StandingOwnerless):
+		return StateOwnerless
+	case has(StandingMoving):
+		return StateMoving
+	}
+	return StateStable
+}
+
+// kafkaJudge judges the partitions of a Kafka group.
+type kafkaJudge struct {
+	kafkagroup.Assignment
+	kind        groupkind.Kind
+	rebalancing bool
+	members     map[string]*groupapi.ClassicMember
+}
+
+// judge returns the standing of a partition that has those owners, the reason for a standing
+// that is not right, and the member that is due the partition.
+func (j kafkaJudge) judge(p groupapi.Partition, owners []string) (s Standing, why, due string) {
+	due = j.Targets[p]
+	switch {
+	case j.kind == groupkind.Classic && j.rebalancing:
+		return StandingMoving, "the owners are those of the last assignment", ""
+	case len(owners) > 1:
+		return StandingShared, "owned by " + kafkagroup.Names(owners), due
+	case j.kind == groupkind.Consumer:
+		s, why = j.judgeByTarget(p, owners, due)
+		return s, why, due
+	case len(owners) == 1:
+		return StandingRight, "", owners[0]
+	case len(j.Unreadable) > 0:
+		return StandingUnknown, "an assignment cannot be read", ""
+	}
+	return StandingOwnerless, "not in the leader's assignment", ""
+}
+
+// judgeByTarget judges a partition of a consumer-protocol group that has at most one owner.
+func (j kafkaJudge) judgeByTarget(p groupapi.Partition, owners []string, due string) (Standing, string) {
+	switch {
+	case len(owners) == 0 && due == "":
+		return StandingOwnerless, "not in the target yet"
+	case len(owners) == 0:
+		return StandingOwnerless, due + " is due it and has not taken it yet"
+	}
+	if why := whyMoving(p, j.members[owners[0]], due); why != "" {
+		return StandingMoving, why
+	}
+	return StandingRight, ""
+}
+
+// whyMoving returns an empty text if the partition is at rest with its owner.
+func whyMoving(p groupapi.Partition, owner *groupapi.ClassicMember, due string) string {
+	told, away := kafkagroup.Has(owner.Revoking, p), owner.Epoch == groupapi.EpochAway
+	text := due + " waits for " + owner.ID
+	switch {
+	case due == owner.ID && away:
+		return "kept for " + owner.ID + ", which is away"
+	case due == owner.ID && told:
+		return owner.ID + " gets it again once it has given it back"
+	case due == owner.ID:
+		return ""
+	case due == "":
+		text = "nobody is due it; held by " + owner.ID
+	}
+	switch {
+	case away:
+		text += ", which is away"
+	case !told:
+		text += ", which has not been told yet"
+	}
+	return text
+}
+
+// state returns the state of the group, given the standings that its partitions have.
+func (j kafkaJudge) state(seen map[Standing]bool) State {
+	switch {
+	case len(j.members) == 0:
+		return StateEmpty
+	case seen[StandingShared]:
+		return StateShared
+	case j.rebalancing:
+		return StateMoving
+	case seen[StandingOwnerless]:
+		return StateOwnerless
+	}
+	return StateStable
+}
+
+// Faults returns the partitions that keep the group from being in order. A Kafka group
+// reports a rebalance as a whole, so the partitions that the rebalance moves are no faults.
+func (l *Layout) Faults() (list []Row) {
+	for _, r := range l.Partitions {
+		switch {
+		case r.Standing == StandingShared,
+			r.Standing == StandingOwnerless && l.rebalance() == nil,
+			r.Standing == StandingMoving && !l.kind.IsKafka():
+			list = append(list, r)
+		}
+	}
+	return list
+}
