@@ -157,7 +157,7 @@ const holdInterval = 500 * time.Millisecond
 func (d *Daemon) holdZooKeeperSessions() {
 	ctx, cancel := context.WithTimeout(d.ctx, startLimit)
 	defer cancel()
-	sessions, _, err := registry.List(ctx, d.store, keys.Prefix(d.cfg.Root)+keys.Sessions+"/", 0)
+	sessions, _, err := registry.List(ctx, d.store, keys.ZooKeeperPrefix(d.cfg.Root)+keys.ZooKeeperSessionsDir+"/", 0)
 	if err != nil {
 		return // the start reports what is wrong with etcd
 	}
@@ -169,7 +169,7 @@ func (d *Daemon) holdZooKeeperSessions() {
 		}
 		var renewals sync.WaitGroup
 		for _, kv := range sessions {
-			var r keys.SessionRecord
+			var r keys.ZooKeeperSessionRecord
 			if json.Unmarshal(kv.Value, &r) == nil && r.Broker == d.cfg.ID {
 				renewals.Go(func() { _ = d.zk.renew(ctx, kv.Lease) })
 			}

@@ -83,7 +83,7 @@ func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
 	if settle == 0 {
 		settle = DefaultSettle
 	}
-	view, err := keys.OpenView(ctx, d.Store, d.Root, d.Root.Parts(), registry.ViewOptions{Stall: silenceLimit}, changes.note)
+	view, err := keys.OpenViewWithSessions(ctx, d.Store, d.Root, d.Root.Parts(), registry.ViewOptions{Stall: silenceLimit}, changes.note)
 	if err != nil {
 		return nil, fmt.Errorf("read the registry: %w", err)
 	}

@@ -50,7 +50,7 @@ func (f *Follower) Follow(ctx context.Context, emit func(at time.Time, l Line) b
 	}
 	var view *registry.View
 	if strings.HasPrefix(prefix+"/", f.Root.Groups()) {
-		view, err = keys.OpenView(ctx, st, f.Root, []string{prefix}, o, q.change)
+		view, err = keys.OpenViewWithSessions(ctx, st, f.Root, []string{prefix}, o, q.change)
 	} else {
 		view, err = registry.OpenView(ctx, st, []string{prefix}, o, q.change)
 	}
@@ -109,7 +109,7 @@ func (q *queue) change(s registry.Snapshot, events []registry.Event) {
 		q.begin = 0 // it is a revision from before the restore
 	}
 	for _, e := range events {
-		if e.ModRevision > q.begin && (q.within(e.Key) || strings.HasPrefix(e.Key, keys.SessionPrefix(q.root))) {
+		if e.ModRevision > q.begin && (q.within(e.Key) || strings.HasPrefix(e.Key, keys.ZooKeeperSessionPrefix(q.root))) {
 			news = append(news, e)
 		}
 	}

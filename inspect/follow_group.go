@@ -118,7 +118,7 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 		case e.Key == g.paths.Protocol():
 			news = append(news, e)
 			pause.Signal(g.claimed)
-		case strings.HasPrefix(e.Key, g.paths.Prefix()), strings.HasPrefix(e.Key, keys.SessionPrefix(g.root)):
+		case strings.HasPrefix(e.Key, g.paths.Prefix()), strings.HasPrefix(e.Key, keys.ZooKeeperSessionPrefix(g.root)):
 			news = append(news, e)
 		}
 	}

@@ -115,7 +115,7 @@ func (f *fates) narrate(root registry.Root, events []registry.Event, there func(
 			if e.Previous != nil {
 				t.before = *e.Previous
 			}
-			session := keys.Session(root, e.Lease)
+			session := keys.ZooKeeperSession(root, e.Lease)
 			t.zooKeeper = t.p.Kind == registry.KindMember && (there(session) || gone[session])
 			t.ended, t.left = ended[t.before.Lease], left[e.Key] || t.zooKeeper
 			lines = append(lines, t.tell())
@@ -145,12 +145,12 @@ func revisions(events []registry.Event) iter.Seq[[]registry.Event] {
 func sessionsEnded(root registry.Root, events []registry.Event) map[registry.LeaseID]bool {
 	deleted, registered, closed := map[registry.LeaseID]int{}, map[registry.LeaseID]bool{}, map[registry.LeaseID]bool{}
 	for _, e := range events {
-		if !e.Deleted || e.Previous == nil || e.Previous.Lease == 0 || strings.HasPrefix(e.Key, keys.Stat(root, root.Prefix())) {
+		if !e.Deleted || e.Previous == nil || e.Previous.Lease == 0 || strings.HasPrefix(e.Key, keys.ZooKeeperStat(root, root.Prefix())) {
 			continue
 		}
 		deleted[e.Previous.Lease]++
-		var session keys.SessionRecord
-		if strings.HasPrefix(e.Key, keys.SessionPrefix(root)) && json.Unmarshal(e.Previous.Value, &session) == nil {
+		var session keys.ZooKeeperSessionRecord
+		if strings.HasPrefix(e.Key, keys.ZooKeeperSessionPrefix(root)) && json.Unmarshal(e.Previous.Value, &session) == nil {
 			closed[e.Previous.Lease] = session.Closed
 		}
 		if k := root.Locate(e.Key).Kind; k == registry.KindMember || k == registry.KindBroker {
@@ -234,7 +234,7 @@ func (t *narrator) tell() Line {
 		t.protocol()
 	default:
 		t.raw()
-		t.line.Detail = strings.HasPrefix(t.e.Key, keys.Prefix(t.root))
+		t.line.Detail = strings.HasPrefix(t.e.Key, keys.ZooKeeperPrefix(t.root))
 	}
 	return t.line
 }

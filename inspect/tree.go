@@ -66,7 +66,7 @@ func (m *model) topic(name string) *topicKeys {
 // read sorts the keys by what they are about, and notes those that nobody can read.
 func (t Tree) read() *model {
 	m := &model{root: t.Root, brokers: map[int32]brokerKey{}, topics: map[string]*topicKeys{},
-		groups: map[string]*keys.Group{}, deletions: map[string]registry.KV{}, sessions: keys.FindSessions(t.Root, t.Keys)}
+		groups: map[string]*keys.Group{}, deletions: map[string]registry.KV{}, sessions: keys.FindZooKeeperSessions(t.Root, t.Keys)}
 	for _, kv := range t.Keys {
 		p := t.Root.Locate(kv.Key)
 		switch {

@@ -27,7 +27,7 @@ const (
 func (w *world) join(id, registration string) registry.LeaseID {
 	lease := w.grant()
 	if registration != ofMuster {
-		w.txn(registry.Put(keys.Session(root, lease), []byte(`{"version":1,"host":"10.0.0.7"}`), lease))
+		w.txn(registry.Put(keys.ZooKeeperSession(root, lease), []byte(`{"version":1,"host":"10.0.0.7"}`), lease))
 	}
 	w.put("/consumers/old/ids/"+id, registration, lease)
 	return lease

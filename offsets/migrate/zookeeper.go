@@ -14,7 +14,7 @@ import (
 func (m *Migrator) markZooKeeperMembers(ctx context.Context, f *Facts, g *keys.Group) error {
 	for i, member := range f.Members {
 		if lease := g.Members[member.ID].Lease; lease != 0 && member.Storage == nil {
-			kv, err := m.get(ctx, keys.Session(m.Root, lease), f.Revision)
+			kv, err := m.get(ctx, keys.ZooKeeperSession(m.Root, lease), f.Revision)
 			if err != nil {
 				return err
 			}

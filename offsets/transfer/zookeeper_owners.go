@@ -20,7 +20,7 @@ func (s Stores) ownedThroughZooKeeper(ctx context.Context, rows []*PlanRow) (lis
 			continue
 		}
 		if _, known := sessions[r.lease]; !known {
-			kv, _, err := registry.GetKey(ctx, s.Registry, keys.Session(s.Root, r.lease))
+			kv, _, err := registry.GetKey(ctx, s.Registry, keys.ZooKeeperSession(s.Root, r.lease))
 			if err != nil {
 				return nil, fmt.Errorf("read the session of owner %s: %w", *r.Owner, err)
 			}

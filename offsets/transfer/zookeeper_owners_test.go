@@ -17,7 +17,7 @@ func TestResetOfAZooKeeperMember(t *testing.T) {
 	paths, p := root.Group("g"), partition(1, 0)
 	claim := func(w *world) {
 		lease := w.lease()
-		w.putUnder(keys.Session(root, lease), "{}", lease)
+		w.putUnder(keys.ZooKeeperSession(root, lease), "{}", lease)
 		if _, err := w.st.Txn(w.t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(paths.Owner(p))}}); err != nil {
 			w.t.Fatal(err)
 		}

@@ -74,7 +74,7 @@ func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, grou
 	own := []registry.Op{{Kind: registry.OpDelete, Key: paths.Prefix(), Prefix: true}, registry.Delete(root.GroupConfig(group))}
 	t := registry.Txn{
 		If:   []registry.Cond{nothingUnder(paths.IDs()), unclaimed},
-		Then: append(keys.DeleteGroup(root, group), own...),
+		Then: append(keys.DeleteZooKeeperGroup(root, group), own...),
 		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}},
 	}
 	res, err := st.Txn(ctx, t)

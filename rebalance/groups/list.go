@@ -101,11 +101,11 @@ func Survey(ctx context.Context, st registry.Store, root registry.Root, ends Log
 	if err != nil {
 		return nil, nil, fmt.Errorf("list topics: %w", err)
 	}
-	kvs, _, err := registry.List(ctx, st, keys.SessionPrefix(root), revision)
+	kvs, _, err := registry.List(ctx, st, keys.ZooKeeperSessionPrefix(root), revision)
 	if err != nil && !errors.Is(err, registry.ErrPermission) {
 		return nil, nil, fmt.Errorf("list ZooKeeper sessions: %w", err)
 	}
-	index, sessions := keys.IndexTopics(root, topics, nil), keys.FindSessions(root, kvs)
+	index, sessions := keys.IndexTopics(root, topics, nil), keys.FindZooKeeperSessions(root, kvs)
 	names, described := slices.Sorted(maps.Keys(found)), make([]*Description, len(found))
 	lanes.Each(len(names), func(i int) { described[i] = found[names[i]].describe(root, revision, index, sessions) })
 	logs := map[registry.Partition]bool{}

@@ -139,7 +139,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	}
 	painter, paths := NewPainter(root, group), root.Group(group)
 	prefixes := []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.Protocol()}
-	view, err := keys.OpenView(ctx, st, root, prefixes, registry.ViewOptions{}, nil)
+	view, err := keys.OpenViewWithSessions(ctx, st, root, prefixes, registry.ViewOptions{}, nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
@@ -161,7 +161,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 			poll = time.After(pollInterval)
 		}
 		topics = keys.IndexTopics(root, s.Under(0), topics)
-		l, _ := painter.read(s.Revision, append(s.WithPrefix(paths.Prefix()), keys.SessionsOf(s, root, group)...), topics, last)
+		l, _ := painter.read(s.Revision, append(s.WithPrefix(paths.Prefix()), keys.ZooKeeperSessionsOf(s, root, group)...), topics, last)
 		v, err := l.verdict(last)
 		if err == nil && v.Members == 0 {
 			v.Right, v.Reasons = false, append(v.Reasons, "Consumer group "+group+" has no members")

@@ -33,7 +33,7 @@ func readKeys(ctx context.Context, st registry.Store, root registry.Root, group 
 		return nil, 0, err
 	}
 	var more []registry.RangeRequest
-	if dir := keys.Node(root, paths.Prefix()); len(kvs) == 0 {
+	if dir := keys.ZooKeeperNode(root, paths.Prefix()); len(kvs) == 0 {
 		more = []registry.RangeRequest{{Key: strings.TrimSuffix(dir, "/")}, {Key: dir, Prefix: true, Limit: 1}}
 	}
 	leases := map[registry.LeaseID]bool{}
@@ -46,10 +46,10 @@ func readKeys(ctx context.Context, st registry.Store, root registry.Root, group 
 		}
 	}
 	for lease := range leases {
-		more = append(more, registry.RangeRequest{Key: keys.Session(root, lease)})
+		more = append(more, registry.RangeRequest{Key: keys.ZooKeeperSession(root, lease)})
 	}
 	if len(leases) > maxSessionReads {
-		more = []registry.RangeRequest{{Key: keys.SessionPrefix(root), Prefix: true}}
+		more = []registry.RangeRequest{{Key: keys.ZooKeeperSessionPrefix(root), Prefix: true}}
 	}
 	for _, r := range more {
 		r.Revision = revision
@@ -64,7 +64,7 @@ func readKeys(ctx context.Context, st registry.Store, root registry.Root, group 
 
 // addDirectories adds the groups for which ZooKeeper clients have made directories.
 func (l listing) addDirectories(ctx context.Context, st registry.Store, root registry.Root, revision int64) error {
-	prefix := keys.Node(root, root.Groups())
+	prefix := keys.ZooKeeperNode(root, root.Groups())
 	kvs, _, err := registry.List(ctx, st, prefix, revision)
 	if err != nil && !errors.Is(err, registry.ErrPermission) {
 		return err

@@ -208,7 +208,7 @@ func TestLimitOfSessions(t *testing.T) {
 	inShop(t, func(t *testing.T, s *shop) {
 		var others []string
 		for i := range 99_999 {
-			others = append(others, keys.Session("", registry.LeaseID(1000+i)))
+			others = append(others, keys.ZooKeeperSession("", registry.LeaseID(1000+i)))
 		}
 		s.putAll(others)
 		synctest.Wait()

@@ -48,7 +48,7 @@ func (g groupPath) isPartition() bool {
 // keys there.
 func (l layout) key(path string) string {
 	if g := l.inGroup(path); g.group != "" && !g.isPartition() && l.root.Locate(path).Kind == registry.KindUnknown {
-		return keys.Node(l.root, path)
+		return keys.ZooKeeperNode(l.root, path)
 	}
 	return path
 }

@@ -219,7 +219,7 @@ func (p *plan) txn() registry.Txn {
 		if len(d.path) < len(t.root) {
 			continue // etcd may not let the daemon read above the root
 		}
-		key, statKey := t.key(d.path), keys.Stat(t.root, d.path)
+		key, statKey := t.key(d.path), keys.ZooKeeperStat(t.root, d.path)
 		var was registry.KV
 		if n := t.nodes[d.path]; n != nil {
 			was = n.kv

@@ -83,7 +83,7 @@ func (p *plan) updateRefusals(s *session, path string) {
 	if owner := p.get(path); owner.exists && owner.lease != s.id && len(tokens) < maxRefusals {
 		tokens[path] = owner.czxid
 	}
-	key := fmt.Sprintf("%s%s/%s/%x", keys.Prefix(t.root), keys.Refusals, g.group, int64(s.id))
+	key := fmt.Sprintf("%s%s/%s/%x", keys.ZooKeeperPrefix(t.root), keys.ZooKeeperRefusalsDir, g.group, int64(s.id))
 	if _, stored := t.refusals[g.group][s.id]; stored && len(tokens) == 0 {
 		p.ops = append(p.ops, registry.Delete(key))
 	} else if !maps.Equal(old, tokens) {

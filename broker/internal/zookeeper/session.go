@@ -32,7 +32,7 @@ type session struct {
 }
 
 func (s *session) guard(root registry.Root) registry.Cond {
-	return registry.ModifiedAt(keys.Session(root, s.id), s.fence)
+	return registry.ModifiedAt(keys.ZooKeeperSession(root, s.id), s.fence)
 }
 
 // ttl exceeds the timeout by at least half a second, and is whole seconds for etcd. Packets
@@ -71,7 +71,7 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 	}
 	h.session, h.timeout = c.id, c.timeout
 	res, err := r.commit(ctx, registry.Txn{If: []registry.Cond{c.guard(o.Root)},
-		Then: []registry.Op{c.putRecord(keys.SessionRecord{Password: hashPassword(h.password)})}})
+		Then: []registry.Op{c.putRecord(keys.ZooKeeperSessionRecord{Password: hashPassword(h.password)})}})
 	if err != nil {
 		return fmt.Errorf("write the session's record: %w", err)
 	}
@@ -91,12 +91,12 @@ func (c *conn) attach(ctx context.Context, h *handshake) error {
 }
 
 // putRecord completes the session's record, and returns the operation that writes it.
-func (c *conn) putRecord(record keys.SessionRecord) registry.Op {
+func (c *conn) putRecord(record keys.ZooKeeperSessionRecord) registry.Op {
 	o := &c.server.opts
 	record.Version, record.TimeoutMs = 1, int32(c.timeout.Milliseconds())
 	record.Broker, record.Host = o.BrokerID, remoteIP(c.socket).String()
 	value, _ := json.Marshal(record) // cannot fail
-	return registry.Put(keys.Session(o.Root, c.id), value, c.id)
+	return registry.Put(keys.ZooKeeperSession(o.Root, c.id), value, c.id)
 }
 
 func (c *conn) grant(ctx context.Context, h *handshake) error {
@@ -118,11 +118,11 @@ func (c *conn) grant(ctx context.Context, h *handshake) error {
 
 // resume checks the password of an existing session, which keeps its timeout.
 func (c *conn) resume(ctx context.Context, h *handshake) error {
-	kv, _, err := registry.GetKey(ctx, c.server.opts.Store, keys.Session(c.server.opts.Root, h.session))
+	kv, _, err := registry.GetKey(ctx, c.server.opts.Store, keys.ZooKeeperSession(c.server.opts.Root, h.session))
 	if err != nil {
 		return fmt.Errorf("read the session's record: %w", err)
 	}
-	var record keys.SessionRecord
+	var record keys.ZooKeeperSessionRecord
 	if kv == nil || json.Unmarshal(kv.Value, &record) != nil || record.Password != hashPassword(h.password) {
 		return errSessionExpired
 	}
@@ -197,10 +197,10 @@ func (c *conn) endSession(ctx context.Context, how string) error {
 	c.replica.mu.Lock()
 	ops, groups := c.replica.tree.departures(&c.session, how, time.Now())
 	c.replica.mu.Unlock()
-	txn := registry.Txn{If: []registry.Cond{c.guard(o.Root)}, Then: append(ops, c.putRecord(keys.SessionRecord{Closed: how == history.Left}))}
+	txn := registry.Txn{If: []registry.Cond{c.guard(o.Root)}, Then: append(ops, c.putRecord(keys.ZooKeeperSessionRecord{Closed: how == history.Left}))}
 	res, err := o.Store.Txn(ctx, txn)
 	if errors.Is(err, registry.ErrNoSpace) {
-		txn.Then = []registry.Op{registry.Delete(keys.Session(o.Root, c.id))}
+		txn.Then = []registry.Op{registry.Delete(keys.ZooKeeperSession(o.Root, c.id))}
 		res, err = o.Store.Txn(ctx, txn)
 	}
 	if err != nil {

@@ -45,7 +45,7 @@ func (t *tree) garbage(nowMs int64) (expired []string, orphans []registry.Op) {
 	}
 	for path, s := range t.stats {
 		if n := t.nodes[path]; n == nil || !n.fixed && !n.stored() {
-			key := keys.Stat(t.root, path)
+			key := keys.ZooKeeperStat(t.root, path)
 			orphans = append(orphans, registry.Nested(registry.Txn{
 				If: []registry.Cond{registry.ModifiedAt(key, s.revision)}, Then: []registry.Op{registry.Delete(key)}}))
 		} else if (s.Container || s.TTLMs > 0) && t.znode(path).expired(nowMs) {

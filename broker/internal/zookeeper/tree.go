@@ -91,17 +91,17 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 	}
 	kind, _, _ := strings.Cut(rest, "/")
 	switch rest = rest[len(kind):]; kind {
-	case keys.Nodes:
+	case keys.ZooKeeperNodesDir:
 		t.applyNode(t.root.Key(rest), e, nowMs)
-	case keys.Stats:
+	case keys.ZooKeeperStatsDir:
 		t.applyStat(t.root.Key(rest), e)
-	case keys.Sessions:
+	case keys.ZooKeeperSessionsDir:
 		id := leaseOf(rest)
 		if t.fences[id] = e.ModRevision; e.Deleted {
 			delete(t.fences, id)
 		}
 		t.events = append(t.events, event{kind: sessionChanged, session: id})
-	case keys.Refusals:
+	case keys.ZooKeeperRefusalsDir:
 		group, _ := split(strings.TrimPrefix(rest, "/"))
 		t.applyRefusal(group, leaseOf(rest), e)
 	}

@@ -153,7 +153,7 @@ func (r *replica) childrenAt(ctx context.Context, path string, revision int64, b
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	children := map[string]bool{}
-	for _, prefix := range []string{path + "/", keys.Node(r.opts.Root, path+"/")} {
+	for _, prefix := range []string{path + "/", keys.ZooKeeperNode(r.opts.Root, path+"/")} {
 		if *budget -= rangeCost; *budget <= 0 || revision <= 0 {
 			return nil, registry.ErrCompacted
 		}

@@ -6,7 +6,7 @@ import (
 )
 
 // AutomaticMigration returns the migration record by which a coordinator declares that
-// classic members keep a group's offsets in the topic.
+// a Kafka group keeps its offsets in the topic.
 func AutomaticMigration(now time.Time) []byte {
 	return fmt.Appendf(nil, `{"version":1,"phase":"topic","from":"registry","timestamp":"%d","automatic":true}`, now.UnixMilli())
 }

@@ -31,18 +31,18 @@ type Foreign struct {
 // keysPage is small, because etcd before 3.7 reads the values for a list of keys too.
 const keysPage = 500
 
-// ListForeign returns the nodes at and below key. Their path may also be spelled as in Node. If
-// any of them is Muster's own, the error is ErrOwnKeys. Registrations and owner keys count as
-// foreign, because those of consumers have a lease, which DeleteForeign respects.
+// ListForeign returns the nodes at and below key. Their path may also be spelled as in
+// ZooKeeperNode. If any of them is Muster's own, the error is ErrOwnKeys. Registrations and owner
+// keys count as foreign, because those of consumers have a lease, which DeleteForeign respects.
 func ListForeign(ctx context.Context, st registry.Store, root registry.Root, key string) (nodes []Foreign, _ error) {
-	if rest, ok := strings.CutPrefix(key, Node(root, root.Groups())); ok {
+	if rest, ok := strings.CutPrefix(key, ZooKeeperNode(root, root.Groups())); ok {
 		key = root.Groups() + rest
 	}
 	inGroups, isGroupKey := strings.CutPrefix(key+"/", root.Groups())
 	if len(key) <= len(root.Prefix()) || ReservedPart(root, key) != "" || isGroupKey && strings.Count(inGroups, "/") < 2 {
 		return nil, ErrOwnKeys
 	}
-	for _, base := range []string{key, Node(root, key)} {
+	for _, base := range []string{key, ZooKeeperNode(root, key)} {
 		kvs, err := listKeys(ctx, st, base)
 		if err != nil {
 			return nil, fmt.Errorf("list %s: %w", base, err)
@@ -50,7 +50,7 @@ func ListForeign(ctx context.Context, st registry.Store, root registry.Root, key
 		for _, kv := range kvs {
 			switch root.Locate(kv.Key).Kind {
 			case registry.KindForeign, registry.KindUnknown, registry.KindMember, registry.KindOwner:
-				nodes = append(nodes, Foreign{kv.Key, Stat(root, key+kv.Key[len(base):]), kv.ModRevision})
+				nodes = append(nodes, Foreign{kv.Key, ZooKeeperStat(root, key+kv.Key[len(base):]), kv.ModRevision})
 			default:
 				return nil, fmt.Errorf("%w, such as %.200q", ErrOwnKeys, kv.Key)
 			}
@@ -65,7 +65,8 @@ func listKeys(ctx context.Context, st registry.Store, key string) (kvs []registr
 	below := registry.RangeRequest{Key: key + "/", Prefix: true, KeysOnly: true, Limit: keysPage}
 	for kvs, res.More = res.KVs, true; err == nil && res.More; {
 		res, err = st.Range(ctx, below)
-		if kvs = append(kvs, res.KVs...); len(res.KVs) > 0 {
+		kvs = append(kvs, res.KVs...)
+		if len(res.KVs) > 0 {
 			below.After = kvs[len(kvs)-1].Key
 		}
 	}

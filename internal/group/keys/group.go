@@ -1,5 +1,8 @@
-// Package keys parses the keys that a consumer group has in the registry. It does no
-// I/O, and leaves it to the caller what an unreadable key means.
+// Package keys reads the registry's keys for the code that deals with groups. It parses the
+// keys of one group, indexes the topic records, and names the keys below /zookeeper/, in which
+// the ZooKeeper port keeps its sessions and nodes. The caller decides what an unreadable key means.
+//
+// Only OpenViewWithSessions, ListForeign and DeleteForeign do I/O.
 package keys
 
 import (
@@ -63,7 +66,7 @@ type Group struct {
 // ZooKeeper members whose session records are among them.
 func Parse(root registry.Root, name string, kvs []registry.KV) *Group {
 	g := &Group{Paths: root.Group(name), Members: map[string]Key[registry.ConsumerRecord]{}, Storages: map[string]Key[registry.StorageRecord]{}}
-	g.Sessions = FindSessions(root, kvs)
+	g.Sessions = FindZooKeeperSessions(root, kvs)
 	for _, kv := range kvs {
 		if at := root.Locate(kv.Key); at.Group == name {
 			g.Add(at, kv) // the error is in Problems

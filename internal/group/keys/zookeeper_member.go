@@ -78,7 +78,7 @@ func WithRecord(kv registry.KV, rec registry.ConsumerRecord) registry.KV {
 
 func (g *Group) addZooKeeperMember(id string, kv registry.KV) {
 	rec, client := ParseZooKeeperMember(kv)
-	var session SessionRecord
+	var session ZooKeeperSessionRecord
 	if json.Unmarshal(g.Sessions[kv.Lease].Value, &session) == nil {
 		rec.Host = session.Host
 	}

@@ -8,36 +8,35 @@ import (
 )
 
 // The keys below /zookeeper/ hold what ZooKeeper's protocol needs beyond the registry's own keys.
-// These are their kinds, as the next path element. Nodes and Stats are followed by a node's path
-// in the registry.
+// These are their directories. In the first two, a node's path in the registry follows.
 const (
-	Nodes    = "nodes"    // nodes below /consumers that the registry has no key for, such as directories
-	Stats    = "stats"    // times, counters and ACLs
-	Sessions = "sessions" // a SessionRecord for each lease
-	Refusals = "refusals" // the owner keys that a session waits for, by group and lease
+	ZooKeeperNodesDir    = "nodes"    // nodes below /consumers that the registry has no key for, such as directories
+	ZooKeeperStatsDir    = "stats"    // times, counters and ACLs
+	ZooKeeperSessionsDir = "sessions" // a ZooKeeperSessionRecord for each lease
+	ZooKeeperRefusalsDir = "refusals" // the owner keys that a session waits for, by group and lease
 )
 
-// Prefix is what all these keys begin with.
-func Prefix(root registry.Root) string { return root.Key("/zookeeper/") }
+// ZooKeeperPrefix returns what all these keys begin with.
+func ZooKeeperPrefix(root registry.Root) string { return root.Key("/zookeeper/") }
 
-// Node returns the key that stands in for key, which the registry does not define.
-func Node(root registry.Root, key string) string {
-	return string(root) + "/zookeeper/" + Nodes + strings.TrimPrefix(key, string(root))
+// ZooKeeperNode returns the key that stands in for key, which the registry does not define.
+func ZooKeeperNode(root registry.Root, key string) string {
+	return string(root) + "/zookeeper/" + ZooKeeperNodesDir + strings.TrimPrefix(key, string(root))
 }
 
-// Stat returns the key of the metadata of the node at key.
-func Stat(root registry.Root, key string) string {
-	return string(root) + "/zookeeper/" + Stats + strings.TrimPrefix(key, string(root))
+// ZooKeeperStat returns the key of the metadata of the node at key.
+func ZooKeeperStat(root registry.Root, key string) string {
+	return string(root) + "/zookeeper/" + ZooKeeperStatsDir + strings.TrimPrefix(key, string(root))
 }
 
-// Session returns the key of a session's record. A lease belongs to a ZooKeeper client
+// ZooKeeperSession returns the key of a session's record. A lease belongs to a ZooKeeper client
 // exactly if this key exists. Its last revision fences the session's writes.
-func Session(root registry.Root, lease registry.LeaseID) string {
-	return fmt.Sprintf("%s%s/%x", Prefix(root), Sessions, int64(lease))
+func ZooKeeperSession(root registry.Root, lease registry.LeaseID) string {
+	return fmt.Sprintf("%s%s/%x", ZooKeeperPrefix(root), ZooKeeperSessionsDir, int64(lease))
 }
 
-// SessionRecord is the value of a Session key.
-type SessionRecord struct {
+// ZooKeeperSessionRecord is the value of a session key.
+type ZooKeeperSessionRecord struct {
 	Version   int32  `json:"version"`
 	TimeoutMs int32  `json:"timeout_ms"`
 	Password  string `json:"password_sha256"`

@@ -1,8 +1,12 @@
-// Package watch follows consumer groups in the registry and reports their state and
-// their rebalances. It drives one groups.Tracker for each group from a registry.View.
+// Package watch tells how groups change over time.
 //
-// A big group that rebalances changes faster than it can be evaluated. So changes are only
-// recorded when they arrive, with their time, and are evaluated in batches.
+// A Follower follows registry groups and reports their state and their rebalances. It drives one
+// groups.Tracker for each group from a registry.View. A big group that rebalances changes faster
+// than it can be evaluated, so the Follower records changes with their time when they arrive,
+// and evaluates them in batches. A Roster is a daemon's Follower of all groups.
+//
+// Ask and Tell are the two ends of the request by which a tool learns from a daemon's
+// groups.Observer the trends, stalls and troubles of groups of every kind.
 package watch
 
 import (
@@ -139,7 +143,7 @@ func Open(ctx context.Context, st registry.Store, o Options, report func(Update)
 		prefixes = slices.Concat(prefixes[:1], picturePrefixes(o.Root.Group(o.Group)), o.Extra)
 	}
 	var err error
-	if f.view, err = keys.OpenView(ctx, st, o.Root, prefixes, o.View, f.record); err != nil {
+	if f.view, err = keys.OpenViewWithSessions(ctx, st, o.Root, prefixes, o.View, f.record); err != nil {
 		return nil, err
 	}
 	f.record(f.view.Snapshot(), nil) // a View without keys has not called it
@@ -165,7 +169,7 @@ func picturePrefixes(g registry.GroupPaths) []string {
 
 // Keep returns the filter of the keys that a Follower of all groups needs.
 func Keep(root registry.Root) func(key string) bool {
-	prefix, sessions := root.Groups(), keys.SessionPrefix(root)
+	prefix, sessions := root.Groups(), keys.ZooKeeperSessionPrefix(root)
 	return func(key string) bool {
 		if path, ok := strings.CutPrefix(key, prefix); ok { // most keys end here, unparsed
 			_, path, _ = strings.Cut(path, "/")
@@ -364,7 +368,7 @@ func (f *Follower) evaluateGroup(name string, c *changes, report func(Update)) {
 		g = &group{painter: groups.NewPainter(f.o.Root, name)}
 		f.groups[name] = g
 	}
-	kvs = append(kvs, keys.SessionsOf(s, f.o.Root, name)...)
+	kvs = append(kvs, keys.ZooKeeperSessionsOf(s, f.o.Root, name)...)
 	var u Update
 	f.lanes.Run(name, func() {
 		if wasEmpty { // so that its first rebalance has a known cause

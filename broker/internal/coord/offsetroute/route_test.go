@@ -204,7 +204,7 @@ func TestCommitForALostPartition(t *testing.T) {
 	if err := r.commits("c", 5, offsets.Fence{}); !errors.Is(err, kerr.IllegalGeneration) {
 		t.Errorf("a member gets %v", err)
 	}
-	r.put(keys.Session("", 0), "{}")
+	r.put(keys.ZooKeeperSession("", 0), "{}")
 	if err := r.commits("c", 5, offsets.Fence{}); !errors.Is(err, errIgnored) {
 		t.Errorf("a ZooKeeper member gets %v", err)
 	}

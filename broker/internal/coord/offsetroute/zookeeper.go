@@ -219,6 +219,6 @@ func (r *Router) isZooKeeperMember(ctx context.Context, group, id string) bool {
 	if err != nil || member == nil {
 		return false
 	}
-	session, _, err := registry.GetKey(ctx, r.opts.Store, keys.Session(r.opts.Root, member.Lease))
+	session, _, err := registry.GetKey(ctx, r.opts.Store, keys.ZooKeeperSession(r.opts.Root, member.Lease))
 	return err == nil && session != nil
 }
