@@ -23,7 +23,7 @@ const (
 	maxStuck = 3
 )
 
-// checkConsumerGroup examines a group of KIP-848.
+// checkConsumerGroup examines a consumer-protocol group.
 func (c *checker) checkConsumerGroup(kv registry.KV, d groupapi.Classic, l *groups.Layout) {
 	if d.Problem != "" {
 		c.suspect(CodeTargetNotStored, kv, d.Problem)

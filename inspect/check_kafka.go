@@ -16,11 +16,11 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// describeLimit bounds the description of all classic groups, of which there may be 100,000.
+// describeLimit bounds the description of all Kafka groups, of which there may be 100,000.
 const describeLimit = 30 * time.Second
 
-// askClassic describes the groups that have the protocol key, and all others with members.
-func askClassic(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions) map[string]groupapi.Classic {
+// askKafkaGroups describes the groups that have the protocol key, and all others with members.
+func askKafkaGroups(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions) map[string]groupapi.Classic {
 	if len(alive) == 0 && len(q.Claimed) > 0 {
 		alive = q.Brokers // so that the error names them
 	}
@@ -55,7 +55,7 @@ func describeActive(ctx context.Context, client *groupapi.Client, claimed []stri
 	return client.DescribeClassic(ctx, names...)
 }
 
-// checkIntruders names the registered consumers of a classic group. No change under way
+// checkIntruders names the registered consumers of a Kafka group. No change under way
 // looks like that, because the key is created only while nobody is registered.
 func (c *checker) checkIntruders(g *keys.Group) {
 	if g.Protocol.Key == "" {

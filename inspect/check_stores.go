@@ -72,7 +72,7 @@ func misplaced(g *keys.Group, rec registry.StorageRecord) string {
 	if rec.Offsets == registry.StorageDual {
 		return ""
 	}
-	// The phase that a classic group leaves behind binds nobody: the next join carries the offsets.
+	// The phase that a Kafka group leaves behind binds nobody: the next join carries the offsets.
 	if g.Migration.Valid() != nil && !g.Migration.Record.Automatic {
 		if rec.Offsets == g.Migration.Record.Phase {
 			return ""

@@ -17,7 +17,7 @@ import (
 // changeUnknown reports that the coordinator has stopped answering.
 const changeUnknown groups.ChangeKind = "unknown"
 
-// kafkaPoller follows a classic or consumer group by asking its coordinator, which cannot be watched.
+// kafkaPoller follows a Kafka group by asking its coordinator, which cannot be watched.
 // It can miss a short state; the history has every rebalance.
 type kafkaPoller struct {
 	client kafkagroup.Client

@@ -63,7 +63,7 @@ func Network(ctx context.Context, q Questions) Probes {
 	}
 	work.Wait()
 	work.Go(func() { p.Starts, p.Ends = groups.AskLogsWith(ctx, q.dialer, alive, q.Partitions) })
-	work.Go(func() { p.Classic = askClassic(ctx, alive, q) })
+	work.Go(func() { p.Classic = askKafkaGroups(ctx, alive, q) })
 	var keys []registry.KV
 	for id := range alive {
 		keys = append(keys, q.brokerKeys[id])

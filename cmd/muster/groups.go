@@ -68,7 +68,7 @@ func describeGroup(c *cli.Context) error {
 			f := d.Facts()
 			f.Adopt(known[name])
 			if c.String("output") == outputCSV { // which has only the partitions
-				printClassicTroubles(c.App.ErrWriter, d)
+				printKafkaTroubles(c.App.ErrWriter, d)
 				printWaiting(c.App.ErrWriter, d.Waiting)
 			}
 			return show(c, struct {
@@ -88,7 +88,7 @@ func printGroup(w io.Writer, f *groups.Facts, now time.Time) {
 	}
 	printClassicState(w, d.Classic, now)
 	printConsumerState(w, d.Consumer, now)
-	printClassicTroubles(w, d)
+	printKafkaTroubles(w, d)
 	if d.Refusal != nil {
 		say(w, "refused: %s", *d.Refusal)
 	}
@@ -164,7 +164,7 @@ func printOpaque(w io.Writer, c *groups.Classic) {
 	}
 }
 
-func printClassicTroubles(w io.Writer, d *groups.Description) {
+func printKafkaTroubles(w io.Writer, d *groups.Description) {
 	switch c := d.Classic; {
 	case c == nil:
 	case c.Error != nil:

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
-// shownTroubles limits each kind of line above the tables of a consumer group, in which
+// shownTroubles limits each kind of line above the tables of a consumer-protocol group, in which
 // thousands of members may move at once.
 const shownTroubles = 10
 
@@ -32,7 +32,7 @@ func printConsumerState(w io.Writer, c *groups.Consumer, now time.Time) {
 	}
 }
 
-// printDeadlines says what members of a consumer group have been told to do, and by when.
+// printDeadlines says what members of a consumer-protocol group have been told to do, and by when.
 // The longest wait comes first.
 func printDeadlines(w io.Writer, members []groups.Member, now time.Time) {
 	asked := slices.DeleteFunc(slices.Clone(members), func(m groups.Member) bool { return m.Consumer == nil || m.Consumer.Asked == nil })

@@ -33,7 +33,7 @@ func newConsumerStage(t *testing.T) classicStage {
 	return s
 }
 
-// beater is a member of a consumer group that does only what the test tells it.
+// beater is a member of a consumer-protocol group that does only what the test tells it.
 type beater struct {
 	classicStage
 	k     *kgo.Client

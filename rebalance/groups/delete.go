@@ -48,7 +48,7 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 		switch d.InTopic = err == nil; {
 		case errors.Is(err, groupapi.ErrInUse):
 			if c := askCoordinators(ctx, topic, group)[group]; len(c.Members) > 0 {
-				return d, fmt.Errorf("delete group %s: %w", group, classicInUse{c.Members})
+				return d, fmt.Errorf("delete group %s: %w", group, kafkaInUse{c.Members})
 			}
 			return d, fmt.Errorf("%w: %w", ErrLiveMembers, err)
 		case err != nil && !errors.Is(err, groupapi.ErrNotFound):
@@ -67,7 +67,7 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 
 func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, group string) (int64, error) {
 	paths := root.Group(group)
-	unclaimed, err := noClassicMembers(ctx, st, root, group)
+	unclaimed, err := noKafkaMembers(ctx, st, root, group)
 	if err != nil {
 		return 0, fmt.Errorf("delete group %s: %w", group, err)
 	}
@@ -86,7 +86,7 @@ func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, grou
 		return 0, fmt.Errorf("delete group %s: %w", group, err)
 	}
 	if !res.Succeeded && len(res.Items[0].KVs) == 0 {
-		return 0, fmt.Errorf("delete group %s: %w", group, classicInUse{})
+		return 0, fmt.Errorf("delete group %s: %w", group, kafkaInUse{})
 	}
 	if !res.Succeeded {
 		return 0, fmt.Errorf("delete group %s: %w: %s", group, ErrLiveMembers, whoIsThere(paths, res.Items[0].KVs))
@@ -98,9 +98,9 @@ func deleteKeys(ctx context.Context, st registry.Store, root registry.Root, grou
 	return deleted, nil
 }
 
-// noClassicMembers fails if the group has a protocol key that is in use, or may be. Otherwise
+// noKafkaMembers fails if the group has a protocol key that is in use, or may be. Otherwise
 // it returns a condition that holds until the next join, which writes the key.
-func noClassicMembers(ctx context.Context, st registry.Store, root registry.Root, group string) (registry.Cond, error) {
+func noKafkaMembers(ctx context.Context, st registry.Store, root registry.Root, group string) (registry.Cond, error) {
 	key := root.Group(group).Protocol()
 	kv, _, err := registry.GetKey(ctx, st, key)
 	if err != nil || kv == nil {
@@ -110,16 +110,16 @@ func noClassicMembers(ctx context.Context, st registry.Store, root registry.Root
 	case c.Err != nil:
 		err = fmt.Errorf("its %w: %w", ErrUnknownMembers, c.Err)
 	case len(c.Members) > 0 || c.Joining > 0:
-		err = classicInUse{c.Members}
+		err = kafkaInUse{c.Members}
 	}
 	// The coordinator may remove the key meanwhile.
 	return registry.Cond{Key: key, Field: registry.FieldModRevision, Relation: registry.Less, Number: kv.ModRevision + 1}, err
 }
 
-// classicInUse is ErrLiveMembers in the words that fit a classic group.
-type classicInUse struct{ members []groupapi.ClassicMember }
+// kafkaInUse is ErrLiveMembers in the words that fit a Kafka group.
+type kafkaInUse struct{ members []groupapi.ClassicMember }
 
-func (e classicInUse) Error() string {
+func (e kafkaInUse) Error() string {
 	if len(e.members) == 0 {
 		return "a Kafka client is joining it"
 	}
@@ -130,7 +130,7 @@ func (e classicInUse) Error() string {
 	return "group has members: " + safetext.Escape(kafkagroup.Names(names)) + "; stop them first"
 }
 
-func (classicInUse) Unwrap() []error { return []error{ErrLiveMembers, groupapi.ErrInUse} }
+func (kafkaInUse) Unwrap() []error { return []error{ErrLiveMembers, groupapi.ErrInUse} }
 
 // nothingUnder holds if no key begins with prefix: every key that is there was
 // created at some revision.

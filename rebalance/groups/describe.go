@@ -32,7 +32,7 @@ type Description struct {
 	Kind     string    `json:"kind"` // KindRegistry, KindClassic or KindConsumer
 	Classic  *Classic  `json:"classic,omitempty"`
 	Consumer *Consumer `json:"consumer,omitempty"`
-	// Warnings names the registered consumers of a classic or consumer group, and its members whose
+	// Warnings names the registered consumers of a Kafka group, and its members whose
 	// subscription or assignment cannot be read. In a registry group it names clients that
 	// cannot share it, and repeats TooCostly.
 	Warnings []string `json:"warnings,omitempty"`
@@ -42,7 +42,7 @@ type Description struct {
 	Migration string `json:"migration,omitempty"`
 }
 
-// Member is a registered consumer, or a member of a classic or consumer group.
+// Member is a registered consumer, or a member of a Kafka group.
 type Member struct {
 	ID      string `json:"id"`
 	Host    string `json:"host"`
@@ -57,12 +57,12 @@ type Member struct {
 	Owns         int              `json:"owns"` // partitions
 	Due          *int             `json:"due"`  // partitions; nil if the group cannot be divided
 
-	ClientID   *string `json:"client_id,omitempty"`   // in a classic or consumer group
+	ClientID   *string `json:"client_id,omitempty"`   // in a Kafka group
 	InstanceID *string `json:"instance_id,omitempty"` // of a static member of one
 	// ZooKeeperClient is the client of a ZooKeeper member, judged by its registration.
 	ZooKeeperClient string `json:"zookeeper_client,omitempty"`
 
-	Consumer *ConsumerMember `json:"consumer,omitempty"` // in a consumer group
+	Consumer *ConsumerMember `json:"consumer,omitempty"` // in a consumer-protocol group
 }
 
 // Row is a partition that the group subscribes to, owns, or has an offset of.
@@ -94,8 +94,8 @@ type Row struct {
 	Why      *string  `json:"why"` // of a standing that is not right
 	// Store is where Offset is from, "registry" or "topic": the store that the members or the
 	// migration name, or the other if only that has an offset and no migration has left it.
-	// If both or neither are named, it is the store with the larger offset. For a classic
-	// or consumer group it is the topic.
+	// If both or neither are named, it is the store with the larger offset. For a Kafka
+	// group it is the topic.
 	Store      *string `json:"store"`
 	InRegistry *int64  `json:"registry_offset"`
 	// OffsetUnknown reports that Offset is nil because the coordinator did not answer.

@@ -7,11 +7,11 @@ import (
 	"github.com/muster-io/muster/offsets/groupapi"
 )
 
-// PatternRegex is the Pattern of a consumer group's member that has a regular expression. Its
+// PatternRegex is the Pattern of a consumer-protocol group's member that has a regular expression. Its
 // Subscription also has the topics that it names.
 const PatternRegex = "regex"
 
-// Consumer is what the coordinator says of a consumer group (KIP-848). Nil stands for none or unknown.
+// Consumer is what the coordinator says of a consumer-protocol group (KIP-848). Nil stands for none or unknown.
 type Consumer struct {
 	State           *string    `json:"state"` // Kafka's, such as Reconciling
 	Since           *time.Time `json:"since"` // when the group last began or ceased to move
@@ -27,7 +27,7 @@ type Consumer struct {
 	Error *string `json:"error"`
 }
 
-// ConsumerMember is a member's state in a consumer group. Partitions are listed by topic.
+// ConsumerMember is a member's state in a consumer-protocol group. Partitions are listed by topic.
 type ConsumerMember struct {
 	Protocol string             `json:"protocol"` // KindConsumer or KindClassic
 	Epoch    int32              `json:"epoch"`    // groupapi.EpochAway for a static member that has left

@@ -17,8 +17,8 @@ import (
 // Kinds of groups. A group without members has the kind of its last members.
 const (
 	KindRegistry = "registry" // its members register in the registry
-	KindClassic  = "classic"  // its members use Kafka's group protocol
-	KindConsumer = "consumer" // its coordinator assigns the partitions (KIP-848)
+	KindClassic  = "classic"  // a Kafka group whose leader assigns the partitions
+	KindConsumer = "consumer" // a Kafka group whose coordinator assigns the partitions (KIP-848)
 )
 
 // Classic is what the coordinator says of a classic group. Nil stands for none or unknown.
@@ -163,7 +163,7 @@ func kafkaMember(kind groupkind.Kind, c groupapi.Classic, m groupapi.ClassicMemb
 	return out
 }
 
-// intruders returns a sentence for each consumer that has registered in a classic group.
+// intruders returns a sentence for each consumer that has registered in a Kafka group.
 func intruders(p *Picture) (list []string) {
 	for _, id := range slices.Sorted(maps.Keys(p.Members)) {
 		list = append(list, "Consumer "+id+" is in the registry, but the group uses Kafka's group protocol; see: muster registry doctor")

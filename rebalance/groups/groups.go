@@ -1,5 +1,12 @@
 // Package groups describes the members, owners, offsets and history of groups, and deletes groups
 // that have no members.
+//
+// A group is either a registry group or a Kafka group, which a daemon coordinates. A Kafka
+// group is a classic group or a consumer-protocol group (KIP-848).
+//
+// [Survey], [Describe], [Verify], [History] and [MakePlan] each take one look at the registry
+// and the coordinators. An [Observer] follows all groups over time. [Read] does no I/O: it
+// judges the partitions for callers that have the keys already.
 package groups
 
 import (
@@ -10,8 +17,8 @@ import (
 )
 
 // Topic is what groups have in the topic __consumer_offsets; *groupapi.Client is one.
-// Where a function takes one, nil is that nobody is asked. The members of classic and
-// consumer groups are unknown unless it also has [groupapi.Client.DescribeClassic].
+// Where a function takes one, nil means that no coordinator is asked. The members of Kafka
+// groups are unknown unless it also has [groupapi.Client.DescribeClassic].
 type Topic interface {
 	// Groups lists them.
 	Groups(ctx context.Context) ([]groupapi.Group, error)
@@ -25,8 +32,8 @@ type Topic interface {
 // coordinator that did not answer.
 var ErrUnknownOffsets = errors.New("offsets in the topic are unknown")
 
-// ErrUnknownMembers is wrapped by the errors about a classic or consumer group whose
-// coordinator did not answer.
+// ErrUnknownMembers is wrapped by the errors about a Kafka group whose coordinator did
+// not answer.
 var ErrUnknownMembers = errors.New("members are unknown")
 
 // ErrNotFound says that nothing of the group exists.

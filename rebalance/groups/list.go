@@ -72,7 +72,7 @@ func List(ctx context.Context, st registry.Store, root registry.Root, topic Topi
 	return list, bad, nil
 }
 
-// Overviews is like List, but adds the state of classic and consumer groups.
+// Overviews is like List, but adds the state of Kafka groups.
 func Overviews(ctx context.Context, st registry.Store, root registry.Root, topic Topic) ([]Overview, []error, error) {
 	found, _, bad, err := gather(ctx, st, root, topic)
 	if err != nil {
@@ -207,7 +207,7 @@ func (l listing) addTopic(ctx context.Context, topic Topic) error {
 	return cmp.Or(listErr, err)
 }
 
-// addKafkaMembers adds the members of classic and consumer groups, and returns one reason why
+// addKafkaMembers adds the members of Kafka groups, and returns one reason why
 // some are unknown. It does not wait again for a coordinator that has failed.
 func (l listing) addKafkaMembers(ctx context.Context, topic Topic) (err error) {
 	var names []string

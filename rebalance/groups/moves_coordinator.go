@@ -62,7 +62,7 @@ func coordinatorMove(e Entry) GroupMove {
 	if d.Transfers != nil && !d.Partial {
 		return m
 	}
-	// A consumer group's target says where the other partitions go, but not when.
+	// A consumer-protocol group's target says where the other partitions go, but not when.
 	m.Partial = m.Partial || e.Omitted > 0
 	for _, h := range e.Moves {
 		rest := slices.DeleteFunc(slices.Clone(h.Partitions), func(number int32) bool { return timed[PartitionName{Topic: h.Topic, Partition: number}] })

@@ -20,7 +20,7 @@ import (
 type Change struct {
 	Without  []string // members by id, or by the beginning of one that no other has
 	Add      int      // members more, named new-1 and so on as far as nobody is, that subscribe as the lowest one does
-	Strategy string   // that every member states, or a consumer group's assignor; empty for no change
+	Strategy string   // that every member states, or a consumer-protocol group's assignor; empty for no change
 }
 
 // Errors of a Change that the group does not allow.
@@ -48,7 +48,7 @@ type Move struct {
 	Topic     string  `json:"topic"`
 	Partition int32   `json:"partition"`
 	Broker    int32   `json:"broker"` // home
-	From      *string `json:"from"`   // owner key's value now, or a consumer group's target; nil for none
+	From      *string `json:"from"`   // owner key's value now, or a consumer-protocol group's target; nil for none
 	To        *string `json:"to"`     // thread; nil if nobody would be due it
 }
 
@@ -60,7 +60,7 @@ type PlanMember struct {
 }
 
 // MakePlan computes what a change would move, from what is registered and owned now.
-// A consumer group starts from its target, for which the coordinator is asked. Nothing is written.
+// A consumer-protocol group starts from its target, for which the coordinator is asked. Nothing is written.
 func MakePlan(ctx context.Context, st registry.Store, root registry.Root, group string, c Change) (*Plan, []error, error) {
 	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, false)
 	if err != nil {

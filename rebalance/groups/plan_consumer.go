@@ -27,7 +27,7 @@ func readTopicRecords(root registry.Root, kvs []registry.KV) map[string]registry
 	return topics
 }
 
-// retarget fills in the difference between a consumer group's target and the one that its
+// retarget fills in the difference between a consumer-protocol group's target and the one that its
 // coordinator would compute after the change.
 func (plan *Plan) retarget(g groupapi.Classic, topics map[string]registry.TopicRecord, c Change) error {
 	name := cmp.Or(c.Strategy, g.Assignor)

@@ -26,7 +26,7 @@ const (
 	StateStable    State = "stable"    // every partition has the owner that the strategy says
 )
 
-// Further states of a classic or consumer group, which is moving while it rebalances.
+// Further states of a Kafka group, which is moving while it rebalances.
 const (
 	StateShared  State = "shared"  // a partition has several owners
 	StateUnknown State = "unknown" // the coordinator did not answer
@@ -41,7 +41,7 @@ const (
 	StandingMoving    Standing = "moving"    // owned by another
 	StandingOwnerless Standing = "ownerless" // owned by nobody, though the group subscribes to it
 	StandingKept      Standing = "kept"      // owned, in a group that cannot be divided
-	StandingShared    Standing = "shared"    // owned by several members of a classic or consumer group
+	StandingShared    Standing = "shared"    // owned by several members of a Kafka group
 	StandingUnknown   Standing = "unknown"   // the coordinator did not answer, or an assignment cannot be read
 )
 

@@ -15,7 +15,7 @@ import (
 
 // Verdict tells whether a group is in order: every partition of every topic that it
 // subscribes to is owned by the registered thread that the strategy says, and every member
-// has a topic that exists. A classic or consumer group must be stable, with one owner for each
+// has a topic that exists. A Kafka group must be stable, with one owner for each
 // partition.
 type Verdict struct {
 	Group    string   `json:"group"`
@@ -28,7 +28,7 @@ type Verdict struct {
 	// any topic, they are among the Reasons instead.
 	Waiting  []string  `json:"waiting"`
 	Classic  *Classic  `json:"classic,omitempty"`  // of a classic group
-	Consumer *Consumer `json:"consumer,omitempty"` // of a consumer group
+	Consumer *Consumer `json:"consumer,omitempty"` // of a consumer-protocol group
 }
 
 // Verify looks at a group once. One without members is right, as it was for 0.8.2's tool.

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-io/muster/offsets/groupapi"
 )
 
-// Assignment is who owns what in a classic or consumer group.
+// Assignment is who owns what in a Kafka group.
 type Assignment struct {
 	// Owners has the member ids for each assigned partition, and none for every other
 	// partition of a subscribed topic.
@@ -21,7 +21,7 @@ type Assignment struct {
 	// Missing lists the subscribed topics that do not exist, then the regular expressions that
 	// match none.
 	Missing []keys.Missing
-	// Targets has the member that each partition is to reach, in a consumer group.
+	// Targets has the member that each partition is to reach, in a consumer-protocol group.
 	Targets map[groupapi.Partition]string
 }
 

@@ -1,6 +1,5 @@
-// Package kafkagroup is the tools' view of a group whose members use Kafka's group
-// protocol, in a classic group or a consumer group (KIP-848): it asks the coordinator, and
-// compares the assignment with the topics.
+// Package kafkagroup is the tools' view of a Kafka group of either protocol: it asks the
+// coordinator, tells the group's kind, and compares the assignment with the topics.
 package kafkagroup
 
 import (

@@ -44,7 +44,7 @@ func (a Assignment) Delays(m groupapi.ClassicMember) bool {
 		slices.ContainsFunc(m.Target, func(p groupapi.Partition) bool { return len(a.Owners[p]) == 0 })
 }
 
-// consumerProgress says what a moving consumer group waits for.
+// consumerProgress says what a moving consumer-protocol group waits for.
 func consumerProgress(c groupapi.Classic) string {
 	var revoking, rejoining, away, behind []string
 	a := Assigned(c, nil)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
 
@@ -62,7 +63,7 @@ type MemberDetails struct {
 
 // describeConsumers completes the description of a consumer group, in the form of a classic one.
 func (m *Machine) describeConsumers(c *consumerGroup, d *Description) {
-	d.Consumer, d.AssignmentEpoch, d.Protocol, d.Reason = true, c.targetEpoch, m.preferredAssignor(c), c.reason
+	d.Kind, d.AssignmentEpoch, d.Protocol, d.Reason = groupkind.Consumer, c.targetEpoch, m.preferredAssignor(c), c.reason
 	if c.changes != nil {
 		d.Reason = c.changes.reason()
 	}

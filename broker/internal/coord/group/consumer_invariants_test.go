@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/offsets"
 )
@@ -91,7 +92,7 @@ func (w *mixedWorld) checkOutput(out group.Output, _ bool) {
 	w.changed = true
 	for _, r := range out.Targets {
 		w.note("target: "+string(r.Cause), r.Generation, r.Reason, r.Moves)
-		if !w.last.Consumer || strings.Contains(r.Reason, "converted") {
+		if w.last.Kind != groupkind.Consumer || strings.Contains(r.Reason, "converted") {
 			w.assignedAt = time.Time{}
 		}
 		if r.Previous < w.last.AssignmentEpoch { // epochs have begun again, and may catch up within this step
@@ -106,7 +107,7 @@ func (w *mixedWorld) checkOutput(out group.Output, _ bool) {
 	}
 	for _, r := range out.Rebalances {
 		for _, reader := range w.readers {
-			if !r.Consumer && reader.instance != nil {
+			if r.Kind != groupkind.Consumer && reader.instance != nil {
 				reader.excuse() // a classic group does not wait for a static member
 			}
 		}
@@ -134,11 +135,11 @@ func (w *mixedWorld) checkStep() {
 	for _, id := range memberIDs(w.last) {
 		w.removed[id] = w.removed[id] || memberOf(d, id) == nil
 	}
-	if !d.Consumer || d.Generation < w.last.Generation { // epochs begin again
+	if d.Kind != groupkind.Consumer || d.Generation < w.last.Generation { // epochs begin again
 		clear(w.handovers)
 		w.assignedAt = time.Time{}
 	}
-	if w.last = d; d.Consumer {
+	if w.last = d; d.Kind == groupkind.Consumer {
 		w.checkConsumerGroup(d)
 	}
 	if len(w.open) > 0 && w.now.Sub(w.open[0].Handle.(openCall).since) > longestTimeout+4*longestDelay {
@@ -157,11 +158,11 @@ func (w *mixedWorld) checkConversion(d group.Description) {
 		w.failf("the last consumer member has left a consumer group behind")
 	}
 	kept := slices.ContainsFunc(memberIDs(w.last), func(id string) bool { return memberOf(d, id) != nil })
-	if d.Consumer == w.last.Consumer || !kept {
+	if d.Kind == w.last.Kind || !kept {
 		return
 	}
 	direction := group.MigrationDowngrade
-	if d.Consumer {
+	if d.Kind == groupkind.Consumer {
 		direction = group.MigrationUpgrade
 	}
 	if w.note(string(direction)); w.cfg.Consumer.MigrationPolicy != "" && w.cfg.Consumer.MigrationPolicy != direction {
@@ -182,7 +183,7 @@ func (w *mixedWorld) checkConversion(d group.Description) {
 }
 
 func (w *mixedWorld) awaitsDowngrade(d group.Description) bool {
-	return d.Consumer && len(d.Members) > 0 && w.cfg.Consumer.MigrationPolicy == "" &&
+	return d.Kind == groupkind.Consumer && len(d.Members) > 0 && w.cfg.Consumer.MigrationPolicy == "" &&
 		!slices.ContainsFunc(d.MemberDetails, func(mb group.MemberDetails) bool { return !mb.Classic })
 }
 
@@ -283,7 +284,7 @@ func (w *mixedWorld) checkHold(d group.Description, id string, mb group.MemberDe
 // checkHeartbeat checks the machine's decision about a heartbeat. before is the group before it.
 func (w *mixedWorld) checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, software string, before group.Description, call *group.Call) {
 	resp, _ := call.Response.(*kmsg.ConsumerGroupHeartbeatResponse)
-	if resp != nil && resp.ErrorCode != 0 || !before.Consumer {
+	if resp != nil && resp.ErrorCode != 0 || before.Kind != groupkind.Consumer {
 		return
 	}
 	for i, mb := range before.Members {
@@ -306,7 +307,7 @@ func (w *mixedWorld) checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, sof
 
 // checkResponse checks a response that is about to leave for r.
 func (w *mixedWorld) checkResponse(r *reader, resp *kmsg.ConsumerGroupHeartbeatResponse) {
-	if stored, _ := w.stored().Summary(name); resp.MemberEpoch < 1 || stored.Members > 0 && stored.Consumer && stored.Generation < resp.MemberEpoch {
+	if stored, _ := w.stored().Summary(name); resp.MemberEpoch < 1 || stored.Members > 0 && stored.Kind == groupkind.Consumer && stored.Generation < resp.MemberEpoch {
 		w.failf("epoch %d of %s is not durable: %+v", resp.MemberEpoch, r.id, stored)
 	}
 	if interval := time.Duration(resp.HeartbeatIntervalMillis) * time.Millisecond; interval <= 0 || interval > w.settings.HeartbeatInterval {
@@ -347,7 +348,7 @@ func (w *mixedWorld) lateCommit(r *reader) {
 // commitAs commits to a consumer group. No commit of a former owner may replace a later one's.
 func (w *mixedWorld) commitAs(epoch int32, id string, p assignor.Partition) {
 	d := w.describe()
-	if !d.Consumer {
+	if d.Kind != groupkind.Consumer {
 		return
 	}
 	if _, err := w.machine.CheckConsumerCommit(name, 9, epoch, id, slices.Values([]assignor.Partition{p})); err != nil {
@@ -389,7 +390,7 @@ func (w *mixedWorld) checkSettled() {
 			}
 			if topic := w.topicName(p.Topic); r.subscribes(topic) {
 				readers[fmt.Sprint(topic, "/", p.Number)]++
-			} else if d.Consumer {
+			} else if d.Kind == groupkind.Consumer {
 				w.failf("%s still reads %v", r.id, p)
 			}
 		}
@@ -398,7 +399,7 @@ func (w *mixedWorld) checkSettled() {
 		w.failf("no recovery: %v are running, claimed is %v", running, w.key)
 	}
 	w.checkTransfers(d)
-	if !d.Consumer { // the leader of a classic group does not look at topics again here
+	if d.Kind != groupkind.Consumer { // the leader of a classic group does not look at topics again here
 		return
 	}
 	if w.awaitsDowngrade(d) {

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets"
@@ -243,7 +244,7 @@ func (w *mixedWorld) checkCalmChanges() {
 	before := w.describe()
 	w.crash()
 	w.advance(longestTimeout)
-	if after := w.describe(); after.Consumer && after.Generation != before.Generation {
+	if after := w.describe(); after.Kind == groupkind.Consumer && after.Generation != before.Generation {
 		w.failf("a reload has raised the epoch from %d", before.Generation)
 	}
 	newcomer := &reader{w: w, name: "z"}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
 )
@@ -21,7 +22,7 @@ func (s *step) bump(cause Cause, id, event string) {
 func (s *step) noteChange(cause Cause, id, event string) {
 	c := s.g.consumer
 	if c.changes == nil {
-		c.changes = &joinPhase{report: Rebalance{Group: s.g.name, Consumer: true, Cause: cause, Member: id, Started: s.time}}
+		c.changes = &joinPhase{report: Rebalance{Group: s.g.name, Kind: groupkind.Consumer, Cause: cause, Member: id, Started: s.time}}
 	}
 	if c.rebalance == nil {
 		c.rebalance = new(c.changes.report)

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/group/groupkind"
 )
 
 // Summary is a group without its members.
@@ -14,15 +16,15 @@ type Summary struct {
 	ProtocolType string
 	Generation   int32
 	Members      int
-	Joining      bool      // a client waits for the claim, or has a pending id
-	Consumer     bool      // it is a consumer group, and Generation is its epoch
-	Since        time.Time // when it entered its state; zero if unknown
+	Joining      bool           // a client waits for the claim, or has a pending id
+	Kind         groupkind.Kind // in a consumer-protocol group, Generation is the epoch
+	Since        time.Time      // when it entered its state; zero if unknown
 }
 
 func (g *group) summary() Summary {
 	s := Summary{Name: g.name, State: g.state, ProtocolType: g.protocolType, Generation: g.generation, Members: len(g.members), Joining: len(g.pending) > 0 || g.hasQueuedJoins()}
 	if g.consumer != nil {
-		s.Consumer, s.Members = true, len(g.consumer.members)
+		s.Kind, s.Members = groupkind.Consumer, len(g.consumer.members)
 	}
 	s.Since = fromMillis(g.since)
 	return s
@@ -69,8 +71,9 @@ type Description struct {
 
 	MemberDetails []MemberDetails // for each of Members
 
+	Kind groupkind.Kind
+
 	// These describe a consumer group.
-	Consumer        bool
 	AssignmentEpoch int32
 	Problem         string // why it cannot take its next target
 }

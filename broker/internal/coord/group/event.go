@@ -3,6 +3,7 @@ package group
 import (
 	"time"
 
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/history"
 )
 
@@ -33,7 +34,7 @@ func removed(why string) string { return "was removed (" + why + ")" }
 // in Output.Targets, and that all members have reached their target in Output.Rebalances.
 type Rebalance struct {
 	Group      string
-	Consumer   bool   // it is a consumer group
+	Kind       groupkind.Kind
 	Generation int32  // the new one, or the target's epoch
 	Members    int    // in the new generation
 	Protocol   string // or assignor; empty without members

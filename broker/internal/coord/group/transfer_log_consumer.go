@@ -3,6 +3,7 @@ package group
 import (
 	"slices"
 
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 )
 
@@ -55,7 +56,7 @@ func (s *step) startGrants(mb *consumer, list []grant) {
 func (s *step) restartConsumer(mb *consumer, id string) {
 	c := s.g.consumer
 	list := c.named(slices.Collect(mb.partitions))
-	s.addRestart(Rebalance{Consumer: true, Member: id, Generation: c.targetEpoch, Members: len(c.members), Protocol: s.preferredAssignor(c)},
+	s.addRestart(Rebalance{Kind: groupkind.Consumer, Member: id, Generation: c.targetEpoch, Members: len(c.members), Protocol: s.preferredAssignor(c)},
 		mb.id, mb.heard, list)
 	mb.since = s.time.UnixMilli()
 }

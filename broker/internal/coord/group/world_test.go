@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -86,7 +87,7 @@ func (w *world) failf(format string, args ...any) {
 	d := w.describe()
 	state := fmt.Sprintf("%s in generation %d, leader %q, target %d: %s", d.State, d.Generation, d.Leader, d.AssignmentEpoch, d.Reason)
 	for i, mb := range d.Members {
-		if state += fmt.Sprintf("\n%s: %q", mb.MemberID, mb.MemberAssignment); d.Consumer {
+		if state += fmt.Sprintf("\n%s: %q", mb.MemberID, mb.MemberAssignment); d.Kind == groupkind.Consumer {
 			state += fmt.Sprintf(" %+v", d.MemberDetails[i])
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
@@ -189,7 +190,7 @@ func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
 	if req.Joined || req.Version == 1 && req.Member != "" && req.Generation > 0 {
 		generation = req.Generation
 	}
-	if g, _ := t.groups.Summary(req.Group); g.Consumer {
+	if g, _ := t.groups.Summary(req.Group); g.Kind == groupkind.Consumer {
 		generation = min(generation, req.Generation) // a static member that is away has -2
 		return t.groups.CheckConsumerCommit(req.Group, req.Version, generation, req.Member, c.partitions)
 	}

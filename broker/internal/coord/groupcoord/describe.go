@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
 )
@@ -30,14 +31,14 @@ func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bo
 		switch {
 		case ownView && d.Group != "":
 			addDetails(&list[i], d)
-		case d.Consumer && d.State != group.Empty.String():
+		case d.Kind == groupkind.Consumer && d.State != group.Empty.String():
 			errs[i] = errConsumerGroup
 		case !ownView && len(d.Members) == 0:
 			if keys, err := readRegistry(); err != nil { // Empty would invite a reset
 				errs[i] = fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
 			} else if g, active := describeRegistered(m.opts.Root, names[i], keys); active {
 				list[i] = g
-			} else if d.Consumer {
+			} else if d.Kind == groupkind.Consumer {
 				errs[i] = errConsumerGroup
 			}
 		}
@@ -73,7 +74,7 @@ func (m *Manager) readGroups(ctx context.Context, names []string, read func(t *s
 
 func addDetails(g *kmsg.DescribeGroupsResponseGroup, d *group.Description) {
 	client.SetDetails(&g.UnknownTags, client.Details{Generation: d.Generation, Leader: d.Leader, Since: d.Since, Joining: d.Joining,
-		Reason: d.Reason, Awaited: d.Awaited, Deadline: d.Deadline, Consumer: d.Consumer, AssignmentEpoch: d.AssignmentEpoch, Problem: d.Problem})
+		Reason: d.Reason, Awaited: d.Awaited, Deadline: d.Deadline, Consumer: d.Kind == groupkind.Consumer, AssignmentEpoch: d.AssignmentEpoch, Problem: d.Problem})
 	for i, details := range d.MemberDetails {
 		client.SetDetails(&g.Members[i].UnknownTags, client.MemberDetails(details))
 	}
@@ -82,8 +83,8 @@ func addDetails(g *kmsg.DescribeGroupsResponseGroup, d *group.Description) {
 // describe describes a group. One that has only offsets has nothing but its State, and so has a
 // consumer-protocol group without ownView.
 func (t *shard) describe(name string, ownView bool) (d group.Description) {
-	if g, _ := t.groups.Summary(name); g.Consumer && !ownView {
-		d.Consumer, d.State = true, g.State.String()
+	if g, _ := t.groups.Summary(name); g.Kind == groupkind.Consumer && !ownView {
+		d.Kind, d.State = groupkind.Consumer, g.State.String()
 		return d
 	}
 	if known, exists := t.groups.Describe(name); exists || known.Joining > 0 {

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -107,7 +108,7 @@ func (m *Manager) submitList(p int32, list *[]kmsg.ListGroupsResponseGroup) *coo
 
 func (t *shard) list() (list []kmsg.ListGroupsResponseGroup) {
 	for g := range t.groups.All() {
-		if list = append(list, listed(g.Name, g.State, g.ProtocolType)); g.Consumer {
+		if list = append(list, listed(g.Name, g.State, g.ProtocolType)); g.Kind == groupkind.Consumer {
 			list[len(list)-1].GroupType = "consumer"
 		}
 	}

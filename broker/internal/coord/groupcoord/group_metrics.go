@@ -17,7 +17,7 @@ import (
 const scrapeWait = 5 * time.Second
 
 func (m *Manager) exportGroups() {
-	m.opts.GroupMetrics.SetClassic(m.scrapeGroups)
+	m.opts.GroupMetrics.SetKafkaGroups(m.scrapeGroups)
 	metric.GaugeFunc(m.opts.Metrics, "group_memory_bytes", "Estimated memory of this daemon's Kafka groups.", m.groupMemory.Load)
 	metric.GaugeFunc(m.opts.Metrics, "group_memory_limit_bytes", "Limit of the memory of Kafka groups. New groups are refused from half of it.",
 		func() int64 { return cmp.Or(m.opts.Groups.MaxMemory, group.DefaultMaxMemory) })
@@ -25,7 +25,7 @@ func (m *Manager) exportGroups() {
 
 // scrapeGroups lists the groups of the partitions that are being served. It asks one
 // at a time, which leaves processors for requests.
-func (m *Manager) scrapeGroups() (all []groupmetrics.Classic) {
+func (m *Manager) scrapeGroups() (all []groupmetrics.KafkaGroup) {
 	ctx, cancel := context.WithTimeout(m.ctx, scrapeWait)
 	defer cancel()
 	topics := m.opts.Cluster.Snapshot().Topics
@@ -34,14 +34,14 @@ func (m *Manager) scrapeGroups() (all []groupmetrics.Classic) {
 		return len(topic.Partitions)
 	}
 	for _, p := range m.host.Led() {
-		var list []groupmetrics.Classic
+		var list []groupmetrics.KafkaGroup
 		err := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 			m.opts.Guard.Do(contain.Metrics, func() {
 				for g := range t.groups.All() {
 					owned, ownerless := t.groups.Coverage(g.Name, size)
 					revoking, since := t.groups.Revoking(g.Name)
-					list = append(list, groupmetrics.Classic{Name: g.Name, State: g.State, Members: g.Members, Owned: owned, Ownerless: ownerless,
-						Consumer: g.Consumer, Revoking: revoking, RevokingSince: since})
+					list = append(list, groupmetrics.KafkaGroup{Name: g.Name, State: g.State, Members: g.Members, Owned: owned, Ownerless: ownerless,
+						Kind: g.Kind, Revoking: revoking, RevokingSince: since})
 				}
 			})
 			return coordinator.Result{Once: true}

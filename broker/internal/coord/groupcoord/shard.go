@@ -8,6 +8,7 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -79,10 +80,10 @@ func (t *shard) subscribed(name string) (mayRead func(topic string) bool, foreig
 // members after oldest. The table knows that time only of classic groups.
 func (t *shard) members(name string, registered offsets.Members, oldest time.Time) offsets.Members {
 	switch g, _ := t.groups.Summary(name); {
-	case g.State == group.Stable || g.Consumer && g.State != group.Empty:
+	case g.State == group.Stable || g.Kind == groupkind.Consumer && g.State != group.Empty:
 		mayRead, _ := t.subscribed(name)
 		return offsets.Members{Known: true, Some: true, Subscribed: mayRead}
-	case g.State != group.Empty || g.Joining || g.Consumer && g.Since.After(oldest):
+	case g.State != group.Empty || g.Joining || g.Kind == groupkind.Consumer && g.Since.After(oldest):
 		return offsets.Members{}
 	}
 	return registered

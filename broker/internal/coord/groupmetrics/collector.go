@@ -1,4 +1,4 @@
-// Package groupmetrics exports the state and the rebalances of consumer groups to Prometheus.
+// Package groupmetrics exports the state and the rebalances of groups to Prometheus.
 package groupmetrics
 
 import (
@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/rebalance"
@@ -20,19 +21,19 @@ import (
 // empty name, which no group can have.
 const maxNamed = 100
 
-// Collector is a prometheus.Collector of the registry's groups and this daemon's classic
-// and consumer groups. A name has one set of series, whichever kind of members it has.
+// Collector is a prometheus.Collector of the registry's groups and this daemon's Kafka
+// groups. A name has one set of series, whichever kind of members it has.
 type Collector struct {
 	// Guard, if not nil, contains the panics of the methods that coordinators call. Set it first.
 	Guard *contain.Guard
 
-	classic func() []Classic
+	kafkaGroups func() []KafkaGroup
 
 	mu        sync.Mutex
 	groups    map[string]*entry
 	named     int    // groups that are exported under their own names
 	overflow  bool   // a group has been exported under the empty name
-	untracked totals // counters of unnamed groups that are classic or gone
+	untracked totals // counters of unnamed groups that are Kafka groups or gone
 
 	took    *prometheus.HistogramVec
 	refused *prometheus.CounterVec
@@ -44,10 +45,10 @@ type Collector struct {
 
 // entry has a group's counters, and its gauges in the registry.
 type entry struct {
-	named     bool         // fixed while the group is known, so that no counter jumps
-	state     groups.State // empty unless the follower knows the group
-	classicAt time.Time    // when it last had classic members
-	at        time.Time    // of the totals
+	named   bool         // fixed while the group is known, so that no counter jumps
+	state   groups.State // empty unless the follower knows the group
+	kafkaAt time.Time    // when it last had members as a Kafka group
+	at      time.Time    // of the totals
 	totals
 }
 
@@ -58,7 +59,7 @@ type totals struct {
 	gaps       time.Duration
 	rebalances map[rebalance.CauseKind]int
 
-	// These count only in a consumer group (KIP-848).
+	// These count only in a consumer-protocol group (KIP-848).
 	revoking, targets, moved int
 	revokingFor              time.Duration // the longest, not the sum
 }
@@ -83,7 +84,7 @@ func (t *totals) add(o totals) {
 
 // New returns a Collector that is registered with r.
 func New(r prometheus.Registerer) *Collector {
-	c := &Collector{groups: map[string]*entry{}, untracked: newTotals(), classic: func() []Classic { return nil },
+	c := &Collector{groups: map[string]*entry{}, untracked: newTotals(), kafkaGroups: func() []KafkaGroup { return nil },
 		refused: metric.CountersBy(r, "group_joins_refused_total", "Joins that the coordinator refused, by error.", "error",
 			kerr.InconsistentGroupProtocol.Message, kerr.InvalidSessionTimeout.Message, kerr.GroupMaxSizeReached.Message,
 			kerr.CoordinatorNotAvailable.Message, kerr.InvalidGroupID.Message, kerr.InvalidRequest.Message),
@@ -132,7 +133,7 @@ func (c *Collector) Observe(u watch.Update) {
 	}
 	if u.Forgotten {
 		g.state, g.owned = "", 0
-		if g.classicAt.IsZero() { // otherwise the next scrape decides
+		if g.kafkaAt.IsZero() { // otherwise the next scrape decides
 			c.forget(name)
 		}
 	}
@@ -170,15 +171,15 @@ func (c *Collector) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *Collector) Collect(to chan<- prometheus.Metric) {
-	list := c.classic() // without the lock, which the coordinator takes in Rebalanced
+	list := c.kafkaGroups() // without the lock, which the coordinator takes in Rebalanced
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	classic, states := c.collectClassic(to, list), map[groups.State]int{}
+	kafka, states := c.collectKafkaGroups(to, list), map[groups.State]int{}
 	unnamed := newTotals()
 	unnamed.add(c.untracked)
-	unnamed.add(classic[""])
+	unnamed.add(kafka[""])
 	for name, g := range c.groups {
-		if g.state == "" && time.Since(g.classicAt) > watch.ForgetAfter {
+		if g.state == "" && time.Since(g.kafkaAt) > watch.ForgetAfter {
 			c.forget(name)
 			continue
 		}
@@ -186,14 +187,14 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 		n := g.totals
 		n.gaps += time.Duration(g.ownerless) * time.Since(g.at) // open gaps keep growing
 		if g.named {
-			n.add(classic[name])
+			n.add(kafka[name])
 			c.export(to, name, n)
 		} else {
 			unnamed.add(n)
 		}
 	}
 	for _, state := range []groups.State{groups.StateStable, groups.StateMoving, groups.StateOwnerless, groups.StateRefused} {
-		to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(states[state]), "registry", string(state))
+		to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(states[state]), groupkind.Registry.String(), string(state))
 	}
 	if c.overflow {
 		c.export(to, "", unnamed)

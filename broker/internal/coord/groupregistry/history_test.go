@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
@@ -138,9 +139,9 @@ func TestTargetsKeepTheMovesThatFit(t *testing.T) {
 		st := newFaultyStore()
 		w, _ := start(t, st, nil)
 		small, large := rebalance(2), rebalance(3)
-		small.Consumer, small.Moved = true, 3
+		small.Kind, small.Moved = groupkind.Consumer, 3
 		small.Moves = []group.Move{{Topic: "t", From: "a", To: "x"}, {Topic: "t", Partition: 1, To: "x"}, {Topic: "t", Partition: 2, From: "a", To: "x"}}
-		large.Consumer, large.Moved = true, 5000
+		large.Kind, large.Moved = groupkind.Consumer, 5000
 		for i := range 1000 { // JSON needs six bytes for each of these characters
 			large.Moves = append(large.Moves, group.Move{Topic: "t", Partition: int32(i), To: fmt.Sprint(i, strings.Repeat("\x01", 1000))})
 		}
@@ -166,7 +167,7 @@ func TestHistoryIsBoundedWhenEpochsSkip(t *testing.T) {
 		w, _ := start(t, st, nil)
 		for epoch := int32(3); epoch < 2500; epoch += 2 {
 			r := rebalance(epoch)
-			r.Consumer, r.Previous = true, epoch-2
+			r.Kind, r.Previous = groupkind.Consumer, epoch-2
 			w.Record(r)
 		}
 		if n, lists := len(generations(t, st)), st.ranges.Load(); n > history.Kept || n < 900 || lists > 25 {
@@ -180,7 +181,7 @@ func TestTransfersCompleteTheirEntry(t *testing.T) {
 		st := newFaultyStore()
 		w, _ := start(t, st, nil)
 		small, large := rebalance(2), rebalance(3)
-		small.Started, large.Consumer = time.UnixMilli(5), true
+		small.Started, large.Kind = time.UnixMilli(5), groupkind.Consumer
 		w.Record(small)
 		small.Again = true
 		for i := range int32(1000) {

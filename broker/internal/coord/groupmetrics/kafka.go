@@ -8,12 +8,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
-// Reasons that only classic and consumer groups have.
+// Reasons that only Kafka groups have.
 const (
 	causeExpired     rebalance.CauseKind = "member_expired"
 	causeRejoined    rebalance.CauseKind = "member_rejoined"
@@ -24,52 +25,52 @@ func reasons() []rebalance.CauseKind {
 	return append(groups.Causes(), causeExpired, causeRejoined, causeCoordinator)
 }
 
-var classicReasons = map[group.Cause]rebalance.CauseKind{
+var kafkaReasons = map[group.Cause]rebalance.CauseKind{
 	group.CauseJoined: rebalance.CauseJoined, group.CauseLeft: rebalance.CauseLeft, group.CauseTopics: rebalance.CauseTopics,
 	group.CauseExpired: causeExpired, group.CauseRejoined: causeRejoined, group.CauseCoordinator: causeCoordinator,
 }
 
 type kindAndState struct {
-	consumer bool
-	state    group.State
+	kind  groupkind.Kind
+	state group.State
 }
 
-// stateLabels has the labels of muster_groups.
-var stateLabels = map[kindAndState][]string{
-	{false, group.Empty}:               {"classic", "empty"},
-	{false, group.PreparingRebalance}:  {"classic", "preparing_rebalance"},
-	{false, group.CompletingRebalance}: {"classic", "completing_rebalance"},
-	{false, group.Stable}:              {"classic", "stable"},
-	{true, group.Empty}:                {"consumer", "empty"},
-	{true, group.Assigning}:            {"consumer", "assigning"},
-	{true, group.Reconciling}:          {"consumer", "reconciling"},
-	{true, group.Stable}:               {"consumer", "stable"},
+// stateLabels has the label "state" of muster_groups.
+var stateLabels = map[kindAndState]string{
+	{groupkind.Classic, group.Empty}:               "empty",
+	{groupkind.Classic, group.PreparingRebalance}:  "preparing_rebalance",
+	{groupkind.Classic, group.CompletingRebalance}: "completing_rebalance",
+	{groupkind.Classic, group.Stable}:              "stable",
+	{groupkind.Consumer, group.Empty}:              "empty",
+	{groupkind.Consumer, group.Assigning}:          "assigning",
+	{groupkind.Consumer, group.Reconciling}:        "reconciling",
+	{groupkind.Consumer, group.Stable}:             "stable",
 }
 
-// Classic is a classic or consumer group at the time of a scrape.
-type Classic struct {
+// KafkaGroup is a Kafka group at the time of a scrape.
+type KafkaGroup struct {
 	Name                      string
+	Kind                      groupkind.Kind
 	State                     group.State
 	Members, Owned, Ownerless int
 
-	Consumer      bool
 	Revoking      int       // partitions that members have been told to give back
 	RevokingSince time.Time // of the oldest of those
 }
 
-// SetClassic sets the source of the classic and consumer groups. Call it before the first scrape.
-func (c *Collector) SetClassic(list func() []Classic) { c.classic = list }
+// SetKafkaGroups sets the source of the Kafka groups. Call it before the first scrape.
+func (c *Collector) SetKafkaGroups(list func() []KafkaGroup) { c.kafkaGroups = list }
 
-// Rebalanced counts a rebalance of a classic group, or that a consumer group has reached its target.
+// Rebalanced counts a rebalance of a classic group, or that a consumer-protocol group has reached its target.
 func (c *Collector) Rebalanced(r group.Rebalance) {
 	c.count(func() {
-		reason := classicReasons[r.Cause]
+		reason := kafkaReasons[r.Cause]
 		c.took.WithLabelValues(string(reason)).Observe(r.Ended.Sub(r.Started).Seconds())
 		c.counters(r.Group).rebalances[reason]++
 	})
 }
 
-// Targeted counts a new target of a consumer group.
+// Targeted counts a new target of a consumer-protocol group.
 func (c *Collector) Targeted(r group.Rebalance) {
 	c.count(func() { c.counters(r.Group).add(totals{targets: 1, moved: r.Moved}) })
 }
@@ -81,9 +82,9 @@ func (c *Collector) count(f func()) {
 	c.Guard.Do(contain.Metrics, f)
 }
 
-// counters returns the totals in which a classic or consumer group counts.
+// counters returns the totals in which a Kafka group counts.
 func (c *Collector) counters(name string) *totals {
-	if g := c.seeClassic(name); g != nil {
+	if g := c.seeKafkaGroup(name); g != nil {
 		return &g.totals
 	}
 	return &c.untracked
@@ -96,9 +97,9 @@ func (c *Collector) Refused(err error) {
 	c.count(func() { c.refused.WithLabelValues(code.Message).Inc() })
 }
 
-// seeClassic notes that a group has Kafka clients, and returns its entry if it is named.
+// seeKafkaGroup notes that a group has Kafka clients, and returns its entry if it is named.
 // The others take no memory here.
-func (c *Collector) seeClassic(name string) *entry {
+func (c *Collector) seeKafkaGroup(name string) *entry {
 	g := c.groups[name]
 	if g == nil && c.canName(name) {
 		g = c.track(name)
@@ -107,19 +108,20 @@ func (c *Collector) seeClassic(name string) *entry {
 		c.overflow = true
 		return nil
 	}
-	g.classicAt = time.Now()
+	g.kafkaAt = time.Now()
 	return g
 }
 
-// collectClassic exports the groups by state, and returns their gauges by label.
-func (c *Collector) collectClassic(to chan<- prometheus.Metric, list []Classic) map[string]totals {
+// collectKafkaGroups exports the groups by state, and returns their gauges by label.
+func (c *Collector) collectKafkaGroups(to chan<- prometheus.Metric, list []KafkaGroup) map[string]totals {
 	gauges, states := map[string]totals{}, map[kindAndState]int{}
 	for _, g := range list {
-		if states[kindAndState{g.Consumer, g.State}]++; g.State == group.Empty {
+		states[kindAndState{g.Kind, g.State}]++
+		if g.State == group.Empty {
 			continue
 		}
 		label := g.Name
-		if c.seeClassic(g.Name) == nil {
+		if c.seeKafkaGroup(g.Name) == nil {
 			label = ""
 		}
 		sum := totals{members: g.Members, owned: g.Owned, ownerless: g.Ownerless, revoking: g.Revoking}
@@ -132,8 +134,8 @@ func (c *Collector) collectClassic(to chan<- prometheus.Metric, list []Classic) 
 		sum.add(gauges[label])
 		gauges[label] = sum
 	}
-	for state, labels := range stateLabels {
-		to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(states[state]), labels...)
+	for key, label := range stateLabels {
+		to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(states[key]), key.kind.String(), label)
 	}
 	return gauges
 }

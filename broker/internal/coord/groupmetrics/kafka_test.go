@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/groupkind"
 )
 
 // A group keeps its series, and its counters, when it changes kind.
 func TestChangeOfKind(t *testing.T) {
 	play(t, func(s *scene) {
-		var list []Classic
-		s.c.SetClassic(func() []Classic { return list })
+		var list []KafkaGroup
+		s.c.SetKafkaGroups(func() []KafkaGroup { return list })
 		s.follow()
 		s.put("/brokers/topics/t", `{"version":1,"partitions":{"0":[1]}}`)
 		s.join("g", "a")
@@ -23,7 +24,7 @@ func TestChangeOfKind(t *testing.T) {
 		s.delete("/consumers/g/ids/a")
 		s.evaluate()
 
-		list = []Classic{{Name: "g", State: group.PreparingRebalance, Members: 3, Owned: 2, Ownerless: 1}}
+		list = []KafkaGroup{{Name: "g", State: group.PreparingRebalance, Members: 3, Owned: 2, Ownerless: 1}}
 		s.c.Rebalanced(group.Rebalance{Group: "g", Cause: group.CauseJoined})
 		s.c.Rebalanced(group.Rebalance{Group: "g", Cause: group.CauseExpired, Started: time.Now(), Ended: time.Now().Add(2 * time.Second)})
 		want := map[string]float64{"members g": 3, "partitions_owned g": 2, "partitions_ownerless g": 1, "rebalancing g": 1,
@@ -35,7 +36,7 @@ func TestChangeOfKind(t *testing.T) {
 		s.evaluate() // the follower forgets the group
 		s.want(want)
 
-		list = []Classic{{Name: "g"}}
+		list = []KafkaGroup{{Name: "g"}}
 		s.want(map[string]float64{"members g": 0, "rebalancing g": 0, "muster_groups classic empty": 1})
 		time.Sleep(2 * time.Hour)
 		if _, shown := s.shown()["members g"]; shown || s.c.named != 0 {
@@ -48,11 +49,11 @@ func TestKindsShareTheLimit(t *testing.T) {
 	play(t, func(s *scene) {
 		s.join("registered", "a")
 		s.follow()
-		list := []Classic{{Name: "\xff", State: group.Stable, Members: 1}}
+		list := []KafkaGroup{{Name: "\xff", State: group.Stable, Members: 1}}
 		for i := range maxNamed + 5 {
-			list = append(list, Classic{Name: fmt.Sprint(i), State: group.Stable, Members: 1})
+			list = append(list, KafkaGroup{Name: fmt.Sprint(i), State: group.Stable, Members: 1})
 		}
-		s.c.SetClassic(func() []Classic { return list })
+		s.c.SetKafkaGroups(func() []KafkaGroup { return list })
 		for _, g := range list {
 			s.c.Rebalanced(group.Rebalance{Group: g.Name, Cause: group.CauseJoined})
 		}
@@ -67,13 +68,13 @@ func TestKindsShareTheLimit(t *testing.T) {
 
 func TestUnnamedConsumerGroupsShowTheOldestRevocation(t *testing.T) {
 	play(t, func(s *scene) {
-		list := []Classic{{Name: "classic", State: group.Stable}}
+		list := []KafkaGroup{{Name: "classic", State: group.Stable}}
 		for i, name := range []string{"g", "\xfd", "\xfe", "\xff"} {
-			list = append(list, Classic{Name: name, State: group.Stable, Consumer: true, Revoking: i, RevokingSince: time.Now().Add(-time.Duration(i) * time.Second)})
-			s.c.Targeted(group.Rebalance{Group: name, Consumer: true, Moved: 5})
-			s.c.Rebalanced(group.Rebalance{Group: name, Consumer: true, Cause: group.CauseTopics})
+			list = append(list, KafkaGroup{Name: name, State: group.Stable, Kind: groupkind.Consumer, Revoking: i, RevokingSince: time.Now().Add(-time.Duration(i) * time.Second)})
+			s.c.Targeted(group.Rebalance{Group: name, Kind: groupkind.Consumer, Moved: 5})
+			s.c.Rebalanced(group.Rebalance{Group: name, Kind: groupkind.Consumer, Cause: group.CauseTopics})
 		}
-		s.c.SetClassic(func() []Classic { return list })
+		s.c.SetKafkaGroups(func() []KafkaGroup { return list })
 		s.want(map[string]float64{"muster_groups consumer stable": 4, "muster_groups classic stable": 1, "muster_groups consumer reconciling": 0,
 			"targets_total g": 1, "partitions_moved_total g": 5, "rebalances_total g topics_changed": 1, "revocation_age_seconds g": 0,
 			"targets_total ": 3, "partitions_moved_total ": 15, "partitions_revoking ": 6, "revocation_age_seconds ": 3})
