@@ -32,14 +32,14 @@ const (
 	namesPage = 5000
 )
 
-// watcher is the driver of an Observer. It reads what its census asks for.
+// watcher is the driver of an Observer. It reads what its state asks for.
 type watcher struct {
 	out          *Observer
 	store        registry.Store
 	filtered     registry.Store
 	root         registry.Root
 	allOrNothing bool
-	census       *census
+	state        *observerState
 	poller       poller
 	followed     sync.Map // keys are the escaped names of the followed groups
 
@@ -54,7 +54,7 @@ type watcher struct {
 func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 	w := &watcher{out: o, store: opts.Store, filtered: opts.Store, root: opts.Root, allOrNothing: opts.AllOrNothing,
 		poller: poller{store: opts.Store, root: opts.Root, connect: o.connect, addresses: opts.Addresses}}
-	w.census = newCensus(func(group string, followed bool) {
+	w.state = newObserverState(func(group string, followed bool) {
 		name := strings.TrimSuffix(strings.TrimPrefix(w.root.Group(group).Prefix(), w.root.Groups()), "/")
 		if w.followed.Delete(name); followed {
 			w.followed.Store(name, nil)
@@ -105,7 +105,7 @@ func (w *watcher) run(ctx context.Context) error {
 		return err
 	}
 	w.readCluster(view.Snapshot())
-	w.census.restart(names)
+	w.state.restart(names)
 	events := w.filtered.Watch(watchstream.Choose(ctx), w.root.Groups(), revision+1)
 	polled := make(chan *poll, 1)
 	timer := time.NewTimer(0)
@@ -125,28 +125,28 @@ func (w *watcher) run(ctx context.Context) error {
 			w.readCluster(view.Snapshot())
 		case p := <-polled:
 			work.Wait() // resumes its panic
-			w.census.apply(time.Now(), p)
+			w.state.apply(time.Now(), p)
 		case finish := <-w.lanes.Done():
 			finish()
 			w.readAt = time.Time{} // others may have waited for its lane
 		case <-w.out.wake:
 		case <-timer.C:
 		}
-		if w.allOrNothing && len(w.census.omitted) > 0 {
+		if w.allOrNothing && len(w.state.omitted) > 0 {
 			return errTooMany
 		}
 		wanted := w.out.wanted()
 		err := w.read(ctx, len(wanted) > 0)
-		p, next := w.census.plan(time.Now(), wanted)
+		p, next := w.state.plan(time.Now(), wanted)
 		if p != nil {
 			work.Go(func() { w.poll(ctx, p, polled) })
 		}
 		if err != nil {
 			w.fail(err)
 		} else {
-			w.out.publish(w.census.observation(w.heard))
+			w.out.publish(w.state.observation(w.heard))
 		}
-		if due := w.nextRead(len(wanted) > 0); len(w.census.changed) > 0 && due.Before(next) {
+		if due := w.nextRead(len(wanted) > 0); len(w.state.changed) > 0 && due.Before(next) {
 			next = due
 		}
 		timer.Reset(time.Until(next))
@@ -172,16 +172,16 @@ func (w *watcher) fail(err error) {
 
 // note reports whether the events give the watcher something to read that it did not have.
 func (w *watcher) note(events []registry.Event, keep func(string) bool) bool {
-	idle := len(w.census.changed) == 0
+	idle := len(w.state.changed) == 0
 	for _, e := range events {
 		if !keep(e.Key) {
 			continue
 		}
 		if at := w.root.Locate(e.Key); at.Group != "" {
-			w.census.touch(at.Group, !e.Deleted && showsMembers(at))
+			w.state.touch(at.Group, !e.Deleted && showsMembers(at))
 		}
 	}
-	return idle && len(w.census.changed) > 0
+	return idle && len(w.state.changed) > 0
 }
 
 func showsMembers(at registry.Location) bool {
@@ -224,7 +224,7 @@ func (w *watcher) readCluster(s registry.Snapshot) {
 			brokers[id] = rec
 		}
 	}
-	w.census.setCluster(brokers, keys.IndexTopics(w.root, s.Under(1), w.census.topics))
+	w.state.setCluster(brokers, keys.IndexTopics(w.root, s.Under(1), w.state.topics))
 }
 
 // read reads the groups that have changed, if it is time to. For subscribers it also makes
@@ -234,7 +234,7 @@ func (w *watcher) read(ctx context.Context, subscribed bool) error {
 	if subscribed {
 		patience = heartbeat / 2
 	}
-	if len(w.census.changed) > 0 && !began.Before(w.nextRead(subscribed)) && w.readChanged(ctx, began) {
+	if len(w.state.changed) > 0 && !began.Before(w.nextRead(subscribed)) && w.readChanged(ctx, began) {
 		w.readAt, w.readTook = time.Now(), time.Since(began)
 	}
 	if err := w.readErr; err != nil {
@@ -262,11 +262,11 @@ func (w *watcher) nextRead(subscribed bool) time.Time {
 // readChanged reads the changed groups that need not wait for a lane, and reports whether it
 // has come to all of them.
 func (w *watcher) readChanged(ctx context.Context, began time.Time) bool {
-	for name, g := range w.census.changed {
+	for name, g := range w.state.changed {
 		if w.readErr != nil || time.Since(began) > readSlice {
 			return false
 		}
-		if w.lanes.Free(name) && w.census.admit(g) {
+		if w.lanes.Free(name) && w.state.admit(g) {
 			w.readGroup(ctx, g)
 		}
 	}
@@ -274,8 +274,8 @@ func (w *watcher) readChanged(ctx context.Context, began time.Time) bool {
 }
 
 func (w *watcher) readGroup(ctx context.Context, g *observed) {
-	w.census.beginRead(g)
-	began, topics, answer := time.Now(), TopicIndex{w.census.topics}, g.answer
+	w.state.beginRead(g)
+	began, topics, answer := time.Now(), TopicIndex{w.state.topics}, g.answer
 	var l *Layout
 	var kvs []registry.KV
 	var err error
@@ -292,6 +292,6 @@ func (w *watcher) readGroup(ctx context.Context, g *observed) {
 		} else if began.After(w.heard) {
 			w.heard = began
 		}
-		w.census.endRead(time.Now(), g, l, len(kvs) > 0)
+		w.state.endRead(time.Now(), g, l, len(kvs) > 0)
 	})
 }

@@ -20,7 +20,7 @@ type flow struct {
 	end, read, committed int64
 }
 
-// flows is a group with a partition for each flow, as a census would judge it.
+// flows is a group with a partition for each flow, as a observerState would judge it.
 type flows struct {
 	list      []*flow
 	pollEvery int

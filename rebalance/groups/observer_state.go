@@ -21,13 +21,13 @@ const (
 	// namesPerPartition is how many listed groups cost as much as one polled partition.
 	namesPerPartition = 4
 
-	// keptMoves is how many moves of a group the census keeps.
+	// keptMoves is how many moves of a group an Observer keeps.
 	keptMoves = 200
 )
 
-// census is the state of an Observer. It is a state machine: layouts and polls go in, and it
-// tells what to read next.
-type census struct {
+// observerState is what an Observer knows. It is a state machine: layouts and polls go in, and
+// it says what to read next.
+type observerState struct {
 	onFollow func(group string, followed bool)
 	symptoms []symptom
 	brokers  map[int32]registry.BrokerRecord
@@ -57,7 +57,7 @@ func (r round) next(least time.Duration) time.Time {
 	return r.ended.Add(max(least, time.Duration(r.size)*pollCost))
 }
 
-// observed is a group that the census follows.
+// observed is a group that an Observer follows.
 type observed struct {
 	name       string
 	layout     *Layout // nil until it has been read
@@ -78,21 +78,21 @@ type observed struct {
 	facts    *Facts // nil until it has been read and polled
 }
 
-func newCensus(onFollow func(string, bool)) *census {
-	return &census{onFollow: onFollow, symptoms: symptoms(), topics: &keys.Topics{},
+func newObserverState(onFollow func(string, bool)) *observerState {
+	return &observerState{onFollow: onFollow, symptoms: symptoms(), topics: &keys.Topics{},
 		groups: map[string]*observed{}, changed: map[string]*observed{}, omitted: map[string]bool{}}
 }
 
-func (c *census) setCluster(brokers map[int32]registry.BrokerRecord, topics *keys.Topics) {
-	differ, deleted := c.topics.Differences(topics), c.topics.DeletedIn(topics)
-	c.brokers, c.topics = brokers, topics
-	for name, g := range c.groups {
+func (s *observerState) setCluster(brokers map[int32]registry.BrokerRecord, topics *keys.Topics) {
+	differ, deleted := s.topics.Differences(topics), s.topics.DeletedIn(topics)
+	s.brokers, s.topics = brokers, topics
+	for name, g := range s.groups {
 		if len(differ) > 0 && (g.reading || g.layout != nil && g.layout.uses(differ)) {
-			c.changed[name] = g
+			s.changed[name] = g
 		}
 		if len(deleted) > 0 && g.facts != nil && g.facts.Description.hasRows(deleted) {
 			g.progress.forgetTopics(deleted)
-			c.changed[name] = g
+			s.changed[name] = g
 		}
 	}
 }
@@ -117,22 +117,22 @@ func (d *Description) hasRows(topics map[string]bool) bool {
 }
 
 // beginRead notes that a group is being read. endRead follows.
-func (c *census) beginRead(g *observed) {
-	delete(c.changed, g.name)
+func (s *observerState) beginRead(g *observed) {
+	delete(s.changed, g.name)
 	g.reading = true
 }
 
 // outdated reports whether another layout of the group is to come.
-func (c *census) outdated(g *observed) bool { return g.reading || c.changed[g.name] != nil }
+func (s *observerState) outdated(g *observed) bool { return g.reading || s.changed[g.name] != nil }
 
 // endRead takes in the layout of a group, which is nil if the read has failed.
-func (c *census) endRead(now time.Time, g *observed, l *Layout, hasKeys bool) {
+func (s *observerState) endRead(now time.Time, g *observed, l *Layout, hasKeys bool) {
 	g.reading = false
-	if c.groups[g.name] != g {
+	if s.groups[g.name] != g {
 		return
 	}
 	if l == nil {
-		c.changed[g.name] = g
+		s.changed[g.name] = g
 		return
 	}
 	l.moves = slices.Clone(l.moves[max(len(l.moves)-keptMoves, 0):])
@@ -140,9 +140,9 @@ func (c *census) endRead(now time.Time, g *observed, l *Layout, hasKeys bool) {
 		l.dateMoves(now, g.layout.moves)
 	}
 	g.layout, g.hasKeys, g.urgent = l, hasKeys, true
-	c.resize(g, max(len(l.Partitions), len(l.keys.Offsets), g.partitions))
+	s.resize(g, max(len(l.Partitions), len(l.keys.Offsets), g.partitions))
 	if g.last != nil {
-		c.judge(now, g, false)
+		s.judge(now, g, false)
 	}
 }
 
@@ -161,17 +161,17 @@ func (l *Layout) dateMoves(now time.Time, before []GroupMove) {
 }
 
 // plan returns the poll to start now, if any, and when to ask again at the latest.
-func (c *census) plan(now time.Time, wanted map[string]bool) (_ *poll, next time.Time) {
+func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, next time.Time) {
 	interval := idlePoll
 	if len(wanted) > 0 {
 		interval = heartbeat
 	}
-	if next = now.Add(interval); c.polling {
+	if next = now.Add(interval); s.polling {
 		return nil, next
 	}
-	p := &poll{began: now, all: !now.Before(c.lastAll.next(interval)), crowded: len(c.omitted) > 0, brokers: c.brokers, topics: c.topics}
-	lastUrgent := c.lastUrgent
-	for name, g := range c.groups {
+	p := &poll{began: now, all: !now.Before(s.lastAll.next(interval)), crowded: len(s.omitted) > 0, brokers: s.brokers, topics: s.topics}
+	lastUrgent := s.lastUrgent
+	for name, g := range s.groups {
 		if g.layout == nil {
 			continue
 		}
@@ -183,7 +183,7 @@ func (c *census) plan(now time.Time, wanted map[string]bool) (_ *poll, next time
 			p.groups = append(p.groups, polled{name: name, layout: g.layout, coordinated: g.joined || g.layout.keys.Protocol.Key != "" || g.layout.kind.IsKafka()})
 		}
 	}
-	due := c.lastAll.next(interval)
+	due := s.lastAll.next(interval)
 	if urgent := lastUrgent.next(urgentPoll); len(p.groups) > 0 && urgent.Before(due) {
 		due = urgent
 	}
@@ -191,66 +191,66 @@ func (c *census) plan(now time.Time, wanted map[string]bool) (_ *poll, next time
 		return nil, slices.MinFunc([]time.Time{next, due}, time.Time.Compare)
 	}
 	for i := range p.groups {
-		c.groups[p.groups[i].name].urgent = false
+		s.groups[p.groups[i].name].urgent = false
 	}
 	p.stalled = p.all || len(wanted) > 0
-	c.polling = true
+	s.polling = true
 	return p, next
 }
 
 // apply takes in the answers of a poll.
-func (c *census) apply(now time.Time, p *poll) {
-	c.polling = false
+func (s *observerState) apply(now time.Time, p *poll) {
+	s.polling = false
 	done := round{now, (len(p.listed) + len(p.names)) / namesPerPartition}
 	if p.all {
-		c.applyListing(p)
+		s.applyListing(p)
 	}
 	for i := range p.groups {
 		news := &p.groups[i]
-		g := c.groups[news.name]
+		g := s.groups[news.name]
 		if g == nil || g.layout == nil || news.err != nil {
 			continue
 		}
 		size := max(len(g.layout.Partitions), len(news.inRegistry), len(news.inTopic))
-		if done.size += max(size, 1); !c.admit(g) {
+		if done.size += max(size, 1); !s.admit(g) {
 			continue
 		}
-		c.resize(g, size)
+		s.resize(g, size)
 		// Nothing tells of the deletion of a followed group's offsets.
 		emptied := g.last != nil && len(g.last.inRegistry) > 0 && len(news.inRegistry) == 0
 		if emptied || !sameAnswer(g.answer, news.answer) {
-			g.answer, c.changed[g.name] = news.answer, g
+			g.answer, s.changed[g.name] = news.answer, g
 		}
 		g.last, g.ends, news.layout = news, p.ends, nil
-		if g.facts != nil || !c.outdated(g) {
-			c.judge(now, g, true)
+		if g.facts != nil || !s.outdated(g) {
+			s.judge(now, g, true)
 		}
 	}
-	if c.lastUrgent = (round{now, done.size}); p.all {
-		c.lastAll, c.lastUrgent.size = done, 0
-		c.rounds++
+	if s.lastUrgent = (round{now, done.size}); p.all {
+		s.lastAll, s.lastUrgent.size = done, 0
+		s.rounds++
 	}
 	if p.stalled {
-		c.polled = p.began
+		s.polled = p.began
 	}
 }
 
-func (c *census) applyListing(p *poll) {
+func (s *observerState) applyListing(p *poll) {
 	names := p.names
 	if names == nil {
-		names = c.omitted
+		names = s.omitted
 	}
 	if p.listErr == nil {
-		for _, g := range c.groups {
+		for _, g := range s.groups {
 			g.listed, g.joined = false, false
 		}
 	}
 	for _, listed := range p.listed {
 		names[listed.Name] = names[listed.Name] || listed.State != groupapi.StateEmpty
 	}
-	c.choose(names)
+	s.choose(names)
 	for _, listed := range p.listed {
-		if g := c.groups[listed.Name]; g != nil {
+		if g := s.groups[listed.Name]; g != nil {
 			g.listed, g.joined = true, listed.ProtocolType != ""
 		}
 	}
@@ -264,13 +264,13 @@ func sameAnswer(a, b groupapi.Classic) bool {
 }
 
 // judge renews the facts of a group, after a poll or else after a change of its layout.
-func (c *census) judge(now time.Time, g *observed, polled bool) {
-	if !g.hasKeys && !g.listed && !g.layout.kind.IsKafka() && len(g.last.inTopic) == 0 && !c.outdated(g) {
-		c.drop(g)
+func (s *observerState) judge(now time.Time, g *observed, polled bool) {
+	if !g.hasKeys && !g.listed && !g.layout.kind.IsKafka() && len(g.last.inTopic) == 0 && !s.outdated(g) {
+		s.drop(g)
 		return
 	}
-	d := g.layout.describe(c.topics, g.last.positions)
-	d.setEnds(c.topics, g.ends)
+	d := g.layout.describe(s.topics, g.last.positions)
+	d.setEnds(s.topics, g.ends)
 	if polled && g.facts != nil && d.sameAs(g.facts.Description) {
 		d = g.facts.Description
 	}
@@ -279,10 +279,10 @@ func (c *census) judge(now time.Time, g *observed, polled bool) {
 		g.progress.step(now, f, g.last.inTopic)
 	}
 	f.Progress = g.progress.report(f)
-	f.Troubles = g.troubles.step(now, f, c.symptoms)
+	f.Troubles = g.troubles.step(now, f, s.symptoms)
 	f.Moves = g.layout.moves
 	if !reflect.DeepEqual(f, g.facts) {
-		g.facts, c.shown = f, nil
+		g.facts, s.shown = f, nil
 	}
 }
 
@@ -297,19 +297,19 @@ func (d *Description) sameAs(o *Description) bool {
 func equal[T comparable](a, b *T) bool { return a == b || a != nil && b != nil && *a == *b }
 
 // observation returns the facts as of a time.
-func (c *census) observation(at time.Time) *Observation {
-	if c.shown == nil {
-		c.shown = make([]*Facts, 0, len(c.groups))
-		for _, g := range c.groups {
+func (s *observerState) observation(at time.Time) *Observation {
+	if s.shown == nil {
+		s.shown = make([]*Facts, 0, len(s.groups))
+		for _, g := range s.groups {
 			if g.facts != nil {
-				c.shown = append(c.shown, g.facts)
+				s.shown = append(s.shown, g.facts)
 			}
 		}
-		worstFirst(c.shown, c.symptoms)
+		worstFirst(s.shown, s.symptoms)
 	}
 	// An incomplete first list would pass for the whole. Groups may also keep coming.
-	if c.complete = c.complete || c.rounds > 0 && len(c.shown) == len(c.groups) || c.rounds > 2; !c.complete {
+	if s.complete = s.complete || s.rounds > 0 && len(s.shown) == len(s.groups) || s.rounds > 2; !s.complete {
 		return &Observation{}
 	}
-	return &Observation{At: at, Groups: c.shown, Omitted: len(c.omitted), polled: c.polled}
+	return &Observation{At: at, Groups: s.shown, Omitted: len(s.omitted), polled: s.polled}
 }
