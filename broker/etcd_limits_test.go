@@ -94,7 +94,7 @@ func TestLimitsOfEtcdAreLoweredUnderADaemon(t *testing.T) {
 		t.Errorf("%d offsets are stored, want 80", n)
 	}
 
-	report, err := (&inspect.Doctor{Store: st, Ask: inspect.Network, Settle: time.Millisecond}).Examine(t.Context())
+	report, err := (&inspect.Doctor{Store: st, Ask: inspect.Network, Settle: time.Millisecond, CheckLimits: st.CheckLimits}).Examine(t.Context())
 	must(t, err)
 	if report.Healthy || !slices.ContainsFunc(report.Findings, func(f inspect.Finding) bool { return strings.Contains(f.What, "--max-txn-ops=128") }) {
 		t.Errorf("the doctor finds %+v", report.Findings)

@@ -63,3 +63,8 @@ func (d *Daemon) httpHandler() http.Handler {
 
 // Registry returns the daemon's connection to etcd. It is valid until Close.
 func (d *Daemon) Registry() registry.Store { return d.client }
+
+// CheckRegistryLimits tests whether the etcd behind Registry takes Muster's largest transactions.
+func (d *Daemon) CheckRegistryLimits(ctx context.Context, root registry.Root) error {
+	return d.client.CheckLimits(ctx, root)
+}

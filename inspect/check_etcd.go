@@ -27,18 +27,8 @@ func (d *Doctor) etcdMembers(ctx context.Context) int {
 	return n
 }
 
-// etcdLimits tests the limits of etcd's transactions, if the store can.
-func (d *Doctor) etcdLimits(ctx context.Context) error {
-	store, ok := d.Store.(interface {
-		CheckLimits(context.Context, registry.Root) error
-	})
-	if !ok {
-		return nil
-	}
-	return store.CheckLimits(ctx, d.Root)
-}
-
-// checkEtcd returns the findings about etcd itself, or none for another kind of store.
+// checkEtcd returns the findings about etcd itself, or none for another kind of store. Callers
+// rely on getting them from Store alone, so etcd is recognized by its methods.
 func (d *Doctor) checkEtcd(ctx context.Context) ([]Finding, error) {
 	store, ok := d.Store.(interface {
 		Health(context.Context, registry.Root) (etcdclient.Health, error)
@@ -64,8 +54,10 @@ func (d *Doctor) checkEtcd(ctx context.Context) ([]Finding, error) {
 	if h.NoSpace {
 		add(CodeEtcdFull, "etcd has raised the alarm NOSPACE")
 	}
-	if err := d.etcdLimits(ctx); errors.Is(err, registry.ErrTxnLimit) { // other failures show in the examination
-		add(CodeEtcdLimited, err.Error())
+	if d.CheckLimits != nil {
+		if err := d.CheckLimits(ctx, d.Root); errors.Is(err, registry.ErrTxnLimit) { // other failures show in the examination
+			add(CodeEtcdLimited, err.Error())
+		}
 	}
 	if h.Size > largeDatabase && !h.NoSpace {
 		add(CodeEtcdLarge, fmt.Sprintf("etcd's database has %d MiB, of which %d MiB are in use", h.Size>>20, h.InUse>>20))

@@ -36,6 +36,9 @@ type Doctor struct {
 	Settle time.Duration
 	// Waiting, if not nil, is called when there are suspicions and a second look is due.
 	Waiting func(suspicions int, wait time.Duration)
+	// CheckLimits, if not nil, tests whether the etcd behind Store takes Muster's largest
+	// transactions. etcdclient.Store has such a method.
+	CheckLimits func(context.Context, registry.Root) error
 }
 
 // Report is the result of an examination.

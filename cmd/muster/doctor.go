@@ -38,7 +38,7 @@ func doctor(c *cli.Context) error {
 		return err
 	}
 	return withClient(c, func(ctx context.Context, cl *client) error {
-		d := &inspect.Doctor{Store: cl.store, Root: cl.root, Ask: inspect.Network, Settle: c.Duration("settle"),
+		d := &inspect.Doctor{Store: cl.store, Root: cl.root, Ask: inspect.Network, Settle: c.Duration("settle"), CheckLimits: cl.store.CheckLimits,
 			Waiting: func(n int, wait time.Duration) {
 				fmt.Fprintf(c.App.ErrWriter, "%d suspicions; looking again in %s\n", n, wait.Round(time.Second))
 			}}

@@ -58,7 +58,8 @@ func server(c *cli.Context) error {
 			return startError(err)
 		}
 		current.Store(d)
-		web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Root: cfg.Root, Dialer: d.Dialer(), Endpoints: d.EtcdEndpoints(), Broker: cfg.ID})
+		web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Root: cfg.Root, Dialer: d.Dialer(), Endpoints: d.EtcdEndpoints(), Broker: cfg.ID,
+			CheckLimits: d.CheckRegistryLimits})
 		fmt.Fprintln(c.App.Writer, readyLine(cfg, d))
 		if stopping == nil {
 			stopping = notify(&current, cfg.Logger)

@@ -164,7 +164,7 @@ func (s *site) readTopics(ctx context.Context) ([]topicRow, error) {
 func (s *site) examine(ctx context.Context) *examination {
 	ctx, cancel := context.WithTimeout(ctx, doctorLimit)
 	defer cancel()
-	report, err := (&inspect.Doctor{Store: s.Store, Root: s.Root, Ask: inspect.NetworkWith(s.Dialer)}).Examine(ctx)
+	report, err := (&inspect.Doctor{Store: s.Store, Root: s.Root, Ask: inspect.NetworkWith(s.Dialer), CheckLimits: s.CheckLimits}).Examine(ctx)
 	if err != nil {
 		return &examination{At: time.Now().UnixMilli(), Problem: errorText(err)}
 	}

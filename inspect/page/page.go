@@ -36,6 +36,8 @@ type Sources struct {
 	Endpoints []string
 	// Broker is the id of the daemon that serves the page.
 	Broker int32
+	// CheckLimits is as in inspect.Doctor, and may be nil.
+	CheckLimits func(context.Context, registry.Root) error
 }
 
 // Handler serves the page at /, its files, and the stream of changes at /events.
