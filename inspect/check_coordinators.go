@@ -73,7 +73,7 @@ func (c *checker) moveUnfinished(t *topicKeys, leader int32, partitions []int32)
 	why := c.unfit(leader)
 	if why == "" {
 		// A daemon moves one partition at a time, so any new state may be progress.
-		why, quiet = "does not go on", append(quiet, span{t.record.Key + "/partitions/", true})
+		why, quiet = "makes no progress", append(quiet, span{t.record.Key + "/partitions/", true})
 	}
 	what := fmt.Sprintf("broker %d %s, and has yet to move %s of %s to %s", leader, why, partitionList(partitions), offsetsTopic, t.wantedStore())
 	c.suspect(CodeMoveUnfinished, registry.KV{Key: c.root.Broker(leader)}, what, quiet...)
@@ -85,7 +85,7 @@ func (c *checker) adviseEtcd(t *topicKeys, onDisk int) {
 		return
 	}
 	f := c.find(CodeCoordinatorsOnDisk, *t.record,
-		fmt.Sprintf("%d daemons run, and %d partitions of %s are each on the disk of one", len(c.brokers), onDisk, offsetsTopic))
+		fmt.Sprintf("%d daemons run, and %s has %s on disk", len(c.brokers), offsetsTopic, safetext.Count(onDisk, "partition")))
 	old := slices.DeleteFunc(slices.Sorted(maps.Keys(c.brokers)), func(id int32) bool { return c.unfit(id) == "" })
 	if len(old) > 0 {
 		f.Do = fmt.Sprintf("upgrade first: the daemons with the ids %v are too old; then %s", old, f.Do)

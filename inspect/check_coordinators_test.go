@@ -71,13 +71,13 @@ func TestCoordinatorFindings(t *testing.T) {
 		"led by an old daemon": {"etcd", func(w *world) { w.leadInEtcd(1, 2, 1); w.register(2, 0) }, nil,
 			"coordinator-vacant: no live daemon leads partitions [1] of __consumer_offsets"},
 		"moves on": {"disk", func(w *world) { w.leadInEtcd(1, 1, 1) }, func(w *world) { w.lead(0, 1, "") },
-			"coordinators-on-disk: 2 daemons run, and 1 partitions of __consumer_offsets are each on the disk of one"},
+			"coordinators-on-disk: 2 daemons run, and __consumer_offsets has 1 partition on disk"},
 		"does not move back": {"disk", func(w *world) { w.leadInEtcd(1, 1, 1) }, nil,
-			"coordinator-move-unfinished: broker 1 does not go on, and has yet to move partitions [0 1 2] of __consumer_offsets to disk"},
+			"coordinator-move-unfinished: broker 1 makes no progress, and has yet to move partitions [0 1 2] of __consumer_offsets to disk"},
 		"away and too old": {"etcd", func(w *world) { w.register(2, 0) }, func(w *world) { w.leadInEtcd(1) },
 			"coordinator-move-unfinished: broker 2 is too old, and has yet to move partitions [1] of __consumer_offsets to etcd\n" +
 				"coordinator-move-unfinished: broker 3 is not registered, and has yet to move partitions [2] of __consumer_offsets to etcd\n" +
-				"leader-not-alive: broker 3 is not registered and leads 1 partitions, of topic __consumer_offsets for one"},
+				"leader-not-alive: broker 3 is not registered and leads 1 partition, for example in topic __consumer_offsets"},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			w := coordinated(t, c.setting)

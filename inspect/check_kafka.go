@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -90,7 +91,7 @@ func (c *checker) checkKafkaGroups() {
 				f.Repair.Loses = "the coordinator's update of the group's offsets in the registry"
 			}
 		case !claimed && len(d.Members) > 0:
-			c.suspect(CodeProtocolKeyMissing, kv, fmt.Sprintf("the coordinator has %d members of group %s", len(d.Members), name))
+			c.suspect(CodeProtocolKeyMissing, kv, fmt.Sprintf("the coordinator has %s of group %s", safetext.Count(len(d.Members), "member"), name))
 			for id, m := range g.Members {
 				c.suspect(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record)).lease = 0
 			}
@@ -154,7 +155,7 @@ func (c *checker) checkAssignment(kv registry.KV, d groupapi.Classic, l *groups.
 		r := faults[0]
 		what := fmt.Sprintf("%s is assigned to %s", partitionOf(r), cmp.Or(kafkagroup.Names(l.Owners(r)), "nobody"))
 		if len(faults) > 1 {
-			what += fmt.Sprintf(", and %d more partitions have no owner or several", len(faults)-1)
+			what += ", and the assignment has " + safetext.Count(len(faults)-1, "more fault")
 		}
 		f := c.suspect(CodeAssignmentFaulty, kv, what, span{c.root.Topic(r.Topic), false})
 		f.Topic, f.Partition, f.episode = &r.Topic, &r.Partition, d.Since.UnixNano()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -61,7 +62,7 @@ func (c *checker) checkTopic(name string, t *topicKeys) {
 
 func surplus(n int32, rec *registry.TopicRecord) string {
 	if rec.NoLog {
-		return "the topic has no log, and so no states"
+		return "the topic has no log, so its partitions need no state"
 	}
 	return fmt.Sprintf("partition %d is not among the %d of the topic record", n, len(rec.Partitions))
 }
@@ -114,7 +115,7 @@ func (c *checker) checkCounts(name string, t *topicKeys) {
 			f := c.find(CodeCountWithoutLease, kv, "the count has no lease")
 			f.Repair = deleteKey(kv)
 		case stated != strconv.Itoa(want[id]):
-			f := c.suspect(CodeCountMismatch, kv, fmt.Sprintf("broker %d states %s partitions, the topic record has %d there", id, stated, want[id]), record)
+			f := c.suspect(CodeCountMismatch, kv, fmt.Sprintf("the partition count of broker %d is %s, but the topic record gives it %d", id, stated, want[id]), record)
 			f.Repair = &Repair{Action: fmt.Sprintf("write %d", want[id]), txn: registry.Txn{
 				If:   []registry.Cond{unchanged(kv), unchanged(*t.record)},
 				Then: []registry.Op{registry.Put(kv.Key, strconv.AppendInt(nil, int64(want[id]), 10), kv.Lease)}}}
@@ -125,7 +126,7 @@ func (c *checker) checkCounts(name string, t *topicKeys) {
 		b, alive := c.brokers[id]
 		if _, stated := t.counts[id]; alive && !stated && b.kv.Lease != 0 {
 			kv := registry.KV{Key: c.root.TopicBroker(name, id)}
-			c.suspect(CodeCountMissing, kv, fmt.Sprintf("broker %d has %d partitions and does not state it", id, n), record, span{b.kv.Key, false})
+			c.suspect(CodeCountMissing, kv, fmt.Sprintf("broker %d has %s, but has written no count", id, safetext.Count(n, "partition")), record, span{b.kv.Key, false})
 		}
 	}
 }
@@ -152,7 +153,7 @@ func (c *checker) leadersAlive() {
 	}
 	for id, l := range away {
 		c.suspect(CodeLeaderNotAlive, registry.KV{Key: c.root.Broker(id)},
-			fmt.Sprintf("broker %d is not registered and leads %d partitions, of topic %s for one", id, l.partitions, l.topic))
+			fmt.Sprintf("broker %d is not registered and leads %s, for example in topic %s", id, safetext.Count(l.partitions, "partition"), l.topic))
 	}
 }
 
@@ -192,7 +193,7 @@ func (c *checker) deletion(topic string, kv registry.KV) {
 	for _, g := range c.groups {
 		quiet = append(quiet, span{topicPrefix(g.Paths.Owners(), topic), true}, span{topicPrefix(g.Paths.Offsets(), topic), true})
 	}
-	c.suspect(CodeDeletionUnfinished, kv, "the deletion of topic "+topic+" does not go on", quiet...)
+	c.suspect(CodeDeletionUnfinished, kv, "the deletion of topic "+topic+" makes no progress", quiet...)
 }
 
 func topicPrefix(prefix, topic string) string { return prefix + escaped(topic) + "/" }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -44,7 +45,8 @@ func (c *checker) checkShare(g *keys.Group, p *groups.Picture, id string) {
 		}
 	}
 	if m := g.Members[id]; owns < len(share) {
-		what := fmt.Sprintf("%s on host %s owns %d of the %d partitions that %s assigns to it%s", id, m.Record.Host, owns, len(share), p.Strategy(), blocked)
+		what := fmt.Sprintf("%s on host %s owns %d of the %s that %s assigns to it%s",
+			id, m.Record.Host, owns, safetext.Count(len(share), "partition"), p.Strategy(), blocked)
 		c.suspect(CodeZooKeeperMemberStuck, m.KV, what, quiet...).lease = lease
 	}
 }

@@ -66,7 +66,7 @@ func askClients(ctx context.Context, rec registry.BrokerRecord) (usage.Report, e
 	}
 	report, ok, err := usage.Told(&versions.UnknownTags)
 	if err == nil && !ok {
-		err = errors.New("it does not tell of its clients: an older muster?")
+		err = errors.New("it does not report its clients, and may be an older version of Muster")
 	}
 	return report, err
 }

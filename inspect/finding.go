@@ -159,16 +159,16 @@ func (c Code) explainClassic() Explanation {
 		return Explanation{Error, "a consumer has registered in a group of Kafka clients, so both read the same records; older Muster consumers ignore the protocol key",
 			"stop the named consumer, then upgrade it or give it another group"}
 	case CodeTargetNotStored:
-		return Explanation{Error, "the coordinator cannot store a consumer group's next target, so new members get no partitions and those of departed ones stay unread",
+		return Explanation{Error, "the coordinator cannot store the next target of a consumer-protocol group, so new members get no partitions and those of departed ones stay unread",
 			"remove the named cause; if the group is too large for its store, split it or raise max.message.bytes of the offsets topic"}
 	case CodeRebalanceStuck:
 		return Explanation{Warning, "a group of Kafka clients waited in one rebalance during the whole check, so its partitions may be unread",
 			"check the named member, and stop it if it hangs; the coordinator goes on after its session or rebalance timeout"}
 	case CodeAssignmentFaulty:
-		return Explanation{Warning, "a partition of a classic or consumer group is assigned to nobody, or to several members",
+		return Explanation{Warning, "a partition of a Kafka group is assigned to nobody, or to several members",
 			"muster groups verify lists the partitions; classic members notice new ones within metadata.max.age.ms; otherwise check their assignor"}
 	case CodeMembersUnknown:
-		return Explanation{Warning, "the coordinator of a classic or consumer group does not answer, so its members cannot commit or rebalance, and no consumer may register",
+		return Explanation{Warning, "the coordinator of a Kafka group does not answer, so its members cannot commit or rebalance, and no consumer may register",
 			"start its daemon, or any daemon if the offsets topic is in etcd; if its disk is gone for good, stop the members and delete the key by naming the code with --only"}
 	case CodeProtocolKeyStale:
 		return Explanation{Warning, "a group has the protocol key but no members of Kafka's group protocol, so consumers are refused for no reason",

@@ -133,15 +133,15 @@ func (q *queue) viewEvent(e registry.ViewEvent) {
 	switch {
 	case e.Kind == registry.ViewTrouble:
 		q.add(0, Line{Revision: e.Revision, Kind: KindSilent,
-			Text: fmt.Sprintf("the registry has said nothing for %.0f s; changes may be told late", e.Silent.Seconds())})
+			Text: fmt.Sprintf("the registry has been silent for %.0f s; changes may appear late", e.Silent.Seconds())})
 	case e.Kind == registry.ViewRecovered:
 		q.add(0, Line{Revision: e.Revision, Kind: KindRecovered, Text: "the registry answers again"})
 	case errors.Is(e.Err, registry.ErrCompacted):
 		q.add(0, Line{Revision: e.Revision, Kind: KindMissed,
-			Text: fmt.Sprintf("history was compacted before it was read: up to revision %d only the difference was told", e.Revision)})
+			Text: fmt.Sprintf("history was compacted before it was read: up to revision %d only the net changes were reported", e.Revision)})
 	case e.Revision == q.newest():
 		q.add(0, Line{Revision: e.Revision, Kind: KindMissed,
-			Text: fmt.Sprintf("the keys were listed again: up to revision %d only the difference was told", e.Revision)})
+			Text: fmt.Sprintf("the keys were listed again: up to revision %d only the net changes were reported", e.Revision)})
 	}
 }
 

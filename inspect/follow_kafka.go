@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -162,11 +163,12 @@ func (c kafkaLook) text() string {
 	}
 	owned := "protocol type " + shown([]byte(c.ProtocolType))
 	if c.ProtocolType == groupapi.ConsumerProtocol {
-		owned = fmt.Sprintf("%d partitions owned", len(l.Partitions))
+		owned = safetext.Count(len(l.Partitions), "partition") + " owned"
 	}
 	counter := "generation"
 	if l.Kind == groups.KindConsumer {
 		counter = "epoch"
 	}
-	return fmt.Sprintf("stable: %d members, strategy %s, %s, %s %d", len(l.Members), shown([]byte(c.Assignor)), owned, counter, *cmp.Or(c.Generation, new(int32)))
+	return fmt.Sprintf("stable: %s, strategy %s, %s, %s %d",
+		safetext.Count(len(l.Members), "member"), shown([]byte(c.Assignor)), owned, counter, *cmp.Or(c.Generation, new(int32)))
 }

@@ -25,7 +25,7 @@ var ErrChanged = errors.New("it has changed since it was examined; examine it ag
 // Apply carries out the repair of a finding.
 func Apply(ctx context.Context, st registry.Store, f Finding) error {
 	if f.Repair == nil {
-		return fmt.Errorf("repair %s: there is none that is safe", f.Key)
+		return fmt.Errorf("repair %s: there is no safe repair", f.Key)
 	}
 	res, err := st.Txn(ctx, f.Repair.txn)
 	if err != nil {

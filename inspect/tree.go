@@ -73,7 +73,7 @@ func (t Tree) read() *model {
 		case p.Problem != nil:
 			m.note(CodeUnreadableName, p, kv, p.Problem.Error())
 		case p.Kind == registry.KindUnknown:
-			m.note(CodeUnknownKey, p, kv, "nothing that Muster writes or reads")
+			m.note(CodeUnknownKey, p, kv, "Muster neither writes nor reads this key")
 		case p.Kind == registry.KindClusterID:
 			if len(kv.Value) == 0 {
 				m.unreadable(p, kv, errors.New("the cluster id is empty"))
@@ -83,7 +83,7 @@ func (t Tree) read() *model {
 		}
 		if kv.Lease != 0 && lasting(p.Kind) {
 			f := m.note(CodeRecordUnderLease, p, kv, "bound to lease "+registry.LeaseText(kv.Lease))
-			f.Repair = &Repair{Action: "write it anew without a lease", txn: registry.Txn{
+			f.Repair = &Repair{Action: "write it again without a lease", txn: registry.Txn{
 				If: []registry.Cond{unchanged(kv)}, Then: []registry.Op{registry.Put(kv.Key, kv.Value, 0)}}}
 		}
 	}

@@ -23,7 +23,7 @@ import (
 func groupsCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "groups",
-		Usage: "show consumer groups: who owns what, and why; delete them",
+		Usage: "show who owns which partition of a group and why, and delete groups",
 		Subcommands: []*cli.Command{
 			groupsListCommand(),
 			{Name: "describe", Usage: "show a group's members, and its partitions with owner, offset and lag", ArgsUsage: "NAME", Flags: tableFlags(), Action: describeGroup},
@@ -84,7 +84,7 @@ func printGroup(w io.Writer, f *groups.Facts, now time.Time) {
 	if d.State == groups.StateUnknown {
 		say(w, "group %s, members unknown", d.Group)
 	} else {
-		say(w, "group %s, %d members, strategy %s, %s", d.Group, len(d.Members), or(d.Strategy, "none"), d.State)
+		say(w, "group %s, %s, strategy %s, %s", d.Group, safetext.Count(len(d.Members), "member"), or(d.Strategy, "none"), d.State)
 	}
 	printClassicState(w, d.Classic, now)
 	printConsumerState(w, d.Consumer, now)
@@ -175,7 +175,7 @@ func printKafkaTroubles(w io.Writer, d *groups.Description) {
 	switch c := d.Consumer; {
 	case c == nil:
 	case c.Error != nil:
-		say(w, "the coordinator of this consumer group is unavailable: %s", *c.Error)
+		say(w, "the coordinator of this consumer-protocol group is unavailable: %s", *c.Error)
 	case c.Rebalance != nil:
 		say(w, "rebalancing: %s", *c.Rebalance)
 	}
@@ -198,8 +198,7 @@ func printWaiting(w io.Writer, missing []string) {
 	}
 }
 
-// printTroubles says why partitions are not as they should be, those of one topic
-// and one reason together.
+// printTroubles explains the partitions that are not in order, in one line for each topic and reason.
 func printTroubles(w io.Writer, d *groups.Description, now time.Time) {
 	type trouble struct {
 		topic, why, since string
@@ -222,7 +221,7 @@ func printTroubles(w io.Writer, d *groups.Description, now time.Time) {
 	}
 	for i, t := range order {
 		if i == shownTroubles && d.Consumer != nil {
-			say(w, "and %d more such lines; see the column DUE", len(order)-i)
+			say(w, "and %s; see the column DUE", safetext.Count(len(order)-i, "more such line"))
 			break
 		}
 		say(w, "%s%s: %s/%s: %s", t.standing, t.since, t.topic, safetext.Ranges(numbers[t]), t.why)
@@ -241,7 +240,7 @@ func subscriptionText(m groups.Member) string {
 	return strings.ReplaceAll(text, " ", "_")
 }
 
-// age is how long ago something was, shortly.
+// age returns the time since at, in a short form.
 func age(at *time.Time, now time.Time) string {
 	if at == nil {
 		return "-"
@@ -258,7 +257,7 @@ func age(at *time.Time, now time.Time) string {
 	return fmt.Sprintf("%dd", int(d.Hours())/24)
 }
 
-// partitionsText shows partitions shortly: orders/0-3,7 audit/0.
+// partitionsText abbreviates partitions: orders/0-3,7 audit/0.
 func partitionsText(list []groups.PartitionName) string {
 	var parts []string
 	for len(list) > 0 {
@@ -308,11 +307,11 @@ func ownerText(r groups.Row) cell {
 	return text
 }
 
-// deletedGroup is what became of one group.
+// deletedGroup is the result of deleting one group.
 type deletedGroup struct {
 	Group string  `json:"group"`
 	Keys  *int64  `json:"keys"`  // deleted; nil if the group was left as it is
-	Error *string `json:"error"` // why it was
+	Error *string `json:"error"` // why it was not deleted
 	// InTopic tells whether the topic had it.
 	InTopic bool `json:"in_topic"`
 }
@@ -357,7 +356,7 @@ func deleteEach(ctx context.Context, c *cli.Context, cl *client, topic groups.To
 			if d.InTopic {
 				more = ", and its offsets in the topic"
 			}
-			say(w, "deleted group %s, %d keys%s", d.Group, *d.Keys, more)
+			say(w, "deleted group %s, %s%s", d.Group, safetext.Count(*d.Keys, "key"), more)
 		}
 	})
 	return errors.Join(err, oneLine(failed))

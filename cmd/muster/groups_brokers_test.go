@@ -57,7 +57,7 @@ func TestGroupsWhileABrokerIsDown(t *testing.T) {
 	// The history tells the kind.
 	plant(t, st, root.Group("a").History()+"c1", `{"version":1,"timestamp":"1","member":"x","action":"claimed","generation":2,"members":1,"consumer":true}`, 0)
 	s.expect("groups list -o csv", 0, "^a,unknown,unknown,2,unknown,consumer,unknown,unknown,")
-	s.expect("groups describe a", 0, "^group a, members unknown", "this consumer group is unavailable: broker 2")
+	s.expect("groups describe a", 0, "^group a, members unknown", "this consumer-protocol group is unavailable: broker 2")
 	s.expect("groups plan a", 1, "members are unknown: broker 2")
 	s.expect("registry doctor --settle 1ms --fix --yes", 1, "members-unknown /consumers/a/protocol --only .*broker 2")
 	s.expect("registry doctor --settle 1ms --fix --yes --only members-unknown", 1, "members-unknown /consumers/a/protocol done")

@@ -161,7 +161,7 @@ func TestClassicGroupFromJoinToDeletion(t *testing.T) {
 	s.must(first.ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}, &kgo.Record{Topic: "orders"}, &kgo.Record{Topic: "orders"}).FirstErr())
 	s.expect("groups verify shop --wait 1m", 0, "successful")
 	s.must(first.CommitRecords(t.Context(), first.PollRecords(t.Context(), 1).Records()...))
-	inGroup("stable: 1 members")
+	inGroup("stable: 1 member,")
 	second := s.consumer("shop", kgo.InstanceID("pod1"))
 	inGroup("stable: 2 members, strategy range, 2 partitions owned", "partition=0 released by web-", "partition=0 claimed by pod1-", `with 2 members: .*pod1-\S+ joined`)
 	inRegistry("group=shop is reserved", "group=shop rebalanced to generation 1 with 1 members")
@@ -209,7 +209,7 @@ func TestClassicGroupsInTrouble(t *testing.T) {
 	huge := []byte{0, 0, 0x7f, 0xff, 0xff, 0xff, 0, 1, 't', 0x7f, 0xff, 0xff, 0xff}
 
 	s.lead(k, s.askForID(k, "connect", "connect", huge), huge)
-	s.expect("groups describe connect", 0, "1 members, strategy range, stable", "protocol type connect", `^"odd\\x1b\[2J\\nid-`)
+	s.expect("groups describe connect", 0, "1 member, strategy range, stable", "protocol type connect", `^"odd\\x1b\[2J\\nid-`)
 	s.expect("groups verify connect", 0, "protocol type connect")
 	s.expect("groups delete connect", 1, `odd\\x1b\[2J\\nid-`)
 	s.lead(k, s.askForID(k, "junk", groupapi.ConsumerProtocol, huge), huge)
@@ -222,7 +222,7 @@ func TestClassicGroupsInTrouble(t *testing.T) {
 	leader := s.askForID(k, "g", groupapi.ConsumerProtocol, subscription)
 	s.lead(k, leader, assignment)
 	await := s.watch("groups watch g")
-	await("stable: 1 members")
+	await("stable: 1 member,")
 	s.consumer("g")
 	await(`rebalancing: web-\S+ joined.*waiting for odd\\x1b`)
 	s.expect("groups describe g", 0, "2 members.* moving", "PreparingRebalance", "^rebalancing: web-")

@@ -26,7 +26,7 @@ func printConsumerState(w io.Writer, c *groups.Consumer, now time.Time) {
 	if c.Since != nil {
 		state += " for " + age(c.Since, now)
 	}
-	say(w, "consumer group: %s, group epoch %s, assignment epoch %s", state, or(c.GroupEpoch, "none"), or(c.AssignmentEpoch, "none"))
+	say(w, "consumer-protocol group: %s, group epoch %s, assignment epoch %s", state, or(c.GroupEpoch, "none"), or(c.AssignmentEpoch, "none"))
 	if c.Rebalance == nil && c.Reason != nil {
 		say(w, "last change: %s", *c.Reason)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
@@ -111,7 +112,7 @@ func noticeTroubles(c *cli.Context, list []listedGroup, now time.Time) {
 	list = slices.DeleteFunc(slices.Clone(list), func(g listedGroup) bool { return len(g.Troubles) == 0 })
 	for i, g := range list {
 		if i == shownTroubles {
-			notice(c, "and %d more groups; -o json has all their troubles", len(list)-i)
+			notice(c, "and %s; -o json has all troubles", safetext.Count(len(list)-i, "more group"))
 			break
 		}
 		notice(c, "%s", troubleText(g.Group, g.Troubles[0], now))

@@ -18,8 +18,8 @@ import (
 
 func groupsVerifyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "verify", Usage: "tell whether every partition is owned by whom the strategy says; the exit status is 1 if not", ArgsUsage: "NAME",
-		Flags:  clientFlags(&cli.DurationFlag{Name: "wait", Usage: "wait so long until the group has members and is right"}),
+		Name: "verify", Usage: "check that every partition has the right owner; the exit status is 1 if not", ArgsUsage: "NAME",
+		Flags:  clientFlags(&cli.DurationFlag{Name: "wait", Usage: "wait at most this long until the group has members and is in order"}),
 		Action: verifyGroup,
 	}
 }
@@ -69,13 +69,13 @@ func verifyGroup(c *cli.Context) error {
 			printVerdict(w, c.App.ErrWriter, v)
 		})
 		if !v.Right {
-			err = errors.Join(err, fmt.Errorf("group %s is not in order, for %d reasons", name, len(v.Reasons)))
+			err = errors.Join(err, fmt.Errorf("group %s is not in order, for %s", name, safetext.Count(len(v.Reasons), "reason")))
 		}
 		return err
 	})
 }
 
-// printVerdict writes the line of 0.8.2's tool, and the reasons where that wrote them.
+// printVerdict writes the result and the reasons to the same streams as the tool of Kafka 0.8.2.
 func printVerdict(w, notices io.Writer, v *groups.Verdict) {
 	for _, r := range v.Reasons {
 		say(notices, "%s", r)
@@ -94,11 +94,11 @@ func printVerdict(w, notices io.Writer, v *groups.Verdict) {
 
 func groupsPlanCommand() *cli.Command {
 	return &cli.Command{
-		Name: "plan", Usage: "print what would move if members came, left, or stated another strategy; nothing is changed", ArgsUsage: "NAME",
+		Name: "plan", Usage: "print which partitions would move if members joined, left or changed their strategy; nothing is changed", ArgsUsage: "NAME",
 		Flags: clientFlags(
-			&cli.StringSliceFlag{Name: "without", Usage: "a `MEMBER` that leaves: its id, or a beginning that no other has; may be repeated"},
-			&cli.IntFlag{Name: "add", Usage: "so many members join, that subscribe as the lowest one does"},
-			&cli.StringFlag{Name: "strategy", Aliases: []string{"assignor"}, Usage: "every member states this one; in a consumer group, uniform or range"},
+			&cli.StringSliceFlag{Name: "without", Usage: "a `MEMBER` that leaves: its id, or a unique prefix of it; may be repeated"},
+			&cli.IntFlag{Name: "add", Usage: "number of members that join; they subscribe like the member with the lowest id"},
+			&cli.StringFlag{Name: "strategy", Aliases: []string{"assignor"}, Usage: "strategy that all members change to; in a consumer-protocol group, uniform or range"},
 		),
 		Action: planGroup,
 	}
@@ -161,9 +161,9 @@ func groupsHistoryCommand() *cli.Command {
 	return &cli.Command{
 		Name: "history", Usage: "print who owned what when, and why it moved, oldest first", ArgsUsage: "NAME",
 		Flags: clientFlags(
-			&cli.StringFlag{Name: "partition", Usage: "only what is about this `TOPIC[/NUMBER]`"},
-			&cli.IntFlag{Name: "limit", Usage: "only the newest so many"},
-			&cli.StringFlag{Name: "since", Usage: "only from then on: a duration before now such as 10m, or a time such as 2026-11-30T15:04:05Z"},
+			&cli.StringFlag{Name: "partition", Usage: "print only the entries about this `TOPIC[/NUMBER]`"},
+			&cli.IntFlag{Name: "limit", Usage: "print only this many of the newest entries"},
+			&cli.StringFlag{Name: "since", Usage: "print only later entries: a duration before now such as 10m, or a time such as 2026-11-30T15:04:05Z"},
 		),
 		Action: groupHistory,
 	}

@@ -217,7 +217,7 @@ func TestVerify(t *testing.T) {
 	s.member("gm_c1", "range", `{"fa":1}`)
 	s.own("gm_c1", "fa", 0)
 	plant(t, s.st, s.paths.Owner(s.partition("fa", 1)), "gm_c2-0", s.lease)
-	const notes = "Owner gm_c2-0 for partition [fa,1] is not a valid member of consumer group g\nmuster: group g is not in order, for 1 reasons\n"
+	const notes = "Owner gm_c2-0 for partition [fa,1] is not a valid member of consumer group g\nmuster: group g is not in order, for 1 reason\n"
 	if status, out, stderr := s.groups("verify", "g"); status != 1 || out != "Rebalance operation failed !\n" || stderr != notes {
 		t.Error(status, out, stderr)
 	}
@@ -241,7 +241,7 @@ func TestVerify(t *testing.T) {
 	if status, _, stderr := s.groups("verify", "nosuch"); status != 1 || !strings.Contains(stderr, "group not found: nosuch") {
 		t.Error(status, stderr)
 	}
-	if status, _, stderr := s.groups("verify", "nosuch", "--wait", "4s"); status != 1 || !strings.Contains(stderr, "Consumer group nosuch has no members") {
+	if status, _, stderr := s.groups("verify", "nosuch", "--wait", "4s"); status != 1 || !strings.Contains(stderr, "Group nosuch has no members") {
 		t.Error(status, stderr)
 	}
 }
@@ -261,7 +261,7 @@ func TestRefusedGroup(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, out)
 		}
 	}
-	if status, _, stderr := s.groups("verify", "g"); status != 1 || !strings.Contains(stderr, "Consumer group g cannot be divided: roundrobin needs") {
+	if status, _, stderr := s.groups("verify", "g"); status != 1 || !strings.Contains(stderr, "Group g cannot be divided: roundrobin needs") {
 		t.Error(status, stderr)
 	}
 	if status, out, _ := s.groups("plan", "g"); status != 0 || !strings.HasPrefix(out, "group g, strategy roundrobin: refused, nothing would move: roundrobin needs") {

@@ -12,10 +12,10 @@ import (
 
 func groupsWatchCommand() *cli.Command {
 	return &cli.Command{
-		Name: "watch", Usage: "print what happens in a group as it happens, and how it fares, until a signal", ArgsUsage: "NAME",
+		Name: "watch", Usage: "print a group's state and each change of it, until interrupted", ArgsUsage: "NAME",
 		Flags: clientFlags(
-			&cli.BoolFlag{Name: "offsets", Usage: "also committed offsets"},
-			&cli.IntFlag{Name: "count", Usage: "end after that many lines"},
+			&cli.BoolFlag{Name: "offsets", Usage: "also print committed offsets"},
+			&cli.IntFlag{Name: "count", Usage: "exit after this many lines"},
 		),
 		Action: untilStopped(watchGroup),
 	}

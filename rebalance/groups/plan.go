@@ -18,8 +18,8 @@ import (
 
 // Change is what a Plan supposes.
 type Change struct {
-	Without  []string // members by id, or by the beginning of one that no other has
-	Add      int      // members more, named new-1 and so on as far as nobody is, that subscribe as the lowest one does
+	Without  []string // members that leave, each by its id or a unique prefix of it
+	Add      int      // members that join, named new-1 and so on; they subscribe like the one with the lowest id
 	Strategy string   // that every member states, or a consumer-protocol group's assignor; empty for no change
 }
 
@@ -78,7 +78,7 @@ func MakePlan(ctx context.Context, st registry.Store, root registry.Root, group 
 		return plan, nil, nil
 	}
 	if c.Strategy == assignor.Uniform {
-		return nil, nil, fmt.Errorf("plan for group %s: %w: %s is for consumer groups with members; registry groups have %s",
+		return nil, nil, fmt.Errorf("plan for group %s: %w: %s is for consumer-protocol groups with members; registry groups have %s",
 			group, ErrStrategy, c.Strategy, rebalance.StrategySticky)
 	}
 	p, bad := NewPainter(root, group).Paint(revision, kvs, topics)

@@ -37,7 +37,7 @@ func (plan *Plan) retarget(g groupapi.Classic, topics map[string]registry.TopicR
 	case len(g.Members) == 0:
 		return ErrNoMembers
 	case !assignor.Known(name):
-		return fmt.Errorf("%w: a consumer group has the assignor %s or %s, not %s", ErrStrategy, assignor.Uniform, assignor.Range, name)
+		return fmt.Errorf("%w: a consumer-protocol group has the assignor %s or %s, not %s", ErrStrategy, assignor.Uniform, assignor.Range, name)
 	}
 	members, gone, err := supposedMembers(g, topics, c)
 	if err != nil {

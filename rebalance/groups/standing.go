@@ -14,10 +14,10 @@ import (
 // This file judges the partitions of every kind of group. The tools, the doctor, the page and
 // the Tracker take their verdicts from here.
 
-// State is how a group stands as a whole.
+// State is the condition of a group as a whole.
 type State string
 
-// States of a group, the graver first where several are true.
+// States of a group. If several apply, the group has the first.
 const (
 	StateEmpty     State = "empty"     // nobody is registered
 	StateRefused   State = "refused"   // the strategy cannot divide it: its members keep what they hold
@@ -32,7 +32,7 @@ const (
 	StateUnknown State = "unknown" // the coordinator did not answer
 )
 
-// Standing is how one partition stands.
+// Standing is the condition of one partition.
 type Standing string
 
 // Standings of a partition.
@@ -54,10 +54,10 @@ type Place struct {
 	Why      string // of a standing that is not right
 }
 
-// undivided is why, while the group's Refusal is set.
+// undivided is the reason for each standing while the group's Refusal is set.
 const undivided = "the group cannot be divided"
 
-// Places returns all of them by topic and number.
+// Places judges all partitions that the group subscribes to or owns, sorted by topic and number.
 func (p *Picture) Places() []Place {
 	all := maps.Clone(p.Owners)
 	for _, partitions := range p.Snapshot.Topology {
@@ -74,7 +74,7 @@ func (p *Picture) Places() []Place {
 	return list
 }
 
-// Place tells how one partition stands.
+// Place judges one partition of a registry group.
 func (p *Picture) Place(partition registry.Partition) Place {
 	pl := Place{Partition: partition, Standing: StandingRight}
 	if p.Due != nil {
@@ -106,7 +106,7 @@ func (p *Picture) subscribed(partition registry.Partition) bool {
 	return n >= 0 && n < len(list) && list[n] == partition || slices.Contains(list, partition) // numbers are nearly always dense
 }
 
-// wrong tells what is wrong with the owner of a partition.
+// wrong says what is wrong with the owner of a partition, or returns "".
 func (p *Picture) wrong(pl Place) string {
 	o := pl.Owner
 	waits := "nobody is due it; "
@@ -121,7 +121,7 @@ func (p *Picture) wrong(pl Place) string {
 	case o.Lease != p.Members[o.Member].Lease:
 		return waits + "its owner key stands under another lease than the registration of " + o.Member
 	case o.Token < p.Snapshot.Incarnations[pl.Topic]:
-		return waits + "its owner key is older than the topic, and so worth nothing"
+		return waits + "its owner key is older than the topic, and therefore invalid"
 	case p.anyOwner():
 	// The JVM consumer does not register whether its filter includes internal topics.
 	case pl.Due == "" && p.clients[o.Member] != "" && registry.InternalTopic(pl.Topic):
@@ -134,7 +134,7 @@ func (p *Picture) wrong(pl Place) string {
 	return ""
 }
 
-// State of the group, given its Places.
+// State returns the state of the group, given its Places.
 func (p *Picture) State(places []Place) State {
 	has := func(s Standing) bool {
 		return slices.ContainsFunc(places, func(pl Place) bool { return pl.Standing == s })

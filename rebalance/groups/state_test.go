@@ -204,7 +204,7 @@ func TestOwnerOlderThanItsTopic(t *testing.T) {
 	s.member("a", byRange, map[string]int32{"t": 1})
 	s.own("a", 0, "t", 0)
 	s.topic("t", 1)
-	s.says(groups.StateMoving, "t/0 moving: a-0 waits for it; its owner key is older than the topic, and so worth nothing")
+	s.says(groups.StateMoving, "t/0 moving: a-0 waits for it; its owner key is older than the topic, and therefore invalid")
 }
 
 // A client without streams writes its id alone.
@@ -231,7 +231,7 @@ func TestRefused(t *testing.T) {
 	const why = "the group cannot be divided"
 	s.says(groups.StateRefused, "t/0 kept: "+why, "t/1 ownerless: "+why+"; no owner before is known",
 		"u/0 ownerless: "+why+"; no owner before is known")
-	s.verdict("Consumer group g cannot be divided: "+show(d.Refusal), "No owner for partition [t,1]", "No owners for any partitions for topic u")
+	s.verdict("Group g cannot be divided: "+show(d.Refusal), "No owner for partition [t,1]", "No owners for any partitions for topic u")
 }
 
 // The history tells since when a partition has its owner, or has none, and why.

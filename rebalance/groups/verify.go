@@ -13,10 +13,9 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Verdict tells whether a group is in order: every partition of every topic that it
-// subscribes to is owned by the registered thread that the strategy says, and every member
-// has a topic that exists. A Kafka group must be stable, with one owner for each
-// partition.
+// Verdict says whether a group is in order. In a registry group, each subscribed partition must
+// belong to the registered thread that the strategy assigns it to. A Kafka group must be stable,
+// with one owner for each partition. In both, every member must have a topic that exists.
 type Verdict struct {
 	Group    string   `json:"group"`
 	Revision int64    `json:"revision"`
@@ -73,16 +72,16 @@ func (l *Layout) verdict(answer groupapi.Classic) (*Verdict, error) {
 	return v, nil
 }
 
-// Unfit is what keeps a group from being in order, in the words of 0.8.2's tool
-// where it has words for it.
+// Unfit returns the reasons why a registry group is not in order. It uses the sentences of
+// Kafka 0.8.2's tool where that has one, because scripts look for them.
 func (p *Picture) Unfit() []string {
 	var reasons []string
 	say := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
 	if p.Refusal != nil {
-		say("Consumer group %s cannot be divided: %v", p.Group, p.Refusal)
+		say("Group %s cannot be divided: %v", p.Group, p.Refusal)
 	}
 	if p.TooCostly != nil {
-		say("Consumer group %s is %v", p.Group, p.TooCostly)
+		say("Group %s is %v", p.Group, p.TooCostly)
 	}
 	owned := map[string]bool{}
 	for partition := range p.Owners {
@@ -113,7 +112,7 @@ func (p *Picture) Unfit() []string {
 // kafkaUnfit is like Picture.Unfit for a Kafka group.
 func (l *Layout) kafkaUnfit() (reasons []string) {
 	if why := l.rebalance(); why != nil {
-		reasons = append(reasons, fmt.Sprintf("Consumer group %s is rebalancing: %s", l.Group, *why))
+		reasons = append(reasons, fmt.Sprintf("Group %s is rebalancing: %s", l.Group, *why))
 	}
 	for _, r := range l.Faults() {
 		name := fmt.Sprintf("[%s,%d]", r.Topic, r.Partition)
@@ -129,10 +128,9 @@ func (l *Layout) kafkaUnfit() (reasons []string) {
 // pollInterval is the pause between two questions to a group's coordinator.
 const pollInterval = 200 * time.Millisecond
 
-// VerifyUntil looks whenever the group changes, until it has members and is right,
-// or ctx ends, which is no error: the verdict is then that of the last look. It
-// waits for members too, and for a group of which there is no key yet. It fails like
-// Verify if the members were unknown at the last look.
+// VerifyUntil verifies the group whenever it changes, until it has members and is in order. The
+// group need not exist yet. At the deadline of ctx, VerifyUntil returns the last verdict. It
+// fails like Verify if the members were unknown at that time.
 func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, group string) (*Verdict, []error, error) {
 	if err := registry.ValidateGroupName(group); err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
@@ -164,7 +162,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 		l, _ := painter.read(s.Revision, append(s.WithPrefix(paths.Prefix()), keys.ZooKeeperSessionsOf(s, root, group)...), topics, last)
 		v, err := l.verdict(last)
 		if err == nil && v.Members == 0 {
-			v.Right, v.Reasons = false, append(v.Reasons, "Consumer group "+group+" has no members")
+			v.Right, v.Reasons = false, append(v.Reasons, "Group "+group+" has no members")
 		}
 		if err == nil && v.Right {
 			return v, l.bad, nil

@@ -21,7 +21,7 @@ const orders = new Map([
   ['owner', (a, b) => Number(a.owner > b.owner) - Number(a.owner < b.owner)],
 ]);
 
-const kinds = new Map([['registry', 'registry group'], ['classic', 'classic group'], ['consumer', 'consumer group']]);
+const kinds = new Map([['registry', 'registry group'], ['classic', 'classic group'], ['consumer', 'consumer-protocol group']]);
 
 const order = /** @type {HTMLSelectElement} */ (byId('order'));
 const members = new List('members', memberRow, 20);
