@@ -217,7 +217,8 @@ func (s *observerState) apply(now time.Time, p *poll) {
 		}
 		s.resize(g, size)
 		// Nothing tells of the deletion of a followed group's offsets.
-		emptied := g.last != nil && len(g.last.inRegistry) > 0 && len(news.inRegistry) == 0
+		hadOffsets := len(g.layout.keys.Offsets) > 0 || g.last != nil && len(g.last.inRegistry) > 0
+		emptied := hadOffsets && len(news.inRegistry) == 0
 		if emptied || !sameAnswer(g.answer, news.answer) {
 			g.answer, s.changed[g.name] = news.answer, g
 		}

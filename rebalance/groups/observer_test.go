@@ -71,6 +71,24 @@ func TestObserverAgreesWithDescribeAndSurvey(t *testing.T) {
 	}
 }
 
+// The Observer reads a new group before it polls it, and the group may go in between.
+func TestObserverForgetsAGroupThatNoPollHasSeen(t *testing.T) {
+	for lifetime := 100 * time.Millisecond; lifetime < 2*time.Second; lifetime += 100 * time.Millisecond {
+		bubble.Test(t, func(t *testing.T) {
+			st := memory.New()
+			o := observe(t, st)
+			time.Sleep(3*time.Second + time.Millisecond) // just after a poll
+			put(t, st, root.Group("g").Offset(registry.Partition{Topic: "t", Home: 1}), "1")
+			time.Sleep(lifetime)
+			remove(t, st, root.Group("g").Prefix())
+			time.Sleep(20 * time.Second)
+			if left := o.Latest().Groups; len(left) > 0 {
+				t.Errorf("group %s is still listed; it existed for %s", left[0].Group, lifetime)
+			}
+		})
+	}
+}
+
 func timeless(d *groups.Description) string {
 	copied := *d
 	copied.Revision = 0
