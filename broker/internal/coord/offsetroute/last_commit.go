@@ -28,12 +28,11 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 	if s := offsetstore.SenderOf(commits); s != nil {
 		connected = s.Connected
 	}
-	r.opts.Roster.Start() // it calls SawOffsetKey
-	if !r.modes.mayHaveKeys(ctx, group, connected) {
-		return nil
+	if r.opts.Roster != nil {
+		r.opts.Roster.Start() // it calls SawOffsetKey
 	}
 	paths := r.opts.Root.Group(group)
-	if known, err := r.opts.Roster.Keys(ctx, false); err == nil && len(known.WithPrefix(paths.IDs())) > 0 {
+	if !r.modes.mayHaveKeys(ctx, group, connected) || r.showsMembers(ctx, paths) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
@@ -65,6 +64,15 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 		}
 	}
 	return nil
+}
+
+// showsMembers reports whether the daemon's copy of the registry has members of a group.
+func (r *Router) showsMembers(ctx context.Context, paths registry.GroupPaths) bool {
+	if r.opts.Roster == nil {
+		return false
+	}
+	known, err := r.opts.Roster.Keys(ctx, false)
+	return err == nil && len(known.WithPrefix(paths.IDs())) > 0
 }
 
 // replaceKey returns the operations for one commit, given the partition's offset key and record.

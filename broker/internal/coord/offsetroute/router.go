@@ -51,7 +51,7 @@ type Session interface {
 	CheckSession() error
 }
 
-// Options configure a Router. All fields are required.
+// Options configure a Router. All fields are required, but only RefuseReset needs Roster.
 type Options struct {
 	BrokerID int32
 	Address  string // of this daemon; the seed for reaching other coordinators
