@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// Key names one offset in the topic: of a group in a partition.
+// A Key identifies one group's offset for one partition in the offsets topic.
 type Key struct {
 	Group     string
 	Topic     string
@@ -18,22 +18,22 @@ type Key struct {
 
 // Value is what a group committed for a partition.
 type Value struct {
-	Offset      int64 // of the next record to read; below 0 as the client sent it
-	LeaderEpoch int32 // of the record before it; -1: not known
+	Offset      int64 // of the next record to read; a negative one is stored as the client sent it
+	LeaderEpoch int32 // of the record before Offset, or -1 if unknown
 	Metadata    string
 	Timestamp   int64     // of the commit, in ms since 1970
-	Expiry      int64     // when the commit itself says that it ends, in ms since 1970; -1: it does not say
-	TopicID     uuid.UUID // of the topic that it was committed for; zero: not known
+	Expiry      int64     // the expiry that the commit asked for, in ms since 1970, or NoExpiry
+	TopicID     uuid.UUID // of the topic at the time of the commit, or zero if unknown
 }
 
-// NoExpiry is the Expiry of a commit that names none.
+// NoExpiry is the Expiry of a commit that asks for none.
 const NoExpiry int64 = -1
 
 // MaxString is how many bytes a string in a key or a value may have.
 const MaxString = math.MaxInt16
 
-// VersionError says that a key or a value is of a version that is not known here. Such
-// a record is to be passed over: it belongs to somebody else, or to a later time.
+// A VersionError reports a key or value of an unknown version. Readers skip such a record,
+// because another protocol or a newer program wrote it.
 type VersionError struct {
 	What    string // key or value
 	Version int16
@@ -43,7 +43,7 @@ func (e VersionError) Error() string {
 	return fmt.Sprintf("%s version %d is not one of an offset", e.What, e.Version)
 }
 
-// ErrMalformed says that the bytes of a key or a value are not what their version says.
+// ErrMalformed means that a key or value does not match the format of its version.
 var ErrMalformed = errors.New("malformed record")
 
 // Versions of keys and values. Kafka 0.8.2 knows only 0 of both; keys above that of a
@@ -53,15 +53,15 @@ const (
 	keyOffset  = 1
 	keyGroup   = 2
 
-	valueExpiry = 1 // the only one that holds an expiry
-	valueNewest = 4 // the only one that holds a topic id
+	valueExpiry = 1 // the only version with an expiry
+	valueNewest = 4 // the only version with a topic id
 )
 
 // topicIDTag is the tagged field of a value that holds the topic's id.
 const topicIDTag = 0
 
-// AppendKey appends a key as Kafka writes it since 0.9. Strings above MaxString cannot
-// be written, and are the caller's to refuse.
+// AppendKey appends k in the format that Kafka has written since 0.9. The caller must check
+// that its strings are at most [MaxString] bytes long.
 func AppendKey(b []byte, k Key) []byte {
 	b = binary.BigEndian.AppendUint16(b, keyOffset)
 	b = appendString(b, k.Group)
@@ -69,8 +69,8 @@ func AppendKey(b []byte, k Key) []byte {
 	return binary.BigEndian.AppendUint32(b, uint32(k.Partition))
 }
 
-// AppendValue appends a value in the newest version, or, if it has an expiry, in the one
-// that can say so, and which has no room for epoch and topic id.
+// AppendValue appends v in the newest version. A value with an expiry uses version 1 instead,
+// which has no leader epoch or topic id.
 func AppendValue(b []byte, v Value) []byte {
 	if v.Expiry != NoExpiry {
 		b = binary.BigEndian.AppendUint16(b, valueExpiry)
@@ -97,7 +97,7 @@ func appendString(b []byte, s string) []byte {
 	return append(b, s...)
 }
 
-// ReadKey reads a key of an offset. Other keys are a VersionError.
+// ReadKey parses the key of an offset. For any other kind of key it returns a [VersionError].
 func ReadKey(b []byte) (Key, error) {
 	k, err := readKey(b)
 	if err != nil {
@@ -106,15 +106,15 @@ func ReadKey(b []byte) (Key, error) {
 	return Key{Group: string(k.group), Topic: string(k.topic), Partition: k.partition}, nil
 }
 
-// rawKey is a Key whose strings are still in the record.
+// rawKey is a Key whose strings point into the record.
 type rawKey struct {
 	version      int16
-	group, topic []byte // topic and partition are those of an offset only
+	group, topic []byte // a group's key has no topic or partition
 	partition    int32
 }
 
-// readKey reads the key of an offset, or of a group, which comes with its version and
-// a VersionError.
+// readKey parses the key of an offset or a group. For a group's key it returns both the key
+// and a VersionError.
 func readKey(b []byte) (k rawKey, err error) {
 	d := decoder{b: b}
 	k.version = d.int16()
@@ -145,7 +145,7 @@ func ReadValue(b []byte) (Value, error) {
 	return out, nil
 }
 
-// rawValue is a Value whose metadata is still in the record.
+// rawValue is a Value whose metadata points into the record.
 type rawValue struct {
 	Value
 	metadata []byte
@@ -177,16 +177,16 @@ func readValue(b []byte) (v rawValue, err error) {
 	default:
 		return v, VersionError{"value", version}
 	}
-	// What may stand behind it is passed over, as Kafka does: without this value the
-	// group would fall back to an older one.
+	// Ignore trailing bytes, as Kafka does. Dropping the value would set the group back to an
+	// older offset.
 	if d.failed {
 		return v, ErrMalformed
 	}
 	return v, nil
 }
 
-// decoder reads big-endian fields. Past the end, or at what cannot be, it fails, and
-// gives zeros from then on.
+// decoder reads big-endian fields. At the end of the input or at an invalid field it sets
+// failed, and returns zeros from then on.
 type decoder struct {
 	b      []byte
 	failed bool
@@ -244,14 +244,14 @@ func (d *decoder) string() []byte {
 
 func (d *decoder) compactString() []byte {
 	n := d.uvarint()
-	if n--; n > MaxString { // 0 was null, and is now the largest
+	if n--; n > MaxString { // 0 means null, and has wrapped around to the maximum
 		d.failed = true
 		return nil
 	}
 	return d.take(n)
 }
 
-// tags reads tagged fields, in the rising order that they must have.
+// tags reads tagged fields, which must be in ascending order.
 func (d *decoder) tags(each func(tag uint64, b []byte) bool) {
 	last := int64(-1)
 	for n := d.uvarint(); n > 0 && !d.failed; n-- {
@@ -265,7 +265,7 @@ func (d *decoder) tags(each func(tag uint64, b []byte) bool) {
 	}
 }
 
-// end tells whether all was read and nothing is left.
+// end returns ErrMalformed unless all fields were read and no bytes are left.
 func (d *decoder) end() error {
 	if d.failed || len(d.b) > 0 {
 		return ErrMalformed

@@ -2,16 +2,16 @@ package offsets
 
 import "encoding/binary"
 
-// What the log says of a group's members, so that the clock of its offsets survives a
-// restart: the record that Kafka writes for a group, of which only this much is used.
-// Any other value is when the last member was seen to be gone, in ms since 1970.
+// The log records whether a group has members, so that the retention of its offsets survives
+// a restart. It uses Kafka's group record for that. The state is one of these constants, or
+// the time in ms since 1970 at which the last member was found to be gone.
 const (
-	neverMembers int64 = -2 // it is not known to have had any
-	hasMembers   int64 = -1 // it has, or had when that was last looked at
+	neverMembers int64 = -2 // the group is not known to have had members
+	hasMembers   int64 = -1 // it had members at the last check
 )
 
-// groupProtocol is the protocol type under which a group has members. One without is a
-// group that only commits.
+// groupProtocol is the protocol type of a group that has or had members. A group without a
+// protocol type only commits offsets.
 const groupProtocol = "consumer"
 
 // groupValue is the version of a group's value that we write.
@@ -22,8 +22,8 @@ func appendGroupKey(b []byte, group string) []byte {
 	return appendString(b, group)
 }
 
-// appendGroup appends the value of a group in which Kafka sees one without members since
-// then; hasMembers is a time that Kafka takes for unknown.
+// appendGroup appends a group value that Kafka reads as a group that has been empty since the
+// time in members. Kafka reads hasMembers as an unknown time.
 func appendGroup(b []byte, members int64) []byte {
 	b = binary.BigEndian.AppendUint16(b, groupValue)
 	b = appendString(b, groupProtocol)
@@ -33,7 +33,8 @@ func appendGroup(b []byte, members int64) []byte {
 	return binary.BigEndian.AppendUint32(b, 0) // members
 }
 
-// readGroup reads the value of a group, also one that Kafka wrote with its members.
+// readGroup returns the membership state in a group value, which may also be one that Kafka
+// wrote with a list of members.
 func readGroup(b []byte) (members int64, err error) {
 	d := decoder{b: b}
 	version := d.int16()
@@ -61,7 +62,7 @@ func readGroup(b []byte) (members int64, err error) {
 	switch {
 	case d.failed:
 		return 0, ErrMalformed
-	case n > 0 && !(flexible && n == 1): // a compact count is one more
+	case n > 0 && !(flexible && n == 1): // a compact array stores its length plus one
 		return hasMembers, nil
 	case len(protocol) == 0:
 		return neverMembers, nil
@@ -69,7 +70,7 @@ func readGroup(b []byte) (members int64, err error) {
 	return since, nil
 }
 
-// nullable reads a string that may be null, which it gives as an empty one.
+// nullable reads a nullable string, and returns nil for null.
 func (d *decoder) nullable(compact bool) []byte {
 	n := int64(0)
 	if compact {

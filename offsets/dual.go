@@ -10,21 +10,22 @@ import (
 	"github.com/muster-io/muster/internal/group/position"
 )
 
-// Dual keeps the offsets of a group in two stores at once, while the group moves from
-// one to the other. What it acknowledges is in both, so that whoever reads either has
-// it; what it reads is the larger of the two, since a member that writes only one of
-// them may be ahead there.
+// Dual is a [Store] that keeps a group's offsets in both the registry and the offsets topic,
+// for use while the group migrates. A commit succeeds only when both stores have it. A fetch
+// returns the larger of the two offsets, because a member that commits to only one store may
+// be ahead there.
 type Dual struct {
 	registry, topic Store
 }
 
 var _ Store = (*Dual)(nil)
 
-// NewDual returns a store on two. The revisions of positions are those of the first.
-// Close closes both.
+// NewDual returns a Dual on the two stores. Its positions have the registry's revisions.
+// Closing it closes both stores.
 func NewDual(registry, topic Store) *Dual { return &Dual{registry: registry, topic: topic} }
 
-// both asks the stores at the same time: the slower one is what there is to wait for.
+// both calls ask on the two stores concurrently, so that it waits only as long as the slower
+// one.
 func both[T any](d *Dual, ask func(s Store) (T, error)) (inRegistry, inTopic T, errRegistry, errTopic error) {
 	var other sync.WaitGroup
 	other.Go(func() { inTopic, errTopic = ask(d.topic) })
@@ -33,8 +34,8 @@ func both[T any](d *Dual, ask func(s Store) (T, error)) (inRegistry, inTopic T, 
 	return inRegistry, inTopic, errRegistry, errTopic
 }
 
-// Fetch implements Store. An error of either store is an error: what cannot be read may
-// be the larger.
+// Fetch implements [Store]. It fails if either store fails, because that store may have the
+// larger offset.
 func (d *Dual) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	a, b, errA, errB := both(d, func(s Store) ([]Fetched, error) { return s.Fetch(ctx, claims) })
 	if err := errors.Join(errA, errB); err != nil {
@@ -46,7 +47,8 @@ func (d *Dual) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	return a, nil
 }
 
-// Larger is the position of a partition by what both stores say.
+// Larger combines a partition's positions in the two stores. The result has the larger
+// offset, the registry's revision, and the errors of both.
 func Larger(inRegistry, inTopic Fetched) Fetched {
 	f := inRegistry
 	f.Offset, _ = position.Choose(position.Member, position.Facts{Own: string(InBoth)}, inRegistry.Offset, inTopic.Offset)
@@ -60,12 +62,13 @@ func Larger(inRegistry, inTopic Fetched) Fetched {
 	return f
 }
 
-// Commit implements Store. Each partition has its outcome, also where a store fails.
+// Commit implements [Store]. It returns an outcome for every commit, even if a store fails.
 //
-// Where an owner names the start, the registry comes first: members that keep offsets
-// there alone shut nobody out of the topic, so that the start of a former owner could
-// land in the topic after they have begun, and its larger offset would skip records. The
-// registry refuses it. What is committed later is finished, whoever owns it by then.
+// The stores are written concurrently, except for an owner's first commit, which goes to the
+// registry first. That commit may be a start offset at the end of the log, not finished work.
+// Members that use only the registry do not fence the topic, so a former owner's start offset
+// could arrive there late and make readers skip records. The registry refuses such a commit.
+// Later commits cover only finished records, and so are safe whoever owns the partition.
 func (d *Dual) Commit(ctx context.Context, commits []Commit) ([]Outcome, error) {
 	if slices.ContainsFunc(commits, Commit.first) {
 		return d.commitInOrder(ctx, commits)
@@ -78,7 +81,7 @@ func (d *Dual) Commit(ctx context.Context, commits []Commit) ([]Outcome, error) 
 	return outcomes, nil
 }
 
-// first tells whether an owner knows of no offset in the registry.
+// first reports whether c is by an owner that knows of no offset in the registry.
 func (c Commit) first() bool { return c.Token != 0 && c.Previous == 0 }
 
 func (d *Dual) commitInOrder(ctx context.Context, commits []Commit) ([]Outcome, error) {
@@ -98,13 +101,13 @@ func (d *Dual) commitInOrder(ctx context.Context, commits []Commit) ([]Outcome, 
 	return outcomes, nil
 }
 
-// holds tells whether the registry has what was committed: an earlier attempt may have
-// reached the one store and not the other.
+// holds reports whether the registry has c's offset. An earlier attempt may have stored it
+// there and failed in the topic.
 func (o Outcome) holds(c Commit) bool {
 	return o.Stored || !o.Fenced && o.Err == nil && o.Now.Offset == c.Offset
 }
 
-// decided is the outcome of a partition, or the error that came before it.
+// decided returns outcomes[i], or an outcome with err if the call failed before commit i.
 func decided(outcomes []Outcome, i int, err error) Outcome {
 	if i < len(outcomes) {
 		return outcomes[i]
@@ -112,7 +115,7 @@ func decided(outcomes []Outcome, i int, err error) Outcome {
 	return Outcome{Now: Position{Offset: None}, Err: err}
 }
 
-// Together is what became of a commit by what both stores say.
+// Together combines the outcomes of one commit in the two stores.
 func Together(c Commit, inRegistry, inTopic Outcome) Outcome {
 	switch {
 	case inRegistry.Fenced || inTopic.Fenced:

@@ -9,31 +9,29 @@ import (
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
-// Tagged fields of ours in requests of Kafka's protocol. Servers that do not know a
-// tag pass over it.
+// Muster's own tagged fields in Kafka requests. Other servers ignore unknown tags.
 const (
-	// TagFence carries fences: in OffsetCommit from version 8 the one of each partition,
-	// in OffsetFetch from version 8 those of the partitions of each topic, in their order.
+	// TagFence carries fences, from version 8 of both requests. In OffsetCommit each
+	// partition has its own. In OffsetFetch each topic has those of its partitions, in order.
 	TagFence = private.TagFence
-	// TagEcho marks an OffsetCommit that a daemon passes on to another, which is not to
-	// be carried into the other store again.
+	// TagEcho marks an OffsetCommit that one daemon forwards to another. The receiver must
+	// not copy it to the other store again.
 	TagEcho = private.TagEcho
-	// TagExpected makes an OffsetCommit from version 8 a compare-and-swap: on each
-	// partition it is the offset that is to be replaced, -1 for none. Where another one
-	// stands the commit changes nothing and is refused with ILLEGAL_GENERATION, as one
-	// that comes too late.
+	// TagExpected makes an OffsetCommit of version 8 or later a compare-and-swap. On each
+	// partition it holds the offset to replace, or -1 for none. If the stored offset differs,
+	// the commit fails with ILLEGAL_GENERATION, like a fenced one.
 	TagExpected = private.TagExpected
 )
 
-// Fence orders the commits of a partition: by owner, and those of one owner by the
-// order in which it made them. A commit whose fence is below one that was seen before
-// changes nothing.
+// A Fence orders the commits of a partition, first by owner and then by the order of that
+// owner's requests. The coordinator refuses a commit whose fence is lower than one that it
+// has seen.
 type Fence struct {
 	Token    int64 // create-revision of the owner key
-	Sequence int64 // counts what the owner asks for; a later commit has a larger one
+	Sequence int64 // rises with each request of the owner
 }
 
-// Before tells whether f is below other.
+// Before reports whether f is lower than other.
 func (f Fence) Before(other Fence) bool {
 	return f.Token < other.Token || f.Token == other.Token && f.Sequence < other.Sequence
 }
@@ -50,8 +48,8 @@ func SetFences(tags *kmsg.Tags, fences ...Fence) {
 	tags.Set(TagFence, b)
 }
 
-// Fences reads fences off the tags of a request; nil if there are none. n is how many
-// there must be.
+// Fences returns the fences in the tags of a request, or nil if there are none. It is an
+// error if their number is not n.
 func Fences(tags *kmsg.Tags, n int) ([]Fence, error) {
 	var b []byte
 	found := false
@@ -76,14 +74,14 @@ func Fences(tags *kmsg.Tags, n int) ([]Fence, error) {
 	return list, nil
 }
 
-// SetExpected puts into the tags of a partition of a commit which offset it is to
-// replace; None if there must be none.
+// SetExpected sets [TagExpected] on a partition of a commit. offset is the one to replace, or
+// [None] if the partition must have none.
 func SetExpected(tags *kmsg.Tags, offset int64) {
 	tags.Set(TagExpected, binary.BigEndian.AppendUint64(nil, uint64(offset)))
 }
 
-// Expected reads off the tags of a partition which offset a commit is to replace. ok
-// is false if that does not matter.
+// Expected returns the offset in a partition's [TagExpected]. ok is false if the commit is
+// unconditional.
 func Expected(tags *kmsg.Tags) (offset int64, ok bool, err error) {
 	tags.Each(func(tag uint32, v []byte) {
 		if tag != TagExpected {

@@ -12,14 +12,16 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// ErrFenced: an offset was not stored, since its token is not that of the partition's
-// owner any more.
+// ErrFenced means that a fetch or commit was refused because its token is no longer the
+// owner's.
 var ErrFenced = errors.New("another owner has the partition")
 
-// ErrOverwritten: an offset was not stored, since somebody else writes it all the time.
+// ErrOverwritten means that a commit was not stored because another writer kept changing the
+// offset.
 var ErrOverwritten = errors.New("somebody else writes the offset all the time")
 
-// New returns the store that offsets are kept in. Closing it does not close o.Store.
+// New returns the [Store] for a group's offsets in the given storage. Closing it does not
+// close o.Store.
 func New(storage Storage, o TopicOptions) (Store, error) {
 	inRegistry := NewRegistry(o.Store, o.Root.Group(o.Group))
 	switch storage {
@@ -33,13 +35,14 @@ func New(storage Storage, o TopicOptions) (Store, error) {
 	return nil, fmt.Errorf("offsets in %q: want %s, %s or %s", storage, InRegistry, InBoth, InTopic)
 }
 
-// Manual commits and fetches given offsets of a group, for a program that assigns
-// partitions to itself: a simple consumer. It is safe for concurrent use.
+// Manual commits and fetches a group's offsets for a program that chooses its own partitions,
+// like Kafka's simple consumer. It is safe for concurrent use.
 //
-// A program that is the only one to read a partition needs no token. One that shares
-// them with others owns a partition by registry.Own, with the group's owner key
-// (GroupPaths.Owner) and its Member with "-0" behind as the value; it fetches after that
-// under the token, and commits under it. So what it commits too late changes nothing.
+// A program that is a partition's only reader needs no token. A program that shares
+// partitions with others first calls [registry.Own] on the group's owner key
+// ([registry.GroupPaths.Owner]), with TopicOptions.Member followed by "-0" as the value. It
+// then fetches and commits with the ownership's token, so that a commit after the loss of the
+// partition changes nothing.
 type Manual struct {
 	store    Store
 	storage  Storage
@@ -50,7 +53,7 @@ type Manual struct {
 	revisions map[registry.Partition]int64
 }
 
-// NewManual returns the offsets of a group.
+// NewManual returns a Manual for the group in o. The caller must close it.
 func NewManual(storage Storage, o TopicOptions) (*Manual, error) {
 	if err := registry.ValidateGroupName(o.Group); err != nil {
 		return nil, fmt.Errorf("group.id: %w", err)
@@ -63,12 +66,12 @@ func NewManual(storage Storage, o TopicOptions) (*Manual, error) {
 		backoff: cmp.Or(o.Backoff, DefaultBackoff), revisions: map[registry.Partition]int64{}}, nil
 }
 
-// Close ends what is under way.
+// Close releases the Manual's connections, and ends the calls that use them.
 func (m *Manual) Close() error { return errors.Join(m.store.Close(), m.fallback.Close()) }
 
-// Fetch reads offsets: of the next record to read, or None. It is an error if that of
-// any partition cannot be read. While the group's coordinator cannot be reached it goes
-// on until ctx ends. It reads only the chosen storage; to find where to start, use
+// Fetch returns, for each partition, the offset of the next record to read, or [None]. It
+// fails if any offset cannot be read. While the group's coordinator is unreachable, it
+// retries until ctx ends. Fetch reads only the chosen storage; to find where to start, use
 // [Manual.Resume].
 func (m *Manual) Fetch(ctx context.Context, claims ...Claim) (map[registry.Partition]int64, error) {
 	found, err := m.store.Fetch(ctx, claims)
@@ -91,14 +94,17 @@ func (m *Manual) Fetch(ctx context.Context, claims ...Claim) (map[registry.Parti
 	return list, nil
 }
 
-// manualTries bounds how often an offset is written again after another writer.
+// manualTries bounds how often a commit is tried when another writer keeps changing the
+// offset.
 const manualTries = 3
 
-// Commit stores offsets of the next record to read. It has one answer for each: nil if
-// it is stored, wherever the group keeps its offsets; ErrFenced if the token is not the
-// owner's any more; after any other error it may have been stored, and should be tried
-// again. While the group's coordinator cannot be reached it goes on until ctx ends. An owner that
-// has it stored has written over whatever others wrote there.
+// Commit stores, for each claim, the offset of the next record to read. It overwrites offsets
+// that others have written. While the group's coordinator is unreachable, it retries until
+// ctx ends.
+//
+// Commit returns one result for each partition. Nil means that all stores in use have the
+// offset. [ErrFenced] means that the token is no longer the owner's. After any other error
+// the offset may or may not be stored, and the caller should try again.
 func (m *Manual) Commit(ctx context.Context, list map[Claim]int64) map[registry.Partition]error {
 	answers := make(map[registry.Partition]error, len(list))
 	var left []Commit
@@ -125,8 +131,8 @@ func (m *Manual) Commit(ctx context.Context, list map[Claim]int64) map[registry.
 	return answers
 }
 
-// commitOnce returns those that have to be written again, and whether a coordinator that
-// is away is why.
+// commitOnce tries the commits once and returns those that must be tried again. away reports
+// whether one failed because the coordinator is unavailable.
 func (m *Manual) commitOnce(ctx context.Context, list []Commit, answers map[registry.Partition]error) (again []Commit, away bool) {
 	outcomes, err := m.store.Commit(ctx, list)
 	m.mu.Lock()
@@ -150,7 +156,7 @@ func (m *Manual) commitOnce(ctx context.Context, list []Commit, answers map[regi
 				again, away = append(again, c), true
 			}
 		default:
-			answers[c.Partition] = fmt.Errorf("commit %s: %w", c.Partition, ErrOverwritten) // unless it is written again
+			answers[c.Partition] = fmt.Errorf("commit %s: %w", c.Partition, ErrOverwritten) // unless a retry succeeds
 			c.Previous = out.Now.Revision
 			again = append(again, c)
 		}
@@ -158,8 +164,8 @@ func (m *Manual) commitOnce(ctx context.Context, list []Commit, answers map[regi
 	return again, away
 }
 
-// Coordinator looks up the daemon that keeps the group's offsets in the topic; it is
-// "" where they are kept in the registry alone.
+// Coordinator returns the address of the group's coordinator, or "" if the offsets are only
+// in the registry.
 func (m *Manual) Coordinator(ctx context.Context) (address string, err error) {
 	switch store := m.store.(type) {
 	case *Topic:

@@ -5,9 +5,9 @@ import (
 	"unicode/utf8"
 )
 
-// PartitionOf says in which of n partitions of the offsets topic a group's offsets are:
-// the absolute value of Java's hash of its name, modulo n. The smallest number of 32
-// bits, which has no absolute value, counts as 0, as in Kafka.
+// PartitionOf returns which of the n partitions of the offsets topic holds a group's offsets.
+// As in Kafka, that is the absolute value of the name's Java hash code, modulo n, with
+// math.MinInt32 counting as 0.
 func PartitionOf(group string, n int32) int32 {
 	var h int32
 	for _, r := range group {
@@ -18,12 +18,12 @@ func PartitionOf(group string, n int32) int32 {
 		h = 31*h + r
 	}
 	if h < 0 {
-		h = max(-h, 0) // of the smallest number, -h is itself
+		h = max(-h, 0) // -math.MinInt32 overflows to itself
 	}
 	return h % n
 }
 
-// unitsOf is the length of a string as Java counts it: in UTF-16 code units.
+// unitsOf returns the length of s in UTF-16 code units, as Java counts it.
 func unitsOf(s string) int {
 	n := 0
 	for _, r := range s {

@@ -1,13 +1,3 @@
-// Package offsets keeps the positions of consumer groups: in the registry, one key a
-// partition; in the topic __consumer_offsets, in Kafka's own form; or in both.
-//
-//	store.go     what a group's store is to a consumer
-//	registry.go  the store in the registry
-//	codec.go     records of offsets, in every version that Kafka has written
-//	partition.go where a group is in the topic
-//	table.go     the offsets of one partition of the topic, folded from its log
-//	times.go     when commits were made, for tools
-//	fence.go     how commits to the topic are kept in the order of owners
 package offsets
 
 import (
@@ -20,32 +10,33 @@ import (
 // None is the offset of a partition for which nothing is committed.
 const None int64 = -1
 
-// Position is a committed offset: of the next record to read. Revision is that
-// of the key's last change, 0 if there is no key or it is empty; it makes the next commit
-// conditional on nothing having come between.
+// A Position is a committed offset, which is that of the next record to read. Revision is the
+// revision of the offset key's last write, or 0 if the key is missing or empty. Pass it as
+// Commit.Previous, so that the next commit fails if someone else has written the offset.
 type Position struct {
 	Offset   int64
 	Revision int64
 }
 
-// Registry is the offsets of one group in the registry.
+// Registry is a [Store] that keeps a group's offsets in the registry, with one key for each
+// partition.
 type Registry struct {
 	store registry.Store
 	group registry.GroupPaths
 }
 
-// NewRegistry returns the offsets of a group.
+// NewRegistry returns the Registry of a group.
 func NewRegistry(st registry.Store, group registry.GroupPaths) *Registry {
 	return &Registry{store: st, group: group}
 }
 
-// Fetched is the position of one partition, or why it cannot be read: a value
-// that is no offset must not be taken for "nothing committed". ErrFenced: the token is
-// not the owner's any more.
+// Fetched is the result of a fetch for one partition. If Err is set, the offset is unknown,
+// and the caller must not treat that as "nothing committed". [ErrFenced] means that the token
+// is no longer the owner's.
 type Fetched struct {
 	Position
-	// Smaller is, where two stores hold different offsets, the one that does not count; nil
-	// if there is none. It is where to go on if the log never had the larger.
+	// Smaller is the lower offset if the two stores of a [Dual] differ, and otherwise nil. A
+	// reader continues there if the higher offset is not in the log.
 	Smaller *int64
 	Err     error
 }
@@ -53,8 +44,8 @@ type Fetched struct {
 // Close implements Store; there is nothing to release.
 func (r *Registry) Close() error { return nil }
 
-// Fetch implements Store. Tokens are of no use here: the owner key that a commit
-// compares is there before the owner reads.
+// Fetch implements [Store]. It ignores the tokens: each commit checks the owner key, so
+// former owners are fenced from the moment of the claim.
 func (r *Registry) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	list := make([]Fetched, 0, len(claims))
 	for len(claims) > 0 {
@@ -87,21 +78,21 @@ func parsePosition(kv registry.KV) (Position, error) {
 	return Position{Offset: offset, Revision: kv.ModRevision}, err
 }
 
-// Commit is a commit by the owner of a partition.
+// A Commit is a request to store one partition's offset.
 type Commit struct {
 	Partition registry.Partition
 	Offset    int64 // of the next record to read
-	// Token is the create-revision of the owner key. 0 is nobody's: then the offset is
-	// stored whoever owns the partition and whatever stands there.
+	// Token is the create revision of the owner key. With 0 the offset is stored
+	// unconditionally, whoever owns the partition.
 	Token    int64
-	Previous int64 // Position.Revision as the owner knows it
+	Previous int64 // the last Position.Revision that the owner has seen
 }
 
-// Outcome is what became of a Commit. If it was not stored, either the
-// committer is Fenced, since the owner key is not that of its token; or it failed with
-// Err, and may yet have been stored; or somebody else wrote the offset meanwhile, and
-// Now is what stands there. The revision of Now, if not 0, is in any case the Previous
-// of the next commit.
+// An Outcome is the result of a [Commit]. If Stored is false, there are three cases. Fenced
+// is set if the token is no longer the owner's. Err is set if the commit failed, in which
+// case it may still have been stored. Otherwise someone else has written the offset, and Now
+// is the stored position. In all cases a nonzero Now.Revision is the Previous of the next
+// commit.
 type Outcome struct {
 	Stored bool
 	Fenced bool
@@ -109,13 +100,13 @@ type Outcome struct {
 	Err    error
 }
 
-// Commit stores offsets, each in a nested transaction that compares the owner
-// key, so that a commit of a former owner changes nothing, and the offset's
-// revision, so that a commit whose reply was lost cannot land after a later one.
-// outcomes holds those that were decided before an error.
+// Commit implements [Store]. Each offset has a nested transaction with two conditions. The
+// owner key must match the token, which fences former owners. The offset's revision must
+// match Previous, so that a delayed commit cannot overwrite a later one. After an error,
+// outcomes covers only the commits that were decided before it.
 func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Outcome, err error) {
 	for len(commits) > 0 {
-		// Two reads in the failing branch: half as many fit.
+		// The Else branch has two reads, so only half as many commits fit.
 		part := commits[:min(len(commits), registry.MaxNested/2)]
 		commits = commits[len(part):]
 		var t registry.Txn
@@ -173,7 +164,7 @@ func outcome(c Commit, res *registry.TxnResult) Outcome {
 	if kvs := res.Items[1].KVs; len(kvs) > 0 {
 		pos, err := parsePosition(kvs[0])
 		if err != nil {
-			pos.Offset = None // whatever stands there is no offset; the commit may replace it
+			pos.Offset = None // the value is not an offset, and the commit may replace it
 		}
 		out.Now = pos
 	}
@@ -207,8 +198,7 @@ func (r *Registry) List(ctx context.Context) (map[registry.Partition]Position, [
 	return list, bad, nil
 }
 
-// Since returns the revision at which the group first committed anything, 0 if
-// it never did.
+// Since returns the revision of the group's first commit, or 0 if there was none.
 func (r *Registry) Since(ctx context.Context) (int64, error) {
 	res, err := r.store.Range(ctx, registry.RangeRequest{Key: r.group.Offsets(), Prefix: true, ByCreated: true, Limit: 1, KeysOnly: true})
 	if err != nil {

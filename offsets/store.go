@@ -15,30 +15,31 @@ const (
 	InTopic    Storage = registry.StorageTopic
 )
 
-// Claim is a partition with the token of the ownership under which it is read: the
-// create-revision of its owner key. Token 0 is that of nobody: it fences nothing.
+// A Claim is a partition with its owner's fencing token, which is the create revision of the
+// owner key. Token 0 means that the reader is not an owner, and fences nobody.
 type Claim struct {
 	Partition registry.Partition
 	Token     int64
 }
 
-// Store keeps the offsets of one group. It is safe for concurrent use.
+// A Store keeps the offsets of one group. It is safe for concurrent use.
 type Store interface {
-	// Fetch reads the positions of partitions, in order; those without one are None. An
-	// owner must fetch only after it has claimed, so that nothing that its predecessor
-	// committed is missed; after it has been answered, no commit with a smaller token is
-	// stored. An error, also that of one partition, never means "nothing committed".
+	// Fetch returns the positions of the partitions, in order. A partition without a commit
+	// has the offset None. An owner must fetch after its claim, so that it misses no commit
+	// of the previous owner. Once Fetch has returned, no commit with a lower token is stored.
+	// An error, even for a single partition, never means "nothing committed".
 	Fetch(ctx context.Context, claims []Claim) ([]Fetched, error)
 
-	// Commit stores offsets, in order. outcomes holds those that were decided before an
-	// error; what became of the others is not known.
+	// Commit stores offsets and returns their outcomes, in order. After an error, outcomes
+	// covers only the commits that were decided before it; the others may or may not be
+	// stored.
 	Commit(ctx context.Context, commits []Commit) (outcomes []Outcome, err error)
 
-	// Since is the revision at which the group first committed anything, 0 if it
-	// never did.
+	// Since returns the registry's revision at the group's first commit, or 0 if there was
+	// none.
 	Since(ctx context.Context) (int64, error)
 
-	// Close releases what the store has opened, and not what it was given.
+	// Close releases the store's own resources, but not the registry.Store that it was given.
 	Close() error
 }
 

@@ -11,60 +11,60 @@ import (
 	"github.com/google/uuid"
 )
 
-// Record is one to be appended to the topic. A nil Value is a tombstone.
+// A Record is a record to append to the offsets topic. A nil Value is a tombstone.
 type Record struct {
 	Key   []byte
 	Value []byte
 }
 
-// Table is the offsets of all groups of one partition of the topic: what its log says,
-// folded. It does no I/O, reads no clock, and is used by one goroutine at a time.
+// A Table holds the offsets of all groups in one partition of the offsets topic. It is built
+// by applying the log's records. It does no I/O, reads no clock, and is not safe for
+// concurrent use.
 //
-// It knows two states. The newest has every record that was applied, and decides about
-// commits, deletions and expiry; the committed one has those below the high watermark,
-// and is what is served. Entries hold the newest; for each change that is not committed
-// yet, pending holds what was there before it. So an entry without pending changes,
-// which is nearly all of them, costs nothing more, and the log is loaded without any if
-// the high watermark is told first.
+// A Table has two states. The newest state includes every applied record, and is used to
+// decide commits, deletions and expiry. The committed state includes only the records below
+// the high watermark, and is what fetches see. The entries hold the newest state, and each
+// uncommitted change saves the previous value in a list. Most entries have no such change and
+// cost nothing extra. To load a log without that list, call [Table.Committed] first.
 type Table struct {
 	maxMetadata int
 
 	groups map[string]*group
 	names  map[string]*topicName
-	ids    []uuid.UUID // of topics, by entry.id - 1; they stay until the table is loaded anew
+	ids    []uuid.UUID // topic ids, indexed by entry.id - 1; kept until the table is reloaded
 	byID   map[uuid.UUID]uint32
 
 	watermark int64
 	pending   []change // in the order of the log; those before head are committed
 	head      int
-	base      uint64 // how many changes came before the first of pending
-	changes   uint64 // how many names of changes there are, to be used again; 0 is none
+	base      uint64 // the number of changes before pending[0]
+	changes   uint64 // the number of change names, which are reused; name 0 means none
 
 	floors  map[string]map[topicPartition]Fence
 	forgets uint64                                    // how many times floors were forgotten
-	former  map[string]map[topicPartition]formerFloor // floors that were forgotten, or were an earlier table's
+	former  map[string]map[topicPartition]formerFloor // forgotten floors, and those inherited from an earlier table
 
-	offsets int // entries, and groups that have any, in the newest state
+	offsets int // the number of entries in the newest state; alive counts their groups
 	alive   int
-	strings int64 // bytes of the names of groups, and of extras
+	strings int64 // the bytes of group names and extras
 	skipped int64
 	bad     int64
 
-	lastGroup *group // found last: records of one commit stand together
+	lastGroup *group // the last group found; the records of one commit are adjacent
 	lastTopic *topicOffsets
 }
 
 // topicName is the one copy of a topic's name.
 type topicName struct {
 	name string
-	refs int // by topicOffsets
+	refs int // the number of topicOffsets that use it
 }
 
 type group struct {
 	name    string
 	topics  []*topicOffsets // by name
 	count   int             // entries that are there in the newest state
-	members int64           // neverMembers, hasMembers, or since when it has none
+	members int64           // neverMembers, hasMembers, or the time since which it has had none
 	pending int             // changes of members that are not committed
 }
 
@@ -75,8 +75,8 @@ type topicOffsets struct {
 	extra   map[int32]*extra
 }
 
-// single is a new group with room for one offset, in one piece of memory: where groups
-// are many they are small.
+// single allocates a new group with its first offset in one block, because most groups are
+// small when there are many.
 type single struct {
 	group   group
 	topics  [1]*topicOffsets
@@ -84,32 +84,33 @@ type single struct {
 	entries [1]entry
 }
 
-// entry is the offset of one partition, without pointers, and small: there are millions.
+// entry is the offset of one partition. It is small and has no pointers, because there may be
+// millions.
 type entry struct {
 	offset    int64
 	timestamp int64
 	partition int32
 	epoch     int32
-	id        uint32 // 0: no topic id; else one more than its place in Table.ids; or gone
-	last      uint32 // name of the last pending change (see Table.name); 0 or a former name: none
+	id        uint32 // 0 for no topic id, 1 + an index into Table.ids, or gone
+	last      uint32 // the name of the last pending change (see Table.name); 0 or an outdated name if there is none
 }
 
-// gone is the id of an entry that is deleted and is kept for its pending changes.
+// gone is the id of a deleted entry that is kept until its changes are committed.
 const gone = math.MaxUint32
 
-// extra is what few entries have. It is never changed.
+// extra holds the fields that few entries need. It is immutable.
 type extra struct {
 	metadata string
 	expiry   int64
 }
 
-// change is what one record that is not committed yet has changed.
+// change saves the state from before one uncommitted record.
 type change struct {
 	at    int64
 	group *group
 
-	topic  *topicOffsets // nil: the record of the group itself, which had members
-	before entry         // its last is the change of that entry before this one
+	topic  *topicOffsets // nil for a group record, whose previous value is in members
+	before entry         // before.last names the entry's previous change
 	extra  *extra
 
 	members int64
@@ -118,7 +119,8 @@ type change struct {
 // DefaultMaxMetadata is how long the metadata of a commit may be, in UTF-16 code units.
 const DefaultMaxMetadata = 4096
 
-// NewTable returns an empty table. maxMetadata is in UTF-16 code units, as 0.8.2 counts.
+// NewTable returns an empty table. maxMetadata limits a commit's metadata, in UTF-16 code
+// units as in Kafka 0.8.2.
 func NewTable(maxMetadata int) *Table {
 	return &Table{
 		maxMetadata: maxMetadata,
@@ -131,9 +133,8 @@ func NewTable(maxMetadata int) *Table {
 	}
 }
 
-// Apply takes in the record at an offset of the log. What is not about offsets, or
-// cannot be read, is counted and passed over: whatever one record holds, the others are
-// served.
+// Apply applies the record at the given offset of the log. It counts and skips a record that
+// is unreadable or of another kind, so that one bad record does not affect the others.
 func (t *Table) Apply(offset int64, key, value []byte) {
 	_ = t.Load(offset, key, value) // counted in Stats
 }
@@ -219,7 +220,8 @@ func (t *Table) applyOffset(offset int64, k rawKey, value []byte) error {
 	return nil
 }
 
-// change makes an entry what it is from the record at offset on.
+// change replaces an entry as the record at offset says, and saves the old value if the
+// record is uncommitted.
 func (t *Table) change(offset int64, g *group, topic *topicOffsets, i int, now entry, ext *extra) {
 	e := &topic.entries[i]
 	if offset >= t.watermark {
@@ -229,7 +231,7 @@ func (t *Table) change(offset int64, g *group, topic *topicOffsets, i int, now e
 	t.set(g, topic, i, now, ext)
 }
 
-// set puts an entry into its place, and takes it away if nothing is left of it.
+// set replaces an entry, updates the counts, and removes the entry if it is finally deleted.
 func (t *Table) set(g *group, topic *topicOffsets, i int, now entry, ext *extra) {
 	e := &topic.entries[i]
 	n := 0
@@ -261,7 +263,8 @@ func (t *Table) set(g *group, topic *topicOffsets, i int, now entry, ext *extra)
 	t.clean(g, topic, i)
 }
 
-// clean takes away an entry that is deleted for good, and what held nothing but it.
+// clean removes a deleted entry that has no pending change, and then its topic and group if
+// they are empty.
 func (t *Table) clean(g *group, topic *topicOffsets, i int) {
 	if e := topic.entries[i]; e.id != gone || t.pendingAt(e.last) >= 0 {
 		return
@@ -316,7 +319,8 @@ func (t *Table) applyGroup(offset int64, k rawKey, value []byte) error {
 	return nil
 }
 
-// Committed tells the high watermark: what was applied, or will be, below it is served.
+// Committed sets the high watermark. Fetches see the records below it, including those that
+// are applied later.
 func (t *Table) Committed(offset int64) {
 	if offset <= t.watermark {
 		return
@@ -329,7 +333,7 @@ func (t *Table) Committed(offset int64) {
 	for i := first; i < t.head; i++ {
 		t.settle(t.pending[i])
 	}
-	clear(t.pending[first:t.head]) // nothing of it is to be kept alive
+	clear(t.pending[first:t.head]) // drop the pointers for the garbage collector
 	switch rest := len(t.pending) - t.head; {
 	case rest == 0 && cap(t.pending) > maxIdlePending:
 		t.base += uint64(t.head)
@@ -341,7 +345,7 @@ func (t *Table) Committed(offset int64) {
 	}
 }
 
-// maxIdlePending is how many places for pending changes are kept while there are none.
+// maxIdlePending is the largest capacity that pending keeps while it is empty.
 const maxIdlePending = 1 << 14
 
 // settle forgets a change that is committed.
@@ -355,15 +359,15 @@ func (t *Table) settle(c change) {
 	if !found {
 		return
 	}
-	// Names are used again: none must stay behind that long.
+	// Names are reused, so clear this one before it can name a new change.
 	if e := &c.topic.entries[i]; t.pendingAt(e.last) < 0 {
 		e.last = 0
 		t.clean(c.group, c.topic, i)
 	}
 }
 
-// Revert undoes what was applied at and after an offset, because it could not be
-// appended. What is committed stays.
+// Revert undoes the records at and after offset. Call it when they could not be appended. It
+// does not undo committed records.
 func (t *Table) Revert(offset int64) {
 	for len(t.pending) > t.head {
 		last := len(t.pending) - 1
@@ -387,10 +391,11 @@ func (t *Table) Revert(offset int64) {
 	}
 }
 
-// name is what entries call the i-th pending change.
+// name returns the number by which entries refer to pending[i].
 func (t *Table) name(i int) uint32 { return uint32((t.base+uint64(i))%t.changes) + 1 }
 
-// pendingAt is the place of a change in pending, below 0 if it is not there.
+// pendingAt returns the index in pending of the named change, or -1 if that change is not
+// pending.
 func (t *Table) pendingAt(name uint32) int {
 	if name == 0 {
 		return -1
@@ -443,9 +448,9 @@ func byNameBytes(o *topicOffsets, name []byte) int {
 	return 1
 }
 
-// find is where the entry of a partition is, or would be.
+// find returns the index at which the partition's entry is or belongs, and whether it exists.
 func (o *topicOffsets) find(partition int32) (int, bool) {
-	// All partitions from 0 on is the usual case.
+	// Usually all partitions from 0 on are present.
 	if p := int(partition); p >= 0 && p < len(o.entries) && o.entries[p].partition == partition {
 		return p, true
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// Code is the error code of one partition in an answer, in Kafka's numbers.
+// Code is Kafka's error code for one partition of a response.
 type Code int16
 
 const (
@@ -19,8 +19,8 @@ const (
 	CodeFenced           Code = 22 // a later owner was seen, or none is registered
 	CodeInvalidGroup     Code = 24
 
-	// CodeSuperseded marks a partition that comes again further on in the same request:
-	// only the last counts, and only that one is answered. It never goes out.
+	// CodeSuperseded marks a partition that appears again later in the same request. Only the
+	// last occurrence counts and is answered. This code is never sent to a client.
 	CodeSuperseded Code = math.MinInt16
 )
 
@@ -28,12 +28,12 @@ const (
 type CommitRequest struct {
 	Group string
 
-	// Members says that the committer is a registered member, as one with a fence is: the
+	// Members is set if the committer is a registered member; a fence implies that too. The
 	// offsets of a group with members do not expire.
 	Members bool
 
-	// Retention is how long the commit asks to be kept, in ms from its timestamp; below 0:
-	// as long as others.
+	// Retention is how long to keep the offsets, in ms from their timestamps. A negative
+	// value means the default.
 	Retention int64
 
 	Partitions []CommitPartition
@@ -42,30 +42,31 @@ type CommitRequest struct {
 // CommitPartition is a commit for one partition.
 type CommitPartition struct {
 	Topic       string
-	TopicID     uuid.UUID // of the topic as it is now; zero: not known
+	TopicID     uuid.UUID // the topic's current id, or zero if unknown
 	Partition   int32
-	Offset      int64 // stored as it is, also below 0, as 0.8.2.2 did
+	Offset      int64 // stored unchanged even if negative, as in Kafka 0.8.2.2
 	LeaderEpoch int32 // -1: not known
 	Metadata    string
 	Timestamp   int64 // in ms since 1970; -1: now
 
-	// Fence is that of the committer; the zero one fences nothing. Owner is the
-	// create-revision of the owner key, 0 if there is none; it is looked at where the
-	// fence is Unproven.
+	// Fence is the committer's fence; the zero Fence is not checked. Owner is the create
+	// revision of the owner key, or 0 if there is none. It is used only if the fence is
+	// Unproven.
 	Fence Fence
 	Owner int64
 
-	// Expects makes it a compare-and-swap: it is refused unless Expected is what is newest
-	// there, None for nothing.
+	// Expects makes the commit a compare-and-swap. It is refused unless the newest offset
+	// equals Expected, which may be None.
 	Expects  bool
 	Expected int64
 
-	// Refused is what the caller has decided against it, such as CodeUnknownPartition.
+	// Refused is the error with which the caller has already refused the partition, such as
+	// CodeUnknownPartition.
 	Refused Code
 }
 
-// Unproven lists the places of the partitions whose owner keys must be read before the
-// commit can be decided.
+// Unproven returns the indexes of the partitions whose owner keys the caller must read before
+// it calls [Table.Commit].
 func (t *Table) Unproven(req *CommitRequest) []int {
 	var list []int
 	for i := range req.Partitions {
@@ -77,16 +78,17 @@ func (t *Table) Unproven(req *CommitRequest) []int {
 	return list
 }
 
-// Commit decides a commit, partition by partition. What is refused changes nothing: what
-// was committed for it before stays. codes are in the order of the request; the records
-// take effect when they are applied, and floors are raised at once.
+// Commit decides each partition of req, and returns the records to append and a code for each
+// partition, in order. A refused partition keeps its offset. The offsets change when the
+// records are applied, but Commit raises the floors at once.
 func (t *Table) Commit(req *CommitRequest, now time.Time) (records []Record, codes []Code) {
 	codes = make([]Code, len(req.Partitions))
 	markSuperseded(req.Partitions, codes)
 	records = make([]Record, 0, len(req.Partitions)+1)
 	room, members := 0, req.Members
 	for i := range req.Partitions {
-		// What is refused, or superseded, may be far more than what is stored.
+		// Do not allocate for refused or superseded partitions, which may be most of the
+		// request.
 		if p := &req.Partitions[i]; codes[i] == CodeNone && p.Refused == CodeNone && len(req.Group) <= MaxString {
 			room += recordRoom + len(req.Group) + len(p.Topic) + len(p.Metadata)
 		}
@@ -122,11 +124,11 @@ func (t *Table) Commit(req *CommitRequest, now time.Time) (records []Record, cod
 	return records, codes
 }
 
-// recordRoom is what a record takes beside its strings, about.
+// recordRoom estimates the size of a record without its strings.
 const recordRoom = 64
 
-// expiry is the time at which a retention ends. It cannot be NoExpiry, which is not a
-// time but the lack of one.
+// expiry returns the time at which a retention ends. The result is never negative, so it
+// cannot be mistaken for NoExpiry.
 func expiry(timestamp, retention int64) int64 {
 	if timestamp > 0 && retention > math.MaxInt64-timestamp {
 		return math.MaxInt64
@@ -158,8 +160,8 @@ func (t *Table) Replaces(req *CommitRequest, p *CommitPartition) (int64, bool) {
 	return t.newest(req.Group, p.Topic, p.TopicID, p.Partition), t.decide(req, p) == CodeNone
 }
 
-// newest is the offset that stands there, committed or not; None if there is none, or it
-// is that of another topic.
+// newest returns the partition's offset in the newest state. It returns None if there is
+// none, or if it belongs to another topic of the same name.
 func (t *Table) newest(group, topic string, id uuid.UUID, partition int32) int64 {
 	o, e := t.newestEntry(group, topic, partition)
 	if o == nil || !(Value{TopicID: t.topicID(e.id)}).For(id) {
@@ -185,7 +187,7 @@ func (t *Table) newestEntry(group, topic string, partition int32) (*topicOffsets
 	return o, o.entries[i]
 }
 
-// markSuperseded marks the partitions that come again further on.
+// markSuperseded marks the partitions that appear again later in list.
 func markSuperseded(list []CommitPartition, codes []Code) {
 	rising := true
 	for i := 1; i < len(list) && rising; i++ {
@@ -205,8 +207,8 @@ func markSuperseded(list []CommitPartition, codes []Code) {
 	}
 }
 
-// distinct tells whether all partitions are of one topic and none comes twice, in any
-// order: most commits that are not sorted are such ones, and this is cheaper than a map.
+// distinct reports whether the partitions are all of one topic and all different. That covers
+// most unsorted commits, and is cheaper than a map.
 func distinct(list []CommitPartition) bool {
 	numbers := make([]int32, len(list))
 	for i := range list {
@@ -224,7 +226,7 @@ func distinct(list []CommitPartition) bool {
 	return true
 }
 
-// writer writes keys and values behind each other into one piece of memory.
+// writer appends keys and values to one buffer.
 type writer struct{ b []byte }
 
 func (w *writer) key(k Key) []byte {
@@ -247,8 +249,8 @@ func groupRecord(group string, members int64) Record {
 	return rec
 }
 
-// MaxTombstones is how many records a deletion or a sweep returns at once, about, so
-// that they fit a batch. Where there are more, it is called again when they are applied.
+// MaxTombstones is about the most records that one deletion or sweep returns, so that they
+// fit into a batch. If more remain, apply the records and call again.
 const MaxTombstones = 10000
 
 // TopicPartition is a partition of a topic.
@@ -257,7 +259,7 @@ type TopicPartition struct {
 	Partition int32
 }
 
-// Delete returns the tombstones of a group's offsets; partitions without one have none.
+// Delete returns tombstones for those of the partitions for which the group has an offset.
 func (t *Table) Delete(group string, partitions []TopicPartition) []Record {
 	g := t.groups[group]
 	if g == nil {
@@ -279,13 +281,14 @@ func (t *Table) Delete(group string, partitions []TopicPartition) []Record {
 	return d.end()
 }
 
-// Has tells whether a group has offsets in the newest state.
+// Has reports whether a group has offsets in the newest state.
 func (t *Table) Has(group string) bool {
 	g := t.groups[group]
 	return g != nil && g.count > 0
 }
 
-// DeleteGroup returns the tombstones of a group. more says that there are others left.
+// DeleteGroup returns the tombstones for a group, and forgets its floors. If more is set,
+// apply the records and call again.
 func (t *Table) DeleteGroup(group string) (records []Record, more bool) {
 	t.ForgetFloors(group)
 	g := t.groups[group]
@@ -304,9 +307,9 @@ func (t *Table) DeleteGroup(group string) (records []Record, more bool) {
 	return d.end(), false
 }
 
-// DropTopic returns the tombstones of all offsets that were committed for a topic that is
-// deleted: those with its id, and those without any; with a zero id all of its name. Floors
-// of its name are forgotten. more says that there are others left.
+// DropTopic returns the tombstones for all offsets of a deleted topic, and forgets its
+// floors. It covers the offsets with the topic's id or without an id, or all offsets under
+// that name if id is zero. If more is set, apply the records and call again.
 func (t *Table) DropTopic(topic string, id uuid.UUID) (records []Record, more bool) {
 	ofTopic := func(p topicPartition) bool { return p.topic == topic }
 	for group := range t.floors {
@@ -351,7 +354,7 @@ func (d *deletion) add(o *topicOffsets, i int) {
 	}
 }
 
-// end returns the tombstones, with that of the group if nothing is left of it.
+// end returns the tombstones, and adds the group's own if no offset remains.
 func (d *deletion) end() []Record {
 	if d.tombstones == d.group.count && d.group.members != neverMembers {
 		d.records = append(d.records, groupRecord(d.group.name, neverMembers))

@@ -6,43 +6,44 @@ import (
 	"github.com/google/uuid"
 )
 
-// How offsets expire. An offset is kept for a time, its retention: that which its commit
-// asked for, or else that of the settings. The clock
+// An offset expires after its retention: the one that its commit asked for, or else the
+// configured one. The retention
 //
-//   - stands still while the group has members that subscribe to the topic;
-//   - runs from the timestamp of the commit for topics to which none of them subscribes,
-//     and in a group that never had members;
-//   - else runs from when the last member left, or from that timestamp if it is later.
+//   - does not run while the group has members that subscribe to the topic;
+//   - runs from the commit's timestamp if the group has members but none subscribes to the
+//     topic, or if it never had members;
+//   - otherwise runs from when the last member left, or from the commit's timestamp if that
+//     is later.
 //
-// That a group has members, and when the last of them was found to be gone, is in the log,
-// in the record that Kafka keeps for a group. That it has is written with the first commit
-// of a member, or by the first sweep or fetch that finds one; that it has none any more, by
-// the first sweep that finds none, with the time of that sweep, which is not before the
-// last one left. So a table that is loaded anew never starts a clock too early: if the log
-// says "members", it runs from the first sweep at the earliest that finds them gone.
+// The log records in Kafka's group record whether a group has members, and since when it has
+// had none. A member's first commit writes "has members", as does the first sweep or fetch
+// that finds a member. The first sweep that finds no member writes its own time, which is
+// never before the last member left. A reloaded table therefore never starts a retention too
+// early.
 
-// Facts is what a sweep has to know, about what Contents has named.
+// Facts holds what [Table.Sweep] needs to know about the groups and topics that
+// [Table.Contents] has listed.
 type Facts struct {
 	Retention time.Duration
 
-	// Members tells who is in a group now.
+	// Members describes a group's current members.
 	Members func(group string) Members
 
-	// Former tells that a topic is no more; nil: of none is that known. Its offsets are
-	// deleted, whoever has members. It must be asked only of topics that Contents named
-	// before the registry was read, since another one may have been created after that.
+	// Former, if not nil, reports whether a topic has been deleted. Its offsets are then
+	// deleted even in groups with members. Former may return true only for topics that
+	// Contents listed before the registry was read, because others may have been created
+	// since.
 	Former func(topic string, id uuid.UUID) bool
 }
 
-// TopicID is a topic by name and id. Names come again, ids do not.
+// TopicID identifies a topic by name and id. Names can be reused, but ids cannot.
 type TopicID struct {
 	Topic string
 	ID    uuid.UUID
 }
 
-// Contents names the groups that are in the table, with offsets or with floors, and the
-// topics for which there are offsets, as far as their ids are known: what the facts of a
-// sweep have to be about.
+// Contents lists the groups that have offsets or floors, and the topics with a known id that
+// have offsets. The [Facts] of a sweep must cover these.
 func (t *Table) Contents() (groups []string, topics map[TopicID]bool) {
 	groups, topics = make([]string, 0, len(t.groups)), map[TopicID]bool{}
 	for name, g := range t.groups {
@@ -50,7 +51,7 @@ func (t *Table) Contents() (groups []string, topics map[TopicID]bool) {
 		for _, o := range g.topics {
 			last := uint32(0)
 			for i := range o.entries {
-				// Of one topic nearly all have the same id.
+				// Nearly all entries of a topic have the same id.
 				if id := o.entries[i].id; id != last && id != gone {
 					topics[TopicID{o.topic.name, t.topicID(id)}] = true
 					last = id
@@ -71,19 +72,19 @@ func (t *Table) Contents() (groups []string, topics map[TopicID]bool) {
 	return groups, topics
 }
 
-// Members is who is in a group.
+// Members describes the members of a group.
 type Members struct {
-	Known bool // false: nothing of the group expires in this sweep
+	Known bool // if false, none of the group's offsets expires in this sweep
 	Some  bool // it has members
 
-	// Subscribed tells whether any of them subscribes to a topic; nil: that is not known,
-	// and nothing expires.
+	// Subscribed reports whether any member subscribes to the topic. If it is nil, none of
+	// the offsets of a group with members expires.
 	Subscribed func(topic string) bool
 }
 
-// Sweep returns the tombstones of what has expired, and the records of groups whose
-// members have come or gone. It decides by the newest state, so it never deletes what was
-// committed since. more says that there may be others left.
+// Sweep returns tombstones for the expired offsets, and group records for the groups that
+// have gained or lost all members. It uses the newest state, so it never deletes an offset
+// that has just been committed. If more is set, apply the records and call again.
 func (t *Table) Sweep(now time.Time, facts Facts) (records []Record, more bool) {
 	s := sweep{table: t, facts: facts, now: now.UnixMilli()}
 	for group := range t.former {
@@ -102,8 +103,8 @@ func (t *Table) Sweep(now time.Time, facts Facts) (records []Record, more bool) 
 	return s.records, false
 }
 
-// Seen returns the record of a group whose members were not known of, if it has offsets
-// that this concerns.
+// Seen returns the record which says that a group has members. It returns nil if the log
+// already says so, or the group has no offsets.
 func (t *Table) Seen(group string) []Record {
 	g := t.groups[group]
 	if g == nil || g.count == 0 || g.members == hasMembers {
@@ -119,7 +120,7 @@ type sweep struct {
 	records []Record
 }
 
-// floors forgets those that nobody needs: their owners are not members any more.
+// floors forgets the group's floors whose owners are no longer members.
 func (s *sweep) floors(group string) {
 	m := s.facts.Members(group)
 	switch {
@@ -136,7 +137,7 @@ func (s *sweep) group(g *group) (full bool) {
 	d := deletion{group: g}
 	m := s.facts.Members(g.name)
 	if g.count == 0 {
-		// Of its offsets none is left, but for the record of the group.
+		// Only the group record remains.
 		if m.Known && !m.Some {
 			s.records = append(s.records, d.end()...)
 		}
@@ -173,13 +174,13 @@ func (s *sweep) group(g *group) (full bool) {
 	return false
 }
 
-// former tells whether an entry is of a topic that is no more.
+// former reports whether an entry belongs to a deleted topic.
 func (s *sweep) former(topic string, id uint32) bool {
 	return id != 0 && id != gone && s.facts.Former != nil && s.facts.Former(topic, s.table.topicID(id))
 }
 
-// expired tells whether an entry's time is over. members is since when the group has
-// none, if that is a time.
+// expired reports whether an entry's retention has ended. members is the time since which the
+// group has had no members, or negative.
 func (s *sweep) expired(o *topicOffsets, e *entry, members int64) bool {
 	committed := max(e.timestamp, 0)
 	keep := s.facts.Retention.Milliseconds()

@@ -8,49 +8,50 @@ type topicPartition struct {
 	partition int32
 }
 
-// Floors are the largest fences seen, by group and partition, in memory only. One that
-// is not known is not 0: it has to be found in the registry first. What was read there
-// before one was forgotten may be older than that one, so it is to be read again: Mark
-// tells.
+// A floor is the highest fence that the table has seen for a group's partition. Floors are
+// only in memory. An unknown floor is not 0: the caller must read the owner key from the
+// registry. If a floor is forgotten during that read, the key may be older than the floor,
+// and must be read again. A Mark detects that case.
 
-// Mark stands for the floors of a table between two times that some were forgotten. It is
-// to be compared, and nothing else.
+// A Mark changes whenever a table forgets floors. Marks can only be compared with ==.
 type Mark struct {
 	table   *Table
 	forgets uint64
 }
 
-// Mark returns that of now. An owner key that was read after it was taken proves a fence
-// as long as it is the same: then a later owner that has been seen meanwhile is known.
+// Mark returns the current mark. Take it before reading an owner key. If the mark is the same
+// afterwards, the key can prove a fence, because the table still knows any later owner that
+// it has seen.
 func (t *Table) Mark() Mark { return Mark{t, t.forgets} }
 
-// Former floors are those that were forgotten, and those of the tables that this process
-// had before. An owner key tells the token and not the sequence: where it proves a fence,
-// a former floor still shuts out what the same owner sent before, and comes late. What was
-// sent to another process does not come to this one.
+// formerFloor is a floor that was forgotten, or inherited from an earlier table of this
+// process. An owner key has a token but no sequence number, so a former floor is still needed
+// to refuse a delayed request of the same owner. Requests that were sent to another process
+// cannot arrive here.
 
 type formerFloor struct {
 	Fence
-	swept bool // a sweep found nobody who needs it: the next such one drops it
+	swept bool // a sweep found it unused; the next such sweep drops it
 }
 
-// Legacy is the floors of a table, for the one that takes its place.
+// Legacy holds the floors of a table, for the table that replaces it.
 type Legacy struct {
 	floors map[string]map[topicPartition]Fence
 	former map[string]map[topicPartition]formerFloor
 }
 
-// Legacy returns what the floors are when the table is not used any more.
+// Legacy returns the table's floors. The table must not be used afterwards.
 func (t *Table) Legacy() Legacy { return Legacy{t.floors, t.former} }
 
-// Inherit makes the floors of an earlier table, which is not used any more, former ones.
+// Inherit takes over the floors of an earlier table. They still refuse an owner's delayed
+// requests, but do not prove a fence.
 func (t *Table) Inherit(l Legacy) {
 	for group, of := range l.former {
 		for p, f := range of {
 			t.keep(group, p, f)
 		}
 	}
-	for group, of := range l.floors { // these are later ones
+	for group, of := range l.floors { // these are newer than the former ones
 		for p, f := range of {
 			t.keep(group, p, formerFloor{Fence: f})
 		}
@@ -66,14 +67,15 @@ func (t *Table) keep(group string, p topicPartition, f formerFloor) {
 	of[p] = f
 }
 
-// Floor is the largest fence seen for a partition, if any was.
+// Floor returns the highest fence that the table has seen for a partition, and whether there
+// is one.
 func (t *Table) Floor(group, topic string, partition int32) (Fence, bool) {
 	f, found := t.floors[group][topicPartition{topic, partition}]
 	return f, found
 }
 
-// Raise takes in a fence that is known to be that of the owner, or was. It never lowers
-// a floor.
+// Raise raises a partition's floor to f, which must be the fence of a current or former
+// owner. It never lowers a floor.
 func (t *Table) Raise(group, topic string, partition int32, f Fence) {
 	of := t.floors[group]
 	if of == nil {
@@ -89,8 +91,8 @@ func (t *Table) Raise(group, topic string, partition int32, f Fence) {
 	}
 }
 
-// SetFloor takes in the create-revision of an owner key, as it was read from the
-// registry. What is known to be larger stays: the owner may have changed since.
+// SetFloor raises a partition's floor to token, the create revision of its owner key. A
+// higher floor stays, because the owner may have changed since the key was read.
 func (t *Table) SetFloor(group, topic string, partition int32, token int64) {
 	t.Raise(group, topic, partition, Fence{Token: token})
 }
@@ -110,10 +112,11 @@ func (t *Table) ForgetFloorsOf(group, topic string) {
 	t.forgetFloors(group, func(p topicPartition) bool { return p.topic == topic })
 }
 
-// HasFloors tells whether any floor of a group is known: an owner has been seen since they
-// were forgotten. HasFloorsOf tells it of one topic.
+// HasFloors reports whether the table knows any floor of the group, which means that it has
+// seen an owner since it last forgot them.
 func (t *Table) HasFloors(group string) bool { return len(t.floors[group]) > 0 }
 
+// HasFloorsOf is like [Table.HasFloors] for one topic.
 func (t *Table) HasFloorsOf(group, topic string) bool {
 	for p := range t.floors[group] {
 		if p.topic == topic {
@@ -123,7 +126,7 @@ func (t *Table) HasFloorsOf(group, topic string) bool {
 	return false
 }
 
-// forgetFloors makes floors former ones.
+// forgetFloors turns the selected floors into former floors.
 func (t *Table) forgetFloors(group string, which func(topicPartition) bool) {
 	for p, f := range t.floors[group] {
 		if which(p) {
@@ -133,8 +136,8 @@ func (t *Table) forgetFloors(group string, which func(topicPartition) bool) {
 	t.forgets += drop(t.floors, group, which)
 }
 
-// sweepFloors forgets floors, and drops those that an earlier sweep has come upon: what was
-// under way then has come.
+// sweepFloors forgets the selected floors, and drops those that an earlier sweep has already
+// forgotten. Any request that was delayed then has arrived by now.
 func (t *Table) sweepFloors(group string, which func(topicPartition) bool) {
 	t.forgetFloors(group, which)
 	drop(t.former, group, func(p topicPartition) bool { return which(p) && t.former[group][p].swept })
@@ -145,7 +148,7 @@ func (t *Table) sweepFloors(group string, which func(topicPartition) bool) {
 	}
 }
 
-// drop takes floors out, and says how many.
+// drop deletes the selected floors, and returns their number.
 func drop[F any](all map[string]map[topicPartition]F, group string, which func(topicPartition) bool) (dropped uint64) {
 	of := all[group]
 	for p := range of {
@@ -169,16 +172,16 @@ func (t *Table) Floors() int {
 	return n
 }
 
-// Admission is what is known of a fence without asking the registry.
+// Admission is a table's verdict on a fence, without reading the registry.
 type Admission int
 
 const (
-	Admitted Admission = iota // it is that of the owner who was seen last
-	Refused                   // a larger one was seen
-	Unproven                  // only the owner key can tell: to be read
+	Admitted Admission = iota // the fence is that of the last known owner
+	Refused                   // the table has seen a higher fence
+	Unproven                  // the caller must read the owner key
 )
 
-// Admission tells what is known of a fence.
+// Admission compares a fence with the partition's floor.
 func (t *Table) Admission(group, topic string, partition int32, f Fence) Admission {
 	switch floor, known := t.Floor(group, topic, partition); {
 	case known && f.Before(floor):
@@ -189,9 +192,9 @@ func (t *Table) Admission(group, topic string, partition int32, f Fence) Admissi
 	return Unproven
 }
 
-// Claim raises the floor to a fence that a fetch came with, and tells whether it is one of
-// the owner. owner is the create-revision of the owner key where the fence was Unproven;
-// 0: there is no such key.
+// Claim reports whether the fence of a fetch is the owner's, and if so raises the floor to
+// it. If the fence is Unproven, owner must be the create revision of the owner key, or 0 if
+// there is no such key.
 func (t *Table) Claim(group, topic string, partition int32, f Fence, owner int64) bool {
 	if !t.admits(group, topic, partition, f, owner) {
 		return false
@@ -200,7 +203,7 @@ func (t *Table) Claim(group, topic string, partition int32, f Fence, owner int64
 	return true
 }
 
-// admits decides, with the owner key where that is needed.
+// admits reports whether f is the owner's fence. It uses owner only if f is Unproven.
 func (t *Table) admits(group, topic string, partition int32, f Fence, owner int64) bool {
 	switch t.Admission(group, topic, partition, f) {
 	case Admitted:

@@ -6,21 +6,21 @@ import (
 	"github.com/google/uuid"
 )
 
-// Committed is a value of a group with its partition.
+// Committed is a group's [Value] for one partition.
 type Committed struct {
 	Topic     string
 	Partition int32
 	Value
 }
 
-// For tells whether a value is one of the topic with an id: offsets are positions in one
-// topic, and not in the next of its name. An id that is not known is any.
+// For reports whether the value belongs to the topic with the given id, and not to another
+// topic of the same name. An unknown id on either side matches.
 func (v Value) For(id uuid.UUID) bool {
 	return id == (uuid.UUID{}) || v.TopicID == (uuid.UUID{}) || v.TopicID == id
 }
 
-// Fetch reads what a group has committed for a partition of the topic with that id; a
-// zero id is any. There is none if what it committed was for another.
+// Fetch returns the group's committed value for a partition. It reports false if there is
+// none, or if the value belongs to a topic with another id. A zero id matches any topic.
 func (t *Table) Fetch(group, topic string, id uuid.UUID, partition int32) (Value, bool) {
 	g := t.groups[group]
 	if g == nil {
@@ -41,7 +41,7 @@ func (t *Table) Fetch(group, topic string, id uuid.UUID, partition int32) (Value
 	return v, true
 }
 
-// All is everything that a group has committed, by topic and partition.
+// All returns the group's committed values, sorted by topic and partition.
 func (t *Table) All(group string) []Committed {
 	g := t.groups[group]
 	if g == nil {
@@ -58,7 +58,7 @@ func (t *Table) All(group string) []Committed {
 	return list
 }
 
-// Groups names the groups that have committed anything, sorted.
+// Groups returns the sorted names of the groups that have committed offsets.
 func (t *Table) Groups() []string {
 	var list []string
 	for name, g := range t.groups {
@@ -81,7 +81,7 @@ func (t *Table) serves(g *group) bool {
 	return false
 }
 
-// Stats counts what is in a table, and what was passed over.
+// Stats counts a table's contents and the records that it has skipped.
 type Stats struct {
 	Groups  int
 	Offsets int
@@ -94,7 +94,7 @@ func (t *Table) Stats() Stats {
 	return Stats{Groups: t.alive, Offsets: t.offsets, Skipped: t.skipped, Bad: t.bad}
 }
 
-// served is the committed value of an entry.
+// served returns the committed value of an entry.
 func (t *Table) served(o *topicOffsets, i int) (Value, bool) {
 	e, ext := t.servedEntry(o, i)
 	if e.id == gone {
@@ -103,7 +103,7 @@ func (t *Table) served(o *topicOffsets, i int) (Value, bool) {
 	return t.value(e, ext), true
 }
 
-// servedEntry goes back from the newest state to that before the first pending change.
+// servedEntry returns an entry as it was before its first pending change.
 func (t *Table) servedEntry(o *topicOffsets, i int) (entry, *extra) {
 	e, ext := o.entries[i], o.extra[o.entries[i].partition]
 	for at := t.pendingAt(e.last); at >= 0; at = t.pendingAt(e.last) {

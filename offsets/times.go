@@ -8,23 +8,21 @@ import (
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
-// TagTimes asks for the times of commits, in the tags of a group of an OffsetFetch
-// request from version 8; and tells them, in those of each topic of the response:
-// milliseconds since 1970 of each of its partitions, in their order, 8 bytes each.
-// Kafka has no place for them.
+// TagTimes is Muster's tagged field for the times of commits, which Kafka's OffsetFetch
+// lacks. From version 8, a request sets it on a group to ask for the times. The response sets
+// it on each topic, with 8 bytes of milliseconds since 1970 for each partition, in order.
 const TagTimes = private.TagTimes
 
-// AskTimes puts the question into the tags of a group of a request.
+// AskTimes sets [TagTimes] on a group of a request.
 func AskTimes(tags *kmsg.Tags) { tags.Set(TagTimes, nil) }
 
-// AsksTimes tells whether it is there.
+// AsksTimes reports whether a group of a request has [TagTimes].
 func AsksTimes(tags *kmsg.Tags) (asked bool) {
 	tags.Each(func(tag uint32, _ []byte) { asked = asked || tag == TagTimes })
 	return asked
 }
 
-// SetTimes puts the times of commits into the tags of a topic of a response, -1 for
-// unknown.
+// SetTimes sets [TagTimes] on a topic of a response. An unknown time is -1.
 func SetTimes(tags *kmsg.Tags, ms []int64) {
 	b := make([]byte, 0, 8*len(ms))
 	for _, t := range ms {
@@ -33,7 +31,7 @@ func SetTimes(tags *kmsg.Tags, ms []int64) {
 	tags.Set(TagTimes, b)
 }
 
-// Times reads those of n partitions; nil if they are not told.
+// Times returns the commit times of a topic's n partitions, or nil if the response has none.
 func Times(tags *kmsg.Tags, n int) (ms []int64) {
 	tags.Each(func(tag uint32, v []byte) {
 		if tag != TagTimes || len(v) != 8*n {

@@ -1,10 +1,3 @@
-// Package rebalance decides who owns what in a consumer group: pure functions
-// from topology and members to an assignment, and the state machine of one
-// member. Nothing in it does I/O, and only the limits of filters read a clock.
-//
-// Where to look: Assign (assign.go) is how partitions are shared, by the rule of
-// strategy_range.go, roundrobin.go or sticky.go; Member.Step (member.go) decides
-// what to claim and what to give up; registry.Claim writes the owner keys.
 package rebalance
 
 import (
@@ -20,13 +13,14 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// MemberInfo is what a group knows of one of its members.
+// MemberInfo describes one member of a group, as its registration states it.
 type MemberInfo struct {
 	ID           string           // consumer id
 	Subscription map[string]int32 // topic -> number of streams
 	Strategies   []string         // in order of preference; empty is range-numeric
-	// Filter is the filter and number of streams of a registration with a list pattern,
-	// as text, of which Subscription is the expansion; empty for a static one.
+	// Filter describes the filter and number of streams of a member with a list pattern;
+	// Subscription then holds the topics that the filter selects. Filter is empty for a
+	// static subscription.
 	Filter string
 }
 
@@ -36,9 +30,9 @@ func (m MemberInfo) Thread(n int32) string { return ThreadID(m.ID, n) }
 // ThreadID returns the id of a consumer's n-th stream, counted from 0 in each topic.
 func ThreadID(consumer string, n int32) string { return consumer + "-" + strconv.Itoa(int(n)) }
 
-// ParseThread finds the consumer that an owner key's value names, among the
-// registered ids: a value that is an id (from a client without streams), or an id
-// and the number of a stream. Counting dashes would not do: ids hold any.
+// ParseThread parses the value of an owner key into a registered consumer id and a stream.
+// The value is either a thread id or, from a client without streams, a bare consumer id, for
+// which stream is -1. ParseThread needs registered because ids may contain dashes.
 func ParseThread(owner string, registered func(id string) bool) (consumer string, stream int32, ok bool) {
 	if registered(owner) {
 		return owner, -1, true
@@ -57,7 +51,7 @@ func ParseThread(owner string, registered func(id string) bool) (consumer string
 // Topology is the topics of a snapshot with their partitions.
 type Topology map[string][]registry.Partition
 
-// Thread is one stream of one member: Member is its place in Assignment.Members.
+// A Thread is one stream of one member. Member is an index into Assignment.Members.
 type Thread struct {
 	Member int32
 	Stream int32
@@ -66,24 +60,24 @@ type Thread struct {
 // Nobody is the thread of a partition that no member subscribes to.
 var Nobody = Thread{Member: -1}
 
-// Assignment says which thread is to own each partition of a group. It is made
-// once for all members, so that it is kept small: one Thread for each partition.
+// An Assignment says which thread should own each partition of a group. It covers all
+// members, and stays small by storing only one Thread for each partition.
 type Assignment struct {
 	Strategy string
 	// Members are the ids of the members that take part, sorted.
 	Members []string
-	// Topics that somebody subscribes to. Owners has one entry for each partition of
-	// the topology's list, which is by number.
+	// Topics holds the topics that some member subscribes to.
 	Topics map[string]TopicShare
 }
 
-// TopicShare is the part of an Assignment that is about one topic.
+// A TopicShare is the part of an [Assignment] for one topic. Partitions is sorted by number,
+// and Owners[i] should own Partitions[i].
 type TopicShare struct {
 	Partitions []registry.Partition
 	Owners     []Thread
 }
 
-// Owner returns the thread that is to own the partition.
+// Owner returns the id of the thread that should own the partition.
 func (a *Assignment) Owner(p registry.Partition) (thread string, ok bool) {
 	t := a.Topics[p.Topic]
 	i, found := slices.BinarySearchFunc(t.Partitions, p, registry.ComparePartitions)
@@ -93,7 +87,7 @@ func (a *Assignment) Owner(p registry.Partition) (thread string, ok bool) {
 	return ThreadID(a.Members[t.Owners[i].Member], t.Owners[i].Stream), true
 }
 
-// Of returns the part of one member: partition -> number of its stream.
+// Of returns one member's share, as a map from partition to stream number.
 func (a *Assignment) Of(id string) map[registry.Partition]int32 {
 	mine := make(map[registry.Partition]int32)
 	me, found := slices.BinarySearch(a.Members, id)
@@ -110,8 +104,8 @@ func (a *Assignment) Of(id string) map[registry.Partition]int32 {
 	return mine
 }
 
-// All returns every partition that is to be owned, with the thread that is to own
-// it, by topic and number.
+// All iterates over the assigned partitions and the ids of their threads, sorted by topic and
+// number.
 func (a *Assignment) All() iter.Seq2[registry.Partition, string] {
 	return func(yield func(registry.Partition, string) bool) {
 		for _, topic := range slices.Sorted(maps.Keys(a.Topics)) {
@@ -125,25 +119,27 @@ func (a *Assignment) All() iter.Seq2[registry.Partition, string] {
 	}
 }
 
-// Assign shares out the partitions of all topics of a snapshot among its members,
-// by the strategy that they agree on. A group whose strategy cannot divide it is
-// refused with an error, such as ErrNotUniform. With sticky the answer is the
-// snapshot's target if that is current, else what the next target will be.
+// Assign divides the partitions of a snapshot among its members, with the strategy that
+// [Agree] returns. If that strategy cannot divide the group, Assign returns an error such as
+// [ErrNotUniform]. For the sticky strategy it returns the snapshot's target if that is
+// current, and otherwise the assignment of [NextTarget].
 func Assign(s Snapshot) (*Assignment, error) { return assign(s, math.MaxInt, math.MaxInt) }
 
-// ErrTooCostly is why those who only look at a group do not work out who is due what. Its members
-// have no such limit: they pay for their own group, and must all come to the same result.
+// ErrTooCostly means that a tool or daemon has declined to compute a group's assignment. The
+// members have no such limit, because they must all reach the same result, and they bear the
+// cost of only their own group.
 var ErrTooCostly = errors.New("too costly to check")
 
 const (
-	// maxConsumers is for members times the sets of topics that have different subscribers.
+	// maxConsumers limits the members times the sets of topics with different subscribers.
 	maxConsumers = 1_000_000
-	// maxStickyStreams is for streams times those sets, while sticky has no current target.
+	// maxStickyStreams limits the streams times those sets, while sticky has no current
+	// target.
 	maxStickyStreams = 100_000
 )
 
-// AssignWithinLimits is like Assign for those who only look at a group. It returns an
-// ErrTooCostly at once where Assign would take long or need much memory.
+// AssignWithinLimits is like [Assign], for programs that only observe a group. It returns
+// [ErrTooCostly] at once if Assign would need too much time or memory.
 func AssignWithinLimits(s Snapshot) (*Assignment, error) {
 	return assign(s, maxConsumers, maxStickyStreams)
 }

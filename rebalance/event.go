@@ -4,18 +4,18 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// An Event is something that happened to a member: what goes into Member.Step.
+// An Event is an input of [Member.Step].
 type Event interface{ event() }
 
-// Registered: the member has a session and stands in the registry. It comes
-// again when the registration was deleted by somebody and renewed.
+// Registered reports that the member has a session and is registered. It is sent again after
+// a [Reregister].
 type Registered struct{ Registration registry.Registration }
 
-// SessionLost: the session is over. Whatever the member owned is not its own any
-// more, and nothing of it may be delivered or committed.
+// SessionLost reports that the session has ended. The member has lost all its partitions, and
+// must not deliver or commit any more of their records.
 type SessionLost struct{}
 
-// Snapshot: group and topics as they stood at one revision.
+// A Snapshot is the state of a group and its topics at one revision. A [Reader] builds it.
 type Snapshot struct {
 	Revision int64
 	Topology Topology
@@ -23,17 +23,18 @@ type Snapshot struct {
 	// key that is older belongs to a deleted topic of the same name.
 	Incarnations map[string]int64
 	Members      []MemberInfo
-	// Registered is the revision at which this member's registration was last
-	// written, 0 if it is not there.
+	// Registered is the revision at which this member's registration was last written, or 0
+	// if it does not exist.
 	Registered int64
-	// Target is the group's target record; nil if there is none, or none that can be read.
+	// Target is the group's target record, or nil if that is missing or unreadable.
 	Target *Target
-	// TargetRecord is the mod-revision of the record, readable or not; 0 if there is none.
+	// TargetRecord is the revision of the record's last write, even if it is unreadable, or 0
+	// if there is none.
 	TargetRecord int64
 }
 
-// ClaimAnswered: the Claim action of that number was carried out. Outcomes has
-// one entry for each partition of the action, in order, or fewer if Err ended it.
+// ClaimAnswered reports the result of the [Claim] with the same Number. Outcomes has one
+// entry for each partition of the claim, in order. It is shorter if Stale or Unknown is set.
 type ClaimAnswered struct {
 	Number   uint64
 	Revision int64 // of the last transaction
@@ -42,59 +43,60 @@ type ClaimAnswered struct {
 	Unknown  bool // the reply was lost; the remaining claims may have taken effect
 }
 
-// ClaimOutcome is what became of one claim.
+// A ClaimOutcome is the result of a claim for one partition.
 type ClaimOutcome struct {
 	Mine   bool
 	Token  int64  // create-revision of the owner key, whoever holds it
-	Stream int32  // with Mine: the stream that the key names; -1 if it is none of the member's
-	Holder string // without Mine: the thread that has it, for people
-	// Revision at which it holds, where the claims took more than one transaction. A
-	// key that was held in the first may be free before the last. 0 is that of the answer.
+	Stream int32  // if Mine: the stream that the key names, or -1 if it names another
+	Holder string // if not Mine: the thread that holds the key, for messages
+	// Revision is the revision of the transaction that decided this outcome, or 0 for
+	// ClaimAnswered.Revision. A claim may take several transactions, and a key that was held
+	// in the first may be free before the last.
 	Revision int64
 }
 
-// ProposeAnswered: the Propose action of that number was carried out.
+// ProposeAnswered reports the result of the [Propose] with the same Number.
 type ProposeAnswered struct {
 	Number   uint64
-	Revision int64 // of the transaction; without Stale and Unknown the record's mod-revision
+	Revision int64 // of the transaction, and so of the record unless Stale or Unknown is set
 	Stale    bool  // its conditions did not hold; nothing was written
 	Unknown  bool  // the reply was lost; it may have been written, or may yet be
 }
 
-// Drained: delivery of a revoked partition has stopped and what the application
-// finished is committed, or the driver gave that up.
+// Drained answers a [Revoke]. The partition's delivery has stopped, and the driver has
+// committed the finished records or given up trying.
 type Drained struct {
 	Partition registry.Partition
 	Token     int64
 }
 
-// ReleaseAnswered: the Release action of that number was carried out, or failed
-// with an unknown outcome.
+// ReleaseAnswered reports the result of the [Release] with the same Number. If Failed is set,
+// the keys may or may not be deleted.
 type ReleaseAnswered struct {
 	Number uint64
 	Failed bool
 }
 
-// OwnerSeen: the owner key of a watched partition, as of a revision.
+// OwnerSeen reports the state of a watched owner key at a revision.
 type OwnerSeen struct {
 	Partition registry.Partition
 	Revision  int64
 	Exists    bool
-	Mine      bool // it stands under this member's lease
+	Mine      bool // the key has this member's lease
 	Token     int64
-	Owner     string // the thread that the key names, for people
+	Owner     string // the thread that the key names, for messages
 }
 
-// Fenced: a commit was refused because the owner key is not the one of Token.
+// Fenced reports that a commit was refused because Token is no longer that of the owner key.
 type Fenced struct {
 	Partition registry.Partition
 	Token     int64
 }
 
-// Tick: the time that Member.Wake named has come.
+// Tick reports that the time returned by [Member.Wake] has come.
 type Tick struct{}
 
-// Leaving: give up everything, in order, then leave.
+// Leaving tells the member to release all partitions and leave the group.
 type Leaving struct{}
 
 func (Registered) event()      {}
@@ -109,12 +111,13 @@ func (Fenced) event()          {}
 func (Tick) event()            {}
 func (Leaving) event()         {}
 
-// An Action is what the driver of a member must do: what comes out of Member.Step.
+// An Action is an output of [Member.Step], which the driver must carry out.
 type Action interface{ action() }
 
-// Claim: write owner keys, guarded by the registration, by the topics, and by what the
-// share was computed from: the target record if Target is set, else the registrations of
-// the snapshot; answer with ClaimAnswered.
+// Claim tells the driver to create owner keys and answer with [ClaimAnswered]. The claim must
+// be conditional on the member's registration and on the topics. It must also be conditional
+// on the target record if Target is set, and otherwise on the group's registrations as of
+// Snapshot.
 type Claim struct {
 	Number       uint64
 	Registration registry.Registration
@@ -128,9 +131,10 @@ type Claim struct {
 	Causes []registry.HistoryCause // what made the partitions due
 }
 
-// Propose: write the group's target record, if its mod-revision is Replace (0: if
-// there is none), the registration is unchanged and nobody registered after
-// Snapshot; answer with ProposeAnswered.
+// Propose tells the driver to write the group's target record and answer with
+// [ProposeAnswered]. The write must be conditional: the record was last written at Replace,
+// or is absent if that is 0; the member's registration is unchanged; and no member has
+// registered after Snapshot.
 type Propose struct {
 	Number       uint64
 	Target       *Target
@@ -140,34 +144,35 @@ type Propose struct {
 	Snapshot     int64
 }
 
-// Want is a partition that a member is due, and the stream that is to read it.
+// A Want is a partition in the member's share, with the stream that should read it.
 type Want struct {
 	Partition registry.Partition
 	Stream    int32
 }
 
-// Deliver: the partition is owned; begin to hand out its records.
+// Deliver tells the driver that the member owns the partition, and that its work can begin.
 type Deliver struct {
 	Want
 	Token int64
 }
 
-// Revoke: stop delivery, let the application finish the record in hand, commit;
-// answer with Drained. Ownership lasts until then.
+// Revoke tells the driver to stop the delivery, let the application finish its current
+// record, commit, and answer with [Drained]. The member owns the partition until then.
 type Revoke struct {
 	Partition registry.Partition
 	Token     int64
 }
 
-// Lose: ownership is gone already, or worth nothing any more since the topic is
-// another one; stop at once and commit nothing.
+// Lose tells the driver to stop the delivery at once and commit nothing. The ownership has
+// already ended, or its topic was deleted and created again.
 type Lose struct {
 	Partition registry.Partition
 	Token     int64
 	Reason    string
 }
 
-// Release: delete owner keys that are still this member's; answer with ReleaseAnswered.
+// Release tells the driver to delete those of the owner keys that the member still holds, and
+// answer with [ReleaseAnswered].
 type Release struct {
 	Number uint64
 	Held   []Held
@@ -175,14 +180,15 @@ type Release struct {
 	Causes []registry.HistoryCause // why the partitions are given up
 }
 
-// Held is an owner key of this member; Token 0 means whatever stands there under
-// the member's lease.
+// Held is an owner key of this member. Token 0 means any key for the partition that has the
+// member's lease.
 type Held struct {
 	Partition registry.Partition
 	Token     int64
 }
 
-// Watch: report the owner key's changes after a revision as OwnerSeen, until Unwatch.
+// Watch tells the driver to report each change of the owner key after the revision After as
+// [OwnerSeen], until [Unwatch].
 type Watch struct {
 	Partition registry.Partition
 	After     int64
@@ -191,26 +197,27 @@ type Watch struct {
 // Unwatch ends a Watch.
 type Unwatch struct{ Partition registry.Partition }
 
-// Reregister: the registration is gone though the session lives; register again
-// and say Registered.
+// Reregister tells the driver that the registration is gone although the session is alive.
+// The driver registers again and answers with [Registered].
 type Reregister struct{}
 
-// Rebalanced tells that a new share was computed; for logs and metrics.
+// Rebalanced reports that the member has computed a new share. It is for logs and metrics.
 type Rebalanced struct {
 	Revision int64
 	Strategy string
 	Members  int
 	Share    int
-	Reason   string    // what is different from the snapshot before, for people
+	Reason   string    // what has changed since the previous share, for messages
 	Kind     CauseKind // of Reason
 }
 
-// Refused tells that the group cannot be divided, and why: the member keeps what
-// it holds and claims nothing. It comes once for each reason, and with an empty
-// Reason when that is over.
+// Refused reports why the group's partitions cannot be divided. The member keeps its
+// partitions and claims no more. Refused is sent once for each reason, and with an empty
+// Reason when the group can be divided again.
 type Refused struct{ Reason string }
 
-// Left: everything is released; delete the registration and end the session.
+// Left tells the driver that all partitions are released. The driver deletes the registration
+// and closes the session.
 type Left struct{}
 
 func (Claim) action()      {}

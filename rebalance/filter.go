@@ -12,30 +12,29 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// ErrFilter refuses a topic filter.
+// ErrFilter means that a topic filter is invalid.
 var ErrFilter = errors.New("invalid topic filter")
 
-// matchTimeout bounds what one topic's name costs where the expression needs
-// backtracking, which can be made to take years.
+// matchTimeout bounds one match of an expression that needs backtracking, which could
+// otherwise take years.
 const matchTimeout = 100 * time.Millisecond
 
-// A Filter chooses topics by their names, as registrations with a list pattern do:
-// a white list allows the topics whose whole name its regular expression matches, a
-// black list the others. It is safe for concurrent use.
+// A Filter selects topics by name, for a registration with a list pattern. A white list
+// selects the topics whose whole name matches its regular expression, and a black list
+// selects the others. A Filter is safe for concurrent use.
 type Filter struct {
 	text            string
-	regex           string // that the text stands for
+	regex           string // text without quotes and spaces, and with | for commas
 	black           bool
 	excludeInternal bool
 	matches         func(topic string) (bool, error) // matchOnce, repeated
 	matchOnce       func(topic string) (bool, error)
 }
 
-// ParseFilter reads the filter of a registration, whose pattern is
-// registry.PatternWhiteList or PatternBlackList, and text its regular expression in
-// the syntax of Java. A comma means "or"; blanks, and quotes at both ends, mean
-// nothing. With excludeInternal it allows no internal topic (registry.InternalTopic),
-// whatever the expression says. The error is ErrFilter.
+// ParseFilter parses the filter of a registration. pattern is [registry.PatternWhiteList] or
+// [registry.PatternBlackList]. text is a regular expression in Java's syntax, in which a
+// comma means "or", and spaces and surrounding quotes are ignored. With excludeInternal the
+// filter never selects an internal topic. The error wraps [ErrFilter].
 func ParseFilter(pattern, text string, excludeInternal bool) (*Filter, error) {
 	f := &Filter{text: text, regex: filterRegex(text), black: pattern == registry.PatternBlackList, excludeInternal: excludeInternal}
 	if !f.black && pattern != registry.PatternWhiteList {
@@ -49,8 +48,9 @@ func ParseFilter(pattern, text string, excludeInternal bool) (*Filter, error) {
 	return f, nil
 }
 
-// compileJava makes a matcher of whole names. Most expressions need no backtracking,
-// and then none is done: their time is bounded by their length, and takes no clock.
+// compileJava returns a function that matches whole names. Most expressions need no
+// backtracking. For those it uses package regexp, which runs in linear time and needs no
+// timeout.
 func compileJava(regex string) (func(topic string) (bool, error), error) {
 	translated, linear, err := javaRegexp(regex)
 	if err != nil {
@@ -58,7 +58,8 @@ func compileJava(regex string) (func(topic string) (bool, error), error) {
 	}
 	translated = `\A(?:` + translated + `)\z`
 	if linear {
-		// It has bounds of its own, such as 1,000 repetitions.
+		// Package regexp has its own limits, such as 1,000 repetitions. Beyond them use
+		// regexp2.
 		if re, err := regexp.Compile(translated); err == nil {
 			return func(topic string) (bool, error) { return re.MatchString(topic), nil }, nil
 		}
@@ -67,18 +68,18 @@ func compileJava(regex string) (func(topic string) (bool, error), error) {
 	if err != nil {
 		return nil, err
 	}
-	// The timeout is kept by a goroutine of the package, which goes away a second after
-	// the last match; so no such filter is for tests in virtual time.
+	// regexp2 keeps the timeout with a goroutine that ends a second after the last match, so
+	// tests in virtual time cannot use such a filter.
 	re.MatchTimeout = matchTimeout
 	return re.MatchString, nil
 }
 
-// matchAttempts is how often a match is tried that takes too long.
+// matchAttempts is how often a match that times out is tried.
 const matchAttempts = 3
 
-// repeated tries a match again that took too long: perhaps it was the process that
-// stood still. The filter would subscribe to nothing from then on for this member,
-// which would see another group than all others do.
+// repeated retries a match that has timed out, because the process may only have been
+// suspended. After a failure this member would treat the filter as empty, and so disagree
+// with the other members.
 func repeated(match func(topic string) (bool, error)) func(topic string) (bool, error) {
 	return func(topic string) (matched bool, err error) {
 		for range matchAttempts {
@@ -90,18 +91,18 @@ func repeated(match func(topic string) (bool, error)) func(topic string) (bool, 
 	}
 }
 
-// filterRegex is the regular expression that the text of a filter stands for.
+// filterRegex turns the text of a filter into a regular expression.
 func filterRegex(text string) string {
 	text = strings.TrimFunc(text, func(r rune) bool { return r <= ' ' })
 	text = strings.ReplaceAll(strings.ReplaceAll(text, ",", "|"), " ", "")
 	return strings.Trim(text, `"'`)
 }
 
-// Text is the filter as it was given.
+// Text returns the text that was passed to [ParseFilter].
 func (f *Filter) Text() string { return f.text }
 
-// Allows tells whether the filter chooses the topic. What cannot be the name of a
-// topic is not chosen. It fails if the expression takes too long to match.
+// Allows reports whether the filter selects the topic. It never selects an invalid topic
+// name. Allows returns an error if the match takes too long.
 func (f *Filter) Allows(topic string) (bool, error) { return f.allows(topic, f.matches) }
 
 func (f *Filter) allows(topic string, matches func(string) (bool, error)) (bool, error) {

@@ -10,14 +10,17 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// The limits of what the filters of one group may cost those who only look at it.
+// These limits bound what one group's filters may cost a program that only observes the
+// group.
 const (
-	// maxFilterSize is for all different filters together, as filterSize counts. It bounds
-	// the time to compile them, and their memory.
+	// maxFilterSize limits the total filterSize of the distinct filters. It bounds their
+	// memory and the time to compile them.
 	maxFilterSize = 200_000
-	// maxFilterTopics is for topics times the different pairs of filter and number of streams.
+	// maxFilterTopics limits the topics times the distinct pairs of filter and number of
+	// streams.
 	maxFilterTopics = 1_000_000
-	// maxFilterTime is for all matches of one look. The cost of a match cannot be told in advance.
+	// maxFilterTime limits all matches of one read. The cost of a match is not known in
+	// advance.
 	maxFilterTime = 250 * time.Millisecond
 	// doubtfulMatch is the time beyond which a match may have been interrupted, and is measured again.
 	doubtfulMatch = time.Millisecond
@@ -86,8 +89,9 @@ func filterSize(text string) int {
 // a count always follows a group.
 var translationToken = regexp.MustCompile(`\(\?:|\[[^]]*]|\{\d+}|\\x..|.`)
 
-// ReadInTime is like Read for those who only look at a group. It returns an ErrTooCostly if the
-// filters take too long to match, and the Reader is then of no more use.
+// ReadInTime is like [Reader.Read], for programs that only observe a group. It returns
+// [ErrTooCostly] if the filters take too long to match. The Reader must not be used after
+// that.
 func (r *Reader) ReadInTime(revision int64, ids, topics []registry.KV, target *registry.KV) (Snapshot, []error, error) {
 	var spent time.Duration
 	var tooCostly error

@@ -9,14 +9,13 @@ import (
 	"unicode"
 )
 
-// javaRegexp translates a regular expression of java.util.regex to one that
-// package regexp2 matches alike against the names of topics, which are ASCII without
-// control characters; linear tells that package regexp does so too, in linear time. An
-// expression that Java refuses is refused, and so is one that is not sure to mean the
-// same: what versions of Java take differently, or what only new ones have.
+// javaRegexp translates a regular expression of java.util.regex into one for package regexp2.
+// Both match the same topic names, which are ASCII without control characters. linear reports
+// whether package regexp can match the result too. javaRegexp refuses what Java refuses, and
+// also what differs between versions of Java or exists only in new ones.
 //
-// Every class becomes a plain set of characters, and every flag is applied here, so
-// that nothing is left on which the engines differ.
+// Every class becomes a plain set of characters, and every flag is applied here, so that the
+// result has nothing on which the engines differ.
 func javaRegexp(regex string) (translated string, linear bool, err error) {
 	if len(regex) > maxRegexp {
 		return "", false, fmt.Errorf("longer than %d bytes", maxRegexp)
@@ -29,8 +28,8 @@ func javaRegexp(regex string) (translated string, linear bool, err error) {
 	return translated, p.linear, err
 }
 
-// A pattern is a line that a person wrote. The bounds keep one that nobody did from
-// costing every member of a group memory without end.
+// These limits are far above any expression that a person writes. They stop a generated one
+// from exhausting the memory of every member of the group.
 const (
 	maxRegexp  = 10_000
 	maxNesting = 250
@@ -44,10 +43,10 @@ type javaParser struct {
 	ignoreCase  bool
 	unicodeCase bool
 	depth       int
-	behind      int  // look-behinds around here
-	unsure      int  // look-behinds and negative look-aheads around here
+	behind      int  // the number of enclosing look-behinds
+	unsure      int  // the number of enclosing look-behinds and negative look-aheads
 	linear      bool // nothing so far that needs backtracking
-	conditions  int  // met so far: places, looks around, references, possessive parts
+	conditions  int  // the anchors, look-arounds, references and possessive parts so far
 	groups      []captured
 	names       map[string]int
 }
@@ -55,12 +54,12 @@ type javaParser struct {
 // captured is what is known of a capturing group.
 type captured struct {
 	closed bool
-	// unsure: it may be passed by, or be gone through again. Java does not always
-	// forget what it captured on a way that was then given up.
+	// unsure is set if a match may skip or repeat the group. Java does not always reset such
+	// a capture when it backtracks.
 	unsure bool
 }
 
-// doubt makes the groups from one on unsure.
+// doubt marks the groups from index from on as unsure.
 func (p *javaParser) doubt(from int) {
 	for i := range p.groups[from:] {
 		p.groups[from+i].unsure = true
@@ -95,7 +94,7 @@ func (p *javaParser) accept(text string) bool {
 	return true
 }
 
-// alternatives goes up to the parenthesis that closes it, or to the end.
+// alternatives parses up to the closing parenthesis, or to the end.
 func (p *javaParser) alternatives() (string, error) {
 	if p.depth++; p.depth > maxNesting {
 		return "", fmt.Errorf("nested deeper than %d", maxNesting)
@@ -175,8 +174,9 @@ func (p *javaParser) sequence() (string, error) {
 	}
 }
 
-// repeated reads the quantifier of an atom, if it has one. single: the atom is one
-// character, or a place between two. conditional: it has conditions in it.
+// repeated reads the quantifier of an atom, if it has one. single says that the atom is one
+// character or an anchor. conditional says that it contains something that p.conditions
+// counts.
 func (p *javaParser) repeated(atom string, single, conditional bool) (string, error) {
 	var quantifier string
 	unbounded := false
@@ -197,11 +197,11 @@ func (p *javaParser) repeated(atom string, single, conditional bool) (string, er
 			return "", errors.New("unclosed counted closure")
 		}
 		if n > 1 && !single && conditional {
-			// To Java a round that matches the empty text is the last one.
+			// Java stops repeating after a round that matches the empty string.
 			return "", fmt.Errorf("{%d} of a group with conditions, such as ^ or look-aheads, is not supported", n)
 		}
 		quantifier = "{" + strconv.FormatInt(n, 10) + "}"
-		// What Java's look-behind makes of a repeated group depends on the group.
+		// Whether Java accepts a repeated group in a look-behind depends on the group.
 		unbounded = !single && p.behind > 0
 	default:
 		return atom, nil
@@ -214,7 +214,7 @@ func (p *javaParser) repeated(atom string, single, conditional bool) (string, er
 	case p.accept("?"):
 		return atom + quantifier + "?", nil
 	case p.accept("+"):
-		return p.atomic("(?>" + atom + ")" + quantifier) // to Java each round is final too
+		return p.atomic("(?>" + atom + ")" + quantifier) // in Java each round is atomic too
 	}
 	return atom + quantifier, nil
 }
@@ -228,8 +228,8 @@ func (p *javaParser) atomic(atom string) (string, error) {
 	return "(?>" + atom + ")", nil
 }
 
-// group reads what begins with a parenthesis. flags: it only sets flags, for the rest
-// of the group around it.
+// group parses a group, starting at its parenthesis. flags reports that the group only sets
+// flags, which apply to the rest of the enclosing group.
 func (p *javaParser) group() (atom string, flags bool, err error) {
 	p.pos++
 	caseWas, unicodeWas := p.ignoreCase, p.unicodeCase
@@ -307,8 +307,8 @@ func (p *javaParser) groupName() (string, error) {
 	return name, nil
 }
 
-// flags reads flags such as "i" or "i-s". Those for lines and dots change nothing
-// where names have no line ends, and Unicode's classes are the same in ASCII.
+// flags reads flags such as "i" or "i-s". The flags for lines and dots have no effect,
+// because names have no line ends. Unicode's classes equal the plain ones within ASCII.
 func (p *javaParser) flags() error {
 	for on := true; ; {
 		switch c := p.peek(); c {
@@ -380,8 +380,8 @@ func (p *javaParser) escape() (atom string, single bool, err error) {
 	return s.regex(), true, err
 }
 
-// reference matches what a group has captured. Nothing that is read differently by
-// the engines, or by people, is taken: only a group that ends before.
+// reference translates a back reference. It accepts only references to a group that has ended
+// and is not unsure, because the engines differ on the others.
 func (p *javaParser) reference(group int) (string, error) {
 	switch {
 	case group >= len(p.groups) || !p.groups[group].closed:
@@ -399,8 +399,8 @@ func (p *javaParser) reference(group int) (string, error) {
 	return fmt.Sprintf(`(?:\%d)`, group+1), nil
 }
 
-// charEscape reads an escape that stands for one of some characters. code is the
-// character if there is only one, else -1.
+// charEscape parses an escape that matches one character of a set. code is that character if
+// the set has only one, and otherwise -1.
 func (p *javaParser) charEscape() (s charSet, code rune, err error) {
 	fixed := func(code rune) (charSet, rune, error) {
 		s, err := p.literal(code)
@@ -538,8 +538,8 @@ func (p *javaParser) class() (s charSet, err error) {
 	}
 }
 
-// intersection reads the rest of a class from its first && on. What follows each is
-// either classes or single characters and ranges: mixed, Java forgets some.
+// intersection parses the rest of a class from its first && on. Each operand must be either
+// all classes or all characters and ranges, because Java drops parts of a mixed one.
 func (p *javaParser) intersection(s charSet) (charSet, error) {
 	for p.accept("&&") {
 		var right charSet
@@ -622,7 +622,7 @@ func (p *javaParser) property() (charSet, error) {
 	return s, nil
 }
 
-// span reads as long as the characters are of that kind.
+// span consumes and returns the longest run of characters that satisfy kind.
 func (p *javaParser) span(kind func(rune) bool) string {
 	from := p.pos
 	for p.peek() != end && kind(p.peek()) {
@@ -653,7 +653,7 @@ func javaUnquote(in []rune) []rune {
 			}
 			for k, c := range in[i : i+n] {
 				switch {
-				case k == 0 && isDigit(c): // else it could belong to an escape before
+				case k == 0 && isDigit(c): // or it could become part of a preceding escape
 					out = append(out, []rune(`\x3`)...)
 				case c < 0x80 && !isLetter(c) && !isDigit(c):
 					out = append(out, '\\')
@@ -684,7 +684,7 @@ func charsThat(holds func(rune) bool) (s charSet) {
 	return s
 }
 
-// regex is the set in a spelling that means the same to all engines.
+// regex returns the set in a syntax that all engines read alike.
 func (s charSet) regex() string {
 	var b strings.Builder
 	single := slices.Index(s[:], true)

@@ -13,14 +13,14 @@ import (
 	"github.com/muster-io/muster/internal/safetext"
 )
 
-// ErrNotUniform refuses roundrobin to a group in which not all members subscribe to
-// the same topics, each with one number of streams for all of them.
+// ErrNotUniform means that roundrobin cannot divide a group. It needs all members to
+// subscribe to the same topics, and each member to use one number of streams for all of them.
 var ErrNotUniform = errors.New("roundrobin needs members that all subscribe to the same topics, each with one number of streams for all of them")
 
-// divideByTurns is the rule of 0.8.2: the partitions of all topics, in the order
-// of the hashes of their names, go to the sorted threads in turn. It needs every
-// thread to be one of every topic; then all topics that exist are of one class.
-// Partitions of equal hash, which 0.8.2 left in any order, are by topic and number.
+// divideByTurns implements the round robin of Kafka 0.8.2. It sorts the partitions of all
+// topics by the hashes of their names, and deals them to the sorted threads in turn. Every
+// thread must subscribe to every topic, so all subscribed topics form one class. Partitions
+// with equal hashes, whose order 0.8.2 left open, are sorted by topic and number.
 func (l *lineup) divideByTurns() (*Assignment, error) {
 	if err := l.uniform(); err != nil {
 		return nil, err
@@ -54,17 +54,18 @@ func (l *lineup) divideByTurns() (*Assignment, error) {
 	return l.assignment(StrategyRoundRobin), nil
 }
 
-// uniform says which members differ, and in what, for the first few. Members that
-// subscribe to nothing are no matter, and topics that do not exist count: as in 0.8.2.
+// uniform returns an ErrNotUniform that names the first few members whose subscriptions
+// differ. As in Kafka 0.8.2, it ignores members without a subscription, and counts topics
+// that do not exist.
 func (l *lineup) uniform() error {
-	var usual *subscription // what most members have
+	var usual *subscription // the most common subscription
 	for i := range l.subs {
 		sub := &l.subs[i]
 		if len(sub.streams) > 0 && (usual == nil || len(sub.members) > len(usual.members)) {
 			usual = sub
 		}
 	}
-	const most = 3 // people read it
+	const most = 3 // keep the message short
 	var found []string
 	for _, sub := range l.subs {
 		if len(sub.streams) == 0 || len(found) > most {
@@ -94,7 +95,8 @@ func (l *lineup) names(sub subscription) string {
 	return safetext.List(ids, 3)
 }
 
-// topicsApart says what a subscription lacks of the usual one, and what it has besides.
+// topicsApart describes which topics a subscription lacks or adds, compared with the usual
+// one.
 func topicsApart(streams, usual map[string]int32) (text string) {
 	if topics := missing(usual, streams); len(topics) > 0 {
 		text += " without " + safetext.List(topics, 3)
@@ -115,7 +117,8 @@ func missing(of, in map[string]int32) []string {
 	return topics
 }
 
-// streamsApart says where a member has not one number of streams.
+// streamsApart describes two topics for which a subscription has different numbers of
+// streams, or returns "".
 func streamsApart(streams map[string]int32) string {
 	topics := slices.Sorted(maps.Keys(streams))
 	for _, topic := range topics {
@@ -126,7 +129,7 @@ func streamsApart(streams map[string]int32) string {
 	return ""
 }
 
-// javaHash goes on with a String.hashCode, which is over UTF-16 code units.
+// javaHash continues Java's String.hashCode from h over the UTF-16 code units of s.
 func javaHash(h int32, s string) int32 {
 	if ascii(s) {
 		for i := range len(s) {

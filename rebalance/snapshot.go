@@ -10,10 +10,10 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Reader makes snapshots of one group for one member. It remembers what it parsed,
-// by key and mod-revision, and what filters allowed, so that a change costs what it
-// changed. What the snapshots hold is shared between them and must not be changed.
-// A Reader must not be used concurrently.
+// A Reader builds the snapshots of one group from its keys. It caches the parsed records and
+// the results of filters, so each snapshot costs only as much as has changed. Snapshots share
+// their maps and slices, which callers must not modify. A Reader is not safe for concurrent
+// use.
 type Reader struct {
 	root   registry.Root
 	group  registry.GroupPaths
@@ -25,9 +25,9 @@ type Reader struct {
 	byTopic  map[string]*topicEntry
 	filters  map[filterID]*expansion
 	statics  map[uint64][]*staticSubscription // by hash
-	seed     maphash.Seed                     // of that
-	wanted   map[string]int                   // topic -> static subscriptions and filters that ask for it
-	dirty    map[string]bool                  // topics that are others, or asked for by others, than when last listed
+	seed     maphash.Seed                     // for the hashes in statics
+	wanted   map[string]int                   // how many static subscriptions and filters ask for each topic
+	dirty    map[string]bool                  // topics whose record or subscribers have changed since listTopics
 	target   *Target
 	targeted int64 // mod-revision of the target record that was read
 
@@ -41,14 +41,14 @@ type registration struct {
 	key      string
 	modified int64
 	usable   bool
-	info     MemberInfo          // of a filter: without its Subscription
-	static   *staticSubscription // or
+	info     MemberInfo          // Subscription is not set for a filter
+	static   *staticSubscription // either static or filter is set
 	filter   *expansion
 	streams  int32 // for a filter
 }
 
-// staticSubscription is shared by all members that state it: two are then compared,
-// and their topics counted, without a look at each of thousands of topics.
+// staticSubscription is shared by all members with the same subscription. Members can then be
+// compared, and their topics counted, without visiting thousands of topics.
 type staticSubscription struct {
 	users   int
 	hash    uint64
@@ -68,15 +68,15 @@ type filterID struct {
 	excludeInternal bool
 }
 
-// expansion is what one filter allows of the topics that are there. All members
-// that state the filter share it.
+// expansion holds the existing topics that one filter selects. All members with that filter
+// share it.
 type expansion struct {
 	users     int
-	filter    *Filter // nil: it allows nothing, for it cannot be used
-	err       error   // why not
-	asked     bool    // for all topics that were there
+	filter    *Filter // nil if the filter is unusable; it then selects nothing
+	err       error   // why the filter is unusable
+	asked     bool    // the filter has been applied to all known topics
 	allowed   map[string]bool
-	byStreams map[int32]map[string]int32 // subscriptions of so many streams
+	byStreams map[int32]map[string]int32 // the resulting subscriptions, by number of streams
 }
 
 // NewReader returns a reader for the consumer with id self, or for an observer if
@@ -86,17 +86,19 @@ func NewReader(root registry.Root, group registry.GroupPaths, self string) *Read
 		statics: map[uint64][]*staticSubscription{}, seed: maphash.MakeSeed(), wanted: map[string]int{}, dirty: map[string]bool{}, topology: Topology{}, incarnations: map[string]int64{}}
 }
 
-// Read makes the Snapshot of the registrations, topics and target record (nil if
-// there is none) that a registry.View shows at one revision, in byte order. Only
-// topics that somebody of the group subscribes to are in it; a filter is expanded
-// alike by all members, as its registration has it. Records that cannot be used are
-// left out, and reported once as errors that name their keys: one bad record must
-// not stop a group. A filter that cannot be used subscribes to nothing.
+// Read returns the Snapshot for a group's registrations, the topics and the target record,
+// which is nil if there is none. The keys must be from one revision and in byte order, as a
+// [registry.View] returns them. The snapshot has only the topics that some member subscribes
+// to, with filters expanded.
+//
+// Read skips a record that it cannot use, so that one bad record does not stop the group, and
+// returns an error with its key once. An unusable filter selects no topic.
 func (r *Reader) Read(revision int64, ids, topics []registry.KV, target *registry.KV) (Snapshot, []error) {
 	var errs []error
 	came, went := r.readTopics(topics)
 	registered, changed := r.readIDs(ids, &errs)
-	// Names that came or went concern the filters; what they ask for concerns the rest.
+	// Created and deleted topics change the filters' results, and those change the members
+	// and the topology.
 	expanded := r.expand(came, went, &errs)
 	if changed || expanded {
 		r.listMembers()
@@ -119,8 +121,8 @@ func (r *Reader) Read(revision int64, ids, topics []registry.KV, target *registr
 	return s, errs
 }
 
-// readIDs brings the registrations up to date, and returns the revision of the
-// reader's own, and whether any is another one.
+// readIDs updates the registrations. It returns the revision of the reader's own
+// registration, and whether any registration has changed.
 func (r *Reader) readIDs(kvs []registry.KV, errs *[]error) (registered int64, changed bool) {
 	selfKey := ""
 	if r.self != "" {
@@ -156,7 +158,7 @@ func (r *Reader) readIDs(kvs []registry.KV, errs *[]error) (registered int64, ch
 		r.release(reg)
 		changed = true
 	}
-	for _, reg := range replaced { // last: mostly they ask for what is asked for again
+	for _, reg := range replaced { // last, because the new registration usually has the same subscription
 		r.release(reg)
 	}
 	r.ids = next
@@ -171,7 +173,7 @@ func (r *Reader) parse(kv registry.KV) (registration, error) {
 		return reg, err
 	}
 	if kv.Lease == 0 {
-		// Its process could be long gone, and nothing would ever take it away.
+		// Its process may be long gone, and the key would never expire.
 		return reg, fmt.Errorf("registration %s has no lease: it counts for nobody; delete it", kv.Key)
 	}
 	rec, err := registry.ParseConsumer(kv)
@@ -181,7 +183,7 @@ func (r *Reader) parse(kv registry.KV) (registration, error) {
 	reg.usable = true
 	reg.info = MemberInfo{ID: id, Strategies: rec.Strategy}
 	if rec.Pattern != registry.PatternWhiteList && rec.Pattern != registry.PatternBlackList {
-		// A pattern that is none of those means static, as for consumers of 0.8.2.
+		// Any other pattern means static, as in Kafka 0.8.2.
 		reg.static = r.share(rec.Subscription)
 		reg.info.Subscription = reg.static.streams
 		return reg, nil
@@ -206,7 +208,7 @@ func (r *Reader) parse(kv registry.KV) (registration, error) {
 	return reg, nil
 }
 
-// release takes back what a registration asked for.
+// release undoes the counting of parse.
 func (r *Reader) release(reg registration) {
 	switch {
 	case reg.filter != nil:
@@ -226,7 +228,7 @@ func (r *Reader) release(reg registration) {
 	}
 }
 
-// share returns what stands for the subscription, for one more user.
+// share returns the shared copy of a subscription, and counts one more user.
 func (r *Reader) share(streams map[string]int32) *staticSubscription {
 	hash := hashSubscription(streams, r.seed)
 	for _, x := range r.statics[hash] {
@@ -253,12 +255,11 @@ func (r *Reader) want(topic string, n int) {
 	}
 }
 
-// readTopics brings the list of topics up to date, and returns the names that came
-// and those that went.
+// readTopics updates the list of topics, and returns the names that were added and removed.
 func (r *Reader) readTopics(kvs []registry.KV) (came, went []string) {
 	old := r.topics
 	prefix := len(r.root.Topics())
-	var next []*topicEntry // nil as long as all stands where it stood
+	var next []*topicEntry // nil until the first change
 	i := 0
 	change := func() {
 		if next == nil {
@@ -284,7 +285,7 @@ func (r *Reader) readTopics(kvs []registry.KV) (came, went []string) {
 	for k := range kvs {
 		kv := &kvs[k]
 		if same(kv) || len(kv.Key) <= prefix || strings.IndexByte(kv.Key[prefix:], '/') >= 0 {
-			continue // as it was, or a key below a topic
+			continue // unchanged, or a key below a topic
 		}
 		for i < len(old) && old[i].kv.Key < kv.Key {
 			went = append(went, old[i].name)
@@ -296,7 +297,7 @@ func (r *Reader) readTopics(kvs []registry.KV) (came, went []string) {
 		e := &topicEntry{kv: *kv}
 		var err error
 		if e.name, err = registry.UnescapeName(kv.Key[prefix:]); err != nil {
-			e.name = kv.Key // which is no name that anybody could subscribe to
+			e.name = kv.Key // nobody can subscribe to this name
 		}
 		if i < len(old) && old[i].kv.Key == kv.Key {
 			drop()
@@ -317,7 +318,7 @@ func (r *Reader) readTopics(kvs []registry.KV) (came, went []string) {
 	return came, went
 }
 
-// expand brings the filters up to date, and tells whether one allows other topics.
+// expand updates the filters' results, and reports whether any has changed.
 func (r *Reader) expand(came, went []string, errs *[]error) (changed bool) {
 	for id, x := range r.filters {
 		var err error
@@ -346,8 +347,8 @@ func (r *Reader) expand(came, went []string, errs *[]error) (changed bool) {
 			err = r.ask(x, names)
 		}
 		if err != nil {
-			// Members with the same filter, and machines as fast, come to the same; if not,
-			// they claim different shares, which costs moves but never two owners.
+			// Members on equally fast machines fail alike. If they do not, they compute
+			// different shares, which causes extra moves but never two owners.
 			x.filter, x.err = nil, err
 			r.allowNothing(x)
 			*errs = append(*errs, fmt.Errorf("%s %s subscribes to nothing: %w", id.pattern, id.text, err))
@@ -357,7 +358,7 @@ func (r *Reader) expand(came, went []string, errs *[]error) (changed bool) {
 	return changed
 }
 
-// ask lets the filter look at names that are new to it.
+// ask applies the filter to new topic names.
 func (r *Reader) ask(x *expansion, names []string) error {
 	for _, name := range names {
 		yes, err := r.allows(x.filter, name)
@@ -381,7 +382,7 @@ func (r *Reader) allowNothing(x *expansion) {
 	clear(x.byStreams)
 }
 
-// of is the subscription of a member with the filter and so many streams.
+// of returns the subscription of a member with this filter and the given number of streams.
 func (x *expansion) of(streams int32) map[string]int32 {
 	sub := x.byStreams[streams]
 	if sub == nil {
@@ -405,13 +406,13 @@ func (r *Reader) listMembers() {
 		}
 		list = append(list, reg.info)
 	}
-	// Keys are escaped, so that their order need not be that of the ids.
+	// Keys are escaped, so their order may differ from that of the ids.
 	slices.SortFunc(list, func(a, b MemberInfo) int { return strings.Compare(a.ID, b.ID) })
 	r.members = list
 }
 
-// listTopics brings topology and incarnations up to date. They are made anew only
-// if something in them is another, for former snapshots have them too.
+// listTopics updates topology and incarnations. It copies them before the first change,
+// because earlier snapshots share them.
 func (r *Reader) listTopics(errs *[]error) {
 	fresh := false
 	change := func() {
@@ -438,7 +439,7 @@ func (r *Reader) listTopics(errs *[]error) {
 	clear(r.dirty)
 }
 
-// readTopic tells whether the record can be read.
+// readTopic parses a topic's record on first use, and reports whether it is valid.
 func (r *Reader) readTopic(e *topicEntry, errs *[]error) bool {
 	if e.read {
 		return e.partitions != nil
@@ -451,11 +452,12 @@ func (r *Reader) readTopic(e *topicEntry, errs *[]error) bool {
 	case ok:
 		e.partitions = rec.List(name)
 	}
-	e.kv.Value = nil // of no more use
+	e.kv.Value = nil // free the memory
 	return e.partitions != nil
 }
 
-// ReadSnapshot is Read for those who look once.
+// ReadSnapshot is like [Reader.Read] without a target record, for callers that need only one
+// snapshot.
 func ReadSnapshot(root registry.Root, group registry.GroupPaths, self string, revision int64, ids, topics []registry.KV) (Snapshot, []error) {
 	return NewReader(root, group, self).Read(revision, ids, topics, nil)
 }

@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// Current tells whether the target was made for the group that a snapshot shows:
-// the same members with the same subscriptions, the same topics in the same
-// incarnation with the same partitions, each with an owner that may have it. It
-// need not be balanced: somebody may have written it by hand. A nil target is not current.
+// Current reports whether the target fits the group in a snapshot. It must have the same
+// members, subscriptions, topic incarnations and partitions, and give each partition to a
+// thread that subscribes to its topic. It need not be balanced, since an operator may have
+// written it. A nil target is not current.
 func (t *Target) Current(s Snapshot) bool {
 	return t != nil && t.current(newLineup(s), s.Incarnations)
 }
@@ -23,7 +23,7 @@ func (t *Target) current(l *lineup, incarnations map[string]int64) bool {
 	if t.Group == "" || len(t.Assignment.Topics) != len(l.topics) || !slices.Equal(t.Assignment.Members, l.ids) || t.Group != l.fingerprint() {
 		return false
 	}
-	streams := make([]int32, len(l.ids)) // of each member in the class at hand
+	streams := make([]int32, len(l.ids)) // of each member in the current class
 	for _, c := range l.classes {
 		for _, x := range c.consumers {
 			streams[x.member] = x.streams
@@ -47,10 +47,10 @@ func (t *Target) current(l *lineup, incarnations map[string]int64) bool {
 	return true
 }
 
-// fingerprint stands for the members and their subscriptions to topics that exist.
+// fingerprint returns a hash of the members and their subscriptions to existing topics.
 func (l *lineup) fingerprint() string {
 	h := sha256.New()
-	known := make(map[string]uint64) // subscriptions that differ only in topics that do not exist are one
+	known := make(map[string]uint64) // subscriptions that differ only in missing topics get the same number
 	number := make([]uint64, len(l.subs))
 	var b []byte
 	for i, sub := range l.subs {
@@ -81,26 +81,25 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// NextTarget returns the target that follows the snapshot's own: a pure function of
-// that, of the topics and of the members, whatever their order. Where there is none,
-// or one whose members have all gone, it follows the division by range, so that a
-// running group that turns from that to sticky moves no more than it must. In this
-// order it is
+// NextTarget computes the target that replaces the snapshot's. The result depends only on the
+// old target, the topics and the members, and not on their order. If there is no old target,
+// or all its members are gone, it starts from the range assignment, so that a group which
+// switches from range to sticky moves as little as possible. In order of priority, the result
+// is
 //
-//  1. complete: every partition that somebody subscribes to has an owner;
-//  2. balanced: the partitions of all topics together are spread over the threads
-//     (the members' streams) as evenly as the subscriptions allow. Where all
-//     subscribe alike, no thread has two more than another. Where not, no move of a
-//     partition, and no chain of such moves, would take one from a thread to another
-//     that has two less;
-//  3. sticky: of all such assignments, one that takes the fewest partitions from the
-//     member that has them, and of those, one that takes the fewest from the stream;
-//  4. spread: what is new, or has to move, is dealt out in rounds by topic and number,
-//     and a thread gives up first of the topic that it has most of. So the partitions
-//     of a topic are on many members, as far as that moves nothing.
+//  1. complete: every partition of a subscribed topic has an owner;
+//  2. balanced: the partitions of all topics together are spread over the threads (the
+//     members' streams) as evenly as the subscriptions allow. With equal subscriptions,
+//     threads differ by at most one partition. Otherwise no move or chain of moves could
+//     shift a partition to a thread that has at least two fewer;
+//  3. sticky: among those assignments it moves the fewest partitions between members, and
+//     then the fewest between streams;
+//  4. spread: new and moving partitions are dealt out in rounds, by topic and number, and a
+//     thread first gives up partitions of the topic of which it has the most. This spreads
+//     each topic over many members without extra moves.
 //
-// A partition is where it was if topic, incarnation, home and number are the same. So
-// it changes nothing when nothing has changed that matters.
+// A partition is identified by its topic, incarnation, home broker and number. If neither the
+// partitions nor the members have changed, a balanced target keeps its assignment.
 func NextTarget(s Snapshot) *Target {
 	l := newLineup(s)
 	return &Target{Snapshot: s.Revision, Assignment: nextAssignment(l, s), Incarnations: l.incarnations(s.Incarnations), Group: l.fingerprint()}
@@ -123,8 +122,8 @@ func (l *lineup) incarnations(all map[string]int64) map[string]int64 {
 	return mine
 }
 
-// sticky is one computation of a target. Threads are numbered through: the streams
-// of the first member, then those of the second, and so on.
+// sticky is the state of one computation of a target. Threads are numbered consecutively: the
+// streams of the first member, then those of the second, and so on.
 type sticky struct {
 	*lineup
 	threads []Thread
@@ -132,15 +131,15 @@ type sticky struct {
 	classes []stickyClass
 }
 
-// stickyClass is what each thread of a class had, and what it shall have. Both are
-// counted, since it is only in the end that it matters which partitions they are.
+// stickyClass counts how many partitions of a class each thread had, and how many it gets.
+// Only the last step, deal, chooses the actual partitions.
 type stickyClass struct {
 	*class
 	units  []unit
 	pairs  []pair
 	size   int     // partitions
-	loose  []spot  // partitions without a thread: new, or taken from one that is gone
-	strays []stray // those of loose that belong to a member that stays
+	loose  []spot  // partitions without a thread: new ones, and those of threads that are gone
+	strays []stray // partitions whose stream is gone although its member remains
 }
 
 // unit is a thread in a class.
@@ -150,14 +149,14 @@ type unit struct {
 	gets   int32
 }
 
-// pair is a member in a class; its units are neighbours.
+// pair is a member in a class. Its units are adjacent.
 type pair struct {
 	member     int32
-	first, end int32 // units
-	had        int32 // by its units, and those whose stream is gone
+	first, end int32 // its range in units
+	had        int32 // the partitions of its units, and of its streams that are gone
 }
 
-// spot is a partition in its class: the place of the topic and in the topic.
+// spot locates a partition by the index of its topic and its index within the topic.
 type spot struct{ topic, place int32 }
 
 type stray struct {
@@ -185,7 +184,7 @@ func newSticky(l *lineup, s Snapshot) *sticky {
 		was.target = &Target{Assignment: l.divideByRange(StrategyRange), Incarnations: s.Incarnations}
 		was.members = l.follow(was.target)
 	}
-	pairOf := make([]int32, len(l.ids)) // in the class at hand, plus 1
+	pairOf := make([]int32, len(l.ids)) // 1 + each member's index in the current class's pairs
 	kept := make([]int32, len(st.threads))
 	for k := range l.classes {
 		st.addClass(k, was, pairOf)
@@ -194,14 +193,15 @@ func newSticky(l *lineup, s Snapshot) *sticky {
 	return st
 }
 
-// previous is the target that is followed, or the division by range.
+// previous is the assignment to start from: the old target, or the range assignment.
 type previous struct {
 	target       *Target
-	members      []int32 // of the target -> member now, or -1
+	members      []int32 // the current index of each member of the target, or -1
 	incarnations map[string]int64
 }
 
-// follow finds the target's members among those of now.
+// follow returns the current index of each member of the target, or -1 for a member that is
+// gone.
 func (l *lineup) follow(t *Target) []int32 {
 	if t == nil {
 		return nil
@@ -227,7 +227,8 @@ func (p previous) share(topic string) TopicShare {
 	return p.target.Assignment.Topics[topic]
 }
 
-// addClass leaves every partition where it was, if that may be.
+// addClass sets up class k, and leaves each partition with its previous thread if that still
+// subscribes.
 func (st *sticky) addClass(k int, was previous, pairOf []int32) {
 	c := &st.classes[k]
 	c.class = &st.lineup.classes[k]
@@ -314,8 +315,8 @@ func (st *sticky) balance() {
 	}
 }
 
-// components groups the classes that have members in common, directly or by way of
-// others. Only within these one class matters to the balance of another.
+// components groups the classes that share members, directly or through other classes. Each
+// component can be balanced on its own.
 func (st *sticky) components() [][]int {
 	parent := make([]int, len(st.classes))
 	for k := range parent {
@@ -343,20 +344,20 @@ func (st *sticky) components() [][]int {
 			parts[root(k)] = append(parts[root(k)], k)
 		}
 	}
-	return slices.Collect(maps.Values(parts)) // in any order: none matters to another
+	return slices.Collect(maps.Values(parts)) // the order does not matter, because components are independent
 }
 
-// balance of a class alone: each thread gets N = size div threads, and the first
-// choice of the rest are threads that have more than N now. One more for a thread
-// keeps a partition with the member as long as the member has more than its threads' Ns,
-// and with the stream if that has more than N; what keeps most comes first.
+// balance balances a class that shares no member with another. Each thread gets n =
+// size/threads partitions, and some get one more. An extra partition saves a move between
+// members if the member had more than n for each thread, and a move between streams if the
+// thread had more than n. The extras go first where they save the most.
 func (c *stickyClass) balance() {
 	n, extra := int32(c.size/len(c.units)), c.size%len(c.units)
 	give := func(u *unit) {
 		u.gets++
 		extra--
 	}
-	keeps := make([]int32, len(c.pairs)) // what the member has beyond its Ns, and would still keep
+	keeps := make([]int32, len(c.pairs)) // how many partitions the member had beyond n for each thread, and has not kept yet
 	for i, p := range c.pairs {
 		keeps[i] = max(0, p.had-n*(p.end-p.first))
 		for j := p.first; j < p.end; j++ {
@@ -374,7 +375,8 @@ func (c *stickyClass) balance() {
 			}
 		}
 	}
-	// The rest keeps nothing. First one stream of every member, then a second.
+	// The remaining extras save no move. Give them to the first stream of every member, then
+	// to the second.
 	for stream := int32(0); extra > 0; stream++ {
 		for _, p := range c.pairs {
 			if j := p.first + stream; j < p.end && extra > 0 && c.units[j].gets == n {
@@ -384,11 +386,11 @@ func (c *stickyClass) balance() {
 	}
 }
 
-// deal carries out what was counted.
+// deal chooses the partitions for the counts that balance has computed.
 func (st *sticky) deal(k int) {
 	c := &st.classes[k]
 	if len(c.units) == 0 {
-		return // all are loose, and nobody wants them
+		return // no member subscribes to the class
 	}
 	need := make([]int32, len(c.units)) // what each thread lacks
 	for i, u := range c.units {
@@ -400,7 +402,7 @@ func (st *sticky) deal(k int) {
 	}
 	pool := c.loose
 	for _, x := range append(c.strays, st.surplus(c)...) {
-		// Another stream of the same member is the next best.
+		// Prefer another stream of the same member.
 		p := c.pairs[x.pair]
 		i := p.first
 		for i < p.end && need[i] == 0 {
@@ -437,8 +439,8 @@ func (st *sticky) deal(k int) {
 	}
 }
 
-// surplus takes from threads what they have too much, first of the topics that they
-// have most of.
+// surplus takes the excess partitions from each thread, starting with the topics of which it
+// has the most.
 func (st *sticky) surplus(c *stickyClass) []stray {
 	first := make([]int32, len(c.units)+1) // where each thread's list begins
 	pairs := make([]int32, 0, len(c.units))
@@ -486,10 +488,10 @@ func (st *sticky) surplus(c *stickyClass) []stray {
 	return out
 }
 
-// tallest picks n of a thread's partitions, which are by topic and number, each
-// time the last one of the topic that has most left.
+// tallest picks n partitions from a thread's list, which is sorted by topic and number. Each
+// pick is the last partition of the topic that has the most left.
 func tallest(list []spot, n int) []spot {
-	height := make([]int32, len(list)) // of the partition in the pile of its topic
+	height := make([]int32, len(list)) // each partition's index among those of its topic
 	for i := range list {
 		if i > 0 && list[i].topic == list[i-1].topic {
 			height[i] = height[i-1] + 1

@@ -7,21 +7,21 @@ import (
 
 // Strategies that a group can agree on.
 const (
-	// StrategyRange is the documented rule: partitions clustered by broker, threads
-	// sorted, each thread a slice of each topic.
+	// StrategyRange is the algorithm of Kafka's documentation. It sorts each topic's
+	// partitions by home broker, and gives each of the sorted threads one slice.
 	StrategyRange = "range"
-	// StrategyRangeNumeric is range with the partitions by number alone, as 0.8's own
-	// consumers do it.
+	// StrategyRangeNumeric is like range, but sorts the partitions only by number, as Kafka
+	// 0.8's consumers do.
 	StrategyRangeNumeric = "range-numeric"
-	// StrategyRoundRobin is 0.8.2's: the partitions of all topics in the order of
-	// their hashes, dealt out to the threads in turn.
+	// StrategyRoundRobin is the round robin of Kafka 0.8.2. It sorts the partitions of all
+	// topics by their hashes, and deals them to the threads in turn.
 	StrategyRoundRobin = "roundrobin"
-	// StrategySticky balances over all topics and moves as few partitions as that
-	// allows; it follows the group's target record.
+	// StrategySticky balances all topics together, and moves as few partitions as possible.
+	// The members follow the group's target record.
 	StrategySticky = "sticky"
 )
 
-// Known tells whether a strategy can be asked for.
+// Known reports whether strategy is one of the Strategy constants.
 func Known(strategy string) bool {
 	switch strategy {
 	case StrategyRange, StrategyRangeNumeric, StrategyRoundRobin, StrategySticky:
@@ -30,16 +30,15 @@ func Known(strategy string) bool {
 	return false
 }
 
-// Agree returns the strategy of a group: the first in the list of the member with
-// the lowest id that every member states. All support range-numeric, which is the
-// answer when there is no other. So members that see the same registrations
-// always agree.
+// Agree returns the group's strategy: the first one in the list of the member with the lowest
+// id that all members list. If there is none, it returns range-numeric, which all members
+// support. Members that see the same registrations therefore always agree.
 func Agree(members []MemberInfo) string {
 	if len(members) == 0 {
 		return StrategyRangeNumeric
 	}
 	lowest := slices.MinFunc(members, func(a, b MemberInfo) int { return strings.Compare(a.ID, b.ID) })
-	var tried []string // a list may repeat one any number of times
+	var tried []string // a list may repeat a strategy any number of times
 	for _, s := range lowest.Strategies {
 		if !Known(s) || slices.Contains(tried, s) {
 			continue

@@ -6,38 +6,38 @@ import (
 	"slices"
 )
 
-// flow balances classes that have members in common, which is where members
-// subscribe to different topics. It is a flow of partitions
+// flow balances classes that share members, which happens when members subscribe to different
+// topics. It computes a minimum-cost flow of partitions:
 //
 //	class ──► member in the class ──► thread ──► sink
 //
-// at least cost. One more partition costs a thread the more, the more it has. Less
-// than any of that costs one that comes to a member beyond what it had of the class;
-// less than any of those, one that comes to a thread beyond what that had. A flow is
-// the cheapest if and only if no cycle of changes makes it cheaper: so begin with
-// what is kept, pour the rest where least is, and follow such cycles until there is
-// none.
-// (The balance is that of an optimal semi-matching: Harvey, Ladner, Lovász, Tamir, 2003.)
+// There are three costs, each far above the next. The first is a thread's load: each further
+// partition costs more than the one before. The second is a partition that a member gets
+// beyond what it had of the class. The third is the same for a thread. A flow is optimal if
+// and only if no cycle of changes lowers its cost. So flow keeps the existing owners, gives
+// the other partitions to the least loaded threads, and then cancels such cycles until none
+// is left. The balance is that of an optimal semi-matching (Harvey, Ladner, Lovász and Tamir,
+// 2003).
 //
 // A search for cycles takes a few passes over the threads of all classes, about as
 // many as the chains of moves are long; BenchmarkStickyDifferent has figures.
 type flow struct {
 	st      *sticky
 	classes []int
-	edges   []edge  // those from classes, each followed by those of its member; then those to the sink
+	edges   []edge  // each edge from a class, followed by its member's edges; then the edges to the sink
 	nodes   []node  // classes, in order; members and threads; the sink is the last
 	loads   []int32 // node of a thread -> its edge to the sink
 }
 
-// node is on the cheapest way that was found so far; a label says how cheap.
+// node holds the cheapest path to a node that the search has found. label is its cost.
 type node struct {
 	label int64
-	by    int32 // the edge by which the way comes: 1+edge, or -1-edge against its direction; 0 is none
-	seen  int32 // by which walk along the ways
+	by    int32 // the path's last edge: 1+edge, or -1-edge if it is used backwards; 0 for none
+	seen  int32 // the walk in follow that last visited the node
 }
 
-// edge carries partitions. Those beyond had cost over each; an edge to the sink
-// costs by its distance from had, the average.
+// edge carries partitions. Each partition beyond had costs over. For an edge to the sink, had
+// is the average load, and the cost grows with the distance from it.
 type edge struct {
 	from, to  int32
 	had, has  int32
@@ -45,8 +45,8 @@ type edge struct {
 	toTheSink bool
 }
 
-// Costs are compared as one number, in which the members of a whole chain of moves do
-// not add up to a step in the balance, nor the streams to a member.
+// The three costs share one number. They are far enough apart that a whole chain of moves at
+// one level costs less than a single step at the next.
 const (
 	costStream  = 1
 	costMember  = 1 << 18
@@ -106,9 +106,10 @@ func (f *flow) units(visit func(class int, member, thread *edge, u *unit)) {
 	}
 }
 
-// begin keeps what can be kept, and pours the rest where least is, class by class,
-// those with the fewest threads first. That is done over, as what was poured later
-// may have made uneven what was poured before: it is soon nearly even.
+// begin builds the initial flow. It keeps the existing owners and gives the other partitions
+// to the least loaded threads, starting with the classes that have the fewest threads. A
+// later class can unbalance an earlier one, so it repeats this until the balance stops
+// improving.
 func (f *flow) begin() {
 	pours := make([]*pour, len(f.classes))
 	for i, k := range f.classes {
@@ -122,7 +123,7 @@ func (f *flow) begin() {
 	})
 	slices.SortStableFunc(pours, func(a, b *pour) int { return cmp.Compare(len(a.ways), len(b.ways)) })
 	pours = slices.DeleteFunc(pours, func(p *pour) bool { return p.rest == 0 })
-	const rounds = 16 // the rest is done more cheaply by cycles
+	const rounds = 16 // after that, cancelling cycles is cheaper
 	for last, round := int64(math.MaxInt64), 0; round < rounds; round++ {
 		for _, p := range pours {
 			p.again()
@@ -135,7 +136,7 @@ func (f *flow) begin() {
 	}
 }
 
-// unevenness is the sum of the squares of all loads, as distances from the average.
+// unevenness returns the sum of the squared differences between each load and the average.
 func (f *flow) unevenness() (sum int64) {
 	for i := len(f.edges) - 1; i >= 0 && f.edges[i].toTheSink; i-- {
 		d := int64(f.edges[i].has - f.edges[i].had)
@@ -144,13 +145,13 @@ func (f *flow) unevenness() (sum int64) {
 	return sum
 }
 
-// pour is what is poured of a class.
+// pour distributes the partitions of a class that have no owner.
 type pour struct {
 	ways []*way
-	rest int32 // what is not kept
+	rest int32 // the number of those partitions
 }
 
-// way is that of a class to a thread.
+// way is the path from a class through a thread to the sink.
 type way struct {
 	member, thread, load *edge
 	poured               int32
@@ -162,8 +163,8 @@ func (w *way) put(n int32) {
 	w.load.has += n
 }
 
-// again takes back what was poured and pours it anew: the level rises over more and
-// more threads.
+// again takes back the distributed partitions and distributes them anew. Like rising water,
+// they fill the least loaded threads first.
 func (p *pour) again() {
 	for _, w := range p.ways {
 		w.put(-w.poured)
@@ -197,7 +198,7 @@ func (p *pour) again() {
 	}
 }
 
-// run makes the flow the cheapest and tells the classes.
+// run minimizes the cost, and stores the resulting counts in the classes.
 func (f *flow) run() {
 	for f.search() {
 		for n := range f.nodes {
@@ -207,14 +208,14 @@ func (f *flow) run() {
 	f.units(func(_ int, _, thread *edge, u *unit) { u.gets = thread.has })
 }
 
-// search is that of Bellman and Ford: it makes labels cheaper until none can be, or until
-// the ways close to cycles, which it follows. Labels stay from search to search, being
-// nearly right.
+// search runs the Bellman-Ford algorithm. It lowers labels until none can be lowered, or
+// until the paths form cycles, which it cancels and reports. The labels are kept for the next
+// search, because they are nearly right.
 func (f *flow) search() (found bool) {
 	for changed := true; changed; {
 		changed = false
-		// Edges are in the order of the flow, so that one pass goes all the way there, the
-		// other all the way back.
+		// The edges are in the order of the flow, so one pass reaches the sink and the other
+		// gets back to the classes.
 		for i := range f.edges {
 			e := &f.edges[i]
 			if label := f.nodes[e.from].label + e.more(); label < f.nodes[e.to].label {
@@ -239,7 +240,7 @@ func (f *flow) search() (found bool) {
 	return false
 }
 
-// more is what one more partition costs, less what one less does.
+// more returns the cost of one more partition on the edge, and less that of one fewer.
 func (e *edge) more() int64 {
 	switch {
 	case e.toTheSink:
@@ -260,8 +261,7 @@ func (e *edge) less() int64 {
 	return -e.over
 }
 
-// follow finds the cycles that the ways have closed to, and moves along each what
-// it has room for.
+// follow finds the cycles among the paths, and moves as many partitions along each as it can.
 func (f *flow) follow() (found bool) {
 	for i := range f.nodes {
 		f.nodes[i].seen = 0
@@ -281,7 +281,7 @@ func (f *flow) follow() (found bool) {
 	return found
 }
 
-// before is the node from which the way comes.
+// before returns the previous node on the path to at.
 func (f *flow) before(at int32) int32 {
 	if by := f.nodes[at].by; by > 0 {
 		return f.edges[by-1].from

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// lineup is the topics and the members of a snapshot in one order, whatever their
-// order in the snapshot: where all strategies begin.
+// lineup holds the topics and members of a snapshot in a canonical order. All strategies
+// start from it.
 type lineup struct {
 	ids     []string // of the members, sorted
 	topics  []string // of the topology, sorted
@@ -24,28 +24,30 @@ type lineup struct {
 	classes []class
 }
 
-// subscription is one that members have in common, which most groups' do.
+// subscription is a distinct subscription, with the members that have it. Most groups have
+// only one.
 type subscription struct {
 	streams map[string]int32
 	members []int32
 }
 
-// class is the topics that the same threads may own.
+// class is a set of topics with the same subscribing threads.
 type class struct {
 	topics    []int32
 	consumers []consumer // by member
 }
 
-// consumer is a member's place in a class: so many of its streams, counted from 0.
+// consumer is a member of a class, with its number of streams for those topics.
 type consumer struct {
 	member  int32
 	streams int32
 }
 
-// newLineup sorts both: partitions of each topic by number, members by id.
+// newLineup sorts the members by id, and each topic's partitions by number.
 func newLineup(s Snapshot) *lineup { return newLineupWithin(s, math.MaxInt) }
 
-// newLineupWithin returns nil if all classes together have more than so many consumers.
+// newLineupWithin is like newLineup, but returns nil if the classes have more than the given
+// number of consumers in total.
 func newLineupWithin(s Snapshot, consumers int) *lineup {
 	names := make([]string, 0, len(s.Topology))
 	for topic := range s.Topology {
@@ -104,13 +106,14 @@ func hashSubscription(streams map[string]int32, seed maphash.Seed) (hash uint64)
 	return hash
 }
 
-// sameSubscription looks first whether it is one map: a Reader has members that
-// subscribe alike share it, and there may be ten thousand topics in it.
+// sameSubscription first checks whether a and b are the same map. A Reader shares one map
+// among equal subscriptions, and it may hold ten thousand topics.
 func sameSubscription(a, b map[string]int32) bool {
 	return reflect.ValueOf(a).Pointer() == reflect.ValueOf(b).Pointer() || maps.Equal(a, b)
 }
 
-// classify finds the consumers of each topic, and reports whether there was room for them.
+// classify groups the topics into classes. It returns false if the classes have more than
+// room consumers in total.
 func (l *lineup) classify(room int) bool {
 	type taker struct{ sub, streams int32 }
 	takers := make([][]taker, len(l.topics))
@@ -166,7 +169,7 @@ func (l *lineup) streams() (n int) {
 	return n
 }
 
-// assignment makes the answer out of the shares.
+// assignment builds the Assignment from l.shares.
 func (l *lineup) assignment(strategy string) *Assignment {
 	a := &Assignment{Strategy: strategy, Members: l.ids, Topics: make(map[string]TopicShare, len(l.topics))}
 	for t, topic := range l.topics {
@@ -226,9 +229,9 @@ func nextAsText(n, end int32) int32 {
 	return n + 1
 }
 
-// sortedPlaces lists the places of texts in the order of the texts. The eight bytes
-// behind what all begin with are compared as a number, which decides for nearly all:
-// ids are names of hosts, mostly of one domain, with something random behind.
+// sortedPlaces returns the indexes of texts in sorted order. It first compares the eight
+// bytes after the common prefix as a number. That nearly always decides, because ids are
+// similar host names followed by a random part.
 func sortedPlaces(texts []string) []int32 {
 	places := make([]int32, len(texts))
 	if slices.IsSorted(texts) {
@@ -266,8 +269,8 @@ func sortedPlaces(texts []string) []int32 {
 	return places
 }
 
-// byNumber returns the partitions of one topic by number; the list itself if that
-// is its order. Numbers are dense, so that each is its own place, nearly always.
+// byNumber returns one topic's partitions sorted by number, or list itself if it is sorted.
+// The numbers are nearly always 0 to n-1, and then serve as indexes.
 func byNumber(list []registry.Partition) []registry.Partition {
 	i := 1
 	for i < len(list) && !before(&list[i], &list[i-1]) {
@@ -301,7 +304,7 @@ func before(a, b *registry.Partition) bool {
 	return a.Number < b.Number || a.Number == b.Number && a.Home < b.Home
 }
 
-// nobody returns the owners of so many partitions that nobody subscribes to.
+// nobody returns n copies of Nobody.
 func nobody(n int) []Thread {
 	owners := make([]Thread, n)
 	for i := range owners {

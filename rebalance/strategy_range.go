@@ -7,8 +7,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// assignRange is the documented rebalancing algorithm, for all consumers of the
-// group at once: for each topic T,
+// assignRange implements the rebalancing algorithm of Kafka's documentation, for all
+// consumers of the group at once. For each topic T:
 //
 //	let PT be all partitions of topic T
 //	let CG be all consumers of the group that consume topic T, each with its threads
@@ -17,8 +17,8 @@ import (
 //	let i be the place of a thread in CG, and N = size(PT) div size(CG)
 //	assign the partitions from i*N to (i+1)*N - 1 to thread i
 //
-// and the first size(PT) mod size(CG) threads get one more each, which the documents
-// leave open. With range-numeric PT is sorted by number alone.
+// The first size(PT) mod size(CG) threads each get one more partition; the documentation
+// leaves that open. With range-numeric, PT is sorted only by number.
 func assignRange(s Snapshot, strategy string) *Assignment {
 	return newLineup(s).divideByRange(strategy)
 }
@@ -29,8 +29,8 @@ func (l *lineup) divideByRange(strategy string) *Assignment {
 		for _, t := range class.topics {
 			largest = max(largest, len(l.shares[t].Partitions))
 		}
-		// One list serves all topics with the same consumers. Further threads get nothing, and
-		// without them the others get the same: one partition each.
+		// One list serves all topics of the class. It needs no more threads than the largest
+		// topic has partitions, because further threads would get nothing.
 		cg := l.firstThreads(class, largest)
 		for _, t := range class.topics {
 			share := &l.shares[t]
@@ -40,7 +40,7 @@ func (l *lineup) divideByRange(strategy string) *Assignment {
 				continue
 			}
 			share.Owners = make([]Thread, pt)
-			var place []int32 // of the partitions in PT; nil is by number
+			var place []int32 // the indexes of the partitions in the order of PT; nil for the order by number
 			if strategy == StrategyRange {
 				place = byHome(share.Partitions)
 			}
@@ -60,15 +60,15 @@ func (l *lineup) divideByRange(strategy string) *Assignment {
 	return l.assignment(strategy)
 }
 
-// slice is the part of thread i: N partitions, and one more for each of the first threads.
+// slice returns the range of partitions of thread i. Each thread gets n, and the first extra
+// threads get one more.
 func slice(i, n, extra int) (first, end int) {
 	first, end = i*n+min(i, extra), (i+1)*n+min(i+1, extra)
 	return first, end
 }
 
-// byHome clusters the partitions of one broker: it lists the places in a list by
-// number in the order of homes, and by number within each. nil if that is the order
-// already.
+// byHome takes partitions sorted by number, and returns their indexes sorted by home broker
+// and then by number. It returns nil if list is already in that order.
 func byHome(list []registry.Partition) []int32 {
 	compare := func(a, b registry.Partition) int { return cmp.Compare(a.Home, b.Home) }
 	if slices.IsSortedFunc(list, compare) {
@@ -80,7 +80,7 @@ func byHome(list []registry.Partition) []int32 {
 		least, most = min(least, list[i].Home), max(most, list[i].Home)
 	}
 	if span := int64(most) - int64(least) + 1; span <= int64(4*len(list)) {
-		// Ids of brokers lie close together, so that they can be counted.
+		// The broker ids are close together, so use a counting sort.
 		first := make([]int32, span+1)
 		for i := range list {
 			first[list[i].Home-least+1]++

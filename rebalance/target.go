@@ -10,15 +10,14 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Target is the assignment that a group with the strategy sticky follows, as its
-// target record has it.
+// A Target is the assignment that a group with the sticky strategy follows. The group's
+// target record stores it.
 type Target struct {
 	Record       int64 // mod-revision of the record; 0 for one not yet written
 	Snapshot     int64 // revision of the snapshot that it was computed from
 	Assignment   *Assignment
 	Incarnations map[string]int64 // of the topics in it
-	// Group stands for the members and what each subscribes to, as far as the topics
-	// exist: when it differs, so do they.
+	// Group is a hash of the members and their subscriptions to existing topics.
 	Group string
 }
 
@@ -26,10 +25,10 @@ type Target struct {
 // record is not alone in it.
 const MaxTarget = 1 << 20
 
-// ErrTargetTooLarge refuses a target that no record can hold. The group cannot be
-// divided by sticky until it has fewer partitions or members, or shorter ids, or
-// states another strategy first. It does not fall back to another strategy by
-// itself: at the limit, each join and leave would then move nearly everything.
+// ErrTargetTooLarge means that a target exceeds [MaxTarget]. Sticky cannot divide the group
+// until it has fewer partitions, fewer members or shorter ids, or until the members prefer
+// another strategy. There is no automatic fallback, because near the limit each join or leave
+// would then move nearly all partitions.
 var ErrTargetTooLarge = errors.New("target is too large for its record")
 
 // targetRecord is the value of /consumers/<group>/target, for example
@@ -37,11 +36,11 @@ var ErrTargetTooLarge = errors.New("target is too large for its record")
 //	{"version":1,"revision":812,"strategy":"sticky","group":"5d1f…","members":["a:1","b:2"],"streams":[1],
 //	 "topics":{"orders":{"created":17,"homes":[1,2],"owners":[0,1,0,1]}}}
 //
-// Members and topics are spelled as in keys. Owners has a thread for each
-// partition, by number: all streams of the first member are counted from 0, then
-// those of the second, and so on; -1 is nobody. Numbers are there only if they are
-// not 0, 1, 2 … Streams (of the members) and homes are cut to their first period:
-// [1] is 1 for all.
+// Member ids and topic names are escaped as in keys. Owners has one thread for each
+// partition, in order of number, and -1 means nobody. Threads are numbered from 0: the
+// streams of the first member, then those of the second, and so on. Numbers is omitted if the
+// partitions are 0, 1, 2 and so on. Streams and Homes store only the shortest pattern that
+// repeats, so [1] means 1 for all.
 type targetRecord struct {
 	Version  int                    `json:"version"`
 	Revision int64                  `json:"revision"`
@@ -176,7 +175,7 @@ func readTarget(value []byte) (*Target, error) {
 	return t, nil
 }
 
-// maxThreads bounds what a bad record of few bytes could make every member allocate.
+// maxThreads bounds the memory that a small, bad record can make every member allocate.
 const maxThreads = 4_000_000
 
 func (t targetTopic) read(topic string, threads []Thread) (share TopicShare, err error) {
@@ -211,8 +210,8 @@ func (t targetTopic) read(topic string, threads []Thread) (share TopicShare, err
 	return share, nil
 }
 
-// firstThreads counts threads: the number of each member's first one, and how many
-// there are.
+// firstThreads returns the number of each member's first thread, and the total number of
+// threads.
 func firstThreads(streams []int32) (first []int32, n int) {
 	first = make([]int32, len(streams))
 	for i, s := range streams {
@@ -222,8 +221,8 @@ func firstThreads(streams []int32) (first []int32, n int) {
 	return first, n
 }
 
-// period returns the shortest beginning of the list that gives it when repeated, by
-// the prefix function of Knuth, Morris and Pratt.
+// period returns the shortest prefix of list that, repeated, gives list. It uses the prefix
+// function of Knuth, Morris and Pratt.
 func period(list []int32) []int32 {
 	border := make([]int, len(list))
 	k := 0
@@ -239,7 +238,8 @@ func period(list []int32) []int32 {
 	return list[:len(list)-k]
 }
 
-// repeat is the inverse of period, for a list of n entries within bounds.
+// repeat is the inverse of period. It returns n entries, and checks that each is between
+// least and most.
 func repeat(list []int32, n int, least, most int32) ([]int32, error) {
 	if len(list) > n || len(list) == 0 && n > 0 {
 		return nil, fmt.Errorf("%d entries for %d", len(list), n)

@@ -7,14 +7,14 @@ import (
 	"unicode/utf16"
 )
 
-// compareUTF16 orders strings by their UTF-16 code units, as the JVM does, whose
-// consumers may sit in the same group. It differs from the order of the bytes
-// only where characters beyond U+FFFF meet such from U+E000 on.
+// compareUTF16 orders strings by their UTF-16 code units, because JVM consumers in the same
+// group do so. This differs from byte order only when a character above U+FFFF meets one from
+// U+E000 to U+FFFF.
 func compareUTF16(a, b string) int {
 	if ascii(a) && ascii(b) {
 		return strings.Compare(a, b)
 	}
-	// Bytes that are no text all become U+FFFD; then the bytes decide.
+	// All invalid bytes become U+FFFD, so the bytes break a tie.
 	return cmp.Or(slices.Compare(utf16.Encode([]rune(a)), utf16.Encode([]rune(b))), strings.Compare(a, b))
 }
 

@@ -11,55 +11,58 @@ import (
 	"github.com/muster-io/muster/internal/pause"
 )
 
-// AnnounceOptions say what is announced, and how.
+// AnnounceOptions configures [Announce].
 type AnnounceOptions struct {
-	// Key is where the announcement stands. It is required.
+	// Key is the key to register. It is required.
 	Key string
-	// Value is what it says. ValueFunc, if set, makes it anew for each registration,
-	// just before that is sent; lease is what the key will be bound to. An error of
-	// ValueFunc is one of the attempt.
+	// Value is the key's value. If ValueFunc is set, it computes the value just before each
+	// registration, given the lease that the key will have. An error from ValueFunc fails
+	// that attempt.
 	Value     []byte
 	ValueFunc func(lease LeaseID) ([]byte, error)
-	// TTL is that of SessionOptions.
+	// TTL is the session's time to live; see [SessionOptions].
 	TTL time.Duration
-	// Former, if not 0, is the lease of an earlier run that nobody else can be
-	// using. If the key is still bound to it, Announce revokes it first and does not
-	// wait until it runs out.
+	// Former, if not 0, is the lease of an earlier run of this process, which must have
+	// ended. If the key still has that lease, Announce revokes it instead of waiting for it
+	// to expire.
 	Former LeaseID
-	// Listener, which may be nil, is told of the registration: of the first one
-	// before Announce returns, of the rest by the announcement's goroutine. It must
-	// not call Close.
+	// Listener, if not nil, receives the announcement's events. Announce delivers the first
+	// event before it returns; later ones come from another goroutine. Listener must not call
+	// Close.
 	Listener func(AnnounceEvent)
-	// SessionListener is that of SessionOptions, for each session in turn.
+	// SessionListener, if not nil, receives the events of each session that the announcement
+	// opens; see [SessionOptions].
 	SessionListener func(SessionEvent)
 	Logger          *slog.Logger // nil discards
 }
 
-// AnnounceEventKind tells what happened to an announcement.
+// AnnounceEventKind is the kind of an [AnnounceEvent].
 type AnnounceEventKind int
 
 const (
-	// AnnounceRegistered: the key stands, under Lease since revision
+	// AnnounceRegistered reports that the key was created under Lease, at
 	// Registration.Revision.
 	AnnounceRegistered AnnounceEventKind = iota
-	// AnnounceLost: the registration of that lease is over, for the reason Err. It
-	// is tried to register again until the next Registered, or Close.
+	// AnnounceLost reports that the registration has ended, for the reason in Err. The
+	// announcement tries to register again until it succeeds or is closed.
 	AnnounceLost
-	// AnnounceHeld: somebody else has taken the key meanwhile. It is waited for.
+	// AnnounceHeld reports that another process has taken the key. The announcement waits
+	// until the key is free.
 	AnnounceHeld
-	// AnnounceFailed: an attempt failed with Err; the next is in Pause.
+	// AnnounceFailed reports that an attempt failed with Err. The next one follows after
+	// Pause.
 	AnnounceFailed
-	// AnnounceClosed: Close took the key out of the registry. The last event.
+	// AnnounceClosed reports that Close has deleted the key. It is the last event.
 	AnnounceClosed
 )
 
-// AnnounceEvent is told to AnnounceOptions.Listener.
+// An AnnounceEvent reports a change of an [Announcement] to AnnounceOptions.Listener.
 type AnnounceEvent struct {
 	Kind         AnnounceEventKind
-	Registration Registration // with Registered: the new one; with Lost: that which is over
-	Lease        LeaseID      // likewise
+	Registration Registration // the new registration (AnnounceRegistered) or the lost one (AnnounceLost)
+	Lease        LeaseID      // the lease of Registration
 	TTL          time.Duration
-	Held         *HeldError // with Held: by whom, and for how long at most unless renewed
+	Held         *HeldError // for AnnounceHeld: the holder, and the time left on its lease
 	Pause        time.Duration
 	Err          error
 }
@@ -78,37 +81,38 @@ func (e AnnounceEvent) String() string {
 	return "registration closed"
 }
 
-// An Announcement is a registration that is made again whenever it was lost: after
-// an expiry, a lease revoked by hand, or a key deleted by hand, it revokes the old
-// lease, takes a new one, and registers under the same key, for as long as it takes.
+// An Announcement keeps one key registered. If the session expires, or someone revokes the
+// lease or deletes the key, the Announcement revokes the old lease, opens a new session and
+// creates the key again. It retries until it succeeds or is closed.
 type Announcement struct {
 	store   Store
 	o       AnnounceOptions
-	ctx     context.Context // ends with Close
+	ctx     context.Context // canceled by Close
 	cancel  context.CancelFunc
 	stopped chan struct{}
-	last    *Session // that Close is to close; of the goroutine until stopped is closed
+	last    *Session // the session for Close to close; run owns it until stopped is closed
 	closed  sync.Once
 
 	mu           sync.Mutex
 	session      *Session     // of the newest registration; it may be dead
-	registration Registration // no Key while there is none
+	registration Registration // Key is empty while the key is not registered
 }
 
 const (
 	announceCallLimit = 5 * time.Second
 	minAnnouncePause  = 50 * time.Millisecond
 	maxAnnouncePause  = 2 * time.Second
-	// heldRecheck is how often a key that another holds is looked at though the
-	// watch on it says nothing.
+	// heldRecheck is how often a key that another process holds is read again, in case the
+	// watch has missed its deletion.
 	heldRecheck = 30 * time.Second
 )
 
-// Announce opens a session and registers a key under it; from then on a goroutine
-// keeps it registered until Close. ctx bounds only the first attempt, whose error is
-// returned and not retried: a *HeldError means that somebody else lives under the
-// key, and names the holder and the time left to its lease. "Ours from before" is
-// told by the lease alone: see Register, and AnnounceOptions.Former.
+// Announce opens a session and registers a key under it. A goroutine then keeps the key
+// registered until the caller calls [Announcement.Close].
+//
+// ctx bounds only the first attempt, and Announce does not retry that attempt. If the key
+// exists under another lease, the error wraps a [*HeldError], even if an earlier run of this
+// program created the key; see AnnounceOptions.Former.
 func Announce(ctx context.Context, st Store, o AnnounceOptions) (*Announcement, error) {
 	if o.Key == "" {
 		return nil, errors.New("announce: no key")
@@ -133,38 +137,37 @@ func Announce(ctx context.Context, st Store, o AnnounceOptions) (*Announcement, 
 	return a, nil
 }
 
-// closeWithin closes a session that nobody wants any more.
+// closeWithin closes s, and waits at most announceCallLimit for the store.
 func closeWithin(s *Session) error {
 	ctx, cancel := context.WithTimeout(context.Background(), announceCallLimit)
 	defer cancel()
 	return s.Close(ctx)
 }
 
-// Registration is the present one; false while there is none.
+// Registration returns the current registration, and reports whether it is in force.
 func (a *Announcement) Registration() (Registration, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.registration, a.registration.Key != "" && a.session.Alive()
 }
 
-// Session is that of the newest registration, under which more keys may be created;
-// they are lost with it. It may be dead: then another follows, with the next
-// AnnounceRegistered.
+// Session returns the session of the newest registration. The caller may create more keys
+// under it; they disappear when it ends. If the session is dead, the next AnnounceRegistered
+// event signals a new one.
 func (a *Announcement) Session() *Session {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.session
 }
 
-// Alive tells whether the key is registered and its session before the deadline.
+// Alive reports whether the key is registered and its session is alive.
 func (a *Announcement) Alive() bool {
 	_, ok := a.Registration()
 	return ok
 }
 
-// Close ends the announcement and takes the key out of the registry at once. ctx
-// bounds that; if it fails, the key lives until its lease runs out, and Close may be
-// called again.
+// Close ends the announcement and deletes the key. ctx bounds the deletion. If Close fails,
+// the key stays until its lease expires, and Close may be called again.
 func (a *Announcement) Close(ctx context.Context) error {
 	a.cancel()
 	<-a.stopped
@@ -192,8 +195,8 @@ func (a *Announcement) tell(e AnnounceEvent) {
 	}
 }
 
-// set keeps what Registration and Session return; without a session the present one
-// stays.
+// set stores the values that Registration and Session return. A nil s keeps the current
+// session.
 func (a *Announcement) set(s *Session, reg Registration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -225,12 +228,12 @@ func (a *Announcement) revokeFormer(ctx context.Context) error {
 	return nil
 }
 
-// attempt goes as far towards a registration as it comes. s is the session left by
-// the attempt before, if any; the one that is left now is returned with an error too.
+// attempt tries once to register the key. s is the session that the previous attempt left, or
+// nil. attempt returns the session that is now open, even with an error.
 func (a *Announcement) attempt(ctx context.Context, s *Session) (*Session, Registration, error) {
 	if s != nil && !s.Alive() {
-		// Its key would be in the way of the next one's, and an attempt whose reply
-		// was lost may have left one too: nothing goes on before it is revoked.
+		// Revoke the dead session first: its key would block the new one. Even a failed
+		// attempt may have created the key, if only the reply was lost.
 		if err := s.Close(ctx); err != nil {
 			return s, Registration{}, err
 		}
@@ -282,19 +285,19 @@ func (a *Announcement) hold(s *Session, reg Registration) error {
 	defer cancel()
 	err := watchHeld(ctx, a.store, reg.Key, reg.Revision, s.Lease())
 	if a.ctx.Err() == nil && errors.Is(err, ErrTakenAway) {
-		// The store deletes the keys of a lease that was revoked, and that is known
-		// sooner than by the next renewal.
+		// Revoking a lease deletes its keys, so the watch notices a revocation before the
+		// next renewal does.
 		if _, gone := a.store.Remaining(ctx, s.Lease()); errors.Is(gone, ErrLeaseNotFound) {
 			err = ErrLeaseGone
 		}
 		s.Abandon(err)
-		return s.Err() // which is older if the session was over by then
+		return s.Err() // an earlier reason, if the session had already ended
 	}
 	return err
 }
 
-// again registers anew, as long as it takes; false when Close came before. It returns
-// the session that is left in either case.
+// again retries the registration until it succeeds, or returns false after Close. In both
+// cases it returns the session that is still open, if any.
 func (a *Announcement) again(s *Session) (*Session, Registration, bool) {
 	backoff := pause.Backoff{Min: minAnnouncePause, Max: maxAnnouncePause}
 	for {

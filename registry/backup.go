@@ -18,22 +18,23 @@ import (
 	"github.com/muster-io/muster/internal/textfile"
 )
 
-// A backup is text, one JSON object a line: a header, a line for each key, an end.
+// A backup is a text file with one JSON object on each line: a header, one line for each key,
+// and a trailer.
 //
 //	{"muster_backup":1,"root":"/kc/prod","revision":4711,"time":"2026-05-01T12:00:00Z","keys":2}
 //	{"key":"/brokers/topics/orders","value":"{\"version\":1,…}"}
 //	{"key":"/consumers/g/offsets/orders/1-0","value":"42"}
 //	{"end":2,"sha256":"…"}
 //
-// Keys count from the root. What is not UTF-8 stands in key_base64 or value_base64.
-// The hash is over all lines before the last one. Keys under a lease and the protocol keys
-// of groups are left out: they say who is alive.
+// Keys are relative to the root. A key or value that is not UTF-8 goes into key_base64 or
+// value_base64. The hash covers all lines but the last. Keys with a lease and the protocol
+// keys of groups are omitted, because they describe running processes.
 
 // BackupHeader is the first line of a backup.
 type BackupHeader struct {
 	Version  int       `json:"muster_backup"`
 	Root     string    `json:"root"`
-	Revision int64     `json:"revision"` // all keys are as of this one
+	Revision int64     `json:"revision"` // the revision at which all keys were read
 	Time     time.Time `json:"time"`
 	Keys     int       `json:"keys"`
 }
@@ -52,18 +53,18 @@ type backupEnd struct {
 	Hash string `json:"sha256"`
 }
 
-// Errors of Backup and Restore that callers branch on.
+// Errors that [Restore] returns.
 var (
-	// ErrBackup refuses a file that is damaged, cut off or of a newer version. Nothing
-	// has been written.
+	// ErrBackup means that the file is damaged, truncated or of a newer version. Nothing was
+	// written.
 	ErrBackup = errors.New("not a whole backup")
-	// ErrNotEmpty refuses to restore where there are keys already.
+	// ErrNotEmpty means that the root already has keys.
 	ErrNotEmpty = errors.New("registry is not empty")
 )
 
-// Backup writes the persistent keys under root, all at one revision, to w. It holds
-// them in memory meanwhile. If history is compacted past that revision before all are
-// read the error is ErrCompacted, and another try is likely to succeed.
+// Backup reads the persistent keys under root into memory, all at one revision, and writes
+// them to w. If the store compacts that revision during the read, the error wraps
+// [ErrCompacted], and another try is likely to succeed.
 func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader, error) {
 	kvs, revision, err := List(ctx, st, root.Prefix(), 0)
 	if err != nil {
@@ -133,15 +134,15 @@ func lineOf(key string, value []byte) backupLine {
 	return l
 }
 
-// backup is a whole one, as read.
+// backup is a backup file that has been read and verified.
 type backup struct {
 	BackupHeader
 	hash   string
-	keys   []string // from the root
+	keys   []string // relative to the root
 	values map[string][]byte
 }
 
-// maxBackupLine is more than any value that etcd takes, and its key, make as text.
+// maxBackupLine exceeds the encoded size of the largest key and value that etcd accepts.
 const maxBackupLine = 16 << 20
 
 func readBackup(r io.Reader) (*backup, error) {

@@ -6,20 +6,22 @@ import (
 	"fmt"
 )
 
-// ErrStale refuses what was computed from a state of the group that is not the
-// present one: the claimer's registration is not the one it believes in, a member
-// registered after the snapshot, the target record or a topic is another.
+// ErrStale means that a write was refused because the group has changed since the caller read
+// it: the caller's registration, the target record or a topic was replaced, or another member
+// has registered.
 var ErrStale = errors.New("claim was computed from a stale snapshot")
 
-// Guard is what a claim is conditional on, besides the key being free.
+// A Guard describes the state of the group from which a claim was computed. The claim fails
+// with [ErrStale] if that state has changed.
 type Guard struct {
-	Registration Registration // of the claimer; must stand unchanged
-	// IDs is the prefix of the group's registrations, none of which may have been written
-	// after the revision Snapshot: etcd reads them all for it. Empty: they are not looked at.
+	Registration Registration // the claimer's registration, which must be unchanged
+	// IDs is the prefix of the group's registrations. None of them may have been written
+	// after the revision Snapshot; etcd reads them all to check this. An empty IDs skips the
+	// check.
 	IDs      string
 	Snapshot int64
-	// Target is the key of the group's target record, which must be the one last
-	// written at TargetRevision, 0 if there is none. Empty: it is not looked at.
+	// Target is the key of the group's target record. Its last write must have been at
+	// TargetRevision; 0 means that it must not exist. An empty Target skips the check.
 	Target         string
 	TargetRevision int64
 }
@@ -35,22 +37,24 @@ func (g Guard) conds() []Cond {
 	return conds
 }
 
-// OwnerClaim asks for one owner key.
+// An OwnerClaim is a request to create one owner key.
 type OwnerClaim struct {
 	Key   string
 	Value []byte // consumer thread id
-	// Topic is the key of the topic's record, which must be the one created at
-	// Incarnation: a claim that comes late must not make an owner of a deleted topic,
-	// nor of another one that has its name by then. Empty: no topic is looked at.
+	// Topic is the key of the topic's record, which must have been created at the revision
+	// Incarnation. This stops a delayed claim from taking a partition of a deleted topic, or
+	// of a new topic with the same name. An empty Topic skips the check.
 	Topic       string
 	Incarnation int64
 }
 
-// ClaimResult is the outcome for one owner key. Token is the create-revision of
-// the key: the fencing token of whoever holds it now. Holder is nil if the key is
-// ours, by this claim or an earlier one under the same lease; Value tells which
-// thread it names, for an earlier claim may have named another. Revision is that of
-// the transaction that decided it: what happened to the key later is news.
+// A ClaimResult is the outcome of one [OwnerClaim].
+//
+// Holder is nil if the key is under the caller's lease, whether this claim or an earlier one
+// created it. Token is the key's create revision, which is its owner's fencing token. Value
+// is the thread id in the key; an earlier claim may have written a different one. Revision is
+// the revision of the transaction that decided the claim, so a watch on the key should start
+// after it.
 type ClaimResult struct {
 	Token    int64
 	Value    []byte
@@ -58,10 +62,9 @@ type ClaimResult struct {
 	Revision int64
 }
 
-// A Note makes the entry of a group's history for one transaction, of the owner keys
-// that it creates or deletes. The entry is written in that very transaction, so that
-// history tells of nothing that did not happen, and leaves out nothing. A
-// transaction that does not come about has its note made in vain. No key: no entry.
+// A Note returns the history entry for a transaction that creates or deletes the given owner
+// keys, or an empty key to write no entry. The entry is written in the same transaction, so
+// the history matches what happened. If the transaction fails, the entry is discarded.
 type Note func(keys []string) (key string, value []byte)
 
 // write returns the operation that writes the entry, if there is to be one.
@@ -76,18 +79,17 @@ func (n Note) write(keys []string) []Op {
 	return []Op{Put(key, value, 0)}
 }
 
-// Claim writes owner keys: this is the one place where ownership comes into
-// being. A key is created if nobody has it, and the guard is checked in the same
-// transaction. A key is never put again once it is there, for its create-revision is
-// the fencing token and a second put could drop the lease.
+// Claim creates owner keys under lease. Each key is created only if it does not exist and g
+// holds. Claim never overwrites a key: its create revision is the fencing token, and a second
+// put could change its lease.
 //
-// Claims that fit into one transaction are made together, with their entry in the
-// group's history. Where some of the keys are held it is made once more without
-// those, so that a slow holder blocks only its own partition.
+// Claims that fit into one transaction are made together, with their history entry. If other
+// members hold some of the keys, Claim repeats the transaction without those, so that a slow
+// holder blocks only its own partition.
 //
-// More are split; each part is atomic, the whole is not: results holds what was
-// decided before the error, in the order of the claims. revision is that of the last
-// transaction.
+// A longer list is split into several transactions, each of which is atomic. results is in
+// the order of claims; after an error it covers only the parts that were completed. revision
+// is the revision of the last transaction.
 func Claim(ctx context.Context, st Store, lease LeaseID, g Guard, claims []OwnerClaim, note Note) (results []ClaimResult, revision int64, err error) {
 	if lease == 0 {
 		return nil, 0, errors.New("claim: an owner key needs a lease")
@@ -112,14 +114,15 @@ func Claim(ctx context.Context, st Store, lease LeaseID, g Guard, claims []Owner
 	return results, revision, nil
 }
 
-// topicLife is one life of a topic.
+// topicLife identifies a topic by its key and create revision, which differs for a new topic
+// of the same name.
 type topicLife struct {
 	topic   string
 	created int64
 }
 
-// claimable is how many of the claims fit into one transaction: its conditions are
-// the guard, each topic and each key; guard and topics are looked at again below it.
+// claimable returns how many of the claims fit into one transaction. Each key needs one
+// condition. The guard and the topics count twice, because the Else branch checks them again.
 func claimable(g Guard, claims []OwnerClaim) int {
 	topics := map[topicLife]bool{}
 	for n, c := range claims {
@@ -133,8 +136,8 @@ func claimable(g Guard, claims []OwnerClaim) int {
 	return len(claims)
 }
 
-// claimTogether claims keys in one transaction, and if some are held, those that are
-// not. Each round decides some of them, or all.
+// claimTogether claims the keys in one transaction. If some are held, it tries again with the
+// others. Each round decides at least one claim.
 func claimTogether(ctx context.Context, st Store, lease LeaseID, g Guard, claims []OwnerClaim, note Note) ([]ClaimResult, int64, error) {
 	results := make([]ClaimResult, len(claims))
 	open := make([]int, len(claims)) // not decided yet
@@ -166,7 +169,7 @@ func claimTogether(ctx context.Context, st Store, lease LeaseID, g Guard, claims
 			}
 			kv := found[0]
 			results[i] = ClaimResult{Token: kv.CreateRevision, Value: kv.Value, Revision: revision}
-			if kv.Lease != lease { // a key is ours by its lease alone; a value can be copied
+			if kv.Lease != lease { // only the lease proves ownership; anyone can write the same value
 				results[i].Holder = &HeldError{KV: kv}
 			}
 		}
@@ -178,8 +181,9 @@ func claimTogether(ctx context.Context, st Store, lease LeaseID, g Guard, claims
 	return results, revision, nil
 }
 
-// claimTxn creates the keys of the open claims if guard, topics and keys allow it;
-// else it tells whether guard and topics did, and how each key stands.
+// claimTxn returns a transaction that creates the keys of the open claims if the guard holds,
+// the topics are unchanged and all keys are free. Otherwise the transaction reports whether
+// the guard and the topics passed, and reads each key.
 func claimTxn(lease LeaseID, g Guard, claims []OwnerClaim, open []int, note Note) Txn {
 	guard := g.conds()
 	looked := map[topicLife]bool{}
@@ -204,27 +208,27 @@ func claimTxn(lease LeaseID, g Guard, claims []OwnerClaim, open []int, note Note
 	}
 }
 
-// OwnerRelease names an owner key to give up: the one created at Token, or if
-// that is 0 whatever stands there under the releaser's lease (after a claim whose
-// reply was lost).
+// An OwnerRelease names an owner key to delete, provided that it was created at the revision
+// Token. If Token is 0, the key is deleted if it has the caller's lease; use that after a
+// claim whose reply was lost.
 type OwnerRelease struct {
 	Key   string
 	Token int64
 }
 
-// maxReleases is how many keys are released together: with the entry of the group's
-// history they fill a transaction.
+// maxReleases is how many keys one transaction releases. One operation is left for the
+// history entry.
 const maxReleases = MaxTxnOps - 1
 
-// Release deletes owner keys that are still the releaser's, and leaves others
-// alone: a key that somebody else created meanwhile has another create-revision.
-// Those that fit into one transaction go together, with their entry in the group's
-// history, which is left out if the store is full. revision is that of the last
-// transaction.
+// Release deletes those of the owner keys that the caller still owns. It leaves a key that
+// someone else has created since, because that key has a different create revision.
+//
+// Releases that fit into one transaction are made together, with their history entry. The
+// entry is omitted if the store is full. revision is the revision of the last transaction.
 func Release(ctx context.Context, st Store, lease LeaseID, releases []OwnerRelease, note Note) (revision int64, err error) {
 	for _, r := range releases {
 		if r.Token == 0 && lease == 0 {
-			// "Under no lease" would be true of a key that somebody made permanent.
+			// Lease 0 would match a key that someone has made permanent.
 			return 0, fmt.Errorf("release %s: neither token nor lease", r.Key)
 		}
 	}
@@ -256,7 +260,8 @@ func Release(ctx context.Context, st Store, lease LeaseID, releases []OwnerRelea
 	return revision, nil
 }
 
-// releaseTxn deletes the keys if all are the ones that are meant; else it reads them.
+// releaseTxn returns a transaction that deletes the keys if all have the expected tokens, and
+// otherwise reads them.
 func releaseTxn(releases []OwnerRelease, note Note) Txn {
 	var t Txn
 	keys := make([]string, 0, len(releases))
@@ -270,7 +275,7 @@ func releaseTxn(releases []OwnerRelease, note Note) Txn {
 	return t
 }
 
-// stillThere leaves those whose key, as read, is the one that is meant.
+// stillThere returns the releases whose keys, as read into items, have the expected tokens.
 func stillThere(releases []OwnerRelease, items []TxnItem) []OwnerRelease {
 	var left []OwnerRelease
 	for i, r := range releases {
@@ -281,10 +286,9 @@ func stillThere(releases []OwnerRelease, items []TxnItem) []OwnerRelease {
 	return left
 }
 
-// findTokens fills in the tokens of keys that are to be released whatever their
-// token is, and leaves out those that are not under the lease. To delete by lease
-// alone would not do: if such a deletion came late, after its reply was given up,
-// it would hit a key that the same process has claimed since.
+// findTokens reads the token of each release that has none, and drops the release if its key
+// is not under lease. Deleting by lease alone would be unsafe: a delayed deletion could
+// remove a key that the same process has claimed again since.
 func findTokens(ctx context.Context, st Store, lease LeaseID, releases []OwnerRelease) ([]OwnerRelease, int64, error) {
 	var t Txn
 	for _, r := range releases {

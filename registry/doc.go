@@ -1,41 +1,54 @@
-// Package registry is "who is here, and who owns what" on etcd: the tree in which
-// brokers and consumers announce themselves, and the few primitives that it takes,
-// which any program can use for its own keys.
+// Package registry records in etcd which processes are alive and which keys they own.
+// Muster's daemons and groups are built on it, and any program can use it for its own keys.
 //
-// A [Store] is the key-value store underneath: package registry/etcdclient opens a real
-// one, package registry/memory is a twin in memory and in virtual time, and package
-// registry/registrytest starts an etcd for a test in one line.
+// # Usage
 //
-// A [Session] is one lease, renewed until Close or loss. It has a deadline of its
-// own, earlier than the store's: the process knows that it is dead before anybody
-// else can have been given what it held. Look at [Session.Alive] before acting in
-// its name. Loss is final: what comes after is another session.
+// First open a [Store]. Package registry/etcdclient connects to an etcd cluster. For tests,
+// package registry/memory is a Store in memory, and package registry/registrytest starts a
+// real etcd. Close the Store after everything that uses it.
 //
-// [Announce] keeps one key in the registry as long as the process lives. After a
-// loss it revokes the old lease, takes a new one, and registers again under the same
-// key. A key that another live process holds is an error that names the holder
-// ([HeldError]). [Register] is the single step for those who keep sessions
-// themselves.
+// To tell others that this process is alive, call [Announce]. It creates a key that
+// disappears when the process dies, and creates it again after a lost session. Call
+// [Announcement.Close] to delete the key. [Register] creates such a key once, for a caller
+// that manages its own session.
 //
-// A [View] is a live copy of what stands under some prefixes, always as it was at
-// one revision of the store: a decision over several prefixes never mixes an old
-// state of one with a new state of another. After a gap it delivers the difference,
-// deletions included. Snapshots cost nothing to take, however big the view is.
+// To follow other processes, call [OpenView] with the prefixes of their keys. Wait on
+// [View.Changed], then read [View.Snapshot]. A snapshot shows all prefixes at one revision.
+// Call [View.Close] at the end.
 //
-// [Own] makes a key this process's alone: it waits until the key is free and creates
-// it. Owning is known to end with the session, but no process can know at every
-// moment whether it still owns: a stopped one wakes up and goes on where it was. So
-// each ownership has a fencing token, the revision at which its key was created,
-// which grows from owner to owner. Writes to the same store carry
-// [Ownership.Fence] as a condition; other systems can be given the token, and
-// refuse a smaller one than they have seen.
+// To own a key exclusively:
 //
-// What programs and logs should know is told as events: [SessionEvent],
-// [AnnounceEvent], [ViewEvent]. They print themselves.
+//  1. Call [OpenSession]. The session renews a lease in the background.
+//  2. Call [Own]. It waits until the key is free, and creates it under that lease.
+//  3. Do the work under [Ownership.Context], which ends when the key is lost.
+//  4. Call [Ownership.Release], and finally [Session.Close].
 //
-// # The tree of brokers and consumers
+// # The caller's duties
 //
-// [Root] and [Group] name its paths, and the record types what stands there, each
-// with an example. [Claim] and [Release] take and give up owner keys of many
-// partitions under one guard.
+// Fence every write that depends on an ownership. A process can be suspended between a check
+// and a write, and wake up after another process has taken the key. Add [Ownership.Fence] to
+// the conditions of each transaction on the same Store. Pass [Ownership.Token] to any other
+// system, and have it reject a token that is lower than one it has seen.
+//
+// Check [Session.Alive] or [Ownership.Alive] before an action that cannot be fenced. A
+// session's deadline is earlier than the expiry of its lease, so Alive turns false before
+// the lease expires.
+//
+// Treat the loss of a session as final. Close the session, open a new one, and call Own again.
+//
+// Expect that a failed call of the Store may have taken effect, if only its reply was lost.
+//
+// Set a Logger in the options, or a Listener for [SessionEvent], [AnnounceEvent] and
+// [ViewEvent]. Without either, nothing reports a stalled session or a lost registration.
+// Listeners must not block.
+//
+// # Muster's own keys
+//
+// [Root] and [GroupPaths] build the keys of brokers, topics and groups, and [Root.Locate]
+// parses them. Record types such as [TopicRecord] describe the values. [CreateTopic],
+// [GrowTopic], [ChangeTopicConfig] and [DeleteTopic] manage topics. [Backup] and [Restore]
+// copy a whole registry.
+//
+// [Claim] and [Release] create and delete the owner keys of many partitions at once. To
+// share partitions within a group, use package rebalance/membership, which calls them.
 package registry

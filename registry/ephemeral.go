@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// A Registration is an ephemeral key of this process: it lives as long as the
-// session's lease. Revision, at which it was created, tells this registration
-// from any other under the same key.
+// A Registration is an ephemeral key of this process, which exists as long as the session's
+// lease. Revision is its create revision, and distinguishes it from other registrations of
+// the same key.
 type Registration struct {
 	Key      string
 	Revision int64
 }
 
-// HeldError refuses a registration or a claim: a live holder has the key.
+// A HeldError reports that a registration or claim failed because someone else holds the key.
 type HeldError struct {
 	KV   KV
 	Left time.Duration // until the holder's lease runs out if not renewed; 0 if unknown
@@ -31,11 +31,11 @@ func (e *HeldError) Error() string {
 	return fmt.Sprintf("%s (lease %s)", held, LeaseText(e.KV.Lease))
 }
 
-// Register creates an ephemeral key under the session's lease. Where the key is
-// there already under the same lease, the earlier call took effect though its
-// reply was lost, and this one returns that registration. Under any other lease,
-// or none, the error is a *HeldError that shows the holder: also when the value
-// is our own, since it is then a former session's, and about to vanish.
+// Register creates an ephemeral key under the session's lease. If the key already exists
+// under that lease, Register returns the existing registration, so it is safe to retry after
+// a lost reply. If the key has another lease or none, the error wraps a [*HeldError]. That
+// includes a key with the caller's own value, which belongs to an earlier session and will
+// soon disappear.
 //
 // A key below [GroupPaths.IDs] is created only while [GroupPaths.Protocol] is absent.
 // Otherwise the error wraps [ErrGroupProtocol].
@@ -59,8 +59,8 @@ func Register(ctx context.Context, st Store, s *Session, key string, value []byt
 	return Registration{}, fmt.Errorf("register: %w", held)
 }
 
-// createOwned creates a key if nobody has it. It returns the key as it stands now, and
-// whether that is ours. A key is ours by its lease alone; a value can be copied.
+// createOwned creates a key unless it exists. It returns the key and reports whether it is
+// under lease. Only the lease proves ownership; anyone can write the same value.
 func createOwned(ctx context.Context, st Store, key string, value []byte, lease LeaseID) (kv KV, mine bool, err error) {
 	t := Txn{If: []Cond{Absent(key)}, Then: []Op{Put(key, value, lease)}, Else: []Op{Get(key)}}
 	protocol, member := protocolKeyOf(key)

@@ -5,16 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"log/slog"
 	"time"
 
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/registrytest"
 )
 
-// Announce myself: a key that says where I am, for as long as I live.
+// A process publishes its address in a key that exists as long as the process lives.
 func ExampleAnnounce() {
 	ctx := context.Background()
-	// In a program: etcd.Open(ctx, etcd.Options{Endpoints: …}).
+	// A real program calls etcdclient.Open.
 	st, err := registrytest.Open(ctx)
 	if err != nil {
 		log.Fatal(err)
@@ -38,7 +39,7 @@ func ExampleAnnounce() {
 		log.Fatal(err)
 	}
 
-	// Nobody else can have the key meanwhile.
+	// No other process can take the key meanwhile.
 	_, err = registry.Announce(ctx, st, registry.AnnounceOptions{Key: options.Key, Value: []byte("impostor")})
 	if held, ok := errors.AsType[*registry.HeldError](err); ok {
 		fmt.Printf("held by %s\n", held.KV.Value)
@@ -53,7 +54,7 @@ func ExampleAnnounce() {
 	// gone
 }
 
-// Watch who is here.
+// A View follows the processes that have announced themselves.
 func ExampleOpenView() {
 	ctx := context.Background()
 	st, err := registrytest.Open(ctx)
@@ -98,7 +99,7 @@ func ExampleOpenView() {
 	// here: node-b:25
 }
 
-// Own a key exclusively, and fence what is written in its name.
+// A process owns a key exclusively, and fences the writes that depend on it.
 func ExampleOwn() {
 	ctx := context.Background()
 	st, err := registrytest.Open(ctx)
@@ -106,13 +107,13 @@ func ExampleOwn() {
 		log.Fatal(err)
 	}
 	defer st.Close()
-	session, err := registry.OpenSession(ctx, st, registry.SessionOptions{TTL: 6 * time.Second})
+	session, err := registry.OpenSession(ctx, st, registry.SessionOptions{TTL: 6 * time.Second, Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer session.Close(ctx)
 
-	// report writes under the condition that the job is still owned by that owner.
+	// report writes only if owner still owns the job.
 	report := func(owner *registry.Ownership, text string) {
 		res, err := st.Txn(ctx, registry.Txn{
 			If:   []registry.Cond{owner.Fence()},
@@ -130,8 +131,8 @@ func ExampleOwn() {
 	}
 	report(first, "worker 1 has begun")
 
-	// Worker 1 gives up; worker 2, often in another process, takes over. What
-	// worker 1 still sends is refused.
+	// Worker 1 releases the job, and worker 2, usually in another process, takes over.
+	// The store refuses a late write of worker 1.
 	if err := first.Release(ctx); err != nil {
 		log.Fatal(err)
 	}

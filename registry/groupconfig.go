@@ -5,17 +5,17 @@ import (
 	"strconv"
 )
 
-// GroupDualCommit is the setting of a group that has the daemons write what its
-// consumers commit to one store into the other, too: true or false.
+// GroupDualCommit is a boolean setting of a group. If it is true, the daemons write each
+// commit of the group's clients to both the registry and the offsets topic.
 const GroupDualCommit = "offsets.dual.commit"
 
-// GroupConfig is the value of /config/groups/<group>, settings in the form of those of
-// topics. For example
+// GroupConfig is the value of /config/groups/<group>. It holds a group's settings in the same
+// format as a topic's, for example
 //
 //	{"version":1,"config":{"offsets.dual.commit":"true"}}
 type GroupConfig = TopicConfig
 
-// ParseGroupConfig reads a group's settings. What has no meaning for us is kept.
+// ParseGroupConfig parses a group's settings. It keeps settings that it does not know.
 func ParseGroupConfig(kv KV) (GroupConfig, error) {
 	rec, err := ParseTopicConfig(kv)
 	if err != nil {
@@ -29,7 +29,7 @@ func ParseGroupConfig(kv KV) (GroupConfig, error) {
 	return rec, nil
 }
 
-// DualCommit tells what settings say of GroupDualCommit.
+// DualCommit reports whether rec sets [GroupDualCommit] to true.
 func DualCommit(rec GroupConfig) bool {
 	dual, err := strconv.ParseBool(rec.Config[GroupDualCommit])
 	return err == nil && dual

@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// Kind is what a key is about.
+// Kind is the type of a key, as its path shows it.
 type Kind int
 
 const (
-	KindForeign Kind = iota // outside the parts of the tree that are ours
-	KindUnknown             // within them, and nothing that we write
-	KindOpaque              // ours, and with nothing in it for others to read
+	KindForeign Kind = iota // outside Muster's parts of the tree
+	KindUnknown             // inside them, but not a key that Muster writes
+	KindOpaque              // Muster's, with a value that tools do not interpret
 	KindClusterID
 	KindBroker
 	KindTopic
@@ -35,27 +35,28 @@ const (
 	KindSuperseded
 )
 
-// Location is what a key says by its path alone. Only the fields of its kind are set.
+// A Location holds what the path of a key says about it. Only the fields that apply to its
+// Kind are set.
 type Location struct {
 	Kind      Kind
-	Path      string // from the root
+	Path      string // relative to the root
 	Group     string
 	Member    string
 	Topic     string
 	Broker    int32
-	Partition Partition // of an owner key, offset or reset; for a state only topic and number are known
-	// Problem is that a name or number in it is spelled as nothing is: nobody can read
-	// it. It wraps ErrRecord, and what could not be read is empty or 0.
+	Partition Partition // of an owner key, offset or reset; a state has no Home
+	// Problem is set if a name or number in the path is malformed. It wraps ErrRecord. The
+	// field that could not be parsed is empty or 0.
 	Problem error
 }
 
-// Parts are the parts of the tree that are ours. Under the root "/" other tenants of
-// the same store may have keys beside them.
+// Parts returns the prefixes of Muster's parts of the tree. Under the root "/", other users
+// of the store may have keys beside them.
 func (r Root) Parts() []string {
 	return []string{r.Key("/admin/"), r.Key("/brokers/"), r.Key("/cluster/"), r.Key("/config/"), r.Key("/consumers/"), r.Key("/producer_ids/")}
 }
 
-// Locate tells what a key is about.
+// Locate parses the path of a key.
 func (r Root) Locate(key string) Location {
 	path, ok := strings.CutPrefix(key, string(r))
 	p := Location{Path: path}
@@ -93,7 +94,7 @@ func (g GroupPaths) locate(key string) Location {
 	return p.of(key)
 }
 
-// of completes the place of a key.
+// of adds the key and ErrRecord to p.Problem, if there is a problem.
 func (p Location) of(key string) Location {
 	if p.Problem != nil {
 		p.Problem = fmt.Errorf("key %s: %w: %w", key, ErrRecord, p.Problem)
@@ -192,7 +193,7 @@ func (p *Location) number(element string) int32 {
 	return n
 }
 
-// parseInt31 reads a decimal from 0 to 2^31-1 in its only spelling.
+// parseInt31 parses a decimal from 0 to 2^31-1, without a sign or leading zeros.
 func parseInt31(text string) (int32, error) {
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || n < 0 || strconv.FormatInt(n, 10) != text {

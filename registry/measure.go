@@ -26,8 +26,8 @@ func (k CallKind) String() string {
 	return [CallKinds]string{"txn", "range", "watch", "progress", "grant", "revoke", "keepalive", "remaining"}[k]
 }
 
-// Call describes a call of a Store when it is done. A watch is done when it ends,
-// with the error that ended it, or that of its context.
+// A Call describes a finished call of a [Store]. A watch is finished when its channel closes;
+// Err is then the watch's error, or its context's.
 type Call struct {
 	Kind     CallKind
 	Duration time.Duration // on the store's clock
@@ -35,13 +35,13 @@ type Call struct {
 	Refused  bool // a transaction ran its Else branch: a condition did not hold
 }
 
-// Measured is st, with observe called after each call, by the goroutine that made
-// it, or in the case of a watch by one of its own. It must be quick and safe for
-// concurrent use. Of a keep-alive stream only the opening is a call.
+// Measured returns a Store that forwards each call to st and then calls observe. observe runs
+// on the caller's goroutine, or on a separate one for a watch, so it must be quick and safe
+// for concurrent use. For a keep-alive stream, only the opening is reported.
 func Measured(st Store, observe func(Call)) Store { return &measured{store: st, observe: observe} }
 
-// measured names the Store, in place of embedding it, so that a method that is new
-// to the interface does not slip through unmeasured.
+// measured does not embed the Store, so that the compiler reports a new method that is not
+// measured.
 type measured struct {
 	store   Store
 	observe func(Call)
@@ -49,7 +49,7 @@ type measured struct {
 
 func (m *measured) Now() time.Duration { return m.store.Now() }
 
-// measure runs one call and tells of it.
+// measure runs one call and reports it.
 func measure[T any](m *measured, kind CallKind, call func() (T, error)) (T, error) {
 	began := m.Now()
 	res, err := call()
@@ -82,7 +82,7 @@ func (m *measured) WatchKey(ctx context.Context, key string, from int64) <-chan 
 	return m.watch(ctx, m.store.WatchKey(ctx, key, from))
 }
 
-// watch hands on what a watch brings, to see how it ends.
+// watch forwards the responses of a watch, and reports the call when the watch ends.
 func (m *measured) watch(ctx context.Context, in <-chan WatchResponse) <-chan WatchResponse {
 	out := make(chan WatchResponse)
 	go func() {
@@ -95,7 +95,7 @@ func (m *measured) watch(ctx context.Context, in <-chan WatchResponse) <-chan Wa
 			}
 			select {
 			case out <- r:
-			case <-ctx.Done(): // its reader may be gone; the Store closes in soon
+			case <-ctx.Done(): // the reader may be gone; the Store will close the channel in
 			}
 		}
 		if err == nil {

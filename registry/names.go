@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// ErrName refuses a name that no key can carry.
+// ErrName means that a name cannot be part of a key.
 var ErrName = errors.New("name has a NUL byte")
 
-// EscapeName turns any name into one path element, one to one: letters, digits
-// and "._:-" stay, every other byte becomes %XX; so do the dots of "." and "..",
-// and the empty name is "%". A NUL byte is refused.
+// EscapeName turns a name into a path element; different names give different elements.
+// Letters, digits and "._:-" are kept, and every other byte becomes %XX. The dots of "." and
+// ".." are escaped too, and the empty name becomes "%". A name with a NUL byte is an error.
 func EscapeName(name string) (string, error) {
 	switch name {
 	case "":

@@ -10,9 +10,9 @@ import (
 	"github.com/muster-io/muster/internal/pause"
 )
 
-// An Ownership is a key that this process owns exclusively. Token, the revision at
-// which the key was created, grows from owner to owner and is the fencing token: who
-// is given something in the name of the key can refuse what comes with an older one.
+// An Ownership is a key that this process owns exclusively. Token is the key's create
+// revision, and is higher for each new owner. It serves as a fencing token: a system that
+// receives it with each request can reject the requests of earlier owners.
 type Ownership struct {
 	Key   string
 	Token int64
@@ -20,39 +20,38 @@ type Ownership struct {
 	session  *Session
 	ctx      context.Context
 	end      context.CancelCauseFunc
-	stop     context.CancelFunc // releases what Session.Context holds
+	stop     context.CancelFunc // releases the resources of Session.Context
 	watching sync.WaitGroup
 }
 
-// Why an ownership is over, or cannot begin.
+// Errors that end or prevent an [Ownership].
 var (
-	// ErrReleased ends an ownership that was given up by Release.
+	// ErrReleased means that Release was called.
 	ErrReleased = errors.New("ownership was released")
-	// ErrAlreadyOwned refuses to own a key twice in one session.
+	// ErrAlreadyOwned means that Own was called twice for one key in one session.
 	ErrAlreadyOwned = errors.New("this session owns the key already, or waits for it")
 )
 
 const (
-	// A claim that was sent is waited for, so that none takes effect behind the back
-	// of a caller who has given up; no longer than this.
+	// ownCallLimit bounds the wait for a claim's reply. Own waits even if its caller has
+	// given up, because the claim could otherwise succeed unnoticed.
 	ownCallLimit = 3 * time.Second
-	// ownPatience is how long failures in a row are taken for passing ones, and
-	// giveBackLimit how long it is then tried to undo what they may have done.
+	// ownPatience is how long Own retries after consecutive failures. giveBackLimit is how
+	// long it then tries to delete a key that a failed call may have created.
 	ownPatience   = 2 * time.Second
 	giveBackLimit = 2 * time.Second
 	minOwnPause   = 20 * time.Millisecond
 	maxOwnPause   = 500 * time.Millisecond
 )
 
-// Own waits until nobody has the key, creates it under the session's lease with a
-// value that must not be empty, and returns the ownership. It waits by watching that
-// key; when it becomes free all who wait try, and one succeeds. The waiting ends with
-// ctx, and at once when the session ends: the error is then the session's. Like
-// [Register], it can refuse a member's key with [ErrGroupProtocol].
+// Own waits until the key is free, and creates it under the session's lease. value must not
+// be empty. When a key becomes free, all waiting processes try to create it, and one
+// succeeds. Own stops waiting when ctx ends, or with the session's error when the session
+// ends. Like [Register], it can refuse a member's key with [ErrGroupProtocol].
 //
-// Ownership ends at the latest with the session. A holder cannot know it at the very
-// moment, however often it looks; so what is written in the name of the key must be
-// conditional on Ownership.Fence, or carry the Token to where it is checked.
+// The ownership ends with the session at the latest, and the owner may learn that too late,
+// however often it checks. Every write that depends on the ownership must therefore have
+// [Ownership.Fence] as a condition, or pass the Token to a system that checks it.
 func Own(ctx context.Context, s *Session, key string, value []byte) (*Ownership, error) {
 	if key == "" || len(value) == 0 {
 		return nil, fmt.Errorf("own %q: a key and a value are needed", key)
@@ -79,7 +78,7 @@ func Own(ctx context.Context, s *Session, key string, value []byte) (*Ownership,
 	return o, nil
 }
 
-// beginOwn enters an ownership that is to be, and makes Close wait for it.
+// beginOwn records a pending ownership in the session, so that Close waits for it.
 func (s *Session) beginOwn(o *Ownership) error {
 	if !s.Alive() {
 		return s.Err()
@@ -123,7 +122,7 @@ func (s *Session) claimOne(ctx context.Context, key string, value []byte) (int64
 				backoff.Wait(waiting)
 			}
 			if waiting.Err() != nil || s.store.Now()-began >= ownPatience {
-				s.giveBack(key, 0) // the reply may be what was lost
+				s.giveBack(key, 0) // the claim may have succeeded, with only its reply lost
 				if cause := context.Cause(waiting); cause != nil {
 					return 0, cause
 				}
@@ -151,10 +150,11 @@ func (s *Session) tryOwn(key string, value []byte) (kv KV, mine bool, err error)
 	return createOwned(ctx, s.store, key, value, s.lease)
 }
 
-// giveBack takes away a claim that came too late to be of use, or may have.
+// giveBack deletes a key that a claim has created, or may have created, after the caller gave
+// up.
 func (s *Session) giveBack(key string, token int64) {
 	if !s.Alive() {
-		return // it goes with the lease
+		return // the key disappears with the lease
 	}
 	session, cancel := s.Context(context.Background())
 	defer cancel()
@@ -182,32 +182,32 @@ func (o *Ownership) watch() {
 	o.end(err)
 	o.stop()
 	o.session.endOwn(o)
-	o.session.Check() // a lease that was revoked takes its keys along
+	o.session.Check() // the key may be gone because the lease was revoked
 }
 
-// Context ends with the ownership; its cause is Err. What is done in the name of the
-// key is best done under it.
+// Context returns a context that ends with the ownership, with Err as its cause. Use it for
+// work that depends on the ownership.
 func (o *Ownership) Context() context.Context { return o.ctx }
 
-// Done is closed when the ownership is over; Err tells why.
+// Done returns a channel that is closed when the ownership ends. Err then returns the reason.
 func (o *Ownership) Done() <-chan struct{} { return o.ctx.Done() }
 
-// Err is nil as long as the ownership lasts; then ErrTakenAway, ErrReleased, or what
-// ended the session.
+// Err returns nil while the ownership lasts. Afterwards it returns [ErrTakenAway],
+// [ErrReleased] or the error that ended the session.
 func (o *Ownership) Err() error { return context.Cause(o.ctx) }
 
-// Alive tells whether the key is owned and the session before its deadline. Once
-// false it stays false.
+// Alive reports whether the key is owned and the session is alive. Once false, it stays
+// false.
 func (o *Ownership) Alive() bool { return o.session.Alive() && o.ctx.Err() == nil }
 
-// Fence is the condition that the key is still owned by this very ownership, for
-// transactions on the same store: one that has it writes nothing once the key was
-// lost, though its sender may not know yet.
+// Fence returns a condition that holds only while this ownership's key exists. A transaction
+// with this condition writes nothing after the key is lost, even if the process has not
+// noticed the loss yet.
 func (o *Ownership) Fence() Cond { return CreatedAt(o.Key, o.Token) }
 
-// Release ends the ownership and deletes the key, if that is still the one that was
-// created at Token. ctx bounds that; if it fails, the key lives until the session
-// ends, and Release may be called again.
+// Release ends the ownership and deletes the key, unless another owner has created it since.
+// ctx bounds the deletion. If Release fails, the key stays until the session ends, and
+// Release may be called again.
 func (o *Ownership) Release(ctx context.Context) error {
 	o.end(ErrReleased)
 	o.stop()

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Root is the prefix that all keys of a registry stand under, without a trailing
-// slash: "" for the whole key space, "/kc/prod" for a part of it.
+// Root is the common prefix of a registry's keys, without a trailing slash: "" for the whole
+// key space, "/kc/prod" for a part of it.
 type Root string
 
 // ParseRoot reads the setting registry.root: "/" or a path such as "/kc/prod".
@@ -22,7 +22,7 @@ func ParseRoot(text string) (Root, error) {
 	return Root(root), nil
 }
 
-// String returns the root as its setting spells it.
+// String returns the root in the form that [ParseRoot] accepts.
 func (r Root) String() string {
 	if r == "" {
 		return "/"
@@ -30,55 +30,63 @@ func (r Root) String() string {
 	return string(r)
 }
 
-// Prefix is what every key of the registry begins with.
+// Prefix returns the prefix of all keys of the registry.
 func (r Root) Prefix() string { return string(r) + "/" }
 
-// Key returns the key of a path, which begins with a slash and counts from the root.
+// Key returns the key of a path. The path is relative to the root and begins with a slash.
 func (r Root) Key(path string) string { return string(r) + path }
 
+// ClusterID returns the key that holds the cluster's id.
 func (r Root) ClusterID() string { return r.Key("/cluster/id") }
 
-// Restoring is the marker of a restore that is under way.
+// Restoring returns the key that marks an unfinished restore.
 func (r Root) Restoring() string { return r.Key("/restoring") }
 
+// ProducerIDs returns the key that holds the next free producer id.
 func (r Root) ProducerIDs() string { return r.Key("/producer_ids/next") }
 
-// Brokers is the prefix of the broker records; Topics that of all keys of topics.
+// Brokers returns the prefix of the broker records.
 func (r Root) Brokers() string { return r.Key("/brokers/ids/") }
-func (r Root) Topics() string  { return r.Key("/brokers/topics/") }
 
+// Topics returns the prefix of all keys of topics.
+func (r Root) Topics() string { return r.Key("/brokers/topics/") }
+
+// Broker returns the key of a daemon's [BrokerRecord].
 func (r Root) Broker(id int32) string { return r.Brokers() + strconv.Itoa(int(id)) }
 
-// Topic names are made of bytes that need no escape (ValidateTopicName); names
-// from anywhere else are escaped all the same.
+// Topic returns the key of a topic's record. A valid topic name needs no escaping, but any
+// other name is escaped.
 func (r Root) Topic(name string) string { return r.Topics() + element(name) }
 
-// TopicBroker is the count of a topic's partitions on one broker.
+// TopicBroker returns the key that holds the number of a topic's partitions on one broker.
 func (r Root) TopicBroker(topic string, broker int32) string {
 	return r.Topic(topic) + "/" + strconv.Itoa(int(broker))
 }
 
-// PartitionState is the leader and in-sync set of a partition.
+// PartitionState returns the key of a partition's [PartitionState].
 func (r Root) PartitionState(topic string, partition int32) string {
 	return r.Topic(topic) + "/partitions/" + strconv.Itoa(int(partition)) + "/state"
 }
 
+// TopicConfig returns the key of a topic's settings.
 func (r Root) TopicConfig(topic string) string { return r.TopicConfigs() + element(topic) }
 
-// TopicConfigs is the prefix of the settings of topics.
+// TopicConfigs returns the prefix of the settings of all topics.
 func (r Root) TopicConfigs() string { return r.Key("/config/topics/") }
 
-// DeletedTopics is the prefix of the markers of topics that are to be deleted;
-// DeletedTopic is the one of a topic.
+// DeletedTopics returns the prefix of the keys that mark topics for deletion.
 func (r Root) DeletedTopics() string { return r.Key("/admin/delete_topics/") }
 
+// DeletedTopic returns the key that marks a topic for deletion.
 func (r Root) DeletedTopic(name string) string { return r.DeletedTopics() + element(name) }
+
+// GroupConfig returns the key of a group's settings.
 func (r Root) GroupConfig(group string) string { return r.GroupConfigs() + element(group) }
 
-// GroupConfigs is the prefix of the settings of groups.
+// GroupConfigs returns the prefix of the settings of all groups.
 func (r Root) GroupConfigs() string { return r.Key("/config/groups/") }
 
-// Groups is the prefix of all keys of consumer groups.
+// Groups returns the prefix of the keys of all groups.
 func (r Root) Groups() string { return r.Key("/consumers/") }
 
 // Group returns the keys of one group. The name must not hold a NUL byte
@@ -87,76 +95,79 @@ func (r Root) Group(name string) GroupPaths {
 	return GroupPaths{base: r.Groups() + element(name)}
 }
 
-// GroupPaths are the keys of one consumer group.
+// GroupPaths builds and parses the keys of one group.
 type GroupPaths struct{ base string }
 
-// Prefix is what every key of the group begins with.
+// Prefix returns the prefix of all keys of the group.
 func (g GroupPaths) Prefix() string { return g.base + "/" }
 
-// IDs is the prefix of the group's registrations.
+// IDs returns the prefix of the group's registrations.
 func (g GroupPaths) IDs() string { return g.base + "/ids/" }
 
-// ID is the registration of one consumer.
+// ID returns the key of one member's registration.
 func (g GroupPaths) ID(consumer string) string { return g.IDs() + element(consumer) }
 
-// Owners is the prefix of the group's owner keys; Owner the one of a partition.
+// Owners returns the prefix of the group's owner keys.
 func (g GroupPaths) Owners() string { return g.base + "/owners/" }
 
+// Owner returns the group's owner key for a partition.
 func (g GroupPaths) Owner(p Partition) string { return g.TopicOwners(p.Topic) + p.Name() }
 
-// TopicOwners is the prefix of the group's owner keys of one topic.
+// TopicOwners returns the prefix of the group's owner keys for one topic.
 func (g GroupPaths) TopicOwners(topic string) string { return g.Owners() + element(topic) + "/" }
 
-// Offsets is the prefix of the group's offsets; Offset the one of a partition.
+// Offsets returns the prefix of the group's offsets.
 func (g GroupPaths) Offsets() string { return g.base + "/offsets/" }
 
+// Offset returns the key of the group's offset for a partition.
 func (g GroupPaths) Offset(p Partition) string { return g.TopicOffsets(p.Topic) + p.Name() }
 
-// TopicOffsets is the prefix of the group's offsets of one topic.
+// TopicOffsets returns the prefix of the group's offsets for one topic.
 func (g GroupPaths) TopicOffsets(topic string) string { return g.Offsets() + element(topic) + "/" }
 
-// Target is the group's target record, for the strategy sticky.
+// Target returns the key of the group's target record, which the sticky strategy uses.
 func (g GroupPaths) Target() string { return g.base + "/target" }
 
-// History is the prefix of what is told of the group's past, entry by entry.
+// History returns the prefix of the group's history entries.
 func (g GroupPaths) History() string { return g.base + "/history/" }
 
-// HistoryEntry is the entry that a member writes at ms, milliseconds since 1970, as
-// its n-th. In byte order entries are ordered by time until the year 2286.
+// HistoryEntry returns the key of a member's n-th history entry, written at ms milliseconds
+// since 1970. The keys sort by time until the year 2286.
 func (g GroupPaths) HistoryEntry(ms int64, member string, n uint64) string {
 	return fmt.Sprintf("%s%013d-%s-%d", g.History(), max(ms, 0), element(member), n)
 }
 
-// Protocol is the group's ProtocolRecord.
+// Protocol returns the key of the group's [ProtocolRecord].
 func (g GroupPaths) Protocol() string { return g.base + "/protocol" }
 
-// Migration is the group's MigrationRecord.
+// Migration returns the key of the group's [MigrationRecord].
 func (g GroupPaths) Migration() string { return g.base + "/migration" }
 
-// Storages is the prefix of what the group's consumers tell of where they keep their
-// offsets; Storage is what one tells.
+// Storages returns the prefix of the group's [StorageRecord] keys.
 func (g GroupPaths) Storages() string { return g.base + "/storage/" }
 
+// Storage returns the key of a member's [StorageRecord].
 func (g GroupPaths) Storage(consumer string) string { return g.Storages() + element(consumer) }
 
-// Resets is the prefix of requests to the owners of partitions to go on from another
-// offset; Reset the one for a partition.
+// Resets returns the prefix of the group's [ResetRecord] keys.
 func (g GroupPaths) Resets() string { return g.base + "/resets/" }
 
+// Reset returns the key of a partition's [ResetRecord].
 func (g GroupPaths) Reset(p Partition) string {
 	return g.TopicResets(p.Topic) + p.Name()
 }
 
-// TopicResets is the prefix of the requests about one topic.
+// TopicResets returns the prefix of the reset requests for one topic.
 func (g GroupPaths) TopicResets(topic string) string { return g.Resets() + element(topic) + "/" }
 
-// LastReset is what the last reset of the group has replaced.
+// LastReset returns the key of the group's [LastReset].
 func (g GroupPaths) LastReset() string { return g.base + "/last_reset" }
 
-// Since tells since when the group has committed to the topic.
+// Since returns the key that records the group's first commit to the offsets topic; see
+// [ParseSince].
 func (g GroupPaths) Since() string { return g.base + "/since" }
 
-// ParsePartition reads the partition off an owner key, offset or reset of the group.
+// ParsePartition returns the partition that an owner, offset or reset key of the group names.
 func (g GroupPaths) ParsePartition(key string) (Partition, error) {
 	p := g.locate(key)
 	if p.Problem == nil && p.Kind != KindOwner && p.Kind != KindOffset && p.Kind != KindReset && p.Kind != KindSuperseded {
@@ -165,7 +176,7 @@ func (g GroupPaths) ParsePartition(key string) (Partition, error) {
 	return p.Partition, p.Problem
 }
 
-// ParseID reads the consumer id off a registration key of the group.
+// ParseID returns the consumer id in a registration key of the group.
 func (g GroupPaths) ParseID(key string) (string, error) {
 	p := g.locate(key)
 	if p.Problem == nil && p.Kind != KindMember {
@@ -174,7 +185,7 @@ func (g GroupPaths) ParseID(key string) (string, error) {
 	return p.Member, p.Problem
 }
 
-// ParseStorage reads the consumer id off a key below Storages.
+// ParseStorage returns the consumer id in a key below Storages.
 func (g GroupPaths) ParseStorage(key string) (string, error) {
 	p := g.locate(key)
 	if p.Problem == nil && p.Kind != KindStorage {
@@ -191,14 +202,15 @@ type Partition struct {
 	Number int32
 }
 
-// Name is how keys spell the partition: "1-3" is partition 3 with home 1.
+// Name returns the partition's name in keys: "1-3" is partition 3 with home broker 1.
 func (p Partition) Name() string {
 	return strconv.Itoa(int(p.Home)) + "-" + strconv.Itoa(int(p.Number))
 }
 
+// String returns the topic and the name, such as "orders/1-3".
 func (p Partition) String() string { return p.Topic + "/" + p.Name() }
 
-// ComparePartitions orders by topic, then number, then home: as people read a list.
+// ComparePartitions orders partitions by topic, then number, then home broker.
 func ComparePartitions(a, b Partition) int {
 	if c := strings.Compare(a.Topic, b.Topic); c != 0 {
 		return c
@@ -219,8 +231,8 @@ func parsePartitionName(name string) (home, number int32, err error) {
 	return home, number, nil
 }
 
-// element escapes a name that was validated. What cannot be a name at all maps
-// to an element that no name escapes to, and so to no key that anybody writes.
+// element escapes a name. An invalid name becomes an element that no valid name produces, so
+// it matches no existing key.
 func element(name string) string {
 	e, err := EscapeName(name)
 	if err != nil {

@@ -5,21 +5,18 @@ import (
 	"slices"
 )
 
-// Place spreads the partitions of a new topic over the live brokers, of which
-// there must be at least one: one after the other, in order of their ids,
-// beginning at one that depends on the topic's name, so that topics of one
-// partition spread too. It is a pure function: any two that create the same topic
-// among the same brokers place it alike.
+// Place assigns the partitions of a new topic to brokers, which must not be empty. It goes
+// round the brokers in order of their ids. The first broker depends on the topic's name, so
+// that topics with one partition are spread too. The result depends only on the arguments.
 func Place(topic string, partitions int32, brokers []int32) map[int32][]int32 {
 	return PlaceMore(topic, nil, partitions, brokers)
 }
 
-// PlaceMore returns the replicas of the partitions that a topic lacks to have
-// total, numbered on from placed, which has those before. Each goes to the live
-// broker that has the fewest of the topic, and of those to the next one in the
-// order of ids; but never to the broker of the partition before it, unless there
-// is no other. So the pattern of Place goes on where the brokers are the same, a
-// broker that is new catches up, and one that is gone gets nothing.
+// PlaceMore returns the replicas of the partitions that must be added to placed to reach
+// total. Each new partition goes to the broker with the fewest partitions of the topic; on a
+// tie, to the next one in order of ids. It never goes to the broker of the previous
+// partition, unless there is no other. With unchanged brokers this continues the pattern of
+// [Place]. A new broker catches up, and a broker that is gone gets nothing.
 func PlaceMore(topic string, placed map[int32][]int32, total int32, brokers []int32) map[int32][]int32 {
 	ids := slices.Clone(brokers)
 	slices.Sort(ids)
@@ -52,7 +49,8 @@ func PlaceMore(topic string, placed map[int32][]int32, total int32, brokers []in
 	return more
 }
 
-// leastLoaded searches ids around the circle from next.
+// leastLoaded returns the index of the broker with the lowest load. It starts at next, wraps
+// around, and skips except unless that is the only broker.
 func leastLoaded(ids []int32, load map[int32]int, next int, except int32) int {
 	best := -1
 	for i := range ids {

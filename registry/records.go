@@ -14,16 +14,16 @@ import (
 	"github.com/muster-io/muster/internal/safetext"
 )
 
-// ErrRecord marks a value in the registry that cannot be read as what its key
-// says. Readers report it with its key and go on without it.
+// ErrRecord means that a key or value in the registry is malformed. Readers report the key
+// and continue without it.
 var ErrRecord = errors.New("record cannot be parsed")
 
 // BrokerRecord is the value of /brokers/ids/<id>, for example
 //
 //	{"version":1,"host":"node-a","port":9092,"jmx_port":-1,"timestamp":"1796009568591"}
 //
-// Host is a name or an address without brackets; numbers fit int32 and the
-// timestamp (milliseconds) is text, since a 0.8 client reads no larger number.
+// Host is a name or an address without brackets. The timestamp, in milliseconds, is a string
+// because a Kafka 0.8 client reads only numbers that fit into an int32.
 type BrokerRecord struct {
 	Version   int32  `json:"version"`
 	Host      string `json:"host"`
@@ -37,7 +37,7 @@ type BrokerRecord struct {
 // Address returns the broker's address as host:port.
 func (r BrokerRecord) Address() string { return net.JoinHostPort(r.Host, strconv.Itoa(int(r.Port))) }
 
-// ParseBroker reads a broker record and the id off its key.
+// ParseBroker parses a broker record, and the broker id in its key.
 func (r Root) ParseBroker(kv KV) (id int32, rec BrokerRecord, err error) {
 	p := r.Locate(kv.Key)
 	switch {
@@ -59,10 +59,10 @@ func (r Root) ParseBroker(kv KV) (id int32, rec BrokerRecord, err error) {
 //
 //	{"version":1,"partitions":{"0":[1,2]},"home":{"0":1},"topic_id":"5f8a…"}
 //
-// Partitions maps each partition to its replicas, the preferred leader first.
-// Records that 0.8.2 wrote have neither home nor topic_id: their homes are the
-// first replicas. With no_log there are no logs and no states: the partitions are
-// there to be owned, and no daemon is needed, so that they may have no replicas.
+// Partitions maps each partition to its replicas, the preferred leader first. Records from
+// Kafka 0.8.2 have neither home nor topic_id; the first replica is then the home broker. A
+// topic with no_log has no logs and no partition states. Its partitions exist only to be
+// owned, so it needs no daemon and may have no replicas.
 type TopicRecord struct {
 	Version    int32             `json:"version"`
 	Partitions map[int32][]int32 `json:"partitions"`
@@ -74,8 +74,8 @@ type TopicRecord struct {
 	OriginalPartitions int32 `json:"original_partitions,omitempty"`
 }
 
-// ParseTopic reads a topic record and the name off its key. ok is false for keys
-// below a topic that are not its record.
+// ParseTopic parses a topic record, and the topic name in its key. ok is false for other keys
+// below a topic.
 func (r Root) ParseTopic(kv KV) (name string, rec TopicRecord, ok bool, err error) {
 	p := r.Locate(kv.Key)
 	if name = p.Topic; p.Kind != KindTopic || p.Problem != nil {
@@ -99,7 +99,7 @@ func (r Root) ParseTopic(kv KV) (name string, rec TopicRecord, ok bool, err erro
 	return name, rec, true, nil
 }
 
-// ofKind is the problem of a key if it is of that kind; of others it is no matter.
+// ofKind returns p.Problem if p is of the given kind, and nil otherwise.
 func ofKind(p Location, kind Kind) error {
 	if p.Kind != kind {
 		return nil
@@ -107,7 +107,7 @@ func ofKind(p Location, kind Kind) error {
 	return p.Problem
 }
 
-// List returns the topic's partitions by number.
+// List returns the topic's partitions, sorted by number.
 func (t TopicRecord) List(topic string) []Partition {
 	list := make([]Partition, 0, len(t.Partitions))
 	for n := range t.Partitions {
@@ -117,12 +117,13 @@ func (t TopicRecord) List(topic string) []Partition {
 	return list
 }
 
-// Partition is the topic's partition with a number.
+// Partition returns partition n of the topic.
 func (t TopicRecord) Partition(topic string, n int32) Partition {
 	return Partition{Topic: topic, Home: t.home(n), Number: n}
 }
 
-// home is that of a partition as stated, else its first replica; 0 without any.
+// home returns the home broker of partition n: the recorded one, or else its first replica,
+// or else 0.
 func (t TopicRecord) home(n int32) int32 {
 	if home, ok := t.Home[n]; ok {
 		return home
@@ -155,20 +156,20 @@ type PartitionState struct {
 	ISR             []int32 `json:"isr"`
 	// Store is StoreEtcd, or empty if the records are on the leader's disk.
 	Store string `json:"store,omitempty"`
-	// MovedToDisk is set by a move from etcd. It tells that from a rewrite by an older program,
-	// which drops Store.
+	// MovedToDisk is set when the partition moves from etcd to disk. It distinguishes such a
+	// move from a rewrite by an older program, which also drops Store.
 	MovedToDisk bool `json:"moved_to_disk,omitempty"`
 }
 
-// ParsePartitionState reads a state and the partition off its key. ok is false
-// for other keys below a topic.
+// ParsePartitionState parses a state, and the topic and partition in its key. ok is false for
+// other keys below a topic.
 func (r Root) ParsePartitionState(kv KV) (topic string, partition int32, rec PartitionState, ok bool, err error) {
 	p := r.Locate(kv.Key)
 	if p.Kind != KindState || p.Problem != nil {
 		return "", 0, rec, false, ofKind(p, KindState)
 	}
 	var leader struct {
-		Leader *int32 `json:"leader"` // left out it would be 0, which is a broker
+		Leader *int32 `json:"leader"` // a pointer, because 0 is a valid broker id
 	}
 	if err := errors.Join(decode(kv, &rec), decode(kv, &leader)); err != nil {
 		return "", 0, rec, false, err
@@ -202,9 +203,9 @@ const (
 // number of streams. A record without strategy, as 0.8.2 writes it, stands for
 // range-numeric.
 //
-// ExcludeInternalTopics tells whether a list pattern leaves out InternalTopics; absent
-// it does. Notice is the SHA-256, in hex, of a secret of the process: whoever knows
-// the secret may have the lease of this registration revoked when the process dies.
+// ExcludeInternalTopics says whether a list pattern skips internal topics; nil means true.
+// Notice is the SHA-256 hash, in hex, of a secret of the process. A daemon that knows the
+// secret may revoke the registration's lease when the process dies.
 type ConsumerRecord struct {
 	Version               int32            `json:"version"`
 	Subscription          map[string]int32 `json:"subscription"`
@@ -216,7 +217,7 @@ type ConsumerRecord struct {
 	Host                  string           `json:"host,omitempty"` // of a member whose id does not name it
 }
 
-// ExcludesInternal tells whether a list pattern leaves out InternalTopics.
+// ExcludesInternal reports whether a list pattern skips internal topics.
 func (c ConsumerRecord) ExcludesInternal() bool {
 	return c.ExcludeInternalTopics == nil || *c.ExcludeInternalTopics
 }
@@ -238,8 +239,8 @@ func ParseConsumer(kv KV) (ConsumerRecord, error) {
 	return rec, nil
 }
 
-// MaxStreams bounds the streams of one subscription, so that a bad record cannot
-// make every member of a group allocate without end.
+// MaxStreams is the most streams that a subscription may have. It stops a bad record from
+// exhausting the memory of every member of the group.
 const MaxStreams = 10_000
 
 // ParseOffset reads the value of an offset key: the offset of the next record to
@@ -264,7 +265,7 @@ func FormatOffset(offset int64) []byte { return strconv.AppendInt(nil, offset, 1
 func Encode(record any) ([]byte, error) {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
-	enc.SetEscapeHTML(false) // a 0.8 reader has no need of \u003c, and people read these
+	enc.SetEscapeHTML(false) // Kafka 0.8 does not need \u003c, and people read these values
 	if err := enc.Encode(record); err != nil {
 		return nil, fmt.Errorf("encode %T: %w", record, err)
 	}
@@ -281,10 +282,11 @@ func decode(kv KV, into any) error {
 // excerpt returns the start of a value for an error message.
 func excerpt(value []byte) string { return safetext.Abridge(string(value), 40) }
 
-// MaxTopicName is Kafka's limit since it had to fit file names with a suffix.
+// MaxTopicName is Kafka's limit on the length of a topic name, which leaves room for a suffix
+// in a file name.
 const MaxTopicName = 249
 
-// ErrTopicName refuses a topic name.
+// ErrTopicName means that a topic name is invalid.
 var ErrTopicName = errors.New("invalid topic name")
 
 // ValidateTopicName accepts what Kafka accepts: 1 to 249 of letters, digits and
@@ -301,7 +303,7 @@ func ValidateTopicName(name string) error {
 	return nil
 }
 
-// ValidateGroupName refuses only what no key can carry, and the empty name.
+// ValidateGroupName returns an error if name is empty or has a NUL byte.
 func ValidateGroupName(name string) error {
 	if name == "" {
 		return errors.New("group name is empty")

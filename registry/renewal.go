@@ -2,42 +2,41 @@ package registry
 
 import "time"
 
-// renewal decides when a lease is renewed and when its session is dead. It has
-// no clock and no stream: the time and what happened go in, what to do comes
-// out. It is the machine behind Session.
+// renewal is the state machine of a Session. It decides when to renew the lease and when the
+// session is dead. It does no I/O and reads no clock.
 //
-// Its invariant: deadline = (time at which the renewal that was answered last was
-// *sent*) + (time to live in that answer) - margin. The store counts from a moment
-// after the sending, so the deadline is always before the store's own expiry.
+// The deadline is the time at which the last answered renewal was sent, plus the time to live
+// in the answer, minus a margin. The store starts counting after the sending, so the deadline
+// always precedes the expiry in the store.
 type renewal struct {
 	deadline time.Duration
 	ttl      time.Duration
-	renewed  time.Duration // when the request that was answered last was sent
+	renewed  time.Duration // when the last answered request was sent
 	stalled  bool          // a renewal is overdue
-	sentAt   time.Duration // of the request under way
-	waiting  bool          // for the answer to the request under way
-	open     bool          // a stream is there
+	sentAt   time.Duration // when the pending request was sent
+	waiting  bool          // a request is pending
+	open     bool          // a stream is open
 	nextSend time.Duration
 	backoff  time.Duration
 }
 
 const (
-	// maxUnanswered requests are under way at a time: a second one before the
-	// first is answered would prove nothing more.
+	// maxUnanswered is the most requests that are pending at a time. A second one would prove
+	// nothing more than the first.
 	maxUnanswered = 1
 
-	// The session dies this much before the store would let it: the larger of a
-	// tenth of the time to live, for clocks that run at different speed, and
-	// minMargin, for what the process is in the middle of.
+	// The session ends a margin before the lease expires. The margin is a tenth of the time
+	// to live, to allow for clock drift, but at least minMargin, to let the process finish
+	// what it has begun.
 	minMargin    = 200 * time.Millisecond
 	marginShare  = 10
 	renewalShare = 3 // a renewal every third of the time to live: two may fail
 
-	// A renewal is overdue when half of the time to live has passed since the last:
-	// the answer has then taken a sixth of it, and there is time left to act.
+	// A renewal is overdue when half of the time to live has passed since the last one. Its
+	// answer has then taken a sixth of that time, and there is still time to act.
 	stallShare = 2
 
-	// A request that was sent less than checkPause ago is a check already.
+	// A check sends nothing if a request was sent within the last checkPause.
 	checkPause = 200 * time.Millisecond
 
 	// A broken stream is opened again after a pause that doubles.
@@ -70,11 +69,11 @@ func newRenewal(sentAt, ttl time.Duration) *renewal {
 
 func margin(ttl time.Duration) time.Duration { return max(ttl/marginShare, minMargin) }
 
-// step takes what happened up to now; without an input it is a tick.
+// step applies an input at the time now and returns what to do. The zero input is a timer
+// tick.
 func (m *renewal) step(now time.Duration, in renewalInput) renewalAction {
-	// The deadline is looked at before anything else: whoever wakes up past it is
-	// dead, even if an answer waits in the socket that would have moved it, and
-	// even if the store would still renew the lease.
+	// Check the deadline first. A process that wakes up after it has lost the session, even
+	// if an answer is waiting in the socket or the store would still renew the lease.
 	if now >= m.deadline {
 		return renewalAction{lost: ErrSessionExpired}
 	}
@@ -99,7 +98,7 @@ func (m *renewal) step(now time.Duration, in renewalInput) renewalAction {
 		m.nextSend = now
 	}
 	if m.waiting && now >= m.sentAt+m.ttl/renewalShare {
-		// The answer is overdue: another stream may reach another member.
+		// The answer is overdue. A new stream may reach another etcd member.
 		m.open, m.waiting = false, false
 		m.nextSend = now
 	}

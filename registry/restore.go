@@ -13,20 +13,21 @@ import (
 	"time"
 )
 
-// Restored holds the time of the last restore or recovery, in milliseconds. Backups omit it.
+// Restored returns the key that holds the time of the last restore or recovery, in
+// milliseconds. Backups omit it.
 func (r Root) Restored() string { return r.Key("/cluster/restored") }
 
 func restoredAt(root Root, now time.Time) KV {
 	return KV{Key: root.Restored(), Value: strconv.AppendInt(nil, now.UnixMilli(), 10)}
 }
 
-// Restore writes the keys of a backup under root, which may be another than theirs. The
-// root must be empty, but for what running consumers write there, and for the keys of
-// other programs under the root "/". The file is read and checked as a whole before
-// anything is written. It may have a byte-order mark, CRLF or UTF-16.
+// Restore writes the keys of a backup under root, which may differ from the root that was
+// backed up. root must be empty, except for the keys that running members write and, under
+// the root "/", the keys of other programs. Restore reads and verifies the whole file before
+// it writes anything. The file may have a byte-order mark, CRLF line ends or UTF-16.
 //
-// While it is under way a marker stands at Root.Restoring. After a crash halfway the
-// same backup can be restored again, and only that: it goes on where it was.
+// The key [Root.Restoring] exists while the restore runs. After a crash, restoring the same
+// backup continues where it stopped; any other backup is refused.
 //
 // A partition whose records are in etcd is restored without a leader, and with an epoch that
 // is higher by 1,000.
@@ -70,8 +71,8 @@ func ReadBackup(root Root, r io.Reader) (BackupHeader, []KV, error) {
 	return b.BackupHeader, kvs, nil
 }
 
-// Resumption returns the writes that let daemons go on from a registry whose latest changes may
-// be lost. topics are the keys below Root.Topics.
+// Resumption returns the writes that let daemons resume from a registry whose latest changes
+// may be lost. topics are the keys below [Root.Topics].
 func Resumption(root Root, topics []KV, now time.Time) ([]KV, error) {
 	// The clock separates two recoveries from the same state. Seconds since 2026 last until 2060.
 	least := int32(min(max(now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))/time.Second, 0), 1<<30))
@@ -130,7 +131,7 @@ func (b *backup) stages() [][]string {
 	return [][]string{others, migrations, topics, stats}
 }
 
-// mayStay reports whether a key that is already there leaves the root fit for a restore.
+// mayStay reports whether a restore can proceed although kv already exists.
 func (b *backup) mayStay(root Root, kv KV) bool {
 	switch root.Locate(kv.Key).Kind {
 	case KindMember, KindStorage, KindOwner: // consumers register as soon as etcd answers
@@ -145,8 +146,9 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 	return kv.Key == root.Restored()
 }
 
-// beginRestore puts the marker, or finds that of an earlier try, and returns the
-// condition that it stands: none if there is nothing left to do.
+// beginRestore creates the marker, or finds the marker of an earlier try. It returns the
+// condition that the marker still exists, or the zero Cond if the restore is already
+// complete.
 func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, error) {
 	key := root.Restoring()
 	mark := []Op{Put(key, []byte(b.hash), 0)}
@@ -160,7 +162,7 @@ func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, er
 		return Cond{}, err
 	}
 	var marker Cond
-	var other, same string // a key that is in the way, and one that is as in the backup
+	var other, same string // a key that blocks the restore, and one that matches the backup
 	missing := len(b.keys)
 	for _, kv := range kvs {
 		value, ours := b.values[strings.TrimPrefix(kv.Key, string(root))]
@@ -183,7 +185,7 @@ func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, er
 	case other == "" && marker.Key != "":
 		return marker, nil
 	case other == "" && same != "" && missing == 0:
-		return Cond{}, nil // an earlier try has done it all; its answer was lost
+		return Cond{}, nil // an earlier try has finished, but its reply was lost
 	case other != "" || same != "":
 		return Cond{}, fmt.Errorf("%w: it has %d keys, such as %s: stop what uses it, and delete them or choose another --registry-root",
 			ErrNotEmpty, len(kvs), cmp.Or(other, same))
@@ -195,11 +197,11 @@ func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, er
 	return CreatedAt(key, res.Revision), err
 }
 
-// maxRestoreBytes of keys and values go into one transaction, unless a single one is
-// larger: etcd takes requests of up to 1.5 MiB.
+// maxRestoreBytes bounds the keys and values in one transaction, unless a single one is
+// larger. etcd accepts requests of up to 1.5 MiB.
 const maxRestoreBytes = 512 << 10
 
-// write creates the keys that are not there yet, and then takes the marker away.
+// write creates the missing keys, and then deletes the marker.
 func (b *backup) write(ctx context.Context, st Store, root Root, marker Cond) error {
 	var ops []Op
 	size := 0

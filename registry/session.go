@@ -12,13 +12,13 @@ import (
 	"github.com/muster-io/muster/internal/pause"
 )
 
-// Why a session ended.
+// The reasons why a [Session] ends.
 var (
-	// ErrSessionExpired: no renewal was answered before the session's own deadline.
+	// ErrSessionExpired means that no renewal was answered before the session's deadline.
 	ErrSessionExpired = errors.New("session passed its deadline")
-	// ErrLeaseGone: the store said that the lease does not exist any more.
+	// ErrLeaseGone means that the store no longer has the lease.
 	ErrLeaseGone = errors.New("session lease is gone")
-	// ErrSessionClosed: Close was called.
+	// ErrSessionClosed means that Close was called.
 	ErrSessionClosed = errors.New("session closed")
 )
 
@@ -27,32 +27,33 @@ type SessionOptions struct {
 	// TTL is how long the store keeps the session's keys after the last renewal.
 	// Zero means 6 s, ZooKeeper's default.
 	TTL time.Duration
-	// Listener, which may be nil, is told of the session's life: of its opening
-	// before OpenSession returns, of the rest by the session's goroutine. It must
-	// not block, for that goroutine renews the lease, nor call Close.
+	// Listener, if not nil, receives the session's events. OpenSession delivers the first
+	// event before it returns; later ones come from the goroutine that renews the lease.
+	// Listener must not block or call Close.
 	Listener func(SessionEvent)
 	Logger   *slog.Logger // nil discards
 }
 
-// SessionEventKind tells what happened to a session.
+// SessionEventKind is the kind of a [SessionEvent].
 type SessionEventKind int
 
 const (
-	// SessionOpened: a lease was granted, for TTL.
+	// SessionOpened reports that the store has granted a lease for TTL.
 	SessionOpened SessionEventKind = iota
-	// SessionStalled: half of the time to live has passed without a renewal. The
-	// session ends in Left, unless one is answered before.
+	// SessionStalled reports that half of the time to live has passed without a renewal. The
+	// session ends after Left unless a renewal is answered first.
 	SessionStalled
-	// SessionResumed: the renewal that was overdue was answered.
+	// SessionResumed reports that the overdue renewal was answered.
 	SessionResumed
-	// SessionLost: the session is over, for the reason Err. The last event.
+	// SessionLost reports that the session has ended, for the reason in Err. It is the last
+	// event.
 	SessionLost
-	// SessionClosed: Close was called on a living session. The last event.
+	// SessionClosed reports that Close has ended a live session. It is the last event.
 	SessionClosed
 )
 
-// SessionEvent is told to SessionOptions.Listener. Renewals are too many to be
-// told: see Session.Renewed and Session.Left.
+// A SessionEvent reports a change of a [Session] to SessionOptions.Listener. Ordinary
+// renewals are not reported; see [Session.Renewed] and [Session.Left].
 type SessionEvent struct {
 	Kind  SessionEventKind
 	Lease LeaseID
@@ -76,24 +77,25 @@ func (e SessionEvent) String() string {
 	return fmt.Sprintf("session closed (lease %s)", lease)
 }
 
-// Limits of SessionOptions.TTL, those of zookeeper.session.timeout.ms.
+// The default and the limits of SessionOptions.TTL, which corresponds to Kafka's
+// zookeeper.session.timeout.ms.
 const (
 	DefaultTTL = 6 * time.Second
 	MinTTL     = 2 * time.Second
 	MaxTTL     = 60 * time.Second
 )
 
-// A Session is one lease, kept alive until Close or loss. It has a deadline of
-// its own, earlier than the store's: once past it the session is dead for good,
-// though the store may still carry its keys. All that a process does in the name
-// of its keys must be preceded by a look at Alive.
+// A Session is a lease that is renewed until it is closed or lost. The session has its own
+// deadline, which is earlier than the lease's expiry in the store. After the deadline the
+// session is permanently dead, even if the store still has its keys. Call [Session.Alive]
+// before each action that relies on those keys.
 type Session struct {
 	store    Store
 	lease    LeaseID
 	log      *slog.Logger
 	listener func(SessionEvent)
 	ttl      atomic.Int64 // as the store granted it last
-	renewed  atomic.Int64 // when the renewal that was answered last was sent
+	renewed  atomic.Int64 // when the last answered renewal was sent
 	deadline atomic.Int64 // on the store's clock; 0 once dead
 	ctx      context.Context
 	end      context.CancelCauseFunc
@@ -101,13 +103,13 @@ type Session struct {
 	stopped  chan struct{} // closed when the goroutine of the session has ended
 
 	mu     sync.Mutex
-	owns   map[string]*Ownership // by key: those that last or are waited for
+	owns   map[string]*Ownership // current and pending ownerships, by key
 	closed bool
 	work   sync.WaitGroup // goroutines of its Ownerships
 }
 
-// OpenSession grants a lease and keeps it alive in a goroutine that Close, or
-// the loss of the session, ends. ctx bounds only the opening.
+// OpenSession obtains a lease and starts a goroutine that renews it until the session is
+// closed or lost. ctx bounds only the opening. The caller must call [Session.Close].
 func OpenSession(ctx context.Context, st Store, o SessionOptions) (*Session, error) {
 	if o.TTL == 0 {
 		o.TTL = DefaultTTL
@@ -136,31 +138,30 @@ func OpenSession(ctx context.Context, st Store, o SessionOptions) (*Session, err
 	return s, nil
 }
 
-// LeaseText spells a lease as etcdctl does.
+// LeaseText formats a lease id in hexadecimal, as etcdctl does.
 func LeaseText(id LeaseID) string { return fmt.Sprintf("%x", int64(id)) }
 
-// Lease is what the session's keys are bound to.
+// Lease returns the id of the session's lease.
 func (s *Session) Lease() LeaseID { return s.lease }
 
-// TTL is the time to live that the store granted, which may be more than was asked
-// for.
+// TTL returns the time to live that the store granted, which may be longer than requested.
 func (s *Session) TTL() time.Duration { return time.Duration(s.ttl.Load()) }
 
-// Renewed is how long ago the renewal that was answered last was sent.
+// Renewed returns how long ago the last answered renewal was sent.
 func (s *Session) Renewed() time.Duration { return s.store.Now() - time.Duration(s.renewed.Load()) }
 
-// Check makes the session ask the store at once, on a new stream, how it stands:
-// for whoever has reason to doubt it, such as a View in trouble. It does not wait;
-// where the lease is gone, Done is closed with the answer.
+// Check makes the session renew its lease now, on a new stream. Call it when there is reason
+// to doubt the connection, for example when a [View] reports trouble. Check does not wait. If
+// the lease is gone, Done is closed when the store answers.
 func (s *Session) Check() { pause.Signal(s.checks) }
 
-// note keeps what the machine knows where all can read it.
+// note copies the machine's state to the fields that other goroutines read.
 func (s *Session) note(m *renewal) {
 	s.ttl.Store(int64(m.ttl))
 	s.renewed.Store(int64(m.renewed))
 }
 
-// tell logs an event and tells the listener.
+// tell logs an event and passes it to the listener.
 func (s *Session) tell(kind SessionEventKind, reason error) {
 	left := s.Left()
 	switch kind {
@@ -176,10 +177,10 @@ func (s *Session) tell(kind SessionEventKind, reason error) {
 	}
 }
 
-// Alive tells whether the session is before its deadline. Once false it stays false.
+// Alive reports whether the session is before its deadline. Once false, it stays false.
 func (s *Session) Alive() bool { return s.Left() > 0 }
 
-// Left is the time until the deadline, 0 once the session is dead.
+// Left returns the time until the deadline, or 0 if the session is dead.
 func (s *Session) Left() time.Duration {
 	for {
 		d := s.deadline.Load()
@@ -189,9 +190,9 @@ func (s *Session) Left() time.Duration {
 		if left := time.Duration(d) - s.store.Now(); left > 0 {
 			return left
 		}
-		// Fixing death here, not in the session's goroutine, is what makes it final:
-		// after a stop of the whole process an answer that waited in a socket could
-		// otherwise bring the session back between two looks of one caller.
+		// Mark the session dead here, without waiting for its goroutine. Otherwise, after the
+		// process was suspended, an answer waiting in a socket could revive a session that a
+		// caller has already seen dead.
 		if s.deadline.CompareAndSwap(d, 0) {
 			s.end(ErrSessionExpired)
 			return 0
@@ -209,37 +210,38 @@ func (s *Session) extend(to time.Duration) {
 	}
 }
 
-// Done is closed when the session is over; Err tells why.
+// Done returns a channel that is closed when the session ends. Err then returns the reason.
 func (s *Session) Done() <-chan struct{} { return s.ctx.Done() }
 
-// Err is nil as long as the session is alive.
+// Err returns nil while the session is alive, and afterwards the reason why it ended.
 func (s *Session) Err() error {
 	if s.deadline.Load() == 0 {
-		<-s.ctx.Done() // it is over, and the reason comes in a moment
+		<-s.ctx.Done() // the session has ended, and the reason is about to be set
 	}
 	return context.Cause(s.ctx)
 }
 
-// Context ends with the session, and with parent. Its cause is Err.
+// Context returns a context that ends with the session or with parent. If the session ends
+// first, the cause is Err.
 func (s *Session) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(parent)
 	if err := s.Err(); err != nil {
-		cancel(err) // now, not soon
+		cancel(err) // AfterFunc would cancel it only after this call returns
 	}
 	stop := context.AfterFunc(s.ctx, func() { cancel(s.Err()) })
 	return ctx, func() { stop(); cancel(context.Canceled) }
 }
 
-// Abandon declares the session dead at once, for whoever learns by other ways
-// than renewal that its lease is gone. Close is still to be called.
+// Abandon ends the session now with the given reason. Use it on learning from another call
+// that the lease is gone. The caller must still call Close.
 func (s *Session) Abandon(reason error) {
 	s.deadline.Store(0)
 	s.end(reason)
 }
 
-// Close ends the session and revokes its lease, so that its keys are gone at
-// once, also after a loss. ctx bounds the revocation; if that fails, the keys
-// live until the lease runs out.
+// Close ends the session and revokes its lease, which deletes its keys at once. It does so
+// for a lost session too. ctx bounds the revocation; if that fails, the keys stay until the
+// lease expires.
 func (s *Session) Close(ctx context.Context) error {
 	s.deadline.Store(0)
 	s.end(ErrSessionClosed)
@@ -255,13 +257,13 @@ func (s *Session) Close(ctx context.Context) error {
 	return nil
 }
 
-// keepAlive drives the renewal machine until the session is over, and tells of that
-// before anything that could keep it waiting.
+// keepAlive drives the renewal machine until the session ends. It reports the end before it
+// waits for the streams, which may take long.
 func (s *Session) keepAlive(m *renewal) {
 	defer close(s.stopped)
 	d := streamDriver{store: s.store, lease: s.lease, answers: make(chan streamAnswer)}
 	defer d.close()
-	s.end(s.renew(m, &d)) // the first reason holds
+	s.end(s.renew(m, &d)) // an earlier reason takes precedence
 	s.deadline.Store(0)
 	if reason := s.Err(); errors.Is(reason, ErrSessionClosed) {
 		s.tell(SessionClosed, nil)
@@ -314,10 +316,9 @@ func (s *Session) renew(m *renewal, d *streamDriver) error {
 	}
 }
 
-// streamDriver holds the one keep-alive stream in use. Opening, sending and
-// receiving block, so each stream has a goroutine, which ends with the stream's
-// context. Nobody waits for it before the session is over: a store that is slow to
-// let go of one stream must not keep the session from its timer.
+// streamDriver holds the current keep-alive stream. Opening, sending and receiving block, so
+// each stream has a goroutine, which ends with the stream's context. Only close waits for
+// those goroutines, so that a stream that is slow to end cannot delay the session's timer.
 type streamDriver struct {
 	store   Store
 	lease   LeaseID

@@ -5,25 +5,25 @@ import (
 	"strconv"
 )
 
-// Where the offsets of a group, or of one consumer of it, are kept.
+// The stores in which a group, or one of its members, keeps offsets.
 const (
-	StorageRegistry = "registry" // one key a partition
+	StorageRegistry = "registry" // one key for each partition
 	StorageDual     = "dual"     // both
 	StorageTopic    = "topic"    // __consumer_offsets
 )
 
-// validStorage tells whether text is one of them.
+// validStorage reports whether text is one of the Storage constants.
 func validStorage(text string) bool {
 	return text == StorageRegistry || text == StorageDual || text == StorageTopic
 }
 
-// StorageRecord is the value of /consumers/<group>/storage/<consumer id>: where that
-// consumer keeps its offsets at present, under its lease. For example
+// StorageRecord is the value of /consumers/<group>/storage/<consumer id>. It says where that
+// member currently keeps its offsets, and has the member's lease. For example
 //
 //	{"version":1,"offsets":"dual","follows":true,"revision":"812","timestamp":"1796009631365"}
 //
-// Follows tells whether it takes that from the migration record of the group, and
-// Revision which revision of that it has obeyed, 0 if there was none.
+// Follows says whether the member takes its store from the group's [MigrationRecord].
+// Revision is the revision of the record that it has applied, or 0 if there was none.
 type StorageRecord struct {
 	Version  int32  `json:"version"`
 	Offsets  string `json:"offsets"`
@@ -44,21 +44,21 @@ func ParseStorage(kv KV) (StorageRecord, error) {
 	return rec, nil
 }
 
-// MigrationRecord is the value of /consumers/<group>/migration: where the offsets of
-// the group are kept, and where they are going. For example
+// MigrationRecord is the value of /consumers/<group>/migration. It says where the group keeps
+// its offsets, and where they are moving. For example
 //
 //	{"version":1,"phase":"dual","from":"registry","to":"topic","timestamp":"1796009631365"}
 //
-// Phase is where they are kept now. While it is dual, From and To say which way the
-// group is going; From is the phase before. A group without the record keeps them
-// where each of its consumers was told to.
+// Phase is the current store. In the phase "dual", From is the previous store and To is the
+// destination. In a group without this record, each member uses the store in its own
+// settings.
 type MigrationRecord struct {
 	Version int32  `json:"version"`
 	Phase   string `json:"phase"`
 	From    string `json:"from,omitempty"`
 	To      string `json:"to,omitempty"`
 	Time    string `json:"timestamp"`
-	// Automatic is set if the coordinator wrote the record for members of Kafka's group protocol.
+	// Automatic is set if the coordinator wrote the record for a Kafka group.
 	Automatic bool `json:"automatic,omitempty"`
 }
 
@@ -74,9 +74,9 @@ func ParseMigration(kv KV) (MigrationRecord, error) {
 	return rec, nil
 }
 
-// ResetRecord is the value of /consumers/<group>/resets/<topic>/<partition>: the
-// request that the owner of a partition go on from another offset. It deletes the key
-// when it has committed that. For example
+// ResetRecord is the value of /consumers/<group>/resets/<topic>/<partition>. It asks the
+// partition's owner to continue from another offset. The owner deletes the key after it has
+// committed that offset. For example
 //
 //	{"version":1,"offset":"42","timestamp":"1796009631365","by":"ops@node-a"}
 type ResetRecord struct {
@@ -98,9 +98,9 @@ func ParseReset(kv KV) (ResetRecord, error) {
 	return rec, nil
 }
 
-// LastReset is the value of /consumers/<group>/last_reset: what stood in each store
-// before the last reset, so that it can be undone. Offsets are by topic and partition
-// name (Partition.Name); null is "none".
+// LastReset is the value of /consumers/<group>/last_reset. It holds each store's offsets from
+// before the last reset, so that the reset can be undone. The maps are keyed by topic and by
+// [Partition.Name]. A nil offset means that there was none.
 type LastReset struct {
 	Version  int32                        `json:"version"`
 	Time     string                       `json:"timestamp"`
@@ -127,8 +127,9 @@ func ParseLastReset(kv KV) (LastReset, error) {
 	return rec, nil
 }
 
-// ParseSince reads the value of /consumers/<group>/since: when the group first
-// committed to the topic, milliseconds since 1970. Its create-revision is what counts.
+// ParseSince parses the value of /consumers/<group>/since: the time of the group's first
+// commit to the offsets topic, in milliseconds since 1970. Members use only the key's create
+// revision.
 func ParseSince(kv KV) (int64, error) {
 	ms, err := strconv.ParseInt(string(kv.Value), 10, 64)
 	if err != nil || ms < 0 {

@@ -10,60 +10,62 @@ import (
 // LeaseID names a lease of the store; 0 is no lease.
 type LeaseID int64
 
-// MaxTxnOps is how many operations one transaction may hold: etcd's default
-// limit, which counts each level of nesting on top of the one around it.
+// MaxTxnOps is the most operations in one transaction, which is etcd's default limit. The
+// operations of a nested transaction count in addition to those of the enclosing one.
 const MaxTxnOps = 128
 
 // MaxNested is how many nested transactions of one operation each fit into one
 // transaction, with room for its guard.
 const MaxNested = MaxTxnOps - 8
 
-// Store is what the registry needs of the key-value store that holds it: etcd,
-// or the twin in memory that tests and simulations use. It is safe for
-// concurrent use. An error of a call whose reply was lost does not tell whether
-// the call took effect.
+// Store is the key-value store that holds a registry: etcd, or an in-memory store for tests
+// and simulations. It is safe for concurrent use. A call that returns an error may still have
+// taken effect, if only its reply was lost.
 type Store interface {
-	// Txn runs t as one atomic step. Conditions, those of nested transactions too,
-	// are decided on the state before it. No key may be put twice, or put and deleted.
+	// Txn runs t atomically. All conditions, including those of nested transactions, are
+	// evaluated on the state before t. No key may be put twice, or both put and deleted.
 	Txn(ctx context.Context, t Txn) (TxnResult, error)
 
 	// Range reads keys in byte order.
 	Range(ctx context.Context, r RangeRequest) (RangeResult, error)
 
-	// Watch sends what changes under prefix from revision from (at least 1) on, whole
-	// revisions at a time and in order. All watches of a Store share one stream, except
-	// that Views are spread over streams of their own. The channel
-	// is closed when ctx ends, or after a response with Err set, of which
-	// ErrCompacted says that history before CompactRevision is gone. The reader
-	// must not stop reading before ctx ends.
+	// Watch sends the changes under prefix, starting at the revision from, which must be at
+	// least 1. It sends whole revisions, in order. All watches of a Store share one stream,
+	// except that Views are spread over streams of their own.
+	//
+	// The channel is closed when ctx ends, or after a response with Err set. ErrCompacted
+	// means that the history before CompactRevision is gone. The caller must keep receiving
+	// until ctx ends.
 	Watch(ctx context.Context, prefix string, from int64) <-chan WatchResponse
 
-	// WatchKey is Watch for one key, from the present on. Where the store has come to
-	// from already, it begins with how the key stands: as it is, if it was written
-	// since, or deleted if it is not there. What lies between is left out, and may
-	// have been compacted. It is on a stream of its own and takes no part in progress:
-	// a member follows many keys, and each new watch would hold up the progress of all.
+	// WatchKey is like Watch for one key, but does not replay history. If the store has
+	// already reached the revision from, the first response shows the key's current state: a
+	// put if it was written since, or a deletion if it does not exist. The changes in between
+	// are skipped, so they may have been compacted.
+	//
+	// WatchKey uses a separate stream and ignores RequestProgress. A member watches many
+	// keys, and each new watch would otherwise delay the progress of all others.
 	WatchKey(ctx context.Context, key string, from int64) <-chan WatchResponse
 
-	// RequestProgress asks every Watch of the Store to say how far it has come,
-	// with a response that has Progress set. It may be ignored while a watch lags.
+	// RequestProgress asks every Watch of the Store to send a response with Progress set and
+	// the revision that it has reached. The store may ignore the request while a watch lags.
 	RequestProgress(ctx context.Context) error
 
-	// Grant makes a lease. The store may give more time than was asked for.
+	// Grant creates a lease. The store may grant a longer time to live than requested.
 	Grant(ctx context.Context, ttl time.Duration) (Lease, error)
 
-	// Revoke ends a lease and deletes its keys. A lease that is gone already is
-	// ErrLeaseNotFound.
+	// Revoke ends a lease and deletes its keys. It returns ErrLeaseNotFound if the lease is
+	// already gone.
 	Revoke(ctx context.Context, id LeaseID) error
 
 	// KeepAlive opens a stream on which a lease is renewed. It ends with ctx.
 	KeepAlive(ctx context.Context, id LeaseID) (KeepAliver, error)
 
-	// Remaining tells how long a lease lives on if nobody renews it.
+	// Remaining returns the time until a lease expires if it is not renewed.
 	Remaining(ctx context.Context, id LeaseID) (time.Duration, error)
 
-	// Now is a clock for lease deadlines: it runs on while the machine is
-	// suspended and never steps.
+	// Now reads the clock for lease deadlines. The clock is monotonic and keeps running while
+	// the machine is suspended.
 	Now() time.Duration
 }
 
@@ -76,7 +78,7 @@ type KeepAliver interface {
 	Recv() (time.Duration, error)
 }
 
-// Lease is a lease as granted.
+// A Lease is a lease that the store has granted.
 type Lease struct {
 	ID  LeaseID
 	TTL time.Duration
@@ -99,12 +101,12 @@ type RangeRequest struct {
 	After     string // with Prefix: only keys after this one
 	Revision  int64  // 0 is now
 	Limit     int64  // 0 is all
-	ByCreated bool   // oldest key first, in place of byte order; of one revision in any order
-	KeysOnly  bool   // without values and leases: some versions of etcd do not tell those
+	ByCreated bool   // sort by create revision instead of by key; ties are in any order
+	KeysOnly  bool   // omit values and leases; some versions of etcd return neither
 }
 
-// RangeResult holds the keys found and the revision of the store that was read
-// (the newest one, even if an older one was asked for).
+// A RangeResult holds the keys that were found. Revision is the store's current revision,
+// even if the request named an older one. More is set if the limit omitted keys.
 type RangeResult struct {
 	Revision int64
 	KVs      []KV
@@ -115,11 +117,11 @@ type RangeResult struct {
 type Event struct {
 	KV            // for a deletion: the key and the revision of the deletion
 	Deleted  bool //
-	Previous *KV  // before the change, where the store still knew it
+	Previous *KV  // the key before the change, or nil if the store did not have it
 }
 
-// WatchResponse is a step of a watch: all its events up to Revision have been
-// sent once it arrives.
+// A WatchResponse is one message of a watch. With it, the watch has sent all its events up to
+// Revision.
 type WatchResponse struct {
 	Revision        int64
 	Events          []Event
@@ -128,22 +130,22 @@ type WatchResponse struct {
 	CompactRevision int64
 }
 
-// Errors of a Store that callers branch on.
+// Errors that a [Store] returns.
 var (
-	// ErrCompacted ends a watch, or refuses a range, whose revision was compacted.
+	// ErrCompacted means that the revision of a watch or range has been compacted.
 	ErrCompacted = errors.New("revision is compacted")
-	// ErrLeaseNotFound refuses a write or a revocation under a lease that is gone.
+	// ErrLeaseNotFound means that the lease of a write or revocation is gone.
 	ErrLeaseNotFound = errors.New("lease not found")
-	// ErrPermission refuses what the user of the store may not do. Trying again is in
-	// vain until somebody grants it.
+	// ErrPermission means that the store's user lacks a permission. A retry fails too until
+	// someone grants it.
 	ErrPermission = errors.New("the store's user lacks a permission")
 	// ErrNoSpace means that the store has reached its quota. It still reads, deletes and
 	// renews leases. The write that got this error may have been applied.
 	ErrNoSpace = errors.New("etcd is full and takes no writes (alarm NOSPACE): run muster registry compact, which defragments it and disarms the alarm")
 )
 
-// Field is the property of a key that a condition compares. For a key that does
-// not exist revisions and lease are 0.
+// Field is the property of a key that a condition compares. A missing key has revisions and
+// lease 0.
 type Field int
 
 const (
@@ -177,8 +179,8 @@ type Cond struct {
 // Absent holds if there is no such key.
 func Absent(key string) Cond { return CreatedAt(key, 0) }
 
-// CreatedAt holds if the key was created at exactly that revision and has
-// existed since: its fencing token.
+// CreatedAt holds if the key exists and was created at exactly that revision. It checks a
+// fencing token.
 func CreatedAt(key string, revision int64) Cond {
 	return Cond{Key: key, Field: FieldCreateRevision, Number: revision}
 }
@@ -199,7 +201,7 @@ func UnmodifiedSince(prefix string, revision int64) Cond {
 	return Cond{Key: prefix, Prefix: true, Field: FieldModRevision, Relation: Less, Number: revision + 1}
 }
 
-// OpKind tells what an operation does.
+// OpKind is the kind of an [Op].
 type OpKind int
 
 const (
@@ -233,14 +235,16 @@ func Get(key string) Op { return Op{Kind: OpGet, Key: key} }
 // Nested runs a transaction inside another one.
 func Nested(t Txn) Op { return Op{Kind: OpTxn, Txn: &t} }
 
-// Txn runs Then if all conditions hold, else Else.
+// A Txn runs the operations in Then if all conditions in If hold, and otherwise those in
+// Else.
 type Txn struct {
 	If   []Cond
 	Then []Op
 	Else []Op
 }
 
-// TxnResult tells which branch ran and what its operations gave, in order.
+// A TxnResult holds the results of a transaction's operations, in order. Succeeded is true if
+// the Then branch ran.
 type TxnResult struct {
 	Revision  int64
 	Succeeded bool
@@ -270,13 +274,14 @@ func PrefixEnd(prefix string) string {
 // without bound.
 const listPage = 5000
 
-// List reads all keys under prefix at one revision: the given one, or if that
-// is 0 the present one. It returns the revision it read at.
+// List reads all keys under prefix at the given revision, or at the current one if revision
+// is 0. It returns the revision that it read.
 func List(ctx context.Context, st Store, prefix string, revision int64) ([]KV, int64, error) {
 	return listPages(ctx, st, prefix, revision, 0, nil)
 }
 
-// listPages is List with a limit for each call of the store, if that is not 0.
+// listPages is like List, but returns only the keys that keep accepts, and gives each call of
+// the store the timeout limit. A nil keep and a zero limit have no effect.
 func listPages(ctx context.Context, st Store, prefix string, revision int64, limit time.Duration, keep func(key string) bool) ([]KV, int64, error) {
 	var kvs []KV
 	req := RangeRequest{Key: prefix, Prefix: true, Revision: revision, Limit: listPage}
@@ -309,7 +314,8 @@ func rangeWithin(ctx context.Context, st Store, req RangeRequest, limit time.Dur
 	return st.Range(ctx, req)
 }
 
-// GetKey reads one key; nil if it is not there.
+// GetKey reads one key, and returns it with the store's revision. The KV is nil if the key
+// does not exist.
 func GetKey(ctx context.Context, st Store, key string) (*KV, int64, error) {
 	res, err := st.Range(ctx, RangeRequest{Key: key})
 	if err != nil {
@@ -323,7 +329,7 @@ func GetKey(ctx context.Context, st Store, key string) (*KV, int64, error) {
 	return nil, res.Revision, nil
 }
 
-// under tells whether key is matched by a key or prefix of a request.
+// under reports whether key equals pattern or, if prefix is set, begins with it.
 func under(key, pattern string, prefix bool) bool {
 	if prefix {
 		return strings.HasPrefix(key, pattern)
@@ -331,8 +337,8 @@ func under(key, pattern string, prefix bool) bool {
 	return key == pattern
 }
 
-// Matches tells whether the condition is about that key.
+// Matches reports whether the condition applies to key.
 func (c Cond) Matches(key string) bool { return under(key, c.Key, c.Prefix) }
 
-// Matches tells whether the operation is about that key.
+// Matches reports whether the operation applies to key.
 func (o Op) Matches(key string) bool { return under(key, o.Key, o.Prefix) }

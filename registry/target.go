@@ -6,12 +6,12 @@ import (
 	"fmt"
 )
 
-// WriteTarget writes a group's target record, key, in place of the one that was last
-// written at revision replace, 0 if there is none. The guard must hold, so that no
-// member's proposal rests on a group that is another by now; else, and if the record
-// is another by now, the error is ErrStale. It returns the revision of the record.
+// WriteTarget writes a group's target record at key, and returns the revision of the write.
+// The existing record must have been last written at the revision replace; 0 means that there
+// must be none. g must hold too, so that no target is based on an outdated group. Otherwise
+// the error wraps [ErrStale].
 //
-// A call whose reply was lost may have taken effect; another one is then stale.
+// A call whose reply was lost may have taken effect. A retry then returns ErrStale.
 func WriteTarget(ctx context.Context, st Store, g Guard, key string, value []byte, replace int64) (revision int64, err error) {
 	if len(value) == 0 {
 		return 0, errors.New("write target: the record would be empty")

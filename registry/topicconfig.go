@@ -10,8 +10,7 @@ import (
 	"strings"
 )
 
-// ErrTopicConfig refuses a setting of a topic: its name is not known, or its value
-// is not of its type.
+// ErrTopicConfig means that a topic setting has an unknown name or an invalid value.
 var ErrTopicConfig = errors.New("invalid topic setting")
 
 // ConfigType is the type of a setting, by Kafka's codes in DescribeConfigs.
@@ -24,40 +23,39 @@ const (
 	TypeInt     ConfigType = 3 // 32 bits
 	TypeLong    ConfigType = 5 // 64 bits
 	TypeDouble  ConfigType = 6
-	TypeList    ConfigType = 7 // with commas
+	TypeList    ConfigType = 7 // comma-separated
 )
 
-// TopicSetting is what is known of one of Kafka's topic settings.
+// A TopicSetting describes one of Kafka's topic settings.
 type TopicSetting struct {
 	Name string
 	Type ConfigType
-	// Default is what holds where neither the topic nor the broker says anything. It is
-	// Kafka's, but for flush.messages.
+	// Default applies if neither the topic nor the daemon sets a value. It equals Kafka's
+	// default, except for flush.messages.
 	Default string
-	// Synonym is Kafka's name for the setting of a broker that is the default of its
-	// topics. Empty if there is none.
+	// Synonym is Kafka's name for the broker setting that supplies the default, or empty if
+	// there is none.
 	Synonym string
 	Doc     string // one sentence
-	// Honoured says that the daemons act on it. Others are stored, and no more.
+	// Honoured is set if the daemons act on the setting. They only store the others.
 	Honoured bool
-	// Removed says that Kafka 4 does not know it any more: it is taken from older tools,
-	// and shown only where it is set.
+	// Removed is set if Kafka 4 no longer has the setting. It is accepted from older tools,
+	// and shown only for topics that set it.
 	Removed bool
 
-	internal bool // the daemon's own topics have it, too; of the others they have the defaults
+	internal bool // the setting applies to internal topics too; for the others they use the default
 	check    func(value string) error
-	// unmet says why Muster cannot keep what a value other than the default promises. A
-	// setting that is not honoured and has no such reason only tunes Kafka, and does no harm.
+	// unmet says why Muster cannot do what a value other than the default asks for. A setting
+	// that is neither honoured nor unmet only tunes Kafka, and is harmless.
 	unmet string
 }
 
 const (
-	maxInt64 = "9223372036854775807" // as "never" is written
+	maxInt64 = "9223372036854775807" // means "never"
 	week     = "604800000"
 )
 
-// topicSettings are the settings that Kafka knows for topics, from 0.8 to 4, and
-// SettingStore, by name.
+// topicSettings lists the topic settings of Kafka 0.8 to 4, and SettingStore, sorted by name.
 var topicSettings = []TopicSetting{
 	{Name: "cleanup.policy", Type: TypeList, Default: "delete", Synonym: "log.cleanup.policy", Honoured: true, internal: true, check: listOf("compact", "delete"),
 		Doc: "What removes old records: delete by age and size, compact by key, or both."},
@@ -144,8 +142,8 @@ var topicSettings = []TopicSetting{
 		Doc: "Whether a replica that lacks records may lead if no other is left."},
 }
 
-// ValidateTopicConfig refuses settings that Kafka does not know for topics, and
-// values that are not of their type, by name.
+// ValidateTopicConfig returns an error for the first setting, in order of names, that is
+// unknown or has an invalid value.
 func ValidateTopicConfig(config map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(config)) {
 		setting, known := LookupTopicSetting(name)
@@ -167,10 +165,10 @@ func (s *TopicSetting) normalize(value string) string {
 	return strings.TrimSpace(value)
 }
 
-// Compacted tells whether a value of cleanup.policy has compact.
+// Compacted reports whether a value of cleanup.policy includes "compact".
 func Compacted(policy string) bool { return hasPolicy(policy, "compact") }
 
-// CleanedUpByAge tells whether a value of cleanup.policy has delete.
+// CleanedUpByAge reports whether a value of cleanup.policy includes "delete".
 func CleanedUpByAge(policy string) bool { return hasPolicy(policy, "delete") }
 
 func hasPolicy(policy, name string) bool {

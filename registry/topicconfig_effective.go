@@ -8,33 +8,33 @@ import (
 	"strings"
 )
 
-// ConfigSource says who has set a value, by Kafka's codes in DescribeConfigs.
+// ConfigSource says where a value was set. It uses Kafka's codes from DescribeConfigs.
 type ConfigSource int8
 
-// The sources of a topic's settings, what counts first coming first.
+// The sources of a topic's settings, in order of precedence.
 const (
 	SourceTopic   ConfigSource = 1 // the topic
 	SourceBroker  ConfigSource = 4 // the daemon's default for topics that do not set it
 	SourceDefault ConfigSource = 5
 )
 
-// ConfigValue is a value that somebody has given to a setting.
+// A ConfigValue is the value of a setting in one source.
 type ConfigValue struct {
-	Name   string // of the topic, or the broker's synonym
+	Name   string // the name of the topic setting, or its synonym
 	Value  string
 	Source ConfigSource
 }
 
-// EffectiveSetting is a setting as it holds for a topic.
+// An EffectiveSetting is a setting with the value that applies to a topic.
 type EffectiveSetting struct {
 	TopicSetting
 	Value  string
 	Source ConfigSource
-	// Synonyms are all values that were given to it. The first one counts.
+	// Synonyms lists the setting's values in all sources, in order of precedence.
 	Synonyms []ConfigValue
 }
 
-// TopicSettings are all that Kafka knows for topics, by name.
+// TopicSettings returns all known topic settings, sorted by name.
 func TopicSettings() iter.Seq[TopicSetting] { return slices.Values(topicSettings) }
 
 // LookupTopicSetting returns the setting of that name.
@@ -46,17 +46,18 @@ func LookupTopicSetting(name string) (TopicSetting, bool) {
 	return topicSettings[i], true
 }
 
-// TopicConfigs tells which settings hold for a topic.
+// TopicConfigs computes the effective settings of a topic.
 type TopicConfigs struct {
 	Topic string
-	Own   map[string]string // that the topic has set
-	// Broker has the daemon's defaults, by the names of topics' settings.
+	Own   map[string]string // the topic's own settings
+	// Broker holds the daemon's defaults, keyed by the names of the topic settings.
 	Broker map[string]string
 }
 
-// Value is that of one setting, and who has set it. One that is not known has none.
+// Value returns the effective value of a setting and its source. The value of an unknown
+// setting is empty.
 //
-// Internal topics are the daemon's: they have only the settings that are harmless to it.
+// Internal topics ignore the settings that could harm the daemon.
 func (c TopicConfigs) Value(name string) (string, ConfigSource) {
 	s, _ := LookupTopicSetting(name)
 	return c.value(&s)
@@ -66,7 +67,7 @@ func (c TopicConfigs) value(s *TopicSetting) (string, ConfigSource) {
 	internal := InternalTopic(c.Topic)
 	own, set := c.Own[s.Name]
 	if s.Name == cleanupPolicy && internal {
-		// Whatever is set: else they would grow for good.
+		// Internal topics are always compacted, or they would grow forever.
 		if set && Compacted(own) {
 			return onlyCompact, SourceTopic
 		}
@@ -80,7 +81,7 @@ func (c TopicConfigs) value(s *TopicSetting) (string, ConfigSource) {
 	}
 	if s.Name == flushMessages && !internal {
 		if flush, _ := c.Value(flushMS); flush != maxInt64 {
-			return maxInt64, SourceDefault // who says "after a second" does not want it at once
+			return maxInt64, SourceDefault // a topic that sets flush.ms does not want a sync after each record
 		}
 	}
 	return s.Default, SourceDefault
@@ -93,7 +94,7 @@ const (
 	flushMS       = "flush.ms"
 )
 
-// All are the settings of the topic, by name, for people and tools to see.
+// All returns the topic's effective settings, sorted by name, for display.
 func (c TopicConfigs) All() []EffectiveSetting {
 	list := make([]EffectiveSetting, 0, len(topicSettings))
 	for i := range topicSettings {

@@ -12,11 +12,11 @@ import (
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
-// MaxPartitions is the most partitions that a topic may have: its record is one
+// MaxPartitions is the most partitions that a topic may have. They are all listed in one
 // value, which etcd limits to 1.5 MiB.
 const MaxPartitions = 20_000
 
-// Errors of CreateTopic that callers branch on.
+// Errors that [CreateTopic] returns.
 var (
 	ErrTopicExists       = errors.New("topic exists already")
 	ErrTopicDeleting     = errors.New("topic is being deleted")
@@ -33,18 +33,17 @@ type TopicSpec struct {
 	Partitions        int32
 	ReplicationFactor int32
 	Config            map[string]string
-	// Placement is the replicas of each partition, for who wants to choose them; nil
-	// leaves that to Place.
+	// Placement lists the replicas of each partition. If it is nil, [Place] chooses them.
 	Placement [][]int32
-	// NoLog makes partitions that are only owned. They need no broker, and have
-	// neither replicas nor settings: the two fields above are not looked at.
+	// NoLog creates partitions that hold no records and exist only to be owned. They need no
+	// broker. ReplicationFactor, Config and Placement are ignored.
 	NoLog bool
 	// ID is the id of a former topic whose logs the daemons still have; zero makes a new one.
 	ID uuid.UUID
 }
 
-// InternalTopic tells whether Kafka keeps its own state in the topic. Clients are
-// told, and it cannot be deleted.
+// InternalTopic reports whether Kafka keeps its own state in the topic. Such a topic is
+// marked as internal for clients, and cannot be deleted.
 func InternalTopic(name string) bool {
 	return name == private.OffsetsTopic || name == "__transaction_state"
 }
@@ -69,15 +68,15 @@ func LiveBrokers(ctx context.Context, st Store, root Root) (map[int32]BrokerReco
 	return brokers, bad, nil
 }
 
-// CreateTopic creates a topic on the given live brokers, or on none if it has no
-// log. Its record is written by
-// one transaction if there is none; so are its settings and the states of its
-// first partitions. The states of more partitions than fit follow, as long as the
-// topic is there; until then their leaders are the first replicas.
+// CreateTopic creates a topic on the given live brokers; a topic without a log needs none.
+// One transaction writes the topic's record, its settings and as many partition states as
+// fit. Further transactions write the remaining states, unless the topic is deleted
+// meanwhile. Until its state is written, a partition is led by its first replica.
 //
-// A topic that is being deleted is ErrTopicDeleting. One whose name differs only
-// by "." and "_" is ErrTopicCollision, also if another creates it at this moment:
-// Kafka's metrics cannot tell the two apart, so no client expects both.
+// The error wraps [ErrTopicDeleting] if a topic of that name is being deleted. It wraps
+// [ErrTopicCollision] if another topic's name differs only in "." and "_", even if both are
+// created at the same time. Kafka refuses such pairs because its metrics cannot tell them
+// apart.
 func CreateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, brokers []int32) (TopicRecord, error) {
 	rec, err := newTopic(spec, brokers)
 	if err == nil && !spec.NoLog {
@@ -92,7 +91,7 @@ func CreateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, broke
 	return rec, nil
 }
 
-// ValidateTopic tells what CreateTopic would return at this moment, and writes nothing.
+// ValidateTopic returns what [CreateTopic] would return now, and writes nothing.
 func ValidateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, brokers []int32) (TopicRecord, error) {
 	rec, err := newTopic(spec, brokers)
 	if err == nil && !spec.NoLog {
@@ -107,7 +106,7 @@ func ValidateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, bro
 	return rec, nil
 }
 
-// newTopic is the record of a topic to create.
+// newTopic checks spec and returns the record of the new topic.
 func newTopic(spec TopicSpec, brokers []int32) (TopicRecord, error) {
 	rec := TopicRecord{Version: 1, TopicID: cmp.Or(spec.ID, uuid.New()).String(), NoLog: spec.NoLog}
 	err := checkSpec(spec, brokers)
@@ -170,7 +169,7 @@ func createTopic(ctx context.Context, st Store, root Root, spec TopicSpec, rec T
 	return writeStates(ctx, st, root, spec.Name, incarnation{revision, revision}, states[n:])
 }
 
-// createRecord runs then if the name is free, and returns the revision of that.
+// createRecord runs the operations in then if the name is free, and returns their revision.
 func createRecord(ctx context.Context, st Store, root Root, name string, then []Op) (int64, error) {
 	topic, marker := root.Topic(name), root.DeletedTopic(name)
 	for {
@@ -198,24 +197,25 @@ func createRecord(ctx context.Context, st Store, root Root, name string, then []
 				return 0, fmt.Errorf("%w, %s", ErrTopicCollision, other)
 			}
 		}
-		// Only a listing can have gone stale: somebody created a topic that begins alike.
+		// The listing in guardName is stale: someone has created a topic with the same
+		// prefix. Try again.
 	}
 }
 
-// nameGuard holds as long as no topic stands whose name differs only by . and _.
+// nameGuard holds the conditions that no topic exists whose name differs only in . and _.
 type nameGuard struct {
 	conds  []Cond
-	others []string // the names that conds are about, if they are few
+	others []string // the colliding names, if conds has one condition for each
 }
 
-// maxSeparators bounds the names that are enumerated: 2^6 of them fit a
-// transaction. Who has more dots than that pays for a listing.
+// maxSeparators is the most dots and underscores for which all colliding names are
+// enumerated: 2^6 conditions fit into a transaction. A name with more needs a listing.
 const maxSeparators = 6
 
-// guardName makes a condition of a rule about all topics. A name without . and _
-// collides with none, and one with few of them only with so many others: each is a
-// key that must be absent. For more of them the topics that begin alike are listed,
-// and nothing there may have been created since.
+// guardName returns the conditions that name collides with no other topic. A name without .
+// and _ needs none. For a name with a few, each colliding name must be absent. For a name
+// with more, guardName lists the topics with the same prefix, and requires that no key with
+// that prefix has been created since.
 func guardName(ctx context.Context, st Store, root Root, name string) (nameGuard, error) {
 	var g nameGuard
 	first := strings.IndexAny(name, "._")
@@ -293,8 +293,7 @@ func listKeys(ctx context.Context, st Store, prefix string) ([]string, int64, er
 	}
 }
 
-// stateOps are the puts of the initial states of the partitions from the given
-// number on.
+// stateOps returns the puts of the initial states of the partitions numbered from and above.
 func stateOps(root Root, topic string, rec TopicRecord, from int32) ([]Op, error) {
 	var ops []Op
 	for _, p := range rec.List(topic) {
@@ -310,14 +309,13 @@ func stateOps(root Root, topic string, rec TopicRecord, from int32) ([]Op, error
 	return ops, nil
 }
 
-// incarnation tells a topic from another of the same name: created is the
-// create-revision of its record, since the revision at which the partitions in
-// question were added.
+// incarnation distinguishes a topic from another of the same name. created is the create
+// revision of its record, and since is the revision that added the partitions in question.
 type incarnation struct{ created, since int64 }
 
-// writeStates writes states that did not fit the transaction which made their
-// partitions: only while that topic is there, or a topic deleted meanwhile would
-// leave them behind; and only where none has been written since.
+// writeStates writes the states that did not fit into the transaction that created their
+// partitions. It writes only while the topic exists, so that no state outlives a deleted
+// topic. It does not overwrite a state that was written after the partitions were created.
 func writeStates(ctx context.Context, st Store, root Root, topic string, i incarnation, states []Op) error {
 	for len(states) > 0 {
 		n := min(len(states), MaxNested)
@@ -338,8 +336,7 @@ func writeStates(ctx context.Context, st Store, root Root, topic string, i incar
 	return nil
 }
 
-// InitialState is the state of a partition that has never had another: its first
-// replica leads.
+// InitialState returns the state of a new partition, which its first replica leads.
 func InitialState(replicas []int32) PartitionState {
 	return PartitionState{Version: 1, Leader: replicas[0], ISR: replicas}
 }

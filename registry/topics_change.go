@@ -10,30 +10,31 @@ import (
 	"github.com/google/uuid"
 )
 
-// Errors of changes to a topic that callers branch on.
+// Errors that the functions which change a topic return.
 var (
 	ErrNoTopic         = errors.New("no such topic")
 	ErrFewerPartitions = errors.New("the number of partitions can only grow")
 )
 
-// Growth says how many partitions a topic is to have.
+// A Growth describes the partitions to add to a topic. Total is the new number of partitions.
 type Growth struct {
 	Total int32
-	// Placement is the replicas of each new partition; nil leaves that to PlaceMore.
+	// Placement lists the replicas of each new partition. If it is nil, [PlaceMore] chooses
+	// them.
 	Placement [][]int32
-	// ValidateOnly has nothing written.
+	// ValidateOnly checks the change without writing it.
 	ValidateOnly bool
 }
 
-// AddPartitions makes a topic have total partitions: see GrowTopic.
+// AddPartitions grows a topic to total partitions; see [GrowTopic].
 func AddPartitions(ctx context.Context, st Store, root Root, topic string, total int32, liveBrokers []int32) (TopicRecord, error) {
 	return GrowTopic(ctx, st, root, topic, Growth{Total: total}, liveBrokers)
 }
 
-// GrowTopic adds partitions to a topic, placed on the given live brokers, or nowhere
-// if the topic has no log. Those that are there keep their replicas and
-// homes. The record is changed by compare-and-swap; states that do not fit the
-// same transaction follow it, as with CreateTopic.
+// GrowTopic adds partitions to a topic and places them on the given live brokers; a topic
+// without a log needs none. Existing partitions keep their replicas and home brokers. The
+// record is changed by compare-and-swap. States that do not fit into that transaction are
+// written afterwards, as in [CreateTopic].
 //
 // Groups stay in their partitions of __consumer_offsets: see TopicRecord.GroupPartitions.
 func GrowTopic(ctx context.Context, st Store, root Root, topic string, g Growth, liveBrokers []int32) (TopicRecord, error) {
@@ -87,8 +88,8 @@ func (t TopicRecord) GroupPartitions() int32 {
 	return int32(len(t.Partitions))
 }
 
-// extend adds partitions until there are total. They are copied first: others may
-// hold the maps.
+// extend adds partitions until there are total. It replaces the maps instead of changing
+// them, because other records may share them.
 func (t *TopicRecord) extend(topic string, total int32, placement [][]int32, brokers []int32) error {
 	from := int32(len(t.Partitions))
 	switch {
@@ -127,7 +128,8 @@ func (t *TopicRecord) extend(topic string, total int32, placement [][]int32, bro
 	return nil
 }
 
-// checkPlacement refuses a placement that is not of so many partitions on live brokers.
+// checkPlacement checks that placement has the given number of partitions, each on one live
+// broker.
 func checkPlacement(placement [][]int32, partitions int, brokers []int32) error {
 	if len(placement) != partitions {
 		return fmt.Errorf("%w: it is of %d partitions, and %d are new", ErrPlacement, len(placement), partitions)
@@ -145,7 +147,7 @@ func checkPlacement(placement [][]int32, partitions int, brokers []int32) error 
 	return nil
 }
 
-// readTopic reads the record of a topic, which must be there.
+// readTopic reads a topic's record, or returns ErrNoTopic.
 func readTopic(ctx context.Context, st Store, root Root, topic string) (KV, TopicRecord, error) {
 	kv, _, err := GetKey(ctx, st, root.Topic(topic))
 	if err != nil {
@@ -158,8 +160,8 @@ func readTopic(ctx context.Context, st Store, root Root, topic string) (KV, Topi
 	return *kv, rec, err
 }
 
-// swapTopic replaces the record read as kv, and runs more with it. Revision is 0
-// if it has changed meanwhile.
+// swapTopic replaces the record that was read as kv, and runs more in the same transaction.
+// It returns revision 0 if the record has changed since.
 func swapTopic(ctx context.Context, st Store, root Root, kv KV, rec TopicRecord, more []Op) (revision int64, err error) {
 	value, err := Encode(rec)
 	if err != nil {
@@ -172,9 +174,9 @@ func swapTopic(ctx context.Context, st Store, root Root, kv KV, rec TopicRecord,
 	return res.Revision, nil
 }
 
-// AdoptTopic gives a topic without an id one: the given one, or if that is empty a
-// new one. Records that 0.8.2 or a person wrote have none, and a log on disk must
-// know whose it is. A topic that has an id, or is gone, is left alone, and not adopted.
+// AdoptTopic assigns id to a topic that has none, or a new id if id is empty. Records written
+// by Kafka 0.8.2 or by hand have no id, but a log on disk needs one to identify its topic.
+// AdoptTopic reports false if the topic already has an id or does not exist.
 func AdoptTopic(ctx context.Context, st Store, root Root, topic, id string) (adopted bool, err error) {
 	if id == "" {
 		id = uuid.NewString()
@@ -198,8 +200,8 @@ func AdoptTopic(ctx context.Context, st Store, root Root, topic, id string) (ado
 	}
 }
 
-// AlterTopicConfig sets and removes settings of a topic: see ChangeTopicConfig. A
-// setting that is to be removed must be there.
+// AlterTopicConfig sets and removes settings of a topic; see [ChangeTopicConfig]. Removing a
+// setting that is not set is an error.
 func AlterTopicConfig(ctx context.Context, st Store, root Root, topic string, set map[string]string, remove []string) (map[string]string, error) {
 	return ChangeTopicConfig(ctx, st, root, topic, false, func(config map[string]string) error {
 		if err := ValidateTopicConfig(set); err != nil {
@@ -216,9 +218,9 @@ func AlterTopicConfig(ctx context.Context, st Store, root Root, topic string, se
 	})
 }
 
-// ChangeTopicConfig replaces the settings of a topic by compare-and-swap, and returns
-// those that it then has. change edits them in place and checks what it sets; it is
-// called again if somebody else was faster. With validateOnly nothing is written.
+// ChangeTopicConfig changes a topic's settings by compare-and-swap, and returns the new
+// settings. change edits the map in place and must validate what it sets. It is called again
+// if another writer comes first. With validateOnly nothing is written.
 func ChangeTopicConfig(ctx context.Context, st Store, root Root, topic string, validateOnly bool, change func(config map[string]string) error) (map[string]string, error) {
 	fail := func(err error) (map[string]string, error) {
 		return nil, fmt.Errorf("alter topic %s: %w", excerpt([]byte(topic)), err)
@@ -273,8 +275,8 @@ func ChangeTopicConfig(ctx context.Context, st Store, root Root, topic string, v
 	}
 }
 
-// UnhonouredConfig names, in order, those of the settings that are stored and that
-// no daemon acts on yet.
+// UnhonouredConfig returns the sorted names of the settings in config that the daemons store
+// but do not act on.
 func UnhonouredConfig(config map[string]string) []string {
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(config)) {

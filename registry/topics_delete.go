@@ -7,22 +7,23 @@ import (
 	"fmt"
 )
 
-// ErrInternalTopic refuses the deletion of a topic that holds Kafka's own state.
+// ErrInternalTopic means that a topic cannot be deleted because Kafka keeps its own state in
+// it.
 var ErrInternalTopic = errors.New("an internal topic cannot be deleted")
 
 // TopicDeletion is the value of /admin/delete_topics/<topic>, for example
 //
 //	{"version":1,"topic_id":"5f8a…","keep_offsets":false}
 //
-// It says that the topic is to be deleted, or that its deletion is under way. 0.8.2
-// writes an empty value, and so may a person: a daemon then deletes the topic.
+// The key marks a topic whose deletion is requested or under way. An empty value, as Kafka
+// 0.8.2 or an operator writes it, also makes a daemon delete the topic.
 type TopicDeletion struct {
 	Version     int32  `json:"version"`
 	TopicID     string `json:"topic_id"`
 	KeepOffsets bool   `json:"keep_offsets"`
 }
 
-// ParseDeletion reads the marker of a deletion and the topic off its key.
+// ParseDeletion parses a deletion marker, and the topic name in its key.
 func (r Root) ParseDeletion(kv KV) (topic string, rec TopicDeletion, err error) {
 	p := r.Locate(kv.Key)
 	switch topic = p.Topic; {
@@ -37,46 +38,45 @@ func (r Root) ParseDeletion(kv KV) (topic string, rec TopicDeletion, err error) 
 	return topic, rec, decode(kv, &rec)
 }
 
-// DeleteOptions say what a deletion spares.
+// DeleteOptions configures [DeleteTopic].
 type DeleteOptions struct {
-	// KeepOffsets leaves the offsets of all groups. A topic created later under the
-	// same name is then read from there.
+	// KeepOffsets keeps the topic's offsets in all groups. They then apply to a later topic
+	// of the same name.
 	KeepOffsets bool
 
-	// If is asked, with the record of the topic that is about to be deleted, whether
-	// that is the one that is meant; its error ends the call. Nil means any.
+	// If, unless nil, is called with the topic's record before the deletion begins. If it
+	// returns an error, DeleteTopic returns that error and deletes nothing.
 	If func(TopicRecord) error
 }
 
-// Deletion is what a deletion took away. Where somebody else was at the same
-// deletion, it is only what this one did of it.
+// A Deletion counts what a call has deleted. If several calls delete one topic at the same
+// time, each counts only its own part.
 type Deletion struct {
 	Topic      string
 	TopicID    string // "" if it had none
 	Partitions int
-	Groups     int // that had owner keys or offsets of the topic
+	Groups     int // groups that had owner keys or offsets for the topic
 	Owners     int64
 	Offsets    int64
-	// OffsetsKept tells that they were left in place.
+	// OffsetsKept is set if the offsets were not deleted.
 	OffsetsKept bool
-	// Resumed tells that the deletion had been begun before, by another call.
+	// Resumed is set if another call had begun the deletion.
 	Resumed bool
 }
 
-// DeleteTopic deletes a topic with its owner keys, requests to reset its offsets,
-// its offsets in all groups (unless they are kept), its states, counts and settings. What daemons have of it
-// on disk they remove when they see it gone.
+// DeleteTopic deletes a topic with its partition states, counts and settings, and its owner
+// keys, reset requests and offsets in all groups. The daemons remove its logs when they see
+// that it is gone. The error wraps [ErrNoTopic] if the topic neither exists nor is being
+// deleted.
 //
-// One transaction deletes the record and leaves a marker; from then on nobody can
-// claim a partition of it, nor create a topic of that name. Then the owner keys go,
-// so that no commit can follow, then the offsets, and last the rest together with
-// the marker. Every step is conditional on the marker, so that one which comes late
-// cannot hit a topic created since. After a failure at any point the call can be
-// repeated; a daemon finishes what was left. A topic that is neither there nor
-// being deleted is ErrNoTopic.
+// One transaction replaces the record by a marker. From then on nobody can claim the topic's
+// partitions or create a topic of that name. DeleteTopic then deletes the owner keys, so that
+// no commit can follow, then the offsets, and finally the other keys with the marker. Every
+// step is conditional on the marker, so a delayed step cannot harm a newer topic. After a
+// failure the call can be repeated, or a daemon finishes the deletion.
 //
-// A full store takes no marker. The record then goes last, and only another call
-// finishes an interrupted deletion.
+// A full store cannot take the marker. The record is then deleted last, and only another call
+// can finish an interrupted deletion.
 func DeleteTopic(ctx context.Context, st Store, root Root, topic string, o DeleteOptions) (Deletion, error) {
 	w := &deletion{st: st, root: root}
 	d, err := deleteTopic(ctx, w, topic, o)
@@ -89,9 +89,9 @@ func DeleteTopic(ctx context.Context, st Store, root Root, topic string, o Delet
 	return d, nil
 }
 
-// FinishDeletion does what the marker of a topic asks for, as DeleteTopic does; it
-// is ErrNoTopic if there is none. It deletes the record, too, if that is there: a
-// marker that 0.8.2 or a person wrote is only a wish.
+// FinishDeletion deletes a topic that has a deletion marker, as [DeleteTopic] does. The error
+// wraps [ErrNoTopic] if there is no marker. It also deletes the topic's record, which still
+// exists if Kafka 0.8.2 or an operator wrote the marker.
 func FinishDeletion(ctx context.Context, st Store, root Root, topic string) (Deletion, error) {
 	d, err := deleteTopic(ctx, &deletion{st: st, root: root, marked: true}, topic, DeleteOptions{})
 	if err != nil {
@@ -123,8 +123,8 @@ func deleteTopic(ctx context.Context, w *deletion, topic string, o DeleteOptions
 		if done || err != nil {
 			return w.Deletion, err
 		}
-		// Somebody wrote the record again by hand. If the marker is gone by now,
-		// another has finished, and the topic is a new one.
+		// Someone has recreated the record by hand. If the marker is gone too, another call
+		// has finished the deletion, and the record belongs to a new topic.
 		if err := w.begin(ctx, o); errors.Is(err, ErrNoTopic) {
 			return w.Deletion, nil
 		} else if err != nil {
@@ -133,17 +133,17 @@ func deleteTopic(ctx context.Context, w *deletion, topic string, o DeleteOptions
 	}
 }
 
-// deletion is one on its way.
+// deletion is the state of one call that deletes a topic.
 type deletion struct {
 	st     Store
 	root   Root
-	marked bool  // only what is marked is deleted
+	marked bool  // delete the topic only if it has a marker
 	marker int64 // create-revision of the marker
 	record int64 // create-revision of the record that begin last tried to delete
 	Deletion
 }
 
-// begin brings about that the record is gone and the marker there.
+// begin deletes the record and writes the marker, unless that is already done.
 func (w *deletion) begin(ctx context.Context, o DeleteOptions) error {
 	topicKey, markerKey := w.root.Topic(w.Topic), w.root.DeletedTopic(w.Topic)
 	for {
@@ -204,7 +204,8 @@ func (w *deletion) begin(ctx context.Context, o DeleteOptions) error {
 	}
 }
 
-// finish deletes all but the record. It is not done if the record is there again.
+// finish deletes the topic's remaining keys and the marker. It reports false if the record
+// exists again.
 func (w *deletion) finish(ctx context.Context) (done bool, err error) {
 	keys, _, err := listKeys(ctx, w.st, w.root.Topic(w.Topic)+"/partitions/")
 	if err != nil {
@@ -233,8 +234,8 @@ func (w *deletion) finish(ctx context.Context) (done bool, err error) {
 	return len(markers) == 0 || markers[0].CreateRevision != w.marker, nil
 }
 
-// deleteUnmarked deletes the topic without any put. It is not done if the record has
-// been deleted or replaced meanwhile.
+// deleteUnmarked deletes the topic without any put. It reports false if the record has been
+// deleted or replaced meanwhile.
 func (w *deletion) deleteUnmarked(ctx context.Context) (done bool, err error) {
 	topicKey := w.root.Topic(w.Topic)
 	same := CreatedAt(topicKey, w.record)
@@ -263,7 +264,7 @@ func (w *deletion) emptyGroups(ctx context.Context, guard Cond) (bool, error) {
 	}
 	touched := make([]bool, len(groups))
 	current, err := w.empty(ctx, guard, groups, touched, &w.Owners, func(g GroupPaths) string { return g.TopicOwners(w.Topic) })
-	if err == nil && current { // a later topic's owner would obey them
+	if err == nil && current { // or the owners of a later topic would obey the reset requests
 		var resets int64
 		current, err = w.empty(ctx, guard, groups, touched, &resets, func(g GroupPaths) string { return g.TopicResets(w.Topic) })
 	}
@@ -281,11 +282,12 @@ func (w *deletion) emptyGroups(ctx context.Context, guard Cond) (bool, error) {
 	return current, err
 }
 
-// maxDeletes bounds the keys that one transaction deletes: it holds up all others.
+// maxDeletes bounds the keys that one transaction deletes, because it blocks all other
+// transactions.
 const maxDeletes = 20_000
 
-// empty deletes what stands under a prefix of each group. It reports whether guard
-// held throughout.
+// empty deletes the keys under one prefix of each group. It reports whether guard held
+// throughout.
 func (w *deletion) empty(ctx context.Context, guard Cond, groups []string, touched []bool, total *int64, prefix func(GroupPaths) string) (current bool, err error) {
 	size := min(max(1, maxDeletes/max(w.Partitions, 1)), MaxNested)
 	for from := 0; from < len(groups); from += size {
@@ -308,11 +310,12 @@ func (w *deletion) empty(ctx context.Context, guard Cond, groups []string, touch
 	return true, nil
 }
 
-// groupPage is how many keys are read at a time to find groups: few, since of a
-// large group only the first is needed.
+// groupPage is how many keys groupNames reads at a time. It is small because only the first
+// key of each group is needed.
 const groupPage = 200
 
-// groupNames finds all groups that have any key. It skips over what each has.
+// groupNames returns the names of all groups that have a key. After each page it skips the
+// remaining keys of the last group.
 func groupNames(ctx context.Context, st Store, root Root) ([]string, error) {
 	var names []string
 	req := RangeRequest{Key: root.Groups(), Prefix: true, Limit: groupPage, KeysOnly: true}
@@ -325,7 +328,7 @@ func groupNames(ctx context.Context, st Store, root Root) ([]string, error) {
 			req.After = kv.Key
 			name := root.Locate(kv.Key).Group
 			if name == "" {
-				continue // no key of a group
+				continue // not a group's key
 			}
 			if len(names) == 0 || names[len(names)-1] != name {
 				names = append(names, name)

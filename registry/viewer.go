@@ -16,41 +16,40 @@ import (
 
 // ViewOptions are the settings of a View.
 type ViewOptions struct {
-	// Stall is how long the View may hear nothing from the store before it says
-	// so with Trouble. It asks for progress four times in that time, and lists
-	// again after half of it. Half of the session's granted time to live is right
-	// where the View stands for the health of a session. Zero means 3 s.
+	// Stall is how long the store may be silent before the View reports trouble. The View
+	// requests progress every quarter of that time, and lists its prefixes again after half
+	// of it. If the View guards a session, use half of the session's time to live. Zero means
+	// 3 s.
 	Stall time.Duration
-	// Listener, which may be nil, is told how the View fares, by the View's
-	// goroutine. It must not block, nor call Close.
+	// Listener, if not nil, receives the View's events on the View's goroutine. It must not
+	// block or call Close.
 	Listener func(ViewEvent)
-	// Keep, if not nil, says which keys are of interest. The others are neither kept in
-	// memory nor delivered; the store sends them all the same. It must give the same
-	// answer for a key each time.
+	// Keep, if not nil, selects the keys to keep. The store still sends the others, but the
+	// View drops them. Keep must always give the same answer for a key.
 	Keep   func(key string) bool
 	Logger *slog.Logger // nil discards
 }
 
-// ViewEventKind tells what happened to a View.
+// ViewEventKind is the kind of a [ViewEvent].
 type ViewEventKind int
 
 const (
-	// ViewTrouble: the store has said nothing for ViewOptions.Stall, so what the
-	// View shows may be old. Told once; Recovered follows when it is over. It is a
-	// session's trouble too: Session.Check makes the session find out how it stands.
+	// ViewTrouble reports that the store has been silent for ViewOptions.Stall, so the View
+	// may be out of date. It is sent once, and ViewRecovered follows when the trouble ends. A
+	// session on the same store is probably affected too; see [Session.Check].
 	ViewTrouble ViewEventKind = iota
-	// ViewRecovered: the trouble is over, and the View shows what the store holds.
+	// ViewRecovered reports that the View is up to date again.
 	ViewRecovered
-	// ViewRelisted: a watch ended or was silent, so the prefixes were listed again
-	// and the difference was delivered.
+	// ViewRelisted reports that a watch ended or was silent. The View has listed its prefixes
+	// again and delivered the difference.
 	ViewRelisted
 )
 
-// ViewEvent is told to ViewOptions.Listener.
+// A ViewEvent reports the health of a [View] to ViewOptions.Listener.
 type ViewEvent struct {
 	Kind     ViewEventKind
-	Revision int64         // of what the View shows
-	Silent   time.Duration // how long the store has said nothing, or had when it was heard again
+	Revision int64         // the View's revision
+	Silent   time.Duration // how long the store has been, or was, silent
 	Err      error         // the latest failure, or why the prefixes were listed again
 }
 
@@ -64,36 +63,37 @@ func (e ViewEvent) String() string {
 	return fmt.Sprintf("view was listed again at revision %d: %v", e.Revision, e.Err)
 }
 
-// View keeps a live copy of what stands under some prefixes. It lists them at
-// one revision, watches from the next, and after a compaction lists again and
-// delivers the difference. Open starts it; Close ends it.
+// A View keeps a live copy of the keys under some prefixes. It lists them at one revision and
+// watches from the next. If a watch ends, for example after a compaction, the View lists
+// again and delivers the difference. Create one with [OpenView].
 type View struct {
 	store    Store
 	prefixes []string
 	o        ViewOptions
 	cancel   context.CancelFunc
 	stopped  chan struct{}
-	changed  chan struct{} // holds a token after a change that nobody has taken
+	changed  chan struct{} // holds a token after a change, until someone receives it
 	trouble  chan struct{} // likewise after a stall
-	heard    atomic.Int64  // when the store last said something about every prefix
-	watching chan struct{} // closed when every watch has been brought up to the present
-	troubled bool          // Trouble was told, Recovered not yet; of the View's goroutine
+	heard    atomic.Int64  // when every watch had last received a response
+	watching chan struct{} // closed when every watch has caught up
+	troubled bool          // between ViewTrouble and ViewRecovered; owned by run
 
 	reloads chan chan struct{} // from Reload; each is closed after a later list
-	waiting []chan struct{}    // those that were received; of the View's goroutine
+	waiting []chan struct{}    // received from reloads; owned by run
 
 	mu       sync.Mutex
 	machine  viewMachine
 	onChange func(Snapshot, []Event)
 }
 
-// OpenView lists the prefixes, bounded by ctx, and then follows them until Close.
-// onChange, which may be nil, is called with each change, in order and none left
-// out: with what is there already before OpenView returns, later from the View's
-// goroutine. It must not block, nor call the View. After a gap in the watch it is
-// given the difference; there a key that was deleted and created again is one
-// event whose Previous has another create-revision. When Snapshot.Restores rises it is
-// called even if there is no difference.
+// OpenView lists the prefixes and then follows them until the caller calls [View.Close]. ctx
+// bounds only the first list.
+//
+// onChange, if not nil, receives every change in order. OpenView calls it with the existing
+// keys before it returns; later calls come from the View's goroutine. onChange must not block
+// or call the View. After a gap in a watch it receives the difference, in which a key that
+// was deleted and recreated is a single event whose Previous has another create revision.
+// When Snapshot.Restores rises, onChange is called even if there is no difference.
 func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, onChange func(Snapshot, []Event)) (*View, error) {
 	if o.Stall == 0 {
 		o.Stall = DefaultTTL / 2
@@ -112,36 +112,36 @@ func OpenView(ctx context.Context, st Store, prefixes []string, o ViewOptions, o
 	return v, nil
 }
 
-// Snapshot is the newest consistent state.
+// Snapshot returns the newest consistent state.
 func (v *View) Snapshot() Snapshot {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.machine.snapshot()
 }
 
-// Revision is that of Snapshot, without taking one.
+// Revision returns the revision that Snapshot would have.
 func (v *View) Revision() int64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.machine.revision
 }
 
-// Heard is how long ago the store last said something about every prefix: that it
-// changed, or that it did not. In a healthy View it stays below about a quarter of
-// ViewOptions.Stall.
+// Heard returns how long ago the quietest of the View's watches received a change or a
+// progress report. In a healthy View it stays below about a quarter of ViewOptions.Stall.
 func (v *View) Heard() time.Duration { return v.store.Now() - time.Duration(v.heard.Load()) }
 
-// Watching is closed when the store has brought every watch of the View up to the
-// present for the first time. etcd does that every 100 ms; what is written before is
-// seen so much later, and what is written after at once.
+// Watching returns a channel that is closed when all watches of the View have caught up for
+// the first time. etcd brings new watches up to date every 100 ms. Until then a write can
+// take that long to appear in the View; afterwards it appears at once.
 func (v *View) Watching() <-chan struct{} { return v.watching }
 
-// Changed receives after one or more changes; take Snapshot then.
+// Changed returns a channel that receives after one or more changes. Call Snapshot to see
+// them.
 func (v *View) Changed() <-chan struct{} { return v.changed }
 
-// Trouble receives when the store has said nothing for ViewOptions.Stall, and
-// again as long as that lasts: what the View shows may be old. To be told once, and
-// of the end too, use ViewOptions.Listener.
+// Trouble returns a channel that receives repeatedly while the store has been silent for
+// ViewOptions.Stall, which means that the View may be out of date. To get one event at the
+// start and one at the end, use ViewOptions.Listener.
 func (v *View) Trouble() <-chan struct{} { return v.trouble }
 
 // Reload lists the prefixes again, and returns when the View shows that list. Call it after
@@ -179,9 +179,9 @@ func (v *View) Close() {
 	<-v.stopped
 }
 
-// list loads all prefixes at one revision. The whole is bounded by ctx, and each
-// call of the store by limit if that is not 0: many keys may take their time, as
-// long as the store goes on answering.
+// list loads all prefixes at one revision. ctx bounds the whole list, and limit, unless it is
+// 0, bounds each call of the store. A large list may thus take long, provided that the store
+// keeps answering.
 func (v *View) list(ctx context.Context, limit time.Duration) error {
 	var revision int64
 	lists := make([][]KV, len(v.prefixes))
@@ -216,7 +216,8 @@ const (
 	// The store ignores a request for progress while it brings a new watch up to
 	// date, which etcd does ten times a second.
 	progressRetry = 50 * time.Millisecond
-	// The first answer tells that all watches are up to date, and somebody may wait for it.
+	// The first answer shows that all watches have caught up, and a caller may be waiting for
+	// that.
 	firstProgressRetry = 10 * time.Millisecond
 )
 
@@ -233,7 +234,7 @@ func (v *View) run(ctx context.Context) {
 		}
 		limit := v.o.Stall / 4
 		for listed, asked := false, len(v.waiting) > 0; !listed; asked = false {
-			if !asked { // a reload follows no failure, and somebody waits for it
+			if !asked { // no pause before a reload: nothing has failed, and a caller waits
 				if !backoff.Wait(ctx) {
 					return
 				}
@@ -250,7 +251,7 @@ func (v *View) run(ctx context.Context) {
 				v.notListed(err)
 			}
 			if v.troubled {
-				// The store may be slow for good: it is then shown late, but shown.
+				// The store may stay slow. A late list is better than none.
 				limit = min(2*limit, 4*v.o.Stall)
 			}
 		}
@@ -297,9 +298,9 @@ type partResponse struct {
 	closed bool
 }
 
-// errSilent ends a watch that brings not even progress. Often it is only that: etcd
-// answers no request for progress while a watch of the stream begins in the future,
-// as all do after the stream was opened again in a store where nobody writes.
+// errSilent ends a watch that does not even report progress. The store may be healthy: etcd
+// ignores requests for progress while a watch on the stream starts at a future revision. That
+// happens when the stream is reopened and nobody writes.
 var errSilent = errors.New("watch is silent")
 
 // follow watches all prefixes from the machine's revision on until one of the
@@ -320,9 +321,9 @@ func (v *View) follow(parent context.Context) error {
 	defer tick.Stop()
 	retry := time.NewTimer(0)
 	defer retry.Stop()
-	spoke := map[int]bool{} // watches that have said something
-	// One request is under way at a time, for the events held back so far: one for
-	// each event would be answered to every watch of the process.
+	spoke := map[int]bool{} // watches that have sent a response
+	// Keep at most one progress request pending. The store answers each request on every
+	// watch of the process, so one for each event would be costly.
 	var asked int64
 	for {
 		select {
@@ -379,13 +380,13 @@ func (v *View) ends(r partResponse, from int64) error {
 		return r.Err
 	case r.Progress && r.Revision < from-1:
 		return fmt.Errorf("the store is back at revision %d", r.Revision)
-	case v.Heard() >= v.o.Stall/2: // the process stood still, and another store may be answering
+	case v.Heard() >= v.o.Stall/2: // the process was suspended, and another store may be answering now
 		return errSilent
 	}
 	return nil
 }
 
-// upToDate tells that every watch is; only the View's goroutine calls it.
+// upToDate closes v.watching. Only the View's goroutine calls it.
 func (v *View) upToDate() {
 	select {
 	case <-v.watching:
@@ -394,7 +395,7 @@ func (v *View) upToDate() {
 	}
 }
 
-// pass hands on the responses of one watch, and that it ended.
+// pass forwards the responses of one watch, and then reports its end.
 func pass(ctx context.Context, part int, from <-chan WatchResponse, to chan<- partResponse) {
 	for r := range from {
 		select {
@@ -408,8 +409,8 @@ func pass(ctx context.Context, part int, from <-chan WatchResponse, to chan<- pa
 	}
 }
 
-// take gives a response to the machine. It returns up to where progress is wanted,
-// and what the machine has reached.
+// take passes a response to the machine. It returns the revision up to which progress is
+// needed, and the machine's revision.
 func (v *View) take(r partResponse) (wanted, reached int64) {
 	if v.o.Keep != nil {
 		r.Events = v.kept(r.Events)
@@ -422,7 +423,8 @@ func (v *View) take(r partResponse) (wanted, reached int64) {
 	return v.machine.wanted(), v.machine.revision
 }
 
-// kept returns the events of keys that are of interest. The list is not ours to change.
+// kept returns the events that ViewOptions.Keep selects. It copies them because it does not
+// own the slice.
 func (v *View) kept(events []Event) (kept []Event) {
 	for i := range events {
 		if v.o.Keep(events[i].Key) {

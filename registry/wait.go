@@ -10,8 +10,8 @@ import (
 	"github.com/muster-io/muster/internal/watchstream"
 )
 
-// ErrTakenAway ends an ownership, or a registration, whose key was deleted or
-// replaced, or bound to another lease, by somebody else.
+// ErrTakenAway means that someone else has deleted or replaced the key of an ownership or
+// registration, or bound it to another lease.
 var ErrTakenAway = errors.New("key was taken away")
 
 const (
@@ -20,9 +20,8 @@ const (
 	watchCallLimit = 5 * time.Second
 )
 
-// waitFree returns when a key that was seen is gone, or when it is to be looked at
-// again since the watch has ended, or with ctx. It watches from the revision after
-// the one seen, so that no deletion in between is missed.
+// waitFree waits until the key is deleted, its watch ends or ctx ends; the caller then reads
+// the key again. The watch starts right after the revision seen, so it misses no deletion.
 func waitFree(ctx context.Context, st Store, seen KV) {
 	watch, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -31,7 +30,7 @@ func waitFree(ctx context.Context, st Store, seen KV) {
 			break
 		}
 		for _, e := range r.Events {
-			// Created anew means that it was gone, whoever has it now.
+			// A new create revision means that the key was deleted in between.
 			if e.Deleted || e.CreateRevision != seen.CreateRevision {
 				return
 			}
@@ -40,9 +39,8 @@ func waitFree(ctx context.Context, st Store, seen KV) {
 	pause.Sleep(ctx, minWatchPause)
 }
 
-// watchHeld watches a key that was created at a revision under a lease until that is
-// true no more, and then returns an error that is ErrTakenAway; or until ctx ends,
-// with the cause of that.
+// watchHeld waits until the key no longer has the given create revision and lease, and then
+// returns an error that wraps ErrTakenAway. If ctx ends first, it returns the cause.
 func watchHeld(ctx context.Context, st Store, key string, created int64, lease LeaseID) error {
 	from := created + 1
 	lost := func(kv KV) error {
@@ -69,7 +67,7 @@ func watchHeld(ctx context.Context, st Store, key string, created int64, lease L
 		if !backoff.Wait(ctx) {
 			return context.Cause(ctx)
 		}
-		// History may be gone: what the key shows now takes its place.
+		// The history may have been compacted, so check the key's current state.
 		limited, cancel := context.WithTimeout(ctx, watchCallLimit)
 		kv, revision, err := GetKey(limited, st, key)
 		cancel()
@@ -86,8 +84,8 @@ func watchHeld(ctx context.Context, st Store, key string, created int64, lease L
 	}
 }
 
-// watchOnce follows a key until its watch ends, and returns the revision to go on
-// from, or the first error of lost.
+// watchOnce follows a key until the watch ends or lost returns an error. It returns the
+// revision from which to continue.
 func watchOnce(ctx context.Context, st Store, key string, from int64, lost func(KV) error) (int64, error) {
 	watch, cancel := context.WithCancel(ctx)
 	defer cancel()

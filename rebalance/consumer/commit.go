@@ -14,16 +14,16 @@ import (
 	"github.com/muster-io/muster/offsets"
 )
 
-// committer writes what handlers have finished: every CommitInterval for all
-// deliveries, and a last time for one that is given up. One goroutine does all of
-// it, so that commits of a partition never overtake each other.
+// committer commits the offsets of finished records: every CommitInterval for all deliveries,
+// and once more before a partition is released. One goroutine makes all commits, so that the
+// commits of a partition stay in order.
 type committer struct {
 	d      *driver
 	asks   chan lastCommit
 	orders chan *order
 }
 
-// commitPause is how long a last commit waits before it is tried again.
+// commitPause is the pause before a failed commit to the registry is retried.
 const commitPause = 100 * time.Millisecond
 
 type lastCommit struct {
@@ -38,7 +38,7 @@ func newCommitter(d *driver) *committer {
 func (c *committer) run() {
 	tick := time.NewTicker(c.d.c.cfg.CommitInterval)
 	defer tick.Stop()
-	var waiting []lastCommit // last commits that have not come through yet
+	var waiting []lastCommit // final commits that have not succeeded yet
 	arrived, obeyed := true, true
 	for {
 		var retry <-chan time.Time
@@ -80,8 +80,8 @@ func (c *committer) run() {
 	}
 }
 
-// gather takes what else waits, so that partitions that are given up together
-// are committed together.
+// gather appends the other pending requests to list, so that partitions that are released
+// together are committed together.
 func (c *committer) gather(list []lastCommit) []lastCommit {
 	for {
 		select {
@@ -93,8 +93,8 @@ func (c *committer) gather(list []lastCommit) []lastCommit {
 	}
 }
 
-// settle commits for deliveries that have ended, and answers those that are
-// through; it returns the rest.
+// settle makes one attempt at the final commits in list. It answers those that have succeeded
+// or lost their partition, and returns the others.
 func (c *committer) settle(list []lastCommit) (rest []lastCommit) {
 	if len(list) == 0 {
 		return nil
@@ -117,8 +117,8 @@ func (c *committer) settle(list []lastCommit) (rest []lastCommit) {
 	return rest
 }
 
-// last commits what a delivery has finished, whose worker has ended, and tries
-// again until that is stored; false if ownership is over before.
+// last makes the final commit of a delivery whose worker has ended, and retries until it is
+// stored. It returns false if the ownership ends first.
 func (c *committer) last(o *delivery) bool {
 	ask := lastCommit{o, make(chan bool, 1)}
 	select {
@@ -129,15 +129,15 @@ func (c *committer) last(o *delivery) bool {
 	return <-ask.done
 }
 
-// dirty tells whether something else is finished than committed. What the
-// application had committed stands until it finishes more.
+// dirty reports whether the finished offset differs from the committed one. An offset that
+// the application has committed itself stays until it finishes another record.
 func (o *delivery) dirty() bool {
 	next := o.next.Load()
 	return next != offsets.None && next != o.committed.Offset && next != o.ordered
 }
 
-// due is what is to be committed for a delivery, if anything is. With ManualCommit that
-// is only what the application has committed already, for a store that lacks it.
+// due returns the offset to commit for a delivery, if there is one. With ManualCommit it only
+// copies the application's last commit to a store that lacks it.
 func (c *committer) due(o *delivery) (offset int64, is bool) {
 	switch {
 	case !c.d.c.cfg.ManualCommit && o.dirty():
@@ -148,7 +148,7 @@ func (c *committer) due(o *delivery) (offset int64, is bool) {
 	return 0, false
 }
 
-// commit makes one attempt for those that need it and are still owned.
+// commit tries once to commit the deliveries that are due and still owned.
 func (c *committer) commit(list []*delivery) {
 	var commits []offsets.Commit
 	var owners []*delivery
@@ -171,8 +171,8 @@ func (c *committer) commit(list []*delivery) {
 	}
 }
 
-// attempt makes one, and enters what came of it. Only this goroutine commits, and
-// changes the stores that it commits to.
+// attempt sends the commits once and records the outcomes. Only the committer's goroutine
+// commits or switches stores.
 func (c *committer) attempt(owners []*delivery, commits []offsets.Commit) ([]offsets.Outcome, error) {
 	if len(commits) == 0 {
 		return nil, nil
@@ -204,14 +204,14 @@ func (c *committer) enter(o *delivery, commit offsets.Commit, out offsets.Outcom
 		o.Fenced()
 	case out.Err != nil:
 		if out.Now.Revision != 0 {
-			o.committed.Revision = out.Now.Revision // one store of two has it
+			o.committed.Revision = out.Now.Revision // one of the two stores has the commit
 		}
 	case out.Now.Offset == commit.Offset:
 		o.committed = out.Now // an earlier attempt, whose reply was lost
 	default:
-		// Our own earlier attempt, or a writer that asks for no leave, such as a 0.8
-		// tool; or a store that has come in. The owner's word counts; the next attempt is
-		// made from here.
+		// The offset has an unexpected revision. The cause is an earlier attempt of this
+		// consumer, a writer without a token such as a Kafka 0.8 tool, or a newly added
+		// store. The owner's offset wins, so the next attempt overwrites this revision.
 		if out.Now.Offset != o.committed.Offset && o.carried == switches {
 			log.Warn("somebody else wrote this offset; writing ours again", "theirs", out.Now.Offset, "rev", out.Now.Revision)
 		}
@@ -223,7 +223,7 @@ func (c *committer) enter(o *delivery, commit offsets.Commit, out offsets.Outcom
 type order struct {
 	ctx  context.Context // bounds the attempts
 	list []orderedOffset
-	done chan struct{} // closed when all have their answer
+	done chan struct{} // closed when every entry of list has its result
 }
 
 type orderedOffset struct {
@@ -233,11 +233,11 @@ type orderedOffset struct {
 	overwrites, retries int
 }
 
-// orderTries bounds how often an order is written again after another writer.
+// orderTries bounds how often an order is tried when another writer keeps changing the
+// offset.
 const orderTries = 3
 
-// carryOut makes one attempt to commit what was ordered, and for what failed as many
-// more as the configuration says.
+// carryOut commits an order, and retries failures up to Config.CommitRetries times.
 func (c *committer) carryOut(ord *order) {
 	defer close(ord.done)
 	ctx, cancel := context.WithCancel(ord.ctx)
@@ -251,14 +251,14 @@ func (c *committer) carryOut(ord *order) {
 		left = c.orderOnce(left)
 		if slices.ContainsFunc(left, func(l *orderedOffset) bool { return l.err != nil }) && !pause.Sleep(ctx, c.d.storage.pause()) {
 			for _, l := range left {
-				l.err = cmp.Or(l.err, offsets.ErrOverwritten) // it was to be written again
+				l.err = cmp.Or(l.err, offsets.ErrOverwritten) // no error yet means that another writer came first
 			}
 			return
 		}
 	}
 }
 
-// orderOnce returns those that have to be written again.
+// orderOnce tries the commits once, and returns those that must be tried again.
 func (c *committer) orderOnce(list []*orderedOffset) (again []*orderedOffset) {
 	var commits []offsets.Commit
 	var alive []*orderedOffset
@@ -306,7 +306,7 @@ func (c *committer) orderOnce(list []*orderedOffset) (again []*orderedOffset) {
 	return again
 }
 
-// mayPass tells whether it is worth while to try again.
+// mayPass reports whether a retry may succeed.
 func mayPass(err error) bool {
 	var code *kerr.Error
 	return !errors.As(err, &code) || code.Retriable

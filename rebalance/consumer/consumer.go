@@ -1,14 +1,3 @@
-// Package consumer is the high-level consumer: a member of a group that reads
-// the partitions it owns, hands their records to a Handler, and commits what the
-// handler has finished.
-//
-// How it is made: package membership owns the partitions; driver.go is the work
-// that it is given; start.go finds where to begin; fetch.go reads from the brokers;
-// batch.go opens batches within the limits of memory.go;
-// delivery.go hands over, to a handler or by stream.go; progress.go knows what is
-// finished; commit.go commits; storage.go knows to which stores; resets.go goes on from
-// other offsets on request. filter.go makes one expression of what to include and
-// what not; control.go is what an application may ask for meanwhile.
 package consumer
 
 import (
@@ -27,72 +16,77 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Reset says where to begin in a partition for which nothing is committed.
+// Reset says where to start in a partition that has no committed offset.
 type Reset string
 
 const (
-	Largest  Reset = "largest"  // what comes from now on
-	Smallest Reset = "smallest" // all that is there
+	Largest  Reset = "largest"  // at the end of the log: only new records
+	Smallest Reset = "smallest" // at the start of the log: all records
 )
 
-// Config describes a consumer. Store, Group and Topics are required.
+// Config configures a consumer. Store, Group and either Topics or a filter are required.
 type Config struct {
-	// Store holds the registry; the consumer does not close it.
+	// Store holds the registry. The caller closes it after Run has returned.
 	Store registry.Store
 	Root  registry.Root
 	Group string
-	// Topics maps each topic to a number of streams: how many of its partitions are
-	// handled at a time. A topic need not exist yet.
+	// Topics maps each topic to its number of streams, which is how many of its records the
+	// consumer handles at a time. A topic need not exist yet.
 	Topics map[string]int32
-	// Include and Exclude, in place of Topics, choose topics by regular expressions in
-	// the syntax of Java that match the whole name, a comma meaning "or": those that
-	// match Include, or all if it is empty, but for those that match Exclude. The choice
-	// is made anew whenever topics come or go. Groups of parentheses are counted over
-	// both, so that \1 means the first of Exclude if there is one.
+	// Include and Exclude select topics by regular expression, instead of Topics. The
+	// consumer reads the topics that match Include, or all if it is empty, except those that
+	// match Exclude. The selection follows the creation and deletion of topics.
+	//
+	// The expressions have Java's syntax and must match the whole name; a comma means "or".
+	// Capturing groups are numbered across both expressions, starting with Exclude.
 	Include, Exclude string
-	// IncludeInternal has them choose internal topics too (exclude.internal.topics).
+	// IncludeInternal lets Include and Exclude select internal topics. It is the opposite of
+	// exclude.internal.topics.
 	IncludeInternal bool
-	// Streams is how many partitions are handled at a time, of all topics that they
-	// choose together. Zero means 1.
+	// Streams is the number of streams for Include and Exclude. All selected topics share
+	// them. Zero means 1.
 	Streams int32
 
 	// ID names this consumer in the group; it must be unique. Empty means
 	// <hostname>:<uuid>.
 	ID string
-	// Strategies in order of preference: the group takes the first in the list of its
-	// lowest member that all members state. Empty means range.
+	// Strategies lists the assignment strategies in order of preference. The group uses the
+	// first one in the list of the member with the lowest id that all members support. Empty
+	// means range.
 	Strategies []string
-	// SessionTimeout is zookeeper.session.timeout.ms: after it, a consumer that went
-	// silent loses its partitions. Zero means 6 s.
+	// SessionTimeout (zookeeper.session.timeout.ms) is how long a silent consumer keeps its
+	// partitions. Zero means 6 s.
 	SessionTimeout time.Duration
 	// CommitInterval is auto.commit.interval.ms. Zero means 1 s.
 	CommitInterval time.Duration
-	// ManualCommit (auto.commit.enable=false) leaves all commits to Consumer.Commit:
-	// nothing is committed on its own, neither at the interval, nor when a partition is
-	// given up, nor where it begins.
+	// ManualCommit (auto.commit.enable=false) leaves all commits to [Consumer.Commit]. The
+	// consumer then commits nothing at the interval, at the start of a partition or before
+	// its release.
 	ManualCommit bool
-	// Reset is auto.offset.reset. Empty means largest. A partition first seen after
-	// the group existed begins at the smallest offset whatever this says.
+	// Reset (auto.offset.reset) applies to a partition without a committed offset, or with
+	// one outside the log. Empty means [Largest], so a new group skips the existing records.
+	// A topic that was created or has grown after the group existed starts its partitions
+	// without an offset at the smallest one regardless.
 	Reset Reset
-	// Storage says where offsets are kept (offsets.storage). Empty means where the group's
-	// migration record says, which is followed while the consumer runs; in the registry
-	// if there is none.
+	// Storage (offsets.storage) says where to keep offsets. If it is empty, the consumer
+	// follows the group's migration record while it runs, and uses the registry if there is
+	// no such record.
 	Storage offsets.Storage
-	// Dual is dual.commit.enabled: with offsets in the topic, whether they are kept in the
-	// registry too, as offsets.InBoth has it. Nil means true.
+	// Dual (dual.commit.enabled) applies if Storage is offsets.InTopic, and makes the
+	// consumer commit to the registry too, like offsets.InBoth. Nil means true.
 	Dual *bool
-	// ChannelBackoff is offsets.channel.backoff.ms: the pause before the coordinator of
-	// offsets in the topic is looked up or asked again. Zero means 1 s.
+	// ChannelBackoff (offsets.channel.backoff.ms) is the pause before a failed request to the
+	// group's coordinator is retried. Zero means 1 s.
 	ChannelBackoff time.Duration
-	// ChannelTimeout is offsets.channel.socket.timeout.ms: how long it may take to answer.
-	// Zero means 10 s.
+	// ChannelTimeout (offsets.channel.socket.timeout.ms) is how long the coordinator may take
+	// to answer. Zero means 10 s.
 	ChannelTimeout time.Duration
-	// CommitRetries is offsets.commit.max.retries: how often a commit that the application
-	// asked for and that failed is tried again. Zero means 5, below zero never. What is
-	// committed on its own is tried again as long as the partition is owned.
+	// CommitRetries (offsets.commit.max.retries) is how often [Consumer.Commit] retries a
+	// failed commit. Zero means 5, and a negative value means never. Automatic commits are
+	// retried as long as the partition is owned.
 	CommitRetries int
-	// LeaveTimeout bounds how long a stop waits for handlers to finish the records
-	// in hand; past it they lose their partitions. Zero means 30 s.
+	// LeaveTimeout bounds how long a stop waits for handlers to finish their current records.
+	// After it the partitions are lost. Zero means 30 s.
 	LeaveTimeout time.Duration
 	// MaxBufferedBytes bounds the fetched batches that wait for a handler, by partition.
 	// They stay compressed until their turn. One fetch may exceed it. Zero means 1 MiB.
@@ -108,35 +102,37 @@ type Config struct {
 	// FetchBytes is fetch.message.max.bytes: how much of a partition a broker sends at
 	// once; a record that is larger comes alone. Zero means 1 MiB.
 	FetchBytes int
-	// ComplaintPause is how often a wait that goes on is complained of. Zero means
-	// one minute.
+	// ComplaintPause is the interval between repeated warnings about the same wait, for a
+	// partition or for the registry. Zero means one minute.
 	ComplaintPause time.Duration
-	// View, which may be nil, is shared with other consumers of the group.
+	// View, if not nil, is shared with other consumers of the group in this process.
 	View *membership.View
 
-	Logger *slog.Logger // nil discards
-	// Listener hears of events; its functions must not block.
+	Logger *slog.Logger // nil discards the log, including warnings about missing topics
+	// Listener receives events. Its functions must not block.
 	Listener Listener
-	// Metrics, which may be nil, counts; all members of a process share it.
+	// Metrics, if not nil, counts the member's events. All members of a process share one.
 	Metrics *membership.Metrics
 }
 
-// Listener is told what happens to a consumer. Nil functions are left out. They
-// are called from several goroutines, also at the same time.
+// A Listener receives a consumer's events. Any of its functions may be nil. They are called
+// from several goroutines, possibly at the same time.
 type Listener struct {
 	Registered func(id string, lease registry.LeaseID)
 	Rebalanced func(r rebalance.Rebalanced)
-	// Assigned: records follow, from a.Offset on. ctx ends when ownership ends: after
-	// Revoked, or before Lost.
+	// Assigned reports that the partition's records follow, starting at a.Offset. ctx ends
+	// with the ownership: after Revoked, or before Lost.
 	Assigned func(ctx context.Context, a Assignment)
-	// Revoked: given up in order; next is committed. It is -1, as it may be without an
-	// Assigned before, where it was not yet known where to begin.
+	// Revoked reports an orderly release of the partition. next is the offset after the
+	// finished records, and has been committed unless ManualCommit is set. If the start
+	// offset was not known yet, next is -1 and Assigned was not called.
 	Revoked func(p registry.Partition, next int64)
-	// Lost: ownership has ended already. It may come without an Assigned before, too.
+	// Lost reports that the ownership has already ended. It too may come without Assigned.
 	Lost      func(p registry.Partition, reason string)
 	Committed func(p registry.Partition, next int64)
 	Waiting   func(p registry.Partition, holder string)
-	// Refused: the group cannot be divided, and why; empty when that is over.
+	// Refused reports why the group's partitions cannot be divided. It is called with an
+	// empty reason when they can be again.
 	Refused func(reason string)
 	// Missing lists the subscribed topics that do not exist, or the filter if it selects
 	// none. It is called whenever the list changes.
@@ -146,7 +142,7 @@ type Listener struct {
 	Unreadable func(err *BatchError)
 }
 
-// Assignment is a partition that begins to be handed over.
+// An Assignment describes a partition whose delivery begins.
 type Assignment struct {
 	Partition registry.Partition
 	Stream    int32
@@ -154,7 +150,7 @@ type Assignment struct {
 	Token     int64 // the fencing token, as Record.Token
 }
 
-// Record is a record that was handed over.
+// A Record is a record that the consumer delivers to the application.
 type Record struct {
 	Partition registry.Partition
 	Offset    int64
@@ -175,48 +171,49 @@ type Header struct {
 	Value []byte
 }
 
-// Owned tells whether the consumer still owns the record's partition at this
-// moment. It was true just before the hand-over; a handler that did slow work
-// looks again just before an effect that must not happen twice.
+// Owned reports whether the consumer still owns the record's partition. It was true just
+// before the delivery. A slow handler should check it again before an action that must not
+// happen twice.
 func (r *Record) Owned() bool { return r.owner.Alive() }
 
-// Token is the fencing token of the ownership: it is larger for each later owner
-// of the partition, in whatever process.
+// Token returns the fencing token of the ownership. Each later owner of the partition, in any
+// process, has a higher one.
 func (r *Record) Token() int64 { return r.owner.Token }
 
-// Hold, called by a handler before it returns, keeps the record open after that: it
-// counts as consumed when done(nil) is called, by any goroutine. So a handler can have
-// several records of a partition in work, in whose order they are handed over but
-// need not be finished: offsets advance only up to the first that is not. An error
-// given to done is as one returned by the handler.
+// Hold keeps the record unfinished after the handler returns, until some goroutine calls
+// done. The handler must call Hold before it returns. done(nil) marks the record as consumed;
+// an error has the same effect as one from the handler. A handler can thus work on several
+// records of a partition at once and finish them in any order. The committed offset advances
+// only to the first unfinished record.
 //
-// done must be called once for each record, also when ownership is lost: the consumer
-// waits for it, as for a handler, before it gives the partition up or hands it over
-// anew. The records held of a partition are bounded by MaxBufferedBytes.
+// done must be called for every held record, even after the partition is lost. The consumer
+// waits for it, as it does for a handler, before it releases the partition or delivers it
+// again. Config.MaxBufferedBytes bounds the held records of a partition.
 func (r *Record) Hold() (done func(error)) {
 	r.held = true
 	var once sync.Once
 	return func(err error) { once.Do(func() { r.finish(err) }) }
 }
 
-// ErrNotOwned: the partition is not, or not any more, owned by this consumer. It is
-// also what a Handler returns for a record that it left alone because Owned had
-// become false. Any other error will do: once the partition is lost, the answer to
-// its records does not count.
+// ErrNotOwned means that the consumer does not own the partition. A Handler may return it for
+// a record that it skipped because [Record.Owned] was false. Once a partition is lost, the
+// consumer ignores its handlers' errors.
 var ErrNotOwned = errors.New("partition is not owned")
 
 // ErrStop is returned by a Handler to stop the consumer as the end of Run's context does.
 // The record does not count as consumed. Handlers of other partitions may still be called.
 var ErrStop = errors.New("stop consuming")
 
-// ErrNoLog ends a consumer of a topic that has no log: its partitions can be owned,
-// and there is nothing to read.
+// ErrNoLog means that a subscribed topic has no log, and so no records to read. It stops the
+// consumer.
 var ErrNoLog = errors.New("the topic has no log, so that nothing can be read of it")
 
-// Handler is given one record at a time of each stream. The record counts as
-// consumed when it returns nil: its offset is committed only then. ctx ends when
-// ownership is lost, not when it is given up in order: then the consumer waits for
-// the handler to finish. An error for a record that is still owned stops the consumer.
+// A Handler processes one record. Each stream calls it for one record at a time. The record
+// is consumed, and its offset can be committed, only when the handler returns nil. An error
+// stops the consumer, unless the partition has been lost.
+//
+// ctx ends if the partition is lost. It does not end for an orderly release, which waits for
+// the handler to return.
 type Handler func(ctx context.Context, r *Record) error
 
 // Defaults of Config.
@@ -233,19 +230,20 @@ const (
 // hundred times in one etcd request of at most 1.5 MiB.
 const maxGroupBytes = 2048
 
-// Consumer is a member of a group. Use New, then Run once. The other methods may be
-// called at any time, by any goroutine.
+// A Consumer is a member of a group that reads records. Create it with [New], and call Run
+// once. The other methods may be called at any time, from any goroutine.
 type Consumer struct {
 	cfg      Config
 	group    registry.GroupPaths
-	handler  Handler // nil: streams
+	handler  Handler // nil if the application reads Streams
 	streams  map[lane]*Stream
 	filtered bool
 	member   *membership.Membership
 	driver   atomic.Pointer[driver] // nil before Run
 }
 
-// New checks the configuration. Without a handler the records are read from Streams.
+// New checks cfg and returns a consumer that has not joined the group yet. If h is nil, the
+// caller must read the records from [Consumer.Streams].
 func New(cfg Config, h Handler) (*Consumer, error) {
 	group, err := cfg.complete()
 	if err != nil {
@@ -270,7 +268,7 @@ func New(cfg Config, h Handler) (*Consumer, error) {
 	return c, nil
 }
 
-// Validate tells what New would refuse, before there is a store.
+// Validate checks the configuration as [New] does, but does not need Store.
 func (c Config) Validate() error {
 	group, err := c.complete()
 	if err != nil {
@@ -279,8 +277,8 @@ func (c Config) Validate() error {
 	return group.Validate()
 }
 
-// complete checks what is not the membership's to check, fills in the defaults, and
-// returns the configuration of the membership.
+// complete checks the consumer's own fields, fills in the defaults, and returns the
+// configuration of the membership.
 func (c *Config) complete() (group membership.Config, err error) {
 	if name, _ := registry.EscapeName(c.Group); len(name) > maxGroupBytes {
 		return group, fmt.Errorf("group.id takes %d bytes in a registry key: want at most %d", len(name), maxGroupBytes)
@@ -333,21 +331,22 @@ func setDefault[T time.Duration | int](v *T, to T) {
 	}
 }
 
-// ID is the consumer id in the registry.
+// ID returns the consumer's id in the registry.
 func (c *Consumer) ID() string { return c.member.ID() }
 
-// Standing is how its membership stands; see membership.Membership.
+// Standing returns the consumer's status; see [membership.Membership.Standing].
 func (c *Consumer) Standing(ctx context.Context) (membership.Standing, error) {
 	return c.member.Standing(ctx)
 }
 
-// Run joins the group and hands over records until ctx ends; then it finishes
-// the records in hand, commits, gives up its partitions, leaves, and returns nil.
-// It returns an error if the handler did, after leaving in the same order, or if
-// the leave could not be carried out, in which case the lease ends it.
+// Run joins the group and delivers records until ctx ends. It then waits for the current
+// records, commits, releases its partitions, leaves the group, and returns nil. If a handler
+// fails, Run leaves in the same way and returns the handler's error. It also returns an error
+// if it cannot join or cannot leave cleanly; the consumer's keys then disappear with its
+// lease.
 //
-// A handler that does not return holds up Run, though not the group: after
-// LeaveTimeout its partitions are free for others.
+// A handler that does not return blocks Run, but not the group: after Config.LeaveTimeout
+// other members can take the partitions.
 func (c *Consumer) Run(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

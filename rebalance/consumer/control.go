@@ -10,7 +10,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Assigned lists the partitions that are handed over at present.
+// Assigned returns the partitions that the consumer is delivering, sorted.
 func (c *Consumer) Assigned() []registry.Partition {
 	var list []registry.Partition
 	if d := c.driver.Load(); d != nil {
@@ -24,7 +24,7 @@ func (c *Consumer) Assigned() []registry.Partition {
 	return list
 }
 
-// begun tells whether the delivery is between Assigned and Revoked or Lost.
+// begun reports whether the delivery is between Listener.Assigned and Revoked or Lost.
 func (o *delivery) begun() bool { return o.next.Load() != offsets.None && o.Alive() }
 
 func (c *Consumer) begun(p registry.Partition) (*delivery, error) {
@@ -36,9 +36,9 @@ func (c *Consumer) begun(p registry.Partition) (*delivery, error) {
 	return nil, fmt.Errorf("partition %s: %w", p, ErrNotOwned)
 }
 
-// Pause stops the hand-over of partitions, after the record in hand, until Resume;
-// it ends with the ownership. What has been fetched is kept. A partition that is not
-// assigned is ErrNotOwned; the others are paused all the same.
+// Pause stops the delivery of the partitions after their current records, until Resume or the
+// end of the ownership. Fetched records are kept. If a partition is not assigned, Pause
+// returns [ErrNotOwned], but still pauses the others.
 func (c *Consumer) Pause(partitions ...registry.Partition) error { return c.pause(partitions, true) }
 
 // Resume ends a Pause.
@@ -56,10 +56,10 @@ func (c *Consumer) pause(partitions []registry.Partition, on bool) (err error) {
 	return err
 }
 
-// Seek goes on at another offset of a partition that is assigned, else it is
-// ErrNotOwned. It takes effect before the next record is handed over, and what is
-// committed follows it, also backwards; records in hand from before do not count any
-// more. An offset that is not in the log is answered as the reset policy says.
+// Seek moves a partition to another offset, starting with the next delivery. The committed
+// offset follows, even backwards, and finishing a record from before the seek no longer
+// advances it. If the offset is not in the log, Config.Reset applies. Seek returns
+// [ErrNotOwned] if the partition is not assigned.
 func (c *Consumer) Seek(p registry.Partition, offset int64) error {
 	if offset < 0 {
 		return fmt.Errorf("seek %s to %d: offsets begin at 0", p, offset)
@@ -71,7 +71,7 @@ func (c *Consumer) Seek(p registry.Partition, offset int64) error {
 	return c.driver.Load().seek(o, offset)
 }
 
-// seek has a delivery that has begun go on at another offset.
+// seek moves a delivery that has begun to another offset.
 func (d *driver) seek(o *delivery, offset int64) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -89,13 +89,14 @@ func (d *driver) seek(o *delivery, offset int64) error {
 	return nil
 }
 
-// Commit stores offsets, of the next record to read, of partitions that are assigned;
-// it has one answer for each, nil if it is stored, ErrNotOwned if the partition is
-// another's by now. What fails is tried again as often as Config.CommitRetries says; ctx
-// bounds that, and the waiting for it. It is not asked what the application has
-// finished. Unless Config.ManualCommit is set, it also finishes the records in hand
-// before the offset, and what is committed on its own goes on from what is finished
-// later.
+// Commit stores, for each partition in list, the offset of the next record to read. It
+// returns one result for each partition: nil if the offset is stored, [ErrNotOwned] if the
+// partition is not assigned, or another error. Failures are retried up to
+// Config.CommitRetries times. ctx bounds the whole call.
+//
+// Commit does not check which records the application has finished. Unless
+// Config.ManualCommit is set, it marks the delivered records before the offset as finished,
+// and automatic commits resume when another record is finished.
 func (c *Consumer) Commit(ctx context.Context, list map[registry.Partition]int64) map[registry.Partition]error {
 	answers := make(map[registry.Partition]error, len(list))
 	ord := &order{ctx: ctx, done: make(chan struct{})}
@@ -114,7 +115,7 @@ func (c *Consumer) Commit(ctx context.Context, list map[registry.Partition]int64
 		return answers
 	}
 	fail := func(err error) map[registry.Partition]error {
-		for i := range ord.list { // whose errors may be written at this moment
+		for i := range ord.list { // by index: the committer may be writing their errors
 			answers[ord.list[i].o.Partition] = err
 		}
 		return answers

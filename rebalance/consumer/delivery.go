@@ -15,15 +15,15 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// delivery is what is done under one ownership of a partition.
+// delivery is the state of one partition while the consumer owns it.
 type delivery struct {
 	*membership.Ownership
 
-	starts chan startAt    // where to start, once known
+	starts chan startAt    // receives the start offset
 	done   chan struct{}   // closed when the worker has ended
-	former <-chan struct{} // closed when no earlier worker of the partition in this process is left
-	// settled is closed when the start is found, or not wanted any more, and so are those of
-	// all deliveries before; earlier is that of the last of them, nil if there was none.
+	former <-chan struct{} // closed when all earlier workers of the partition have ended
+	// settled is closed when the search for the start offset has ended, for this delivery and
+	// all earlier ones of the partition. earlier is the previous delivery's settled, or nil.
 	settled chan struct{}
 	earlier <-chan struct{}
 	lane    chan struct{} // held while a record is with the handler
@@ -34,15 +34,17 @@ type delivery struct {
 	unreadable atomic.Pointer[BatchError] // set while the worker is stopped at it
 	losses     atomic.Int64               // how often the broker has lost records
 
-	// committed belongs to the committer, and so does ordered: the value of next when
-	// the application last had another offset committed, None if it has not.
+	// The committer owns the next four fields. ordered is the value that next had at the
+	// application's last Commit, or None if there was a later automatic commit or none at
+	// all.
 	committed offsets.Position
 	ordered   int64
-	// Likewise: what storage.switches was when it was committed last, and the revision of
-	// the last request for which another place was sought.
+	// carried is storage.switches at the last commit. sought is the revision of the last
+	// reset request that moved the position.
 	carried uint64
 	sought  int64
-	// bounds of the log by timestamp, as far as brokers said; they belong to start.
+	// bounds caches the log's first and last offsets, by ListOffsets timestamp. Only start
+	// uses it.
 	bounds map[int64]logOffset
 }
 
@@ -53,8 +55,8 @@ func newDelivery(own *membership.Ownership, lane chan struct{}, former <-chan st
 	return o
 }
 
-// workOn hands over until the partition is revoked or lost. Then it waits for what the
-// application holds of it, which until then is not done.
+// workOn delivers records until the partition is revoked or lost. It then waits until the
+// application has finished the records that it holds.
 func (d *driver) workOn(o *delivery) {
 	d.deliverAll(o)
 	over := o.Context().Done()
@@ -67,7 +69,7 @@ func (d *driver) workOn(o *delivery) {
 		case <-busy:
 		case <-over:
 			over = nil
-			close(o.done) // nothing more can come of it; only the next worker waits on
+			close(o.done) // the partition is lost, so only the next worker still has to wait
 		}
 	}
 	if over != nil {
@@ -75,10 +77,10 @@ func (d *driver) workOn(o *delivery) {
 	}
 }
 
-// deliverAll hands over record by record until the partition is revoked or lost.
+// deliverAll delivers records until the partition is revoked or lost.
 func (d *driver) deliverAll(o *delivery) {
-	// An earlier worker's handler may still have a record, of a lost ownership, in
-	// hand. It must not keep the partition from the group meanwhile.
+	// A handler may still be working on a record from an earlier, lost ownership. Wait for
+	// it, but let the partition be revoked meanwhile.
 	select {
 	case <-o.former:
 	case <-o.Revoked():
@@ -132,8 +134,8 @@ func (d *driver) deliverAll(o *delivery) {
 	}
 }
 
-// A worker keeps its lane for so many records and, if the handler is slow, for so
-// long: passing it on for each would cost more than the hand-over itself.
+// A worker keeps its lane for up to laneRecords records or laneTime. Passing the lane on
+// after each record would cost more than the delivery.
 const (
 	laneRecords = 64
 	laneTime    = 5 * time.Millisecond
@@ -171,8 +173,8 @@ func (d *driver) deliverRun(o *delivery, records *rawfetch.Cursor, fetch uint64)
 	return true
 }
 
-// deliverOne returns handOver if it has, stop if nothing more is to be handed over, or
-// wait if the record was put back.
+// deliverOne returns handOver if it has delivered the record, wait if the record was put
+// back, and stop if the worker must end.
 func (d *driver) deliverOne(o *delivery, r *rawfetch.Record, t *ticket) verdict {
 	rec := Record{Partition: o.Partition, Offset: r.Offset, Timestamp: r.Timestamp, Key: r.Key, Value: r.Value, owner: o, ticket: t}
 	rec.Headers = slices.Grow(rec.Headers, r.NumHeaders)
@@ -180,15 +182,15 @@ func (d *driver) deliverOne(o *delivery, r *rawfetch.Record, t *ticket) verdict 
 		rec.Headers = append(rec.Headers, Header{Key: key, Value: value})
 	}
 	rec.finish = func(err error) bool { return d.finished(o, t, err) }
-	// The last look before the hand-over. It is on the session's clock, so that a
-	// process that was stopped past its deadline does not hand over what it holds.
+	// Check the ownership once more, right before the delivery. Alive reads the session's
+	// clock, so a process that was suspended past its deadline delivers no buffered record.
 	if !o.Alive() {
 		t.end(false)
 		return stop
 	}
 	err := d.handle(o, &rec)
 	switch {
-	case err == nil && rec.held: // it is finished by whoever holds it
+	case err == nil && rec.held: // the application will call done
 	case errors.Is(err, errPutBack):
 		t.putBack()
 		return wait
@@ -198,7 +200,7 @@ func (d *driver) deliverOne(o *delivery, r *rawfetch.Record, t *ticket) verdict 
 	return handOver
 }
 
-// handle gives the record to the handler, or to the stream that is read.
+// handle passes the record to the handler or, without one, to its Stream.
 func (d *driver) handle(o *delivery, r *Record) error {
 	if d.c.handler != nil {
 		return d.c.handler(o.Context(), r)
@@ -206,19 +208,19 @@ func (d *driver) handle(o *delivery, r *Record) error {
 	return d.c.streams[d.laneOf(o.Ownership)].hand(o.Context(), r)
 }
 
-// finished takes the application's word on a record; false if no more of the
-// partition is to be handed over.
+// finished records the application's result for a record. It returns false if the worker must
+// end.
 func (d *driver) finished(o *delivery, t *ticket, err error) bool {
 	switch {
 	case err == nil:
 		t.end(true)
 		return true
 	case errors.Is(err, errNotTaken):
-		// nobody has it, and the partition is being given up
+		// Nobody took the record, and the partition is being released.
 	case errors.Is(err, ErrStop):
 		d.stop()
 	case !o.Alive():
-		// Whatever the handler says of it: the record is another owner's by now.
+		// Ignore the error: the record now belongs to another owner.
 		d.log.Info("handler ended after its partition was lost", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", t.offset, "error", err)
 	default:
 		d.fail(fmt.Errorf("handler failed on %s offset %d: %w", o.Partition, t.offset, err))
@@ -227,8 +229,8 @@ func (d *driver) finished(o *delivery, t *ticket, err error) bool {
 	return false
 }
 
-// restart goes on where the reset policy said, unless the application has sought
-// another place meanwhile.
+// restart moves to the offset that the reset policy chose, unless the application has called
+// Seek since.
 func (o *delivery) restart(b queued) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -237,8 +239,8 @@ func (o *delivery) restart(b queued) {
 	}
 }
 
-// queue holds what was fetched and not handed over. Its bytes are bounded by
-// whoever pushes: past the limit, its own or that of all, the fetch is paused.
+// queue holds the fetched batches that await delivery. The fetcher pauses the partition when
+// the queue, or all queues together, exceed their limit.
 type queue struct {
 	ready chan struct{}
 	all   *budget
@@ -253,15 +255,15 @@ type queue struct {
 type queued struct {
 	batches []byte // still encoded
 	bytes   int
-	number  uint64 // of the add of the fetcher that it was fetched for
-	corrupt bool   // not records: the broker cannot read the next batch
-	reset   bool   // not records, but: go on at offset
+	number  uint64 // of the fetcher.add that requested the batches
+	corrupt bool   // no batches: the broker cannot read the next one
+	reset   bool   // no batches: continue at offset
 	offset  int64
 }
 
 func newQueue(all *budget) *queue { return &queue{all: all, ready: make(chan struct{}, 1)} }
 
-// push adds to the queue; full tells to stop fetching for now.
+// push appends b, and reports whether the caller must pause the partition's fetches.
 func (q *queue) push(b queued, limit int) (full bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -294,20 +296,21 @@ func (q *queue) pop() (queued, bool) {
 	return b, true
 }
 
-// low tells whether a paused fetch could go on.
+// low reports whether the partition is paused and could resume.
 func (q *queue) low(limit int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.paused && q.lowNow(limit)
 }
 
-// lowNow: an empty queue may fetch whatever others hold, for those may be held up by
-// what only its records can end.
+// lowNow reports whether the queue has room; mu must be held. An empty queue may fetch even
+// if the total is over the limit, because the other partitions' handlers may be waiting for
+// its records.
 func (q *queue) lowNow(limit int) bool {
 	return q.bytes == 0 || q.bytes <= limit/2 && !q.all.over()
 }
 
-// resume is low, and ends the pause.
+// resume ends the pause if the queue is low, and reports whether it did.
 func (q *queue) resume(limit int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -318,15 +321,15 @@ func (q *queue) resume(limit int) bool {
 	return true
 }
 
-// fetchBegins: the client begins to read the partition, and does so without a pause,
-// whatever has been pushed since it ended.
+// fetchBegins clears the pause, because the client starts reading a partition unpaused,
+// whatever was pushed before.
 func (q *queue) fetchBegins() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.paused = false
 }
 
-// close empties the queue for good.
+// close empties the queue and makes it drop later pushes.
 func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -334,7 +337,7 @@ func (q *queue) close() {
 	q.list, q.closed = nil, true
 }
 
-// table holds the deliveries that are going on.
+// table holds the current deliveries.
 type table struct {
 	mu   sync.Mutex
 	list map[registry.Partition]*delivery
@@ -356,7 +359,7 @@ func (t *table) get(p registry.Partition) *delivery {
 	return t.list[p]
 }
 
-// of returns the delivery of an ownership; nil if there is none any more.
+// of returns the delivery of an ownership, or nil if it has ended.
 func (t *table) of(own *membership.Ownership) *delivery {
 	if o := t.get(own.Partition); o != nil && o.Ownership == own {
 		return o

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// subscription is what is registered. A registration has one regular expression, of
-// what to include or of what to exclude, as 0.8 has it.
+// subscription returns the subscription to register. As in Kafka 0.8, a registration has only
+// one regular expression, so Include and Exclude are combined.
 func (c *Config) subscription() (membership.Subscription, error) {
 	if c.Include == "" && c.Exclude == "" {
 		return membership.Subscription{Topics: c.Topics}, nil
@@ -23,7 +23,7 @@ func (c *Config) subscription() (membership.Subscription, error) {
 	if s.Streams == 0 {
 		s.Streams = 1
 	}
-	// Each on its own first: two halves of an error can look right together.
+	// Parse each expression alone first: two invalid ones can combine into a valid one.
 	for what, text := range map[string]string{"include": c.Include, "exclude": c.Exclude} {
 		if text == "" {
 			continue
@@ -41,5 +41,5 @@ func (c *Config) subscription() (membership.Subscription, error) {
 	return s, nil
 }
 
-// bare takes off what a filter may have around it, and may not have inside.
+// bare removes the spaces and quotes that may surround a filter, but not a part of one.
 func bare(text string) string { return strings.Trim(strings.TrimSpace(text), `"'`) }

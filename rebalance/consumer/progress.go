@@ -7,27 +7,27 @@ import (
 	"github.com/muster-io/muster/offsets"
 )
 
-// progress is how far a delivery has come: where the next record to hand over is,
-// which ones the application has, and up to where it has finished all of them.
+// progress tracks a delivery: the next record to deliver, the records that the application
+// has, and the offset up to which it has finished all records.
 type progress struct {
-	// next is the offset up to which everything is finished, and so what is committed;
-	// None until the start is known. It is written with mu held.
+	// next is the offset before which all records are finished, and so the offset to commit.
+	// It is None until the start is known. Writers hold mu.
 	next atomic.Int64
 
 	mu       sync.Mutex
-	position int64     // of the next record to hand over
+	position int64     // the offset of the next record to deliver
 	passed   int64     // end of the last delivered batch; compaction may put it beyond position
-	open     []handout // since the last seek, from the first that is not finished on; by offset
-	inHand   int       // records that the application has, from before a seek too
-	bytes    int       // of those
+	open     []handout // delivered since the last seek, from the first unfinished one on; by offset
+	inHand   int       // records that the application has, including those from before a seek
+	bytes    int       // their size
 	seeks    uint64
-	floor    uint64        // what was fetched for an earlier add of the fetcher is not handed over
+	floor    uint64        // batches from a fetcher.add with a lower number are skipped
 	paused   bool          // by the application
-	held     bool          // by a request to go on from another offset
+	held     bool          // paused by a reset request
 	changed  chan struct{} // closed when a record is finished or the pause ends; nil if nobody waits
 }
 
-// handout is a record that was handed over.
+// handout is a delivered record.
 type handout struct {
 	offset   int64
 	finished bool
@@ -35,8 +35,8 @@ type handout struct {
 
 func (p *progress) init() { p.next.Store(offsets.None) }
 
-// moveTo says, with mu held, where to go on. That the records in hand get finished
-// says nothing any more of how far the application has come.
+// moveTo sets the position; mu must be held. Finishing a record that was delivered earlier no
+// longer advances next.
 func (p *progress) moveTo(offset int64) {
 	p.position, p.open = offset, nil
 	p.seeks++
@@ -68,25 +68,25 @@ func (p *progress) reached(end int64) bool {
 	return !p.held && p.passed >= end && (len(p.open) == 0 || p.open[0].offset >= end)
 }
 
-// ticket is a record that is about to be handed over.
+// ticket tracks one record from just before its delivery until it is finished.
 type ticket struct {
 	p      *progress
 	offset int64
 	bytes  int
 	seeks  uint64
-	ended  bool // with p.mu held
+	ended  bool // guarded by p.mu
 }
 
 type verdict int
 
 const (
 	handOver verdict = iota
-	skip             // it is from before a restart of the fetch, or a seek
-	wait             // there is a pause, or too much is in hand
-	stop             // no more of the partition is to be handed over
+	skip             // the record was fetched before a seek or a restart of the fetch
+	wait             // the partition is paused, or the application holds too much
+	stop             // the worker must end
 )
 
-// begin notes that a record is handed over now, unless it must not be.
+// begin records that a record is being delivered, or returns the reason why it must not be.
 func (p *progress) begin(offset int64, bytes, limit int, fetch uint64) (ticket, verdict) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -105,9 +105,9 @@ func (p *progress) begin(offset int64, bytes, limit int, fetch uint64) (ticket, 
 
 func (p *progress) full(limit int) bool { return p.paused || p.held || p.inHand > 0 && p.bytes > limit }
 
-// end takes a record out of the application's hand, once: a handler may return an
-// error for a record that it has held. Offsets advance only over what is finished
-// without a gap.
+// end records that the application no longer has the record. Only the first call counts,
+// because a handler may both hold a record and return an error. The offset advances only over
+// records that are finished without a gap.
 func (t *ticket) end(finished bool) {
 	p := t.p
 	p.mu.Lock()
@@ -124,27 +124,28 @@ func (t *ticket) end(finished bool) {
 	p.signal()
 }
 
-// stands tells whether the record is still one to be handed over.
+// stands reports whether the record may still be delivered: there was no seek, and there is
+// no pause.
 func (t *ticket) stands() bool {
 	t.p.mu.Lock()
 	defer t.p.mu.Unlock()
 	return t.seeks == t.p.seeks && !t.p.paused && !t.p.held
 }
 
-// putBack has the record handed over again as the next one, unless another place was
-// sought. It is the last that was begun.
+// putBack makes the record the next one to deliver, unless there was a seek. It must be the
+// last record that was begun.
 func (t *ticket) putBack() {
 	t.end(false)
 	p := t.p
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// What is not open was finished by a commit that the application ordered.
+	// If the record is no longer open, the application's Commit has finished it.
 	if last := len(p.open) - 1; t.seeks == p.seeks && last >= 0 && p.open[last].offset == t.offset {
 		p.position, p.open = t.offset, p.open[:last]
 	}
 }
 
-// finish marks the records from an offset to another, with mu held.
+// finish marks the records in [from, to) as finished; mu must be held.
 func (p *progress) finish(from, to int64) {
 	for i := range p.open {
 		if at := p.open[i].offset; from <= at && at < to {
@@ -161,7 +162,7 @@ func (p *progress) finish(from, to int64) {
 	}
 }
 
-// finishBelow counts as finished what is in hand and before the offset.
+// finishBelow marks the delivered records before offset as finished.
 func (p *progress) finishBelow(offset int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -177,8 +178,8 @@ func (p *progress) signal() {
 	}
 }
 
-// wait returns what is closed when it is worth while to look again; nil if
-// nothing is waited for.
+// wait returns nil if waits returns false. Otherwise it returns a channel that is closed at
+// the next change.
 func (p *progress) wait(waits func() bool) <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -191,17 +192,17 @@ func (p *progress) wait(waits func() bool) <-chan struct{} {
 	return p.changed
 }
 
-// room is nil when the next record may be handed over.
+// room returns nil if the next record may be delivered, and otherwise a channel to wait on.
 func (p *progress) room(limit int) <-chan struct{} {
 	return p.wait(func() bool { return p.full(limit) })
 }
 
-// busy is nil when the application has no record in hand.
+// busy returns nil if the application has no record, and otherwise a channel to wait on.
 func (p *progress) busy() <-chan struct{} {
 	return p.wait(func() bool { return p.inHand > 0 })
 }
 
-// hold is a pause of ours, which the application cannot end.
+// hold starts or ends the pause for a reset request. The application cannot end this pause.
 func (p *progress) hold(on bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

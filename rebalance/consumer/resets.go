@@ -11,19 +11,19 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// resets are the requests that partitions of the group go on from another offset. The
-// owner of a partition obeys: it hands over nothing more, seeks, commits the offset to
-// every store that it uses, and deletes the request, before it goes on. So nothing is
-// handed over that a successor, who finds the request too, would hand over again.
+// resets tracks the group's requests to move partitions to other offsets. A partition's owner
+// stops the delivery, seeks, commits the offset to every store in use and deletes the
+// request, and only then resumes. Otherwise a successor could find the request too, and
+// deliver the same records again.
 type resets struct {
 	d       *driver
 	changed chan struct{} // holds a token when the committer should look
 
 	mu       sync.Mutex
 	list     map[registry.Partition]reset
-	revision int64                        // at which list was so
-	obeyed   map[registry.Partition]int64 // revisions of requests that are no more
-	bad      map[string]int64             // keys that were complained about, by revision
+	revision int64                        // at which list was read
+	obeyed   map[registry.Partition]int64 // the revisions of completed requests
+	bad      map[string]int64             // the revisions of bad keys that have been logged
 }
 
 type reset struct {
@@ -37,7 +37,7 @@ func newResets(d *driver) *resets {
 		obeyed: map[registry.Partition]int64{}, bad: map[string]int64{}}
 }
 
-// learn takes note of all requests, as they stand at a revision.
+// learn replaces the requests by kvs, which were read at the given revision.
 func (r *resets) learn(kvs []registry.KV, revision int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -77,7 +77,8 @@ func (r *resets) forgetRevisions() {
 	clear(r.obeyed)
 }
 
-// read learns what is requested now, so that a new owner does not begin elsewhere first.
+// read loads the current requests, so that a new owner delivers nothing from the old offset
+// first.
 func (r *resets) read(ctx context.Context) error {
 	kvs, revision, err := registry.List(ctx, r.d.store, r.d.c.group.Resets(), 0)
 	if err != nil {
@@ -87,7 +88,7 @@ func (r *resets) read(ctx context.Context) error {
 	return nil
 }
 
-// of is the request for a partition.
+// of returns the request for a partition.
 func (r *resets) of(p registry.Partition) (reset, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -95,15 +96,14 @@ func (r *resets) of(p registry.Partition) (reset, bool) {
 	return req, there
 }
 
-// begun has the committer look whether there is a request for a delivery.
+// begun wakes the committer if there is a request for the new delivery.
 func (r *resets) begun(o *delivery) {
 	if _, there := r.of(o.Partition); there {
 		pause.Signal(r.changed)
 	}
 }
 
-// done takes note that a request is no more, and lets the partition go on unless there
-// is another one.
+// done marks a request as completed, and resumes the partition unless a newer request exists.
 func (r *resets) done(o *delivery, req reset) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,8 +114,8 @@ func (r *resets) done(o *delivery, req reset) {
 	}
 }
 
-// finish deletes a request, unless the group's migration record is another one by now:
-// then the offset may be missing in a store that the group uses.
+// finish deletes a request. It fails if the group's migration record has changed, because the
+// group may then use a store that lacks the new offset.
 func (c *committer) finish(req reset, record *registry.Cond) error {
 	ctx, cancel := context.WithTimeout(c.d.ctx, callLimit)
 	defer cancel()
@@ -134,7 +134,8 @@ func (c *committer) finish(req reset, record *registry.Cond) error {
 	return nil
 }
 
-// obey carries out the requests for what is owned; false if one has to be tried again.
+// obey carries out the requests for the owned partitions. It returns false if one must be
+// tried again.
 func (c *committer) obey() bool {
 	all := true
 	for _, o := range c.d.table.all() {
@@ -146,7 +147,7 @@ func (c *committer) obey() bool {
 		if err == nil {
 			continue
 		}
-		all = all && !o.begun() // else it is being given up: the request is the next owner's
+		all = all && !o.begun() // a partition that is being released leaves the request to its next owner
 		if c.d.ctx.Err() == nil && o.begun() {
 			c.d.log.Warn("cannot reset an offset, trying again", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "offset", req.offset, "error", err)
 		}

@@ -17,10 +17,10 @@ import (
 	"github.com/muster-io/muster/rebalance/membership"
 )
 
-// start finds where partitions begin that have just been claimed: at the
-// committed offset, which is read only now, when no former owner can commit any
-// more; or where the reset policy says, which is then committed at once. Errors
-// are tried again, never taken for "nothing committed".
+// start finds the start offsets of newly claimed partitions. It reads the committed offsets
+// only after the claim, when no former owner can commit any more. For a partition without
+// one, it applies the reset policy and commits the result at once. It retries after an error,
+// and never treats one as "nothing committed".
 func (d *driver) start(list []*delivery) {
 	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause}
 	for len(list) > 0 {
@@ -37,13 +37,13 @@ func (d *driver) start(list []*delivery) {
 	}
 }
 
-// startOnce returns those that have to be tried again.
+// startOnce makes one attempt, and returns the deliveries that need another.
 func (d *driver) startOnce(list []*delivery) (again []*delivery) {
 	var claims []offsets.Claim
 	var waiting []*delivery
 	for _, o := range list {
 		switch {
-		case o.overtakes(): // it waits even if it is revoked: the next delivery looks at this one only, not at those before
+		case o.overtakes(): // even if it is revoked, because the next delivery waits only for this one
 			again = append(again, o)
 		case !o.waiting():
 		default:
@@ -93,10 +93,10 @@ type startAt struct {
 	committed offsets.Position
 }
 
-// startOld begins partitions at their committed offsets. Those are compared with
-// the log first: the client would quietly begin at the end of a log that is
-// shorter, or at the start of one that begins later. With fallback, the offsets come from
-// the other store, and the next commit copies them.
+// startOld starts partitions at their committed offsets. It first compares each offset with
+// the log, because the client would silently start at the nearer end of a log that does not
+// contain it. With fallback, the offsets come from the other store, and the next commit
+// copies them.
 func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallback bool) (again []*delivery) {
 	if len(list) == 0 {
 		return nil
@@ -132,8 +132,8 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 	return again
 }
 
-// startOffset is the committed offset if the log, from first to last, has it or
-// ends with it, and else where the reset policy says.
+// startOffset returns the committed offset if it is within [first, last], and otherwise the
+// offset that the reset policy chooses.
 func startOffset(committed, first, last int64, r Reset) (from int64, kept bool) {
 	switch {
 	case committed >= first && committed <= last:
@@ -144,11 +144,10 @@ func startOffset(committed, first, last int64, r Reset) (from int64, kept bool) 
 	return last, false
 }
 
-// askBounds asks where the logs begin and end, both at once, since a broker that
-// does not answer takes the whole time of a call. What was answered in an earlier
-// try is not asked again: the client may come upon such a broker at each call, so
-// that two might never succeed together. An old answer will do: what was within
-// the log then is not beyond its end now.
+// askBounds asks where the logs begin and end. It sends both requests at once, because a
+// silent broker makes each take its full timeout. It keeps the answers of earlier attempts,
+// since the two requests might never both succeed in one attempt. An old answer is safe: an
+// offset that was within the log then is not beyond its end now.
 func (d *driver) askBounds(list []*delivery) {
 	var calls sync.WaitGroup
 	answers := map[int64]map[*delivery]logOffset{timestampEarliest: {}, timestampLatest: {}}
@@ -173,7 +172,7 @@ func (d *driver) askBounds(list []*delivery) {
 	}
 }
 
-// waiting tells whether the delivery still waits for its start.
+// waiting reports whether the delivery is still wanted: not revoked, ended or lost.
 func (o *delivery) waiting() bool {
 	select {
 	case <-o.Revoked():
@@ -185,9 +184,10 @@ func (o *delivery) waiting() bool {
 	}
 }
 
-// overtakes tells whether the start of an earlier delivery is under way. Under the same
-// token, which a partition keeps that is given back before it was released, nothing else
-// keeps the one from committing a start after the other has, and skipping what came between.
+// overtakes reports whether an earlier delivery of the partition is still searching for its
+// start. Both have the same token if the partition came back before it was released, so
+// fencing does not order their commits. The earlier one could commit a later start after this
+// one has begun, and skip the records in between.
 func (o *delivery) overtakes() bool {
 	if o.earlier == nil {
 		return false
@@ -251,7 +251,7 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 		}
 		switch {
 		case i >= len(outcomes), !outcomes[i].Stored && !outcomes[i].Fenced:
-			again = append(again, o) // it failed, or somebody wrote an offset meanwhile: read it
+			again = append(again, o) // the commit failed, or someone has written an offset: read it
 		case outcomes[i].Fenced:
 			o.Fenced()
 		default:
@@ -262,8 +262,8 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 	return again
 }
 
-// groupSince is the revision since which the group has existed, as far as the
-// registry remembers: its oldest offset or its oldest registration.
+// groupSince returns the earliest revision at which the registry shows the group: that of its
+// oldest offset or registration.
 func (d *driver) groupSince(ctx context.Context) (int64, error) {
 	since, err := d.storage.Since(ctx)
 	if err != nil {
@@ -277,14 +277,14 @@ func (d *driver) groupSince(ctx context.Context) (int64, error) {
 	return since, nil
 }
 
-// topicChanged is the revision at which the topic got its present partitions.
+// topicChanged returns the revision at which the topic's record was last written.
 func (d *driver) topicChanged(topic string) int64 {
 	kv, _ := d.view.Load().Get(membership.ViewTopics, d.c.cfg.Root.Topic(topic))
 	return kv.ModRevision
 }
 
-// startPolicy: what came into a partition that is younger than the group was
-// meant for the group, so that none of it may be skipped.
+// startPolicy returns Smallest for a topic that was created or has grown after the group
+// existed. The records of such partitions were written for the group, so none may be skipped.
 func startPolicy(configured Reset, groupSince, topicChanged int64) Reset {
 	if groupSince != 0 && topicChanged > groupSince {
 		return Smallest
@@ -298,12 +298,12 @@ type logOffset struct {
 	err    error
 }
 
-// listLimit bounds one question to all brokers, since the answers of those that
-// are well wait for it. Who was too slow is asked again.
+// listLimit bounds one ListOffsets request to all brokers, because the answers of healthy
+// brokers wait for the slowest. Slow brokers are asked again later.
 const listLimit = 3 * time.Second
 
-// listOffsets asks the brokers for an offset of each partition. Brokers answer
-// apart: one that does not must not keep the partitions of the others waiting.
+// listOffsets asks the brokers for one offset of each partition. Each partition has its own
+// error, so a silent broker does not fail the partitions of the others.
 func (d *driver) listOffsets(ctx context.Context, list []*delivery, timestamps []int64) []logOffset {
 	out := make([]logOffset, len(list))
 	if len(list) == 0 {
@@ -370,8 +370,8 @@ func timestampOf(r Reset) int64 {
 	return timestampLatest
 }
 
-// restart begins again where the reset policy says, after the broker said that
-// the offset is not in its log.
+// restart applies the reset policy after the broker has said that the offset is not in its
+// log.
 func (d *driver) restart(was source) {
 	o := was.o
 	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause}

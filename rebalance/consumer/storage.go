@@ -14,25 +14,26 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// storage is where the consumer keeps its offsets: where it was told to, or where the
-// group's migration record says, live. It tells the group in a key beside the
-// registration, and what it tells is never more than what it does: it writes to a store
-// before it tells so, and tells that it will not before it stops. So a group can be moved
-// on when all members tell that they have come along.
+// storage chooses the stores for the consumer's offsets, from the configuration or by
+// following the group's migration record. It reports the choice in a registry.StorageRecord
+// beside the registration. The record never promises more than the consumer does: the
+// consumer writes to a store before it reports that store, and withdraws a store from the
+// record before it stops writing there. A migration can therefore advance as soon as all
+// members report the new phase.
 type storage struct {
 	d       *driver
 	fixed   bool
 	inOne   map[offsets.Storage]offsets.Store
 	topic   *offsets.Topic
 	changed chan struct{} // holds a token when the committer should look
-	telling chan struct{} // takes a token while the group is told, and what is used follows
+	telling chan struct{} // a lock, held while the StorageRecord is written and mode follows it
 
 	mu       sync.Mutex
-	mode     offsets.Storage // what is used; "" before it is known
-	switches uint64          // how often a store came in that lacks what is committed
+	mode     offsets.Storage // the stores in use; "" until they are known
+	switches uint64          // how often a store was added that lacks the committed offsets
 	lease    registry.LeaseID
-	told     offsets.Storage // under the lease
-	obeyed   int64           // the revision of the record that was told of
+	told     offsets.Storage // the mode in the StorageRecord under lease
+	obeyed   int64           // the migration record's revision in the StorageRecord
 	wanted   wanted
 }
 
@@ -40,7 +41,7 @@ type storage struct {
 type wanted struct {
 	mode     offsets.Storage
 	revision int64 // of the record, 0 if there is none
-	seen     int64 // when it stood like that
+	seen     int64 // the store's revision when the record was read
 }
 
 func newStorage(d *driver) *storage {
@@ -61,8 +62,7 @@ func (s *storage) use(inRegistry offsets.Store, inTopic *offsets.Topic) {
 	s.inOne = map[offsets.Storage]offsets.Store{offsets.InRegistry: inRegistry, offsets.InTopic: inTopic, offsets.InBoth: offsets.NewDual(inRegistry, inTopic)}
 }
 
-// begin says, with mu held or before anybody else knows of it, where offsets are kept
-// from the first on.
+// begin sets the first mode. mu must be held, unless s is not shared yet.
 func (s *storage) begin(mode offsets.Storage) {
 	s.mode = mode
 	if mode != offsets.InRegistry {
@@ -70,9 +70,8 @@ func (s *storage) begin(mode offsets.Storage) {
 	}
 }
 
-// storage is where the configuration says that offsets are kept; "" where that is the
-// group's matter. As in 0.8, dual commit is on unless it is turned off, and means
-// nothing where offsets are in the registry.
+// storage returns the configured stores, or "" if the group's migration record decides. As in
+// Kafka 0.8, dual commit is on by default and applies only to offsets in the topic.
 func (c *Config) storage() offsets.Storage {
 	if c.Storage == offsets.InTopic && (c.Dual == nil || *c.Dual) {
 		return offsets.InBoth
@@ -86,9 +85,10 @@ func (s *storage) now() (offsets.Store, uint64) {
 	return s.inOne[cmp.Or(s.mode, offsets.InRegistry)], s.switches
 }
 
-// forReset is where the offset of a reset goes: into both stores while this consumer has
-// not come to where the group's record says, since the next owner may read either. record
-// holds as long as that is so; nil where the record does not matter.
+// forReset returns the store for the offset of a reset. That is both stores while the
+// consumer has not reached the group's phase, because the next owner may read either. record
+// is the condition that the migration record is unchanged, or nil if the consumer does not
+// follow it.
 func (s *storage) forReset() (store offsets.Store, switches uint64, record *registry.Cond) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -122,14 +122,14 @@ func (s *storage) Since(ctx context.Context) (int64, error) {
 
 func (s *storage) Close() error { return s.topic.Close() }
 
-// remote tells whether a broker has to answer.
+// remote reports whether commits go to a daemon.
 func (s *storage) remote() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mode == offsets.InBoth || s.mode == offsets.InTopic
 }
 
-// limit bounds one call.
+// limit returns the timeout of one call.
 func (s *storage) limit() time.Duration {
 	if s.remote() {
 		return s.d.c.cfg.ChannelTimeout + callLimit
@@ -137,7 +137,7 @@ func (s *storage) limit() time.Duration {
 	return callLimit
 }
 
-// pause is what a commit that failed is made again after.
+// pause returns the time to wait before a failed commit is retried.
 func (s *storage) pause() time.Duration {
 	if s.remote() {
 		return s.d.c.cfg.ChannelBackoff
@@ -145,8 +145,8 @@ func (s *storage) pause() time.Duration {
 	return commitPause
 }
 
-// prepare tells the group how this consumer keeps its offsets, before it registers under
-// a lease. The first time it learns that from the group.
+// prepare writes the StorageRecord before the consumer registers under lease. Unless the
+// stores are configured, it first reads the group's migration record.
 func (s *storage) prepare(ctx context.Context, lease registry.LeaseID) error {
 	if !s.fixed {
 		if err := s.read(ctx); err != nil {
@@ -164,8 +164,8 @@ func (s *storage) prepare(ctx context.Context, lease registry.LeaseID) error {
 	case s.mode == "":
 		s.begin(s.wanted.mode)
 	case !s.fixed && lease != s.lease && s.mode != s.wanted.mode:
-		// Under a new lease nothing is owned that would have to be carried; and while there
-		// was none, nobody has waited for this member: what it used may be out of date.
+		// Under a new lease the consumer owns nothing, so no offset needs copying. And the
+		// group may have moved on while the consumer had no lease.
 		s.mode = s.wanted.mode
 		s.switches++
 	}
@@ -174,12 +174,12 @@ func (s *storage) prepare(ctx context.Context, lease registry.LeaseID) error {
 	if mode == want.mode {
 		obeyed = want.revision
 	}
-	// Who looked before there was a lease has left it to this.
+	// The committer does nothing while there is no lease, so wake it.
 	defer pause.Signal(s.changed)
 	return s.tell(ctx, lease, mode, obeyed, want)
 }
 
-// read learns what the group's migration record says.
+// read loads the group's migration record.
 func (s *storage) read(ctx context.Context) error {
 	kv, revision, err := registry.GetKey(ctx, s.d.store, s.d.c.group.Migration())
 	if err != nil {
@@ -189,7 +189,7 @@ func (s *storage) read(ctx context.Context) error {
 	return nil
 }
 
-// learn takes note of the record, nil if there is none, as it stands at a revision.
+// learn takes the migration record as it was at revision. kv is nil if there is none.
 func (s *storage) learn(kv *registry.KV, revision int64) {
 	if s.fixed {
 		return
@@ -209,7 +209,7 @@ func (s *storage) learn(kv *registry.KV, revision int64) {
 	if revision < s.wanted.seen {
 		return
 	}
-	if w.mode == "" { // what is used now is right, and to begin with nothing must be missed
+	if w.mode == "" { // keep the current mode; at the start use both stores, so that no offset is missed
 		w.mode = cmp.Or(s.mode, offsets.InBoth)
 	}
 	s.wanted = w
@@ -223,11 +223,11 @@ func (s *storage) forgetRevision() {
 	s.wanted.seen = 0
 }
 
-// errRecordChanged: the migration record is not what was obeyed any more.
+// errRecordChanged means that the migration record has changed since the consumer read it.
 var errRecordChanged = errors.New("the group's migration record has changed")
 
-// tell writes how this consumer keeps its offsets, unless the record that says so has
-// changed. A key of another process that has the id is left alone.
+// tell writes the consumer's StorageRecord, unless the migration record has changed. It
+// writes nothing if another process is registered under the consumer's id.
 func (s *storage) tell(ctx context.Context, lease registry.LeaseID, mode offsets.Storage, obeyed int64, want wanted) error {
 	group := s.d.c.group
 	value, err := registry.Encode(registry.StorageRecord{Version: 1, Offsets: string(mode), Follows: !s.fixed, Revision: obeyed,
@@ -257,9 +257,9 @@ func (s *storage) tell(ctx context.Context, lease registry.LeaseID, mode offsets
 	return nil
 }
 
-// follow brings the committer to where the group's record says, between two commits; it
-// is true when it has come there. On the way from one store to the other both are used
-// for a while.
+// follow moves the consumer to the phase in the group's migration record, and reports whether
+// it has arrived. It runs between two commits. On the way from one store to the other, the
+// consumer uses both.
 func (c *committer) follow() bool {
 	s := c.d.storage
 	for !s.fixed {
@@ -268,11 +268,11 @@ func (c *committer) follow() bool {
 		s.mu.Unlock()
 		switch {
 		case lease == 0 || mode == want.mode && told == mode && obeyed == want.revision && c.carried():
-			return true // it has come there, or tells when it registers
+			return true // arrived, or not registered yet: prepare will report the mode
 		case mode != want.mode && mode != offsets.InBoth:
 			s.widen(want)
 		case !c.carried():
-			for range 2 { // the first may only find what a commit to the registry replaces
+			for range 2 { // the first attempt may only learn the revision of the registry's offset
 				c.commit(c.d.table.all())
 			}
 			if !c.carried() {
@@ -304,8 +304,8 @@ func (s *storage) widen(want wanted) {
 	s.switches++
 }
 
-// step tells the group of a mode and then uses it, unless something else than mode and
-// told has come to hold since.
+// step reports the mode next to the group, and then switches to it. It does nothing if mode
+// or told is out of date.
 func (s *storage) step(mode, told, next offsets.Storage, obeyed int64, want wanted) bool {
 	ctx, cancel := context.WithTimeout(s.d.ctx, callLimit)
 	defer cancel()
@@ -319,7 +319,7 @@ func (s *storage) step(mode, told, next offsets.Storage, obeyed int64, want want
 	lease, same := s.lease, s.mode == mode && s.told == told
 	s.mu.Unlock()
 	if !same {
-		return true // it is looked at anew
+		return true // follow reads the state again
 	}
 	err := s.tell(ctx, lease, next, obeyed, want)
 	if errors.Is(err, errRecordChanged) {
@@ -336,7 +336,8 @@ func (s *storage) step(mode, told, next offsets.Storage, obeyed int64, want want
 	return err == nil
 }
 
-// carried tells whether everything that is owned and committed is in all stores in use.
+// carried reports whether every store in use has the committed offsets of all owned
+// partitions.
 func (c *committer) carried() bool {
 	for _, o := range c.d.table.all() {
 		if o.begun() && c.owed(o) {
@@ -346,14 +347,14 @@ func (c *committer) carried() bool {
 	return true
 }
 
-// owed tells whether a store has come in since the delivery was committed last. Also
-// what has not moved is to be found there (0.8 left idle partitions out).
+// owed reports whether a store was added after the delivery's last commit. The offset must be
+// copied there even if the partition is idle, which Kafka 0.8 failed to do.
 func (c *committer) owed(o *delivery) bool {
 	_, switches := c.d.storage.now()
 	return o.carried != switches && c.d.storage.remote() && c.toCarry(o) != offsets.None
 }
 
-// toCarry is what stands for a delivery that has nothing new.
+// toCarry returns the offset to copy for a delivery that has nothing new to commit.
 func (c *committer) toCarry(o *delivery) int64 {
 	if next := o.next.Load(); next == offsets.None || !c.d.c.cfg.ManualCommit && next != o.ordered {
 		return next

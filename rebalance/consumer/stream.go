@@ -12,14 +12,14 @@ import (
 	"github.com/muster-io/muster/rebalance/membership"
 )
 
-// Stream hands over records one after the other: those of the partitions of one
-// topic that are assigned to it, or of all topics that a filter chooses. Its methods
-// must not be called by several goroutines at the same time; each stream has its own.
+// A Stream delivers records one at a time, from its share of one topic's partitions or, with
+// a filter, of all selected topics. It is not safe for concurrent use; read each Stream from
+// its own goroutine.
 //
-// A record counts as consumed when the next one is asked for. Until then the consumer
-// neither commits it nor gives its partition up.
+// A record counts as consumed when the caller asks for the next one. Until then the consumer
+// neither commits it nor releases its partition.
 type Stream struct {
-	Topic  string // empty where a filter chooses
+	Topic  string // empty if a filter selects the topics
 	Number int32
 
 	offers chan *offer
@@ -30,13 +30,14 @@ type Stream struct {
 // offer is a record that waits to be taken, and then to be finished.
 type offer struct {
 	record   *Record
-	finished chan bool // holds the answer; false: put down, not finished
+	finished chan bool // receives false if the record was returned unfinished
 }
 
 var (
-	// errNotTaken: the partition was given up before anybody took the record.
+	// errNotTaken means that the partition was revoked before the application took the
+	// record.
 	errNotTaken = errors.New("record was not taken")
-	// errPutBack: it is paused, or another place was sought, before anybody took it.
+	// errPutBack means that there was a pause or seek before the application took the record.
 	errPutBack = errors.New("record is put back")
 )
 
@@ -56,8 +57,8 @@ func newStreams(s membership.Subscription) map[lane]*Stream {
 	return streams
 }
 
-// Streams are the streams of a consumer without a handler, by topic and number. All
-// of them must be read, or their partitions stand still.
+// Streams returns the streams of a consumer without a handler, sorted by topic and number.
+// The caller must read all of them, or their partitions make no progress.
 func (c *Consumer) Streams() []*Stream {
 	return slices.SortedFunc(maps.Values(c.streams), func(a, b *Stream) int {
 		if a.Topic != b.Topic {
@@ -74,7 +75,7 @@ func (s *Stream) Next(ctx context.Context) (*Record, error) {
 	for {
 		select {
 		case o := <-s.offers:
-			// It may have waited here for long. See Record.Owned, Pause and Seek.
+			// The partition may have been lost, paused or moved while the record waited.
 			if !o.record.Owned() || !o.record.ticket.stands() {
 				o.finished <- false
 				continue
@@ -89,9 +90,9 @@ func (s *Stream) Next(ctx context.Context) (*Record, error) {
 	}
 }
 
-// All goes through the records until ctx ends or the consumer has stopped. A record
-// counts as consumed when the loop comes round; one at which the loop is left does
-// not, and is handed over again to whoever goes on reading the stream.
+// All iterates over the records until ctx ends or the consumer stops. A record counts as
+// consumed when its iteration completes. If the loop exits early, the current record is not
+// consumed, and the Stream delivers it again.
 func (s *Stream) All(ctx context.Context) iter.Seq[*Record] {
 	return func(yield func(*Record) bool) {
 		for {
@@ -114,7 +115,7 @@ func (s *Stream) answer(finished bool) {
 	}
 }
 
-// hand is the handler of a stream: it returns when the record is finished.
+// hand offers a record to the stream's reader, and returns when the record is finished.
 func (s *Stream) hand(ctx context.Context, r *Record) error {
 	for {
 		if !r.ticket.stands() {

@@ -10,15 +10,15 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// callLimit bounds one call to the registry, so that a call into nowhere is
-// noticed and made again; the session's deadline comes before harm does.
+// callLimit bounds one call to the registry, so that a call that hangs is retried. Safety
+// does not depend on it, but on the session's deadline.
 const callLimit = 5 * time.Second
 
 // longOwnerBytes is about the size from which a full claim exceeds etcd's request limit.
 const longOwnerBytes = 3000
 
-// claim is rebalancing step 9: add my new entries; what the former owner has
-// not released yet is waited for, by the watch that the member asks for.
+// claim creates the member's new owner keys (step 9 of Kafka's rebalancing algorithm). If the
+// previous owner still holds a key, the member asks for a watch on it and waits.
 func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry.Note) {
 	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
 	defer cancel()
@@ -29,8 +29,8 @@ func (m *Membership) claim(s *registry.Session, a rebalance.Claim, note registry
 	}
 	guard := registry.Guard{Registration: a.Registration, IDs: m.group.IDs(), Snapshot: a.Snapshot}
 	if a.Target != 0 {
-		// The share is what the target record says, whoever has registered since. To look
-		// for those too would make etcd read all registrations for the claim of each member.
+		// The target record defines the share, even if other members have registered since.
+		// Checking the registrations too would make etcd read them all for every claim.
 		guard.IDs = ""
 		guard.Target, guard.TargetRevision = m.group.Target(), a.Target
 	}
@@ -92,15 +92,15 @@ func (m *Membership) writeTarget(a rebalance.Propose) rebalance.ProposeAnswered 
 	return rebalance.ProposeAnswered{Number: a.Number, Revision: revision, Stale: stale, Unknown: err != nil && !stale}
 }
 
-// doubt ends the session when the store says that its lease is gone: the next
-// renewal would say the same, only later.
+// doubt ends the session if err says that its lease is gone, without waiting for the next
+// renewal to say the same.
 func (m *Membership) doubt(s *registry.Session, err error) {
 	if errors.Is(err, registry.ErrLeaseNotFound) {
 		s.Abandon(registry.ErrLeaseGone)
 	}
 }
 
-// release is rebalancing step 8: remove my old entries.
+// release deletes the member's old owner keys (step 8 of Kafka's rebalancing algorithm).
 func (m *Membership) release(s *registry.Session, a rebalance.Release, note registry.Note) {
 	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
 	defer cancel()
@@ -120,15 +120,14 @@ func (m *Membership) release(s *registry.Session, a rebalance.Release, note regi
 	m.prune()
 }
 
-// wait is a partition that this member is due and somebody else holds.
+// wait describes a partition that is assigned to this member while another still holds it.
 type wait struct {
 	since  time.Duration
 	holder *registry.HeldError
 	warned time.Duration
 }
 
-// noteWait remembers since when a partition is waited for; holder is nil if it is
-// waited for no more.
+// noteWait records that the member waits for holder to release p. A nil holder ends the wait.
 func (m *Membership) noteWait(p registry.Partition, holder *registry.HeldError) {
 	w := m.waits[p]
 	switch {
@@ -146,8 +145,8 @@ func (m *Membership) noteWait(p registry.Partition, holder *registry.HeldError) 
 	}
 }
 
-// warnOfWaits says what has been waited for longer than a dead owner's lease
-// would have lasted. The waiting goes on: there is no giving up.
+// warnOfWaits logs each partition for which the member has waited longer than a dead owner's
+// lease would last. The member keeps waiting.
 func (m *Membership) warnOfWaits() {
 	now := m.store.Now()
 	for p, w := range m.waits {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"log/slog"
 	"time"
 
 	"github.com/muster-io/muster/rebalance/membership"
@@ -12,7 +13,7 @@ import (
 )
 
 // All processes that run this code divide the shards among themselves.
-func ExampleRun() {
+func Example() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	store := memory.New() // etcdclient.Open in a real program
@@ -20,8 +21,14 @@ func ExampleRun() {
 		log.Fatal(err)
 	}
 
-	cfg := membership.Config{Store: store, Group: "crawl", SessionTimeout: time.Minute,
-		Subscription: membership.Subscription{Topics: map[string]int32{"shards": 1}}}
+	cfg := membership.Config{
+		Store:          store,
+		Group:          "crawl",
+		Subscription:   membership.Subscription{Topics: map[string]int32{"shards": 1}},
+		SessionTimeout: time.Minute,
+		Watched:        true,           // others take over as soon as this process dies
+		Logger:         slog.Default(), // warns of a misspelled topic, for example
+	}
 	err := membership.Run(ctx, cfg, func(ctx context.Context, o *membership.Ownership) error {
 		fmt.Println("crawling shard", o.Partition.Number)
 		stop() // as a signal would

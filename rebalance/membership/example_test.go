@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 	"github.com/muster-io/muster/registry/memory"
 )
 
-// crawler is a Work: a goroutine for each partition that is owned.
+// crawler is a Work that runs a goroutine for each owned partition.
 type crawler struct {
 	mu      sync.Mutex
 	stopped map[*membership.Ownership]chan struct{}
@@ -38,9 +39,9 @@ func (c *crawler) Begin(list []*membership.Ownership) {
 func (c *crawler) crawl(o *membership.Ownership) {
 	fmt.Printf("working on %s of %s\n", o.Partition.Name(), o.Partition.Topic)
 	close(c.began)
-	for o.Alive() { // looked at before each effect that must not happen twice
+	for o.Alive() { // check before each action that must not happen twice
 		select {
-		case <-o.Revoked(): // the step in hand was the last
+		case <-o.Revoked(): // the partition is moving
 			return
 		case <-o.Context().Done():
 			return
@@ -77,16 +78,17 @@ func (c *crawler) forget(o *membership.Ownership) {
 	delete(c.stopped, o)
 }
 
-// The partitions of a topic without a log are divided among whatever processes join.
-func Example() {
+// A program that schedules its own work implements Work. For a simpler way, see the
+// package example.
+func ExampleWork() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	st := memory.New() // etcd.Open, in a real program
+	st := memory.New() // etcdclient.Open in a real program
 	var root registry.Root
 	if _, err := registry.CreateTopic(ctx, st, root, registry.TopicSpec{Name: "shards", Partitions: 1, NoLog: true}, nil); err != nil {
 		log.Fatal(err)
 	}
-	m, err := membership.New(membership.Config{Store: st, Root: root, Group: "crawl",
+	m, err := membership.New(membership.Config{Store: st, Root: root, Group: "crawl", Watched: true, Logger: slog.Default(),
 		Subscription: membership.Subscription{Topics: map[string]int32{"shards": 1}}})
 	if err != nil {
 		log.Fatal(err)

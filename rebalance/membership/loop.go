@@ -12,18 +12,18 @@ import (
 	"github.com/muster-io/muster/vigil"
 )
 
-// close ends whatever the membership started, and waits for it.
+// close stops the membership's goroutines and waits for them.
 func (m *Membership) close() {
 	m.cancel()
 	for _, o := range m.owned {
-		o.cancel() // a Drain that goes on would be waited for
+		o.cancel() // or close would wait for a Drain in progress
 	}
 	m.tasks.Wait()
 	m.meter.closed()
 	m.timer.Stop()
 }
 
-// post runs f in the loop; false if the membership closes before.
+// post runs f in the loop. It returns false if the membership closes first.
 func (m *Membership) post(f func()) bool {
 	select {
 	case m.posts <- f:
@@ -34,9 +34,10 @@ func (m *Membership) post(f func()) bool {
 }
 
 func (m *Membership) run(ctx context.Context) error {
-	// Registration steps 2 to 4: watch the group, the brokers and the topics. Topics are
-	// watched whether or not a filter is used, for they get partitions, come and go.
-	// All of it before step 1, so that what the registration sets off is seen.
+	// Watch the group, the brokers and the topics (steps 2 to 4 of Kafka's consumer
+	// registration). Topics are watched even without a filter, because they grow, appear and
+	// disappear. The watches start before the member registers, so that it sees what its
+	// registration causes.
 	view := m.cfg.View
 	if view == nil {
 		var err error
@@ -45,7 +46,7 @@ func (m *Membership) run(ctx context.Context) error {
 		case err == nil:
 			defer view.Close()
 		case ctx.Err() != nil:
-			return nil // stopped before it was anybody
+			return nil // stopped before it registered
 		default:
 			return err
 		}
@@ -103,11 +104,11 @@ func (m *Membership) run(ctx context.Context) error {
 	return m.err
 }
 
-// admissible refuses to join where the group could not be divided any more, before
-// anybody has given anything up for it.
+// admissible returns an error if the group could not be divided with this member in it. The
+// check comes before the registration, so that the other members release nothing in vain.
 func (m *Membership) admissible() error {
 	if !slices.Contains(m.cfg.Strategies, rebalance.StrategyRoundRobin) {
-		return nil // then the group agrees on another, and all others divide any group
+		return nil // the group will use another strategy, and those can divide any group
 	}
 	value, err := m.record(vigil.Secret{})
 	if err != nil {
@@ -119,7 +120,7 @@ func (m *Membership) admissible() error {
 	return nil
 }
 
-// takeSnapshot tells the member, and the work, what the registry looks like now.
+// takeSnapshot passes the current state of the registry to the Work and the state machine.
 func (m *Membership) takeSnapshot() {
 	keys, snapshot, bad := m.seat.read()
 	if keys.Restores != m.restores {
@@ -134,10 +135,12 @@ func (m *Membership) takeSnapshot() {
 	m.step(snapshot)
 }
 
-// errRestored ends a session whose keys may be gone, or those of an earlier time.
+// errRestored ends a session after a restore, which may have removed its keys or replaced
+// them by older ones.
 var errRestored = errors.New("the registry was set back to an earlier state")
 
-// startOver drops the session and the state machine, whose revisions mean nothing any more.
+// startOver drops the session and the state machine, because their revisions are no longer
+// valid.
 func (m *Membership) startOver() {
 	if m.looping.Load() {
 		m.log.Warn("the registry was set back to an earlier state; joining again")
@@ -149,7 +152,7 @@ func (m *Membership) startOver() {
 	m.member = rebalance.NewMember(m.cfg.ID)
 }
 
-// maxReported bounds what is remembered of bad records.
+// maxReported bounds how many bad records are remembered.
 const maxReported = 1000
 
 // complain logs bad records once each.
@@ -173,7 +176,7 @@ func (m *Membership) step(e rebalance.Event) {
 	for _, a := range m.member.Step(m.store.Now(), e) {
 		switch a.(type) {
 		case rebalance.Revoke, rebalance.Lose:
-			begin() // it may be of what this very step has delivered
+			begin() // this same step may have delivered the partition
 		}
 		if o := m.act(a); o != nil {
 			begun = append(begun, o)
@@ -186,8 +189,8 @@ func (m *Membership) step(e rebalance.Event) {
 	}
 }
 
-// act carries out one action; an ownership that begins is returned, so that those
-// of one step can begin together.
+// act carries out one action. It returns a new ownership instead of starting it, so that all
+// ownerships of one step begin together.
 func (m *Membership) act(a rebalance.Action) *Ownership {
 	switch a := a.(type) {
 	case rebalance.Claim:
@@ -266,11 +269,11 @@ func (m *Membership) lose(a rebalance.Lose) {
 	m.work.Lost(o, a.Reason)
 }
 
-// drain waits until the work is done with the partition, and only then lets it go:
-// ownership outlives the last effect.
+// drain waits until the Work has finished with the partition, and only then lets the member
+// release it. The ownership thus outlasts all of the Work's effects.
 func (m *Membership) drain(o *Ownership) {
 	if !m.work.Drain(o) {
-		return // lost meanwhile; the member knows
+		return // the partition was lost, and the member already knows
 	}
 	m.post(func() {
 		if !o.Alive() {
@@ -283,8 +286,8 @@ func (m *Membership) drain(o *Ownership) {
 	})
 }
 
-// warnOfSilence says that the registry does not answer. Nothing else follows from
-// it: what is owned is owned as long as the session lives, and no longer.
+// warnOfSilence logs that the registry does not answer. It changes nothing: the member owns
+// its partitions until the session ends.
 func (m *Membership) warnOfSilence() {
 	now := m.store.Now()
 	if m.silence != 0 && now-m.silence < m.cfg.ComplaintPause {
@@ -308,8 +311,8 @@ func (m *Membership) leave(err error) {
 	case m.session == nil:
 		m.finished = true // nothing is owned without a session
 	case !m.registered:
-		// Nothing is owned without a registration either, which may never come: the
-		// id may be another's.
+		// A member without a registration owns nothing. Do not wait for the registration: it
+		// may never succeed if another process has the id.
 		m.session.Abandon(registry.ErrSessionClosed)
 		m.sessionLost()
 	default:
@@ -317,8 +320,8 @@ func (m *Membership) leave(err error) {
 	}
 }
 
-// giveUp ends a stop that has taken too long: the partitions are lost, not
-// released, so that the work knows that what it still does is another's.
+// giveUp ends a stop that has exceeded LeaveTimeout. It reports the partitions as lost
+// instead of releasing them, so that the Work knows that it no longer owns them.
 func (m *Membership) giveUp() {
 	m.log.Warn("work did not come to its end in time; leaving without it", "timeout", m.cfg.LeaveTimeout)
 	s := m.session

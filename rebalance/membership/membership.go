@@ -1,17 +1,3 @@
-// Package membership keeps a process in a group: it registers, follows the group,
-// claims the partitions that are due and gives up those that are not, and tells a
-// Work when to begin with a partition and when to stop. It knows nothing of what
-// the work is.
-//
-// Most programs need only [Run], which starts a goroutine for each owned partition.
-// For full control, implement [Work] and use [New]. A process with many members of one
-// group should give them a common [View].
-//
-// How it is made: rebalance.Member decides; loop.go feeds it and carries its
-// actions out; session.go keeps the member registered; claim.go writes and deletes
-// owner keys, history.go what is told of them; watch.go follows those of others;
-// view.go is what is seen of the group; notice.go has the end of the process noticed;
-// metrics.go counts; ownership.go is what the Work holds.
 package membership
 
 import (
@@ -33,9 +19,9 @@ import (
 	"github.com/muster-io/muster/vigil"
 )
 
-// Config describes a membership. Store, Group and Subscription are required.
+// Config configures a member. Store, Group and Subscription are required.
 type Config struct {
-	// Store holds the registry; the membership does not close it.
+	// Store holds the registry. The caller closes it after Run has returned.
 	Store registry.Store
 	Root  registry.Root
 	Group string
@@ -43,81 +29,86 @@ type Config struct {
 	// <hostname>:<uuid>.
 	ID           string
 	Subscription Subscription
-	// Strategies in order of preference: the group takes the first in the list of its
-	// lowest member that all members state. Empty means range.
+	// Strategies lists the assignment strategies in order of preference. The group uses the
+	// first one in the list of the member with the lowest id that all members support. Empty
+	// means range.
 	Strategies []string
-	// SessionTimeout is zookeeper.session.timeout.ms: after it, a member that went
-	// silent loses its partitions. Zero means 6 s.
+	// SessionTimeout (zookeeper.session.timeout.ms) is how long a silent member keeps its
+	// partitions. Zero means 6 s.
 	SessionTimeout time.Duration
-	// LeaveTimeout bounds how long a stop waits for Work.Drain; past it the partitions
-	// are lost to it. Zero means 30 s.
+	// LeaveTimeout bounds how long a stop waits for Work.Drain. After it the partitions are
+	// lost. Zero means 30 s.
 	LeaveTimeout time.Duration
-	// ComplaintPause is how often a wait that goes on is complained of. Zero means
-	// one minute.
+	// ComplaintPause is the interval between repeated warnings about the same wait, for a
+	// partition or for the registry. Zero means one minute.
 	ComplaintPause time.Duration
-	// View, which may be nil, is shared with other members of the group. It must stay
-	// open until Run has returned.
+	// View, if not nil, is shared with other members of the group in this process. It must
+	// stay open until Run has returned.
 	View *View
-	// Watched has a daemon on this host, if there is one, end the session at once when
-	// this process has ended without a word: see package vigil. Not for a member
-	// whose work may go on when this process has ended.
+	// Watched asks a daemon on this host, if there is one, to revoke the session as soon as
+	// this process dies. The other members then take over at once instead of after
+	// SessionTimeout; see package vigil. Set it unless the work can outlive the process, as a
+	// child process can.
 	Watched bool
-	// Prepare, which may be nil, is called before each registration with the lease that
-	// it will hang on, for what others must find beside it. Its error is one of the
-	// attempt to register, which is made again.
+	// Prepare, if not nil, is called before each registration with the lease that the
+	// registration will have. Use it to write keys that others must find together with the
+	// registration. If it returns an error, the attempt fails and is retried.
 	Prepare func(ctx context.Context, lease registry.LeaseID) error
 
-	Logger *slog.Logger // nil discards
-	// Listener hears of events; its functions must not block.
+	Logger *slog.Logger // nil discards the log, including warnings about missing topics
+	// Listener receives events. Its functions must not block.
 	Listener Listener
-	// Metrics, which may be nil, counts; all memberships of a process share it.
+	// Metrics, if not nil, counts the member's events. All members of a process share one.
 	Metrics *Metrics
 }
 
-// Subscription says which topics a member reads, and with how many streams: how
-// many owners of a topic's partitions it counts as.
+// A Subscription says which topics a member reads, and with how many streams. The strategies
+// give each stream its own share of a topic's partitions.
 type Subscription struct {
 	// Topics maps each topic to a number of streams. A topic need not exist yet.
 	Topics map[string]int32
-	// Pattern, if not empty, says that not Topics but a filter chooses them, anew
-	// whenever topics come or go: registry.PatternWhiteList or PatternBlackList.
+	// Pattern, if set, is registry.PatternWhiteList or registry.PatternBlackList. Filter then
+	// selects the topics instead of Topics, and is applied again whenever a topic is created
+	// or deleted.
 	Pattern string
-	Filter  string // the regular expression, as ParseFilter takes it
-	Streams int32  // of each topic that the filter allows
-	// IncludeInternal has the filter see internal topics too.
+	Filter  string // a regular expression; see rebalance.ParseFilter
+	Streams int32  // for each topic that the filter selects
+	// IncludeInternal lets the filter select internal topics.
 	IncludeInternal bool
 }
 
-// Listener is told what happens to a membership. Nil functions are left out. They
-// are called from several goroutines, also at the same time.
+// A Listener receives a member's events. Any of its functions may be nil. They are called
+// from several goroutines, possibly at the same time.
 type Listener struct {
 	Registered func(id string, lease registry.LeaseID)
 	Rebalanced func(r rebalance.Rebalanced)
 	Waiting    func(p registry.Partition, holder string)
-	// Refused: the group cannot be divided, and why; empty when that is over.
+	// Refused reports why the group's partitions cannot be divided. It is called with an
+	// empty reason when they can be again.
 	Refused func(reason string)
 	// Missing lists the subscribed topics that do not exist, or the filter if it selects
 	// none. It is called whenever the list changes.
 	Missing func(topics []string)
 }
 
-// Work is what a member does with its partitions. All functions but Drain are
-// called by one goroutine, one after the other, and must not block.
+// Work is what a member does with its partitions. All methods except Drain are called from
+// one goroutine, and must not block.
 type Work interface {
-	// Snapshot tells how group and topics look now, before what follows from it. keys
-	// are those of a View.
+	// Snapshot reports a new state of the group and its topics, before the calls that result
+	// from it. keys has the prefixes of a [View].
 	Snapshot(s rebalance.Snapshot, keys registry.Snapshot)
-	// Begin: the partitions are owned from now on; those that were claimed together
-	// come together.
+	// Begin reports that the member now owns the partitions. Partitions that were claimed
+	// together arrive in one call.
 	Begin(list []*Ownership)
-	// Drain is called, in a goroutine of its own, when a partition is to be given up:
-	// finish what is in hand and stop. Ownership lasts until it returns, unless it is
-	// lost before, which the ownership's context tells: then it returns false.
+	// Drain is called on its own goroutine when the member must release a partition. It
+	// finishes the work in progress and returns true; the member owns the partition until
+	// then. If the ownership's context ends first, the partition is lost and Drain must
+	// return false.
 	Drain(o *Ownership) bool
-	// Revoked: Drain has returned true, and the partition is given up now.
+	// Revoked reports that Drain has returned true and the member is releasing the partition.
 	Revoked(o *Ownership)
-	// Lost: ownership has ended already, whether or not a Drain is under way; one that
-	// was due may also begin only after this.
+	// Lost reports that the ownership has already ended. A Drain of the partition may still
+	// be running, or may even start after this call.
 	Lost(o *Ownership, reason string)
 }
 
@@ -127,11 +118,11 @@ const (
 	DefaultComplaintPause = time.Minute
 )
 
-// Membership is a member of a group. Use New, then Run once.
-//
-// Its loop owns all fields but those that say otherwise; whatever blocks runs in a
-// goroutine of its own, which comes back to the loop through post.
+// A Membership is one member of a group. Create it with [New], and call its Run method once.
 type Membership struct {
+	// The loop owns all fields unless a comment says otherwise. Calls that block run on
+	// their own goroutines, and return their results to the loop through post.
+
 	cfg    Config
 	group  registry.GroupPaths
 	log    *slog.Logger
@@ -139,23 +130,23 @@ type Membership struct {
 	work   Work
 	member *rebalance.Member
 
-	ctx    context.Context // ends when the membership closes; everything hangs on it
+	ctx    context.Context // ends when the membership closes; all tasks use it
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
 	posts  chan func()
 
 	seat     *seat
-	vigil    *vigil.Client     // nil where nobody is asked to watch; safe for concurrent use
+	vigil    *vigil.Client     // nil unless a daemon watches the process; safe for concurrent use
 	session  *registry.Session // nil while there is none
 	owned    map[registry.Partition]*Ownership
 	watches  map[registry.Partition]context.CancelFunc
-	reported map[string]bool // bad records that were complained about
+	reported map[string]bool // bad records that have been logged
 	timer    *time.Timer
 
-	// strategy and snapshot of the newest division, for history
+	// The strategy and snapshot revision of the latest rebalance, for the history.
 	strategy string
 	revision int64
-	// restores is that of the snapshots that member has seen.
+	// restores is Snapshot.Restores of the snapshots that member has seen.
 	restores int
 	// registeredAt is the revision of the newest registration.
 	registeredAt int64
@@ -167,12 +158,12 @@ type Membership struct {
 	pruneDue  atomic.Bool
 
 	waits   map[registry.Partition]*wait
-	silence time.Duration // when it was last complained of
+	silence time.Duration // when warnOfSilence last logged
 
-	looping    atomic.Bool // Run has begun to serve posts, and goes on to
-	registered bool        // under the present session
-	// wasRegistered: under any session, unless another process took the id; also read by
-	// those that register.
+	looping    atomic.Bool // the loop is running and receives posts
+	registered bool        // under the current session
+	// wasRegistered is set by the first registration, and cleared if another process takes
+	// the id. The goroutines that register read it too.
 	wasRegistered atomic.Bool
 
 	meter    meter
@@ -184,7 +175,7 @@ type Membership struct {
 	err      error
 }
 
-// New checks the configuration.
+// New checks cfg and returns a member that has not joined the group yet.
 func New(cfg Config) (*Membership, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
@@ -210,10 +201,10 @@ func New(cfg Config) (*Membership, error) {
 	return m, nil
 }
 
-// Validate tells what New would refuse, before there is a store.
+// Validate checks the configuration as [New] does, but does not need Store.
 func (c Config) Validate() error { return c.complete() }
 
-// complete checks all but the store, and fills in what is left to it.
+// complete checks all fields except Store, and fills in the defaults.
 func (c *Config) complete() error {
 	if err := registry.ValidateGroupName(c.Group); err != nil {
 		return fmt.Errorf("group.id: %w", err)
@@ -270,7 +261,7 @@ func (s *Subscription) check() error {
 			return fmt.Errorf("%d streams for topic %s: want 1 to %d", streams, topic, registry.MaxStreams)
 		}
 	}
-	s.Topics = maps.Clone(s.Topics) // it is read by goroutines of ours
+	s.Topics = maps.Clone(s.Topics) // other goroutines read it, and the caller may change the original
 	return nil
 }
 
@@ -288,21 +279,22 @@ func newID() (string, error) {
 	return host + ":" + uuid.NewString(), nil
 }
 
-// ID is the member's id in the registry.
+// ID returns the member's id in the registry.
 func (m *Membership) ID() string { return m.cfg.ID }
 
-// Logger logs with the group and the member.
+// Logger returns the member's logger, which has the attributes group and member.
 func (m *Membership) Logger() *slog.Logger { return m.log }
 
-// Standing is how a membership stands.
+// Standing is the status of a member.
 type Standing struct {
-	Registered bool          // under a session that lives
-	Left       time.Duration // until that is dead, unless it is renewed
-	Owned      int           // partitions
+	Registered bool          // registered under a live session
+	Left       time.Duration // until the session ends, unless it is renewed
+	Owned      int           // the number of owned partitions
 }
 
-// Standing asks Run; by any goroutine, at any time. Before Run has begun and after it
-// has ended nothing stands. An error is ctx's: Run has not come round before that ended.
+// Standing returns the member's status. It may be called from any goroutine. Before Run
+// starts and after it returns, the status is zero. Standing fails only if ctx ends before Run
+// answers.
 func (m *Membership) Standing(ctx context.Context) (Standing, error) {
 	answer := make(chan Standing, 1)
 	ask := func() {
@@ -324,22 +316,23 @@ func (m *Membership) Standing(ctx context.Context) (Standing, error) {
 	return Standing{}, nil
 }
 
-// standingRetry is how often it is looked whether Run has ended.
+// standingRetry is how often Standing checks whether Run has returned.
 const standingRetry = 100 * time.Millisecond
 
-// ErrLeftBehind: a stop has taken longer than LeaveTimeout. What was still at work
-// lost its partitions.
+// ErrLeftBehind means that a stop took longer than Config.LeaveTimeout. The work that was
+// still running has lost its partitions.
 var ErrLeftBehind = errors.New("stopped before all work had come to its end; its partitions were lost")
 
-// Run joins the group and does the work until ctx ends; then it has all partitions
-// drained, gives them up, leaves, and returns nil. It returns an error if it cannot
-// join, or if the leave could not be carried out, in which case the lease ends it:
-// ErrLeftBehind if Drain did not return in time. The error wraps
-// [registry.ErrGroupProtocol] if the group has members of Kafka's group protocol when this
+// Run joins the group and drives w until ctx ends. It then drains and releases all
+// partitions, leaves the group, and returns nil.
+//
+// Run returns an error if it cannot join, or cannot leave cleanly; the member's keys then
+// disappear with its lease. The error is [ErrLeftBehind] if a Drain did not return in time.
+// It wraps [registry.ErrGroupProtocol] if the group is a Kafka group with members when this
 // member registers, at the start or after a lost session.
 //
-// All ownerships have ended when it returns, each by one of Work's Revoked and Lost,
-// and nothing of the work is called any more.
+// When Run returns, each ownership has ended with a call of Revoked or Lost, and w gets no
+// more calls.
 func (m *Membership) Run(ctx context.Context, w Work) error {
 	m.work = w
 	m.ctx, m.cancel = context.WithCancel(context.Background())

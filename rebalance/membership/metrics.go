@@ -9,9 +9,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Metrics counts what happens to the memberships of a process, by group. It is a
-// Collector of Prometheus: register it where the application registers its own.
-// docs/reference/metrics.md explains every name.
+// Metrics counts the events of a process's members, by group. It is a Prometheus collector,
+// which the application must register. docs/reference/metrics.md describes each metric.
 type Metrics struct {
 	owned      *prometheus.GaugeVec
 	rebalances *prometheus.CounterVec
@@ -23,7 +22,7 @@ type Metrics struct {
 // Outcomes of a claimed partition.
 const (
 	claimWon     = "claimed"
-	claimHeld    = "held"    // somebody else owns it still
+	claimHeld    = "held"    // another member still owns it
 	claimStale   = "stale"   // the group had changed meanwhile
 	claimUnknown = "unknown" // the answer was lost
 )
@@ -65,15 +64,15 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// meter counts for one membership, in its loop but for claimed. Without Metrics it
-// does nothing.
+// meter updates the Metrics for one membership, and does nothing if they are nil. Only the
+// loop calls its methods, except for claimed.
 type meter struct {
 	metrics *Metrics
 	group   string
 	shown   int // partitions in metrics.owned
 
 	share   int
-	pending bool // since: a division that is not carried out yet
+	pending bool // a rebalance began at since, and is not finished
 	since   time.Duration
 	kind    rebalance.CauseKind
 	moved   bool // more than one step was needed
@@ -151,7 +150,7 @@ func (t *meter) lost() {
 	}
 }
 
-// closed takes back what merely stands.
+// closed subtracts the member's partitions from the gauge.
 func (t *meter) closed() {
 	if t.metrics != nil && t.shown != 0 {
 		t.metrics.owned.WithLabelValues(t.group).Sub(float64(t.shown))

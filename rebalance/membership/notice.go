@@ -8,15 +8,16 @@ import (
 	"github.com/muster-io/muster/vigil"
 )
 
-// notices has the end of this process noticed by a daemon on its host. There is one
-// for all members at a view, since it is a connection for the whole process.
+// notices holds the connection through which a daemon on this host notices the death of the
+// process. All members of a View share it.
 type notices struct {
 	mu     sync.Mutex
-	client *vigil.Client // nil as long as nobody asked for it, or there is no cluster
+	client *vigil.Client // nil until a member asks for it and the cluster has an id
 }
 
-// watcher returns the client, which is made for the first who asks; nil if there is
-// no daemon that could watch. Best effort: without it the lease alone decides.
+// watcher returns the shared client, and creates it on first use. It returns nil if the
+// registry has no cluster id, and so no daemon. The member's death is then noticed only when
+// its lease expires.
 func (v *View) watcher(ctx context.Context, m *Membership) *vigil.Client {
 	n := &v.notices
 	n.mu.Lock()
@@ -25,7 +26,7 @@ func (v *View) watcher(ctx context.Context, m *Membership) *vigil.Client {
 	if client != nil {
 		return client
 	}
-	// Not with mu held: the others at the view would wait for as long as the registry takes.
+	// Read without holding mu, or the View's other members would wait for the registry too.
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
 	kv, _, err := registry.GetKey(ctx, m.store, v.root.ClusterID())
@@ -49,7 +50,7 @@ func (n *notices) close() {
 	}
 }
 
-// brokersKnown tells the client where daemons are.
+// brokersKnown passes the ids of the live daemons to the vigil client.
 func (m *Membership) brokersKnown(keys registry.Snapshot) {
 	if m.vigil == nil {
 		return
@@ -63,14 +64,14 @@ func (m *Membership) brokersKnown(keys registry.Snapshot) {
 	m.vigil.Brokers(ids)
 }
 
-// watchMe asks for a session that has just been registered to be watched.
+// watchMe asks the daemon to watch a newly registered session.
 func (m *Membership) watchMe(s *registry.Session, reg registry.Registration, secret vigil.Secret) {
 	if m.vigil != nil {
 		m.vigil.Add(s.Lease(), reg.Key, secret)
 	}
 }
 
-// watchNoMore is called before a session is ended, and when it has.
+// watchNoMore stops the watch on a session that has ended or is about to end.
 func (m *Membership) watchNoMore(s *registry.Session) {
 	if m.vigil != nil {
 		m.vigil.Remove(s.Lease())

@@ -9,13 +9,13 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Ownership is one ownership of a partition, from claim to release or loss. A
-// partition that is claimed again gets a new one. It may be used by any goroutine.
+// An Ownership is a member's hold on one partition, from the claim to the release or loss.
+// Each new claim has a new Ownership. It is safe for concurrent use.
 type Ownership struct {
 	Partition registry.Partition
 	Stream    int32
-	// Token is the fencing token: it is larger for each later owner of the partition,
-	// in whatever process.
+	// Token is the fencing token. Each later owner of the partition, in any process, has a
+	// higher one.
 	Token int64
 
 	session *registry.Session
@@ -26,8 +26,8 @@ type Ownership struct {
 	fenced  func()
 }
 
-// NewOwnership makes an ownership that hangs on a session, as a Membership does;
-// revoke and end are what it does to it. It is there for tests of a Work.
+// NewOwnership returns an ownership that depends on s, for tests of a [Work]. revoke closes
+// its Revoked channel, end cancels its context, and its Fenced method calls fenced.
 func NewOwnership(s *registry.Session, w rebalance.Want, token int64, fenced func()) (o *Ownership, revoke, end func()) {
 	o = newOwnership(s, w, token)
 	o.fenced = fenced
@@ -40,18 +40,17 @@ func newOwnership(s *registry.Session, w rebalance.Want, token int64) *Ownership
 	return o
 }
 
-// Context ends with the ownership, whichever way that ends: not before Drain has
-// returned where it is given up in order.
+// Context returns a context that ends with the ownership. In an orderly release it ends only
+// after Work.Drain has returned.
 func (o *Ownership) Context() context.Context { return o.ctx }
 
-// Alive tells whether the partition is owned at this moment. It is on the session's
-// clock, so that a process that was stopped past its deadline is told no before
-// any context has ended.
+// Alive reports whether the member owns the partition now. It checks the session's clock, so
+// a process that was suspended past its deadline gets false even before the context has
+// ended.
 func (o *Ownership) Alive() bool { return o.ctx.Err() == nil && o.session.Alive() }
 
-// Left is how long the partition stays owned if the session is not renewed any
-// more, by the session's own deadline, which comes before the store's; 0 once it is
-// not owned.
+// Left returns how long the ownership lasts if the session is not renewed again, or 0 if it
+// has ended. It uses the session's deadline, which precedes the expiry of the lease.
 func (o *Ownership) Left() time.Duration {
 	if o.ctx.Err() != nil {
 		return 0
@@ -59,12 +58,12 @@ func (o *Ownership) Left() time.Duration {
 	return o.session.Left()
 }
 
-// Revoked is closed when the partition is to be given up in order.
+// Revoked returns a channel that is closed when the member wants to release the partition.
 func (o *Ownership) Revoked() <-chan struct{} { return o.revoked }
 
-// Fenced tells the member that a write under Token was refused: the owner key is
-// not this ownership's any more. Work.Lost follows. It waits until the member has
-// taken note, and so must not be called by what the member calls, but for Drain.
+// Fenced tells the member that a write with Token was refused, which means that the owner key
+// is lost. Work.Lost follows. Fenced waits for the member's loop, so it must not be called
+// from a method of Work other than Drain.
 func (o *Ownership) Fenced() { o.fenced() }
 
 func (o *Ownership) revoke() { o.revokes.Do(func() { close(o.revoked) }) }

@@ -19,8 +19,8 @@ const (
 	maxJoinPause = 2 * time.Second
 )
 
-// join opens a session and registers, in a goroutine that keeps trying, once the
-// former session, if there was one, is revoked: its keys would be in the way.
+// join starts a goroutine that opens a session and registers, and retries until it succeeds.
+// It first revokes the former session, if any, whose keys would block the new ones.
 func (m *Membership) join(former *registry.Session) {
 	m.tasks.Go(func() {
 		m.seat.await(m.ctx)
@@ -48,7 +48,7 @@ func (m *Membership) join(former *registry.Session) {
 	})
 }
 
-// drop ends a session that nobody wants any more, after it has written the departure, if any.
+// drop writes the departure entry, if any, and closes the session.
 func (m *Membership) drop(s *registry.Session, departure ...registry.Op) error {
 	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
 	defer cancel()
@@ -75,8 +75,8 @@ func (m *Membership) open(former *registry.Session) (*registry.Session, error) {
 	return registry.OpenSession(ctx, m.store, registry.SessionOptions{TTL: m.cfg.SessionTimeout, Logger: m.log})
 }
 
-// reload has the view find out whether the registry was restored. If that takes long, the
-// member goes on, and starts over when the view knows.
+// reload makes the view check whether the registry was restored. If that takes too long, the
+// member continues, and starts over when the view finds a restore.
 func (m *Membership) reload() {
 	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
 	defer cancel()
@@ -85,18 +85,19 @@ func (m *Membership) reload() {
 	}
 }
 
-// holderGrace is how much longer than its lease a former process's registration is
-// waited for: etcd lets a lease go a little late.
+// holderGrace is how long to wait for a dead process's registration after its lease has run
+// out. etcd expires leases a little late.
 const holderGrace = 2 * time.Second
 
-// conflict is a registration under our id that another session has.
+// conflict describes another session's registration under this member's id.
 type conflict struct {
 	lease registry.LeaseID
-	until time.Duration // by then it is gone, unless somebody renews it
+	until time.Duration // when it will be gone unless it is renewed
 }
 
-// alive tells whether whoever holds the id must be a living process, not one that
-// died a moment ago: its lease has outlasted what it had left when first seen.
+// alive reports whether the holder of the id must be a live process, and not one that has
+// just died. That is so once its lease has outlasted the time that it had left when first
+// seen.
 func (c *conflict) alive(now time.Duration, held *registry.HeldError) bool {
 	if held.KV.Lease == 0 || held.Left == 0 {
 		return false
@@ -107,9 +108,10 @@ func (c *conflict) alive(now time.Duration, held *registry.HeldError) bool {
 	return now > c.until
 }
 
-// register puts this member into the group, or back into it if the view has lost the
-// registration of the revision lost. Registration step 1: register. An id that another process
-// lives under ends a member that has not been registered yet, rather than both waiting for ever.
+// register creates the member's registration (step 1 of Kafka's consumer registration). lost
+// is the revision of a registration that has vanished from the view, or 0. If a live process
+// has the same id and this member has never been registered, the member leaves with an error
+// instead of waiting forever.
 func (m *Membership) register(s *registry.Session, lost int64) {
 	var other conflict
 	secret := vigil.NewSecret() // one for all attempts: any of them may have taken effect
@@ -124,7 +126,7 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 		reg, err := m.registerOnce(ctx, s, value)
 		cancel()
 		if err == nil {
-			if reg.Revision == lost { // it was never gone, so the view is wrong and would ask again at once
+			if reg.Revision == lost { // the key was never gone: the view is wrong, and would ask again at once
 				m.reload()
 				pause.Sleep(m.ctx, minJoinPause)
 			}
@@ -137,7 +139,7 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 				if m.session == s {
 					m.registered, m.registeredAt = true, reg.Revision
 					m.watchMe(s, reg, secret)
-					// Registration step 5: force a first rebalance.
+					// Force a first rebalance (step 5 of Kafka's consumer registration).
 					m.step(rebalance.Registered{Registration: reg})
 				}
 			})
@@ -147,7 +149,7 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 			return
 		}
 		if errors.Is(err, registry.ErrPermission) {
-			m.post(func() { m.leave(err) }) // trying again is in vain
+			m.post(func() { m.leave(err) }) // a retry would fail too
 			return
 		}
 		if errors.Is(err, registry.ErrGroupProtocol) {
@@ -181,9 +183,10 @@ func (m *Membership) registerOnce(ctx context.Context, s *registry.Session, valu
 	return registry.Register(ctx, m.store, s, m.group.ID(m.cfg.ID), value)
 }
 
-// barred ends a member whose group has members of Kafka's group protocol. One that has lost
-// its registration ends too: if it waited, it would take the group from them whenever they
-// all restart. They already read its partitions, so these are lost rather than drained.
+// barred stops a member because the group is now a Kafka group with members. This applies to
+// a member that has lost its registration too: if it waited, it would take over the group
+// whenever the Kafka members all restart. They already read its partitions, so the partitions
+// are reported as lost instead of being drained.
 func (m *Membership) barred() {
 	m.registered = false
 	m.leave(m.barredError())
@@ -204,19 +207,19 @@ func (m *Membership) checkProtocol(ctx context.Context) error {
 	return nil
 }
 
-// displaced gives up what is owned where another process has taken the id of this
-// member: the group counts the other, and would wait for our owner keys without end. From
-// here on this member is one that starts while the id is in use.
+// displaced abandons the session after another process has taken this member's id. The group
+// now counts that process, which would wait forever for this member's owner keys. The member
+// then behaves as if it had just started with an id that is in use.
 func (m *Membership) displaced(s *registry.Session, err error) {
 	m.log.Warn("registration was deleted, and its id is in use; what is owned is given up", "error", err)
 	if m.session != s || m.leaving {
-		return // all is given up as it is
+		return // the partitions are being given up anyway
 	}
 	m.wasRegistered.Store(false)
 	s.Abandon(err)
 }
 
-// record is the value of the registration.
+// record returns the value of the registration.
 func (m *Membership) record(secret vigil.Secret) ([]byte, error) {
 	sub := m.cfg.Subscription
 	rec := registry.ConsumerRecord{Version: 1, Subscription: sub.Topics, Pattern: registry.PatternStatic,
@@ -233,8 +236,8 @@ func (m *Membership) record(secret vigil.Secret) ([]byte, error) {
 	return registry.Encode(rec)
 }
 
-// sessionLost stops everything that hung on the session, before anything else is
-// done about it.
+// sessionLost ends all ownerships of the session first, and then joins again or finishes
+// leaving.
 func (m *Membership) sessionLost() {
 	former := m.session
 	m.watchNoMore(former)
@@ -255,8 +258,8 @@ func (m *Membership) sessionLost() {
 	m.join(former)
 }
 
-// unregister deletes the registration, which tells the group, and then ends the
-// session. By now no owner key is left.
+// unregister deletes the registration, which notifies the group, and closes the session. The
+// member has no owner keys left at this point.
 func (m *Membership) unregister(s *registry.Session, departure []registry.Op) error {
 	m.watchNoMore(s)
 	ctx, cancel := context.WithTimeout(m.ctx, callLimit)

@@ -21,9 +21,10 @@ const (
 	ViewTarget         // the group's target record
 )
 
-// View follows what the members of a group look at. A Membership opens its own,
-// unless its Config has one: many members of one group in a process can share it, so
-// that the process neither watches nor parses everything once for each.
+// A View follows the keys that a group's members need: registrations, brokers, topics and the
+// target record. A member opens its own View unless Config.View is set. Members of one group
+// in the same process can share a View, so that the process watches and parses the keys only
+// once.
 type View struct {
 	view  *registry.View
 	root  registry.Root
@@ -32,16 +33,17 @@ type View struct {
 	mu     sync.Mutex
 	seats  map[*seat]struct{}
 	reader *rebalance.Reader
-	last   rebalance.Snapshot // what was read last
-	bad    []error            // records that could not be
-	// restores is that of the keys that reader has seen. It remembers them by revision.
+	last   rebalance.Snapshot // the latest snapshot
+	bad    []error            // the records in it that could not be parsed
+	// restores is Snapshot.Restores of the keys that reader has seen. A restore invalidates
+	// the reader, which caches by revision.
 	restores int
 
 	notices notices
 }
 
-// seat is the place of one membership at a view. Its channels hold a token after
-// what nobody has taken note of.
+// seat connects one membership to a View. Its channels hold a token after a change or
+// trouble, until the membership receives it.
 type seat struct {
 	*View
 	id      string
@@ -49,8 +51,8 @@ type seat struct {
 	trouble chan struct{}
 }
 
-// OpenView lists what the members of the group look at, bounded by ctx, and follows
-// it until Close. Of the options the listener is not used.
+// OpenView opens a View of the group, which the caller must close. ctx bounds only the first
+// list of the keys. o.Listener is ignored.
 func OpenView(ctx context.Context, st registry.Store, root registry.Root, group string, o registry.ViewOptions) (*View, error) {
 	v := &View{root: root, group: root.Group(group), seats: map[*seat]struct{}{}}
 	v.reader = rebalance.NewReader(root, v.group, "")
@@ -70,7 +72,7 @@ func OpenView(ctx context.Context, st registry.Store, root registry.Root, group 
 	return v, nil
 }
 
-// Close ends the view. No membership may use it any more.
+// Close closes the View. All members that use it must have stopped.
 func (v *View) Close() {
 	v.view.Close()
 	v.notices.close()
@@ -92,13 +94,13 @@ func (v *View) sit(id string) *seat {
 	return s
 }
 
-// watchPatience bounds how long a member waits for its view before it registers. etcd
-// has brought a new watch up to date by then, though it may not have said so.
+// watchPatience bounds how long a member waits for its view before it registers. By then etcd
+// has brought a new watch up to date, even if it has not reported that.
 const watchPatience = 110 * time.Millisecond
 
-// await returns when what happens from now on is seen at once. The group begins to
-// give up partitions for a member as soon as it registers; one that still had to
-// wait for its first news would keep them from everybody meanwhile.
+// await waits until the view sees new writes without delay. The other members release
+// partitions as soon as a member registers. If its view lagged, those partitions would have
+// no owner for that time.
 func (s *seat) await(ctx context.Context) {
 	select {
 	case <-s.view.Watching():
@@ -120,7 +122,8 @@ func (s *seat) rise() {
 	delete(s.seats, s)
 }
 
-// read returns the newest snapshot, as keys and as what they mean to the member.
+// read returns the newest snapshot, both as keys and parsed for this member, and the errors
+// of bad records.
 func (s *seat) read() (registry.Snapshot, rebalance.Snapshot, []error) {
 	keys := s.view.Snapshot()
 	s.mu.Lock()

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// watch follows one owner key, of a partition that is owned or waited for. The
-// whole prefix is never watched: each member would hear of each claim of all.
+// watch follows the owner key of a partition that the member owns or waits for. Members do
+// not watch the whole prefix, because each would then receive every claim in the group.
 func (m *Membership) watch(a rebalance.Watch) {
 	ctx, cancel := context.WithCancel(m.ctx)
 	m.watches[a.Partition] = cancel
@@ -24,8 +24,8 @@ func (m *Membership) watch(a rebalance.Watch) {
 			if !backoff.Wait(ctx) {
 				return
 			}
-			// The watch ended, perhaps by a compaction: what the key is now says all
-			// that a member needs of what happened meanwhile.
+			// The watch has ended, perhaps after a compaction. The member needs only the
+			// key's current state.
 			limited, cancel := context.WithTimeout(ctx, callLimit)
 			kv, revision, err := registry.GetKey(limited, m.store, key)
 			cancel()

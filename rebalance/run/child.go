@@ -5,36 +5,36 @@ import (
 	"time"
 )
 
-// Policy says what is done about a child that ends by itself while its partition is owned.
+// A Policy says what to do when a child exits while its partition is still owned.
 type Policy string
 
 const (
 	// Restart starts it again, whatever its exit status.
 	Restart Policy = "restart"
-	// RestartOnFailure takes status 0 for "nothing more to do": the partition stays
-	// owned, and nothing runs until somebody owns it anew.
+	// RestartOnFailure starts it again unless its exit status is 0. After status 0 the
+	// partition stays owned, and no child runs for it until it is claimed again.
 	RestartOnFailure Policy = "restart-on-failure"
-	// Stop ends the whole run in order, so that the partitions go to other members.
+	// Stop makes the member leave the group, so that other members take its partitions.
 	Stop Policy = "stop"
 )
 
-// A child that ends is started again after a pause that doubles between these
-// bounds; one that had run for longer than the longer bound begins anew.
+// The pause before a restart doubles between these bounds. It returns to the minimum after a
+// child has run for maxRestartPause.
 const (
 	minRestartPause = time.Second
 	maxRestartPause = 30 * time.Second
 )
 
-// child decides about the process of one ownership. It does no I/O and reads no
-// clock: step takes what has happened and returns what to do.
+// child is the state machine for the process of one ownership. It does no I/O and reads no
+// clock: step takes an event and returns what to do.
 type child struct {
 	policy Policy
 	grace  time.Duration
 
 	state   childState
 	owned   bool          // neither revoked nor lost
-	until   time.Duration // when the grace ends, or the pause
-	began   time.Duration // of the process
+	until   time.Duration // when the grace period or the pause ends
+	began   time.Duration // when the process was started
 	pause   time.Duration // the last one
 	failure string        // how the process ended by itself; "" for status 0
 	ownEnd  bool          // it ended by itself
@@ -43,13 +43,13 @@ type child struct {
 type childState int
 
 const (
-	childWaiting childState = iota // for its turn: a former child of the partition may be left
+	childWaiting childState = iota // for the partition's previous child to end
 	childUp                        // started, as far as is known
-	childClosing                   // told to stop, or what its leader left behind is
+	childClosing                   // the child, or what it left behind, has been sent SIGTERM
 	childKilling
 	childPausing // to be started again at until
-	childResting // nothing runs, and nothing will while it is owned
-	childOver    // nothing runs, and the ownership is no more
+	childResting // nothing runs, and nothing will under this ownership
+	childOver    // nothing runs, and the ownership has ended
 )
 
 // input is what happened to a child.
@@ -65,15 +65,15 @@ type inputKind int
 const (
 	inTurn   inputKind = iota // nothing is left of the partition's former child
 	inFailed                  // it could not be started
-	inExited                  // the process that was started has ended; others that it started may be left
-	inGone                    // nothing of it is left
+	inExited                  // the process has exited; its descendants may still run
+	inGone                    // the process and its descendants have all ended
 	inRevoke
 	inLose
-	inHurry // no more grace
+	inHurry // end the grace period now
 	inTick
 )
 
-// order is what is to be done.
+// order holds the actions that a step asks for.
 type order struct {
 	start, term, kill bool
 	stop              bool  // end the whole run
@@ -84,7 +84,7 @@ func newChild(policy Policy, grace time.Duration) *child {
 	return &child{policy: policy, grace: grace, owned: true}
 }
 
-// wake is when the next inTick is due.
+// wake returns when the next inTick is due.
 func (c *child) wake() (at time.Duration, ok bool) {
 	return c.until, c.state == childClosing || c.state == childPausing
 }
@@ -130,7 +130,7 @@ func (c *child) step(now time.Duration, in input) order {
 	return order{}
 }
 
-// running tells whether anything of the child may run.
+// running reports whether a process of the child may be running.
 func (c *child) running() bool {
 	return c.state == childUp || c.state == childClosing || c.state == childKilling
 }
@@ -144,8 +144,8 @@ func (c *child) begin(now time.Duration) order {
 	return order{start: true}
 }
 
-// exited has what the process left behind come to its end, too: work that goes on
-// beside a child that is started again would be done twice.
+// exited stops the processes that the child has left behind. Otherwise they would run beside
+// the restarted child and do the same work twice.
 func (c *child) exited(now time.Duration, in input) order {
 	if c.state != childUp {
 		return order{}
@@ -165,8 +165,8 @@ func (c *child) revoke(now time.Duration) order {
 	return order{}
 }
 
-// rest is for an ownership that ends while nothing of the child runs. One that waits
-// for its turn goes on waiting: what runs may be a former child.
+// rest handles the end of the ownership while no process of the child runs. A child that
+// waits for its turn keeps waiting, because the previous child may still run.
 func (c *child) rest() {
 	if c.state == childPausing || c.state == childResting {
 		c.state = childOver
@@ -175,10 +175,10 @@ func (c *child) rest() {
 
 func (c *child) kill() order {
 	c.state = childKilling
-	return order{kill: true} // again, if it was: it costs nothing
+	return order{kill: true} // repeating the signal is harmless
 }
 
-// end is when nothing of the child is left.
+// end decides what follows after the child's last process has ended.
 func (c *child) end(now time.Duration, fatal bool) order {
 	switch {
 	case !c.owned:

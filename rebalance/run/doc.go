@@ -1,22 +1,37 @@
-// Package run does the work of a group member in child processes: one for each
-// partition that is owned, whatever language it is written in. It is what the
-// command muster run is made of, and is for a process of its own: it makes the
-// process a subreaper, and takes what descends from it for its children.
+// Package run runs one child process for each partition that a group member owns. It
+// implements the command muster run, and works only on Linux.
 //
-// A child is started when its partition is owned, told to stop by SIGTERM when the
-// partition is to be given up, and killed after a grace; only when nothing of it is
-// left, the partition is given up. A child whose ownership is lost is killed.
+// # Usage
 //
-// The children belong to a watchdog, a second process in a session of its own, so
-// that they end in time also when the first one is stopped or killed: it is told
-// until when each child may live, again and again as the lease is renewed, kills a
-// child whose time is over, and all of them when the pipe closes over which it is
-// told; then it revokes the lease, if that was not given up. When the watchdog dies
-// its children do, and what has detached itself from them falls to the first process,
-// which kills it and starts another watchdog.
+//  1. Give the program a mode, such as a hidden subcommand, in which main only calls
+//     [Watchdog]. Put the command line of that mode into [Config.Watchdog].
+//  2. Fill in the rest of the [Config], and call [New].
+//  3. Call [Runner.Run]. To leave the group, cancel its context. [Runner.Hurry] cuts the
+//     children's grace period short.
 //
-// How it is made: child.go decides about one child; runner.go feeds it and is the
-// membership.Work; keeper_linux.go is the first process's end of the watchdog,
-// watchdog_linux.go the second process, protocol.go what they say to each other;
-// processes_linux.go knows /proc.
+// The Runner starts a child when it gets a partition. When the partition must move, it sends
+// the child SIGTERM, and SIGKILL after [Config.Grace]. It releases the partition only when
+// the child and all its descendants have ended. If a partition is lost, it kills the child at
+// once.
+//
+// # The caller's duties
+//
+// Start no other child processes. Run makes the process a subreaper, and may kill any of its
+// descendants.
+//
+// Use the partition's fencing token in the child's writes to other systems. The child finds
+// it in the variable MUSTER_FENCE, or in an argument {fence}.
+//
+// Set a Logger in [Config.Membership]. Without one, nothing reports that children fail.
+//
+// # The watchdog
+//
+// The children's parent is the watchdog, a second process in its own session. It kills them
+// in time even if the main process is suspended or killed. The main process keeps sending it
+// a deadline for each child, which moves as the lease is renewed. The watchdog kills a child
+// at its deadline. If the main process dies, the watchdog kills all children and then revokes
+// the lease.
+//
+// If the watchdog dies, the kernel kills its children. The main process then kills their
+// remaining descendants, and starts another watchdog.
 package run

@@ -9,17 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// answerWait is after the watchdog's end has been ordered, until its output is no
-// more waited for.
+// answerWait is how long the watchdog's output is still copied after it has exited.
 const answerWait = time.Second
 
-// keeper is the first process's end of a watchdog.
+// keeper is the main process's handle on a watchdog.
 type keeper struct {
 	cmd      *exec.Cmd
 	commands *lines
-	reports  chan report   // closed at the watchdog's end
-	ended    chan struct{} // likewise, when it was reaped
-	closing  time.Duration // how soon it must have ended by itself
+	reports  chan report   // closed when the watchdog ends
+	ended    chan struct{} // closed when the watchdog has been reaped
+	closing  time.Duration // how long close waits before it kills the watchdog
 }
 
 // startKeeper starts a watchdog by the given command line.
@@ -42,9 +41,9 @@ func startKeeper(cfg *Config) (*keeper, error) {
 		reports: make(chan report, 100), ended: make(chan struct{}), closing: cfg.limits.closing}
 	k.cmd.Stdout, k.cmd.Stderr, k.cmd.WaitDelay = cfg.Stdout, cfg.Stderr, answerWait
 	k.cmd.ExtraFiles = []*os.File{commandsFD - 3: commands, reportsFD - 3: fromWatchdog}
-	// In a session of its own it is not stopped with the first process from a terminal. And
-	// when that dies while the watchdog is stopped for another reason, the kernel wakes
-	// it. (It does so as well when only the thread ends that comes by here; no harm.)
+	// In its own session the watchdog is not stopped by a terminal along with the main
+	// process. If it is stopped anyway, SIGCONT wakes it when the main process dies. The
+	// signal is also sent when only this thread ends, which is harmless.
 	k.cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true, Pdeathsig: unix.SIGCONT}
 	if err := k.cmd.Start(); err != nil {
 		toWatchdog.Close()
@@ -77,8 +76,9 @@ func (k *keeper) send(c command) { k.commands.send(c) }
 // kill ends the watchdog, and with it its children.
 func (k *keeper) kill() { _ = k.cmd.Process.Kill() }
 
-// close has the watchdog kill what is left and end, and waits for that. One that
-// does not, perhaps because it is stopped, is killed, and what it leaves behind too.
+// close tells the watchdog to kill the remaining children and exit, and waits for that. If it
+// does not exit in time, perhaps because it is stopped, close kills it and all its
+// descendants.
 func (k *keeper) close() error {
 	k.commands.close()
 	late := time.AfterFunc(k.closing, k.kill)

@@ -10,20 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// process is a line of /proc/<pid>/stat. start tells a process from a later one of
-// the same id.
+// process holds fields of /proc/<pid>/stat. start distinguishes the process from a later one
+// with the same pid.
 type process struct {
 	pid, parent, group int
 	state              byte
 	start              string
 }
 
-// dead tells whether it only waits for its parent to take note of its end.
+// dead reports whether the process has exited and only waits to be reaped.
 func (p process) dead() bool { return p.state == 'Z' || p.state == 'X' }
 
 func (p process) key() string { return strconv.Itoa(p.pid) + " " + p.start }
 
-// readProcess is not ok for a process that is no more.
+// readProcess reports false if the process no longer exists.
 func readProcess(pid int) (p process, ok bool) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -64,8 +64,8 @@ func descendants() (map[int]process, error) {
 	self := os.Getpid()
 	below := map[int]process{}
 	for pid, p := range all {
-		// A parent may end, and its id be used again, while the list is read: no chain is
-		// longer than the list.
+		// A parent may exit, and its pid be reused, while the list is read. That can form a
+		// cycle, so bound the walk.
 		for at, hops := p, 0; hops <= len(all); hops++ {
 			if at.parent == self {
 				below[pid] = p
@@ -81,7 +81,7 @@ func descendants() (map[int]process, error) {
 	return below, nil
 }
 
-// signal sends to this very process, and to no later one of the same id.
+// signal sends sig to the process, and never to a later one with the same pid.
 func (p process) signal(sig unix.Signal) {
 	fd, err := unix.PidfdOpen(p.pid, 0)
 	if err != nil {
@@ -89,11 +89,11 @@ func (p process) signal(sig unix.Signal) {
 	}
 	defer unix.Close(fd)
 	if now, ok := readProcess(p.pid); ok && now.start == p.start {
-		_ = unix.PidfdSendSignal(fd, sig, nil, 0) // who may not be killed is seen to be left
+		_ = unix.PidfdSendSignal(fd, sig, nil, 0) // a process that survives is found by the next scan
 	}
 }
 
-// becomeSubreaper makes this process the parent of what loses its own below it.
+// becomeSubreaper makes this process the parent of its orphaned descendants.
 func becomeSubreaper() error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("become a subreaper: %w", err)
@@ -101,7 +101,7 @@ func becomeSubreaper() error {
 	return nil
 }
 
-// boottime is a clock that runs on while the machine is suspended, as leases do.
+// boottime reads a clock that, like a lease, keeps running while the machine is suspended.
 func boottime() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
@@ -110,10 +110,10 @@ func boottime() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// sweepPause is between two looks for processes that were killed.
+// sweepPause is the pause between two scans for killed processes.
 const sweepPause = 5 * time.Millisecond
 
-// sweep kills all that descends from this process, and returns when nothing is left.
+// sweep kills all descendants of this process, and returns when none is left.
 func sweep() error {
 	for {
 		below, err := descendants()

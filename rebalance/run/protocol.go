@@ -12,26 +12,26 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// childVariable marks what descends from a child in its environment, so that it is
-// known also when it has left its process group and lost its parents.
+// childVariable is the environment variable that marks a child's descendants. It identifies a
+// process that has left its process group and lost its parent.
 const childVariable = "MUSTER_CHILD"
 
-// command is what the watchdog is told: a line of JSON with one or more of these.
+// command is a message to the watchdog: one line of JSON, with one or more fields set.
 type command struct {
 	Start *startCommand `json:"start,omitempty"`
 	Term  uint64        `json:"term,omitempty"`
 	Kill  uint64        `json:"kill,omitempty"`
-	// Until says until when each child may live, by the clock that runs through
-	// suspend. What is not named keeps its time.
+	// Until sets the time, by boottime, at which each listed child must be killed. Other
+	// children keep their times.
 	Until map[uint64]time.Duration `json:"until,omitempty"`
-	// Lease is what the partitions are owned under from now on; -1 is none. If the pipe
-	// closes while there is one, it is revoked when all children are dead.
+	// Lease sets the lease under which the partitions are owned; -1 means none. If the pipe
+	// closes while there is a lease, the watchdog kills all children and then revokes it.
 	Lease registry.LeaseID `json:"lease,omitempty"`
-	// Number of a command that is to be answered, from 1.
+	// Number, if not 0, asks the watchdog to answer with the same number.
 	Number uint64 `json:"number,omitempty"`
 }
 
-// startCommand is to start a process. IDs begin at 1 and are never used twice.
+// startCommand asks the watchdog to start a process. IDs begin at 1 and are never reused.
 type startCommand struct {
 	ID     uint64        `json:"id"`
 	Path   string        `json:"path"`
@@ -41,7 +41,7 @@ type startCommand struct {
 	Prefix string        `json:"prefix,omitempty"` // of each line that it prints
 }
 
-// report is what the watchdog tells.
+// report is a message from the watchdog.
 type report struct {
 	Started *startedReport `json:"started,omitempty"`
 	Failed  *failedReport  `json:"failed,omitempty"`
@@ -55,24 +55,24 @@ type startedReport struct {
 	PID int    `json:"pid"`
 }
 
-// failedReport: the child could not be started; nothing of it is there.
+// failedReport says that a child could not be started.
 type failedReport struct {
 	ID    uint64 `json:"id"`
 	Error string `json:"error"`
-	Late  bool   `json:"late,omitempty"`  // its time was over
-	Fatal bool   `json:"fatal,omitempty"` // there is no such program, or it is none
+	Late  bool   `json:"late,omitempty"`  // its deadline had passed
+	Fatal bool   `json:"fatal,omitempty"` // the program is missing or not executable
 }
 
-// exitedReport: the process that was started has ended.
+// exitedReport says that a child's own process has exited.
 type exitedReport struct {
 	ID uint64 `json:"id"`
 	// Failure says how, for example "exit status 3"; "" is status 0.
 	Failure string `json:"failure,omitempty"`
-	Overdue bool   `json:"overdue,omitempty"` // its time was over, and it was killed
+	Overdue bool   `json:"overdue,omitempty"` // it was killed at its deadline
 }
 
-// lines writes JSON, a value a line, without ever keeping the caller waiting: the
-// other end may be stopped.
+// lines writes one JSON value on each line. It never blocks the caller, because the reading
+// process may be stopped.
 type lines struct {
 	mu     sync.Mutex
 	queue  [][]byte
@@ -93,7 +93,7 @@ func (l *lines) send(v any) {
 	pause.Signal(l.queued)
 }
 
-// close ends run when all is written.
+// close makes run return after it has written the queued lines.
 func (l *lines) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -120,7 +120,7 @@ func (l *lines) run(w io.WriteCloser) {
 	}
 }
 
-// readLines sends what comes, until the end, on a channel that it then closes.
+// readLines decodes each line of r and sends it on to. It closes to when r ends.
 func readLines[T any](r io.Reader, to chan<- T, stop <-chan struct{}) {
 	defer close(to)
 	b := bufio.NewReader(r)
@@ -131,7 +131,7 @@ func readLines[T any](r io.Reader, to chan<- T, stop <-chan struct{}) {
 		}
 		var v T
 		if json.Unmarshal(line, &v) != nil {
-			return // as good as the end: whoever writes such lines is not to be trusted with processes
+			return // treat it as the end: a peer that writes garbage cannot be trusted with processes
 		}
 		select {
 		case to <- v:

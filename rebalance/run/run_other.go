@@ -9,11 +9,11 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// errPlatform: process groups, subreapers and the clock that runs through suspend
-// are there elsewhere only in part.
+// errPlatform is returned outside Linux, where process groups, subreapers or a clock that
+// runs during suspend are missing.
 var errPlatform = errors.New("muster run needs Linux")
 
-// Watchdog is the second process's main function.
+// Watchdog returns an error, because it needs Linux.
 func Watchdog(func(registry.LeaseID) error) error { return errPlatform }
 
 type keeper struct {

@@ -19,64 +19,65 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Config describes a run.
+// Config configures a [Runner].
 type Config struct {
-	// Membership is the group to be a member of. The run sets its LeaveTimeout and
-	// Watched.
+	// Membership configures the member. The Runner overrides its LeaveTimeout and Watched.
 	Membership membership.Config
 	// Command is the program and its arguments. {partition}, {topic}, {group} and
 	// {fence} in them are replaced.
 	Command []string
-	// Grace is how long a child has to stop after SIGTERM. Zero is no time at all.
+	// Grace is how long a child may take to exit after SIGTERM. Zero means that it is killed
+	// at once.
 	Grace  time.Duration
 	OnExit Policy // empty means Restart
-	// Prefix has each line that a child prints begin with "<topic> <home>-<partition> ".
+	// Prefix starts each line that a child prints with "<topic> <home>-<partition> ".
 	Prefix bool
-	// Watchdog is the command line of a process that calls Watchdog and nothing else.
+	// Watchdog is the command line of a process that only calls [Watchdog].
 	Watchdog []string
-	// Stdout and Stderr are the children's.
+	// Stdout and Stderr receive the children's output.
 	Stdout, Stderr io.Writer
 
-	limits limits // for tests; none means usualLimits
+	limits limits // for tests; zero means usualLimits
 }
 
-// limits are how long a watchdog is waited for.
+// limits bounds the waits for a watchdog. The Runner kills a watchdog that exceeds one.
 type limits struct {
-	missed  int           // feeds in a row without an answer: it is taken for one that is stopped
-	start   int           // likewise, before it tells anything at all
-	urgent  time.Duration // until it has killed a child whose partition is lost
-	closing time.Duration // until it has ended by itself
+	missed  int           // consecutive feeds without an answer
+	start   int           // the same, before the watchdog's first report
+	urgent  time.Duration // to kill a child whose partition is lost
+	closing time.Duration // to exit after its pipe is closed
 }
 
-// usualLimits let a watchdog be replaced while the children's leases last. Until it tells
-// anything it has no children, and there is no hurry: on a slow machine the program takes
+// usualLimits are short enough to replace a watchdog before the lease expires. The first
+// report may take longer: the watchdog has no children yet, and on a slow machine it takes
 // seconds to start.
 func usualLimits() limits {
 	return limits{missed: 5, start: 50, urgent: 200 * time.Millisecond, closing: 2 * time.Second}
 }
 
-// Runner runs a child for each partition that it owns. Use New, then Run once.
+// A Runner runs one child process for each partition that it owns. Create it with [New], and
+// call Run once.
 type Runner struct {
 	cfg    Config
 	path   string // of the program; empty where it depends on the partition
 	member *membership.Membership
 	log    *slog.Logger
 	posts  chan func()
-	ended  chan struct{} // when Run takes no more posts
+	ended  chan struct{} // closed when Run takes no more posts
 
-	// Of Run's goroutine:
-	keeper   *keeper // nil between two of them
+	// Run's goroutine owns the fields below.
+	keeper   *keeper // nil while the watchdog is being replaced
 	units    map[*unit]struct{}
-	byID     map[uint64]*unit // by the process that it has at present
+	byID     map[uint64]*unit // by the id of the unit's current process
 	turns    map[registry.Partition][]*unit
 	lease    registry.LeaseID // 0 or below for none
 	lastID   uint64
 	queue    []*unit         // to be started
-	starting map[uint64]bool // started, and not answered
+	starting map[uint64]bool // start commands that have no answer yet
 	timer    *time.Timer
 	sent     uint64 // number of the last command that is to be answered
 	missed   int    // feeds in a row without an answer
-	answered bool   // the present watchdog has told anything
+	answered bool   // the current watchdog has sent a report
 	urgent   urgency
 	sweeping bool
 	hurried  bool
@@ -89,30 +90,30 @@ type unit struct {
 	o       *membership.Ownership
 	child   *child
 	id      uint64        // of its process; 0 if it has none
-	drained chan struct{} // to be closed when nothing of it runs, and nothing will; nil if nobody waits
+	drained chan struct{} // closed when the child has ended for good; nil if nobody waits
 }
 
-// urgency is an answer that must be there soon; none if its number is 0.
+// urgency is the deadline for the answer to a command. Number 0 means that there is none.
 type urgency struct {
 	number uint64
 	until  time.Duration
 }
 
 const (
-	// maxStarting is how many children are started at a time, so that the watchdog is
-	// always soon done with what it was told.
+	// maxStarting is how many children are started at a time, so that the watchdog can always
+	// answer soon.
 	maxStarting = 8
 	// feedPause is how often the watchdog is told how long the children may live.
 	feedPause = 200 * time.Millisecond
-	// killMargin is how long before the session's own deadline, which is itself before
-	// the lease's end, a child is killed: so that it is dead by then.
+	// killMargin is how long before the session's deadline a child is killed, so that it is
+	// dead by then.
 	killMargin = 100 * time.Millisecond
-	// leaveMargin is beyond the grace for what was killed to be gone, until the
-	// partitions are given up as lost.
+	// leaveMargin is how long killed children may take to disappear after the grace period.
+	// After that a stop reports the partitions as lost.
 	leaveMargin = 20 * time.Second
 )
 
-// New checks the configuration.
+// New checks cfg and returns a Runner that has not joined the group yet.
 func New(cfg Config) (*Runner, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
@@ -134,15 +135,15 @@ func New(cfg Config) (*Runner, error) {
 	return r, nil
 }
 
-// ID is the member's id in the registry.
+// ID returns the member's id in the registry.
 func (r *Runner) ID() string { return r.member.ID() }
 
-// Standing is how its membership stands; see membership.Membership.
+// Standing returns the member's status; see [membership.Membership.Standing].
 func (r *Runner) Standing(ctx context.Context) (membership.Standing, error) {
 	return r.member.Standing(ctx)
 }
 
-// Validate tells what New would refuse, before there is a store.
+// Validate checks the configuration as [New] does, but does not need a store.
 func (c Config) Validate() error {
 	if err := c.complete(); err != nil {
 		return err
@@ -150,7 +151,7 @@ func (c Config) Validate() error {
 	return c.Membership.Validate()
 }
 
-// complete checks what is not the membership's to check, and fills in what is left to it.
+// complete checks the Runner's own fields, and fills in the defaults.
 func (c *Config) complete() error {
 	if len(c.Command) == 0 || len(c.Watchdog) == 0 {
 		return errors.New("want a command to run")
@@ -169,16 +170,15 @@ func (c *Config) complete() error {
 		c.limits = usualLimits()
 	}
 	c.Membership.LeaveTimeout = c.Grace + leaveMargin
-	// A daemon that revoked the lease as soon as this process has ended would be faster
-	// than the watchdog, which does it when the children are dead.
+	// A daemon would revoke the lease as soon as this process dies, while children may still
+	// run. The watchdog revokes it after it has killed them.
 	c.Membership.Watched = false
 	return nil
 }
 
-// Run joins the group and runs children until ctx ends; then it has them stop, gives
-// up their partitions, leaves, and returns nil. It returns an error where the program
-// cannot be started or, with the policy Stop, where a child has failed: after leaving
-// in the same order.
+// Run joins the group and runs children until ctx ends. It then stops the children, releases
+// their partitions, leaves the group, and returns nil. If the program cannot be started, or a
+// child fails under the policy [Stop], Run leaves in the same way and returns an error.
 func (r *Runner) Run(ctx context.Context) error {
 	defer close(r.ended)
 	if !strings.Contains(r.cfg.Command[0], "{") {
@@ -233,7 +233,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	return r.err
 }
 
-// Hurry ends the grace of all children, now and in future.
+// Hurry kills all children at once, and skips the grace period from now on.
 func (r *Runner) Hurry() {
 	r.post(func() {
 		r.hurried = true
@@ -251,7 +251,7 @@ func (r *Runner) post(f func()) {
 	}
 }
 
-// holds tells the watchdog of the lease.
+// holds records the current lease and sends it to the watchdog.
 func (r *Runner) holds(lease registry.LeaseID) {
 	r.lease = lease
 	r.send(command{Lease: lease})
@@ -331,7 +331,7 @@ func (r *Runner) logOf(u *unit) *slog.Logger {
 	return r.log.With("topic", u.o.Partition.Topic, "partition", u.o.Partition.Name(), "fence", u.o.Token)
 }
 
-// step tells a child what has happened and does what follows.
+// step passes an event to a child's state machine, and carries out the resulting order.
 func (r *Runner) step(u *unit, in input) {
 	do := u.child.step(boottime(), in)
 	switch {
@@ -361,7 +361,7 @@ func (r *Runner) step(u *unit, in input) {
 	}
 }
 
-// finish drops a unit; the next one of its partition has its turn.
+// finish removes a unit, and lets the partition's next unit start.
 func (r *Runner) finish(u *unit) {
 	if _, there := r.units[u]; !there {
 		return
@@ -388,14 +388,14 @@ func (r *Runner) send(c command) {
 	}
 }
 
-// deadline is until when a child of the ownership may live. The clock is read first:
-// if the process is stopped before the next line, it only comes too early.
+// deadline returns when a child of the ownership must be killed. It reads the clock first, so
+// a suspension between the two lines can only make the deadline earlier.
 func deadline(o *membership.Ownership) time.Duration {
 	now := boottime()
 	return now + o.Left() - killMargin
 }
 
-// startSome starts what waits for it, as far as the watchdog keeps up.
+// startSome starts queued children, up to maxStarting at a time.
 func (r *Runner) startSome() {
 	for len(r.queue) > 0 && len(r.starting) < maxStarting {
 		u := r.queue[0]
@@ -428,7 +428,7 @@ func (r *Runner) start(u *unit) {
 	r.send(command{Start: s})
 }
 
-// commandOf is the child's command line and environment.
+// commandOf returns the child's command line and environment.
 func (r *Runner) commandOf(o *membership.Ownership) (args, env []string) {
 	number, fence := strconv.Itoa(int(o.Partition.Number)), strconv.FormatInt(o.Token, 10)
 	group := r.cfg.Membership.Group
@@ -454,7 +454,7 @@ func (r *Runner) commandOf(o *membership.Ownership) (args, env []string) {
 	return args, env
 }
 
-// take takes in what the watchdog tells.
+// take handles a report from the watchdog.
 func (r *Runner) take(p report) {
 	switch {
 	case p.Started != nil:
@@ -501,7 +501,7 @@ func (r *Runner) noteExit(u *unit, e *exitedReport) {
 	}
 }
 
-// drop forgets a process, and returns whose it was.
+// drop forgets a process, and returns its unit.
 func (r *Runner) drop(id uint64) *unit {
 	delete(r.starting, id)
 	u := r.byID[id]
@@ -534,7 +534,8 @@ func (r *Runner) feed() {
 	r.send(command{Until: until, Number: r.sent})
 }
 
-// tick tells the children what time it is.
+// tick wakes the children whose timers are due, and kills a watchdog that has missed an
+// urgent answer.
 func (r *Runner) tick() {
 	now := boottime()
 	for u := range maps.Clone(r.units) {
@@ -563,13 +564,13 @@ func (r *Runner) setTimer() {
 	r.timer.Reset(max(next, 0))
 }
 
-// keeperEnded kills what a watchdog has left behind, before anything else is
-// started. That may take its time, and the loop must not.
+// keeperEnded kills the processes that a dead watchdog has left behind; no child starts until
+// they are gone. That may take long, so it runs outside the loop.
 func (r *Runner) keeperEnded() {
 	k := r.keeper
 	r.keeper, r.missed, r.answered, r.urgent, r.sweeping = nil, 0, false, urgency{}, true
 	r.log.Error("watchdog ended; killing what is left of the children and starting another")
-	k.kill() // it may only have said what is not understood
+	k.kill() // it may still run, if it only sent an invalid line
 	go func() {
 		<-k.ended
 		err := sweep()

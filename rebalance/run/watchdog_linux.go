@@ -27,60 +27,61 @@ const (
 	reportsFD  = 4
 )
 
-// How often it is looked whether anything of a child is left: at first often, since
-// most end at once.
+// The pause between scans for an ending child's processes doubles between these bounds. It
+// starts short, because most children end at once.
 const (
 	minLookPause = 2 * time.Millisecond
 	maxLookPause = 100 * time.Millisecond
 )
 
-// unclearLimit is how long a child is not held to be gone because of a process without
-// an environment. One that executes a program has none for a moment, and would show
-// whose it is after that; one that has none for longer may have been started without.
+// unclearLimit is how long a process with an empty environment keeps a child from being
+// reported as gone. During exec a process has no environment for a moment, and shows its mark
+// again afterwards. If it has none for longer, it was probably started without one.
 const unclearLimit = 2 * time.Second
 
-// watchdog owns the children. One goroutine does everything but what might wait.
+// watchdog owns the children. One goroutine does all work that cannot block.
 type watchdog struct {
 	reports  *lines
 	lease    registry.LeaseID // 0 or below for none
 	children map[uint64]*watched
-	marks    map[string]uint64        // child by "<pid> <start>" of processes that were seen as its own
-	unclear  map[string]time.Duration // when processes were first seen that nothing tells whose they are
-	limit    time.Duration            // how long they count
+	marks    map[string]uint64        // the child of each known process, by process.key
+	unclear  map[string]time.Duration // when each process with an empty environment was first seen
+	limit    time.Duration            // unclearLimit, except in tests
 	null     *os.File
 	timerFD  int
-	timer    *os.File // of timerFD, on the clock that runs through suspend; Go's timers stand still meanwhile
+	timer    *os.File // timerFD; unlike Go's timers, it runs while the machine is suspended
 	pause    time.Duration
-	look     time.Duration // when to look again what is left; 0 if nothing is ending
-	asked    []*watched    // to stop; what has left their groups is still to be asked
-	out      sync.Mutex    // for whole lines
+	look     time.Duration // the time of the next scan; 0 if no child is ending
+	asked    []*watched    // sent SIGTERM; their processes outside the group have not got it yet
+	out      sync.Mutex    // keeps the children's lines from mixing
 }
 
-// watched is a child, from its start until nothing of it is left.
+// watched is a child, from its start until all its processes have ended.
 type watched struct {
 	id      uint64
-	pid     int // and its process group, which is not used again before the process is reaped
+	pid     int // also its process group; not reused until the process is reaped
 	until   time.Duration
-	exited  bool // not reaped yet
-	dying   bool // everything of it is to be killed
+	exited  bool // has exited, but is not reaped yet
+	dying   bool // all its processes must be killed
 	overdue bool
-	empty   bool // nothing was left at the last look
+	empty   bool // the last scan found no process
 }
 
-// Watchdog is the second process's main function: it serves the process that started
-// it until that closes the pipe or is gone, kills what is left, and returns. If the
-// first process ended without having left its group, revoke is called last with its
-// lease: what it owned is free then, and need not wait for the lease to run out. It must
-// be called by the main goroutine of a process that does nothing else.
+// Watchdog is the main function of the watchdog process. It serves the process that started
+// it until that process closes the pipe or dies, then kills the remaining children and
+// returns. If the parent had not left its group, Watchdog finally calls revoke with the
+// parent's lease, which frees the partitions without waiting for the lease to expire.
+//
+// Call Watchdog from the main goroutine of a process that does nothing else.
 func Watchdog(revoke func(registry.LeaseID) error) error { return guard(revoke, unclearLimit) }
 
-// guard is Watchdog; unclear is for how long a process without an environment counts.
+// guard is Watchdog with unclearLimit as a parameter.
 func guard(revoke func(registry.LeaseID) error, unclear time.Duration) error {
-	// A child is killed when the thread that started it ends: it must be one that
-	// lasts as long as the process.
+	// A child is killed when the thread that started it ends, so use a thread that lasts as
+	// long as the process.
 	runtime.LockOSThread()
-	// Whoever asks all processes of a service to stop is to be obeyed by the first
-	// process. The signals are caught rather than ignored: children would inherit that.
+	// A service manager signals all processes, but only the main process should react. Catch
+	// the signals instead of ignoring them, because children inherit ignored signals.
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGPIPE)
 	exits := make(chan os.Signal, 1)
@@ -101,7 +102,7 @@ func guard(revoke func(registry.LeaseID) error, unclear time.Duration) error {
 	w.timer = os.NewFile(uintptr(w.timerFD), "timer")
 	unix.CloseOnExec(commandsFD)
 	unix.CloseOnExec(reportsFD)
-	go w.reports.run(os.NewFile(reportsFD, "reports")) // whoever should read may be stopped
+	go w.reports.run(os.NewFile(reportsFD, "reports")) // in a goroutine, because the reader may be stopped
 	commands := make(chan command, 1000)
 	go readLines(os.NewFile(commandsFD, "commands"), commands, nil) // ends with the process
 	err = w.serve(commands, exits)
@@ -119,12 +120,12 @@ func (w *watchdog) serve(commands <-chan command, exits <-chan os.Signal) error 
 		case c, ok := <-commands:
 			if !ok {
 				for _, p := range w.children {
-					_ = unix.Kill(-p.pid, unix.SIGKILL) // at once; then whatever else there is
+					_ = unix.Kill(-p.pid, unix.SIGKILL) // the groups first; sweep finds the rest
 				}
 				return sweep()
 			}
 			w.obey(&c)
-			for range len(commands) { // one look at all processes for many that are to stop
+			for range len(commands) { // so that one scan of /proc serves many children that must stop
 				if c, ok = <-commands; ok {
 					w.obey(&c)
 				}
@@ -139,14 +140,15 @@ func (w *watchdog) serve(commands <-chan command, exits <-chan os.Signal) error 
 	}
 }
 
-// turn does what follows from what has happened, and from the time.
+// turn kills overdue children, reports exits, scans for remaining processes and sets the
+// timer.
 func (w *watchdog) turn(now time.Duration) error {
 	w.endOverdue(now)
 	w.noteExits()
 	return cmp.Or(w.askStrays(), w.lookAfter(now), w.setTimer())
 }
 
-// tick tells of each time that the timer fires.
+// tick sends on ticks each time that the timer fires.
 func (w *watchdog) tick(ticks chan<- struct{}) {
 	for {
 		if _, err := w.timer.Read(make([]byte, 8)); err != nil {
@@ -167,7 +169,7 @@ func (w *watchdog) obey(c *command) {
 	}
 	if p := w.children[c.Term]; p != nil {
 		_ = unix.Kill(-p.pid, unix.SIGTERM)
-		_ = unix.Kill(-p.pid, unix.SIGCONT) // one that is stopped could not hear it
+		_ = unix.Kill(-p.pid, unix.SIGCONT) // a stopped process would not handle SIGTERM
 		w.asked = append(w.asked, p)
 	}
 	if p := w.children[c.Kill]; p != nil {
@@ -211,10 +213,10 @@ func (w *watchdog) start(s *startCommand) {
 	w.reports.send(report{Failed: &failedReport{ID: s.ID, Error: fmt.Sprintf("start %s: %v", s.Path, err), Fatal: fatal}})
 }
 
-// output is where a child writes to.
+// output is a file to which a child writes.
 type output struct {
 	child *os.File
-	ours  bool // to be closed when the child has it
+	ours  bool // the watchdog closes its copy after the start
 }
 
 func (o output) close() {
@@ -223,7 +225,8 @@ func (o output) close() {
 	}
 }
 
-// outputs are the watchdog's own, or pipes whose lines are copied there.
+// outputs returns a child's stdout and stderr: the watchdog's own or, with a prefix, pipes
+// that are copied to them.
 func (w *watchdog) outputs(prefix string) (out, errOut output, err error) {
 	if prefix == "" {
 		return output{child: os.Stdout}, output{child: os.Stderr}, nil
@@ -237,7 +240,7 @@ func (w *watchdog) outputs(prefix string) (out, errOut output, err error) {
 	return out, errOut, err
 }
 
-// maxLine is where a line without end is broken.
+// maxLine is the length at which a long line is split.
 const maxLine = 64 << 10
 
 func (w *watchdog) copyLines(prefix string, to *os.File) (output, error) {
@@ -264,7 +267,7 @@ func (w *watchdog) copyLines(prefix string, to *os.File) (output, error) {
 	return output{child: child, ours: true}, nil
 }
 
-// askStrays asks what has left the process groups of children to stop with them.
+// askStrays sends SIGTERM to the processes that have left the group of a stopping child.
 func (w *watchdog) askStrays() error {
 	if len(w.asked) == 0 {
 		return nil
@@ -281,7 +284,7 @@ func (w *watchdog) askStrays() error {
 	return err
 }
 
-// endOverdue kills the children whose time is over.
+// endOverdue kills the children whose deadline has passed.
 func (w *watchdog) endOverdue(now time.Duration) {
 	for _, p := range w.children {
 		if now >= p.until && !p.dying {
@@ -292,8 +295,8 @@ func (w *watchdog) endOverdue(now time.Duration) {
 	}
 }
 
-// noteExits tells of the processes that have ended. They are not reaped yet: as
-// long as they are there, their group is, and no other can have its number.
+// noteExits reports the children that have exited. It does not reap them: the zombie keeps
+// the process group's id from being reused.
 func (w *watchdog) noteExits() {
 	for _, p := range w.children {
 		if p.exited {
@@ -309,10 +312,10 @@ func (w *watchdog) noteExits() {
 	}
 }
 
-// failureOf says how a process has failed.
+// failureOf describes how a process failed, or returns "" for exit status 0.
 func failureOf(info *unix.Siginfo) string {
-	// The fields after the first three begin where a pointer could stand: the process, its
-	// user, its status.
+	// In siginfo_t, three ints are followed by the pid, the uid and the status, aligned like
+	// a pointer.
 	const first = (3*4 + unsafe.Sizeof(uintptr(0)) - 1) &^ (unsafe.Sizeof(uintptr(0)) - 1)
 	status := *(*int32)(unsafe.Add(unsafe.Pointer(info), first+2*4))
 	const exited = 1 // CLD_EXITED
@@ -325,8 +328,8 @@ func failureOf(info *unix.Siginfo) string {
 	return ""
 }
 
-// lookAfter looks, when it is time to, what is left of children that are ending, and
-// kills it where it is to be killed.
+// lookAfter scans, when a scan is due, for the remaining processes of ending children. It
+// kills those of dying children.
 func (w *watchdog) lookAfter(now time.Duration) error {
 	ending := false
 	for _, p := range w.children {
@@ -361,7 +364,8 @@ func (w *watchdog) lookAfter(now time.Duration) error {
 	return nil
 }
 
-// mayShow tells whether one of the processes may show soon that it is of a child.
+// mayShow reports whether one of the processes is so new that it may still show a child's
+// mark.
 func (w *watchdog) mayShow(unclear []process, now time.Duration) bool {
 	seen := make(map[string]time.Duration, len(unclear))
 	young := false
@@ -377,9 +381,9 @@ func (w *watchdog) mayShow(unclear []process, now time.Duration) bool {
 	return young
 }
 
-// settle reaps a child of which nothing is left. One look is not enough for that: a
-// process that was just being made may have been passed over. So the group, which its
-// zombie still holds together, is killed, which passes over nobody, and looked at again.
+// settle reaps a child that has no processes left. One empty scan is not enough, because it
+// may have missed a process that was being forked. So settle first kills the process group,
+// which reaches every member, and waits for a second empty scan.
 func (w *watchdog) settle(p *watched, empty bool) {
 	switch {
 	case !empty:
@@ -395,9 +399,9 @@ func (w *watchdog) settle(p *watched, empty bool) {
 	}
 }
 
-// find returns the living processes of each child: those of its group, those that
-// descend from one of them, and those that have its mark in their environment; and
-// those that have no environment, which might be of any.
+// find returns the live processes of each child: the members of its process group, their
+// descendants, and processes with its mark in their environment. unclear lists the processes
+// with an empty environment, which could belong to any child.
 func (w *watchdog) find() (left map[uint64][]process, unclear []process, err error) {
 	below, err := descendants()
 	if err != nil {
@@ -429,8 +433,9 @@ func (w *watchdog) find() (left map[uint64][]process, unclear []process, err err
 	return left, unclear, nil
 }
 
-// childOf is 0 for a process that cannot be told to be of one child. It is killed in
-// the end, with all the rest. told is false where it has nothing that could tell.
+// childOf returns the id of the child to which p belongs, or 0 if it is unknown; the final
+// sweep kills such a process. told is false if p has an empty environment, and so may still
+// show a mark.
 func (w *watchdog) childOf(p process, below map[int]process, groups map[int]uint64) (id uint64, told bool) {
 	for at, hops := p, 0; hops <= len(below); hops++ {
 		if id := cmp.Or(groups[at.group], w.marks[at.key()]); id != 0 {
@@ -445,11 +450,12 @@ func (w *watchdog) childOf(p process, below map[int]process, groups map[int]uint
 	return markOf(p.pid)
 }
 
-// markOf reads the mark off a process's environment; told is false where there is none.
+// markOf reads the child's id from a process's environment. told is false if the environment
+// is empty.
 func markOf(pid int) (id uint64, told bool) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
 	if err != nil {
-		return 0, true // it is gone, or not ours to read
+		return 0, true // the process is gone, or its environment is not readable
 	}
 	if len(data) == 0 {
 		return 0, false
@@ -464,12 +470,12 @@ func markOf(pid int) (id uint64, told bool) {
 	return 0, true
 }
 
-// setTimer has serve wake when the next child's time is over, and for the next look.
+// setTimer wakes serve at the next child's deadline or the next scan, whichever comes first.
 func (w *watchdog) setTimer() error {
 	at := w.look
 	for _, p := range w.children {
 		if !p.dying && (at == 0 || p.until < at) {
-			at = max(p.until, 1) // 0 would be never
+			at = max(p.until, 1) // 0 would disarm the timer
 		}
 	}
 	spec := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(at))}

@@ -1,0 +1,42 @@
+// Package membership shares the partitions of topics among the processes of a group, for work
+// of any kind. Each partition has at most one owner at a time, and moves when a process joins,
+// leaves or dies. The members coordinate through etcd. To read the partitions' records, use
+// package rebalance/consumer instead.
+//
+// # Usage
+//
+//  1. Open a registry.Store with package registry/etcdclient.
+//  2. Create the topic. If its partitions only stand for shards of work, it needs no log and
+//     no daemon: muster topics create shards --partitions 12 --no-log.
+//  3. Fill in a [Config]. Store, Group and Subscription are required.
+//  4. Call [Run] with a function that works on one partition. Run calls it on a new goroutine
+//     for each partition that the member owns.
+//  5. To leave the group, cancel Run's context. Close the Store after Run has returned.
+//
+// Most programs should set two more fields. With [Config.Watched], a daemon on the same host
+// ends the session as soon as the process dies; without it the other members wait for the
+// session timeout. [Config.Logger] receives the warnings; without it a member waits silently
+// for a misspelled topic.
+//
+// # The caller's duties
+//
+// Return from the work function soon after its context ends. The partition's next owner
+// waits until then.
+//
+// Fence writes to other systems with [Ownership.Token]. A suspended or disconnected process
+// loses its partitions, and may notice that too late. Where fencing is impossible, check
+// [Ownership.Alive] just before each action that must not happen twice.
+//
+// Leave Watched unset if the work can outlive the process, as a child process can.
+//
+// Give each member its own [Config.ID], or leave it empty for a random one.
+//
+// # More control
+//
+// To schedule the work yourself, implement [Work], call [New], and pass the Work to
+// [Membership.Run]. For each ownership the member calls Begin, and then either Drain and
+// Revoked, or Lost. Only Drain may block.
+//
+// Several members of one group in the same process should share a [View]; see [OpenView].
+// [Metrics] exports the members' counters to Prometheus.
+package membership
