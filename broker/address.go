@@ -32,7 +32,7 @@ func parseAddress(text string, defaultPort int32) (host string, port int32, err 
 			return fail("the bracket is not closed")
 		}
 		if a, err := netip.ParseAddr(host); err != nil || !a.Is6() {
-			return fail("no IPv6 address stands in the brackets")
+			return fail("the brackets do not contain an IPv6 address")
 		}
 	case strings.Count(text, ":") > 1:
 		if _, err := netip.ParseAddr(text); err != nil {

@@ -102,7 +102,7 @@ func (d *Daemon) Healthy() (bool, []Check) {
 		}{{"membership", &d.registration.Pulse}, {"topics", &d.topicsPulse}} {
 			silent := loop.pulse.Age()
 			checks = append(checks, Check{Name: "loop " + loop.name, OK: silent < stuckAfter,
-				Reason: fmt.Sprintf("came round %.1f s ago", silent.Seconds())})
+				Reason: fmt.Sprintf("last ran %.1f s ago", silent.Seconds())})
 		}
 	}
 	c := Check{Name: "failure", OK: true, Reason: "none"}
@@ -196,9 +196,9 @@ func (d *Daemon) checkRegistration() Check {
 func (d *Daemon) checkView() Check {
 	lag, revision := d.view.Heard(), d.view.Revision()
 	limit := d.cfg.SessionTimeout / 2
-	c := Check{Name: "view", OK: lag <= limit, Reason: fmt.Sprintf("revision %d, heard of %.1f s ago", revision, lag.Seconds())}
+	c := Check{Name: "view", OK: lag <= limit, Reason: fmt.Sprintf("revision %d, confirmed %.1f s ago", revision, lag.Seconds())}
 	if !c.OK {
-		c.Reason = fmt.Sprintf("nothing heard of the registry for %.1f s, limit %.1f s", lag.Seconds(), limit.Seconds())
+		c.Reason = fmt.Sprintf("no answer from the registry for %.1f s, limit %.1f s", lag.Seconds(), limit.Seconds())
 	}
 	return c
 }

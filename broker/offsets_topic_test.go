@@ -62,7 +62,7 @@ func TestUnreadableOffsetRecordsAreCounted(t *testing.T) {
 	if n, _ := sample(t, d.HTTPAddress(), "muster_coordinator_bad_records_total"); n != 100 {
 		t.Errorf("%v bad records, want 100", n)
 	}
-	if text := log.String(); strings.Count(text, "is passed over") != 10 || !strings.Contains(text, "bad=100") {
+	if text := log.String(); strings.Count(text, "skipping a record") != 10 || !strings.Contains(text, "bad=100") {
 		t.Errorf("want the first 10 records and the total in the log:\n%s", text)
 	}
 }

@@ -190,7 +190,7 @@ func TestDamageIsToldToTheClient(t *testing.T) {
 	}
 	produce(t, k, "orders", 0, "more")
 	produce(t, k, "orders", 1, "more")
-	if said := log.String(); strings.Count(said, "partition is damaged") != 1 ||
+	if said := log.String(); strings.Count(said, "partition has a damaged part") != 1 ||
 		!strings.Contains(said, "orders-0 is damaged: segment 00000000000000000000, position "+fmt.Sprint(second)+", offset 1") {
 		t.Error(said)
 	}

@@ -97,7 +97,7 @@ func TestThreeDaemonsAreOneCluster(t *testing.T) {
 	// The last one has no quorum any more in which to take its keys away.
 	nodes[2].daemon.signal(syscall.SIGTERM)
 	nodes[2].daemon.exits(0, patience)
-	if says := tail(nodes[2].daemon.stderr); !strings.Contains(says, "left to run out") || !strings.Contains(says, "etcd has no quorum") {
+	if says := tail(nodes[2].daemon.stderr); !strings.Contains(says, "left to expire") || !strings.Contains(says, "etcd has no quorum") {
 		t.Errorf("the last daemon does not say why it could not leave: %s", says)
 	}
 

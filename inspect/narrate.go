@@ -408,7 +408,7 @@ func (t *narrator) target() {
 	case err != nil:
 		t.say("target-unreadable", "%starget cannot be read", group)
 	default:
-		t.say("target-written", "%sis to be divided anew: %d members, %d topics", group, len(target.Assignment.Members), len(target.Assignment.Topics))
+		t.say("target-written", "%sis to be divided anew: %s, %s", group, safetext.Count(len(target.Assignment.Members), "member"), safetext.Count(len(target.Assignment.Topics), "topic"))
 	}
 }
 
@@ -443,12 +443,12 @@ func (t *narrator) history() {
 		return
 	case rec.Generation > 0:
 		t.line.Member, t.line.Reason = &rec.Member, &rec.Reason
-		what := fmt.Sprintf("rebalanced to generation %d with %d members", rec.Generation, rec.Members)
+		what := fmt.Sprintf("rebalanced to generation %d with %s", rec.Generation, safetext.Count(rec.Members, "member"))
 		if rec.Consumer {
-			what = fmt.Sprintf("new target at epoch %d with %d members", rec.Generation, rec.Members)
+			what = fmt.Sprintf("new target at epoch %d with %s", rec.Generation, safetext.Count(rec.Members, "member"))
 		}
 		if rec.Moved > 0 {
-			what += fmt.Sprintf(" moves %d partitions", rec.Moved)
+			what += " moves " + safetext.Count(rec.Moved, "partition")
 		}
 		t.say("rebalanced", "%s%s: %s", group, what, safetext.Escape(rec.Reason))
 		return
@@ -461,7 +461,7 @@ func (t *narrator) history() {
 		for _, names := range rec.Partitions {
 			n += len(names)
 		}
-		before := fmt.Sprintf("%smember=%s %s %d partitions: ", group, shown([]byte(rec.Member)), rec.Action, n)
+		before := fmt.Sprintf("%smember=%s %s %s: ", group, shown([]byte(rec.Member)), rec.Action, safetext.Count(n, "partition"))
 		t.line.draft = &draft{before: before, causes: t.fates.read(rec)}
 	}
 	t.line.Detail = err == nil || t.e.Deleted

@@ -77,13 +77,13 @@ func TestNarration(t *testing.T) {
 		{func(w *world) { w.del("/brokers/ids/2") },
 			[]string{"broker-gone: broker=2 gone: it stopped, or its session ended (lease 2)"}},
 		{func(w *world) { create(w.t, w.st, "new", 1) }, []string{
-			"topic-created: topic=new created with 1 partitions", "*config-changed: topic=new has no settings of its own",
+			"topic-created: topic=new created with 1 partition", "*config-changed: topic=new has no settings of its own",
 			"*state-written: topic=new partition=0 led by broker 1, epoch 0, in sync [1]"}},
 		{func(w *world) {
 			if _, err := registry.AddPartitions(w.t.Context(), w.st, root, "new", 2, []int32{1}); err != nil {
 				w.t.Fatal(err)
 			}
-		}, []string{"partitions-added: topic=new 1 partitions added: 1 -> 2",
+		}, []string{"partitions-added: topic=new 1 partition added: 1 -> 2",
 			"*state-written: topic=new partition=1 led by broker 1, epoch 0, in sync [1]"}},
 		{func(w *world) {
 			w.put("/config/topics/new", `{"version":1,"config":{"retention.ms":"5","a":"1"}}`, 0)
@@ -107,7 +107,7 @@ func TestNarration(t *testing.T) {
 			w.put("/consumers/shop/target", `{"version":1,"revision":3,"strategy":"sticky","members":["a"],"streams":[1],"topics":{"orders":{"created":1,"homes":[1],"owners":[0]}}}`, 0)
 			w.put("/consumers/shop/target", "x", 0)
 			w.del("/consumers/shop/target")
-		}, []string{"target-written: group=shop is to be divided anew: 1 members, 1 topics", "target-unreadable: group=shop target cannot be read", "target-deleted: group=shop target deleted"}},
+		}, []string{"target-written: group=shop is to be divided anew: 1 member, 1 topic", "target-unreadable: group=shop target cannot be read", "target-deleted: group=shop target deleted"}},
 		{func(w *world) {
 			w.put("/consumers/shop/history/1", `{"version":1,"timestamp":"1","member":"c d","action":"claimed","partitions":{"orders":["1-0","1-1"]},"reason":"joined"}`, 0)
 			w.put("/consumers/shop/history/2", "x", 0)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -26,13 +27,13 @@ func (t *narrator) topic() {
 		if now.NoLog {
 			without = ", without a log"
 		}
-		t.say("topic-created", "%screated with %d partitions%s", name, len(now.Partitions), without)
+		t.say("topic-created", "%screated with %s%s", name, safetext.Count(len(now.Partitions), "partition"), without)
 	case t.e.Previous == nil || errWas != nil:
-		t.say("topic-changed", "%shas now %d partitions", name, len(now.Partitions))
+		t.say("topic-changed", "%snow has %s", name, safetext.Count(len(now.Partitions), "partition"))
 	case added > 0:
-		t.say("partitions-added", "%s%d partitions added: %d -> %d", name, added, len(was.Partitions), len(now.Partitions))
+		t.say("partitions-added", "%s%s added: %d -> %d", name, safetext.Count(added, "partition"), len(was.Partitions), len(now.Partitions))
 	default:
-		t.say("topic-changed", "%shas another record, with %d partitions", name, len(now.Partitions))
+		t.say("topic-changed", "%shas another record, with %s", name, safetext.Count(len(now.Partitions), "partition"))
 	}
 }
 

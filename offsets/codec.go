@@ -40,7 +40,7 @@ type VersionError struct {
 }
 
 func (e VersionError) Error() string {
-	return fmt.Sprintf("%s version %d is not one of an offset", e.What, e.Version)
+	return fmt.Sprintf("%s version %d is not a known version for offsets", e.What, e.Version)
 }
 
 // ErrMalformed means that a key or value does not match the format of its version.

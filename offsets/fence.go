@@ -68,7 +68,7 @@ func Fences(tags *kmsg.Tags, n int) ([]Fence, error) {
 	for i := range list {
 		list[i] = Fence{Token: int64(binary.BigEndian.Uint64(b)), Sequence: int64(binary.BigEndian.Uint64(b[8:]))}
 		if b = b[fenceSize:]; list[i].Token <= 0 || list[i].Sequence < 0 {
-			return nil, fmt.Errorf("fence %+v: a token is above 0", list[i])
+			return nil, fmt.Errorf("fence %+v: the token must be positive, and the sequence must not be negative", list[i])
 		}
 	}
 	return list, nil
@@ -94,7 +94,7 @@ func Expected(tags *kmsg.Tags) (offset int64, ok bool, err error) {
 		offset, ok = int64(binary.BigEndian.Uint64(v)), true
 	})
 	if ok && offset < None {
-		return 0, false, fmt.Errorf("expected offset %d: want one from %d on", offset, None)
+		return 0, false, fmt.Errorf("expected offset %d: want %d or more", offset, None)
 	}
 	return offset, ok, err
 }

@@ -18,7 +18,7 @@ var ErrFenced = errors.New("another owner has the partition")
 
 // ErrOverwritten means that a commit was not stored because another writer kept changing the
 // offset.
-var ErrOverwritten = errors.New("somebody else writes the offset all the time")
+var ErrOverwritten = errors.New("another writer keeps changing the offset")
 
 // New returns the [Store] for a group's offsets in the given storage. Closing it does not
 // close o.Store.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -57,7 +58,7 @@ func (r *Registry) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error)
 		}
 		res, err := r.store.Txn(ctx, t)
 		if err != nil {
-			return nil, fmt.Errorf("fetch offsets of %d partitions: %w", len(part), err)
+			return nil, fmt.Errorf("fetch offsets of %s: %w", safetext.Count(len(part), "partition"), err)
 		}
 		for _, item := range res.Items {
 			f := Fetched{Position: Position{Offset: None}}
@@ -123,7 +124,7 @@ func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Out
 		}
 		res, err := r.store.Txn(ctx, t)
 		if err != nil {
-			return outcomes, fmt.Errorf("commit offsets of %d partitions: %w", len(part), err)
+			return outcomes, fmt.Errorf("commit offsets of %s: %w", safetext.Count(len(part), "partition"), err)
 		}
 		for i, item := range res.Items {
 			outcomes = append(outcomes, outcome(part[i], item.Txn))

@@ -174,7 +174,7 @@ func (r *Reader) parse(kv registry.KV) (registration, error) {
 	}
 	if kv.Lease == 0 {
 		// Its process may be long gone, and the key would never expire.
-		return reg, fmt.Errorf("registration %s has no lease: it counts for nobody; delete it", kv.Key)
+		return reg, fmt.Errorf("registration %s has no lease: the members ignore it; delete it", kv.Key)
 	}
 	rec, err := registry.ParseConsumer(kv)
 	if err != nil {

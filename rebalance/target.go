@@ -92,7 +92,7 @@ func (t *Target) Encode() ([]byte, error) {
 	}
 	value, err := registry.Encode(rec)
 	if err == nil && len(value) > MaxTarget {
-		err = fmt.Errorf("%w: %d bytes for %d members and %d topics, at most %d: let the members state another strategy first, such as range, or have shorter ids",
+		err = fmt.Errorf("%w: %d bytes for %d members and %d topics, at most %d: give the members another first strategy, such as range, or shorter ids",
 			ErrTargetTooLarge, len(value), len(a.Members), len(a.Topics), MaxTarget)
 	}
 	if err != nil {

@@ -174,7 +174,7 @@ func (a *Announcement) Close(ctx context.Context) error {
 	a.set(nil, Registration{})
 	if a.last != nil {
 		if err := a.last.Close(ctx); err != nil {
-			return fmt.Errorf("take back %s: %w", a.o.Key, err)
+			return fmt.Errorf("delete registration %s: %w", a.o.Key, err)
 		}
 	}
 	a.closed.Do(func() { a.tell(AnnounceEvent{Kind: AnnounceClosed}) })

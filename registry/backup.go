@@ -57,7 +57,7 @@ type backupEnd struct {
 var (
 	// ErrBackup means that the file is damaged, truncated or of a newer version. Nothing was
 	// written.
-	ErrBackup = errors.New("not a whole backup")
+	ErrBackup = errors.New("not a valid backup")
 	// ErrNotEmpty means that the root already has keys.
 	ErrNotEmpty = errors.New("registry is not empty")
 )
@@ -73,7 +73,7 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 	h := BackupHeader{Version: backupVersion, Root: root.String(), Revision: revision, Time: time.Now().UTC().Truncate(time.Second)}
 	for _, kv := range kvs {
 		if kv.Key == root.Restoring() {
-			return BackupHeader{}, fmt.Errorf("back up %s: a restore has not been finished there: run it again first", root)
+			return BackupHeader{}, fmt.Errorf("back up %s: a restore there is unfinished: run it again first", root)
 		}
 	}
 	stale := staleStats(root, kvs)
@@ -160,7 +160,7 @@ func readBackup(r io.Reader) (*backup, error) {
 		return fail("it is empty")
 	}
 	if err := json.Unmarshal(lines.Bytes(), &b.BackupHeader); err != nil || b.Version < 1 {
-		return fail("its first line is not that of a backup")
+		return fail("its first line is not a backup header")
 	}
 	if b.Version > backupVersion {
 		return fail("it has version %d and this program knows up to %d: use a newer one", b.Version, backupVersion)
@@ -171,7 +171,7 @@ func readBackup(r io.Reader) (*backup, error) {
 			if err := lines.Err(); err != nil {
 				return fail("line %d: %w", n+1, err)
 			}
-			return fail("it is cut off after line %d; %d keys were to come", n, b.Keys)
+			return fail("it is cut off after line %d; its header announces %d keys", n, b.Keys)
 		}
 		if n > b.Keys {
 			break
@@ -189,13 +189,13 @@ func readBackup(r io.Reader) (*backup, error) {
 	b.hash = hex.EncodeToString(hash.Sum(nil))
 	switch err := strict(lines.Bytes(), &end); {
 	case err != nil || end.Keys != b.Keys || end.Hash == "":
-		return fail("its last line is not the end of %d keys", b.Keys)
+		return fail("its last line is not the trailer for %d keys", b.Keys)
 	case end.Hash != b.hash:
 		return fail("it was changed: its hash is %s, not %s", b.hash, end.Hash)
 	}
 	for lines.Scan() {
 		if len(bytes.TrimSpace(lines.Bytes())) > 0 {
-			return fail("something stands after its end")
+			return fail("there is data after its last line")
 		}
 	}
 	return b, nil

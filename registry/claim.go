@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // ErrStale means that a write was refused because the group has changed since the caller read
@@ -96,7 +98,7 @@ func Claim(ctx context.Context, st Store, lease LeaseID, g Guard, claims []Owner
 	}
 	for _, c := range claims {
 		if len(c.Value) == 0 {
-			return nil, 0, fmt.Errorf("claim %s: the owner key would name nobody", c.Key)
+			return nil, 0, fmt.Errorf("claim %s: the owner key needs a value", c.Key)
 		}
 	}
 	for len(claims) > 0 {
@@ -107,7 +109,7 @@ func Claim(ctx context.Context, st Store, lease LeaseID, g Guard, claims []Owner
 			revision = at
 		}
 		if err != nil {
-			return results, revision, fmt.Errorf("claim %d partitions: %w", len(part), err)
+			return results, revision, fmt.Errorf("claim %s: %w", safetext.Count(len(part), "partition"), err)
 		}
 		results = append(results, decided...)
 	}
@@ -174,7 +176,7 @@ func claimTogether(ctx context.Context, st Store, lease LeaseID, g Guard, claims
 			}
 		}
 		if len(free) == len(open) {
-			return nil, revision, errors.New("the store refuses a claim whose conditions it says hold")
+			return nil, revision, errors.New("the store refuses a claim although it reports that the conditions hold")
 		}
 		open = free
 	}
@@ -244,7 +246,7 @@ func Release(ctx context.Context, st Store, lease LeaseID, releases []OwnerRelea
 				res, err = st.Txn(ctx, releaseTxn(part, nil))
 			}
 			if err != nil {
-				return revision, fmt.Errorf("release %d partitions: %w", len(part), err)
+				return revision, fmt.Errorf("release %s: %w", safetext.Count(len(part), "partition"), err)
 			}
 			revision = res.Revision
 			if res.Succeeded {
@@ -252,7 +254,7 @@ func Release(ctx context.Context, st Store, lease LeaseID, releases []OwnerRelea
 			}
 			left := stillThere(part, res.Items)
 			if len(left) == len(part) {
-				return revision, errors.New("the store refuses a release whose conditions it says hold")
+				return revision, errors.New("the store refuses a release although it reports that the conditions hold")
 			}
 			part = left
 		}
@@ -301,7 +303,7 @@ func findTokens(ctx context.Context, st Store, lease LeaseID, releases []OwnerRe
 	}
 	res, err := st.Txn(ctx, t)
 	if err != nil {
-		return nil, 0, fmt.Errorf("look for %d partitions to release: %w", len(t.Then), err)
+		return nil, 0, fmt.Errorf("look for %s to release: %w", safetext.Count(len(t.Then), "partition"), err)
 	}
 	found := make([]OwnerRelease, 0, len(releases))
 	items := res.Items

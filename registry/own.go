@@ -167,7 +167,7 @@ func (s *Session) giveBack(key string, token int64) {
 			return
 		}
 		if !backoff.Wait(ctx) {
-			s.log.Warn("a claim that came late may stay until the session ends", "key", key, "error", err)
+			s.log.Warn("cannot delete an abandoned claim; it may stay until the session ends", "key", key, "error", err)
 			return
 		}
 	}

@@ -180,7 +180,7 @@ func (g GroupPaths) ParsePartition(key string) (Partition, error) {
 func (g GroupPaths) ParseID(key string) (string, error) {
 	p := g.locate(key)
 	if p.Problem == nil && p.Kind != KindMember {
-		return "", fmt.Errorf("key %s is no registration of the group", key)
+		return "", fmt.Errorf("key %s is not a registration of the group", key)
 	}
 	return p.Member, p.Problem
 }
@@ -189,7 +189,7 @@ func (g GroupPaths) ParseID(key string) (string, error) {
 func (g GroupPaths) ParseStorage(key string) (string, error) {
 	p := g.locate(key)
 	if p.Problem == nil && p.Kind != KindStorage {
-		return "", fmt.Errorf("key %s says nothing of the storage of a consumer of the group", key)
+		return "", fmt.Errorf("key %s is not a storage record of the group", key)
 	}
 	return p.Member, p.Problem
 }

@@ -44,7 +44,7 @@ func (r Root) ParseBroker(kv KV) (id int32, rec BrokerRecord, err error) {
 	case p.Problem != nil:
 		return 0, rec, p.Problem
 	case p.Kind != KindBroker:
-		return 0, rec, fmt.Errorf("key %s: %w: it is of no broker", kv.Key, ErrRecord)
+		return 0, rec, fmt.Errorf("key %s: %w: it is not a broker's key", kv.Key, ErrRecord)
 	}
 	if err := decode(kv, &rec); err != nil {
 		return 0, rec, err
@@ -93,7 +93,7 @@ func (r Root) ParseTopic(kv KV) (name string, rec TopicRecord, ok bool, err erro
 		}
 		// A home below 0 would make an owner key that cannot be read back.
 		if rec.home(p) < 0 || len(replicas) > 0 && slices.Min(replicas) < 0 {
-			return name, rec, false, fmt.Errorf("topic record %s: %w: partition %d is on a broker below 0", kv.Key, ErrRecord, p)
+			return name, rec, false, fmt.Errorf("topic record %s: %w: partition %d has a negative broker id", kv.Key, ErrRecord, p)
 		}
 	}
 	return name, rec, true, nil

@@ -208,7 +208,7 @@ func (b *backup) write(ctx context.Context, st Store, root Root, marker Cond) er
 	flush := func() error {
 		res, err := st.Txn(ctx, Txn{If: []Cond{marker}, Then: ops})
 		if err == nil && !res.Succeeded {
-			err = errors.New("somebody has taken its marker away, perhaps another restore")
+			err = errors.New("its marker was deleted, perhaps by another restore")
 		}
 		ops, size = nil, 0
 		return err

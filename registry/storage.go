@@ -133,7 +133,7 @@ func ParseLastReset(kv KV) (LastReset, error) {
 func ParseSince(kv KV) (int64, error) {
 	ms, err := strconv.ParseInt(string(kv.Value), 10, 64)
 	if err != nil || ms < 0 {
-		return 0, fmt.Errorf("since %s: %w: %q is no time", kv.Key, ErrRecord, excerpt(kv.Value))
+		return 0, fmt.Errorf("since %s: %w: %q is not a time", kv.Key, ErrRecord, excerpt(kv.Value))
 	}
 	return ms, nil
 }

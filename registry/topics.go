@@ -235,7 +235,7 @@ func guardName(ctx context.Context, st Store, root Root, name string) (nameGuard
 	prefix := root.Topics() + name[:first]
 	keys, revision, err := listKeys(ctx, st, prefix)
 	if err != nil {
-		return g, fmt.Errorf("look for names alike: %w", err)
+		return g, fmt.Errorf("look for colliding names: %w", err)
 	}
 	folded := foldName(name)
 	for _, key := range keys {

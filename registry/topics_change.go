@@ -132,7 +132,7 @@ func (t *TopicRecord) extend(topic string, total int32, placement [][]int32, bro
 // broker.
 func checkPlacement(placement [][]int32, partitions int, brokers []int32) error {
 	if len(placement) != partitions {
-		return fmt.Errorf("%w: it is of %d partitions, and %d are new", ErrPlacement, len(placement), partitions)
+		return fmt.Errorf("%w: its length is %d, but the number of new partitions is %d", ErrPlacement, len(placement), partitions)
 	}
 	for _, replicas := range placement {
 		switch {
@@ -235,7 +235,7 @@ func ChangeTopicConfig(ctx context.Context, st Store, root Root, topic string, v
 			return fail(ErrNoTopic)
 		}
 		if _, topicRec, _, err := root.ParseTopic(res.Items[0].KVs[0]); err == nil && topicRec.NoLog {
-			return fail(fmt.Errorf("%w: the topic has no log for settings to be about", ErrTopicConfig))
+			return fail(fmt.Errorf("%w: a topic without a log has no settings", ErrTopicConfig))
 		}
 		before := KV{Key: key}
 		rec := TopicConfig{Config: map[string]string{}}

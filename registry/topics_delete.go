@@ -82,7 +82,7 @@ func DeleteTopic(ctx context.Context, st Store, root Root, topic string, o Delet
 	d, err := deleteTopic(ctx, w, topic, o)
 	switch {
 	case err != nil && w.marked:
-		return d, fmt.Errorf("delete topic %s: the record is gone, the rest is not yet: %w (a daemon goes on with it; or call again)", excerpt([]byte(topic)), err)
+		return d, fmt.Errorf("delete topic %s: its record is deleted, but other keys remain: %w (a daemon finishes the deletion; or try again)", excerpt([]byte(topic)), err)
 	case err != nil:
 		return d, fmt.Errorf("delete topic %s: %w", excerpt([]byte(topic)), err)
 	}

@@ -412,7 +412,7 @@ func TestDeletionIsRepeatable(t *testing.T) {
 			if there && marked {
 				t.Fatalf("call %d: record and marker", n)
 			}
-			if says := strings.Contains(err.Error(), "a daemon goes on"); there && says || marked && !says && !(after && n == 2) {
+			if says := strings.Contains(err.Error(), "a daemon finishes the deletion"); there && says || marked && !says && !(after && n == 2) {
 				t.Errorf("call %d (after %v): record %v, marker %v, and the error says %v", n, after, there, marked, err)
 			}
 			_, err = registry.CreateTopic(t.Context(), st, root, registry.TopicSpec{Name: "orders", Partitions: 1, ReplicationFactor: 1}, []int32{1})

@@ -56,7 +56,7 @@ type ViewEvent struct {
 func (e ViewEvent) String() string {
 	switch e.Kind {
 	case ViewTrouble:
-		return fmt.Sprintf("view is in trouble: the registry has said nothing for %.1f s: %v", e.Silent.Seconds(), e.Err)
+		return fmt.Sprintf("view is in trouble: the registry has been silent for %.1f s: %v", e.Silent.Seconds(), e.Err)
 	case ViewRecovered:
 		return fmt.Sprintf("view has recovered at revision %d after %.1f s", e.Revision, e.Silent.Seconds())
 	}

@@ -275,7 +275,7 @@ func (k *asking) greet(r *bufio.Reader) error {
 		return fmt.Errorf("%w: %w", errMessage, err)
 	}
 	if g.Version != protocolVersion || g.Cluster != k.c.o.ClusterID {
-		return errors.New("it is of another cluster, or speaks another version")
+		return errors.New("it belongs to another cluster, or speaks another version")
 	}
 	k.broker = g.Broker
 	return nil
@@ -372,7 +372,7 @@ func (k *asking) answered(a answer) {
 }
 
 func (k *asking) tell(e ClientEvent) {
-	k.c.log.Debug("a session is watched, or not", "lease", registry.LeaseText(e.Lease), "watched", e.Watched, "broker", e.Broker, "reason", e.Reason)
+	k.c.log.Debug("the watch on a session has changed", "lease", registry.LeaseText(e.Lease), "watched", e.Watched, "broker", e.Broker, "reason", e.Reason)
 	if f := k.c.o.Listener; f != nil {
 		f(e)
 	}

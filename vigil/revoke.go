@@ -175,9 +175,9 @@ func (s *Server) settled(a session, p *process, result DeathResult, noticed time
 	case DeathRevoked:
 		s.log.Info("a consumer's process has ended, its lease is revoked", args...)
 	case DeathOver:
-		s.log.Debug("a consumer's process has ended, its session was over", args...)
+		s.log.Debug("a consumer's process has ended, its session had already ended", args...)
 	case DeathFailed:
-		s.log.Warn("a consumer's process has ended, its lease is left to run out", append(args, "error", err)...)
+		s.log.Warn("a consumer's process has ended, its lease is left to expire", append(args, "error", err)...)
 	}
 	if f := s.o.Hooks.OnDeath; f != nil {
 		f(i)

@@ -166,7 +166,7 @@ func listenPath(path string) (_ *net.UnixListener, err error) {
 	case err != nil:
 		return nil, err
 	case info.Mode().Type() != fs.ModeSocket:
-		return nil, errors.New("it is there, and no socket: choose another")
+		return nil, errors.New("it exists and is not a socket: choose another")
 	default:
 		c, err := net.Dial("unix", path) // which waits for nobody
 		if err == nil {

@@ -436,7 +436,7 @@ func TestSocketFile(t *testing.T) {
 		t.Errorf("the socket is left behind: %v", err)
 	}
 	must(t, os.WriteFile(path, []byte("precious"), 0o600))
-	if _, err := Serve(at(path)); err == nil || !strings.Contains(err.Error(), "no socket") {
+	if _, err := Serve(at(path)); err == nil || !strings.Contains(err.Error(), "is not a socket") {
 		t.Errorf("a file was taken for a socket: %v", err)
 	}
 	if _, err := Serve(at(filepath.Join(dir, "none", "socket"))); err == nil || !strings.Contains(err.Error(), "no such file") {

@@ -140,7 +140,7 @@ func (w *watch) write(m any) error {
 // Why a session is not watched, as the consumer is told. It is not told more, since it
 // has not shown yet that it may know.
 var (
-	errGone    = errors.New("it had gone before it was greeted")
+	errGone    = errors.New("it ended before the greeting")
 	errTooMany = errors.New("too many sessions")
 	errProof   = errors.New("no such registration under that lease with that secret")
 	errStore   = errors.New("the registry does not answer")

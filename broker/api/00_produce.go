@@ -185,7 +185,7 @@ func (h *handlers) appendOne(req *kmsg.ProduceRequest, ref topicRef, out *kmsg.P
 			records[atMagic], kerr.InvalidRecord)
 	}
 	if req.Acks > acksLeader { // stored and then refused, it would be sent again and be there twice
-		return appended{}, fmt.Errorf("%d replicas are to acknowledge, and there is 1: %w", req.Acks, kerr.NotEnoughReplicas)
+		return appended{}, fmt.Errorf("%d replicas must acknowledge, but the partition has 1: %w", req.Acks, kerr.NotEnoughReplicas)
 	}
 	a, err := p.Append(records)
 	if err != nil {

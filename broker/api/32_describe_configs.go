@@ -112,7 +112,7 @@ func (h *handlers) settings(in *kmsg.DescribeConfigsRequestResource, topics, gro
 		}
 		return h.opts.Admin.BrokerSettings(), nil
 	}
-	return nil, refuse(kerr.InvalidRequest, "settings are told of topics, groups and brokers, not of resource type %d", in.ResourceType)
+	return nil, refuse(kerr.InvalidRequest, "only topics, groups and brokers have settings, not resource type %d", in.ResourceType)
 }
 
 func describeSetting(req *kmsg.DescribeConfigsRequest, s *Setting) kmsg.DescribeConfigsResponseResourceConfig {

@@ -90,11 +90,11 @@ func (h *handlers) alter(ctx context.Context, list []alteration) []alteration {
 		case again[a.resource]:
 			a.err = refuse(kerr.InvalidRequest, "the resource is named twice in the request")
 		case a.kind == kmsg.ConfigResourceTypeBroker:
-			a.err = refuse(kerr.InvalidRequest, "a broker's settings are those that it is started with")
+			a.err = refuse(kerr.InvalidRequest, "a broker's settings cannot be changed while it runs")
 		case a.kind == kmsg.ConfigResourceTypeGroupConfig:
 			a.err = h.alterGroup(wait, a)
 		case a.kind != kmsg.ConfigResourceTypeTopic:
-			a.err = refuse(kerr.InvalidRequest, "settings can be altered of topics and groups, not of resource type %d", a.kind)
+			a.err = refuse(kerr.InvalidRequest, "only the settings of topics and groups can be altered, not those of resource type %d", a.kind)
 		case !validTopic(a.name):
 			a.err = kerr.InvalidTopicException
 		case a.err == nil:

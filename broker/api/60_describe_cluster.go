@@ -37,7 +37,7 @@ func (h *handlers) describeCluster(_ context.Context, r *wire.Request) wire.Answ
 	switch req.EndpointType {
 	case endpointBrokers:
 	case endpointControllers:
-		err = refuse(kerr.MismatchedEndpointType, "this is a broker, and controllers were asked for")
+		err = refuse(kerr.MismatchedEndpointType, "the request asks for controllers, but this is a broker")
 	default:
 		err = refuse(kerr.UnsupportedEndpointType, "there is no endpoint of type %d", req.EndpointType)
 	}

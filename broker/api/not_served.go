@@ -12,7 +12,7 @@ var notServed = []struct {
 	why  string
 	keys []int16
 }{
-	{"only classic and consumer groups have a coordinator", []int16{
+	{"only classic and consumer-protocol groups have a coordinator", []int16{
 		76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92, // share groups
 		88, 89, 93, // streams groups
 	}},
@@ -21,7 +21,7 @@ var notServed = []struct {
 		65, 66, // DescribeTransactions, ListTransactions
 	}},
 	{"there is one directory for logs", []int16{34, 73}}, // AlterReplicaLogDirs, AssignReplicasToDirs
-	{"partitions have a single replica yet", []int16{
+	{"partitions have only one replica", []int16{
 		4, 5, 6, 7, // LeaderAndIsr, StopReplica, UpdateMetadata, ControlledShutdown: gone from Kafka 4
 		43, 45, 46, // ElectLeaders, AlterPartitionReassignments, ListPartitionReassignments
 	}},

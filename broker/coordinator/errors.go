@@ -36,7 +36,7 @@ var errForeign = errors.New("somebody else writes to the log")
 var errUnread = errors.New("the log cannot be read now")
 
 // errMissing tells of an offset below the high watermark from which nothing can be read.
-var errMissing = errors.New("nothing can be read from here to the high watermark")
+var errMissing = errors.New("no record can be read between this offset and the high watermark")
 
 // forClient puts into an error of the log the code that a client of a coordinator
 // understands: whom the partition has left, or whose disk fails, is not the

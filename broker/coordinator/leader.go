@@ -329,7 +329,7 @@ const maxLoggedBad = 10
 // tellBad reports the nth bad record of a load.
 func (l *leader[M]) tellBad(n, offset int64, why error) {
 	if n <= maxLoggedBad {
-		l.opts.Logger.Warn("a record in the log of a coordinator is passed over", "partition", l.partition, "offset", offset, "err", why)
+		l.opts.Logger.Warn("skipping a record in a coordinator's log", "partition", l.partition, "offset", offset, "err", why)
 	}
 	tell(l.opts.Listener.BadRecord, BadRecord{Partition: l.partition, Offset: offset, Err: why})
 }

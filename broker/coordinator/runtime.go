@@ -95,7 +95,7 @@ func (r *Runtime[M]) Lead(p int32, log partition.Partition) {
 	}
 	old := r.leaders[p]
 	if old != nil && log.LeaderEpoch() < old.log.LeaderEpoch() {
-		r.opts.Logger.Warn("an older epoch of a coordinator's partition is not led",
+		r.opts.Logger.Warn("ignoring an older leader epoch of a coordinator's partition",
 			"partition", p, "epoch", log.LeaderEpoch(), "led", old.log.LeaderEpoch())
 		return
 	}

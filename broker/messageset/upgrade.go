@@ -51,7 +51,7 @@ type batcher struct {
 // addMessage adds a message, or those that it wraps.
 func (b *batcher) addMessage(m *message) error {
 	if m.attributes&attrLogAppendTime != 0 && m.magic == Magic1 {
-		return fmt.Errorf("log append time is the broker's to set: %w", kerr.InvalidTimestamp)
+		return fmt.Errorf("only the broker may set the log append time: %w", kerr.InvalidTimestamp)
 	}
 	if m.codec() == recordbatch.None {
 		b.out.Add(m.timestamp, m.key, m.value)

@@ -125,7 +125,7 @@ func checkFields(h *Header) *BatchError {
 	case h.Attributes&recordbatch.Transactional != 0:
 		return refuse(kerr.InvalidTxnState, "transactions are not supported")
 	case h.Attributes&recordbatch.LogAppendTime != 0:
-		return refuse(kerr.InvalidTimestamp, "log append time is the broker's to set")
+		return refuse(kerr.InvalidTimestamp, "only the broker may set the log append time")
 	case h.ProducerID < -1:
 		return refuse(kerr.InvalidRecord, "producer id %d", h.ProducerID)
 	case h.idempotent() && (h.ProducerEpoch < 0 || h.BaseSequence < 0):

@@ -111,6 +111,6 @@ type JournalDamagedError struct {
 }
 
 func (e *JournalDamagedError) Error() string {
-	return fmt.Sprintf("journal %s is damaged at position %d: %s: acknowledged records may be lost; to go on with what the logs themselves have, move the file away",
+	return fmt.Sprintf("journal %s is damaged at position %d: %s: acknowledged records may be lost; to continue with only the records in the logs, move the file away",
 		e.File, e.Position, e.Reason)
 }

@@ -136,7 +136,7 @@ func walkFrames(file File, nonce uint64, size int64, f func(entryHeader, []byte,
 		}
 		n, ok := frameLength(header[:], nonce, end.position)
 		if !ok {
-			return end.inspect(file, nonce, size, "its header is not one")
+			return end.inspect(file, nonce, size, "its header is invalid")
 		}
 		if n > left {
 			return end.inspect(file, nonce, size, "it is cut off")

@@ -111,12 +111,12 @@ func (o *opener) takeIncarnation(segments, clean bool) error {
 	if !missing {
 		if _, err := fmt.Sscanf(string(data), incarnationFormat, &o.incarnation); err != nil ||
 			fmt.Sprintf(incarnationFormat, o.incarnation) != string(data) {
-			return fmt.Errorf("open log %s: %s is malformed: it cannot be told what the journal has of the log", o.dir, name)
+			return fmt.Errorf("open log %s: %s is malformed: it is unknown which of the journal's records belong to the log", o.dir, name)
 		}
 		return nil
 	}
 	if segments && o.opts.Journal.knows(o.opts.JournalID) {
-		return fmt.Errorf("open log %s: %s is missing: it cannot be told what the journal has of the log", o.dir, name)
+		return fmt.Errorf("open log %s: %s is missing: it is unknown which of the journal's records belong to the log", o.dir, name)
 	}
 	var random [8]byte
 	rand.Read(random[:]) // never fails
@@ -156,7 +156,7 @@ func (o *opener) replayJournal() error {
 	err := j.beyond(journalKey{o.opts.JournalID, o.incarnation}, o.end, func(h entryHeader, batches []byte, where string) error {
 		if h.base > o.end {
 			return &CorruptionError{Dir: o.dir, Segment: s.base, Position: o.size, Offset: o.end,
-				Reason: fmt.Sprintf("the journal goes on at offset %d: what lies between was acknowledged and is in neither (%s)", h.base, where)}
+				Reason: fmt.Sprintf("the journal continues at offset %d: acknowledged records before that are missing from both the log and the journal (%s)", h.base, where)}
 		}
 		return o.replay(s, h, batches, where)
 	})

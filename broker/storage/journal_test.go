@@ -292,7 +292,7 @@ func TestALogThatIsOlderThanTheJournalIsRefused(t *testing.T) {
 	j = openJournal(t, after, storage.JournalOptions{})
 	var damage *storage.CorruptionError
 	_, _, err := openSharedAt(after, j, "data/offsets-0", 0, storage.Listener{})
-	if !errors.As(err, &damage) || damage.Offset != 0 || !strings.Contains(err.Error(), "goes on at offset 1") {
+	if !errors.As(err, &damage) || damage.Offset != 0 || !strings.Contains(err.Error(), "continues at offset 1") {
 		t.Errorf("open: %v", err)
 	}
 	if err := after.Remove("data/offsets-0/journal-incarnation"); err != nil {

@@ -289,7 +289,7 @@ func (o *opener) openSealed(base, next int64) error {
 	}
 	s, why := raw, ""
 	if size > math.MaxUint32 {
-		why = "it is larger than its index can tell"
+		why = "it is too large for its index"
 	} else if s, err = raw.sealed(o.fs, o.dir, size, next); err != nil {
 		why = err.Error()
 	} else if why = s.checkIndexes(next, o.opts.IndexIntervalBytes); why != "" {

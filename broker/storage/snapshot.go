@@ -55,7 +55,7 @@ func (p *producers) encode(offset int64) []byte {
 func decodeProducers(b []byte, offset int64, limit int) (*producers, error) {
 	switch {
 	case len(b) < snapshotFixed || binary.BigEndian.Uint32(b) != snapshotMagic:
-		return nil, errors.New("it is no snapshot of producers")
+		return nil, errors.New("it is not a producer snapshot")
 	case b[4] != snapshotVersion:
 		return nil, fmt.Errorf("version %d is not known", b[4])
 	case crc32.Checksum(b[snapshotHeader:], castagnoli()) != binary.BigEndian.Uint32(b[snapshotCRCAt:]):

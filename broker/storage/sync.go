@@ -123,7 +123,7 @@ func (l *Log) cutUnsynced(cut func(s *segment, at int64) error) error {
 		}
 		s := l.unsynced[last]
 		if err := cut(s, at); err != nil {
-			return fmt.Errorf("cut segment %d of %s at %d, from where on it is not on the disk: %w", s.base, l.dir, at, err)
+			return fmt.Errorf("cut segment %d of %s at %d, where its unsynced data begins: %w", s.base, l.dir, at, err)
 		}
 		l.unsynced = l.unsynced[:last]
 	}

@@ -108,7 +108,7 @@ func (c *conn) linger() {
 // gone classifies an error of the socket.
 func (c *conn) gone(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("the client took nothing of its answers for %s", c.srv.opts.IdleTimeout)
+		return fmt.Errorf("the client has not read its responses for %s", c.srv.opts.IdleTimeout)
 	}
 	return fmt.Errorf("%w: %w", errClientGone, err)
 }

@@ -215,7 +215,7 @@ func TestClientThatDoesNotRead(t *testing.T) {
 	if err == nil { // the other one was idle for as long
 		err = receive1(t, "the end of who does not read", s.ended)
 	}
-	if err == nil || !strings.Contains(err.Error(), "took nothing") {
+	if err == nil || !strings.Contains(err.Error(), "has not read its responses") {
 		t.Errorf("it ended with %v", err)
 	}
 	if n := len(handled); n > 20 {

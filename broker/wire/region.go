@@ -47,7 +47,7 @@ func releaseAll(inserts []Insert) {
 }
 
 // errNoSendfile: the system does not send from this file to this connection.
-var errNoSendfile = errors.New("no way around a copy")
+var errNoSendfile = errors.New("sendfile is not available")
 
 // socket is what is needed to send without Go's help; nil where the connection has none.
 func socket(nc net.Conn) syscall.RawConn {

@@ -158,7 +158,7 @@ func TestRegionsAreReleasedWhenTheConnectionEnds(t *testing.T) {
 	}{
 		"by the client":          {end: func(_ *served, c *rawConn) { _ = c.Close() }},
 		"by the server":          {end: func(s *served, _ *rawConn) { s.cancel() }},
-		"for the client's sloth": {idle: 300 * time.Millisecond, end: func(*served, *rawConn) {}, told: "took nothing"},
+		"for the client's sloth": {idle: 300 * time.Millisecond, end: func(*served, *rawConn) {}, told: "has not read its responses"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			released.Store(0)

@@ -19,9 +19,9 @@ func brokersCommand() *cli.Command {
 		Usage: "show the registered brokers, and whether they answer",
 		Subcommands: []*cli.Command{
 			{Name: "list", Usage: "list brokers", Flags: clientFlags(), Action: listBrokers},
-			{Name: "describe", Usage: "show a broker with the partitions that it has", ArgsUsage: "ID", Flags: clientFlags(), Action: describeBroker},
-			{Name: "clients", Usage: "show which Kafka clients there are, and which of them Kafka 4 would refuse", ArgsUsage: "[ID]",
-				Flags:  clientFlags(&cli.BoolFlag{Name: "old", Usage: "only those that Kafka 4 would refuse"}),
+			{Name: "describe", Usage: "show a broker and its partitions", ArgsUsage: "ID", Flags: clientFlags(), Action: describeBroker},
+			{Name: "clients", Usage: "show the Kafka clients that the daemons have seen, and which of them Kafka 4 would refuse", ArgsUsage: "[ID]",
+				Flags:  clientFlags(&cli.BoolFlag{Name: "old", Usage: "show only the clients that Kafka 4 would refuse"}),
 				Action: brokerClients},
 		},
 	}
@@ -121,7 +121,7 @@ func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic) {
 	} else {
 		say(w, "does not answer: %s", *b.Trouble)
 	}
-	fmt.Fprintf(w, "leads %d partitions, has %d replicas of %d topics\n", b.Leads, b.Replicas, b.Topics)
+	fmt.Fprintf(w, "leads %s, has %s of %s\n", safetext.Count(b.Leads, "partition"), safetext.Count(b.Replicas, "replica"), safetext.Count(b.Topics, "topic"))
 	row(w, "TOPIC", "LEADS", "REPLICAS")
 	for _, t := range topics {
 		row(w, t.Topic, safetext.Ranges(t.Leads), safetext.Ranges(t.Replicas))

@@ -107,7 +107,7 @@ func silentBrokers(list []inspect.BrokerClients) error {
 	var errs []error
 	for _, b := range list {
 		if b.Trouble != nil {
-			errs = append(errs, fmt.Errorf("broker %d does not tell: %s", b.ID, *b.Trouble))
+			errs = append(errs, fmt.Errorf("cannot list the clients of broker %d: %s", b.ID, *b.Trouble))
 		}
 	}
 	return errors.Join(errs...)

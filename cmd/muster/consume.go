@@ -18,15 +18,15 @@ import (
 
 func consumeCommand() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: env("group"), Usage: "consumer group; without one, read all partitions from the beginning and store nothing"},
+		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: env("group"), Usage: "group to join; without one, read all partitions from the beginning and store nothing"},
 		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic to read; may be repeated"},
-		&cli.StringFlag{Name: "include", Usage: "read the topics whose whole names match this `REGEX` (of Java; a comma means or), as they come and go"},
+		&cli.StringFlag{Name: "include", Usage: "read the topics whose whole names match this `REGEX` (Java syntax; a comma means or), including topics created later"},
 		&cli.StringFlag{Name: "exclude", Usage: "leave out the topics that match this `REGEX`; without --include, read all others"},
 		&cli.Int64Flag{Name: "max-messages", Aliases: []string{"c"}, DefaultText: "no limit", Usage: "exit after `N` records, and commit only those"},
 		&cli.BoolFlag{Name: "exit-at-end", Aliases: []string{"e"}, Usage: "exit at the end of the logs"},
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time"},
-		&cli.BoolFlag{Name: "from-beginning", Usage: "where nothing is committed, begin at the smallest offset"},
-		&cli.StringFlag{Name: "strategy", Usage: "how the group divides partitions: range, range-numeric, roundrobin, sticky; or a list with commas, the one preferred first (default: range)"},
+		&cli.BoolFlag{Name: "from-beginning", Usage: "start at the smallest offset in partitions without a committed offset"},
+		&cli.StringFlag{Name: "strategy", Usage: "how the group divides partitions: range, range-numeric, roundrobin, sticky; or a comma-separated list in order of preference (default: range)"},
 		&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Value: `%s\n`, Usage: `how to print a record: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp, %f fencing token, %N time now in ns, \n, \t`},
 		// MUSTER_OUTPUT is set for the tables of other commands, and must not change records.
 		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "text", Usage: "text, or json for one object per line"},

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // doctorLimit bounds an examination: two looks, and up to a minute between them.
@@ -25,8 +26,8 @@ func doctorCommand() *cli.Command {
 		Flags: clientFlags(
 			&cli.BoolFlag{Name: "fix", Usage: "repair what can be repaired without loss, after showing it and asking"},
 			&cli.BoolFlag{Name: "yes", Usage: "with --fix: repair without asking"},
-			&cli.StringSliceFlag{Name: "only", Usage: "with --fix: repair only findings of this `CODE`, also where something is lost; may be repeated"},
-			&cli.DurationFlag{Name: "settle", Value: inspect.DefaultSettle, Usage: "how long something must look wrong without any change to count"},
+			&cli.StringSliceFlag{Name: "only", Usage: "with --fix: repair only findings of this `CODE`, even if the repair loses data; may be repeated"},
+			&cli.DurationFlag{Name: "settle", Value: inspect.DefaultSettle, Usage: "how long a possible problem must last unchanged to count as a finding"},
 		),
 		Action: doctor,
 	}
@@ -40,7 +41,7 @@ func doctor(c *cli.Context) error {
 	return withClient(c, func(ctx context.Context, cl *client) error {
 		d := &inspect.Doctor{Store: cl.store, Root: cl.root, Ask: inspect.Network, Settle: c.Duration("settle"), CheckLimits: cl.store.CheckLimits,
 			Waiting: func(n int, wait time.Duration) {
-				fmt.Fprintf(c.App.ErrWriter, "%d suspicions; looking again in %s\n", n, wait.Round(time.Second))
+				fmt.Fprintf(c.App.ErrWriter, "%s; checking again in %s\n", safetext.Count(n, "possible problem"), wait.Round(time.Second))
 			}}
 		limited, cancel := context.WithTimeout(ctx, doctorLimit)
 		defer cancel()
@@ -74,7 +75,7 @@ func doctorUse(c *cli.Context) ([]inspect.Code, error) {
 	for _, text := range c.StringSlice("only") {
 		code := inspect.Code(text)
 		if !slices.Contains(inspect.Codes(), code) {
-			return nil, wrongUse("--only %q is no code of a finding", text)
+			return nil, wrongUse("--only %q is not the code of a finding", text)
 		}
 		only = append(only, code)
 	}
@@ -92,7 +93,7 @@ func remaining(r *inspect.Report) error {
 			n++
 		}
 	}
-	return fmt.Errorf("%d findings in the registry", n)
+	return fmt.Errorf("%s in the registry", safetext.Count(n, "finding"))
 }
 
 // repair shows on stderr what it is about to do, asks, and does it.
@@ -101,7 +102,7 @@ func repair(ctx context.Context, c *cli.Context, d *inspect.Doctor, r *inspect.R
 		return nil
 	}
 	err := printTable(c.App.ErrWriter, func(w io.Writer) {
-		fmt.Fprintf(w, "%d repairs:\n", len(indexes))
+		fmt.Fprintf(w, "%s:\n", safetext.Count(len(indexes), "repair"))
 		for _, i := range indexes {
 			f := r.Findings[i]
 			action := f.Repair.Action
@@ -174,13 +175,13 @@ func printReport(w io.Writer, r *inspect.Report, fixed bool) {
 		fmt.Fprintln(w)
 	}
 	if r.Unsettled > 0 {
-		fmt.Fprintf(w, "%d things looked wrong while something around them changed; they are not counted\n", r.Unsettled)
+		fmt.Fprintf(w, "%s not counted, because related keys changed during the check\n", safetext.Count(r.Unsettled, "possible problem"))
 	}
 	word := "healthy"
 	if !r.Healthy {
 		word = "not healthy"
 	}
-	fmt.Fprintf(w, "%s: %d keys examined at revision %d, %d findings\n", word, r.Keys, r.Revision, len(r.Findings))
+	fmt.Fprintf(w, "%s: %s examined at revision %d, %s\n", word, safetext.Count(r.Keys, "key"), r.Revision, safetext.Count(len(r.Findings), "finding"))
 	if repairable > 0 && !fixed {
 		fmt.Fprintf(w, "%d of them can be repaired without loss: muster registry doctor --fix\n", repairable)
 	}

@@ -47,7 +47,7 @@ const heapShare = 0.5
 func limitMemory(log *slog.Logger) {
 	available := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)
 	if _, err := memlimit.Set(memlimit.WithProvider(available), memlimit.WithRatio(heapShare)); err != nil {
-		log.Warn("how much memory there is cannot be told; GOMEMLIMIT can tell it", "error", err)
+		log.Warn("cannot determine the available memory; set GOMEMLIMIT", "error", err)
 	}
 }
 

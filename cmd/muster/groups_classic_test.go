@@ -164,7 +164,7 @@ func TestClassicGroupFromJoinToDeletion(t *testing.T) {
 	inGroup("stable: 1 member,")
 	second := s.consumer("shop", kgo.InstanceID("pod1"))
 	inGroup("stable: 2 members, strategy range, 2 partitions owned", "partition=0 released by web-", "partition=0 claimed by pod1-", `with 2 members: .*pod1-\S+ joined`)
-	inRegistry("group=shop is reserved", "group=shop rebalanced to generation 1 with 1 members")
+	inRegistry("group=shop is reserved", "group=shop rebalanced to generation 1 with 1 member")
 
 	page, err := os.ReadFile("../../docs/guides/inspect.md")
 	s.must(err)
@@ -227,7 +227,7 @@ func TestClassicGroupsInTrouble(t *testing.T) {
 	await(`rebalancing: web-\S+ joined.*waiting for odd\\x1b`)
 	s.expect("groups describe g", 0, "2 members.* moving", "PreparingRebalance", "^rebalancing: web-")
 	s.expect("groups verify g", 1, "is rebalancing")
-	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/g/protocol .*odd", " 1 findings$")
+	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/g/protocol .*odd", " 1 finding$")
 	s.lead(k, leader, assignment)
 	s.expect("groups verify g", 1, `Partition \[orders,0\] has 2 owners: odd.*, web-`, `No owner for partition \[orders,1\]`)
 	s.expect("groups describe g", 0, ", shared$", "^shared: orders/0: owned by odd", "^ownerless: orders/1")

@@ -148,7 +148,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	s.expect("offsets reset cart --topic items --to-earliest --store topic --execute", 0)
 	await := s.watch("groups watch cart")
 	a := s.join("cart", "a")
-	await("stable: 1 member, strategy uniform, 4 partitions owned, epoch 2", "new target at epoch 2 with 1 members moves 4 partitions: a joined")
+	await("stable: 1 member, strategy uniform, 4 partitions owned, epoch 2", "new target at epoch 2 with 1 member moves 4 partitions: a joined")
 	s.expect("groups verify cart", 0, "successful")
 
 	b := s.join("cart", "b", func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID, r.RackID = new("pod1"), new("west") })
@@ -164,7 +164,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	}
 	s.expect("groups list", 0, "^cart 2 4 0 4 consumer moving 0 caught-up ")
 	s.expect("groups verify cart", 1, "is rebalancing: b joined", "for 1 reason$")
-	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/cart/protocol .*member a was told at .* to give back items.2 and 1 more", " 1 findings$")
+	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/cart/protocol .*member a was told at .* to give back items.2 and 1 more", " 1 finding$")
 	s.expectMetrics(`s{kind="consumer",state="reconciling"} 1`, `s{kind="classic",state="stable"} 0`, `_partitions_revoking{group="cart"} 2`,
 		`_revocation_age_seconds{group="cart"} (0\.|[1-9]).*`, `_rebalancing{group="cart"} 1`, `_partitions_owned{group="cart"} 4`, `_members{group="cart"} 2`)
 	s.expectOffsetsLocked("cart")
@@ -178,7 +178,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	await("partition=3 claimed by b", "stable: 2 members")
 	s.expect("groups describe cart", 0, ", stable$", "^last change: b joined$", "^items 3 1 0 0 0 b 127.0.0.1 - - ")
 	s.expect("registry doctor", 0, `^healthy.* 0 findings`)
-	s.expect("offsets show cart", 0, "2 members, consumer group, in the topic")
+	s.expect("offsets show cart", 0, "2 members, consumer-protocol group, in the topic")
 	s.expect("offsets lag cart -o json", 0, `"consumer": true`, `"members": 2`, `"owner": "b"`)
 	s.expectMetrics(`_rebalances_total{group="cart",reason="member_joined"} 2`, `_targets_total{group="cart"} 2`, `_partitions_moved_total{group="cart"} 6`)
 
@@ -267,7 +267,7 @@ func TestMixedAndOddConsumerGroups(t *testing.T) {
 	})
 	s.expect("groups describe odd", 0, `^waiting: regex late\.\*\|\\x1b matches no topic$`)
 	s.expect("groups verify odd", 1, `Consumer x\\x1b\[2J\\ny has no topic`)
-	s.expect("registry doctor --settle 1ms", 1, "member-without-topic /consumers/odd/protocol .*late", " 1 findings$")
+	s.expect("registry doctor --settle 1ms", 1, "member-without-topic /consumers/odd/protocol .*late", " 1 finding$")
 	// No broker 2 runs, which saves opening so many logs.
 	_, err := registry.CreateTopic(t.Context(), s.st, "", registry.TopicSpec{Name: "later", Partitions: 1200, ReplicationFactor: 1}, []int32{2})
 	s.must(err)

@@ -46,11 +46,12 @@ func substitute(text string, list []substitution) string {
 // corrections are the intended changes of wording since the release. Scripts may read the
 // output, so keep this list short. It applies to both texts before they are compared.
 var corrections = []substitution{
-	{`\b1 (finding|member|partition|reason|suspicion)s\b`, "1 $1"},
+	{`\b1 (finding|member|partition|reason)s\b`, "1 $1"},
 	{`^consumer group: `, "consumer-protocol group: "},
 	{`Consumer group (\S+ is rebalancing)`, "Group $1"},
 	{`classic or consumer group`, "Kafka group"},
 	{`1 more partitions have no owner or several`, "the assignment has 1 more fault"},
+	{`suspicions; looking again`, "possible problems; checking again"},
 }
 
 // variations remove what differs between two runs.

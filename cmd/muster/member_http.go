@@ -15,12 +15,13 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/monitor/contain"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/membership"
 )
 
 // memberHTTPFlag has no environment variable: that of the daemon may be set for both.
 func memberHTTPFlag() cli.Flag {
-	return &cli.StringFlag{Name: "http", Usage: "`HOST:PORT` where /healthz, /readyz and /metrics are served; without it, nowhere"}
+	return &cli.StringFlag{Name: "http", Usage: "`HOST:PORT` where /healthz, /readyz and /metrics are served (default: not served)"}
 }
 
 // standingLimit is how soon a member's loop must come round for it to be healthy.
@@ -58,9 +59,9 @@ func memberPages(log *slog.Logger, m standing, metrics *membership.Metrics, limi
 		defer cancel()
 		s, err := m.Standing(ctx)
 		if err != nil {
-			return s, monitor.Check{Name: "loop", Reason: fmt.Sprintf("has not come round for %.0f s", limit.Seconds())}
+			return s, monitor.Check{Name: "loop", Reason: fmt.Sprintf("has not responded for %.0f s", limit.Seconds())}
 		}
-		return s, monitor.Check{Name: "loop", OK: true, Reason: "comes round"}
+		return s, monitor.Check{Name: "loop", OK: true, Reason: "responds"}
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", monitor.Metrics(r, log))
@@ -70,9 +71,9 @@ func memberPages(log *slog.Logger, m standing, metrics *membership.Metrics, limi
 	}))
 	mux.Handle("GET /readyz", monitor.Probe("ready", func(ctx context.Context) []monitor.Check {
 		s, loop := ask(ctx)
-		registration := monitor.Check{Name: "registration", OK: s.Registered, Reason: "there is none under a session that lives"}
+		registration := monitor.Check{Name: "registration", OK: s.Registered, Reason: "the member is not registered under a live session"}
 		if s.Registered {
-			registration.Reason = fmt.Sprintf("stands, %.1f s of its session are left, %d partitions owned", s.Left.Seconds(), s.Owned)
+			registration.Reason = fmt.Sprintf("registered, session has %.1f s left, %s owned", s.Left.Seconds(), safetext.Count(s.Owned, "partition"))
 		}
 		return []monitor.Check{loop, registration}
 	}))

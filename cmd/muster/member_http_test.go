@@ -45,17 +45,17 @@ func (f *fakeMember) Standing(ctx context.Context) (membership.Standing, error) 
 	return f.stands, f.err
 }
 
-// Health is that the loop comes round; ready is who is registered, besides.
+// A member is healthy if its loop responds, and ready if it is also registered.
 func TestProbesOfAMember(t *testing.T) {
 	for _, c := range []struct {
 		member         fakeMember
 		health, ready  int
 		healthy, about string
 	}{
-		{fakeMember{}, 200, 503, "healthy\n", "not ready: registration: there is none"},
+		{fakeMember{}, 200, 503, "healthy\n", "not ready: registration: the member is not registered"},
 		{fakeMember{stands: membership.Standing{Registered: true, Left: 5 * time.Second, Owned: 3}}, 200, 200, "healthy\n",
-			"ok     registration: stands, 5.0 s of its session are left, 3 partitions owned"},
-		{fakeMember{err: errors.New("it hangs")}, 503, 503, "not healthy: loop: has not come round", "not ready: loop: has not come round"},
+			"ok     registration: registered, session has 5.0 s left, 3 partitions owned"},
+		{fakeMember{err: errors.New("it hangs")}, 503, 503, "not healthy: loop: has not responded", "not ready: loop: has not responded"},
 	} {
 		s := httptest.NewServer(memberPages(slog.New(slog.DiscardHandler), &c.member, membership.NewMetrics(), time.Millisecond))
 		if status, body := readPage(t, s.URL+"/healthz"); status != c.health || !strings.HasPrefix(body, c.healthy) {

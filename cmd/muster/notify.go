@@ -33,7 +33,7 @@ func notify(d health, log *slog.Logger) (stopping func()) {
 	}
 	n := notifier{d: d, status: status(d), end: make(chan struct{})}
 	if n.watchdog, err = systemd.SdWatchdogEnabled(false); err != nil {
-		log.Warn("cannot read the watchdog's interval, it gets no sign of life", "error", err)
+		log.Warn("cannot read the interval of systemd's watchdog, so it is not notified", "error", err)
 	}
 	n.work.Go(n.run)
 	return func() {

@@ -48,9 +48,9 @@ func interruptible(action cli.ActionFunc) cli.ActionFunc {
 		if err == nil || c.Context.Err() == nil {
 			return err
 		}
-		text := "interrupted; it can be run again, and what was done stays done"
+		text := "interrupted; the finished changes remain, and the command can be run again"
 		if c.IsSet("shift-by") {
-			text = "interrupted; what was done stays done: run it again for the others alone, with --topic"
+			text = "interrupted; the finished changes remain: run it again with --topic for only the other partitions"
 		}
 		return fmt.Errorf("%s (%w)", text, err)
 	}
@@ -105,7 +105,7 @@ func (cl *client) openStores(ctx context.Context, want transfer.Which, toWrite b
 		case s.brokers != nil:
 			s.Unborn = true
 		case exists:
-			return fmt.Errorf("%w; the others are shown by --store registry", transfer.ErrNoTopic)
+			return fmt.Errorf("%w; --store registry shows the other offsets", transfer.ErrNoTopic)
 		}
 	}
 	return f(s)
@@ -184,7 +184,7 @@ func showOffsets(c *cli.Context) error {
 }
 
 func printOffsets(w io.Writer, found *transfer.Comparison, want transfer.Which, now time.Time) {
-	say(w, "group %s, %d members, %s, %s", safetext.Name(found.Group), found.Members, phaseText(found), differText(found, want))
+	say(w, "group %s, %s, %s, %s", safetext.Name(found.Group), safetext.Count(found.Members, "member"), phaseText(found), differText(found, want))
 	fmt.Fprintln(w)
 	row(w, "TOPIC", "PARTITION", "BROKER", "IN-REGISTRY", "IN-TOPIC", "DIFFERENCE", "COMMITTED", "METADATA")
 	for _, r := range found.Rows {
@@ -200,7 +200,7 @@ func printOffsets(w io.Writer, found *transfer.Comparison, want transfer.Which, 
 func phaseText(found *transfer.Comparison) string {
 	switch {
 	case found.Consumer:
-		return "consumer group, in the topic"
+		return "consumer-protocol group, in the topic"
 	case found.Classic:
 		return "classic, in the topic"
 	case found.Phase == nil:
@@ -302,7 +302,7 @@ func showLag(c *cli.Context) error {
 }
 
 func printLag(w io.Writer, l *transfer.Lag, want transfer.Which) {
-	say(w, "group %s, %d members", safetext.Name(l.Group), l.Members)
+	say(w, "group %s, %s", safetext.Name(l.Group), safetext.Count(l.Members, "member"))
 	if want.Registry {
 		say(w, "in the registry: %s", totalText(l.Registry))
 	}
@@ -335,8 +335,8 @@ func totalText(t transfer.Total) string {
 
 func offsetsDeleteCommand() *cli.Command {
 	return &cli.Command{
-		Name: "delete", Usage: "delete the offsets of a group that nobody is in", ArgsUsage: "GROUP",
-		Flags: clientFlags(&cli.StringSliceFlag{Name: "topic", Usage: "`TOPIC[:PARTITION,…]` and no others; may be given more than once"}, storeFlag("both")),
+		Name: "delete", Usage: "delete the offsets of a group that has no members", ArgsUsage: "GROUP",
+		Flags: clientFlags(&cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"}, storeFlag("both")),
 		Action: func(c *cli.Context) error {
 			d, err := deletionOf(c)
 			if err != nil {

@@ -151,7 +151,7 @@ func TestCase27(t *testing.T) {
 		t.Errorf("what is not there was migrated:\n%s", out)
 	}
 	wants(t, "in the topic", strings.Split(strings.TrimSpace(p.ends(0, "offsets export g --store topic")), "\n"), "/consumers/g/offsets/gaps/1-0:42")
-	says(t, p.ends(1, "offsets export g --store registry"), "/1-0:42\n", "muster: 3 records could not be read and are left out")
+	says(t, p.ends(1, "offsets export g --store registry"), "/1-0:42\n", "muster: 3 records could not be read and had to be skipped")
 	if after := p.keysOf("g"); !maps.Equal(after, before) {
 		t.Errorf("the registry has %v, had %v", after, before)
 	}

@@ -24,10 +24,10 @@ func offsetsExportCommand() *cli.Command {
 		Name: "export", Usage: "write offsets to a file, stdout, or a Kafka", ArgsUsage: "[GROUP…] [FILE]",
 		Flags: clientFlags(append([]cli.Flag{
 			groupFlag(),
-			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this both for json and Kafka, for lines where each group keeps its offsets, of two the registry"},
+			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; json and Kafka default to both, and lines to each group's own store, or the registry if it uses both"},
 			&cli.StringFlag{Name: "format", Value: string(transfer.FormatLines), Usage: "lines, kafka-0.8.2 (lines with its plain partition numbers) or json"},
 			&cli.StringFlag{Name: "file", Value: "-", Usage: "`FILE` to write, - for stdout"},
-			kafkaFlag("commit to the Kafka that brokers `HOST:PORT,…` lead to"),
+			kafkaFlag("commit to the Kafka cluster at `HOST:PORT,…`"),
 		}, moveFlags()...)...),
 		Action: exportOffsets,
 	}
@@ -84,7 +84,7 @@ func exportOffsets(c *cli.Context) error {
 				err = errors.Join(err, writeExport(c, file, format, lines, partial))
 			}
 			if len(bad) > 0 && err == nil {
-				err = fmt.Errorf("%s could not be read and are left out", safetext.Count(len(bad), "record"))
+				err = fmt.Errorf("%s could not be read and had to be skipped", safetext.Count(len(bad), "record"))
 			}
 			return err
 		})

@@ -22,11 +22,11 @@ const migrateTimeout = time.Minute
 func offsetsMigrateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "migrate", Usage: "move a group's offsets from the registry to the topic, and back, while it runs", ArgsUsage: "GROUP",
-		Flags: clientFlags(append(migrateFlags(), &cli.StringFlag{Name: "to", Usage: "copy the registry's offsets to the topic for the `GROUP` of another name"})...),
+		Flags: clientFlags(append(migrateFlags(), &cli.StringFlag{Name: "to", Usage: "copy the registry's offsets to the topic, under the name of another `GROUP`"})...),
 		Subcommands: []*cli.Command{
-			{Name: "status", Usage: "show where a group stands, partition by partition, and what is missing for the next step", ArgsUsage: "GROUP",
+			{Name: "status", Usage: "show a group's phase, the offsets of each partition, and what the next step needs", ArgsUsage: "GROUP",
 				Flags: clientFlags(), Action: migrateStatus},
-			{Name: "advance", Usage: "go one phase on toward the topic", ArgsUsage: "GROUP",
+			{Name: "advance", Usage: "advance one phase toward the topic", ArgsUsage: "GROUP",
 				Flags: clientFlags(migrateFlags()...), Action: migrateStep(migrate.Advance)},
 			{Name: "rollback", Usage: "go one phase back toward the registry", ArgsUsage: "GROUP",
 				Flags: clientFlags(migrateFlags()...), Action: migrateStep(migrate.Rollback)},
@@ -38,7 +38,7 @@ func offsetsMigrateCommand() *cli.Command {
 func migrateFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "dry-run", Usage: "change nothing, and say what would be done"},
-		&cli.StringSliceFlag{Name: "force", Usage: "override the refusal of that `NAME`: " + strings.Join(migrate.Forceable(), ", ") + "; may be given more than once"},
+		&cli.StringSliceFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + strings.Join(migrate.Forceable(), ", ") + "; may be given more than once"},
 		&cli.DurationFlag{Name: "timeout", Value: migrateTimeout, Usage: "how long to wait for members and for both stores to agree"},
 	}
 }
@@ -137,7 +137,7 @@ func printMigration(w io.Writer, r *migrate.Result) {
 		say(w, "waits for member %s", id)
 	}
 	if len(r.Silent) > 0 {
-		say(w, "tells nothing of its storage, the daemons carry what it commits: %s", strings.Join(r.Silent, ", "))
+		say(w, "does not report its store, so the daemons copy its commits: %s", strings.Join(r.Silent, ", "))
 	}
 	for _, one := range r.Refusals {
 		say(w, "refused (%s): %s", one.Name, one.Text)

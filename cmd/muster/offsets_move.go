@@ -47,7 +47,7 @@ func everySecond(c *cli.Context, format string) func(n int) {
 }
 
 func groupFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "group", Usage: "`GROUP` and no other; may be given more than once"}
+	return &cli.StringSliceFlag{Name: "group", Usage: "only this `GROUP`; may be given more than once"}
 }
 
 func kafkaFlag(usage string) cli.Flag {
@@ -118,10 +118,10 @@ func offsetsImportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "import", Usage: "write offsets from a file, a ZooKeeper or a Kafka into the stores", ArgsUsage: "[FILE]",
 		Flags: clientFlags(append([]cli.Flag{
-			&cli.StringSliceFlag{Name: "group", Usage: "`GROUP` and no other, or the group of a file that names none; may be given more than once"},
+			&cli.StringSliceFlag{Name: "group", Usage: "only this `GROUP`, or the group for a file that names none; may be given more than once"},
 			&cli.StringFlag{Name: "file", Usage: "`FILE` to read, - for stdin"},
 			&cli.StringFlag{Name: "zookeeper", Usage: "read a ZooKeeper at `HOST:PORT,…[/CHROOT]`"},
-			kafkaFlag("read the Kafka that brokers `HOST:PORT,…` lead to"),
+			kafkaFlag("read the Kafka cluster at `HOST:PORT,…`"),
 			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this each offset goes where it came from, or else where its group keeps them"},
 			&cli.BoolFlag{Name: "create-missing", Usage: "create topics that do not exist"},
 			&cli.BoolFlag{Name: "to-earliest", Usage: "start each group at the beginning of its topics, for logs that do not have the source's records"},
@@ -196,7 +196,7 @@ func importOffsets(c *cli.Context) error {
 			}
 			err = showImported(c, result, in.DryRun)
 			if len(bad) > 0 && err == nil {
-				err = fmt.Errorf("%s of the source hold no offset and are left out", safetext.Count(len(bad), "node"))
+				err = fmt.Errorf("skipped %s of the source without an offset", safetext.Count(len(bad), "node"))
 			}
 			return err
 		})

@@ -107,7 +107,7 @@ func TestResetSaysWhatItUnderstood(t *testing.T) {
 	filled(t, openLive(t), "timed", 5)
 	t.Cleanup(func() { groupGone(t, "shpo") })
 	offsetsSay(t, 0, "", "reset shpo --topic timed --to-time 4102444800 --execute",
-		"no such group yet", "2100-01-01T00:00:00Z", "\n[1] no record is so late")
+		"no such group yet", "2100-01-01T00:00:00Z", "\n[1] no record is at or after that time")
 	offsetsSay(t, 0, "", "reset shpo --to-earliest --dry-run", "nothing was changed")
 	offsetsSay(t, 2, "", "reset shpo --to-earliest --dry-run --execute", "want one of")
 	offsetsSay(t, 2, "", "undo shpo --dry-run --execute", "want one of")

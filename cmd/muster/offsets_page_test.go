@@ -74,7 +74,7 @@ func offsetsPrinted(t *testing.T, command, want string) (printed string) {
 		case untold.MatchString(printed): // so that nothing was done
 		case strings.HasPrefix(command, "undo ") && strings.Contains(plain(printed), " 1 - - "):
 			must(t, "", args...) // it is done whatever they tell; undone itself, it can be done again
-		case strings.Contains(printed, "is kept"), strings.Contains(printed, "written"), strings.Contains(printed, "deleted"):
+		case strings.Contains(printed, "to restore the previous offsets"), strings.Contains(printed, "written"), strings.Contains(printed, "deleted"):
 			return printed
 		}
 	}

@@ -19,14 +19,14 @@ import (
 // waitFlags are those of a command that may ask owners.
 func waitFlags() []cli.Flag {
 	return append(rangeFlags(),
-		&cli.BoolFlag{Name: "execute", Usage: "do it; without this it is only shown"},
-		&cli.BoolFlag{Name: "dry-run", Usage: "only show it, which is the default", Action: func(c *cli.Context, dry bool) error {
+		&cli.BoolFlag{Name: "execute", Usage: "make the change; without this flag it is only shown"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "only show the change, which is the default", Action: func(c *cli.Context, dry bool) error {
 			if dry && c.Bool("execute") {
 				return wrongUse("want one of --dry-run and --execute")
 			}
 			return nil
 		}},
-		&cli.DurationFlag{Name: "wait", Value: 30 * time.Second, Usage: "how long owners of partitions have to obey"},
+		&cli.DurationFlag{Name: "wait", Value: 30 * time.Second, Usage: "how long to wait for the partitions' owners to apply the change"},
 	)
 }
 
@@ -37,20 +37,20 @@ func offsetsResetCommand() *cli.Command {
 		&cli.StringFlag{Name: "to-offset", Usage: "to offset `N`"},
 		&cli.StringFlag{Name: "to-time", Aliases: []string{"to-datetime", "by-duration"},
 			Usage: "to the first record from `TIME` on: a date (2026-12-01T03:00, UTC unless it has a zone), an age (90m, 2d) or a Unix time"},
-		&cli.StringFlag{Name: "shift-by", Usage: "by `N` records onward, or back if N is below 0"},
-		&cli.StringFlag{Name: "from-file", Usage: "to what an export in `FILE` says"},
-		&cli.StringSliceFlag{Name: "topic", Usage: "`TOPIC[:PARTITION,…]` and no others; may be given more than once"},
-		&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this where the group keeps its offsets"},
+		&cli.StringFlag{Name: "shift-by", Usage: "forward by `N` records, or back if N is negative"},
+		&cli.StringFlag{Name: "from-file", Usage: "to the offsets in the export `FILE`"},
+		&cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"},
+		&cli.StringFlag{Name: "store", Usage: "registry, topic or both; by default, where the group keeps its offsets"},
 	}
 	return &cli.Command{
-		Name: "reset", Usage: "have a group go on from other offsets; shown only, unless --execute", ArgsUsage: "GROUP",
+		Name: "reset", Usage: "move a group to other offsets; without --execute, only show the change", ArgsUsage: "GROUP",
 		Flags: clientFlags(append(flags, waitFlags()...)...), Action: resetOffsets,
 	}
 }
 
 func offsetsUndoCommand() *cli.Command {
 	return &cli.Command{
-		Name: "undo", Usage: "undo a group's last reset, or its last undo; shown only, unless --execute", ArgsUsage: "GROUP",
+		Name: "undo", Usage: "undo a group's last reset, or its last undo; without --execute, only show the change", ArgsUsage: "GROUP",
 		Flags: clientFlags(waitFlags()...), Action: undoReset,
 	}
 }
@@ -116,7 +116,7 @@ func timeText(ms string) string {
 func carryOut(ctx context.Context, c *cli.Context, s stores, plan *transfer.Plan) error {
 	failed := plan.Err()
 	if c.Bool("execute") {
-		tell := everySecond(c, "%d partitions wait for their owners")
+		tell := everySecond(c, "partitions that wait for their owners: %d")
 		failed = s.Execute(ctx, plan, transfer.Execution{By: operator(), Now: time.Now(), Wait: c.Duration("wait"), Progress: tell})
 	}
 	err := show(c, plan, func(w io.Writer) { printReset(w, plan) })
@@ -124,7 +124,7 @@ func carryOut(ctx context.Context, c *cli.Context, s stores, plan *transfer.Plan
 }
 
 func printReset(w io.Writer, plan *transfer.Plan) {
-	say(w, "group %s, %d members, store %s", safetext.Name(plan.Group), plan.Members, plan.Store)
+	say(w, "group %s, %s, store %s", safetext.Name(plan.Group), safetext.Count(plan.Members, "member"), plan.Store)
 	fmt.Fprintln(w)
 	row(w, "TOPIC", "PARTITION", "BROKER", "LOG-START", "LOG-END", "IN-REGISTRY", "TO", "IN-TOPIC", "TO", "HOW", "NOTE")
 	var notes footnotes
@@ -143,7 +143,7 @@ func printReset(w io.Writer, plan *transfer.Plan) {
 	notes.print(w)
 	switch {
 	case plan.Executed:
-		say(w, "what was there before is kept: muster offsets undo %s", safetext.Name(plan.Group))
+		say(w, "to restore the previous offsets: muster offsets undo %s", safetext.Name(plan.Group))
 	case plan.Refused() > 0 || len(plan.Todo()) == 0:
 		fmt.Fprintln(w, "nothing was changed")
 	default:

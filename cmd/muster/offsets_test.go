@@ -387,7 +387,7 @@ func TestResetInterrupted(t *testing.T) {
 			break
 		}
 	}
-	if status != exitFailed || !strings.Contains(errOut.String(), "interrupted; it can be run again") || !strings.Contains(errOut.String(), " of 2 partitions were set") ||
+	if status != exitFailed || !strings.Contains(errOut.String(), "interrupted; the finished changes remain, and the command can be run again") || !strings.Contains(errOut.String(), " of 2 partitions were set") ||
 		!strings.Contains(out.String(), "unanswered:c1-0") {
 		t.Errorf("status %d, %s%s", status, out.String(), errOut.String())
 	}

@@ -23,7 +23,7 @@ func produceCommand() *cli.Command {
 	}
 	return &cli.Command{
 		Name:      "produce",
-		Usage:     "make a record of each line on stdin",
+		Usage:     "write each line of stdin as a record",
 		ArgsUsage: "TOPIC",
 		Flags:     append(flags, registryFlags(defaultEndpoint)...),
 		Action:    produce,

@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/internal/textfile"
 )
 
@@ -167,7 +168,7 @@ var unmarkedUTF16 = regexp.MustCompile(`^\x00?([\t -~]\x00){2}`)
 func (s *lineSplitter) warnings() (list []string) {
 	add := func(t lineTally, what string) {
 		if t.lines > 0 {
-			list = append(list, fmt.Sprintf("%d of %d lines, first line %d: %s", t.lines, s.lines, t.first, what))
+			list = append(list, fmt.Sprintf("%d of %s, first line %d: %s", t.lines, safetext.Count(s.lines, "line"), t.first, what))
 		}
 	}
 	hint := ""

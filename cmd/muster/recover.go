@@ -10,15 +10,16 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 // recoverCommand is no setting of the daemon, and fails when it is repeated, so that it cannot
 // stay switched on in a unit file.
 func recoverCommand() *cli.Command {
-	backup := &cli.StringFlag{Name: "backup", Usage: "go on from this `FILE` of muster registry backup, instead of the node's own etcd data; - is stdin"}
+	backup := &cli.StringFlag{Name: "backup", Usage: "recover from this `FILE` of muster registry backup, instead of the node's own etcd data; - is stdin"}
 	return &cli.Command{
 		Name:   "recover",
-		Usage:  "let a stopped node go on when most etcd data is lost; takes the settings of server",
+		Usage:  "recover a stopped node after most nodes have lost their etcd data; takes the settings of server",
 		Flags:  append([]cli.Flag{backup}, serverCommand().Flags...),
 		Before: readConfigFile,
 		Action: recoverNode,
@@ -43,7 +44,7 @@ func recoverNode(c *cli.Context) error {
 	}
 	w := c.App.Writer
 	if backup != nil {
-		say(w, "restored %d keys to %s, those of %s as of %s", r.Backup.Keys, cfg.Root, r.Backup.Root, r.Backup.Time.Format(time.RFC3339))
+		say(w, "restored %s to %s, those of %s as of %s", safetext.Count(r.Backup.Keys, "key"), cfg.Root, r.Backup.Root, r.Backup.Time.Format(time.RFC3339))
 	} else {
 		say(w, "kept the former etcd data in %s; delete it when all is well", r.Former)
 	}

@@ -20,14 +20,14 @@ import (
 func registryCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "registry",
-		Usage: "look into the tree itself",
+		Usage: "inspect, check and maintain the registry in etcd",
 		Subcommands: []*cli.Command{
-			{Name: "tree", Usage: "show all keys under a path, with the leases of those that have one", ArgsUsage: "[PATH]", Flags: clientFlags(
-				&cli.IntFlag{Name: "limit", Value: treeLimit, Usage: "show so many keys that stand side by side, and count the rest; 0 shows all"},
-				&cli.BoolFlag{Name: "revisions", Usage: "also the revisions at which each key was created and last written"},
+			{Name: "tree", Usage: "show all keys under a path, with their leases", ArgsUsage: "[PATH]", Flags: clientFlags(
+				&cli.IntFlag{Name: "limit", Value: treeLimit, Usage: "show this many keys of each parent, and count the rest; 0 shows all"},
+				&cli.BoolFlag{Name: "revisions", Usage: "also show the revisions at which each key was created and last written"},
 			), Action: registryTree},
-			{Name: "ls", Usage: "list what stands directly under a path", ArgsUsage: "[PATH]", Flags: clientFlags(
-				&cli.BoolFlag{Name: "long", Aliases: []string{"l"}, Usage: "also leases, revisions, and how many keys are below"},
+			{Name: "ls", Usage: "list the keys directly under a path", ArgsUsage: "[PATH]", Flags: clientFlags(
+				&cli.BoolFlag{Name: "long", Aliases: []string{"l"}, Usage: "also show leases, revisions, and the number of keys below"},
 			), Action: registryLs},
 			{Name: "get", Usage: "print the value of a key", ArgsUsage: "PATH", Flags: clientFlags(), Action: registryGet},
 			registryDeleteCommand(),
@@ -134,7 +134,7 @@ func (cl *client) markCoordination(ctx context.Context, sorted []registry.KV, re
 }
 
 func noKey(path string) error {
-	return fmt.Errorf("no key %s: see what is there with: muster registry ls", path)
+	return fmt.Errorf("no key %s: list the keys with: muster registry ls", path)
 }
 
 func registryTree(c *cli.Context) error {
@@ -162,7 +162,7 @@ func printTree(w io.Writer, nodes []node, limit int, revisions bool) {
 	beside, hidden := 0, 0
 	flush := func() {
 		if hidden > 0 {
-			fmt.Fprintf(w, "%s… and %d more keys\n", strings.Repeat("  ", len(last)-1), hidden)
+			fmt.Fprintf(w, "%s… and %s\n", strings.Repeat("  ", len(last)-1), safetext.Count(hidden, "more key"))
 		}
 		beside, hidden = 0, 0
 	}

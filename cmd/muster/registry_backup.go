@@ -18,7 +18,7 @@ func backupCommand() *cli.Command {
 	return &cli.Command{
 		Name: "backup", Usage: "write the persistent keys, as of one moment, to a file", ArgsUsage: "[FILE|-]",
 		Flags: clientFlags(&cli.StringFlag{Name: "file", Value: "-", EnvVars: env("file"),
-			Usage: "`FILE` to write, replaced when the backup is whole; - is stdout"}),
+			Usage: "`FILE` to write, replaced only when the backup is complete; - is stdout"}),
 		Action: registryBackup,
 	}
 }
@@ -63,7 +63,7 @@ func registryBackup(c *cli.Context) error {
 		}
 		r := resultOf(file, h)
 		return show(c, r, func(w io.Writer) {
-			say(w, "backed up %d keys of %s as of revision %d to %s", r.Keys, r.Root, r.Revision, r.File)
+			say(w, "backed up %s of %s as of revision %d to %s", safetext.Count(r.Keys, "key"), r.Root, r.Revision, r.File)
 		})
 	})
 }
@@ -125,7 +125,7 @@ func registryRestore(c *cli.Context) error {
 		}
 		r := resultOf(name, h)
 		return show(c, r, func(w io.Writer) {
-			say(w, "restored %d keys to %s, those of %s as of revision %d, %s", r.Keys, cl.root, r.Root, r.Revision, r.Time)
+			say(w, "restored %s to %s, those of %s as of revision %d, %s", safetext.Count(r.Keys, "key"), cl.root, r.Root, r.Revision, r.Time)
 		})
 	})
 }

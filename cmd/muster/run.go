@@ -24,20 +24,20 @@ const defaultGrace = 10 * time.Second
 
 func runCommand() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: env("group"), Usage: "consumer group"},
-		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic whose partitions are to be owned; may be repeated"},
-		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many members this one counts as when partitions are divided"},
+		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: env("group"), Usage: "group to join"},
+		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic whose partitions the group shares; may be repeated"},
+		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many shares of the partitions this member gets"},
 		&cli.StringFlag{Name: "strategy", Usage: "how the group divides partitions, as for muster consume (default: range)"},
 		&cli.DurationFlag{Name: "grace", Value: defaultGrace, Usage: "how long a child has to stop after SIGTERM, before it is killed"},
 		&cli.StringFlag{Name: "on-exit", Value: string(runner.Restart), Usage: "when a child ends by itself: restart, restart-on-failure or stop"},
 		&cli.BoolFlag{Name: "prefix", Usage: "begin each line that a child prints with its topic and partition"},
-		&cli.DurationFlag{Name: "session-timeout", DefaultText: "6s", Usage: "after which a member that went silent loses its partitions, 2s to 60s"},
+		&cli.DurationFlag{Name: "session-timeout", DefaultText: "6s", Usage: "time after which a silent member loses its partitions, 2s to 60s"},
 		memberHTTPFlag(),
 		&cli.StringFlag{Name: "id", Usage: "name of this member in the group (default: <hostname>:<uuid>)"},
 	}
 	return &cli.Command{
 		Name:      "run",
-		Usage:     "join a group and run a command for each partition owned",
+		Usage:     "join a group and run a command for each owned partition",
 		ArgsUsage: "-- COMMAND [ARGUMENT...]; {partition}, {topic}, {group} and {fence} are replaced",
 		Flags:     append(flags, registryFlags(defaultEndpoint)...),
 		Action:    untilStopped(runChildren),

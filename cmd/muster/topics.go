@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -25,7 +26,7 @@ func topicsCommand() *cli.Command {
 				Name: "create", Usage: "create a topic on the live brokers", ArgsUsage: "NAME",
 				Flags: clientFlags(
 					&cli.IntFlag{Name: "partitions", Value: 1, Usage: "number of partitions"},
-					&cli.IntFlag{Name: "replication-factor", Value: 1, Usage: "replicas of each partition; more than 1 is refused so far"},
+					&cli.IntFlag{Name: "replication-factor", Value: 1, Usage: "replicas of each partition; only 1 is supported"},
 					&cli.StringSliceFlag{Name: "config", Usage: "`NAME=VALUE`, a setting of the topic; may be repeated"},
 					&cli.BoolFlag{Name: "no-log", Usage: "partitions that are only owned: no records, no daemon needed"},
 					&cli.StringFlag{Name: "topic-id", Usage: "`UUID` of a topic that a restore has lost; the daemons bring its logs back"},
@@ -37,7 +38,7 @@ func topicsCommand() *cli.Command {
 			{
 				Name: "alter", Usage: "add partitions to a topic, change its settings", ArgsUsage: "NAME",
 				Flags: clientFlags(
-					&cli.IntFlag{Name: "partitions", Usage: "number of partitions that the topic is to have; it can only grow"},
+					&cli.IntFlag{Name: "partitions", Usage: "new number of partitions; it can only grow"},
 					&cli.StringSliceFlag{Name: "config", Usage: "`NAME=VALUE`, a setting of the topic; may be repeated"},
 					&cli.StringSliceFlag{Name: "delete-config", Usage: "`NAME` of a setting to remove; may be repeated"},
 				),
@@ -73,7 +74,7 @@ func createTopic(c *cli.Context) error {
 	}
 	noLog := c.Bool("no-log")
 	if noLog && len(config) > 0 {
-		return wrongUse("--no-log and --config: settings are about logs")
+		return wrongUse("--no-log and --config: a topic without a log has no settings")
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
 		brokers, bad, err := registry.LiveBrokers(ctx, cl.store, cl.root)
@@ -96,11 +97,11 @@ func createTopic(c *cli.Context) error {
 		}
 		cl.unhonoured(config)
 		if unasked {
-			notice(c, "set %s=%s, so that groups go on when a daemon is lost", registry.SettingStore, registry.StoreEtcd)
+			notice(c, "set %s=%s, so that groups keep working when a daemon is lost", registry.SettingStore, registry.StoreEtcd)
 		}
 		facts := map[string]any{"topic": name, "topic_id": rec.TopicID, "partitions": len(rec.Partitions), "no_log": noLog}
 		return show(c, facts, func(w io.Writer) {
-			fmt.Fprintf(w, "created topic %s with %d partitions%s\n", name, len(rec.Partitions), without(noLog))
+			fmt.Fprintf(w, "created topic %s with %s%s\n", name, safetext.Count(len(rec.Partitions), "partition"), without(noLog))
 		})
 	})
 }
@@ -196,7 +197,7 @@ func describeTopic(c *cli.Context) error {
 			return err
 		}
 		return show(c, d, func(w io.Writer) {
-			fmt.Fprintf(w, "topic %s, id %s, %d partitions%s\n", d.Topic, d.TopicID, len(d.Partitions), without(d.NoLog))
+			fmt.Fprintf(w, "topic %s, id %s, %s%s\n", d.Topic, d.TopicID, safetext.Count(len(d.Partitions), "partition"), without(d.NoLog))
 			for _, k := range slices.Sorted(maps.Keys(d.Config)) {
 				note := ""
 				if slices.Contains(d.NotHonoured, k) {
@@ -226,7 +227,7 @@ func (d *topicDescription) inEtcd() (n int) {
 func printPartitions(w io.Writer, d *topicDescription) {
 	header := []any{"PARTITION", "BROKER", "LEADER", "EPOCH", "REPLICAS", "ISR", "OFFLINE"}
 	if n := d.inEtcd(); n > 0 || d.Config[registry.SettingStore] != "" {
-		fmt.Fprintf(w, "%d partitions are in etcd, %d on disk\n", n, len(d.Partitions)-n)
+		fmt.Fprintf(w, "%s in etcd, %d on disk\n", safetext.Count(n, "partition"), len(d.Partitions)-n)
 		header = append(header, "STORE")
 	}
 	row(w, header...)

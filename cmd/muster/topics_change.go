@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -81,7 +82,7 @@ func alterTopic(c *cli.Context) error {
 		if len(set)+len(remove) > 0 {
 			if out.Config, err = registry.AlterTopicConfig(ctx, cl.store, cl.root, name, set, remove); err != nil {
 				if out.Added > 0 {
-					return fmt.Errorf("%d partitions were added; %w", out.Added, err)
+					return fmt.Errorf("added %s; %w", safetext.Count(out.Added, "partition"), err)
 				}
 				return err
 			}
@@ -106,7 +107,7 @@ func nextMove(d *topicDescription, store string) string {
 	if left == 0 {
 		return "no partition has to move"
 	}
-	return fmt.Sprintf("the daemons now move %d partitions to %s, one at a time; follow that with: muster topics describe %s", left, store, d.Topic)
+	return fmt.Sprintf("the daemons now move %s to %s, one at a time; follow that with: muster topics describe %s", safetext.Count(left, "partition"), store, d.Topic)
 }
 
 func (cl *client) addPartitions(ctx context.Context, c *cli.Context, out *alteredTopic, total int32) error {
@@ -132,7 +133,7 @@ func (cl *client) addPartitions(ctx context.Context, c *cli.Context, out *altere
 
 func printAltered(w io.Writer, out alteredTopic, set map[string]string, remove []string) {
 	if out.Added > 0 {
-		fmt.Fprintf(w, "topic %s now has %d partitions, %d more than before\n", out.Topic, out.Partitions, out.Added)
+		fmt.Fprintf(w, "topic %s now has %s, %d more than before\n", out.Topic, safetext.Count(out.Partitions, "partition"), out.Added)
 	}
 	for _, k := range slices.Sorted(maps.Keys(set)) {
 		fmt.Fprintf(w, "set %s=%s\n", k, set[k])
@@ -190,7 +191,7 @@ func (cl *client) deleteTopic(ctx context.Context, name string, o registry.Delet
 	defer cancel()
 	d, err := registry.DeleteTopic(ctx, cl.store, cl.root, name, o)
 	if errors.Is(err, registry.ErrNoTopic) {
-		return deletedTopic{}, fmt.Errorf("no topic %s: see what is there with: muster topics list", name)
+		return deletedTopic{}, fmt.Errorf("no topic %s: list the topics with: muster topics list", name)
 	}
 	return deletedTopic{Topic: d.Topic, TopicID: d.TopicID, Partitions: d.Partitions, Groups: d.Groups, Owners: d.Owners,
 		Offsets: d.Offsets, OffsetsKept: d.OffsetsKept, Resumed: d.Resumed}, err
@@ -201,9 +202,9 @@ func printDeleted(w io.Writer, d deletedTopic) {
 	if d.Resumed {
 		what = "finished the deletion of topic"
 	}
-	offsets := fmt.Sprintf("%d offsets", d.Offsets)
+	offsets := safetext.Count(d.Offsets, "offset")
 	if d.OffsetsKept {
 		offsets = "no offsets (they are kept)"
 	}
-	fmt.Fprintf(w, "%s %s: %d partitions, and in %d groups %d owners and %s\n", what, d.Topic, d.Partitions, d.Groups, d.Owners, offsets)
+	fmt.Fprintf(w, "%s %s: %s, and in %s %s and %s\n", what, d.Topic, safetext.Count(d.Partitions, "partition"), safetext.Count(d.Groups, "group"), safetext.Count(d.Owners, "owner"), offsets)
 }

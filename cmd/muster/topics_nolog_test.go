@@ -16,11 +16,11 @@ func TestTopicWithoutLog(t *testing.T) {
 		stdout, stderr string // substrings
 	}{
 		{"topics create shards --partitions 2", 1, "", "--no-log"},
-		{"topics create shards --no-log --config flush.ms=1", 2, "", "settings are about logs"},
+		{"topics create shards --no-log --config flush.ms=1", 2, "", "a topic without a log has no settings"},
 		{"topics create shards --no-log --partitions 300", 0, "created topic shards with 300 partitions, no log\n", ""},
 		{"topics create shards --no-log", 1, "", "topic exists already"},
 		{"topics alter shards --partitions 301", 0, "topic shards now has 301 partitions, 1 more", ""},
-		{"topics alter shards --config flush.ms=1", 1, "", "no log"},
+		{"topics alter shards --config flush.ms=1", 1, "", "a topic without a log has no settings"},
 		{"topics list", 0, " no\n", ""},
 		{"topics list -o json", 0, `"no_log": true`, ""},
 		{"topics describe shards", 0, "301 partitions, no log\n", ""},

@@ -57,7 +57,7 @@ func TestOperatorFollowsAMove(t *testing.T) {
 	want("alter --config muster.store=etcd", "move 3 partitions to etcd, one at a time; follow that with: muster topics describe __consumer_offsets")
 	plant(t, st, root.PartitionState(offsetsTopic, 0), `{"version":1,"leader":1,"leader_epoch":4,"isr":[1],"store":"etcd"}`, 0)
 	plant(t, st, root.PartitionState(offsetsTopic, 1), `{"version":1,"leader":-1,"leader_epoch":5,"isr":[7],"store":"etcd"}`, 0)
-	want("describe", "muster.store=etcd 2 partitions are in etcd, 1 on disk PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE STORE 0 7 1 4 1 1 - etcd 1 7 -1 5 - - - etcd 2 1 1 0 1 1 - disk")
+	want("describe", "muster.store=etcd 2 partitions in etcd, 1 on disk PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE STORE 0 7 1 4 1 1 - etcd 1 7 -1 5 - - - etcd 2 1 1 0 1 1 - disk")
 	want("alter --config muster.store=disk", "move 2 partitions to disk, one at a time; follow that with: muster topics describe __consumer_offsets")
 	want("alter --delete-config muster.store", "partitions stay where they are: 2 in etcd, 1 on disk")
 }

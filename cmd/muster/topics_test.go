@@ -92,7 +92,7 @@ func TestTopicCommands(t *testing.T) {
 		t.Errorf("the offset was not kept: %v", err)
 	}
 	status, stdout, stderr := call(t, "topics", "delete", "pay.ments", "orders", "--etcd-endpoints", endpoint)
-	if status != 1 || stdout != "deleted topic pay.ments: 1 partitions, and in 0 groups 0 owners and 0 offsets\n" || !strings.Contains(stderr, "no topic orders") {
+	if status != 1 || stdout != "deleted topic pay.ments: 1 partition, and in 0 groups 0 owners and 0 offsets\n" || !strings.Contains(stderr, "no topic orders") {
 		t.Errorf("status %d, %q, %q", status, stdout, stderr)
 	}
 }

@@ -14,12 +14,12 @@ import (
 
 func watchCommand() *cli.Command {
 	return &cli.Command{
-		Name: "watch", Usage: "print who does what as it happens, a line an event, until a signal", ArgsUsage: "[PATH]",
+		Name: "watch", Usage: "print each change in the registry as one line, until interrupted", ArgsUsage: "[PATH]",
 		Flags: clientFlags(
-			&cli.StringFlag{Name: "group", Usage: "only what is about this group"},
-			&cli.StringFlag{Name: "topic", Usage: "only what is about this topic"},
-			&cli.BoolFlag{Name: "offsets", Usage: "also committed offsets; they are shown too if PATH is about them"},
-			&cli.BoolFlag{Name: "all", Usage: "also committed offsets, counts, keys below /zookeeper, and states that come and go with their topic"},
+			&cli.StringFlag{Name: "group", Usage: "only events of this group"},
+			&cli.StringFlag{Name: "topic", Usage: "only events of this topic"},
+			&cli.BoolFlag{Name: "offsets", Usage: "also show committed offsets, which is the default if PATH names them"},
+			&cli.BoolFlag{Name: "all", Usage: "also show committed offsets, counts, keys below /zookeeper, and the partition states of created or deleted topics"},
 			&cli.IntFlag{Name: "count", Usage: "end after that many lines"},
 		),
 		Action: untilStopped(watchEvents),

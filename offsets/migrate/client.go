@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
@@ -78,7 +79,7 @@ func (c *Coordinator) Commit(ctx context.Context, group string, writes []Write) 
 			return err
 		})
 		if err != nil {
-			return nil, fmt.Errorf("commit %d offsets of group %s: %w", len(part), group, err)
+			return nil, fmt.Errorf("commit %s of group %s: %w", safetext.Count(len(part), "offset"), group, err)
 		}
 		all = append(all, errs...)
 	}

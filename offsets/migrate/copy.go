@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -78,7 +79,7 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		list = append(list, Refusal{name, fmt.Sprintf(format, args...)})
 	}
 	if f.Brokers == 0 {
-		refuse(ByBrokers, "no daemon is alive: nobody keeps the topic")
+		refuse(ByBrokers, "no daemon is alive to serve the offsets topic")
 	}
 	if f.TopicErr != nil {
 		refuse(ByCoordinator, "the topic cannot be read: %v", f.TopicErr)
@@ -105,7 +106,7 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		}
 	}
 	if taken > 0 && f.Phase() != registry.StorageTopic && !force[ByTarget] {
-		refuse(ByTarget, "group %s has %d offsets in the registry", to, taken)
+		refuse(ByTarget, "group %s has %s in the registry", to, safetext.Count(taken, "offset"))
 	}
 	f.Rows = f.Rows[:0]
 	for _, r := range source.Rows {

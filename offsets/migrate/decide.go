@@ -136,7 +136,7 @@ func Decide(f Facts, step Step, force Force, now time.Time) Action {
 	}
 	// Only now: what can be read has been carried.
 	if bad := f.unusable(); len(bad) > 0 && !force[ByUnusable] {
-		return Action{Kind: Refuse, Refusals: []Refusal{{ByUnusable, fmt.Sprintf("no offset can be read of %s: correct or delete these keys", namesOf(bad))}}}
+		return Action{Kind: Refuse, Refusals: []Refusal{{ByUnusable, fmt.Sprintf("cannot read the offset of %s: correct or delete these keys", namesOf(bad))}}}
 	}
 	// Who pauses here after these facts were read loses nothing: until the record
 	// changes, each commit is in both stores before it is answered.
@@ -210,7 +210,7 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 		list = append(list, Refusal{name, fmt.Sprintf(format, args...)})
 	}
 	if f.Brokers == 0 {
-		refuse(ByBrokers, "no daemon is alive: nobody keeps the topic, nor commits to both stores")
+		refuse(ByBrokers, "no daemon is alive to serve the offsets topic or to commit to both stores")
 	}
 	if f.TopicErr != nil {
 		refuse(ByCoordinator, "the topic cannot be read: %v", f.TopicErr)
@@ -229,7 +229,7 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 		}
 	}
 	if len(f.Resets) > 0 && !force[ByResets] {
-		refuse(ByResets, "resets that their owners have not obeyed yet: %s", namesOf(f.Resets))
+		refuse(ByResets, "resets that their owners have not applied yet: %s", namesOf(f.Resets))
 	}
 	if force[Backwards] && len(f.Members) > 0 {
 		refuse(ByBackwards, "members are alive, and their next commit would undo it: stop them, or use offsets reset")
@@ -248,7 +248,7 @@ func (f Facts) misfits(step Step) []string {
 	for _, m := range f.Members {
 		switch {
 		case m.Problem != nil:
-			list = append(list, fmt.Sprintf("member %s: it cannot be read where it keeps its offsets: %v", m.ID, m.Problem))
+			list = append(list, fmt.Sprintf("member %s: its storage record cannot be read: %v", m.ID, m.Problem))
 		case m.Storage != nil && !m.Storage.Follows && m.Storage.Offsets != phase:
 			list = append(list, fmt.Sprintf("member %s is set to %s and does not follow: restart it without offsets.storage and dual.commit.enabled, or with those of %s",
 				m.ID, m.Storage.Offsets, phase))

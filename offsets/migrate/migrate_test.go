@@ -311,7 +311,7 @@ func TestInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	m.Pause = func(context.Context) error { cancel(); return ctx.Err() }
 	_, err := m.Run(ctx, group, migrate.Migrate, migrate.Options{})
-	if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "run it again") || !strings.Contains(err.Error(), "m1 has not obeyed") {
+	if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "run it again") || !strings.Contains(err.Error(), "m1 has not applied") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -333,7 +333,7 @@ func TestWaitsForMembers(t *testing.T) {
 		return ctx.Err()
 	}
 	r, err := m.Run(ctx, group, migrate.Migrate, migrate.Options{})
-	if !errors.Is(err, migrate.ErrUnfinished) || !strings.Contains(err.Error(), "m1 has not obeyed") || w.writes > 0 {
+	if !errors.Is(err, migrate.ErrUnfinished) || !strings.Contains(err.Error(), "m1 has not applied") || w.writes > 0 {
 		t.Errorf("got %v, %d writes", err, w.writes)
 	}
 	equal(t, "silent", r.Silent, []string{"m2"})
@@ -391,7 +391,7 @@ func TestRegistryOfThePastIsNotCarried(t *testing.T) {
 	if err != nil || w.inTopic(group, 0) != 50 {
 		t.Errorf("got %v, the topic has %d", err, w.inTopic(group, 0))
 	}
-	equal(t, "texts", texts(r), []string{"orders-0 left (50 < 100): its group does not go by that any more"})
+	equal(t, "texts", texts(r), []string{"orders-0 left (50 < 100): the group no longer uses that offset"})
 }
 
 // What was read of a topic is not carried to another one of its name.
@@ -462,7 +462,7 @@ func TestDocumentedStepsOf082(t *testing.T) {
 	says("restart with offsets.storage=kafka and dual.commit.enabled=true: member m2")
 	set("m2", registry.StorageDual)
 	w.setTopic(group, 0, 5)
-	says("the topic is behind on orders-7: do not go on")
+	says("the topic is behind on orders-7: do not continue")
 	if _, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{}); err != nil {
 		t.Fatal(err) // it carries what is idle, and members that are set to both fit
 	}

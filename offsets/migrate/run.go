@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -152,7 +153,7 @@ func ended(ctx context.Context, group string, r *Result, err error) error {
 	case errors.Is(cause, ErrUnfinished):
 		return fmt.Errorf("group %s: %w: %s", group, ErrUnfinished, r.stuck)
 	case errors.Is(cause, context.Canceled):
-		text := "interrupted; run it again, and it goes on from here"
+		text := "interrupted; run it again to continue"
 		if r.stuck != "" {
 			text += ": " + r.stuck
 		}
@@ -188,7 +189,7 @@ func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r 
 		case Declare:
 			err = m.declare(ctx, f, a.Record, r)
 		case Wait:
-			r.wait("member " + some(a.Waiting) + " has not obeyed the record yet")
+			r.wait("member " + some(a.Waiting) + " has not applied the migration record yet")
 			err = m.pause(ctx)
 		case Carry:
 			carried, err = new(f), m.carry(ctx, f, a.Writes, r)
@@ -229,7 +230,7 @@ func (m *Migrator) declare(ctx context.Context, f Facts, rec registry.MigrationR
 		return fmt.Errorf("write the migration record of group %s: %w", f.Group, err)
 	}
 	if !res.Succeeded {
-		r.wait("members, resets or the migration record change all the time")
+		r.wait("members, resets or the migration record keep changing")
 		return m.pause(ctx)
 	}
 	r.declared(rec)
@@ -277,7 +278,7 @@ func (m *Migrator) carry(ctx context.Context, f Facts, writes []Write, r *Result
 		}
 	}
 	if carried > 0 {
-		m.tell("group %s: %d offsets carried to the %s", group, carried, writes[0].Store)
+		m.tell("group %s: %s carried to the %s", group, safetext.Count(carried, "offset"), writes[0].Store)
 	}
 	if len(failed) > 0 {
 		return fmt.Errorf("carry offsets of group %s to the %s: %w", group, writes[0].Store, errors.Join(failed...))
@@ -353,7 +354,7 @@ func (v Moved) Text() string {
 	case OutcomeKept:
 		return fmt.Sprintf("%s kept (%s >= %s)", name, number(v.Previous), number(v.Source))
 	case OutcomeLeft:
-		return fmt.Sprintf("%s left (%s < %s): its group does not go by that any more", name, number(v.Previous), number(v.Source))
+		return fmt.Sprintf("%s left (%s < %s): the group no longer uses that offset", name, number(v.Previous), number(v.Source))
 	case OutcomeGone:
 		return fmt.Sprintf("%s left: there is no such partition", name)
 	}
@@ -513,7 +514,7 @@ func (r *Result) err() error {
 				names = append(names, v.at)
 			}
 		}
-		return fmt.Errorf("group %s: %w: %s; all others were dealt with", r.Group, ErrUnusable, namesOf(names))
+		return fmt.Errorf("group %s: %w: %s; all other offsets were handled", r.Group, ErrUnusable, namesOf(names))
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -46,7 +47,7 @@ func (m *Migrator) Settle(ctx context.Context, group string) error {
 		if err := firstError(m.Topic.Commit(ctx, group, writes)); err != nil {
 			return fmt.Errorf("copy the offsets of group %s to the topic: %w", group, err)
 		}
-		m.tell("group %s: %d offsets carried to the topic", group, len(writes))
+		m.tell("group %s: %s carried to the topic", group, safetext.Count(len(writes), "offset"))
 	}
 	if err := m.updateKeys(ctx, f); err != nil {
 		return fmt.Errorf("copy the offsets of group %s to the registry: %w", group, err)

@@ -209,7 +209,7 @@ func (f Facts) next(c Command, now time.Time) (Next, bool) {
 func (f Facts) notes() []string {
 	var list []string
 	if silent := f.silent(); len(silent) > 0 {
-		list = append(list, fmt.Sprintf("tells nothing of its storage, the daemons carry what it commits: member %s", some(silent)))
+		list = append(list, fmt.Sprintf("does not report its store, so the daemons copy its commits: member %s", some(silent)))
 	}
 	pinned := map[string][]string{}
 	for _, m := range f.Members {
@@ -240,18 +240,18 @@ func (f Facts) roll(kinds string, pinned map[string][]string) string {
 	behind := f.Behind(registry.StorageTopic)
 	switch {
 	case f.TopicErr != nil:
-		return "members are set by their settings; the topic cannot be read: go no further"
+		return "members use the stores in their own settings; the topic cannot be read: do not continue"
 	case kinds == registry.StorageRegistry:
-		return "all members are set to the registry; to roll by settings: restart each with " + both
+		return "all members are set to the registry; to migrate by settings: restart each with " + both
 	case kinds == "dual registry":
-		return fmt.Sprintf("rolling by settings: restart with %s: member %s", both, some(pinned[registry.StorageRegistry]))
+		return fmt.Sprintf("migrating by settings: restart with %s: member %s", both, some(pinned[registry.StorageRegistry]))
 	case kinds == registry.StorageDual && len(behind) > 0:
-		return fmt.Sprintf("all members are set to both stores, but the topic is behind on %s: do not go on; wait for a commit interval, or carry it: muster offsets migrate %s",
+		return fmt.Sprintf("all members are set to both stores, but the topic is behind on %s: do not continue; wait for a commit interval, or carry it: muster offsets migrate %s",
 			namesOf(behind), f.Group)
 	case kinds == registry.StorageDual:
 		return "all members are set to both stores, and the topic holds everything: restart each with " + topicOnly
 	case kinds == "dual topic":
-		return fmt.Sprintf("rolling by settings: restart with %s: member %s", topicOnly, some(pinned[registry.StorageDual]))
+		return fmt.Sprintf("migrating by settings: restart with %s: member %s", topicOnly, some(pinned[registry.StorageDual]))
 	case kinds == registry.StorageTopic:
 		return "all members are set to the topic"
 	}

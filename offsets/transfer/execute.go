@@ -24,11 +24,11 @@ type Execution struct {
 }
 
 // ErrUnfinished is a reset of which a part was not done; the rows tell which.
-var ErrUnfinished = errors.New("not done everywhere")
+var ErrUnfinished = errors.New("not all partitions were changed")
 
 // ErrMoved is that the group's migration went on while a plan was done: others than those
 // that were meant may be the stores that count.
-var ErrMoved = errors.New("the group's migration has gone on meanwhile: run it again")
+var ErrMoved = errors.New("the group's migration phase has changed meanwhile: run it again")
 
 // rounds bounds how often a partition may gain or lose its owner while a plan is done.
 const rounds = 10
@@ -83,7 +83,7 @@ func (e *execution) breakOff(ctx context.Context, err error) error {
 	todo := e.plan.Todo()
 	for _, r := range todo {
 		if r.Outcome == nil {
-			r.fail(errors.New("cut off: it is as it was, or was done just then"))
+			r.fail(errors.New("interrupted: the offset may or may not have changed"))
 		}
 		if r.done() {
 			done++
@@ -125,7 +125,7 @@ func (e *execution) distribute(ctx context.Context, todo []*PlanRow) error {
 	for round := 0; len(todo) > 0; round++ {
 		if round >= rounds {
 			for _, r := range todo {
-				r.fail(errors.New("its owner came and went"))
+				r.fail(errors.New("its owner changed meanwhile"))
 			}
 			todo = nil
 		}
@@ -462,7 +462,7 @@ func (e *execution) owned(r *PlanRow, owner registry.KV) bool {
 	thread := string(owner.Value)
 	r.token, r.lease, r.Owner, r.How = owner.CreateRevision, owner.Lease, &thread, HowAsk
 	if r.ask == nil {
-		r.fail(fmt.Errorf("it has an owner now, %s, who cannot be asked to have no offset", thread))
+		r.fail(fmt.Errorf("it has an owner now, %s, which cannot delete its offset while it runs", thread))
 	}
 	return r.ask != nil
 }
@@ -486,9 +486,9 @@ func (e *execution) writeUnused(ctx context.Context) {
 		res, err := e.Registry.Txn(ctx, registry.Txn{If: []registry.Cond{registry.ModifiedAt(key, r.seen)}, Then: []registry.Op{op}})
 		switch {
 		case err != nil:
-			r.fail(fmt.Errorf("its owner has obeyed, but the registry: %w", err))
+			r.fail(fmt.Errorf("its owner has applied the reset, but the registry: %w", err))
 		case !res.Succeeded:
-			r.fail(errors.New("its owner has obeyed, but somebody else writes to the registry"))
+			r.fail(errors.New("its owner has applied the reset, but somebody else writes to the registry"))
 		}
 	}
 	if len(inTopic) == 0 {
@@ -497,7 +497,7 @@ func (e *execution) writeUnused(ctx context.Context) {
 	e.toTopic(ctx, inTopic)
 	for _, r := range inTopic {
 		if r.stale {
-			r.fail(errors.New("its owner has obeyed, but somebody else commits to the topic"))
+			r.fail(errors.New("its owner has applied the reset, but somebody else commits to the topic"))
 		}
 	}
 }
@@ -564,7 +564,7 @@ func (e *execution) withdraw(ctx context.Context) error {
 			return fmt.Errorf("withdraw the request %s: %w", key, err)
 		case res.Succeeded:
 			r.outcome(OutcomeUnanswered)
-			r.note(fmt.Sprintf("%s did not answer in time; the request is withdrawn, but it may have been obeying just then: see offsets show", *r.Owner))
+			r.note(fmt.Sprintf("%s did not answer in time; the request is withdrawn, but the owner may still have applied it: see offsets show", *r.Owner))
 		case len(res.Items[0].KVs) == 0:
 			r.outcome(OutcomeObeyed)
 			e.obeyed = append(e.obeyed, r)

@@ -149,7 +149,7 @@ func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created 
 			return p, ""
 		}
 		if rec, ok := topics[l.Topic]; ok {
-			return registry.Partition{}, fmt.Sprintf("topic %s has %d partitions", l.Topic, len(rec.Partitions))
+			return registry.Partition{}, fmt.Sprintf("topic %s has %s", l.Topic, safetext.Count(len(rec.Partitions), "partition"))
 		}
 		return registry.Partition{}, fmt.Sprintf("topic %s does not exist", l.Topic)
 	}
@@ -332,7 +332,7 @@ func (j *job) run(ctx context.Context, done *int) error {
 	for _, group := range slices.Sorted(maps.Keys(j.entries)) {
 		for part := range slices.Chunk(j.entries[group], writeBatch) {
 			if err := j.target.write(ctx, group, part); err != nil {
-				return fmt.Errorf("after %d lines were written: %w", *done, err)
+				return fmt.Errorf("after %s were written: %w", safetext.Count(*done, "line"), err)
 			}
 			*done += len(part)
 			if j.Progress != nil {
@@ -518,7 +518,7 @@ func (t registryTarget) write(ctx context.Context, group string, list []entry) e
 	if len(res.Items[0].KVs) > 0 {
 		return fmt.Errorf("write offsets of group %s: %w", group, ErrLive)
 	}
-	return fmt.Errorf("write offsets of group %s: somebody has committed meanwhile; look, and run it again", group)
+	return fmt.Errorf("write offsets of group %s: somebody has committed meanwhile; check the offsets, and run it again", group)
 }
 
 // topicTarget is the topic of our daemons, or of a Kafka.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -56,7 +57,7 @@ func ToKafka(ctx context.Context, kafka Topic, in Import) ([]Imported, error) {
 		case !ok:
 			return p, fmt.Sprintf("topic %s does not exist in Kafka", l.Topic)
 		case l.Partition >= n:
-			return p, fmt.Sprintf("topic %s has %d partitions in Kafka", l.Topic, n)
+			return p, fmt.Sprintf("topic %s has %s in Kafka", l.Topic, safetext.Count(n, "partition"))
 		}
 		return p, ""
 	}

@@ -129,7 +129,7 @@ func ParseLine(text string) (Line, error) {
 		return l, err
 	}
 	if l.Offset, err = strconv.ParseInt(strings.TrimSpace(text[at+1:]), 10, 64); err != nil {
-		return l, fmt.Errorf("offset %.40q is no number", text[at+1:])
+		return l, fmt.Errorf("offset %.40q is not a number", text[at+1:])
 	}
 	return l, l.check()
 }
@@ -184,7 +184,7 @@ func (l Line) check() error {
 	case l.Partition < 0 || l.Broker != nil && *l.Broker < 0:
 		return fmt.Errorf("partition %d is below 0", l.Partition)
 	case l.Offset < 0:
-		return fmt.Errorf("%s: %d is no offset; a partition without one is left out", l, l.Offset)
+		return fmt.Errorf("%s: %d is not an offset; a partition without one is left out", l, l.Offset)
 	}
 	return nil
 }

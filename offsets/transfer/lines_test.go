@@ -57,15 +57,15 @@ func TestFilesComeBack(t *testing.T) {
 func TestFilesRefused(t *testing.T) {
 	const good = "/consumers/g/offsets/t/0:1\n"
 	for text, says := range map[string]string{
-		good + "/consumers/g/offsets/t/1:abc\nxx\n":       `line 2: offset "abc" is no number; line 3: "xx"`,
-		"/consumers/g/offsets/t/0:-1\n":                   "-1 is no offset",
-		"/consumers/g/offsets/t/0:\n":                     "is no number",
+		good + "/consumers/g/offsets/t/1:abc\nxx\n":       `line 2: offset "abc" is not a number; line 3: "xx"`,
+		"/consumers/g/offsets/t/0:-1\n":                   "-1 is not an offset",
+		"/consumers/g/offsets/t/0:\n":                     "is not a number",
 		"/consumers/g/offsets/t/x:1\n":                    "partition",
 		"/consumers/g/offsets/t/1-:1\n":                   "partition",
 		"/consumers/g/offsets/t/-1:1\n":                   "partition",
 		"/consumers/g/owners/t/0:1\n":                     "not the path of an offset",
 		"/consumers/g/offsets/a b/0:1\n":                  "topic",
-		"/consumers/g/offsets/t/0:99999999999999999999\n": "is no number",
+		"/consumers/g/offsets/t/0:99999999999999999999\n": "is not a number",
 		strings.Repeat("x\n", 9):                          "and 4 more",
 		`{"version":2,"offsets":[]}`:                      "version 2",
 		`{"version":1,"offsets":[]} {}`:                   "something follows",

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/position"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -42,7 +43,7 @@ func ToOffset(offset int64) Aim {
 // ToTime aims at the first record from Reset.Time on.
 func ToTime(at Place) (int64, bool, string) {
 	if at.Timed < 0 {
-		return at.End, true, "no record is so late: the end"
+		return at.End, true, "no record is at or after that time, so the end of the log is used"
 	}
 	return at.Timed, true, ""
 }
@@ -51,7 +52,7 @@ func ToTime(at Place) (int64, bool, string) {
 func ShiftBy(n int64) Aim {
 	return func(at Place) (int64, bool, string) {
 		if at.Position == nil {
-			return 0, false, "nothing is committed that could be shifted"
+			return 0, false, "there is no committed offset to shift"
 		}
 		to := *at.Position + n
 		if n > 0 && to < *at.Position { // beyond what a number can hold
@@ -237,7 +238,7 @@ func (p *Plan) Err() error {
 	if p.Refused() == 0 {
 		return nil
 	}
-	err := fmt.Errorf("%d of %d partitions: %w", p.Refused(), len(p.Rows), ErrRefused)
+	err := fmt.Errorf("%d of %s: %w", p.Refused(), safetext.Count(len(p.Rows), "partition"), ErrRefused)
 	if p.zooKeeper {
 		err = fmt.Errorf("%w: %w", err, errZooKeeperOwner)
 	}
@@ -269,7 +270,7 @@ func (s Stores) PlanReset(ctx context.Context, r Reset, logs Asker) (*Plan, []er
 		return nil, g.bad, err
 	}
 	if len(chosen) == 0 {
-		return nil, g.bad, fmt.Errorf("group %s: %w; choose with --topic what is to be set", r.Group, ErrNotFound)
+		return nil, g.bad, fmt.Errorf("group %s: %w; choose the topics with --topic", r.Group, ErrNotFound)
 	}
 	into := r.Store
 	if into == (Which{}) {
@@ -349,7 +350,7 @@ func (g *standing) choose(only []Selection) ([]registry.Partition, error) {
 		for _, n := range sel.Numbers {
 			p, ok := homeOf(g.topics, sel.Topic, n)
 			if !ok {
-				return nil, fmt.Errorf("topic %s has %d partitions, and no number %d: %w", sel.Topic, len(rec.Partitions), n, ErrRefused)
+				return nil, fmt.Errorf("topic %s has %s, and no number %d: %w", sel.Topic, safetext.Count(len(rec.Partitions), "partition"), n, ErrRefused)
 			}
 			chosen[p] = true
 		}
@@ -380,7 +381,7 @@ func (g *standing) planRow(p registry.Partition, known extents) PlanRow {
 	}
 	if revision, ok := g.unreadable[p]; ok {
 		row.seen, row.garbage = revision, true
-		row.note("what stands in the registry is no offset")
+		row.note("the value in the registry is not an offset")
 	}
 	if o, ok := g.owners[p]; ok {
 		row.How, row.Owner, row.token, row.lease = HowAsk, &o.Thread, o.Token, g.leases[p]
@@ -401,13 +402,13 @@ func (g *standing) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]int64
 		row.note("its topic has no log")
 		return 0, false
 	case row.LogStart == nil || row.LogEnd == nil:
-		row.refuse("no broker tells of its log")
+		row.refuse("no broker reports its log")
 		return 0, false
 	}
 	at := Place{Partition: row.place, Position: g.position(row.place), Start: *row.LogStart, End: *row.LogEnd, Timed: -1, into: cmp.Or(r.Store, g.current())}
 	if r.Time != nil {
 		if at.Timed, ok = timed[onTopic(row.place)]; !ok {
-			row.refuse("no broker tells of its log at that time")
+			row.refuse("no broker reports its offset at that time")
 			return 0, false
 		}
 	}
@@ -540,7 +541,7 @@ func (r *PlanRow) undo(uses Which, inRegistry, inTopic saved) {
 	r.Registry.After, r.Registry.Write = inRegistry.offset, inRegistry.kept
 	r.InTopic.After, r.InTopic.Write = inTopic.offset, inTopic.kept
 	if r.ask == nil && r.How == HowAsk {
-		r.refuse("nothing was committed before, and its owner can be asked only for an offset: stop the group first")
+		r.refuse("it had no offset before, and a running owner cannot delete its offset: stop the group first")
 	}
 }
 
@@ -578,7 +579,7 @@ func (s Stores) remade(ctx context.Context, list []registry.Partition, since int
 		case kv == nil:
 			why[p.Topic] = "its topic does not exist"
 		case kv.CreateRevision > since:
-			why[p.Topic] = "its topic was made anew since"
+			why[p.Topic] = "its topic has been deleted and created again"
 		default:
 			why[p.Topic] = ""
 		}

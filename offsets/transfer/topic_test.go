@@ -376,7 +376,7 @@ func TestUndoOfAFormerTopic(t *testing.T) {
 		}
 	}
 	remade("", "its topic does not exist")
-	remade(`{"version":1,"partitions":{"0":[1],"1":[2],"2":[1]}}`, "its topic was made anew since")
+	remade(`{"version":1,"partitions":{"0":[1],"1":[2],"2":[1]}}`, "its topic has been deleted and created again")
 }
 
 // A key that holds no offset is replaced like any other, and deleted.
@@ -385,7 +385,7 @@ func TestKeyThatHoldsNoOffset(t *testing.T) {
 	plan := func(w *world) *transfer.Plan {
 		t.Helper()
 		plan, bad, err := w.PlanReset(t.Context(), transfer.Reset{Group: "g", Aim: transfer.ToOffset(20)}, w.logs)
-		if err != nil || len(bad) != 1 || !strings.Contains(show(plan.Rows[0].Note), "no offset") {
+		if err != nil || len(bad) != 1 || !strings.Contains(show(plan.Rows[0].Note), "not an offset") {
 			t.Fatal(err, bad)
 		}
 		return plan

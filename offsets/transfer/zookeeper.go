@@ -227,7 +227,7 @@ func zkLine(group, topic, partition string, value []byte) (Line, error) {
 	}
 	l.Group, l.Topic, l.Store = group, topic, registry.StorageRegistry
 	if l.Offset, err = registry.ParseOffset(registry.KV{Value: value}); err != nil {
-		return l, fmt.Errorf("%.40q is no offset", value)
+		return l, fmt.Errorf("%.40q is not an offset", value)
 	}
 	return l, l.check()
 }

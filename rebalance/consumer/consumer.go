@@ -206,7 +206,7 @@ var ErrStop = errors.New("stop consuming")
 
 // ErrNoLog means that a subscribed topic has no log, and so no records to read. It stops the
 // consumer.
-var ErrNoLog = errors.New("the topic has no log, so that nothing can be read of it")
+var ErrNoLog = errors.New("the topic has no log, so it has no records to read")
 
 // A Handler processes one record. Each stream calls it for one record at a time. The record
 // is consumed, and its offset can be committed, only when the handler returns nil. An error
@@ -290,11 +290,11 @@ func (c *Config) complete() (group membership.Config, err error) {
 		return group, fmt.Errorf("auto.offset.reset %q: want largest or smallest", c.Reset)
 	}
 	if c.CommitInterval < 0 || min(c.MaxBufferedBytes, c.MaxTotalBytes, c.FetchBytes) < 0 || c.FetchBytes > math.MaxInt32 {
-		return group, fmt.Errorf("commit interval %s, %d buffered bytes, %d in total, fetch of %d: want none below 0, the last at most %d",
+		return group, fmt.Errorf("commit interval %s, %d buffered bytes, %d in total, fetch of %d: want 0 or more, the last at most %d",
 			c.CommitInterval, c.MaxBufferedBytes, c.MaxTotalBytes, c.FetchBytes, math.MaxInt32)
 	}
 	if c.MaxBatchBytes < 0 {
-		return group, fmt.Errorf("max.decompressed.batch.bytes %d: want none below 0", c.MaxBatchBytes)
+		return group, fmt.Errorf("max.decompressed.batch.bytes %d: want 0 or more", c.MaxBatchBytes)
 	}
 	if c.MaxBatchBytes == 0 {
 		c.MaxBatchBytes = defaultBatchBytes()
@@ -305,7 +305,7 @@ func (c *Config) complete() (group membership.Config, err error) {
 		return group, fmt.Errorf("offsets.storage %q: want %s, %s or %s", c.Storage, offsets.InRegistry, offsets.InBoth, offsets.InTopic)
 	}
 	if min(c.ChannelBackoff, c.ChannelTimeout) < 0 {
-		return group, fmt.Errorf("offsets channel backoff %s, timeout %s: want none below 0", c.ChannelBackoff, c.ChannelTimeout)
+		return group, fmt.Errorf("offsets channel backoff %s, timeout %s: want 0 or more", c.ChannelBackoff, c.ChannelTimeout)
 	}
 	setDefault(&c.ChannelBackoff, offsets.DefaultBackoff)
 	setDefault(&c.ChannelTimeout, offsets.DefaultSocketTimeout)
@@ -364,7 +364,7 @@ func (c *Consumer) Run(ctx context.Context) error {
 	case d.failure != nil:
 		return d.failure
 	case errors.Is(err, membership.ErrLeftBehind):
-		return fmt.Errorf("handlers did not finish the record in hand in time, which is not committed: %w", err)
+		return fmt.Errorf("handlers did not finish their records in time, so those are not committed: %w", err)
 	}
 	return err
 }

@@ -69,7 +69,7 @@ func TestDeathIsNoticedByTheDaemon(t *testing.T) {
 	start(t, consumer.Config{ID: "heir", Group: group, Topics: map[string]int32{topic: 1}}, func(context.Context, *consumer.Record) error { return nil })
 	ownedAs(t, group, topic, "0:heir 1:victim")
 	eventually(t, func() string { // from a moment after its registration on
-		if !log.says("a session is watched", "watched=true") {
+		if !log.says("the watch on a session has changed", "watched=true") {
 			return "the victim is not watched"
 		}
 		return ""

@@ -94,7 +94,7 @@ func (d *driver) prepare(ctx context.Context, lease registry.LeaseID) error {
 	if former := d.prepared.Load(); former != 0 && former != int64(lease) {
 		if v := d.requests.Load(); v != nil {
 			if err := v.Reload(ctx); err != nil {
-				return fmt.Errorf("see what the group is asked for: %w", err)
+				return fmt.Errorf("read the group's migration record and reset requests: %w", err)
 			}
 		}
 		d.storage.forgetRevision()
@@ -127,7 +127,7 @@ func (d *driver) follow() {
 			return
 		}
 		if d.ctx.Err() == nil {
-			d.log.Warn("cannot see what the group is asked for, trying again", "error", err)
+			d.log.Warn("cannot read the group's migration record and reset requests, trying again", "error", err)
 		}
 		if !backoff.Wait(d.ctx) {
 			return

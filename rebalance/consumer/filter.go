@@ -17,7 +17,7 @@ func (c *Config) subscription() (membership.Subscription, error) {
 		return membership.Subscription{Topics: c.Topics}, nil
 	}
 	if len(c.Topics) > 0 {
-		return membership.Subscription{}, errors.New("a consumer has either topics or expressions of what to include and exclude")
+		return membership.Subscription{}, errors.New("a consumer has either topics or include and exclude expressions, not both")
 	}
 	s := membership.Subscription{Pattern: registry.PatternWhiteList, Filter: c.Include, Streams: c.Streams, IncludeInternal: c.IncludeInternal}
 	if s.Streams == 0 {

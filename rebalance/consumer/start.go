@@ -118,7 +118,7 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 		case kept:
 		case smaller != nil && *smaller >= first.offset && *smaller <= last.offset:
 			at.from = *smaller
-			d.log.Warn("offset out of range, starting at that of the other store", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
+			d.log.Warn("offset out of range, starting at the other store's offset", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
 				"was", at.committed.Offset, "log_start", first.offset, "log_end", last.offset, "offset", at.from)
 		default:
 			d.log.Warn("offset out of range, starting anew", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
@@ -383,7 +383,7 @@ func (d *driver) restart(was source) {
 			d.fetch.again(was, r.offset)
 			return
 		}
-		d.log.Warn("offset out of range, and no answer where to start; trying again", "error", r.err)
+		d.log.Warn("offset out of range, and the broker does not report the log's bounds; trying again", "error", r.err)
 		if !backoff.Wait(d.ctx) {
 			return
 		}

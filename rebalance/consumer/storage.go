@@ -247,7 +247,7 @@ func (s *storage) tell(ctx context.Context, lease registry.LeaseID, mode offsets
 	res, err := s.d.store.Txn(ctx, t)
 	switch {
 	case err != nil:
-		return fmt.Errorf("tell how offsets are kept: %w", err)
+		return fmt.Errorf("report the consumer's offset store: %w", err)
 	case !res.Succeeded:
 		return errRecordChanged
 	}
@@ -331,7 +331,7 @@ func (s *storage) step(mode, told, next offsets.Storage, obeyed int64, want want
 		s.d.log.Info("offsets are kept in one store from now on", "offsets", next, "rev", want.revision)
 	}
 	if err != nil && s.d.ctx.Err() == nil {
-		s.d.log.Warn("cannot tell how offsets are kept, trying again", "offsets", next, "error", err)
+		s.d.log.Warn("cannot report the consumer's offset store, trying again", "offsets", next, "error", err)
 	}
 	return err == nil
 }

@@ -692,9 +692,9 @@ func TestDualOffsetBeyondTheEnd(t *testing.T) {
 		from                   int64
 		says                   string
 	}{
-		{500, 7, 0, 7, "that of the other store"},
-		{7, 500, 0, 7, "that of the other store"},
-		{0, 500, 0, 0, "that of the other store"},
+		{500, 7, 0, 7, "at the other store's offset"},
+		{7, 500, 0, 7, "at the other store's offset"},
+		{0, 500, 0, 0, "at the other store's offset"},
 		{500, 7, 8, 20, "starting anew"}, // the log has neither
 		{500, offsets.None, 0, 20, "starting anew"},
 		{12, 7, 0, 12, ""},

@@ -154,7 +154,7 @@ func (m *Membership) warnOfWaits() {
 			continue
 		}
 		w.warned = now
-		m.log.Warn("partition is due and not released", "topic", p.Topic, "partition", p.Name(),
+		m.log.Warn("the previous owner has not released the partition", "topic", p.Topic, "partition", p.Name(),
 			"since", (now - w.since).Round(time.Second), "holder", w.holder)
 	}
 }

@@ -230,7 +230,7 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 		}
 	case rebalance.Refused:
 		if a.Reason != "" {
-			m.log.Warn("the group cannot be divided; what is owned stays, nothing more is claimed", "reason", a.Reason)
+			m.log.Warn("the group cannot be divided; the member keeps its partitions and claims no more", "reason", a.Reason)
 		} else {
 			m.log.Info("the group can be divided again")
 		}
@@ -294,7 +294,7 @@ func (m *Membership) warnOfSilence() {
 		return
 	}
 	m.silence = now
-	m.log.Warn("registry does not answer; what is owned stays so until the session ends")
+	m.log.Warn("registry does not answer; the member keeps its partitions until the session ends")
 }
 
 // leave begins an orderly stop.
@@ -323,7 +323,7 @@ func (m *Membership) leave(err error) {
 // giveUp ends a stop that has exceeded LeaveTimeout. It reports the partitions as lost
 // instead of releasing them, so that the Work knows that it no longer owns them.
 func (m *Membership) giveUp() {
-	m.log.Warn("work did not come to its end in time; leaving without it", "timeout", m.cfg.LeaveTimeout)
+	m.log.Warn("work did not finish in time; leaving without it", "timeout", m.cfg.LeaveTimeout)
 	s := m.session
 	if s != nil {
 		s.Abandon(registry.ErrSessionClosed)

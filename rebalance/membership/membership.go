@@ -224,7 +224,7 @@ func (c *Config) complete() error {
 		return fmt.Errorf("consumer.id: %w", err)
 	}
 	if c.LeaveTimeout < 0 || c.ComplaintPause < 0 {
-		return fmt.Errorf("leave timeout %s, complaint pause %s: want none below 0", c.LeaveTimeout, c.ComplaintPause)
+		return fmt.Errorf("leave timeout %s, complaint pause %s: want 0 or more", c.LeaveTimeout, c.ComplaintPause)
 	}
 	setDefault(&c.SessionTimeout, registry.DefaultTTL)
 	setDefault(&c.LeaveTimeout, DefaultLeaveTimeout)
@@ -310,7 +310,7 @@ func (m *Membership) Standing(ctx context.Context) (Standing, error) {
 			return <-answer, nil
 		case <-time.After(standingRetry): // it may have ended
 		case <-ctx.Done():
-			return Standing{}, fmt.Errorf("ask how the member stands: %w", ctx.Err())
+			return Standing{}, fmt.Errorf("get the member's status: %w", ctx.Err())
 		}
 	}
 	return Standing{}, nil
@@ -321,7 +321,7 @@ const standingRetry = 100 * time.Millisecond
 
 // ErrLeftBehind means that a stop took longer than Config.LeaveTimeout. The work that was
 // still running has lost its partitions.
-var ErrLeftBehind = errors.New("stopped before all work had come to its end; its partitions were lost")
+var ErrLeftBehind = errors.New("stopped before all work had finished; its partitions were lost")
 
 // Run joins the group and drives w until ctx ends. It then drains and releases all
 // partitions, leaves the group, and returns nil.

@@ -102,7 +102,7 @@ func TestOwnershipLastsUntilDrained(t *testing.T) {
 		if got := m.story(); got != "" { // what does not move is not touched
 			t.Errorf("told: %s", got)
 		}
-		if !a.says("partition is due and not released") {
+		if !a.says("the previous owner has not released the partition") {
 			t.Error("nobody complains")
 		}
 		close(finish)

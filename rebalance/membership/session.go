@@ -32,7 +32,7 @@ func (m *Membership) join(former *registry.Session) {
 					m.register(s, 0)
 				} else {
 					if err := m.drop(s); err != nil {
-						m.log.Warn("lease is left to run out", "error", err)
+						m.log.Warn("lease is left to expire", "error", err)
 					}
 				}
 				return
@@ -211,7 +211,7 @@ func (m *Membership) checkProtocol(ctx context.Context) error {
 // now counts that process, which would wait forever for this member's owner keys. The member
 // then behaves as if it had just started with an id that is in use.
 func (m *Membership) displaced(s *registry.Session, err error) {
-	m.log.Warn("registration was deleted, and its id is in use; what is owned is given up", "error", err)
+	m.log.Warn("registration was deleted, and its id is in use; giving up all partitions", "error", err)
 	if m.session != s || m.leaving {
 		return // the partitions are being given up anyway
 	}
@@ -279,7 +279,7 @@ func (m *Membership) unregister(s *registry.Session, departure []registry.Op) er
 	case err != nil:
 		err = fmt.Errorf("unregister: %w", err)
 	case !res.Succeeded && len(res.Items[0].KVs) > 0:
-		err = fmt.Errorf("the registration is not ours any more and stays: %w", &registry.HeldError{KV: res.Items[0].KVs[0]})
+		err = fmt.Errorf("the registration now belongs to another session and was not deleted: %w", &registry.HeldError{KV: res.Items[0].KVs[0]})
 	}
 	return errors.Join(err, s.Close(ctx))
 }

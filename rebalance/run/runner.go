@@ -157,7 +157,7 @@ func (c *Config) complete() error {
 		return errors.New("want a command to run")
 	}
 	if c.Grace < 0 {
-		return fmt.Errorf("grace %s: want none below 0", c.Grace)
+		return fmt.Errorf("grace %s: want 0 or more", c.Grace)
 	}
 	switch c.OnExit {
 	case "":
@@ -544,7 +544,7 @@ func (r *Runner) tick() {
 		}
 	}
 	if r.urgent.number != 0 && now >= r.urgent.until && r.keeper != nil {
-		r.log.Error("watchdog does not kill a child that it has to; killing it, and all children with it")
+		r.log.Error("watchdog did not kill a child in time; killing the watchdog and all children")
 		r.urgent = urgency{}
 		r.keeper.kill()
 	}

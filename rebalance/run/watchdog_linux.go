@@ -187,7 +187,7 @@ func (w *watchdog) obey(c *command) {
 
 func (w *watchdog) start(s *startCommand) {
 	if boottime() >= s.Until {
-		w.reports.send(report{Failed: &failedReport{ID: s.ID, Error: "its time was over", Late: true}})
+		w.reports.send(report{Failed: &failedReport{ID: s.ID, Error: "its deadline had passed", Late: true}})
 		return
 	}
 	out, errOut, err := w.outputs(s.Prefix)

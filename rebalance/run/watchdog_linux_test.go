@@ -185,7 +185,7 @@ func TestWatchdogKillsInTime(t *testing.T) {
 			t.Errorf("%+v", e)
 		}
 		if now := boottime(); now < until {
-			t.Errorf("killed %s before its time was over", until-now)
+			t.Errorf("killed %s before its deadline had passed", until-now)
 		}
 		k.gone(id)
 	}

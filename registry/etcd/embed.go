@@ -77,7 +77,7 @@ func StartServer(ctx context.Context, o ServerOptions) (*Server, error) {
 	if err == nil {
 		core.starting.Store(false)
 		if differs != "" {
-			core.log.Warn("--etcd-initial-cluster is not what the data say, and the data count; members are changed with etcdctl member",
+			core.log.Warn("--etcd-initial-cluster differs from the stored members and is ignored; change members with etcdctl member",
 				"initial_cluster", o.InitialCluster, "members", differs)
 		}
 		err = s.awaitReady(ctx, o)
@@ -130,7 +130,7 @@ func (s *Server) awaitReady(ctx context.Context, o ServerOptions) error {
 			return errors.New("start embedded etcd: it stopped while starting; " + removed)
 		case <-ctx.Done():
 			if o.InitialCluster != "" {
-				return fmt.Errorf("embedded etcd %s has waited in vain for most of %s: %w", o.Name, o.InitialCluster, ctx.Err())
+				return fmt.Errorf("embedded etcd %s has timed out waiting for most of %s: %w", o.Name, o.InitialCluster, ctx.Err())
 			}
 			return fmt.Errorf("start embedded etcd: %w", ctx.Err())
 		case <-said.C:

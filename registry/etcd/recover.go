@@ -55,7 +55,7 @@ func Recover(ctx context.Context, o ServerOptions, r Recovery) (_ Recovered, err
 	}
 	switch had := hasData(o.Dir); {
 	case had && r.Keys != nil:
-		return Recovered{}, fmt.Errorf("%s has etcd data: to go on from it, leave out --backup; to replace it by the backup, move it away first, on every node", o.Dir)
+		return Recovered{}, fmt.Errorf("%s has etcd data: to recover from it, leave out --backup; to replace it by the backup, move it away first, on every node", o.Dir)
 	case !had && r.Keys == nil:
 		return Recovered{}, fmt.Errorf("%s has no etcd data: run this on a node that has its data, or restore a backup with --backup FILE", o.Dir)
 	}

@@ -163,7 +163,7 @@ func (o *ServerOptions) parseListen(flag, text string) (url.URL, error) {
 		return u, err
 	}
 	if u.Hostname() != "localhost" && net.ParseIP(u.Hostname()) == nil {
-		return u, fmt.Errorf("%s %s: an IP address is needed to listen on, such as %s://0.0.0.0:%s; names belong into --etcd-advertise-client and --etcd-initial-cluster",
+		return u, fmt.Errorf("%s %s: an IP address is needed to listen on, such as %s://0.0.0.0:%s; host names belong in --etcd-advertise-client and --etcd-initial-cluster",
 			flag, text, u.Scheme, u.Port())
 	}
 	if u.Scheme == "https" {

@@ -197,7 +197,7 @@ func TestServerRefusesOtherData(t *testing.T) {
 	var log lockedBuffer
 	moved := o
 	moved.InitialCluster, moved.Logger = "test=http://127.0.0.1:1", slog.New(slog.NewTextHandler(&log, nil))
-	if err := start(moved); err != nil || !strings.Contains(log.String(), "--etcd-initial-cluster is not what the data say") || !strings.Contains(log.String(), o.ListenPeer) {
+	if err := start(moved); err != nil || !strings.Contains(log.String(), "--etcd-initial-cluster differs from the stored members") || !strings.Contains(log.String(), o.ListenPeer) {
 		t.Errorf("another address: error %v, log %s", err, log.String())
 	}
 

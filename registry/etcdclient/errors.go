@@ -115,7 +115,7 @@ var (
 	// was lost, or etcd timed out or ran out of space. The error then matches its cause
 	// too, so check for ErrNoSpace before you retry. A transaction that is cut off by its
 	// context or by Close may also have been applied, though its error need not match.
-	ErrUnknown = errors.New("an etcd member was lost during the call, and whether it took effect is unknown: look, then try again")
+	ErrUnknown = errors.New("an etcd member was lost during the call, and whether it took effect is unknown: check, then try again")
 	// ErrNoQuorum: most members are needed, and they do not answer.
 	ErrNoQuorum = errors.New("etcd has no quorum: start the members that are down, or see why they do not reach each other; if most have lost their data, run muster recover")
 	// ErrNoSpace is [registry.ErrNoSpace]. See [Store.Reclaim].

@@ -159,7 +159,7 @@ func (h Health) Warnings() []string {
 	var list []string
 	quota, name := h.Quota, "its quota"
 	if quota == 0 {
-		quota, name = defaultQuota, "the default quota (this etcd does not tell its own)"
+		quota, name = defaultQuota, "the default quota (this etcd does not report its own)"
 	}
 	if !h.NoSpace && quota > 0 && h.Size > quota/100*warnPercent {
 		list = append(list, fmt.Sprintf("etcd's database is over %d%% of %s, at which it stops taking writes: "+

@@ -108,7 +108,7 @@ func applyChange(config map[string]string, c api.SettingChange, before registry.
 		return &api.Refusal{Code: kerr.InvalidRequest, Message: fmt.Sprintf("setting %q: there is no operation %d", c.Name, c.Op)}
 	}
 	if s, known := registry.LookupTopicSetting(c.Name); !known || s.Type != registry.TypeList {
-		return fmt.Errorf("%w %q: it is no list", registry.ErrTopicConfig, c.Name)
+		return fmt.Errorf("%w %q: it is not a list", registry.ErrTopicConfig, c.Name)
 	}
 	value, _ := before.Value(c.Name)
 	list := splitList(value)

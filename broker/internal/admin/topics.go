@@ -90,7 +90,7 @@ func awaitError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: the registry has the change, this daemon has not taken it in: %w", kerr.RequestTimedOut, err)
+	return fmt.Errorf("%w: the registry has the change, but this daemon has not applied it yet: %w", kerr.RequestTimedOut, err)
 }
 
 func (a *Service) checkWritable() error {

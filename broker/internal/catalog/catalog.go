@@ -146,7 +146,7 @@ func (c *Catalog) applyRecord(name string, e *registry.Event, ch *Change) error 
 	}
 	t.record, t.created = &rec, e.CreateRevision
 	if rec.TopicID != "" && rec.ID() == uuid.Nil {
-		return fmt.Errorf("topic record %s: %w: topic_id %q is no UUID", e.Key, registry.ErrRecord, rec.TopicID)
+		return fmt.Errorf("topic record %s: %w: topic_id %q is not a UUID", e.Key, registry.ErrRecord, rec.TopicID)
 	}
 	return nil
 }

@@ -145,7 +145,7 @@ func (j *janitor) finishDeletion(ctx context.Context, topic string, at time.Time
 	switch {
 	case errors.Is(err, registry.ErrNoTopic):
 	case errors.Is(err, registry.ErrInternalTopic), errors.Is(err, registry.ErrRecord):
-		j.opts.Logger.Warn("deletion that was asked for is refused", "topic", topic, "error", err)
+		j.opts.Logger.Warn("requested deletion of a topic is refused", "topic", topic, "error", err)
 	case err != nil:
 		if ctx.Err() == nil {
 			j.opts.Logger.Warn("deletion of a topic cannot be finished, trying again", "topic", topic, "error", err)

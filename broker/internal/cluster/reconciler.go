@@ -145,7 +145,7 @@ func (r *Reconciler) Run(ctx context.Context, silent <-chan struct{}) {
 		case <-silent:
 			if time.Since(warned) > silenceWarnInterval {
 				warned = time.Now()
-				r.opts.Logger.Warn("registry does not answer; topics and brokers shown may be old")
+				r.opts.Logger.Warn("registry does not answer; topics and brokers may be out of date")
 			}
 		}
 	}

@@ -76,7 +76,7 @@ func (m *Manager) Retire(list []Removal) {
 		}
 		m.opts.Pulse.Beat()
 		if err := m.dirs.setAside(r.Topic, r.Partition, r.Reason); err != nil {
-			m.logger(r.ID).Error("log of a topic that is gone cannot be moved aside", "error", err)
+			m.logger(r.ID).Error("log of a deleted topic cannot be moved aside", "error", err)
 		}
 	}
 	m.mu.Lock()

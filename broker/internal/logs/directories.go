@@ -122,7 +122,7 @@ func (d *directories) setAside(topic string, number int32, why Reason) error {
 		d.log.Info("log of a partition in etcd was moved aside", "topic", topic, "partition", number, "to", to, "kept", strayRetention)
 	case Vanished:
 		id, _ := storage.ReadIdentity(storage.OS{}, to) // only for the message
-		d.log.Warn("log of no topic in the registry was moved aside", "topic", topic, "partition", number, "topic_id", uuid.UUID(id), "to", to, "kept", strayRetention)
+		d.log.Warn("log was moved aside: its topic is not in the registry", "topic", topic, "partition", number, "topic_id", uuid.UUID(id), "to", to, "kept", strayRetention)
 	}
 	d.wake()
 	return nil
@@ -156,7 +156,7 @@ func (d *directories) setAsideStrays(stray func(topic string, number int32, id u
 		}
 		id, err := storage.ReadIdentity(storage.OS{}, filepath.Join(d.logs(), name))
 		if err != nil && !errors.Is(err, storage.ErrNotExist) {
-			d.log.Warn("log cannot be told whose it is, and stays", "error", err)
+			d.log.Warn("cannot tell to which topic a log belongs; keeping it", "error", err)
 			continue
 		}
 		if !stray(topic, number, uuid.UUID(id)) {

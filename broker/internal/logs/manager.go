@@ -193,7 +193,7 @@ func (m *Manager) Reconfigure(list []Entry) (failed []Entry) {
 	m.parallel(len(list), func(i int) { errs[i] = list[i].Log.Change(list[i].Settings.forPartition()) })
 	for i, e := range list {
 		if errs[i] != nil {
-			m.logger(e.ID).Warn("partition is opened again for its settings", "error", errs[i])
+			m.logger(e.ID).Warn("partition is reopened to apply its settings", "error", errs[i])
 			failed = append(failed, e)
 			continue
 		}

@@ -141,7 +141,7 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 		After:       e.previous,
 		Settings:    e.Settings.forPartition(),
 		Damaged: func(err *storage.CorruptionError) {
-			log.Error("partition is damaged, and cannot be read there", "error", err)
+			log.Error("partition has a damaged part that cannot be read", "error", err)
 		},
 		Listener: m.metrics.instrument(storage.Listener{
 			Lost: func(why string) { log.Warn("records may be lost, a new leader epoch begins", "reason", why) },
@@ -152,7 +152,7 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 			Full: func(i storage.DiskFull) {
 				if !m.diskFull(i.Err) {
 					saidFull.Store(true)
-					log.Error("partition has no room and is read-only until there is some again", "error", i.Err)
+					log.Error("partition has no room and is read-only until space is freed", "error", i.Err)
 				}
 				m.reportDiskError(id)
 			},

@@ -42,7 +42,7 @@ func (r *Registration) Identify(ctx context.Context) error {
 		r.identified = res.Revision
 		return r.opts.Dir.SetCluster(fresh)
 	case len(res.Items[1].KVs) > 0:
-		return AwaitsRestore{fmt.Errorf("a restore of the registry has not been finished (%s stands): run muster registry restore again, with the same file", restoring)}
+		return AwaitsRestore{fmt.Errorf("a restore of the registry is unfinished (%s exists): run muster registry restore again, with the same file", restoring)}
 	}
 	r.identified = res.Items[0].KVs[0].CreateRevision
 	return r.opts.Dir.SetCluster(string(res.Items[0].KVs[0].Value))
@@ -128,7 +128,7 @@ func (r *Registration) VerifyCluster(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("read the cluster id: %w", err)
 	case kv == nil || string(kv.Value) != r.opts.Dir.ClusterID():
-		return fmt.Errorf("%s is not that of this daemon's cluster any more: has the registry lost its keys?", key)
+		return fmt.Errorf("%s no longer names this daemon's cluster: has the registry lost its keys?", key)
 	}
 	return nil
 }

@@ -231,7 +231,7 @@ func (r *Registration) Close() error {
 	if err := a.Close(ctx); err != nil {
 		// The last daemons of a cluster stop without a quorum, which is not a failure. The next
 		// start revokes the lease if it has not expired.
-		r.opts.Logger.Warn("registration is left to run out", "lease", registry.LeaseText(r.Lease()), "error", err)
+		r.opts.Logger.Warn("registration is left to expire", "lease", registry.LeaseText(r.Lease()), "error", err)
 	}
 	return nil
 }

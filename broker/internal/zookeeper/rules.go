@@ -74,7 +74,7 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 		return errNoAuth.because("an owner key is written only once")
 	case at.Kind == registry.KindOwner || at.Kind == registry.KindMember:
 	case o.op != opDelete || p.get(t.ids(g.group)).children > 0:
-		return errNoAuth.because("only Muster writes this node, and only a stopped group can do without it")
+		return errNoAuth.because("only Muster writes this node, and it can be deleted only while the group is stopped")
 	}
 	return nil
 }

@@ -148,4 +148,4 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	return m.deleteRecords(ctx, group)
 }
 
-var errFloorsForgotten = fmt.Errorf("%w: who owns what was forgotten meanwhile", kerr.CoordinatorLoadInProgress)
+var errFloorsForgotten = fmt.Errorf("%w: the known owners were reset meanwhile", kerr.CoordinatorLoadInProgress)

@@ -29,7 +29,7 @@ func (m *Manager) sweepLoop(ctx context.Context) {
 			err := m.sweepPartition(ctx, p, true)
 			m.runtime.Post(p, m.expireGroups)
 			if err != nil && ctx.Err() == nil && !notLoaded(err) {
-				m.opts.Logger.Warn("offsets were not looked through for those that have expired", "partition", p, "error", err)
+				m.opts.Logger.Warn("cannot check for expired offsets", "partition", p, "error", err)
 			}
 		}
 		m.requestAudit()

@@ -333,7 +333,7 @@ func (l *Leaders) giveUpAll(ctx context.Context) {
 		return
 	}
 	if err := l.giveUp(ctx, partitions); err != nil {
-		l.opts.Logger.Warn("partitions in etcd are left to the other daemons to find", "error", err)
+		l.opts.Logger.Warn("cannot give up partitions in etcd; the other daemons will take them over", "error", err)
 		return
 	}
 	for _, p := range partitions {
