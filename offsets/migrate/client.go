@@ -19,8 +19,8 @@ import (
 // Coordinator is a Topic that asks the daemons.
 type Coordinator struct{ cluster *client.Cluster }
 
-// NewCoordinator returns a Topic of the brokers that seeds, host:port each, lead to. It
-// connects when it is first asked.
+// NewCoordinator returns a Coordinator for the cluster with the given host:port addresses. It
+// connects on first use.
 func NewCoordinator(seeds ...string) (*Coordinator, error) {
 	return NewCoordinatorWith(groupapi.Dialer{}, seeds...)
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Copy puts what a group has in the registry into the topic under another group's name,
-// which is in phase topic from then on. The group itself stays as it is. Both must be
-// without live members, and the other one without offsets that are not the same, unless
-// forced; offsets of the other are never moved back.
+// Copy copies a group's offsets from the registry to the offsets topic, under the name to,
+// and puts that group into phase topic. The source group is unchanged. Unless o.Force
+// overrides it, neither group may have live members, the target may have no offsets in the
+// registry, and no offset of the target moves back.
 func (m *Migrator) Copy(ctx context.Context, group, to string, o Options) (*Result, error) {
 	if o.Timeout > 0 {
 		var cancel context.CancelFunc
@@ -50,7 +50,7 @@ func (m *Migrator) Copy(ctx context.Context, group, to string, o Options) (*Resu
 		case len(writes) > 0:
 			err = m.carry(ctx, f, writes, r)
 		case !settled:
-			// Last: whoever starts under the record finds everything.
+			// Write the record last, so that a member that follows it finds all offsets.
 			err = m.declare(ctx, f, rec, r)
 		default:
 			r.finish(f)
@@ -62,8 +62,8 @@ func (m *Migrator) Copy(ctx context.Context, group, to string, o Options) (*Resu
 	}
 }
 
-// readCopy returns the facts of the other group, with the offsets that it is to get in
-// place of its own ones in the registry.
+// readCopy returns the facts of the target group, with the source's offsets in place of its
+// own offsets in the registry.
 func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (Facts, []Refusal, error) {
 	force := o.Force
 	source, err := m.read(ctx, group, registry.StorageTopic, false)

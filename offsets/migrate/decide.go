@@ -11,69 +11,69 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Command is what the operator asks for.
+// A Command is a change of phase that the operator asks for.
 type Command string
 
 const (
-	// Migrate brings a group with live members into phase dual, and one without to the
-	// topic, since there is nobody whose commits could be watched meanwhile.
+	// Migrate puts a group with live members into phase dual. A group without members goes
+	// straight on to phase topic, because it has no commits to watch meanwhile.
 	Migrate Command = "migrate"
-	// Advance goes one phase on toward the topic, Rollback one back toward the registry.
+	// Advance moves one phase toward the topic, and Rollback one phase toward the registry.
 	Advance  Command = "advance"
 	Rollback Command = "rollback"
 )
 
-// Step is one passage of the procedure: the store that is to hold everything, and
-// whether the other one is given up then.
+// A Step is the goal of one command. To is the store that must get all offsets. Final says
+// that the group then stops using the other store.
 type Step struct {
 	To    string // registry.StorageRegistry or registry.StorageTopic
 	Final bool
 }
 
-// Names of refusals. Force overrides those in Forceable.
+// The names of refusals. A [Force] can override those that [Forceable] lists.
 const (
-	ByMembers     = "members"     // a live member cannot go along
-	ByUnusable    = "unusable"    // a store holds what is no offset
-	ByResets      = "resets"      // a reset is not obeyed yet
-	ByPhase       = "phase"       // the record is not as it should be
+	ByMembers     = "members"     // a live member cannot follow the migration
+	ByUnusable    = "unusable"    // a store holds a value that is not an offset
+	ByResets      = "resets"      // a reset has not been applied yet
+	ByPhase       = "phase"       // the migration record is unreadable or contradicts the command
 	ByCoordinator = "coordinator" // the topic cannot be read
 	ByBrokers     = "brokers"     // no daemon is alive
 	ByBackwards   = "backwards"   // offsets would go back under live members
-	ByTarget      = "target"      // the group of another name has offsets, or is under way itself
-	ByGroup       = "group"       // nobody knows the group
+	ByTarget      = "target"      // the target of a copy has offsets, or is migrating itself
+	ByGroup       = "group"       // the group does not exist
 	ByProtocol    = "protocol"    // the group has members of Kafka's group protocol
 )
 
-// Backwards is not the name of a refusal that can be overridden but of what is never
-// done unless it is said: the target's offsets become the source's where they are ahead.
+// Backwards, in a [Force], also copies an offset that is lower than the one it replaces.
+// Unlike the other names, it does not override the refusal of that name.
 const Backwards = ByBackwards
 
-// Forceable are the names that Force may hold.
+// Forceable returns the names that a [Force] may hold.
 func Forceable() []string {
 	return []string{ByMembers, ByUnusable, ByResets, ByPhase, Backwards, ByTarget, ByGroup}
 }
 
-// Force is what the operator overrides, by name.
+// Force is the set of refusals that the operator overrides.
 type Force map[string]bool
 
-// Refusal is why a step is not taken.
+// A Refusal is a reason why a step cannot be taken.
 type Refusal struct {
 	Name string `json:"name"` // one of the By… constants
 	Text string `json:"text"`
 }
 
-// Kind says what an Action is.
+// Kind is the kind of an [Action].
 type Kind int
 
 const (
 	Refuse  Kind = iota // nothing can be done; see Refusals
 	Declare             // write Record, and go on
-	Wait                // until the members in Waiting obey the record
-	Carry               // write Writes, and look again
+	Wait                // until the members in Waiting have applied the record
+	Carry               // copy the offsets in Writes, and read the facts again
 	Done                // nothing is left to do
 )
 
-// Action is what is to be done next.
+// An Action is the next thing to do for a [Step].
 type Action struct {
 	Kind     Kind
 	Refusals []Refusal
@@ -82,18 +82,18 @@ type Action struct {
 	Writes   []Write
 }
 
-// Write is an offset to be carried into a store, where it replaces exactly Previous.
+// A Write copies an offset to a store, provided that the store still holds Previous.
 type Write struct {
 	registry.Partition
 	Store    string
 	Offset   int64
 	Previous Value
 
-	made int64 // create-revision of the topic's record: nothing is carried to another topic of its name
+	made int64 // the create revision of the topic's record, so that a new topic of that name gets nothing
 }
 
-// StepOf is what a command means for a group as it stands. ok is false if there is
-// nothing to do.
+// StepOf returns the step that a command means in the group's current phase. ok is false if
+// there is nothing to do.
 func (f Facts) StepOf(c Command) (step Step, ok bool) {
 	dual := f.Phase() == registry.StorageDual
 	switch c {
@@ -107,9 +107,9 @@ func (f Facts) StepOf(c Command) (step Step, ok bool) {
 	return step, f.RecordErr != nil || f.Phase() != step.To
 }
 
-// Decide tells what is to be done next for a step. When it is Done for facts, every
-// offset of the other store, or a later one, was in step.To when they were read, or was
-// still on its way there.
+// Decide returns the next action for a step. It returns Done only if step.To had each offset
+// of the other store, or a later one, when the facts were read, or if a commit was still on
+// its way there.
 func Decide(f Facts, step Step, force Force, now time.Time) Action {
 	if f.RecordErr == nil && f.Phase() == step.To {
 		return Action{Kind: Done}
@@ -119,8 +119,8 @@ func Decide(f Facts, step Step, force Force, now time.Time) Action {
 	}
 	stamp := fmt.Sprint(now.UnixMilli())
 	if f.toward() != step.To {
-		// The record comes before the first offset is carried: from here on nothing is
-		// committed to one store alone, so that what was carried stays complete.
+		// Write the record before copying any offset. From then on every commit goes to both
+		// stores, so the copy stays complete.
 		return Action{Kind: Declare, Record: registry.MigrationRecord{
 			Version: 1, Phase: registry.StorageDual, From: opposite(step.To), To: step.To, Time: stamp,
 		}}
@@ -134,19 +134,19 @@ func Decide(f Facts, step Step, force Force, now time.Time) Action {
 	if !step.Final {
 		return Action{Kind: Done}
 	}
-	// Only now: what can be read has been carried.
+	// Check this only now, after all readable offsets have been copied.
 	if bad := f.unusable(); len(bad) > 0 && !force[ByUnusable] {
 		return Action{Kind: Refuse, Refusals: []Refusal{{ByUnusable, fmt.Sprintf("cannot read the offset of %s: correct or delete these keys", namesOf(bad))}}}
 	}
-	// Who pauses here after these facts were read loses nothing: until the record
-	// changes, each commit is in both stores before it is answered.
+	// The facts may be old by now, but nothing is lost: until the record changes, each commit
+	// reaches both stores before it is answered.
 	return Action{Kind: Declare, Record: registry.MigrationRecord{
 		Version: 1, Phase: step.To, From: registry.StorageDual, Time: stamp,
 	}}
 }
 
-// waiting are the members that follow the record and have not obeyed it yet: what they
-// commit may still go to one store alone.
+// waiting returns the members that follow the record but have not applied it yet. Their
+// commits may still go to only one store.
 func (f Facts) waiting() []string {
 	var list []string
 	for _, m := range f.Members {
@@ -157,7 +157,7 @@ func (f Facts) waiting() []string {
 	return list
 }
 
-// writes are the offsets that a store lacks. Forward only, unless forced.
+// writes returns the offsets that a store lacks. It lowers an offset only with Backwards.
 func (f Facts) writes(store string, force Force) []Write {
 	var list []Write
 	for _, r := range f.Rows {
@@ -200,7 +200,7 @@ func classicRefusal(group string) Refusal {
 	return Refusal{ByProtocol, fmt.Sprintf("group %s has members of Kafka's group protocol, which keep its offsets in the topic: stop them first", group)}
 }
 
-// refusals are the preconditions that do not hold.
+// refusals returns the preconditions that do not hold.
 func refusals(f Facts, step Step, force Force) []Refusal {
 	if f.classicAt != 0 {
 		return []Refusal{classicRefusal(f.Group)}
@@ -237,8 +237,8 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 	return list
 }
 
-// misfits says of each live member why it cannot go along. One that tells nothing of
-// its storage can: the daemons carry what it commits.
+// misfits describes each live member that cannot follow the step. A member without a storage
+// record can, because the daemons copy its commits.
 func (f Facts) misfits(step Step) []string {
 	phase := registry.StorageDual
 	if step.Final && f.Phase() == registry.StorageDual {
@@ -257,10 +257,10 @@ func (f Facts) misfits(step Step) []string {
 	return list
 }
 
-// known tells whether there is anything of the group.
+// known reports whether the group has a record, a member or an offset.
 func (f Facts) known() bool { return f.RecordAt != 0 || len(f.Members) > 0 || len(f.Rows) > 0 }
 
-// silent are the live members that tell nothing of their storage.
+// silent returns the live members without a storage record, except ZooKeeper members.
 func (f Facts) silent() []string {
 	var list []string
 	for _, m := range f.Members {
@@ -281,7 +281,7 @@ func (f Facts) unusable() []registry.Partition {
 	return list
 }
 
-// Behind are the partitions of which a store lacks what the other one has.
+// Behind returns the partitions in which the store has a lower offset than the other store.
 func (f Facts) Behind(store string) []registry.Partition {
 	var list []registry.Partition
 	for _, r := range f.Rows {
@@ -303,7 +303,7 @@ func namesOf(list []registry.Partition) string {
 	return some(names)
 }
 
-// NameOf is how reports name a partition: orders-0.
+// NameOf returns a partition's name in reports, such as orders-0.
 func NameOf(p registry.Partition) string { return fmt.Sprintf("%s-%d", p.Topic, p.Number) }
 
 // some names the first few of a list.

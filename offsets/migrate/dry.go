@@ -7,7 +7,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// foresee runs a step on facts alone, as if every member obeyed and nobody committed.
+// foresee simulates a step on the facts, assuming that every member follows and nobody
+// commits.
 func foresee(f Facts, step Step, force Force, now time.Time) []Action {
 	f.Members, f.Rows = slices.Clone(f.Members), slices.Clone(f.Rows)
 	var list []Action
@@ -36,7 +37,7 @@ func foresee(f Facts, step Step, force Force, now time.Time) []Action {
 	}
 }
 
-// take changes the row of a write as the write would change the store.
+// take applies a write to the facts.
 func (f *Facts) take(w Write) {
 	for i := range f.Rows {
 		if f.Rows[i].Partition != w.Partition {

@@ -4,21 +4,16 @@
 //	registry  -->  dual, to the topic     -->  topic
 //	registry  <--  dual, to the registry  <--  topic
 //
-// In phase dual every commit goes to both stores: members write to both, daemons carry
-// what is committed by Kafka requests. Each change of phase is one compare-and-swap of
-// the group's record, and comes after all that makes it safe; so a run that was cut off
-// anywhere is simply made again.
+// In phase dual every commit goes to both stores. Muster's consumers write to both, and the
+// daemons copy the commits of other clients.
 //
-//	facts.go   what a decision stands on
-//	decide.go  the procedure, as a function of facts
-//	dry.go     the procedure without the world
-//	read.go    how the facts are read
-//	run.go     does what was decided
-//	copy.go    offsets for a group of another name
-//	settle.go  the switch to and from members of Kafka's group protocol
-//	status.go  where a group stands, and what is missing for the next step
-//	zookeeper.go  the status of ZooKeeper members
-//	client.go  the topic, through Kafka requests to the daemons
+// Fill in a [Migrator], with [NewCoordinator] as its Topic. Call [Migrator.Run] with [Migrate]
+// to enter phase dual, check the group with [Migrator.Status], and call Run with [Advance] to
+// finish. [Rollback] goes back one phase.
+//
+// Each change of phase is one compare-and-swap of the group's migration record, and comes
+// after the work that makes it safe. An interrupted command can therefore be run again.
+// [Decide] holds the procedure, as a function of [Facts] without I/O.
 package migrate
 
 import (
@@ -26,23 +21,23 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Facts are all that is known of a group. Members and record are of one revision, and
-// the stores were read after it.
+// Facts holds what is known about a group. The members and the record are from one revision,
+// and the offsets were read after it.
 type Facts struct {
 	Group string
 
-	Record    *registry.MigrationRecord // nil if there is none, or none that can be read
+	Record    *registry.MigrationRecord // nil if it is missing or unreadable
 	RecordAt  int64                     // revision of its last change, 0 if there is no key
-	RecordErr error                     // it cannot be read
+	RecordErr error                     // why the record is unreadable
 
-	DualCommit bool     // the group's settings ask the daemons for it
+	DualCommit bool     // the group has the setting registry.GroupDualCommit
 	Members    []Member // by id
 	Resets     []registry.Partition
 	Rows       []Row // by topic, number and home
 	Brokers    int   // daemons alive
 
-	TopicErr error // the topic could not be read; Rows say nothing of it
-	unasked  bool  // the topic was not asked, since it is not there
+	TopicErr error // why the offsets topic is unreadable; Rows then lack its offsets
+	unasked  bool  // the offsets topic does not exist, and was not read
 
 	Revision int64 // of the registry when members and record were read
 
@@ -60,8 +55,8 @@ func (v Value) present() bool { return v.Offset != offsets.None || v.Problem != 
 // Member is a live consumer of the group.
 type Member struct {
 	ID      string
-	Storage *registry.StorageRecord // nil if it tells nothing
-	Problem error                   // what it tells cannot be read
+	Storage *registry.StorageRecord // nil if the member has no storage record
+	Problem error                   // why its storage record is unreadable
 
 	zooKeeper bool // it has registered through ZooKeeper's protocol
 }
@@ -71,16 +66,16 @@ type Row struct {
 	registry.Partition
 	InRegistry Value
 	InTopic    Value
-	Gone       bool // there is no such partition (any more)
+	Gone       bool // the partition does not exist
 
 	made int64 // create-revision of the topic's record
 }
 
-// Value is what one store holds.
+// A Value is what one store holds for a partition.
 type Value struct {
 	Offset   int64 // offsets.None if there is none
 	Revision int64 // of the registry's key, 0 if there is none
-	Problem  error // something stands there that is no offset
+	Problem  error // set if the stored value is not an offset
 }
 
 // in returns the value in a store, and the one in the other.
@@ -91,18 +86,18 @@ func (r Row) in(store string) (here, there Value) {
 	return r.InRegistry, r.InTopic
 }
 
-// behind tells whether the store lacks what the other one has.
+// behind reports whether the store has a lower offset than the other one.
 func (r Row) behind(store string) bool {
 	here, there := r.in(store)
 	return !r.Gone && here.Problem == nil && there.Problem == nil && here.Offset < there.Offset
 }
 
-// unusable tells whether something stands there that nobody can take for a position.
+// unusable reports whether a store holds a value that is not an offset.
 func (r Row) unusable() bool {
 	return !r.Gone && (r.InRegistry.Problem != nil || r.InTopic.Problem != nil)
 }
 
-// Phase is where the group's offsets are kept.
+// Phase returns the group's phase, which is registry.StorageRegistry if it has no record.
 func (f Facts) Phase() string {
 	if f.Record == nil {
 		return registry.StorageRegistry

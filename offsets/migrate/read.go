@@ -12,12 +12,12 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// read collects the facts of a group that goes to a store. Members and record come
-// first, then the other store, and the one that is to hold everything last: whoever
-// obeyed by then has put into both what the first of them is seen to hold.
+// read collects the facts of a group that moves to the store to. It reads the members and the
+// record first, then the source store, and the target last. A member that had applied the
+// record then has committed to the target whatever the source shows.
 //
-// Whoever asks for a coordinator has the topic created. Unless that may be, a topic that
-// is not there is not asked: nothing is in it.
+// Asking for a coordinator creates the offsets topic. Unless create is set, read does not ask
+// if that topic is missing, because it can hold no offsets.
 func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Facts, error) {
 	f := Facts{Group: group}
 	if err := m.readMembers(ctx, &f); err != nil {
@@ -125,7 +125,7 @@ func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
 	return nil
 }
 
-// get reads one key as it was at a revision; nil if it was not there.
+// get reads one key at a revision, and returns nil if it did not exist.
 func (m *Migrator) get(ctx context.Context, key string, revision int64) (*registry.KV, error) {
 	res, err := m.Store.Range(ctx, registry.RangeRequest{Key: key, Revision: revision})
 	if err != nil || len(res.KVs) == 0 {
@@ -154,8 +154,8 @@ func membersOf(g *keys.Group) []Member {
 	return list
 }
 
-// addTopic adds what the topic holds, and the partitions of the topics that have none
-// in either store. It marks those that are not there.
+// addTopic adds the offsets topic's values to the rows, and a row for each other partition of
+// the same topics. It marks the partitions that do not exist.
 func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartition]int64) error {
 	topics, made := map[string]*registry.TopicRecord{}, map[string]int64{}
 	for _, r := range f.Rows {

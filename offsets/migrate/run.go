@@ -15,61 +15,60 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// TopicPartition is how the topic names a partition.
+// TopicPartition identifies a partition in the offsets topic, where it has no home broker.
 type TopicPartition struct {
 	Topic     string
 	Partition int32
 }
 
-// Topic is the offsets of groups in the topic __consumer_offsets. Whoever coordinates a
-// group has looked at its migration record when Fetch returns, and from then on carries
-// what is committed as the record says.
+// A Topic reads and writes offsets in __consumer_offsets. When Fetch returns, the group's
+// coordinator has read the migration record, and handles later commits as it says.
 type Topic interface {
 	// Fetch reads all offsets of a group.
 	Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error)
 
-	// Commit stores offsets, each only where exactly the previous one stands; the
-	// others, in order, are ErrChanged or another error.
+	// Commit stores each offset whose partition still has the Previous one. It returns one
+	// result for each write, in order: nil, ErrChanged or another error.
 	Commit(ctx context.Context, group string, writes []Write) ([]error, error)
 }
 
-// Errors of a run that callers branch on.
+// Errors that a [Migrator] returns.
 var (
-	// ErrRefused is that a precondition does not hold; the Result says which.
+	// ErrRefused means that a precondition does not hold. Result.Refusals says which.
 	ErrRefused = errors.New("refused")
-	// ErrUnfinished is that the time was over. What was done stays done, and the command
-	// goes on from there when it is run again.
+	// ErrUnfinished means that the run timed out. Running the command again continues it.
 	ErrUnfinished = errors.New("not finished in time")
-	// ErrUnusable is that all was done but for partitions whose offset cannot be read.
+	// ErrUnusable means that the offsets of some partitions cannot be read. Run and Copy have
+	// handled all others.
 	ErrUnusable = errors.New("offsets that cannot be read")
-	// ErrChanged refuses a write because another offset stands there by now.
+	// ErrChanged means that a write was refused because the stored offset has changed.
 	ErrChanged = errors.New("the offset has changed")
 )
 
-// Migrator runs the procedure.
+// A Migrator migrates groups. Store and Topic are required.
 type Migrator struct {
 	Store registry.Store
 	Root  registry.Root
 	Topic Topic
 
-	// Now is the time for records; nil is time.Now.
+	// Now returns the time for migration records. Nil means time.Now.
 	Now func() time.Time
-	// Pause waits before facts are read again; nil waits pauseTime.
+	// Pause waits before the facts are read again. Nil means 200 ms.
 	Pause func(ctx context.Context) error
-	// Progress is told what was done, a line each; nil tells nobody.
+	// Progress, if not nil, receives one line for each thing done.
 	Progress func(text string)
-	// Logger is told of keys that cannot be read; nil is nobody.
+	// Logger, if not nil, receives warnings about unreadable keys.
 	Logger *slog.Logger
 }
 
-// pauseTime is between two looks at a group: members obey within a commit or two.
+// pauseTime is the pause between two reads of a group. Members follow within a commit or two.
 const pauseTime = 200 * time.Millisecond
 
-// Options of a run.
+// Options configures one call of [Migrator.Run] or [Migrator.Copy].
 type Options struct {
-	DryRun bool // read only, and tell what would be done
+	DryRun bool // write nothing, and report what would be done
 	Force  Force
-	// Timeout bounds the run; 0 is no bound but that of the context.
+	// Timeout bounds the run. Zero leaves that to the context.
 	Timeout time.Duration
 }
 
@@ -100,7 +99,8 @@ func (m *Migrator) pause(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Run does what a command asks for. The result is of what was done also beside an error.
+// Run carries out a command. If it fails after it has read the group, the Result still says
+// what was done.
 func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) (*Result, error) {
 	if o.Timeout > 0 {
 		var cancel context.CancelFunc
@@ -145,7 +145,7 @@ func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) 
 	return r, errors.Join(ended(ctx, group, r, err), r.err())
 }
 
-// ended says of a run that was cut off what it was waiting for.
+// ended adds to the error of an interrupted run what the run was waiting for.
 func ended(ctx context.Context, group string, r *Result, err error) error {
 	switch cause := context.Cause(ctx); {
 	case err == nil || r == nil:
@@ -162,7 +162,7 @@ func ended(ctx context.Context, group string, r *Result, err error) error {
 	return err
 }
 
-// walk goes from decision to decision until nothing is left to do.
+// walk repeats reading, deciding and acting until the step is done or refused.
 func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r *Result) error {
 	var carried *Facts // of the previous round, if it carried
 	for first := true; ; first = false {
@@ -176,7 +176,7 @@ func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r 
 		f.caughtUp = carried != nil && f.covers(*carried, step.To, force)
 		a := Decide(f, step, force, m.now())
 		if f.unasked && a.Kind != Refuse {
-			continue // something will be done, so that the coordinator must know of it
+			continue // read again, this time asking the coordinator, so that it learns of the record
 		}
 		var err error
 		switch carried = nil; a.Kind {
@@ -200,8 +200,8 @@ func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r 
 	}
 }
 
-// declare writes the record if record and members are as they were read. Another outcome
-// is not an error: the facts have changed, and are read again.
+// declare writes the record, unless the record or the members have changed since they were
+// read. That is not an error: the caller reads the facts again.
 func (m *Migrator) declare(ctx context.Context, f Facts, rec registry.MigrationRecord, r *Result) error {
 	value, err := registry.Encode(rec)
 	if err != nil {
@@ -219,7 +219,8 @@ func (m *Migrator) declare(ctx context.Context, f Facts, rec registry.MigrationR
 		Then: []registry.Op{registry.Put(paths.Migration(), value, 0)},
 	}
 	if rec.To == registry.StorageTopic {
-		// From here on the topic's partitions count as first seen after the group existed.
+		// The group exists in the topic from now on. Partitions created later start at their
+		// beginning.
 		t.Then = append(t.Then, registry.Nested(registry.Txn{
 			If:   []registry.Cond{registry.Absent(paths.Since())},
 			Then: []registry.Op{registry.Put(paths.Since(), []byte(rec.Time), 0)},
@@ -245,8 +246,8 @@ func phaseText(rec registry.MigrationRecord) string {
 	return "phase " + rec.Phase
 }
 
-// carry writes offsets, each where the previous one still stands. Those that have
-// changed meanwhile are looked at again in the next round.
+// carry copies offsets by compare-and-swap. The next round handles those that have changed
+// meanwhile.
 func (m *Migrator) carry(ctx context.Context, f Facts, writes []Write, r *Result) error {
 	group := f.Group
 	names := make([]registry.Partition, len(writes))
@@ -317,29 +318,29 @@ func (m *Migrator) carryToRegistry(ctx context.Context, f Facts, writes []Write)
 	return errs, nil
 }
 
-// What became of a partition.
+// The values of Moved.Outcome.
 const (
 	OutcomeCarried  = "carried"
-	OutcomeKept     = "kept"     // the store holds it, or a later one
-	OutcomeLeft     = "left"     // the other store is ahead, and the group has left it
-	OutcomeUnusable = "unusable" // what stands there is no offset
+	OutcomeKept     = "kept"     // the target already has this offset or a later one
+	OutcomeLeft     = "left"     // the other store is ahead, but the group no longer uses it
+	OutcomeUnusable = "unusable" // a stored value is not an offset
 	OutcomeGone     = "gone"     // there is no such partition
 )
 
-// Moved is what became of one partition. Offsets are null where a store holds none.
+// Moved is the outcome of a run for one partition. An offset is nil if the store has none.
 type Moved struct {
 	Topic     string  `json:"topic"`
 	Partition int32   `json:"partition"`
 	Broker    *int32  `json:"broker"`
 	Outcome   string  `json:"outcome"`
 	Source    *int64  `json:"source"`
-	Previous  *int64  `json:"previous"` // what stood in the store that is to hold everything
+	Previous  *int64  `json:"previous"` // the target store's offset before the run
 	Problem   *string `json:"problem"`
 
 	at registry.Partition
 }
 
-// Text says it in a line.
+// Text describes the outcome in one line.
 func (v Moved) Text() string {
 	name := NameOf(v.at)
 	number := func(n *int64) string {
@@ -366,13 +367,13 @@ type Result struct {
 	Group      string    `json:"group"`
 	DryRun     bool      `json:"dry_run"`
 	Before     string    `json:"before"`   // phase
-	Phase      string    `json:"phase"`    // now; of a dry run: then
+	Phase      string    `json:"phase"`    // the current phase, or the one that a dry run would reach
 	To         *string   `json:"to"`       // where a group in phase dual is going
 	Declared   []string  `json:"declared"` // phases written, in order
 	Partitions []Moved   `json:"partitions"`
 	Refusals   []Refusal `json:"refusals"`
-	Waiting    []string  `json:"waiting"` // dry run: members that would have to obey
-	Silent     []string  `json:"silent"`  // members that tell nothing of their storage
+	Waiting    []string  `json:"waiting"` // dry run: the members that would have to apply the record
+	Silent     []string  `json:"silent"`  // the members without a storage record
 	Done       bool      `json:"done"`
 
 	moved    map[registry.Partition]Moved
@@ -424,8 +425,8 @@ func newMoved(p registry.Partition, outcome string, source, previous int64) Move
 	return v
 }
 
-// look notes what is to be said of partitions that nothing is done with. What was
-// carried by this run stays said.
+// look records the outcomes of the partitions that need no copy. It keeps the outcome of a
+// partition that this run has copied.
 func (r *Result) look(f Facts, to string) {
 	r.unusable = false
 	for _, row := range f.Rows {
@@ -440,7 +441,7 @@ func (r *Result) look(f Facts, to string) {
 			v.Outcome, v.Problem = OutcomeUnusable, &text
 			r.unusable = true
 		case here.Offset == offsets.None && there.Offset == offsets.None:
-			continue // nothing is no position
+			continue // neither store has an offset
 		case here.Offset >= there.Offset:
 			v.Outcome = OutcomeKept
 		case f.Phase() == to:
@@ -468,7 +469,7 @@ func (r *Result) finish(f Facts) {
 	r.arrange()
 }
 
-// foresee takes the actions of a dry run for what was done.
+// foresee records the actions of a dry run as if they were done.
 func (r *Result) foresee(f Facts, step Step, actions []Action) {
 	for _, a := range actions {
 		switch a.Kind {
@@ -497,7 +498,7 @@ func (r *Result) arrange() {
 	slices.SortFunc(r.Partitions, func(a, b Moved) int { return registry.ComparePartitions(a.at, b.at) })
 }
 
-// err is why a run has not done everything.
+// err returns why the run has not done everything, or nil.
 func (r *Result) err() error {
 	r.arrange()
 	if len(r.Refusals) > 0 {

@@ -12,17 +12,17 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Status is where a group stands.
+// Status describes the state of a group's migration.
 type Status struct {
 	Group      string            `json:"group"`
 	Phase      string            `json:"phase"`
 	To         *string           `json:"to"`          // where a group in phase dual is going
 	Since      *time.Time        `json:"since"`       // of the phase; null if none was ever written
-	DualCommit bool              `json:"dual_commit"` // the group's settings ask the daemons for it
+	DualCommit bool              `json:"dual_commit"` // the group has the setting registry.GroupDualCommit
 	Members    []MemberStatus    `json:"members"`
 	Partitions []PartitionStatus `json:"partitions"`
 	Next       []Next            `json:"next"`  // the commands that have something to do
-	Notes      []string          `json:"notes"` // what is worth knowing besides
+	Notes      []string          `json:"notes"` // further advice for the operator
 	// TopicError, if set, says why the offsets in the topic are unknown.
 	TopicError string `json:"topic_error,omitempty"`
 }
@@ -30,15 +30,15 @@ type Status struct {
 // MemberStatus is where a live consumer keeps its offsets.
 type MemberStatus struct {
 	ID      string  `json:"id"`
-	Storage *string `json:"storage"` // null if it does not tell
-	Follows *bool   `json:"follows"` // the migration record, in place of its settings
-	Obeys   *bool   `json:"obeys"`   // the record as it stands; null if it does not follow
+	Storage *string `json:"storage"` // null if the member does not report it
+	Follows *bool   `json:"follows"` // it follows the migration record instead of its settings
+	Obeys   *bool   `json:"obeys"`   // it has applied the current record; null if it does not follow
 	Problem *string `json:"problem"`
 	// ZooKeeper is set if the member has registered through ZooKeeper's protocol.
 	ZooKeeper bool `json:"zookeeper,omitempty"`
 }
 
-// Who is ahead.
+// The values of PartitionStatus.Ahead, besides the names of the stores.
 const (
 	AheadNobody = "equal"
 	AheadNone   = "none" // neither store holds anything
@@ -56,18 +56,19 @@ type PartitionStatus struct {
 	Problem    *string `json:"problem"`
 }
 
-// Next is a command, and what it would be refused for or still has to do.
+// Next describes a command that could be run now. Missing lists its refusals and remaining
+// work.
 type Next struct {
 	Command string   `json:"command"`
 	Leads   string   `json:"leads"` // to which phase
-	Ready   bool     `json:"ready"` // nothing stands against it, and no member has to obey first
+	Ready   bool     `json:"ready"` // nothing refuses it, and it need not wait for a member
 	Missing []string `json:"missing"`
 
 	Words string `json:"-"` // Command without the program and the group
 	Back  bool   `json:"-"` // it is a rollback
 }
 
-// Status reads where a group stands.
+// Status reads the state of a group's migration.
 func (m *Migrator) Status(ctx context.Context, group string) (*Status, error) {
 	reader := *m
 	if c, ok := m.Topic.(*Coordinator); ok {
@@ -204,8 +205,8 @@ func (f Facts) next(c Command, now time.Time) (Next, bool) {
 	return n, true
 }
 
-// notes tell of members without a word, and of the roll that the documentation of
-// Kafka 0.8.2 describes, which needs no record.
+// notes returns advice about members without a storage record, and about the rolling restart
+// in Kafka 0.8.2's documentation, which needs no migration record.
 func (f Facts) notes() []string {
 	var list []string
 	if silent := f.silent(); len(silent) > 0 {
@@ -234,7 +235,8 @@ func (f Facts) notes() []string {
 	return append(list, f.roll(strings.Join(kinds, " "), pinned))
 }
 
-// roll is how a group goes on whose members are set by their settings.
+// roll returns the next step for a group whose members take their stores from their own
+// settings.
 func (f Facts) roll(kinds string, pinned map[string][]string) string {
 	const both, topicOnly = "offsets.storage=kafka and dual.commit.enabled=true", "dual.commit.enabled=false"
 	behind := f.Behind(registry.StorageTopic)
