@@ -30,10 +30,6 @@ import (
 // The member has at most one claim and one release under way, so it computes each from the
 // newest snapshot. The cost of a step grows with the partitions that it changes, not with
 // those that the member holds.
-//
-// Steps 1 to 7 of the rebalancing algorithm are in member_share.go, and steps 8 and 9 in
-// member_hold.go. member_answers.go handles their results, member_storm.go paces fast changes,
-// and member_target.go writes the target record of the strategy sticky.
 type Member struct {
 	id           string
 	registration *registry.Registration

@@ -13,9 +13,12 @@ type Backoff struct {
 
 // Next returns the next delay.
 func (b *Backoff) Next() time.Duration {
-	b.last = min(max(2*b.last, b.Min), b.Max)
+	b.last = b.After(b.last)
 	return b.last
 }
+
+// After returns the delay that follows last, for a caller that stores the delays itself.
+func (b Backoff) After(last time.Duration) time.Duration { return min(max(2*last, b.Min), b.Max) }
 
 // Wait sleeps for the next delay and reports true, or reports false as soon as ctx is done.
 func (b *Backoff) Wait(ctx context.Context) bool { return Sleep(ctx, b.Next()) }

@@ -19,7 +19,7 @@ type classicDescriber interface {
 }
 
 // readClassicMembers adds the members that the coordinator has, and their partitions.
-func (g *standing) readClassicMembers(ctx context.Context, topic Topic) {
+func (g *groupOffsets) readClassicMembers(ctx context.Context, topic Topic) {
 	describer, ok := topic.(classicDescriber)
 	if !ok || !g.classic {
 		return

@@ -66,13 +66,13 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 	if err != nil {
 		return err
 	}
-	var groups []*standing
+	var groups []*groupOffsets
 	var ask []string
 	for _, name := range names {
 		if err := registry.ValidateGroupName(name); err != nil {
 			return err
 		}
-		g := e.newStanding(name)
+		g := e.newGroupOffsets(name)
 		g.topics = topics
 		if e.from.orEither().Registry {
 			kvs, _, err := registry.List(ctx, e.Registry, g.paths.Prefix(), 0)
@@ -115,7 +115,7 @@ func (e *export) fetch(ctx context.Context, groups []string) (map[string]map[gro
 	return nil, groups
 }
 
-func (g *standing) lines(from Which) []Line {
+func (g *groupOffsets) lines(from Which) []Line {
 	if from == (Which{}) {
 		from = g.current()
 		from.Topic = !from.Registry

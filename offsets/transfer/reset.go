@@ -217,7 +217,7 @@ func (p *Plan) commitsTo(r *PlanRow) Which {
 	return p.uses
 }
 
-func (g *standing) plan(store Which) *Plan {
+func (g *groupOffsets) plan(store Which) *Plan {
 	return &Plan{Group: g.group, Store: store.String(), Members: len(g.members), Rows: []PlanRow{},
 		paths: g.paths, uses: g.uses(), storages: g.storages, movedAt: g.movedAt}
 }
@@ -332,7 +332,7 @@ func (r *PlanRow) warn(to int64) {
 }
 
 // choose lists the partitions that a reset is about.
-func (g *standing) choose(only []Selection) ([]registry.Partition, error) {
+func (g *groupOffsets) choose(only []Selection) ([]registry.Partition, error) {
 	if len(only) == 0 {
 		return g.partitions(), nil
 	}
@@ -363,7 +363,7 @@ func (g *standing) choose(only []Selection) ([]registry.Partition, error) {
 	return list, nil
 }
 
-func (g *standing) planRow(p registry.Partition, known extents) PlanRow {
+func (g *groupOffsets) planRow(p registry.Partition, known extents) PlanRow {
 	before := g.before(p)
 	row := PlanRow{Topic: p.Topic, Partition: p.Number, How: HowWrite, place: p, seen: max(g.registry[p].Revision, g.emptyKeys[p]),
 		inTopic: offsets.None, Registry: Change{Before: before.registry}, InTopic: Change{Before: before.topic}}
@@ -390,7 +390,7 @@ func (g *standing) planRow(p registry.Partition, known extents) PlanRow {
 }
 
 // aim finds the offset for a row, or says in the row why there is none.
-func (g *standing) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]int64) (to int64, ok bool) {
+func (g *groupOffsets) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]int64) (to int64, ok bool) {
 	rec, exists := g.topics[row.Topic]
 	switch {
 	case !exists:
@@ -436,7 +436,7 @@ func (r *PlanRow) confine(offset int64, choice OutOfRange) (int64, bool) {
 }
 
 // position returns the offset that counts for a partition, or nil.
-func (g *standing) position(p registry.Partition) *int64 {
+func (g *groupOffsets) position(p registry.Partition) *int64 {
 	b := g.before(p)
 	return b.choose(g.positions.Rule(p, position.Value(b.topic)))
 }

@@ -34,7 +34,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 		notes = append(notes, fmt.Sprintf("cannot tell which groups keep their offsets in the topic: %v", topic.topicErr))
 	}
 	for _, name := range names {
-		g := s.newStanding(name)
+		g := s.newGroupOffsets(name)
 		g.addCommits(found[name])
 		g.addKeys(keys.Parse(s.Root, name, listed[name]))
 		if note := g.route(byGroup[name]); note != "" && !g.classic { // Import refuses a classic group
@@ -47,7 +47,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 	return notes, nil
 }
 
-func (g *standing) route(lines []*Line) (note string) {
+func (g *groupOffsets) route(lines []*Line) (note string) {
 	uses, written := g.uses(), Which{}
 	for _, l := range lines {
 		if l.Store == "" && !uses.Registry {

@@ -81,7 +81,7 @@ func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, e
 }
 
 // tryTopic reads the offsets in the topic, and fails only if the group is known to have nothing.
-func (g *standing) tryTopic(ctx context.Context, s Stores) error {
+func (g *groupOffsets) tryTopic(ctx context.Context, s Stores) error {
 	if g.topicErr = g.readTopic(ctx, s); g.topicErr == nil && g.empty() {
 		return fmt.Errorf("group %s: %w", g.group, ErrNotFound)
 	}
@@ -99,7 +99,7 @@ func incomplete(cause error) error {
 	return fmt.Errorf("%w: %w", ErrIncomplete, cause)
 }
 
-func (g *standing) row(p registry.Partition) Row {
+func (g *groupOffsets) row(p registry.Partition) Row {
 	r := Row{Topic: p.Topic, Partition: p.Number, Registry: g.before(p).registry, InTopic: g.before(p).topic}
 	if p.Home != noHome {
 		r.Broker = &p.Home
@@ -123,7 +123,7 @@ func (g *standing) row(p registry.Partition) Row {
 // pair is what the stores have of one partition.
 type pair struct{ registry, topic *int64 }
 
-func (g *standing) before(p registry.Partition) (b pair) {
+func (g *groupOffsets) before(p registry.Partition) (b pair) {
 	if pos, ok := g.registry[p]; ok {
 		b.registry = &pos.Offset
 	}
@@ -233,7 +233,7 @@ func behind(end int64, offset *int64) *int64 {
 }
 
 // withLogs are those of partitions whose topic is there and has a log.
-func (g *standing) withLogs(partitions []registry.Partition) []groupapi.Partition {
+func (g *groupOffsets) withLogs(partitions []registry.Partition) []groupapi.Partition {
 	var list []groupapi.Partition
 	for _, p := range partitions {
 		if rec, ok := g.topics[p.Topic]; ok && !rec.NoLog {

@@ -1,23 +1,5 @@
 // Package transfer shows, resets, imports and exports the offsets of groups, in the registry and in
 // the topic __consumer_offsets.
-//
-//	stores.go     what both stores hold of a group
-//	classic.go    groups with members of Kafka's group protocol
-//	show.go       both side by side, and lag
-//	lines.go      the line formats
-//	json.go       the JSON formats
-//	table.go      CSV, and the tables of Kafka's tools
-//	read.go       reading a file of any format
-//	range.go      offsets outside their log
-//	export.go     offsets to files
-//	import.go     offsets from files into the stores
-//	route.go      the store that an imported offset goes to
-//	zookeeper.go  offsets from a ZooKeeper
-//	kafka.go      offsets from and to a Kafka
-//	reset.go      other offsets for a group: what is to be written
-//	execute.go    and the writing of it, also while the group lives
-//	delete.go     offsets removed
-//	zookeeper_owners.go  owners that cannot apply a reset
 package transfer
 
 import (
@@ -115,8 +97,8 @@ type Owner struct {
 	Token  int64 // create-revision of the owner key
 }
 
-// standing is a group as both stores have it. The registry's part is of one revision.
-type standing struct {
+// groupOffsets is a group as both stores have it. The registry's part is of one revision.
+type groupOffsets struct {
 	group    string
 	paths    registry.GroupPaths
 	revision int64
@@ -143,14 +125,14 @@ type standing struct {
 	topicErr   error // why the offsets in the topic are unknown
 }
 
-func (s Stores) newStanding(group string) *standing {
-	return &standing{group: group, paths: s.Root.Group(group), registry: map[registry.Partition]offsets.Position{},
+func (s Stores) newGroupOffsets(group string) *groupOffsets {
+	return &groupOffsets{group: group, paths: s.Root.Group(group), registry: map[registry.Partition]offsets.Position{},
 		topic: map[registry.Partition]groupapi.Offset{}, unreadable: map[registry.Partition]int64{}, wanted: map[string]bool{}, owners: map[registry.Partition]Owner{},
 		storages: map[string]Which{}, leases: map[registry.Partition]registry.LeaseID{}, emptyKeys: map[registry.Partition]int64{}}
 }
 
 // load reads a group from both stores, in order to change its offsets.
-func (s Stores) load(ctx context.Context, group string) (*standing, error) {
+func (s Stores) load(ctx context.Context, group string) (*groupOffsets, error) {
 	g, err := s.loadRegistry(ctx, group)
 	if err != nil {
 		return nil, err
@@ -161,11 +143,11 @@ func (s Stores) load(ctx context.Context, group string) (*standing, error) {
 	return g, g.readTopic(ctx, s)
 }
 
-func (s Stores) loadRegistry(ctx context.Context, group string) (*standing, error) {
+func (s Stores) loadRegistry(ctx context.Context, group string) (*groupOffsets, error) {
 	if err := registry.ValidateGroupName(group); err != nil {
 		return nil, err
 	}
-	g := s.newStanding(group)
+	g := s.newGroupOffsets(group)
 	kvs, revision, err := registry.List(ctx, s.Registry, g.paths.Prefix(), 0)
 	if err != nil {
 		return nil, fmt.Errorf("read group %s: %w", group, err)
@@ -180,7 +162,7 @@ func (s Stores) loadRegistry(ctx context.Context, group string) (*standing, erro
 }
 
 // readTopic reads the offsets in the topic, if it can be asked.
-func (g *standing) readTopic(ctx context.Context, s Stores) error {
+func (g *groupOffsets) readTopic(ctx context.Context, s Stores) error {
 	if s.Topic == nil {
 		return nil
 	}
@@ -192,7 +174,7 @@ func (g *standing) readTopic(ctx context.Context, s Stores) error {
 	return nil
 }
 
-func (g *standing) addCommits(list map[groupapi.Partition]groupapi.Offset) {
+func (g *groupOffsets) addCommits(list map[groupapi.Partition]groupapi.Offset) {
 	for p, o := range list {
 		g.topic[g.named(p)] = o
 	}
@@ -217,7 +199,7 @@ func readTopics(ctx context.Context, s Stores, revision int64) (map[string]regis
 	return topics, bad, nil
 }
 
-func (g *standing) addKeys(keys *keys.Group) {
+func (g *groupOffsets) addKeys(keys *keys.Group) {
 	g.migration, g.movedAt = keys.Migration.Valid(), keys.Migration.ModRevision
 	g.classic = keys.Protocol.Key != ""
 	g.own, g.positions = keys.MemberStore(), keys.Positions(g.classic)
@@ -258,7 +240,7 @@ func (g *standing) addKeys(keys *keys.Group) {
 
 // named gives a partition of the topic the home that the registry knows it by: that of
 // the topic record, or for a topic that is gone the highest under which it has an offset.
-func (g *standing) named(p groupapi.Partition) registry.Partition {
+func (g *groupOffsets) named(p groupapi.Partition) registry.Partition {
 	if home, ok := homeOf(g.topics, p.Topic, p.Number); ok {
 		return home
 	}
@@ -287,7 +269,7 @@ func homeOf(topics map[string]registry.TopicRecord, topic string, number int32) 
 
 // partitions are those that the group has an offset of, owns or subscribes to, and the
 // other ones of the topics of those, in order.
-func (g *standing) partitions() []registry.Partition {
+func (g *groupOffsets) partitions() []registry.Partition {
 	all := map[registry.Partition]bool{}
 	topics := maps.Clone(g.wanted)
 	for _, list := range [][]registry.Partition{slices.Collect(maps.Keys(g.registry)), slices.Collect(maps.Keys(g.topic)), slices.Collect(maps.Keys(g.unreadable)), slices.Collect(maps.Keys(g.owners))} {
@@ -304,13 +286,13 @@ func (g *standing) partitions() []registry.Partition {
 }
 
 // empty tells whether neither store has anything of the group.
-func (g *standing) empty() bool {
+func (g *groupOffsets) empty() bool {
 	return len(g.registry) == 0 && len(g.unreadable) == 0 && len(g.topic) == 0 && len(g.members) == 0 && len(g.owners) == 0 && g.migration == nil && !g.classic
 }
 
 // uses are the stores that the group keeps its offsets in: as its migration says, else
 // the topic for classic members, else those that have any.
-func (g *standing) uses() Which {
+func (g *groupOffsets) uses() Which {
 	if g.migration != nil {
 		return whichOf(g.migration.Phase)
 	}
@@ -332,9 +314,9 @@ func whichOf(phase string) Which {
 func (w Which) and(o Which) Which { return Which{w.Registry || o.Registry, w.Topic || o.Topic} }
 
 // inUse are the stores that the group, or a member by its own settings, commits to.
-func (g *standing) inUse() Which { return g.uses().and(g.memberStores()) }
+func (g *groupOffsets) inUse() Which { return g.uses().and(g.memberStores()) }
 
-func (g *standing) memberStores() (w Which) {
+func (g *groupOffsets) memberStores() (w Which) {
 	for _, s := range g.storages {
 		w = w.and(s)
 	}
@@ -343,7 +325,7 @@ func (g *standing) memberStores() (w Which) {
 
 // current returns the stores that the group goes on from: that of its members, unless only the
 // other one has offsets, or else those that it uses.
-func (g *standing) current() Which {
+func (g *groupOffsets) current() Which {
 	if w := g.uses(); g.own == "" || g.migration == nil && w.Registry != w.Topic {
 		return w
 	}

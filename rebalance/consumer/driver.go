@@ -17,9 +17,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// driver is the work of a membership: it turns ownerships into deliveries. The
-// functions that a membership.Work has are called by the membership's loop, which
-// owns the fields but those that say otherwise.
+// driver is the consumer's membership.Work: it turns ownerships into deliveries. The
+// membership's loop calls its methods, and owns the fields unless a comment says otherwise.
 type driver struct {
 	c       *Consumer
 	log     *slog.Logger
@@ -27,10 +26,10 @@ type driver struct {
 	storage *storage // where offsets are kept
 	resets  *resets
 
-	ctx    context.Context // ends when the driver closes; everything hangs on it
+	ctx    context.Context // ends when the driver closes; all its goroutines use it
 	cancel context.CancelFunc
 	work   sync.WaitGroup
-	stop   context.CancelFunc // has the membership leave
+	stop   context.CancelFunc // makes the member leave the group
 	// failure is the first error of a handler; it is set once, by whoever fails first.
 	failure error
 	failing sync.Once
@@ -52,7 +51,7 @@ type driver struct {
 	reported   map[string]bool                        // bad records that were complained about
 }
 
-// lane is one stream: at most one record of it is with the handler.
+// lane identifies one stream. The handler has at most one record of each lane.
 type lane struct {
 	topic  string // empty where a filter chooses the topics, which share the streams
 	stream int32
@@ -87,9 +86,9 @@ func (d *driver) close() {
 	_ = d.storage.Close()
 }
 
-// prepare precedes each registration. The former lease may have ended with a restore of the
-// registry, after which the revisions that were seen would hide all news. Nothing is owned
-// under a new lease, so they can be forgotten.
+// prepare runs before each registration. The previous lease may have ended with a restore of
+// the registry, after which the remembered revisions would hide all changes. The consumer
+// owns nothing under a new lease, so it can forget them.
 func (d *driver) prepare(ctx context.Context, lease registry.LeaseID) error {
 	if former := d.prepared.Load(); former != 0 && former != int64(lease) {
 		if v := d.requests.Load(); v != nil {
@@ -104,8 +103,7 @@ func (d *driver) prepare(ctx context.Context, lease registry.LeaseID) error {
 	return d.storage.prepare(ctx, lease)
 }
 
-// follow learns, until the driver closes, what the group is asked for: to keep offsets
-// elsewhere, or to go on from others.
+// follow watches the group's migration record and reset requests until the driver closes.
 func (d *driver) follow() {
 	const migration, requests = 0, 1
 	prefixes := []string{migration: d.c.group.Migration(), requests: d.c.group.Resets()}
@@ -135,7 +133,7 @@ func (d *driver) follow() {
 	}
 }
 
-// fail has the consumer leave, in order, with an error.
+// fail makes the consumer leave the group in order, and Run return err.
 func (d *driver) fail(err error) {
 	d.failing.Do(func() { d.failure = err })
 	d.stop()
@@ -173,8 +171,8 @@ func (d *driver) complain(err error) {
 	}
 }
 
-// Begin starts the deliveries. Those of one broker start together, and apart from
-// the others': a broker that does not answer holds up its own only.
+// Begin starts the deliveries. It groups them by broker, so that a silent broker delays only
+// its own partitions.
 func (d *driver) Begin(list []*membership.Ownership) {
 	maps.DeleteFunc(d.starting, func(_ registry.Partition, sought <-chan struct{}) bool {
 		select {
@@ -204,8 +202,8 @@ func (d *driver) Begin(list []*membership.Ownership) {
 	}
 }
 
-// withoutLog refuses a partition of which nothing can be read. Asking brokers for it
-// would have no end. Where a filter chose the topic, the others are read all the same.
+// withoutLog reports whether the partition's topic has no log, for which the brokers would be
+// asked forever. That stops the consumer, unless a filter selected the topic.
 func (d *driver) withoutLog(own *membership.Ownership) bool {
 	kv, _ := d.view.Load().Get(membership.ViewTopics, d.c.cfg.Root.Topic(own.Partition.Topic))
 	_, rec, ok, err := d.c.cfg.Root.ParseTopic(kv)
@@ -304,6 +302,6 @@ const (
 	maxRetryPause = 2 * time.Second
 )
 
-// callLimit bounds one call to the registry, so that a call into nowhere is
-// noticed and made again; the session's deadline comes before harm does.
+// callLimit bounds one call to the registry, so that a call that hangs is retried. Safety
+// does not depend on it, but on the session's deadline.
 const callLimit = 5 * time.Second

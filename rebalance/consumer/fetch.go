@@ -18,11 +18,10 @@ import (
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 )
 
-// fetcher reads from the brokers what the deliveries need. It is one franz-go
-// client without a group, made once a broker is known, and one goroutine that
-// owns it: what is to be read is said by add and remove, and brought into effect
-// between two polls. So whatever was polled for an earlier ownership has been
-// dealt with before a later one begins.
+// fetcher reads the deliveries' batches from the brokers. It has one franz-go client without
+// a group, created once a broker is known, and one goroutine that owns the client. add and
+// remove say what to read, and take effect between two polls. The results for an earlier
+// ownership are thus handled before a later one begins.
 type fetcher struct {
 	d     *driver
 	ready chan struct{} // closed when client is set
@@ -38,8 +37,8 @@ type fetcher struct {
 	incarnations map[string]int64
 }
 
-// source is what is to be read of a partition, for whom and from where. It is
-// made anew by each add, so that two are equal only if they are the same.
+// source says for which delivery and from where to read a partition. Each add creates one
+// with a new number, so no two are equal.
 type source struct {
 	o      *delivery
 	offset int64
@@ -65,9 +64,8 @@ const (
 	// A broker without new records answers after this time. A partition that is
 	// resumed waits for the fetch under way, so this cannot be long.
 	fetchMaxWait = 100 * time.Millisecond
-	// A broker that says nothing for this long is given up for now. The client asks any
-	// broker where partitions are, so that one that hangs is in the way of all, until
-	// its registration runs out.
+	// brokerSilence is how long to wait for a silent broker. The client asks any broker for
+	// metadata, so one that hangs delays all partitions until its registration expires.
 	brokerSilence = 2 * time.Second
 	// recordOverhead is what a record costs in memory besides its key and value.
 	recordOverhead = 128
@@ -137,10 +135,9 @@ type topicNumber struct {
 
 func (o *delivery) number() topicNumber { return topicNumber{o.Partition.Topic, o.Partition.Number} }
 
-// add begins to read for a delivery, or begins anew at another offset, and returns
-// its number, which what is fetched carries. It does nothing and returns 0 for one
-// that was lost or given up meanwhile: what was removed from the table must not come
-// back, since nobody would end it.
+// add starts reading for a delivery at offset, and returns the number that the fetched
+// batches will carry. For a delivery that has left the table it does nothing and returns 0,
+// because nobody would remove it again.
 func (f *fetcher) add(o *delivery, offset int64) uint64 { return f.addInEpoch(o, offset, noEpoch) }
 
 // addInEpoch is add with a leader epoch, which lets the client detect a loss of records
@@ -161,8 +158,7 @@ func (f *fetcher) addNow(o *delivery, offset int64, epoch int32) uint64 {
 	return f.adds
 }
 
-// again begins anew after a restart, unless the application has sought another
-// place meanwhile.
+// again resumes at offset after a restart, unless the application has called Seek since.
 func (f *fetcher) again(was source, offset int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -189,8 +185,8 @@ func (f *fetcher) goBack(was source, loss *kgo.ErrDataLoss) {
 	}
 }
 
-// remove ends it, unless a later delivery of the partition has been added. The
-// delivery must have left the table.
+// remove stops reading for a delivery, unless a later one of the partition has been added.
+// The delivery must have left the table.
 func (f *fetcher) remove(o *delivery) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -262,9 +258,9 @@ func (f *fetcher) run() {
 	}
 }
 
-// reconcile brings what the client reads to what is wanted: all that ended first,
-// then all that begins, each in one call, for every call interrupts the fetches of
-// all partitions.
+// reconcile makes the client read what is wanted. It removes all ended partitions in one call
+// and adds all new ones in another, because each call interrupts the fetches of all
+// partitions.
 func (r *reading) reconcile() {
 	r.f.mu.Lock()
 	want := maps.Clone(r.f.want)
@@ -377,8 +373,8 @@ func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 // push queues the batches of an envelope; see package rawfetch.
 func (r *reading) push(s source, batches []byte) {
 	b := queued{batches: batches, bytes: len(batches) + recordOverhead, number: s.number}
-	// The worker's word to go on is heeded by this goroutine too, between two polls,
-	// and so never before the pause that it ends.
+	// This goroutine also handles the worker's request to resume, so the resume cannot
+	// overtake the pause.
 	if p := s.o.Partition; s.o.queue.push(b, r.f.d.c.cfg.MaxBufferedBytes) {
 		r.client.PauseFetchPartitions(map[string][]int32{p.Topic: {p.Number}})
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/diskspace"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -23,7 +24,9 @@ const BatchSize = 64
 // The delay before another attempt to open a log doubles within these bounds.
 const minBackoff, maxBackoff = time.Second, time.Minute
 
-func nextBackoff(last time.Duration) time.Duration { return min(max(2*last, minBackoff), maxBackoff) }
+func nextBackoff(last time.Duration) time.Duration {
+	return pause.Backoff{Min: minBackoff, Max: maxBackoff}.After(last)
+}
 
 // Enqueue adds entries to the backlog of logs to open.
 func (m *Manager) Enqueue(list ...Entry) {

@@ -68,7 +68,7 @@ func (m *Manager) Retry(now time.Time) (reopen []Entry) {
 			m.probes[id] = probe{now.Add(minBackoff), p.backoff}
 			continue
 		case e.Log.TryDisk() != nil:
-			p.backoff = max(p.backoff, min(2*p.backoff, maxProbeBackoff))
+			p.backoff = max(p.backoff, min(nextBackoff(p.backoff), maxProbeBackoff))
 			m.probes[id] = probe{time.Now().Add(p.backoff), p.backoff} // the probe may have been slow
 			continue
 		case e.Log.MustReopen() != nil:
