@@ -214,7 +214,8 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 		return err
 	}
 	d.client, d.store.Store = store, registry.Measured(store, d.metrics.StoreCall)
-	if d.rosterStore.Store = d.store; d.server != nil {
+	d.rosterStore.Store = d.store
+	if d.server != nil {
 		d.rosterStore.Store = d.server.Filtered(d.store, watch.Keep(d.cfg.Root))
 	}
 	d.undo = append(d.undo, store.Close)

@@ -76,7 +76,8 @@ func BrokersWith(ctx context.Context, d groupapi.Dialer, st registry.Store, root
 				b.LeaseSeconds = &seconds
 			}
 			requests, err := ask(ctx, d, rec.rec)
-			if b.Answers = err == nil; b.Answers {
+			b.Answers = err == nil
+			if b.Answers {
 				b.Requests = &requests
 			} else {
 				text := err.Error()

@@ -145,7 +145,8 @@ func (c *checker) leadersAlive() {
 				return
 			}
 			l := away[leader]
-			if l.partitions++; l.topic == "" || name < l.topic {
+			l.partitions++
+			if l.topic == "" || name < l.topic {
 				l.topic = name
 			}
 			away[leader] = l

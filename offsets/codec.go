@@ -244,7 +244,8 @@ func (d *decoder) string() []byte {
 
 func (d *decoder) compactString() []byte {
 	n := d.uvarint()
-	if n--; n > MaxString { // 0 means null, and has wrapped around to the maximum
+	n--
+	if n > MaxString { // 0 means null, and has wrapped around to the maximum
 		d.failed = true
 		return nil
 	}

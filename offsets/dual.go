@@ -90,7 +90,8 @@ func (d *Dual) commitInOrder(ctx context.Context, commits []Commit) ([]Outcome, 
 	var held []Commit
 	var index []int
 	for i, c := range commits {
-		if outcomes[i] = decided(a, i, errA); outcomes[i].holds(c) {
+		outcomes[i] = decided(a, i, errA)
+		if outcomes[i].holds(c) {
 			held, index = append(held, c), append(index, i)
 		}
 	}

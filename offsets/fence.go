@@ -67,7 +67,8 @@ func Fences(tags *kmsg.Tags, n int) ([]Fence, error) {
 	list := make([]Fence, n)
 	for i := range list {
 		list[i] = Fence{Token: int64(binary.BigEndian.Uint64(b)), Sequence: int64(binary.BigEndian.Uint64(b[8:]))}
-		if b = b[fenceSize:]; list[i].Token <= 0 || list[i].Sequence < 0 {
+		b = b[fenceSize:]
+		if list[i].Token <= 0 || list[i].Sequence < 0 {
 			return nil, fmt.Errorf("fence %+v: the token must be positive, and the sequence must not be negative", list[i])
 		}
 	}

@@ -119,7 +119,8 @@ func (m *Manual) Commit(ctx context.Context, list map[Claim]int64) map[registry.
 	m.mu.Unlock()
 	for tries := 0; tries < manualTries; {
 		away := false
-		if left, away = m.commitOnce(ctx, left, answers); len(left) == 0 {
+		left, away = m.commitOnce(ctx, left, answers)
+		if len(left) == 0 {
 			return answers
 		}
 		if !away {

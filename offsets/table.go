@@ -275,7 +275,8 @@ func (t *Table) clean(g *group, topic *topicOffsets, i int) {
 	}
 	j, _ := slices.BinarySearchFunc(g.topics, topic.topic.name, byName)
 	g.topics = slices.Delete(g.topics, j, j+1)
-	if topic.topic.refs--; topic.topic.refs == 0 {
+	topic.topic.refs--
+	if topic.topic.refs == 0 {
 		delete(t.names, topic.topic.name)
 	}
 	t.lastGroup, t.lastTopic = nil, nil

@@ -99,7 +99,8 @@ func (t *Table) Commit(req *CommitRequest, now time.Time) (records []Record, cod
 		if codes[i] == CodeSuperseded {
 			continue
 		}
-		if codes[i] = t.decide(req, p); codes[i] != CodeNone {
+		codes[i] = t.decide(req, p)
+		if codes[i] != CodeNone {
 			continue
 		}
 		if p.Fence != (Fence{}) {
@@ -181,7 +182,8 @@ func (t *Table) newestEntry(group, topic string, partition int32) (*topicOffsets
 		return nil, entry{}
 	}
 	o := g.topics[i]
-	if i, found = o.find(partition); !found || o.entries[i].id == gone {
+	i, found = o.find(partition)
+	if !found || o.entries[i].id == gone {
 		return nil, entry{}
 	}
 	return o, o.entries[i]

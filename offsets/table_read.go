@@ -31,7 +31,8 @@ func (t *Table) Fetch(group, topic string, id uuid.UUID, partition int32) (Value
 		return Value{}, false
 	}
 	o := g.topics[i]
-	if i, found = o.find(partition); !found {
+	i, found = o.find(partition)
+	if !found {
 		return Value{}, false
 	}
 	v, found := t.served(o, i)

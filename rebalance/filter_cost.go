@@ -108,7 +108,8 @@ func (r *Reader) ReadInTime(revision int64, ids, topics []registry.KV, target *r
 		if took > doubtfulMatch {
 			took = min(took, timed())
 		}
-		if spent += took; spent > maxFilterTime || err != nil {
+		spent += took
+		if spent > maxFilterTime || err != nil {
 			tooCostly = fmt.Errorf("%w: its filters, such as %.80s, take longer than %v for all topics, or %v for one", ErrTooCostly, f.text, maxFilterTime, matchTimeout)
 		}
 		return allowed, tooCostly

@@ -96,7 +96,8 @@ func (p *javaParser) accept(text string) bool {
 
 // alternatives parses up to the closing parenthesis, or to the end.
 func (p *javaParser) alternatives() (string, error) {
-	if p.depth++; p.depth > maxNesting {
+	p.depth++
+	if p.depth > maxNesting {
 		return "", fmt.Errorf("nested deeper than %d", maxNesting)
 	}
 	defer func() { p.depth-- }()
@@ -506,7 +507,8 @@ func (p *javaParser) charRange(from, to rune) (s charSet, err error) {
 
 // class reads a class up to its closing bracket.
 func (p *javaParser) class() (s charSet, err error) {
-	if p.depth++; p.depth > maxNesting {
+	p.depth++
+	if p.depth > maxNesting {
 		return s, fmt.Errorf("nested deeper than %d", maxNesting)
 	}
 	defer func() { p.depth-- }()

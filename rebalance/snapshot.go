@@ -195,7 +195,8 @@ func (r *Reader) parse(kv registry.KV) (registration, error) {
 		fid := filterID{rec.Pattern, text, rec.ExcludesInternal()}
 		reg.info.Filter = fmt.Sprintf("%s %s, internal excluded %v, %d streams", fid.pattern, fid.text, fid.excludeInternal, streams)
 		reg.streams = streams
-		if reg.filter = r.filters[fid]; reg.filter == nil {
+		reg.filter = r.filters[fid]
+		if reg.filter == nil {
 			reg.filter = &expansion{allowed: map[string]bool{}, byStreams: map[int32]map[string]int32{}}
 			reg.filter.filter, reg.filter.err = ParseFilter(fid.pattern, fid.text, fid.excludeInternal)
 			r.filters[fid] = reg.filter
@@ -215,7 +216,8 @@ func (r *Reader) release(reg registration) {
 		reg.filter.users--
 	case reg.static != nil:
 		x := reg.static
-		if x.users--; x.users > 0 {
+		x.users--
+		if x.users > 0 {
 			return
 		}
 		for topic := range x.streams {
@@ -247,7 +249,8 @@ func (r *Reader) share(streams map[string]int32) *staticSubscription {
 
 func (r *Reader) want(topic string, n int) {
 	before := r.wanted[topic]
-	if r.wanted[topic] += n; r.wanted[topic] == 0 {
+	r.wanted[topic] += n
+	if r.wanted[topic] == 0 {
 		delete(r.wanted, topic)
 	}
 	if before == 0 || before+n == 0 {

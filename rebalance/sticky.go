@@ -262,7 +262,8 @@ func (st *sticky) addClass(k int, was previous, pairOf []int32) {
 			share.Owners[i] = Nobody
 			x := int32(-1) // the pair
 			if owner != Nobody {
-				if owner.Member = was.members[owner.Member]; owner.Member >= 0 {
+				owner.Member = was.members[owner.Member]
+				if owner.Member >= 0 {
 					x = pairOf[owner.Member] - 1
 				}
 			}

@@ -322,7 +322,8 @@ func (f *flow) cycle(at int32, visit func(e *edge, sign int32)) {
 		} else {
 			visit(&f.edges[-1-by], -1)
 		}
-		if at = f.before(at); at == start {
+		at = f.before(at)
+		if at == start {
 			return
 		}
 	}

@@ -146,7 +146,8 @@ func (l *lineup) classify(room int) bool {
 					c.consumers = append(c.consumers, consumer{m, x.streams})
 				}
 			}
-			if room -= len(c.consumers); room < 0 {
+			room -= len(c.consumers)
+			if room < 0 {
 				return false
 			}
 			if len(list) > 1 {
@@ -201,7 +202,8 @@ func (l *lineup) firstThreads(c class, n int) []Thread {
 	for len(list) < n && len(next) > 0 {
 		t := next[0]
 		list = append(list, t.Thread)
-		if t.Stream = nextAsText(t.Stream, t.streams); t.Stream == 0 {
+		t.Stream = nextAsText(t.Stream, t.streams)
+		if t.Stream == 0 {
 			next = next[1:]
 			continue
 		}
@@ -222,7 +224,8 @@ func nextAsText(n, end int32) int32 {
 		return n * 10
 	}
 	for n%10 == 9 || n+1 >= end {
-		if n /= 10; n == 0 {
+		n /= 10
+		if n == 0 {
 			return 0
 		}
 	}

@@ -125,10 +125,12 @@ func staleStats(root Root, kvs []KV) map[string]bool {
 
 func lineOf(key string, value []byte) backupLine {
 	var l backupLine
-	if l.Key = key; !utf8.ValidString(key) {
+	l.Key = key
+	if !utf8.ValidString(key) {
 		l.Key, l.KeyBase64 = "", []byte(key)
 	}
-	if l.Value = string(value); !utf8.Valid(value) {
+	l.Value = string(value)
+	if !utf8.Valid(value) {
 		l.Value, l.ValueBase64 = "", value
 	}
 	return l
@@ -212,10 +214,12 @@ func parseLine(data []byte) (key string, value []byte, err error) {
 	if err := strict(data, &l); err != nil {
 		return "", nil, fmt.Errorf("it is not a key: %w", err)
 	}
-	if key = l.Key; l.KeyBase64 != nil {
+	key = l.Key
+	if l.KeyBase64 != nil {
 		key = string(l.KeyBase64)
 	}
-	if value = l.ValueBase64; value == nil {
+	value = l.ValueBase64
+	if value == nil {
 		value = []byte(l.Value)
 	}
 	if !strings.HasPrefix(key, "/") {

@@ -78,7 +78,8 @@ type TopicRecord struct {
 // below a topic.
 func (r Root) ParseTopic(kv KV) (name string, rec TopicRecord, ok bool, err error) {
 	p := r.Locate(kv.Key)
-	if name = p.Topic; p.Kind != KindTopic || p.Problem != nil {
+	name = p.Topic
+	if p.Kind != KindTopic || p.Problem != nil {
 		return "", rec, false, ofKind(p, KindTopic)
 	}
 	if err := decode(kv, &rec); err != nil {

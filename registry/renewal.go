@@ -112,7 +112,8 @@ func (m *renewal) step(now time.Duration, in renewalInput) renewalAction {
 		next = m.sentAt + m.ttl/renewalShare
 	}
 	if overdue := m.renewed + m.ttl/stallShare; !m.stalled {
-		if act.stalled = now >= overdue; act.stalled {
+		act.stalled = now >= overdue
+		if act.stalled {
 			m.stalled = true
 		} else {
 			next = min(next, overdue)

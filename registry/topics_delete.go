@@ -26,7 +26,8 @@ type TopicDeletion struct {
 // ParseDeletion parses a deletion marker, and the topic name in its key.
 func (r Root) ParseDeletion(kv KV) (topic string, rec TopicDeletion, err error) {
 	p := r.Locate(kv.Key)
-	switch topic = p.Topic; {
+	topic = p.Topic
+	switch {
 	case p.Problem != nil:
 		return "", rec, p.Problem
 	case p.Kind != KindDeletion || topic == "":

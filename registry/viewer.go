@@ -245,7 +245,8 @@ func (v *View) run(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			if listed = err == nil; listed {
+			listed = err == nil
+			if listed {
 				v.relisted(v.store.Now()-heard, why)
 			} else {
 				v.notListed(err)
@@ -338,7 +339,8 @@ func (v *View) follow(parent context.Context) error {
 			}
 			heard[r.part] = int64(v.store.Now())
 			v.heard.Store(slices.Min(heard)) // one watch that hangs must not hide behind the others
-			if spoke[r.part] = true; len(spoke) == len(v.prefixes) {
+			spoke[r.part] = true
+			if len(spoke) == len(v.prefixes) {
 				v.upToDate()
 			}
 			wanted, reached := v.take(r)

@@ -121,7 +121,8 @@ func encodeLine(m any) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode a message: %w", err)
 	}
-	if line = append(line, '\n'); len(line) > maxMessage {
+	line = append(line, '\n')
+	if len(line) > maxMessage {
 		return nil, fmt.Errorf("%w: longer than %d bytes", errMessage, maxMessage)
 	}
 	return line, nil

@@ -180,7 +180,8 @@ func (h *handlers) listCommits(req *kmsg.OffsetCommitRequest, sender *Sender) (c
 			c.counts[i]++
 		}
 	}
-	if c.fenced = fences > 0; c.fenced && fences < n {
+	c.fenced = fences > 0
+	if c.fenced && fences < n {
 		return c, fmt.Errorf("%d of %d partitions have a fence", fences, n)
 	}
 	return c, nil
@@ -228,7 +229,8 @@ func longerUTF16(text string, n int) bool {
 	}
 	units := 0
 	for _, r := range text {
-		if units++; r > 0xffff {
+		units++
+		if r > 0xffff {
 			units++
 		}
 	}

@@ -216,7 +216,8 @@ func (g *fetchGroup) list(resolve *resolver, version int16) error {
 			g.List = append(g.List, f)
 		}
 	}
-	if g.Fenced = fences > 0; g.Fenced && fences < n {
+	g.Fenced = fences > 0
+	if g.Fenced && fences < n {
 		return fmt.Errorf("%d of %d partitions have a fence", fences, n)
 	}
 	return nil
@@ -322,7 +323,8 @@ func (h *handlers) fetchResponse(version int16, groups []fetchGroup) kmsg.Respon
 func timesOf(list []OffsetFetch) []int64 {
 	ms := make([]int64, len(list))
 	for i := range list {
-		if ms[i] = list[i].Time; list[i].Offset == offsets.None {
+		ms[i] = list[i].Time
+		if list[i].Offset == offsets.None {
 			ms[i] = -1
 		}
 	}

@@ -107,10 +107,12 @@ func describeOnce[G any](ctx context.Context, names []string, describe func(cont
 		}
 		for i, name := range batch {
 			d := &description[G]{group: &list[i], err: errs[i], size: size(&list[i])}
-			if found.byName[name] = d; d.size > 2*maxDescribedBytes { // members can share a long subscription in memory
+			found.byName[name] = d
+			if d.size > 2*maxDescribedBytes { // members can share a long subscription in memory
 				d.err, d.size = refuse(kerr.InvalidRequest, "the description of the group exceeds %d MiB", 2*maxDescribedBytes>>20), 0
 			}
-			if total += d.size; total >= maxDescribedBytes {
+			total += d.size
+			if total >= maxDescribedBytes {
 				return found, nil
 			}
 		}
@@ -127,7 +129,8 @@ func (f *descriptions[G]) next(name string) (*G, error) {
 		return nil, errTooManyGroups
 	}
 	if d.answered && d.size > 0 {
-		if f.repeated += d.size; f.repeated > maxRepeatedBytes {
+		f.repeated += d.size
+		if f.repeated > maxRepeatedBytes {
 			return nil, errTooManyGroups
 		}
 	}

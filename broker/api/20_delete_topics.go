@@ -77,7 +77,8 @@ func (h *handlers) doomed(req *kmsg.DeleteTopicsRequest) []doomed {
 			t.err = refuse(kerr.InvalidRequest, "neither name nor id of the topic is given")
 		case t.name == nil:
 			ref := resolve.byID(t.id)
-			if t.err = ref.err; t.err == nil {
+			t.err = ref.err
+			if t.err == nil {
 				t.name = &ref.name
 			}
 		}
@@ -92,7 +93,8 @@ func (h *handlers) doomed(req *kmsg.DeleteTopicsRequest) []doomed {
 	first, again := unique(len(all), key)
 	list := make([]doomed, len(first))
 	for i, at := range first {
-		if list[i] = all[at]; again[key(at)] {
+		list[i] = all[at]
+		if again[key(at)] {
 			list[i].err = refuse(kerr.InvalidRequest, "the topic is named twice in the request")
 		}
 	}

@@ -107,7 +107,8 @@ func (h *handlers) topicPage(name string, from int32, room int, snap *Snapshot) 
 		at = len(topic.Partitions)
 	}
 	topic.Partitions = topic.Partitions[at:]
-	if next = -1; len(topic.Partitions) > room {
+	next = -1
+	if len(topic.Partitions) > room {
 		next = topic.Partitions[room].Number
 		topic.Partitions = topic.Partitions[:room]
 	}

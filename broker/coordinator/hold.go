@@ -35,7 +35,8 @@ func (c *core[M]) takeEffect(op *operation[M], r Result) (outcome[M], bool) {
 	}
 	for _, call := range r.Release {
 		if _, open := c.open[call]; open {
-			if delete(c.open, call); len(c.open) == 0 {
+			delete(c.open, call)
+			if len(c.open) == 0 {
 				c.open = nil // a map never shrinks
 			}
 			c.complete(call, nil)

@@ -131,7 +131,8 @@ func (l *Log) Dirt() (Dirt, error) {
 			if err != nil {
 				return d, l.damaged(s, 0, s.base, err)
 			}
-			if d.DirtySince = h.MaxTimestamp; h.understated() {
+			d.DirtySince = h.MaxTimestamp
+			if h.understated() {
 				d.DirtySince = h.FirstTimestamp
 			}
 		}

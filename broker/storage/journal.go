@@ -206,7 +206,8 @@ func (j *Journal) writeLoop() {
 	var r round
 	for more := true; more; {
 		_, more = <-j.kick
-		if j.take(&r); len(r.entries) > 0 {
+		j.take(&r)
+		if len(r.entries) > 0 {
 			j.write(&r)
 			j.landed(&r)
 		}

@@ -433,7 +433,8 @@ func (o *opener) openActive(base int64, mark cleanMark, why string) error {
 		why = fmt.Sprintf("segment %d has %d bytes, and had %d at the last close", base, size, mark.size)
 	}
 	if why == "" {
-		if why = o.trustActive(s, mark); why == "" {
+		why = o.trustActive(s, mark)
+		if why == "" {
 			o.recovery.Clean = true
 			return nil
 		}

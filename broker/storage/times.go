@@ -42,7 +42,8 @@ func (l *Log) OffsetForTime(ts int64) (TimedOffset, bool, error) {
 		if i+1 < len(v.segments) {
 			end = v.segments[i+1].base
 		}
-		if from = max(from, l.Start()); from >= end {
+		from = max(from, l.Start())
+		if from >= end {
 			continue
 		}
 		e, ok, err := lastNotAfter(times, func(e timeEntry) bool { return e.timestamp > ts })

@@ -121,7 +121,8 @@ func (t *Table) client(id string) *client {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if c = t.clients[id]; c != nil {
+	c = t.clients[id]
+	if c != nil {
 		return c
 	}
 	if len(t.clients) >= MaxClients && !t.makePlace() {

@@ -182,7 +182,8 @@ func (c *conn) serve() {
 
 	err := c.read()
 	c.setReason(err)
-	if c.last = true; c.queue == nil {
+	c.last = true
+	if c.queue == nil {
 		c.finish()
 	} else {
 		close(c.queue)

@@ -96,7 +96,8 @@ func (w *walker) array(f *field) {
 		return
 	}
 	for range n {
-		if w.structure(f.elem); w.err != nil {
+		w.structure(f.elem)
+		if w.err != nil {
 			return
 		}
 	}

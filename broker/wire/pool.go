@@ -83,7 +83,8 @@ func (p *pool) advance(n int) int {
 // It waits until all the rest of the frame would fit, so that one frame can always finish
 // (the banker's algorithm), and until room would be left for smaller frames.
 func (p *pool) extend(ctx context.Context, held, want, frame int, stuck func()) (int, error) {
-	if want = min(want, p.size); want <= held {
+	want = min(want, p.size)
+	if want <= held {
 		return held, nil
 	}
 	claim := min(frame+min(frame, p.size/8), p.size)

@@ -62,7 +62,8 @@ func (l *commandLine) findCommand(words []string, named bool) (rest []string) {
 			}
 			rest = append(rest, words[:used]...)
 		case l.command == root:
-			if l.command, used = findShortcut(root, words, named); used == 0 {
+			l.command, used = findShortcut(root, words, named)
+			if used == 0 {
 				return append(rest, words...)
 			}
 		default:
@@ -139,7 +140,8 @@ func (l *commandLine) readFlag(word string, rest []string) []string {
 func splitFlag(c *cli.Command, word string) (f cli.Flag, typed, value string, attached bool) {
 	typed, value, attached = strings.Cut(word, "=")
 	name := strings.TrimPrefix(typed[1:], "-")
-	if f = findFlag(c, name); f != nil {
+	f = findFlag(c, name)
+	if f != nil {
 		return f, typed, value, attached
 	}
 	// -topics is a misspelt flag, not the topic "opics".

@@ -71,7 +71,8 @@ func logger(c *cli.Context) (*slog.Logger, error) {
 func etcdOptions(c *cli.Context, endpoints string) (etcd.Options, error) {
 	o := etcd.Options{User: c.String("etcd-user"), CACert: c.String("etcd-cacert"), Cert: c.String("etcd-cert"), Key: c.String("etcd-key")}
 	for _, e := range strings.Split(endpoints, ",") {
-		if e = strings.TrimSpace(e); e != "" {
+		e = strings.TrimSpace(e)
+		if e != "" {
 			o.Endpoints = append(o.Endpoints, e)
 		}
 	}

@@ -35,7 +35,8 @@ type recordPrinter struct {
 func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
 	p = &recordPrinter{out: c.App.Writer, left: math.MaxInt64}
 	if c.IsSet("max-messages") {
-		if p.left = c.Int64("max-messages"); p.left < 1 {
+		p.left = c.Int64("max-messages")
+		if p.left < 1 {
 			return nil, wrongUse("--max-messages %d: want at least 1", p.left)
 		}
 	}
@@ -76,7 +77,8 @@ func (p *recordPrinter) print(_ context.Context, r *consumer.Record) error {
 	} else if err != nil {
 		return err
 	}
-	if p.left--; p.left == 0 {
+	p.left--
+	if p.left == 0 {
 		p.stop()
 	}
 	return nil

@@ -135,7 +135,8 @@ var consumerSetting = map[string]func(s *consumerSettings, value string) error{
 		if err := number(&n, v, 0, 1<<20); err != nil {
 			return err
 		}
-		if s.cfg.CommitRetries = *n; *n == 0 {
+		s.cfg.CommitRetries = *n
+		if *n == 0 {
 			s.cfg.CommitRetries = -1 // none; 0 is the default there
 		}
 		return nil

@@ -23,7 +23,8 @@ func parseFormat(text string) (format, error) {
 			f = append(f, literal(c))
 			continue
 		}
-		if i++; i == len(text) {
+		i++
+		if i == len(text) {
 			return nil, fmt.Errorf("format %q ends with %q", text, c)
 		}
 		token := text[i]

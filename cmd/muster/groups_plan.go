@@ -212,7 +212,8 @@ func groupHistory(c *cli.Context) error {
 const shortTime = "2006-01-02T15:04:05.000Z07:00"
 
 func historyFilter(c *cli.Context) (f groups.HistoryFilter, err error) {
-	if f.Limit = c.Int("limit"); f.Limit < 0 || c.IsSet("limit") && f.Limit == 0 {
+	f.Limit = c.Int("limit")
+	if f.Limit < 0 || c.IsSet("limit") && f.Limit == 0 {
 		return f, wrongUse("--limit %d: want 1 or more", f.Limit)
 	}
 	if c.IsSet("partition") {

@@ -39,7 +39,8 @@ func watchGroup(c *cli.Context) error {
 		left := c.Int("count")
 		var failed error
 		err := f.Follow(ctx, func(when time.Time, l inspect.Line) bool {
-			if failed = printLine(c, when, l); failed != nil {
+			failed = printLine(c, when, l)
+			if failed != nil {
 				return false
 			}
 			left--

@@ -26,7 +26,8 @@ func printHelp(out io.Writer, c *cli.Command) error {
 		}
 	}
 	item := func(name, text string) {
-		if name = "  " + name; textWidth(name)+2 > helpIndent {
+		name = "  " + name
+		if textWidth(name)+2 > helpIndent {
 			fmt.Fprintln(&b, name)
 			name = ""
 		}

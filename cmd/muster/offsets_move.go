@@ -164,7 +164,8 @@ func importOffsets(c *cli.Context) error {
 	if c.Bool("skip-missing") && c.Bool("create-missing") {
 		return wrongUse("want one of --skip-missing and --create-missing")
 	}
-	if in.ToEarliest = c.Bool("to-earliest"); in.ToEarliest && in.OutOfRange != "" && in.OutOfRange != transfer.UseEarliest {
+	in.ToEarliest = c.Bool("to-earliest")
+	if in.ToEarliest && in.OutOfRange != "" && in.OutOfRange != transfer.UseEarliest {
 		return wrongUse("want one of --to-earliest and --out-of-range or --clamp")
 	}
 	if c.IsSet("zookeeper") {
@@ -267,11 +268,13 @@ func printImported(w io.Writer, result []transfer.Imported, dry bool) {
 			unchecked++
 		}
 		if r.Note != "" {
-			if outside++; outside <= maxImportNotes {
+			outside++
+			if outside <= maxImportNotes {
 				say(w, "%s: %s", r.Line, r.Note)
 			}
 		}
-		switch n[r.Action]++; r.Action {
+		n[r.Action]++
+		switch r.Action {
 		case transfer.Kept:
 			say(w, "group %s %s/%d in the %s kept (%s)", safetext.Name(r.Group), r.Topic, r.Partition, r.Into, r.Why)
 		case transfer.Skipped:
@@ -326,7 +329,8 @@ func printSkips(w io.Writer, result []transfer.Imported) {
 		for _, n := range skips {
 			sum += n
 		}
-		if clear(skips); sum > 0 {
+		clear(skips)
+		if sum > 0 {
 			say(w, "group %s skips %s of %s", safetext.Name(r.Group), safetext.Count(int(sum), "record"), r.Topic)
 			advice = "if these are not the records that were read at the source, import with --to-earliest --backwards"
 		}

@@ -200,7 +200,8 @@ func aimAt(c *cli.Context, name string, r *transfer.Reset) error {
 		if err != nil || name == "to-offset" && n < 0 {
 			return wrongUse("--%s %q: want a whole number of records; --to-time takes times", name, value)
 		}
-		if r.Aim = transfer.ShiftBy(n); name == "to-offset" {
+		r.Aim = transfer.ShiftBy(n)
+		if name == "to-offset" {
 			r.Aim = transfer.ToOffset(n)
 		}
 	case "to-time":
@@ -220,7 +221,8 @@ func aimAt(c *cli.Context, name string, r *transfer.Reset) error {
 		if len(chosen) == 0 {
 			return fmt.Errorf("--from-file %s: it has no line of group %s", value, r.Group)
 		}
-		if r.Aim = aim; len(r.Only) == 0 {
+		r.Aim = aim
+		if len(r.Only) == 0 {
 			r.Only = chosen
 		}
 	}

@@ -109,7 +109,8 @@ func parseAge(text string) (time.Duration, bool) {
 		}
 		n, _ := strconv.ParseFloat(m[1], 64)
 		total += n * float64(ageUnit(m[2]))
-		if text = text[len(m[0]):]; text == "" {
+		text = text[len(m[0]):]
+		if text == "" {
 			return time.Duration(total), total < math.MaxInt64
 		}
 	}

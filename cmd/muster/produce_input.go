@@ -55,7 +55,8 @@ func readLines(ctx context.Context, in io.Reader, raw bool) <-chan inputLine {
 					return
 				}
 			}
-			if data = bytes.TrimSuffix(data, []byte("\n")); !raw {
+			data = bytes.TrimSuffix(data, []byte("\n"))
+			if !raw {
 				data = bytes.TrimSuffix(data, []byte("\r"))
 			}
 			if len(data) > maxLine {
@@ -136,7 +137,8 @@ func (t *lineTally) add(line int, found bool) {
 	if !found {
 		return
 	}
-	if t.lines++; t.first == 0 {
+	t.lines++
+	if t.first == 0 {
 		t.first = line
 	}
 }

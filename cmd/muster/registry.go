@@ -114,7 +114,8 @@ func (cl *client) below(ctx context.Context, st registry.Store, path string) ([]
 	if err != nil {
 		return nil, fmt.Errorf("get %s: %w", path, err)
 	}
-	if kvs = append(res.KVs, kvs...); len(kvs) == 0 {
+	kvs = append(res.KVs, kvs...)
+	if len(kvs) == 0 {
 		return nil, noKey(path)
 	}
 	return kvs, nil
@@ -181,7 +182,8 @@ func printTree(w io.Writer, nodes []node, limit int, revisions bool) {
 		if len(parts) != len(last) || same < len(parts)-1 {
 			flush()
 		}
-		if beside++; limit > 0 && beside > limit {
+		beside++
+		if limit > 0 && beside > limit {
 			hidden++
 			continue
 		}

@@ -69,7 +69,8 @@ func topicDefaults(given []string) (map[string]string, error) {
 	for _, text := range given {
 		for i, part := range strings.Split(text, ",") {
 			name, value, ok := strings.Cut(part, "=")
-			switch name = strings.TrimSpace(name); {
+			name = strings.TrimSpace(name)
+			switch {
 			case ok && name != "":
 				last, config[name] = name, strings.TrimSpace(value)
 			case !ok && i > 0:
@@ -95,7 +96,8 @@ func allowedNetworks(given []string) ([]netip.Prefix, error) {
 		if err != nil || strings.Contains(text, "]:") {
 			return nil, fmt.Errorf("--zookeeper-allow %.80q: want an IP address or a network, such as 10.2.0.7, 10.1.0.0/16 or fd00::/64", text)
 		}
-		if network = network.Masked(); network.Addr().Is4In6() { // IPv4 clients are matched as IPv4
+		network = network.Masked()
+		if network.Addr().Is4In6() { // IPv4 clients are matched as IPv4
 			network = netip.PrefixFrom(network.Addr().Unmap(), network.Bits()-96)
 		}
 		networks = append(networks, network)

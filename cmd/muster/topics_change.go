@@ -98,7 +98,8 @@ func alterTopic(c *cli.Context) error {
 // nextMove says what the daemons do after the offsets topic got that store setting.
 func nextMove(d *topicDescription, store string) string {
 	left := d.inEtcd()
-	switch store = strings.TrimSpace(store); store {
+	store = strings.TrimSpace(store)
+	switch store {
 	case "":
 		return fmt.Sprintf("partitions stay where they are: %d in etcd, %d on disk", left, len(d.Partitions)-left)
 	case registry.StoreEtcd:

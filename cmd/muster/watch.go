@@ -58,7 +58,8 @@ func watchEvents(c *cli.Context) error {
 			if !wanted(c, offsets, l) {
 				return true
 			}
-			if failed = printLine(c, when, l); failed != nil {
+			failed = printLine(c, when, l)
+			if failed != nil {
 				return false
 			}
 			left--

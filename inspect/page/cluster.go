@@ -108,7 +108,8 @@ func withReaders(topics []topicRow, o *groups.Observation) []row {
 	for _, g := range o.Groups {
 		for _, t := range g.Topics {
 			n := name(t.Topic)
-			if readers[n]++; t.Lag != nil && *t.Lag >= orZero(lags[n]) {
+			readers[n]++
+			if t.Lag != nil && *t.Lag >= orZero(lags[n]) {
 				lags[n] = t.Lag
 			}
 		}

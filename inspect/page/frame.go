@@ -79,7 +79,8 @@ func (f *frame) list(name string, rows []row) {
 	if !known || !slices.Equal(next.order, old.order) {
 		change.Order = next.order
 	}
-	if f.sent[name] = next; len(change.Rows) > 0 || change.Order != nil {
+	f.sent[name] = next
+	if len(change.Rows) > 0 || change.Order != nil {
 		f.Lists[name] = change
 	}
 }

@@ -63,7 +63,8 @@ func (v *overview) render(o *groups.Observation, f *frame) {
 	if !urgent && time.Since(v.rowsAt) < min(time.Duration(len(o.Groups))*costPerGroup, maxRowInterval) {
 		return
 	}
-	if v.rowsAt = time.Now(); urgent || time.Since(v.orderAt) >= orderInterval {
+	v.rowsAt = time.Now()
+	if urgent || time.Since(v.orderAt) >= orderInterval {
 		v.order, v.orderAt = o.Groups, v.rowsAt
 	}
 	byName := make(map[string]*groups.Facts, len(o.Groups))

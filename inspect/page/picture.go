@@ -163,7 +163,8 @@ func (p *picture) dropEmptyStart() {
 	}
 	p.Columns = p.Columns[1:]
 	for i, l := range p.Lanes {
-		if l.Bars[0].Columns--; l.Bars[0].Columns == 0 {
+		l.Bars[0].Columns--
+		if l.Bars[0].Columns == 0 {
 			p.Lanes[i].Bars = l.Bars[1:]
 		}
 	}

@@ -88,7 +88,8 @@ func (c *connections) note(conn net.Conn, state http.ConnState) (surplus net.Con
 	case state != http.StateNew && !known: // it has been closed
 		return nil
 	case state == http.StateNew && len(c.open) >= c.limit:
-		if surplus = c.leastWorth(now); surplus == nil {
+		surplus = c.leastWorth(now)
+		if surplus == nil {
 			return conn
 		}
 		delete(c.open, surplus)

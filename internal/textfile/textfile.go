@@ -76,7 +76,8 @@ func (r *reader) skip(mark string) bool {
 			return false
 		}
 		var head []byte
-		if head, r.err = r.in.Peek(i + 1); string(head) != mark[:i+1] {
+		head, r.err = r.in.Peek(i + 1)
+		if string(head) != mark[:i+1] {
 			return false
 		}
 	}
@@ -95,7 +96,8 @@ func (r *reader) convertRune() error {
 		if err != nil && err != io.EOF {
 			return err
 		}
-		if c = utf16.DecodeRune(c, low); c == utf8.RuneError {
+		c = utf16.DecodeRune(c, low)
+		if c == utf8.RuneError {
 			return ErrEncoding
 		}
 	}

@@ -141,7 +141,8 @@ func readListOffsets(res *kmsg.ListOffsetsResponse, found map[Partition]int64, f
 	for _, t := range res.Topics {
 		for _, answer := range t.Partitions {
 			p := Partition{t.Topic, answer.Partition}
-			switch failed[p] = kerr.ErrorForCode(answer.ErrorCode); {
+			failed[p] = kerr.ErrorForCode(answer.ErrorCode)
+			switch {
 			case failed[p] != nil:
 			case res.Version > 0:
 				found[p] = answer.Offset

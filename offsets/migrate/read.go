@@ -114,7 +114,8 @@ func (m *Migrator) readOffsets(ctx context.Context, f *Facts) error {
 	}
 	for _, k := range g.Offsets {
 		v := none()
-		if v.Revision, v.Problem = k.ModRevision, k.Err; k.Err == nil {
+		v.Revision, v.Problem = k.ModRevision, k.Err
+		if k.Err == nil {
 			v.Offset = k.Record
 		}
 		f.Rows = append(f.Rows, Row{Partition: k.Partition, InRegistry: v, InTopic: none()})

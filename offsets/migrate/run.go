@@ -179,7 +179,8 @@ func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r 
 			continue // read again, this time asking the coordinator, so that it learns of the record
 		}
 		var err error
-		switch carried = nil; a.Kind {
+		carried = nil
+		switch a.Kind {
 		case Refuse:
 			r.refuse(a.Refusals...)
 			return nil

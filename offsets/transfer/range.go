@@ -25,7 +25,8 @@ const (
 
 // resolve returns the offset to write, with a note if offset is outside start to end.
 func (o OutOfRange) resolve(offset, start, end int64) (to int64, note string, err error) {
-	if to = min(max(offset, start), end); to == offset {
+	to = min(max(offset, start), end)
+	if to == offset {
 		return offset, "", nil
 	}
 	outside := fmt.Errorf("%d is %w, %d to %d", offset, ErrOutOfRange, start, end)

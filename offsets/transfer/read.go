@@ -110,7 +110,8 @@ func (p *parser) add(l Line, partition, offset string) error {
 // wholeNumber accepts 5.0 and 5.00, which spreadsheets write. It refuses 5.000, which may
 // mean thousands, and exponents, which have lost digits.
 func wholeNumber(what, text string, bits int) (int64, error) {
-	if text = strings.TrimSpace(text); text == "" {
+	text = strings.TrimSpace(text)
+	if text == "" {
 		return 0, fmt.Errorf("the %s is missing", what)
 	}
 	digits, fraction, _ := strings.Cut(strings.Replace(text, ",", ".", 1), ".")
@@ -139,7 +140,8 @@ func (p *parser) readLines(text string) {
 		var line string
 		line, text = cutLine(text)
 		source := fmt.Sprintf("line %d", n)
-		switch line = strings.TrimSpace(line); {
+		line = strings.TrimSpace(line)
+		switch {
 		case len(line) > maxLine:
 			p.bad.add(source, errors.New("it is longer than 64 KiB"))
 		case line == partialMark:

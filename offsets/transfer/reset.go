@@ -427,7 +427,8 @@ func (g *groupOffsets) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]i
 // confine returns what to write for offset, or refuses the row. Its log must be known.
 func (r *PlanRow) confine(offset int64, choice OutOfRange) (int64, bool) {
 	to, note, err := choice.resolve(offset, *r.LogStart, *r.LogEnd)
-	if r.outside = err != nil; r.outside {
+	r.outside = err != nil
+	if r.outside {
 		r.refuse(note)
 	} else {
 		r.note(note)

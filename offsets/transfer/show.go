@@ -82,7 +82,8 @@ func (s Stores) Show(ctx context.Context, group string) (*Comparison, []error, e
 
 // tryTopic reads the offsets in the topic, and fails only if the group is known to have nothing.
 func (g *groupOffsets) tryTopic(ctx context.Context, s Stores) error {
-	if g.topicErr = g.readTopic(ctx, s); g.topicErr == nil && g.empty() {
+	g.topicErr = g.readTopic(ctx, s)
+	if g.topicErr == nil && g.empty() {
 		return fmt.Errorf("group %s: %w", g.group, ErrNotFound)
 	}
 	if g.topicErr == nil {

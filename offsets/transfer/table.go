@@ -87,7 +87,8 @@ const separators = ",;\t|"
 
 // layoutOfHeader returns nil if line is not a header.
 func layoutOfHeader(line string) *layout {
-	if line = strings.ToUpper(line); !strings.Contains(line, "PARTITION") {
+	line = strings.ToUpper(line)
+	if !strings.Contains(line, "PARTITION") {
 		return nil
 	}
 	for _, separator := range separators + " " {

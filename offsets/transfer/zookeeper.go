@@ -280,7 +280,8 @@ func (w *zkWalk) read(f func() error) (err error) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.nodes++; w.progress != nil {
+	w.nodes++
+	if w.progress != nil {
 		w.progress(w.nodes)
 	}
 	return err

@@ -285,7 +285,8 @@ func (c *committer) orderOnce(list []*orderedOffset) (again []*orderedOffset) {
 			l.err = ErrNotOwned
 		case out.Err != nil:
 			l.err = fmt.Errorf("commit %s: %w", l.o.Partition, out.Err)
-			if l.retries++; l.retries <= c.d.c.cfg.CommitRetries && mayPass(out.Err) {
+			l.retries++
+			if l.retries <= c.d.c.cfg.CommitRetries && mayPass(out.Err) {
 				again = append(again, l)
 			}
 		case out.Stored, out.Now.Offset == l.offset:
@@ -296,7 +297,8 @@ func (c *committer) orderOnce(list []*orderedOffset) (again []*orderedOffset) {
 			}
 		default:
 			l.err = nil
-			if l.overwrites++; l.overwrites == orderTries {
+			l.overwrites++
+			if l.overwrites == orderTries {
 				l.err = offsets.ErrOverwritten
 				continue
 			}

@@ -166,7 +166,8 @@ func (d *driver) deliverRun(o *delivery, records *rawfetch.Cursor, fetch uint64)
 		if v == stop || v == wait {
 			return v == wait
 		}
-		if records.Advance(); !records.Valid || time.Since(began) >= laneTime {
+		records.Advance()
+		if !records.Valid || time.Since(began) >= laneTime {
 			break
 		}
 	}

@@ -45,7 +45,8 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 			return d, fmt.Errorf("delete group %s: %w: %s", group, ErrLiveMembers, whoIsThere(paths, members))
 		}
 		err = topic.DeleteGroup(ctx, group)
-		switch d.InTopic = err == nil; {
+		d.InTopic = err == nil
+		switch {
 		case errors.Is(err, groupapi.ErrInUse):
 			if c := askCoordinators(ctx, topic, group)[group]; len(c.Members) > 0 {
 				return d, fmt.Errorf("delete group %s: %w", group, kafkaInUse{c.Members})
@@ -56,7 +57,8 @@ func Delete(ctx context.Context, st registry.Store, root registry.Root, group st
 		}
 	}
 	keys, err := deleteKeys(ctx, st, root, group)
-	if d.Keys = keys; err != nil {
+	d.Keys = keys
+	if err != nil {
 		return d, err
 	}
 	if keys == 0 && !d.InTopic {

@@ -129,7 +129,8 @@ func (o *Observer) Run(ctx context.Context, opts ObserverOptions) {
 	}()
 	log := cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	for ok := true; ok; ok = pause.Sleep(ctx, tooManyPause) {
-		if o.observe(ctx, opts, log); ctx.Err() == nil {
+		o.observe(ctx, opts, log)
+		if ctx.Err() == nil {
 			log.Info("too many groups to observe; their trends and stalls are unknown", "max_groups", MaxObserved, "max_partitions", MaxObservedPartitions)
 			o.publish(&Observation{Err: errTooMany})
 		}

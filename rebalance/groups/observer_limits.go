@@ -25,7 +25,10 @@ func (s *observerState) restart(names map[string]bool) {
 func (s *observerState) touch(name string, hasMembers bool) {
 	if g := s.groups[name]; g != nil {
 		s.changed[name] = g
-	} else if hasMembers = hasMembers || s.omitted[name]; s.full() {
+		return
+	}
+	hasMembers = hasMembers || s.omitted[name]
+	if s.full() {
 		s.omitted[name] = hasMembers
 	} else {
 		s.follow(name, hasMembers)
@@ -69,7 +72,8 @@ func (s *observerState) admit(g *observed) bool {
 // choose follows as many of the groups as fit. One with members displaces one without.
 func (s *observerState) choose(names map[string]bool) {
 	maps.DeleteFunc(names, func(name string, _ bool) bool { return s.groups[name] != nil })
-	if s.omitted = names; len(names) == 0 {
+	s.omitted = names
+	if len(names) == 0 {
 		return
 	}
 	var empty []*observed

@@ -112,7 +112,8 @@ func (r *poller) readRegistry(ctx context.Context, p *poll) {
 		}
 		res, err := r.store.Txn(ctx, t)
 		for i, g := range part {
-			if g.err = err; err == nil {
+			g.err = err
+			if err == nil {
 				g.inRegistry = keys.Parse(r.root, g.name, res.Items[i].KVs).Offsets
 			}
 		}
@@ -126,7 +127,8 @@ func (r *poller) listGroups(ctx context.Context, p *poll) {
 	if !p.all || !p.hasCoordinators() {
 		return
 	}
-	if p.listErr = r.err; r.err == nil {
+	p.listErr = r.err
+	if r.err == nil {
 		p.listed, p.listErr = r.client.Groups(ctx)
 	}
 }
@@ -152,7 +154,8 @@ func (r *poller) readTopic(ctx context.Context, p *poll) {
 		} else if _, failed := slices.BinarySearch(partial.Groups, g.name); failed {
 			g.answer.Err = partial.Err
 		}
-		if g.inTopic = found[g.name]; g.answer.Err != nil {
+		g.inTopic = found[g.name]
+		if g.answer.Err != nil {
 			g.topicErr = fmt.Errorf("%w: %w", ErrUnknownOffsets, g.answer.Err)
 		}
 	}

@@ -166,7 +166,8 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 	if len(wanted) > 0 {
 		interval = heartbeat
 	}
-	if next = now.Add(interval); s.polling {
+	next = now.Add(interval)
+	if s.polling {
 		return nil, next
 	}
 	p := &poll{began: now, all: !now.Before(s.lastAll.next(interval)), crowded: len(s.omitted) > 0, brokers: s.brokers, topics: s.topics}
@@ -212,7 +213,8 @@ func (s *observerState) apply(now time.Time, p *poll) {
 			continue
 		}
 		size := max(len(g.layout.Partitions), len(news.inRegistry), len(news.inTopic))
-		if done.size += max(size, 1); !s.admit(g) {
+		done.size += max(size, 1)
+		if !s.admit(g) {
 			continue
 		}
 		s.resize(g, size)
@@ -227,7 +229,8 @@ func (s *observerState) apply(now time.Time, p *poll) {
 			s.judge(now, g, true)
 		}
 	}
-	if s.lastUrgent = (round{now, done.size}); p.all {
+	s.lastUrgent = (round{now, done.size})
+	if p.all {
 		s.lastAll, s.lastUrgent.size = done, 0
 		s.rounds++
 	}
@@ -309,7 +312,8 @@ func (s *observerState) observation(at time.Time) *Observation {
 		worstFirst(s.shown, s.symptoms)
 	}
 	// An incomplete first list would pass for the whole. Groups may also keep coming.
-	if s.complete = s.complete || s.rounds > 0 && len(s.shown) == len(s.groups) || s.rounds > 2; !s.complete {
+	s.complete = s.complete || s.rounds > 0 && len(s.shown) == len(s.groups) || s.rounds > 2
+	if !s.complete {
 		return &Observation{}
 	}
 	return &Observation{At: at, Groups: s.shown, Omitted: len(s.omitted), polled: s.polled}

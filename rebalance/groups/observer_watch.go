@@ -56,7 +56,8 @@ func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 		poller: poller{store: opts.Store, root: opts.Root, connect: o.connect, addresses: opts.Addresses}}
 	w.state = newObserverState(func(group string, followed bool) {
 		name := strings.TrimSuffix(strings.TrimPrefix(w.root.Group(group).Prefix(), w.root.Groups()), "/")
-		if w.followed.Delete(name); followed {
+		w.followed.Delete(name)
+		if followed {
 			w.followed.Store(name, nil)
 		}
 	})

@@ -87,7 +87,8 @@ func (pr *Painter) paint(revision int64, g *keys.Group, topics []registry.KV) (*
 	}
 	bad := pr.readSnapshot(p, g, topics)
 	if len(p.Snapshot.Members) > 0 && p.TooCostly == nil {
-		if p.Due, p.Refusal = rebalance.AssignWithinLimits(p.Snapshot); errors.Is(p.Refusal, rebalance.ErrTooCostly) {
+		p.Due, p.Refusal = rebalance.AssignWithinLimits(p.Snapshot)
+		if errors.Is(p.Refusal, rebalance.ErrTooCostly) {
 			p.TooCostly, p.Refusal = p.Refusal, nil
 		}
 	}
@@ -109,7 +110,8 @@ func (pr *Painter) readSnapshot(p *Picture, g *keys.Group, topics []registry.KV)
 	}
 	ids := slices.Clone(registrations(g))
 	if p.TooCostly == nil {
-		if p.Snapshot, bad, p.TooCostly = pr.reader.ReadInTime(p.Revision, ids, topics, g.Target); p.TooCostly == nil {
+		p.Snapshot, bad, p.TooCostly = pr.reader.ReadInTime(p.Revision, ids, topics, g.Target)
+		if p.TooCostly == nil {
 			return bad
 		}
 	}

@@ -72,7 +72,8 @@ func (p *pace) step(now time.Time, elapsed time.Duration, r *Row) (moved bool) {
 	if moved || r.Lag != nil && *r.Lag <= 0 {
 		p.since, p.waited = time.Time{}, 0
 	}
-	if p.waiting = waiting; waiting && p.since.IsZero() {
+	p.waiting = waiting
+	if waiting && p.since.IsZero() {
 		p.since = now
 	}
 	return moved

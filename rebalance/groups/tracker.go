@@ -317,7 +317,8 @@ func (t *Tracker) difference(p *Picture) (kind rebalance.CauseKind, why []histor
 	if t.picture == nil {
 		return CauseFound, history.About(history.UnderWay)
 	}
-	if kind = rebalance.KindOfCause(t.picture.Snapshot, p.Snapshot); kind == "" {
+	kind = rebalance.KindOfCause(t.picture.Snapshot, p.Snapshot)
+	if kind == "" {
 		return CauseOwners, history.About(history.OwnersChanged)
 	}
 	return kind, rebalance.Changes(t.picture.Snapshot, p.Snapshot)

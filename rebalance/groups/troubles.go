@@ -62,7 +62,8 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 			t.since = map[TroubleKind]time.Time{}
 		}
 		since := cmp.Or(t.since[s.kind], now)
-		if t.since[s.kind] = since; now.Sub(since) < s.grace {
+		t.since[s.kind] = since
+		if now.Sub(since) < s.grace {
 			continue
 		}
 		switch s.kind {
@@ -137,7 +138,8 @@ func findNoMembers(f *Facts) (what, why string) {
 	if f.State != StateEmpty || f.Trend != TrendStandingStill {
 		return "", ""
 	}
-	if why = lagText(*f.Lag); f.LastMove != nil {
+	why = lagText(*f.Lag)
+	if f.LastMove != nil {
 		why += "; last move: " + f.LastMove.Cause
 	}
 	return "has records to read, and no members", why

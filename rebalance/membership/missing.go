@@ -45,7 +45,8 @@ func (m *Membership) reportTopics(s rebalance.Snapshot) {
 		}
 	}
 	if sub := m.cfg.Subscription; sub.Pattern != "" && len(now.found) == 0 {
-		if now.missing = []string{sub.Filter}; before.missing == nil {
+		now.missing = []string{sub.Filter}
+		if before.missing == nil {
 			m.log.Warn("the filter selects no topic, waiting for one", "filter", sub.Filter)
 		}
 	}

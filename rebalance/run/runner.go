@@ -521,7 +521,8 @@ func (r *Runner) feed() {
 	if !r.answered {
 		limit = r.cfg.limits.start
 	}
-	if r.missed++; r.missed > limit {
+	r.missed++
+	if r.missed > limit {
 		r.log.Error("watchdog does not answer; killing it, and the children with it")
 		r.keeper.kill()
 		return

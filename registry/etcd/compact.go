@@ -55,7 +55,8 @@ type history struct {
 func (h *history) look(first, newest, inUse int64) int64 {
 	to := h.to(first, newest)
 	h.least = min(h.least, inUse)
-	if h.revisions = append(h.revisions, newest); len(h.revisions) > h.looks {
+	h.revisions = append(h.revisions, newest)
+	if len(h.revisions) > h.looks {
 		if old := h.revisions[0]; old > first && inUse > max(h.large, h.least+h.least/4) {
 			to = max(to, old)
 		}

@@ -36,7 +36,8 @@ func (f *filtered) Range(ctx context.Context, r registry.RangeRequest) (res regi
 	if !r.Prefix || r.ByCreated || r.Key == "" {
 		return f.Store.Range(ctx, r)
 	}
-	if res.Revision = f.server.KV().Rev(); r.Revision == 0 {
+	res.Revision = f.server.KV().Rev()
+	if r.Revision == 0 {
 		r.Revision = res.Revision
 	}
 	for end := []byte(registry.PrefixEnd(r.Key)); ; {
@@ -45,10 +46,12 @@ func (f *filtered) Range(ctx context.Context, r registry.RangeRequest) (res regi
 			return res, err
 		}
 		for _, kv := range page {
-			if r.After = string(kv.Key); !f.keep(r.After) {
+			r.After = string(kv.Key)
+			if !f.keep(r.After) {
 				continue
 			}
-			if res.More = r.Limit > 0 && int64(len(res.KVs)) == r.Limit; res.More {
+			res.More = r.Limit > 0 && int64(len(res.KVs)) == r.Limit
+			if res.More {
 				return res, nil
 			}
 			if !r.KeysOnly {

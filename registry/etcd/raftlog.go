@@ -91,7 +91,8 @@ func (l *raftLog) trim(s *Server, memoryLimit int64) {
 			if e.GetIndex() > counted {
 				unsaved += size
 			}
-			if room -= size; room < 0 {
+			room -= size
+			if room < 0 {
 				excess = max(excess, e.GetIndex())
 			}
 		}

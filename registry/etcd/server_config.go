@@ -95,7 +95,8 @@ func serverConfig(o ServerOptions) (*embed.Config, error) {
 		return nil, err
 	}
 	cfg.AdvertiseClientUrls = []url.URL{advertised}
-	if cfg.InitialCluster = o.InitialCluster; len(members) == 0 {
+	cfg.InitialCluster = o.InitialCluster
+	if len(members) == 0 {
 		cfg.InitialCluster = o.Name + "=" + own.String()
 	}
 	if err := o.setState(cfg, len(members)); err != nil {

@@ -293,7 +293,8 @@ func (m *conns) run(f *failover) {
 func (m *conns) show(f *failover) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.why = f.why(); f.doubt == (m.settled != nil) {
+	m.why = f.why()
+	if f.doubt == (m.settled != nil) {
 		return
 	}
 	if f.doubt {

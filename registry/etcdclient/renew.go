@@ -122,7 +122,8 @@ func (s *renewStream) exchange(ctx context.Context, c *conn, batch []renewal) (r
 	}
 	stop := context.AfterFunc(ctx, s.cancel)
 	defer func() {
-		if stop(); err != nil {
+		stop()
+		if err != nil {
 			s.cancel()
 			s.client = nil
 		}

@@ -108,7 +108,8 @@ func (w *watch) run(ctx context.Context) {
 			if time.Since(began) > renewalPause*maxRenewals {
 				renewals = 0
 			}
-			if renewals++; renewals <= maxRenewals && pause.Sleep(ctx, time.Duration(renewals-1)*renewalPause) {
+			renewals++
+			if renewals <= maxRenewals && pause.Sleep(ctx, time.Duration(renewals-1)*renewalPause) {
 				w.s.conns.renew(c)
 			}
 		}

@@ -115,7 +115,8 @@ func changeGroupConfig(limits groupsettings.Limits, before map[string]string, ch
 	config, known := map[string]string{}, map[string]groupsettings.Setting{}
 	maps.Copy(config, before)
 	for _, s := range limits.All() {
-		if known[s.Name] = s; replace {
+		known[s.Name] = s
+		if replace {
 			delete(config, s.Name)
 		}
 	}

@@ -182,7 +182,8 @@ func (d *Dir) SetUsesEtcd(uses bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	before := d.id.Version
-	if d.id.Version = diskVersion; uses {
+	d.id.Version = diskVersion
+	if uses {
 		d.id.Version = etcdVersion
 	}
 	if d.id.Version == before {

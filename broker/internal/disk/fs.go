@@ -131,7 +131,8 @@ type activity struct {
 func (a *activity) begin() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.pending++; a.pending == 1 {
+	a.pending++
+	if a.pending == 1 {
 		a.progress = time.Now()
 	}
 }
@@ -139,7 +140,8 @@ func (a *activity) begin() {
 func (a *activity) end() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.pending--; a.pending > 0 {
+	a.pending--
+	if a.pending > 0 {
 		a.progress = time.Now()
 	}
 }

@@ -36,7 +36,8 @@ func (r *reserve) grow(n, limit int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	size := r.stat()
-	if n = min(n, limit-size); n <= 0 {
+	n = min(n, limit-size)
+	if n <= 0 {
 		return
 	}
 	f, err := os.OpenFile(r.name, os.O_WRONLY|os.O_CREATE, 0o640)

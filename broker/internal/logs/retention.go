@@ -37,7 +37,8 @@ func (r retention) expired(segments []storage.SegmentInfo, now time.Time) int {
 		spare += s.Bytes
 	}
 	for i, s := range segments {
-		if spare -= s.Bytes; spare < 0 || s.Bytes == 0 {
+		spare -= s.Bytes
+		if spare < 0 || s.Bytes == 0 {
 			return max(n, i)
 		}
 	}

@@ -133,7 +133,8 @@ func (r *settingsReader) batches(s *Settings) {
 	}
 	name, _ := r.Value("compression.type")
 	codec, known := codecs[name]
-	if s.compressed = known; !known {
+	s.compressed = known
+	if !known {
 		return
 	}
 	s.compression.Codec = codec

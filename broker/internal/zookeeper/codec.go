@@ -64,7 +64,8 @@ const requestHeaderBytes = 8
 func decodeRequest(frame []byte) (request, error) {
 	d := decoder{rest: frame}
 	r := request{xid: d.int32()}
-	switch r.op = opcode(d.int32()); r.op {
+	r.op = opcode(d.int32())
+	switch r.op {
 	case opPing, opCloseSession:
 	case opExists, opGetData, opGetChildren, opGetChildren2:
 		r.wirePath, r.watch = d.path(), d.bool()
@@ -90,7 +91,8 @@ func (d *decoder) operation(op opcode) operation {
 	switch {
 	case op.creates():
 		o.wirePath, o.data, o.acl, o.mode = d.path(), d.buffer(), d.acl(), d.int32()
-		if o.ttlMs = -1; op == opCreateTTL {
+		o.ttlMs = -1
+		if op == opCreateTTL {
 			o.ttlMs = d.int64()
 		}
 	case op == opDelete || op == opCheck:
@@ -112,7 +114,8 @@ func (d *decoder) multi() (items []operation) {
 		if !op.creates() && op != opDelete && op != opSetData && op != opCheck {
 			d.fail(errMarshalling)
 		}
-		if items = append(items, d.operation(op)); len(items) > maxMultiOps {
+		items = append(items, d.operation(op))
+		if len(items) > maxMultiOps {
 			d.fail(errSystem.because("a multi has more than %d operations", maxMultiOps))
 		}
 	}
@@ -140,7 +143,8 @@ func (d *decoder) paths() iter.Seq[string] {
 
 func (d *decoder) acl() (list []aclEntry) {
 	d.vector(func() {
-		if list = append(list, aclEntry{Perms: d.int32(), Scheme: d.string(), ID: d.string()}); len(list) > maxACLEntries {
+		list = append(list, aclEntry{Perms: d.int32(), Scheme: d.string(), ID: d.string()})
+		if len(list) > maxACLEntries {
 			d.fail(errACLTooLong)
 		}
 	})

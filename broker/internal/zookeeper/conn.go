@@ -181,7 +181,8 @@ func (c *conn) readFrame(limit int) ([]byte, error) {
 	var frame []byte
 	for len(frame) < size {
 		more := min(size-len(frame), max(len(frame), smallBuffer))
-		if c.frameBytes += more; !c.server.charge(more, c.frameBytes) {
+		c.frameBytes += more
+		if !c.server.charge(more, c.frameBytes) {
 			return nil, errNoBuffer
 		}
 		frame = append(frame, make([]byte, more)...)
@@ -216,7 +217,8 @@ func (c *conn) send(xid int32, zxid int64, err code, body func(*encoder)) {
 	c.enqueue(func(e *encoder) {
 		e.int32(xid)
 		e.int64(zxid)
-		if e.int32(int32(err)); err == 0 && body != nil {
+		e.int32(int32(err))
+		if err == 0 && body != nil {
 			body(e)
 		}
 	})
@@ -230,7 +232,8 @@ func (c *conn) enqueue(body func(*encoder)) {
 	if c.ctx.Err() != nil {
 		return
 	}
-	if c.out.frame(body); !c.server.charge(len(c.out)-before, len(c.out)) {
+	c.out.frame(body)
+	if !c.server.charge(len(c.out)-before, len(c.out)) {
 		c.cancel(errNoBuffer)
 	}
 }

@@ -9,7 +9,8 @@ type decoder struct {
 }
 
 func (d *decoder) fail(err error) {
-	if d.rest = nil; d.err == nil {
+	d.rest = nil
+	if d.err == nil {
 		d.err = err
 	}
 }
@@ -59,7 +60,8 @@ func (e *encoder) int32(n int32) { *e = binary.BigEndian.AppendUint32(*e, uint32
 func (e *encoder) int64(n int64) { *e = binary.BigEndian.AppendUint64(*e, uint64(n)) }
 
 func (e *encoder) bool(b bool) {
-	if *e = append(*e, 0); b {
+	*e = append(*e, 0)
+	if b {
 		(*e)[len(*e)-1] = 1
 	}
 }

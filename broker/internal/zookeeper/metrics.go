@@ -110,7 +110,8 @@ type traffic struct {
 }
 
 func (t *traffic) add(took time.Duration) {
-	if t.requests++; t.requests == 1 || took < t.fastest {
+	t.requests++
+	if t.requests == 1 || took < t.fastest {
 		t.fastest = took
 	}
 	t.total, t.slowest = t.total+took, max(t.slowest, took)

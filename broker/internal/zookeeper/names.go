@@ -149,9 +149,11 @@ func (t *tree) list(path string) []string {
 	g, escaped := t.inGroup(path), strings.HasPrefix(path+"/", t.groups)
 	deep := g.rest != ""
 	for name := range children {
-		switch g.rest = name; {
+		g.rest = name
+		switch {
 		case !deep && g.name != "" && g.isPartition() && t.hasPartition(g):
-			if name = t.znode(path + "/" + name).Name; name == "" {
+			name = t.znode(path + "/" + name).Name
+			if name == "" {
 				name = partitionNumber(g.rest)
 			}
 		case escaped:

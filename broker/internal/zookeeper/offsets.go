@@ -129,7 +129,8 @@ func (c *conn) readOffset(z *znode) error {
 		if err != nil {
 			return fmt.Errorf("read %s from the topic: %w", z.path, err)
 		}
-		if *z = t.znode(z.path); offset != noOffset && !z.positioned {
+		*z = t.znode(z.path)
+		if offset != noOffset && !z.positioned {
 			z.exists, z.data = true, registry.FormatOffset(offset)
 		}
 	}
@@ -182,7 +183,8 @@ func (c *conn) confirmClaim(claim result, revocable bool) error {
 		return err
 	}
 	read, ok := c.offsetsRead[claim.node.path]
-	if delete(c.offsetsRead, claim.node.path); !ok || !revocable {
+	delete(c.offsetsRead, claim.node.path)
+	if !ok || !revocable {
 		return nil
 	}
 	r.mu.Lock()

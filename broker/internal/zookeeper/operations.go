@@ -10,7 +10,8 @@ import (
 // operation plans one item of a write. Each makes its checks in ZooKeeper's order, and then
 // asks admit for the rules of the registry.
 func (p *plan) operation(s *session, o operation) (r result, err error) {
-	switch r.dropped = p.dropCommit(s, o); {
+	r.dropped = p.dropCommit(s, o)
+	switch {
 	case r.dropped != nil:
 	case s == nil: // the sweeper names a path
 		if d := p.get(o.wirePath); d.expired(p.nowMs) {
@@ -151,7 +152,8 @@ func (p *plan) countChild(path string, change int) {
 	p.pin(path)
 	d := p.get(path)
 	d.children += change
-	if d.pzxid = pending; change > 0 {
+	d.pzxid = pending
+	if change > 0 {
 		d.Creations++
 		d.statChanged = true
 	}
@@ -186,7 +188,8 @@ func (p *plan) setData(s *session, o operation) (znode, error) {
 		return znode{}, err
 	}
 	p.pin(d.path)
-	switch d = p.get(d.path); {
+	d = p.get(d.path)
+	switch {
 	case p.tree.takesPosition(d.znode):
 		d.MergedWrites++
 		d.setPosition(o.data)

@@ -156,7 +156,8 @@ func (p *plan) fits(maxOps int) bool {
 	bytes := 0
 	for i := range p.drafts {
 		d := &p.drafts[i]
-		if bytes += 4*(len(d.path)+framing) + stat + len(d.ACL)*escaped*maxIdentityBytes; d.keyChanged {
+		bytes += 4*(len(d.path)+framing) + stat + len(d.ACL)*escaped*maxIdentityBytes
+		if d.keyChanged {
 			bytes += len(d.data)
 		}
 	}
@@ -224,7 +225,8 @@ func (p *plan) txn() registry.Txn {
 		if n := t.nodes[d.path]; n != nil {
 			was = n.kv
 		}
-		if txn.If = append(txn.If, registry.ModifiedAt(statKey, t.stats[d.path].revision)); !d.fixed {
+		txn.If = append(txn.If, registry.ModifiedAt(statKey, t.stats[d.path].revision))
+		if !d.fixed {
 			txn.If = append(txn.If, registry.ModifiedAt(key, was.ModRevision))
 		}
 		if !d.exists {

@@ -112,7 +112,8 @@ func (r *replica) apply(res registry.WatchResponse) {
 			}
 		}
 	}
-	if r.tree.revision = max(r.tree.revision, res.Revision); r.advanced != nil {
+	r.tree.revision = max(r.tree.revision, res.Revision)
+	if r.advanced != nil {
 		close(r.advanced)
 		r.advanced = nil
 	}

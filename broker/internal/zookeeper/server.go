@@ -139,7 +139,8 @@ func (s *Server) replicate(ctx context.Context) {
 		if !down && ctx.Err() == nil {
 			s.opts.Logger.Warn("ZooKeeper clients are turned away until the registry is loaded again", "error", err)
 		}
-		if down = true; !pause.Sleep(ctx, retryPause) {
+		down = true
+		if !pause.Sleep(ctx, retryPause) {
 			return
 		}
 	}

@@ -34,7 +34,8 @@ func (c *conn) delayRefusal(o operation, outcome error) error {
 	if g := t.inGroup(o.wirePath); s.over || g.dir != "owners" || !g.isPartition() {
 		return outcome
 	}
-	if s.over = o.op == opDelete && !s.refused; outcome != errNodeExists {
+	s.over = o.op == opDelete && !s.refused
+	if outcome != errNodeExists {
 		return outcome
 	}
 	s.refused = true

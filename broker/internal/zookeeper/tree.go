@@ -90,14 +90,16 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 		return t.events
 	}
 	kind, _, _ := strings.Cut(rest, "/")
-	switch rest = rest[len(kind):]; kind {
+	rest = rest[len(kind):]
+	switch kind {
 	case keys.ZooKeeperNodesDir:
 		t.applyNode(t.root.Key(rest), e, nowMs)
 	case keys.ZooKeeperStatsDir:
 		t.applyStat(t.root.Key(rest), e)
 	case keys.ZooKeeperSessionsDir:
 		id := leaseOf(rest)
-		if t.fences[id] = e.ModRevision; e.Deleted {
+		t.fences[id] = e.ModRevision
+		if e.Deleted {
 			delete(t.fences, id)
 		}
 		t.events = append(t.events, event{kind: sessionChanged, session: id})
@@ -234,7 +236,8 @@ func setNested[A, B comparable, V any](m map[A]map[B]V, a A, b B, v V) {
 }
 
 func deleteNested[A, B comparable, V any](m map[A]map[B]V, a A, b B) {
-	if delete(m[a], b); len(m[a]) == 0 {
+	delete(m[a], b)
+	if len(m[a]) == 0 {
 		delete(m, a)
 	}
 }

@@ -154,14 +154,16 @@ func (r *replica) childrenAt(ctx context.Context, path string, revision int64, b
 	defer cancel()
 	children := map[string]bool{}
 	for _, prefix := range []string{path + "/", keys.ZooKeeperNode(r.opts.Root, path+"/")} {
-		if *budget -= rangeCost; *budget <= 0 || revision <= 0 {
+		*budget -= rangeCost
+		if *budget <= 0 || revision <= 0 {
 			return nil, registry.ErrCompacted
 		}
 		res, err := r.opts.Store.Range(ctx, registry.RangeRequest{Key: prefix, Prefix: true, Revision: revision, Limit: int64(*budget), KeysOnly: true})
 		if err != nil {
 			return nil, err
 		}
-		if *budget -= len(res.KVs); res.More {
+		*budget -= len(res.KVs)
+		if res.More {
 			return nil, registry.ErrCompacted
 		}
 		for _, kv := range res.KVs {

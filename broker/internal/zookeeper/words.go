@@ -82,7 +82,8 @@ func (p *report) printf(format string, args ...any) {
 
 // item prints an entry of a list, and reports whether there is room for another.
 func (p *report) item(format string, args ...any) bool {
-	if p.printf(format, args...); p.full {
+	p.printf(format, args...)
+	if p.full {
 		p.printf("(truncated)\n")
 		return false
 	}
@@ -118,7 +119,8 @@ func (p *report) summary() {
 func (p *report) mntr() {
 	r, size, ephemerals := p.replica, 0, 0
 	for path, n := range r.tree.nodes {
-		if size += len(path) + len(n.kv.Value); n.kv.Lease != 0 {
+		size += len(path) + len(n.kv.Value)
+		if n.kv.Lease != 0 {
 			ephemerals++
 		}
 	}

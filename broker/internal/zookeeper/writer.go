@@ -98,7 +98,8 @@ func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) 
 			break
 		}
 		p.lean = w.lean
-		if p.add(&w.write); w.err == errNextPlan {
+		p.add(&w.write)
+		if w.err == errNextPlan {
 			break
 		}
 		batch = append(batch, w)
@@ -123,7 +124,8 @@ func (w *queuedWrite) settle(res registry.TxnResult, err error) bool {
 	case !res.Succeeded && time.Since(w.arrived) > callTimeout:
 		w.err = fmt.Errorf("write to the registry: others changed the same nodes for %v", callTimeout)
 	default:
-		if w.current = true; !res.Succeeded {
+		w.current = true
+		if !res.Succeeded {
 			w.conflicts++
 		}
 		return false

@@ -66,10 +66,12 @@ func (t *tree) znode(path string) znode {
 	value := n.kv.Value
 	// Other writers ignore the metadata, so it may describe an earlier key or value.
 	if s, ok := t.stats[path]; ok && (n.fixed || n.stored() && s.revision >= n.kv.CreateRevision) {
-		if z.metadata = s.metadata; s.revision < n.kv.ModRevision {
+		z.metadata = s.metadata
+		if s.revision < n.kv.ModRevision {
 			z.Mtime, z.Null = n.lastSeenMs, false
 		}
-		if z.positioned = s.Position != nil && t.showsPositions(path); z.positioned {
+		z.positioned = s.Position != nil && t.showsPositions(path)
+		if z.positioned {
 			value = []byte(*s.Position)
 			z.mzxid, z.Mtime, z.Null = max(z.mzxid, s.revision), s.Mtime, s.Null
 		}

@@ -390,7 +390,8 @@ func (g *group) advance(c *changes, p *groups.Picture) Update {
 		}
 	}
 	u.Changes = g.tracker.Step(c.from, c.to, p)
-	if g.emptied = cmp.Or(g.emptied, c.to); len(p.Members) > 0 {
+	g.emptied = cmp.Or(g.emptied, c.to)
+	if len(p.Members) > 0 {
 		g.emptied = time.Time{}
 	}
 	return g.complete(u)

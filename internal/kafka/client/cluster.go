@@ -112,7 +112,8 @@ func (c *Cluster) anySeed(ctx context.Context, f func(*Broker) error) error {
 		select {
 		case errs[i] = <-failed:
 		case b := <-connected:
-			if errs[i] = f(b); errs[i] == nil {
+			errs[i] = f(b)
+			if errs[i] == nil {
 				return nil
 			}
 		}

@@ -128,7 +128,8 @@ func Decode(kv registry.KV) (r Record, err error) {
 	if n > uint64(len(rest)) || tombstone && n < uint64(len(rest)) || r.Offset < 0 || r.Offset > maxOffset {
 		return Record{}, fmt.Errorf("record %s: %w: offset %d, a key of %d bytes in %d", kv.Key, registry.ErrRecord, r.Offset, n, len(rest))
 	}
-	if r.Key = rest[:n:n]; !tombstone {
+	r.Key = rest[:n:n]
+	if !tombstone {
 		r.Value = rest[n:]
 	}
 	return r, nil

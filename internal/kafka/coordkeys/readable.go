@@ -24,7 +24,8 @@ func Readable(root registry.Root, kv registry.KV) []byte {
 	}
 	out := recordJSON{Offset: r.Offset, Epoch: r.Epoch, Time: timeText(r.Time)}
 	for _, read := range []func(Record) (key, value any){readOffset, readGroup, readConsumer} {
-		if out.Key, out.Value = read(r); out.Key != nil {
+		out.Key, out.Value = read(r)
+		if out.Key != nil {
 			break
 		}
 	}

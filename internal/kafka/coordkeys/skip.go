@@ -35,7 +35,8 @@ func (s skipping) Range(ctx context.Context, r registry.RangeRequest) (registry.
 			return res, err
 		}
 		for _, kv := range res.KVs {
-			if r.After = kv.Key; !strings.HasPrefix(kv.Key, s.prefix) {
+			r.After = kv.Key
+			if !strings.HasPrefix(kv.Key, s.prefix) {
 				kept = append(kept, kv)
 			}
 		}

@@ -42,7 +42,8 @@ func (c *codec) nullable(v **string) {
 // optional is a nullable string for whose absence Kafka writes an empty string.
 func (c *codec) optional(v **string) {
 	s := cmp.Or(*v, new(""))
-	if c.nullable(&s); c.in != nil && s != nil && *s != "" {
+	c.nullable(&s)
+	if c.in != nil && s != nil && *s != "" {
 		*v = s
 	}
 }

@@ -107,7 +107,8 @@ func Decode(t Type, value []byte) (v Value, err error) {
 	if n := c.in.Int16(); n != version {
 		return nil, fmt.Errorf("unknown version %d", n)
 	}
-	if v.code(&c); !c.in.Ok() {
+	v.code(&c)
+	if !c.in.Ok() {
 		return nil, errMalformed
 	}
 	return v, nil

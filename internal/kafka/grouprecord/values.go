@@ -59,7 +59,8 @@ func (v *Member) code(c *codec) {
 		if v.Classic != nil {
 			present = 1
 		}
-		if c.int8(&present); present <= 0 {
+		c.int8(&present)
+		if present <= 0 {
 			return
 		}
 		if v.Classic == nil {

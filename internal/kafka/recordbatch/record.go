@@ -42,11 +42,13 @@ func (r *Record) Parse(b []byte) (rest []byte, err error) {
 	}
 	r.OffsetDelta = int32(delta)
 	length, at = varint(b, at)
-	if r.Key, at = field(b, at, length); at < 0 {
+	r.Key, at = field(b, at, length)
+	if at < 0 {
 		return rest, errors.New("its key does not fit")
 	}
 	length, at = varint(b, at)
-	if r.Value, at = field(b, at, length); at < 0 {
+	r.Value, at = field(b, at, length)
+	if at < 0 {
 		return rest, errors.New("its value does not fit")
 	}
 	r.Headers = b[at:]
@@ -68,11 +70,13 @@ func checkHeaders(b []byte) error {
 	}
 	for range count { // each takes at least two bytes, so a wrong count ends soon
 		length, start := varint(b, at)
-		if _, at = field(b, start, length); at < 0 || length < 0 {
+		_, at = field(b, start, length)
+		if at < 0 || length < 0 {
 			return errors.New("a header key does not fit")
 		}
 		length, start = varint(b, at)
-		if _, at = field(b, start, length); at < 0 {
+		_, at = field(b, start, length)
+		if at < 0 {
 			return errors.New("a header value does not fit")
 		}
 	}

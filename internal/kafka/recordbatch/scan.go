@@ -198,7 +198,8 @@ func (s *recordStream) varint() (n int64) {
 }
 
 func (s *recordStream) skip(n int64) {
-	if s.require(n >= 0 && n <= s.end-s.at); s.err == nil {
+	s.require(n >= 0 && n <= s.end-s.at)
+	if s.err == nil {
 		_, s.err = s.r.Discard(int(n))
 		s.at += n
 	}
@@ -206,7 +207,8 @@ func (s *recordStream) skip(n int64) {
 
 // skipField skips a key or value, and reports whether it is not null.
 func (s *recordStream) skipField() bool {
-	if s.fields++; s.fields > maxFields && s.err == nil {
+	s.fields++
+	if s.fields > maxFields && s.err == nil {
 		s.err = fmt.Errorf("the batch has more than %d records and headers", maxFields/2)
 	}
 	n := s.varint()

@@ -19,7 +19,8 @@ func (p *Panic) String() string { return fmt.Sprintf("%v\n\n%s", p.value, p.stac
 func Catch(f func()) (p *Panic) {
 	defer func() {
 		value := recover()
-		if p, _ = value.(*Panic); p == nil && value != nil {
+		p, _ = value.(*Panic)
+		if p == nil && value != nil {
 			p = &Panic{value, debug.Stack()}
 		}
 	}()

@@ -33,7 +33,8 @@ var processors struct {
 func narrow() {
 	processors.Lock()
 	defer processors.Unlock()
-	if processors.bubbles++; processors.bubbles == 1 {
+	processors.bubbles++
+	if processors.bubbles == 1 {
 		processors.before = runtime.GOMAXPROCS(1)
 	}
 }
@@ -41,7 +42,8 @@ func narrow() {
 func widen() {
 	processors.Lock()
 	defer processors.Unlock()
-	if processors.bubbles--; processors.bubbles == 0 {
+	processors.bubbles--
+	if processors.bubbles == 0 {
 		runtime.GOMAXPROCS(processors.before)
 	}
 }

@@ -63,7 +63,8 @@ func (r *reader) request(into kmsg.Request) (map[string]bool, error) {
 func (r *reader) fields(v reflect.Value, closing byte) (map[string]bool, error) {
 	seen := map[string]bool{}
 	for {
-		if r.skip(); closing != 0 && r.take(closing) || r.text == "" {
+		r.skip()
+		if closing != 0 && r.take(closing) || r.text == "" {
 			return seen, nil
 		}
 		name, _, err := r.word()

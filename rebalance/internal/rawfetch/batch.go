@@ -92,7 +92,8 @@ type Cursor struct {
 // Advance moves to the next record.
 func (c *Cursor) Advance() {
 	length, n := kbin.Varint(c.rest)
-	if c.Valid = n > 0 && length >= 0 && int(length) <= len(c.rest)-n; !c.Valid {
+	c.Valid = n > 0 && length >= 0 && int(length) <= len(c.rest)-n
+	if !c.Valid {
 		return
 	}
 	in := kbin.Reader{Src: c.rest[n:][:length]}
@@ -118,7 +119,8 @@ func (c *Cursor) Advance() {
 func (c Cursor) validate(limit int) error {
 	previous, last := c.header.BaseOffset-1, c.header.BaseOffset+int64(c.header.LastOffsetDelta)
 	for i := range c.header.NumRecords {
-		switch c.Advance(); {
+		c.Advance()
+		switch {
 		case !c.Valid:
 			return fmt.Errorf("record %d of %d is missing or malformed", i+1, c.header.NumRecords)
 		case c.Offset <= previous || c.Offset > last:

@@ -70,7 +70,8 @@ func (c *conn) Read(p []byte) (n int, err error) {
 		}
 	}
 	n = copy(p, c.unread)
-	if c.unread = c.unread[n:]; len(c.unread) == 0 {
+	c.unread = c.unread[n:]
+	if len(c.unread) == 0 {
 		c.unread = nil
 	}
 	return n, nil

@@ -233,7 +233,8 @@ func (l *Log) Grown(offset int64) <-chan struct{} {
 	defer l.mu.Unlock()
 	c := l.grown[offset]
 	if c == nil {
-		if c = make(chan struct{}); offset < l.watermark || l.err != nil {
+		c = make(chan struct{})
+		if offset < l.watermark || l.err != nil {
 			close(c)
 		} else {
 			l.grown[offset] = c

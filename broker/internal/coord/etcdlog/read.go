@@ -189,7 +189,8 @@ func encode(records []coordkeys.Record, next, end int64, epoch int32, maxBytes i
 				h.FirstTimestamp = r.Time
 			}
 			b = (&recordbatch.Record{OffsetDelta: int32(r.Offset - next), TimestampDelta: r.Time - h.FirstTimestamp, Key: r.Key, Value: r.Value}).Append(b)
-			if full = len(b) > maxBytes && before > recordbatch.HeaderSize; full {
+			full = len(b) > maxBytes && before > recordbatch.HeaderSize
+			if full {
 				b = b[:before]
 				break
 			}
@@ -202,7 +203,8 @@ func encode(records []coordkeys.Record, next, end int64, epoch int32, maxBytes i
 			limit = min(limit, records[0].Offset)
 		}
 		h.LastOffsetDelta, next = int32(limit-next-1), limit
-		if h.Seal(b[start:]); full {
+		h.Seal(b[start:])
+		if full {
 			break
 		}
 	}

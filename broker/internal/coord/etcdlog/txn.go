@@ -153,7 +153,8 @@ func (w *write) result(res registry.TxnResult, err error) (over bool) {
 	}
 	var left []*part
 	for i, p := range w.parts {
-		if p.deposed = !p.lead.heldIn(res.Items[i]); !p.deposed {
+		p.deposed = !p.lead.heldIn(res.Items[i])
+		if !p.deposed {
 			p.lead.Revision = res.Items[i].KVs[0].ModRevision // an earlier attempt may have rewritten it
 			left = append(left, p)
 		}

@@ -88,7 +88,8 @@ func (w *Writer) Run(ctx context.Context, direct registry.Store) {
 			continue
 		}
 		began := time.Now()
-		if w.store(ctx, shares); ctx.Err() != nil {
+		w.store(ctx, shares)
+		if ctx.Err() != nil {
 			return
 		}
 		w.appended.Answer(len(shares), time.Since(began), func() {
@@ -135,7 +136,8 @@ func (w *Writer) finish(ctx context.Context, s *share) {
 		s.log.depose()
 		return
 	}
-	if s.log.deny(s.denied); s.denied != nil {
+	s.log.deny(s.denied)
+	if s.denied != nil {
 		w.postpone(ctx, s)
 		return
 	}

@@ -147,7 +147,8 @@ func (m *Machine) Audit(name string, hasKey bool, now time.Time) Output {
 // addCloser parks a leave, which has its response, or a deletion.
 func (s *step) addCloser(call *Call) {
 	w := s.g.waiters()
-	if w.closers = append(w.closers, call); len(w.closers) == 1 {
+	w.closers = append(w.closers, call)
+	if len(w.closers) == 1 {
 		w.deadline = s.after(closeTimeout)
 	}
 }
@@ -166,7 +167,8 @@ func (s *step) answerClosers() {
 		}
 		s.answer(call, call.Response)
 	}
-	if w.closers = nil; len(w.joins) == 0 {
+	w.closers = nil
+	if len(w.joins) == 0 {
 		g.waiting = nil
 	}
 }

@@ -169,7 +169,8 @@ func (s *step) syncAsClassic(call *Call, req *kmsg.SyncGroupRequest) {
 		return
 	}
 	mb.heard = s.now
-	if mb.expires = s.after(s.sessionTimeout(mb)); mb.syncing {
+	mb.expires = s.after(s.sessionTimeout(mb))
+	if mb.syncing {
 		mb.deadline, mb.syncing = never, false
 	}
 	s.answerWritten(call, &kmsg.SyncGroupResponse{ProtocolType: req.ProtocolType, Protocol: req.Protocol,
@@ -205,7 +206,8 @@ func (m *Machine) heartbeatAsClassic(c *consumerGroup, req *kmsg.HeartbeatReques
 		return err
 	}
 	mb.heard = m.instant(now)
-	if mb.expires = mb.heard + instant(millis(mb.classic.SessionTimeoutMs)); c.mustRejoin(mb) {
+	mb.expires = mb.heard + instant(millis(mb.classic.SessionTimeoutMs))
+	if c.mustRejoin(mb) {
 		return kerr.RebalanceInProgress
 	}
 	return nil

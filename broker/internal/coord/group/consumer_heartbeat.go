@@ -197,7 +197,8 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 	s.reconcile(mb, cmp.Or(h.epoch, mb.epoch), h.owned)
 
 	knowsAll := h.epoch == mb.epoch && !mb.resend && (!h.full() || mb.hasExactly(h.owned))
-	if mb.resend = mb.resend || h.full(); !knowsAll || !s.hold(mb, h.call) {
+	mb.resend = mb.resend || h.full()
+	if !knowsAll || !s.hold(mb, h.call) {
 		s.respond(mb, h.call)
 	}
 	return nil

@@ -60,7 +60,8 @@ func (s *step) afterRemoval() {
 		return
 	}
 	s.bumped = false // each removal counts, as in Kafka
-	if s.raiseEpoch(); len(c.members) > 0 {
+	s.raiseEpoch()
+	if len(c.members) > 0 {
 		s.refreshTopics()
 		return
 	}
@@ -91,7 +92,8 @@ func (s *step) expireConsumers() {
 			}
 			continue
 		}
-		if s.afterRemoval(); s.g.consumer == nil {
+		s.afterRemoval()
+		if s.g.consumer == nil {
 			return
 		}
 	}

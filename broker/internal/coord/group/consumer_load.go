@@ -38,7 +38,8 @@ func (m *Machine) loadConsumerRecord(key, value []byte) error {
 	id := recordID{k.Type, k.Name}
 	switch {
 	case value == nil:
-		if delete(m.loading[k.Group], id); len(m.loading[k.Group]) == 0 {
+		delete(m.loading[k.Group], id)
+		if len(m.loading[k.Group]) == 0 {
 			delete(m.loading, k.Group)
 		}
 	case validName(k.Group):
@@ -70,17 +71,20 @@ func (s *step) restoreConsumerGroup(records map[recordID]loadedRecord) {
 		}
 		s.populate()
 		s.restoreConsumers(records)
-		if c.unverified = true; len(c.members) > 0 {
+		c.unverified = true
+		if len(c.members) > 0 {
 			g.claim, g.since = claimed, cmp.Or(c.targetTime, -1)
 			s.nameFormerTopics()
 		} else {
 			s.depopulate()
-			if c.targetEpoch = g.generation; g.since < 0 { // offsets expire from then
+			c.targetEpoch = g.generation
+			if g.since < 0 { // offsets expire from then
 				s.enter(Empty)
 				s.touch(grouprecord.TypeGroup, "")
 			}
 		}
-		if g.state = g.consumerState(); c.targetEpoch != target.Epoch {
+		g.state = g.consumerState()
+		if c.targetEpoch != target.Epoch {
 			s.touch(grouprecord.TypeTarget, "")
 		}
 	}
@@ -122,7 +126,8 @@ func (s *step) restoreConsumers(records map[recordID]loadedRecord) {
 		s.restoreAssignment(mb, current)
 		s.addConsumer(mb)
 		mb.resubscribed = slices.ContainsFunc(mb.assigned, func(p grant) bool { return !c.subscribes(mb, p.partition) })
-		if mb.expires = s.after(max(s.sessionTimeout(mb), 0) + s.env.Grace); len(mb.revoking) > 0 {
+		mb.expires = s.after(max(s.sessionTimeout(mb), 0) + s.env.Grace)
+		if len(mb.revoking) > 0 {
 			s.await(mb)
 			mb.deadline += instant(s.env.Grace)
 		}

@@ -30,7 +30,7 @@ var consumerMutants = []mutant{
 	{"news is held", "consumer_heartbeat.go", "!knowsAll || ", "!knowsAll && h.epoch == 0 || "},
 	{"second heartbeat drops the held one", "consumer_heartbeat.go", "error {\n\ts.endHold(mb)", "error {\ns.g.consumer.takeHeld(mb)"},
 	{"response before its write", "consumer_heartbeat.go", "\t}\n\ts.answerWritten(call, resp)", "}\ns.answer(call, resp)"},
-	{"removal keeps the target", "consumer_leave.go", "if s.raiseEpoch(); len", "if len"},
+	{"removal keeps the target", "consumer_leave.go", "s.raiseEpoch()\n\tif len", "if len"},
 	{"no downgrade", "consumer_leave.go", "if s.canDowngrade() {\n\t\ts.downgrade", "if false {\ns.downgrade"},
 	{"sessions never end", "consumer_leave.go", "case s.due(mb.expires):", "case s.due(mb.expires) && false:"},
 	{"revocations never end", "consumer_leave.go", "case s.due(mb.deadline):", "case s.due(mb.deadline) && false:"},
@@ -95,6 +95,6 @@ var consumerMutants = []mutant{
 	{"load keeps a partition at two members", "consumer_load.go", "if c.owners[p.partition] != nil {", "if false {"},
 	{"load prefers the consumer group", "consumer_load.go", "v != nil && !g.exists", "v != nil && len(g.members) == 0"},
 	{"load leaves stray records", "consumer_load.go", "s.touch(id.kind, id.name)", ""},
-	{"no sessions after a load", "consumer_load.go", "if mb.expires = s.after(max(s.sessionTimeout(mb), 0) + s.env.Grace); len", "if len"},
+	{"no sessions after a load", "consumer_load.go", "mb.expires = s.after(max(s.sessionTimeout(mb), 0) + s.env.Grace)", ""},
 	{"no deadlines after a load", "consumer_load.go", "s.await(mb)", ""},
 }

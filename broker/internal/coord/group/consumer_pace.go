@@ -163,12 +163,14 @@ func (s *step) wakeHeld() {
 	c := s.g.consumer
 	var news []*consumer
 	for _, mb := range c.woken { // this releases no partitions, and so wakes nobody else
-		if mb.woken = false; mb.held == nil {
+		mb.woken = false
+		if mb.held == nil {
 			continue
 		}
 		epoch, resend := mb.epoch, mb.resend
 		mb.resend = false
-		if s.reconcile(mb, epoch, nil); mb.resend || mb.epoch != epoch {
+		s.reconcile(mb, epoch, nil)
+		if mb.resend || mb.epoch != epoch {
 			news = append(news, mb)
 		}
 		mb.resend = mb.resend || resend

@@ -86,7 +86,8 @@ func (s *step) useRegex(expr string, n int) {
 		c.regexes[expr] = &regex{}
 	}
 	rx := c.regexes[expr]
-	if rx.subscriptions += n; rx.subscriptions == 0 {
+	rx.subscriptions += n
+	if rx.subscriptions == 0 {
 		delete(c.regexes, expr)
 		s.touch(grouprecord.TypeRegex, expr)
 	}
@@ -155,10 +156,12 @@ func (m *Machine) Resolved(name string, r *Resolution, now time.Time) Output {
 func (s *step) setMatches(expr string, found grouprecord.Regex, subscriptions []*subscription, member string) {
 	rx := s.g.consumer.regexes[expr]
 	old := *rx
-	if rx.resolved, rx.replaces, rx.problem = true, false, nil; old.resolved && slices.Equal(old.Topics, found.Topics) {
+	rx.resolved, rx.replaces, rx.problem = true, false, nil
+	if old.resolved && slices.Equal(old.Topics, found.Topics) {
 		return
 	}
-	if rx.problem = s.checkMatches(expr, rx, found.Topics); rx.problem != nil {
+	rx.problem = s.checkMatches(expr, rx, found.Topics)
+	if rx.problem != nil {
 		s.out.Problem, found = rx.problem, old.Regex
 	}
 	rx.Regex = found

@@ -73,7 +73,8 @@ func (s *step) assignIfDue() instant {
 		return never
 	}
 	a.Run()
-	if s.takeResult(a); c.problem != nil {
+	s.takeResult(a)
+	if c.problem != nil {
 		return s.now + instant(max(interval, retryDelay))
 	}
 	return never
@@ -91,7 +92,8 @@ func (m *Machine) Assigned(name string, a *Assignment, now time.Time) Output {
 
 func (s *step) takeResult(a *Assignment) {
 	g, c := s.g, s.g.consumer
-	if c.unverified = false; a.epoch == c.targetEpoch { // the run was only to verify the target
+	c.unverified = false
+	if a.epoch == c.targetEpoch { // the run was only to verify the target
 		switch {
 		case g.generation > a.epoch:
 			return
@@ -105,7 +107,8 @@ func (s *step) takeResult(a *Assignment) {
 		a.epoch = g.generation
 	}
 	c.assignedAt = s.now
-	if c.problem = s.checkTargets(a); c.problem != nil {
+	c.problem = s.checkTargets(a)
+	if c.problem != nil {
 		s.out.Problem = c.problem
 		return
 	}
@@ -191,7 +194,8 @@ func (m *Machine) Revoking(name string) (partitions int, since time.Time) {
 		return 0, since
 	}
 	for _, mb := range g.consumer.members {
-		if partitions += len(mb.revoking); len(mb.revoking) > 0 && (since.IsZero() || m.timeOf(mb.asked).Before(since)) {
+		partitions += len(mb.revoking)
+		if len(mb.revoking) > 0 && (since.IsZero() || m.timeOf(mb.asked).Before(since)) {
 			since = m.timeOf(mb.asked)
 		}
 	}

@@ -64,7 +64,8 @@ func (s *step) unsubscribe(sub *subscription) {
 	if sub == nil {
 		return
 	}
-	if sub.members--; sub.members == 0 {
+	sub.members--
+	if sub.members == 0 {
 		delete(s.g.consumer.subscriptions, sub.key)
 		s.setTopics(sub, nil)
 		s.charge(s.g, -2*len(sub.key)-topicOverhead)
@@ -81,13 +82,15 @@ func (s *step) setTopics(sub *subscription, names []string) {
 		sub.topics[name] = 1
 	}
 	for name := range sub.topics {
-		if c.subscribed[name]++; c.subscribed[name] == 1 {
+		c.subscribed[name]++
+		if c.subscribed[name] == 1 {
 			t, _ := s.env.Topic(name)
 			s.setTopic(name, t)
 		}
 	}
 	for name := range old {
-		if c.subscribed[name]--; c.subscribed[name] == 0 {
+		c.subscribed[name]--
+		if c.subscribed[name] == 0 {
 			delete(c.subscribed, name)
 			s.setTopic(name, assignor.Topic{})
 		}
@@ -99,7 +102,8 @@ func (s *step) setTopics(sub *subscription, names []string) {
 func (s *step) setTopic(name string, t assignor.Topic) {
 	c := s.g.consumer
 	s.charge(s.g, topicSize(t)-topicSize(c.topics[name]))
-	if delete(c.topics, name); t != (assignor.Topic{}) {
+	delete(c.topics, name)
+	if t != (assignor.Topic{}) {
 		c.topics[name], c.names[t.ID] = t, name
 	}
 }

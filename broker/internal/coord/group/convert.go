@@ -124,7 +124,8 @@ func (s *step) upgrade(joiner string) {
 	}
 	s.nameFormerTopics()
 	c.unverified = true
-	if s.noteChange(CauseJoined, joiner, "converted the classic group"); !stable {
+	s.noteChange(CauseJoined, joiner, "converted the classic group")
+	if !stable {
 		s.raiseEpoch()
 	}
 }
@@ -201,7 +202,8 @@ func (s *step) downgrade(rebalance bool) {
 	s.dropConsumerGroup()
 	g.leader, g.assigned = g.members[0], true
 	g.protocol = g.vote()
-	if s.enter(Stable); rebalance {
+	s.enter(Stable)
+	if rebalance {
 		s.rebalance(changes.report.Cause, nil, changes.reason()+"; the consumer group became a classic group")
 		g.phase.report.Member = changes.report.Member
 	}

@@ -91,7 +91,8 @@ func (s *step) takeDirty() []Record {
 	slices.SortFunc(entries, func(a, b entry) int { return cmp.Or(a.order-b.order, cmp.Compare(a.id.name, b.id.name)) })
 	records := make([]Record, len(entries))
 	for i, e := range entries {
-		if records[i].Key = (grouprecord.Key{Type: e.id.kind, Group: s.g.name, Name: e.id.name}).Encode(); e.value != nil {
+		records[i].Key = (grouprecord.Key{Type: e.id.kind, Group: s.g.name, Name: e.id.name}).Encode()
+		if e.value != nil {
 			records[i].Value = grouprecord.Encode(e.value)
 		}
 	}
@@ -149,7 +150,8 @@ func (s *step) writeError(resp kmsg.Response, err error) kmsg.Response {
 	case *kmsg.ConsumerGroupHeartbeatResponse:
 		if c := s.g.consumer; c != nil && resp.Assignment != nil && c.member(*resp.MemberID) != nil {
 			mb := c.member(*resp.MemberID)
-			if mb.resend = true; len(mb.revoking) > 0 {
+			mb.resend = true
+			if len(mb.revoking) > 0 {
 				s.await(mb) // it may not know yet what to give back
 			}
 		}

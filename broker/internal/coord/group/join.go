@@ -180,7 +180,8 @@ func (s *step) dropPending(id string) bool {
 		return false
 	}
 	s.charge(g, -pendingOverhead-len(id))
-	if delete(g.pending, id); len(g.pending) == 0 {
+	delete(g.pending, id)
+	if len(g.pending) == 0 {
 		g.pending = nil
 	}
 	return true

@@ -114,7 +114,8 @@ func (m *Machine) Written(name string, id WriteID, err error, now time.Time) Out
 	if g == nil || id != g.lastWrite {
 		return s.finish()
 	}
-	if g.write = written; err != nil {
+	g.write = written
+	if err != nil {
 		g.write, g.retry = writeFailed, s.after(retryDelay)
 	}
 	s.dirtyWritten(err)
@@ -197,7 +198,8 @@ func checkValue(v *kmsg.GroupMetadataValue) error {
 		if mb.MemberID == "" || ids[mb.MemberID] || mb.InstanceID != nil && instances[*mb.InstanceID] {
 			return fmt.Errorf("empty or repeated member %.256q", mb.MemberID)
 		}
-		if ids[mb.MemberID] = true; mb.InstanceID != nil {
+		ids[mb.MemberID] = true
+		if mb.InstanceID != nil {
 			instances[*mb.InstanceID] = true
 		}
 	}

@@ -83,7 +83,8 @@ func (m *Machine) Tick(name string, now time.Time) Output {
 	}
 	s.completeJoinIfReady()
 	if s.due(g.retry) {
-		if g.retry = never; g.write == writeFailed && g.consumer == nil && (g.state == Empty || g.state == Stable && g.dirty != nil) {
+		g.retry = never
+		if g.write == writeFailed && g.consumer == nil && (g.state == Empty || g.state == Stable && g.dirty != nil) {
 			s.save()
 		}
 	}

@@ -82,7 +82,8 @@ func (s *step) start(p topicPartition, to string) {
 	t, stopped := l.stopped[p]
 	t.Topic, t.Partition, t.To, t.Resumed = p.Topic, p.Number, to, s.time
 	delete(l.resumed, p)
-	if delete(l.stopped, p); stopped || s.admitTransfer(t) {
+	delete(l.stopped, p)
+	if stopped || s.admitTransfer(t) {
 		l.done = append(l.done, t)
 	}
 }

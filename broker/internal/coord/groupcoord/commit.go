@@ -72,11 +72,13 @@ var errPurging = fmt.Errorf("%w: commits for a deleted topic of that name are be
 // apply runs on the coordinator's goroutine, possibly more than once.
 func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
 	c.codes, c.unverified = nil, nil
-	if c.isMember, c.refusal = c.checkMember(t, now); c.refusal != nil {
+	c.isMember, c.refusal = c.checkMember(t, now)
+	if c.refusal != nil {
 		return coordinator.Result{}
 	}
 	if !c.isMember && c.verifiedAt != t.Mark() {
-		if c.unverified = c.needOwners(t.Table); len(c.unverified) > 0 {
+		c.unverified = c.needOwners(t.Table)
+		if len(c.unverified) > 0 {
 			c.askedAt = t.Mark()
 			return coordinator.Result{}
 		}
@@ -87,7 +89,8 @@ func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
 			p.Refused = offsets.CodeFenced // a later owner has already fetched
 		}
 	}
-	if c.refusal = cmp.Or(c.checkMemory(t), c.checkOrder(t)); c.refusal != nil {
+	c.refusal = cmp.Or(c.checkMemory(t), c.checkOrder(t))
+	if c.refusal != nil {
 		return coordinator.Result{}
 	}
 	list, codes := t.Commit(&c.table, now)
@@ -166,7 +169,8 @@ func (c *topicCommit) verifyOwners(ctx context.Context) error {
 // refuseUnowned refuses the partitions that a registered consumer does not own.
 func (c *topicCommit) refuseUnowned(registered bool, owners []ownership) {
 	c.buildRequest()
-	if c.tokens = nil; !registered {
+	c.tokens = nil
+	if !registered {
 		return
 	}
 	c.table.Members, c.tokens = true, make([]int64, len(owners))

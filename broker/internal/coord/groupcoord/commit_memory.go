@@ -73,7 +73,8 @@ func (c *topicCommit) checkMemory(t *shard) error {
 			growth += bytes
 		}
 	}
-	if t.chargeOffsets(); growth > 0 && t.memory.total.Load()+growth > limit {
+	t.chargeOffsets()
+	if growth > 0 && t.memory.total.Load()+growth > limit {
 		return errOffsetMemory
 	}
 	return nil

@@ -64,7 +64,8 @@ func (m *Manager) DescribeConsumerGroups(ctx context.Context, names []string) ([
 		if errs[i] != nil {
 			continue
 		}
-		if list[i], errs[i] = found[i], problems[i]; list[i].State != group.Empty.String() {
+		list[i], errs[i] = found[i], problems[i]
+		if list[i].State != group.Empty.String() {
 			continue
 		}
 		// Empty would hide members in the registry. Tools go on to DescribeGroups, which shows them.

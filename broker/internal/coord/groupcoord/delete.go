@@ -54,19 +54,22 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 	var exists, unsure, foreign bool
 	var removed, refused []bool
 	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
-		if unsure = t.Mark() != mark; unsure {
+		unsure = t.Mark() != mark
+		if unsure {
 			return coordinator.Result{}
 		}
 		var keys []offsets.TopicPartition
 		removed, refused = make([]bool, len(list)), make([]bool, len(list))
 		exists = t.exists(group) || slices.Contains(slices.Collect(maps.Values(owned)), true)
 		var subscribed func(string) bool
-		if subscribed, foreign = t.subscribed(group); foreign {
+		subscribed, foreign = t.subscribed(group)
+		if foreign {
 			return coordinator.Result{}
 		}
 		for i := range list {
 			f := &list[i]
-			if refused[i] = owned[f.Topic] || t.HasFloorsOf(group, f.Topic) || f.Err == nil && subscribed(f.Topic); refused[i] {
+			refused[i] = owned[f.Topic] || t.HasFloorsOf(group, f.Topic) || f.Err == nil && subscribed(f.Topic)
+			if refused[i] {
 				continue
 			}
 			if _, committed := t.Fetch(group, f.Topic, uuid.Nil, f.Partition); committed {
@@ -112,7 +115,8 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	var exists bool
 	var mark offsets.Mark
 	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
-		if exists = t.exists(group); exists && !members {
+		exists = t.exists(group)
+		if exists && !members {
 			t.ForgetFloors(group)
 		}
 		mark = t.Mark()

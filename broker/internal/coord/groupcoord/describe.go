@@ -57,7 +57,8 @@ func (m *Manager) readGroups(ctx context.Context, names []string, read func(t *s
 	errs, calls := make([]error, len(names)), make([]*coordinator.Call, len(names))
 	for i, name := range names {
 		var p int32
-		if p, errs[i] = m.localPartition(name); errs[i] == nil {
+		p, errs[i] = m.localPartition(name)
+		if errs[i] == nil {
 			calls[i] = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 				read(t, i)
 				return coordinator.Result{}

@@ -108,7 +108,8 @@ func (m *Manager) submitList(p int32, list *[]kmsg.ListGroupsResponseGroup) *coo
 
 func (t *shard) list() (list []kmsg.ListGroupsResponseGroup) {
 	for g := range t.groups.All() {
-		if list = append(list, listed(g.Name, g.State, g.ProtocolType)); g.Kind == groupkind.Consumer {
+		list = append(list, listed(g.Name, g.State, g.ProtocolType))
+		if g.Kind == groupkind.Consumer {
 			list[len(list)-1].GroupType = "consumer"
 		}
 	}

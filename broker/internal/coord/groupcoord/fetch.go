@@ -36,7 +36,8 @@ func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.C
 	var refusal error
 	call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		if req.Member != nil {
-			if refusal = t.groups.CheckFetch(req.Group, req.MemberEpoch, *req.Member); refusal != nil {
+			refusal = t.groups.CheckFetch(req.Group, req.MemberEpoch, *req.Member)
+			if refusal != nil {
 				return coordinator.Result{}
 			}
 		}
@@ -90,7 +91,8 @@ func (m *Manager) claim(ctx context.Context, p int32, req *api.OffsetFetchReques
 	var askedAt, verifiedAt offsets.Mark
 	stale := make([]bool, len(req.List))
 	apply := func(t *shard, _ time.Time) coordinator.Result {
-		if unverified = nil; verifiedAt != t.Mark() {
+		unverified = nil
+		if verifiedAt != t.Mark() {
 			for i := range req.List {
 				f := &req.List[i]
 				if f.Err == nil && t.Admission(req.Group, f.Topic, f.Partition, f.Fence) == offsets.Unproven {

@@ -47,7 +47,8 @@ func (m *Manager) Heartbeat(req *kmsg.HeartbeatRequest) func(context.Context) er
 	}
 	var result error
 	call := m.runtime.Submit(p, func(t *shard, now time.Time) coordinator.Result {
-		if result = t.groups.Heartbeat(req, now); result == kerr.RebalanceInProgress {
+		result = t.groups.Heartbeat(req, now)
+		if result == kerr.RebalanceInProgress {
 			return m.carryOut(t, t.groups.AwaitRejoin(req, now))
 		}
 		return coordinator.Result{Once: true}
@@ -90,7 +91,8 @@ type groupCall struct {
 
 func (m *Manager) submit(name string, request func(*group.Machine, *group.Call, time.Time) group.Output) *groupCall {
 	c := &groupCall{m: m, name: name}
-	if c.partition, c.err = m.localPartition(name); c.err == nil {
+	c.partition, c.err = m.localPartition(name)
+	if c.err == nil {
 		c.held = m.runtime.Hold(c.partition, func(t *shard, held *coordinator.Call, now time.Time) coordinator.Result {
 			c.Handle = held
 			return m.carryOut(t, request(t.groups, &c.Call, now))
@@ -146,7 +148,8 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 		}
 	}
 	for _, entry := range out.History {
-		if m.names.Record(*entry); entry.Restart && !entry.Again {
+		m.names.Record(*entry)
+		if entry.Restart && !entry.Again {
 			m.opts.Logger.Info("static member restarted without a rebalance", "group", name, "reason", entry.Reason)
 		}
 	}

@@ -37,7 +37,8 @@ func (b *blockedTopics) add(topic string, partition int32, n int) {
 		b.n = map[blockKey]int{}
 	}
 	key := blockKey{topic, partition}
-	if b.n[key] += n; b.n[key] == 0 {
+	b.n[key] += n
+	if b.n[key] == 0 {
 		delete(b.n, key)
 	}
 }

@@ -86,7 +86,8 @@ func (w *Writer) Tidy(group string, done func(error)) {
 }
 
 func (w *Writer) enqueue(op *operation) {
-	if op.called = time.Now(); w.opts.Lead != nil {
+	op.called = time.Now()
+	if w.opts.Lead != nil {
 		op.lead = w.opts.Lead(op.group)
 	}
 	if err := w.admit(op); err != nil {
@@ -106,7 +107,8 @@ func (w *Writer) admit(op *operation) error {
 		w.groups = map[string][]*operation{}
 	}
 	w.pending++
-	if w.groups[op.group] = append(w.groups[op.group], op); len(w.groups[op.group]) == 1 {
+	w.groups[op.group] = append(w.groups[op.group], op)
+	if len(w.groups[op.group]) == 1 {
 		w.ready.push(op)
 	}
 	return nil
@@ -123,7 +125,8 @@ func (w *Writer) complete(op *operation, err error) {
 	} else {
 		delete(w.groups, op.group)
 	}
-	if w.pending--; w.pending == 0 {
+	w.pending--
+	if w.pending == 0 {
 		w.groups = nil // a map never shrinks
 	}
 }

@@ -48,7 +48,8 @@ func (q *queue[T]) tryPop(count func([]T) int) []T {
 	n := count(q.items)
 	batch := slices.Clone(q.items[:n])
 	clear(q.items[:n])
-	if q.items = q.items[n:]; len(q.items) == 0 {
+	q.items = q.items[n:]
+	if len(q.items) == 0 {
 		q.items = nil
 	} else {
 		pause.Signal(q.wake) // for another reader

@@ -117,7 +117,8 @@ func (s *survey) note(key string, at registry.Location) (after string) {
 }
 
 func (s *survey) endGroup() {
-	if s.current.Tidy = s.current.Tidy && !s.inUse; s.current.Claimed || s.current.Tidy {
+	s.current.Tidy = s.current.Tidy && !s.inUse
+	if s.current.Claimed || s.current.Tidy {
 		s.found = append(s.found, s.current)
 	}
 	s.current, s.inUse = Traces{}, false

@@ -40,7 +40,8 @@ func (l Limits) Resolve(config map[string]string) (Own, error) {
 	for _, s := range l.All() {
 		if text, set := config[s.Name]; set {
 			value, usable, err := s.Parse(text)
-			if errs = append(errs, err); usable {
+			errs = append(errs, err)
+			if usable {
 				own[s.Name] = value
 			}
 		}

@@ -44,7 +44,8 @@ func (l *Leaders) moveLoop(ctx context.Context) {
 		failed := false
 		misplaced, staying := l.surveyStores()
 		note := func(p int32, err error) {
-			if failed = failed || err != nil; err != nil && ctx.Err() == nil && logged[p] != err.Error() {
+			failed = failed || err != nil
+			if err != nil && ctx.Err() == nil && logged[p] != err.Error() {
 				logged[p] = err.Error()
 				l.opts.Logger.Warn("cannot move a partition to the other store; retrying", "topic", l.opts.Topic, "partition", p, "error", err)
 			}
@@ -116,7 +117,8 @@ func (l *Leaders) move(ctx context.Context, p int32) (err error) {
 	m := move{State: s, topicID: view.TopicID, to: view.Store, log: l.source(s)}
 	l.mu.RUnlock()
 	var registered bool
-	if m.registered, registered = l.registration(&view); m.log == nil {
+	m.registered, registered = l.registration(&view)
+	if m.log == nil {
 		return nil
 	} else if !registered {
 		return errors.New("the daemon is not registered")

@@ -80,7 +80,8 @@ const (
 // observe takes in a verdict.
 func (p *planner) observe(d catalog.Daemon, v verdict, now time.Time) {
 	if known := p.peers[d.ID]; known != nil && known.created == d.Created {
-		if known.suspect = v == suspect; v == dead {
+		known.suspect = v == suspect
+		if v == dead {
 			known.deadUntil, known.deadAt = now.Add(deadTime), 0
 			known.settled = known.deadUntil.Add(settleTime)
 		}

@@ -57,7 +57,8 @@ func (l *Leaders) probe(ctx context.Context, d catalog.Daemon) {
 		for brief := 0; conn != nil; {
 			began := time.Now()
 			awaitClose(ctx, conn)
-			if brief++; time.Since(began) > redialPause {
+			brief++
+			if time.Since(began) > redialPause {
 				brief = 0
 			}
 			if brief > 3 || ctx.Err() != nil {
@@ -88,7 +89,8 @@ func (l *Leaders) examine(ctx context.Context, d catalog.Daemon) net.Conn {
 		}
 		if refused == 2 {
 			l.opts.Logger.Info("daemon has ended: its port refuses connections", "daemon", d.ID, "address", d.Address)
-			if l.observe(d, dead); l.opts.Died != nil {
+			l.observe(d, dead)
+			if l.opts.Died != nil {
 				l.opts.Died(ctx)
 			}
 			return nil

@@ -63,7 +63,8 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 			if d.put == nil || d.known != known {
 				d.startRegistry(known)
 			}
-			if d.wait(ctx); ctx.Err() != nil {
+			d.wait(ctx)
+			if ctx.Err() != nil {
 				return context.Cause(ctx) // the writer still has the commits
 			}
 			if !d.modeChanged() {

@@ -33,7 +33,8 @@ func (g *modeCache) read(ctx context.Context, name string) (_ mode, err error) {
 		select {
 		case g.reading <- struct{}{}:
 			err = g.readBatch(ctx, r)
-			if <-g.reading; err == nil {
+			<-g.reading
+			if err == nil {
 				return <-r.result, nil
 			}
 		case share <- r:

@@ -164,11 +164,13 @@ func (w *registryWriter) nextBatch() registryBatch {
 		}
 		part.puts = append(part.puts, p)
 		largest = max(largest, len(part.puts))
-		if batch.size++; i == 0 || p.request != w.queue[i-1].request {
+		batch.size++
+		if i == 0 || p.request != w.queue[i-1].request {
 			batch.requests++
 		}
 	}
-	if w.queue = w.queue[batch.size:]; len(w.queue) == 0 {
+	w.queue = w.queue[batch.size:]
+	if len(w.queue) == 0 {
 		w.queue = nil
 	} else {
 		batch.requests = 0
@@ -299,7 +301,8 @@ func completePuts(batch []registryPut, err error) (stored int) {
 		default:
 			stored++
 		}
-		if p.request.left--; p.request.left == 0 {
+		p.request.left--
+		if p.request.left == 0 {
 			close(p.request.done)
 		}
 	}

@@ -143,7 +143,8 @@ func (g *group) cause(ctx context.Context, name, did string) (cause string, err 
 			return err
 		}
 		for _, move := range slices.Backward(groups.MovesOf(history)) {
-			if cause = move.Cause; strings.Contains(cause, name) && strings.Contains(cause, did) {
+			cause = move.Cause
+			if strings.Contains(cause, name) && strings.Contains(cause, did) {
 				return nil
 			}
 		}
