@@ -46,8 +46,9 @@ func (e VersionError) Error() string {
 // ErrMalformed means that a key or value does not match the format of its version.
 var ErrMalformed = errors.New("malformed record")
 
-// Versions of keys and values. Kafka 0.8.2 knows only 0 of both; keys above that of a
-// group belong to later protocols.
+// The version numbers with which keys and values in the offsets topic begin. A key's version
+// also says what it is the key of: 0 and 1 an offset, 2 a group, and higher ones the records
+// of later protocols. Kafka 0.8.2 knows only version 0 of keys and of values.
 const (
 	keyOffset0 = 0
 	keyOffset  = 1

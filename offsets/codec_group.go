@@ -2,9 +2,10 @@ package offsets
 
 import "encoding/binary"
 
-// The log records whether a group has members, so that the retention of its offsets survives
-// a restart. It uses Kafka's group record for that. The state is one of these constants, or
-// the time in ms since 1970 at which the last member was found to be gone.
+// The offsets topic records whether a group has members, so that the retention of the group's
+// offsets survives a restart. It uses Kafka's group metadata record for that. A group's
+// membership state is one of these constants, or the time in ms since 1970 at which the last
+// member was found to be gone.
 const (
 	neverMembers int64 = -2 // the group is not known to have had members
 	hasMembers   int64 = -1 // it had members at the last check
@@ -22,8 +23,9 @@ func appendGroupKey(b []byte, group string) []byte {
 	return appendString(b, group)
 }
 
-// appendGroup appends a group value that Kafka reads as a group that has been empty since the
-// time in members. Kafka reads hasMembers as an unknown time.
+// appendGroup appends a group value that Kafka reads as a group without members. The argument
+// members becomes the value's state timestamp: it is the time in ms at which the group became
+// empty, or hasMembers (-1), which Kafka reads as an unknown time.
 func appendGroup(b []byte, members int64) []byte {
 	b = binary.BigEndian.AppendUint16(b, groupValue)
 	b = appendString(b, groupProtocol)
@@ -33,7 +35,8 @@ func appendGroup(b []byte, members int64) []byte {
 	return binary.BigEndian.AppendUint32(b, 0) // members
 }
 
-// readGroup returns the membership state in a group value, which may also be one that Kafka
+// readGroup parses the value of a group metadata record, and returns hasMembers, neverMembers,
+// or the time in ms since which the group has been empty. It also accepts a value that Kafka
 // wrote with a list of members.
 func readGroup(b []byte) (members int64, err error) {
 	d := decoder{b: b}

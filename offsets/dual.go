@@ -20,8 +20,8 @@ type Dual struct {
 
 var _ Store = (*Dual)(nil)
 
-// NewDual returns a Dual on the two stores. Its positions have the registry's revisions.
-// Closing it closes both stores.
+// NewDual returns a Dual on the two stores. The revision in each [Position] that it returns
+// comes from the registry store. Closing the Dual closes both stores.
 func NewDual(registry, topic Store) *Dual { return &Dual{registry: registry, topic: topic} }
 
 // both calls ask on the two stores concurrently, so that it waits only as long as the slower
@@ -65,10 +65,11 @@ func Larger(inRegistry, inTopic Fetched) Fetched {
 // Commit implements [Store]. It returns an outcome for every commit, even if a store fails.
 //
 // The stores are written concurrently, except for an owner's first commit, which goes to the
-// registry first. That commit may be a start offset at the end of the log, not finished work.
-// Members that use only the registry do not fence the topic, so a former owner's start offset
-// could arrive there late and make readers skip records. The registry refuses such a commit.
-// Later commits cover only finished records, and so are safe whoever owns the partition.
+// offsets topic only after the registry has accepted it. That commit may record where the
+// owner starts, such as the end of the log, and not finished work. If it came late from a
+// former owner, it would make readers skip records. The registry always refuses a former
+// owner, but the topic cannot if the new owner uses only the registry. Later commits cover
+// only finished records, and so are safe whoever owns the partition.
 func (d *Dual) Commit(ctx context.Context, commits []Commit) ([]Outcome, error) {
 	if slices.ContainsFunc(commits, Commit.first) {
 		return d.commitInOrder(ctx, commits)
@@ -81,7 +82,8 @@ func (d *Dual) Commit(ctx context.Context, commits []Commit) ([]Outcome, error) 
 	return outcomes, nil
 }
 
-// first reports whether c is by an owner that knows of no offset in the registry.
+// first reports whether c is a partition's first commit: it has an owner's fencing token, and
+// that owner has seen no offset in the registry.
 func (c Commit) first() bool { return c.Token != 0 && c.Previous == 0 }
 
 func (d *Dual) commitInOrder(ctx context.Context, commits []Commit) ([]Outcome, error) {
@@ -102,13 +104,15 @@ func (d *Dual) commitInOrder(ctx context.Context, commits []Commit) ([]Outcome, 
 	return outcomes, nil
 }
 
-// holds reports whether the registry has c's offset. An earlier attempt may have stored it
-// there and failed in the topic.
+// holds reports whether the registry has c's offset, given o, the outcome of c in the
+// registry. It may have the offset although it refused c, because an earlier attempt may have
+// succeeded there and failed only in the offsets topic.
 func (o Outcome) holds(c Commit) bool {
 	return o.Stored || !o.Fenced && o.Err == nil && o.Now.Offset == c.Offset
 }
 
-// decided returns outcomes[i], or an outcome with err if the call failed before commit i.
+// decided returns outcomes[i] from the result of a Store's Commit. If that call failed with
+// err before it reached commit i, decided returns an outcome that holds err.
 func decided(outcomes []Outcome, i int, err error) Outcome {
 	if i < len(outcomes) {
 		return outcomes[i]

@@ -11,15 +11,16 @@ import (
 
 // Muster's own tagged fields in Kafka requests. Other servers ignore unknown tags.
 const (
-	// TagFence carries fences, from version 8 of both requests. In OffsetCommit each
-	// partition has its own. In OffsetFetch each topic has those of its partitions, in order.
+	// TagFence carries [Fence] values, by which the coordinator refuses a partition's former
+	// owners. It is used from version 8 of OffsetCommit, where each partition has one fence,
+	// and of OffsetFetch, where each topic has the fences of its partitions, in order.
 	TagFence = private.TagFence
-	// TagEcho marks an OffsetCommit that one daemon forwards to another. The receiver must
-	// not copy it to the other store again.
+	// TagEcho marks an OffsetCommit that one daemon forwards to another. The receiver must not
+	// copy the commit between the registry and the offsets topic again.
 	TagEcho = private.TagEcho
 	// TagExpected makes an OffsetCommit of version 8 or later a compare-and-swap. On each
 	// partition it holds the offset to replace, or -1 for none. If the stored offset differs,
-	// the commit fails with ILLEGAL_GENERATION, like a fenced one.
+	// the commit fails with ILLEGAL_GENERATION, like a commit by a former owner.
 	TagExpected = private.TagExpected
 )
 

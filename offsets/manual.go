@@ -12,8 +12,8 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// ErrFenced means that a fetch or commit was refused because its token is no longer the
-// owner's.
+// ErrFenced means that a fetch or commit was refused because its fencing token is not that of
+// the partition's current owner.
 var ErrFenced = errors.New("another owner has the partition")
 
 // ErrOverwritten means that a commit was not stored because another writer kept changing the

@@ -45,8 +45,9 @@ type Fetched struct {
 // Close implements Store; there is nothing to release.
 func (r *Registry) Close() error { return nil }
 
-// Fetch implements [Store]. It ignores the tokens: each commit checks the owner key, so
-// former owners are fenced from the moment of the claim.
+// Fetch implements [Store]. It ignores the claims' fencing tokens. Each commit to the registry
+// checks the partition's owner key, so a former owner's commits fail as soon as that key
+// changes, without help from Fetch.
 func (r *Registry) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	list := make([]Fetched, 0, len(claims))
 	for len(claims) > 0 {
@@ -107,7 +108,8 @@ type Outcome struct {
 // outcomes covers only the commits that were decided before it.
 func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Outcome, err error) {
 	for len(commits) > 0 {
-		// The Else branch has two reads, so only half as many commits fit.
+		// Each commit is a nested transaction with two reads in its Else branch, so only half
+		// of MaxNested fit within etcd's limit on operations.
 		part := commits[:min(len(commits), registry.MaxNested/2)]
 		commits = commits[len(part):]
 		var t registry.Txn
@@ -134,8 +136,8 @@ func (r *Registry) Commit(ctx context.Context, commits []Commit) (outcomes []Out
 	return outcomes, nil
 }
 
-// replaceEmpty repeats the commits that expected no offset and found an empty key, and
-// updates their outcomes.
+// replaceEmpty repeats the commits that failed because they expected no offset key and found
+// one with an empty value, which also means "nothing committed". It updates their outcomes.
 func (r *Registry) replaceEmpty(ctx context.Context, commits []Commit, results []registry.TxnItem, outcomes []Outcome) {
 	var again []Commit
 	var index []int

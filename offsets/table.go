@@ -23,9 +23,10 @@ type Record struct {
 //
 // A Table has two states. The newest state includes every applied record, and is used to
 // decide commits, deletions and expiry. The committed state includes only the records below
-// the high watermark, and is what fetches see. The entries hold the newest state, and each
-// uncommitted change saves the previous value in a list. Most entries have no such change and
-// cost nothing extra. To load a log without that list, call [Table.Committed] first.
+// the high watermark, and is what fetches see. The Table stores the newest state, and for each
+// record at or above the high watermark it saves the previous value in an undo list. Most
+// offsets have no such record and cost nothing extra. To load a log without building that
+// list, call [Table.Committed] first.
 type Table struct {
 	maxMetadata int
 
@@ -35,18 +36,18 @@ type Table struct {
 	byID   map[uuid.UUID]uint32
 
 	watermark int64
-	pending   []change // in the order of the log; those before head are committed
+	pending   []change // undo list in log order; changes before head are below the watermark
 	head      int
 	base      uint64 // the number of changes before pending[0]
-	changes   uint64 // the number of change names, which are reused; name 0 means none
+	changes   uint64 // how many numbers Table.name gives to changes before it reuses them
 
 	floors  map[string]map[topicPartition]Fence
-	forgets uint64                                    // how many times floors were forgotten
-	former  map[string]map[topicPartition]formerFloor // forgotten floors, and those inherited from an earlier table
+	forgets uint64                                    // how many fences were ever removed from floors
+	former  map[string]map[topicPartition]formerFloor // fences removed from floors, or inherited from an earlier table
 
-	offsets int // the number of entries in the newest state; alive counts their groups
+	offsets int // the number of offsets, even above the watermark; alive counts their groups
 	alive   int
-	strings int64 // the bytes of group names and extras
+	strings int64 // the bytes of group names and of the commits' metadata, with overhead
 	skipped int64
 	bad     int64
 
@@ -63,9 +64,9 @@ type topicName struct {
 type group struct {
 	name    string
 	topics  []*topicOffsets // by name
-	count   int             // entries that are there in the newest state
+	count   int             // the group's offsets, even those above the high watermark
 	members int64           // neverMembers, hasMembers, or the time since which it has had none
-	pending int             // changes of members that are not committed
+	pending int             // changes of the field members at or above the high watermark
 }
 
 // topicOffsets is the offsets of one group in one topic.
@@ -75,8 +76,8 @@ type topicOffsets struct {
 	extra   map[int32]*extra
 }
 
-// single allocates a new group with its first offset in one block, because most groups are
-// small when there are many.
+// single holds a new group with its first topic and offset, so that they take one allocation.
+// A table with many groups has mostly small ones.
 type single struct {
 	group   group
 	topics  [1]*topicOffsets
@@ -92,25 +93,27 @@ type entry struct {
 	partition int32
 	epoch     int32
 	id        uint32 // 0 for no topic id, 1 + an index into Table.ids, or gone
-	last      uint32 // the name of the last pending change (see Table.name); 0 or an outdated name if there is none
+	last      uint32 // the entry's latest change in Table.pending, as numbered by Table.name; 0 or outdated if none
 }
 
-// gone is the id of a deleted entry that is kept until its changes are committed.
+// gone, as an entry's id, says that the offset is deleted. The entry is kept until the high
+// watermark passes its tombstone, because fetches see the old offset until then.
 const gone = math.MaxUint32
 
-// extra holds the fields that few entries need. It is immutable.
+// extra holds the fields of a committed offset that few commits set. It is immutable.
 type extra struct {
 	metadata string
 	expiry   int64
 }
 
-// change saves the state from before one uncommitted record.
+// A change saves the state from before one record that the high watermark has not passed, so
+// that fetches can see that state and Revert can restore it.
 type change struct {
 	at    int64
 	group *group
 
 	topic  *topicOffsets // nil for a group record, whose previous value is in members
-	before entry         // before.last names the entry's previous change
+	before entry         // the old entry; before.last refers to the change before this one
 	extra  *extra
 
 	members int64
@@ -169,8 +172,8 @@ func (t *Table) Load(offset int64, key, value []byte) error {
 	return fmt.Errorf("value of group %.256q: %w", string(k.group), err)
 }
 
-// maxKeyKind separates Kafka's kinds of records, which it numbers consecutively, from
-// keys that are garbage.
+// maxKeyKind is the highest key version that is taken for one of Kafka's kinds of records,
+// which Kafka numbers consecutively. A key with a higher version is garbage.
 const maxKeyKind = 255
 
 func (t *Table) applyOffset(offset int64, k rawKey, value []byte) error {
@@ -220,8 +223,8 @@ func (t *Table) applyOffset(offset int64, k rawKey, value []byte) error {
 	return nil
 }
 
-// change replaces an entry as the record at offset says, and saves the old value if the
-// record is uncommitted.
+// change replaces topic.entries[i] by now, to apply the record at the given log offset. If the
+// high watermark has not passed that record, it saves the old entry in t.pending.
 func (t *Table) change(offset int64, g *group, topic *topicOffsets, i int, now entry, ext *extra) {
 	e := &topic.entries[i]
 	if offset >= t.watermark {
@@ -231,7 +234,9 @@ func (t *Table) change(offset int64, g *group, topic *topicOffsets, i int, now e
 	t.set(g, topic, i, now, ext)
 }
 
-// set replaces an entry, updates the counts, and removes the entry if it is finally deleted.
+// set replaces topic.entries[i] by now, and updates the table's counts. If now is a deletion
+// and the high watermark has passed all records that changed the entry, set removes the entry
+// from the list.
 func (t *Table) set(g *group, topic *topicOffsets, i int, now entry, ext *extra) {
 	e := &topic.entries[i]
 	n := 0
@@ -263,8 +268,8 @@ func (t *Table) set(g *group, topic *topicOffsets, i int, now entry, ext *extra)
 	t.clean(g, topic, i)
 }
 
-// clean removes a deleted entry that has no pending change, and then its topic and group if
-// they are empty.
+// clean removes topic.entries[i] if its offset is deleted and the high watermark has passed
+// all records that changed it. It then removes the topic and the group if they are empty.
 func (t *Table) clean(g *group, topic *topicOffsets, i int) {
 	if e := topic.entries[i]; e.id != gone || t.pendingAt(e.last) >= 0 {
 		return
@@ -346,10 +351,12 @@ func (t *Table) Committed(offset int64) {
 	}
 }
 
-// maxIdlePending is the largest capacity that pending keeps while it is empty.
+// maxIdlePending is the largest capacity that the slice Table.pending keeps while it is empty.
+// A larger slice is freed.
 const maxIdlePending = 1 << 14
 
-// settle forgets a change that is committed.
+// settle cleans up after the high watermark has passed the record of c. It removes an entry or
+// a group that was kept only so that c could be undone.
 func (t *Table) settle(c change) {
 	if c.topic == nil {
 		c.group.pending--
@@ -360,7 +367,8 @@ func (t *Table) settle(c change) {
 	if !found {
 		return
 	}
-	// Names are reused, so clear this one before it can name a new change.
+	// The numbers by which entries refer to pending changes are reused, so clear an outdated
+	// e.last before it can refer to an unrelated change.
 	if e := &c.topic.entries[i]; t.pendingAt(e.last) < 0 {
 		e.last = 0
 		t.clean(c.group, c.topic, i)
@@ -368,7 +376,7 @@ func (t *Table) settle(c change) {
 }
 
 // Revert undoes the records at and after offset. Call it when they could not be appended. It
-// does not undo committed records.
+// does not undo records below the high watermark.
 func (t *Table) Revert(offset int64) {
 	for len(t.pending) > t.head {
 		last := len(t.pending) - 1
@@ -392,11 +400,12 @@ func (t *Table) Revert(offset int64) {
 	}
 }
 
-// name returns the number by which entries refer to pending[i].
+// name returns the number by which an entry refers to the change t.pending[i]. Unlike the
+// index, that number stays the same when older changes leave the slice. It is never 0.
 func (t *Table) name(i int) uint32 { return uint32((t.base+uint64(i))%t.changes) + 1 }
 
-// pendingAt returns the index in pending of the named change, or -1 if that change is not
-// pending.
+// pendingAt is the inverse of Table.name: it returns the index in t.pending of the change with
+// that number. It returns -1 for 0, and for a change that the high watermark has passed.
 func (t *Table) pendingAt(name uint32) int {
 	if name == 0 {
 		return -1

@@ -28,7 +28,8 @@ const (
 type CommitRequest struct {
 	Group string
 
-	// Members is set if the committer is a registered member; a fence implies that too. The
+	// Members is set if the committer is a registered member of the group. A partition that is
+	// accepted with a Fence has the same effect, because only members own partitions. The
 	// offsets of a group with members do not expire.
 	Members bool
 
@@ -49,14 +50,15 @@ type CommitPartition struct {
 	Metadata    string
 	Timestamp   int64 // in ms since 1970; -1: now
 
-	// Fence is the committer's fence; the zero Fence is not checked. Owner is the create
-	// revision of the owner key, or 0 if there is none. It is used only if the fence is
-	// Unproven.
+	// Fence is the committer's fencing token and request number; the zero Fence is not
+	// checked. Owner is the create revision of the partition's owner key in the registry, or 0
+	// if there is none. The caller must set Owner for the partitions that [Table.Unproven]
+	// lists; for the others it is ignored.
 	Fence Fence
 	Owner int64
 
-	// Expects makes the commit a compare-and-swap. It is refused unless the newest offset
-	// equals Expected, which may be None.
+	// Expects makes the commit a compare-and-swap. It is refused unless the partition's last
+	// applied offset equals Expected, which may be None.
 	Expects  bool
 	Expected int64
 
@@ -65,8 +67,9 @@ type CommitPartition struct {
 	Refused Code
 }
 
-// Unproven returns the indexes of the partitions whose owner keys the caller must read before
-// it calls [Table.Commit].
+// Unproven returns the indexes of the partitions of req whose fencing tokens the table cannot
+// verify from memory. The caller must read their owner keys from the registry, and set
+// CommitPartition.Owner, before it calls [Table.Commit].
 func (t *Table) Unproven(req *CommitRequest) []int {
 	var list []int
 	for i := range req.Partitions {
@@ -78,9 +81,10 @@ func (t *Table) Unproven(req *CommitRequest) []int {
 	return list
 }
 
-// Commit decides each partition of req, and returns the records to append and a code for each
-// partition, in order. A refused partition keeps its offset. The offsets change when the
-// records are applied, but Commit raises the floors at once.
+// Commit accepts or refuses each partition of req, and returns the records to append and a
+// code for each partition, in order. A refused partition keeps its offset. The offsets change
+// only when the caller applies the records. But Commit remembers each accepted [Fence] at
+// once, and from then on refuses lower fences for that partition.
 func (t *Table) Commit(req *CommitRequest, now time.Time) (records []Record, codes []Code) {
 	codes = make([]Code, len(req.Partitions))
 	markSuperseded(req.Partitions, codes)
@@ -104,7 +108,7 @@ func (t *Table) Commit(req *CommitRequest, now time.Time) (records []Record, cod
 			continue
 		}
 		if p.Fence != (Fence{}) {
-			members = true // it has an owner key
+			members = true // the committer owns a partition, so the group has members
 			t.Raise(req.Group, p.Topic, p.Partition, p.Fence)
 		}
 		v := Value{Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: p.Metadata, Timestamp: p.Timestamp, Expiry: NoExpiry, TopicID: p.TopicID}
@@ -161,8 +165,9 @@ func (t *Table) Replaces(req *CommitRequest, p *CommitPartition) (int64, bool) {
 	return t.newest(req.Group, p.Topic, p.TopicID, p.Partition), t.decide(req, p) == CodeNone
 }
 
-// newest returns the partition's offset in the newest state. It returns None if there is
-// none, or if it belongs to another topic of the same name.
+// newest returns the partition's last applied offset, even if its record is not yet below the
+// high watermark. It returns None if there is no offset, or if the offset belongs to another
+// topic of the same name.
 func (t *Table) newest(group, topic string, id uuid.UUID, partition int32) int64 {
 	o, e := t.newestEntry(group, topic, partition)
 	if o == nil || !(Value{TopicID: t.topicID(e.id)}).For(id) {
@@ -171,7 +176,9 @@ func (t *Table) newest(group, topic string, id uuid.UUID, partition int32) int64
 	return e.offset
 }
 
-// newestEntry returns the entry of a partition and the list that has it, or nil.
+// newestEntry returns the group's offsets for the topic, and among them the partition's entry,
+// even if its record is not yet below the high watermark. The pointer is nil if the partition
+// has no offset.
 func (t *Table) newestEntry(group, topic string, partition int32) (*topicOffsets, entry) {
 	g := t.groups[group]
 	if g == nil {
@@ -251,8 +258,8 @@ func groupRecord(group string, members int64) Record {
 	return rec
 }
 
-// MaxTombstones is about the most records that one deletion or sweep returns, so that they
-// fit into a batch. If more remain, apply the records and call again.
+// MaxTombstones is about the most records that one call of DeleteGroup, DropTopic or Sweep
+// returns, so that they fit into a batch. If more remain, apply the records and call again.
 const MaxTombstones = 10000
 
 // TopicPartition is a partition of a topic.
@@ -283,14 +290,15 @@ func (t *Table) Delete(group string, partitions []TopicPartition) []Record {
 	return d.end()
 }
 
-// Has reports whether a group has offsets in the newest state.
+// Has reports whether a group has offsets after all applied records, including those that are
+// not yet below the high watermark.
 func (t *Table) Has(group string) bool {
 	g := t.groups[group]
 	return g != nil && g.count > 0
 }
 
-// DeleteGroup returns the tombstones for a group, and forgets its floors. If more is set,
-// apply the records and call again.
+// DeleteGroup returns the tombstones for a group, and forgets which owners the table has seen
+// for the group's partitions. If more is set, apply the records and call again.
 func (t *Table) DeleteGroup(group string) (records []Record, more bool) {
 	t.ForgetFloors(group)
 	g := t.groups[group]
@@ -309,9 +317,10 @@ func (t *Table) DeleteGroup(group string) (records []Record, more bool) {
 	return d.end(), false
 }
 
-// DropTopic returns the tombstones for all offsets of a deleted topic, and forgets its
-// floors. It covers the offsets with the topic's id or without an id, or all offsets under
-// that name if id is zero. If more is set, apply the records and call again.
+// DropTopic returns the tombstones for all offsets of a deleted topic, and forgets which
+// owners the table has seen for the topic's partitions. It covers the offsets with the topic's
+// id or without an id, or all offsets under that name if id is zero. If more is set, apply the
+// records and call again.
 func (t *Table) DropTopic(topic string, id uuid.UUID) (records []Record, more bool) {
 	ofTopic := func(p topicPartition) bool { return p.topic == topic }
 	for group := range t.floors {
@@ -356,7 +365,8 @@ func (d *deletion) add(o *topicOffsets, i int) {
 	}
 }
 
-// end returns the tombstones, and adds the group's own if no offset remains.
+// end returns the collected tombstones. If they delete all offsets of the group, it adds a
+// tombstone for the group's metadata record, if there is one.
 func (d *deletion) end() []Record {
 	if d.tombstones == d.group.count && d.group.members != neverMembers {
 		d.records = append(d.records, groupRecord(d.group.name, neverMembers))

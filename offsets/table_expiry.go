@@ -16,10 +16,10 @@ import (
 //     is later.
 //
 // The log records in Kafka's group record whether a group has members, and since when it has
-// had none. A member's first commit writes "has members", as does the first sweep or fetch
-// that finds a member. The first sweep that finds no member writes its own time, which is
-// never before the last member left. A reloaded table therefore never starts a retention too
-// early.
+// had none. A member's first commit writes "has members", as does the first fetch or expiry
+// pass ([Table.Sweep]) that finds a member. The first sweep that finds no member writes its
+// own time, which is never before the last member left. A reloaded table therefore never
+// starts a retention too early.
 
 // Facts holds what [Table.Sweep] needs to know about the groups and topics that
 // [Table.Contents] has listed.
@@ -42,8 +42,9 @@ type TopicID struct {
 	ID    uuid.UUID
 }
 
-// Contents lists the groups that have offsets or floors, and the topics with a known id that
-// have offsets. The [Facts] of a sweep must cover these.
+// Contents lists the groups for which the table has offsets or remembers an owner's [Fence],
+// and the topics with a known id that have offsets. The [Facts] passed to [Table.Sweep] must
+// cover these.
 func (t *Table) Contents() (groups []string, topics map[TopicID]bool) {
 	groups, topics = make([]string, 0, len(t.groups)), map[TopicID]bool{}
 	for name, g := range t.groups {
@@ -82,9 +83,10 @@ type Members struct {
 	Subscribed func(topic string) bool
 }
 
-// Sweep returns tombstones for the expired offsets, and group records for the groups that
-// have gained or lost all members. It uses the newest state, so it never deletes an offset
-// that has just been committed. If more is set, apply the records and call again.
+// Sweep returns tombstones for the expired offsets, and group records for the groups that have
+// gained or lost all members. It also considers records that are not yet below the high
+// watermark, so it never deletes an offset that has just been committed. If more is set, apply
+// the records and call again.
 func (t *Table) Sweep(now time.Time, facts Facts) (records []Record, more bool) {
 	s := sweep{table: t, facts: facts, now: now.UnixMilli()}
 	for group := range t.former {
@@ -120,7 +122,8 @@ type sweep struct {
 	records []Record
 }
 
-// floors forgets the group's floors whose owners are no longer members.
+// floors forgets the highest fences seen for those of the group's partitions that can have no
+// owner, because the group has no members or none subscribes to the topic.
 func (s *sweep) floors(group string) {
 	m := s.facts.Members(group)
 	switch {
@@ -132,12 +135,13 @@ func (s *sweep) floors(group string) {
 	}
 }
 
-// group sweeps one group. It returns true if there was no room left.
+// group adds to s.records the tombstones for g's expired offsets, and a group record if g has
+// gained or lost all members. It returns true if it stopped early at MaxTombstones.
 func (s *sweep) group(g *group) (full bool) {
 	d := deletion{group: g}
 	m := s.facts.Members(g.name)
 	if g.count == 0 {
-		// Only the group record remains.
+		// The group has no offsets. Delete its metadata record once it has no members either.
 		if m.Known && !m.Some {
 			s.records = append(s.records, d.end()...)
 		}

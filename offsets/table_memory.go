@@ -1,19 +1,22 @@
 package offsets
 
-// Estimates of the memory that things in a table take beside their strings.
+// Estimates of the bytes that a Table needs for a group, an offset and a commit's metadata,
+// not counting the text of their strings.
 const (
 	groupBytes = 256 // with its first topic and its place in the map
 	entryBytes = 48  // with the spare capacity of its list
 	extraBytes = 96
 )
 
-// Bytes estimates the memory of the table's newest state.
+// Bytes estimates the memory that the table's groups and offsets take, without the old values
+// that it saves for records above the high watermark.
 func (t *Table) Bytes() int64 {
 	return int64(groupBytes*len(t.groups)+entryBytes*t.offsets) + t.strings
 }
 
-// Growth estimates by how much a partition of a commit would raise Bytes, apart from a new group.
-// exists reports whether the partition has an offset.
+// Growth estimates by how much committing p would raise [Table.Bytes], not counting the cost
+// of adding the group if it is new. exists reports whether the partition already has an
+// offset.
 func (t *Table) Growth(group string, p *CommitPartition) (bytes int64, exists bool) {
 	if p.Metadata != "" {
 		bytes = extraBytes + int64(len(p.Metadata))
@@ -24,7 +27,7 @@ func (t *Table) Growth(group string, p *CommitPartition) (bytes int64, exists bo
 	return bytes + entryBytes, false
 }
 
-// size returns 0 for nil.
+// size estimates the bytes of memory that e takes. It returns 0 for a nil e.
 func (e *extra) size() int64 {
 	if e == nil {
 		return 0

@@ -90,12 +90,14 @@ type Stats struct {
 	Bad     int64 // records that cannot be read
 }
 
-// Stats counts the newest state.
+// Stats returns the table's counts. They include the records that are not yet below the high
+// watermark.
 func (t *Table) Stats() Stats {
 	return Stats{Groups: t.alive, Offsets: t.offsets, Skipped: t.skipped, Bad: t.bad}
 }
 
-// served returns the committed value of an entry.
+// served returns the value of o.entries[i] that fetches see: the one as of the high watermark.
+// It reports false if there was no offset then.
 func (t *Table) served(o *topicOffsets, i int) (Value, bool) {
 	e, ext := t.servedEntry(o, i)
 	if e.id == gone {
@@ -104,7 +106,8 @@ func (t *Table) served(o *topicOffsets, i int) (Value, bool) {
 	return t.value(e, ext), true
 }
 
-// servedEntry returns an entry as it was before its first pending change.
+// servedEntry returns o.entries[i] as of the high watermark, by undoing the changes of later
+// records.
 func (t *Table) servedEntry(o *topicOffsets, i int) (entry, *extra) {
 	e, ext := o.entries[i], o.extra[o.entries[i].partition]
 	for at := t.pendingAt(e.last); at >= 0; at = t.pendingAt(e.last) {

@@ -30,8 +30,8 @@ type TopicOptions struct {
 	Store registry.Store
 	Root  registry.Root
 	Group string
-	// Member is the id of the member that commits. If it is empty, the coordinator does not
-	// check commits without a token against the owners of their partitions.
+	// Member is the id of the member that commits. If it is empty, the coordinator accepts a
+	// commit that has no fencing token without checking who owns the partition.
 	Member string
 	// Backoff is offsets.channel.backoff.ms: the pause before the Topic repeats a lookup of
 	// the coordinator, or a fetch. Zero means 1 s.
@@ -128,8 +128,8 @@ func (t *Topic) Coordinator(ctx context.Context) (string, error) {
 // retries until ctx ends.
 func (t *Topic) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	list := make([]Fetched, len(claims))
-	// One tag holds the fences of all requested partitions of a topic, so claims with and
-	// without a token need separate requests.
+	// In OffsetFetch, one tagged field holds the fencing tokens of all requested partitions of
+	// a topic, so claims with and without a token need separate requests.
 	var owned, free []int
 	for i, c := range claims {
 		if c.Token > 0 {
@@ -153,7 +153,8 @@ func (t *Topic) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	return list, nil
 }
 
-// passing reports whether a retry may succeed, with this coordinator or the next.
+// passing reports whether err is temporary, so that a retry may succeed, with this coordinator
+// or the next.
 func passing(err error) bool {
 	var code *kerr.Error
 	if errors.As(err, &code) {
@@ -162,8 +163,9 @@ func passing(err error) bool {
 	return !errors.Is(err, errClosed) && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
 }
 
-// fetchOnce fetches the claims at the indexes into list. Either all of them have a token
-// or none has. It fails only if the coordinator does not serve the group.
+// fetchOnce fetches the offset of claims[i] into list[i] for each i in indexes. Either all of
+// those claims have a fencing token or none has. It fails only if the coordinator does not
+// serve the group.
 func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, list []Fetched) error {
 	partitions := make([]client.Partition, len(indexes))
 	for n, i := range indexes {
@@ -198,14 +200,16 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 		case passing(err) && !errors.Is(err, client.ErrNoAnswer):
 			return err
 		}
-		// Without the error the consumer would start elsewhere, and skip or repeat records.
+		// Report the error. A consumer that took it for "nothing committed" would start at
+		// another offset, and skip or repeat records.
 		list[i] = Fetched{Position: Position{Offset: None}, Err: fmt.Errorf("offset of %s: %w", claims[i].Partition, err)}
 	}
 	return nil
 }
 
-// Commit implements Store. It makes one attempt. An offset whose outcome has Err set may
-// still have been stored. If it has a token, it cannot overwrite a later commit of this Topic.
+// Commit implements Store. It makes one attempt. An offset whose outcome has Err set may still
+// have been stored. A commit with a fencing token cannot overwrite a later commit of this
+// Topic.
 func (t *Topic) Commit(ctx context.Context, commits []Commit) ([]Outcome, error) {
 	if len(commits) == 0 {
 		return nil, nil
@@ -241,8 +245,8 @@ func (t *Topic) Commit(ctx context.Context, commits []Commit) ([]Outcome, error)
 	return outcomes, nil
 }
 
-// recordSince writes the time of the group's first commit to the registry. It precedes
-// that commit, so that no commit exists without the key. The caller holds t.lock.
+// recordSince writes the time of the group's first commit to the registry. It runs before that
+// commit, so that no commit exists without the group's Since key. The caller holds t.lock.
 func (t *Topic) recordSince(ctx context.Context) error {
 	if t.begun {
 		return nil
@@ -274,7 +278,8 @@ func (t *Topic) Since(ctx context.Context) (int64, error) {
 	return since, nil
 }
 
-// registered returns the default of TopicOptions.Brokers.
+// registered returns the default of TopicOptions.Brokers: a function that reads the brokers'
+// addresses from the registry.
 func registered(st registry.Store, root registry.Root) func(ctx context.Context) ([]string, error) {
 	return func(ctx context.Context) ([]string, error) {
 		ctx, cancel := context.WithTimeout(ctx, client.LookupTimeout)

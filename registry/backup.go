@@ -27,8 +27,8 @@ import (
 //	{"end":2,"sha256":"…"}
 //
 // Keys are relative to the root. A key or value that is not UTF-8 goes into key_base64 or
-// value_base64. The hash covers all lines but the last. Keys with a lease and the protocol
-// keys of groups are omitted, because they describe running processes.
+// value_base64. The hash covers all lines but the last. Keys with a lease and each group's
+// [ProtocolRecord] are omitted, because they describe running processes.
 
 // BackupHeader is the first line of a backup.
 type BackupHeader struct {
@@ -100,12 +100,15 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 	return h, nil
 }
 
-// The metadata of a ZooKeeper node counts only if it was written at or after the creation of
-// the node's key. Package keys, which imports this one, describes these paths.
+// The prefixes under which the daemons' ZooKeeper port stores the metadata (Stat) of nodes,
+// and the nodes that are not keys of the registry. Metadata is valid only if it was written at
+// or after the creation of its node's key. Package keys, which imports this one, describes
+// these paths.
 const zooKeeperStats, zooKeeperNodes = "/zookeeper/stats/", "/zookeeper/nodes/"
 
-// staleStats returns the metadata keys among the sorted kvs that describe an earlier node. A
-// restore would make them count again.
+// staleStats returns the keys among the sorted kvs that hold the metadata of a ZooKeeper node
+// that has since been deleted and created again. A restore gives them newer revisions than the
+// node, which would make them valid again.
 func staleStats(root Root, kvs []KV) map[string]bool {
 	stale := map[string]bool{}
 	for _, stat := range kvs {

@@ -9,12 +9,12 @@ import (
 )
 
 // ErrStale means that a write was refused because the group has changed since the caller read
-// it: the caller's registration, the target record or a topic was replaced, or another member
-// has registered.
+// it: the caller's registration, the group's target assignment or a topic was replaced, or
+// another member has registered.
 var ErrStale = errors.New("claim was computed from a stale snapshot")
 
-// A Guard describes the state of the group from which a claim was computed. The claim fails
-// with [ErrStale] if that state has changed.
+// A Guard describes the state of the group from which a member computed the partitions to
+// claim. The claim fails with [ErrStale] if that state has changed.
 type Guard struct {
 	Registration Registration // the claimer's registration, which must be unchanged
 	// IDs is the prefix of the group's registrations. None of them may have been written
@@ -22,8 +22,9 @@ type Guard struct {
 	// check.
 	IDs      string
 	Snapshot int64
-	// Target is the key of the group's target record. Its last write must have been at
-	// TargetRevision; 0 means that it must not exist. An empty Target skips the check.
+	// Target is the key of the group's target record, the assignment that a sticky group moves
+	// towards. Its last write must have been at TargetRevision; 0 means that it must not
+	// exist. An empty Target skips the check.
 	Target         string
 	TargetRevision int64
 }
@@ -69,7 +70,8 @@ type ClaimResult struct {
 // the history matches what happened. If the transaction fails, the entry is discarded.
 type Note func(keys []string) (key string, value []byte)
 
-// write returns the operation that writes the entry, if there is to be one.
+// write returns the put of the history entry that n produces for the owner keys, or nil if n
+// is nil or produces none.
 func (n Note) write(keys []string) []Op {
 	if n == nil {
 		return nil
@@ -123,8 +125,9 @@ type topicLife struct {
 	created int64
 }
 
-// claimable returns how many of the claims fit into one transaction. Each key needs one
-// condition. The guard and the topics count twice, because the Else branch checks them again.
+// claimable returns how many of the claims fit into one transaction. Each owner key needs one
+// condition. The conditions of g and the one for each topic count twice, because the
+// transaction's Else branch checks them again.
 func claimable(g Guard, claims []OwnerClaim) int {
 	topics := map[topicLife]bool{}
 	for n, c := range claims {
@@ -138,8 +141,9 @@ func claimable(g Guard, claims []OwnerClaim) int {
 	return len(claims)
 }
 
-// claimTogether claims the keys in one transaction. If some are held, it tries again with the
-// others. Each round decides at least one claim.
+// claimTogether creates the owner keys of the claims in one transaction. If some of the keys
+// exist, it tries again with the others. Each round settles at least one claim, so the loop
+// ends.
 func claimTogether(ctx context.Context, st Store, lease LeaseID, g Guard, claims []OwnerClaim, note Note) ([]ClaimResult, int64, error) {
 	results := make([]ClaimResult, len(claims))
 	open := make([]int, len(claims)) // not decided yet
@@ -183,9 +187,9 @@ func claimTogether(ctx context.Context, st Store, lease LeaseID, g Guard, claims
 	return results, revision, nil
 }
 
-// claimTxn returns a transaction that creates the keys of the open claims if the guard holds,
-// the topics are unchanged and all keys are free. Otherwise the transaction reports whether
-// the guard and the topics passed, and reads each key.
+// claimTxn returns a transaction that creates the owner key of claims[i] for each i in open,
+// if g holds, the topics are unchanged and all keys are free. Otherwise the transaction
+// reports whether the conditions on g and the topics held, and reads each key.
 func claimTxn(lease LeaseID, g Guard, claims []OwnerClaim, open []int, note Note) Txn {
 	guard := g.conds()
 	looked := map[topicLife]bool{}
@@ -288,9 +292,10 @@ func stillThere(releases []OwnerRelease, items []TxnItem) []OwnerRelease {
 	return left
 }
 
-// findTokens reads the token of each release that has none, and drops the release if its key
-// is not under lease. Deleting by lease alone would be unsafe: a delayed deletion could
-// remove a key that the same process has claimed again since.
+// findTokens fills in the Token of each release that has none, by reading the key's create
+// revision, and drops the release if its key is not under lease. Deleting by lease alone would
+// be unsafe: a delayed deletion could remove a key that the same process has claimed again
+// since.
 func findTokens(ctx context.Context, st Store, lease LeaseID, releases []OwnerRelease) ([]OwnerRelease, int64, error) {
 	var t Txn
 	for _, r := range releases {

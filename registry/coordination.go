@@ -12,7 +12,7 @@ import (
 )
 
 // The topic setting that says where the records of __consumer_offsets are stored, and its
-// values. Partitions stay where they are while it is not set.
+// values. While the setting is absent, each partition stays in its current place.
 const (
 	SettingStore = "muster.store"
 	StoreDisk    = "disk" // in a log on the disk of the partition's leader
@@ -78,8 +78,9 @@ func storeIsEtcd(config map[string]string) bool {
 	return strings.TrimSpace(config[SettingStore]) == StoreEtcd
 }
 
-// vacantStates returns the puts that create the first n partitions of a topic in etcd. They have
-// no leader, so that a daemon that is too old is never named.
+// vacantStates returns the puts of the initial states of a topic's first n partitions, for a
+// topic whose records are stored in etcd. The states have no leader, so that they never name a
+// daemon that is too old to support StoreEtcd.
 func vacantStates(root Root, topic string, n int) ([]Op, error) {
 	state, err := Encode(PartitionState{Version: 1, Leader: -1, ISR: []int32{}, Store: StoreEtcd})
 	ops := make([]Op, n)

@@ -20,9 +20,10 @@ const (
 //
 //	{"version":1,"timestamp":"1796009631365","member":"node-b:5c97…","action":"claimed","partitions":{"orders":["1-0"]},"reason":"joined","strategy":"range","snapshot":"812"}
 //
-// Partitions lists by topic the names of the partitions (Partition.Name). Snapshot is
-// the revision that the member had computed it from. Causes say why the partitions moved,
-// and Reason says the same in words. Entries of older members have only Reason.
+// Partitions lists by topic the names of the partitions (Partition.Name). Snapshot is the
+// revision of the group's state from which the member computed the claim or release. Causes
+// say why the partitions moved, and Reason says the same in words. Entries of older members
+// have only Reason.
 //
 // The coordinator writes an entry for each rebalance of members of Kafka's group protocol.
 // It has a Generation, and no Partitions or Snapshot. Member started the rebalance, and
@@ -42,18 +43,20 @@ type HistoryRecord struct {
 	Generation int32 `json:"generation,omitempty"` // above 0 in the coordinator's entries only
 	Members    int32 `json:"members,omitempty"`    // in that generation
 
-	// These are set for a consumer group.
+	// These are set for a group that uses Kafka's consumer protocol (KIP-848).
 	Consumer bool       `json:"consumer,omitempty"`
 	Moved    int        `json:"moved,omitempty"` // partitions that have another member in the new target
-	Moves    []Handover `json:"moves,omitempty"` // as many of those as fit
+	Moves    []Handover `json:"moves,omitempty"` // as many of the moved partitions as fit into the entry
 
 	CoordinatorDetails
 
 	// Departure is set if Member's session ends with this entry, which then needs no
-	// Partitions. It is "left", or "died" and in parentheses how that is known.
+	// Partitions. Its value is "left", or "died" followed by the evidence of the death in
+	// parentheses.
 	Departure string `json:"departure,omitempty"`
 
-	// ZooKeeper marks an entry that a daemon wrote for a ZooKeeper member.
+	// ZooKeeper marks an entry that a daemon wrote for a member that joined through the
+	// daemon's ZooKeeper port.
 	ZooKeeper bool `json:"zookeeper,omitempty"`
 }
 
@@ -79,7 +82,8 @@ type HistoryCause struct {
 	Had        int `json:"had,omitempty"`
 }
 
-// Handover is partitions of one topic that a new target gives to another member.
+// A Handover lists partitions of one topic that a group's new assignment gives to another
+// member.
 type Handover struct {
 	Topic      string  `json:"topic"`
 	Partitions []int32 `json:"partitions"`     // sorted
@@ -87,7 +91,7 @@ type Handover struct {
 	To         string  `json:"to,omitempty"`   // empty for nobody
 }
 
-// ParseHistory reads an entry.
+// ParseHistory parses one entry of a group's history.
 func ParseHistory(kv KV) (HistoryRecord, error) {
 	var rec HistoryRecord
 	if err := decode(kv, &rec); err != nil {
@@ -112,16 +116,16 @@ func ParseHistory(kv KV) (HistoryRecord, error) {
 	return rec, nil
 }
 
-// HistoryEntry is an entry with the revision of its transaction, which is the token
-// of the partitions that it claimed.
+// A HistoryEntry is a HistoryRecord with the revision of the transaction that wrote it. If
+// that transaction claimed partitions, the revision is also their fencing token.
 type HistoryEntry struct {
 	Revision int64
 	HistoryRecord
 }
 
-// ReadHistory returns a group's entries, oldest first, and an error for each that it cannot
-// read. It orders them by transaction, not by the members' clocks. Entries that were restored
-// from a backup are in the order of their keys.
+// ReadHistory returns the entries of a group's history, oldest first, and an error for each
+// that it cannot read. It orders them by transaction, not by the members' clocks. Entries that
+// were restored from a backup are in the order of their keys.
 func ReadHistory(ctx context.Context, st Store, group GroupPaths) (list []HistoryEntry, bad []error, err error) {
 	kvs, _, err := List(ctx, st, group.History(), 0)
 	if err != nil {
@@ -152,7 +156,8 @@ func PruneHistory(ctx context.Context, st Store, group GroupPaths, keep int) err
 		slices.SortFunc(res.KVs, func(a, b KV) int {
 			return cmp.Or(cmp.Compare(a.CreateRevision, b.CreateRevision), strings.Compare(a.Key, b.Key))
 		})
-		// Even if this page lacks some entries, it has keep entries that are newer than these.
+		// Delete all but the newest keep entries of this page. That is safe even if the page
+		// is not the whole history: at least keep entries are newer than each deleted one.
 		old := res.KVs[:max(len(res.KVs)-keep, 0)]
 		for part := range slices.Chunk(old, MaxTxnOps) {
 			var t Txn

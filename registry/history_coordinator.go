@@ -4,21 +4,24 @@ package registry
 // in Unix milliseconds, and 0 if unknown.
 //
 // A coordinator writes an entry before the members have their new partitions. It writes the
-// entry once more, with Transfers, when they have them or the next entry begins.
+// entry once more, with Transfers, when the members have those partitions or the next entry
+// begins.
 type CoordinatorDetails struct {
-	Started int64 `json:"started,string,omitzero"` // the time of the first event in Reason
+	Started int64 `json:"started,string,omitzero"` // the time of the first event in HistoryRecord.Reason
 
 	// Continues marks a later round of a cooperative rebalance.
 	Continues bool `json:"continues,omitempty"`
 	// Restart marks a static member's restart without a rebalance. The generation stays.
 	Restart bool `json:"restart,omitempty"`
 
-	// Transfers is nil while it is unknown what the members have done.
+	// Transfers lists the partitions that changed hands in the rebalance. It is nil until the
+	// coordinator knows what the members have done.
 	Transfers []Transfer `json:"transfers,omitzero"`
 	Partial   bool       `json:"partial,omitempty"` // Transfers omits partitions
 }
 
-// Transfer is a Handover that has taken place. From and To are equal for partitions that only paused.
+// Transfer is a Handover that has taken place. From and To are equal for partitions that a
+// member gave up in the rebalance and then got back.
 type Transfer struct {
 	Handover
 	Stopped int64 `json:"stopped,string,omitzero"` // when From gave the partitions up

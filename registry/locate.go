@@ -44,14 +44,14 @@ type Location struct {
 	Member    string
 	Topic     string
 	Broker    int32
-	Partition Partition // of an owner key, offset or reset; a state has no Home
+	Partition Partition // of an owner, offset or reset key, or (without Home) of a partition state
 	// Problem is set if a name or number in the path is malformed. It wraps ErrRecord. The
 	// field that could not be parsed is empty or 0.
 	Problem error
 }
 
-// Parts returns the prefixes of Muster's parts of the tree. Under the root "/", other users
-// of the store may have keys beside them.
+// Parts returns the prefixes of Muster's parts of the tree. Under the root "/", other users of
+// the store may have keys outside these prefixes.
 func (r Root) Parts() []string {
 	return []string{r.Key("/admin/"), r.Key("/brokers/"), r.Key("/cluster/"), r.Key("/config/"), r.Key("/consumers/"), r.Key("/producer_ids/")}
 }
@@ -174,7 +174,7 @@ func (p *Location) settings(parts []string) {
 	}
 }
 
-// fail keeps the first problem.
+// fail stores err in p.Problem, unless an earlier error is already there.
 func (p *Location) fail(err error) {
 	if p.Problem == nil {
 		p.Problem = err

@@ -95,7 +95,7 @@ func (m *measured) watch(ctx context.Context, in <-chan WatchResponse) <-chan Wa
 			}
 			select {
 			case out <- r:
-			case <-ctx.Done(): // the reader may be gone; the Store will close the channel in
+			case <-ctx.Done(): // the reader may be gone; keep draining until the Store closes the input
 			}
 		}
 		if err == nil {

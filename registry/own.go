@@ -33,8 +33,9 @@ var (
 )
 
 const (
-	// ownCallLimit bounds the wait for a claim's reply. Own waits even if its caller has
-	// given up, because the claim could otherwise succeed unnoticed.
+	// ownCallLimit bounds the wait for the reply to the transaction that creates the key. Own
+	// waits even if its caller has given up, because the key could otherwise be created
+	// unnoticed.
 	ownCallLimit = 3 * time.Second
 	// ownPatience is how long Own retries after consecutive failures. giveBackLimit is how
 	// long it then tries to delete a key that a failed call may have created.
@@ -104,7 +105,8 @@ func (s *Session) endOwn(o *Ownership) {
 	}
 }
 
-// claimOne waits for a key and creates it. It returns the token.
+// claimOne waits until key is free, and creates it under the session's lease. It returns the
+// key's create revision, which is the fencing token.
 func (s *Session) claimOne(ctx context.Context, key string, value []byte) (int64, error) {
 	waiting, cancel := s.Context(ctx)
 	defer cancel()
@@ -150,8 +152,8 @@ func (s *Session) tryOwn(key string, value []byte) (kv KV, mine bool, err error)
 	return createOwned(ctx, s.store, key, value, s.lease)
 }
 
-// giveBack deletes a key that a claim has created, or may have created, after the caller gave
-// up.
+// giveBack deletes a key that Own has created, or may have created, but will not return to its
+// caller. token is the key's create revision, or 0 if that is unknown.
 func (s *Session) giveBack(key string, token int64) {
 	if !s.Alive() {
 		return // the key disappears with the lease
@@ -173,7 +175,8 @@ func (s *Session) giveBack(key string, token int64) {
 	}
 }
 
-// watch ends the ownership when the key is taken away.
+// watch ends the ownership when someone else deletes or replaces the key, or binds it to
+// another lease.
 func (o *Ownership) watch() {
 	err := watchHeld(o.ctx, o.session.store, o.Key, o.Token, o.session.lease)
 	if !errors.Is(err, ErrTakenAway) {

@@ -101,7 +101,7 @@ type GroupPaths struct{ base string }
 // Prefix returns the prefix of all keys of the group.
 func (g GroupPaths) Prefix() string { return g.base + "/" }
 
-// IDs returns the prefix of the group's registrations.
+// IDs returns the prefix of the keys under which the group's members register.
 func (g GroupPaths) IDs() string { return g.base + "/ids/" }
 
 // ID returns the key of one member's registration.
@@ -125,7 +125,8 @@ func (g GroupPaths) Offset(p Partition) string { return g.TopicOffsets(p.Topic) 
 // TopicOffsets returns the prefix of the group's offsets for one topic.
 func (g GroupPaths) TopicOffsets(topic string) string { return g.Offsets() + element(topic) + "/" }
 
-// Target returns the key of the group's target record, which the sticky strategy uses.
+// Target returns the key of the group's target record: the assignment that a group with the
+// sticky strategy moves towards.
 func (g GroupPaths) Target() string { return g.base + "/target" }
 
 // History returns the prefix of the group's history entries.

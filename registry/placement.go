@@ -14,9 +14,10 @@ func Place(topic string, partitions int32, brokers []int32) map[int32][]int32 {
 
 // PlaceMore returns the replicas of the partitions that must be added to placed to reach
 // total. Each new partition goes to the broker with the fewest partitions of the topic; on a
-// tie, to the next one in order of ids. It never goes to the broker of the previous
-// partition, unless there is no other. With unchanged brokers this continues the pattern of
-// [Place]. A new broker catches up, and a broker that is gone gets nothing.
+// tie, to the next one in order of ids. It never goes to the broker of the previous partition,
+// unless there is no other. With unchanged brokers this continues the pattern of [Place]. A
+// new broker is preferred until it has as many partitions as the others, and a broker that is
+// not in brokers gets none.
 func PlaceMore(topic string, placed map[int32][]int32, total int32, brokers []int32) map[int32][]int32 {
 	ids := slices.Clone(brokers)
 	slices.Sort(ids)

@@ -14,7 +14,7 @@ const ProtocolClassic = "classic"
 //	{"version":1,"type":"classic"}
 //
 // The coordinator keeps the key while the group has members of Kafka's group protocol.
-// Whatever its value, no member can register while it exists.
+// Whatever its value, no member can register under [GroupPaths.IDs] while the key exists.
 type ProtocolRecord struct {
 	Version int32  `json:"version"`
 	Type    string `json:"type"`
@@ -35,7 +35,9 @@ func ParseProtocol(kv KV) (ProtocolRecord, error) {
 // ErrGroupProtocol refuses a registration in a group that has a [ProtocolRecord].
 var ErrGroupProtocol = errors.New("the group has members of Kafka's group protocol")
 
-// protocolKeyOf returns the group's protocol key if key registers a member, under any root.
+// protocolKeyOf reports whether key is a member's registration,
+// <root>/consumers/<group>/ids/<id> with any root. If so, it returns the key of that group's
+// [ProtocolRecord].
 func protocolKeyOf(key string) (string, bool) {
 	parts := strings.Split(key, "/")
 	n := len(parts)

@@ -60,9 +60,10 @@ func (r Root) ParseBroker(kv KV) (id int32, rec BrokerRecord, err error) {
 //	{"version":1,"partitions":{"0":[1,2]},"home":{"0":1},"topic_id":"5f8a…"}
 //
 // Partitions maps each partition to its replicas, the preferred leader first. Records from
-// Kafka 0.8.2 have neither home nor topic_id; the first replica is then the home broker. A
-// topic with no_log has no logs and no partition states. Its partitions exist only to be
-// owned, so it needs no daemon and may have no replicas.
+// Kafka 0.8.2 have neither home nor topic_id; the first replica is then the home broker, whose
+// id is part of a partition's name in keys. A topic with no_log has no logs and no partition
+// states. Its partitions exist only to be owned, so it needs no daemon and may have no
+// replicas.
 type TopicRecord struct {
 	Version    int32             `json:"version"`
 	Partitions map[int32][]int32 `json:"partitions"`
@@ -92,7 +93,8 @@ func (r Root) ParseTopic(kv KV) (name string, rec TopicRecord, ok bool, err erro
 		if p < 0 || len(replicas) == 0 && !rec.NoLog {
 			return name, rec, false, fmt.Errorf("topic record %s: %w: partition %d has no replica", kv.Key, ErrRecord, p)
 		}
-		// A home below 0 would make an owner key that cannot be read back.
+		// The id of the home broker is part of the partition's name in keys, as in "1-3". With
+		// a negative id, that name could not be parsed.
 		if rec.home(p) < 0 || len(replicas) > 0 && slices.Min(replicas) < 0 {
 			return name, rec, false, fmt.Errorf("topic record %s: %w: partition %d has a negative broker id", kv.Key, ErrRecord, p)
 		}
@@ -123,8 +125,8 @@ func (t TopicRecord) Partition(topic string, n int32) Partition {
 	return Partition{Topic: topic, Home: t.home(n), Number: n}
 }
 
-// home returns the home broker of partition n: the recorded one, or else its first replica,
-// or else 0.
+// home returns the id of the broker that is part of partition n's name in keys: the one in
+// t.Home, or else the partition's first replica, or else 0.
 func (t TopicRecord) home(n int32) int32 {
 	if home, ok := t.Home[n]; ok {
 		return home
@@ -162,8 +164,8 @@ type PartitionState struct {
 	MovedToDisk bool `json:"moved_to_disk,omitempty"`
 }
 
-// ParsePartitionState parses a state, and the topic and partition in its key. ok is false for
-// other keys below a topic.
+// ParsePartitionState parses a [PartitionState], and the topic and partition in its key. ok is
+// false for other keys below a topic.
 func (r Root) ParsePartitionState(kv KV) (topic string, partition int32, rec PartitionState, ok bool, err error) {
 	p := r.Locate(kv.Key)
 	if p.Kind != KindState || p.Problem != nil {
@@ -204,9 +206,9 @@ const (
 // number of streams. A record without strategy, as 0.8.2 writes it, stands for
 // range-numeric.
 //
-// ExcludeInternalTopics says whether a list pattern skips internal topics; nil means true.
-// Notice is the SHA-256 hash, in hex, of a secret of the process. A daemon that knows the
-// secret may revoke the registration's lease when the process dies.
+// ExcludeInternalTopics says whether a white_list or black_list pattern skips internal topics;
+// nil means true. Notice is the SHA-256 hash, in hex, of a secret of the process. A daemon
+// that knows the secret may revoke the registration's lease when the process dies.
 type ConsumerRecord struct {
 	Version               int32            `json:"version"`
 	Subscription          map[string]int32 `json:"subscription"`
@@ -215,15 +217,16 @@ type ConsumerRecord struct {
 	Strategy              []string         `json:"strategy,omitempty"`
 	ExcludeInternalTopics *bool            `json:"exclude_internal_topics,omitempty"`
 	Notice                string           `json:"notice,omitempty"`
-	Host                  string           `json:"host,omitempty"` // of a member whose id does not name it
+	Host                  string           `json:"host,omitempty"` // the member's host, if its id does not include that
 }
 
-// ExcludesInternal reports whether a list pattern skips internal topics.
+// ExcludesInternal reports whether a subscription by regular expression (white_list or
+// black_list) skips internal topics.
 func (c ConsumerRecord) ExcludesInternal() bool {
 	return c.ExcludeInternalTopics == nil || *c.ExcludeInternalTopics
 }
 
-// ParseConsumer reads a registration.
+// ParseConsumer parses the value of a group member's registration key.
 func ParseConsumer(kv KV) (ConsumerRecord, error) {
 	var rec ConsumerRecord
 	if err := decode(kv, &rec); err != nil {
@@ -240,8 +243,8 @@ func ParseConsumer(kv KV) (ConsumerRecord, error) {
 	return rec, nil
 }
 
-// MaxStreams is the most streams that a subscription may have. It stops a bad record from
-// exhausting the memory of every member of the group.
+// MaxStreams is the most streams (consumer threads, in Kafka 0.8) that a subscription may
+// have. It stops a bad record from exhausting the memory of every member of the group.
 const MaxStreams = 10_000
 
 // ParseOffset reads the value of an offset key: the offset of the next record to
@@ -255,8 +258,8 @@ func ParseOffset(kv KV) (int64, error) {
 }
 
 // IsEmptyOffset reports whether an offset key has no value, which means that nothing is
-// committed. Some ZooKeeper clients, such as Flink's, create the key before their first commit.
-// Ask before [ParseOffset], which refuses such a key.
+// committed. Some ZooKeeper clients, such as Flink's, create the key before their first
+// commit. Call it before [ParseOffset], which refuses such a key.
 func IsEmptyOffset(kv KV) bool { return len(kv.Value) == 0 }
 
 // FormatOffset is the inverse of ParseOffset.

@@ -21,8 +21,9 @@ type renewal struct {
 }
 
 const (
-	// maxUnanswered is the most requests that are pending at a time. A second one would prove
-	// nothing more than the first.
+	// maxUnanswered is the most lease renewals that await an answer on one keep-alive stream.
+	// One is enough: the store answers in order, so a second renewal could not show that the
+	// lease is alive before the first does.
 	maxUnanswered = 1
 
 	// The session ends a margin before the lease expires. The margin is a tenth of the time
@@ -32,21 +33,24 @@ const (
 	marginShare  = 10
 	renewalShare = 3 // a renewal every third of the time to live: two may fail
 
-	// A renewal is overdue when half of the time to live has passed since the last one. Its
-	// answer has then taken a sixth of that time, and there is still time to act.
+	// A renewal is overdue when half of the lease's time to live has passed since the last
+	// answered one was sent. Renewals are sent after a third, so the answer has then been
+	// awaited for a sixth of the time to live, and there is still time to act.
 	stallShare = 2
 
-	// A check sends nothing if a request was sent within the last checkPause.
+	// Session.Check asks for an immediate renewal of the lease. It is ignored if a renewal was
+	// sent within the last checkPause.
 	checkPause = 200 * time.Millisecond
 
-	// A broken stream is opened again after a pause that doubles.
+	// A broken keep-alive stream is opened again after a pause, which doubles with each
+	// failure between these limits.
 	minReopenPause = 50 * time.Millisecond
 	maxReopenPause = time.Second
 )
 
 type renewalInput struct {
 	answered bool
-	ttl      time.Duration // with answered
+	ttl      time.Duration // the time to live in the answer, if answered is set
 	broken   bool
 	check    bool // renew at once, on a new stream
 }
@@ -72,8 +76,9 @@ func margin(ttl time.Duration) time.Duration { return max(ttl/marginShare, minMa
 // step applies an input at the time now and returns what to do. The zero input is a timer
 // tick.
 func (m *renewal) step(now time.Duration, in renewalInput) renewalAction {
-	// Check the deadline first. A process that wakes up after it has lost the session, even
-	// if an answer is waiting in the socket or the store would still renew the lease.
+	// Check the deadline first. A suspended process that wakes up past the deadline has lost
+	// the session, even if an answer is waiting in the socket or the store would still renew
+	// the lease.
 	if now >= m.deadline {
 		return renewalAction{lost: ErrSessionExpired}
 	}

@@ -29,8 +29,8 @@ func restoredAt(root Root, now time.Time) KV {
 // The key [Root.Restoring] exists while the restore runs. After a crash, restoring the same
 // backup continues where it stopped; any other backup is refused.
 //
-// A partition whose records are in etcd is restored without a leader, and with an epoch that
-// is higher by 1,000.
+// A partition whose records are in etcd is restored without a leader, and with a leader epoch
+// that is higher by 1,000, so that it exceeds the epochs that clients saw after the backup.
 //
 // The keys get the revisions of st, so fencing tokens may be lower than earlier ones.
 func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeader, error) {
@@ -39,7 +39,9 @@ func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeade
 		return BackupHeader{}, err
 	}
 	for key, value := range b.values {
-		// The result depends only on the backup, so a repeated restore recognizes its keys.
+		// Remove the leader and raise the leader epoch of each partition stored in etcd. The
+		// new value depends only on the backup, so a repeated restore recognizes the keys that
+		// an earlier try wrote.
 		if b.values[key], _, err = vacated("", KV{Key: key, Value: value}, 0); err != nil {
 			return BackupHeader{}, err
 		}
@@ -72,9 +74,12 @@ func ReadBackup(root Root, r io.Reader) (BackupHeader, []KV, error) {
 }
 
 // Resumption returns the writes that let daemons resume from a registry whose latest changes
-// may be lost. topics are the keys below [Root.Topics].
+// may be lost. They record the time of the recovery, and give each partition stored in etcd a
+// higher leader epoch and no leader. topics are the keys below [Root.Topics].
 func Resumption(root Root, topics []KV, now time.Time) ([]KV, error) {
-	// The clock separates two recoveries from the same state. Seconds since 2026 last until 2060.
+	// Derive a lower bound for the new leader epochs from the clock, so that two recoveries
+	// from the same state get different epochs. The bound is the seconds since 2026, which
+	// reach its cap of 2^30 in 2060.
 	least := int32(min(max(now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))/time.Second, 0), 1<<30))
 	writes := []KV{restoredAt(root, now)}
 	for _, kv := range topics {
@@ -89,12 +94,14 @@ func Resumption(root Root, topics []KV, now time.Time) ([]KV, error) {
 	return writes, nil
 }
 
-// restoredEpochGap puts a restored epoch above those that began after the backup. Clients
-// ignore a leader whose epoch is lower than one that they have seen.
+// restoredEpochGap is added to a restored partition's leader epoch, to put it above the epochs
+// that began after the backup. Clients ignore a leader whose epoch is lower than one that they
+// have seen.
 const restoredEpochGap = 1000
 
-// vacated returns the state of a partition in etcd without its leader, and with an epoch that is
-// restoredEpochGap above both its own and least. Any other value stays as it is.
+// vacated returns the value to restore for kv. If kv is the state of a partition whose records
+// are in etcd, that is the state with no leader and with the leader epoch max(old epoch,
+// least) + restoredEpochGap. Any other value is returned unchanged.
 func vacated(root Root, kv KV, least int32) (value []byte, changed bool, err error) {
 	_, _, s, ok, _ := root.ParsePartitionState(kv)
 	if !ok || !s.InEtcd() {
@@ -107,8 +114,8 @@ func vacated(root Root, kv KV, least int32) (value []byte, changed bool, err err
 	return value, true, nil
 }
 
-// stages divides the keys into lists, each of which must get later revisions than the one
-// before, because readers compare them:
+// stages divides the backup's keys into lists that must be written one after the other,
+// because readers compare the revisions of keys:
 //   - An offset that is newer than its group's migration record would count as a new commit.
 //   - A running consumer claims a topic as soon as it appears, and must then find its offsets. It
 //     reads a partition without an offset from the start only if the topic is newer than the group.
@@ -117,7 +124,7 @@ func (b *backup) stages() [][]string {
 	var others, migrations, topics, stats []string
 	for _, key := range b.keys {
 		switch kind := Root("").Locate(key).Kind; {
-		case key == Root("").Restored(): // an older program has backed it up
+		case key == Root("").Restored(): // only older versions back this key up; skip it
 		case kind == KindMigration:
 			migrations = append(migrations, key)
 		case kind == KindTopic:
@@ -139,20 +146,23 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 	case KindTarget, KindHistory:
 		return true
 	case KindForeign:
-		// Keys at the backup's own root suggest that --registry-root was forgotten.
+		// Under the root "/", keys of other programs may stay, but not those under Muster's
+		// prefixes. A cluster's keys at the root where the backup was taken suggest that the
+		// user forgot --registry-root.
 		ours := []string{root.Coordination(), root.Key("/zookeeper/"), strings.TrimSuffix(b.Root, "/") + "/cluster/"}
 		return root == "" && !slices.ContainsFunc(ours, func(prefix string) bool { return strings.HasPrefix(kv.Key, prefix) })
 	}
 	return kv.Key == root.Restored()
 }
 
-// beginRestore creates the marker, or finds the marker of an earlier try. It returns the
-// condition that the marker still exists, or the zero Cond if the restore is already
-// complete.
+// beginRestore creates the key [Root.Restoring], which marks an unfinished restore, or finds
+// the one from an earlier try. It returns the condition that this key still exists, or the
+// zero Cond if the restore is already complete.
 func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, error) {
 	key := root.Restoring()
 	mark := []Op{Put(key, []byte(b.hash), 0)}
-	// An empty root needs no list, and a user who may not write learns that first.
+	// First try to begin on the condition that the root has no keys. That saves listing an
+	// empty root, and a user without write permission gets that error before any other.
 	res, err := st.Txn(ctx, Txn{If: []Cond{{Key: root.Prefix(), Prefix: true, Field: FieldCreateRevision, Relation: Less, Number: 1}}, Then: mark})
 	if err != nil || res.Succeeded {
 		return CreatedAt(key, res.Revision), err
@@ -201,7 +211,9 @@ func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, er
 // larger. etcd accepts requests of up to 1.5 MiB.
 const maxRestoreBytes = 512 << 10
 
-// write creates the missing keys, and then deletes the marker.
+// write creates those keys of the backup that do not exist yet, and then deletes the key
+// [Root.Restoring]. Each transaction requires marker, the condition that this key still
+// exists.
 func (b *backup) write(ctx context.Context, st Store, root Root, marker Cond) error {
 	var ops []Op
 	size := 0

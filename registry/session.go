@@ -99,7 +99,7 @@ type Session struct {
 	deadline atomic.Int64 // on the store's clock; 0 once dead
 	ctx      context.Context
 	end      context.CancelCauseFunc
-	checks   chan struct{} // holds a token if a renewal is wanted at once
+	checks   chan struct{} // signaled by Check when a renewal is wanted at once
 	stopped  chan struct{} // closed when the goroutine of the session has ended
 
 	mu     sync.Mutex
@@ -155,7 +155,8 @@ func (s *Session) Renewed() time.Duration { return s.store.Now() - time.Duration
 // the lease is gone, Done is closed when the store answers.
 func (s *Session) Check() { pause.Signal(s.checks) }
 
-// note copies the machine's state to the fields that other goroutines read.
+// note copies the lease's time to live and the time of its last renewal from m to the atomic
+// fields that other goroutines read.
 func (s *Session) note(m *renewal) {
 	s.ttl.Store(int64(m.ttl))
 	s.renewed.Store(int64(m.renewed))
@@ -257,8 +258,9 @@ func (s *Session) Close(ctx context.Context) error {
 	return nil
 }
 
-// keepAlive drives the renewal machine until the session ends. It reports the end before it
-// waits for the streams, which may take long.
+// keepAlive renews the lease, at the times that m decides, until the session ends. It reports
+// the end to the listener before it waits for the goroutines of the keep-alive streams, which
+// may take long.
 func (s *Session) keepAlive(m *renewal) {
 	defer close(s.stopped)
 	d := streamDriver{store: s.store, lease: s.lease, answers: make(chan streamAnswer)}
@@ -272,7 +274,9 @@ func (s *Session) keepAlive(m *renewal) {
 	}
 }
 
-// renew owns the stream and the timer. It returns why the session is over.
+// renew is the session's event loop. It passes timer ticks and the store's answers to m, and
+// opens keep-alive streams and sends renewals as m decides. It returns why the session is
+// over.
 func (s *Session) renew(m *renewal, d *streamDriver) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -385,6 +389,7 @@ func (d *streamDriver) open(parent context.Context) {
 }
 
 func (d *streamDriver) send() {
-	// The machine never has more than maxUnanswered requests under way.
+	// This does not block: the channel has room for maxUnanswered renewals, and the session
+	// never has more than that awaiting an answer on one stream.
 	d.current.sends <- struct{}{}
 }

@@ -22,8 +22,8 @@ func validStorage(text string) bool {
 //
 //	{"version":1,"offsets":"dual","follows":true,"revision":"812","timestamp":"1796009631365"}
 //
-// Follows says whether the member takes its store from the group's [MigrationRecord].
-// Revision is the revision of the record that it has applied, or 0 if there was none.
+// Follows says whether the member takes its store from the group's [MigrationRecord]. Revision
+// is the revision of the MigrationRecord that the member has applied, or 0 if there was none.
 type StorageRecord struct {
 	Version  int32  `json:"version"`
 	Offsets  string `json:"offsets"`

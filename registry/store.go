@@ -14,8 +14,8 @@ type LeaseID int64
 // operations of a nested transaction count in addition to those of the enclosing one.
 const MaxTxnOps = 128
 
-// MaxNested is how many nested transactions of one operation each fit into one
-// transaction, with room for its guard.
+// MaxNested is how many nested transactions of one operation each fit into one transaction,
+// with room left for a few conditions and operations of the enclosing transaction.
 const MaxNested = MaxTxnOps - 8
 
 // Store is the key-value store that holds a registry: etcd, or an in-memory store for tests
@@ -30,8 +30,8 @@ type Store interface {
 	Range(ctx context.Context, r RangeRequest) (RangeResult, error)
 
 	// Watch sends the changes under prefix, starting at the revision from, which must be at
-	// least 1. It sends whole revisions, in order. All watches of a Store share one stream,
-	// except that Views are spread over streams of their own.
+	// least 1. It sends whole revisions, in order. All watches of a Store share one gRPC
+	// stream, except that the watches of each [View] go on one of several separate streams.
 	//
 	// The channel is closed when ctx ends, or after a response with Err set. ErrCompacted
 	// means that the history before CompactRevision is gone. The caller must keep receiving
@@ -43,8 +43,9 @@ type Store interface {
 	// put if it was written since, or a deletion if it does not exist. The changes in between
 	// are skipped, so they may have been compacted.
 	//
-	// WatchKey uses a separate stream and ignores RequestProgress. A member watches many
-	// keys, and each new watch would otherwise delay the progress of all others.
+	// WatchKey uses a separate stream and ignores RequestProgress. A group member watches many
+	// keys, and on a shared stream each new watch would delay the progress reports of all
+	// other watches.
 	WatchKey(ctx context.Context, key string, from int64) <-chan WatchResponse
 
 	// RequestProgress asks every Watch of the Store to send a response with Progress set and
@@ -65,7 +66,7 @@ type Store interface {
 	Remaining(ctx context.Context, id LeaseID) (time.Duration, error)
 
 	// Now reads the clock for lease deadlines. The clock is monotonic and keeps running while
-	// the machine is suspended.
+	// the computer is suspended.
 	Now() time.Duration
 }
 

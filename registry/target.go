@@ -6,10 +6,10 @@ import (
 	"fmt"
 )
 
-// WriteTarget writes a group's target record at key, and returns the revision of the write.
-// The existing record must have been last written at the revision replace; 0 means that there
-// must be none. g must hold too, so that no target is based on an outdated group. Otherwise
-// the error wraps [ErrStale].
+// WriteTarget writes at key a group's target record, the assignment that a sticky group moves
+// towards, and returns the revision of the write. The existing record must have been last
+// written at the revision replace; 0 means that there must be none. g must hold too, so that
+// no target is based on an outdated group. Otherwise the error wraps [ErrStale].
 //
 // A call whose reply was lost may have taken effect. A retry then returns ErrStale.
 func WriteTarget(ctx context.Context, st Store, g Guard, key string, value []byte, replace int64) (revision int64, err error) {

@@ -37,16 +37,18 @@ type TopicSetting struct {
 	// there is none.
 	Synonym string
 	Doc     string // one sentence
-	// Honoured is set if the daemons act on the setting. They only store the others.
+	// Honoured is set if the daemons act on the setting. A setting without it is stored, but
+	// has no effect.
 	Honoured bool
 	// Removed is set if Kafka 4 no longer has the setting. It is accepted from older tools,
 	// and shown only for topics that set it.
 	Removed bool
 
-	internal bool // the setting applies to internal topics too; for the others they use the default
+	internal bool // internal topics obey this setting; if false, they use its default
 	check    func(value string) error
-	// unmet says why Muster cannot do what a value other than the default asks for. A setting
-	// that is neither honoured nor unmet only tunes Kafka, and is harmless.
+	// unmet says why Muster cannot do what a value other than the default asks for. If unmet
+	// is empty and Honoured is false, the setting only tunes Kafka, and ignoring it is
+	// harmless.
 	unmet string
 }
 
@@ -224,8 +226,9 @@ func listOf(values ...string) func(string) error {
 	}
 }
 
-// appliesToInternal reports whether the daemon's own topics honour a value. A large group
-// needs a higher max.message.bytes, while a lower one would only make commits fail.
+// appliesToInternal reports whether internal topics, such as __consumer_offsets, obey this
+// value of the setting. They obey max.message.bytes only above its default: a large group
+// needs a higher limit, while a lower one would only make commits fail.
 func (s *TopicSetting) appliesToInternal(value string) bool {
 	if s.Name != "max.message.bytes" {
 		return s.internal

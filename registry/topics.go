@@ -155,7 +155,9 @@ func createTopic(ctx context.Context, st Store, root Root, spec TopicSpec, rec T
 	then := []Op{Put(root.Topic(spec.Name), record, 0), Put(root.TopicConfig(spec.Name), config, 0)}
 	n := min(len(states), MaxNested-len(then))
 	first := states[:n]
-	// The other partitions exist before their states do, so they begin on disk and then move.
+	// For a topic stored in etcd, only the n states in this transaction can say so from the
+	// start. The other partitions exist before their states are written, so they begin on disk
+	// and move to etcd later.
 	if storeIsEtcd(settings) {
 		if first, err = vacantStates(root, spec.Name, n); err != nil {
 			return err
@@ -169,7 +171,8 @@ func createTopic(ctx context.Context, st Store, root Root, spec TopicSpec, rec T
 	return writeStates(ctx, st, root, spec.Name, incarnation{revision, revision}, states[n:])
 }
 
-// createRecord runs the operations in then if the name is free, and returns their revision.
+// createRecord runs the operations in then if no topic has the name or a colliding one, and
+// none of that name is being deleted. It returns the revision of the transaction.
 func createRecord(ctx context.Context, st Store, root Root, name string, then []Op) (int64, error) {
 	topic, marker := root.Topic(name), root.DeletedTopic(name)
 	for {
@@ -197,8 +200,8 @@ func createRecord(ctx context.Context, st Store, root Root, name string, then []
 				return 0, fmt.Errorf("%w, %s", ErrTopicCollision, other)
 			}
 		}
-		// The listing in guardName is stale: someone has created a topic with the same
-		// prefix. Try again.
+		// No colliding topic was found, so the transaction failed because someone created a
+		// topic with the same name prefix after guardName listed those. Try again.
 	}
 }
 
@@ -208,14 +211,15 @@ type nameGuard struct {
 	others []string // the colliding names, if conds has one condition for each
 }
 
-// maxSeparators is the most dots and underscores for which all colliding names are
-// enumerated: 2^6 conditions fit into a transaction. A name with more needs a listing.
+// maxSeparators is the most dots and underscores in a topic name for which every name that
+// differs only in those characters gets its own condition: 2^6 conditions fit into a
+// transaction. For a name with more, the existing topics are listed instead.
 const maxSeparators = 6
 
-// guardName returns the conditions that name collides with no other topic. A name without .
-// and _ needs none. For a name with a few, each colliding name must be absent. For a name
-// with more, guardName lists the topics with the same prefix, and requires that no key with
-// that prefix has been created since.
+// guardName returns the conditions that no other topic's name differs from name only in dots
+// and underscores. A name without . and _ needs none. For a name with a few, each colliding
+// name must be absent. For a name with more, guardName lists the topics with the same prefix,
+// and requires that no key with that prefix has been created since.
 func guardName(ctx context.Context, st Store, root Root, name string) (nameGuard, error) {
 	var g nameGuard
 	first := strings.IndexAny(name, "._")
@@ -313,8 +317,8 @@ func stateOps(root Root, topic string, rec TopicRecord, from int32) ([]Op, error
 // revision of its record, and since is the revision that added the partitions in question.
 type incarnation struct{ created, since int64 }
 
-// writeStates writes the states that did not fit into the transaction that created their
-// partitions. It writes only while the topic exists, so that no state outlives a deleted
+// writeStates writes the partition states that did not fit into the transaction that created
+// their partitions. It writes only while the topic exists, so that no state outlives a deleted
 // topic. It does not overwrite a state that was written after the partitions were created.
 func writeStates(ctx context.Context, st Store, root Root, topic string, i incarnation, states []Op) error {
 	for len(states) > 0 {

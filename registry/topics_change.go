@@ -36,7 +36,8 @@ func AddPartitions(ctx context.Context, st Store, root Root, topic string, total
 // record is changed by compare-and-swap. States that do not fit into that transaction are
 // written afterwards, as in [CreateTopic].
 //
-// Groups stay in their partitions of __consumer_offsets: see TopicRecord.GroupPartitions.
+// Growing __consumer_offsets does not move any group to another of its partitions: see
+// TopicRecord.GroupPartitions.
 func GrowTopic(ctx context.Context, st Store, root Root, topic string, g Growth, liveBrokers []int32) (TopicRecord, error) {
 	fail := func(err error) (TopicRecord, error) {
 		return TopicRecord{}, fmt.Errorf("add partitions to topic %s: %w", excerpt([]byte(topic)), err)
@@ -88,8 +89,8 @@ func (t TopicRecord) GroupPartitions() int32 {
 	return int32(len(t.Partitions))
 }
 
-// extend adds partitions until there are total. It replaces the maps instead of changing
-// them, because other records may share them.
+// extend adds partitions to t until there are total. It replaces the maps t.Partitions and
+// t.Home instead of changing them, because other records may share them.
 func (t *TopicRecord) extend(topic string, total int32, placement [][]int32, brokers []int32) error {
 	from := int32(len(t.Partitions))
 	switch {
@@ -160,8 +161,8 @@ func readTopic(ctx context.Context, st Store, root Root, topic string) (KV, Topi
 	return *kv, rec, err
 }
 
-// swapTopic replaces the record that was read as kv, and runs more in the same transaction.
-// It returns revision 0 if the record has changed since.
+// swapTopic replaces the topic record that was read as kv by rec, and runs the operations in
+// more in the same transaction. It returns revision 0 if the record has changed since.
 func swapTopic(ctx context.Context, st Store, root Root, kv KV, rec TopicRecord, more []Op) (revision int64, err error) {
 	value, err := Encode(rec)
 	if err != nil {

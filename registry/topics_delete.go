@@ -23,7 +23,8 @@ type TopicDeletion struct {
 	KeepOffsets bool   `json:"keep_offsets"`
 }
 
-// ParseDeletion parses a deletion marker, and the topic name in its key.
+// ParseDeletion parses a key /admin/delete_topics/<topic>, which marks a topic for deletion,
+// and returns the topic's name and the key's value.
 func (r Root) ParseDeletion(kv KV) (topic string, rec TopicDeletion, err error) {
 	p := r.Locate(kv.Key)
 	topic = p.Topic
@@ -65,19 +66,20 @@ type Deletion struct {
 	Resumed bool
 }
 
-// DeleteTopic deletes a topic with its partition states, counts and settings, and its owner
-// keys, reset requests and offsets in all groups. The daemons remove its logs when they see
-// that it is gone. The error wraps [ErrNoTopic] if the topic neither exists nor is being
-// deleted.
+// DeleteTopic deletes a topic with its partition states, per-broker partition counts and
+// settings, and its owner keys, reset requests and offsets in all groups. The daemons remove
+// its logs when they see that it is gone. The error wraps [ErrNoTopic] if the topic neither
+// exists nor is being deleted.
 //
-// One transaction replaces the record by a marker. From then on nobody can claim the topic's
-// partitions or create a topic of that name. DeleteTopic then deletes the owner keys, so that
-// no commit can follow, then the offsets, and finally the other keys with the marker. Every
-// step is conditional on the marker, so a delayed step cannot harm a newer topic. After a
-// failure the call can be repeated, or a daemon finishes the deletion.
+// One transaction deletes the topic's record and writes a marker, the key
+// /admin/delete_topics/<topic>. From then on nobody can claim the topic's partitions or create
+// a topic of that name. DeleteTopic then deletes the owner keys, so that no commit can follow,
+// then the offsets, and finally the other keys with the marker. Every step is conditional on
+// the marker, so a delayed step cannot harm a newer topic. After a failure the call can be
+// repeated, or a daemon finishes the deletion.
 //
-// A full store cannot take the marker. The record is then deleted last, and only another call
-// can finish an interrupted deletion.
+// A store that has reached its quota refuses to write the marker. The record is then deleted
+// last, and only another call can finish an interrupted deletion.
 func DeleteTopic(ctx context.Context, st Store, root Root, topic string, o DeleteOptions) (Deletion, error) {
 	w := &deletion{st: st, root: root}
 	d, err := deleteTopic(ctx, w, topic, o)
@@ -90,9 +92,10 @@ func DeleteTopic(ctx context.Context, st Store, root Root, topic string, o Delet
 	return d, nil
 }
 
-// FinishDeletion deletes a topic that has a deletion marker, as [DeleteTopic] does. The error
-// wraps [ErrNoTopic] if there is no marker. It also deletes the topic's record, which still
-// exists if Kafka 0.8.2 or an operator wrote the marker.
+// FinishDeletion deletes a topic that has a deletion marker, the key
+// /admin/delete_topics/<topic>, as [DeleteTopic] does. The error wraps [ErrNoTopic] if there
+// is no marker. It also deletes the topic's record, which still exists if Kafka 0.8.2 or an
+// operator wrote the marker.
 func FinishDeletion(ctx context.Context, st Store, root Root, topic string) (Deletion, error) {
 	d, err := deleteTopic(ctx, &deletion{st: st, root: root, marked: true}, topic, DeleteOptions{})
 	if err != nil {
@@ -124,8 +127,9 @@ func deleteTopic(ctx context.Context, w *deletion, topic string, o DeleteOptions
 		if done || err != nil {
 			return w.Deletion, err
 		}
-		// Someone has recreated the record by hand. If the marker is gone too, another call
-		// has finished the deletion, and the record belongs to a new topic.
+		// Someone has recreated the topic's record by hand, so begin again. If the topic's key
+		// under /admin/delete_topics is gone by now, another call has finished the deletion,
+		// and the record belongs to a new topic.
 		if err := w.begin(ctx, o); errors.Is(err, ErrNoTopic) {
 			return w.Deletion, nil
 		} else if err != nil {
@@ -138,13 +142,15 @@ func deleteTopic(ctx context.Context, w *deletion, topic string, o DeleteOptions
 type deletion struct {
 	st     Store
 	root   Root
-	marked bool  // delete the topic only if it has a marker
-	marker int64 // create-revision of the marker
-	record int64 // create-revision of the record that begin last tried to delete
+	marked bool  // delete the topic only if it has a key under /admin/delete_topics
+	marker int64 // create revision of the topic's key under /admin/delete_topics
+	record int64 // create revision of the topic record that begin last tried to delete
 	Deletion
 }
 
-// begin deletes the record and writes the marker, unless that is already done.
+// begin deletes the topic's record and, in the same transaction, writes the key under
+// /admin/delete_topics that marks the deletion as under way. It writes nothing if that is
+// already done.
 func (w *deletion) begin(ctx context.Context, o DeleteOptions) error {
 	topicKey, markerKey := w.root.Topic(w.Topic), w.root.DeletedTopic(w.Topic)
 	for {
@@ -205,8 +211,9 @@ func (w *deletion) begin(ctx context.Context, o DeleteOptions) error {
 	}
 }
 
-// finish deletes the topic's remaining keys and the marker. It reports false if the record
-// exists again.
+// finish deletes the topic's remaining keys, and last its key under /admin/delete_topics. It
+// reports false if someone has created the topic's record again, so that the deletion must
+// begin anew.
 func (w *deletion) finish(ctx context.Context) (done bool, err error) {
 	keys, _, err := listKeys(ctx, w.st, w.root.Topic(w.Topic)+"/partitions/")
 	if err != nil {
@@ -230,12 +237,15 @@ func (w *deletion) finish(ctx context.Context) (done bool, err error) {
 	if err != nil || res.Succeeded {
 		return true, err
 	}
-	// Without the marker another has finished, and what is there is a new topic.
+	// If the topic's key under /admin/delete_topics is gone or was created anew, another call
+	// has finished this deletion, and any keys that exist now belong to a new topic of the
+	// same name.
 	markers := res.Items[1].KVs
 	return len(markers) == 0 || markers[0].CreateRevision != w.marker, nil
 }
 
-// deleteUnmarked deletes the topic without any put. It reports false if the record has been
+// deleteUnmarked deletes the topic without first writing a key under /admin/delete_topics, for
+// a store that is full and refuses all puts. It reports false if the topic's record has been
 // deleted or replaced meanwhile.
 func (w *deletion) deleteUnmarked(ctx context.Context) (done bool, err error) {
 	topicKey := w.root.Topic(w.Topic)
@@ -252,7 +262,8 @@ func (w *deletion) deleteUnmarked(ctx context.Context) (done bool, err error) {
 	if err != nil || !res.Succeeded {
 		return false, err
 	}
-	// If the store got room meanwhile, members may have claimed and committed again.
+	// If the store has stopped being full meanwhile, group members may have written owner keys
+	// and offsets for the topic again. Delete those too.
 	_, err = w.emptyGroups(ctx, Absent(topicKey))
 	return true, err
 }
@@ -265,7 +276,7 @@ func (w *deletion) emptyGroups(ctx context.Context, guard Cond) (bool, error) {
 	}
 	touched := make([]bool, len(groups))
 	current, err := w.empty(ctx, guard, groups, touched, &w.Owners, func(g GroupPaths) string { return g.TopicOwners(w.Topic) })
-	if err == nil && current { // or the owners of a later topic would obey the reset requests
+	if err == nil && current { // delete offset reset requests, lest they apply to a later topic of this name
 		var resets int64
 		current, err = w.empty(ctx, guard, groups, touched, &resets, func(g GroupPaths) string { return g.TopicResets(w.Topic) })
 	}

@@ -74,10 +74,10 @@ func (s Snapshot) Len(i int) int {
 	return s.keys[i].Len()
 }
 
-// viewMachine keeps several prefixes at the same revision. Each prefix has its own watch,
-// and the watches advance independently. The machine shows only a revision that all of them
-// have reached, and holds later events back, because a decision must not mix an old state of
-// one prefix with a new state of another. It has no clock and does no I/O.
+// viewMachine keeps several prefixes at the same revision. Each prefix has its own watch, and
+// the watches advance independently. A viewMachine shows only a revision that all of them have
+// reached, and holds later events back, because a decision must not mix an old state of one
+// prefix with a new state of another. It has no clock and does no I/O.
 type viewMachine struct {
 	parts    []viewPart
 	revision int64 // of the state in parts[i].keys: the lowest that a watch has reached
@@ -87,7 +87,7 @@ type viewMachine struct {
 type viewPart struct {
 	keys    *keyMap
 	reached int64
-	ahead   []WatchResponse // events beyond the machine's revision
+	ahead   []WatchResponse // events held back because they are after viewMachine.revision
 }
 
 // load replaces all keys with lists, which were read at one revision and are in byte order.
@@ -107,7 +107,9 @@ func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 		events = appendDifference(events, revision, old, list)
 		parts[i] = viewPart{keys: keys, reached: revision}
 	}
-	// The machine has seen every write up to its revision. Another such write proves a restore.
+	// The view has already seen every write up to m.revision. If the new lists show a write at
+	// or before that revision that the view did not have, the store's history has changed, so
+	// the store was restored from a backup.
 	rewritten := func(e Event) bool { return !e.Deleted && e.ModRevision <= m.revision }
 	if revision < m.revision || slices.ContainsFunc(events, rewritten) {
 		m.restores++
@@ -150,8 +152,8 @@ func appendDifference(events []Event, revision int64, old *keyMap, now []KV) []E
 	return events
 }
 
-// step takes one response of the i-th watch. It returns the events that took
-// effect, in order of revision.
+// step records a response of the watch on the i-th prefix. It applies the events up to the
+// revision that all watches have now reached, and returns them in order of revision.
 func (m *viewMachine) step(i int, r WatchResponse) (events []Event) {
 	p := &m.parts[i]
 	if r.Revision > p.reached {
@@ -171,8 +173,9 @@ func (m *viewMachine) step(i int, r WatchResponse) (events []Event) {
 	return events
 }
 
-// wanted returns the newest revision of the events that are held back, or 0 if there are none.
-// The driver asks the store for progress until all watches have reached it.
+// wanted returns the newest revision of the events that are held back until the other watches
+// catch up, or 0 if there are none. The View asks the store for progress reports until all
+// watches have reached that revision.
 func (m *viewMachine) wanted() (revision int64) {
 	for _, p := range m.parts {
 		if n := len(p.ahead); n > 0 {
@@ -182,13 +185,15 @@ func (m *viewMachine) wanted() (revision int64) {
 	return revision
 }
 
-// apply applies the held events up to the machine's revision, and returns them.
+// apply updates the keys with the held-back events up to m.revision, which all watches have
+// reached, and returns those events.
 func (m *viewMachine) apply() []Event {
 	var events []Event
 	for i := range m.parts {
 		p := &m.parts[i]
 		for len(p.ahead) > 0 {
-			// A response may hold several revisions. Those after the machine's stay held.
+			// A response may hold several revisions. Events after m.revision stay in p.ahead
+			// until all watches have reached them.
 			r := &p.ahead[0]
 			n := slices.IndexFunc(r.Events, func(e Event) bool { return e.ModRevision > m.revision })
 			if n < 0 {

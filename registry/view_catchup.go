@@ -16,8 +16,9 @@ const maxCatchUpPause = 100 * time.Millisecond
 func (v *View) CatchUp(ctx context.Context, revision int64) error {
 	backoff := pause.Backoff{Min: time.Millisecond, Max: maxCatchUpPause}
 	for v.Revision() < revision {
-		// A write outside the View's prefixes brings no event.
-		_ = v.store.RequestProgress(ctx) // it is repeated
+		// A write outside the View's prefixes causes no watch event, so only a progress report
+		// can bring the View to that write's revision.
+		_ = v.store.RequestProgress(ctx) // after an error, the next round asks again
 		if !backoff.Wait(ctx) {
 			return fmt.Errorf("at revision %d of %d: %w", v.Revision(), revision, context.Cause(ctx))
 		}

@@ -17,9 +17,9 @@ import (
 // ViewOptions are the settings of a View.
 type ViewOptions struct {
 	// Stall is how long the store may be silent before the View reports trouble. The View
-	// requests progress every quarter of that time, and lists its prefixes again after half
-	// of it. If the View guards a session, use half of the session's time to live. Zero means
-	// 3 s.
+	// requests progress every quarter of that time, and lists its prefixes again after half of
+	// it. If the View's trouble is used to check a [Session], use half of the session's time
+	// to live. Zero means 3 s.
 	Stall time.Duration
 	// Listener, if not nil, receives the View's events on the View's goroutine. It must not
 	// block or call Close.
@@ -72,13 +72,13 @@ type View struct {
 	o        ViewOptions
 	cancel   context.CancelFunc
 	stopped  chan struct{}
-	changed  chan struct{} // holds a token after a change, until someone receives it
-	trouble  chan struct{} // likewise after a stall
+	changed  chan struct{} // signaled after a change; holds the signal until someone receives it
+	trouble  chan struct{} // signaled while the store has been silent for o.Stall
 	heard    atomic.Int64  // when every watch had last received a response
 	watching chan struct{} // closed when every watch has caught up
 	troubled bool          // between ViewTrouble and ViewRecovered; owned by run
 
-	reloads chan chan struct{} // from Reload; each is closed after a later list
+	reloads chan chan struct{} // from Reload; each is closed once the prefixes are listed again
 	waiting []chan struct{}    // received from reloads; owned by run
 
 	mu       sync.Mutex
@@ -145,7 +145,8 @@ func (v *View) Changed() <-chan struct{} { return v.changed }
 func (v *View) Trouble() <-chan struct{} { return v.trouble }
 
 // Reload lists the prefixes again, and returns when the View shows that list. Call it after
-// the loss of a session: a watch goes on without an error in a store that was restored.
+// the loss of a session: the store may have been restored from a backup, and a watch would
+// then go on without an error.
 func (v *View) Reload(ctx context.Context) error {
 	done := make(chan struct{})
 	for ask := v.reloads; ; ask = nil {
@@ -161,7 +162,8 @@ func (v *View) Reload(ctx context.Context) error {
 	}
 }
 
-// gatherReloads lets one list answer all calls of Reload that wait.
+// gatherReloads moves all waiting calls of Reload to v.waiting, so that one listing of the
+// prefixes serves them all.
 func (v *View) gatherReloads() {
 	for {
 		select {
@@ -202,7 +204,7 @@ func (v *View) list(ctx context.Context, limit time.Duration) error {
 	return nil
 }
 
-// publish is called with the lock held.
+// publish passes the events to onChange and signals v.changed. The caller holds v.mu.
 func (v *View) publish(events []Event) {
 	if v.onChange != nil {
 		v.onChange(v.machine.snapshot(), events)
@@ -216,8 +218,8 @@ const (
 	// The store ignores a request for progress while it brings a new watch up to
 	// date, which etcd does ten times a second.
 	progressRetry = 50 * time.Millisecond
-	// The first answer shows that all watches have caught up, and a caller may be waiting for
-	// that.
+	// The first request for progress is repeated sooner, because its answer shows that all
+	// watches have caught up, and a caller of View.Watching may be waiting for that.
 	firstProgressRetry = 10 * time.Millisecond
 )
 
@@ -252,7 +254,8 @@ func (v *View) run(ctx context.Context) {
 				v.notListed(err)
 			}
 			if v.troubled {
-				// The store may stay slow. A late list is better than none.
+				// The store may stay slow, so double the timeout of each read: listing the
+				// prefixes late is better than never.
 				limit = min(2*limit, 4*v.o.Stall)
 			}
 		}
@@ -304,8 +307,8 @@ type partResponse struct {
 // happens when the stream is reopened and nobody writes.
 var errSilent = errors.New("watch is silent")
 
-// follow watches all prefixes from the machine's revision on until one of the
-// watches ends, or nothing has been heard for half of ViewOptions.Stall.
+// follow watches all prefixes from the revision after the View's, until one of the watches
+// ends, or nothing has been heard for half of ViewOptions.Stall.
 func (v *View) follow(parent context.Context) error {
 	ctx, cancel := context.WithCancel(parent)
 	var readers sync.WaitGroup
@@ -373,7 +376,8 @@ func (v *View) follow(parent context.Context) error {
 	}
 }
 
-// ends returns why the watches that began at from cannot go on with this response, or nil.
+// ends returns an error if the response r means that the View must stop its watches, which
+// started at the revision from, and list its prefixes again. Otherwise it returns nil.
 func (v *View) ends(r partResponse, from int64) error {
 	switch {
 	case r.closed:
@@ -388,7 +392,8 @@ func (v *View) ends(r partResponse, from int64) error {
 	return nil
 }
 
-// upToDate closes v.watching. Only the View's goroutine calls it.
+// upToDate closes v.watching, if it is still open, to signal that all watches have caught up.
+// Only the View's goroutine calls it.
 func (v *View) upToDate() {
 	select {
 	case <-v.watching:
@@ -411,8 +416,9 @@ func pass(ctx context.Context, part int, from <-chan WatchResponse, to chan<- pa
 	}
 }
 
-// take passes a response to the machine. It returns the revision up to which progress is
-// needed, and the machine's revision.
+// take applies a watch response to the View, and publishes the events that all watches have
+// now reached. wanted is the newest revision of the events still held back, or 0 if there are
+// none; reached is the View's revision.
 func (v *View) take(r partResponse) (wanted, reached int64) {
 	if v.o.Keep != nil {
 		r.Events = v.kept(r.Events)

@@ -21,7 +21,7 @@ const (
 )
 
 // waitFree waits until the key is deleted, its watch ends or ctx ends; the caller then reads
-// the key again. The watch starts right after the revision seen, so it misses no deletion.
+// the key again. The watch starts right after seen.ModRevision, so it misses no deletion.
 func waitFree(ctx context.Context, st Store, seen KV) {
 	watch, cancel := context.WithCancel(ctx)
 	defer cancel()
