@@ -17,10 +17,10 @@ import (
 type MemberInfo struct {
 	ID           string           // consumer id
 	Subscription map[string]int32 // topic -> number of streams
-	Strategies   []string         // in order of preference; empty is range-numeric
-	// Filter describes the filter and number of streams of a member with a list pattern;
-	// Subscription then holds the topics that the filter selects. Filter is empty for a
-	// static subscription.
+	Strategies   []string         // assignment strategies, preferred first; none means range-numeric
+	// Filter describes the topic filter and number of streams of a member that subscribes by
+	// regular expression; Subscription then holds the topics that the filter selects. Filter is
+	// empty if the member names its topics.
 	Filter string
 }
 
@@ -30,9 +30,10 @@ func (m MemberInfo) Thread(n int32) string { return ThreadID(m.ID, n) }
 // ThreadID returns the id of a consumer's n-th stream, counted from 0 in each topic.
 func ThreadID(consumer string, n int32) string { return consumer + "-" + strconv.Itoa(int(n)) }
 
-// ParseThread parses the value of an owner key into a registered consumer id and a stream.
-// The value is either a thread id or, from a client without streams, a bare consumer id, for
-// which stream is -1. ParseThread needs registered because ids may contain dashes.
+// ParseThread parses the value of a partition's owner key into a consumer id and a stream
+// number. The value is either a thread id, "<consumer>-<stream>", or, from a client without
+// streams, a bare consumer id, for which stream is -1. Because ids may contain dashes,
+// ParseThread needs registered, which reports whether an id is that of a group member.
 func ParseThread(owner string, registered func(id string) bool) (consumer string, stream int32, ok bool) {
 	if registered(owner) {
 		return owner, -1, true
@@ -48,7 +49,7 @@ func ParseThread(owner string, registered func(id string) bool) (consumer string
 	return owner[:i], int32(n), true
 }
 
-// Topology is the topics of a snapshot with their partitions.
+// Topology maps the name of each topic to its partitions.
 type Topology map[string][]registry.Partition
 
 // A Thread is one stream of one member. Member is an index into Assignment.Members.
@@ -57,7 +58,7 @@ type Thread struct {
 	Stream int32
 }
 
-// Nobody is the thread of a partition that no member subscribes to.
+// Nobody stands for the owner of a partition whose topic no member subscribes to.
 var Nobody = Thread{Member: -1}
 
 // An Assignment says which thread should own each partition of a group. It covers all
@@ -87,7 +88,8 @@ func (a *Assignment) Owner(p registry.Partition) (thread string, ok bool) {
 	return ThreadID(a.Members[t.Owners[i].Member], t.Owners[i].Stream), true
 }
 
-// Of returns one member's share, as a map from partition to stream number.
+// Of returns the partitions assigned to the member with that id, each with the number of the
+// stream that should read it.
 func (a *Assignment) Of(id string) map[registry.Partition]int32 {
 	mine := make(map[registry.Partition]int32)
 	me, found := slices.BinarySearch(a.Members, id)
@@ -119,10 +121,10 @@ func (a *Assignment) All() iter.Seq2[registry.Partition, string] {
 	}
 }
 
-// Assign divides the partitions of a snapshot among its members, with the strategy that
-// [Agree] returns. If that strategy cannot divide the group, Assign returns an error such as
-// [ErrNotUniform]. For the sticky strategy it returns the snapshot's target if that is
-// current, and otherwise the assignment of [NextTarget].
+// Assign divides the partitions of a snapshot among its members, with the strategy that [Agree]
+// returns. If that strategy cannot divide the group, Assign returns an error such as
+// [ErrNotUniform]. For the sticky strategy it returns the group's stored assignment, s.Target,
+// if that still fits the members and topics, and otherwise the assignment of [NextTarget].
 func Assign(s Snapshot) (*Assignment, error) { return assign(s, math.MaxInt, math.MaxInt) }
 
 // ErrTooCostly means that a tool or daemon has declined to compute a group's assignment. The
@@ -131,10 +133,11 @@ func Assign(s Snapshot) (*Assignment, error) { return assign(s, math.MaxInt, mat
 var ErrTooCostly = errors.New("too costly to check")
 
 const (
-	// maxConsumers limits the members times the sets of topics with different subscribers.
+	// maxConsumers limits the size of a group whose assignment an observer computes. Topics with
+	// the same subscribers form a set, and each member counts once for each of its sets.
 	maxConsumers = 1_000_000
-	// maxStickyStreams limits the streams times those sets, while sticky has no current
-	// target.
+	// maxStickyStreams limits the size of a group for which an observer computes a new sticky
+	// assignment. Each stream counts once for each set of topics with the same subscribers.
 	maxStickyStreams = 100_000
 )
 

@@ -10,8 +10,8 @@ import (
 )
 
 // Changes returns the differences between two snapshots of a group that can move partitions,
-// the most important first. The list is short: it names two members or topics for each event
-// and counts the others, and it counts the events for which it has no room.
+// the most important first. To keep the list short, each entry, such as "joined", names at most
+// two members or topics and counts the others, and entries that do not fit are only counted.
 //
 // Snapshots do not show whether a member left or died, so the event for both is "gone".
 func Changes(before, after Snapshot) []registry.HistoryCause {
@@ -106,8 +106,9 @@ func subscribed(members []MemberInfo, topic string) bool {
 	return slices.ContainsFunc(members, func(m MemberInfo) bool { return m.Subscription[topic] > 0 })
 }
 
-// stillAsked reports whether a member still subscribes to a topic, by name or by an unchanged
-// filter. If so, the topic is missing from the later snapshot because it was deleted.
+// stillAsked reports whether any member in after still subscribes to a topic, by name or by a
+// topic filter that selected it before. If so, a topic that is missing from the later snapshot
+// was deleted, not just unsubscribed.
 func stillAsked(before, after []MemberInfo, topic string) bool {
 	return subscribed(after, topic) || slices.ContainsFunc(before, func(m MemberInfo) bool {
 		return m.Filter != "" && m.Subscription[topic] > 0 &&
@@ -120,8 +121,8 @@ func sameMap[M ~map[K]V, K comparable, V any](a, b M) bool {
 	return len(a) == len(b) && reflect.ValueOf(a).UnsafePointer() == reflect.ValueOf(b).UnsafePointer()
 }
 
-// differs reports whether two snapshots have different target records, and whether they
-// differ in anything else that the member uses.
+// differs compares two snapshots. target reports a change of the record that stores the sticky
+// assignment, and rest a change of the members, their registrations or the topics.
 func (s *Snapshot) differs(t *Snapshot) (target, rest bool) {
 	same := s.Registered == t.Registered && sameMembers(s.Members, t.Members) &&
 		(sameMap(s.Topology, t.Topology) || maps.EqualFunc(s.Topology, t.Topology, slices.Equal[[]registry.Partition])) &&

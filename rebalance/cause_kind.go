@@ -6,7 +6,7 @@ import "github.com/muster-io/muster/internal/group/history"
 // small set, so they can serve as labels of metrics.
 type CauseKind string
 
-// The kinds, the most important first.
+// The kinds of change that cause a rebalance, the most important first.
 const (
 	CauseStrategy     CauseKind = "strategy_changed"
 	CauseLeft         CauseKind = "member_left"
@@ -16,13 +16,13 @@ const (
 	CauseTarget       CauseKind = "target_changed"
 )
 
-// CauseKinds returns all kinds.
+// CauseKinds returns every CauseKind, the most important first.
 func CauseKinds() []CauseKind {
 	return []CauseKind{CauseStrategy, CauseLeft, CauseJoined, CauseSubscription, CauseTopics, CauseTarget}
 }
 
-// KindOfCause returns the kind of the first of Changes(before, after). It is empty if there
-// are no changes.
+// KindOfCause classifies the most important change between two snapshots, which is the first
+// that [Changes] lists. It returns "" if there are no changes.
 func KindOfCause(before, after Snapshot) CauseKind { return kindOf(Changes(before, after)) }
 
 func kindOf(changes []history.Cause) CauseKind {

@@ -7,8 +7,8 @@ import (
 // An Event is an input of [Member.Step].
 type Event interface{ event() }
 
-// Registered reports that the member has a session and is registered. It is sent again after
-// a [Reregister].
+// Registered reports that the member has an etcd session and has written its registration key.
+// The driver sends it again after a [Reregister].
 type Registered struct{ Registration registry.Registration }
 
 // SessionLost reports that the session has ended. The member has lost all its partitions, and
@@ -26,10 +26,11 @@ type Snapshot struct {
 	// Registered is the revision at which this member's registration was last written, or 0
 	// if it does not exist.
 	Registered int64
-	// Target is the group's target record, or nil if that is missing or unreadable.
+	// Target is the assignment stored in etcd for a group with the sticky strategy, or nil if its
+	// record is missing or unreadable.
 	Target *Target
-	// TargetRecord is the revision of the record's last write, even if it is unreadable, or 0
-	// if there is none.
+	// TargetRecord is the mod-revision of the key that stores Target, even if its value is
+	// unreadable, or 0 if the key does not exist.
 	TargetRecord int64
 }
 
@@ -37,17 +38,17 @@ type Snapshot struct {
 // entry for each partition of the claim, in order. It is shorter if Stale or Unknown is set.
 type ClaimAnswered struct {
 	Number   uint64
-	Revision int64 // of the last transaction
+	Revision int64 // of the claim's last etcd transaction
 	Outcomes []ClaimOutcome
-	Stale    bool // the guard did not hold; the remaining claims had no effect
-	Unknown  bool // the reply was lost; the remaining claims may have taken effect
+	Stale    bool // the group or its topics had changed; partitions without an outcome were not claimed
+	Unknown  bool // etcd's reply was lost; partitions without an outcome may have been claimed
 }
 
 // A ClaimOutcome is the result of a claim for one partition.
 type ClaimOutcome struct {
 	Mine   bool
 	Token  int64  // create-revision of the owner key, whoever holds it
-	Stream int32  // if Mine: the stream that the key names, or -1 if it names another
+	Stream int32  // if Mine: the stream that the owner key names, or -1 if not the one asked for
 	Holder string // if not Mine: the thread that holds the key, for messages
 	// Revision is the revision of the transaction that decided this outcome, or 0 for
 	// ClaimAnswered.Revision. A claim may take several transactions, and a key that was held
@@ -58,9 +59,9 @@ type ClaimOutcome struct {
 // ProposeAnswered reports the result of the [Propose] with the same Number.
 type ProposeAnswered struct {
 	Number   uint64
-	Revision int64 // of the transaction, and so of the record unless Stale or Unknown is set
-	Stale    bool  // its conditions did not hold; nothing was written
-	Unknown  bool  // the reply was lost; it may have been written, or may yet be
+	Revision int64 // of the etcd transaction, and so of the written record unless Stale or Unknown is set
+	Stale    bool  // the transaction's conditions did not hold; nothing was written
+	Unknown  bool  // etcd's reply was lost; the record may have been written, or may yet be
 }
 
 // Drained answers a [Revoke]. The partition's delivery has stopped, and the driver has
@@ -71,7 +72,7 @@ type Drained struct {
 }
 
 // ReleaseAnswered reports the result of the [Release] with the same Number. If Failed is set,
-// the keys may or may not be deleted.
+// the partitions' owner keys may or may not have been deleted.
 type ReleaseAnswered struct {
 	Number uint64
 	Failed bool
@@ -87,7 +88,8 @@ type OwnerSeen struct {
 	Owner     string // the thread that the key names, for messages
 }
 
-// Fenced reports that a commit was refused because Token is no longer that of the owner key.
+// Fenced reports that an offset commit was refused because Token is no longer the create
+// revision of the partition's owner key: the member has lost the partition.
 type Fenced struct {
 	Partition registry.Partition
 	Token     int64
@@ -114,27 +116,27 @@ func (Leaving) event()         {}
 // An Action is an output of [Member.Step], which the driver must carry out.
 type Action interface{ action() }
 
-// Claim tells the driver to create owner keys and answer with [ClaimAnswered]. The claim must
-// be conditional on the member's registration and on the topics. It must also be conditional
-// on the target record if Target is set, and otherwise on the group's registrations as of
-// Snapshot.
+// Claim tells the driver to take partitions by creating their owner keys in etcd, and to answer
+// with [ClaimAnswered]. The transaction must fail if the member's registration or the topics
+// have changed. If Target is set, it must also fail if the stored sticky assignment has
+// changed, and otherwise if the group's registrations have changed since the revision Snapshot.
 type Claim struct {
 	Number       uint64
 	Registration registry.Registration
 	Snapshot     int64
-	Incarnations map[string]int64 // of topics, as in the snapshot
+	Incarnations map[string]int64 // topic -> create revision of its record, as in the snapshot
 	Wants        []Want
-	// Target is the mod-revision that the group's target record must still have; 0 if
-	// the group does not follow one.
+	// Target is the mod-revision that the key with the group's sticky assignment must still have,
+	// or 0 if the group uses another strategy.
 	Target int64
 	Reason string                  // Causes in words
-	Causes []registry.HistoryCause // what made the partitions due
+	Causes []registry.HistoryCause // why the partitions were assigned to this member
 }
 
-// Propose tells the driver to write the group's target record and answer with
-// [ProposeAnswered]. The write must be conditional: the record was last written at Replace,
-// or is absent if that is 0; the member's registration is unchanged; and no member has
-// registered after Snapshot.
+// Propose tells the driver to store a new sticky assignment in the group's target record, and
+// to answer with [ProposeAnswered]. The write must be conditional: the record's mod-revision is
+// Replace, or the record is absent if that is 0; the member's registration is unchanged; and no
+// member has registered after the revision Snapshot.
 type Propose struct {
 	Number       uint64
 	Target       *Target
@@ -144,35 +146,37 @@ type Propose struct {
 	Snapshot     int64
 }
 
-// A Want is a partition in the member's share, with the stream that should read it.
+// A Want is a partition that is assigned to the member, with the stream that should read it.
 type Want struct {
 	Partition registry.Partition
 	Stream    int32
 }
 
-// Deliver tells the driver that the member owns the partition, and that its work can begin.
+// Deliver tells the driver that the member owns the partition, and that the application can
+// start to process it.
 type Deliver struct {
 	Want
 	Token int64
 }
 
-// Revoke tells the driver to stop the delivery, let the application finish its current
-// record, commit, and answer with [Drained]. The member owns the partition until then.
+// Revoke tells the driver to stop delivering a partition's records, let the application finish
+// its current record, commit, and answer with [Drained]. The member owns the partition until
+// then.
 type Revoke struct {
 	Partition registry.Partition
 	Token     int64
 }
 
-// Lose tells the driver to stop the delivery at once and commit nothing. The ownership has
-// already ended, or its topic was deleted and created again.
+// Lose tells the driver to stop delivering a partition's records at once and commit nothing.
+// The member no longer owns the partition, or the topic was deleted and created again.
 type Lose struct {
 	Partition registry.Partition
 	Token     int64
 	Reason    string
 }
 
-// Release tells the driver to delete those of the owner keys that the member still holds, and
-// answer with [ReleaseAnswered].
+// Release tells the driver to give up partitions by deleting their owner keys, if the keys are
+// still this member's, and to answer with [ReleaseAnswered].
 type Release struct {
 	Number uint64
 	Held   []Held
@@ -180,15 +184,16 @@ type Release struct {
 	Causes []registry.HistoryCause // why the partitions are given up
 }
 
-// Held is an owner key of this member. Token 0 means any key for the partition that has the
-// member's lease.
+// Held identifies an owner key for a [Release] to delete. Token is the key's create revision,
+// or 0 if the member does not know it, as after a lost reply from etcd. With 0, the partition's
+// owner key is deleted if it is attached to this member's lease, whatever its revision.
 type Held struct {
 	Partition registry.Partition
 	Token     int64
 }
 
-// Watch tells the driver to report each change of the owner key after the revision After as
-// [OwnerSeen], until [Unwatch].
+// Watch tells the driver to watch the partition's owner key in etcd, and to report each change
+// after the revision After as [OwnerSeen], until [Unwatch].
 type Watch struct {
 	Partition registry.Partition
 	After     int64
@@ -201,14 +206,15 @@ type Unwatch struct{ Partition registry.Partition }
 // The driver registers again and answers with [Registered].
 type Reregister struct{}
 
-// Rebalanced reports that the member has computed a new share. It is for logs and metrics.
+// Rebalanced reports that the member has recomputed its share, the partitions assigned to it.
+// It is for logs and metrics.
 type Rebalanced struct {
 	Revision int64
 	Strategy string
 	Members  int
 	Share    int
-	Reason   string    // what has changed since the previous share, for messages
-	Kind     CauseKind // of Reason
+	Reason   string    // what has changed in the group since the previous rebalance, for messages
+	Kind     CauseKind // classifies the most important change in Reason
 }
 
 // Refused reports why the group's partitions cannot be divided. The member keeps its

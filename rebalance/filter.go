@@ -19,15 +19,15 @@ var ErrFilter = errors.New("invalid topic filter")
 // otherwise take years.
 const matchTimeout = 100 * time.Millisecond
 
-// A Filter selects topics by name, for a registration with a list pattern. A white list
-// selects the topics whose whole name matches its regular expression, and a black list
-// selects the others. A Filter is safe for concurrent use.
+// A Filter selects topics by name, for a member that subscribes by regular expression. A white
+// list selects the topics whose whole name matches the expression, and a black list selects the
+// others. A Filter is safe for concurrent use.
 type Filter struct {
 	text            string
 	regex           string // text without quotes and spaces, and with | for commas
 	black           bool
 	excludeInternal bool
-	matches         func(topic string) (bool, error) // matchOnce, repeated
+	matches         func(topic string) (bool, error) // matchOnce, retried after a timeout
 	matchOnce       func(topic string) (bool, error)
 }
 
@@ -48,9 +48,9 @@ func ParseFilter(pattern, text string, excludeInternal bool) (*Filter, error) {
 	return f, nil
 }
 
-// compileJava returns a function that matches whole names. Most expressions need no
-// backtracking. For those it uses package regexp, which runs in linear time and needs no
-// timeout.
+// compileJava compiles a Java regular expression into a function that matches whole topic
+// names. Most expressions need no backtracking. For those it uses package regexp, which runs in
+// linear time and needs no timeout.
 func compileJava(regex string) (func(topic string) (bool, error), error) {
 	translated, linear, err := javaRegexp(regex)
 	if err != nil {
@@ -68,8 +68,8 @@ func compileJava(regex string) (func(topic string) (bool, error), error) {
 	if err != nil {
 		return nil, err
 	}
-	// regexp2 keeps the timeout with a goroutine that ends a second after the last match, so
-	// tests in virtual time cannot use such a filter.
+	// regexp2 enforces the timeout with a goroutine that lives for a second after the last match,
+	// so tests on a fake clock cannot use a filter that needs regexp2.
 	re.MatchTimeout = matchTimeout
 	return re.MatchString, nil
 }
@@ -77,9 +77,9 @@ func compileJava(regex string) (func(topic string) (bool, error), error) {
 // matchAttempts is how often a match that times out is tried.
 const matchAttempts = 3
 
-// repeated retries a match that has timed out, because the process may only have been
-// suspended. After a failure this member would treat the filter as empty, and so disagree
-// with the other members.
+// repeated wraps match so that it is retried after a timeout, which may only mean that the
+// process was suspended. If the match failed, this member would treat the topic filter as
+// selecting nothing, and so disagree with the other members.
 func repeated(match func(topic string) (bool, error)) func(topic string) (bool, error) {
 	return func(topic string) (matched bool, err error) {
 		for range matchAttempts {

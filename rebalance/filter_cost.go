@@ -13,21 +13,22 @@ import (
 // These limits bound what one group's filters may cost a program that only observes the
 // group.
 const (
-	// maxFilterSize limits the total filterSize of the distinct filters. It bounds their
-	// memory and the time to compile them.
+	// maxFilterSize limits the total length of a group's distinct topic filters, with repetitions
+	// such as a{3} written out. It bounds their memory and the time to compile them.
 	maxFilterSize = 200_000
-	// maxFilterTopics limits the topics times the distinct pairs of filter and number of
-	// streams.
+	// maxFilterTopics limits the size of the subscriptions that a group's topic filters expand
+	// to: the number of topics times the number of distinct (filter, stream count) pairs.
 	maxFilterTopics = 1_000_000
-	// maxFilterTime limits all matches of one read. The cost of a match is not known in
-	// advance.
+	// maxFilterTime limits the total time that one ReadInTime spends matching topic names against
+	// filters. The limit is on time because the cost of a match is not known in advance.
 	maxFilterTime = 250 * time.Millisecond
-	// doubtfulMatch is the time beyond which a match may have been interrupted, and is measured again.
+	// A regular expression match that takes longer than doubtfulMatch is timed a second time,
+	// because the process may have been interrupted during the first.
 	doubtfulMatch = time.Millisecond
 )
 
-// CheckFilters returns an ErrTooCostly if the filters of a group's registrations are too large,
-// or too many for that number of topics. It compiles none.
+// CheckFilters returns an [ErrTooCostly] if the topic filters in a group's registrations are
+// too large, or too many for that number of topics. It does not compile the filters.
 func CheckFilters(records []registry.ConsumerRecord, topics int) error {
 	type expanded struct {
 		filterID
@@ -59,14 +60,15 @@ func hasFilter(rec registry.ConsumerRecord) bool {
 	return (rec.Pattern == registry.PatternWhiteList || rec.Pattern == registry.PatternBlackList) && len(rec.Subscription) == 1
 }
 
-// filterSize returns the length of a filter, or about that with its counted repetitions written
-// out if that is more. It stops counting just above maxFilterSize.
+// filterSize estimates the size of a topic filter: the length of its text or, if greater, its
+// approximate length with repetitions such as a{3} written out. It stops counting just above
+// maxFilterSize.
 func filterSize(text string) int {
 	translated, _, err := javaRegexp(filterRegex(text))
 	if err != nil {
 		return min(len(text), maxRegexp)
 	}
-	sizes, closed := []int64{0}, int64(0) // of the open groups, and of the last closed one
+	sizes, closed := []int64{0}, int64(0) // sizes of the open parenthesized groups, and of the last closed one
 	for _, token := range translationToken.FindAllString(translated, -1) {
 		size := int64(1)
 		switch token[0] {
@@ -77,7 +79,7 @@ func filterSize(text string) int {
 			closed, sizes = max(sizes[len(sizes)-1], 1), sizes[:len(sizes)-1]
 			size = closed
 		case '{':
-			n, _ := strconv.ParseInt(strings.Trim(token, "{}"), 10, 32) // javaRegexp has checked it
+			n, _ := strconv.ParseInt(strings.Trim(token, "{}"), 10, 32) // javaRegexp has checked the number
 			size = closed * max(n-1, 0)
 		}
 		sizes[len(sizes)-1] = min(sizes[len(sizes)-1]+size, maxFilterSize+1)
@@ -85,8 +87,9 @@ func filterSize(text string) int {
 	return max(int(sizes[0]), len(text))
 }
 
-// translationToken matches one part of what javaRegexp returns. There no bracket is literal, and
-// a count always follows a group.
+// translationToken matches one token of an expression that javaRegexp has translated. It can be
+// this simple because such an expression has no literal brackets, and a count such as {3}
+// always follows a parenthesized group.
 var translationToken = regexp.MustCompile(`\(\?:|\[[^]]*]|\{\d+}|\\x..|.`)
 
 // ReadInTime is like [Reader.Read], for programs that only observe a group. It returns

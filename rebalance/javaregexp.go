@@ -14,8 +14,8 @@ import (
 // whether package regexp can match the result too. javaRegexp refuses what Java refuses, and
 // also what differs between versions of Java or exists only in new ones.
 //
-// Every class becomes a plain set of characters, and every flag is applied here, so that the
-// result has nothing on which the engines differ.
+// Every character class becomes a plain set of characters, and every flag is applied here, so
+// that the result has nothing on which the regexp engines differ.
 func javaRegexp(regex string) (translated string, linear bool, err error) {
 	if len(regex) > maxRegexp {
 		return "", false, fmt.Errorf("longer than %d bytes", maxRegexp)
@@ -28,8 +28,9 @@ func javaRegexp(regex string) (translated string, linear bool, err error) {
 	return translated, p.linear, err
 }
 
-// These limits are far above any expression that a person writes. They stop a generated one
-// from exhausting the memory of every member of the group.
+// These limits on a regular expression's length and nesting are far above anything that a
+// person writes. They stop a generated expression from exhausting the memory of every member of
+// the group.
 const (
 	maxRegexp  = 10_000
 	maxNesting = 250
@@ -46,7 +47,7 @@ type javaParser struct {
 	behind      int  // the number of enclosing look-behinds
 	unsure      int  // the number of enclosing look-behinds and negative look-aheads
 	linear      bool // nothing so far that needs backtracking
-	conditions  int  // the anchors, look-arounds, references and possessive parts so far
+	conditions  int  // counts the anchors, look-arounds, back references and possessive parts so far
 	groups      []captured
 	names       map[string]int
 }
@@ -54,19 +55,20 @@ type javaParser struct {
 // captured is what is known of a capturing group.
 type captured struct {
 	closed bool
-	// unsure is set if a match may skip or repeat the group. Java does not always reset such
-	// a capture when it backtracks.
+	// unsure is set if a match may skip or repeat the capturing group. Java does not always reset
+	// such a capture when it backtracks, so a back reference to it is refused.
 	unsure bool
 }
 
-// doubt marks the groups from index from on as unsure.
+// doubt marks the capturing groups p.groups[from:] as ones that a match may skip or repeat, so
+// that back references to them are refused.
 func (p *javaParser) doubt(from int) {
 	for i := range p.groups[from:] {
 		p.groups[from+i].unsure = true
 	}
 }
 
-// peek is the next character, or end.
+// peek returns the next character without consuming it, or the constant end if none is left.
 func (p *javaParser) peek() rune { return p.at(0) }
 
 const end rune = -1
@@ -94,7 +96,8 @@ func (p *javaParser) accept(text string) bool {
 	return true
 }
 
-// alternatives parses up to the closing parenthesis, or to the end.
+// alternatives translates branches separated by |, up to the closing parenthesis or the end of
+// the expression.
 func (p *javaParser) alternatives() (string, error) {
 	p.depth++
 	if p.depth > maxNesting {
@@ -133,7 +136,7 @@ func (p *javaParser) sequence() (string, error) {
 		case '(':
 			var flags bool
 			if atom, flags, err = p.group(); flags && err == nil {
-				continue // flags cannot be repeated
+				continue // a group like (?i) only sets flags, and takes no quantifier
 			}
 			single = false
 		case '[':
@@ -147,7 +150,7 @@ func (p *javaParser) sequence() (string, error) {
 		case '^':
 			p.pos++
 			p.conditions++
-			atom = `\A` // also with the flag m: no name has a second line
+			atom = `\A` // even in multiline mode, since a topic name has only one line
 		case '$':
 			p.pos++
 			p.conditions++
@@ -155,7 +158,7 @@ func (p *javaParser) sequence() (string, error) {
 		case '.':
 			p.pos++
 			atom = charSet{}.not().regex()
-		case '{': // Java repeats the empty text before it
+		case '{': // a count like {2} with nothing before it: Java repeats the empty string
 		default:
 			p.pos++
 			var s charSet
@@ -175,9 +178,9 @@ func (p *javaParser) sequence() (string, error) {
 	}
 }
 
-// repeated reads the quantifier of an atom, if it has one. single says that the atom is one
-// character or an anchor. conditional says that it contains something that p.conditions
-// counts.
+// repeated reads the quantifier that follows an atom, if any, and returns the translation of
+// both. single says that the atom is one character or an anchor. conditional says that it
+// contains an anchor, look-around, back reference or possessive part.
 func (p *javaParser) repeated(atom string, single, conditional bool) (string, error) {
 	var quantifier string
 	unbounded := false
@@ -198,11 +201,13 @@ func (p *javaParser) repeated(atom string, single, conditional bool) (string, er
 			return "", errors.New("unclosed counted closure")
 		}
 		if n > 1 && !single && conditional {
-			// Java stops repeating after a round that matches the empty string.
+			// Java ends a repetition after a round that matches the empty string, and the Go engines
+			// may not, so they could match other names.
 			return "", fmt.Errorf("{%d} of a group with conditions, such as ^ or look-aheads, is not supported", n)
 		}
 		quantifier = "{" + strconv.FormatInt(n, 10) + "}"
-		// Whether Java accepts a repeated group in a look-behind depends on the group.
+		// Java accepts only some repeated groups in a look-behind, depending on their contents.
+		// Treat all as unbounded, so that they are refused.
 		unbounded = !single && p.behind > 0
 	default:
 		return atom, nil
@@ -215,13 +220,13 @@ func (p *javaParser) repeated(atom string, single, conditional bool) (string, er
 	case p.accept("?"):
 		return atom + quantifier + "?", nil
 	case p.accept("+"):
-		return p.atomic("(?>" + atom + ")" + quantifier) // in Java each round is atomic too
+		return p.atomic("(?>" + atom + ")" + quantifier) // possessive: in Java each single repetition is atomic too
 	}
 	return atom + quantifier, nil
 }
 
 func (p *javaParser) atomic(atom string) (string, error) {
-	if p.behind > 0 { // matched backwards by one engine, forwards by the other
+	if p.behind > 0 { // regexp2 matches a look-behind backwards, and Java forwards
 		return "", errors.New("possessive quantifiers and independent groups are not supported in a look-behind")
 	}
 	p.linear = false
@@ -308,8 +313,9 @@ func (p *javaParser) groupName() (string, error) {
 	return name, nil
 }
 
-// flags reads flags such as "i" or "i-s". The flags for lines and dots have no effect,
-// because names have no line ends. Unicode's classes equal the plain ones within ASCII.
+// flags reads inline flags, such as the "i-s" of (?i-s). The flags d, m and s have no effect,
+// because topic names have no line ends. u and U matter only for case, because Unicode's
+// character classes equal the plain ones within ASCII.
 func (p *javaParser) flags() error {
 	for on := true; ; {
 		switch c := p.peek(); c {
@@ -332,7 +338,8 @@ func (p *javaParser) flags() error {
 	}
 }
 
-// escape reads what follows a backslash outside of a class.
+// escape translates what follows a backslash outside a character class. single reports that the
+// result is one character or an anchor.
 func (p *javaParser) escape() (atom string, single bool, err error) {
 	switch c := p.peek(); c {
 	case 'A', 'G':
@@ -352,7 +359,7 @@ func (p *javaParser) escape() (atom string, single bool, err error) {
 		return `\` + string(c), true, nil
 	case 'R':
 		p.pos++
-		return charSet{}.regex(), false, nil // no name has a line end
+		return charSet{}.regex(), false, nil // \R matches a line end, which no topic name has
 	case '1', '2', '3', '4', '5', '6', '7', '8', '9':
 		p.pos++
 		n := int(c - '0')
@@ -381,8 +388,9 @@ func (p *javaParser) escape() (atom string, single bool, err error) {
 	return s.regex(), true, err
 }
 
-// reference translates a back reference. It accepts only references to a group that has ended
-// and is not unsure, because the engines differ on the others.
+// reference translates a back reference. It accepts only a reference to a capturing group that
+// is already closed and that a match cannot skip or repeat, because Java and regexp2 differ on
+// the others.
 func (p *javaParser) reference(group int) (string, error) {
 	switch {
 	case group >= len(p.groups) || !p.groups[group].closed:
@@ -488,10 +496,11 @@ func (p *javaParser) hex(digits int) (rune, error) {
 	return n, nil
 }
 
-// literal is one character, in both cases if case is ignored.
+// literal returns the set that matches the character c, in both cases if case is ignored.
 func (p *javaParser) literal(c rune) (charSet, error) { return p.charRange(c, c) }
 
-// charRange is the characters from one to another.
+// charRange returns the set of ASCII characters in a range such as a-z, in both cases if case
+// is ignored.
 func (p *javaParser) charRange(from, to rune) (s charSet, err error) {
 	if to > unicode.MaxASCII && p.ignoreCase && p.unicodeCase {
 		return s, errors.New("characters beyond ASCII are not supported with the flags i and u")
@@ -505,7 +514,8 @@ func (p *javaParser) charRange(from, to rune) (s charSet, err error) {
 	return s, nil
 }
 
-// class reads a class up to its closing bracket.
+// class reads a character class such as [a-z], from after its opening bracket through its
+// closing one.
 func (p *javaParser) class() (s charSet, err error) {
 	p.depth++
 	if p.depth > maxNesting {
@@ -540,8 +550,9 @@ func (p *javaParser) class() (s charSet, err error) {
 	}
 }
 
-// intersection parses the rest of a class from its first && on. Each operand must be either
-// all classes or all characters and ranges, because Java drops parts of a mixed one.
+// intersection parses the rest of a character class such as [a-z&&[^x]], from its first && on;
+// s is the part before. Each operand must be either all nested classes or all characters and
+// ranges, because Java drops parts of a mixed one.
 func (p *javaParser) intersection(s charSet) (charSet, error) {
 	for p.accept("&&") {
 		var right charSet
@@ -568,7 +579,7 @@ func (p *javaParser) intersection(s charSet) (charSet, error) {
 	return s, nil
 }
 
-// classItem reads a class in a class, a range, or a character.
+// classItem reads one item of a character class: a nested class, a range, or a character.
 func (p *javaParser) classItem() (charSet, error) {
 	if p.accept("[") {
 		return p.class()
@@ -600,7 +611,8 @@ func (p *javaParser) classChar() (charSet, rune, error) {
 	return s, c, err
 }
 
-// property reads the name of a class after \p.
+// property reads the name after \p, as in \p{Alpha}, and returns the characters that it stands
+// for.
 func (p *javaParser) property() (charSet, error) {
 	name := string(max(p.peek(), 0))
 	if !p.accept("{") {
@@ -655,7 +667,7 @@ func javaUnquote(in []rune) []rune {
 			}
 			for k, c := range in[i : i+n] {
 				switch {
-				case k == 0 && isDigit(c): // or it could become part of a preceding escape
+				case k == 0 && isDigit(c): // write it as \x3N, or it could extend a preceding escape such as \1
 					out = append(out, []rune(`\x3`)...)
 				case c < 0x80 && !isLetter(c) && !isDigit(c):
 					out = append(out, '\\')
@@ -686,7 +698,7 @@ func charsThat(holds func(rune) bool) (s charSet) {
 	return s
 }
 
-// regex returns the set in a syntax that all engines read alike.
+// regex returns the set as a regular expression that packages regexp and regexp2 read alike.
 func (s charSet) regex() string {
 	var b strings.Builder
 	single := slices.Index(s[:], true)
@@ -717,7 +729,8 @@ func isLetter(c rune) bool { return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
 func isDigit(c rune) bool  { return c >= '0' && c <= '9' }
 func isHex(c rune) bool    { return isDigit(c) || c >= 'a' && c <= 'f' || c >= 'A' && c <= 'F' }
 
-// javaClasses are the classes of Java by name, as far as they are ASCII.
+// javaClasses maps the names of Java's predefined character classes, such as d for \d and Alpha
+// for \p{Alpha}, to their ASCII characters.
 var javaClasses = func() map[string]charSet {
 	lower := charsThat(func(c rune) bool { return c >= 'a' && c <= 'z' })
 	upper := charsThat(func(c rune) bool { return c >= 'A' && c <= 'Z' })

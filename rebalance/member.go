@@ -12,11 +12,11 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// Member is the state machine of one member of a registry group. It computes its share of the
-// partitions from the newest snapshot, and claims and releases partitions until it owns
-// exactly that share. It does no I/O: a driver passes events and the time to Step, carries out
-// the actions, and reports their results as events. Package membership has such a driver. A
-// Member is not safe for concurrent use.
+// Member is the state machine of one member of a registry group. From the newest snapshot it
+// computes its share, the partitions assigned to it, and it claims and releases partitions
+// until it owns exactly those. It does no I/O: a driver passes events and the time to Step,
+// carries out the actions, and reports their results as events. Package membership has such a
+// driver. A Member is not safe for concurrent use.
 //
 // A partition is due if it is in the share. Each partition is in one of the states below. The
 // member delivers only owned and draining partitions, under the token of their claim.
@@ -38,44 +38,46 @@ type Member struct {
 	off          guards.Off
 	leaving      bool
 	left         bool
-	asked        bool // Reregister is under way
+	asked        bool // a Reregister action awaits its answer
 
-	// snapshot is the newest snapshot. considered is the newest that divide has seen; it lags
-	// while changes come fast. shared is the one from which share was computed.
+	// Three views of the group: snapshot is the newest received. considered is the newest that
+	// the member has acted on; it lags while rapid changes postpone the rebalance. shared is the
+	// one from which the member's assigned partitions, m.share, were computed.
 	snapshot, considered, shared *Snapshot
-	// frozen is set while the share cannot be computed. The member then keeps its share and
-	// claims nothing. refused is the reason if the group cannot be divided.
+	// frozen is set while the group's assignment cannot be computed. The member then keeps its
+	// partitions and claims no more. refused is the error message if the strategy cannot divide
+	// the group's partitions.
 	frozen  bool
 	refused string
 	storm   storm
 
-	number   uint64 // of the last claim, release or proposal
-	claim    *Claim // under way
+	number   uint64 // sequence number of the last Claim, Release or Propose
+	claim    *Claim // sent and not yet answered, or nil
 	release  *Release
-	stales   int           // consecutive stale claims
+	stales   int           // claims in a row that failed because the group had changed
 	claimAt  time.Duration // earliest time of the next claim; 0 is now
 	retryAt  time.Duration // earliest time of the next claim or release; 0 is now
 	retrying time.Duration // the pause before the next retry
 
-	proposal  *Propose // under way
-	outdated  bool     // the target record does not fit the considered snapshot
-	awaited   int64    // mod-revision of the target record when proposeAt was set
-	adopted   *Target  // the last target that this member wrote
-	expecting bool     // the member waits for a target, and proposes one at proposeAt
+	proposal  *Propose // write of a new sticky assignment that is not yet answered, or nil
+	outdated  bool     // the stored sticky assignment no longer fits the members and topics
+	awaited   int64    // mod-revision of the stored sticky assignment when proposeAt was set
+	adopted   *Target  // the last sticky assignment that this member wrote
+	expecting bool     // the member waits for a new sticky assignment, and writes one itself at proposeAt
 	proposeAt time.Duration
 
-	touched []registry.Partition            // by this step, to be reconciled
-	wanting map[registry.Partition]struct{} // idle and due
-	giving  map[registry.Partition]struct{} // releasing
+	touched []registry.Partition            // changed in this Step; reconcile acts on them
+	wanting map[registry.Partition]struct{} // assigned to this member and waiting for the next Claim
+	giving  map[registry.Partition]struct{} // waiting for the next Release
 }
 
 type partState int
 
 const (
-	idle      partState = iota // not held; the next claim includes it if it is due
-	claiming                   // in the claim under way
-	waiting                    // another member holds it, and this one watches its owner key
-	owned                      // held and delivered
+	idle      partState = iota // not held; to be claimed if it is assigned to this member
+	claiming                   // in a Claim that is not yet answered
+	waiting                    // held by another member; this member watches the owner key
+	owned                      // held; its records go to the application
 	draining                   // held; delivery is stopping
 	releasing                  // held; delivery has ended
 )
@@ -88,27 +90,27 @@ type part struct {
 	state  partState
 	stream int32
 	token  int64
-	seen   int64 // the revision up to which the owner key is known
+	seen   int64 // the etcd revision up to which the owner key's state is known
 	// watched is set while the driver watches the owner key. The watch lasts as long as the
 	// member holds the partition or waits for it.
 	watched bool
-	// suspect is set once the answer to a claim was lost. That claim may take effect at any
-	// later time, so the watch lasts as long as the session.
+	// suspect is set once etcd's reply to a claim of this partition was lost. That claim may
+	// still create the owner key at any later time, so the key is watched until the session ends.
 	suspect bool
-	// doubt is set if the owner key may exist under this member's lease, although the member
-	// does not hold the partition.
+	// doubt is set if the partition's owner key may exist under this member's lease although no
+	// claim is known to have succeeded, as after a lost reply from etcd.
 	doubt bool
-	// news is a change of the owner key that arrived during a claim or release. It may be
-	// newer than the answer.
+	// news is a watch event for the owner key that arrived while a claim or release of the
+	// partition awaited its answer. It is kept because it may be newer than that answer.
 	news   *OwnerSeen
 	holder string          // the thread that owns a partition which the member waits for, if known
-	why    []history.Cause // why the partition is due or given up; parts share these lists
+	why    []history.Cause // why the member gains or gives up the partition; the slice may be shared
 }
 
 func (p *part) held() bool { return p.state >= owned }
 
-// NewMember returns the machine of the member with that id. It does nothing until it has
-// received Registered and a Snapshot.
+// NewMember returns the state machine of the member with that id. The machine does nothing
+// until it has received [Registered] and a [Snapshot].
 func NewMember(id string) *Member {
 	return &Member{id: id, retrying: minRetryPause, parts: make(map[registry.Partition]*part),
 		wanting: make(map[registry.Partition]struct{}), giving: make(map[registry.Partition]struct{})}
@@ -122,7 +124,7 @@ func NewMemberWithout(id string, off guards.Off) *Member {
 	return m
 }
 
-// Owned returns the partitions that are delivered now.
+// Owned returns the partitions whose records the application may process now, sorted.
 func (m *Member) Owned() []registry.Partition {
 	var list []registry.Partition
 	for p, pt := range m.parts {
@@ -134,7 +136,8 @@ func (m *Member) Owned() []registry.Partition {
 	return list
 }
 
-// Settled reports whether the member holds exactly its share of the newest snapshot.
+// Settled reports whether the member has finished rebalancing: it holds exactly the partitions
+// that the newest snapshot assigns to it.
 func (m *Member) Settled() bool {
 	if m.registration == nil || m.snapshot == nil || m.considered != m.snapshot || m.frozen ||
 		m.claim != nil || m.release != nil || m.proposal != nil {
@@ -154,7 +157,8 @@ func (m *Member) Settled() bool {
 	return true
 }
 
-// String describes the member's partitions and its share, for debugging.
+// String describes the state of each partition that the member holds or is assigned, for
+// debugging.
 func (m *Member) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "registered %v, leaving %v, claim under way %v, release under way %v", m.registration != nil, m.leaving, m.claim != nil, m.release != nil)
@@ -189,13 +193,14 @@ func (m *Member) Wake() (at time.Duration, ok bool) {
 }
 
 // Step handles one event and returns the actions that the driver must carry out, in order. now
-// must never decrease; the member uses the time 0 to mean none.
+// must never decrease from one call to the next. The member uses the time 0 to mean that a
+// timer is not set.
 func (m *Member) Step(now time.Duration, e Event) []Action {
 	var out []Action
 	switch e := e.(type) {
 	case Registered:
-		// Registration step 5: rebalance as soon as a snapshot shows the registration. That
-		// snapshot may have arrived already.
+		// A consumer rebalances after it registers (step 5 of Kafka 0.8's registration algorithm).
+		// That needs a snapshot which shows the registration, and one may have arrived already.
 		m.registration, m.asked = &e.Registration, false
 		if m.snapshot != nil {
 			out = m.divide(now)
@@ -240,7 +245,8 @@ func (m *Member) due(now time.Duration) []Action {
 	return append(out, m.propose(now)...)
 }
 
-// lose drops all state that depends on the session.
+// lose handles the end of the etcd session. It stops all deliveries and watches, and drops the
+// state that depended on the session.
 func (m *Member) lose() []Action {
 	var out []Action
 	for _, p := range m.sorted() {
@@ -262,7 +268,8 @@ func (m *Member) lose() []Action {
 	return out
 }
 
-// touch marks a partition for the next reconcile.
+// touch notes that a partition's state or assignment has changed, so that the end of Step
+// checks whether to claim or release it.
 func (m *Member) touch(p registry.Partition) { m.touched = append(m.touched, p) }
 
 // sorted lists the partitions in a fixed order, so that the same events always

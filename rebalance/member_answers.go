@@ -15,9 +15,10 @@ const (
 	maxRetryPause = 2 * time.Second
 )
 
-// The member repeats a stale claim as soon as it has a newer snapshot. A second stale claim
-// means that many members are changing. Each further claim then waits for a pause that doubles
-// from minHerdPause to longestPause.
+// A claim of partitions is stale if etcd refuses it because the group has changed. The member
+// repeats it as soon as it has a newer snapshot. A second stale claim in a row means that many
+// members are changing, so each further claim waits for a pause that doubles from minHerdPause
+// to longestPause.
 const minHerdPause = 5 * time.Millisecond
 
 func (m *Member) claimAnswered(now time.Duration, e ClaimAnswered) []Action {
@@ -57,7 +58,8 @@ func (m *Member) claimAnswered(now time.Duration, e ClaimAnswered) []Action {
 	return out
 }
 
-// stale sets when the next claim may be sent.
+// stale handles a claim that etcd refused because the group had changed, and sets when the next
+// claim may be sent.
 func (m *Member) stale(now time.Duration, c *Claim) {
 	m.stales++
 	if m.snapshot.Revision == c.Snapshot {
@@ -68,7 +70,8 @@ func (m *Member) stale(now time.Duration, c *Claim) {
 	}
 }
 
-// outcome applies the result of the claim of one partition.
+// outcome updates a partition's state with the result of the attempt to create its owner key.
+// last is the revision of the claim's last transaction.
 func (m *Member) outcome(w Want, pt *part, last int64, o ClaimOutcome) []Action {
 	revision := last
 	if o.Revision != 0 {
@@ -94,8 +97,10 @@ func (m *Member) outcome(w Want, pt *part, last int64, o ClaimOutcome) []Action 
 	case !o.Mine:
 		pt.state = waiting
 	case !due || stream != o.Stream || m.outlived(w.Partition, o.Token):
-		// The partition is no longer due, or a claim whose answer was lost took it for another
-		// stream or for a deleted topic. It was never delivered, so it needs no draining.
+		// The owner key is this member's, but must be released: the partition is no longer assigned
+		// here, or an earlier claim, whose reply was lost, created the key for another stream or
+		// for a topic since deleted. No records were delivered, so there is no work to finish
+		// first.
 		pt.state = releasing
 	default:
 		pt.state, pt.stream = owned, stream
@@ -125,19 +130,20 @@ func (m *Member) releaseAnswered(now time.Duration, e ReleaseAnswered) []Action 
 		}
 		news := pt.news
 		pt.state, pt.token, pt.news = idle, 0, nil
-		// A claim whose answer was lost may have taken effect after the release, or between
-		// its transactions.
+		// The owner key may be this member's again: an earlier claim, whose reply was lost, may
+		// have created it after the release, or between the release's transactions.
 		pt.doubt = news != nil && news.Exists && news.Mine
 	}
 	return nil
 }
 
-// ownerSeen handles a change of an owner key. An awaited partition may have become free, a
-// held one may be lost, or a claim whose answer was lost may have taken effect.
+// ownerSeen handles a watch event for a partition's owner key. A partition that the member
+// waits for may have become free, one that it holds may be lost, or a claim whose reply was
+// lost may have taken effect.
 func (m *Member) ownerSeen(e OwnerSeen) []Action {
 	pt := m.parts[e.Partition]
 	if pt == nil || e.Revision <= pt.seen {
-		return nil // an answer has already reported this revision
+		return nil // the partition is not tracked, or the event is old news
 	}
 	pt.seen = e.Revision
 	m.touch(e.Partition)
@@ -146,20 +152,21 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 		pt.news = &e
 	case pt.held():
 		if !e.Exists || e.Token != pt.token {
-			// The session may have ended. If it has not, the next claim finds out who owns the
-			// key.
+			// The member's owner key was deleted or replaced, perhaps because its session has ended.
+			// If the session is alive, the next claim finds out who owns the partition.
 			out := m.dropHeld(e.Partition, pt, "owner key is gone", history.KeyDeleted)
 			pt.doubt = e.Exists && e.Mine
 			return out
 		}
 	case e.Exists && e.Mine:
-		// A claim whose answer was lost has taken effect. If the partition is due, the next
-		// claim finds that the key is this member's. Otherwise the member releases it.
+		// A claim whose reply was lost has created the owner key after all. If the partition is
+		// still assigned to this member, the next claim finds the key and keeps it. Otherwise the
+		// member deletes the key.
 		pt.state, pt.token, pt.doubt = idle, 0, true
 	case pt.state == waiting && !e.Exists:
 		pt.state, pt.token = idle, 0
-		// If the owner has only released the partition, the claim keeps the cause that made it
-		// due.
+		// If the previous owner has left the group, record that as the cause of this member's
+		// claim. If it has only released the partition, the earlier cause stands.
 		if i := strings.LastIndexByte(pt.holder, '-'); i > 0 && !m.isMember(pt.holder) {
 			pt.why = history.Of(pt.holder[:i], history.Gone)
 		}
@@ -169,10 +176,11 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 	return nil
 }
 
-// dropHeld notes that the owner key is gone. reason explains the loss, and event the next claim.
+// dropHeld gives up a held partition whose owner key is gone. reason goes into the Lose action,
+// and event into the group's history as the cause of the next claim.
 func (m *Member) dropHeld(p registry.Partition, pt *part, reason, event string) []Action {
 	var out []Action
-	if pt.state != releasing { // otherwise the member's own release may have deleted it
+	if pt.state != releasing { // otherwise the member may have deleted the owner key itself
 		out = append(out, Lose{p, pt.token, reason})
 		pt.why = history.About(event)
 	}

@@ -7,8 +7,10 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// reconcile brings the touched partitions closer to the share. It first releases those that
-// are not due (rebalancing step 8), and then claims those that are (step 9).
+// reconcile compares each partition that changed in this Step with the member's assignment. It
+// returns the actions that give up the partitions no longer assigned to the member, and then
+// those that claim the newly assigned ones (steps 8 and 9 of Kafka 0.8's rebalancing
+// algorithm).
 func (m *Member) reconcile() []Action {
 	touched := m.touched
 	m.touched = nil
@@ -27,8 +29,8 @@ func (m *Member) reconcile() []Action {
 		stream, due := m.share[p]
 		switch {
 		case pt.state == owned && (!due || stream != pt.stream):
-			// Another stream of this member counts as another owner, because the key names the
-			// thread.
+			// A partition is also revoked when it moves between two streams of this member, because
+			// its owner key names the stream.
 			pt.state = draining
 			out = append(out, Revoke{p, pt.token})
 		case pt.state == releasing:
@@ -36,7 +38,8 @@ func (m *Member) reconcile() []Action {
 		case pt.state == idle && due:
 			m.wanting[p] = struct{}{}
 		case pt.state == idle && !due && pt.doubt:
-			// A claim may have taken effect, and the partition is no longer due.
+			// The partition is no longer assigned to this member, but a claim whose reply was lost
+			// may have created its owner key. Delete the key if it is this member's.
 			pt.state, pt.token = releasing, 0
 			m.giving[p] = struct{}{}
 		case (pt.state == idle || pt.state == waiting) && !due && !pt.suspect:
@@ -48,7 +51,8 @@ func (m *Member) reconcile() []Action {
 	return append(out, m.sayLeft()...)
 }
 
-// sendRelease is rebalancing step 8. It releases the partitions whose delivery has ended.
+// sendRelease asks the driver to delete the owner keys of the partitions that the member has
+// given up and stopped processing (step 8 of Kafka 0.8's rebalancing algorithm).
 func (m *Member) sendRelease() []Action {
 	if len(m.giving) == 0 || m.release != nil || m.retryAt != 0 {
 		return nil
@@ -68,8 +72,10 @@ func (m *Member) sendRelease() []Action {
 	return []Action{*m.release}
 }
 
-// sendClaim is rebalancing step 9. It claims the due partitions that may be free. It waits
-// while the share is about to change, because a snapshot is postponed or a target is awaited.
+// sendClaim asks the driver to create the owner keys of the partitions that are assigned to the
+// member and may be free (step 9 of Kafka 0.8's rebalancing algorithm). It sends nothing while
+// the assignment is about to change, because a rebalance is postponed or a new sticky
+// assignment is awaited.
 func (m *Member) sendClaim() []Action {
 	if len(m.wanting) == 0 || m.claim != nil || m.retryAt != 0 || m.claimAt != 0 ||
 		m.frozen || m.snapshot == nil || m.considered != m.snapshot {
@@ -116,7 +122,8 @@ func (m *Member) drained(e Drained) []Action {
 		return nil
 	}
 	if stream, due := m.share[e.Partition]; due && stream == pt.stream && !m.leaving {
-		// The partition is due again and its owner key still exists, so delivery resumes.
+		// The partition was assigned back to this stream while it was being revoked. Its owner key
+		// still exists, so delivery resumes.
 		pt.state = owned
 		return []Action{Deliver{Want{e.Partition, stream}, pt.token}}
 	}
@@ -141,7 +148,8 @@ func (m *Member) forget(p registry.Partition, pt *part) []Action {
 	return nil
 }
 
-// reasons collects the different causes of the partitions in one claim or release.
+// reasons collects, for the group's history, the distinct reasons why the partitions of one
+// Claim or Release move.
 type reasons [][]history.Cause
 
 func (r *reasons) add(why []history.Cause) {

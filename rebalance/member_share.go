@@ -8,18 +8,19 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// take handles a new snapshot. It computes the share again only if the snapshot differs in
-// something that the share depends on.
+// take handles a new snapshot of the group. It recomputes the member's assignment only if the
+// snapshot differs in something that the assignment depends on.
 func (m *Member) take(now time.Duration, s Snapshot) []Action {
 	if m.snapshot != nil && s.Revision < m.snapshot.Revision {
 		return nil
 	}
 	if m.adopted != nil && s.Revision < m.adopted.Record {
-		s.Target, s.TargetRecord = m.adopted, m.adopted.Record // the snapshot predates this member's record
+		s.Target, s.TargetRecord = m.adopted, m.adopted.Record // the snapshot predates the sticky assignment that this member wrote
 	}
 	before := m.snapshot
 	m.snapshot = &s
-	// A stale claim waits only for a newer snapshot, so its pause ends here.
+	// A claim that etcd refused because the group had changed needs only a newer snapshot, so end
+	// the pause before the retry.
 	m.retryAt = 0
 	if before == nil {
 		return m.divide(now)
@@ -28,7 +29,7 @@ func (m *Member) take(now time.Duration, s Snapshot) []Action {
 	if !target && !rest && m.considered == before {
 		m.considered = m.snapshot
 		if m.refused == "" {
-			m.expectTarget(now) // a stale proposal can be repeated with this snapshot
+			m.expectTarget(now) // a refused write of the sticky assignment can be retried with this snapshot
 		}
 		return nil
 	}
@@ -38,16 +39,16 @@ func (m *Member) take(now time.Duration, s Snapshot) []Action {
 	}
 	switch {
 	case !rest && m.storm.divideAt != 0:
-		return out // the postponed divide will see the new target
+		return out // a rebalance is already scheduled, and will see any new sticky assignment
 	case !rest || m.registration == nil || m.storm.change(now, len(s.Members)):
 		return append(out, m.divide(now)...)
 	}
 	return out
 }
 
-// outlive drops the held partitions of topics that were deleted and created again. A position
-// in the old topic means nothing in the new one. The member therefore releases them without a
-// commit, and claims them again if they are due.
+// outlive drops the held partitions of topics that were deleted and created again. An offset in
+// the old topic means nothing in the new one. The member therefore releases the partitions
+// without a commit, and claims them again if they are still assigned to it.
 func (m *Member) outlive() []Action {
 	var old []registry.Partition
 	for p, pt := range m.parts {
@@ -66,24 +67,27 @@ func (m *Member) outlive() []Action {
 	return out
 }
 
-// outlived reports whether an owner key is older than its topic.
+// outlived reports whether the owner key with the create revision token is older than p's
+// topic, and so belongs to a deleted topic of the same name.
 func (m *Member) outlived(p registry.Partition, token int64) bool {
 	return token < m.snapshot.Incarnations[p.Topic] && !m.off.Outlived
 }
 
-// divide computes this member's share. These are steps 1 to 7 of the rebalancing algorithm:
-// for each subscribed topic, sort its partitions and consumers, and take the slice that
-// belongs to this member's place. Assign does that by the strategy that all members agree on.
-// All steps use one snapshot, so they see the partitions and consumers of one moment.
+// divide computes which partitions are assigned to this member. These are steps 1 to 7 of Kafka
+// 0.8's rebalancing algorithm: for each subscribed topic, sort its partitions and consumers,
+// and take the slice at this member's position. Assign does that by the strategy that all
+// members agree on. All steps use one snapshot, so they see the partitions and consumers of one
+// moment.
 func (m *Member) divide(now time.Duration) []Action {
 	if m.leaving || m.registration == nil {
 		return nil
 	}
 	s := m.snapshot
 	if s.Registered != m.registration.Revision && !m.off.Registration {
-		// If the snapshot is older than the registration, a newer one will come. If it is
-		// newer, somebody has deleted the registration. The member keeps its partitions,
-		// because its lease is alive, and claims nothing until it has registered again.
+		// The snapshot does not show this member's registration. If the snapshot is older than the
+		// registration, a newer one will come. Otherwise somebody has deleted the registration. The
+		// member keeps its partitions, because its lease is alive, and claims nothing until it has
+		// registered again.
 		if s.Revision > m.registration.Revision && !m.asked {
 			m.asked = true
 			return []Action{Reregister{}}
@@ -92,7 +96,8 @@ func (m *Member) divide(now time.Duration) []Action {
 	}
 	m.considered = s
 	if !slices.ContainsFunc(s.Members, func(x MemberInfo) bool { return x.ID == m.id }) {
-		// The registration exists but cannot be read, so the other members leave this one out.
+		// This member's registration exists but cannot be read, so the other members assign it no
+		// partitions.
 		m.frozen, m.outdated, m.expecting = false, false, false
 		out := m.refuse("")
 		m.setShare(nil, history.About(history.Unreadable))
@@ -103,15 +108,16 @@ func (m *Member) divide(now time.Duration) []Action {
 	m.outdated = sticky && !s.Target.Current(*s)
 	m.frozen = m.outdated
 	if m.outdated {
-		// The member follows the previous target until there is a new one.
+		// The stored sticky assignment no longer fits the group. The member keeps its partitions
+		// until some member has written a new one.
 		m.expectTarget(now)
-		return nil // a refusal stays in force, because the new target may not fit either
+		return nil // an earlier Refused stands, because the next assignment may be too large to store too
 	}
 	m.expecting = false
 	var assignment *Assignment
 	var err error
 	if sticky {
-		assignment = s.Target.Assignment // Assign would check again that the target is current
+		assignment = s.Target.Assignment // Assign would check again that the stored assignment fits the group
 	} else {
 		assignment, err = Assign(*s)
 	}
@@ -133,8 +139,9 @@ func (m *Member) divide(now time.Duration) []Action {
 		Members: len(s.Members), Share: len(m.share), Reason: history.Reason(m.id, why), Kind: kindOf(why)})
 }
 
-// refuse reports why the group cannot be divided. An empty reason reports that it can be
-// again.
+// refuse returns a Refused action with the reason why the group's partitions cannot be
+// assigned, unless that reason was the last one reported. An empty reason says that they can be
+// assigned again.
 func (m *Member) refuse(reason string) []Action {
 	if reason == m.refused {
 		return nil
@@ -143,7 +150,8 @@ func (m *Member) refuse(reason string) []Action {
 	return []Action{Refused{Reason: reason}}
 }
 
-// setShare replaces the share, and gives the causes to each partition that changes.
+// setShare replaces the set of partitions assigned to the member, and records why as the cause
+// for each partition that is added, removed or moved to another stream.
 func (m *Member) setShare(share map[registry.Partition]int32, why []history.Cause) {
 	for p := range m.share {
 		if _, still := share[p]; !still {
@@ -172,7 +180,8 @@ func (m *Member) changed(p registry.Partition, why []history.Cause) {
 func (m *Member) leave() {
 	m.leaving = true
 	m.storm.divideAt, m.expecting, m.frozen = 0, false, false
-	// Leaving does not wait for the pause after an earlier failure.
+	// Release the partitions at once, even if an earlier failure has started a pause before the
+	// next retry.
 	m.retryAt, m.retrying = 0, minRetryPause
 	m.setShare(nil, history.Of(m.id, history.Left))
 	for p := range m.parts {

@@ -2,17 +2,18 @@ package rebalance
 
 import "time"
 
-// The member reacts to a single change at once. When changes follow each other fast, as when
-// many members join, it skips snapshots, because their claims would be stale on arrival. It
-// then computes its share at most once per pause. The pause doubles while changes keep coming,
-// and is reset after stormCalm pauses without a change.
+// The member rebalances at once after a single change of the group. In a storm of changes, as
+// when many members join, it skips snapshots, because claims based on them would be outdated
+// before they reach etcd. It then rebalances at most once per pause. The pause doubles while
+// changes keep coming, and is reset after stormCalm pauses without a change.
 const (
 	minStormPause = 5 * time.Millisecond
-	stormCalm     = 4 // pauses
+	stormCalm     = 4 // pauses without a change that end a storm
 )
 
-// longestPause bounds that pause, and the pause after stale claims. The pauses save more the
-// more members would claim in vain, so a small group does not pause at all.
+// longestPause returns the longest time for which a member delays a rebalance or a claim while
+// its group changes rapidly. A delay saves more etcd requests the more members would claim in
+// vain, so it grows with the group, and a small group has none.
 func longestPause(members int) time.Duration {
 	const each, most = 500 * time.Microsecond, 200 * time.Millisecond
 	if longest := time.Duration(members) * each; longest >= minStormPause {
@@ -21,17 +22,17 @@ func longestPause(members int) time.Duration {
 	return 0
 }
 
-// storm limits how often the share is computed.
+// storm limits how often a member recomputes its assignment while the group changes rapidly.
 type storm struct {
 	pause     time.Duration
 	longest   time.Duration // bounds pause
-	changedAt time.Duration // the last change
-	dividedAt time.Duration // when the share was last computed
-	divideAt  time.Duration // when it is computed next; 0 if nothing is postponed
+	changedAt time.Duration // when the group last changed
+	dividedAt time.Duration // when the assignment was last computed
+	divideAt  time.Duration // when a postponed computation will run; 0 if there is none
 }
 
-// change notes a change in a group with that many members. It reports whether to compute the
-// share at once.
+// change notes a change in a group with that many members. It reports whether to recompute the
+// assignment at once; if not, that is postponed until s.divideAt.
 func (s *storm) change(now time.Duration, members int) bool {
 	s.longest = longestPause(members)
 	if now-s.changedAt >= stormCalm*max(s.pause, minStormPause) {
@@ -49,7 +50,8 @@ func (s *storm) change(now time.Duration, members int) bool {
 	return true
 }
 
-// over reports whether it is time for a postponed computation of the share.
+// over reports whether it is time for a postponed rebalance. If so, it doubles the pause before
+// the next one.
 func (s *storm) over(now time.Duration) bool {
 	if s.divideAt == 0 || now < s.divideAt {
 		return false

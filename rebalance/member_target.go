@@ -2,16 +2,18 @@ package rebalance
 
 import "time"
 
-// With the strategy sticky, all members follow the target record, and any of them may write
-// it. They take turns, so that a change costs one proposal. The member with the lowest id
-// proposes at once, and each other member only if no new target exists when its turn comes.
+// With the sticky strategy, all members follow one assignment stored in etcd, the target, and
+// any of them may write the next. They take turns, so that a change of the group costs one
+// write. The member with the lowest id writes at once, and each other member only if no new
+// target exists when its turn comes.
 const (
 	firstTurn = 50 * time.Millisecond
 	nextTurn  = 25 * time.Millisecond
 	lastTurn  = 2 * time.Second
 )
 
-// turn is how long a member waits for those with lower ids.
+// turn returns how long a member waits for others to write a new sticky assignment before it
+// writes one itself. rank is the number of members with lower ids.
 func turn(rank int) time.Duration {
 	if rank == 0 {
 		return 0
@@ -19,8 +21,8 @@ func turn(rank int) time.Duration {
 	return min(firstTurn+time.Duration(rank-1)*nextTurn, lastTurn)
 }
 
-// record returns the mod-revision of the snapshot's target record, even an unreadable one. It
-// returns 0 if there is none.
+// record returns the mod-revision of the key that stores the group's sticky assignment, even if
+// its value is unreadable. It returns 0 if the key does not exist.
 func (s *Snapshot) record() int64 {
 	if s.Target != nil {
 		return s.Target.Record
@@ -28,9 +30,9 @@ func (s *Snapshot) record() int64 {
 	return s.TargetRecord
 }
 
-// expectTarget sets the time at which this member proposes a target. The wait starts again
-// only when the record changes. Such a change shows that another member is proposing, even if
-// its target is already outdated.
+// expectTarget sets the time at which this member writes a new sticky assignment, if the stored
+// one is outdated. The wait restarts only when the stored assignment changes. Such a change
+// shows that another member is writing, even if what it wrote is already outdated.
 func (m *Member) expectTarget(now time.Duration) {
 	if !m.outdated || m.proposal != nil {
 		return
@@ -47,19 +49,22 @@ func (m *Member) expectTarget(now time.Duration) {
 	}
 }
 
-// propose sends the next target when it is this member's turn.
+// propose computes the next sticky assignment and asks the driver to store it, once this member
+// has waited long enough for others to do so.
 func (m *Member) propose(now time.Duration) []Action {
 	if !m.expecting || now < m.proposeAt || m.proposal != nil {
 		return nil
 	}
 	m.expecting = false
 	if m.considered != m.snapshot {
-		return nil // the postponed divide sets a new time
+		return nil // a rebalance is already scheduled, and will set proposeAt again
 	}
 	target := NextTarget(*m.snapshot)
 	value, err := target.Encode()
 	if err != nil {
-		// No other member could write it either; another snapshot may make it fit.
+		// The assignment cannot be stored, usually because it is too large. Every other member
+		// would fail alike, so report the error and wait: a later change of the group may make the
+		// assignment small enough.
 		return m.refuse(err.Error())
 	}
 	m.number++
@@ -77,7 +82,8 @@ func (m *Member) proposeAnswered(now time.Duration, e ProposeAnswered) []Action 
 	if e.Stale || e.Unknown {
 		m.expectTarget(now)
 		if m.expecting && m.snapshot.Revision == p.Snapshot {
-			// A proposal from the same snapshot would probably fail again.
+			// Back off, because writing an assignment computed from the same snapshot would probably
+			// fail again.
 			m.proposeAt = max(m.proposeAt, now+m.retrying)
 			m.retrying = min(2*m.retrying, maxRetryPause)
 		}
@@ -86,7 +92,7 @@ func (m *Member) proposeAnswered(now time.Duration, e ProposeAnswered) []Action 
 	m.retrying = minRetryPause
 	if m.snapshot.Revision >= e.Revision {
 		m.expectTarget(now)
-		return nil // the snapshot has this record or a later one
+		return nil // the snapshot already has the assignment just written, or a later one
 	}
 	written := *p.Target
 	written.Record = e.Revision
@@ -95,7 +101,7 @@ func (m *Member) proposeAnswered(now time.Duration, e ProposeAnswered) []Action 
 	s.Target, s.TargetRecord = m.adopted, e.Revision
 	m.snapshot = &s
 	if m.storm.divideAt != 0 {
-		return nil // the postponed divide will use the new target
+		return nil // a rebalance is already scheduled, and will use the assignment just written
 	}
 	return m.divide(now)
 }

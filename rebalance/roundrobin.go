@@ -19,7 +19,7 @@ var ErrNotUniform = errors.New("roundrobin needs members that all subscribe to t
 
 // divideByTurns implements the round robin of Kafka 0.8.2. It sorts the partitions of all
 // topics by the hashes of their names, and deals them to the sorted threads in turn. Every
-// thread must subscribe to every topic, so all subscribed topics form one class. Partitions
+// thread must subscribe to every topic, so one list of threads serves all topics. Partitions
 // with equal hashes, whose order 0.8.2 left open, are sorted by topic and number.
 func (l *lineup) divideByTurns() (*Assignment, error) {
 	if err := l.uniform(); err != nil {
@@ -54,9 +54,9 @@ func (l *lineup) divideByTurns() (*Assignment, error) {
 	return l.assignment(StrategyRoundRobin), nil
 }
 
-// uniform returns an ErrNotUniform that names the first few members whose subscriptions
-// differ. As in Kafka 0.8.2, it ignores members without a subscription, and counts topics
-// that do not exist.
+// uniform checks that all members subscribe alike, as round robin requires. If not, it returns
+// an ErrNotUniform that names the first few members that differ. As in Kafka 0.8.2, it ignores
+// members without a subscription, and compares even topics that do not exist.
 func (l *lineup) uniform() error {
 	var usual *subscription // the most common subscription
 	for i := range l.subs {
@@ -95,8 +95,8 @@ func (l *lineup) names(sub subscription) string {
 	return safetext.List(ids, 3)
 }
 
-// topicsApart describes which topics a subscription lacks or adds, compared with the usual
-// one.
+// topicsApart describes, for an error message, which topics the subscription streams lacks or
+// adds, compared with usual, the group's most common subscription.
 func topicsApart(streams, usual map[string]int32) (text string) {
 	if topics := missing(usual, streams); len(topics) > 0 {
 		text += " without " + safetext.List(topics, 3)

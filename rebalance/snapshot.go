@@ -18,7 +18,7 @@ type Reader struct {
 	root   registry.Root
 	group  registry.GroupPaths
 	self   string
-	allows func(*Filter, string) (bool, error) // ReadInTime replaces it
+	allows func(*Filter, string) (bool, error) // matches a topic against a filter; ReadInTime swaps in a timed version
 
 	ids      []registration
 	topics   []*topicEntry
@@ -29,33 +29,35 @@ type Reader struct {
 	wanted   map[string]int                   // how many static subscriptions and filters ask for each topic
 	dirty    map[string]bool                  // topics whose record or subscribers have changed since listTopics
 	target   *Target
-	targeted int64 // mod-revision of the target record that was read
+	targeted int64 // mod-revision of the key that target was read from
 
 	members      []MemberInfo
 	topology     Topology
 	incarnations map[string]int64
 }
 
-// registration is one key under the group's ids.
+// registration is one member's parsed key under /consumers/<group>/ids.
 type registration struct {
 	key      string
 	modified int64
 	usable   bool
-	info     MemberInfo          // Subscription is not set for a filter
+	info     MemberInfo          // info.Subscription is not set if the member uses a topic filter
 	static   *staticSubscription // either static or filter is set
 	filter   *expansion
-	streams  int32 // for a filter
+	streams  int32 // number of streams per topic, if filter is set
 }
 
-// staticSubscription is shared by all members with the same subscription. Members can then be
-// compared, and their topics counted, without visiting thousands of topics.
+// staticSubscription is a subscription that names its topics. All members with the same
+// subscription share one value, so they can be compared, and their topics counted, without
+// visiting thousands of topics.
 type staticSubscription struct {
 	users   int
 	hash    uint64
 	streams map[string]int32
 }
 
-// topicEntry is one topic's record. Its partitions are read only when asked for.
+// topicEntry is one topic's key in etcd. Its partitions are parsed only when a member
+// subscribes to the topic.
 type topicEntry struct {
 	kv         registry.KV
 	name       string
@@ -86,10 +88,10 @@ func NewReader(root registry.Root, group registry.GroupPaths, self string) *Read
 		statics: map[uint64][]*staticSubscription{}, seed: maphash.MakeSeed(), wanted: map[string]int{}, dirty: map[string]bool{}, topology: Topology{}, incarnations: map[string]int64{}}
 }
 
-// Read returns the Snapshot for a group's registrations, the topics and the target record,
-// which is nil if there is none. The keys must be from one revision and in byte order, as a
-// [registry.View] returns them. The snapshot has only the topics that some member subscribes
-// to, with filters expanded.
+// Read builds a Snapshot from etcd keys: ids are the group's registrations, topics the topics'
+// records, and target the stored sticky assignment, or nil if there is none. The keys must be
+// from one revision and in byte order, as a [registry.View] returns them. The snapshot has only
+// the topics that some member subscribes to, by name or by filter.
 //
 // Read skips a record that it cannot use, so that one bad record does not stop the group, and
 // returns an error with its key once. An unusable filter selects no topic.
@@ -97,8 +99,8 @@ func (r *Reader) Read(revision int64, ids, topics []registry.KV, target *registr
 	var errs []error
 	came, went := r.readTopics(topics)
 	registered, changed := r.readIDs(ids, &errs)
-	// Created and deleted topics change the filters' results, and those change the members
-	// and the topology.
+	// A created or deleted topic can change what the topic filters select, and so the members'
+	// subscriptions and the snapshot's topics.
 	expanded := r.expand(came, went, &errs)
 	if changed || expanded {
 		r.listMembers()
@@ -121,8 +123,8 @@ func (r *Reader) Read(revision int64, ids, topics []registry.KV, target *registr
 	return s, errs
 }
 
-// readIDs updates the registrations. It returns the revision of the reader's own
-// registration, and whether any registration has changed.
+// readIDs updates the cached registrations from their keys. It returns the mod-revision of the
+// registration of r.self, and whether any registration has changed.
 func (r *Reader) readIDs(kvs []registry.KV, errs *[]error) (registered int64, changed bool) {
 	selfKey := ""
 	if r.self != "" {
@@ -158,14 +160,15 @@ func (r *Reader) readIDs(kvs []registry.KV, errs *[]error) (registered int64, ch
 		r.release(reg)
 		changed = true
 	}
-	for _, reg := range replaced { // last, because the new registration usually has the same subscription
+	for _, reg := range replaced { // last, so that a cached subscription that the new version also uses survives
 		r.release(reg)
 	}
 	r.ids = next
 	return registered, changed
 }
 
-// parse reads one registration and counts what it asks for.
+// parse reads one member's registration, and takes a reference to the cached subscription or
+// topic filter that it uses.
 func (r *Reader) parse(kv registry.KV) (registration, error) {
 	reg := registration{key: kv.Key, modified: kv.ModRevision}
 	id, err := r.group.ParseID(kv.Key)
@@ -173,7 +176,8 @@ func (r *Reader) parse(kv registry.KV) (registration, error) {
 		return reg, err
 	}
 	if kv.Lease == 0 {
-		// Its process may be long gone, and the key would never expire.
+		// Without a lease the registration would never expire, and the process that wrote it may be
+		// long gone.
 		return reg, fmt.Errorf("registration %s has no lease: the members ignore it; delete it", kv.Key)
 	}
 	rec, err := registry.ParseConsumer(kv)
@@ -183,7 +187,8 @@ func (r *Reader) parse(kv registry.KV) (registration, error) {
 	reg.usable = true
 	reg.info = MemberInfo{ID: id, Strategies: rec.Strategy}
 	if rec.Pattern != registry.PatternWhiteList && rec.Pattern != registry.PatternBlackList {
-		// Any other pattern means static, as in Kafka 0.8.2.
+		// A pattern other than white list or black list means that the subscription names its
+		// topics, as in Kafka 0.8.2.
 		reg.static = r.share(rec.Subscription)
 		reg.info.Subscription = reg.static.streams
 		return reg, nil
@@ -209,7 +214,7 @@ func (r *Reader) parse(kv registry.KV) (registration, error) {
 	return reg, nil
 }
 
-// release undoes the counting of parse.
+// release drops a registration's reference to its cached subscription or topic filter.
 func (r *Reader) release(reg registration) {
 	switch {
 	case reg.filter != nil:
@@ -230,7 +235,8 @@ func (r *Reader) release(reg registration) {
 	}
 }
 
-// share returns the shared copy of a subscription, and counts one more user.
+// share returns the cached copy of a subscription, adding one if there is none, and increments
+// its reference count.
 func (r *Reader) share(streams map[string]int32) *staticSubscription {
 	hash := hashSubscription(streams, r.seed)
 	for _, x := range r.statics[hash] {
@@ -321,7 +327,9 @@ func (r *Reader) readTopics(kvs []registry.KV) (came, went []string) {
 	return came, went
 }
 
-// expand updates the filters' results, and reports whether any has changed.
+// expand updates which topics each filter selects, given the names of the topics that were
+// created (came) and deleted (went). It reports whether any member's subscription has changed
+// as a result.
 func (r *Reader) expand(came, went []string, errs *[]error) (changed bool) {
 	for id, x := range r.filters {
 		var err error
@@ -350,8 +358,9 @@ func (r *Reader) expand(came, went []string, errs *[]error) (changed bool) {
 			err = r.ask(x, names)
 		}
 		if err != nil {
-			// Members on equally fast machines fail alike. If they do not, they compute
-			// different shares, which causes extra moves but never two owners.
+			// A match has timed out, so treat the filter as selecting nothing. Members on equally
+			// fast machines time out alike. If they do not, they compute different assignments, which
+			// causes extra moves but never gives a partition two owners.
 			x.filter, x.err = nil, err
 			r.allowNothing(x)
 			*errs = append(*errs, fmt.Errorf("%s %s subscribes to nothing: %w", id.pattern, id.text, err))
@@ -361,7 +370,7 @@ func (r *Reader) expand(came, went []string, errs *[]error) (changed bool) {
 	return changed
 }
 
-// ask applies the filter to new topic names.
+// ask matches new topic names against x's filter, and adds those that it selects to x.
 func (r *Reader) ask(x *expansion, names []string) error {
 	for _, name := range names {
 		yes, err := r.allows(x.filter, name)
@@ -414,8 +423,8 @@ func (r *Reader) listMembers() {
 	r.members = list
 }
 
-// listTopics updates topology and incarnations. It copies them before the first change,
-// because earlier snapshots share them.
+// listTopics updates the maps that give each subscribed topic's partitions and create revision.
+// It copies the maps before the first change, because earlier snapshots share them.
 func (r *Reader) listTopics(errs *[]error) {
 	fresh := false
 	change := func() {
@@ -459,8 +468,8 @@ func (r *Reader) readTopic(e *topicEntry, errs *[]error) bool {
 	return e.partitions != nil
 }
 
-// ReadSnapshot is like [Reader.Read] without a target record, for callers that need only one
-// snapshot.
+// ReadSnapshot is like [Reader.Read] without a stored sticky assignment, for callers that need
+// only one snapshot.
 func ReadSnapshot(root registry.Root, group registry.GroupPaths, self string, revision int64, ids, topics []registry.KV) (Snapshot, []error) {
 	return NewReader(root, group, self).Read(revision, ids, topics, nil)
 }

@@ -10,20 +10,21 @@ import (
 	"strings"
 )
 
-// Current reports whether the target fits the group in a snapshot. It must have the same
-// members, subscriptions, topic incarnations and partitions, and give each partition to a
-// thread that subscribes to its topic. It need not be balanced, since an operator may have
-// written it. A nil target is not current.
+// Current reports whether the stored assignment t still fits the group in a snapshot. It must
+// have the same members, subscriptions, topics (none deleted and created again) and partitions,
+// and give each partition to a thread that subscribes to its topic. It need not be balanced,
+// since an operator may have written it. A nil target is not current.
 func (t *Target) Current(s Snapshot) bool {
 	return t != nil && t.current(newLineup(s), s.Incarnations)
 }
 
 func (t *Target) current(l *lineup, incarnations map[string]int64) bool {
-	// No fingerprint is empty, so a target without one saves computing it.
+	// t.Group is a hash of the members and their subscriptions. A real hash is never empty, so
+	// testing for "" first can save computing l.fingerprint.
 	if t.Group == "" || len(t.Assignment.Topics) != len(l.topics) || !slices.Equal(t.Assignment.Members, l.ids) || t.Group != l.fingerprint() {
 		return false
 	}
-	streams := make([]int32, len(l.ids)) // of each member in the current class
+	streams := make([]int32, len(l.ids)) // each member's number of streams for the topics being checked
 	for _, c := range l.classes {
 		for _, x := range c.consumers {
 			streams[x.member] = x.streams
@@ -50,7 +51,7 @@ func (t *Target) current(l *lineup, incarnations map[string]int64) bool {
 // fingerprint returns a hash of the members and their subscriptions to existing topics.
 func (l *lineup) fingerprint() string {
 	h := sha256.New()
-	known := make(map[string]uint64) // subscriptions that differ only in missing topics get the same number
+	known := make(map[string]uint64) // numbers the subscriptions; those that differ only in nonexistent topics share a number
 	number := make([]uint64, len(l.subs))
 	var b []byte
 	for i, sub := range l.subs {
@@ -81,11 +82,11 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// NextTarget computes the target that replaces the snapshot's. The result depends only on the
-// old target, the topics and the members, and not on their order. If there is no old target,
-// or all its members are gone, it starts from the range assignment, so that a group which
-// switches from range to sticky moves as little as possible. In order of priority, the result
-// is
+// NextTarget computes the sticky assignment, or target, that replaces s.Target. The result
+// depends only on the old target, the topics and the members, and not on their order. If there
+// is no old target, or all its members are gone, it starts from the range assignment, so that a
+// group which switches from range to sticky moves as little as possible. In order of priority,
+// the result is
 //
 //  1. complete: every partition of a subscribed topic has an owner;
 //  2. balanced: the partitions of all topics together are spread over the threads (the
@@ -98,8 +99,9 @@ func appendText(b []byte, s string) []byte {
 //     thread first gives up partitions of the topic of which it has the most. This spreads
 //     each topic over many members without extra moves.
 //
-// A partition is identified by its topic, incarnation, home broker and number. If neither the
-// partitions nor the members have changed, a balanced target keeps its assignment.
+// A partition is identified by its topic's name and create revision, its home broker and its
+// number. If neither the partitions nor the members have changed, a balanced target keeps its
+// assignment.
 func NextTarget(s Snapshot) *Target {
 	l := newLineup(s)
 	return &Target{Snapshot: s.Revision, Assignment: nextAssignment(l, s), Incarnations: l.incarnations(s.Incarnations), Group: l.fingerprint()}
@@ -122,8 +124,8 @@ func (l *lineup) incarnations(all map[string]int64) map[string]int64 {
 	return mine
 }
 
-// sticky is the state of one computation of a target. Threads are numbered consecutively: the
-// streams of the first member, then those of the second, and so on.
+// sticky is the state of one computation of a sticky assignment. It numbers the threads
+// consecutively: the streams of the first member, then those of the second, and so on.
 type sticky struct {
 	*lineup
 	threads []Thread
@@ -131,29 +133,32 @@ type sticky struct {
 	classes []stickyClass
 }
 
-// stickyClass counts how many partitions of a class each thread had, and how many it gets.
-// Only the last step, deal, chooses the actual partitions.
+// stickyClass counts, for a set of topics with the same subscribers, how many partitions each
+// thread had in the previous assignment and how many it gets in the new one. Balancing works on
+// these counts; only the last step, deal, chooses the actual partitions.
 type stickyClass struct {
 	*class
 	units  []unit
 	pairs  []pair
-	size   int     // partitions
+	size   int     // number of partitions in all these topics
 	loose  []spot  // partitions without a thread: new ones, and those of threads that are gone
 	strays []stray // partitions whose stream is gone although its member remains
 }
 
-// unit is a thread in a class.
+// unit holds one thread's partition counts for one set of topics with the same subscribers: how
+// many it had in the previous assignment, and how many it gets in the new one.
 type unit struct {
 	thread int32
-	had    int32 // partitions of the class that it can keep
+	had    int32 // partitions from the previous assignment that the thread can keep
 	gets   int32
 }
 
-// pair is a member in a class. Its units are adjacent.
+// pair is one member's entry for one set of topics with the same subscribers. The entries of
+// the member's threads are adjacent in stickyClass.units.
 type pair struct {
 	member     int32
-	first, end int32 // its range in units
-	had        int32 // the partitions of its units, and of its streams that are gone
+	first, end int32 // the member's threads are stickyClass.units[first:end]
+	had        int32 // partitions that the member had before, even on streams that are gone
 }
 
 // spot locates a partition by the index of its topic and its index within the topic.
@@ -184,7 +189,7 @@ func newSticky(l *lineup, s Snapshot) *sticky {
 		was.target = &Target{Assignment: l.divideByRange(StrategyRange), Incarnations: s.Incarnations}
 		was.members = l.follow(was.target)
 	}
-	pairOf := make([]int32, len(l.ids)) // 1 + each member's index in the current class's pairs
+	pairOf := make([]int32, len(l.ids)) // scratch for addClass: member -> 1 + its index in stickyClass.pairs
 	kept := make([]int32, len(st.threads))
 	for k := range l.classes {
 		st.addClass(k, was, pairOf)
@@ -193,15 +198,16 @@ func newSticky(l *lineup, s Snapshot) *sticky {
 	return st
 }
 
-// previous is the assignment to start from: the old target, or the range assignment.
+// previous is the assignment that the sticky strategy tries to preserve: the one stored in etcd
+// or, failing that, the range assignment.
 type previous struct {
 	target       *Target
-	members      []int32 // the current index of each member of the target, or -1
+	members      []int32 // for each member of target, its index in the group now, or -1 if it is gone
 	incarnations map[string]int64
 }
 
-// follow returns the current index of each member of the target, or -1 for a member that is
-// gone.
+// follow returns, for each member of the old assignment t, its index in l.ids, or -1 if it has
+// left the group.
 func (l *lineup) follow(t *Target) []int32 {
 	if t == nil {
 		return nil
@@ -227,8 +233,9 @@ func (p previous) share(topic string) TopicShare {
 	return p.target.Assignment.Topics[topic]
 }
 
-// addClass sets up class k, and leaves each partition with its previous thread if that still
-// subscribes.
+// addClass sets up st.classes[k], one set of topics with the same subscribers. It leaves each
+// partition with its previous thread if that thread still subscribes, and lists the other
+// partitions as needing an owner.
 func (st *sticky) addClass(k int, was previous, pairOf []int32) {
 	c := &st.classes[k]
 	c.class = &st.lineup.classes[k]
@@ -260,7 +267,7 @@ func (st *sticky) addClass(k int, was previous, pairOf []int32) {
 				owner = old.Owners[j]
 			}
 			share.Owners[i] = Nobody
-			x := int32(-1) // the pair
+			x := int32(-1) // the previous owner's index in c.pairs, if it still subscribes
 			if owner != Nobody {
 				owner.Member = was.members[owner.Member]
 				if owner.Member >= 0 {
@@ -284,9 +291,10 @@ func (st *sticky) addClass(k int, was previous, pairOf []int32) {
 	}
 }
 
-// countKept adds the partitions that addClass left in place to what units and pairs had. In
-// addClass's own loop, each count would have to wait for a chain of lookups. kept is zeroed
-// scratch space, by thread.
+// countKept counts the partitions of c that still have their previous owner, and adds them to
+// the had fields of c's threads and members. It is a separate pass for speed: in addClass's
+// loop, each count would have to wait for a chain of lookups. kept is zeroed scratch space, by
+// thread.
 func (st *sticky) countKept(c *stickyClass, kept []int32) {
 	for _, t := range c.topics {
 		for _, owner := range st.shares[t].Owners {
@@ -305,7 +313,8 @@ func (st *sticky) countKept(c *stickyClass, kept []int32) {
 	}
 }
 
-// balance decides how many partitions of each class each thread gets.
+// balance decides how many partitions each thread gets from each set of topics with the same
+// subscribers.
 func (st *sticky) balance() {
 	for _, part := range st.components() {
 		if len(part) == 1 {
@@ -316,8 +325,9 @@ func (st *sticky) balance() {
 	}
 }
 
-// components groups the classes that share members, directly or through other classes. Each
-// component can be balanced on its own.
+// components groups the classes (sets of topics with the same subscribers) that have members in
+// common, directly or through other classes. Each such connected component can be balanced on
+// its own.
 func (st *sticky) components() [][]int {
 	parent := make([]int, len(st.classes))
 	for k := range parent {
@@ -330,7 +340,7 @@ func (st *sticky) components() [][]int {
 		}
 		return k
 	}
-	last := make([]int, len(st.ids)) // class of each member, plus 1
+	last := make([]int, len(st.ids)) // member -> 1 + the last index in st.classes at which it was seen
 	for k, c := range st.classes {
 		for _, x := range c.consumers {
 			if last[x.member] > 0 {
@@ -348,17 +358,17 @@ func (st *sticky) components() [][]int {
 	return slices.Collect(maps.Values(parts)) // the order does not matter, because components are independent
 }
 
-// balance balances a class that shares no member with another. Each thread gets n =
-// size/threads partitions, and some get one more. An extra partition saves a move between
-// members if the member had more than n for each thread, and a move between streams if the
-// thread had more than n. The extras go first where they save the most.
+// balance decides how many of c's partitions each thread gets, if c's members read no other
+// topics. Each thread gets n = partitions/threads, and some get one more. An extra partition
+// saves a move between members if the member had more than n for each thread, and a move
+// between streams if the thread had more than n. The extras go first where they save the most.
 func (c *stickyClass) balance() {
 	n, extra := int32(c.size/len(c.units)), c.size%len(c.units)
 	give := func(u *unit) {
 		u.gets++
 		extra--
 	}
-	keeps := make([]int32, len(c.pairs)) // how many partitions the member had beyond n for each thread, and has not kept yet
+	keeps := make([]int32, len(c.pairs)) // by member: partitions it had beyond n per thread, less the extras it is given
 	for i, p := range c.pairs {
 		keeps[i] = max(0, p.had-n*(p.end-p.first))
 		for j := p.first; j < p.end; j++ {
@@ -376,8 +386,8 @@ func (c *stickyClass) balance() {
 			}
 		}
 	}
-	// The remaining extras save no move. Give them to the first stream of every member, then
-	// to the second.
+	// The partitions left over from the even division save no move, whoever gets them. Give one
+	// to the first stream of every member, then to the second, and so on.
 	for stream := int32(0); extra > 0; stream++ {
 		for _, p := range c.pairs {
 			if j := p.first + stream; j < p.end && extra > 0 && c.units[j].gets == n {
@@ -387,13 +397,14 @@ func (c *stickyClass) balance() {
 	}
 }
 
-// deal chooses the partitions for the counts that balance has computed.
+// deal chooses the owner of each partition in the k-th set of topics, so that each thread ends
+// up with the number of partitions that balance has decided.
 func (st *sticky) deal(k int) {
 	c := &st.classes[k]
 	if len(c.units) == 0 {
-		return // no member subscribes to the class
+		return // no member subscribes to these topics
 	}
-	need := make([]int32, len(c.units)) // what each thread lacks
+	need := make([]int32, len(c.units)) // how many more partitions each thread must get
 	for i, u := range c.units {
 		need[i] = max(0, u.gets-u.had)
 	}
@@ -403,7 +414,8 @@ func (st *sticky) deal(k int) {
 	}
 	pool := c.loose
 	for _, x := range append(c.strays, st.surplus(c)...) {
-		// Prefer another stream of the same member.
+		// The partition must leave its stream. Prefer another stream of the same member, so that it
+		// does not move between processes.
 		p := c.pairs[x.pair]
 		i := p.first
 		for i < p.end && need[i] == 0 {
@@ -440,10 +452,10 @@ func (st *sticky) deal(k int) {
 	}
 }
 
-// surplus takes the excess partitions from each thread, starting with the topics of which it
-// has the most.
+// surplus takes partitions from each thread that has more than it should get, and returns them.
+// It starts with the topics of which the thread has the most.
 func (st *sticky) surplus(c *stickyClass) []stray {
-	first := make([]int32, len(c.units)+1) // where each thread's list begins
+	first := make([]int32, len(c.units)+1) // where each thread's partitions begin in lists, below
 	pairs := make([]int32, 0, len(c.units))
 	total := int32(0)
 	for x, p := range c.pairs {

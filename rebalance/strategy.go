@@ -7,8 +7,9 @@ import (
 
 // Strategies that a group can agree on.
 const (
-	// StrategyRange is the algorithm of Kafka's documentation. It sorts each topic's
-	// partitions by home broker, and gives each of the sorted threads one slice.
+	// StrategyRange is the algorithm of Kafka's documentation. It sorts each topic's partitions
+	// by home broker, their first replica at creation, and gives each consumer thread, in order
+	// of id, one contiguous range.
 	StrategyRange = "range"
 	// StrategyRangeNumeric is like range, but sorts the partitions only by number, as Kafka
 	// 0.8's consumers do.
@@ -16,8 +17,8 @@ const (
 	// StrategyRoundRobin is the round robin of Kafka 0.8.2. It sorts the partitions of all
 	// topics by their hashes, and deals them to the threads in turn.
 	StrategyRoundRobin = "roundrobin"
-	// StrategySticky balances all topics together, and moves as few partitions as possible.
-	// The members follow the group's target record.
+	// StrategySticky balances all topics together, and moves as few partitions as possible. One
+	// member stores the assignment in etcd, and all members follow it.
 	StrategySticky = "sticky"
 )
 
@@ -30,9 +31,10 @@ func Known(strategy string) bool {
 	return false
 }
 
-// Agree returns the group's strategy: the first one in the list of the member with the lowest
-// id that all members list. If there is none, it returns range-numeric, which all members
-// support. Members that see the same registrations therefore always agree.
+// Agree returns the group's assignment strategy. It goes through the preferences of the member
+// with the lowest id, and picks the first strategy that every member lists. If there is none,
+// it returns range-numeric, which all members support. Members that see the same registrations
+// therefore always agree.
 func Agree(members []MemberInfo) string {
 	if len(members) == 0 {
 		return StrategyRangeNumeric

@@ -6,38 +6,43 @@ import (
 	"slices"
 )
 
-// flow balances classes that share members, which happens when members subscribe to different
-// topics. It computes a minimum-cost flow of partitions:
+// flow decides how many partitions each thread gets under the sticky strategy when members
+// subscribe to different topics. A class is a set of topics with the same subscribers, and flow
+// balances classes that have members in common. It computes a minimum-cost flow of partitions
+// through this graph:
 //
 //	class ──► member in the class ──► thread ──► sink
 //
-// There are three costs, each far above the next. The first is a thread's load: each further
-// partition costs more than the one before. The second is a partition that a member gets
-// beyond what it had of the class. The third is the same for a thread. A flow is optimal if
-// and only if no cycle of changes lowers its cost. So flow keeps the existing owners, gives
-// the other partitions to the least loaded threads, and then cancels such cycles until none
-// is left. The balance is that of an optimal semi-matching (Harvey, Ladner, Lovász and Tamir,
-// 2003).
+// There are three costs, each far above the next. The first is a thread's load, its number of
+// partitions: each further partition costs more than the one before. The second is a partition
+// that a member gets beyond what it had of the class. The third is the same for a thread. A
+// flow is optimal if and only if no cycle of changes lowers its cost. So flow keeps the
+// existing owners, gives the other partitions to the least loaded threads, and then cancels
+// such cycles until none is left. The balance is that of an optimal semi-matching (Harvey,
+// Ladner, Lovász and Tamir, 2003).
 //
 // A search for cycles takes a few passes over the threads of all classes, about as
 // many as the chains of moves are long; BenchmarkStickyDifferent has figures.
 type flow struct {
 	st      *sticky
 	classes []int
-	edges   []edge  // each edge from a class, followed by its member's edges; then the edges to the sink
-	nodes   []node  // classes, in order; members and threads; the sink is the last
-	loads   []int32 // node of a thread -> its edge to the sink
+	edges   []edge  // each edge into a member, followed by the edges to its threads; then the edges to the sink
+	nodes   []node  // first the sets of topics in classes, then members and threads, and last the sink
+	loads   []int32 // index of a thread's node -> index of its edge to the sink
 }
 
-// node holds the cheapest path to a node that the search has found. label is its cost.
+// node is a vertex of the minimum-cost flow graph. It holds the cheapest path to the vertex
+// that the Bellman-Ford search has found so far; label is that path's cost.
 type node struct {
 	label int64
-	by    int32 // the path's last edge: 1+edge, or -1-edge if it is used backwards; 0 for none
-	seen  int32 // the walk in follow that last visited the node
+	by    int32 // the path's last edge: 1+i for edges[i], or -1-i if it is used backwards; 0 for none
+	seen  int32 // marks which walk of the cycle search, flow.follow, has visited the node
 }
 
-// edge carries partitions. Each partition beyond had costs over. For an edge to the sink, had
-// is the average load, and the cost grows with the distance from it.
+// edge is an edge of the minimum-cost flow graph, along which partitions flow to members and
+// their threads. has is how many it carries now, and had how many in the previous assignment;
+// each partition beyond had adds over to the cost. For an edge from a thread to the sink, had
+// is the average per thread, and the cost grows with the distance from that average.
 type edge struct {
 	from, to  int32
 	had, has  int32
@@ -45,8 +50,10 @@ type edge struct {
 	toTheSink bool
 }
 
-// The three costs share one number. They are far enough apart that a whole chain of moves at
-// one level costs less than a single step at the next.
+// The sticky strategy minimizes a weighted sum of three things: imbalance between threads,
+// moves of partitions between members, and moves between streams. These are the weights. They
+// are so far apart that a whole chain of moves of a lighter kind costs less than a single step
+// of the next heavier kind.
 const (
 	costStream  = 1
 	costMember  = 1 << 18
@@ -90,7 +97,9 @@ func (f *flow) addNode() int32 {
 	return int32(len(f.nodes) - 1)
 }
 
-// units visits the edges to threads of each class, with the edge to their member.
+// units calls visit once for each thread that subscribes to each class, a set of topics with
+// the same subscribers. It passes the class's index, the graph's edges from the class to the
+// thread's member and from that member to the thread, and the thread's partition counts.
 func (f *flow) units(visit func(class int, member, thread *edge, u *unit)) {
 	e := 0
 	for i, k := range f.classes {
@@ -106,10 +115,10 @@ func (f *flow) units(visit func(class int, member, thread *edge, u *unit)) {
 	}
 }
 
-// begin builds the initial flow. It keeps the existing owners and gives the other partitions
-// to the least loaded threads, starting with the classes that have the fewest threads. A
-// later class can unbalance an earlier one, so it repeats this until the balance stops
-// improving.
+// begin builds a first, roughly balanced assignment for the search to improve. It keeps the
+// existing owners and gives the other partitions to the threads that have the fewest, starting
+// with the topics that have the fewest subscribing threads. Later topics can unbalance earlier
+// ones, so it repeats this until the balance stops improving.
 func (f *flow) begin() {
 	pours := make([]*pour, len(f.classes))
 	for i, k := range f.classes {
@@ -123,7 +132,7 @@ func (f *flow) begin() {
 	})
 	slices.SortStableFunc(pours, func(a, b *pour) int { return cmp.Compare(len(a.ways), len(b.ways)) })
 	pours = slices.DeleteFunc(pours, func(p *pour) bool { return p.rest == 0 })
-	const rounds = 16 // after that, cancelling cycles is cheaper
+	const rounds = 16 // beyond that, the exact search in run evens out the rest faster
 	for last, round := int64(math.MaxInt64), 0; round < rounds; round++ {
 		for _, p := range pours {
 			p.again()
@@ -136,7 +145,8 @@ func (f *flow) begin() {
 	}
 }
 
-// unevenness returns the sum of the squared differences between each load and the average.
+// unevenness measures imbalance: it sums, over all threads, the squared difference between the
+// thread's number of partitions and the average.
 func (f *flow) unevenness() (sum int64) {
 	for i := len(f.edges) - 1; i >= 0 && f.edges[i].toTheSink; i-- {
 		d := int64(f.edges[i].has - f.edges[i].had)
@@ -145,13 +155,16 @@ func (f *flow) unevenness() (sum int64) {
 	return sum
 }
 
-// pour distributes the partitions of a class that have no owner.
+// pour distributes the ownerless partitions of a set of topics among the threads that subscribe
+// to those topics.
 type pour struct {
 	ways []*way
-	rest int32 // the number of those partitions
+	rest int32 // the number of ownerless partitions
 }
 
-// way is the path from a class through a thread to the sink.
+// way is the three edges of the flow graph that a partition takes when it is given to one
+// thread: from its topics to the member, on to the thread, and on to the sink. poured is how
+// many ownerless partitions were sent that way.
 type way struct {
 	member, thread, load *edge
 	poured               int32
@@ -163,8 +176,8 @@ func (w *way) put(n int32) {
 	w.load.has += n
 }
 
-// again takes back the distributed partitions and distributes them anew. Like rising water,
-// they fill the least loaded threads first.
+// again takes back the ownerless partitions that p has handed out, and hands them out anew.
+// Like rising water, they first fill the threads that have the fewest partitions.
 func (p *pour) again() {
 	for _, w := range p.ways {
 		w.put(-w.poured)
@@ -198,7 +211,8 @@ func (p *pour) again() {
 	}
 }
 
-// run minimizes the cost, and stores the resulting counts in the classes.
+// run improves the assignment until it is as balanced as possible with the fewest moves, and
+// stores how many partitions each thread gets in unit.gets.
 func (f *flow) run() {
 	for f.search() {
 		for n := range f.nodes {
@@ -208,14 +222,14 @@ func (f *flow) run() {
 	f.units(func(_ int, _, thread *edge, u *unit) { u.gets = thread.has })
 }
 
-// search runs the Bellman-Ford algorithm. It lowers labels until none can be lowered, or
-// until the paths form cycles, which it cancels and reports. The labels are kept for the next
-// search, because they are nearly right.
+// search runs the Bellman-Ford algorithm to find cycles of negative cost: moves of partitions
+// that improve the assignment. If it finds any, it makes those moves and returns true. The
+// nodes keep their path costs (labels) for the next search, because those stay nearly right.
 func (f *flow) search() (found bool) {
 	for changed := true; changed; {
 		changed = false
-		// The edges are in the order of the flow, so one pass reaches the sink and the other
-		// gets back to the classes.
+		// The edges are sorted from the graph's sources towards its sink, so the forward pass
+		// carries path costs all the way to the sink, and the backward pass all the way back.
 		for i := range f.edges {
 			e := &f.edges[i]
 			if label := f.nodes[e.from].label + e.more(); label < f.nodes[e.to].label {
@@ -240,7 +254,8 @@ func (f *flow) search() (found bool) {
 	return false
 }
 
-// more returns the cost of one more partition on the edge, and less that of one fewer.
+// more returns how the total cost changes if the edge carries one more partition. The method
+// less does the same for one fewer.
 func (e *edge) more() int64 {
 	switch {
 	case e.toTheSink:
@@ -261,7 +276,9 @@ func (e *edge) less() int64 {
 	return -e.over
 }
 
-// follow finds the cycles among the paths, and moves as many partitions along each as it can.
+// follow walks back along each node's cheapest path to find cycles, each of which is a chain of
+// partition moves that improves the assignment. It makes those moves, and reports whether there
+// was a cycle.
 func (f *flow) follow() (found bool) {
 	for i := range f.nodes {
 		f.nodes[i].seen = 0
@@ -281,7 +298,7 @@ func (f *flow) follow() (found bool) {
 	return found
 }
 
-// before returns the previous node on the path to at.
+// before returns the node that precedes the node at on the cheapest path found to it.
 func (f *flow) before(at int32) int32 {
 	if by := f.nodes[at].by; by > 0 {
 		return f.edges[by-1].from
@@ -290,10 +307,11 @@ func (f *flow) before(at int32) int32 {
 	}
 }
 
-// move changes the flow along a cycle.
+// move shifts partitions around the cycle of graph edges that passes through the given node, as
+// many at once as keep lowering the cost.
 func (f *flow) move(cycle int32) {
 	room := int32(math.MaxInt32)
-	var up, down *edge // to the sink
+	var up, down *edge // the edges to the sink of the threads that gain and lose partitions
 	f.cycle(cycle, func(e *edge, sign int32) {
 		switch {
 		case e.toTheSink && sign > 0:
@@ -309,7 +327,7 @@ func (f *flow) move(cycle int32) {
 		}
 	})
 	if up != nil {
-		room = min(room, max(1, (down.has-up.has)/2)) // until the loads are even
+		room = min(room, max(1, (down.has-up.has)/2)) // no more than evens out the two threads
 	}
 	f.cycle(cycle, func(e *edge, sign int32) { e.has += sign * room })
 }

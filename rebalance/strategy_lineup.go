@@ -17,10 +17,10 @@ import (
 // start from it.
 type lineup struct {
 	ids     []string // of the members, sorted
-	topics  []string // of the topology, sorted
+	topics  []string // names of the snapshot's topics, sorted
 	shares  []TopicShare
 	subs    []subscription
-	subOf   []int32 // member -> place in subs
+	subOf   []int32 // index of a member -> index of its subscription in subs
 	classes []class
 }
 
@@ -37,17 +37,20 @@ type class struct {
 	consumers []consumer // by member
 }
 
-// consumer is a member of a class, with its number of streams for those topics.
+// consumer is a member that subscribes to a set of topics, with its number of streams for each
+// of them.
 type consumer struct {
 	member  int32
 	streams int32
 }
 
-// newLineup sorts the members by id, and each topic's partitions by number.
+// newLineup prepares a snapshot for the assignment strategies. It sorts the members by id and
+// each topic's partitions by number, and groups the topics that have the same subscribers.
 func newLineup(s Snapshot) *lineup { return newLineupWithin(s, math.MaxInt) }
 
-// newLineupWithin is like newLineup, but returns nil if the classes have more than the given
-// number of consumers in total.
+// newLineupWithin is like newLineup, but returns nil if the group is too large: if it has more
+// than consumers members, counting a member once for each set of topics with the same
+// subscribers that it reads.
 func newLineupWithin(s Snapshot, consumers int) *lineup {
 	names := make([]string, 0, len(s.Topology))
 	for topic := range s.Topology {
@@ -101,19 +104,20 @@ func (l *lineup) findSubscription(streams map[string]int32, byHash map[uint64][]
 
 func hashSubscription(streams map[string]int32, seed maphash.Seed) (hash uint64) {
 	for topic, n := range streams {
-		hash += maphash.String(seed, topic) * uint64(2*n+1) // a sum: maps have no order
+		hash += maphash.String(seed, topic) * uint64(2*n+1) // a sum, so that the order of iteration does not matter
 	}
 	return hash
 }
 
-// sameSubscription first checks whether a and b are the same map. A Reader shares one map
-// among equal subscriptions, and it may hold ten thousand topics.
+// sameSubscription reports whether a and b are equal. It first checks whether they are the same
+// map, because a Reader shares one map among equal subscriptions, and that map may hold ten
+// thousand topics.
 func sameSubscription(a, b map[string]int32) bool {
 	return reflect.ValueOf(a).Pointer() == reflect.ValueOf(b).Pointer() || maps.Equal(a, b)
 }
 
-// classify groups the topics into classes. It returns false if the classes have more than
-// room consumers in total.
+// classify groups the topics into classes, the sets of topics with the same subscribing
+// threads. It returns false if the numbers of members of all classes add up to more than room.
 func (l *lineup) classify(room int) bool {
 	type taker struct{ sub, streams int32 }
 	takers := make([][]taker, len(l.topics))
@@ -160,7 +164,8 @@ func (l *lineup) classify(room int) bool {
 	return true
 }
 
-// streams counts the threads of all classes.
+// streams counts the members' streams, each once for every set of topics with the same
+// subscribers that it reads.
 func (l *lineup) streams() (n int) {
 	for _, c := range l.classes {
 		for _, x := range c.consumers {
@@ -170,7 +175,8 @@ func (l *lineup) streams() (n int) {
 	return n
 }
 
-// assignment builds the Assignment from l.shares.
+// assignment returns the owners that a strategy has stored in l.shares, by topic, as an
+// Assignment.
 func (l *lineup) assignment(strategy string) *Assignment {
 	a := &Assignment{Strategy: strategy, Members: l.ids, Topics: make(map[string]TopicShare, len(l.topics))}
 	for t, topic := range l.topics {
@@ -179,8 +185,9 @@ func (l *lineup) assignment(strategy string) *Assignment {
 	return a
 }
 
-// firstThreads lists the first n threads of a class, or all if it has fewer, by their ids as the
-// JVM sorts them. It merges the streams of the members, so that idle streams cost nothing.
+// firstThreads returns the first n threads that subscribe to the topics of c, or all if there
+// are fewer, in the order in which the JVM sorts their ids. It merges the members' streams
+// instead of sorting them all, so that streams beyond the first n cost nothing.
 func (l *lineup) firstThreads(c class, n int) []Thread {
 	type cursor struct {
 		Thread
@@ -193,7 +200,7 @@ func (l *lineup) firstThreads(c class, n int) []Thread {
 	order := func(a, b cursor) int {
 		x, y := l.ids[a.Member], l.ids[b.Member]
 		if plain && !strings.HasPrefix(x, y) && !strings.HasPrefix(y, x) {
-			return strings.Compare(x, y) // the numbers after the ids do not matter
+			return strings.Compare(x, y) // the member ids decide, whatever stream numbers follow them
 		}
 		return compareUTF16(ThreadID(x, a.Stream), ThreadID(y, b.Stream))
 	}
@@ -208,7 +215,7 @@ func (l *lineup) firstThreads(c class, n int) []Thread {
 			continue
 		}
 		at := 0
-		if len(next) > 1 && order(next[1], t) < 0 { // as a-1-0 comes between a-1 and a-2
+		if len(next) > 1 && order(next[1], t) < 0 { // members can interleave: thread a-1-0 sorts between a-1 and a-2
 			at, _ = slices.BinarySearchFunc(next[1:], t, order)
 			copy(next, next[1:at+1])
 		}
@@ -232,9 +239,9 @@ func nextAsText(n, end int32) int32 {
 	return n + 1
 }
 
-// sortedPlaces returns the indexes of texts in sorted order. It first compares the eight
-// bytes after the common prefix as a number. That nearly always decides, because ids are
-// similar host names followed by a random part.
+// sortedPlaces returns the indexes of texts, ordered so that the texts are sorted. For speed it
+// first compares the eight bytes after the common prefix as a number. That nearly always
+// decides, because member ids are similar host names followed by a random part.
 func sortedPlaces(texts []string) []int32 {
 	places := make([]int32, len(texts))
 	if slices.IsSorted(texts) {
@@ -302,12 +309,14 @@ func comparePlaces(a, b registry.Partition) int {
 	return cmp.Compare(a.Home, b.Home)
 }
 
-// before is comparePlaces(*a, *b) < 0 in a form that the compiler inlines, for loops over all partitions.
+// before reports whether a sorts before b, by number and then by home broker. It equals
+// comparePlaces(*a, *b) < 0, but the compiler inlines it, which matters in loops over all
+// partitions.
 func before(a, b *registry.Partition) bool {
 	return a.Number < b.Number || a.Number == b.Number && a.Home < b.Home
 }
 
-// nobody returns n copies of Nobody.
+// nobody returns the owners of n unassigned partitions: n copies of Nobody.
 func nobody(n int) []Thread {
 	owners := make([]Thread, n)
 	for i := range owners {
@@ -316,7 +325,7 @@ func nobody(n int) []Thread {
 	return owners
 }
 
-// byID returns the members sorted.
+// byID returns a copy of members, sorted by id.
 func byID(members []MemberInfo) []MemberInfo {
 	ids := make([]string, len(members))
 	for i := range members {

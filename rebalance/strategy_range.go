@@ -29,8 +29,9 @@ func (l *lineup) divideByRange(strategy string) *Assignment {
 		for _, t := range class.topics {
 			largest = max(largest, len(l.shares[t].Partitions))
 		}
-		// One list serves all topics of the class. It needs no more threads than the largest
-		// topic has partitions, because further threads would get nothing.
+		// These topics have the same subscribers, so one sorted list of threads serves them all.
+		// The list needs no more threads than the largest topic has partitions, because further
+		// threads would get nothing.
 		cg := l.firstThreads(class, largest)
 		for _, t := range class.topics {
 			share := &l.shares[t]
@@ -40,7 +41,7 @@ func (l *lineup) divideByRange(strategy string) *Assignment {
 				continue
 			}
 			share.Owners = make([]Thread, pt)
-			var place []int32 // the indexes of the partitions in the order of PT; nil for the order by number
+			var place []int32 // the partitions' indexes in the order they are assigned; nil means by number
 			if strategy == StrategyRange {
 				place = byHome(share.Partitions)
 			}
@@ -80,7 +81,7 @@ func byHome(list []registry.Partition) []int32 {
 		least, most = min(least, list[i].Home), max(most, list[i].Home)
 	}
 	if span := int64(most) - int64(least) + 1; span <= int64(4*len(list)) {
-		// The broker ids are close together, so use a counting sort.
+		// The ids of the partitions' brokers are close together, so use a counting sort.
 		first := make([]int32, span+1)
 		for i := range list {
 			first[list[i].Home-least+1]++

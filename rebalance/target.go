@@ -10,25 +10,25 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// A Target is the assignment that a group with the sticky strategy follows. The group's
-// target record stores it.
+// A Target is the assignment that a group with the sticky strategy follows. It is stored in one
+// etcd key, the group's target record.
 type Target struct {
 	Record       int64 // mod-revision of the record; 0 for one not yet written
 	Snapshot     int64 // revision of the snapshot that it was computed from
 	Assignment   *Assignment
-	Incarnations map[string]int64 // of the topics in it
+	Incarnations map[string]int64 // topic -> create revision of its record
 	// Group is a hash of the members and their subscriptions to existing topics.
 	Group string
 }
 
-// MaxTarget bounds the encoded record in bytes. An etcd request may have 1.5 MiB, and the
-// record is not alone in it.
+// MaxTarget is the largest size in bytes of an encoded [Target]. An etcd request may have 1.5
+// MiB, and the request that writes a target carries more than that value.
 const MaxTarget = 1 << 20
 
-// ErrTargetTooLarge means that a target exceeds [MaxTarget]. Sticky cannot divide the group
-// until it has fewer partitions, fewer members or shorter ids, or until the members prefer
-// another strategy. There is no automatic fallback, because near the limit each join or leave
-// would then move nearly all partitions.
+// ErrTargetTooLarge means that a sticky assignment is too large to store; see [MaxTarget]. The
+// group's partitions cannot be assigned until it has fewer partitions, fewer members or shorter
+// ids, or until the members prefer another strategy. There is no automatic fallback, because
+// near the limit each join or leave would then move nearly all partitions.
 var ErrTargetTooLarge = errors.New("target is too large for its record")
 
 // targetRecord is the value of /consumers/<group>/target, for example
@@ -52,13 +52,13 @@ type targetRecord struct {
 }
 
 type targetTopic struct {
-	Created int64   `json:"created"` // the topic's incarnation
+	Created int64   `json:"created"` // create revision of the topic's record
 	Homes   []int32 `json:"homes"`
 	Numbers []int32 `json:"numbers,omitempty"`
 	Owners  []int32 `json:"owners"`
 }
 
-// Encode returns the record of the target, or ErrTargetTooLarge.
+// Encode returns the target as the JSON value to store in etcd, or [ErrTargetTooLarge].
 func (t *Target) Encode() ([]byte, error) {
 	a := t.Assignment
 	rec := targetRecord{Version: 1, Revision: t.Snapshot, Strategy: a.Strategy, Group: t.Group, Topics: make(map[string]targetTopic, len(a.Topics))}
@@ -119,7 +119,7 @@ func encodeTopic(share TopicShare, created int64, first []int32) targetTopic {
 	return t
 }
 
-// ReadTarget reads the target record of a group.
+// ReadTarget parses the etcd key that stores a group's sticky assignment.
 func ReadTarget(kv registry.KV) (*Target, error) {
 	t, err := readTarget(kv.Value)
 	if err != nil {
@@ -175,7 +175,8 @@ func readTarget(value []byte) (*Target, error) {
 	return t, nil
 }
 
-// maxThreads bounds the memory that a small, bad record can make every member allocate.
+// maxThreads limits the streams of all members in a stored assignment. Without it, a small
+// record with huge stream counts could make every member that parses it run out of memory.
 const maxThreads = 4_000_000
 
 func (t targetTopic) read(topic string, threads []Thread) (share TopicShare, err error) {
@@ -210,8 +211,8 @@ func (t targetTopic) read(topic string, threads []Thread) (share TopicShare, err
 	return share, nil
 }
 
-// firstThreads returns the number of each member's first thread, and the total number of
-// threads.
+// firstThreads numbers the streams of all members consecutively, given how many each member
+// has. It returns the number of each member's first stream, and the total.
 func firstThreads(streams []int32) (first []int32, n int) {
 	first = make([]int32, len(streams))
 	for i, s := range streams {
@@ -238,8 +239,8 @@ func period(list []int32) []int32 {
 	return list[:len(list)-k]
 }
 
-// repeat is the inverse of period. It returns n entries, and checks that each is between
-// least and most.
+// repeat returns n entries made by repeating list, and checks that each is between least and
+// most. It is the inverse of period.
 func repeat(list []int32, n int, least, most int32) ([]int32, error) {
 	if len(list) > n || len(list) == 0 && n > 0 {
 		return nil, fmt.Errorf("%d entries for %d", len(list), n)

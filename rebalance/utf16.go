@@ -14,7 +14,8 @@ func compareUTF16(a, b string) int {
 	if ascii(a) && ascii(b) {
 		return strings.Compare(a, b)
 	}
-	// All invalid bytes become U+FFFD, so the bytes break a tie.
+	// Invalid UTF-8 converts to U+FFFD, so different strings can have equal code units. Byte
+	// order breaks such a tie.
 	return cmp.Or(slices.Compare(utf16.Encode([]rune(a)), utf16.Encode([]rune(b))), strings.Compare(a, b))
 }
 
