@@ -391,8 +391,15 @@ func TestZooKeeperMemberFollowsAClassicGroup(t *testing.T) {
 func TestZooKeeperMemberStartsAtTheLastCommit(t *testing.T) {
 	t.Parallel()
 	g := newMovingGroup(t, 1)
-	for _, offset := range []int64{80, 10} { // the second one finds a key
+	tool := g.connectTo(g.attached)
+	for i, offset := range []int64{80, 10, 60} { // the member finds no node, a full one and an empty one
+		if i == 2 {
+			tool.want(zk.Delete(offsetNode(0), -1), zk.OK, zk.NoNode)
+		}
 		g.commitToTopic(offset)
+		if i == 2 {
+			tool.want(zk.Create(offsetNode(0), "", zk.Persistent), zk.OK, zk.NodeExists)
+		}
 		member := g.join("a", 0)
 		if got := member.read(0); got != offset {
 			t.Errorf("the member starts at %d, want %d", got, offset)
@@ -402,9 +409,9 @@ func TestZooKeeperMemberStartsAtTheLastCommit(t *testing.T) {
 		s := g.kafka() // a reset succeeds once the coordinator has seen the member leave
 		same(t, "reset", s.commit(2, "g", at{topic: "t", offset: 50}), map[string]int16{"t-0": 0})
 	}
-	tool := g.connectTo(g.attached)
 	tool.want(zk.Delete(offsetNode(0), -1), zk.OK, zk.NoNode)
 	g.commitToTopic(70)
+	tool.want(zk.Create(offsetNode(0), "", zk.Persistent), zk.OK, zk.NodeExists)
 	tool.commit(0, 3)
 	g.wantDescribed("after a lower commit to the registry", 3)
 	g.kafka().formGroup(newJoin(3, "g", "t"))

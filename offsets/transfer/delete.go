@@ -78,6 +78,13 @@ func (s Stores) Delete(ctx context.Context, d Deletion) (*Deleted, error) {
 			return out, fmt.Errorf("after %d offsets were deleted from the registry: %w", len(inRegistry), err)
 		}
 	}
+	if d.From.Registry { // a reader of the topic's offset writes the record before it has a key
+		for part := range slices.Chunk(inTopic, writeBatch/2) {
+			if err := s.deleteKeys(ctx, g.paths, part); err != nil {
+				return out, fmt.Errorf("delete offsets of group %s from the registry: %w", d.Group, err)
+			}
+		}
+	}
 	if d.whole() { // last: a run that was cut off is made again
 		if err := s.deleteUnregistered(ctx, g.paths, []string{g.paths.Migration(), g.paths.Since()}); err != nil {
 			return out, fmt.Errorf("delete the migration record of group %s: %w", d.Group, err)

@@ -61,6 +61,7 @@ func TestSwitchBetweenKinds(t *testing.T) {
 		"version-0-later":   "v0:50 ops:80 v0:10 kafka v0:3 registry",
 		"seeks-after-reset": "muster:80 ops:50 muster:3 kafka",
 		"seeks-in-topic":    "muster kafka ops:50 muster:3 kafka",
+		"key-made-again":    "v0:2 ops:10 delete:0 ops:80 v0-commit:10 kafka",
 		"deleted-simple":    "v0:2 ops:10 delete:0 v0 ops:10 delete-offsets:0 muster delete:0 kafka",
 		"deleted-migrated":  "muster advance advance muster delete:0 registry",
 		"kafka-reset-later": "kafka muster tool:2 muster tool:1 kafka",

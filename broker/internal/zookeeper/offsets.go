@@ -18,7 +18,7 @@ type Offsets interface {
 		get func([]registry.Op) registry.TxnResult) error
 	// InheritOffsets gives a group without a migration the offset keys of a topic that it lacks, if
 	// the offsets topic has their offsets. It returns the revision of its last write, or 0.
-	InheritOffsets(ctx context.Context, group, topic string) (revision int64)
+	InheritOffsets(ctx context.Context, group, topic string) (revision int64, err error)
 	// CurrentOffset returns the offset that counts, or -1.
 	CurrentOffset(ctx context.Context, group string, p registry.Partition) (int64, error)
 }
@@ -48,8 +48,8 @@ func (r *replica) mayUseTopic(path string) bool {
 func (c *conn) carryOffset(z znode) error {
 	r, t := c.replica, c.replica.tree
 	r.mu.Lock()
-	// A new node supersedes the topic's offset, even if the group does not use the topic.
-	isNew := z.czxid == z.mzxid && r.opts.Offsets != nil && t.hasPartition(t.inGroup(z.path))
+	// A node's first offset supersedes the topic's offset, even if the group does not use the topic.
+	isNew := z.version() <= 1 && r.opts.Offsets != nil && t.hasPartition(t.inGroup(z.path))
 	if !isNew && !r.mayUseTopic(z.path) || z.offset() == noOffset || z.positioned {
 		r.mu.Unlock()
 		return nil
@@ -165,7 +165,11 @@ func (c *conn) inheritOffsets(z *znode) error {
 	at := t.root.Locate(z.path)
 	r.mu.Unlock()
 	err := c.call(func(ctx context.Context) error {
-		return r.await(ctx, r.opts.Offsets.InheritOffsets(ctx, at.Group, at.Topic), true)
+		revision, err := r.opts.Offsets.InheritOffsets(ctx, at.Group, at.Topic)
+		if err != nil {
+			return err
+		}
+		return r.await(ctx, revision, true)
 	})
 	r.mu.Lock()
 	*z = t.znode(z.path)

@@ -221,7 +221,7 @@ func (op *operation) txn(root registry.Root) registry.Txn {
 	case stepDeleteRecord:
 		t := registry.Txn{If: append(noOffsets, noKeys(paths.IDs()), registry.ModifiedAt(record, op.record))}
 		if op.record != 0 {
-			t.Then = []registry.Op{registry.Delete(record), registry.Delete(paths.Since())}
+			t.Then = []registry.Op{registry.Delete(record), registry.Delete(paths.Since()), {Kind: registry.OpDelete, Key: paths.Superseded(), Prefix: true}}
 		}
 		if op.leftovers {
 			t.If = append(t.If, registry.Absent(key), registry.Absent(root.GroupConfig(op.group)))

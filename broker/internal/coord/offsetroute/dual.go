@@ -10,7 +10,6 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/internal/group/position"
-	"github.com/muster-io/muster/registry"
 )
 
 // CommitToRegistry implements api.Offsets. The registry write is conditional on the
@@ -188,11 +187,7 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 		if err == nil && now.stores(position.ByVersion0).OldKey {
 			err = d.r.replaceKeys(ctx, d.group, 0, d.topic)
 		} else if newKeys && d.topic == nil {
-			var stored []registry.Partition
-			for _, c := range lastOfEach(d.put) {
-				stored = append(stored, partitionOf(c))
-			}
-			d.r.supersedeTopic(ctx, d.group, stored)
+			d.r.supersedeTopic(ctx, d.group, storedPartitions(d.put))
 		}
 		if d.topic != nil {
 			d.merge(d.topic)

@@ -37,33 +37,65 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	const keysEach = 3
-	for part := range slices.Chunk(lastOfEach(commits), registry.MaxNested/keysEach) {
-		var read registry.Txn
-		for _, c := range part {
-			p := partitionOf(c)
-			read.Then = append(read.Then, registry.Get(paths.Offset(p)), registry.Get(paths.SupersededOf(p)), registry.Get(paths.Reset(p)))
-		}
-		res, err := r.opts.Store.Txn(ctx, read)
-		if err != nil {
-			return keysError(err)
-		}
-		write := registry.Txn{If: []registry.Cond{noKeys(paths.IDs())}}
-		for i, c := range part {
-			items := res.Items[i*keysEach:]
-			write.Then = append(write.Then, replaceKey(paths, c, version, items[0].KVs, items[1].KVs)...)
-			for _, request := range items[2].KVs {
-				write.Then = append(write.Then, registry.Delete(request.Key))
+	for part := range slices.Chunk(storedPartitions(commits), registry.MaxNested/keysEach) {
+		for again := true; again; {
+			var err error
+			if again, err = r.replaceSomeKeys(ctx, group, version, part); err != nil {
+				return keysError(err)
 			}
-		}
-		if len(write.Then) == 0 {
-			continue
-		}
-		if _, err := r.opts.Store.Txn(ctx, write); err != nil {
-			return keysError(err)
 		}
 	}
 	return nil
+}
+
+// keysEach is how many keys of a partition replaceSomeKeys reads.
+const keysEach = 3
+
+// replaceSomeKeys is replaceKeys for one transaction. It reports whether a key changed meanwhile.
+func (r *Router) replaceSomeKeys(ctx context.Context, group string, version int16, partitions []registry.Partition) (again bool, err error) {
+	paths := r.opts.Root.Group(group)
+	read := registry.Txn{If: []registry.Cond{noKeys(paths.IDs())}}
+	for _, p := range partitions {
+		read.Then = append(read.Then, registry.Get(paths.Offset(p)), registry.Get(paths.SupersededOf(p)), registry.Get(paths.Reset(p)))
+	}
+	res, err := r.opts.Store.Txn(ctx, read)
+	if err != nil || !res.Succeeded {
+		return false, err
+	}
+	// Read the topic second, and copy what it has now: a later commit may have overtaken this one.
+	inTopic, err := r.fetchAll(ctx, group, partitions)
+	if err != nil {
+		return false, err
+	}
+	write := registry.Txn{If: read.If}
+	for i, p := range partitions {
+		key, record, requests := res.Items[i*keysEach].KVs, res.Items[i*keysEach+1].KVs, res.Items[i*keysEach+2].KVs
+		for _, kv := range requests {
+			write.Then = append(write.Then, registry.Delete(kv.Key))
+		}
+		if len(key) == 0 {
+			r.modes.noteMissingKey(group, res.Revision)
+		} else if inTopic[i].Err == nil {
+			write.If = append(write.If, registry.ModifiedAt(key[0].Key, key[0].ModRevision))
+			write.Then = append(write.Then, replaceKey(paths, p, inTopic[i].Offset, version, key[0], record)...)
+		}
+	}
+	if len(write.Then) == 0 {
+		return false, nil
+	}
+	res, err = r.opts.Store.Txn(ctx, write)
+	return !res.Succeeded, err
+}
+
+// fetchAll reads the offsets of partitions in the topic, wherever the group is coordinated.
+func (r *Router) fetchAll(ctx context.Context, group string, partitions []registry.Partition) ([]api.OffsetFetch, error) {
+	topics := r.opts.Cluster.Snapshot().Topics
+	list := make([]api.OffsetFetch, len(partitions))
+	for i, p := range partitions {
+		topic, _ := topics.Get(p.Topic)
+		list[i] = api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None}
+	}
+	return list, afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list) })
 }
 
 // showsMembers reports whether the daemon's copy of the registry has members of a group.
@@ -75,24 +107,20 @@ func (r *Router) showsMembers(ctx context.Context, paths registry.GroupPaths) bo
 	return err == nil && len(known.WithPrefix(paths.IDs())) > 0
 }
 
-// replaceKey returns the operations for one commit, given the partition's offset key and record.
-func replaceKey(paths registry.GroupPaths, c api.OffsetCommit, version int16, key, record []registry.KV) []registry.Op {
-	p := partitionOf(c)
-	switch {
-	case len(key) == 0:
-		return nil
-	case c.Offset < 0:
-		return []registry.Op{registry.Delete(key[0].Key), registry.Delete(paths.SupersededOf(p))}
+// replaceKey returns the operations that copy an offset to a partition's key.
+func replaceKey(paths registry.GroupPaths, p registry.Partition, offset int64, version int16, key registry.KV, record []registry.KV) []registry.Op {
+	if offset < 0 {
+		return []registry.Op{registry.Delete(key.Key), registry.Delete(paths.SupersededOf(p))}
 	}
-	stored, err := registry.ParseOffset(key[0])
+	stored, err := registry.ParseOffset(key)
 	var version0 *int64
 	if version == 1 && err == nil {
-		version0 = new(version0Offset(key[0], stored, record))
+		version0 = new(version0Offset(key, stored, record))
 	}
-	ops := []registry.Op{paths.Supersede(p, c.Offset, version0)}
+	ops := []registry.Op{paths.Supersede(p, offset, version0)}
 	switch {
-	case err != nil || stored != c.Offset:
-		return append(ops, registry.Put(key[0].Key, registry.FormatOffset(c.Offset), 0))
+	case err != nil || stored != offset:
+		return append(ops, registry.Put(key.Key, registry.FormatOffset(offset), 0))
 	case len(record) > 0 && slices.Equal(record[0].Value, ops[0].Value):
 		return nil // an idle client repeats its commit
 	}
@@ -120,39 +148,45 @@ func (r *Router) supersedeTopic(ctx context.Context, group string, partitions []
 }
 
 // InheritOffsets implements zookeeper.Offsets. Muster's consumer reads the topic itself if it has no key.
-func (r *Router) InheritOffsets(ctx context.Context, group, topic string) (revision int64) {
+func (r *Router) InheritOffsets(ctx context.Context, group, topic string) (revision int64, err error) {
 	paths := r.opts.Root.Group(group)
+	kvs, _, err := registry.List(ctx, r.opts.Store, paths.TopicOffsets(topic), 0)
+	if err != nil {
+		return 0, fmt.Errorf("read the offsets of group %s: %w", group, err)
+	}
+	existing := map[string]registry.KV{}
+	for _, kv := range kvs {
+		existing[kv.Key] = kv
+	}
 	known, _ := r.opts.Cluster.Snapshot().Topics.Get(topic)
 	var partitions []registry.Partition
-	for _, p := range known.Partitions {
-		partitions = append(partitions, registry.Partition{Topic: topic, Home: p.Home, Number: p.Number})
+	for _, info := range known.Partitions {
+		p := registry.Partition{Topic: topic, Home: info.Home, Number: info.Number}
+		if kv, exists := existing[paths.Offset(p)]; !exists || registry.IsEmptyOffset(kv) {
+			partitions = append(partitions, p)
+		}
 	}
 	return r.afterTopic(ctx, group, partitions, func(p registry.Partition, inTopic int64) registry.Op {
 		return registry.Nested(registry.Txn{
-			If:   []registry.Cond{registry.Absent(paths.Offset(p)), registry.Absent(paths.Migration()), registry.Absent(paths.Protocol())},
+			If: []registry.Cond{registry.ModifiedAt(paths.Offset(p), existing[paths.Offset(p)].ModRevision),
+				registry.Absent(paths.Migration()), registry.Absent(paths.Protocol())},
 			Then: []registry.Op{registry.Put(paths.Offset(p), registry.FormatOffset(inTopic), 0), paths.Supersede(p, inTopic, nil)},
 		})
-	})
+	}), nil
 }
 
 // afterTopic runs an operation for each partition that has an offset in the topic, and returns the
 // last revision, or 0. Clients of the registry do not depend on a coordinator, so it soon gives up.
 func (r *Router) afterTopic(ctx context.Context, group string, partitions []registry.Partition, op func(registry.Partition, int64) registry.Op) (revision int64) {
-	topics := r.opts.Cluster.Snapshot().Topics
-	if _, exists := topics.Get(private.OffsetsTopic); !exists { // asking would create it
+	if _, exists := r.opts.Cluster.Snapshot().Topics.Get(private.OffsetsTopic); !exists { // asking would create it
 		return 0
 	}
-	if _, failed := r.unanswered.Load(group); failed {
+	if _, failed := r.unanswered.Load(group); failed || len(partitions) == 0 {
 		return 0
 	}
-	ctx, cancel := context.WithTimeout(ctx, topicWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), topicWait) // a client that leaves is no failure
 	defer cancel()
-	var list []api.OffsetFetch
-	for _, p := range partitions {
-		topic, _ := topics.Get(p.Topic)
-		list = append(list, api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None})
-	}
-	err := afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list) })
+	list, err := r.fetchAll(ctx, group, partitions)
 	var ops []registry.Op
 	for i, f := range list {
 		if err == nil && f.Err == nil && f.Offset >= 0 {
@@ -181,15 +215,15 @@ const (
 	topicPause = 30 * time.Second
 )
 
-// lastOfEach returns the last successful commit of each partition.
-func lastOfEach(commits []api.OffsetCommit) (list []api.OffsetCommit) {
-	seen := map[registry.Partition]bool{}
-	for _, c := range slices.Backward(commits) {
-		if p := partitionOf(c); c.Err == nil && !seen[p] {
-			seen[p], list = true, append(list, c)
+// storedPartitions returns each partition with a successful commit once.
+func storedPartitions(commits []api.OffsetCommit) (list []registry.Partition) {
+	for _, c := range commits {
+		if c.Err == nil {
+			list = append(list, partitionOf(c))
 		}
 	}
-	return list
+	slices.SortFunc(list, registry.ComparePartitions)
+	return slices.Compact(list)
 }
 
 func partitionOf(c api.OffsetCommit) registry.Partition {

@@ -50,6 +50,7 @@ type modeCache struct {
 
 	mu    sync.Mutex
 	known map[string]cachedMode
+	seen  [1024]time.Time // see lastSeen
 }
 
 func newModeCache(o *Options) *modeCache {
@@ -63,8 +64,9 @@ type cachedMode struct {
 	since    time.Time // when the mode last changed, or zero
 	// keyless is when a read last found no offsets or resets of the group in the registry. It is zero
 	// if there are some, or may be.
-	keyless time.Time
-	keyed   bool // a read has found some
+	keyless   time.Time
+	keyed     bool  // a read has found some
+	missingAt int64 // see modeCache.missingAt
 }
 
 // modeSettleTime is how long commits are not pipelined after a change of mode. Commits
@@ -175,7 +177,7 @@ func (g *modeCache) update(group string, revision int64, items []registry.TxnIte
 		g.known = map[string]cachedMode{}
 	}
 	if old, ok := g.known[group]; !ok || old.revision <= revision {
-		now.since, now.keyless, now.keyed = old.since, old.keyless, old.keyed
+		now.since, now.keyless, now.keyed, now.missingAt = old.since, old.keyless, old.keyed, old.missingAt
 		if now.mode != old.mode {
 			now.since = now.at
 		}

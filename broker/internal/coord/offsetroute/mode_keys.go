@@ -2,6 +2,7 @@ package offsetroute
 
 import (
 	"context"
+	"hash/crc32"
 	"time"
 
 	"github.com/muster-io/muster/registry"
@@ -23,10 +24,37 @@ func (g *modeCache) noteKeys(group string, keyless bool, sent time.Time) {
 	if k, ok := g.known[group]; ok {
 		k.keyed, k.keyless = !keyless, time.Time{}
 		if keyless {
+			k.missingAt = k.revision
+		}
+		if keyless && !g.lastSeen(group).After(sent) { // else the result may be older than a new key
 			k.keyless = sent
 		}
 		g.known[group] = k
 	}
+}
+
+// lastSeen returns where the time of a group's last SawOffsetKey is kept. Groups share these
+// places, which costs only a read. The caller holds g.mu.
+func (g *modeCache) lastSeen(group string) *time.Time {
+	return &g.seen[crc32.ChecksumIEEE([]byte(group))%uint32(len(g.seen))]
+}
+
+// noteMissingKey remembers that a commit to the topic found no offset key at a revision.
+func (g *modeCache) noteMissingKey(group string, revision int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if k, ok := g.known[group]; ok {
+		k.missingAt = max(k.missingAt, revision)
+		g.known[group] = k
+	}
+}
+
+// missingAt returns the last revision at which a group is known to have lacked an offset key. A
+// key that the writer last wrote before then may have been deleted since.
+func (g *modeCache) missingAt(group string) int64 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.known[group].missingAt
 }
 
 // SawOffsetKey must be called when an offset or reset of a group changes in the registry.
@@ -34,6 +62,7 @@ func (r *Router) SawOffsetKey(group string) {
 	g := r.modes
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	*g.lastSeen(group) = time.Now()
 	if k := g.known[group]; !k.keyless.IsZero() {
 		k.keyless, k.keyed = time.Time{}, true
 		g.known[group] = k

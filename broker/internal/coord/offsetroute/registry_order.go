@@ -55,7 +55,7 @@ func (w *registryWriter) wrote(part *registryPart, revision int64) {
 		if !p.overtaken {
 			was := w.lookUp(p.key)
 			w.remember(p.key, storedKey{offset: p.commit.Offset, revision: revision, foreign: was.foreign})
-			p.request.newKeys = p.request.newKeys || was.revision == 0
+			p.request.newKeys = p.request.newKeys || was.revision <= p.request.missingAt
 		}
 	}
 }

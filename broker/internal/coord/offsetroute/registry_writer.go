@@ -55,15 +55,17 @@ type registryPut struct {
 type registryRequest struct {
 	left int // used by writeLoop only
 	done chan struct{}
-	// newKeys is set before done is closed, if the writer has written a key that it did not know.
-	newKeys bool
+	// newKeys is set before done is closed, if the writer has written a key that it had not
+	// written since the revision missingAt, and so may have created.
+	newKeys   bool
+	missingAt int64
 }
 
 // putToRegistry stores the commits without an error, and sets Err on those that fail.
 // The error is errModeChanged if the group is not in the given mode.
 func (r *Router) putToRegistry(group string, known mode, commits []api.OffsetCommit) (wait func(context.Context) (newKeys bool)) {
 	paths := r.opts.Root.Group(group)
-	req := &registryRequest{done: make(chan struct{})}
+	req := &registryRequest{done: make(chan struct{}), missingAt: r.modes.missingAt(group)}
 	puts := make([]registryPut, 0, len(commits))
 	for i := range commits {
 		c := &commits[i]

@@ -31,7 +31,7 @@ type partitionKeys struct {
 	mode
 	offset  int64 // offsets.None if the key is missing or invalid
 	written int64 // the last revision of the offset key
-	created int64 // its create revision
+	writes  int64 // how often it has been written
 	token   int64 // the create revision of the owner key, or 0
 }
 
@@ -53,7 +53,7 @@ func (r *Router) parsePartitionKeys(group string, res registry.TxnResult) partit
 	k := partitionKeys{mode: r.modes.update(group, res.Revision, res.Items), offset: offsets.None}
 	for _, kv := range res.Items[len(res.Items)-2].KVs {
 		if offset, err := registry.ParseOffset(kv); err == nil {
-			k.offset, k.written, k.created = offset, kv.ModRevision, kv.CreateRevision
+			k.offset, k.written, k.writes = offset, kv.ModRevision, kv.Version
 		}
 	}
 	for _, kv := range res.Items[len(res.Items)-1].KVs {
@@ -128,7 +128,7 @@ func (r *Router) CarryOffset(ctx context.Context, group string, p registry.Parti
 	get func([]registry.Op) registry.TxnResult) (err error) {
 	k := r.parsePartitionKeys(group, get(r.partitionOps(group, p)))
 	if !k.stores(position.ByZooKeeper).Topic {
-		if k.created == revision {
+		if k.writes <= 2 { // some clients create the node without a value first
 			r.supersedeTopic(ctx, group, []registry.Partition{p})
 		}
 		return nil
