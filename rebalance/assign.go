@@ -127,9 +127,9 @@ func (a *Assignment) All() iter.Seq2[registry.Partition, string] {
 // if that still fits the members and topics, and otherwise the assignment of [NextTarget].
 func Assign(s Snapshot) (*Assignment, error) { return assign(s, math.MaxInt, math.MaxInt) }
 
-// ErrTooCostly means that a tool or daemon has declined to compute a group's assignment. The
-// members have no such limit, because they must all reach the same result, and they bear the
-// cost of only their own group.
+// ErrTooCostly means that a program that only observes a group has declined to compute its
+// assignment, because that would take too much time or memory. Members never decline: they must
+// all reach the same result, and each computes it for only its own group.
 var ErrTooCostly = errors.New("too costly to check")
 
 const (

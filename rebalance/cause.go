@@ -66,7 +66,8 @@ func topicChanges(before, after Snapshot) []history.Cause {
 		case !there && (after.Incarnations[topic] > before.Revision || subscribed(before.Members, topic)):
 			created = append(created, topic)
 		case !there:
-			// The topic is old and has gained its first subscriber, which is a change of members.
+			// The topic already existed and has only gained its first subscriber. Changes reports
+			// that as a change of the member, so add nothing here.
 		case before.Incarnations[topic] != after.Incarnations[topic]:
 			again = append(again, topic)
 		case len(was) != len(is):
@@ -121,8 +122,8 @@ func sameMap[M ~map[K]V, K comparable, V any](a, b M) bool {
 	return len(a) == len(b) && reflect.ValueOf(a).UnsafePointer() == reflect.ValueOf(b).UnsafePointer()
 }
 
-// differs compares two snapshots. target reports a change of the record that stores the sticky
-// assignment, and rest a change of the members, their registrations or the topics.
+// differs compares two snapshots. target reports whether the stored sticky assignment has
+// changed, and rest whether the members, their registrations or the topics have.
 func (s *Snapshot) differs(t *Snapshot) (target, rest bool) {
 	same := s.Registered == t.Registered && sameMembers(s.Members, t.Members) &&
 		(sameMap(s.Topology, t.Topology) || maps.EqualFunc(s.Topology, t.Topology, slices.Equal[[]registry.Partition])) &&

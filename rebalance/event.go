@@ -50,9 +50,9 @@ type ClaimOutcome struct {
 	Token  int64  // create-revision of the owner key, whoever holds it
 	Stream int32  // if Mine: the stream that the owner key names, or -1 if not the one asked for
 	Holder string // if not Mine: the thread that holds the key, for messages
-	// Revision is the revision of the transaction that decided this outcome, or 0 for
-	// ClaimAnswered.Revision. A claim may take several transactions, and a key that was held
-	// in the first may be free before the last.
+	// Revision is the revision of the transaction that decided this outcome; 0 stands for
+	// ClaimAnswered.Revision. The member watches the owner key from this revision on. A claim may
+	// take several transactions, and a watch from the last could miss the key's deletion.
 	Revision int64
 }
 
@@ -117,9 +117,13 @@ func (Leaving) event()         {}
 type Action interface{ action() }
 
 // Claim tells the driver to take partitions by creating their owner keys in etcd, and to answer
-// with [ClaimAnswered]. The transaction must fail if the member's registration or the topics
-// have changed. If Target is set, it must also fail if the stored sticky assignment has
-// changed, and otherwise if the group's registrations have changed since the revision Snapshot.
+// with [ClaimAnswered]. So that no claim rests on an outdated assignment, the transaction must
+// fail if any of these has changed:
+//
+//   - the member's registration;
+//   - the create revision of a claimed partition's topic;
+//   - the stored sticky assignment, if Target is not 0;
+//   - the group's registrations since the revision Snapshot, if Target is 0.
 type Claim struct {
 	Number       uint64
 	Registration registry.Registration
@@ -134,9 +138,11 @@ type Claim struct {
 }
 
 // Propose tells the driver to store a new sticky assignment in the group's target record, and
-// to answer with [ProposeAnswered]. The write must be conditional: the record's mod-revision is
-// Replace, or the record is absent if that is 0; the member's registration is unchanged; and no
-// member has registered after the revision Snapshot.
+// to answer with [ProposeAnswered]. The write must succeed only if:
+//
+//   - the record's mod-revision equals Replace, where 0 means that the record does not exist;
+//   - the member's registration is unchanged; and
+//   - no member has registered after the revision Snapshot.
 type Propose struct {
 	Number       uint64
 	Target       *Target

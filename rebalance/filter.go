@@ -68,8 +68,8 @@ func compileJava(regex string) (func(topic string) (bool, error), error) {
 	if err != nil {
 		return nil, err
 	}
-	// regexp2 enforces the timeout with a goroutine that lives for a second after the last match,
-	// so tests on a fake clock cannot use a filter that needs regexp2.
+	// Tests on a fake clock cannot use a filter that reaches this point: regexp2 enforces the
+	// timeout with a background goroutine, which lives for a second after the last match.
 	re.MatchTimeout = matchTimeout
 	return re.MatchString, nil
 }
@@ -78,8 +78,8 @@ func compileJava(regex string) (func(topic string) (bool, error), error) {
 const matchAttempts = 3
 
 // repeated wraps match so that it is retried after a timeout, which may only mean that the
-// process was suspended. If the match failed, this member would treat the topic filter as
-// selecting nothing, and so disagree with the other members.
+// process was suspended. Giving up at once would make this member treat the filter as selecting
+// nothing, and so disagree with the other members.
 func repeated(match func(topic string) (bool, error)) func(topic string) (bool, error) {
 	return func(topic string) (matched bool, err error) {
 		for range matchAttempts {

@@ -22,8 +22,8 @@ const (
 	// maxFilterTime limits the total time that one ReadInTime spends matching topic names against
 	// filters. The limit is on time because the cost of a match is not known in advance.
 	maxFilterTime = 250 * time.Millisecond
-	// A regular expression match that takes longer than doubtfulMatch is timed a second time,
-	// because the process may have been interrupted during the first.
+	// A match that takes longer than doubtfulMatch is run again and the shorter time counts, so
+	// that a pause of the process does not make a filter look too costly.
 	doubtfulMatch = time.Millisecond
 )
 

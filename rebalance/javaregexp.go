@@ -201,13 +201,13 @@ func (p *javaParser) repeated(atom string, single, conditional bool) (string, er
 			return "", errors.New("unclosed counted closure")
 		}
 		if n > 1 && !single && conditional {
-			// Java ends a repetition after a round that matches the empty string, and the Go engines
-			// may not, so they could match other names.
+			// Such a group may match the empty string in some places only. Java stops repeating after
+			// an empty match and the Go engines may not, so they could select different topics.
 			return "", fmt.Errorf("{%d} of a group with conditions, such as ^ or look-aheads, is not supported", n)
 		}
 		quantifier = "{" + strconv.FormatInt(n, 10) + "}"
-		// Java accepts only some repeated groups in a look-behind, depending on their contents.
-		// Treat all as unbounded, so that they are refused.
+		// Whether Java accepts a repeated group in a look-behind depends on the group's contents.
+		// Rather than copy its rules, mark every such group as unbounded, which is refused below.
 		unbounded = !single && p.behind > 0
 	default:
 		return atom, nil
@@ -314,8 +314,9 @@ func (p *javaParser) groupName() (string, error) {
 }
 
 // flags reads inline flags, such as the "i-s" of (?i-s). The flags d, m and s have no effect,
-// because topic names have no line ends. u and U matter only for case, because Unicode's
-// character classes equal the plain ones within ASCII.
+// because topic names have no line ends. The Unicode flags u and U affect only how case is
+// ignored, because topic names are ASCII, where Unicode's character classes equal the plain
+// ones.
 func (p *javaParser) flags() error {
 	for on := true; ; {
 		switch c := p.peek(); c {
@@ -408,8 +409,9 @@ func (p *javaParser) reference(group int) (string, error) {
 	return fmt.Sprintf(`(?:\%d)`, group+1), nil
 }
 
-// charEscape parses an escape that matches one character of a set. code is that character if
-// the set has only one, and otherwise -1.
+// charEscape parses an escape that stands for one character, such as \t, or for a class, such
+// as \d. It returns the set of characters matched. code is the one character, or -1 for a
+// class.
 func (p *javaParser) charEscape() (s charSet, code rune, err error) {
 	fixed := func(code rune) (charSet, rune, error) {
 		s, err := p.literal(code)
@@ -551,8 +553,8 @@ func (p *javaParser) class() (s charSet, err error) {
 }
 
 // intersection parses the rest of a character class such as [a-z&&[^x]], from its first && on;
-// s is the part before. Each operand must be either all nested classes or all characters and
-// ranges, because Java drops parts of a mixed one.
+// s is the part before. It refuses an operand that mixes nested classes with characters or
+// ranges, such as the [b]c of [a-z&&[b]c], because Java ignores parts of such an operand.
 func (p *javaParser) intersection(s charSet) (charSet, error) {
 	for p.accept("&&") {
 		var right charSet

@@ -18,18 +18,19 @@ import (
 // carries out the actions, and reports their results as events. Package membership has such a
 // driver. A Member is not safe for concurrent use.
 //
-// A partition is due if it is in the share. Each partition is in one of the states below. The
-// member delivers only owned and draining partitions, under the token of their claim.
+// Each partition is in one of the states below. The application may process a partition only
+// while it is owned or draining. Its commits are fenced by a token, the create revision of the
+// partition's owner key.
 //
-//	          want          granted            not due        drained         done
+//	        assigned        granted          unassigned     drained         done
 //	(none) ───────► claiming ─────► owned ──────────► draining ──────► releasing ──► (none)
 //	                 │    ▲
-//	            held ▼    │ owner key gone
+//	 held by another ▼    │ owner key gone
 //	                 waiting
 //
 // The member has at most one claim and one release under way, so it computes each from the
-// newest snapshot. The cost of a step grows with the partitions that it changes, not with
-// those that the member holds.
+// newest snapshot. The cost of a step grows with the partitions that it changes, not with those
+// that the member holds.
 type Member struct {
 	id           string
 	registration *registry.Registration
@@ -193,8 +194,8 @@ func (m *Member) Wake() (at time.Duration, ok bool) {
 }
 
 // Step handles one event and returns the actions that the driver must carry out, in order. now
-// must never decrease from one call to the next. The member uses the time 0 to mean that a
-// timer is not set.
+// must never decrease from one call to the next. It should be positive, because the member
+// treats a timer set for time 0 as not set.
 func (m *Member) Step(now time.Duration, e Event) []Action {
 	var out []Action
 	switch e := e.(type) {

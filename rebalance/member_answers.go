@@ -15,10 +15,10 @@ const (
 	maxRetryPause = 2 * time.Second
 )
 
-// A claim of partitions is stale if etcd refuses it because the group has changed. The member
-// repeats it as soon as it has a newer snapshot. A second stale claim in a row means that many
-// members are changing, so each further claim waits for a pause that doubles from minHerdPause
-// to longestPause.
+// A claim is stale if etcd refuses it because the group has changed. The member retries as soon
+// as it has a newer snapshot. Two stale claims in a row suggest that the group is still
+// changing, so further retries back off to spare etcd. The pause starts at minHerdPause and
+// doubles up to longestPause.
 const minHerdPause = 5 * time.Millisecond
 
 func (m *Member) claimAnswered(now time.Duration, e ClaimAnswered) []Action {
@@ -130,8 +130,9 @@ func (m *Member) releaseAnswered(now time.Duration, e ReleaseAnswered) []Action 
 		}
 		news := pt.news
 		pt.state, pt.token, pt.news = idle, 0, nil
-		// The owner key may be this member's again: an earlier claim, whose reply was lost, may
-		// have created it after the release, or between the release's transactions.
+		// If the watch shows that the owner key is still this member's, the member must claim or
+		// delete it again. An earlier claim, whose reply was lost, may have created the key during
+		// or after the release.
 		pt.doubt = news != nil && news.Exists && news.Mine
 	}
 	return nil
@@ -165,8 +166,9 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 		pt.state, pt.token, pt.doubt = idle, 0, true
 	case pt.state == waiting && !e.Exists:
 		pt.state, pt.token = idle, 0
-		// If the previous owner has left the group, record that as the cause of this member's
-		// claim. If it has only released the partition, the earlier cause stands.
+		// pt.why tells the group's history why this member claims the partition. If the previous
+		// owner has left the group, give that as the reason. Otherwise keep the reason why the
+		// partition was assigned here.
 		if i := strings.LastIndexByte(pt.holder, '-'); i > 0 && !m.isMember(pt.holder) {
 			pt.why = history.Of(pt.holder[:i], history.Gone)
 		}
@@ -176,8 +178,9 @@ func (m *Member) ownerSeen(e OwnerSeen) []Action {
 	return nil
 }
 
-// dropHeld gives up a held partition whose owner key is gone. reason goes into the Lose action,
-// and event into the group's history as the cause of the next claim.
+// dropHeld gives up a held partition whose owner key is gone. Unless the partition was already
+// being released, it returns a Lose with the given reason, and keeps event so that the group's
+// history can say why the partition is claimed again.
 func (m *Member) dropHeld(p registry.Partition, pt *part, reason, event string) []Action {
 	var out []Action
 	if pt.state != releasing { // otherwise the member may have deleted the owner key itself

@@ -19,8 +19,8 @@ func (m *Member) take(now time.Duration, s Snapshot) []Action {
 	}
 	before := m.snapshot
 	m.snapshot = &s
-	// A claim that etcd refused because the group had changed needs only a newer snapshot, so end
-	// the pause before the retry.
+	// Allow a retry at once: a claim that etcd refused because the group had changed was waiting
+	// only for a newer snapshot.
 	m.retryAt = 0
 	if before == nil {
 		return m.divide(now)

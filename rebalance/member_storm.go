@@ -12,8 +12,8 @@ const (
 )
 
 // longestPause returns the longest time for which a member delays a rebalance or a claim while
-// its group changes rapidly. A delay saves more etcd requests the more members would claim in
-// vain, so it grows with the group, and a small group has none.
+// its group changes rapidly. The delay spares etcd claims that it would refuse as outdated. A
+// larger group sends more of those, so it waits longer; a small group does not wait.
 func longestPause(members int) time.Duration {
 	const each, most = 500 * time.Microsecond, 200 * time.Millisecond
 	if longest := time.Duration(members) * each; longest >= minStormPause {

@@ -30,9 +30,10 @@ func (s *Snapshot) record() int64 {
 	return s.TargetRecord
 }
 
-// expectTarget sets the time at which this member writes a new sticky assignment, if the stored
-// one is outdated. The wait restarts only when the stored assignment changes. Such a change
-// shows that another member is writing, even if what it wrote is already outdated.
+// expectTarget schedules this member's write of a new sticky assignment, if the stored one is
+// outdated. Further changes of the group do not postpone the write. A change of the stored
+// assignment does, even if the new one is outdated too, because it shows that another member is
+// writing.
 func (m *Member) expectTarget(now time.Duration) {
 	if !m.outdated || m.proposal != nil {
 		return

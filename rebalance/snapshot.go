@@ -93,8 +93,9 @@ func NewReader(root registry.Root, group registry.GroupPaths, self string) *Read
 // from one revision and in byte order, as a [registry.View] returns them. The snapshot has only
 // the topics that some member subscribes to, by name or by filter.
 //
-// Read skips a record that it cannot use, so that one bad record does not stop the group, and
-// returns an error with its key once. An unusable filter selects no topic.
+// Read skips a record that it cannot use, so that one bad record does not stop the group. It
+// returns an error that names the record's key, and does not repeat the error in later calls.
+// An unusable filter selects no topic.
 func (r *Reader) Read(revision int64, ids, topics []registry.KV, target *registry.KV) (Snapshot, []error) {
 	var errs []error
 	came, went := r.readTopics(topics)

@@ -19,8 +19,8 @@ func (t *Target) Current(s Snapshot) bool {
 }
 
 func (t *Target) current(l *lineup, incarnations map[string]int64) bool {
-	// t.Group is a hash of the members and their subscriptions. A real hash is never empty, so
-	// testing for "" first can save computing l.fingerprint.
+	// A real hash is never empty, so testing t.Group for "" first can save computing
+	// l.fingerprint, the hash of the members and their subscriptions.
 	if t.Group == "" || len(t.Assignment.Topics) != len(l.topics) || !slices.Equal(t.Assignment.Members, l.ids) || t.Group != l.fingerprint() {
 		return false
 	}
@@ -153,8 +153,8 @@ type unit struct {
 	gets   int32
 }
 
-// pair is one member's entry for one set of topics with the same subscribers. The entries of
-// the member's threads are adjacent in stickyClass.units.
+// pair records how many partitions one member had in one class, a set of topics with the same
+// subscribers. Balancing uses it to avoid moving partitions between members.
 type pair struct {
 	member     int32
 	first, end int32 // the member's threads are stickyClass.units[first:end]
@@ -292,9 +292,9 @@ func (st *sticky) addClass(k int, was previous, pairOf []int32) {
 }
 
 // countKept counts the partitions of c that still have their previous owner, and adds them to
-// the had fields of c's threads and members. It is a separate pass for speed: in addClass's
-// loop, each count would have to wait for a chain of lookups. kept is zeroed scratch space, by
-// thread.
+// the had fields of c's threads and members. Counting in addClass would be slower, because each
+// increment would wait for the lookups that find the owner. kept is scratch space with one zero
+// for each thread.
 func (st *sticky) countKept(c *stickyClass, kept []int32) {
 	for _, t := range c.topics {
 		for _, owner := range st.shares[t].Owners {
@@ -358,10 +358,10 @@ func (st *sticky) components() [][]int {
 	return slices.Collect(maps.Values(parts)) // the order does not matter, because components are independent
 }
 
-// balance decides how many of c's partitions each thread gets, if c's members read no other
-// topics. Each thread gets n = partitions/threads, and some get one more. An extra partition
-// saves a move between members if the member had more than n for each thread, and a move
-// between streams if the thread had more than n. The extras go first where they save the most.
+// balance decides how many of c's partitions each thread gets, when c's members read no other
+// topics. Each thread gets n = partitions/threads, and the remainder goes to some threads, one
+// each. To save moves, balance prefers members that previously had more than n per thread, and
+// then threads that had more than n.
 func (c *stickyClass) balance() {
 	n, extra := int32(c.size/len(c.units)), c.size%len(c.units)
 	give := func(u *unit) {
@@ -386,8 +386,8 @@ func (c *stickyClass) balance() {
 			}
 		}
 	}
-	// The partitions left over from the even division save no move, whoever gets them. Give one
-	// to the first stream of every member, then to the second, and so on.
+	// The rest of the remainder must move whichever thread gets it, so spread it over the
+	// members: one partition to the first stream of each, then one to the second, and so on.
 	for stream := int32(0); extra > 0; stream++ {
 		for _, p := range c.pairs {
 			if j := p.first + stream; j < p.end && extra > 0 && c.units[j].gets == n {

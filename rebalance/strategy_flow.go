@@ -13,16 +13,21 @@ import (
 //
 //	class ──► member in the class ──► thread ──► sink
 //
-// There are three costs, each far above the next. The first is a thread's load, its number of
-// partitions: each further partition costs more than the one before. The second is a partition
-// that a member gets beyond what it had of the class. The third is the same for a thread. A
-// flow is optimal if and only if no cycle of changes lowers its cost. So flow keeps the
-// existing owners, gives the other partitions to the least loaded threads, and then cancels
-// such cycles until none is left. The balance is that of an optimal semi-matching (Harvey,
-// Ladner, Lovász and Tamir, 2003).
+// There are three costs, each far above the next:
 //
-// A search for cycles takes a few passes over the threads of all classes, about as
-// many as the chains of moves are long; BenchmarkStickyDifferent has figures.
+//   - Imbalance: each partition that a thread gets costs more than the one before.
+//   - Moves between members: a member pays for each partition of a class beyond the number
+//     it had before.
+//   - Moves between streams: a thread pays in the same way.
+//
+// An assignment is optimal if and only if no cycle in the graph, which stands for a chain of
+// partition moves, lowers its cost. So flow keeps the existing owners, gives the other
+// partitions to the least loaded threads, and then makes such moves until none is left. The
+// result is as even as the subscriptions allow: an optimal semi-matching (Harvey, Ladner,
+// Lovász and Tamir, 2003).
+//
+// A search for cycles passes over the threads of all classes about once for each move in a
+// chain; BenchmarkStickyDifferent has figures.
 type flow struct {
 	st      *sticky
 	classes []int
@@ -39,10 +44,12 @@ type node struct {
 	seen  int32 // marks which walk of the cycle search, flow.follow, has visited the node
 }
 
-// edge is an edge of the minimum-cost flow graph, along which partitions flow to members and
-// their threads. has is how many it carries now, and had how many in the previous assignment;
-// each partition beyond had adds over to the cost. For an edge from a thread to the sink, had
-// is the average per thread, and the cost grows with the distance from that average.
+// edge is an edge of the flow graph. It carries partitions to a member, to a thread, or to the
+// sink, where all paths end. The field has counts them now, and had in the previous assignment.
+// Each partition beyond had is a move, whose cost is the field over.
+//
+// An edge to the sink carries all of one thread's partitions, and measures imbalance instead.
+// There had is the average per thread, and the cost grows with the distance from that average.
 type edge struct {
 	from, to  int32
 	had, has  int32
@@ -97,9 +104,9 @@ func (f *flow) addNode() int32 {
 	return int32(len(f.nodes) - 1)
 }
 
-// units calls visit once for each thread that subscribes to each class, a set of topics with
-// the same subscribers. It passes the class's index, the graph's edges from the class to the
-// thread's member and from that member to the thread, and the thread's partition counts.
+// units calls visit for each thread of each class (set of topics with the same subscribers). It
+// passes the class's index in f.classes, the edge from the class to the thread's member, the
+// edge from that member to the thread, and the thread's partition counts.
 func (f *flow) units(visit func(class int, member, thread *edge, u *unit)) {
 	e := 0
 	for i, k := range f.classes {
@@ -115,10 +122,10 @@ func (f *flow) units(visit func(class int, member, thread *edge, u *unit)) {
 	}
 }
 
-// begin builds a first, roughly balanced assignment for the search to improve. It keeps the
-// existing owners and gives the other partitions to the threads that have the fewest, starting
-// with the topics that have the fewest subscribing threads. Later topics can unbalance earlier
-// ones, so it repeats this until the balance stops improving.
+// begin builds a roughly balanced assignment for run to improve. It keeps the existing owners
+// and gives the ownerless partitions to the least loaded threads, starting with the topics that
+// have the fewest subscribing threads. Topics handled later can upset the balance, so begin
+// hands out the ownerless partitions again until the balance stops improving.
 func (f *flow) begin() {
 	pours := make([]*pour, len(f.classes))
 	for i, k := range f.classes {
@@ -162,9 +169,9 @@ type pour struct {
 	rest int32 // the number of ownerless partitions
 }
 
-// way is the three edges of the flow graph that a partition takes when it is given to one
-// thread: from its topics to the member, on to the thread, and on to the sink. poured is how
-// many ownerless partitions were sent that way.
+// way lets a pour give partitions to one thread and take them back. It holds the three edges
+// whose counts must change together: into the thread's member, into the thread, and from the
+// thread to the sink. poured is how many ownerless partitions the thread has been given.
 type way struct {
 	member, thread, load *edge
 	poured               int32
@@ -176,8 +183,9 @@ func (w *way) put(n int32) {
 	w.load.has += n
 }
 
-// again takes back the ownerless partitions that p has handed out, and hands them out anew.
-// Like rising water, they first fill the threads that have the fewest partitions.
+// again hands out p's ownerless partitions, always to the threads that have the fewest. It
+// first takes back what an earlier call gave, because the threads' loads may have changed
+// since.
 func (p *pour) again() {
 	for _, w := range p.ways {
 		w.put(-w.poured)
@@ -228,8 +236,9 @@ func (f *flow) run() {
 func (f *flow) search() (found bool) {
 	for changed := true; changed; {
 		changed = false
-		// The edges are sorted from the graph's sources towards its sink, so the forward pass
-		// carries path costs all the way to the sink, and the backward pass all the way back.
+		// Try one more partition on each edge, and then, in reverse order, one fewer. f.edges lists
+		// the edges of each path in order, so a single loop carries a lower cost along the whole
+		// path.
 		for i := range f.edges {
 			e := &f.edges[i]
 			if label := f.nodes[e.from].label + e.more(); label < f.nodes[e.to].label {
@@ -307,8 +316,8 @@ func (f *flow) before(at int32) int32 {
 	}
 }
 
-// move shifts partitions around the cycle of graph edges that passes through the given node, as
-// many at once as keep lowering the cost.
+// move makes the partition moves of one cycle that lowers the cost; cycle is any node on it. To
+// save searches, it moves several partitions at once where each of them lowers the cost.
 func (f *flow) move(cycle int32) {
 	room := int32(math.MaxInt32)
 	var up, down *edge // the edges to the sink of the threads that gain and lose partitions

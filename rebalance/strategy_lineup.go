@@ -48,9 +48,9 @@ type consumer struct {
 // each topic's partitions by number, and groups the topics that have the same subscribers.
 func newLineup(s Snapshot) *lineup { return newLineupWithin(s, math.MaxInt) }
 
-// newLineupWithin is like newLineup, but returns nil if the group is too large: if it has more
-// than consumers members, counting a member once for each set of topics with the same
-// subscribers that it reads.
+// newLineupWithin is like newLineup, but returns nil if the group is too large. Its size is the
+// number of subscribing members, summed over all classes (sets of topics with the same
+// subscribers), and consumers is the limit.
 func newLineupWithin(s Snapshot, consumers int) *lineup {
 	names := make([]string, 0, len(s.Topology))
 	for topic := range s.Topology {
@@ -164,8 +164,8 @@ func (l *lineup) classify(room int) bool {
 	return true
 }
 
-// streams counts the members' streams, each once for every set of topics with the same
-// subscribers that it reads.
+// streams returns the number of subscribing streams, summed over all classes (sets of topics
+// with the same subscribers). It estimates the work of computing a sticky assignment.
 func (l *lineup) streams() (n int) {
 	for _, c := range l.classes {
 		for _, x := range c.consumers {
@@ -279,8 +279,9 @@ func sortedPlaces(texts []string) []int32 {
 	return places
 }
 
-// byNumber returns one topic's partitions sorted by number, or list itself if it is sorted.
-// The numbers are nearly always 0 to n-1, and then serve as indexes.
+// byNumber returns one topic's partitions sorted by number, or list itself if it is sorted. The
+// numbers are nearly always 0 to n-1, so it can usually put each partition at its index instead
+// of sorting.
 func byNumber(list []registry.Partition) []registry.Partition {
 	i := 1
 	for i < len(list) && !before(&list[i], &list[i-1]) {
