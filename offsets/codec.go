@@ -114,8 +114,8 @@ type rawKey struct {
 	partition    int32
 }
 
-// readKey parses the key of an offset or a group. For a group's key it returns both the key
-// and a VersionError.
+// readKey parses the key of an offset or of a group metadata record. For the latter it also
+// returns a VersionError, so that a nil error always means the key of an offset.
 func readKey(b []byte) (k rawKey, err error) {
 	d := decoder{b: b}
 	k.version = d.int16()

@@ -15,7 +15,7 @@ const (
 // protocol type only commits offsets.
 const groupProtocol = "consumer"
 
-// groupValue is the version of a group's value that we write.
+// groupValue is the version in which this package writes the value of a group metadata record.
 const groupValue = 3
 
 func appendGroupKey(b []byte, group string) []byte {
@@ -23,9 +23,9 @@ func appendGroupKey(b []byte, group string) []byte {
 	return appendString(b, group)
 }
 
-// appendGroup appends a group value that Kafka reads as a group without members. The argument
-// members becomes the value's state timestamp: it is the time in ms at which the group became
-// empty, or hasMembers (-1), which Kafka reads as an unknown time.
+// appendGroup appends the value of a group metadata record. members is the time in ms at which
+// the group became empty, or hasMembers (-1). It is stored as the record's state timestamp,
+// where Kafka reads -1 as an unknown time. The list of members is always empty.
 func appendGroup(b []byte, members int64) []byte {
 	b = binary.BigEndian.AppendUint16(b, groupValue)
 	b = appendString(b, groupProtocol)

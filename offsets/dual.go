@@ -64,12 +64,12 @@ func Larger(inRegistry, inTopic Fetched) Fetched {
 
 // Commit implements [Store]. It returns an outcome for every commit, even if a store fails.
 //
-// The stores are written concurrently, except for an owner's first commit, which goes to the
-// offsets topic only after the registry has accepted it. That commit may record where the
-// owner starts, such as the end of the log, and not finished work. If it came late from a
-// former owner, it would make readers skip records. The registry always refuses a former
-// owner, but the topic cannot if the new owner uses only the registry. Later commits cover
-// only finished records, and so are safe whoever owns the partition.
+// The stores are written concurrently, except for a partition's first commit. That commit may
+// hold a starting point, such as the end of the log, so a late one from a former owner would
+// make readers skip records. It therefore goes to the offsets topic only after the registry has
+// accepted it. The registry always refuses a former owner; the topic cannot if the new owner
+// uses only the registry. Later commits cover only finished records, and so are safe whoever
+// owns the partition.
 func (d *Dual) Commit(ctx context.Context, commits []Commit) ([]Outcome, error) {
 	if slices.ContainsFunc(commits, Commit.first) {
 		return d.commitInOrder(ctx, commits)

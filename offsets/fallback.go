@@ -10,12 +10,13 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// FetchFallback is for a reader that keeps its offsets in own and has found none there
-// for the partitions. It returns their offsets in the other store, in order. They are None
-// if a finished migration has left that store, because its offsets are stale.
+// FetchFallback looks in the group's other store for a reader that has found no offsets for the
+// partitions in own, the store to which it commits. It returns the offsets in order. They are
+// None if the group has finished migrating to own, because the other store is then stale.
 //
-// If own is InRegistry, it notes there that the reader's commits are newer than what it found.
-// It asks no daemon unless __consumer_offsets exists, so it never creates that topic.
+// If own is InRegistry, FetchFallback writes a [registry.SupersededRecord] for each offset that
+// it finds, so that the reader's commits count as newer. It asks no daemon unless
+// __consumer_offsets exists, so it never creates that topic.
 func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []registry.Partition) ([]Fetched, error) {
 	list := slices.Repeat([]Fetched{{Position: Position{Offset: None}}}, len(partitions))
 	if own == InBoth || len(partitions) == 0 {
@@ -28,7 +29,8 @@ func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []reg
 	if other == nil {
 		return list, nil
 	}
-	// No tokens: the reader does not commit to that store, so it fences nobody there.
+	// Fetch without fencing tokens. The reader does not commit to the other store, so it has no
+	// need to lock earlier owners out of it.
 	claims := make([]Claim, len(partitions))
 	for i, p := range partitions {
 		claims[i].Partition = p
@@ -40,9 +42,10 @@ func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []reg
 	return list, err
 }
 
-// supersede notes that the keys which the reader is about to create are newer than the offsets
-// found in the topic. Without the note, a Kafka group would start at the larger offset. That must
-// not keep the reader from starting, so a failure is only logged.
+// supersede records that the reader's coming commits to the registry are newer than the offsets
+// found in the offsets topic. Otherwise, if Kafka clients later took over the group, they would
+// start at the larger of the two offsets, even if it is the older one. A failure is only
+// logged, so that the reader can still start.
 func (t *Topic) supersede(ctx context.Context, partitions []registry.Partition, found []Fetched) {
 	var ops []registry.Op
 	for i, f := range found {
@@ -82,9 +85,10 @@ func (t *Topic) otherStore(ctx context.Context, own Storage) (Store, error) {
 	return t, nil
 }
 
-// Resume returns the offsets at which to start reading. It is like Fetch, but takes an
-// offset from the group's other store if this one has none; see [Topic.FetchFallback].
-// With offsets in the registry, topics without a log need no daemon.
+// Resume returns the offsets at which to start reading. It is like Fetch, but takes an offset
+// from the group's other store if m's store has none; see [Topic.FetchFallback]. If m's store
+// is the registry, Resume skips that step for topics without a log, so that they can be used
+// without a daemon.
 func (m *Manual) Resume(ctx context.Context, claims ...Claim) (map[registry.Partition]int64, error) {
 	list, err := m.Fetch(ctx, claims...)
 	if err != nil {

@@ -37,7 +37,7 @@ func NewRegistry(st registry.Store, group registry.GroupPaths) *Registry {
 type Fetched struct {
 	Position
 	// Smaller is the lower offset if the two stores of a [Dual] differ, and otherwise nil. A
-	// reader continues there if the higher offset is not in the log.
+	// reader falls back to it if the higher offset is outside the partition's log.
 	Smaller *int64
 	Err     error
 }
@@ -90,10 +90,10 @@ type Commit struct {
 	Previous int64 // the last Position.Revision that the owner has seen
 }
 
-// An Outcome is the result of a [Commit]. If Stored is false, there are three cases. Fenced
-// is set if the token is no longer the owner's. Err is set if the commit failed, in which
-// case it may still have been stored. Otherwise someone else has written the offset, and Now
-// is the stored position. In all cases a nonzero Now.Revision is the Previous of the next
+// An Outcome is the result of a [Commit]. If Stored is false, there are three cases. Fenced is
+// set if the token is no longer the owner's. Err is set if the commit failed, in which case it
+// may still have been stored. Otherwise someone else has written the offset, and Now is the
+// stored position. Whenever Now.Revision is not 0, pass it as Commit.Previous in the next
 // commit.
 type Outcome struct {
 	Stored bool

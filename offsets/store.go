@@ -36,7 +36,7 @@ type Store interface {
 	Commit(ctx context.Context, commits []Commit) (outcomes []Outcome, err error)
 
 	// Since returns the registry's revision at the group's first commit, or 0 if there was
-	// none.
+	// none. Consumers use it to tell whether a topic is newer than the group.
 	Since(ctx context.Context) (int64, error)
 
 	// Close releases the store's own resources, but not the registry.Store that it was given.

@@ -55,7 +55,7 @@ type Table struct {
 	lastTopic *topicOffsets
 }
 
-// topicName is the one copy of a topic's name.
+// A topicName holds a topic's name once for all groups, to save memory.
 type topicName struct {
 	name string
 	refs int // the number of topicOffsets that use it
@@ -106,8 +106,8 @@ type extra struct {
 	expiry   int64
 }
 
-// A change saves the state from before one record that the high watermark has not passed, so
-// that fetches can see that state and Revert can restore it.
+// A change is an entry in the undo list. It holds what a record overwrote, until the high
+// watermark passes that record. Meanwhile fetches see the old value, and Revert can restore it.
 type change struct {
 	at    int64
 	group *group
@@ -172,8 +172,9 @@ func (t *Table) Load(offset int64, key, value []byte) error {
 	return fmt.Errorf("value of group %.256q: %w", string(k.group), err)
 }
 
-// maxKeyKind is the highest key version that is taken for one of Kafka's kinds of records,
-// which Kafka numbers consecutively. A key with a higher version is garbage.
+// maxKeyKind is the highest key version that is assumed to come from a newer Kafka, and is
+// skipped without an error. Kafka numbers its kinds of records consecutively, so a higher
+// version is garbage.
 const maxKeyKind = 255
 
 func (t *Table) applyOffset(offset int64, k rawKey, value []byte) error {

@@ -28,9 +28,9 @@ const (
 type CommitRequest struct {
 	Group string
 
-	// Members is set if the committer is a registered member of the group. A partition that is
-	// accepted with a Fence has the same effect, because only members own partitions. The
-	// offsets of a group with members do not expire.
+	// Members is set if the committer is a registered member of the group. The table then
+	// records that the group has members, which keeps its offsets from expiring. An accepted
+	// Fence has the same effect, because only members own partitions.
 	Members bool
 
 	// Retention is how long to keep the offsets, in ms from their timestamps. A negative
@@ -216,8 +216,8 @@ func markSuperseded(list []CommitPartition, codes []Code) {
 	}
 }
 
-// distinct reports whether the partitions are all of one topic and all different. That covers
-// most unsorted commits, and is cheaper than a map.
+// distinct reports whether list names only one topic, and no partition twice. Most unsorted
+// commits pass this check, which is cheaper than finding duplicates with a map.
 func distinct(list []CommitPartition) bool {
 	numbers := make([]int32, len(list))
 	for i := range list {

@@ -15,11 +15,11 @@ import (
 //   - otherwise runs from when the last member left, or from the commit's timestamp if that
 //     is later.
 //
-// The log records in Kafka's group record whether a group has members, and since when it has
-// had none. A member's first commit writes "has members", as does the first fetch or expiry
-// pass ([Table.Sweep]) that finds a member. The first sweep that finds no member writes its
-// own time, which is never before the last member left. A reloaded table therefore never
-// starts a retention too early.
+// Kafka's group metadata record in the log says whether a group has members, or since when it
+// has had none. A member's first commit writes "has members", as does the first fetch or
+// [Table.Sweep] that finds a member. The first sweep that finds none writes the current time,
+// which is never before the last member left. A reloaded table therefore never starts a
+// retention too early.
 
 // Facts holds what [Table.Sweep] needs to know about the groups and topics that
 // [Table.Contents] has listed.
@@ -30,9 +30,9 @@ type Facts struct {
 	Members func(group string) Members
 
 	// Former, if not nil, reports whether a topic has been deleted. Its offsets are then
-	// deleted even in groups with members. Former may return true only for topics that
-	// Contents listed before the registry was read, because others may have been created
-	// since.
+	// deleted even in groups with members. Call Contents before reading the registry, and
+	// return false for any topic that Contents did not list: it may have been created after the
+	// read.
 	Former func(topic string, id uuid.UUID) bool
 }
 
@@ -52,7 +52,7 @@ func (t *Table) Contents() (groups []string, topics map[TopicID]bool) {
 		for _, o := range g.topics {
 			last := uint32(0)
 			for i := range o.entries {
-				// Nearly all entries of a topic have the same id.
+				// Nearly all entries of a topic have the same topic id, so skip repeats.
 				if id := o.entries[i].id; id != last && id != gone {
 					topics[TopicID{o.topic.name, t.topicID(id)}] = true
 					last = id
@@ -105,8 +105,9 @@ func (t *Table) Sweep(now time.Time, facts Facts) (records []Record, more bool) 
 	return s.records, false
 }
 
-// Seen returns the record which says that a group has members. It returns nil if the log
-// already says so, or the group has no offsets.
+// Seen returns a record to append when the caller finds that a group has members, so that a
+// reloaded table does not expire the group's offsets too early. It returns nil if the log
+// already says that the group has members, or if the group has no offsets.
 func (t *Table) Seen(group string) []Record {
 	g := t.groups[group]
 	if g == nil || g.count == 0 || g.members == hasMembers {

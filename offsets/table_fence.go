@@ -21,25 +21,23 @@ type Mark struct {
 	forgets uint64
 }
 
-// Mark returns a value that changes whenever the table forgets a partition's owner. Take it
-// before reading an owner key from the registry. If it is the same afterwards, a fencing token
-// can safely be checked against that key, because the table still knows any later owner that
-// it has seen.
+// Mark lets the caller detect that an owner key went out of date while it was being read from
+// the registry. Call Mark before and after the read. If the marks differ, the table may have
+// seen and forgotten a newer owner, so read the key again.
 func (t *Table) Mark() Mark { return Mark{t, t.forgets} }
 
-// A formerFloor is the highest fence seen for a partition whose owner the table has since
-// forgotten, or that an earlier table of this process has seen. It no longer says who the
-// owner is; only the owner key does. But that key has no sequence number, so the fence is
-// still needed to refuse a delayed request of the same owner. The fences seen by other
-// processes are not needed, because requests sent to them cannot arrive here.
+// A formerFloor is a floor that the table has forgotten, or has inherited from an earlier
+// table. It no longer says who owns the partition; only the owner key does. It is kept for its
+// sequence number, which the key lacks, to refuse that owner's delayed requests. Floors of
+// other processes are not needed, because requests sent to them cannot arrive here.
 
 type formerFloor struct {
 	Fence
 	swept bool // a Sweep found that the partition can have no owner; the next such Sweep deletes this
 }
 
-// Legacy holds the highest [Fence] that a table has seen for each partition, for the table
-// that replaces it.
+// A Legacy carries each partition's highest [Fence] from a table to its replacement, so that
+// the new table still refuses delayed requests.
 type Legacy struct {
 	floors map[string]map[topicPartition]Fence
 	former map[string]map[topicPartition]formerFloor
@@ -98,9 +96,9 @@ func (t *Table) Raise(group, topic string, partition int32, f Fence) {
 	}
 }
 
-// SetFloor makes the table refuse fences for the partition with a token below token, the
-// create revision of its owner key. If the table has seen a higher fence, that one stays,
-// because the owner may have changed since the key was read.
+// SetFloor makes the table refuse the requests of a partition's earlier owners. token is the
+// create revision of the current owner key. SetFloor never lowers the floor, because the owner
+// may have changed again since the key was read.
 func (t *Table) SetFloor(group, topic string, partition int32, token int64) {
 	t.Raise(group, topic, partition, Fence{Token: token})
 }
@@ -123,12 +121,12 @@ func (t *Table) ForgetFloorsOf(group, topic string) {
 	t.forgetFloors(group, func(p topicPartition) bool { return p.topic == topic })
 }
 
-// HasFloors reports whether the table has seen, and not since forgotten, an owner's [Fence]
-// for any partition of the group.
+// HasFloors reports whether the table knows an owner of any of the group's partitions. The
+// table learns of owners from their fencing tokens. A group with an owner is in use, and must
+// not be deleted.
 func (t *Table) HasFloors(group string) bool { return len(t.floors[group]) > 0 }
 
-// HasFloorsOf reports whether the table has seen, and not since forgotten, an owner's [Fence]
-// for any of the group's partitions in one topic.
+// HasFloorsOf is like [Table.HasFloors], but considers only the partitions of one topic.
 func (t *Table) HasFloorsOf(group, topic string) bool {
 	for p := range t.floors[group] {
 		if p.topic == topic {
@@ -138,8 +136,8 @@ func (t *Table) HasFloorsOf(group, topic string) bool {
 	return false
 }
 
-// forgetFloors moves the highest fences of the partitions that which selects from t.floors to
-// t.former. There they no longer identify the owner, but still refuse its delayed requests.
+// forgetFloors forgets who owns the selected partitions of a group. It keeps their fences in
+// t.former, so that delayed requests are still refused.
 func (t *Table) forgetFloors(group string, which func(topicPartition) bool) {
 	for p, f := range t.floors[group] {
 		if which(p) {
@@ -149,9 +147,9 @@ func (t *Table) forgetFloors(group string, which func(topicPartition) bool) {
 	t.forgets += drop(t.floors, group, which)
 }
 
-// sweepFloors retires the highest fences of the partitions that which selects, in two steps.
-// The first call moves a fence to t.former, where it only refuses delayed requests. The next
-// call, one Sweep later, deletes it, because any such request has arrived by then.
+// sweepFloors frees the fences of the selected partitions, which have no owner. It takes two
+// calls, one Sweep apart. The first keeps each fence in t.former, to refuse delayed requests.
+// The second deletes it, because those requests have arrived by then.
 func (t *Table) sweepFloors(group string, which func(topicPartition) bool) {
 	t.forgetFloors(group, which)
 	drop(t.former, group, func(p topicPartition) bool { return which(p) && t.former[group][p].swept })
@@ -218,9 +216,9 @@ func (t *Table) Claim(group, topic string, partition int32, f Fence, owner int64
 	return true
 }
 
-// admits reports whether f is the fence of the partition's owner, and not of a delayed
-// request. It uses owner, the create revision of the owner key, only if the fences that the
-// table has seen do not decide that.
+// admits reports whether a request with the fence f comes from the partition's owner and has
+// not been overtaken by a later request. owner is the create revision of the owner key. It is
+// used only if the table cannot verify f from memory.
 func (t *Table) admits(group, topic string, partition int32, f Fence, owner int64) bool {
 	switch t.Admission(group, topic, partition, f) {
 	case Admitted:

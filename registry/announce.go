@@ -22,9 +22,9 @@ type AnnounceOptions struct {
 	ValueFunc func(lease LeaseID) ([]byte, error)
 	// TTL is the session's time to live; see [SessionOptions].
 	TTL time.Duration
-	// Former, if not 0, is the lease of an earlier run of this process, which must have
-	// ended. If the key still has that lease, Announce revokes it instead of waiting for it
-	// to expire.
+	// Former, if not 0, is the lease of an earlier run of this program. That run must have
+	// ended. If the key still has that lease, Announce revokes the lease instead of waiting for
+	// it to expire.
 	Former LeaseID
 	// Listener, if not nil, receives the announcement's events. Announce delivers the first
 	// event before it returns; later ones come from another goroutine. Listener must not call
@@ -285,8 +285,8 @@ func (a *Announcement) hold(s *Session, reg Registration) error {
 	defer cancel()
 	err := watchHeld(ctx, a.store, reg.Key, reg.Revision, s.Lease())
 	if a.ctx.Err() == nil && errors.Is(err, ErrTakenAway) {
-		// Revoking a lease deletes its keys, so the watch notices a revocation before the
-		// next renewal does.
+		// The key may have vanished because its lease was revoked, which the session would
+		// notice only at its next renewal. Check the lease, to report the real reason.
 		if _, gone := a.store.Remaining(ctx, s.Lease()); errors.Is(gone, ErrLeaseNotFound) {
 			err = ErrLeaseGone
 		}

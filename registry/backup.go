@@ -100,15 +100,15 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 	return h, nil
 }
 
-// The prefixes under which the daemons' ZooKeeper port stores the metadata (Stat) of nodes,
-// and the nodes that are not keys of the registry. Metadata is valid only if it was written at
-// or after the creation of its node's key. Package keys, which imports this one, describes
-// these paths.
+// The daemons serve ZooKeeper's protocol. They keep each node's metadata (Stat) under
+// zooKeeperStats, and nodes that have no registry key of their own under zooKeeperNodes.
+// Metadata that is older than its node's key is invalid. These paths belong to package keys,
+// which cannot be imported here because it imports this package.
 const zooKeeperStats, zooKeeperNodes = "/zookeeper/stats/", "/zookeeper/nodes/"
 
-// staleStats returns the keys among the sorted kvs that hold the metadata of a ZooKeeper node
-// that has since been deleted and created again. A restore gives them newer revisions than the
-// node, which would make them valid again.
+// staleStats returns the keys of ZooKeeper metadata that is left over from an earlier node with
+// the same path. A backup must omit them: a restore would write them after the node, which
+// would make them valid again. kvs must be sorted.
 func staleStats(root Root, kvs []KV) map[string]bool {
 	stale := map[string]bool{}
 	for _, stat := range kvs {

@@ -234,7 +234,8 @@ const maxReleases = MaxTxnOps - 1
 func Release(ctx context.Context, st Store, lease LeaseID, releases []OwnerRelease, note Note) (revision int64, err error) {
 	for _, r := range releases {
 		if r.Token == 0 && lease == 0 {
-			// Lease 0 would match a key that someone has made permanent.
+			// Without a token the key is matched by its lease, and lease 0 would match a
+			// permanent key that is not the caller's.
 			return 0, fmt.Errorf("release %s: neither token nor lease", r.Key)
 		}
 	}

@@ -30,8 +30,8 @@ func (r Root) Coordination() string { return r.Key("/coordination/") }
 // InEtcd reports whether the partition's records are in etcd.
 func (s PartitionState) InEtcd() bool { return s.Store == StoreEtcd }
 
-// EncodeOver encodes s as the successor of the value old, and keeps the fields of old that this
-// version does not know.
+// EncodeOver encodes s to replace the stored value old. It keeps the JSON fields of old that
+// PartitionState lacks, because a newer program may have written them.
 func (s PartitionState) EncodeOver(old []byte) ([]byte, error) {
 	value, err := Encode(s)
 	var fields map[string]json.RawMessage

@@ -66,8 +66,11 @@ type HistoryRecord struct {
 //   - "strategy_changed" or "subscription_changed", with the strategy or the members in Names.
 //   - "topic_created", "topic_deleted", "topic_recreated", "topic_resized", "topic_moved" or
 //     "topic_changed", with the topics in Names.
-//   - "target_changed", "key_deleted", "fenced", "unreadable" or "client_chose".
-//   - "omitted", which ends a list that had no room for More further changes.
+//   - "target_changed": a sticky group's target assignment was rewritten.
+//   - "key_deleted" or "fenced": an owner key was deleted, or a commit was fenced.
+//   - "unreadable": a member's registration cannot be read.
+//   - "client_chose": a ZooKeeper client released a partition of its own accord.
+//   - "omitted", which ends a full list. More counts the changes that did not fit.
 //
 // Later versions may add events. In a stored entry, a name of more than 256 bytes is cut
 // and ends with a checksum.

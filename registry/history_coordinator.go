@@ -11,7 +11,8 @@ type CoordinatorDetails struct {
 
 	// Continues marks a later round of a cooperative rebalance.
 	Continues bool `json:"continues,omitempty"`
-	// Restart marks a static member's restart without a rebalance. The generation stays.
+	// Restart marks an entry for the restart of a static member (one with a group.instance.id)
+	// that needed no rebalance. The group's generation is unchanged.
 	Restart bool `json:"restart,omitempty"`
 
 	// Transfers lists the partitions that changed hands in the rebalance. It is nil until the

@@ -50,8 +50,9 @@ type Location struct {
 	Problem error
 }
 
-// Parts returns the prefixes of Muster's parts of the tree. Under the root "/", other users of
-// the store may have keys outside these prefixes.
+// Parts returns the top-level prefixes of the keys that describe the cluster, its topics and
+// its groups. Use them instead of the whole root, because under the root "/" other programs may
+// have keys too.
 func (r Root) Parts() []string {
 	return []string{r.Key("/admin/"), r.Key("/brokers/"), r.Key("/cluster/"), r.Key("/config/"), r.Key("/consumers/"), r.Key("/producer_ids/")}
 }
@@ -84,7 +85,7 @@ func (r Root) Locate(key string) Location {
 	return p.of(key)
 }
 
-// locate is Root.Locate for a key of the group; any other is KindForeign.
+// locate is like Root.Locate, but returns KindForeign for a key outside the group.
 func (g GroupPaths) locate(key string) Location {
 	var p Location
 	if rest, ok := strings.CutPrefix(key, g.Prefix()); ok {

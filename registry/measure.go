@@ -40,8 +40,8 @@ type Call struct {
 // for concurrent use. For a keep-alive stream, only the opening is reported.
 func Measured(st Store, observe func(Call)) Store { return &measured{store: st, observe: observe} }
 
-// measured does not embed the Store, so that the compiler reports a new method that is not
-// measured.
+// measured is the Store that Measured returns. It does not embed the inner Store, so that a
+// method added to Store fails to compile until it is measured too.
 type measured struct {
 	store   Store
 	observe func(Call)
@@ -57,7 +57,7 @@ func measure[T any](m *measured, kind CallKind, call func() (T, error)) (T, erro
 	return res, err
 }
 
-// measureError is measure for a call that returns nothing else.
+// measureError is like measure, for a call that returns only an error.
 func measureError(m *measured, kind CallKind, call func() error) error {
 	_, err := measure(m, kind, func() (struct{}, error) { return struct{}{}, call() })
 	return err

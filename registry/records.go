@@ -125,8 +125,8 @@ func (t TopicRecord) Partition(topic string, n int32) Partition {
 	return Partition{Topic: topic, Home: t.home(n), Number: n}
 }
 
-// home returns the id of the broker that is part of partition n's name in keys: the one in
-// t.Home, or else the partition's first replica, or else 0.
+// home returns partition n's home broker, whose id is the 1 in a partition name such as "1-3".
+// It is t.Home[n], or else the partition's first replica, or else 0.
 func (t TopicRecord) home(n int32) int32 {
 	if home, ok := t.Home[n]; ok {
 		return home
@@ -159,8 +159,9 @@ type PartitionState struct {
 	ISR             []int32 `json:"isr"`
 	// Store is StoreEtcd, or empty if the records are on the leader's disk.
 	Store string `json:"store,omitempty"`
-	// MovedToDisk is set when the partition moves from etcd to disk. It distinguishes such a
-	// move from a rewrite by an older program, which also drops Store.
+	// MovedToDisk is set when the partition moves from etcd to disk. An older program that
+	// rewrites the state drops Store by accident, so daemons accept the removal of Store only
+	// if MovedToDisk is set.
 	MovedToDisk bool `json:"moved_to_disk,omitempty"`
 }
 
@@ -202,13 +203,14 @@ const (
 //
 //	{"version":1,"subscription":{"orders":2},"pattern":"static","timestamp":"1796009631365","strategy":["range"]}
 //
-// Subscription maps a topic (or, for a list pattern, one regular expression) to a
-// number of streams. A record without strategy, as 0.8.2 writes it, stands for
-// range-numeric.
+// Subscription maps each topic to a number of streams (consumer threads). If Pattern is
+// white_list or black_list, its only key is a regular expression. A record without a strategy,
+// as Kafka 0.8.2 writes it, means the strategy range-numeric.
 //
 // ExcludeInternalTopics says whether a white_list or black_list pattern skips internal topics;
-// nil means true. Notice is the SHA-256 hash, in hex, of a secret of the process. A daemon
-// that knows the secret may revoke the registration's lease when the process dies.
+// nil means true. Notice is the SHA-256 hash, in hex, of a secret with which the member proves
+// to a local daemon that the registration is its own. The daemon may then revoke the lease as
+// soon as the member's process dies.
 type ConsumerRecord struct {
 	Version               int32            `json:"version"`
 	Subscription          map[string]int32 `json:"subscription"`

@@ -26,16 +26,16 @@ const (
 	// lease is alive before the first does.
 	maxUnanswered = 1
 
-	// The session ends a margin before the lease expires. The margin is a tenth of the time
-	// to live, to allow for clock drift, but at least minMargin, to let the process finish
-	// what it has begun.
+	// A session ends shortly before its lease expires. The margin is a tenth of the time to
+	// live, to allow for clock drift, but at least minMargin, to let the process finish what it
+	// has begun.
 	minMargin    = 200 * time.Millisecond
 	marginShare  = 10
 	renewalShare = 3 // a renewal every third of the time to live: two may fail
 
-	// A renewal is overdue when half of the lease's time to live has passed since the last
-	// answered one was sent. Renewals are sent after a third, so the answer has then been
-	// awaited for a sixth of the time to live, and there is still time to act.
+	// A session is stalled when half of the time to live has passed since the last answered
+	// renewal was sent. The next renewal goes out after a third, so its answer is late by then,
+	// but there is still time to act.
 	stallShare = 2
 
 	// Session.Check asks for an immediate renewal of the lease. It is ignored if a renewal was

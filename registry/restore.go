@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// Restored returns the key that holds the time of the last restore or recovery, in
-// milliseconds. Backups omit it.
+// Restored returns the key that holds the time at which the registry was last restored from a
+// backup or recovered (see [Resumption]), in milliseconds since 1970. Backups omit it.
 func (r Root) Restored() string { return r.Key("/cluster/restored") }
 
 func restoredAt(root Root, now time.Time) KV {
@@ -32,7 +32,8 @@ func restoredAt(root Root, now time.Time) KV {
 // A partition whose records are in etcd is restored without a leader, and with a leader epoch
 // that is higher by 1,000, so that it exceeds the epochs that clients saw after the backup.
 //
-// The keys get the revisions of st, so fencing tokens may be lower than earlier ones.
+// Revisions are not restored: st assigns new ones. Fencing tokens are revisions, so new tokens
+// may be lower than those from before the restore.
 func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeader, error) {
 	b, err := readBackup(r)
 	if err != nil {
@@ -59,8 +60,9 @@ func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeade
 	return b.BackupHeader, nil
 }
 
-// ReadBackup returns the keys of a backup under root, in the order in which to write them. It is
-// for a store that is built offline; write the result of [Resumption] after them.
+// ReadBackup reads a backup for a caller that builds a store offline. It returns the keys,
+// placed under root, in the order in which to write them. Write the result of [Resumption]
+// after them.
 func ReadBackup(root Root, r io.Reader) (BackupHeader, []KV, error) {
 	b, err := readBackup(r)
 	if err != nil {
@@ -78,8 +80,8 @@ func ReadBackup(root Root, r io.Reader) (BackupHeader, []KV, error) {
 // higher leader epoch and no leader. topics are the keys below [Root.Topics].
 func Resumption(root Root, topics []KV, now time.Time) ([]KV, error) {
 	// Derive a lower bound for the new leader epochs from the clock, so that two recoveries
-	// from the same state get different epochs. The bound is the seconds since 2026, which
-	// reach its cap of 2^30 in 2060.
+	// from the same state get different epochs. The bound is the number of seconds since 2026.
+	// It is capped at 2^30, which it reaches in 2060.
 	least := int32(min(max(now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))/time.Second, 0), 1<<30))
 	writes := []KV{restoredAt(root, now)}
 	for _, kv := range topics {
@@ -116,10 +118,11 @@ func vacated(root Root, kv KV, least int32) (value []byte, changed bool, err err
 
 // stages divides the backup's keys into lists that must be written one after the other,
 // because readers compare the revisions of keys:
-//   - An offset that is newer than its group's migration record would count as a new commit.
-//   - A running consumer claims a topic as soon as it appears, and must then find its offsets. It
-//     reads a partition without an offset from the start only if the topic is newer than the group.
-//   - The metadata of a ZooKeeper node must not be older than the node.
+//   - Offsets precede migration records, or they would count as commits made since the migration.
+//   - Topics follow offsets, because a running consumer claims a topic as soon as it appears and
+//     must then find its offsets. Also, a partition without an offset is read from the start
+//     only if its topic is newer than the group.
+//   - ZooKeeper metadata comes last, because it is invalid if it is older than its node.
 func (b *backup) stages() [][]string {
 	var others, migrations, topics, stats []string
 	for _, key := range b.keys {
@@ -146,9 +149,9 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 	case KindTarget, KindHistory:
 		return true
 	case KindForeign:
-		// Under the root "/", keys of other programs may stay, but not those under Muster's
-		// prefixes. A cluster's keys at the root where the backup was taken suggest that the
-		// user forgot --registry-root.
+		// Other programs may have keys here only if the root is "/", and only outside Muster's
+		// prefixes. Also refuse if a cluster exists at the root where the backup was taken: the
+		// user probably meant that root, and forgot --registry-root.
 		ours := []string{root.Coordination(), root.Key("/zookeeper/"), strings.TrimSuffix(b.Root, "/") + "/cluster/"}
 		return root == "" && !slices.ContainsFunc(ours, func(prefix string) bool { return strings.HasPrefix(kv.Key, prefix) })
 	}
@@ -161,8 +164,8 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, error) {
 	key := root.Restoring()
 	mark := []Op{Put(key, []byte(b.hash), 0)}
-	// First try to begin on the condition that the root has no keys. That saves listing an
-	// empty root, and a user without write permission gets that error before any other.
+	// Try the common case, an empty root, in one transaction without listing it. Writing first
+	// also means that a user who may not write gets the permission error before any other.
 	res, err := st.Txn(ctx, Txn{If: []Cond{{Key: root.Prefix(), Prefix: true, Field: FieldCreateRevision, Relation: Less, Number: 1}}, Then: mark})
 	if err != nil || res.Succeeded {
 		return CreatedAt(key, res.Revision), err

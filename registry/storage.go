@@ -58,7 +58,8 @@ type MigrationRecord struct {
 	From    string `json:"from,omitempty"`
 	To      string `json:"to,omitempty"`
 	Time    string `json:"timestamp"`
-	// Automatic is set if the coordinator wrote the record for a Kafka group.
+	// Automatic is set if the group uses the offsets topic because members of Kafka's group
+	// protocol joined it, and not because an operator migrated it.
 	Automatic bool `json:"automatic,omitempty"`
 }
 
@@ -127,9 +128,9 @@ func ParseLastReset(kv KV) (LastReset, error) {
 	return rec, nil
 }
 
-// ParseSince parses the value of /consumers/<group>/since: the time of the group's first
-// commit to the offsets topic, in milliseconds since 1970. Members use only the key's create
-// revision.
+// ParseSince parses the value of /consumers/<group>/since: the time of the group's first commit
+// to the offsets topic, in milliseconds since 1970. Members ignore the time. They use the key's
+// create revision to tell whether a topic is newer than the group.
 func ParseSince(kv KV) (int64, error) {
 	ms, err := strconv.ParseInt(string(kv.Value), 10, 64)
 	if err != nil || ms < 0 {

@@ -3,14 +3,16 @@ package registry
 import "encoding/json"
 
 // SupersededRecord is the value of /consumers/<group>/superseded/<topic>/<broker>-<partition>.
-// The registry and the topic __consumer_offsets have no common clock, so this record tells which
-// of them has the later commit.
+// A partition can have one offset in the registry and another in __consumer_offsets. The two
+// stores have no common clock, so this record tells readers when to prefer the registry's.
 type SupersededRecord struct {
 	Version int32 `json:"version"`
-	// InTopic is an offset in the topic. While it is unchanged there, the offset key is at least as new.
+	// InTopic is the superseded offset. As long as __consumer_offsets still holds it for the
+	// partition, the offset in the registry is at least as new.
 	InTopic int64 `json:"topic,string"`
-	// Version0 is what the offset key held before a commit of version 1 replaced it. OffsetFetch
-	// version 0 returns it until the key is written again, as Kafka 0.8.2 does.
+	// Version0 is the offset that the registry held before an OffsetCommit request of version 1
+	// replaced it. In Kafka 0.8.2 such a request does not affect OffsetFetch version 0, so that
+	// fetch returns Version0 until the offset key is written again.
 	Version0 *int64 `json:"version0,string,omitempty"`
 }
 
@@ -23,7 +25,7 @@ func ParseSuperseded(kv KV) (rec SupersededRecord, err error) {
 // Superseded is the prefix of the group's SupersededRecords.
 func (g GroupPaths) Superseded() string { return g.base + "/superseded/" }
 
-// TopicSuperseded is the prefix of those of one topic.
+// TopicSuperseded is the prefix of the group's SupersededRecords for one topic.
 func (g GroupPaths) TopicSuperseded(topic string) string {
 	return g.Superseded() + element(topic) + "/"
 }

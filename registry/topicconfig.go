@@ -31,7 +31,7 @@ type TopicSetting struct {
 	Name string
 	Type ConfigType
 	// Default applies if neither the topic nor the daemon sets a value. It equals Kafka's
-	// default, except for flush.messages.
+	// default, except that flush.messages is 1, so that only records on disk are acknowledged.
 	Default string
 	// Synonym is Kafka's name for the broker setting that supplies the default, or empty if
 	// there is none.
@@ -46,9 +46,9 @@ type TopicSetting struct {
 
 	internal bool // internal topics obey this setting; if false, they use its default
 	check    func(value string) error
-	// unmet says why Muster cannot do what a value other than the default asks for. If unmet
-	// is empty and Honoured is false, the setting only tunes Kafka, and ignoring it is
-	// harmless.
+	// unmet is the reason for refusing any value but Default as a daemon's default: the value
+	// asks for a feature that Muster lacks. If unmet is empty and Honoured is false, the
+	// setting only tunes Kafka, and ignoring it is harmless.
 	unmet string
 }
 

@@ -119,10 +119,10 @@ func (c TopicConfigs) All() []EffectiveSetting {
 	return list
 }
 
-// ValidateTopicDefaults refuses what cannot be a daemon's default for topics: what
-// ValidateTopicConfig refuses, and settings that promise something that Muster does not
-// do, such as remote.storage.enable=true. It accepts those that only tune Kafka, and
-// default values, because some tools send every setting that they know.
+// ValidateTopicDefaults checks a daemon's default settings for topics. It is like
+// [ValidateTopicConfig], but also refuses values that ask for a feature that Muster lacks, such
+// as remote.storage.enable=true. It accepts default values and settings that only tune Kafka,
+// because some tools send every setting that they know.
 func ValidateTopicDefaults(config map[string]string) error {
 	if err := ValidateTopicConfig(config); err != nil {
 		return err

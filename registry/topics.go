@@ -38,7 +38,8 @@ type TopicSpec struct {
 	// NoLog creates partitions that hold no records and exist only to be owned. They need no
 	// broker. ReplicationFactor, Config and Placement are ignored.
 	NoLog bool
-	// ID is the id of a former topic whose logs the daemons still have; zero makes a new one.
+	// ID is the topic's id; zero generates a new one. Set it to the id of a former topic to
+	// take over the logs that the daemons still have of that topic.
 	ID uuid.UUID
 }
 
@@ -155,9 +156,9 @@ func createTopic(ctx context.Context, st Store, root Root, spec TopicSpec, rec T
 	then := []Op{Put(root.Topic(spec.Name), record, 0), Put(root.TopicConfig(spec.Name), config, 0)}
 	n := min(len(states), MaxNested-len(then))
 	first := states[:n]
-	// For a topic stored in etcd, only the n states in this transaction can say so from the
-	// start. The other partitions exist before their states are written, so they begin on disk
-	// and move to etcd later.
+	// If the topic's records are to be stored in etcd, say so in the n partition states that
+	// this transaction writes. The other partitions have no state at first, so they begin on
+	// disk and move to etcd later.
 	if storeIsEtcd(settings) {
 		if first, err = vacantStates(root, spec.Name, n); err != nil {
 			return err
@@ -200,8 +201,8 @@ func createRecord(ctx context.Context, st Store, root Root, name string, then []
 				return 0, fmt.Errorf("%w, %s", ErrTopicCollision, other)
 			}
 		}
-		// No colliding topic was found, so the transaction failed because someone created a
-		// topic with the same name prefix after guardName listed those. Try again.
+		// The transaction failed because a topic with the same name prefix was created after
+		// guardName listed the topics. Try again, to see whether its name collides.
 	}
 }
 
@@ -211,9 +212,8 @@ type nameGuard struct {
 	others []string // the colliding names, if conds has one condition for each
 }
 
-// maxSeparators is the most dots and underscores in a topic name for which every name that
-// differs only in those characters gets its own condition: 2^6 conditions fit into a
-// transaction. For a name with more, the existing topics are listed instead.
+// maxSeparators is the most dots and underscores for which guardName checks each colliding name
+// separately. Six give 2^6 names, whose conditions still fit into one transaction.
 const maxSeparators = 6
 
 // guardName returns the conditions that no other topic's name differs from name only in dots
@@ -313,8 +313,9 @@ func stateOps(root Root, topic string, rec TopicRecord, from int32) ([]Op, error
 	return ops, nil
 }
 
-// incarnation distinguishes a topic from another of the same name. created is the create
-// revision of its record, and since is the revision that added the partitions in question.
+// An incarnation protects delayed writes of partition states. created, the create revision of
+// the topic's record, distinguishes the topic from another of the same name. since is the
+// revision that added the partitions; a state written since then must not be overwritten.
 type incarnation struct{ created, since int64 }
 
 // writeStates writes the partition states that did not fit into the transaction that created

@@ -294,8 +294,8 @@ func (w *deletion) emptyGroups(ctx context.Context, guard Cond) (bool, error) {
 	return current, err
 }
 
-// maxDeletes bounds the keys that one transaction deletes, because it blocks all other
-// transactions.
+// maxDeletes bounds the keys that one transaction deletes, because etcd runs no other
+// transaction meanwhile.
 const maxDeletes = 20_000
 
 // empty deletes the keys under one prefix of each group. It reports whether guard held

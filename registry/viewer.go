@@ -16,10 +16,10 @@ import (
 
 // ViewOptions are the settings of a View.
 type ViewOptions struct {
-	// Stall is how long the store may be silent before the View reports trouble. The View
-	// requests progress every quarter of that time, and lists its prefixes again after half of
-	// it. If the View's trouble is used to check a [Session], use half of the session's time
-	// to live. Zero means 3 s.
+	// Stall is how long the store may be silent before the View reports trouble. The View asks
+	// for a progress report every quarter of that time, and lists its prefixes again after half
+	// of it in silence. If you call [Session.Check] on trouble, set Stall to half of the
+	// session's time to live. Zero means 3 s.
 	Stall time.Duration
 	// Listener, if not nil, receives the View's events on the View's goroutine. It must not
 	// block or call Close.
@@ -215,8 +215,9 @@ func (v *View) publish(events []Event) {
 const (
 	minRelistPause = 20 * time.Millisecond
 	maxRelistPause = 2 * time.Second
-	// The store ignores a request for progress while it brings a new watch up to
-	// date, which etcd does ten times a second.
+	// progressRetry is the pause before an unanswered request for progress is repeated. The
+	// store ignores such requests until a new watch has caught up, which in etcd can take 100
+	// ms.
 	progressRetry = 50 * time.Millisecond
 	// The first request for progress is repeated sooner, because its answer shows that all
 	// watches have caught up, and a caller of View.Watching may be waiting for that.
@@ -302,9 +303,10 @@ type partResponse struct {
 	closed bool
 }
 
-// errSilent ends a watch that does not even report progress. The store may be healthy: etcd
-// ignores requests for progress while a watch on the stream starts at a future revision. That
-// happens when the stream is reopened and nobody writes.
+// errSilent ends a watch that has sent neither events nor progress reports, so that the View
+// lists its prefixes again. The store may be healthy: etcd ignores requests for progress while
+// a watch on the stream starts at a future revision, as it does when the stream is reopened and
+// nobody writes.
 var errSilent = errors.New("watch is silent")
 
 // follow watches all prefixes from the revision after the View's, until one of the watches
