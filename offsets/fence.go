@@ -15,8 +15,8 @@ const (
 	// owners. It is used from version 8 of OffsetCommit, where each partition has one fence,
 	// and of OffsetFetch, where each topic has the fences of its partitions, in order.
 	TagFence = private.TagFence
-	// TagEcho marks an OffsetCommit whose sender, a daemon or a tool, itself takes care of the
-	// offset in the registry. The receiver must not copy the commit to the registry again.
+	// TagEcho marks an OffsetCommit whose sender, a daemon or a tool, updates the registry
+	// itself. The receiver then does not commit to both stores, even for a group that uses both.
 	TagEcho = private.TagEcho
 	// TagExpected makes an OffsetCommit of version 8 or later a compare-and-swap. On each
 	// partition it holds the offset to replace, or -1 for none. If the stored offset differs,
