@@ -104,9 +104,8 @@ func (d *Dual) commitInOrder(ctx context.Context, commits []Commit) ([]Outcome, 
 	return outcomes, nil
 }
 
-// holds reports whether the registry has c's offset, given o, the outcome of c in the
-// registry. It may have the offset although it refused c, because an earlier attempt may have
-// succeeded there and failed only in the offsets topic.
+// holds reports whether the registry has the offset of a commit with this outcome. A refused
+// commit counts if an earlier attempt has already stored the same offset.
 func (o Outcome) holds(c Commit) bool {
 	return o.Stored || !o.Fenced && o.Err == nil && o.Now.Offset == c.Offset
 }

@@ -29,7 +29,7 @@ func restoredAt(root Root, now time.Time) KV {
 // The key [Root.Restoring] exists while the restore runs. After a crash, restoring the same
 // backup continues where it stopped; any other backup is refused.
 //
-// A partition whose records are in etcd is restored without a leader, and with a leader epoch
+// A partition whose Kafka records are stored in etcd is restored without a leader, and with a leader epoch
 // that is higher by 1,000, so that it exceeds the epochs that clients saw after the backup.
 //
 // Revisions are not restored: st assigns new ones. Fencing tokens are revisions, so new tokens
@@ -150,8 +150,8 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 		return true
 	case KindForeign:
 		// Other programs may have keys here only if the root is "/", and only outside Muster's
-		// prefixes. Also refuse if a cluster exists at the root where the backup was taken: the
-		// user probably meant that root, and forgot --registry-root.
+		// prefixes. A cluster under the backup's own root blocks the restore too: the user probably
+		// meant to restore there, and forgot --registry-root.
 		ours := []string{root.Coordination(), root.Key("/zookeeper/"), strings.TrimSuffix(b.Root, "/") + "/cluster/"}
 		return root == "" && !slices.ContainsFunc(ours, func(prefix string) bool { return strings.HasPrefix(kv.Key, prefix) })
 	}

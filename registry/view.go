@@ -119,7 +119,7 @@ func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 	return events
 }
 
-// inOrder sorts events by revision. Events of one revision keep the order of their prefixes.
+// inOrder sorts events by revision. The sort is stable, so events of one revision stay in order.
 func inOrder(events []Event) {
 	slices.SortStableFunc(events, func(a, b Event) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
 }

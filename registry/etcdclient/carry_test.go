@@ -364,7 +364,7 @@ func TestLostIsNotUsed(t *testing.T) {
 	m.mu.Lock()
 	m.current = lost
 	m.mu.Unlock()
-	defer c.close()
+	c.close() // or a late answer on it would vouch for the endpoint
 	for ctx := within(t, longEnough); ; {
 		used, _ := m.use(ctx)
 		current, _, settled := m.now()
