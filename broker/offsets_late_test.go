@@ -158,6 +158,18 @@ func TestLateCommitMovesNoOffsetBack(t *testing.T) {
 					older.stores(s, 63)
 				}
 			})
+			t.Run("tasks with one client id and their own partitions", func(t *testing.T) {
+				for _, version := range []int16{0, 1, 2} {
+					first := committer{version: version, group: fmt.Sprint("tasks", version)}
+					second := first
+					second.adjust = func(r *kmsg.OffsetCommitRequest) { r.Topics[0].Partitions[0].Partition = 1 }
+					older, newer := opened(t, d), opened(t, d)
+					for _, offset := range []int64{70, 5, 6} {
+						newer.wantCode(second.request(offset), nil)
+						first.stores(older, offset)
+					}
+				}
+			})
 			t.Run("a living client gets through", func(t *testing.T) {
 				c, k := committer{version: 8, group: "twins"}, newClient(t, d, kgo.ClientID("test"), kgo.MaxVersions(commitVersion(8)))
 				for _, offset := range []int64{60, 63} {

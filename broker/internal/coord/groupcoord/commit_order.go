@@ -22,6 +22,8 @@ func (c *topicCommit) checkOrder(t *shard) error {
 
 func (c *topicCommit) inOrder(t *shard, s *api.Sender) bool {
 	group, back := c.req.Group, false
+	// Fences order the commits that one daemon gets, whichever connections they take.
+	byPartition := !c.req.Fenced && c.req.Member == ""
 	predatesLead := s.Connected.Before(t.taken)
 	for i := range c.table.Partitions {
 		p := &c.table.Partitions[i]
@@ -36,7 +38,9 @@ func (c *topicCommit) inOrder(t *shard, s *api.Sender) bool {
 			}
 		}
 		back = back || p.Offset < from
+		if byPartition && !c.m.opts.Order.Admit(offsetstore.Scope{Group: group, Topic: p.Topic, Partition: p.Partition}, s, p.Offset < from) {
+			return false
+		}
 	}
-	// Fences order the commits that one daemon gets, whichever connections they take.
-	return c.req.Fenced || c.m.opts.Order.Admit(group, s, back)
+	return c.req.Fenced || byPartition || c.m.opts.Order.Admit(offsetstore.Scope{Group: group}, s, back)
 }

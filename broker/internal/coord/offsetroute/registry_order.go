@@ -78,10 +78,11 @@ func (w *registryWriter) screen(part *registryPart) (depends bool) {
 			k.offset = before.offset
 		}
 		if s := c.Sender; s != nil {
-			depends = depends || shared || w.opts.Order.IsOld(p.group, s)
+			scope := offsetstore.Scope{Group: p.group, Topic: c.Topic, Partition: c.Partition}
+			depends = depends || shared || w.opts.Order.IsOld(scope, s)
 			foreign := offsetstore.ForeignOffset{Group: p.group, Topic: c.Topic, Partition: c.Partition, Stored: k.foreign, Connected: s.Connected.UnixNano()}
 			p.overtaken = shared && k.foreign > w.revisionAt(s.Connected) && !w.opts.Order.AdmitOver(foreign, k.offset, c.Offset) ||
-				!w.opts.Order.Admit(p.group, s, c.Offset < k.offset)
+				!w.opts.Order.Admit(scope, s, c.Offset < k.offset)
 		}
 		if p.overtaken {
 			continue

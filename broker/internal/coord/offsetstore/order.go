@@ -16,18 +16,19 @@ import (
 // A client that gives a connection up cannot take back what it has sent, and TCP may deliver that
 // after its commits on the next connection. Two rules keep such a commit from undoing them:
 //
-//   - This daemon knows the newest connection on which each client has committed here. An older
+//   - This daemon knows the newest connection on which each client has committed in a Scope. An older
 //     one moves no offset back. After a step back it moves none at all, since that would skip
 //     the records which the client wants to read again.
 //   - It does not know the connections to other daemons. So a connection does not move an offset
 //     back that another daemon may have stored since it was opened, unless it has passed that offset.
 //
-// Either rule can hit a living client, such as the second of two processes with one client id.
-// That client gets api.ErrOldConnection, and succeeds on its next connection.
+// Either rule can hit a living client, such as the second of two processes that commit one
+// partition with one client id. That client gets api.ErrOldConnection,
+// and succeeds on its next connection.
 
-// maxRemembered bounds each map of Order, to about 4 MB. A full map is cleared, which makes
+// maxRemembered bounds each map of Order, to about 10 MB. A full map is cleared, which makes
 // the connections that are open count as old.
-const maxRemembered = 100_000
+const maxRemembered = 250_000
 
 // Order applies these rules for both stores. Its keys are hashes, so that long names take
 // no memory.
@@ -36,7 +37,7 @@ type Order struct {
 	began time.Time
 
 	mu        sync.Mutex
-	clients   map[uint64]clientConnections // by group and client
+	clients   map[uint64]clientConnections // by Scope and client
 	forgotten time.Duration                // when clients was last cleared
 	passed    map[uint64]struct{}          // of ForeignOffset
 }
@@ -55,9 +56,20 @@ func NewOrder() *Order {
 		clients: map[uint64]clientConnections{}, passed: map[uint64]struct{}{}}
 }
 
+// A Scope is a set of offsets within which the connections of a client are ordered. A member id
+// names one process, so a member's scope is its whole group. Several tasks on one host may share
+// a client id, so other clients have a scope for each partition.
+type Scope struct {
+	Group, Topic string
+	Partition    int32
+}
+
 // client returns the key of a client and what is known of it. The caller holds o.mu.
-func (o *Order) client(group string, s *api.Sender) (uint64, clientConnections) {
-	key := maphash.Comparable(o.seed, [2]string{group, s.Client})
+func (o *Order) client(in Scope, s *api.Sender) (uint64, clientConnections) {
+	key := maphash.Comparable(o.seed, struct {
+		Scope
+		client string
+	}{in, s.Client})
 	c, known := o.clients[key]
 	if !known {
 		c = clientConnections{newest: o.forgotten, rewound: noConnection}
@@ -66,18 +78,18 @@ func (o *Order) client(group string, s *api.Sender) (uint64, clientConnections) 
 }
 
 // IsOld reports whether a client has committed on a newer connection.
-func (o *Order) IsOld(group string, s *api.Sender) bool {
+func (o *Order) IsOld(in Scope, s *api.Sender) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	_, c := o.client(group, s)
+	_, c := o.client(in, s)
 	return s.Connected.Sub(o.began) < c.newest
 }
 
 // Admit applies the first rule to a commit, and notes it. back says that it moves an offset back.
-func (o *Order) Admit(group string, s *api.Sender, back bool) bool {
+func (o *Order) Admit(in Scope, s *api.Sender, back bool) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	key, was := o.client(group, s)
+	key, was := o.client(in, s)
 	opened := s.Connected.Sub(o.began)
 	if opened < was.rewound || back && opened < was.newest {
 		return false
