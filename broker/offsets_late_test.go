@@ -121,6 +121,11 @@ func TestLateCommitMovesNoOffsetBack(t *testing.T) {
 			for version := range int16(10) {
 				clients[fmt.Sprint("version ", version)] = committer{version: version, group: fmt.Sprint("v", version)}
 			}
+			clients["two partitions"] = committer{8, "both", func(r *kmsg.OffsetCommitRequest) {
+				second := r.Topics[0].Partitions[0]
+				second.Partition = 1
+				r.Topics[0].Partitions = append(r.Topics[0].Partitions, second)
+			}}
 			s := opened(t, d)
 			classic := s.formGroup(newJoin(3, "classic", "orders"))
 			clients["classic member"] = committer{8, "classic", func(r *kmsg.OffsetCommitRequest) { r.MemberID, r.Generation = classic.id, classic.generation }}
@@ -138,7 +143,9 @@ func TestLateCommitMovesNoOffsetBack(t *testing.T) {
 					checkLateCommits(t, c, d, d)
 
 					// A late commit must not skip what the client wants to read again.
-					old, current := opened(t, d), opened(t, d)
+					old := opened(t, d)
+					c.stores(old, 64)
+					current := opened(t, d)
 					c.stores(current, 10)
 					c.isRefused(old, 65)
 					c.stands(current, 10)

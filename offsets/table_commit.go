@@ -165,6 +165,16 @@ func (t *Table) Replaces(req *CommitRequest, p *CommitPartition) (int64, bool) {
 	return t.newest(req.Group, p.Topic, p.TopicID, p.Partition), t.decide(req, p) == CodeNone
 }
 
+// MovesBack reports whether a commit has a lower offset for any partition than the one before it.
+func (t *Table) MovesBack(req *CommitRequest) bool {
+	for i := range req.Partitions {
+		if p := &req.Partitions[i]; p.Offset < t.newest(req.Group, p.Topic, p.TopicID, p.Partition) {
+			return true
+		}
+	}
+	return false
+}
+
 // newest returns the partition's last applied offset, even if its record is not yet below the
 // high watermark. It returns None if there is no offset, or if the offset belongs to another
 // topic of the same name.

@@ -14,6 +14,8 @@ import (
 const (
 	// keyBytes is about what an offset in etcd takes there and in the observer.
 	keyBytes = 512
+	// maxOverhead is more than the table needs for an offset, its topic and its group, without their text.
+	maxOverhead = 1024
 	// ordinaryMetadata is the size up to which metadata keeps no running client from committing.
 	ordinaryMetadata = 256
 )
@@ -59,6 +61,15 @@ func (c *topicCommit) checkMemory(t *shard) error {
 	}
 	if !hasMembers && !t.Has(c.req.Group) {
 		limit /= 2
+	}
+	// Far from the limit, an upper bound spares the lookups.
+	bound := t.memory.total.Load() + int64(len(c.req.Group))
+	for i := range c.table.Partitions {
+		p := &c.table.Partitions[i]
+		bound += maxOverhead + t.memory.perOffset + int64(len(p.Topic)+len(p.Metadata))
+	}
+	if bound < limit/2 {
+		return nil
 	}
 	var growth int64
 	for i := range c.table.Partitions {

@@ -20,11 +20,31 @@ func (c *topicCommit) checkOrder(t *shard) error {
 	return nil
 }
 
+// inOrder spares the usual commit the work for each partition: one that moves nothing back, and
+// has the same partitions as an earlier one on its connection.
 func (c *topicCommit) inOrder(t *shard, s *api.Sender) bool {
+	order, predatesLead := c.m.opts.Order, s.Connected.Before(t.taken)
+	switch {
+	case c.req.Fenced && !predatesLead:
+		return true
+	case predatesLead || len(c.req.Commits) == 1:
+		return c.checkEach(t, s, predatesLead)
+	}
+	shape, admitted := order.Admitted(c.req.Group, s, c.req.Commits)
+	if admitted && !t.MovesBack(&c.table) {
+		return true
+	}
+	if !c.checkEach(t, s, false) {
+		return false
+	}
+	order.NoteAdmitted(shape)
+	return true
+}
+
+func (c *topicCommit) checkEach(t *shard, s *api.Sender, predatesLead bool) bool {
 	group, back := c.req.Group, false
 	// Fences order the commits that one daemon gets, whichever connections they take.
 	byPartition := !c.req.Fenced && c.req.Member == ""
-	predatesLead := s.Connected.Before(t.taken)
 	for i := range c.table.Partitions {
 		p := &c.table.Partitions[i]
 		from, replaces := t.Replaces(&c.table, p)

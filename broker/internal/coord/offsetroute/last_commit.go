@@ -31,8 +31,7 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 	if r.opts.Roster != nil {
 		r.opts.Roster.Start() // it calls SawOffsetKey
 	}
-	paths := r.opts.Root.Group(group)
-	if !r.modes.mayHaveKeys(ctx, group, connected) || r.showsMembers(ctx, paths) {
+	if !r.modes.mayHaveKeys(ctx, group, connected) || r.showsMembers(ctx, r.opts.Root.Group(group)) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)

@@ -39,15 +39,13 @@ func (r *Router) RefuseReset(ctx context.Context, group string, commits []api.Of
 
 // resets returns the commits that cannot come from a member, if the group has members.
 func resets(keys registry.Snapshot, paths registry.GroupPaths, commits []api.OffsetCommit) (list []*api.OffsetCommit) {
+	if len(keys.WithPrefix(paths.IDs())) == 0 {
+		return nil
+	}
 	for i := range commits {
-		c := &commits[i]
-		if c.Err != nil || foreignOwner(keys, paths, partitionOf(*c)) {
-			continue
+		if c := &commits[i]; c.Err == nil && !foreignOwner(keys, paths, partitionOf(*c)) {
+			list = append(list, c)
 		}
-		if list == nil && len(keys.WithPrefix(paths.IDs())) == 0 {
-			return nil
-		}
-		list = append(list, c)
 	}
 	return list
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"math"
+	"math/bits"
 	"sync"
 	"time"
 
@@ -40,6 +41,8 @@ type Order struct {
 	clients   map[uint64]clientConnections // by Scope and client
 	forgotten time.Duration                // when clients was last cleared
 	passed    map[uint64]struct{}          // of ForeignOffset
+	admitted  map[Shape]struct{}
+	changes   uint64 // counts the steps back, and the times that clients was cleared
 }
 
 // clientConnections names connections by when they were opened, counted from Order.began.
@@ -53,7 +56,7 @@ const noConnection = time.Duration(math.MinInt64)
 // NewOrder returns an Order that knows no client.
 func NewOrder() *Order {
 	return &Order{seed: maphash.MakeSeed(), began: time.Now(), forgotten: noConnection,
-		clients: map[uint64]clientConnections{}, passed: map[uint64]struct{}{}}
+		clients: map[uint64]clientConnections{}, passed: map[uint64]struct{}{}, admitted: map[Shape]struct{}{}}
 }
 
 // A Scope is a set of offsets within which the connections of a client are ordered. A member id
@@ -97,6 +100,7 @@ func (o *Order) Admit(in Scope, s *api.Sender, back bool) bool {
 	c := clientConnections{newest: max(was.newest, opened), rewound: was.rewound}
 	if back {
 		c.rewound = opened
+		o.changes++
 	}
 	if c == was {
 		return true
@@ -104,9 +108,45 @@ func (o *Order) Admit(in Scope, s *api.Sender, back bool) bool {
 	if len(o.clients) >= maxRemembered {
 		clear(o.clients)
 		o.forgotten = time.Since(o.began)
+		o.changes++
 	}
 	o.clients[key] = c
 	return true
+}
+
+// A Shape stands for a connection and the partitions of a commit, until any client steps back.
+type Shape uint64
+
+// Admitted returns the shape of a commit, and reports whether NoteAdmitted was called for it. Admit
+// would then accept each partition again, unless the commit moves it back.
+func (o *Order) Admitted(group string, s *api.Sender, commits []api.OffsetCommit) (Shape, bool) {
+	sum := maphash.Comparable(o.seed, [2]string{group, s.Client})
+	mix := func(n uint64) { sum = bits.RotateLeft64((sum^n)*0x9e3779b97f4a7c15, 31) }
+	mix(uint64(s.Connected.Sub(o.began)))
+	for i := range commits {
+		c := &commits[i]
+		if i == 0 || c.Topic != commits[i-1].Topic {
+			mix(maphash.String(o.seed, c.Topic))
+		}
+		if c.Err == nil {
+			mix(uint64(c.Partition))
+		}
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	mix(o.changes)
+	_, known := o.admitted[Shape(sum)]
+	return Shape(sum), known
+}
+
+// NoteAdmitted remembers that Admit has accepted all partitions of a commit.
+func (o *Order) NoteAdmitted(shape Shape) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if len(o.admitted) >= maxRemembered {
+		clear(o.admitted)
+	}
+	o.admitted[shape] = struct{}{}
 }
 
 // ForeignOffset is an offset that another daemon may have stored after a connection was opened.
