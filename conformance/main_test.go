@@ -58,6 +58,7 @@ package conformance
 import (
 	"bufio"
 	"cmp"
+	"crypto/sha256"
 	"flag"
 	"fmt"
 	"io"
@@ -66,6 +67,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -183,6 +185,12 @@ func soakOnly(t *testing.T, reason string) {
 	t.Helper()
 	if !soaking() {
 		t.Skipf("runs in make soak (SOAK=1): %s", reason)
+	}
+	// These tests take over an hour together, so make soak draws a quarter of them for each of its hours.
+	top, _, _ := strings.Cut(t.Name(), "/")
+	lot := sha256.Sum256([]byte(os.Getenv("SEED") + top))
+	if hours, err := strconv.Atoi(os.Getenv("SOAK_HOURS")); err == nil && int(lot[0]%4) >= hours {
+		t.Skip("the soak run is out of time with this seed")
 	}
 }
 

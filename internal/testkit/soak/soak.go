@@ -24,12 +24,13 @@ func Only(t testing.TB, reason string) {
 	if !Enabled() {
 		t.Skipf("runs in make soak (SOAK=1): %s", reason)
 	}
-	if late() {
+	if Late() {
 		t.Skip("the soak run is out of time")
 	}
 }
 
-func late() bool {
+// Late reports whether the suite has used up its time in "make soak".
+func Late() bool {
 	until, err := strconv.ParseInt(os.Getenv("SOAK_UNTIL"), 10, 64)
 	return err == nil && time.Now().Unix() > until
 }
@@ -39,7 +40,7 @@ const fullHours = 4
 
 // Rounds is [Choose] for the size of a search, which grows with the length of the soak run.
 func Rounds[N int | uint64](short, full N) N {
-	if !Enabled() || late() {
+	if !Enabled() || Late() {
 		return short
 	}
 	if hours, err := strconv.Atoi(os.Getenv("SOAK_HOURS")); err == nil && hours > 0 {
