@@ -119,5 +119,6 @@ func (c *zooConfig) command(dir string) []string {
 		zookeeper: address(c.clientPort), kafka: address(c.clientPort + toKafkaPort),
 		etcd: "http://" + address(own.client), peer: "http://" + address(own.peer)}
 	redirect := []string{"/bin/sh", "-c", `exec "$@" >&2 2>>"$0"`, filepath.Join(dir, name+".log")}
-	return append(redirect, daemon.serverArgs("--etcd-initial-cluster", strings.Join(peers, ","))...)
+	// One test creates 10,000 nodes with names of 2,000 bytes, which exceeds the default limit.
+	return append(redirect, daemon.serverArgs("--etcd-initial-cluster", strings.Join(peers, ","), "--zookeeper-max-bytes", "1073741824")...)
 }
