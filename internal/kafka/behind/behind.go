@@ -1,0 +1,113 @@
+// Package behind lets tools and other daemons ask a daemon about the Kafka behind it.
+//
+// The question is an empty tagged field of a Metadata request. The answer is a [Report] in JSON, in
+// the same field of the response. A daemon without --kafka ignores the field.
+package behind
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+)
+
+// tag is the number of the field.
+const tag = 10031
+
+// A Report is what one daemon knows about Kafka. The daemon asks Kafka before it answers, and waits
+// up to 2 s for that. If Kafka does not answer, the report has Trouble and the last known state.
+type Report struct {
+	ClusterID string   `json:"cluster_id"`
+	Seeds     []string `json:"seeds"`             // the daemon's --kafka
+	Pattern   string   `json:"pattern,omitempty"` // its --kafka-topics
+	Trouble   string   `json:"trouble,omitempty"` // why Kafka has not answered
+	Brokers   []Broker `json:"brokers"`           // sorted by id
+	// Topics has the topics that the request names. It omits those that the daemon does not serve.
+	Topics map[string]Topic `json:"topics,omitempty"`
+}
+
+// Broker is a broker of Kafka.
+type Broker struct {
+	ID      int32  `json:"id"`
+	Address string `json:"address"`
+}
+
+// Topic is a topic as Kafka describes it.
+type Topic struct {
+	ID         uuid.UUID   `json:"id"`
+	Error      string      `json:"error,omitempty"` // why Kafka does not describe it
+	Partitions []Partition `json:"partitions"`      // the index is the partition's number
+}
+
+// Partition is a partition in Kafka. Its ids are those of Kafka's brokers.
+type Partition struct {
+	Leader   int32   `json:"leader"` // -1 if there is none
+	Epoch    int32   `json:"epoch"`
+	Replicas []int32 `json:"replicas"`
+	ISR      []int32 `json:"isr"`
+}
+
+// ErrNoKafka means that the daemon runs without --kafka.
+var ErrNoKafka = errors.New("the daemon runs without --kafka")
+
+// Ask returns the report of the daemon at address, with the given topics. It tries once.
+func Ask(ctx context.Context, d client.Dialer, address string, topics ...string) (Report, error) {
+	fail := func(err error) (Report, error) {
+		return Report{}, fmt.Errorf("ask daemon %s about Kafka: %w", address, err)
+	}
+	cl, err := d.NewClient([]string{address}, kgo.WithContext(ctx))
+	if err != nil {
+		return fail(err)
+	}
+	defer cl.Close()
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = make([]kmsg.MetadataRequestTopic, len(topics))
+	for i := range topics {
+		req.Topics[i].Topic = &topics[i]
+	}
+	req.UnknownTags.Set(tag, []byte{})
+	resp, err := req.RequestWith(ctx, cl.SeedBrokers()[0])
+	if err != nil {
+		return fail(err)
+	}
+	value, ok := field(&resp.UnknownTags)
+	if !ok {
+		return fail(ErrNoKafka)
+	}
+	var r Report
+	if err := json.Unmarshal(value, &r); err != nil {
+		return fail(err)
+	}
+	return r, nil
+}
+
+// Asked reports whether a request asks for a report.
+func Asked(req *kmsg.MetadataRequest) bool {
+	_, ok := field(&req.UnknownTags)
+	return ok
+}
+
+// AddTo puts the report into a response.
+func (r *Report) AddTo(resp *kmsg.MetadataResponse) error {
+	value, err := json.Marshal(r)
+	if err != nil {
+		return fmt.Errorf("encode the report on Kafka: %w", err)
+	}
+	resp.UnknownTags.Set(tag, value)
+	return nil
+}
+
+func field(tags *kmsg.Tags) (value []byte, ok bool) {
+	tags.Each(func(key uint32, b []byte) {
+		if key == tag {
+			value, ok = b, true
+		}
+	})
+	return value, ok
+}
