@@ -18,7 +18,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/registration"
-	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/diskspace"
 	"github.com/muster-io/muster/internal/group/watch"
@@ -33,7 +32,7 @@ type connectedStore struct{ registry.Store }
 // assemble creates the daemon's parts, each from those before it. It starts nothing.
 func (d *Daemon) assemble() {
 	cfg := &d.cfg
-	d.store, d.metrics = &connectedStore{}, telemetry.New(d.log)
+	d.store = &connectedStore{}
 	d.groupMetrics = groupmetrics.New(d.metrics)
 	d.groupMetrics.Guard = d.metrics.Guard
 	d.observer = groups.NewObserver()
@@ -62,6 +61,7 @@ func (d *Daemon) assemble() {
 		Coordinator: d.coordinator, Leaders: d.leaders, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
 	})
 	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
+	d.assembleKafka()
 	d.assembleZooKeeper()
 	metric.BoolFunc(d.metrics, "ready", "1 while /readyz answers 200, else 0.", func() bool { ready, _ := d.Ready(); return ready })
 }
@@ -108,11 +108,11 @@ func (d *Daemon) newWireServer() *wire.Server {
 		Store:    d.store, Root: cfg.Root, Cluster: d.state, Offsets: d.host, Groups: d.groupSettings,
 		CheckSession: d.registration.CheckSession, CheckCapacity: d.logs.CheckCapacity, DiskUsage: d.logs.Usage, Logger: d.log,
 	}
-	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, api.Options{
+	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, d.kafkaOptions(api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Offsets: d.offsets, Members: d.coordinator, Describer: d.coordinator, Locators: api.Locators{Group: d.host},
 		Admin: topics, GroupAdmin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Guard: d.metrics.Guard, Logger: d.log,
-	})
+	}))
 	return srv
 }
 

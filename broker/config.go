@@ -56,6 +56,14 @@ type Config struct {
 	// containers on this node. Empty for none; members outside containers do not need it.
 	LocalSocket string
 
+	// Kafka is --kafka: host:port of brokers of the Kafka cluster that stores the records and the
+	// offsets of groups. Empty means that the daemon stores them itself.
+	Kafka            []string
+	KafkaTopics      string // --kafka-topics, a regular expression for whole names; empty means all
+	KafkaLanes       int    // --kafka-lanes; zero means 32
+	KafkaBuffer      int64  // --kafka-buffer, in bytes; zero means 128 MiB
+	KafkaCredentials KafkaCredentials
+
 	// Etcd is an existing cluster to use: --etcd-external and the flags of a client.
 	// Without endpoints the daemon runs an etcd server itself.
 	Etcd etcd.Options
@@ -70,7 +78,8 @@ type Config struct {
 	EtcdInitialCluster      string
 	EtcdInitialClusterState string
 	// Insecure, --insecure, lets the embedded etcd listen where other machines can reach
-	// it without TLS, and so without authentication.
+	// it without TLS, and so without authentication. It also allows a PLAIN password for Kafka
+	// without TLS.
 	Insecure bool
 
 	Root           registry.Root // --registry-root

@@ -31,6 +31,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/telemetry"
+	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/monitor"
@@ -71,6 +72,12 @@ type Daemon struct {
 	observer      *groups.Observer
 	groupMetrics  *groupmetrics.Collector
 	metrics       *telemetry.Metrics
+
+	kafka   *upstream.Cluster // nil without --kafka
+	mirror  mirrorPart
+	lanes   lanesPart
+	windows windowsPart
+	holds   holdsPart
 
 	wire        *wire.Server
 	zk          zooKeeperWire
@@ -118,6 +125,10 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	if err = d.listen(listen, advertise); err != nil {
 		return nil, err
 	}
+	d.metrics = telemetry.New(d.log)
+	if err = d.connectKafka(ctx); err != nil {
+		return nil, err
+	}
 	d.assemble()
 	if err = d.serveHTTP(); err != nil {
 		return nil, err
@@ -130,6 +141,9 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 		return nil, err
 	}
 	if err = d.checkEtcdLimits(ctx); err != nil {
+		return nil, err
+	}
+	if err = d.retryStep(ctx, d.checkKafkaCluster); err != nil {
 		return nil, err
 	}
 	d.phase.enter(stepRegister)
@@ -154,6 +168,9 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	d.work.Go(func() { d.coordinator.Run(d.ctx) })
 	d.work.Go(func() { d.offsets.Run(d.ctx, d.direct, d.server.Alone) })
 	d.work.Go(func() { d.leaders.Run(d.ctx, d.direct) })
+	if err = d.startKafka(ctx); err != nil {
+		return nil, err
+	}
 	d.serve()
 	d.work.Go(d.observe)
 	if err = d.serveZooKeeper(ctx); err != nil {

@@ -32,6 +32,7 @@ type startStep struct {
 const (
 	stepDataDir   = "data_dir"
 	stepListen    = "listen"
+	stepKafka     = "kafka"    // reach the cluster; only with --kafka
 	stepEtcd      = "etcd"     // start the embedded server
 	stepConnect   = "connect"  // connect to etcd and check its version
 	stepIdentify  = "identify" // the cluster's id
@@ -123,6 +124,9 @@ func (d *Daemon) Ready() (bool, []Check) {
 		checks = append(checks, d.checkSession(), d.checkRegistration(), d.checkView(), d.checkListener())
 		if d.zk.server != nil {
 			checks = append(checks, d.checkZooKeeper())
+		}
+		if d.kafka != nil {
+			checks = append(checks, d.checkKafka())
 		}
 		if d.server.Behind() {
 			checks = append(checks, Check{Name: "member", Reason: "this daemon's etcd member is behind the cluster, and has yet to catch up"})

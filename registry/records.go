@@ -73,6 +73,11 @@ type TopicRecord struct {
 	// OriginalPartitions is the number of partitions that an internal topic had before
 	// it first grew, or 0 if it has not grown.
 	OriginalPartitions int32 `json:"original_partitions,omitempty"`
+	// Kafka marks a topic whose records are in the Kafka cluster behind the daemons. It has no
+	// replicas and no partition states, and every daemon serves it.
+	Kafka bool `json:"kafka,omitempty"`
+	// Gone is the time in milliseconds since which Kafka has not had such a topic, or "".
+	Gone string `json:"gone,omitempty"`
 }
 
 // ParseTopic parses a topic record, and the topic name in its key. ok is false for other keys
@@ -90,7 +95,7 @@ func (r Root) ParseTopic(kv KV) (name string, rec TopicRecord, ok bool, err erro
 		return name, rec, false, fmt.Errorf("topic record %s: %w: no partitions", kv.Key, ErrRecord)
 	}
 	for p, replicas := range rec.Partitions {
-		if p < 0 || len(replicas) == 0 && !rec.NoLog {
+		if p < 0 || len(replicas) == 0 && !rec.NoLog && !rec.Kafka {
 			return name, rec, false, fmt.Errorf("topic record %s: %w: partition %d has no replica", kv.Key, ErrRecord, p)
 		}
 		// The id of the home broker is part of the partition's name in keys, as in "1-3". With

@@ -67,6 +67,7 @@ type Topic struct {
 	Partitions []PartitionInfo // sorted by number
 	// OriginalPartitions is how many an internal topic had before it grew; 0 if it has not.
 	OriginalPartitions int32
+	InKafka            bool // its records are in the Kafka cluster behind the daemon
 }
 
 // Partition finds a partition by its number.
@@ -87,6 +88,14 @@ type PartitionInfo struct {
 	Replicas    []int32
 	ISR         []int32
 	InEtcd      bool // its records are in etcd, not on the leader's disk
+}
+
+// Kafka is what the handlers ask of the Kafka cluster behind the daemon.
+type Kafka struct {
+	Producer KafkaProducer
+	Fetcher  KafkaFetcher
+	Topics   KafkaTopics
+	Holds    KafkaHolds
 }
 
 // Options are the daemon's settings for the handlers. The zero value of a field
@@ -126,6 +135,9 @@ type Options struct {
 	Admin Admin
 	// GroupAdmin adds the settings of groups to Admin. Without it that type of resource is refused.
 	GroupAdmin GroupAdmin
+
+	// Kafka serves the topics that are InKafka. Its fields are nil without --kafka.
+	Kafka Kafka
 
 	// Usage is told what software clients say to be, and is told of to who asks. May be nil.
 	Usage *usage.Table

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -78,29 +76,11 @@ func etcdOptions(c *cli.Context, endpoints string) (etcd.Options, error) {
 	}
 	if file := c.String("etcd-password-file"); file != "" {
 		var err error
-		if o.Password, err = readPassword(file); err != nil {
+		if o.Password, err = textfile.ReadPassword(file); err != nil {
 			return o, fmt.Errorf("--etcd-password-file: %w", err)
 		}
 	}
 	return o, nil
-}
-
-const maxPasswordBytes = 64 << 10
-
-func readPassword(name string) (string, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(textfile.NewReader(f), maxPasswordBytes+1))
-	if err != nil {
-		return "", err
-	}
-	if len(data) > maxPasswordBytes {
-		return "", fmt.Errorf("%s is larger than %d bytes: want a file with only the password", name, maxPasswordBytes)
-	}
-	return strings.TrimRight(string(data), "\r\n"), nil
 }
 
 // client is an open registry.

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/textfile"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -52,13 +53,13 @@ func TestPasswordFileEncodings(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "password")
 	for form, text := range asEditorsSave(" grün \n") {
 		write(t, file, text)
-		if got, err := readPassword(file); got != " grün " || err != nil {
+		if got, err := textfile.ReadPassword(file); got != " grün " || err != nil {
 			t.Errorf("%s: %q, %v", form, got, err)
 		}
 	}
-	for _, text := range []string{"\xff\xfea", strings.Repeat("x", maxPasswordBytes+1)} {
+	for _, text := range []string{"\xff\xfea", strings.Repeat("x", 64<<10+1)} {
 		write(t, file, text)
-		if _, err := readPassword(file); err == nil {
+		if _, err := textfile.ReadPassword(file); err == nil {
 			t.Errorf("%.10q was accepted", text)
 		}
 	}

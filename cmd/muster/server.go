@@ -128,6 +128,6 @@ func serverConfig(c *cli.Context) (broker.Config, error) {
 		return cfg, err
 	}
 	cfg = broker.Config{Etcd: options, Root: root, Waiting: notifyWaiting, Logger: log}
-	err = readSettings(c, &cfg)
+	err = readSettings(c, cfg.Settings())
 	return cfg, err
 }

@@ -31,9 +31,9 @@ func settingFlag(s broker.Setting) cli.Flag {
 	}
 }
 
-// readSettings copies the flags that settingFlag has made into cfg.
-func readSettings(c *cli.Context, cfg *broker.Config) error {
-	for _, s := range cfg.Settings() {
+// readSettings copies the flags that settingFlag has made into their fields.
+func readSettings(c *cli.Context, settings []broker.Setting) error {
+	for _, s := range settings {
 		if s.DefaultText != "" && !c.IsSet(s.Flag) {
 			continue
 		}

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"fmt"
 	"net"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
+	"github.com/twmb/franz-go/pkg/sasl"
 
 	"github.com/muster-io/muster/internal/kafka/private"
 )
@@ -26,23 +28,38 @@ type Dialer struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Redirects maps the advertised address of a broker to the one to dial instead.
 	Redirects map[string]string
+
+	// The rest comes from Credentials.
+	tls          *tls.Config
+	sasl         sasl.Mechanism
+	user         string
+	loopbackOnly bool // the password would be sent unencrypted
 }
 
 // DialContext connects to the broker that advertises address.
 func (d Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialLimit)
 	defer cancel()
-	address = cmp.Or(d.Redirects[address], address)
-	if d.Dial != nil {
-		return d.Dial(ctx, address)
+	dial := d.Dial
+	if dial == nil {
+		dial = func(ctx context.Context, address string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, address)
+		}
 	}
-	return new(net.Dialer).DialContext(ctx, network, address)
+	conn, err := dial(ctx, cmp.Or(d.Redirects[address], address))
+	if err != nil || d.tls == nil && !d.loopbackOnly {
+		return conn, err
+	}
+	return d.secure(ctx, conn, address)
 }
 
 // NewClient returns a franz-go client of the cluster at seeds (host:port). It connects on
 // first use. If opts replace the dial function, the new one must call d.DialContext.
 func (d Dialer) NewClient(seeds []string, opts ...kgo.Opt) (*kgo.Client, error) {
 	own := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(d.DialContext), kgo.MaxVersions(newestVersions())}
+	if d.sasl != nil {
+		own = append(own, kgo.SASL(d.sasl))
+	}
 	client, err := kgo.NewClient(append(own, opts...)...)
 	if err != nil {
 		return nil, fmt.Errorf("client of brokers %v: %w", seeds, err)

@@ -1,0 +1,4 @@
+package api
+
+// A KafkaFetcher reads records from Kafka.
+type KafkaFetcher interface{}

@@ -1,0 +1,4 @@
+package api
+
+// A KafkaHolds holds groups in Kafka.
+type KafkaHolds interface{}

@@ -1,0 +1,4 @@
+package api
+
+// A KafkaProducer writes records to Kafka.
+type KafkaProducer interface{}

@@ -1,0 +1,4 @@
+package api
+
+// A KafkaTopics answers for Kafka's topics.
+type KafkaTopics interface{}

@@ -1,0 +1,86 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+)
+
+// KafkaCredentials say how a daemon logs in to the Kafka of --kafka. The zero value means plain
+// TCP without a user. Cert, Key and PasswordFile are read for each connection.
+type KafkaCredentials struct {
+	TLS       bool   // --kafka-tls; implied by CACert and Cert
+	CACert    string // --kafka-cacert, a PEM file; empty means the system's authorities
+	Cert, Key string // --kafka-cert and --kafka-key, the PEM files of a client certificate
+
+	SASL         string // --kafka-sasl: plain, scram-sha-256 or scram-sha-512
+	User         string // --kafka-user
+	PasswordFile string // --kafka-password-file
+}
+
+// Settings returns the flags that each set one field of c.
+func (c *KafkaCredentials) Settings() []Setting {
+	return []Setting{
+		{Flag: "kafka-tls", field: &c.TLS, Default: false,
+			Help: "connect to Kafka with TLS; implied by --kafka-cacert and --kafka-cert"},
+		{Flag: "kafka-cacert", field: &c.CACert, Default: "", DefaultText: "the system's authorities",
+			Help: "PEM `FILE` with the authorities that sign the certificates of Kafka's brokers"},
+		{Flag: "kafka-cert", field: &c.Cert, Default: "", Help: "PEM `FILE` with a client certificate for Kafka"},
+		{Flag: "kafka-key", field: &c.Key, Default: "", Help: "PEM `FILE` with the key of --kafka-cert"},
+		{Flag: "kafka-sasl", field: &c.SASL, Default: "", Help: "SASL `MECHANISM` for Kafka: plain, scram-sha-256 or scram-sha-512"},
+		{Flag: "kafka-user", field: &c.User, Default: "", Help: "`NAME` of the SASL user in Kafka"},
+		{Flag: "kafka-password-file", field: &c.PasswordFile, Default: "", Help: "`FILE` with the password of --kafka-user; read for each connection"},
+	}
+}
+
+func (c *Config) upstreamSettings() []Setting {
+	return append([]Setting{
+		{Flag: "kafka", field: &c.Kafka, Default: []string(nil), DefaultText: "records are stored on this daemon's disk", validate: c.checkKafkaSeeds,
+			Help: "`HOST:PORT,…` of a Kafka cluster, 2.8 or later, that stores the records and the offsets of groups"},
+		{Flag: "kafka-topics", field: &c.KafkaTopics, Default: "", DefaultText: "all",
+			Help: "serve only the topics of Kafka whose whole name matches `REGEX`"},
+		{Flag: "kafka-lanes", field: &c.KafkaLanes, Default: 32, min: 1, max: 1024,
+			Help: "number of produce requests with the same acks that can be under way to each broker of Kafka"},
+		{Flag: "kafka-buffer", field: &c.KafkaBuffer, Default: 128 << 20, min: 16 << 20, max: 1 << 40,
+			Help: "`BYTES` of memory for records that were fetched from Kafka"},
+	}, c.KafkaCredentials.Settings()...)
+}
+
+// checkKafkaSeeds validates the addresses of --kafka, and gives each a port. It accepts the
+// listener names that Kafka's own settings put in front of an address.
+func (c *Config) checkKafkaSeeds() error {
+	var seeds []string // the list may be the caller's
+	for _, text := range c.Kafka {
+		host, port, err := ParseAddress(listenerName.ReplaceAllString(text, ""))
+		if err == nil && (port == 0 || wildcard(host)) {
+			err = fmt.Errorf("address %q: no broker can be there", text)
+		}
+		if err != nil {
+			return fmt.Errorf("--kafka: %w", err)
+		}
+		seeds = append(seeds, JoinAddress(host, port))
+	}
+	c.Kafka = seeds
+	return nil
+}
+
+var listenerName = regexp.MustCompile(`^[\w-]+://`)
+
+// kafkaAccess returns how to reach Kafka, and which topics to serve. A nil expression means all.
+func (c *Config) kafkaAccess() (dialer client.Dialer, topics *regexp.Regexp, err error) {
+	if len(c.Kafka) == 0 && (c.KafkaTopics != "" || c.KafkaCredentials != KafkaCredentials{}) {
+		return dialer, nil, errors.New("the --kafka-… flags need --kafka HOST:PORT")
+	}
+	if c.KafkaTopics != "" {
+		if _, err = regexp.Compile(c.KafkaTopics); err == nil { // alone, so that the error quotes what was typed
+			topics, err = regexp.Compile(`^(?:` + c.KafkaTopics + `)$`)
+		}
+		if err != nil {
+			return dialer, nil, fmt.Errorf("--kafka-topics: %w", err)
+		}
+	}
+	dialer, err = client.Credentials(c.KafkaCredentials).Dialer(c.Insecure)
+	return dialer, topics, err
+}

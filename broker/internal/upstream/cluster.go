@@ -1,0 +1,312 @@
+// Package upstream connects a daemon to the Kafka cluster that --kafka names, and follows that
+// cluster's metadata. The packages below it mirror topics, produce, fetch and hold groups.
+package upstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// listInterval is the time between two listings of all topics.
+	listInterval = 5 * time.Second
+	// refreshPause is the least time between two questions about metadata, and retryPause the time
+	// after one that has failed.
+	refreshPause, retryPause = 20 * time.Millisecond, 250 * time.Millisecond
+	// SilenceLimit is how long Kafka may not answer before it counts as down.
+	SilenceLimit = 10 * time.Second
+	// maxStale bounds the names in one question. Clients choose them.
+	maxStale = 10_000
+)
+
+// ErrUnreachable marks a failure of Connect that may pass by itself.
+var ErrUnreachable = errors.New("does not answer")
+
+// Options configure a Cluster. All fields but Topics are required.
+type Options struct {
+	Seeds    []string // host:port
+	Dialer   client.Dialer
+	BrokerID int32          // of this daemon, for the client id
+	Topics   *regexp.Regexp // the topics to serve; nil means all
+	Metrics  prometheus.Registerer
+	Logger   *slog.Logger
+}
+
+// A Cluster is the Kafka behind a daemon. Call Connect, then Run, and Close at the end. It is safe
+// for concurrent use.
+type Cluster struct {
+	opts    Options
+	metrics *metrics
+	probe   *Client // asks for metadata; its connections are not verified first
+	shared  *Client
+	routes  atomic.Pointer[Routes]
+	wake    chan struct{}
+
+	mu        sync.Mutex
+	id        string
+	preferred string    // the address that is asked first
+	heard     time.Time // of the last response with metadata
+	failure   error     // of the last question
+	down      bool
+	changed   chan struct{}
+	next      *question
+}
+
+// A question collects what the next Metadata request asks for.
+type question struct {
+	all    bool
+	topics map[string]bool
+	done   chan struct{}
+	err    error
+}
+
+func newQuestion() *question { return &question{topics: map[string]bool{}, done: make(chan struct{})} }
+
+// New returns a Cluster that has not connected yet.
+func New(o Options) *Cluster {
+	c := &Cluster{opts: o, wake: make(chan struct{}, 1), changed: make(chan struct{}), next: newQuestion(), down: true,
+		failure: errors.New("Kafka has not answered yet")} //lint:ignore ST1005 Kafka is a name
+	c.routes.Store(&Routes{})
+	c.metrics = newMetrics(o.Metrics, func() bool { return c.Up() == nil })
+	c.probe, c.shared = c.newClient(o.Dialer.DialContext, nil), c.newClient(c.dialVerified, nil)
+	return c
+}
+
+// Connect lists Kafka's topics for the first time. Its error names the cause. If it wraps
+// ErrUnreachable, the caller may call Expect and go on.
+func (c *Cluster) Connect(ctx context.Context) error {
+	err := c.ask(ctx, &question{all: true})
+	c.record(err)
+	return err
+}
+
+// Expect sets the id of the only cluster whose responses count. It fails if Connect has reached
+// another.
+func (c *Cluster) Expect(id string) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.id != "" && c.id != id {
+		return fmt.Errorf("%s: %w", c, otherCluster(c.id, id))
+	}
+	c.id = id
+	return nil
+}
+
+// ID returns Kafka's cluster id, or "" before Connect has succeeded or Expect was called.
+func (c *Cluster) ID() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.id
+}
+
+// Seeds returns the addresses of --kafka.
+func (c *Cluster) Seeds() []string { return c.opts.Seeds }
+
+// String names the cluster in messages.
+func (c *Cluster) String() string { return "Kafka at " + strings.Join(c.opts.Seeds, ",") }
+
+// Serves reports whether a topic of Kafka is to be mirrored and served.
+func (c *Cluster) Serves(topic string) bool {
+	return !registry.InternalTopic(topic) && topic != "__share_group_state" && (c.opts.Topics == nil || c.opts.Topics.MatchString(topic))
+}
+
+// Routes returns the latest metadata.
+func (c *Cluster) Routes() *Routes { return c.routes.Load() }
+
+// Changed returns a channel that is closed at the next change of Routes or Up. Take it before you
+// read them.
+func (c *Cluster) Changed() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.changed
+}
+
+// Up returns nil if Kafka has answered within SilenceLimit, and otherwise the cause.
+func (c *Cluster) Up() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.down {
+		return c.failure
+	}
+	return nil
+}
+
+// Stale has Kafka asked about a topic soon. It never blocks.
+func (c *Cluster) Stale(topic string) { c.enqueue([]string{topic}) }
+
+// Refresh asks Kafka about some topics, or all if none is named, and returns when Routes has the
+// response. The question is sent after the call.
+func (c *Cluster) Refresh(ctx context.Context, topics ...string) error {
+	q := c.enqueue(topics)
+	select {
+	case <-q.done:
+		return q.err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (c *Cluster) enqueue(topics []string) *question {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	q := c.next
+	for _, name := range topics {
+		if len(q.topics) < maxStale {
+			q.topics[name] = true
+		}
+	}
+	q.all = q.all || len(topics) == 0 || len(q.topics) == maxStale
+	pause.Signal(c.wake)
+	return q
+}
+
+// Run keeps Routes up to date until ctx ends.
+func (c *Cluster) Run(ctx context.Context) {
+	list := time.NewTicker(listInterval)
+	defer list.Stop()
+	if c.Up() != nil {
+		c.enqueue(nil)
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-list.C:
+			c.enqueue(nil)
+			continue
+		case <-c.wake:
+		}
+		c.mu.Lock()
+		q := c.next
+		c.next = newQuestion()
+		c.mu.Unlock()
+		q.err = c.ask(ctx, q)
+		if ctx.Err() == nil {
+			c.logChange(c.record(q.err))
+		}
+		close(q.done)
+		delay := refreshPause
+		if q.err != nil {
+			delay = retryPause
+			c.enqueue(nil)
+		}
+		pause.Sleep(ctx, delay)
+	}
+}
+
+// ask sends a question and applies the response.
+func (c *Cluster) ask(ctx context.Context, q *question) error {
+	before := c.Routes()
+	routes := before
+	if q.all {
+		listing, err := c.metadata(ctx, nil)
+		if err != nil {
+			return err
+		}
+		if err := checkTopicIDs(listing); err != nil {
+			return fmt.Errorf("%s: %w", c, err)
+		}
+		names := slices.AppendSeq(before.unlisted(listing), maps.Keys(q.topics))
+		if len(names) > 0 {
+			named, err := c.metadata(ctx, names)
+			if err != nil {
+				return err
+			}
+			listing.Topics = append(listing.Topics, named.Topics...)
+		}
+		routes = before.apply(listing, true, c.Serves)
+	} else if len(q.topics) > 0 {
+		named, err := c.metadata(ctx, slices.Collect(maps.Keys(q.topics)))
+		if err != nil {
+			return err
+		}
+		routes = before.apply(named, false, c.Serves)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if routes != before {
+		c.routes.Store(routes)
+		c.notify()
+	} else if !q.all {
+		c.preferred = "" // somebody doubts these routes, and this broker may be the one that lags
+	}
+	return nil
+}
+
+// record notes the outcome of a question, and reports whether Up has changed.
+func (c *Cluster) record(err error) (changed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.failure = err
+	if err == nil {
+		c.heard = time.Now()
+	}
+	down := err != nil && time.Since(c.heard) >= SilenceLimit
+	if down == c.down {
+		return false
+	}
+	c.down = down
+	c.notify()
+	return true
+}
+
+func (c *Cluster) logChange(changed bool) {
+	if err := c.Up(); changed && err != nil {
+		c.opts.Logger.Warn("Kafka is unavailable", "error", err)
+	} else if changed {
+		c.opts.Logger.Info("Kafka is available")
+	}
+}
+
+func (c *Cluster) notify() {
+	close(c.changed)
+	c.changed = make(chan struct{})
+}
+
+// Ask sends a request as franz-go's Request does: it splits, routes, retries and merges. Produce
+// and Fetch need Client.Send instead.
+func (c *Cluster) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	return c.shared.Ask(ctx, req)
+}
+
+// AskSharded is like Ask, but returns the response or error of each broker.
+func (c *Cluster) AskSharded(ctx context.Context, req kmsg.Request) []kgo.ResponseShard {
+	return c.shared.AskSharded(ctx, req)
+}
+
+// addresses returns the live brokers and the seeds, the preferred one first.
+func (c *Cluster) addresses() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	set := map[string]bool{}
+	for _, address := range slices.AppendSeq(slices.Clone(c.opts.Seeds), maps.Values(c.Routes().Brokers)) {
+		set[address] = true
+	}
+	list := slices.Collect(maps.Keys(set)) // in random order
+	at := max(slices.Index(list, c.preferred), 0)
+	list[0], list[at] = list[at], list[0]
+	return list
+}
+
+// Close ends the Cluster's own connections. Each Client is closed by its owner.
+func (c *Cluster) Close() {
+	c.shared.Close()
+	c.probe.Close()
+}

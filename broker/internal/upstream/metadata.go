@@ -1,0 +1,153 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+)
+
+const (
+	// metadataLimit bounds the wait for one broker's metadata, and hedgeDelay the wait before the
+	// next broker is asked as well.
+	metadataLimit, hedgeDelay = 5 * time.Second, 500 * time.Millisecond
+	// metadataTopicIDs is the first version of Metadata with topic ids. It came with Kafka 2.8.
+	metadataTopicIDs = 10
+)
+
+var (
+	errTooOld       = errors.New("it is too old")
+	errOtherCluster = errors.New("it is another cluster")
+	errBefore28     = fmt.Errorf("%w: --kafka needs Kafka 2.8 or later", errTooOld)
+)
+
+func otherCluster(got, want string) error {
+	return fmt.Errorf("%w: its id is %q, but this registry's topics are in cluster %q", errOtherCluster, got, want)
+}
+
+// metadata returns the first usable response of any broker. Nil topics means all.
+func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.MetadataResponse, error) {
+	type result struct {
+		address string
+		resp    *kmsg.MetadataResponse
+		err     error
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	addresses := c.addresses()
+	results := make(chan result, len(addresses))
+	failures := map[string]error{}
+	for asked := 0; len(failures) < len(addresses); {
+		var hedge <-chan time.Time
+		if asked < len(addresses) {
+			address := addresses[asked]
+			wg.Go(func() {
+				resp, err := c.metadataOf(ctx, address, topics)
+				results <- result{address, resp, err}
+			})
+			asked, hedge = asked+1, time.After(hedgeDelay)
+		}
+		select {
+		case <-hedge:
+		case r := <-results:
+			if r.err == nil {
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				c.preferred = r.address
+				return r.resp, nil
+			}
+			failures[r.address] = r.err
+		}
+	}
+	return nil, c.summarize(failures)
+}
+
+// summarize returns the failure that says most: a refusal, or else that of the first seed.
+func (c *Cluster) summarize(failures map[string]error) error {
+	for _, address := range slices.Concat(c.opts.Seeds, c.addresses()) {
+		if err := failures[address]; errors.Is(err, client.ErrRefused) || errors.Is(err, errTooOld) || errors.Is(err, errOtherCluster) {
+			return fmt.Errorf("Kafka at %s: %w", address, err) //lint:ignore ST1005 Kafka is a name
+		}
+	}
+	return fmt.Errorf("%s %w: %w", c, ErrUnreachable, failures[c.opts.Seeds[0]])
+}
+
+// metadataOf asks one broker, and checks its version and its cluster's id.
+func (c *Cluster) metadataOf(ctx context.Context, address string, topics []string) (*kmsg.MetadataResponse, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, metadataLimit, fmt.Errorf("no response within %v", metadataLimit))
+	defer cancel()
+	req := kmsg.NewPtrMetadataRequest()
+	if topics != nil {
+		req.Topics = make([]kmsg.MetadataRequestTopic, len(topics))
+		for i := range topics {
+			req.Topics[i].Topic = &topics[i]
+		}
+	}
+	got, err := c.probe.sendTo(ctx, address, req)
+	if errors.Is(err, io.EOF) && c.ID() == "" && c.predatesAPIVersions(ctx, address) {
+		return nil, errBefore28
+	}
+	if err != nil {
+		return nil, err
+	}
+	resp := got.(*kmsg.MetadataResponse)
+	switch {
+	case resp.Version < metadataTopicIDs:
+		return nil, errBefore28
+	case resp.ErrorCode != 0:
+		return nil, kerr.ErrorForCode(resp.ErrorCode)
+	case resp.ClusterID == nil || *resp.ClusterID == "" || len(resp.Brokers) == 0:
+		return nil, errors.New("the broker is still starting")
+	}
+	return resp, c.checkID(*resp.ClusterID)
+}
+
+// checkID adopts the first id that Kafka tells, and refuses any other.
+func (c *Cluster) checkID(id string) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.id != "" && c.id != id {
+		return otherCluster(id, c.id)
+	}
+	c.id = id
+	return nil
+}
+
+// predatesAPIVersions reports whether a broker that has closed a connection is of Kafka 0.8 or 0.9.
+// Those know Metadata 0, but not the ApiVersions request with which a connection begins.
+func (c *Cluster) predatesAPIVersions(ctx context.Context, address string) bool {
+	old := c.newClient(c.opts.Dialer.DialContext, []kgo.Opt{kgo.MaxVersions(kversion.V0_8_2())})
+	defer old.Close()
+	if _, err := old.sendTo(ctx, address, kmsg.NewPtrMetadataRequest()); err != nil {
+		return false
+	}
+	_, err := c.probe.sendTo(ctx, address, kmsg.NewPtrApiVersionsRequest()) // a newer one may just have started
+	return errors.Is(err, io.EOF)
+}
+
+// dialVerified connects to an address only if a broker of the expected cluster is there. Requests
+// that name topics would otherwise reach a cluster that has taken over the address.
+func (c *Cluster) dialVerified(ctx context.Context, network, address string) (net.Conn, error) {
+	_, err := c.metadataOf(ctx, address, []string{})
+	if err != nil && ctx.Err() == nil && !errors.Is(err, ErrNotSent) { // the probe's connection may have been stale
+		_, err = c.metadataOf(ctx, address, []string{})
+	}
+	if err != nil {
+		// The probe's ErrNotSent says nothing about an earlier attempt of the caller's request.
+		return nil, &net.OpError{Op: "dial", Net: network, Err: errors.New(err.Error())}
+	}
+	return c.opts.Dialer.DialContext(ctx, network, address)
+}
