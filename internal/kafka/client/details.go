@@ -73,16 +73,16 @@ func SetDetails[T Details | MemberDetails](tags *kmsg.Tags, d T) {
 }
 
 // ReadDetails returns the details in the tags of a described group, if it has valid ones.
-func ReadDetails(tags *kmsg.Tags) (Details, bool) { return readDetails[Details](tags) }
+func ReadDetails(tags *kmsg.Tags) (Details, bool) { return readJSON[Details](tags, TagDetails) }
 
 // ReadMemberDetails is like ReadDetails for a member.
 func ReadMemberDetails(tags *kmsg.Tags) (MemberDetails, bool) {
-	return readDetails[MemberDetails](tags)
+	return readJSON[MemberDetails](tags, TagDetails)
 }
 
-func readDetails[T any](tags *kmsg.Tags) (d T, ok bool) {
+func readJSON[T any](tags *kmsg.Tags, tag uint32) (d T, ok bool) {
 	tags.Each(func(key uint32, b []byte) {
-		if key == TagDetails {
+		if key == tag {
 			ok = json.Unmarshal(b, &d) == nil
 		}
 	})

@@ -16,9 +16,11 @@ const (
 	TagTimes    = 10003 // OffsetFetch; see offsets.TagTimes
 	TagExpected = 10004 // OffsetCommit; see offsets.TagExpected
 	TagOrigin   = 10005 // OffsetCommit; see api.Sender
+	TagPeek     = 10006 // OffsetFetch; see client.TagPeek
 	TagUsage    = 10011 // ApiVersions; see usage.Tag
 	TagObserved = 10012 // ApiVersions; see package watch
 	TagDetails  = 10021 // ListGroups and DescribeGroups; see client.TagDetails
+	TagHold     = 10022 // DescribeGroups and LeaveGroup; see client.TagHold
 )
 
 // TagEmptySince is a tagged field of a group's record in OffsetsTopic; see package grouprecord.

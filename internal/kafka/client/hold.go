@@ -1,0 +1,63 @@
+package client
+
+import (
+	"encoding/json"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/private"
+)
+
+// Private tagged fields that only daemons with --kafka read.
+const (
+	// TagHold is empty at the top of a request. In DescribeGroups it asks for the Hold of each
+	// group, which the response has as JSON in the same field of that group. In a LeaveGroup
+	// without members it asks the daemon to release the group, and the response has a Release.
+	TagHold = private.TagHold
+	// TagPeek is empty, and stands on the topics of an OffsetFetch that a daemon forwards. It says
+	// that no consumer will start at these offsets, so that the coordinator need not hold the group.
+	TagPeek = private.TagPeek
+)
+
+// Hold is the state of a group in Kafka; see groupapi.Hold.
+type Hold struct {
+	Known   bool          `json:"known,omitempty"`
+	Held    bool          `json:"held,omitempty"`
+	Holder  int32         `json:"holder,omitempty"`
+	Others  []KafkaMember `json:"others,omitempty"`
+	Problem string        `json:"problem,omitempty"`
+}
+
+// KafkaMember is a member of a group in Kafka; see groupapi.KafkaMember.
+type KafkaMember struct {
+	ID       string `json:"id"`
+	ClientID string `json:"client_id,omitempty"`
+	Host     string `json:"host,omitempty"`
+}
+
+// Release is a daemon's answer to a request to release a group.
+type Release struct {
+	WasHeld bool `json:"was_held,omitempty"`
+	// Members names the first of the members that keep the group held, and More counts the rest.
+	Members []string `json:"members,omitempty"`
+	More    int      `json:"more,omitempty"`
+	Problem string   `json:"problem,omitempty"` // why Kafka has not confirmed the release
+}
+
+// AskHold adds TagHold to the tags of a request.
+func AskHold(tags *kmsg.Tags) { tags.Set(TagHold, []byte{}) }
+
+// AskedHold reports whether the tags of a request have TagHold.
+func AskedHold(tags *kmsg.Tags) (asked bool) {
+	tags.Each(func(key uint32, _ []byte) { asked = asked || key == TagHold })
+	return asked
+}
+
+// SetHold adds an answer to the tags of a response.
+func SetHold[T Hold | Release](tags *kmsg.Tags, answer T) {
+	b, _ := json.Marshal(answer) // these types cannot fail
+	tags.Set(TagHold, b)
+}
+
+// ReadHold returns the answer in the tags of a response, if it has a valid one.
+func ReadHold[T Hold | Release](tags *kmsg.Tags) (T, bool) { return readJSON[T](tags, TagHold) }
