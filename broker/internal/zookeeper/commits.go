@@ -31,8 +31,7 @@ func (p *plan) dropCommit(s *session, o operation) error {
 	case s.claimed[owner.path] || offset < p.get(path).offset():
 		return errors.New("the commit is ignored, because the member has lost the partition")
 	case !t.hasPartition(g):
-		topic := t.root.Topics() + g.name
-		p.require(registry.ModifiedAt(topic, t.znode(topic).mzxid))
+		p.peek(t.root.Topics() + g.name)
 		return errors.New("the commit is ignored, because the partition does not exist")
 	}
 	return nil

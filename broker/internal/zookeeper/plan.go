@@ -222,7 +222,7 @@ func (p *plan) txn() registry.Txn {
 		}
 		key, statKey := t.key(d.path), keys.ZooKeeperStat(t.root, d.path)
 		var was registry.KV
-		if n := t.nodes[d.path]; n != nil {
+		if n := t.nodes[d.path]; n != nil && !n.derived {
 			was = n.kv
 		}
 		txn.If = append(txn.If, registry.ModifiedAt(statKey, t.stats[d.path].revision))

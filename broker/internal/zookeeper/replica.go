@@ -59,7 +59,7 @@ func loadReplica(ctx context.Context, o *Options) (*replica, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the registry: %w", err)
 	}
-	r := &replica{opts: o, queued: linger.New(), shares: o.shares(), tree: newTree(o.Root, kvs, revision, time.Now().UnixMilli()),
+	r := &replica{opts: o, queued: linger.New(), shares: o.shares(), tree: newTree(o.Root, o.BrokerID, kvs, revision, time.Now().UnixMilli()),
 		conns: map[registry.LeaseID]*conn{}, watches: map[watchKey]map[watcher]struct{}{}}
 	r.ctx, r.cancel = context.WithCancelCause(watchstream.Choose(ctx))
 	return r, nil

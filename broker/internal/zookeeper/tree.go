@@ -15,6 +15,7 @@ import (
 type tree struct {
 	layout
 	keep     func(key string) bool
+	self     int32 // the daemon's broker id
 	revision int64
 	base     int64 // the revision that was listed; earlier deletions are unknown
 
@@ -36,6 +37,8 @@ type node struct {
 	children map[string]*node
 	fixed    bool // it always exists
 	linked   bool // false for a topic of which only other keys remain
+	gone     bool // it is a topic that Kafka no longer has, and so is not linked
+	derived  bool // the daemon has made up kv; see kafka.go
 
 	czxid, pzxid            int64
 	firstSeenMs, lastSeenMs int64
@@ -61,8 +64,8 @@ type event struct {
 // sessionChanged tells of a session that has ended or has a new connection.
 const sessionChanged eventType = -1
 
-func newTree(root registry.Root, kvs []registry.KV, revision, nowMs int64) *tree {
-	t := &tree{layout: newLayout(root), keep: Keep(root), revision: revision, base: revision,
+func newTree(root registry.Root, self int32, kvs []registry.KV, revision, nowMs int64) *tree {
+	t := &tree{layout: newLayout(root), keep: Keep(root), self: self, revision: revision, base: revision,
 		nodes: map[string]*node{"": {fixed: true, linked: true}}, stats: map[string]storedMetadata{},
 		partitions: map[string]map[string]string{}, fences: map[registry.LeaseID]int64{},
 		ephemerals: map[registry.LeaseID]map[string]*node{}, refusals: map[string]map[registry.LeaseID]refusedKeys{}}
@@ -84,6 +87,9 @@ func newTree(root registry.Root, kvs []registry.KV, revision, nowMs int64) *tree
 // apply takes a change of a key. The events are valid until the next call.
 func (t *tree) apply(e registry.Event, nowMs int64) []event {
 	t.events = t.events[:0]
+	if e.Key == t.root.Restoring() && !t.root.MarksRestore(e.KV) {
+		e.Deleted = true // the key only keeps old daemons out of a cluster with --kafka
+	}
 	rest, reserved := strings.CutPrefix(e.Key[len(t.root):], "/zookeeper/")
 	if !reserved {
 		t.applyNode(e.Key, e, nowMs)
@@ -139,7 +145,12 @@ func (t *tree) applyNode(path string, e registry.Event, nowMs int64) {
 	}
 	n := t.node(path)
 	if t.isTopic(path) {
-		t.applyTopic(path, e, nowMs)
+		record := t.applyTopic(path, e, nowMs)
+		if record.Kafka {
+			t.applyKafkaTopic(path, e, record, nowMs)
+			return
+		}
+		t.removeDerivedStates(path, e.ModRevision, nowMs)
 	}
 	deleteNested(t.ephemerals, n.kv.Lease, path)
 	if e.Deleted {
@@ -156,7 +167,7 @@ func (t *tree) applyNode(path string, e registry.Event, nowMs int64) {
 	if n.linked && (n.stored() || len(e.Value) > 0) {
 		t.events = append(t.events, event{kind: dataChanged, path: path})
 	}
-	n.kv, n.czxid, n.lastSeenMs = e.KV, e.CreateRevision, nowMs
+	n.kv, n.czxid, n.lastSeenMs, n.derived = e.KV, e.CreateRevision, nowMs, false
 	t.link(path, n, e.CreateRevision, nowMs)
 	t.recount(path)
 }
@@ -167,16 +178,31 @@ func (t *tree) isTopic(path string) bool {
 	return ok && rest == "/brokers/topics"
 }
 
-func (t *tree) applyTopic(path string, e registry.Event, nowMs int64) {
+// applyTopic notes a topic's partitions. It returns the record, which is zero if it is deleted or
+// unreadable. A topic that is gone keeps its partitions, so that their owners can still commit
+// and release them.
+func (t *tree) applyTopic(path string, e registry.Event, nowMs int64) registry.TopicRecord {
 	_, topic := split(path)
-	had := len(t.partitions[topic])
+	had := t.shownPartitions(path)
 	delete(t.partitions, topic)
-	if _, record, ok, err := t.root.ParseTopic(e.KV); ok && err == nil {
-		for _, p := range record.List(topic) {
-			setNested(t.partitions, topic, partitionNumber(p.Name()), p.Name())
-		}
+	_, record, ok, err := t.root.ParseTopic(e.KV)
+	if !ok || err != nil {
+		record = registry.TopicRecord{}
 	}
-	t.topicChange = trigger{topicCauses(topic, had, len(t.partitions[topic])), e.ModRevision, nowMs}
+	for _, p := range record.List(topic) {
+		setNested(t.partitions, topic, partitionNumber(p.Name()), p.Name())
+	}
+	t.nodes[path].gone = record.Gone != ""
+	t.topicChange = trigger{topicCauses(topic, had, t.shownPartitions(path)), e.ModRevision, nowMs}
+	return record
+}
+
+func (t *tree) shownPartitions(path string) int {
+	if t.nodes[path].gone {
+		return 0
+	}
+	_, topic := split(path)
+	return len(t.partitions[topic])
 }
 
 // node returns the node at path, and adds an unlinked one if there is none.
@@ -190,7 +216,7 @@ func (t *tree) node(path string) *node {
 // link makes a node and its ancestors visible. A topic needs its record, because consumers
 // fail on a topic without data.
 func (t *tree) link(path string, n *node, revision, nowMs int64) {
-	if n.linked || !n.stored() && t.isTopic(path) {
+	if n.linked || n.gone || !n.stored() && t.isTopic(path) {
 		return
 	}
 	above, name := split(path)
@@ -212,6 +238,11 @@ func (t *tree) prune(path string, n *node, revision, nowMs int64) {
 	if len(n.children) == 0 {
 		delete(t.nodes, path)
 	}
+	t.unlink(path, n, revision, nowMs)
+}
+
+// unlink makes a node invisible.
+func (t *tree) unlink(path string, n *node, revision, nowMs int64) {
 	if n.linked {
 		n.linked = false
 		above, name := split(path)
@@ -224,7 +255,7 @@ func (t *tree) prune(path string, n *node, revision, nowMs int64) {
 func (t *tree) childChanged(kind eventType, path string, revision, nowMs int64) {
 	above, name := split(path)
 	parent := t.nodes[above]
-	parent.pzxid, parent.lastChild, parent.lastChildMs = revision, name, nowMs
+	parent.pzxid, parent.lastChild, parent.lastChildMs = max(parent.pzxid, revision), name, nowMs
 	t.events = append(t.events, event{kind: kind, path: path}, event{kind: childrenChanged, path: above})
 }
 

@@ -100,7 +100,7 @@ func (c *conn) setWatches(req *request) error {
 		switch z := t.znode(t.resolve(wirePath)); {
 		case !z.exists:
 			c.notify(nodeDeleted, wirePath)
-		case z.mzxid > since:
+		case z.mzxid > since || t.nodes[z.path].derived: // the previous daemon has named itself there
 			c.notify(dataChanged, wirePath)
 		default:
 			c.addWatch(z.path, wirePath, false)
