@@ -129,11 +129,11 @@ func readBrokers(ctx context.Context, st registry.Store, root registry.Root) (*m
 	return Tree{Root: root, Revision: revision, Keys: append(kvs, topics...)}.read(), nil
 }
 
-// eachPartition goes over the partitions of a topic by number, if they have a log. One without a state
+// eachPartition goes over the partitions of a topic by number, if the daemons store them. One without a state
 // is led by its first replica. The only replica of one in etcd is its leader, as in Kafka's metadata.
 func (m *model) eachPartition(topic string, f func(number, leader int32, replicas []int32)) {
 	t := m.topics[topic]
-	if t == nil || t.rec == nil || t.rec.NoLog {
+	if t == nil || t.rec == nil || t.rec.NoLog || t.rec.Kafka {
 		return
 	}
 	for _, n := range slices.Sorted(maps.Keys(t.rec.Partitions)) {

@@ -39,11 +39,12 @@ func (c *checker) checkTopic(name string, t *topicKeys) {
 	if t.rec == nil {
 		return // a finding already
 	}
-	// A topic without a log has no states: any is one too many.
+	// A topic without a log, or in Kafka, has no states: any is one too many.
+	stateless := t.rec.NoLog || t.rec.Kafka
 	for _, n := range slices.Sorted(maps.Keys(t.rec.Partitions)) {
 		s, ok := t.states[n]
 		switch {
-		case t.rec.NoLog:
+		case stateless:
 		case !ok:
 			c.stateMissing(name, t, n)
 		case s.rec != nil && !s.rec.InEtcd():
@@ -51,7 +52,7 @@ func (c *checker) checkTopic(name string, t *topicKeys) {
 		}
 	}
 	for n, s := range t.states {
-		if _, ok := t.rec.Partitions[n]; !ok || t.rec.NoLog {
+		if _, ok := t.rec.Partitions[n]; !ok || stateless {
 			f := c.suspect(CodeStateSurplus, s.kv, surplus(n, t.rec),
 				span{t.record.Key, false})
 			f.Repair = deleteKey(s.kv, unchanged(*t.record))
@@ -63,6 +64,9 @@ func (c *checker) checkTopic(name string, t *topicKeys) {
 func surplus(n int32, rec *registry.TopicRecord) string {
 	if rec.NoLog {
 		return "the topic has no log, so its partitions need no state"
+	}
+	if rec.Kafka {
+		return "the topic is in Kafka, so its partitions need no state"
 	}
 	return fmt.Sprintf("partition %d is not among the %d of the topic record", n, len(rec.Partitions))
 }

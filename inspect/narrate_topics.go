@@ -26,8 +26,14 @@ func (t *narrator) topic() {
 		without := ""
 		if now.NoLog {
 			without = ", without a log"
+		} else if now.Kafka {
+			without = ", in Kafka"
 		}
 		t.say("topic-created", "%screated with %s%s", name, safetext.Count(len(now.Partitions), "partition"), without)
+	case now.Gone != "":
+		t.say("topic-gone", "%sis gone from Kafka; its offsets are kept for now", name)
+	case was.Gone != "":
+		t.say("topic-back", "%sis back in Kafka, with %s", name, safetext.Count(len(now.Partitions), "partition"))
 	case t.e.Previous == nil || errWas != nil:
 		t.say("topic-changed", "%snow has %s", name, safetext.Count(len(now.Partitions), "partition"))
 	case added > 0:

@@ -62,7 +62,7 @@ type topicEntry struct {
 	kv         registry.KV
 	name       string
 	read       bool
-	partitions []registry.Partition // nil: the record cannot be read
+	partitions []registry.Partition // nil: the record cannot be read, or the topic is gone
 }
 
 type filterID struct {
@@ -452,7 +452,8 @@ func (r *Reader) listTopics(errs *[]error) {
 	clear(r.dirty)
 }
 
-// readTopic parses a topic's record on first use, and reports whether it is valid.
+// readTopic parses a topic's record on first use, and reports whether it is valid. A topic that
+// Kafka no longer has counts as missing.
 func (r *Reader) readTopic(e *topicEntry, errs *[]error) bool {
 	if e.read {
 		return e.partitions != nil
@@ -462,7 +463,7 @@ func (r *Reader) readTopic(e *topicEntry, errs *[]error) bool {
 	switch {
 	case err != nil:
 		*errs = append(*errs, err)
-	case ok:
+	case ok && rec.Gone == "":
 		e.partitions = rec.List(name)
 	}
 	e.kv.Value = nil // free the memory

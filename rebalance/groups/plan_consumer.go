@@ -20,7 +20,7 @@ import (
 func readTopicRecords(root registry.Root, kvs []registry.KV) map[string]registry.TopicRecord {
 	topics := map[string]registry.TopicRecord{}
 	for _, kv := range kvs {
-		if name, rec, ok, err := root.ParseTopic(kv); ok && err == nil && !rec.NoLog && rec.ID() != uuid.Nil {
+		if name, rec, ok, err := root.ParseTopic(kv); ok && err == nil && !rec.NoLog && rec.Gone == "" && rec.ID() != uuid.Nil {
 			topics[name] = rec
 		}
 	}

@@ -165,7 +165,7 @@ func (pr *Painter) addOwnedTopics(p *Picture, topics []registry.KV) {
 		if !owned[kv.Key] {
 			continue
 		}
-		if name, rec, ok, _ := pr.root.ParseTopic(kv); ok {
+		if name, rec, ok, _ := pr.root.ParseTopic(kv); ok && rec.Gone == "" {
 			p.Snapshot.Topology[name] = rec.List(name)
 		}
 	}

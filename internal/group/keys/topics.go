@@ -1,7 +1,6 @@
 package keys
 
 import (
-	"maps"
 	"slices"
 	"strings"
 
@@ -11,7 +10,7 @@ import (
 // Topics is the topic records, parsed once for all groups. It is immutable. The zero value
 // has no topics.
 type Topics struct {
-	// Exists has the topics that have a record, even an unreadable one.
+	// Exists has the topics that have a record, even an unreadable one, and are not gone from Kafka.
 	Exists map[string]bool
 	// Logs has the home broker of each partition that has a log, by topic and number.
 	Logs map[string]map[int32]int32
@@ -24,6 +23,8 @@ type indexedTopic struct {
 	kv    registry.KV
 	homes map[int32]int32 // nil if the record cannot be read
 	noLog bool
+	kafka bool
+	gone  bool
 }
 
 // IndexTopics indexes the topic records among kvs. It reuses those that old has, which may be nil.
@@ -38,12 +39,16 @@ func IndexTopics(root registry.Root, kvs []registry.KV, old *Topics) *Topics {
 		if old != nil && old.byName[at.Topic].kv.ModRevision == kv.ModRevision {
 			t = old.byName[at.Topic]
 		} else if _, rec, ok, err := root.ParseTopic(kv); ok && err == nil {
-			t.homes, t.noLog = map[int32]int32{}, rec.NoLog
+			t.homes, t.noLog, t.kafka, t.gone = map[int32]int32{}, rec.NoLog, rec.Kafka, rec.Gone != ""
 			for _, p := range rec.List(at.Topic) {
 				t.homes[p.Number] = p.Home
 			}
 		}
-		x.records, x.byName[at.Topic], x.Exists[at.Topic] = append(x.records, kv), t, true
+		x.records, x.byName[at.Topic] = append(x.records, kv), t
+		if t.gone {
+			continue
+		}
+		x.Exists[at.Topic] = true
 		if t.homes != nil && !t.noLog {
 			x.Logs[at.Topic] = t.homes
 		}
@@ -60,10 +65,18 @@ func (x *Topics) Home(topic string, number int32) (broker int32, exists bool) {
 // NoLog reports whether the topic exists and has no log.
 func (x *Topics) NoLog(topic string) bool { return x.byName[topic].noLog }
 
+// InKafka reports whether the topic's records are in Kafka, or were until it was gone.
+func (x *Topics) InKafka(topic string) bool { return x.byName[topic].kafka }
+
+// Gone reports whether the topic has a record, but Kafka no longer has the topic.
+func (x *Topics) Gone(topic string) bool { return x.byName[topic].gone }
+
 // Differences returns the topics that only one of x and y has, or that have changed.
 func (x *Topics) Differences(y *Topics) map[string]bool {
 	changed := map[string]bool{}
-	maps.Copy(changed, x.Exists)
+	for name := range x.byName {
+		changed[name] = true
+	}
 	for name, t := range y.byName {
 		if x.byName[name].kv.ModRevision == t.kv.ModRevision {
 			delete(changed, name)
