@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -61,6 +62,7 @@ func consume(c *cli.Context) error {
 			}
 			defer closeCopy()
 		}
+		defer cl.monitorKafka(ctx, slices.Collect(maps.Keys(cfg.Topics)))()
 		return cl.explainRefusal(ctx, cfg.Group, runConsumer(ctx, c, cfg, p))
 	})
 }

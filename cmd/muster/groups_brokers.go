@@ -16,11 +16,13 @@ import (
 // withBrokers gives f what the brokers know of groups. Both arguments share one client,
 // which waits only once for a silent broker.
 func (cl *client) withBrokers(ctx context.Context, c *cli.Context, f func(groups.Topic, groups.LogEnds) error) error {
-	return cl.readStores(ctx, transfer.Which{Registry: true, Topic: true}, func(s stores) error {
-		if s.brokers == nil {
-			return f(s.Topic, nil)
-		}
-		return f(s.Topic, groups.AskClient(s.brokers, func(err error) { notice(c, "some log ends are unknown: %v", err) }))
+	return cl.blameKafka(ctx, c, func() error {
+		return cl.readStores(ctx, transfer.Which{Registry: true, Topic: true}, func(s stores) error {
+			if s.brokers == nil {
+				return f(s.Topic, nil)
+			}
+			return f(s.Topic, groups.AskClient(s.brokers, func(err error) { notice(c, "some log ends are unknown: %v", err) }))
+		})
 	})
 }
 

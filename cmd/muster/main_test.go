@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry"
 )
@@ -38,7 +39,7 @@ func TestExitStatus(t *testing.T) {
 		{"topics create a b", 2, "want one argument"},
 		{"topics create a --partitions 0", 2, "--partitions 0: want 1 to 20000"},
 		{"topics create a --partitions x", 2, "partitions"},
-		{"topics create a --replication-factor 3", 2, "replication factor above 1"},
+		{"topics create a --replication-factor 3 --etcd-endpoints http://" + freeport.Must(), 2, "replication factor above 1"},
 		{"topics list --nosuch", 2, "nosuch"},
 		{"topics list -o xml", 2, `--output "xml": want table, wide, json or yaml`},
 		{"topics list --etcd-endpoints http://127.0.0.1:1", 1, "no etcd at http://127.0.0.1:1"},

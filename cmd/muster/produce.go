@@ -59,6 +59,7 @@ func produce(c *cli.Context) error {
 			return err
 		}
 		defer k.Close()
+		defer cl.monitorKafka(ctx, topics)()
 		return produceLines(ctx, c, k, s)
 	})
 }

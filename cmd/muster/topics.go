@@ -26,7 +26,7 @@ func topicsCommand() *cli.Command {
 				Name: "create", Usage: "create a topic on the live brokers", ArgsUsage: "NAME",
 				Flags: clientFlags(
 					&cli.IntFlag{Name: "partitions", Value: 1, Usage: "number of partitions"},
-					&cli.IntFlag{Name: "replication-factor", Value: 1, Usage: "replicas of each partition; only 1 is supported"},
+					&cli.IntFlag{Name: "replication-factor", Value: 1, DefaultText: "1, or Kafka's default", Usage: "replicas of each partition; above 1 only if the daemons have --kafka"},
 					&cli.StringSliceFlag{Name: "config", Usage: "`NAME=VALUE`, a setting of the topic; may be repeated"},
 					&cli.BoolFlag{Name: "no-log", Usage: "partitions that are only owned: no records, no daemon needed"},
 					&cli.StringFlag{Name: "topic-id", Usage: "`UUID` of a topic that a restore has lost; the daemons bring its logs back"},
@@ -58,15 +58,17 @@ func createTopic(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	config, err := topicConfig(c)
+	config, err := topicConfig(c, name)
 	if err != nil {
 		return err
 	}
 	if n := c.Int("partitions"); n < 1 || n > registry.MaxPartitions {
 		return wrongUse("--partitions %d: want 1 to %d", n, registry.MaxPartitions)
 	}
-	if c.Int("replication-factor") != 1 {
-		return wrongUse("--replication-factor %d: %w", c.Int("replication-factor"), registry.ErrReplicationFactor)
+	if n := c.Int("replication-factor"); n != 1 {
+		if err := checkUnlessKafka(c, name, wrongUse("--replication-factor %d: %w", n, registry.ErrReplicationFactor)); err != nil {
+			return err
+		}
 	}
 	id, err := uuid.Parse(cmp.Or(c.String("topic-id"), uuid.Nil.String()))
 	if err != nil {
@@ -77,6 +79,9 @@ func createTopic(c *cli.Context) error {
 		return wrongUse("--no-log and --config: a topic without a log has no settings")
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
+		if !noLog && !registry.InternalTopic(name) && cl.inKafka(ctx) {
+			return createKafkaTopic(c, cl, name, config)
+		}
 		brokers, bad, err := registry.LiveBrokers(ctx, cl.store, cl.root)
 		if err != nil {
 			return err
@@ -129,6 +134,7 @@ type topicSummary struct {
 	Partitions int    `json:"partitions"`
 	TopicID    string `json:"topic_id"`
 	NoLog      bool   `json:"no_log"`
+	Kafka      bool   `json:"kafka,omitempty"`
 }
 
 func listTopics(c *cli.Context) error {
@@ -141,13 +147,20 @@ func listTopics(c *cli.Context) error {
 			return fmt.Errorf("list topics: %w", err)
 		}
 		list := []topicSummary{}
+		var gone []string
 		for _, kv := range kvs {
 			name, rec, ok, err := cl.root.ParseTopic(kv)
-			if err != nil {
+			switch {
+			case err != nil:
 				cl.warn([]error{err})
-			} else if ok {
-				list = append(list, topicSummary{name, len(rec.Partitions), rec.TopicID, rec.NoLog})
+			case ok && rec.Gone != "":
+				gone = append(gone, name)
+			case ok:
+				list = append(list, topicSummary{name, len(rec.Partitions), rec.TopicID, rec.NoLog, rec.Kafka})
 			}
+		}
+		if len(gone) > 0 && !wantsData(c) {
+			defer notice(c, "gone from Kafka: %s; see: muster doctor", safetext.List(gone, shownTroubles))
 		}
 		if len(list) == 0 && !wantsData(c) {
 			defer notice(c, "none yet: muster topics create NAME")
@@ -158,6 +171,8 @@ func listTopics(c *cli.Context) error {
 				log := "yes"
 				if t.NoLog {
 					log = "no"
+				} else if t.Kafka {
+					log = storeKafka
 				}
 				row(w, t.Topic, t.Partitions, t.TopicID, log)
 			}
@@ -173,7 +188,7 @@ type partitionRow struct {
 	Replicas    []int32 `json:"replicas"`
 	ISR         []int32 `json:"isr"`
 	Offline     []int32 `json:"offline"` // replicas on brokers that are not registered
-	Store       *string `json:"store"`   // disk or etcd; null without a log
+	Store       *string `json:"store"`   // disk, etcd or kafka; null without a log
 }
 
 type topicDescription struct {
@@ -184,6 +199,10 @@ type topicDescription struct {
 	NotHonoured []string          `json:"not_honoured"` // names in config on which no daemon acts yet
 	Partitions  []partitionRow    `json:"partitions"`
 	BrokersDown []int32           `json:"brokers_down"`
+	// For a topic in Kafka, the leaders, replicas and brokers above are Kafka's.
+	Kafka      bool   `json:"kafka,omitempty"`
+	Gone       string `json:"gone,omitempty"`        // as in the topic's record
+	KafkaError string `json:"kafka_error,omitempty"` // why Kafka's part is unknown or old
 }
 
 func describeTopic(c *cli.Context) error {
@@ -195,6 +214,12 @@ func describeTopic(c *cli.Context) error {
 		d, err := readTopic(ctx, cl, name)
 		if err != nil {
 			return err
+		}
+		if d.Kafka {
+			if d.Gone == "" {
+				cl.addKafkaState(ctx, d)
+			}
+			return show(c, d, func(w io.Writer) { printKafkaTopic(w, d) })
 		}
 		return show(c, d, func(w io.Writer) {
 			fmt.Fprintf(w, "topic %s, id %s, %s%s\n", d.Topic, d.TopicID, safetext.Count(len(d.Partitions), "partition"), without(d.NoLog))
@@ -268,7 +293,7 @@ func readTopic(ctx context.Context, cl *client, name string) (*topicDescription,
 		if ok && topic == name {
 			record = rec
 			d = &topicDescription{Topic: name, TopicID: rec.TopicID, NoLog: rec.NoLog, Config: map[string]string{}, NotHonoured: []string{},
-				Partitions: []partitionRow{}, BrokersDown: []int32{}}
+				Partitions: []partitionRow{}, BrokersDown: []int32{}, Kafka: rec.Kafka, Gone: rec.Gone}
 		}
 		owner, number, state, isState, errState := cl.root.ParsePartitionState(kv)
 		if isState && owner == name {
@@ -287,8 +312,12 @@ func readTopic(ctx context.Context, cl *client, name string) (*topicDescription,
 	}
 	cl.warn(bad)
 	for _, p := range record.List(name) {
-		if record.NoLog {
-			d.Partitions = append(d.Partitions, partitionRow{Partition: p.Number, Broker: p.Home, Replicas: []int32{}, ISR: []int32{}, Offline: []int32{}})
+		if record.NoLog || record.Kafka {
+			r := partitionRow{Partition: p.Number, Broker: p.Home, Replicas: []int32{}, ISR: []int32{}, Offline: []int32{}}
+			if record.Kafka {
+				r.Store = new(storeKafka)
+			}
+			d.Partitions = append(d.Partitions, r)
 			continue
 		}
 		state, ok := states[p.Number]

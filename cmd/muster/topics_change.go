@@ -17,7 +17,7 @@ import (
 )
 
 // topicConfig reads --config.
-func topicConfig(c *cli.Context) (map[string]string, error) {
+func topicConfig(c *cli.Context, topic string) (map[string]string, error) {
 	config := map[string]string{}
 	for _, setting := range c.StringSlice("config") {
 		k, v, ok := strings.Cut(setting, "=")
@@ -27,7 +27,7 @@ func topicConfig(c *cli.Context) (map[string]string, error) {
 		config[k] = v
 	}
 	if err := registry.ValidateTopicConfig(config); err != nil {
-		return nil, wrongUse("--config: %w", err)
+		return config, checkUnlessKafka(c, topic, wrongUse("--config: %w", err))
 	}
 	return config, nil
 }
@@ -51,7 +51,7 @@ func alterTopic(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	set, err := topicConfig(c)
+	set, err := topicConfig(c, name)
 	if err != nil {
 		return err
 	}
@@ -74,6 +74,12 @@ func alterTopic(c *cli.Context) error {
 			return err
 		}
 		out := alteredTopic{Topic: name, Partitions: len(before.Partitions), Config: before.Config}
+		if before.Kafka {
+			if err := alterKafkaTopic(c, cl, &out, total, set, remove); err != nil {
+				return err
+			}
+			return show(c, out, func(w io.Writer) { printAltered(w, out, set, remove) })
+		}
 		if total > 0 {
 			if err := cl.addPartitions(ctx, c, &out, int32(total)); err != nil {
 				return err
@@ -153,6 +159,8 @@ type deletedTopic struct {
 	Offsets     int64  `json:"offsets"`
 	OffsetsKept bool   `json:"offsets_kept"`
 	Resumed     bool   `json:"resumed"` // the deletion had been begun before
+	// Kafka reports that Kafka has deleted the topic. The daemon does not count groups, owners and offsets.
+	Kafka bool `json:"kafka,omitempty"`
 }
 
 // deletionLimit bounds the deletion of one topic: it visits every group.
@@ -170,7 +178,7 @@ func deleteTopics(c *cli.Context) error {
 		list := []deletedTopic{}
 		var failed error
 		for _, name := range names {
-			d, err := cl.deleteTopic(ctx, name, registry.DeleteOptions{KeepOffsets: c.Bool("keep-offsets")})
+			d, err := cl.deleteTopic(ctx, c, name)
 			if err != nil {
 				// What was deleted before is told all the same.
 				failed = err
@@ -187,10 +195,13 @@ func deleteTopics(c *cli.Context) error {
 	})
 }
 
-func (cl *client) deleteTopic(ctx context.Context, name string, o registry.DeleteOptions) (deletedTopic, error) {
+func (cl *client) deleteTopic(ctx context.Context, c *cli.Context, name string) (deletedTopic, error) {
 	ctx, cancel := context.WithTimeout(ctx, deletionLimit)
 	defer cancel()
-	d, err := registry.DeleteTopic(ctx, cl.store, cl.root, name, o)
+	d, err := registry.DeleteTopic(ctx, cl.store, cl.root, name, registry.DeleteOptions{KeepOffsets: c.Bool("keep-offsets")})
+	if errors.Is(err, registry.ErrInKafka) {
+		return deleteKafkaTopic(ctx, c, cl, name)
+	}
 	if errors.Is(err, registry.ErrNoTopic) {
 		return deletedTopic{}, fmt.Errorf("no topic %s: list the topics with: muster topics list", name)
 	}
@@ -199,6 +210,10 @@ func (cl *client) deleteTopic(ctx context.Context, name string, o registry.Delet
 }
 
 func printDeleted(w io.Writer, d deletedTopic) {
+	if d.Kafka {
+		fmt.Fprintf(w, "deleted topic %s in Kafka: %s, with their owners and offsets\n", d.Topic, safetext.Count(d.Partitions, "partition"))
+		return
+	}
 	what := "deleted topic"
 	if d.Resumed {
 		what = "finished the deletion of topic"

@@ -16,6 +16,7 @@ func TestTopicWithoutLog(t *testing.T) {
 		stdout, stderr string // substrings
 	}{
 		{"topics create shards --partitions 2", 1, "", "--no-log"},
+		{"topics create shards --replication-factor 3", 2, "", "replication factor above 1 is not supported yet\n"},
 		{"topics create shards --no-log --config flush.ms=1", 2, "", "a topic without a log has no settings"},
 		{"topics create shards --no-log --partitions 300", 0, "created topic shards with 300 partitions, no log\n", ""},
 		{"topics create shards --no-log", 1, "", "topic exists already"},
