@@ -34,11 +34,12 @@ func readAnswer(r io.Reader) ([]byte, error) {
 
 // peer is a version of the real Kafka on loopback, with all that it needs.
 type peer struct {
-	name      string
-	address   string
-	server    *process // the broker
-	logs      string   // its log.dirs; 4.4's only
-	processes []*process
+	name       string
+	address    string
+	server     *process // the broker
+	logs       string   // its log.dirs; 4.4's only
+	controller string   // its address; 4.4's only
+	processes  []*process
 }
 
 // kill ends the processes. Nothing that they have is needed any more.
@@ -164,7 +165,20 @@ func (b *bench) startKafka082(ctx context.Context, partitions int, zookeeper str
 
 // startKafka44 runs Kafka 4.4, one broker that is its own controller; with synced it
 // syncs each append. more are lines of its configuration.
-func (b *bench) startKafka44(ctx context.Context, partitions int, synced bool, more ...string) (p *peer, err error) {
+func (b *bench) startKafka44(ctx context.Context, partitions int, synced bool, more ...string) (*peer, error) {
+	more = append(more, fmt.Sprintf("num.partitions=%d", partitions))
+	if synced {
+		more = append(more, "log.flush.interval.messages=1") // flush.messages of all topics
+	}
+	p, err := b.startBroker44(ctx, 1, nil, more...)
+	if err == nil && synced {
+		p.name = "4.4, fsync"
+	}
+	return p, err
+}
+
+// startBroker44 runs a broker of Kafka 4.4. Without a controller it is its own.
+func (b *bench) startBroker44(ctx context.Context, id int, controller *peer, more ...string) (*peer, error) {
 	jars, err := b.jars(ctx, "kafka-4.4")
 	if err != nil {
 		return nil, err
@@ -173,14 +187,13 @@ func (b *bench) startKafka44(ctx context.Context, partitions int, synced bool, m
 	if err != nil {
 		return nil, err
 	}
-	p = &peer{name: "4.4", address: fmt.Sprintf("127.0.0.1:%d", ports.kafka)}
-	lines := append(more, "process.roles=broker,controller", "node.id=1", fmt.Sprintf("controller.quorum.bootstrap.servers=127.0.0.1:%d", ports.client),
-		fmt.Sprintf("listeners=PLAINTEXT://127.0.0.1:%d,CONTROLLER://127.0.0.1:%d", ports.kafka, ports.client), "controller.listener.names=CONTROLLER",
-		"offsets.topic.replication.factor=1", fmt.Sprintf("num.partitions=%d", partitions))
-	if synced {
-		p.name = "4.4, fsync"
-		lines = append(lines, "log.flush.interval.messages=1") // flush.messages of all topics
+	p := &peer{name: "4.4", address: loopback(ports.kafka), controller: loopback(ports.client)}
+	roles, listeners, quorum := "broker,controller", "PLAINTEXT://"+p.address+",CONTROLLER://"+p.controller, "--standalone"
+	if controller != nil {
+		roles, listeners, quorum, p.controller = "broker", "PLAINTEXT://"+p.address, "--no-initial-controllers", controller.controller
 	}
+	lines := append(more, "process.roles="+roles, fmt.Sprintf("node.id=%d", id), "controller.quorum.bootstrap.servers="+p.controller,
+		"listeners="+listeners, "controller.listener.names=CONTROLLER", "offsets.topic.replication.factor=1")
 	dir := filepath.Join(b.dir, fmt.Sprintf("kafka-44-%d", ports.kafka))
 	p.logs = dir
 	conf, err := b.writeLines(filepath.Base(dir)+".properties", append(lines, "log.dirs="+dir)...)
@@ -188,7 +201,7 @@ func (b *bench) startKafka44(ctx context.Context, partitions int, synced bool, m
 		return nil, err
 	}
 	options := []string{"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"}
-	format := java(jars, options, "kafka.tools.StorageTool", "format", "--standalone", "--config", conf, "--cluster-id", "muster-figures-44AAAA")
+	format := java(jars, options, "kafka.tools.StorageTool", "format", quorum, "--config", conf, "--cluster-id", "muster-figures-44AAAA")
 	if err := b.call(ctx, "kafka-format", format...); err != nil {
 		return nil, err
 	}

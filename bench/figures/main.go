@@ -26,6 +26,8 @@
 //	zookeeper_client.go  a session on a raw connection
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
 //	topics.go      the topics of both servers for that
+//	behind.go      a daemon with --kafka beside direct clients: throughput
+//	behind_clients.go  producers that wait, many readers, and the death of a leader
 //	compare.go     what a comparison is, and how it is printed
 //	load.go        who commits: raw sockets, frames that are prepared
 //	kafka.go       the real Kafka 0.8.2.2 and 4.4, to compare with
@@ -77,6 +79,7 @@ type bench struct {
 	binary      string
 	figures     []*figure
 	comparisons []*comparison
+	front       *front // in the section behind
 }
 
 // part is a section, or a part of one, that a flag can select.
@@ -100,6 +103,7 @@ var sections = []part{
 	{"zookeeper", (*bench).measureZooKeeper},
 	{"produce", (*bench).measureProduce},
 	{"fetch", (*bench).measureFetch},
+	{"behind", (*bench).measureBehind},
 }
 
 // The children ask the kernel to be killed when the thread that started them
@@ -118,13 +122,13 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range slices.Concat(groupParts, coordinatorParts) {
+	for _, p := range slices.Concat(groupParts, coordinatorParts, behindParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, produce and fetch")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, produce, fetch and behind")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
@@ -132,11 +136,11 @@ func parseFlags() (o options, err error) {
 	flag.IntVar(&o.joins, "joins", 10, "how many of the groups on a connection join at the same time")
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
-	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, produce and fetch; needs java, and mvn to download the jars once")
+	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, produce and fetch, and run behind; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
-	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce and fetch is counted")
+	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch and behind is counted")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections groups and coordinators, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections groups, coordinators and behind, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 40*time.Minute, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	flag.Parse()

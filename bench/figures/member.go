@@ -17,7 +17,7 @@ import (
 // answerLimit bounds the wait for the answers to one write.
 const answerLimit = 2 * time.Minute
 
-// link is a connection for requests of flexible versions.
+// link is a connection for requests that name their version.
 type link struct {
 	net.Conn
 	in *bufio.Reader
@@ -61,8 +61,11 @@ func exchange[R kmsg.Response](l *link, reqs ...kmsg.Request) ([]R, error) {
 	for i, req := range reqs {
 		resps[i] = req.ResponseKind().(R)
 		b, err := readAnswer(l.in)
+		if req.IsFlexible() {
+			b = b[min(1, len(b)):] // after the header's tags
+		}
 		if err == nil {
-			err = resps[i].ReadFrom(b[min(1, len(b)):]) // after the header's tags
+			err = resps[i].ReadFrom(b)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", kmsg.NameForKey(req.Key()), err)

@@ -95,11 +95,15 @@ func (s *store) with(ctx context.Context, topic string, partitions int, flush st
 	if err := s.create(ctx, topic, partitions, flush); err != nil {
 		return err
 	}
-	err := f()
+	return errors.Join(f(), s.discard(ctx, topic))
+}
+
+// discard deletes a topic, and waits until its files are gone.
+func (s *store) discard(ctx context.Context, topic string) error {
 	if ctx.Err() != nil {
-		return err // all is about to end
+		return nil // all is about to end
 	}
-	return errors.Join(err, s.remove(ctx, topic), until(ctx, 10*time.Millisecond, deleteLimit, "delete the files of "+topic, func() (bool, error) {
+	return errors.Join(s.remove(ctx, topic), until(ctx, 10*time.Millisecond, deleteLimit, "delete the files of "+topic, func() (bool, error) {
 		left, err := filepath.Glob(filepath.Join(s.logs, topic+"-*"))
 		return len(left) == 0, errors.Join(err, s.server.alive())
 	}))

@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kversion"
 )
 
 // options are the flags, which explain them.
@@ -34,6 +35,7 @@ type options struct {
 	partitions int
 	size       int
 	acks       string
+	legacy     string
 	prepared   bool
 	records    int64
 	rate       int
@@ -55,6 +57,7 @@ func parseFlags() (o options, verb string, err error) {
 	flag.IntVar(&o.partitions, "partitions", 1, "partitions of the topic; all get the same number of records")
 	flag.IntVar(&o.size, "size", 1000, "bytes of a record's value; it has no key")
 	flag.StringVar(&o.acks, "acks", "all", "all (idempotent) or 1")
+	flag.StringVar(&o.legacy, "legacy", "", "send the requests of Kafka `0.8` or 0.10")
 	flag.BoolVar(&o.prepared, "prepared", false, "produce batches that were made before, or fetch without decoding records")
 	flag.Int64Var(&o.records, "records", 0, "produce so many records, however long that takes")
 	flag.IntVar(&o.rate, "rate", 0, "produce so many records each second, and say how long their acknowledgement took; 0 for as many as possible")
@@ -71,8 +74,10 @@ func parseFlags() (o options, verb string, err error) {
 		err = errors.New("-acks is all or 1")
 	case min(o.partitions, o.size) < 1 || o.records < 0 || o.rate < 0 || o.warm < 0 || o.long <= 0:
 		err = errors.New("-partitions and -size must be at least 1, -records, -rate and -warm at least 0, -long more")
-	case o.prepared && o.rate > 0:
-		err = errors.New("-rate is not for prepared batches")
+	case o.legacy != "" && o.legacy != "0.8" && o.legacy != "0.10":
+		err = errors.New("-legacy is 0.8 or 0.10")
+	case o.prepared && (o.rate > 0 || o.legacy != ""):
+		err = errors.New("-rate and -legacy are not for prepared batches")
 	}
 	return o, flag.Arg(0), err
 }
@@ -100,6 +105,9 @@ func run() error {
 // decides how much is under way.
 func (o options) client(more ...kgo.Opt) (*kgo.Client, error) {
 	opts := append([]kgo.Opt{kgo.SeedBrokers(o.broker), kgo.ClientID("transfer"), kgo.MetadataMinAge(100 * time.Millisecond)}, more...)
+	if versions := map[string]func() *kversion.Versions{"0.8": kversion.V0_8_2, "0.10": kversion.V0_10_0}[o.legacy]; versions != nil {
+		opts = append(opts, kgo.MaxVersions(versions()))
+	}
 	cl, err := kgo.NewClient(opts...)
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)

@@ -23,10 +23,11 @@ const (
 	topicLimit = time.Minute
 )
 
-// place is where a topic is: on one broker, with all its partitions.
+// place is where a topic is.
 type place struct {
 	id     [16]byte
-	broker *kgo.Broker
+	client *kgo.Client
+	broker *kgo.Broker // for prepared batches, which need all partitions on one broker
 }
 
 // find waits until all partitions have a leader.
@@ -46,7 +47,7 @@ func find(ctx context.Context, cl *kgo.Client, topic string, partitions int) (at
 		for _, p := range resp.Topics[0].Partitions {
 			if p.ErrorCode == 0 && p.Leader >= 0 {
 				led++
-				at.broker = cl.Broker(int(p.Leader))
+				at.client, at.broker = cl, cl.Broker(int(p.Leader))
 			}
 		}
 		if at.id = resp.Topics[0].TopicID; led == partitions {
@@ -67,11 +68,11 @@ func (at place) ends(ctx context.Context, topic string, partitions int) ([]int64
 	asked.Topic = topic
 	for n := range partitions {
 		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp = int32(n), -1
+		p.Partition, p.Timestamp, p.MaxNumOffsets = int32(n), -1, 1
 		asked.Partitions = append(asked.Partitions, p)
 	}
 	req.Topics = append(req.Topics, asked)
-	kresp, err := at.broker.Request(ctx, req)
+	kresp, err := at.client.Request(ctx, req)
 	if err != nil {
 		return nil, fmt.Errorf("ends of topic %q: %w", topic, err)
 	}
@@ -80,7 +81,7 @@ func (at place) ends(ctx context.Context, topic string, partitions int) ([]int64
 		if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
 			return nil, fmt.Errorf("end of partition %d: %w", p.Partition, err)
 		}
-		ends[p.Partition] = p.Offset
+		ends[p.Partition] = slices.Max(append(p.OldStyleOffsets, p.Offset)) // version 0 has a list
 	}
 	return ends, nil
 }

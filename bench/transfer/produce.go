@@ -41,8 +41,11 @@ func produce(ctx context.Context, o options) (*result, error) {
 	opts := []kgo.Opt{kgo.DefaultProduceTopic(o.topic), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(linger),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedBytes(buffered), kgo.MaxBufferedRecords(buffered)}
 	if o.acks == "1" {
+		opts = append(opts, kgo.RequiredAcks(kgo.LeaderAck()))
+	}
+	if o.acks == "1" || o.legacy != "" {
 		// As many requests under way as an idempotent producer has.
-		opts = append(opts, kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite(), kgo.MaxProduceRequestsInflightPerBroker(5))
+		opts = append(opts, kgo.DisableIdempotentWrite(), kgo.MaxProduceRequestsInflightPerBroker(5))
 	}
 	var err error
 	if p.cl, err = o.client(opts...); err != nil {
