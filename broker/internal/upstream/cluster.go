@@ -10,7 +10,6 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -82,7 +81,7 @@ func newQuestion() *question { return &question{topics: map[string]bool{}, done:
 // New returns a Cluster that has not connected yet.
 func New(o Options) *Cluster {
 	c := &Cluster{opts: o, wake: make(chan struct{}, 1), changed: make(chan struct{}), next: newQuestion(), down: true,
-		failure: errors.New("Kafka has not answered yet")} //lint:ignore ST1005 Kafka is a name
+		failure: fmt.Errorf("%s has not answered yet", kafkaAt(o.Seeds...))}
 	c.routes.Store(&Routes{})
 	c.metrics = newMetrics(o.Metrics, func() bool { return c.Up() == nil })
 	c.probe, c.shared = c.newClient(o.Dialer.DialContext, nil), c.newClient(c.dialVerified, nil)
@@ -120,7 +119,7 @@ func (c *Cluster) ID() string {
 func (c *Cluster) Seeds() []string { return c.opts.Seeds }
 
 // String names the cluster in messages.
-func (c *Cluster) String() string { return "Kafka at " + strings.Join(c.opts.Seeds, ",") }
+func (c *Cluster) String() string { return kafkaAt(c.opts.Seeds...) }
 
 // Serves reports whether a topic of Kafka is to be mirrored and served.
 func (c *Cluster) Serves(topic string) bool {

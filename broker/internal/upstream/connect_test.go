@@ -1,22 +1,237 @@
 package upstream_test
 
 import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/certs"
 )
 
-func TestReadyNamesTheCluster(t *testing.T) {
+func textFile(t *testing.T, text string) string {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return name
+}
+
+// connectTo returns a Cluster that has tried to connect, and that runs if it has succeeded.
+func connectTo(t *testing.T, seeds []string, credentials client.Credentials) (*upstream.Cluster, error) {
+	t.Helper()
+	dialer, err := credentials.Dialer(false)
+	if err != nil {
+		return nil, err
+	}
+	c := upstream.New(upstream.Options{Seeds: seeds, Dialer: dialer, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
+	t.Cleanup(c.Close)
+	if err := c.Connect(t.Context()); err != nil {
+		return nil, err
+	}
+	done := make(chan struct{})
+	go func() { defer close(done); c.Run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	return c, nil
+}
+
+func TestConnectNamesTheCause(t *testing.T) {
 	t.Parallel()
-	d := behind.Start(t, behind.Config(t, behind.Kafka(t, kfake.ClusterID("blue"))))
-	ready, checks := d.Ready()
-	for _, c := range checks {
-		if ready && c.Name == "kafka" && strings.Contains(c.Reason, "blue") {
-			return
+	server, user, stranger := certs.New(t, "kafka"), certs.New(t, "muster"), certs.New(t, "stranger")
+	password := textFile(t, "\ufeffsecret\r\n")
+	sasl := func(mechanism string) []kfake.Opt {
+		return []kfake.Opt{kfake.EnableSASL(), kfake.Superuser(mechanism, "u", "secret"), kfake.TLS(server.Server())}
+	}
+	login := func(mechanism string) client.Credentials {
+		return client.Credentials{CACert: server.Cert, SASL: mechanism, User: "u", PasswordFile: password}
+	}
+	mutual := []kfake.Opt{kfake.TLS(server.Server(user))}
+	for name, c := range map[string]struct {
+		kafka       []kfake.Opt
+		credentials client.Credentials
+		want        string
+	}{
+		"PLAIN":               {sasl("PLAIN"), login("plain"), ""},
+		"SCRAM-SHA-256":       {sasl("SCRAM-SHA-256"), login("SCRAM-SHA-256"), ""},
+		"SCRAM-SHA-512":       {sasl("SCRAM-SHA-512"), login("scram-sha-512"), ""},
+		"client certificate":  {mutual, client.Credentials{CACert: server.Cert, Cert: user.Cert, Key: user.Key}, ""},
+		"Kafka 2.8":           {[]kfake.Opt{kfake.MaxVersions(kversion.V2_8_0())}, client.Credentials{}, ""},
+		"Kafka 2.7":           {[]kfake.Opt{kfake.MaxVersions(kversion.V2_7_0())}, client.Credentials{}, "needs Kafka 2.8 or later"},
+		"no SASL":             {sasl("PLAIN"), client.Credentials{CACert: server.Cert}, "--kafka-sasl"},
+		"no TLS":              {sasl("PLAIN"), client.Credentials{}, "--kafka-tls"},
+		"other authority":     {sasl("PLAIN"), client.Credentials{CACert: stranger.Cert}, "check --kafka-cacert"},
+		"other certificate":   {mutual, client.Credentials{CACert: server.Cert, Cert: stranger.Cert, Key: stranger.Key}, "--kafka-cert"},
+		"key of another":      {mutual, client.Credentials{Cert: user.Cert, Key: stranger.Key}, "does not match"},
+		"no key":              {mutual, client.Credentials{Cert: user.Cert}, "set both"},
+		"Java's store":        {mutual, client.Credentials{CACert: textFile(t, "\xfe\xed\xfe\xed")}, "not a PEM file"},
+		"unknown mechanism":   {nil, login("gssapi"), "want plain, scram-sha-256"},
+		"user without SASL":   {nil, client.Credentials{User: "u"}, "set all three"},
+		"empty password file": {nil, client.Credentials{SASL: "plain", User: "u", PasswordFile: textFile(t, "\n")}, "is empty"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, err := connectTo(t, behind.Kafka(t, append(c.kafka, kfake.NumBrokers(1))...).ListenAddrs(), c.credentials)
+			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+				t.Errorf("got %v, want %q", err, c.want)
+			}
+		})
+	}
+}
+
+func TestPlainPasswordStaysOnLoopback(t *testing.T) {
+	credentials := client.Credentials{SASL: "plain", User: "u", PasswordFile: textFile(t, "secret")}
+	for _, insecure := range []bool{false, true} {
+		dialer, err := credentials.Dialer(insecure)
+		if err != nil {
+			t.Fatal(err)
+		}
+		dialer.Dial = func(context.Context, string) (net.Conn, error) { // a pipe has no loopback address
+			conn, _ := net.Pipe()
+			return conn, nil
+		}
+		if _, err := dialer.DialContext(t.Context(), "tcp", "kafka:9092"); errors.Is(err, client.ErrRefused) == insecure {
+			t.Errorf("with insecure=%v: %v", insecure, err)
 		}
 	}
-	t.Errorf("ready %v, checks %v", ready, checks)
+}
+
+func TestWrongAdvertisedAddress(t *testing.T) {
+	t.Parallel()
+	kafka, nobody := behind.Kafka(t, kfake.NumBrokers(1)), netip.MustParseAddrPort(freeport.Must())
+	kafka.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		resp := req.ResponseKind().(*kmsg.MetadataResponse)
+		resp.ClusterID, resp.Brokers = new("blue"), []kmsg.MetadataResponseBroker{{Host: nobody.Addr().String(), Port: int32(nobody.Port())}}
+		return resp, nil, true
+	})
+	_, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{})
+	if err == nil || !strings.Contains(err.Error(), nobody.String()) || !strings.Contains(err.Error(), "advertised.listeners") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestAnotherClusterAtTheSameAddress(t *testing.T) {
+	t.Parallel()
+	address := freeport.Must()
+	port := int(netip.MustParseAddrPort(address).Port())
+	blue := behind.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"), kfake.SeedTopics(1, "orders"))
+	c, err := connectTo(t, []string{address}, client.Credentials{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	route, err := c.Routes().Route("orders", uuid.Nil, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	blue.Close()
+	green := behind.Kafka(t, kfake.Ports(port), kfake.ClusterID("green"))
+	green.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
+		t.Error("the other cluster got a Produce request")
+		return nil, nil, false
+	})
+	lane, err := c.NewClient()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lane.Close()
+	if _, err := lane.Send(t.Context(), route.Leader, kmsg.NewPtrProduceRequest()); !errors.Is(err, upstream.ErrNotSent) || !strings.Contains(err.Error(), `"green"`) {
+		t.Errorf("Send: %v", err)
+	}
+	if err := c.Refresh(t.Context()); err == nil || c.Routes().Topics["orders"] == nil {
+		t.Errorf("Refresh: %v, with topics %v", err, c.Routes().Topics)
+	}
+}
+
+func TestLostResponseMayHaveBeenSent(t *testing.T) {
+	t.Parallel()
+	kafka := behind.Kafka(t, kfake.NumBrokers(1))
+	c, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	kafka.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) { return nil, errors.New("close"), true })
+	lane, err := c.NewClient()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lane.Close()
+	if _, err := lane.Send(t.Context(), 0, kmsg.NewPtrProduceRequest()); err == nil || errors.Is(err, upstream.ErrNotSent) {
+		t.Errorf("Send: %v", err)
+	}
+}
+
+func TestOnlyKafkaSaysThatATopicIsUnknown(t *testing.T) {
+	t.Parallel()
+	kafka := behind.Kafka(t, kfake.SeedTopics(1, "orders"))
+	c, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	id := c.Routes().Topics["orders"].ID
+	want := func(topic string, want error) {
+		t.Helper()
+		if err := c.Refresh(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.Routes().Route(topic, id, 0); err != want {
+			t.Errorf("route of %s: %v, want %v", topic, err, want)
+		}
+	}
+	want("orders", nil)
+	want("never-asked", kerr.LeaderNotAvailable)
+	if err := kafka.DeleteTopic("orders"); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Refresh(t.Context(), "orders"); err != nil || c.Routes().Topics["orders"].Err != kerr.UnknownTopicOrPartition {
+		t.Errorf("Refresh: %v, with %+v", err, c.Routes().Topics["orders"])
+	}
+	if err := kafka.CreateTopic("orders", 1, nil); err != nil {
+		t.Fatal(err)
+	}
+	want("orders", kerr.UnknownTopicID)
+}
+
+func TestStartWithoutKafka(t *testing.T) {
+	t.Parallel()
+	address := freeport.Must()
+	port := int(netip.MustParseAddrPort(address).Port())
+	first := behind.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"))
+	cfg, fresh := behind.Config(t, first), behind.Config(t, first)
+	behind.Start(t, cfg).Stop()
+	first.Close()
+
+	if _, err := broker.Start(t.Context(), fresh); err == nil || !strings.Contains(err.Error(), "does not answer") {
+		t.Errorf("a new daemon: %v", err)
+	}
+	d := behind.Start(t, cfg)
+	if ready, checks := d.Ready(); ready || !strings.Contains(monitor.Summary(checks), address) {
+		t.Errorf("a daemon that has run before: ready %v, checks %v", ready, checks)
+	}
+	behind.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"))
+	for deadline := time.Now().Add(behind.Patience); ; time.Sleep(10 * time.Millisecond) {
+		if ready, checks := d.Ready(); ready {
+			break
+		} else if time.Now().After(deadline) {
+			t.Fatalf("not ready after Kafka's return: %v", checks)
+		}
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 const (
@@ -36,19 +38,38 @@ func otherCluster(got, want string) error {
 	return fmt.Errorf("%w: its id is %q, but this registry's topics are in cluster %q", errOtherCluster, got, want)
 }
 
-// metadata returns the first usable response of any broker. Nil topics means all.
+// metadata returns the response of a broker that answers at its advertised address. Nil topics means
+// all. A seed alone is not enough, because all other requests go to the advertised addresses.
 func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.MetadataResponse, error) {
-	type result struct {
-		address string
-		resp    *kmsg.MetadataResponse
-		err     error
+	first, err := c.firstMetadata(ctx, c.addresses(), topics)
+	if err != nil {
+		return nil, err
 	}
+	if advertised := slices.Sorted(maps.Values(brokerAddresses(first.resp))); !slices.Contains(advertised, first.address) {
+		seed := first.address
+		if first, err = c.firstMetadata(ctx, advertised, topics); err != nil {
+			return nil, fmt.Errorf("%w; the broker at %s advertises that address: check its advertised.listeners", err, seed)
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.preferred = first.address
+	return first.resp, nil
+}
+
+type metadataResult struct {
+	address string
+	resp    *kmsg.MetadataResponse
+	err     error
+}
+
+// firstMetadata asks the addresses in order, until one gives a usable response.
+func (c *Cluster) firstMetadata(ctx context.Context, addresses, topics []string) (metadataResult, error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	addresses := c.addresses()
-	results := make(chan result, len(addresses))
+	results := make(chan metadataResult, len(addresses))
 	failures := map[string]error{}
 	for asked := 0; len(failures) < len(addresses); {
 		var hedge <-chan time.Time
@@ -56,7 +77,7 @@ func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.Metadata
 			address := addresses[asked]
 			wg.Go(func() {
 				resp, err := c.metadataOf(ctx, address, topics)
-				results <- result{address, resp, err}
+				results <- metadataResult{address, resp, err}
 			})
 			asked, hedge = asked+1, time.After(hedgeDelay)
 		}
@@ -64,26 +85,27 @@ func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.Metadata
 		case <-hedge:
 		case r := <-results:
 			if r.err == nil {
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				c.preferred = r.address
-				return r.resp, nil
+				return r, nil
 			}
 			failures[r.address] = r.err
 		}
 	}
-	return nil, c.summarize(failures)
+	return metadataResult{}, summarize(failures)
 }
 
-// summarize returns the failure that says most: a refusal, or else that of the first seed.
-func (c *Cluster) summarize(failures map[string]error) error {
-	for _, address := range slices.Concat(c.opts.Seeds, c.addresses()) {
+// summarize returns the failure that says most: a refusal, or else that of the first address.
+func summarize(failures map[string]error) error {
+	addresses := slices.Sorted(maps.Keys(failures))
+	for _, address := range addresses {
 		if err := failures[address]; errors.Is(err, client.ErrRefused) || errors.Is(err, errTooOld) || errors.Is(err, errOtherCluster) {
-			return fmt.Errorf("Kafka at %s: %w", address, err) //lint:ignore ST1005 Kafka is a name
+			return fmt.Errorf("%s: %w", kafkaAt(address), err)
 		}
 	}
-	return fmt.Errorf("%s %w: %w", c, ErrUnreachable, failures[c.opts.Seeds[0]])
+	return fmt.Errorf("%s %w: %w", kafkaAt(addresses...), ErrUnreachable, failures[addresses[0]])
 }
+
+// kafkaAt names a cluster in messages.
+func kafkaAt(addresses ...string) string { return "Kafka at " + safetext.List(addresses, 3) }
 
 // metadataOf asks one broker, and checks its version and its cluster's id.
 func (c *Cluster) metadataOf(ctx context.Context, address string, topics []string) (*kmsg.MetadataResponse, error) {

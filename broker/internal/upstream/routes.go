@@ -59,10 +59,7 @@ func (r *Routes) Route(topic string, id uuid.UUID, partition int32) (Route, erro
 // apply returns the routes after a Metadata response, or r if nothing has changed. all says that
 // the response lists every topic.
 func (r *Routes) apply(resp *kmsg.MetadataResponse, all bool, serves func(string) bool) *Routes {
-	next := &Routes{Brokers: make(map[int32]string, len(resp.Brokers)), Topics: make(map[string]*Topic, len(r.Topics)), Listed: r.Listed || all}
-	for _, b := range resp.Brokers {
-		next.Brokers[b.NodeID] = client.NewNode(b.NodeID, b.Host, b.Port).Address
-	}
+	next := &Routes{Brokers: brokerAddresses(resp), Topics: make(map[string]*Topic, len(r.Topics)), Listed: r.Listed || all}
 	if !all {
 		maps.Copy(next.Topics, r.Topics)
 	}
@@ -75,6 +72,14 @@ func (r *Routes) apply(resp *kmsg.MetadataResponse, all bool, serves func(string
 		return r
 	}
 	return next
+}
+
+func brokerAddresses(resp *kmsg.MetadataResponse) map[int32]string {
+	addresses := make(map[int32]string, len(resp.Brokers))
+	for _, b := range resp.Brokers {
+		addresses[b.NodeID] = client.NewNode(b.NodeID, b.Host, b.Port).Address
+	}
+	return addresses
 }
 
 // update returns the topic that in describes, or t, which may be nil, if that is the same. A broker
