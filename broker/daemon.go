@@ -100,6 +100,9 @@ const (
 	startLimit = 2 * time.Minute
 	// drainLimit is how long a stop waits for requests in progress.
 	drainLimit = 5 * time.Second
+	// dismissLimit is how long a stop with --kafka waits for old producers before that. Kafka
+	// takes up to 10 s to replace a leader that was killed.
+	dismissLimit = 12 * time.Second
 )
 
 // Start brings a daemon up; when it returns, clients can connect. Every error
@@ -390,6 +393,11 @@ func (d *Daemon) Close() error {
 			d.server.HandOver(d.ctx)
 		}
 		d.leaders.Leave(d.ctx)
+		if d.kafka != nil { // any other daemon can take the producers
+			ctx, cancel := context.WithTimeout(d.ctx, dismissLimit)
+			d.wire.DismissProducers(ctx)
+			cancel()
+		}
 		stop() // requests under way still need everything else
 	}
 	d.cancel()

@@ -84,6 +84,8 @@ type Request struct {
 	released      bool
 	kept          int // bytes that stay in use after Release
 	followed      chan struct{}
+
+	unacknowledged bool // a Produce with acks=0
 }
 
 // Followed returns a channel that is closed when the next request begins to arrive on the
@@ -136,6 +138,7 @@ type conn struct {
 
 	connected time.Time
 	outdated  atomic.Bool // see Request.Outdated
+	producer  producer
 
 	queue  chan pending // to the writer; nil while it dozes. Never full: window admits no more than its capacity
 	writer sync.WaitGroup
@@ -234,6 +237,7 @@ func (c *conn) accept(size int) error {
 	if v, ok := req.Body.(*kmsg.ApiVersionsRequest); ok && v.ClientSoftwareName != "" {
 		c.software = fmt.Sprintf("%.64s %.64s", v.ClientSoftwareName, v.ClientSoftwareVersion)
 	}
+	c.producer.note(req)
 	answer := handler(c.ctx, req)
 	c.followed = req.followed
 	if req.reuse {
@@ -401,7 +405,7 @@ func (c *conn) complete(p pending) {
 
 // answer runs one Answer and writes what it returns. failed is what the hook made of it.
 func (c *conn) answer(p pending) (failed bool, written int, err error) {
-	if p.answer == nil {
+	if p.answer == nil || c.skipsAnswer(p.req) {
 		return false, 0, nil
 	}
 	resp, err := c.runAnswer(p)
@@ -421,6 +425,10 @@ func (c *conn) answer(p pending) (failed bool, written int, err error) {
 	defer releaseAll(inserts)
 	if hook := c.srv.opts.Hooks.OnAnswer; hook != nil { // after the encoding, which may meet an error of its own
 		failed = hook(p.req.Body.Key(), resp)
+	}
+	if c.producer.muted.Load() {
+		c.producer.dropped.Add(1)
+		return failed, 0, nil
 	}
 	if n := len(*buf); n > ownMemory {
 		defer c.holdResponse(n)()

@@ -24,6 +24,9 @@
 // A connection on which nothing happens is down to its reader, and that to a byte to
 // read into (doze.go).
 //
+// Before a Shutdown, the server can end the connections of producers that do not retry
+// in a way that loses no request (producers.go).
+//
 // Invariants:
 //   - nothing is allocated before the size that asks for it has been checked: that of a
 //     frame, and of all that the codec will make of it (layout.go, measure.go);

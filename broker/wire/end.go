@@ -84,7 +84,7 @@ func (c *conn) finish() {
 	if c.draining {
 		wait = drainLingerTime
 	}
-	if tcp, ok := c.nc.(interface{ CloseWrite() error }); ok && tcp.CloseWrite() == nil {
+	if closeWrite(c.nc) {
 		_ = c.nc.SetReadDeadline(time.Now().Add(wait))
 		return
 	}

@@ -106,6 +106,9 @@ type Server struct {
 
 	draining chan struct{} // closed when Shutdown begins
 
+	dismissing atomic.Bool  // DismissProducers has begun
+	hurried    atomic.Int64 // bytes of the requests whose Answers it has skipped
+
 	frames, decoded *pool        // memory for requests
 	responses       atomic.Int64 // bytes of the large responses that are being written
 	buffers         sync.Pool    // of *[]byte, for responses
@@ -150,10 +153,9 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	var connections sync.WaitGroup
 	err = s.accept(ctx, ln, &connections)
 	_ = ln.Close()
-	select {
-	case <-s.draining: // the connections end by themselves, or when Shutdown loses patience
+	if isClosed(s.draining) || s.dismissing.Load() { // the connections end by themselves, or when Shutdown loses patience
 		err = nil
-	default:
+	} else {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
 		}
