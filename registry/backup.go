@@ -72,13 +72,13 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 	}
 	h := BackupHeader{Version: backupVersion, Root: root.String(), Revision: revision, Time: time.Now().UTC().Truncate(time.Second)}
 	for _, kv := range kvs {
-		if kv.Key == root.Restoring() {
+		if root.MarksRestore(kv) {
 			return BackupHeader{}, fmt.Errorf("back up %s: a restore there is unfinished: run it again first", root)
 		}
 	}
 	stale := staleStats(root, kvs)
 	kvs = slices.DeleteFunc(kvs, func(kv KV) bool {
-		return kv.Lease != 0 || root.Locate(kv.Key).Kind == KindProtocol || stale[kv.Key] || kv.Key == root.Restored()
+		return kv.Lease != 0 || root.Locate(kv.Key).Kind == KindProtocol || stale[kv.Key] || kv.Key == root.Restored() || kv.Key == root.Restoring()
 	})
 	h.Keys = len(kvs)
 	hash := sha256.New()

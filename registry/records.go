@@ -32,6 +32,8 @@ type BrokerRecord struct {
 	Timestamp string `json:"timestamp"`
 	// Format is the newest format of stored data that the daemon knows; 0 stands for 1.
 	Format int32 `json:"format,omitempty"`
+	// KafkaTopics is the daemon's --kafka-topics.
+	KafkaTopics string `json:"kafka_topics,omitempty"`
 }
 
 // Address returns the broker's address as host:port.
@@ -76,7 +78,8 @@ type TopicRecord struct {
 	// Kafka marks a topic whose records are in the Kafka cluster behind the daemons. It has no
 	// replicas and no partition states, and every daemon serves it.
 	Kafka bool `json:"kafka,omitempty"`
-	// Gone is the time in milliseconds since which Kafka has not had such a topic, or "".
+	// Gone is the time in milliseconds since which Kafka has not had this topic or no daemon has
+	// served it, or "". Such a topic is hidden.
 	Gone string `json:"gone,omitempty"`
 }
 

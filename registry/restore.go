@@ -183,6 +183,8 @@ func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, er
 			missing--
 		}
 		switch {
+		case kv.Key == key && !root.MarksRestore(kv): // a daemon with --kafka has run here
+			other = cmp.Or(other, root.Kafka())
 		case kv.Key == key && string(kv.Value) != b.hash:
 			return Cond{}, fmt.Errorf("%w: another backup, with hash %s, was being restored: restore that one again, or delete everything under %s first", ErrNotEmpty, excerpt(kv.Value), root)
 		case kv.Key == key:

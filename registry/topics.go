@@ -77,7 +77,8 @@ func LiveBrokers(ctx context.Context, st Store, root Root) (map[int32]BrokerReco
 // The error wraps [ErrTopicDeleting] if a topic of that name is being deleted. It wraps
 // [ErrTopicCollision] if another topic's name differs only in "." and "_", even if both are
 // created at the same time. Kafka refuses such pairs because its metrics cannot tell them
-// apart.
+// apart. In a cluster with a [KafkaRecord] it wraps [ErrInKafka], unless the topic is internal or
+// has no log.
 func CreateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, brokers []int32) (TopicRecord, error) {
 	rec, err := newTopic(spec, brokers)
 	if err == nil && !spec.NoLog {
@@ -99,7 +100,7 @@ func ValidateTopic(ctx context.Context, st Store, root Root, spec TopicSpec, bro
 		err = checkStore(ctx, st, root, spec.Name, nil, spec.Config)
 	}
 	if err == nil {
-		_, err = createRecord(ctx, st, root, spec.Name, nil)
+		_, err = createRecord(ctx, st, root, spec, nil)
 	}
 	if err != nil {
 		return TopicRecord{}, fmt.Errorf("create topic %s: %w", excerpt([]byte(spec.Name)), err)
@@ -165,7 +166,7 @@ func createTopic(ctx context.Context, st Store, root Root, spec TopicSpec, rec T
 		}
 	}
 	then = append(then, first...)
-	revision, err := createRecord(ctx, st, root, spec.Name, then)
+	revision, err := createRecord(ctx, st, root, spec, then)
 	if err != nil {
 		return err
 	}
@@ -174,8 +175,10 @@ func createTopic(ctx context.Context, st Store, root Root, spec TopicSpec, rec T
 
 // createRecord runs the operations in then if no topic has the name or a colliding one, and
 // none of that name is being deleted. It returns the revision of the transaction.
-func createRecord(ctx context.Context, st Store, root Root, name string, then []Op) (int64, error) {
+func createRecord(ctx context.Context, st Store, root Root, spec TopicSpec, then []Op) (int64, error) {
+	name := spec.Name
 	topic, marker := root.Topic(name), root.DeletedTopic(name)
+	needsDisk := !spec.NoLog && !InternalTopic(name)
 	for {
 		g, err := guardName(ctx, st, root, name)
 		if err != nil {
@@ -185,12 +188,17 @@ func createRecord(ctx context.Context, st Store, root Root, name string, then []
 		for _, other := range g.others {
 			t.Else = append(t.Else, Get(root.Topic(other)))
 		}
+		if needsDisk {
+			t.If, t.Else = append(t.If, Absent(root.Kafka())), append(t.Else, Get(root.Kafka()))
+		}
 		res, err := st.Txn(ctx, t)
 		switch {
 		case err != nil:
 			return 0, err
 		case res.Succeeded:
 			return res.Revision, nil
+		case needsDisk && len(res.Items[len(res.Items)-1].KVs) > 0:
+			return 0, ErrInKafka
 		case len(res.Items[0].KVs) > 0:
 			return 0, ErrTopicExists
 		case len(res.Items[1].KVs) > 0:

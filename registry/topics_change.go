@@ -37,7 +37,7 @@ func AddPartitions(ctx context.Context, st Store, root Root, topic string, total
 // written afterwards, as in [CreateTopic].
 //
 // Growing __consumer_offsets does not move any group to another of its partitions: see
-// TopicRecord.GroupPartitions.
+// TopicRecord.GroupPartitions. The error wraps [ErrInKafka] for a topic that is mirrored from Kafka.
 func GrowTopic(ctx context.Context, st Store, root Root, topic string, g Growth, liveBrokers []int32) (TopicRecord, error) {
 	fail := func(err error) (TopicRecord, error) {
 		return TopicRecord{}, fmt.Errorf("add partitions to topic %s: %w", excerpt([]byte(topic)), err)
@@ -49,6 +49,9 @@ func GrowTopic(ctx context.Context, st Store, root Root, topic string, g Growth,
 		kv, rec, err := readTopic(ctx, st, root, topic)
 		if err != nil {
 			return fail(err)
+		}
+		if rec.Kafka {
+			return fail(ErrInKafka)
 		}
 		from := int32(len(rec.Partitions))
 		if err := rec.extend(topic, g.Total, g.Placement, liveBrokers); err != nil {
@@ -221,7 +224,8 @@ func AlterTopicConfig(ctx context.Context, st Store, root Root, topic string, se
 
 // ChangeTopicConfig changes a topic's settings by compare-and-swap, and returns the new
 // settings. change edits the map in place and must validate what it sets. It is called again
-// if another writer comes first. With validateOnly nothing is written.
+// if another writer comes first. With validateOnly nothing is written. The error wraps
+// [ErrInKafka] for a topic that is mirrored from Kafka.
 func ChangeTopicConfig(ctx context.Context, st Store, root Root, topic string, validateOnly bool, change func(config map[string]string) error) (map[string]string, error) {
 	fail := func(err error) (map[string]string, error) {
 		return nil, fmt.Errorf("alter topic %s: %w", excerpt([]byte(topic)), err)
@@ -235,8 +239,11 @@ func ChangeTopicConfig(ctx context.Context, st Store, root Root, topic string, v
 		if len(res.Items[0].KVs) == 0 {
 			return fail(ErrNoTopic)
 		}
-		if _, topicRec, _, err := root.ParseTopic(res.Items[0].KVs[0]); err == nil && topicRec.NoLog {
+		switch _, topicRec, _, err := root.ParseTopic(res.Items[0].KVs[0]); {
+		case err == nil && topicRec.NoLog:
 			return fail(fmt.Errorf("%w: a topic without a log has no settings", ErrTopicConfig))
+		case err == nil && topicRec.Kafka:
+			return fail(ErrInKafka)
 		}
 		before := KV{Key: key}
 		rec := TopicConfig{Config: map[string]string{}}

@@ -69,7 +69,8 @@ type Deletion struct {
 // DeleteTopic deletes a topic with its partition states, per-broker partition counts and
 // settings, and its owner keys, reset requests and offsets in all groups. The daemons remove
 // its logs when they see that it is gone. The error wraps [ErrNoTopic] if the topic neither
-// exists nor is being deleted.
+// exists nor is being deleted. It wraps [ErrInKafka] for a topic that is mirrored from Kafka and is
+// not gone, because the daemons would mirror it again, without its offsets.
 //
 // One transaction deletes the topic's record and writes a marker, the key
 // /admin/delete_topics/<topic>. From then on nobody can claim the topic's partitions or create
@@ -155,7 +156,7 @@ func (w *deletion) begin(ctx context.Context, o DeleteOptions) error {
 	topicKey, markerKey := w.root.Topic(w.Topic), w.root.DeletedTopic(w.Topic)
 	for {
 		w.record = 0
-		res, err := w.st.Txn(ctx, Txn{Then: []Op{Get(topicKey), Get(markerKey)}})
+		res, err := w.st.Txn(ctx, Txn{Then: []Op{Get(topicKey), Get(markerKey), Get(w.root.Kafka())}})
 		if err != nil {
 			return err
 		}
@@ -183,6 +184,9 @@ func (w *deletion) begin(ctx context.Context, o DeleteOptions) error {
 		_, rec, _, err := w.root.ParseTopic(record[0])
 		if err == nil {
 			value.TopicID, w.Partitions = rec.TopicID, len(rec.Partitions)
+		}
+		if rec.Kafka && rec.Gone == "" && len(res.Items[2].KVs) > 0 {
+			return ErrInKafka
 		}
 		if o.If != nil && !w.marked {
 			if err := o.If(rec); err != nil {

@@ -19,7 +19,7 @@ import (
 // the last stable offset is the same. What was acknowledged with acks=1 before the
 // question is in it: the answer waits for its sync. A time that no record reaches, and the
 // questions about remote storage, which there is none of, are answered with offset
-// -1 and no error, as Kafka does.
+// -1 and no error, as Kafka does. Kafka itself answers for its topics; see relayListOffsets.
 //
 // Versions:
 //
@@ -96,6 +96,9 @@ func (h *handlers) listOffsets(_ context.Context, r *wire.Request) wire.Answer {
 				out.Partitions = append(out.Partitions, h.listOffset(wait, req.Version, in.Topic, &in.Partitions[j]))
 			}
 			resp.Topics = append(resp.Topics, out)
+		}
+		if h.opts.Kafka.Topics != nil {
+			h.relayListOffsets(ctx, req, resp)
 		}
 		return resp, nil
 	}

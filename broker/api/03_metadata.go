@@ -10,6 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/kafka/behind"
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // Metadata (key 3): the brokers, and who leads the partitions of which topics.
@@ -20,6 +22,10 @@ import (
 // error; none fails the whole answer. One that is named twice is answered once.
 // A leader that is not alive is told as none,
 // with LEADER_NOT_AVAILABLE; replicas on brokers that are not alive are offline.
+//
+// With --kafka, the daemon asks Kafka about a topic that it does not know, and Kafka creates it if it
+// is set to as well. KafkaTopics.Leaders chooses the leaders. Muster's tools may ask for a report on
+// Kafka in a tagged field; see package behind.
 //
 // Not done: authorized operations are never told (there is no authorization), which
 // the field's default says.
@@ -58,12 +64,19 @@ func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 		if err != nil {
 			return nil, err
 		}
-		resolve := h.resolver() // after the creation: it may show what was made
 		resp := kmsg.NewPtrMetadataResponse()
+		if err := h.addKafkaReport(ctx, req, resp); err != nil {
+			return nil, err
+		}
+		resolve := h.resolver() // after the creation: it may show what was made
+		h.withSelf(&resolve.snap)
 		describeCluster(resp, &resolve.snap)
 		if asksForAll(req) {
 			for topic := range resolve.snap.Topics.All() {
-				resp.Topics = append(resp.Topics, h.describeTopic(&topic, &resolve.snap))
+				// Java's consumer with a pattern would stop at a topic that it may not see.
+				if out := h.describeTopic(&topic, &resolve.snap); out.ErrorCode == 0 {
+					resp.Topics = append(resp.Topics, out)
+				}
 			}
 			return resp, nil
 		}
@@ -107,11 +120,12 @@ func distinctTopics(list []kmsg.MetadataRequestTopic) iter.Seq[int] {
 // createMissing creates the topics that the request names and that do not exist,
 // if that is wanted. It returns the error code for each that is not there even so.
 func (h *handlers) createMissing(ctx context.Context, req *kmsg.MetadataRequest) (map[string]int16, error) {
-	if !h.opts.AutoCreateTopics || req.Version >= metadataAllowsCreate && !req.AllowAutoTopicCreation {
-		return nil, nil
+	create := h.opts.AutoCreateTopics && (req.Version < metadataAllowsCreate || req.AllowAutoTopicCreation)
+	failed := h.findInKafka(ctx, req, create)
+	if !create {
+		return failed, nil
 	}
-	snap := h.cluster.Snapshot()
-	failed := make(map[string]int16)
+	snap, tried := h.cluster.Snapshot(), 0
 	wait, cancel := context.WithTimeout(ctx, registryWait)
 	defer cancel()
 	for i := range req.Topics {
@@ -119,14 +133,15 @@ func (h *handlers) createMissing(ctx context.Context, req *kmsg.MetadataRequest)
 		if name == nil || uuid.UUID(req.Topics[i].TopicID) != uuid.Nil || !validTopic(*name) {
 			continue
 		}
-		if _, exists := snap.Topics.Get(*name); exists {
+		if _, exists := snap.Topics.Get(*name); exists || h.opts.Kafka.Topics != nil && *name != private.OffsetsTopic {
 			continue
 		}
 		if _, seen := failed[*name]; seen {
 			continue
 		}
 		failed[*name] = kerr.LeaderNotAvailable.Code // if it is still missing afterwards
-		if len(failed) > maxAutoCreate || wait.Err() != nil {
+		tried++
+		if tried > maxAutoCreate || wait.Err() != nil {
 			continue
 		}
 		err := h.cluster.CreateTopic(wait, *name)
@@ -138,6 +153,25 @@ func (h *handlers) createMissing(ctx context.Context, req *kmsg.MetadataRequest)
 		}
 	}
 	return failed, nil
+}
+
+// findInKafka looks in Kafka for the topics that the request names. It returns the error code for
+// each that is not found.
+func (h *handlers) findInKafka(ctx context.Context, req *kmsg.MetadataRequest, create bool) map[string]int16 {
+	failed := map[string]int16{}
+	if behind.Asked(req) { // the report has its own wait for Kafka
+		return failed
+	}
+	nameAt := func(i int) string {
+		if t := &req.Topics[i]; t.Topic != nil && uuid.UUID(t.TopicID) == uuid.Nil {
+			return *t.Topic
+		}
+		return ""
+	}
+	for name, err := range h.findTopics(ctx, len(req.Topics), nameAt, create) {
+		failed[name] = h.codeFor(kmsg.Metadata, req.Version, err, "topic", name, "request", "metadata")
+	}
+	return failed
 }
 
 func describeCluster(resp *kmsg.MetadataResponse, snap *Snapshot) {
@@ -196,11 +230,20 @@ func failedTopic(version int16, in *kmsg.MetadataRequestTopic, code int16) kmsg.
 func (h *handlers) describeTopic(t *Topic, snap *Snapshot) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID, out.IsInternal = &t.Name, t.ID, t.Internal
-	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
-	for i := range t.Partitions {
-		info, p := &t.Partitions[i], &out.Partitions[i]
+	partitions := t.Partitions
+	if t.InKafka && h.opts.Kafka.Topics != nil {
+		var err error
+		partitions, err = h.opts.Kafka.Topics.Leaders(*t)
+		out.ErrorCode = h.code(err, "topic", t.Name, "request", "metadata")
+	}
+	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(partitions))
+	for i := range partitions {
+		info, p := &partitions[i], &out.Partitions[i]
 		p.Default()
-		p.Partition, p.LeaderEpoch = info.Number, h.leaderEpoch(t.Name, info)
+		p.Partition, p.LeaderEpoch = info.Number, info.LeaderEpoch
+		if !t.InKafka {
+			p.LeaderEpoch = h.leaderEpoch(t.Name, info)
+		}
 		p.Leader = info.Leader
 		p.Replicas, p.ISR = info.Replicas, info.ISR
 		if _, alive := snap.broker(info.Leader); !alive {

@@ -51,6 +51,9 @@ func (h *handlers) deleteRecords(_ context.Context, r *wire.Request) wire.Answer
 			})
 			resp.Topics = append(resp.Topics, out)
 		}
+		if h.opts.Kafka.Topics != nil {
+			h.relayDeleteRecords(ctx, req, resp)
+		}
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}

@@ -47,5 +47,11 @@ func (h *handlers) offsetForLeaderEpoch(_ context.Context, r *wire.Request) wire
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	return wire.Ready(resp)
+	if h.opts.Kafka.Topics == nil {
+		return wire.Ready(resp)
+	}
+	return func(ctx context.Context) (kmsg.Response, error) {
+		h.relayOffsetForLeaderEpoch(ctx, req, resp)
+		return resp, nil
+	}
 }

@@ -55,6 +55,9 @@ func (h *handlers) describeConfigs(_ context.Context, r *wire.Request) wire.Answ
 			}
 			resp.Resources = append(resp.Resources, out)
 		}
+		if h.opts.Kafka.Topics != nil {
+			h.relayDescribeConfigs(ctx, req, resp)
+		}
 		return resp, nil
 	}
 }

@@ -12,6 +12,7 @@ import (
 //
 // There is one directory. A log is as large as its segments, without their indexes; it
 // is never behind and never a future one. Partitions that are not here are left out.
+// With --kafka, the directories of Kafka's brokers follow.
 //
 // Versions:
 //
@@ -29,7 +30,7 @@ func (h *handlers) registerDescribeLogDirs(srv *wire.Server) {
 
 func (h *handlers) describeLogDirs(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.DescribeLogDirsRequest)
-	return func(context.Context) (kmsg.Response, error) {
+	return func(ctx context.Context) (kmsg.Response, error) {
 		wanted := make(map[string]map[int32]bool, len(req.Topics))
 		for i := range req.Topics {
 			t := &req.Topics[i]
@@ -55,6 +56,9 @@ func (h *handlers) describeLogDirs(_ context.Context, r *wire.Request) wire.Answ
 		}
 		resp := kmsg.NewPtrDescribeLogDirsResponse()
 		resp.Dirs = append(resp.Dirs, dir)
+		if h.opts.Kafka.Topics != nil {
+			h.relayDescribeLogDirs(ctx, req, resp)
+		}
 		return resp, nil
 	}
 }

@@ -23,7 +23,7 @@ func (h *handlers) registerDescribeProducers(srv *wire.Server) {
 
 func (h *handlers) describeProducers(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.DescribeProducersRequest)
-	return func(context.Context) (kmsg.Response, error) {
+	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrDescribeProducersResponse()
 		for i := range req.Topics {
 			out := kmsg.DescribeProducersResponseTopic{Topic: req.Topics[i].Topic}
@@ -42,6 +42,9 @@ func (h *handlers) describeProducers(_ context.Context, r *wire.Request) wire.An
 				out.Partitions = append(out.Partitions, one)
 			}
 			resp.Topics = append(resp.Topics, out)
+		}
+		if h.opts.Kafka.Topics != nil {
+			h.relayDescribeProducers(ctx, req, resp)
 		}
 		return resp, nil
 	}

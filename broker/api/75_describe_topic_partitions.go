@@ -35,9 +35,11 @@ func (h *handlers) registerDescribeTopicPartitions(srv *wire.Server) {
 
 func (h *handlers) describeTopicPartitions(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.DescribeTopicPartitionsRequest)
-	return func(context.Context) (kmsg.Response, error) {
+	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
+		failed := h.findTopics(ctx, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, false)
 		snap := h.cluster.Snapshot()
+		h.withSelf(&snap)
 		room := int(min(max(req.ResponsePartitionLimit, 1), maxPartitionsPerPage))
 		for name := range askedFrom(req, &snap) {
 			if room == 0 {
@@ -49,6 +51,12 @@ func (h *handlers) describeTopicPartitions(_ context.Context, r *wire.Request) w
 				from = req.Cursor.Partition
 			}
 			t, next := h.topicPage(name, from, room, &snap)
+			if t.ErrorCode == kerr.UnknownTopicOrPartition.Code && failed[name] != nil {
+				t.ErrorCode = h.code(failed[name])
+			}
+			if t.ErrorCode != 0 && len(req.Topics) == 0 {
+				continue // as in Metadata
+			}
 			room -= len(t.Partitions)
 			resp.Topics = append(resp.Topics, t)
 			if next >= 0 {
@@ -113,6 +121,10 @@ func (h *handlers) topicPage(name string, from int32, room int, snap *Snapshot) 
 		topic.Partitions = topic.Partitions[:room]
 	}
 	described := h.describeTopic(&topic, snap)
+	if described.ErrorCode != 0 {
+		out.ErrorCode = described.ErrorCode
+		return out, -1
+	}
 	out.TopicID, out.IsInternal = described.TopicID, described.IsInternal
 	for i := range described.Partitions {
 		from, p := &described.Partitions[i], kmsg.NewDescribeTopicPartitionsResponseTopicPartition()

@@ -207,7 +207,7 @@ func (h *handlers) leaderEpoch(topic string, info *PartitionInfo) int32 {
 func (s *Snapshot) leader(topic string, number int32) (info PartitionInfo, b Broker, ok bool) {
 	t, _ := s.Topics.Get(topic)
 	info, ok = t.Partition(number)
-	if !ok {
+	if !ok || t.InKafka {
 		return PartitionInfo{}, Broker{}, false
 	}
 	b, ok = s.broker(info.Leader)

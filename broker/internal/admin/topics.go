@@ -66,6 +66,7 @@ var refusals = []struct {
 	{registry.ErrNoBroker, kerr.BrokerNotAvailable},
 	{registry.ErrTopicConfig, kerr.InvalidConfig},
 	{registry.ErrNoTopic, kerr.UnknownTopicOrPartition},
+	{registry.ErrInKafka, kerr.PolicyViolation},
 }
 
 // clientError adds a Kafka error code to a registry error. Unknown errors count as

@@ -20,6 +20,8 @@ type Catalog struct {
 	brokers   map[int32]liveBroker
 	topics    map[string]*topicEntry
 	deletions map[string]uuid.UUID // deletion markers, with the topic id that they name or uuid.Nil
+	// kafka selects the topics of Kafka that the daemon serves. It is nil without --kafka.
+	kafka func(topic string) bool
 }
 
 type liveBroker struct {
@@ -51,6 +53,10 @@ func New(root registry.Root) *Catalog {
 	return &Catalog{root: root, brokers: map[int32]liveBroker{}, topics: map[string]*topicEntry{}, deletions: map[string]uuid.UUID{}}
 }
 
+// ServeKafka makes the catalog show the mirrored topics that serves selects, and hide all topics with
+// a log but the offsets topic. Call it before Apply.
+func (c *Catalog) ServeKafka(serves func(topic string) bool) { c.kafka = serves }
+
 // Change describes the effect of some events.
 type Change struct {
 	Brokers   bool            // the live brokers changed
@@ -59,11 +65,14 @@ type Change struct {
 	Errors    []error         // records that could not be parsed
 	// deleted has the ids of all markers in the events, even of those removed again.
 	deleted map[uuid.UUID]bool
+	// Dropped has the ids of the topics that were gone from Kafka, and whose records are now deleted
+	// or replaced.
+	Dropped map[string]uuid.UUID
 }
 
 // Apply updates the catalog with events, and returns what they changed.
 func (c *Catalog) Apply(events []registry.Event) Change {
-	ch := Change{Topics: map[string]bool{}, Deletions: map[string]bool{}, deleted: map[uuid.UUID]bool{}}
+	ch := Change{Topics: map[string]bool{}, Deletions: map[string]bool{}, deleted: map[uuid.UUID]bool{}, Dropped: map[string]uuid.UUID{}}
 	for i := range events {
 		if err := c.applyEvent(&events[i], &ch); err != nil {
 			ch.Errors = append(ch.Errors, err)
@@ -129,6 +138,9 @@ func (c *Catalog) dropIfEmpty(name string) {
 func (c *Catalog) applyRecord(name string, e *registry.Event, ch *Change) error {
 	t := c.entry(name, ch)
 	defer c.dropIfEmpty(name)
+	if t.record != nil && t.record.Gone != "" && (e.Deleted || e.CreateRevision != t.created) {
+		ch.Dropped[name] = t.record.ID()
+	}
 	if e.Deleted {
 		maps.DeleteFunc(t.states, func(_ int32, s State) bool { return s.Value == nil })
 		*t = topicEntry{states: t.states, config: t.config}

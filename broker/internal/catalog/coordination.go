@@ -86,6 +86,9 @@ func (v *Coordination) AnyInEtcd() bool { return slices.ContainsFunc(v.States, S
 
 // state returns the state of a partition in the topic's record, or else its initial state.
 func (t *topicEntry) state(n int32) State {
+	if t.record.Kafka {
+		return State{PartitionState: registry.PartitionState{Leader: -1, LeaderEpoch: -1}, Partition: n}
+	}
 	if s, ok := t.states[n]; ok {
 		return s
 	}

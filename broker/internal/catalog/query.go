@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -20,15 +21,30 @@ func (c *Catalog) Brokers() []api.Broker {
 	return list
 }
 
-// Topic returns a topic as clients see it. Topics without a log are hidden. A partition
-// without a state record has its initial state.
-func (c *Catalog) Topic(name string) (api.Topic, bool) {
+// shown returns the entry of a topic that clients see, or nil.
+func (c *Catalog) shown(name string) *topicEntry {
 	t := c.topics[name]
-	if t == nil || t.record == nil || t.record.NoLog {
+	switch {
+	case t == nil || t.record == nil || t.record.NoLog:
+		return nil
+	case t.record.Kafka && (c.kafka == nil || t.record.Gone != "" || !c.kafka(name)):
+		return nil
+	case !t.record.Kafka && c.kafka != nil && name != private.OffsetsTopic: // an older tool has written it
+		return nil
+	}
+	return t
+}
+
+// Topic returns a topic as clients see it. Topics without a log are hidden. A partition
+// without a state record has its initial state. A partition in Kafka has no leader here, because
+// that depends on Kafka.
+func (c *Catalog) Topic(name string) (api.Topic, bool) {
+	t := c.shown(name)
+	if t == nil {
 		return api.Topic{}, false
 	}
 	topic := api.Topic{Name: name, ID: t.record.ID(), Internal: registry.InternalTopic(name), OriginalPartitions: max(t.record.OriginalPartitions, 0),
-		Partitions: make([]api.PartitionInfo, 0, len(t.record.Partitions))}
+		InKafka: t.record.Kafka, Partitions: make([]api.PartitionInfo, 0, len(t.record.Partitions))}
 	for number, replicas := range t.record.Partitions {
 		state := t.state(number)
 		if state.InEtcd() { // only the leader counts, and clients expect it among the replicas
@@ -45,8 +61,8 @@ func (c *Catalog) Topic(name string) (api.Topic, bool) {
 // Count returns how many partitions of a topic have a replica on a broker, and the
 // create revision of the topic's record.
 func (c *Catalog) Count(name string, broker int32) (n int32, created int64) {
-	t := c.topics[name]
-	if t == nil || t.record == nil || t.record.NoLog {
+	t := c.shown(name)
+	if t == nil {
 		return 0, 0
 	}
 	for _, replicas := range t.record.Partitions {

@@ -144,7 +144,7 @@ func (j *janitor) finishDeletion(ctx context.Context, topic string, at time.Time
 	done, err := registry.FinishDeletion(ctx, j.opts.Store, j.opts.Root, topic)
 	switch {
 	case errors.Is(err, registry.ErrNoTopic):
-	case errors.Is(err, registry.ErrInternalTopic), errors.Is(err, registry.ErrRecord):
+	case errors.Is(err, registry.ErrInternalTopic), errors.Is(err, registry.ErrRecord), errors.Is(err, registry.ErrInKafka):
 		j.opts.Logger.Warn("requested deletion of a topic is refused", "topic", topic, "error", err)
 	case err != nil:
 		if ctx.Err() == nil {

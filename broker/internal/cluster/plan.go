@@ -109,6 +109,8 @@ func (p *planner) plan(published api.Snapshot, ch catalog.Change) []step {
 			// Block before clients see a successor, and purge when they cannot commit for
 			// the old topic any more.
 			steps, last = append(steps, blockCommits{name}), append(last, purgeCommits{name, before.ID})
+		} else if id, dropped := ch.Dropped[name]; dropped && id != after.ID { // it was hidden before
+			steps, last = append(steps, blockCommits{name}), append(last, purgeCommits{name, id})
 		}
 		settings, err := logs.ParseSettings(registry.TopicConfigs{Topic: name, Own: p.catalog.Config(name), Broker: p.topicDefaults})
 		if err != nil {
@@ -174,7 +176,7 @@ func (p *planner) nextSnapshot(s api.Snapshot, ch catalog.Change) api.Snapshot {
 // not or does not exist. A topic without an id has no open logs.
 func (p *planner) diffTopic(c *logChanges, before, after api.Topic, settings logs.Settings, deleted bool) {
 	for _, info := range before.Partitions {
-		if _, stays := after.Partition(info.Number); before.ID == uuid.Nil || stays && before.ID == after.ID {
+		if _, stays := after.Partition(info.Number); before.ID == uuid.Nil || before.InKafka || stays && before.ID == after.ID {
 			continue
 		}
 		// Even a partition that is led elsewhere may have left a directory here.

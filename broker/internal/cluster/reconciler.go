@@ -79,6 +79,10 @@ func NewReconciler(s *State, o Options) *Reconciler {
 		planner: planner{brokerID: s.brokerID, topicDefaults: o.TopicDefaults, catalog: catalog.New(o.Root), logs: s.logs}}
 }
 
+// ServeKafka shows the topics of Kafka that serves selects, in place of topics with a log. Call it
+// before Load.
+func (r *Reconciler) ServeKafka(serves func(topic string) bool) { r.planner.catalog.ServeKafka(serves) }
+
 // Enqueue accepts the events of a registry.View without blocking.
 func (r *Reconciler) Enqueue(_ registry.Snapshot, events []registry.Event) {
 	r.mu.Lock()

@@ -41,8 +41,13 @@ func (r *Registration) Identify(ctx context.Context) error {
 	case res.Succeeded:
 		r.identified = res.Revision
 		return r.opts.Dir.SetCluster(fresh)
-	case len(res.Items[1].KVs) > 0:
+	case slices.ContainsFunc(res.Items[1].KVs, r.opts.Root.MarksRestore):
 		return AwaitsRestore{fmt.Errorf("a restore of the registry is unfinished (%s exists): run muster registry restore again, with the same file", restoring)}
+	case len(res.Items[0].KVs) == 0: // only the guard is left, which is in the way of a new id and of a restore
+		if err := r.removeGuard(ctx); err != nil {
+			return err
+		}
+		return r.Identify(ctx)
 	}
 	r.identified = res.Items[0].KVs[0].CreateRevision
 	return r.opts.Dir.SetCluster(string(res.Items[0].KVs[0].Value))
@@ -82,7 +87,7 @@ func (r *Registration) checkUnchanged() error {
 		defer cancel()
 		_ = view.Reload(limited)
 		if view.Snapshot().Restores == 0 {
-			return nil
+			return r.recheckKafka(ctx)
 		}
 	}
 	r.opts.Fail(ErrRestored)

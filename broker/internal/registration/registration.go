@@ -45,8 +45,8 @@ type Options struct {
 	Logger         *slog.Logger
 }
 
-// Registration is a daemon's presence in the registry. Call Identify, Register, Run
-// and Close, in that order.
+// Registration is a daemon's presence in the registry. Call Identify, JoinWithKafka or
+// JoinWithoutKafka, Register, Run and Close, in that order.
 type Registration struct {
 	Pulse monitor.Pulse // of Run
 
@@ -55,6 +55,7 @@ type Registration struct {
 	sessionStalls          prometheus.Counter
 	kick                   chan struct{} // wakes Run
 	identified             int64         // the revision at which the cluster id was created
+	kafka, kafkaTopics     string        // Kafka's cluster id and --kafka-topics; set before Register
 	view                   atomic.Pointer[registry.View]
 
 	mu           sync.Mutex
@@ -142,6 +143,10 @@ func (r *Registration) Register(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The first daemon with --kafka may have come since the last check. From now on it would see this one.
+	if err := r.checkKafka(ctx); err != nil {
+		return errors.Join(err, a.Close(ctx))
+	}
 	r.opts.Dir.Keep()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -176,7 +181,7 @@ func (r *Registration) brokerRecord(lease registry.LeaseID) ([]byte, error) {
 		return nil, err
 	}
 	return registry.Encode(registry.BrokerRecord{Version: 1, Host: r.opts.Host, Port: r.opts.Port,
-		JMXPort: -1, Timestamp: strconv.FormatInt(time.Now().UnixMilli(), 10), Format: registry.FormatEtcdStore})
+		JMXPort: -1, Timestamp: strconv.FormatInt(time.Now().UnixMilli(), 10), Format: registry.FormatEtcdStore, KafkaTopics: r.kafkaTopics})
 }
 
 func (r *Registration) onAnnounceEvent(e registry.AnnounceEvent) {

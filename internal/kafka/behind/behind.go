@@ -15,10 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
 )
-
-// tag is the number of the field.
-const tag = 10031
 
 // A Report is what one daemon knows about Kafka. The daemon asks Kafka before it answers, and waits
 // up to 2 s for that. If Kafka does not answer, the report has Trouble and the last known state.
@@ -43,6 +41,8 @@ type Topic struct {
 	ID         uuid.UUID   `json:"id"`
 	Error      string      `json:"error,omitempty"` // why Kafka does not describe it
 	Partitions []Partition `json:"partitions"`      // the index is the partition's number
+	// Lacks has "Read" and "Write" if Kafka denies them to the daemon's user.
+	Lacks []string `json:"lacks,omitempty"`
 }
 
 // Partition is a partition in Kafka. Its ids are those of Kafka's brokers.
@@ -71,7 +71,7 @@ func Ask(ctx context.Context, d client.Dialer, address string, topics ...string)
 	for i := range topics {
 		req.Topics[i].Topic = &topics[i]
 	}
-	req.UnknownTags.Set(tag, []byte{})
+	req.UnknownTags.Set(private.TagKafka, []byte{})
 	resp, err := req.RequestWith(ctx, cl.SeedBrokers()[0])
 	if err != nil {
 		return fail(err)
@@ -99,13 +99,13 @@ func (r *Report) AddTo(resp *kmsg.MetadataResponse) error {
 	if err != nil {
 		return fmt.Errorf("encode the report on Kafka: %w", err)
 	}
-	resp.UnknownTags.Set(tag, value)
+	resp.UnknownTags.Set(private.TagKafka, value)
 	return nil
 }
 
 func field(tags *kmsg.Tags) (value []byte, ok bool) {
 	tags.Each(func(key uint32, b []byte) {
-		if key == tag {
+		if key == private.TagKafka {
 			value, ok = b, true
 		}
 	})

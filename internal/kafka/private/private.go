@@ -21,6 +21,7 @@ const (
 	TagObserved = 10012 // ApiVersions; see package watch
 	TagDetails  = 10021 // ListGroups and DescribeGroups; see client.TagDetails
 	TagHold     = 10022 // DescribeGroups and LeaveGroup; see client.TagHold
+	TagKafka    = 10031 // Metadata; see package behind
 )
 
 // TagEmptySince is a tagged field of a group's record in OffsetsTopic; see package grouprecord.

@@ -1,0 +1,102 @@
+package api
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+type listedOffset = kmsg.ListOffsetsResponseTopicPartition
+
+// relayListOffsets answers ListOffsets for Kafka's partitions. Every offset comes from Kafka, and a
+// failure is an error, so that no consumer resets its position to a guess.
+//
+// Kafka 4 does not tell where its segments begin, so version 0 gets less than from a log on disk:
+// for the latest, the end and the start; for a time, the first record from then on, or else the end.
+func (h *handlers) relayListOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+	ctx, cancel := context.WithTimeout(ctx, relayWait)
+	defer cancel()
+	type question = kmsg.ListOffsetsRequestTopicPartition
+	if req.Version != listOffsetsSegments {
+		h.askOffsets(ctx, req, resp, func(in *question, _ *listedOffset) (int64, bool) { return in.Timestamp, true },
+			func(_ *question, out, answer *listedOffset) { *out = *answer })
+		return
+	}
+	// Ask for the end first. A record that arrives between the two questions is then not skipped.
+	h.askOffsets(ctx, req, resp, func(in *question, _ *listedOffset) (int64, bool) { return min(in.Timestamp, latest), true },
+		func(in *question, out, answer *listedOffset) {
+			out.ErrorCode, out.OldStyleOffsets = 0, []int64{answer.Offset}[:min(max(in.MaxNumOffsets, 0), 1)]
+		})
+	ends := map[*listedOffset]int64{}
+	h.askOffsets(ctx, req, resp, func(in *question, out *listedOffset) (int64, bool) {
+		if len(out.OldStyleOffsets) == 0 {
+			return 0, false
+		}
+		ends[out] = out.OldStyleOffsets[0]
+		if in.Timestamp == latest {
+			return earliest, in.MaxNumOffsets > 1
+		}
+		return in.Timestamp, in.Timestamp >= 0
+	}, func(in *question, out, answer *listedOffset) {
+		out.ErrorCode, out.OldStyleOffsets = 0, []int64{ends[out]}
+		switch {
+		case in.Timestamp == latest && answer.Offset < ends[out]:
+			out.OldStyleOffsets = append(out.OldStyleOffsets, answer.Offset)
+		case in.Timestamp >= 0 && answer.Offset >= 0:
+			out.OldStyleOffsets[0] = answer.Offset
+		}
+	})
+}
+
+// askOffsets asks Kafka one question about each of its partitions in req. choose returns the time to
+// ask for, or false to leave the partition's entry alone. take gets each answer that has no error.
+func (h *handlers) askOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse,
+	choose func(*kmsg.ListOffsetsRequestTopicPartition, *listedOffset) (int64, bool),
+	take func(in *kmsg.ListOffsetsRequestTopicPartition, out, answer *listedOffset)) {
+	r := newRelay(ctx, h, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, func(out *listedOffset, err error) {
+		out.ErrorCode, out.OldStyleOffsets = h.codeFor(kmsg.ListOffsets, req.Version, err, "request", "list_offsets"), nil
+	})
+	type sent struct {
+		in   *kmsg.ListOffsetsRequestTopicPartition
+		time int64
+	}
+	asked := map[*listedOffset]sent{}
+	question := kmsg.NewPtrListOffsetsRequest()
+	question.ReplicaID, question.IsolationLevel, question.TimeoutMillis = -1, req.IsolationLevel, int32(relayWait.Milliseconds())
+	for i := range req.Topics {
+		t := kmsg.ListOffsetsRequestTopic{Topic: req.Topics[i].Topic}
+		for j := range req.Topics[i].Partitions {
+			in, out := &req.Topics[i].Partitions[j], &resp.Topics[i].Partitions[j]
+			switch at, wanted := choose(in, out); {
+			case !wanted || !r.add(t.Topic, in.Partition, out):
+			case req.Version < listOffsetsSince(at):
+				r.fail(out, kerr.UnsupportedVersion)
+			default:
+				asked[out] = sent{in, at}
+				t.Partitions = append(t.Partitions, kmsg.ListOffsetsRequestTopicPartition{Partition: in.Partition, CurrentLeaderEpoch: in.CurrentLeaderEpoch, Timestamp: at, MaxNumOffsets: 1})
+			}
+		}
+		if len(t.Partitions) > 0 {
+			question.Topics = append(question.Topics, t)
+		}
+	}
+	if len(asked) == 0 {
+		return
+	}
+	for _, answer := range r.ask(ctx, question) {
+		for _, t := range answer.(*kmsg.ListOffsetsResponse).Topics {
+			for i := range t.Partitions {
+				p := &t.Partitions[i]
+				out := r.answered(t.Topic, p.Partition, p.ErrorCode)
+				switch q, ok := asked[out]; {
+				case !ok:
+				case answer.GetVersion() < listOffsetsSince(q.time): // an older Kafka has taken the question for a time
+					r.fail(out, kerr.UnsupportedVersion)
+				case p.Offset >= 0 || q.time != latest && q.time != earliest: // a log always has a start and an end
+					take(q.in, out, p)
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,268 @@
+// Package mirror copies Kafka's topics into the registry, and answers for them when clients ask who
+// leads them or want them changed.
+//
+// Every daemon mirrors, so a daemon that is cut off from Kafka holds up nothing. Each write is a
+// compare-and-swap. Before a daemon hides or deletes a topic, it reads the record and then asks all
+// of Kafka's brokers. Old knowledge can therefore not remove a topic that exists.
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// passInterval is the longest time between two comparisons of the registry with Kafka.
+	passInterval = 5 * time.Second
+	// sweepInterval is the time between two looks for topics that have been gone for keepGone.
+	sweepInterval = 10 * time.Minute
+	// passLimit bounds one comparison. The next one continues its work.
+	passLimit = time.Minute
+	// minRetry is the first pause after a change that could not be made yet.
+	minRetry = 20 * time.Millisecond
+)
+
+// Cluster is the daemon's view of brokers and topics; see cluster.State.
+type Cluster interface {
+	Snapshot() api.Snapshot
+	AwaitTopic(ctx context.Context, name string, id uuid.UUID, partitions int32) error
+	AwaitDeletion(ctx context.Context, name string, id uuid.UUID) error
+	AwaitRevision(ctx context.Context, revision int64) error
+}
+
+// Options configure a Mirror. All fields but Pattern are required.
+type Options struct {
+	Self    api.Broker
+	Kafka   *upstream.Cluster
+	Pattern string // --kafka-topics
+	Store   registry.Store
+	Root    registry.Root
+	Cluster Cluster
+	Dialer  client.Dialer // of the other daemons
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
+}
+
+// Mirror keeps the registry's topics equal to Kafka's, and implements api.KafkaTopics. It is safe
+// for concurrent use.
+type Mirror struct {
+	opts    Options
+	brokers *upstream.Client // asks single brokers of Kafka
+	view    *registry.View
+	// substitute is a daemon that reaches Kafka while this one does not, or -1.
+	substitute atomic.Int32
+	written    atomic.Int64 // revision of a recent write of records
+
+	mu       sync.Mutex
+	records  map[string]record // as the view has them
+	patterns map[int32]string  // --kafka-topics of the live daemons
+	problems map[string]string // the last that was logged, by topic
+	created  map[string]bool   // names that Kafka was asked to create since the last sweep
+}
+
+// Open mirrors the topics that Kafka has now. Call Run, and then Close.
+func Open(ctx context.Context, o Options) (*Mirror, error) {
+	m := &Mirror{opts: o, records: map[string]record{}, patterns: map[int32]string{}, problems: map[string]string{}, created: map[string]bool{}}
+	m.substitute.Store(-1)
+	var err error
+	if m.brokers, err = o.Kafka.NewClient(); err != nil {
+		return nil, fmt.Errorf("mirror Kafka's topics: %w", err)
+	}
+	m.view, err = registry.OpenView(ctx, o.Store, []string{o.Root.Topics(), o.Root.Brokers()}, registry.ViewOptions{Logger: o.Logger}, m.follow)
+	if err != nil {
+		m.brokers.Close()
+		return nil, fmt.Errorf("mirror Kafka's topics: %w", err)
+	}
+	metric.GaugeFunc(o.Metrics, "kafka_topics", "Topics of Kafka that the registry mirrors, without those that are gone.", func() int { return m.count(false) })
+	metric.GaugeFunc(o.Metrics, "kafka_topics_gone", "Mirrored topics that are hidden, because Kafka no longer has them or no daemon serves them.", func() int { return m.count(true) })
+	// Clients that name a topic would be served without this, but a list of all topics would be short.
+	m.pass(ctx, time.Time{})
+	limited, cancel := context.WithTimeout(ctx, findLimit)
+	defer cancel()
+	_ = o.Cluster.AwaitRevision(limited, m.written.Load()) // the daemon catches up in any case
+	return m, nil
+}
+
+// Close releases the connections.
+func (m *Mirror) Close() {
+	m.view.Close()
+	m.brokers.Close()
+}
+
+// follow takes the events of the view.
+func (m *Mirror) follow(_ registry.Snapshot, events []registry.Event) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, e := range events {
+		switch at := m.opts.Root.Locate(e.Key); {
+		case at.Problem != nil:
+		case at.Kind == registry.KindTopic && e.Deleted:
+			delete(m.records, at.Topic)
+		case at.Kind == registry.KindTopic:
+			m.records[at.Topic] = parseRecord(m.opts.Root, e.KV)
+		case at.Kind == registry.KindBroker && e.Deleted:
+			delete(m.patterns, at.Broker)
+		case at.Kind == registry.KindBroker:
+			_, rec, _ := m.opts.Root.ParseBroker(e.KV) // the catalog logs the error
+			m.patterns[at.Broker] = rec.KafkaTopics
+			if rec.KafkaTopics != m.opts.Pattern {
+				m.opts.Logger.Warn("daemons differ in --kafka-topics: clients find some topics only at some of them",
+					"here", m.opts.Pattern, "other", at.Broker, "there", rec.KafkaTopics)
+			}
+		}
+	}
+}
+
+func (m *Mirror) count(gone bool) (n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, r := range m.records {
+		if r.mirrored && r.gone.IsZero() != gone {
+			n++
+		}
+	}
+	return n
+}
+
+// Run mirrors until ctx ends.
+func (m *Mirror) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { m.watchSubstitutes(ctx) })
+	var swept time.Time
+	retry := minRetry
+	for {
+		changed := m.opts.Kafka.Changed()
+		var expire time.Time
+		if now := time.Now(); now.Sub(swept) >= sweepInterval {
+			swept, expire = now, now.Add(-keepGone)
+			m.forgetCreations()
+		}
+		wait := passInterval
+		if m.pass(ctx, expire) {
+			retry = minRetry
+		} else {
+			wait, retry = retry, min(2*retry, passInterval)
+		}
+		if !pause.Sleep(ctx, minRetry) { // a burst of changes costs one pass
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-m.view.Changed():
+		case <-time.After(wait):
+		}
+	}
+}
+
+// pass compares all records with Kafka's last list, and mends those that differ. It reports whether
+// nothing is left to do.
+func (m *Mirror) pass(ctx context.Context, expire time.Time) bool {
+	if m.opts.Kafka.Up() != nil {
+		return true
+	}
+	limited, cancel := context.WithTimeout(ctx, passLimit)
+	defer cancel()
+	settled := true
+	for names := range slices.Chunk(m.differing(expire), maxNames) {
+		// The list may be 5 s old, and it leaves out the topics that this daemon may not see.
+		err := m.opts.Kafka.Refresh(limited, names...)
+		var result outcome
+		if err == nil {
+			result, err = m.sync(limited, names, expire)
+		}
+		if err != nil {
+			if ctx.Err() == nil {
+				m.report("", err)
+			}
+			return false
+		}
+		settled = settled && !result.pending
+	}
+	m.report("", nil)
+	return settled
+}
+
+// differing returns the names whose keys seem to need a change, in order.
+func (m *Mirror) differing(expire time.Time) (names []string) {
+	routes, agreed := m.opts.Kafka.Routes(), m.agreed()
+	m.mu.Lock()
+	records := maps.Clone(m.records)
+	maps.DeleteFunc(m.problems, func(name, _ string) bool {
+		return name != "" && records[name].revision == 0 && routes.Topics[name] == nil
+	})
+	m.mu.Unlock()
+	for name := range routes.Topics {
+		if _, known := records[name]; !known {
+			records[name] = record{}
+		}
+	}
+	for name, r := range records {
+		if s := m.planTopic(name, r, routes, agreed, expire); s.action != leave {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// planTopic gives the planner its facts, and logs the problem that it finds.
+func (m *Mirror) planTopic(name string, r record, routes *upstream.Routes, agreed bool, expire time.Time) step {
+	s := plan(facts{record: r, kafka: routes.Topics[name], served: m.Serves(name), agreed: agreed, now: time.Now(), expire: expire})
+	if routes.Topics[name] != nil { // a refused topic drops out of each list, and still has its problem
+		m.report(name, s.problem)
+	}
+	return s
+}
+
+// Serves reports whether this daemon serves a topic of Kafka with this name.
+func (m *Mirror) Serves(name string) bool {
+	return m.opts.Kafka.Serves(name) && registry.ValidateTopicName(name) == nil
+}
+
+// agreed reports whether all live daemons serve the same topics.
+func (m *Mirror) agreed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, pattern := range m.patterns {
+		if pattern != m.opts.Pattern {
+			return false
+		}
+	}
+	return true
+}
+
+// report logs a topic's problem unless that was its last one. The name "" stands for all topics.
+func (m *Mirror) report(name string, problem error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case problem == nil:
+		delete(m.problems, name)
+		return
+	case m.problems[name] == problem.Error():
+	case name == "":
+		m.opts.Logger.Warn("Kafka's topics cannot be mirrored, trying again", "error", problem)
+	default:
+		m.opts.Logger.Warn("topic of Kafka is not served; its offsets stay", "topic", name, "error", problem)
+	}
+	m.problems[name] = problem.Error()
+}
