@@ -399,6 +399,7 @@ func (d *Daemon) Close() error {
 			cancel()
 		}
 		stop() // requests under way still need everything else
+		d.drainLanes()
 	}
 	d.cancel()
 	d.work.Wait()

@@ -46,7 +46,6 @@ func (d *Daemon) startKafka(ctx context.Context) error {
 		return nil
 	}
 	d.work.Go(func() { d.kafka.Run(d.ctx) })
-	d.startLanes()
 	d.startWindows()
 	d.startHolds()
 	return d.startMirror(ctx)

@@ -28,6 +28,8 @@ import (
 // being stored. A timeout does not undo an append: the client that sends again is
 // recognized by its sequence numbers, if it is idempotent.
 //
+// With --kafka the records go to Kafka instead; see kafka_produce.go.
+//
 // Topics in which the broker keeps its own state are INVALID_TOPIC_EXCEPTION.
 //
 // Not done: transactions. A request with a transactional id stores nothing and is
@@ -71,7 +73,11 @@ const produceMinWait = 10 * time.Second
 const atMagic = 16
 
 func (h *handlers) registerProduce(srv *wire.Server) {
-	srv.Register(int16(kmsg.Produce), produceMin, produceMax, h.produce)
+	handler := h.produce
+	if h.opts.Kafka.Producer != nil {
+		handler = h.produceToKafka
+	}
+	srv.Register(int16(kmsg.Produce), produceMin, produceMax, handler)
 }
 
 // appended is a partition of a request that was appended to.
@@ -117,18 +123,10 @@ func (h *handlers) appendAll(ctx context.Context, req *kmsg.ProduceRequest, resp
 	resp.Topics = make([]kmsg.ProduceResponseTopic, len(req.Topics))
 	for i := range req.Topics {
 		in, out := &req.Topics[i], &resp.Topics[i]
-		out.Default()
-		out.Topic, out.TopicID = in.Topic, in.TopicID
-		ref := resolve.byName(in.Topic)
-		if req.Version >= produceTopicID {
-			ref = resolve.byID(in.TopicID)
-		}
-		out.Partitions = make([]kmsg.ProduceResponseTopicPartition, len(in.Partitions))
+		ref := resolve.produceTopic(req.Version, in, out)
 		for j := range in.Partitions {
 			who := []any{"topic", ref.name, "partition", in.Partitions[j].Partition}
 			part := &out.Partitions[j]
-			part.Default()
-			part.Partition = in.Partitions[j].Partition
 			a, err := appended{}, refused
 			if ctx.Err() != nil { // decompressing the rest could delay a stop for long
 				err = kerr.NotLeaderForPartition
@@ -151,6 +149,33 @@ func (h *handlers) appendAll(ctx context.Context, req *kmsg.ProduceRequest, resp
 	return stored, failure
 }
 
+// produceTopic resolves a topic of a request, and prepares its place in the response.
+func (r *resolver) produceTopic(version int16, in *kmsg.ProduceRequestTopic, out *kmsg.ProduceResponseTopic) topicRef {
+	out.Default()
+	out.Topic, out.TopicID = in.Topic, in.TopicID
+	out.Partitions = make([]kmsg.ProduceResponseTopicPartition, len(in.Partitions))
+	for i := range out.Partitions {
+		out.Partitions[i].Default()
+		out.Partitions[i].Partition = in.Partitions[i].Partition
+	}
+	if version >= produceTopicID {
+		return r.byID(in.TopicID)
+	}
+	return r.byName(in.Topic)
+}
+
+func errOwnTopic(name string) error {
+	return fmt.Errorf("topic %s is the broker's own: %w", name, kerr.InvalidTopicException)
+}
+
+// refuseOldFormat refuses a message set where a record batch belongs, with the same code as Kafka.
+func refuseOldFormat(records []byte) error {
+	if len(records) > atMagic && records[atMagic] < 2 {
+		return fmt.Errorf("message format %d in a request that allows only 2: %w", records[atMagic], kerr.InvalidRecord)
+	}
+	return nil
+}
+
 // refuseProduce is about the request as a whole.
 func refuseProduce(req *kmsg.ProduceRequest) error {
 	switch {
@@ -169,7 +194,7 @@ func (h *handlers) appendOne(req *kmsg.ProduceRequest, ref topicRef, out *kmsg.P
 		return appended{}, err
 	}
 	if registry.InternalTopic(ref.name) {
-		return appended{}, fmt.Errorf("topic %s is the broker's own: %w", ref.name, kerr.InvalidTopicException)
+		return appended{}, errOwnTopic(ref.name)
 	}
 	if req.Version < produceRecordBatches {
 		if records, err = h.converted(p, records); err != nil {
@@ -179,10 +204,8 @@ func (h *handlers) appendOne(req *kmsg.ProduceRequest, ref topicRef, out *kmsg.P
 			out.BaseOffset, out.LogAppendTime, out.LogStartOffset = -1, -1, -1
 			return appended{out: out, p: p}, nil
 		}
-	} else if len(records) > atMagic && records[atMagic] < 2 {
-		// The same code as Kafka's.
-		return appended{}, fmt.Errorf("message format %d in a request that allows only 2: %w",
-			records[atMagic], kerr.InvalidRecord)
+	} else if err := refuseOldFormat(records); err != nil {
+		return appended{}, err
 	}
 	if req.Acks > acksLeader { // stored and then refused, it would be sent again and be there twice
 		return appended{}, fmt.Errorf("%d replicas must acknowledge, but the partition has 1: %w", req.Acks, kerr.NotEnoughReplicas)

@@ -18,8 +18,11 @@ func (h *handlers) converted(p partition.Partition, set []byte) ([]byte, error) 
 
 // produceCode replaces a refusal that came later than a version by one that its clients know.
 func produceCode(version, code int16) int16 {
-	if code == kerr.InvalidRecord.Code && version < produceRecordBatches {
+	switch {
+	case code == kerr.InvalidRecord.Code && version < produceRecordBatches:
 		return kerr.CorruptMessage.Code
+	case code == kerr.UnknownTopicID.Code && version < produceTopicID:
+		return kerr.UnknownTopicOrPartition.Code
 	}
 	return code
 }

@@ -14,6 +14,7 @@ import (
 // Every request gets an id that nobody has had, with epoch 0. A producer that
 // names its id and epoch (version 3) wants its epoch bumped, after an error that
 // left it in doubt; a new id serves that as well, and needs no memory of the old.
+// With --kafka the id comes from Kafka.
 //
 // Not done: transactions. A transactional id is refused with
 // TRANSACTIONAL_ID_AUTHORIZATION_FAILED, on which every client gives up at once
@@ -54,10 +55,10 @@ func (h *handlers) initProducerID(_ context.Context, r *wire.Request) wire.Answe
 	return func(ctx context.Context) (kmsg.Response, error) {
 		wait, cancel := context.WithTimeout(ctx, registryWait)
 		defer cancel()
-		id, err := h.cluster.ProducerID(wait)
+		id, epoch, err := h.producerID(wait)
 		switch {
 		case err == nil:
-			resp.ProducerID, resp.ProducerEpoch = id, 0
+			resp.ProducerID, resp.ProducerEpoch = id, epoch
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		default:

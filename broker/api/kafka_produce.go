@@ -1,4 +1,175 @@
 package api
 
-// A KafkaProducer writes records to Kafka.
-type KafkaProducer interface{}
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/internal/upstream/lanes"
+	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/registry"
+)
+
+// Produce with --kafka. The connection's reader puts the request into a lane, and the writer waits
+// for Kafka's answer. It also waits for acks=0, so that the limits of a connection slow down a
+// client that is faster than Kafka. An error then ends the connection.
+//
+// Version 0 with acks of 2 or more waits for all in-sync replicas.
+
+// A KafkaProducer writes records to Kafka. See lanes.Lanes for its methods.
+type KafkaProducer interface {
+	AddSet(r *lanes.Request, p lanes.Partition, set []byte) error
+	AddBatch(r *lanes.Request, p lanes.Partition, records []byte) error
+	Send(connected context.Context, from lanes.Connection, clientID string, r *lanes.Request)
+	ProducerID(ctx context.Context) (id int64, epoch int16, err error)
+}
+
+// kafkaProduce is one request on its way through a lane.
+type kafkaProduce struct {
+	lanes.Request
+	version int16
+	resp    kmsg.ProduceResponse
+	outs    []*kmsg.ProduceResponseTopicPartition // for each part
+	failure error                                 // the first that a partition was told
+}
+
+func (h *handlers) produceToKafka(ctx context.Context, r *wire.Request) wire.Answer {
+	req := r.Body.(*kmsg.ProduceRequest)
+	p := &kafkaProduce{Request: h.laneRequest(req, r.Received), version: req.Version}
+	h.addParts(p, req)
+	req.Topics, req.UnknownTags = nil, kmsg.Tags{} // they point into the frame
+	r.Reuse()
+	if len(p.Parts) > 0 {
+		h.opts.Kafka.Producer.Send(ctx, lanes.Connection{Remote: r.Remote, Since: r.Connected}, r.ClientID, &p.Request)
+	}
+	return func(ctx context.Context) (kmsg.Response, error) { return h.awaitKafka(ctx, p) }
+}
+
+// laneRequest returns a request with the acks and deadlines of req.
+func (h *handlers) laneRequest(req *kmsg.ProduceRequest, received time.Time) lanes.Request {
+	stated := time.Duration(req.TimeoutMillis) * time.Millisecond
+	// The answer must arrive before the client closes its socket, which many do at the timeout.
+	acks, wait := int16(lanes.AcksAll), min(max(stated, produceMinWait)/10*9, h.opts.ProduceMaxWait)
+	switch req.Acks {
+	case acksNone: // the client does not wait, and cannot send the records again
+		acks, wait, stated = lanes.AcksNone, h.opts.ProduceMaxWait, h.opts.ProduceMaxWait
+	case acksLeader:
+		acks = lanes.AcksLeader
+	}
+	return lanes.Request{Acks: acks, Received: received, Deadline: received.Add(wait), ClientDeadline: received.Add(max(stated, time.Second))}
+}
+
+// addParts adds each partition of req to p, or refuses it.
+func (h *handlers) addParts(p *kafkaProduce, req *kmsg.ProduceRequest) {
+	resolve, refused := h.resolver(), refuseProduce(req)
+	count := 0
+	for i := range req.Topics {
+		count += len(req.Topics[i].Partitions)
+	}
+	p.Parts, p.outs = make([]lanes.Part, 0, count), make([]*kmsg.ProduceResponseTopicPartition, 0, count)
+	p.resp.Topics = make([]kmsg.ProduceResponseTopic, len(req.Topics))
+	for i := range req.Topics {
+		in := &req.Topics[i]
+		ref := resolve.produceTopic(req.Version, in, &p.resp.Topics[i])
+		topic, _ := resolve.snap.Topics.Get(ref.name)
+		for j := range in.Partitions {
+			out, records := &p.resp.Topics[i].Partitions[j], in.Partitions[j].Records
+			err := refused
+			if err == nil {
+				err = refuseForKafka(ref, &topic, out.Partition)
+			}
+			if err == nil {
+				err = h.addPart(p, lanes.Partition{Topic: topic.Name, ID: topic.ID, Number: out.Partition}, records, out)
+			}
+			if err != nil {
+				h.refusePart(p, ref.name, out, err)
+			}
+		}
+	}
+}
+
+// refuseForKafka returns an error unless the partition is one of Kafka's.
+func refuseForKafka(ref topicRef, topic *Topic, number int32) error {
+	_, known := topic.Partition(number)
+	switch {
+	case ref.err != nil:
+		return ref.err
+	case !known:
+		return kerr.UnknownTopicOrPartition
+	case registry.InternalTopic(topic.Name):
+		return errOwnTopic(topic.Name)
+	case !topic.InKafka: // it has no log, and so no leader
+		return kerr.NotLeaderForPartition
+	}
+	return nil
+}
+
+func (h *handlers) addPart(p *kafkaProduce, to lanes.Partition, records []byte, out *kmsg.ProduceResponseTopicPartition) (err error) {
+	switch {
+	case p.version >= produceRecordBatches:
+		if err := refuseOldFormat(records); err != nil {
+			return err
+		}
+		err = h.opts.Kafka.Producer.AddBatch(&p.Request, to, records)
+	case len(records) == 0:
+		out.BaseOffset, out.LogAppendTime, out.LogStartOffset = -1, -1, -1
+		return nil
+	default:
+		h.converting <- struct{}{}
+		err = h.opts.Kafka.Producer.AddSet(&p.Request, to, records)
+		<-h.converting
+	}
+	if err == nil {
+		p.outs = append(p.outs, out)
+	}
+	return err
+}
+
+func (h *handlers) refusePart(p *kafkaProduce, topic string, out *kmsg.ProduceResponseTopicPartition, err error) {
+	h.refusePartition(p.version, out, err, []any{"topic", topic, "partition", out.Partition})
+	if p.failure == nil {
+		p.failure = fmt.Errorf("topic %q partition %d: %w", topic, out.Partition, err)
+	}
+}
+
+// awaitKafka waits for the results of the parts, and completes the response.
+func (h *handlers) awaitKafka(ctx context.Context, p *kafkaProduce) (kmsg.Response, error) {
+	if len(p.Parts) > 0 {
+		if err := p.Wait(ctx); err != nil {
+			return nil, err
+		}
+	}
+	for i, out := range p.outs {
+		result := &p.Parts[i].Result
+		out.BaseOffset, out.LogAppendTime, out.LogStartOffset = result.Offset, result.AppendTime, result.LogStart
+		out.ErrorRecords = result.BadRecords
+		if result.Err != nil {
+			h.refusePart(p, p.Parts[i].Topic, out, result.Err)
+		}
+	}
+	switch {
+	case p.Acks != lanes.AcksNone:
+		p.resp.ThrottleMillis = p.ThrottleMillis
+		return &p.resp, nil
+	case p.failure != nil:
+		return nil, fmt.Errorf("produce with acks=0: %w", p.failure)
+	}
+	return nil, nil
+}
+
+// producerID returns a producer id that nobody has had, and its epoch.
+func (h *handlers) producerID(ctx context.Context) (id int64, epoch int16, err error) {
+	if h.opts.Kafka.Producer == nil {
+		id, err = h.cluster.ProducerID(ctx)
+		return id, 0, err
+	}
+	id, epoch, err = h.opts.Kafka.Producer.ProducerID(ctx)
+	if err != nil && !errors.Is(err, kerr.ClusterAuthorizationFailed) { // anything else may pass
+		err = fmt.Errorf("%v: %w", err, kerr.CoordinatorLoadInProgress)
+	}
+	return id, epoch, err
+}

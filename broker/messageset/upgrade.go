@@ -1,6 +1,7 @@
 package messageset
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 
@@ -19,33 +20,76 @@ func ToBatches(set []byte, maxBatchBytes int) ([]byte, error) {
 	b := batcher{out: recordbatch.Builder{MaxBytes: maxBatchBytes}, inner: recordbatch.Builder{MaxBytes: math.MaxInt}}
 	// Plain messages shrink as records, apart from the header of the batch.
 	b.out.Reset(make([]byte, 0, recordbatch.HeaderSize+len(set)))
-	for rest := set; ; {
-		n, err := wholeAt(rest)
-		if err != nil {
-			return nil, err
-		}
-		if n == 0 {
-			break
-		}
-		m, err := readMessage(rest[:n])
-		if err != nil {
-			return nil, err
-		}
-		if err := b.addMessage(&m); err != nil {
-			return nil, err
-		}
-		rest = rest[n:]
-	}
-	if b.out.Len() == 0 && len(set) > 0 {
-		return nil, corrupt("no message in %d bytes is whole", len(set))
+	if err := b.addSet(set); err != nil {
+		return nil, err
 	}
 	return b.out.Finish(), nil
+}
+
+// ToBatch is like ToBatches, but returns one batch of any size, because Kafka takes no more from
+// a request for a partition. It uses the memory of buf if that is large enough. Messages without
+// a timestamp get arrival, in Unix milliseconds. If the set has compressed messages, the whole
+// batch is compressed like the first of them.
+func ToBatch(buf, set []byte, arrival int64) ([]byte, error) {
+	b := batcher{out: recordbatch.Builder{MaxBytes: math.MaxInt}, single: true, arrival: arrival}
+	b.out.Reset(buf)
+	if err := b.addSet(set); err != nil {
+		return nil, err
+	}
+	if b.codec == recordbatch.None {
+		return b.out.Finish(), nil
+	}
+	var compressed recordbatch.Builder
+	compressed.Reset(buf) // written only after the records have been read
+	if err := compressed.AddCompressed(b.codec, &b.out); err != nil {
+		return nil, err
+	}
+	return compressed.Finish(), nil
 }
 
 // batcher makes record batches.
 type batcher struct {
 	out   recordbatch.Builder
 	inner recordbatch.Builder // the messages of one wrapper
+
+	// For ToBatch, which collects all messages in out.
+	single   bool
+	arrival  int64
+	codec    int8 // of the first wrapper
+	unpacked int  // bytes in all wrappers
+}
+
+// addSet adds the whole messages of a set.
+func (b *batcher) addSet(set []byte) error {
+	for rest := set; ; {
+		n, err := wholeAt(rest)
+		if err != nil {
+			return err
+		}
+		if n == 0 {
+			break
+		}
+		m, err := readMessage(rest[:n])
+		if err != nil {
+			return err
+		}
+		if err := b.addMessage(&m); err != nil {
+			return err
+		}
+		rest = rest[n:]
+	}
+	if b.out.Len() == 0 && len(set) > 0 {
+		return corrupt("no message in %d bytes is whole", len(set))
+	}
+	return nil
+}
+
+// timeOf returns the timestamp for the record of a message.
+func (b *batcher) timeOf(m *message) int64 {
+	if b.single && m.timestamp == noTimestamp {
+		return b.arrival
+	}
+	return m.timestamp
 }
 
 // addMessage adds a message, or those that it wraps.
@@ -54,13 +98,13 @@ func (b *batcher) addMessage(m *message) error {
 		return fmt.Errorf("only the broker may set the log append time: %w", kerr.InvalidTimestamp)
 	}
 	if m.codec() == recordbatch.None {
-		b.out.Add(m.timestamp, m.key, m.value)
+		b.out.Add(b.timeOf(m), m.key, m.value)
 		return nil
 	}
 	return b.unwrap(m)
 }
 
-// unwrap makes a batch of the messages in a wrapper.
+// unwrap adds the messages in a wrapper.
 func (b *batcher) unwrap(wrapper *message) error {
 	codec := wrapper.codec()
 	if codec > recordbatch.Lz4 {
@@ -69,6 +113,16 @@ func (b *batcher) unwrap(wrapper *message) error {
 	inner, err := decompress(wrapper.magic, codec, wrapper.value)
 	if err != nil {
 		return corrupt("decompress a message: %v", err)
+	}
+	if len(inner) == 0 {
+		return corrupt("a compressed message without messages")
+	}
+	to := &b.inner
+	if b.single {
+		to, b.codec, b.unpacked = &b.out, cmp.Or(b.codec, codec), b.unpacked+len(inner)
+	}
+	if b.unpacked > maxInner {
+		return fmt.Errorf("a message set decompresses to more than %d bytes: %w", maxInner, kerr.MessageTooLarge)
 	}
 	for len(inner) > 0 {
 		n, err := wholeAt(inner)
@@ -85,11 +139,11 @@ func (b *batcher) unwrap(wrapper *message) error {
 		if m.codec() != recordbatch.None || m.magic != wrapper.magic {
 			return corrupt("a message of format %d with codec %d in a compressed one of format %d", m.magic, m.codec(), wrapper.magic)
 		}
-		b.inner.Add(m.timestamp, m.key, m.value)
+		to.Add(b.timeOf(&m), m.key, m.value)
 		inner = inner[n:]
 	}
-	if b.inner.Len() == 0 {
-		return corrupt("a compressed message without messages")
+	if b.single {
+		return nil
 	}
 	return b.out.AddCompressed(codec, &b.inner)
 }

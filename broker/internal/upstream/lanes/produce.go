@@ -1,0 +1,73 @@
+package lanes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/internal/upstream"
+)
+
+// produceTopicIDs is the version from which on Produce names topics by id.
+const produceTopicIDs = 13
+
+// ownAcks hides a request's type from franz-go, which would replace its acks by those of the client.
+type ownAcks struct{ *kmsg.ProduceRequest }
+
+// produce sends a flight, and returns an outcome for each of its queues. It needs no lock,
+// because the machine does not change the head of a queue in flight.
+func produce(ctx context.Context, client *upstream.Client, f *flight) (outcomes []outcome, throttleMillis int32) {
+	req := &kmsg.ProduceRequest{Acks: f.acks, TimeoutMillis: int32(f.timeout.Milliseconds())}
+	partitions := make([]kmsg.ProduceRequestTopicPartition, len(f.queues))
+	first := 0 // of the current topic
+	for i, q := range f.queues {
+		if i == 0 || q.Topic != f.queues[first].Topic {
+			req.Topics, first = append(req.Topics, kmsg.ProduceRequestTopic{Topic: q.Topic, TopicID: q.ID}), i
+		}
+		partitions[i].Partition, partitions[i].Records = q.Number, q.head.bytes
+		req.Topics[len(req.Topics)-1].Partitions = partitions[first : i+1]
+	}
+	answer, err := client.Send(ctx, f.broker, ownAcks{req})
+
+	outcomes = make([]outcome, len(f.queues))
+	code := int16(noAnswer) // also for a partition that the response leaves out
+	if errors.Is(err, upstream.ErrNotSent) {
+		code = notSent
+	}
+	for i := range outcomes {
+		outcomes[i].ErrorCode = code
+	}
+	if err != nil {
+		return outcomes, 0
+	}
+	resp := answer.(*kmsg.ProduceResponse)
+	for i := range resp.Topics {
+		t := &resp.Topics[i]
+		p := Partition{Topic: nameOf(t, req)}
+		for j := range t.Partitions {
+			p.Number = t.Partitions[j].Partition
+			if at, found := slices.BinarySearchFunc(f.queues, p, compareQueue); found {
+				outcomes[at] = t.Partitions[j]
+			}
+		}
+	}
+	return outcomes, resp.ThrottleMillis
+}
+
+// nameOf returns the name of a topic in the response to req.
+func nameOf(t *kmsg.ProduceResponseTopic, req *kmsg.ProduceRequest) string {
+	for i := 0; req.Version >= produceTopicIDs && i < len(req.Topics); i++ {
+		if req.Topics[i].TopicID == t.TopicID {
+			return req.Topics[i].Topic
+		}
+	}
+	return t.Topic
+}
+
+// compareQueue is the order of a flight's queues. A flight has only one topic of a name.
+func compareQueue(q *queue, p Partition) int {
+	return cmp.Or(cmp.Compare(q.Topic, p.Topic), cmp.Compare(q.Number, p.Number))
+}
