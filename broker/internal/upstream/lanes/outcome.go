@@ -184,7 +184,9 @@ func (m *machine) refused(q *queue, broker int32, o *outcome, now time.Time) {
 		// an earlier attempt did.
 		m.restamp(q, broker, now)
 		return
-	case q.head.doubt: // a changed head could be stored beside the first
+	case q.head.doubt && !tooLarge && code != kerr.InvalidRecord && code != kerr.UnsupportedForMessageFormat:
+		// Those three are about the bytes, so they also hold for an earlier attempt. After another
+		// code, a changed head could be stored beside the first.
 		m.failHead(q, errorOf(&outcome{ErrorCode: noAnswer}))
 		return
 	case q.head.stamped && (code == kerr.UnknownProducerID || code == kerr.InvalidProducerEpoch):
