@@ -4,8 +4,10 @@
 //
 //	client.go      the connection, and offsets
 //	groups.go      groups and their states
+//	hold.go        groups in the Kafka behind the daemons
 //	kafkagroup.go  members and assignments of Kafka groups
 //	logs.go        topics and their logs
+//	unused.go      whether a group's offsets may be changed
 package groupapi
 
 import (
@@ -81,7 +83,10 @@ func OpenWith(d Dialer, seeds ...string) (*Client, error) { return open(d, seeds
 
 // OpenKafka is like Open, but also works with Kafka 0.8.2 and 0.9, which cannot report
 // their versions. It takes twice as long to give up on a silent broker.
-func OpenKafka(seeds ...string) (*Client, error) { return open(Dialer{}, seeds, true) }
+func OpenKafka(seeds ...string) (*Client, error) { return OpenKafkaWith(Dialer{}, seeds...) }
+
+// OpenKafkaWith is like OpenKafka, but connects through d.
+func OpenKafkaWith(d Dialer, seeds ...string) (*Client, error) { return open(d, seeds, true) }
 
 func open(d Dialer, seeds []string, legacy bool) (*Client, error) {
 	// Daemons serve this client id from the topic alone.
@@ -158,7 +163,8 @@ func (c *Client) fetchOnce(ctx context.Context, groups []string, found map[strin
 	askEach(ctx, c, work, func(b *client.Broker, groups []string) (map[string][]client.FetchedTopic, error) {
 		var tags kmsg.Tags
 		offsets.AskTimes(&tags)
-		return client.FetchAll(ctx, b, groups, tags)
+		res, err := client.FetchAll(ctx, b, groups, tags)
+		return res, cmp.Or(kafkaProblem(ctx, b, groups, err), err)
 	}, func(groups []string, res map[string][]client.FetchedTopic, err error) {
 		for _, group := range groups {
 			delete(failed, group)
@@ -169,6 +175,23 @@ func (c *Client) fetchOnce(ctx context.Context, groups []string, found map[strin
 			}
 		}
 	})
+}
+
+// kafkaProblem returns the cause of a fetch's error if that is the Kafka behind daemon b, and
+// else nil. The cause is final, because the daemon has retried already.
+func kafkaProblem(ctx context.Context, b *client.Broker, groups []string, err error) error {
+	if _, answered := errors.AsType[*kerr.Error](err); !answered || errors.Is(err, kerr.NotCoordinator) {
+		return nil
+	}
+	req := &kmsg.DescribeGroupsRequest{Groups: groups}
+	client.AskHold(&req.UnknownTags)
+	res, err := req.RequestWith(ctx, b)
+	for i := 0; err == nil && i < len(res.Groups); i++ {
+		if h, _ := holdOf(&res.Groups[i]); h.Problem != "" {
+			return errors.New(h.Problem)
+		}
+	}
+	return nil
 }
 
 func offsetsOf(topics []client.FetchedTopic) map[Partition]Offset {

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // Group is a group that a coordinator has.
@@ -21,6 +23,8 @@ type Group struct {
 	State   string // in the coordinator's words; empty where it is too old to tell
 	// ProtocolType is set by Groups. It is empty for a group that has only committed.
 	ProtocolType string
+	// HeldBy is set by Describe at Kafka. It is the id of the Muster cluster that holds the group; see Hold.
+	HeldBy string
 }
 
 // States of a group that nobody is in.
@@ -113,7 +117,19 @@ func describeKafkaGroup(ctx context.Context, b *client.Broker, group string) (Gr
 	if d.ErrorCode == kerr.GroupIDNotFound.Code {
 		return Group{Name: group, State: StateDead}, nil
 	}
-	return Group{Name: group, State: d.State, Members: len(d.Members)}, kerr.ErrorForCode(d.ErrorCode)
+	g := Group{Name: group, State: d.State, Members: len(d.Members)}
+	for _, m := range d.Members {
+		g.noteHolder(m.InstanceID, m.ClientID)
+	}
+	return g, kerr.ErrorForCode(d.ErrorCode)
+}
+
+// noteHolder sets HeldBy if a member has the names of a holder.
+func (g *Group) noteHolder(instance *string, clientID string) {
+	cluster, named := strings.CutPrefix(*cmp.Or(instance, new("")), private.HolderPrefix)
+	if named && strings.TrimRight(clientID, "0123456789") == private.HolderPrefix {
+		g.HeldBy = cluster
+	}
 }
 
 // describeNewer finds the groups that DescribeGroups does not know: consumer-protocol groups
@@ -124,23 +140,12 @@ func describeNewer(ctx context.Context, b *client.Broker, group string) (Group, 
 		return Group{}, cmp.Or(err, client.ErrNoAnswer)
 	}
 	if d := res.Groups[0]; d.ErrorCode != kerr.GroupIDNotFound.Code && d.ErrorCode != kerr.UnsupportedVersion.Code {
-		return Group{Name: group, State: d.State, Members: len(d.Members)}, kerr.ErrorForCode(d.ErrorCode)
+		g := Group{Name: group, State: d.State, Members: len(d.Members)}
+		for _, m := range d.Members {
+			g.noteHolder(m.InstanceID, m.ClientID)
+		}
+		return g, kerr.ErrorForCode(d.ErrorCode)
 	}
 	all, err := groupsOf(ctx, b)
 	return Group{Name: group, State: cmp.Or(all[group].State, StateDead)}, err
-}
-
-// CheckUnused fails with ErrInUse if the group has members at its coordinator. It cannot
-// see members that register in the registry, or in ZooKeeper as those of Kafka 0.8.2 do.
-func (c *Client) CheckUnused(ctx context.Context, group string) error {
-	switch g, err := c.Describe(ctx, group); {
-	case errors.Is(err, errors.ErrUnsupported):
-	case err != nil:
-		return err
-	case g.Members > 0:
-		return fmt.Errorf("group %s: %w: its coordinator has %d, state %s", group, ErrInUse, g.Members, g.State)
-	case g.State != StateEmpty && g.State != StateDead:
-		return fmt.Errorf("group %s: %w: its state is %s", group, ErrInUse, g.State)
-	}
-	return nil
 }

@@ -14,17 +14,17 @@ import (
 // overrides it, neither group may have live members, the target may have no offsets in the
 // registry, and no offset of the target moves back.
 func (m *Migrator) Copy(ctx context.Context, group, to string, o Options) (*Result, error) {
-	if o.Timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, o.Timeout, ErrUnfinished)
-		defer cancel()
-	}
+	ctx, cancel := o.bound(ctx)
+	defer cancel()
 	step := Step{To: registry.StorageTopic, Final: true}
 	var r *Result
 	for {
 		f, refusals, err := m.readCopy(ctx, group, to, o)
 		if err != nil {
-			return r, ended(ctx, to, r, err)
+			if r != nil {
+				err = ended(ctx, to, r.stuck, err)
+			}
+			return r, err
 		}
 		if r == nil {
 			r = newResult(f, step, o.DryRun)
@@ -118,6 +118,9 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		if there.Offset != offsets.None || r.InRegistry.present() {
 			f.Rows = append(f.Rows, r)
 		}
+	}
+	if f.TopicErr == nil {
+		list = append(list, f.kafkaRefusals(Step{To: registry.StorageTopic}, force)...)
 	}
 	return f, list, nil
 }

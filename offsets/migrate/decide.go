@@ -42,6 +42,8 @@ const (
 	ByTarget      = "target"      // the target of a copy has offsets, or is migrating itself
 	ByGroup       = "group"       // the group does not exist
 	ByProtocol    = "protocol"    // the group has members of Kafka's group protocol
+	ByKafka       = "kafka"       // the Kafka behind the daemons, or a client of it, is in the way
+	ByBehind      = "behind"      // a release finds that Kafka lacks offsets of the registry
 )
 
 // Backwards, in a [Force], also copies an offset that is lower than the one it replaces.
@@ -233,6 +235,9 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 	}
 	if force[Backwards] && len(f.Members) > 0 {
 		refuse(ByBackwards, "members are alive, and their next commit would undo it: stop them, or use offsets reset")
+	}
+	if f.TopicErr == nil {
+		list = append(list, f.kafkaRefusals(step, force)...)
 	}
 	return list
 }

@@ -11,6 +11,9 @@
 // to enter phase dual, check the group with [Migrator.Status], and call Run with [Advance] to
 // finish. [Rollback] goes back one phase.
 //
+// Where the daemons run with --kafka, the topic is Kafka's group of the same name. Set
+// Migrator.Holder then. [Migrator.Release] hands such a group to clients of Kafka itself.
+//
 // Each change of phase is one compare-and-swap of the group's migration record, and comes
 // after the work that makes it safe. An interrupted command can therefore be run again.
 // [Decide] holds the procedure, as a function of [Facts] without I/O.
@@ -18,6 +21,7 @@ package migrate
 
 import (
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -38,6 +42,8 @@ type Facts struct {
 
 	TopicErr error // why the offsets topic is unreadable; Rows then lack its offsets
 	unasked  bool  // the offsets topic does not exist, and was not read
+
+	hold *groupapi.Hold // the group in the Kafka behind the daemons, or nil
 
 	Revision int64 // of the registry when members and record were read
 
@@ -68,7 +74,8 @@ type Row struct {
 	InTopic    Value
 	Gone       bool // the partition does not exist
 
-	made int64 // create-revision of the topic's record
+	made  int64 // create-revision of the topic's record
+	noLog bool  // the topic has no log
 }
 
 // A Value is what one store holds for a partition.

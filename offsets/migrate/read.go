@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -24,19 +24,22 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 		return f, fmt.Errorf("read the keys of group %s: %w", group, err)
 	}
 	if !create {
-		kv, err := m.get(ctx, m.Root.Topic(offsetsTopic), f.Revision)
+		exists, err := client.HasOffsetsTopic(ctx, m.Store, m.Root)
 		if err != nil {
-			return f, fmt.Errorf("look for topic %s: %w", offsetsTopic, err)
+			return f, err
 		}
-		f.unasked = kv == nil
+		f.unasked = !exists
 	}
 	var found map[TopicPartition]int64
 	readTopic := func() error {
 		if f.unasked {
 			return nil
 		}
-		var err error
-		if found, err = m.Topic.Fetch(ctx, group); err != nil && ctx.Err() == nil {
+		err := m.readHold(ctx, &f)
+		if err == nil {
+			found, err = m.Topic.Fetch(ctx, group)
+		}
+		if err != nil && ctx.Err() == nil {
 			f.TopicErr, err = err, nil
 		}
 		return err
@@ -57,8 +60,6 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 	slices.SortFunc(f.Rows, func(a, b Row) int { return registry.ComparePartitions(a.Partition, b.Partition) })
 	return f, nil
 }
-
-const offsetsTopic = private.OffsetsTopic
 
 // readMembers reads everything but the offsets, at one revision.
 func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
@@ -180,7 +181,9 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 		if err != nil || !ok {
 			return fmt.Errorf("topic %s: %w", name, err)
 		}
-		topics[name], made[name] = &rec, kv.CreateRevision
+		if rec.Gone == "" {
+			topics[name], made[name] = &rec, kv.CreateRevision
+		}
 	}
 	index := map[registry.Partition]int{}
 	for i, r := range f.Rows {
@@ -197,7 +200,7 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 				i = len(f.Rows)
 				f.Rows = append(f.Rows, Row{Partition: p, InRegistry: none()})
 			}
-			f.Rows[i].Gone, f.Rows[i].InTopic, f.Rows[i].made = false, none(), made[name]
+			f.Rows[i].Gone, f.Rows[i].InTopic, f.Rows[i].made, f.Rows[i].noLog = false, none(), made[name], rec.NoLog
 			key := TopicPartition{name, p.Number}
 			if offset, ok := found[key]; ok {
 				f.Rows[i].InTopic.Offset = offset

@@ -50,6 +50,9 @@ type Migrator struct {
 	Store registry.Store
 	Root  registry.Root
 	Topic Topic
+	// Holder is for a cluster whose daemons run with --kafka, and nil elsewhere. Without it, a
+	// migration does not notice clients that have joined the group at Kafka itself.
+	Holder Holder
 
 	// Now returns the time for migration records. Nil means time.Now.
 	Now func() time.Time
@@ -64,12 +67,20 @@ type Migrator struct {
 // pauseTime is the pause between two reads of a group. Members follow within a commit or two.
 const pauseTime = 200 * time.Millisecond
 
-// Options configures one call of [Migrator.Run] or [Migrator.Copy].
+// Options configures one call of [Migrator.Run], [Migrator.Copy] or [Migrator.Release].
 type Options struct {
 	DryRun bool // write nothing, and report what would be done
 	Force  Force
 	// Timeout bounds the run. Zero leaves that to the context.
 	Timeout time.Duration
+}
+
+// bound applies the Timeout.
+func (o Options) bound(ctx context.Context) (context.Context, context.CancelFunc) {
+	if o.Timeout > 0 {
+		return context.WithTimeoutCause(ctx, o.Timeout, ErrUnfinished)
+	}
+	return context.WithCancel(ctx)
 }
 
 func (m *Migrator) warn(err error) {
@@ -102,11 +113,8 @@ func (m *Migrator) pause(ctx context.Context) error {
 // Run carries out a command. If it fails after it has read the group, the Result still says
 // what was done.
 func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) (*Result, error) {
-	if o.Timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, o.Timeout, ErrUnfinished)
-		defer cancel()
-	}
+	ctx, cancel := o.bound(ctx)
+	defer cancel()
 	to := registry.StorageTopic
 	if c == Rollback {
 		to = registry.StorageRegistry
@@ -142,20 +150,20 @@ func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) 
 		return r, r.err()
 	}
 	err = m.walk(ctx, f, step, o.Force, r)
-	return r, errors.Join(ended(ctx, group, r, err), r.err())
+	return r, errors.Join(ended(ctx, group, r.stuck, err), r.err())
 }
 
 // ended adds to the error of an interrupted run what the run was waiting for.
-func ended(ctx context.Context, group string, r *Result, err error) error {
+func ended(ctx context.Context, group, stuck string, err error) error {
 	switch cause := context.Cause(ctx); {
-	case err == nil || r == nil:
+	case err == nil:
 		return err
 	case errors.Is(cause, ErrUnfinished):
-		return fmt.Errorf("group %s: %w: %s", group, ErrUnfinished, r.stuck)
+		return fmt.Errorf("group %s: %w: %s", group, ErrUnfinished, stuck)
 	case errors.Is(cause, context.Canceled):
 		text := "interrupted; run it again to continue"
-		if r.stuck != "" {
-			text += ": " + r.stuck
+		if stuck != "" {
+			text += ": " + stuck
 		}
 		return fmt.Errorf("group %s: %s (%w)", group, text, cause)
 	}
@@ -499,15 +507,19 @@ func (r *Result) arrange() {
 	slices.SortFunc(r.Partitions, func(a, b Moved) int { return registry.ComparePartitions(a.at, b.at) })
 }
 
+func refusedError(group string, list []Refusal) error {
+	texts := make([]string, len(list))
+	for i, one := range list {
+		texts[i] = one.Text + " (" + one.Name + ")"
+	}
+	return fmt.Errorf("group %s: %w: %s", group, ErrRefused, strings.Join(texts, "; "))
+}
+
 // err returns why the run has not done everything, or nil.
 func (r *Result) err() error {
 	r.arrange()
 	if len(r.Refusals) > 0 {
-		texts := make([]string, len(r.Refusals))
-		for i, one := range r.Refusals {
-			texts[i] = one.Text + " (" + one.Name + ")"
-		}
-		return fmt.Errorf("group %s: %w: %s", r.Group, ErrRefused, strings.Join(texts, "; "))
+		return refusedError(r.Group, r.Refusals)
 	}
 	if r.Done && r.unusable {
 		var names []registry.Partition

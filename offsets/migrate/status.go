@@ -110,6 +110,9 @@ func (f Facts) status(now time.Time) *Status {
 		}
 	}
 	s.Notes = append(s.Notes, f.notes()...)
+	if note := f.kafkaNote(); note != "" {
+		s.Notes = append(s.Notes, note)
+	}
 	return s
 }
 

@@ -141,7 +141,12 @@ func (g *groupOffsets) lines(from Which) []Line {
 // listGroups returns all groups that have anything in the stores.
 func (e *export) listGroups(ctx context.Context) ([]string, error) {
 	found := map[string]bool{}
-	if e.from.orEither().Registry {
+	inKafka, err := e.inKafka(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// Daemons in front of Kafka list only the groups that they serve now. The registry knows the others.
+	if e.from.orEither().Registry || inKafka {
 		kvs, _, err := registry.List(ctx, e.Registry, e.Root.Groups(), 0)
 		if err != nil {
 			return nil, fmt.Errorf("list groups: %w", err)
@@ -150,7 +155,7 @@ func (e *export) listGroups(ctx context.Context) ([]string, error) {
 			at := e.Root.Locate(kv.Key)
 			if at.Problem != nil {
 				e.bad = append(e.bad, at.Problem)
-			} else if at.Kind == registry.KindOffset {
+			} else if at.Kind == registry.KindOffset || inKafka && at.Group != "" {
 				found[at.Group] = true
 			}
 		}

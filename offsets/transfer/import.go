@@ -43,6 +43,11 @@ type Import struct {
 	ToEarliest bool
 	// Progress, if not nil, is called with how many lines have been written so far.
 	Progress func(done int)
+	// CreateInKafka creates a topic for MissingCreated if the daemons run with --kafka. It
+	// returns once the registry has the topic.
+	CreateInKafka func(ctx context.Context, topic string, partitions int32) error
+
+	inKafka bool // the daemons run with --kafka
 }
 
 // Action is what became of a line.
@@ -105,6 +110,9 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 	if err != nil {
 		return nil, err
 	}
+	if in.inKafka, err = s.inKafka(ctx); err != nil {
+		return nil, err
+	}
 	if in.Logs == nil {
 		in.Logs, _ = s.Topic.(Asker)
 	}
@@ -120,7 +128,12 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 		return nil, err
 	}
 	if len(need) > 0 && !in.DryRun {
-		if topics, err = s.create(ctx, topics, need); err != nil {
+		if in.inKafka {
+			topics, err = s.createInKafka(ctx, in, need)
+		} else {
+			topics, err = s.create(ctx, topics, need)
+		}
+		if err != nil {
 			return nil, err
 		}
 		if jobs, err = s.jobs(in, topics, need); err != nil {
@@ -151,10 +164,13 @@ func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created 
 		if rec, ok := topics[l.Topic]; ok {
 			return registry.Partition{}, fmt.Sprintf("topic %s has %s", l.Topic, safetext.Count(len(rec.Partitions), "partition"))
 		}
+		if in.inKafka {
+			return registry.Partition{}, fmt.Sprintf("topic %s does not exist in Kafka, or --kafka-topics or Kafka's ACLs hide it from the daemons", l.Topic)
+		}
 		return registry.Partition{}, fmt.Sprintf("topic %s does not exist", l.Topic)
 	}
 	var jobs []*job
-	for _, t := range []target{registryTarget{s}, ourTopicTarget{topicTarget{s.Topic, registry.StorageTopic}, registryTarget{s}}} {
+	for _, t := range []target{registryTarget{s}, ourTopicTarget{topicTarget{s.Topic, registry.StorageTopic}, registryTarget{s}, in.inKafka}} {
 		if len(into[t.name()]) > 0 {
 			jobs = append(jobs, &job{Import: in, target: t, lines: into[t.name()], exists: exists, topics: topics, created: created})
 		}
@@ -294,6 +310,8 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 	end, hasEnd := known.ends[p]
 	checked := hasStart && hasEnd
 	switch choice := j.choice(); {
+	case j.inKafka && j.topics[l.Topic].NoLog && r.Into == registry.StorageTopic:
+		return fmt.Errorf("%s: Kafka cannot keep offsets of a topic without a log; use --store registry", l)
 	case checked && j.ToEarliest:
 		r.Offset = start
 	case checked:
@@ -543,6 +561,10 @@ func (t topicTarget) check(ctx context.Context, groups []string) error {
 			}
 		}
 	}
+	return t.checkEach(ctx, groups)
+}
+
+func (t topicTarget) checkEach(ctx context.Context, groups []string) error {
 	for _, group := range groups {
 		if err := t.client.CheckUnused(ctx, group); err != nil {
 			return err
@@ -582,11 +604,15 @@ func (t topicTarget) write(ctx context.Context, group string, list []entry) erro
 type ourTopicTarget struct {
 	topicTarget
 	members registryTarget
+	inKafka bool
 }
 
 func (t ourTopicTarget) check(ctx context.Context, groups []string) error {
 	if err := t.members.check(ctx, groups); err != nil {
 		return err
+	}
+	if t.inKafka && t.client != nil { // the daemons do not list the groups that clients of Kafka have
+		return t.checkEach(ctx, groups)
 	}
 	return t.topicTarget.check(ctx, groups)
 }

@@ -577,7 +577,7 @@ func (s Stores) remade(ctx context.Context, list []registry.Partition, since int
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("look for topic %s: %w", p.Topic, err)
-		case kv == nil:
+		case kv == nil || s.goneFromKafka(*kv):
 			why[p.Topic] = "its topic does not exist"
 		case kv.CreateRevision > since:
 			why[p.Topic] = "its topic has been deleted and created again"

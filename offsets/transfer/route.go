@@ -28,6 +28,10 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 		group := s.Root.Locate(kv.Key).Group
 		listed[group] = append(listed[group], kv)
 	}
+	inKafka, err := s.inKafka(ctx)
+	if err != nil {
+		return nil, err
+	}
 	topic := &export{Stores: s}
 	found, _ := topic.fetch(ctx, names)
 	if topic.topicErr != nil {
@@ -37,7 +41,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 		g := s.newGroupOffsets(name)
 		g.addCommits(found[name])
 		g.addKeys(keys.Parse(s.Root, name, listed[name]))
-		if note := g.route(byGroup[name]); note != "" && !g.classic { // Import refuses a classic group
+		if note := g.route(byGroup[name], inKafka); note != "" && !g.classic { // Import refuses a classic group
 			notes = append(notes, note)
 		}
 	}
@@ -47,7 +51,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 	return notes, nil
 }
 
-func (g *groupOffsets) route(lines []*Line) (note string) {
+func (g *groupOffsets) route(lines []*Line, inKafka bool) (note string) {
 	uses, written := g.uses(), Which{}
 	for _, l := range lines {
 		if l.Store == "" && !uses.Registry {
@@ -55,6 +59,10 @@ func (g *groupOffsets) route(lines []*Line) (note string) {
 			note = fmt.Sprintf("the offsets of group %s go to the topic, where it keeps them", g.group)
 		}
 		written = written.and(Which{Registry: l.Store != registry.StorageTopic, Topic: l.Store == registry.StorageTopic})
+	}
+	// A group that has committed to both ZooKeeper and Kafka arrives with offsets in the topic.
+	if inKafka && g.migration == nil && !written.Topic {
+		return g.aheadInKafka(lines)
 	}
 	if missed := (Which{uses.Registry && !written.Registry, uses.Topic && !written.Topic}); missed != (Which{}) && !g.empty() {
 		return fmt.Sprintf("group %s keeps offsets in the %s, which this import does not change; --store %s does", g.group, missed, uses)

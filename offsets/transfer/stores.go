@@ -180,7 +180,7 @@ func (g *groupOffsets) addCommits(list map[groupapi.Partition]groupapi.Offset) {
 	}
 }
 
-// readTopics reads all topic records, and what cannot be read.
+// readTopics reads all topic records, and what cannot be read. It leaves out those that Kafka no longer has.
 func readTopics(ctx context.Context, s Stores, revision int64) (map[string]registry.TopicRecord, []error, error) {
 	kvs, _, err := registry.List(ctx, s.Registry, s.Root.Topics(), revision)
 	if err != nil {
@@ -192,7 +192,7 @@ func readTopics(ctx context.Context, s Stores, revision int64) (map[string]regis
 		name, rec, ok, err := s.Root.ParseTopic(kv)
 		if err != nil {
 			bad = append(bad, err)
-		} else if ok {
+		} else if ok && rec.Gone == "" {
 			topics[name] = rec
 		}
 	}

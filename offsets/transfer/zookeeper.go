@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,6 +22,10 @@ type ZooKeeper struct {
 	Lines      []Line
 	Partitions map[string]int32 // of its topics
 	Bad        []error          // nodes whose value is no offset, which are left out
+	// ClusterID is the id of its Kafka. It is empty before Kafka 0.10.1, or if it cannot be read.
+	ClusterID string
+	// Running lists the groups of Lines that have consumers registered there, sorted.
+	Running []string
 }
 
 // ParseZooKeeper reads host:port,…[/chroot]. A port that is not given is 2181. An IPv6
@@ -73,6 +78,7 @@ func FromZooKeeper(ctx context.Context, address string, progress func(nodes int)
 		return nil, fmt.Errorf("read ZooKeeper %s: %w", address, err)
 	}
 	sortLines(w.out.Lines)
+	slices.Sort(w.out.Running)
 	return w.out, nil
 }
 
@@ -142,13 +148,17 @@ func (w *zkWalk) run(ctx context.Context, groups []string) error {
 	if w.err != nil {
 		return w.err
 	}
-	topics := map[string]bool{}
+	topics, found := map[string]bool{}, map[string]bool{}
 	for _, l := range w.out.Lines {
-		topics[l.Topic] = true
+		topics[l.Topic], found[l.Group] = true, true
 	}
 	for topic := range topics {
 		w.spawn(ctx, func() error { return w.topic(topic) })
 	}
+	for group := range found {
+		w.spawn(ctx, func() error { w.noteRunning(group); return nil })
+	}
+	w.noteClusterID()
 	w.work.Wait()
 	return errors.Join(ctx.Err(), w.err)
 }
@@ -251,6 +261,24 @@ func (w *zkWalk) topic(topic string) error {
 	defer w.mu.Unlock()
 	w.out.Partitions[topic] = int32(len(rec.Partitions))
 	return nil
+}
+
+// noteRunning and noteClusterID ignore errors, because their nodes only serve for advice.
+func (w *zkWalk) noteRunning(group string) {
+	if members, _ := w.children("/consumers/" + group + "/ids"); len(members) > 0 {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.out.Running = append(w.out.Running, group)
+	}
+}
+
+func (w *zkWalk) noteClusterID() {
+	var rec struct {
+		ID string `json:"id"`
+	}
+	if value, err := w.get("/cluster/id"); err == nil && json.Unmarshal(value, &rec) == nil {
+		w.out.ClusterID = rec.ID
+	}
 }
 
 func (w *zkWalk) children(path string) (names []string, err error) {

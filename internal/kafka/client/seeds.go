@@ -24,12 +24,18 @@ func SeedsOf(brokers map[int32]registry.BrokerRecord) (seeds []string) {
 	return seeds
 }
 
-// HasOffsetsTopic reports whether the offsets topic exists. Looking up a coordinator creates
-// it, so a caller that only reads checks this first.
+// HasOffsetsTopic reports whether coordinators can have offsets. Looking up a coordinator creates
+// the offsets topic, so a caller that only reads checks this first. A Kafka behind the daemons
+// has offsets even before that topic exists.
 func HasOffsetsTopic(ctx context.Context, st registry.Store, root registry.Root) (bool, error) {
-	kv, _, err := registry.GetKey(ctx, st, root.Topic(OffsetsTopic))
-	if err != nil {
-		return false, fmt.Errorf("look for topic %s: %w", OffsetsTopic, err)
+	for _, key := range []string{root.Topic(OffsetsTopic), root.Kafka()} {
+		kv, _, err := registry.GetKey(ctx, st, key)
+		if err != nil {
+			return false, fmt.Errorf("look for topic %s: %w", OffsetsTopic, err)
+		}
+		if kv != nil {
+			return true, nil
+		}
 	}
-	return kv != nil, nil
+	return false, nil
 }

@@ -1,0 +1,61 @@
+package groupapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/muster-io/muster/internal/safetext"
+)
+
+// CheckUnused fails with ErrInUse if the group has members at its coordinator, of either of
+// Kafka's protocols. It cannot see members that register in the registry, or in ZooKeeper as
+// those of Kafka 0.8.2 do.
+//
+// At daemons with --kafka it also fails if clients of Kafka have the group. The daemons' own hold
+// does not count there, because they commit through it. At Kafka itself the holder is a member
+// like any other.
+func (c *Client) CheckUnused(ctx context.Context, group string) error {
+	switch g, err := c.Describe(ctx, group); {
+	case errors.Is(err, errors.ErrUnsupported):
+		return nil
+	case err != nil:
+		return err
+	case g.HeldBy != "":
+		return fmt.Errorf("group %s: %w: a daemon of Muster's cluster %s holds it; stop its consumers there and run muster offsets release %[1]s",
+			group, ErrInUse, g.HeldBy)
+	case g.Members > 0:
+		return fmt.Errorf("group %s: %w: its coordinator has %d, state %s", group, ErrInUse, g.Members, g.State)
+	case g.State != StateEmpty && g.State != StateDead:
+		return fmt.Errorf("group %s: %w: its state is %s", group, ErrInUse, g.State)
+	}
+	found, err := c.Holds(ctx, group)
+	switch h := found[group]; {
+	case errors.Is(err, ErrNoKafka):
+	case err != nil:
+		return err
+	case h.Taken():
+		return fmt.Errorf("group %s: %w in Kafka: %s; stop them first", group, ErrInUse, h.Clients())
+	case h.Problem != "":
+		return fmt.Errorf("look for members of group %s in Kafka: %s", group, h.Problem)
+	}
+	return nil
+}
+
+// shownClients bounds how many clients a text names.
+const shownClients = 3
+
+// Clients names the first few of h.Others, for a message.
+func (h Hold) Clients() string {
+	names := make([]string, len(h.Others))
+	for i, m := range h.Others {
+		names[i] = m.String()
+	}
+	return safetext.List(names, shownClients)
+}
+
+// String returns the member's client id and host.
+func (m KafkaMember) String() string {
+	return fmt.Sprintf("%s on %s", safetext.Name(m.ClientID), safetext.Name(strings.TrimPrefix(m.Host, "/")))
+}

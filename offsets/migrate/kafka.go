@@ -1,0 +1,78 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// A Holder reaches the groups of daemons that run with --kafka; *groupapi.Client is one.
+type Holder interface {
+	Holds(ctx context.Context, groups ...string) (map[string]groupapi.Hold, error)
+	Release(ctx context.Context, group string) (wasHeld bool, err error)
+	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
+}
+
+// readHold asks who is in the group in Kafka. Its error names the cause if Kafka does not tell,
+// which the error of a fetch cannot do.
+func (m *Migrator) readHold(ctx context.Context, f *Facts) error {
+	if m.Holder == nil {
+		return nil
+	}
+	found, err := m.Holder.Holds(ctx, f.Group)
+	if err != nil {
+		return err
+	}
+	f.hold = new(found[f.Group])
+	if f.hold.Problem != "" {
+		return errors.New(f.hold.Problem)
+	}
+	return nil
+}
+
+// kafkaRefusals returns the preconditions of a step that concern the Kafka behind the daemons.
+func (f Facts) kafkaRefusals(step Step, force Force) (list []Refusal) {
+	if f.hold == nil {
+		return nil
+	}
+	refuse := func(format string, args ...any) { list = append(list, Refusal{ByKafka, fmt.Sprintf(format, args...)}) }
+	var unknown []registry.Partition
+	for _, r := range f.Rows {
+		if r.noLog && r.InRegistry.present() {
+			unknown = append(unknown, r.Partition)
+		}
+	}
+	toTopic := step.To == registry.StorageTopic
+	switch {
+	case toTopic && len(unknown) > 0:
+		refuse("Kafka cannot keep offsets of topics without a log: %s", namesOf(unknown))
+	case !toTopic && len(f.hold.Others) > 0:
+		// Nothing keeps the two sides apart in phase registry.
+		refuse("the group in Kafka has clients, whose commits would not reach the registry: %s; stop them first", f.hold.Clients())
+	case f.hold.Taken() && len(f.Members) > 0 && f.Phase() == registry.StorageRegistry:
+		refuse("the group in Kafka has clients, so Kafka would refuse the commits of the members here: %s; stop one side first", f.hold.Clients())
+	case f.hold.Taken() && len(f.writes(step.To, force)) > 0:
+		refuse("the group in Kafka has clients, so its offsets cannot be changed: %s; stop them first", f.hold.Clients())
+	}
+	return list
+}
+
+// kafkaNote describes the group in Kafka. It is empty if there is nothing to say.
+func (f Facts) kafkaNote() string {
+	switch h := f.hold; {
+	case h == nil:
+		return ""
+	case h.Problem != "":
+		return "the group in Kafka is unknown: " + h.Problem
+	case h.Wanted():
+		return fmt.Sprintf("daemon %d holds the group in Kafka, and these clients wait for it: %s", h.Holder, h.Clients())
+	case h.Held:
+		return fmt.Sprintf("daemon %d holds the group in Kafka; to hand it to clients of Kafka, stop its consumers and run muster offsets release %s", h.Holder, f.Group)
+	case h.Taken():
+		return "the group in Kafka has clients: " + h.Clients()
+	}
+	return ""
+}

@@ -1,0 +1,187 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// ForceableInRelease returns the names that the [Force] of [Migrator.Release] may hold.
+func ForceableInRelease() []string { return []string{ByPhase, ByBehind, ByUnusable, ByResets} }
+
+// Released is what [Migrator.Release] has done, or would do.
+type Released struct {
+	Group   string `json:"group"`
+	DryRun  bool   `json:"dry_run"`
+	Phase   string `json:"phase"`
+	WasHeld bool   `json:"was_held"` // a daemon held the group in Kafka
+	// Clients are the clients that were in the group in Kafka before the release.
+	Clients    []KafkaClient       `json:"clients"`
+	Partitions []ReleasedPartition `json:"partitions"`
+	Refusals   []Refusal           `json:"refusals"`
+	Done       bool                `json:"done"`
+}
+
+// KafkaClient is a client that has joined the group at Kafka itself.
+type KafkaClient struct {
+	ID       string `json:"id"`
+	ClientID string `json:"client_id"`
+	Host     string `json:"host"`
+}
+
+// ReleasedPartition is a partition of one of the group's topics.
+type ReleasedPartition struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	// Offset is where a client of Kafka goes on. If it is nil, that client's auto.offset.reset decides.
+	Offset *int64 `json:"offset"`
+}
+
+// Release hands a group to clients that connect to the Kafka behind the daemons. It refuses
+// while the group has members here, or while Kafka lacks its last offsets. It changes no offset
+// and no phase, so it can be repeated, and the group's former consumers can return.
+//
+// Without m.Holder the error is [groupapi.ErrNoKafka].
+func (m *Migrator) Release(ctx context.Context, group string, o Options) (*Released, error) {
+	if m.Holder == nil {
+		return nil, fmt.Errorf("release group %s: %w", group, groupapi.ErrNoKafka)
+	}
+	ctx, cancel := o.bound(ctx)
+	defer cancel()
+	for {
+		r, err := m.releaseOnce(ctx, group, o)
+		if !errors.Is(err, errLeaving) {
+			return r, ended(ctx, group, "the daemons have not answered", err)
+		}
+		if err := m.pause(ctx); err != nil {
+			return r, ended(ctx, group, errLeaving.Error(), err)
+		}
+	}
+}
+
+var errLeaving = errors.New("the coordinator has not finished with the last members")
+
+func (m *Migrator) releaseOnce(ctx context.Context, group string, o Options) (*Released, error) {
+	f, err := m.read(ctx, group, registry.StorageTopic, true)
+	if err != nil {
+		return nil, err
+	}
+	if f.classicAt != 0 && f.TopicErr == nil {
+		if err := m.addClassicMembers(ctx, &f); err != nil {
+			return nil, err
+		}
+	}
+	r := newReleased(f, o)
+	if len(r.Refusals) > 0 {
+		return r, refusedError(group, r.Refusals)
+	}
+	if !o.DryRun {
+		// The coordinator may learn later than the registry that the last member has left.
+		if r.WasHeld, err = m.Holder.Release(ctx, group); errors.Is(err, groupapi.ErrInUse) {
+			return nil, errLeaving
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	r.Done = true
+	return r, nil
+}
+
+// addClassicMembers adds the members of a group that has a protocol key. The key outlasts
+// them until the coordinator has settled the offsets.
+func (m *Migrator) addClassicMembers(ctx context.Context, f *Facts) error {
+	found := m.Holder.DescribeClassic(ctx, f.Group)[f.Group]
+	if found.Err != nil {
+		return fmt.Errorf("describe group %s: %w", f.Group, found.Err)
+	}
+	if len(found.Members) == 0 {
+		return errLeaving
+	}
+	for _, member := range found.Members {
+		f.Members = append(f.Members, Member{ID: member.ID})
+	}
+	f.Record = cmp.Or(f.Record, &registry.MigrationRecord{Phase: registry.StorageTopic}) // it began in the topic
+	return nil
+}
+
+func newReleased(f Facts, o Options) *Released {
+	r := &Released{Group: f.Group, DryRun: o.DryRun, Phase: f.Phase(), Clients: []KafkaClient{}, Partitions: []ReleasedPartition{},
+		Refusals: append([]Refusal{}, f.releaseRefusals(o.Force)...)}
+	if f.TopicErr != nil {
+		return r
+	}
+	r.WasHeld = f.hold.Held
+	for _, c := range f.hold.Others {
+		r.Clients = append(r.Clients, KafkaClient(c))
+	}
+	for _, row := range f.Rows {
+		if !row.Gone && !row.noLog {
+			r.Partitions = append(r.Partitions, ReleasedPartition{row.Topic, row.Number, number(row.InTopic.Offset)})
+		}
+	}
+	return r
+}
+
+// releaseRefusals returns why clients of Kafka would not go on where the group has stopped.
+func (f Facts) releaseRefusals(force Force) (list []Refusal) {
+	refuse := func(name, format string, args ...any) {
+		if !force[name] || name == ByMembers || name == ByCoordinator || name == ByGroup {
+			list = append(list, Refusal{name, fmt.Sprintf(format, args...)})
+		}
+	}
+	if len(f.Members) > 0 {
+		refuse(ByMembers, "the group has members here: %s; stop them first", memberNames(f.Members))
+	}
+	if f.TopicErr != nil {
+		refuse(ByCoordinator, "the offsets in Kafka cannot be read: %v", f.TopicErr)
+		return list
+	}
+	if !f.known() && !f.hold.Known {
+		refuse(noGroup.Name, "%s", noGroup.Text)
+	}
+	if len(f.Resets) > 0 {
+		refuse(ByResets, "no owner has applied the reset of %s: run muster offsets reset %s again", namesOf(f.Resets), f.Group)
+	}
+	if f.classicAt != 0 { // its members commit to Kafka, and the coordinator has carried the rest
+		return list
+	}
+	inRegistry, lacking := f.registryOffsets()
+	switch phase := f.Phase(); {
+	case f.RecordErr != nil:
+		refuse(ByPhase, "the migration record cannot be read: %v; run muster offsets migrate %s --force phase", f.RecordErr, f.Group)
+	case phase == registry.StorageRegistry && inRegistry:
+		// Equal offsets are not enough: in this phase the former consumers could return beside the new ones.
+		refuse(ByPhase, "the group keeps its offsets in the registry, where clients of Kafka do not look: run muster offsets migrate %s", f.Group)
+	case phase == registry.StorageDual && len(lacking) > 0:
+		refuse(ByBehind, "Kafka is behind the registry on %s: run muster offsets migrate advance %s", namesOf(lacking), f.Group)
+	case len(lacking) > 0:
+		refuse(ByBehind, "Kafka is behind the registry on %s: carry the offsets with muster offsets migrate rollback %[2]s and muster offsets migrate advance %[2]s, "+
+			"or add --force behind if Kafka's are right", namesOf(lacking), f.Group)
+	}
+	if bad := f.unusable(); len(bad) > 0 && f.Phase() != registry.StorageTopic {
+		refuse(ByUnusable, "cannot read the offset of %s: correct or delete these keys", namesOf(bad))
+	}
+	return list
+}
+
+// registryOffsets reports whether the registry has offsets of Kafka's topics, and returns the
+// partitions in which it may have a later commit than Kafka.
+func (f Facts) registryOffsets() (any bool, lacking []registry.Partition) {
+	for _, r := range f.Rows {
+		if r.Gone || r.noLog || !r.InRegistry.present() {
+			continue
+		}
+		any = true
+		// In phase topic a key from before the record is outdated, unless Kafka has let its offset expire.
+		outdated := f.Phase() == registry.StorageTopic && r.InRegistry.Revision < f.RecordAt && r.InTopic.Offset != offsets.None
+		if r.behind(registry.StorageTopic) && !outdated {
+			lacking = append(lacking, r.Partition)
+		}
+	}
+	return any, lacking
+}
