@@ -37,7 +37,7 @@ func offsetsCommand() *cli.Command {
 	for _, sub := range cmd.Subcommands {
 		sub.Action = interruptible(sub.Action)
 	}
-	cmd.Subcommands = append(cmd.Subcommands, offsetsMigrateCommand()) // which says more itself
+	cmd.Subcommands = append(cmd.Subcommands, offsetsMigrateCommand(), offsetsReleaseCommand()) // which say more themselves
 	return cmd
 }
 
@@ -78,12 +78,13 @@ func which(c *cli.Context) (transfer.Which, error) {
 type stores struct {
 	transfer.Stores
 	brokers *groupapi.Client
+	cl      *client
 }
 
 // openStores gives f both stores. If the offsets topic does not exist, f gets it only with
 // toWrite, because any request would create it.
 func (cl *client) openStores(ctx context.Context, want transfer.Which, toWrite bool, f func(s stores) error) error {
-	s := stores{Stores: transfer.Stores{Registry: cl.store, Root: cl.root}}
+	s := stores{Stores: transfer.Stores{Registry: cl.store, Root: cl.root}, cl: cl}
 	seeds, err := cl.seeds(ctx)
 	if err != nil {
 		return err
@@ -117,7 +118,7 @@ const offsetsTopic = private.OffsetsTopic
 func (cl *client) readStores(ctx context.Context, want transfer.Which, f func(s stores) error) error {
 	err := cl.openStores(ctx, want, false, f)
 	if errors.Is(err, transfer.ErrNoTopic) {
-		return f(stores{Stores: transfer.Stores{Registry: cl.store, Root: cl.root, Topic: unreachableTopic{}}})
+		return f(stores{Stores: transfer.Stores{Registry: cl.store, Root: cl.root, Topic: unreachableTopic{}}, cl: cl})
 	}
 	return err
 }
@@ -137,10 +138,13 @@ func (unreachableTopic) Fetch(context.Context, ...string) (map[string]map[groupa
 type logAsker struct {
 	c       *cli.Context
 	brokers *groupapi.Client // nil if none is alive
+	cl      *client          // nil if the brokers are no daemons
 	said    bool
 }
 
-func (s stores) logs(c *cli.Context) transfer.Asker { return &logAsker{c: c, brokers: s.brokers} }
+func (s stores) logs(c *cli.Context) transfer.Asker {
+	return &logAsker{c: c, brokers: s.brokers, cl: s.cl}
+}
 
 func (a *logAsker) Logs(ctx context.Context, partitions []groupapi.Partition, time int64) (found map[groupapi.Partition]int64) {
 	err := registry.ErrNoBroker
@@ -149,6 +153,9 @@ func (a *logAsker) Logs(ctx context.Context, partitions []groupapi.Partition, ti
 	}
 	if err != nil && !a.said {
 		a.said = true
+		if a.cl != nil {
+			err = a.cl.explainKafka(a.c, err)
+		}
 		notice(a.c, "the log is unknown for %s: %v", safetext.Count(len(partitions)-len(found), "partition"), err)
 	}
 	return found
@@ -365,12 +372,16 @@ func deleteOffsets(ctx context.Context, c *cli.Context, s stores, d transfer.Del
 	if err != nil {
 		return err
 	}
+	topic := "the topic"
+	if s.cl.inKafka(ctx) {
+		topic = "Kafka"
+	}
 	return show(c, out, func(w io.Writer) {
 		if out.Registry != nil {
 			say(w, "deleted %s of group %s from the registry", safetext.Count(*out.Registry, "offset"), safetext.Name(out.Group))
 		}
 		if out.InTopic != nil {
-			say(w, "deleted %s of group %s from the topic", safetext.Count(*out.InTopic, "offset"), safetext.Name(out.Group))
+			say(w, "deleted %s of group %s from %s", safetext.Count(*out.InTopic, "offset"), safetext.Name(out.Group), topic)
 		}
 		if out.Migration {
 			say(w, "deleted the migration record of group %s", safetext.Name(out.Group))

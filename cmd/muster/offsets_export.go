@@ -22,13 +22,13 @@ import (
 func offsetsExportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "export", Usage: "write offsets to a file, stdout, or a Kafka", ArgsUsage: "[GROUP…] [FILE]",
-		Flags: clientFlags(append([]cli.Flag{
+		Flags: clientFlags(slices.Concat([]cli.Flag{
 			groupFlag(),
 			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; json and Kafka default to both, and lines to each group's own store, or the registry if it uses both"},
 			&cli.StringFlag{Name: "format", Value: string(transfer.FormatLines), Usage: "lines, kafka-0.8.2 (lines with its plain partition numbers) or json"},
 			&cli.StringFlag{Name: "file", Value: "-", Usage: "`FILE` to write, - for stdout"},
 			kafkaFlag("commit to the Kafka cluster at `HOST:PORT,…`"),
-		}, moveFlags()...)...),
+		}, kafkaLoginFlags(), moveFlags())...),
 		Action: exportOffsets,
 	}
 }
@@ -79,7 +79,7 @@ func exportOffsets(c *cli.Context) error {
 				return err
 			case c.IsSet("kafka"):
 				move.Lines = lines
-				err = exportToKafka(ctx, c, move)
+				err = withKafka(c, func(kafka *groupapi.Client) error { return exportToKafka(ctx, c, kafka, move) })
 			default:
 				err = errors.Join(err, writeExport(c, file, format, lines, partial))
 			}
@@ -116,12 +116,7 @@ func exportArguments(ctx context.Context, c *cli.Context, s stores) (groups []st
 	return groups[:len(groups)-1], last, nil
 }
 
-func exportToKafka(ctx context.Context, c *cli.Context, in transfer.Import) error {
-	kafka, err := groupapi.OpenKafka(strings.Split(c.String("kafka"), ",")...)
-	if err != nil {
-		return err
-	}
-	defer kafka.Close()
+func exportToKafka(ctx context.Context, c *cli.Context, kafka *groupapi.Client, in transfer.Import) error {
 	in.Logs, in.Progress = &logAsker{c: c, brokers: kafka}, everySecond(c, "%d offsets written")
 	result, err := transfer.ToKafka(ctx, kafka, in)
 	if err != nil {
@@ -132,7 +127,7 @@ func exportToKafka(ctx context.Context, c *cli.Context, in transfer.Import) erro
 			notice(c, "this Kafka cannot report running consumers, which would overwrite the offsets; only consumers with offsets.storage=kafka read them")
 		}
 	}
-	return showImported(c, result, in.DryRun)
+	return showImported(c, result, in.DryRun, false)
 }
 
 // writeExport writes lines to the named file, or to stdout for "-". A partial export is

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
 )
@@ -36,25 +37,32 @@ func offsetsMigrateCommand() *cli.Command {
 }
 
 func migrateFlags() []cli.Flag {
+	return stepFlags(migrate.Forceable(), "how long to wait for members and for both stores to agree")
+}
+
+// stepFlags are those that stepOptions reads.
+func stepFlags(forceable []string, timeoutUsage string) []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "dry-run", Usage: "change nothing, and say what would be done"},
-		&cli.StringSliceFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + strings.Join(migrate.Forceable(), ", ") + "; may be given more than once"},
-		&cli.DurationFlag{Name: "timeout", Value: migrateTimeout, Usage: "how long to wait for members and for both stores to agree"},
+		&cli.StringSliceFlag{Name: "force", Usage: "override the refusal with this `NAME`: " + strings.Join(forceable, ", ") + "; may be given more than once"},
+		&cli.DurationFlag{Name: "timeout", Value: migrateTimeout, Usage: timeoutUsage},
 	}
 }
 
-// forced reads --force.
-func forced(c *cli.Context) (migrate.Force, error) {
-	force := migrate.Force{}
+func stepOptions(c *cli.Context, forceable []string) (migrate.Options, error) {
+	o := migrate.Options{DryRun: c.Bool("dry-run"), Timeout: c.Duration("timeout"), Force: migrate.Force{}}
+	if o.Timeout <= 0 {
+		return o, wrongUse("--timeout %v: want more than 0", o.Timeout)
+	}
 	for _, text := range c.StringSlice("force") {
 		for _, name := range strings.Split(text, ",") {
-			if !slices.Contains(migrate.Forceable(), name) {
-				return nil, wrongUse("--force %q: want one of %s", name, strings.Join(migrate.Forceable(), ", "))
+			if !slices.Contains(forceable, name) {
+				return o, wrongUse("--force %q: want one of %s", name, strings.Join(forceable, ", "))
 			}
-			force[name] = true
+			o.Force[name] = true
 		}
 	}
-	return force, nil
+	return o, nil
 }
 
 func migrateStep(command migrate.Command) cli.ActionFunc {
@@ -63,11 +71,8 @@ func migrateStep(command migrate.Command) cli.ActionFunc {
 		if err != nil {
 			return err
 		}
-		o := migrate.Options{DryRun: c.Bool("dry-run"), Timeout: c.Duration("timeout")}
-		if o.Timeout <= 0 {
-			return wrongUse("--timeout %v: want more than 0", o.Timeout)
-		}
-		if o.Force, err = forced(c); err != nil {
+		o, err := stepOptions(c, migrate.Forceable())
+		if err != nil {
 			return err
 		}
 		to := c.String("to")
@@ -106,15 +111,31 @@ func withMigrator(c *cli.Context, f func(ctx context.Context, m *migrate.Migrato
 		if err != nil {
 			return err
 		}
-		if len(seeds) > 0 {
-			topic, err := migrate.NewCoordinatorWith(cl.dialer, seeds...)
+		kafka, err := registry.KafkaClusterID(ctx, cl.store, cl.root)
+		if err != nil {
+			return err
+		}
+		if kafka != "" {
+			m.Holder = noHolder{}
+		}
+		if len(seeds) == 0 {
+			return f(ctx, m)
+		}
+		topic, err := migrate.NewCoordinatorWith(cl.dialer, seeds...)
+		if err != nil {
+			return err
+		}
+		defer topic.Close()
+		m.Topic = topic
+		if kafka != "" {
+			holder, err := groupapi.OpenWith(cl.dialer, seeds...)
 			if err != nil {
 				return err
 			}
-			defer topic.Close()
-			m.Topic = topic
+			defer holder.Close()
+			m.Holder = holder
 		}
-		return f(ctx, m)
+		return cl.explainKafka(c, f(ctx, m))
 	})
 }
 

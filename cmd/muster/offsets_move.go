@@ -30,7 +30,7 @@ func withLimit(c *cli.Context, limit time.Duration, f func(ctx context.Context, 
 	return withClient(c, func(ctx context.Context, cl *client) error {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		return f(ctx, cl)
+		return cl.explainKafka(c, f(ctx, cl))
 	})
 }
 
@@ -117,7 +117,7 @@ func readFile(c *cli.Context, name, group string) ([]transfer.Line, error) {
 func offsetsImportCommand() *cli.Command {
 	return &cli.Command{
 		Name: "import", Usage: "write offsets from a file, a ZooKeeper or a Kafka into the stores", ArgsUsage: "[FILE]",
-		Flags: clientFlags(append([]cli.Flag{
+		Flags: clientFlags(slices.Concat([]cli.Flag{
 			&cli.StringSliceFlag{Name: "group", Usage: "only this `GROUP`, or the group for a file that names none; may be given more than once"},
 			&cli.StringFlag{Name: "file", Usage: "`FILE` to read, - for stdin"},
 			&cli.StringFlag{Name: "zookeeper", Usage: "read a ZooKeeper at `HOST:PORT,…[/CHROOT]`"},
@@ -125,7 +125,7 @@ func offsetsImportCommand() *cli.Command {
 			&cli.StringFlag{Name: "store", Usage: "registry, topic or both; without this each offset goes where it came from, or else where its group keeps them"},
 			&cli.BoolFlag{Name: "create-missing", Usage: "create topics that do not exist"},
 			&cli.BoolFlag{Name: "to-earliest", Usage: "start each group at the beginning of its topics, for logs that do not have the source's records"},
-		}, moveFlags()...)...),
+		}, kafkaLoginFlags(), moveFlags())...),
 		Action: importOffsets,
 	}
 }
@@ -173,34 +173,39 @@ func importOffsets(c *cli.Context) error {
 			return wrongUse("--zookeeper: %w", err)
 		}
 	}
-	return withLimit(c, longLimit, func(ctx context.Context, cl *client) error {
-		lines, partitions, bad, err := source(ctx, c)
+	in.Into = into
+	return withLimit(c, longLimit, func(ctx context.Context, cl *client) error { return cl.runImport(ctx, c, in) })
+}
+
+// runImport completes in with the source, and writes it.
+func (cl *client) runImport(ctx context.Context, c *cli.Context, in transfer.Import) error {
+	from, err := cl.readSource(ctx, c)
+	if err != nil {
+		return err
+	}
+	cl.warn(from.bad)
+	if len(from.lines) == 0 {
+		notice(c, "the source has no offsets")
+	}
+	routed := in.Into == (transfer.Which{})
+	if routed {
+		if err := cl.routeLines(ctx, c, from.lines); err != nil {
+			return err
+		}
+	}
+	in.Lines, in.Partitions, in.CreateInKafka = from.lines, from.partitions, cl.topicCreator(c)
+	topicToo := in.Into.Topic || routed && slices.ContainsFunc(in.Lines, func(l transfer.Line) bool { return l.Store == "topic" })
+	return cl.openStores(ctx, transfer.Which{Registry: true, Topic: topicToo}, topicToo && !in.DryRun, func(s stores) error {
+		in.Logs, in.Progress = s.logs(c), everySecond(c, "%d offsets written")
+		result, err := s.Import(ctx, in)
 		if err != nil {
-			return err
+			return hinted(err)
 		}
-		cl.warn(bad)
-		if len(lines) == 0 {
-			notice(c, "the source has no offsets")
+		err = showImported(c, result, in.DryRun, from.sameLogs)
+		if len(from.bad) > 0 && err == nil {
+			err = fmt.Errorf("skipped %s of the source without an offset", safetext.Count(len(from.bad), "node"))
 		}
-		if into == (transfer.Which{}) {
-			if err := cl.routeLines(ctx, c, lines); err != nil {
-				return err
-			}
-		}
-		in.Lines, in.Into, in.Partitions = lines, into, partitions
-		topicToo := into.Topic || into == (transfer.Which{}) && slices.ContainsFunc(lines, func(l transfer.Line) bool { return l.Store == "topic" })
-		return cl.openStores(ctx, transfer.Which{Registry: true, Topic: topicToo}, topicToo && !in.DryRun, func(s stores) error {
-			in.Logs, in.Progress = s.logs(c), everySecond(c, "%d offsets written")
-			result, err := s.Import(ctx, in)
-			if err != nil {
-				return hinted(err)
-			}
-			err = showImported(c, result, in.DryRun)
-			if len(bad) > 0 && err == nil {
-				err = fmt.Errorf("skipped %s of the source without an offset", safetext.Count(len(bad), "node"))
-			}
-			return err
-		})
+		return err
 	})
 }
 
@@ -215,44 +220,46 @@ func (cl *client) routeLines(ctx context.Context, c *cli.Context, lines []transf
 	})
 }
 
-// source reads the lines to import. bad is what was left out.
-func source(ctx context.Context, c *cli.Context) (lines []transfer.Line, partitions map[string]int32, bad []error, err error) {
+// source is what an import has read.
+type source struct {
+	lines      []transfer.Line
+	partitions map[string]int32
+	bad        []error // what was left out
+	sameLogs   bool    // the offsets are those of the Kafka behind the daemons
+}
+
+func (cl *client) readSource(ctx context.Context, c *cli.Context) (from source, err error) {
 	groups := c.StringSlice("group")
 	switch {
 	case c.IsSet("zookeeper"):
-		found, err := transfer.FromZooKeeper(ctx, c.String("zookeeper"), everySecond(c, "%d nodes read"), groups...)
-		if err != nil {
-			return nil, nil, nil, err
-		}
-		return found.Lines, found.Partitions, found.Bad, nil
+		return cl.readZooKeeper(ctx, c, groups)
 	case c.IsSet("kafka"):
-		kafka, err := groupapi.OpenKafka(strings.Split(c.String("kafka"), ",")...)
-		if err != nil {
-			return nil, nil, nil, err
-		}
-		defer kafka.Close()
-		lines, partitions, err = transfer.FromKafka(ctx, kafka, groups...)
-		return lines, partitions, nil, err
+		err = withKafka(c, func(kafka *groupapi.Client) (err error) {
+			from.lines, from.partitions, err = transfer.FromKafka(ctx, kafka, groups...)
+			return err
+		})
+		return from, err
 	}
 	name, only := cmp.Or(c.String("file"), c.Args().First()), ""
 	if len(groups) == 1 {
 		only = groups[0]
 	}
-	lines, err = readFile(c, name, only)
+	from.lines, err = readFile(c, name, only)
 	if len(groups) > 0 {
-		lines = slices.DeleteFunc(lines, func(l transfer.Line) bool { return !slices.Contains(groups, l.Group) })
-		if err == nil && len(lines) == 0 {
+		from.lines = slices.DeleteFunc(from.lines, func(l transfer.Line) bool { return !slices.Contains(groups, l.Group) })
+		if err == nil && len(from.lines) == 0 {
 			err = fmt.Errorf("%s: it has no line of group %s", name, strings.Join(groups, ", "))
 		}
 	}
-	return lines, nil, nil, err
+	return from, err
 }
 
-func showImported(c *cli.Context, result []transfer.Imported, dry bool) error {
+// showImported prints the result of an import. With sameLogs, the groups have read the records before their offsets.
+func showImported(c *cli.Context, result []transfer.Imported, dry, sameLogs bool) error {
 	if result == nil {
 		result = []transfer.Imported{}
 	}
-	return show(c, result, func(w io.Writer) { printImported(w, result, dry) })
+	return show(c, result, func(w io.Writer) { printImported(w, result, dry, sameLogs) })
 }
 
 // maxImportNotes is how many offsets outside the log are named.
@@ -260,7 +267,7 @@ const maxImportNotes = 10
 
 // printImported shows what was kept partition by partition, and what was skipped by
 // the reason, which is mostly that of a whole topic.
-func printImported(w io.Writer, result []transfer.Imported, dry bool) {
+func printImported(w io.Writer, result []transfer.Imported, dry, sameLogs bool) {
 	n, skipped := map[transfer.Action]int{}, map[string]int{}
 	outside, unchecked := 0, 0
 	for _, r := range result {
@@ -291,7 +298,9 @@ func printImported(w io.Writer, result []transfer.Imported, dry bool) {
 		say(w, "%s could not be compared with the log; check with muster offsets lag before the group starts", safetext.Count(unchecked, "offset"))
 	}
 	printCreated(w, result, dry)
-	printSkips(w, result)
+	if !sameLogs {
+		printSkips(w, result)
+	}
 	written := "written"
 	if dry {
 		written = "would be written"

@@ -1,0 +1,86 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/offsets/migrate"
+	"github.com/muster-io/muster/registry"
+)
+
+func offsetsReleaseCommand() *cli.Command {
+	return &cli.Command{
+		Name: "release", Usage: "hand a stopped group to clients that connect to the Kafka behind the daemons", ArgsUsage: "GROUP",
+		Flags:  clientFlags(stepFlags(migrate.ForceableInRelease(), "how long to wait for the daemons and for Kafka")...),
+		Action: releaseGroup,
+	}
+}
+
+func releaseGroup(c *cli.Context) error {
+	group, err := groupArgument(c)
+	if err != nil {
+		return err
+	}
+	o, err := stepOptions(c, migrate.ForceableInRelease())
+	if err != nil {
+		return err
+	}
+	return withMigrator(c, func(ctx context.Context, m *migrate.Migrator) error {
+		r, err := m.Release(ctx, group, o)
+		if errors.Is(err, groupapi.ErrNoKafka) {
+			return fmt.Errorf("%w, so there is no Kafka to hand it to; Kafka clients join the group at the daemons once its consumers have stopped", err)
+		}
+		if r == nil {
+			return err
+		}
+		return errors.Join(err, show(c, r, func(w io.Writer) { printRelease(w, r) }))
+	})
+}
+
+func printRelease(w io.Writer, r *migrate.Released) {
+	group := safetext.Name(r.Group)
+	if !r.Done { // the command's error has the refusals
+		say(w, "group %s is not released", group)
+		return
+	}
+	row(w, "TOPIC", "PARTITION", "IN-KAFKA")
+	for _, p := range r.Partitions {
+		row(w, p.Topic, p.Partition, or(p.Offset, "none"))
+	}
+	fmt.Fprintln(w)
+	if slices.ContainsFunc(r.Partitions, func(p migrate.ReleasedPartition) bool { return p.Offset == nil }) {
+		say(w, "where there is no offset, a client starts as its auto.offset.reset says; to skip no record, set that to earliest")
+	}
+	switch {
+	case r.WasHeld && r.DryRun:
+		say(w, "group %s would be released (dry run, nothing was changed)", group)
+	case r.WasHeld:
+		say(w, "group %s is released: clients of Kafka go on at these offsets", group)
+	case len(r.Clients) > 0:
+		say(w, "group %s was not held: clients of Kafka have it already", group)
+	default:
+		say(w, "group %s was not held: clients of Kafka go on at these offsets", group)
+	}
+	var clients []string
+	for _, c := range r.Clients {
+		clients = append(clients, groupapi.KafkaMember(c).String())
+	}
+	if len(clients) > 0 {
+		say(w, "in the group in Kafka: %s", strings.Join(clients, ", "))
+	}
+}
+
+// noHolder stands for daemons with --kafka while none is alive.
+type noHolder struct{ migrate.Holder }
+
+func (noHolder) Holds(context.Context, ...string) (map[string]groupapi.Hold, error) {
+	return nil, registry.ErrNoBroker
+}
