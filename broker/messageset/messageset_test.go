@@ -2,6 +2,7 @@ package messageset_test
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -54,6 +55,42 @@ func TestOldMessagesBecomeRecords(t *testing.T) {
 		if codecs[0] != codec {
 			t.Fatalf("seed %d: codec %d became %d", seed, codec, codecs[0])
 		}
+	}
+}
+
+func TestASetBecomesOneBatch(t *testing.T) {
+	const arrival = 1234
+	for seed := range uint64(100) {
+		r := rand.New(rand.NewPCG(seed, 2))
+		var set []byte
+		var want []entry
+		var first int8
+		for range 1 + r.IntN(3) {
+			magic, codec, more := int8(r.IntN(2)), oldCodecs[r.IntN(4)], randomEntries(r, 1+r.IntN(10), int64(len(want)), 0)
+			set, first = append(set, oldSet(t, magic, codec, more)...), cmp.Or(first, codec)
+			for _, e := range more {
+				if magic == 0 || e.timestamp == -1 {
+					e.timestamp = arrival
+				}
+				want = append(want, e)
+			}
+		}
+		batch, err := messageset.ToBatch(make([]byte, r.IntN(20_000)), set, arrival)
+		if err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		got, codecs := readNew(t, batch)
+		compare(t, fmt.Sprintf("seed %d", seed), got, want)
+		if len(codecs) != 1 || codecs[0] != first {
+			t.Fatalf("seed %d: batches with codecs %v, want one with %d", seed, codecs, first)
+		}
+	}
+}
+
+func TestTheWrappersOfOneBatchShareALimit(t *testing.T) {
+	wrapper := oldSet(t, 0, storage.CodecSnappy, []entry{{value: make([]byte, 1<<20)}})
+	if _, err := messageset.ToBatch(nil, bytes.Repeat(wrapper, 65), 0); !errors.Is(err, kerr.MessageTooLarge) {
+		t.Errorf("65 MiB in all: %v", err)
 	}
 }
 

@@ -16,6 +16,8 @@ type modelLog struct {
 	maxBytes int
 	noStamps bool // the topic has an old message format
 	fewISR   bool
+	denied   bool // the daemon's user has lost the right to write
+	wary     bool // the leader refuses an unknown producer unless it begins at 0
 	batches  []modelBatch
 	safe     int // so many batches are on all replicas
 	known    int // the leader has forgotten the producers of the batches before this one
@@ -49,6 +51,8 @@ func (l *modelLog) write(broker int32, id uuid.UUID, acks int16, raw []byte) out
 		return refusal(kerr.UnknownTopicID)
 	case broker != l.leader:
 		return refusal(kerr.NotLeaderForPartition)
+	case l.denied:
+		return refusal(kerr.TopicAuthorizationFailed)
 	case acks == AcksAll && l.fewISR:
 		return refusal(kerr.NotEnoughReplicas)
 	case len(raw) > l.maxBytes:
@@ -66,7 +70,7 @@ func (l *modelLog) write(broker int32, id uuid.UUID, acks int16, raw []byte) out
 	return outcome{BaseOffset: b.BaseOffset}
 }
 
-// checkSequence answers a repeated or misplaced batch. An unknown producer may begin anywhere.
+// checkSequence answers a repeated or misplaced batch.
 func (l *modelLog) checkSequence(h *recordbatch.Header) (o outcome, decided bool) {
 	var recent []modelBatch // newest first
 	for _, b := range slices.Backward(l.batches[l.known:]) {
@@ -75,7 +79,7 @@ func (l *modelLog) checkSequence(h *recordbatch.Header) (o outcome, decided bool
 		}
 	}
 	if len(recent) == 0 {
-		return outcome{}, false
+		return refusal(kerr.UnknownProducerID), l.wary && h.BaseSequence > 0
 	}
 	last := recent[0]
 	switch {

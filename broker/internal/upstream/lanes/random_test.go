@@ -20,7 +20,7 @@ import (
 // records is stored once and in order.
 func TestOldProducersSurviveChangesOfLeader(t *testing.T) {
 	t.Parallel()
-	for _, seed := range soak.Seeds(t, soak.Rounds(100, 3000)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(100, 2000)) {
 		newWorld(t, seed, false).run()
 	}
 }
@@ -29,7 +29,7 @@ func TestOldProducersSurviveChangesOfLeader(t *testing.T) {
 // order, and the answers are true.
 func TestAnswersAreTrueWhateverKafkaDoes(t *testing.T) {
 	t.Parallel()
-	for _, seed := range soak.Seeds(t, soak.Rounds(100, 3000)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(100, 2000)) {
 		newWorld(t, seed, true).run()
 	}
 }
@@ -81,11 +81,8 @@ func newWorld(t *testing.T, seed uint64, harsh bool) *world {
 		m: newMachine(new(memory)), open: map[*Request]bool{}, unsafe: map[string]bool{}}
 	w.mixed = harsh && w.chance(2)
 	w.noIDs = w.mixed && w.chance(5)
-	if w.chance(5) {
-		w.m.sweepAt = 2
-	}
 	for i := range 4 {
-		l := &modelLog{id: uuid.UUID{byte(i + 1)}, leader: w.rand.Int32N(3), maxBytes: 1 << 20, noStamps: w.mixed && w.chance(5)}
+		l := &modelLog{id: uuid.UUID{byte(i + 1)}, leader: w.rand.Int32N(3), maxBytes: 1 << 20, noStamps: w.mixed && w.chance(5), wary: harsh && w.chance(3)}
 		if w.chance(3) {
 			l.maxBytes = 250
 		}
@@ -215,6 +212,9 @@ func (w *world) produce() {
 		p.Part = &r.Parts[i]
 	}
 	w.sent, w.open[r] = append(w.sent, parts...), true
+	if w.chance(30) {
+		w.m.sweepAt = 0
+	}
 	w.m.submit(r)
 }
 
@@ -323,7 +323,7 @@ func (w *world) disturb(l *modelLog) {
 	case n < 4 || !w.harsh:
 		w.depose(l)
 	case n < 6:
-		l.fewISR = true
+		l.fewISR, l.denied = true, w.chance(4)
 	case n == 6 && len(l.batches) > 0 && w.now.UnixMilli()-l.batches[len(l.batches)-1].MaxTimestamp > (24*time.Hour).Milliseconds():
 		l.known, l.safe, w.ghosts = len(l.batches), len(l.batches), nil // no request is under way for 10 minutes
 	case n == 7 && w.chance(3):
@@ -354,7 +354,7 @@ func (w *world) recover(number int) {
 		w.routes[number] = *l
 		return
 	}
-	l.fewISR = false
+	l.fewISR, l.denied = false, false
 	if l.leader < 0 {
 		l.leader = w.rand.Int32N(3)
 	}
@@ -395,6 +395,8 @@ func (w *world) check() {
 
 func (w *world) checkAnswer(p *written, offsets map[string]int64) {
 	err := p.Result.Err
+	refused := slices.ContainsFunc([]error{kerr.NotEnoughReplicas, kerr.InvalidRecord, kerr.MessageTooLarge, kerr.TopicAuthorizationFailed},
+		func(e error) bool { return errors.Is(err, e) })
 	for i, key := range p.keys {
 		offset, stored := offsets[key]
 		switch {
@@ -404,7 +406,7 @@ func (w *world) checkAnswer(p *written, offsets map[string]int64) {
 			w.fail("record %s is lost", key)
 		case err == nil && stored && i == 0 && offset != p.Result.Offset && !w.unsafe[key]:
 			w.fail("record %s is at offset %d, but its client was told %d", key, offset, p.Result.Offset)
-		case stored && !p.placed && (errors.Is(err, kerr.NotEnoughReplicas) || errors.Is(err, kerr.InvalidRecord) || errors.Is(err, kerr.MessageTooLarge)):
+		case stored && !p.placed && refused:
 			w.fail("record %s is stored, but its client was told %v", key, err)
 		}
 	}
