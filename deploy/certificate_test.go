@@ -10,13 +10,14 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"math/big"
+	"net"
 	"path/filepath"
 	"testing"
 	"time"
 )
 
-// makeCertificate returns a directory with a server's certificate for these names,
-// tls.crt and tls.key, and the authority's, ca.crt.
+// makeCertificate returns a directory with a server's certificate for these names and
+// loopback, tls.crt and tls.key, and the authority's, ca.crt.
 func makeCertificate(t *testing.T, names []string) string {
 	t.Helper()
 	check := func(err error) {
@@ -35,7 +36,7 @@ func makeCertificate(t *testing.T, names []string) string {
 	caDER, err := x509.CreateCertificate(rand.Reader, ca, ca, authority.Public(), authority)
 	check(err)
 	leaf := &x509.Certificate{SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: names[0]}, NotBefore: now.Add(-time.Hour),
-		NotAfter: now.Add(time.Hour), DNSNames: names, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
+		NotAfter: now.Add(time.Hour), DNSNames: names, IPAddresses: []net.IP{{127, 0, 0, 1}}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
 	leafDER, err := x509.CreateCertificate(rand.Reader, leaf, ca, key.Public(), authority)
 	check(err)
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)

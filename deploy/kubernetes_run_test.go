@@ -62,6 +62,7 @@ func (p *pods) volume(name string, files map[string]string) string {
 	for _, v := range spec.Volumes {
 		switch {
 		case v.Name != name:
+		case v.Secret != nil && v.Secret.Optional != nil && *v.Secret.Optional && files[v.Secret.SecretName] == "":
 		case v.Secret != nil:
 			source, mode = v.Secret.SecretName, os.FileMode(*v.Secret.DefaultMode)
 		case v.ConfigMap != nil:

@@ -75,6 +75,7 @@ spec:
           args: [server]
           envFrom:
             - configMapRef: {name: muster-zookeeper, optional: true} # from ../zookeeper.yaml
+            - configMapRef: {name: muster-kafka, optional: true} # from ../kafka.yaml
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -124,9 +125,12 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/muster}
             - {name: tls, mountPath: /etc/muster/tls, readOnly: true}
+            - {name: kafka, mountPath: /etc/muster/kafka, readOnly: true}
       volumes:
         - name: tls
           secret: {secretName: muster-etcd, defaultMode: 0440}
+        - name: kafka # empty without the Secret of ../kafka.yaml
+          secret: {secretName: muster-kafka, defaultMode: 0440, optional: true}
   volumeClaimTemplates:
     - metadata:
         name: data

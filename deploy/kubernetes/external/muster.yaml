@@ -85,6 +85,7 @@ spec:
           envFrom:
             - configMapRef: {name: muster}
             - configMapRef: {name: muster-zookeeper, optional: true} # from ../zookeeper.yaml
+            - configMapRef: {name: muster-kafka, optional: true} # from ../kafka.yaml
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -123,11 +124,14 @@ spec:
             - {name: data, mountPath: /var/lib/muster}
             - {name: ca, mountPath: /etc/muster/ca, readOnly: true}
             - {name: user, mountPath: /etc/muster/user, readOnly: true}
+            - {name: kafka, mountPath: /etc/muster/kafka, readOnly: true}
       volumes:
         - name: ca
           configMap: {name: muster-etcd-ca}
         - name: user
           secret: {secretName: muster-etcd-user, defaultMode: 0440}
+        - name: kafka # empty without the Secret of ../kafka.yaml
+          secret: {secretName: muster-kafka, defaultMode: 0440, optional: true}
   volumeClaimTemplates:
     - metadata:
         name: data
