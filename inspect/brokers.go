@@ -29,6 +29,8 @@ type Broker struct {
 	Answers      bool       `json:"answers"`
 	Trouble      *string    `json:"trouble"` // why it does not answer
 	Requests     *int       `json:"requests"`
+	// Kafka is nil unless the daemon runs with --kafka and answers. Topics in Kafka do not count above.
+	Kafka *KafkaLink `json:"kafka,omitempty"`
 }
 
 // BrokerTopic is what a broker has of a topic.
@@ -63,6 +65,7 @@ func BrokersWith(ctx context.Context, d groupapi.Dialer, st registry.Store, root
 			bad = append(bad, fmt.Errorf("%s: %s", f.Key, f.What))
 		}
 	}
+	kafka, _ := registry.KafkaClusterID(ctx, st, root) // a user's role may not cover the key
 	var work contain.Group
 	slots := make(chan struct{}, askedAtOnce)
 	for i := range list {
@@ -79,6 +82,9 @@ func BrokersWith(ctx context.Context, d groupapi.Dialer, st registry.Store, root
 			b.Answers = err == nil
 			if b.Answers {
 				b.Requests = &requests
+				if kafka != "" {
+					b.Kafka = askLink(ctx, d, rec.rec)
+				}
 			} else {
 				text := err.Error()
 				b.Trouble = &text
@@ -133,7 +139,7 @@ func readBrokers(ctx context.Context, st registry.Store, root registry.Root) (*m
 // is led by its first replica. The only replica of one in etcd is its leader, as in Kafka's metadata.
 func (m *model) eachPartition(topic string, f func(number, leader int32, replicas []int32)) {
 	t := m.topics[topic]
-	if t == nil || t.rec == nil || t.rec.NoLog || t.rec.Kafka {
+	if t == nil || t.rec == nil || t.rec.NoLog || t.rec.Kafka || m.unserved(topic, t.rec) {
 		return
 	}
 	for _, n := range slices.Sorted(maps.Keys(t.rec.Partitions)) {

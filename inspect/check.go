@@ -24,7 +24,9 @@ type Probes struct {
 
 	disks       map[int32]diskState      // by broker
 	observed    map[string]*groups.Facts // by group; nil if no daemon tells
-	etcdMembers int                      // 0 if unknown
+	links       map[int32]*KafkaLink     // by broker
+	kafka       kafkaProbes
+	etcdMembers int // 0 if unknown
 }
 
 // Questions is what a tree gives reason to ask the brokers.
@@ -38,7 +40,8 @@ type Questions struct {
 	dialer      groupapi.Dialer
 	root        registry.Root
 	brokerKeys  map[int32]registry.KV
-	coordinated bool // the offsets topic exists
+	coordinated bool            // the offsets topic exists
+	kafka       *kafkaQuestions // nil without --kafka
 }
 
 // Questions returns what Check would like to know.
@@ -60,6 +63,7 @@ func (m *model) questions() Questions {
 		}
 	}
 	q.coordinated = m.topics[offsetsTopic] != nil && m.topics[offsetsTopic].record != nil
+	q.kafka = m.kafkaQuestions(q.coordinated)
 	asked := map[registry.Partition]bool{}
 	for name, g := range m.groups {
 		if g.Protocol.Key != "" {
@@ -69,7 +73,7 @@ func (m *model) questions() Questions {
 			q.Groups = append(q.Groups, name)
 		}
 		for _, o := range g.Offsets {
-			if m.knows(o.Partition) && !asked[o.Partition] {
+			if m.knows(o.Partition) && m.topics[o.Partition.Topic].rec.Gone == "" && !asked[o.Partition] {
 				asked[o.Partition] = true
 				q.Partitions = append(q.Partitions, o.Partition)
 			}
@@ -112,6 +116,7 @@ func (m *model) check(p Probes) []Finding {
 	c.checkGroups()
 	c.checkKafkaGroups()
 	c.checkStalls()
+	c.checkBehind()
 	list := append(m.found, c.found...)
 	inOrder(list)
 	return list

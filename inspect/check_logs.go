@@ -27,7 +27,7 @@ type diskState struct {
 
 // askDisk asks a broker whether it has room, and which of the partitions that it leads
 // have no usable log.
-func askDisk(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, led []groupapi.Partition) (state diskState, err error) {
+func askDisk(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, led []groupapi.Partition, inKafka bool) (state diskState, err error) {
 	client, err := d.NewClient([]string{rec.Address()})
 	if err != nil {
 		return state, err
@@ -49,11 +49,18 @@ func askDisk(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord, 
 			}
 		}
 	}
-	res, err := kmsg.NewPtrDescribeLogDirsRequest().RequestWith(ctx, broker)
+	req := kmsg.NewPtrDescribeLogDirsRequest()
+	if inKafka { // a question about all topics would also go to Kafka
+		req.Topics = []kmsg.DescribeLogDirsRequestTopic{{Topic: offsetsTopic}}
+		for _, p := range led {
+			req.Topics[0].Partitions = append(req.Topics[0].Partitions, p.Number)
+		}
+	}
+	res, err := req.RequestWith(ctx, broker)
 	if err != nil {
 		return state, fmt.Errorf("ask for its log directory: %w", err)
 	}
-	for _, dir := range res.Dirs {
+	for _, dir := range res.Dirs[:min(len(res.Dirs), 1)] { // further directories are Kafka's
 		state.full = state.full || dir.UsableBytes == 0
 		for _, t := range dir.Topics {
 			for _, p := range t.Partitions {

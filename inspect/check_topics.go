@@ -36,8 +36,8 @@ func (c *checker) checkTopic(name string, t *topicKeys) {
 		}
 		return
 	}
-	if t.rec == nil {
-		return // a finding already
+	if t.rec == nil || c.unserved(name, t.rec) {
+		return // it has its own finding
 	}
 	// A topic without a log, or in Kafka, has no states: any is one too many.
 	stateless := t.rec.NoLog || t.rec.Kafka

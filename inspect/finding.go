@@ -79,22 +79,31 @@ const (
 	CodeEtcdLarge              Code = "etcd-large"
 	CodePartitionStalled       Code = "partition-stalled"
 	CodeGroupTooCostly         Code = "group-too-costly"
+	CodeKafkaUnreachable       Code = "kafka-unreachable"
+	CodeKafkaRefuses           Code = "kafka-refuses"
+	CodeKafkaNoLeader          Code = "kafka-partition-without-leader"
+	CodeKafkaTopicGone         Code = "kafka-topic-gone"
+	CodeKafkaGroupShared       Code = "kafka-group-shared"
+	CodeKafkaGroupTaken        Code = "kafka-group-taken"
+	CodeKafkaGroupUnknown      Code = "kafka-group-unknown"
+	CodeTopicNotInKafka        Code = "topic-not-in-kafka"
 )
 
 // Codes are all codes, in the order in which findings are shown.
 func Codes() []Code {
 	return []Code{
 		CodeEtcdCorrupt, CodeEtcdFull, CodeEtcdLimited, CodeDiskFull, CodeCoordinatorOffline, CodeLogOffline, CodeMemberInClassicGroup,
+		CodeKafkaUnreachable, CodeKafkaRefuses, CodeKafkaNoLeader, CodeKafkaGroupShared, CodeKafkaGroupTaken, CodeTopicNotInKafka,
 		CodeTargetNotStored, CodeClientsIncompatible, CodeZooKeeperMemberStuck,
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
 		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodePartitionStalled, CodeMemberWithoutTopic, CodeGroupTooCostly,
-		CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
+		CodeKafkaTopicGone, CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
 		CodeRebalanceStuck, CodeAssignmentFaulty, CodeMembersUnknown, CodeProtocolKeyStale, CodeProtocolKeyMissing,
 		CodeStoresDiffer, CodeResetNotObeyed, CodeDeletionUnfinished, CodeOffsetBeforeStart, CodeGroupInBothStores,
-		CodeTopicAwaited, CodeCoordinatorsOnDisk, CodeEtcdOutdated, CodeUnknownKey,
+		CodeKafkaGroupUnknown, CodeTopicAwaited, CodeCoordinatorsOnDisk, CodeEtcdOutdated, CodeUnknownKey,
 	}
 }
 
@@ -108,6 +117,30 @@ type Explanation struct {
 // Explain returns what a code means and what to do about it.
 func (c Code) Explain() Explanation {
 	switch c {
+	case CodeKafkaUnreachable:
+		return Explanation{Error, "a daemon gets no answer from the Kafka behind it, so it can neither write nor read records",
+			"if all daemons have this finding, check Kafka and the daemons' credentials; otherwise check that daemon's network and its --kafka flags"}
+	case CodeKafkaRefuses:
+		return Explanation{Error, "Kafka refuses the daemons a topic or a group, usually because their user lacks a right",
+			"grant the user of --kafka-user Describe, DescribeConfigs, Read and Write on the topic, or Describe and Read on the group"}
+	case CodeKafkaNoLeader:
+		return Explanation{Error, "a partition has no leader in Kafka, so its producers and consumers wait",
+			"start the broker of Kafka that has the partition; muster topics describe shows the replicas"}
+	case CodeKafkaGroupShared:
+		return Explanation{Error, "clients of Kafka have the group while consumers at Muster use its offsets in the registry, so both read the same records",
+			"stop one side; to hand the group over, first move its offsets to Kafka with muster offsets migrate"}
+	case CodeKafkaGroupTaken:
+		return Explanation{Error, "clients of Kafka have the group, so its consumers at Muster wait and read nothing",
+			"stop the side that should not read; the consumers at Muster go on when Kafka's clients have left"}
+	case CodeTopicNotInKafka:
+		return Explanation{Error, "a topic's record names replicas, but daemons with --kafka keep no records, so nobody serves the topic",
+			"delete it with muster topics delete, and create it again with a current muster, which makes it in Kafka"}
+	case CodeKafkaTopicGone:
+		return Explanation{Warning, "Kafka no longer has a topic, or --kafka-topics excludes it, so nobody sees it; the daemons delete its offsets 24 h after Kafka has lost it",
+			"if that is intended, wait, or delete the offsets now with muster topics delete; otherwise check Kafka and --kafka-topics"}
+	case CodeKafkaGroupUnknown:
+		return Explanation{Notice, "a group keeps its offsets only in the registry, so a client that connects to Kafka itself would neither wait for it nor go on where it has stopped",
+			"before you start such a client, move the offsets to Kafka with muster offsets migrate"}
 	case CodeOwnerWithoutMember:
 		return Explanation{Error, "an owner key names a consumer that is not registered, so no member may claim the partition",
 			"repair it; the members claim the partition at once"}

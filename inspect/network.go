@@ -36,11 +36,11 @@ func NetworkWith(d groupapi.Dialer) func(context.Context, Questions) Probes {
 
 // Network puts the questions to the brokers themselves.
 func Network(ctx context.Context, q Questions) Probes {
-	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}}
+	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}, links: map[int32]*KafkaLink{}}
 	var mu sync.Mutex
 	var work contain.Group
 	slots := make(chan struct{}, askedAtOnce)
-	alive := map[int32]registry.BrokerRecord{}
+	alive, reaching := map[int32]registry.BrokerRecord{}, map[int32]registry.BrokerRecord{}
 	for id, rec := range q.Brokers {
 		slots <- struct{}{}
 		work.Go(func() {
@@ -48,11 +48,18 @@ func Network(ctx context.Context, q Questions) Probes {
 			var disk diskState
 			_, err := ask(ctx, q.dialer, rec)
 			if err == nil {
-				disk, err = askDisk(ctx, q.dialer, rec, q.led[id])
+				disk, err = askDisk(ctx, q.dialer, rec, q.led[id], q.kafka != nil)
+			}
+			var link *KafkaLink
+			if err == nil && q.kafka != nil {
+				link = askLink(ctx, q.dialer, rec)
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			p.disks[id] = disk
+			p.disks[id], p.links[id] = disk, link
+			if link != nil && link.Trouble == nil {
+				reaching[id] = rec
+			}
 			if err != nil {
 				p.Answers[id] = err.Error()
 				return
@@ -64,6 +71,7 @@ func Network(ctx context.Context, q Questions) Probes {
 	work.Wait()
 	work.Go(func() { p.Starts, p.Ends = groups.AskLogsWith(ctx, q.dialer, alive, q.Partitions) })
 	work.Go(func() { p.Classic = askKafkaGroups(ctx, alive, q) })
+	work.Go(func() { p.kafka = askKafka(ctx, q.dialer, reaching, q.kafka) })
 	var keys []registry.KV
 	for id := range alive {
 		keys = append(keys, q.brokerKeys[id])

@@ -34,6 +34,7 @@ type model struct {
 	groups    map[string]*keys.Group
 	deletions map[string]registry.KV
 	sessions  map[registry.LeaseID]registry.KV // of ZooKeeper clients
+	inKafka   bool                             // the daemons run with --kafka
 	found     []Finding                        // what could not be read
 }
 
@@ -74,6 +75,11 @@ func (t Tree) read() *model {
 			m.note(CodeUnreadableName, p, kv, p.Problem.Error())
 		case p.Kind == registry.KindUnknown:
 			m.note(CodeUnknownKey, p, kv, "Muster neither writes nor reads this key")
+		case kv.Key == t.Root.Kafka():
+			m.inKafka = true
+			if _, err := registry.ParseKafka(kv); err != nil {
+				m.unreadable(p, kv, err)
+			}
 		case p.Kind == registry.KindClusterID:
 			if len(kv.Value) == 0 {
 				m.unreadable(p, kv, errors.New("the cluster id is empty"))

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -40,13 +42,32 @@ func listBrokers(c *cli.Context) error {
 		if len(list) == 0 && !wantsData(c) {
 			defer notice(c, "none yet: muster server")
 		}
-		return show(c, list, func(w io.Writer) {
-			row(w, "BROKER", "HOST", "PORT", "REGISTERED", "LEASE", "LEFT", "LEADS", "REPLICAS", "TOPICS", "ANSWERS")
-			for _, b := range list {
-				row(w, b.ID, b.Host, b.Port, when(b.Registered), or(b.Lease, "none"), seconds(b.LeaseSeconds), b.Leads, b.Replicas, b.Topics, yesNo(b.Answers))
+		if err := show(c, list, func(w io.Writer) { printBrokers(w, list) }); err != nil || wantsData(c) {
+			return err
+		}
+		for _, b := range list {
+			if b.Kafka != nil && b.Kafka.Trouble != nil {
+				notice(c, "broker %d does not reach Kafka: %s", b.ID, *b.Kafka.Trouble)
 			}
-		})
+		}
+		return nil
 	})
+}
+
+func printBrokers(w io.Writer, list []inspect.Broker) {
+	heads := []any{"BROKER", "HOST", "PORT", "REGISTERED", "LEASE", "LEFT", "LEADS", "REPLICAS", "TOPICS", "ANSWERS"}
+	if slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.Kafka != nil }) {
+		heads = append(heads, "REACHES-KAFKA")
+	}
+	row(w, heads...)
+	for _, b := range list {
+		reaches := "-"
+		if b.Kafka != nil {
+			reaches = yesNo(b.Kafka.Trouble == nil)
+		}
+		cells := []any{b.ID, b.Host, b.Port, when(b.Registered), or(b.Lease, "none"), seconds(b.LeaseSeconds), b.Leads, b.Replicas, b.Topics, yesNo(b.Answers), reaches}
+		row(w, cells[:len(heads)]...)
+	}
 }
 
 func when(t *time.Time) string {
@@ -120,6 +141,13 @@ func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic) {
 		fmt.Fprintf(w, "answers, and knows %d kinds of requests\n", *b.Requests)
 	} else {
 		say(w, "does not answer: %s", *b.Trouble)
+	}
+	switch k := b.Kafka; {
+	case k == nil:
+	case k.Trouble != nil:
+		say(w, "does not reach Kafka at %s: %s", strings.Join(k.Seeds, ","), *k.Trouble)
+	default:
+		say(w, "serves the topics of Kafka %s at %s, which has %s", k.ClusterID, strings.Join(k.Seeds, ","), safetext.Count(k.Brokers, "broker"))
 	}
 	fmt.Fprintf(w, "leads %s, has %s of %s\n", safetext.Count(b.Leads, "partition"), safetext.Count(b.Replicas, "replica"), safetext.Count(b.Topics, "topic"))
 	row(w, "TOPIC", "LEADS", "REPLICAS")

@@ -11,7 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/internal/kafka/behind"
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -37,15 +39,22 @@ func unreachableKafka(r behind.Report) error {
 	return errors.New("no daemon reaches Kafka: " + r.Trouble)
 }
 
-// kafkaTroubles returns what Kafka does that keeps the daemons from serving the topics.
-func (cl *client) kafkaTroubles(ctx context.Context, topics []string) (troubles []string) {
+// kafkaTroubles returns what Kafka does that keeps the daemons from serving the topics, on
+// which they need the given rights.
+func (cl *client) kafkaTroubles(ctx context.Context, topics []string, rights ...string) (troubles []string) {
 	r, _, _ := cl.askAboutKafka(ctx, topics...) // Kafka is not the cause if no daemon answers
 	if r.Trouble != "" {
 		return []string{unreachableKafka(r).Error()}
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Topics)) {
-		if why := r.Topics[name].Error; why != "" {
-			troubles = append(troubles, "Kafka does not describe topic "+name+": "+why)
+		t := r.Topics[name]
+		if t.Error != "" {
+			troubles = append(troubles, "Kafka does not describe topic "+name+": "+t.Error)
+		}
+		for _, right := range rights {
+			if slices.Contains(t.Lacks, right) {
+				troubles = append(troubles, "the daemons' user lacks the right "+right+" on topic "+name)
+			}
 		}
 	}
 	return troubles
@@ -67,17 +76,50 @@ func (cl *client) blameKafka(ctx context.Context, c *cli.Context, f func() error
 	return err
 }
 
+// askHold begins to ask who has a group in Kafka. Its result waits for the answer, and
+// must be called. ok is false for a cluster without --kafka, or if there is nothing to tell.
+func (cl *client) askHold(ctx context.Context, group string) (wait func() (_ groupapi.Hold, ok bool)) {
+	var asking sync.WaitGroup
+	var holds map[string]groupapi.Hold
+	asking.Go(func() {
+		if !cl.inKafka(ctx) || !cl.mayAskCoordinator(ctx, group) {
+			return
+		}
+		seeds, _ := cl.seeds(ctx) // the description reports what fails here
+		daemons, err := groupapi.OpenWith(cl.dialer, seeds...)
+		if err == nil {
+			defer daemons.Close()
+			holds, _ = daemons.Holds(ctx, group)
+		}
+	})
+	return func() (groupapi.Hold, bool) {
+		asking.Wait()
+		h, ok := holds[group]
+		return h, ok
+	}
+}
+
+// mayAskCoordinator reports whether the offsets topic exists, or the group has members. A question
+// creates that topic, and only running consumers are worth that.
+func (cl *client) mayAskCoordinator(ctx context.Context, group string) bool {
+	if exists, _ := kafkaclient.HasOffsetsTopic(ctx, cl.store, cl.root); exists {
+		return true
+	}
+	res, err := cl.store.Range(ctx, registry.RangeRequest{Key: cl.root.Group(group).IDs(), Prefix: true, Limit: 1, KeysOnly: true})
+	return err == nil && len(res.KVs) > 0
+}
+
 // A command that runs long checks Kafka after firstKafkaCheck, and then at this interval.
 const firstKafkaCheck, kafkaCheckInterval = 2 * time.Second, 30 * time.Second
 
 // monitorKafka logs until stop when Kafka keeps the daemons from serving the topics. Producers
 // and consumers retry without a word, so the user would see only that nothing moves.
-func (cl *client) monitorKafka(ctx context.Context, topics []string) (stop func()) {
+func (cl *client) monitorKafka(ctx context.Context, topics []string, right string) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var work sync.WaitGroup
 	work.Go(func() {
 		for ok := pause.Sleep(ctx, firstKafkaCheck) && cl.inKafka(ctx); ok; ok = pause.Sleep(ctx, kafkaCheckInterval) {
-			for _, text := range cl.kafkaTroubles(ctx, topics) {
+			for _, text := range cl.kafkaTroubles(ctx, topics, right) {
 				cl.log.Warn("waiting for Kafka", "cause", text)
 			}
 		}

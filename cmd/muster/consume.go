@@ -62,7 +62,7 @@ func consume(c *cli.Context) error {
 			}
 			defer closeCopy()
 		}
-		defer cl.monitorKafka(ctx, slices.Collect(maps.Keys(cfg.Topics)))()
+		defer cl.monitorKafka(ctx, slices.Collect(maps.Keys(cfg.Topics)), "Read")()
 		return cl.explainRefusal(ctx, cfg.Group, runConsumer(ctx, c, cfg, p))
 	})
 }

@@ -56,14 +56,19 @@ func describeGroup(c *cli.Context) error {
 	return withTable(c, func(ctx context.Context, cl *client) error {
 		return cl.withBrokers(ctx, c, func(topic groups.Topic, ends groups.LogEnds) error {
 			var d *groups.Description
+			hold := cl.askHold(ctx, name)
 			known, err := cl.withObserved(ctx, name, func() (err error) {
 				var bad []error
 				d, bad, err = groups.Describe(ctx, cl.store, cl.root, name, ends, topic)
 				cl.warnOfGaps(c, bad)
 				return err
 			})
+			h, inKafka := hold()
 			if err != nil {
 				return err
+			}
+			if inKafka {
+				d.SetHold(h)
 			}
 			f := d.Facts()
 			f.Adopt(known[name])
@@ -178,6 +183,9 @@ func printKafkaTroubles(w io.Writer, d *groups.Description) {
 		say(w, "the coordinator of this consumer-protocol group is unavailable: %s", *c.Error)
 	case c.Rebalance != nil:
 		say(w, "rebalancing: %s", *c.Rebalance)
+	}
+	if d.InKafka != nil {
+		say(w, "in Kafka: %s", d.InKafka.Summary)
 	}
 	for _, text := range d.Warnings {
 		say(w, "warning: %s", text)

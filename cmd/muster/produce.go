@@ -59,7 +59,7 @@ func produce(c *cli.Context) error {
 			return err
 		}
 		defer k.Close()
-		defer cl.monitorKafka(ctx, topics)()
+		defer cl.monitorKafka(ctx, topics, "Write")()
 		return produceLines(ctx, c, k, s)
 	})
 }

@@ -200,9 +200,10 @@ type topicDescription struct {
 	Partitions  []partitionRow    `json:"partitions"`
 	BrokersDown []int32           `json:"brokers_down"`
 	// For a topic in Kafka, the leaders, replicas and brokers above are Kafka's.
-	Kafka      bool   `json:"kafka,omitempty"`
-	Gone       string `json:"gone,omitempty"`        // as in the topic's record
-	KafkaError string `json:"kafka_error,omitempty"` // why Kafka's part is unknown or old
+	Kafka      bool     `json:"kafka,omitempty"`
+	Gone       string   `json:"gone,omitempty"`        // as in the topic's record
+	KafkaError string   `json:"kafka_error,omitempty"` // why Kafka's part is unknown or old
+	KafkaLacks []string `json:"kafka_lacks,omitempty"` // the rights on it that the daemons' user lacks
 }
 
 func describeTopic(c *cli.Context) error {

@@ -250,6 +250,7 @@ func (cl *client) addKafkaState(ctx context.Context, d *topicDescription) {
 	report, address, err := cl.askAboutKafka(ctx, d.Topic)
 	topic, served := report.Topics[d.Topic]
 	d.addKafkaPartitions(topic.Partitions, report.Brokers)
+	d.KafkaLacks = topic.Lacks
 	switch {
 	case err != nil:
 		d.KafkaError = "its state in Kafka is unknown: " + err.Error()
@@ -303,6 +304,9 @@ func printKafkaTopic(w io.Writer, d *topicDescription) {
 	}
 	if d.KafkaError != "" {
 		say(w, "%s", d.KafkaError)
+	}
+	for _, right := range d.KafkaLacks {
+		say(w, "the daemons' user lacks the right %s on it", right)
 	}
 	for _, k := range slices.Sorted(maps.Keys(d.Config)) {
 		say(w, "%s=%s", k, d.Config[k])

@@ -1,6 +1,7 @@
 package page
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -37,6 +38,7 @@ func newClusterView(s *site, w *watcher) clusterView {
 type inventory struct {
 	At      int64 `json:"at"`
 	Problem text  `json:"problem"`
+	Kafka   name  `json:"kafka,omitempty"` // the id of the cluster behind the daemons
 
 	daemons []row
 	topics  []topicRow
@@ -45,7 +47,8 @@ type inventory struct {
 type daemonRow struct {
 	ID      int32  `json:"id"`
 	Address name   `json:"address"`
-	Trouble text   `json:"trouble"` // why it does not answer
+	Trouble text   `json:"trouble"`           // why it does not answer
+	NoKafka text   `json:"noKafka,omitempty"` // why it does not reach Kafka
 	Leads   int    `json:"leads"`
 	Since   int64  `json:"since"`
 	Command string `json:"command"`
@@ -55,6 +58,7 @@ type topicRow struct {
 	Name       name    `json:"name"`
 	Partitions int     `json:"partitions"`
 	NoLog      bool    `json:"noLog"`
+	Kafka      bool    `json:"kafka,omitempty"`
 	Daemons    []int32 `json:"daemons"`
 	Groups     int     `json:"groups"`
 	Lag        *int64  `json:"lag"` // of the group that is furthest behind
@@ -129,8 +133,11 @@ func (s *site) readInventory(ctx context.Context) *inventory {
 	brokers, _, err := inspect.BrokersWith(ctx, s.Dialer, s.Store, s.Root) // the doctor reports unreadable records
 	for _, b := range brokers {
 		id := strconv.Itoa(int(b.ID))
+		kafka := orZero(b.Kafka)
+		inv.Kafka = cmp.Or(inv.Kafka, name(kafka.ClusterID))
 		inv.daemons = append(inv.daemons, row{id, daemonRow{ID: b.ID, Address: name(net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))),
-			Trouble: text(orZero(b.Trouble)), Leads: b.Leads, Since: millis(b.Registered), Command: s.commands.on("brokers describe", id)}})
+			Trouble: text(orZero(b.Trouble)), NoKafka: text(orZero(kafka.Trouble)),
+			Leads: b.Leads, Since: millis(b.Registered), Command: s.commands.on("brokers describe", id)}})
 	}
 	if err == nil {
 		inv.topics, err = s.readTopics(ctx)
@@ -147,7 +154,7 @@ func (s *site) readTopics(ctx context.Context) ([]topicRow, error) {
 	var rows []topicRow
 	for _, kv := range kvs {
 		topic, rec, ok, err := s.Root.ParseTopic(kv)
-		if !ok || err != nil {
+		if !ok || err != nil || rec.Gone != "" {
 			continue
 		}
 		daemons := map[int32]bool{}
@@ -156,7 +163,7 @@ func (s *site) readTopics(ctx context.Context) ([]topicRow, error) {
 				daemons[id] = true
 			}
 		}
-		rows = append(rows, topicRow{Name: name(topic), Partitions: len(rec.Partitions), NoLog: rec.NoLog,
+		rows = append(rows, topicRow{Name: name(topic), Partitions: len(rec.Partitions), NoLog: rec.NoLog, Kafka: rec.Kafka,
 			Daemons: append([]int32{}, slices.Sorted(maps.Keys(daemons))...), Command: s.commands.on("topics describe", topic)})
 	}
 	return rows, nil

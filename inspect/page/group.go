@@ -31,6 +31,7 @@ type groupHead struct {
 	Name     name      `json:"name"`
 	Group    *groupRow `json:"group"` // nil if there is no such group
 	Strategy text      `json:"strategy"`
+	InKafka  text      `json:"inKafka,omitempty"`
 	Notes    []text    `json:"notes"`
 }
 
@@ -98,6 +99,7 @@ func (v *groupView) head(g *groups.Facts, d *groups.Description) *groupHead {
 	classic, consumer := orZero(d.Classic), orZero(d.Consumer)
 	h := &groupHead{Name: name(g.Group), Group: new(v.groupRow(g)), Notes: texts(d.Warnings),
 		Strategy: text(orZero(cmp.Or(d.Strategy, classic.Assignor, consumer.Assignor)))}
+	h.InKafka = text(orZero(d.InKafka).Summary)
 	for _, note := range []*string{classic.Rebalance, consumer.Rebalance, consumer.Problem, d.TopicError} {
 		if note != nil {
 			h.Notes = append(h.Notes, text(*note))

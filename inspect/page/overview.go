@@ -116,6 +116,8 @@ func (s *site) nextCommand(group string, kind groups.TroubleKind) string {
 		return s.commands.plain("topics list")
 	case groups.TroubleUnknown:
 		return s.commands.plain("brokers list")
+	case groups.TroubleKafka:
+		return s.commands.plain("registry doctor")
 	case groups.TroublePastEnd:
 		return s.commands.on("offsets show", group)
 	case groups.TroubleNoMembers:

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -40,6 +41,12 @@ type Description struct {
 	LastMove *GroupMove `json:"last_move"` // without its handovers
 	// Migration is the phase of the group's migration. It is empty if nobody has begun one.
 	Migration string `json:"migration,omitempty"`
+	// InKafka is nil unless the daemons run with --kafka. An Observer sets it for groups that have
+	// members or subscribers. For others, see SetHold.
+	InKafka *InKafka `json:"in_kafka,omitempty"`
+
+	readers      kafkagroup.Readers // only if a topic is in Kafka
+	kafkaTrouble string             // why no daemon reaches Kafka; only an Observer sets it
 }
 
 // Member is a registered consumer, or a member of a Kafka group.
@@ -104,6 +111,7 @@ type Row struct {
 	Member *string `json:"member"`
 
 	endUnknown bool // it has a log, whose broker did not answer
+	inKafka    bool
 }
 
 // LogEnds tells where the logs of partitions end; those that it cannot tell are
@@ -155,7 +163,7 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 		bad = append(bad, at.topicErr)
 	}
 	d := l.describe(index, at)
-	d.setEnds(index, ends.ask(ctx, d.withLogs()))
+	d.setEnds(index, ends.ask(ctx, d.withLogs(index)))
 	return d, bad, nil
 }
 

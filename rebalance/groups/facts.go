@@ -171,6 +171,7 @@ type TroubleKind string
 
 // Kinds of Trouble, the gravest first.
 const (
+	TroubleKafka         TroubleKind = "kafka"
 	TroubleStalled       TroubleKind = "stalled"
 	TroubleUnknown       TroubleKind = "unknown"
 	TroubleShared        TroubleKind = "shared"

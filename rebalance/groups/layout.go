@@ -23,6 +23,7 @@ type Layout struct {
 	index   map[registry.Partition]int      // of Partitions
 	shared  map[registry.Partition][]string // the owners of the partitions that have several
 	keys    *keys.Group                     // without the history
+	members []groupapi.ClassicMember        // at its coordinator
 	picture *Picture
 	moves   []GroupMove
 	bad     []error // of the keys that decide who owns what
@@ -60,7 +61,7 @@ func Read(root registry.Root, group string, revision int64, kvs []registry.KV, t
 
 func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, answer groupapi.Classic) (*Layout, []error) {
 	g := keys.Parse(pr.root, pr.group, kvs)
-	l := &Layout{kind: kafkagroup.ReadTraces(pr.root, kvs).Kind(answer), index: map[registry.Partition]int{}, keys: g}
+	l := &Layout{kind: kafkagroup.ReadTraces(pr.root, kvs).Kind(answer), index: map[registry.Partition]int{}, keys: g, members: answer.Members}
 	l.picture, l.bad = pr.paint(revision, g, topics.UsedBy(g))
 	d := describer{picture: l.picture, rows: map[registry.Partition]*Row{}, shared: map[registry.Partition][]string{}}
 	history, bad := readPast(g)
@@ -121,9 +122,12 @@ func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 	g := *l.keys
 	g.Offsets = at.inRegistry
 	positions := g.Positions(l.kind.IsKafka())
+	if topics.AnyInKafka {
+		out.readers = kafkagroup.ReadersOf(&g, groupapi.Classic{Members: l.members})
+	}
 	for i := range out.Partitions {
 		r := &out.Partitions[i]
-		r.NoLog = topics.NoLog(r.Topic)
+		r.NoLog, r.inKafka = topics.NoLog(r.Topic), topics.InKafka(r.Topic)
 		chooseOffset(r, positions, at.topicErr != nil)
 		if l.State == StateUnknown {
 			r.Standing = StandingUnknown
@@ -177,9 +181,9 @@ func (l *Layout) rows(topics *keys.Topics, at positions) []Row {
 }
 
 // withLogs returns the partitions that may have a log.
-func (d *Description) withLogs() (list []registry.Partition) {
+func (d *Description) withLogs(topics *keys.Topics) (list []registry.Partition) {
 	for i := range d.Partitions {
-		if r := &d.Partitions[i]; !r.NoLog && r.Broker != noHome {
+		if r := &d.Partitions[i]; !r.NoLog && r.Broker != noHome && !topics.Gone(r.Topic) {
 			list = append(list, r.partition())
 		}
 	}
@@ -191,14 +195,14 @@ func (d *Description) setEnds(topics *keys.Topics, ends map[registry.Partition]i
 	for i := range d.Partitions {
 		r := &d.Partitions[i]
 		if end, ok := ends[r.partition()]; ok && topics.Exists[r.Topic] {
-			r.LogEnd, r.Lag, r.TopicLag = new(end), behind(end, r.Offset), behind(end, r.InTopic)
+			r.LogEnd, r.Lag, r.TopicLag = new(end), lagOf(end, r.Offset), lagOf(end, r.InTopic)
 		} else {
 			_, r.endUnknown = topics.Logs[r.Topic][r.Partition]
 		}
 	}
 }
 
-func behind(end int64, offset *int64) *int64 {
+func lagOf(end int64, offset *int64) *int64 {
 	if offset == nil {
 		return nil
 	}

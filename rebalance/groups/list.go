@@ -110,7 +110,7 @@ func Survey(ctx context.Context, st registry.Store, root registry.Root, ends Log
 	lanes.Each(len(names), func(i int) { described[i] = found[names[i]].describe(root, revision, index, sessions) })
 	logs := map[registry.Partition]bool{}
 	for _, d := range described {
-		for _, p := range d.withLogs() {
+		for _, p := range d.withLogs(index) {
 			logs[p] = true
 		}
 	}

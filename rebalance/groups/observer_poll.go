@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -32,6 +33,9 @@ type poll struct {
 	listed  []groupapi.Group
 	listErr error
 	ends    map[registry.Partition]int64
+	endsErr error
+	// kafkaTrouble says why no daemon reaches Kafka, if some ends are unknown for that reason.
+	kafkaTrouble string
 }
 
 // polled is one group in a poll.
@@ -39,10 +43,12 @@ type polled struct {
 	name        string
 	layout      *Layout
 	coordinated bool // ask for its members
+	askHold     bool // ask who has the group in Kafka
 
 	positions
 	answer groupapi.Classic
-	err    error // why inRegistry is unknown
+	hold   *groupapi.Hold // nil if it is unknown
+	err    error          // why inRegistry is unknown
 }
 
 // brokerClient is what a poller needs of a groupapi.Client.
@@ -50,6 +56,7 @@ type brokerClient interface {
 	Topic
 	memberDescriber
 	offsetLister
+	Holds(ctx context.Context, groups ...string) (map[string]groupapi.Hold, error)
 	Close()
 }
 
@@ -89,7 +96,7 @@ func (r *poller) run(ctx context.Context, p *poll) {
 		r.client, r.err = r.connect(p.brokers, r.addresses)
 		r.brokers = p.brokers
 	}
-	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readEnds} {
+	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readHolds, r.readEnds, r.readKafkaTrouble} {
 		ctx, cancel := context.WithTimeout(ctx, pollLimit)
 		step(ctx, p)
 		cancel()
@@ -180,6 +187,24 @@ func (r *poller) readMembers(ctx context.Context, p *poll) {
 	}
 }
 
+func (r *poller) readHolds(ctx context.Context, p *poll) {
+	var names []string
+	for i := range p.groups {
+		if p.groups[i].askHold {
+			names = append(names, p.groups[i].name)
+		}
+	}
+	if len(names) == 0 || r.err != nil {
+		return
+	}
+	holds, _ := r.client.Holds(ctx, names...) // readTopic has reported a coordinator that fails
+	for i := range p.groups {
+		if h, ok := holds[p.groups[i].name]; ok {
+			p.groups[i].hold = &h
+		}
+	}
+}
+
 func (r *poller) readEnds(ctx context.Context, p *poll) {
 	logs := map[registry.Partition]bool{}
 	want := func(partition groupapi.Partition) {
@@ -200,6 +225,14 @@ func (r *poller) readEnds(ctx context.Context, p *poll) {
 		}
 	}
 	if r.err == nil {
-		p.ends, _ = listOffsets(ctx, r.client, slices.Collect(maps.Keys(logs)), groupapi.Latest) // the rows show which are unknown
+		p.ends, p.endsErr = listOffsets(ctx, r.client, slices.Collect(maps.Keys(logs)), groupapi.Latest)
+	}
+}
+
+// readKafkaTrouble finds out whether Kafka is the reason for unknown ends.
+func (r *poller) readKafkaTrouble(ctx context.Context, p *poll) {
+	if p.endsErr != nil && p.topics.AnyInKafka {
+		report, _, _ := behind.AskAny(ctx, client.Dialer{Redirects: r.addresses}, client.SeedsOf(p.brokers))
+		p.kafkaTrouble = report.Trouble
 	}
 }

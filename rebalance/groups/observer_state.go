@@ -18,6 +18,8 @@ const (
 	heartbeat  = time.Second            // of all groups, with subscribers
 	urgentPoll = 500 * time.Millisecond // of the groups that have changed or are watched
 	pollCost   = 2 * time.Millisecond
+	// holdPoll is the least time between two questions about a group in Kafka, which cost Kafka work.
+	holdPoll = 5 * time.Second
 	// namesPerPartition is how many listed groups cost as much as one polled partition.
 	namesPerPartition = 4
 
@@ -32,6 +34,8 @@ type observerState struct {
 	symptoms []symptom
 	brokers  map[int32]registry.BrokerRecord
 	topics   *keys.Topics
+	// kafkaTrouble is that of the latest poll of all groups.
+	kafkaTrouble string
 
 	groups     map[string]*observed
 	changed    map[string]*observed // whose keys have to be read
@@ -72,6 +76,9 @@ type observed struct {
 	answer groupapi.Classic // of its coordinator
 	last   *polled          // nil until it has been polled
 	ends   map[registry.Partition]int64
+
+	hold      *groupapi.Hold // nil if it is unknown
+	holdAsked time.Time
 
 	progress progress
 	troubles troubles
@@ -192,11 +199,27 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 		return nil, slices.MinFunc([]time.Time{next, due}, time.Time.Compare)
 	}
 	for i := range p.groups {
-		s.groups[p.groups[i].name].urgent = false
+		g := s.groups[p.groups[i].name]
+		g.urgent = false
+		p.groups[i].askHold = s.planHold(now, p, g, wanted[g.name])
 	}
 	p.stalled = p.all || len(wanted) > 0
 	s.polling = true
 	return p, next
+}
+
+// planHold reports whether the poll asks about the group in Kafka. It forgets an answer that no
+// poll will renew.
+func (s *observerState) planHold(now time.Time, p *poll, g *observed, wanted bool) bool {
+	if !s.topics.AnyInKafka || !p.hasCoordinators() || len(g.layout.Members) == 0 && !wanted {
+		g.hold, g.holdAsked = nil, time.Time{}
+		return false
+	}
+	if now.Sub(g.holdAsked) < holdPoll {
+		return false
+	}
+	g.holdAsked = now
+	return true
 }
 
 // apply takes in the answers of a poll.
@@ -205,6 +228,7 @@ func (s *observerState) apply(now time.Time, p *poll) {
 	done := round{now, (len(p.listed) + len(p.names)) / namesPerPartition}
 	if p.all {
 		s.applyListing(p)
+		s.kafkaTrouble = p.kafkaTrouble
 	}
 	for i := range p.groups {
 		news := &p.groups[i]
@@ -223,6 +247,9 @@ func (s *observerState) apply(now time.Time, p *poll) {
 		emptied := hadOffsets && len(news.inRegistry) == 0
 		if emptied || !sameAnswer(g.answer, news.answer) {
 			g.answer, s.changed[g.name] = news.answer, g
+		}
+		if news.askHold {
+			g.hold = news.hold
 		}
 		g.last, g.ends, news.layout = news, p.ends, nil
 		if g.facts != nil || !s.outdated(g) {
@@ -275,6 +302,10 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 	}
 	d := g.layout.describe(s.topics, g.last.positions)
 	d.setEnds(s.topics, g.ends)
+	d.kafkaTrouble = s.kafkaTrouble
+	if g.hold != nil {
+		d.SetHold(*g.hold)
+	}
 	if polled && g.facts != nil && d.sameAs(g.facts.Description) {
 		d = g.facts.Description
 	}
@@ -292,6 +323,9 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 
 // sameAs compares two descriptions of one layout.
 func (d *Description) sameAs(o *Description) bool {
+	if d.kafkaTrouble != o.kafkaTrouble || !reflect.DeepEqual(d.InKafka, o.InKafka) {
+		return false
+	}
 	return equal(d.TopicError, o.TopicError) && slices.EqualFunc(d.Partitions, o.Partitions, func(a, b Row) bool {
 		return a.partition() == b.partition() && a.NoLog == b.NoLog && a.endUnknown == b.endUnknown && equal(a.Offset, b.Offset) &&
 			equal(a.LogEnd, b.LogEnd) && equal(a.InTopic, b.InTopic) && equal(a.InRegistry, b.InRegistry)

@@ -25,6 +25,7 @@ type symptom struct {
 // daemon shows some of them for a moment.
 func symptoms() []symptom {
 	return []symptom{
+		{TroubleKafka, 10 * time.Second, findKafka},
 		{TroubleStalled, 0, findStalled},
 		{TroubleUnknown, 10 * time.Second, findUnknown},
 		{TroubleShared, 10 * time.Second, findState(StateShared, StandingShared, "has partitions with several owners")},
@@ -94,12 +95,17 @@ func findStalled(f *Facts) (what, why string) {
 func findUnknown(f *Facts) (what, why string) {
 	const noCoordinator = "has a coordinator that does not answer"
 	switch d := f.Description; {
+	case d.kafkaTrouble != "" && f.Members > 0 && f.LagPartial:
+		return "reads from Kafka, which no daemon reaches", d.kafkaTrouble
 	case d.coordinatorError() != nil:
 		return noCoordinator, *d.coordinatorError()
 	case f.Members == 0 || !f.LagPartial:
 		return "", ""
 	case slices.ContainsFunc(d.Partitions, func(r Row) bool { return r.OffsetUnknown }):
 		return noCoordinator, *d.TopicError
+	}
+	if names := rowNames(f, func(r *Row) bool { return r.endUnknown && r.inKafka }); names != "" {
+		return "reads partitions that Kafka does not serve", "the end of " + names + " is unknown"
 	}
 	if names := rowNames(f, func(r *Row) bool { return r.endUnknown }); names != "" {
 		return "reads from a broker that does not answer", "the end of " + names + " is unknown"

@@ -22,10 +22,23 @@ export function render(store) {
   const silent = daemonRows.filter(([, d]) => d.trouble).length;
   fill(byId('cluster-summary'), inventory.problem ? 'The cluster cannot be read'
     : `${count(daemonRows.length, 'daemon')}${silent ? ` (${silent} silent)` : ''}, ${count(topicRows.length, 'topic')}`);
+  fill(byId('cluster-kafka'), inventory.kafka !== undefined && kafkaNote(inventory.kafka, daemonRows.map(([, d]) => d)));
   fill(byId('cluster-problem'), inventory.problem);
   daemons.update(daemonRows);
   topics.update(topicRows);
   fill(byId('no-topics'), topicRows.length === 0 && !inventory.problem && 'No topics yet. Create one with: muster topics create NAME');
+}
+
+/**
+ * @param {string} id of the Kafka cluster
+ * @param {import('./types.js').Daemon[]} all
+ */
+function kafkaNote(id, all) {
+  const answering = all.filter((d) => !d.trouble);
+  const cut = answering.filter((d) => d.noKafka).length;
+  const state = cut === 0 ? status('good', 'The daemons reach Kafka.')
+    : status('bad', cut === answering.length ? 'No daemon reaches Kafka.' : `Kafka does not answer ${count(cut, 'daemon')}.`);
+  return h('span', '', state, h('span', 'quiet', ' The records are in the Kafka cluster ', h('span', 'name', id), '.'));
 }
 
 /**
@@ -61,9 +74,10 @@ function findingCard(f) {
 
 /** @param {import('./types.js').Daemon} d */
 function daemonRow(d) {
-  return h('tr', d.trouble ? 'needy' : '',
+  const why = d.trouble || d.noKafka;
+  return h('tr', why ? 'needy' : '',
     rowHead(`daemon ${d.id}`),
-    cell('', 'state', d.trouble ? status('bad', 'silent') : status('good', 'answers'), d.trouble !== '' && h('span', 'detail', d.trouble)),
+    cell('', 'state', why ? status('bad', d.trouble ? 'silent' : 'does not reach Kafka') : status('good', 'answers'), !!why && h('span', 'detail', why)),
     cell('', 'name', d.address),
     cell('partitions led', 'num', number(d.leads)),
     cell('age', 'num', since(d.since)),
@@ -74,7 +88,7 @@ function daemonRow(d) {
 function topicRow(t) {
   return h('tr', '',
     rowHead(t.name),
-    t.noLog ? cell('', 'quiet', 'no log') : cell('on daemons', '', t.daemons.join(', ') || '–'),
+    t.noLog ? cell('', 'quiet', 'no log') : t.kafka ? cell('', '', 'in Kafka') : cell('on daemons', '', t.daemons.join(', ') || '–'),
     cell('partitions', 'num', number(t.partitions)),
     cell('groups', 'num', number(t.groups)),
     cell('largest lag', t.lag ? 'num strong' : 'num', number(t.lag)),

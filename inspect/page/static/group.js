@@ -88,6 +88,7 @@ function facts(g, head) {
       fact('Lag', groupLag(g)),
       fact('Trend', g.trend || '–'),
       fact('Last commit', lastCommit(g))),
+    head.inKafka !== undefined && h('p', 'remark', h('strong', '', 'In Kafka: '), `${head.inKafka}.`),
     ...head.notes.map((text) => h('p', 'remark', status('warn', text))),
   ];
 }

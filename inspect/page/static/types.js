@@ -16,7 +16,7 @@
 /**
  * The type of each list's rows.
  * @typedef {{groups: Group, head: Head, members: Member, partitions: Partition, moves: Move, picture: Picture, migration: Migration,
- *   doctor: Examination, findings: Finding, inventory: {problem: string}, daemons: Daemon, topics: Topic}} Lists
+ *   doctor: Examination, findings: Finding, inventory: {problem: string, kafka?: string}, daemons: Daemon, topics: Topic}} Lists
  */
 
 /** @typedef {number | null} Amount null is unknown */
@@ -29,7 +29,7 @@
  */
 
 /**
- * @typedef {{name: string, group: Group | null, strategy: string, notes: string[]}} Head
+ * @typedef {{name: string, group: Group | null, strategy: string, inKafka?: string, notes: string[]}} Head
  * @typedef {{id: string, label: string, host: string, owns: number, partitions: string, lag: Amount, since: number,
  *   stalled?: boolean, command: string}} Member
  * @typedef {{topic: string, partition: number, owner: string, offset: Amount, end: Amount, lag: Amount, since: number,
@@ -48,8 +48,8 @@
  *   command: string}} Examination
  * @typedef {{severity: string, code: string, path: string, group: string, groupId: string, what: string, means: string,
  *   do: string, command: string}} Finding
- * @typedef {{id: number, address: string, trouble: string, leads: number, since: number, command: string}} Daemon
- * @typedef {{name: string, partitions: number, noLog: boolean, daemons: number[], groups: number, lag: Amount,
+ * @typedef {{id: number, address: string, trouble: string, noKafka?: string, leads: number, since: number, command: string}} Daemon
+ * @typedef {{name: string, partitions: number, noLog: boolean, kafka?: boolean, daemons: number[], groups: number, lag: Amount,
  *   command: string}} Topic
  */
 

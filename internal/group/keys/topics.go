@@ -14,6 +14,8 @@ type Topics struct {
 	Exists map[string]bool
 	// Logs has the home broker of each partition that has a log, by topic and number.
 	Logs map[string]map[int32]int32
+	// AnyInKafka reports that some topic is in Kafka.
+	AnyInKafka bool
 
 	records []registry.KV // in byte order
 	byName  map[string]indexedTopic
@@ -45,6 +47,7 @@ func IndexTopics(root registry.Root, kvs []registry.KV, old *Topics) *Topics {
 			}
 		}
 		x.records, x.byName[at.Topic] = append(x.records, kv), t
+		x.AnyInKafka = x.AnyInKafka || t.kafka
 		if t.gone {
 			continue
 		}

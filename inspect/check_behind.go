@@ -1,0 +1,203 @@
+package inspect
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/behind"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/millis"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// topicsPerReport keeps a request well below a broker's limits.
+const topicsPerReport = 1000
+
+// KafkaLink is a daemon's connection to the Kafka behind it.
+type KafkaLink struct {
+	ClusterID string   `json:"cluster_id"`
+	Seeds     []string `json:"seeds"`   // the daemon's --kafka
+	Brokers   int      `json:"brokers"` // how many Kafka had at its last answer
+	Trouble   *string  `json:"trouble"` // why the daemon does not reach Kafka; nil if it does
+}
+
+// askLink returns nil for a daemon that runs without --kafka or does not answer.
+func askLink(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord) *KafkaLink {
+	ctx, cancel := context.WithTimeout(ctx, behind.AnswerLimit)
+	defer cancel()
+	report, err := behind.Ask(ctx, d, rec.Address())
+	if err != nil {
+		return nil
+	}
+	link := &KafkaLink{ClusterID: report.ClusterID, Seeds: report.Seeds, Brokers: len(report.Brokers)}
+	if report.Trouble != "" {
+		link.Trouble = &report.Trouble
+	}
+	return link
+}
+
+// kafkaQuestions are the questions about the Kafka behind the daemons.
+type kafkaQuestions struct {
+	topics []string // that are in Kafka and not gone
+	groups []string
+}
+
+// kafkaProbes are the answers. What is unknown is missing.
+type kafkaProbes struct {
+	topics map[string]behind.Topic
+	holds  map[string]groupapi.Hold
+}
+
+// kafkaQuestions returns nil for a cluster without --kafka.
+func (m *model) kafkaQuestions(coordinated bool) *kafkaQuestions {
+	if !m.inKafka {
+		return nil
+	}
+	q := &kafkaQuestions{}
+	for name, t := range m.topics {
+		if t.rec != nil && t.rec.Kafka && t.rec.Gone == "" {
+			q.topics = append(q.topics, name)
+		}
+	}
+	for name, g := range m.groups {
+		// A question creates the offsets topic. Only running consumers are worth that.
+		r := kafkagroup.ReadersOf(g, groupapi.Classic{})
+		if len(r.FromKafka)+len(r.FromRegistry) > 0 || coordinated && (g.Protocol.Key != "" || m.unknownToKafka(g)) {
+			q.groups = append(q.groups, name)
+		}
+	}
+	return q
+}
+
+// unknownToKafka reports whether the group keeps offsets of topics in Kafka only in the registry.
+func (m *model) unknownToKafka(g *keys.Group) bool {
+	return kafkagroup.InRegistryOnly(g) && slices.ContainsFunc(g.Offsets, func(o keys.Key[int64]) bool {
+		return m.knows(o.Partition) && m.topics[o.Partition.Topic].rec.Kafka
+	})
+}
+
+// askKafka asks the daemons that reach Kafka about its topics and groups.
+func askKafka(ctx context.Context, d groupapi.Dialer, reaching map[int32]registry.BrokerRecord, q *kafkaQuestions) (p kafkaProbes) {
+	if q == nil || len(reaching) == 0 {
+		return p
+	}
+	ctx, cancel := context.WithTimeout(ctx, describeLimit)
+	defer cancel()
+	p.topics = map[string]behind.Topic{}
+	for names := range slices.Chunk(q.topics, topicsPerReport) {
+		if report, _, err := behind.AskAny(ctx, d, client.SeedsOf(reaching), names...); err == nil && report.Trouble == "" {
+			maps.Copy(p.topics, report.Topics)
+		}
+	}
+	if daemons, err := kafkagroup.Connect(d, reaching); err == nil {
+		defer daemons.Close()
+		p.holds, _ = daemons.Holds(ctx, q.groups...) // a coordinator that fails has its own finding
+	}
+	return p
+}
+
+// checkBehind checks the Kafka behind the daemons, if there is one.
+func (c *checker) checkBehind() {
+	if !c.inKafka {
+		return
+	}
+	for id, link := range c.probes.links {
+		if link != nil && link.Trouble != nil {
+			c.suspect(CodeKafkaUnreachable, c.brokers[id].kv, fmt.Sprintf("daemon %d does not reach Kafka: %s", id, *link.Trouble)).lease = 0
+		}
+	}
+	read := c.topicsBeingRead()
+	for name, t := range c.topics {
+		if t.rec != nil {
+			c.checkKafkaTopic(name, t, read[name])
+		}
+	}
+	for name, g := range c.groups {
+		c.checkKafkaHold(name, g)
+	}
+}
+
+// unserved reports whether a topic expects logs on daemons that keep none.
+func (m *model) unserved(name string, rec *registry.TopicRecord) bool {
+	return m.inKafka && !rec.Kafka && !rec.NoLog && !registry.InternalTopic(name)
+}
+
+// topicsBeingRead returns the topics whose partitions have owners, in groups of any kind.
+func (c *checker) topicsBeingRead() map[string]bool {
+	read := map[string]bool{}
+	for _, g := range c.groups {
+		for _, o := range g.Owners {
+			read[o.Partition.Topic] = true
+		}
+	}
+	for _, g := range c.probes.Classic {
+		for _, m := range g.Members {
+			for _, p := range m.Assigned {
+				read[p.Topic] = true
+			}
+		}
+	}
+	return read
+}
+
+// checkKafkaTopic accepts a missing right that nobody is known to need, because the daemons' user
+// should have few.
+func (c *checker) checkKafkaTopic(name string, t *topicKeys, beingRead bool) {
+	state := c.probes.kafka.topics[name]
+	var leaderless []int32
+	for number, p := range state.Partitions {
+		if p.Leader < 0 {
+			leaderless = append(leaderless, int32(number))
+		}
+	}
+	switch {
+	case c.unserved(name, t.rec):
+		c.find(CodeTopicNotInKafka, *t.record, "topic "+name+" has replicas on daemons")
+	case t.rec.Gone != "":
+		what := "topic " + name + " is gone from Kafka"
+		if at := millis.Parse(t.rec.Gone); at != nil {
+			what += " since " + at.UTC().Format(time.RFC3339)
+		}
+		c.find(CodeKafkaTopicGone, *t.record, what)
+	case state.Error != "":
+		c.suspect(CodeKafkaRefuses, *t.record, "Kafka does not describe topic "+name+": "+state.Error)
+	case beingRead && slices.Contains(state.Lacks, "Read"):
+		c.suspect(CodeKafkaRefuses, *t.record, "the daemons' user lacks the right Read on topic "+name+", which has consumers")
+	case len(leaderless) > 0:
+		c.suspect(CodeKafkaNoLeader, *t.record, "Kafka has no leader for "+partitionList(leaderless)+" of topic "+name)
+	}
+}
+
+func (c *checker) checkKafkaHold(name string, g *keys.Group) {
+	hold, asked := c.probes.kafka.holds[name]
+	kv := registry.KV{Key: c.root.Group(name).Prefix()}
+	conflict, why := kafkagroup.ReadersOf(g, c.probes.Classic[name]).Conflict(hold)
+	var f *Finding
+	switch {
+	case conflict == kafkagroup.ReadTwice:
+		f = c.suspect(CodeKafkaGroupShared, kv, why)
+	case conflict == kafkagroup.Taken:
+		f = c.suspect(CodeKafkaGroupTaken, kv, why)
+	case conflict == kafkagroup.Refused && !c.anyUnreachable():
+		f = c.suspect(CodeKafkaRefuses, kv, "group "+name+": "+why)
+	case !c.unknownToKafka(g) || hold.Held || hold.Taken():
+		return
+	case asked && hold.Known:
+		f = c.find(CodeKafkaGroupUnknown, kv, "group "+name+" has "+safetext.Count(len(g.Offsets), "offset")+" in the registry; those of the group in Kafka may be older")
+	default:
+		f = c.find(CodeKafkaGroupUnknown, kv, "group "+name+" has "+safetext.Count(len(g.Offsets), "offset")+" in the registry, and does not commit to Kafka")
+	}
+	f.Group = &name
+}
+
+// anyUnreachable reports whether a daemon does not reach Kafka, which explains the problems of its holds.
+func (c *checker) anyUnreachable() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(c.probes.links)), func(l *KafkaLink) bool { return l != nil && l.Trouble != nil })
+}

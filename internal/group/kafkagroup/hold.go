@@ -1,0 +1,79 @@
+package kafkagroup
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/offsets/groupapi"
+	"github.com/muster-io/muster/registry"
+)
+
+// Readers sorts the members of a group by where they read their offsets, in a cluster whose
+// daemons run with --kafka. Members that keep no offsets are in neither list.
+type Readers struct {
+	// FromKafka need the group in Kafka, and wait while Kafka's own clients have it.
+	FromKafka []string
+	// FromRegistry do not ask Kafka, so nothing makes them wait.
+	FromRegistry []string
+}
+
+// ReadersOf returns the Readers of a group, given its keys and its coordinator's answer.
+func ReadersOf(g *keys.Group, c groupapi.Classic) (r Readers) {
+	for _, m := range c.Members {
+		r.FromKafka = append(r.FromKafka, m.ID)
+	}
+	for _, id := range slices.Sorted(maps.Keys(g.Members)) {
+		storage, stated := g.Storages[id]
+		switch {
+		case stated && storage.Record.Offsets == registry.StorageRegistry:
+			r.FromRegistry = append(r.FromRegistry, id)
+		case !stated && g.Clients[id] == "":
+		case !stated && InRegistryOnly(g): // a ZooKeeper member does not state its store
+			r.FromRegistry = append(r.FromRegistry, id)
+		default:
+			r.FromKafka = append(r.FromKafka, id)
+		}
+	}
+	return r
+}
+
+// InRegistryOnly reports whether a registry group has offsets in the registry, and no migration
+// takes them to the topic.
+func InRegistryOnly(g *keys.Group) bool {
+	m := g.Migration.Valid()
+	return len(g.Offsets) > 0 && g.Protocol.Key == "" && (m == nil || m.Phase == registry.StorageRegistry)
+}
+
+// A Conflict is what the group in Kafka means for the members at Muster.
+type Conflict int
+
+const (
+	NoConflict Conflict = iota
+	Refused             // the members need the group, and Kafka does not give it to the holder
+	Taken               // the members wait, because Kafka's own clients have the group
+	ReadTwice           // Kafka's own clients have the group, and the members read nevertheless
+)
+
+// Conflict judges a hold, and explains any conflict.
+func (r Readers) Conflict(h groupapi.Hold) (_ Conflict, why string) {
+	switch {
+	case h.Taken() && len(r.FromRegistry) > 0:
+		return ReadTwice, "clients of Kafka have the group: " + Clients(h) + "; these members read by the offsets in the registry: " + Names(r.FromRegistry)
+	case len(r.FromKafka) == 0:
+	case h.Taken():
+		return Taken, "clients of Kafka have the group: " + Clients(h) + "; these members wait: " + Names(r.FromKafka)
+	case h.Problem != "":
+		return Refused, h.Problem
+	}
+	return NoConflict, ""
+}
+
+// Clients names the first few of Kafka's own clients in a group.
+func Clients(h groupapi.Hold) string {
+	names := make([]string, len(h.Others))
+	for i, m := range h.Others {
+		names[i] = m.ClientID + " on " + m.Host
+	}
+	return Names(names)
+}

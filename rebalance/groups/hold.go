@@ -1,0 +1,72 @@
+package groups
+
+import (
+	"fmt"
+
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/offsets/groupapi"
+)
+
+// InKafka describes the group of the same name in the Kafka behind the daemons.
+type InKafka struct {
+	// Summary says in one sentence who has the group and who waits for it.
+	Summary string `json:"summary"`
+	Known   bool   `json:"known"`  // Kafka has the group
+	Holder  *int32 `json:"holder"` // the daemon that holds it; nil if none does
+	// Clients have joined the group at Kafka itself. They wait while it has a Holder.
+	Clients []KafkaClient `json:"clients"`
+	// Error says why Kafka cannot be asked, or refuses the holder.
+	Error *string `json:"error"`
+
+	conflict kafkagroup.Conflict
+	why      string
+}
+
+// KafkaClient is a member of the group in Kafka, other than the holder.
+type KafkaClient struct {
+	ID       string `json:"id"`
+	ClientID string `json:"client_id"`
+	Host     string `json:"host"`
+}
+
+// SetHold sets d.InKafka from the result of [groupapi.Client.Holds].
+func (d *Description) SetHold(h groupapi.Hold) {
+	k := &InKafka{Known: h.Known, Clients: []KafkaClient{}, Error: unlessZero(h.Problem)}
+	if h.Held {
+		k.Holder = &h.Holder
+	}
+	for _, m := range h.Others {
+		k.Clients = append(k.Clients, KafkaClient(m))
+	}
+	k.conflict, k.why = d.readers.Conflict(h)
+	switch {
+	case k.conflict != kafkagroup.NoConflict:
+		k.Summary = k.why
+	case h.Wanted():
+		k.Summary = fmt.Sprintf("daemon %d holds the group; clients of Kafka wait for its release: %s", h.Holder, kafkagroup.Clients(h))
+	case h.Taken():
+		k.Summary = "clients of Kafka have the group: " + kafkagroup.Clients(h)
+	case h.Problem != "":
+		k.Summary = h.Problem
+	case h.Held:
+		k.Summary = fmt.Sprintf("daemon %d holds the group", h.Holder)
+	case h.Known:
+		k.Summary = "nobody has the group"
+	default:
+		k.Summary = "there is no such group"
+	}
+	d.InKafka = k
+}
+
+func findKafka(f *Facts) (what, why string) {
+	switch k := f.Description.InKafka; {
+	case k == nil:
+	case k.conflict == kafkagroup.ReadTwice:
+		return "is read both through Muster and at Kafka", k.why
+	case k.conflict == kafkagroup.Taken:
+		return "waits for the group in Kafka", k.why
+	case k.conflict == kafkagroup.Refused:
+		return "cannot use the group in Kafka", k.why
+	}
+	return "", ""
+}
