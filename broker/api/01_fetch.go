@@ -31,6 +31,8 @@ import (
 // Isolation levels: without transactions the last stable offset is the high
 // watermark, and nothing was ever aborted.
 //
+// Topics in Kafka: see kafka_fetch.go. They have Kafka's offsets and aborted transactions.
+//
 // Not done: fetching from followers (rack), fetching as a follower (replica id and
 // state are ignored: everybody reads to the high watermark), diverging epochs.
 //
@@ -45,7 +47,7 @@ import (
 //	6    KAFKA_STORAGE_ERROR may be told
 //	7    fetch sessions
 //	9    the client's leader epoch is checked
-//	10   zstd
+//	10   zstd; earlier versions get such batches uncompressed
 //	11   rack
 //	12   flexible; the current leader is told with NOT_LEADER_OR_FOLLOWER and
 //	     FENCED_LEADER_EPOCH
@@ -60,6 +62,7 @@ const (
 	fetchRecordBatches = 4
 	fetchMax           = 18
 	fetchSessions      = 7
+	fetchZstd          = 10
 	fetchCurrentLeader = 12
 	fetchTopicID       = 13
 	fetchLeaderAddress = 16
@@ -73,13 +76,17 @@ func (h *handlers) fetch(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.FetchRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		f := h.newFetching(req)
+		run := f.run
+		if h.opts.Kafka.Fetcher != nil {
+			f.kafka, run = &kafkaFetch{request: r}, f.runKafka
+		}
 		if err := f.begin(ctx, req); err != nil {
 			resp := kmsg.NewPtrFetchResponse()
 			resp.ErrorCode = err.Code
 			return resp, nil
 		}
 		wait := min(max(time.Duration(req.MaxWaitMillis)*time.Millisecond, 0), h.opts.FetchMaxWait)
-		if err := f.run(ctx, wait, r.Draining); err != nil {
+		if err := run(ctx, wait, r.Draining); err != nil {
 			f.abandon()
 			return nil, err
 		}

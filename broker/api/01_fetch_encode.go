@@ -28,6 +28,7 @@ type fetchResponse struct {
 type placedRegion struct {
 	number int
 	partition.Region
+	memory wire.Memory // the same region, if it is in Kafka's buffer
 }
 
 var _ wire.Scattered = (*fetchResponse)(nil)
@@ -161,8 +162,14 @@ func (e *fetchEncoder) records(b []byte, regions []placedRegion) error {
 	e.length(size)
 	e.dst = append(e.dst, b...)
 	for _, r := range regions {
-		if r.Size() >= copyRegionBelow {
-			e.inserts = append(e.inserts, wire.Insert{At: len(e.dst), Region: r.Region})
+		// The buffer does not count a copy, so all copies together must stay small.
+		if r.Size() >= copyRegionBelow || r.memory != nil && len(e.dst)+r.Size() >= copyRegionBelow {
+			e.inserts = append(e.inserts, wire.Insert{At: len(e.dst), Region: r.Region, Memory: r.memory})
+			continue
+		}
+		if r.memory != nil { // the partition's other regions are in memory, too, and cannot fail
+			e.dst = append(e.dst, r.memory.Bytes()...)
+			r.Release()
 			continue
 		}
 		at := len(e.dst)
@@ -172,7 +179,7 @@ func (e *fetchEncoder) records(b []byte, regions []placedRegion) error {
 		}
 	}
 	for _, r := range regions {
-		if r.Size() < copyRegionBelow {
+		if r.Size() < copyRegionBelow && r.memory == nil {
 			r.Release()
 		}
 	}

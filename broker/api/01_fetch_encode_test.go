@@ -83,7 +83,7 @@ func randomFetch(rng *rand.Rand, version int16) (scattered *fetchResponse, plain
 			for range rng.IntN(3) {
 				region := &memoryRegion{b: records(sizes[rng.IntN(len(sizes))])}
 				regions = append(regions, region)
-				scattered.regions = append(scattered.regions, placedRegion{number, region})
+				scattered.regions = append(scattered.regions, placedRegion{number: number, Region: region})
 			}
 			topic.Partitions = append(topic.Partitions, p)
 			number++

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/upstream/windows"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/pause"
 )
@@ -26,6 +27,7 @@ type sessionTable struct {
 // partFollower is what follows a partition for a session.
 type partFollower struct {
 	p       partition.Partition
+	waiter  *windows.Waiter // in place of p, for a partition in Kafka
 	stop    func()
 	changed atomic.Bool // it is in the waker's list
 	place   int         // 1 + its place in the parts of the request under way; 0 if it has none
@@ -57,7 +59,7 @@ func (part *sessionPart) unfollow() {
 	if part.follow.stop != nil {
 		part.follow.stop()
 	}
-	part.follow.p, part.follow.stop = nil, nil
+	part.follow.p, part.follow.waiter, part.follow.stop = nil, nil, nil
 }
 
 // tell is called by the partition, for each append: it costs next to nothing while
@@ -140,10 +142,9 @@ func (f *fetching) addAll(wants []fetchWant) {
 	}
 }
 
-// readSession reads from the partitions of the session that are due, as long as there
+// readWatched reads from the partitions of a session that are due, as long as there
 // is room.
-func (f *fetching) readSession() {
-	s := f.session
+func (f *fetching) readWatched(s *fetchSession) {
 	for _, part := range s.wake.take() {
 		if part.follow.place > 0 {
 			f.read(&f.parts[part.follow.place-1])
@@ -158,11 +159,18 @@ func (f *fetching) readSession() {
 		}
 		part := f.add(of.fetchWant)
 		part.of, of.follow.place = of, len(f.parts)
-		if part.p != nil {
-			s.follow(of, part.p)
-			f.read(part)
-		}
+		f.followAndRead(s, of, part)
 	}
+}
+
+func (f *fetching) followAndRead(s *fetchSession, of *sessionPart, part *fetchPart) {
+	switch {
+	case part.p != nil:
+		s.follow(of, part.p)
+	case part.kafka != nil:
+		f.followKafka(s, of, part)
+	}
+	f.read(part)
 }
 
 // settle decides which partitions the response names, and ends the use of the session,
@@ -197,7 +205,8 @@ func (part *fetchPart) looked() lookedAt {
 		part.of.follow.place = 0
 	}
 	return lookedAt{part: part.of, highWatermark: part.out.HighWatermark, start: part.out.LogStartOffset,
-		next: part.next, records: part.bytes > 0, failed: part.out.ErrorCode != 0}
+		next: part.next, records: part.bytes > 0, failed: part.out.ErrorCode != 0,
+		unsure: part.kafka != nil && part.kafka.state != windows.AtEnd}
 }
 
 // open makes a session of all partitions of the request. They are looked at once more by

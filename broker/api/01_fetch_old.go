@@ -3,18 +3,27 @@ package api
 import (
 	"github.com/muster-io/muster/broker/messageset"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 // What Fetch 0-3 have of their own. Their clients get message sets, which are made of
 // record batches by package messageset.
 
+// magic returns the format that the client reads.
+func (f *fetching) magic() int8 {
+	switch {
+	case f.version >= fetchRecordBatches:
+		return recordbatch.Magic
+	case f.version >= fetchMagic1:
+		return messageset.Magic1
+	}
+	return messageset.Magic0
+}
+
 // readOld adds to the response messages for which it has room. Clients of versions 0 to 2
 // know by a piece of a message that theirs is too small; version 3 gets the first one whole.
 func (f *fetching) readOld(part *fetchPart, room int) {
-	w := messageset.Wanted{Magic: messageset.Magic0, Offset: part.next, MaxBytes: room}
-	if f.version >= fetchMagic1 {
-		w.Magic = messageset.Magic1
-	}
+	w := messageset.Wanted{Magic: f.magic(), Offset: part.next, MaxBytes: room}
 	w.Pieces = f.version < fetchWholeMessages
 	w.Whole = !w.Pieces && f.bytes == 0
 	set, err := f.h.oldMessages(part.p, w)

@@ -64,11 +64,11 @@ func TestFetchOldVersions(t *testing.T) {
 		if got = fetch(1, 0, 10_000); got.ErrorCode != 0 || len(got.RecordBatches) == 0 {
 			t.Errorf("version %d: what comes before zstd: %+v", version, got)
 		}
-		// Java's client of 0.9 fails with the whole answer where a record set is null.
-		if got = fetch(1, 1, 10_000); got.ErrorCode != kerr.UnsupportedCompressionType.Code || got.RecordBatches == nil || len(got.RecordBatches) != 0 {
+		if got = fetch(1, 1, 10_000); got.ErrorCode != 0 || len(got.RecordBatches) != size-9 || got.RecordBatches[17] != recordbatch.None {
 			t.Errorf("version %d: zstd: %+v", version, got)
 		}
-		if got = fetch(0, 6, 10_000); got.ErrorCode != kerr.OffsetOutOfRange.Code {
+		// Java's client of 0.9 fails with the whole answer where a record set is null.
+		if got = fetch(0, 6, 10_000); got.ErrorCode != kerr.OffsetOutOfRange.Code || got.RecordBatches == nil {
 			t.Errorf("version %d: past the end: %+v", version, got)
 		}
 	}

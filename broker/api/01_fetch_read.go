@@ -22,6 +22,7 @@ type fetching struct {
 
 	session *fetchSession // that the request goes on with, or nil
 	opens   bool          // it wants a new one
+	kafka   *kafkaFetch   // nil unless the daemon is in front of Kafka
 
 	committed          bool // the isolation level is read_committed
 	minBytes, maxBytes int
@@ -36,7 +37,8 @@ type fetchPart struct {
 	fetchWant
 	ref     topicRef
 	out     kmsg.FetchResponseTopicPartition
-	p       partition.Partition // nil once it has failed
+	p       partition.Partition // nil once it has failed, or if it is in Kafka
+	kafka   *kafkaPart          // nil once it has failed, or if it is not in Kafka
 	next    int64               // offset after what is in the response
 	regions []partition.Region  // the response has the records of
 	bytes   int                 // of them
@@ -68,6 +70,12 @@ func (f *fetching) add(want fetchWant) *fetchPart {
 	if f.version >= fetchTopicID {
 		part.ref = f.resolve.byID(want.id)
 	}
+	if f.kafka != nil {
+		part.kafka = f.inKafka(part.ref, want.number)
+	}
+	if part.kafka != nil {
+		return part
+	}
 	var err error
 	if part.p, err = f.h.partition(part.ref, want.number, want.epoch); err != nil {
 		f.fail(part, err)
@@ -81,7 +89,7 @@ const failedPause = 100 * time.Millisecond
 // run reads until the response is good to go.
 func (f *fetching) run(ctx context.Context, wait time.Duration, draining <-chan struct{}) error {
 	if f.session != nil {
-		f.readSession()
+		f.readWatched(f.session)
 	} else {
 		for i := range f.parts {
 			f.read(&f.parts[i])
@@ -106,7 +114,7 @@ func (f *fetching) run(ctx context.Context, wait time.Duration, draining <-chan 
 			return nil
 		}
 		if f.session != nil {
-			f.readSession()
+			f.readWatched(f.session)
 		} else if !f.readGrown() && !f.ready() {
 			// A partition was closed, or its disk has failed and it can only be read: the
 			// client is to ask again, and not without a pause as long as that lasts.
@@ -150,6 +158,9 @@ func (f *fetching) readGrown() bool {
 
 // read adds to the response what the partition has and what fits.
 func (f *fetching) read(part *fetchPart) {
+	if part.kafka != nil {
+		f.readKafka(part)
+	}
 	if part.p == nil {
 		return
 	}
@@ -165,6 +176,9 @@ func (f *fetching) read(part *fetchPart) {
 		return
 	}
 	region, err := part.p.Region(part.next, max(room, 1))
+	if region != nil && f.version < fetchZstd {
+		region, err = f.h.withoutZstd(region, room)
+	}
 	if err != nil {
 		f.fail(part, err)
 		return
@@ -193,8 +207,10 @@ func (f *fetching) fail(part *fetchPart, err error) {
 	if part.p != nil && f.version >= fetchRecordBatches && errors.Is(err, kerr.OffsetOutOfRange) {
 		part.tellOffsets() // the client sees from them on which side it is
 	}
-	part.p = nil
-	f.hint(part)
+	if part.kafka == nil { // the registry has neither Kafka's leaders nor their epochs
+		f.hint(part)
+	}
+	part.p, part.kafka = nil, nil
 }
 
 // finish makes the response. What should be as new as possible, the offsets of the
@@ -203,6 +219,8 @@ func (f *fetching) finish(ctx context.Context) kmsg.Response {
 	for i := range f.parts {
 		if f.parts[i].p != nil {
 			f.parts[i].tellOffsets()
+		} else if f.parts[i].kafka != nil {
+			f.tellKafka(&f.parts[i])
 		}
 	}
 	f.settle(ctx)
@@ -216,13 +234,18 @@ func (f *fetching) finish(ctx context.Context) kmsg.Response {
 			t.Partitions = make([]kmsg.FetchResponseTopicPartition, 0, f.sameTopic(number))
 			topics = append(topics, t)
 		}
-		if f.committed && part.out.ErrorCode == 0 { // empty, not null: as Kafka
+		if f.committed && part.out.ErrorCode == 0 && part.out.AbortedTransactions == nil { // empty, not null: as Kafka
 			part.out.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
 		}
 		t := &topics[len(topics)-1]
 		t.Partitions = append(t.Partitions, part.out)
 		for _, region := range part.regions {
-			f.resp.regions = append(f.resp.regions, placedRegion{number, region})
+			f.resp.regions = append(f.resp.regions, placedRegion{number: number, Region: region})
+		}
+		if part.kafka != nil {
+			for _, region := range part.kafka.regions {
+				f.resp.regions = append(f.resp.regions, placedRegion{number, region, region})
+			}
 		}
 	}
 	f.resp.Topics = topics
@@ -254,6 +277,12 @@ func (part *fetchPart) release() {
 		region.Release()
 	}
 	part.regions = nil
+	if part.kafka != nil {
+		for _, region := range part.kafka.regions {
+			region.Release()
+		}
+		part.kafka.regions = nil
+	}
 }
 
 func (part *fetchPart) tellOffsets() {

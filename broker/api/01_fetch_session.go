@@ -237,6 +237,7 @@ type lookedAt struct {
 	highWatermark, start int64
 	next                 int64 // offset after the records that it gets
 	records, failed      bool
+	unsure               bool // there may be more than highWatermark says
 	tell                 bool // set by settle: the answer has to have it
 }
 
@@ -256,7 +257,7 @@ func (s *fetchSession) settle(all []lookedAt) {
 		case p.gone || p.due:
 		case l.records || l.failed:
 			s.push(p) // until the client goes on from another offset
-		case l.highWatermark > l.next:
+		case l.highWatermark > l.next || l.unsure:
 			p.due = true
 			first = append(first, p)
 		}

@@ -1,4 +1,270 @@
 package api
 
-// A KafkaFetcher reads records from Kafka.
-type KafkaFetcher interface{}
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/internal/upstream/windows"
+	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/pause"
+)
+
+// What Fetch does differently in front of Kafka. Records may exist, but not be here yet, so the
+// request can wait longer than its client has asked for.
+
+// A KafkaFetcher reads records from Kafka. Package windows describes the methods.
+type KafkaFetcher interface {
+	Read(*windows.Query) windows.Result
+	Stop(*windows.Waiter)
+	MaxResponse() int
+	Trimmed(topic string, partition int32, start int64)
+}
+
+const (
+	// comingWait is how long an empty response waits for what Kafka has been asked for. The
+	// SimpleConsumer of 0.8 asks for no wait at all, and would spin.
+	comingWait = 5 * time.Second
+	// gatherWait is how long a response with records waits for those of its other partitions.
+	gatherWait = 250 * time.Millisecond
+	// leastWait is the least wait at the end of a log. A record that Kafka has just acknowledged to a
+	// producer may still be on its way here.
+	leastWait = 10 * time.Millisecond
+	// maxRegions bounds the regions of one partition in a response. A window may have thousands.
+	maxRegions = 256
+)
+
+// kafkaFetch is what a request in front of Kafka has beside its parts.
+type kafkaFetch struct {
+	request *wire.Request
+	// watch hears of the partitions. Without a session it is one that lasts for this request.
+	watch   *fetchSession
+	own     []sessionPart // of that one
+	hurried atomic.Bool
+	states  [windows.Late + 1]int // of the parts
+}
+
+// Hurry implements windows.Holder.
+func (k *kafkaFetch) Hurry() {
+	k.hurried.Store(true)
+	pause.Signal(k.watch.wake.signal)
+}
+
+// Drop implements windows.Holder.
+func (k *kafkaFetch) Drop() { k.request.Drop() }
+
+// kafkaPart is what a partition in Kafka has beside its fetchPart.
+type kafkaPart struct {
+	id      uuid.UUID
+	watched *sessionPart
+	regions []*windows.Region
+	aborted []windows.Transaction
+	bounds  windows.Bounds
+	state   windows.State
+}
+
+// inKafka returns nil unless a partition is in Kafka.
+func (f *fetching) inKafka(ref topicRef, number int32) *kafkaPart {
+	topic, _ := f.resolve.snap.Topics.Get(ref.name)
+	if _, exists := topic.Partition(number); !exists || !topic.InKafka {
+		return nil
+	}
+	f.kafka.states[windows.More]++
+	return &kafkaPart{id: topic.ID}
+}
+
+// runKafka is run for a daemon in front of Kafka.
+func (f *fetching) runKafka(ctx context.Context, wait time.Duration, draining <-chan struct{}) error {
+	k := f.kafka
+	f.maxBytes = min(f.maxBytes, f.h.opts.Kafka.Fetcher.MaxResponse())
+	if f.minBytes <= 0 {
+		f.minBytes, wait = 1, 0
+	}
+	k.watch = f.session
+	if f.session != nil {
+		f.readWatched(f.session)
+	} else if len(f.parts) == 0 {
+		return nil
+	} else {
+		f.readWithoutSession()
+	}
+	defer f.stopWaiting()
+	began := time.Now()
+	var answerable time.Time
+	var timer *time.Timer
+	for !f.stuffed && !k.hurried.Load() {
+		if answerable.IsZero() && (f.bytes > 0 || f.failed) {
+			answerable = time.Now()
+		}
+		left := time.Until(f.deadline(began, answerable, wait))
+		if left <= 0 {
+			break
+		}
+		if timer == nil {
+			timer = time.NewTimer(left)
+			defer timer.Stop()
+		}
+		timer.Reset(left)
+		switch k.watch.wake.await(ctx, timer.C, draining) {
+		case wokenByContext:
+			return context.Cause(ctx)
+		case wokenByTimer, wokenByDraining:
+			return nil
+		}
+		f.readWatched(k.watch)
+	}
+	return nil
+}
+
+// deadline returns when the response leaves if nothing more happens. answerable is since when it
+// has had records or an error, or zero.
+func (f *fetching) deadline(began, answerable time.Time, wait time.Duration) time.Time {
+	coming, late := f.kafka.states[windows.Coming] > 0, f.kafka.states[windows.Late] > 0
+	switch {
+	case answerable.IsZero() && (coming || late):
+		return began.Add(max(wait, comingWait))
+	case answerable.IsZero():
+		return began.Add(max(wait, leastWait))
+	case f.ready():
+		wait = 0
+	}
+	if coming {
+		wait = max(wait, answerable.Sub(began)+gatherWait)
+	}
+	return began.Add(wait)
+}
+
+func (f *fetching) readWithoutSession() {
+	watch := &fetchSession{wake: sessionWaker{signal: make(chan struct{}, 1)}}
+	watched, first := make([]sessionPart, len(f.parts)), 0
+	f.kafka.watch, f.kafka.own = watch, watched
+	if f.version < fetchWholeMessages {
+		// These clients expect no limit on a response, so they always ask in the same order.
+		first = rand.IntN(len(f.parts))
+	}
+	for n := range f.parts {
+		i := (first + n) % len(f.parts)
+		watched[i].follow.place = i + 1
+		f.followAndRead(watch, &watched[i], &f.parts[i])
+	}
+}
+
+// followKafka has a partition in Kafka wake a session.
+func (f *fetching) followKafka(s *fetchSession, of *sessionPart, part *fetchPart) {
+	part.kafka.watched = of
+	if of.follow.waiter != nil {
+		return
+	}
+	of.unfollow()
+	fetcher, waiter := f.h.opts.Kafka.Fetcher, &windows.Waiter{Wake: func() { s.wake.tell(of) }}
+	of.follow.waiter, of.follow.stop = waiter, func() { fetcher.Stop(waiter) }
+}
+
+// stopWaiting leaves only a session's partitions at their end waiting. For the others Kafka would
+// fetch far more than the next response can take.
+func (f *fetching) stopWaiting() {
+	for i := range f.kafka.own {
+		f.kafka.own[i].unfollow()
+	}
+	for i := range f.parts {
+		if part := &f.parts[i]; part.of != nil && part.kafka != nil && part.kafka.state != windows.AtEnd {
+			part.of.unfollow()
+		}
+	}
+}
+
+// readKafka is read for a partition in Kafka.
+func (f *fetching) readKafka(part *fetchPart) {
+	k := part.kafka
+	for k.state != windows.Full {
+		q := f.query(part)
+		r := f.h.opts.Kafka.Fetcher.Read(q)
+		if r.Err != nil {
+			f.failKafka(part, &r)
+			return
+		}
+		f.stuffed = f.stuffed || r.State == windows.Full && q.MaxBytes < int(part.maxBytes)-part.bytes
+		part.next, k.bounds = r.Next, r.Bounds
+		if r.Region != nil {
+			k.regions = append(k.regions, r.Region)
+			part.bytes += r.Region.Size()
+			f.bytes += r.Region.Size()
+		}
+		for _, t := range r.Aborted {
+			if len(k.regions) == 1 || !slices.Contains(k.aborted, t) { // it may span two chunks
+				k.aborted = append(k.aborted, t)
+			}
+		}
+		if len(k.regions) == maxRegions || part.bytes > 0 && part.bytes >= int(part.maxBytes) {
+			r.State = windows.Full
+		}
+		f.setState(k, r.State)
+		f.stuffed = f.stuffed || f.bytes > 0 && f.bytes >= f.maxBytes
+		if r.Region == nil || r.State != windows.More {
+			return
+		}
+	}
+}
+
+func (f *fetching) setState(k *kafkaPart, state windows.State) {
+	f.kafka.states[k.state]--
+	f.kafka.states[state]++
+	k.state, f.full = state, f.full || state == windows.Full
+}
+
+func (f *fetching) query(part *fetchPart) *windows.Query {
+	k := part.kafka
+	q := &windows.Query{Topic: part.ref.name, ID: k.id, Partition: part.number, Epoch: part.epoch, Committed: f.committed, Offset: part.next,
+		Magic: f.magic(), Zstd: f.version >= fetchZstd, Content: part.bytes > 0 && f.ready(), Waiter: k.watched.follow.waiter, Holder: f.kafka}
+	own, left := int(part.maxBytes)-part.bytes, f.maxBytes-f.bytes
+	switch {
+	case f.stuffed:
+	case f.version >= fetchWholeMessages:
+		q.MaxBytes, q.Whole = min(own, left), f.bytes == 0
+	default:
+		// Such a client takes a lone piece for a message that is too large for it, so only its own
+		// limit may cut one.
+		q.MaxBytes, q.Pieces = own, part.bytes == 0
+	}
+	return q
+}
+
+func (f *fetching) failKafka(part *fetchPart, r *windows.Result) {
+	f.setState(part.kafka, windows.Full)
+	if part.bytes > 0 {
+		return // the client is told when it comes back for what follows
+	}
+	err := r.Err
+	if errors.Is(err, kerr.UnknownTopicID) && f.version < fetchTopicID {
+		err = kerr.UnknownTopicOrPartition
+	}
+	f.fail(part, err)
+	if f.version >= fetchRecordBatches && errors.Is(err, kerr.OffsetOutOfRange) {
+		part.out.LogStartOffset, part.out.LastStableOffset, part.out.HighWatermark = r.Start, r.Stable, r.End
+	}
+}
+
+// tellKafka fills in what the response says of a partition in Kafka.
+func (f *fetching) tellKafka(part *fetchPart) {
+	k, out := part.kafka, &part.out
+	out.LogStartOffset, out.LastStableOffset, out.HighWatermark = k.bounds.Start, k.bounds.Stable, k.bounds.End
+	if part.bytes == 0 && k.state != windows.AtEnd {
+		// These may be old. librdkafka takes its own offset for the end of the log.
+		if out.HighWatermark <= part.next {
+			out.HighWatermark = -1
+		}
+		if out.LastStableOffset <= part.next {
+			out.LastStableOffset = -1
+		}
+	}
+	for _, t := range k.aborted {
+		out.AbortedTransactions = append(out.AbortedTransactions, kmsg.FetchResponseTopicPartitionAbortedTransaction{ProducerID: t.Producer, FirstOffset: t.First})
+	}
+}

@@ -33,10 +33,10 @@ type Set struct {
 // were compressed stay so, in a wrapper for each batch. Where that would not fit even when
 // it comes first, it is made of fewer messages: consumers of these formats cannot get past
 // a message that is larger than what they ask for. What such clients do not know (headers,
-// control batches) is left out.
+// control batches) is left out, and zstd batches become plain messages.
 //
 // A batch that cannot be converted ends the set; it is an error only when nothing comes
-// before it. zstd is one: kerr.UnsupportedCompressionType.
+// before it.
 func FromBatches(batches []byte, w Wanted) (Set, error) {
 	c := converter{Wanted: w, Set: Set{Next: w.Offset}}
 	for len(batches) > 0 && !c.Cut {
@@ -61,18 +61,35 @@ type converter struct {
 	Wanted
 	Set
 	inner []byte // reused
+	coder recordbatch.Coder
+}
+
+// staysCompressed reports whether the old formats have a codec.
+func staysCompressed(codec int8) bool { return codec != recordbatch.None && codec <= recordbatch.Lz4 }
+
+// records returns the records of a batch, decompressed. They are valid until the next call.
+func (c *converter) records(batch *recordbatch.Batch) ([]byte, error) {
+	switch codec := batch.Codec(); {
+	case codec == recordbatch.None || batch.NumRecords == 0:
+		return batch.Body, nil
+	case codec > recordbatch.Zstd:
+		return nil, fmt.Errorf("records compressed with the unknown codec %d: %w", codec, kerr.UnsupportedCompressionType)
+	}
+	records, err := c.coder.Decompress(batch.Codec(), batch.Body, maxInner)
+	if err != nil {
+		return nil, corrupt("decompress the batch at offset %d to at most %d MiB: %v", batch.BaseOffset, maxInner>>20, err)
+	}
+	return records, nil
 }
 
 func (c *converter) add(batch *recordbatch.Batch) error {
-	var err error
-	switch codec := batch.Codec(); {
-	case batch.Attributes&recordbatch.Control != 0 || batch.NumRecords == 0:
-	case codec == recordbatch.None:
-		err = c.addPlain(batch)
-	case codec > recordbatch.Lz4:
-		err = fmt.Errorf("records compressed with codec %d for a client that does not know it: %w", codec, kerr.UnsupportedCompressionType)
+	records, err := c.records(batch)
+	switch {
+	case err != nil || batch.Attributes&recordbatch.Control != 0:
+	case staysCompressed(batch.Codec()):
+		err = c.addWrapped(batch, records)
 	default:
-		err = c.addWrapped(batch, codec)
+		err = c.addPlain(batch, records)
 	}
 	if err == nil && !c.Cut {
 		// Also past offsets that compaction has emptied.
@@ -81,8 +98,8 @@ func (c *converter) add(batch *recordbatch.Batch) error {
 	return err
 }
 
-func (c *converter) addPlain(batch *recordbatch.Batch) error {
-	for r := readerOf(batch, batch.Body, c.Magic); !c.Cut; {
+func (c *converter) addPlain(batch *recordbatch.Batch, records []byte) error {
+	for r := readerOf(batch, records, c.Magic); !c.Cut; {
 		ok, err := r.next()
 		if !ok || err != nil {
 			return err
@@ -110,20 +127,13 @@ func (c *converter) append(m *message) {
 }
 
 // addWrapped adds the records of a compressed batch.
-func (c *converter) addWrapped(batch *recordbatch.Batch, codec int8) error {
-	records, err := batch.Records(maxInner)
-	if err != nil {
-		return corrupt("decompress the batch at offset %d: %v", batch.BaseOffset, err)
-	}
+func (c *converter) addWrapped(batch *recordbatch.Batch, records []byte) error {
 	for most := maxInner; ; most = len(c.inner) / 2 {
-		wrapper, count, all, err := c.wrap(batch, records, most)
+		r := readerOf(batch, records, c.Magic)
+		wrapper, count, all, err := c.wrap(&r, most)
 		if err != nil || count == 0 {
 			return err
 		}
-		if wrapper.value, err = compress(c.Magic, codec, c.inner); err != nil {
-			return err
-		}
-		wrapper.attributes |= codec
 		if count == 1 || len(c.Messages) > 0 || c.Whole || wrapper.size() <= c.MaxBytes {
 			c.append(&wrapper)
 			c.Cut = c.Cut || !all
@@ -132,24 +142,28 @@ func (c *converter) addWrapped(batch *recordbatch.Batch, codec int8) error {
 	}
 }
 
-// wrap puts records of a batch into inner, as messages, and returns what is to go around
-// them. It stops before inner gets longer than most, but takes at least one record if there is one;
-// all says that none is left.
-func (c *converter) wrap(batch *recordbatch.Batch, records []byte, most int) (wrapper message, count int, all bool, err error) {
+// wrap puts the next records of r into inner, as messages, and returns their wrapper, whose
+// value is valid until the next call. It stops before inner gets longer than most, but takes at
+// least one record if there is one; all says that none is left.
+func (c *converter) wrap(r *reader, most int) (wrapper message, count int, all bool, err error) {
 	c.inner = c.inner[:0]
-	r := readerOf(batch, records, c.Magic)
-	wrapper = message{magic: c.Magic, attributes: r.m.attributes, timestamp: noTimestamp}
-	base := int64(0)
-	for {
+	wrapper = message{magic: c.Magic, attributes: r.m.attributes | r.batch.Codec(), timestamp: noTimestamp}
+	for base := int64(0); ; {
+		records, left := r.records, r.left
 		ok, err := r.next()
-		if !ok || err != nil {
-			return wrapper, count, true, err
+		if err != nil {
+			return wrapper, 0, false, err
+		}
+		if !ok {
+			all = true
+			break
 		}
 		if r.m.offset < c.Offset {
 			continue
 		}
 		if count > 0 && len(c.inner)+r.m.size() > most {
-			return wrapper, count, false, nil
+			r.records, r.left = records, left
+			break
 		}
 		if count == 0 && c.Magic == Magic1 {
 			base = r.m.offset
@@ -160,4 +174,8 @@ func (c *converter) wrap(batch *recordbatch.Batch, records []byte, most int) (wr
 		c.inner = appendMessage(c.inner, &r.m)
 		count++
 	}
+	if count > 0 {
+		wrapper.value, err = compress(&c.coder, c.Magic, wrapper.codec(), c.inner)
+	}
+	return wrapper, count, all, err
 }

@@ -16,8 +16,8 @@ func decompress(magic, codec int8, b []byte) ([]byte, error) {
 	return recordbatch.Decompress(codec, b, maxInner)
 }
 
-func compress(magic, codec int8, b []byte) ([]byte, error) {
-	b, err := recordbatch.Compress(codec, 0, b)
+func compress(coder *recordbatch.Coder, magic, codec int8, b []byte) ([]byte, error) {
+	b, err := coder.Compress(codec, b)
 	if err == nil && magic == Magic0 && codec == recordbatch.Lz4 {
 		b = withChecksum(b, historicChecksum)
 	}

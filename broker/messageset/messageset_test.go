@@ -290,11 +290,13 @@ func TestWhatAnOldConsumerCannotReadEndsTheSet(t *testing.T) {
 	two := []entry{{1, 5, nil, []byte("two")}}
 	garbage := newBatch(t, storage.CodecNone, 1, two)
 	garbage[22] = storage.CodecGzip
+	unknown := bytes.Clone(garbage)
+	unknown[22] = 5
 	for name, c := range map[string]struct {
 		batch []byte
 		want  *kerr.Error
 	}{
-		"zstd":       {newBatch(t, storage.CodecZstd, 1, two), kerr.UnsupportedCompressionType},
+		"codec 5":    {unknown, kerr.UnsupportedCompressionType},
 		"garbage":    {garbage, kerr.CorruptMessage},
 		"half":       {garbage[:70], kerr.CorruptMessage},
 		"few bytes":  {garbage[:7], kerr.CorruptMessage},

@@ -38,11 +38,26 @@ type Scattered interface {
 type Insert struct {
 	At     int
 	Region Region
+	Memory Memory // the bytes of the region, if they are in memory; else nil
+}
+
+// Memory is a region that can be sent without a copy.
+type Memory interface {
+	Bytes() []byte // valid until the region is released
 }
 
 func releaseAll(inserts []Insert) {
 	for _, i := range inserts {
 		i.Region.Release()
+	}
+}
+
+// Drop ends the connection because its client does not take a response whose regions hold
+// memory that others need. Any goroutine may call it until those regions are released. It
+// waits for a write in progress to fail.
+func (r *Request) Drop() {
+	if r.conn != nil {
+		r.conn.abort(errDeaf)
 	}
 }
 
@@ -71,7 +86,11 @@ func (c *conn) writeAround(b []byte, inserts []Insert, more bool) (int, error) {
 		if err != nil {
 			return written, err
 		}
-		n, err = c.writeRegion(i.Region)
+		if i.Memory != nil {
+			n, err = c.writeBytes(i.Memory.Bytes(), i.At < len(b))
+		} else {
+			n, err = c.writeRegion(i.Region)
+		}
 		written += n
 		if err != nil {
 			return written, err

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
+
+	"github.com/muster-io/muster/broker"
 )
 
 const (
@@ -20,6 +22,9 @@ const (
 	// gcRoom is what may be allocated between two collections of a busy daemon, unless
 	// that is less than lives.
 	gcRoom = 128 << 20
+	// gcKafkaRoom replaces gcRoom in front of Kafka, where the daemon promises to stay within
+	// --kafka-buffer and 100 MB.
+	gcKafkaRoom = 24 << 20
 	// gcPercent is Go's own.
 	gcPercent = 100
 	// With gcCrowd new goroutines in gcLook, many clients are connecting. They get no gcRoom:
@@ -68,9 +73,16 @@ func defaultGroupMemory(cgroupLimit memlimit.Provider, log *slog.Logger) int64 {
 	return cautiousGroupMemory
 }
 
+func gcRoomOf(cfg broker.Config) uint64 {
+	if len(cfg.Kafka) > 0 {
+		return gcKafkaRoom
+	}
+	return gcRoom
+}
+
 // paceGC lets the heap of a daemon that is busy grow further between two collections,
 // until ctx ends. It keeps that of a calm one small. It does nothing if GOGC is set.
-func paceGC(ctx context.Context) {
+func paceGC(ctx context.Context, room uint64) {
 	if _, set := os.LookupEnv("GOGC"); set {
 		return
 	}
@@ -88,7 +100,7 @@ func paceGC(ctx context.Context) {
 		}
 		now := readHeap()
 		allocated := now.allocated - before.allocated
-		paced = pacedPercent(paced, now.cycles-before.cycles, now.live)
+		paced = pacedPercent(paced, now.cycles-before.cycles, now.live, room)
 		if now.goroutines > before.goroutines+gcCrowd {
 			paced = gcPercent
 		}
@@ -131,8 +143,8 @@ func leanPercent(allocated, live uint64) int {
 
 // pacedPercent is the GC percent after a second with so many collections, for so many
 // bytes that live.
-func pacedPercent(percent int, cycles, live uint64) int {
-	room := int(max(gcPercent, gcRoom*100/max(live, 1<<20)))
+func pacedPercent(percent int, cycles, live, roomBytes uint64) int {
+	room := int(max(gcPercent, roomBytes*100/max(live, 1<<20)))
 	switch {
 	case cycles >= gcBusy:
 		return room

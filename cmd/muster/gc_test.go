@@ -60,7 +60,7 @@ func TestGCOfABusyDaemon(t *testing.T) {
 		{"idle again", 400, 0, 32 * mib, 100},
 		{"nothing lives", 100, 10, 0, 12800},
 	} {
-		if got := pacedPercent(c.percent, c.cycles, c.live); got != c.want {
+		if got := pacedPercent(c.percent, c.cycles, c.live, gcRoom); got != c.want {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
 	}

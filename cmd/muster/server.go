@@ -64,7 +64,7 @@ func server(c *cli.Context) error {
 		if stopping == nil {
 			stopping = notify(&current, cfg.Logger)
 		}
-		if err = awaitEnd(c.Context, d, cfg.Logger); !errors.Is(err, broker.ErrRestored) {
+		if err = awaitEnd(c.Context, d, gcRoomOf(cfg), cfg.Logger); !errors.Is(err, broker.ErrRestored) {
 			stopping()
 			web.Close()
 			return errors.Join(err, d.Close())
@@ -90,10 +90,10 @@ func readyLine(cfg broker.Config, d *broker.Daemon) string {
 }
 
 // awaitEnd paces the garbage collector until ctx ends or the daemon fails.
-func awaitEnd(ctx context.Context, d *broker.Daemon, log *slog.Logger) error {
+func awaitEnd(ctx context.Context, d *broker.Daemon, room uint64, log *slog.Logger) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var pacer sync.WaitGroup
-	pacer.Go(func() { paceGC(ctx) })
+	pacer.Go(func() { paceGC(ctx, room) })
 	defer pacer.Wait()
 	defer cancel()
 	select {

@@ -1,0 +1,35 @@
+package upstream
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+)
+
+// Dial returns a connection to a broker for a caller that reads the responses itself. The caller
+// reports its requests with Observe.
+func (c *Cluster) Dial(ctx context.Context, broker int32) (*client.Raw, error) {
+	address := c.Routes().Brokers[broker]
+	if address == "" {
+		return nil, fmt.Errorf("broker %d is not in Kafka's metadata", broker)
+	}
+	conn, err := c.dialVerified(ctx, "tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("connect to %s: %w", address, c.opts.Dialer.Explain(err))
+	}
+	raw, err := c.opts.Dialer.Login(ctx, conn, fmt.Sprintf("muster-%d", c.opts.BrokerID))
+	if err != nil {
+		return nil, fmt.Errorf("connect to %s: %w", address, err)
+	}
+	return raw, nil
+}
+
+// Observe counts a request on a connection from Dial in the metrics.
+func (c *Cluster) Observe(ctx context.Context, key kmsg.Key, began time.Time, throttled time.Duration, err error) {
+	c.metrics.observe(ctx, key.Request(), began, err)
+	c.metrics.throttled.Add(max(throttled, 0).Seconds())
+}

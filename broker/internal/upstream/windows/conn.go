@@ -1,0 +1,196 @@
+package windows
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/pause"
+)
+
+const (
+	// Kafka 2.8 serves Fetch up to minVersion. From maxVersion on, topics are named by their ids.
+	// Later versions add nothing for consumers that the routes do not tell.
+	minVersion, maxVersion = 12, 13
+	// idleTime is how long a connection stays open without a request. It is below Kafka's default.
+	idleTime = time.Minute
+	// boundsTime bounds the wait for the offsets that go with OFFSET_OUT_OF_RANGE.
+	boundsTime = 2 * time.Second
+)
+
+// A conn sends the requests of one kind to a source, one at a time.
+type conn struct {
+	windows *Windows
+	source  *source
+	kind    requestKind
+	work    <-chan struct{}
+
+	raw     *client.Raw // nil while it is closed
+	unwatch func() bool
+	failed  bool // the last request has
+}
+
+func (c *conn) run(ctx context.Context) {
+	defer c.close()
+	idle := time.NewTimer(idleTime)
+	defer idle.Stop()
+	for ctx.Err() == nil {
+		var r *request
+		c.windows.do(func(m *machine, now time.Time) { r = m.next(c.source, c.kind, now) })
+		if r != nil {
+			c.fetch(ctx, r)
+			idle.Reset(idleTime)
+			continue
+		}
+		select {
+		case <-ctx.Done():
+		case <-c.work:
+		case <-idle.C:
+			c.close()
+		}
+	}
+}
+
+func (c *conn) close() {
+	if c.raw != nil {
+		c.unwatch()
+		c.raw.Close()
+		c.raw = nil
+	}
+}
+
+func (c *conn) fetch(ctx context.Context, r *request) {
+	began, reused := time.Now(), c.raw != nil
+	head, err := c.exchange(ctx, r)
+	if reused && errors.Is(err, client.ErrClosed) && r.kind != forSession { // perhaps long ago
+		c.close()
+		head, err = c.exchange(ctx, r)
+	}
+	c.windows.kafka.Observe(ctx, kmsg.Fetch, began, head.throttle, err)
+	if err != nil {
+		c.close()
+		if !c.failed && ctx.Err() == nil {
+			c.windows.log.Warn("cannot fetch from Kafka", "broker", c.source.broker, "error", err)
+		}
+	}
+	c.failed = err != nil
+	if err == nil {
+		err = kerr.ErrorForCode(head.code)
+	}
+	c.windows.do(func(m *machine, now time.Time) { m.finish(r, head.session, err, now) })
+	if head.throttle > 0 {
+		pause.Sleep(ctx, head.throttle)
+	}
+}
+
+func (c *conn) open(ctx context.Context) error {
+	if c.raw != nil && !c.raw.Expired() {
+		return nil
+	}
+	c.close()
+	raw, err := c.windows.kafka.Dial(ctx, c.source.broker)
+	if err != nil {
+		return err
+	}
+	c.raw, c.unwatch = raw, context.AfterFunc(ctx, raw.Close)
+	if newest := raw.MaxVersion(kmsg.Fetch); newest < minVersion {
+		return fmt.Errorf("it serves Fetch only up to version %d; --kafka needs Kafka 2.8 or later", newest)
+	}
+	return nil
+}
+
+// exchange sends a request, and passes each partition of the response to the machine as soon as it
+// has arrived. So it holds no chunk while it waits for memory.
+func (c *conn) exchange(ctx context.Context, r *request) (head responseHead, err error) {
+	if err := c.open(ctx); err != nil {
+		return head, err
+	}
+	req := r.encode(min(c.raw.MaxVersion(kmsg.Fetch), maxVersion))
+	body, err := c.raw.Send(req, upstream.SilenceLimit)
+	if err != nil {
+		return head, err
+	}
+	outOfRange := map[*want]*answer{}
+	d := decoder{in: body, byID: req.Version >= maxVersion}
+	head, err = d.response(func(a *answer, aborted []Transaction, size int) error {
+		w := r.find(a)
+		switch {
+		case w == nil:
+			r.strays = true
+			return nil
+		case a.err == kerr.OffsetOutOfRange && w.job != nil:
+			outOfRange[w] = a
+			return nil
+		case a.err == nil && size > 0:
+			if err := c.receive(ctx, &d, w, a, aborted, size); err != nil {
+				return err
+			}
+		}
+		c.windows.do(func(m *machine, now time.Time) { m.answered(r, w, a, now) })
+		return nil
+	})
+	if len(outOfRange) > 0 {
+		c.listBounds(ctx, outOfRange)
+	}
+	for w, a := range outOfRange {
+		c.windows.do(func(m *machine, now time.Time) { m.answered(r, w, a, now) })
+	}
+	return head, err
+}
+
+// receive reads the records of a partition into a new chunk.
+func (c *conn) receive(ctx context.Context, d *decoder, w *want, a *answer, aborted []Transaction, size int) error {
+	b, err := c.windows.allocate(ctx, size, len(aborted))
+	if err != nil {
+		return err
+	}
+	if d.read(b.bytes); d.err != nil {
+		c.windows.do(func(m *machine, _ time.Time) { m.free(b) })
+		return d.err
+	}
+	c.windows.fromKafka.Add(float64(size))
+	a.chunk, a.err = newChunk(b, w.offset, aborted)
+	if a.err != nil {
+		c.windows.log.Error("cannot read records from Kafka", "topic", w.topic, "partition", w.number, "offset", w.offset, "error", a.err)
+	}
+	return nil
+}
+
+// listBounds fills in the offsets that Kafka leaves out with OFFSET_OUT_OF_RANGE, by which clients
+// see on which side of the log they are. They stay unknown if Kafka does not tell.
+func (c *conn) listBounds(ctx context.Context, answers map[*want]*answer) {
+	ctx, cancel := context.WithTimeout(ctx, boundsTime)
+	defer cancel()
+	const latest, earliest = -1, -2
+	list := func(timestamp int64, isolation int8) map[name]int64 {
+		req, offsets := kmsg.NewPtrListOffsetsRequest(), map[name]int64{}
+		req.IsolationLevel = isolation
+		for w := range answers {
+			offsets[w.name] = -1
+			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: w.topic,
+				Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Partition: w.number, CurrentLeaderEpoch: -1, Timestamp: timestamp}}})
+		}
+		resp, err := c.windows.kafka.Ask(ctx, req)
+		if err != nil {
+			return offsets
+		}
+		for _, t := range resp.(*kmsg.ListOffsetsResponse).Topics {
+			for _, p := range t.Partitions {
+				if p.ErrorCode == 0 {
+					offsets[name{t.Topic, p.Partition}] = p.Offset
+				}
+			}
+		}
+		return offsets
+	}
+	starts, stables, ends := list(earliest, 0), list(latest, 1), list(latest, 0)
+	for w, a := range answers {
+		a.Bounds = Bounds{starts[w.name], stables[w.name], ends[w.name]}
+	}
+}

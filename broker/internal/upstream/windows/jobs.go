@@ -1,0 +1,351 @@
+package windows
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+const (
+	// A reader gets a chunk of firstChunk bytes, and of nextChunk if it reads on. When memory is
+	// short it gets what it has asked for, but at least minChunk.
+	minChunk, firstChunk, nextChunk = 32 << 10, 1 << 20, 4 << 20
+	// maxJobs bounds the partitions in one request for chunks.
+	maxJobs = 512
+)
+
+type jobKey struct {
+	form   form // asItCame for a fetch, and any other for a conversion
+	offset int64
+}
+
+// A job makes the chunk that begins at an offset. Without waiters it runs only while memory is plenty.
+type job struct {
+	jobKey
+	part    *part
+	size    int // that a reader has asked for; 0 if only Kafka's confirmation is needed
+	onward  bool
+	waiters waiters
+	wanted  time.Time // when a reader last had a use for it
+
+	started, ended bool
+}
+
+type sourceKey struct {
+	broker    int32
+	committed bool
+}
+
+// A source is a broker of Kafka at one isolation level.
+type source struct {
+	sourceKey
+	jobs   []*job // oldest first
+	kicked bool   // it is in actions.sources
+	session
+}
+
+func (m *machine) source(key sourceKey) *source {
+	s := m.sources[key]
+	if s == nil {
+		s = &source{sourceKey: key, session: newSession()}
+		m.sources[key] = s
+	}
+	return s
+}
+
+func (m *machine) kick(s *source) {
+	if !s.kicked {
+		s.kicked = true
+		m.out.sources = append(m.out.sources, s)
+	}
+}
+
+func (s *source) compact() { s.jobs = slices.DeleteFunc(s.jobs, func(j *job) bool { return j.ended }) }
+
+// want returns the job for a chunk, which it creates if need be.
+func (m *machine) want(p *part, key jobKey, now time.Time) *job {
+	j := p.jobs[key]
+	if j != nil {
+		j.wanted = now
+		return j
+	}
+	j = &job{jobKey: key, part: p, wanted: now}
+	p.jobs[key] = j
+	switch {
+	case key.form != asItCame:
+		m.conversions, m.out.convert = append(m.conversions, j), true
+	case p.source == nil:
+		m.fail(p, now)
+	default:
+		p.source.jobs = append(p.source.jobs, j)
+		m.kick(p.source)
+	}
+	return j
+}
+
+func (m *machine) endJob(j *job) {
+	if !j.ended {
+		j.ended = true
+		delete(j.part.jobs, j.jobKey)
+		j.waiters.wake()
+	}
+}
+
+// A request is a Fetch to one broker.
+type request struct {
+	source         *source
+	kind           requestKind
+	wait           time.Duration
+	maxBytes       int
+	session, epoch int32
+	wants, forgets []*want
+	index          *index // of all partitions that the response may have
+	progressed     bool   // the response had records for a job, or said that there are none
+	strays         bool   // it had a partition that is not in the index
+}
+
+type requestKind int
+
+const (
+	forChunks requestKind = iota
+	forSession
+	forJoiners
+)
+
+// A want is one partition of a request.
+type want struct {
+	name
+	id       uuid.UUID
+	epoch    int32
+	offset   int64
+	maxBytes int
+
+	part       *part
+	generation int
+	job        *job // nil in a session
+}
+
+func (p *part) want(offset int64, maxBytes int) *want {
+	return &want{name: p.name, id: p.id, epoch: p.epoch, offset: offset, maxBytes: maxBytes, part: p, generation: p.generation}
+}
+
+func (w *want) void() bool { return w.generation != w.part.generation }
+
+// An index finds the partitions of a response, which names topics either by name or by id.
+type index struct {
+	wants  map[name]*want
+	topics map[uuid.UUID]string
+}
+
+func newIndex() *index { return &index{map[name]*want{}, map[uuid.UUID]string{}} }
+
+func (r *request) add(w *want) {
+	r.wants = append(r.wants, w)
+	r.index.wants[w.name], r.index.topics[w.id] = w, w.topic
+}
+
+// next returns the next request of a kind to a source, or nil. The driver must call finish with it.
+func (m *machine) next(s *source, kind requestKind, now time.Time) *request {
+	switch kind {
+	case forSession:
+		return m.nextPoll(s, now)
+	case forJoiners:
+		return m.nextJoiners(s, now)
+	}
+	return m.nextChunks(s, now)
+}
+
+// nextChunks takes the oldest jobs that can go into one request. That request never waits in Kafka.
+func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
+	s.compact()
+	roomy, most, expected := m.roomy(), min(max(m.limit/32, firstChunk), nextChunk), 0
+	for _, j := range s.jobs {
+		p := j.part
+		if j.started || now.Before(p.retryAt) || len(j.waiters.set) == 0 && !roomy {
+			continue
+		}
+		if r == nil && !m.admits() {
+			m.starved = true
+			return nil
+		}
+		if r == nil {
+			r = &request{source: s, kind: forChunks, epoch: noSession, index: newIndex()}
+		}
+		size := j.chunkSize(roomy, most)
+		if r.index.wants[p.name] != nil || len(r.wants) == maxJobs || expected > 0 && expected+size > most {
+			m.kick(s) // for another connection
+			continue
+		}
+		if j.offset < p.visible() { // many partitions that may well be at their end can share a request
+			expected += size
+		}
+		w := p.want(j.offset, size)
+		w.job, j.started = j, true
+		r.add(w)
+		r.maxBytes = min(r.maxBytes+size, most)
+	}
+	if r != nil {
+		m.asked += r.maxBytes
+	}
+	return r
+}
+
+func (j *job) chunkSize(roomy bool, most int) int {
+	switch {
+	case j.size == 0:
+		return 1
+	case !roomy: // Kafka exceeds a limit only for the first partition of a response
+		return max(min(j.size, firstChunk), minChunk, j.part.batchSize)
+	case j.onward:
+		return most
+	}
+	return max(firstChunk, j.part.batchSize)
+}
+
+// An answer is one partition of Kafka's response.
+type answer struct {
+	topic  string
+	id     uuid.UUID // in place of topic
+	number int32
+	err    error
+	Bounds
+	chunk *chunk // nil without records
+}
+
+// find returns the partition of a request that an answer is for, or nil. It reads only what belongs
+// to the request's connection, so the driver may call it without a lock.
+func (r *request) find(a *answer) *want {
+	if a.id != uuid.Nil {
+		a.topic = r.index.topics[a.id]
+	}
+	w := r.index.wants[name{a.topic, a.number}]
+	if w == nil || a.id != uuid.Nil && a.id != w.id {
+		return nil
+	}
+	return w
+}
+
+// answered takes in one partition of a response, and takes over its chunk.
+func (m *machine) answered(r *request, w *want, a *answer, now time.Time) {
+	c := a.chunk
+	if c != nil && (w.void() || a.err != nil || c.to <= w.offset) {
+		m.discard(c)
+		c = nil
+	}
+	p := w.part
+	switch {
+	case w.void():
+		return
+	case a.err != nil && w.job == nil: // the readers' own jobs will meet the error, if it lasts
+		m.leaveSession(p, now)
+		return
+	case a.err != nil:
+		m.refused(w.job, a, now)
+		return
+	}
+	p.heard, p.failing = now, time.Time{}
+	delete(m.failingNow, p)
+	before := p.Bounds // responses of several connections overtake each other
+	p.Start, p.Stable, p.End = max(p.Start, a.Start), max(p.Stable, a.Stable), max(p.End, a.End)
+	if w.job != nil && w.offset < p.Start {
+		p.Start = a.Start // Kafka has just served that offset
+	}
+	wanted, reached := w.job != nil && len(w.job.waiters.set) > 0, w.offset
+	if c != nil {
+		reached, r.progressed = c.to, true
+		m.arrived(p, w, c, now)
+	}
+	if p.Bounds != before {
+		p.atEnd.wake()
+	}
+	if w.job == nil || reached < p.visible() {
+		return
+	}
+	p.valid, r.progressed = max(p.valid, reached), true
+	if wanted {
+		m.follow(p, now)
+	}
+	m.endJob(w.job)
+}
+
+// arrived stores a chunk from Kafka.
+func (m *machine) arrived(p *part, w *want, c *chunk, now time.Time) {
+	p.batchSize, _ = entryAt(c.bytes)
+	p.End = max(p.End, c.to)
+	if p.committed {
+		p.Stable = max(p.Stable, c.to)
+	}
+	c.window, c.onward = w.job == nil, w.job != nil && w.job.onward
+	size, advances := len(c.bytes), p.following && c.from <= p.tail && p.tail < c.to
+	if advances {
+		p.tail = c.to
+	}
+	m.store(p, asItCame, c, advances && len(p.atEnd.set) > 0, now)
+	if advances {
+		m.advanced(p, size)
+	}
+}
+
+// store shelves a chunk, and ends the jobs that it covers.
+func (m *machine) store(p *part, f form, c *chunk, awaited bool, now time.Time) {
+	from, to := c.from, c.to
+	for _, j := range p.jobs {
+		if j.form == f && from <= j.offset && j.offset < to {
+			awaited = awaited || len(j.waiters.set) > 0
+			m.endJob(j)
+		}
+	}
+	switch c = p.shelves[f].insert(c, &m.buffer); {
+	case c.pins > 0:
+	case awaited:
+		m.move(c, &m.promised, now)
+	case c.queue == nil:
+		m.move(c, &m.unread, now)
+	}
+}
+
+// refused handles Kafka's error for a job.
+func (m *machine) refused(j *job, a *answer, now time.Time) {
+	p := j.part
+	switch a.err {
+	case kerr.UnknownTopicID, kerr.InconsistentTopicID, kerr.UnknownTopicOrPartition:
+		// Either the topic is gone or this broker lags. The routes will tell.
+		m.forget(p)
+		m.fail(p, now)
+		return
+	case kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.FencedLeaderEpoch, kerr.UnknownLeaderEpoch,
+		kerr.OffsetNotAvailable, kerr.ReplicaNotAvailable, kerr.KafkaStorageError, kerr.RequestTimedOut:
+		m.fail(p, now)
+		return
+	}
+	j.waiters.refuse(fmt.Errorf("fetch offset %d from Kafka: %w", j.offset, a.err), a.Bounds)
+	m.endJob(j)
+	switch {
+	case a.err == kerr.TopicAuthorizationFailed:
+		m.forget(p)
+	case a.err == kerr.OffsetOutOfRange && p.Start <= j.offset && j.offset <= p.visible():
+		m.forget(p) // the log is not what it was
+	}
+}
+
+// finish ends a request. err is that of the whole request, if it has failed.
+func (m *machine) finish(r *request, session int32, err error, now time.Time) {
+	if r.kind != forChunks {
+		m.finishPoll(r, session, err, now)
+		return
+	}
+	m.asked -= r.maxBytes
+	for _, w := range r.wants {
+		w.job.started = false // if the response had no room for it, it keeps its place in line
+		switch {
+		case w.job.ended:
+		case err != nil:
+			m.fail(w.part, now)
+		case !r.progressed:
+			w.part.retryAt = now.Add(tickInterval / 2)
+		}
+	}
+}
