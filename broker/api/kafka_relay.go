@@ -144,6 +144,9 @@ func (h *handlers) relayDeleteRecords(ctx context.Context, req *kmsg.DeleteRecor
 				if out := r.answered(t.Topic, p.Partition, p.ErrorCode); out != nil {
 					*out = p
 				}
+				if p.ErrorCode == 0 && h.opts.Kafka.Fetcher != nil {
+					h.opts.Kafka.Fetcher.Trimmed(t.Topic, p.Partition, p.LowWatermark)
+				}
 			}
 		}
 	}
