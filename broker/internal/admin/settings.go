@@ -46,8 +46,8 @@ func (a *Service) TopicSettings(ctx context.Context, topics []string) (map[strin
 			if len(record) == 0 {
 				continue
 			}
-			if _, rec, _, err := root.ParseTopic(record[0]); err == nil && rec.NoLog {
-				continue // hidden from clients
+			if _, rec, _, err := root.ParseTopic(record[0]); err == nil && (rec.NoLog || rec.Kafka) {
+				continue // hidden from clients, or Kafka has its settings
 			}
 			var own registry.TopicConfig
 			if len(config) > 0 {

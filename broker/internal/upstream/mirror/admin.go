@@ -132,7 +132,7 @@ func (m *Mirror) awaitShown(ctx context.Context, name string, changed func(*upst
 		if err := m.awaitKafka(ctx, []string{name}, changed); err != nil {
 			return notMirrored(err)
 		}
-		failed := map[string]error{name: kerr.LeaderNotAvailable}
+		failed := map[string]error{}
 		m.show(ctx, []string{name}, failed)
 		if t, _ := m.opts.Cluster.Snapshot().Topics.Get(name); failed[name] == nil && changed(&upstream.Topic{ID: t.ID, Partitions: make([]upstream.Route, len(t.Partitions))}) {
 			return nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/pause"
@@ -69,7 +70,7 @@ func (m *Mirror) show(ctx context.Context, names []string, failed map[string]err
 	for _, name := range names {
 		switch k := routes.Topics[name]; {
 		case exists(k):
-			there = append(there, name)
+			there, failed[name] = append(there, name), kerr.LeaderNotAvailable
 		case k != nil:
 			failed[name] = k.Err
 		}
@@ -93,7 +94,7 @@ func (m *Mirror) show(ctx context.Context, names []string, failed map[string]err
 
 // autoCreate lets Kafka create the missing topics as it would for a client of its own, so that its
 // auto.create.topics.enable and its defaults apply. It enters Kafka's refusals in failed, and returns
-// the other names.
+// the names without those that it could not create.
 func (m *Mirror) autoCreate(ctx context.Context, names []string, failed map[string]error) []string {
 	routes := m.opts.Kafka.Routes()
 	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
@@ -104,30 +105,35 @@ func (m *Mirror) autoCreate(ctx context.Context, names []string, failed map[stri
 	if len(missing) == 0 {
 		return names
 	}
-	resp, err := m.opts.Kafka.Ask(ctx, metadataRequest(missing, true))
-	if err != nil {
-		return names
+	var answers map[string]*kmsg.MetadataResponseTopic
+	if resp, err := m.opts.Kafka.Ask(ctx, metadataRequest(missing, true)); err == nil {
+		answers = m.described(resp)
 	}
 	var coming []string
-	answers := m.described(resp)
 	for _, name := range missing {
 		a := answers[name]
 		if a == nil {
 			continue
 		}
-		// Kafka answers UNKNOWN_TOPIC_OR_PARTITION both while it creates a topic and if it never will.
-		// Only the first request for a name waits, because its connection waits with it.
-		if err := kerr.ErrorForCode(a.ErrorCode); err != nil && !kerr.IsRetriable(err) {
+		switch err := kerr.ErrorForCode(a.ErrorCode); {
+		case err == kerr.UnknownTopicOrPartition:
+			// Kafka says this both while it creates a topic and if it never will. Only the first
+			// request for a name waits, because its connection waits with it.
 			failed[name] = err
-			names = slices.DeleteFunc(names, func(n string) bool { return n == name })
-		} else if m.firstCreation(name) || err == nil {
+			if m.firstCreation(name) {
+				coming = append(coming, name)
+			}
+		case err == nil || kerr.IsRetriable(err):
 			coming = append(coming, name)
+		default:
+			failed[name] = err
 		}
 	}
 	limited, cancel := context.WithTimeout(ctx, creationWait)
 	defer cancel()
-	_ = m.awaitKafka(limited, coming, exists) // the caller looks at the routes
-	return names
+	_ = m.awaitKafka(limited, coming, exists) // the routes show the outcome
+	routes = m.opts.Kafka.Routes()
+	return slices.DeleteFunc(names, func(name string) bool { return slices.Contains(missing, name) && !exists(routes.Topics[name]) })
 }
 
 // isOwn reports whether the registry has a topic of this name that is not Kafka's.

@@ -2,8 +2,8 @@
 // leads them or want them changed.
 //
 // Every daemon mirrors, so a daemon that is cut off from Kafka holds up nothing. Each write is a
-// compare-and-swap. Before a daemon hides or deletes a topic, it reads the record and then asks all
-// of Kafka's brokers. Old knowledge can therefore not remove a topic that exists.
+// compare-and-swap. Before a daemon hides, revives or deletes a topic, it reads the record and then
+// asks all of Kafka's brokers. Old knowledge can therefore not remove a topic that exists.
 package mirror
 
 import (

@@ -72,12 +72,21 @@ const (
 	remove               // the topic is deleted with its owners and offsets
 )
 
+// A proof is what Kafka's brokers must confirm about the topic of a record. The word of one is not
+// enough, because a broker that lags or is cut off from its controller still answers.
+type proof int
+
+const (
+	none    proof = iota
+	absent        // most of them say that they do not have it, and none says otherwise
+	present       // most of them have it
+)
+
 // A step is the next change of one topic's key.
 type step struct {
 	action action
 	next   record
-	// ifAbsent makes the step depend on all of Kafka's brokers; see absent.
-	ifAbsent bool
+	needs  proof
 	// problem says why the topic cannot be mirrored. It wraps the error that clients get.
 	problem error
 }
@@ -98,11 +107,14 @@ func plan(f facts) step {
 		return planListed(r, k)
 	case f.served && k != nil && k.Err != nil && !errors.Is(k.Err, kerr.UnknownTopicOrPartition):
 		return step{problem: fmt.Errorf("asked for its metadata, Kafka says: %w", k.Err)}
-	case r.gone.IsZero() && (f.served || f.agreed):
+	case r.gone.IsZero() && f.served:
 		r.gone = f.now
-		return step{action: write, next: r, ifAbsent: f.served}
+		return step{action: write, next: r, needs: absent}
+	case r.gone.IsZero() && f.agreed:
+		r.gone = f.now
+		return step{action: write, next: r}
 	case !r.gone.IsZero() && (listed || !f.expire.IsZero() && !r.gone.After(f.expire)):
-		return step{action: remove, ifAbsent: true}
+		return step{action: remove, needs: absent}
 	}
 	return step{}
 }
@@ -116,7 +128,11 @@ func planListed(r record, k *upstream.Topic) step {
 		return step{}
 	}
 	// A broker that lags may report fewer partitions than another one has.
-	return step{action: write, next: record{mirrored: true, id: k.ID, partitions: max(r.partitions, len(k.Partitions))}}
+	s := step{action: write, next: record{mirrored: true, id: k.ID, partitions: max(r.partitions, len(k.Partitions))}}
+	if !r.gone.IsZero() {
+		s.needs = present
+	}
+	return s
 }
 
 // checkSize refuses a topic that no record can describe. Serving a part of it would make producers
@@ -128,14 +144,17 @@ func checkSize(k *upstream.Topic) error {
 	return nil
 }
 
-// absent reports whether the brokers' answers about a name prove that Kafka no longer has the topic
-// with this id. One answer does not, because that broker may not have heard of the topic yet.
-func absent(id uuid.UUID, answers []*kmsg.MetadataResponseTopic) bool {
+// holds reports whether the answers of some of Kafka's brokers prove p for the topic with an id.
+// brokers is the number that were asked.
+func (p proof) holds(id uuid.UUID, answers []*kmsg.MetadataResponseTopic, brokers int) bool {
+	have, lack := 0, 0
 	for _, a := range answers {
-		other := a.ErrorCode == 0 && a.TopicID != id && a.TopicID != uuid.Nil
-		if !other && a.ErrorCode != kerr.UnknownTopicOrPartition.Code {
-			return false
+		switch {
+		case a.ErrorCode == 0 && a.TopicID == id:
+			have++
+		case a.ErrorCode == 0 && a.TopicID != uuid.Nil, a.ErrorCode == kerr.UnknownTopicOrPartition.Code:
+			lack++
 		}
 	}
-	return len(answers) > 0
+	return p == none || p == present && have > brokers/2 || p == absent && lack > brokers/2 && lack == len(answers)
 }

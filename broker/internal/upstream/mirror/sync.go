@@ -105,29 +105,30 @@ func (m *Mirror) read(ctx context.Context, names []string) (records []record, bo
 	return records, bound, nil
 }
 
-// proven returns the changes that need no proof, and those whose topics Kafka no longer has.
+// proven returns the changes that have the proof that they need.
 func (m *Mirror) proven(ctx context.Context, changes []change) []change {
 	var names []string
 	for _, c := range changes {
-		if c.ifAbsent {
+		if c.needs != none {
 			names = append(names, c.name)
 		}
 	}
 	if len(names) == 0 {
 		return changes
 	}
-	answers := m.poll(ctx, names)
-	return slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return c.ifAbsent && !absent(c.before.id, answers[c.name]) })
+	brokers := m.opts.Kafka.Routes().Brokers
+	answers := m.poll(ctx, brokers, names)
+	return slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return !c.needs.holds(c.before.id, answers[c.name], len(brokers)) })
 }
 
 // poll asks each of Kafka's brokers about some topics. It leaves out brokers that do not answer.
-func (m *Mirror) poll(ctx context.Context, names []string) map[string][]*kmsg.MetadataResponseTopic {
+func (m *Mirror) poll(ctx context.Context, brokers map[int32]string, names []string) map[string][]*kmsg.MetadataResponseTopic {
 	ctx, cancel := context.WithTimeout(ctx, pollLimit)
 	defer cancel()
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	answers := map[string][]*kmsg.MetadataResponseTopic{}
-	for id := range m.opts.Kafka.Routes().Brokers {
+	for id := range brokers {
 		wg.Go(func() {
 			resp, err := m.brokers.Send(ctx, id, metadataRequest(names, false))
 			if err != nil {
@@ -215,7 +216,7 @@ func (m *Mirror) write(ctx context.Context, bound registry.Cond, changes []chang
 		}
 		m.written.Store(res.Revision)
 		switch c := changes[i]; {
-		case c.ifAbsent:
+		case c.needs == absent:
 			m.opts.Logger.Warn("topic is gone from Kafka", "topic", c.name)
 		case !c.next.gone.IsZero():
 			m.opts.Logger.Info("topic is hidden, because --kafka-topics does not match it; its offsets stay", "topic", c.name)
