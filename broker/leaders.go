@@ -27,8 +27,12 @@ func (d *Daemon) replaceEtcdLeader(ctx context.Context) {
 }
 
 // prefersEtcd reports whether a new offsets topic is to be stored in etcd. That helps only if
-// etcd and another daemon can outlive this one.
+// etcd and another daemon can outlive this one. With --kafka it also keeps all records off the
+// daemon's logs.
 func (d *Daemon) prefersEtcd() bool {
+	if d.kafka != nil {
+		return true
+	}
 	able, tooOld := d.leaders.Daemons()
 	if d.server != nil {
 		return tooOld == 0 && d.server.Members() >= 3

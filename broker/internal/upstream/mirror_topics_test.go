@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -259,6 +260,31 @@ func TestMirrorAndTheRegistrysOwnTopics(t *testing.T) {
 	logs, _ := os.ReadDir(filepath.Join(r.daemon.Config.DataDir, "logs"))
 	if names := mirrorNames(t, r.daemon); slices.Contains(names, "old") || len(logs) > 0 {
 		t.Errorf("after an older tool has created a topic: topics %v, logs %v", names, logs)
+	}
+}
+
+func TestMirrorDeletesWhatIsGoneForADay(t *testing.T) {
+	t.Parallel()
+	kafka := behind.Kafka(t, kfake.SeedTopics(1, "hidden"))
+	cfg := behind.Config(t, kafka)
+	cfg.KafkaTopics = "old|young"
+	r := &mirrorRig{T: t, kafka: kafka, daemon: behind.Start(t, cfg)}
+	r.store = r.daemon.Registry()
+	put := func(name string, id uuid.UUID, age time.Duration) {
+		value, err := registry.Encode(registry.TopicRecord{Version: 1, Partitions: map[int32][]int32{0: {}}, TopicID: id.String(), Kafka: true,
+			Gone: strconv.FormatInt(time.Now().Add(-age).UnixMilli(), 10)})
+		r.must(err)
+		_, err = r.store.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(registry.Root("").Topic(name), value, 0)}})
+		r.must(err)
+	}
+	keptOld, keptHidden := r.commit("old"), r.commit("hidden")
+	put("hidden", kafka.TopicInfo("hidden").TopicID, 25*time.Hour)
+	put("young", uuid.New(), 23*time.Hour)
+	put("old", uuid.New(), 25*time.Hour)
+	behind.Start(t, r.daemon.Peer(t, 2)) // a daemon looks for such topics when it starts
+	mirrorUntil(t, "the deletion", func() bool { return !keptOld() })
+	if r.record("old").Kafka || !r.record("young").Kafka || !r.record("hidden").Kafka || !keptHidden() {
+		t.Errorf("old: %+v, young: %+v, hidden: %+v", r.record("old"), r.record("young"), r.record("hidden"))
 	}
 }
 

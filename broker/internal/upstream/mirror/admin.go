@@ -1,8 +1,8 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -134,11 +134,13 @@ func (m *Mirror) awaitShown(ctx context.Context, name string, changed func(*upst
 		}
 		failed := map[string]error{}
 		m.show(ctx, []string{name}, failed)
-		if t, _ := m.opts.Cluster.Snapshot().Topics.Get(name); failed[name] == nil && changed(&upstream.Topic{ID: t.ID, Partitions: make([]upstream.Route, len(t.Partitions))}) {
+		// The routes may have come from a broker that lags by now, so look at the result.
+		t, _ := m.opts.Cluster.Snapshot().Topics.Get(name)
+		if failed[name] == nil && changed(&upstream.Topic{ID: t.ID, Partitions: make([]upstream.Route, len(t.Partitions))}) {
 			return nil
 		}
 		if !backoff.Wait(ctx) {
-			return notMirrored(errors.Join(failed[name], context.Cause(ctx)))
+			return notMirrored(cmp.Or(failed[name], context.Cause(ctx)))
 		}
 	}
 }

@@ -43,7 +43,6 @@ type Cluster interface {
 	Snapshot() api.Snapshot
 	AwaitTopic(ctx context.Context, name string, id uuid.UUID, partitions int32) error
 	AwaitDeletion(ctx context.Context, name string, id uuid.UUID) error
-	AwaitRevision(ctx context.Context, revision int64) error
 }
 
 // Options configure a Mirror. All fields but Pattern are required.
@@ -67,7 +66,6 @@ type Mirror struct {
 	view    *registry.View
 	// substitute is a daemon that reaches Kafka while this one does not, or -1.
 	substitute atomic.Int32
-	written    atomic.Int64 // revision of a recent write of records
 
 	mu       sync.Mutex
 	records  map[string]record // as the view has them
@@ -92,11 +90,21 @@ func Open(ctx context.Context, o Options) (*Mirror, error) {
 	metric.GaugeFunc(o.Metrics, "kafka_topics", "Topics of Kafka that the registry mirrors, without those that are gone.", func() int { return m.count(false) })
 	metric.GaugeFunc(o.Metrics, "kafka_topics_gone", "Mirrored topics that are hidden, because Kafka no longer has them or no daemon serves them.", func() int { return m.count(true) })
 	// Clients that name a topic would be served without this, but a list of all topics would be short.
-	m.pass(ctx, time.Time{})
-	limited, cancel := context.WithTimeout(ctx, findLimit)
-	defer cancel()
-	_ = o.Cluster.AwaitRevision(limited, m.written.Load()) // the daemon catches up in any case
+	if m.pass(ctx, time.Time{}) {
+		m.awaitAll(ctx)
+	}
 	return m, nil
+}
+
+// awaitAll waits until the daemon shows the topics that a pass has mirrored.
+func (m *Mirror) awaitAll(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, passInterval) // a topic may be deleted meanwhile
+	defer cancel()
+	for name, k := range m.opts.Kafka.Routes().Topics {
+		if exists(k) && checkSize(k) == nil && m.administers(name) && m.opts.Cluster.AwaitTopic(ctx, name, k.ID, 0) != nil {
+			return
+		}
+	}
 }
 
 // Close releases the connections.

@@ -211,13 +211,10 @@ func (m *Mirror) write(ctx context.Context, bound registry.Cond, changes []chang
 		return fmt.Errorf("write the records of topics: %w", err)
 	}
 	for i, item := range res.Items {
-		if !item.Txn.Succeeded {
-			continue
-		}
-		m.written.Store(res.Revision)
 		switch c := changes[i]; {
+		case !item.Txn.Succeeded:
 		case c.needs == absent:
-			m.opts.Logger.Warn("topic is gone from Kafka", "topic", c.name)
+			m.opts.Logger.Info("topic is gone from Kafka", "topic", c.name)
 		case !c.next.gone.IsZero():
 			m.opts.Logger.Info("topic is hidden, because --kafka-topics does not match it; its offsets stay", "topic", c.name)
 		case !c.before.gone.IsZero():
