@@ -74,9 +74,10 @@ func (d *Daemon) assembleCoordinator() {
 		BrokerID: cfg.ID, Topic: groupcoord.Topic(cfg.OffsetsTopicPartitions), PreferEtcd: d.prefersEtcd,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Logger: d.log,
 	})
+	d.assembleHolds()
 	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(d.metrics)
 	d.coordinator = groupcoord.New(groupcoord.Options{
-		BrokerID: cfg.ID, Host: d.host, Order: order, Commits: commits,
+		BrokerID: cfg.ID, Host: d.host, Holds: d.holds.holder, Order: order, Commits: commits,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout,
@@ -86,7 +87,7 @@ func (d *Daemon) assembleCoordinator() {
 		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
 	})
 	d.offsets = offsetroute.New(offsetroute.Options{
-		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, Order: order, Commits: commits,
+		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, InKafka: d.kafka != nil, Order: order, Commits: commits,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster, Metrics: d.metrics, Logger: d.log,
 	})
 	d.coordinator.SetRouter(d.offsets)

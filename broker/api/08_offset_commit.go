@@ -295,6 +295,7 @@ func (h *handlers) commitResponse(req *kmsg.OffsetCommitRequest, c *commitList, 
 			parts[j].Partition = rest[j].Partition
 			if err != nil { // the arguments cost an allocation each
 				parts[j].ErrorCode = h.codeFor(kmsg.OffsetCommit, req.Version, err, "request", "offset_commit", "group", req.Group, "topic", rest[j].Topic, "partition", rest[j].Partition)
+				parts[j].ErrorCode = h.commitCode(req, parts[j].ErrorCode)
 			}
 		}
 		rest, parts = rest[n:], parts[n:]

@@ -3,12 +3,14 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -104,6 +106,7 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 			if g := &groups[i]; len(g.List) > 0 || g.All && g.repeats == nil {
 				own := g.readsRegistry(caller)
 				g.Bulk, g.Fallback = own && len(groups) > 1, !own && req.Version >= offsetFetchFallback
+				g.Peek = !g.Fenced && (g.Peek || g.All || g.times || caller == CallerTool || caller == CallerMigration)
 				g.wait = h.opts.Offsets.Fetch(&g.OffsetFetchRequest)
 			}
 		}
@@ -129,7 +132,7 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}
-			h.confirmFetches(ctx, req.Version, g.List)
+			h.confirmFetches(ctx, req.Version, g)
 			g.needsUnstable = needsUnstable(r, req)
 		}
 		if req.Version >= offsetFetchMany {
@@ -204,6 +207,7 @@ func (g *fetchGroup) list(resolve *resolver, version int16) error {
 			return err
 		}
 		fences += len(tokens)
+		g.Peek = g.Peek || marked(&in.UnknownTags, client.TagPeek)
 		for j, number := range in.Partitions {
 			info, there := topic.Partition(number)
 			f := OffsetFetch{Topic: ref.name, TopicID: topic.ID, Partition: number, Home: info.Home, Offset: offsets.None, Epoch: -1, Err: ref.err}
@@ -230,18 +234,21 @@ func (h *handlers) fetchFromRegistry(ctx context.Context, g *fetchGroup) {
 }
 
 // confirmFetches makes sure that "unknown" is what the registry says, too.
-func (h *handlers) confirmFetches(ctx context.Context, version int16, list []OffsetFetch) {
+func (h *handlers) confirmFetches(ctx context.Context, version int16, g *fetchGroup) {
 	var u unknown
-	for i := range list {
-		u.note(list[i].Topic, list[i].Partition, &list[i].Err)
+	for i := range g.List {
+		u.note(g.List[i].Topic, g.List[i].Partition, &g.List[i].Err)
 	}
 	h.confirm(ctx, &u)
-	if version >= offsetFetchTopic {
-		return
-	}
-	for i := range list {
-		if f := &list[i]; f.Err == nil && f.Offset == offsets.None {
+	for i := range g.List {
+		switch f := &g.List[i]; {
+		case version < offsetFetchTopic && f.Err == nil && f.Offset == offsets.None:
 			f.Err = kerr.UnknownTopicOrPartition // how version 0 says "none"
+		case version < offsetFetchGroupErr || g.Fenced || f.Err == nil:
+		case f.Err == kerr.UnknownTopicOrPartition: // the store has doubted the snapshot in vain
+			f.Err = nil
+		case errors.Is(f.Err, kerr.CoordinatorLoadInProgress): // clients expect it of the group
+			g.err = cmp.Or(g.err, f.Err)
 		}
 	}
 }

@@ -11,6 +11,8 @@ import (
 
 // LeaveGroup (key 13): removes members from a group. The others rebalance.
 //
+// With a private tagged field, it releases the group in Kafka instead; see KafkaHolds.
+//
 // Versions:
 //
 //	0    one member
@@ -31,6 +33,11 @@ func (h *handlers) leaveGroup(_ context.Context, r *wire.Request) wire.Answer {
 	}
 	if req.Group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))
+	}
+	if h.asksHolder(&req.UnknownTags) {
+		return parked(r.Draining, func(ctx context.Context) (kmsg.Response, error) {
+			return h.opts.Kafka.Holds.ReleaseGroup(ctx, req.Group)
+		}, refuse)
 	}
 	// It waits only for writes, which a stop lets finish.
 	return parked(nil, h.opts.Members.LeaveGroup(req), refuse)

@@ -51,6 +51,9 @@ func (h *handlers) describeGroups(_ context.Context, r *wire.Request) wire.Answe
 	ownView := h.wantsOwnView(r, &req.UnknownTags)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		found, err := describeOnce(ctx, req.Groups, func(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error) {
+			if h.asksHolder(&req.UnknownTags) {
+				return h.opts.Kafka.Holds.DescribeHolds(ctx, names)
+			}
 			return h.opts.Describer.DescribeGroups(ctx, names, ownView)
 		}, describedBytes)
 		if err != nil {

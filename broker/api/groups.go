@@ -146,6 +146,9 @@ type OffsetFetchRequest struct {
 
 	// Fallback asks that the registry supply the offsets that the topic lacks.
 	Fallback bool
+	// Peek says that no consumer will read from these offsets and commit to the topic. A daemon in
+	// front of Kafka then does not hold the group.
+	Peek bool
 }
 
 // OffsetFetch is one partition to be read, and what was read.

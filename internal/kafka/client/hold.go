@@ -14,8 +14,8 @@ const (
 	// group, which the response has as JSON in the same field of that group. In a LeaveGroup
 	// without members it asks the daemon to release the group, and the response has a Release.
 	TagHold = private.TagHold
-	// TagPeek is empty, and stands on the topics of an OffsetFetch that a daemon forwards. It says
-	// that no consumer will start at these offsets, so that the coordinator need not hold the group.
+	// TagPeek is empty, and stands on the topics of an OffsetFetch. It says that the sender does not
+	// keep its offsets in Kafka's group, so that the coordinator need not hold it.
 	TagPeek = private.TagPeek
 )
 
@@ -43,6 +43,9 @@ type Release struct {
 	More    int      `json:"more,omitempty"`
 	Problem string   `json:"problem,omitempty"` // why Kafka has not confirmed the release
 }
+
+// SetPeek adds TagPeek to the tags of a topic.
+func SetPeek(tags *kmsg.Tags) { tags.Set(TagPeek, []byte{}) }
 
 // AskHold adds TagHold to the tags of a request.
 func AskHold(tags *kmsg.Tags) { tags.Set(TagHold, []byte{}) }

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/offsets"
@@ -35,6 +36,9 @@ type topicCommit struct {
 	askedAt    offsets.Mark // the table's mark when unverified was set
 	refusal    error        // of the whole commit
 	isMember   bool         // of the Kafka group
+
+	ran     bool           // see awaitShard
+	inKafka *holds.Request // nil unless the holder has something to store
 }
 
 // Commit implements offsetroute.TopicStore. It submits the commit at once, which preserves the
@@ -71,16 +75,22 @@ var errPurging = fmt.Errorf("%w: commits for a deleted topic of that name are be
 
 // apply runs on the coordinator's goroutine, possibly more than once.
 func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
+	c.ran = c.m.opts.Holds != nil
+	return coordinator.Result{Records: c.decide(t, now), Once: c.ran}
+}
+
+// decide returns the records to append, if any.
+func (c *topicCommit) decide(t *shard, now time.Time) []coordinator.Record {
 	c.codes, c.unverified = nil, nil
 	c.isMember, c.refusal = c.checkMember(t, now)
 	if c.refusal != nil {
-		return coordinator.Result{}
+		return nil
 	}
 	if !c.isMember && c.verifiedAt != t.Mark() {
 		c.unverified = c.needOwners(t.Table)
 		if len(c.unverified) > 0 {
 			c.askedAt = t.Mark()
-			return coordinator.Result{}
+			return nil
 		}
 	}
 	for i, token := range c.tokens {
@@ -89,18 +99,27 @@ func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
 			p.Refused = offsets.CodeFenced // a later owner has already fetched
 		}
 	}
-	c.refusal = cmp.Or(c.checkMemory(t), c.checkOrder(t))
+	if c.m.opts.Holds != nil {
+		c.handOver(t, now)
+		return nil
+	}
+	c.refusal = cmp.Or(c.checkMemory(t), c.checkOrder(t, t.taken))
 	if c.refusal != nil {
-		return coordinator.Result{}
+		return nil
 	}
 	list, codes := t.Commit(&c.table, now)
 	c.codes = codes
+	c.raiseFloors(t)
+	return t.records(list)
+}
+
+// raiseFloors notes a registered committer as the owner, so that a concurrent deletion sees it.
+func (c *topicCommit) raiseFloors(t *shard) {
 	for i, token := range c.tokens {
-		if p := &c.table.Partitions[i]; codes[i] == offsets.CodeNone {
-			t.SetFloor(c.req.Group, p.Topic, p.Partition, token) // so that a concurrent deletion sees the owner
+		if p := &c.table.Partitions[i]; c.codes[i] == offsets.CodeNone {
+			t.SetFloor(c.req.Group, p.Topic, p.Partition, token)
 		}
 	}
-	return coordinator.Result{Records: t.records(list)}
 }
 
 // needOwners returns the partitions whose owner keys must be read. A client with a
@@ -124,12 +143,17 @@ func (c *topicCommit) needOwners(t *offsets.Table) []int {
 func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
 	err := c.err
 	if err == nil {
-		err = c.call.Wait(ctx)
+		err = c.awaitApply(ctx)
 	}
 	for err == nil && len(c.unverified) > 0 {
 		if err = c.verifyOwners(ctx); err == nil {
-			err = c.m.runtime.Submit(c.p, c.apply).Wait(ctx)
+			c.ran = false
+			c.call = c.m.runtime.Submit(c.p, c.apply)
+			err = c.awaitApply(ctx)
 		}
+	}
+	if err == nil && c.inKafka != nil {
+		err = c.awaitKafka(ctx)
 	}
 	switch {
 	case err != nil:
@@ -143,6 +167,13 @@ func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
 	}
 	c.setErrors()
 	return offsetstore.Committer{IsMember: c.isMember, Registered: c.tokens != nil}, nil
+}
+
+func (c *topicCommit) awaitApply(ctx context.Context) error {
+	if c.m.opts.Holds != nil {
+		return awaitShard(ctx, c.call, &c.ran)
+	}
+	return c.call.Wait(ctx)
 }
 
 // verifyOwners reads the owner keys of the unverified partitions.

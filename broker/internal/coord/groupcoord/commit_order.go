@@ -1,20 +1,30 @@
 package groupcoord
 
 import (
+	"time"
+
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/offsets"
 )
 
 // This file applies the rules of offsetstore.Order to the topic.
 
+// storedOffsets are those that a commit would replace; see offsets.Table.
+type storedOffsets interface {
+	Replaces(*offsets.CommitRequest, *offsets.CommitPartition) (int64, bool)
+	MovesBack(*offsets.CommitRequest) bool
+}
+
 // checkOrder refuses a commit to the topic that may have been overtaken. It refuses all partitions,
-// because some clients look only at the first, or stop if only some have an error.
-func (c *topicCommit) checkOrder(t *shard) error {
+// because some clients look only at the first, or stop if only some have an error. taken is
+// that of the shard.
+func (c *topicCommit) checkOrder(t storedOffsets, taken time.Time) error {
 	switch s := offsetstore.SenderOf(c.req.Commits); {
 	case s == nil:
-	case !c.inOrder(t, s):
+	case !c.inOrder(t, taken, s):
 		return api.ErrOldConnection
-	case s.Origin != nil && !c.inOrder(t, s.Origin):
+	case s.Origin != nil && !c.inOrder(t, taken, s.Origin):
 		return offsetstore.ErrOldOrigin
 	}
 	return nil
@@ -22,26 +32,26 @@ func (c *topicCommit) checkOrder(t *shard) error {
 
 // inOrder spares the usual commit the work for each partition: one that moves nothing back, and
 // has the same partitions as an earlier one on its connection.
-func (c *topicCommit) inOrder(t *shard, s *api.Sender) bool {
-	order, predatesLead := c.m.opts.Order, s.Connected.Before(t.taken)
+func (c *topicCommit) inOrder(t storedOffsets, taken time.Time, s *api.Sender) bool {
+	order, predatesLead := c.m.opts.Order, s.Connected.Before(taken)
 	switch {
 	case c.req.Fenced && !predatesLead:
 		return true
 	case predatesLead || len(c.req.Commits) == 1:
-		return c.checkEach(t, s, predatesLead)
+		return c.checkEach(t, taken, s, predatesLead)
 	}
 	shape, admitted := order.Admitted(c.req.Group, s, c.req.Commits)
 	if admitted && !t.MovesBack(&c.table) {
 		return true
 	}
-	if !c.checkEach(t, s, false) {
+	if !c.checkEach(t, taken, s, false) {
 		return false
 	}
 	order.NoteAdmitted(shape)
 	return true
 }
 
-func (c *topicCommit) checkEach(t *shard, s *api.Sender, predatesLead bool) bool {
+func (c *topicCommit) checkEach(t storedOffsets, taken time.Time, s *api.Sender, predatesLead bool) bool {
 	group, back := c.req.Group, false
 	// Fences order the commits that one daemon gets, whichever connections they take.
 	byPartition := !c.req.Fenced && c.req.Member == ""
@@ -52,7 +62,7 @@ func (c *topicCommit) checkEach(t *shard, s *api.Sender, predatesLead bool) bool
 			continue
 		}
 		if predatesLead {
-			foreign := offsetstore.ForeignOffset{Group: group, Topic: p.Topic, Partition: p.Partition, Stored: t.taken.UnixNano(), Connected: s.Connected.UnixNano()}
+			foreign := offsetstore.ForeignOffset{Group: group, Topic: p.Topic, Partition: p.Partition, Stored: taken.UnixNano(), Connected: s.Connected.UnixNano()}
 			if !c.m.opts.Order.AdmitOver(foreign, from, p.Offset) {
 				return false
 			}

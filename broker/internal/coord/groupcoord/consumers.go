@@ -24,6 +24,13 @@ func (m *Manager) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest
 		}
 		return func(context.Context) (kmsg.Response, error) { return group.HeartbeatError(err), nil }
 	}
+	if req.MemberEpoch == 0 {
+		if refuse := m.holdFirst(req.Group); refuse != nil {
+			return refuse
+		}
+	} else if req.MemberEpoch > 0 && m.taken(req.Group) { // it gives up its partitions, and its join then waits
+		return func(context.Context) (kmsg.Response, error) { return nil, kerr.FencedMemberEpoch }
+	}
 	r := m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
 		return g.ConsumerHeartbeat(call, h, now)
 	})

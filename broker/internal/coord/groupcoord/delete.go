@@ -1,7 +1,9 @@
 package groupcoord
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -53,6 +56,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 	}
 	var exists, unsure, foreign bool
 	var removed, refused []bool
+	var inKafka func(context.Context) error
 	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		unsure = t.Mark() != mark
 		if unsure {
@@ -77,10 +81,17 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 				removed[i] = true
 			}
 		}
+		if m.opts.Holds != nil {
+			inKafka = m.deleteInKafka(p, group, list, refused)
+			return coordinator.Result{Once: true}
+		}
 		records := t.records(t.Delete(group, keys))
 		t.groups.Keep(group) // as in Kafka, it outlives its last offset
 		return coordinator.Result{Records: records, Barrier: true}
 	}).Wait(ctx)
+	if err == nil && inKafka != nil {
+		exists, err = eitherHas(exists, inKafka(ctx))
+	}
 	switch {
 	case err != nil:
 		return err
@@ -104,6 +115,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 
 // DeleteGroup implements offsetroute.TopicStore.
 func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
+	began := time.Now()
 	p, err := m.localPartition(group)
 	if err != nil {
 		return err
@@ -116,7 +128,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	var mark offsets.Mark
 	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		exists = t.exists(group)
-		if exists && !members {
+		if (exists || m.opts.Holds != nil) && !members {
 			t.ForgetFloors(group)
 		}
 		mark = t.Mark()
@@ -125,7 +137,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	switch {
 	case err != nil:
 		return err
-	case !exists && !members:
+	case !exists && !members && m.opts.Holds == nil:
 		return kerr.GroupIDNotFound
 	}
 	if !members {
@@ -149,7 +161,21 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	case unsure:
 		return errFloorsForgotten
 	}
+	if m.opts.Holds != nil {
+		r := m.opts.Holds.Submit(&holds.Request{Kind: holds.DeleteGroup, Group: group, Shard: p, Sender: holds.Tool, AsOf: began})
+		if exists, err = eitherHas(exists, r.Wait(ctx)); err != nil || !exists {
+			return cmp.Or(err, error(kerr.GroupIDNotFound))
+		}
+	}
 	return m.deleteRecords(ctx, group)
+}
+
+// eitherHas takes the error of a deletion in Kafka, and reports whether the group exists here or there.
+func eitherHas(here bool, inKafka error) (exists bool, err error) {
+	if errors.Is(inKafka, kerr.GroupIDNotFound) {
+		return here, nil
+	}
+	return true, inKafka
 }
 
 var errFloorsForgotten = fmt.Errorf("%w: the known owners were reset meanwhile", kerr.CoordinatorLoadInProgress)

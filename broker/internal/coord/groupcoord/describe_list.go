@@ -27,8 +27,14 @@ func (m *Manager) ListGroups(ctx context.Context, ownView bool) ([]kmsg.ListGrou
 	snap := m.opts.Cluster.Snapshot()
 	shards, err := m.listShards(ctx, &snap)
 	list := slices.Concat(slices.Collect(maps.Values(shards))...)
+	own := func(name string) bool { return m.lists(&snap, shards, name) }
+	if err == nil && m.opts.Holds != nil {
+		if list, err = m.addKafkaGroups(ctx, list, own); ownView {
+			err = nil // Muster's tools show what they can, and ask about Kafka separately
+		}
+	}
 	if err == nil && !ownView {
-		list, err = m.addRegistered(ctx, list, func(name string) bool { return m.lists(&snap, shards, name) })
+		list, err = m.addRegistered(ctx, list, own)
 	}
 	if err != nil {
 		m.handedOver.prolong()

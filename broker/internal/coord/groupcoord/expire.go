@@ -1,6 +1,7 @@
 package groupcoord
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -27,7 +28,11 @@ func (m *Manager) sweepLoop(ctx context.Context) {
 		}
 		for _, p := range m.host.Led() {
 			err := m.sweepPartition(ctx, p, true)
-			m.runtime.Post(p, m.expireGroups)
+			if m.opts.Holds != nil {
+				err = cmp.Or(err, m.expireKafkaGroups(ctx, p))
+			} else {
+				m.runtime.Post(p, m.expireGroups)
+			}
 			if err != nil && ctx.Err() == nil && !notLoaded(err) {
 				m.opts.Logger.Warn("cannot check for expired offsets", "partition", p, "error", err)
 			}

@@ -32,6 +32,9 @@ func (m *Manager) Fetch(req *api.OffsetFetchRequest) func(context.Context) error
 
 // readTable submits a read of committed offsets.
 func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.Context) error {
+	if m.opts.Holds != nil {
+		return m.readKafka(p, req)
+	}
 	var all []offsets.Committed
 	var refusal error
 	call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {

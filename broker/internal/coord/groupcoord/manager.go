@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/groupregistry"
 	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -51,6 +52,8 @@ type Router interface {
 	ForgetModes()
 	// HasRegistryOffsets reports whether a fetch would find offsets of a group in the registry.
 	HasRegistryOffsets(ctx context.Context, group string) (bool, error)
+	// MembersUseTopic reports whether a group's members in the registry commit to the topic.
+	MembersUseTopic(ctx context.Context, group string) bool
 }
 
 // Topic describes the offsets topic to its host. partitions is offsets.topic.num.partitions.
@@ -63,6 +66,8 @@ func Topic(partitions int32) host.Topic {
 type Options struct {
 	BrokerID int32
 	Host     *host.Host // of Topic
+	// Holds, if set, keeps the offsets in Kafka's groups in place of the topic.
+	Holds *holds.Holds
 
 	Retention        time.Duration // offsets.retention.minutes
 	RetentionCheck   time.Duration // offsets.retention.check.interval.ms
@@ -90,7 +95,8 @@ type Options struct {
 	Guard        *contain.Guard // of the metrics and the history; may be nil
 }
 
-// Manager implements api.Members, api.Describer, offsetroute.TopicStore and cluster.Coordinator.
+// Manager implements api.Members, api.Describer, api.KafkaHolds, offsetroute.TopicStore and
+// cluster.Coordinator.
 type Manager struct {
 	opts     Options
 	host     *host.Host
@@ -176,6 +182,9 @@ func (m *Manager) Run(ctx context.Context) {
 	wg.Go(func() { m.sweepLoop(ctx) })
 	wg.Go(func() { m.auditLoop(ctx) })
 	wg.Go(func() { m.topicsLoop(ctx) })
+	if m.opts.Holds != nil {
+		wg.Go(func() { m.surveyLoop(ctx) })
+	}
 	m.names.Run(ctx)
 	wg.Wait()
 }

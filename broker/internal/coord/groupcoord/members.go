@@ -16,6 +16,11 @@ import (
 // JoinGroup submits a join, and returns a function that waits for the response. An error
 // means that this daemon does not coordinate the group now, or that the context has ended.
 func (m *Manager) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error) {
+	if req.ProtocolType == group.ConsumerType {
+		if refuse := m.holdFirst(req.Group); refuse != nil {
+			return refuse
+		}
+	}
 	return m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
 		return g.Join(call, req, clientID, host, now)
 	}).wait
@@ -36,7 +41,7 @@ func (m *Manager) LeaveGroup(req *kmsg.LeaveGroupRequest) func(context.Context) 
 func (m *Manager) TryHeartbeat(req *kmsg.HeartbeatRequest) bool {
 	p, err := m.localPartition(req.Group)
 	ran := err == nil && m.runtime.Try(p, func(t *shard, now time.Time) { err = t.groups.Heartbeat(req, now) })
-	return ran && err == nil
+	return ran && err == nil && !m.taken(req.Group)
 }
 
 // Heartbeat submits a heartbeat, and returns a function that waits for its result.
@@ -56,6 +61,9 @@ func (m *Manager) Heartbeat(req *kmsg.HeartbeatRequest) func(context.Context) er
 	return func(ctx context.Context) error {
 		if err := call.Wait(ctx); err != nil {
 			return err
+		}
+		if result == nil && m.taken(req.Group) {
+			return kerr.RebalanceInProgress // its join then waits
 		}
 		return result
 	}
@@ -177,7 +185,7 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Claimed(name, err, now) })
 		})
 	case out.Release:
-		m.names.Release(name, t.formed(name) && t.Has(name), func(err error) {
+		m.names.Release(name, t.formed(name) && (t.Has(name) || m.opts.Holds != nil), func(err error) {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Released(name, err, now) })
 		})
 	case out.Forget:
@@ -193,7 +201,7 @@ func (m *Manager) onTimer(t *shard, name string, now time.Time) coordinator.Resu
 func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 	r := coordinator.Result{Once: true}
 	t.chargeOffsets()
-	if t.Stats().Offsets == 0 {
+	if t.Stats().Offsets == 0 && m.opts.Holds == nil {
 		t.taken = time.Time{}
 	}
 	if m.host.Term(t.partition).InEtcd {

@@ -128,6 +128,9 @@ func (m *Manager) closeGroups(p int32) {
 	if old := m.latest[p]; old.groups != nil {
 		old.groups.Close()
 		old.memory.set(0)
+		if m.opts.Holds != nil {
+			m.opts.Holds.Abandon(p)
+		}
 		m.latest[p] = predecessor{floors: old.floors}
 	}
 }

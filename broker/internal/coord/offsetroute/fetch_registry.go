@@ -89,7 +89,7 @@ func (r *Router) mergeTopic(ctx context.Context, group string, rule position.Rul
 		f.Offset, f.Err = offsets.None, nil
 		found = append(found, f)
 	}
-	if err := r.peer.fetch(ctx, group, found); err != nil {
+	if err := r.peer.fetch(ctx, group, found, toConsume); err != nil {
 		return err
 	}
 	for i, n := range at {

@@ -3,7 +3,9 @@ package offsetroute
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -12,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -37,11 +40,14 @@ func (r *Router) replaceKeys(ctx context.Context, group string, version int16, c
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	for part := range slices.Chunk(storedPartitions(commits), registry.MaxNested/keysEach) {
-		for again := true; again; {
-			var err error
-			if again, err = r.replaceSomeKeys(ctx, group, version, part); err != nil {
-				return keysError(err)
-			}
+		backoff := pause.Backoff{Min: time.Millisecond, Max: coordinatorRetry}
+		again, err := r.replaceSomeKeys(ctx, group, version, part)
+		for again && err == nil {
+			backoff.Wait(ctx) // another writer of the keys gets its turn
+			again, err = r.replaceSomeKeys(ctx, group, version, part)
+		}
+		if err != nil {
+			return keysError(err)
 		}
 	}
 	return nil
@@ -74,10 +80,13 @@ func (r *Router) replaceSomeKeys(ctx context.Context, group string, version int1
 		}
 		if len(key) == 0 {
 			r.modes.noteMissingKey(group, res.Revision)
-		} else if inTopic[i].Err == nil {
-			write.If = append(write.If, registry.ModifiedAt(key[0].Key, key[0].ModRevision))
-			write.Then = append(write.Then, replaceKey(paths, p, inTopic[i].Offset, version, key[0], record)...)
+			continue
 		}
+		if err := inTopic[i].Err; err != nil { // the old key would count after the commit
+			return false, fmt.Errorf("read the offset of %s in the topic: %w", p, err)
+		}
+		write.If = append(write.If, registry.ModifiedAt(key[0].Key, key[0].ModRevision))
+		write.Then = append(write.Then, replaceKey(paths, p, inTopic[i].Offset, version, key[0], record)...)
 	}
 	if len(write.Then) == 0 {
 		return false, nil
@@ -94,7 +103,7 @@ func (r *Router) fetchAll(ctx context.Context, group string, partitions []regist
 		topic, _ := topics.Get(p.Topic)
 		list[i] = api.OffsetFetch{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None}
 	}
-	return list, afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list) })
+	return list, afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list, toCompare) })
 }
 
 // showsMembers reports whether the daemon's copy of the registry has members of a group.
@@ -177,10 +186,10 @@ func (r *Router) InheritOffsets(ctx context.Context, group, topic string) (revis
 // afterTopic runs an operation for each partition that has an offset in the topic, and returns the
 // last revision, or 0. Clients of the registry do not depend on a coordinator, so it soon gives up.
 func (r *Router) afterTopic(ctx context.Context, group string, partitions []registry.Partition, op func(registry.Partition, int64) registry.Op) (revision int64) {
-	if _, exists := r.opts.Cluster.Snapshot().Topics.Get(private.OffsetsTopic); !exists { // asking would create it
+	if _, exists := r.opts.Cluster.Snapshot().Topics.Get(private.OffsetsTopic); !exists && !r.opts.InKafka { // asking would create it
 		return 0
 	}
-	if _, failed := r.unanswered.Load(group); failed || len(partitions) == 0 {
+	if len(partitions) == 0 || r.unanswered.has(group, time.Now()) {
 		return 0
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), topicWait) // a client that leaves is no failure
@@ -200,8 +209,7 @@ func (r *Router) afterTopic(ctx context.Context, group string, partitions []regi
 		revision = res.Revision
 	}
 	if err != nil {
-		r.unanswered.Store(group, nil)
-		time.AfterFunc(topicPause, func() { r.unanswered.Delete(group) })
+		r.unanswered.add(group, time.Now())
 		r.opts.Logger.Warn("cannot compare new offset keys with the topic; its offsets may be ignored or count instead", "group", group, "error", err)
 	}
 	return revision
@@ -213,6 +221,33 @@ const (
 	// topicPause is how long afterTopic skips a group after a failure, or each partition would wait.
 	topicPause = 30 * time.Second
 )
+
+// pausedGroups remembers each group for topicPause. The zero value is empty.
+type pausedGroups struct {
+	mu    sync.Mutex
+	until map[string]time.Time
+	swept time.Time
+}
+
+func (p *pausedGroups) add(group string, now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.until == nil {
+		p.until = map[string]time.Time{}
+	}
+	p.until[group] = now.Add(topicPause)
+}
+
+// has also drops the groups whose pause is over, at most once in each topicPause.
+func (p *pausedGroups) has(group string, now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if now.Sub(p.swept) >= topicPause {
+		maps.DeleteFunc(p.until, func(_ string, until time.Time) bool { return !now.Before(until) })
+		p.swept = now
+	}
+	return now.Before(p.until[group])
+}
 
 // storedPartitions returns each partition with a successful commit once.
 func storedPartitions(commits []api.OffsetCommit) (list []registry.Partition) {

@@ -120,11 +120,19 @@ func echoRequest(group string, commits []api.OffsetCommit) (req client.CommitReq
 	return req, indexes
 }
 
+// A purpose says why a daemon reads the topic; see api.OffsetFetchRequest.Peek.
+type purpose bool
+
+const (
+	toConsume purpose = false
+	toCompare purpose = true
+)
+
 // fetch reads the topic, wherever the group is coordinated. All of list has a fence, or none has.
-func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch) error {
+func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch, why purpose) error {
 	fenced := len(list) > 0 && list[0].Fence != offsets.Fence{}
 	if local, _ := p.r.opts.Topic.IsLocal(group); local {
-		return p.r.opts.Topic.Fetch(&api.OffsetFetchRequest{Group: group, Fenced: fenced, List: list})(ctx)
+		return p.r.opts.Topic.Fetch(&api.OffsetFetchRequest{Group: group, Fenced: fenced, Peek: why == toCompare, List: list})(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
@@ -137,6 +145,9 @@ func (p *peers) fetch(ctx context.Context, group string, list []api.OffsetFetch)
 		partitions[i] = client.Partition{Topic: f.Topic, Number: f.Partition}
 	}
 	found, err := client.Fetch(ctx, kc, group, partitions, func(tags *kmsg.Tags, indexes []int) {
+		if why == toCompare {
+			client.SetPeek(tags)
+		}
 		if !fenced {
 			return
 		}

@@ -7,12 +7,12 @@ import (
 	"context"
 	"hash/maphash"
 	"log/slog"
-	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/linger"
@@ -58,6 +58,8 @@ type Options struct {
 	Dialer   client.Dialer
 
 	Topic TopicStore
+	// InKafka says that Topic keeps the offsets in Kafka, which may have some before the topic exists.
+	InKafka bool
 	// Order and Commits are shared with Topic.
 	Order   *offsetstore.Order
 	Commits *offsetstore.Counters
@@ -79,7 +81,7 @@ type Router struct {
 	peer   peers
 	dual   *dualMetrics
 
-	unanswered sync.Map // the groups that afterTopic skips
+	unanswered pausedGroups // those that afterTopic skips
 }
 
 // New returns a Router. The caller must Run and Close it.
@@ -100,6 +102,12 @@ func (r *Router) Run(ctx context.Context, direct registry.Store, alone func() bo
 // ForgetModes empties the cache of modes. A daemon must do so before it coordinates further
 // groups, because a migration refreshes only the cache of the coordinator.
 func (r *Router) ForgetModes() { r.modes.forget() }
+
+// MembersUseTopic implements groupcoord.Router. It reports false if the mode cannot be read.
+func (r *Router) MembersUseTopic(ctx context.Context, group string) bool {
+	known, err := r.modes.recent(ctx, group, false)
+	return err == nil && known.stores(position.ByZooKeeper).Topic
+}
 
 // Partitions implements api.Offsets.
 func (r *Router) Partitions(ctx context.Context, topics []string) (map[string]map[int32]bool, error) {

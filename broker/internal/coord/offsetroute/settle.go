@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -38,10 +39,16 @@ type localTopic struct {
 	times map[migrate.TopicPartition]int64
 }
 
-func (t *localTopic) CommittedAt(p migrate.TopicPartition) int64 { return t.times[p] }
+// CommittedAt counts an offset as new if its time is unknown. Clients of Kafka may have committed it.
+func (t *localTopic) CommittedAt(p migrate.TopicPartition) int64 {
+	if t.times[p] == -1 {
+		return math.MaxInt64
+	}
+	return t.times[p]
+}
 
 func (t *localTopic) Fetch(ctx context.Context, group string) (map[migrate.TopicPartition]int64, error) {
-	req := &api.OffsetFetchRequest{Group: group, All: true}
+	req := &api.OffsetFetchRequest{Group: group, All: true, Peek: true}
 	if err := t.r.opts.Topic.Fetch(req)(ctx); err != nil {
 		return nil, err
 	}
@@ -64,7 +71,9 @@ func (t *localTopic) Commit(ctx context.Context, group string, writes []migrate.
 			commits[i] = api.OffsetCommit{Topic: w.Topic, TopicID: topic.ID, Partition: w.Number, Home: w.Home, Offset: w.Offset,
 				Epoch: -1, Timestamp: -1, Expects: true, Expected: w.Previous.Offset}
 		}
-		switch err := t.r.commitToTopic(localEcho(group, commits))(ctx); {
+		req := localEcho(group, commits)
+		req.Caller = api.CallerMigration
+		switch err := t.r.commitToTopic(req)(ctx); {
 		case errors.Is(err, kerr.UnknownMemberID):
 			// The key was lost and claimed again under live members, whose offsets count.
 			return make([]error, len(writes)), nil

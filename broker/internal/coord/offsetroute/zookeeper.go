@@ -72,10 +72,10 @@ func afterLoading(ctx context.Context, f func() error) error {
 }
 
 // fetchOne reads an offset in the topic, wherever the group is coordinated. fence may be zero.
-func (r *Router) fetchOne(ctx context.Context, group string, p registry.Partition, fence offsets.Fence) (int64, error) {
+func (r *Router) fetchOne(ctx context.Context, group string, p registry.Partition, fence offsets.Fence, why purpose) (int64, error) {
 	topic, _ := r.opts.Cluster.Snapshot().Topics.Get(p.Topic)
 	list := []api.OffsetFetch{{Topic: p.Topic, TopicID: topic.ID, Partition: p.Number, Home: p.Home, Offset: offsets.None, Fence: fence}}
-	err := afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list) })
+	err := afterLoading(ctx, func() error { return r.peer.fetch(ctx, group, list, why) })
 	return list[0].Offset, cmp.Or(err, list[0].Err)
 }
 
@@ -105,7 +105,7 @@ func (r *Router) ClaimOffset(ctx context.Context, group string, p registry.Parti
 		return err
 	}
 	// The fence shuts out the late commits of Muster's consumers, which go to the topic directly.
-	offset, err := r.fetchOne(ctx, group, p, offsets.Fence{Token: token})
+	offset, err := r.fetchOne(ctx, group, p, offsets.Fence{Token: token}, toConsume)
 	if errors.Is(err, kerr.IllegalGeneration) {
 		return nil // the claim is over, or has commits already
 	}
@@ -150,7 +150,7 @@ func (r *Router) CarryOffset(ctx context.Context, group string, p registry.Parti
 // carryKey is CarryOffset for a client that does not own the partition, and so has no fence.
 func (r *Router) carryKey(ctx context.Context, group string, p registry.Partition, revision int64, rewinds bool) error {
 	for {
-		inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{})
+		inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{}, toCompare)
 		if err != nil {
 			return err
 		}
@@ -181,9 +181,26 @@ func (r *Router) CurrentOffset(ctx context.Context, group string, p registry.Par
 	if err != nil || k.rule() == position.RegistryOnly {
 		return k.offset, err
 	}
-	inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{})
+	why, err := r.purposeOfRead(ctx, group)
+	if err != nil {
+		return offsets.None, err
+	}
+	inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{}, why)
 	offset, _ := k.rule().Apply(k.offset, inTopic)
 	return offset, err
+}
+
+// purposeOfRead tells a member's read of an offset node from that of a tool. The consumer of 0.8
+// reads before it claims, so a hold that began with the claim would come too late.
+func (r *Router) purposeOfRead(ctx context.Context, group string) (purpose, error) {
+	if !r.opts.InKafka {
+		return toConsume, nil
+	}
+	res, err := r.opts.Store.Txn(ctx, registry.Txn{If: []registry.Cond{noKeys(r.opts.Root.Group(group).IDs())}})
+	if err != nil {
+		return toConsume, fmt.Errorf("look for the members of group %s: %w", group, err)
+	}
+	return purpose(res.Succeeded), nil
 }
 
 // rule returns the rule for a read of the node.

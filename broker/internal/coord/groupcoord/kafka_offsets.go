@@ -1,0 +1,217 @@
+package groupcoord
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/offsets"
+)
+
+// With Options.Holds, offsets are in Kafka and the tables have none. A shard still checks members
+// and keeps the floors of fences. It then hands each request to the holder, which keeps that order.
+
+// awaitShard waits for an operation with Result.Once that has set *ran. Unlike Call.Wait it does
+// not need etcd to confirm the lead: a successor serves the group only after it has taken the
+// hold, and from then on Kafka refuses this daemon.
+func awaitShard(ctx context.Context, call *coordinator.Call, ran *bool) error {
+	select {
+	case <-call.Done():
+		if *ran {
+			return nil
+		}
+	case <-ctx.Done():
+	}
+	return call.Wait(ctx)
+}
+
+// handOver is the part of apply that checks the fences, and submits the rest to the holder.
+func (c *topicCommit) handOver(t *shard, now time.Time) {
+	fences := c.table
+	fences.Partitions = slices.Clone(fences.Partitions)
+	for i := range fences.Partitions {
+		fences.Partitions[i].Expects = false // only the holder knows the offsets
+	}
+	_, c.codes = t.Commit(&fences, now)
+	c.raiseFloors(t)
+
+	r := &holds.Request{Kind: holds.Commit, Group: c.req.Group, Shard: c.p}
+	switch caller := c.req.Caller; {
+	case c.isMember || c.table.Members:
+		r.Sender = holds.Member
+	case caller == api.CallerTool || caller == api.CallerMigration:
+		r.Sender = holds.Tool
+	}
+	for i, code := range c.codes {
+		p := &c.table.Partitions[i]
+		p.Refused = code
+		if code == offsets.CodeNone {
+			r.Offsets = append(r.Offsets, holds.Offset{Partition: holds.Partition{Topic: p.Topic, Number: p.Partition}, TopicID: p.TopicID,
+				Offset: p.Offset, Epoch: p.LeaderEpoch, Metadata: p.Metadata, Expects: p.Expects, Expected: p.Expected})
+		}
+	}
+	taken := t.taken
+	r.Admit = func(current holds.Current) error { return c.checkOrder(heldOffsets(current), taken) }
+	if len(r.Offsets) > 0 {
+		c.inKafka = c.m.opts.Holds.Submit(r)
+	}
+}
+
+// heldOffsets implements storedOffsets for a commit whose partitions have their codes in Refused.
+type heldOffsets holds.Current
+
+func (current heldOffsets) Replaces(_ *offsets.CommitRequest, p *offsets.CommitPartition) (int64, bool) {
+	return current(holds.Partition{Topic: p.Topic, Number: p.Partition}, p.TopicID), p.Refused == offsets.CodeNone
+}
+
+func (current heldOffsets) MovesBack(req *offsets.CommitRequest) bool {
+	return slices.ContainsFunc(req.Partitions, func(p offsets.CommitPartition) bool {
+		from, _ := current.Replaces(req, &p)
+		return p.Offset < from
+	})
+}
+
+// awaitKafka waits for the holder, and takes in its results.
+func (c *topicCommit) awaitKafka(ctx context.Context) error {
+	if err := c.inKafka.Wait(ctx); err != nil {
+		return err
+	}
+	results := c.inKafka.Offsets
+	for i, code := range c.codes {
+		if code != offsets.CodeNone {
+			continue
+		}
+		if err := results[0].Err; err == holds.ErrChanged {
+			c.codes[i] = offsets.CodeFenced
+		} else {
+			c.req.Commits[i].Err = err
+		}
+		results = results[1:]
+	}
+	return nil
+}
+
+// readKafka submits a read of Kafka's offsets. For a consumer it first makes sure of the hold.
+func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.Context) error {
+	topics := m.opts.Cluster.Snapshot().Topics
+	var list []holds.Offset
+	for i := range req.List {
+		f := &req.List[i]
+		topic, _ := topics.Get(f.Topic)
+		if _, exists := topic.Partition(f.Partition); exists && f.Err == nil {
+			list = append(list, holds.Offset{Partition: holds.Partition{Topic: f.Topic, Number: f.Partition}})
+		} else if f.Err == nil {
+			// Kafka may have an offset of a partition that is not mirrored yet, so "none" could be wrong.
+			f.Err = kerr.UnknownTopicOrPartition
+		}
+	}
+	var hold *holds.Request
+	var refusal error
+	var ran bool
+	call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		ran = true
+		if req.Member != nil {
+			refusal = t.groups.CheckFetch(req.Group, req.MemberEpoch, *req.Member)
+		}
+		if refusal == nil && len(list) > 0 && !req.Peek {
+			hold = &holds.Request{Kind: holds.Acquire, Group: req.Group, Shard: p, Offsets: list}
+			if req.Fenced {
+				hold.Sender = holds.Member
+			}
+			m.opts.Holds.Submit(hold)
+		}
+		return coordinator.Result{Once: true}
+	})
+	return func(ctx context.Context) error {
+		if err := awaitShard(ctx, call, &ran); err != nil {
+			return err
+		}
+		if refusal != nil || len(list) == 0 && !req.All {
+			return refusal
+		}
+		if hold != nil {
+			if err := hold.Wait(ctx); err != nil {
+				return askAgain(err)
+			}
+		}
+		found, err := m.opts.Holds.Read(ctx, req.Group, list)
+		switch {
+		case err == nil:
+			fill(req, found, topics)
+			return nil
+		case hold == nil && errors.Is(err, kerr.GroupAuthorizationFailed):
+			return err
+		}
+		return askAgain(err)
+	}
+}
+
+// askAgain turns a failure of the holder into the one code on which all consumers wait. On most
+// others, that of Kafka 0.8.2 starts where auto.offset.reset says.
+func askAgain(err error) error {
+	if errors.Is(err, kerr.NotCoordinator) {
+		return err
+	}
+	return fmt.Errorf("%v: %w", err, kerr.CoordinatorLoadInProgress)
+}
+
+// fill answers a fetch with the offsets that Kafka has.
+func fill(req *api.OffsetFetchRequest, found []holds.Offset, topics api.TopicSet) {
+	if req.All {
+		req.List = make([]api.OffsetFetch, len(found))
+		for i, o := range found {
+			topic, _ := topics.Get(o.Topic)
+			req.List[i] = api.OffsetFetch{Topic: o.Topic, TopicID: cmp.Or(topic.ID, o.TopicID), Partition: o.Number}
+		}
+		slices.SortFunc(req.List, func(a, b api.OffsetFetch) int {
+			return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+		})
+	}
+	byPartition := make(map[holds.Partition]*holds.Offset, len(found))
+	for i := range found {
+		byPartition[found[i].Partition] = &found[i]
+	}
+	for i := range req.List {
+		f := &req.List[i]
+		switch o := byPartition[holds.Partition{Topic: f.Topic, Number: f.Partition}]; {
+		case o == nil || f.Err != nil:
+		case o.Err != nil:
+			f.Err = askAgain(o.Err)
+		default:
+			f.Offset, f.Epoch, f.Metadata, f.Time = o.Offset, o.Epoch, o.Metadata, o.Time
+		}
+	}
+}
+
+// deleteInKafka submits the deletion of the offsets in list that are not refused. It runs on the
+// goroutine of the shard, and the function that it returns sets their errors.
+func (m *Manager) deleteInKafka(p int32, group string, list []api.OffsetFetch, refused []bool) func(context.Context) error {
+	r := &holds.Request{Kind: holds.DeleteOffsets, Group: group, Shard: p, Sender: holds.Tool}
+	at := map[holds.Partition]int{}
+	for i, f := range list {
+		partition := holds.Partition{Topic: f.Topic, Number: f.Partition}
+		if _, again := at[partition]; !again && !refused[i] && f.Err == nil {
+			at[partition], r.Offsets = len(r.Offsets), append(r.Offsets, holds.Offset{Partition: partition})
+		}
+	}
+	m.opts.Holds.Submit(r)
+	return func(ctx context.Context) error {
+		if err := r.Wait(ctx); err != nil {
+			return err
+		}
+		for i, f := range list {
+			if n, ok := at[holds.Partition{Topic: f.Topic, Number: f.Partition}]; ok {
+				list[i].Err = r.Offsets[n].Err
+			}
+		}
+		return nil
+	}
+}

@@ -1,0 +1,264 @@
+package holds
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
+)
+
+const (
+	// askTimeout bounds a question that a client waits for. Muster's commands give up on a daemon
+	// that is silent for 5 s.
+	askTimeout = 4 * time.Second
+	// maxOthers bounds the members that a description names.
+	maxOthers = 100
+
+	stateEmpty, stateDead = "Empty", "Dead"
+)
+
+// Describe asks Kafka who is in some groups.
+func (h *Holds) Describe(ctx context.Context, names []string) []client.Hold {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	views, errs := h.look(ctx, names)
+	list := make([]client.Hold, len(names))
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i, v := range views {
+		list[i] = client.Hold{Known: v.known, Held: v.own != "", Holder: v.holder, Others: v.others}
+		if g := h.groups[names[i]]; errs[i] != nil {
+			list[i].Problem = "describe the group in Kafka: " + errs[i].Error()
+		} else if g != nil && g.problem != nil {
+			list[i].Problem = g.problem.Error()
+		}
+	}
+	return list
+}
+
+// look returns a view or an error for each name.
+func (h *Holds) look(ctx context.Context, names []string) ([]view, []error) {
+	found, failed := map[string]*view{}, map[string]error{}
+	err := h.opts.Kafka.Up()
+	if err == nil && len(names) > 0 {
+		err = h.lookAtClassic(ctx, names, found, failed)
+	}
+	// DescribeGroups shows no member of a group of the newer protocol.
+	var unsure []string
+	for name, v := range found {
+		if v.own == "" && len(v.others) == 0 {
+			unsure = append(unsure, name)
+		}
+	}
+	if len(unsure) > 0 {
+		h.lookAtNewer(ctx, unsure, found, failed)
+	}
+	views, errs := make([]view, len(names)), make([]error, len(names))
+	for i, name := range names {
+		if v := found[name]; v != nil && failed[name] == nil {
+			slices.SortFunc(v.others, func(a, b client.KafkaMember) int { return cmp.Compare(a.ID, b.ID) })
+			views[i] = *v
+			views[i].others = slices.Clone(v.others[:min(len(v.others), maxOthers)])
+		} else {
+			errs[i] = cmp.Or(failed[name], err, client.ErrNoAnswer)
+		}
+	}
+	return views, errs
+}
+
+func (h *Holds) lookAtClassic(ctx context.Context, names []string, found map[string]*view, failed map[string]error) (err error) {
+	for _, shard := range h.asker.AskSharded(ctx, &kmsg.DescribeGroupsRequest{Groups: names}) {
+		if shard.Err != nil {
+			for _, name := range shard.Req.(*kmsg.DescribeGroupsRequest).Groups {
+				failed[name] = shard.Err
+			}
+			err = shard.Err
+			continue
+		}
+		for _, g := range shard.Resp.(*kmsg.DescribeGroupsResponse).Groups {
+			if err := kerr.ErrorForCode(g.ErrorCode); err != nil && err != kerr.GroupIDNotFound {
+				failed[g.Group] = err
+				continue
+			}
+			v := &view{known: g.ErrorCode == 0 && g.State != stateDead}
+			found[g.Group] = v
+			for _, m := range g.Members {
+				if h.addMember(v, m.InstanceID, client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}) {
+					subscription, _ := consumerproto.ParseSubscription(m.ProtocolMetadata) // empty during a rebalance
+					v.topics = subscription.Topics
+				}
+			}
+		}
+	}
+	return err
+}
+
+func (h *Holds) lookAtNewer(ctx context.Context, names []string, found map[string]*view, failed map[string]error) {
+	answered := map[string]bool{}
+	var cause error
+	for _, shard := range h.asker.AskSharded(ctx, &kmsg.ConsumerGroupDescribeRequest{Groups: names}) {
+		if shard.Err != nil {
+			cause = shard.Err
+			continue
+		}
+		for _, g := range shard.Resp.(*kmsg.ConsumerGroupDescribeResponse).Groups {
+			answered[g.Group] = true
+			switch v, err := found[g.Group], kerr.ErrorForCode(g.ErrorCode); {
+			case v == nil || err == kerr.GroupIDNotFound || err == kerr.UnsupportedVersion:
+			case err != nil:
+				failed[g.Group] = err
+			default:
+				v.known = true
+				h.addNewerMembers(v, g.Members)
+			}
+		}
+	}
+	if cause != nil && h.lacksNewerProtocol(ctx) {
+		return
+	}
+	for _, name := range names {
+		if !answered[name] {
+			failed[name] = cmp.Or(cause, client.ErrNoAnswer)
+		}
+	}
+}
+
+func (h *Holds) addNewerMembers(v *view, members []kmsg.ConsumerGroupDescribeResponseGroupMember) {
+	v.lowest = map[string]int32{}
+	for _, m := range members {
+		if h.addMember(v, m.InstanceID, client.KafkaMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}) {
+			v.topics = m.SubscribedTopics
+			continue
+		}
+		for _, t := range m.Assignment.TopicPartitions {
+			for _, number := range t.Partitions {
+				if lowest, ok := v.lowest[t.Topic]; !ok || number < lowest {
+					v.lowest[t.Topic] = number
+				}
+			}
+		}
+	}
+}
+
+// addMember reports whether the member is this cluster's instance.
+func (h *Holds) addMember(v *view, instance *string, m client.KafkaMember) bool {
+	if instance == nil || *instance != h.instance() {
+		v.others = append(v.others, m)
+		return false
+	}
+	id, _ := strconv.ParseInt(strings.TrimPrefix(m.ClientID, "muster-"), 10, 32)
+	v.own, v.holder = m.ID, int32(id)
+	return true
+}
+
+// lacksNewerProtocol reports whether a broker says that it does not know ConsumerGroupDescribe.
+// Kafka allows such groups only once all its brokers do.
+func (h *Holds) lacksNewerProtocol(ctx context.Context) bool {
+	resp, err := ask[*kmsg.ApiVersionsResponse](ctx, h, kmsg.NewPtrApiVersionsRequest())
+	return err == nil && resp.ErrorCode == 0 &&
+		!slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == int16(kmsg.ConsumerGroupDescribe) })
+}
+
+// Read asks Kafka for a group's offsets in the partitions of list, or for all if that is nil. It
+// takes no hold. The result omits partitions without an offset, and topics that are not served.
+func (h *Holds) Read(ctx context.Context, name string, list []Offset) ([]Offset, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	found, err := h.read(ctx, name, list, false)
+	if err != nil {
+		err = fmt.Errorf("fetch the offsets of the group in Kafka: %w", err)
+		if !errors.Is(err, kerr.GroupAuthorizationFailed) {
+			err = unavailable{err}
+		}
+		return nil, err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if g := h.groups[name]; g != nil {
+		for i := range found {
+			if s, ok := g.offsets[found[i].Partition]; ok && s.offset == found[i].Offset {
+				found[i].Time = s.time
+			}
+		}
+	}
+	return found, nil
+}
+
+// read is Read without times. With stable, it fails while a transaction has offsets pending.
+func (h *Holds) read(ctx context.Context, name string, list []Offset, stable bool) (found []Offset, err error) {
+	if err := h.opts.Kafka.Up(); err != nil {
+		return nil, err
+	}
+	asked := kmsg.NewOffsetFetchRequestGroup()
+	asked.Group = name
+	for topic, numbers := range byTopic(list) {
+		asked.Topics = append(asked.Topics, kmsg.OffsetFetchRequestGroupTopic{Topic: topic, Partitions: numbers})
+	}
+	resp, err := ask[*kmsg.OffsetFetchResponse](ctx, h, &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{asked}, RequireStable: stable})
+	if err != nil || len(resp.Groups) != 1 {
+		return nil, cmp.Or(err, client.ErrNoAnswer)
+	}
+	if err := kerr.ErrorForCode(resp.Groups[0].ErrorCode); err == kerr.GroupIDNotFound {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	routes := h.opts.Kafka.Routes()
+	for _, t := range resp.Groups[0].Topics {
+		for _, p := range t.Partitions {
+			o := Offset{Partition: Partition{t.Topic, p.Partition}, Offset: p.Offset, Epoch: p.LeaderEpoch, Metadata: *cmp.Or(p.Metadata, new("")),
+				Time: -1, Err: kerr.ErrorForCode(p.ErrorCode)}
+			if known := routes.Topics[t.Topic]; known != nil {
+				o.TopicID = known.ID
+			}
+			switch {
+			case !h.opts.Kafka.Serves(t.Topic), o.Err == kerr.UnknownTopicOrPartition, o.Err == nil && o.Offset == -1:
+			case o.Err != nil && list == nil:
+				return nil, fmt.Errorf("%s/%d: %w", o.Topic, o.Number, o.Err)
+			default:
+				found = append(found, o)
+			}
+		}
+	}
+	return found, nil
+}
+
+// List returns the groups that this daemon holds, and those in Kafka that have no members. After an
+// error it has only some.
+func (h *Holds) List(ctx context.Context) (names []string, err error) {
+	h.mu.Lock()
+	for name, g := range h.groups {
+		if g.held {
+			names = append(names, name)
+		}
+	}
+	h.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	var resp *kmsg.ListGroupsResponse
+	if err = h.opts.Kafka.Up(); err == nil {
+		resp, err = ask[*kmsg.ListGroupsResponse](ctx, h, &kmsg.ListGroupsRequest{StatesFilter: []string{stateEmpty}})
+	}
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return names, unavailable{fmt.Errorf("list the groups in Kafka: %w", err)}
+	}
+	for _, g := range resp.Groups {
+		if g.GroupState == stateEmpty && (g.ProtocolType == "" || g.ProtocolType == protocolType) {
+			names = append(names, g.Group)
+		}
+	}
+	return names, nil
+}

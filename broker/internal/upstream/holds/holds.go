@@ -1,0 +1,302 @@
+// Package holds keeps the offsets of a daemon's groups in the groups of the same names in Kafka.
+//
+// While a group's consumers read through the daemons, its coordinator holds the group in Kafka: it
+// is a static member that owns all partitions of the group's topics, and commits as that member.
+// Clients of Kafka itself are refused, or wait without partitions. All daemons of a cluster use one
+// instance id, so a daemon that takes over fences the former holder.
+//
+//	request.go   what the coordinator asks
+//	machine.go   the state of one group, and its next action
+//	results.go   how the result of an action changes that state
+//	holds.go     the driver
+//	member.go    the requests of a member to Kafka
+//	describe.go  the questions that need no membership
+package holds
+
+import (
+	"context"
+	"hash/crc32"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
+
+	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/broker/internal/upstream"
+)
+
+const (
+	// maxGroups bounds the groups that clients can make a daemon hold.
+	maxGroups = 20_000
+	// tickInterval is the precision of the machines' times.
+	tickInterval = 100 * time.Millisecond
+	// senders is how many connections to a broker share the commits. Kafka answers each in order.
+	senders = 8
+	// maxJoins bounds the joins at one time. Each needs a connection, which Kafka blocks for seconds.
+	maxJoins = 64
+	// maxNamedFetch is the last version of OffsetFetch whose response names its topics.
+	maxNamedFetch = 9
+)
+
+// Options configure Holds. All fields are required.
+type Options struct {
+	Kafka *upstream.Cluster
+	// ClusterID returns the id of Muster's cluster, not of Kafka's.
+	ClusterID func() string
+	// Confirm returns nil if this daemon has coordinated a shard at some time after the call began.
+	Confirm func(ctx context.Context, shard int32) error
+	Timeout time.Duration // of a request
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
+}
+
+// Holds drives the machines of all groups. It is safe for concurrent use.
+type Holds struct {
+	opts    Options
+	asker   *upstream.Client // for the requests that may be repeated
+	senders [senders]*upstream.Client
+	joins   chan struct{} // has a token for each join under way
+
+	ctx     context.Context // of the actions
+	cancel  context.CancelFunc
+	actions sync.WaitGroup
+
+	mu     sync.Mutex
+	groups map[string]*group
+}
+
+// A group is a machine with what its driver needs.
+type group struct {
+	machine
+	name        string
+	shard       int32
+	coordinator int32     // in Kafka, or -1; only the action under way uses it
+	abandoned   time.Time // earlier surveys do not count
+	logged      status
+}
+
+// status is what the log has last said of a group.
+type status struct {
+	held, wanted, taken, failing bool
+}
+
+// New returns Holds without a group. The caller must Run it.
+func New(o Options) *Holds {
+	h := &Holds{opts: o, groups: map[string]*group{}, joins: make(chan struct{}, maxJoins)}
+	h.ctx, h.cancel = context.WithCancel(context.Background())
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(kmsg.OffsetFetch), maxNamedFetch)
+	h.asker = h.newClient(kgo.MaxVersions(versions))
+	for i := range h.senders {
+		h.senders[i] = h.newClient()
+	}
+	metric.GaugeFunc(o.Metrics, "kafka_groups_held", "Groups that this daemon holds in Kafka.",
+		func() int { return h.count(func(g *group) bool { return g.held }) })
+	metric.GaugeFunc(o.Metrics, "kafka_groups_wanted", "Held groups in which a client of Kafka waits for the release.",
+		func() int { return h.count(func(g *group) bool { return g.held && len(g.others) > 0 }) })
+	return h
+}
+
+func (h *Holds) newClient(opts ...kgo.Opt) *upstream.Client {
+	c, err := h.opts.Kafka.NewClient(opts...)
+	if err != nil {
+		panic(err) // the options are constant
+	}
+	return c
+}
+
+func (h *Holds) sender(name string) *upstream.Client {
+	return h.senders[crc32.ChecksumIEEE([]byte(name))%senders]
+}
+
+// instance returns the group.instance.id of all daemons, which is also their protocol.
+func (h *Holds) instance() string { return "muster-" + h.opts.ClusterID() }
+
+func (h *Holds) count(is func(*group) bool) (n int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, g := range h.groups {
+		if is(g) {
+			n++
+		}
+	}
+	return n
+}
+
+// Run drives the groups until ctx ends. It releases none, so that the next coordinator can take
+// them over. If there is none, Kafka ends their sessions.
+func (h *Holds) Run(ctx context.Context) {
+	tick := time.NewTicker(tickInterval)
+	defer tick.Stop()
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-tick.C:
+		}
+		h.mu.Lock()
+		now := time.Now()
+		for _, g := range h.groups {
+			h.advance(g, now)
+		}
+		h.mu.Unlock()
+	}
+	h.mu.Lock()
+	h.cancel()
+	for _, g := range h.groups {
+		g.abandon()
+	}
+	h.mu.Unlock()
+	h.actions.Wait()
+	h.asker.Close()
+	for _, c := range h.senders {
+		c.Close()
+	}
+}
+
+// Submit puts a request in its group's order, and returns it. It does not block.
+func (h *Holds) Submit(r *Request) *Request {
+	r.done = make(chan struct{})
+	down := h.opts.Kafka.Up()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case h.ctx.Err() != nil:
+		r.end(errMoved)
+	case down != nil:
+		r.end(unavailable{down})
+	case h.groups[r.Group] == nil && len(h.groups) >= maxGroups && r.needsHold() && r.Sender != Member:
+		r.end(errTooMany)
+	default:
+		g, now := h.group(r.Group, r.Shard), time.Now()
+		g.submit(r, now)
+		h.advance(g, now)
+	}
+	return r
+}
+
+// group returns the group of a name, which it adds if necessary. The caller holds h.mu.
+func (h *Holds) group(name string, shard int32) *group {
+	g := h.groups[name]
+	if g == nil {
+		g = &group{name: strings.Clone(name), shard: shard, coordinator: -1,
+			machine: machine{partitions: h.partitions, timeout: h.opts.Timeout, wanted: topicSizes{}}}
+		h.groups[g.name] = g
+	}
+	return g
+}
+
+func (h *Holds) partitions(topic string) int32 {
+	if t := h.opts.Kafka.Routes().Topics[topic]; t != nil {
+		return int32(len(t.Partitions))
+	}
+	return 0
+}
+
+// advance starts a group's next action. The caller holds h.mu.
+func (h *Holds) advance(g *group, now time.Time) {
+	if h.ctx.Err() != nil {
+		return
+	}
+	if a := g.next(now); a.step != wait {
+		h.actions.Go(func() {
+			res := h.perform(g, a)
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			now := time.Now()
+			g.finish(a, res, now)
+			h.advance(g, now)
+		})
+	}
+	h.logChange(g)
+}
+
+func (h *Holds) logChange(g *group) {
+	was, now := g.logged, status{g.held, g.held && len(g.others) > 0, g.taken && (g.keep || !g.used.IsZero()), g.problem != nil && (g.keep || !g.used.IsZero())}
+	if now == was {
+		return
+	}
+	g.logged = now
+	log := h.opts.Logger.With("group", g.name)
+	switch {
+	case now.held && !was.held:
+		log.Info("holding the group in Kafka")
+	case was.held && !now.held:
+		log.Info("no longer holding the group in Kafka")
+	}
+	if now.wanted && !was.wanted {
+		log.Info("a client of Kafka waits for the group", "client", g.others[0].ClientID, "host", g.others[0].Host)
+	}
+	if now.taken && !was.taken && len(g.others) > 0 {
+		log.Warn("clients of Kafka have the group; its consumers here wait", "client", g.others[0].ClientID, "host", g.others[0].Host)
+	}
+	if now.failing && !was.failing {
+		log.Warn("a request about the group in Kafka has failed; retrying", "error", g.problem)
+	}
+}
+
+// A Survey is a search for the members that groups have at the daemons.
+type Survey struct {
+	Began  time.Time
+	Shards map[int32]bool     // that were searched
+	Groups map[string]Members // those with members
+}
+
+// Members describes the members of a group at the daemons.
+type Members struct {
+	Shard int32
+	// InKafka means that they keep their offsets in Kafka. For other members, the holder only keeps
+	// a hold that exists.
+	InKafka bool
+}
+
+// Surveyed holds the groups that have members, and releases those that have had none for long enough.
+func (h *Holds) Surveyed(s Survey) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for name, members := range s.Groups {
+		h.group(name, members.Shard)
+	}
+	now := time.Now()
+	for name, g := range h.groups {
+		switch members, found := s.Groups[name]; {
+		case !s.Shards[g.shard] || s.Began.Before(g.abandoned):
+		case members.InKafka:
+			g.survey(kafkaMembers, s.Began, now)
+		case found:
+			g.survey(someMembers, s.Began, now)
+		default:
+			g.survey(noMembers, s.Began, now)
+		}
+		if g.unused(now) {
+			delete(h.groups, name)
+		} else {
+			h.advance(g, now)
+		}
+	}
+}
+
+// Abandon fails the requests of a shard that this daemon no longer coordinates.
+func (h *Holds) Abandon(shard int32) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, g := range h.groups {
+		if g.shard == shard {
+			g.abandon()
+			g.abandoned = time.Now()
+		}
+	}
+}
+
+// State reports whether this daemon holds a group, or else has lately seen that clients of Kafka
+// have it. It does not ask Kafka.
+func (h *Holds) State(name string) (held, taken bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	g := h.groups[name]
+	return g != nil && g.held && !g.orphan, g != nil && g.taken
+}

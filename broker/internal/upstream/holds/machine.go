@@ -1,0 +1,451 @@
+package holds
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+)
+
+const (
+	// sessionTimeout is how long a hold outlasts its holder.
+	sessionTimeout = time.Minute
+	// heartbeatInterval is also how long a waiting client may go unnoticed.
+	heartbeatInterval = 10 * time.Second
+	// wantedInterval replaces it while a client waits. When that client leaves, Kafka reduces the
+	// holder's assignment until the holder has joined again.
+	wantedInterval = 500 * time.Millisecond
+	// takenInterval is the time between two looks at a group that clients of Kafka have.
+	takenInterval = 500 * time.Millisecond
+	// memberGrace keeps a group held while its members restart, and after an outsider's fetch.
+	memberGrace = 30 * time.Second
+	// commitGrace keeps a group held after the commit of an outsider, which has no other sign of life.
+	commitGrace = 10 * time.Minute
+
+	maxQueued = 10_000 // requests of one group
+	maxMerged = 1000   // partitions up to which commits share a request to Kafka
+)
+
+// topicSizes maps topics to their numbers of partitions.
+type topicSizes map[string]int32
+
+func (s topicSizes) covers(r *Request) bool {
+	return !slices.ContainsFunc(r.Offsets, func(o Offset) bool { return o.Number >= s[o.Topic] })
+}
+
+// stored is what the holder knows of an offset in Kafka.
+type stored struct {
+	offset, time int64
+	topicID      uuid.UUID
+}
+
+// A machine holds one group in Kafka. It does no I/O and reads no clock. Its driver calls next
+// after every other method and as time passes, and reports the result of each action to finish.
+// There is one action at a time, which keeps commits in order.
+type machine struct {
+	partitions func(topic string) int32 // as Kafka's metadata has them
+	timeout    time.Duration            // of a request
+
+	queue []*Request
+	sent  []*Request // wait for the action under way
+	busy  bool
+
+	// The membership in Kafka.
+	member     string // empty if there is none
+	generation int32
+	held       bool       // the membership is proven, and its offsets were read
+	wanted     topicSizes // what the assignment should have
+	covered    topicSizes // what no other member can get
+	offsets    map[Partition]stored
+	beat       time.Time // of the next heartbeat
+	check      bool      // the members may have changed
+	rebalance  bool      // Kafka waits for a join
+	stale      bool      // the generation is out of date, or must be replaced
+	newcomer   bool      // the group was last seen without this cluster's instance
+
+	// What the last look has shown.
+	seen   *view // only until the next action
+	others []client.KafkaMember
+	taken  bool
+
+	// The clients here.
+	present   bool      // the group has members
+	keep      bool      // they need the hold even if they commit nothing
+	orphan    bool      // this daemon no longer coordinates the group
+	used      time.Time // by the last request that needs the hold
+	memberAt  time.Time // when a member was last seen
+	keepUntil time.Time // for outsiders
+	lookUntil time.Time // until when Kafka may have an instance that nobody looks after
+	released  time.Time // the AsOf of the last release
+
+	problem error // of the last action
+	pause   time.Duration
+	resume  time.Time // no action starts before
+}
+
+// submit queues a request.
+func (m *machine) submit(r *Request, now time.Time) {
+	if len(m.queue) >= maxQueued {
+		r.end(errOverloaded)
+		return
+	}
+	if r.needsHold() {
+		m.used = now
+	}
+	r.deadline, m.orphan, m.queue = now.Add(m.timeout), false, append(m.queue, r)
+}
+
+// presence is what a survey has found of a group's members here.
+type presence int
+
+const (
+	noMembers presence = iota
+	// someMembers may keep their offsets in the registry alone.
+	someMembers
+	// kafkaMembers keep their offsets in Kafka.
+	kafkaMembers
+)
+
+// survey takes in a search for the group's members that began at asOf.
+func (m *machine) survey(found presence, asOf, now time.Time) {
+	if asOf.Before(m.released) {
+		return
+	}
+	if found != noMembers && !m.present {
+		m.lookUntil = now.Add(sessionTimeout) // a former coordinator may have held the group
+	}
+	m.orphan, m.present = false, found != noMembers
+	m.keep = found == kafkaMembers || m.present && (m.keep || m.held)
+	if m.present {
+		m.memberAt, m.keepUntil = now, time.Time{}
+		return
+	}
+	// A member registers before its first request, so the search has seen those who came before it.
+	idle := m.used.Before(asOf) && len(m.queue)+len(m.sent) == 0 && !now.Before(m.keepUntil)
+	if m.held && idle && (len(m.others) > 0 || now.Sub(m.memberAt) >= memberGrace) {
+		m.submit(&Request{Kind: Release, AsOf: asOf, done: make(chan struct{})}, now)
+	}
+}
+
+// abandon tells that this daemon no longer coordinates the group. It does not leave, which would let
+// clients of Kafka in. It sends heartbeats until the next coordinator has taken its place.
+func (m *machine) abandon() {
+	for _, r := range slices.Concat(m.sent, m.queue) {
+		r.end(errMoved)
+	}
+	m.queue, m.orphan, m.present, m.keep, m.lookUntil = nil, true, false, false, time.Time{}
+}
+
+// unused reports whether the driver may forget the machine. It asks only after a survey, so that an
+// orphan keeps its hold while the registry is unavailable and nobody can take over.
+func (m *machine) unused(now time.Time) bool {
+	if m.busy || len(m.queue) > 0 {
+		return false
+	}
+	if m.orphan {
+		return !m.held || !now.Before(m.keepUntil)
+	}
+	return m.member == "" && !m.present && !now.Before(m.lookUntil)
+}
+
+// next returns the action to start, if any.
+func (m *machine) next(now time.Time) action {
+	m.expire(now)
+	if m.busy || now.Before(m.resume) {
+		return action{}
+	}
+	var a action
+	switch seen := m.seen; {
+	case m.orphan:
+		if m.held && !now.Before(m.beat) {
+			a.step = heartbeat
+		}
+	case seen != nil && m.member == "":
+		a = m.enter(seen, now)
+	case seen != nil:
+		a = m.stay(seen, now)
+	case m.member != "":
+		a = m.serve(now)
+	case m.offsets != nil && len(m.queue) > 0 && m.queue[0].Kind == Commit && !m.queue[0].needsHold():
+		a = m.commitAsStranger(now)
+	case len(m.queue) > 0 || m.keep || now.Before(m.lookUntil):
+		a.step = look
+	}
+	if m.member == "" {
+		m.offsets = nil // clients of Kafka may change them at any time
+	}
+	if a.member == "" {
+		a.member, a.generation = m.member, m.generation
+	}
+	a.confirm = !m.held && (a.step == look || a.step == read)
+	m.seen, m.busy = nil, a.step != wait
+	return a
+}
+
+// expire ends the requests whose time is over.
+func (m *machine) expire(now time.Time) {
+	for _, r := range m.sent {
+		if !now.Before(r.deadline) {
+			r.end(errUnanswered)
+		}
+	}
+	for len(m.queue) > 0 && !now.Before(m.queue[0].deadline) {
+		if m.problem != nil {
+			m.pop().end(unavailable{m.problem})
+		} else {
+			m.pop().end(errNotYet)
+		}
+	}
+}
+
+func (m *machine) pop() *Request {
+	r := m.queue[0]
+	m.queue[0], m.queue = nil, m.queue[1:]
+	return r
+}
+
+// enter decides what to do about a group of which this daemon is no member.
+func (m *machine) enter(v *view, now time.Time) action {
+	for len(m.queue) > 0 {
+		switch r := m.queue[0]; {
+		case r.endsHold() && v.own != "":
+			if m.mayRelease(r) {
+				return m.leave(v.own, now)
+			}
+			m.pop().end(errUsed)
+		case r.Kind == Release:
+			m.pop().end(nil)
+		case v.own != "" || r.needsHold() && !m.taken:
+			return m.join(v, now)
+		case r.Kind == DeleteGroup || r.Kind == DeleteOffsets:
+			return m.delete()
+		case m.taken:
+			m.pop().end(ErrTaken)
+		default:
+			return action{step: read}
+		}
+	}
+	if v.own != "" || m.keep && !m.taken {
+		return m.join(v, now)
+	}
+	if m.taken {
+		m.resume = now.Add(takenInterval)
+	}
+	return action{}
+}
+
+// stay decides what to do about a group of which this daemon is a member.
+func (m *machine) stay(v *view, now time.Time) action {
+	alone := len(v.others) == 0
+	switch {
+	case !alone && !m.held && m.newcomer, v.overlaps(m.covered):
+		return m.leave(m.member, now)
+	case m.stale, alone && (m.rebalance || !maps.Equal(m.wanted, m.covered)):
+		return m.join(v, now)
+	}
+	return m.serve(now)
+}
+
+// join enters the group, takes the place of a former holder, or renews the membership. It claims
+// the partitions that the hold has had, since Kafka would otherwise give them to a client that waits.
+func (m *machine) join(v *view, now time.Time) action {
+	if m.member == "" {
+		m.covered = topicSizes{}
+		for _, topic := range v.topics {
+			m.want(topic, 0)
+			m.covered[topic] = m.wanted[topic]
+		}
+		maps.DeleteFunc(m.covered, func(_ string, n int32) bool { return n == 0 })
+		if v.own != "" && len(v.others) > 0 && (m.newcomer || v.overlaps(m.covered)) {
+			return m.leave(v.own, now)
+		}
+	}
+	for _, r := range m.queue {
+		if r.Kind != Acquire && r.Kind != Commit {
+			break
+		}
+		m.wantAll(r)
+	}
+	m.lookUntil = now.Add(2 * sessionTimeout) // the response may get lost
+	if len(v.others) > 0 {
+		return action{step: join, topics: maps.Clone(m.covered), owned: maps.Clone(m.covered)}
+	}
+	return action{step: join, topics: maps.Clone(m.wanted), owned: maps.Clone(m.covered)}
+}
+
+// want adds all partitions of a topic to the hold, and at least the given number.
+func (m *machine) want(topic string, least int32) {
+	if n := max(least, m.partitions(topic)); n > m.wanted[topic] {
+		m.wanted[topic] = n
+	}
+}
+
+func (m *machine) wantAll(r *Request) {
+	for i := range r.Offsets {
+		if o := &r.Offsets[i]; r.needsHold() && o.Number >= m.wanted[o.Topic] {
+			m.want(o.Topic, o.Number+1)
+		}
+	}
+}
+
+// leave removes this cluster's instance. The next look tells whether that has worked.
+func (m *machine) leave(member string, now time.Time) action {
+	m.lose()
+	m.newcomer, m.lookUntil = true, now.Add(sessionTimeout)
+	return action{step: leave, member: member}
+}
+
+// mayRelease reports whether the group is still unused, and if so stops keeping it.
+func (m *machine) mayRelease(r *Request) bool {
+	if !m.used.Before(r.AsOf) {
+		return false
+	}
+	r.WasHeld, m.released, m.present, m.keep = true, r.AsOf, false, false
+	return true
+}
+
+// lose forgets the membership, and with it all that is known of the offsets.
+func (m *machine) lose() {
+	m.member, m.held, m.covered, m.offsets, m.others = "", false, nil, nil, nil
+	m.check, m.rebalance, m.stale, m.keepUntil = false, false, false, time.Time{}
+	clear(m.wanted)
+	m.queue = slices.DeleteFunc(m.queue, func(r *Request) bool {
+		if r.unsure {
+			r.end(errUnanswered)
+		}
+		return r.unsure
+	})
+}
+
+// serve returns the next action of a member.
+func (m *machine) serve(now time.Time) action {
+	switch {
+	case !now.Before(m.beat):
+		return action{step: heartbeat}
+	case m.check || m.stale:
+		return action{step: look}
+	case m.offsets == nil:
+		return action{step: read}
+	}
+	for len(m.queue) > 0 {
+		switch r := m.queue[0]; {
+		case r.endsHold():
+			if m.mayRelease(r) {
+				return m.leave(m.member, now)
+			}
+			m.pop().end(errUsed)
+		case r.Kind == DeleteOffsets:
+			if !slices.ContainsFunc(r.Offsets, func(o Offset) bool { return m.covered[o.Topic] > 0 }) {
+				return m.delete()
+			}
+			if len(m.others) == 0 { // Kafka refuses while the holder subscribes to the topic
+				for _, o := range r.Offsets {
+					delete(m.wanted, o.Topic)
+				}
+				return action{step: look}
+			}
+			for i := range r.Offsets {
+				r.Offsets[i].Err = kerr.GroupSubscribedToTopic
+			}
+			m.pop().end(nil)
+		case !r.needsHold() || m.covered.covers(r):
+			return m.batch(now)
+		case len(m.others) == 0:
+			m.wantAll(r)
+			return action{step: look}
+		default: // the client that waits has these partitions, or is about to get them
+			m.pop().end(ErrTaken)
+		}
+	}
+	return action{}
+}
+
+func (m *machine) delete() action {
+	r := m.pop()
+	m.sent = []*Request{r}
+	if r.Kind == DeleteGroup {
+		return action{step: deleteGroup}
+	}
+	return action{step: deleteOffsets, offsets: slices.Clone(r.Offsets)}
+}
+
+// commitAsStranger sends a tool's commit without joining. Kafka refuses it if the group has members.
+func (m *machine) commitAsStranger(now time.Time) action {
+	a := m.batch(now)
+	if a.step == heartbeat { // nothing is left to store
+		m.answer(nil, now)
+		return action{step: look}
+	}
+	return a
+}
+
+// batch takes the leading requests of one kind. A heartbeat stands in for those that store nothing,
+// because a holder that has stood still may have lost the group without knowing.
+func (m *machine) batch(now time.Time) action {
+	kind, at := m.queue[0].Kind, map[Partition]int{}
+	var list []Offset
+	current := func(p Partition, id uuid.UUID) int64 {
+		if i, ok := at[p]; ok && list[i].TopicID == id {
+			return list[i].Offset
+		}
+		if s, ok := m.offsets[p]; ok && (s.topicID == id || s.topicID == uuid.Nil) {
+			return s.offset
+		}
+		return -1
+	}
+	for len(m.queue) > 0 {
+		r := m.queue[0]
+		if r.Kind != kind || r.needsHold() && (!m.held || !m.covered.covers(r)) || len(list) > 0 && len(list)+len(r.Offsets) > maxMerged {
+			break
+		}
+		m.pop()
+		if kind == Commit && !r.unsure && !decide(r, current) {
+			continue
+		}
+		m.sent = append(m.sent, r)
+		for _, o := range r.Offsets {
+			if kind != Commit || o.Err != nil {
+				continue
+			}
+			o.Time = now.UnixMilli()
+			if i, ok := at[o.Partition]; ok {
+				list[i] = o
+			} else {
+				at[o.Partition], list = len(list), append(list, o)
+			}
+		}
+	}
+	if len(list) == 0 {
+		return action{step: heartbeat}
+	}
+	return action{step: commit, offsets: list}
+}
+
+// decide compares a commit with the offsets that it would replace. It reports false if it has
+// ended the request.
+func decide(r *Request, current Current) bool {
+	if r.Admit != nil {
+		if err := r.Admit(current); err != nil {
+			r.end(err)
+			return false
+		}
+	}
+	for i := range r.Offsets {
+		o := &r.Offsets[i]
+		o.Err = nil
+		if o.Expects && current(o.Partition, o.TopicID) != o.Expected {
+			o.Err = ErrChanged
+		}
+	}
+	return true
+}
+
+// isAny reports whether err wraps one of the codes.
+func isAny(err error, codes ...error) bool {
+	return slices.ContainsFunc(codes, func(code error) bool { return errors.Is(err, code) })
+}

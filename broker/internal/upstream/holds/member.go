@@ -1,0 +1,274 @@
+package holds
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
+)
+
+const (
+	// actionTimeout exceeds the 5 s after which Kafka itself gives up on a commit.
+	actionTimeout = 10 * time.Second
+	// joinTimeout leaves time for group.initial.rebalance.delay.ms, and for the joins of other groups.
+	joinTimeout = 45 * time.Second
+	// rebalanceTimeoutMillis is how long a client of Kafka can wait before Kafka removes the
+	// holder: nearly the 24.8 days that the field allows.
+	rebalanceTimeoutMillis = math.MaxInt32 - 3_600_000
+	protocolType           = "consumer"
+)
+
+// perform carries out an action.
+func (h *Holds) perform(g *group, a action) (res result) {
+	limit := actionTimeout
+	if a.step == join {
+		limit = joinTimeout
+	}
+	ctx, cancel := context.WithTimeout(h.ctx, limit)
+	defer cancel()
+	var attempt string
+	switch a.step {
+	case look:
+		views, errs := h.look(ctx, []string{g.name})
+		attempt, res.view, res.err = "describe", views[0], errs[0]
+	case join:
+		attempt, res = "join", h.join(ctx, g, a)
+	case read:
+		attempt = "fetch the offsets of"
+		res.offsets, res.err = h.read(ctx, g.name, nil, true)
+	case heartbeat:
+		attempt, res.err = "send a heartbeat to", h.heartbeat(ctx, g, a)
+	case commit:
+		attempt = "commit to"
+		res.errs, res.err = h.commit(ctx, g, a)
+	case leave:
+		attempt, res.err = "leave", h.leave(ctx, g.name, a.member)
+	case deleteOffsets:
+		attempt = "delete offsets of"
+		res.errs, res.err = h.deleteOffsets(ctx, g.name, a.offsets)
+	case deleteGroup:
+		attempt, res.err = "delete", h.deleteGroup(ctx, g.name)
+	}
+	if res.err != nil {
+		if !isAny(res.err, kerr.RebalanceInProgress) {
+			g.coordinator = -1
+		}
+		res.err = fmt.Errorf("%s the group in Kafka: %w", attempt, res.err)
+	} else if a.confirm {
+		if err := h.opts.Confirm(ctx, g.shard); err != nil {
+			res.err = fmt.Errorf("confirm that this daemon coordinates the group: %w", err)
+		}
+	}
+	return res
+}
+
+// send sends a request once, to the group's coordinator in Kafka. franz-go would repeat a commit
+// on a new connection, where later commits could overtake the first attempt.
+func send[R kmsg.Response](ctx context.Context, h *Holds, c *upstream.Client, g *group, req kmsg.Request) (resp R, err error) {
+	if g.coordinator < 0 {
+		found, err := ask[*kmsg.FindCoordinatorResponse](ctx, h, &kmsg.FindCoordinatorRequest{CoordinatorKey: g.name})
+		if err == nil {
+			err = kerr.ErrorForCode(found.ErrorCode)
+		}
+		if err != nil {
+			return resp, fmt.Errorf("find its coordinator: %w (%w)", err, upstream.ErrNotSent)
+		}
+		g.coordinator = found.NodeID
+	}
+	answer, err := c.Send(ctx, g.coordinator, req)
+	if err != nil {
+		return resp, err
+	}
+	return answer.(R), nil
+}
+
+// ask sends a request that may be repeated.
+func ask[R kmsg.Response](ctx context.Context, h *Holds, req kmsg.Request) (resp R, err error) {
+	answer, err := h.asker.Ask(ctx, req)
+	if err != nil {
+		return resp, err
+	}
+	return answer.(R), nil
+}
+
+// partitionsOf lists all partitions of some topics.
+func partitionsOf(sizes topicSizes) (list []consumerproto.AssignedTopic) {
+	for _, topic := range slices.Sorted(maps.Keys(sizes)) {
+		numbers := make([]int32, sizes[topic])
+		for i := range numbers {
+			numbers[i] = int32(i)
+		}
+		list = append(list, consumerproto.AssignedTopic{Topic: topic, Partitions: numbers})
+	}
+	return list
+}
+
+// sizesOf is the inverse of partitionsOf. It counts the partitions of a topic up to the first gap.
+func sizesOf(list []consumerproto.AssignedTopic) topicSizes {
+	sizes := topicSizes{}
+	for _, t := range list {
+		for _, number := range slices.Sorted(slices.Values(t.Partitions)) {
+			if number == sizes[t.Topic] {
+				sizes[t.Topic]++
+			}
+		}
+	}
+	return sizes
+}
+
+func (h *Holds) join(ctx context.Context, g *group, a action) result {
+	select {
+	case h.joins <- struct{}{}:
+		defer func() { <-h.joins }()
+	case <-ctx.Done():
+		return result{err: context.Cause(ctx)}
+	}
+	c := h.newClient()
+	defer c.Close()
+
+	instance, subscription := h.instance(), consumerproto.Subscription{Version: 1, Topics: slices.Sorted(maps.Keys(a.topics))}
+	for _, t := range partitionsOf(a.owned) {
+		if a.topics[t.Topic] > 0 {
+			subscription.OwnedPartitions = append(subscription.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: t.Topic, Partitions: t.Partitions})
+		}
+	}
+	joined, err := send[*kmsg.JoinGroupResponse](ctx, h, c, g, &kmsg.JoinGroupRequest{
+		Group: g.name, MemberID: a.member, InstanceID: &instance,
+		SessionTimeoutMillis: int32(sessionTimeout.Milliseconds()), RebalanceTimeoutMillis: rebalanceTimeoutMillis,
+		ProtocolType: protocolType, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: subscription.AppendTo(nil)}},
+	})
+	if err == nil {
+		err = kerr.ErrorForCode(joined.ErrorCode)
+	}
+	if err != nil {
+		return result{err: err}
+	}
+	res := result{member: joined.MemberID, generation: joined.Generation, leader: joined.LeaderID == joined.MemberID}
+	req := &kmsg.SyncGroupRequest{Group: g.name, MemberID: res.member, Generation: res.generation, InstanceID: &instance,
+		ProtocolType: new(protocolType), Protocol: &instance}
+	if res.leader {
+		req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: res.member, MemberAssignment: consumerproto.EncodeAssignment(0, partitionsOf(a.topics))}}
+	}
+	synced, err := send[*kmsg.SyncGroupResponse](ctx, h, c, g, req)
+	if err == nil {
+		err = kerr.ErrorForCode(synced.ErrorCode)
+	}
+	if err != nil {
+		return result{err: err}
+	}
+	assignment, _ := consumerproto.ParseAssignment(synced.MemberAssignment) // an empty one has no bytes
+	res.assignment = sizesOf(assignment.Topics)
+	return res
+}
+
+func (h *Holds) heartbeat(ctx context.Context, g *group, a action) error {
+	resp, err := send[*kmsg.HeartbeatResponse](ctx, h, h.sender(g.name), g,
+		&kmsg.HeartbeatRequest{Group: g.name, MemberID: a.member, Generation: a.generation, InstanceID: new(h.instance())})
+	if err != nil {
+		return err
+	}
+	return kerr.ErrorForCode(resp.ErrorCode)
+}
+
+// commit returns the errors of single partitions, or one about the group.
+func (h *Holds) commit(ctx context.Context, g *group, a action) (map[Partition]error, error) {
+	req := kmsg.NewPtrOffsetCommitRequest()
+	req.Group, req.Generation = g.name, -1
+	if a.member != "" {
+		req.MemberID, req.Generation, req.InstanceID = a.member, a.generation, new(h.instance())
+	}
+	errs, names, at := make(map[Partition]error, len(a.offsets)), map[uuid.UUID]string{}, map[string]int{}
+	for i := range a.offsets {
+		o := &a.offsets[i]
+		n, ok := at[o.Topic]
+		if !ok {
+			n, req.Topics = len(req.Topics), append(req.Topics, kmsg.OffsetCommitRequestTopic{Topic: o.Topic})
+			at[o.Topic] = n
+		}
+		t := &req.Topics[n]
+		t.TopicID, names[o.TopicID], errs[o.Partition] = o.TopicID, o.Topic, errLeftOut
+		t.Partitions = append(t.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: o.Number, Offset: o.Offset, LeaderEpoch: o.Epoch, Metadata: &o.Metadata})
+	}
+	resp, err := send[*kmsg.OffsetCommitResponse](ctx, h, h.sender(g.name), g, req)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			err := kerr.ErrorForCode(p.ErrorCode)
+			switch err {
+			case nil, kerr.TopicAuthorizationFailed, kerr.OffsetMetadataTooLarge, kerr.InvalidCommitOffsetSize:
+			case kerr.UnknownTopicOrPartition, kerr.UnknownTopicID:
+				err = kerr.UnknownTopicOrPartition // old clients do not know the other
+			default:
+				return nil, err
+			}
+			errs[Partition{cmp.Or(t.Topic, names[t.TopicID]), p.Partition}] = err
+		}
+	}
+	return errs, nil
+}
+
+var errLeftOut = unavailable{client.ErrNoAnswer}
+
+// leave names the member id too, so that a holder that was replaced cannot remove its successor.
+func (h *Holds) leave(ctx context.Context, name, member string) error {
+	resp, err := ask[*kmsg.LeaveGroupResponse](ctx, h,
+		&kmsg.LeaveGroupRequest{Group: name, Members: []kmsg.LeaveGroupRequestMember{{MemberID: member, InstanceID: new(h.instance())}}})
+	if err != nil {
+		return err
+	}
+	code := resp.ErrorCode
+	for _, m := range resp.Members {
+		code = cmp.Or(code, m.ErrorCode)
+	}
+	return kerr.ErrorForCode(code)
+}
+
+func (h *Holds) deleteOffsets(ctx context.Context, name string, list []Offset) (map[Partition]error, error) {
+	req, errs := &kmsg.OffsetDeleteRequest{Group: name}, make(map[Partition]error, len(list))
+	for topic, numbers := range byTopic(list) {
+		t := kmsg.OffsetDeleteRequestTopic{Topic: topic}
+		for _, n := range numbers {
+			t.Partitions, errs[Partition{topic, n}] = append(t.Partitions, kmsg.OffsetDeleteRequestTopicPartition{Partition: n}), errLeftOut
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	resp, err := ask[*kmsg.OffsetDeleteResponse](ctx, h, req)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			errs[Partition{t.Topic, p.Partition}] = kerr.ErrorForCode(p.ErrorCode)
+		}
+	}
+	return errs, kerr.ErrorForCode(resp.ErrorCode)
+}
+
+func (h *Holds) deleteGroup(ctx context.Context, name string) error {
+	resp, err := ask[*kmsg.DeleteGroupsResponse](ctx, h, &kmsg.DeleteGroupsRequest{Groups: []string{name}})
+	if err != nil || len(resp.Groups) != 1 {
+		return cmp.Or(err, client.ErrNoAnswer)
+	}
+	return kerr.ErrorForCode(resp.Groups[0].ErrorCode)
+}
+
+func byTopic(list []Offset) map[string][]int32 {
+	numbers := map[string][]int32{}
+	for i := range list {
+		numbers[list[i].Topic] = append(numbers[list[i].Topic], list[i].Number)
+	}
+	return numbers
+}

@@ -1,0 +1,247 @@
+package holds
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/pause"
+)
+
+type step int
+
+const (
+	wait step = iota
+	look      // ask who is in the group
+	join      // and sync
+	read      // fetch all offsets
+	heartbeat
+	commit
+	leave
+	deleteOffsets
+	deleteGroup
+)
+
+// An action is what a machine asks of Kafka. It shares no memory with the machine.
+type action struct {
+	step       step
+	member     string // empty for a first join, and for the commit of a tool
+	generation int32
+	// confirm asks the driver to prove afterwards that this daemon still coordinates the group.
+	// Before a join, that spares the true holder. After it, it keeps a daemon that has stood still
+	// from writing old commits over those of its successor.
+	confirm       bool
+	topics, owned topicSizes // of a join
+	offsets       []Offset
+}
+
+// A result is what has become of an action.
+type result struct {
+	err error // about the group
+
+	view view
+
+	member     string
+	generation int32
+	leader     bool
+	assignment topicSizes
+
+	offsets []Offset            // of a read
+	errs    map[Partition]error // of a commit or a deletion
+}
+
+// A view says who is in a group in Kafka.
+type view struct {
+	known  bool
+	own    string   // the member id of this cluster's instance, if it is there
+	holder int32    // the daemon that has joined as that instance
+	topics []string // of its subscription
+	others []client.KafkaMember
+	lowest map[string]int32 // by topic, the first partition that one of the others has
+}
+
+// overlaps reports whether the others have one of the partitions.
+func (v *view) overlaps(sizes topicSizes) bool {
+	for topic, number := range v.lowest {
+		if number < sizes[topic] {
+			return true
+		}
+	}
+	return false
+}
+
+// finish takes in the result of the action that next has returned last.
+func (m *machine) finish(a action, res result, now time.Time) {
+	m.busy = false
+	if a.step == heartbeat && errors.Is(res.err, kerr.RebalanceInProgress) {
+		m.rebalance, res.err = true, nil // the member keeps its partitions, and may commit
+	}
+	if res.err != nil {
+		m.failed(a, res.err, now)
+		return
+	}
+	switch a.step {
+	case look:
+		m.looked(res.view)
+	case join:
+		m.joined(a, res, now)
+	case read:
+		m.wasRead(res.offsets, now)
+	case heartbeat:
+		m.beaten(now)
+	case commit, deleteOffsets:
+		m.apply(a, res.errs)
+	}
+	if a.step != look || m.taken || !m.keep && len(m.queue) == 0 { // else the next action tells
+		m.problem, m.pause = nil, 0
+	}
+	m.answer(res.errs, now)
+}
+
+func (m *machine) looked(v view) {
+	if m.member != "" && v.own != m.member {
+		m.lose()
+	}
+	if v.own == "" {
+		m.newcomer, m.lookUntil = true, time.Time{}
+	}
+	m.seen, m.check, m.others, m.taken = &v, false, v.others, v.own == "" && len(v.others) > 0
+}
+
+func (m *machine) joined(a action, res result, now time.Time) {
+	m.member, m.generation, m.beat = res.member, res.generation, now.Add(m.interval())
+	m.covered, m.rebalance, m.stale = res.assignment, false, false
+	if !res.leader {
+		// Kafka has converted the group to its newer protocol, for a client that came meanwhile or
+		// waits. The response lacks the partitions that the holder is told to give up.
+		m.check = true
+		for topic := range a.topics {
+			if n := a.owned[topic]; n > m.covered[topic] {
+				m.covered[topic] = n
+			}
+		}
+	}
+	if a.member != "" && !maps.Equal(m.covered, a.topics) {
+		m.resume = now.Add(wantedInterval) // another join may end the same way
+	}
+}
+
+func (m *machine) wasRead(list []Offset, now time.Time) {
+	m.offsets = make(map[Partition]stored, len(list))
+	for _, o := range list {
+		m.offsets[o.Partition] = stored{o.Offset, -1, o.TopicID}
+	}
+	if m.member == "" || m.held {
+		return
+	}
+	m.held, m.newcomer, m.lookUntil = true, false, time.Time{}
+	if !m.present {
+		m.keepUntil = now.Add(memberGrace)
+	}
+	// Offsets outside the subscription would expire, and a member that is idle may be reading them.
+	for _, o := range list {
+		m.want(o.Topic, 0)
+	}
+	m.check = !maps.Equal(m.wanted, m.covered)
+}
+
+func (m *machine) beaten(now time.Time) {
+	if !now.Before(m.beat) || m.rebalance && len(m.others) == 0 {
+		for topic := range m.wanted {
+			m.want(topic, 0)
+		}
+		m.check = m.rebalance || len(m.others) > 0 || !maps.Equal(m.wanted, m.covered)
+		m.beat = now.Add(m.interval())
+	}
+}
+
+func (m *machine) interval() time.Duration {
+	if len(m.others) > 0 || m.rebalance {
+		return wantedInterval
+	}
+	return heartbeatInterval
+}
+
+// apply notes the offsets that Kafka has stored or deleted.
+func (m *machine) apply(a action, errs map[Partition]error) {
+	for _, o := range a.offsets {
+		switch {
+		case m.offsets == nil || errs[o.Partition] != nil:
+		case a.step == commit:
+			m.offsets[o.Partition] = stored{o.Offset, o.Time, o.TopicID}
+		default:
+			delete(m.offsets, o.Partition)
+		}
+	}
+}
+
+// answer ends the requests of an action that has succeeded.
+func (m *machine) answer(errs map[Partition]error, now time.Time) {
+	for _, r := range m.sent {
+		if r.ended {
+			continue
+		}
+		for i := range r.Offsets {
+			if o := &r.Offsets[i]; o.Err == nil {
+				o.Err = errs[o.Partition]
+			}
+		}
+		switch until := now.Add(memberGrace); {
+		case !r.needsHold():
+		case r.Sender == Member || m.present: // consumers of 0.8 do not name their member id
+			m.memberAt = now
+		case r.Kind == Commit:
+			m.keepUntil = now.Add(commitGrace)
+		case until.After(m.keepUntil):
+			m.keepUntil = until
+		}
+		r.end(nil)
+	}
+	m.sent = nil
+}
+
+// failed decides which requests are tried again, and how the membership goes on.
+func (m *machine) failed(a action, err error, now time.Time) {
+	_, answered := errors.AsType[*kerr.Error](err)
+	deletes := a.step == deleteGroup || a.step == deleteOffsets
+	lost := !deletes && isAny(err, kerr.UnknownMemberID, kerr.FencedInstanceID, kerr.GroupIDNotFound)
+	outdated := isAny(err, kerr.IllegalGeneration, kerr.RebalanceInProgress, kerr.StaleMemberEpoch)
+	refused := isAny(err, kerr.GroupAuthorizationFailed, kerr.InvalidGroupID)
+	unsure := (a.step == commit || deletes) && !lost && !outdated && !refused && !errors.Is(err, upstream.ErrNotSent)
+	if deletes && answered && !kerr.IsRetriable(err) {
+		m.sent[0].end(err) // such as GROUP_ID_NOT_FOUND
+		m.sent = nil
+		return
+	}
+	for _, r := range m.sent {
+		r.unsure = r.unsure || unsure && r.Kind == Commit
+	}
+	m.queue, m.sent = append(slices.DeleteFunc(m.sent, func(r *Request) bool { return r.ended }), m.queue...), nil
+	if unsure {
+		m.offsets = nil
+	}
+	switch {
+	case lost:
+		m.lose()
+		m.lookUntil = now.Add(sessionTimeout) // a former holder may have taken this one's place
+	case m.member == "":
+	case outdated, a.step == join, unsure && !answered:
+		// A request without a response may still arrive, after later ones. A new generation refuses it.
+		m.stale = true
+	case a.step == look && m.held:
+		m.check = false // commits go on, and the next heartbeat asks again
+	}
+	for refused && len(m.queue) > 0 {
+		m.pop().end(err)
+	}
+	m.pause = pause.Backoff{Min: 50 * time.Millisecond, Max: time.Second}.After(m.pause)
+	m.resume = now.Add(m.pause)
+	if !lost && !outdated || errors.Is(err, kerr.GroupIDNotFound) {
+		m.problem = err
+	}
+}
