@@ -81,7 +81,10 @@ func (current heldOffsets) MovesBack(req *offsets.CommitRequest) bool {
 
 // awaitKafka waits for the holder, and takes in its results.
 func (c *topicCommit) awaitKafka(ctx context.Context) error {
-	if err := c.inKafka.Wait(ctx); err != nil {
+	err := c.inKafka.Wait(ctx)
+	// Only a fenced commit makes Muster's consumer stop reading. It then waits for its offsets.
+	stop := err == holds.ErrTaken && c.req.Fenced && c.req.Caller == api.CallerConsumer
+	if err != nil && !stop {
 		return err
 	}
 	results := c.inKafka.Offsets
@@ -89,10 +92,10 @@ func (c *topicCommit) awaitKafka(ctx context.Context) error {
 		if code != offsets.CodeNone {
 			continue
 		}
-		if err := results[0].Err; err == holds.ErrChanged {
+		if stop || results[0].Err == holds.ErrChanged {
 			c.codes[i] = offsets.CodeFenced
 		} else {
-			c.req.Commits[i].Err = err
+			c.req.Commits[i].Err = results[0].Err
 		}
 		results = results[1:]
 	}

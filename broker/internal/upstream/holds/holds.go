@@ -22,9 +22,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/upstream"
@@ -39,8 +36,6 @@ const (
 	senders = 8
 	// maxJoins bounds the joins at one time. Each needs a connection, which Kafka blocks for seconds.
 	maxJoins = 64
-	// maxNamedFetch is the last version of OffsetFetch whose response names its topics.
-	maxNamedFetch = 9
 )
 
 // Options configure Holds. All fields are required.
@@ -89,9 +84,7 @@ type status struct {
 func New(o Options) *Holds {
 	h := &Holds{opts: o, groups: map[string]*group{}, joins: make(chan struct{}, maxJoins)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
-	versions := kversion.Stable()
-	versions.SetMaxKeyVersion(int16(kmsg.OffsetFetch), maxNamedFetch)
-	h.asker = h.newClient(kgo.MaxVersions(versions))
+	h.asker = h.newClient()
 	for i := range h.senders {
 		h.senders[i] = h.newClient()
 	}
@@ -102,10 +95,10 @@ func New(o Options) *Holds {
 	return h
 }
 
-func (h *Holds) newClient(opts ...kgo.Opt) *upstream.Client {
-	c, err := h.opts.Kafka.NewClient(opts...)
+func (h *Holds) newClient() *upstream.Client {
+	c, err := h.opts.Kafka.NewClient()
 	if err != nil {
-		panic(err) // the options are constant
+		panic(err) // only options can be wrong
 	}
 	return c
 }

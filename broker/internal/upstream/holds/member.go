@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -188,7 +187,7 @@ func (h *Holds) commit(ctx context.Context, g *group, a action) (map[Partition]e
 	if a.member != "" {
 		req.MemberID, req.Generation, req.InstanceID = a.member, a.generation, new(h.instance())
 	}
-	errs, names, at := make(map[Partition]error, len(a.offsets)), map[uuid.UUID]string{}, map[string]int{}
+	errs, at := make(map[Partition]error, len(a.offsets)), map[string]int{}
 	for i := range a.offsets {
 		o := &a.offsets[i]
 		n, ok := at[o.Topic]
@@ -197,7 +196,7 @@ func (h *Holds) commit(ctx context.Context, g *group, a action) (map[Partition]e
 			at[o.Topic] = n
 		}
 		t := &req.Topics[n]
-		t.TopicID, names[o.TopicID], errs[o.Partition] = o.TopicID, o.Topic, errLeftOut
+		errs[o.Partition] = errLeftOut
 		t.Partitions = append(t.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: o.Number, Offset: o.Offset, LeaderEpoch: o.Epoch, Metadata: &o.Metadata})
 	}
 	resp, err := send[*kmsg.OffsetCommitResponse](ctx, h, h.sender(g.name), g, req)
@@ -206,15 +205,12 @@ func (h *Holds) commit(ctx context.Context, g *group, a action) (map[Partition]e
 	}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			err := kerr.ErrorForCode(p.ErrorCode)
-			switch err {
-			case nil, kerr.TopicAuthorizationFailed, kerr.OffsetMetadataTooLarge, kerr.InvalidCommitOffsetSize:
-			case kerr.UnknownTopicOrPartition, kerr.UnknownTopicID:
-				err = kerr.UnknownTopicOrPartition // old clients do not know the other
+			switch err := kerr.ErrorForCode(p.ErrorCode); err {
+			case nil, kerr.UnknownTopicOrPartition, kerr.TopicAuthorizationFailed, kerr.OffsetMetadataTooLarge, kerr.InvalidCommitOffsetSize:
+				errs[Partition{t.Topic, p.Partition}] = err
 			default:
 				return nil, err
 			}
-			errs[Partition{cmp.Or(t.Topic, names[t.TopicID]), p.Partition}] = err
 		}
 	}
 	return errs, nil
