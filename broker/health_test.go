@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/datadir"
+	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry"
@@ -29,6 +30,7 @@ func assembled(t *testing.T, st registry.Store, ttl time.Duration) *Daemon {
 	if err != nil {
 		t.Fatal(err)
 	}
+	d.metrics = telemetry.New(d.log)
 	d.assemble()
 	d.store.Store = registry.Measured(st, d.metrics.StoreCall)
 	return d
