@@ -41,7 +41,8 @@ type kafkaBroker struct {
 	*process
 	jars   *peer
 	id     int
-	config string
+	config string // path
+	data   string // its log.dirs
 }
 
 // startKafka starts Kafka 4.4 and waits until all brokers serve.
@@ -61,15 +62,15 @@ func startKafka(b *sandbox, s kafkaSetup) *realKafka {
 		ports := freePorts(b, 3)
 		direct, front = append(direct, "127.0.0.1:"+ports[0]), append(front, "127.0.0.1:"+ports[1])
 		proxied = append(proxied, strings.TrimPrefix(k.network.proxy(&cluster{sandbox: b}, "127.0.0.1:"+ports[2]), "http://"))
-		listeners := "DIRECT://" + direct[i] + ",FRONT://" + front[i]
+		listeners, data := "DIRECT://"+direct[i]+",FRONT://"+front[i], k.path("kafka-"+ports[0])
 		config := k.file("kafka-"+ports[0]+".properties", slices.Concat([]string{
 			"process.roles=broker,controller", fmt.Sprint("node.id=", i+1), "controller.quorum.voters=" + strings.Join(voters, ","),
 			"listeners=" + listeners + ",PROXIED://127.0.0.1:" + ports[2] + ",CONTROLLER://127.0.0.1:" + controllers[i],
 			"advertised.listeners=" + listeners + ",PROXIED://" + proxied[i],
 			"listener.security.protocol.map=DIRECT:PLAINTEXT,PROXIED:PLAINTEXT,CONTROLLER:PLAINTEXT,FRONT:" + cmp.Or(s.protocol, "PLAINTEXT"),
-			"controller.listener.names=CONTROLLER", "inter.broker.listener.name=DIRECT", "log.dirs=" + k.path("kafka-"+ports[0]),
+			"controller.listener.names=CONTROLLER", "inter.broker.listener.name=DIRECT", "log.dirs=" + data,
 		}, smallKafka(count), s.settings)...)
-		k.brokers = append(k.brokers, &kafkaBroker{jars: k.peer, id: i + 1, config: config})
+		k.brokers = append(k.brokers, &kafkaBroker{jars: k.peer, id: i + 1, config: config, data: data})
 		args := append([]string{"format", "--config", config, "--cluster-id", cmp.Or(s.clusterID, "muster-conformance-44A")}, s.format...)
 		formats = append(formats, k.start("tool", nil, nil, k.java("kafka.tools.StorageTool", args...)...))
 	}
@@ -106,7 +107,7 @@ func (b *kafkaBroker) awaitStarted() {
 			b.t.Fatalf("%s ended: %s", b.name, b.state())
 		}
 		time.Sleep(100 * time.Millisecond) // the log is long
-		return b.timesLogged("] started")+b.timesLogged("Kafka Server started") > 0
+		return b.timesLogged("Kafka Server started")+b.timesLogged("[KafkaServer id=1] started") > 0
 	})
 }
 
@@ -145,12 +146,23 @@ func (k *realKafka) createTopic(topic string, partitions int) {
 // awaitInSync waits until every broker has an in-sync replica of each partition of the topics.
 func (k *realKafka) awaitInSync(topics ...string) {
 	k.t.Helper()
-	until(k.t, javaPatience, "all replicas are in sync", func() bool {
+	k.awaitPartitions("all replicas are in sync", topics, func(p kadm.PartitionDetail) bool { return len(p.ISR) == len(k.brokers) })
+}
+
+// awaitGone waits until Kafka has replaced a broker that has ended.
+func (k *realKafka) awaitGone(b *kafkaBroker, topics ...string) {
+	k.t.Helper()
+	k.awaitPartitions(b.name+" is replaced", topics, func(p kadm.PartitionDetail) bool { return !slices.Contains(p.ISR, int32(b.id)) })
+}
+
+func (k *realKafka) awaitPartitions(what string, topics []string, is func(kadm.PartitionDetail) bool) {
+	k.t.Helper()
+	until(k.t, javaPatience, what, func() bool {
 		time.Sleep(100 * time.Millisecond)
 		metadata, err := k.admin.Metadata(k.t.Context(), topics...)
-		synced := err == nil && metadata.Topics.Error() == nil
-		metadata.Topics.EachPartition(func(p kadm.PartitionDetail) { synced = synced && p.Leader >= 0 && len(p.ISR) == len(k.brokers) })
-		return synced
+		all := err == nil && metadata.Topics.Error() == nil
+		metadata.Topics.EachPartition(func(p kadm.PartitionDetail) { all = all && p.Leader >= 0 && is(p) })
+		return all
 	})
 }
 
@@ -214,4 +226,21 @@ func (k *realKafka) startThreeInFront(flags ...string) *three {
 	c := newThree(k.sandbox, append([]string{"--kafka", k.front}, flags...)...).withZooKeeper()
 	c.startAll()
 	return c
+}
+
+// startKafka2 starts one broker of a Kafka 2.x with its ZooKeeper. All its listeners are the same.
+func startKafka2(b *sandbox, version string) *realKafka {
+	b.t.Helper()
+	k := &realKafka{peer: newPeer(b, "kafka-2", "-Dkafka="+version)}
+	ports := freePorts(b, 2)
+	k.direct, k.front = "127.0.0.1:"+ports[1], "127.0.0.1:"+ports[1]
+	config := k.file("zookeeper-"+ports[0]+".properties", "dataDir="+k.path("zookeeper-"+ports[0]), "clientPort="+ports[0],
+		"clientPortAddress=127.0.0.1", "admin.enableServer=false")
+	k.start("zookeeper", nil, nil, k.java("org.apache.zookeeper.server.ZooKeeperServerMain", config)...)
+	config = k.file("kafka-"+ports[1]+".properties", append(smallKafka(1), "broker.id=1", "listeners=PLAINTEXT://"+k.direct,
+		"log.dirs="+k.path("kafka-"+ports[1]), "zookeeper.connect=127.0.0.1:"+ports[0], "zookeeper.connection.timeout.ms=90000")...)
+	k.brokers = []*kafkaBroker{{jars: k.peer, id: 1, config: config}}
+	k.brokers[0].restart()
+	k.admin = kadm.NewClient(k.connect())
+	return k
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"testing"
 	"time"
 )
 
@@ -112,7 +113,12 @@ func (l *oldLoad) flows(event string) {
 // printed is like output, but the process may have ended.
 func (p *process) printed() string {
 	p.t.Helper()
-	return string(must(p.t, func() ([]byte, error) { return os.ReadFile(p.stdout) }))
+	return readText(p.t, p.stdout)
+}
+
+func readText(t testing.TB, path string) string {
+	t.Helper()
+	return string(must(t, func() ([]byte, error) { return os.ReadFile(path) }))
 }
 
 // endProducers stops the producers and compares what each one printed with Kafka's log. The
