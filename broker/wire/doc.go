@@ -25,7 +25,7 @@
 // read into (doze.go).
 //
 // Before a Shutdown, the server can end the connections of producers that do not retry
-// in a way that loses no request (producers.go).
+// in a way that loses no request (dismiss.go).
 //
 // Invariants:
 //   - nothing is allocated before the size that asks for it has been checked: that of a

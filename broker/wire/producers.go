@@ -1,48 +1,17 @@
 package wire
 
 import (
-	"context"
-	"maps"
-	"slices"
+	"net"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/muster-io/muster/internal/pause"
 )
 
-// This file ends the connections of producers that would lose records in a plain Shutdown. They
-// look for another broker only after an error, and they do not send a failed request again.
-//
-// The Java producers before 0.11 fail every request that is unanswered when the connection ends,
-// also one that they have not written yet. The server therefore withholds its responses, until
-// the producer has five requests in flight and cannot make another. It handles them all and then
-// closes its side. The producer reports errors for these requests, but their records are stored.
-//
-// A producer with acks=0 may never read, so it would write its next request into a closed
-// connection. A reset makes that write fail instead, and the producer repeats it elsewhere. The
-// server resets the connection in a pause between requests. Only a request that crosses the reset
-// on the network is lost.
+// This file recognizes the connections of producers that do not send a failed request again.
 
-const (
-	// quietTime is a silence after which a producer is taken to be blocked or idle.
-	quietTime = 500 * time.Millisecond
-
-	// maxUnanswered is the Java producer's default of max.in.flight.requests.per.connection.
-	// A client that exceeds it would go on without responses, and repeat all of that later.
-	maxUnanswered = 5
-
-	// hurryTime is how long the server waits for a pause in which it has nothing of a producer
-	// with acks=0 pending. After that it reads on without waiting for Answers.
-	hurryTime = 2 * time.Second
-
-	// watchEvery is the resolution with which pauses are found.
-	watchEvery = time.Millisecond
-
-	// lastOldVersion is the last version of Produce and Metadata that clients before 0.11 send.
-	lastOldVersion = 2
-)
+// lastOldVersion is the last version of Produce and Metadata that clients before 0.11 send.
+const lastOldVersion = 2
 
 // A role says what a connection's requests have shown of its client.
 type role = int32
@@ -55,12 +24,12 @@ const (
 	roleNoAcks                // a producer with acks=0
 )
 
-// producer is the state that a connection shares with DismissProducers.
+// producer is what the server knows of a connection's client. Other goroutines read it.
 type producer struct {
 	role     atomic.Int32
-	latest   atomic.Pointer[time.Time] // when the latest request arrived, once watched is set
-	watched  atomic.Bool
-	muted    atomic.Bool // responses are dropped
+	name     atomic.Pointer[string] // set by the first Produce of an old producer
+	latest   atomic.Int64           // when the latest request arrived, as the age of the connection
+	muted    atomic.Bool            // responses are dropped
 	dropped  atomic.Int32
 	hurrying atomic.Bool // the Answers of requests with acks=0 are not run
 }
@@ -74,8 +43,11 @@ func (p *producer) note(r *Request) {
 		r.unacknowledged = body.Acks == 0
 		if r.unacknowledged {
 			now = roleNoAcks
-		} else if body.Version <= lastOldVersion && !retriesByDefault(r.ClientID) {
+		} else if r.fromOldClient() {
 			now = roleNoRetries
+		}
+		if p.name.Load() == nil && r.fromOldClient() {
+			p.name.Store(new(r.OldProducer()))
 		}
 	case *kmsg.MetadataRequest, *kmsg.ApiVersionsRequest:
 		if was == roleNoAcks || body.GetVersion() <= lastOldVersion {
@@ -85,110 +57,46 @@ func (p *producer) note(r *Request) {
 	if now != was {
 		p.role.Store(now)
 	}
-	if p.watched.Load() {
-		p.latest.Store(new(r.Received))
+	if now != roleOther {
+		p.latest.Store(int64(r.Received.Sub(r.Connected)))
 	}
 }
 
-// retriesByDefault recognizes the default client ids of Kafka's Scala producer, sarama and
-// librdkafka. A withheld response would only make them store their records twice.
-func retriesByDefault(clientID string) bool {
-	return clientID == "" || clientID == "sarama" || clientID == "rdkafka"
+// silence returns the time since the latest request of a connection that may be a producer's.
+func (c *conn) silence() time.Duration {
+	return time.Since(c.connected) - time.Duration(c.producer.latest.Load())
 }
 
-// DismissProducers prepares a Shutdown after which producers can go on at another server. It stops
-// accepting, and ends the connections of producers that do not retry so that all their requests
-// reach the Handler. Other connections stay open. It returns when it is done or ctx ends.
-//
-// The Handler of Produce must take over the records: their Answer may be cancelled or, with
-// acks=0, never run.
-func (s *Server) DismissProducers(ctx context.Context) {
+// fromOldClient reports whether a Produce or Metadata request may be from a producer before 0.11
+// that does not retry. The default client ids of Kafka's Scala producer, sarama and librdkafka
+// show one that does. A withheld response would only make it store its records twice.
+func (r *Request) fromOldClient() bool {
+	return r.Body.GetVersion() <= lastOldVersion && r.ClientID != "" && r.ClientID != "sarama" && r.ClientID != "rdkafka"
+}
+
+// OldProducer returns a name for the client of a Produce or Metadata request, made of its host
+// and client id, or "" if the client cannot be an old producer that does not retry.
+func (r *Request) OldProducer() string {
+	if !r.fromOldClient() {
+		return ""
+	}
+	host, _, _ := net.SplitHostPort(r.Remote)
+	return host + " " + r.ClientID
+}
+
+// ProducerSilence returns the time since this server last heard from the old producer of that
+// name, on a connection that is still open and has produced.
+func (r *Request) ProducerSilence(name string) (silence time.Duration, connected bool) {
+	if r.conn == nil {
+		return 0, false
+	}
+	s := r.conn.srv
 	s.mu.Lock()
-	s.dismissing.Store(true)
-	for ln := range s.serving {
-		_ = ln.Close()
-	}
-	connections := slices.Collect(maps.Keys(s.connections))
-	s.mu.Unlock()
-
-	var open []*dismissal
-	for _, c := range connections {
-		c.producer.watched.Store(true)
-		open = append(open, &dismissal{conn: c, began: time.Now(), pause: quietTime})
-	}
-	for {
-		open = slices.DeleteFunc(open, (*dismissal).step)
-		if len(open) == 0 || !pause.Sleep(ctx, watchEvery) {
-			return
+	defer s.mu.Unlock()
+	for c := range s.connections {
+		if its := c.producer.name.Load(); its != nil && *its == name && (!connected || c.silence() < silence) {
+			silence, connected = c.silence(), true
 		}
 	}
-}
-
-// dismissal is the progress of DismissProducers with one connection.
-type dismissal struct {
-	*conn
-	began    time.Time
-	closed   time.Time // when the server closed its side
-	wasReset bool
-
-	// With acks=0 the server measures the pauses in rounds of quietTime. It resets halfway
-	// through a pause as long as the longest of the round before.
-	round          int
-	pause, longest time.Duration
-}
-
-// step reports whether the connection is ready for Shutdown.
-func (d *dismissal) step() (done bool) {
-	now := time.Now()
-	silence := now.Sub(d.began)
-	if latest := d.producer.latest.Load(); latest != nil {
-		silence = now.Sub(*latest)
-	}
-	role := d.producer.role.Load()
-	switch {
-	case d.ctx.Err() != nil:
-		return true
-	case d.wasReset: // the reader still has requests in its buffer
-		return false
-	case !d.closed.IsZero(): // a request that crossed the close is still handled
-		return now.Sub(d.closed) >= quietTime
-	case role == roleNoAcks:
-		d.resetInPause(now, silence)
-		return false
-	case role == roleOther || d.window.len()+int(d.producer.dropped.Load()) > maxUnanswered+1: // one may be in both counts
-		if d.producer.muted.Load() {
-			d.drain()
-		}
-		return true
-	case role == roleSilent && now.Sub(d.connected) >= quietTime: // a probe
-		return true
-	}
-	d.producer.muted.Store(true)
-	if silence >= quietTime && d.window.empty() {
-		d.closed = now
-		if !closeWrite(d.nc) {
-			_ = d.nc.Close()
-		}
-	}
-	return false
-}
-
-// resetInPause resets the connection if the producer pauses and all its requests are handled.
-func (d *dismissal) resetInPause(now time.Time, silence time.Duration) {
-	if silence >= d.pause && d.window.empty() {
-		d.wasReset = resetIfEmpty(d.nc, d.raw)
-	}
-	d.longest = max(d.longest, silence)
-	elapsed := now.Sub(d.began)
-	if round := int(elapsed / quietTime); round > d.round {
-		d.round, d.pause, d.longest = round, d.longest/2, 0
-	}
-	d.producer.hurrying.Store(elapsed >= hurryTime)
-}
-
-// skipsAnswer reports whether the Answer of a request is left out, so that the reader catches up
-// with a producer that is faster than its records are stored. MaxRequestMemory bounds the sum of
-// such requests.
-func (c *conn) skipsAnswer(r *Request) bool {
-	return r.unacknowledged && c.producer.hurrying.Load() && c.srv.hurried.Add(int64(r.bytes)) <= int64(c.srv.opts.MaxRequestMemory/2)
+	return silence, connected
 }
