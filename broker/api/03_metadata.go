@@ -78,11 +78,11 @@ func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 					resp.Topics = append(resp.Topics, out)
 				}
 			}
-			return resp, nil
 		}
 		for i := range distinctTopics(req.Topics) {
 			resp.Topics = append(resp.Topics, resolve.askedTopic(req.Version, &req.Topics[i], failed))
 		}
+		h.keepProducer(ctx, r, resp, &resolve.snap)
 		return resp, nil
 	}
 }

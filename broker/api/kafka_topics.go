@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -23,6 +24,11 @@ type KafkaTopics interface {
 	// Leaders returns the partitions of a topic that is InKafka, with the daemon to which clients are
 	// to go and Kafka's leader epochs. It does not block.
 	Leaders(Topic) ([]PartitionInfo, error)
+	// Leads reports whether Leaders names this daemon.
+	Leads() bool
+	// FindProducer returns the other daemon that has heard from an old producer last, if that was
+	// less than within ago. It waits a second at most.
+	FindProducer(ctx context.Context, name string, daemons []Broker, within time.Duration) (id int32, found bool)
 	// Self is this daemon.
 	Self() Broker
 	// Stale has Kafka asked about a topic's leaders soon. It does not block.

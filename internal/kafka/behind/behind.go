@@ -61,22 +61,17 @@ func Ask(ctx context.Context, d client.Dialer, address string, topics ...string)
 	fail := func(err error) (Report, error) {
 		return Report{}, fmt.Errorf("ask daemon %s about Kafka: %w", address, err)
 	}
-	cl, err := d.NewClient([]string{address}, kgo.WithContext(ctx))
-	if err != nil {
-		return fail(err)
-	}
-	defer cl.Close()
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = make([]kmsg.MetadataRequestTopic, len(topics))
 	for i := range topics {
 		req.Topics[i].Topic = &topics[i]
 	}
 	req.UnknownTags.Set(private.TagKafka, []byte{})
-	resp, err := req.RequestWith(ctx, cl.SeedBrokers()[0])
+	resp, err := askOnce(ctx, d, address, req)
 	if err != nil {
 		return fail(err)
 	}
-	value, ok := field(&resp.UnknownTags)
+	value, ok := field(&resp.UnknownTags, private.TagKafka)
 	if !ok {
 		return fail(ErrNoKafka)
 	}
@@ -87,9 +82,19 @@ func Ask(ctx context.Context, d client.Dialer, address string, topics ...string)
 	return r, nil
 }
 
+// askOnce sends a request to one daemon, on a new connection.
+func askOnce(ctx context.Context, d client.Dialer, address string, req *kmsg.MetadataRequest) (*kmsg.MetadataResponse, error) {
+	cl, err := d.NewClient([]string{address}, kgo.WithContext(ctx))
+	if err != nil {
+		return nil, err
+	}
+	defer cl.Close()
+	return req.RequestWith(ctx, cl.SeedBrokers()[0])
+}
+
 // Asked reports whether a request asks for a report.
 func Asked(req *kmsg.MetadataRequest) bool {
-	_, ok := field(&req.UnknownTags)
+	_, ok := field(&req.UnknownTags, private.TagKafka)
 	return ok
 }
 
@@ -103,9 +108,9 @@ func (r *Report) AddTo(resp *kmsg.MetadataResponse) error {
 	return nil
 }
 
-func field(tags *kmsg.Tags) (value []byte, ok bool) {
+func field(tags *kmsg.Tags, tag uint32) (value []byte, ok bool) {
 	tags.Each(func(key uint32, b []byte) {
-		if key == private.TagKafka {
+		if key == tag {
 			value, ok = b, true
 		}
 	})

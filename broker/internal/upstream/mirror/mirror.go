@@ -66,6 +66,7 @@ type Mirror struct {
 	view    *registry.View
 	// substitute is a daemon that reaches Kafka while this one does not, or -1.
 	substitute atomic.Int32
+	searches   chan struct{} // one token for each FindProducer under way
 
 	mu       sync.Mutex
 	records  map[string]record // as the view has them
@@ -78,6 +79,7 @@ type Mirror struct {
 func Open(ctx context.Context, o Options) (*Mirror, error) {
 	m := &Mirror{opts: o, records: map[string]record{}, patterns: map[int32]string{}, problems: map[string]string{}, created: map[string]bool{}}
 	m.substitute.Store(-1)
+	m.searches = make(chan struct{}, maxSearches)
 	var err error
 	if m.brokers, err = o.Kafka.NewClient(); err != nil {
 		return nil, fmt.Errorf("mirror Kafka's topics: %w", err)

@@ -1,0 +1,52 @@
+package api
+
+import (
+	"context"
+	"math"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/kafka/behind"
+)
+
+// With --kafka each daemon names itself as the leader. A Java producer, however, asks its least busy
+// broker for metadata, and would move there with five requests in flight at its former daemon. Old
+// producers have no sequence numbers, so their later records would overtake those. An old producer
+// is therefore told the daemon to which it wrote last, for as long as that daemon serves it.
+
+// keepProducer changes the leaders in a Metadata response for an old producer. It also answers
+// another daemon's question about one.
+func (h *handlers) keepProducer(ctx context.Context, r *wire.Request, resp *kmsg.MetadataResponse, snap *Snapshot) {
+	kafka := h.opts.Kafka.Topics
+	if kafka == nil {
+		return
+	}
+	asked := behind.AskedSilence(r.Body.(*kmsg.MetadataRequest))
+	if asked != "" && kafka.Leads() {
+		if silence, connected := r.ProducerSilence(asked); connected {
+			behind.SetSilence(resp, silence)
+		}
+	}
+	name := r.OldProducer()
+	if name == "" {
+		return
+	}
+	here, connected := r.ProducerSilence(name)
+	if !connected || !kafka.Leads() {
+		here = math.MaxInt64
+	}
+	other, found := kafka.FindProducer(ctx, name, snap.Brokers, here)
+	if !found {
+		return
+	}
+	replicas := []int32{other}
+	for _, topic := range resp.Topics {
+		for i := range topic.Partitions {
+			p := &topic.Partitions[i]
+			if t, _ := snap.Topics.Get(*topic.Topic); t.InKafka && p.Leader >= 0 {
+				p.Leader, p.Replicas, p.ISR = other, replicas, replicas
+			}
+		}
+	}
+}

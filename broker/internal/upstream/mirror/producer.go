@@ -1,0 +1,51 @@
+package mirror
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/kafka/behind"
+	"github.com/muster-io/muster/internal/kafka/client"
+)
+
+const (
+	// searchLimit is how long FindProducer waits for the other daemons.
+	searchLimit = time.Second
+	// maxSearches bounds the calls of FindProducer that have connections open.
+	maxSearches = 64
+)
+
+// Leads implements api.KafkaTopics.
+func (m *Mirror) Leads() bool { return m.opts.Kafka.Up() == nil || m.substitute.Load() < 0 }
+
+// FindProducer implements api.KafkaTopics. Each question takes a new connection, which a daemon
+// that stops or has died refuses at once.
+func (m *Mirror) FindProducer(ctx context.Context, name string, daemons []api.Broker, within time.Duration) (id int32, found bool) {
+	ctx, cancel := context.WithTimeout(ctx, searchLimit)
+	defer cancel()
+	select {
+	case m.searches <- struct{}{}:
+		defer func() { <-m.searches }()
+	case <-ctx.Done():
+		return 0, false
+	}
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	for _, b := range daemons {
+		if b.ID == m.opts.Self.ID {
+			continue
+		}
+		asking.Go(func() {
+			silence, ok := behind.AskSilence(ctx, m.opts.Dialer, client.NewNode(b.ID, b.Host, b.Port).Address, name)
+			mu.Lock()
+			defer mu.Unlock()
+			if ok && silence < within {
+				id, found, within = b.ID, true, silence
+			}
+		})
+	}
+	asking.Wait()
+	return id, found
+}
