@@ -56,10 +56,11 @@ func (r *produceRig) metric(t *testing.T, series string) string {
 type rawProducer struct {
 	*testing.T
 	*produceRig
-	topic         string
-	conn          net.Conn
-	version, acks int16
-	timeoutMillis int32
+	topic          string
+	conn           net.Conn
+	version, acks  int16
+	timeoutMillis  int32
+	throttleMillis int32 // of the last answer
 }
 
 // producer creates a topic that is named after the test, and connects to the daemon.
@@ -129,6 +130,7 @@ func (p *rawProducer) receive(want *kerr.Error) kmsg.ProduceResponseTopicPartiti
 		p.Fatal(err)
 	}
 	got := resp.Topics[0].Partitions[0]
+	p.throttleMillis = resp.ThrottleMillis
 	if err := kerr.TypedErrorForCode(got.ErrorCode); err != want {
 		p.Fatalf("the answer is %v, want %v", err, want)
 	}

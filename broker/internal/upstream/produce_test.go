@@ -355,13 +355,14 @@ func TestProducePassesOnKafkasAnswer(t *testing.T) {
 		p.kafka.ControlKey(int16(kmsg.Produce), func(r kmsg.Request) (kmsg.Response, error, bool) {
 			resp, topic := r.ResponseKind().(*kmsg.ProduceResponse), r.(*kmsg.ProduceRequest).Topics[0]
 			resp.Topics = []kmsg.ProduceResponseTopic{{TopicID: topic.TopicID, Partitions: make([]kmsg.ProduceResponseTopicPartition, 1)}}
+			resp.ThrottleMillis = 3
 			edit(&resp.Topics[0].Partitions[0])
 			return resp, nil, true
 		})
 		p.send("x")
 	}
 	answer(func(o *kmsg.ProduceResponseTopicPartition) { o.BaseOffset, o.LogAppendTime, o.LogStartOffset = 7, 8, 6 })
-	if got := p.receive(nil); got.BaseOffset != 7 || got.LogAppendTime != 8 || got.LogStartOffset != 6 {
+	if got := p.receive(nil); got.BaseOffset != 7 || got.LogAppendTime != 8 || got.LogStartOffset != 6 || p.throttleMillis != 3 {
 		t.Errorf("the answer is %+v", got)
 	}
 	answer(func(o *kmsg.ProduceResponseTopicPartition) {

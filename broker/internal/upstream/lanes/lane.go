@@ -48,18 +48,15 @@ func (l *lane) tick() {
 	l.start(l.act(now))
 }
 
-// stop fails all requests, and returns how many there were.
-func (l *lane) stop() int {
+// stop fails all requests, also later ones.
+func (l *lane) stop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stopped = true
 	if l.timer != nil {
 		l.timer.Stop()
 	}
-	l.machine.stop(errStopped)
-	left := len(l.machine.out.done)
 	l.act(time.Now())
-	return left
 }
 
 // act does what the machine asks for after an event. It returns the flights to start, which are

@@ -166,26 +166,26 @@ func (l *Lanes) finish(r *Request) {
 	close(r.done)
 }
 
-// Drain waits until every request is done, or ctx ends.
+// Drain waits until every request is done. If ctx ends first, it logs an error, because clients
+// with acks=0 do not learn of the loss.
 func (l *Lanes) Drain(ctx context.Context) {
 	for l.held.Load() > 0 && ctx.Err() == nil {
 		pause.Sleep(ctx, tickInterval)
+	}
+	if left := l.held.Load(); left > 0 {
+		l.log.Error("stopping before Kafka has acknowledged all records", "memory_bytes", left)
 	}
 }
 
 // Close fails the requests that are left, and closes the connections to Kafka.
 func (l *Lanes) Close() {
 	l.cancel()
-	left := 0
 	for _, lane := range l.lanes {
-		left += lane.stop()
+		lane.stop()
 	}
 	l.work.Wait()
 	for _, lane := range l.lanes {
 		lane.client.Close()
-	}
-	if left > 0 {
-		l.log.Error("stopped before Kafka had acknowledged all records", "requests", left)
 	}
 }
 

@@ -160,7 +160,7 @@ func (m *machine) stored(q *queue, o *outcome) {
 		offset += int64(records)
 		m.memory.put(e.bytes)
 	}
-	if q.head.count > 1 {
+	if q.head.count > 1 { // otherwise its bytes are those of the entry
 		m.memory.put(q.head.bytes)
 	}
 	q.entries = slices.Delete(q.entries, 0, q.head.count)

@@ -17,8 +17,8 @@ const (
 	AcksAll    = -1
 )
 
-// Request is the Produce request of a client. After [Lanes.Send] its owner may only call Wait,
-// until that has returned nil.
+// Request is the Produce request of a client. After [Lanes.Send] its owner must not change it, and
+// may read the results once Wait has returned nil.
 type Request struct {
 	Acks  int16
 	Parts []Part // in the order of AddSet and AddBatch
