@@ -230,13 +230,13 @@ func (c *Cluster) ask(ctx context.Context, q *question) error {
 			}
 			listing.Topics = append(listing.Topics, named.Topics...)
 		}
-		routes = before.apply(listing, true, c.Serves)
+		routes = before.apply(listing, true, c.Serves, time.Now())
 	} else if len(q.topics) > 0 {
 		named, err := c.metadata(ctx, slices.Collect(maps.Keys(q.topics)))
 		if err != nil {
 			return err
 		}
-		routes = before.apply(named, false, c.Serves)
+		routes = before.apply(named, false, c.Serves, time.Now())
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

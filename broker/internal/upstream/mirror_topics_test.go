@@ -311,3 +311,30 @@ func TestMirrorAPatternThatChanges(t *testing.T) {
 		t.Error("the offset is lost")
 	}
 }
+
+func TestMirrorNamesALeaderWhileKafkaElectsOne(t *testing.T) {
+	t.Parallel()
+	kafka := behind.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
+	d := behind.Start(t, behind.Config(t, kafka))
+	electing, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), behind.Client(t, kafka.ListenAddrs()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &electing.Topics[0].Partitions[0]
+	p.Leader, p.LeaderEpoch, p.ErrorCode = -1, 7, kerr.LeaderNotAvailable.Code
+	kafka.ControlKey(int16(kmsg.Metadata), func(kmsg.Request) (kmsg.Response, error, bool) {
+		kafka.KeepControl()
+		return electing, nil, true
+	})
+	if _, err := report.Ask(t.Context(), d.Dialer(), d.Address(), "orders"); err != nil { // refreshes the routes
+		t.Fatal(err)
+	}
+	var got kmsg.MetadataResponseTopicPartition
+	mirrorUntil(t, "the new epoch", func() bool {
+		got = mirrorTopic(t, d, "orders", false).Partitions[0]
+		return got.LeaderEpoch == 7
+	})
+	if got.Leader != d.Config.ID || got.ErrorCode != 0 {
+		t.Errorf("leader %d, error %d", got.Leader, got.ErrorCode)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -27,6 +28,7 @@ type Topic struct {
 	ID         uuid.UUID // with Err, that of the topic that the name last had, or zero
 	Err        error     // a *kerr.Error if Kafka has refused the name
 	Partitions []Route   // by number; empty with Err
+	Since      time.Time // when Kafka first said all this
 }
 
 // A Route says where Kafka keeps a partition.
@@ -58,14 +60,14 @@ func (r *Routes) Route(topic string, id uuid.UUID, partition int32) (Route, erro
 
 // apply returns the routes after a Metadata response, or r if nothing has changed. all says that
 // the response lists every topic.
-func (r *Routes) apply(resp *kmsg.MetadataResponse, all bool, serves func(string) bool) *Routes {
+func (r *Routes) apply(resp *kmsg.MetadataResponse, all bool, serves func(string) bool, now time.Time) *Routes {
 	next := &Routes{Brokers: brokerAddresses(resp), Topics: make(map[string]*Topic, len(r.Topics)), Listed: r.Listed || all}
 	if !all {
 		maps.Copy(next.Topics, r.Topics)
 	}
 	for i := range resp.Topics {
 		if t := &resp.Topics[i]; t.Topic != nil && !t.IsInternal && serves(*t.Topic) {
-			next.Topics[*t.Topic] = r.Topics[*t.Topic].update(t, all)
+			next.Topics[*t.Topic] = r.Topics[*t.Topic].update(t, all, now)
 		}
 	}
 	if next.Listed == r.Listed && maps.Equal(next.Brokers, r.Brokers) && maps.Equal(next.Topics, r.Topics) {
@@ -84,8 +86,8 @@ func brokerAddresses(resp *kmsg.MetadataResponse) map[int32]string {
 
 // update returns the topic that in describes, or t, which may be nil, if that is the same. A broker
 // may lag behind the one that was asked before, so only a full listing can lower an epoch.
-func (t *Topic) update(in *kmsg.MetadataResponseTopic, all bool) *Topic {
-	next := &Topic{Name: *in.Topic, ID: in.TopicID, Err: kerr.ErrorForCode(in.ErrorCode)}
+func (t *Topic) update(in *kmsg.MetadataResponseTopic, all bool, now time.Time) *Topic {
+	next := &Topic{Name: *in.Topic, ID: in.TopicID, Err: kerr.ErrorForCode(in.ErrorCode), Since: now}
 	if next.Err == nil && next.ID == uuid.Nil {
 		next.Err = kerr.LeaderNotAvailable // a controller on ZooKeeper is still assigning the id
 	}

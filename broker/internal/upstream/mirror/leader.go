@@ -25,6 +25,9 @@ const (
 	reportLimit = 2 * time.Second
 	// substituteInterval is the pause between two searches for a daemon that reaches Kafka.
 	substituteInterval = time.Second
+	// electionTime is how long clients are not told that a partition has no leader in Kafka. It is
+	// the longest default timeout of a producer.
+	electionTime = 30 * time.Second
 )
 
 // Self implements api.KafkaTopics.
@@ -36,9 +39,11 @@ func (m *Mirror) Stale(topic string) { m.opts.Kafka.Stale(topic) }
 // Leaders implements api.KafkaTopics.
 //
 // A daemon that is cut off from Kafka names one that is not. If there is none, it names itself for all
-// partitions. Producers then wait in the daemon, where without a leader old ones would drop records.
+// partitions. Producers then wait in the daemon, where without a leader old ones would drop records. For
+// the same reason it keeps naming itself while Kafka replaces a leader.
 func (m *Mirror) Leaders(t api.Topic) ([]api.PartitionInfo, error) {
 	var routes []upstream.Route
+	electing := false
 	switch k := m.opts.Kafka.Routes().Topics[t.Name]; {
 	case k == nil:
 	case errors.Is(k.Err, kerr.TopicAuthorizationFailed):
@@ -47,7 +52,7 @@ func (m *Mirror) Leaders(t api.Topic) ([]api.PartitionInfo, error) {
 		if err := checkSize(k); err != nil {
 			return nil, err
 		}
-		routes = k.Partitions
+		routes, electing = k.Partitions, time.Since(k.Since) < electionTime
 	}
 	leader, cutOff := m.opts.Self.ID, m.opts.Kafka.Up() != nil
 	if cutOff {
@@ -65,7 +70,10 @@ func (m *Mirror) Leaders(t api.Topic) ([]api.PartitionInfo, error) {
 		}
 		list[i] = api.PartitionInfo{Number: t.Partitions[i].Number, Leader: leader, LeaderEpoch: route.Epoch, Replicas: replicas, ISR: replicas}
 		if route.Leader < 0 && !cutOff {
-			list[i].Leader, list[i].ISR, stale = -1, nil, true
+			stale = true
+			if !electing {
+				list[i].Leader, list[i].ISR = -1, nil
+			}
 		}
 	}
 	if stale {
