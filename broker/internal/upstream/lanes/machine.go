@@ -24,6 +24,10 @@ const (
 	// The timeout of a request to Kafka lies between these.
 	minFlightTimeout, maxFlightTimeout = time.Second, time.Minute
 
+	// maxRepeatableWait bounds Kafka's wait for the followers of a batch that can be sent again. The
+	// lane's other batches for that broker wait as long.
+	maxRepeatableWait = 2 * time.Second
+
 	// maxStrictWait bounds how long a batch asks for more than its client did. Kafka needs up to
 	// 10 s to notice that a follower was killed.
 	maxStrictWait = 15 * time.Second
@@ -229,7 +233,7 @@ func (m *machine) board(q *queue, broker int32, boarding []*flight, now time.Tim
 	}
 	acks, until := m.terms(q, now)
 	if f == nil {
-		f = &flight{broker: broker, acks: acks, timeout: maxFlightTimeout, waited: -1, checkAt: now.Add(slowFlight)}
+		f = &flight{broker: broker, acks: acks, timeout: minFlightTimeout, waited: -1, checkAt: now.Add(slowFlight)}
 		m.flights[broker] = f
 		m.out.send = append(m.out.send, f)
 	} else if f.acks != acks || f.bytes+len(q.head.bytes) > maxFlightBytes {
@@ -241,7 +245,11 @@ func (m *machine) board(q *queue, broker int32, boarding []*flight, now time.Tim
 		f.waited = max(f.waited, now.Sub(r.Received))
 	}
 	f.queues, f.bytes = append(f.queues, q), f.bytes+len(q.head.bytes)
-	f.timeout = max(min(f.timeout, until.Sub(now)), minFlightTimeout)
+	wait := min(until.Sub(now), maxFlightTimeout)
+	if q.head.repeatable {
+		wait = min(wait, maxRepeatableWait)
+	}
+	f.timeout = max(f.timeout, wait) // a timeout fails any other batch, although Kafka has stored it
 	return true
 }
 

@@ -95,7 +95,8 @@ func (m *machine) settle(q *queue, broker int32, o *outcome, now time.Time) {
 		return
 	}
 	m.out.resent = append(m.out.resent, why)
-	if why == reasonReplicas && q.head.strict {
+	patient := o.ErrorCode == kerr.RequestTimedOut.Code && now.Before(relaxAt(q.entries[0].part.request))
+	if why == reasonReplicas && q.head.strict && !patient {
 		q.relaxedUntil = now.Add(relaxedFor)
 		return
 	}
