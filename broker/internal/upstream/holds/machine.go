@@ -15,11 +15,12 @@ import (
 const (
 	// sessionTimeout is how long a hold outlasts its holder.
 	sessionTimeout = time.Minute
-	// heartbeatInterval is also how long a waiting client may go unnoticed.
-	heartbeatInterval = 10 * time.Second
-	// wantedInterval replaces it while a client waits. When that client leaves, Kafka reduces the
-	// holder's assignment until the holder has joined again.
-	wantedInterval = 500 * time.Millisecond
+	// heartbeatInterval is also how long a waiting client may go unnoticed. When the last such client
+	// leaves, Kafka cuts the holder's assignment down to its share, and a client that comes before
+	// the holder has joined again gets the rest. So the holder must notice soon.
+	heartbeatInterval = 3 * time.Second
+	// wantedInterval replaces it while a client waits.
+	wantedInterval = 250 * time.Millisecond
 	// takenInterval is the time between two looks at a group that clients of Kafka have.
 	takenInterval = 500 * time.Millisecond
 	// memberGrace keeps a group held while its members restart, and after an outsider's fetch.
@@ -62,8 +63,9 @@ type machine struct {
 	wanted     topicSizes // what the assignment should have
 	covered    topicSizes // what no other member can get
 	offsets    map[Partition]stored
-	beat       time.Time // of the next heartbeat
+	beat       time.Time // of the last heartbeat or join
 	check      bool      // the members may have changed
+	claimed    bool      // covered has partitions that only a look can confirm
 	rebalance  bool      // Kafka waits for a join
 	stale      bool      // the generation is out of date, or must be replaced
 	newcomer   bool      // the group was last seen without this cluster's instance
@@ -139,6 +141,7 @@ func (m *machine) abandon() {
 		r.end(errMoved)
 	}
 	m.queue, m.orphan, m.present, m.keep, m.lookUntil = nil, true, false, false, time.Time{}
+	m.newcomer = false // the next instance that it sees may be its successor's
 }
 
 // unused reports whether the driver may forget the machine. It asks only after a survey, so that an
@@ -162,7 +165,7 @@ func (m *machine) next(now time.Time) action {
 	var a action
 	switch seen := m.seen; {
 	case m.orphan:
-		if m.held && !now.Before(m.beat) {
+		if m.held && now.Sub(m.beat) >= heartbeatInterval {
 			a.step = heartbeat
 		}
 	case seen != nil && m.member == "":
@@ -211,16 +214,16 @@ func (m *machine) pop() *Request {
 
 // enter decides what to do about a group of which this daemon is no member.
 func (m *machine) enter(v *view, now time.Time) action {
+	if v.own != "" {
+		// Even to remove the instance, the daemon first takes its place. A request to remove the
+		// member of another daemon could arrive when that one holds the group again.
+		return m.join(v, now)
+	}
 	for len(m.queue) > 0 {
 		switch r := m.queue[0]; {
-		case r.endsHold() && v.own != "":
-			if m.mayRelease(r) {
-				return m.leave(v.own, now)
-			}
-			m.pop().end(errUsed)
 		case r.Kind == Release:
 			m.pop().end(nil)
-		case v.own != "" || r.needsHold() && !m.taken:
+		case r.needsHold() && !m.taken:
 			return m.join(v, now)
 		case r.Kind == DeleteGroup || r.Kind == DeleteOffsets:
 			return m.delete()
@@ -230,7 +233,7 @@ func (m *machine) enter(v *view, now time.Time) action {
 			return action{step: read}
 		}
 	}
-	if v.own != "" || m.keep && !m.taken {
+	if m.keep && !m.taken {
 		return m.join(v, now)
 	}
 	if m.taken {
@@ -241,28 +244,28 @@ func (m *machine) enter(v *view, now time.Time) action {
 
 // stay decides what to do about a group of which this daemon is a member.
 func (m *machine) stay(v *view, now time.Time) action {
-	alone := len(v.others) == 0
-	switch {
-	case !alone && !m.held && m.newcomer, v.overlaps(m.covered):
-		return m.leave(m.member, now)
+	// A client that waits gets the partitions that are added meanwhile. The hold keeps the rest.
+	for topic, first := range v.lowest {
+		m.covered[topic] = min(m.covered[topic], first)
+	}
+	maps.DeleteFunc(m.covered, func(_ string, n int32) bool { return n == 0 })
+	switch alone := len(v.others) == 0; {
+	case !alone && m.newcomer, len(v.lowest) > 0 && len(m.covered) == 0: // the others were faster
+		return m.leave(now)
 	case m.stale, alone && (m.rebalance || !maps.Equal(m.wanted, m.covered)):
 		return m.join(v, now)
 	}
 	return m.serve(now)
 }
 
-// join enters the group, takes the place of a former holder, or renews the membership. It claims
-// the partitions that the hold has had, since Kafka would otherwise give them to a client that waits.
+// join enters the group, takes the place of a former holder, or renews the membership. While a
+// client waits, it asks for no more than the hold has.
 func (m *machine) join(v *view, now time.Time) action {
 	if m.member == "" {
 		m.covered = topicSizes{}
 		for _, topic := range v.topics {
 			m.want(topic, 0)
 			m.covered[topic] = m.wanted[topic]
-		}
-		maps.DeleteFunc(m.covered, func(_ string, n int32) bool { return n == 0 })
-		if v.own != "" && len(v.others) > 0 && (m.newcomer || v.overlaps(m.covered)) {
-			return m.leave(v.own, now)
 		}
 	}
 	for _, r := range m.queue {
@@ -273,9 +276,9 @@ func (m *machine) join(v *view, now time.Time) action {
 	}
 	m.lookUntil = now.Add(2 * sessionTimeout) // the response may get lost
 	if len(v.others) > 0 {
-		return action{step: join, topics: maps.Clone(m.covered), owned: maps.Clone(m.covered)}
+		return action{step: join, topics: maps.Clone(m.covered)}
 	}
-	return action{step: join, topics: maps.Clone(m.wanted), owned: maps.Clone(m.covered)}
+	return action{step: join, topics: maps.Clone(m.wanted)}
 }
 
 // want adds all partitions of a topic to the hold, and at least the given number.
@@ -293,8 +296,9 @@ func (m *machine) wantAll(r *Request) {
 	}
 }
 
-// leave removes this cluster's instance. The next look tells whether that has worked.
-func (m *machine) leave(member string, now time.Time) action {
+// leave gives the membership up. The next look tells whether that has worked.
+func (m *machine) leave(now time.Time) action {
+	member := m.member
 	m.lose()
 	m.newcomer, m.lookUntil = true, now.Add(sessionTimeout)
 	return action{step: leave, member: member}
@@ -312,7 +316,7 @@ func (m *machine) mayRelease(r *Request) bool {
 // lose forgets the membership, and with it all that is known of the offsets.
 func (m *machine) lose() {
 	m.member, m.held, m.covered, m.offsets, m.others = "", false, nil, nil, nil
-	m.check, m.rebalance, m.stale, m.keepUntil = false, false, false, time.Time{}
+	m.check, m.claimed, m.rebalance, m.stale, m.keepUntil = false, false, false, false, time.Time{}
 	clear(m.wanted)
 	m.queue = slices.DeleteFunc(m.queue, func(r *Request) bool {
 		if r.unsure {
@@ -325,9 +329,9 @@ func (m *machine) lose() {
 // serve returns the next action of a member.
 func (m *machine) serve(now time.Time) action {
 	switch {
-	case !now.Before(m.beat):
+	case now.Sub(m.beat) >= heartbeatInterval:
 		return action{step: heartbeat}
-	case m.check || m.stale:
+	case m.check || m.stale || m.claimed:
 		return action{step: look}
 	case m.offsets == nil:
 		return action{step: read}
@@ -336,7 +340,7 @@ func (m *machine) serve(now time.Time) action {
 		switch r := m.queue[0]; {
 		case r.endsHold():
 			if m.mayRelease(r) {
-				return m.leave(m.member, now)
+				return m.leave(now)
 			}
 			m.pop().end(errUsed)
 		case r.Kind == DeleteOffsets:
@@ -361,6 +365,9 @@ func (m *machine) serve(now time.Time) action {
 		default: // the client that waits has these partitions, or is about to get them
 			m.pop().end(ErrTaken)
 		}
+	}
+	if len(m.others) > 0 && now.Sub(m.beat) >= wantedInterval {
+		return action{step: heartbeat}
 	}
 	return action{}
 }

@@ -35,9 +35,9 @@ type action struct {
 	// confirm asks the driver to prove afterwards that this daemon still coordinates the group.
 	// Before a join, that spares the true holder. After it, it keeps a daemon that has stood still
 	// from writing old commits over those of its successor.
-	confirm       bool
-	topics, owned topicSizes // of a join
-	offsets       []Offset
+	confirm bool
+	topics  topicSizes // of a join
+	offsets []Offset
 }
 
 // A result is what has become of an action.
@@ -65,21 +65,14 @@ type view struct {
 	lowest map[string]int32 // by topic, the first partition that one of the others has
 }
 
-// overlaps reports whether the others have one of the partitions.
-func (v *view) overlaps(sizes topicSizes) bool {
-	for topic, number := range v.lowest {
-		if number < sizes[topic] {
-			return true
-		}
-	}
-	return false
-}
-
 // finish takes in the result of the action that next has returned last.
 func (m *machine) finish(a action, res result, now time.Time) {
 	m.busy = false
-	if a.step == heartbeat && errors.Is(res.err, kerr.RebalanceInProgress) {
-		m.rebalance, res.err = true, nil // the member keeps its partitions, and may commit
+	if a.step == heartbeat {
+		m.beat = now
+		if errors.Is(res.err, kerr.RebalanceInProgress) {
+			m.rebalance, res.err = true, nil // the member keeps its partitions, and may commit
+		}
 	}
 	if res.err != nil {
 		m.failed(a, res.err, now)
@@ -93,7 +86,7 @@ func (m *machine) finish(a action, res result, now time.Time) {
 	case read:
 		m.wasRead(res.offsets, now)
 	case heartbeat:
-		m.beaten(now)
+		m.beaten()
 	case commit, deleteOffsets:
 		m.apply(a, res.errs)
 	}
@@ -110,19 +103,20 @@ func (m *machine) looked(v view) {
 	if v.own == "" {
 		m.newcomer, m.lookUntil = true, time.Time{}
 	}
-	m.seen, m.check, m.others, m.taken = &v, false, v.others, v.own == "" && len(v.others) > 0
+	m.seen, m.check, m.claimed, m.others, m.taken = &v, false, false, v.others, v.own == "" && len(v.others) > 0
 }
 
 func (m *machine) joined(a action, res result, now time.Time) {
-	m.member, m.generation, m.beat = res.member, res.generation, now.Add(m.interval())
+	m.member, m.generation, m.beat = res.member, res.generation, now
+	had := m.covered
 	m.covered, m.rebalance, m.stale = res.assignment, false, false
 	if !res.leader {
 		// Kafka has converted the group to its newer protocol, for a client that came meanwhile or
 		// waits. The response lacks the partitions that the holder is told to give up.
-		m.check = true
-		for topic := range a.topics {
-			if n := a.owned[topic]; n > m.covered[topic] {
-				m.covered[topic] = n
+		m.claimed = true
+		for topic, n := range had {
+			if a.topics[topic] > 0 {
+				m.covered[topic] = max(m.covered[topic], n)
 			}
 		}
 	}
@@ -150,21 +144,12 @@ func (m *machine) wasRead(list []Offset, now time.Time) {
 	m.check = !maps.Equal(m.wanted, m.covered)
 }
 
-func (m *machine) beaten(now time.Time) {
-	if !now.Before(m.beat) || m.rebalance && len(m.others) == 0 {
-		for topic := range m.wanted {
-			m.want(topic, 0)
-		}
-		m.check = m.rebalance || len(m.others) > 0 || !maps.Equal(m.wanted, m.covered)
-		m.beat = now.Add(m.interval())
+// beaten looks for new partitions and new members.
+func (m *machine) beaten() {
+	for topic := range m.wanted {
+		m.want(topic, 0)
 	}
-}
-
-func (m *machine) interval() time.Duration {
-	if len(m.others) > 0 || m.rebalance {
-		return wantedInterval
-	}
-	return heartbeatInterval
+	m.check = m.check || m.rebalance || len(m.others) > 0 || !maps.Equal(m.wanted, m.covered)
 }
 
 // apply notes the offsets that Kafka has stored or deleted.
