@@ -10,9 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -33,6 +35,7 @@ func TestHolds(t *testing.T) {
 	r.run("phase-registry", holdsPhaseRegistry)
 	r.run("deletions", holdsDeletions)
 	r.run("lost-response", holdsLostResponse)
+	r.run("late-commit", holdsLateCommit)
 	r.run("missing-right", holdsMissingRight)
 }
 
@@ -296,6 +299,14 @@ func holdsLostResponse(r *holdsRig) {
 	r.want("in Kafka", r.inKafka("t").Offset, int64(3))
 }
 
+func holdsLateCommit(r *holdsRig) {
+	r.want("commit", r.commit(2, holdsMember{}, "t", 1), int16(0))
+	r.want("commit on a newer connection", r.commit(3, holdsMember{}, "t", 3), int16(0))
+	late := r.once(2, r.commitRequest(holdsMember{}, "t", 2)).(*kmsg.OffsetCommitResponse)
+	r.want("commit on the older one", late.Topics[0].Partitions[0].ErrorCode, kerr.NotCoordinator.Code)
+	r.want("in Kafka", r.inKafka("t").Offset, int64(3))
+}
+
 func holdsMissingRight(r *holdsRig) {
 	fault := r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: r.group, Err: kerr.GroupAuthorizationFailed, Count: -1})
 	r.want("commit", r.commit(2, holdsMember{}, "t", 1), kerr.GroupAuthorizationFailed.Code)
@@ -309,11 +320,11 @@ func holdsMissingRight(r *holdsRig) {
 	r.want("commit", r.commit(2, holdsMember{}, "t", 1), int16(0))
 }
 
-func TestHoldsPassToTheNextCoordinator(t *testing.T) {
-	t.Parallel()
-	r := newHoldsRig(t)
+// holdsPair returns rigs at two daemons, for a group that the second coordinates. The first has etcd.
+func holdsPair(t *testing.T) (r, there *holdsRig) {
+	r = newHoldsRig(t)
 	cfg := r.daemon.Peer(t, 2)
-	cfg.ZooKeeperListen = ""
+	cfg.ZooKeeperListen, cfg.SessionTimeout = "", behind.Patience
 	second := behind.Start(t, cfg) // before there are coordinators, so that it gets some
 	spec := registry.TopicSpec{Name: "__consumer_offsets", Partitions: 4, ReplicationFactor: 1, Config: map[string]string{registry.SettingStore: registry.StoreEtcd}}
 	_, err := registry.CreateTopic(t.Context(), r.daemon.Registry(), "", spec, []int32{1, 2})
@@ -323,14 +334,32 @@ func TestHoldsPassToTheNextCoordinator(t *testing.T) {
 		resp := r.once(2, &kmsg.FindCoordinatorRequest{CoordinatorKey: r.group, CoordinatorKeys: []string{r.group}}).(*kmsg.FindCoordinatorResponse)
 		return resp.Coordinators[0].NodeID == 2
 	})
-	there := (&holdsRig{kafka: r.kafka, daemon: second}).with(t, r.group)
+	return r, (&holdsRig{kafka: r.kafka, daemon: second}).with(t, r.group)
+}
+
+func TestHoldsGoOnWithoutEtcd(t *testing.T) {
+	soak.Only(t, "a daemon takes seconds to stop without etcd")
+	t.Parallel()
+	r, there := holdsPair(t)
+	m := there.joinHere()
+	there.want("commit", there.commit(2, m, "t", 5), int16(0))
+	r.daemon.Stop()
+	there.want("commit", there.commit(2, m, "t", 6), int16(0))
+	there.want("commit to a further topic", there.commit(2, m, "u", 7), int16(0))
+	there.want("fetch", there.fetch(1, "t"), int64(6))
+	there.daemon.Close() // it cannot end its session
+}
+
+func TestHoldsPassToTheNextCoordinator(t *testing.T) {
+	t.Parallel()
+	r, there := holdsPair(t)
 	m := there.joinHere()
 	there.want("commit", there.commit(2, m, "t", 5), int16(0))
 	there.want("the metric", there.hasMetric("muster_kafka_groups_held 1"), true)
 	former := r.holder()
 	leaves := r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.LeaveGroup}, Observe: true, Count: -1})
 
-	second.Stop()
+	there.daemon.Stop()
 	r.until("daemon 1 to hold the group, although its member is idle", func() bool { return r.hold().Holder == 1 })
 	r.want("leaves", leaves.Hits(), 0)
 	late := r.commitRequest(holdsMember{former.MemberID, 1}, "t", 1)
@@ -351,4 +380,12 @@ func TestHoldsOfAnotherClusterCountAsClientsOfKafka(t *testing.T) {
 	other.want("commit", other.commit(2, holdsMember{}, "t", 6), kerr.UnknownMemberID.Code)
 	other.release()
 	r.want("still held", r.hold().Held, true)
+}
+
+// Kafka 2.8 knows neither ConsumerGroupDescribe nor an OffsetFetch for several groups.
+func TestHoldsInTheOldestKafka(t *testing.T) {
+	t.Parallel()
+	r := startHoldsRig(t, kfake.MaxVersions(kversion.V2_8_0()))
+	holdsTools(r)
+	holdsDeletions(r.with(t, "h"))
 }

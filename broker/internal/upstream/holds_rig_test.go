@@ -34,16 +34,16 @@ type holdsRig struct {
 	old    map[int16]*kgo.Client // of the daemon, by the version of their offset requests
 }
 
-func newHoldsRig(t *testing.T) *holdsRig {
-	kafka := behind.Kafka(t, kfake.SeedTopics(2, "t", "u"))
+func newHoldsRig(t *testing.T, opts ...kfake.Opt) *holdsRig {
+	kafka := behind.Kafka(t, append(opts, kfake.SeedTopics(2, "t", "u"))...)
 	cfg := behind.Config(t, kafka)
 	cfg.HTTP, cfg.ZooKeeperListen = "127.0.0.1:0", freeport.Must()
 	return (&holdsRig{kafka: kafka, daemon: behind.Start(t, cfg)}).with(t, "g")
 }
 
 // startHoldsRig also waits until the daemon has coordinators.
-func startHoldsRig(t *testing.T) *holdsRig {
-	r := newHoldsRig(t)
+func startHoldsRig(t *testing.T, opts ...kfake.Opt) *holdsRig {
+	r := newHoldsRig(t, opts...)
 	r.hold()
 	return r
 }

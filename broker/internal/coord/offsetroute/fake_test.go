@@ -28,6 +28,7 @@ type fakeTopic struct {
 	committer offsetstore.Committer
 	members   offsetstore.Members
 	refusal   error  // of each partition in a commit
+	unread    error  // of each partition in a fetch
 	err       error  // of the group
 	waiting   func() // if set, it is called when the router waits for a commit
 }
@@ -74,6 +75,7 @@ func (f *fakeTopic) Fetch(req *api.OffsetFetchRequest) func(context.Context) err
 		if offset, ok := f.offsets[offsets.TopicPartition{Topic: one.Topic, Partition: one.Partition}]; ok {
 			one.Offset = offset
 		}
+		one.Err = cmp.Or(one.Err, f.unread)
 		if req.Fenced {
 			f.fences = append(f.fences, one.Fence)
 		}

@@ -209,7 +209,8 @@ func (h *Holds) advance(g *group, now time.Time) {
 }
 
 func (h *Holds) logChange(g *group) {
-	was, now := g.logged, status{g.held, g.held && len(g.others) > 0, g.taken && (g.keep || !g.used.IsZero()), g.problem != nil && (g.keep || !g.used.IsZero())}
+	needed := g.keep || g.used.After(g.released) // groups in the registry get a look too
+	was, now := g.logged, status{held: g.held, wanted: g.held && len(g.others) > 0, taken: needed && g.taken, failing: needed && g.problem != nil}
 	if now == was {
 		return
 	}
