@@ -176,9 +176,10 @@ func (c *checker) checkKafkaTopic(name string, t *topicKeys, beingRead bool) {
 }
 
 func (c *checker) checkKafkaHold(name string, g *keys.Group) {
-	hold, asked := c.probes.kafka.holds[name]
+	hold := c.probes.kafka.holds[name]
 	kv := registry.KV{Key: c.root.Group(name).Prefix()}
-	conflict, why := kafkagroup.ReadersOf(g, c.probes.Classic[name]).Conflict(hold)
+	readers := kafkagroup.ReadersOf(g, c.probes.Classic[name])
+	conflict, why := readers.Conflict(hold)
 	var f *Finding
 	switch {
 	case conflict == kafkagroup.ReadTwice:
@@ -187,12 +188,12 @@ func (c *checker) checkKafkaHold(name string, g *keys.Group) {
 		f = c.suspect(CodeKafkaGroupTaken, kv, why)
 	case conflict == kafkagroup.Refused && !c.anyUnreachable():
 		f = c.suspect(CodeKafkaRefuses, kv, "group "+name+": "+why)
-	case !c.unknownToKafka(g) || hold.Held || hold.Taken():
+	case !c.unknownToKafka(g) || hold.Taken() || len(readers.FromKafka) > 0:
 		return
-	case asked && hold.Known:
-		f = c.find(CodeKafkaGroupUnknown, kv, "group "+name+" has "+safetext.Count(len(g.Offsets), "offset")+" in the registry; those of the group in Kafka may be older")
+	case hold.Held && len(g.Clients) > 0: // ZooKeeper members with offsets.storage=kafka
+		return
 	default:
-		f = c.find(CodeKafkaGroupUnknown, kv, "group "+name+" has "+safetext.Count(len(g.Offsets), "offset")+" in the registry, and does not commit to Kafka")
+		f = c.find(CodeKafkaGroupUnknown, kv, "group "+name+" has "+safetext.Count(len(g.Offsets), "offset")+" in the registry, and no migration to Kafka")
 	}
 	f.Group = &name
 }

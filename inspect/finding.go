@@ -139,7 +139,7 @@ func (c Code) Explain() Explanation {
 		return Explanation{Warning, "Kafka no longer has a topic, or --kafka-topics excludes it, so nobody sees it; the daemons delete its offsets 24 h after Kafka has lost it",
 			"if that is intended, wait, or delete the offsets now with muster topics delete; otherwise check Kafka and --kafka-topics"}
 	case CodeKafkaGroupUnknown:
-		return Explanation{Notice, "a group keeps its offsets only in the registry, so a client that connects to Kafka itself would neither wait for it nor go on where it has stopped",
+		return Explanation{Notice, "a group keeps its offsets in the registry, where Kafka does not see them, so a client that connects to Kafka itself would not go on where the group has stopped",
 			"before you start such a client, move the offsets to Kafka with muster offsets migrate"}
 	case CodeOwnerWithoutMember:
 		return Explanation{Error, "an owner key names a consumer that is not registered, so no member may claim the partition",

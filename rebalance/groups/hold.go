@@ -2,6 +2,7 @@ package groups
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -36,7 +37,7 @@ func (d *Description) SetHold(h groupapi.Hold) {
 		k.Holder = &h.Holder
 	}
 	for _, m := range h.Others {
-		k.Clients = append(k.Clients, KafkaClient(m))
+		k.Clients = append(k.Clients, KafkaClient{m.ID, m.ClientID, strings.TrimPrefix(m.Host, "/")})
 	}
 	k.conflict, k.why = d.readers.Conflict(h)
 	switch {

@@ -3,6 +3,7 @@ package kafkagroup
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -26,7 +27,7 @@ func ReadersOf(g *keys.Group, c groupapi.Classic) (r Readers) {
 	for _, id := range slices.Sorted(maps.Keys(g.Members)) {
 		storage, stated := g.Storages[id]
 		switch {
-		case stated && storage.Record.Offsets == registry.StorageRegistry:
+		case stated && storage.Record.Offsets == registry.StorageRegistry && len(g.Offsets) > 0: // without any, it asks Kafka
 			r.FromRegistry = append(r.FromRegistry, id)
 		case !stated && g.Clients[id] == "":
 		case !stated && InRegistryOnly(g): // a ZooKeeper member does not state its store
@@ -73,7 +74,7 @@ func (r Readers) Conflict(h groupapi.Hold) (_ Conflict, why string) {
 func Clients(h groupapi.Hold) string {
 	names := make([]string, len(h.Others))
 	for i, m := range h.Others {
-		names[i] = m.ClientID + " on " + m.Host
+		names[i] = m.ClientID + " on " + strings.TrimPrefix(m.Host, "/")
 	}
 	return Names(names)
 }
