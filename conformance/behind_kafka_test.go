@@ -120,7 +120,7 @@ func (b *kafkaBroker) terminate() {
 
 // restart starts a broker that has ended, and waits until it serves.
 func (b *kafkaBroker) restart() {
-	b.t.Helper()
+	b.jars.t.Helper()
 	b.launch()
 	b.awaitStarted()
 }

@@ -224,7 +224,7 @@ func TestKafkaRefusesTheDaemon(t *testing.T) {
 	write := rightsOfMuster(kadm.OpWrite).Topics("orders")
 	k.revoke(write)
 	producer := s.addProducer("refused", java010, 20)
-	once = c.saysOnce("no right to write", `Write.*orders|orders.*Write`)
+	once = c.saysOnce("no right to write", `right=Write topic=orders`)
 	until(t, patience, "the producer is told", func() bool { return strings.Count(producer.printed(), "TopicAuthorizationException") > 40 })
 	producer.kill()
 	s.producers = nil
@@ -233,7 +233,7 @@ func TestKafkaRefusesTheDaemon(t *testing.T) {
 
 	// A consumer that cannot learn its offsets must wait, and not begin at its reset policy.
 	for what, right := range map[string]*kadm.ACLBuilder{
-		`Read.*orders|orders.*Read`:                 rightsOfMuster(kadm.OpRead).Topics("orders"),
+		`right=Read topic=orders`:                   rightsOfMuster(kadm.OpRead).Topics("orders"),
 		`group=billing.*(?i:authoriz|right|denies)`: groupRights("billing"),
 	} {
 		c.terminate()

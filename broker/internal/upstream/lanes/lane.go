@@ -109,6 +109,11 @@ func (l *lane) fly(f *flight) {
 		}
 		outcomes, throttleMillis := produce(f.ctx, l.client, f)
 		f.cancel()
+		for i := range outcomes {
+			if outcomes[i].ErrorCode == kerr.TopicAuthorizationFailed.Code {
+				l.all.denials.Note(l.all.log, "Write", f.queues[i].Topic)
+			}
+		}
 		f = l.land(f, outcomes, throttleMillis)
 	}
 }

@@ -54,6 +54,7 @@ type Lanes struct {
 	memory   memory
 	held     atomic.Int64 // bytes of the requests that are not done
 	warnedID atomic.Bool
+	denials  upstream.Denials
 
 	converted prometheus.Counter
 	resent    *prometheus.CounterVec

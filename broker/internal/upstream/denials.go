@@ -1,0 +1,31 @@
+package upstream
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+)
+
+// denialInterval is the least time between two lines of the log about the same denial.
+const denialInterval = 10 * time.Minute
+
+// Denials logs that Kafka denies a right on topics. Clients before 0.9 do not know the error
+// code, and those with acks=0 never see it. The zero value is ready, and safe for concurrent use.
+type Denials struct {
+	mu     sync.Mutex
+	since  time.Time
+	logged map[string]bool // topics, since then
+}
+
+// Note logs that Kafka has denied a right, such as "Read", unless it has done so lately.
+func (d *Denials) Note(log *slog.Logger, right, topic string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.logged == nil || time.Since(d.since) >= denialInterval {
+		d.since, d.logged = time.Now(), map[string]bool{}
+	}
+	if !d.logged[topic] {
+		d.logged[topic] = true
+		log.Warn("Kafka denies the daemon's user a right on a topic; add it with kafka-acls", "right", right, "topic", topic)
+	}
+}
