@@ -14,8 +14,8 @@ import (
 
 var allCodecs = []string{"none", "gzip", "snappy", "lz4", "zstd"}
 
-// outsiders are the clients, with what each cannot say or see. Muster refuses zstd to those that
-// fetch by versions before 4; those before 10 get it, and do not know it.
+// outsiders are the clients, with what each cannot say or see. Those that fetch by versions before
+// 10 do not know zstd, and get such batches uncompressed.
 var outsiders = []*outsider{
 	{client: "franz-go", version: "1.22.3", short: true, codecs: allCodecs, write: writeFranz, read: readFranz},
 	{client: "sarama", version: "max", short: true, codecs: allCodecs, write: writeSarama(sarama.MaxVersion), read: readSarama(sarama.MaxVersion)},
@@ -26,19 +26,15 @@ var outsiders = []*outsider{
 	{client: "node-rdkafka", version: "3.6.1", codecs: allCodecs, write: nodeClient("rdkafka").write, writes: rdkafkaJSWrites, read: nodeClient("rdkafka").read, reads: rdkafkaJSReads},
 	{client: "kafkajs", version: "2.2.4", codecs: allCodecs[:3], write: nodeClient("kafkajs").write, writes: kafkaJSWrites, read: nodeClient("kafkajs").read, reads: headersByName,
 		refuses: map[string]string{"lz4": "LZ4 compression not implemented", "zstd": "ZSTD compression not implemented"}},
-	{client: "Java", version: "1.1.1", codecs: allCodecs[:4], write: javaClient("1.1.1").write, read: javaClient("1.1.1").read,
-		refuses: map[string]string{"zstd": "java.lang.IllegalArgumentException: Unknown compression type id: 4"}},
+	{client: "Java", version: "1.1.1", codecs: allCodecs[:4], write: javaClient("1.1.1").write, read: javaClient("1.1.1").read},
 	{client: "Java", version: "2.8.2", codecs: allCodecs, write: javaClient("2.8.2").write, read: javaClient("2.8.2").read},
 	{client: "Java", version: "4.4.0", short: true, codecs: allCodecs, write: javaClient("4.4.0").write, read: javaClient("4.4.0").read},
 	{client: "sarama", version: "0.8.2.0", short: true, codecs: allCodecs[:3], write: writeSarama(sarama.V0_8_2_0), writes: formatZero, read: readSarama(sarama.V0_8_2_0), reads: formatZero,
-		refuses: map[string]string{"lz4": "lz4: invalid header checksum: got 82; expected 1a", "zstd": "kafka server: The requesting client does not support the compression type of given partition"}},
-	{client: "Scala", version: "0.8.2.2", codecs: allCodecs[:4], write: program(scala082).write, silent: true, writes: formatZero, read: program(scala082).read, reads: noTime,
-		refuses: map[string]string{"zstd": "76"}},
+		refuses: map[string]string{"lz4": "lz4: invalid header checksum: got 82; expected 1a"}},
+	{client: "Scala", version: "0.8.2.2", codecs: allCodecs[:4], write: program(scala082).write, silent: true, writes: formatZero, read: program(scala082).read, reads: noTime},
 	{client: "Java", version: "0.8.2.2", codecs: allCodecs[:4], write: javaClient("0.8.2.2").write, writes: formatZero},
-	{client: "Java", version: "0.9.0.1", codecs: allCodecs[:4], write: javaClient("0.9.0.1").write, writes: formatZero, read: javaClient("0.9.0.1").read, reads: noTime,
-		refuses: map[string]string{"zstd": "Unexpected error code 76 while fetching data"}},
-	{client: "Java", version: "0.10.2.2", codecs: allCodecs[:4], write: javaClient("0.10.2.2").write, writes: noHeaders, read: javaClient("0.10.2.2").read, reads: noHeaders,
-		refuses: map[string]string{"zstd": "Unexpected error code: 76."}},
+	{client: "Java", version: "0.9.0.1", codecs: allCodecs[:4], write: javaClient("0.9.0.1").write, writes: formatZero, read: javaClient("0.9.0.1").read, reads: noTime},
+	{client: "Java", version: "0.10.2.2", codecs: allCodecs[:4], write: javaClient("0.10.2.2").write, writes: noHeaders, read: javaClient("0.10.2.2").read, reads: noHeaders},
 }
 
 func noHeaders(r *outRecord) { r.headers = nil }
