@@ -2,6 +2,7 @@ package upstream_test
 
 import (
 	"net"
+	"os"
 	"testing"
 	"time"
 
@@ -12,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
@@ -113,19 +116,43 @@ func TestFetchWithoutKafka(t *testing.T) {
 	}
 }
 
+func TestFetchConnectionsLogInWithTheCurrentPassword(t *testing.T) {
+	t.Parallel()
+	kafka := behind.Kafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "muster", "secret"))
+	file := textFile(t, "secret")
+	cluster, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{SASL: "plain", User: "muster", PasswordFile: file})
+	if err != nil {
+		t.Fatal(err)
+	}
+	raw, err := cluster.Dial(t.Context(), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer raw.Close()
+	if _, err := raw.Send(&kmsg.MetadataRequest{Version: 1}, behind.Patience); err != nil {
+		t.Error(err)
+	}
+	if err := os.WriteFile(file, []byte("wrong"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := cluster.Dial(t.Context(), 0); err == nil {
+		t.Error("the wrong password was accepted")
+	}
+}
+
 // Clients that never take their responses hold the whole buffer.
 func TestFetchBesideClientsThatDoNotRead(t *testing.T) {
 	soak.Only(t, "each group of such clients takes 5 s")
 	const buffer, size, records = 16 << 20, 100_000, 600
 	r := newFetchRig(t, 1, func(cfg *broker.Config) { cfg.KafkaBuffer = buffer })
 	r.write(r.direct, 0, 0, records, size)
-	for client := range 20 {
+	for i := range 20 {
 		conn, err := net.Dial("tcp", r.daemon.Address())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		req := r.request(int64(client*30), 2<<20)
+		req := r.request(int64(i*30), 2<<20)
 		req.Version = 4
 		for id := range int32(20) { // more than the sockets hold
 			if _, err := conn.Write(new(kmsg.RequestFormatter).AppendRequest(nil, req, id)); err != nil {

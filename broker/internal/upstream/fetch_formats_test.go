@@ -205,3 +205,15 @@ func TestFetchCommittedRecords(t *testing.T) {
 		t.Errorf("offset %d follows a transaction that was aborted at the end of the log", read[0])
 	}
 }
+
+// The partitions have more than one response may take.
+func TestFetchServesEveryPartitionInTurn(t *testing.T) {
+	const partitions, records, size = 30, 20, 10_000
+	r := newFetchRig(t, partitions, func(cfg *broker.Config) { cfg.KafkaBuffer = 16 << 20 })
+	for partition := range int32(partitions) {
+		r.write(r.direct, partition, 0, records, size)
+	}
+	for _, version := range []int16{0, 3, 4, 12} {
+		r.expect(r.reader(version, kgo.ConsumeTopics("orders"), kgo.FetchMaxWait(time.Minute)), partitions, 0, records, size)
+	}
+}

@@ -13,6 +13,8 @@ const (
 	// A reader gets a chunk of firstChunk bytes, and of nextChunk if it reads on. When memory is
 	// short it gets what it has asked for, but at least minChunk.
 	minChunk, firstChunk, nextChunk = 32 << 10, 1 << 20, 4 << 20
+	// confirmationBytes is the limit of a job that needs only Kafka's word on an offset.
+	confirmationBytes = 1
 	// maxJobs bounds the partitions in one request for chunks.
 	maxJobs = 512
 )
@@ -196,7 +198,7 @@ func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
 func (j *job) chunkSize(roomy bool, most int) int {
 	switch {
 	case j.size == 0:
-		return 1
+		return confirmationBytes
 	case !roomy: // Kafka exceeds a limit only for the first partition of a response
 		return max(min(j.size, firstChunk), minChunk, j.part.batchSize)
 	case j.onward:
@@ -261,14 +263,20 @@ func (m *machine) answered(r *request, w *want, a *answer, now time.Time) {
 	if p.Bounds != before {
 		p.atEnd.wake()
 	}
-	if w.job == nil || reached < p.visible() {
+	if w.job == nil {
 		return
 	}
-	p.valid, r.progressed = max(p.valid, reached), true
-	if wanted {
+	atEnd := reached >= p.visible()
+	if atEnd {
+		p.valid = max(p.valid, reached)
+	}
+	if atEnd && wanted {
 		m.follow(p, now)
 	}
-	m.endJob(w.job)
+	if atEnd || w.maxBytes == confirmationBytes {
+		r.progressed = true
+		m.endJob(w.job)
+	}
 }
 
 // arrived stores a chunk from Kafka.
@@ -285,7 +293,7 @@ func (m *machine) arrived(p *part, w *want, c *chunk, now time.Time) {
 	}
 	m.store(p, asItCame, c, advances && len(p.atEnd.set) > 0, now)
 	if advances {
-		m.advanced(p, size)
+		m.advanced(p, size, now)
 	}
 }
 

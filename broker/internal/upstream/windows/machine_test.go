@@ -360,3 +360,47 @@ func TestAShortBufferServesReadersInTurn(t *testing.T) {
 		t.Errorf("%d bytes were fetched for %d, until %v", w.fetched, needed, w.now)
 	}
 }
+
+func TestOneRequestConfirmsManyPartitions(t *testing.T) {
+	w := newWorld(t, 1, 128<<20, 20)
+	for _, l := range w.logs {
+		l.add(w.rng, 0, 1, 1000)
+	}
+	for range 2 {
+		w.fetched = 0
+		for number := range int32(len(w.logs)) {
+			w.addReader(Query{Partition: number, Magic: 2, MaxBytes: 2000}).step()
+		}
+		w.quiesce()
+		for _, r := range w.readers {
+			r.query.Waiter.stop()
+			r.due = false
+		}
+		for range 5 {
+			w.pass(trustTime)
+			w.quiesce()
+		}
+	}
+	if w.behind() != "" || w.fetched != len(w.logs[0].batches[0].bytes) {
+		t.Errorf("%d bytes were fetched again; %s", w.fetched, w.behind())
+	}
+}
+
+func TestABatchThatCannotBeConvertedFailsOnlyItsOffsets(t *testing.T) {
+	w := newWorld(t, 1, 128<<20, 1)
+	l := w.logs[0]
+	for range 3 {
+		l.add(w.rng, 0, 1, 100)
+	}
+	l.batches[1].bytes[100] ^= 1
+	for i, want := range []error{nil, kerr.CorruptMessage, nil} {
+		q := Query{Topic: "orders", Epoch: -1, Offset: l.batches[i].BaseOffset, MaxBytes: 1000, Waiter: &Waiter{Wake: func() {}}}
+		r := w.machine.read(&q, w.now)
+		for ; r.State == Coming; r = w.machine.read(&q, w.now) {
+			w.quiesce()
+		}
+		if !errors.Is(r.Err, want) || want == nil && r.Next != l.batches[i].Next() {
+			t.Errorf("batch %d: %+v", i, r)
+		}
+	}
+}

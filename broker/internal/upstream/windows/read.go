@@ -74,6 +74,8 @@ type Waiter struct {
 
 	in      *waiters
 	offset  int64
+	form    form // that its reader takes
+	zstd    bool
 	refusal error // of that offset
 	bounds  Bounds
 }
@@ -145,6 +147,7 @@ func (m *machine) read(q *Query, now time.Time) Result {
 	if q.Magic < recordbatch.Magic {
 		f = asMagic0 + form(q.Magic)
 	}
+	w.form, w.zstd = f, q.Zstd
 	for {
 		c, raw := p.lookup(f, q.Zstd, r.Next)
 		if c == nil && raw == nil || r.Next < p.Start {
@@ -210,7 +213,7 @@ func wrapperExceeds(b []byte, room int) bool {
 }
 
 // confirmed reports whether the chunks of p may be served. If not, the reader waits while Kafka is
-// asked for a single batch.
+// asked about its offset.
 func (m *machine) confirmed(p *part, q *Query, r *Result, now time.Time) bool {
 	key := jobKey{asItCame, r.Next}
 	switch {

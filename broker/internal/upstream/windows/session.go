@@ -72,9 +72,15 @@ func (m *machine) leaveSession(p *part, now time.Time) {
 
 // advanced notes that the window has grown. Once all readers are further behind than the window
 // reaches, the session would only bring what they have to fetch again.
-func (m *machine) advanced(p *part, size int) {
+func (m *machine) advanced(p *part, size int, now time.Time) {
 	p.source.changed[p] = struct{}{}
 	p.ahead += size
+	for w := range p.atEnd.set {
+		if c, raw := p.lookup(w.form, w.zstd, w.offset); c == nil && raw != nil {
+			w.stop() // its reader would wake up only to wait for this conversion
+			m.want(p, jobKey{w.form, w.offset}, now).waiters.add(w, w.offset)
+		}
+	}
 	p.atEnd.wake()
 	if p.ahead > windowBytes/2 {
 		m.unfollow(p)
