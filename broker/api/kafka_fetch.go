@@ -34,6 +34,8 @@ const (
 	comingWait = 5 * time.Second
 	// gatherWait is how long a response with records waits for those of its other partitions.
 	gatherWait = 250 * time.Millisecond
+	// headWait is the same for the head of a request. See kafkaFetch.
+	headWait = 2 * time.Second
 	// leastWait is the least wait at the end of a log. A record that Kafka has just acknowledged to a
 	// producer may still be on its way here.
 	leastWait = 10 * time.Millisecond
@@ -49,6 +51,11 @@ type kafkaFetch struct {
 	own     []sessionPart // of that one
 	hurried atomic.Bool
 	states  [windows.Late + 1]int // of the parts
+
+	// Kafka gives the first partition that has records at least one batch, and clients rotate their
+	// partitions to get on with each. Here records arrive in any order. heads lists the partitions
+	// that were coming while the response was empty, and the first of them keeps that right.
+	heads []*kafkaPart
 }
 
 // Hurry implements windows.Holder.
@@ -68,6 +75,7 @@ type kafkaPart struct {
 	aborted []windows.Transaction
 	bounds  windows.Bounds
 	state   windows.State
+	listed  bool // it has been among the heads
 }
 
 // inKafka returns nil unless a partition is in Kafka.
@@ -99,7 +107,8 @@ func (f *fetching) runKafka(ctx context.Context, wait time.Duration, draining <-
 	began := time.Now()
 	var answerable time.Time
 	var timer *time.Timer
-	for !f.stuffed && !k.hurried.Load() {
+	for !k.hurried.Load() {
+		f.readHead()
 		if answerable.IsZero() && (f.bytes > 0 || f.failed) {
 			answerable = time.Now()
 		}
@@ -128,6 +137,8 @@ func (f *fetching) runKafka(ctx context.Context, wait time.Duration, draining <-
 func (f *fetching) deadline(began, answerable time.Time, wait time.Duration) time.Time {
 	coming, late := f.kafka.states[windows.Coming] > 0, f.kafka.states[windows.Late] > 0
 	switch {
+	case f.stuffed:
+		wait, coming = 0, false
 	case answerable.IsZero() && (coming || late):
 		return began.Add(max(wait, comingWait))
 	case answerable.IsZero():
@@ -138,7 +149,29 @@ func (f *fetching) deadline(began, answerable time.Time, wait time.Duration) tim
 	if coming {
 		wait = max(wait, answerable.Sub(began)+gatherWait)
 	}
+	if len(f.kafka.heads) > 0 {
+		wait = max(wait, headWait)
+	}
 	return began.Add(wait)
+}
+
+// readHead passes the right of the first partition on, until one has records or is still coming.
+func (f *fetching) readHead() {
+	for k := f.kafka; len(k.heads) > 0; k.heads = k.heads[1:] {
+		head := k.heads[0]
+		part := &f.parts[head.watched.follow.place-1]
+		if part.kafka != nil && part.bytes == 0 && head.state <= windows.Full { // it has had no room
+			f.setState(head, windows.More)
+			f.readKafka(part)
+		}
+		if part.bytes > 0 {
+			k.heads = nil
+			return
+		}
+		if head.state == windows.Coming {
+			return
+		}
+	}
 }
 
 func (f *fetching) readWithoutSession() {
@@ -206,6 +239,9 @@ func (f *fetching) readKafka(part *fetchPart) {
 			r.State = windows.Full
 		}
 		f.setState(k, r.State)
+		if r.State == windows.Coming && f.bytes == 0 && !k.listed {
+			f.kafka.heads, k.listed = append(f.kafka.heads, k), true
+		}
 		f.stuffed = f.stuffed || f.bytes > 0 && f.bytes >= f.maxBytes
 		if r.Region == nil || r.State != windows.More {
 			return
@@ -224,10 +260,11 @@ func (f *fetching) query(part *fetchPart) *windows.Query {
 	q := &windows.Query{Topic: part.ref.name, ID: k.id, Partition: part.number, Epoch: part.epoch, Committed: f.committed, Offset: part.next,
 		Magic: f.magic(), Zstd: f.version >= fetchZstd, Content: part.bytes > 0 && f.ready(), Waiter: k.watched.follow.waiter, Holder: f.kafka}
 	own, left := int(part.maxBytes)-part.bytes, f.maxBytes-f.bytes
+	first := f.bytes == 0 || part.bytes == 0 && len(f.kafka.heads) > 0 && f.kafka.heads[0] == k
 	switch {
-	case f.stuffed:
+	case f.stuffed && !first:
 	case f.version >= fetchWholeMessages:
-		q.MaxBytes, q.Whole = min(own, left), f.bytes == 0
+		q.MaxBytes, q.Whole = min(own, left), first
 	default:
 		// Such a client takes a lone piece for a message that is too large for it, so only its own
 		// limit may cut one.
@@ -263,6 +300,9 @@ func (f *fetching) tellKafka(part *fetchPart) {
 		if out.LastStableOffset <= part.next {
 			out.LastStableOffset = -1
 		}
+	}
+	if part.bytes == 0 && k.state == windows.AtEnd && part.next > part.offset && f.version < fetchRecordBatches {
+		out.HighWatermark = part.offset // only control batches follow, which this client cannot get past
 	}
 	for _, t := range k.aborted {
 		out.AbortedTransactions = append(out.AbortedTransactions, kmsg.FetchResponseTopicPartitionAbortedTransaction{ProducerID: t.Producer, FirstOffset: t.First})

@@ -9,6 +9,7 @@
 //
 //	producer (Produce 0-2)  ->  ToBatches    ->  log
 //	log                     ->  FromBatches  ->  consumer (Fetch 0-3)
+//	log of any age          ->  Converter    ->  many consumers (Fetch 0-9)
 //
 // All functions are pure. What comes from outside never makes them panic, nor take
 // more memory than a small multiple of maxInner.

@@ -58,7 +58,7 @@ func (c *Cluster) NewClient(opts ...kgo.Opt) (*Client, error) {
 }
 
 func (c *Cluster) newClient(dial func(context.Context, string, string) (net.Conn, error), opts []kgo.Opt) *Client {
-	own := []kgo.Opt{kgo.Dialer(dial), kgo.ClientID(fmt.Sprintf("muster-%d", c.opts.BrokerID)), kgo.DisableClientMetrics(), kgo.WithHooks(c.metrics)}
+	own := []kgo.Opt{kgo.Dialer(dial), kgo.ClientID(c.clientID()), kgo.DisableClientMetrics(), kgo.WithHooks(c.metrics)}
 	return &Client{cluster: c, opts: append(own, opts...), links: map[string]*link{}}
 }
 

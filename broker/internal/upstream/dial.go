@@ -21,12 +21,14 @@ func (c *Cluster) Dial(ctx context.Context, broker int32) (*client.Raw, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", address, c.opts.Dialer.Explain(err))
 	}
-	raw, err := c.opts.Dialer.Login(ctx, conn, fmt.Sprintf("muster-%d", c.opts.BrokerID))
+	raw, err := c.opts.Dialer.Login(ctx, conn, c.clientID())
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
 	return raw, nil
 }
+
+func (c *Cluster) clientID() string { return fmt.Sprintf("muster-%d", c.opts.BrokerID) }
 
 // Observe counts a request on a connection from Dial in the metrics.
 func (c *Cluster) Observe(ctx context.Context, key kmsg.Key, began time.Time, throttled time.Duration, err error) {

@@ -40,6 +40,15 @@ func TestFetchOutOfRange(t *testing.T) {
 			t.Errorf("offset %d: error %d, start %d, end %d", offset, got.ErrorCode, got.LogStartOffset, got.HighWatermark)
 		}
 	}
+	// A deposed leader calls an offset out of range that its successor has.
+	r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.OffsetOutOfRange, When: func(req kmsg.Request) bool {
+		return req.(*kmsg.FetchRequest).IsolationLevel == 1
+	}})
+	committed, began := r.request(7, 1000), time.Now()
+	committed.IsolationLevel = 1 // nothing is buffered for that level
+	if got := r.send(c, committed); got.ErrorCode != 0 && time.Since(began) < 2*time.Second {
+		t.Errorf("error %d for an offset within the log", got.ErrorCode)
+	}
 	if err := r.kafka.DeleteRecords("orders", 0, 10); err != nil { // behind the daemon's back
 		t.Fatal(err)
 	}

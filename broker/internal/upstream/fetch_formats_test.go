@@ -204,6 +204,15 @@ func TestFetchCommittedRecords(t *testing.T) {
 	if read := offsets(r.poll(consumer, 1)[0]); read[0] != 8 {
 		t.Errorf("offset %d follows a transaction that was aborted at the end of the log", read[0])
 	}
+	transaction(5) // offset 9
+	if err := producer.EndTransaction(r.ctx, kgo.TryCommit); err != nil {
+		t.Fatal(err)
+	}
+	r.poll(consumer, 1)
+	// An old client that reads to the end stops before the last marker.
+	if got := r.send(r.reader(1), r.request(10, 1000)); got.HighWatermark != 10 {
+		t.Errorf("an old client is told that the log ends at %d", got.HighWatermark)
+	}
 }
 
 // The partitions have more than one response may take.
@@ -215,5 +224,21 @@ func TestFetchServesEveryPartitionInTurn(t *testing.T) {
 	}
 	for _, version := range []int16{0, 3, 4, 12} {
 		r.expect(r.reader(version, kgo.ConsumeTopics("orders"), kgo.FetchMaxWait(time.Minute)), partitions, 0, records, size)
+	}
+}
+
+// Partition 1 is in the buffer and fills the response at once. Partition 0 is not, but is the first.
+func TestFetchServesTheFirstPartitionThoughItComesLast(t *testing.T) {
+	r := newFetchRig(t, 2, nil)
+	r.write(r.direct, 0, 0, 1, 5000)
+	r.write(r.direct, 1, 0, 1, 5000)
+	c, req := r.reader(11), r.request(0, 100)
+	first := req.Topics[0].Partitions[0]
+	req.MaxBytes, req.Topics[0].Partitions[0].Partition = 100, 1
+	r.send(c, req)
+	req.Topics[0].Partitions = []kmsg.FetchRequestTopicPartition{first, req.Topics[0].Partitions[0]}
+	began := time.Now()
+	if got := r.send(c, req); len(got.RecordBatches) == 0 && time.Since(began) < 2*time.Second {
+		t.Errorf("no records, and error %d", got.ErrorCode)
 	}
 }

@@ -1,6 +1,7 @@
 package windows
 
 import (
+	"maps"
 	"math/bits"
 	"slices"
 	"time"
@@ -37,13 +38,13 @@ type claim struct {
 	granted chan *block // has room for one
 }
 
-// blockSize rounds a size up to one of eight steps between two powers of two, so that blocks can
-// be used again.
+// blockSize rounds a size up to a power of two, or one and a half times one. With so few sizes,
+// most blocks can be used again.
 func blockSize(size int) int {
 	if size < minMapped {
 		return size
 	}
-	step := max(1<<(bits.Len(uint(size))-4), pageSize)
+	step := max(1<<(bits.Len(uint(size))-2), pageSize)
 	return (size + step - 1) / step * step
 }
 
@@ -193,7 +194,7 @@ func (b *buffer) shed(keep int) {
 	if b.spareBytes <= keep {
 		return
 	}
-	for size := range b.spare {
+	for _, size := range slices.Sorted(maps.Keys(b.spare)) { // small ones are the cheapest to replace
 		for len(b.spare[size]) > 0 && b.spareBytes > keep {
 			b.unmap(b.takeSpare(size))
 		}

@@ -34,6 +34,7 @@ type job struct {
 	wanted  time.Time // when a reader last had a use for it
 
 	started, ended bool
+	barren         bool // Kafka has had no records for it, although its offset is below the end
 }
 
 type sourceKey struct {
@@ -329,6 +330,10 @@ func (m *machine) refused(j *job, a *answer, now time.Time) {
 		m.fail(p, now)
 		return
 	}
+	if a.err == kerr.OffsetOutOfRange && 0 <= a.Start && a.Start <= j.offset && j.offset <= a.End {
+		m.fail(p, now) // the log has just grown, or this broker has not learned that it leads no more
+		return
+	}
 	j.waiters.refuse(fmt.Errorf("fetch offset %d from Kafka: %w", j.offset, a.err), a.Bounds)
 	m.endJob(j)
 	switch {
@@ -353,7 +358,10 @@ func (m *machine) finish(r *request, session int32, err error, now time.Time) {
 		case err != nil:
 			m.fail(w.part, now)
 		case !r.progressed:
-			w.part.retryAt = now.Add(tickInterval / 2)
+			// Compaction may have left nothing, but a quota or tiered storage gives the same answer. So
+			// the offsets are not skipped.
+			w.part.retryAt, w.job.barren = now.Add(tickInterval/2), true
+			w.job.waiters.wake()
 		}
 	}
 }

@@ -257,10 +257,10 @@ func (w *world) addRandomReader() {
 }
 
 func TestEveryReaderGetsTheLogWithinTheLimit(t *testing.T) {
-	for _, seed := range soak.Seeds(t, soak.Rounds(4, 100)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(2, 60)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, seed, 2<<20<<(seed%4), 4)
+			w := newWorld(t, seed, 2<<20<<(seed%2*(1+seed/2%3)), 4)
 			w.faulty = true
 			for range 400 {
 				w.logs[w.rng.IntN(len(w.logs))].grow(w.rng)

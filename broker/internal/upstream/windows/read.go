@@ -53,7 +53,7 @@ const (
 	AtEnd
 	// Coming: Kafka is asked, or its records are converted. The Waiter is woken with the outcome.
 	Coming
-	// Late is like Coming, for a partition whose last request has failed.
+	// Late is like Coming, for a partition whose last request has failed or brought nothing.
 	Late
 )
 
@@ -257,7 +257,7 @@ func (m *machine) await(p *part, key jobKey, q *Query, r *Result, now time.Time)
 	}
 	j.waiters.add(q.Waiter, key.offset)
 	r.State = Coming
-	if key.form == asItCame && !p.failing.IsZero() {
+	if key.form == asItCame && (j.barren || !p.failing.IsZero()) {
 		r.State = Late
 	}
 	return j
