@@ -22,6 +22,15 @@ func (d *Daemon) assembleHolds() {
 	})
 }
 
+// cutFromKafka returns leaders.Options.Unfit. A coordinator without Kafka would lose its holds,
+// while the consumers of its groups go on reading through the other daemons.
+func (d *Daemon) cutFromKafka() func() bool {
+	if d.kafka == nil {
+		return nil
+	}
+	return func() bool { return d.serving.Load() && !d.mirror.Leads() } // the mirror starts before the server
+}
+
 func (d *Daemon) startHolds() { d.work.Go(func() { d.holds.holder.Run(d.ctx) }) }
 
 func (d *Daemon) holdsOptions(o *api.Options) { o.Kafka.Holds = d.coordinator }

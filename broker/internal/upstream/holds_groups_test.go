@@ -3,8 +3,10 @@ package upstream_test
 import (
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -29,6 +31,7 @@ func TestHolds(t *testing.T) {
 	r.run("hand-over-and-back", holdsHandOver)
 	r.run("classic-members", holdsClassicMembers)
 	r.run("members-stop-when-the-hold-is-lost", holdsLostUnderMembers)
+	r.run("owners-stop-when-the-hold-is-lost", holdsLostUnderOwners)
 	r.run("tools-leave-no-hold", holdsTools)
 	r.run("fences", holdsFences)
 	r.run("ZooKeeper-members", holdsZooKeeper)
@@ -98,7 +101,10 @@ func holdsHandOver(r *holdsRig) {
 
 	r.leaveKafka(m)
 	r.want("where the old client goes on", r.fetch(1, "t"), int64(20))
-	r.want("held again", r.hold().Held, true)
+	r.want("held for what may be a monitor of the lag", r.hold().Held, false)
+	r.zooKeeperMember()
+	r.want("fetch", r.fetch(1, "t"), int64(20))
+	r.want("held for a member", r.hold().Held, true)
 }
 
 func holdsClassicMembers(r *holdsRig) {
@@ -196,8 +202,7 @@ func holdsFences(r *holdsRig) {
 	second, secondToken := claim("b")
 	r.want("the former owner's commit", commit(first, firstToken, 6), "stored false, fenced true")
 	r.want("in Kafka", r.inKafka("t").Offset, int64(5))
-	r.evict()
-	r.want("a commit while clients of Kafka have the group", commit(second, secondToken, 7), "stored false, fenced true")
+	r.want("the new owner's commit", commit(second, secondToken, 7), "stored true, fenced false")
 }
 
 // zooKeeperMember registers a member of Kafka 0.8.
@@ -251,6 +256,17 @@ func holdsZooKeeper(r *holdsRig) {
 	r.want("fetch of version 0", r.fetch(0, "t"), int64(60))
 	r.want("commit of version 0", r.commit(0, holdsMember{}, "t", 61), int16(0))
 	r.want("in Kafka", r.inKafka("t").Offset, int64(61))
+}
+
+func holdsLostUnderOwners(r *holdsRig) {
+	c, dir := r.zooKeeperMember()
+	c.Must(zk.Create(dir+"/owners/t/0", "m-0", zk.Ephemeral))
+	r.want("commit, as with offsets.storage=kafka", r.commit(1, holdsMember{}, "t", 5), int16(0))
+	r.evict()
+	r.until("the end of the member's session", func() bool {
+		owner, _, err := registry.GetKey(r.Context(), r.daemon.Registry(), registry.Root("").Group(r.group).Owner(registry.Partition{Topic: "t"}))
+		return owner == nil && err == nil
+	})
 }
 
 func holdsPhaseRegistry(r *holdsRig) {
@@ -321,8 +337,8 @@ func holdsMissingRight(r *holdsRig) {
 }
 
 // holdsPair returns rigs at two daemons, for a group that the second coordinates. The first has etcd.
-func holdsPair(t *testing.T) (r, there *holdsRig) {
-	r = newHoldsRig(t)
+func holdsPair(t *testing.T, opts ...kfake.Opt) (r, there *holdsRig) {
+	r = newHoldsRig(t, opts...)
 	cfg := r.daemon.Peer(t, 2)
 	cfg.ZooKeeperListen, cfg.SessionTimeout = "", behind.Patience
 	second := behind.Start(t, cfg) // before there are coordinators, so that it gets some
@@ -348,6 +364,23 @@ func TestHoldsGoOnWithoutEtcd(t *testing.T) {
 	there.want("commit to a further topic", there.commit(2, m, "u", 7), int16(0))
 	there.want("fetch", there.fetch(1, "t"), int64(6))
 	there.daemon.Close() // it cannot end its session
+}
+
+func TestHoldsLeaveADaemonThatIsCutOff(t *testing.T) {
+	soak.Only(t, "Kafka counts as down after 10 s")
+	t.Parallel()
+	var cut atomic.Pointer[string]
+	r, there := holdsPair(t, kfake.ListenFn(func(network, address string) (net.Listener, error) {
+		l, err := net.Listen(network, address)
+		return mirrorCut{l, &cut}, err
+	}))
+	m := there.joinHere()
+	cut.Store(new("muster-2"))
+	r.until("daemon 1 to hold the group", func() bool {
+		found, _ := r.tool.Holds(t.Context(), r.group)
+		return found[r.group].Holder == 1
+	})
+	r.want("commit", r.commit(2, m, "t", 6), int16(0))
 }
 
 func TestHoldsPassToTheNextCoordinator(t *testing.T) {

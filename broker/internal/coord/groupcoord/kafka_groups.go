@@ -35,11 +35,42 @@ func (m *Manager) ConfirmLead(ctx context.Context, p int32) error {
 // surveyLoop tells the holder which groups have members, until ctx ends. While the registry cannot
 // be read it tells nothing, and every hold stays.
 func (m *Manager) surveyLoop(ctx context.Context) {
+	stopped := map[string]bool{}
 	for pause.Sleep(ctx, surveyInterval) {
-		if s, err := m.survey(ctx); err == nil {
-			m.opts.Holds.Surveyed(s)
+		s, err := m.survey(ctx)
+		if err != nil {
+			continue
+		}
+		before := stopped
+		stopped = map[string]bool{}
+		for _, name := range m.opts.Holds.Surveyed(s) {
+			stopped[name] = before[name] || m.stopOwners(ctx, name) == nil // once: a member may claim, and then wait
 		}
 	}
+}
+
+// stopOwners ends the sessions of the registry's members that own partitions of a group which clients
+// of Kafka have got. Nothing else stops a consumer of Kafka 0.8, or one that commits nothing. They
+// register again, and wait for their offsets.
+func (m *Manager) stopOwners(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	keys, err := m.opts.Roster.Keys(ctx, false)
+	if err != nil {
+		return err
+	}
+	ended := map[registry.LeaseID]bool{0: true}
+	for _, kv := range keys.WithPrefix(m.opts.Root.Group(name).Owners()) {
+		if ended[kv.Lease] {
+			continue
+		}
+		if err := m.opts.Store.Revoke(ctx, kv.Lease); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
+			return err
+		}
+		ended[kv.Lease] = true
+		m.opts.Logger.Warn("session of a member ended, because its group is not held in Kafka", "group", name, "owner", fmt.Sprintf("%.256s", kv.Value))
+	}
+	return nil
 }
 
 func (m *Manager) survey(ctx context.Context) (holds.Survey, error) {
@@ -95,7 +126,7 @@ func (m *Manager) holdFirst(name string) func(context.Context) (kmsg.Response, e
 	if held, _ := m.opts.Holds.State(name); held || err != nil {
 		return nil
 	}
-	hold := m.opts.Holds.Submit(&holds.Request{Kind: holds.Acquire, Group: name, Shard: p})
+	hold := m.opts.Holds.Submit(&holds.Request{Kind: holds.Acquire, Group: name, Shard: p, Sender: holds.Member})
 	return func(ctx context.Context) (kmsg.Response, error) {
 		if err := hold.Wait(ctx); err != nil {
 			return nil, askAgain(err)

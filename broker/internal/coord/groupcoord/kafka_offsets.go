@@ -81,10 +81,7 @@ func (current heldOffsets) MovesBack(req *offsets.CommitRequest) bool {
 
 // awaitKafka waits for the holder, and takes in its results.
 func (c *topicCommit) awaitKafka(ctx context.Context) error {
-	err := c.inKafka.Wait(ctx)
-	// Only a fenced commit makes Muster's consumer stop reading. It then waits for its offsets.
-	stop := err == holds.ErrTaken && c.req.Fenced && c.req.Caller == api.CallerConsumer
-	if err != nil && !stop {
+	if err := c.inKafka.Wait(ctx); err != nil {
 		return err
 	}
 	results := c.inKafka.Offsets
@@ -92,7 +89,7 @@ func (c *topicCommit) awaitKafka(ctx context.Context) error {
 		if code != offsets.CodeNone {
 			continue
 		}
-		if stop || results[0].Err == holds.ErrChanged {
+		if results[0].Err == holds.ErrChanged {
 			c.codes[i] = offsets.CodeFenced
 		} else {
 			c.req.Commits[i].Err = results[0].Err
@@ -126,7 +123,7 @@ func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.C
 		}
 		if refusal == nil && len(list) > 0 && !req.Peek {
 			hold = &holds.Request{Kind: holds.Acquire, Group: req.Group, Shard: p, Offsets: list}
-			if req.Fenced {
+			if req.Fenced || t.active(req.Group) {
 				hold.Sender = holds.Member
 			}
 			m.opts.Holds.Submit(hold)
@@ -141,7 +138,7 @@ func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.C
 			return refusal
 		}
 		if hold != nil {
-			if err := hold.Wait(ctx); err != nil {
+			if err := m.awaitHold(ctx, hold); err != nil {
 				return askAgain(err)
 			}
 		}
@@ -155,6 +152,19 @@ func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.C
 		}
 		return askAgain(err)
 	}
+}
+
+// awaitHold waits for an Acquire. If that has left the group to clients of Kafka, it repeats it for
+// a member that has registered since the last survey.
+func (m *Manager) awaitHold(ctx context.Context, r *holds.Request) error {
+	if err := r.Wait(ctx); err != nil || r.WasHeld {
+		return err
+	}
+	keys, err := m.opts.Roster.Keys(ctx, true)
+	if err != nil || len(keys.WithPrefix(m.opts.Root.Group(r.Group).IDs())) == 0 {
+		return err
+	}
+	return m.opts.Holds.Submit(&holds.Request{Kind: holds.Acquire, Group: r.Group, Shard: r.Shard, Sender: holds.Member, Offsets: r.Offsets}).Wait(ctx)
 }
 
 // askAgain turns a failure of the holder into the one code on which all consumers wait. On most

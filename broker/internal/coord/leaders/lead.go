@@ -110,6 +110,9 @@ func (l *Leaders) nextPlan() (view catalog.Coordination, next plan, vacancies bo
 	_, registered := l.registration(&view)
 	next = l.planner.plan(session{registered, l.opts.SessionTimeout}, now)
 	next.drop = append(next.drop, deposed...)
+	if l.opts.Unfit != nil && l.opts.Unfit() && l.planner.othersLive(now) {
+		next.take, next.giveUp = nil, slices.Sorted(maps.Keys(l.planner.taken))
+	}
 	next.take = slices.DeleteFunc(next.take, func(s catalog.State) bool { return l.leaving || l.withheld[s.Partition] })
 	withheld := func(p int32) bool { return l.withheld[p] } // its move ends the lead
 	next.drop, next.giveUp = slices.DeleteFunc(next.drop, withheld), slices.DeleteFunc(next.giveUp, withheld)

@@ -39,7 +39,7 @@ type Session interface {
 	Lease() registry.LeaseID
 }
 
-// Options configure Leaders. All fields but Died are required.
+// Options configure Leaders. All fields but Died and Unfit are required.
 type Options struct {
 	BrokerID       int32
 	Topic          string
@@ -53,6 +53,9 @@ type Options struct {
 	Dial        func(ctx context.Context, network, address string) (net.Conn, error)
 	// Died is called when another daemon is known to be dead.
 	Died func(context.Context)
+	// Unfit reports whether this daemon cannot coordinate groups now, while another one can. It then
+	// leads no partition in etcd. It must not block.
+	Unfit func() bool
 	// MarkDirectory records in the data directory whether the topic uses etcd.
 	MarkDirectory func(usesEtcd bool) error
 	// Import replaces a partition's log on disk; see logs.Manager.
@@ -115,6 +118,7 @@ func New(o Options) *Leaders {
 		moves: metric.CountersBy(o.Metrics, "coordinator_moves_total", "Partitions that this daemon has moved, by their new store.",
 			"store", registry.StoreEtcd, registry.StoreDisk),
 	}
+	l.planner.mayBeUnfit = o.Unfit != nil
 	l.writer = etcdlog.NewWriter(etcdlog.Options{Store: o.Store, Patience: o.CommitTimeout, Deposed: func() { pause.Signal(l.wakeLeads) }, Metrics: o.Metrics, Logger: o.Logger})
 	metric.GaugeFunc(o.Metrics, "coordinator_partitions_in_etcd", "Partitions in etcd that this daemon leads.", func() int {
 		l.mu.RLock()

@@ -40,6 +40,8 @@ type peer struct {
 type planner struct {
 	self int32
 	view catalog.Coordination
+	// mayBeUnfit says that a living daemon may refuse partitions; see Options.Unfit.
+	mayBeUnfit bool
 
 	peers   map[int32]*peer
 	taken   map[int32]int64     // the partitions led here, with the revisions of their takes
@@ -193,6 +195,9 @@ func (p *planner) distribute(next *plan, counts map[int32]int, vacant []catalog.
 		since[s.Partition] = cmp.Or(p.vacant[s.Partition], now)
 		if now.Sub(since[s.Partition]) >= time.Duration(slices.Index(line, p.self))*turn {
 			next.take = append(next.take, s)
+			if p.mayBeUnfit && line[0] != p.self { // it would not take the next one either
+				p.balance = now.Add(settleTime)
+			}
 		}
 	}
 	p.vacant = since

@@ -62,6 +62,15 @@ func (t *localTopic) Fetch(ctx context.Context, group string) (map[migrate.Topic
 	return found, nil
 }
 
+// refusedByMembers tells the group's members here from clients of Kafka, which cause the same error.
+func (t *localTopic) refusedByMembers(ctx context.Context, group string) bool {
+	if !t.r.opts.InKafka {
+		return true
+	}
+	members, _ := t.r.opts.Topic.Members(ctx, group)
+	return members.Active
+}
+
 func (t *localTopic) Commit(ctx context.Context, group string, writes []migrate.Write) (errs []error, err error) {
 	topics := t.r.opts.Cluster.Snapshot().Topics
 	for part := range slices.Chunk(writes, client.CommitBatch) {
@@ -74,7 +83,7 @@ func (t *localTopic) Commit(ctx context.Context, group string, writes []migrate.
 		req := localEcho(group, commits)
 		req.Caller = api.CallerMigration
 		switch err := t.r.commitToTopic(req)(ctx); {
-		case errors.Is(err, kerr.UnknownMemberID):
+		case errors.Is(err, kerr.UnknownMemberID) && t.refusedByMembers(ctx, group):
 			// The key was lost and claimed again under live members, whose offsets count.
 			return make([]error, len(writes)), nil
 		case err != nil:

@@ -35,12 +35,13 @@ func (h *Holds) Describe(ctx context.Context, names []string) []client.Hold {
 	list := make([]client.Hold, len(names))
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	now := time.Now()
 	for i, v := range views {
 		list[i] = client.Hold{Known: v.known, Held: v.own != "", Holder: v.holder, Others: v.others}
 		if g := h.groups[names[i]]; errs[i] != nil {
 			list[i].Problem = "describe the group in Kafka: " + errs[i].Error()
-		} else if g != nil && g.problem != nil {
-			list[i].Problem = g.problem.Error()
+		} else if g != nil && g.trouble(now) != nil {
+			list[i].Problem = g.trouble(now).Error()
 		}
 	}
 	return list

@@ -205,12 +205,13 @@ func (h *Holds) advance(g *group, now time.Time) {
 			h.advance(g, now)
 		})
 	}
-	h.logChange(g)
+	h.logChange(g, now)
 }
 
-func (h *Holds) logChange(g *group) {
+func (h *Holds) logChange(g *group, at time.Time) {
+	trouble := g.trouble(at)
 	needed := g.keep || g.used.After(g.released) // groups in the registry get a look too
-	was, now := g.logged, status{held: g.held, wanted: g.held && len(g.others) > 0, taken: needed && g.taken, failing: needed && g.problem != nil}
+	was, now := g.logged, status{held: g.held, wanted: g.held && len(g.others) > 0, taken: needed && g.taken, failing: needed && trouble != nil}
 	if now == was {
 		return
 	}
@@ -225,11 +226,13 @@ func (h *Holds) logChange(g *group) {
 	if now.wanted && !was.wanted {
 		log.Info("a client of Kafka waits for the group", "client", g.others[0].ClientID, "host", g.others[0].Host)
 	}
-	if now.taken && !was.taken && len(g.others) > 0 {
+	if now.taken && !was.taken && len(g.others) == 0 {
+		log.Warn("Kafka has not confirmed the hold for too long; the group's consumers here wait")
+	} else if now.taken && !was.taken {
 		log.Warn("clients of Kafka have the group; its consumers here wait", "client", g.others[0].ClientID, "host", g.others[0].Host)
 	}
 	if now.failing && !was.failing {
-		log.Warn("a request about the group in Kafka has failed; retrying", "error", g.problem)
+		log.Warn("cannot serve the group in Kafka; retrying", "error", trouble)
 	}
 }
 
@@ -249,7 +252,8 @@ type Members struct {
 }
 
 // Surveyed holds the groups that have members, and releases those that have had none for long enough.
-func (h *Holds) Surveyed(s Survey) {
+// It returns the groups whose members need the hold and do not have it, because clients of Kafka do.
+func (h *Holds) Surveyed(s Survey) (lost []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for name, members := range s.Groups {
@@ -271,7 +275,11 @@ func (h *Holds) Surveyed(s Survey) {
 		} else {
 			h.advance(g, now)
 		}
+		if g.keep && g.taken {
+			lost = append(lost, name)
+		}
 	}
+	return lost
 }
 
 // Abandon fails the requests of a shard that this daemon no longer coordinates.
@@ -286,7 +294,7 @@ func (h *Holds) Abandon(shard int32) {
 	}
 }
 
-// State reports whether this daemon holds a group, or else has lately seen that clients of Kafka
+// State reports whether this daemon holds a group, or else has reason to think that clients of Kafka
 // have it. It does not ask Kafka.
 func (h *Holds) State(name string) (held, taken bool) {
 	h.mu.Lock()

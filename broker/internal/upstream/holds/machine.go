@@ -23,7 +23,9 @@ const (
 	wantedInterval = 250 * time.Millisecond
 	// takenInterval is the time between two looks at a group that clients of Kafka have.
 	takenInterval = 500 * time.Millisecond
-	// memberGrace keeps a group held while its members restart, and after an outsider's fetch.
+	// lapseAfter is how long a hold counts without a word from Kafka. An action takes up to 10 s more.
+	lapseAfter = sessionTimeout - 15*time.Second
+	// memberGrace keeps a group held while its members restart, and until an outsider's first commit.
 	memberGrace = 30 * time.Second
 	// commitGrace keeps a group held after the commit of an outsider, which has no other sign of life.
 	commitGrace = 10 * time.Minute
@@ -64,6 +66,7 @@ type machine struct {
 	covered    topicSizes // what no other member can get
 	offsets    map[Partition]stored
 	beat       time.Time // of the last heartbeat or join
+	confirmed  time.Time // when Kafka last accepted the member
 	check      bool      // the members may have changed
 	claimed    bool      // covered has partitions that only a look can confirm
 	rebalance  bool      // Kafka waits for a join
@@ -73,11 +76,13 @@ type machine struct {
 	// What the last look has shown.
 	seen   *view // only until the next action
 	others []client.KafkaMember
-	taken  bool
+	taken  bool // clients of Kafka have the group, or may have it after the hold has lapsed
+	denied bool // a consumer has asked for partitions that a waiting client has got
 
 	// The clients here.
 	present   bool      // the group has members
 	keep      bool      // they need the hold even if they commit nothing
+	passive   bool      // the group was last left to clients of Kafka, so a mere fetch does not take it
 	orphan    bool      // this daemon no longer coordinates the group
 	used      time.Time // by the last request that needs the hold
 	memberAt  time.Time // when a member was last seen
@@ -85,7 +90,8 @@ type machine struct {
 	lookUntil time.Time // until when Kafka may have an instance that nobody looks after
 	released  time.Time // the AsOf of the last release
 
-	problem error // of the last action
+	problem error     // of the last action
+	failing time.Time // since when there is a problem; zero for a refusal
 	pause   time.Duration
 	resume  time.Time // no action starts before
 }
@@ -153,7 +159,8 @@ func (m *machine) unused(now time.Time) bool {
 	if m.orphan {
 		return !m.held || !now.Before(m.keepUntil)
 	}
-	return m.member == "" && !m.present && !now.Before(m.lookUntil)
+	watched := m.passive && (now.Sub(m.used) < commitGrace || now.Sub(m.released) < commitGrace)
+	return m.member == "" && !m.present && !watched && !now.Before(m.lookUntil)
 }
 
 // next returns the action to start, if any.
@@ -161,6 +168,10 @@ func (m *machine) next(now time.Time) action {
 	m.expire(now)
 	if m.busy || now.Before(m.resume) {
 		return action{}
+	}
+	if m.member != "" && now.Sub(m.confirmed) >= lapseAfter {
+		m.lose()
+		m.seen, m.taken, m.lookUntil = nil, true, now.Add(sessionTimeout)
 	}
 	var a action
 	switch seen := m.seen; {
@@ -178,6 +189,8 @@ func (m *machine) next(now time.Time) action {
 		a = m.commitAsStranger(now)
 	case len(m.queue) > 0 || m.keep || now.Before(m.lookUntil):
 		a.step = look
+	case now.Sub(m.used) >= memberGrace: // no look will bring these up to date
+		m.problem, m.taken = nil, false
 	}
 	if m.member == "" {
 		m.offsets = nil // clients of Kafka may change them at any time
@@ -222,6 +235,9 @@ func (m *machine) enter(v *view, now time.Time) action {
 	for len(m.queue) > 0 {
 		switch r := m.queue[0]; {
 		case r.Kind == Release:
+			m.passive, m.released = true, r.AsOf
+			m.pop().end(nil)
+		case r.Kind == Acquire && r.Sender == Outsider && m.passive && !m.present && !m.taken:
 			m.pop().end(nil)
 		case r.needsHold() && !m.taken:
 			return m.join(v, now)
@@ -309,7 +325,7 @@ func (m *machine) mayRelease(r *Request) bool {
 	if !m.used.Before(r.AsOf) {
 		return false
 	}
-	r.WasHeld, m.released, m.present, m.keep = true, r.AsOf, false, false
+	r.WasHeld, m.passive, m.released, m.present, m.keep = true, true, r.AsOf, false, false
 	return true
 }
 
@@ -363,6 +379,7 @@ func (m *machine) serve(now time.Time) action {
 			m.wantAll(r)
 			return action{step: look}
 		default: // the client that waits has these partitions, or is about to get them
+			m.denied = true
 			m.pop().end(ErrTaken)
 		}
 	}
@@ -451,6 +468,20 @@ func decide(r *Request, current Current) bool {
 	}
 	return true
 }
+
+// trouble returns what keeps the holder from its work, unless that may be a single failure.
+func (m *machine) trouble(now time.Time) error {
+	switch {
+	case m.problem != nil && now.Sub(m.failing) >= heartbeatInterval:
+		return m.problem
+	case m.denied && m.held:
+		return errDenied
+	}
+	return nil
+}
+
+var errDenied = errors.New("a client of Kafka that waits for the group has got a topic or partitions that were added since; " +
+	"consumers here that need them cannot start until one side stops")
 
 // isAny reports whether err wraps one of the codes.
 func isAny(err error, codes ...error) bool {

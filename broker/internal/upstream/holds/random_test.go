@@ -277,7 +277,7 @@ func (w *world) collect() {
 		}
 		switch r.Kind {
 		case Acquire:
-			if !r.exclusive {
+			if !r.exclusive && (r.WasHeld || r.Sender == Member) {
 				w.failf("a consumer may read %v beside a client of Kafka", o.Partition)
 			}
 			w.reading = w.reading || r.Sender == Member && w.registered && r.AsOf.After(w.since)

@@ -37,7 +37,7 @@ type Kind int
 // The kinds of requests.
 const (
 	// Acquire succeeds once Kafka has confirmed that the hold covers the partitions of Offsets.
-	// A consumer may then start to read them.
+	// A consumer may then start to read them. See also Request.WasHeld.
 	Acquire Kind = iota
 	// Commit stores Offsets.
 	Commit
@@ -55,7 +55,7 @@ type Sender int
 // The senders of requests.
 const (
 	Outsider Sender = iota // a client that may be no member here
-	Member                 // a member here, which a Survey will show
+	Member                 // a member here, or a client that joins
 	Tool                   // reads no records, and so needs no hold
 )
 
@@ -97,7 +97,9 @@ type Request struct {
 	// members. The request fails if a client has used the group since.
 	AsOf time.Time
 
-	WasHeld bool // the result of a Release
+	// WasHeld is the result of a Release. It is also false after an outsider's Acquire that has not
+	// taken the hold back from clients of Kafka, because the sender may only be watching the lag.
+	WasHeld bool
 
 	deadline time.Time
 	unsure   bool // Kafka may have stored the commit, so it is sent again as it was

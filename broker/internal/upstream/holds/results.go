@@ -78,6 +78,9 @@ func (m *machine) finish(a action, res result, now time.Time) {
 		m.failed(a, res.err, now)
 		return
 	}
+	if a.step == join || a.step == heartbeat {
+		m.confirmed = now
+	}
 	switch a.step {
 	case look:
 		m.looked(res.view)
@@ -104,6 +107,7 @@ func (m *machine) looked(v view) {
 		m.newcomer, m.lookUntil = true, time.Time{}
 	}
 	m.seen, m.check, m.claimed, m.others, m.taken = &v, false, false, v.others, v.own == "" && len(v.others) > 0
+	m.passive, m.denied = m.passive || m.taken, m.denied && len(v.others) > 0
 }
 
 func (m *machine) joined(a action, res result, now time.Time) {
@@ -133,7 +137,7 @@ func (m *machine) wasRead(list []Offset, now time.Time) {
 	if m.member == "" || m.held {
 		return
 	}
-	m.held, m.newcomer, m.lookUntil = true, false, time.Time{}
+	m.held, m.newcomer, m.passive, m.lookUntil = true, false, false, time.Time{}
 	if !m.present {
 		m.keepUntil = now.Add(memberGrace)
 	}
@@ -176,15 +180,14 @@ func (m *machine) answer(errs map[Partition]error, now time.Time) {
 				o.Err = errs[o.Partition]
 			}
 		}
-		switch until := now.Add(memberGrace); {
+		switch {
 		case !r.needsHold():
 		case r.Sender == Member || m.present: // consumers of 0.8 do not name their member id
 			m.memberAt = now
 		case r.Kind == Commit:
 			m.keepUntil = now.Add(commitGrace)
-		case until.After(m.keepUntil):
-			m.keepUntil = until
 		}
+		r.WasHeld = m.held
 		r.end(nil)
 	}
 	m.sent = nil
@@ -227,6 +230,11 @@ func (m *machine) failed(a action, err error, now time.Time) {
 	m.pause = pause.Backoff{Min: 50 * time.Millisecond, Max: time.Second}.After(m.pause)
 	m.resume = now.Add(m.pause)
 	if !lost && !outdated || errors.Is(err, kerr.GroupIDNotFound) {
+		if refused {
+			m.failing = time.Time{}
+		} else if m.problem == nil {
+			m.failing = now
+		}
 		m.problem = err
 	}
 }

@@ -1,0 +1,107 @@
+package holds
+
+import (
+	"testing"
+	"time"
+)
+
+// calmWorld returns a world in which only the test acts, and the daemon that leads.
+func calmWorld(t *testing.T) (*world, *daemon) {
+	w := newWorld(t, 1, map[string]int{})
+	return w, w.daemons[0]
+}
+
+// ask submits a request about one partition, and returns its error.
+func (w *world) ask(kind Kind, sender Sender, p Partition) error {
+	r := &Request{Kind: kind, Sender: sender, Offsets: []Offset{{Partition: p}}, AsOf: w.now, done: make(chan struct{})}
+	w.daemons[w.lead].submit(r, w.now)
+	w.settle(6 * time.Second)
+	return r.Wait(w.t.Context())
+}
+
+// wantHeld lets time pass, and checks whether Kafka then has the instance.
+func (w *world) wantHeld(after time.Duration, want bool, when string) {
+	w.t.Helper()
+	w.settle(after)
+	if held := w.kafka.member != ""; held != want {
+		w.failf("%s: held is %v", when, held)
+	}
+}
+
+var t0 = Partition{"t", 0}
+
+func TestReleaseAfterTheLastMember(t *testing.T) {
+	w, _ := calmWorld(t)
+	w.registered = true
+	w.ask(Commit, Outsider, t0) // as the consumer of 0.8 commits
+	w.wantHeld(time.Hour, true, "under an idle member")
+	w.ask(Commit, Outsider, t0)
+	w.registered = false
+	w.wantHeld(memberGrace-5*time.Second, true, "while members restart")
+	w.wantHeld(15*time.Second, false, "without members")
+}
+
+func TestGroupThatOnlyCommitsIsKeptFromAWaitingClient(t *testing.T) {
+	w, _ := calmWorld(t)
+	w.ask(Commit, Outsider, t0)
+	w.kafka.strangerJoins(newerStranger)
+	w.wantHeld(commitGrace-15*time.Second, true, "between two commits")
+	w.wantHeld(30*time.Second, false, "after the last commit")
+}
+
+func TestMonitorDoesNotKeepTheGroup(t *testing.T) {
+	w, _ := calmWorld(t)
+	w.ask(Acquire, Outsider, t0)
+	w.wantHeld(0, true, "after the first fetch")
+	for range 200 {
+		w.ask(Acquire, Outsider, t0)
+	}
+	w.wantHeld(0, false, "under repeated fetches")
+	w.ask(Commit, Outsider, t0)
+	w.wantHeld(0, true, "after a commit")
+}
+
+func TestPartitionsOfAWaitingClientAreRefused(t *testing.T) {
+	w, d := calmWorld(t)
+	w.registered = true
+	w.ask(Acquire, Member, t0)
+	w.kafka.strangerJoins(newerStranger)
+	w.kafka.sizes["t"]++
+	if err := w.ask(Acquire, Member, Partition{"t", 2}); err != ErrTaken || d.trouble(w.now) != errDenied {
+		t.Errorf("the new partition: got %v, and the trouble %v", err, d.trouble(w.now))
+	}
+	w.lead = 1
+	w.settle(time.Minute)
+	if err := w.ask(Commit, Member, t0); err != nil || !w.kafka.exclusive(t0) {
+		t.Errorf("an old partition after a take-over: got %v, and the instance has %v", err, w.kafka.owned)
+	}
+}
+
+func TestHoldLapsesBeforeKafkaEndsTheSession(t *testing.T) {
+	w, d := calmWorld(t)
+	w.registered = true
+	w.ask(Acquire, Member, t0)
+	for w.now.Before(w.kafka.expires.Add(-time.Second)) {
+		w.now = w.now.Add(time.Second)
+		if a := d.next(w.now); d.busy {
+			d.finish(a, result{err: errUnanswered}, w.now)
+		}
+	}
+	if d.held || !d.taken {
+		t.Errorf("held: %v, taken: %v", d.held, d.taken)
+	}
+}
+
+func TestTroubleEndsWithTheAttempts(t *testing.T) {
+	w, d := calmWorld(t)
+	d.survey(someMembers, w.now, w.now)
+	for second := range 90 {
+		w.now = w.now.Add(time.Second)
+		if a := d.next(w.now); d.busy {
+			d.finish(a, result{err: errUnanswered}, w.now)
+		}
+		if want := second >= 3 && second < 59; (d.trouble(w.now) != nil) != want {
+			t.Fatalf("after %d s the trouble is %v", second, d.trouble(w.now))
+		}
+	}
+}
