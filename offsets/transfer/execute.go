@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -69,7 +71,11 @@ func (s Stores) Execute(ctx context.Context, plan *Plan, ex Execution) error {
 		return e.breakOff(ctx, err)
 	}
 	e.writeUnused(ctx)
-	return errors.Join(plan.unfinished(), e.keepRest(ctx))
+	err = plan.unfinished()
+	if err != nil && e.refusal != nil {
+		err = fmt.Errorf("%w: %w", err, e.refusal)
+	}
+	return errors.Join(err, e.keepRest(ctx))
 }
 
 // breakOff ends an execution that an error has cut short: what was asked for must not
@@ -178,6 +184,8 @@ type execution struct {
 	keptAt int64              // revision of what is kept for undo
 	// doubtful are the rows of a step whose reply was lost.
 	doubtful []*PlanRow
+	// refusal is the code with which the coordinator has refused a write, for callers that explain it.
+	refusal *kerr.Error
 }
 
 // writesTopic tells whether anything goes into the topic by our own commit.
@@ -398,6 +406,7 @@ func (e *execution) toTopic(ctx context.Context, rows []*PlanRow) {
 		}
 	}
 	if err != nil {
+		e.refusal, _ = errors.AsType[*kerr.Error](err)
 		for _, r := range rows {
 			r.fail(err)
 		}

@@ -145,7 +145,7 @@ func (e *export) listGroups(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Daemons in front of Kafka list only the groups that they serve now. The registry knows the others.
+	// Daemons in front of Kafka do not list a group that clients of Kafka have, but the registry may know it.
 	if e.from.orEither().Registry || inKafka {
 		kvs, _, err := registry.List(ctx, e.Registry, e.Root.Groups(), 0)
 		if err != nil {

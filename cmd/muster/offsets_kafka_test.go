@@ -1,0 +1,336 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/offsets/migrate"
+	"github.com/muster-io/muster/registry"
+)
+
+// frontedGroup is a group of a daemon in front of a fake Kafka. Topic orders has two partitions of ten records.
+type frontedGroup struct {
+	*testing.T
+	name   string
+	kafka  *kfake.Cluster
+	daemon *behind.Daemon
+}
+
+const frontedClusterID = "the-kafka-behind"
+
+func startFronted(t *testing.T) frontedGroup {
+	kafka := behind.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(2, "orders"), kfake.ClusterID(frontedClusterID))
+	producer := behind.Client(t, kafka.ListenAddrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	var records []*kgo.Record
+	for i := range int32(20) {
+		records = append(records, &kgo.Record{Topic: "orders", Partition: i % 2})
+	}
+	if err := producer.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	cfg := behind.Config(t, kafka)
+	cfg.ZooKeeperListen = "127.0.0.1:0"
+	g := frontedGroup{t, "billing", kafka, behind.Start(t, cfg)}
+	g.await("the daemon mirrors the topic", func() bool {
+		kv, _, _ := registry.GetKey(t.Context(), g.daemon.Registry(), registry.Root("").Topic("orders"))
+		return kv != nil
+	})
+	return g
+}
+
+func (g frontedGroup) await(what string, is func() bool) {
+	g.Helper()
+	for end := time.Now().Add(behind.Patience); !is(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			g.Fatalf("not in time: %s", what)
+		}
+	}
+}
+
+// offsets runs muster offsets with G for the group's name, and requires a status and parts of its output.
+func (g frontedGroup) offsets(status int, command string, parts ...string) string {
+	g.Helper()
+	return g.offsetsFrom("", status, command, parts...)
+}
+
+func (g frontedGroup) offsetsFrom(stdin string, status int, command string, parts ...string) string {
+	g.Helper()
+	args := strings.Fields("offsets " + strings.ReplaceAll(command, "G", g.name) + " --etcd-endpoints " + g.daemon.EtcdEndpoints()[0])
+	got, stdout, stderr := spawn(g.T, stdin, args...)
+	if got != status {
+		g.Fatalf("offsets %s: status %d, want %d:\n%s%s", command, got, status, stdout, stderr)
+	}
+	says(g.T, stdout+stderr, parts...)
+	return stdout
+}
+
+func (g frontedGroup) paths() registry.GroupPaths { return registry.Root("").Group(g.name) }
+
+func (g frontedGroup) setInRegistry(offsets ...int) {
+	for n, offset := range offsets {
+		plant(g.T, g.daemon.Registry(), g.paths().Offset(registry.Partition{Topic: "orders", Number: int32(n)}), fmt.Sprint(offset), 0)
+	}
+}
+
+// register adds a member to the registry.
+func (g frontedGroup) register(id string) (leave func()) {
+	plant(g.T, g.daemon.Registry(), g.paths().ID(id), `{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1"}`, keptAlive(g.T, g.daemon.Registry()).Lease())
+	return func() {
+		if _, err := g.daemon.Registry().Txn(g.Context(), registry.Txn{Then: []registry.Op{registry.Delete(g.paths().ID(id))}}); err != nil {
+			g.Fatal(err)
+		}
+	}
+}
+
+// commit commits as a client that is in no group. At the daemon that makes it hold the group.
+func (g frontedGroup) commit(addresses []string, offsets ...int64) {
+	g.Helper()
+	req := kafkaclient.CommitRequest{Group: g.name}
+	for n, offset := range offsets {
+		req.Offsets = append(req.Offsets, kafkaclient.NewOffset("orders", int32(n), offset))
+	}
+	client, err := kafkaclient.Dialer{}.NewClient(addresses)
+	if err != nil {
+		g.Fatal(err)
+	}
+	defer client.Close()
+	g.await("a commit succeeds", func() bool {
+		errs, err := kafkaclient.Commit(g.Context(), client, req)
+		return kafkaclient.JoinErrors(append(errs, err)...) == nil
+	})
+}
+
+// join starts a member that does not commit, at Kafka or at the daemon.
+func (g frontedGroup) join(addresses []string, opts ...kgo.Opt) (leave func()) {
+	g.Helper()
+	assigned := make(chan struct{}, 10)
+	client := behind.Client(g, addresses, append(opts, kgo.ClientID("new-app"), kgo.ConsumerGroup(g.name), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit(),
+		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { assigned <- struct{}{} }))...)
+	g.await("a member gets partitions", func() bool { return len(assigned) > 0 })
+	return client.Close
+}
+
+// inKafka requires the offsets of the group in Kafka, and its number of members.
+func (g frontedGroup) inKafka(want string) {
+	g.Helper()
+	got := "no group"
+	if info := g.kafka.GroupInfo(g.name); info != nil {
+		var list []string
+		for n := range int32(2) {
+			if c, ok := info.Commits["orders"][n]; ok {
+				list = append(list, fmt.Sprint(c.Offset))
+			}
+		}
+		got = fmt.Sprintf("%v, %d members", list, len(info.Members))
+	}
+	if got != want {
+		g.Fatalf("Kafka has %s, want %s", got, want)
+	}
+}
+
+func TestOffsetsInFrontOfKafka(t *testing.T) {
+	t.Parallel()
+	g := startFronted(t)
+	// This comes first, because the daemon has no offsets topic yet.
+	g.commit(g.kafka.ListenAddrs(), 3, 4)
+	g.offsets(0, "export G --format kafka-0.8.2", "/consumers/billing/offsets/orders/0:3\n/consumers/billing/offsets/orders/1:4\n")
+	for name, test := range map[string]func(frontedGroup){
+		"release":       releaseAfterMigration,
+		"behind":        releaseWhileKafkaIsBehind,
+		"classic":       releaseOfClassicMembers,
+		"reset":         resetInKafka,
+		"taken":         changeBesideClientsOfKafka,
+		"zookeeper":     importFromKafkasZooKeeper,
+		"without-log":   migrateTopicWithoutLog,
+		"without-right": changeWithoutRights,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(frontedGroup{t, name, g.kafka, g.daemon})
+		})
+	}
+}
+
+func releaseAfterMigration(g frontedGroup) {
+	g.offsets(1, "release G", "there is no such group")
+	g.setInRegistry(3, 4)
+	leave := g.register("old-1")
+	g.offsets(1, "release G", "members here: old-1; stop them first", "run muster offsets migrate release (phase)", "is not released")
+	g.offsets(0, "migrate G", "orders-0 carried (none -> 3)")
+	leave() // the daemon would take this commit for a reset of a running group
+	g.commit([]string{g.daemon.Address()}, 5, 6)
+	g.offsets(0, "migrate status G", "daemon 1 holds the group in Kafka")
+	g.offsets(0, "migrate advance G")
+	g.offsets(1, "export G --kafka "+g.kafka.ListenAddrs()[0], "run muster offsets release release")
+	g.offsets(0, "release G --dry-run", "would be released")
+	g.inKafka("[5 6], 1 members")
+	r := parse[migrate.Released](g.T, g.offsets(0, "release G -o json"))
+	if !r.Done || !r.WasHeld || r.Phase != "topic" || len(r.Partitions) != 2 || *r.Partitions[1].Offset != 6 {
+		g.Errorf("the release reports %+v", r)
+	}
+	g.inKafka("[5 6], 0 members")
+
+	// The way back carries what clients of Kafka have committed.
+	g.commit(g.kafka.ListenAddrs(), 7, 8)
+	g.offsets(0, "release G", "was not held: clients of Kafka go on")
+	g.offsets(0, "migrate rollback G", "orders-1 carried (6 -> 8)")
+	g.offsets(0, "migrate rollback G", "phase dual -> registry")
+	g.offsets(1, "release G", "(phase)")
+}
+
+func releaseWhileKafkaIsBehind(g frontedGroup) {
+	g.setInRegistry(3)
+	g.offsets(0, "migrate G", "phase registry -> topic")
+	g.inKafka("[3], 0 members")
+	g.offsets(0, "release G", "auto.offset.reset")
+	g.setInRegistry(5, 1)
+	g.offsets(1, "release G", "Kafka is behind the registry on orders-0, orders-1", "muster offsets migrate rollback behind and muster offsets migrate advance behind")
+	g.offsets(0, "release G --force behind")
+	g.offsets(0, "migrate rollback G")
+	g.offsets(1, "release G", "run muster offsets migrate advance behind")
+	g.offsets(0, "migrate advance G")
+	g.inKafka("[5 1], 0 members")
+	g.commit(g.kafka.ListenAddrs(), 2, 0) // a reset at Kafka makes the keys outdated
+	g.offsets(0, "release G")
+}
+
+func releaseOfClassicMembers(g frontedGroup) {
+	g.commit(g.kafka.ListenAddrs(), 3, 4)
+	leave := g.join([]string{g.daemon.Address()})
+	g.offsets(1, "release G", "members here: new-app-")
+	leave()
+	g.offsets(0, "release G", "clients of Kafka go on at these offsets")
+	g.inKafka("[3 4], 0 members")
+}
+
+// No change leaves a hold behind, which would keep clients of Kafka out.
+func resetInKafka(g frontedGroup) {
+	g.commit(g.kafka.ListenAddrs(), 3)
+	g.offsets(0, "reset G --to-latest --execute", "store topic")
+	g.inKafka("[10 10], 0 members")
+	g.offsets(0, "undo G --execute")
+	g.inKafka("[3], 0 members")
+	g.offsets(0, "lag G", "in the topic: lag 7")
+	g.offsets(0, "export", "/consumers/reset/offsets/orders/0-0:3\n")
+
+	g.commit([]string{g.daemon.Address()}, 4, 5)
+	g.offsets(0, "reset G --shift-by -2 --execute")
+	g.inKafka("[2 3], 1 members")
+	g.offsets(0, "delete G --topic orders:1", "deleted 1 offset of group reset from Kafka")
+	g.commit([]string{g.daemon.Address()}, 6)
+	g.offsets(0, "delete G")
+	g.inKafka("no group")
+}
+
+func changeBesideClientsOfKafka(g frontedGroup) {
+	const named = "new-app on "
+	g.commit(g.kafka.ListenAddrs(), 3, 4)
+	leave := g.join(g.kafka.ListenAddrs(), kgo.ServerSideBalancer())
+	g.offsets(1, "reset G --to-earliest --execute", "group has members in Kafka: "+named)
+	g.offsets(1, "delete G", named)
+	g.offsetsFrom("/consumers/taken/offsets/orders/0:9\n", 1, "import -", named)
+	g.offsets(0, "release G", "clients of Kafka have it already", named)
+
+	g.setInRegistry(5, 4)
+	g.offsets(1, "migrate G", "its offsets cannot be changed: "+named, "stopped in registry")
+	g.setInRegistry(2, 4)
+	unregister := g.register("old-1")
+	g.offsets(1, "migrate G", "Kafka would refuse the commits of the members here: "+named, "stopped in registry")
+	unregister()
+	g.offsets(0, "migrate G", "phase registry -> topic")
+	g.offsets(1, "migrate rollback G", "would not reach the registry: "+named)
+	g.inKafka("[3 4], 1 members")
+	leave()
+	g.offsets(0, "migrate rollback G")
+}
+
+// The daemon's own ZooKeeper port plays that of Kafka, under a chroot.
+func importFromKafkasZooKeeper(g frontedGroup) {
+	conn, _, err := zk.Connect([]string{g.daemon.ZooKeeperAddress()}, 40*time.Second, zk.WithLogInfo(false))
+	if err != nil {
+		g.Fatal(err)
+	}
+	defer conn.Close()
+	var create func(node, value string)
+	create = func(node, value string) {
+		if node == "" {
+			return
+		}
+		create(node[:strings.LastIndex(node, "/")], "")
+		if _, err := conn.Create(node, []byte(value), 0, zk.WorldACL(zk.PermAll)); err != nil && err != zk.ErrNodeExists {
+			g.Fatal(err)
+		}
+	}
+	for chroot, id := range map[string]string{"/same": frontedClusterID, "/other": "another"} {
+		create(chroot+"/cluster/id", `{"version":"1","id":"`+id+`"}`)
+		create(chroot+"/consumers/zookeeper/offsets/orders/3-0", "5")
+		create(chroot+"/consumers/zookeeper/offsets/orders/1", "6")
+		create(chroot+"/consumers/zookeeper/offsets/deleted/0", "0")
+		create(chroot+"/consumers/zookeeper/ids/old-1", "")
+	}
+	from := "import --group G --zookeeper " + g.daemon.ZooKeeperAddress()
+	g.commit(g.kafka.ListenAddrs(), 5, 9)
+	g.offsets(1, from+"/same", "topic deleted does not exist in Kafka, or --kafka-topics")
+	g.offsets(1, from+"/same --group in-kafka", "offsets.storage=kafka")
+	g.offsets(0, from+"/other --skip-missing --dry-run", "belongs to Kafka cluster another", "skips 11 records")
+	out := g.offsets(0, from+"/same --skip-missing", "2 offsets written", "still run at this ZooKeeper", "larger offsets in Kafka for orders/1.")
+	if strings.Contains(out, "--to-earliest") {
+		g.Errorf("the import advises to read the same records again:\n%s", out)
+	}
+	g.offsets(0, "export G --store registry", "/orders/0-0:5\n", "/orders/0-1:6\n")
+	g.offsets(0, from+"/same --create-missing --store both --backwards", "topic deleted created with 1 partition")
+	g.inKafka("[5 6], 0 members")
+	if g.kafka.TopicInfo("deleted") == nil {
+		g.Error("Kafka does not have the topic that the import has created")
+	}
+}
+
+func migrateTopicWithoutLog(g frontedGroup) {
+	spec := registry.TopicSpec{Name: "jobs", Partitions: 1, NoLog: true}
+	if _, err := registry.CreateTopic(g.Context(), g.daemon.Registry(), "", spec, nil); err != nil {
+		g.Fatal(err)
+	}
+	const line = "/consumers/without-log/offsets/jobs/0:9\n"
+	g.offsetsFrom(line, 1, "import - --store topic", "Kafka cannot keep offsets of a topic without a log")
+	g.offsetsFrom(line, 0, "import -")
+	g.offsets(1, "migrate G", "Kafka cannot keep offsets of topics without a log: jobs-0", "stopped in registry")
+}
+
+func changeWithoutRights(g frontedGroup) {
+	g.commit(g.kafka.ListenAddrs(), 3, 4)
+	g.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit, kmsg.DeleteGroups}, Group: g.name, Err: kerr.GroupAuthorizationFailed, Count: -1})
+	g.offsets(1, "delete G", "Kafka denies this to the daemons' user")
+	g.offsets(1, "reset G --to-earliest --execute", "Kafka denies this to the daemons' user")
+	g.inKafka("[3 4], 0 members")
+}
+
+func TestOffsetsWhileKafkaIsDown(t *testing.T) {
+	t.Parallel()
+	g := startFronted(t)
+	g.setInRegistry(3, 4)
+	g.kafka.Close()
+	g.offsets(0, "export G", "/orders/0-1:4\n")
+	for _, command := range []string{"show G", "reset G --to-earliest", "delete G", "migrate G", "release G"} {
+		t.Run(command, func(t *testing.T) {
+			t.Parallel()
+			frontedGroup{t, g.name, g.kafka, g.daemon}.offsets(1, command, "Kafka", "connection refused")
+		})
+	}
+}
+
+func TestReleaseWithoutKafka(t *testing.T) {
+	openLive(t)
+	offsetsSay(t, 1, "", "release billing", "the daemons do not run with --kafka")
+	offsetsSay(t, 2, "", "release billing --force members", "want one of phase, behind")
+}
