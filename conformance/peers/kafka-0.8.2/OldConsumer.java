@@ -9,6 +9,7 @@ import java.util.Map;
 import java.util.Properties;
 import kafka.consumer.Consumer;
 import kafka.consumer.ConsumerConfig;
+import kafka.consumer.ConsumerIterator;
 import kafka.consumer.KafkaStream;
 import kafka.consumer.Whitelist;
 import kafka.javaapi.consumer.ConsumerConnector;
@@ -23,6 +24,8 @@ import kafka.message.MessageAndMetadata;
  * <p>It prints "topic partition offset value" for each record. On SIGTERM it commits and leaves.
  */
 public class OldConsumer {
+    private static boolean leaving; // guarded by the class
+
     public static void main(String[] args) throws IOException {
         Properties settings = new Properties();
         try (Reader file = new FileReader(args[0], StandardCharsets.UTF_8)) {
@@ -54,14 +57,22 @@ public class OldConsumer {
     }
 
     static void print(KafkaStream<byte[], byte[]> stream) {
-        for (MessageAndMetadata<byte[], byte[]> record : stream) {
-            String value = new String(record.message(), StandardCharsets.UTF_8);
-            System.out.print(record.topic() + " " + record.partition() + " " + record.offset() + " " + value + "\n");
+        ConsumerIterator<byte[], byte[]> records = stream.iterator();
+        while (records.hasNext()) {
+            synchronized (OldConsumer.class) {
+                if (leaving) return;
+                MessageAndMetadata<byte[], byte[]> record = records.next();
+                String value = new String(record.message(), StandardCharsets.UTF_8);
+                System.out.print(record.topic() + " " + record.partition() + " " + record.offset() + " " + value + "\n");
+            }
         }
     }
 
-    /** Waits for the readers, because the last commit includes the records that they hold. */
+    /** Stops the readers first. They would otherwise finish their chunks after the last commit. */
     static void leave(ConsumerConnector connector, List<Thread> readers) {
+        synchronized (OldConsumer.class) {
+            leaving = true;
+        }
         connector.shutdown();
         try {
             for (Thread reader : readers) {
