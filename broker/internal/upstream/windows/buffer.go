@@ -163,11 +163,11 @@ func (b *buffer) evict(q *queue) bool {
 
 func (b *buffer) allocate(c *claim) *block {
 	size, made := blockSize(c.size), &block{cost: c.cost()}
-	b.used += made.cost
 	// New pages cost more than their contents do, so look among the oldest chunks for this size.
-	for size >= minMapped && len(b.spare[size]) == 0 && b.used+b.spareBytes > b.limit && b.spareBytes < b.limit/8 && b.spent.first != nil {
+	for size >= minMapped && len(b.spare[size]) == 0 && b.used+made.cost+b.spareBytes > b.limit && b.spareBytes < b.limit/8 && b.spent.first != nil {
 		b.drop(b.spent.first)
 	}
+	b.used += made.cost
 	if len(b.spare[size]) > 0 {
 		made.bytes = b.takeSpare(size)
 	}

@@ -127,6 +127,8 @@ func (c *conn) exchange(ctx context.Context, r *request) (head responseHead, err
 		case a.err == kerr.OffsetOutOfRange && w.job != nil:
 			outOfRange[w] = a
 			return nil
+		case a.err == kerr.TopicAuthorizationFailed:
+			c.windows.denials.Note(c.windows.log, "Read", w.topic)
 		case a.err == nil && size > 0:
 			if err := c.receive(ctx, &d, w, a, aborted, size); err != nil {
 				return err

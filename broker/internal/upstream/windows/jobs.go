@@ -164,7 +164,10 @@ func (m *machine) next(s *source, kind requestKind, now time.Time) *request {
 // nextChunks takes the oldest jobs that can go into one request. That request never waits in Kafka.
 func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
 	s.compact()
-	roomy, most, expected := m.roomy(), min(max(m.limit/32, firstChunk), nextChunk), 0
+	roomy, most, expected := m.roomy(), nextChunk, 0
+	for most > firstChunk && most > m.limit/24 {
+		most /= 2
+	}
 	for _, j := range s.jobs {
 		p := j.part
 		if j.started || now.Before(p.retryAt) || len(j.waiters.set) == 0 && !roomy {

@@ -14,8 +14,11 @@ import (
 const (
 	// tickInterval is also the pause before a request that has failed is sent again.
 	tickInterval = 100 * time.Millisecond
-	// lingerTime is how long a job or a session's partition stays without a reader that waits.
+	// lingerTime is how long a partition stays in a session without a reader at its end. It is also
+	// the time between two sweeps.
 	lingerTime = time.Second
+	// placeTime is how long a job keeps its place in line for a reader that is between two requests.
+	placeTime = 5 * time.Second
 	// trustTime is how long chunks are served after Kafka's last word on their partition. It bounds
 	// how late readers learn of deleted records and withdrawn rights.
 	trustTime = time.Second
@@ -267,12 +270,12 @@ func (m *machine) sweep(now time.Time) {
 		for _, j := range p.jobs {
 			if len(j.waiters.set) > 0 {
 				j.wanted = now
-			} else if !j.started && now.Sub(j.wanted) >= lingerTime {
+			} else if !j.started && now.Sub(j.wanted) >= placeTime {
 				m.endJob(j)
 			}
 		}
 		if len(p.atEnd.set) > 0 {
-			p.attended = now
+			p.attended = now.Add(lingerTime) // the reader may wait until just before the next sweep
 		} else if p.following && now.Sub(p.attended) >= lingerTime {
 			m.unfollow(p)
 		}

@@ -404,3 +404,17 @@ func TestABatchThatCannotBeConvertedFailsOnlyItsOffsets(t *testing.T) {
 		}
 	}
 }
+
+func TestALongReadReusesItsBlocks(t *testing.T) {
+	w := newWorld(t, 1, 32<<20, 1)
+	mapMemory, mapped := w.machine.mapMemory, 0
+	w.machine.mapMemory = func(size int) []byte { mapped += size; return mapMemory(size) }
+	for i := range 200 { // chunks from Kafka, and their converted pieces
+		c := w.machine.claim([]int{nextChunk / 2, pieceBytes, pieceBytes, minChunk}[i%4], 0)
+		made := &chunk{block: <-c.granted, from: int64(i), to: int64(i + 1)}
+		w.machine.move(new(shelf).insert(made, &w.machine.buffer), &w.machine.spent, w.now)
+	}
+	if mapped > w.machine.limit/4*5 {
+		t.Errorf("%d bytes were mapped for a buffer of %d", mapped, w.machine.limit)
+	}
+}

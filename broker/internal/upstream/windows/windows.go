@@ -23,10 +23,12 @@ const (
 	// chunkConnections is the number of requests for chunks that a source has under way.
 	chunkConnections = 4
 	// maxConverters bounds the conversions under way. Each needs a few times the size of a
-	// decompressed batch, beside the buffer.
+	// decompressed batch, on the heap.
 	maxConverters = 4
 	// maxScratch is the most that a converter keeps for its next result.
 	maxScratch = 4 << 20
+	// maxReserve bounds the eighth of the buffer that is set aside for what the converters keep.
+	maxReserve = 16 << 20
 )
 
 // Options configure Windows. All fields are required.
@@ -42,6 +44,8 @@ type Windows struct {
 	kafka *upstream.Cluster
 	log   *slog.Logger
 	limit int
+
+	denials upstream.Denials
 
 	fromWindow, fromChunk, fromKafka, convertedBytes prometheus.Counter
 
@@ -61,7 +65,7 @@ type signals [forJoiners + 1]chan struct{}
 // New returns Windows that are empty.
 func New(o Options) *Windows {
 	limit := int(min(o.Buffer, math.MaxInt))
-	w := &Windows{kafka: o.Kafka, log: o.Logger, limit: limit, machine: newMachine(limit, mapMemory, unmapMemory),
+	w := &Windows{kafka: o.Kafka, log: o.Logger, limit: limit, machine: newMachine(limit-min(limit/8, maxReserve), mapMemory, unmapMemory),
 		wake: make(chan struct{}, 1), convert: make(chan struct{}, 1), signals: map[*source]*signals{}, convertedBytes: o.Kafka.Converted("fetch")}
 	read := metric.Counters(o.Metrics, "kafka_read_bytes_total", "Bytes of records that readers got from a window or a chunk, and that the daemon fetched from Kafka.", "from")
 	w.fromWindow, w.fromChunk, w.fromKafka = read.WithLabelValues("window"), read.WithLabelValues("chunk"), read.WithLabelValues("kafka")
