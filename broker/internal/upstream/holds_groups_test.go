@@ -39,6 +39,7 @@ func TestHolds(t *testing.T) {
 	r.run("deletions", holdsDeletions)
 	r.run("lost-response", holdsLostResponse)
 	r.run("late-commit", holdsLateCommit)
+	r.run("odd-names", holdsOddNames)
 	r.run("missing-right", holdsMissingRight)
 }
 
@@ -321,6 +322,15 @@ func holdsLateCommit(r *holdsRig) {
 	late := r.once(2, r.commitRequest(holdsMember{}, "t", 2)).(*kmsg.OffsetCommitResponse)
 	r.want("commit on the older one", late.Topics[0].Partitions[0].ErrorCode, kerr.NotCoordinator.Code)
 	r.want("in Kafka", r.inKafka("t").Offset, int64(3))
+}
+
+func holdsOddNames(r *holdsRig) {
+	r.group = "" // the default of Kafka 0.9's consumer
+	r.want("commit", r.commit(2, holdsMember{}, "t", 4), int16(0))
+	r.want("fetch", r.fetch(1, "t"), int64(4))
+	r.want("held", r.hold().Held, false)
+	r.group = "\xff"
+	r.want("a name that is no text", r.commit(2, holdsMember{}, "t", 4), kerr.InvalidGroupID.Code)
 }
 
 func holdsMissingRight(r *holdsRig) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -104,6 +105,9 @@ func (m *Manager) survey(ctx context.Context) (holds.Survey, error) {
 	}
 	snap := m.opts.Cluster.Snapshot()
 	for kv := range keys.All(watch.RosterGroups) {
+		if !strings.Contains(kv.Key, "/ids/") { // most keys are owners, and parsing them is costly
+			continue
+		}
 		at := m.opts.Root.Locate(kv.Key)
 		if _, found := s.Groups[at.Group]; found || at.Kind != registry.KindMember || len(at.Group) > maxString {
 			continue

@@ -51,13 +51,21 @@ func (h *Holds) Describe(ctx context.Context, names []string) []client.Hold {
 func (h *Holds) look(ctx context.Context, names []string) ([]view, []error) {
 	found, failed := map[string]*view{}, map[string]error{}
 	err := h.opts.Kafka.Up()
-	if err == nil && len(names) > 0 {
-		err = h.lookAtClassic(ctx, names, found, failed)
+	var valid []string
+	for _, name := range names {
+		if validName(name) {
+			valid = append(valid, name)
+		} else {
+			found[name] = &view{}
+		}
+	}
+	if err == nil && len(valid) > 0 {
+		err = h.lookAtClassic(ctx, valid, found, failed)
 	}
 	// DescribeGroups shows no member of a group of the newer protocol.
 	var unsure []string
-	for name, v := range found {
-		if v.own == "" && len(v.others) == 0 {
+	for _, name := range valid {
+		if v := found[name]; v != nil && name != "" && v.own == "" && len(v.others) == 0 {
 			unsure = append(unsure, name)
 		}
 	}
@@ -165,7 +173,7 @@ func (h *Holds) addMember(v *view, instance *string, m client.KafkaMember) bool 
 // lacksNewerProtocol reports whether a broker says that it does not know ConsumerGroupDescribe.
 // Kafka allows such groups only once all its brokers do.
 func (h *Holds) lacksNewerProtocol(ctx context.Context) bool {
-	resp, err := ask[*kmsg.ApiVersionsResponse](ctx, h, kmsg.NewPtrApiVersionsRequest())
+	resp, err := ask[*kmsg.ApiVersionsResponse](ctx, h, &kmsg.ApiVersionsRequest{ClientSoftwareName: "muster", ClientSoftwareVersion: "1"})
 	return err == nil && resp.ErrorCode == 0 &&
 		!slices.ContainsFunc(resp.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == int16(kmsg.ConsumerGroupDescribe) })
 }
@@ -197,7 +205,7 @@ func (h *Holds) Read(ctx context.Context, name string, list []Offset) ([]Offset,
 
 // read is Read without times. With stable, it fails while a transaction has offsets pending.
 func (h *Holds) read(ctx context.Context, name string, list []Offset, stable bool) (found []Offset, err error) {
-	if err := h.opts.Kafka.Up(); err != nil {
+	if err := h.opts.Kafka.Up(); err != nil || !validName(name) {
 		return nil, err
 	}
 	asked := kmsg.NewOffsetFetchRequestGroup()

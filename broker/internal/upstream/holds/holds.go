@@ -7,6 +7,7 @@
 //
 //	request.go   what the coordinator asks
 //	machine.go   the state of one group, and its next action
+//	batch.go     how commits are decided and merged
 //	results.go   how the result of an action changes that state
 //	holds.go     the driver
 //	member.go    the requests of a member to Kafka
@@ -17,11 +18,14 @@ import (
 	"context"
 	"hash/crc32"
 	"log/slog"
+	"math"
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/upstream"
@@ -154,15 +158,23 @@ func (h *Holds) Run(ctx context.Context) {
 // Submit puts a request in its group's order, and returns it. It does not block.
 func (h *Holds) Submit(r *Request) *Request {
 	r.done = make(chan struct{})
+	if r.Group == "" {
+		r.Sender = Tool // Kafka stores offsets under this name, the default of old clients, but lets nobody join
+	}
 	down := h.opts.Kafka.Up()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
 	case h.ctx.Err() != nil:
 		r.end(errMoved)
+	case !validName(r.Group):
+		r.end(kerr.InvalidGroupID)
+	case r.Group == "" && r.Kind == Acquire:
+		r.WasHeld = true // nothing more can be done
+		r.end(nil)
 	case down != nil:
 		r.end(unavailable{down})
-	case h.groups[r.Group] == nil && len(h.groups) >= maxGroups && r.needsHold() && r.Sender != Member:
+	case h.groups[r.Group] == nil && len(h.groups) >= maxGroups && r.needsHold():
 		r.end(errTooMany)
 	default:
 		g, now := h.group(r.Group, r.Shard), time.Now()
@@ -171,6 +183,10 @@ func (h *Holds) Submit(r *Request) *Request {
 	}
 	return r
 }
+
+// validName reports whether Kafka can read a group's name. It would end the connection, which other
+// groups share, or answer under another name.
+func validName(name string) bool { return len(name) <= math.MaxInt16 && utf8.ValidString(name) }
 
 // group returns the group of a name, which it adds if necessary. The caller holds h.mu.
 func (h *Holds) group(name string, shard int32) *group {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/internal/kafka/client"
@@ -31,7 +30,6 @@ const (
 	commitGrace = 10 * time.Minute
 
 	maxQueued = 10_000 // requests of one group
-	maxMerged = 1000   // partitions up to which commits share a request to Kafka
 )
 
 // topicSizes maps topics to their numbers of partitions.
@@ -39,12 +37,6 @@ type topicSizes map[string]int32
 
 func (s topicSizes) covers(r *Request) bool {
 	return !slices.ContainsFunc(r.Offsets, func(o Offset) bool { return o.Number >= s[o.Topic] })
-}
-
-// stored is what the holder knows of an offset in Kafka.
-type stored struct {
-	offset, time int64
-	topicID      uuid.UUID
 }
 
 // A machine holds one group in Kafka. It does no I/O and reads no clock. Its driver calls next
@@ -186,7 +178,7 @@ func (m *machine) next(now time.Time) action {
 	case m.member != "":
 		a = m.serve(now)
 	case m.offsets != nil && len(m.queue) > 0 && m.queue[0].Kind == Commit && !m.queue[0].needsHold():
-		a = m.commitAsStranger(now)
+		a = m.commitUnheld(now)
 	case len(m.queue) > 0 || m.keep || now.Before(m.lookUntil):
 		a.step = look
 	case now.Sub(m.used) >= memberGrace: // no look will bring these up to date
@@ -396,77 +388,6 @@ func (m *machine) delete() action {
 		return action{step: deleteGroup}
 	}
 	return action{step: deleteOffsets, offsets: slices.Clone(r.Offsets)}
-}
-
-// commitAsStranger sends a tool's commit without joining. Kafka refuses it if the group has members.
-func (m *machine) commitAsStranger(now time.Time) action {
-	a := m.batch(now)
-	if a.step == heartbeat { // nothing is left to store
-		m.answer(nil, now)
-		return action{step: look}
-	}
-	return a
-}
-
-// batch takes the leading requests of one kind. A heartbeat stands in for those that store nothing,
-// because a holder that has stood still may have lost the group without knowing.
-func (m *machine) batch(now time.Time) action {
-	kind, at := m.queue[0].Kind, map[Partition]int{}
-	var list []Offset
-	current := func(p Partition, id uuid.UUID) int64 {
-		if i, ok := at[p]; ok && list[i].TopicID == id {
-			return list[i].Offset
-		}
-		if s, ok := m.offsets[p]; ok && (s.topicID == id || s.topicID == uuid.Nil) {
-			return s.offset
-		}
-		return -1
-	}
-	for len(m.queue) > 0 {
-		r := m.queue[0]
-		if r.Kind != kind || r.needsHold() && (!m.held || !m.covered.covers(r)) || len(list) > 0 && len(list)+len(r.Offsets) > maxMerged {
-			break
-		}
-		m.pop()
-		if kind == Commit && !r.unsure && !decide(r, current) {
-			continue
-		}
-		m.sent = append(m.sent, r)
-		for _, o := range r.Offsets {
-			if kind != Commit || o.Err != nil {
-				continue
-			}
-			o.Time = now.UnixMilli()
-			if i, ok := at[o.Partition]; ok {
-				list[i] = o
-			} else {
-				at[o.Partition], list = len(list), append(list, o)
-			}
-		}
-	}
-	if len(list) == 0 {
-		return action{step: heartbeat}
-	}
-	return action{step: commit, offsets: list}
-}
-
-// decide compares a commit with the offsets that it would replace. It reports false if it has
-// ended the request.
-func decide(r *Request, current Current) bool {
-	if r.Admit != nil {
-		if err := r.Admit(current); err != nil {
-			r.end(err)
-			return false
-		}
-	}
-	for i := range r.Offsets {
-		o := &r.Offsets[i]
-		o.Err = nil
-		if o.Expects && current(o.Partition, o.TopicID) != o.Expected {
-			o.Err = ErrChanged
-		}
-	}
-	return true
 }
 
 // trouble returns what keeps the holder from its work, unless that may be a single failure.

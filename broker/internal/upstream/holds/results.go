@@ -93,7 +93,9 @@ func (m *machine) finish(a action, res result, now time.Time) {
 	case commit, deleteOffsets:
 		m.apply(a, res.errs)
 	}
-	if a.step != look || m.taken || !m.keep && len(m.queue) == 0 { // else the next action tells
+	// A look or a heartbeat may succeed while the join or the read between them keeps failing.
+	working, idle := m.held && m.offsets != nil && !m.stale, m.member == "" && !m.keep && len(m.queue) == 0
+	if a.step != look && a.step != heartbeat || working || idle || m.taken {
 		m.problem, m.pause = nil, 0
 	}
 	m.answer(res.errs, now)

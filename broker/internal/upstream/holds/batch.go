@@ -1,0 +1,87 @@
+package holds
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+)
+
+// maxMerged is the number of partitions up to which commits share a request to Kafka.
+const maxMerged = 1000
+
+// stored is what the holder knows of an offset in Kafka.
+type stored struct {
+	offset, time int64
+	topicID      uuid.UUID
+}
+
+// commitUnheld sends a tool's commit without joining. Kafka refuses it if the group has members.
+func (m *machine) commitUnheld(now time.Time) action {
+	a := m.batch(now)
+	if a.step == heartbeat { // nothing is left to store
+		m.answer(nil, now)
+		return action{step: look}
+	}
+	return a
+}
+
+// batch takes the leading requests of one kind. A heartbeat stands in for those that store nothing,
+// because a holder that has stood still may have lost the group without knowing.
+func (m *machine) batch(now time.Time) action {
+	kind, at := m.queue[0].Kind, map[Partition]int{}
+	var list []Offset
+	current := func(p Partition, id uuid.UUID) int64 {
+		if i, ok := at[p]; ok && list[i].TopicID == id {
+			return list[i].Offset
+		}
+		if s, ok := m.offsets[p]; ok && (s.topicID == id || s.topicID == uuid.Nil) {
+			return s.offset
+		}
+		return -1
+	}
+	for len(m.queue) > 0 {
+		r := m.queue[0]
+		if r.Kind != kind || r.needsHold() && (!m.held || !m.covered.covers(r)) || len(list) > 0 && len(list)+len(r.Offsets) > maxMerged {
+			break
+		}
+		m.pop()
+		if kind == Commit && !r.unsure && !decide(r, current) {
+			continue
+		}
+		m.sent = append(m.sent, r)
+		for _, o := range r.Offsets {
+			if kind != Commit || o.Err != nil {
+				continue
+			}
+			o.Time = now.UnixMilli()
+			if i, ok := at[o.Partition]; ok {
+				list[i] = o
+			} else {
+				at[o.Partition], list = len(list), append(list, o)
+			}
+		}
+	}
+	if len(list) == 0 {
+		return action{step: heartbeat}
+	}
+	return action{step: commit, offsets: list}
+}
+
+// decide compares a commit with the offsets that it would replace. It reports false if it has
+// ended the request.
+func decide(r *Request, current Current) bool {
+	if r.Admit != nil {
+		if err := r.Admit(current); err != nil {
+			r.end(err)
+			return false
+		}
+	}
+	for i := range r.Offsets {
+		o := &r.Offsets[i]
+		o.Err = nil
+		if o.Expects && current(o.Partition, o.TopicID) != o.Expected {
+			o.Err = ErrChanged
+		}
+	}
+	return true
+}
