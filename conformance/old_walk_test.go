@@ -1,9 +1,6 @@
 package conformance
 
 import (
-	"maps"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -12,24 +9,28 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-const walkPage = "../docs/guides/from-kafka-0.8.md"
-
-// pageWalk runs the commands of walkPage against Kafka 0.8.2.2 and a daemon.
+// pageWalk runs the commands of docs/guides/replace-kafka-0.8.md against Kafka 0.8.2.2 and a daemon.
 type pageWalk struct {
-	*cluster
+	guideShell
 	batches      *batches
 	kafka082     *peer
 	oldZooKeeper string
 	toOld, toNew *kgo.Client
-	ran          map[string]bool // all commands of the page
 }
 
-func newPageWalk(t *testing.T, ran map[string]bool) *pageWalk {
+func newPageWalk(t *testing.T, commands guideCommands) *pageWalk {
 	t.Helper()
 	need(t, "kcat")
 	c := newCluster(newSandbox(t)).withZooKeeper()
-	w := &pageWalk{cluster: c, batches: &batches{sandbox: c.sandbox, topic: "orders"}, ran: ran}
+	w := &pageWalk{batches: &batches{sandbox: c.sandbox, topic: "orders"}}
 	w.kafka082, w.oldZooKeeper = startKafka082(c.sandbox)
+	w.guideShell = guideShell{cluster: c, commands: commands,
+		hosts: strings.NewReplacer("zk1:2181", w.oldZooKeeper, "node1:2181", c.zookeeper, "node1:9092", c.kafka),
+		scripts: map[string][]string{
+			"kafka-topics.sh":                  w.kafka082.java("kafka.admin.TopicCommand"),
+			"kafka-consumer-offset-checker.sh": w.kafka082.java("kafka.tools.ConsumerOffsetChecker"),
+			"kafka-run-class.sh":               w.kafka082.runClass(),
+		}}
 	c.startDaemon(groupFlags...)
 	w.kafka082.tool("kafka.admin.TopicCommand", "--zookeeper", w.oldZooKeeper, "--create", "--topic", "orders", "--partitions", "3", "--replication-factor", "1")
 	producer := func(address string) *kgo.Client {
@@ -38,37 +39,6 @@ func newPageWalk(t *testing.T, ran map[string]bool) *pageWalk {
 	}
 	w.toOld, w.toNew = producer(w.kafka082.address), producer(c.kafka)
 	return w
-}
-
-// words returns the command line for a command that must be on the page.
-func (w *pageWalk) words(command string) []string {
-	w.t.Helper()
-	if _, ok := w.ran[command]; !ok {
-		w.t.Fatalf("the page does not have %q", command)
-	}
-	w.ran[command] = true
-	words := strings.Fields(strings.NewReplacer("zk1:2181", w.oldZooKeeper, "node1:2181", w.zookeeper, "node1:9092", w.kafka).Replace(command))
-	switch words[0] {
-	case "muster":
-		return slices.Concat([]string{w.muster}, words[1:], []string{"--etcd-endpoints", w.etcd})
-	case "kafka-topics.sh":
-		return w.kafka082.java("kafka.admin.TopicCommand", words[1:]...)
-	case "kafka-consumer-offset-checker.sh":
-		return w.kafka082.java("kafka.tools.ConsumerOffsetChecker", words[1:]...)
-	case "kafka-run-class.sh":
-		return w.kafka082.java(words[1], words[2:]...)
-	}
-	return words
-}
-
-// do runs a command, whose output must match the patterns.
-func (w *pageWalk) do(command string, want ...string) string {
-	w.t.Helper()
-	out := string(w.run(w.words(command)...))
-	for _, problem := range lacks(out, want...) {
-		w.t.Errorf("%s: %s", command, problem)
-	}
-	return out
 }
 
 // startApplication starts the old consumer. As by default, it skips to the log end where it has no offset.
@@ -171,21 +141,15 @@ func (w *pageWalk) mirror() {
 func TestFromKafka08(t *testing.T) {
 	soakOnly(t, "runs Kafka 0.8.2.2 and its ZooKeeper")
 	t.Parallel()
-	page := must(t, func() ([]byte, error) { return os.ReadFile(walkPage) })
-	ran := map[string]bool{}
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllSubmatch(page, -1) {
-		for line := range strings.Lines(strings.TrimSpace(string(block[1]))) {
-			ran[strings.TrimSpace(line)] = false
-		}
-	}
+	commands := readGuide(t, "../docs/guides/replace-kafka-0.8.md")
 	ways := 0
 	for name, way := range map[string]func(*pageWalk){"drain": (*pageWalk).drainAndSwitch, "mirror": (*pageWalk).mirror} {
 		t.Run(name, func(t *testing.T) {
-			way(newPageWalk(t, ran))
+			way(newPageWalk(t, commands))
 			ways++
 		})
 	}
-	if maps.DeleteFunc(ran, func(_ string, done bool) bool { return done }); ways == 2 && len(ran) > 0 {
-		t.Errorf("the test does not run %q", slices.Sorted(maps.Keys(ran)))
+	if ways == 2 {
+		commands.wantAllRun(t)
 	}
 }

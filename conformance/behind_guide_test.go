@@ -1,0 +1,240 @@
+package conformance
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// kafka4Walk follows docs/guides/from-kafka-0.8.md with a producer and two groups of Kafka 0.8.2.2.
+type kafka4Walk struct {
+	guideShell
+	behind *upgradedKafka
+	v082   *peer
+
+	producer *process
+	input    *os.File // of the producer
+	sent     int
+
+	billing, audit *walkGroup
+}
+
+// walkGroup is a group with one consumer at a time.
+type walkGroup struct {
+	*batches
+	name     string
+	settings []string
+	consumer *process
+}
+
+func newKafka4Walk(t *testing.T, commands guideCommands) *kafka4Walk {
+	t.Helper()
+	c := newCluster(newSandbox(t)).withZooKeeper()
+	k, v082 := startKafka39(c.sandbox), newKafka082(c.sandbox)
+	k.createTopic("orders", movePartitions)
+	return &kafka4Walk{behind: k, v082: v082,
+		billing: &walkGroup{batches: &batches{sandbox: c.sandbox}, name: "billing"},
+		audit:   &walkGroup{batches: &batches{sandbox: c.sandbox}, name: "audit", settings: []string{"offsets.storage=kafka", "dual.commit.enabled=false"}},
+		guideShell: guideShell{cluster: c, commands: commands,
+			hosts: strings.NewReplacer("zk1:2181", k.zookeeper, "kafka1:9092", k.direct, "node1:2181", c.zookeeper),
+			scripts: map[string][]string{
+				"kafka-consumer-offset-checker.sh": v082.java("kafka.tools.ConsumerOffsetChecker"),
+				"kafka-run-class.sh":               v082.runClass(),
+				"kafka-features.sh":                k.v44.java("org.apache.kafka.tools.FeatureCommand"),
+				"kafka-console-consumer.sh":        k.v44.java("org.apache.kafka.tools.consumer.ConsoleConsumer"),
+				"kafka-consumer-groups.sh":         k.v44.java("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"),
+			}}}
+}
+
+// restartProducer starts the console producer of 0.8.2.2 with a list of brokers. It ends at the first record that fails.
+func (w *kafka4Walk) restartProducer(brokers string) {
+	w.t.Helper()
+	if w.producer != nil {
+		w.input.Close()
+		w.producer.exits(0, javaPatience)
+	}
+	in, out, err := os.Pipe()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer in.Close()
+	w.t.Cleanup(func() { out.Close() })
+	w.input = out
+	w.producer = w.start("producer", in, nil, w.v082.java("kafka.tools.ConsoleProducer", "--broker-list", brokers, "--topic", "orders", "--sync",
+		"--request-required-acks", "-1", "--request-timeout-ms", fmt.Sprint(javaPatience.Milliseconds()), "--property", "parse.key=true")...)
+}
+
+// send gives the producer a batch for each partition. Keys of one digit hash to different partitions.
+func (w *kafka4Walk) send() {
+	w.t.Helper()
+	for range movePartitions * moveBatch {
+		if _, err := fmt.Fprintf(w.input, "%d\t%d\n", w.sent%movePartitions, w.sent); err != nil {
+			w.t.Fatalf("the producer is %s: %v", w.producer.state(), err)
+		}
+		w.sent++
+	}
+	w.billing.produced, w.audit.produced = w.sent, w.sent
+}
+
+// produce sends a batch, and waits until Kafka's logs have as many records as were sent.
+func (w *kafka4Walk) produce() {
+	w.t.Helper()
+	w.send()
+	until(w.t, javaPatience, "Kafka has all records", func() bool {
+		stored := 0
+		for _, end := range w.behind.ends("orders") {
+			stored += int(end)
+		}
+		if stored > w.sent || !w.producer.running() {
+			w.t.Fatalf("Kafka has %d of %d records, and the producer is %s", stored, w.sent, w.producer.state())
+		}
+		return stored == w.sent
+	})
+}
+
+// flows requires that both groups read one more batch, and have read each record once.
+func (w *kafka4Walk) flows(event string) {
+	w.t.Helper()
+	w.t.Log(event)
+	w.produce()
+	w.billing.awaitPrinted(event + ": billing")
+	w.audit.awaitPrinted(event + ": audit")
+}
+
+// startOld starts the group's old consumer. As by default, it skips to the log end where it has no offset.
+func (w *kafka4Walk) startOld(g *walkGroup, zookeeper string, settings ...string) {
+	w.t.Helper()
+	g.consumer = g.read(w.v082.startOldConsumer(oldConsumer{zookeeper: zookeeper, group: g.name, name: g.name, topics: []string{"orders"},
+		settings: slices.Concat([]string{"auto.offset.reset=largest"}, g.settings, settings)}))
+}
+
+// stopOld stops both old consumers, and leaves records that the next consumers must not skip.
+func (w *kafka4Walk) stopOld() {
+	w.t.Helper()
+	w.billing.consumer.stopInOrder()
+	w.audit.consumer.stopInOrder()
+	w.produce()
+}
+
+func (w *kafka4Walk) startBothOld(event, zookeeper string, settings ...string) {
+	w.t.Helper()
+	w.startOld(w.billing, zookeeper, settings...)
+	w.startOld(w.audit, zookeeper, settings...)
+	w.flows(event)
+}
+
+// awaitNoLag waits until Muster shows all of billing's records as committed.
+func (w *kafka4Walk) awaitNoLag() {
+	w.t.Helper()
+	row := fmt.Sprintf(`^orders +%%d .* %[1]d +%[1]d +0 .*billing_billing-0`, w.sent/movePartitions)
+	until(w.t, patience, "groups describe shows no lag", func() bool {
+		return lacks(w.do("muster groups describe billing"), fmt.Sprintf(row, 0), fmt.Sprintf(row, 1), fmt.Sprintf(row, 2)) == nil
+	})
+}
+
+// Steps 1 and 2.
+func (w *kafka4Walk) moveProducer() {
+	w.restartProducer(w.behind.direct)
+	w.startBothOld("before Muster", w.behind.zookeeper, "auto.offset.reset=smallest")
+
+	w.daemon = w.start("daemon", nil, nil, w.words("muster server --kafka kafka1:9092 --zookeeper-listen node1:2181")...)
+	w.ready(w.daemon)
+	until(w.t, patience, "Muster lists the topic", func() bool { return lacks(w.do("muster topics list"), `^orders .*\bkafka\b`) == nil })
+
+	for _, brokers := range []string{w.kafka, w.behind.direct, w.kafka} {
+		w.restartProducer(brokers)
+		w.flows("the producer writes to " + brokers)
+	}
+	w.do("muster brokers clients --old", `Produce_0`)
+}
+
+// Step 3.
+func (w *kafka4Walk) moveConsumers() {
+	w.stopOld()
+	row := fmt.Sprintf(`^billing +orders +%%d +%d +%d +%d +none`, w.sent/movePartitions-moveBatch, w.sent/movePartitions, moveBatch)
+	w.do("kafka-consumer-offset-checker.sh --zookeeper zk1:2181 --group billing", fmt.Sprintf(row, 0), fmt.Sprintf(row, 1), fmt.Sprintf(row, 2))
+	w.do("muster offsets import --zookeeper zk1:2181 --group billing", `^3 offsets written`)
+	w.startBothOld("the consumers are at Muster", w.zookeeper)
+	w.do("muster groups verify billing --wait 1m")
+	w.awaitNoLag()
+}
+
+func (w *kafka4Walk) moveConsumersBack() {
+	w.stopOld()
+	w.do("muster offsets export billing --format kafka-0.8.2 --file billing.offsets")
+	w.do("kafka-run-class.sh kafka.tools.ImportZkOffsets --zkconnect zk1:2181 --input-file billing.offsets")
+	w.do("muster offsets release audit")
+	w.startBothOld("the consumers are back at ZooKeeper", w.behind.zookeeper)
+}
+
+// Steps 4 and 5. The producer also writes while the only broker is down.
+func (w *kafka4Walk) upgradeKafka() {
+	w.behind.whileDown = w.send
+	for _, stage := range []struct {
+		name string
+		take func()
+	}{
+		{"the controller has the metadata", w.behind.copyMetadata},
+		{"the broker is on KRaft", w.behind.moveBrokerToKRaft},
+		{"the migration is finalized", w.behind.finalize},
+		{"Kafka is 4.4", w.behind.upgradeTo44},
+		{"the features are upgraded", func() { w.do("kafka-features.sh --bootstrap-server kafka1:9092 upgrade --release-version 4.4") }},
+	} {
+		stage.take()
+		w.flows(stage.name)
+		w.do("muster topics describe orders", `^0 `, `^1 `, `^2 `)
+		w.awaitNoLag()
+	}
+}
+
+// Step 6. billing gets a consumer of the classic protocol, and audit one of KIP-848.
+func (w *kafka4Walk) replaceConsumers() {
+	w.do("muster offsets migrate billing", `phase registry -> dual`)
+	w.do("muster offsets migrate status billing", `^orders +0 .* equal`, `^orders +1 .* equal`, `^orders +2 .* equal`)
+	w.flows("phase dual")
+	w.do("muster offsets migrate advance billing", `phase dual -> topic`)
+	w.flows("phase topic")
+
+	w.stopOld()
+	w.do("muster offsets release billing")
+	w.do("muster offsets release audit")
+	argv := w.words("kafka-console-consumer.sh --bootstrap-server kafka1:9092 --topic orders --group billing")
+	w.billing.consumer = w.billing.read(w.start("new-billing", nil, nil, argv...))
+	w.audit.consumer = w.audit.read(w.start("new-audit", nil, nil, append(argv[:len(argv)-1], "audit", "--command-property", "group.protocol=consumer")...))
+	w.flows("the new consumers are at Kafka")
+	row := `^billing +orders +%d .* console-consumer`
+	w.do("kafka-consumer-groups.sh --bootstrap-server kafka1:9092 --describe --group billing", fmt.Sprintf(row, 0), fmt.Sprintf(row, 1), fmt.Sprintf(row, 2))
+}
+
+func (w *kafka4Walk) restoreOldConsumers() {
+	for _, g := range []*walkGroup{w.billing, w.audit} {
+		g.consumer.signal(syscall.SIGTERM)
+		g.consumer.exits(128+int(syscall.SIGTERM), javaPatience)
+	}
+	w.produce()
+	w.startBothOld("the old consumers are back", w.zookeeper)
+	w.do("muster offsets migrate rollback billing", `phase topic -> dual`)
+	w.do("muster offsets migrate rollback billing", `phase dual -> registry`)
+	w.flows("phase registry")
+	w.awaitNoLag()
+}
+
+// Kafka goes from 3.9 on ZooKeeper to 4.4 under one running daemon. Through all steps of the
+// guide and its ways back, Kafka stores each record once, and each group reads it once.
+func TestFromZooKeeperToKafka4(t *testing.T) {
+	soakOnly(t, "migrates Kafka 3.9 to KRaft, and upgrades it to 4.4")
+	t.Parallel()
+	commands := readGuide(t, "../docs/guides/from-kafka-0.8.md")
+	w := newKafka4Walk(t, commands)
+	w.moveProducer()
+	w.moveConsumers()
+	w.moveConsumersBack()
+	w.moveConsumers()
+	w.upgradeKafka()
+	w.replaceConsumers()
+	w.restoreOldConsumers()
+	commands.wantAllRun(t)
+}

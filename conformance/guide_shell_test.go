@@ -1,0 +1,77 @@
+package conformance
+
+import (
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// guideCommands has each line of a guide's shell blocks, and whether a test has run it.
+type guideCommands map[string]bool
+
+func readGuide(t *testing.T, path string) guideCommands {
+	t.Helper()
+	page := must(t, func() ([]byte, error) { return os.ReadFile(path) })
+	commands := guideCommands{}
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllSubmatch(page, -1) {
+		for line := range strings.Lines(strings.TrimSpace(string(block[1]))) {
+			commands[strings.TrimSpace(line)] = false
+		}
+	}
+	return commands
+}
+
+func (c guideCommands) wantAllRun(t *testing.T) {
+	t.Helper()
+	for _, command := range slices.Sorted(maps.Keys(c)) {
+		if !c[command] {
+			t.Errorf("the test does not run %q", command)
+		}
+	}
+}
+
+// guideShell runs the commands of a guide against a daemon and its peers.
+type guideShell struct {
+	*cluster
+	commands guideCommands
+	hosts    *strings.Replacer   // from the guide's addresses to the test's
+	scripts  map[string][]string // the command line behind each of Kafka's scripts
+}
+
+// words returns the command line for a command that must be on the page.
+func (s *guideShell) words(command string) []string {
+	s.t.Helper()
+	if _, ok := s.commands[command]; !ok {
+		s.t.Fatalf("the page does not have %q", command)
+	}
+	s.commands[command] = true
+	words := strings.Fields(s.hosts.Replace(command))
+	switch {
+	case strings.HasPrefix(command, "muster server"):
+		return s.serverArgs(words[2:]...)
+	case words[0] == "muster":
+		return slices.Concat([]string{s.muster}, words[1:], []string{"--etcd-endpoints", s.etcd})
+	case s.scripts[words[0]] != nil:
+		return slices.Concat(s.scripts[words[0]], words[1:])
+	}
+	return words
+}
+
+// do runs a command, whose output must match the patterns.
+func (s *guideShell) do(command string, want ...string) string {
+	s.t.Helper()
+	out := string(s.run(s.words(command)...))
+	for _, problem := range lacks(out, want...) {
+		s.t.Errorf("%s: %s", command, problem)
+	}
+	return out
+}
+
+// runClass is the command line of kafka-run-class.sh, whose first argument is the class.
+func (p *peer) runClass() []string {
+	argv := p.java("")
+	return argv[:len(argv)-1]
+}
