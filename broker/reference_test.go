@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/pages"
 )
 
@@ -29,7 +30,7 @@ func TestGeneratedRequests(t *testing.T) {
 // Package membership writes the table of members.
 func TestGeneratedMetrics(t *testing.T) {
 	const page = "reference/metrics.md"
-	scrape := scrapeOfAllMetrics(t)
+	scrape := scrapeOfAllMetrics(t) + scrapeOfKafkaMetrics(t)
 	metrics := metricRows(scrape)
 	// A metric belongs to the first section that matches its name.
 	for _, section := range []struct{ name, pattern string }{
@@ -39,6 +40,7 @@ func TestGeneratedMetrics(t *testing.T) {
 		{"groups", `group|offsets_memory`},
 		{"kafka clients", `wire_`},
 		{"zookeeper", `zookeeper_`},
+		{"in front of kafka", `kafka_`},
 		{"vigil", `vigil_`},
 		{"logs", `partitions_|log_|producer_`},
 		{"space", `disk_|registry_`},
@@ -62,6 +64,15 @@ func TestGeneratedMetrics(t *testing.T) {
 			t.Errorf("%s is not documented", m[1])
 		}
 	}
+}
+
+// scrapeOfKafkaMetrics returns the metrics that only a daemon with --kafka has.
+func scrapeOfKafkaMetrics(t *testing.T) string {
+	t.Helper()
+	cfg := withHTTP(t)
+	cfg.Kafka = behind.Kafka(t).ListenAddrs()
+	_, scrape := get(t, start(t, cfg).HTTPAddress(), "/metrics", "")
+	return strings.Join(regexp.MustCompile(`(?m)^(# \w+ )?muster_kafka_.*\n`).FindAllString(scrape, -1), "")
 }
 
 // metricRows returns the name, type, labels and help of each of Muster's metrics in a scrape.

@@ -113,8 +113,9 @@ func (k *upgradedKafka) finalize() {
 	k.zooKeeperServer.kill()
 }
 
-func (k *upgradedKafka) upgradeTo44() {
+// install restarts the controller and the broker with other jars.
+func (k *upgradedKafka) install(jars *peer) {
 	k.t.Helper()
-	k.restartController(k.v44)
-	k.restartBroker(k.v44, k.onKRaft("process.roles=broker"))
+	k.restartController(jars)
+	k.restartBroker(jars, k.onKRaft("process.roles=broker"))
 }

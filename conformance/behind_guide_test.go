@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -64,7 +65,8 @@ func (w *kafka4Walk) restartProducer(brokers string) {
 	w.t.Cleanup(func() { out.Close() })
 	w.input = out
 	w.producer = w.start("producer", in, nil, w.v082.java("kafka.tools.ConsoleProducer", "--broker-list", brokers, "--topic", "orders", "--sync",
-		"--request-required-acks", "-1", "--request-timeout-ms", fmt.Sprint(javaPatience.Milliseconds()), "--property", "parse.key=true")...)
+		"--request-required-acks", "-1", "--request-timeout-ms", fmt.Sprint(javaPatience.Milliseconds()), "--property", "parse.key=true",
+		"--metadata-expiry-ms", "1000")...) // so that it asks for leaders while Kafka has none
 }
 
 // send gives the producer a batch for each partition. Keys of one digit hash to different partitions.
@@ -180,9 +182,13 @@ func (w *kafka4Walk) upgradeKafka() {
 		{"the controller has the metadata", w.behind.copyMetadata},
 		{"the broker is on KRaft", w.behind.moveBrokerToKRaft},
 		{"the migration is finalized", w.behind.finalize},
-		{"Kafka is 4.4", w.behind.upgradeTo44},
+		{"Kafka is 4.4", func() { w.behind.install(w.behind.v44) }},
+		{"Kafka is back at 3.9", func() { w.behind.install(w.behind.v39) }},
+		{"Kafka is 4.4 again", func() { w.behind.install(w.behind.v44) }},
 		{"the features are upgraded", func() { w.do("kafka-features.sh --bootstrap-server kafka1:9092 upgrade --release-version 4.4") }},
 	} {
+		// After a long outage the daemon makes audit start again from its last commit.
+		until(w.t, patience, "audit has committed", func() bool { return maps.Equal(w.behind.committed("audit", "orders"), w.behind.ends("orders")) })
 		stage.take()
 		w.flows(stage.name)
 		w.do("muster topics describe orders", `^0 `, `^1 `, `^2 `)

@@ -23,7 +23,9 @@
 //	errors_test.go    the coordinator fails as clients ask for their offsets; errors_gate_test.go holds their requests
 //	offsets_readers_test.go     clients read __consumer_offsets in etcd
 //	old_group_test.go consumers of Kafka 0.8.2.2 share a group with Muster's; old_group_run_test.go drives and judges them
-//	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/guides/from-kafka-0.8.md
+//	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/guides/replace-kafka-0.8.md
+//	behind_guide_test.go   follows docs/guides/from-kafka-0.8.md; behind_guide_kafka_test.go upgrades its Kafka, and guide_shell_test.go
+//	                  runs the commands of both guides
 //	old_tools_test.go the tools of Kafka 0.8.2.2 and zkCli; burrow_test.go reads offsets as Burrow does
 //	zookeeper_suites_test.go  the suites of go-zookeeper and kazoo, which start daemons through zookeeper_shim_test.go
 //	zookeeper_libraries_test.go  groups of kafka-node and pykafka
