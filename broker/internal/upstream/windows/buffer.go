@@ -102,7 +102,7 @@ type buffer struct {
 	// Each chunk is in one queue. Only the first two can be evicted, and in this order.
 	spent    queue // a reader has read to its end, or nobody has come for the rest
 	unread   queue
-	promised queue // readers have been woken for it
+	promised queue // readers have been woken for it, or a conversion is queued
 	pinned   queue // responses or conversions refer to it
 
 	claims []*claim
@@ -240,14 +240,39 @@ func (b *buffer) pin(c *chunk, now time.Time) {
 
 func (b *buffer) unpin(c *chunk, now time.Time) {
 	c.pins--
-	switch {
-	case c.pins > 0:
-	case c.shelf == nil:
+	if c.pins == 0 && c.shelf == nil {
 		b.discard(c)
+	} else {
+		b.requeue(c, now)
+	}
+}
+
+// requeue puts a chunk on a shelf at the end of the queue for its state.
+func (b *buffer) requeue(c *chunk, now time.Time) {
+	switch {
+	case c.pins > 0 || c.shelf == nil:
+	case c.promises > 0 && now.Before(c.until):
+		b.move(c, &b.promised, now)
 	case c.finished:
 		b.move(c, &b.spent, now)
 	default:
 		b.move(c, &b.unread, now)
+	}
+}
+
+// A promise keeps a chunk from eviction until its holder comes for it, or promiseTime has passed.
+type promise struct{ chunk *chunk }
+
+func (b *buffer) promise(p *promise, c *chunk, now time.Time) {
+	b.redeem(p, now)
+	p.chunk, c.promises, c.until = c, c.promises+1, now.Add(promiseTime)
+	b.requeue(c, now)
+}
+
+func (b *buffer) redeem(p *promise, now time.Time) {
+	if c := p.chunk; c != nil {
+		p.chunk, c.promises = nil, c.promises-1
+		b.requeue(c, now)
 	}
 }
 

@@ -42,6 +42,8 @@ type chunk struct {
 	reads    int
 	pins     int
 	used     time.Time
+	promises int       // to readers and conversions that have not come yet
+	until    time.Time // when those lapse
 
 	shelf         *shelf // nil once it is dropped
 	queue         *queue

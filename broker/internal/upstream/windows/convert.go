@@ -29,6 +29,7 @@ func (m *machine) nextConversion(now time.Time) *conversion {
 	for len(m.conversions) > 0 {
 		j := m.conversions[0]
 		m.conversions[0], m.conversions = nil, m.conversions[1:]
+		m.redeem(&j.promise, now)
 		raw := j.part.shelves[asItCame].find(j.offset)
 		if j.ended || raw == nil {
 			m.endJob(j)
@@ -93,6 +94,6 @@ func (m *machine) shelve(c *conversion, made *chunk, now time.Time) {
 		return
 	}
 	made.window, made.onward = c.source.window, c.source.onward || c.job.onward || c.start.at > 0
-	m.store(p, c.job.form, made, false, now)
+	m.store(p, c.job.form, made, now)
 	m.endJob(c.job)
 }

@@ -31,6 +31,7 @@ type job struct {
 	size    int // that a reader has asked for; 0 if only Kafka's confirmation is needed
 	onward  bool
 	waiters waiters
+	promise promise   // of the chunk that a conversion reads
 	wanted  time.Time // when a reader last had a use for it
 
 	started, ended bool
@@ -68,7 +69,8 @@ func (m *machine) kick(s *source) {
 
 func (s *source) compact() { s.jobs = slices.DeleteFunc(s.jobs, func(j *job) bool { return j.ended }) }
 
-// want returns the job for a chunk, which it creates if need be.
+// want returns the job for a chunk, which it creates if need be. A conversion needs its source on
+// the shelf.
 func (m *machine) want(p *part, key jobKey, now time.Time) *job {
 	j := p.jobs[key]
 	if j != nil {
@@ -80,6 +82,7 @@ func (m *machine) want(p *part, key jobKey, now time.Time) *job {
 	switch {
 	case key.form != asItCame:
 		m.conversions, m.out.convert = append(m.conversions, j), true
+		m.promise(&j.promise, p.shelves[asItCame].find(key.offset), now)
 	case p.source == nil:
 		m.fail(p, now)
 	default:
@@ -292,31 +295,24 @@ func (m *machine) arrived(p *part, w *want, c *chunk, now time.Time) {
 	}
 	c.window, c.onward = w.job == nil, w.job != nil && w.job.onward
 	size, advances := len(c.bytes), p.following && c.from <= p.tail && p.tail < c.to
+	kept := m.store(p, asItCame, c, now)
 	if advances {
 		p.tail = c.to
-	}
-	m.store(p, asItCame, c, advances && len(p.atEnd.set) > 0, now)
-	if advances {
-		m.advanced(p, size, now)
+		m.advanced(p, kept, size, now)
 	}
 }
 
-// store shelves a chunk, and ends the jobs that it covers.
-func (m *machine) store(p *part, f form, c *chunk, awaited bool, now time.Time) {
-	from, to := c.from, c.to
+// store shelves a chunk, and ends the jobs that it covers. It returns the chunk that has the records.
+func (m *machine) store(p *part, f form, c *chunk, now time.Time) *chunk {
+	c = p.shelves[f].insert(c, &m.buffer)
+	m.requeue(c, now)
 	for _, j := range p.jobs {
-		if j.form == f && from <= j.offset && j.offset < to {
-			awaited = awaited || len(j.waiters.set) > 0
+		if j.form == f && c.from <= j.offset && j.offset < c.to {
+			m.offer(&j.waiters, c, now)
 			m.endJob(j)
 		}
 	}
-	switch c = p.shelves[f].insert(c, &m.buffer); {
-	case c.pins > 0:
-	case awaited:
-		m.move(c, &m.promised, now)
-	case c.queue == nil:
-		m.move(c, &m.unread, now)
-	}
+	return c
 }
 
 // refused handles Kafka's error for a job.

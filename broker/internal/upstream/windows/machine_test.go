@@ -418,3 +418,22 @@ func TestALongReadReusesItsBlocks(t *testing.T) {
 		t.Errorf("%d bytes were mapped for a buffer of %d", mapped, w.machine.limit)
 	}
 }
+
+// A reader that lost its chunk would go to the end of the line, perhaps again and again.
+func TestAChunkStaysUntilAllWhoWaitedHaveComeForIt(t *testing.T) {
+	for magic := range int8(3) {
+		w := newWorld(t, 1, 2<<20, 1)
+		w.logs[0].add(w.rng, 0, 1, 500_000)
+		quick, slow := w.addReader(Query{Magic: 2, MaxBytes: 1 << 20}), w.addReader(Query{Magic: magic, MaxBytes: 1 << 20})
+		slow.step()
+		slow.at = w.now.Add(promiseTime / 2)
+		w.quiesce()
+		w.machine.withdraw(w.machine.claim(3<<19, 0)) // evicts all that it may
+		fetched := w.fetched
+		w.pass(promiseTime / 2)
+		w.quiesce()
+		if len(quick.got) != 1 || len(slow.got) != 1 || w.fetched != fetched {
+			t.Errorf("format %d: %d bytes were fetched again; %s", magic, w.fetched-fetched, w.behind())
+		}
+	}
+}

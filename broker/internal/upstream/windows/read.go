@@ -73,6 +73,7 @@ type Waiter struct {
 	Wake func()
 
 	in      *waiters
+	promise promise // of the chunk that it was woken for
 	offset  int64
 	form    form // that its reader takes
 	zstd    bool
@@ -107,6 +108,14 @@ func (w *Waiter) stop() {
 	w.in, w.refusal = nil, nil
 }
 
+// offer wakes waiters for a chunk.
+func (m *machine) offer(ws *waiters, c *chunk, now time.Time) {
+	for w := range ws.set {
+		m.promise(&w.promise, c, now)
+	}
+	ws.wake()
+}
+
 // A form is a format in which chunks are kept.
 type form int
 
@@ -132,6 +141,7 @@ func (m *machine) read(q *Query, now time.Time) Result {
 	w := q.Waiter
 	refusal := w.refusal
 	w.stop()
+	m.redeem(&w.promise, now) // nothing is evicted before this Read returns
 	if err := m.checkRoute(q); err != nil {
 		return Result{Bounds: noBounds, Err: err}
 	}

@@ -72,7 +72,7 @@ func (m *machine) leaveSession(p *part, now time.Time) {
 
 // advanced notes that the window has grown. Once all readers are further behind than the window
 // reaches, the session would only bring what they have to fetch again.
-func (m *machine) advanced(p *part, size int, now time.Time) {
+func (m *machine) advanced(p *part, added *chunk, size int, now time.Time) {
 	p.source.changed[p] = struct{}{}
 	p.ahead += size
 	for w := range p.atEnd.set {
@@ -81,7 +81,7 @@ func (m *machine) advanced(p *part, size int, now time.Time) {
 			m.want(p, jobKey{w.form, w.offset}, now).waiters.add(w, w.offset)
 		}
 	}
-	p.atEnd.wake()
+	m.offer(&p.atEnd, added, now)
 	if p.ahead > windowBytes/2 {
 		m.unfollow(p)
 	}

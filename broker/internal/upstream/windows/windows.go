@@ -140,9 +140,10 @@ func (w *Windows) Read(q *Query) (r Result) {
 
 // Stop ends the wait of a reader.
 func (w *Windows) Stop(waiter *Waiter) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	waiter.stop()
+	w.do(func(m *machine, now time.Time) {
+		waiter.stop()
+		m.redeem(&waiter.promise, now)
+	})
 }
 
 // Trimmed says that Kafka has deleted the records of a partition before start.
