@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -257,7 +258,8 @@ func (s *keptState) goesOnWhereItWas() {
 	s.endProducers()
 	ends, want := s.behind.ends(s.topic), int64(0)
 	until(s.t, patience, "the consumer commits", func() bool { return maps.Equal(s.offsetsOf(consumer), ends) })
-	consumer.kill()
+	consumer.signal(syscall.SIGTERM)
+	consumer.exits(0, patience)
 	for p, end := range ends {
 		want += end - s.inKafka[p]
 	}
