@@ -29,6 +29,8 @@
 //	old_tools_test.go the tools of Kafka 0.8.2.2 and zkCli; burrow_test.go reads offsets as Burrow does
 //	zookeeper_suites_test.go  the suites of go-zookeeper and kazoo, which start daemons through zookeeper_shim_test.go
 //	zookeeper_libraries_test.go  groups of kafka-node and pykafka
+//	behind_test.go    old clients use a real Kafka through a daemon; behind_faults_test.go adds faults, behind_secure_test.go logins and
+//	                  refusals, and behind_handover_test.go moves groups to Kafka's own clients
 //	streams_test.go   a word count on Kafka Streams
 //	page_test.go      the web page in a browser; page_tour_test.go runs what it shows, page_review_test.go checks that it can be read,
 //	                  and page_bench_test.go measures it
@@ -39,6 +41,7 @@
 //	main_test.go      the binary, the tools, the reaper
 //	process_test.go   processes: start, signal, freeze, logs
 //	peers_test.go     Kafka 0.8.2.2 with its ZooKeeper, and Kafka 4.4, resolved by Maven
+//	behind_kafka_test.go  Kafka behind daemons; behind_load_test.go runs old clients there, and behind_judge_test.go judges
 //	packages_test.go  Python and npm packages
 //	wire_test.go      requests about offsets as bytes, so that nothing is retried or hidden
 //	cluster_test.go   a daemon, its ports and tools
