@@ -66,6 +66,9 @@ func (h *handlers) laneRequest(req *kmsg.ProduceRequest, received time.Time) lan
 // addParts adds each partition of req to p, or refuses it.
 func (h *handlers) addParts(p *kafkaProduce, req *kmsg.ProduceRequest) {
 	resolve, refused := h.resolver(), refuseProduce(req)
+	if refused == nil && h.sendsAway(p) {
+		refused = errSentAway
+	}
 	count := 0
 	for i := range req.Topics {
 		count += len(req.Topics[i].Partitions)
@@ -90,6 +93,15 @@ func (h *handlers) addParts(p *kafkaProduce, req *kmsg.ProduceRequest) {
 			}
 		}
 	}
+}
+
+// errSentAway makes a producer ask for metadata, which Java's does not do after a timeout.
+var errSentAway = refuse(kerr.NotLeaderForPartition, "this daemon does not reach Kafka, and another one does")
+
+// sendsAway reports whether a producer is to go to another daemon. One with acks=0 stays, because
+// only the end of its connection would move it, and that loses the records in its socket.
+func (h *handlers) sendsAway(p *kafkaProduce) bool {
+	return p.Acks != lanes.AcksNone && !h.opts.Kafka.Topics.Leads()
 }
 
 // refuseForKafka returns an error unless the partition is one of Kafka's.
@@ -147,7 +159,9 @@ func (h *handlers) awaitKafka(ctx context.Context, p *kafkaProduce) (kmsg.Respon
 		result := &p.Parts[i].Result
 		out.BaseOffset, out.LogAppendTime, out.LogStartOffset = result.Offset, result.AppendTime, result.LogStart
 		out.ErrorRecords = result.BadRecords
-		if result.Err != nil {
+		if errors.Is(result.Err, kerr.RequestTimedOut) && h.sendsAway(p) {
+			h.refusePart(p, p.Parts[i].Topic, out, errSentAway)
+		} else if result.Err != nil {
 			h.refusePart(p, p.Parts[i].Topic, out, result.Err)
 		}
 	}

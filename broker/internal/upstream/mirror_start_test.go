@@ -10,6 +10,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/testkit/behind"
@@ -139,6 +142,10 @@ func TestMirrorADaemonThatIsCutOff(t *testing.T) {
 	awaitLeader(1)
 	if got := mirrorOffsets(t, second, 0, -1, 1); got.ErrorCode != kerr.NotLeaderForPartition.Code || len(got.OldStyleOffsets) > 0 {
 		t.Errorf("ListOffsets without Kafka: %+v", got)
+	}
+	produce := &kmsg.ProduceRequest{Topics: []kmsg.ProduceRequestTopic{{Topic: "orders", Partitions: []kmsg.ProduceRequestTopicPartition{{}}}}}
+	if got := mirrorAsk[*kmsg.ProduceResponse](t, second, produce, kgo.MaxVersions(kversion.V0_10_2())).Topics[0].Partitions[0]; got.ErrorCode != kerr.NotLeaderForPartition.Code {
+		t.Errorf("Produce without Kafka: %+v", got)
 	}
 	cut.Store(new("muster-"))
 	awaitLeader(2)

@@ -18,7 +18,7 @@ const (
 )
 
 // Leads implements api.KafkaTopics.
-func (m *Mirror) Leads() bool { return m.opts.Kafka.Up() == nil || m.substitute.Load() < 0 }
+func (m *Mirror) Leads() bool { return m.substitute.Load() < 0 || m.opts.Kafka.Up() == nil }
 
 // FindProducer implements api.KafkaTopics. Each question takes a new connection, which a daemon
 // that stops or has died refuses at once.
