@@ -30,6 +30,8 @@ type Hold struct {
 	Others []KafkaMember
 	// Problem says why Kafka cannot be asked, or refuses the holder. The other fields may then be zero.
 	Problem string
+	// Passing says that the Problem may pass within seconds, as when Kafka's coordinator moves.
+	Passing bool
 }
 
 // KafkaMember is a client that has joined a group at Kafka itself.
@@ -90,7 +92,7 @@ func holdOf(g *kmsg.DescribeGroupsResponseGroup) (Hold, error) {
 	if !ok {
 		return Hold{}, withoutAnswer(g.ErrorCode)
 	}
-	h := Hold{Known: in.Known, Held: in.Held, Holder: in.Holder, Problem: in.Problem}
+	h := Hold{Known: in.Known, Held: in.Held, Holder: in.Holder, Problem: in.Problem, Passing: in.Passing}
 	for _, m := range in.Others {
 		h.Others = append(h.Others, KafkaMember(m))
 	}

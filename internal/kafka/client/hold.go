@@ -26,6 +26,7 @@ type Hold struct {
 	Holder  int32         `json:"holder,omitempty"`
 	Others  []KafkaMember `json:"others,omitempty"`
 	Problem string        `json:"problem,omitempty"`
+	Passing bool          `json:"passing,omitempty"`
 }
 
 // KafkaMember is a member of a group in Kafka; see groupapi.KafkaMember.

@@ -40,6 +40,8 @@ func (h *Holds) Describe(ctx context.Context, names []string) []client.Hold {
 		list[i] = client.Hold{Known: v.known, Held: v.own != "", Holder: v.holder, Others: v.others}
 		if g := h.groups[names[i]]; errs[i] != nil {
 			list[i].Problem = "describe the group in Kafka: " + errs[i].Error()
+			code, refused := errors.AsType[*kerr.Error](errs[i])
+			list[i].Passing = h.opts.Kafka.Up() == nil && (!refused || code.Retriable)
 		} else if g != nil && g.trouble(now) != nil {
 			list[i].Problem = g.trouble(now).Error()
 		}

@@ -139,7 +139,7 @@ func (h *Holds) join(ctx context.Context, g *group, a action) result {
 	instance, subscription := h.instance(), consumerproto.Subscription{Version: 1, Topics: slices.Sorted(maps.Keys(a.topics))}
 	// Kafka would give a client that waits each partition of the instance that the join does not claim.
 	for _, t := range partitionsOf(a.topics) {
-		subscription.OwnedPartitions = append(subscription.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: t.Topic, Partitions: t.Partitions})
+		subscription.OwnedPartitions = append(subscription.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition(t))
 	}
 	joined, err := send[*kmsg.JoinGroupResponse](ctx, h, c, g, &kmsg.JoinGroupRequest{
 		Group: g.name, MemberID: a.member, InstanceID: &instance,
