@@ -152,7 +152,8 @@ func (c *conn) receive(ctx context.Context, d *decoder, w *want, a *answer, abor
 	if err != nil {
 		return err
 	}
-	if d.read(b.bytes); d.err != nil {
+	d.read(b.bytes)
+	if d.err != nil {
 		c.windows.do(func(m *machine, _ time.Time) { m.free(b) })
 		return d.err
 	}
