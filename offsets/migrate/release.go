@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -130,7 +131,7 @@ func newReleased(f Facts, o Options) *Released {
 // releaseRefusals returns why clients of Kafka would not go on where the group has stopped.
 func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 	refuse := func(name, format string, args ...any) {
-		if !force[name] || name == ByMembers || name == ByCoordinator || name == ByGroup {
+		if !force[name] || !slices.Contains(ForceableInRelease(), name) {
 			list = append(list, Refusal{name, fmt.Sprintf(format, args...)})
 		}
 	}
@@ -171,17 +172,17 @@ func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 
 // registryOffsets reports whether the registry has offsets of Kafka's topics, and returns the
 // partitions in which it may have a later commit than Kafka.
-func (f Facts) registryOffsets() (any bool, lacking []registry.Partition) {
+func (f Facts) registryOffsets() (found bool, lacking []registry.Partition) {
 	for _, r := range f.Rows {
 		if r.Gone || r.noLog || !r.InRegistry.present() {
 			continue
 		}
-		any = true
+		found = true
 		// In phase topic a key from before the record is outdated, unless Kafka has let its offset expire.
 		outdated := f.Phase() == registry.StorageTopic && r.InRegistry.Revision < f.RecordAt && r.InTopic.Offset != offsets.None
 		if r.behind(registry.StorageTopic) && !outdated {
 			lacking = append(lacking, r.Partition)
 		}
 	}
-	return any, lacking
+	return found, lacking
 }
