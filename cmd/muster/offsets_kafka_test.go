@@ -154,6 +154,7 @@ func TestOffsetsInFrontOfKafka(t *testing.T) {
 		"zookeeper":     importFromKafkasZooKeeper,
 		"without-log":   migrateTopicWithoutLog,
 		"without-right": changeWithoutRights,
+		"moving":        waitForKafkasCoordinator,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -315,11 +316,25 @@ func changeWithoutRights(g frontedGroup) {
 	g.inKafka("[3 4], 0 members")
 }
 
+// Kafka has no coordinator while it creates its offsets topic, and after a broker has died. The
+// test uses another code, because the daemon itself retries that one for some seconds.
+func waitForKafkasCoordinator(g frontedGroup) {
+	g.commit(g.kafka.ListenAddrs(), 3, 4)
+	for _, command := range []string{"export G", "release G"} {
+		fault := g.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch, kmsg.DescribeGroups}, Group: g.name, Err: kerr.RequestTimedOut, Count: 2})
+		g.offsets(0, command)
+		fault.Remove()
+	}
+}
+
 func TestOffsetsWhileKafkaIsDown(t *testing.T) {
 	t.Parallel()
 	g := startFronted(t)
 	g.setInRegistry(3, 4)
+	// A running daemon would take the outage for a fail-over during the first seconds.
+	g.daemon.Stop()
 	g.kafka.Close()
+	g.daemon = behind.Start(t, g.daemon.Config)
 	g.offsets(0, "export G", "/orders/0-1:4\n")
 	for _, command := range []string{"show G", "reset G --to-earliest", "delete G", "migrate G", "release G"} {
 		t.Run(command, func(t *testing.T) {

@@ -81,6 +81,6 @@ func printRelease(w io.Writer, r *migrate.Released) {
 // noHolder stands for daemons with --kafka while none is alive.
 type noHolder struct{ migrate.Holder }
 
-func (noHolder) Holds(context.Context, ...string) (map[string]groupapi.Hold, error) {
-	return nil, registry.ErrNoBroker
+func (noHolder) AwaitHold(context.Context, string) (groupapi.Hold, error) {
+	return groupapi.Hold{}, registry.ErrNoBroker
 }

@@ -178,7 +178,7 @@ func (c *Client) fetchOnce(ctx context.Context, groups []string, found map[strin
 }
 
 // kafkaProblem returns the cause of a fetch's error if that is the Kafka behind daemon b, and
-// else nil. The cause is final, because the daemon has retried already.
+// else nil. The error itself is only a code.
 func kafkaProblem(ctx context.Context, b *client.Broker, groups []string, err error) error {
 	if _, answered := errors.AsType[*kerr.Error](err); !answered || errors.Is(err, kerr.NotCoordinator) {
 		return nil
@@ -188,7 +188,7 @@ func kafkaProblem(ctx context.Context, b *client.Broker, groups []string, err er
 	res, err := req.RequestWith(ctx, b)
 	for i := 0; err == nil && i < len(res.Groups); i++ {
 		if h, _ := holdOf(&res.Groups[i]); h.Problem != "" {
-			return errors.New(h.Problem)
+			return h.err()
 		}
 	}
 	return nil

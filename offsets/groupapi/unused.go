@@ -1,11 +1,15 @@
 package groupapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/safetext"
 )
 
@@ -30,18 +34,42 @@ func (c *Client) CheckUnused(ctx context.Context, group string) error {
 	case g.State != StateEmpty && g.State != StateDead:
 		return fmt.Errorf("group %s: %w: its state is %s", group, ErrInUse, g.State)
 	}
-	found, err := c.Holds(ctx, group)
-	switch h := found[group]; {
-	case errors.Is(err, ErrNoKafka):
-	case err != nil:
-		return err
+	switch h, err := c.AwaitHold(ctx, group); {
 	case h.Taken():
 		return fmt.Errorf("group %s: %w in Kafka: %s; stop them first", group, ErrInUse, h.Clients())
-	case h.Problem != "":
-		return fmt.Errorf("look for members of group %s in Kafka: %s", group, h.Problem)
+	case err != nil && !errors.Is(err, ErrNoKafka):
+		return fmt.Errorf("group %s: %w", group, err)
 	}
 	return nil
 }
+
+// AwaitHold is like Holds for one group, but waits while its problem is Passing. A problem that
+// remains is also the error.
+func (c *Client) AwaitHold(ctx context.Context, group string) (h Hold, err error) {
+	err = client.Retry(ctx, func(error) bool { return h.Passing }, func() error {
+		found, err := c.Holds(ctx, group)
+		h = found[group]
+		return cmp.Or(err, h.err())
+	})
+	return h, err
+}
+
+// err returns the Problem as an error, or nil.
+func (h Hold) err() error {
+	switch {
+	case h.Passing:
+		return passingProblem(h.Problem)
+	case h.Problem != "":
+		return errors.New(h.Problem)
+	}
+	return nil
+}
+
+// A passingProblem is retried like a coordinator that is not ready.
+type passingProblem string
+
+func (p passingProblem) Error() string { return string(p) }
+func (p passingProblem) Unwrap() error { return kerr.CoordinatorNotAvailable }
 
 // shownClients bounds how many clients a text names.
 const shownClients = 3

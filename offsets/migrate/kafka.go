@@ -2,7 +2,6 @@ package migrate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -11,7 +10,7 @@ import (
 
 // A Holder reaches the groups of daemons that run with --kafka; *groupapi.Client is one.
 type Holder interface {
-	Holds(ctx context.Context, groups ...string) (map[string]groupapi.Hold, error)
+	AwaitHold(ctx context.Context, group string) (groupapi.Hold, error)
 	Release(ctx context.Context, group string) (wasHeld bool, err error)
 	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
 }
@@ -22,15 +21,9 @@ func (m *Migrator) readHold(ctx context.Context, f *Facts) error {
 	if m.Holder == nil {
 		return nil
 	}
-	found, err := m.Holder.Holds(ctx, f.Group)
-	if err != nil {
-		return err
-	}
-	f.hold = new(found[f.Group])
-	if f.hold.Problem != "" {
-		return errors.New(f.hold.Problem)
-	}
-	return nil
+	hold, err := m.Holder.AwaitHold(ctx, f.Group)
+	f.hold = &hold
+	return err
 }
 
 // kafkaRefusals returns the preconditions of a step that concern the Kafka behind the daemons.
@@ -66,7 +59,7 @@ func (f Facts) kafkaNote() string {
 	case h == nil:
 		return ""
 	case h.Problem != "":
-		return "the group in Kafka is unknown: " + h.Problem
+		return h.Problem
 	case h.Wanted():
 		return fmt.Sprintf("daemon %d holds the group in Kafka, and these clients wait for it: %s", h.Holder, h.Clients())
 	case h.Held:
