@@ -35,8 +35,11 @@ func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []reg
 	for i, p := range partitions {
 		claims[i].Partition = p
 	}
-	list, err = other.Fetch(ctx, claims)
-	if err == nil && own == InRegistry {
+	if own != InRegistry {
+		return other.Fetch(ctx, claims)
+	}
+	list, err = t.fetch(ctx, claims, true)
+	if err == nil {
 		t.supersede(ctx, partitions, list)
 	}
 	return list, err

@@ -127,6 +127,11 @@ func (t *Topic) Coordinator(ctx context.Context) (string, error) {
 // Fetch implements Store. While the coordinator is loading, moving or unreachable, Fetch
 // retries until ctx ends.
 func (t *Topic) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
+	return t.fetch(ctx, claims, false)
+}
+
+// fetch is Fetch. peek says that the reader commits elsewhere; see client.TagPeek.
+func (t *Topic) fetch(ctx context.Context, claims []Claim, peek bool) ([]Fetched, error) {
 	list := make([]Fetched, len(claims))
 	// In OffsetFetch, one tagged field holds the fencing tokens of all requested partitions of
 	// a topic, so claims with and without a token need separate requests.
@@ -140,7 +145,7 @@ func (t *Topic) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	}
 	for _, part := range [][]int{owned, free} {
 		for len(part) > 0 {
-			err := t.fetchOnce(ctx, claims, part, list)
+			err := t.fetchOnce(ctx, claims, part, list, peek)
 			if err == nil {
 				break
 			}
@@ -166,12 +171,15 @@ func passing(err error) bool {
 // fetchOnce fetches the offset of claims[i] into list[i] for each i in indexes. Either all of
 // those claims have a fencing token or none has. It fails only if the coordinator does not
 // serve the group.
-func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, list []Fetched) error {
+func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, list []Fetched, peek bool) error {
 	partitions := make([]client.Partition, len(indexes))
 	for n, i := range indexes {
 		partitions[n] = client.Partition{Topic: claims[i].Partition.Topic, Number: claims[i].Partition.Number}
 	}
 	setFences := func(tags *kmsg.Tags, ofTopic []int) {
+		if peek {
+			client.SetPeek(tags)
+		}
 		var fences []Fence
 		for _, n := range ofTopic {
 			fences = append(fences, Fence{Token: claims[indexes[n]].Token, Sequence: t.sequence})

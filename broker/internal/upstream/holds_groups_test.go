@@ -277,6 +277,11 @@ func holdsPhaseRegistry(r *holdsRig) {
 	r.want("the inherited offset", string(c.Must(zk.GetData(dir+"/offsets/t/0", false)).Data), "8")
 	r.want("commit of version 0", r.commit(0, holdsMember{}, "u", 9), int16(0))
 	r.want("fetch of version 0", r.fetch(0, "u"), int64(9))
+	topic := offsets.NewTopic(offsets.TopicOptions{Store: r.daemon.Registry(), Group: r.group, SocketTimeout: behind.Patience})
+	defer topic.Close()
+	found, err := topic.FetchFallback(r.Context(), offsets.InRegistry, []registry.Partition{{Topic: "t"}})
+	r.must(err)
+	r.want("what Muster's consumer inherits", found[0].Offset, int64(8))
 	r.want("joins", joins.Hits(), 0)
 	r.want("in Kafka", r.inKafka("u").Offset, offsets.None)
 }
