@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -33,7 +34,7 @@ type conn struct {
 
 	raw     *client.Raw // nil while it is closed
 	unwatch func() bool
-	failed  bool // the last request has
+	failed  *atomic.Bool // the source's last request has; it limits the log to one line
 }
 
 func (c *conn) run(ctx context.Context) {
@@ -73,13 +74,13 @@ func (c *conn) fetch(ctx context.Context, r *request) {
 		head, err = c.exchange(ctx, r)
 	}
 	c.windows.kafka.Observe(ctx, kmsg.Fetch, began, head.throttle, err)
+	known := c.failed.Swap(err != nil)
 	if err != nil {
 		c.close()
-		if !c.failed && ctx.Err() == nil {
-			c.windows.log.Warn("cannot fetch from Kafka", "broker", c.source.broker, "error", err)
+		if !known && ctx.Err() == nil {
+			c.windows.log.Warn("cannot fetch from Kafka", "kafka_broker", c.source.broker, "error", err)
 		}
 	}
-	c.failed = err != nil
 	if err == nil {
 		err = kerr.ErrorForCode(head.code)
 	}

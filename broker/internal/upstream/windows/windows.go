@@ -9,6 +9,7 @@ import (
 	"os"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -186,8 +187,9 @@ func (w *Windows) Run(ctx context.Context) {
 // connect starts the connections of a source. Each dials when it has its first request.
 func (w *Windows) connect(ctx context.Context, workers *sync.WaitGroup, s *source) {
 	kinds := [chunkConnections + 2]requestKind{forSession, forJoiners} // the rest is forChunks
+	failed := new(atomic.Bool)
 	for _, kind := range kinds {
-		c := &conn{windows: w, source: s, kind: kind, work: w.signals[s][kind]}
+		c := &conn{windows: w, source: s, kind: kind, work: w.signals[s][kind], failed: failed}
 		workers.Go(func() { c.run(ctx) })
 	}
 }
