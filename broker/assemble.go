@@ -77,7 +77,7 @@ func (d *Daemon) assembleCoordinator() {
 	d.assembleHolds()
 	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(d.metrics)
 	d.coordinator = groupcoord.New(groupcoord.Options{
-		BrokerID: cfg.ID, Host: d.host, Holds: d.holds.holder, Order: order, Commits: commits,
+		BrokerID: cfg.ID, Host: d.host, Holds: d.holds, Order: order, Commits: commits,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout,

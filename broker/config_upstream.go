@@ -39,10 +39,10 @@ func (c *Config) upstreamSettings() []Setting {
 	return append([]Setting{
 		{Flag: "kafka", field: &c.Kafka, Default: []string(nil), DefaultText: "records are stored on this daemon's disk", validate: c.checkKafkaSeeds,
 			Help: "`HOST:PORT,…` of a Kafka cluster, 2.8 or later, that stores the records and the offsets of groups"},
-		{Flag: "kafka-topics", field: &c.KafkaTopics, Default: "", DefaultText: "all",
+		{Flag: "kafka-topics", field: &c.KafkaTopics, Default: "", DefaultText: "all topics",
 			Help: "serve only the topics of Kafka whose whole name matches `REGEX`"},
 		{Flag: "kafka-lanes", field: &c.KafkaLanes, Default: 32, min: 1, max: 1024,
-			Help: "number of produce requests with the same acks that can be under way to each broker of Kafka"},
+			Help: "number of produce requests that can be under way to each broker of Kafka"},
 		{Flag: "kafka-buffer", field: &c.KafkaBuffer, Default: 128 << 20, min: 16 << 20, max: 1 << 40,
 			Help: "`BYTES` of memory for records that were fetched from Kafka"},
 	}, c.KafkaCredentials.Settings()...)

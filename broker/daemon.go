@@ -32,6 +32,10 @@ import (
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/broker/internal/upstream/lanes"
+	"github.com/muster-io/muster/broker/internal/upstream/mirror"
+	"github.com/muster-io/muster/broker/internal/upstream/windows"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/monitor"
@@ -73,11 +77,12 @@ type Daemon struct {
 	groupMetrics  *groupmetrics.Collector
 	metrics       *telemetry.Metrics
 
-	kafka   *upstream.Cluster // nil without --kafka
-	mirror  mirrorPart
-	lanes   lanesPart
-	windows windowsPart
-	holds   holdsPart
+	// These are nil without --kafka.
+	kafka   *upstream.Cluster
+	mirror  *mirror.Mirror
+	lanes   *lanes.Lanes
+	windows *windows.Windows
+	holds   *holds.Holds
 
 	wire        *wire.Server
 	zk          zooKeeperWire

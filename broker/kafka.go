@@ -4,9 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/broker/internal/upstream/lanes"
+	"github.com/muster-io/muster/broker/internal/upstream/mirror"
+	"github.com/muster-io/muster/broker/internal/upstream/windows"
 )
 
 // connectKafka reaches the Kafka of --kafka, before the other parts are assembled. A daemon that has
@@ -31,35 +37,96 @@ func (d *Daemon) connectKafka(ctx context.Context) error {
 	return err
 }
 
-// assembleKafka creates the parts that use Kafka. It starts nothing.
-func (d *Daemon) assembleKafka() {
-	if d.kafka != nil {
-		d.assembleMirror()
-		d.assembleLanes()
-		d.assembleWindows()
+// assembleHolds creates the holder, ahead of the coordinator that uses it.
+func (d *Daemon) assembleHolds() {
+	if d.kafka == nil {
+		return
 	}
+	d.holds = holds.New(holds.Options{
+		Kafka: d.kafka, ClusterID: d.dir.ClusterID, Timeout: d.cfg.OffsetsCommitTimeout, Metrics: d.metrics, Logger: d.log,
+		Confirm: func(ctx context.Context, p int32) error { return d.coordinator.ConfirmLead(ctx, p) },
+	})
 }
 
-// startKafka starts those parts, after the topics are loaded and before clients are served.
-func (d *Daemon) startKafka(ctx context.Context) error {
+// assembleKafka creates the parts that carry records to and from Kafka. It starts nothing.
+func (d *Daemon) assembleKafka() {
+	if d.kafka == nil {
+		return
+	}
+	d.reconciler.ServeKafka(d.kafka.Serves)
+	d.windows = windows.New(windows.Options{Kafka: d.kafka, Buffer: d.cfg.KafkaBuffer, Metrics: d.metrics, Logger: d.log})
+	d.lanes = lanes.New(d.ctx, lanes.Options{Kafka: d.kafka, Count: d.cfg.KafkaLanes, Metrics: d.metrics, Logger: d.log})
+	d.undo = append(d.undo, func() error { d.lanes.Close(); return nil })
+}
+
+// checkKafkaCluster refuses a registry that belongs to another Kafka, or to none. It runs with and
+// without --kafka, before the daemon registers.
+func (d *Daemon) checkKafkaCluster(ctx context.Context) error {
+	if d.kafka == nil {
+		return d.registration.JoinWithoutKafka(ctx)
+	}
+	id, err := d.registration.JoinWithKafka(ctx, d.kafka.ID(), d.cfg.KafkaTopics)
+	if errors.Is(err, registration.ErrKafkaUnknown) {
+		return fmt.Errorf("%w: %w", err, d.kafka.Up())
+	}
+	if err != nil {
+		return err
+	}
+	return d.kafka.Expect(id)
+}
+
+// startKafka starts the parts that use Kafka. It returns when Kafka's topics are in the registry, so
+// that the first clients find them.
+func (d *Daemon) startKafka(ctx context.Context) (err error) {
 	if d.kafka == nil {
 		return nil
 	}
 	d.work.Go(func() { d.kafka.Run(d.ctx) })
-	d.startWindows()
-	d.startHolds()
-	return d.startMirror(ctx)
+	d.work.Go(func() { d.windows.Run(d.ctx) })
+	d.work.Go(func() { d.holds.Run(d.ctx) })
+	limited, cancel := context.WithTimeout(ctx, startLimit)
+	defer cancel()
+	d.mirror, err = mirror.Open(limited, mirror.Options{
+		Self: api.Broker{ID: d.cfg.ID, Host: d.advertise.host, Port: d.advertise.port}, Kafka: d.kafka, Pattern: d.cfg.KafkaTopics,
+		Store: d.store, Root: d.cfg.Root, Cluster: d.state, Dialer: d.Dialer(), Metrics: d.metrics, Logger: d.log,
+	})
+	if err != nil {
+		return err
+	}
+	d.undo = append(d.undo, func() error { d.mirror.Close(); return nil })
+	d.work.Go(func() { d.mirror.Run(d.ctx) })
+	return nil
 }
 
-// kafkaOptions gives the handlers those parts.
+// kafkaOptions gives the handlers the parts that use Kafka.
 func (d *Daemon) kafkaOptions(o api.Options) api.Options {
 	if d.kafka != nil {
-		d.mirrorOptions(&o)
-		d.lanesOptions(&o)
-		d.windowsOptions(&o)
-		d.holdsOptions(&o)
+		o.Kafka = api.Kafka{Producer: d.lanes, Fetcher: d.windows, Topics: d.mirror, Holds: d.coordinator}
+		o.Admin = d.mirror.Admin(o.Admin)
 	}
 	return o
+}
+
+// cutFromKafka returns leaders.Options.Unfit. A coordinator without Kafka would lose its holds,
+// while the consumers of its groups go on reading through the other daemons.
+func (d *Daemon) cutFromKafka() func() bool {
+	if d.kafka == nil {
+		return nil
+	}
+	return func() bool { return d.serving.Load() && !d.mirror.Leads() } // the mirror starts before the server
+}
+
+// lanesDrainLimit is how long a stop waits for Kafka after the last client connection has ended.
+// Kafka needs up to 10 s to replace a leader that was killed.
+const lanesDrainLimit = 10 * time.Second
+
+// drainLanes waits until Kafka has the records of connections that have ended.
+func (d *Daemon) drainLanes() {
+	if d.kafka != nil {
+		ctx, cancel := context.WithTimeout(d.ctx, lanesDrainLimit)
+		defer cancel()
+		d.lanes.Drain(ctx)
+	}
 }
 
 func (d *Daemon) checkKafka() Check {
