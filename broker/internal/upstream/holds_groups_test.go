@@ -32,6 +32,7 @@ func TestHolds(t *testing.T) {
 	r.run("classic-members", holdsClassicMembers)
 	r.run("members-stop-when-the-hold-is-lost", holdsLostUnderMembers)
 	r.run("owners-stop-when-the-hold-is-lost", holdsLostUnderOwners)
+	r.run("owners-stop-when-the-group-is-taken", holdsTakenUnderOwners)
 	r.run("tools-leave-no-hold", holdsTools)
 	r.run("fences", holdsFences)
 	r.run("ZooKeeper-members", holdsZooKeeper)
@@ -264,6 +265,21 @@ func holdsLostUnderOwners(r *holdsRig) {
 	c.Must(zk.Create(dir+"/owners/t/0", "m-0", zk.Ephemeral))
 	r.want("commit, as with offsets.storage=kafka", r.commit(1, holdsMember{}, "t", 5), int16(0))
 	r.evict()
+	r.untilUnowned()
+}
+
+// The owner has outlived the daemon that held the group for it.
+func holdsTakenUnderOwners(r *holdsRig) {
+	_, err := r.joinKafka()
+	r.must(err)
+	c, dir := r.zooKeeperMember()
+	c.Must(zk.Create(dir+"/owners/t/0", "m-0", zk.Ephemeral))
+	r.want("commit, as with offsets.storage=kafka", r.commit(1, holdsMember{}, "t", 5), kerr.UnknownServerError.Code)
+	r.untilUnowned()
+}
+
+func (r *holdsRig) untilUnowned() {
+	r.Helper()
 	r.until("the end of the member's session", func() bool {
 		owner, _, err := registry.GetKey(r.Context(), r.daemon.Registry(), registry.Root("").Group(r.group).Owner(registry.Partition{Topic: "t"}))
 		return owner == nil && err == nil

@@ -74,6 +74,7 @@ type machine struct {
 	// The clients here.
 	present   bool      // the group has members
 	keep      bool      // they need the hold even if they commit nothing
+	committed bool      // a commit has come lately, so the members use Kafka even if it was refused
 	passive   bool      // the group was last left to clients of Kafka, so a mere fetch does not take it
 	orphan    bool      // this daemon no longer coordinates the group
 	used      time.Time // by the last request that needs the hold
@@ -96,6 +97,7 @@ func (m *machine) submit(r *Request, now time.Time) {
 	}
 	if r.needsHold() {
 		m.used = now
+		m.committed = m.committed || r.Kind == Commit
 	}
 	r.deadline, m.orphan, m.queue = now.Add(m.timeout), false, append(m.queue, r)
 }
@@ -120,7 +122,8 @@ func (m *machine) survey(found presence, asOf, now time.Time) {
 		m.lookUntil = now.Add(sessionTimeout) // a former coordinator may have held the group
 	}
 	m.orphan, m.present = false, found != noMembers
-	m.keep = found == kafkaMembers || m.present && (m.keep || m.held)
+	m.keep = found == kafkaMembers || m.present && (m.keep || m.held || m.committed)
+	m.committed = m.committed && !m.used.Before(asOf) // the search may have missed its sender
 	if m.present {
 		m.memberAt, m.keepUntil = now, time.Time{}
 		return
