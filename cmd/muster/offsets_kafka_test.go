@@ -153,6 +153,7 @@ func TestOffsetsInFrontOfKafka(t *testing.T) {
 		"taken":         changeBesideClientsOfKafka,
 		"zookeeper":     importFromKafkasZooKeeper,
 		"without-log":   migrateTopicWithoutLog,
+		"unserved":      migrateUnservedTopic,
 		"without-right": changeWithoutRights,
 		"moving":        waitForKafkasCoordinator,
 	} {
@@ -161,6 +162,19 @@ func TestOffsetsInFrontOfKafka(t *testing.T) {
 			test(frontedGroup{t, name, g.kafka, g.daemon})
 		})
 	}
+}
+
+// Kafka may still have a topic that the daemons leave out, and its clients would start at the end.
+func migrateUnservedTopic(g frontedGroup) {
+	g.setInRegistry(3, 4)
+	record := fmt.Sprintf(`{"version":1,"partitions":{"0":[]},"topic_id":"6f1b5c3e-0000-4000-8000-000000000001","kafka":true,"gone":"%d"}`, time.Now().UnixMilli())
+	plant(g.T, g.daemon.Registry(), registry.Root("").Topic("audit"), record, 0)
+	plant(g.T, g.daemon.Registry(), g.paths().Offset(registry.Partition{Topic: "audit"}), "7", 0)
+	g.offsets(1, "migrate G", "offsets delete unserved --topic audit")
+	g.offsets(1, "release G --force phase", "--kafka-topics leaves out")
+	g.offsets(0, "delete G --topic audit")
+	g.offsets(0, "migrate G")
+	g.inKafka("[3 4], 0 members")
 }
 
 func releaseAfterMigration(g frontedGroup) {

@@ -76,6 +76,8 @@ type Row struct {
 
 	made  int64 // create-revision of the topic's record
 	noLog bool  // the topic has no log
+	// hidden means that the row is Gone, but the registry keeps its topic, which Kafka may still have.
+	hidden bool
 }
 
 // A Value is what one store holds for a partition.

@@ -39,7 +39,9 @@ func (f Facts) kafkaRefusals(step Step, force Force) (list []Refusal) {
 		}
 	}
 	toTopic := step.To == registry.StorageTopic
-	switch {
+	switch hidden := f.hiddenOffsets(); {
+	case hidden != "" && (!toTopic || f.Phase() != registry.StorageTopic):
+		refuse("%s", hidden)
 	case toTopic && len(unknown) > 0:
 		refuse("Kafka cannot keep offsets of topics without a log: %s", namesOf(unknown))
 	case !toTopic && len(f.hold.Others) > 0:
@@ -51,6 +53,22 @@ func (f Facts) kafkaRefusals(step Step, force Force) (list []Refusal) {
 		refuse("the group in Kafka has clients, so its offsets cannot be changed: %s; stop them first", f.hold.Clients())
 	}
 	return list
+}
+
+// hiddenOffsets describes the registry's offsets of topics that the daemons do not serve, or returns
+// "". No step can carry them, and a consumer of such a topic would then skip or repeat records.
+func (f Facts) hiddenOffsets() string {
+	var hidden []registry.Partition
+	for _, r := range f.Rows {
+		if r.hidden && r.InRegistry.present() {
+			hidden = append(hidden, r.Partition)
+		}
+	}
+	if len(hidden) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the registry has offsets of %s, which Kafka no longer has or --kafka-topics leaves out: serve the topic again, "+
+		"or delete these offsets with muster offsets delete %s --topic %s", namesOf(hidden), f.Group, hidden[0].Topic)
 }
 
 // kafkaNote describes the group in Kafka. It is empty if there is nothing to say.

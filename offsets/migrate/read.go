@@ -159,7 +159,7 @@ func membersOf(g *keys.Group) []Member {
 // addTopic adds the offsets topic's values to the rows, and a row for each other partition of
 // the same topics. It marks the partitions that do not exist.
 func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartition]int64) error {
-	topics, made := map[string]*registry.TopicRecord{}, map[string]int64{}
+	topics, made, hidden := map[string]*registry.TopicRecord{}, map[string]int64{}, map[string]bool{}
 	for _, r := range f.Rows {
 		topics[r.Topic] = nil
 	}
@@ -181,14 +181,15 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 		if err != nil || !ok {
 			return fmt.Errorf("topic %s: %w", name, err)
 		}
-		if rec.Gone == "" {
+		hidden[name] = rec.Gone != ""
+		if !hidden[name] {
 			topics[name], made[name] = &rec, kv.CreateRevision
 		}
 	}
 	index := map[registry.Partition]int{}
 	for i, r := range f.Rows {
 		index[r.Partition] = i
-		f.Rows[i].Gone = true
+		f.Rows[i].Gone, f.Rows[i].hidden = true, hidden[r.Topic]
 	}
 	for name, rec := range topics {
 		if rec == nil {

@@ -151,6 +151,9 @@ func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 	if f.classicAt != 0 { // its members commit to Kafka, and the coordinator has carried the rest
 		return list
 	}
+	if hidden := f.hiddenOffsets(); hidden != "" && f.Phase() != registry.StorageTopic {
+		refuse(ByKafka, "%s", hidden)
+	}
 	inRegistry, lacking := f.registryOffsets()
 	switch phase := f.Phase(); {
 	case f.RecordErr != nil:
