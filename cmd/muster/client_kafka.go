@@ -11,7 +11,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/internal/kafka/behind"
-	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -82,7 +81,7 @@ func (cl *client) askHold(ctx context.Context, group string) (wait func() (_ gro
 	var asking sync.WaitGroup
 	var holds map[string]groupapi.Hold
 	asking.Go(func() {
-		if !cl.inKafka(ctx) || !cl.mayAskCoordinator(ctx, group) {
+		if !cl.inKafka(ctx) {
 			return
 		}
 		seeds, _ := cl.seeds(ctx) // the description reports what fails here
@@ -97,16 +96,6 @@ func (cl *client) askHold(ctx context.Context, group string) (wait func() (_ gro
 		h, ok := holds[group]
 		return h, ok
 	}
-}
-
-// mayAskCoordinator reports whether the offsets topic exists, or the group has members. A question
-// creates that topic, and only running consumers are worth that.
-func (cl *client) mayAskCoordinator(ctx context.Context, group string) bool {
-	if exists, _ := kafkaclient.HasOffsetsTopic(ctx, cl.store, cl.root); exists {
-		return true
-	}
-	res, err := cl.store.Range(ctx, registry.RangeRequest{Key: cl.root.Group(group).IDs(), Prefix: true, Limit: 1, KeysOnly: true})
-	return err == nil && len(res.KVs) > 0
 }
 
 // A command that runs long checks Kafka after firstKafkaCheck, and then at this interval.

@@ -8,11 +8,11 @@ import (
 )
 
 // kafkaLoginFlags returns the flags for TLS and SASL of a command that has --kafka. They are
-// those of the daemon.
+// those of the daemon, but without its environment variables, which are for the daemon's Kafka.
 func kafkaLoginFlags() []cli.Flag {
 	var flags []cli.Flag
 	for _, s := range new(broker.KafkaCredentials).Settings() {
-		flags = append(flags, settingFlag(s))
+		flags = append(flags, settingFlag(s, nil))
 	}
 	return append(flags, &cli.BoolFlag{Name: "insecure", Usage: "allow --kafka-sasl plain without TLS beyond loopback"})
 }

@@ -19,7 +19,7 @@ import (
 func serverCommand() *cli.Command {
 	flags := []cli.Flag{&cli.StringFlag{Name: "config", EnvVars: env("config"), Usage: "`FILE` with name=value lines; flags and environment variables override it"}}
 	for _, s := range new(broker.Config).Settings() {
-		flags = append(flags, settingFlag(s))
+		flags = append(flags, settingFlag(s, env(s.Flag)))
 	}
 	flags = append(flags, &cli.StringFlag{Name: "etcd-external", EnvVars: env("etcd-external"), Usage: "`URL,…` of an existing etcd to use instead of the embedded one"})
 	return &cli.Command{

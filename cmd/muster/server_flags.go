@@ -12,9 +12,9 @@ import (
 	"github.com/muster-io/muster/broker"
 )
 
-// settingFlag returns the flag for a setting of the daemon.
-func settingFlag(s broker.Setting) cli.Flag {
-	name, vars := s.Flag, env(s.Flag)
+// settingFlag returns the flag for a setting of the daemon, with its environment variables.
+func settingFlag(s broker.Setting, vars []string) cli.Flag {
+	name := s.Flag
 	switch value := s.Default.(type) {
 	case bool:
 		return &cli.BoolFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: value}

@@ -109,7 +109,7 @@ func withoutAnswer(code int16) error {
 
 // Release makes the holder leave the group in Kafka, so that clients of Kafka can go on at its
 // offsets. It reports whether the group was held. While the group has members at Muster, the
-// error is ErrInUse and names them. A client that fetches or commits offsets afterwards makes the
+// error is ErrInUse and names them. A client that joins or commits afterwards makes the
 // daemon hold the group again, unless clients of Kafka have it by then.
 func (c *Client) Release(ctx context.Context, group string) (wasHeld bool, err error) {
 	var answer client.Release
