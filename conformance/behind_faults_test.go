@@ -34,7 +34,7 @@ func startFaultyLoad(t *testing.T, proxied bool) *faultyLoad {
 // addProducers starts a producer of each old client.
 func (l *faultyLoad) addProducers(stage string, scalaSettings, javaSettings []string) {
 	l.t.Helper()
-	const perSecond = 200
+	const perSecond = 100
 	l.addProducer(stage+"-scala", scalaClient, perSecond, scalaSettings...)
 	for _, client := range []string{java08, java09, java010} {
 		l.addProducer(stage+"-"+client, client, perSecond, javaSettings...)

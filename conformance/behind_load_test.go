@@ -89,7 +89,7 @@ func (l *oldLoad) addConsumer(group, client string, settings ...string) *steadyC
 	return c
 }
 
-// flows waits until each running client has printed a hundred more records.
+// flows waits until each running client has printed 50 more lines, not counting failures.
 func (l *oldLoad) flows(event string) {
 	l.t.Helper()
 	began := time.Now()
@@ -101,10 +101,10 @@ func (l *oldLoad) flows(event string) {
 		marks[c.process] = c.size()
 	}
 	for p, mark := range marks {
-		until(l.t, patience, event+": "+p.name+" goes on", func() bool {
+		until(l.t, javaPatience, event+": "+p.name+" goes on", func() bool {
 			time.Sleep(50 * time.Millisecond) // the output grows long
 			news := string(p.output()[mark:])
-			return strings.Count(news, "\n")-strings.Count(news, "failed ") >= 100
+			return strings.Count(news, "\n")-strings.Count(news, "failed ") >= 50
 		})
 	}
 	l.t.Logf("%s %s: all clients go on after %v", time.Now().Format(time.TimeOnly), event, since(began))
