@@ -379,8 +379,8 @@ func (d *Daemon) EtcdEndpoints() []string {
 func (d *Daemon) Failed() <-chan error { return d.failed }
 
 // Close stops the daemon. While it still serves, it hands the lead of etcd and its partitions
-// in etcd to other daemons. It then answers what is under way, takes its keys out of the
-// registry, closes its logs, and only then its etcd.
+// in etcd to other daemons, and with --kafka its producers too. It then answers what is under
+// way, takes its keys out of the registry, closes its logs, and only then its etcd.
 func (d *Daemon) Close() error {
 	d.phase.enter(stepStopping)
 	var errs []error
