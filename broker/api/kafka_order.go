@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"math"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -22,22 +21,18 @@ func (h *handlers) keepProducer(ctx context.Context, r *wire.Request, resp *kmsg
 	if kafka == nil {
 		return
 	}
-	asked := behind.AskedSilence(r.Body.(*kmsg.MetadataRequest))
-	if asked != "" && kafka.Leads() {
-		if silence, connected := r.ProducerSilence(asked); connected {
-			behind.SetSilence(resp, silence)
+	if p, asked := behind.AskedProducer(r.Body.(*kmsg.MetadataRequest)); asked && kafka.Leads() {
+		if distance, found := r.NearestProducer(p.Name, p.CorrelationID); found {
+			behind.SetDistance(resp, distance)
 		}
 	}
-	name := r.OldProducer()
+	name, id := r.OldProducer()
 	if name == "" {
 		return
 	}
-	here, connected := r.ProducerSilence(name)
-	if !connected || !kafka.Leads() {
-		here = math.MaxInt64
-	}
-	other, found := kafka.FindProducer(ctx, name, snap.Brokers, here)
-	if !found {
+	other, there, found := kafka.FindProducer(ctx, behind.Producer{Name: name, CorrelationID: id}, snap.Brokers)
+	here, local := r.NearestProducer(name, id)
+	if !found || local && here <= there && kafka.Leads() {
 		return
 	}
 	replicas := []int32{other}

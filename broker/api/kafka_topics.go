@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -26,9 +25,9 @@ type KafkaTopics interface {
 	Leaders(Topic) ([]PartitionInfo, error)
 	// Leads reports whether Leaders names this daemon.
 	Leads() bool
-	// FindProducer returns the other daemon that has heard from an old producer last, if that was
-	// less than within ago. It waits a second at most.
-	FindProducer(ctx context.Context, name string, daemons []Broker, within time.Duration) (id int32, found bool)
+	// FindProducer returns the other daemon at which an old producer has the least distance. It waits
+	// two seconds at most.
+	FindProducer(ctx context.Context, p behind.Producer, daemons []Broker) (id, distance int32, found bool)
 	// Self is this daemon.
 	Self() Broker
 	// Stale has Kafka asked about a topic's leaders soon. It does not block.

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"math"
 	"net"
 	"sync/atomic"
 	"time"
@@ -27,9 +28,11 @@ const (
 // producer is what the server knows of a connection's client. Other goroutines read it.
 type producer struct {
 	role     atomic.Int32
-	name     atomic.Pointer[string] // set by the first Produce of an old producer
-	latest   atomic.Int64           // when the latest request arrived, as the age of the connection
-	muted    atomic.Bool            // responses are dropped
+	name     atomic.Pointer[string]   // set by the first Produce of an old producer
+	lastID   atomic.Int32             // correlation id of its latest Produce
+	gap      atomic.Pointer[[2]int32] // the ids of the latest two that were not consecutive
+	latest   atomic.Int64             // when the latest request arrived, as the age of the connection
+	muted    atomic.Bool              // responses are dropped
 	dropped  atomic.Int32
 	hurrying atomic.Bool // the Answers of requests with acks=0 are not run
 }
@@ -46,8 +49,8 @@ func (p *producer) note(r *Request) {
 		} else if r.fromOldClient() {
 			now = roleNoRetries
 		}
-		if p.name.Load() == nil && r.fromOldClient() {
-			p.name.Store(new(r.OldProducer()))
+		if r.fromOldClient() {
+			p.noteOldProduce(r)
 		}
 	case *kmsg.MetadataRequest, *kmsg.ApiVersionsRequest:
 		if was == roleNoAcks || body.GetVersion() <= lastOldVersion {
@@ -60,6 +63,28 @@ func (p *producer) note(r *Request) {
 	if now != roleOther {
 		p.latest.Store(int64(r.Received.Sub(r.Connected)))
 	}
+}
+
+func (p *producer) noteOldProduce(r *Request) {
+	last := p.lastID.Swap(r.correlationID)
+	if p.name.Load() == nil {
+		name, _ := r.OldProducer()
+		p.name.Store(new(name))
+	} else if r.correlationID != last+1 {
+		p.gap.Store(&[2]int32{last, r.correlationID})
+	}
+}
+
+// distance returns how many ids lie between a Produce of this connection and a later request that
+// took another connection. It is math.MaxInt32 if the id does not fit in.
+func (p *producer) distance(id int32) int32 {
+	if d := id - p.lastID.Load(); d > 0 { // differences also hold when the ids wrap around
+		return d
+	}
+	if gap := p.gap.Load(); gap != nil && id-gap[0] > 0 && gap[1]-id > 0 {
+		return id - gap[0]
+	}
+	return math.MaxInt32
 }
 
 // silence returns the time since the latest request of a connection that may be a producer's.
@@ -75,28 +100,34 @@ func (r *Request) fromOldClient() bool {
 }
 
 // OldProducer returns a name for the client of a Produce or Metadata request, made of its host
-// and client id, or "" if the client cannot be an old producer that does not retry.
-func (r *Request) OldProducer() string {
+// and client id, and the request's correlation id. The name is "" if the client cannot be an old
+// producer that does not retry.
+func (r *Request) OldProducer() (name string, correlationID int32) {
 	if !r.fromOldClient() {
-		return ""
+		return "", 0
 	}
 	host, _, _ := net.SplitHostPort(r.Remote)
-	return host + " " + r.ClientID
+	return host + " " + r.ClientID, r.correlationID
 }
 
-// ProducerSilence returns the time since this server last heard from the old producer of that
-// name, on a connection that is still open and has produced.
-func (r *Request) ProducerSilence(name string) (silence time.Duration, connected bool) {
+// NearestProducer reports whether an old producer of that name has produced on an open connection
+// of this server, and how closely the correlation id follows such a request.
+//
+// Several processes of a host often share a name, because the default client id is "producer-1".
+// Each numbers the requests of all its connections with one counter, so the least distance among
+// all servers shows where it produces.
+func (r *Request) NearestProducer(name string, correlationID int32) (distance int32, found bool) {
 	if r.conn == nil {
 		return 0, false
 	}
 	s := r.conn.srv
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	distance = math.MaxInt32
 	for c := range s.connections {
-		if its := c.producer.name.Load(); its != nil && *its == name && (!connected || c.silence() < silence) {
-			silence, connected = c.silence(), true
+		if its := c.producer.name.Load(); its != nil && *its == name {
+			distance, found = min(distance, c.producer.distance(correlationID)), true
 		}
 	}
-	return silence, connected
+	return distance, found
 }

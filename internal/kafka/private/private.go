@@ -22,7 +22,7 @@ const (
 	TagDetails  = 10021 // ListGroups and DescribeGroups; see client.TagDetails
 	TagHold     = 10022 // DescribeGroups and LeaveGroup; see client.TagHold
 	TagKafka    = 10031 // Metadata; see package behind
-	TagProducer = 10032 // Metadata; see behind.AskSilence
+	TagProducer = 10032 // Metadata; see behind.Producer
 )
 
 // TagEmptySince is a tagged field of a group's record in OffsetsTopic; see package grouprecord.

@@ -12,7 +12,7 @@ import (
 
 const (
 	// searchLimit is how long FindProducer waits for the other daemons.
-	searchLimit = time.Second
+	searchLimit = 2 * time.Second
 	// maxSearches bounds the calls of FindProducer that have connections open.
 	maxSearches = 64
 )
@@ -22,14 +22,14 @@ func (m *Mirror) Leads() bool { return m.substitute.Load() < 0 || m.opts.Kafka.U
 
 // FindProducer implements api.KafkaTopics. Each question takes a new connection, which a daemon
 // that stops or has died refuses at once.
-func (m *Mirror) FindProducer(ctx context.Context, name string, daemons []api.Broker, within time.Duration) (id int32, found bool) {
+func (m *Mirror) FindProducer(ctx context.Context, p behind.Producer, daemons []api.Broker) (id, distance int32, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, searchLimit)
 	defer cancel()
 	select {
 	case m.searches <- struct{}{}:
 		defer func() { <-m.searches }()
 	case <-ctx.Done():
-		return 0, false
+		return 0, 0, false
 	}
 	var mu sync.Mutex
 	var asking sync.WaitGroup
@@ -38,14 +38,14 @@ func (m *Mirror) FindProducer(ctx context.Context, name string, daemons []api.Br
 			continue
 		}
 		asking.Go(func() {
-			silence, ok := behind.AskSilence(ctx, m.opts.Dialer, client.NewNode(b.ID, b.Host, b.Port).Address, name)
+			its, ok := p.AskDistance(ctx, m.opts.Dialer, client.NewNode(b.ID, b.Host, b.Port).Address)
 			mu.Lock()
 			defer mu.Unlock()
-			if ok && silence < within {
-				id, found, within = b.ID, true, silence
+			if ok && (!found || its < distance) {
+				id, distance, found = b.ID, its, true
 			}
 		})
 	}
 	asking.Wait()
-	return id, found
+	return id, distance, found
 }
