@@ -254,7 +254,7 @@ func (s *keptState) goesOnWhereItWas() {
 	s.t.Helper()
 	consumer := s.consumers[0]
 	s.addProducer("after-"+consumer.name, java010, 200)
-	s.flows("the right is back")
+	s.flows("the trouble is over")
 	s.endProducers()
 	ends, want := s.behind.ends(s.topic), int64(0)
 	until(s.t, patience, "the consumer commits", func() bool { return maps.Equal(s.offsetsOf(consumer), ends) })

@@ -95,8 +95,7 @@ func (h *handlers) addParts(p *kafkaProduce, req *kmsg.ProduceRequest) {
 	}
 }
 
-// errSentAway makes a producer ask for metadata, as an error code or by ending its connection.
-// Java's does not ask after a timeout.
+// errSentAway makes a producer ask for metadata, which Java's does not do after a timeout.
 var errSentAway = refuse(kerr.NotLeaderForPartition, "this daemon does not reach Kafka, and another one does")
 
 // sendsAway reports whether a producer is to go to another daemon. One with acks=0 stays, because
@@ -161,10 +160,8 @@ func (h *handlers) awaitKafka(ctx context.Context, p *kafkaProduce) (kmsg.Respon
 		out.BaseOffset, out.LogAppendTime, out.LogStartOffset = result.Offset, result.AppendTime, result.LogStart
 		out.ErrorRecords = result.BadRecords
 		if errors.Is(result.Err, kerr.RequestTimedOut) && h.sendsAway(p) {
-			// After a response, Java's producer would send all that has piled up before it moves.
-			return nil, errSentAway
-		}
-		if result.Err != nil {
+			h.refusePart(p, p.Parts[i].Topic, out, errSentAway)
+		} else if result.Err != nil {
 			h.refusePart(p, p.Parts[i].Topic, out, result.Err)
 		}
 	}
