@@ -57,6 +57,7 @@ type Cluster struct {
 	shared  *Client
 	routes  atomic.Pointer[Routes]
 	wake    chan struct{}
+	refused bool // Kafka is down although it answers; only Run uses it
 
 	mu        sync.Mutex
 	id        string
@@ -266,8 +267,12 @@ func (c *Cluster) record(err error) (changed bool) {
 	return true
 }
 
+// logChange logs a change of Up. It also logs that a silent Kafka has begun to refuse the daemon,
+// or has turned out to be another cluster, because waiting will not mend that.
 func (c *Cluster) logChange(changed bool) {
-	if err := c.Up(); changed && err != nil {
+	err, wasRefused := c.Up(), c.refused
+	c.refused = err != nil && !errors.Is(err, ErrUnreachable)
+	if err != nil && (changed || c.refused && !wasRefused) {
 		c.opts.Logger.Warn("Kafka is unavailable", "error", err)
 	} else if changed {
 		c.opts.Logger.Info("Kafka is available")
