@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-io/muster/broker/messageset"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 var oldCodecs = []int8{storage.CodecNone, storage.CodecGzip, storage.CodecSnappy, storage.CodecLz4}
@@ -79,6 +80,9 @@ func TestASetBecomesOneBatch(t *testing.T) {
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
+		var h recordbatch.Header
+		h.Load(batch)
+		h.Seal(batch)
 		got, codecs := readNew(t, batch)
 		compare(t, fmt.Sprintf("seed %d", seed), got, want)
 		if len(codecs) != 1 || codecs[0] != first {

@@ -29,9 +29,10 @@ func ToBatches(set []byte, maxBatchBytes int) ([]byte, error) {
 // ToBatch is like ToBatches, but returns one batch of any size, because Kafka takes no more from
 // a request for a partition. It uses the memory of buf if that is large enough. Messages without
 // a timestamp get arrival, in Unix milliseconds. If the set has compressed messages, the whole
-// batch is compressed like the first of them.
+// batch is compressed like the first of them. The batch has no CRC yet, because the caller has to
+// give it a producer id and a sequence.
 func ToBatch(buf, set []byte, arrival int64) ([]byte, error) {
-	b := batcher{out: recordbatch.Builder{MaxBytes: math.MaxInt}, single: true, arrival: arrival}
+	b := batcher{out: recordbatch.Builder{MaxBytes: math.MaxInt, NoCRC: true}, single: true, arrival: arrival}
 	b.out.Reset(buf)
 	if err := b.addSet(set); err != nil {
 		return nil, err
@@ -39,7 +40,7 @@ func ToBatch(buf, set []byte, arrival int64) ([]byte, error) {
 	if b.codec == recordbatch.None {
 		return b.out.Finish(), nil
 	}
-	var compressed recordbatch.Builder
+	compressed := recordbatch.Builder{NoCRC: true}
 	compressed.Reset(buf) // written only after the records have been read
 	if err := compressed.AddCompressed(b.codec, &b.out); err != nil {
 		return nil, err

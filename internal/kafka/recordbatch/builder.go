@@ -4,6 +4,8 @@ package recordbatch
 type Builder struct {
 	// MaxBytes limits the size of a batch, unless it has only one record.
 	MaxBytes int
+	// NoCRC leaves the checksum to a caller that changes the header and seals the batch itself.
+	NoCRC bool
 
 	buf []byte // sealed batches, then the open one
 
@@ -61,6 +63,10 @@ func (b *Builder) seal(codec int8) {
 		Attributes: int16(codec), NumRecords: b.count, LastOffsetDelta: b.count - 1, FirstTimestamp: b.first, MaxTimestamp: b.latest,
 		LeaderEpoch: -1, ProducerID: -1, ProducerEpoch: -1, BaseSequence: -1,
 	}
-	h.Seal(b.buf[b.start:])
+	if b.NoCRC {
+		h.Put(b.buf[b.start:])
+	} else {
+		h.Seal(b.buf[b.start:])
+	}
 	b.count = 0
 }

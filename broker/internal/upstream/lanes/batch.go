@@ -63,7 +63,7 @@ func stamp(b []byte, p producer, sequence int32) {
 
 // join returns one batch, in buf, with the records of uncompressed converted batches.
 func join(buf []byte, entries []entry) []byte {
-	out := recordbatch.Builder{MaxBytes: math.MaxInt}
+	out := recordbatch.Builder{MaxBytes: math.MaxInt, NoCRC: true} // stamp adds it
 	out.Reset(buf)
 	for i := range entries {
 		h := headerOf(entries[i].bytes)
