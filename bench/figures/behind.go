@@ -61,6 +61,9 @@ func (b *bench) measureBehind(ctx context.Context) error {
 	first := b.front.brokers[0]
 	b.front.muster = &store{name: "Muster", address: d.kafka, server: d.process}
 	b.front.direct = &store{name: "Kafka 4.4", address: first.address, server: first.server, logs: first.logs}
+	if err := b.warmBrokers(ctx); err != nil {
+		return fmt.Errorf("warm up: %w", err)
+	}
 	return errors.Join(b.runParts(ctx, "behind", behindParts), d.stop(ctx))
 }
 
@@ -80,6 +83,21 @@ func (b *bench) startBrokers(ctx context.Context) error {
 	}
 	b.front.seeds = strings.Join(addresses, ",")
 	return nil
+}
+
+// warmBrokers gives the JVMs a minute of small and large requests, so that they compile before the runs.
+func (b *bench) warmBrokers(ctx context.Context) error {
+	return b.front.with(ctx, behindPartitions, 3, func(topic string) error {
+		for began := time.Now(); time.Since(began) < time.Minute; {
+			if _, err := b.produceOneByOne(ctx, b.front.direct.address, "", topic, behindPartitions); err != nil {
+				return err
+			}
+		}
+		t := transfer{size: 1000, partitions: behindPartitions}
+		_, produceErr := b.move(ctx, b.front.direct, topic, t, "produce")
+		_, fetchErr := b.move(ctx, b.front.direct, topic, t, "fetch")
+		return errors.Join(produceErr, fetchErr)
+	})
 }
 
 func (b *bench) startFront(ctx context.Context, dir string) (*daemon, error) {
@@ -117,7 +135,7 @@ func (k *front) kafkaCPU() (sum time.Duration, err error) {
 }
 
 // inTurn runs a client through the daemon and directly, -runs times, and passes on each pair of
-// results. A first pair, which lets the JVMs compile, is dropped. Clients of Kafka itself cannot be
+// results. A first pair is dropped as a warm-up. Clients of Kafka itself cannot be
 // legacy.
 func (b *bench) inTurn(legacy string, run func(s *store, legacy string) (transferred, error), add func(both []transferred)) error {
 	for i := range b.runs + 1 {
