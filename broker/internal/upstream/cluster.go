@@ -285,7 +285,7 @@ func (c *Cluster) notify() {
 }
 
 // Ask sends a request as franz-go's Request does: it splits, routes, retries and merges. Produce
-// and Fetch need Client.Send instead.
+// needs a Producer instead, and Fetch needs Dial.
 func (c *Cluster) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	return c.shared.Ask(ctx, req)
 }

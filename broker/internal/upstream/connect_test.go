@@ -148,13 +148,19 @@ func TestAnotherClusterAtTheSameAddress(t *testing.T) {
 		t.Error("the other cluster got a Produce request")
 		return nil, nil, false
 	})
-	lane, err := c.NewClient()
+	member, err := c.NewClient()
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer member.Close()
+	lane := c.NewProducer()
 	defer lane.Close()
-	if _, err := lane.Send(t.Context(), route.Leader, kmsg.NewPtrProduceRequest()); !errors.Is(err, upstream.ErrNotSent) || !strings.Contains(err.Error(), `"green"`) {
-		t.Errorf("Send: %v", err)
+	_, sendErr := member.Send(t.Context(), route.Leader, kmsg.NewPtrProduceRequest())
+	_, produceErr := lane.Produce(t.Context(), route.Leader, &kmsg.ProduceRequest{Acks: -1})
+	for _, err := range []error{sendErr, produceErr} {
+		if !errors.Is(err, upstream.ErrNotSent) || !strings.Contains(err.Error(), `"green"`) {
+			t.Errorf("got %v", err)
+		}
 	}
 	if err := c.Refresh(t.Context()); err == nil || c.Routes().Topics["orders"] == nil {
 		t.Errorf("Refresh: %v, with topics %v", err, c.Routes().Topics)
@@ -168,14 +174,23 @@ func TestLostResponseMayHaveBeenSent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kafka.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) { return nil, errors.New("close"), true })
-	lane, err := c.NewClient()
+	kafka.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
+		kafka.KeepControl()
+		return nil, errors.New("close"), true
+	})
+	member, err := c.NewClient()
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer member.Close()
+	lane := c.NewProducer()
 	defer lane.Close()
-	if _, err := lane.Send(t.Context(), 0, kmsg.NewPtrProduceRequest()); err == nil || errors.Is(err, upstream.ErrNotSent) {
-		t.Errorf("Send: %v", err)
+	_, sendErr := member.Send(t.Context(), 0, kmsg.NewPtrProduceRequest())
+	_, produceErr := lane.Produce(t.Context(), 0, &kmsg.ProduceRequest{Acks: -1})
+	for _, err := range []error{sendErr, produceErr} {
+		if err == nil || errors.Is(err, upstream.ErrNotSent) {
+			t.Errorf("got %v", err)
+		}
 	}
 }
 

@@ -23,6 +23,7 @@ var ErrClosed = errors.New("the connection was closed")
 // Only Close may be called concurrently.
 type Raw struct {
 	conn     conn
+	clientID string
 	in       *bufio.Reader
 	patience time.Duration
 	versions []kmsg.ApiVersionsResponseApiKey
@@ -32,7 +33,7 @@ type Raw struct {
 // Login learns the request versions of the broker on nc, which comes from DialContext, and logs in
 // if d has a user. It takes over nc, and closes it after an error.
 func (d Dialer) Login(ctx context.Context, nc net.Conn, clientID string) (*Raw, error) {
-	r := &Raw{conn: conn{nc: nc, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID))}}
+	r := &Raw{clientID: clientID, conn: conn{nc: nc, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID))}}
 	r.in = bufio.NewReader(patientReader{r})
 	resp, err := r.conn.roundTrip(ctx, kmsg.NewPtrApiVersionsRequest(), dialLimit)
 	if err == nil {
@@ -97,10 +98,15 @@ func (r *Raw) Close() { _ = r.conn.nc.Close() }
 // must read all of it before the next Send. patience bounds each wait for more bytes.
 func (r *Raw) Send(req kmsg.Request, patience time.Duration) (*Body, error) {
 	r.conn.last++
+	return r.exchange(net.Buffers{r.conn.format.AppendRequest(nil, req, r.conn.last)}, patience)
+}
+
+// exchange is Send for an encoded request.
+func (r *Raw) exchange(frame net.Buffers, patience time.Duration) (*Body, error) {
 	r.patience = patience
 	_ = r.conn.nc.SetWriteDeadline(time.Now().Add(patience)) // if it fails, so does the write
 	var head [8]byte
-	_, err := r.conn.nc.Write(r.conn.format.AppendRequest(nil, req, r.conn.last))
+	_, err := frame.WriteTo(r.conn.nc)
 	if err == nil {
 		_, err = io.ReadFull(r.in, head[:])
 	}

@@ -17,8 +17,8 @@ const idWait = 5 * time.Second
 // lane drives one machine. It has no goroutine of its own: whoever has an event takes the lock
 // and does what follows from it, so a request needs no hand-over on its way to Kafka.
 type lane struct {
-	all    *Lanes
-	client *upstream.Client
+	all   *Lanes
+	kafka *upstream.Producer
 
 	mu      sync.Mutex
 	machine *machine
@@ -28,8 +28,7 @@ type lane struct {
 }
 
 func newLane(all *Lanes) *lane {
-	client, _ := all.kafka.NewClient() // only options can make it fail
-	return &lane{all: all, client: client, machine: newMachine(&all.memory)}
+	return &lane{all: all, kafka: all.kafka.NewProducer(), machine: newMachine(&all.memory)}
 }
 
 func (l *lane) submit(r *Request) {
@@ -107,7 +106,7 @@ func (l *lane) fly(f *flight) {
 		if f.waited >= 0 {
 			l.all.waits.Observe(f.waited.Seconds())
 		}
-		outcomes, throttleMillis := produce(f.ctx, l.client, f)
+		outcomes, throttleMillis := produce(f.ctx, l.kafka, f)
 		f.cancel()
 		for i := range outcomes {
 			if outcomes[i].ErrorCode == kerr.TopicAuthorizationFailed.Code {

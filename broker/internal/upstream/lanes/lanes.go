@@ -186,7 +186,7 @@ func (l *Lanes) Close() {
 	}
 	l.work.Wait()
 	for _, lane := range l.lanes {
-		lane.client.Close()
+		lane.kafka.Close()
 	}
 }
 

@@ -14,12 +14,9 @@ import (
 // produceTopicIDs is the version from which on Produce names topics by id.
 const produceTopicIDs = 13
 
-// ownAcks hides a request's type from franz-go, which would replace its acks by those of the client.
-type ownAcks struct{ *kmsg.ProduceRequest }
-
 // produce sends a flight, and returns an outcome for each of its queues. It needs no lock,
 // because the machine does not change the head of a queue in flight.
-func produce(ctx context.Context, client *upstream.Client, f *flight) (outcomes []outcome, throttleMillis int32) {
+func produce(ctx context.Context, kafka *upstream.Producer, f *flight) (outcomes []outcome, throttleMillis int32) {
 	req := &kmsg.ProduceRequest{Acks: f.acks, TimeoutMillis: int32(f.timeout.Milliseconds())}
 	partitions := make([]kmsg.ProduceRequestTopicPartition, len(f.queues))
 	first := 0 // of the current topic
@@ -30,7 +27,7 @@ func produce(ctx context.Context, client *upstream.Client, f *flight) (outcomes 
 		partitions[i].Partition, partitions[i].Records = q.Number, q.head.bytes
 		req.Topics[len(req.Topics)-1].Partitions = partitions[first : i+1]
 	}
-	answer, err := client.Send(ctx, f.broker, ownAcks{req})
+	resp, err := kafka.Produce(ctx, f.broker, req)
 
 	outcomes = make([]outcome, len(f.queues))
 	code := int16(noAnswer) // also for a partition that the response leaves out
@@ -43,7 +40,6 @@ func produce(ctx context.Context, client *upstream.Client, f *flight) (outcomes 
 	if err != nil {
 		return outcomes, 0
 	}
-	resp := answer.(*kmsg.ProduceResponse)
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
 		p := Partition{Topic: nameOf(t, req)}

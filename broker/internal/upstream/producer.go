@@ -1,0 +1,102 @@
+package upstream
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/pause"
+)
+
+// maxIdle is how long a Producer's connection may be unused. A firewall may drop it without a word,
+// and Kafka would then seem to have got the next request.
+const maxIdle = 30 * time.Second
+
+// A Producer sends Produce requests on its own connections. Unlike a Client it does not copy the
+// records, and it does all work in the caller's goroutine. It is safe for concurrent use, with one
+// request at a time to each broker.
+type Producer struct {
+	cluster *Cluster
+
+	mu   sync.Mutex
+	idle map[int32]*producerConn // by broker
+}
+
+type producerConn struct {
+	*client.Raw
+	routes    *Routes   // at the last request
+	used      time.Time // of the last response
+	throttled time.Duration
+}
+
+// NewProducer returns a Producer that connects on first use.
+func (c *Cluster) NewProducer() *Producer {
+	return &Producer{cluster: c, idle: map[int32]*producerConn{}}
+}
+
+// Produce sends a request once, and sets its version. The error wraps ErrNotSent if the broker has
+// certainly not received it.
+func (p *Producer) Produce(ctx context.Context, broker int32, req *kmsg.ProduceRequest) (*kmsg.ProduceResponse, error) {
+	began := time.Now()
+	conn, err := p.take(ctx, broker)
+	if err != nil {
+		p.cluster.metrics.observe(ctx, req, began, err)
+		return nil, notSent{err}
+	}
+	unwatch := context.AfterFunc(ctx, conn.Close)
+	resp, err := conn.Produce(req, time.Duration(req.TimeoutMillis)*time.Millisecond+SilenceLimit)
+	p.cluster.metrics.observe(ctx, req, began, err)
+	if open := unwatch(); err != nil || !open {
+		conn.Close()
+		return resp, err
+	}
+	conn.used, conn.throttled = time.Now(), time.Duration(max(resp.ThrottleMillis, 0))*time.Millisecond
+	p.cluster.metrics.throttled.Add(conn.throttled.Seconds())
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.idle[broker] = conn
+	return resp, nil
+}
+
+// take returns a connection that is ready for a request.
+func (p *Producer) take(ctx context.Context, broker int32) (*producerConn, error) {
+	p.mu.Lock()
+	conn := p.idle[broker]
+	delete(p.idle, broker)
+	p.mu.Unlock()
+	routes := p.cluster.Routes()
+	if conn != nil {
+		if wait := conn.throttled - time.Since(conn.used); wait > 0 {
+			pause.Sleep(ctx, wait)
+		}
+		// A broker that has restarted shows in the routes.
+		if ctx.Err() == nil && !conn.Expired() && time.Since(conn.used) < maxIdle && (conn.routes == routes || conn.Alive()) {
+			conn.routes = routes
+			return conn, nil
+		}
+		conn.Close()
+	}
+	raw, err := p.cluster.Dial(ctx, broker)
+	if err != nil {
+		return nil, err
+	}
+	if raw.MaxVersion(kmsg.Produce) < client.MinRawProduce {
+		raw.Close()
+		return nil, fmt.Errorf("broker %d: %w", broker, errBefore28)
+	}
+	return &producerConn{Raw: raw, routes: routes}, nil
+}
+
+// Close ends the connections. No request may be under way.
+func (p *Producer) Close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, conn := range p.idle {
+		conn.Close()
+	}
+	clear(p.idle)
+}
