@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/muster-io/muster/broker/internal/datadir"
+	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -23,6 +24,7 @@ func startVirtual(cfg Config, store registry.Store, ln net.Listener) (*Daemon, e
 		return nil, err
 	}
 	d.undo = append(d.undo, d.dir.Close)
+	d.metrics = telemetry.New(d.log)
 	d.assemble()
 	d.store.Store, d.rosterStore.Store = store, store
 	loadTopics := func(ctx context.Context) error { return d.loadTopics(ctx, ctx) }
