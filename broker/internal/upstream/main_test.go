@@ -1,0 +1,13 @@
+package upstream_test
+
+import (
+	"testing"
+
+	"github.com/muster-io/muster/internal/testkit/soak"
+)
+
+// These tests spend most of their time waiting for the daemon's timers.
+func TestMain(m *testing.M) {
+	soak.SetParallel(4)
+	m.Run()
+}
