@@ -31,7 +31,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	violation := regexp.MustCompile(`seed \d+: .{1,100}`)
 	for _, m := range soak.Sample(t, mutants) {
 		t.Run(m.Name, func(t *testing.T) {
-			out, err := m.Test(t, "(TestOldProducersSurviveChangesOfLeader|TestAnswersAreTrueWhateverKafkaDoes)", "SOAK=0", "SEED=1")
+			out, err := m.Test(t, "(TestOldProducersSurviveChangesOfLeader|TestAnswersAreTrueWhateverKafkaDoes)", "SOAK=1", "SOAK_UNTIL=", "SEED=1") // the short run misses the rarest faults
 			if !violation.Match(out) {
 				t.Fatalf("no run fails (%v):\n%s", err, out)
 			}
