@@ -49,13 +49,8 @@ func (l *link) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, written int, _, _ 
 	}
 }
 
-// NewClient returns a Client whose franz-go clients get opts.
-func (c *Cluster) NewClient(opts ...kgo.Opt) (*Client, error) {
-	if err := kgo.ValidateOpts(opts...); err != nil {
-		return nil, fmt.Errorf("client of %s: %w", c, err)
-	}
-	return c.newClient(c.dialVerified, opts), nil
-}
+// NewClient returns a Client that has no connection yet.
+func (c *Cluster) NewClient() *Client { return c.newClient(c.dialVerified, nil) }
 
 func (c *Cluster) newClient(dial func(context.Context, string, string) (net.Conn, error), opts []kgo.Opt) *Client {
 	own := []kgo.Opt{kgo.Dialer(dial), kgo.ClientID(c.clientID()), kgo.DisableClientMetrics(), kgo.WithHooks(c.metrics)}

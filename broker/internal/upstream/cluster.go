@@ -85,7 +85,7 @@ func New(o Options) *Cluster {
 		failure: fmt.Errorf("%s has not answered yet", kafkaAt(o.Seeds...))}
 	c.routes.Store(&Routes{})
 	c.metrics = newMetrics(o.Metrics, func() bool { return c.Up() == nil })
-	c.probe, c.shared = c.newClient(o.Dialer.DialContext, nil), c.newClient(c.dialVerified, nil)
+	c.probe, c.shared = c.newClient(o.Dialer.DialContext, nil), c.NewClient()
 	return c
 }
 

@@ -148,10 +148,7 @@ func TestAnotherClusterAtTheSameAddress(t *testing.T) {
 		t.Error("the other cluster got a Produce request")
 		return nil, nil, false
 	})
-	member, err := c.NewClient()
-	if err != nil {
-		t.Fatal(err)
-	}
+	member := c.NewClient()
 	defer member.Close()
 	lane := c.NewProducer()
 	defer lane.Close()
@@ -178,10 +175,7 @@ func TestLostResponseMayHaveBeenSent(t *testing.T) {
 		kafka.KeepControl()
 		return nil, errors.New("close"), true
 	})
-	member, err := c.NewClient()
-	if err != nil {
-		t.Fatal(err)
-	}
+	member := c.NewClient()
 	defer member.Close()
 	lane := c.NewProducer()
 	defer lane.Close()

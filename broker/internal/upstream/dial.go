@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // Dial returns a connection to a broker for a caller that reads the responses itself. The caller
@@ -28,7 +29,7 @@ func (c *Cluster) Dial(ctx context.Context, broker int32) (*client.Raw, error) {
 	return raw, nil
 }
 
-func (c *Cluster) clientID() string { return fmt.Sprintf("muster-%d", c.opts.BrokerID) }
+func (c *Cluster) clientID() string { return fmt.Sprint(private.HolderPrefix, c.opts.BrokerID) }
 
 // Observe counts a request on a connection from Dial in the metrics.
 func (c *Cluster) Observe(ctx context.Context, key kmsg.Key, began time.Time, throttled time.Duration, err error) {

@@ -18,8 +18,6 @@ type Routes struct {
 	Brokers map[int32]string // the addresses of the live brokers
 	// Topics has the topics that the daemon serves, and the names that Kafka has lately refused.
 	Topics map[string]*Topic
-	// Listed is false until Kafka has listed its topics once.
-	Listed bool
 }
 
 // A Topic is what Kafka says about a name.
@@ -61,7 +59,7 @@ func (r *Routes) Route(topic string, id uuid.UUID, partition int32) (Route, erro
 // apply returns the routes after a Metadata response, or r if nothing has changed. all says that
 // the response lists every topic.
 func (r *Routes) apply(resp *kmsg.MetadataResponse, all bool, serves func(string) bool, now time.Time) *Routes {
-	next := &Routes{Brokers: brokerAddresses(resp), Topics: make(map[string]*Topic, len(r.Topics)), Listed: r.Listed || all}
+	next := &Routes{Brokers: brokerAddresses(resp), Topics: make(map[string]*Topic, len(r.Topics))}
 	if !all {
 		maps.Copy(next.Topics, r.Topics)
 	}
@@ -70,7 +68,7 @@ func (r *Routes) apply(resp *kmsg.MetadataResponse, all bool, serves func(string
 			next.Topics[*t.Topic] = r.Topics[*t.Topic].update(t, all, now)
 		}
 	}
-	if next.Listed == r.Listed && maps.Equal(next.Brokers, r.Brokers) && maps.Equal(next.Topics, r.Topics) {
+	if maps.Equal(next.Brokers, r.Brokers) && maps.Equal(next.Topics, r.Topics) {
 		return r
 	}
 	return next

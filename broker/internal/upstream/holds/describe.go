@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 const (
@@ -167,7 +168,7 @@ func (h *Holds) addMember(v *view, instance *string, m client.KafkaMember) bool 
 		v.others = append(v.others, m)
 		return false
 	}
-	id, _ := strconv.ParseInt(strings.TrimPrefix(m.ClientID, "muster-"), 10, 32)
+	id, _ := strconv.ParseInt(strings.TrimPrefix(m.ClientID, private.HolderPrefix), 10, 32)
 	v.own, v.holder = m.ID, int32(id)
 	return true
 }

@@ -29,6 +29,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/upstream"
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 const (
@@ -88,9 +89,9 @@ type status struct {
 func New(o Options) *Holds {
 	h := &Holds{opts: o, groups: map[string]*group{}, joins: make(chan struct{}, maxJoins)}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
-	h.asker = h.newClient()
+	h.asker = o.Kafka.NewClient()
 	for i := range h.senders {
-		h.senders[i] = h.newClient()
+		h.senders[i] = o.Kafka.NewClient()
 	}
 	metric.GaugeFunc(o.Metrics, "kafka_groups_held", "Groups that this daemon holds in Kafka.",
 		func() int { return h.count(func(g *group) bool { return g.held }) })
@@ -99,20 +100,12 @@ func New(o Options) *Holds {
 	return h
 }
 
-func (h *Holds) newClient() *upstream.Client {
-	c, err := h.opts.Kafka.NewClient()
-	if err != nil {
-		panic(err) // only options can be wrong
-	}
-	return c
-}
-
 func (h *Holds) sender(name string) *upstream.Client {
 	return h.senders[crc32.ChecksumIEEE([]byte(name))%senders]
 }
 
 // instance returns the group.instance.id of all daemons, which is also their protocol.
-func (h *Holds) instance() string { return "muster-" + h.opts.ClusterID() }
+func (h *Holds) instance() string { return private.HolderPrefix + h.opts.ClusterID() }
 
 func (h *Holds) count(is func(*group) bool) (n int) {
 	h.mu.Lock()

@@ -133,7 +133,7 @@ func (h *Holds) join(ctx context.Context, g *group, a action) result {
 	case <-ctx.Done():
 		return result{err: context.Cause(ctx)}
 	}
-	c := h.newClient()
+	c := h.opts.Kafka.NewClient()
 	defer c.Close()
 
 	instance, subscription := h.instance(), consumerproto.Subscription{Version: 1, Topics: slices.Sorted(maps.Keys(a.topics))}

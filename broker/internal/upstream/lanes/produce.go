@@ -11,9 +11,6 @@ import (
 	"github.com/muster-io/muster/broker/internal/upstream"
 )
 
-// produceTopicIDs is the version from which on Produce names topics by id.
-const produceTopicIDs = 13
-
 // produce sends a flight, and returns an outcome for each of its queues. It needs no lock,
 // because the machine does not change the head of a queue in flight.
 func produce(ctx context.Context, kafka *upstream.Producer, f *flight) (outcomes []outcome, throttleMillis int32) {
@@ -53,9 +50,9 @@ func produce(ctx context.Context, kafka *upstream.Producer, f *flight) (outcomes
 	return outcomes, resp.ThrottleMillis
 }
 
-// nameOf returns the name of a topic in the response to req.
+// nameOf returns the name of a topic in the response to req. Newer versions have only its id.
 func nameOf(t *kmsg.ProduceResponseTopic, req *kmsg.ProduceRequest) string {
-	for i := 0; req.Version >= produceTopicIDs && i < len(req.Topics); i++ {
+	for i := 0; t.Topic == "" && i < len(req.Topics); i++ {
 		if req.Topics[i].TopicID == t.TopicID {
 			return req.Topics[i].Topic
 		}

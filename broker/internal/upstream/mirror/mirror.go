@@ -80,10 +80,8 @@ func Open(ctx context.Context, o Options) (*Mirror, error) {
 	m := &Mirror{opts: o, records: map[string]record{}, patterns: map[int32]string{}, problems: map[string]string{}, created: map[string]bool{}}
 	m.substitute.Store(-1)
 	m.searches = make(chan struct{}, maxSearches)
+	m.brokers = o.Kafka.NewClient()
 	var err error
-	if m.brokers, err = o.Kafka.NewClient(); err != nil {
-		return nil, fmt.Errorf("mirror Kafka's topics: %w", err)
-	}
 	m.view, err = registry.OpenView(ctx, o.Store, []string{o.Root.Topics(), o.Root.Brokers()}, registry.ViewOptions{Logger: o.Logger}, m.follow)
 	if err != nil {
 		m.brokers.Close()
