@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/kafka/client"
 )
 
 // ListGroups (key 16): the groups that this broker coordinates; clients ask every broker.
@@ -47,9 +49,17 @@ func (h *handlers) listGroups(_ context.Context, r *wire.Request) wire.Answer {
 	ownView := h.wantsOwnView(r, &req.UnknownTags)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrListGroupsResponse()
-		groups, err := h.opts.Describer.ListGroups(ctx, ownView)
+		list := func() ([]kmsg.ListGroupsResponseGroup, error) {
+			groups, err := h.opts.Describer.ListGroups(ctx, ownView)
+			if cause, ok := errors.AsType[client.Unlisted](err); ok {
+				client.SetHold(&resp.UnknownTags, cause)
+				return groups, nil
+			}
+			return groups, err
+		}
+		groups, err := list()
 		for err != nil && time.Since(r.Received) < coordinatorStartWait && awaitAny(ctx, time.After(listRetry), r.Draining, nil) == wokenByTimer {
-			groups, err = h.opts.Describer.ListGroups(ctx, ownView)
+			groups, err = list()
 		}
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -272,6 +273,27 @@ func TestKafkaDeniesRights(t *testing.T) {
 	}
 	f.await("topics describe orders", "Kafka does not describe it: TOPIC_AUTHORIZATION_FAILED")
 	says(t, f.awaitFindings(inspect.CodeKafkaRefuses), "topic orders: TOPIC_AUTHORIZATION_FAILED")
+}
+
+// The groups that exist only in Kafka are missing from the list while Kafka does not list them.
+func TestListWithoutKafkaIsIncomplete(t *testing.T) {
+	f := newFront(t)
+	f.write("a")
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, 1, -1)
+	if err := kadm.NewClient(f.direct).CommitAllOffsets(t.Context(), "shop", offsets); err != nil {
+		t.Fatal(err)
+	}
+	f.await("groups list", "shop")
+	f.kafka.ControlKey(kmsg.ListGroups.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		f.kafka.KeepControl()
+		resp := req.ResponseKind().(*kmsg.ListGroupsResponse)
+		resp.ErrorCode = kerr.UnknownServerError.Code
+		return resp, nil, true
+	})
+	const cause = "list the groups in Kafka: UNKNOWN_SERVER_ERROR"
+	f.want(1, "offsets export", cause)
+	f.want(0, "groups list", "groups may be missing", cause)
 }
 
 func TestToolsBlameKafka(t *testing.T) {

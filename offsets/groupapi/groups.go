@@ -81,6 +81,9 @@ func groupsOf(ctx context.Context, b *client.Broker) (map[string]Group, error) {
 	if err != nil {
 		return nil, cmp.Or(incomplete, err)
 	}
+	if cause, ok := client.ReadHold[client.Unlisted](&res.UnknownTags); ok {
+		incomplete = cause
+	}
 	found := map[string]Group{}
 	for _, g := range res.Groups {
 		found[g.Group] = Group{Name: g.Group, State: g.GroupState, ProtocolType: g.ProtocolType}

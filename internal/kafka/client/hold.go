@@ -13,6 +13,7 @@ const (
 	// TagHold is empty at the top of a request. In DescribeGroups it asks for the Hold of each
 	// group, which the response has as JSON in the same field of that group. In a LeaveGroup
 	// without members it asks the daemon to release the group, and the response has a Release.
+	// In a response to ListGroups it has an Unlisted.
 	TagHold = private.TagHold
 	// TagPeek is empty, and stands on the topics of an OffsetFetch. It says that the sender does not
 	// keep its offsets in Kafka's group, so that the coordinator need not hold it.
@@ -45,6 +46,12 @@ type Release struct {
 	Problem string   `json:"problem,omitempty"` // why Kafka has not confirmed the release
 }
 
+// Unlisted is why a daemon's list lacks the groups that exist only in Kafka. It is no error code,
+// because Muster's tools would repeat the request and could not name the cause.
+type Unlisted string
+
+func (u Unlisted) Error() string { return string(u) }
+
 // SetPeek adds TagPeek to the tags of a topic.
 func SetPeek(tags *kmsg.Tags) { tags.Set(TagPeek, []byte{}) }
 
@@ -58,10 +65,12 @@ func AskedHold(tags *kmsg.Tags) (asked bool) {
 }
 
 // SetHold adds an answer to the tags of a response.
-func SetHold[T Hold | Release](tags *kmsg.Tags, answer T) {
+func SetHold[T Hold | Release | Unlisted](tags *kmsg.Tags, answer T) {
 	b, _ := json.Marshal(answer) // these types cannot fail
 	tags.Set(TagHold, b)
 }
 
 // ReadHold returns the answer in the tags of a response, if it has a valid one.
-func ReadHold[T Hold | Release](tags *kmsg.Tags) (T, bool) { return readJSON[T](tags, TagHold) }
+func ReadHold[T Hold | Release | Unlisted](tags *kmsg.Tags) (T, bool) {
+	return readJSON[T](tags, TagHold)
+}

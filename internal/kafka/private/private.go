@@ -20,7 +20,7 @@ const (
 	TagUsage    = 10011 // ApiVersions; see usage.Tag
 	TagObserved = 10012 // ApiVersions; see package watch
 	TagDetails  = 10021 // ListGroups and DescribeGroups; see client.TagDetails
-	TagHold     = 10022 // DescribeGroups and LeaveGroup; see client.TagHold
+	TagHold     = 10022 // ListGroups, DescribeGroups and LeaveGroup; see client.TagHold
 	TagKafka    = 10031 // Metadata; see package behind
 	TagProducer = 10032 // Metadata; see behind.Producer
 )

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/group/groupkind"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -29,8 +30,8 @@ func (m *Manager) ListGroups(ctx context.Context, ownView bool) ([]kmsg.ListGrou
 	list := slices.Concat(slices.Collect(maps.Values(shards))...)
 	own := func(name string) bool { return m.lists(&snap, shards, name) }
 	if err == nil && m.opts.Holds != nil {
-		if list, err = m.addKafkaGroups(ctx, list, own); ownView {
-			err = nil // Muster's tools show what they can, and ask about Kafka separately
+		if list, err = m.addKafkaGroups(ctx, list, own); err != nil && ownView {
+			return list, client.Unlisted(err.Error())
 		}
 	}
 	if err == nil && !ownView {
