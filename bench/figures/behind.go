@@ -85,11 +85,14 @@ func (b *bench) startBrokers(ctx context.Context) error {
 	return nil
 }
 
-// warmBrokers gives the JVMs a minute of small and large requests, so that they compile before the runs.
+// warmBrokers gives the JVMs a minute of small and large requests, so that they compile before the
+// runs. The daemon's requests take other paths in a broker than a client's, so both send some.
 func (b *bench) warmBrokers(ctx context.Context) error {
 	return b.front.with(ctx, behindPartitions, 3, func(topic string) error {
 		for began := time.Now(); time.Since(began) < time.Minute; {
-			if _, err := b.produceOneByOne(ctx, b.front.direct.address, "", topic, behindPartitions); err != nil {
+			_, throughErr := b.produceOneByOne(ctx, b.front.muster.address, "0.10", topic, behindPartitions)
+			_, directErr := b.produceOneByOne(ctx, b.front.direct.address, "", topic, behindPartitions)
+			if err := errors.Join(throughErr, directErr); err != nil {
 				return err
 			}
 		}
@@ -135,20 +138,20 @@ func (k *front) kafkaCPU() (sum time.Duration, err error) {
 }
 
 // inTurn runs a client through the daemon and directly, -runs times, and passes on each pair of
-// results. A first pair is dropped as a warm-up. Clients of Kafka itself cannot be
-// legacy.
+// results. A first pair is dropped as a warm-up. The order alternates, because the JVMs still get
+// faster. Clients of Kafka itself cannot be legacy.
 func (b *bench) inTurn(legacy string, run func(s *store, legacy string) (transferred, error), add func(both []transferred)) error {
+	stores, releases := []*store{b.front.muster, b.front.direct}, []string{legacy, ""}
 	for i := range b.runs + 1 {
-		through, err := run(b.front.muster, legacy)
-		if err != nil {
-			return err
-		}
-		direct, err := run(b.front.direct, "")
-		if err != nil {
-			return err
+		both := make([]transferred, 2)
+		for _, side := range []int{i % 2, 1 - i%2} {
+			var err error
+			if both[side], err = run(stores[side], releases[side]); err != nil {
+				return err
+			}
 		}
 		if i > 0 {
-			add([]transferred{through, direct})
+			add(both)
 		}
 	}
 	return nil
