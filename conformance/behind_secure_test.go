@@ -73,7 +73,7 @@ func (k *secureKafka) login(mechanism, password string) []string {
 	return slices.Concat(k.authority, k.certificate, k.sasl(mechanism, password))
 }
 
-// grant adds rights of the user muster.
+// grant adds rights of the user muster, and waits until the broker has them.
 func (k *secureKafka) grant(rights *kadm.ACLBuilder) {
 	k.t.Helper()
 	results := must(k.t, func() (kadm.CreateACLsResults, error) { return k.admin.CreateACLs(k.t.Context(), rights) })
@@ -82,6 +82,10 @@ func (k *secureKafka) grant(rights *kadm.ACLBuilder) {
 			k.t.Fatalf("create an ACL: %v", r.Err)
 		}
 	}
+	until(k.t, patience, "the broker has the ACLs", func() bool {
+		found, err := k.admin.DescribeACLs(k.t.Context(), rights)
+		return err == nil && !slices.ContainsFunc(found, func(r kadm.DescribeACLsResult) bool { return len(r.Described) == 0 })
+	})
 }
 
 // revoke takes back what grant has added.
@@ -125,6 +129,49 @@ func TestKafkaWithLogin(t *testing.T) {
 		c.terminate()
 		if complaints := c.daemon.linesWith(`(?i)authoriz|refuses|denie`); len(complaints) > 0 {
 			t.Errorf("with %s the daemon misses a right: %s", mechanism, complaints)
+		}
+	}
+}
+
+// Each change through Muster is refused without the right that the manual names for it, and works with it.
+func TestRightsForChanges(t *testing.T) {
+	soakOnly(t, "runs a Kafka with ACLs")
+	t.Parallel()
+	k := startSecureKafka(newSandbox(t))
+	k.createTopic("orders", 2)
+	k.grant(topicRights("orders"))
+	k.grant(topicRights("audit"))
+	c := k.startOneInFront(k.login("plain", "secret")...)
+	for _, group := range []string{"billing", "shop"} {
+		k.grant(groupRights(group))
+		c.tool("offsets", "reset", group, "--topic", "orders", "--to-earliest", "--store", "topic", "--execute")
+	}
+	for _, change := range []struct {
+		command string
+		right   *kadm.ACLBuilder
+	}{
+		{"topics create audit --partitions 1", rightsOfMuster(kadm.OpCreate).Topics("audit")},
+		{"topics alter audit --partitions 2", rightsOfMuster(kadm.OpAlter).Topics("audit")},
+		{"topics alter audit --config retention.ms=9000", rightsOfMuster(kadm.OpAlterConfigs).Topics("audit")},
+		{"topics delete audit", rightsOfMuster(kadm.OpDelete).Topics("audit")},
+		{"offsets delete billing", rightsOfMuster(kadm.OpDelete).Groups("billing")},
+		{"groups delete shop", rightsOfMuster(kadm.OpDelete).Groups("shop")},
+	} {
+		args := strings.Fields(change.command)
+		refused := c.start("refused", nil, nil, slices.Concat([]string{c.muster}, args, []string{"--etcd-endpoints", c.etcd})...)
+		refused.exits(1, patience)
+		if len(refused.linesWith("AUTHORIZATION_FAILED")) == 0 {
+			t.Errorf("%s does not name the missing right: %s", change.command, readText(t, refused.stderr))
+		}
+		if args[0] != "topics" && len(k.committed(args[2], "orders")) != 2 {
+			t.Errorf("%s has deleted offsets although it was refused", change.command)
+		}
+		k.grant(change.right)
+		c.tool(args...)
+	}
+	for _, group := range []string{"billing", "shop"} {
+		if left := k.committed(group, "orders"); len(left) > 0 {
+			t.Errorf("group %s still has the offsets %v", group, left)
 		}
 	}
 }
