@@ -49,6 +49,7 @@ type machine struct {
 	queue []*Request
 	sent  []*Request // wait for the action under way
 	busy  bool
+	began time.Time // the last action
 
 	// The membership in Kafka.
 	member     string // empty if there is none
@@ -168,6 +169,10 @@ func (m *machine) next(now time.Time) action {
 		m.lose()
 		m.seen, m.taken, m.lookUntil = nil, true, now.Add(sessionTimeout)
 	}
+	if m.seen != nil && now.Sub(m.began) > actionTimeout {
+		// The daemon has stood still, and may have a successor. A join would take that one's place.
+		m.seen, m.check = nil, m.member != ""
+	}
 	var a action
 	switch seen := m.seen; {
 	case m.orphan:
@@ -194,7 +199,7 @@ func (m *machine) next(now time.Time) action {
 		a.member, a.generation = m.member, m.generation
 	}
 	a.confirm = !m.held && (a.step == look || a.step == read)
-	m.seen, m.busy = nil, a.step != wait
+	m.seen, m.busy, m.began = nil, a.step != wait, now
 	return a
 }
 

@@ -77,6 +77,23 @@ func TestPartitionsOfAWaitingClientAreRefused(t *testing.T) {
 	}
 }
 
+// A join that rested on the old look would take the successor's place without its topics.
+func TestLookIsRepeatedAfterAStall(t *testing.T) {
+	w, former := calmWorld(t)
+	w.registered = true
+	former.survey(kafkaMembers, w.now, w.now)
+	a := former.next(w.now)
+	seen := w.kafka.perform(a, w.now)
+	w.lead, former.stalled = 1, w.now.Add(time.Hour)
+	w.ask(Acquire, Member, t0)
+	w.kafka.strangerJoins(newerStranger)
+	w.settle(actionTimeout)
+	former.finish(a, seen, w.now)
+	if a := former.next(w.now); a.step != look || !a.confirm {
+		t.Errorf("after the stall the action is %+v, want a look with a confirmation", a)
+	}
+}
+
 func TestHoldLapsesBeforeKafkaEndsTheSession(t *testing.T) {
 	w, d := calmWorld(t)
 	w.registered = true
