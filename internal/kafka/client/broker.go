@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -176,6 +177,11 @@ func (b *Broker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 	}
 	res, err := b.link.send(ctx, req, Patience(ctx))
 	if err != nil && !errors.Is(err, errSilent) && ctx.Err() == nil { // the connection may have been stale
+		res, err = b.link.send(ctx, req, Patience(ctx))
+	}
+	// franz-go reports a failure before it drops the connection, so the second attempt may have got
+	// the same one. It has no type for that error.
+	if err != nil && strings.Contains(err.Error(), "connection has died") {
 		res, err = b.link.send(ctx, req, Patience(ctx))
 	}
 	if errors.Is(err, errSilent) {
