@@ -104,6 +104,11 @@ func (w *mixedWorld) checkOutput(out group.Output, _ bool) {
 		if w.assignedAt, w.lastTarget = w.now, w.now; r.Members == 0 {
 			w.assignedAt = time.Time{}
 		}
+		// Joins that waited for one claim share a step. A static member's restart among them can
+		// convert the group back and forth, and the new consumer group has had no assignment.
+		if strings.Contains(r.Reason, "converted") && slices.ContainsFunc(out.History, func(e *group.Rebalance) bool { return e.Restart }) {
+			w.assignedAt = time.Time{}
+		}
 	}
 	for _, r := range out.Rebalances {
 		for _, reader := range w.readers {
