@@ -301,14 +301,15 @@ func TestContainer(t *testing.T) {
 	}
 }
 
-// checkMetrics: what the page tells to watch is there to be watched.
+// checkMetrics checks that a daemon without --kafka has the metrics that the page tells to watch, and
+// none of those that the page limits to that flag.
 func checkMetrics(t *testing.T, url string) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(in.Repo, operatePage))
 	if err != nil {
 		t.Fatal(err)
 	}
-	names := regexp.MustCompile("`(?:muster|etcd)_[a-z_]+`").FindAllString(string(text), -1)
+	names := regexp.MustCompile("`((?:muster|etcd)_[a-z_]+)`(, with `--kafka`)?").FindAllStringSubmatch(string(text), -1)
 	if len(names) < 5 {
 		t.Fatalf("the page names only the metrics %v", names)
 	}
@@ -321,9 +322,10 @@ func checkMetrics(t *testing.T, url string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range names {
-		if name = strings.Trim(name, "`"); !strings.Contains(string(served), "\n# TYPE "+name+" ") {
-			t.Errorf("no metric %s", name)
+	for _, match := range names {
+		name, want := match[1], match[2] == ""
+		if has := strings.Contains(string(served), "\n# TYPE "+name+" "); has != want {
+			t.Errorf("metric %s is served: %v, want %v", name, has, want)
 		}
 	}
 }
