@@ -113,6 +113,7 @@ func (s *step) upgrade(joiner string) {
 			// A member must give up deleted partitions, or it would read them if the topic came back.
 			stable = stable && len(existing) == len(t.Partitions)
 			c.adopt(mb, existing)
+			s.stopMissing(mb.id, t)
 		}
 		owned[i] = s.ownedPartitions(&meta)
 	}

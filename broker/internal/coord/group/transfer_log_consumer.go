@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/assignor"
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
 
 // In a consumer group a partition stops when its member reports it as given back or is removed,
@@ -36,6 +37,16 @@ func (s *step) stopTopic(t assignor.Topic) {
 	for n := range t.Partitions {
 		if mb := s.g.consumer.owners[partition{Topic: t.ID, Number: n}]; mb != nil {
 			s.stop(topicPartition{Topic: t.Name, Number: n}, mb.id, s.now)
+		}
+	}
+}
+
+// stopMissing stops the partitions of a classic member's assignment that no longer exist.
+func (s *step) stopMissing(id string, assigned consumerproto.AssignedTopic) {
+	t, _ := s.env.Topic(assigned.Topic)
+	for _, n := range assigned.Partitions {
+		if n >= t.Partitions {
+			s.stop(topicPartition{Topic: assigned.Topic, Number: n}, id, s.now)
 		}
 	}
 }

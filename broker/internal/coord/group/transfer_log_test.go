@@ -85,6 +85,11 @@ func TestPartitionsThatARestartDropsStop(t *testing.T) {
 	runMixedSchedule(t, 17444762439739, map[string]int{})  // a member restarts with fewer topics
 }
 
+// In this schedule a classic group is converted after its topic was created again with fewer partitions.
+func TestPartitionsThatAConversionDropsStop(t *testing.T) {
+	runMixedSchedule(t, 23568216365133, map[string]int{})
+}
+
 const second = "c-00002"
 
 // enter sends the join of a consumer that keeps some partitions, a second later.
