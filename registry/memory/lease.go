@@ -140,6 +140,9 @@ func (k *keepAliver) Send() error {
 			return err
 		}
 	}
+	if err := k.ctx.Err(); err != nil {
+		return err
+	}
 	k.s.mu.Lock()
 	var ttl time.Duration
 	if l := k.s.leases[k.id]; l != nil {

@@ -1,7 +1,10 @@
 package memory_test
 
 import (
+	"context"
+	"errors"
 	"testing"
+	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/registry/memory"
@@ -15,4 +18,27 @@ func TestContract(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) { c.Test(t, memory.New(), prefix) })
 		})
 	}
+}
+
+func TestKeepAliveEndsWithItsContext(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		st := memory.New()
+		lease, err := st.Grant(t.Context(), 6*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		stream, err := st.KeepAlive(ctx, lease.ID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		cancel()
+		time.Sleep(2 * time.Second)
+		if err := stream.Send(); !errors.Is(err, context.Canceled) {
+			t.Errorf("Send = %v, want %v", err, context.Canceled)
+		}
+		if left, err := st.Remaining(t.Context(), lease.ID); err != nil || left != 4*time.Second {
+			t.Errorf("Remaining = %v, %v; want 4s", left, err)
+		}
+	})
 }
