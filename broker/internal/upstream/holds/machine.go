@@ -49,7 +49,7 @@ type machine struct {
 	queue []*Request
 	sent  []*Request // wait for the action under way
 	busy  bool
-	began time.Time // the last action
+	began time.Time // when the last action began
 
 	// The membership in Kafka.
 	member     string // empty if there is none
