@@ -14,7 +14,7 @@ import (
 
 // The tools lead out of an etcd that live keys have filled.
 func TestWayOutOfAFullEtcd(t *testing.T) {
-	const quota = 1 << 20
+	const quota = 320 << 10
 	endpoint := etcdtest.Start(t, func(c *embed.Config) { c.QuotaBackendBytes, c.BackendBatchLimit = quota, 1 })
 	st, err := etcdclient.Open(t.Context(), etcdclient.Options{Endpoints: []string{endpoint}})
 	if err != nil {
@@ -33,10 +33,10 @@ func TestWayOutOfAFullEtcd(t *testing.T) {
 	var root registry.Root
 	plant(t, st, root.Group("idle").Offset(registry.Partition{Topic: "other"}), "1", 0)
 	plant(t, st, root.Topic("__consumer_offsets"), `{"version":1,"partitions":{"0":[1]}}`, 0)
-	// The quota counts a request's bytes, but each of these values takes whole pages.
+	// The quota counts the request as 240 KiB, but each value takes a page, which makes 400 KiB.
 	var fill registry.Txn
 	for n := range int32(100) {
-		fill.Then = append(fill.Then, registry.Put(root.Group("g").Offset(registry.Partition{Topic: "big", Number: n}), make([]byte, 8300), 0))
+		fill.Then = append(fill.Then, registry.Put(root.Group("g").Offset(registry.Partition{Topic: "big", Number: n}), make([]byte, 2100), 0))
 	}
 	if _, err := st.Txn(t.Context(), fill); err != nil && !errors.Is(err, etcdclient.ErrNoSpace) {
 		t.Fatal(err)
