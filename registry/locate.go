@@ -33,6 +33,8 @@ const (
 	KindSince
 	KindProtocol
 	KindSuperseded
+	KindMixed
+	KindJoining
 )
 
 // A Location holds what the path of a key says about it. Only the fields that apply to its
@@ -155,6 +157,11 @@ func (p *Location) ofGroup(parts []string) {
 		p.Kind = KindSince
 	case parts[0] == "protocol" && len(parts) == 1:
 		p.Kind = KindProtocol
+	case parts[0] == "mixed" && len(parts) == 1:
+		p.Kind = KindMixed
+	case parts[0] == "joining" && len(parts) == 2:
+		p.Kind = KindJoining
+		p.Member = p.name(parts[1])
 	}
 }
 

@@ -228,6 +228,8 @@ type ConsumerRecord struct {
 	ExcludeInternalTopics *bool            `json:"exclude_internal_topics,omitempty"`
 	Notice                string           `json:"notice,omitempty"`
 	Host                  string           `json:"host,omitempty"` // the member's host, if its id does not include that
+	// StandIn is set if the group's coordinator has written the record for a Kafka client.
+	StandIn *StandIn `json:"stand_in,omitempty"`
 }
 
 // ExcludesInternal reports whether a subscription by regular expression (white_list or
