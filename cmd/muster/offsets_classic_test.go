@@ -54,7 +54,7 @@ func TestOffsetsOfAClassicGroup(t *testing.T) {
 	for _, command := range []string{
 		"reset switcher --to-earliest --execute", "reset switcher --to-earliest --store registry --execute", "undo switcher --execute",
 		"import -", "import - --store registry", "delete switcher", "delete switcher --store registry",
-		"migrate rollback switcher --force members", "migrate switcher --to another",
+		"migrate switcher --to another",
 	} {
 		status, _, stderr := ask(t, line+"9\n", strings.Fields("offsets "+command)...)
 		if status != 1 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "members of Kafka's group protocol") {
@@ -66,5 +66,21 @@ func TestOffsetsOfAClassicGroup(t *testing.T) {
 	}
 	if out := must(t, "", "offsets", "export", "switcher"); out != line+"5\n" {
 		t.Errorf("export: %q", out)
+	}
+
+	for _, step := range []struct {
+		command string
+		status int
+		want string
+	}{
+		{"rollback switcher --dry-run", 0, "switched-0 carried (4 -> 5)"},
+		{"rollback switcher", 0, "switched-0 carried (4 -> 5)\ngroup switcher: phase topic -> dual"},
+		{"rollback switcher --force members", 1, "still has Kafka clients: " + member},
+		{"advance switcher", 0, "phase dual -> topic"},
+	} {
+		status, out, stderr := ask(t, "", strings.Fields("offsets migrate "+step.command)...)
+		if status != step.status || !strings.Contains(out, step.want) {
+			t.Errorf("%s: status %d, want %d and %q:\n%s%s", step.command, status, step.status, step.want, out, stderr)
+		}
 	}
 }

@@ -17,7 +17,12 @@ import (
 )
 
 // Coordinator is a Topic that asks the daemons.
-type Coordinator struct{ cluster *client.Cluster }
+type Coordinator struct {
+	cluster *client.Cluster
+	groups  *groupapi.Client
+}
+
+var _ Describer = (*Coordinator)(nil)
 
 // NewCoordinator returns a Coordinator for the cluster with the given host:port addresses. It
 // connects on first use.
@@ -31,11 +36,24 @@ func NewCoordinatorWith(d groupapi.Dialer, seeds ...string) (*Coordinator, error
 	if err != nil {
 		return nil, err
 	}
-	return &Coordinator{cluster}, nil
+	groups, err := groupapi.OpenWith(d, seeds...)
+	if err != nil {
+		cluster.Close()
+		return nil, err
+	}
+	return &Coordinator{cluster, groups}, nil
 }
 
 // Close ends the connections.
-func (c *Coordinator) Close() { c.cluster.Close() }
+func (c *Coordinator) Close() {
+	c.cluster.Close()
+	c.groups.Close()
+}
+
+// DescribeClassic implements Describer.
+func (c *Coordinator) DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic {
+	return c.groups.DescribeClassic(ctx, groups...)
+}
 
 // Fetch implements Topic.
 func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error) {

@@ -88,11 +88,11 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		refuse(ByGroup, "there is no group %s: no member, no offset in either store", group)
 	}
 	for _, one := range []Facts{source, f} {
-		if one.classicAt != 0 {
-			list = append(list, classicRefusal(one.Group))
+		if one.coordinated() {
+			refuse(ByProtocol, "group %s has members of Kafka's group protocol, which keep its offsets in the topic: stop them first", one.Group)
 		}
-		if len(one.Members) > 0 && !force[ByMembers] {
-			refuse(ByMembers, "group %s has live members: %s", one.Group, memberNames(one.Members))
+		if ids := one.oldMemberIDs(); len(ids) > 0 && !force[ByMembers] {
+			refuse(ByMembers, "group %s has live members: %s", one.Group, some(ids))
 		}
 	}
 	if (f.RecordErr != nil || f.Phase() == registry.StorageDual) && !force[ByTarget] {
@@ -123,12 +123,4 @@ func (m *Migrator) readCopy(ctx context.Context, group, to string, o Options) (F
 		list = append(list, f.kafkaRefusals(Step{To: registry.StorageTopic}, force)...)
 	}
 	return f, list, nil
-}
-
-func memberNames(list []Member) string {
-	names := make([]string, len(list))
-	for i, m := range list {
-		names[i] = m.ID
-	}
-	return some(names)
 }

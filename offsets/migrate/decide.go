@@ -41,9 +41,9 @@ const (
 	ByBackwards   = "backwards"   // offsets would go back under live members
 	ByTarget      = "target"      // the target of a copy has offsets, or is migrating itself
 	ByGroup       = "group"       // the group does not exist
-	ByProtocol    = "protocol"    // the group has members of Kafka's group protocol
+	ByProtocol    = "protocol"    // Kafka clients are in the way, or registry members beside them
 	ByKafka       = "kafka"       // the Kafka behind the daemons, or a client of it, is in the way
-	ByBehind      = "behind"      // a release finds that Kafka lacks offsets of the registry
+	ByBehind      = "behind"      // the topic lacks offsets of the registry, and the command cannot carry them
 )
 
 // Backwards, in a [Force], also copies an offset that is lower than the one it replaces.
@@ -52,7 +52,7 @@ const Backwards = ByBackwards
 
 // Forceable returns the names that a [Force] may hold.
 func Forceable() []string {
-	return []string{ByMembers, ByUnusable, ByResets, ByPhase, Backwards, ByTarget, ByGroup}
+	return []string{ByMembers, ByUnusable, ByResets, ByPhase, Backwards, ByTarget, ByGroup, ByBehind}
 }
 
 // Force is the set of refusals that the operator overrides.
@@ -70,7 +70,7 @@ type Kind int
 const (
 	Refuse  Kind = iota // nothing can be done; see Refusals
 	Declare             // write Record, and go on
-	Wait                // until the members in Waiting have applied the record
+	Wait                // until the members in Waiting have applied the record, or, without any, for the coordinator
 	Carry               // copy the offsets in Writes, and read the facts again
 	Done                // nothing is left to do
 )
@@ -100,7 +100,7 @@ func (f Facts) StepOf(c Command) (step Step, ok bool) {
 	dual := f.Phase() == registry.StorageDual
 	switch c {
 	case Migrate:
-		step = Step{To: registry.StorageTopic, Final: len(f.Members) == 0}
+		step = Step{To: registry.StorageTopic, Final: len(f.oldMemberIDs()) == 0 && !f.coordinated()}
 	case Advance:
 		step = Step{To: registry.StorageTopic, Final: dual}
 	case Rollback:
@@ -118,6 +118,9 @@ func Decide(f Facts, step Step, force Force, now time.Time) Action {
 	}
 	if refusals := refusals(f, step, force); len(refusals) > 0 {
 		return Action{Kind: Refuse, Refusals: refusals}
+	}
+	if f.awaitsCoordinator(step) {
+		return Action{Kind: Wait}
 	}
 	stamp := fmt.Sprint(now.UnixMilli())
 	if f.toward() != step.To {
@@ -159,8 +162,15 @@ func (f Facts) waiting() []string {
 	return list
 }
 
-// writes returns the offsets that a store lacks. It lowers an offset only with Backwards.
+// writes returns the offsets that a store lacks. It lowers an offset only with Backwards, or
+// in a Kafka group, whose keys follow the topic.
 func (f Facts) writes(store string, force Force) []Write {
+	if f.classicAt != 0 {
+		if store == registry.StorageTopic {
+			return nil
+		}
+		force = Force{Backwards: true, ByUnusable: true}
+	}
 	var list []Write
 	for _, r := range f.Rows {
 		here, there := r.in(store)
@@ -183,7 +193,7 @@ func (f Facts) writes(store string, force Force) []Write {
 // member had obeyed. Later commits reach both stores before they are answered. A busy group
 // always has one under way, so waiting for equal stores would never end.
 func (f Facts) covers(earlier Facts, store string, force Force) bool {
-	if f.RecordAt != earlier.RecordAt || !reflect.DeepEqual(f.Members, earlier.Members) {
+	if f.RecordAt != earlier.RecordAt || f.classicAt != earlier.classicAt || !reflect.DeepEqual(f.Members, earlier.Members) {
 		return false
 	}
 	lacked := map[registry.Partition]int64{}
@@ -198,14 +208,10 @@ func (f Facts) covers(earlier Facts, store string, force Force) bool {
 
 var noGroup = Refusal{ByGroup, "there is no such group: no member, no offset in either store"}
 
-func classicRefusal(group string) Refusal {
-	return Refusal{ByProtocol, fmt.Sprintf("group %s has members of Kafka's group protocol, which keep its offsets in the topic: stop them first", group)}
-}
-
 // refusals returns the preconditions that do not hold.
 func refusals(f Facts, step Step, force Force) []Refusal {
-	if f.classicAt != 0 {
-		return []Refusal{classicRefusal(f.Group)}
+	if text := f.strands(step); text != "" {
+		return []Refusal{{ByProtocol, text}}
 	}
 	var list []Refusal
 	refuse := func(name, format string, args ...any) {
@@ -233,10 +239,14 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 	if len(f.Resets) > 0 && !force[ByResets] {
 		refuse(ByResets, "resets that their owners have not applied yet: %s", namesOf(f.Resets))
 	}
-	if force[Backwards] && len(f.Members) > 0 {
+	if force[Backwards] && (len(f.Members) > 0 || f.coordinated()) {
 		refuse(ByBackwards, "members are alive, and their next commit would undo it: stop them, or use offsets reset")
 	}
 	if f.TopicErr == nil {
+		if early := f.unsettled(); len(early) > 0 && !force[ByBehind] && !f.awaitsCoordinator(step) {
+			refuse(ByBehind, "the coordinator has not carried the registry's offsets of %s to the topic: try again, stop the Kafka clients so that it does, "+
+				"or add --force behind if the topic's are right", namesOf(early))
+		}
 		list = append(list, f.kafkaRefusals(step, force)...)
 	}
 	return list
@@ -263,7 +273,9 @@ func (f Facts) misfits(step Step) []string {
 }
 
 // known reports whether the group has a record, a member or an offset.
-func (f Facts) known() bool { return f.RecordAt != 0 || len(f.Members) > 0 || len(f.Rows) > 0 }
+func (f Facts) known() bool {
+	return f.RecordAt != 0 || len(f.Members) > 0 || f.coordinated() || len(f.Rows) > 0
+}
 
 // silent returns the live members without a storage record, except ZooKeeper members.
 func (f Facts) silent() []string {

@@ -22,6 +22,9 @@ func foresee(f Facts, step Step, force Force, now time.Time) []Action {
 			f.Record, f.RecordErr = &a.Record, nil
 			f.RecordAt = max(f.RecordAt, f.Revision) + 1
 		case Wait:
+			if f.awaitsCoordinator(step) {
+				f.classicAt, f.mixedAt = 0, 0
+			}
 			for i, m := range f.Members {
 				if slices.Contains(a.Waiting, m.ID) {
 					obeyed := *m.Storage

@@ -5,7 +5,8 @@
 //	registry  <--  dual, to the registry  <--  topic
 //
 // In phase dual every commit goes to both stores. Muster's consumers write to both, and the
-// daemons copy the commits of other clients.
+// daemons copy the commits of other clients. Only in this phase can registry members and Kafka
+// clients share a group, so a group cannot leave it while it has both.
 //
 // Fill in a [Migrator], with [NewCoordinator] as its Topic. Call [Migrator.Run] with [Migrate]
 // to enter phase dual, check the group with [Migrator.Status], and call Run with [Advance] to
@@ -35,7 +36,7 @@ type Facts struct {
 	RecordErr error                     // why the record is unreadable
 
 	DualCommit bool     // the group has the setting registry.GroupDualCommit
-	Members    []Member // by id
+	Members    []Member // by id, without Kafka clients
 	Resets     []registry.Partition
 	Rows       []Row // by topic, number and home
 	Brokers    int   // daemons alive
@@ -51,6 +52,11 @@ type Facts struct {
 
 	classicAt int64                        // create revision of the protocol key, 0 if there is none
 	resets    map[registry.Partition]Value // the readable ones of Resets
+
+	mixedAt      int64         // create revision of the mixed key, 0 if there is none
+	joining      []string      // consumers that wait for the coordinator to let them register
+	kafkaMembers []kafkaMember // by id
+	undescribed  bool          // the group has the protocol key, and kafkaMembers are unknown
 
 	superseded map[registry.Partition]int64 // only Settle reads them
 }
@@ -106,12 +112,16 @@ func (r Row) unusable() bool {
 	return !r.Gone && (r.InRegistry.Problem != nil || r.InTopic.Problem != nil)
 }
 
-// Phase returns the group's phase, which is registry.StorageRegistry if it has no record.
+// Phase returns the group's phase, which is registry.StorageRegistry if it has no record. A Kafka
+// group uses the topic even before a record says so.
 func (f Facts) Phase() string {
-	if f.Record == nil {
-		return registry.StorageRegistry
+	switch {
+	case f.Record != nil && f.Record.Phase != registry.StorageRegistry:
+		return f.Record.Phase
+	case f.classicAt != 0:
+		return registry.StorageTopic
 	}
-	return f.Record.Phase
+	return registry.StorageRegistry
 }
 
 // toward is the store to which a group in phase dual is going.

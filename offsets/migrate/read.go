@@ -16,6 +16,9 @@ import (
 // record first, then the source store, and the target last. A member that had applied the
 // record then has committed to the target whatever the source shows.
 //
+// In a Kafka group it reads the topic last. Commits go there first, so its offsets are then no
+// older than the keys that they replace, even if a member rewinds.
+//
 // Asking for a coordinator creates the offsets topic. Unless create is set, read does not ask
 // if that topic is missing, because it can hold no offsets.
 func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Facts, error) {
@@ -39,6 +42,9 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 		if err == nil {
 			found, err = m.Topic.Fetch(ctx, group)
 		}
+		if err == nil {
+			err = m.readKafkaMembers(ctx, &f)
+		}
 		if err != nil && ctx.Err() == nil {
 			f.TopicErr, err = err, nil
 		}
@@ -46,7 +52,7 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 	}
 	readRegistry := func() error { return m.readOffsets(ctx, &f) }
 	order := []func() error{readRegistry, readTopic}
-	if to == registry.StorageRegistry {
+	if to == registry.StorageRegistry && f.classicAt == 0 {
 		order = []func() error{readTopic, readRegistry}
 	}
 	for _, one := range order {
@@ -65,7 +71,7 @@ func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Fac
 func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 	paths := m.Root.Group(f.Group)
 	var listed []registry.KV
-	for _, prefix := range []string{paths.IDs(), paths.Storages(), paths.Resets(), paths.Migration(), paths.Protocol()} {
+	for _, prefix := range []string{paths.IDs(), paths.Storages(), paths.Resets(), paths.Migration(), paths.Protocol(), paths.Mixed(), paths.Joinings()} {
 		kvs, revision, err := registry.List(ctx, m.Store, prefix, f.Revision)
 		if err != nil {
 			return err
@@ -83,6 +89,15 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 	}
 	f.Record, f.RecordAt, f.RecordErr = g.Migration.Valid(), g.Migration.ModRevision, g.Migration.Err
 	f.classicAt, f.resets = g.Protocol.CreateRevision, map[registry.Partition]Value{}
+	f.kafkaMembers, f.undescribed = standInsOf(g), f.classicAt != 0
+	for _, kv := range listed {
+		switch at := m.Root.Locate(kv.Key); {
+		case at.Kind == registry.KindMixed:
+			f.mixedAt = kv.CreateRevision
+		case at.Kind == registry.KindJoining && len(kv.Value) == 0: // a value is a refusal
+			f.joining = append(f.joining, at.Member)
+		}
+	}
 	for _, k := range g.Resets {
 		f.Resets = append(f.Resets, k.Partition)
 		if k.Err == nil {
@@ -142,8 +157,8 @@ func membersOf(g *keys.Group) []Member {
 	for id, k := range g.Storages {
 		list = append(list, Member{ID: id, Storage: k.Valid(), Problem: k.Err})
 	}
-	for id := range g.Members {
-		if _, listed := g.Storages[id]; !listed {
+	for id, k := range g.Members {
+		if _, listed := g.Storages[id]; !listed && k.Record.StandIn == nil {
 			list = append(list, Member{ID: id})
 		}
 	}
@@ -153,6 +168,17 @@ func membersOf(g *keys.Group) []Member {
 		}
 	}
 	slices.SortFunc(list, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
+	return list
+}
+
+// standInsOf returns the Kafka members of a mixed group.
+func standInsOf(g *keys.Group) (list []kafkaMember) {
+	for _, k := range g.Members {
+		if s := k.Record.StandIn; s != nil {
+			list = append(list, kafkaMember{s.Member, s.Protocol})
+		}
+	}
+	slices.SortFunc(list, func(a, b kafkaMember) int { return strings.Compare(a.id, b.id) })
 	return list
 }
 

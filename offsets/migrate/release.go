@@ -1,7 +1,6 @@
 package migrate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,10 +71,8 @@ func (m *Migrator) releaseOnce(ctx context.Context, group string, o Options) (*R
 	if err != nil {
 		return nil, err
 	}
-	if f.classicAt != 0 && f.TopicErr == nil {
-		if err := m.addClassicMembers(ctx, &f); err != nil {
-			return nil, err
-		}
+	if f.coordinated() && f.TopicErr == nil && len(f.kafkaMembers) == 0 {
+		return nil, errLeaving // its key outlasts them until it has settled the offsets
 	}
 	r := newReleased(f, o)
 	if len(r.Refusals) > 0 {
@@ -91,23 +88,6 @@ func (m *Migrator) releaseOnce(ctx context.Context, group string, o Options) (*R
 	}
 	r.Done = true
 	return r, nil
-}
-
-// addClassicMembers adds the members of a group that has a protocol key. The key outlasts
-// them until the coordinator has settled the offsets.
-func (m *Migrator) addClassicMembers(ctx context.Context, f *Facts) error {
-	found := m.Holder.DescribeClassic(ctx, f.Group)[f.Group]
-	if found.Err != nil {
-		return fmt.Errorf("describe group %s: %w", f.Group, found.Err)
-	}
-	if len(found.Members) == 0 {
-		return errLeaving
-	}
-	for _, member := range found.Members {
-		f.Members = append(f.Members, Member{ID: member.ID})
-	}
-	f.Record = cmp.Or(f.Record, &registry.MigrationRecord{Phase: registry.StorageTopic}) // it began in the topic
-	return nil
 }
 
 func newReleased(f Facts, o Options) *Released {
@@ -135,8 +115,8 @@ func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 			list = append(list, Refusal{name, fmt.Sprintf(format, args...)})
 		}
 	}
-	if len(f.Members) > 0 {
-		refuse(ByMembers, "the group has members here: %s; stop them first", memberNames(f.Members))
+	if ids := append(f.oldMemberIDs(), f.kafkaMemberIDs()...); len(ids) > 0 {
+		refuse(ByMembers, "the group has members here: %s; stop them first", some(ids))
 	}
 	if f.TopicErr != nil {
 		refuse(ByCoordinator, "the offsets in Kafka cannot be read: %v", f.TopicErr)
@@ -148,7 +128,7 @@ func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 	if len(f.Resets) > 0 {
 		refuse(ByResets, "no owner has applied the reset of %s: run muster offsets reset %s again", namesOf(f.Resets), f.Group)
 	}
-	if f.classicAt != 0 { // its members commit to Kafka, and the coordinator has carried the rest
+	if f.coordinated() { // its members commit to Kafka, and the coordinator has carried the rest
 		return list
 	}
 	if hidden := f.hiddenOffsets(); hidden != "" && f.Phase() != registry.StorageTopic {

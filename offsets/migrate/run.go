@@ -49,6 +49,7 @@ var (
 type Migrator struct {
 	Store registry.Store
 	Root  registry.Root
+	// Topic should also be a [Describer], or the members of a Kafka group have no names.
 	Topic Topic
 	// Holder is for a cluster whose daemons run with --kafka, and nil elsewhere. Without it, a
 	// migration does not notice clients that have joined the group at Kafka itself.
@@ -126,12 +127,6 @@ func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) 
 	step, any := f.StepOf(c)
 	r := newResult(f, step, o.DryRun)
 	switch {
-	case f.classicAt != 0 && (any || c == Rollback):
-		if f.RecordAt == 0 { // it began in the topic
-			r.Before, r.Phase = registry.StorageTopic, registry.StorageTopic
-		}
-		r.refuse(classicRefusal(group))
-		return r, r.err()
 	case c == Migrate && f.toward() == registry.StorageRegistry:
 		r.refuse(Refusal{ByPhase, "the group is on its way back to the registry: turn it around with advance, or finish with rollback"})
 		return r, r.err()
@@ -198,7 +193,11 @@ func (m *Migrator) walk(ctx context.Context, f Facts, step Step, force Force, r 
 		case Declare:
 			err = m.declare(ctx, f, a.Record, r)
 		case Wait:
-			r.wait("member " + some(a.Waiting) + " has not applied the migration record yet")
+			if len(a.Waiting) > 0 {
+				r.wait("member " + some(a.Waiting) + " has not applied the migration record yet")
+			} else {
+				r.wait(errLeaving.Error() + "; see muster registry doctor")
+			}
 			err = m.pause(ctx)
 		case Carry:
 			carried, err = new(f), m.carry(ctx, f, a.Writes, r)
@@ -216,15 +215,18 @@ func (m *Migrator) declare(ctx context.Context, f Facts, rec registry.MigrationR
 	if err != nil {
 		return err
 	}
+	if err := m.dropStaleKeys(ctx, f, r); err != nil {
+		return fmt.Errorf("delete the outdated offset keys of group %s: %w", f.Group, err)
+	}
 	paths := m.Root.Group(f.Group)
 	t := registry.Txn{
-		If: []registry.Cond{
-			registry.ModifiedAt(paths.Migration(), f.RecordAt),
-			registry.Absent(paths.Protocol()),
+		If: append(m.sameRules(f),
+			registry.CreatedAt(paths.Mixed(), f.mixedAt),
+			registry.UnmodifiedSince(paths.Joinings(), f.Revision),
 			registry.UnmodifiedSince(paths.IDs(), f.Revision),
 			registry.UnmodifiedSince(paths.Storages(), f.Revision),
 			registry.UnmodifiedSince(paths.Resets(), f.Revision),
-		},
+		),
 		Then: []registry.Op{registry.Put(paths.Migration(), value, 0)},
 	}
 	if rec.To == registry.StorageTopic {
@@ -246,6 +248,12 @@ func (m *Migrator) declare(ctx context.Context, f Facts, rec registry.MigrationR
 	r.declared(rec)
 	m.tell("group %s: %s", f.Group, phaseText(rec))
 	return nil
+}
+
+// sameRules returns the conditions under which the same offsets count as when f was read.
+func (m *Migrator) sameRules(f Facts) []registry.Cond {
+	paths := m.Root.Group(f.Group)
+	return []registry.Cond{registry.ModifiedAt(paths.Migration(), f.RecordAt), registry.CreatedAt(paths.Protocol(), f.classicAt)}
 }
 
 func phaseText(rec registry.MigrationRecord) string {
@@ -301,14 +309,13 @@ func (m *Migrator) carry(ctx context.Context, f Facts, writes []Write, r *Result
 
 func (m *Migrator) carryToRegistry(ctx context.Context, f Facts, writes []Write) ([]error, error) {
 	paths := m.Root.Group(f.Group)
-	sameKind := registry.CreatedAt(paths.Protocol(), f.classicAt)
 	var errs []error
 	for part := range slices.Chunk(writes, registry.MaxNested) {
 		var t registry.Txn
 		for _, w := range part {
 			key := paths.Offset(w.Partition)
 			t.Then = append(t.Then, registry.Nested(registry.Txn{
-				If:   []registry.Cond{sameKind, registry.ModifiedAt(key, w.Previous.Revision), registry.CreatedAt(m.Root.Topic(w.Topic), w.made)},
+				If:   append(m.sameRules(f), registry.ModifiedAt(key, w.Previous.Revision), registry.CreatedAt(m.Root.Topic(w.Topic), w.made)),
 				Then: []registry.Op{registry.Put(key, registry.FormatOffset(w.Offset), 0)},
 			}))
 		}
@@ -386,13 +393,14 @@ type Result struct {
 	Done       bool      `json:"done"`
 
 	moved    map[registry.Partition]Moved
+	dropped  map[registry.Partition]int64 // what the keys held that dropStaleKeys has deleted
 	unusable bool
 	stuck    string // what the run waits for
 }
 
 func newResult(f Facts, step Step, dry bool) *Result {
 	r := &Result{Group: f.Group, DryRun: dry, Before: f.Phase(), moved: map[registry.Partition]Moved{}, stuck: "the stores were not read",
-		Declared: []string{}, Refusals: []Refusal{}, Waiting: []string{}}
+		Declared: []string{}, Refusals: []Refusal{}, Waiting: []string{}, dropped: map[registry.Partition]int64{}}
 	r.at(f.Record, f.Phase())
 	r.Silent = append([]string{}, f.silent()...)
 	r.look(f, step.To)
@@ -468,6 +476,11 @@ func (r *Result) carried(w Write) {
 	v := newMoved(w.Partition, OutcomeCarried, w.Offset, w.Previous.Offset)
 	if old, ok := r.moved[w.Partition]; ok && old.Outcome == OutcomeCarried {
 		v.Previous = old.Previous
+	} else if before, ok := r.dropped[w.Partition]; ok {
+		v.Previous = number(before)
+		if before == w.Offset {
+			v.Outcome = OutcomeKept
+		}
 	}
 	r.moved[w.Partition] = v
 }

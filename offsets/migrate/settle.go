@@ -24,7 +24,8 @@ type TimedTopic interface {
 // Settle is for the coordinator of a group of Kafka's group protocol. It calls Settle
 // while it holds the group's protocol key: before the first member joins, and after the
 // last has left. Settle writes the offset that counts for each partition to the topic,
-// then to the registry's existing keys, and then declares phase topic.
+// then to the registry's existing keys, and then declares phase topic. A group in phase dual
+// stays there, so that members of the other kind can still join it.
 //
 // It needs no phase dual, because the key keeps other committers out. After any error it
 // can be called again. With ErrUnusable it has written nothing. Unless m.Topic is a
@@ -80,7 +81,8 @@ func (m *Migrator) outdatedInTopic(f Facts) func(Row) bool {
 func (f Facts) positionFacts(r Row, outdatedInTopic bool) position.Facts {
 	written := r.InRegistry.Revision
 	old, superseded := f.superseded[r.Partition]
-	facts := position.Facts{KeyAfterSwitch: written > f.RecordAt, KeyStale: written < r.made || written > f.classicAt || superseded && old == r.InRegistry.Offset,
+	overridden := written > f.classicAt || f.Phase() == registry.StorageDual && f.recordedUnderKey()
+	facts := position.Facts{KeyAfterSwitch: written > f.RecordAt, KeyStale: written < r.made || overridden || superseded && old == r.InRegistry.Offset,
 		TopicStale: outdatedInTopic || superseded && old == r.InTopic.Offset}
 	if f.Record != nil {
 		facts.Phase, facts.Automatic = f.Record.Phase, f.Record.Automatic
@@ -136,18 +138,18 @@ func (m *Migrator) updateKeys(ctx context.Context, f Facts) error {
 }
 
 // declareSettled writes the record even if the phase is unchanged. Its revision and time
-// tell the next Settle which offsets are newer.
+// tell the next Settle which offsets are newer. In phase dual both stores get each commit, so that
+// record stays as it is.
 func (m *Migrator) declareSettled(ctx context.Context, f Facts) error {
 	paths := m.Root.Group(f.Group)
-	res, err := m.Store.Txn(ctx, registry.Txn{
-		If: []registry.Cond{
-			registry.CreatedAt(paths.Protocol(), f.classicAt),
-			registry.ModifiedAt(paths.Migration(), f.RecordAt),
-			registry.UnmodifiedSince(paths.Resets(), f.Revision),
-		},
-		Then: []registry.Op{registry.Put(paths.Migration(), keys.AutomaticMigration(m.now()), 0),
-			{Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true}, {Kind: registry.OpDelete, Key: paths.Superseded(), Prefix: true}},
-	})
+	t := registry.Txn{
+		If:   append(m.sameRules(f), registry.UnmodifiedSince(paths.Resets(), f.Revision)),
+		Then: []registry.Op{{Kind: registry.OpDelete, Key: paths.Resets(), Prefix: true}, {Kind: registry.OpDelete, Key: paths.Superseded(), Prefix: true}},
+	}
+	if f.Phase() != registry.StorageDual {
+		t.Then = append(t.Then, registry.Put(paths.Migration(), keys.AutomaticMigration(m.now()), 0))
+	}
+	res, err := m.Store.Txn(ctx, t)
 	if err == nil && !res.Succeeded {
 		err = errors.New("the group's keys changed meanwhile")
 	}

@@ -47,7 +47,11 @@ func TestSettleResumesAfterACrash(t *testing.T) {
 			for errors.Is(err, errCrash) {
 				err = m.Settle(t.Context(), group)
 			}
-			if err != nil || w.record().phase != "topic" || w.get(w.paths.Reset(w.partition(5))) != nil {
+			phase := "topic"
+			if c.phase == "dual" {
+				phase = "dual"
+			}
+			if err != nil || w.record().phase != phase || w.get(w.paths.Reset(w.partition(5))) != nil {
 				t.Fatalf("%s, seed %d: unfinished in phase %s: %v", name, seed, w.record().phase, err)
 			}
 			for n, want := range c.want {
@@ -59,13 +63,13 @@ func TestSettleResumesAfterACrash(t *testing.T) {
 	}
 }
 
-func TestRefusalShowsThePhaseOfAClassicGroup(t *testing.T) {
+func TestKafkaGroupWithoutRecordIsInPhaseTopic(t *testing.T) {
 	w := newWorld(t, 0)
 	w.quiet, w.loose = true, true
 	w.setTopic(group, 0, 5)
 	w.put(w.paths.Protocol(), registry.ProtocolRecord{Version: 1, Type: registry.ProtocolClassic})
 	r, err := w.migrator().Run(t.Context(), group, migrate.Migrate, migrate.Options{})
-	if !errors.Is(err, migrate.ErrRefused) || r.Phase != registry.StorageTopic {
-		t.Errorf("result %+v, error %v; want a refusal in phase topic", r, err)
+	if err != nil || len(r.Declared) > 0 || r.Phase != registry.StorageTopic {
+		t.Errorf("result %+v, error %v; want it to stay in phase topic", r, err)
 	}
 }

@@ -84,9 +84,6 @@ func (m *Migrator) Status(ctx context.Context, group string) (*Status, error) {
 func (f Facts) status(now time.Time) *Status {
 	s := &Status{Group: f.Group, Phase: f.Phase(), DualCommit: f.DualCommit,
 		Members: []MemberStatus{}, Partitions: []PartitionStatus{}, Next: []Next{}, Notes: []string{}}
-	if f.classicAt != 0 && f.RecordAt == 0 { // it began in the topic, and has no record yet
-		f.Record, s.Phase = &registry.MigrationRecord{Phase: registry.StorageTopic}, registry.StorageTopic
-	}
 	if f.TopicErr != nil {
 		s.TopicError = f.TopicErr.Error()
 	}
@@ -194,7 +191,10 @@ func (f Facts) next(c Command, now time.Time) (Next, bool) {
 				n.Missing = append(n.Missing, r.Text)
 			}
 		case Wait:
-			if f.toward() == step.To {
+			if len(a.Waiting) == 0 {
+				obeyed = false
+				n.Missing = append(n.Missing, errLeaving.Error()+" (the command waits for it)")
+			} else if f.toward() == step.To {
 				obeyed = false
 				n.Missing = append(n.Missing, "not yet in phase dual: member "+some(a.Waiting)+" (the command waits for it)")
 			}
