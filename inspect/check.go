@@ -34,7 +34,7 @@ type Questions struct {
 	Brokers    map[int32]registry.BrokerRecord
 	Partitions []registry.Partition // with an offset, of topics that exist
 	Groups     []string             // that commit to both stores, or may
-	Claimed    []string             // groups with the protocol key
+	Claimed    []string             // groups with the protocol key or stand-ins
 
 	led         map[int32][]groupapi.Partition // the logs on each broker's disk
 	dialer      groupapi.Dialer
@@ -66,7 +66,7 @@ func (m *model) questions() Questions {
 	q.kafka = m.kafkaQuestions(q.coordinated)
 	asked := map[registry.Partition]bool{}
 	for name, g := range m.groups {
-		if g.Protocol.Key != "" {
+		if g.Protocol.Key != "" || g.Mixed.Key != "" {
 			q.Claimed = append(q.Claimed, name)
 		}
 		if _, store := soleStore(g); inBoth(g) || store != "" {
@@ -117,6 +117,7 @@ func (m *model) check(p Probes) []Finding {
 	c.checkKafkaGroups()
 	c.checkStalls()
 	c.checkBehind()
+	c.spareStandIns()
 	list := append(m.found, c.found...)
 	inOrder(list)
 	return list

@@ -10,7 +10,6 @@ import (
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -23,12 +22,11 @@ const (
 	maxStuck = 3
 )
 
-// checkConsumerGroup examines a consumer-protocol group.
-func (c *checker) checkConsumerGroup(kv registry.KV, d groupapi.Classic, l *groups.Layout) {
+// checkProgress suspects what keeps a consumer-protocol group from its target.
+func (c *checker) checkProgress(kv registry.KV, d groupapi.Classic) {
 	if d.Problem != "" {
 		c.suspect(CodeTargetNotStored, kv, d.Problem)
 	}
-	c.checkAssignment(kv, d, l)
 	if kafkagroup.Rebalancing(d) {
 		// Each member is a suspicion of its own, so that a large group that makes progress is no finding.
 		c.checkAsked(kv, d)

@@ -51,6 +51,7 @@ func (c *checker) checkGroup(name string, g *keys.Group, l *groups.Layout) {
 	}
 	c.checkStores(name, g)
 	c.checkIntruders(g)
+	c.checkMixedPhase(g)
 }
 
 func (c *checker) checkMembers(g *keys.Group, l *groups.Layout) {

@@ -57,13 +57,16 @@ func describeActive(ctx context.Context, client *groupapi.Client, claimed []stri
 }
 
 // checkIntruders names the registered consumers of a Kafka group. No change under way
-// looks like that, because the key is created only while nobody is registered.
+// looks like that, because the key is created only while nobody is registered. Stand-ins
+// are the exception: they must exist before the key goes.
 func (c *checker) checkIntruders(g *keys.Group) {
 	if g.Protocol.Key == "" {
 		return
 	}
 	for id, m := range g.Members {
-		c.find(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record))
+		if m.Record.StandIn == nil || g.Mixed.Key == "" {
+			c.find(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record))
+		}
 	}
 }
 
@@ -79,6 +82,10 @@ func intruderText(id string, rec registry.ConsumerRecord) string {
 func (c *checker) checkKafkaGroups() {
 	for name, d := range c.probes.Classic {
 		g := cmp.Or(c.groups[name], &keys.Group{})
+		if g.Mixed.Key != "" {
+			c.checkStandIns(g, d)
+			continue
+		}
 		kv, claimed := g.Protocol.KV, g.Protocol.Key != ""
 		kv.Key = c.root.Group(name).Protocol()
 		switch {
@@ -91,16 +98,19 @@ func (c *checker) checkKafkaGroups() {
 				f.Repair.Loses = "the coordinator's update of the group's offsets in the registry"
 			}
 		case !claimed && len(d.Members) > 0:
-			c.suspect(CodeProtocolKeyMissing, kv, fmt.Sprintf("the coordinator has %s of group %s", safetext.Count(len(d.Members), "member"), name))
+			mixing := span{c.root.Group(name).Mixed(), false}
+			c.suspect(CodeProtocolKeyMissing, kv, fmt.Sprintf("the coordinator has %s of group %s", safetext.Count(len(d.Members), "member"), name), mixing)
 			for id, m := range g.Members {
-				c.suspect(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record)).lease = 0
+				c.suspect(CodeMemberInClassicGroup, m.KV, intruderText(id, m.Record), mixing).lease = 0
 			}
 		}
 		// The keys are older than the answer, so the assignment is judged without them.
 		l, _ := groups.Read(c.root, name, 0, nil, c.topicIndex, d)
 		switch {
+		case d.Mixed: // the answer has only a part of the assignment
 		case kafkagroup.KindOf(d) == groupkind.Consumer:
-			c.checkConsumerGroup(kv, d, l)
+			c.checkAssignment(kv, d, l)
+			c.checkProgress(kv, d)
 		case kafkagroup.Rebalancing(d):
 			c.checkRebalance(kv, d)
 		default:

@@ -87,6 +87,9 @@ const (
 	CodeKafkaGroupTaken        Code = "kafka-group-taken"
 	CodeKafkaGroupUnknown      Code = "kafka-group-unknown"
 	CodeTopicNotInKafka        Code = "topic-not-in-kafka"
+	CodeStandInWithoutMember   Code = "stand-in-without-member"
+	CodeStandInsUnattended     Code = "stand-ins-without-coordinator"
+	CodeMixedOutsideDual       Code = "mixed-group-outside-dual"
 )
 
 // Codes are all codes, in the order in which findings are shown.
@@ -94,7 +97,7 @@ func Codes() []Code {
 	return []Code{
 		CodeEtcdCorrupt, CodeEtcdFull, CodeEtcdLimited, CodeDiskFull, CodeCoordinatorOffline, CodeLogOffline, CodeMemberInClassicGroup,
 		CodeKafkaUnreachable, CodeKafkaRefuses, CodeKafkaNoLeader, CodeKafkaGroupShared, CodeKafkaGroupTaken, CodeTopicNotInKafka,
-		CodeTargetNotStored, CodeClientsIncompatible, CodeZooKeeperMemberStuck,
+		CodeTargetNotStored, CodeClientsIncompatible, CodeZooKeeperMemberStuck, CodeStandInWithoutMember, CodeStandInsUnattended, CodeMixedOutsideDual,
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
@@ -167,7 +170,7 @@ func (c Code) Explain() Explanation {
 			"check the named member's log, and restart the member if it hangs"}
 	case CodeClientsIncompatible:
 		return Explanation{Error, "a group has clients that cannot agree on an assignment, so a rebalance may fail or leave partitions unread",
-			"stop one kind, or give it another group; only Kafka's JVM consumer and Muster's members can share one"}
+			"stop one kind, or give it another group; of ZooKeeper's clients, only Kafka's JVM consumer can share one with other kinds"}
 	case CodeZooKeeperMemberStuck:
 		return Explanation{Error, "a consumer of Kafka 0.8 has not claimed its share; after rebalance.max.retries attempts it gives up and reads nothing",
 			"if another owner is named, check that one: its release wakes the consumer; otherwise read the consumer's log and restart it; " +
@@ -209,6 +212,22 @@ func (c Code) explainClassic() Explanation {
 	case CodeProtocolKeyMissing:
 		return Explanation{Warning, "a group has members of Kafka's group protocol but no protocol key, so consumers could register beside them",
 			"restart the coordinator, or wait for its next check for expired offsets; it then writes the key, unless a consumer is registered"}
+	default:
+		return c.explainMixed()
+	}
+}
+
+func (c Code) explainMixed() Explanation {
+	switch c {
+	case CodeStandInWithoutMember:
+		return Explanation{Error, "a mixed group has a stand-in for a Kafka client that is no member, so nobody reads the stand-in's partitions",
+			"only the group's coordinator can remove a stand-in's keys safely, and its log says why it has not; restart that daemon"}
+	case CodeStandInsUnattended:
+		return Explanation{Error, "the coordinator of a mixed group does not answer, so its Kafka clients cannot commit, and their partitions cannot move",
+			"start its daemon, or any daemon if the offsets topic is in etcd; if its disk is gone for good, stop the Kafka clients and end the named lease with etcdctl lease revoke"}
+	case CodeMixedOutsideDual:
+		return Explanation{Error, "a mixed group is not in phase dual, so a partition that moves to another kind of member may start at an old offset",
+			"stop one kind of members, or return to phase dual; muster offsets migrate status names the step"}
 	default:
 		return c.explainCoordinators()
 	}

@@ -43,8 +43,9 @@ func (f *GroupFollower) Follow(ctx context.Context, emit func(at time.Time, l Li
 	}
 	paths := f.Root.Group(f.Group)
 	g := &groupLines{queue: queue{root: f.Root, kick: make(chan struct{}, 1)}, group: f.Group, paths: paths, claimed: make(chan struct{}, 1)}
-	o := watch.Options{Root: f.Root, Group: f.Group, Tick: tickEvery, OnEvents: g.addEvents, Extra: []string{paths.History(), paths.Protocol()},
-		View: registry.ViewOptions{Stall: silenceLimit, Listener: g.viewEvent}}
+	o := watch.Options{Root: f.Root, Group: f.Group, Tick: tickEvery, OnEvents: g.addEvents,
+		Extra: []string{paths.History(), paths.Protocol(), paths.Mixed(), paths.Joinings()},
+		View:  registry.ViewOptions{Stall: silenceLimit, Listener: g.viewEvent}}
 	if f.Offsets {
 		o.Extra = append(o.Extra, paths.Offsets())
 	}
@@ -128,7 +129,7 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 	}
 	g.classic.Store(there(g.paths.Protocol()))
 	// Sessions explain the other events, and get no lines of their own.
-	lines := slices.DeleteFunc(g.fates.narrate(g.root, news, there), func(l Line) bool { return l.Group == nil })
+	lines := slices.DeleteFunc(g.fates.narrate(g.root, news, there), func(l Line) bool { return l.Group == nil || g.isBookkeeping(l) })
 	for _, l := range lines {
 		if l.Kind != KindClaimed && l.Kind != KindReleased {
 			continue
@@ -139,6 +140,12 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 		}
 	}
 	g.add(s.Revision, lines...)
+}
+
+// isBookkeeping reports whether a line only says that a key of a mixed group was renewed or tidied.
+func (g *groupLines) isBookkeeping(l Line) bool {
+	key := g.root.Key(l.Path)
+	return l.Detail && (key == g.paths.Mixed() || strings.HasPrefix(key, g.paths.Joinings()))
 }
 
 func (g *groupLines) addUpdate(u watch.Update) {

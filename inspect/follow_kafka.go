@@ -40,7 +40,7 @@ type kafkaLook struct {
 func (p *kafkaPoller) start(ctx context.Context) (state groups.GroupChange, isKafka bool) {
 	p.last = p.look(ctx)
 	p.owners = p.last.owners()
-	return groups.GroupChange{Kind: groups.ChangeState, Revision: p.revision, Text: p.last.text()}, p.claimed
+	return groups.GroupChange{Kind: groups.ChangeState, Revision: p.revision, Text: p.last.text()}, p.claimed && !p.last.Mixed
 }
 
 // run polls while the group has the protocol key or members, until ctx ends.
@@ -84,6 +84,10 @@ func (p *kafkaPoller) describe(ctx context.Context) groupapi.Classic {
 
 // advance returns the lines for the step from the last description to c.
 func (p *kafkaPoller) advance(c kafkaLook) (lines []Line) {
+	if c.Mixed { // the registry tells of all members
+		p.last, p.owners = kafkaLook{layout: &groups.Layout{}}, nil
+		return nil
+	}
 	last := p.last
 	p.last = c
 	change := groups.GroupChange{Revision: p.revision, Text: c.text()}

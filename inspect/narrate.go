@@ -105,7 +105,7 @@ func (f *fates) narrate(root registry.Root, events []registry.Event, there func(
 	}
 	var lines []Line
 	for revision := range revisions(events) {
-		ended, left := sessionsEnded(root, revision), membersLeft(root, revision)
+		ended, departed := sessionsEnded(root, revision), departures(root, revision)
 		for _, e := range revision {
 			t := narrator{root: root, fates: f, e: e, p: root.Locate(e.Key)}
 			t.registered = func(id string) bool { key := root.Group(t.p.Group).ID(id); return there(key) || gone[key] }
@@ -117,7 +117,7 @@ func (f *fates) narrate(root registry.Root, events []registry.Event, there func(
 			}
 			session := keys.ZooKeeperSession(root, e.Lease)
 			t.zooKeeper = t.p.Kind == registry.KindMember && (there(session) || gone[session])
-			t.ended, t.left = ended[t.before.Lease], left[e.Key] || t.zooKeeper
+			t.ended, t.departure = ended[t.before.Lease], departed[e.Key]
 			lines = append(lines, t.tell())
 		}
 	}
@@ -153,7 +153,7 @@ func sessionsEnded(root registry.Root, events []registry.Event) map[registry.Lea
 		if strings.HasPrefix(e.Key, keys.ZooKeeperSessionPrefix(root)) && json.Unmarshal(e.Previous.Value, &session) == nil {
 			closed[e.Previous.Lease] = session.Closed
 		}
-		if k := root.Locate(e.Key).Kind; k == registry.KindMember || k == registry.KindBroker {
+		if k := root.Locate(e.Key).Kind; k == registry.KindMember && !isStandIn(*e.Previous) || k == registry.KindBroker {
 			registered[e.Previous.Lease] = true
 		}
 	}
@@ -161,20 +161,20 @@ func sessionsEnded(root registry.Root, events []registry.Event) map[registry.Lea
 	return registered
 }
 
-// membersLeft returns the registrations of the members whose history says that they have left.
-func membersLeft(root registry.Root, events []registry.Event) map[string]bool {
-	left := map[string]bool{}
+// departures returns how members went according to their history, by registration.
+func departures(root registry.Root, events []registry.Event) map[string]string {
+	how := map[string]string{}
 	if !slices.ContainsFunc(events, func(e registry.Event) bool { return e.Deleted }) {
-		return left
+		return how
 	}
 	for _, e := range events {
 		if at := root.Locate(e.Key); at.Kind == registry.KindHistory && !e.Deleted {
-			if rec, err := registry.ParseHistory(e.KV); err == nil && rec.Departure == history.Left {
-				left[root.Group(at.Group).ID(rec.Member)] = true
+			if rec, err := registry.ParseHistory(e.KV); err == nil && rec.Departure != "" {
+				how[root.Group(at.Group).ID(rec.Member)] = rec.Departure
 			}
 		}
 	}
-	return left
+	return how
 }
 
 // A narrator makes the line for one event.
@@ -185,7 +185,7 @@ type narrator struct {
 	p           registry.Location
 	created     bool
 	ended       bool                 // the key went with its session
-	left        bool                 // it is a registration that its member gave up, unless ended is set
+	departure   string               // of a registration's member, if this revision records it
 	zooKeeper   bool                 // it is the registration of a ZooKeeper member
 	registered  func(id string) bool // now, or until a moment ago
 	before, now registry.KV
@@ -232,6 +232,10 @@ func (t *narrator) tell() Line {
 		t.storage()
 	case registry.KindProtocol:
 		t.protocol()
+	case registry.KindMixed:
+		t.mixed()
+	case registry.KindJoining:
+		t.joining()
 	default:
 		t.raw()
 		t.line.Detail = strings.HasPrefix(t.e.Key, keys.ZooKeeperPrefix(t.root))
@@ -297,10 +301,14 @@ func (t *narrator) member() {
 	if t.zooKeeper {
 		rec, client := keys.ParseZooKeeperMember(t.now)
 		asks, err = strings.TrimPrefix(subscription(rec)+"; ZooKeeper client "+client, "; "), nil
+	} else if s := rec.StandIn; s != nil {
+		asks += "; stand-in for " + shown([]byte(s.Protocol+" client "+s.ClientID))
 	}
 	switch {
+	case t.e.Deleted && t.departure == "" && isStandIn(t.before): // its client may still be a member
+		t.say("stand-in-removed", "%shas no stand-in any more", who)
 	case t.e.Deleted:
-		fate := history.Evidence{LostKeys: t.ended, Leaving: t.left}.Fate()
+		fate := history.Evidence{LostKeys: t.ended, Leaving: t.departure == history.Left || t.zooKeeper}.Fate()
 		t.line.draft = &draft{before: "group=" + t.p.Group + " member=", causes: history.Of(t.p.Member, fate), after: t.lease()}
 		t.line.Kind = kindLeft
 		if t.ended {

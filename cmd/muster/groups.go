@@ -93,6 +93,7 @@ func printGroup(w io.Writer, f *groups.Facts, now time.Time) {
 	}
 	printClassicState(w, d.Classic, now)
 	printConsumerState(w, d.Consumer, now)
+	printMixedState(w, d)
 	printKafkaTroubles(w, d)
 	if d.Refusal != nil {
 		say(w, "refused: %s", *d.Refusal)
@@ -137,7 +138,10 @@ func printGroup(w io.Writer, f *groups.Facts, now time.Time) {
 
 func printMembers(w io.Writer, d *groups.Description, now time.Time) {
 	heads := []any{"MEMBER", "SUBSCRIPTION", "STRATEGY", "FOR", "OWNS", "DUE"}
-	if d.Classic != nil {
+	if d.Kind == groups.KindMixed {
+		heads[2] = "KIND" // its members have no choice of strategy
+	}
+	if d.Classic != nil || d.Kind == groups.KindMixed {
 		heads = append(heads, "HOST", "CLIENT", "INSTANCE")
 	} else if slices.ContainsFunc(d.Members, func(m groups.Member) bool { return m.ZooKeeperClient != "" }) {
 		heads = append(heads, "HOST", "CLIENT")
@@ -146,8 +150,29 @@ func printMembers(w io.Writer, d *groups.Description, now time.Time) {
 	for _, m := range d.Members {
 		cells := []any{cell(m.ID), subscriptionText(m), cell(strings.Join(m.Strategy, ",")), age(m.Since, now), m.Owns, or(m.Due, "-"),
 			cell(m.Host), cell(or(m.ClientID, cmp.Or(m.ZooKeeperClient, "-"))), cell(or(m.InstanceID, "-"))}
+		if d.Kind == groups.KindMixed {
+			cells[2] = m.Kind
+		}
 		row(w, cells[:len(heads)]...)
 	}
+}
+
+// printMixedState counts the members of a mixed group by kind.
+func printMixedState(w io.Writer, d *groups.Description) {
+	if d.Kind != groups.KindMixed || len(d.Members) == 0 {
+		return
+	}
+	counts := map[string]int{}
+	for _, m := range d.Members {
+		counts[m.Kind]++
+	}
+	var parts []string
+	for _, kind := range groups.MemberKinds() {
+		if counts[kind] > 0 {
+			parts = append(parts, fmt.Sprint(counts[kind], " ", kind))
+		}
+	}
+	say(w, "mixed group, members by kind: %s", strings.Join(parts, ", "))
 }
 
 func printClassicState(w io.Writer, c *groups.Classic, now time.Time) {

@@ -38,6 +38,7 @@ type groupHead struct {
 type memberRow struct {
 	ID         name   `json:"id"`
 	Label      text   `json:"label"`
+	Kind       string `json:"kind,omitempty"` // only in a mixed group
 	Host       name   `json:"host"`
 	Owns       int    `json:"owns"`
 	Partitions text   `json:"partitions"`
@@ -124,10 +125,10 @@ func (v *groupView) members(g *groups.Facts, d *groups.Description, labels label
 	var rows []row
 	for _, m := range d.Members {
 		command := v.commands.on("groups describe -o wide", v.group)
-		if d.Kind == groups.KindRegistry {
+		if d.Kind == groups.KindRegistry || d.Kind == groups.KindMixed {
 			command = v.commands.on("registry get", registry.Root("").Group(v.group).ID(m.ID)) // it takes paths without the root
 		}
-		rows = append(rows, row{url.QueryEscape(m.ID), memberRow{ID: name(m.ID), Label: labels[m.ID], Host: name(m.Host),
+		rows = append(rows, row{url.QueryEscape(m.ID), memberRow{ID: name(m.ID), Label: labels[m.ID], Kind: m.Kind, Host: name(m.Host),
 			Owns: m.Owns, Partitions: listPartitions(owned[m.ID]), Lag: lags[m.ID], Since: millis(m.Since),
 			Stalled: stalled[m.ID], Command: command}})
 	}

@@ -60,6 +60,10 @@ type Classic struct {
 	Consumer        bool
 	AssignmentEpoch int32
 	Problem         string // why the next target cannot be stored
+
+	// Mixed marks a consumer-protocol group that shares its partitions with members in the
+	// registry. Members has only the Kafka clients.
+	Mixed bool
 }
 
 // ClassicMember is a member of a Kafka group of either protocol.
@@ -135,7 +139,7 @@ func kafkaGroupOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 	if d, ok := client.ReadDetails(&g.UnknownTags); ok {
 		c.Generation, c.Leader, c.Since, c.Joining = new(d.Generation), d.Leader, d.Since, d.Joining
 		c.Reason, c.Awaited, c.Deadline = d.Reason, d.Awaited, d.Deadline
-		c.Consumer, c.AssignmentEpoch, c.Problem = d.Consumer, d.AssignmentEpoch, d.Problem
+		c.Consumer, c.AssignmentEpoch, c.Problem, c.Mixed = d.Consumer, d.AssignmentEpoch, d.Problem, d.Mixed
 		if d.Consumer && len(g.Members) == 0 {
 			c.Assignor = ""
 		}

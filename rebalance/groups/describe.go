@@ -30,12 +30,13 @@ type Description struct {
 	// TopicError says why the group's offsets in the topic are unknown; nil if they are not.
 	TopicError *string `json:"topic_error"`
 
-	Kind     string    `json:"kind"` // KindRegistry, KindClassic or KindConsumer
+	Kind     string    `json:"kind"` // KindRegistry, KindClassic, KindConsumer or KindMixed
 	Classic  *Classic  `json:"classic,omitempty"`
 	Consumer *Consumer `json:"consumer,omitempty"`
 	// Warnings names the registered consumers of a Kafka group, and its members whose
 	// subscription or assignment cannot be read. In a registry group it names clients that
-	// cannot share it, and repeats TooCostly.
+	// cannot share it, and repeats TooCostly. In a mixed group it also names members that are
+	// away, and a coordinator that does not answer.
 	Warnings []string `json:"warnings,omitempty"`
 
 	LastMove *GroupMove `json:"last_move"` // without its handovers
@@ -64,12 +65,14 @@ type Member struct {
 	Owns         int              `json:"owns"` // partitions
 	Due          *int             `json:"due"`  // partitions; nil if the group cannot be divided
 
-	ClientID   *string `json:"client_id,omitempty"`   // in a Kafka group
-	InstanceID *string `json:"instance_id,omitempty"` // of a static member of one
+	ClientID   *string `json:"client_id,omitempty"`   // of a Kafka client
+	InstanceID *string `json:"instance_id,omitempty"` // of a static member
 	// ZooKeeperClient is the client of a ZooKeeper member, judged by its registration.
 	ZooKeeperClient string `json:"zookeeper_client,omitempty"`
 
-	Consumer *ConsumerMember `json:"consumer,omitempty"` // in a consumer-protocol group
+	Consumer *ConsumerMember `json:"consumer,omitempty"` // in a consumer-protocol group, and of a Kafka client in a mixed one
+
+	Kind string `json:"kind,omitempty"` // in a mixed group: one of MemberKinds
 }
 
 // Row is a partition that the group subscribes to, owns, or has an offset of.

@@ -53,6 +53,13 @@ func newConsumer(c groupapi.Classic) *Consumer {
 	return out
 }
 
+func (m *Member) addConsumerState(c groupapi.ClassicMember) {
+	m.Consumer = newConsumerMember(c)
+	if c.Regex != "" {
+		m.Pattern, m.Filter = PatternRegex, &c.Regex
+	}
+}
+
 func newConsumerMember(m groupapi.ClassicMember) *ConsumerMember {
 	out := &ConsumerMember{Protocol: KindConsumer, Epoch: m.Epoch, Rack: unlessZero(m.Rack), Asked: unlessZero(m.Since), Deadline: unlessZero(m.Deadline),
 		Current: numbersByTopic(m.Assigned), Target: numbersByTopic(m.Target), Revoking: numbersByTopic(m.Revoking)}

@@ -19,6 +19,7 @@ const (
 	KindRegistry = "registry" // its members register in the registry
 	KindClassic  = "classic"  // a Kafka group whose leader assigns the partitions
 	KindConsumer = "consumer" // a Kafka group whose coordinator assigns the partitions (KIP-848)
+	KindMixed    = "mixed"    // a registry group in which Kafka clients take part through stand-ins
 )
 
 // Classic is what the coordinator says of a classic group. Nil stands for none or unknown.
@@ -153,10 +154,8 @@ func kafkaMember(kind groupkind.Kind, c groupapi.Classic, m groupapi.ClassicMemb
 		out.Strategy = []string{c.Assignor}
 	}
 	if kind == groupkind.Consumer {
-		out.Due, out.Consumer = new(len(m.Target)), newConsumerMember(m)
-		if m.Regex != "" {
-			out.Pattern, out.Filter = PatternRegex, &m.Regex
-		}
+		out.Due = new(len(m.Target))
+		out.addConsumerState(m)
 	} else if c.State == groupapi.StateStable && c.ProtocolType == groupapi.ConsumerProtocol && !m.BadAssignment {
 		out.Due = new(out.Owns)
 	}

@@ -2,7 +2,8 @@
 // that have no members.
 //
 // A group is either a registry group or a Kafka group, which a daemon coordinates. A Kafka
-// group is a classic group or a consumer-protocol group (KIP-848).
+// group is a classic group or a consumer-protocol group (KIP-848). During a migration, a mixed
+// group has members of both.
 //
 // [Survey], [Describe], [Verify], [History] and [MakePlan] each take one look at the registry
 // and the coordinators. An [Observer] follows all groups over time. [Read] does no I/O: it

@@ -72,6 +72,9 @@ func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, 
 		d.readPlaces(history, told)
 		l.Description = *d.readRegistered(g, topics.Exists)
 	}
+	if l.kind == groupkind.Mixed {
+		l.completeMixed(answer)
+	}
 	l.Group, l.Revision, l.Kind, l.shared = pr.group, revision, l.kind.String(), d.shared
 	l.Missing, l.Waiting = d.missing, []string{}
 	for _, m := range l.Missing {

@@ -226,6 +226,8 @@ func (l listing) addKafkaMembers(ctx context.Context, topic Topic) (err error) {
 			s.Classic, s.Consumer = kafkaViews(kind, c)
 			s.Members, s.Owned = len(c.Members), len(kafkagroup.Assigned(c, nil).Owners)
 			err = cmp.Or(err, c.Err)
+		} else if s.traces.Mixed {
+			s.Kind = KindMixed
 		}
 	}
 	return err

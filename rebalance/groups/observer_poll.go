@@ -106,7 +106,7 @@ func (r *poller) run(ctx context.Context, p *poll) {
 func (r *poller) readRegistry(ctx context.Context, p *poll) {
 	var asked []*polled
 	for i := range p.groups {
-		if g := &p.groups[i]; !g.layout.kind.IsKafka() {
+		if g := &p.groups[i]; !g.layout.kind.IsKafka() || g.layout.Migration == registry.StorageDual {
 			asked = append(asked, g)
 		} else {
 			g.inRegistry = g.layout.keys.Offsets

@@ -188,7 +188,7 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 		}
 		unsettled := g.facts != nil && (g.facts.mayStall() || g.facts.Kind != KindRegistry && g.facts.State == StateMoving)
 		if p.all || g.urgent || wanted[name] || len(wanted) > 0 && unsettled {
-			p.groups = append(p.groups, polled{name: name, layout: g.layout, coordinated: g.joined || g.layout.keys.Protocol.Key != "" || g.layout.kind.IsKafka()})
+			p.groups = append(p.groups, polled{name: name, layout: g.layout, coordinated: g.joined || g.layout.keys.Protocol.Key != "" || g.layout.Kind != KindRegistry})
 		}
 	}
 	due := s.lastAll.next(interval)

@@ -66,7 +66,7 @@ func MakePlan(ctx context.Context, st registry.Store, root registry.Root, group 
 	if err != nil {
 		return nil, nil, fmt.Errorf("plan for group %s: %w", group, err)
 	}
-	if traces := kafkagroup.ReadTraces(root, kvs); traces.Claimed {
+	if traces := kafkagroup.ReadTraces(root, kvs); traces.Claimed && !traces.Mixed {
 		g := kafkagroup.Describe(ctx, st, root, group)
 		if traces.KafkaKind(g) != groupkind.Consumer {
 			return nil, nil, fmt.Errorf("plan for group %s: %w", group, ErrClassicPlan)
@@ -157,6 +157,9 @@ func (p *Picture) supposed(c Change) (s rebalance.Snapshot, gone []rebalance.Mem
 			s.Members = append(s.Members, m)
 			added++
 		}
+	}
+	if err := p.checkMixedPlan(s.Members, c.Strategy); err != nil {
+		return s, nil, err
 	}
 	strategy := c.Strategy
 	if slices.ContainsFunc(s.Members, func(m rebalance.MemberInfo) bool { return p.clients[m.ID] != "" }) || c.Add > 0 {

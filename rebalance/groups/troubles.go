@@ -99,6 +99,8 @@ func findUnknown(f *Facts) (what, why string) {
 		return "reads from Kafka, which no daemon reaches", d.kafkaTrouble
 	case d.coordinatorError() != nil:
 		return noCoordinator, *d.coordinatorError()
+	case d.Kind == KindMixed && d.TopicError != nil:
+		return noCoordinator, *d.TopicError
 	case f.Members == 0 || !f.LagPartial:
 		return "", ""
 	case slices.ContainsFunc(d.Partitions, func(r Row) bool { return r.OffsetUnknown }):

@@ -16,6 +16,7 @@ import (
 // Verdict says whether a group is in order. In a registry group, each subscribed partition must
 // belong to the registered thread that the strategy assigns it to. A Kafka group must be stable,
 // with one owner for each partition. In both, every member must have a topic that exists.
+// A mixed group counts as a registry group whose Kafka clients must have what their stand-ins own.
 type Verdict struct {
 	Group    string   `json:"group"`
 	Revision int64    `json:"revision"`
@@ -38,7 +39,7 @@ func Verify(ctx context.Context, st registry.Store, root registry.Root, group st
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	var answer groupapi.Classic
-	if traces := kafkagroup.ReadTraces(root, kvs); traces.Claimed || !traces.Registered {
+	if traces := kafkagroup.ReadTraces(root, kvs); traces.Claimed || traces.Mixed || !traces.Registered {
 		answer = kafkagroup.Describe(ctx, st, root, group)
 	}
 	l, _ := Read(root, group, revision, kvs, IndexTopics(root, topics), answer) // offsets and history do not matter here
@@ -54,12 +55,15 @@ func (l *Layout) verdict(answer groupapi.Classic) (*Verdict, error) {
 	v := &Verdict{Group: l.Group, Revision: l.Revision, Members: len(l.Members), Strategy: l.Strategy,
 		Reasons: []string{}, Waiting: []string{}, Classic: l.Classic, Consumer: l.Consumer}
 	switch {
-	case l.State == StateUnknown:
+	case l.State == StateUnknown, l.Kind == KindMixed && answer.Err != nil:
 		return nil, fmt.Errorf("verify group %s: its %w: %w", l.Group, ErrUnknownMembers, answer.Err)
 	case l.kind.IsKafka():
 		v.Reasons = append(v.Reasons, slices.Concat(intruders(l.picture), l.kafkaUnfit(), unreadable(answer))...)
 	case v.Members > 0:
 		v.Reasons = append(append(v.Reasons, incompatible(l.keys)...), l.picture.Unfit()...)
+	}
+	if l.Kind == KindMixed {
+		v.Reasons = append(v.Reasons, l.mixedUnfit(answer)...)
 	}
 	for _, m := range l.Missing {
 		if m.Idle {
@@ -136,7 +140,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
 	}
 	painter, paths := NewPainter(root, group), root.Group(group)
-	prefixes := []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.Protocol()}
+	prefixes := []string{root.Topics(), paths.IDs(), paths.Owners(), paths.Target(), paths.Protocol(), paths.Mixed()}
 	view, err := keys.OpenViewWithSessions(ctx, st, root, prefixes, registry.ViewOptions{}, nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("verify group %s: %w", group, err)
@@ -149,7 +153,7 @@ func VerifyUntil(ctx context.Context, st registry.Store, root registry.Root, gro
 	for {
 		s := view.Snapshot()
 		var poll <-chan time.Time
-		if len(s.WithPrefix(paths.Protocol())) == 0 {
+		if len(s.WithPrefix(paths.Protocol(), paths.Mixed())) == 0 {
 			last = groupapi.Classic{}
 		} else {
 			// A question that the deadline cut short does not replace an earlier answer.

@@ -21,7 +21,10 @@ const orders = new Map([
   ['owner', (a, b) => Number(a.owner > b.owner) - Number(a.owner < b.owner)],
 ]);
 
-const kinds = new Map([['registry', 'registry group'], ['classic', 'classic group'], ['consumer', 'consumer-protocol group']]);
+const kinds = new Map([['registry', 'registry group'], ['classic', 'classic group'], ['consumer', 'consumer-protocol group'], ['mixed', 'mixed group']]);
+const memberKinds = new Map([
+  ['zookeeper', 'ZooKeeper member'], ['muster', 'Muster member'], ['classic', 'Kafka client, classic'], ['consumer', 'Kafka client, consumer protocol'],
+]);
 
 const order = /** @type {HTMLSelectElement} */ (byId('order'));
 const members = new List('members', memberRow, 20);
@@ -96,7 +99,9 @@ function facts(g, head) {
 /** @param {import('./types.js').Member} m */
 function memberRow(m) {
   return h('tr', m.stalled ? 'needy' : '',
-    rowHead(member(m.label), m.label !== m.id && h('span', 'detail name', m.id), !!m.stalled && h('span', 'detail', status('bad', 'not moving'))),
+    rowHead(member(m.label), m.label !== m.id && h('span', 'detail name', m.id),
+      m.kind !== undefined && h('span', 'detail', memberKinds.get(m.kind) ?? m.kind),
+      !!m.stalled && h('span', 'detail', status('bad', 'not moving'))),
     cell('host', 'name', m.host || '–'),
     cell('owns', '', m.partitions || 'nothing', m.owns > 8 && h('span', 'quiet', ` (${number(m.owns)})`)),
     cell('lag', m.lag ? 'num strong' : 'num', number(m.lag)),

@@ -31,7 +31,7 @@
 /**
  * @typedef {{name: string, group: Group | null, strategy: string, inKafka?: string, notes: string[]}} Head
  * @typedef {{id: string, label: string, host: string, owns: number, partitions: string, lag: Amount, since: number,
- *   stalled?: boolean, command: string}} Member
+ *   kind?: string, stalled?: boolean, command: string}} Member
  * @typedef {{topic: string, partition: number, owner: string, offset: Amount, end: Amount, lag: Amount, since: number,
  *   stalled?: number, problem?: string, command: string}} Partition
  * @typedef {{time: number, cause: string, handovers: Handover[], more: number, partial: boolean, pause: Amount, command: string}} Move

@@ -1,8 +1,8 @@
 // Package groupkind names the kinds of groups, for the daemon and for the tools.
 package groupkind
 
-// Kind is the protocol by which members divide their partitions. All members of a group
-// have the same Kind, except that a consumer-protocol group also admits classic members.
+// Kind is the protocol by which members divide their partitions. A consumer-protocol group
+// also admits classic members, and a mixed group admits all.
 // Switch on a Kind or compare it with the one that you mean: there may be more of them.
 type Kind uint8
 
@@ -11,10 +11,11 @@ const (
 	Classic  Kind = iota // the members' leader assigns the partitions
 	Consumer             // the coordinator assigns them (KIP-848)
 	Registry             // each member claims its share in the registry
+	Mixed                // like Registry, and the coordinator claims for the Kafka clients
 )
 
-// IsKafka reports whether a daemon coordinates the group.
-func (k Kind) IsKafka() bool { return k != Registry }
+// IsKafka reports whether the group has only Kafka clients.
+func (k Kind) IsKafka() bool { return k == Classic || k == Consumer }
 
 // String returns the name that the tools print and the metrics use as a label.
 func (k Kind) String() string {
@@ -25,6 +26,8 @@ func (k Kind) String() string {
 		return "consumer"
 	case Registry:
 		return "registry"
+	case Mixed:
+		return "mixed"
 	}
 	return "unknown"
 }

@@ -10,6 +10,7 @@ import (
 type Traces struct {
 	Claimed    bool // it has the protocol key
 	Registered bool // it has members in the registry
+	Mixed      bool // it has stand-ins; for a moment it may be Claimed too
 
 	newest    *registry.KV // of its history
 	leftTopic int64        // revision of a migration record that makes the registry count again
@@ -20,6 +21,8 @@ func (t *Traces) Add(kind registry.Kind, kv *registry.KV) {
 	switch kind {
 	case registry.KindProtocol:
 		t.Claimed = true
+	case registry.KindMixed:
+		t.Mixed = true
 	case registry.KindMember:
 		t.Registered = true
 	case registry.KindMigration:
@@ -52,6 +55,9 @@ func KindOf(c groupapi.Classic) groupkind.Kind {
 // Kind returns the kind of the group, given its coordinator's answer. A group without members
 // has the kind of its last members, until it migrates to the registry.
 func (t Traces) Kind(c groupapi.Classic) groupkind.Kind {
+	if t.Mixed {
+		return groupkind.Mixed
+	}
 	if !t.isKafka(c) {
 		return groupkind.Registry
 	}
@@ -79,6 +85,8 @@ func (t Traces) LastKafkaKind() groupkind.Kind {
 
 func (t Traces) isKafka(c groupapi.Classic) bool {
 	switch {
+	case c.Mixed && t.Registered && !t.Claimed: // the keys are from before its first stand-in, or after its last
+		return false
 	case len(c.Members) > 0, t.Claimed && (c.Err != nil || !t.Registered):
 		return true
 	case t.Registered, c.Err == nil && c.ProtocolType == "":

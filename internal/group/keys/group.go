@@ -48,6 +48,7 @@ type Group struct {
 	Migration Key[registry.MigrationRecord]
 	LastReset Key[registry.LastReset]
 	Protocol  Key[registry.ProtocolRecord] // it bars registrations even if it is unreadable
+	Mixed     registry.KV                  // it exists while the group has stand-ins, and has their lease
 	Problems  []Problem
 
 	Superseded []Key[registry.SupersededRecord]
@@ -110,6 +111,8 @@ func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
 		g.LastReset = parseKey(at, kv, registry.ParseLastReset, &err)
 	case at.Kind == registry.KindProtocol:
 		g.Protocol = parseKey(at, kv, registry.ParseProtocol, &err)
+	case at.Kind == registry.KindMixed:
+		g.Mixed = kv
 	}
 	if err != nil {
 		g.Problems = append(g.Problems, Problem{kv.Key, at.Kind, misnamed, err})

@@ -96,7 +96,7 @@ func (g *Group) Registering(id string) bool {
 }
 
 // Incompatible names two members whose clients divide partitions by different rules, or
-// returns "". Muster's members follow the rule of the JVM consumer.
+// returns "". Muster's members and stand-ins follow the rule of the JVM consumer.
 func (g *Group) Incompatible() string {
 	if len(g.Clients) == 0 {
 		return ""
@@ -104,7 +104,9 @@ func (g *Group) Incompatible() string {
 	var first, firstRule string
 	for _, id := range slices.Sorted(maps.Keys(g.Members)) {
 		client, rule := g.Clients[id], g.Clients[id]
-		if client == "" {
+		if g.Members[id].Record.StandIn != nil {
+			client, rule = "Kafka client", ClientJVM
+		} else if client == "" {
 			client, rule = "Muster", ClientJVM
 		}
 		switch m, name := g.Members[id], fmt.Sprintf("%s (%s)", id, client); {

@@ -37,6 +37,7 @@ type Details struct {
 	Consumer        bool   `json:"consumer,omitempty"`
 	AssignmentEpoch int32  `json:"assignment_epoch,omitempty"`
 	Problem         string `json:"problem,omitempty"` // why the next target cannot be stored
+	Mixed           bool   `json:"mixed,omitempty"`   // it also has members in the registry
 }
 
 // MemberDetails describes a member. Partitions are listed by topic name.

@@ -69,11 +69,12 @@ func (w *World) change() {
 			`{"version":1,"partitions":{"0":[1],"1":[1],"2":[2]},"home":{"0":1,"1":1,"2":2}}`, `{"version":1,"partitions":{"0":[]},"home":{"0":0},"no_log":true}`))
 	case 2:
 		w.remove(pick(w, Root.Topic(p.Topic), Root.Topic(p.Topic), Root.Topics(), Root.Brokers(), Root.Broker(p.Home), Root.PartitionState(p.Topic, p.Number),
-			g.Prefix(), g.IDs(), g.ID(member), g.Owners(), g.Owner(p), g.Offsets(), g.History(), g.Protocol(), g.Protocol(), g.Migration()))
+			g.Prefix(), g.IDs(), g.ID(member), g.Owners(), g.Owner(p), g.Offsets(), g.History(), g.Protocol(), g.Protocol(), g.Migration(), g.Mixed()))
 	case 3:
 		w.put(g.ID(member), member, fmt.Sprintf(`{"version":1,"subscription":%s,"timestamp":"%d"%s}`,
 			pick(w, `{"t":1},"pattern":"static"`, `{"t":2,"u":1},"pattern":"static"`, `{"t|u":1},"pattern":"white_list"`, `{"u":2},"pattern":"black_list"`),
-			now, pick(w, ``, `,"strategy":["range"]`, `,"strategy":["roundrobin"]`, `,"strategy":["sticky"]`)))
+			now, pick(w, ``, `,"strategy":["range"]`, `,"strategy":["roundrobin"]`, `,"strategy":["sticky"]`,
+				`,"stand_in":{"protocol":"consumer","member":"a","instance":"i","client_id":"c"}`)))
 	case 4:
 		w.Store.Expire(w.leases[member])
 		delete(w.leases, member)
@@ -111,6 +112,8 @@ func (w *World) putRare(g registry.GroupPaths, member string, p registry.Partiti
 		{g.Protocol(), `{"version":1,"type":"` + pick(w, "classic", "consumer") + `"}`},
 		{g.Migration(), `{"version":1,"phase":"` + pick(w, "registry", "dual", "topic") + `","from":"registry","to":"topic","timestamp":"1"}`},
 		{g.Storage(member), `{"version":1,"offsets":"` + pick(w, "registry", "dual", "topic") + `","follows":true,"revision":"8","timestamp":"1"}`},
+		{g.Mixed(), `{"version":1,"topics":["t"]}`},
+		{g.Joining(member), "refused"},
 		{g.Reset(p), `{"version":1,"offset":"42","timestamp":"1","by":"ops"}`},
 		{g.Target(), `{"version":1,"revision":8,"strategy":"sticky","group":"5d","members":["a"],"streams":[2],"topics":{"t":{"created":1,"homes":[1],"owners":[0,1]}}}`},
 		{Root.PartitionState(p.Topic, p.Number), `{"controller_epoch":0,"leader":1,"version":1,"leader_epoch":0,"isr":[1]}`},
@@ -172,7 +175,7 @@ func (w *World) changeBrokers(group string, p groupapi.Partition) {
 	case 4:
 		c := groupapi.Classic{State: pick(w, "Stable", "Stable", "Empty", "PreparingRebalance", "CompletingRebalance", "Reconciling", "Assigning"),
 			ProtocolType: pick(w, "consumer", "consumer", "connect"), Assignor: pick(w, "", "range"), Generation: pick(w, nil, new(int32(3))),
-			Consumer: w.r.IntN(2) == 0, Since: pick(w, time.Time{}, time.Now()), Awaited: pick(w, nil, []string{"a", "gone"})}
+			Consumer: w.r.IntN(2) == 0, Mixed: w.r.IntN(4) == 0, Since: pick(w, time.Time{}, time.Now()), Awaited: pick(w, nil, []string{"a", "gone"})}
 		for _, id := range []string{"a", "b"}[:w.r.IntN(3)] {
 			some := func() []groupapi.Partition {
 				return pick(w, nil, []groupapi.Partition{p}, []groupapi.Partition{{Topic: "gone", Number: -1}})

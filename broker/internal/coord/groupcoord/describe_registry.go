@@ -26,7 +26,8 @@ const maxString = math.MaxInt16
 func clip(s string) string { return safetext.Clip(s, maxString) }
 
 // describeRegistered presents a group's members in the registry as Kafka's consumers, and
-// reports whether there are any. A member's assignment is what it owns now.
+// reports whether there are any. A member's assignment is what it owns now. A stand-in
+// appears as its Kafka client.
 func describeRegistered(root registry.Root, name string, keys registry.Snapshot) (kmsg.DescribeGroupsResponseGroup, bool) {
 	paths := root.Group(name)
 	ids := keys.WithPrefix(paths.IDs())
@@ -45,12 +46,19 @@ func describeRegistered(root registry.Root, name string, keys registry.Snapshot)
 	g := kmsg.DescribeGroupsResponseGroup{State: kafkaState(p.State(p.Places())).String(), ProtocolType: group.ConsumerType, Protocol: clip(p.Strategy())}
 	for _, kv := range ids {
 		id := root.Locate(kv.Key).Member
-		g.Members = append(g.Members, kmsg.DescribeGroupsResponseGroupMember{
+		member := kmsg.DescribeGroupsResponseGroupMember{
 			MemberID: clip(id), ClientHost: clip(memberHost(id, p.Members[id].Host)),
 			ClientID:         clip(name), // as in the members' fetches
 			ProtocolMetadata: consumerproto.EncodeSubscription(topics[id]),
 			MemberAssignment: encodeAssignment(owned[id]),
-		})
+		}
+		if s := p.Members[id].StandIn; s != nil { // tools remove members by these ids
+			member.MemberID, member.ClientID = clip(s.Member), clip(s.ClientID)
+			if s.Instance != "" {
+				member.InstanceID = new(clip(s.Instance))
+			}
+		}
+		g.Members = append(g.Members, member)
 	}
 	return g, true
 }

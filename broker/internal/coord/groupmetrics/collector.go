@@ -41,6 +41,7 @@ type Collector struct {
 	members, owned, ownerless, rebalancing *prometheus.Desc
 	gaps, rebalances, claims, states       *prometheus.Desc
 	revoking, revokingFor, targets, moved  *prometheus.Desc
+	byKind                                 *prometheus.Desc
 }
 
 // entry has a group's counters, and its gauges in the registry.
@@ -52,9 +53,18 @@ type entry struct {
 	totals
 }
 
+// kind returns the kind of the group in the registry.
+func (e *entry) kind() groupkind.Kind {
+	if e.classic+e.consumer > 0 {
+		return groupkind.Mixed
+	}
+	return groupkind.Registry
+}
+
 // totals are the values of one group, or the sum of several.
 type totals struct {
-	members, owned, ownerless, rebalancing, claims int
+	zooKeeper, muster, classic, consumer  int // members
+	owned, ownerless, rebalancing, claims int
 
 	gaps       time.Duration
 	rebalances map[rebalance.CauseKind]int
@@ -67,7 +77,10 @@ type totals struct {
 func newTotals() totals { return totals{rebalances: map[rebalance.CauseKind]int{}} }
 
 func (t *totals) add(o totals) {
-	t.members += o.members
+	t.zooKeeper += o.zooKeeper
+	t.muster += o.muster
+	t.classic += o.classic
+	t.consumer += o.consumer
 	t.owned += o.owned
 	t.ownerless += o.ownerless
 	t.rebalancing += o.rebalancing
@@ -92,6 +105,7 @@ func New(r prometheus.Registerer) *Collector {
 			"Duration of rebalances, by reason.", metric.RequestBuckets, "reason"),
 		states:      metric.Desc("groups", "Groups, by kind and state.", "kind", "state"),
 		members:     metric.Desc("group_members", "Members of a group.", "group"),
+		byKind:      metric.Desc("group_members_by_kind", "Members of a group, by kind.", "group", "kind"),
 		owned:       metric.Desc("group_partitions_owned", "Partitions of a group that have an owner.", "group"),
 		ownerless:   metric.Desc("group_partitions_ownerless", "Partitions that a group subscribes to and that have no owner.", "group"),
 		rebalancing: metric.Desc("group_rebalancing", "1 while a group rebalances.", "group"),
@@ -110,7 +124,7 @@ func New(r prometheus.Registerer) *Collector {
 	return c
 }
 
-// Observe records an Update of a registry group.
+// Observe records an Update of a registry group or a mixed group.
 func (c *Collector) Observe(u watch.Update) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,7 +134,12 @@ func (c *Collector) Observe(u watch.Update) {
 		g = c.track(name)
 	}
 	g.at, g.state, g.ownerless, g.gaps = u.At, u.State, u.Ownerless, u.OwnerlessTime
-	g.members, g.owned, g.rebalancing = len(u.Picture.Members), len(u.Picture.Owners), 0
+	kinds := map[string]int{}
+	for id := range u.Picture.Members {
+		kinds[u.Picture.MemberKind(id)]++
+	}
+	g.zooKeeper, g.muster, g.classic, g.consumer = kinds[groups.MemberZooKeeper], kinds[groups.MemberMuster], kinds[groups.MemberClassic], kinds[groups.MemberConsumer]
+	g.owned, g.rebalancing = len(u.Picture.Owners), 0
 	if u.State == groups.StateMoving || u.State == groups.StateOwnerless {
 		g.rebalancing = 1
 	}
@@ -164,7 +183,7 @@ func (c *Collector) forget(name string) {
 // Describe implements prometheus.Collector.
 func (c *Collector) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{c.members, c.owned, c.ownerless, c.rebalancing, c.gaps, c.rebalances, c.claims, c.states,
-		c.revoking, c.revokingFor, c.targets, c.moved} {
+		c.revoking, c.revokingFor, c.targets, c.moved, c.byKind} {
 		to <- d
 	}
 }
@@ -174,7 +193,7 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 	list := c.kafkaGroups() // without the lock, which the coordinator takes in Rebalanced
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	kafka, states := c.collectKafkaGroups(to, list), map[groups.State]int{}
+	kafka, states := c.collectKafkaGroups(to, list), map[groupkind.Kind]map[groups.State]int{groupkind.Registry: {}, groupkind.Mixed: {}}
 	unnamed := newTotals()
 	unnamed.add(c.untracked)
 	unnamed.add(kafka[""])
@@ -183,7 +202,7 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 			c.forget(name)
 			continue
 		}
-		states[g.state]++
+		states[g.kind()][g.state]++
 		n := g.totals
 		n.gaps += time.Duration(g.ownerless) * time.Since(g.at) // open gaps keep growing
 		if g.named {
@@ -194,7 +213,9 @@ func (c *Collector) Collect(to chan<- prometheus.Metric) {
 		}
 	}
 	for _, state := range []groups.State{groups.StateStable, groups.StateMoving, groups.StateOwnerless, groups.StateRefused} {
-		to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(states[state]), groupkind.Registry.String(), string(state))
+		for kind, counts := range states {
+			to <- prometheus.MustNewConstMetric(c.states, prometheus.GaugeValue, float64(counts[state]), kind.String(), string(state))
+		}
 	}
 	if c.overflow {
 		c.export(to, "", unnamed)
@@ -205,7 +226,11 @@ func (c *Collector) export(to chan<- prometheus.Metric, group string, n totals) 
 	send := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
 		to <- prometheus.MustNewConstMetric(d, kind, v, append([]string{group}, labels...)...)
 	}
-	send(c.members, prometheus.GaugeValue, float64(n.members))
+	send(c.members, prometheus.GaugeValue, float64(n.zooKeeper+n.muster+n.classic+n.consumer))
+	send(c.byKind, prometheus.GaugeValue, float64(n.zooKeeper), groups.MemberZooKeeper)
+	send(c.byKind, prometheus.GaugeValue, float64(n.muster), groups.MemberMuster)
+	send(c.byKind, prometheus.GaugeValue, float64(n.classic), groups.MemberClassic)
+	send(c.byKind, prometheus.GaugeValue, float64(n.consumer), groups.MemberConsumer)
 	send(c.owned, prometheus.GaugeValue, float64(n.owned))
 	send(c.ownerless, prometheus.GaugeValue, float64(n.ownerless))
 	send(c.rebalancing, prometheus.GaugeValue, float64(n.rebalancing))

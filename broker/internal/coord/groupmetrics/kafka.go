@@ -53,6 +53,8 @@ type KafkaGroup struct {
 	Kind                      groupkind.Kind
 	State                     group.State
 	Members, Owned, Ownerless int
+	ConsumerMembers           int // those of Members that use the consumer protocol
+	Mixed                     bool
 
 	Revoking      int       // partitions that members have been told to give back
 	RevokingSince time.Time // of the oldest of those
@@ -116,7 +118,13 @@ func (c *Collector) seeKafkaGroup(name string) *entry {
 func (c *Collector) collectKafkaGroups(to chan<- prometheus.Metric, list []KafkaGroup) map[string]totals {
 	gauges, states := map[string]totals{}, map[kindAndState]int{}
 	for _, g := range list {
-		states[kindAndState{g.Kind, g.State}]++
+		// The registry has all members and owners of a mixed group. Either side may learn first
+		// that it is mixed, or last that it no longer is.
+		if e := c.groups[g.Name]; g.Mixed || e != nil && e.kind() == groupkind.Mixed {
+			g = KafkaGroup{Name: g.Name, State: group.Stable, Revoking: g.Revoking, RevokingSince: g.RevokingSince}
+		} else {
+			states[kindAndState{g.Kind, g.State}]++
+		}
 		if g.State == group.Empty {
 			continue
 		}
@@ -124,7 +132,7 @@ func (c *Collector) collectKafkaGroups(to chan<- prometheus.Metric, list []Kafka
 		if c.seeKafkaGroup(g.Name) == nil {
 			label = ""
 		}
-		sum := totals{members: g.Members, owned: g.Owned, ownerless: g.Ownerless, revoking: g.Revoking}
+		sum := totals{classic: g.Members - g.ConsumerMembers, consumer: g.ConsumerMembers, owned: g.Owned, ownerless: g.Ownerless, revoking: g.Revoking}
 		if g.Revoking > 0 {
 			sum.revokingFor = max(time.Since(g.RevokingSince), 0)
 		}

@@ -80,3 +80,25 @@ func TestUnnamedConsumerGroupsShowTheOldestRevocation(t *testing.T) {
 			"targets_total ": 3, "partitions_moved_total ": 15, "partitions_revoking ": 6, "revocation_age_seconds ": 3})
 	})
 }
+
+func TestMixedGroupCountsOnce(t *testing.T) {
+	play(t, func(s *scene) {
+		g := KafkaGroup{Name: "g", Kind: groupkind.Consumer, State: group.Stable, Members: 1, ConsumerMembers: 1, Owned: 1, Ownerless: 1, Revoking: 1, Mixed: true}
+		s.c.SetKafkaGroups(func() []KafkaGroup { return []KafkaGroup{g} })
+		s.follow()
+		s.put("/brokers/topics/t", `{"version":1,"partitions":{"0":[1],"1":[1]}}`)
+		s.join("g", "a")
+		s.evaluate()
+		s.want(map[string]float64{"members g": 1, "muster_groups consumer stable": 0})
+
+		s.put("/consumers/g/ids/k", `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1","stand_in":{"protocol":"consumer","member":"k"}}`)
+		s.put("/consumers/g/owners/t/1-0", "a-0")
+		s.put("/consumers/g/owners/t/1-1", "k-0")
+		s.evaluate()
+		for _, g.Mixed = range []bool{true, false} {
+			s.want(map[string]float64{"members g": 2, "members_by_kind g muster": 1, "members_by_kind g consumer": 1, "members_by_kind g classic": 0,
+				"partitions_owned g": 2, "partitions_ownerless g": 0, "partitions_revoking g": 1,
+				"muster_groups mixed stable": 1, "muster_groups registry stable": 0, "muster_groups consumer stable": 0})
+		}
+	})
+}
