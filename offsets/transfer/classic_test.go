@@ -9,16 +9,17 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// joinBefore creates the protocol key of group g before its nth transaction.
+// joinBefore creates a key before its nth transaction.
 type joinBefore struct {
 	registry.Store
-	w *world
-	n int
+	w   *world
+	n   int
+	key string
 }
 
 func (s *joinBefore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
 	if s.n--; s.n == 0 {
-		s.w.put(root.Group("g").Protocol(), `{"version":1,"type":"classic"}`)
+		s.w.put(s.key, `{"version":1,"type":"classic"}`)
 	}
 	return s.Store.Txn(ctx, t)
 }
@@ -40,12 +41,14 @@ func TestClassicMemberJoinsDuringAChange(t *testing.T) {
 			return err
 		}},
 	} {
-		w := newWorld(t)
-		w.commit("g", partition(1, 0), "10")
-		w.logs = logs{"orders/0": {0, 100}, "orders/1": {}, "orders/2": {}}
-		w.Registry = &joinBefore{w.st, w, c.txn}
-		if err := c.change(w); !errors.Is(err, registry.ErrGroupProtocol) || w.orders("g") != "10 none none" {
-			t.Errorf("%s: offsets %s, error %v", name, w.orders("g"), err)
+		for _, key := range []string{root.Group("g").Protocol(), root.Group("g").Mixed()} {
+			w := newWorld(t)
+			w.commit("g", partition(1, 0), "10")
+			w.logs = logs{"orders/0": {0, 100}, "orders/1": {}, "orders/2": {}}
+			w.Registry = &joinBefore{w.st, w, c.txn, key}
+			if err := c.change(w); !errors.Is(err, registry.ErrGroupProtocol) || w.orders("g") != "10 none none" {
+				t.Errorf("%s, %s: offsets %s, error %v", name, key, w.orders("g"), err)
+			}
 		}
 	}
 }

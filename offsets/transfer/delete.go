@@ -116,7 +116,7 @@ func (s Stores) deleteKeys(ctx context.Context, paths registry.GroupPaths, list 
 }
 
 func (s Stores) deleteUnregistered(ctx context.Context, paths registry.GroupPaths, keys []string) error {
-	txn := registry.Txn{If: []registry.Cond{unregistered(paths), registry.Absent(paths.Protocol())}, Else: []registry.Op{registry.Get(paths.Protocol())}}
+	txn := registry.Txn{If: append(noKafkaMembers(paths), unregistered(paths)), Else: []registry.Op{probeNoKafkaMembers(paths)}}
 	for _, key := range keys {
 		txn.Then = append(txn.Then, registry.Delete(key))
 	}
@@ -127,7 +127,7 @@ func (s Stores) deleteUnregistered(ctx context.Context, paths registry.GroupPath
 	switch {
 	case res.Succeeded:
 		return nil
-	case len(res.Items[0].KVs) > 0:
+	case !res.Items[0].Txn.Succeeded:
 		return registry.ErrGroupProtocol
 	}
 	return ErrLive

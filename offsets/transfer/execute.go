@@ -212,7 +212,7 @@ func (e *execution) keep(ctx context.Context) error {
 		put(rec.Registry, r, r.Registry)
 		put(rec.Topic, r, r.InTopic)
 	}
-	res, err := e.putRecord(ctx, rec, registry.Absent(e.plan.paths.Protocol()))
+	res, err := e.putRecord(ctx, rec, noKafkaMembers(e.plan.paths)...)
 	if err == nil && !res.Succeeded {
 		return classicError(e.plan.Group)
 	}
@@ -253,8 +253,8 @@ func (e *execution) attempt(ctx context.Context, rows []*PlanRow) (again []*Plan
 	for len(rows) > 0 {
 		part := rows[:min(len(rows), attemptBatch)]
 		rows = rows[len(part):]
-		txn := registry.Txn{If: []registry.Cond{registry.ModifiedAt(e.plan.paths.Migration(), e.plan.movedAt), registry.Absent(e.plan.paths.Protocol())},
-			Else: []registry.Op{registry.Get(e.plan.paths.Protocol())}}
+		txn := registry.Txn{If: append(noKafkaMembers(e.plan.paths), registry.ModifiedAt(e.plan.paths.Migration(), e.plan.movedAt)),
+			Else: []registry.Op{probeNoKafkaMembers(e.plan.paths)}}
 		for _, r := range part {
 			t, err := e.step(r)
 			if err != nil {
@@ -267,7 +267,7 @@ func (e *execution) attempt(ctx context.Context, rows []*PlanRow) (again []*Plan
 			e.doubtful = part
 			return nil, fmt.Errorf("reset offsets of group %s: %w", e.plan.Group, err)
 		}
-		if !res.Succeeded && len(res.Items[0].KVs) > 0 {
+		if !res.Succeeded && !res.Items[0].Txn.Succeeded {
 			return nil, classicError(e.plan.Group)
 		}
 		if !res.Succeeded {

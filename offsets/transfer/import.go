@@ -458,7 +458,7 @@ func (t registryTarget) check(ctx context.Context, groups []string) error {
 	for _, kv := range kvs {
 		switch at := t.Root.Locate(kv.Key); {
 		case !asked[at.Group]:
-		case at.Kind == registry.KindProtocol:
+		case at.Kind == registry.KindProtocol, at.Kind == registry.KindMixed:
 			return classicError(at.Group)
 		case at.Kind == registry.KindMember:
 			live = append(live, fmt.Sprintf("%s in group %s", at.Member, at.Group))
@@ -516,8 +516,8 @@ func (t registryTarget) have(ctx context.Context, groups []string) (map[string]m
 // group or written what is to be replaced.
 func (t registryTarget) write(ctx context.Context, group string, list []entry) error {
 	paths := t.Root.Group(group)
-	txn := registry.Txn{If: []registry.Cond{unregistered(paths), registry.Absent(paths.Protocol())},
-		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}, registry.Get(paths.Protocol())}}
+	txn := registry.Txn{If: append(noKafkaMembers(paths), unregistered(paths)),
+		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}, probeNoKafkaMembers(paths)}}
 	for _, e := range list {
 		key := paths.Offset(e.home)
 		txn.If = append(txn.If, registry.ModifiedAt(key, e.before.revision))
@@ -530,7 +530,7 @@ func (t registryTarget) write(ctx context.Context, group string, list []entry) e
 	if res.Succeeded {
 		return nil
 	}
-	if len(res.Items[1].KVs) > 0 {
+	if !res.Items[1].Txn.Succeeded {
 		return classicError(group)
 	}
 	if len(res.Items[0].KVs) > 0 {

@@ -41,7 +41,7 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 		g := s.newGroupOffsets(name)
 		g.addCommits(found[name])
 		g.addKeys(keys.Parse(s.Root, name, listed[name]))
-		if note := g.route(byGroup[name], inKafka); note != "" && !g.classic { // Import refuses a classic group
+		if note := g.route(byGroup[name], inKafka); note != "" && !g.classic && !g.mixed { // Import refuses these
 			notes = append(notes, note)
 		}
 	}

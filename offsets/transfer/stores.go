@@ -111,6 +111,7 @@ type groupOffsets struct {
 	members    []string
 	classic    bool            // it has members of Kafka's group protocol
 	consumer   bool            // they form a consumer group (KIP-848)
+	mixed      bool            // it has such members beside registry members; classic is then unset
 	wanted     map[string]bool // topics that a member subscribes to
 	owners     map[registry.Partition]Owner
 	leases     map[registry.Partition]registry.LeaseID // of the owners
@@ -137,7 +138,7 @@ func (s Stores) load(ctx context.Context, group string) (*groupOffsets, error) {
 	if err != nil {
 		return nil, err
 	}
-	if g.classic {
+	if g.classic || g.mixed {
 		return nil, classicError(group)
 	}
 	return g, g.readTopic(ctx, s)
@@ -201,7 +202,8 @@ func readTopics(ctx context.Context, s Stores, revision int64) (map[string]regis
 
 func (g *groupOffsets) addKeys(keys *keys.Group) {
 	g.migration, g.movedAt = keys.Migration.Valid(), keys.Migration.ModRevision
-	g.classic = keys.Protocol.Key != ""
+	g.mixed = keys.Mixed.Key != ""
+	g.classic = keys.Protocol.Key != "" && !g.mixed
 	g.own, g.positions = keys.MemberStore(), keys.Positions(g.classic)
 	g.last, g.lastAt = keys.LastReset.Valid(), keys.LastReset.ModRevision
 	g.members = slices.SortedFunc(maps.Keys(keys.Members), func(a, b string) int { return strings.Compare(keys.Members[a].Key, keys.Members[b].Key) })
