@@ -215,9 +215,13 @@ func printMigrationStatus(w io.Writer, s *migrate.Status) {
 	fmt.Fprintln(w)
 	if len(s.Members) > 0 {
 		fmt.Fprintln(w)
-		row(w, "MEMBER", "STORES-IN", "FOLLOWS", "OBEYS")
+		row(w, "MEMBER", "STORES-IN", "FOLLOWS", "OBEYS", "KIND")
 		for _, m := range s.Members {
-			row(w, cell(m.ID), or(m.Storage, "unknown"), or(m.Follows, "-"), or(m.Obeys, "-"))
+			row(w, cell(m.ID), or(m.Storage, "unknown"), or(m.Follows, "-"), or(m.Obeys, "-"), m.Kind)
+		}
+		if s.Phase == registry.StorageDual {
+			fmt.Fprintln(w)
+			say(w, "%s left, %s; both kinds may join in this phase", safetext.Count(s.OldMembers, "old member"), safetext.Count(s.KafkaMembers, "Kafka client"))
 		}
 	}
 	fmt.Fprintln(w)

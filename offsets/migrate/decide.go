@@ -101,6 +101,9 @@ func (f Facts) StepOf(c Command) (step Step, ok bool) {
 	switch c {
 	case Migrate:
 		step = Step{To: registry.StorageTopic, Final: len(f.oldMemberIDs()) == 0 && !f.coordinated()}
+		if f.coordinated() && f.toward() == registry.StorageRegistry {
+			step.To = registry.StorageRegistry // a Kafka group enters phase dual by a rollback, so finish that
+		}
 	case Advance:
 		step = Step{To: registry.StorageTopic, Final: dual}
 	case Rollback:
@@ -174,7 +177,7 @@ func (f Facts) writes(store string, force Force) []Write {
 	var list []Write
 	for _, r := range f.Rows {
 		here, there := r.in(store)
-		if r.Gone || there.Problem != nil || there.Offset == offsets.None {
+		if r.Gone || f.handed[r.Partition] || there.Problem != nil || there.Offset == offsets.None {
 			continue
 		}
 		switch {

@@ -56,7 +56,10 @@ type Facts struct {
 	mixedAt      int64         // create revision of the mixed key, 0 if there is none
 	joining      []string      // consumers that wait for the coordinator to let them register
 	kafkaMembers []kafkaMember // by id
-	undescribed  bool          // the group has the protocol key, and kafkaMembers are unknown
+	// handed are the partitions that stand-ins own. The coordinator keeps both stores equal for
+	// them, and a copy could undo a rewind that has reached only one.
+	handed      map[registry.Partition]bool
+	undescribed bool // the group has the protocol key, and kafkaMembers are unknown
 
 	superseded map[registry.Partition]int64 // only Settle reads them
 }

@@ -22,7 +22,9 @@ var (
 // they please, by daemons that know the record late, and by a tool that is killed at any
 // call and run again: nothing that was acknowledged is lost for any reader, and nothing
 // is moved back.
-func TestRandomRuns(t *testing.T) {
+func TestRandomRuns(t *testing.T) { eachSeed(t, randomRun) }
+
+func eachSeed(t *testing.T, run func(*testing.T, uint64)) {
 	from, to := uint64(1), *runsFlag
 	if testing.Short() {
 		to = min(to, 100)
@@ -31,7 +33,7 @@ func TestRandomRuns(t *testing.T) {
 		from, to = *seedFlag, *seedFlag
 	}
 	for seed := from; seed <= to; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { randomRun(t, seed) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { run(t, seed) })
 	}
 }
 

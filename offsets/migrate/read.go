@@ -9,6 +9,7 @@ import (
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -104,6 +105,9 @@ func (m *Migrator) readMembers(ctx context.Context, f *Facts) error {
 			f.resets[k.Partition] = Value{Offset: k.Record.Offset, Revision: k.ModRevision}
 		}
 	}
+	if err := m.readHanded(ctx, f, g); err != nil {
+		return err
+	}
 	kv, err := m.get(ctx, m.Root.GroupConfig(f.Group), f.Revision)
 	if err != nil || kv == nil {
 		return err
@@ -169,6 +173,22 @@ func membersOf(g *keys.Group) []Member {
 	}
 	slices.SortFunc(list, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
 	return list
+}
+
+// readHanded finds the partitions of a mixed group's Kafka members.
+func (m *Migrator) readHanded(ctx context.Context, f *Facts, g *keys.Group) error {
+	if f.mixedAt == 0 {
+		return nil
+	}
+	owners, _, err := registry.List(ctx, m.Store, g.Paths.Owners(), f.Revision)
+	if err != nil {
+		return err
+	}
+	f.handed = map[registry.Partition]bool{}
+	for _, k := range keys.Parse(m.Root, f.Group, owners).Owners {
+		_, _, f.handed[k.Partition] = rebalance.ParseThread(k.Record, func(id string) bool { return g.Members[id].Record.StandIn != nil })
+	}
+	return nil
 }
 
 // standInsOf returns the Kafka members of a mixed group.

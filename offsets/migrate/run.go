@@ -127,7 +127,7 @@ func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) 
 	step, any := f.StepOf(c)
 	r := newResult(f, step, o.DryRun)
 	switch {
-	case c == Migrate && f.toward() == registry.StorageRegistry:
+	case c == Migrate && step.To == registry.StorageTopic && f.toward() == registry.StorageRegistry:
 		r.refuse(Refusal{ByPhase, "the group is on its way back to the registry: turn it around with advance, or finish with rollback"})
 		return r, r.err()
 	case !any && f.TopicErr != nil:

@@ -25,6 +25,9 @@ type Status struct {
 	Notes      []string          `json:"notes"` // further advice for the operator
 	// TopicError, if set, says why the offsets in the topic are unknown.
 	TopicError string `json:"topic_error,omitempty"`
+	// OldMembers counts the Members that are in the registry, and KafkaMembers the Kafka clients.
+	OldMembers   int `json:"old_members"`
+	KafkaMembers int `json:"kafka_members"`
 }
 
 // MemberStatus is where a live consumer keeps its offsets.
@@ -36,6 +39,8 @@ type MemberStatus struct {
 	Problem *string `json:"problem"`
 	// ZooKeeper is set if the member has registered through ZooKeeper's protocol.
 	ZooKeeper bool `json:"zookeeper,omitempty"`
+	// Kind is zookeeper or muster for an old member, and classic or consumer for a Kafka client.
+	Kind string `json:"kind"`
 }
 
 // The values of PartitionStatus.Ahead, besides the names of the stores.
@@ -98,6 +103,10 @@ func (f Facts) status(now time.Time) *Status {
 	for _, m := range f.Members {
 		s.Members = append(s.Members, f.memberStatus(m))
 	}
+	for _, m := range f.kafkaMembers { // their coordinator follows the record for them
+		s.Members = append(s.Members, MemberStatus{ID: m.id, Kind: m.kind, Storage: new(f.Phase()), Follows: new(true), Obeys: new(true)})
+	}
+	s.OldMembers, s.KafkaMembers = len(f.Members), len(f.kafkaMembers)
 	for _, r := range f.Rows {
 		s.Partitions = append(s.Partitions, f.partitionStatus(r))
 	}
@@ -114,9 +123,9 @@ func (f Facts) status(now time.Time) *Status {
 }
 
 func (f Facts) memberStatus(m Member) MemberStatus {
-	s := MemberStatus{ID: m.ID, ZooKeeper: m.zooKeeper}
+	s := MemberStatus{ID: m.ID, ZooKeeper: m.zooKeeper, Kind: "muster"}
 	if m.zooKeeper {
-		m.Storage = f.zooKeeperStorage()
+		s.Kind, m.Storage = "zookeeper", f.zooKeeperStorage()
 	}
 	if m.Problem != nil {
 		text := m.Problem.Error()

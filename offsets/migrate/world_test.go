@@ -40,6 +40,7 @@ type world struct {
 	acked   map[int32]int64
 	last    map[int32]int64
 	named   int
+	mixed   *mixedWorld // if set, it acts and checks instead
 
 	quiet       bool // nothing happens between the calls of the tool
 	crash       float64
@@ -179,6 +180,10 @@ func (w *world) read(phase string, n int32) int64 {
 // check compares what every reader would find with what was acknowledged.
 func (w *world) check() {
 	w.t.Helper()
+	if w.mixed != nil {
+		w.mixed.check()
+		return
+	}
 	phases := map[string]string{w.record().phase: "the record"}
 	for id, m := range w.members {
 		phases[m.phase] = id
@@ -209,6 +214,10 @@ func (w *world) note(format string, args ...any) {
 
 // act lets something happen.
 func (w *world) act() {
+	if w.mixed != nil {
+		w.mixed.act()
+		return
+	}
 	switch w.rng.IntN(14) {
 	case 0:
 		w.join()
