@@ -1,7 +1,6 @@
 package page
 
 import (
-	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -29,10 +28,10 @@ func newCommands(endpoints []string, root registry.Root) commands {
 		public = append(public, e[strings.LastIndexByte(e, '@')+1:]) // without a scheme, Parse finds no user
 	}
 	if len(public) > 0 && !slices.Contains(public, defaultEndpoint) {
-		c.flags += " --etcd-endpoints " + shellWord(strings.Join(public, ","))
+		c.flags += " --etcd-endpoints " + safetext.ShellWord(strings.Join(public, ","))
 	}
 	if root.String() != "/" {
-		c.flags += " --registry-root " + shellWord(root.String())
+		c.flags += " --registry-root " + safetext.ShellWord(root.String())
 	}
 	return c
 }
@@ -47,37 +46,7 @@ func (c commands) on(words, argument string) string {
 		return ""
 	case strings.HasPrefix(argument, "-"), slices.Contains([]string{"help", "status", "advance", "rollback"}, argument):
 		// The command line would take it for a flag or a subcommand.
-		return c.plain(words) + " -- " + shellWord(argument)
+		return c.plain(words) + " -- " + safetext.ShellWord(argument)
 	}
-	return "muster " + words + " " + shellWord(argument) + c.flags
-}
-
-// shellWord quotes s for a POSIX shell. The result has no character that a terminal would
-// interpret or that could disguise the command, except for newlines at the end of s.
-func shellWord(s string) string {
-	if s != "" && !strings.ContainsFunc(s, needsQuotes) {
-		return s
-	}
-	// Command substitution drops final newlines, so those can only be written as they are.
-	head := strings.TrimRight(s, "\n")
-	if safetext.Escape(head) == head {
-		return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-	}
-	var format strings.Builder // dash has no $'…'
-	for i, b := range []byte(head) {
-		if needsQuotes(rune(b)) || i == 0 && b == '-' {
-			fmt.Fprintf(&format, `\%03o`, b)
-		} else {
-			format.WriteByte(b)
-		}
-	}
-	word := `"$(printf '` + format.String() + `')"`
-	if head != s {
-		word += "'" + s[len(head):] + "'"
-	}
-	return word
-}
-
-func needsQuotes(r rune) bool {
-	return !('a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || strings.ContainsRune("_-./:,@", r))
+	return "muster " + words + " " + safetext.ShellWord(argument) + c.flags
 }

@@ -148,7 +148,7 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 		}
 		r := partitionRow{Topic: name(p.Topic), Partition: p.Partition, Owner: labels.ofOwner(p), Offset: p.Offset, End: p.LogEnd,
 			Lag: p.Lag, Since: millis(p.Since), Stalled: stalls[partition{p.Topic, p.Partition}], Problem: text(orZero(p.Why))}
-		r.Command = v.commands.on("groups history --partition="+shellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
+		r.Command = v.commands.on("groups history --partition="+safetext.ShellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
 		rows = append(rows, row{fmt.Sprint(url.QueryEscape(p.Topic), "/", p.Broker, "/", p.Partition), r})
 	}
 	return rows

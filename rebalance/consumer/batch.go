@@ -3,9 +3,9 @@ package consumer
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/internal/rawfetch"
 	"github.com/muster-io/muster/registry"
 )
@@ -119,7 +119,7 @@ func (d *driver) stopAt(o *delivery, fetch uint64, bad *BatchError) bool {
 	}
 	d.log.Error("partition stopped at an unreadable batch", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", bad,
 		"to_skip", fmt.Sprintf("muster offsets reset %s --topic %s:%d --to-offset %d --execute",
-			shellWord(d.c.cfg.Group), o.Partition.Topic, o.Partition.Number, bad.Next))
+			safetext.ShellWord(d.c.cfg.Group), o.Partition.Topic, o.Partition.Number, bad.Next))
 	o.unreadable.Store(bad)
 	defer o.unreadable.Store(nil)
 	retry := time.After(refetchPause)
@@ -140,12 +140,4 @@ func (d *driver) stopAt(o *delivery, fetch uint64, bad *BatchError) bool {
 			return false
 		}
 	}
-}
-
-// shellWord quotes a name for a shell, unless it is plain.
-func shellWord(name string) string {
-	if registry.ValidateTopicName(name) == nil {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }
