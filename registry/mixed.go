@@ -21,3 +21,13 @@ func (g GroupPaths) Joinings() string { return g.base + "/joining/" }
 // Joining returns the key by which a consumer asks the coordinator to let it register. The key
 // has the consumer's lease. Its value is empty, or the reason why the coordinator refuses.
 func (g GroupPaths) Joining(consumer string) string { return g.Joinings() + element(consumer) }
+
+// InDual reports whether a read of [GroupPaths.Migration] has found the phase in which a group may be mixed.
+func InDual(found []KV) bool {
+	for _, kv := range found {
+		if rec, err := ParseMigration(kv); err == nil {
+			return rec.Phase == StorageDual
+		}
+	}
+	return false
+}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/admission"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -22,10 +23,12 @@ const (
 // explainRefusal adds who is in the group, and the way out, to a registry.ErrGroupProtocol.
 // It returns other errors unchanged.
 func (cl *client) explainRefusal(ctx context.Context, group string, err error) error {
-	if !errors.Is(err, registry.ErrGroupProtocol) {
+	refusal, refused := errors.AsType[admission.Refusal](err)
+	if !refused {
 		return err
 	}
-	return fmt.Errorf("cannot join group %s: %w%s", safetext.Name(group), registry.ErrGroupProtocol, refusalDetails(cl.describeBriefly(ctx, group)))
+	return fmt.Errorf("cannot join group %s: %w%s; %s", safetext.Name(group), registry.ErrGroupProtocol,
+		refusalDetails(cl.describeBriefly(ctx, group)), safetext.Escape(string(refusal)))
 }
 
 func (cl *client) describeBriefly(ctx context.Context, group string) groupapi.Classic {

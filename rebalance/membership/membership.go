@@ -329,7 +329,7 @@ var ErrLeftBehind = errors.New("stopped before all work had finished; its partit
 // Run returns an error if it cannot join, or cannot leave cleanly; the member's keys then
 // disappear with its lease. The error is [ErrLeftBehind] if a Drain did not return in time.
 // It wraps [registry.ErrGroupProtocol] if the group is a Kafka group with members when this
-// member registers, at the start or after a lost session.
+// member registers, at the start or after a lost session, unless it is in phase dual and admits it.
 //
 // When Run returns, each ownership has ended with a call of Revoked or Lost, and w gets no
 // more calls.

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/admission"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -153,7 +154,7 @@ func (m *Membership) register(s *registry.Session, lost int64) {
 			return
 		}
 		if errors.Is(err, registry.ErrGroupProtocol) {
-			m.post(m.barred)
+			m.post(func() { m.barred(err) })
 			return
 		}
 		var held *registry.HeldError
@@ -180,20 +181,28 @@ func (m *Membership) registerOnce(ctx context.Context, s *registry.Session, valu
 			return reg, fmt.Errorf("register: %w", err)
 		}
 	}
-	return registry.Register(ctx, m.store, s, m.group.ID(m.cfg.ID), value)
+	for {
+		reg, err = registry.Register(ctx, m.store, s, m.group.ID(m.cfg.ID), value)
+		if !errors.Is(err, registry.ErrGroupProtocol) {
+			return reg, err
+		}
+		if err := admission.Ask(ctx, m.store, m.cfg.Root, m.cfg.Group, m.cfg.ID, s.Lease()); err != nil {
+			return reg, err
+		}
+	}
 }
 
-// barred stops a member because the group is now a Kafka group with members. This applies to
+// barred stops a member because the group is a Kafka group that refuses it. This applies to
 // a member that has lost its registration too: if it waited, it would take over the group
 // whenever the Kafka members all restart. They already read its partitions, so the partitions
 // are reported as lost instead of being drained.
-func (m *Membership) barred() {
+func (m *Membership) barred(refusal error) {
 	m.registered = false
-	m.leave(m.barredError())
+	m.leave(m.barredError(refusal))
 }
 
-func (m *Membership) barredError() error {
-	return fmt.Errorf("cannot join group %s: %w", m.cfg.Group, registry.ErrGroupProtocol)
+func (m *Membership) barredError(refusal error) error {
+	return fmt.Errorf("cannot join group %s: %w", m.cfg.Group, refusal)
 }
 
 // checkProtocol refuses a barred member before it writes or logs anything. It ignores a
@@ -201,8 +210,8 @@ func (m *Membership) barredError() error {
 func (m *Membership) checkProtocol(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
-	if kv, _, _ := registry.GetKey(ctx, m.store, m.group.Protocol()); kv != nil {
-		return m.barredError()
+	if _, err := admission.Check(ctx, m.store, m.cfg.Root, m.cfg.Group); errors.Is(err, registry.ErrGroupProtocol) {
+		return m.barredError(err)
 	}
 	return nil
 }

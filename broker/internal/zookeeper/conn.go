@@ -33,6 +33,7 @@ type conn struct {
 	offsetsRead map[string]int64 // before a claim, by owner key
 	inherited   map[string]bool  // the directories of offsets for which InheritOffsets was called
 	startup     startup
+	try         try
 
 	writing sync.Mutex
 	spare   encoder // guarded by writing

@@ -188,14 +188,19 @@ func (c *conn) confirmClaim(claim result, revocable bool) error {
 	}
 	read, ok := c.offsetsRead[claim.node.path]
 	delete(c.offsetsRead, claim.node.path)
-	if !ok || !revocable {
+	if !ok && c.try.group == "" || !revocable {
 		return nil
 	}
 	r.mu.Lock()
 	z := t.znode(t.root.Group(at.Group).Offset(at.Partition))
-	err := c.readOffset(&z)
+	var err error
+	changed := c.committedSinceTry(z)
+	if ok {
+		err = c.readOffset(&z)
+		changed = z.offset() != read
+	}
 	r.mu.Unlock()
-	if err != nil || z.offset() == read {
+	if err != nil || !changed {
 		return err
 	}
 	if _, err := r.submit(c.ctx, &c.session, operation{op: opDelete, wirePath: claim.wirePath, version: anyVersion}); err != nil {

@@ -91,6 +91,12 @@ func (c *conn) multi(req *request) error {
 
 func (c *conn) write(items ...operation) ([]result, error) {
 	results, err := c.replica.submit(c.ctx, &c.session, items...)
+	for err == errKafkaGroup {
+		if err := c.askToJoin(items[len(results)]); err != nil {
+			return results, err
+		}
+		results, err = c.replica.submit(c.ctx, &c.session, items...)
+	}
 	if err == errNoNode {
 		shown, err := c.isShown(items[len(results)])
 		if err != nil {
@@ -131,9 +137,14 @@ func (c *conn) read(req *request) error {
 	defer r.mu.Unlock()
 	z := t.znode(t.resolve(req.wirePath))
 	if g := t.inGroup(z.path); g.dir == "offsets" && g.isPartition() && !children {
+		if err := c.awaitStandIn(g, &z); err != nil {
+			return err
+		}
 		if err := c.readOffset(&z); err != nil {
 			return err
 		}
+	} else if g.dir == "ids" && g.name != "" && req.op == opGetData {
+		c.noteTry(g.group)
 	}
 	if !z.exists && req.op == opGetChildren && !req.watch {
 		if names, ok := t.listMissing(z.path); ok {

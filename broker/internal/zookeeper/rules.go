@@ -49,7 +49,9 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	case t.takesPosition(z):
 		p.require(registry.CreatedAt(protocol, t.znode(protocol).czxid))
 	case t.hasKafkaMembers(g.group):
-		return errNoAuth.because("%v; stop them, or use another group.id", registry.ErrGroupProtocol)
+		return errKafkaGroup
+	case at.Kind == registry.KindMember && o.op.creates() && t.standIns(g.group) != 0 && !canMix(o.data):
+		return errOwnRule
 	// No protocol key is created while the group has a member, which an owner is.
 	case at.Kind != registry.KindOffset || p.peek(t.root.Group(at.Group).Owner(at.Partition)).lease != s.id:
 		p.require(registry.Absent(protocol))

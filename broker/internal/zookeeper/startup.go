@@ -50,7 +50,7 @@ func (c *conn) delayRefusal(o operation, outcome error) error {
 		s.members, s.since = members, time.Now()
 	}
 	// Other clients read the offset after their claim, and may not take a ping's reply out of order.
-	if _, read := c.offsetsRead[owner.path]; !read || !owner.exists || owner.lease == c.id || time.Since(s.since) < firstTry {
+	if _, read := c.offsetsRead[owner.path]; !read && c.try.group == "" || !owner.exists || owner.lease == c.id || time.Since(s.since) < firstTry {
 		return outcome
 	}
 	if err := c.answerPingsWhile(func() bool {

@@ -35,6 +35,8 @@ type Facts struct {
 	DualCommit bool
 	// KafkaGroup means that the group has Kafka members. For a Tool, its last members count too.
 	KafkaGroup bool
+	// Mixed means that the group has members of both kinds.
+	Mixed bool
 	// Own is the store that the partition's member commits to, named like a phase, or empty.
 	Own string
 

@@ -22,6 +22,8 @@ type Stores struct {
 	// OldKey means that it also replaces an offset key that exists, if the group has no members.
 	// Otherwise the next members could start at that older commit.
 	OldKey bool
+	// Copy means that the registry gets what the coordinator has accepted for the topic.
+	Copy bool
 }
 
 // Route returns the stores that a commit goes to.
@@ -36,6 +38,8 @@ func Route(by Writer, f Facts) Stores {
 		return Stores{Topic: true}
 	case by == ByTool:
 		return Stores{Topic: true, OldKey: f.in(inTopic) && f.Automatic}
+	case f.Mixed:
+		return Stores{Topic: true, Copy: true}
 	case both:
 		return Stores{Registry: true, Topic: true}
 	case by == ByVersion0 && !f.in(inTopic):

@@ -48,6 +48,9 @@ type Options struct {
 	// OnOffsetKey, if not nil, is called when a Follower of all groups finds an offset or a reset
 	// of a group, or sees it change. It must not block.
 	OnOffsetKey func(group string)
+	// OnKey is like OnOffsetKey for topics, and for the other keys of groups but their history and
+	// protocol key. The View may not show the change yet.
+	OnKey func(registry.Location)
 	// Guard, if not nil, contains a panic of the evaluation, which then starts again for all
 	// groups. The View goes on meanwhile.
 	Guard *contain.Guard
@@ -138,7 +141,7 @@ func Open(ctx context.Context, st registry.Store, o Options, report func(Update)
 	f := &Follower{o: o, groups: map[string]*group{}, lanes: lanes.New(maxRest)}
 	prefixes := []string{o.Root.Topics(), o.Root.Groups()}
 	if o.Group == "" {
-		o.View.Keep = tellOffsetKeys(o.Root, o.OnOffsetKey, Keep(o.Root))
+		o.View.Keep = tellOffsetKeys(o.Root, o.OnOffsetKey, keepAndTell(o.Root, o.OnKey))
 	} else {
 		prefixes = slices.Concat(prefixes[:1], picturePrefixes(o.Root.Group(o.Group)), o.Extra)
 	}
@@ -168,7 +171,9 @@ func picturePrefixes(g registry.GroupPaths) []string {
 }
 
 // Keep returns the filter of the keys that a Follower of all groups needs.
-func Keep(root registry.Root) func(key string) bool {
+func Keep(root registry.Root) func(key string) bool { return keepAndTell(root, nil) }
+
+func keepAndTell(root registry.Root, tell func(registry.Location)) func(key string) bool {
 	prefix, sessions := root.Groups(), keys.ZooKeeperSessionPrefix(root)
 	return func(key string) bool {
 		if path, ok := strings.CutPrefix(key, prefix); ok { // most keys end here, unparsed
@@ -180,6 +185,9 @@ func Keep(root registry.Root) func(key string) bool {
 			return true
 		}
 		at := root.Locate(key)
+		if tell != nil && at.Problem == nil {
+			tell(at)
+		}
 		return inPicture(at) || at.Kind == registry.KindStorage // for Roster.Keys
 	}
 }

@@ -32,8 +32,9 @@ type Roster struct {
 	Guard *contain.Guard // as in Options; set it before Run
 	// Lags, if set, reports whether the store is known to show the past. Set it before Run.
 	Lags func() bool
-	// OnOffsetKey is as in Options. Set it before Run.
+	// OnOffsetKey and OnKey are as in Options. Set them before Run.
 	OnOffsetKey func(group string)
+	OnKey       func(registry.Location)
 
 	store  registry.Store
 	o      Options
@@ -63,7 +64,7 @@ func (r *Roster) Run(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
-	r.o.Guard, r.o.OnOffsetKey = r.Guard, r.OnOffsetKey
+	r.o.Guard, r.o.OnOffsetKey, r.o.OnKey = r.Guard, r.OnOffsetKey, r.OnKey
 	for ok := true; ok; ok = pause.Sleep(ctx, time.Second) {
 		limited, cancel := context.WithTimeout(ctx, openTimeout)
 		f, err := Open(limited, r.store, r.o, r.observe)

@@ -79,6 +79,11 @@ func int64Tag(number uint32, v *int64) tag {
 	return tag{number, *v != 0, func(c *codec) { c.int64(v) }}
 }
 
+// flagTag has no content: it is present if v is true.
+func flagTag(number uint32, v *bool) tag {
+	return tag{number, *v, func(*codec) { *v = true }}
+}
+
 // tags ends a struct. known is in ascending order; other tags are skipped.
 func (c *codec) tags(known ...tag) {
 	if c.in != nil {

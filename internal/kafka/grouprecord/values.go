@@ -14,11 +14,12 @@ type Group struct {
 	Epoch        int32
 	MetadataHash int64 // of the subscribed topics
 	EmptySince   int64 // when the last member left, in Unix ms; 0 if unknown
+	Mixed        bool  // its members have stand-ins in the registry
 }
 
 func (v *Group) code(c *codec) {
 	c.int32(&v.Epoch)
-	c.tags(int64Tag(0, &v.MetadataHash), int64Tag(tagEmptySince, &v.EmptySince))
+	c.tags(int64Tag(0, &v.MetadataHash), int64Tag(tagEmptySince, &v.EmptySince), flagTag(private.TagMixed, &v.Mixed))
 }
 
 // Member is the value of TypeMember.

@@ -25,9 +25,12 @@ const (
 	TagProducer = 10032 // Metadata; see behind.Producer
 )
 
-// TagEmptySince is a tagged field of a group's record in OffsetsTopic; see package grouprecord.
+// The tagged fields of a group's record in OffsetsTopic; see package grouprecord.
 // Records and requests number their fields separately.
-const TagEmptySince = 10021
+const (
+	TagEmptySince = 10021
+	TagMixed      = 10022
+)
 
 // The client ids by which a daemon recognizes Muster's own clients.
 const (

@@ -62,7 +62,7 @@ func (s *step) queueJoin(r queuedJoin) {
 // advanceClaim starts the claim or release that the group needs.
 func (s *step) advanceClaim() {
 	switch g := s.g; {
-	case g.claim == claiming || g.claim == releasing:
+	case g.claim == claiming || g.claim == releasing || g.mixed != nil:
 	case g.hasQueuedJoins():
 		g.claim, s.out.Claim = claiming, true
 	case g.claim != unclaimed && g.idle() && g.write == written && g.retry == never:
@@ -71,12 +71,17 @@ func (s *step) advanceClaim() {
 }
 
 // Claimed handles the end of a claim. An error that wraps kerr.InconsistentGroupProtocol means
-// that the group has members in the registry.
+// that the group has members in the registry, and ErrMixed that it may join them.
 func (m *Machine) Claimed(name string, err error, now time.Time) Output {
 	s := m.begin(name, now)
 	g := s.g
 	g.claim = claimed
-	if errors.Is(err, kerr.InconsistentGroupProtocol) {
+	refused := errors.Is(err, kerr.InconsistentGroupProtocol)
+	if err == ErrMixed {
+		err = s.mix()
+		refused = err != nil
+	}
+	if refused {
 		s.evict()
 	} else if err != nil {
 		err = fmt.Errorf("%w: %w", kerr.CoordinatorNotAvailable, err)
@@ -133,7 +138,7 @@ func (m *Machine) Audit(name string, hasKey bool, now time.Time) Output {
 		s.g = m.addGroup(name)
 	}
 	switch g := s.g; {
-	case g == nil:
+	case g == nil || g.mixed != nil:
 	case hasKey && g.claim == unclaimed:
 		g.claim = claimUnknown
 	case !hasKey && g.claim == claimed && g.occupied():

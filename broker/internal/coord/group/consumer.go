@@ -264,6 +264,9 @@ func (s *step) advanceConsumerGroup() {
 			s.due(next)
 		}
 	}
+	if g.mixed != nil {
+		s.answerHeldJoins(false)
+	}
 	s.wakeHeld()
 	s.startResolution()
 

@@ -127,12 +127,19 @@ func (s *step) joinAsClassic(r *joinRequest) error {
 		s.refreshTopics()
 		s.assignIfDue()
 		s.reconcile(mb, mb.epoch, s.ownedPartitions(&meta))
-		mb.expires, mb.syncing, mb.resend = s.after(millis(in.sessionMs)), true, false
-		s.await(mb)
+		s.awaitSync(mb)
+		if s.holdJoin(mb, r.call, resp) {
+			return nil
+		}
 	}
 	resp.Generation = mb.epoch
 	s.answerWritten(r.call, resp)
 	return nil
+}
+
+func (s *step) awaitSync(mb *consumer) {
+	mb.expires, mb.syncing, mb.resend = s.after(s.sessionTimeout(mb)), true, false
+	s.await(mb)
 }
 
 // identifyClassic returns the classic member that sent a request in a generation.
@@ -194,20 +201,25 @@ func (m *Machine) encodeAssignment(c *consumerGroup, list []grant, version int16
 }
 
 // mustRejoin reports whether a classic member's next JoinGroup would move it on.
-func (c *consumerGroup) mustRejoin(mb *consumer) bool {
+func (g *group) mustRejoin(mb *consumer) bool {
+	c := g.consumer
+	if g.mixed != nil && mb.epoch == c.targetEpoch && mb.state == grouprecord.Unreleased {
+		// No timeout removes a member in the registry that keeps a partition, so do not wait for all.
+		return slices.ContainsFunc(mb.target, func(p partition) bool { return g.available(mb, p) })
+	}
 	taken := func(p partition) bool { return c.owners[p] != nil && c.owners[p] != mb }
 	return mb.epoch < c.targetEpoch || mb.state == grouprecord.Unrevoked || mb.state == grouprecord.Unreleased && !slices.ContainsFunc(mb.target, taken)
 }
 
 // heartbeatAsClassic handles Heartbeat in a consumer group.
-func (m *Machine) heartbeatAsClassic(c *consumerGroup, req *kmsg.HeartbeatRequest, now time.Time) error {
-	mb, err := c.identifyClassic(req.Generation, req.MemberID, req.InstanceID)
+func (m *Machine) heartbeatAsClassic(g *group, req *kmsg.HeartbeatRequest, now time.Time) error {
+	mb, err := g.consumer.identifyClassic(req.Generation, req.MemberID, req.InstanceID)
 	if err != nil {
 		return err
 	}
 	mb.heard = m.instant(now)
 	mb.expires = mb.heard + instant(millis(mb.classic.SessionTimeoutMs))
-	if c.mustRejoin(mb) {
+	if g.mustRejoin(mb) {
 		return kerr.RebalanceInProgress
 	}
 	return nil

@@ -132,6 +132,8 @@ func (s *step) checkSize(members int) error {
 	switch {
 	case members >= s.cfg.Consumer.MaxSize:
 		return refusal(kerr.GroupMaxSizeReached, "the group has reached --group-consumer-max-size, which is %d", s.cfg.Consumer.MaxSize)
+	case members >= maxMixedMembers && s.isMixed():
+		return refusal(kerr.GroupMaxSizeReached, "the mixed group has reached the limit of %d Kafka clients", maxMixedMembers)
 	case members >= maxMembers:
 		return refusal(kerr.GroupMaxSizeReached, "the group has reached the limit of %d members", maxMembers)
 	}

@@ -47,6 +47,9 @@ func (s *step) removeConsumer(mb *consumer, cause Cause, event string) {
 	s.stopGrants(mb, slices.Collect(mb.partitions), stopped)
 	s.dropConsumer(mb)
 	s.noteChange(cause, mb.id, event)
+	if s.isMixed() {
+		s.g.mixed.noteDeparture(mb, cause)
+	}
 	if len(mb.target) > 0 {
 		c.departed = append(c.departed, assignor.Member{ID: mb.id, Target: mb.target})
 	}

@@ -59,6 +59,11 @@ func (s *step) checkProfile(mb *consumer, p profile, regexErr error) error {
 // checkTopics returns an error unless the group can take on some topics, and grow by further
 // bytes. The first member that subscribes to topics may get all of their partitions.
 func (s *step) checkTopics(names []string, growth int) error {
+	if s.isMixed() {
+		if err := checkMixedTopics(names); err != nil {
+			return err
+		}
+	}
 	assignment := maxMemberString
 	for _, name := range names {
 		if s.g != nil && s.g.consumer != nil && s.g.consumer.subscribed[name] > 0 {

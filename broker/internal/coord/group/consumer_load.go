@@ -74,6 +74,9 @@ func (s *step) restoreConsumerGroup(records map[recordID]loadedRecord) {
 		c.unverified = true
 		if len(c.members) > 0 {
 			g.claim, g.since = claimed, cmp.Or(c.targetTime, -1)
+			if v.Mixed {
+				g.mixed = &mixedGroup{}
+			}
 			s.nameFormerTopics()
 		} else {
 			s.depopulate()

@@ -59,3 +59,9 @@ func (mb *consumer) staleEpoch() error {
 	}
 	return kerr.StaleMemberEpoch
 }
+
+// HasConsumer reports whether an existing group is a consumer group with that member.
+func (m *Machine) HasConsumer(name, id string) bool {
+	c := m.groups[name].consumer
+	return c != nil && c.member(id) != nil
+}

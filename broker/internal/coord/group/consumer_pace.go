@@ -76,6 +76,9 @@ type pace struct {
 // nextInterval chooses the interval that a member is told now.
 func (s *step) nextInterval(mb *consumer) time.Duration {
 	c, cfg, long := s.g.consumer, &s.cfg.Consumer, s.settings().HeartbeatInterval
+	if s.isMixed() || s.env.MayMix != nil && s.env.MayMix(s.g.name) {
+		long = min(long, mixedInterval)
+	}
 	short := max(cmp.Or(cfg.RebalanceHeartbeatInterval, holdPause), time.Duration(len(c.members))*intervalPerMember)
 	if mb.software == librdkafka {
 		short = max(short, librdkafkaInterval)

@@ -52,7 +52,7 @@ func (s *step) reconcile(mb *consumer, stated int32, owned []partition) {
 		s.stopGrants(mb, revoke, s.now)
 		c.release(revoke)
 		mb.deadline = never
-		added, state := c.acquire(mb)
+		added, state := s.g.acquire(mb)
 		s.startGrants(mb, added)
 		if len(added) > 0 {
 			mb.assigned, mb.resend, mb.ackDue = sortGrants(slices.Concat(keep, added)), true, s.now+instant(ackWait)
@@ -84,10 +84,13 @@ func (mb *consumer) noteAck(owned []partition) {
 }
 
 // acquire takes the free partitions of a member's target, and returns them with its next state.
-func (c *consumerGroup) acquire(mb *consumer) (added []grant, state grouprecord.State) {
+func (g *group) acquire(mb *consumer) (added []grant, state grouprecord.State) {
+	c := g.consumer
 	for _, p := range mb.target {
 		switch owner := c.owners[p]; {
 		case owner == mb || !c.subscribes(mb, p):
+		case g.mixed.withholds(mb, p):
+			state = grouprecord.Unreleased
 		case owner != nil:
 			c.wanted[p], state = mb, grouprecord.Unreleased
 		default:

@@ -55,7 +55,7 @@ func (a *Assignment) Run() { a.result = assignor.Assign(a.assignor, a.members, a
 // returns when it will not be.
 func (s *step) assignIfDue() instant {
 	g, c := s.g, s.g.consumer
-	if g.generation == c.targetEpoch && !c.unverified || c.assigning != nil {
+	if g.generation == c.targetEpoch && !c.unverified || c.assigning != nil || g.mixed != nil {
 		return never
 	}
 	interval := s.settings().AssignmentInterval

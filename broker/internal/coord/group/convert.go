@@ -35,9 +35,10 @@ func (g *group) currentProtocol(mb *member) string {
 	return mb.protocols[0].name
 }
 
-// checkUpgrade returns an error unless a classic group with members can become a consumer
-// group for the client that sent h.
-func (s *step) checkUpgrade(h *ConsumerHeartbeat) error {
+const cooperativeSticky = "cooperative-sticky"
+
+// checkConvertible returns an error unless a classic group with members can become a consumer group.
+func (s *step) checkConvertible() error {
 	g := s.g
 	refuse := func(format string, args ...any) error {
 		return refusal(kerr.GroupIDNotFound, "the classic group has members and cannot be converted: "+format, args...)
@@ -61,10 +62,19 @@ func (s *step) checkUpgrade(h *ConsumerHeartbeat) error {
 			return refuse("%v", err)
 		case len(mb.assignment) > 0 && unreadable != nil:
 			return refuse("the assignment of member %q cannot be read", mb.id)
-		case len(a.UserData) > 0 && g.protocol != "cooperative-sticky": // librdkafka's only remembers the owners there
+		case len(a.UserData) > 0 && g.protocol != cooperativeSticky: // librdkafka's only remembers the owners there
 			return refuse("its assignor %.64q passes user data to the members", g.protocol)
 		}
 	}
+	return nil
+}
+
+// checkUpgrade is checkConvertible for the client that sent h.
+func (s *step) checkUpgrade(h *ConsumerHeartbeat) error {
+	if err := s.checkConvertible(); err != nil {
+		return err
+	}
+	g := s.g
 	var place *member
 	if h.instance != nil {
 		place = g.static[*h.instance]
@@ -78,7 +88,7 @@ func (s *step) checkUpgrade(h *ConsumerHeartbeat) error {
 	return nil
 }
 
-// upgrade converts a classic group that has passed checkUpgrade.
+// upgrade converts a classic group that has passed checkConvertible.
 func (s *step) upgrade(joiner string) {
 	g := s.g
 	members, protocols, stable := slices.Clone(g.members), make([]string, len(g.members)), g.state == Stable
@@ -143,7 +153,7 @@ func (c *consumerGroup) adopt(mb *consumer, list []partition) {
 // canDowngrade reports whether a consumer group is to become a classic one.
 func (s *step) canDowngrade() bool {
 	c := s.g.consumer
-	if c.classic == 0 || c.classic < len(c.members) || c.classic > s.cfg.MaxSize || !s.cfg.Consumer.MigrationPolicy.allows(MigrationDowngrade) {
+	if s.isMixed() || c.classic == 0 || c.classic < len(c.members) || c.classic > s.cfg.MaxSize || !s.cfg.Consumer.MigrationPolicy.allows(MigrationDowngrade) {
 		return false
 	}
 	bytes := 0

@@ -19,6 +19,7 @@ type Summary struct {
 	Joining      bool           // a client waits for the claim, or has a pending id
 	Kind         groupkind.Kind // in a consumer-protocol group, Generation is the epoch
 	Since        time.Time      // when it entered its state; zero if unknown
+	Mixed        bool           // it shares its partitions with members in the registry
 }
 
 func (g *group) summary() Summary {
@@ -26,7 +27,7 @@ func (g *group) summary() Summary {
 	if g.consumer != nil {
 		s.Kind, s.Members = groupkind.Consumer, len(g.consumer.members)
 	}
-	s.Since = fromMillis(g.since)
+	s.Since, s.Mixed = fromMillis(g.since), g.mixed != nil
 	return s
 }
 
@@ -71,7 +72,8 @@ type Description struct {
 
 	MemberDetails []MemberDetails // for each of Members
 
-	Kind groupkind.Kind
+	Kind  groupkind.Kind
+	Mixed bool // it has further members in the registry
 
 	// These describe a consumer group.
 	AssignmentEpoch int32
@@ -87,7 +89,7 @@ func (m *Machine) Describe(name string) (Description, bool) {
 	if g == nil {
 		return Description{}, false
 	}
-	d := Description{DescribeGroupsResponseGroup: kmsg.NewDescribeGroupsResponseGroup(), Generation: g.generation, Joining: len(g.pending)}
+	d := Description{DescribeGroupsResponseGroup: kmsg.NewDescribeGroupsResponseGroup(), Generation: g.generation, Joining: len(g.pending), Mixed: g.mixed != nil}
 	if g.waiting != nil {
 		d.Joining += len(g.waiting.joins)
 	}

@@ -168,7 +168,7 @@ func (s *step) consumerValue(id recordID) grouprecord.Value {
 	}
 	switch mb := c.member(id.name); {
 	case id.kind == grouprecord.TypeGroup:
-		v := &grouprecord.Group{Epoch: g.generation}
+		v := &grouprecord.Group{Epoch: g.generation, Mixed: g.mixed != nil && len(c.members) > 0}
 		if len(c.members) == 0 {
 			v.EmptySince = max(g.since, 0)
 		}

@@ -40,6 +40,7 @@ type group struct {
 	waiting *waiters
 
 	consumer  *consumerGroup // nil for a classic group
+	mixed     *mixedGroup    // nil unless it has stand-ins, or is about to
 	dirty     *dirtyRecords
 	transfers *transferLog
 

@@ -88,6 +88,12 @@ func (r *joinRequest) resume(s *step, err error) {
 
 func (s *step) join(r *joinRequest) {
 	g, id := s.g, r.applicant.id
+	if in := r.applicant; s.isMixed() && len(in.protocols) > 0 {
+		if err := s.checkClassicMix(r.protocolType, in, in.protocols[0].name); err != nil {
+			s.refuseJoin(r.call, "", err)
+			return
+		}
+	}
 	switch {
 	case g != nil && g.consumer != nil && g.state != Empty:
 		if err := s.joinAsClassic(r); err != nil {
@@ -145,6 +151,8 @@ func (s *step) admit(r *joinRequest) error {
 		return errManyMembers
 	case in.id == "" && in.instance == nil && r.version >= joinIDRequired:
 		s.addPending(r)
+	case g.mixed != nil:
+		return s.joinFirst(r)
 	default:
 		s.addMember(r)
 	}

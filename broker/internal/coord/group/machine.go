@@ -21,7 +21,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/assignor"
 )
 
-// Env is what a Machine needs from its surroundings. All fields but Grace are required.
+// Env is what a Machine needs from its surroundings. All fields but Grace and MayMix are required.
 type Env struct {
 	NewID      func() string           // returns the unique part of a member id
 	HasOffsets func(group string) bool // a group with offsets exists without a record
@@ -40,6 +40,8 @@ type Env struct {
 	// BackgroundFrom is the size from which a group with different subscriptions has the driver
 	// run the assignor.
 	BackgroundFrom int
+	// MayMix reports whether a group is known to be in phase dual.
+	MayMix func(group string) bool
 }
 
 // Machine holds the groups of one partition of __consumer_offsets, and is the only writer
@@ -95,6 +97,8 @@ type Output struct {
 	Claim   bool // reserve the group's name in the registry
 	Release bool // give the name back
 	Forget  bool // the group is deleted: remove its history
+
+	StandIns bool // the Lineup of a mixed group may have changed
 }
 
 // step is the handling of one event for one group.
@@ -118,6 +122,9 @@ func (s *step) finish() Output {
 		s.out.Group = s.g.name // so that timers share its memory
 		if s.g.consumer != nil {
 			s.advanceConsumerGroup()
+		}
+		if s.g.mixed != nil {
+			s.advanceMixed()
 		}
 		s.closeTransferLog()
 		s.advanceClaim()

@@ -36,7 +36,7 @@ func (m *Machine) CheckCommit(name string, generation int32, id string, instance
 // unknown.
 func (m *Machine) Subscriptions(name string) map[string]bool {
 	g := m.groups[name]
-	if g == nil || g.protocolType != ConsumerType {
+	if g == nil || g.protocolType != ConsumerType || g.mixed != nil {
 		return nil
 	}
 	topics := map[string]bool{}

@@ -114,7 +114,7 @@ func (m *Machine) Written(name string, id WriteID, err error, now time.Time) Out
 	if g == nil || id != g.lastWrite {
 		return s.finish()
 	}
-	g.write = written
+	g.write, s.out.StandIns = written, g.mixed != nil
 	if err != nil {
 		g.write, g.retry = writeFailed, s.after(retryDelay)
 	}

@@ -64,7 +64,7 @@ func (m *Machine) Tick(name string, now time.Time) Output {
 	if g == nil {
 		return s.finish()
 	}
-	g.timer = never
+	g.timer, s.out.StandIns = never, g.mixed != nil
 	if g.consumer != nil {
 		s.expireConsumers()
 	}
@@ -126,7 +126,7 @@ func (m *Machine) Heartbeat(req *kmsg.HeartbeatRequest, now time.Time) error {
 	}
 	g := m.groups[req.Group]
 	if g != nil && g.consumer != nil {
-		return m.heartbeatAsClassic(g.consumer, req, now)
+		return m.heartbeatAsClassic(g, req, now)
 	}
 	mb, err := g.identifyIn(req.Generation, req.MemberID, req.InstanceID)
 	if err != nil {

@@ -102,6 +102,11 @@ func (m *Manager) audit(ctx context.Context) error {
 		if g.Claimed {
 			keys[p][g.Group] = true
 		}
+		if g.Mixed {
+			m.standIns.Wake(g.Group)
+		} else if g.Claimed && g.Migrated && m.opts.Roster != nil {
+			m.opts.Roster.Start() // it reports requests to join
+		}
 		if g.Tidy {
 			traced[p] = append(traced[p], g.Group)
 		}

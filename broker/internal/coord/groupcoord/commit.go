@@ -29,6 +29,7 @@ type topicCommit struct {
 	table offsets.CommitRequest
 	// tokens are the owner keys' tokens, for a registered committer that sends no fences.
 	tokens     []int64
+	owners     []ownership  // of all partitions, if they were read for a commit without fences
 	verifiedAt offsets.Mark // the table's mark before the owner keys were read
 
 	codes      []offsets.Code
@@ -36,6 +37,7 @@ type topicCommit struct {
 	askedAt    offsets.Mark // the table's mark when unverified was set
 	refusal    error        // of the whole commit
 	isMember   bool         // of the Kafka group
+	mixed      bool         // the group has members of both kinds
 
 	ran     bool           // see awaitShard
 	inKafka *holds.Request // nil unless the holder has something to store
@@ -93,6 +95,9 @@ func (c *topicCommit) decide(t *shard, now time.Time) []coordinator.Record {
 			return nil
 		}
 	}
+	if c.mixed {
+		c.fenceMixed(t)
+	}
 	for i, token := range c.tokens {
 		p := &c.table.Partitions[i]
 		if floor, known := t.Floor(c.req.Group, p.Topic, p.Partition); known && floor.Token > token && p.Refused == offsets.CodeNone {
@@ -129,7 +134,7 @@ func (c *topicCommit) needOwners(t *offsets.Table) []int {
 	switch {
 	case c.req.Fenced:
 		return t.Unproven(&c.table)
-	case c.req.Member == "":
+	case c.req.Member == "" && !(c.mixed && c.anonymous()):
 		return nil
 	}
 	all := make([]int, len(c.table.Partitions))
@@ -200,7 +205,7 @@ func (c *topicCommit) verifyOwners(ctx context.Context) error {
 // refuseUnowned refuses the partitions that a registered consumer does not own.
 func (c *topicCommit) refuseUnowned(registered bool, owners []ownership) {
 	c.buildRequest()
-	c.tokens = nil
+	c.tokens, c.owners = nil, owners
 	if !registered {
 		return
 	}
@@ -225,7 +230,13 @@ func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
 	if req.Joined || req.Version == 1 && req.Member != "" && req.Generation > 0 {
 		generation = req.Generation
 	}
-	if g, _ := t.groups.Summary(req.Group); g.Kind == groupkind.Consumer {
+	g, _ := t.groups.Summary(req.Group)
+	c.mixed = g.Mixed
+	// The owner keys decide about members in the registry. Resets are refused as in any Kafka group.
+	if c.mixed && generation < 0 && !t.groups.HasConsumer(req.Group, req.Member) && req.Caller != api.CallerTool {
+		return false, nil
+	}
+	if g.Kind == groupkind.Consumer {
 		generation = min(generation, req.Generation) // a static member that is away has -2
 		return t.groups.CheckConsumerCommit(req.Group, req.Version, generation, req.Member, c.partitions)
 	}
@@ -271,6 +282,10 @@ func (c *topicCommit) setErrors() {
 		case in.Err != nil:
 		case code == offsets.CodeNone:
 			stored++
+		case code == offsets.CodeFenced && c.isMember && c.mixed:
+			// Kafka accepts such commits, so applications that send them do not expect an error.
+			in.Err = offsetstore.ErrIgnored
+			fenced++
 		default:
 			if code == offsets.CodeFenced {
 				fenced++

@@ -61,6 +61,11 @@ func (m *Manager) stopOwners(ctx context.Context, name string) error {
 		return err
 	}
 	ended := map[registry.LeaseID]bool{0: true}
+	for _, kv := range keys.WithPrefix(m.opts.Root.Group(name).IDs()) {
+		if rec, _ := registry.ParseConsumer(kv); rec.StandIn != nil {
+			ended[kv.Lease] = true // its member stops at its next heartbeat
+		}
+	}
 	for _, kv := range keys.WithPrefix(m.opts.Root.Group(name).Owners()) {
 		if ended[kv.Lease] {
 			continue

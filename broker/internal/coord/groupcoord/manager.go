@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/groupregistry"
 	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/broker/internal/coord/standin"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/group/watch"
@@ -54,6 +55,11 @@ type Router interface {
 	HasRegistryOffsets(ctx context.Context, group string) (bool, error)
 	// MembersUseTopic reports whether a group's members in the registry commit to the topic.
 	MembersUseTopic(ctx context.Context, group string) bool
+	// InDual reports whether a group was last seen in phase dual. It does not block.
+	InDual(group string) bool
+	// Align gives both stores the offset that counts, for partitions that stand-ins own. No earlier
+	// owner can commit afterwards. It returns an error or nil for each partition.
+	Align(ctx context.Context, group string, list []offsetstore.Handover) []error
 }
 
 // Topic describes the offsets topic to its host. partitions is offsets.topic.num.partitions.
@@ -115,6 +121,7 @@ type Manager struct {
 	latest   map[int32]predecessor
 
 	names         *groupregistry.Writer
+	standIns      *standin.Keeper
 	audits        chan struct{}
 	loaded        sync.Map // keys are the partitions that were loaded from etcd since the last audit
 	groupMemory   atomic.Int64
@@ -139,8 +146,9 @@ func New(o Options) *Manager {
 	settle := func(ctx context.Context, group string, releasing bool) error {
 		return m.router.Settle(ctx, group, releasing)
 	}
+	m.keepStandIns()
 	m.names = groupregistry.New(groupregistry.Options{Store: o.Store, Root: o.Root, CheckSession: o.Session.CheckSession, Logger: o.Logger,
-		Settle: settle, Lead: m.host.Fence, Guard: o.Guard})
+		Settle: settle, CheckMembers: m.standIns.CheckMembers, Lead: m.host.Fence, Guard: o.Guard})
 	m.runtime = coordinator.New(coordinator.Options[*shard]{
 		New:           m.newShard,
 		OnTimer:       m.onTimer,
@@ -205,6 +213,7 @@ func (m *Manager) localPartition(group string) (int32, error) { return m.host.Lo
 func (m *Manager) Close() {
 	m.cancel()
 	m.purges.Wait()
+	m.standIns.Wait()
 	m.runtime.Close()
 	m.workers.Wait() // afterwards, because the runtime starts them
 }

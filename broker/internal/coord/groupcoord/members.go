@@ -173,6 +173,9 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Assigned(name, a, now) })
 		})
 	}
+	if out.StandIns {
+		m.standIns.Wake(name)
+	}
 	if out.Resolve != nil {
 		m.resolve(t, name, out.Resolve)
 	}

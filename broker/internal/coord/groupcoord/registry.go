@@ -24,6 +24,7 @@ type registryReader struct{ opts *Options }
 type ownership struct {
 	token    int64
 	consumer string
+	standIn  bool
 }
 
 // readOwners reads the owner keys of partitions, and whether a consumer is registered.
@@ -36,7 +37,7 @@ func (r registryReader) readOwners(ctx context.Context, group, consumer string, 
 	for first := true; first || len(list) > 0; first = false {
 		part := list[:min(len(list), registry.MaxNested)]
 		list = list[len(part):]
-		t := registry.Txn{Then: []registry.Op{registry.Get(paths.ID(consumer))}}
+		t := registry.Txn{Then: []registry.Op{registry.Get(paths.ID(consumer)), registry.Get(paths.Mixed())}}
 		for _, p := range part {
 			t.Then = append(t.Then, registry.Get(paths.Owner(p)))
 		}
@@ -45,10 +46,11 @@ func (r registryReader) readOwners(ctx context.Context, group, consumer string, 
 			return false, nil, fmt.Errorf("read %d owners: %w", len(part), err)
 		}
 		registered = len(res.Items[0].KVs) > 0
-		for _, item := range res.Items[1:] {
+		mixed := res.Items[1].KVs
+		for _, item := range res.Items[2:] {
 			var o ownership
 			if len(item.KVs) > 0 {
-				o.token = item.KVs[0].CreateRevision
+				o.token, o.standIn = item.KVs[0].CreateRevision, len(mixed) > 0 && mixed[0].Lease == item.KVs[0].Lease
 				if _, _, named := rebalance.ParseThread(string(item.KVs[0].Value), isConsumer); named {
 					o.consumer = consumer
 				}

@@ -1,6 +1,7 @@
 package groupregistry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/refusal"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
@@ -24,8 +26,6 @@ const (
 	maxWait = 45 * time.Second
 	// shownMembers is how many registry members a refusal names.
 	shownMembers = 3
-
-	classicRecord = `{"version":1,"type":"` + registry.ProtocolClassic + `"}`
 )
 
 var (
@@ -39,6 +39,7 @@ type step int
 
 const (
 	stepClaim        step = iota // write the key
+	stepMix                      // of a claim that has found members in phase dual: ask Options.CheckMembers
 	stepRead                     // of a release: read the key's revision
 	stepDelete                   // of a release: delete that revision, and so never a later claim
 	stepDeclare                  // of a release: stepDelete, and write the migration record
@@ -61,7 +62,8 @@ type operation struct {
 
 // Claim writes the group's protocol key unless the group has registry members, and then
 // settles its offsets. An error that wraps kerr.InconsistentGroupProtocol is a refusal and
-// names those members. After any other error the key may or may not exist.
+// names those members; in phase dual the error is group.ErrMixed instead. After any other error
+// the key may or may not exist.
 //
 // The claims and releases of a group take effect in the order of their calls. done is called
 // exactly once, possibly before the call returns, and must not block.
@@ -164,7 +166,7 @@ func (w *Writer) protocolLoop(ctx context.Context) {
 
 // countOperations returns how many of ops fit into a transaction.
 func (w *Writer) countOperations(ops []*operation) int {
-	const keysPerStep, escapedByte = 9, len("%00")
+	const keysPerStep, escapedByte = 10, len("%00")
 	n, size := 0, 0
 	for ; n < min(len(ops), registry.MaxNested) && size < maxTxnBytes; n++ {
 		// A prefix travels as two keys.
@@ -231,8 +233,8 @@ func (op *operation) txn(root registry.Root) registry.Txn {
 	}
 	return registry.Txn{
 		If:   []registry.Cond{noKeys(paths.IDs())},
-		Then: []registry.Op{registry.Put(key, []byte(classicRecord), 0), probe},
-		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}},
+		Then: []registry.Op{registry.Put(key, keys.ProtocolValue(), 0), probe},
+		Else: []registry.Op{{Kind: registry.OpGet, Key: paths.IDs(), Prefix: true}, registry.Get(record), registry.Get(paths.Mixed())},
 	}
 }
 
@@ -256,7 +258,12 @@ func noKeys(prefix string) registry.Cond {
 func (w *Writer) advance(op *operation, res *registry.TxnResult) {
 	switch {
 	case op.step == stepClaim && !res.Succeeded && len(res.Items[0].KVs) > 0:
-		w.complete(op, newRefusal(w.opts.Root.Group(op.group), res.Items[0].KVs))
+		if record := res.Items[1].KVs; registry.InDual(record) || len(res.Items[2].KVs) > 0 {
+			op.step = stepMix
+			w.settling.push(op)
+		} else {
+			w.complete(op, newRefusal(w.opts.Root, op.group, res.Items[0].KVs, record))
+		}
 	case !res.Succeeded && op.step != stepDeleteRecord:
 		w.fail(op, errRewritten)
 	case op.step == stepClaim, op.step == stepRead && len(res.Items[0].KVs) > 0:
@@ -287,7 +294,9 @@ func (w *Writer) advance(op *operation, res *registry.TxnResult) {
 func (w *Writer) settleLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		for _, op := range w.settling.pop(ctx, one) {
-			if err := w.settle(ctx, op); err != nil {
+			if op.step == stepMix {
+				w.complete(op, cmp.Or(w.opts.CheckMembers(ctx, op.group), group.ErrMixed))
+			} else if err := w.settle(ctx, op); err != nil {
 				w.complete(op, fmt.Errorf("carry the group's offsets: %w", err))
 			} else {
 				w.settled(op)
@@ -316,17 +325,23 @@ func (w *Writer) settled(op *operation) {
 
 func one([]*operation) int { return 1 }
 
-// inTheWay lists the registry members for which a claim is refused. Its message omits
-// Kafka's description of the code, which blames the client's protocols.
+// inTheWay lists the registry members for which a claim is refused, and the ways out. Its message
+// omits Kafka's description of the code, which blames the client's protocols.
 type inTheWay string
 
 func (r inTheWay) Error() string {
-	return "the group has members in the registry: " + string(r) + "; stop them, or use another group.id"
+	return "the group has members in the registry: " + string(r)
 }
 
 func (inTheWay) Unwrap() error { return kerr.InconsistentGroupProtocol }
 
-func newRefusal(paths registry.GroupPaths, members []registry.KV) inTheWay {
+func newRefusal(root registry.Root, group string, members, migration []registry.KV) inTheWay {
+	paths, command := root.Group(group), "migrate"
+	for _, kv := range migration {
+		if rec, _ := registry.ParseMigration(kv); rec.Phase == registry.StorageTopic {
+			command = "migrate rollback"
+		}
+	}
 	var names []string
 	for _, kv := range members[:min(len(members), shownMembers)] {
 		name := safetext.Abridge(strings.TrimPrefix(kv.Key, paths.IDs()), maxNameBytes)
@@ -335,5 +350,6 @@ func newRefusal(paths registry.GroupPaths, members []registry.KV) inTheWay {
 		}
 		names = append(names, name)
 	}
-	return inTheWay(safetext.More(strings.Join(names, ", "), len(members)-len(names)))
+	return inTheWay(safetext.More(strings.Join(names, ", "), len(members)-len(names)) +
+		"; stop them, or use another group.id; to share the group with them, run: muster offsets " + command + " " + safetext.ShellWord(group))
 }

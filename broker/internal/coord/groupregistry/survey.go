@@ -22,6 +22,9 @@ type Traces struct {
 	// Tidy reports that it has a migration record or a coordinator's history entries, and no
 	// members, offsets or resets in the registry. See Writer.Tidy.
 	Tidy bool
+
+	Migrated bool // it has a migration record
+	Mixed    bool // it has stand-ins, or a request to join
 }
 
 // Survey returns the groups that have Traces. It may miss concurrent changes. Each call of the
@@ -109,7 +112,9 @@ func (s *survey) note(key string, at registry.Location) (after string) {
 	case strings.HasPrefix(key, paths.History()) && key < entries:
 		return entries
 	case key == paths.Migration():
-		s.current.Tidy = true
+		s.current.Tidy, s.current.Migrated = true, true
+	case at.Kind == registry.KindMixed || at.Kind == registry.KindJoining:
+		s.current.Mixed = true
 	case key == paths.Protocol():
 		s.current.Claimed = true
 	}
@@ -118,7 +123,7 @@ func (s *survey) note(key string, at registry.Location) (after string) {
 
 func (s *survey) endGroup() {
 	s.current.Tidy = s.current.Tidy && !s.inUse
-	if s.current.Claimed || s.current.Tidy {
+	if s.current.Claimed || s.current.Tidy || s.current.Mixed {
 		s.found = append(s.found, s.current)
 	}
 	s.current, s.inUse = Traces{}, false

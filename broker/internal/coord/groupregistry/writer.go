@@ -31,6 +31,8 @@ type Options struct {
 	// before a release, if the group has offsets, resets or an operator's migration record
 	// in the registry. Its error fails the operation and leaves the protocol key in place.
 	Settle func(ctx context.Context, group string, releasing bool) error
+	// CheckMembers returns an error unless Kafka clients can join the registry members of a group in phase dual.
+	CheckMembers func(ctx context.Context, group string) error
 	// Lead, if set, returns the conditions under which the caller coordinates a group. A former
 	// coordinator must not touch the protocol key of its successor.
 	Lead   func(group string) []registry.Cond

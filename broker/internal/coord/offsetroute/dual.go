@@ -10,6 +10,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/internal/group/position"
+	"github.com/muster-io/muster/registry"
 )
 
 // CommitToRegistry implements api.Offsets. The registry write is conditional on the
@@ -57,7 +58,7 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 		if err != nil {
 			return fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
 		}
-		to := known.stores(writerOf(req, by, known))
+		to := known.storesOf(req, by, false)
 		for to.Registry {
 			if d.put == nil || d.known != known {
 				d.startRegistry(known)
@@ -70,7 +71,10 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 				break
 			}
 			known = r.modes.cached(req.Group)
-			to, d.put = known.stores(writerOf(req, by, known)), nil
+			to, d.put = known.storesOf(req, by, true), nil
+		}
+		if to.Copy {
+			return r.copyToKeys(ctx, req.Group, req.Commits, by.IsMember)
 		}
 		if to.OldKey {
 			return r.replaceKeys(ctx, req.Group, req.Version, req.Commits)
@@ -83,6 +87,14 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 	}
 }
 
+// storesOf returns where a commit goes that the topic has stored. A Kafka member's partitions may
+// have gone to a member in the registry since then, unless the protocol key has stayed.
+func (m mode) storesOf(req *api.OffsetCommitRequest, by offsetstore.Committer, modeChanged bool) position.Stores {
+	f := m.facts()
+	f.Mixed = f.Mixed || by.IsMember && m.phase == registry.StorageDual && (m.protocol == 0 || modeChanged)
+	return position.Route(writerOf(req, by, m), f)
+}
+
 // writerOf classifies the sender of a commit of version 1 or later.
 func writerOf(req *api.OffsetCommitRequest, by offsetstore.Committer, known mode) position.Writer {
 	switch {
@@ -91,7 +103,7 @@ func writerOf(req *api.OffsetCommitRequest, by offsetstore.Committer, known mode
 	case req.Echo:
 		return position.ByTool
 	// Muster's programs choose their stores. Without the mark, they leave dual commit to the daemon.
-	case (req.Caller == api.CallerTool || req.Caller == api.CallerConsumer) && !known.stores(position.ByMember).Registry:
+	case (req.Caller == api.CallerTool || req.Caller == api.CallerConsumer) && !known.stores(position.ByMember).Registry && known.standIns == 0:
 		return position.ByTool
 	}
 	return position.ByOutsider
@@ -184,7 +196,9 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 			topic = d.startV0(now)
 			continue
 		}
-		if err == nil && now.stores(position.ByVersion0).OldKey {
+		if to := now.stores(position.ByVersion0); err == nil && to.Copy {
+			err = d.r.copyToKeys(ctx, d.group, d.topic, false)
+		} else if err == nil && to.OldKey {
 			err = d.r.replaceKeys(ctx, d.group, 0, d.topic)
 		} else if newKeys && d.topic == nil {
 			d.r.supersedeTopic(ctx, d.group, storedPartitions(d.put))

@@ -19,10 +19,12 @@ type mode struct {
 
 	record, config int64 // revisions of the keys' last changes; 0 for none
 	protocol       int64 // create revision of the protocol key; 0 without Kafka members
+
+	standIns registry.LeaseID // of the mixed key; 0 without one
 }
 
 func (m mode) facts() position.Facts {
-	return position.Facts{Phase: m.phase, Automatic: m.automatic, DualCommit: m.dualCommit, KafkaGroup: m.protocol != 0}
+	return position.Facts{Phase: m.phase, Automatic: m.automatic, DualCommit: m.dualCommit, KafkaGroup: m.protocol != 0, Mixed: m.standIns != 0}
 }
 
 // stores returns where a commit goes.
@@ -133,13 +135,16 @@ func (g *modeCache) extend(group string, k cachedMode) mode {
 
 // readOps returns the operations whose results update expects.
 func (g *modeCache) readOps(group string) []registry.Op {
-	root := g.opts.Root
-	return []registry.Op{registry.Get(root.Group(group).Migration()), registry.Get(root.GroupConfig(group)), registry.Get(root.Group(group).Protocol())}
+	paths := g.opts.Root.Group(group)
+	return []registry.Op{registry.Get(paths.Migration()), registry.Get(g.opts.Root.GroupConfig(group)), registry.Get(paths.Protocol()), registry.Get(paths.Mixed())}
 }
 
 // appendUnchanged appends the conditions under which a group is still in the known mode.
 func (g *modeCache) appendUnchanged(conds []registry.Cond, group string, known mode) []registry.Cond {
 	paths := g.opts.Root.Group(group)
+	if known.phase == registry.StorageDual {
+		conds = append(conds, registry.HeldBy(paths.Mixed(), known.standIns))
+	}
 	return append(conds,
 		registry.ModifiedAt(paths.Migration(), known.record),
 		registry.ModifiedAt(g.opts.Root.GroupConfig(group), known.config),
@@ -167,6 +172,12 @@ func (g *modeCache) update(group string, revision int64, items []registry.TxnIte
 	}
 	if len(items) > 2 && len(items[2].KVs) > 0 {
 		now.protocol = items[2].KVs[0].CreateRevision
+	}
+	if len(items) > 3 && len(items[3].KVs) > 0 {
+		now.standIns = items[3].KVs[0].Lease
+	}
+	if now.phase == registry.StorageDual && now.protocol != 0 && g.opts.Roster != nil {
+		g.opts.Roster.Start() // it reports requests to join
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()

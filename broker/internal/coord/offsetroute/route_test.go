@@ -205,7 +205,7 @@ func TestCommitForALostPartition(t *testing.T) {
 		t.Errorf("a member gets %v", err)
 	}
 	r.put(keys.ZooKeeperSession("", 0), "{}")
-	if err := r.commits("c", 5, offsets.Fence{}); !errors.Is(err, errIgnored) {
+	if err := r.commits("c", 5, offsets.Fence{}); !errors.Is(err, offsetstore.ErrIgnored) {
 		t.Errorf("a ZooKeeper member gets %v", err)
 	}
 	if r.stores() != (stores{10, 20}) {

@@ -109,6 +109,11 @@ func (r *Router) MembersUseTopic(ctx context.Context, group string) bool {
 	return err == nil && known.stores(position.ByZooKeeper).Topic
 }
 
+// InDual implements groupcoord.Router.
+func (r *Router) InDual(group string) bool {
+	return r.modes.cached(group).phase == registry.StorageDual
+}
+
 // Partitions implements api.Offsets.
 func (r *Router) Partitions(ctx context.Context, topics []string) (map[string]map[int32]bool, error) {
 	return offsetstore.ReadPartitions(ctx, r.opts.Store, r.opts.Root, topics)

@@ -210,9 +210,6 @@ func (k partitionKeys) rule() position.Rule {
 	return position.For(position.ZooKeeper, f)
 }
 
-// errIgnored keeps a commit out of the registry too, and has the code of a success.
-var errIgnored = &kerr.Error{Message: "NONE", Description: "The commit is ignored, because the member has lost the partition."}
-
 // ignoreLostPartitions acknowledges the refused parts of a ZooKeeper member's commit to the
 // topic, as the ZooKeeper port does. pykafka commits partitions that it has just released,
 // and stops for good if only some partitions have an error.
@@ -223,7 +220,7 @@ func (r *Router) ignoreLostPartitions(ctx context.Context, req *api.OffsetCommit
 	}
 	for i, c := range req.Commits {
 		if lost(c) {
-			req.Commits[i].Err = errIgnored
+			req.Commits[i].Err = offsetstore.ErrIgnored
 		}
 	}
 }

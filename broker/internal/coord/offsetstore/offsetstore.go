@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/metric"
@@ -17,6 +19,19 @@ import (
 
 // ErrLoading means that a topic store will serve the group soon.
 var ErrLoading = coordinator.ErrLoading
+
+// ErrIgnored keeps a commit out of the registry too, and has the code of a success.
+var ErrIgnored = &kerr.Error{Message: "NONE", Description: "The commit is ignored, because the member has lost the partition."}
+
+// Handover is a partition that a stand-in has claimed, or is about to release.
+type Handover struct {
+	registry.Partition
+	TopicID      uuid.UUID
+	TopicCreated int64 // the create revision of the topic's record
+	Token        int64 // that of the owner key
+	InUse        bool  // a Kafka member is reading it already
+	Shared       bool  // members of both kinds read the topic
+}
 
 // Pending is a commit that a topic store has put in order.
 type Pending interface {
