@@ -149,6 +149,7 @@ func TestOffsetsInFrontOfKafka(t *testing.T) {
 		"release":       releaseAfterMigration,
 		"behind":        releaseWhileKafkaIsBehind,
 		"classic":       releaseOfClassicMembers,
+		"mixed":         releaseOfMixedGroup,
 		"reset":         resetInKafka,
 		"taken":         changeBesideClientsOfKafka,
 		"zookeeper":     importFromKafkasZooKeeper,
@@ -174,6 +175,29 @@ func migrateUnservedTopic(g frontedGroup) {
 	g.offsets(1, "release G --force phase", "--kafka-topics leaves out")
 	g.offsets(0, "delete G --topic audit")
 	g.offsets(0, "migrate G")
+	g.inKafka("[3 4], 0 members")
+}
+
+func releaseOfMixedGroup(g frontedGroup) {
+	g.setInRegistry(3, 4)
+	stopOld := g.register("old-1")
+	g.offsets(0, "migrate G")
+	stopNew := g.join([]string{g.daemon.Address()})
+	g.offsets(0, "migrate G", "stays in dual")
+	if s := parse[migrate.Status](g.T, g.offsets(0, "migrate status G -o json")); s.OldMembers != 1 || s.KafkaMembers != 1 {
+		g.Errorf("the status is %+v", s)
+	}
+	g.offsets(0, "show G", "in both")
+	lines := g.offsets(0, "export G --format kafka-0.8.2", "orders/0:3\n", "orders/1:4\n")
+	for _, command := range []string{"reset G --to-earliest --execute", "undo G", "import -", "import - --store topic", "delete G"} {
+		g.offsetsFrom(lines, 1, command, "members of Kafka's group protocol")
+	}
+	g.offsets(1, "release G", "members here: old-1, new-app")
+	stopOld()
+	g.offsets(0, "migrate advance G", "phase dual -> topic")
+	g.offsets(0, "migrate rollback G", "phase topic -> dual")
+	stopNew()
+	g.offsets(0, "release G")
 	g.inKafka("[3 4], 0 members")
 }
 

@@ -40,7 +40,8 @@ func TestSwitchBetweenKinds(t *testing.T) {
 		"history-lost":      "kafka:50 no-history registry:3 kafka",
 		"began-idle":        "idle no-record muster delete:0 kafka delete:0 no-record",
 		"never-joined":      "tool:5 half-join no-record kafka",
-		"phase-dual":        "muster advance muster kafka phase-topic muster rollback muster kafka",
+		"phase-dual":        "muster advance muster mirrored phase-dual muster advance kafka phase-topic muster rollback muster mirrored phase-dual",
+		"phase-dual-seeks":  "muster:50 advance mirrored:40 muster:30 mirrored:20 v0:10 mirrored reset:2 mirrored tool:1 muster idle phase-dual rollback registry",
 		"rolled-back":       "muster kafka rollback rollback muster:2 kafka:1 rollback rollback muster kafka",
 		"stale-larger":      "muster:50 advance advance muster:3 kafka registry kafka",
 		"classic-seeks":     "muster:50 kafka:30 dual kafka:20 registry kafka:3 muster",
@@ -174,8 +175,8 @@ func (r *relay) stepInPlace(word string) {
 		must(t, err)
 	case "setting":
 		r.put(root.GroupConfig(r.group), `{"version":1,"config":{"offsets.dual.commit":"true"}}`)
-	case "phase-topic":
-		if rec := r.values(r.paths.Migration()); !strings.Contains(rec, `"phase":"topic"`) {
+	case "phase-topic", "phase-dual":
+		if rec := r.values(r.paths.Migration()); !strings.Contains(rec, `"phase":"`+strings.TrimPrefix(word, "phase-")+`"`) {
 			t.Fatalf("migration record %q", rec)
 		}
 	case "no-keys":
