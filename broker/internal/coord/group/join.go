@@ -88,7 +88,7 @@ func (r *joinRequest) resume(s *step, err error) {
 
 func (s *step) join(r *joinRequest) {
 	g, id := s.g, r.applicant.id
-	if in := r.applicant; s.isMixed() && len(in.protocols) > 0 {
+	if in := r.applicant; s.isMixed() && len(in.protocols) > 0 && !s.HasConsumer(g.name, id) {
 		if err := s.checkClassicMix(r.protocolType, in, in.protocols[0].name); err != nil {
 			s.refuseJoin(r.call, "", err)
 			return

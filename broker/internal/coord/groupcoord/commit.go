@@ -286,6 +286,10 @@ func (c *topicCommit) setErrors() {
 			// Kafka accepts such commits, so applications that send them do not expect an error.
 			in.Err = offsetstore.ErrIgnored
 			fenced++
+			if fenced == 1 && c.m.groupWarnings.Allow() {
+				c.m.opts.Logger.Warn("commit ignored, because the member does not own the partition", "group", c.req.Group, "member", c.req.Member,
+					"topic", in.Topic, "partition", in.Partition)
+			}
 		default:
 			if code == offsets.CodeFenced {
 				fenced++
