@@ -188,7 +188,8 @@ func keepAndTell(root registry.Root, tell func(registry.Location)) func(key stri
 		if tell != nil && at.Problem == nil {
 			tell(at)
 		}
-		return inPicture(at) || at.Kind == registry.KindStorage // for Roster.Keys
+		// Roster.Keys needs the first. OnKey needs the others, because an embedded etcd filters by Keep.
+		return inPicture(at) || at.Kind == registry.KindStorage || at.Kind == registry.KindJoining || at.Kind == registry.KindMixed
 	}
 }
 
