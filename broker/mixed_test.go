@@ -153,3 +153,23 @@ func TestClientsThatCannotMixAreRefused(t *testing.T) {
 	g.awaitKeys("0@5 protocol")
 	g.kafka().wantCode(member.heartbeat(), nil)
 }
+
+func TestClassicMembersOfAMixedGroupNeedNoCommonAssignor(t *testing.T) {
+	t.Parallel()
+	g := newMovingGroup(t, 1)
+	old := g.join("old", 0)
+	g.move(migrate.Migrate, registry.StorageDual)
+	joins := []*kmsg.JoinGroupRequest{newJoin(3, "g", "t"), newJoin(3, "g", "t")}
+	joins[1].Protocols[0].Name = "cooperative-sticky"
+	joinAll := func() {
+		for _, join := range joins {
+			join.MemberID = g.kafka().wantCode(join, nil).(*kmsg.JoinGroupResponse).MemberID
+		}
+	}
+	joinAll()
+	old.commit(0, 5)
+	old.leave()
+	g.awaitKeys("0@5 protocol")
+	g.move(migrate.Advance, registry.StorageTopic)
+	joinAll()
+}

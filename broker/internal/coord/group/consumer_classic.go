@@ -80,6 +80,19 @@ func (c *consumerGroup) allOffer(name string) bool {
 	})
 }
 
+// shareProtocol reports whether the classic members have a protocol in common.
+func (c *consumerGroup) shareProtocol() bool {
+	i := slices.IndexFunc(c.members, func(mb *consumer) bool { return mb.classic != nil })
+	return i < 0 || slices.ContainsFunc(c.members[i].classic.Protocols, func(p grouprecord.Protocol) bool { return c.allOffer(p.Name) })
+}
+
+// admitsProtocols keeps a consumer group able to become a classic one. A mixed group takes any
+// assignor, and stays a consumer group afterwards while its members have none in common.
+func (g *group) admitsProtocols(list []protocol) bool {
+	c := g.consumer
+	return len(list) > 0 && (g.mixed != nil || slices.ContainsFunc(list, func(p protocol) bool { return c.allOffer(p.name) }) || !c.shareProtocol())
+}
+
 var errMigrationDisabled = refusal(kerr.InconsistentGroupProtocol, "the group is a consumer group, and --group-consumer-migration-policy is disabled")
 
 // joinAsClassic handles JoinGroup in a consumer group with members.
@@ -96,7 +109,7 @@ func (s *step) joinAsClassic(r *joinRequest) error {
 	switch {
 	case err != nil:
 		return err
-	case r.protocolType != ConsumerType || !slices.ContainsFunc(in.protocols, func(p protocol) bool { return c.allOffer(p.name) }):
+	case r.protocolType != ConsumerType || !g.admitsProtocols(in.protocols):
 		return errNoProtocol
 	case s.cfg.Consumer.MigrationPolicy == MigrationDisabled && (mb == nil || mb.classic == nil):
 		return errMigrationDisabled

@@ -160,8 +160,7 @@ func (s *step) canDowngrade() bool {
 	for _, mb := range c.members {
 		bytes += mb.size() + stringsBytes(mb.sub.names) + recordPartitionBytes*len(mb.target)
 	}
-	common := func(p grouprecord.Protocol) bool { return c.allOffer(p.Name) }
-	return s.checkRecord("", bytes) == nil && slices.ContainsFunc(c.members[0].classic.Protocols, common)
+	return s.checkRecord("", bytes) == nil && c.shareProtocol()
 }
 
 // downgradeFor converts the group if the static member mb, which has joined with the classic

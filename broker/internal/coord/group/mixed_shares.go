@@ -51,14 +51,14 @@ type StandIn struct {
 const maxStandInID = 200
 
 // standIn returns the id under which a member is registered. The consumer of Kafka 0.8 sorts ids
-// as ZooKeeper spells them, so they must need no escaping.
+// as ZooKeeper spells them, so they must be valid names there.
 func (mb *consumer) standIn() string {
 	id := mb.id
 	if mb.instance != nil {
 		id = "static:" + *mb.instance
 	}
 	plain := strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '-' || r == ':' && mb.instance != nil {
+		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune(".-+=", r) || r == ':' && mb.instance != nil {
 			return r
 		}
 		return '_'
