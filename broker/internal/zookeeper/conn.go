@@ -110,6 +110,7 @@ func (c *conn) connect() error {
 	if err != nil {
 		return errors.New("the first frame is no ZooKeeper handshake")
 	}
+	c.try.resumed = h.session != 0
 	err = c.call(func(ctx context.Context) error { return c.attach(ctx, &h) })
 	if err == errSessionExpired {
 		h = handshake{password: make([]byte, passwordBytes), hasReadOnly: h.hasReadOnly}

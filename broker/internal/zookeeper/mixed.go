@@ -59,17 +59,26 @@ func (c *conn) askToJoin(o operation) error {
 // A try is one attempt of the consumer's rebalance. It reads all registrations, then the offsets
 // of its share, and then claims.
 type try struct {
-	group    string // escaped; empty unless it was mixed
+	group    string // escaped; empty unless it was or could become mixed
 	began    time.Time
 	revision int64 // of the tree at the last read of a registration
 	members  int64 // the pzxid of the group's ids at that time
+	resumed  bool  // it may have begun on an earlier connection, so what it has read is unknown
+}
+
+// mayMix reports whether the client is a consumer of Kafka 0.8 in a group in phase dual. It needs
+// the replica's lock.
+func (c *conn) mayMix(group string) bool {
+	t := c.replica.tree
+	record := t.nodes[t.groups+group+"/migration"]
+	return record != nil && registry.InDual([]registry.KV{record.kv}) && canMix(t.znode(t.ids(group)+"/"+t.member(group, c.id)).data)
 }
 
 // noteTry is called for a read of a registration. It needs the replica's lock.
 func (c *conn) noteTry(group string) {
 	t := c.replica.tree
 	c.try = try{}
-	if t.standIns(group) != 0 {
+	if t.standIns(group) != 0 || c.mayMix(group) {
 		c.try = try{group: group, began: time.Now(), revision: t.revision, members: t.znode(t.ids(group)).pzxid}
 		c.startup.refused = false
 	}

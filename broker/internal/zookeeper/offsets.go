@@ -98,7 +98,7 @@ func (c *conn) claimOffset(owner znode) error {
 }
 
 // completeClaim is called when a create has found its node. If that is the session's own owner
-// key, the connection that created it may have ended before claimOffset.
+// key, the connection that created it may have ended before confirmClaim.
 func (c *conn) completeClaim(wirePath string) error {
 	r, t := c.replica, c.replica.tree
 	r.mu.Lock()
@@ -107,7 +107,7 @@ func (c *conn) completeClaim(wirePath string) error {
 	if g := t.inGroup(z.path); g.dir != "owners" || !g.isPartition() || z.lease != c.id {
 		return nil
 	}
-	return c.claimOffset(z)
+	return c.confirmClaim(result{node: z, wirePath: wirePath}, c.try.resumed)
 }
 
 // readOffset gives z the offset that counts, and remembers it for a member that may claim
@@ -188,13 +188,13 @@ func (c *conn) confirmClaim(claim result, revocable bool) error {
 	}
 	read, ok := c.offsetsRead[claim.node.path]
 	delete(c.offsetsRead, claim.node.path)
-	if !ok && c.try.group == "" || !revocable {
+	if !ok && c.try.group == "" && !c.try.resumed || !revocable {
 		return nil
 	}
 	r.mu.Lock()
 	z := t.znode(t.root.Group(at.Group).Offset(at.Partition))
 	var err error
-	changed := c.committedSinceTry(z)
+	changed := c.committedSinceTry(z) || c.try.resumed && z.exists && c.mayMix(t.inGroup(z.path).group)
 	if ok {
 		err = c.readOffset(&z)
 		changed = z.offset() != read
