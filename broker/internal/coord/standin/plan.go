@@ -37,7 +37,7 @@ func (s *state) next() (step, []registry.Txn) {
 	switch {
 	case len(s.answered) > 0:
 		return stepTidy, s.dropRequests()
-	case !l.Settled:
+	case l.Mixed && !l.Settled: // the end of the write starts a round
 		return stepWait, nil
 	case !l.Mixed && l.Occupied && !closed:
 		return stepReclaim, nil
