@@ -1,0 +1,324 @@
+package standin_test
+
+import (
+	"maps"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/kafka/coordkeys"
+	"github.com/muster-io/muster/offsets/migrate"
+	"github.com/muster-io/muster/registry"
+)
+
+// TestDirected plays schedules that are too rare among the random ones. The ledger judges them too.
+func TestDirected(t *testing.T) {
+	for name, play := range directed {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, 1, func(w *world) {
+				play(w)
+				w.settle()
+			})
+		})
+	}
+}
+
+// Transactions of the coordinator.
+var (
+	writesMixed  = has(registry.OpPut, paths.Mixed())
+	dismantles   = has(registry.OpDelete, paths.Mixed())
+	claims       = has(registry.OpPut, paths.Owners())
+	releases     = has(registry.OpDelete, paths.Owners())
+	beginsRound  = has(registry.OpGet, paths.Joinings())
+	readsOwners  = has(registry.OpGet, paths.TopicOwners("a"))
+	readsOffsets = has(registry.OpGet, paths.Resets())
+	copies       = has(registry.OpPut, paths.Offsets())
+	logsMembers  = has(registry.OpPut, coordkeys.Prefix(root, offsetsTopic, 0)+groupName+"/consumer/")
+)
+
+// catch waits for a transaction and disturbs it. Its delay lasts until open is called.
+func (w *world) catch(fault string, patterns ...pattern) (open func()) {
+	t := &trap{fault, patterns, make(chan struct{})}
+	w.trap.Store(t)
+	for began := time.Now(); w.trap.Load() == t; time.Sleep(latency) {
+		if time.Since(began) > 2*kafkaSession {
+			w.t.Fatal("the transaction that the schedule needs does not come")
+		}
+	}
+	return func() { close(t.opened) }
+}
+
+// add lets a member join, and the group come to rest.
+func (w *world) add(p profile, topics ...string) *member {
+	defer w.settle()
+	return w.join(p, topics...)
+}
+
+// commitAsZombie sends old offsets of some partitions of topic a, as a consumer of 0.8 does that has lost its session.
+func (w *world) commitAsZombie(version int16, numbers ...int32) {
+	c, next := &kafkaClient{holdings: newHoldings(&member{process: w.newProcess("zombie")}), generation: -1}, map[partition]int64{}
+	defer c.kill()
+	for _, p := range inTopic("a", numbers) {
+		next[p] = 1
+	}
+	c.commit(version, next)
+}
+
+// restsWithin requires that a hand-over waits for no timeout.
+func (w *world) restsWithin(limit time.Duration) {
+	time.Sleep(limit)
+	if problem := w.ledger.unsettled(w.members); problem != "" {
+		w.violated("after %v, %s", limit, problem)
+	}
+}
+
+// thereAndBack replaces one member by another, and that by one like the first.
+func thereAndBack(first, second profile) func(*world) {
+	return func(w *world) {
+		w.add(first, "a")
+		for _, next := range []profile{second, first} {
+			w.add(next, "a")
+			w.leave(w.members[0])
+			w.settle()
+		}
+	}
+}
+
+// staleRead has a Kafka member commit and give back between an old consumer's read and its claim.
+func staleRead(meanwhile func(*oldConsumer)) func(*world) {
+	return func(w *world) {
+		w.add(profile{kind: cooperative}, "c").stalled.begin(time.Second)
+		var once sync.Once
+		w.join(profile{kind: oldKafka, beforeClaims: func(c *oldConsumer) {
+			once.Do(func() {
+				time.Sleep(4 * time.Second)
+				meanwhile(c)
+			})
+		}}, "c")
+	}
+}
+
+var directed = map[string]func(*world){
+	"ladder":        thereAndBack(profile{kind: oldZooKeeper}, profile{kind: cooperative}),
+	"silent-old":    thereAndBack(profile{kind: oldZooKeeper, silent: true}, profile{kind: kip848, silent: true}),
+	"silent-client": thereAndBack(profile{kind: eager, silent: true}, profile{kind: muster, silent: true}),
+
+	"stale-read":      staleRead(func(*oldConsumer) {}),
+	"forgotten-read":  staleRead(func(c *oldConsumer) { c.zk.Close() }),
+	"unchecked-claim": staleRead(func(c *oldConsumer) { c.w.trap.Store(&trap{fault: unanswered, patterns: []pattern{claims}}) }),
+
+	"new-subscription": func(w *world) {
+		w.add(profile{kind: oldZooKeeper}, "a", "b")
+		w.add(profile{kind: kip848}, "a").subscribe("b")
+	},
+	"quick-start": func(w *world) {
+		w.add(profile{kind: kip848, silent: true}, "a").stalled.begin(time.Second / 2)
+		w.join(profile{kind: oldZooKeeper, silent: true}, "a")
+		w.restsWithin(rebalanceBackoff - 100*latency)
+	},
+	"absent-member": func(w *world) {
+		w.add(profile{kind: muster}, "b")
+		w.leave(w.add(profile{kind: kip848, instance: new("i")}, "a"))
+		time.Sleep(2 * time.Second)
+		m := w.join(profile{kind: oldZooKeeper, initial: 'a'}, "a")
+		time.Sleep(time.Second)
+		defer w.ledger.lock()()
+		if w.ledger.account(partition{"a", 0}).reader.member != m {
+			w.violated("%s waits for a static member that has stopped", m.name)
+		}
+	},
+
+	// The partition is due to its stand-in again before the release arrives.
+	"late-release": func(w *world) {
+		w.add(profile{kind: muster}, "b")
+		w.add(profile{kind: kip848}, "a")
+		guest := w.join(profile{kind: muster}, "a")
+		defer w.catch(late, releases)()
+		w.nodes[w.coordinator()].cut.begin(time.Second)
+		w.leave(guest)
+		w.settle()
+	},
+	// The topic grows, so that the partitions are due to the registry member again.
+	"slow-claim": func(w *world) {
+		w.add(profile{kind: muster, initial: 'a'}, "a")
+		w.join(profile{kind: kip848, initial: 'z'}, "a")
+		defer w.catch(slow, claims)()
+		for range 4 {
+			w.growTopic("a")
+		}
+		time.Sleep(time.Second)
+	},
+	"slow-dismantling": func(w *world) {
+		w.add(profile{kind: kip848}, "a")
+		w.leave(w.add(profile{kind: muster}, "b"))
+		defer w.catch(slow, dismantles)()
+		w.join(profile{kind: oldZooKeeper}, "b")
+		time.Sleep(time.Second)
+	},
+	"advance-meets-join": func(w *world) {
+		w.add(profile{kind: oldZooKeeper}, "a")
+		w.join(profile{kind: kip848}, "a")
+		defer w.catch(slow, writesMixed)()
+		w.command(w.ctx, migrate.Advance)
+	},
+	// A member takes partitions during the round that finds them due to another.
+	"slow-round": func(w *world) {
+		w.add(profile{kind: muster}, "b")
+		guest := w.add(profile{kind: muster, initial: 'a'}, "a")
+		w.add(profile{kind: cooperative, initial: 'z'}, "a").stalled.begin(2 * time.Second)
+		w.leave(guest)
+		time.Sleep(time.Second)
+		w.join(guest.profile, "a")
+		defer w.catch(slow, beginsRound)()
+		time.Sleep(2 * time.Second)
+	},
+	// A member joins during the round that finds the group empty.
+	"join-meets-end": func(w *world) {
+		w.add(profile{kind: muster}, "a")
+		w.leave(w.add(profile{kind: kip848}, "a"))
+		w.catch(slow, dismantles)()
+		defer w.catch(slow, beginsRound)()
+		w.join(profile{kind: kip848}, "a")
+		time.Sleep(time.Second)
+	},
+	// The next coordinator does not know that the member has been removed.
+	"unwritten-removal": func(w *world) {
+		w.add(profile{kind: muster, silent: true}, "a")
+		w.add(profile{kind: cooperative, silent: true}, "a").stalled.begin(kafkaSession + 4*time.Second)
+		w.catch(slow, logsMembers)
+		w.growTopic("b") // starts a round
+		time.Sleep(2 * time.Second)
+		w.killDaemon(w.coordinator())
+	},
+	// The next coordinator would take the group for a Kafka group, and assign all partitions.
+	"unwritten-mix": func(w *world) {
+		w.add(profile{kind: kip848}, "missing")
+		w.join(profile{kind: muster}, "a")
+		defer w.catch(slow, logsMembers)()
+		time.Sleep(time.Second)
+		if state, _ := w.ledger.now(); state != kafkaOnly {
+			w.violated("the group opens before the log has it as mixed")
+		}
+	},
+	"deposed-round": func(w *world) {
+		w.add(profile{kind: muster}, "a")
+		w.add(profile{kind: kip848}, "a")
+		open := w.catch(slow, beginsRound)
+		w.slander(w.coordinator())
+		time.Sleep(2 * time.Second)
+		before := w.mixedKey()
+		open()
+		time.Sleep(time.Second)
+		if w.mixedKey().ModRevision != before.ModRevision {
+			w.violated("a former coordinator writes the mixed key")
+		}
+	},
+	"takeover": func(w *world) {
+		w.add(profile{kind: muster}, "a")
+		w.add(profile{kind: kip848}, "a")
+		before, _ := w.etcd.Remaining(w.ctx, w.mixedKey().Lease)
+		w.killDaemon(w.coordinator())
+		time.Sleep(time.Second)
+		if left, _ := w.etcd.Remaining(w.ctx, w.mixedKey().Lease); left < before {
+			w.violated("the next coordinator does not renew the lease of the stand-ins")
+		}
+	},
+	"orphans": func(w *world) {
+		w.add(profile{kind: muster}, "a")
+		w.leave(w.add(profile{kind: kip848}, "a"))
+		w.catch(slow, releases)
+		w.killDaemon(w.coordinator())
+	},
+
+	"late-copy": func(w *world) {
+		w.add(profile{kind: muster}, "b")
+		w.add(profile{kind: kip848}, "a")
+		defer w.catch(late, copies)()
+		time.Sleep(5 * time.Second)
+	},
+	// The last commit reaches only the topic, and the first try to hand it over fails too.
+	"lost-copies": func(w *world) {
+		w.add(profile{kind: muster}, "b")
+		m := w.add(profile{kind: kip848}, "a")
+		w.catch(lost, copies)
+		w.killMember(m)
+		w.catch(lost, copies)
+	},
+	"failed-last-hand-over": func(w *world) {
+		old := w.add(profile{kind: oldZooKeeper, silent: true}, "a")
+		w.add(profile{kind: kip848, silent: true}, "a")
+		w.leave(old)
+		w.catch(lost, readsOffsets)
+	},
+	"failed-first-hand-over": func(w *world) {
+		w.add(profile{kind: muster, silent: true}, "a")
+		w.join(profile{kind: kip848, silent: true}, "a")
+		defer w.catch(slow, readsOffsets)()
+		time.Sleep(3 * time.Second)
+	},
+	// The next owner has committed to the registry before a Kafka member's commit is copied.
+	"overtaken-copy": func(w *world) {
+		w.add(profile{kind: muster, silent: true}, "a")
+		w.add(profile{kind: kip848, silent: true}, "b")
+		var client atomic.Pointer[kafkaClient]
+		m := w.add(profile{kind: kip848, initial: 'A', silent: true, afterRead: func(c *kafkaClient) {
+			client.Store(&kafkaClient{holdings: newHoldings(&member{process: w.newProcess("committer")}), id: c.id, generation: c.generation})
+		}}, "a")
+		w.work.Go(func() { client.Load().commit(9, map[partition]int64{{"a", 0}: 1}) })
+		defer w.catch(slow, readsOffsets)()
+		w.leave(m)
+		time.Sleep(2 * time.Second)
+		_, err := w.etcd.Txn(w.ctx, registry.Txn{Then: []registry.Op{registry.Put(paths.Offset(w.topic("a").Partition("a", 0)), []byte("2"), 0)}})
+		w.must(err)
+	},
+	// It goes on committing the partitions that it has given back.
+	"careless-client": func(w *world) {
+		positions := map[partition]int64{}
+		w.add(profile{kind: cooperative, afterRead: func(c *kafkaClient) {
+			maps.Copy(positions, c.poll())
+			c.commit(9, positions)
+		}}, "a")
+		w.add(profile{kind: muster}, "a")
+	},
+	"zombie": func(w *world) {
+		w.add(profile{kind: oldKafka}, "a", "b")
+		w.join(profile{kind: kip848, initial: 'A'}, "a")
+		open := w.catch(slow, claims, writesMixed)
+		w.commitAsZombie(1, 0, 1) // between two owners
+		open()
+		w.settle()
+		w.commitAsZombie(1, 0, 1)
+		w.commitAsZombie(0, 0, 1)
+	},
+	// The registry's half of a commit arrives after the group has become mixed.
+	"commit-meets-mix": func(w *world) {
+		w.add(profile{kind: oldZooKeeper, silent: true}, "b")
+		w.leave(w.add(profile{kind: oldZooKeeper, silent: true}, "a"))
+		w.settle()
+		w.work.Go(func() { w.commitAsZombie(1, 0) })
+		open := w.catch(late, copies)
+		w.add(profile{kind: kip848, silent: true}, "b")
+		before := w.etcd.Revision()
+		open()
+		time.Sleep(latency)
+		if w.etcd.Revision() != before {
+			w.violated("a commit reaches a mixed group without its coordinator")
+		}
+	},
+	// The partition goes to a stand-in after the coordinator has looked up its owner.
+	"slow-zombie": func(w *world) {
+		w.add(profile{kind: muster, silent: true}, "b")
+		guest := w.add(profile{kind: muster, initial: 'a'}, "a")
+		w.add(profile{kind: kip848, initial: 'z'}, "a")
+		w.work.Go(func() { w.commitAsZombie(1, 0) })
+		defer w.catch(answeredSlowly, readsOwners, has(registry.OpGet, paths.IDs()))()
+		w.leave(guest)
+		time.Sleep(4 * time.Second)
+	},
+}
+
+func (w *world) mixedKey() registry.KV {
+	defer w.ledger.lock()()
+	return w.ledger.keys[paths.Mixed()]
+}

@@ -1,0 +1,88 @@
+//go:build !race
+
+package standin_test
+
+import (
+	"regexp"
+	"testing"
+
+	"github.com/muster-io/muster/internal/testkit/mutate"
+	"github.com/muster-io/muster/internal/testkit/soak"
+)
+
+type mutant mutate.Mutant
+
+const (
+	machine = "../group/"
+	shares  = machine + "mixed_shares.go"
+	commits = "../groupcoord/mixed.go"
+	copying = "../offsetroute/mixed.go"
+	port    = "../../zookeeper/"
+)
+
+var mutants = []mutant{
+	{"give before the claim", shares, "x.shares[p].Ready && ", ""},
+	{"give before the offsets", "plan.go", "o.standIn == s.due[p] && s.ready(p)", "o.standIn == s.due[p]"},
+	{"release what is held", "plan.go", `s.held[p] == "" && s.due[p]`, "s.due[p]"},
+	{"release before the offsets", "changes.go", " && s.flushed[p]", ""},
+	{"open before the log", "plan.go", "l.Mixed && !l.Settled", "false"},
+	{"release by an old lineup", "driver.go", "s.setLineup(lineup)", "_ = lineup"},
+	{"claim without the owner key", "changes.go", "t.If = append(t.If, registry.CreatedAt(s.paths.Owner(p), s.owners[p].token))", ""},
+	{"open before the claims", "plan.go", "case len(changes) > 0:", "case len(changes) > 0 && !closed:"},
+	{"write without the mixed key", "driver.go", "append(t.If, unchanged(s.mixed, op.Key))", "t.If[:]"},
+	{"write without the lead", "driver.go", "slices.Concat(t.If, d.term.Lead)", "slices.Concat(t.If)"},
+	{"unclear counts as failed", "plan.go", " || s.fence != s.mixed.ModRevision", ""},
+	{"mix without the migration record", "plan.go", "{If: []registry.Cond{s.samePhase()}}", "{}"},
+	{"mix in any phase", "plan.go", "!exists && !s.dual", "false"},
+	{"close without the members", "changes.go", "t.If = append(t.If, registry.UnmodifiedSince(prefix, s.revision))", ""},
+	{"close before the offsets", "plan.go", " && s.allReady()", ""},
+	{"subscription changes in place", "changes.go", "!maps.Equal(stored.Subscription, rec.Subscription)", "false"},
+	{"stand-in stays", "plan.go", "s.unregister(), ", ""},
+	{"request stays", "plan.go", "len(s.answered) > 0", "false"},
+	{"shared topics are forgotten", "state.go", "ofKafka[name], ofRegistry[name] = true, true", "_ = name"},
+	{"lease is not renewed", "driver.go", "time.Since(d.renewed) >= renewEvery", "false"},
+	{"orphans are not sought", "../groupcoord/audit.go", "m.standIns.Wake(g.Group)", ""},
+
+	{"unmix without the protocol key", machine + "mixed.go", " || !hasKey && g.occupied()", ""},
+	{"load as a Kafka group", machine + "consumer_load.go", "if v.Mixed {", "if false {"},
+	{"downgrade while mixed", machine + "convert.go", "s.isMixed() || ", ""},
+	{"absent member keeps all", shares, "s.relieveAbsent(mb)", ""},
+
+	{"member commits what it has not", shares, "owner != nil && owner.id == member && !g.mixed.shares[p].Foreign", "owner == nil || true"},
+	{"outsider commits for a stand-in", commits, "!c.owners[i].standIn && ", ""},
+	{"outsider commits between owners", commits, "!t.groups.Subscribes(name, p.Topic)", "true"},
+	{"outsider commits for a former owner", commits, "floor.Token <= c.owners[i].token", "floor.Token >= 0"},
+	{"copy without the offset key", copying, ", registry.ModifiedAt(k.offset.Key, k.offset.ModRevision)", ""},
+	{"copy for the other kind", copying, "case ofKafka != byKafkaMember:", "case false:"},
+	{"hand-over without a fence", copying, "Fenced: true, ", ""},
+	{"hand-over without the log start", copying, "h.Shared && !h.InUse", "false"},
+	{"hand-over without the topic", copying, "if len(commits) == 0 {", "if true {"},
+	{"hand-over without the registry", copying, "if len(at) == 0 {", "if true {"},
+	{"commit by a stale mode", "../offsetroute/mode.go", "conds = append(conds, registry.HeldBy(paths.Mixed(), known.standIns))", ""},
+
+	{"read does not wait", port + "mixed.go", "c.try.group != g.group ||", "true ||"},
+	{"claim after a stale read", port + "mixed.go", "offset.mzxid > c.try.revision", "false"},
+	{"claim after a forgotten read", port + "conn.go", "c.try.resumed = h.session != 0", ""},
+	{"repeated claim is not checked", port + "offsets.go", "wirePath}, c.try.resumed)", "wirePath}, false)"},
+}
+
+func TestMutantsApply(t *testing.T) {
+	for _, m := range mutants {
+		mutate.Mutant(m).Source(t)
+	}
+}
+
+// TestMutantsAreCaught requires that a schedule fails without each guard.
+func TestMutantsAreCaught(t *testing.T) {
+	violation := regexp.MustCompile(`SEED=\d+, at .{1,120}|panic: runtime error.*`)
+	for _, m := range soak.Sample(t, mutants) {
+		t.Run(m.Name, func(t *testing.T) {
+			soak.Only(t, "it builds the daemon's parts again")
+			out, err := mutate.Mutant(m).Test(t, "TestDirected", "LOG=")
+			if !violation.Match(out) {
+				t.Fatalf("no schedule fails (%v):\n%s", err, out)
+			}
+			t.Logf("%s", violation.Find(out))
+		})
+	}
+}
