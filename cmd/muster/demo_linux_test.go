@@ -143,8 +143,9 @@ func TestDemoScenes(t *testing.T) {
 		"static":        {`Rebalances: 0\.`, `0 of 6 partitions moved. 3 paused`},
 		"commit-after":  {`"continue at 5"`, `node-a handled 0 1 2 3 4 5 6 7 node-b handled 5 6 `, `twice: 5, 6, 7. Skipped: none`},
 		"commit-before": {`"continue at 10"`, `node-a handled 0 1 2 3 4 5 6 7 node-b handled 10 11 `, `twice: none. Skipped: 8, 9\.`},
+		"replace":       {`new-a reads beside old-b`, `0 old-a -> new-a`, once, `Only Kafka clients are left`, `old-b -> new-b`, once},
 	}
-	names := soak.Choose([]string{"commit-before", "commit-after", "cooperative", "kill", "leave", "join", "join"}, nil)
+	names := soak.Choose([]string{"replace", "commit-before", "commit-after", "cooperative", "kill", "leave", "join", "join"}, nil)
 	scenes, err := demo.Choose(names)
 	if err != nil {
 		t.Fatal(err)

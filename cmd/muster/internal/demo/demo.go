@@ -4,6 +4,7 @@
 //
 //	demo.go      the order of events
 //	scenes.go    what each scene does and says
+//	replace.go   the scene of a migration
 //	group.go     what a scene can do to a group, and wait for
 //	ledger.go    what the members have reported
 //	cluster.go   the daemon and the producer

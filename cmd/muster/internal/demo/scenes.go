@@ -26,6 +26,7 @@ func Scenes() []Scene {
 		{"static", "a static member restarts", (*show).static},
 		{"commit-after", "commit after the work, then crash", (*show).commitAfter},
 		{"commit-before", "commit before the work, then crash", (*show).commitBefore},
+		{"replace", "Kafka clients replace old consumers", (*show).replace},
 	}
 }
 
