@@ -23,7 +23,7 @@ type kafka4Walk struct {
 	billing, audit *walkGroup
 }
 
-// walkGroup is a group with one consumer at a time.
+// walkGroup is a group with one consumer, except while that is replaced.
 type walkGroup struct {
 	*batches
 	name     string
@@ -40,7 +40,7 @@ func newKafka4Walk(t *testing.T, commands guideCommands) *kafka4Walk {
 		billing: &walkGroup{batches: &batches{sandbox: c.sandbox}, name: "billing"},
 		audit:   &walkGroup{batches: &batches{sandbox: c.sandbox}, name: "audit", settings: []string{"offsets.storage=kafka", "dual.commit.enabled=false"}},
 		guideShell: guideShell{cluster: c, commands: commands,
-			hosts: strings.NewReplacer("zk1:2181", k.zookeeper, "kafka1:9092", k.direct, "node1:2181", c.zookeeper),
+			hosts: strings.NewReplacer("zk1:2181", k.zookeeper, "kafka1:9092", k.direct, "node1:2181", c.zookeeper, "node1:9092", c.kafka),
 			scripts: map[string][]string{
 				"kafka-consumer-offset-checker.sh": v082.java("kafka.tools.ConsumerOffsetChecker"),
 				"kafka-run-class.sh":               v082.runClass(),
@@ -196,33 +196,59 @@ func (w *kafka4Walk) upgradeKafka() {
 	}
 }
 
-// Step 6. billing gets a consumer of the classic protocol, and audit one of KIP-848.
+// startNew starts Kafka's console consumer for the group, at kafka1 or node1.
+func (w *kafka4Walk) startNew(g *walkGroup, host string, options ...string) {
+	w.t.Helper()
+	argv := w.words("kafka-console-consumer.sh --bootstrap-server " + host + ":9092 --topic orders --group billing")
+	argv[len(argv)-1] = g.name
+	g.consumer = g.read(w.start("new-"+g.name, nil, nil, append(argv, options...)...))
+}
+
+func stopConsoleConsumer(p *process) {
+	p.t.Helper()
+	p.signal(syscall.SIGTERM)
+	p.exits(128+int(syscall.SIGTERM), javaPatience)
+}
+
+// Step 6. billing gets a consumer of the classic protocol beside its old one. audit stops, and gets one of KIP-848.
 func (w *kafka4Walk) replaceConsumers() {
 	w.do("muster offsets migrate billing", `phase registry -> dual`)
 	w.do("muster offsets migrate status billing", `^orders +0 .* equal`, `^orders +1 .* equal`, `^orders +2 .* equal`)
 	w.flows("phase dual")
+	old := w.billing.consumer
+	w.startNew(w.billing, "node1")
+	w.awaitMembers(1, 1)
+	w.flows("the trial")
+	w.do("muster groups describe billing", `^orders .*billing_billing-0`, `^orders .*console-consumer`)
+	old.stopInOrder()
 	w.do("muster offsets migrate advance billing", `phase dual -> topic`)
 	w.flows("phase topic")
 
-	w.stopOld()
+	stopConsoleConsumer(w.billing.consumer)
+	w.audit.consumer.stopInOrder()
+	w.produce()
 	w.do("muster offsets release billing")
 	w.do("muster offsets release audit")
-	argv := w.words("kafka-console-consumer.sh --bootstrap-server kafka1:9092 --topic orders --group billing")
-	w.billing.consumer = w.billing.read(w.start("new-billing", nil, nil, argv...))
-	w.audit.consumer = w.audit.read(w.start("new-audit", nil, nil, append(argv[:len(argv)-1], "audit", "--command-property", "group.protocol=consumer")...))
+	w.startNew(w.billing, "kafka1")
+	w.startNew(w.audit, "kafka1", "--command-property", "group.protocol=consumer")
 	w.flows("the new consumers are at Kafka")
 	row := `^billing +orders +%d .* console-consumer`
 	w.do("kafka-consumer-groups.sh --bootstrap-server kafka1:9092 --describe --group billing", fmt.Sprintf(row, 0), fmt.Sprintf(row, 1), fmt.Sprintf(row, 2))
 }
 
 func (w *kafka4Walk) restoreOldConsumers() {
-	for _, g := range []*walkGroup{w.billing, w.audit} {
-		g.consumer.signal(syscall.SIGTERM)
-		g.consumer.exits(128+int(syscall.SIGTERM), javaPatience)
-	}
+	stopConsoleConsumer(w.billing.consumer)
+	stopConsoleConsumer(w.audit.consumer)
 	w.produce()
-	w.startBothOld("the old consumers are back", w.zookeeper)
+	w.startNew(w.billing, "node1")
+	w.startOld(w.audit, w.zookeeper)
+	w.flows("the groups are back at Muster")
 	w.do("muster offsets migrate rollback billing", `phase topic -> dual`)
+	replaced := w.billing.consumer
+	w.startOld(w.billing, w.zookeeper)
+	w.awaitMembers(1, 1)
+	w.flows("the old consumer is back")
+	stopConsoleConsumer(replaced)
 	w.do("muster offsets migrate rollback billing", `phase dual -> registry`)
 	w.flows("phase registry")
 	w.awaitNoLag()

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"fmt"
 	"maps"
 	"os"
 	"regexp"
@@ -68,6 +69,14 @@ func (s *guideShell) do(command string, want ...string) string {
 		s.t.Errorf("%s: %s", command, problem)
 	}
 	return out
+}
+
+// awaitMembers waits until billing, in phase dual, has so many members of each kind, and each has its share.
+func (s *guideShell) awaitMembers(old, kafka int) {
+	s.t.Helper()
+	line := fmt.Sprintf(`^%d old members? left, %d Kafka client`, old, kafka)
+	until(s.t, javaPatience, line, func() bool { return lacks(s.do("muster offsets migrate status billing"), line) == nil })
+	s.do("muster groups verify billing --wait 1m")
 }
 
 // runClass is the command line of kafka-run-class.sh, whose first argument is the class.

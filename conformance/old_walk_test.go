@@ -94,27 +94,45 @@ func (w *pageWalk) drainAndSwitch() {
 	w.do("muster groups verify billing --wait 1m")
 	w.do("muster groups describe billing", `billing_a-0`)
 
+	w.replaceConsumer(application)
+}
+
+// Days 3 and 4, with their ways back.
+func (w *pageWalk) replaceConsumer(application *process) {
+	flows := func(event string) {
+		w.batches.produce(w.toNew)
+		w.batches.awaitPrinted(event)
+	}
 	migrate := func(command, want string) {
 		w.do(command, want)
-		w.batches.produce(w.toNew)
-		w.batches.awaitPrinted(command)
+		flows(command)
+	}
+	share := func(event string, old, kafka int) {
+		w.awaitMembers(old, kafka)
+		flows(event)
 	}
 	w.do("muster offsets migrate billing", `phase registry -> dual`)
 	w.do("muster offsets migrate status billing", `^orders +0 .* equal`, `^orders +1 .* equal`, `^orders +2 .* equal`)
-	migrate("muster offsets migrate advance billing", `phase dual -> topic`)
-	migrate("muster offsets migrate rollback billing", `phase topic -> dual`)
 	migrate("muster offsets migrate rollback billing", `phase dual -> registry`)
 	migrate("muster offsets migrate billing", `phase registry -> dual`)
+
+	argv := w.words("kcat -b node1:9092 -G billing -u orders")
+	kcat := w.batches.readWithKcat(argv...)
+	share("the trial", 1, 1)
+	w.do("muster groups describe billing", `^orders .*billing_a-0`, `^orders .*rdkafka`)
+	kcat.stopInOrder()
+	share("the trial is over", 1, 0)
+	kcat = w.batches.readWithKcat(argv...)
+	share("day 4", 1, 1)
+	application.stopInOrder()
+	share("no old consumer is left", 0, 1)
 	migrate("muster offsets migrate advance billing", `phase dual -> topic`)
 
-	application.stopInOrder()
-	w.batches.produce(w.toNew)
-	kcat := w.batches.readWithKcat(w.words("kcat -b node1:9092 -G billing -u orders")...)
-	w.batches.awaitPrinted("day 4")
-	kcat.stopInOrder()
-	w.batches.produce(w.toNew)
-	until(w.t, patience, "the group has no members", func() bool { return len(w.describe("billing").Members) == 0 })
+	migrate("muster offsets migrate rollback billing", `phase topic -> dual`)
 	w.startApplication(w.zookeeper)
+	share("the old consumer is back", 1, 1)
+	kcat.stopInOrder()
+	migrate("muster offsets migrate rollback billing", `phase dual -> registry`)
 	w.awaitDrained("node1")
 	w.do("muster brokers clients --old", `^1 +billing .*Fetch_0`)
 }

@@ -41,13 +41,17 @@ func TestMigrationPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := newMigrationStage(t)
+	var stopOld func()
 	scenes := map[string]func(){
-		"billing runs":       func() { p.consumes("billing") },
-		"a member is pinned": func() { p.consumes("pinned", "offsets.storage=registry") },
-		"legacy commits":     func() { p.commits("legacy", 0, 4) },
-		"legacy goes on":     func() { p.commits("legacy", 0, 5) },
-		"garbage":            func() { p.garbage("archive") },
-		"rolled by settings": func() { p.consumes("rolled", "offsets.storage=kafka", "dual.commit.enabled=true") },
+		"shop runs":            func() { stopOld = p.consumes("shop") },
+		"a Kafka client joins": func() { p.joins("shop") },
+		"the old member stops": func() { stopOld() },
+		"billing runs":         func() { p.consumes("billing") },
+		"a member is pinned":   func() { p.consumes("pinned", "offsets.storage=registry") },
+		"legacy commits":       func() { p.commits("legacy", 0, 4) },
+		"legacy goes on":       func() { p.commits("legacy", 0, 5) },
+		"garbage":              func() { p.garbage("archive") },
+		"rolled by settings":   func() { p.consumes("rolled", "offsets.storage=kafka", "dual.commit.enabled=true") },
 	}
 	ran := 0
 	for _, block := range regexp.MustCompile("(?ms)(?:^<!-- scene: ([^\n]*) -->\n\n?)?^```console\n(.*?)^```").FindAllStringSubmatch(string(data), -1) {
@@ -154,8 +158,8 @@ func likePage(got, want string) bool {
 	return regexp.MustCompile("^" + pattern + "$").MatchString(normal(got))
 }
 
-// consumes has a member run until the test ends, and waits until it has read everything.
-func (p *migrationStage) consumes(group string, settings ...string) {
+// consumes has a member run until stop or the end of the test, and waits until it has read everything.
+func (p *migrationStage) consumes(group string, settings ...string) (stop func()) {
 	p.t.Helper()
 	args := []string{"consume", "--group", group, "--topic", "orders", "--from-beginning", "--set", "auto.commit.interval.ms=200", "--set", "zookeeper.session.timeout.ms=60000"}
 	for _, s := range settings {
@@ -168,7 +172,8 @@ func (p *migrationStage) consumes(group string, settings ...string) {
 			p.t.Errorf("member of %s: status %d: %s", group, status, out)
 		}
 	})
-	p.t.Cleanup(func() { cancel(); work.Wait() })
+	stop = func() { cancel(); work.Wait() }
+	p.t.Cleanup(stop)
 	p.eventually(func() string {
 		for n, want := range []string{"5", "3", "0"} {
 			if got := p.offset(group, n); got != want {
@@ -177,6 +182,18 @@ func (p *migrationStage) consumes(group string, settings ...string) {
 		}
 		return ""
 	})
+	return stop
+}
+
+// joins has a Kafka client be a member until the test ends.
+func (p *migrationStage) joins(group string) {
+	p.t.Helper()
+	k, err := kgo.NewClient(kgo.SeedBrokers(p.daemon.Address()), kgo.ClientID("trial"), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"),
+		kgo.HeartbeatInterval(200*time.Millisecond), kgo.FetchMaxWait(200*time.Millisecond))
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	p.t.Cleanup(k.Close)
 }
 
 func (p *migrationStage) offset(group string, n int) string {

@@ -70,8 +70,8 @@ func TestOffsetsOfAClassicGroup(t *testing.T) {
 
 	for _, step := range []struct {
 		command string
-		status int
-		want string
+		status  int
+		want    string
 	}{
 		{"rollback switcher --dry-run", 0, "switched-0 carried (4 -> 5)"},
 		{"rollback switcher", 0, "switched-0 carried (4 -> 5)\ngroup switcher: phase topic -> dual"},
