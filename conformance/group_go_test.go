@@ -40,7 +40,11 @@ func runGoMember(client string, args []string) {
 }
 
 func franzMember(ctx context.Context, a memberArgs) error {
-	return franzMemberTo(ctx, a, os.Stdout, os.Stderr)
+	return franzMemberTo(ctx, a, os.Stdout, os.Stderr, kgo.OnPartitionsRevoked(func(ctx context.Context, client *kgo.Client, _ map[string][]int32) {
+		if err := client.CommitUncommittedOffsets(ctx); err != nil {
+			log.Print("commit: ", err)
+		}
+	}))
 }
 
 // franzMemberTo is franzMember for a process that has many members.

@@ -45,6 +45,8 @@ func (m *memberOutput) parse(line string) (err error) {
 	case "committed":
 		_, err = fmt.Sscan(rest, &e.partition, &e.offset)
 		m.commits = append(m.commits, e)
+	case "releasing":
+		m.generation = releasing
 	case "lost":
 		m.losses++
 	default:

@@ -22,7 +22,8 @@ import (
 //
 // The programs of consumerClients also take the assignors server-uniform and server-range, which
 // select the consumer protocol. The generation is then the member epoch, and a topic that starts
-// with ^ is a regular expression. These programs end each read with the time in µs, and print
+// with ^ is a regular expression. These programs commit before they give up a partition, end each
+// read with the time in µs, and print
 //
 //	lost                          when the client finds that it is no longer a member
 

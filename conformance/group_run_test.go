@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -37,6 +38,7 @@ type groupRun struct {
 	compacted bool                // the log has only the newest record of each key
 	members   []*groupMember      // in the order of their start
 	due       map[position]string // what was produced before the last settle
+	slower    atomic.Int64        // a duration that the producer adds to its pauses
 
 	producing  sync.Mutex // held during each write; guards the fields below
 	partitions int32
@@ -114,7 +116,7 @@ func (g *groupRun) produce(ctx context.Context) {
 			g.t.Errorf("produce: %v", err)
 			return
 		}
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(100*time.Millisecond + time.Duration(g.slower.Load()))
 	}
 }
 
@@ -167,7 +169,13 @@ func (g *groupRun) addAs(c *groupClient, name string) *groupMember {
 	if c.client == "kcat" {
 		m.translate = new(kcatLog).translate
 	}
-	m.process = g.start(name, nil, nil, c.command(g.outside, args)...)
+	return g.enlist(m, g.start(name, nil, nil, c.command(g.outside, args)...))
+}
+
+// enlist adds a member whose process has started.
+func (g *groupRun) enlist(m *groupMember, p *process) *groupMember {
+	g.t.Helper()
+	m.process = p
 	m.output = must(g.t, func() (*os.File, error) { return os.Open(m.process.stdout) })
 	g.t.Cleanup(func() { m.output.Close() })
 	g.members = append(g.members, m)

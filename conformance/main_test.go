@@ -26,6 +26,8 @@
 //	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/guides/replace-kafka-0.8.md
 //	behind_guide_test.go   follows docs/guides/from-kafka-0.8.md; behind_guide_kafka_test.go upgrades its Kafka, and guide_shell_test.go
 //	                  runs the commands of both guides
+//	ladder_test.go    the consumers of a running group are replaced one by one; ladder_run_test.go drives them, ladder_members_test.go
+//	                  starts them, ladder_judge_test.go judges, and ladder_clients_test.go tries the other clients
 //	old_tools_test.go the tools of Kafka 0.8.2.2 and zkCli; burrow_test.go reads offsets as Burrow does
 //	zookeeper_suites_test.go  the suites of go-zookeeper and kazoo, which start daemons through zookeeper_shim_test.go
 //	zookeeper_libraries_test.go  groups of kafka-node and pykafka

@@ -194,12 +194,13 @@ func (p *peer) file(name string, lines ...string) string {
 }
 
 // newKafka082 returns the jars of Kafka 0.8.2.2 and OldConsumer.java, set to log to stderr.
-func newKafka082(b *sandbox) *peer {
+// logging has more lines for log4j.properties.
+func newKafka082(b *sandbox, logging ...string) *peer {
 	b.t.Helper()
 	p := newPeer(b, "kafka-0.8.2")
 	p.compile(filepath.Join(filepath.Dir(p.source), "OldConsumer.java"))
-	log := p.file("log4j.properties", "log4j.rootLogger=INFO, A", "log4j.appender.A=org.apache.log4j.ConsoleAppender",
-		"log4j.appender.A.target=System.err", "log4j.appender.A.layout=org.apache.log4j.PatternLayout", "log4j.appender.A.layout.ConversionPattern=%d{ABSOLUTE} %p %m%n")
+	log := p.file("log4j.properties", append(logging, "log4j.rootLogger=INFO, A", "log4j.appender.A=org.apache.log4j.ConsoleAppender",
+		"log4j.appender.A.target=System.err", "log4j.appender.A.layout=org.apache.log4j.PatternLayout", "log4j.appender.A.layout.ConversionPattern=%d{ABSOLUTE} %p %m%n")...)
 	p.options = []string{"-Dlog4j.configuration=file:" + log}
 	return p
 }

@@ -23,14 +23,20 @@ type wordCount struct {
 	want, got map[string]int
 }
 
+func newWordCountPeer(o *outside) *peer {
+	o.t.Helper()
+	p := newPeer(o.sandbox, "members")
+	p.compile(o.source("members", "WordCount.java"))
+	p.options = []string{"-Djava.io.tmpdir=" + o.dir} // a killed JVM leaves RocksDB's library there
+	return p
+}
+
 // Kafka Streams counts words through a restart without local state, a second instance, and kills.
 func TestStreamsWordCount(t *testing.T) {
 	soakOnly(t, "downloads Kafka Streams with RocksDB")
 	t.Parallel()
 	c, o := startGroupDaemon(t)
-	w := &wordCount{outside: o, streams: newPeer(o.sandbox, "members"), want: map[string]int{}, got: map[string]int{}}
-	w.streams.compile(o.source("members", "WordCount.java"))
-	w.streams.options = []string{"-Djava.io.tmpdir=" + o.dir} // a killed JVM leaves RocksDB's library there
+	w := &wordCount{outside: o, streams: newWordCountPeer(o), want: map[string]int{}, got: map[string]int{}}
 	w.client = o.connect(kgo.ConsumeTopics("counts"))
 	o.createTopic(w.client, "text", 4)
 	o.createTopic(w.client, "counts", 4)

@@ -2,6 +2,8 @@ import java.io.FileReader;
 import java.io.IOException;
 import java.io.Reader;
 import java.nio.charset.StandardCharsets;
+import java.time.Instant;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -21,9 +23,11 @@ import kafka.message.MessageAndMetadata;
  *
  * <p>Usage: OldConsumer PROPERTIES STREAMS (topics A,B | whitelist REGEX)
  *
- * <p>It prints "topic partition offset value" for each record. On SIGTERM it commits and leaves.
+ * <p>It prints "topic partition offset value" for each record, followed by the time in microseconds
+ * with -Dtimed=true. On SIGTERM it commits and leaves.
  */
 public class OldConsumer {
+    private static final boolean TIMED = Boolean.getBoolean("timed");
     private static boolean leaving; // guarded by the class
 
     public static void main(String[] args) throws IOException {
@@ -63,6 +67,7 @@ public class OldConsumer {
                 if (leaving) return;
                 MessageAndMetadata<byte[], byte[]> record = records.next();
                 String value = new String(record.message(), StandardCharsets.UTF_8);
+                if (TIMED) value += " " + ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
                 System.out.print(record.topic() + " " + record.partition() + " " + record.offset() + " " + value + "\n");
             }
         }

@@ -32,6 +32,7 @@ final class Member implements ConsumerRebalanceListener {
 
     private final KafkaConsumer<String, String> consumer;
     private final PrintStream out;
+    private final Map<TopicPartition, OffsetAndMetadata> uncommitted = new HashMap<>();
     private volatile boolean stopping;
 
     Member(Properties settings, PrintStream out) {
@@ -74,13 +75,12 @@ final class Member implements ConsumerRebalanceListener {
         try (consumer) {
             subscribe(topic);
             while (!stopping) {
-                var next = new HashMap<TopicPartition, OffsetAndMetadata>();
                 for (var r : poll()) {
                     long now = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
                     out.println("read " + r.partition() + " " + r.offset() + " " + r.value() + " " + now);
-                    next.put(new TopicPartition(r.topic(), r.partition()), new OffsetAndMetadata(r.offset() + 1));
+                    uncommitted.put(new TopicPartition(r.topic(), r.partition()), new OffsetAndMetadata(r.offset() + 1));
                 }
-                if (!next.isEmpty()) commit(next);
+                commit();
             }
         } finally {
             closed.complete(null);
@@ -102,9 +102,12 @@ final class Member implements ConsumerRebalanceListener {
         return (ConsumerRecords<?, ?>) poll.invoke(consumer, OLD ? 200L : Duration.ofMillis(200));
     }
 
-    private void commit(Map<TopicPartition, OffsetAndMetadata> next) {
+    private void commit() {
+        if (uncommitted.isEmpty()) return;
+        var next = new HashMap<>(uncommitted);
         try {
             consumer.commitSync(next);
+            uncommitted.clear();
             next.forEach((p, o) -> out.println("committed " + p.partition() + " " + o.offset()));
         } catch (KafkaException e) {
             System.err.println("commit: " + e);
@@ -112,10 +115,14 @@ final class Member implements ConsumerRebalanceListener {
     }
 
     @Override
-    public void onPartitionsRevoked(Collection<TopicPartition> partitions) {}
+    public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
+        commit();
+        uncommitted.keySet().removeAll(partitions);
+    }
 
     /** Overrides a method that the old versions lack. */
     public void onPartitionsLost(Collection<TopicPartition> partitions) {
+        uncommitted.clear();
         out.println("lost");
     }
 

@@ -7,14 +7,14 @@ import org.apache.kafka.streams.kstream.Materialized;
 
 /**
  * Counts the words of the topic "text" into the topic "counts" with Kafka Streams, at least once, and prints each change of its state.
- * Arguments: ADDRESS STATE-DIRECTORY.
+ * Arguments: ADDRESS STATE-DIRECTORY. -Dgroup sets the application id.
  */
 final class WordCount {
     private WordCount() {}
 
     public static void main(String[] args) {
         var settings = new Properties();
-        settings.put("application.id", "wordcount");
+        settings.put("application.id", System.getProperty("group", "wordcount"));
         settings.put("bootstrap.servers", args[0]);
         settings.put("state.dir", args[1]);
         settings.put("default.key.serde", Serdes.StringSerde.class);

@@ -144,7 +144,15 @@ def run_confluent(args: Arguments, stop: Event) -> None:
             raise ValueError(f"unknown format of group metadata: {tag!r}")
         say(f"assigned {generation}")
 
-    consumer.subscribe([args.topic], on_assign=assigned, on_lost=lambda *_: say("lost"))
+    def commit(*_: object) -> None:
+        try:
+            for p in consumer.commit(asynchronous=False):
+                if p.error is None and p.offset >= 0:
+                    say(f"committed {p.partition} {p.offset}")
+        except confluent_kafka.KafkaException as error:
+            log.warning("commit: %r", error)
+
+    consumer.subscribe([args.topic], on_assign=assigned, on_revoke=commit, on_lost=lambda *_: say("lost"))
     while not stop.is_set():
         # Unlike consume, poll never returns a record from before a rebalance callback.
         timeout = 0.2
@@ -154,14 +162,8 @@ def run_confluent(args: Arguments, stop: Event) -> None:
                 log.warning("poll: %s", r.error())
             else:
                 say(f"read {r.partition()} {r.offset()} {(r.value() or b'').decode()} {time.time_ns() // 1000}")
-        if timeout:
-            continue
-        try:
-            for p in consumer.commit(asynchronous=False):
-                if p.error is None and p.offset >= 0:
-                    say(f"committed {p.partition} {p.offset}")
-        except confluent_kafka.KafkaException as error:
-            log.warning("commit: %r", error)
+        if not timeout:
+            commit()
     consumer.close()
 
 
