@@ -58,6 +58,9 @@ type HistoryRecord struct {
 	// ZooKeeper marks an entry that a daemon wrote for a member that joined through the
 	// daemon's ZooKeeper port.
 	ZooKeeper bool `json:"zookeeper,omitempty"`
+	// StandIn marks a claim or release that the coordinator of a mixed group wrote for a Kafka
+	// client. What the client holds when the group becomes mixed, or ceases to be, has no entry.
+	StandIn bool `json:"stand_in,omitempty"`
 }
 
 // HistoryCause is one reason why partitions of a registry group moved. Its Event is one of:

@@ -49,6 +49,7 @@ type Entry struct {
 
 	departure string                  // of the record
 	single    bool                    // it comes from one request of a ZooKeeper member
+	standIn   bool                    // the coordinator wrote it for a Kafka client
 	record    *registry.HistoryRecord // with ActionRebalanced: what the coordinator wrote
 	written   *registry.HistoryRecord // otherwise: what the member wrote
 
@@ -59,6 +60,10 @@ type Entry struct {
 func (e *Entry) explain(causes []history.Cause) {
 	e.Causes, e.Reason = causes, new(history.Format(causes))
 }
+
+// beginsHolding reports whether e is a claim whose end must be inferred unless a release follows.
+// A stand-in's keys vanish without an entry only when its client keeps the partitions in a Kafka group.
+func (e *Entry) beginsHolding() bool { return e.Action == registry.ActionClaimed && !e.standIn }
 
 // PartitionName is a partition in JSON.
 type PartitionName struct {
@@ -159,7 +164,8 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 	if err != nil {
 		return Entry{}, err
 	}
-	e := Entry{Revision: kv.CreateRevision, Member: rec.Member, Action: rec.Action, Partitions: []PartitionName{}, single: rec.ZooKeeper, departure: rec.Departure}
+	e := Entry{Revision: kv.CreateRevision, Member: rec.Member, Action: rec.Action, Partitions: []PartitionName{},
+		single: rec.ZooKeeper, standIn: rec.StandIn, departure: rec.Departure}
 	e.Time = millis.Parse(rec.Time)
 	if rec.Reason != "" {
 		e.Reason = &rec.Reason

@@ -44,12 +44,17 @@ func (x *explainer) add(e Entry, n notes, now present) {
 	}
 	for _, name := range e.Partitions {
 		p := name.partition()
-		if e.Action == registry.ActionClaimed {
+		if e.beginsHolding() {
 			x.holders[p] = &holding{n.life, e.Revision}
 			n.life.told[p] = true
+		} else if e.Action == registry.ActionClaimed {
+			x.free(p, nil)
 		} else if was := x.holders[p]; was == nil || was.life.member == e.Member {
 			x.free(p, n.causes)
 		}
+	}
+	if e.standIn && e.departure != "" && slices.ContainsFunc(n.causes, history.IsDeath) { // its coordinator has cleared up
+		e.Action, n.life.ended = ActionEnded, true
 	}
 	if len(e.Partitions) > 0 {
 		if len(n.causes) > 0 {

@@ -193,6 +193,8 @@ func (s *sessionFinder) transfer(e *Entry, n notes, p registry.Partition) {
 			was.life.noteEnd(e.Revision)
 		}
 	}
-	s.holders[p] = holding{n.life, e.Revision}
-	n.life.holds++
+	if e.beginsHolding() {
+		s.holders[p] = holding{n.life, e.Revision}
+		n.life.holds++
+	}
 }

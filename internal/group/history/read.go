@@ -13,7 +13,7 @@ import (
 func Read(rec registry.HistoryRecord, known Names) []Cause {
 	list := slices.Clone(rec.Causes)
 	switch {
-	case rec.Departure != "" && len(rec.Partitions) == 0:
+	case rec.Departure != "" && (len(rec.Partitions) == 0 || rec.StandIn):
 		return Of(rec.Member, rec.Departure)
 	case len(list) == 0 || slices.ContainsFunc(list, isForeign):
 		list = parse(rec.Reason, rec.Member, known)

@@ -100,7 +100,7 @@ func (w *World) historyEntry(now int64, member string, p registry.Partition) str
 		pick(w, "", "joined", "leaving", w.member()+" joined", w.member()+" left", w.member()+" is gone", w.member()+" died (its session ended)"))
 	handover := fmt.Sprintf(`"topic":%q,"partitions":[%d],"from":%q,"to":%q`, p.Topic, p.Number, w.member(), w.member())
 	return head + pick(w,
-		fmt.Sprintf(`"partitions":{%q:[%q]},"snapshot":"%d"%s}`, p.Topic, p.Name(), w.Store.Revision(), pick(w, "", `,"zookeeper":true`)),
+		fmt.Sprintf(`"partitions":{%q:[%q]},"snapshot":"%d"%s}`, p.Topic, p.Name(), w.Store.Revision(), pick(w, "", `,"zookeeper":true`, `,"stand_in":true`)),
 		fmt.Sprintf(`"partitions":{%q:["1-0","1-1"]}}`, p.Topic),
 		pick(w, `"departure":"left"}`, `"departure":"died (seen by the daemon on its host)"}`),
 		fmt.Sprintf(`"generation":2,"members":1,"started":"%d","transfers":[{%s,"stopped":"%d","resumed":"%d"}]%s}`, now, handover, now, now,

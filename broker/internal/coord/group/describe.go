@@ -20,12 +20,15 @@ type Summary struct {
 	Kind         groupkind.Kind // in a consumer-protocol group, Generation is the epoch
 	Since        time.Time      // when it entered its state; zero if unknown
 	Mixed        bool           // it shares its partitions with members in the registry
+
+	ConsumerMembers int // those of Members that use the consumer protocol
 }
 
 func (g *group) summary() Summary {
 	s := Summary{Name: g.name, State: g.state, ProtocolType: g.protocolType, Generation: g.generation, Members: len(g.members), Joining: len(g.pending) > 0 || g.hasQueuedJoins()}
 	if g.consumer != nil {
 		s.Kind, s.Members = groupkind.Consumer, len(g.consumer.members)
+		s.ConsumerMembers = s.Members - g.consumer.classic
 	}
 	s.Since, s.Mixed = fromMillis(g.since), g.mixed != nil
 	return s

@@ -51,12 +51,18 @@ func (m *Manager) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest
 	}
 }
 
+// errInRegistry makes tools go on to DescribeGroups, which shows the members in the registry.
+var errInRegistry = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group has members in the registry"}
+
 // DescribeConsumerGroups returns an entry or an error for each name.
 func (m *Manager) DescribeConsumerGroups(ctx context.Context, names []string) ([]kmsg.ConsumerGroupDescribeResponseGroup, []error) {
 	found, problems := make([]kmsg.ConsumerGroupDescribeResponseGroup, len(names)), make([]error, len(names))
 	errs := m.readGroups(ctx, names, func(t *shard, i int) {
 		var ok bool
+		g, _ := t.groups.Summary(names[i])
 		switch found[i], ok = t.groups.DescribeConsumerGroup(names[i]); {
+		case g.Mixed:
+			problems[i] = errInRegistry
 		case ok:
 			problems[i] = nil
 		case t.exists(names[i]):
@@ -75,11 +81,11 @@ func (m *Manager) DescribeConsumerGroups(ctx context.Context, names []string) ([
 		if list[i].State != group.Empty.String() {
 			continue
 		}
-		// Empty would hide members in the registry. Tools go on to DescribeGroups, which shows them.
+		// Empty would hide members in the registry.
 		if keys, err := readRegistry(); err != nil {
 			errs[i] = fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
 		} else if len(keys.WithPrefix(m.opts.Root.Group(name).IDs())) > 0 {
-			errs[i] = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group has members in the registry"}
+			errs[i] = errInRegistry
 		}
 	}
 	return list, errs

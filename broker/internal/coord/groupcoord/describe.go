@@ -31,13 +31,15 @@ func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bo
 		switch {
 		case ownView && d.Group != "":
 			addDetails(&list[i], d)
-		case d.Kind == groupkind.Consumer && d.State != group.Empty.String():
+		case d.Kind == groupkind.Consumer && !d.Mixed && d.State != group.Empty.String():
 			errs[i] = errConsumerGroup
 		case !ownView && len(d.Members) == 0:
 			if keys, err := readRegistry(); err != nil { // Empty would invite a reset
 				errs[i] = fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
 			} else if g, active := describeRegistered(m.opts.Root, names[i], keys); active {
 				list[i] = g
+			} else if d.Mixed && d.State != group.Empty.String() { // its stand-ins are about to come, or have just gone
+				errs[i] = errChangingKind
 			} else if d.Kind == groupkind.Consumer {
 				errs[i] = errConsumerGroup
 			}
@@ -53,6 +55,8 @@ func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bo
 }
 
 var errConsumerGroup = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group is a consumer group: use ConsumerGroupDescribe"}
+
+var errChangingKind = fmt.Errorf("%w: the group is changing its kind", kerr.CoordinatorLoadInProgress)
 
 // readGroups calls read for each name, on the goroutine of its partition. What read has written
 // may be used if the name's error is nil.
@@ -78,7 +82,8 @@ func (m *Manager) readGroups(ctx context.Context, names []string, read func(t *s
 
 func addDetails(g *kmsg.DescribeGroupsResponseGroup, d *group.Description) {
 	client.SetDetails(&g.UnknownTags, client.Details{Generation: d.Generation, Leader: d.Leader, Since: d.Since, Joining: d.Joining,
-		Reason: d.Reason, Awaited: d.Awaited, Deadline: d.Deadline, Consumer: d.Kind == groupkind.Consumer, AssignmentEpoch: d.AssignmentEpoch, Problem: d.Problem})
+		Reason: d.Reason, Awaited: d.Awaited, Deadline: d.Deadline, Consumer: d.Kind == groupkind.Consumer, AssignmentEpoch: d.AssignmentEpoch, Problem: d.Problem,
+		Mixed: d.Mixed})
 	for i, details := range d.MemberDetails {
 		client.SetDetails(&g.Members[i].UnknownTags, client.MemberDetails(details))
 	}
@@ -88,7 +93,7 @@ func addDetails(g *kmsg.DescribeGroupsResponseGroup, d *group.Description) {
 // consumer-protocol group without ownView.
 func (t *shard) describe(name string, ownView bool) (d group.Description) {
 	if g, _ := t.groups.Summary(name); g.Kind == groupkind.Consumer && !ownView {
-		d.Kind, d.State = groupkind.Consumer, g.State.String()
+		d.Kind, d.State, d.Mixed = groupkind.Consumer, g.State.String(), g.Mixed
 		return d
 	}
 	if known, exists := t.groups.Describe(name); exists || known.Joining > 0 {

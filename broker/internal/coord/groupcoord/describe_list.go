@@ -52,7 +52,8 @@ func (m *Manager) addRegistered(ctx context.Context, list []kmsg.ListGroupsRespo
 		return list, fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
 	}
 	for i, g := range list {
-		if state, ok := active[g.Group]; ok && g.GroupState == group.Empty.String() {
+		// A consumer-protocol group with registrations is a mixed one.
+		if state, ok := active[g.Group]; ok && (g.GroupState == group.Empty.String() || g.GroupType == groupkind.Consumer.String()) {
 			list[i] = listed(g.Group, kafkaState(state), group.ConsumerType)
 		}
 		delete(active, g.Group)

@@ -41,7 +41,7 @@ func (m *Manager) scrapeGroups() (all []groupmetrics.KafkaGroup) {
 					owned, ownerless := t.groups.Coverage(g.Name, size)
 					revoking, since := t.groups.Revoking(g.Name)
 					list = append(list, groupmetrics.KafkaGroup{Name: g.Name, State: g.State, Members: g.Members, Owned: owned, Ownerless: ownerless,
-						Kind: g.Kind, Revoking: revoking, RevokingSince: since})
+						Kind: g.Kind, Mixed: g.Mixed, ConsumerMembers: g.ConsumerMembers, Revoking: revoking, RevokingSince: since})
 				}
 			})
 			return coordinator.Result{Once: true}

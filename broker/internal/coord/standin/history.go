@@ -3,6 +3,7 @@ package standin
 import (
 	"cmp"
 	"maps"
+	"slices"
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
@@ -36,24 +37,31 @@ func (s *state) observe(now rebalance.Snapshot) {
 
 // entry returns the write of the entry for a claim or release.
 func (s *state) entry(id, action string, list []registry.Partition) []registry.Op {
-	causes := s.causes
+	causes, departure := s.causes, ""
 	if _, isMember := s.lineup.Members[id]; !isMember {
-		causes = history.Of(id, cmp.Or(s.departed[id], history.Gone))
-	} else if s.foreignIDs == 0 {
-		return nil // the group is on its way in or out, and no partition moves
+		departure = s.departed[id]
+		causes = history.Of(id, cmp.Or(departure, history.Gone))
 	}
 	partitions := map[string][]string{}
 	for _, p := range list {
-		partitions[p.Topic] = append(partitions[p.Topic], p.Name())
+		if action == registry.ActionReleased || s.held[p] != id { // otherwise only the key is new
+			partitions[p.Topic] = append(partitions[p.Topic], p.Name())
+		}
+	}
+	if len(partitions) == 0 {
+		return nil
 	}
 	s.entries++
 	return []registry.Op{history.Put(s.paths, registry.HistoryRecord{Member: id, Action: action, Partitions: partitions, Causes: causes,
-		Reason: history.Reason(id, causes), Strategy: rebalance.StrategyRangeNumeric, Snapshot: s.revision}, s.now.UnixMilli(), s.entries)}
+		Reason: history.Reason(id, causes), Strategy: rebalance.StrategyRangeNumeric, Snapshot: s.revision,
+		StandIn: true, Departure: departure}, s.now.UnixMilli(), s.entries)}
 }
 
-// departure returns the write of the entry which says how a member has gone, if that is known.
+// departure returns the write of the entry which says how a member has gone, if that is known
+// and its release does not say so.
 func (s *state) departure(id string) []registry.Op {
-	if s.departed[id] == "" {
+	releases := func(p registry.Partition) bool { return s.owners[p].standIn == id && s.flushed[p] }
+	if s.departed[id] == "" || slices.ContainsFunc(s.owned(), releases) {
 		return nil
 	}
 	s.entries++
