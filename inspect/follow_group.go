@@ -95,6 +95,7 @@ type groupLines struct {
 	paths   registry.GroupPaths
 	claimed chan struct{} // signals a change of the protocol key
 	classic atomic.Bool   // the key existed at the latest event
+	unmixed atomic.Bool   // the stand-ins have been removed, and no Update has said so yet
 }
 
 // addEvents queues what members did, with the causes that they wrote to the history.
@@ -119,6 +120,9 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 		case e.Key == g.paths.Protocol():
 			news = append(news, e)
 			pause.Signal(g.claimed)
+		case e.Key == g.paths.Mixed() && e.Deleted:
+			news = append(news, e)
+			g.unmixed.Store(true)
 		case strings.HasPrefix(e.Key, g.paths.Prefix()), strings.HasPrefix(e.Key, keys.ZooKeeperSessionPrefix(g.root)):
 			news = append(news, e)
 		}
@@ -151,6 +155,9 @@ func (g *groupLines) isBookkeeping(l Line) bool {
 func (g *groupLines) addUpdate(u watch.Update) {
 	for _, c := range u.Changes {
 		if c.Kind == groups.ChangeEmpty && g.classic.Load() { // only the poller knows its other members
+			if g.unmixed.Swap(false) { // only stand-ins have gone
+				continue
+			}
 			c.Kind, c.Text = groups.ChangeState, "no registered consumers are left in this classic group"
 		}
 		l, where := g.locate(c)

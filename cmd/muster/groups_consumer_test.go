@@ -22,12 +22,15 @@ import (
 
 // newConsumerStage adds the topic items, of four partitions. Targets are computed at once,
 // and no session ends during a test.
-func newConsumerStage(t *testing.T) classicStage {
+func newConsumerStage(t *testing.T, edit ...func(*broker.Config)) classicStage {
 	s := newClassicStage(t, func(c *broker.Config) {
 		c.HTTP, c.GroupConsumerAssignmentInterval = "127.0.0.1:0", -1
 		c.GroupConsumerSessionTimeout, c.GroupConsumerMaxSessionTimeout = time.Hour, time.Hour
 		c.GroupConsumerRebalanceHeartbeatInterval = 20 * time.Millisecond
 		c.GroupConsumerHeartbeatInterval, c.GroupConsumerMinHeartbeatInterval = 100*time.Millisecond, 100*time.Millisecond
+		for _, f := range edit {
+			f(c)
+		}
 	})
 	s.createTopic("items", 4)
 	return s

@@ -289,7 +289,7 @@ func showLag(c *cli.Context) error {
 			}
 			switch {
 			case wantsData(c):
-			case l.Classic && (l.Registry.Committed > 0 || !want.Topic):
+			case l.Classic && l.Phase != registry.StorageDual && (l.Registry.Committed > 0 || !want.Topic):
 				notice(c, "the group has members of Kafka's group protocol, so only the lag in the topic counts")
 			case l.Phase == registry.StorageTopic:
 				notice(c, "the group has migrated, so only the lag in the topic counts")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/safetext"
@@ -28,14 +29,15 @@ func clip(s string) string { return safetext.Clip(s, maxString) }
 // describeRegistered presents a group's members in the registry as Kafka's consumers, and
 // reports whether there are any. A member's assignment is what it owns now. A stand-in
 // appears as its Kafka client.
-func describeRegistered(root registry.Root, name string, keys registry.Snapshot) (kmsg.DescribeGroupsResponseGroup, bool) {
+func describeRegistered(root registry.Root, name string, all registry.Snapshot) (kmsg.DescribeGroupsResponseGroup, bool) {
 	paths := root.Group(name)
-	ids := keys.WithPrefix(paths.IDs())
+	ids := all.WithPrefix(paths.IDs())
 	if len(ids) == 0 {
 		return kmsg.DescribeGroupsResponseGroup{}, false
 	}
+	kvs := slices.Concat(ids, all.WithPrefix(paths.Owners(), paths.Target()), keys.ZooKeeperSessionsOf(all, root, name))
 	// The doctor reports unreadable keys.
-	p, _ := groups.NewPainter(root, name).Paint(keys.Revision, slices.Concat(ids, keys.WithPrefix(paths.Owners(), paths.Target())), keys.Under(watch.RosterTopics))
+	p, _ := groups.NewPainter(root, name).Paint(all.Revision, kvs, all.Under(watch.RosterTopics))
 	topics, owned := map[string][]string{}, map[string][]registry.Partition{}
 	for _, member := range p.Snapshot.Members {
 		topics[member.ID] = slices.Sorted(maps.Keys(member.Subscription))
