@@ -174,6 +174,14 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	return l.worded()
 }
 
+// hasDeparted reports whether the history says how the member with that registration went.
+func (f *fates) hasDeparted(at registry.Location) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m := f.members[keyOf(at.Group, at.Member)]
+	return m != nil && m.Departure != ""
+}
+
 func (f *fates) hasClosed(l Line) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

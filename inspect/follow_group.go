@@ -55,6 +55,7 @@ func (f *GroupFollower) Follow(ctx context.Context, emit func(at time.Time, l Li
 		return fmt.Errorf("read the registry: %w", err)
 	}
 	defer follower.Close()
+	g.standIns = countStandIns(first.Picture)
 	poller := kafkaPoller{client: kafkagroup.Client{Store: f.Store, Root: f.Root}, lines: g}
 	defer poller.client.Close()
 	state, classic := poller.start(ctx)
@@ -91,11 +92,11 @@ func summary(u watch.Update) groups.GroupChange {
 // groupLines queues the lines about one group.
 type groupLines struct {
 	queue
-	group   string
-	paths   registry.GroupPaths
-	claimed chan struct{} // signals a change of the protocol key
-	classic atomic.Bool   // the key existed at the latest event
-	unmixed atomic.Bool   // the stand-ins have been removed, and no Update has said so yet
+	group    string
+	paths    registry.GroupPaths
+	claimed  chan struct{} // signals a change of the protocol key
+	classic  atomic.Bool   // the key existed at the latest event
+	standIns int           // in the latest Update
 }
 
 // addEvents queues what members did, with the causes that they wrote to the history.
@@ -120,9 +121,6 @@ func (g *groupLines) addEvents(s registry.Snapshot, events []registry.Event) {
 		case e.Key == g.paths.Protocol():
 			news = append(news, e)
 			pause.Signal(g.claimed)
-		case e.Key == g.paths.Mixed() && e.Deleted:
-			news = append(news, e)
-			g.unmixed.Store(true)
 		case strings.HasPrefix(e.Key, g.paths.Prefix()), strings.HasPrefix(e.Key, keys.ZooKeeperSessionPrefix(g.root)):
 			news = append(news, e)
 		}
@@ -153,11 +151,14 @@ func (g *groupLines) isBookkeeping(l Line) bool {
 }
 
 func (g *groupLines) addUpdate(u watch.Update) {
+	had := g.standIns
+	g.standIns = countStandIns(u.Picture)
+	// Between a Kafka group and a mixed one, stand-ins come and go although their clients stay.
+	if g.standIns == len(u.Picture.Members) && (g.standIns > 0 || had > 0 && g.classic.Load()) {
+		return
+	}
 	for _, c := range u.Changes {
 		if c.Kind == groups.ChangeEmpty && g.classic.Load() { // only the poller knows its other members
-			if g.unmixed.Swap(false) { // only stand-ins have gone
-				continue
-			}
 			c.Kind, c.Text = groups.ChangeState, "no registered consumers are left in this classic group"
 		}
 		l, where := g.locate(c)
@@ -168,6 +169,15 @@ func (g *groupLines) addUpdate(u watch.Update) {
 		}
 		g.add(0, l)
 	}
+}
+
+func countStandIns(p *groups.Picture) (n int) {
+	for _, m := range p.Members {
+		if m.StandIn != nil {
+			n++
+		}
+	}
+	return n
 }
 
 func (g *groupLines) line(c groups.GroupChange) Line {

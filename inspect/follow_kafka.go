@@ -61,8 +61,9 @@ func (p *kafkaPoller) run(ctx context.Context) {
 
 func (p *kafkaPoller) active() bool { return p.claimed || len(p.last.Members) > 0 }
 
-func (p *kafkaPoller) look(ctx context.Context) kafkaLook {
-	answer := p.describe(ctx)
+func (p *kafkaPoller) look(ctx context.Context) kafkaLook { return p.layOut(p.describe(ctx)) }
+
+func (p *kafkaPoller) layOut(answer groupapi.Classic) kafkaLook {
 	l, _ := groups.Read(p.lines.root, p.lines.group, p.revision, nil, groups.TopicIndex{}, answer)
 	return kafkaLook{answer, l}
 }
@@ -85,7 +86,7 @@ func (p *kafkaPoller) describe(ctx context.Context) groupapi.Classic {
 // advance returns the lines for the step from the last description to c.
 func (p *kafkaPoller) advance(c kafkaLook) (lines []Line) {
 	if c.Mixed { // the registry tells of all members
-		p.last, p.owners = kafkaLook{layout: &groups.Layout{}}, nil
+		p.last, p.owners = p.layOut(groupapi.Classic{}), nil
 		return nil
 	}
 	last := p.last

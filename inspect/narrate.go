@@ -108,7 +108,7 @@ func (f *fates) narrate(root registry.Root, events []registry.Event, there func(
 		ended, departed := sessionsEnded(root, revision), departures(root, revision)
 		for _, e := range revision {
 			t := narrator{root: root, fates: f, e: e, p: root.Locate(e.Key)}
-			t.registered = func(id string) bool { key := root.Group(t.p.Group).ID(id); return there(key) || gone[key] }
+			t.exists = func(key string) bool { return there(key) || gone[key] }
 			t.created = !e.Deleted && (e.Previous == nil && e.CreateRevision == e.ModRevision ||
 				e.Previous != nil && e.Previous.CreateRevision != e.CreateRevision)
 			t.before, t.now = e.KV, e.KV
@@ -116,7 +116,7 @@ func (f *fates) narrate(root registry.Root, events []registry.Event, there func(
 				t.before = *e.Previous
 			}
 			session := keys.ZooKeeperSession(root, e.Lease)
-			t.zooKeeper = t.p.Kind == registry.KindMember && (there(session) || gone[session])
+			t.zooKeeper = t.p.Kind == registry.KindMember && t.exists(session)
 			t.ended, t.departure = ended[t.before.Lease], departed[e.Key]
 			lines = append(lines, t.tell())
 		}
@@ -184,10 +184,10 @@ type narrator struct {
 	e           registry.Event
 	p           registry.Location
 	created     bool
-	ended       bool                 // the key went with its session
-	departure   string               // of a registration's member, if this revision records it
-	zooKeeper   bool                 // it is the registration of a ZooKeeper member
-	registered  func(id string) bool // now, or until a moment ago
+	ended       bool                  // the key went with its session
+	departure   string                // of a registration's member, if this revision records it
+	zooKeeper   bool                  // it is the registration of a ZooKeeper member
+	exists      func(key string) bool // now, or until a moment ago
 	before, now registry.KV
 	line        Line
 }
@@ -242,6 +242,8 @@ func (t *narrator) tell() Line {
 	}
 	return t.line
 }
+
+func (t *narrator) registered(id string) bool { return t.exists(t.root.Group(t.p.Group).ID(id)) }
 
 func (t *narrator) setLease(id registry.LeaseID) {
 	text := registry.LeaseText(id)
@@ -305,7 +307,7 @@ func (t *narrator) member() {
 		asks += "; stand-in for " + shown([]byte(s.Protocol+" client "+s.ClientID))
 	}
 	switch {
-	case t.e.Deleted && t.departure == "" && isStandIn(t.before): // its client may still be a member
+	case t.e.Deleted && isStandIn(t.before) && t.departure == "" && !t.fates.hasDeparted(t.p): // its client may still be a member
 		t.say("stand-in-removed", "%shas no stand-in any more", who)
 	case t.e.Deleted:
 		fate := history.Evidence{LostKeys: t.ended, Leaving: t.departure == history.Left || t.zooKeeper}.Fate()
@@ -318,6 +320,8 @@ func (t *narrator) member() {
 		t.say("member-unreadable", "%swrote a registration that cannot be read%s", who, t.lease())
 	case len(t.now.Value) == 0: // kafka-node writes the value in a second request
 		t.say("registering", "%sis registering%s", who, t.lease())
+	case t.created && rec.StandIn != nil && t.exists(t.root.Group(t.p.Group).Protocol()): // its client is a member already
+		t.say("stand-in-added", "%sgot a stand-in%s: %s", who, t.lease(), asks)
 	case t.created || t.zooKeeper && len(t.before.Value) == 0:
 		t.say("joined", "%sjoined%s: %s", who, t.lease(), asks)
 	default:

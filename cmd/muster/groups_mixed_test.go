@@ -132,7 +132,7 @@ func TestHistoryAcrossChangesOfKind(t *testing.T) {
 	})
 	s.consume("back")
 	s.settle(2, c)
-	await("member=back asks to join")
+	await("member=back asks to join", "member=c got a stand-in")
 
 	// c does not give back what a is due, and is removed.
 	c.req.RebalanceTimeoutMillis = 1
