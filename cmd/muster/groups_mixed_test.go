@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -144,7 +144,19 @@ func TestHistoryAcrossChangesOfKind(t *testing.T) {
 	a.leave(-1)
 	s.settle(1)
 
-	entries, _, err := groups.History(t.Context(), s.st, "", "shop", groups.HistoryFilter{Topic: "items", Partition: new(int32(3))})
+	s.expectOwners(0, "old claimed", "old released", "c claimed", "c released", "back claimed", "back released", "a claimed", "a released", "back claimed")
+	s.expectOwners(3, "old claimed", "old released", "c claimed", "c ended", "back claimed")
+	s.expect("groups history shop --partition items/0", 0, " c released items/0 back joined$", " a released items/0 a left$")
+	s.expect("groups history shop --partition items/3", 0, " c claimed items/3 old left$", ` c ended items/3 c died \(its session expired\)$`)
+	if text := s.expect("groups history shop", 0); regexp.MustCompile(` (ended|released) - `).MatchString(text) {
+		t.Errorf("a departure has a line of its own beside its release:\n%s", text)
+	}
+}
+
+// expectOwners compares the members' entries about a partition of items.
+func (s mixedStage) expectOwners(partition int32, want ...string) {
+	s.Helper()
+	entries, _, err := groups.History(s.Context(), s.st, "", "shop", groups.HistoryFilter{Topic: "items", Partition: &partition})
 	s.must(err)
 	var got []string
 	for _, e := range entries {
@@ -152,12 +164,7 @@ func TestHistoryAcrossChangesOfKind(t *testing.T) {
 			got = append(got, e.Member+" "+e.Action)
 		}
 	}
-	if want := []string{"old claimed", "old released", "c claimed", "c ended", "back claimed"}; !slices.Equal(got, want) {
-		t.Errorf("items/3: got %q, want %q", got, want)
-	}
-	text := s.expect("groups history shop", 0, " c claimed items/2-3 .*old left$", " c released items/0-1 back joined$",
-		` c ended items/2-3 c died \(its session expired\)$`, " a released items/0-1 a left$")
-	if strings.Count(text, " ended ") != 1 || strings.Count(text, " a released ") != 1 {
-		t.Errorf("want one line for each departure:\n%s", text)
+	if !slices.Equal(got, want) {
+		s.Errorf("items/%d: got %q, want %q", partition, got, want)
 	}
 }

@@ -3,7 +3,6 @@ package standin
 import (
 	"cmp"
 	"maps"
-	"slices"
 
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
@@ -31,8 +30,18 @@ func (s *state) observe(now rebalance.Snapshot) {
 	s.last = &now
 	maps.DeleteFunc(s.departed, func(id, _ string) bool {
 		_, isMember := s.lineup.Members[id]
-		return isMember || !s.isOwn(s.ids[id])
+		return isMember || !s.isOwn(s.ids[id]) && !s.ownsAny(id)
 	})
+}
+
+// ownsAny reports whether a stand-in has an owner key. Its last one may outlast its registration.
+func (s *state) ownsAny(id string) bool {
+	for _, o := range s.owners {
+		if o.standIn == id {
+			return true
+		}
+	}
+	return false
 }
 
 // entry returns the write of the entry for a claim or release.
@@ -58,10 +67,9 @@ func (s *state) entry(id, action string, list []registry.Partition) []registry.O
 }
 
 // departure returns the write of the entry which says how a member has gone, if that is known
-// and its release does not say so.
+// and no release will say so.
 func (s *state) departure(id string) []registry.Op {
-	releases := func(p registry.Partition) bool { return s.owners[p].standIn == id && s.flushed[p] }
-	if s.departed[id] == "" || slices.ContainsFunc(s.owned(), releases) {
+	if s.departed[id] == "" || s.ownsAny(id) {
 		return nil
 	}
 	s.entries++
