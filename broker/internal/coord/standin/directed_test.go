@@ -8,12 +8,17 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
+	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
 )
 
 // TestDirected plays schedules that are too rare among the random ones. The ledger judges them too.
 func TestDirected(t *testing.T) {
+	if race.Enabled {
+		soak.Only(t, "each schedule starts three daemons")
+	}
 	for name, play := range directed {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 1, func(w *world) {

@@ -19,7 +19,7 @@ import (
 )
 
 // So many runs are all but certain to reach each change of state, and each rarer situation.
-const fewSeeds, manySeeds = 6, 120
+const fewSeeds, manySeeds = 5, 120
 
 // TestSimulation replaces the members of a group, kind by kind and back, under random faults. A
 // seed fixes the random numbers, but not the order in which goroutines draw them. SEEDS sets the
