@@ -172,7 +172,7 @@ func (a *alignment) align(ctx context.Context) (err error) {
 		return err
 	}
 	// The fences shut out earlier owners, and the read waits for the commits that were admitted.
-	if err := a.r.opts.Topic.Fetch(&api.OffsetFetchRequest{Group: a.group, Fenced: true, List: a.inTopic})(ctx); err != nil {
+	if err := a.r.opts.Topic.Fetch(&api.OffsetFetchRequest{Group: a.group, Fenced: a.list[0].Token != 0, List: a.inTopic})(ctx); err != nil {
 		return err
 	}
 	for i, h := range a.list {

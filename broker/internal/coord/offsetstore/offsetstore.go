@@ -23,12 +23,13 @@ var ErrLoading = coordinator.ErrLoading
 // ErrIgnored keeps a commit out of the registry too, and has the code of a success.
 var ErrIgnored = &kerr.Error{Message: "NONE", Description: "The commit is ignored, because the member has lost the partition."}
 
-// Handover is a partition that a stand-in has claimed, or is about to release.
+// Handover is a partition that a stand-in has claimed, or is about to release, or one that has no
+// owner when the group becomes a Kafka group.
 type Handover struct {
 	registry.Partition
 	TopicID      uuid.UUID
 	TopicCreated int64 // the create revision of the topic's record
-	Token        int64 // that of the owner key
+	Token        int64 // that of the owner key; 0 in a list of partitions without owners
 	InUse        bool  // a Kafka member is reading it already
 	Shared       bool  // members of both kinds read the topic
 }

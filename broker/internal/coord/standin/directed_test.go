@@ -70,6 +70,14 @@ func (w *world) commitAsZombie(version int16, numbers ...int32) {
 	c.commit(version, next)
 }
 
+// commitToRegistry is a commit to a/0 by an owner that uses only that store.
+func (w *world) commitToRegistry(offset int64) {
+	_, err := w.etcd.Txn(w.ctx, registry.Txn{Then: []registry.Op{registry.Put(paths.Offset(w.topic("a").Partition("a", 0)), registry.FormatOffset(offset), 0)}})
+	w.must(err)
+	defer w.ledger.lock()()
+	w.ledger.account(partition{"a", 0}).acknowledged = offset
+}
+
 // restsWithin requires that a hand-over waits for no timeout.
 func (w *world) restsWithin(limit time.Duration) {
 	time.Sleep(limit)
@@ -274,8 +282,16 @@ var directed = map[string]func(*world){
 		defer w.catch(slow, readsOffsets)()
 		w.leave(m)
 		time.Sleep(2 * time.Second)
-		_, err := w.etcd.Txn(w.ctx, registry.Txn{Then: []registry.Op{registry.Put(paths.Offset(w.topic("a").Partition("a", 0)), []byte("2"), 0)}})
-		w.must(err)
+		w.commitToRegistry(2)
+	},
+	// Only a registry member has read the topic, and its last commit is only in the registry.
+	"abandoned-topic": func(w *world) {
+		old := w.add(profile{kind: muster, silent: true}, "a")
+		m := w.add(profile{kind: kip848}, "b")
+		w.commitToRegistry(2)
+		w.leave(old)
+		w.settle()
+		m.subscribe("a")
 	},
 	// It goes on committing the partitions that it has given back.
 	"careless-client": func(w *world) {

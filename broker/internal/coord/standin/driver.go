@@ -1,6 +1,7 @@
 package standin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,6 +78,8 @@ func (d *driver) round(ctx context.Context) (step, error) {
 			return stepAgain, d.write(ctx, s, changes)
 		case stepDismantle:
 			return stepAgain, d.dismantle(ctx, s, changes[0])
+		case stepClose:
+			return stepAgain, d.closeGroup(ctx, s, changes[0])
 		case stepTidy:
 			return stepAgain, d.tidy(ctx, changes)
 		case stepDone:
@@ -210,6 +213,21 @@ func (d *driver) write(ctx context.Context, s *state, changes []registry.Txn) er
 		d.log.Info("group is mixed: its Kafka clients get stand-ins in the registry")
 	}
 	return err
+}
+
+// closeGroup first hands over what only members in the registry have read. A Kafka client that
+// subscribes to it later looks only in the topic.
+func (d *driver) closeGroup(ctx context.Context, s *state, t registry.Txn) error {
+	limited, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	kvs, _, err := registry.List(limited, d.opts.Store, d.paths.Offsets(), 0)
+	if err != nil {
+		return fmt.Errorf("read the group's offsets: %w", err)
+	}
+	if err := cmp.Or(d.opts.Align(ctx, d.name, s.unowned(kvs))...); err != nil {
+		return err
+	}
+	return d.dismantle(ctx, s, t)
 }
 
 func (d *driver) dismantle(ctx context.Context, s *state, t registry.Txn) error {

@@ -27,6 +27,7 @@ const (
 	stepAlign                 // bring the offsets of handovers to both stores
 	stepWrite                 // commit the changes, with a write of the mixed key
 	stepDismantle             // commit the change, with the deletion of the mixed key
+	stepClose                 // the same, once the topic has the offsets of unowned partitions
 	stepTidy                  // commit the changes alone
 )
 
@@ -67,7 +68,7 @@ func (s *state) next() (step, []registry.Txn) {
 	case closed:
 		return stepWrite, s.open()
 	case !wanted && s.foreignOwners == 0 && l.Occupied && s.allReady():
-		return stepDismantle, s.dismantle(true)
+		return stepClose, s.dismantle(true)
 	case s.progress:
 		return stepAgain, nil
 	}
@@ -133,6 +134,21 @@ func (s *state) handovers() (list []offsetstore.Handover) {
 			_, shared := slices.BinarySearch(s.shared, p.Topic)
 			list = append(list, offsetstore.Handover{Partition: p, TopicID: t.id, TopicCreated: t.created, Token: s.owners[p].token,
 				InUse: s.held[p] != "", Shared: shared && !t.NoLog})
+		}
+	}
+	return list
+}
+
+// unowned returns the partitions that have an offset among kvs, but no owner.
+func (s *state) unowned(kvs []registry.KV) (list []offsetstore.Handover) {
+	for _, kv := range kvs {
+		p, badKey := s.paths.ParsePartition(kv.Key)
+		_, badValue := registry.ParseOffset(kv)
+		if badKey != nil || badValue != nil || s.owners[p].token != 0 {
+			continue
+		}
+		if t := s.topic(p.Topic); t != nil && !t.NoLog && int(p.Number) < len(t.Partitions) && p == t.Partition(p.Topic, p.Number) {
+			list = append(list, offsetstore.Handover{Partition: p, TopicID: t.id, TopicCreated: t.created})
 		}
 	}
 	return list
