@@ -132,8 +132,9 @@ func (w *pageWalk) replaceConsumer(application *process) {
 	w.startApplication(w.zookeeper)
 	share("the old consumer is back", 1, 1)
 	kcat.stopInOrder()
+	share("no Kafka client is left", 1, 0)
+	w.awaitDrained("node1") // in phase registry the checker would show where the topic stopped
 	migrate("muster offsets migrate rollback billing", `phase dual -> registry`)
-	w.awaitDrained("node1")
 	w.do("muster brokers clients --old", `^1 +billing .*Fetch_0`)
 }
 
