@@ -188,7 +188,7 @@ func TestStaticMembers(t *testing.T) {
 	}
 }
 
-// leaveIdle is leave for the only member, while no records arrive. After SIGTERM kcat
+// leaveIdle is leave while no records arrive. After SIGTERM kcat
 // commits a record that it no longer prints.
 func (g *groupRun) leaveIdle(m *groupMember) {
 	g.t.Helper()
@@ -197,7 +197,7 @@ func (g *groupRun) leaveIdle(m *groupMember) {
 	for partition, end := range g.ends {
 		until(g.t, patience, m.name+" reads to the end", func() bool {
 			g.collect()
-			return m.hasRead(position{partition, end - 1})
+			return slices.ContainsFunc(g.live(), func(reader *groupMember) bool { return reader.hasRead(position{partition, end - 1}) })
 		})
 	}
 	g.leave(m)

@@ -35,7 +35,10 @@ func TestLadderRefusals(t *testing.T) {
 	misfits := []struct {
 		name, reason string
 		try          func(*ladder)
-	}{{"protocol", "connect", tryOtherProtocol}, {"user-data", "user data", tryUserData}, {"streams", "user data", tryStreams}}
+	}{
+		{"protocol", "connect", tryOtherProtocol}, {"user-data", "user data", tryUserData},
+		{"streams", "user data", tryStreams}, {"kafka-go", "cannot be read", tryKafkaGo},
+	}
 	for _, c := range shortOrFull(misfits[:2], misfits) {
 		t.Run(c.name, func(t *testing.T) {
 			l := startDual(t, shortOrFull(musterOwn, oldZooKeeper))
@@ -74,6 +77,12 @@ func tryUserData(l *ladder) {
 	}
 }
 
+func tryKafkaGo(l *ladder) {
+	m := l.join(ladderKind{client: clientNamed("kafka-go"), assignor: "range"})
+	l.awaitLog(m, "Inconsistent Group Protocol")
+	m.kill()
+}
+
 func tryStreams(l *ladder) {
 	streams := newWordCountPeer(l.outside)
 	streams.options = append(streams.options, "-Dgroup="+scriptGroup)
@@ -106,20 +115,23 @@ func TestLadderRefusesRegistryMembers(t *testing.T) {
 	}
 }
 
-// Each classic client shares a group with an old consumer. It joins with each of its assignors,
+// Each classic client but kafka-go shares a group with an old consumer. It joins with each of its assignors,
 // and the old consumer then leaves and returns.
 func TestLadderWithClassicClients(t *testing.T) {
 	soakOnly(t, "runs every client")
 	t.Parallel()
-	for _, c := range groupClients {
+	for _, c := range clientsWith("roundrobin") {
 		t.Run(c.String(), func(t *testing.T) {
 			l := startDual(t, oldHasty)
 			for _, assignor := range c.assignors {
 				t.Log("assignor", assignor)
 				m := l.admit(ladderKind{client: c, assignor: assignor})
-				l.dismiss(l.live()[0])
-				l.admit(oldHasty)
-				l.dismiss(m)
+				if c.client != "sarama" || assignor != "sticky" { // see TestLadderRefusesRegistryMembers
+					l.dismiss(l.live()[0])
+					l.admit(oldHasty)
+				}
+				l.leaveIdle(m)
+				l.awaitShares(m.name + " leaves")
 			}
 			// Most of these programs print no times, and do not commit as they give up a partition.
 			e := groupEvidence{produced: l.due}
