@@ -39,6 +39,7 @@ type peer struct {
 	server     *process // the broker
 	logs       string   // its log.dirs; 4.4's only
 	controller string   // its address; 4.4's only
+	zookeeper  string   // its address; 0.8.2.2's only
 	processes  []*process
 }
 
@@ -144,7 +145,7 @@ func (b *bench) startKafka082(ctx context.Context, partitions int, zookeeper str
 	}()
 	if zookeeper == "" {
 		zookeeper = loopback(ports.zookeeper)
-		conf, err := b.writeLines("zookeeper.properties", "dataDir="+filepath.Join(b.dir, "zookeeper"), fmt.Sprintf("clientPort=%d", ports.zookeeper),
+		conf, err := b.writeLines("zookeeper.properties", "dataDir="+filepath.Join(b.dir, fmt.Sprint("zookeeper-", ports.zookeeper)), fmt.Sprintf("clientPort=%d", ports.zookeeper),
 			"clientPortAddress=127.0.0.1", "maxClientCnxns=0")
 		if err != nil {
 			return nil, err
@@ -154,6 +155,7 @@ func (b *bench) startKafka082(ctx context.Context, partitions int, zookeeper str
 			return nil, err
 		}
 	}
+	p.zookeeper = zookeeper
 	dir := filepath.Join(b.dir, fmt.Sprintf("kafka-082-%d", ports.kafka))
 	conf, err := b.writeLines(filepath.Base(dir)+".properties", "broker.id=1", "host.name=127.0.0.1", fmt.Sprintf("port=%d", ports.kafka), "log.dirs="+dir,
 		"zookeeper.connect="+zookeeper, "offsets.topic.replication.factor=1", fmt.Sprintf("num.partitions=%d", partitions))

@@ -24,6 +24,7 @@
 //	zookeeper.go   the ZooKeeper port beside ZooKeeper 3.8: requests, watches, idle sessions
 //	zookeeper_kill.go  takeovers among consumers of Kafka 0.8.2.2
 //	zookeeper_client.go  a session on a raw connection
+//	ladder.go      how long partitions go unread while consumers are replaced one by one
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
 //	topics.go      the topics of both servers for that
 //	behind.go      a daemon with --kafka beside direct clients: throughput
@@ -101,6 +102,7 @@ var sections = []part{
 	{"coordinators", (*bench).measureCoordinators},
 	{"restart", (*bench).measureRolling},
 	{"zookeeper", (*bench).measureZooKeeper},
+	{"ladder", (*bench).measureLadder},
 	{"produce", (*bench).measureProduce},
 	{"fetch", (*bench).measureFetch},
 	{"behind", (*bench).measureBehind},
@@ -128,7 +130,7 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, produce, fetch and behind")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, ladder (3 at most), produce, fetch and behind")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")

@@ -1,0 +1,245 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kversion"
+)
+
+const (
+	ladderName       = "ladder" // of the topic and the group
+	ladderPartitions = 12
+	ladderTick       = 50 * time.Millisecond // between two records of a partition
+	targetUnread     = 5 * time.Second
+	// ladderCalm outlasts a classic heartbeat interval and an old consumer's wait between two tries.
+	ladderCalm = 3500 * time.Millisecond
+)
+
+// turns name the replacements of a group's three members.
+var turns = []string{"first", "middle", "last"}
+
+// measureLadder replaces the members of a group one by one, and takes the longest time that a
+// partition goes unread. All members are Kafka's console consumers with their default settings.
+func (b *bench) measureLadder(ctx context.Context) error {
+	jars, err := b.jars(ctx, "kafka-4.4")
+	if err != nil {
+		return err
+	}
+	theirs, err := b.ladderOnKafka(ctx)
+	if err != nil {
+		return fmt.Errorf("on Kafka 0.8.2.2: %w", err)
+	}
+	d, zookeeper, err := b.startWire(ctx, ladderName)
+	if err != nil {
+		return err
+	}
+	defer d.kill()
+	if err := d.createTopic(ctx, ladderName, ladderPartitions); err != nil {
+		return err
+	}
+	return b.withLadder(ctx, d.kafka, zookeeper, func(ctx context.Context, l *ladder) error {
+		if err := b.call(ctx, "migrate", d.client("offsets", "migrate", ladderName)...); err != nil {
+			return err
+		}
+		for _, kind := range slices.Repeat([]struct {
+			name, protocol string
+			heartbeat      time.Duration // by default
+		}{{"classic", "classic", 3 * time.Second}, {"KIP-848", "consumer", 5 * time.Second}}, b.ladderRuns()) {
+			newer := java(jars, nil, "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", d.kafka,
+				"--topic", ladderName, "--group", ladderName, "--command-property", "group.protocol="+kind.protocol)
+			row := func(way string) func(string) *figure {
+				return func(turn string) *figure {
+					return b.figure("ladder", "unread, "+way+", "+turn+" member", "s").kafka(theirs).target(min(targetUnread.Seconds(), theirs+kind.heartbeat.Seconds()))
+				}
+			}
+			if err := l.replaceAll(ctx, newer, row("old to "+kind.name)); err != nil {
+				return err
+			}
+			if err := l.replaceAll(ctx, l.old, row(kind.name+" to old")); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (b *bench) ladderRuns() int { return min(b.runs, 3) }
+
+// ladderOnKafka replaces old consumers with old ones, and returns the median in seconds.
+func (b *bench) ladderOnKafka(ctx context.Context) (float64, error) {
+	p, err := b.startKafka082(ctx, ladderPartitions, "")
+	if err != nil {
+		return 0, err
+	}
+	defer p.kill()
+	creator := &load{address: p.address, topic: ladderName, connections: 1, groups: 1, partitions: 1, of: ladderPartitions, prefix: "warm"}
+	if err := creator.warm(ctx); err != nil {
+		return 0, err
+	}
+	f := b.figure("ladder", "Kafka 0.8.2.2: unread, old to old", "s")
+	err = b.withLadder(ctx, p.address, p.zookeeper, func(ctx context.Context, l *ladder) error {
+		for range b.ladderRuns() {
+			if err := l.replaceAll(ctx, l.old, func(string) *figure { return f }); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return f.Median, err
+}
+
+// ladder is a group of console consumers. The values of its topic count up across the partitions.
+type ladder struct {
+	b       *bench
+	old     []string   // the command line of an old consumer
+	members []*process // the oldest first
+	started int        // members; they are numbered from 1
+
+	mu         sync.Mutex
+	partitions [ladderPartitions]newestRead
+	moved      time.Time     // when a partition last changed its reader
+	longest    time.Duration // between two new records of a partition
+}
+
+type newestRead struct {
+	value, member int
+	at            time.Time
+}
+
+// withLadder calls measure with a group of three old consumers under a steady producer.
+func (b *bench) withLadder(ctx context.Context, broker, zookeeper string, measure func(context.Context, *ladder) error) error {
+	command, err := b.java082(ctx)
+	if err != nil {
+		return err
+	}
+	conf, err := b.writeLines("ladder.properties", "group.id="+ladderName)
+	if err != nil {
+		return err
+	}
+	l := &ladder{b: b, old: command("kafka.tools.ConsoleConsumer", "--zookeeper", zookeeper, "--topic", ladderName, "--consumer.config", conf)}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var producer sync.WaitGroup
+	producer.Go(func() { cancel(produceTicks(ctx, broker)) })
+	defer func() {
+		cancel(nil)
+		producer.Wait()
+		for _, p := range l.members {
+			p.kill()
+		}
+	}()
+	for range turns {
+		if err := l.admit(ctx, l.old); err != nil {
+			return err
+		}
+	}
+	return measure(ctx, l)
+}
+
+// produceTicks writes to all partitions until it fails or the context ends.
+func produceTicks(ctx context.Context, broker string) error {
+	clients, closeAll, err := openClients(1, broker, "", kgo.MaxVersions(kversion.V0_8_2()), kgo.DisableIdempotentWrite(), kgo.UnknownTopicRetries(-1))
+	if err != nil {
+		return err
+	}
+	defer closeAll()
+	for value := 0; err == nil; err = sleep(ctx, ladderTick) {
+		var records []*kgo.Record
+		for p := range int32(ladderPartitions) {
+			records = append(records, &kgo.Record{Topic: ladderName, Partition: p, Value: fmt.Append(nil, value)})
+			value++
+		}
+		if err := clients[0].ProduceSync(ctx, records...).FirstErr(); err != nil {
+			return fmt.Errorf("produce: %w", err)
+		}
+	}
+	return err
+}
+
+// replaceAll stops each member in turn, and starts its successor as soon as it has ended.
+func (l *ladder) replaceAll(ctx context.Context, successor []string, row func(turn string) *figure) error {
+	for _, turn := range turns {
+		// The last hand-over was at a heartbeat, so this spreads the stops over the interval.
+		if err := sleep(ctx, rand.N(3*time.Second)); err != nil {
+			return err
+		}
+		l.takeLongest()
+		oldest := l.members[0]
+		if err := oldest.signal(syscall.SIGTERM); err != nil {
+			return err
+		}
+		if err := oldest.wait(ctx, stopLimit); oldest.alive() == nil { // a JVM's status is not 0 after a signal
+			return err
+		}
+		l.members = l.members[1:]
+		if err := l.admit(ctx, successor); err != nil {
+			return err
+		}
+		f, longest := row(turn), l.takeLongest()
+		f.addTime(longest)
+		l.b.progress("ladder: %s: %.2f s", f.Name, longest.Seconds())
+	}
+	return nil
+}
+
+// admit starts a member and waits until the group has settled.
+func (l *ladder) admit(ctx context.Context, argv []string) error {
+	l.started++
+	member := l.started
+	p, err := l.b.start(spec{name: "ladder-member", args: argv, lines: func(line string, at time.Time) {
+		if value, err := strconv.Atoi(line); err == nil {
+			l.noteRead(newestRead{value, member, at})
+		}
+	}})
+	if err != nil {
+		return err
+	}
+	l.members = append(l.members, p)
+	return until(ctx, ladderTick, 2*settleLimit, "share the partitions", func() (bool, error) { return l.settled(), p.alive() })
+}
+
+func (l *ladder) noteRead(r newestRead) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	newest := &l.partitions[r.value%ladderPartitions]
+	if r.value <= newest.value {
+		return // a repeat is no progress
+	}
+	if r.member != newest.member {
+		l.moved = r.at
+	}
+	l.longest, *newest = max(l.longest, r.at.Sub(newest.at)), r
+}
+
+// settled reports whether the members have equal shares, and read them all after a calm.
+func (l *ladder) settled() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	shares := map[int]int{}
+	for _, r := range l.partitions {
+		if r.at.Sub(l.moved) >= ladderCalm {
+			shares[r.member]++
+		}
+	}
+	for age := range l.members {
+		if shares[l.started-age] != ladderPartitions/len(l.members) {
+			return false
+		}
+	}
+	return true
+}
+
+// takeLongest returns the longest pause since the last call.
+func (l *ladder) takeLongest() (longest time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	longest, l.longest = l.longest, 0
+	return longest
+}
