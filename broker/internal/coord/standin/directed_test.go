@@ -264,6 +264,15 @@ var directed = map[string]func(*world){
 		w.leave(old)
 		w.catch(lost, readsOffsets)
 	},
+	// The registry member is gone before the round that follows the stand-in's registration.
+	"brief-overlap": func(w *world) {
+		old := w.add(profile{kind: muster, silent: true}, "a")
+		w.join(profile{kind: kip848}, "a")
+		defer w.catch(answeredSlowly, has(registry.OpPut, paths.IDs()))()
+		time.Sleep(time.Second)
+		w.leave(old)
+		time.Sleep(time.Second)
+	},
 	"failed-first-hand-over": func(w *world) {
 		w.add(profile{kind: muster, silent: true}, "a")
 		w.join(profile{kind: kip848, silent: true}, "a")

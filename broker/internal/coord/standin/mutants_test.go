@@ -41,6 +41,7 @@ var mutants = []mutant{
 	{"stand-in stays", "plan.go", "s.unregister(), ", ""},
 	{"request stays", "plan.go", "len(s.answered) > 0", "false"},
 	{"shared topics are forgotten", "state.go", "ofKafka[name], ofRegistry[name] = true, true", "_ = name"},
+	{"shared topics are noted late", "state.go", "range member.Topics", "range member.Topics[:0]"},
 	{"lease is not renewed", "driver.go", "time.Since(d.renewed) >= renewEvery", "false"},
 	{"orphans are not sought", "../groupcoord/audit.go", "m.standIns.Wake(g.Group)", ""},
 

@@ -160,6 +160,12 @@ func (s *state) findShared() {
 	for p, o := range s.owners {
 		ofKafka[p.Topic] = ofKafka[p.Topic] || o.standIn != ""
 	}
+	// Do not wait for the registrations: members in the registry act on them before the next round.
+	for _, member := range s.lineup.Members {
+		for _, name := range member.Topics {
+			ofKafka[name] = true
+		}
+	}
 	for _, member := range s.snapshot.Members {
 		kind := ofRegistry
 		if s.isOwn(s.ids[member.ID]) {
