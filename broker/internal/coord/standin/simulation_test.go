@@ -250,10 +250,10 @@ func (w *world) operate(ctx context.Context) {
 
 // returnToDual reports whether a command was needed.
 func (w *world) returnToDual(ctx context.Context) bool {
-	switch _, phase := w.ledger.now(); phase {
-	case registry.StorageDual:
+	switch state, phase := w.ledger.now(); {
+	case phase == registry.StorageDual:
 		return false
-	case registry.StorageTopic:
+	case phase == registry.StorageTopic || state == kafkaOnly: // which may have no record
 		w.command(ctx, migrate.Rollback)
 	default:
 		w.command(ctx, migrate.Migrate)
