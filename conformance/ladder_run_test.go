@@ -135,6 +135,17 @@ func (l *ladder) wrongShares(ends map[int32]int64) string {
 	return ""
 }
 
+// awaitCommits waits until the registry has a commit of a new record in each partition.
+func (l *ladder) awaitCommits() {
+	l.t.Helper()
+	l.producing.Lock()
+	ends := maps.Clone(l.ends)
+	l.producing.Unlock()
+	for p, end := range ends {
+		l.history.until(patience, fmt.Sprint("a commit to partition ", p), func(tr tree) bool { return tr.offsets(scriptGroup, classicTopic)[int(p)] > end })
+	}
+}
+
 // admit starts a member and waits until it has its share.
 func (l *ladder) admit(k ladderKind) *groupMember {
 	l.t.Helper()

@@ -145,6 +145,8 @@ func killEachKind(l *ladder) {
 	})
 	l.awaitShares("the coordinator is killed during a join")
 	l.keepsOwners("the coordinator is killed at rest", func() { l.crashCoordinator(func() {}) })
+	// With offsets.storage=kafka, an old consumer sends its next commit on the dead connection, and does not retry.
+	l.awaitCommits()
 	l.dismiss(guest)
 }
 
