@@ -337,7 +337,9 @@ func (c *classicClient) rebalance() error {
 	}
 	c.log.Info("synced", "generation", c.generation, "assigned", c.assigned)
 	c.giveBack(without(c.held(), c.assigned))
-	if len(without(before, c.assigned)) == 0 {
+	// A static member takes over its predecessor's share, which may be from before a topic grew.
+	inherited := c.instance != nil && subscription.Generation < 0
+	if len(without(before, c.assigned)) == 0 && !inherited {
 		c.joined = subscription.Topics
 	}
 	return nil
