@@ -1,6 +1,8 @@
 package conformance
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -189,7 +191,13 @@ func (l *ladder) refusesStep(command string, stranded *groupMember) {
 	p := l.start("refused", nil, nil, l.site.muster, "offsets", "migrate", command, scriptGroup, "--etcd-endpoints", l.site.etcd)
 	p.exits(1, patience)
 	for id, record := range l.history.snapshot().under(groupBase + "/ids/") {
-		if strings.Contains(id+record, stranded.name) && p.timesLogged(id) > 0 {
+		var r struct {
+			StandIn struct{ Member string } `json:"stand_in"`
+		}
+		if err := json.Unmarshal([]byte(record), &r); err != nil {
+			l.t.Fatal(err)
+		}
+		if strings.Contains(id+record, stranded.name) && p.timesLogged(cmp.Or(r.StandIn.Member, id)) > 0 {
 			return
 		}
 	}
