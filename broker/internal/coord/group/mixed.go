@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"errors"
 	"time"
 
@@ -155,6 +156,7 @@ func (s *step) checkClassicMix(protocolType string, in *member, protocol string)
 
 // onlyRemembers reports whether a subscription's user data is just the previous assignment.
 func onlyRemembers(protocol string, userData []byte) bool {
+	userData = bytes.TrimPrefix(userData, []byte{0, 1}) // kafka-python puts a version first
 	return protocol == cooperativeSticky || protocol == "sticky" && new(kmsg.StickyMemberMetadata).ReadFrom(userData) == nil
 }
 
