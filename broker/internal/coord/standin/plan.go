@@ -47,7 +47,7 @@ func (s *state) next() (step, []registry.Txn) {
 	// The protocol key protects the Kafka clients again, or there are none.
 	case closed && !(l.Mixed && l.Occupied && wanted), !l.Occupied && len(s.owned())+len(s.strays()) == 0:
 		return s.end()
-	case !exists && !s.dual && l.Occupied && wanted:
+	case !exists && !s.dual && l.Occupied && (wanted || len(s.held) == 0): // they joined while the phase changed
 		return stepEvict, nil
 	// An earlier transaction with an unknown outcome, perhaps of another daemon, must not apply later.
 	case !exists || s.fence != s.mixed.ModRevision || s.outdated:
