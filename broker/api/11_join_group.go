@@ -39,7 +39,7 @@ func (h *handlers) joinGroup(ctx context.Context, r *wire.Request) wire.Answer {
 	if group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))
 	}
-	wait := h.opts.Members.JoinGroup(req, r.ClientID, clientHost(r.Remote))
+	wait := h.membersFor(r).JoinGroup(req, r.ClientID, clientHost(r.Remote))
 	h.release(ctx, r, group, member)
 	return parked(r.Draining, wait, refuse)
 }

@@ -33,7 +33,7 @@ func (h *handlers) consumerGroupHeartbeat(_ context.Context, r *wire.Request) wi
 		close(now)
 		release = now
 	}
-	wait := h.opts.Members.ConsumerGroupHeartbeat(req, r.ClientID, clientHost(r.Remote), r.Software, release)
+	wait := h.membersFor(r).ConsumerGroupHeartbeat(req, r.ClientID, clientHost(r.Remote), r.Software, release)
 	return parked(r.Draining, wait, func(err error) kmsg.Response {
 		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: h.codeFor(kmsg.ConsumerGroupHeartbeat, req.Version, err, "request", "consumer_group_heartbeat", "group", req.Group)}
 	})

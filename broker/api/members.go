@@ -29,6 +29,13 @@ type Members interface {
 	TryHeartbeat(*kmsg.HeartbeatRequest) bool
 }
 
+func (h *handlers) membersFor(r *wire.Request) Members {
+	if h.opts.MembersOn == nil {
+		return h.opts.Members
+	}
+	return h.opts.MembersOn(r.Connected)
+}
+
 func (h *handlers) registerMembers(srv *wire.Server) {
 	h.registerJoinGroup(srv)
 	h.registerHeartbeat(srv)

@@ -3,6 +3,7 @@ package group
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -73,12 +74,13 @@ type consumer struct {
 	resubscribed bool // assigned may have topics that it has given up
 	resend       bool // it may not know assigned
 
-	since    int64   // when it joined, in Unix ms; 0 after a load
-	heard    instant // its latest sign of life; never after a load
-	expires  instant
-	deadline instant // to give partitions back; for a classic member, to join or sync
-	asked    instant // when the deadline was set
-	syncing  bool    // the deadline is that of a sync
+	since     int64   // when it joined, in Unix ms; 0 after a load
+	heard     instant // its latest sign of life; never after a load
+	expires   instant
+	deadline  instant   // to give partitions back; for a classic member, to join or sync
+	asked     instant   // when the deadline was set
+	syncing   bool      // the deadline is that of a sync
+	connected time.Time // the newest connection on which it has joined or sent ConsumerGroupHeartbeat
 	pace
 }
 

@@ -129,6 +129,9 @@ func (s *step) joinAsClassic(r *joinRequest) error {
 
 	replacesConsumer := mb != nil && mb.classic == nil && in.instance != nil
 	mb = s.seat(mb, id, in.instance)
+	if err := mb.checkOrder(r.call, s.ownedPartitions(&meta)); err != nil {
+		return err
+	}
 	s.refuseHeld(mb)
 	mb.heard = s.now
 	p.rack = cmp.Or(p.rack, mb.rack)

@@ -160,6 +160,7 @@ func (s *step) seat(old *consumer, id string, instance *string) *consumer {
 	case old.id != id: // a static member's new process
 		mb := *old
 		mb.id, mb.epoch, mb.previous, mb.deadline, mb.pace = id, epochJoin, epochJoin, never, pace{}
+		mb.connected = time.Time{}
 		mb.sub.members++ // so that it outlives old
 		s.dropConsumer(old)
 		s.addConsumer(&mb)
@@ -176,6 +177,9 @@ func (s *step) seat(old *consumer, id string, instance *string) *consumer {
 
 // beat handles the heartbeat of a member, once it has passed all checks.
 func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
+	if err := mb.checkOrder(h.call, h.owned); err != nil {
+		return err
+	}
 	s.endHold(mb)
 	mb.heard = s.now
 	if mb.classic != nil && len(mb.revoking) > 0 {

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
 )
@@ -61,6 +63,23 @@ func (s *step) reconcile(mb *consumer, stated int32, owned []partition) {
 			s.setState(mb, c.targetEpoch, state)
 		}
 	}
+}
+
+var errOvertaken = refusal(kerr.NotCoordinator, "the member has used a newer connection since this request")
+
+// checkOrder refuses a request that would give partitions back, if a later one may have overtaken
+// it. The member may have got them since, in the same epoch. A client that is alive reconnects.
+func (mb *consumer) checkOrder(call *Call, owned []partition) error {
+	if !call.Connected.Before(mb.connected) {
+		mb.connected = call.Connected
+		return nil
+	}
+	for p := range mb.partitions {
+		if owned != nil && !contains(owned, p.partition) {
+			return errOvertaken
+		}
+	}
+	return nil
 }
 
 // ackWait limits awaitsAck, since a client reports no partition of a topic that it cannot find.

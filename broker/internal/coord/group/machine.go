@@ -76,6 +76,8 @@ type Call struct {
 	Handle   any           // for the driver
 	Response kmsg.Response // to Join, Sync, Leave or ConsumerHeartbeat
 	Err      error         // of Delete; otherwise why the daemon refused, for its log
+
+	Connected time.Time // when the request's connection was opened; may be zero
 }
 
 // Output is what the driver must do after an event of one group.

@@ -17,6 +17,10 @@ import (
 // ConsumerGroupHeartbeat is like JoinGroup. If the group holds the heartbeat, closing release
 // ends the hold.
 func (m *Manager) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, clientID, host, software string, release <-chan struct{}) func(context.Context) (kmsg.Response, error) {
+	return connection{Manager: m}.ConsumerGroupHeartbeat(req, clientID, host, software, release)
+}
+
+func (m connection) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, clientID, host, software string, release <-chan struct{}) func(context.Context) (kmsg.Response, error) {
 	h, err := m.opts.Groups.ParseHeartbeat(req, group.Client{ID: clientID, Host: host, Software: software})
 	if err != nil {
 		if req.MemberEpoch == 0 {
@@ -32,6 +36,7 @@ func (m *Manager) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest
 		return func(context.Context) (kmsg.Response, error) { return nil, kerr.FencedMemberEpoch }
 	}
 	r := m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
+		call.Connected = m.opened
 		return g.ConsumerHeartbeat(call, h, now)
 	})
 	if r.held == nil || m.opts.Groups.Consumer.HeartbeatHold == 0 {

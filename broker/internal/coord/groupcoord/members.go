@@ -8,20 +8,35 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 )
 
+// connection is the Manager for the requests of one connection.
+type connection struct {
+	*Manager
+	opened time.Time
+}
+
+// On implements api.Options.MembersOn.
+func (m *Manager) On(connected time.Time) api.Members { return connection{m, connected} }
+
 // JoinGroup submits a join, and returns a function that waits for the response. An error
 // means that this daemon does not coordinate the group now, or that the context has ended.
 func (m *Manager) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error) {
+	return connection{Manager: m}.JoinGroup(req, clientID, host)
+}
+
+func (m connection) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error) {
 	if req.ProtocolType == group.ConsumerType {
 		if refuse := m.holdFirst(req.Group); refuse != nil {
 			return refuse
 		}
 	}
 	return m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
+		call.Connected = m.opened
 		return g.Join(call, req, clientID, host, now)
 	}).wait
 }

@@ -214,6 +214,35 @@ var directed = map[string]func(*world){
 			w.violated("the group opens before the log has it as mixed")
 		}
 	},
+	"rollback-meets-join": func(w *world) {
+		old := w.add(profile{kind: oldZooKeeper}, "a")
+		w.join(profile{kind: kip848}, "a")
+		open := w.catch(slow, writesMixed)
+		w.leave(old)
+		time.Sleep(time.Second)
+		w.command(w.ctx, migrate.Rollback)
+		open()
+		time.Sleep(5 * time.Second)
+		if state, phase := w.ledger.now(); state != kafkaOnly || phase != registry.StorageTopic {
+			w.violated("a %s group is in phase %s", state, phase)
+		}
+	},
+	// A heartbeat from before the last grant of an epoch arrives after a new target.
+	"overtaken-heartbeat": func(w *world) {
+		w.add(profile{kind: kip848}, "a")
+		twin := &kafkaClient{holdings: newHoldings(&member{process: w.newProcess("twin")})}
+		twin.subscribe("a")
+		w.must(twin.connect())
+		var once sync.Once
+		w.add(profile{kind: kip848, afterRead: func(c *kafkaClient) {
+			once.Do(func() { twin.id, twin.generation = c.id, c.generation })
+		}}, "a").stalled.begin(8 * time.Second)
+		time.Sleep(2 * time.Second)
+		w.join(profile{kind: kip848}, "a")
+		w.join(profile{kind: kip848}, "a")
+		time.Sleep(2 * time.Second)
+		twin.heartbeat848(nil)
+	},
 	"deposed-round": func(w *world) {
 		w.add(profile{kind: muster}, "a")
 		w.add(profile{kind: kip848}, "a")

@@ -48,6 +48,8 @@ var mutants = []mutant{
 	{"unmix without the protocol key", machine + "mixed.go", " || !hasKey && g.occupied()", ""},
 	{"load as a Kafka group", machine + "consumer_load.go", "if v.Mixed {", "if false {"},
 	{"downgrade while mixed", machine + "convert.go", "s.isMixed() || ", ""},
+	{"overtaken heartbeat counts", machine + "consumer_reconcile.go", "return errOvertaken", "return nil"},
+	{"close in any phase", "plan.go", "wanted || len(s.held) == 0", "wanted"},
 	{"absent member keeps all", shares, "s.relieveAbsent(mb)", ""},
 
 	{"member commits what it has not", shares, "owner != nil && owner.id == member && !g.mixed.shares[p].Foreign", "owner == nil || true"},
