@@ -115,6 +115,11 @@ func (s *step) joinAsClassic(r *joinRequest) error {
 		return errMigrationDisabled
 	case max(len(id), len(text(in.instance))) > maxMemberString:
 		return refusal(kerr.InvalidRequest, "in a consumer group, a member id or instance id has at most %d bytes", maxMemberString)
+	case mb == nil && s.claimsLostPartitions(in):
+		if in.id != "" {
+			s.answer(r.call, joinError("", kerr.UnknownMemberID.Code))
+			return nil
+		} // else it is admitted at once, since its next join would look the same as a removed member's
 	case in.id == "" && in.instance == nil && r.version >= joinIDRequired:
 		s.answer(r.call, joinError(id, kerr.MemberIDRequired.Code))
 		return nil

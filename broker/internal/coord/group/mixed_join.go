@@ -6,6 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
 
 // A classic member that is told an empty assignment asks again only after its next heartbeat. Its
@@ -26,6 +28,17 @@ func (s *step) joinFirst(r *joinRequest) error {
 		s.convertEmpty()
 	}
 	return s.joinAsClassic(r)
+}
+
+// claimsLostPartitions reports whether a client that is no member of a mixed group says that it owns
+// partitions. A consumer group takes any id, so a cooperative client would never learn that it was
+// removed, and would go on from its old positions.
+func (s *step) claimsLostPartitions(in *member) bool {
+	if !s.isMixed() || len(s.g.consumer.members) == 0 { // the first member has a pending id
+		return false
+	}
+	owned, _ := consumerproto.Owned(in.protocols[0].metadata, maxListed)
+	return len(owned) > 0
 }
 
 // holdJoin parks the join of a member without partitions, and reports whether it did.

@@ -243,6 +243,20 @@ var directed = map[string]func(*world){
 		time.Sleep(2 * time.Second)
 		twin.heartbeat848(nil)
 	},
+	// It stands still beyond its session, and then joins with the partitions that it had.
+	"expired-member-joins": func(w *world) {
+		w.add(profile{kind: muster}, "a")
+		w.add(profile{kind: eager}, "a")
+		var stalls atomic.Bool
+		w.add(profile{kind: cooperative, beforeJoin: func() {
+			if stalls.Swap(false) {
+				time.Sleep(kafkaSession + 5*time.Second)
+			}
+		}}, "a")
+		stalls.Store(true)
+		w.growTopic("b")
+		time.Sleep(2 * kafkaSession)
+	},
 	"deposed-round": func(w *world) {
 		w.add(profile{kind: muster}, "a")
 		w.add(profile{kind: kip848}, "a")

@@ -308,7 +308,11 @@ func (c *classicClient) rebalance() error {
 	for topic, numbers := range byTopic(c.assigned) {
 		subscription.OwnedPartitions = append(subscription.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: topic, Partitions: numbers})
 	}
+	if c.beforeJoin != nil {
+		c.beforeJoin()
+	}
 	c.log.Info("joins", "generation", c.generation, "owned", c.assigned)
+	was, _ := c.w.ledger.now()
 	var joined kmsg.JoinGroupResponse
 	err := c.ask(&kmsg.JoinGroupRequest{Version: 5, Group: groupName, MemberID: c.id, InstanceID: c.instance, ProtocolType: "consumer",
 		SessionTimeoutMillis: int32(kafkaSession.Milliseconds()), RebalanceTimeoutMillis: int32(rebalanceTimeout.Milliseconds()),
@@ -320,6 +324,10 @@ func (c *classicClient) rebalance() error {
 		return err
 	}
 	c.id, c.generation = joined.MemberID, joined.Generation
+	// As in Kafka, a group that is not mixed may take a member back without telling it that its session was over.
+	if is, _ := c.w.ledger.now(); c.session.left() <= 0 && (was != mixed || is != mixed) {
+		c.dropAll()
+	}
 
 	var synced kmsg.SyncGroupResponse
 	sent := time.Now()

@@ -44,6 +44,7 @@ type profile struct {
 	// These are for directed schedules.
 	initial      rune // of its name, which decides where it sorts
 	afterRead    func(*kafkaClient)
+	beforeJoin   func()
 	beforeClaims func(*oldConsumer)
 }
 

@@ -50,6 +50,7 @@ var mutants = []mutant{
 	{"downgrade while mixed", machine + "convert.go", "s.isMixed() || ", ""},
 	{"overtaken heartbeat counts", machine + "consumer_reconcile.go", "return errOvertaken", "return nil"},
 	{"close in any phase", "plan.go", "wanted || len(s.held) == 0", "wanted"},
+	{"removed member joins unnoticed", machine + "mixed_join.go", "len(owned) > 0", "len(owned) < 0"},
 	{"absent member keeps all", shares, "s.relieveAbsent(mb)", ""},
 
 	{"member commits what it has not", shares, "owner != nil && owner.id == member && !g.mixed.shares[p].Foreign", "owner == nil || true"},
