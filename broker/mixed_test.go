@@ -9,6 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/testkit/mutate"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
@@ -172,4 +174,56 @@ func TestClassicMembersOfAMixedGroupNeedNoCommonAssignor(t *testing.T) {
 	g.awaitKeys("0@5 protocol")
 	g.move(migrate.Advance, registry.StorageTopic)
 	joinAll()
+}
+
+// An old consumer can claim what a Kafka client reads after the stand-ins' keys were lost.
+func TestKafkaMemberYieldsToTheOwnerKey(t *testing.T) {
+	t.Parallel()
+	g := newMovingGroup(t, 1)
+	g.join("old").commit(0, 5)
+	g.move(migrate.Migrate, registry.StorageDual)
+	client := g.kafkaMember("new")
+	client.await(0)
+	old, _, err := registry.GetKey(t.Context(), g.st, "/consumers/g/ids/old")
+	must(t, err)
+	_, err = g.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put("/consumers/g/owners/t/1-0", []byte("old-0"), old.Lease)}})
+	must(t, err)
+	client.await()
+	client.commit(3)
+	g.wantOffsets("after the former owner's commit", 5, 5)
+}
+
+func TestStandInDropsTheKeysOfADeletedTopic(t *testing.T) {
+	t.Parallel()
+	g := newMovingGroup(t, 1)
+	g.join("old").commit(0, 5)
+	g.move(migrate.Migrate, registry.StorageDual)
+	g.kafkaMember("new").await(0)
+	_, err := g.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete("/brokers/topics/t"), registry.Delete("/consumers/g/offsets/t/1-0")}})
+	must(t, err)
+	g.awaitKeys("ids/new ids/old mixed")
+}
+
+// TestGuardsOfMixedGroups has the mutants that the schedules of package standin cannot catch.
+func TestGuardsOfMixedGroups(t *testing.T) {
+	const machine, standIns = "internal/coord/group/", "internal/coord/standin/"
+	mutants := []mutate.Mutant{ // each is named after the test that catches it
+		{Name: "TestKafkaMemberYieldsToTheOwnerKey", File: machine + "mixed_shares.go", Guard: "share.Foreign && c.owners[p] != nil", Replacement: "false"},
+		{Name: "TestKafkaMemberYieldsToTheOwnerKey", File: machine + "mixed_shares.go", Guard: " && !g.mixed.shares[p].Foreign"},
+		{Name: "TestStandInDropsTheKeysOfADeletedTopic", File: standIns + "changes.go", Guard: "s.outlived(p) || "},
+		{Name: "TestClientsThatCannotMixAreRefused", File: machine + "mixed.go", Guard: "len(meta.UserData) > 0", Replacement: "false"},
+		{Name: "TestClientsThatCannotMixAreRefused", File: machine + "mixed.go", Guard: "len(g.members) == 0", Replacement: "true"},
+		{Name: "TestClientsThatCannotMixAreRefused", File: standIns + "check.go", Guard: `strategy == ""`, Replacement: "true"},
+	}
+	for _, m := range mutants {
+		m.Source(t)
+	}
+	for _, m := range soak.Sample(t, mutants) {
+		t.Run(m.Name, func(t *testing.T) {
+			soak.Only(t, "it builds the daemon again")
+			if out, _ := m.Test(t, m.Name); !strings.Contains(string(out), "--- FAIL: "+m.Name) {
+				t.Errorf("the test does not fail without %q:\n%s", m.Guard, out)
+			}
+		})
+	}
 }

@@ -78,6 +78,26 @@ func (w *world) commitToRegistry(offset int64) {
 	w.ledger.account(partition{"a", 0}).acknowledged = offset
 }
 
+// addAndCommitAside adds a Kafka member that gets a/0, and begins its commit of offset 1 on another connection.
+func (w *world) addAndCommitAside() *member {
+	var client atomic.Pointer[kafkaClient]
+	m := w.add(profile{kind: kip848, initial: 'A', silent: true, afterRead: func(c *kafkaClient) {
+		client.Store(&kafkaClient{holdings: newHoldings(&member{process: w.newProcess("committer")}), id: c.id, generation: c.generation})
+	}}, "a")
+	w.work.Go(func() { client.Load().commit(9, map[partition]int64{{"a", 0}: 1}) })
+	return m
+}
+
+// wantReaders requires that each partition of a topic is being read.
+func (w *world) wantReaders(topic string) {
+	defer w.ledger.lock()()
+	for _, p := range w.partitions(topic) {
+		if !w.ledger.account(p).reader.delivering() {
+			w.violated("%v has no reader", p)
+		}
+	}
+}
+
 // restsWithin requires that a hand-over waits for no timeout.
 func (w *world) restsWithin(limit time.Duration) {
 	time.Sleep(limit)
@@ -257,6 +277,72 @@ var directed = map[string]func(*world){
 		w.growTopic("b")
 		time.Sleep(2 * kafkaSession)
 	},
+	"slow-shares": func(w *world) {
+		w.add(profile{kind: muster}, "b")
+		w.add(profile{kind: kip848}, "a")
+		w.join(profile{kind: kip848}, "a")
+		defer w.catch(slow, beginsRound)()
+		time.Sleep(3 * time.Second)
+		w.wantReaders("a")
+	},
+	"quick-classic-start": func(w *world) {
+		w.add(profile{kind: muster, silent: true}, "a")
+		w.join(profile{kind: eager, afterRead: func(c *kafkaClient) {
+			if len(c.held()) == 0 {
+				w.violated("a classic member is told an empty assignment although its share is about to be free")
+			}
+		}}, "a")
+	},
+	// One of the two members that must give partitions to a classic member hangs.
+	"partial-share": func(w *world) {
+		w.add(profile{kind: muster}, "c")
+		hung, late := w.add(profile{kind: kip848}, "a"), w.add(profile{kind: kip848}, "b")
+		hung.stalled.begin(8 * time.Second)
+		late.stalled.begin(2 * time.Second)
+		w.join(profile{kind: eager}, "a", "b")
+		time.Sleep(6 * time.Second)
+		w.wantReaders("b")
+	},
+	"pending-reset": func(w *world) {
+		w.add(profile{kind: muster, silent: true}, "a")
+		value, _ := registry.Encode(registry.ResetRecord{Version: 1, Offset: 2, Time: "1"})
+		_, err := w.etcd.Txn(w.ctx, registry.Txn{Then: []registry.Op{registry.Put(paths.Reset(w.topic("a").Partition("a", 0)), value, 0)}})
+		w.must(err)
+		w.add(profile{kind: kip848, initial: 'A', silent: true}, "a")
+		defer w.ledger.lock()()
+		if stored := w.ledger.account(partition{"a", 0}).stored; stored[registry.StorageTopic] != 2 {
+			w.violated("after a reset to 2, the stores have %v", stored)
+		}
+	},
+	// As in overtaken-copy, but a stand-in has claimed the partition again.
+	"twice-overtaken-copy": func(w *world) {
+		w.add(profile{kind: muster, silent: true}, "a")
+		w.add(profile{kind: kip848, silent: true}, "b")
+		m := w.addAndCommitAside()
+		open := w.catch(slow, readsOffsets)
+		w.leave(m)
+		time.Sleep(2 * time.Second)
+		w.commitToRegistry(2)
+		w.join(profile{kind: kip848, initial: 'A', silent: true}, "a")
+		defer w.catch(slow, readsOffsets)()
+		open()
+		time.Sleep(time.Second)
+	},
+	// A Kafka group has become a registry group before the registry's half of a commit arrives.
+	"outlived-commit": func(w *world) {
+		m := w.addAndCommitAside()
+		open := w.catch(slow, copies)
+		w.join(profile{kind: muster, silent: true}, "a")
+		time.Sleep(time.Second)
+		w.leave(m)
+		time.Sleep(2 * time.Second)
+		before := w.etcd.Revision()
+		open()
+		time.Sleep(time.Second)
+		if w.etcd.Revision() != before {
+			w.violated("a Kafka member's commit reaches a partition of a registry member")
+		}
+	},
 	"deposed-round": func(w *world) {
 		w.add(profile{kind: muster}, "a")
 		w.add(profile{kind: kip848}, "a")
@@ -326,11 +412,7 @@ var directed = map[string]func(*world){
 	"overtaken-copy": func(w *world) {
 		w.add(profile{kind: muster, silent: true}, "a")
 		w.add(profile{kind: kip848, silent: true}, "b")
-		var client atomic.Pointer[kafkaClient]
-		m := w.add(profile{kind: kip848, initial: 'A', silent: true, afterRead: func(c *kafkaClient) {
-			client.Store(&kafkaClient{holdings: newHoldings(&member{process: w.newProcess("committer")}), id: c.id, generation: c.generation})
-		}}, "a")
-		w.work.Go(func() { client.Load().commit(9, map[partition]int64{{"a", 0}: 1}) })
+		m := w.addAndCommitAside()
 		defer w.catch(slow, readsOffsets)()
 		w.leave(m)
 		time.Sleep(2 * time.Second)

@@ -51,6 +51,9 @@ var mutants = []mutant{
 	{"overtaken heartbeat counts", machine + "consumer_reconcile.go", "return errOvertaken", "return nil"},
 	{"close in any phase", "plan.go", "wanted || len(s.held) == 0", "wanted"},
 	{"removed member joins unnoticed", machine + "mixed_join.go", "len(owned) > 0", "len(owned) < 0"},
+	{"assignor runs while mixed", machine + "consumer_target.go", " || g.mixed != nil", ""},
+	{"join is not held", machine + "mixed_join.go", "len(mb.assigned)+len(mb.revoking) > 0", "true"},
+	{"classic member waits for all", machine + "consumer_classic.go", "g.mixed != nil && mb.epoch", "false && mb.epoch"},
 	{"absent member keeps all", shares, "s.relieveAbsent(mb)", ""},
 
 	{"member commits what it has not", shares, "owner != nil && owner.id == member && !g.mixed.shares[p].Foreign", "owner == nil || true"},
@@ -63,6 +66,9 @@ var mutants = []mutant{
 	{"hand-over without the log start", copying, "h.Shared && !h.InUse", "false"},
 	{"hand-over without the topic", copying, "if len(commits) == 0 {", "if true {"},
 	{"hand-over without the registry", copying, "if len(at) == 0 {", "if true {"},
+	{"hand-over without the reset", copying, "err == nil && !h.InUse", "err == nil && false"},
+	{"copy before the hand-over", copying, "ofKafka && offset < stored", "false"},
+	{"commit outlives its group", "../offsetroute/dual.go", "m.protocol == 0 || modeChanged", "false"},
 	{"commit by a stale mode", "../offsetroute/mode.go", "conds = append(conds, registry.HeldBy(paths.Mixed(), known.standIns))", ""},
 
 	{"read does not wait", port + "mixed.go", "c.try.group != g.group ||", "true ||"},
