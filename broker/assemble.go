@@ -111,7 +111,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 	}
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, d.kafkaOptions(api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
-		Offsets: d.offsets, Members: d.coordinator, MembersOn: d.coordinator.On, Describer: d.coordinator, Locators: api.Locators{Group: d.host},
+		Offsets: d.offsets, Members: d.coordinator, OrderedMembers: d.coordinator, Describer: d.coordinator, Locators: api.Locators{Group: d.host},
 		Admin: topics, GroupAdmin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Guard: d.metrics.Guard, Logger: d.log,
 	}))
 	return srv

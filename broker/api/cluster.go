@@ -130,9 +130,8 @@ type Options struct {
 
 	// Members serves the requests of the members of Kafka groups. Without it they are not served.
 	Members Members
-	// MembersOn, if set, returns Members for a connection that was opened at that time. It serves
-	// the requests that state what a member owns, and so must not count once they are overtaken.
-	MembersOn func(connected time.Time) Members
+	// OrderedMembers, if set, takes JoinGroup and ConsumerGroupHeartbeat in place of Members.
+	OrderedMembers OrderedMembers
 
 	// Admin answers what administers topics. Without it those requests are not served.
 	Admin Admin

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -29,11 +30,18 @@ type Members interface {
 	TryHeartbeat(*kmsg.HeartbeatRequest) bool
 }
 
+// OrderedMembers serves the requests that state what a member owns. They must not count once
+// a request on a newer connection has overtaken them.
+type OrderedMembers interface {
+	// On returns the Members of a connection that was opened at that time.
+	On(connected time.Time) Members
+}
+
 func (h *handlers) membersFor(r *wire.Request) Members {
-	if h.opts.MembersOn == nil {
+	if h.opts.OrderedMembers == nil {
 		return h.opts.Members
 	}
-	return h.opts.MembersOn(r.Connected)
+	return h.opts.OrderedMembers.On(r.Connected)
 }
 
 func (h *handlers) registerMembers(srv *wire.Server) {

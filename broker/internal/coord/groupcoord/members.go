@@ -20,7 +20,7 @@ type connection struct {
 	opened time.Time
 }
 
-// On implements api.Options.MembersOn.
+// On implements api.OrderedMembers.
 func (m *Manager) On(connected time.Time) api.Members { return connection{m, connected} }
 
 // JoinGroup submits a join, and returns a function that waits for the response. An error
