@@ -65,6 +65,8 @@ func (a closedAdmin) DeleteTopic(_ context.Context, name string, _ uuid.UUID) (u
 	return a.topic(name).ID, nil
 }
 
+func (g tableGroups) On(time.Time) api.Members { return g }
+
 func serveEverything(t testing.TB) (*wire.Server, *fakeCluster) {
 	t.Helper()
 	if info, err := os.Stat("/dev/shm"); err == nil && info.IsDir() {
@@ -81,6 +83,7 @@ func serveEverything(t testing.TB) (*wire.Server, *fakeCluster) {
 		ProduceMaxWait:   time.Microsecond,
 		Groups:           tableGroups{},
 		Members:          tableGroups{},
+		OrderedMembers:   tableGroups{},
 		Admin:            closedAdmin{fakeAdmin{c}},
 		GroupAdmin:       closedAdmin{},
 		Usage:            usage.New(time.Now),
