@@ -68,7 +68,7 @@ func (s *step) reconcile(mb *consumer, stated int32, owned []partition) {
 var errOvertaken = refusal(kerr.NotCoordinator, "the member has used a newer connection since this request")
 
 // checkOrder refuses a request that would give partitions back, if a later one may have overtaken
-// it. The member may have got them since, in the same epoch. A client that is alive reconnects.
+// it. The member may have got them since, in the same epoch. It also notes the newest connection.
 func (mb *consumer) checkOrder(call *Call, owned []partition) error {
 	if !call.Connected.Before(mb.connected) {
 		mb.connected = call.Connected

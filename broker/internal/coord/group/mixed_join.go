@@ -10,9 +10,10 @@ import (
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 )
 
-// A classic member that is told an empty assignment asks again only after its next heartbeat. Its
-// stand-in usually needs far less to claim its share, so the response to its join waits for that.
+// This file has the ways in which JoinGroup differs in a mixed group.
 
+// maxJoinHold is how long a join waits for the stand-in to claim its share. A classic member that is
+// told an empty assignment would ask again only after its next heartbeat.
 const maxJoinHold = time.Second
 
 type heldJoin struct {
