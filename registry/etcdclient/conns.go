@@ -166,6 +166,18 @@ func (m *conns) now() (c *conn, term context.Context, settled chan struct{}) {
 
 func (c *conn) down() bool { return c.client.ActiveConnection().GetState() != connectivity.Ready }
 
+// awaitConnected waits until gRPC has connected or failed to. Before that, down cannot tell a
+// new connection from a lost one.
+func (c *conn) awaitConnected(ctx context.Context) {
+	cc := c.client.ActiveConnection()
+	for s := cc.GetState(); s == connectivity.Idle || s == connectivity.Connecting; s = cc.GetState() {
+		cc.Connect()
+		if !cc.WaitForStateChange(ctx, s) {
+			return
+		}
+	}
+}
+
 // patience is how long a call waits for doubt to end.
 func patience(ctx context.Context) time.Duration {
 	deadline, ok := ctx.Deadline()
@@ -246,7 +258,8 @@ func (m *conns) run(f *failover) {
 			case e.answer != nil:
 				if e.conn != nil && e.conn.ctx.Err() != nil && e.answer.endpoint == m.current.endpoint {
 					// It was asked on a connection that was replaced meanwhile.
-					m.work.Go(func() { m.ask(e.answer.endpoint, m.current) })
+					c := m.current
+					m.work.Go(func() { m.ask(c.endpoint, c) })
 					continue
 				}
 				in.answer = e.answer
@@ -355,6 +368,7 @@ func (c *conn) ask(ctx context.Context) (*answer, error) {
 	if err := c.checkMember(ctx); err != nil {
 		return nil, err
 	}
+	c.awaitConnected(ctx) // gRPC serves calls a moment before it reports that it is ready
 	a, err := c.listMembers(ctx)
 	if !denied(err) {
 		return a, err
@@ -435,6 +449,7 @@ func (m *conns) renew(c *conn) {
 	if err != nil {
 		return // the next use of c says what is wrong
 	}
+	next.awaitConnected(c.ctx) // gRPC gives up after connectTimeout
 	if !m.tellAndWait(connEvent{conn: next, former: c}) {
 		next.close()
 	}

@@ -56,3 +56,16 @@ func TestCloseLeavesNothing(t *testing.T) {
 		}
 	}
 }
+
+// A connection that gRPC does not report as ready yet looks like a lost one. Were it put to use,
+// the Store would leave a healthy member, and cut off the writes under way.
+func TestNewConnectionIsReady(t *testing.T) {
+	st := openOwn(t)
+	for range 20 {
+		former, _, _ := st.conns.now()
+		st.conns.renew(former)
+		if c, _, _ := st.conns.now(); c.down() {
+			t.Fatalf("the connection in use is %s", c.client.ActiveConnection().GetState())
+		}
+	}
+}

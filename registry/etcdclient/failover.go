@@ -29,6 +29,7 @@ type failover struct {
 
 	doubt  bool
 	failed bool                     // with doubt: the current one is not merely silent
+	stale  bool                     // with doubt: the question to the current one predates a lost connection
 	passed map[string]bool          // with doubt: others that have said that they can serve
 	asked  map[string]time.Duration // questions under way, and since when
 	next   map[string]time.Duration // when to ask again
@@ -106,7 +107,7 @@ func (f *failover) allowedSilence() time.Duration {
 
 // trust ends the doubt.
 func (f *failover) trust() {
-	f.doubt, f.failed = false, false
+	f.doubt, f.failed, f.stale = false, false, false
 	clear(f.fails)
 	clear(f.passed)
 }
@@ -161,6 +162,7 @@ func (f *failover) step(now time.Duration, in failoverInput) failoverAction {
 		f.fails[f.current] = noAnswer
 	}
 	f.failed = f.doubt && (f.failed || broken)
+	f.stale = f.doubt && waiting && (f.stale || broken)
 	act.slack = allowed - silence
 	asks := f.targets
 	if !f.doubt {
@@ -223,6 +225,10 @@ func (f *failover) heard(now time.Duration, a *answer) (use string) {
 	}
 	if a.term == f.term { // an election says nothing of the pace
 		f.slowest = max(took, f.slowest-f.slowest/50)
+	}
+	if a.endpoint == f.current && f.stale {
+		f.next[f.current] = now // it may have answered on the connection that is lost
+		return ""
 	}
 	if a.endpoint == f.current {
 		f.settle(now, a)

@@ -196,6 +196,21 @@ func TestFailoverStays(t *testing.T) {
 	}
 }
 
+// An answer may have arrived just before its connection broke, and be heard after that.
+func TestFailoverIgnoresAnswerFromBeforeBreak(t *testing.T) {
+	w := newWorld(1, "http://a", "http://b")
+	good := failoverInput{answer: w.say(w.member("http://a"))}
+	w.f.step(askEvery, failoverInput{})
+	w.f.step(askEvery, failoverInput{broken: "http://a"})
+	if act := w.f.step(askEvery, good); !w.f.doubt || !slices.Equal(act.ask, []string{"http://a"}) {
+		t.Errorf("after the old answer: doubt %v, asks %v", w.f.doubt, act.ask)
+	}
+	w.f.step(askEvery, good)
+	if w.f.doubt {
+		t.Error("a new answer does not end the doubt")
+	}
+}
+
 // No password goes to an address without TLS that was learned by way of TLS.
 func TestFailoverTrusts(t *testing.T) {
 	for given, want := range map[string]string{"https://a": "[https://a https://b]", "http://a": "[http://a http://b https://b]"} {
