@@ -241,7 +241,7 @@ func (d *Daemon) openRegistry(ctx context.Context) error {
 	d.client, d.store.Store = store, registry.Measured(store, d.metrics.StoreCall)
 	d.rosterStore.Store = d.store
 	if d.server != nil {
-		d.rosterStore.Store = d.server.Filtered(d.store, watch.Keep(d.cfg.Root))
+		d.rosterStore.Store = d.server.Filtered(d.store, d.roster.Keep())
 	}
 	d.undo = append(d.undo, store.Close)
 	d.work.Go(func() { d.alarms.Run(d.ctx, store, isLeader) })

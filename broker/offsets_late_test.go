@@ -264,3 +264,29 @@ func TestLateCommitAfterOneOnAnotherDaemon(t *testing.T) {
 		plain.stores(opened(t, c.live[next]), 40)
 	})
 }
+
+// The daemon remembers that a group has no offset keys. Its watch must correct that, although the
+// embedded etcd leaves such keys out of it.
+func TestCommitReplacesKeyNewerThanItsConnection(t *testing.T) {
+	t.Parallel()
+	cfg := config(t, t.TempDir())
+	onePromptCoordinator(&cfg)
+	d := start(t, cfg)
+	st := openStore(t, d)
+	createOrders(t, st)
+	coordinated(t, d, "g")
+	servesGroup(t, d, "g")
+	s, c := opened(t, d), committer{version: 8, group: "g"}
+	c.stores(s, 10)
+
+	key := registry.Root("").Group("g").Offset(registry.Partition{Topic: "orders", Home: 1})
+	_, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Put(key, registry.FormatOffset(5), 0)}})
+	must(t, err)
+	s.groups() // ListGroups waits for the watch
+	s.wantCode(c.request(20), nil)
+	kvs, _, err := registry.List(t.Context(), st, key, 0)
+	must(t, err)
+	if got := string(kvs[0].Value); got != "20" {
+		t.Errorf("the key has offset %s, want 20", got)
+	}
+}

@@ -170,9 +170,7 @@ func picturePrefixes(g registry.GroupPaths) []string {
 	return []string{g.IDs(), g.Owners(), g.Target()}
 }
 
-// Keep returns the filter of the keys that a Follower of all groups needs.
-func Keep(root registry.Root) func(key string) bool { return keepAndTell(root, nil) }
-
+// keepAndTell returns the filter of the keys that a Follower of all groups needs.
 func keepAndTell(root registry.Root, tell func(registry.Location)) func(key string) bool {
 	prefix, sessions := root.Groups(), keys.ZooKeeperSessionPrefix(root)
 	return func(key string) bool {
@@ -188,7 +186,7 @@ func keepAndTell(root registry.Root, tell func(registry.Location)) func(key stri
 		if tell != nil && at.Problem == nil {
 			tell(at)
 		}
-		// Roster.Keys needs the first. OnKey needs the others, because an embedded etcd filters by Keep.
+		// Roster.Keys needs the first. OnKey needs the others, because an embedded etcd filters by Roster.Keep.
 		return inPicture(at) || at.Kind == registry.KindStorage || at.Kind == registry.KindJoining || at.Kind == registry.KindMixed
 	}
 }

@@ -54,6 +54,12 @@ func NewRoster(st registry.Store, root registry.Root, view registry.ViewOptions,
 		wanted: make(chan struct{}), opened: make(chan struct{}), states: map[string]groups.State{}}
 }
 
+// Keep returns the filter for a store that leaves out the keys which the Roster does not need. The
+// Roster then never sees offsets, so the filter calls OnOffsetKey, which must be set by now.
+func (r *Roster) Keep() func(key string) bool {
+	return tellOffsetKeys(r.o.Root, r.OnOffsetKey, keepAndTell(r.o.Root, nil))
+}
+
 // Start makes Run follow the groups without waiting for the first question.
 func (r *Roster) Start() { r.start.Do(func() { close(r.wanted) }) }
 

@@ -58,6 +58,7 @@ func (g *modeCache) missingAt(group string) int64 {
 }
 
 // SawOffsetKey must be called when an offset or reset of a group changes in the registry.
+// The embedded etcd calls it during the write, so it must never wait for the registry.
 func (r *Router) SawOffsetKey(group string) {
 	g := r.modes
 	g.mu.Lock()
