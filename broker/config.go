@@ -31,6 +31,22 @@ type Config struct {
 	// It is required if Listen is a wildcard.
 	Advertise string
 
+	// Listeners is --listener: more ports for Kafka clients, each as NAME=PROTOCOL://HOST:PORT.
+	Listeners []string
+	// ListenerAdvertise is --listener-advertise: what their clients are told, each as NAME=HOST:PORT.
+	ListenerAdvertise []string
+	// ListenAllow is --listen-allow: the networks whose clients need neither a password nor a
+	// certificate, besides loopback. Empty means all.
+	ListenAllow []netip.Prefix
+	// PEM files, which the daemon reads again while it runs.
+	TLSCert   string // --tls-cert, of all listeners with TLS
+	TLSKey    string // --tls-key
+	TLSCACert string // --tls-cacert, the authorities of the clients of MTLS
+	// ACLs is --acls: off, log or enforce. Empty means off, but is refused if a listener authenticates.
+	ACLs string
+	// ConnectionsMaxReauth is --connections-max-reauth-ms, the lifetime of a SASL session; zero for none.
+	ConnectionsMaxReauth time.Duration
+
 	// HTTP is --http, where probes and Prometheus read health and metrics: host:port.
 	// Empty for none. It only reads, so it may be open to the network.
 	HTTP string

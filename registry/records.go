@@ -34,6 +34,30 @@ type BrokerRecord struct {
 	Format int32 `json:"format,omitempty"`
 	// KafkaTopics is the daemon's --kafka-topics.
 	KafkaTopics string `json:"kafka_topics,omitempty"`
+	// Listeners are the daemon's listeners besides Host and Port; nil for none.
+	Listeners *Listeners `json:"listeners,omitempty"`
+	// ACLs is the daemon's --acls: "log", "enforce", or empty for off.
+	ACLs string `json:"acls,omitempty"`
+	// Keyed is set if the daemon accepts the cluster key at Host and Port.
+	Keyed bool `json:"keyed,omitempty"`
+}
+
+// Listeners holds a daemon's listeners by name. Structs point to it, so that they stay comparable.
+type Listeners map[string]Listener
+
+// All returns the listeners. l may be nil.
+func (l *Listeners) All() Listeners {
+	if l == nil {
+		return nil
+	}
+	return *l
+}
+
+// A Listener is a port for Kafka clients, with the address that they are told.
+type Listener struct {
+	Protocol string `json:"protocol"` // PLAINTEXT, SSL, MTLS, SASL_PLAINTEXT or SASL_SSL
+	Host     string `json:"host"`
+	Port     int32  `json:"port"`
 }
 
 // Address returns the broker's address as host:port.

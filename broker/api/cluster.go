@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/usage"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -156,4 +157,9 @@ type Options struct {
 	// ProduceMaxWait bounds how long a Produce with acks=-1 waits for the high
 	// watermark, whatever timeout the client asks for. 5 minutes.
 	ProduceMaxWait time.Duration
+
+	// Access checks the rights of clients. Nil allows everything.
+	Access *access.Authorizer
+	// AccessEditor reads and changes users and ACLs for clients. Nil refuses that.
+	AccessEditor *access.Editor
 }

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/access"
 )
 
 const (
@@ -62,6 +64,11 @@ type Request struct {
 	ClientID string       // "" for null
 	Remote   string       // address of the client
 	Received time.Time    // when its last byte arrived
+
+	// Client is whose rights apply.
+	Client access.Client
+	// Listener is the name of the listener that the client came through; empty with Server.Serve.
+	Listener string
 
 	// Connected is when the client has connected; zero without a connection.
 	Connected time.Time
@@ -134,6 +141,7 @@ type conn struct {
 	raw    syscall.RawConn // of nc, to send files; nil where that is not possible
 	br     *bufio.Reader   // nil while it dozes
 	remote string
+	client access.Client
 	window window
 
 	connected time.Time
@@ -170,6 +178,7 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 		nc:     nc,
 		raw:    socket(nc),
 		remote: nc.RemoteAddr().String(),
+		client: access.ClientAt(nc.RemoteAddr().String()),
 
 		connected: time.Now(),
 		window:    newWindow(s.opts.MaxInFlight, s.opts.MaxInFlightBytes),
@@ -351,6 +360,7 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 		Body:          body,
 		ClientID:      h.clientID,
 		Remote:        c.remote,
+		Client:        c.client,
 		Received:      received,
 		Connected:     c.connected,
 		Software:      c.software,

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/access"
 )
 
 // Do answers one frame, without the 4 bytes of its size, as a connection would, but
@@ -25,7 +27,7 @@ func (s *Server) Do(ctx context.Context, frame []byte, remote string) (kmsg.Resp
 	if err != nil {
 		return nil, err
 	}
-	answer := s.table.entries[h.key].handler(ctx, &Request{Body: req, ClientID: h.clientID, Remote: remote,
+	answer := s.table.entries[h.key].handler(ctx, &Request{Body: req, ClientID: h.clientID, Remote: remote, Client: access.ClientAt(remote),
 		Received: time.Now(), Draining: s.draining, correlationID: h.correlationID, bytes: len(frame)})
 	if answer == nil {
 		return nil, nil

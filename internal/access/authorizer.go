@@ -1,0 +1,57 @@
+package access
+
+// The values of --acls.
+const (
+	ModeOff     = "off"
+	ModeLog     = "log"
+	ModeEnforce = "enforce"
+)
+
+// An Authorizer applies a Table to requests. A nil Authorizer stands for ModeOff, and allows
+// everything.
+type Authorizer struct {
+	Table   *Table
+	Enforce bool // false for ModeLog
+	// OnRefusal, if set, hears of each refusal by Authorize, whether it is enforced or not.
+	OnRefusal func(Client, Operation, Resource, Decision)
+}
+
+// Authorize reports whether to serve a request that names r.
+func (a *Authorizer) Authorize(c Client, op Operation, r Resource) bool {
+	if a == nil {
+		return true
+	}
+	d := a.Table.Decide(c, op, r)
+	if !d.Allowed && a.OnRefusal != nil {
+		a.OnRefusal(c, op, r, d)
+	}
+	return d.Allowed || !a.Enforce
+}
+
+// Shows is like Authorize, but reports no refusal. It filters lists, of which a client is expected
+// to see only a part.
+func (a *Authorizer) Shows(c Client, op Operation, r Resource) bool {
+	return a == nil || !a.Enforce || a.Grants(c, op, r)
+}
+
+// Grants reports what the ACLs say, enforced or not. Where either of two rights is enough, call it
+// for the first and Authorize for the second.
+func (a *Authorizer) Grants(c Client, op Operation, r Resource) bool {
+	return a == nil || a.Table.Decide(c, op, r).Allowed
+}
+
+// GrantsAny is like Grants, for at least one resource of a type.
+func (a *Authorizer) GrantsAny(c Client, op Operation, kind ResourceType) bool {
+	return a == nil || a.Table.DecideAny(c, op, kind).Allowed
+}
+
+// Operations returns the bits 1<<operation of the operations that c is served on r.
+func (a *Authorizer) Operations(c Client, r Resource) int32 {
+	bits := r.Type.Operations()
+	for op := Read; op <= TwoPhaseCommit; op++ {
+		if bits&(1<<op) != 0 && !a.Shows(c, op, r) {
+			bits &^= 1 << op
+		}
+	}
+	return bits
+}

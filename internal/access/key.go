@@ -1,0 +1,96 @@
+package access
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/muster-io/muster/registry"
+)
+
+// ErrWrongKey is the error of a handshake with a peer that has another cluster key.
+var ErrWrongKey = errors.New("the peer does not have the current cluster key")
+
+// A Key is the cluster key, with which Muster's own processes authenticate to each other.
+type Key struct {
+	private ed25519.PrivateKey
+	config  *tls.Config
+}
+
+type keyRecord struct {
+	Version int    `json:"version"`
+	Seed    []byte `json:"seed"`
+}
+
+// ParseKey parses the record at KeyPath.
+func ParseKey(kv registry.KV) (*Key, error) {
+	var rec keyRecord
+	if err := decode(kv.Value, &rec, &rec.Version); err != nil {
+		return nil, err
+	}
+	if len(rec.Seed) != ed25519.SeedSize {
+		return nil, fmt.Errorf("a seed of %d bytes, want %d", len(rec.Seed), ed25519.SeedSize)
+	}
+	k := &Key{private: ed25519.NewKeyFromSeed(rec.Seed)}
+	template := &x509.Certificate{NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, k.private.Public(), k.private)
+	if err != nil {
+		return nil, fmt.Errorf("create a certificate: %w", err)
+	}
+	k.config = &tls.Config{
+		MinVersion:             tls.VersionTLS13,
+		Certificates:           []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: k.private}},
+		ClientAuth:             tls.RequireAnyClientCert,
+		SessionTicketsDisabled: true,
+		InsecureSkipVerify:     true, // names and dates do not count; verifyPeer compares the key
+		VerifyConnection:       k.verifyPeer,
+	}
+	return k, nil
+}
+
+func (k *Key) verifyPeer(s tls.ConnectionState) error {
+	if len(s.PeerCertificates) == 0 || !k.private.Public().(ed25519.PublicKey).Equal(s.PeerCertificates[0].PublicKey) {
+		return ErrWrongKey
+	}
+	return nil
+}
+
+// TLS returns the settings for either end of a connection. The caller must not change them.
+func (k *Key) TLS() *tls.Config { return k.config }
+
+// Equal reports whether both keys exist and are the same.
+func (k *Key) Equal(other *Key) bool {
+	return k != nil && other != nil && k.private.Equal(other.private)
+}
+
+// ReadKey returns the cluster key, or nil if there is none.
+func ReadKey(ctx context.Context, st registry.Store, root registry.Root) (k *Key, err error) {
+	kv, _, err := registry.GetKey(ctx, st, KeyPath(root))
+	if kv != nil {
+		k, err = ParseKey(*kv)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the cluster key: %w", err)
+	}
+	return k, nil
+}
+
+// WriteKey stores a new cluster key if the conditions hold. It returns the registry's revision.
+func WriteKey(ctx context.Context, st registry.Store, root registry.Root, conditions ...registry.Cond) (int64, error) {
+	rec := keyRecord{recordVersion, make([]byte, ed25519.SeedSize)}
+	rand.Read(rec.Seed)
+	value, err := registry.Encode(rec)
+	if err != nil {
+		return 0, err
+	}
+	res, err := st.Txn(ctx, registry.Txn{If: conditions, Then: []registry.Op{registry.Put(KeyPath(root), value, 0)}})
+	if err != nil {
+		return 0, fmt.Errorf("write the cluster key: %w", err)
+	}
+	return res.Revision, nil
+}
