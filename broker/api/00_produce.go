@@ -92,7 +92,7 @@ type appended struct {
 func (h *handlers) produce(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ProduceRequest)
 	resp := kmsg.NewPtrProduceResponse()
-	stored, failure := h.appendAll(ctx, req, resp)
+	stored, failure := h.appendAll(ctx, r, req, resp)
 	if failure == nil && !slices.ContainsFunc(stored, func(a appended) bool { return !a.free }) {
 		req.Topics, req.UnknownTags = nil, kmsg.Tags{} // they point into the frame
 		r.Reuse()
@@ -117,8 +117,8 @@ func (h *handlers) produce(ctx context.Context, r *wire.Request) wire.Answer {
 
 // appendAll appends to every partition of the request and fills the response. The
 // error is the first that a partition was told.
-func (h *handlers) appendAll(ctx context.Context, req *kmsg.ProduceRequest, resp *kmsg.ProduceResponse) (stored []appended, failure error) {
-	resolve := h.resolver()
+func (h *handlers) appendAll(ctx context.Context, r *wire.Request, req *kmsg.ProduceRequest, resp *kmsg.ProduceResponse) (stored []appended, failure error) {
+	resolve := h.resolver(r)
 	refused := refuseProduce(req)
 	resp.Topics = make([]kmsg.ProduceResponseTopic, len(req.Topics))
 	for i := range req.Topics {
@@ -231,7 +231,7 @@ func (r *resolver) hintProduce(version int16, ref topicRef, out *kmsg.ProduceRes
 	if version < produceCurrentLeader || out.ErrorCode != kerr.NotLeaderForPartition.Code {
 		return
 	}
-	info, b, ok := r.snap.leader(ref.name, out.Partition)
+	info, b, ok := r.leader(ref.name, out.Partition)
 	if !ok {
 		return
 	}

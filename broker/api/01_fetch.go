@@ -75,7 +75,7 @@ func (h *handlers) registerFetch(srv *wire.Server) {
 func (h *handlers) fetch(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.FetchRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
-		f := h.newFetching(req)
+		f := h.newFetching(r, req)
 		run := f.run
 		if h.opts.Kafka.Fetcher != nil {
 			f.kafka, run = &kafkaFetch{request: r}, f.runKafka

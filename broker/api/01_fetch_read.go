@@ -9,12 +9,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/broker/wire"
 )
 
 // fetching is one Fetch on its way.
 type fetching struct {
 	h       *handlers
-	resolve *resolver
+	resolve resolver
 	version int16
 	parts   []fetchPart // that were looked at
 	resp    *fetchResponse
@@ -47,10 +48,10 @@ type fetchPart struct {
 	of    *sessionPart    // with one
 }
 
-func (h *handlers) newFetching(req *kmsg.FetchRequest) *fetching {
+func (h *handlers) newFetching(r *wire.Request, req *kmsg.FetchRequest) *fetching {
 	return &fetching{
 		h:         h,
-		resolve:   h.resolver(),
+		resolve:   h.resolver(r),
 		version:   req.Version,
 		resp:      &fetchResponse{FetchResponse: kmsg.NewFetchResponse()},
 		committed: req.IsolationLevel == 1,
@@ -298,7 +299,7 @@ func (f *fetching) hint(part *fetchPart) {
 	if f.version < fetchCurrentLeader || code != kerr.NotLeaderForPartition.Code && code != kerr.FencedLeaderEpoch.Code {
 		return
 	}
-	info, b, ok := f.resolve.snap.leader(part.ref.name, part.out.Partition)
+	info, b, ok := f.resolve.leader(part.ref.name, part.out.Partition)
 	if !ok {
 		return
 	}

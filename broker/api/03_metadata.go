@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -37,6 +38,7 @@ import (
 //	2    cluster id
 //	4    the request says whether topics may be created; before, they may
 //	5    offline replicas
+//	6    LISTENER_NOT_FOUND for a leader that lacks the client's listener
 //	7    leader epoch
 //	9    flexible
 //	10   topic ids in the response
@@ -47,6 +49,7 @@ const (
 	metadataMax          = 13
 	metadataNullIsAll    = 1
 	metadataAllowsCreate = 4
+	metadataListener     = 6
 	metadataByID         = 12
 )
 
@@ -68,13 +71,15 @@ func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 		if err := h.addKafkaReport(ctx, req, resp); err != nil {
 			return nil, err
 		}
-		resolve := h.resolver() // after the creation: it may show what was made
+		resolve := h.resolver(r) // after the creation: it may show what was made
 		h.withSelf(&resolve.snap)
+		daemons := resolve.snap
+		resolve.snap = daemons.through(r.Listener)
 		describeCluster(resp, &resolve.snap)
 		if asksForAll(req) {
 			for topic := range resolve.snap.Topics.All() {
 				// Java's consumer with a pattern would stop at a topic that it may not see.
-				if out := h.describeTopic(&topic, &resolve.snap); out.ErrorCode == 0 {
+				if out := h.describeTopic(req.Version, &topic, &resolve.snap); out.ErrorCode == 0 {
 					resp.Topics = append(resp.Topics, out)
 				}
 			}
@@ -82,7 +87,7 @@ func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 		for i := range distinctTopics(req.Topics) {
 			resp.Topics = append(resp.Topics, resolve.askedTopic(req.Version, &req.Topics[i], failed))
 		}
-		h.keepProducer(ctx, r, resp, &resolve.snap)
+		h.keepProducer(ctx, r, resp, &daemons)
 		return resp, nil
 	}
 }
@@ -204,10 +209,10 @@ func (r *resolver) askedTopic(version int16, in *kmsg.MetadataRequestTopic, fail
 			return failedTopic(version, in, kerr.UnknownTopicID.Code)
 		}
 		topic, _ := r.snap.Topics.Get(ref.name)
-		return r.h.describeTopic(&topic, &r.snap)
+		return r.h.describeTopic(version, &topic, &r.snap)
 	}
 	if topic, ok := r.snap.Topics.Get(*in.Topic); ok {
-		return r.h.describeTopic(&topic, &r.snap)
+		return r.h.describeTopic(version, &topic, &r.snap)
 	}
 	if !validTopic(*in.Topic) {
 		return failedTopic(version, in, kerr.InvalidTopicException.Code)
@@ -227,7 +232,7 @@ func failedTopic(version int16, in *kmsg.MetadataRequestTopic, code int16) kmsg.
 	return out
 }
 
-func (h *handlers) describeTopic(t *Topic, snap *Snapshot) kmsg.MetadataResponseTopic {
+func (h *handlers) describeTopic(version int16, t *Topic, snap *Snapshot) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID, out.IsInternal = &t.Name, t.ID, t.Internal
 	partitions := t.Partitions
@@ -249,6 +254,9 @@ func (h *handlers) describeTopic(t *Topic, snap *Snapshot) kmsg.MetadataResponse
 		if _, alive := snap.broker(info.Leader); !alive {
 			p.Leader = -1
 			p.ErrorCode = kerr.LeaderNotAvailable.Code
+			if version >= metadataListener && slices.Contains(snap.unlisted, info.Leader) {
+				p.ErrorCode = kerr.ListenerNotFound.Code
+			}
 		}
 		for _, id := range info.Replicas {
 			if _, alive := snap.broker(id); !alive {

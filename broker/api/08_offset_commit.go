@@ -74,7 +74,7 @@ type commitList struct {
 
 func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.OffsetCommitRequest)
-	c, err := h.listCommits(req, senderOf(r, req))
+	c, err := h.listCommits(r, req, senderOf(r, req))
 	if err != nil {
 		return wire.Fail(fmt.Errorf("offset commit: %w", err))
 	}
@@ -131,7 +131,7 @@ var errNoGroup = fmt.Errorf("%w: the group has no name for the registry", kerr.U
 
 // listCommits reads the partitions off a request, and refuses those that cannot be
 // stored. The error is about fences that are none.
-func (h *handlers) listCommits(req *kmsg.OffsetCommitRequest, sender *Sender) (c commitList, err error) {
+func (h *handlers) listCommits(r *wire.Request, req *kmsg.OffsetCommitRequest, sender *Sender) (c commitList, err error) {
 	n := 0
 	for i := range req.Topics {
 		n += len(req.Topics[i].Partitions)
@@ -142,7 +142,7 @@ func (h *handlers) listCommits(req *kmsg.OffsetCommitRequest, sender *Sender) (c
 	if once {
 		seen = make(map[topicPartition]int, n)
 	}
-	resolve := h.resolver()
+	resolve := h.resolver(r)
 	fences := 0
 	for i := range req.Topics {
 		in := &req.Topics[i]

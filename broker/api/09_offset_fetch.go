@@ -93,7 +93,7 @@ type fetchGroup struct {
 
 func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.OffsetFetchRequest)
-	groups, err := h.listFetches(req)
+	groups, err := h.listFetches(r, req)
 	if err != nil {
 		return wire.Fail(fmt.Errorf("offset fetch: %w", err))
 	}
@@ -142,8 +142,8 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 	}
 }
 
-func (h *handlers) listFetches(req *kmsg.OffsetFetchRequest) ([]fetchGroup, error) {
-	resolve := h.resolver()
+func (h *handlers) listFetches(r *wire.Request, req *kmsg.OffsetFetchRequest) ([]fetchGroup, error) {
+	resolve := h.resolver(r)
 	if n := fetchedOffsets(req); n > maxFetchedOffsets {
 		return nil, fmt.Errorf("%d partitions, at most %d", n, maxFetchedOffsets)
 	}
@@ -160,7 +160,7 @@ func (h *handlers) listFetches(req *kmsg.OffsetFetchRequest) ([]fetchGroup, erro
 			if req.Version >= offsetFetchMember && (in.MemberID != nil || in.MemberEpoch >= 0) {
 				groups[i].Member, groups[i].MemberEpoch = cmp.Or(in.MemberID, new("")), in.MemberEpoch
 			}
-			if err := groups[i].list(resolve, req.Version); err != nil {
+			if err := groups[i].list(&resolve, req.Version); err != nil {
 				return nil, err
 			}
 		}
@@ -171,7 +171,7 @@ func (h *handlers) listFetches(req *kmsg.OffsetFetchRequest) ([]fetchGroup, erro
 	for i := range req.Topics {
 		g.topics[i].Topic, g.topics[i].Partitions = req.Topics[i].Topic, req.Topics[i].Partitions
 	}
-	return []fetchGroup{g}, g.list(resolve, req.Version)
+	return []fetchGroup{g}, g.list(&resolve, req.Version)
 }
 
 // fetchedOffsets is how many partitions a request names.

@@ -98,9 +98,9 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 		defer cancel()
 		resp := kmsg.NewPtrFindCoordinatorResponse()
 		for _, key := range keys {
-			one := h.coordinator(wait, locator, req, key)
+			one := h.coordinator(wait, locator, req, key, r.Listener)
 			if req.Version > 0 && locator != nil && awaitStart(wait, r, locator, key) {
-				one = h.coordinator(wait, locator, req, key)
+				one = h.coordinator(wait, locator, req, key, r.Listener)
 			}
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
@@ -126,7 +126,7 @@ func awaitStart(ctx context.Context, r *wire.Request, locator Locator, key strin
 	return true
 }
 
-func (h *handlers) coordinator(ctx context.Context, locator Locator, req *kmsg.FindCoordinatorRequest, key string) kmsg.FindCoordinatorResponseCoordinator {
+func (h *handlers) coordinator(ctx context.Context, locator Locator, req *kmsg.FindCoordinatorRequest, key, listener string) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.NewFindCoordinatorResponseCoordinator()
 	out.Key = key
 	var b Broker
@@ -138,6 +138,10 @@ func (h *handlers) coordinator(ctx context.Context, locator Locator, req *kmsg.F
 		err = fmt.Errorf("transactions are not supported (transactional id %q): %w", key, kerr.TransactionalIDAuthorizationFailed)
 	default:
 		err = fmt.Errorf("no coordinator of type %d: %w", kind, kerr.InvalidRequest)
+	}
+	b, listens := b.through(listener)
+	if err == nil && !listens {
+		err = refuse(kerr.CoordinatorNotAvailable, "broker %d has no listener %s", b.ID, listener)
 	}
 	if err != nil {
 		out.NodeID, out.Port = -1, -1

@@ -43,7 +43,7 @@ func (h *handlers) deleteTopics(_ context.Context, r *wire.Request) wire.Answer 
 		resp := kmsg.NewPtrDeleteTopicsResponse()
 		wait, cancel := within(ctx, req.TimeoutMillis)
 		defer cancel()
-		list := h.doomed(req)
+		list := h.doomed(r, req)
 		resp.Topics = make([]kmsg.DeleteTopicsResponseTopic, len(list))
 		each(len(list), func(i int) {
 			t, out, name := &list[i], &resp.Topics[i], ""
@@ -62,12 +62,12 @@ func (h *handlers) deleteTopics(_ context.Context, r *wire.Request) wire.Answer 
 }
 
 // doomed is what a request names, with an error where it may not.
-func (h *handlers) doomed(req *kmsg.DeleteTopicsRequest) []doomed {
+func (h *handlers) doomed(r *wire.Request, req *kmsg.DeleteTopicsRequest) []doomed {
 	var all []doomed
 	for i := range req.TopicNames {
 		all = append(all, doomed{name: &req.TopicNames[i]})
 	}
-	resolve := h.resolver()
+	resolve := h.resolver(r)
 	for i := range req.Topics {
 		t := doomed{name: req.Topics[i].Topic, id: req.Topics[i].TopicID}
 		switch {

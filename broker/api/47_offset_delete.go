@@ -31,7 +31,7 @@ func (h *handlers) offsetDelete(_ context.Context, r *wire.Request) wire.Answer 
 	if req.Group == "" {
 		return wire.Ready(&kmsg.OffsetDeleteResponse{ErrorCode: kerr.InvalidGroupID.Code})
 	}
-	resolve := h.resolver()
+	resolve := h.resolver(r)
 	var list []OffsetFetch
 	for i := range req.Topics {
 		topic, _ := resolve.snap.Topics.Get(req.Topics[i].Topic)

@@ -45,7 +45,7 @@ func (h *handlers) describeCluster(_ context.Context, r *wire.Request) wire.Answ
 		resp.ErrorCode, resp.ErrorMessage = h.code(err), detail(err)
 		return wire.Ready(resp)
 	}
-	snap := h.cluster.Snapshot()
+	snap := h.cluster.Snapshot().through(r.Listener)
 	resp.ClusterID, resp.ControllerID = snap.ClusterID, snap.Controller
 	for _, b := range snap.Brokers {
 		broker := kmsg.NewDescribeClusterResponseBroker()

@@ -40,6 +40,7 @@ func (h *handlers) describeTopicPartitions(_ context.Context, r *wire.Request) w
 		failed := h.findTopics(ctx, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, false)
 		snap := h.cluster.Snapshot()
 		h.withSelf(&snap)
+		snap = snap.through(r.Listener)
 		room := int(min(max(req.ResponsePartitionLimit, 1), maxPartitionsPerPage))
 		for name := range askedFrom(req, &snap) {
 			if room == 0 {
@@ -120,7 +121,7 @@ func (h *handlers) topicPage(name string, from int32, room int, snap *Snapshot) 
 		next = topic.Partitions[room].Number
 		topic.Partitions = topic.Partitions[:room]
 	}
-	described := h.describeTopic(&topic, snap)
+	described := h.describeTopic(metadataMax, &topic, snap)
 	if described.ErrorCode != 0 {
 		out.ErrorCode = described.ErrorCode
 		return out, -1

@@ -150,9 +150,13 @@ type resolver struct {
 	h       *handlers
 	snap    Snapshot
 	rebuilt bool
+
+	listener string
 }
 
-func (h *handlers) resolver() *resolver { return &resolver{h: h, snap: h.cluster.Snapshot()} }
+func (h *handlers) resolver(r *wire.Request) resolver {
+	return resolver{h: h, snap: h.cluster.Snapshot(), listener: r.Listener}
+}
 
 func (r *resolver) byName(name string) topicRef { return topicRef{name: name} }
 
@@ -204,14 +208,15 @@ func (h *handlers) leaderEpoch(topic string, info *PartitionInfo) int32 {
 
 // leader tells a client that came to the wrong broker, or with an old epoch, where
 // to go. ok is false where that is not known.
-func (s *Snapshot) leader(topic string, number int32) (info PartitionInfo, b Broker, ok bool) {
-	t, _ := s.Topics.Get(topic)
+func (r *resolver) leader(topic string, number int32) (info PartitionInfo, b Broker, ok bool) {
+	t, _ := r.snap.Topics.Get(topic)
 	info, ok = t.Partition(number)
 	if !ok || t.InKafka {
 		return PartitionInfo{}, Broker{}, false
 	}
-	b, ok = s.broker(info.Leader)
-	return info, b, ok
+	b, alive := r.snap.broker(info.Leader)
+	b, ok = b.through(r.listener)
+	return info, b, ok && alive
 }
 
 func (s *Snapshot) broker(id int32) (Broker, bool) {

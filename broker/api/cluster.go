@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
 )
 
 // Cluster is what the handlers ask of the daemon. Every method may be called by
@@ -50,6 +51,8 @@ type Snapshot struct {
 	Controller int32 // -1 while there is none
 	Brokers    []Broker
 	Topics     TopicSet
+
+	unlisted []int32 // live brokers that lack the client's listener; see through
 }
 
 // Broker is a live broker with the address that clients are to use.
@@ -58,6 +61,9 @@ type Broker struct {
 	Host string // a name or an address; IPv6 without brackets
 	Port int32
 	Rack string // "" for none
+
+	// Listeners has its addresses for the clients of named listeners; nil for none.
+	Listeners *registry.Listeners
 }
 
 // Topic is a topic with all of its partitions, also those without a leader.

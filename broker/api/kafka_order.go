@@ -30,7 +30,7 @@ func (h *handlers) keepProducer(ctx context.Context, r *wire.Request, resp *kmsg
 	if name == "" {
 		return
 	}
-	other, there, found := kafka.FindProducer(ctx, behind.Producer{Name: name, CorrelationID: id}, snap.Brokers)
+	other, there, found := kafka.FindProducer(ctx, behind.Producer{Name: name, CorrelationID: id}, having(snap.Brokers, r.Listener))
 	here, local := r.NearestProducer(name, id)
 	if !found || local && here <= there && kafka.Leads() {
 		return

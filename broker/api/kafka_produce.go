@@ -40,7 +40,7 @@ type kafkaProduce struct {
 func (h *handlers) produceToKafka(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ProduceRequest)
 	p := &kafkaProduce{Request: h.laneRequest(req, r.Received), version: req.Version}
-	h.addParts(p, req)
+	h.addParts(p, r, req)
 	req.Topics, req.UnknownTags = nil, kmsg.Tags{} // they point into the frame
 	r.Reuse()
 	if len(p.Parts) > 0 {
@@ -64,8 +64,8 @@ func (h *handlers) laneRequest(req *kmsg.ProduceRequest, received time.Time) lan
 }
 
 // addParts adds each partition of req to p, or refuses it.
-func (h *handlers) addParts(p *kafkaProduce, req *kmsg.ProduceRequest) {
-	resolve, refused := h.resolver(), refuseProduce(req)
+func (h *handlers) addParts(p *kafkaProduce, r *wire.Request, req *kmsg.ProduceRequest) {
+	resolve, refused := h.resolver(r), refuseProduce(req)
 	if refused == nil && h.sendsAway(p) {
 		refused = errSentAway
 	}
