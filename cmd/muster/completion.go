@@ -109,6 +109,7 @@ var flagValues = map[string]string{
 	"format":    "lines kafka-0.8.2 json",
 	"log-level": "debug info warn error",
 	"on-exit":   "restart restart-on-failure stop",
+	"operation": "read write create delete alter describe describe-configs alter-configs cluster-action idempotent-write all",
 	"store":     "registry topic both",
 	"strategy":  "range range-numeric roundrobin sticky",
 }

@@ -126,7 +126,7 @@ func rootCommand() *cli.Command {
   doctor, status       registry doctor
   status GROUP         groups describe GROUP
   lag GROUP            offsets lag GROUP
-  get topics [NAME]    topics list or describe; also groups, brokers
+  get topics [NAME]    topics list or describe; also groups, brokers, users
   help COMMAND         COMMAND --help`,
 		Subcommands: []*cli.Command{
 			serverCommand(),
@@ -141,6 +141,8 @@ func rootCommand() *cli.Command {
 			groupsCommand(),
 			offsetsCommand(),
 			brokersCommand(),
+			usersCommand(),
+			aclsCommand(),
 			registryCommand(),
 			completionCommand(),
 			candidatesCommand(),

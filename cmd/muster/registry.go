@@ -36,6 +36,7 @@ func registryCommand() *cli.Command {
 			backupCommand(),
 			restoreCommand(),
 			compactCommand(),
+			rotateKeyCommand(),
 		},
 	}
 }

@@ -43,7 +43,7 @@ func abridgeTables(blocks []printBlock, width int) (changed bool) {
 					ids = append(ids, &cells[i])
 				}
 				// These names are arguments of other commands.
-				if head != "GROUP" && head != "TOPIC" && head != "KEY" && head != "NAME" {
+				if !slices.Contains([]string{"GROUP", "TOPIC", "KEY", "NAME", "USER", "PRINCIPAL"}, head) {
 					all = append(all, &cells[i])
 				}
 			}

@@ -14,7 +14,11 @@ func Read(name string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(NewReader(f), limit+1))
+	return readFrom(f, name, limit)
+}
+
+func readFrom(r io.Reader, name string, limit int64) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(NewReader(r), limit+1))
 	if err == nil && int64(len(data)) > limit {
 		return nil, fmt.Errorf("%s is larger than %d bytes", name, limit)
 	}
@@ -25,6 +29,14 @@ const maxPasswordBytes = 64 << 10
 
 // ReadPassword returns the text of a file that holds only a password, without the line end.
 func ReadPassword(name string) (string, error) {
-	data, err := Read(name, maxPasswordBytes)
+	return trimLineEnd(Read(name, maxPasswordBytes))
+}
+
+// ReadPasswordFrom is like ReadPassword for a stream, which errors call name.
+func ReadPasswordFrom(r io.Reader, name string) (string, error) {
+	return trimLineEnd(readFrom(r, name, maxPasswordBytes))
+}
+
+func trimLineEnd(data []byte, err error) (string, error) {
 	return strings.TrimRight(string(data), "\r\n"), err
 }

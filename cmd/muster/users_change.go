@@ -1,0 +1,174 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+// userChange is what the flags of users create and alter ask for.
+type userChange struct {
+	to                        access.User
+	password, networks, super bool // which fields of to are meant
+}
+
+func readUserChange(c *cli.Context) (ch userChange, err error) {
+	for _, f := range []struct {
+		set, remove string
+		meant       *bool
+	}{{"password-file", "no-password", &ch.password}, {"network", "no-network", &ch.networks}, {"super", "no-super", &ch.super}} {
+		if c.IsSet(f.set) && c.Bool(f.remove) {
+			return ch, wrongUse("want --%s or --%s, not both", f.set, f.remove)
+		}
+		*f.meant = c.IsSet(f.set) || c.Bool(f.remove)
+	}
+	ch.to.Super = c.Bool("super")
+	for _, text := range commaValues(c, "network") {
+		network, err := access.ParseNetwork(text)
+		if err != nil {
+			return ch, wrongUse("--network %w", err)
+		}
+		if !slices.Contains(ch.to.Networks, network) {
+			ch.to.Networks = append(ch.to.Networks, network)
+		}
+	}
+	if c.IsSet("password-file") {
+		if ch.to.Credentials, err = readCredentials(c); err != nil {
+			return ch, fmt.Errorf("--password-file: %w", err)
+		}
+	}
+	return ch, nil
+}
+
+func (ch userChange) applyTo(u *access.User) {
+	if ch.password {
+		u.Credentials = ch.to.Credentials
+	}
+	if ch.networks {
+		u.Networks = ch.to.Networks
+	}
+	if ch.super {
+		u.Super = ch.to.Super
+	}
+}
+
+func createUser(c *cli.Context) error {
+	name, err := userArgument(c)
+	if err != nil {
+		return err
+	}
+	if err := checkSpelling(name); err != nil {
+		return err
+	}
+	change, err := readUserChange(c)
+	if err != nil {
+		return err
+	}
+	return withAccess(c, func(ctx context.Context, cl *accessClient) error {
+		u, err := cl.writeUser(ctx, name, change, true)
+		if err != nil {
+			return err
+		}
+		if n := cl.countACLs(name); n > 0 {
+			defer notice(c, "the name already has %s; see: muster acls list --user %s", safetext.Count(n, "ACL"), safetext.ShellWord(name))
+		}
+		return showWrittenUser(c, "created", u)
+	})
+}
+
+func alterUser(c *cli.Context) error {
+	name, err := userArgument(c)
+	if err != nil {
+		return err
+	}
+	change, err := readUserChange(c)
+	if err != nil {
+		return err
+	}
+	if !change.password && !change.networks && !change.super {
+		return wrongUse("nothing to change: want --password-file, --network, --super, --no-password, --no-network or --no-super")
+	}
+	return withAccess(c, func(ctx context.Context, cl *accessClient) error {
+		u, err := cl.writeUser(ctx, name, change, false)
+		if err != nil {
+			return err
+		}
+		return showWrittenUser(c, "altered", u)
+	})
+}
+
+func (cl *accessClient) writeUser(ctx context.Context, name string, change userChange, create bool) (written userFacts, err error) {
+	if err := cl.checkReadable(name); err != nil {
+		return written, err
+	}
+	err = cl.ChangeUser(ctx, name, func(u *access.User, exists bool) (bool, error) {
+		switch {
+		case create && exists:
+			return false, fmt.Errorf("user %q already exists; see: muster users alter --help", name)
+		case !create && !exists:
+			return false, noUser(name)
+		}
+		change.applyTo(u)
+		written = factsOfUser(*u)
+		return true, nil
+	})
+	return written, err
+}
+
+func showWrittenUser(c *cli.Context, verb string, u userFacts) error {
+	switch {
+	case u.Super && u.Name == userName(access.Anonymous):
+		defer notice(c, "clients without a password, certificate or network user may now do everything")
+	case len(u.Mechanisms)+len(u.Networks) == 0 && !needsNoRecord(u.Name):
+		defer notice(c, "no client can be this user until it has --password-file or --network")
+	}
+	return show(c, u, func(w io.Writer) { say(w, "%s %s", verb, u) })
+}
+
+// deletedUser is the result of users delete.
+type deletedUser struct {
+	Name     string `json:"name"`
+	ACLsLeft int    `json:"acls_left"`
+}
+
+func deleteUser(c *cli.Context) error {
+	text, err := oneArgument(c, "the user's name")
+	if err != nil {
+		return err
+	}
+	return withAccess(c, func(ctx context.Context, cl *accessClient) error {
+		if err := cl.removeUser(ctx, text); err != nil {
+			return err
+		}
+		d := deletedUser{userName(text), cl.countACLs(userName(text))}
+		if d.ACLsLeft > 0 {
+			defer notice(c, "kept %s, which any user or certificate of that name gets; to delete them, run: muster acls delete --all --user %s",
+				safetext.Count(d.ACLsLeft, "ACL"), safetext.ShellWord(d.Name))
+		}
+		return show(c, d, func(w io.Writer) { say(w, "deleted user %s", safetext.Name(d.Name)) })
+	})
+}
+
+// removeUser deletes the user that text names. It also takes the last part of an unreadable
+// record's key, because such a key may be that of no name.
+func (cl *accessClient) removeUser(ctx context.Context, text string) error {
+	if key := access.UsersPrefix(cl.root) + text; cl.Table.Unreadable()[key] != nil {
+		if _, err := cl.store.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Delete(key)}}); err != nil {
+			return fmt.Errorf("delete %s: %w", key, err)
+		}
+		return nil
+	}
+	return cl.ChangeUser(ctx, userName(text), func(u *access.User, exists bool) (bool, error) {
+		if !exists {
+			return false, cl.explainNoUser(u.Name)
+		}
+		return false, nil
+	})
+}
