@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/muster-io/muster/internal/pemfile"
 	"github.com/muster-io/muster/internal/textfile"
 )
 
@@ -62,14 +62,11 @@ func (c Credentials) tlsConfig() (*tls.Config, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.CACert != "" {
-		pem, err := readPEM("--kafka-cacert", c.CACert)
+		pool, _, err := pemfile.Authorities("--kafka-cacert", c.CACert)
 		if err != nil {
 			return nil, err
 		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("--kafka-cacert: %s has no certificate", c.CACert)
-		}
+		config.RootCAs = pool
 	}
 	if c.Cert == "" {
 		return config, nil
@@ -80,35 +77,7 @@ func (c Credentials) tlsConfig() (*tls.Config, error) {
 }
 
 func (c Credentials) certificate() (*tls.Certificate, error) {
-	cert, err := readPEM("--kafka-cert", c.Cert)
-	if err != nil {
-		return nil, err
-	}
-	key, err := readPEM("--kafka-key", c.Key)
-	if err != nil {
-		return nil, err
-	}
-	if strings.Contains(string(key), "ENCRYPTED") {
-		return nil, fmt.Errorf("--kafka-key: %s is encrypted; decrypt it with: openssl pkey -in %[1]s", c.Key)
-	}
-	pair, err := tls.X509KeyPair(cert, key)
-	if err != nil {
-		return nil, fmt.Errorf("--kafka-cert %s and --kafka-key %s: %w", c.Cert, c.Key, err)
-	}
-	return &pair, nil
-}
-
-const maxPEMBytes = 4 << 20
-
-func readPEM(flag, name string) ([]byte, error) {
-	data, err := textfile.Read(name, maxPEMBytes)
-	if errors.Is(err, textfile.ErrEncoding) || err == nil && !strings.Contains(string(data), "-----BEGIN ") {
-		err = fmt.Errorf("%s is not a PEM file; convert a JKS or PKCS#12 store with keytool or openssl", name)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", flag, err)
-	}
-	return data, nil
+	return pemfile.Pair("--kafka", c.Cert, c.Key)
 }
 
 func (c Credentials) mechanism() (sasl.Mechanism, error) {
