@@ -77,6 +77,7 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 	h := &handlers{cluster: c, opts: o, versions: srv.Versions, sessions: sessionTable{cache: newSessionCache()},
 		converting: make(chan struct{}, runtime.GOMAXPROCS(0))}
 	declineNotServed(srv)
+	srv.RegisterSASL()
 	h.registerProduce(srv)
 	h.registerFetch(srv)
 	h.registerListOffsets(srv)

@@ -26,7 +26,6 @@ var notServed = []struct {
 		43, 45, 46, // ElectLeaders, AlterPartitionReassignments, ListPartitionReassignments
 	}},
 	{"there is no authentication yet", []int16{
-		17, 36, // SaslHandshake, SaslAuthenticate
 		29, 30, 31, // DescribeAcls, CreateAcls, DeleteAcls
 		38, 39, 40, 41, // delegation tokens
 		48, 49, 50, 51, // quotas, SCRAM credentials

@@ -2,10 +2,12 @@ package wire
 
 import (
 	"bufio"
+	"container/list"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"sync"
@@ -137,12 +139,17 @@ type pending struct {
 // One that has nothing to do for dozeAfter has neither a buffer nor a writer.
 type conn struct {
 	srv    *Server
-	nc     net.Conn
+	nc     net.Conn        // the socket
+	stream io.ReadWriter   // nc, or tls
+	tls    *tlsStream      // nil without TLS
 	raw    syscall.RawConn // of nc, to send files; nil where that is not possible
 	br     *bufio.Reader   // nil while it dozes
 	remote string
-	client access.Client
 	window window
+
+	endpoint *Endpoint     // nil if clients do not log in
+	waiting  *list.Element // its place in the lobby, under Server.mu
+	valid    func() bool   // whether its login still holds, under Server.mu; may be nil
 
 	connected time.Time
 	outdated  atomic.Bool // see Request.Outdated
@@ -164,6 +171,9 @@ type conn struct {
 	clientID string        // of the latest request
 	followed chan struct{} // likewise; may be nil
 	software string
+	client   access.Client
+	loggedIn bool
+	session  session
 
 	mu        sync.Mutex
 	draining  bool // the reader is to stop
@@ -176,6 +186,7 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 	c := &conn{
 		srv:    s,
 		nc:     nc,
+		stream: nc,
 		raw:    socket(nc),
 		remote: nc.RemoteAddr().String(),
 		client: access.ClientAt(nc.RemoteAddr().String()),
@@ -192,7 +203,10 @@ func (c *conn) serve() {
 	// Whoever ends the context, both goroutines must come out of their socket calls.
 	defer context.AfterFunc(c.ctx, func() { c.abort(c.ended()) })()
 
-	err := c.read()
+	err := c.login()
+	if err == nil {
+		err = c.read()
+	}
 	c.setReason(err)
 	c.last = true
 	if c.queue == nil {
@@ -232,6 +246,9 @@ func (c *conn) read() error {
 		if err := c.accept(size); err != nil {
 			return err // with the window as it is: nobody asks it any more
 		}
+		if c.session.failure != nil {
+			return c.session.failure
+		}
 	}
 }
 
@@ -243,10 +260,14 @@ func (c *conn) accept(size int) error {
 		return err
 	}
 	c.clientID = req.ClientID
-	if v, ok := req.Body.(*kmsg.ApiVersionsRequest); ok && v.ClientSoftwareName != "" {
-		c.software = fmt.Sprintf("%.64s %.64s", v.ClientSoftwareName, v.ClientSoftwareVersion)
+	if v, ok := req.Body.(*kmsg.ApiVersionsRequest); ok {
+		c.noteSoftware(v)
 	}
-	c.producer.note(req)
+	if c.session.intercepts(req) {
+		handler = c.reauthenticate
+	} else {
+		c.producer.note(req)
+	}
 	answer := handler(c.ctx, req)
 	c.followed = req.followed
 	if req.reuse {
@@ -270,6 +291,12 @@ func (c *conn) accept(size int) error {
 		c.queue <- p
 	}
 	return nil
+}
+
+func (c *conn) noteSoftware(v *kmsg.ApiVersionsRequest) {
+	if v.ClientSoftwareName != "" {
+		c.software = fmt.Sprintf("%.64s %.64s", v.ClientSoftwareName, v.ClientSoftwareVersion)
+	}
 }
 
 // hasBuffered reports whether the next request has that key and has arrived in full.
@@ -370,6 +397,9 @@ func (c *conn) readRequest(size int) (_ *Request, _ Handler, err error) {
 		bytes:         size,
 		loan:          l,
 		frame:         frame,
+	}
+	if c.endpoint != nil {
+		req.Listener = c.endpoint.Name
 	}
 	return req, handler, nil
 }

@@ -24,6 +24,9 @@
 // A connection on which nothing happens is down to its reader, and that to a byte to
 // read into (doze.go).
 //
+// With an Endpoint, TLS and SASL run before the reader's loop (login.go). Until then the
+// connection waits in a bounded lobby, and only ApiVersions reaches a Handler.
+//
 // Before a Shutdown, the server can end the connections of producers that do not retry
 // in a way that loses no request (dismiss.go).
 //

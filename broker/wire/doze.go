@@ -3,7 +3,7 @@ package wire
 import (
 	"bufio"
 	"errors"
-	"net"
+	"io"
 	"os"
 	"time"
 )
@@ -18,7 +18,7 @@ const dozeAfter = 5 * time.Second
 
 // input is what a buffer reads from: the byte that has ended a doze, then the connection.
 type input struct {
-	nc     net.Conn
+	rest   io.Reader
 	first  byte
 	pushed bool // first has not been read yet
 }
@@ -28,7 +28,7 @@ func (i *input) Read(b []byte) (int, error) {
 		b[0], i.pushed = i.first, false
 		return 1, nil
 	}
-	return i.nc.Read(b)
+	return i.rest.Read(b)
 }
 
 // await waits for the next frame to begin, for as long as the connection may be idle.
@@ -73,7 +73,7 @@ func (c *conn) awaitByte(wait time.Duration) error {
 		return err
 	}
 	var first [1]byte
-	if _, err := c.nc.Read(first[:]); err != nil {
+	if _, err := c.stream.Read(first[:]); err != nil {
 		return err
 	}
 	c.wake(first[0])
@@ -88,7 +88,7 @@ func (c *conn) doze() {
 }
 
 func (c *conn) wake(first byte) {
-	in := &input{nc: c.nc, first: first, pushed: true}
+	in := &input{rest: c.stream, first: first, pushed: true}
 	if br, ok := c.srv.readers.Get().(*bufio.Reader); ok {
 		br.Reset(in)
 		c.br = br

@@ -77,6 +77,9 @@ func (c *conn) idle() bool {
 // finish is the writer's last act: it tells the client that nothing more comes,
 // and ends the reader's wait in linger.
 func (c *conn) finish() {
+	if c.tls != nil {
+		_ = c.tls.CloseWrite() // without this alert, OpenSSL reports an error
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.finished = true
@@ -135,7 +138,7 @@ func (c *conn) name(err error, key, version int16) error {
 
 // blameless tells whether a connection ended in the ordinary course of things.
 func blameless(err error) bool {
-	for _, e := range []error{errClientGone, errIdle, errDraining, errStopped} {
+	for _, e := range []error{errClientGone, errIdle, errDraining, errStopped, errRevoked} {
 		if errors.Is(err, e) {
 			return true
 		}
@@ -149,7 +152,11 @@ func (c *conn) report() {
 	c.mu.Lock()
 	err := c.reason
 	c.mu.Unlock()
-	if !blameless(err) {
+	switch {
+	case blameless(err):
+	case c.endpoint != nil && !c.loggedIn:
+		c.endpoint.OnLogin(c.client, err)
+	default:
 		c.warn("connection closed", err)
 	}
 	if errors.Is(err, errClientGone) || errors.Is(err, errIdle) {

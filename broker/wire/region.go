@@ -77,6 +77,9 @@ func socket(nc net.Conn) syscall.RawConn {
 	return raw
 }
 
+// sendsRaw reports whether responses may bypass c.stream.
+func (c *conn) sendsRaw() bool { return c.raw != nil && c.tls == nil }
+
 // writeAround writes an answer with its regions, and returns how many bytes went out.
 func (c *conn) writeAround(b []byte, inserts []Insert, more bool) (int, error) {
 	written, from := 0, 0
@@ -114,10 +117,10 @@ func (c *conn) writeBytes(b []byte, more bool) (int, error) {
 		chunk := b[written:min(len(b), written+writeChunk)]
 		var n int
 		var err error
-		if more && c.raw != nil {
+		if more && c.sendsRaw() {
 			n, err = sendMore(c.raw, chunk)
 		} else {
-			n, err = c.nc.Write(chunk)
+			n, err = c.stream.Write(chunk)
 		}
 		written += n
 		if err != nil {
@@ -138,7 +141,7 @@ func (c *conn) armWrite() error {
 // the connection.
 func (c *conn) writeRegion(r Region) (int, error) {
 	written := 0
-	if f, at := r.File(); f != nil && c.raw != nil {
+	if f, at := r.File(); f != nil && c.sendsRaw() {
 		for written < r.Size() {
 			if err := c.armWrite(); err != nil {
 				return written, err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -106,6 +107,8 @@ type Server struct {
 
 	draining chan struct{} // closed when Shutdown begins
 
+	hashing chan struct{} // has an element for each password that is being checked
+
 	dismissing atomic.Bool  // DismissProducers has begun
 	hurried    atomic.Int64 // bytes of the requests whose Answers it has skipped
 
@@ -119,6 +122,7 @@ type Server struct {
 	mu          sync.Mutex
 	serving     map[net.Listener]chan struct{} // closed when that Serve has returned
 	connections map[*conn]struct{}
+	lobby       lobby
 	refused     int       // since the last log line about it
 	refusedAt   time.Time // of that line
 }
@@ -129,6 +133,7 @@ func New(o Options) *Server {
 	return &Server{
 		opts:        o,
 		draining:    make(chan struct{}),
+		hashing:     make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 		frames:      newPool(o.MaxRequestMemory / 2),
 		decoded:     newPool(o.MaxRequestMemory / 2),
 		serving:     make(map[net.Listener]chan struct{}),
@@ -141,6 +146,11 @@ func New(o Options) *Server {
 // is closed by someone else. It closes the listener, and returns only when all of
 // its connections have ended.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
+	return s.ServeEndpoint(ctx, ln, nil)
+}
+
+// ServeEndpoint is like Serve, but clients first log in as e says, unless it is nil.
+func (s *Server) ServeEndpoint(ctx context.Context, ln net.Listener, e *Endpoint) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	done, err := s.addListener(ln)
@@ -151,7 +161,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	defer context.AfterFunc(ctx, func() { _ = ln.Close() })()
 
 	var connections sync.WaitGroup
-	err = s.accept(ctx, ln, &connections)
+	err = s.accept(ctx, ln, e, &connections)
 	_ = ln.Close()
 	if isClosed(s.draining) || s.dismissing.Load() { // the connections end by themselves, or when Shutdown loses patience
 		err = nil
@@ -165,14 +175,14 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	return err
 }
 
-func (s *Server) accept(ctx context.Context, ln net.Listener, connections *sync.WaitGroup) error {
+func (s *Server) accept(ctx context.Context, ln net.Listener, e *Endpoint, connections *sync.WaitGroup) error {
 	backoff := pause.Backoff{Min: minAcceptBackoff, Max: maxAcceptBackoff}
 	for {
 		nc, err := ln.Accept()
 		switch {
 		case err == nil:
 			backoff.Reset()
-			if c := s.connect(ctx, nc); c != nil {
+			if c := s.connect(ctx, nc, e); c != nil {
 				connections.Go(c.serve)
 			}
 			continue
@@ -190,13 +200,18 @@ func (s *Server) accept(ctx context.Context, ln net.Listener, connections *sync.
 }
 
 // connect takes a connection into the books, or closes it: then it returns nil.
-func (s *Server) connect(ctx context.Context, nc net.Conn) *conn {
+func (s *Server) connect(ctx context.Context, nc net.Conn, e *Endpoint) *conn {
 	c := newConn(ctx, s, nc)
+	c.endpoint = e
 	s.mu.Lock()
+	evicted := s.makeRoom()
 	full := len(s.connections) >= s.opts.MaxConnections
 	draining := isClosed(s.draining)
 	if !full && !draining {
 		s.connections[c] = struct{}{}
+		if e != nil {
+			c.waiting = s.lobby.silent.PushBack(c)
+		}
 	}
 	report := 0
 	if full && !draining {
@@ -207,6 +222,9 @@ func (s *Server) connect(ctx context.Context, nc net.Conn) *conn {
 	}
 	s.mu.Unlock()
 
+	if evicted != nil {
+		evicted.abort(ErrEvicted)
+	}
 	if !full && !draining {
 		call(s.opts.Hooks.OnConnect, c.remote)
 		return c
@@ -225,6 +243,7 @@ func (s *Server) connect(ctx context.Context, nc net.Conn) *conn {
 func (s *Server) disconnect(c *conn) {
 	s.mu.Lock()
 	delete(s.connections, c)
+	s.lobby.remove(c)
 	s.mu.Unlock()
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -118,4 +119,9 @@ type Client struct {
 func ClientAt(remote string) Client {
 	at, _ := netip.ParseAddrPort(remote) // an invalid address is in no network
 	return Client{Address: at.Addr().Unmap().WithZone("")}
+}
+
+// InNetworks reports whether an address is on loopback or in one of the networks.
+func InNetworks(address netip.Addr, networks []netip.Prefix) bool {
+	return address.IsLoopback() || slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(address) })
 }

@@ -3,6 +3,7 @@ package access
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -18,6 +19,7 @@ import (
 // A change costs the same however many records there are.
 type Table struct {
 	root    registry.Root
+	secret  []byte
 	version atomic.Uint64
 
 	mu         sync.RWMutex
@@ -33,7 +35,7 @@ type Table struct {
 
 // NewTable returns an empty Table for the registry at root.
 func NewTable(root registry.Root) *Table {
-	return &Table{root: root, users: map[string]User{}, networks: map[netip.Prefix][]string{},
+	return &Table{root: root, secret: []byte(rand.Text()), users: map[string]User{}, networks: map[netip.Prefix][]string{},
 		acls: map[string]*Entry{}, rules: map[subject]*patterns{}, unreadable: map[string]error{}}
 }
 
@@ -97,7 +99,8 @@ func (t *Table) applyACL(e registry.Event) error {
 
 func (t *Table) applyUser(e registry.Event) error {
 	principal := UserPrefix + userAt(t.root, e.Key)
-	for _, n := range t.users[principal].Networks {
+	old := t.users[principal]
+	for _, n := range old.Networks {
 		removeFrom(t.networks, n, principal)
 		t.bits.add(n.Bits(), -1)
 	}
@@ -108,6 +111,10 @@ func (t *Table) applyUser(e registry.Event) error {
 	u, err := ParseUser(t.root, e.KV)
 	if err != nil {
 		return err
+	}
+	u.created, u.passwordSince = e.CreateRevision, e.ModRevision
+	if old.created == u.created && len(old.Credentials) > 0 {
+		u.passwordSince = old.passwordSince
 	}
 	t.users[principal] = u
 	for _, n := range u.Networks {
@@ -126,6 +133,14 @@ func (t *Table) Key() *Key {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.key
+}
+
+// decoySecret returns a secret for made-up salts. With a cluster key it is the same on all daemons.
+func (t *Table) decoySecret() []byte {
+	if k := t.Key(); k != nil {
+		return k.private.Seed()
+	}
+	return t.secret
 }
 
 // User returns a user. The caller must not change its networks or credentials.

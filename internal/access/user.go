@@ -37,6 +37,9 @@ type User struct {
 	Super       bool                     `json:"super,omitempty"`
 	Networks    []netip.Prefix           `json:"networks,omitempty"`
 	Credentials map[Mechanism]Credential `json:"credentials,omitempty"`
+
+	// A Table sets these revisions: of the record's creation, and since when it has had a password.
+	created, passwordSince int64
 }
 
 // A Credential is what a server needs to check a password (RFC 5802).
