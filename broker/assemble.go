@@ -33,6 +33,7 @@ type connectedStore struct{ registry.Store }
 func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store = &connectedStore{}
+	d.assembleGuard()
 	d.groupMetrics = groupmetrics.New(d.metrics)
 	d.groupMetrics.Guard = d.metrics.Guard
 	d.observer = groups.NewObserver()
@@ -43,7 +44,7 @@ func (d *Daemon) assemble() {
 	d.disk = disk.New(disk.Options{DataDir: cfg.DataDir, Etcd: len(cfg.Etcd.Endpoints) == 0, Stat: diskspace.Stat, Metrics: d.metrics, Logger: d.log})
 	d.dir.Spend = d.disk.Spend
 	d.registration = registration.New(registration.Options{
-		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, SessionTimeout: cfg.SessionTimeout,
+		BrokerID: cfg.ID, Host: d.advertise.host, Port: d.advertise.port, Record: d.brokerRecord(), SessionTimeout: cfg.SessionTimeout,
 		Store: d.store, Root: cfg.Root, Dir: d.dir, Fail: d.fail, Metrics: d.metrics, Logger: d.log,
 	})
 	maxLogs, _, _ := shareOpenFiles(openFileLimit())
@@ -112,6 +113,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, d.kafkaOptions(api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Offsets: d.offsets, Members: d.coordinator, OrderedMembers: d.coordinator, Describer: d.coordinator, Locators: api.Locators{Group: d.host},
+		Access: d.guard.Authorizer(), AccessEditor: d.guard.Editor(),
 		Admin: topics, GroupAdmin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Guard: d.metrics.Guard, Logger: d.log,
 	}))
 	return srv

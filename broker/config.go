@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/muster-io/muster/broker/storage"
@@ -94,8 +95,8 @@ type Config struct {
 	EtcdInitialCluster      string
 	EtcdInitialClusterState string
 	// Insecure, --insecure, lets the embedded etcd listen where other machines can reach
-	// it without TLS, and so without authentication. It also allows a PLAIN password for Kafka
-	// without TLS.
+	// it without TLS, and so without authentication. It also allows PLAIN passwords without
+	// TLS, from clients and for Kafka.
 	Insecure bool
 
 	Root           registry.Root // --registry-root
@@ -173,7 +174,7 @@ type address struct {
 // check fills in defaults and validates c. It returns the address to listen on and the one to
 // advertise, whose port is 0 if the listener's is to be used.
 func (c *Config) check() (listen, advertise address, err error) {
-	listen, advertise, err = c.addresses()
+	listen, advertise, err = parseAddresses("--listen ", c.Listen, "--advertise ", c.Advertise)
 	if err = cmp.Or(err, c.checkSettings()); err != nil {
 		return address{}, address{}, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
@@ -191,26 +192,28 @@ func (c *Config) checkSettings() error {
 			return err
 		}
 	}
-	return cmp.Or(c.checkHTTP(), c.checkZooKeeper(), c.checkGroupBounds())
+	return cmp.Or(c.checkSecurity(), c.checkHTTP(), c.checkZooKeeper(), c.checkGroupBounds())
 }
 
-func (c *Config) addresses() (listen, advertise address, err error) {
-	listen.host, listen.port, err = ParseAddress(c.Listen)
+// parseAddresses parses an address to listen on, and the one to advertise for it, which may be empty.
+// Each flag ends with what separates it from its address.
+func parseAddresses(listenFlag, listenText, advertiseFlag, advertiseText string) (listen, advertise address, err error) {
+	listen.host, listen.port, err = ParseAddress(listenText)
 	if err != nil {
-		return listen, advertise, fmt.Errorf("--listen: %w", err)
+		return listen, advertise, fmt.Errorf("%s: %w", strings.TrimRight(listenFlag, " ="), err)
 	}
-	if c.Advertise == "" {
+	if advertiseText == "" {
 		if wildcard(listen.host) {
-			err = fmt.Errorf("--listen %s is a wildcard: say with --advertise host:port where clients reach this daemon", c.Listen)
+			err = fmt.Errorf("%s%s is a wildcard: say with %shost:port where clients reach this daemon", listenFlag, listenText, advertiseFlag)
 		}
 		return listen, address{host: listen.host}, err
 	}
-	advertise.host, advertise.port, err = ParseAddress(c.Advertise)
+	advertise.host, advertise.port, err = ParseAddress(advertiseText)
 	if err != nil {
-		return listen, advertise, fmt.Errorf("--advertise: %w", err)
+		return listen, advertise, fmt.Errorf("%s: %w", strings.TrimRight(advertiseFlag, " ="), err)
 	}
 	if wildcard(advertise.host) || advertise.port == 0 {
-		err = fmt.Errorf("--advertise %s: no client can connect there", c.Advertise)
+		err = fmt.Errorf("%s%s: no client can connect there", advertiseFlag, advertiseText)
 	}
 	return listen, advertise, err
 }

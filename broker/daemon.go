@@ -27,6 +27,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/offsetroute"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/disk"
+	"github.com/muster-io/muster/broker/internal/guard"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/registration"
@@ -53,12 +54,15 @@ type Daemon struct {
 	dir       *datadir.Dir
 	listener  net.Listener
 	advertise address
+	listeners listeners    // besides that one
 	server    *etcd.Server // nil with an external etcd
 	client    *etcd.Store  // below store, whose wrappers hide what only etcd can tell
 	store     *connectedStore
 	direct    registry.Store // the embedded etcd without a connection, or nil
 	view      *registry.View
 
+	guard         *guard.Guard
+	certificates  *guard.Certificates // nil without TLS
 	disk          *disk.Guard
 	alarms        *alarms.Monitor
 	registration  *registration.Registration
@@ -155,6 +159,9 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 		return nil, err
 	}
 	d.phase.enter(stepRegister)
+	if err = d.openGuard(ctx); err != nil {
+		return nil, err
+	}
 	if err = d.retryStep(ctx, d.registration.Register); err != nil {
 		return nil, err
 	}
@@ -180,6 +187,7 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 		return nil, err
 	}
 	d.serve()
+	d.logListeners()
 	d.work.Go(d.observe)
 	if err = d.serveZooKeeper(ctx); err != nil {
 		return nil, err
@@ -187,20 +195,6 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	d.phase.enter(stepServing)
 	d.logReady()
 	return d, nil
-}
-
-func (d *Daemon) listen(listen, advertise address) error {
-	ln, err := Listen("--listen", listen.host, listen.port)
-	if err != nil {
-		return err
-	}
-	d.listener = ln
-	d.advertise = advertise
-	if advertise.port == 0 {
-		d.advertise.port = int32(ln.Addr().(*net.TCPAddr).Port)
-	}
-	d.undo = append(d.undo, func() error { return closeListener(ln) })
-	return d.listenZooKeeper()
 }
 
 // openRegistry starts the embedded etcd, or finds the external one.
@@ -351,12 +345,16 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 func (d *Daemon) serve() {
 	d.wire = d.newWireServer()
 	d.serving.Store(true)
-	d.work.Go(func() {
-		defer d.serving.Store(false)
-		if err := d.wire.Serve(d.ctx, d.listener); err != nil && d.ctx.Err() == nil {
-			d.fail(fmt.Errorf("serve Kafka clients: %w", err))
-		}
-	})
+	for _, l := range d.allListeners() {
+		e := d.endpoint(l)
+		d.work.Go(func() {
+			defer d.serving.Store(false)
+			if err := d.wire.ServeEndpoint(d.ctx, l.socket, e); err != nil && d.ctx.Err() == nil {
+				d.fail(fmt.Errorf("serve Kafka clients: %w", err))
+			}
+		})
+	}
+	d.work.Go(func() { d.guard.Run(d.ctx, d.wire.CloseRevoked) })
 	d.undo = append(d.undo, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), drainLimit)
 		defer cancel()

@@ -19,7 +19,7 @@ import (
 // The rows of this file are the only source of flags, defaults, ranges and DescribeConfigs. A new
 // setting is a field of Config and a row here.
 func (c *Config) Settings() []Setting {
-	all := slices.Concat(c.nodeSettings(), c.upstreamSettings(), c.etcdSettings(), c.topicSettings(), c.offsetSettings(), c.classicSettings(), c.consumerSettings())
+	all := slices.Concat(c.nodeSettings(), c.securitySettings(), c.upstreamSettings(), c.etcdSettings(), c.topicSettings(), c.offsetSettings(), c.classicSettings(), c.consumerSettings())
 	for i, s := range all {
 		if s.isNumber() {
 			all[i].Default = s.inFlagUnits(s.Default)
@@ -71,7 +71,7 @@ func (c *Config) etcdSettings() []Setting {
 		{Flag: "etcd-initial-cluster-state", field: &c.EtcdInitialClusterState, Default: "new", flagDefault: true,
 			Help: `"new" forms an etcd cluster; "existing" joins one after etcdctl member add`},
 		{Flag: "insecure", field: &c.Insecure, Default: false,
-			Help: "let the embedded etcd listen beyond loopback without TLS or authentication, and allow --kafka-sasl plain without TLS"},
+			Help: "let the embedded etcd listen beyond loopback without TLS or authentication, and allow the SASL mechanism PLAIN without TLS"},
 	}
 }
 

@@ -20,6 +20,8 @@ type Setting struct {
 	// DefaultText, if set, describes a default that the daemon works out itself. Call Set for such
 	// a flag only if the user has given it.
 	DefaultText string
+	// Repeated is set for a list of strings whose flag may be given several times.
+	Repeated bool
 
 	field       any          // pointer into the Config
 	flagDefault bool         // Default is the flag's only; otherwise it also replaces a zero field

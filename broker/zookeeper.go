@@ -89,6 +89,7 @@ func (d *Daemon) assembleZooKeeper() {
 		Renew:          func(ctx context.Context, id registry.LeaseID) error { return d.zk.renew(ctx, id) },
 		MaxConnections: func() int { return d.logs.SpareFiles() },
 		MaxTreeBytes:   func() int64 { return d.zk.maxTreeBytes },
+		Access:         d.guard.Authorizer(),
 		MaxOtherBytes:  otherBytes,
 		Memory:         memoryLimit(),
 		Offsets:        d.offsets, Mode: d.zooKeeperMode, Metrics: d.metrics, Logger: d.log,

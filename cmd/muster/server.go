@@ -86,6 +86,10 @@ func readyLine(cfg broker.Config, d *broker.Daemon) string {
 	if address := d.HTTPAddress(); address != "" {
 		ready += " http=" + address
 	}
+	for _, listener := range cfg.Listeners {
+		name, _, _ := strings.Cut(listener, "=")
+		ready += " listener." + strings.ToUpper(name) + "=" + d.ListenerAddress(name)
+	}
 	return ready
 }
 

@@ -67,7 +67,7 @@ func (l fileLine) sets() string {
 	switch l.flag {
 	case "segment-bytes":
 		return "segment.bytes"
-	case "topic-config", "zookeeper-allow":
+	case "topic-config", "zookeeper-allow", "listen-allow", "listener", "listener-advertise":
 		return l.topic
 	}
 	return l.flag
@@ -224,7 +224,7 @@ func (l fileLine) apply(c *cli.Context) error {
 	if strings.HasSuffix(settingName(l.key), "listeners") {
 		value = strings.TrimPrefix(value, "PLAINTEXT://")
 		if strings.ContainsAny(value, ",/") {
-			return errors.New("want a single PLAINTEXT://HOST:PORT")
+			return errors.New("want a single PLAINTEXT://HOST:PORT; write each other listener as listener=NAME=PROTOCOL://HOST:PORT")
 		}
 	}
 	err := c.Set(l.flag, value)

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // settingFlag returns the flag for a setting of the daemon, with its environment variables.
@@ -25,10 +26,12 @@ func settingFlag(s broker.Setting, vars []string) cli.Flag {
 	case string:
 		return &cli.StringFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: value}
 	case []string:
-		return &cli.StringFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: strings.Join(value, ",")}
-	default: // networks and topic settings, whose flags may be repeated
-		return &cli.StringSliceFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText}
+		if !s.Repeated {
+			return &cli.StringFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText, Value: strings.Join(value, ",")}
+		}
 	}
+	// The flags of listeners, networks and topic settings may be repeated.
+	return &cli.StringSliceFlag{Name: name, EnvVars: vars, Usage: s.Help, DefaultText: s.DefaultText}
 }
 
 // readSettings copies the flags that settingFlag has made into their fields.
@@ -49,9 +52,12 @@ func readSettings(c *cli.Context, settings []broker.Setting) error {
 func settingValue(c *cli.Context, s broker.Setting) (any, error) {
 	switch s.Default.(type) {
 	case []string:
+		if s.Repeated {
+			return listItems(strings.Join(c.StringSlice(s.Flag), " ")), nil
+		}
 		return listItems(c.String(s.Flag)), nil
 	case []netip.Prefix:
-		return allowedNetworks(c.StringSlice(s.Flag))
+		return parseNetworks(s.Flag, c.StringSlice(s.Flag))
 	case map[string]string:
 		return topicDefaults(c.StringSlice(s.Flag))
 	}
@@ -83,22 +89,13 @@ func topicDefaults(given []string) (map[string]string, error) {
 	return config, nil
 }
 
-// allowedNetworks reads --zookeeper-allow: networks and single addresses, separated by
-// commas or spaces.
-func allowedNetworks(given []string) ([]netip.Prefix, error) {
+// parseNetworks reads a flag's networks and single addresses, separated by commas or spaces.
+func parseNetworks(flag string, given []string) ([]netip.Prefix, error) {
 	var networks []netip.Prefix
 	for _, text := range listItems(strings.Join(given, " ")) {
-		plain := strings.NewReplacer("[", "", "]", "").Replace(text)
-		network, err := netip.ParsePrefix(plain)
-		if ip, ipErr := netip.ParseAddr(plain); ipErr == nil && ip.Zone() == "" {
-			network, err = ip.Prefix(ip.BitLen())
-		}
-		if err != nil || strings.Contains(text, "]:") {
-			return nil, fmt.Errorf("--zookeeper-allow %.80q: want an IP address or a network, such as 10.2.0.7, 10.1.0.0/16 or fd00::/64", text)
-		}
-		network = network.Masked()
-		if network.Addr().Is4In6() { // IPv4 clients are matched as IPv4
-			network = netip.PrefixFrom(network.Addr().Unmap(), network.Bits()-96)
+		network, err := access.ParseNetwork(text)
+		if err != nil {
+			return nil, fmt.Errorf("--%s %w", flag, err)
 		}
 		networks = append(networks, network)
 	}

@@ -36,6 +36,7 @@ type Options struct {
 	BrokerID       int32
 	Host           string // advertised to clients, with Port
 	Port           int32
+	Record         registry.BrokerRecord // the optional fields about listeners and security
 	SessionTimeout time.Duration
 	Store          registry.Store
 	Root           registry.Root
@@ -180,8 +181,10 @@ func (r *Registration) brokerRecord(lease registry.LeaseID) ([]byte, error) {
 	if err := r.opts.Dir.SetLease(lease); err != nil {
 		return nil, err
 	}
-	return registry.Encode(registry.BrokerRecord{Version: 1, Host: r.opts.Host, Port: r.opts.Port,
-		JMXPort: -1, Timestamp: strconv.FormatInt(time.Now().UnixMilli(), 10), Format: registry.FormatEtcdStore, KafkaTopics: r.kafkaTopics})
+	rec := r.opts.Record
+	rec.Version, rec.Host, rec.Port, rec.JMXPort = 1, r.opts.Host, r.opts.Port, -1
+	rec.Timestamp, rec.Format, rec.KafkaTopics = strconv.FormatInt(time.Now().UnixMilli(), 10), registry.FormatEtcdStore, r.kafkaTopics
+	return registry.Encode(rec)
 }
 
 func (r *Registration) onAnnounceEvent(e registry.AnnounceEvent) {

@@ -3,6 +3,7 @@ package zookeeper
 import (
 	"strings"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/registry"
 )
@@ -36,6 +37,9 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 	}
 	if g.group == "" {
 		return nil
+	}
+	if !s.mayWrite(g) {
+		return errNoAuth // the Authorizer logs it
 	}
 	at := t.root.Locate(z.path)
 	if at.Kind == registry.KindUnknown {
@@ -79,6 +83,19 @@ func (p *plan) admit(s *session, o operation, z znode) error {
 		return errNoAuth.because("only Muster writes this node, and it can be deleted only while the group is stopped")
 	}
 	return nil
+}
+
+// mayWrite reports whether the client has the right of a group's member. Without this check it could
+// move the group's offsets, or keep its members out.
+func (s *session) mayWrite(g groupPath) bool {
+	if s.rights == nil {
+		return true
+	}
+	group, err := registry.UnescapeName(g.group)
+	if err != nil {
+		group = g.group
+	}
+	return s.rights.Authorize(s.client, access.Read, access.Group(group))
 }
 
 // refuseClaim returns answer, unless s is a member. After any error but errNodeExists, the

@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -33,6 +33,8 @@ type Options struct {
 	Renew func(context.Context, registry.LeaseID) error
 	// Allow lists the networks of clients, beside loopback.
 	Allow []netip.Prefix
+	// Access, if set, lets a client write the nodes of only those groups that its network user may read.
+	Access *access.Authorizer
 	// MaxConnections is called for each new connection. Memory may lower its result.
 	MaxConnections func() int
 	// Memory is the process's memory limit. Connections, sessions, buffers and watches each
@@ -157,7 +159,7 @@ func (s *Server) accept(ctx context.Context, socket net.Conn) {
 }
 
 func (s *Server) admit(ip netip.Addr) error {
-	if !ip.IsLoopback() && !slices.ContainsFunc(s.opts.Allow, func(p netip.Prefix) bool { return p.Contains(ip) }) {
+	if !access.InNetworks(ip, s.opts.Allow) {
 		s.metrics.refused.WithLabelValues("not_allowed").Inc()
 		return errors.New("the address is not in --zookeeper-allow")
 	}
@@ -225,7 +227,8 @@ func (s *Server) open(ctx context.Context, socket net.Conn) *conn {
 	if err != nil || r == nil {
 		return nil
 	}
-	c := &conn{session: session{timeout: callTimeout}, server: s, replica: r, socket: socket, in: in, watches: map[watch]struct{}{}}
+	c := &conn{session: session{timeout: callTimeout, client: access.Client{Address: remoteIP(socket)}, rights: s.opts.Access},
+		server: s, replica: r, socket: socket, in: in, watches: map[watch]struct{}{}}
 	c.stats.opened = time.Now()
 	c.ctx, c.cancel = context.WithCancelCause(r.ctx)
 	return c

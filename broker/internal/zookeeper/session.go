@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/pause"
@@ -25,6 +26,8 @@ type session struct {
 	claimed    map[string]bool
 	timeout    time.Duration
 	identities identities
+	client     access.Client
+	rights     *access.Authorizer
 
 	// These serve the history. The replica's lock guards them.
 	entries     uint64
