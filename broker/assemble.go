@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/diskspace"
 	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -34,6 +35,7 @@ func (d *Daemon) assemble() {
 	cfg := &d.cfg
 	d.store = &connectedStore{}
 	d.assembleGuard()
+	d.dialer = groupapi.NewDialer(d.store, cfg.Root)
 	d.groupMetrics = groupmetrics.New(d.metrics)
 	d.groupMetrics.Guard = d.metrics.Guard
 	d.observer = groups.NewObserver()

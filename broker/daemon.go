@@ -41,6 +41,7 @@ import (
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -60,6 +61,7 @@ type Daemon struct {
 	store     *connectedStore
 	direct    registry.Store // the embedded etcd without a connection, or nil
 	view      *registry.View
+	dialer    groupapi.Dialer
 
 	guard         *guard.Guard
 	certificates  *guard.Certificates // nil without TLS

@@ -1,12 +1,15 @@
 package broker
 
-import "github.com/muster-io/muster/offsets/groupapi"
+import (
+	"github.com/muster-io/muster/offsets/groupapi"
+)
 
-// Dialer returns how this process reaches the daemons. It reaches this one at its listener,
-// because in a container the advertised address may work only from outside.
+// Dialer returns how this process reaches the daemons: like [groupapi.NewDialer], but this one
+// always at its listener.
 func (d *Daemon) Dialer() groupapi.Dialer {
-	if d.listener == nil {
-		return groupapi.Dialer{}
+	dialer := d.dialer
+	if d.listener != nil {
+		dialer.Redirects = map[string]string{d.Address(): d.listener.Addr().String()}
 	}
-	return groupapi.Dialer{Redirects: map[string]string{d.Address(): d.listener.Addr().String()}}
+	return dialer
 }

@@ -26,7 +26,7 @@ func (d *Daemon) observe() {
 	}
 	o := groups.ObserverOptions{Store: d.store, Root: d.cfg.Root, Logger: d.log,
 		AllOrNothing: d.cfg.HTTP == "", // nobody has asked for it, so it must cost little
-		Addresses:    d.Dialer().Redirects}
+		Dialer:       d.Dialer()}
 	if d.direct != nil {
 		o.Store = d.direct
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -43,11 +44,12 @@ type BrokerTopic struct {
 // Brokers returns the registered brokers by id, and what could not be read. Each is
 // asked whether it answers.
 func Brokers(ctx context.Context, st registry.Store, root registry.Root) ([]Broker, []error, error) {
-	return BrokersWith(ctx, groupapi.Dialer{}, st, root)
+	return BrokersWith(ctx, client.NewDialer(st, root), st, root)
 }
 
 // BrokersWith is like Brokers, but connects through d.
 func BrokersWith(ctx context.Context, d groupapi.Dialer, st registry.Store, root registry.Root) ([]Broker, []error, error) {
+	d = client.WithRegistry(d, st, root)
 	m, err := readBrokers(ctx, st, root)
 	if err != nil {
 		return nil, nil, err

@@ -38,6 +38,7 @@ type Questions struct {
 
 	led         map[int32][]groupapi.Partition // the logs on each broker's disk
 	dialer      groupapi.Dialer
+	store       registry.Store // nil unless a Doctor asks
 	root        registry.Root
 	brokerKeys  map[int32]registry.KV
 	coordinated bool            // the offsets topic exists

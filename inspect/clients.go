@@ -38,13 +38,14 @@ func Clients(ctx context.Context, st registry.Store, root registry.Root, only *i
 	if only != nil && len(told) == 0 {
 		return nil, fmt.Errorf("%w: %d", ErrNoSuchBroker, *only)
 	}
+	dialer := client.NewDialer(st, root)
 	var work sync.WaitGroup
 	slots := make(chan struct{}, askedAtOnce)
 	for i := range told {
 		slots <- struct{}{}
 		work.Go(func() {
 			defer func() { <-slots }()
-			report, err := askClients(ctx, m.brokers[told[i].ID].rec)
+			report, err := askClients(ctx, dialer, m.brokers[told[i].ID].rec)
 			if err != nil {
 				text := err.Error()
 				told[i].Trouble = &text
@@ -57,10 +58,10 @@ func Clients(ctx context.Context, st registry.Store, root registry.Root, only *i
 	return told, nil
 }
 
-func askClients(ctx context.Context, rec registry.BrokerRecord) (usage.Report, error) {
+func askClients(ctx context.Context, d client.Dialer, rec registry.BrokerRecord) (usage.Report, error) {
 	var tags kmsg.Tags
 	usage.Ask(&tags)
-	versions, err := askVersions(ctx, client.Dialer{}, rec, tags)
+	versions, err := askVersions(ctx, d, rec, tags)
 	if err != nil {
 		return usage.Report{}, err
 	}

@@ -120,7 +120,9 @@ func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
 func (d *Doctor) look(ctx context.Context, view *registry.View) (Tree, Look) {
 	tree := treeOf(d.Root, view.Snapshot())
 	m := tree.read()
-	probes := d.Ask(ctx, m.questions())
+	questions := m.questions()
+	questions.store = d.Store
+	probes := d.Ask(ctx, questions)
 	probes.etcdMembers = d.etcdMembers(ctx)
 	return tree, Look{tree.Revision, m.check(probes)}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -36,6 +37,7 @@ func NetworkWith(d groupapi.Dialer) func(context.Context, Questions) Probes {
 
 // Network puts the questions to the brokers themselves.
 func Network(ctx context.Context, q Questions) Probes {
+	q.dialer = client.WithRegistry(q.dialer, q.store, q.root)
 	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}, links: map[int32]*KafkaLink{}}
 	var mu sync.Mutex
 	var work contain.Group

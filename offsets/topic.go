@@ -43,7 +43,8 @@ type TopicOptions struct {
 	// Brokers returns the addresses (host:port) of the brokers to ask for the coordinator.
 	// Nil means the brokers in the registry.
 	Brokers func(ctx context.Context) ([]string, error)
-	// Dial connects to a broker. Nil means TCP.
+	// Dial connects to a broker. Nil means TCP. The Topic adds TLS with the cluster key, if the
+	// address is the registered one of a daemon that takes it.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 
@@ -84,7 +85,8 @@ func NewTopic(o TopicOptions) *Topic {
 	}
 	group := o.Root.Group(o.Group)
 	t := &Topic{o: o, group: group, since: NewRegistry(o.Store, group), lock: make(chan struct{}, 1)}
-	t.channel = &client.Channel{Group: o.Group, Brokers: o.Brokers, Dialer: client.Dialer{Dial: o.Dial}, Backoff: o.Backoff, Timeout: o.SocketTimeout, Logger: o.Logger}
+	dialer := client.WithRegistry(client.Dialer{Dial: o.Dial}, o.Store, o.Root)
+	t.channel = &client.Channel{Group: o.Group, Brokers: o.Brokers, Dialer: dialer, Backoff: o.Backoff, Timeout: o.SocketTimeout, Logger: o.Logger}
 	t.closed, t.cancel = context.WithCancel(context.Background())
 	return t
 }

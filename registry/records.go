@@ -40,6 +40,8 @@ type BrokerRecord struct {
 	ACLs string `json:"acls,omitempty"`
 	// Keyed is set if the daemon accepts the cluster key at Host and Port.
 	Keyed bool `json:"keyed,omitempty"`
+	// Inner is the host:port that Muster's own processes try before Host and Port; empty for none.
+	Inner string `json:"inner,omitempty"`
 }
 
 // Listeners holds a daemon's listeners by name. Structs point to it, so that they stay comparable.

@@ -148,7 +148,7 @@ func withStore(c *cli.Context, f func(ctx context.Context, cl *client) error) er
 		return err
 	}
 	defer store.Close()
-	return f(c.Context, &client{store: store, root: root, log: log})
+	return f(c.Context, &client{store: store, root: root, log: log, dialer: kafkaclient.NewDialer(store, root)})
 }
 
 // withTool is withClient for a command that asks and prints: bounded in time.

@@ -59,7 +59,7 @@ func (v *groupView) migrationStatus(ctx context.Context) (*migrate.Status, error
 	if err != nil {
 		return nil, err
 	}
-	topic, err := migrate.NewCoordinatorWith(v.Dialer, seeds...)
+	topic, err := migrate.NewCoordinatorWith(client.WithRegistry(v.Dialer, v.Store, v.Root), seeds...)
 	if err != nil {
 		return nil, err
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // Errors that callers branch on.
@@ -74,8 +75,14 @@ type Client struct{ cluster *client.Cluster }
 // value dials the advertised addresses over TCP.
 type Dialer = client.Dialer
 
+// NewDialer returns the Dialer for the daemons that are registered below root. It shows them the
+// cluster key, which has all rights, unless st denies it that key. It prefers their inner addresses.
+// It knows a daemon by its registered address ([registry.LiveBrokers]), and dials any other address
+// like the zero Dialer. It is usable until st is closed.
+func NewDialer(st registry.Store, root registry.Root) Dialer { return client.NewDialer(st, root) }
+
 // Open returns a client of the cluster at seeds (host:port). It connects on first use.
-// Without seeds it fails with registry.ErrNoBroker.
+// Without seeds it fails with registry.ErrNoBroker. For a cluster with ACLs, use [OpenWith] and [NewDialer].
 func Open(seeds ...string) (*Client, error) { return OpenWith(Dialer{}, seeds...) }
 
 // OpenWith is like Open, but connects through d.

@@ -85,7 +85,7 @@ func (f *fetcher) seed(addresses []string) {
 		}
 		return
 	}
-	var dialer client.Dialer
+	dialer := client.NewDialer(f.d.c.cfg.Store, f.d.c.cfg.Root)
 	created, err := dialer.NewClient(addresses, append(rawfetch.Options(dialer, brokerSilence),
 		kgo.ClientID(clientID(f.d.c.cfg.Group)),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),

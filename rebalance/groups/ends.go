@@ -16,6 +16,7 @@ const endsLimit = 3 * time.Second
 
 // AskBrokers returns a LogEnds that asks the live brokers.
 func AskBrokers(st registry.Store, root registry.Root) LogEnds {
+	dialer := groupapi.NewDialer(st, root)
 	return func(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64 {
 		ctx, cancel := context.WithTimeout(ctx, endsLimit)
 		defer cancel()
@@ -23,7 +24,7 @@ func AskBrokers(st registry.Store, root registry.Root) LogEnds {
 		if err != nil {
 			return nil
 		}
-		return askLogs(ctx, groupapi.Dialer{}, brokers, partitions, groupapi.Latest)[0]
+		return askLogs(ctx, dialer, brokers, partitions, groupapi.Latest)[0]
 	}
 }
 

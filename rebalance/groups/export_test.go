@@ -23,7 +23,7 @@ func (withoutKafka) Holds(context.Context, ...string) (map[string]groupapi.Hold,
 
 // AskInstead makes the Observer ask client, and dial no broker.
 func (o *Observer) AskInstead(client localBrokers) {
-	o.connect = func(map[int32]registry.BrokerRecord, map[string]string) (brokerClient, error) {
+	o.connect = func(map[int32]registry.BrokerRecord, groupapi.Dialer) (brokerClient, error) {
 		return withoutKafka{client}, nil
 	}
 }

@@ -10,7 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -26,9 +28,18 @@ type ObserverOptions struct {
 	Filter func(keep func(key string) bool) registry.Store
 	// Addresses maps the advertised address of a broker to the one to dial instead.
 	Addresses map[string]string
+	// Dialer reaches the daemons. The zero value means groupapi.NewDialer(Store, Root).
+	Dialer groupapi.Dialer
 	// AllOrNothing makes the Observer rest, and free its memory, while the groups exceed its limits.
 	AllOrNothing bool
 	Logger       *slog.Logger // nil discards
+}
+
+func (o ObserverOptions) daemonDialer() client.Dialer {
+	if o.Addresses != nil {
+		o.Dialer.Redirects = o.Addresses
+	}
+	return client.WithRegistry(o.Dialer, o.Store, o.Root)
 }
 
 // Observer follows all groups, and knows their Facts over time. It watches the registry

@@ -60,11 +60,11 @@ type brokerClient interface {
 	Close()
 }
 
-// connector returns a client of the brokers that dials other addresses for some of them.
-type connector func(brokers map[int32]registry.BrokerRecord, addresses map[string]string) (brokerClient, error)
+// connector returns a client of the brokers.
+type connector func(brokers map[int32]registry.BrokerRecord, dialer client.Dialer) (brokerClient, error)
 
-func connectBrokers(brokers map[int32]registry.BrokerRecord, addresses map[string]string) (brokerClient, error) {
-	client, err := kafkagroup.Connect(client.Dialer{Redirects: addresses}, brokers)
+func connectBrokers(brokers map[int32]registry.BrokerRecord, dialer client.Dialer) (brokerClient, error) {
+	client, err := kafkagroup.Connect(dialer, brokers)
 	if err != nil {
 		return nil, err
 	}
@@ -73,10 +73,10 @@ func connectBrokers(brokers map[int32]registry.BrokerRecord, addresses map[strin
 
 // poller answers polls, one at a time.
 type poller struct {
-	store     registry.Store
-	root      registry.Root
-	connect   connector
-	addresses map[string]string
+	store   registry.Store
+	root    registry.Root
+	connect connector
+	dialer  client.Dialer
 
 	brokers map[int32]registry.BrokerRecord // that client was opened with
 	client  brokerClient
@@ -93,7 +93,7 @@ func (r *poller) close() {
 func (r *poller) run(ctx context.Context, p *poll) {
 	if r.client == nil || !maps.Equal(r.brokers, p.brokers) {
 		r.close()
-		r.client, r.err = r.connect(p.brokers, r.addresses)
+		r.client, r.err = r.connect(p.brokers, r.dialer)
 		r.brokers = p.brokers
 	}
 	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readHolds, r.readEnds, r.readKafkaTrouble} {
@@ -232,7 +232,7 @@ func (r *poller) readEnds(ctx context.Context, p *poll) {
 // readKafkaTrouble finds out whether Kafka is the reason for unknown ends.
 func (r *poller) readKafkaTrouble(ctx context.Context, p *poll) {
 	if p.endsErr != nil && p.topics.AnyInKafka {
-		report, _, _ := behind.AskAny(ctx, client.Dialer{Redirects: r.addresses}, client.SeedsOf(p.brokers))
+		report, _, _ := behind.AskAny(ctx, r.dialer, client.SeedsOf(p.brokers))
 		p.kafkaTrouble = report.Trouble
 	}
 }

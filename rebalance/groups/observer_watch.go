@@ -53,7 +53,7 @@ type watcher struct {
 
 func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 	w := &watcher{out: o, store: opts.Store, filtered: opts.Store, root: opts.Root, allOrNothing: opts.AllOrNothing,
-		poller: poller{store: opts.Store, root: opts.Root, connect: o.connect, addresses: opts.Addresses}}
+		poller: poller{store: opts.Store, root: opts.Root, connect: o.connect, dialer: opts.daemonDialer()}}
 	w.state = newObserverState(func(group string, followed bool) {
 		name := strings.TrimSuffix(strings.TrimPrefix(w.root.Group(group).Prefix(), w.root.Groups()), "/")
 		w.followed.Delete(name)

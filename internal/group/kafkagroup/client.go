@@ -38,7 +38,7 @@ func (c *Client) Describe(ctx context.Context, group string) groupapi.Classic {
 		}
 		seeds, _, err := client.Seeds(ctx, c.Store, c.Root)
 		if err == nil {
-			c.brokers, err = groupapi.Open(seeds...)
+			c.brokers, err = groupapi.OpenWith(client.NewDialer(c.Store, c.Root), seeds...)
 		}
 		if err != nil {
 			return groupapi.Classic{Err: err}

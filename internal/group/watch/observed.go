@@ -76,7 +76,7 @@ func OldestFirst(brokers []registry.KV) []registry.KV {
 // the facts are then unknown, and the tools name a silent broker for other reasons.
 func Ask(ctx context.Context, st registry.Store, root registry.Root, group string) map[string]*groups.Facts {
 	brokers, _, _ := registry.List(ctx, st, root.Brokers(), 0)
-	return AskBrokers(ctx, client.Dialer{}, root, brokers, group)
+	return AskBrokers(ctx, client.NewDialer(st, root), root, brokers, group)
 }
 
 // AskBrokers is like Ask for the brokers with those keys.

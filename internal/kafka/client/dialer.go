@@ -22,12 +22,14 @@ const dialLimit = 10 * time.Second
 
 // A Dialer says how a process reaches brokers. Every connection to a Kafka port comes from
 // its DialContext, and every franz-go client from its NewClient. The zero value dials the
-// advertised addresses over TCP.
+// advertised addresses over TCP; [NewDialer] returns the one for Muster's daemons.
 type Dialer struct {
 	// Dial opens a connection to host:port. Nil means TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Redirects maps the advertised address of a broker to the one to dial instead.
 	Redirects map[string]string
+
+	directory *directory // nil unless the brokers are Muster's daemons
 
 	// The rest comes from Credentials.
 	tls          *tls.Config
@@ -40,17 +42,21 @@ type Dialer struct {
 func (d Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialLimit)
 	defer cancel()
-	dial := d.Dial
-	if dial == nil {
-		dial = func(ctx context.Context, address string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, address)
-		}
+	if d.directory != nil {
+		return d.dialDaemon(ctx, network, address)
 	}
-	conn, err := dial(ctx, cmp.Or(d.Redirects[address], address))
+	conn, err := d.dialPort(ctx, network, cmp.Or(d.Redirects[address], address))
 	if err != nil || d.tls == nil && !d.loopbackOnly {
 		return conn, err
 	}
 	return d.secure(ctx, conn, address)
+}
+
+func (d Dialer) dialPort(ctx context.Context, network, target string) (net.Conn, error) {
+	if d.Dial != nil {
+		return d.Dial(ctx, target)
+	}
+	return new(net.Dialer).DialContext(ctx, network, target)
 }
 
 // NewClient returns a franz-go client of the cluster at seeds (host:port). It connects on
@@ -83,5 +89,9 @@ func (d Dialer) connect(ctx context.Context, address string) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &conn{nc: nc, address: address, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(private.ClientConsumer))}, nil
+	return newConn(nc, address), nil
+}
+
+func newConn(nc net.Conn, address string) *conn {
+	return &conn{nc: nc, address: address, format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(private.ClientConsumer))}
 }

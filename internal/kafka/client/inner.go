@@ -1,0 +1,191 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A daemon's inner address may lead to nothing from here, or to another daemon: loopback and
+// private addresses mean something else on each host. So may an advertised address like
+// localhost:9092. If a daemon has both, each connection therefore asks who answers.
+
+// A path says which address has reached a daemon from this process.
+type path int
+
+const (
+	untried path = iota
+	byInner
+	byAdvertised
+)
+
+const (
+	// headStart is how long the inner address is tried alone, and how long it may lag behind the
+	// advertised one.
+	headStart = 100 * time.Millisecond
+	// innerLimit bounds the wait for the port at an inner address that is not known to work.
+	innerLimit = time.Second
+)
+
+var errOtherDaemon = errors.New("another daemon answers")
+
+// dialEither connects to a daemon with two addresses.
+func (d Dialer) dialEither(ctx context.Context, network string, r route) (net.Conn, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	begin := func(target string, limit time.Duration) *attempt {
+		a := &attempt{done: make(chan struct{})}
+		go func() {
+			defer close(a.done)
+			a.conn, a.err = d.dialVerified(ctx, network, r, target, limit)
+		}()
+		return a
+	}
+	lead := min(headStart, timeLeft(ctx)/2)
+	var inner, outer *attempt
+	switch r.path {
+	case byAdvertised:
+		outer = begin(r.address, dialLimit)
+		if outer.succeeds(dialLimit) {
+			return outer.conn, nil
+		}
+		inner = begin(r.inner, lead)
+	case byInner:
+		inner = begin(r.inner, dialLimit)
+	default:
+		inner = begin(r.inner, innerLimit)
+	}
+	if outer == nil && !inner.succeeds(lead) {
+		outer = begin(r.address, dialLimit)
+	}
+	if outer != nil {
+		awaitEither(inner, outer, lead)
+		cancel()
+		<-inner.done
+		<-outer.done
+	}
+	return d.directory.choose(r, inner, outer)
+}
+
+// An attempt is a connection in the making.
+type attempt struct {
+	done chan struct{} // closed when the other fields are set
+	conn net.Conn
+	err  error
+}
+
+func (a *attempt) succeeds(within time.Duration) bool {
+	select {
+	case <-a.done:
+		return a.err == nil
+	case <-time.After(within):
+		return false
+	}
+}
+
+// awaitEither returns when an attempt has succeeded, or both have failed. A daemon that was starting
+// answers at both addresses at once, so inner may take lag longer.
+func awaitEither(inner, outer *attempt, lag time.Duration) {
+	select {
+	case <-inner.done:
+		if inner.err != nil {
+			<-outer.done
+		}
+	case <-outer.done:
+		if outer.err != nil {
+			<-inner.done
+		}
+		inner.succeeds(lag)
+	}
+}
+
+// choose returns the result of two ended attempts, and remembers the path. outer may be nil if
+// inner has succeeded.
+//
+// Callers take a refused connection for the daemon's end. So the error wraps the inner address's
+// only if that has worked before, or if the daemon may be there and merely slow.
+func (d *directory) choose(r route, inner, outer *attempt) (net.Conn, error) {
+	slow := errors.Is(inner.err, errGreeting) && (errors.Is(inner.err, context.DeadlineExceeded) || errors.Is(inner.err, os.ErrDeadlineExceeded))
+	switch {
+	case inner.err == nil:
+		if outer != nil && outer.err == nil {
+			outer.conn.Close()
+		}
+		d.setPath(r, byInner)
+		return inner.conn, nil
+	case outer.err == nil:
+		if r.path != byInner || !errors.Is(inner.err, context.Canceled) {
+			d.setPath(r, byAdvertised)
+		}
+		return outer.conn, nil
+	case r.path == byInner || slow || errors.Is(inner.err, errOutdated):
+		return nil, fmt.Errorf("at its inner address: %w", inner.err)
+	}
+	return nil, fmt.Errorf("%w (and at its inner address: %v)", outer.err, inner.err)
+}
+
+// dialVerified connects to the daemon of r at target. limit bounds the wait for the port.
+func (d Dialer) dialVerified(ctx context.Context, network string, r route, target string, limit time.Duration) (net.Conn, error) {
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	nc, err := d.dialPort(limited, network, target)
+	if err == nil {
+		nc, err = d.directory.greet(ctx, nc, r, r.address)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := verify(ctx, nc, r); err != nil {
+		nc.Close()
+		return nil, fmt.Errorf("%w: %w", errGreeting, err)
+	}
+	return nc, nil
+}
+
+// verify checks who answers on nc. Every daemon with an inner address serves ApiVersions 5.
+func verify(ctx context.Context, nc net.Conn, r route) error {
+	req := &kmsg.ApiVersionsRequest{Version: 5, ClientSoftwareName: "muster", ClientSoftwareVersion: "unknown", ClusterID: &r.clusterID, NodeID: r.id}
+	res, err := newConn(nc, r.address).roundTrip(ctx, req, dialLimit)
+	if err != nil {
+		return err
+	}
+	switch code := res.(*kmsg.ApiVersionsResponse).ErrorCode; {
+	case code == kerr.RebootstrapRequired.Code:
+		return errOtherDaemon
+	case code != 0:
+		return kerr.ErrorForCode(code)
+	case ctx.Err() != nil: // roundTrip may have spoiled nc
+		return ctx.Err()
+	}
+	return nc.SetDeadline(time.Time{})
+}
+
+// CheckAdvertised returns why the advertised address of a daemon does not lead to it from here. It
+// returns nil if d would not use the daemon's inner address, so that any request tells.
+func CheckAdvertised(ctx context.Context, d Dialer, address string) error {
+	if d.directory == nil {
+		return nil
+	}
+	r := d.directory.route(address)
+	if !d.hasChoice(r) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, LookupTimeout)
+	defer cancel()
+	conn, err := d.dialVerified(ctx, "tcp", r, address, dialLimit)
+	if err == nil {
+		conn.Close()
+	}
+	return err
+}
+
+// hasChoice reports whether the daemon has an inner address, and the caller has not chosen the way.
+func (d Dialer) hasChoice(r route) bool {
+	return r.inner != "" && d.Dial == nil && d.Redirects[r.address] == ""
+}
