@@ -19,6 +19,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/diskspace"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -83,7 +84,7 @@ func (d *Daemon) assembleCoordinator() {
 		BrokerID: cfg.ID, Host: d.host, Holds: d.holds, Order: order, Commits: commits,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
-		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout,
+		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout, HidesTopics: cfg.ACLs == access.ModeEnforce,
 			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes, Consumer: cfg.consumerConfig()},
 		GroupSettings: d.groupSettings.Settings, MaxOffsetMemory: coordinatorMemory(),
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
@@ -114,7 +115,8 @@ func (d *Daemon) newWireServer() *wire.Server {
 	}
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, d.kafkaOptions(api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
-		Offsets: d.offsets, Members: d.coordinator, OrderedMembers: d.coordinator, Describer: d.coordinator, Locators: api.Locators{Group: d.host},
+		Offsets: d.offsets, Members: d.coordinator, OrderedMembers: d.coordinator, GuardedMembers: d.coordinator,
+		Describer: d.coordinator, Locators: api.Locators{Group: d.host},
 		Access: d.guard.Authorizer(), AccessEditor: d.guard.Editor(),
 		Admin: topics, GroupAdmin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Guard: d.metrics.Guard, Logger: d.log,
 	}))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -159,9 +160,9 @@ func (r *resolver) produceTopic(version int16, in *kmsg.ProduceRequestTopic, out
 		out.Partitions[i].Partition = in.Partitions[i].Partition
 	}
 	if version >= produceTopicID {
-		return r.byID(in.TopicID)
+		return r.may.needTopic(access.Write, r.byID(in.TopicID))
 	}
-	return r.byName(in.Topic)
+	return r.may.needTopic(access.Write, r.byName(in.Topic))
 }
 
 func errOwnTopic(name string) error {

@@ -105,13 +105,17 @@ func (f *fetching) begin(ctx context.Context, req *kmsg.FetchRequest) *kerr.Erro
 	table, wants := &f.h.sessions, fetchWants(req)
 	if req.SessionEpoch == sessionInitial || req.SessionEpoch == sessionFinal || req.Version < fetchSessions {
 		if req.SessionID != 0 {
-			table.drop(req.SessionID)
+			table.drop(req.SessionID, f.resolve.may)
 		}
 		f.opens = req.SessionEpoch == sessionInitial && req.Version >= fetchSessions
 		f.addAll(wants)
 		return nil
 	}
 	table.mu.Lock()
+	if s := table.cache.sessions[req.SessionID]; s != nil && s.owner != f.resolve.may {
+		table.mu.Unlock()
+		return kerr.FetchSessionIDNotFound
+	}
 	s, err := table.cache.begin(time.Now(), req.SessionID, req.SessionEpoch, req.Version >= fetchTopicID)
 	if err != nil {
 		table.mu.Unlock()
@@ -132,6 +136,12 @@ func (f *fetching) begin(ctx context.Context, req *kmsg.FetchRequest) *kerr.Erro
 	}
 	table.endWith(ctx, s)
 	f.session = s
+	if s.checked != f.checked { // idle partitions may have become forbidden
+		s.checked = f.checked
+		for _, part := range s.parts {
+			s.push(part)
+		}
+	}
 	return nil
 }
 
@@ -169,6 +179,8 @@ func (f *fetching) followAndRead(s *fetchSession, of *sessionPart, part *fetchPa
 		s.follow(of, part.p)
 	case part.kafka != nil:
 		f.followKafka(s, of, part)
+	case isDenial(part.ref.err):
+		of.unfollow()
 	}
 	f.read(part)
 }
@@ -223,6 +235,9 @@ func (f *fetching) open(ctx context.Context) {
 	table := &f.h.sessions
 	table.mu.Lock()
 	s, evicted := table.cache.create(time.Now(), f.version >= fetchTopicID, parts, rand.Int32)
+	if s != nil {
+		s.owner, s.checked = f.resolve.may, f.checked
+	}
 	table.mu.Unlock()
 	for _, old := range evicted {
 		old.release()
@@ -267,10 +282,10 @@ func (t *sessionTable) end(s *fetchSession) {
 }
 
 // drop ends the session with an id, if there is one.
-func (t *sessionTable) drop(id int32) {
+func (t *sessionTable) drop(id int32, by rights) {
 	t.mu.Lock()
 	s := t.cache.sessions[id]
-	release := s != nil && t.cache.remove(s)
+	release := s != nil && s.owner == by && t.cache.remove(s)
 	t.mu.Unlock()
 	if release {
 		s.release()

@@ -10,12 +10,14 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // fetching is one Fetch on its way.
 type fetching struct {
 	h       *handlers
 	resolve resolver
+	checked uint64 // the version of the rights before any partition was added
 	version int16
 	parts   []fetchPart // that were looked at
 	resp    *fetchResponse
@@ -52,6 +54,7 @@ func (h *handlers) newFetching(r *wire.Request, req *kmsg.FetchRequest) *fetchin
 	return &fetching{
 		h:         h,
 		resolve:   h.resolver(r),
+		checked:   h.rightsOf(r).version(),
 		version:   req.Version,
 		resp:      &fetchResponse{FetchResponse: kmsg.NewFetchResponse()},
 		committed: req.IsolationLevel == 1,
@@ -67,11 +70,15 @@ func (f *fetching) add(want fetchWant) *fetchPart {
 	part.out.Default()
 	part.out.Partition = want.number
 	part.out.RecordBatches = []byte{} // empty, not null: as Kafka
-	part.ref = f.resolve.byName(want.topic)
-	if f.version >= fetchTopicID {
-		part.ref = f.resolve.byID(want.id)
+	switch n := len(f.parts); {
+	case n > 1 && f.parts[n-2].topic == want.topic && f.parts[n-2].id == want.id:
+		part.ref = f.parts[n-2].ref
+	case f.version >= fetchTopicID:
+		part.ref = f.resolve.may.needTopic(access.Read, f.resolve.byID(want.id))
+	default:
+		part.ref = f.resolve.may.needTopic(access.Read, f.resolve.byName(want.topic))
 	}
-	if f.kafka != nil {
+	if f.kafka != nil && part.ref.err == nil {
 		part.kafka = f.inKafka(part.ref, want.number)
 	}
 	if part.kafka != nil {
@@ -214,9 +221,25 @@ func (f *fetching) fail(part *fetchPart, err error) {
 	part.p, part.kafka = nil, nil
 }
 
+// withhold takes back the records of topics for which the client has lost its right while the
+// request waited.
+func (f *fetching) withhold() {
+	for i := range f.parts {
+		if part := &f.parts[i]; part.ref.err == nil {
+			if err := f.resolve.may.need(access.Read, access.Topic(part.ref.name)); err != nil {
+				part.out.RecordBatches, part.bytes = []byte{}, 0
+				f.fail(part, err)
+			}
+		}
+	}
+}
+
 // finish makes the response. What should be as new as possible, the offsets of the
 // partitions, is filled in now.
 func (f *fetching) finish(ctx context.Context) kmsg.Response {
+	if f.checked != f.resolve.may.version() {
+		f.withhold()
+	}
 	for i := range f.parts {
 		if f.parts[i].p != nil {
 			f.parts[i].tellOffsets()

@@ -73,6 +73,9 @@ type fetchSession struct {
 	queue         []*sessionPart
 	busy, gone    bool
 
+	owner   rights // nobody else may use it, since its answers name its topics
+	checked uint64 // the version of the rights at its last request
+
 	wake sessionWaker // the driver's
 }
 

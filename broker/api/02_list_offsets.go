@@ -11,6 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // ListOffsets (key 2): the offset of a partition's start, end, or of a time.
@@ -82,6 +83,7 @@ func (h *handlers) registerListOffsets(srv *wire.Server) {
 func (h *handlers) listOffsets(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ListOffsetsRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
+		denied := h.rightsOf(r).needTopics(access.Describe, len(req.Topics), func(i int) string { return req.Topics[i].Topic })
 		resp := kmsg.NewPtrListOffsetsResponse()
 		wait, cancel := context.WithTimeout(ctx, endWait)
 		defer cancel()
@@ -93,21 +95,21 @@ func (h *handlers) listOffsets(_ context.Context, r *wire.Request) wire.Answer {
 				if ctx.Err() != nil {
 					return nil, context.Cause(ctx)
 				}
-				out.Partitions = append(out.Partitions, h.listOffset(wait, req.Version, in.Topic, &in.Partitions[j]))
+				out.Partitions = append(out.Partitions, h.listOffset(wait, req.Version, topicRef{in.Topic, denied[in.Topic]}, &in.Partitions[j]))
 			}
 			resp.Topics = append(resp.Topics, out)
 		}
 		if h.opts.Kafka.Topics != nil {
-			h.relayListOffsets(ctx, req, resp)
+			h.relayListOffsets(ctx, req, resp, denied)
 		}
 		return resp, nil
 	}
 }
 
-func (h *handlers) listOffset(wait context.Context, version int16, topic string, in *kmsg.ListOffsetsRequestTopicPartition) kmsg.ListOffsetsResponseTopicPartition {
+func (h *handlers) listOffset(wait context.Context, version int16, topic topicRef, in *kmsg.ListOffsetsRequestTopicPartition) kmsg.ListOffsetsResponseTopicPartition {
 	out := kmsg.NewListOffsetsResponseTopicPartition()
 	out.Partition = in.Partition
-	p, err := h.partition(topicRef{name: topic}, in.Partition, in.CurrentLeaderEpoch)
+	p, err := h.partition(topic, in.Partition, in.CurrentLeaderEpoch)
 	var at partition.TimedOffset
 	ok := false
 	if err == nil && in.Timestamp == latest && p.HighWatermark() < p.End() {
@@ -125,7 +127,7 @@ func (h *handlers) listOffset(wait context.Context, version int16, topic string,
 	if ok {
 		out.Offset, out.Timestamp, out.LeaderEpoch = at.Offset, at.Timestamp, at.Epoch
 	}
-	out.ErrorCode = h.codeFor(kmsg.ListOffsets, version, err, "topic", topic, "partition", in.Partition, "request", "list_offsets")
+	out.ErrorCode = h.codeFor(kmsg.ListOffsets, version, err, "topic", topic.name, "partition", in.Partition, "request", "list_offsets")
 	return out
 }
 

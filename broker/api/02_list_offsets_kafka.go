@@ -14,22 +14,22 @@ type listedOffset = kmsg.ListOffsetsResponseTopicPartition
 //
 // Kafka 4 does not tell where its segments begin, so version 0 gets less than from a log on disk:
 // for the latest, the end and the start; for a time, the first record from then on, or else the end.
-func (h *handlers) relayListOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+func (h *handlers) relayListOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse, denied map[string]error) {
 	ctx, cancel := context.WithTimeout(ctx, relayWait)
 	defer cancel()
 	type question = kmsg.ListOffsetsRequestTopicPartition
 	if req.Version != listOffsetsSegments {
-		h.askOffsets(ctx, req, resp, func(in *question, _ *listedOffset) (int64, bool) { return in.Timestamp, true },
+		h.askOffsets(ctx, req, resp, denied, func(in *question, _ *listedOffset) (int64, bool) { return in.Timestamp, true },
 			func(_ *question, out, answer *listedOffset) { *out = *answer })
 		return
 	}
 	// Ask for the end first. A record that arrives between the two questions is then not skipped.
-	h.askOffsets(ctx, req, resp, func(in *question, _ *listedOffset) (int64, bool) { return min(in.Timestamp, latest), true },
+	h.askOffsets(ctx, req, resp, denied, func(in *question, _ *listedOffset) (int64, bool) { return min(in.Timestamp, latest), true },
 		func(in *question, out, answer *listedOffset) {
 			out.ErrorCode, out.OldStyleOffsets = 0, []int64{answer.Offset}[:min(max(in.MaxNumOffsets, 0), 1)]
 		})
 	ends := map[*listedOffset]int64{}
-	h.askOffsets(ctx, req, resp, func(in *question, out *listedOffset) (int64, bool) {
+	h.askOffsets(ctx, req, resp, denied, func(in *question, out *listedOffset) (int64, bool) {
 		if len(out.OldStyleOffsets) == 0 {
 			return 0, false
 		}
@@ -51,10 +51,10 @@ func (h *handlers) relayListOffsets(ctx context.Context, req *kmsg.ListOffsetsRe
 
 // askOffsets asks Kafka one question about each of its partitions in req. choose returns the time to
 // ask for, or false to leave the partition's entry alone. take gets each answer that has no error.
-func (h *handlers) askOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse,
+func (h *handlers) askOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse, denied map[string]error,
 	choose func(*kmsg.ListOffsetsRequestTopicPartition, *listedOffset) (int64, bool),
 	take func(in *kmsg.ListOffsetsRequestTopicPartition, out, answer *listedOffset)) {
-	r := newRelay(ctx, h, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, func(out *listedOffset, err error) {
+	r := newRelay(ctx, h, denied, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, func(out *listedOffset, err error) {
 		out.ErrorCode, out.OldStyleOffsets = h.codeFor(kmsg.ListOffsets, req.Version, err, "request", "list_offsets"), nil
 	})
 	type sent struct {

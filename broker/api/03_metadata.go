@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
@@ -28,9 +29,6 @@ import (
 // is set to as well. KafkaTopics.Leaders chooses the leaders. Muster's tools may ask for a report on
 // Kafka in a tagged field; see package behind.
 //
-// Not done: authorized operations are never told (there is no authorization), which
-// the field's default says.
-//
 // Versions:
 //
 //	0    an empty list asks for all topics
@@ -40,6 +38,7 @@ import (
 //	5    offline replicas
 //	6    LISTENER_NOT_FOUND for a leader that lacks the client's listener
 //	7    leader epoch
+//	8    authorized operations, with --acls; those of the cluster up to version 10
 //	9    flexible
 //	10   topic ids in the response
 //	12   a topic may be named by its id alone; before, that is INVALID_REQUEST
@@ -63,12 +62,13 @@ func (h *handlers) registerMetadata(srv *wire.Server) {
 func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.MetadataRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
-		failed, err := h.createMissing(ctx, req)
+		may := h.rightsOf(r)
+		failed, err := h.createMissing(ctx, may, req)
 		if err != nil {
 			return nil, err
 		}
 		resp := kmsg.NewPtrMetadataResponse()
-		if err := h.addKafkaReport(ctx, req, resp); err != nil {
+		if err := h.addKafkaReport(ctx, may, req, resp); err != nil {
 			return nil, err
 		}
 		resolve := h.resolver(r) // after the creation: it may show what was made
@@ -78,6 +78,9 @@ func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 		describeCluster(resp, &resolve.snap)
 		if asksForAll(req) {
 			for topic := range resolve.snap.Topics.All() {
+				if !may.Sees(topic.Name) {
+					continue
+				}
 				// Java's consumer with a pattern would stop at a topic that it may not see.
 				if out := h.describeTopic(req.Version, &topic, &resolve.snap); out.ErrorCode == 0 {
 					resp.Topics = append(resp.Topics, out)
@@ -87,8 +90,18 @@ func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 		for i := range distinctTopics(req.Topics) {
 			resp.Topics = append(resp.Topics, resolve.askedTopic(req.Version, &req.Topics[i], failed))
 		}
+		addOperations(may, req, resp)
 		h.keepProducer(ctx, r, resp, &daemons)
 		return resp, nil
+	}
+}
+
+func addOperations(may rights, req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+	resp.AuthorizedOperations = may.operations(req.IncludeClusterAuthorizedOperations, access.Cluster())
+	for i := range resp.Topics {
+		if t := &resp.Topics[i]; t.Topic != nil && t.ErrorCode != kerr.TopicAuthorizationFailed.Code {
+			t.AuthorizedOperations = may.operations(req.IncludeTopicAuthorizedOperations, access.Topic(*t.Topic))
+		}
 	}
 }
 
@@ -124,9 +137,9 @@ func distinctTopics(list []kmsg.MetadataRequestTopic) iter.Seq[int] {
 
 // createMissing creates the topics that the request names and that do not exist,
 // if that is wanted. It returns the error code for each that is not there even so.
-func (h *handlers) createMissing(ctx context.Context, req *kmsg.MetadataRequest) (map[string]int16, error) {
+func (h *handlers) createMissing(ctx context.Context, may rights, req *kmsg.MetadataRequest) (map[string]int16, error) {
 	create := h.opts.AutoCreateTopics && (req.Version < metadataAllowsCreate || req.AllowAutoTopicCreation)
-	failed := h.findInKafka(ctx, req, create)
+	failed := h.findInKafka(ctx, may, req, create)
 	if !create {
 		return failed, nil
 	}
@@ -141,7 +154,11 @@ func (h *handlers) createMissing(ctx context.Context, req *kmsg.MetadataRequest)
 		if _, exists := snap.Topics.Get(*name); exists || h.opts.Kafka.Topics != nil && *name != private.OffsetsTopic {
 			continue
 		}
-		if _, seen := failed[*name]; seen {
+		if _, seen := failed[*name]; seen || !may.Sees(*name) {
+			continue
+		}
+		if err := may.needCreate(*name); err != nil {
+			failed[*name] = h.code(err)
 			continue
 		}
 		failed[*name] = kerr.LeaderNotAvailable.Code // if it is still missing afterwards
@@ -162,20 +179,40 @@ func (h *handlers) createMissing(ctx context.Context, req *kmsg.MetadataRequest)
 
 // findInKafka looks in Kafka for the topics that the request names. It returns the error code for
 // each that is not found.
-func (h *handlers) findInKafka(ctx context.Context, req *kmsg.MetadataRequest, create bool) map[string]int16 {
+func (h *handlers) findInKafka(ctx context.Context, may rights, req *kmsg.MetadataRequest, create bool) map[string]int16 {
 	failed := map[string]int16{}
-	if behind.Asked(req) { // the report has its own wait for Kafka
+	if h.opts.Kafka.Topics == nil || behind.Asked(req) { // the report has its own wait for Kafka
 		return failed
 	}
-	nameAt := func(i int) string {
-		if t := &req.Topics[i]; t.Topic != nil && uuid.UUID(t.TopicID) == uuid.Nil {
-			return *t.Topic
+	find := func(names []string, create bool) {
+		for name, err := range h.findTopics(ctx, nil, len(names), func(i int) string { return names[i] }, create) {
+			failed[name] = h.codeFor(kmsg.Metadata, req.Version, err, "topic", name, "request", "metadata")
 		}
-		return ""
 	}
-	for name, err := range h.findTopics(ctx, len(req.Topics), nameAt, create) {
-		failed[name] = h.codeFor(kmsg.Metadata, req.Version, err, "topic", name, "request", "metadata")
+	var names, uncreatable []string
+	for i := range distinctTopics(req.Topics) {
+		switch t := &req.Topics[i]; {
+		case t.Topic == nil || uuid.UUID(t.TopicID) != uuid.Nil || !may.Sees(*t.Topic):
+		case create && !may.creates(*t.Topic):
+			uncreatable = append(uncreatable, *t.Topic)
+		default:
+			names = append(names, *t.Topic)
+		}
 	}
+	// Only a topic that Kafka lacks needs the right to create it.
+	find(uncreatable, false)
+	for _, name := range uncreatable {
+		if failed[name] != kerr.UnknownTopicOrPartition.Code {
+			continue
+		}
+		if err := may.needCreate(name); err != nil {
+			failed[name] = h.code(err)
+		} else {
+			delete(failed, name)
+			names = append(names, name)
+		}
+	}
+	find(names, create)
 	return failed
 }
 
@@ -204,12 +241,15 @@ func (r *resolver) askedTopic(version int16, in *kmsg.MetadataRequestTopic, fail
 			return failedTopic(version, in, kerr.InvalidRequest.Code)
 		}
 	} else if id != uuid.Nil || in.Topic == nil {
-		ref := r.byID(id)
+		ref := r.may.needTopic(access.Describe, r.byID(id))
 		if ref.err != nil {
-			return failedTopic(version, in, kerr.UnknownTopicID.Code)
+			return failedTopic(version, in, r.h.code(ref.err))
 		}
 		topic, _ := r.snap.Topics.Get(ref.name)
 		return r.h.describeTopic(version, &topic, &r.snap)
+	}
+	if err := r.may.need(access.Describe, access.Topic(*in.Topic)); err != nil {
+		return failedTopic(version, in, r.h.code(err))
 	}
 	if topic, ok := r.snap.Topics.Get(*in.Topic); ok {
 		return r.h.describeTopic(version, &topic, &r.snap)

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -70,6 +72,7 @@ type commitList struct {
 	list   []OffsetCommit
 	counts []int
 	fenced bool
+	denied bool // the group is, or each topic
 }
 
 func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answer {
@@ -77,6 +80,9 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 	c, err := h.listCommits(r, req, senderOf(r, req))
 	if err != nil {
 		return wire.Fail(fmt.Errorf("offset commit: %w", err))
+	}
+	if c.denied {
+		return wire.Ready(h.commitResponse(req, &c, nil))
 	}
 	caller := callerOf(r)
 	h.guardReset(ctx, req, &c)
@@ -143,12 +149,18 @@ func (h *handlers) listCommits(r *wire.Request, req *kmsg.OffsetCommitRequest, s
 		seen = make(map[topicPartition]int, n)
 	}
 	resolve := h.resolver(r)
-	fences := 0
+	fences, denials := 0, 0
+	groupErr := resolve.may.need(access.Read, access.Group(req.Group))
 	for i := range req.Topics {
 		in := &req.Topics[i]
 		ref := resolve.byName(in.Topic)
 		if req.Version >= offsetCommitTopicID {
 			ref = resolve.byID(in.TopicID)
+		}
+		ref.err = cmp.Or(groupErr, ref.err)
+		ref = resolve.may.needTopic(access.Read, ref)
+		if isDenial(ref.err) {
+			denials += len(in.Partitions)
 		}
 		topic, _ := resolve.snap.Topics.Get(ref.name)
 		for j := range in.Partitions {
@@ -180,7 +192,7 @@ func (h *handlers) listCommits(r *wire.Request, req *kmsg.OffsetCommitRequest, s
 			c.counts[i]++
 		}
 	}
-	c.fenced = fences > 0
+	c.fenced, c.denied = fences > 0, groupErr != nil || n > 0 && denials == n
 	if c.fenced && fences < n {
 		return c, fmt.Errorf("%d of %d partitions have a fence", fences, n)
 	}
@@ -308,5 +320,5 @@ func (h *handlers) commitResponse(req *kmsg.OffsetCommitRequest, c *commitList, 
 
 // final tells whether an error of a partition stands whoever coordinates the group.
 func final(err error) bool {
-	return err == kerr.UnknownTopicOrPartition || err == kerr.UnknownTopicID || err == kerr.OffsetMetadataTooLarge
+	return err == kerr.UnknownTopicOrPartition || err == kerr.UnknownTopicID || err == kerr.OffsetMetadataTooLarge || isDenial(err)
 }

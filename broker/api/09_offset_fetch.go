@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -97,13 +98,17 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 	if err != nil {
 		return wire.Fail(fmt.Errorf("offset fetch: %w", err))
 	}
+	may := h.rightsOf(r)
+	for i := range groups {
+		groups[i].authorize(may, mayBeOldConsumer(r))
+	}
 	if len(groups) > 0 && groups[0].times {
 		h.noteTool(ctx, r.Remote)
 	}
 	if req.Version >= offsetFetchTopic {
 		caller := callerOf(r)
 		for i := range groups {
-			if g := &groups[i]; len(g.List) > 0 || g.All && g.repeats == nil {
+			if g := &groups[i]; g.err == nil && (len(g.List) > 0 || g.All && g.repeats == nil) {
 				own := g.readsRegistry(caller)
 				g.Bulk, g.Fallback = own && len(groups) > 1, !own && req.Version >= offsetFetchFallback
 				g.Peek = !g.Fenced && (g.Peek || g.All || g.times || caller == CallerTool || caller == CallerMigration)
@@ -116,10 +121,14 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 		for i := range groups {
 			g := &groups[i]
 			switch {
+			case g.err != nil:
 			case req.Version < offsetFetchTopic:
 				h.fetchFromRegistry(ctx, g)
 			case g.wait != nil:
 				g.err = g.wait(ctx)
+				if g.All && g.err == nil {
+					g.List = slices.DeleteFunc(g.List, func(f OffsetFetch) bool { return !may.Sees(f.Topic) })
+				}
 			case g.repeats != nil:
 				g.List, g.err = g.repeats.List, g.repeats.err
 				for i := range g.List {

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // FindCoordinator (key 10; ConsumerMetadata in 0.8): which broker coordinates a group.
@@ -98,9 +99,10 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 		defer cancel()
 		resp := kmsg.NewPtrFindCoordinatorResponse()
 		for _, key := range keys {
-			one := h.coordinator(wait, locator, req, key, r.Listener)
-			if req.Version > 0 && locator != nil && awaitStart(wait, r, locator, key) {
-				one = h.coordinator(wait, locator, req, key, r.Listener)
+			denied := h.rightsOf(r).needKey(req.CoordinatorType, key)
+			one := h.coordinator(wait, locator, req, key, r.Listener, denied)
+			if denied == nil && req.Version > 0 && locator != nil && awaitStart(wait, r, locator, key) {
+				one = h.coordinator(wait, locator, req, key, r.Listener, denied)
 			}
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
@@ -116,6 +118,17 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 	}
 }
 
+// needKey is need for the key of a coordinator.
+func (may rights) needKey(keyType int8, key string) error {
+	switch keyType {
+	case coordinatorOfGroup:
+		return may.need(access.Describe, access.Group(key))
+	case coordinatorOfTransaction:
+		return may.need(access.Describe, access.TransactionalID(key))
+	}
+	return may.need(access.ClusterAction, access.Cluster())
+}
+
 // awaitStart waits while a key's coordinator is starting, and reports whether that is over.
 func awaitStart(ctx context.Context, r *wire.Request, locator Locator, key string) bool {
 	for locator.Starting(ctx, key) {
@@ -126,12 +139,14 @@ func awaitStart(ctx context.Context, r *wire.Request, locator Locator, key strin
 	return true
 }
 
-func (h *handlers) coordinator(ctx context.Context, locator Locator, req *kmsg.FindCoordinatorRequest, key, listener string) kmsg.FindCoordinatorResponseCoordinator {
+func (h *handlers) coordinator(ctx context.Context, locator Locator, req *kmsg.FindCoordinatorRequest, key, listener string, denied error) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.NewFindCoordinatorResponseCoordinator()
 	out.Key = key
 	var b Broker
 	var err error
 	switch kind := req.CoordinatorType; {
+	case denied != nil:
+		err = denied
 	case locator != nil:
 		b, err = locator.Coordinator(ctx, key)
 	case kind == coordinatorOfTransaction:

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // JoinGroup (key 11): adds a member to a group, or renews it for the next generation. The
@@ -35,6 +36,9 @@ func (h *handlers) joinGroup(ctx context.Context, r *wire.Request) wire.Answer {
 	version, group, member := req.Version, req.Group, req.MemberID
 	refuse := func(err error) kmsg.Response {
 		return &kmsg.JoinGroupResponse{ErrorCode: h.codeFor(kmsg.JoinGroup, version, err, "request", "join_group", "group", group), Generation: -1, MemberID: member}
+	}
+	if err := h.rightsOf(r).need(access.Read, access.Group(group)); err != nil {
+		return wire.Ready(refuse(err))
 	}
 	if group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))

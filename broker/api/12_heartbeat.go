@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // Heartbeat (key 12): renews a member's session, and tells it of a rebalance.
@@ -34,6 +35,9 @@ func (h *handlers) registerHeartbeat(srv *wire.Server) {
 
 func (h *handlers) heartbeat(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.HeartbeatRequest)
+	if err := h.rightsOf(r).need(access.Read, access.Group(req.Group)); err != nil {
+		return wire.Ready(&kmsg.HeartbeatResponse{ErrorCode: h.code(err)})
+	}
 	if req.Group == "" {
 		return wire.Ready(&kmsg.HeartbeatResponse{ErrorCode: kerr.InvalidGroupID.Code})
 	}

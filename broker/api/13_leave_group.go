@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // LeaveGroup (key 13): removes members from a group. The others rebalance.
@@ -30,6 +31,9 @@ func (h *handlers) leaveGroup(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.LeaveGroupRequest)
 	refuse := func(err error) kmsg.Response {
 		return &kmsg.LeaveGroupResponse{ErrorCode: h.codeFor(kmsg.LeaveGroup, req.Version, err, "request", "leave_group", "group", req.Group)}
+	}
+	if err := h.rightsOf(r).need(access.Read, access.Group(req.Group)); err != nil {
+		return wire.Ready(refuse(err))
 	}
 	if req.Group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // SyncGroup (key 14): the leader delivers the assignments, and each member gets its own.
@@ -39,6 +40,9 @@ func (h *handlers) syncGroup(ctx context.Context, r *wire.Request) wire.Answer {
 	}
 	if req.Version >= syncGroupProtocol && (req.ProtocolType == nil || req.Protocol == nil) {
 		return wire.Ready(refuse(kerr.InconsistentGroupProtocol))
+	}
+	if err := h.rightsOf(r).need(access.Read, access.Group(group)); err != nil {
+		return wire.Ready(refuse(err))
 	}
 	if group == "" {
 		return wire.Ready(refuse(kerr.InvalidGroupID))

@@ -3,13 +3,14 @@ package api
 import (
 	"context"
 	"errors"
-	"math"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/kafka/client"
 )
 
 // DescribeGroups (key 15): the state and the members of groups.
@@ -21,7 +22,7 @@ import (
 //
 //	0    state, protocol, members
 //	1    throttling
-//	3    what the client may do: everything, since there are no permissions
+//	3    what the client may do
 //	4    instance ids of members
 //	5    flexible
 //	6    GROUP_ID_NOT_FOUND, error message
@@ -29,10 +30,6 @@ const (
 	describeGroupsMax      = 6
 	describeGroupsNotFound = 6
 )
-
-// groupOperations is what Kafka allows without an authorizer.
-const groupOperations = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationDescribe |
-	1<<kmsg.ACLOperationDescribeConfigs | 1<<kmsg.ACLOperationAlterConfigs
 
 const (
 	// describeBatch is the number of groups that the coordinator describes at once.
@@ -50,7 +47,8 @@ func (h *handlers) describeGroups(_ context.Context, r *wire.Request) wire.Answe
 	req := r.Body.(*kmsg.DescribeGroupsRequest)
 	ownView := h.wantsOwnView(r, &req.UnknownTags)
 	return func(ctx context.Context) (kmsg.Response, error) {
-		found, err := describeOnce(ctx, req.Groups, func(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error) {
+		may := h.rightsOf(r)
+		found, err := describeOnce(ctx, may, req.Groups, func(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error) {
 			if h.asksHolder(&req.UnknownTags) {
 				return h.opts.Kafka.Holds.DescribeHolds(ctx, names)
 			}
@@ -67,6 +65,9 @@ func (h *handlers) describeGroups(_ context.Context, r *wire.Request) wire.Answe
 			if err == nil && d.State == "" {
 				err = refuse(kerr.GroupIDNotFound, "Group %.1024s not found.", name)
 			}
+			if err == nil && ownView {
+				err = may.needOwnView(d)
+			}
 			notFound := errors.Is(err, kerr.GroupIDNotFound)
 			switch {
 			case err == nil:
@@ -78,13 +79,22 @@ func (h *handlers) describeGroups(_ context.Context, r *wire.Request) wire.Answe
 			if notFound {
 				out.State = stateDead
 			}
-			out.Group, out.AuthorizedOperations = name, math.MinInt32
-			if req.IncludeAuthorizedOperations && out.ErrorCode == 0 {
-				out.AuthorizedOperations = groupOperations
-			}
+			out.Group, out.AuthorizedOperations = name, may.operations(req.IncludeAuthorizedOperations && out.ErrorCode == 0, access.Group(name))
 		}
 		return resp, nil
 	}
+}
+
+// needOwnView is need for the coordinator's own view of a group. That of a consumer-protocol group
+// names topics, also in its texts, which ConsumerGroupDescribe would hide.
+func (may rights) needOwnView(g *kmsg.DescribeGroupsResponseGroup) error {
+	if may.has(access.Describe, access.Cluster()) {
+		return nil
+	}
+	if details, _ := client.ReadDetails(&g.UnknownTags); details.Consumer {
+		return may.needOverview()
+	}
+	return nil
 }
 
 // descriptions are the coordinator's answers for the groups of a request.
@@ -100,10 +110,18 @@ type description[G any] struct {
 	answered bool // the response already has the group
 }
 
-// describeOnce describes each of the groups once, until they reach maxDescribedBytes.
-func describeOnce[G any](ctx context.Context, names []string, describe func(context.Context, []string) ([]G, []error), size func(*G) int) (*descriptions[G], error) {
+// describeOnce describes once each group that the client may see, until they reach maxDescribedBytes.
+func describeOnce[G any](ctx context.Context, may rights, names []string, describe func(context.Context, []string) ([]G, []error), size func(*G) int) (*descriptions[G], error) {
 	found, total := &descriptions[G]{byName: map[string]*description[G]{}}, 0
-	for batch := range slices.Chunk(slices.Compact(slices.Sorted(slices.Values(names))), describeBatch) {
+	var allowed []string
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		if err := may.need(access.Describe, access.Group(name)); err != nil {
+			found.byName[name] = &description[G]{err: err}
+		} else {
+			allowed = append(allowed, name)
+		}
+	}
+	for batch := range slices.Chunk(allowed, describeBatch) {
 		list, errs := describe(ctx, batch)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)

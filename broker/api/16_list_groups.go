@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/client"
 )
 
@@ -65,9 +66,11 @@ func (h *handlers) listGroups(_ context.Context, r *wire.Request) wire.Answer {
 			return nil, context.Cause(ctx)
 		}
 		resp.ErrorCode = h.codeFor(kmsg.ListGroups, req.Version, err, "request", "list_groups")
+		may := h.rightsOf(r)
+		all := may.has(access.Describe, access.Cluster())
 		states, types := filterOf(req.StatesFilter), filterOf(req.TypesFilter)
 		resp.Groups = slices.DeleteFunc(groups, func(g kmsg.ListGroupsResponseGroup) bool {
-			return !states(g.GroupState) || !types(g.GroupType)
+			return !states(g.GroupState) || !types(g.GroupType) || !all && !may.gets(access.Describe, access.Group(g.Group))
 		})
 		slices.SortFunc(resp.Groups, func(a, b kmsg.ListGroupsResponseGroup) int { return strings.Compare(a.Group, b.Group) })
 		return resp, nil

@@ -17,7 +17,7 @@ import (
 // A request of a version that is too new never gets here: package wire answers it
 // in version 0, because its body cannot be read. The response header has no tagged
 // fields in any version. Clients that have a tagged field of ours in the request get one
-// in the answer: see packages usage and observed.
+// in the answer, if they may describe the cluster: see packages usage and observed.
 //
 // Versions:
 //
@@ -50,7 +50,7 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 		k.ApiKey, k.MinVersion, k.MaxVersion = v.Key, v.Min, v.Max
 		resp.ApiKeys = append(resp.ApiKeys, k)
 	}
-	if group, asked := watch.Asked(&req.UnknownTags); asked && h.opts.Observer != nil {
+	if group, asked := watch.Asked(&req.UnknownTags); asked && h.opts.Observer != nil && h.rightsOf(r).needOverview() == nil {
 		return func(ctx context.Context) (_ kmsg.Response, err error) {
 			h.opts.Guard.Do(contain.Observer, func() { err = watch.Tell(ctx, h.opts.Observer, group, &resp.UnknownTags) })
 			return resp, err
@@ -60,7 +60,7 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 		return wire.Ready(resp)
 	}
 	h.opts.Usage.Software(r.ClientID, req.ClientSoftwareName, req.ClientSoftwareVersion)
-	if !usage.Asked(&req.UnknownTags) {
+	if !usage.Asked(&req.UnknownTags) || h.rightsOf(r).needOverview() != nil {
 		return wire.Ready(resp)
 	}
 	return func(context.Context) (kmsg.Response, error) { return resp, h.opts.Usage.Tell(&resp.UnknownTags) }

@@ -20,8 +20,9 @@ func TestApiVersionsEveryVersion(t *testing.T) {
 		req.Version, req.ClientSoftwareName, req.ClientSoftwareVersion = version, "raw-client", "1.0"
 		resp := ask[*kmsg.ApiVersionsResponse](c, req)
 		table := []struct{ key, min, max int16 }{
-			{0, 0, 13}, {1, 0, 18}, {2, 0, 11}, {3, 0, 13}, {18, 0, 5}, {19, 0, 7}, {20, 0, 6}, {21, 0, 2}, {22, 0, 5}, {23, 0, 4}, {32, 0, 4},
-			{33, 0, 2}, {35, 0, 5}, {37, 0, 3}, {44, 0, 1}, {60, 0, 2}, {61, 0, 0}, {74, 0, 1}, {75, 0, 0},
+			{0, 0, 13}, {1, 0, 18}, {2, 0, 11}, {3, 0, 13}, {17, 0, 1}, {18, 0, 5}, {19, 0, 7}, {20, 0, 6}, {21, 0, 2}, {22, 0, 5}, {23, 0, 4},
+			{29, 0, 3}, {30, 0, 3}, {31, 0, 3}, {32, 0, 4},
+			{33, 0, 2}, {35, 0, 5}, {36, 0, 2}, {37, 0, 3}, {44, 0, 1}, {50, 0, 0}, {51, 0, 0}, {60, 0, 2}, {61, 0, 0}, {74, 0, 1}, {75, 0, 0},
 		}
 		if resp.ErrorCode != 0 || len(resp.ApiKeys) != len(table) {
 			t.Fatalf("version %d: %+v", version, resp)
@@ -39,7 +40,7 @@ func TestApiVersionsAsRecordedFromKafka(t *testing.T) {
 	for name, test := range map[string]struct {
 		sent, answer string // answer: a prefix of it
 	}{
-		"version 99": {"00120063" + "00000007" + "0003726177" + "00", "00000007" + "0023" + "00000013"},
+		"version 99": {"00120063" + "00000007" + "0003726177" + "00", "00000007" + "0023" + "0000001a"},
 		"version 3, name empty": {"00120003" + "00000007" + "0003726177" + "00" + "01" + "02" + "31" + "00",
 			"00000007" + "002a" + "01" + "00000000" + "00"},
 		"version 3, name a blank": {"00120003" + "00000007" + "0003726177" + "00" + "0220" + "0231" + "00",

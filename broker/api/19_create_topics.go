@@ -1,12 +1,14 @@
 package api
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // CreateTopics (key 19): creates topics, each on its own: one that fails stops no other.
@@ -38,6 +40,7 @@ func (h *handlers) createTopics(_ context.Context, r *wire.Request) wire.Answer 
 		resp := kmsg.NewPtrCreateTopicsResponse()
 		wait, cancel := within(ctx, req.TimeoutMillis)
 		defer cancel()
+		may := h.rightsOf(r)
 		first, again := unique(len(req.Topics), func(i int) string { return req.Topics[i].Topic })
 		resp.Topics = make([]kmsg.CreateTopicsResponseTopic, len(first))
 		each(len(first), func(i int) {
@@ -46,6 +49,7 @@ func (h *handlers) createTopics(_ context.Context, r *wire.Request) wire.Answer 
 			out.Topic = in.Topic
 			var made CreatedTopic
 			t, err := newTopic(in, req.ValidateOnly)
+			err = cmp.Or(may.needCreate(in.Topic), err)
 			if again[in.Topic] {
 				err = refuse(kerr.InvalidRequest, "the topic is named twice in the request")
 			}
@@ -53,8 +57,12 @@ func (h *handlers) createTopics(_ context.Context, r *wire.Request) wire.Answer 
 				made, err = h.opts.Admin.CreateTopic(wait, t)
 			}
 			out.ErrorCode, out.ErrorMessage = h.code(err, "request", "create_topics", "topic", in.Topic), detail(err)
-			if err == nil {
+			switch {
+			case err != nil:
+			case may.gets(access.DescribeConfigs, access.Topic(in.Topic)):
 				describeCreated(out, &made)
+			default:
+				out.TopicID, out.ConfigErrorCode = made.ID, kerr.TopicAuthorizationFailed.Code
 			}
 		})
 		if ctx.Err() != nil {

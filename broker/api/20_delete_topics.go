@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // DeleteTopics (key 20): deletes topics with their records, owners and committed
@@ -63,11 +64,11 @@ func (h *handlers) deleteTopics(_ context.Context, r *wire.Request) wire.Answer 
 
 // doomed is what a request names, with an error where it may not.
 func (h *handlers) doomed(r *wire.Request, req *kmsg.DeleteTopicsRequest) []doomed {
+	resolve := h.resolver(r)
 	var all []doomed
 	for i := range req.TopicNames {
-		all = append(all, doomed{name: &req.TopicNames[i]})
+		all = append(all, doomed{name: &req.TopicNames[i], err: resolve.needDelete(req.TopicNames[i])})
 	}
-	resolve := h.resolver(r)
 	for i := range req.Topics {
 		t := doomed{name: req.Topics[i].Topic, id: req.Topics[i].TopicID}
 		switch {
@@ -79,8 +80,13 @@ func (h *handlers) doomed(r *wire.Request, req *kmsg.DeleteTopicsRequest) []doom
 			ref := resolve.byID(t.id)
 			t.err = ref.err
 			if t.err == nil {
+				t.err = resolve.needDelete(ref.name)
+			}
+			if t.err == nil {
 				t.name = &ref.name
 			}
+		default:
+			t.err = resolve.needDelete(*t.name)
 		}
 		all = append(all, t)
 	}
@@ -99,4 +105,20 @@ func (h *handlers) doomed(r *wire.Request, req *kmsg.DeleteTopicsRequest) []doom
 		}
 	}
 	return list
+}
+
+// needDelete is need for the deletion of a topic, by Kafka's rules.
+func (r *resolver) needDelete(name string) error {
+	topic := access.Topic(name)
+	switch {
+	case r.may.has(access.Delete, access.Cluster()):
+		return nil
+	case r.may.has(access.Delete, topic):
+		return r.may.need(access.Describe, topic) // it may be denied
+	}
+	err := r.may.need(access.Delete, topic)
+	if _, exists := r.snap.Topics.Get(name); err != nil && !exists && r.may.Sees(name) {
+		return kerr.UnknownTopicOrPartition
+	}
+	return err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // DeleteRecords (key 21): makes an offset the first of a partition that can be read, for
@@ -34,9 +35,12 @@ func (h *handlers) deleteRecords(_ context.Context, r *wire.Request) wire.Answer
 		resp := kmsg.NewPtrDeleteRecordsResponse()
 		wait, cancel := within(ctx, req.TimeoutMillis)
 		defer cancel()
-		names := make([]string, len(req.Topics))
+		denied := h.rightsOf(r).needTopics(access.Delete, len(req.Topics), func(i int) string { return req.Topics[i].Topic })
+		var names []string
 		for i := range req.Topics {
-			names[i] = req.Topics[i].Topic
+			if name := req.Topics[i].Topic; denied[name] == nil {
+				names = append(names, name)
+			}
 		}
 		settings, err := h.opts.Admin.TopicSettings(wait, names)
 		for i := range req.Topics {
@@ -47,12 +51,12 @@ func (h *handlers) deleteRecords(_ context.Context, r *wire.Request) wire.Answer
 				refused = h.deletable(in.Topic, settings[in.Topic])
 			}
 			each(len(in.Partitions), func(j int) {
-				out.Partitions[j] = h.deleteBelow(wait, in.Topic, &in.Partitions[j], refused)
+				out.Partitions[j] = h.deleteBelow(wait, topicRef{in.Topic, denied[in.Topic]}, &in.Partitions[j], refused)
 			})
 			resp.Topics = append(resp.Topics, out)
 		}
 		if h.opts.Kafka.Topics != nil {
-			h.relayDeleteRecords(ctx, req, resp)
+			h.relayDeleteRecords(ctx, req, resp, denied)
 		}
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
@@ -73,9 +77,9 @@ func (h *handlers) deletable(topic string, settings []Setting) error {
 	return nil
 }
 
-func (h *handlers) deleteBelow(ctx context.Context, topic string, in *kmsg.DeleteRecordsRequestTopicPartition, refused error) kmsg.DeleteRecordsResponseTopicPartition {
+func (h *handlers) deleteBelow(ctx context.Context, topic topicRef, in *kmsg.DeleteRecordsRequestTopicPartition, refused error) kmsg.DeleteRecordsResponseTopicPartition {
 	out := kmsg.DeleteRecordsResponseTopicPartition{Partition: in.Partition, LowWatermark: -1}
-	p, err := h.cluster.Partition(topic, in.Partition)
+	p, err := h.partition(topic, in.Partition, -1)
 	switch {
 	case err != nil:
 	case refused != nil:
@@ -90,6 +94,6 @@ func (h *handlers) deleteBelow(ctx context.Context, topic string, in *kmsg.Delet
 			out.LowWatermark = start
 		}
 	}
-	out.ErrorCode = h.code(err, "request", "delete_records", "topic", topic, "partition", in.Partition)
+	out.ErrorCode = h.code(err, "request", "delete_records", "topic", topic.name, "partition", in.Partition)
 	return out
 }

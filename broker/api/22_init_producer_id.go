@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // InitProducerId (key 22): gives an idempotent producer its id.
@@ -41,7 +42,12 @@ func (h *handlers) initProducerID(_ context.Context, r *wire.Request) wire.Answe
 	req := r.Body.(*kmsg.InitProducerIDRequest)
 	resp := kmsg.NewPtrInitProducerIDResponse()
 	resp.ProducerID, resp.ProducerEpoch = -1, -1
+	if may := h.rightsOf(r); req.TransactionalID == nil && !may.acls.GrantsAny(may.client, access.Write, access.TypeTopic) {
+		resp.ErrorCode = h.code(may.need(access.IdempotentWrite, access.Cluster()))
+	}
 	switch {
+	case resp.ErrorCode != 0:
+		return wire.Ready(resp)
 	case req.TransactionalID != nil && *req.TransactionalID == "":
 		resp.ErrorCode = kerr.InvalidRequest.Code
 		return wire.Ready(resp)

@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // OffsetForLeaderEpoch (key 23): where a leader epoch ended, by which a consumer finds out
@@ -29,6 +30,10 @@ func (h *handlers) registerOffsetForLeaderEpoch(srv *wire.Server) {
 
 func (h *handlers) offsetForLeaderEpoch(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.OffsetForLeaderEpochRequest)
+	var denied map[string]error
+	if may := h.rightsOf(r); !may.has(access.ClusterAction, access.Cluster()) { // as in Kafka, for replicas
+		denied = may.needTopics(access.Describe, len(req.Topics), func(i int) string { return req.Topics[i].Topic })
+	}
 	resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
 	for i := range req.Topics {
 		in := &req.Topics[i]
@@ -38,7 +43,7 @@ func (h *handlers) offsetForLeaderEpoch(_ context.Context, r *wire.Request) wire
 			asked := &in.Partitions[j]
 			end := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 			end.Partition = asked.Partition
-			p, err := h.partition(topicRef{name: in.Topic}, asked.Partition, asked.CurrentLeaderEpoch)
+			p, err := h.partition(topicRef{in.Topic, denied[in.Topic]}, asked.Partition, asked.CurrentLeaderEpoch)
 			if err == nil {
 				end.LeaderEpoch, end.EndOffset = p.EpochEnd(asked.LeaderEpoch)
 			}
@@ -51,7 +56,7 @@ func (h *handlers) offsetForLeaderEpoch(_ context.Context, r *wire.Request) wire
 		return wire.Ready(resp)
 	}
 	return func(ctx context.Context) (kmsg.Response, error) {
-		h.relayOffsetForLeaderEpoch(ctx, req, resp)
+		h.relayOffsetForLeaderEpoch(ctx, req, resp, denied)
 		return resp, nil
 	}
 }

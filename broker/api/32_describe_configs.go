@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // DescribeConfigs (key 32): the settings of topics, of groups, and of this broker.
@@ -38,7 +39,11 @@ func (h *handlers) registerDescribeConfigs(srv *wire.Server) {
 func (h *handlers) describeConfigs(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.DescribeConfigsRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
-		topics, groups := h.readSettings(ctx, req)
+		denied := make([]error, len(req.Resources))
+		for i, in := range req.Resources {
+			denied[i] = h.rightsOf(r).needConfigs(access.DescribeConfigs, resource{in.ResourceType, in.ResourceName})
+		}
+		topics, groups := h.readSettings(ctx, req, denied)
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -47,6 +52,9 @@ func (h *handlers) describeConfigs(_ context.Context, r *wire.Request) wire.Answ
 			in := &req.Resources[i]
 			out := kmsg.DescribeConfigsResponseResource{ResourceType: in.ResourceType, ResourceName: in.ResourceName}
 			settings, err := h.settings(in, topics, groups)
+			if denied[i] != nil {
+				settings, err = nil, denied[i]
+			}
 			out.ErrorCode, out.ErrorMessage = h.code(err, "request", "describe_configs", "resource", in.ResourceName), detail(err)
 			for j := range settings {
 				if s := &settings[j]; len(in.ConfigNames) == 0 || slices.Contains(in.ConfigNames, s.Name) {
@@ -56,7 +64,7 @@ func (h *handlers) describeConfigs(_ context.Context, r *wire.Request) wire.Answ
 			resp.Resources = append(resp.Resources, out)
 		}
 		if h.opts.Kafka.Topics != nil {
-			h.relayDescribeConfigs(ctx, req, resp)
+			h.relayDescribeConfigs(ctx, req, resp, denied)
 		}
 		return resp, nil
 	}
@@ -68,11 +76,12 @@ type storedSettings struct {
 	err    error
 }
 
-// readSettings reads the settings of the valid names in a request.
-func (h *handlers) readSettings(ctx context.Context, req *kmsg.DescribeConfigsRequest) (topics, groups storedSettings) {
+// readSettings reads the settings of the valid and allowed names in a request.
+func (h *handlers) readSettings(ctx context.Context, req *kmsg.DescribeConfigsRequest, denied []error) (topics, groups storedSettings) {
 	var topicNames, groupNames []string
 	for i := range req.Resources {
 		switch res := &req.Resources[i]; {
+		case denied[i] != nil:
 		case res.ResourceType == kmsg.ConfigResourceTypeTopic && validTopic(res.ResourceName):
 			topicNames = append(topicNames, res.ResourceName)
 		case res.ResourceType == kmsg.ConfigResourceTypeGroupConfig && checkConfigGroup(res.ResourceName) == nil:

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // AlterConfigs (key 33): replaces the settings of topics and groups. What is not named goes
@@ -37,7 +38,7 @@ func (h *handlers) alterConfigs(_ context.Context, r *wire.Request) wire.Answer 
 			}
 		}
 		resp := kmsg.NewPtrAlterConfigsResponse()
-		for _, a := range h.alter(ctx, list) {
+		for _, a := range h.alter(ctx, h.rightsOf(r), list) {
 			resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{ResourceType: a.kind, ResourceName: a.name,
 				ErrorCode: h.code(a.err, "request", "alter_configs", "resource", a.name), ErrorMessage: detail(a.err)})
 		}
@@ -77,7 +78,7 @@ func (a *alteration) add(name string, op kmsg.IncrementalAlterConfigOp, value *s
 }
 
 // alter does what is asked, of each resource once, and returns how it went.
-func (h *handlers) alter(ctx context.Context, list []alteration) []alteration {
+func (h *handlers) alter(ctx context.Context, may rights, list []alteration) []alteration {
 	wait, cancel := context.WithTimeout(ctx, registryWait)
 	defer cancel()
 	first, again := unique(len(list), func(i int) resource { return list[i].resource })
@@ -86,9 +87,11 @@ func (h *handlers) alter(ctx context.Context, list []alteration) []alteration {
 		a := &done[i]
 		*a = list[first[i]]
 		a.Topic = a.name
-		switch {
+		switch denied := may.needConfigs(access.AlterConfigs, a.resource); {
 		case again[a.resource]:
 			a.err = refuse(kerr.InvalidRequest, "the resource is named twice in the request")
+		case denied != nil:
+			a.err = denied
 		case a.kind == kmsg.ConfigResourceTypeBroker:
 			a.err = refuse(kerr.InvalidRequest, "a broker's settings cannot be changed while it runs")
 		case a.kind == kmsg.ConfigResourceTypeGroupConfig:

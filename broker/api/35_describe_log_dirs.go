@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // DescribeLogDirs (key 35): the directory of this broker's logs, and how large they are.
@@ -19,7 +20,7 @@ import (
 //	0    null asks for all topics
 //	1    throttling
 //	2    flexible
-//	3    an error for the whole response: we have none
+//	3    an error for the whole response; before, a client without the right gets no directory
 //	4    size of the file system, and what of it is free
 //	5    whether the directory takes no new logs: it does
 const describeLogDirsMax = 5
@@ -30,6 +31,9 @@ func (h *handlers) registerDescribeLogDirs(srv *wire.Server) {
 
 func (h *handlers) describeLogDirs(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.DescribeLogDirsRequest)
+	if err := h.rightsOf(r).need(access.Describe, access.Cluster()); err != nil {
+		return wire.Ready(&kmsg.DescribeLogDirsResponse{ErrorCode: h.code(err)})
+	}
 	return func(ctx context.Context) (kmsg.Response, error) {
 		wanted := make(map[string]map[int32]bool, len(req.Topics))
 		for i := range req.Topics {

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // CreatePartitions (key 37): makes topics have more partitions, each topic on its own.
@@ -36,10 +37,10 @@ func (h *handlers) createPartitions(_ context.Context, r *wire.Request) wire.Ans
 		each(len(first), func(i int) {
 			in, out := &req.Topics[first[i]], &resp.Topics[i]
 			out.Topic = in.Topic
-			var err error
+			err := h.rightsOf(r).need(access.Alter, access.Topic(in.Topic))
 			if again[in.Topic] {
 				err = refuse(kerr.InvalidRequest, "the topic is named twice in the request")
-			} else {
+			} else if err == nil {
 				err = h.opts.Admin.AddPartitions(wait, newPartitions(in, req.ValidateOnly))
 			}
 			out.ErrorCode, out.ErrorMessage = h.code(err, "request", "create_partitions", "topic", in.Topic), detail(err)

@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // DeleteGroups (key 42): removes groups with their offsets in both stores.
@@ -36,7 +37,10 @@ func (h *handlers) deleteGroups(_ context.Context, r *wire.Request) wire.Answer 
 				continue
 			}
 			seen[name] = true
-			err := h.opts.Offsets.DeleteGroup(ctx, caller, name)
+			err := h.rightsOf(r).need(access.Delete, access.Group(name))
+			if err == nil {
+				err = h.opts.Offsets.DeleteGroup(ctx, caller, name)
+			}
 			if ctx.Err() != nil {
 				return nil, context.Cause(ctx)
 			}

@@ -43,7 +43,7 @@ func (h *handlers) incrementalAlterConfigs(_ context.Context, r *wire.Request) w
 			}
 		}
 		resp := kmsg.NewPtrIncrementalAlterConfigsResponse()
-		for _, a := range h.alter(ctx, list) {
+		for _, a := range h.alter(ctx, h.rightsOf(r), list) {
 			resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{ResourceType: a.kind, ResourceName: a.name,
 				ErrorCode: h.code(a.err, "request", "incremental_alter_configs", "resource", a.name), ErrorMessage: detail(a.err)})
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // OffsetDelete (key 47): removes offsets of a group from both stores.
@@ -28,12 +29,19 @@ func (h *handlers) registerOffsetDelete(srv *wire.Server) {
 
 func (h *handlers) offsetDelete(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.OffsetDeleteRequest)
+	if err := h.rightsOf(r).need(access.Delete, access.Group(req.Group)); err != nil {
+		return wire.Ready(&kmsg.OffsetDeleteResponse{ErrorCode: h.code(err)})
+	}
 	if req.Group == "" {
 		return wire.Ready(&kmsg.OffsetDeleteResponse{ErrorCode: kerr.InvalidGroupID.Code})
 	}
 	resolve := h.resolver(r)
+	denied := h.rightsOf(r).needTopics(access.Read, len(req.Topics), func(i int) string { return req.Topics[i].Topic })
 	var list []OffsetFetch
 	for i := range req.Topics {
+		if denied[req.Topics[i].Topic] != nil { // Delete also removes offsets that have an Err
+			continue
+		}
 		topic, _ := resolve.snap.Topics.Get(req.Topics[i].Topic)
 		for j := range req.Topics[i].Partitions {
 			number := req.Topics[i].Partitions[j].Partition
@@ -58,10 +66,13 @@ func (h *handlers) offsetDelete(_ context.Context, r *wire.Request) wire.Answer 
 		rest := list
 		for i := range req.Topics {
 			out := kmsg.OffsetDeleteResponseTopic{Topic: req.Topics[i].Topic}
-			for range req.Topics[i].Partitions {
-				out.Partitions = append(out.Partitions, kmsg.OffsetDeleteResponseTopicPartition{Partition: rest[0].Partition,
-					ErrorCode: h.codeFor(kmsg.OffsetDelete, req.Version, rest[0].Err, "request", "offset_delete", "group", req.Group, "topic", rest[0].Topic)})
-				rest = rest[1:]
+			for _, p := range req.Topics[i].Partitions {
+				err := denied[out.Topic]
+				if err == nil {
+					err, rest = rest[0].Err, rest[1:]
+				}
+				out.Partitions = append(out.Partitions, kmsg.OffsetDeleteResponseTopicPartition{Partition: p.Partition,
+					ErrorCode: h.codeFor(kmsg.OffsetDelete, req.Version, err, "request", "offset_delete", "group", req.Group, "topic", out.Topic)})
 			}
 			resp.Topics = append(resp.Topics, out)
 		}

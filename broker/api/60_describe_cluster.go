@@ -7,12 +7,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // DescribeCluster (key 60): the live brokers and the cluster's id.
 //
 // There are no controllers to be asked about, so that is refused as Kafka's brokers do.
-// A broker is registered or not: none is fenced. Authorized operations are never told.
+// A broker is registered or not: none is fenced. It needs no right.
 //
 // Versions:
 //
@@ -47,6 +48,7 @@ func (h *handlers) describeCluster(_ context.Context, r *wire.Request) wire.Answ
 	}
 	snap := h.cluster.Snapshot().through(r.Listener)
 	resp.ClusterID, resp.ControllerID = snap.ClusterID, snap.Controller
+	resp.ClusterAuthorizedOperations = h.rightsOf(r).operations(req.IncludeClusterAuthorizedOperations, access.Cluster())
 	for _, b := range snap.Brokers {
 		broker := kmsg.NewDescribeClusterResponseBroker()
 		broker.NodeID, broker.Host, broker.Port, broker.Rack = b.ID, b.Host, b.Port, rack(b)

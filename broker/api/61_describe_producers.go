@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // DescribeProducers (key 61): the idempotent producers that a partition remembers.
@@ -24,12 +25,13 @@ func (h *handlers) registerDescribeProducers(srv *wire.Server) {
 func (h *handlers) describeProducers(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.DescribeProducersRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
+		denied := h.rightsOf(r).needTopics(access.Read, len(req.Topics), func(i int) string { return req.Topics[i].Topic })
 		resp := kmsg.NewPtrDescribeProducersResponse()
 		for i := range req.Topics {
 			out := kmsg.DescribeProducersResponseTopic{Topic: req.Topics[i].Topic}
 			for _, n := range req.Topics[i].Partitions {
 				one := kmsg.DescribeProducersResponseTopicPartition{Partition: n}
-				p, err := h.cluster.Partition(out.Topic, n)
+				p, err := h.partition(topicRef{out.Topic, denied[out.Topic]}, n, -1)
 				if err == nil {
 					for _, known := range p.Producers() {
 						a := kmsg.NewDescribeProducersResponseTopicPartitionActiveProducer()
@@ -44,7 +46,7 @@ func (h *handlers) describeProducers(_ context.Context, r *wire.Request) wire.An
 			resp.Topics = append(resp.Topics, out)
 		}
 		if h.opts.Kafka.Topics != nil {
-			h.relayDescribeProducers(ctx, req, resp)
+			h.relayDescribeProducers(ctx, req, resp, denied)
 		}
 		return resp, nil
 	}

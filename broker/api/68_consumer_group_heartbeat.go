@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // ConsumerGroupHeartbeat (key 68): the only membership request of a consumer-protocol group.
@@ -27,6 +28,14 @@ func (h *handlers) registerConsumerGroupHeartbeat(srv *wire.Server) {
 
 func (h *handlers) consumerGroupHeartbeat(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest)
+	may := h.rightsOf(r)
+	err := may.need(access.Read, access.Group(req.Group))
+	for i := 0; err == nil && i < len(req.SubscribedTopicNames); i++ {
+		err = may.need(access.Describe, access.Topic(req.SubscribedTopicNames[i]))
+	}
+	if err != nil {
+		return wire.Ready(&kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: h.code(err), ErrorMessage: detail(err)})
+	}
 	release := r.Followed()
 	if r.Borrows() { // a hold must not keep memory that all connections share
 		now := make(chan struct{})

@@ -2,13 +2,13 @@ package api
 
 import (
 	"context"
-	"math"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // ConsumerGroupDescribe (key 69): the epochs of consumer-protocol groups, and the current and
@@ -28,7 +28,8 @@ func (h *handlers) registerConsumerGroupDescribe(srv *wire.Server) {
 func (h *handlers) consumerGroupDescribe(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ConsumerGroupDescribeRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
-		found, err := describeOnce(ctx, req.Groups, h.opts.Members.DescribeConsumerGroups, describedConsumerBytes)
+		may := h.rightsOf(r)
+		found, err := describeOnce(ctx, may, req.Groups, h.opts.Members.DescribeConsumerGroups, describedConsumerBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -36,21 +37,39 @@ func (h *handlers) consumerGroupDescribe(_ context.Context, r *wire.Request) wir
 		resp.Groups = make([]kmsg.ConsumerGroupDescribeResponseGroup, len(req.Groups))
 		for i, name := range req.Groups {
 			out := &resp.Groups[i]
-			switch d, err := found.next(name); {
-			case name == "":
+			d, err := found.next(name)
+			if err == nil {
+				err = may.needAssigned(d)
+			}
+			switch {
+			case name == "" && !isDenial(err):
 				out.ErrorCode = kerr.InvalidGroupID.Code
 			case err != nil:
 				out.ErrorCode, out.ErrorMessage = h.codeFor(kmsg.ConsumerGroupDescribe, req.Version, err, "request", "consumer_group_describe", "group", name), detail(err)
 			default:
 				*out = *d
 			}
-			out.Group, out.AuthorizedOperations = name, math.MinInt32
-			if req.IncludeAuthorizedOperations && out.ErrorCode == 0 {
-				out.AuthorizedOperations = groupOperations
-			}
+			out.Group, out.AuthorizedOperations = name, may.operations(req.IncludeAuthorizedOperations && out.ErrorCode == 0, access.Group(name))
 		}
 		return resp, nil
 	}
+}
+
+// needAssigned is need for the topics that the members of a group have, or are to get.
+func (may rights) needAssigned(g *kmsg.ConsumerGroupDescribeResponseGroup) error {
+	seen := map[string]bool{}
+	for i := range g.Members {
+		for _, t := range slices.Concat(g.Members[i].Assignment.TopicPartitions, g.Members[i].TargetAssignment.TopicPartitions) {
+			if seen[t.Topic] {
+				continue
+			}
+			seen[t.Topic] = true
+			if err := may.need(access.Describe, access.Topic(t.Topic)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // describedConsumerBytes is like describedBytes.

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // ListConfigResources (key 74): what there is that has settings: topics, brokers, and the
@@ -29,6 +30,9 @@ func (h *handlers) registerListConfigResources(srv *wire.Server) {
 
 func (h *handlers) listConfigResources(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ListConfigResourcesRequest)
+	if err := h.rightsOf(r).need(access.DescribeConfigs, access.Cluster()); err != nil {
+		return wire.Ready(&kmsg.ListConfigResourcesResponse{ErrorCode: h.code(err)})
+	}
 	resp := kmsg.NewPtrListConfigResourcesResponse()
 	if req.Version < listConfigResourcesTypes {
 		return wire.Ready(resp)

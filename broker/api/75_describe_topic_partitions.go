@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 )
 
 // DescribeTopicPartitions (key 75): topics with their partitions, a page at a time.
@@ -17,7 +18,7 @@ import (
 // or Kafka's limit of 2000 allows, maybe in the middle of a topic; the cursor says where
 // the next one begins. If that topic is gone by then, the next begins with the one after.
 // A topic that is not there is answered with its error. A leader that is not alive is told
-// as -1. Authorized operations are never told, nor replicas that might lead, as there are none.
+// as -1. Replicas that might lead are never told, as there are none.
 //
 // Versions:
 //
@@ -37,15 +38,23 @@ func (h *handlers) describeTopicPartitions(_ context.Context, r *wire.Request) w
 	req := r.Body.(*kmsg.DescribeTopicPartitionsRequest)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
-		failed := h.findTopics(ctx, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, false)
+		may, nameAt := h.rightsOf(r), func(i int) string { return req.Topics[i].Topic }
+		denied := may.needTopics(access.Describe, len(req.Topics), nameAt)
+		failed := h.findTopics(ctx, denied, len(req.Topics), nameAt, false)
 		snap := h.cluster.Snapshot()
 		h.withSelf(&snap)
 		snap = snap.through(r.Listener)
 		room := int(min(max(req.ResponsePartitionLimit, 1), maxPartitionsPerPage))
-		for name := range askedFrom(req, &snap) {
+		for name := range askedFrom(req, &snap, may) {
 			if room == 0 {
 				resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: name}
 				return resp, nil
+			}
+			if denied[name] != nil {
+				t := kmsg.NewDescribeTopicPartitionsResponseTopic()
+				t.Topic, t.ErrorCode = &name, h.code(denied[name])
+				resp.Topics = append(resp.Topics, t)
+				continue
 			}
 			from := int32(0)
 			if req.Cursor != nil && req.Cursor.Topic == name {
@@ -58,6 +67,7 @@ func (h *handlers) describeTopicPartitions(_ context.Context, r *wire.Request) w
 			if t.ErrorCode != 0 && len(req.Topics) == 0 {
 				continue // as in Metadata
 			}
+			t.AuthorizedOperations = may.operations(true, access.Topic(name))
 			room -= len(t.Partitions)
 			resp.Topics = append(resp.Topics, t)
 			if next >= 0 {
@@ -70,7 +80,7 @@ func (h *handlers) describeTopicPartitions(_ context.Context, r *wire.Request) w
 }
 
 // askedFrom goes through the names that are asked for, or all there are, from the cursor on.
-func askedFrom(req *kmsg.DescribeTopicPartitionsRequest, snap *Snapshot) iter.Seq[string] {
+func askedFrom(req *kmsg.DescribeTopicPartitionsRequest, snap *Snapshot, may rights) iter.Seq[string] {
 	begin := ""
 	if req.Cursor != nil {
 		begin = req.Cursor.Topic
@@ -78,7 +88,7 @@ func askedFrom(req *kmsg.DescribeTopicPartitionsRequest, snap *Snapshot) iter.Se
 	return func(yield func(string) bool) {
 		if len(req.Topics) == 0 {
 			for t := range snap.Topics.All() {
-				if t.Name >= begin && !yield(t.Name) {
+				if t.Name >= begin && may.Sees(t.Name) && !yield(t.Name) {
 					return
 				}
 			}

@@ -88,6 +88,7 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 	h.registerDescribeCluster(srv)
 	h.registerDescribeProducers(srv)
 	h.registerDescribeTopicPartitions(srv)
+	h.registerAccess(srv)
 	if o.Admin != nil {
 		h.registerAdmin(srv)
 	}
@@ -143,7 +144,7 @@ func detail(err error) *string {
 // topicRef names a topic the way a request did: by name, or by id.
 type topicRef struct {
 	name string
-	err  error // the id is not known
+	err  error // the id is not known, or the client lacks a right
 }
 
 // resolver turns topic ids into names, within one request.
@@ -153,10 +154,11 @@ type resolver struct {
 	rebuilt bool
 
 	listener string
+	may      rights
 }
 
 func (h *handlers) resolver(r *wire.Request) resolver {
-	return resolver{h: h, snap: h.cluster.Snapshot(), listener: r.Listener}
+	return resolver{h: h, snap: h.cluster.Snapshot(), listener: r.Listener, may: h.rightsOf(r)}
 }
 
 func (r *resolver) byName(name string) topicRef { return topicRef{name: name} }

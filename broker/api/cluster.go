@@ -140,6 +140,9 @@ type Options struct {
 	// OrderedMembers, if set, takes JoinGroup and ConsumerGroupHeartbeat in place of Members.
 	OrderedMembers OrderedMembers
 
+	// GuardedMembers, if set, takes the place of OrderedMembers while Access is enforced.
+	GuardedMembers GuardedMembers
+
 	// Admin answers what administers topics. Without it those requests are not served.
 	Admin Admin
 	// GroupAdmin adds the settings of groups to Admin. Without it that type of resource is refused.

@@ -158,6 +158,7 @@ type OffsetFetch struct {
 	Partition int32
 	Home      int32
 	Fence     offsets.Fence
+	Peek      bool // OffsetFetchRequest.Peek for FetchFromRegistry; the same for all of a list
 
 	Offset   int64
 	Epoch    int32

@@ -25,6 +25,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/testkit/anyreq"
@@ -65,7 +66,8 @@ func (a closedAdmin) DeleteTopic(_ context.Context, name string, _ uuid.UUID) (u
 	return a.topic(name).ID, nil
 }
 
-func (g tableGroups) On(time.Time) api.Members { return g }
+func (g tableGroups) On(time.Time) api.Members               { return g }
+func (g tableGroups) As(group.Viewer, time.Time) api.Members { return g }
 
 func serveEverything(t testing.TB) (*wire.Server, *fakeCluster) {
 	t.Helper()
@@ -83,6 +85,7 @@ func serveEverything(t testing.TB) (*wire.Server, *fakeCluster) {
 		ProduceMaxWait:   time.Microsecond,
 		Groups:           tableGroups{},
 		Members:          tableGroups{},
+		GuardedMembers:   tableGroups{},
 		OrderedMembers:   tableGroups{},
 		Admin:            closedAdmin{fakeAdmin{c}},
 		GroupAdmin:       closedAdmin{},

@@ -21,7 +21,7 @@ func (h *handlers) keepProducer(ctx context.Context, r *wire.Request, resp *kmsg
 	if kafka == nil {
 		return
 	}
-	if p, asked := behind.AskedProducer(r.Body.(*kmsg.MetadataRequest)); asked && kafka.Leads() {
+	if p, asked := behind.AskedProducer(r.Body.(*kmsg.MetadataRequest)); asked && h.rightsOf(r).needOverview() == nil && kafka.Leads() {
 		if distance, found := r.NearestProducer(p.Name, p.CorrelationID); found {
 			behind.SetDistance(resp, distance)
 		}

@@ -24,15 +24,16 @@ type partitionRef struct {
 type relay[P any] struct {
 	kafka   KafkaTopics
 	topics  TopicSet
+	denied  map[string]error
 	failed  map[string]error
 	entries map[partitionRef]*P
 	fail    func(*P, error)
 }
 
-// newRelay returns a relay for n topics. fail makes an entry report an error.
-func newRelay[P any](ctx context.Context, h *handlers, n int, topic func(i int) string, fail func(*P, error)) *relay[P] {
-	failed := h.findTopics(ctx, n, topic, false)
-	return &relay[P]{kafka: h.opts.Kafka.Topics, topics: h.cluster.Snapshot().Topics, failed: failed, entries: map[partitionRef]*P{}, fail: fail}
+// newRelay returns a relay for n topics, but for those that are denied. fail makes an entry report an error.
+func newRelay[P any](ctx context.Context, h *handlers, denied map[string]error, n int, topic func(i int) string, fail func(*P, error)) *relay[P] {
+	failed := h.findTopics(ctx, denied, n, topic, false)
+	return &relay[P]{kafka: h.opts.Kafka.Topics, topics: h.cluster.Snapshot().Topics, denied: denied, failed: failed, entries: map[partitionRef]*P{}, fail: fail}
 }
 
 // add reports whether Kafka is to be asked about a partition. Its entry then has an error that clients
@@ -41,6 +42,7 @@ func (r *relay[P]) add(topic string, number int32, entry *P) bool {
 	t, _ := r.topics.Get(topic)
 	_, exists := t.Partition(number)
 	switch ref := (partitionRef{topic, number}); {
+	case r.denied[topic] != nil:
 	case r.failed[topic] != nil:
 		r.fail(entry, r.failed[topic])
 	case !t.InKafka:
@@ -87,11 +89,11 @@ func (r *relay[P]) answered(topic string, number int32, code int16) *P {
 	return nil
 }
 
-func (h *handlers) relayOffsetForLeaderEpoch(ctx context.Context, req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeaderEpochResponse) {
+func (h *handlers) relayOffsetForLeaderEpoch(ctx context.Context, req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeaderEpochResponse, denied map[string]error) {
 	type entry = kmsg.OffsetForLeaderEpochResponseTopicPartition
 	ctx, cancel := context.WithTimeout(ctx, relayWait)
 	defer cancel()
-	r := newRelay(ctx, h, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, func(out *entry, err error) {
+	r := newRelay(ctx, h, denied, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, func(out *entry, err error) {
 		out.ErrorCode = h.codeFor(kmsg.OffsetForLeaderEpoch, req.Version, err, "request", "offset_for_leader_epoch")
 	})
 	question := kmsg.NewPtrOffsetForLeaderEpochRequest()
@@ -118,11 +120,11 @@ func (h *handlers) relayOffsetForLeaderEpoch(ctx context.Context, req *kmsg.Offs
 	}
 }
 
-func (h *handlers) relayDeleteRecords(ctx context.Context, req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {
+func (h *handlers) relayDeleteRecords(ctx context.Context, req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse, denied map[string]error) {
 	type entry = kmsg.DeleteRecordsResponseTopicPartition
 	ctx, cancel := within(ctx, req.TimeoutMillis)
 	defer cancel()
-	r := newRelay(ctx, h, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, func(out *entry, err error) {
+	r := newRelay(ctx, h, denied, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, func(out *entry, err error) {
 		out.ErrorCode = h.code(err, "request", "delete_records")
 	})
 	question := kmsg.NewPtrDeleteRecordsRequest()
@@ -152,11 +154,11 @@ func (h *handlers) relayDeleteRecords(ctx context.Context, req *kmsg.DeleteRecor
 	}
 }
 
-func (h *handlers) relayDescribeProducers(ctx context.Context, req *kmsg.DescribeProducersRequest, resp *kmsg.DescribeProducersResponse) {
+func (h *handlers) relayDescribeProducers(ctx context.Context, req *kmsg.DescribeProducersRequest, resp *kmsg.DescribeProducersResponse, denied map[string]error) {
 	type entry = kmsg.DescribeProducersResponseTopicPartition
 	ctx, cancel := context.WithTimeout(ctx, relayWait)
 	defer cancel()
-	r := newRelay(ctx, h, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, func(out *entry, err error) {
+	r := newRelay(ctx, h, denied, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, func(out *entry, err error) {
 		out.ErrorCode, out.ErrorMessage = h.code(err, "request", "describe_producers"), nil
 	})
 	question := kmsg.NewPtrDescribeProducersRequest()

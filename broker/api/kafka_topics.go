@@ -38,14 +38,14 @@ type KafkaTopics interface {
 	Report(ctx context.Context, topics []string) behind.Report
 }
 
-// findTopics calls KafkaTopics.Find for n names, if there is a Kafka. It skips invalid names.
-func (h *handlers) findTopics(ctx context.Context, n int, name func(i int) string, create bool) map[string]error {
+// findTopics calls KafkaTopics.Find for n names, if there is a Kafka. It skips invalid and denied names.
+func (h *handlers) findTopics(ctx context.Context, denied map[string]error, n int, name func(i int) string, create bool) map[string]error {
 	if h.opts.Kafka.Topics == nil {
 		return nil
 	}
 	names := make([]string, 0, n)
 	for i := range n {
-		if s := name(i); validTopic(s) {
+		if s := name(i); validTopic(s) && denied[s] == nil {
 			names = append(names, s)
 		}
 	}
@@ -61,13 +61,13 @@ func (h *handlers) withSelf(snap *Snapshot) {
 }
 
 // addKafkaReport adds the report on Kafka to a Metadata response, if the request asks for it.
-func (h *handlers) addKafkaReport(ctx context.Context, req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) error {
-	if h.opts.Kafka.Topics == nil || !behind.Asked(req) {
+func (h *handlers) addKafkaReport(ctx context.Context, may rights, req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) error {
+	if h.opts.Kafka.Topics == nil || !behind.Asked(req) || may.needOverview() != nil {
 		return nil
 	}
 	var names []string
 	for i := range distinctTopics(req.Topics) {
-		if name := req.Topics[i].Topic; name != nil {
+		if name := req.Topics[i].Topic; name != nil && may.Sees(*name) {
 			names = append(names, *name)
 		}
 	}
@@ -76,16 +76,16 @@ func (h *handlers) addKafkaReport(ctx context.Context, req *kmsg.MetadataRequest
 }
 
 // relayDescribeConfigs replaces the settings of Kafka's topics in resp by Kafka's own answer.
-func (h *handlers) relayDescribeConfigs(ctx context.Context, req *kmsg.DescribeConfigsRequest, resp *kmsg.DescribeConfigsResponse) {
+func (h *handlers) relayDescribeConfigs(ctx context.Context, req *kmsg.DescribeConfigsRequest, resp *kmsg.DescribeConfigsResponse, denied []error) {
 	ctx, cancel := context.WithTimeout(ctx, registryWait)
 	defer cancel()
 	topicAt := func(i int) string {
-		if in := &req.Resources[i]; in.ResourceType == kmsg.ConfigResourceTypeTopic {
+		if in := &req.Resources[i]; in.ResourceType == kmsg.ConfigResourceTypeTopic && denied[i] == nil {
 			return in.ResourceName
 		}
 		return ""
 	}
-	failed := h.findTopics(ctx, len(req.Resources), topicAt, false)
+	failed := h.findTopics(ctx, nil, len(req.Resources), topicAt, false)
 	topics := h.cluster.Snapshot().Topics
 	question := kmsg.NewPtrDescribeConfigsRequest()
 	question.IncludeSynonyms, question.IncludeDocumentation = req.IncludeSynonyms, req.IncludeDocumentation
@@ -138,7 +138,7 @@ func chooseSettings(all kmsg.DescribeConfigsResponseResource, names []string) km
 func (h *handlers) relayDescribeLogDirs(ctx context.Context, req *kmsg.DescribeLogDirsRequest, resp *kmsg.DescribeLogDirsResponse) {
 	ctx, cancel := context.WithTimeout(ctx, relayWait)
 	defer cancel()
-	h.findTopics(ctx, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, false)
+	h.findTopics(ctx, nil, len(req.Topics), func(i int) string { return req.Topics[i].Topic }, false)
 	topics := h.cluster.Snapshot().Topics
 	inKafka := func(name string) bool { t, _ := topics.Get(name); return t.InKafka }
 	question := kmsg.NewPtrDescribeLogDirsRequest()

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/wire"
 )
 
@@ -37,7 +38,22 @@ type OrderedMembers interface {
 	On(connected time.Time) Members
 }
 
+// GuardedMembers serves members whose regular expressions must match only the topics that they see.
+type GuardedMembers interface {
+	// As is like OrderedMembers.On.
+	As(viewer group.Viewer, connected time.Time) Members
+}
+
+// viewer is a client's rights at one time.
+type viewer struct {
+	rights
+	version uint64
+}
+
 func (h *handlers) membersFor(r *wire.Request) Members {
+	if may := h.rightsOf(r); may.acls != nil && may.acls.Enforce && h.opts.GuardedMembers != nil {
+		return h.opts.GuardedMembers.As(viewer{may, may.version()}, r.Connected)
+	}
 	if h.opts.OrderedMembers == nil {
 		return h.opts.Members
 	}

@@ -25,10 +25,9 @@ var notServed = []struct {
 		4, 5, 6, 7, // LeaderAndIsr, StopReplica, UpdateMetadata, ControlledShutdown: gone from Kafka 4
 		43, 45, 46, // ElectLeaders, AlterPartitionReassignments, ListPartitionReassignments
 	}},
-	{"there is no authentication yet", []int16{
-		29, 30, 31, // DescribeAcls, CreateAcls, DeleteAcls
+	{"there are no delegation tokens or quotas", []int16{
 		38, 39, 40, 41, // delegation tokens
-		48, 49, 50, 51, // quotas, SCRAM credentials
+		48, 49, // quotas
 	}},
 	{"the registry takes the place of KRaft's controllers", []int16{
 		52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 67, 70, 80, 81, 82, 94,

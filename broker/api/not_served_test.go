@@ -52,7 +52,9 @@ func TestVersionsAgainstThoseOfKafka(t *testing.T) {
 func TestLogSaysWhyAKeyIsNotServed(t *testing.T) {
 	b := start(t, api.Options{})
 	c := b.dial(t)
-	c.send(kmsg.NewPtrSASLHandshakeRequest())
+	c.send(kmsg.NewPtrDescribeClientQuotasRequest())
 	c.closed()
-	waitFor(t, "the log", func() bool { return containsAll(b.log.String(), "SASLHandshake", "there is no authentication yet") })
+	waitFor(t, "the log", func() bool {
+		return containsAll(b.log.String(), "DescribeClientQuotas", "there are no delegation tokens or quotas")
+	})
 }

@@ -19,6 +19,9 @@ const (
 
 // Config has the settings of groups. Zero means the default, except in InitialRebalanceDelay.
 type Config struct {
+	// HidesTopics says that each Client has a Viewer.
+	HidesTopics bool
+
 	MinSessionTimeout     time.Duration // group.min.session.timeout.ms
 	MaxSessionTimeout     time.Duration // group.max.session.timeout.ms
 	InitialRebalanceDelay time.Duration // group.initial.rebalance.delay.ms

@@ -188,6 +188,7 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 		mb.deadline = never // of its join or sync
 	}
 	s.setProfile(mb, p)
+	s.g.consumer.lendRights(mb, h.client.Viewer)
 	s.refreshTopics()
 	s.assignIfDue()
 	if rx := s.g.consumer.regexes[p.regex]; rx != nil && rx.problem != nil && len(rx.Topics) == 0 {

@@ -30,6 +30,25 @@ type regex struct {
 	resolved      bool
 	replaces      bool  // a member has given up another one for it
 	problem       error // why the latest matches were not taken
+
+	lender          string // the member whose rights apply
+	viewer, matched Viewer // its rights at its last heartbeat, and at the last matching
+}
+
+// A Viewer says which topics a client may see. It is comparable, and differs after a change of the
+// client's rights. Only the driver calls it.
+type Viewer interface{ Sees(topic string) bool }
+
+// lendRights gives a member's expression the member's rights, unless another member has done so and
+// still subscribes to it. Members with different rights would otherwise cause a rebalance in turn.
+func (c *consumerGroup) lendRights(mb *consumer, v Viewer) {
+	rx := c.regexes[mb.sub.regex]
+	if rx == nil || v == nil {
+		return
+	}
+	if other := c.member(rx.lender); other == nil || other == mb || other.sub.regex != mb.sub.regex || !other.sendsHeartbeats() {
+		rx.lender, rx.viewer = mb.id, v
+	}
 }
 
 // matches returns the topics that are known to match. rx may be nil.
@@ -106,6 +125,7 @@ func (c *consumerGroup) unresolved() bool {
 // Resolution is the matching of a group's regular expressions with the daemon's topics.
 type Resolution struct {
 	Regexes []string
+	Viewers []Viewer   // for each; nil sees all topics
 	Matches [][]string // the driver adds the sorted topic names for each
 
 	version uint64
@@ -118,10 +138,22 @@ func (s *step) startResolution() {
 	if len(c.regexes) == 0 || c.resolving {
 		return
 	}
-	if version := s.env.TopicsVersion(); version != c.regexVersion || c.unresolved() {
-		c.resolving = true
-		s.out.Resolve = &Resolution{Regexes: slices.Sorted(maps.Keys(c.regexes)), version: version, of: c}
+	// The log has no rights. After a load, an expression keeps its matches until a member is heard.
+	ready := func(rx *regex) bool { return rx.viewer != nil || !s.cfg.HidesTopics }
+	version, stale := s.env.TopicsVersion(), false
+	for _, rx := range c.regexes {
+		stale = stale || ready(rx) && (version != c.regexVersion || !rx.resolved || rx.viewer != rx.matched)
 	}
+	if !stale {
+		return
+	}
+	r := &Resolution{version: version, of: c}
+	for _, expr := range slices.Sorted(maps.Keys(c.regexes)) {
+		if rx := c.regexes[expr]; ready(rx) {
+			r.Regexes, r.Viewers = append(r.Regexes, expr), append(r.Viewers, rx.viewer)
+		}
+	}
+	c.resolving, s.out.Resolve = true, r
 }
 
 // Resolved takes the result of an Output.Resolve.
@@ -145,6 +177,7 @@ func (m *Machine) Resolved(name string, r *Resolution, now time.Time) Output {
 	}
 	for i, expr := range r.Regexes {
 		if rx := c.regexes[expr]; rx != nil {
+			rx.matched = r.Viewers[i]
 			s.setMatches(expr, grouprecord.Regex{Topics: r.Matches[i], Version: int64(r.version), Time: now.UnixMilli()}, subscriptions[expr], first[expr])
 		}
 	}
@@ -170,10 +203,19 @@ func (s *step) setMatches(expr string, found grouprecord.Regex, subscriptions []
 		s.setTopics(sub, slices.Concat(sub.names, rx.Topics))
 	}
 	isNew := func(name string) bool { _, known := slices.BinarySearch(old.Topics, name); return !known }
+	isHidden := func(name string) bool {
+		_, kept := slices.BinarySearch(found.Topics, name)
+		_, exists := s.env.Topic(name)
+		return exists && !kept
+	}
 	switch i := slices.IndexFunc(found.Topics, isNew); {
 	case old.replaces:
 		s.bump(CauseRejoined, member, eventResubscribed+" to "+safetext.Clip(expr, maxClientText))
+	case s.cfg.HidesTopics && slices.ContainsFunc(old.Topics, isHidden):
+		s.bump(CauseTopics, "", "the ACLs now hide a topic that matches "+safetext.Clip(expr, maxClientText))
 	case i < 0:
+	case old.resolved && s.cfg.HidesTopics:
+		s.bump(CauseTopics, "", "topic "+found.Topics[i]+" was created or allowed, and matches "+safetext.Clip(expr, maxClientText))
 	case old.resolved:
 		s.bump(CauseTopics, "", "topic "+found.Topics[i]+" was created and matches "+safetext.Clip(expr, maxClientText))
 	default:

@@ -19,6 +19,7 @@ const maxMemberString = 2048
 type Client struct {
 	ID, Host string
 	Software string // its name and version in ApiVersions, if known
+	Viewer   Viewer // nil unless Config.HidesTopics
 }
 
 // ConsumerHeartbeat is a ConsumerGroupHeartbeat request that has passed the checks which need

@@ -81,7 +81,7 @@ func (m *Manager) resolve(t *shard, name string, r *group.Resolution) {
 				if m.ctx.Err() != nil {
 					return
 				}
-				if re.MatchString(topic.Name) {
+				if re.MatchString(topic.Name) && (r.Viewers[i] == nil || r.Viewers[i].Sees(topic.Name)) {
 					r.Matches[i] = append(r.Matches[i], topic.Name)
 				}
 			}

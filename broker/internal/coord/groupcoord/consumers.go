@@ -21,7 +21,7 @@ func (m *Manager) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest
 }
 
 func (m connection) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, clientID, host, software string, release <-chan struct{}) func(context.Context) (kmsg.Response, error) {
-	h, err := m.opts.Groups.ParseHeartbeat(req, group.Client{ID: clientID, Host: host, Software: software})
+	h, err := m.opts.Groups.ParseHeartbeat(req, group.Client{ID: clientID, Host: host, Software: software, Viewer: m.viewer})
 	if err != nil {
 		if req.MemberEpoch == 0 {
 			m.reportRefusal(req.Group, err)

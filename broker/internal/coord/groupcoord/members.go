@@ -18,10 +18,16 @@ import (
 type connection struct {
 	*Manager
 	opened time.Time
+	viewer group.Viewer
 }
 
 // On implements api.OrderedMembers.
-func (m *Manager) On(connected time.Time) api.Members { return connection{m, connected} }
+func (m *Manager) On(connected time.Time) api.Members { return m.As(nil, connected) }
+
+// As implements api.GuardedMembers.
+func (m *Manager) As(viewer group.Viewer, connected time.Time) api.Members {
+	return connection{m, connected, viewer}
+}
 
 // JoinGroup submits a join, and returns a function that waits for the response. An error
 // means that this daemon does not coordinate the group now, or that the context has ended.

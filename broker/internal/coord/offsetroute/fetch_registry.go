@@ -89,7 +89,11 @@ func (r *Router) mergeTopic(ctx context.Context, group string, rule position.Rul
 		f.Offset, f.Err = offsets.None, nil
 		found = append(found, f)
 	}
-	if err := r.peer.fetch(ctx, group, found, toConsume); err != nil {
+	why := toConsume
+	if len(list) > 0 && list[0].Peek {
+		why = toCompare
+	}
+	if err := r.peer.fetch(ctx, group, found, why); err != nil {
 		return err
 	}
 	for i, n := range at {

@@ -1,0 +1,68 @@
+package api
+
+import (
+	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
+)
+
+// DeleteAcls (key 31): deletes the ACLs that match some filters, and lists them under each filter
+// that they match. See aclsMax for the versions.
+//
+// A request beyond the limits deletes nothing, since a part might be only its denies.
+const (
+	// maxComparisons bounds the filters times the stored ACLs, to about a second.
+	maxComparisons = 1000 * access.MaxACLs
+	// maxDeleted bounds the response. The table may exceed its own limit slightly.
+	maxDeleted = 2 * access.MaxACLs
+)
+
+var errTooManyFilters = refuse(kerr.InvalidRequest, "too many filters or matches: send fewer filters at once")
+
+func (h *handlers) deleteACLs(_ context.Context, r *wire.Request) wire.Answer {
+	req := r.Body.(*kmsg.DeleteACLsRequest)
+	return withRegistry(func(ctx context.Context) kmsg.Response {
+		resp := kmsg.NewPtrDeleteACLsResponse()
+		err := h.openACLs(ctx, r, access.Alter)
+		if err == nil {
+			resp.Results, err = h.deleteMatching(ctx, req.Filters)
+		}
+		if err != nil {
+			resp.Results = slices.Repeat([]kmsg.DeleteACLsResponseResult{{ErrorCode: h.code(err), ErrorMessage: detail(err)}}, len(req.Filters))
+		}
+		return resp
+	})
+}
+
+func (h *handlers) deleteMatching(ctx context.Context, filters []kmsg.DeleteACLsRequestFilter) ([]kmsg.DeleteACLsResponseResult, error) {
+	all := h.opts.AccessEditor.Table.ACLs(nil)
+	if len(filters) > maxComparisons/max(len(all), 1) {
+		return nil, errTooManyFilters
+	}
+	var matched []access.Entry
+	results := make([]kmsg.DeleteACLsResponseResult, len(filters))
+	for i := range filters {
+		filter, out := (*aclFilter)(&filters[i]), &results[i]
+		if err := filter.validate(); err != nil {
+			out.ErrorCode, out.ErrorMessage = h.code(err), detail(err)
+			continue
+		}
+		for j := range all {
+			if e := &all[j]; filter.matches(e.ACL) {
+				matched = append(matched, *e)
+				out.MatchingACLs = append(out.MatchingACLs, kmsg.DeleteACLsResponseResultMatchingACL{
+					ResourceType: kmsg.ACLResourceType(e.Type), ResourceName: e.Name, ResourcePatternType: patternOf(e.ACL),
+					Principal: e.Principal, Host: e.Host, Operation: kmsg.ACLOperation(e.Operation), PermissionType: permissionOf(e.ACL)})
+			}
+		}
+		if len(matched) > maxDeleted {
+			return nil, errTooManyFilters
+		}
+	}
+	return results, editError(h.opts.AccessEditor.DeleteACLs(ctx, matched))
+}
