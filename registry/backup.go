@@ -28,7 +28,8 @@ import (
 //
 // Keys are relative to the root. A key or value that is not UTF-8 goes into key_base64 or
 // value_base64. The hash covers all lines but the last. Keys with a lease and each group's
-// [ProtocolRecord] are omitted, because they describe running processes.
+// [ProtocolRecord] are omitted, because they describe running processes. So is the cluster key,
+// which would make each reader of the file a super user.
 
 // BackupHeader is the first line of a backup.
 type BackupHeader struct {
@@ -65,6 +66,8 @@ var (
 // Backup reads the persistent keys under root into memory, all at one revision, and writes
 // them to w. If the store compacts that revision during the read, the error wraps
 // [ErrCompacted], and another try is likely to succeed.
+//
+// A backup has the hashes of the users' passwords, so keep it from other readers.
 func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader, error) {
 	kvs, revision, err := List(ctx, st, root.Prefix(), 0)
 	if err != nil {
@@ -78,7 +81,8 @@ func Backup(ctx context.Context, st Store, root Root, w io.Writer) (BackupHeader
 	}
 	stale := staleStats(root, kvs)
 	kvs = slices.DeleteFunc(kvs, func(kv KV) bool {
-		return kv.Lease != 0 || root.Locate(kv.Key).Kind == KindProtocol || stale[kv.Key] || kv.Key == root.Restored() || kv.Key == root.Restoring()
+		return kv.Lease != 0 || root.Locate(kv.Key).Kind == KindProtocol || stale[kv.Key] || isClusterKey(kv.Key) ||
+			kv.Key == root.Restored() || kv.Key == root.Restoring()
 	})
 	h.Keys = len(kvs)
 	hash := sha256.New()
@@ -188,7 +192,9 @@ func readBackup(r io.Reader) (*backup, error) {
 		if _, twice := b.values[key]; twice {
 			return fail("line %d: key %q is there twice", n+1, key)
 		}
-		b.keys, b.values[key] = append(b.keys, key), value
+		if !isClusterKey(key) { // older versions back it up, and it may have been replaced since
+			b.keys, b.values[key] = append(b.keys, key), value
+		}
 	}
 	var end backupEnd
 	b.hash = hex.EncodeToString(hash.Sum(nil))

@@ -22,9 +22,9 @@ func restoredAt(root Root, now time.Time) KV {
 }
 
 // Restore writes the keys of a backup under root, which may differ from the root that was
-// backed up. root must be empty, except for the keys that running members write and, under
-// the root "/", the keys of other programs. Restore reads and verifies the whole file before
-// it writes anything. The file may have a byte-order mark, CRLF line ends or UTF-16.
+// backed up. root must be empty, except for the cluster key, the keys that running members
+// write and, under the root "/", the keys of other programs. Restore reads and verifies the whole
+// file before it writes anything. The file may have a byte-order mark, CRLF line ends or UTF-16.
 //
 // The key [Root.Restoring] exists while the restore runs. After a crash, restoring the same
 // backup continues where it stopped; any other backup is refused.
@@ -123,8 +123,11 @@ func vacated(root Root, kv KV, least int32) (value []byte, changed bool, err err
 //     must then find its offsets. Also, a partition without an offset is read from the start
 //     only if its topic is newer than the group.
 //   - ZooKeeper metadata comes last, because it is invalid if it is older than its node.
+//
+// Allows and super users follow the denies and the other users, so that a part of a restore
+// permits no more than the whole.
 func (b *backup) stages() [][]string {
-	var others, migrations, topics, stats []string
+	var others, grants, migrations, topics, stats []string
 	for _, key := range b.keys {
 		switch kind := Root("").Locate(key).Kind; {
 		case key == Root("").Restored(): // only older versions back this key up; skip it
@@ -134,15 +137,20 @@ func (b *backup) stages() [][]string {
 			topics = append(topics, key)
 		case strings.HasPrefix(key, zooKeeperStats):
 			stats = append(stats, key)
+		case grantsRights(key, b.values[key]):
+			grants = append(grants, key)
 		default:
 			others = append(others, key)
 		}
 	}
-	return [][]string{others, migrations, topics, stats}
+	return [][]string{others, grants, migrations, topics, stats}
 }
 
 // mayStay reports whether a restore can proceed although kv already exists.
 func (b *backup) mayStay(root Root, kv KV) bool {
+	if kv.Key == root.Key(clusterKeyPath) { // a daemon replaces a lost key at once
+		return true
+	}
 	switch root.Locate(kv.Key).Kind {
 	case KindMember, KindStorage, KindOwner: // consumers register as soon as etcd answers
 		return kv.Lease != 0

@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/atomicfile"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
@@ -51,6 +52,7 @@ func registryBackup(c *cli.Context) error {
 	}
 	return withClient(c, func(ctx context.Context, cl *client) error {
 		if file == "-" {
+			cl.noticeExposedBackup(ctx, c)
 			return cl.printBackup(ctx, c.App.Writer)
 		}
 		var h registry.BackupHeader
@@ -66,6 +68,21 @@ func registryBackup(c *cli.Context) error {
 			say(w, "backed up %s of %s as of revision %d to %s", safetext.Count(r.Keys, "key"), r.Root, r.Revision, r.File)
 		})
 	})
+}
+
+// noticeExposedBackup warns if the shell has given a backup with users a file that all may read.
+func (cl *client) noticeExposedBackup(ctx context.Context, c *cli.Context) {
+	out, ok := c.App.Writer.(*os.File)
+	if !ok {
+		return
+	}
+	if info, err := out.Stat(); err != nil || !info.Mode().IsRegular() || info.Mode()&0o004 == 0 {
+		return
+	}
+	res, err := cl.store.Range(ctx, registry.RangeRequest{Key: access.UsersPrefix(cl.root), Prefix: true, Limit: 1, KeysOnly: true})
+	if err == nil && len(res.KVs) > 0 {
+		notice(c, "everybody may read the output file, which gets the users' password hashes: run chmod 600 on it, or name it as the argument")
+	}
 }
 
 func (cl *client) printBackup(ctx context.Context, out io.Writer) error {

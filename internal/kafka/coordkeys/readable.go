@@ -7,14 +7,19 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
 
-// Readable returns the value of a key for people: as JSON if it is a coordinator's record, and
-// otherwise unchanged. What cannot be decoded within a record is in base64.
+// Readable returns the value of a key for people: as JSON if it is a coordinator's record, without
+// secrets if it belongs to package access, and otherwise unchanged. What cannot be decoded within a
+// coordinator's record is in base64.
 func Readable(root registry.Root, kv registry.KV) []byte {
+	if public, ok := access.Redact(kv); ok {
+		return public
+	}
 	if !strings.HasPrefix(kv.Key, root.Coordination()) {
 		return kv.Value
 	}

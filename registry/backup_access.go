@@ -1,0 +1,24 @@
+package registry
+
+import (
+	"encoding/json"
+	"strings"
+)
+
+// These paths belong to package access, which cannot be imported here because it imports this
+// package. They are matched at any depth, because a root may hold the roots of other clusters.
+const accessPath, clusterKeyPath = "/coordination/access/", "/coordination/access/key"
+
+func isClusterKey(key string) bool { return strings.HasSuffix(key, clusterKeyPath) }
+
+// grantsRights reports whether a record is an ACL that allows, or a super user.
+func grantsRights(key string, value []byte) bool {
+	var rec struct {
+		Version     int
+		Deny, Super bool
+	}
+	if !strings.Contains(key, accessPath) || json.Unmarshal(value, &rec) != nil || rec.Version != 1 {
+		return false
+	}
+	return rec.Super || strings.Contains(key, accessPath+"acls/") && !rec.Deny
+}
