@@ -75,6 +75,9 @@ func userName(text string) string { return strings.TrimPrefix(text, access.UserP
 // otherSubjectForm matches a certificate's subject as openssl and keytool print it by default.
 var otherSubjectForm = regexp.MustCompile(`^(subject=|/[A-Z]+=|[A-Z]+ = |[A-Z]+=.*[^\\], [A-Z]+=)`)
 
+// numberedAttribute matches common attributes to which those tools give a name, and RFC 2253 does not.
+var numberedAttribute = regexp.MustCompile(`(?i)(^|,)(emailAddress|serialNumber)=`)
+
 // checkSpelling refuses a user's name that is unlikely to match the client that is meant.
 func checkSpelling(name string) error {
 	switch {
@@ -83,7 +86,9 @@ func checkSpelling(name string) error {
 	case strings.HasPrefix(strings.ToLower(name), strings.ToLower(access.UserPrefix)):
 		return wrongUse("user %q: want NAME or User:NAME", name)
 	case otherSubjectForm.MatchString(name):
-		return wrongUse("user %q: write a subject like CN=carol,O=shop, as it follows subject= in: openssl x509 -noout -subject -nameopt RFC2253", name)
+		return wrongUse("user %q: write a subject like CN=carol,O=shop, as it follows subject= in: openssl x509 -noout -subject -nameopt RFC2253,-esc_msb", name)
+	case numberedAttribute.MatchString(name):
+		return wrongUse("user %q: as in Kafka, a principal has an e-mail address or serial number as OID=#HEX; copy it from a refusal in the daemon's log", name)
 	}
 	return nil
 }

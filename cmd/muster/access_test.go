@@ -78,6 +78,7 @@ func TestAccessWrongUse(t *testing.T) {
 		grant + "-t t --user /O=shop/CN=carol":               "RFC2253",
 		grant + "-t t --user CN=carol,·O=shop":               "RFC2253",
 		grant + "-t t --user O·=·shop,·CN·=·carol":           "RFC2253",
+		grant + "-t t --user emailAddress=c@shop,CN=c":       "OID=#HEX",
 		"acls delete":                                        "want --user, --operation",
 		"acls delete --user a":                               "with --all",
 		"acls delete --all":                                  "all users on all resources",

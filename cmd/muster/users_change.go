@@ -30,11 +30,14 @@ func readUserChange(c *cli.Context) (ch userChange, err error) {
 		*f.meant = c.IsSet(f.set) || c.Bool(f.remove)
 	}
 	ch.to.Super = c.Bool("super")
-	for _, text := range commaValues(c, "network") {
-		network, err := access.ParseNetwork(text)
-		if err != nil {
-			return ch, wrongUse("--network %w", err)
-		}
+	networks, err := parseNetworks("network", c.StringSlice("network"))
+	if err != nil {
+		return ch, wrongUse("%w", err)
+	}
+	if c.IsSet("network") && networks == nil {
+		return ch, wrongUse("--network is empty: want an IP address or a network")
+	}
+	for _, network := range networks {
 		if !slices.Contains(ch.to.Networks, network) {
 			ch.to.Networks = append(ch.to.Networks, network)
 		}
