@@ -32,6 +32,7 @@ type Broker struct {
 	Requests     *int       `json:"requests"`
 	// Kafka is nil unless the daemon runs with --kafka and answers. Topics in Kafka do not count above.
 	Kafka *KafkaLink `json:"kafka,omitempty"`
+	Security
 }
 
 // BrokerTopic is what a broker has of a topic.
@@ -159,7 +160,7 @@ func (m *model) eachPartition(topic string, f func(number, leader int32, replica
 
 func (m *model) broker(id int32) Broker {
 	b := m.brokers[id]
-	out := Broker{ID: id, Host: b.rec.Host, Port: b.rec.Port, Revision: b.kv.CreateRevision}
+	out := Broker{ID: id, Host: b.rec.Host, Port: b.rec.Port, Revision: b.kv.CreateRevision, Security: securityOf(b.rec)}
 	if at := millis.Parse(b.rec.Timestamp); at != nil && at.UnixMilli() > 0 {
 		out.Registered = at
 	}

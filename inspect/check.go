@@ -25,6 +25,7 @@ type Probes struct {
 	disks       map[int32]diskState      // by broker
 	observed    map[string]*groups.Facts // by group; nil if no daemon tells
 	links       map[int32]*KafkaLink     // by broker
+	expiring    map[int32]string         // by broker: its certificate that ends soon, or ""
 	kafka       kafkaProbes
 	etcdMembers int // 0 if unknown
 }
@@ -100,6 +101,8 @@ func Check(t Tree, p Probes) []Finding { return t.read().check(p) }
 func (m *model) check(p Probes) []Finding {
 	c := checker{model: m, probes: p}
 	c.brokersAnswer()
+	c.compareDaemons()
+	c.checkCertificates()
 	var records []registry.KV
 	for name, topic := range m.topics {
 		c.checkTopic(name, topic)

@@ -28,21 +28,21 @@ func (d *Doctor) etcdMembers(ctx context.Context) int {
 }
 
 // checkEtcd returns the findings about etcd itself, or none for another kind of store. Callers
-// rely on getting them from Store alone, so etcd is recognized by its methods.
-func (d *Doctor) checkEtcd(ctx context.Context) ([]Finding, error) {
+// rely on getting them from Store alone, so etcd is recognized by its methods. open is as in
+// [etcdclient.Health].
+func (d *Doctor) checkEtcd(ctx context.Context) (list []Finding, open bool, _ error) {
 	store, ok := d.Store.(interface {
 		Health(context.Context, registry.Root) (etcdclient.Health, error)
 	})
 	if !ok {
-		return nil, nil
+		return nil, false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
 	h, err := store.Health(ctx, d.Root)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	var list []Finding
 	add := func(code Code, texts ...string) {
 		for _, what := range texts {
 			list = append(list, newFinding(code, registry.Location{Path: "/"}, what))
@@ -67,5 +67,5 @@ func (d *Doctor) checkEtcd(ctx context.Context) ([]Finding, error) {
 	h.Version, h.Restricted = "", false
 	add(CodeEtcdFilling, h.Warnings()...)
 	add(CodeEtcdOutdated, version.Warnings()...)
-	return list, nil
+	return list, h.Open, nil
 }

@@ -49,6 +49,8 @@ type Report struct {
 	Findings []Finding `json:"findings"`
 	// Unsettled counts what looked wrong while things around it were changing.
 	Unsettled int `json:"unsettled"`
+	// Security has the brokers that have any, by id.
+	Security map[int32]Security `json:"security,omitempty"`
 }
 
 // settle sets Healthy.
@@ -62,7 +64,7 @@ func (r *Report) settle() {
 // Examine looks at the registry: once if nothing is suspicious, else twice. If the Store
 // is an etcd, it also checks its alarms, size and version.
 func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
-	found, err := d.checkEtcd(ctx)
+	found, open, err := d.checkEtcd(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +76,11 @@ func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	report.Findings = append(report.Findings, found...)
+	ofAccess, err := d.checkAccess(ctx, report.Security, open)
+	if err != nil {
+		return nil, err
+	}
+	report.Findings = append(append(report.Findings, found...), ofAccess...)
 	inOrder(report.Findings)
 	report.settle()
 	return report, nil
@@ -92,7 +98,7 @@ func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
 	}
 	defer view.Close()
 	tree, first := d.look(ctx, view)
-	report := &Report{Revision: first.Revision, Keys: len(tree.Keys), Findings: first.Findings}
+	report := &Report{Revision: first.Revision, Keys: len(tree.Keys), Findings: first.Findings, Security: tree.security()}
 	if n := suspicions(first.Findings); n > 0 {
 		wait, err := d.wait(ctx, settle, first.Findings)
 		if err != nil {
@@ -108,7 +114,7 @@ func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
 			return nil, err
 		}
 		tree, second := d.look(ctx, view)
-		report.Revision, report.Keys = second.Revision, len(tree.Keys)
+		report.Revision, report.Keys, report.Security = second.Revision, len(tree.Keys), tree.security()
 		report.Findings, report.Unsettled = Confirm(first, second, changes.taken())
 	}
 	if report.Findings == nil {

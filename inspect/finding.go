@@ -90,6 +90,11 @@ const (
 	CodeStandInWithoutMember   Code = "stand-in-without-member"
 	CodeStandInsUnattended     Code = "stand-ins-without-coordinator"
 	CodeMixedOutsideDual       Code = "mixed-group-outside-dual"
+	CodeACLsDiffer             Code = "acls-differ"
+	CodeUnreadableAccess       Code = "unreadable-access-record"
+	CodeListenerMissing        Code = "listener-missing"
+	CodeCertificateExpiring    Code = "certificate-expiring"
+	CodeRegistryOpen           Code = "registry-open"
 )
 
 // Codes are all codes, in the order in which findings are shown.
@@ -101,6 +106,7 @@ func Codes() []Code {
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
+		CodeUnreadableAccess, CodeACLsDiffer, CodeListenerMissing, CodeCertificateExpiring, CodeRegistryOpen,
 		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodePartitionStalled, CodeMemberWithoutTopic, CodeGroupTooCostly,
 		CodeKafkaTopicGone, CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
@@ -245,7 +251,7 @@ func (c Code) explainCoordinators() Explanation {
 		return Explanation{Notice, "the offsets topic is on disk, so groups wait while their coordinator's daemon is away; in etcd, another daemon would take over",
 			"run muster topics alter __consumer_offsets --config muster.store=etcd"}
 	default:
-		return c.explainStorage()
+		return c.explainAccess()
 	}
 }
 

@@ -74,6 +74,7 @@ func Network(ctx context.Context, q Questions) Probes {
 	work.Go(func() { p.Starts, p.Ends = groups.AskLogsWith(ctx, q.dialer, alive, q.Partitions) })
 	work.Go(func() { p.Classic = askKafkaGroups(ctx, alive, q) })
 	work.Go(func() { p.kafka = askKafka(ctx, q.dialer, reaching, q.kafka) })
+	work.Go(func() { p.expiring = askCertificates(ctx, q.dialer, alive) })
 	var keys []registry.KV
 	for id := range alive {
 		keys = append(keys, q.brokerKeys[id])

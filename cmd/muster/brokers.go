@@ -1,9 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/safetext"
 )
 
@@ -59,6 +63,10 @@ func printBrokers(w io.Writer, list []inspect.Broker) {
 	if slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.Kafka != nil }) {
 		heads = append(heads, "REACHES-KAFKA")
 	}
+	common := len(heads)
+	if slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.ACLs != "" || b.Listeners != nil }) {
+		heads = append(heads, "ACLS", "LISTENERS")
+	}
 	row(w, heads...)
 	for _, b := range list {
 		reaches := "-"
@@ -66,8 +74,22 @@ func printBrokers(w io.Writer, list []inspect.Broker) {
 			reaches = yesNo(b.Kafka.Trouble == nil)
 		}
 		cells := []any{b.ID, b.Host, b.Port, when(b.Registered), or(b.Lease, "none"), seconds(b.LeaseSeconds), b.Leads, b.Replicas, b.Topics, yesNo(b.Answers), reaches}
+		cells = append(cells[:common], cmp.Or(b.ACLs, access.ModeOff), strings.Join(listenerTexts(b.Security), ","))
 		row(w, cells[:len(heads)]...)
 	}
+}
+
+// listenerTexts returns the listeners in the form of --listener, with their advertised addresses.
+func listenerTexts(s inspect.Security) (texts []string) {
+	for _, name := range slices.Sorted(maps.Keys(s.Listeners.All())) {
+		l := s.Listeners.All()[name]
+		texts = append(texts, fmt.Sprintf("%s=%s://%s", name, l.Protocol, net.JoinHostPort(l.Host, fmt.Sprint(l.Port))))
+	}
+	return texts
+}
+
+func securityText(s inspect.Security) string {
+	return strings.Join(append([]string{"--acls " + cmp.Or(s.ACLs, access.ModeOff)}, listenerTexts(s)...), ", listener ")
 }
 
 func when(t *time.Time) string {
@@ -141,6 +163,9 @@ func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic) {
 		fmt.Fprintf(w, "answers, and knows %d kinds of requests\n", *b.Requests)
 	} else {
 		say(w, "does not answer: %s", *b.Trouble)
+	}
+	if b.Security != (inspect.Security{}) {
+		say(w, "has %s", securityText(b.Security))
 	}
 	switch k := b.Kafka; {
 	case k == nil:

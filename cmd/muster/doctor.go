@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -176,6 +177,9 @@ func printReport(w io.Writer, r *inspect.Report, fixed bool) {
 	}
 	if r.Unsettled > 0 {
 		fmt.Fprintf(w, "%s not counted, because related keys changed during the check\n", safetext.Count(r.Unsettled, "possible problem"))
+	}
+	for _, id := range slices.Sorted(maps.Keys(r.Security)) {
+		say(w, "broker %d has %s", id, securityText(r.Security[id]))
 	}
 	word := "healthy"
 	if !r.Healthy {

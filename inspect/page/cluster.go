@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -179,6 +180,9 @@ func (s *site) examine(ctx context.Context) *examination {
 	e := &examination{At: time.Now().UnixMilli(), Keys: report.Keys, Findings: len(report.Findings), Healthy: report.Healthy, Unsettled: report.Unsettled}
 	seen := map[string]int{}
 	for _, f := range report.Findings[:min(len(report.Findings), maxFindings)] {
+		if f.Code == inspect.CodeUnreadableAccess { // the page names no user or ACL, even in the key of a row
+			f.Key, f.What = access.Prefix(""), ""
+		}
 		key := string(f.Code) + url.QueryEscape(f.Key)
 		seen[key]++
 		e.rows = append(e.rows, row{fmt.Sprint(key, "/", seen[key]), s.findingRow(f)})

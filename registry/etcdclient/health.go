@@ -28,6 +28,9 @@ type Health struct {
 	Uncompacted bool
 	// Restricted reports that etcd tells its sizes and version only to the root role.
 	Restricted bool
+	// Open reports that this client reaches etcd over TCP without a login or a certificate.
+	// If it can read keys, so can everybody who reaches that port.
+	Open bool
 }
 
 // CompactionFlags are the flags that an external etcd needs. A longer history can fill its
@@ -58,6 +61,7 @@ func (s *Store) Health(ctx context.Context, root registry.Root) (Health, error) 
 	var revision int64
 	err := s.call(ctx, again, func(ctx context.Context, c *conn) (err error) {
 		h, revision, err = c.health(ctx)
+		h.Open = !h.Restricted && c.anonymous(ctx, s.options.Cert != "")
 		return err
 	})
 	if err != nil {
@@ -84,6 +88,18 @@ func (s *Store) Members(ctx context.Context) (n int, err error) {
 		return 0, fmt.Errorf("ask etcd for its members: %w", err)
 	}
 	return n, nil
+}
+
+// anonymous reports whether c is a TCP connection that proves no identity.
+func (c *conn) anonymous(ctx context.Context, hasCert bool) bool {
+	if strings.HasPrefix(c.endpoint, "unix") || strings.HasPrefix(c.endpoint, "https:") && hasCert {
+		return false
+	}
+	if c.login == nil {
+		return true
+	}
+	t, err := c.login.token(ctx, c.client.ActiveConnection(), nil)
+	return err == nil && t.text == "" // etcd's authentication is off
 }
 
 func (c *conn) health(ctx context.Context) (h Health, revision int64, err error) {

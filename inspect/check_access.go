@@ -1,0 +1,139 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/registry"
+)
+
+// Security is how a daemon admits clients, with the fields of [registry.BrokerRecord]. It is zero
+// for a daemon that has one port and serves everybody.
+type Security struct {
+	Listeners *registry.Listeners `json:"listeners,omitempty"`
+	ACLs      string              `json:"acls,omitempty"`
+	Keyed     bool                `json:"keyed,omitempty"`
+}
+
+func securityOf(rec registry.BrokerRecord) Security {
+	return Security{rec.Listeners, rec.ACLs, rec.Keyed}
+}
+
+// usesRecords reports whether the daemon admits clients by the registry's users, ACLs or key.
+func (s Security) usesRecords() bool {
+	for _, l := range s.Listeners.All() {
+		if l.Protocol == "SASL_PLAINTEXT" || l.Protocol == "SASL_SSL" {
+			return true
+		}
+	}
+	return s.Keyed || s.ACLs != ""
+}
+
+// security returns the Security of the brokers that have any, or nil.
+func (t Tree) security() (brokers map[int32]Security) {
+	for _, kv := range t.Keys {
+		if !strings.HasPrefix(kv.Key, t.Root.Brokers()) {
+			continue
+		}
+		if id, rec, err := t.Root.ParseBroker(kv); err == nil && securityOf(rec) != (Security{}) {
+			if brokers == nil {
+				brokers = map[int32]Security{}
+			}
+			brokers[id] = securityOf(rec)
+		}
+	}
+	return brokers
+}
+
+// compareDaemons finds the daemons that admit clients otherwise than the rest.
+func (c *checker) compareDaemons() {
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(c.brokers)), func(id int32) bool { return c.brokers[id].rec.Host == "" })
+	if len(ids) > 1 {
+		c.compareACLModes(ids)
+		c.compareListeners(ids)
+	}
+}
+
+func (c *checker) compareACLModes(ids []int32) {
+	mode := func(id int32) string { return cmp.Or(c.brokers[id].rec.ACLs, access.ModeOff) }
+	strictness := map[string]int{access.ModeLog: 1, access.ModeEnforce: 2}
+	strictest := slices.MaxFunc(ids, func(a, b int32) int { return strictness[mode(a)] - strictness[mode(b)] })
+	for _, id := range ids {
+		if mode(id) != mode(strictest) {
+			c.find(CodeACLsDiffer, c.brokers[id].kv, fmt.Sprintf("broker %d has --acls %s, but broker %d has %s", id, mode(id), strictest, mode(strictest)))
+		}
+	}
+}
+
+func (c *checker) compareListeners(ids []int32) {
+	first := map[string]int32{} // the lowest broker with each listener
+	for _, id := range slices.Backward(ids) {
+		for name := range c.brokers[id].rec.Listeners.All() {
+			first[name] = id
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(first)) {
+		protocol := c.brokers[first[name]].rec.Listeners.All()[name].Protocol
+		for _, id := range ids {
+			b := c.brokers[id]
+			switch l, ok := b.rec.Listeners.All()[name]; {
+			case !ok:
+				c.find(CodeListenerMissing, b.kv, fmt.Sprintf("broker %d lacks listener %s, which broker %d has", id, name, first[name]))
+			case l.Protocol != protocol:
+				c.find(CodeListenerMissing, b.kv, fmt.Sprintf("listener %s is %s on broker %d, but %s on broker %d", name, l.Protocol, id, protocol, first[name]))
+			}
+		}
+	}
+}
+
+// checkAccess returns the findings about users, ACLs and the cluster key, if a daemon uses them.
+// open says that etcd has admitted the doctor without credentials.
+func (d *Doctor) checkAccess(ctx context.Context, brokers map[int32]Security, open bool) (found []Finding, _ error) {
+	if !slices.ContainsFunc(slices.Collect(maps.Values(brokers)), Security.usesRecords) {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
+	defer cancel()
+	table, err := access.Load(ctx, d.Store, d.Root)
+	if errors.Is(err, registry.ErrPermission) { // a role may lack these keys on purpose
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if open {
+		found = append(found, newFinding(CodeRegistryOpen, registry.Location{Path: "/"}, "etcd serves its keys without a password or client certificate"))
+	}
+	for _, bad := range table.Damages(access.Prefix(d.Root)) {
+		found = append(found, newFinding(CodeUnreadableAccess, d.Root.Locate(bad.Key), fmt.Sprintf("%v; to remove it, run: %s", bad.Err, bad.Remedy)))
+	}
+	return found, nil
+}
+
+func (c Code) explainAccess() Explanation {
+	switch c {
+	case CodeACLsDiffer:
+		return Explanation{Error, "a daemon checks rights less strictly than another, so clients can do through it what the other would refuse or log",
+			"restart it with the same --acls as the others; upgrade it first if it does not know the flag"}
+	case CodeUnreadableAccess:
+		return Explanation{Error, "a user, an ACL or the cluster key cannot be parsed; such an ACL may be a deny, so --acls enforce refuses everybody but super users",
+			"if a newer Muster wrote the record, upgrade; otherwise create any deny that it stood for, run the command that the doctor names, and create the user or the allow again"}
+	case CodeListenerMissing:
+		return Explanation{Warning, "a daemon lacks a listener, or gives it another protocol, so that listener's clients cannot reach the daemon's partitions and groups",
+			"restart it with a --listener of the same name and protocol as the others"}
+	case CodeCertificateExpiring:
+		return Explanation{Warning, "a certificate of a TLS listener expires soon or has expired; clients refuse an expired one when they next connect",
+			"replace the files of --tls-cert and --tls-key; the daemon reads them again by itself, and logs why if it cannot"}
+	case CodeRegistryOpen:
+		return Explanation{Warning, "the daemons restrict their clients, but whoever reaches etcd, such as any user of its machine, can become a super user",
+			"start the embedded etcd with https addresses, --etcd-cacert, --etcd-cert and --etcd-key; have an external etcd demand client certificates or passwords"}
+	default:
+		return c.explainStorage()
+	}
+}
