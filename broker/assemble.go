@@ -107,9 +107,10 @@ func (d *Daemon) newWireServer() *wire.Server {
 	hooks.OnConnect = func(remote string) { count(remote); d.offsets.Connected() }
 	srv := wire.New(wire.Options{Logger: d.log, Hooks: hooks, MaxConnections: connections,
 		MaxRequestMemory: requestMemory(memoryLimit())})
+	listen, advertise := d.listenerLists()
 	topics := &admin.Service{
 		DefaultPartitions: cfg.NumPartitions, TopicDefaults: cfg.TopicConfig,
-		Settings: cfg.kafkaSettings(d.listener.Addr().String(), d.Address(), d.logs.Usage().Path),
+		Settings: cfg.kafkaSettings(listen, advertise, d.logs.Usage().Path),
 		Store:    d.store, Root: cfg.Root, Cluster: d.state, Offsets: d.host, Groups: d.groupSettings,
 		CheckSession: d.registration.CheckSession, CheckCapacity: d.logs.CheckCapacity, DiskUsage: d.logs.Usage, Logger: d.log,
 	}

@@ -40,7 +40,7 @@ func (c *Config) securitySettings() []Setting {
 			Help: "`NAME=PROTOCOL://HOST:PORT` of one more port for Kafka clients; PROTOCOL is PLAINTEXT, SSL, MTLS, SASL_PLAINTEXT or SASL_SSL"},
 		{Flag: "listener-advertise", field: &c.ListenerAdvertise, Default: []string(nil), Repeated: true, DefaultText: "the --listener address",
 			Help: "`NAME=HOST:PORT` at which clients reach a listener; required if it listens on a wildcard"},
-		{Flag: "listen-allow", field: &c.ListenAllow, Default: []netip.Prefix(nil), DefaultText: "everybody",
+		{Flag: "listen-allow", field: &c.ListenAllow, Default: []netip.Prefix(nil), DefaultText: "all networks",
 			Help: "`NETWORK,…` from which Kafka clients may connect without a password or a certificate, besides loopback"},
 		{Flag: "tls-cert", field: &c.TLSCert, Default: "", Help: "PEM `FILE` with the certificate chain of the listeners that use TLS"},
 		{Flag: "tls-key", field: &c.TLSKey, Default: "", Help: "PEM `FILE` with the key of --tls-cert"},
@@ -96,6 +96,11 @@ func parseListener(text string, advertised map[string]string) (l *listener, err 
 	at := m[3]
 	if strings.LastIndex(at, ":") == 0 { // Kafka's way to write the wildcard
 		at = "0.0.0.0" + at
+	}
+	for flag, text := range map[string]string{"--listener": at, "--listener-advertise": advertised[l.name]} {
+		if _, port, _ := parseAddress(text, -1); port < 0 { // the default port is that of --listen
+			return nil, fmt.Errorf("%s %s=%s: no port", flag, m[1], text)
+		}
 	}
 	l.listen, l.advertise, err = parseAddresses("--listener "+m[1]+"=", at, "--listener-advertise "+m[1]+"=", advertised[l.name])
 	return l, err

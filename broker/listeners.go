@@ -93,6 +93,17 @@ func (d *Daemon) allListeners() listeners {
 	return append(listeners{{protocol: protocolPlain, advertise: d.advertise, socket: d.listener}}, d.listeners...)
 }
 
+// listenerLists returns the addresses of --listen, each followed by those of the other listeners in
+// Kafka's syntax.
+func (d *Daemon) listenerLists() (listen, advertise string) {
+	listen, advertise = d.listener.Addr().String(), d.Address()
+	for _, l := range d.listeners {
+		listen += "," + l.name + "://" + l.socket.Addr().String()
+		advertise += "," + l.name + "://" + d.ListenerAddress(l.name)
+	}
+	return listen, advertise
+}
+
 // brokerRecord returns what the daemon's record says about its ports.
 func (d *Daemon) brokerRecord() registry.BrokerRecord {
 	rec := registry.BrokerRecord{Keyed: d.cfg.keyed()}

@@ -30,7 +30,7 @@ func TestGeneratedRequests(t *testing.T) {
 // Package membership writes the table of members.
 func TestGeneratedMetrics(t *testing.T) {
 	const page = "reference/metrics.md"
-	scrape := scrapeOfAllMetrics(t) + scrapeOfKafkaMetrics(t)
+	scrape := scrapeOfAllMetrics(t) + scrapeOfKafkaMetrics(t) + scrapeOfSecurityMetrics(t)
 	metrics := metricRows(scrape)
 	// A metric belongs to the first section that matches its name.
 	for _, section := range []struct{ name, pattern string }{
@@ -39,6 +39,7 @@ func TestGeneratedMetrics(t *testing.T) {
 		{"calls", `store_`},
 		{"groups", `group|offsets_memory`},
 		{"kafka clients", `wire_`},
+		{"security", `logins_|acl_|access_|tls_`},
 		{"zookeeper", `zookeeper_`},
 		{"in front of kafka", `kafka_`},
 		{"vigil", `vigil_`},

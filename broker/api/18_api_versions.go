@@ -50,6 +50,9 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 		k.ApiKey, k.MinVersion, k.MaxVersion = v.Key, v.Min, v.Max
 		resp.ApiKeys = append(resp.ApiKeys, k)
 	}
+	if r.BeforeLogin {
+		return wire.Ready(resp)
+	}
 	if group, asked := watch.Asked(&req.UnknownTags); asked && h.opts.Observer != nil && h.rightsOf(r).needOverview() == nil {
 		return func(ctx context.Context) (_ kmsg.Response, err error) {
 			h.opts.Guard.Do(contain.Observer, func() { err = watch.Tell(ctx, h.opts.Observer, group, &resp.UnknownTags) })

@@ -69,6 +69,9 @@ type Request struct {
 
 	// Client is whose rights apply.
 	Client access.Client
+	// BeforeLogin marks an ApiVersions request from an unknown client, which must learn and change
+	// nothing else. After the login the Handler gets the request again, and its Answer is dropped.
+	BeforeLogin bool
 	// Listener is the name of the listener that the client came through; empty with Server.Serve.
 	Listener string
 
@@ -173,6 +176,7 @@ type conn struct {
 	software string
 	client   access.Client
 	loggedIn bool
+	greeting *Request // the latest ApiVersions before the login
 	session  session
 
 	mu        sync.Mutex

@@ -34,11 +34,23 @@ func (c *conn) loginWithSASL(in io.Reader) error {
 		}
 		reply, err := answer(frame)
 		_, unsent := c.writeBytes(reply, false)
-		if err := cmp.Or(err, unsent); err != nil || c.loggedIn {
+		if err := cmp.Or(err, unsent); err != nil {
 			return err
+		}
+		if c.loggedIn {
+			c.repeatGreeting()
+			return nil
 		}
 	}
 	return fmt.Errorf("the client has not logged in within %d requests", maxLoginFrames)
+}
+
+// repeatGreeting lets the Handler of ApiVersions record the client's software.
+func (c *conn) repeatGreeting() {
+	if r := c.greeting; r != nil {
+		c.greeting, r.BeforeLogin, r.Client = nil, false, c.client
+		c.srv.table.entries[keyApiVersions].handler(c.ctx, r)
+	}
 }
 
 func (c *conn) readLoginFrame(in io.Reader) ([]byte, error) {
@@ -83,7 +95,8 @@ func (c *conn) answerLoginRequest(frame []byte) (reply []byte, err error) {
 	if versions, ok := req.(*kmsg.ApiVersionsRequest); ok && c.session.exchange == nil {
 		versions.UnknownTags = kmsg.Tags{} // they ask for what needs rights
 		c.noteSoftware(versions)
-		resp, err = handler(c.ctx, &Request{Body: req, ClientID: h.clientID, Remote: c.remote, Received: time.Now(), Draining: c.srv.draining})(c.ctx)
+		c.greeting = &Request{Body: req, ClientID: h.clientID, Remote: c.remote, Received: time.Now(), BeforeLogin: true}
+		resp, err = handler(c.ctx, c.greeting)(c.ctx)
 	} else {
 		resp, err = c.stepSASL(req)
 	}

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -84,6 +85,11 @@ func ParseACL(kv registry.KV) (Entry, error) {
 	var rec aclRecord
 	if err := decode(kv.Value, &rec, &rec.Version); err != nil {
 		return Entry{}, err
+	}
+	strict := json.NewDecoder(bytes.NewReader(kv.Value))
+	strict.DisallowUnknownFields()
+	if strict.Decode(&rec) != nil {
+		return Entry{}, errors.New("an unknown field, which might restrict the ACL")
 	}
 	network, _ := ParseNetwork(rec.Host)
 	return Entry{kv.Key, rec.ACL, network}, rec.Validate()

@@ -30,7 +30,7 @@ type audit struct {
 
 func newAudit(r prometheus.Registerer) audit {
 	return audit{
-		logins:   metric.Counters(r, "logins_total", "Logins by listener and result: ok, failed, expired, timeout, evicted or not_allowed.", "listener", "result"),
+		logins:   metric.Counters(r, "logins_total", "Logins with a password, a certificate or the cluster key, and connections refused before one.", "listener", "result"),
 		denials:  metric.Counters(r, "acl_denials_total", "Operations that the ACLs refuse, or with --acls log would refuse.", "operation", "resource_type"),
 		loginLog: newSampler(), denialLog: newSampler(),
 	}
