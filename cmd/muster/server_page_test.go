@@ -19,6 +19,7 @@ func TestGeneratedSettings(t *testing.T) {
 	// A flag belongs to the first section that matches its name.
 	for _, section := range []struct{ name, pattern string }{
 		{"zookeeper", `^zookeeper-`},
+		{"security", `^(listener|listen-allow|tls-|acls|connections-)`},
 		{"kafka", `^kafka`},
 		{"embedded etcd", `^(etcd-(name|listen|advertise|initial)|insecure)`},
 		{"registry", `^(etcd-|registry-|session-)`},
