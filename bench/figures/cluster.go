@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// cluster is three daemons with embedded etcd and default settings.
+// cluster is three daemons with embedded etcd.
 type cluster struct {
 	b       *bench
 	daemons []*daemon
@@ -22,7 +22,17 @@ type cluster struct {
 
 // withCluster runs f on a new cluster that has commitTopic. A daemon that was restarted
 // coordinates nothing for its first 30 s, so a new cluster is the quicker way to the next fault.
-func (b *bench) withCluster(ctx context.Context, f func(context.Context, *cluster) error) (err error) {
+func (b *bench) withCluster(ctx context.Context, f func(context.Context, *cluster) error) error {
+	return b.withEmptyCluster(ctx, nil, func(ctx context.Context, c *cluster) error {
+		if err := c.createTopics(ctx); err != nil {
+			return err
+		}
+		return f(ctx, c)
+	})
+}
+
+// withEmptyCluster runs f on a new cluster whose daemons have these flags.
+func (b *bench) withEmptyCluster(ctx context.Context, flags []string, f func(context.Context, *cluster) error) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	dir, err := os.MkdirTemp(b.dir, "cluster-")
@@ -41,16 +51,13 @@ func (b *bench) withCluster(ctx context.Context, f func(context.Context, *cluste
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 	}()
-	if err := c.start(ctx, dir); err != nil {
-		return err
-	}
-	if err := c.createTopics(ctx); err != nil {
+	if err := c.start(ctx, dir, flags); err != nil {
 		return err
 	}
 	return f(ctx, c)
 }
 
-func (c *cluster) start(ctx context.Context, dir string) error {
+func (c *cluster) start(ctx context.Context, dir string, flags []string) error {
 	all := []*ports{{}, {}, {}}
 	if err := findPorts(all...); err != nil {
 		return err
@@ -61,7 +68,7 @@ func (c *cluster) start(ctx context.Context, dir string) error {
 	}
 	for i, p := range all {
 		id := strconv.Itoa(i + 1)
-		d, err := c.b.launchDaemon(filepath.Join(dir, id), *p, "--broker-id", id, "--etcd-initial-cluster", strings.Join(peers, ","))
+		d, err := c.b.launchDaemon(filepath.Join(dir, id), *p, append([]string{"--broker-id", id, "--etcd-initial-cluster", strings.Join(peers, ",")}, flags...)...)
 		if err != nil {
 			return err
 		}

@@ -179,7 +179,8 @@ func (b *bench) startKafka44(ctx context.Context, partitions int, synced bool, m
 	return p, err
 }
 
-// startBroker44 runs a broker of Kafka 4.4. Without a controller it is its own.
+// startBroker44 runs a broker of Kafka 4.4. Without a controller it is its own. Listeners among
+// the lines of more are added to the usual ones.
 func (b *bench) startBroker44(ctx context.Context, id int, controller *peer, more ...string) (*peer, error) {
 	jars, err := b.jars(ctx, "kafka-4.4")
 	if err != nil {
@@ -193,6 +194,11 @@ func (b *bench) startBroker44(ctx context.Context, id int, controller *peer, mor
 	roles, listeners, quorum := "broker,controller", "PLAINTEXT://"+p.address+",CONTROLLER://"+p.controller, "--standalone"
 	if controller != nil {
 		roles, listeners, quorum, p.controller = "broker", "PLAINTEXT://"+p.address, "--no-initial-controllers", controller.controller
+	}
+	for _, line := range more {
+		if added, ok := strings.CutPrefix(line, "listeners="); ok {
+			listeners += "," + added
+		}
 	}
 	lines := append(more, "process.roles="+roles, fmt.Sprintf("node.id=%d", id), "controller.quorum.bootstrap.servers="+p.controller,
 		"listeners="+listeners, "controller.listener.names=CONTROLLER", "offsets.topic.replication.factor=1")

@@ -4,11 +4,14 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net"
 	"runtime"
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // load is what commits offsets: a number of connections, each of which has one commit under
@@ -27,6 +30,7 @@ type load struct {
 	prefix      string
 	members     []*member // by group; nil commits without members
 	zookeeper   int32     // zkSetData or zkGetData, in place of OffsetCommit
+	produce     bool      // Produce of one record, in place of OffsetCommit
 }
 
 // loaded is what came of a load.
@@ -87,6 +91,23 @@ func (l *load) request(c *loadConn, m *member, first int) {
 	}
 	binary.BigEndian.PutUint32(b, uint32(len(b)-4))
 	c.frame, c.answer = b, make([]byte, at)
+}
+
+// produceRequest makes the frame of a Produce with acks=1 and one record of 100 bytes.
+func (l *load) produceRequest(c *loadConn, n int) {
+	record := kmsg.Record{Value: make([]byte, 100)}
+	record.Length = int32(len(record.AppendTo(nil)) - 1) // a length of 0 takes a byte
+	now := time.Now().UnixMilli()
+	batch := kmsg.RecordBatch{Magic: 2, FirstTimestamp: now, MaxTimestamp: now, ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1,
+		NumRecords: 1, Records: record.AppendTo(nil)}
+	const beforeLength, beforeChecksum = 12, 21
+	encoded := batch.AppendTo(nil)
+	batch.Length, batch.CRC = int32(len(encoded)-beforeLength), int32(crc32.Checksum(encoded[beforeChecksum:], crc32.MakeTable(crc32.Castagnoli)))
+	c.frame = appendFrame(nil, &kmsg.ProduceRequest{Version: 3, Acks: 1, TimeoutMillis: int32(loadStall.Milliseconds()),
+		Topics: []kmsg.ProduceRequestTopic{{Topic: l.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: int32(n % l.of), Records: batch.AppendTo(nil)}}}}})
+	// The answer is that of a commit, followed by offset, timestamp and throttle time.
+	at := 4 + 4 + 4 + 2 + len(l.topic) + 4 + 4
+	c.codes, c.answer = []int{at}, make([]byte, at+2+8+8+4)
 }
 
 // send sends the next commit. Frames are smaller than a socket's buffer, which is
@@ -152,6 +173,8 @@ func (l *load) dial(n int) (*loadConn, error) {
 	switch {
 	case l.zookeeper != 0:
 		err = l.zooKeeperRequest(c, nc, n)
+	case l.produce:
+		l.produceRequest(c, n)
 	case l.members != nil:
 		l.request(c, l.members[n%l.groups], n)
 	default:

@@ -29,6 +29,9 @@
 //	topics.go      the topics of both servers for that
 //	behind.go      a daemon with --kafka beside direct clients: throughput
 //	behind_clients.go  producers that wait, many readers, and the death of a leader
+//	security.go    what 10,000 ACLs cost, and how soon a revocation holds
+//	security_tls.go  records over TLS beside Kafka 4.4
+//	security_login.go  logins among silent connections
 //	compare.go     what a comparison is, and how it is printed
 //	load.go        who commits: raw sockets, frames that are prepared
 //	kafka.go       the real Kafka 0.8.2.2 and 4.4, to compare with
@@ -106,6 +109,7 @@ var sections = []part{
 	{"produce", (*bench).measureProduce},
 	{"fetch", (*bench).measureFetch},
 	{"behind", (*bench).measureBehind},
+	{"security", (*bench).measureSecurity},
 }
 
 // The children ask the kernel to be killed when the thread that started them
@@ -124,13 +128,13 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range slices.Concat(groupParts, coordinatorParts, behindParts) {
+	for _, p := range slices.Concat(groupParts, coordinatorParts, behindParts, securityParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, ladder (3 at most), produce, fetch and behind")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, ladder (3 at most), produce, fetch, behind and security")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
@@ -138,11 +142,11 @@ func parseFlags() (o options, err error) {
 	flag.IntVar(&o.joins, "joins", 10, "how many of the groups on a connection join at the same time")
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
-	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, produce and fetch, and run behind; needs java, and mvn to download the jars once")
+	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, produce, fetch and security, and run behind; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
-	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch and behind is counted")
+	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, behind and the part tls is counted")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections groups, coordinators and behind, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections groups, coordinators, behind and security, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 40*time.Minute, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	flag.Parse()

@@ -68,11 +68,16 @@ type pairing struct {
 	muster, kafka string // flush.messages
 }
 
+var (
+	bothSynced = pairing{"acks=all, fsync : fsync", "all", flushDefault, flushEach}
+	bothCached = pairing{"acks=all, page cache : page cache", "all", flushNever, flushDefault}
+)
+
 var pairings = []pairing{
 	{"acks=1, page cache : page cache", "1", flushNever, flushDefault},
 	{"acks=1, fsync after it : page cache", "1", flushDefault, flushDefault}, // the defaults
-	{"acks=all, fsync : fsync", "all", flushDefault, flushEach},
-	{"acks=all, page cache : page cache", "all", flushNever, flushDefault},
+	bothSynced,
+	bothCached,
 	{"acks=all, fsync : page cache", "all", flushDefault, flushDefault}, // the defaults
 }
 
@@ -97,6 +102,9 @@ func (b *bench) move(ctx context.Context, s *store, topic string, t transfer, ve
 	long := time.Duration(b.seconds * float64(time.Second))
 	args := []string{filepath.Join(b.dir, "transfer"), "-broker", s.address, "-pid", strconv.Itoa(s.server.pid()), "-topic", topic,
 		"-partitions", strconv.Itoa(t.partitions), "-size", strconv.Itoa(t.size), "-acks", cmp.Or(t.acks, "all"), "-long", long.String(), fmt.Sprintf("-prepared=%t", t.prepared)}
+	if s.tls != nil {
+		args = append(args, "-broker", s.tls.address, "-cacert", s.tls.file)
+	}
 	text, err := b.capture(ctx, long+transferLimit, "transfer", append(append(args, more...), verb)...)
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", s.name, err)
@@ -131,7 +139,7 @@ func (b *bench) warmStores(ctx context.Context, stores []*store) error {
 
 // measureProduce writes records to both servers in turn, each run into a topic of its own.
 func (b *bench) measureProduce(ctx context.Context) error {
-	return b.withStores(ctx, "produce", func(stores []*store) error {
+	return b.withStores(ctx, "produce", nil, func(stores []*store) error {
 		// What a producer has, and what the server could take from one that costs nothing.
 		var failed []error
 		for _, t := range append(transfers(false), transfers(true)...) {
@@ -141,11 +149,11 @@ func (b *bench) measureProduce(ctx context.Context) error {
 	})
 }
 
-func (b *bench) withStores(ctx context.Context, dir string, f func([]*store) error) error {
+func (b *bench) withStores(ctx context.Context, dir string, cert *certificate, f func([]*store) error) error {
 	if _, err := b.goBuild(ctx, "bench", "./transfer"); err != nil {
 		return err
 	}
-	stores, stop, err := b.startStores(ctx, dir)
+	stores, stop, err := b.startStores(ctx, dir, cert)
 	if err != nil {
 		return err
 	}
@@ -215,7 +223,7 @@ func (b *bench) produceBoth(ctx context.Context, stores []*store, t transfer, p 
 		}
 		both = append(both, r)
 	}
-	b.comparison("produce", t.String()+", "+p.name).addTransfer(both)
+	b.addTransfer(stores, "produce", t.String()+", "+p.name, both)
 	return nil
 }
 
@@ -258,25 +266,30 @@ const stored = 500_000_000
 
 // measureFetch reads the same records of both servers in turn; they are in the page cache.
 func (b *bench) measureFetch(ctx context.Context) error {
-	return b.withStores(ctx, "fetch", func(stores []*store) error {
+	return b.withStores(ctx, "fetch", nil, func(stores []*store) error {
 		for _, t := range transfers(false) {
-			prepared := t
-			prepared.prepared = true
-			var chosen []transfer
-			for _, t := range []transfer{t, prepared} {
-				if b.wanted(t.String()) {
-					chosen = append(chosen, t)
-				}
-			}
-			if len(chosen) == 0 {
-				continue
-			}
-			if err := b.fetchAll(ctx, stores, chosen); err != nil {
+			if err := b.fetchWanted(ctx, stores, t); err != nil {
 				return fmt.Errorf("%s: %w", t, err)
 			}
 		}
 		return nil
 	})
+}
+
+// fetchWanted reads with the usual client and the prepared one, as far as -transfers has them.
+func (b *bench) fetchWanted(ctx context.Context, stores []*store, t transfer) error {
+	prepared := t
+	prepared.prepared = true
+	var chosen []transfer
+	for _, t := range []transfer{t, prepared} {
+		if b.wanted(t.String()) {
+			chosen = append(chosen, t)
+		}
+	}
+	if len(chosen) == 0 {
+		return nil
+	}
+	return b.fetchAll(ctx, stores, chosen)
 }
 
 // fetchAll reads the same topics with each client.
@@ -292,7 +305,7 @@ func (b *bench) fetchAll(ctx context.Context, stores []*store, clients []transfe
 					}
 					both = append(both, r)
 				}
-				b.comparison("fetch", t.String()).addTransfer(both)
+				b.addTransfer(stores, "fetch", t.String(), both)
 			}
 		}
 		return nil
@@ -318,9 +331,13 @@ const recordsMeasure = "1000 records/s"
 
 func (r transferred) thousands() float64 { return r.Records / r.Seconds / 1000 }
 
-func (c *comparison) addTransfer(both []transferred) {
+func (b *bench) addTransfer(stores []*store, section, name string, both []transferred) {
 	least, most := targetThroughput, targetTransferCPU
 	throughput, cpu := &judged{Target: &least, Least: true}, &judged{Target: &most}
+	if l := stores[0].tls; l != nil {
+		section, cpu = section+" over "+l.agreed, &judged{}
+	}
+	c := b.comparison(section, name)
 	c.addBoth("MB/s", throughput, both, func(r transferred) float64 { return r.Bytes / r.Seconds / 1e6 })
 	c.addBoth(recordsMeasure, nil, both, transferred.thousands)
 	c.addBoth("CPU s/GB", cpu, both, func(r transferred) float64 { return r.ServerCPU / r.Bytes * 1e9 })
