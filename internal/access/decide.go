@@ -3,7 +3,6 @@ package access
 import (
 	"net/netip"
 	"slices"
-	"strings"
 )
 
 // A Decision says whether a client may do something, and why.
@@ -27,23 +26,18 @@ func (t *Table) Decide(c Client, op Operation, r Resource) Decision {
 	return d
 }
 
-// DecideAny decides whether c may apply op to at least one resource of a type.
+// DecideAny decides whether c may apply op to at least one resource of a type. It names no ACL.
 func (t *Table) DecideAny(c Client, op Operation, kind ResourceType) Decision {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	d := t.identify(c)
-	for _, principal := range [...]string{d.Principal, Everybody} {
-		p := t.rules[subject{principal, kind}]
-		if p == nil || d.Super || d.Unreadable {
-			continue
-		}
-		for pattern := range p.entries {
-			if e := t.deciding(d.Principal, c.Address, op, Resource{kind, pattern.name}, pattern.prefixed); e != nil && !e.Deny {
-				d.ACL, d.Allowed = e, true
-				return d
-			}
-		}
+	if d.Super || d.Unreadable {
+		return d
 	}
+	allows := func(e *Entry) bool {
+		return !e.Deny && e.concerns(op, c.Address) && !t.deciding(d.Principal, c.Address, op, e.Resource, e.Prefixed).Deny
+	}
+	d.Allowed = t.rules[subject{d.Principal, kind}].contains(allows) || t.rules[subject{Everybody, kind}].contains(allows)
 	return d
 }
 
@@ -80,19 +74,16 @@ func (t *Table) deciding(principal string, from netip.Addr, op Operation, r Reso
 		}
 	}
 	for _, who := range [...]string{principal, Everybody} {
-		p := t.rules[subject{who, r.Type}]
-		if p == nil {
-			continue
-		}
-		if !prefix {
-			consider(p.entries[pattern{r.Name, false}])
-		}
-		for _, l := range p.prefixes {
-			if l.length <= len(r.Name) {
-				consider(p.entries[pattern{r.Name[:l.length], true}])
+		root := t.rules[subject{who, r.Type}]
+		for p := root; p != nil; p = p.towards(r.Name) {
+			if len(p.name) == len(r.Name) && !prefix {
+				consider(p.literal)
 			}
+			consider(p.prefixed)
 		}
-		consider(p.entries[pattern{Wildcard, false}])
+		for p := root; p != nil; p = p.towards(Wildcard) {
+			consider(p.literal)
+		}
 	}
 	return found
 }
@@ -102,51 +93,23 @@ type subject struct {
 	kind      ResourceType
 }
 
-type pattern struct {
-	name     string
-	prefixed bool
-}
-
-// patterns indexes the ACLs of one subject.
-type patterns struct {
-	entries  map[pattern][]*Entry // by key, so that all Tables name the same ACL for a decision
-	prefixes lengths
-}
-
 func (t *Table) addRule(e *Entry) {
-	s, at := subject{e.Principal, e.Type}, pattern{e.Name, e.Prefixed}
+	s := subject{e.Principal, e.Type}
 	if t.rules[s] == nil {
-		t.rules[s] = &patterns{entries: map[pattern][]*Entry{}}
+		t.rules[s] = new(patterns)
 	}
-	p := t.rules[s]
-	i, _ := slices.BinarySearchFunc(p.entries[at], e, func(a, b *Entry) int { return strings.Compare(a.Key, b.Key) })
-	p.entries[at] = slices.Insert(p.entries[at], i, e)
-	if e.Prefixed {
-		p.prefixes.add(len(e.Name), 1)
-	}
+	t.rules[s].insert(e)
 }
 
 func (t *Table) removeRule(e *Entry) {
 	s := subject{e.Principal, e.Type}
-	p := t.rules[s]
-	removeFrom(p.entries, pattern{e.Name, e.Prefixed}, e)
-	if e.Prefixed {
-		p.prefixes.add(len(e.Name), -1)
-	}
-	if len(p.entries) == 0 {
+	t.rules[s].remove(e)
+	if len(t.rules[s].children) == 0 {
 		delete(t.rules, s)
 	}
 }
 
-// removeFrom removes value from m[key], and the key with its last value.
-func removeFrom[K, V comparable](m map[K][]V, key K, value V) {
-	m[key] = slices.DeleteFunc(m[key], func(v V) bool { return v == value })
-	if len(m[key]) == 0 {
-		delete(m, key)
-	}
-}
-
-// lengths counts prefixes by length, shortest first, so that a lookup tries only lengths in use.
+// lengths counts networks by prefix length, shortest first, so that a lookup tries only lengths in use.
 type lengths []lengthCount
 
 type lengthCount struct{ length, count int }

@@ -101,7 +101,10 @@ func (t *Table) applyUser(e registry.Event) error {
 	principal := UserPrefix + userAt(t.root, e.Key)
 	old := t.users[principal]
 	for _, n := range old.Networks {
-		removeFrom(t.networks, n, principal)
+		t.networks[n] = slices.DeleteFunc(t.networks[n], func(p string) bool { return p == principal })
+		if len(t.networks[n]) == 0 {
+			delete(t.networks, n)
+		}
 		t.bits.add(n.Bits(), -1)
 	}
 	delete(t.users, principal)

@@ -59,13 +59,16 @@ func naive(acls map[ACL]bool, c Client, op Operation, r Resource) (allowed bool)
 }
 
 func TestTableAgreesWithANaiveModel(t *testing.T) {
-	names := []string{"a", "ab", "abc", "b", "*", "az", "abz", "abcz", "bz", "*z", "z"} // ACLs use the first five
+	used, names := []string{"a", "abc", "abd", "abcde", "b", "*", "*b"}, []string{"", "ab", "abcd", "z"}
+	for _, name := range used {
+		names = append(names, name, name+"z")
+	}
 	for seed := range uint64(100) {
 		r, table, acls := rand.New(rand.NewPCG(seed, 0)), NewTable(""), map[ACL]bool{}
 		var made []ACL
 		for range 100 {
 			a := ACL{pick(r, "User:a", "User:b", "User:*"), pick(r, "*", "10.0.0.1", "10.0.0.0/8", "fd00::1"), All + Operation(r.IntN(11)),
-				r.IntN(4) == 0, Resource{pick(r, TypeTopic, TypeGroup), pick(r, names[:5]...)}, r.IntN(2) == 0}
+				r.IntN(4) == 0, Resource{pick(r, TypeTopic, TypeGroup), pick(r, used...)}, r.IntN(2) == 0}
 			made, acls[a] = append(made, a), true
 			table.Apply(eventOf(a, false))
 			if gone := pick(r, made...); r.IntN(3) == 0 {
