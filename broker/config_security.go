@@ -38,8 +38,8 @@ func (c *Config) securitySettings() []Setting {
 	return []Setting{
 		{Flag: "listener", field: &c.Listeners, Default: []string(nil), Repeated: true,
 			Help: "`NAME=PROTOCOL://HOST:PORT` of one more port for Kafka clients; PROTOCOL is PLAINTEXT, SSL, MTLS, SASL_PLAINTEXT or SASL_SSL"},
-		{Flag: "listener-advertise", field: &c.ListenerAdvertise, Default: []string(nil), Repeated: true, DefaultText: "the --listener address",
-			Help: "`NAME=HOST:PORT` at which clients reach a listener; required if it listens on a wildcard"},
+		{Flag: "listener-advertise", field: &c.ListenerAdvertise, Default: []string(nil), Repeated: true, DefaultText: "the --listener address, with the host of --advertise for a wildcard",
+			Help: "`NAME=HOST:PORT` at which clients reach a listener"},
 		{Flag: "listen-allow", field: &c.ListenAllow, Default: []netip.Prefix(nil), DefaultText: "all networks",
 			Help: "`NETWORK,…` from which Kafka clients may connect without a password or a certificate, besides loopback"},
 		{Flag: "tls-cert", field: &c.TLSCert, Default: "", Help: "PEM `FILE` with the certificate chain of the listeners that use TLS"},
@@ -67,7 +67,7 @@ func (c *Config) parseListeners() (all listeners, err error) {
 		advertised[name] = at
 	}
 	for _, text := range c.Listeners {
-		l, err := parseListener(text, advertised)
+		l, err := c.parseListener(text, advertised)
 		if l != nil && all.named(l.name) != nil {
 			err = fmt.Errorf("--listener %s is given twice", l.name)
 		}
@@ -84,7 +84,7 @@ func (c *Config) parseListeners() (all listeners, err error) {
 	return all, nil
 }
 
-func parseListener(text string, advertised map[string]string) (l *listener, err error) {
+func (c *Config) parseListener(text string, advertised map[string]string) (l *listener, err error) {
 	m := listenerSyntax.FindStringSubmatch(text)
 	if m == nil {
 		return nil, fmt.Errorf("--listener %.80q: want NAME=PROTOCOL://HOST:PORT, such as apps=SASL_SSL://10.0.0.1:9093; a name has up to 64 letters, digits, - and _", text)
@@ -101,6 +101,11 @@ func parseListener(text string, advertised map[string]string) (l *listener, err 
 		if _, port, _ := parseAddress(text, -1); port < 0 { // the default port is that of --listen
 			return nil, fmt.Errorf("%s %s=%s: no port", flag, m[1], text)
 		}
+	}
+	if host, port, _ := ParseAddress(at); wildcard(host) && advertised[l.name] == "" && c.Advertise != "" {
+		l.listen = address{host, port}
+		l.advertise.host, _, err = ParseAddress(c.Advertise) // so that all nodes can share the setting
+		return l, err
 	}
 	l.listen, l.advertise, err = parseAddresses("--listener "+m[1]+"=", at, "--listener-advertise "+m[1]+"=", advertised[l.name])
 	return l, err

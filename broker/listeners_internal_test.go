@@ -38,3 +38,16 @@ func TestOpenPortIsWarnedOfOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestWildcardListenerTakesTheAdvertisedHost(t *testing.T) {
+	c := Config{Advertise: "node1:9092", Listeners: []string{"a=SSL://:1", "b=SSL://[::]:2", "c=SSL://10.0.0.1:3"}, ListenerAdvertise: []string{"B=outer:4"}}
+	all, err := c.parseListeners()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, want := range []address{{host: "node1"}, {"outer", 4}, {host: "10.0.0.1"}} {
+		if all[i].advertise != want || all[i].listen.port != int32(i+1) {
+			t.Errorf("got %+v, want it advertised at %v", all[i], want)
+		}
+	}
+}
