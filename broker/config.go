@@ -31,6 +31,9 @@ type Config struct {
 	// Advertise is --advertise, the address that the daemon gives to clients. Empty means Listen.
 	// It is required if Listen is a wildcard.
 	Advertise string
+	// InnerAddress is --inner-address, at which Muster's own processes try to reach Listen before
+	// they try Advertise. Empty derives it from Listen.
+	InnerAddress string
 
 	// Listeners is --listener: more ports for Kafka clients, each as NAME=PROTOCOL://HOST:PORT.
 	Listeners []string

@@ -38,6 +38,8 @@ func (c *Config) nodeSettings() []Setting {
 			Help: "`HOST:PORT` to listen on for Kafka clients"},
 		{Flag: "advertise", field: &c.Advertise, Default: "", DefaultText: "the --listen address",
 			Help: "`HOST:PORT` at which clients reach this daemon; required if --listen is a wildcard"},
+		{Flag: "inner-address", field: &c.InnerAddress, Default: "", DefaultText: "from the --listen address", validate: c.checkInnerAddress,
+			Help: "`HOST:PORT` at which the other daemons and Muster's commands reach --listen without passing --advertise"},
 		{Flag: "http", field: &c.HTTP, Default: "", DefaultText: "not served",
 			Help: "`HOST:PORT` of the web page, /metrics, /healthz and /readyz"},
 		{Flag: "http-page", field: &c.HTTPPage, Default: false,

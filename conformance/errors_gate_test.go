@@ -72,7 +72,7 @@ func (g *offsetGate) before(n *cluster) []string {
 			go g.relay(client, n.kafka)
 		}
 	}()
-	return []string{"--advertise", ln.Addr().String()}
+	return []string{"--advertise", ln.Addr().String(), "--inner-address", ln.Addr().String()}
 }
 
 // relay serves one connection.

@@ -22,6 +22,7 @@ type Probes struct {
 	// Kafka's group protocol.
 	Classic map[string]groupapi.Classic
 
+	advertised  map[int32]error          // why a broker that answers does not at its advertised address
 	disks       map[int32]diskState      // by broker
 	observed    map[string]*groups.Facts // by group; nil if no daemon tells
 	links       map[int32]*KafkaLink     // by broker

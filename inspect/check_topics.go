@@ -3,6 +3,7 @@ package inspect
 import (
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strconv"
 
@@ -25,6 +26,14 @@ func (c *checker) brokersAnswer() {
 		}
 		if silent {
 			c.suspect(CodeBrokerSilent, b.kv, fmt.Sprintf("broker %d at %s port %d does not answer: %s", id, b.rec.Host, b.rec.Port, why))
+		}
+		if err := c.probes.advertised[id]; err != nil {
+			f := c.suspect(CodeAdvertisedUnreachable, b.kv,
+				fmt.Sprintf("broker %d answers at its inner address %s, but from here not at %s, which clients are told: %v", id, b.rec.Inner, b.rec.Address(), err))
+			f.lease = 0 // the daemon lives, so the second look need not wait for its lease
+			if b.rec.Host == "localhost" || net.ParseIP(b.rec.Host).IsLoopback() {
+				f.Severity, f.suspicion = Notice, false // it is meant for one host, which need not be this one
+			}
 		}
 	}
 }

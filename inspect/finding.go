@@ -39,6 +39,7 @@ const (
 	CodeGroupInBothStores      Code = "group-in-both-stores"
 	CodeBrokerWithoutLease     Code = "broker-without-lease"
 	CodeBrokerSilent           Code = "broker-silent"
+	CodeAdvertisedUnreachable  Code = "advertised-unreachable"
 	CodeStateMissing           Code = "partition-state-missing"
 	CodeStateSurplus           Code = "partition-state-surplus"
 	CodeStateUnknownLeader     Code = "state-unknown-leader"
@@ -108,7 +109,7 @@ func Codes() []Code {
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
 		CodeUnreadableAccess, CodeACLsDiffer, CodeListenerMissing, CodeCertificateExpiring, CodeRegistryOpen,
 		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodePartitionStalled, CodeMemberWithoutTopic, CodeGroupTooCostly,
-		CodeKafkaTopicGone, CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
+		CodeAdvertisedUnreachable, CodeKafkaTopicGone, CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
 		CodeRebalanceStuck, CodeAssignmentFaulty, CodeMembersUnknown, CodeProtocolKeyStale, CodeProtocolKeyMissing,
 		CodeStoresDiffer, CodeResetNotObeyed, CodeDeletionUnfinished, CodeOffsetBeforeStart, CodeGroupInBothStores,
@@ -338,6 +339,9 @@ func (c Code) explainBroker() Explanation {
 	case CodeBrokerSilent:
 		return Explanation{Error, "a broker renews its lease but does not answer at its registered address",
 			"check that the address (--advertise) is reachable from here and that the daemon does not hang"}
+	case CodeAdvertisedUnreachable:
+		return Explanation{Warning, "a daemon works, but from here its advertised address does not lead to it; for a loopback address this is only a notice",
+			"try that address from a client's host; if it fails there too, check --advertise and the proxy or port mapping"}
 	case CodeStateUnknownLeader:
 		return Explanation{Error, "a partition's leader is not one of its replicas, so clients are sent to a broker without the data",
 			"repair it if the partition has one replica; otherwise correct the state by hand"}

@@ -75,6 +75,7 @@ func Network(ctx context.Context, q Questions) Probes {
 	work.Go(func() { p.Classic = askKafkaGroups(ctx, alive, q) })
 	work.Go(func() { p.kafka = askKafka(ctx, q.dialer, reaching, q.kafka) })
 	work.Go(func() { p.expiring = askCertificates(ctx, q.dialer, alive) })
+	work.Go(func() { p.advertised = askAdvertised(ctx, q.dialer, alive) })
 	var keys []registry.KV
 	for id := range alive {
 		keys = append(keys, q.brokerKeys[id])
@@ -83,6 +84,23 @@ func Network(ctx context.Context, q Questions) Probes {
 	p.Committed = askCommitted(ctx, q.dialer, alive, q.Groups)
 	work.Wait()
 	return p
+}
+
+// askAdvertised tries the advertised addresses of the brokers that may have answered at their inner ones.
+func askAdvertised(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord) map[int32]error {
+	errs := map[int32]error{}
+	var mu sync.Mutex
+	var work contain.Group
+	for id, rec := range alive {
+		work.Go(func() {
+			err := client.CheckAdvertised(ctx, d, rec.Address())
+			mu.Lock()
+			defer mu.Unlock()
+			errs[id] = err
+		})
+	}
+	work.Wait()
+	return errs
 }
 
 // askCommitted asks the coordinators what groups have in the topic.

@@ -121,7 +121,7 @@ func withLock[T any](ctx context.Context, t *Topic, f func(context.Context) (T, 
 }
 
 // Coordinator connects to the group's coordinator and returns its address. It retries until
-// ctx ends.
+// ctx ends, or a daemon denies it the group.
 func (t *Topic) Coordinator(ctx context.Context) (string, error) {
 	return withLock(ctx, t, t.channel.Connect)
 }
@@ -212,7 +212,7 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 		}
 		// Report the error. A consumer that took it for "nothing committed" would start at
 		// another offset, and skip or repeat records.
-		list[i] = Fetched{Position: Position{Offset: None}, Err: fmt.Errorf("offset of %s: %w", claims[i].Partition, err)}
+		list[i] = Fetched{Position: Position{Offset: None}, Err: fmt.Errorf("offset of %s: %w", claims[i].Partition, client.ExplainDenial(t.channel.Dialer, err))}
 	}
 	return nil
 }
@@ -249,7 +249,7 @@ func (t *Topic) Commit(ctx context.Context, commits []Commit) ([]Outcome, error)
 		case errors.Is(err, kerr.IllegalGeneration):
 			outcomes[i] = Outcome{Fenced: true, Now: Position{Offset: None}}
 		default:
-			outcomes[i] = Outcome{Now: Position{Offset: None}, Err: fmt.Errorf("commit %s: %w", c.Partition, err)}
+			outcomes[i] = Outcome{Now: Position{Offset: None}, Err: fmt.Errorf("commit %s: %w", c.Partition, client.ExplainDenial(t.channel.Dialer, err))}
 		}
 	}
 	return outcomes, nil

@@ -38,7 +38,7 @@ func listBrokers(c *cli.Context) error {
 		return err
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
-		list, bad, err := inspect.Brokers(ctx, cl.store, cl.root)
+		list, bad, err := inspect.BrokersWith(ctx, cl.dialer, cl.store, cl.root)
 		if err != nil {
 			return err
 		}
@@ -137,7 +137,7 @@ func describeBroker(c *cli.Context) error {
 		return err
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
-		list, bad, err := inspect.Brokers(ctx, cl.store, cl.root)
+		list, bad, err := inspect.BrokersWith(ctx, cl.dialer, cl.store, cl.root)
 		if err != nil {
 			return err
 		}

@@ -148,7 +148,13 @@ func withStore(c *cli.Context, f func(ctx context.Context, cl *client) error) er
 		return err
 	}
 	defer store.Close()
-	return f(c.Context, &client{store: store, root: root, log: log, dialer: kafkaclient.NewDialer(store, root)})
+	cl := &client{store: store, root: root, log: log, dialer: kafkaclient.NewDialer(store, root)}
+	err = f(c.Context, cl)
+	// A list that succeeds may also lack something, because daemons hide what they deny.
+	if kafkaclient.LacksKey(cl.dialer) && (err != nil || !runsLong(c)) {
+		notice(c, "%s; daemons refuse or hide the rest", kafkaclient.WithoutKey)
+	}
+	return err
 }
 
 // withTool is withClient for a command that asks and prints: bounded in time.

@@ -40,7 +40,7 @@ func doctor(c *cli.Context) error {
 		return err
 	}
 	return withClient(c, func(ctx context.Context, cl *client) error {
-		d := &inspect.Doctor{Store: cl.store, Root: cl.root, Ask: inspect.Network, Settle: c.Duration("settle"), CheckLimits: cl.store.CheckLimits,
+		d := &inspect.Doctor{Store: cl.store, Root: cl.root, Ask: inspect.NetworkWith(cl.dialer), Settle: c.Duration("settle"), CheckLimits: cl.store.CheckLimits,
 			Waiting: func(n int, wait time.Duration) {
 				fmt.Fprintf(c.App.ErrWriter, "%s; checking again in %s\n", safetext.Count(n, "possible problem"), wait.Round(time.Second))
 			}}

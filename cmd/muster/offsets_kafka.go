@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -51,7 +52,7 @@ func (cl *client) explainKafka(c *cli.Context, err error) error {
 	code, ok := errors.AsType[*kerr.Error](err)
 	ctx, cancel := context.WithTimeout(c.Context, callLimit) // the command may have used up its own time
 	defer cancel()
-	if !ok || c.IsSet("kafka") || !cl.inKafka(ctx) {
+	if !ok || c.IsSet("kafka") || kafkaclient.LacksKey(cl.dialer) || !cl.inKafka(ctx) {
 		return err
 	}
 	if code == kerr.GroupAuthorizationFailed || code == kerr.TopicAuthorizationFailed {

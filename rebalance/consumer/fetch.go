@@ -23,9 +23,10 @@ import (
 // remove say what to read, and take effect between two polls. The results for an earlier
 // ownership are thus handled before a later one begins.
 type fetcher struct {
-	d     *driver
-	ready chan struct{} // closed when client is set
-	wake  chan struct{} // holds a token when the loop should look at what is wanted
+	d      *driver
+	dialer client.Dialer
+	ready  chan struct{} // closed when client is set
+	wake   chan struct{} // holds a token when the loop should look at what is wanted
 
 	mu     sync.Mutex
 	client *kgo.Client
@@ -49,7 +50,8 @@ type source struct {
 const noEpoch = -1
 
 func newFetcher(d *driver) *fetcher {
-	return &fetcher{d: d, ready: make(chan struct{}), wake: make(chan struct{}, 1), want: map[topicNumber]source{}}
+	return &fetcher{d: d, dialer: client.NewDialer(d.c.cfg.Store, d.c.cfg.Root),
+		ready: make(chan struct{}), wake: make(chan struct{}, 1), want: map[topicNumber]source{}}
 }
 
 const (
@@ -85,8 +87,7 @@ func (f *fetcher) seed(addresses []string) {
 		}
 		return
 	}
-	dialer := client.NewDialer(f.d.c.cfg.Store, f.d.c.cfg.Root)
-	created, err := dialer.NewClient(addresses, append(rawfetch.Options(dialer, brokerSilence),
+	created, err := f.dialer.NewClient(addresses, append(rawfetch.Options(f.dialer, brokerSilence),
 		kgo.ClientID(clientID(f.d.c.cfg.Group)),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.FetchMaxWait(fetchMaxWait),
@@ -366,7 +367,7 @@ func (r *reading) dispatch(ctx context.Context, p kgo.FetchTopicPartition) {
 		r.restart(tn, s)
 	case time.Since(r.failed[tn]) > failureLogPause:
 		r.failed[tn] = time.Now()
-		r.f.d.log.Warn("fetch failed", "topic", p.Topic, "partition", s.o.Partition.Name(), "error", p.Err)
+		r.f.d.log.Warn("fetch failed", "topic", p.Topic, "partition", s.o.Partition.Name(), "error", client.ExplainDenial(r.f.dialer, p.Err))
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/rebalance/membership"
@@ -315,7 +316,7 @@ func (d *driver) listOffsets(ctx context.Context, list []*delivery, timestamps [
 		}
 		return out
 	}
-	client, err := d.fetch.brokers(ctx)
+	brokers, err := d.fetch.brokers(ctx)
 	if err != nil {
 		return fail(fmt.Errorf("no broker is registered: %w", err))
 	}
@@ -339,8 +340,15 @@ func (d *driver) listOffsets(ctx context.Context, list []*delivery, timestamps [
 		req.Topics = append(req.Topics, *t)
 	}
 	fail(errNoAnswer)
-	for _, shard := range client.RequestSharded(ctx, req) {
+	for _, shard := range brokers.RequestSharded(ctx, req) {
 		res, ok := shard.Resp.(*kmsg.ListOffsetsResponse)
+		if asked, is := shard.Req.(*kmsg.ListOffsetsRequest); is && errors.Is(shard.Err, kerr.TopicAuthorizationFailed) {
+			for _, t := range asked.Topics {
+				for _, p := range t.Partitions {
+					out[index[topicNumber{t.Topic, p.Partition}]].err = client.ExplainDenial(d.fetch.dialer, shard.Err)
+				}
+			}
+		}
 		if shard.Err != nil || !ok {
 			continue
 		}

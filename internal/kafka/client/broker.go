@@ -40,11 +40,12 @@ type Broker struct {
 	Node
 	link     *link
 	refusals *sync.Map // of the Cluster
+	daemon   bool      // Muster's, whose registered port never requires SASL
 }
 
 // Connect returns the broker n, once it has responded.
 func (c *Cluster) Connect(ctx context.Context, n Node) (*Broker, error) {
-	b := &Broker{n, c.linkTo(n.Address), &c.refusals}
+	b := &Broker{n, c.linkTo(n.Address), &c.refusals, c.Dialer.directory != nil}
 	select {
 	case <-b.link.ready:
 	case <-b.link.ctx.Done():
@@ -186,7 +187,7 @@ func (b *Broker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 	}
 	if errors.Is(err, errSilent) {
 		b.link.fail(err)
-	} else if errors.Is(err, io.EOF) && b.Supports(kmsg.SASLHandshake, 0) {
+	} else if errors.Is(err, io.EOF) && !b.daemon && b.Supports(kmsg.SASLHandshake, 0) {
 		err = fmt.Errorf("it closed the connection, and may require SASL: %w", err)
 	}
 	if err != nil {

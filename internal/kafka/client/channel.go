@@ -66,7 +66,7 @@ func (c *Channel) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 }
 
 // Connect returns the address of the coordinator. If there is no connection, it tries to
-// make one until ctx is done.
+// make one until ctx is done, or it is denied the group.
 func (c *Channel) Connect(ctx context.Context) (address string, err error) {
 	for c.conn == nil {
 		if address, err = c.findCoordinator(ctx); err == nil {
@@ -75,6 +75,9 @@ func (c *Channel) Connect(ctx context.Context) (address string, err error) {
 		if err == nil {
 			c.Logger.Debug("connected to the offset coordinator", "group", c.Group, "address", address)
 			break
+		}
+		if errors.Is(err, kerr.GroupAuthorizationFailed) {
+			return "", fmt.Errorf("look up the offset coordinator of group %s: %w", c.Group, ExplainDenial(c.Dialer, err))
 		}
 		if ctx.Err() == nil {
 			c.Logger.Debug("no offset coordinator, looking again", "group", c.Group, "error", err)

@@ -57,12 +57,15 @@ func (d Dialer) dialDaemon(ctx context.Context, network, address string) (net.Co
 		if !errors.Is(err, errGreeting) {
 			return nil, err
 		}
-		otherKey := errors.Is(err, access.ErrWrongKey) || errors.Is(err, errNoKey)
-		again := ctx.Err() == nil && (retries == 0 || otherKey && retries < keyRetries)
+		again := ctx.Err() == nil && (retries == 0 || keysDiffer(err) && retries < keyRetries)
 		if !again || !pause.Sleep(ctx, time.Duration(retries)*keyPause) {
 			return nil, &net.OpError{Op: "dial", Net: network, Err: err} // franz-go retries by this type
 		}
 	}
+}
+
+func keysDiffer(err error) bool {
+	return errors.Is(err, access.ErrWrongKey) || errors.Is(err, errNoKey)
 }
 
 // follow makes one attempt to reach the daemon that advertises address.

@@ -83,11 +83,11 @@ func (d *directory) route(address string) (r route) {
 	return r
 }
 
-// setPath notes which address has reached the daemon.
+// setPath notes which address has reached the daemon. A failure counts only for its registration.
 func (d *directory) setPath(r route, p path) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if b := d.daemons[r.id]; b.inner == r.inner {
+	if b := d.daemons[r.id]; b.inner == r.inner && (p == byInner || b.revision == r.revision) {
 		b.path = p
 		d.daemons[r.id] = b
 	}

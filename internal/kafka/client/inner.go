@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -109,7 +110,7 @@ func awaitEither(inner, outer *attempt, lag time.Duration) {
 // inner has succeeded.
 //
 // Callers take a refused connection for the daemon's end. So the error wraps the inner address's
-// only if that has worked before, or if the daemon may be there and merely slow.
+// only if that has worked before, or if the daemon may be there: it is slow, or has just changed.
 func (d *directory) choose(r route, inner, outer *attempt) (net.Conn, error) {
 	slow := errors.Is(inner.err, errGreeting) && (errors.Is(inner.err, context.DeadlineExceeded) || errors.Is(inner.err, os.ErrDeadlineExceeded))
 	switch {
@@ -120,12 +121,13 @@ func (d *directory) choose(r route, inner, outer *attempt) (net.Conn, error) {
 		d.setPath(r, byInner)
 		return inner.conn, nil
 	case outer.err == nil:
-		if r.path != byInner || !errors.Is(inner.err, context.Canceled) {
+		passing := errors.Is(inner.err, context.Canceled) || errors.Is(inner.err, errGreeting) && !errors.Is(inner.err, errOtherDaemon)
+		if r.path != byInner || !passing {
 			d.setPath(r, byAdvertised)
 		}
 		return outer.conn, nil
-	case r.path == byInner || slow || errors.Is(inner.err, errOutdated):
-		return nil, fmt.Errorf("at its inner address: %w", inner.err)
+	case r.path == byInner || slow || errors.Is(inner.err, errOutdated) || r.path == untried && keysDiffer(inner.err):
+		return nil, fmt.Errorf("%v (and at its inner address: %w)", outer.err, inner.err)
 	}
 	return nil, fmt.Errorf("%w (and at its inner address: %v)", outer.err, inner.err)
 }
@@ -141,7 +143,7 @@ func (d Dialer) dialVerified(ctx context.Context, network string, r route, targe
 	if err != nil {
 		return nil, err
 	}
-	if err := verify(ctx, nc, r); err != nil {
+	if err := verify(ctx, nc, r, target); err != nil {
 		nc.Close()
 		return nil, fmt.Errorf("%w: %w", errGreeting, err)
 	}
@@ -149,21 +151,38 @@ func (d Dialer) dialVerified(ctx context.Context, network string, r route, targe
 }
 
 // verify checks who answers on nc. Every daemon with an inner address serves ApiVersions 5.
-func verify(ctx context.Context, nc net.Conn, r route) error {
+func verify(ctx context.Context, nc net.Conn, r route, target string) error {
 	req := &kmsg.ApiVersionsRequest{Version: 5, ClientSoftwareName: "muster", ClientSoftwareVersion: "unknown", ClusterID: &r.clusterID, NodeID: r.id}
-	res, err := newConn(nc, r.address).roundTrip(ctx, req, dialLimit)
+	res, err := newConn(nc, target).roundTrip(ctx, whoRequest{req}, dialLimit)
 	if err != nil {
 		return err
 	}
-	switch code := res.(*kmsg.ApiVersionsResponse).ErrorCode; {
+	switch code := res.(*whoResponse).ErrorCode; {
 	case code == kerr.RebootstrapRequired.Code:
 		return errOtherDaemon
-	case code != 0:
+	case code != 0 && target == r.inner: // a proxy at the other address may not know this version
 		return kerr.ErrorForCode(code)
 	case ctx.Err() != nil: // roundTrip may have spoiled nc
 		return ctx.Err()
 	}
 	return nc.SetDeadline(time.Time{})
+}
+
+// whoRequest reads only the error code of its response, whose rest has version 0 after a refusal of
+// the version. The header has no tagged fields in any version.
+type (
+	whoRequest  struct{ *kmsg.ApiVersionsRequest }
+	whoResponse struct{ kmsg.ApiVersionsResponse }
+)
+
+func (whoRequest) ResponseKind() kmsg.Response { return &whoResponse{} }
+
+func (*whoResponse) IsFlexible() bool { return false }
+
+func (w *whoResponse) ReadFrom(body []byte) error {
+	r := kbin.Reader{Src: body}
+	w.ErrorCode = r.Int16()
+	return r.Complete()
 }
 
 // CheckAdvertised returns why the advertised address of a daemon does not lead to it from here. It
