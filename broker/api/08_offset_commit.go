@@ -77,7 +77,7 @@ type commitList struct {
 
 func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.OffsetCommitRequest)
-	c, err := h.listCommits(r, req, senderOf(r, req))
+	c, err := h.listCommits(r, req, senderOf(h.rightsOf(r), r, req))
 	if err != nil {
 		return wire.Fail(fmt.Errorf("offset commit: %w", err))
 	}

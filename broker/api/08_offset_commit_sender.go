@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -33,8 +34,8 @@ func (s *Sender) Forward(tags *kmsg.Tags) {
 	tags.Set(private.TagOrigin, append(binary.BigEndian.AppendUint64(nil, uint64(s.Connected.UnixNano())), s.Client...))
 }
 
-// senderOf returns nil for a request without a connection.
-func senderOf(r *wire.Request, req *kmsg.OffsetCommitRequest) *Sender {
+// senderOf returns nil for a request without a connection. Only a daemon may speak for another client.
+func senderOf(may rights, r *wire.Request, req *kmsg.OffsetCommitRequest) *Sender {
 	if r.Connected.IsZero() {
 		return nil
 	}
@@ -43,7 +44,7 @@ func senderOf(r *wire.Request, req *kmsg.OffsetCommitRequest) *Sender {
 		s.Client = clientHost(r.Remote) + " " + r.ClientID
 	}
 	req.UnknownTags.Each(func(tag uint32, value []byte) {
-		if tag != private.TagOrigin || len(value) < 8 {
+		if tag != private.TagOrigin || len(value) < 8 || !may.gets(access.ClusterAction, access.Cluster()) {
 			return
 		}
 		s.Origin = &Sender{Client: string(value[8:]), Connected: time.Unix(0, int64(binary.BigEndian.Uint64(value)))}

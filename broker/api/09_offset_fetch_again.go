@@ -1,8 +1,6 @@
 package api
 
 import (
-	"strings"
-
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -25,7 +23,7 @@ const offsetStored = -1000
 // error first, except sarama, which would stay with a former coordinator.
 func needsUnstable(r *wire.Request, req *kmsg.OffsetFetchRequest) bool {
 	return req.Version >= offsetFetchStable &&
-		(group.IsLibrdkafka(r.Software) || req.RequireStable && !strings.HasPrefix(r.Software, "sarama"))
+		(group.IsLibrdkafka(r.Software) || req.RequireStable && !isSarama(r))
 }
 
 // askAgain marks all partitions of a group as unstable if its client needs that to retry after
