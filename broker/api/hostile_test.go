@@ -69,7 +69,7 @@ func (a closedAdmin) DeleteTopic(_ context.Context, name string, _ uuid.UUID) (u
 func (g tableGroups) On(time.Time) api.Members               { return g }
 func (g tableGroups) As(group.Viewer, time.Time) api.Members { return g }
 
-func serveEverything(t testing.TB) (*wire.Server, *fakeCluster) {
+func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *fakeCluster) {
 	t.Helper()
 	if info, err := os.Stat("/dev/shm"); err == nil && info.IsDir() {
 		t.Setenv("TMPDIR", "/dev/shm") // there are thousands of appends
@@ -97,6 +97,9 @@ func serveEverything(t testing.TB) (*wire.Server, *fakeCluster) {
 		if f := v.Field(i); f.Kind() == reflect.Interface && f.IsNil() && !byGroups {
 			t.Fatalf("Options.%s is not set: its requests would not be tried", name)
 		}
+	}
+	for _, edit := range edits {
+		edit(&o)
 	}
 	srv := wire.New(wire.Options{})
 	api.Register(srv, closedCluster{c}, o)

@@ -1,0 +1,178 @@
+package api_test
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/testkit/anyreq"
+	"github.com/muster-io/muster/internal/testkit/doors"
+	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/registry"
+)
+
+func tableOf(t testing.TB, acls ...access.ACL) *access.Table {
+	var root registry.Root
+	table := access.NewTable(root)
+	for _, a := range acls {
+		value, err := registry.Encode(struct {
+			Version int `json:"version"`
+			access.ACL
+		}{1, a})
+		if err != nil {
+			t.Fatal(err)
+		}
+		table.Apply(registry.Event{KV: registry.KV{Key: a.Path(root), Value: value}})
+	}
+	return table
+}
+
+func serveWithACLs(t testing.TB, acls *access.Authorizer) (*wire.Server, doors.Target) {
+	srv, c := serveEverything(t, func(o *api.Options) { o.Access = acls })
+	return srv, doors.Target{Topic: "orders", Group: "g", ID: c.topic("orders").ID}
+}
+
+func do(t testing.TB, srv *wire.Server, req kmsg.Request) kmsg.Response {
+	resp, err := srv.Do(t.Context(), anyreq.Frame(req, "test", 1), "127.0.0.1:1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp
+}
+
+func TestLogModeServesAndReportsWhatIsNeeded(t *testing.T) {
+	reported := map[access.ACL]bool{}
+	acls := &access.Authorizer{OnRefusal: func(_ access.Client, op access.Operation, r access.Resource, _ access.Decision) {
+		reported[allow(op, r)] = true
+	}}
+	srv, existing := serveWithACLs(t, acls)
+	for _, d := range doors.All() {
+		at, needs, want := existing, d.Needs, map[access.ACL]bool{}
+		switch {
+		case d.Behind || d.Tag == private.TagObserved: // this server has neither
+			continue
+		case d.Creates:
+			at.Topic = "new"
+		case d.Omits && d.Tag == 0: // a list names nothing
+			needs = needs[:len(needs)-1]
+		}
+		for _, need := range needs {
+			want[need.ACL(at)] = true
+		}
+		for version := d.From; version <= d.Key.Request().MaxVersion(); version++ {
+			acls.Table = tableOf(t)
+			resp := do(t, srv, d.Request(version, at))
+			if !maps.Equal(reported, want) || slices.ContainsFunc(needs, func(n doors.Need) bool { return refuses(d, n, at, resp) }) {
+				t.Errorf("%s %d reports %v, want %v; response %+v", d, version, reported, want, resp)
+			}
+			clear(reported)
+			acls.Table = tableOf(t, slices.Collect(maps.Keys(want))...)
+			do(t, srv, d.Request(version, at))
+			if len(reported) > 0 {
+				t.Fatalf("%s %d with its rights reports %v", d, version, reported)
+			}
+		}
+	}
+}
+
+func TestNobodyPlantsAUserWithoutSecurity(t *testing.T) {
+	srv, at := serveWithACLs(t, nil)
+	for _, key := range []kmsg.Key{kmsg.DescribeACLs, kmsg.CreateACLs, kmsg.DeleteACLs, kmsg.DescribeUserSCRAMCredentials, kmsg.AlterUserSCRAMCredentials} {
+		wantCodes(t, key.Name(), do(t, srv, doors.Usual(key, 0, at)), 54)
+	}
+}
+
+// hotPaths returns a function for each frequent request, with 10,000 ACLs or with --acls off.
+func hotPaths(t testing.TB, enforce bool) map[kmsg.Key]func() {
+	var acls *access.Authorizer
+	if enforce {
+		all := []access.ACL{allow(access.All, access.Topic("orders")), allow(access.Read, access.Group("g"))}
+		for i := len(all); i < 10_000; i++ {
+			all = append(all, access.ACL{Principal: access.Anonymous, Host: "*", Operation: access.Read, Prefixed: i%3 == 0,
+				Resource: access.Resource{Type: access.TypeTopic + access.ResourceType(i%2), Name: fmt.Sprint(i)}})
+		}
+		acls = &access.Authorizer{Table: tableOf(t, all...), Enforce: true}
+	}
+	paths := map[kmsg.Key]func(){}
+	for _, key := range []kmsg.Key{kmsg.Produce, kmsg.Fetch, kmsg.OffsetCommit, kmsg.Heartbeat} {
+		srv, at := serveWithACLs(t, acls)
+		req := doors.Usual(key, key.Request().MaxVersion(), at)
+		if produce, ok := req.(*kmsg.ProduceRequest); ok {
+			produce.Acks = 1
+		}
+		paths[key] = func() {
+			if codes := doors.Codes(do(t, srv, req)); codes != nil {
+				t.Fatal(key.Name(), codes)
+			}
+		}
+	}
+	return paths
+}
+
+func TestRightsAllocateNothing(t *testing.T) {
+	if race.Enabled {
+		t.Skip("the race detector allocates")
+	}
+	off := hotPaths(t, false)
+	for key, enforced := range hotPaths(t, true) {
+		if with, without := testing.AllocsPerRun(2000, enforced), testing.AllocsPerRun(2000, off[key]); with > without {
+			t.Errorf("%s: %v allocations with ACLs, %v without", key.Name(), with, without)
+		}
+	}
+}
+
+func BenchmarkRights(b *testing.B) {
+	for _, enforce := range []bool{false, true} {
+		for key, request := range hotPaths(b, enforce) {
+			b.Run(fmt.Sprintf("%s/enforce=%t", key.Name(), enforce), func(b *testing.B) {
+				for b.Loop() {
+					request()
+				}
+			})
+		}
+	}
+}
+
+func TestChangesOfUsersAndACLs(t *testing.T) {
+	t.Parallel()
+	g := startGuarded(t, false)
+	for name, stays := range map[string]bool{"admin": true, "alice": false} {
+		set := doors.Usual(kmsg.AlterUserSCRAMCredentials, 0, g.at).(*kmsg.AlterUserSCRAMCredentialsRequest)
+		set.Upsertions[0].Name = name
+		wantCodes(t, "a new password", g.admin.Ask(set))
+		set.Upsertions[0].SaltedPassword = nil
+		wantCodes(t, "an empty password", g.admin.Ask(set), 93)
+		drop := &kmsg.AlterUserSCRAMCredentialsRequest{Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: name, Mechanism: 1}}}
+		wantCodes(t, "its deletion", g.admin.Ask(drop))
+		wantCodes(t, "the same again", g.admin.Ask(drop), 91)
+		table, err := access.Load(t.Context(), g.Registry(), g.Config.Root)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if u, exists := table.User(name); exists != stays || u.Super != stays {
+			t.Errorf("without a password, %s is %+v", name, u)
+		}
+	}
+
+	var acls []access.ACL
+	for i := range 1001 {
+		acls = append(acls, allow(access.Write, access.Topic(fmt.Sprint(i))))
+	}
+	g.admin.SetACLs(acls...)
+	none := doors.AnyACL()
+	none.Operation = kmsg.ACLOperationRead
+	for n, filter := range map[int]kmsg.DeleteACLsRequestFilter{200: doors.AnyACL(), 100_000: none} {
+		req := &kmsg.DeleteACLsRequest{Version: 3, Filters: slices.Repeat([]kmsg.DeleteACLsRequestFilter{filter}, n)}
+		if codes := doors.Codes(g.admin.Ask(req)); len(codes) != n || codes[0] != 42 {
+			t.Errorf("%d of %d filters are refused", len(codes), n)
+		}
+	}
+	wantCodes(t, "a producer id with Write on a topic", g.user.Ask(doors.Usual(kmsg.InitProducerID, 0, g.at)))
+}

@@ -1,0 +1,242 @@
+// Package doors has an example of each served request, with the rights that it needs.
+package doors
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/offsets"
+)
+
+// A Target is what a request is about.
+type Target struct {
+	Topic, Group string
+	ID           [16]byte // of Topic
+}
+
+// A Need is a right on the Target's topic or group, or on the cluster.
+type Need struct {
+	Operation access.Operation
+	Type      access.ResourceType
+}
+
+// ACL returns the ACL that gives everybody the right.
+func (n Need) ACL(at Target) access.ACL {
+	a := access.ACL{Principal: access.Everybody, Host: access.Wildcard, Operation: n.Operation, Resource: access.Cluster()}
+	switch n.Type {
+	case access.TypeTopic:
+		a.Resource = access.Topic(at.Topic)
+	case access.TypeGroup:
+		a.Resource = access.Group(at.Group)
+	}
+	return a
+}
+
+// A Door is one use of a request.
+type Door struct {
+	Key   kmsg.Key
+	Use   string // empty for the usual one
+	From  int16  // the first version that has it
+	Needs []Need
+	// Omits says that the lack of the last right is no error: the answer lacks the name, or the field Tag.
+	Omits   bool
+	Tag     uint32 // a private field to ask with
+	Private bool   // Kafka does not have this use
+	Behind  bool   // only --kafka has it
+	Creates bool   // it is about a topic that does not exist
+	edit    func(kmsg.Request, Target)
+}
+
+func (d Door) String() string { return strings.TrimSpace(d.Key.Name() + " " + d.Use) }
+
+func edit[R kmsg.Request](f func(R, Target)) func(kmsg.Request, Target) {
+	return func(r kmsg.Request, at Target) { f(r.(R), at) }
+}
+
+func topic(op access.Operation) Need   { return Need{op, access.TypeTopic} }
+func group(op access.Operation) Need   { return Need{op, access.TypeGroup} }
+func cluster(op access.Operation) Need { return Need{op, access.TypeCluster} }
+
+// All returns the doors. Those that delete or create their target come last.
+func All() []Door { return slices.Concat(ofCluster(), ofSettings(), ofGroups(), ofTopics()) }
+
+func ofCluster() []Door {
+	describe, alter := []Need{cluster(access.Describe)}, []Need{cluster(access.Alter)}
+	noTopics := edit(func(r *kmsg.MetadataRequest, _ Target) { r.Topics = r.Topics[:0] })
+	return []Door{
+		{Key: kmsg.SASLHandshake}, {Key: kmsg.SASLAuthenticate}, {Key: kmsg.ApiVersions}, {Key: kmsg.DescribeCluster},
+		{Key: kmsg.ApiVersions, Use: "usage", From: 3, Needs: describe, Omits: true, Tag: private.TagUsage, Private: true},
+		{Key: kmsg.ApiVersions, Use: "observed", From: 3, Needs: describe, Omits: true, Tag: private.TagObserved, Private: true},
+		{Key: kmsg.Metadata, Use: "report", From: 9, Needs: describe, Omits: true, Tag: private.TagKafka, Private: true, Behind: true, edit: noTopics},
+		{Key: kmsg.InitProducerID, Needs: []Need{cluster(access.IdempotentWrite)}},
+		{Key: kmsg.DescribeLogDirs, Needs: describe},
+		{Key: kmsg.ListConfigResources, Needs: []Need{cluster(access.DescribeConfigs)}},
+		{Key: kmsg.DescribeACLs, Needs: describe, edit: edit(func(r *kmsg.DescribeACLsRequest, _ Target) {
+			r.ResourceType, r.Operation, r.PermissionType = kmsg.ACLResourceTypeAny, kmsg.ACLOperationAny, kmsg.ACLPermissionTypeAny
+		})},
+		{Key: kmsg.CreateACLs, Needs: alter, edit: edit(func(r *kmsg.CreateACLsRequest, at Target) {
+			r.Creations = append(r.Creations, Creation(access.ACL{Principal: "User:other", Host: "*", Operation: access.All, Resource: access.Topic(at.Topic)}))
+		})},
+		{Key: kmsg.DeleteACLs, Needs: alter, edit: edit(func(r *kmsg.DeleteACLsRequest, _ Target) {
+			r.Filters = append(r.Filters, AnyACL())
+			r.Filters[0].Principal = new("User:other")
+		})},
+		{Key: kmsg.DescribeUserSCRAMCredentials, Needs: describe, edit: edit(func(r *kmsg.DescribeUserSCRAMCredentialsRequest, _ Target) {
+			r.Users = []kmsg.DescribeUserSCRAMCredentialsRequestUser{} // Kafka 4.4 never answers a null that it refuses
+		})},
+		{Key: kmsg.AlterUserSCRAMCredentials, Needs: alter, edit: edit(func(r *kmsg.AlterUserSCRAMCredentialsRequest, _ Target) {
+			r.Upsertions = []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{{Name: "other", Mechanism: 1, Iterations: 4096, Salt: []byte("salt"), SaltedPassword: make([]byte, 32)}}
+		})},
+	}
+}
+
+func ofSettings() (all []Door) {
+	for _, kind := range []kmsg.ConfigResourceType{kmsg.ConfigResourceTypeTopic, kmsg.ConfigResourceTypeGroupConfig, kmsg.ConfigResourceTypeBroker} {
+		need, setting, name := cluster, "log.retention.ms", func(Target) string { return "1" }
+		switch kind {
+		case kmsg.ConfigResourceTypeTopic:
+			need, setting, name = topic, "max.message.bytes", func(at Target) string { return at.Topic }
+		case kmsg.ConfigResourceTypeGroupConfig:
+			need, setting, name = group, "consumer.session.timeout.ms", func(at Target) string { return at.Group }
+		}
+		all = append(all, Door{Key: kmsg.DescribeConfigs, Use: kind.String(), Needs: []Need{need(access.DescribeConfigs)}, edit: edit(func(r *kmsg.DescribeConfigsRequest, at Target) {
+			r.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kind, ResourceName: name(at)}}
+		})}, Door{Key: kmsg.AlterConfigs, Use: kind.String(), Needs: []Need{need(access.AlterConfigs)}, edit: edit(func(r *kmsg.AlterConfigsRequest, at Target) {
+			r.Resources = []kmsg.AlterConfigsRequestResource{{ResourceType: kind, ResourceName: name(at),
+				Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: setting, Value: new("50000")}}}}
+		})}, Door{Key: kmsg.IncrementalAlterConfigs, Use: kind.String(), Needs: []Need{need(access.AlterConfigs)}, edit: edit(func(r *kmsg.IncrementalAlterConfigsRequest, at Target) {
+			r.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kind, ResourceName: name(at),
+				Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: setting, Value: new("50000")}}}}
+		})})
+	}
+	return all
+}
+
+func ofGroups() []Door {
+	read, describe := []Need{group(access.Read)}, []Need{group(access.Describe)}
+	readBoth, describeBoth := append(read, topic(access.Read)), append(describe, topic(access.Describe))
+	return []Door{
+		{Key: kmsg.FindCoordinator, Needs: describe},
+		{Key: kmsg.ListGroups, Needs: describe, Omits: true},
+		{Key: kmsg.ListGroups, Use: "own view", From: 3, Needs: describe, Omits: true, Private: true,
+			edit: edit(func(r *kmsg.ListGroupsRequest, _ Target) { r.UnknownTags.Set(private.TagDetails, nil) })},
+		{Key: kmsg.DescribeGroups, Needs: describe},
+		{Key: kmsg.DescribeGroups, Use: "own view", From: 5, Needs: describe, Tag: private.TagDetails, Private: true},
+		{Key: kmsg.DescribeGroups, Use: "hold", From: 5, Needs: describe, Tag: private.TagHold, Private: true, Behind: true},
+		{Key: kmsg.ConsumerGroupDescribe, Needs: describe},
+		{Key: kmsg.OffsetFetch, Needs: describeBoth},
+		{Key: kmsg.OffsetFetch, Use: "all", From: 2, Needs: describeBoth, Omits: true,
+			edit: edit(func(r *kmsg.OffsetFetchRequest, _ Target) { r.Topics, r.Groups[0].Topics = nil, nil })},
+		{Key: kmsg.OffsetFetch, Use: "fenced", From: 8, Needs: readBoth, Private: true, edit: edit(func(r *kmsg.OffsetFetchRequest, _ Target) {
+			offsets.SetFences(&r.Groups[0].Topics[0].UnknownTags, offsets.Fence{Token: 1})
+		})},
+		{Key: kmsg.JoinGroup, Needs: read, edit: edit(func(r *kmsg.JoinGroupRequest, _ Target) {
+			r.ProtocolType, r.Protocols = "consumer", []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
+		})},
+		{Key: kmsg.SyncGroup, Needs: read, edit: edit(func(r *kmsg.SyncGroupRequest, _ Target) { r.ProtocolType, r.Protocol = new("consumer"), new("range") })},
+		{Key: kmsg.Heartbeat, Needs: read},
+		{Key: kmsg.LeaveGroup, Needs: read},
+		{Key: kmsg.ConsumerGroupHeartbeat, Needs: append(read, topic(access.Describe)), edit: edit(func(r *kmsg.ConsumerGroupHeartbeatRequest, _ Target) { r.MemberEpoch = 1 })},
+		{Key: kmsg.OffsetCommit, Needs: readBoth, edit: edit(func(r *kmsg.OffsetCommitRequest, _ Target) { r.MemberID = "" })},
+		{Key: kmsg.OffsetCommit, Use: "forwarded", From: 8, Needs: readBoth, Tag: private.TagEcho, Private: true, edit: edit(func(r *kmsg.OffsetCommitRequest, _ Target) {
+			r.MemberID = ""
+			r.UnknownTags.Set(private.TagOrigin, []byte("12345678/127.0.0.1 admin"))
+		})},
+		{Key: kmsg.LeaveGroup, Use: "hold", From: 4, Needs: read, Tag: private.TagHold, Private: true, Behind: true},
+		{Key: kmsg.OffsetDelete, Needs: []Need{group(access.Delete), topic(access.Read)}},
+		{Key: kmsg.DeleteGroups, Needs: []Need{group(access.Delete)}},
+	}
+}
+
+func ofTopics() []Door {
+	describe := []Need{topic(access.Describe)}
+	return []Door{
+		{Key: kmsg.Produce, Needs: []Need{topic(access.Write)}, edit: edit(func(r *kmsg.ProduceRequest, _ Target) {
+			r.Acks, r.Topics[0].Partitions[0].Records = -1, records(r.Version)
+		})},
+		{Key: kmsg.Fetch, Needs: []Need{topic(access.Read)}},
+		{Key: kmsg.DescribeProducers, Needs: []Need{topic(access.Read)}},
+		{Key: kmsg.ListOffsets, Needs: describe},
+		{Key: kmsg.OffsetForLeaderEpoch, Needs: describe},
+		{Key: kmsg.DescribeTopicPartitions, Needs: describe},
+		{Key: kmsg.DescribeTopicPartitions, Use: "all", Needs: describe, Omits: true, edit: edit(func(r *kmsg.DescribeTopicPartitionsRequest, _ Target) { r.Topics = nil })},
+		{Key: kmsg.Metadata, From: 4, Needs: describe},
+		{Key: kmsg.Metadata, Use: "all", Needs: describe, Omits: true, edit: edit(func(r *kmsg.MetadataRequest, _ Target) { r.Topics = nil })},
+		{Key: kmsg.Metadata, Use: "by id", From: 12, Needs: describe, edit: edit(func(r *kmsg.MetadataRequest, at Target) { r.Topics[0] = kmsg.MetadataRequestTopic{TopicID: at.ID} })},
+		{Key: kmsg.DeleteRecords, Needs: []Need{topic(access.Delete)}, edit: edit(func(r *kmsg.DeleteRecordsRequest, _ Target) { r.Topics[0].Partitions[0].Offset = -1 })},
+		{Key: kmsg.CreatePartitions, Needs: []Need{topic(access.Alter)}, edit: edit(func(r *kmsg.CreatePartitionsRequest, _ Target) { r.Topics[0].Count = 2 })},
+		{Key: kmsg.CreateTopics, Needs: []Need{topic(access.Create)}, Creates: true},
+		{Key: kmsg.Metadata, Use: "creating", Needs: append(describe, topic(access.Create)), Creates: true, edit: edit(func(r *kmsg.MetadataRequest, _ Target) { r.AllowAutoTopicCreation = true })},
+		{Key: kmsg.DeleteTopics, Use: "by id", From: 6, Needs: []Need{topic(access.Delete)}, edit: edit(func(r *kmsg.DeleteTopicsRequest, at Target) {
+			r.Topics[0] = kmsg.DeleteTopicsRequestTopic{TopicID: at.ID}
+		})},
+		{Key: kmsg.DeleteTopics, Needs: []Need{topic(access.Delete)}},
+	}
+}
+
+// Usual returns the usual request of a key.
+func Usual(key kmsg.Key, version int16, at Target) kmsg.Request {
+	all := All()
+	return all[slices.IndexFunc(all, func(d Door) bool { return d.Key == key && d.Use == "" })].Request(version, at)
+}
+
+// Request returns the door's request. It is about partition 0, and from a member that is in no group.
+func (d Door) Request(version int16, at Target) kmsg.Request {
+	req := d.Key.Request()
+	v := reflect.ValueOf(req).Elem()
+	fill(v, map[string]any{
+		"Topic": at.Topic, "TopicID": at.ID, "TopicNames": []string{at.Topic}, "SubscribedTopicNames": []string{at.Topic}, "Partitions": []int32{0},
+		"Group": at.Group, "Groups": []string{at.Group}, "CoordinatorKey": at.Group, "CoordinatorKeys": []string{at.Group}, "MemberID": "nobody",
+		"TimeoutMillis": int32(30_000), "SessionTimeoutMillis": int32(30_000), "ReplicaID": int32(-1), "PartitionMaxBytes": int32(1 << 20),
+		"Timestamp": int64(-1), "NumPartitions": int32(1), "ReplicationFactor": int16(1), "ClientSoftwareName": "doors", "ClientSoftwareVersion": "1",
+		"IncludeAuthorizedOperations": true, "IncludeTopicAuthorizedOperations": true, "IncludeClusterAuthorizedOperations": true,
+	})
+	req.SetVersion(version)
+	if d.Tag != 0 {
+		v.FieldByName("UnknownTags").Addr().Interface().(*kmsg.Tags).Set(d.Tag, nil)
+	}
+	if d.edit != nil {
+		d.edit(req, at)
+	}
+	return req
+}
+
+// fill sets the fields of a struct by their names, and puts one element into its main lists.
+func fill(v reflect.Value, values map[string]any) {
+	v.Addr().MethodByName("Default").Call(nil)
+	if f := v.FieldByName("Topic"); f.Kind() == reflect.Pointer { // it has a name or an id
+		f.Set(reflect.ValueOf(new(values["Topic"].(string))))
+		return
+	}
+	for field, f := range v.Fields() {
+		if value := values[field.Name]; reflect.TypeOf(value) == field.Type {
+			f.Set(reflect.ValueOf(value))
+		} else if slices.Contains([]string{"Topics", "Partitions", "Groups", "Members"}, field.Name) {
+			f.Set(reflect.MakeSlice(field.Type, 1, 1))
+			fill(f.Index(0), values)
+		}
+	}
+}
+
+// Value is that of the record which Produce writes.
+const Value = "confidential"
+
+func records(version int16) []byte {
+	if version < 3 {
+		set := (&kmsg.MessageV0{MessageSize: int32(14 + len(Value)), Value: []byte(Value)}).AppendTo(nil)
+		binary.BigEndian.PutUint32(set[12:], crc32.ChecksumIEEE(set[16:]))
+		return set
+	}
+	record := (&kmsg.Record{Length: int32(6 + len(Value)), Value: []byte(Value)}).AppendTo(nil)
+	batch := (&kmsg.RecordBatch{Length: int32(49 + len(record)), Magic: 2, FirstTimestamp: -1, MaxTimestamp: -1,
+		ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1, NumRecords: 1, Records: record}).AppendTo(nil)
+	binary.BigEndian.PutUint32(batch[17:], crc32.Checksum(batch[21:], crc32.MakeTable(crc32.Castagnoli)))
+	return batch
+}
