@@ -15,11 +15,15 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// loadCompose reads compose.yaml as Compose itself does: against the schema, with
+// loadCompose reads compose.yaml and its overlays as Compose itself does: against the schema, with
 // merges and defaults.
-func loadCompose(t *testing.T) *types.Project {
+func loadCompose(t *testing.T, overlays ...string) *types.Project {
 	t.Helper()
-	options, err := cli.NewProjectOptions([]string{filepath.Join(in.Repo, "deploy/compose/compose.yaml")}, cli.WithoutEnvironmentResolution)
+	var files []string
+	for _, name := range append([]string{"compose.yaml"}, overlays...) {
+		files = append(files, filepath.Join(in.Repo, "deploy/compose", name))
+	}
+	options, err := cli.NewProjectOptions(files, cli.WithoutEnvironmentResolution)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,36 +83,50 @@ func TestComposeFile(t *testing.T) {
 	}
 }
 
-// TestCompose brings the three services up as Compose would, on a bridge of the same
-// addresses, and works with them from this host and from a container.
+// services are those of a project, run as Compose would, on a bridge of the same addresses.
+type services struct {
+	net        *network
+	containers []*container
+	all        []*process
+}
+
+// startServices returns when all are healthy. Their bind mounts come from checkout.
+func startServices(t *testing.T, p *types.Project, checkout string) *services {
+	t.Helper()
+	im := ourImage(t)
+	up := &services{net: newNetwork(t, netip.MustParsePrefix(p.Networks["muster"].Ipam.Config[0].Subnet))}
+	for _, name := range p.ServiceNames() {
+		s := p.Services[name]
+		c := &container{name: s.Hostname, address: s.Networks["muster"].Ipv4Address, image: im, env: s.Environment.ToMapping(), args: s.Command, mounts: map[string]string{}}
+		for _, v := range s.Volumes {
+			if v.Type == types.VolumeTypeBind {
+				c.mounts[checkout+strings.TrimPrefix(v.Source, in.Repo)] = v.Target
+			} else {
+				c.mounts[volume(t, uidOf(t, im.user))] = v.Target
+			}
+		}
+		up.containers = append(up.containers, c)
+		up.all = append(up.all, up.net.startContainer(c))
+	}
+	for i, name := range p.ServiceNames() {
+		up.ready(t, i)
+		up.containers[i].exec(t, toolLimit, p.Services[name].HealthCheck.Test[1:]...)
+	}
+	return up
+}
+
+func (s *services) ready(t *testing.T, i int) {
+	t.Helper()
+	until(t, patience, s.containers[i].name+" is ready", func() bool {
+		return strings.HasPrefix(s.all[i].stdout.String(), "ready") && answers("http://"+s.containers[i].address+":8080/readyz")
+	}, s.all[i])
+}
+
+// TestCompose works with the three services from this host and from a container.
 func TestCompose(t *testing.T) {
 	soakOnly(t, "builds the image")
-	p := loadCompose(t)
-	im := ourImage(t)
-	n := newNetwork(t, netip.MustParsePrefix(p.Networks["muster"].Ipam.Config[0].Subnet))
-	var containers []*container
-	var all []*process
-	names := p.ServiceNames()
-	for _, name := range names {
-		s := p.Services[name]
-		c := &container{name: s.Hostname, address: s.Networks["muster"].Ipv4Address, image: im, env: map[string]string{}, args: s.Command}
-		for k, v := range s.Environment {
-			c.env[k] = *v
-		}
-		c.mounts = map[string]string{volume(t, uidOf(t, im.user)): s.Volumes[0].Target}
-		containers = append(containers, c)
-		all = append(all, n.startContainer(c))
-	}
-	ready := func(i int) {
-		t.Helper()
-		until(t, patience, containers[i].name+" is ready", func() bool {
-			return strings.HasPrefix(all[i].stdout.String(), "ready") && answers("http://"+containers[i].address+":8080/readyz")
-		}, all[i])
-	}
-	for i := range all {
-		ready(i)
-		containers[i].exec(t, toolLimit, p.Services[names[i]].HealthCheck.Test[1:]...)
-	}
+	up := startServices(t, loadCompose(t), in.Repo)
+	n, containers, all := up.net, up.containers, up.all
 	// A tool on the host, as the head of the file says.
 	host := &nodes{ids: []int{1, 2, 3}, tool: func(args ...string) []string {
 		return append([]string{"env", "MUSTER_ETCD_ENDPOINTS=http://" + containers[0].address + ":2379", in.Muster}, args...)
@@ -121,11 +139,9 @@ func TestCompose(t *testing.T) {
 	host.brokers(t, 1, 3)
 	run(t, toolLimit, host.tool("topics", "create", "meanwhile", "--partitions", "2")...)
 	all[1] = n.startContainer(containers[1])
-	ready(1)
+	up.ready(t, 1)
 	host.brokers(t, 1, 2, 3)
-	again := &nodes{ids: []int{1, 2, 3}, tool: func(args ...string) []string {
-		return containers[2].command(append([]string{"/usr/bin/muster"}, args...)...).Args
-	}}
+	again := &nodes{ids: []int{1, 2, 3}, tool: containers[2].tool}
 	again.brokers(t, 1, 2, 3)
 	stopAll(t, all)
 }

@@ -169,6 +169,11 @@ func (c *container) command(argv ...string) *exec.Cmd {
 	return exec.Command("ip", append(words, argv...)...)
 }
 
+// tool is the command line of muster inside the container.
+func (c *container) tool(args ...string) []string {
+	return c.command(append([]string{"/usr/bin/muster"}, args...)...).Args
+}
+
 // exec runs a program inside the container to its end; it must succeed.
 func (c *container) exec(t *testing.T, limit time.Duration, argv ...string) string {
 	t.Helper()

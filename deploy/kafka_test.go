@@ -9,12 +9,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kfake"
-	corev1 "k8s.io/api/core/v1"
 )
 
 // The pods have nothing to do with Kafka by default. With kafka.yaml they find its files in
@@ -29,17 +27,9 @@ func TestKafkaManifest(t *testing.T) {
 		}
 		m = loadManifests(t, "kafka.yaml", "namespace.yaml", variant+"/muster.yaml")
 		checkPod(t, m, set, m.services[0])
-		spec := set.Spec.Template.Spec
-		i := slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Secret != nil && v.Secret.SecretName == "muster-kafka" })
-		if i < 0 || spec.Volumes[i].Secret.Optional == nil || !*spec.Volumes[i].Secret.Optional {
-			t.Fatalf("%s: want an optional volume with the Secret muster-kafka", variant)
-		}
 		env = podEnv(t, m, set, 0)
-		for _, mount := range spec.Containers[0].VolumeMounts {
-			if mount.Name == spec.Volumes[i].Name &&
-				(env["MUSTER_KAFKA_CACERT"] != mount.MountPath+"/ca.crt" || env["MUSTER_KAFKA_PASSWORD_FILE"] != mount.MountPath+"/password") {
-				t.Errorf("%s: the Secret is at %s, and the settings are %v", variant, mount.MountPath, env)
-			}
+		if dir := optionalSecret(t, set, "muster-kafka"); env["MUSTER_KAFKA_CACERT"] != dir+"/ca.crt" || env["MUSTER_KAFKA_PASSWORD_FILE"] != dir+"/password" {
+			t.Errorf("%s: the Secret is at %s, and the settings are %v", variant, dir, env)
 		}
 	}
 	maps.DeleteFunc(env, func(name, _ string) bool { return !strings.HasPrefix(name, "MUSTER_KAFKA") })
@@ -47,11 +37,17 @@ func TestKafkaManifest(t *testing.T) {
 }
 
 func TestKafkaEnvironmentFile(t *testing.T) {
+	serveKafka(t, optionalSettings(t, "kafka.env"))
+}
+
+// optionalSettings returns the settings of a file that the unit reads if it is installed.
+func optionalSettings(t *testing.T, file string) map[string]string {
+	t.Helper()
 	unit, err := os.ReadFile("systemd/muster.service")
-	if err != nil || !strings.Contains(string(unit), "\nEnvironmentFile=-/etc/muster/kafka.env\n") {
-		t.Errorf("the unit does not read kafka.env: %v", err)
+	if err != nil || !strings.Contains(string(unit), "\nEnvironmentFile=-/etc/muster/"+file+"\n") {
+		t.Errorf("the unit does not read %s: %v", file, err)
 	}
-	data, err := os.ReadFile("systemd/kafka.env")
+	data, err := os.ReadFile("systemd/" + file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +57,7 @@ func TestKafkaEnvironmentFile(t *testing.T) {
 			env[name] = value
 		}
 	}
-	serveKafka(t, env)
+	return env
 }
 
 // serveKafka runs a daemon with the settings of an example, in front of a Kafka that demands TLS

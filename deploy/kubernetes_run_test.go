@@ -110,13 +110,6 @@ func (p *pods) ready(i int) {
 		func() bool { return probe(c.StartupProbe) && probe(c.ReadinessProbe) && probe(c.LivenessProbe) }, p.all[i])
 }
 
-// tool is kubectl exec POD -- muster ARGS.
-func (p *pods) tool(i int) func(args ...string) []string {
-	return func(args ...string) []string {
-		return p.containers[i].command(append([]string{"/usr/bin/muster"}, args...)...).Args
-	}
-}
-
 // exercise lets the pods work, loses one and takes it back, and stops all.
 func (p *pods) exercise() {
 	t := p.t
@@ -124,11 +117,11 @@ func (p *pods) exercise() {
 	for i := range p.all {
 		p.ready(i)
 	}
-	first := &nodes{ids: []int{0, 1, 2}, tool: p.tool(0)}
+	first := &nodes{ids: []int{0, 1, 2}, tool: p.containers[0].tool}
 	first.brokers(t, 0, 1, 2)
 	work(t, first)
 	p.all[0].kill()
-	second := &nodes{ids: []int{0, 1, 2}, tool: p.tool(1)}
+	second := &nodes{ids: []int{0, 1, 2}, tool: p.containers[1].tool}
 	second.brokers(t, 1, 2)
 	run(t, toolLimit, second.tool("topics", "create", "meanwhile", "--partitions", "2")...)
 	p.all[0] = p.net.startContainer(p.containers[0])
@@ -140,6 +133,13 @@ func (p *pods) exercise() {
 // TestKubernetesEmbedded runs the three pods, with the certificates of the page.
 func TestKubernetesEmbedded(t *testing.T) {
 	soakOnly(t, "builds the image")
+	n := newNetwork(t, netip.MustParsePrefix("10.90.3.0/24"))
+	startPods(t, n, loadVariant(t, "embedded"), map[string]string{"muster-etcd": etcdSecret(t)}, "").exercise()
+}
+
+// etcdSecret returns a directory with the Secret muster-etcd, as the page makes it.
+func etcdSecret(t *testing.T) string {
+	t.Helper()
 	need(t, "openssl")
 	dir := runBlock(t, "Kubernetes", "openssl", nil)
 	secret := filepath.Join(t.TempDir(), "muster-etcd")
@@ -147,8 +147,7 @@ func TestKubernetesEmbedded(t *testing.T) {
 	for _, name := range []string{"ca.crt", "tls.crt", "tls.key"} {
 		run(t, time.Minute, "cp", filepath.Join(dir, "tls-pods", name), secret)
 	}
-	n := newNetwork(t, netip.MustParsePrefix("10.90.3.0/24"))
-	startPods(t, n, loadVariant(t, "embedded"), map[string]string{"muster-etcd": secret}, "").exercise()
+	return secret
 }
 
 // TestKubernetesExternal runs the three pods on a real etcd, with the role of the page.

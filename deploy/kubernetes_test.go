@@ -281,6 +281,21 @@ func checkRestricted(t *testing.T, spec corev1.PodSpec) {
 	}
 }
 
+// optionalSecret returns where the pods mount a Secret that they can do without.
+func optionalSecret(t *testing.T, set *appsv1.StatefulSet, name string) string {
+	t.Helper()
+	spec := set.Spec.Template.Spec
+	for _, v := range spec.Volumes {
+		for _, mount := range spec.Containers[0].VolumeMounts {
+			if s := v.Secret; mount.Name == v.Name && s != nil && s.SecretName == name && s.Optional != nil && *s.Optional {
+				return mount.MountPath
+			}
+		}
+	}
+	t.Fatalf("want an optional volume with the Secret %s", name)
+	return ""
+}
+
 func podName(set *appsv1.StatefulSet, i int32) string { return fmt.Sprintf("%s-%d", set.Name, i) }
 
 // podHost is a name of the pod that the cluster's DNS knows, whatever its domain.

@@ -14,6 +14,8 @@
 //	kafka_test.go       the settings for daemons in front of Kafka
 //	page_test.go        the guides to deployment, containers and upgrades
 //	recovery_test.go    the guide to recovery
+//	secure_test.go      the secured examples; secure_page_test.go: their guide
+//	traffic_test.go     applications that run while a cluster changes
 //	tour_test.go        the first command and the tour in README.md
 //	cut_test.go         recovery from a network partition
 //

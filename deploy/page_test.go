@@ -27,6 +27,9 @@ const (
 	deployPage   = "docs/guides/deploy.md"
 	operatePage  = "docs/guides/operate.md"
 	recoveryPage = "docs/guides/recover.md"
+	securePage   = "docs/guides/secure.md"
+	// threeMachines is the chapter of deployPage with which other pages continue.
+	threeMachines = "Three machines with systemd and TLS"
 	// underSystemd is the chapter of recoveryPage that needs the three machines of deployPage.
 	underSystemd = "Replace a node under systemd"
 	// blockLimit bounds a block; an election and a lease are in it.
@@ -130,7 +133,7 @@ func TestPage(t *testing.T) {
 	}
 	run(t, time.Minute, "cp", "testdata/scp", bin)
 	chapters := deployment(t)
-	machines := titled(t, chapters, "Three machines with systemd and TLS")
+	machines := titled(t, chapters, threeMachines)
 	machines.blocks = slices.Concat(machines.blocks,
 		titled(t, onPage(t, operatePage), "Upgrade").blocks,
 		titled(t, onPage(t, recoveryPage), underSystemd).blocks)
@@ -174,6 +177,19 @@ func overlay(t *testing.T, lower string) string {
 
 // run runs the blocks of a chapter in order, each in the shell of its place.
 func (c *chapter) run(t *testing.T, checkout, bin string) {
+	r := newReader(t, checkout, bin)
+	r.follow(c.blocks...)
+	r.end()
+}
+
+// A reader follows pages, with a shell at each place.
+type reader struct {
+	t      *testing.T
+	homes  string // of root on each machine
+	shells map[string]*shell
+}
+
+func newReader(t *testing.T, checkout, bin string) *reader {
 	machines := t.TempDir()
 	for _, name := range machineNames {
 		// Root's home directory, which scp needs before the machine boots.
@@ -184,8 +200,13 @@ func (c *chapter) run(t *testing.T, checkout, bin string) {
 	env := append(cleanEnvironment(), "PATH="+bin+":"+os.Getenv("PATH"), "MACHINES="+machines)
 	here := exec.Command("bash", filepath.Join(in.Repo, "deploy/testdata/shell.sh"))
 	here.Dir, here.Env = checkout, env
-	shells := map[string]*shell{"here": startShell(t, "here", here, nil)}
-	for _, b := range c.blocks {
+	return &reader{t, machines, map[string]*shell{"here": startShell(t, "here", here, nil)}}
+}
+
+// follow runs blocks. The first one for a machine boots all three.
+func (r *reader) follow(blocks ...*block) {
+	t, shells := r.t, r.shells
+	for _, b := range blocks {
 		places := []string{"here"}
 		if _, on, ok := strings.Cut(b.info, "on="); ok {
 			if places = []string{on}; on == "each" {
@@ -196,7 +217,7 @@ func (c *chapter) run(t *testing.T, checkout, bin string) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				for name, m := range bootAll(t, machines) {
+				for name, m := range bootAll(t, r.homes) {
 					m.put(t, "/run/shell.sh", script)
 					shells[name] = startShell(t, name, m.command("bash", "/run/shell.sh"), m)
 				}
@@ -210,7 +231,10 @@ func (c *chapter) run(t *testing.T, checkout, bin string) {
 			s.do(b)
 		}
 	}
-	for _, s := range shells {
+}
+
+func (r *reader) end() {
+	for _, s := range r.shells {
 		s.end()
 	}
 }

@@ -23,6 +23,7 @@ type nodes struct {
 const (
 	toolLimit = patience
 	workLimit = patience
+	workLines = 300
 )
 
 // work makes a topic with two partitions a broker, sees them spread, writes lines
@@ -48,7 +49,7 @@ func work(t *testing.T, n *nodes) {
 	}
 
 	var lines []string
-	for i := range 300 {
+	for i := range workLines {
 		lines = append(lines, fmt.Sprintf("key-%d|line %d", i%50, i))
 	}
 	argv := n.tool("produce", "--topic", topic, "-K", "|")

@@ -5,6 +5,7 @@
 # (--insecure). Kafka clients on this machine use 172.30.92.11:9092, the tools
 # MUSTER_ETCD_ENDPOINTS=http://172.30.92.11:2379. Where containers run in a virtual
 # machine (macOS, Windows), run the clients in a container of the same network.
+# secure.yaml adds TLS, passwords and rights.
 name: muster
 
 x-node: &node

@@ -18,8 +18,8 @@ data:
   MUSTER_KAFKA: kafka-0.kafka.kafka.svc:9093,kafka-1.kafka.kafka.svc:9093,kafka-2.kafka.kafka.svc:9093
   MUSTER_KAFKA_TLS: "true"
   MUSTER_KAFKA_CACERT: /etc/muster/kafka/ca.crt
-  # Whoever reaches a daemon acts as this user, so give it only the rights that the old
-  # applications need.
+  # Without secure.yaml, whoever reaches a daemon acts as this user. Give it only the rights
+  # that the old applications need.
   MUSTER_KAFKA_SASL: scram-sha-512
   MUSTER_KAFKA_USER: muster
   MUSTER_KAFKA_PASSWORD_FILE: /etc/muster/kafka/password

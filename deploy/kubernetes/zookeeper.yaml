@@ -19,7 +19,7 @@ spec:
       ports: [{port: 2181}]
     # A policy closes every port that it does not name. Policies add up, so remove
     # this rule if you have your own for these ports.
-    - ports: [{port: 9092}, {port: 2379}, {port: 2380}, {port: 8080}]
+    - ports: [{port: 9092}, {port: 9093}, {port: 2379}, {port: 2380}, {port: 8080}]
 ---
 apiVersion: v1
 kind: ConfigMap

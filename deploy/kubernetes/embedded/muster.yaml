@@ -14,6 +14,7 @@ spec:
   selector: {app.kubernetes.io/name: muster}
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}
+    - {name: kafka-tls, port: 9093, targetPort: kafka-tls}
     - {name: etcd-client, port: 2379, targetPort: etcd-client}
     - {name: etcd-peer, port: 2380, targetPort: etcd-peer}
     - {name: http, port: 8080, targetPort: http}
@@ -76,6 +77,7 @@ spec:
           envFrom:
             - configMapRef: {name: muster-zookeeper, optional: true} # from ../zookeeper.yaml
             - configMapRef: {name: muster-kafka, optional: true} # from ../kafka.yaml
+            - configMapRef: {name: muster-secure, optional: true} # from ../secure.yaml
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -99,6 +101,7 @@ spec:
             - {name: MUSTER_ETCD_ENDPOINTS, value: "https://$(POD_NAME).muster.muster.svc:2379"}
           ports:
             - {name: kafka, containerPort: 9092}
+            - {name: kafka-tls, containerPort: 9093} # closed without ../secure.yaml
             - {name: etcd-client, containerPort: 2379}
             - {name: etcd-peer, containerPort: 2380}
             - {name: http, containerPort: 8080}
@@ -126,11 +129,14 @@ spec:
             - {name: data, mountPath: /var/lib/muster}
             - {name: tls, mountPath: /etc/muster/tls, readOnly: true}
             - {name: kafka, mountPath: /etc/muster/kafka, readOnly: true}
+            - {name: listener, mountPath: /etc/muster/listener, readOnly: true}
       volumes:
         - name: tls
           secret: {secretName: muster-etcd, defaultMode: 0440}
         - name: kafka # empty without the Secret of ../kafka.yaml
           secret: {secretName: muster-kafka, defaultMode: 0440, optional: true}
+        - name: listener # empty without the Secret of ../secure.yaml
+          secret: {secretName: muster-listener, defaultMode: 0440, optional: true}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -31,6 +31,7 @@ spec:
   selector: {app.kubernetes.io/name: muster}
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}
+    - {name: kafka-tls, port: 9093, targetPort: kafka-tls}
     - {name: http, port: 8080, targetPort: http}
 ---
 apiVersion: policy/v1
@@ -86,6 +87,7 @@ spec:
             - configMapRef: {name: muster}
             - configMapRef: {name: muster-zookeeper, optional: true} # from ../zookeeper.yaml
             - configMapRef: {name: muster-kafka, optional: true} # from ../kafka.yaml
+            - configMapRef: {name: muster-secure, optional: true} # from ../secure.yaml
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -99,6 +101,7 @@ spec:
             - {name: MUSTER_ETCD_CACERT, value: /etc/muster/ca/ca.crt}
           ports:
             - {name: kafka, containerPort: 9092}
+            - {name: kafka-tls, containerPort: 9093} # closed without ../secure.yaml
             - {name: http, containerPort: 8080}
             - {name: zookeeper, containerPort: 2181} # closed without ../zookeeper.yaml
           # Not /readyz: a restart does not help a daemon that waits for etcd or recovers logs.
@@ -125,6 +128,7 @@ spec:
             - {name: ca, mountPath: /etc/muster/ca, readOnly: true}
             - {name: user, mountPath: /etc/muster/user, readOnly: true}
             - {name: kafka, mountPath: /etc/muster/kafka, readOnly: true}
+            - {name: listener, mountPath: /etc/muster/listener, readOnly: true}
       volumes:
         - name: ca
           configMap: {name: muster-etcd-ca}
@@ -132,6 +136,8 @@ spec:
           secret: {secretName: muster-etcd-user, defaultMode: 0440}
         - name: kafka # empty without the Secret of ../kafka.yaml
           secret: {secretName: muster-kafka, defaultMode: 0440, optional: true}
+        - name: listener # empty without the Secret of ../secure.yaml
+          secret: {secretName: muster-listener, defaultMode: 0440, optional: true}
   volumeClaimTemplates:
     - metadata:
         name: data
