@@ -94,7 +94,7 @@ func (d *directory) greet(ctx context.Context, conn net.Conn, dialed route, addr
 	case r.key == nil:
 		err = errNoKey
 	default:
-		encrypted := tls.Client(conn, r.key.TLS())
+		encrypted := keyClient(conn, r.key)
 		err = encrypted.HandshakeContext(ctx)
 		if err == nil {
 			return encrypted, nil
@@ -102,6 +102,20 @@ func (d *directory) greet(ctx context.Context, conn net.Conn, dialed route, addr
 	}
 	conn.Close()
 	return nil, fmt.Errorf("%w: %w", errGreeting, err)
+}
+
+// keyClient returns the client's end of TLS with the key. It hangs up without an alert if the daemon
+// has another key, which would otherwise count as a failed login at each rotation.
+func keyClient(conn net.Conn, key *access.Key) *tls.Conn {
+	config := key.TLS().Clone()
+	config.VerifyConnection = func(s tls.ConnectionState) error {
+		err := key.TLS().VerifyConnection(s)
+		if err != nil {
+			conn.Close()
+		}
+		return err
+	}
+	return tls.Client(conn, config)
 }
 
 // timeLeft returns the time until the deadline that DialContext has given ctx.

@@ -153,6 +153,11 @@ func TestDialerFollowsTheRegistry(t *testing.T) {
 			time.AfterFunc(100*time.Millisecond, func() { s.key.Store(key) })
 			s.want(d, piped, "key")
 		},
+		"a daemon with another key": func(s *stage, d Dialer) {
+			s.newKey()
+			time.Sleep(directoryAge)
+			s.want(d, piped, "error")
+		},
 		"a lost record and key": func(s *stage, d Dialer) {
 			s.put(access.KeyPath(""), nil)
 			time.Sleep(directoryAge)
