@@ -54,6 +54,7 @@ func TestOldConsumerKeepsItsOffsetUntilAGrant(t *testing.T) {
 }
 
 // Daemon 2 leads one of two partitions, and gets the clients' listener only with its restart.
+// sarama takes no part, because it does not retry error 72.
 func TestReadersWaitForAListener(t *testing.T) {
 	soakOnly(t, "runs a member of each client")
 	t.Parallel()
@@ -76,7 +77,7 @@ func TestReadersWaitForAListener(t *testing.T) {
 		return len(slices.Compact(slices.Sorted(slices.Values(firstRecordRead.FindAllString(string(out), -1)))))
 	}
 	var readers []*process
-	for _, client := range append([]*groupClient{clientNamed("kcat"), clientNamed("sarama")}, bilingualClients...) {
+	for _, client := range append([]*groupClient{clientNamed("kcat")}, bilingualClients...) {
 		name, address := client.String(), "127.0.0.1:"+ports[0]
 		argv := client.command(&outside{one.sandbox, address}, memberArgs{address: address, group: name, topic: "both", name: name, assignor: "range", session: longSession})
 		readers = append(readers, one.start(name, nil, nil, argv...))

@@ -75,9 +75,6 @@ func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 		h.withSelf(&resolve.snap)
 		daemons := resolve.snap
 		resolve.snap = daemons.through(r.Listener)
-		if isSarama(r) { // it asks again after LEADER_NOT_AVAILABLE, but not after LISTENER_NOT_FOUND
-			resolve.snap.unlisted = nil
-		}
 		describeCluster(resp, &resolve.snap)
 		if asksForAll(req) {
 			for topic := range resolve.snap.Topics.All() {

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"strings"
+
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -23,7 +25,7 @@ const offsetStored = -1000
 // error first, except sarama, which would stay with a former coordinator.
 func needsUnstable(r *wire.Request, req *kmsg.OffsetFetchRequest) bool {
 	return req.Version >= offsetFetchStable &&
-		(group.IsLibrdkafka(r.Software) || req.RequireStable && !isSarama(r))
+		(group.IsLibrdkafka(r.Software) || req.RequireStable && !strings.HasPrefix(r.Software, "sarama"))
 }
 
 // askAgain marks all partitions of a group as unstable if its client needs that to retry after

@@ -16,7 +16,7 @@ import (
 //
 // A request beyond the limits deletes nothing, since a part might be only its denies.
 const (
-	// maxComparisons bounds the filters times the stored ACLs, to about a second.
+	// maxComparisons bounds the filters times the stored ACLs, to a few seconds.
 	maxComparisons = 1000 * access.MaxACLs
 	// maxDeleted bounds the response. The table may exceed its own limit slightly.
 	maxDeleted = 2 * access.MaxACLs
@@ -40,10 +40,13 @@ func (h *handlers) deleteACLs(_ context.Context, r *wire.Request) wire.Answer {
 }
 
 func (h *handlers) deleteMatching(ctx context.Context, filters []kmsg.DeleteACLsRequestFilter) ([]kmsg.DeleteACLsResponseResult, error) {
-	all := h.opts.AccessEditor.Table.ACLs(nil)
-	if len(filters) > maxComparisons/max(len(all), 1) {
+	table := h.opts.AccessEditor.Table
+	if _, stored := table.Len(); len(filters) > maxComparisons/max(stored, 1) {
 		return nil, errTooManyFilters
 	}
+	candidates := table.ACLs(func(a access.ACL) bool { // sorting all would delay a revocation
+		return slices.ContainsFunc(filters, func(f kmsg.DeleteACLsRequestFilter) bool { return (*aclFilter)(&f).matches(a) })
+	})
 	var matched []access.Entry
 	results := make([]kmsg.DeleteACLsResponseResult, len(filters))
 	for i := range filters {
@@ -52,8 +55,8 @@ func (h *handlers) deleteMatching(ctx context.Context, filters []kmsg.DeleteACLs
 			out.ErrorCode, out.ErrorMessage = h.code(err), detail(err)
 			continue
 		}
-		for j := range all {
-			if e := &all[j]; filter.matches(e.ACL) {
+		for j := range candidates {
+			if e := &candidates[j]; filter.matches(e.ACL) {
 				matched = append(matched, *e)
 				out.MatchingACLs = append(out.MatchingACLs, kmsg.DeleteACLsResponseResultMatchingACL{
 					ResourceType: kmsg.ACLResourceType(e.Type), ResourceName: e.Name, ResourcePatternType: patternOf(e.ACL),

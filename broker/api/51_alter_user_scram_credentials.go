@@ -15,6 +15,7 @@ import (
 //
 // A user is created with its first credential, and deleted with its last, unless it has networks or
 // is a super user. A user that is named twice is DUPLICATE_RESOURCE, and stays as it is.
+// A super user's credentials need the right even while ACLs are not enforced.
 //
 // Versions:
 //
@@ -45,7 +46,12 @@ func (h *handlers) alterCredentials(_ context.Context, r *wire.Request) wire.Ans
 			case c.mechanism == "":
 				err = refuse(kerr.UnsupportedSaslMechanism, "unknown SCRAM mechanism")
 			default:
-				err = editError(h.opts.AccessEditor.ChangeUser(ctx, c.user, c.applyTo))
+				err = editError(h.opts.AccessEditor.ChangeUser(ctx, c.user, func(u *access.User, _ bool) (bool, error) {
+					if u.Super && !h.opts.AccessEditor.Table.Decide(r.Client, access.Alter, access.Cluster()).Allowed {
+						return false, denial{access.Alter, access.TypeCluster}
+					}
+					return c.applyTo(u)
+				}))
 			}
 			resp.Results[i] = kmsg.AlterUserSCRAMCredentialsResponseResult{User: c.user, ErrorCode: h.code(err), ErrorMessage: detail(err)}
 		})
@@ -59,7 +65,7 @@ type credentialChange struct {
 	set       *kmsg.AlterUserSCRAMCredentialsRequestUpsertion // nil deletes
 }
 
-func (c credentialChange) applyTo(u *access.User, _ bool) (keep bool, err error) {
+func (c credentialChange) applyTo(u *access.User) (keep bool, err error) {
 	if c.set == nil {
 		if _, ok := u.Credentials[c.mechanism]; !ok {
 			return false, refuse(kerr.ResourceNotFound, "the user has no password for %s", c.mechanism)

@@ -25,6 +25,7 @@ func (h *handlers) registerAccess(srv *wire.Server) {
 	srv.Register(int16(kmsg.DescribeACLs), 0, aclsMax, h.describeACLs)
 	srv.Register(int16(kmsg.CreateACLs), 0, aclsMax, h.createACLs)
 	srv.Register(int16(kmsg.DeleteACLs), 0, aclsMax, h.deleteACLs)
+	srv.Register(int16(kmsg.DescribeClientQuotas), 0, describeQuotasMax, h.describeQuotas)
 	srv.Register(int16(kmsg.DescribeUserSCRAMCredentials), 0, 0, h.describeCredentials)
 	srv.Register(int16(kmsg.AlterUserSCRAMCredentials), 0, 0, h.alterCredentials)
 }

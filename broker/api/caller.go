@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -61,5 +60,3 @@ func (h *handlers) wantsOwnView(r *wire.Request, tags *kmsg.Tags) bool {
 	_, tool := h.tools.Load(r.Remote)
 	return tool || callerOf(r) == CallerTool || client.AskedDetails(tags)
 }
-
-func isSarama(r *wire.Request) bool { return strings.HasPrefix(r.Software, "sarama") }

@@ -27,7 +27,7 @@ var notServed = []struct {
 	}},
 	{"there are no delegation tokens or quotas", []int16{
 		38, 39, 40, 41, // delegation tokens
-		48, 49, // quotas
+		49, // AlterClientQuotas
 	}},
 	{"the registry takes the place of KRaft's controllers", []int16{
 		52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 67, 70, 80, 81, 82, 94,

@@ -52,9 +52,9 @@ func TestVersionsAgainstThoseOfKafka(t *testing.T) {
 func TestLogSaysWhyAKeyIsNotServed(t *testing.T) {
 	b := start(t, api.Options{})
 	c := b.dial(t)
-	c.send(kmsg.NewPtrDescribeClientQuotasRequest())
+	c.send(kmsg.NewPtrAlterClientQuotasRequest())
 	c.closed()
 	waitFor(t, "the log", func() bool {
-		return containsAll(b.log.String(), "DescribeClientQuotas", "there are no delegation tokens or quotas")
+		return containsAll(b.log.String(), "AlterClientQuotas", "there are no delegation tokens or quotas")
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -121,8 +122,10 @@ type denial struct {
 	kind access.ResourceType
 }
 
+// Error begins with the words of Kafka's clients, since some show it in place of theirs.
 func (d denial) Error() string {
-	return fmt.Sprintf("Authorization failed: the operation %s is not allowed on the %s", d.op, d.kind)
+	kind := d.kind.String()
+	return fmt.Sprintf("%s authorization failed: the operation %s is not allowed", strings.ToUpper(kind[:1])+kind[1:], d.op)
 }
 
 func (d denial) Unwrap() error {

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/anyreq"
+	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/doors"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/registry"
@@ -175,4 +176,22 @@ func TestChangesOfUsersAndACLs(t *testing.T) {
 		}
 	}
 	wantCodes(t, "a producer id with Write on a topic", g.user.Ask(doors.Usual(kmsg.InitProducerID, 0, g.at)))
+}
+
+func TestASuperUsersPasswordIsGuardedInEveryMode(t *testing.T) {
+	t.Parallel()
+	g := startGuarded(t, false)
+	for i, mode := range []string{access.ModeLog, access.ModeOff} {
+		cfg := g.Peer(t, int32(2+i))
+		cfg.ACLs, cfg.Listeners = mode, []string{"SASL=SASL_PLAINTEXT://127.0.0.1:0"}
+		other := &guarded{Daemon: behind.Start(t, cfg)}
+		other.connect(t)
+		set := doors.Usual(kmsg.AlterUserSCRAMCredentials, 0, g.at).(*kmsg.AlterUserSCRAMCredentialsRequest)
+		wantCodes(t, mode+": an ordinary user's", other.user.Ask(set))
+		set.Upsertions[0].Name = "admin"
+		wantCodes(t, mode+": a super user's", other.user.Ask(set), 31)
+		wantCodes(t, mode+": its own", other.admin.Ask(set))
+		drop := &kmsg.AlterUserSCRAMCredentialsRequest{Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: "admin", Mechanism: 1}}}
+		wantCodes(t, mode+": its deletion", other.user.Ask(drop), 31)
+	}
 }

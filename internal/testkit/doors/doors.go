@@ -77,6 +77,7 @@ func ofCluster() []Door {
 		{Key: kmsg.Metadata, Use: "report", From: 9, Needs: describe, Omits: true, Tag: private.TagKafka, Private: true, Behind: true, edit: noTopics},
 		{Key: kmsg.InitProducerID, Needs: []Need{cluster(access.IdempotentWrite)}},
 		{Key: kmsg.DescribeLogDirs, Needs: describe},
+		{Key: kmsg.DescribeClientQuotas, Needs: []Need{cluster(access.DescribeConfigs)}},
 		{Key: kmsg.ListConfigResources, Needs: []Need{cluster(access.DescribeConfigs)}},
 		{Key: kmsg.DescribeACLs, Needs: describe, edit: edit(func(r *kmsg.DescribeACLsRequest, _ Target) {
 			r.ResourceType, r.Operation, r.PermissionType = kmsg.ACLResourceTypeAny, kmsg.ACLOperationAny, kmsg.ACLPermissionTypeAny
