@@ -36,8 +36,8 @@ func TestInnerAddressSetting(t *testing.T) {
 		"":          ln.Addr().String(),
 		"node-a:7":  "node-a:7",
 		"proxy:1":   "",
-		"0.0.0.0:7": "--inner-address 0.0.0.0:7: no daemon can connect there",
-		"node-a:0":  "--inner-address node-a:0: no daemon can connect there",
+		"0.0.0.0:7": "invalid setting: --inner-address 0.0.0.0:7: no daemon can connect there",
+		"node-a:0":  "invalid setting: --inner-address node-a:0: no daemon can connect there",
 	} {
 		d := &Daemon{listener: ln, cfg: Config{DataDir: t.TempDir(), Listen: "127.0.0.1:0", Advertise: "proxy:1", InnerAddress: given}}
 		_, d.advertise, err = d.cfg.check()
