@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -70,7 +69,6 @@ func TestSecurePage(t *testing.T) {
 	stopCheckout()
 	w.step(w.next("Remove a user")...)
 	w.step(&block{file: "afterRemoval", info: "run", text: afterRemoval})
-	w.checkNobodyRefused()
 	w.step(w.next("Replace the cluster key")...)
 	checkPlainPorts(t, false, machineNames...)
 
@@ -79,7 +77,7 @@ func TestSecurePage(t *testing.T) {
 	checkPlainPorts(t, true, machineNames...)
 	moveMembers(plainClient(appsAddress))
 	w.step(back[1:]...)
-	w.checkNobodyRefused("only with the cluster key") // the attempts with the old key
+	w.checkNobodyRefused()
 	w.next("Compose")                                 // the rest has its own tests
 	w.reader.follow(&block{file: "the end", info: "run on=node1", text: "kill $shop; wait $shop\n"})
 	w.reader.end()
@@ -188,17 +186,16 @@ func (w *secureWalk) denials() string {
 	return strings.Join(w.grep(`^muster_acl_denials_total\{`, "curl", "-fs", "http://127.0.0.1:8080/metrics"), "\n")
 }
 
-// checkNobodyRefused requires that the logs have only the reader's attempts, and lines with an expected
-// text. Clients retry some refusals without telling their application.
-func (w *secureWalk) checkNobodyRefused(expected ...string) {
+// checkNobodyRefused requires that the logs have only the reader's attempts. Clients retry some
+// refusals without telling their application.
+func (w *secureWalk) checkNobodyRefused() {
 	w.t.Helper()
-	expected = append(expected, " address="+readerAddress+" ")
 	lines := w.grep(`request denied|login failed`, "journalctl", "--no-pager", "-u", "muster")
 	if len(lines) == 0 {
 		w.t.Error("the logs lack the refusals of the stranger")
 	}
 	for _, line := range lines {
-		if !slices.ContainsFunc(expected, func(text string) bool { return strings.Contains(line, text) }) {
+		if !strings.Contains(line, " address="+readerAddress+" ") {
 			w.t.Errorf("refused: %s", line)
 		}
 	}
