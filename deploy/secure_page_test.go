@@ -78,7 +78,7 @@ func TestSecurePage(t *testing.T) {
 	moveMembers(plainClient(appsAddress))
 	w.step(back[1:]...)
 	w.checkNobodyRefused()
-	w.next("Compose")                                 // the rest has its own tests
+	w.next("Compose") // the rest has its own tests
 	w.reader.follow(&block{file: "the end", info: "run on=node1", text: "kill $shop; wait $shop\n"})
 	w.reader.end()
 }
