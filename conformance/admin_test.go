@@ -15,6 +15,7 @@ import (
 
 // kafkaTools are the classes behind the scripts of Kafka 4.4.
 var kafkaTools = map[string]string{
+	"kafka-acls":                "AclCommand",
 	"kafka-broker-api-versions": "BrokerApiVersionsCommand",
 	"kafka-cluster":             "ClusterTool",
 	"kafka-configs":             "ConfigCommand",
@@ -108,7 +109,8 @@ var readingTools = []toolRun{
 	{"kafka-get-offsets", "AT --topic perf --time max-timestamp", []string{`^perf:0:\d+$`}, ""},
 	{"kafka-get-offsets", "AT --topic perf --time 1000", []string{`^perf:0:0$`}, ""},
 	{"kafka-log-dirs", "AT --describe --topic-list perf", []string{`"broker":1,.*"partition":"perf-0","size":1\d{6},"offsetLag":0,"isFuture":false.*"error":null,"logDir":"/.*/logs"`}, "orders"},
-	{"kafka-broker-api-versions", "AT", []string{`CreateTopics\(19\): 0 to 7 \[usable: 7\]`, `DescribeTopicPartitions\(75\): 0 \[usable: 0\]`}, "ERROR"},
+	{"kafka-broker-api-versions", "AT", []string{`CreateTopics\(19\): 0 to 7 \[usable: 7\]`, `DescribeTopicPartitions\(75\): 0 \[usable: 0\]`,
+		`SaslHandshake\(17\): 0 to 1 `, `CreateAcls\(30\): 0 to 3 `, `AlterUserScramCredentials\(51\): 0 `}, "ERROR"},
 	{"kafka-cluster", "cluster-id AT", []string{`^Cluster ID: \S{22}$`}, ""},
 	{"kafka-cluster", "list-endpoints AT", []string{`^1 +127.0.0.1 .*unfenced +broker`}, ""},
 	{"kafka-transactions", "AT describe-producers --topic perf --partition 0", []string{`^\d+\s+0\s+-1\s+14999\s+\d{13}\s+None`}, ""},

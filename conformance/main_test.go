@@ -33,6 +33,8 @@
 //	zookeeper_libraries_test.go  groups of kafka-node and pykafka
 //	behind_test.go    old clients use a real Kafka through a daemon; behind_faults_test.go adds faults, behind_secure_test.go logins and
 //	                  refusals, and behind_handover_test.go moves groups to Kafka's own clients
+//	login_test.go     clients with TLS, passwords and rights; login_copiers_test.go has the clients, and the other login_ files add
+//	                  certificates, re-authentication, clients of 0.8 and Kafka's tools
 //	streams_test.go   a word count on Kafka Streams
 //	page_test.go      the web page in a browser; page_tour_test.go runs what it shows, page_review_test.go checks that it can be read,
 //	                  and page_bench_test.go measures it
@@ -90,6 +92,10 @@ func TestMain(m *testing.M) {
 	}
 	if client := os.Getenv(memberVariable); client != "" {
 		runGoMember(client, os.Args[1:])
+		return
+	}
+	if client := os.Getenv(copierVariable); client != "" {
+		runGoCopier(client, os.Args[1])
 		return
 	}
 	if dir := os.Getenv(shimVariable); dir != "" {
