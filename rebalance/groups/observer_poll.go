@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -91,7 +92,7 @@ func (r *poller) close() {
 
 // run reads the offsets before the ends of the logs, so that no offset is past its end.
 func (r *poller) run(ctx context.Context, p *poll) {
-	if r.client == nil || !maps.Equal(r.brokers, p.brokers) {
+	if r.client == nil || !reflect.DeepEqual(r.brokers, p.brokers) { // a record points to its listeners
 		r.close()
 		r.client, r.err = r.connect(p.brokers, r.dialer)
 		r.brokers = p.brokers
