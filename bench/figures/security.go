@@ -43,7 +43,7 @@ func allow(op kmsg.ACLOperation, kind kmsg.ACLResourceType, name string) acl {
 		ResourceType: kind, ResourceName: name, ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral}
 }
 
-// The loads have long names, because a decision tries each length of prefix that fits the name.
+// The loads have long names, because a decision takes a step for each place where an ACL branches off.
 const (
 	guardedTopic  = "shop.orders.eu-central.created.v1"
 	guardedGroups = "shop.orders.eu-central.billing"
