@@ -35,7 +35,11 @@ func (t *Table) DecideAny(c Client, op Operation, kind ResourceType) Decision {
 		return d
 	}
 	allows := func(e *Entry) bool {
-		return !e.Deny && e.concerns(op, c.Address) && !t.deciding(d.Principal, c.Address, op, e.Resource, e.Prefixed).Deny
+		names, prefix := e.Resource, e.Prefixed
+		if !prefix && names.Name == Wildcard { // all names, which a deny of the prefix "*" does not cover
+			names.Name, prefix = "", true
+		}
+		return !e.Deny && e.concerns(op, c.Address) && !t.deciding(d.Principal, c.Address, op, names, prefix).Deny
 	}
 	d.Allowed = t.rules[subject{d.Principal, kind}].contains(allows) || t.rules[subject{Everybody, kind}].contains(allows)
 	return d
