@@ -21,7 +21,7 @@ func (a *Authorizer) Authorize(c Client, op Operation, r Resource) bool {
 	if a == nil {
 		return true
 	}
-	d := a.Table.Decide(c, op, r)
+	d := a.Table.decideRepeated(c, op, r)
 	if !d.Allowed && a.OnRefusal != nil {
 		a.OnRefusal(c, op, r, d)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"hash/maphash"
 	"maps"
 	"net/netip"
 	"slices"
@@ -21,6 +22,7 @@ type Table struct {
 	root    registry.Root
 	secret  []byte
 	version atomic.Uint64
+	recent  recent
 
 	mu         sync.RWMutex
 	key        *Key
@@ -35,7 +37,8 @@ type Table struct {
 
 // NewTable returns an empty Table for the registry at root.
 func NewTable(root registry.Root) *Table {
-	return &Table{root: root, secret: []byte(rand.Text()), users: map[string]User{}, networks: map[netip.Prefix][]string{},
+	return &Table{root: root, secret: []byte(rand.Text()), recent: recent{seed: maphash.MakeSeed()},
+		users: map[string]User{}, networks: map[netip.Prefix][]string{},
 		acls: map[string]*Entry{}, rules: map[subject]*patterns{}, unreadable: map[string]error{}}
 }
 

@@ -83,6 +83,11 @@ func TestTableAgreesWithANaiveModel(t *testing.T) {
 				if got := table.Decide(c, op, Topic(name)); got.Allowed != want {
 					t.Fatalf("seed %d: %v %s %s: %+v", seed, c, op, name, got)
 				}
+				for range 2 {
+					if got := table.decideRepeated(c, op, Topic(name)); got != table.Decide(c, op, Topic(name)) {
+						t.Fatalf("seed %d: %v %s %s, repeated: %+v", seed, c, op, name, got)
+					}
+				}
 			}
 			if got := table.DecideAny(c, op, TypeTopic); got.Allowed != some {
 				t.Fatalf("seed %d: %v %s on any topic: %+v", seed, c, op, got)
