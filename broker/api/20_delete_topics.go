@@ -78,11 +78,12 @@ func (h *handlers) doomed(r *wire.Request, req *kmsg.DeleteTopicsRequest) []doom
 			t.err = refuse(kerr.InvalidRequest, "neither name nor id of the topic is given")
 		case t.name == nil:
 			ref := resolve.byID(t.id)
-			t.err = ref.err
-			if t.err == nil {
-				t.err = resolve.needDelete(ref.name)
+			found := ref.err == nil
+			if !resolve.may.has(access.Delete, access.Cluster()) {
+				ref = resolve.may.needTopic(access.Delete, ref)
 			}
-			if t.err == nil {
+			t.err = ref.err
+			if t.err == nil || found && resolve.may.Sees(ref.name) {
 				t.name = &ref.name
 			}
 		default:
@@ -107,7 +108,7 @@ func (h *handlers) doomed(r *wire.Request, req *kmsg.DeleteTopicsRequest) []doom
 	return list
 }
 
-// needDelete is need for the deletion of a topic, by Kafka's rules.
+// needDelete is need for the deletion of a topic by its name, by Kafka's rules.
 func (r *resolver) needDelete(name string) error {
 	topic := access.Topic(name)
 	switch {

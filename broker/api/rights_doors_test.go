@@ -210,6 +210,24 @@ func wantCodes(t *testing.T, what string, resp kmsg.Response, want ...int16) {
 	}
 }
 
+// Kafka asks for describe only if the request has the topic's name.
+func TestDeleteTopicsAndDescribe(t *testing.T) {
+	withBothStores(t, func(t *testing.T, g *guarded) {
+		describe := allow(access.Describe, access.Topic(g.at.Topic))
+		byID := &kmsg.DeleteTopicsRequest{Version: 6, TimeoutMillis: 60_000, Topics: []kmsg.DeleteTopicsRequestTopic{{TopicID: g.at.ID}}}
+		g.admin.SetACLs(describe)
+		resp := g.user.Ask(byID)
+		wantCodes(t, "with only describe", resp, 29)
+		if !mentions(resp, g.at.Topic) {
+			t.Errorf("the refusal does not name the topic: %+v", resp)
+		}
+		describe.Deny = true
+		g.admin.SetACLs(describe, allow(access.Delete, describe.Resource))
+		wantCodes(t, "by name without describe", g.user.Ask(doors.Usual(kmsg.DeleteTopics, 6, g.at)), 29)
+		wantCodes(t, "by id without describe", g.user.Ask(byID))
+	})
+}
+
 func TestRightsWithinARequestAndOverTime(t *testing.T) {
 	withBothStores(t, func(t *testing.T, g *guarded) {
 		open := g.admin.Prepare("open-topic", g.at.Group)

@@ -206,7 +206,6 @@ func (d *rightsDuel) compare(what string, user twins, toKafka, toMuster kmsg.Req
 var knownRightsDifferences = map[string]string{
 	"AlterConfigs BROKER: Kafka [], Muster [42]":                "a daemon's settings are fixed",
 	"IncrementalAlterConfigs BROKER: Kafka [], Muster [42]":     "a daemon's settings are fixed",
-	"DeleteTopics by id: Kafka [29], Muster [29]":               "Kafka adds the name for a client that may describe the topic",
 	"Metadata creating: Kafka [3], Muster [5]":                  "both create the topic",
 	"Metadata creating: Kafka [3], Muster []":                   "both create the topic",
 	"OffsetFetch: Kafka [], Muster [3]":                         "version 1 answers for an unknown topic as Kafka 0.8 did",
