@@ -61,6 +61,7 @@ func consume(c *cli.Context) error {
 				return err
 			}
 			defer closeCopy()
+			cfg.FetchDialer = &cl.dialer // the copy has neither the cluster's key nor its id
 		}
 		defer cl.monitorKafka(ctx, slices.Collect(maps.Keys(cfg.Topics)), "Read")()
 		return cl.explainRefusal(ctx, cfg.Group, runConsumer(ctx, c, cfg, p))

@@ -23,6 +23,7 @@ func TestAdvertisedAddressesLeadNowhere(t *testing.T) {
 	c.forwardCommits(1)
 	out, _ := c.consume("shop")
 	c.awaitText(out, lines...)
+	c.awaitText(c.consumeAlone(), lines...)
 	c.awaitLag("old", 7)
 	found := inspect.CodeAdvertisedUnreachable
 	says(t, c.awaitFindings(found, found, found, inspect.CodeGroupInBothStores), "broker 2 answers at its inner address "+c.daemons[1].Config.Listen, "not at "+c.daemons[1].Address())

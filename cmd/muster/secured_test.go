@@ -58,7 +58,13 @@ func TestOwnProcessesOnASecuredCluster(t *testing.T) {
 func (c *trio) useSecured() {
 	store := c.daemons[0].Registry()
 	out, _ := c.consume("shop")
-	c.awaitText(out, c.produce()...)
+	alone := c.consumeAlone()
+	awaitRecords := func() {
+		lines := c.produce()
+		c.awaitText(out, lines...)
+		c.awaitText(alone, lines...)
+	}
+	awaitRecords()
 	c.migrateOld()
 	c.forwardCommits(1)
 	c.want(0, "offsets migrate shop", "dual")
@@ -67,7 +73,7 @@ func (c *trio) useSecured() {
 		func() { del(c.t, store, access.KeyPath("")) },
 	} {
 		changeKey()
-		c.awaitText(out, c.produce()...)
+		awaitRecords()
 		c.awaitCommits("shop", c.written)
 		c.forwardCommits(2 + i)
 	}
@@ -189,10 +195,13 @@ func TestProcessWithoutTheKey(t *testing.T) {
 	f := &front{t: t, etcd: g.endpoint}
 	out, log, _ := f.start(append(strings.Fields(`consume -g shop -t orders --format %s\n`), carol[2:]...)...)
 	f.awaitText(log, "GROUP_AUTHORIZATION_FAILED", kafkaclient.WithoutKey)
+	alone, aloneLog, _ := f.start(append(strings.Fields(`consume -t orders --from-beginning --format %s\n`), carol[2:]...)...)
+	f.awaitText(aloneLog, "TOPIC_AUTHORIZATION_FAILED", kafkaclient.WithoutKey)
 	does(alice, 0, "acls create --user local --operation read --group shop")
 	f.awaitText(log, "TOPIC_AUTHORIZATION_FAILED")
 	does(alice, 0, "acls create --user local --operation describe --topic orders")
 	f.awaitText(log, "fetch failed")
 	does(alice, 0, "acls create --user local --operation read --topic orders")
 	f.awaitText(out, "first\nsecond\n")
+	f.awaitText(alone, "first\nsecond\n")
 }

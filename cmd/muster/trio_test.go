@@ -57,6 +57,12 @@ func (c *trio) consume(group string) (stdout *printed, stop func()) {
 	return stdout, stop
 }
 
+// consumeAlone reads without a group, which uses a registry in memory.
+func (c *trio) consumeAlone() (stdout *printed) {
+	stdout, _, _ = c.start("consume", "-t", "orders", "--from-beginning", "--format", `%s\n`)
+	return stdout
+}
+
 // awaitCommits waits until the group's offsets in the topic add up to sum.
 func (c *trio) awaitCommits(group string, sum int) {
 	c.t.Helper()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/membership"
 	"github.com/muster-io/muster/registry"
@@ -102,6 +103,9 @@ type Config struct {
 	// FetchBytes is fetch.message.max.bytes: how much of a partition a broker sends at
 	// once; a record that is larger comes alone. Zero means 1 MiB.
 	FetchBytes int
+	// FetchDialer connects to the brokers that have the records. Set it if they are registered
+	// elsewhere than in Store. Nil means groupapi.NewDialer(Store, Root).
+	FetchDialer *groupapi.Dialer
 	// ComplaintPause is the interval between repeated warnings about the same wait, for a
 	// partition or for the registry. Zero means one minute.
 	ComplaintPause time.Duration

@@ -50,8 +50,11 @@ type source struct {
 const noEpoch = -1
 
 func newFetcher(d *driver) *fetcher {
-	return &fetcher{d: d, dialer: client.NewDialer(d.c.cfg.Store, d.c.cfg.Root),
-		ready: make(chan struct{}), wake: make(chan struct{}, 1), want: map[topicNumber]source{}}
+	dialer := client.NewDialer(d.c.cfg.Store, d.c.cfg.Root)
+	if d.c.cfg.FetchDialer != nil {
+		dialer = *d.c.cfg.FetchDialer
+	}
+	return &fetcher{d: d, dialer: dialer, ready: make(chan struct{}), wake: make(chan struct{}, 1), want: map[topicNumber]source{}}
 }
 
 const (

@@ -342,10 +342,14 @@ func (d *driver) listOffsets(ctx context.Context, list []*delivery, timestamps [
 	fail(errNoAnswer)
 	for _, shard := range brokers.RequestSharded(ctx, req) {
 		res, ok := shard.Resp.(*kmsg.ListOffsetsResponse)
-		if asked, is := shard.Req.(*kmsg.ListOffsetsRequest); is && errors.Is(shard.Err, kerr.TopicAuthorizationFailed) {
+		if asked, is := shard.Req.(*kmsg.ListOffsetsRequest); is && shard.Err != nil {
+			err := client.ExplainDenial(d.fetch.dialer, shard.Err)
+			if !errors.Is(err, kerr.TopicAuthorizationFailed) {
+				err = fmt.Errorf("%w: %w", errNoAnswer, err)
+			}
 			for _, t := range asked.Topics {
 				for _, p := range t.Partitions {
-					out[index[topicNumber{t.Topic, p.Partition}]].err = client.ExplainDenial(d.fetch.dialer, shard.Err)
+					out[index[topicNumber{t.Topic, p.Partition}]].err = err
 				}
 			}
 		}
