@@ -130,8 +130,8 @@ func (p *pageRun) tryMischief() {
 	p.start("hostile", nil, nil, append(p.consumeArgs(hostile, "<b>bold</b>", "invoices"), "--exit-at-end")...).exits(0, patience)
 	p.openGroup(hostile)
 	w.shows("#moves li", `<b>bold</b> joined`)
-	w.shows(".facts", `Members 0 `) // until then the page offers a command for a key that is gone
 	w.holds(`!document.querySelector('main img, main b')`)
+	w.shows(".facts", `Members 0 `) // until then the page offers a command for a key that is gone
 	p.runCommands()
 
 	keys := func() []byte { return p.tool("registry", "tree", "/consumers/reports", "--revisions") }
