@@ -289,7 +289,7 @@ func TestDemoFailsWhenDisturbed(t *testing.T) {
 func TestDemoListsScenes(t *testing.T) {
 	t.Parallel()
 	_, out, _ := spawn(t, "", "demo", "--list")
-	page, err := os.ReadFile("../../docs/guides/inspect.md")
+	page, err := os.ReadFile("../../docs/guides/demo.md")
 	if err != nil {
 		t.Fatal(err)
 	}
