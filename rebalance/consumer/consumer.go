@@ -47,6 +47,9 @@ type Config struct {
 	// Streams is the number of streams for Include and Exclude. All selected topics share
 	// them. Zero means 1.
 	Streams int32
+	// Ignore, if not nil, selects partitions that the consumer owns without reading them. No
+	// other member reads them either.
+	Ignore func(registry.Partition) bool
 
 	// ID names this consumer in the group; it must be unique. Empty means
 	// <hostname>:<uuid>.

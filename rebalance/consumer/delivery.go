@@ -33,6 +33,7 @@ type delivery struct {
 	overdraft  chan struct{}              // of the stream; held while a batch exceeds the budget
 	unreadable atomic.Pointer[BatchError] // set while the worker is stopped at it
 	losses     atomic.Int64               // how often the broker has lost records
+	awaited    atomic.Int64               // the end that WaitEnd has learned last, or None
 
 	// The committer owns the next four fields. ordered is the value that next had at the
 	// application's last Commit, or None if there was a later automatic commit or none at
@@ -52,6 +53,7 @@ func newDelivery(own *membership.Ownership, lane chan struct{}, former <-chan st
 	o := &delivery{Ownership: own, starts: make(chan startAt, 1), settled: make(chan struct{}), done: make(chan struct{}), former: former, lane: lane, queue: newQueue(all),
 		committed: offsets.Position{Offset: offsets.None}, ordered: offsets.None, bounds: map[int64]logOffset{}}
 	o.progress.init()
+	o.awaited.Store(offsets.None)
 	return o
 }
 

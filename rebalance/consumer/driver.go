@@ -43,7 +43,7 @@ type driver struct {
 	buffered   budget                            // likewise
 	opener     *rawfetch.Opener                  // likewise
 	share      atomic.Pointer[int]               // how many partitions are due; nil before the first rebalance
-	logless    atomic.Int64                      // how many are owned and have no log
+	ignored    atomic.Int64                      // how many are owned and not read
 	lanes      map[lane]chan struct{}
 	overdrafts map[lane]chan struct{}
 	workers    map[registry.Partition]<-chan struct{} // closed when no worker of the partition is left
@@ -192,6 +192,10 @@ func (d *driver) Begin(list []*membership.Ownership) {
 	})
 	starts := map[int32][]*delivery{}
 	for _, own := range list {
+		if ignore := d.c.cfg.Ignore; ignore != nil && ignore(own.Partition) {
+			d.ignore(own)
+			continue
+		}
 		if d.withoutLog(own) {
 			continue
 		}
@@ -211,13 +215,18 @@ func (d *driver) withoutLog(own *membership.Ownership) bool {
 	case !ok || err != nil || !rec.NoLog:
 		return false
 	case d.c.filtered:
-		d.logless.Add(1)
-		context.AfterFunc(own.Context(), func() { d.logless.Add(-1) })
+		d.ignore(own)
 		d.log.Warn("partition is owned and not read: its topic has no log", "topic", own.Partition.Topic, "partition", own.Partition.Name())
 	default:
 		d.fail(fmt.Errorf("topic %s: %w", own.Partition.Topic, ErrNoLog))
 	}
 	return true
+}
+
+// ignore counts a partition that is owned and not read.
+func (d *driver) ignore(own *membership.Ownership) {
+	d.ignored.Add(1)
+	context.AfterFunc(own.Context(), func() { d.ignored.Add(-1) })
 }
 
 func (d *driver) deliver(own *membership.Ownership) *delivery {

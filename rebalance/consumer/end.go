@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // endPoll is how often WaitEnd looks, which keeps it off the path of each record.
@@ -44,15 +46,15 @@ type logVersion struct {
 
 // atEnd makes one check for WaitEnd. It adds to ends what it learns from the brokers.
 func (d *driver) atEnd(ctx context.Context, ends map[logVersion]int64) (done bool, err error) {
-	share, list := d.share.Load(), d.table.all()
-	if share == nil || len(list)+int(d.logless.Load()) != *share ||
-		slices.ContainsFunc(list, func(o *delivery) bool { return !o.begun() || !o.waiting() }) {
-		return false, nil
-	}
+	list := d.table.all()
+	done = d.ownsShare(list)
 	var unknown []*delivery
 	var versions []logVersion
-	done = true
 	for _, o := range list {
+		if !o.begun() || !o.waiting() {
+			done = false
+			continue
+		}
 		version := logVersion{o, o.losses.Load()}
 		end, known := ends[version]
 		if bad := o.unreadable.Load(); bad != nil {
@@ -66,7 +68,38 @@ func (d *driver) atEnd(ctx context.Context, ends map[logVersion]int64) (done boo
 	for i, end := range d.listOffsets(ctx, unknown, slices.Repeat([]int64{timestampLatest}, len(unknown))) {
 		if end.err == nil {
 			ends[versions[i]] = end.offset
+			unknown[i].awaited.Store(end.offset)
 		}
 	}
 	return done, err
+}
+
+// ownsShare reports whether list has a delivery for each partition that is due and read.
+func (d *driver) ownsShare(list []*delivery) bool {
+	share := d.share.Load()
+	return share != nil && len(list)+int(d.ignored.Load()) == *share
+}
+
+// A Position says how far the consumer has read a partition.
+type Position struct {
+	Partition registry.Partition
+	Next      int64 // all records before it are finished; -1 until the start is known
+	End       int64 // the end that [Consumer.WaitEnd] waits for; -1 until it is known
+	AtEnd     bool  // Next may still be below End, because not every offset has a record
+}
+
+// Positions returns the position in each partition that the consumer owns and reads, sorted.
+// whole reports whether it owns its whole share.
+func (c *Consumer) Positions() (list []Position, whole bool) {
+	d := c.driver.Load()
+	if d == nil {
+		return nil, false
+	}
+	deliveries := d.table.all()
+	for _, o := range deliveries {
+		end := o.awaited.Load()
+		list = append(list, Position{o.Partition, o.next.Load(), end, end != offsets.None && o.reached(end)})
+	}
+	slices.SortFunc(list, func(a, b Position) int { return registry.ComparePartitions(a.Partition, b.Partition) })
+	return list, d.ownsShare(deliveries)
 }
