@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -23,14 +22,19 @@ func consumeCommand() *cli.Command {
 		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic to read; may be repeated"},
 		&cli.StringFlag{Name: "include", Usage: "read the topics whose whole names match this `REGEX` (Java syntax; a comma means or), including topics created later"},
 		&cli.StringFlag{Name: "exclude", Usage: "leave out the topics that match this `REGEX`; without --include, read all others"},
+		&cli.StringSliceFlag{Name: "partition", Aliases: []string{"p"}, Usage: "read only partition `P`; may be repeated; not with --group"},
+		&cli.StringFlag{Name: "offset", Usage: "start at offset `N`, at the last N records of each partition with -N, or at the beginning or end; not with --group"},
+		&cli.Int64Flag{Name: "tail", DefaultText: "all", Usage: "start at the last `N` records of each partition; add -e to exit after them"},
 		&cli.Int64Flag{Name: "max-messages", Aliases: []string{"c"}, DefaultText: "no limit", Usage: "exit after `N` records, and commit only those"},
 		&cli.BoolFlag{Name: "exit-at-end", Aliases: []string{"e"}, Usage: "exit at the end of the logs"},
+		&cli.DurationFlag{Name: "timeout", Value: defaultWaitLimit, DefaultText: defaultWaitLimit.String() + " with -e, else none",
+			Usage: "give up with status 1 after this long without progress; 0 means never"},
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time"},
 		&cli.BoolFlag{Name: "from-beginning", Usage: "start at the smallest offset in partitions without a committed offset"},
 		&cli.StringFlag{Name: "strategy", Usage: "how the group divides partitions: range, range-numeric, roundrobin, sticky; or a comma-separated list in order of preference (default: range)"},
 		&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Value: `%s\n`, Usage: `how to print a record: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp, %f fencing token, %N time now in ns, \n, \t`},
 		// MUSTER_OUTPUT is set for the tables of other commands, and must not change records.
-		&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "text", Usage: "text, or json for one object per line"},
+		&cli.StringSliceFlag{Name: "output", Aliases: []string{"o"}, DefaultText: "text", Usage: "text, or json for one object per line; as in kcat, -o also takes the values of --offset"},
 		&cli.StringFlag{Name: "id", Usage: "name of this member in the group (default: <hostname>:<uuid>)"},
 		memberHTTPFlag(),
 		&cli.StringSliceFlag{Name: "set", Usage: "`NAME=VALUE`, one of Kafka's consumer settings; may be repeated"},
@@ -49,23 +53,43 @@ func consume(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	place, err := parsePlace(c, cfg)
+	if err != nil {
+		return err
+	}
 	p, err := newRecordPrinter(c)
 	if err != nil {
 		return err
 	}
-	return withClient(c, func(ctx context.Context, cl *client) error {
+	topics := slices.Sorted(maps.Keys(cfg.Topics))
+	return withWatch(c, topics, "Read", func(ctx context.Context, cl *client, w *waitWatch) error {
+		if !watchesReading(c) && place == nil {
+			w.follow(nil)
+		}
 		cfg.Store, cfg.Root, cfg.Logger, cfg.Metrics = cl.store, cl.root, cl.log, membership.NewMetrics()
 		if !c.IsSet("group") {
-			closeCopy, err := usePrivateRegistry(ctx, &cfg)
+			starts, err := place.starts(ctx, cl, w, cfg)
+			if err != nil {
+				return err
+			}
+			closeCopy, err := usePrivateRegistry(ctx, cl, &cfg, starts)
 			if err != nil {
 				return err
 			}
 			defer closeCopy()
-			cfg.FetchDialer = &cl.dialer // the copy has neither the cluster's key nor its id
+			cfg.Ignore = place.ignores
 		}
-		defer cl.monitorKafka(ctx, slices.Collect(maps.Keys(cfg.Topics)), "Read")()
-		return cl.explainRefusal(ctx, cfg.Group, runConsumer(ctx, c, cfg, p))
+		if !watchesReading(c) {
+			w.follow(nil)
+			defer cl.monitorKafka(ctx, topics, "Read")()
+		}
+		return cl.explainRefusal(ctx, cfg.Group, runConsumer(ctx, c, cfg, p, w))
 	})
+}
+
+// watchesReading reports whether the command is meant to end. Otherwise it outlasts every outage.
+func watchesReading(c *cli.Context) bool {
+	return c.Bool("exit-at-end") || c.Duration("timeout") > 0 && c.IsSet("timeout")
 }
 
 func consumerConfig(c *cli.Context) (consumer.Config, error) {
@@ -104,16 +128,14 @@ func consumerConfig(c *cli.Context) (consumer.Config, error) {
 	return cfg, nil
 }
 
-// runConsumer prints records until a signal, -c, -e or a closed pipe ends it.
-func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter) (err error) {
+// runConsumer prints records until a signal, -c, -e, --timeout or a closed pipe ends it.
+func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *recordPrinter, w *waitWatch) (err error) {
 	ctx, p.stop = context.WithCancel(ctx)
 	defer p.stop()
 	var (
 		cons    *consumer.Consumer
 		skipped atomic.Int64
-		missing atomic.Value // []string
 	)
-	cfg.Listener.Missing = func(topics []string) { missing.Store(topics) }
 	if !c.IsSet("group") {
 		// There is no offset to reset, and no group that would miss the records.
 		cfg.Listener.Unreadable = func(bad *consumer.BatchError) {
@@ -122,8 +144,14 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 			_ = cons.Seek(bad.Partition, bad.Next) // fails only if the partition is no longer read
 		}
 	}
+	progress := newReadProgress(&cfg, p)
 	if cons, err = consumer.New(cfg, p.print); err != nil {
 		return err
+	}
+	if watchesReading(c) {
+		w.follow(progress.of(cons))
+		// Leaving has its own time limits, and must not turn a success into a failure.
+		defer context.AfterFunc(ctx, func() { w.follow(nil) })()
 	}
 	stopServing, err := serveMember(c, cfg.Logger, cons, cfg.Metrics)
 	if err != nil {
@@ -140,8 +168,8 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 			if err := cons.WaitEnd(ctx); !errors.Is(err, context.Canceled) {
 				incomplete = err
 			}
-			if topics, _ := missing.Load().([]string); incomplete == nil && ctx.Err() == nil && len(topics) > 0 {
-				incomplete = fmt.Errorf("no such topic: %s; see: muster topics list", strings.Join(topics, ", "))
+			if topics := *progress.missing.Load(); incomplete == nil && ctx.Err() == nil && len(topics) > 0 {
+				incomplete = errNoTopics(topics...)
 			}
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"unicode/utf8"
 
@@ -16,6 +17,8 @@ import (
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/consumer"
 )
+
+const outputText = "text"
 
 // maxKeptLine is the largest buffer that is kept for the next record.
 const maxKeptLine = 4 << 20
@@ -26,6 +29,9 @@ type recordPrinter struct {
 	out    io.Writer
 	format format
 	stop   context.CancelFunc // makes the consumer leave
+
+	printed atomic.Int64
+	writing atomic.Bool // the reader of the output may be slow
 
 	mu   sync.Mutex
 	left int64 // records to print
@@ -40,8 +46,8 @@ func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
 			return nil, wrongUse("--max-messages %d: want at least 1", p.left)
 		}
 	}
-	switch output := c.String("output"); {
-	case output == "text":
+	switch output, _ := splitOutput(c); {
+	case output == outputText:
 		if p.format, err = parseFormat(c.String("format")); err != nil {
 			return nil, wrongUse("--format: %w", err)
 		}
@@ -49,7 +55,7 @@ func newRecordPrinter(c *cli.Context) (p *recordPrinter, err error) {
 			p.format = p.format.escaped()
 		}
 	case output != outputJSON:
-		return nil, wrongUse("--output %q: want text or json; to choose where to start, use --from-beginning or --set auto.offset.reset=latest", output)
+		return nil, wrongUse("--output %q: want text or json, or an offset as in --offset", output)
 	case c.IsSet("format"):
 		return nil, wrongUse("want either --format or --output json")
 	default:
@@ -72,11 +78,14 @@ func (p *recordPrinter) print(_ context.Context, r *consumer.Record) error {
 	if !r.Owned() {
 		return consumer.ErrNotOwned
 	}
+	p.writing.Store(true)
+	defer p.writing.Store(false)
 	if _, err := p.out.Write(line); errors.Is(err, syscall.EPIPE) {
 		return consumer.ErrStop
 	} else if err != nil {
 		return err
 	}
+	p.printed.Add(1)
 	p.left--
 	if p.left == 0 {
 		p.stop()

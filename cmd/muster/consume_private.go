@@ -18,8 +18,8 @@ const (
 
 // usePrivateRegistry gives cfg a registry in memory, which follows the brokers and topics
 // of the real one until closeCopy. The consumer is then alone in its group, and leaves
-// nothing in the cluster even if it is killed.
-func usePrivateRegistry(ctx context.Context, cfg *consumer.Config) (closeCopy func(), err error) {
+// nothing in the cluster even if it is killed. Its offsets begin as starts.
+func usePrivateRegistry(ctx context.Context, cl *client, cfg *consumer.Config, starts map[registry.Partition]int64) (closeCopy func(), err error) {
 	private, root, log := memory.New(), cfg.Root, cfg.Logger
 	group := root.Group(cfg.Group)
 	write := func(op registry.Op) {
@@ -33,6 +33,9 @@ func usePrivateRegistry(ctx context.Context, cfg *consumer.Config) (closeCopy fu
 		return nil, err
 	}
 	write(registry.Put(group.Migration(), migrated, 0))
+	for p, offset := range starts {
+		write(registry.Put(group.Offset(p), registry.FormatOffset(offset), 0))
+	}
 	copyChanges := func(_ registry.Snapshot, events []registry.Event) {
 		for _, e := range events {
 			at := root.Locate(e.Key)
@@ -52,11 +55,12 @@ func usePrivateRegistry(ctx context.Context, cfg *consumer.Config) (closeCopy fu
 			}
 		}
 	}
-	view, err := registry.OpenView(ctx, cfg.Store, []string{root.Brokers(), root.Topics()}, registry.ViewOptions{Logger: log}, copyChanges)
+	view, err := registry.OpenView(ctx, cl.store, []string{root.Brokers(), root.Topics()}, registry.ViewOptions{Logger: log}, copyChanges)
 	if err != nil {
 		return nil, fmt.Errorf("read brokers and topics: %w", err)
 	}
 	cfg.Store, cfg.Storage, cfg.ID, cfg.SessionTimeout = private, "", "local", registry.MaxTTL
+	cfg.FetchDialer = &cl.dialer // the copy has neither the cluster's key nor its id
 	cfg.Listener.Committed = func(registry.Partition, int64) { private.Compact(max(private.Revision()-privateHistory, 0)) }
 	return view.Close, nil
 }

@@ -57,7 +57,7 @@ func refuseConsumerSetting(name string) error {
 	case is("bootstrap.servers", "metadata.broker.list", "zookeeper.connect", "zookeeper.sync"):
 		advice = "Muster finds the brokers in etcd; use --etcd-endpoints"
 	case is("consumer.timeout.ms", "enable.partition.eof"):
-		advice = "use -e to exit at the end of the logs"
+		advice = "use -e to exit at the end of the logs, or --timeout"
 	case is("max.poll.records"):
 		advice = "records are delivered one at a time; use -c N to exit after N"
 	case is("heartbeat.interval.ms", "max.poll.interval.ms"):

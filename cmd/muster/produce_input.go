@@ -128,7 +128,7 @@ type lineSplitter struct {
 	lines     int
 	likely    string // a common separator in a line that lacks the given one
 
-	keyless, padded, marked, returns, utf16 lineTally
+	empty, keyless, padded, marked, returns, utf16 lineTally
 }
 
 type lineTally struct{ lines, first int }
@@ -146,6 +146,7 @@ func (t *lineTally) add(line int, found bool) {
 func (s *lineSplitter) record(line []byte) *kgo.Record {
 	s.lines++
 	r := &kgo.Record{Value: line}
+	s.empty.add(s.lines, len(line) == 0)
 	if len(s.separator) > 0 {
 		key, value, ok := bytes.Cut(line, s.separator)
 		s.keyless.add(s.lines, !ok)
@@ -177,6 +178,7 @@ func (s *lineSplitter) warnings() (list []string) {
 	if s.likely != "" {
 		hint = fmt.Sprintf("; did you mean -K '%s'?", s.likely)
 	}
+	add(s.empty, "empty, and written as an empty record; kcat would skip it")
 	add(s.keyless, fmt.Sprintf("no %q, so no key%s", s.separator, hint))
 	add(s.padded, "spaces or quotes around the key are part of it")
 	add(s.marked, "a byte-order mark is part of the record")

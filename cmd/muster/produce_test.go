@@ -34,6 +34,7 @@ func TestProduceInput(t *testing.T) {
 		{"-K ;", "\xfe\xff\x00k\x00;\x00v", "k|v", 0, "UTF-16"},
 		{"-K ;", "k;v\na\tb\n\n", "k|v\n|a\tb\n|", 0, `2 of 3 lines, first line 2: no ";", so no key; did you mean -K '\t'?`},
 		{"-K ;", "k ;v\n", "k |v", 0, "spaces or quotes"},
+		{"", "a\n\nb\n\r\n", "|a\n|\n|b\n|", 0, "2 of 4 lines, first line 2: empty"},
 		{"", "a\rb\r", "|a\rb", 0, "CR"},
 		{"", "a\x00b\x00", "|a\x00b\x00", 0, "UTF-16"},
 		{"", "a\n\ufeffb\n", "|a\n|\ufeffb", 0, "line 2: a byte-order mark"},
