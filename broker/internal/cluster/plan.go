@@ -193,7 +193,12 @@ func (p *planner) diffTopic(c *logChanges, before, after api.Topic, settings log
 		id := logs.ID{Topic: after.Name, Partition: info.Number}
 		want := logs.Spec{TopicID: after.ID, Epoch: info.LeaderEpoch, Settings: settings}
 		led := info.Leader == p.brokerID && after.ID != uuid.Nil && !info.InEtcd
+		was, existed := before.Partition(info.Number)
 		switch have := p.logs.Get(id); {
+		case have == nil && info.InEtcd && existed && !was.InEtcd && before.ID == after.ID:
+			// A former leader may still have a directory. One that appears later belongs to a move
+			// back to this disk, and must stay.
+			c.remove = append(c.remove, logs.Removal{ID: id, Reason: logs.Moved})
 		case have == nil || have.TopicID != after.ID: // none, or removed above
 			if led {
 				c.open = append(c.open, logs.Entry{ID: id, Spec: want})

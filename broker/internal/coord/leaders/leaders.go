@@ -59,7 +59,7 @@ type Options struct {
 	// MarkDirectory records in the data directory whether the topic uses etcd.
 	MarkDirectory func(usesEtcd bool) error
 	// Import replaces a partition's log on disk; see logs.Manager.
-	Import func(topic string, partition int32, id uuid.UUID, batches []byte) error
+	Import func(topic string, partition int32, id uuid.UUID, batches []byte) (discard func() error, err error)
 
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger

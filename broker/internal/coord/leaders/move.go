@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
+	"github.com/muster-io/muster/broker/internal/refusal"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
@@ -36,6 +37,7 @@ type move struct {
 	to         string
 	log        partition.Partition
 	registered registry.Cond
+	discardLog func() error // set once a move to disk has written its log
 }
 
 func (l *Leaders) moveLoop(ctx context.Context) {
@@ -134,11 +136,14 @@ func (l *Leaders) move(ctx context.Context, p int32) (err error) {
 	} else {
 		revision, err = l.moveToDisk(ctx, &m)
 	}
+	if err == nil {
+		err = l.awaitSwitch(ctx, s, revision)
+	}
+	if m.discardLog != nil && (errors.Is(err, etcdlog.ErrDeposed) || refusal.Final(err)) { // after other errors the log may count
+		return errors.Join(err, m.discardLog())
+	}
 	if err != nil {
 		return err
-	}
-	if now, err := l.awaitState(ctx, p, revision); err != nil || now.InEtcd() == s.InEtcd() {
-		return cmp.Or(err, etcdlog.ErrDeposed)
 	}
 	l.moves.WithLabelValues(m.to).Inc()
 	l.opts.Logger.Info("partition moved", "topic", l.opts.Topic, "partition", p, "store", m.to, "took", time.Since(began))
@@ -199,7 +204,8 @@ func (l *Leaders) moveToDisk(ctx context.Context, m *move) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := l.opts.Import(l.opts.Topic, m.Partition, m.topicID, batches); err != nil {
+	m.discardLog, err = l.opts.Import(l.opts.Topic, m.Partition, m.topicID, batches)
+	if err != nil {
 		return 0, err
 	}
 	return log.Switch(ctx, after, m.registered)
@@ -255,6 +261,16 @@ func (l *Leaders) release(ctx context.Context, p int32) {
 		l.hand()
 		pause.Signal(l.wakeLeads)
 	}
+}
+
+// awaitSwitch waits for the state of the given revision. It returns ErrDeposed if the partition
+// is then in the same store as before.
+func (l *Leaders) awaitSwitch(ctx context.Context, before catalog.State, revision int64) error {
+	now, err := l.awaitState(ctx, before.Partition, revision)
+	if err == nil && now.InEtcd() == before.InEtcd() {
+		return etcdlog.ErrDeposed
+	}
+	return err
 }
 
 // awaitState returns a partition's state once the view has at least the given revision of it.

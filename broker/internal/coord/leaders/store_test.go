@@ -2,6 +2,7 @@ package leaders_test
 
 import (
 	"maps"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -231,5 +232,57 @@ func TestLateSwitchAfterARestart(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		w.wantStore(registry.StoreEtcd)
 		w.wantOffset(0, "g", 7)
+	})
+}
+
+// logsOnDisk returns the directories of all daemons' logs.
+func (w *world) logsOnDisk() []string {
+	found, err := filepath.Glob(filepath.Join(w.dir, "*", "logs", "*"))
+	w.must(err)
+	return found
+}
+
+// A daemon keeps the directory of a partition that is on another daemon's disk, without opening it.
+func TestLogOfAFormerLeaderGoesWithTheNextMove(t *testing.T) {
+	inWorld(t, 1, 1, registry.StoreDisk, func(w *world) {
+		id, held := w.leader(0).id, make(chan registry.Txn, 1)
+		w.must(w.leader(0).commit("g", 1, 7, ""))
+		w.leader(0).link.holdSwitch.Store(&held)
+		w.configure(registry.SettingStore, registry.StoreEtcd)
+		late := <-held
+		w.kill(id)
+		_, err := w.etcd.Txn(w.ctx, late)
+		w.must(err)
+		time.Sleep(2 * sessionTimeout) // another daemon takes the partition
+		w.moveTo(registry.StoreDisk)
+		w.start(id)
+		w.moveTo(registry.StoreEtcd)
+		w.wantOffset(0, "g", 7)
+		if left := w.logsOnDisk(); len(left) > 0 {
+			t.Errorf("logs are left on disk: %q", left)
+		}
+	})
+}
+
+func TestFailedMoveToDiskLeavesNoLog(t *testing.T) {
+	inWorld(t, 1, 1, registry.StoreEtcd, func(w *world) {
+		n, held := w.leader(0), make(chan registry.Txn, 1)
+		w.must(n.commit("g", 1, 7, ""))
+		n.link.holdSwitch.Store(&held)
+		w.configure(registry.SettingStore, registry.StoreDisk)
+		<-held
+		n.link.holdSwitch.Store(nil)
+		w.configure(registry.SettingStore, registry.StoreEtcd)
+		w.refuse(n, true) // another daemon takes the partition
+		time.Sleep(time.Second)
+		if len(w.logsOnDisk()) != 1 {
+			t.Error("the log is gone before the result of the switch is known")
+		}
+		time.Sleep(time.Minute)
+		w.wantStore(registry.StoreEtcd)
+		w.wantOffset(0, "g", 7)
+		if left := w.logsOnDisk(); len(left) > 0 {
+			t.Errorf("logs are left on disk: %q", left)
+		}
 	})
 }
