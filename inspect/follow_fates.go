@@ -154,6 +154,8 @@ func (f *fates) complete(ctx context.Context, q queued) Line {
 	for i, c := range causes {
 		if c.Member != "" && (c.Event == history.Gone || c.Event == history.Died) {
 			causes[i].Event = f.await(ctx, q, c)
+		} else if c.Event == history.Joined && f.lostSession(*l.Group, c.Member, l.Revision) {
+			causes[i].Event = history.Rejoined
 		}
 	}
 	switch l.Kind {
@@ -189,15 +191,29 @@ func (f *fates) hasClosed(l Line) bool {
 	return m != nil && !m.past && m.since < l.Revision && m.closed
 }
 
+// at returns how the id's latest session up to a revision ended, or nil. The caller holds f.mu.
+func (f *fates) at(group, id string, revision int64) *fate {
+	m := f.members[keyOf(group, id)]
+	for m != nil && m.since > revision {
+		m = m.previous
+	}
+	return m
+}
+
+// lostSession reports whether a member that joins at a revision is back from a lost session.
+func (f *fates) lostSession(group, id string, revision int64) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m := f.at(group, id, revision)
+	return m != nil && m.Departure == history.LostSession
+}
+
 // await returns the event that ended the session of a member that is gone or has died. It
 // waits for the daemon's record if one is expected.
 func (f *fates) await(ctx context.Context, q queued, c history.Cause) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	m := f.members[keyOf(*q.line.Group, c.Member)]
-	for m != nil && m.since > q.line.Revision {
-		m = m.previous
-	}
+	m := f.at(*q.line.Group, c.Member, q.line.Revision)
 	if m != nil && m.awaited != nil {
 		recorded := m.awaited
 		f.mu.Unlock()

@@ -322,6 +322,9 @@ func (t *narrator) member() {
 		t.say("registering", "%sis registering%s", who, t.lease())
 	case t.created && rec.StandIn != nil && t.exists(t.root.Group(t.p.Group).Protocol()): // its client is a member already
 		t.say("stand-in-added", "%sgot a stand-in%s: %s", who, t.lease(), asks)
+	case t.created && t.fates.lostSession(t.p.Group, t.p.Member, t.e.ModRevision):
+		t.line.Kind = "joined"
+		t.line.draft = &draft{before: "group=" + t.p.Group + " member=", causes: history.Of(t.p.Member, history.Rejoined), after: t.lease() + ": " + asks}
 	case t.created || t.zooKeeper && len(t.before.Value) == 0:
 		t.say("joined", "%sjoined%s: %s", who, t.lease(), asks)
 	default:

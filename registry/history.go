@@ -51,8 +51,8 @@ type HistoryRecord struct {
 	CoordinatorDetails
 
 	// Departure is set if Member's session ends with this entry, which then needs no
-	// Partitions. Its value is "left", or "died" followed by the evidence of the death in
-	// parentheses.
+	// Partitions. Its value is "left", "lost its session" if the member's process goes on, or
+	// "died" followed by the evidence of the death in parentheses.
 	Departure string `json:"departure,omitempty"`
 
 	// ZooKeeper marks an entry that a daemon wrote for a member that joined through the

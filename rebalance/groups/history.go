@@ -26,7 +26,7 @@ const ActionRebalanced = "rebalanced"
 // member make one Entry, with the revision and time of the first.
 type Entry struct {
 	Revision   int64           `json:"revision"` // of the transaction; with ActionEnded: by then it was over
-	Time       *time.Time      `json:"time"`     // by the clock of the member that wrote it; with ActionEnded nil unless a daemon saw the end
+	Time       *time.Time      `json:"time"`     // by the clock of the member that wrote it; with ActionEnded nil unless somebody recorded the end
 	Member     string          `json:"member"`
 	Action     string          `json:"action"`
 	Partitions []PartitionName `json:"partitions"`
@@ -44,7 +44,8 @@ type Entry struct {
 	Omitted int                 `json:"moves_omitted,omitempty"` // partitions that the record had no room for
 
 	// Causes is Reason as data. It is nil with ActionRebalanced. Where it is known how a
-	// member went, the event is "left", or "died" and in parentheses how that is known.
+	// member went, the event is "left", "lost its session", or "died" and in parentheses how that
+	// is known. A member that joins again after it has lost its session has "rejoined".
 	Causes []registry.HistoryCause `json:"-"`
 
 	departure string                  // of the record

@@ -87,7 +87,8 @@ func (x *explainer) endLife(l *life, revision int64) {
 		return
 	}
 	e := x.ending(l, revision, slices.Collect(maps.Keys(l.told)), why)
-	if l.departure != nil {
+	// A member that stood still may notice its loss long after the takeover.
+	if l.departure != nil && (l.fate != history.LostSession || l.departure.Revision <= revision) {
 		e.Time = l.departure.Time
 	}
 	if len(e.Partitions) == 0 && !died {

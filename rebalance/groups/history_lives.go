@@ -119,6 +119,15 @@ func (s *sessionFinder) lifeOf(member string) *life {
 
 func (l *life) over() bool { return l.departure != nil || l.died || l.leaving }
 
+// returns reports whether a join of the life's member is the return from a lost session. The next
+// life begins only with the member's own entry, which others may precede.
+func (l *life) returns() bool {
+	if l.endedBy == 0 {
+		l = l.previous
+	}
+	return l != nil && l.departure != nil && l.departure.departure == history.LostSession
+}
+
 func (l *life) noteEnd(revision int64) {
 	if l.endedBy == 0 {
 		l.endedBy = revision
@@ -143,6 +152,9 @@ func (s *sessionFinder) read(e *Entry) (n notes) {
 			}
 		case c.Event == history.Joined && l != nil && l.over() && l.holds == 0 && e.Snapshot != nil && *e.Snapshot > l.endedBy:
 			s.begin(c.Member)
+		}
+		if l := s.current[c.Member]; c.Event == history.Joined && l != nil && l.returns() {
+			n.causes[i].Event = history.Rejoined
 		}
 	}
 	if len(e.Partitions) > 0 {

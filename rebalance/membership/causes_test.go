@@ -151,3 +151,90 @@ func TestDeathOfAMemberWhoseIDIsNotUTF8(t *testing.T) {
 		}
 	})
 }
+
+// outage starts members, and then cuts them off for a minute. Unless their leases expire, these
+// are kept, as etcd does while it has no quorum.
+func (w *witness) outage(expires bool, ids ...string) {
+	c := &cable{Store: w.st}
+	for _, id := range ids {
+		m := w.join(membership.Config{Store: c, ID: id}, nil)
+		w.t.Cleanup(func() { m.cancel(); <-m.done })
+	}
+	w.step()
+	kept := w.list(w.group.IDs())
+	if expires {
+		kept = nil
+	}
+	c.cut.Store(true)
+	for second := range 120 {
+		for _, kv := range kept {
+			stream, err := w.st.KeepAlive(w.t.Context(), kv.Lease)
+			w.must(err)
+			w.must(stream.Send())
+		}
+		time.Sleep(time.Second)
+		c.cut.Store(second < 60)
+	}
+}
+
+func TestMemberThatOutlivesItsSession(t *testing.T) {
+	const lost, back = "web-1 lost its session", "web-1 lost its session and joined again"
+	for _, c := range []struct {
+		name           string
+		others         []string
+		expires        bool
+		history, watch []string
+	}{
+		{"alone in an outage", nil, false, []string{lost, back}, []string{lost, back}},
+		{"alone and cut off", nil, true, []string{lost, back}, []string{"web-1 " + history.Died, back}},
+		{"cut off from the others", []string{"a", "z"}, true, []string{lost, back}, []string{"web-1 " + history.Died, back}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				w := newWitness(t)
+				for _, id := range c.others {
+					w.start(id)
+				}
+				w.outage(c.expires, "web-1")
+				if inHistory, inWatch := w.step(); !slices.Equal(inHistory, c.history) || !slices.Equal(inWatch, c.watch) {
+					t.Errorf("history has %q, want %q\nwatch has %q, want %q", inHistory, c.history, inWatch, c.watch)
+				}
+				moves := w.moves()
+				gone, last := moves[len(moves)-2], moves[len(moves)-1]
+				if gone.Cause != lost || last.Cause != back || last.Time.Sub(gone.Time) < 50*time.Second {
+					t.Errorf("the last moves are %+v and %+v", gone, last)
+				}
+			})
+		})
+	}
+}
+
+func TestWholeGroupOutlivesAnOutage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newWitness(t)
+		w.outage(false, "a", "b", "c")
+		inHistory, inWatch := w.step()
+		moves := w.moves()
+		last := moves[len(moves)-1].Cause
+		if all := strings.Join(slices.Concat(inHistory, inWatch), "\n"); strings.Contains(all, "died") || !strings.HasSuffix(last, "and joined again") {
+			t.Errorf("history has %q\nwatch has %q\nthe last move is %q", inHistory, inWatch, last)
+		}
+	})
+}
+
+// Only the process that has lost its session joins again, not a later one with its id.
+func TestDeathAfterALostSession(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w := newWitness(t)
+		w.start("a")
+		m := w.join(membership.Config{ID: "b"}, nil)
+		w.step()
+		w.st.Expire(w.list(w.group.ID("b"))[0].Lease)
+		time.Sleep(time.Minute)
+		w.step()
+		m.crash()
+		w.caused("b " + history.Died)
+		w.start("b")
+		w.caused("b joined")
+	})
+}

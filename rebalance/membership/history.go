@@ -2,6 +2,7 @@ package membership
 
 import (
 	"context"
+	"errors"
 	"hash/fnv"
 	"math/rand/v2"
 	"time"
@@ -36,9 +37,9 @@ func (m *Membership) note(action, reason string, causes []history.Cause, snapsho
 	}
 }
 
-// departure returns the write of the entry which says that this member has left. A group
+// departure returns the write of the entry which says how this member's session ends. A group
 // that has nothing to divide gets none, because the entry would keep it in existence.
-func (m *Membership) departure() []registry.Op {
+func (m *Membership) departure(how string) []registry.Op {
 	if !m.hadTopics && m.entries.Load() == 0 {
 		return nil
 	}
@@ -46,7 +47,23 @@ func (m *Membership) departure() []registry.Op {
 	if rand.N(pruneEvery) == 0 {
 		m.pruneDue.Store(true)
 	}
-	return []registry.Op{history.Departure(m.group, m.cfg.ID, history.Left, time.Now())}
+	return []registry.Op{history.Departure(m.group, m.cfg.ID, how, time.Now())}
+}
+
+// recordLoss writes the departure entry of a session that was lost, unless another process has
+// the member's id by now. It fails only if another attempt may succeed.
+func (m *Membership) recordLoss(ctx context.Context, lost *registry.Session, departure []registry.Op) error {
+	if len(departure) == 0 {
+		return nil
+	}
+	key := m.group.ID(m.cfg.ID)
+	_, err := m.store.Txn(ctx, registry.Txn{If: []registry.Cond{registry.HeldBy(key, lost.Lease())}, Then: departure,
+		Else: []registry.Op{registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(key)}, Then: departure})}})
+	if errors.Is(err, registry.ErrNoSpace) || errors.Is(err, registry.ErrPermission) {
+		m.log.Debug("history is left without an entry", "error", err)
+		return nil
+	}
+	return err
 }
 
 // prune deletes old entries now and then.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"
@@ -238,7 +239,7 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 			f(a.Reason)
 		}
 	case rebalance.Left:
-		s, departure := m.session, m.departure()
+		s, departure := m.session, m.departure(history.Left)
 		m.tasks.Go(func() {
 			err := m.unregister(s, departure)
 			m.prune()

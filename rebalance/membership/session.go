@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/admission"
+	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -21,13 +22,14 @@ const (
 )
 
 // join starts a goroutine that opens a session and registers, and retries until it succeeds.
-// It first revokes the former session, if any, whose keys would block the new ones.
-func (m *Membership) join(former *registry.Session) {
+// It first writes the departure entry of the former session, if any, and revokes that session,
+// whose keys would block the new ones.
+func (m *Membership) join(former *registry.Session, departure ...registry.Op) {
 	m.tasks.Go(func() {
 		m.seat.await(m.ctx)
 		backoff := pause.Backoff{Min: minJoinPause, Max: maxJoinPause}
 		for {
-			s, err := m.open(former)
+			s, err := m.open(former, departure)
 			if err == nil {
 				if m.post(func() { m.session = s }) {
 					m.register(s, 0)
@@ -62,10 +64,14 @@ func (m *Membership) drop(s *registry.Session, departure ...registry.Op) error {
 	return s.Close(ctx)
 }
 
-func (m *Membership) open(former *registry.Session) (*registry.Session, error) {
+func (m *Membership) open(former *registry.Session, departure []registry.Op) (*registry.Session, error) {
 	if former != nil {
 		ctx, cancel := context.WithTimeout(m.ctx, callLimit)
 		defer cancel()
+		// The entry comes first, so that nobody who sees the keys go takes this member for dead.
+		if err := m.recordLoss(ctx, former, departure); err != nil {
+			return nil, err
+		}
 		if err := former.Close(ctx); err != nil {
 			return nil, err
 		}
@@ -251,8 +257,12 @@ func (m *Membership) sessionLost() {
 	former := m.session
 	m.watchNoMore(former)
 	var departure []registry.Op
-	if m.registered && errors.Is(former.Err(), registry.ErrSessionClosed) { // a stop took too long
-		departure = m.departure()
+	switch {
+	case !m.registered:
+	case errors.Is(former.Err(), registry.ErrSessionClosed): // a stop took too long
+		departure = m.departure(history.Left)
+	case !m.leaving && m.wasRegistered.Load():
+		departure = m.departure(history.LostSession)
 	}
 	m.session, m.registered = nil, false
 	clear(m.waits)
@@ -264,7 +274,7 @@ func (m *Membership) sessionLost() {
 		})
 		return
 	}
-	m.join(former)
+	m.join(former, departure...)
 }
 
 // unregister deletes the registration, which notifies the group, and closes the session. The

@@ -19,12 +19,15 @@ import (
 // Cause is one thing that has moved partitions. Its Event is one of the constants below.
 type Cause = registry.HistoryCause
 
-// Events that begin or end the session of a Cause's Member. Left and the deaths are also the
-// values of an entry's Departure.
+// Events that begin or end the session of a Cause's Member. Left, LostSession and the deaths
+// are also the values of an entry's Departure.
 const (
 	Joined = "joined"
 	Left   = "left"
 	Gone   = "gone" // it left or died
+
+	LostSession = "lost its session" // its process went on, and has recorded that
+	Rejoined    = "rejoined"         // what readers make of Joined after LostSession
 
 	Died        = "died (its session ended)" // by expiry or revocation
 	DiedExpired = "died (its session expired)"
@@ -96,8 +99,9 @@ func AboutAll(event string, names []string) []Cause {
 	return []Cause{{Event: event, Names: slices.Clone(names[:n]), More: len(names) - n}}
 }
 
-// IsDeath reports whether c says that a member died.
-func IsDeath(c Cause) bool { return strings.HasPrefix(c.Event, "died (") }
+// IsDeath reports whether c says that a member died, or that only its session did. For the
+// group, both end its ownerships without a release.
+func IsDeath(c Cause) bool { return c.Event == LostSession || strings.HasPrefix(c.Event, "died (") }
 
 // IsOfSession reports whether c says that members came or went.
 func IsOfSession(c Cause) bool {
@@ -119,7 +123,7 @@ func Equal(a, b Cause) bool {
 // OfClaim returns the causes of a claim, given those of the release before it and those
 // that the claimer wrote.
 func OfClaim(release, own []Cause) []Cause {
-	other := func(c Cause) bool { return c.Event != Joined }
+	other := func(c Cause) bool { return c.Event != Joined && c.Event != Rejoined }
 	switch {
 	case len(release) == 0 || len(own) == 0:
 		return own

@@ -100,6 +100,7 @@ func cutVerb(text string) (subject, event string, several bool) {
 		several     bool
 	}{
 		{Joined, Joined, true}, {Left, Left, true}, {"is gone", Gone, false}, {"are gone", Gone, true},
+		{LostSession, LostSession, false}, {rejoined, Rejoined, false}, {allRejoined, Rejoined, true},
 		{Died, Died, false}, {DiedExpired, DiedExpired, false}, {DiedWatched, DiedWatched, false},
 	} {
 		if subject, ok := strings.CutSuffix(text, " "+v.verb); ok {

@@ -12,9 +12,10 @@ import (
 // A phrase words an event, for one name and for several. The names replace its @.
 type phrase struct{ one, several string }
 
-// phrases has every event but the deaths, which are their own words.
+// phrases has every event but the deaths and LostSession, which are their own words.
 var phrases = map[string]phrase{
 	Joined:              {one: "@ joined"},
+	Rejoined:            {"@ " + rejoined, "@ " + allRejoined},
 	Left:                {one: "@ left"},
 	Gone:                {"@ is gone", "@ are gone"},
 	StrategyChanged:     {one: "strategy changed to @"},
@@ -40,6 +41,10 @@ var phrases = map[string]phrase{
 
 const (
 	separator = "; "
+
+	rejoined    = "lost its session and joined again"
+	allRejoined = "lost their sessions and joined again"
+
 	// leaving is the reason of a member that releases its partitions to leave.
 	leaving = "leaving"
 	// maxReason is about the most bytes of a reason. It also bounds the number of causes.
