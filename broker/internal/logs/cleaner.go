@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/storage"
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // cleanSettings are the compaction settings of a topic.
@@ -186,7 +187,7 @@ func (c *cleaner) backOff(j dirtyLog, err error) {
 		f.lastError = lastError
 		c.logs.opts.Logger.Error("log cannot be compacted, trying again", "topic", j.id.Topic, "partition", j.id.Partition, "error", err)
 	}
-	f.pause = min(max(2*f.pause, minCleanRetry), maxCleanRetry)
+	f.pause = pause.Backoff{Min: minCleanRetry, Max: maxCleanRetry}.After(f.pause)
 	f.until = time.Now().Add(f.pause)
 	c.state[j.log] = f
 }

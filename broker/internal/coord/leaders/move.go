@@ -42,7 +42,8 @@ type move struct {
 
 func (l *Leaders) moveLoop(ctx context.Context) {
 	logged, clean := map[int32]string{}, map[int32]bool{}
-	for retry := minMoveRetry; ctx.Err() == nil; {
+	retry := pause.Backoff{Min: minMoveRetry, Max: maxMoveRetry}
+	for ctx.Err() == nil {
 		failed := false
 		misplaced, staying := l.surveyStores()
 		note := func(p int32, err error) {
@@ -64,11 +65,10 @@ func (l *Leaders) moveLoop(ctx context.Context) {
 			}
 		}
 		if failed {
-			pause.Sleep(ctx, retry)
-			retry = min(2*retry, maxMoveRetry)
+			retry.Wait(ctx)
 			continue
 		}
-		retry = minMoveRetry
+		retry.Reset()
 		clear(logged)
 		select {
 		case <-ctx.Done():
