@@ -303,6 +303,23 @@ func TestWaitsForWhoIsAboutToRegister(t *testing.T) {
 	}
 }
 
+// An offset counts as carried also if its owner has copied it while the run waited.
+func TestCarriedByMember(t *testing.T) {
+	w, m := still(t)
+	w.setRegistry(0, 5)
+	w.join()
+	m.Pause = func(context.Context) error {
+		w.setTopic(group, 0, 5)
+		w.obey()
+		return nil
+	}
+	r, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	equal(t, "texts", texts(r), []string{"orders-0 carried (none -> 5)"})
+}
+
 // A run that is interrupted says that it can be run again, and for whom it was waiting.
 func TestInterrupted(t *testing.T) {
 	w, m := still(t)

@@ -394,13 +394,20 @@ type Result struct {
 
 	moved    map[registry.Partition]Moved
 	dropped  map[registry.Partition]int64 // what the keys held that dropStaleKeys has deleted
+	behind   map[registry.Partition]int64 // the target's offsets that were behind when the run began
 	unusable bool
 	stuck    string // what the run waits for
 }
 
 func newResult(f Facts, step Step, dry bool) *Result {
 	r := &Result{Group: f.Group, DryRun: dry, Before: f.Phase(), moved: map[registry.Partition]Moved{}, stuck: "the stores were not read",
-		Declared: []string{}, Refusals: []Refusal{}, Waiting: []string{}, dropped: map[registry.Partition]int64{}}
+		Declared: []string{}, Refusals: []Refusal{}, Waiting: []string{}, dropped: map[registry.Partition]int64{},
+		behind: map[registry.Partition]int64{}}
+	for _, row := range f.Rows {
+		if here, there := row.in(step.To); f.TopicErr == nil && here.Offset < there.Offset {
+			r.behind[row.Partition] = here.Offset
+		}
+	}
 	r.at(f.Record, f.Phase())
 	r.Silent = append([]string{}, f.silent()...)
 	r.look(f, step.To)
@@ -450,6 +457,7 @@ func (r *Result) look(f Facts, to string) {
 		here, there := row.in(to)
 		v := newMoved(row.Partition, "", there.Offset, here.Offset)
 		problem := errors.Join(here.Problem, there.Problem)
+		before, wasBehind := r.behind[row.Partition]
 		switch {
 		case row.Gone:
 			v.Outcome = OutcomeGone
@@ -459,6 +467,8 @@ func (r *Result) look(f Facts, to string) {
 			r.unusable = true
 		case here.Offset == offsets.None && there.Offset == offsets.None:
 			continue // neither store has an offset
+		case here.Offset >= there.Offset && wasBehind:
+			v.Outcome, v.Previous = OutcomeCarried, number(before) // by the partition's owner
 		case here.Offset >= there.Offset:
 			v.Outcome = OutcomeKept
 		case f.Phase() == to:
