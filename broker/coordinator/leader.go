@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"runtime"
 	"sort"
 	"sync"
@@ -318,10 +319,18 @@ func (l *leader[M]) tellLoaded(c *core[M], took time.Duration) {
 		Partition: l.partition, Epoch: l.log.LeaderEpoch(), Next: c.next, Took: took,
 		Records: c.load.Records, Bad: c.load.Bad, Skipped: c.load.Skipped, Bytes: c.load.Bytes,
 	}
-	l.opts.Logger.Info("coordinator's partition loaded", "partition", info.Partition, "epoch", info.Epoch, "next", info.Next,
+	level := slog.LevelDebug
+	if info.Records >= minLoggedLoad || info.Bad > 0 {
+		level = slog.LevelInfo
+	}
+	l.opts.Logger.Log(context.Background(), level, "coordinator's partition loaded", "partition", info.Partition, "epoch", info.Epoch, "next", info.Next,
 		"records", info.Records, "bad", info.Bad, "skipped", info.Skipped, "bytes", info.Bytes, "took", took)
 	tell(l.opts.Listener.Loaded, info)
 }
+
+// minLoggedLoad is the number of records from which a load is worth a line. A daemon loads 50
+// partitions at its start, which would bury the rest of its log.
+const minLoggedLoad = 100_000
 
 // maxLoggedBad is how many bad records a load logs. Its last line has the total.
 const maxLoggedBad = 10
