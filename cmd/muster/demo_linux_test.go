@@ -134,12 +134,14 @@ func TestDemoScenes(t *testing.T) {
 	const once = ` Records handled twice: 0. Records skipped: 0.`
 	want := map[string][]string{
 		"join": {`We see node-c joined\.`, `0 node-a no 1 node-a no 2 node-a -> node-b ` + took + ` 3 node-b no 4 node-b -> node-c`,
-			`3 of 6 partitions moved. 3 paused, for ` + took + ` in total.` + once},
+			`3 of 6 partitions moved. 3 paused, for up to ` + took + `\.` + once},
 		"leave":         {`We see node-b left\.`, `2 node-b -> node-a ` + took + ` 3 node-b -> node-c`, once},
 		"kill":          {`We see node-c died \(seen by the daemon on its host\)\.`, `5 node-c -> node-a ` + took, `Records skipped: 0`},
 		"slow":          {`is falling behind. Its lag is \d{3,}`, `is catching up`, `is (?:keeping|caught) up`},
 		"eager":         {`We see node-c\S* joined\.`, `moved. 6 paused`},
 		"cooperative":   {`We see node-c\S* joined\.`, `2 of 6 partitions moved. 2 paused`},
+		"kip-848":       {`We see node-c\S* joined\.`, `2 of 6 partitions moved. 2 paused`},
+		"daemon":        {`Partitions \d, \d, \d go on, and \d, \d, \d wait\.`, `All partitions go on. 0 moved\.` + once},
 		"static":        {`Rebalances: 0\.`, `0 of 6 partitions moved. 3 paused`},
 		"commit-after":  {`"continue at 5"`, `node-a handled 0 1 2 3 4 5 6 7 node-b handled 5 6 `, `twice: 5, 6, 7. Skipped: none`},
 		"commit-before": {`"continue at 10"`, `node-a handled 0 1 2 3 4 5 6 7 node-b handled 10 11 `, `twice: none. Skipped: 8, 9\.`},
@@ -156,12 +158,12 @@ func TestDemoScenes(t *testing.T) {
 		"MUSTER_LOCAL_SOCKET=" + missing + "/socket", "MUSTER_REGISTRY_ROOT=/other", "MUSTER_BROKER_ID=7"}
 	d := startDemo(t, false, env, append(names, "--pause", "0")...)
 	for i, s := range scenes {
-		d.await(fmt.Sprintf("Scene %d of %d: %s", i+1, len(scenes), s.Title))
+		d.await(fmt.Sprintf("Scene %d of %d: %s", i+1, len(scenes), regexp.QuoteMeta(s.Title)))
 		d.await(`We do (?s:.*)Watch http://127.0.0.1:\d+/\?group=\w`)
 		for _, pattern := range want[s.Name] {
 			d.await(pattern)
 		}
-		command := d.await(`Why (?s:.*?)Try muster (.*)\n`)[0]
+		command := d.await(`Why (?s:.*?)Try muster (.*) \\\n --etcd-endpoints http://127.0.0.1:\d+\n`)[0]
 		if l := parseCommandLine(rootCommand(), strings.Fields(command)); l.err != nil || isMenu(l.command) {
 			t.Errorf("muster %s is no command: %v", command, l.err)
 		}

@@ -59,10 +59,10 @@ func (c *cluster) start(ctx context.Context, program string, fail context.Cancel
 	if err != nil {
 		return err
 	}
-	if err := c.createTopic(ctx, ordersTopic, ordersPartitions); err != nil {
+	if err := c.createTopic(ctx, ordersTopic, ordersPartitions, brokerID); err != nil {
 		return err
 	}
-	c.work.Go(func() { c.produceOrders(ctx) })
+	c.work.Go(func() { c.keepProducing(ctx, ordersTopic) })
 	return c.readReports()
 }
 
@@ -71,23 +71,35 @@ func (c *cluster) startDaemon(ctx context.Context) (err error) {
 		return fmt.Errorf("make a temporary directory: %w", err)
 	}
 	for range 4 {
-		address, err := freeport.Address()
-		if err != nil {
+		if _, err := c.reserveAddress(); err != nil {
 			return err
 		}
-		c.addresses = append(c.addresses, address)
 	}
 	c.broker, c.etcd, c.page = c.addresses[0], "http://"+c.addresses[1], "http://"+c.addresses[2]+"/"
-	_, err = c.spawn("the daemon", nil, "server", "--data-dir", c.dir, "--listen", c.broker, "--http", c.addresses[2],
-		"--etcd-listen-client", c.etcd, "--etcd-listen-peer", "http://"+c.addresses[3],
-		"--log-level", "error", "--session-timeout", "60s",
-		"--group-initial-rebalance-delay-ms", "0", "--offsets-topic-num-partitions", "1",
-		// These keep the logs small and the disk quiet, however long the demo runs.
-		"--topic-config", "segment.bytes=1048576,retention.bytes=1048576,flush.ms=60000")
+	_, err = c.spawnDaemon("the daemon", "--data-dir", c.dir, "--listen", c.broker, "--http", c.addresses[2],
+		"--etcd-listen-client", c.etcd, "--etcd-listen-peer", "http://"+c.addresses[3], "--session-timeout", "60s")
 	if err != nil {
 		return err
 	}
 	return waitFor(ctx, func(ctx context.Context) error { return c.get(ctx, "readyz", "") })
+}
+
+// reserveAddress returns a free address, which close releases.
+func (c *cluster) reserveAddress() (string, error) {
+	address, err := freeport.Address()
+	if err == nil {
+		c.addresses = append(c.addresses, address)
+	}
+	return address, err
+}
+
+func (c *cluster) spawnDaemon(name string, flags ...string) (*process, error) {
+	return c.spawn(name, nil, append([]string{"server", "--log-level", "error",
+		"--group-initial-rebalance-delay-ms", "0", "--offsets-topic-num-partitions", "1",
+		// Members of KIP-848 hear of a change as soon as the other Kafka clients do.
+		"--group-consumer-heartbeat-interval-ms", "500", "--group-consumer-min-heartbeat-interval-ms", "500",
+		// These keep the logs small and the disk quiet, however long the demo runs.
+		"--topic-config", "segment.bytes=1048576,retention.bytes=1048576,flush.ms=60000"}, flags...)...)
 }
 
 // get asks the daemon's HTTP port for a path. Unless line is empty, the answer must contain it.
@@ -109,11 +121,11 @@ func (c *cluster) get(ctx context.Context, path, line string) error {
 	return fmt.Errorf("the daemon answers /%s with %s, without %q", path, res.Status, line)
 }
 
-func (c *cluster) createTopic(ctx context.Context, name string, partitions int32) error {
+func (c *cluster) createTopic(ctx context.Context, name string, partitions int32, brokers ...int32) error {
 	ctx, cancel := context.WithTimeout(ctx, waitLimit)
 	defer cancel()
 	spec := registry.TopicSpec{Name: name, Partitions: partitions, ReplicationFactor: 1}
-	_, err := registry.CreateTopic(ctx, c.store, root, spec, []int32{brokerID})
+	_, err := registry.CreateTopic(ctx, c.store, root, spec, brokers)
 	return err
 }
 
@@ -129,9 +141,9 @@ func (c *cluster) produce(ctx context.Context, topic string, partitions, n int) 
 	}
 }
 
-func (c *cluster) produceOrders(ctx context.Context) {
+func (c *cluster) keepProducing(ctx context.Context, topic string) {
 	for pause.Sleep(ctx, time.Second*ordersPartitions/ordersPerSecond) {
-		c.produce(ctx, ordersTopic, ordersPartitions, ordersPartitions)
+		c.produce(ctx, topic, ordersPartitions, ordersPartitions)
 	}
 }
 

@@ -5,6 +5,7 @@
 //	demo.go      the order of events
 //	scenes.go    what each scene does and says
 //	replace.go   the scene of a migration
+//	daemon.go    the scene of a daemon's death
 //	group.go     what a scene can do to a group, and wait for
 //	ledger.go    what the members have reported
 //	cluster.go   the daemon and the producer
@@ -93,7 +94,7 @@ func (s *show) playAll(ctx context.Context) error {
 		"which is split into %d partitions. The group \"shop\" reads it: each partition belongs to one member of the group at a time. "+
 		"Every member is a real process.", ordersPerSecond, ordersTopic, ordersPartitions)
 	s.say("Page", "%s", s.page)
-	s.say("Commands", "To try them in another terminal, add this to each:\n--etcd-endpoints %s", s.etcd)
+	s.say("Commands", "To run your own in another terminal, add this to each:\n--etcd-endpoints %s", s.etcd)
 	s.cfg.Ready(s.page)
 	for i, scene := range s.cfg.Scenes {
 		if err := s.cfg.Wait(ctx, scene.Title); err != nil {

@@ -114,12 +114,24 @@ func (o outcome) tally() (t tally) {
 	return t
 }
 
-// pause is the sum over all partitions.
-func (o outcome) pause() (sum time.Duration) {
+func (o outcome) longestPause() (longest time.Duration) {
 	for _, p := range o {
-		sum += p.pause
+		longest = max(longest, p.pause)
 	}
-	return sum
+	return longest
+}
+
+// flowing returns the numbers of the partitions in which a new record has been handled since
+// the mark, and those of the others.
+func (o outcome) flowing() (read, waiting []int64) {
+	for i, p := range o {
+		if p.flowing {
+			read = append(read, int64(i))
+		} else {
+			waiting = append(waiting, int64(i))
+		}
+	}
+	return read, waiting
 }
 
 // ownedBy returns the numbers of a member's partitions.

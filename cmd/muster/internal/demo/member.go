@@ -26,7 +26,7 @@ type role struct {
 	Etcd, Broker       string
 
 	// Kafka makes it a Kafka client instead of one of Muster's own consumers.
-	Kafka, Cooperative, Static bool `json:",omitzero"`
+	Kafka, Cooperative, ConsumerProtocol, Static bool `json:",omitzero"`
 
 	// These make it commit each batch of records by hand, instead of once a second.
 	CommitBefore, CommitAfter bool `json:",omitzero"`
@@ -163,6 +163,9 @@ func (m *member) runKafkaClient(ctx context.Context) error {
 			}
 			_ = cl.CommitMarkedOffsets(ctx) // a failure only makes the next owner repeat records
 		}),
+	}
+	if m.ConsumerProtocol {
+		opts = append(opts, kgo.ServerSideBalancer())
 	}
 	if m.Static {
 		opts = append(opts, kgo.InstanceID(m.Name))

@@ -23,10 +23,12 @@ func Scenes() []Scene {
 		{"slow", "a member is slow", (*show).slow},
 		{"eager", "Kafka clients rebalance eagerly", (*show).eager},
 		{"cooperative", "Kafka clients rebalance cooperatively", (*show).cooperative},
+		{"kip-848", "the daemon assigns the partitions (KIP-848)", (*show).consumerProtocol},
 		{"static", "a static member restarts", (*show).static},
 		{"commit-after", "commit after the work, then crash", (*show).commitAfter},
 		{"commit-before", "commit before the work, then crash", (*show).commitBefore},
-		{"replace", "Kafka clients replace old consumers", (*show).replace},
+		{"replace", "a migration: Kafka clients replace old consumers", (*show).replace},
+		{"daemon", "a daemon is killed", (*show).daemonDies},
 	}
 }
 
@@ -42,7 +44,7 @@ func (s *show) explain(fits bool, expected, why, command string) error {
 		return errors.New("expected " + expected)
 	}
 	s.say("Why", "%s", why)
-	s.say("Try", "muster %s", command)
+	s.say("Try", "muster %s \\\n--etcd-endpoints %s", command, s.etcd)
 	return nil
 }
 
@@ -64,8 +66,8 @@ func (s *show) change(ctx context.Context, g *group, act func(context.Context, s
 func (s *show) showOutcome(g *group, headline string) tally {
 	o := g.outcome()
 	t := o.tally()
-	s.say("We see", "%s.\n\n%s\n\n%d of %d partitions moved. %d paused, for %s in total.\nRecords handled twice: %d. Records skipped: %d.",
-		headline, o.table(), t.moved, len(o), t.paused, brief(o.pause()), t.repeated, t.skipped)
+	s.say("We see", "%s.\n\n%s\n\n%d of %d partitions moved. %d paused, for up to %s.\nRecords handled twice: %d. Records skipped: %d.",
+		headline, o.table(), t.moved, len(o), t.paused, brief(o.longestPause()), t.repeated, t.skipped)
 	return t
 }
 
@@ -160,7 +162,17 @@ func (s *show) kafkaJoin(ctx context.Context, r role, action, watch string) (tal
 		return tally{}, err
 	}
 	s.announce(g, fmt.Sprintf("%s Each needs %s to put its work away when it gives up partitions, as a real application might.", action, brief(wrapUp)), watch)
-	return s.change(ctx, g, g.start, nodeC, history.Joined)
+	if !r.ConsumerProtocol {
+		return s.change(ctx, g, g.start, nodeC, history.Joined)
+	}
+	// The history knows such a member by the random id that it has chosen.
+	if err := g.start(ctx, nodeC); err != nil {
+		return tally{}, err
+	}
+	if err := g.settle(ctx); err != nil {
+		return tally{}, err
+	}
+	return s.showOutcome(g, nodeC+" joined"), nil
 }
 
 func (s *show) eager(ctx context.Context) error {
@@ -185,6 +197,18 @@ func (s *show) cooperative(ctx context.Context) error {
 	return s.explain(t.paused == t.moved && t.paused < ordersPartitions, "a pause only of what moved",
 		"Unlike eager members, cooperative ones keep reading and give up only what must move. "+
 			"That takes a second round, so those partitions may wait longer. The others do not notice.", "groups history cooperative")
+}
+
+func (s *show) consumerProtocol(ctx context.Context) error {
+	t, err := s.kafkaJoin(ctx, role{Group: "kip-848", ConsumerProtocol: true},
+		"Two Kafka clients with the newest protocol (group.protocol=consumer) form the group \"kip-848\". We start a third.",
+		"A third member appears. Each member has a random id that it has chosen itself.")
+	if err != nil {
+		return err
+	}
+	return s.explain(t.paused == t.moved && t.paused < ordersPartitions, "a pause only of what moved",
+		"The daemon computes the assignment, and tells each member its part in the answer to a heartbeat. "+
+			"A partition moves as soon as its owner has let go. There are no rounds, so nobody waits for the slowest member.", "groups describe kip-848")
 }
 
 func (s *show) static(ctx context.Context) error {
@@ -221,7 +245,7 @@ func (s *show) static(ctx context.Context) error {
 func (s *show) crash(ctx context.Context, r role, when string) (tally, error) {
 	const records, crashAt = 3 * batchRecords, batchRecords + 3
 	r.Topic, r.HangAt = r.Group, crashAt
-	if err := s.createTopic(ctx, r.Topic, 1); err != nil {
+	if err := s.createTopic(ctx, r.Topic, 1, brokerID); err != nil {
 		return tally{}, err
 	}
 	s.produce(ctx, r.Topic, 1, records)
