@@ -1,27 +1,27 @@
-// Package vigil lets a daemon notice at once that a member on its node has died. The daemon watches
-// the member's process, and revokes the lease of its session when it exits.
-// What the dead consumer owned is free within milliseconds then, not when the lease
-// has run out. Where no daemon is near, the lease alone decides.
+// Package vigil lets a daemon notice at once that a member on its host has died. The daemon
+// watches the member's process, and revokes the lease of its session when it exits. The
+// member's partitions are then free within milliseconds. On a host without a daemon, they
+// are free when the lease expires.
 //
-//	process_linux.go  who is at the other end of a socket, and when it is gone
-//	message.go        what the two say to each other
-//	secret.go         how a consumer proves that a lease is its own
-//	server.go         the daemon's side: sockets, limits
-//	watch.go          one process and the sessions that it has named
-//	revoke.go         what is done when it is gone
-//	record.go         the entry in the group's history
-//	client.go         the consumer's side
+// Most programs do not need this package: rebalance/consumer always uses it, and
+// rebalance/membership does if Config.Watched is set.
 //
-// A consumer connects to a unix socket and names the lease, the key of its
-// registration, and a secret of which that registration holds the SHA-256: so nobody
-// can have the lease of somebody else revoked. Which process it is, the daemon takes
-// from the kernel, as a pidfd, which stays with that process though its number may
-// come to be another's. It tells of the end of the whole process, its last thread; a
-// process that is stopped has not ended, and nothing is done to it.
+// # Usage
 //
-// The process that connects is the one whose end ends the session. It must be the one
-// that does the work: if a child of it goes on when it is gone, the lease is revoked
-// and somebody else begins, while the child still works.
+//  1. Call [Ask], and tell the [Client] the ids of the live brokers.
+//  2. Call [NewSecret] for each registration, and put its notice into the registration.
+//  3. After registering, call [Client.Add]. Before leaving, call [Client.Remove].
 //
-// Only Linux can do it. Elsewhere a Client does nothing.
+// The Client connects to the daemon's unix socket, and names the lease, the key of the
+// registration and the secret. The registration holds the secret's SHA-256, so nobody can
+// have another member's lease revoked. The daemon learns the caller's process from the
+// kernel, as a pidfd, so a reused process id cannot mislead it. A suspended process counts
+// as alive.
+//
+// # The caller's duties
+//
+// Do all work in the process that connects. If a child outlives it, another member takes
+// over while the child still works.
+//
+// The package needs Linux. Elsewhere a Client does nothing.
 package vigil

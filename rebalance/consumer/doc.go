@@ -4,6 +4,9 @@
 //
 // # Usage
 //
+// Add the module with "go get github.com/muster-io/muster". Whole programs are in
+// docs/guides/go.md.
+//
 //  1. Open a registry.Store with package registry/etcdclient. The consumer finds the daemons
 //     through it.
 //  2. Fill in a [Config]. Store, Group and either Topics or a filter are required.

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"syscall"
 
 	"github.com/muster-io/muster/rebalance/consumer"
 	"github.com/muster-io/muster/registry/etcdclient"
@@ -14,9 +15,9 @@ import (
 
 // All processes that run this code share the partitions of the topic orders.
 func Example() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}})
+	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}, Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -45,9 +46,9 @@ func Example() {
 
 // Without a handler, the program reads each stream in a loop.
 func ExampleConsumer_Streams() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}})
+	store, err := etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}, Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -5,6 +5,9 @@
 //
 // # Usage
 //
+// Add the module with "go get github.com/muster-io/muster". Whole programs are in
+// docs/guides/go.md.
+//
 //  1. Open a registry.Store with package registry/etcdclient.
 //  2. Create the topic. If its partitions only stand for shards of work, it needs no log and
 //     no daemon: muster topics create shards --partitions 12 --no-log.

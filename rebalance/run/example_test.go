@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/muster-io/muster/rebalance/membership"
@@ -17,7 +18,7 @@ import (
 // This main function runs ./crawl for each owned partition of the topic shards. With the
 // argument "watchdog", the same program is the watchdog.
 func Example() {
-	etcd := etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}}
+	etcd := etcdclient.Options{Endpoints: []string{"http://127.0.0.1:2379"}, Logger: slog.Default()}
 	if len(os.Args) == 2 && os.Args[1] == "watchdog" {
 		err := run.Watchdog(func(lease registry.LeaseID) error {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -35,7 +36,7 @@ func Example() {
 		return
 	}
 
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	store, err := etcdclient.Open(ctx, etcd)
 	if err != nil {
