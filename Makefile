@@ -1,4 +1,4 @@
-.PHONY: run test build docs soak simulation
+.PHONY: run test build dist docs soak simulation
 
 run:
 	go run ./cmd/muster server
@@ -8,6 +8,11 @@ test:
 
 build:
 	go build -trimpath -o bin/muster ./cmd/muster
+
+# A release in dist/: archives, Debian packages and checksums. VERSION=1.2.3 names it, and
+# PLATFORMS="linux/amd64 darwin/arm64" builds only some.
+dist:
+	@deploy/release/dist
 
 # Rewrites the generated parts of docs/. Packages take turns, because several write to one page.
 docs:

@@ -90,6 +90,8 @@ need_for_deploy() {
   need kcat kcat
   need ip iproute2
   need curl curl
+  need make make
+  need systemd-sysusers systemd
 }
 
 install_missing() {

@@ -17,6 +17,9 @@
 //	secure_test.go      the secured examples; secure_page_test.go: their guide
 //	traffic_test.go     applications that run while a cluster changes
 //	tour_test.go        the first command and the tour in README.md
+//	release_test.go     make dist; package_test.go: the Debian package
+//	retire_test.go      the guide to retiring a node
+//	go_page_test.go     the programs of the guide to Go
 //	cut_test.go         recovery from a network partition
 //
 // Nothing needs to be mapped, because the tests run in Linux namespaces: with
@@ -93,6 +96,11 @@ func outside() (status int, err error) {
 	if err := p.build(); err != nil {
 		return 1, err
 	}
+	stop, err := p.preparePackager()
+	if err != nil {
+		return 1, err
+	}
+	defer stop()
 	text, err := json.Marshal(p)
 	if err != nil {
 		return 1, err
@@ -167,6 +175,33 @@ func (p *prepared) build() (err error) {
 	return os.Chmod(p.Dir, 0o755)
 }
 
+// preparePackager downloads what make dist needs. It compiles nfpm in the background, with the
+// processor time that the first tests leave, because that takes a minute on an empty cache.
+func (p *prepared) preparePackager() (stop func(), err error) {
+	const modfile = "-modfile=deploy/release/nfpm.mod"
+	downloads := [][]string{{"list", modfile, "-deps", "tool"}}
+	if soaking() {
+		downloads = append(downloads, []string{"mod", "download"}) // for the other platforms
+	}
+	for _, args := range downloads {
+		cmd := exec.Command("go", args...)
+		cmd.Dir, cmd.Stderr = p.Repo, os.Stderr
+		if err := cmd.Run(); err != nil {
+			return nil, fmt.Errorf("%s: %w", cmd, err)
+		}
+	}
+	cmd := exec.Command("nice", "-n", "19", "go", "tool", modfile, "-n", "nfpm")
+	cmd.Dir, cmd.Env = p.Repo, append(os.Environ(), "GOGC=400", "TMPDIR="+p.Dir)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	return func() {
+		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
+		cmd.Wait() // make dist reports a failure
+	}, nil
+}
+
 // buildEtcd builds the etcd of the very version that Muster has inside, with the
 // flags of the image: so nothing is compiled that was not compiled already. A copy of
 // go.mod takes what only the command of etcd needs.
@@ -205,7 +240,8 @@ func soakOnly(t *testing.T, reason string) {
 // nobody runs protects nobody.
 func need(t testing.TB, tools ...string) {
 	t.Helper()
-	packages := map[string]string{"systemd-analyze": "systemd", "/lib/systemd/systemd": "systemd", "ip": "iproute2", "openssl": "openssl", "kcat": "kcat", "curl": "curl", "etcdctl": "etcd-client"}
+	packages := map[string]string{"systemd-analyze": "systemd", "/lib/systemd/systemd": "systemd", "ip": "iproute2", "openssl": "openssl", "kcat": "kcat", "curl": "curl", "etcdctl": "etcd-client",
+		"make": "make", "dpkg": "dpkg", "systemd-sysusers": "systemd"}
 	for _, tool := range tools {
 		if _, err := exec.LookPath(tool); err == nil {
 			continue

@@ -14,10 +14,20 @@ import (
 	"testing"
 )
 
-// TestTour follows the README as a reader does. Its first block installs the binary
-// outside the checkout and starts the daemon. The blocks of the tour then run in a second
-// terminal, in an empty directory. Every command must succeed.
+// TestTour builds the Debian package, installs it in an empty root, and follows the README
+// with its binary. Then it upgrades, removes and purges the package.
 func TestTour(t *testing.T) {
+	root := newDebianRoot(t)
+	deb := quickPackage(t, "1.2.3")
+	root.checkInstall(deb, "1.2.3")
+	followTour(t, root.path("usr/bin"), root.path("var/lib/muster"))
+	root.checkUpgradeAndRemoval(deb)
+}
+
+// followTour follows the README as a reader does, with the muster in bin. Its first block
+// starts the daemon, here in the directory home. The blocks of the tour then run in a second
+// terminal, in an empty directory. Every command must succeed.
+func followTour(t *testing.T, bin, home string) {
 	need(t, "ip", "kcat")
 	first, blocks := readTour(t)
 	// TestMain has run the installation, before the network was gone.
@@ -27,10 +37,13 @@ func TestTour(t *testing.T) {
 	}
 	bash := func(dir string, args ...string) *exec.Cmd {
 		cmd := exec.Command("bash", args...)
-		cmd.Dir, cmd.Env = dir, append(cleanEnvironment(), "PATH="+in.Bin+":"+os.Getenv("PATH"))
+		cmd.Dir, cmd.Env = dir, append(cleanEnvironment(), "PATH="+bin+":"+os.Getenv("PATH"))
 		return cmd
 	}
-	daemon := start(t, "daemon", bash(t.TempDir(), "-c", "exec "+server))
+	if err := os.MkdirAll(home, 0o750); err != nil {
+		t.Fatal(err)
+	}
+	daemon := start(t, "daemon", bash(home, "-c", "exec "+server))
 	until(t, patience, "the daemon is ready", func() bool { return strings.HasPrefix(daemon.stdout.String(), "ready") }, daemon)
 
 	dir := t.TempDir()
@@ -50,6 +63,12 @@ func TestTour(t *testing.T) {
 		}
 	}
 	terminal.end()
+	if shown := terminal.p.stdout.String(); strings.Count(shown, " carried (none -> ") != 6 {
+		t.Errorf("the migration does not say that it has moved six offsets:\n%s", shown)
+	}
+	if n := strings.Count(daemon.stderr.String(), "partition loaded"); n > 0 {
+		t.Errorf("the daemon logs the load of %d small partitions", n)
+	}
 
 	printed := map[string]bool{}
 	for line := range strings.Lines(run(t, toolLimit, "sh", "-c", `cut -d ' ' -f 3 "$0"/out.*`, dir)) {

@@ -1,0 +1,106 @@
+//go:build linux
+
+package deploy
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// buildGoPage builds the programs of the guide to Go as they are printed, in a module outside the
+// checkout. That module starts with the product's requirements, because there is no network here.
+func buildGoPage(t *testing.T) (programs []string) {
+	t.Helper()
+	const module = "github.com/muster-io/muster"
+	page, err := os.ReadFile(filepath.Join(in.Repo, "docs/guides/go.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	for i, block := range regexp.MustCompile("(?ms)^```go\n(.*?)^```$").FindAllSubmatch(page, -1) {
+		name := fmt.Sprint("program", i+1)
+		run(t, toolLimit, "mkdir", filepath.Join(dir, name))
+		writeFile(t, filepath.Join(dir, name, "main.go"), string(block[1]), 0o644)
+		programs = append(programs, filepath.Join(dir, "bin", name))
+	}
+	run(t, toolLimit, "cp", filepath.Join(in.Repo, "go.mod"), filepath.Join(in.Repo, "go.sum"), dir)
+	run(t, toolLimit, "go", "-C", dir, "mod", "edit", "-module", "example", "-require", module+"@v0.0.0", "-replace", module+"="+in.Repo)
+	run(t, distLimit, "go", "-C", dir, "build", "-ldflags=-s -w", "-o", "bin/", "./...")
+	return programs
+}
+
+func TestGoPage(t *testing.T) {
+	need(t, "ip", "curl")
+	programs := buildGoPage(t)
+	if len(programs) != 3 {
+		t.Fatalf("the page has %d programs, and this test knows 3", len(programs))
+	}
+	worker, reader, owner := programs[0], programs[1], programs[2]
+	launch := func(program string) *process { return start(t, filepath.Base(program), exec.Command(program)) }
+	muster := func(args ...string) string {
+		return run(t, toolLimit, append([]string{filepath.Join(in.Bin, "muster")}, args...)...)
+	}
+	says := func(p *process, text string) {
+		t.Helper()
+		until(t, patience, p.name+" says "+text, func() bool { return strings.Contains(p.stdout.String()+p.stderr.String(), text) })
+	}
+
+	// Nothing listens in a network of its own, so these can wait for etcd meanwhile.
+	var lonely []*process
+	for _, program := range programs {
+		lonely = append(lonely, start(t, "lonely "+filepath.Base(program), exec.Command("unshare", "--net", "sh", "-c", `ip link set lo up && exec "$0"`, program)))
+	}
+
+	says(start(t, "daemon", exec.Command(filepath.Join(in.Bin, "muster"), "server", "--data-dir", t.TempDir(), "--http", "127.0.0.1:8080")), "ready")
+	for _, c := range []struct{ program, group, topic, create, works string }{
+		{worker, "crawl", "shards", "muster topics create shards --partitions 12 --no-log", "working on shard"},
+		{reader, "printer", "orders", "muster topics create orders --partitions 6 && echo first | muster produce orders", " first\n"},
+	} {
+		survivor := launch(c.program)
+		says(survivor, "topic does not exist, waiting for it")
+		says(survivor, "topic="+c.topic)
+		run(t, toolLimit, "env", "PATH="+in.Bin+":"+os.Getenv("PATH"), "sh", "-c", c.create)
+		says(survivor, c.works)
+
+		victim := launch(c.program)
+		until(t, patience, "two members share the topic", func() bool { return len(ownersOf(t, muster, c.group)) == 2 }, survivor, victim)
+		until(t, patience, "the daemon watches both", func() bool {
+			return strings.Contains(run(t, toolLimit, "curl", "-s", "http://127.0.0.1:8080/metrics"), "\nmuster_vigil_sessions 2\n")
+		})
+		victim.kill()
+		until(t, patience, "the survivor has taken over", func() bool { return len(ownersOf(t, muster, c.group)) == 1 }, survivor)
+		// A limit on the time would fail on a machine that stalls. The cause says that nobody
+		// waited for the lease.
+		until(t, patience, "the history says that the daemon saw the death", func() bool {
+			return strings.Contains(muster("groups", "history", c.group), "died (seen by the daemon on its host)")
+		})
+		survivor.stop(patience)
+	}
+
+	job := launch(owner)
+	says(job, "waiting for /jobs/nightly")
+	says(job, "written: true")
+	for _, p := range lonely {
+		says(p, "no etcd at http://127.0.0.1:2379")
+	}
+}
+
+// ownersOf returns the owners of a group's partitions, or nil while one has none.
+func ownersOf(t *testing.T, muster func(...string) string, group string) map[string]bool {
+	t.Helper()
+	var described struct{ Partitions []struct{ Owner *string } }
+	fields(t, muster("groups", "describe", group, "-o", "json"), &described)
+	owners := map[string]bool{}
+	for _, p := range described.Partitions {
+		if p.Owner == nil {
+			return nil
+		}
+		owners[*p.Owner] = true
+	}
+	return owners
+}

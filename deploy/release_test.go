@@ -1,0 +1,115 @@
+//go:build linux
+
+package deploy
+
+import (
+	"debug/buildinfo"
+	"debug/elf"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+)
+
+// distLimit allows for compiling etcd four times.
+const distLimit = 40 * time.Minute
+
+// makeDist builds a release of a checkout, checks its sums and returns its directory.
+func makeDist(t *testing.T, checkout string, settings ...string) string {
+	t.Helper()
+	need(t, "make")
+	dir := t.TempDir()
+	run(t, distLimit, append([]string{"make", "-C", checkout, "dist", "DIST=" + dir}, settings...)...)
+	run(t, toolLimit, "env", "-C", dir, "sha256sum", "--check", "--strict", "SHA256SUMS")
+	return dir
+}
+
+func TestDistRefusesBadSettings(t *testing.T) {
+	need(t, "make")
+	for setting, want := range map[string]string{
+		"VERSION=1.2":             "want one like 1.2.3",
+		"VERSION=1.2.3 beta":      "want one like 1.2.3",
+		"VERSION=01.2.3":          "want one like 1.2.3",
+		"PLATFORMS=windows/amd64": "want some of: linux/amd64",
+	} {
+		dir := filepath.Join(t.TempDir(), "dist")
+		out, err := exec.CommandContext(t.Context(), "make", "-C", in.Repo, "dist", "DIST="+dir, setting).CombinedOutput()
+		if _, missing := os.Stat(dir); err == nil || missing == nil || !strings.Contains(string(out), want) {
+			t.Errorf("%s: %v, want a refusal with %q and no directory:\n%s", setting, err, want, out)
+		}
+	}
+}
+
+// TestDist builds the whole release, in a copy of the checkout that has one commit.
+func TestDist(t *testing.T) {
+	soakOnly(t, "compiles for four platforms")
+	need(t, "dpkg")
+	clone := func(umask string) string {
+		dir := t.TempDir()
+		run(t, patience, "sh", "-ec", `umask $2; cd "$0"; git ls-files -co --exclude-standard | tar -c -T - | tar -x --no-same-permissions -m -C "$1"; cd "$1"
+			export GIT_AUTHOR_DATE=2027-01-02T03:04:05Z GIT_COMMITTER_DATE=2027-01-02T03:04:05Z
+			git init -q; git add .; git -c user.name=test -c user.email=test@example.com commit -qm test`, in.Repo, dir, umask)
+		return dir
+	}
+	sums := func(dir string) string { return run(t, toolLimit, "cat", filepath.Join(dir, "SHA256SUMS")) }
+	first := clone("022")
+	dist := makeDist(t, first, "VERSION=1.2.3")
+	if n := strings.Count(sums(dist), "\n"); n != 6 {
+		t.Errorf("the release has %d files, want four archives and two packages", n)
+	}
+	for _, platform := range []string{"linux_amd64", "linux_arm64", "darwin_amd64", "darwin_arm64"} {
+		checkRelease(t, dist, "1.2.3", platform)
+	}
+
+	// Another place, time and umask, and the version from a tag, give the same files.
+	second, host := clone("077"), "PLATFORMS=linux/"+runtime.GOARCH
+	run(t, toolLimit, "git", "-C", second, "tag", "v1.2.3")
+	for line := range strings.Lines(sums(makeDist(t, second, host))) {
+		wantSaid(t, sums(dist), line)
+	}
+
+	untagged := makeDist(t, first, host)
+	version := regexp.MustCompile(`0\.0\.0\+20270102030405\.[0-9a-f]{8}`).FindString(sums(untagged))
+	checkRelease(t, untagged, version, "linux_"+runtime.GOARCH)
+	if changed := run(t, toolLimit, "git", "-C", first, "status", "--porcelain"); changed != "" {
+		t.Errorf("make dist has changed the checkout:\n%s", changed)
+	}
+}
+
+// checkRelease checks the archive of a platform, and its package if it has one.
+func checkRelease(t *testing.T, dist, version, platform string) {
+	t.Helper()
+	goos, arch, _ := strings.Cut(platform, "_")
+	dir, name := t.TempDir(), "muster_"+version+"_"+platform
+	run(t, patience, "tar", "-x", "-C", dir, "-f", filepath.Join(dist, name+".tar.gz"))
+	run(t, toolLimit, "env", "-C", filepath.Join(dir, name), "ls", "LICENSE", "muster.1", "completions/muster.bash")
+	binary := filepath.Join(dir, name, "muster")
+	info, err := buildinfo.ReadFile(binary)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantSaid(t, info.String(), "CGO_ENABLED=0", "GOOS="+goos, "GOARCH="+arch)
+	run(t, toolLimit, "grep", "-qF", version, binary)
+	if goos != "linux" {
+		return
+	}
+	program, err := elf.Open(binary)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer program.Close()
+	if program.Section(".interp") != nil {
+		t.Errorf("%s is not static", name)
+	}
+	deb := filepath.Join(dist, "muster_"+version+"_"+arch+".deb")
+	wantSaid(t, run(t, toolLimit, "dpkg-deb", "--field", deb), "Architecture: "+arch+"\n", "Version: "+version+"\n")
+	run(t, patience, "dpkg-deb", "--extract", deb, dir)
+	run(t, toolLimit, "cmp", binary, filepath.Join(dir, "usr/bin/muster"))
+	if arch == runtime.GOARCH {
+		wantSaid(t, run(t, toolLimit, binary, "version"), "muster "+version+" (commit ")
+	}
+}
