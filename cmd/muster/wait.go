@@ -22,6 +22,8 @@ const (
 	defaultWaitLimit = 30 * time.Second
 	// waitNotice is how long a command waits before it says for what.
 	waitNotice = 3 * time.Second
+	// noticePause keeps the stages of one outage from each getting a line.
+	noticePause = time.Minute
 	// waitTick is how often progress is checked. A wait is counted in ticks, so the time for which
 	// the process is suspended does not count.
 	waitTick = 100 * time.Millisecond
@@ -94,7 +96,7 @@ func withWatch(c *cli.Context, topics []string, right string, f func(context.Con
 // follow begins a stage.
 func (w *waitWatch) follow(stage *awaited) { w.stage.Store(stage) }
 
-// mark identifies one wait: it changes with the stage and with every step.
+// waitMark identifies one wait: it changes with the stage and with every step.
 type waitMark struct {
 	stage *awaited
 	steps int64
@@ -113,6 +115,7 @@ func (w *waitWatch) mark() (m waitMark, waits bool) {
 func (w *waitWatch) run(ctx context.Context, limit time.Duration, tell bool) error {
 	var last waitMark
 	var waited time.Duration
+	var toldAt time.Time
 	told := false
 	for pause.Sleep(ctx, waitTick) {
 		m, waits := w.mark()
@@ -123,7 +126,7 @@ func (w *waitWatch) run(ctx context.Context, limit time.Duration, tell bool) err
 			waited += waitTick
 		}
 		over := limit > 0 && waited >= limit
-		if !over && (told || !tell || waited < waitNotice) {
+		if !over && (told || !tell || waited < waitNotice || time.Since(toldAt) < noticePause) {
 			continue
 		}
 		began := time.Now()
@@ -137,7 +140,7 @@ func (w *waitWatch) run(ctx context.Context, limit time.Duration, tell bool) err
 			return gaveUp{fmt.Errorf("gave up after %s (--timeout) waiting for %s", limit, cause)}
 		default:
 			notice(w.c, "waiting for %s", cause)
-			told = true
+			told, toldAt = true, time.Now()
 		}
 	}
 	return nil

@@ -110,6 +110,19 @@ func (w *waitWatch) brokerCauses(ctx context.Context, cl *client, partitions []g
 			led[kafkaclient.Node{ID: id, Address: b.Address()}] = partitions
 		}
 	}
+	causes = append(causes, w.askBrokers(ctx, cluster, led)...)
+	if len(causes) == 0 { // clients ask any broker for metadata, so each silent one delays them
+		clear(led)
+		for _, node := range m.Nodes {
+			led[node] = nil
+		}
+		causes = w.askBrokers(ctx, cluster, led)
+	}
+	slices.Sort(causes)
+	return slices.Compact(causes)
+}
+
+func (w *waitWatch) askBrokers(ctx context.Context, cluster *kafkaclient.Cluster, led map[kafkaclient.Node][]groupapi.Partition) []string {
 	nodes := slices.Collect(maps.Keys(led))
 	found := make([]string, len(nodes))
 	var asking sync.WaitGroup
@@ -121,9 +134,7 @@ func (w *waitWatch) brokerCauses(ctx context.Context, cl *client, partitions []g
 		})
 	}
 	asking.Wait()
-	causes = slices.DeleteFunc(append(causes, found...), func(text string) bool { return text == "" })
-	slices.Sort(causes)
-	return slices.Compact(causes)
+	return slices.DeleteFunc(found, func(text string) bool { return text == "" })
 }
 
 // leadersOf sorts partitions by their leader, and says why the others have none.
@@ -165,6 +176,8 @@ func (w *waitWatch) askBroker(ctx context.Context, cluster *kafkaclient.Cluster,
 		return "which is down"
 	case err != nil:
 		return "which does not answer at " + node.Address
+	case len(led) == 0:
+		return ""
 	}
 	ends, dirs := kmsg.NewPtrListOffsetsRequest(), kmsg.NewPtrDescribeLogDirsRequest()
 	for run := range safetext.Runs(led, func(a, b groupapi.Partition) bool { return a.Topic == b.Topic }) {
