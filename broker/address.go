@@ -84,6 +84,15 @@ func closeListener(ln net.Listener) error {
 	return nil
 }
 
+// spellWildcard fills in the empty host of an address to listen on, which is Kafka's way to write
+// the wildcard.
+func spellWildcard(text string) string {
+	if strings.LastIndex(text, ":") == 0 {
+		return "0.0.0.0" + text
+	}
+	return text
+}
+
 // wildcard tells whether a host stands for every address of the machine, which
 // no client can connect to.
 func wildcard(host string) bool {

@@ -177,6 +177,7 @@ type address struct {
 // check fills in defaults and validates c. It returns the address to listen on and the one to
 // advertise, whose port is 0 if the listener's is to be used.
 func (c *Config) check() (listen, advertise address, err error) {
+	c.Listen, c.HTTP, c.ZooKeeperListen = spellWildcard(c.Listen), spellWildcard(c.HTTP), spellWildcard(c.ZooKeeperListen)
 	listen, advertise, err = parseAddresses("--listen ", c.Listen, "--advertise ", c.Advertise)
 	if err = cmp.Or(err, c.checkSettings()); err != nil {
 		return address{}, address{}, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -224,6 +225,14 @@ func parseAddresses(listenFlag, listenText, advertiseFlag, advertiseText string)
 func (c *Config) checkDataDir() error {
 	if c.DataDir == "" {
 		return errors.New("--data-dir is empty")
+	}
+	return nil
+}
+
+// checkEtcdName refuses the characters that separate the parts of --etcd-initial-cluster.
+func (c *Config) checkEtcdName() error {
+	if strings.ContainsAny(c.EtcdName, ",=") {
+		return fmt.Errorf("--etcd-name %.80q: want the name of this member alone, without a comma or =; --etcd-initial-cluster lists all members", c.EtcdName)
 	}
 	return nil
 }

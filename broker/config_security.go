@@ -93,10 +93,7 @@ func (c *Config) parseListener(text string, advertised map[string]string) (l *li
 	if p := l.protocol; p != protocolPlain && !p.usesTLS() && !p.usesSASL() {
 		return nil, fmt.Errorf("--listener %s: unknown protocol %.40q: want PLAINTEXT, SSL, MTLS, SASL_PLAINTEXT or SASL_SSL", m[1], m[2])
 	}
-	at := m[3]
-	if strings.LastIndex(at, ":") == 0 { // Kafka's way to write the wildcard
-		at = "0.0.0.0" + at
-	}
+	at := spellWildcard(m[3])
 	for flag, text := range map[string]string{"--listener": at, "--listener-advertise": advertised[l.name]} {
 		if _, port, _ := parseAddress(text, -1); port < 0 { // the default port is that of --listen
 			return nil, fmt.Errorf("%s %s=%s: no port", flag, m[1], text)

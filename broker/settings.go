@@ -60,7 +60,7 @@ func (c *Config) nodeSettings() []Setting {
 
 func (c *Config) etcdSettings() []Setting {
 	return []Setting{
-		{Flag: "etcd-name", field: &c.EtcdName, Default: "", DefaultText: "muster-<broker id>",
+		{Flag: "etcd-name", field: &c.EtcdName, Default: "", DefaultText: "muster-<broker id>", validate: c.checkEtcdName,
 			Help: "name of the embedded etcd in its cluster"},
 		{Flag: "etcd-listen-client", field: &c.EtcdListenClient, Default: "http://127.0.0.1:2379", flagDefault: true,
 			Help: "`URL` on which the embedded etcd listens for clients"},

@@ -158,7 +158,7 @@ func TestConfigFile(t *testing.T) {
 		"broker.id=-4\n":                    "--broker-id -4",
 		"# nothing\n\nnum_partitions = 0\n": "--num-partitions 0",
 		"broker.id=1\nnosuch=1\n":           `line 2: unknown setting "nosuch"`,
-		"broker.id\n":                       `line 1: unknown setting "broker.id"`,
+		"broker.id\n":                       `line 1: broker.id="": want a whole number`,
 		"broker-id=x\n":                     "line 1: broker-id",
 		"topic-config=segment.bytes=2000000\ntopic.config=retention.hours=2\n": `"retention.hours": no such setting`,
 		"topic-config=retention\n": `--topic-config "retention": want NAME=VALUE`,

@@ -1,12 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,12 +13,18 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/internal/textfile"
 	"github.com/muster-io/muster/registry"
 )
 
-// maxConfigFile is far more than all settings with comments need.
-const maxConfigFile = 16 << 20
+const (
+	// maxConfigFile is far more than all settings with comments need.
+	maxConfigFile = 16 << 20
+	// shownProblems is how many lines of the file an error names.
+	shownProblems = 200
+)
 
 // A fileSetting says what a name in the configuration file sets.
 type fileSetting struct {
@@ -84,14 +89,31 @@ func readConfigFile(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("--config: %w", err)
 	}
-	lines, err := parseConfigFile(string(text), fileSettings(c.Command.Flags))
-	if err == nil {
-		err = applyConfigFile(c, lines)
+	lines, unknown := parseConfigFile(string(text), fileSettings(c.Command.Flags))
+	unusable, err := applyConfigFile(c, lines)
+	return cmp.Or(configFileError(name, append(unknown, unusable...)), err)
+}
+
+// A lineProblem is the reason why a line of the configuration file is refused.
+type lineProblem struct {
+	number int
+	err    error
+}
+
+// configFileError tells all problems at once, so that a file from Kafka needs one round of edits.
+func configFileError(name string, problems []lineProblem) error {
+	slices.SortFunc(problems, func(a, b lineProblem) int { return a.number - b.number })
+	var lines []string
+	for _, p := range problems[:min(len(problems), shownProblems)] {
+		lines = append(lines, fmt.Sprintf("line %d: %v", p.number, p.err))
 	}
-	if err != nil {
-		return fmt.Errorf("%s %w", name, err)
+	switch len(problems) {
+	case 0:
+		return nil
+	case 1:
+		return fmt.Errorf("%s %s", name, lines[0])
 	}
-	return nil
+	return fmt.Errorf("%s has %d lines that Muster cannot use:\n%s", name, len(problems), safetext.More(strings.Join(lines, "\n"), len(problems)-len(lines)))
 }
 
 func readConfigText(name string) ([]byte, error) {
@@ -110,29 +132,30 @@ func readConfigText(name string) ([]byte, error) {
 	return textfile.Decode(data)
 }
 
-func parseConfigFile(text string, names map[string]fileSetting) ([]fileLine, error) {
-	var lines []fileLine
-	for i, line := range strings.Split(text, "\n") {
-		line = strings.TrimSpace(line)
-		if line == "" || strings.ContainsAny(line[:1], "#!;") {
+func parseConfigFile(text string, names map[string]fileSetting) (lines []fileLine, problems []lineProblem) {
+	for _, p := range textfile.Properties(text, func(line, next textfile.Property) bool { return endsInOwnBackslash(line, next, names) }) {
+		key, _ := textfile.Unescape(p.Key) // a bad escape makes it unknown
+		s, known := names[settingName(key)]
+		if !known {
+			var advice string
+			if len(problems) < shownProblems { // the search for a similar name is slow
+				advice = settingAdvice(settingName(safetext.Clip(key, 80)), names)
+			}
+			problems = append(problems, lineProblem{p.Line, fmt.Errorf("unknown setting %.80q%s", key, advice)})
 			continue
 		}
-		key, raw, ok := strings.Cut(line, "=")
-		if !ok {
-			return nil, fmt.Errorf("line %d: unknown setting %.80q: want name=value", i+1, line)
+		value, err := plainValue(p.Value, s)
+		if err != nil {
+			problems = append(problems, lineProblem{p.Line, fmt.Errorf("%s: %w", key, err)})
+			continue
 		}
-		key = strings.TrimSpace(key)
-		s, ok := names[settingName(key)]
-		if !ok {
-			return nil, fmt.Errorf("line %d: unknown setting %.80q%s", i+1, key, settingAdvice(settingName(key), names))
-		}
-		lines = append(lines, fileLine{s, i + 1, key, plainValue(raw)})
+		lines = append(lines, fileLine{s, p.Line, key, value})
 	}
-	return lines, nil
+	return lines, problems
 }
 
 // applyConfigFile sets the flags from the lines that count, and warns of the others.
-func applyConfigFile(c *cli.Context, lines []fileLine) error {
+func applyConfigFile(c *cli.Context, lines []fileLine) (problems []lineProblem, err error) {
 	givenTopicConfig := slices.Clone(c.StringSlice("topic-config"))
 	lines = slices.DeleteFunc(lines, func(l fileLine) bool {
 		return l.flag != "topic-config" && c.IsSet(l.flag) || l.topic == "segment.bytes" && c.IsSet("segment-bytes")
@@ -151,13 +174,13 @@ func applyConfigFile(c *cli.Context, lines []fileLine) error {
 			overridden = append(overridden, l)
 		}
 		if err != nil {
-			return fmt.Errorf("line %d: %s=%.80q: %w", l.number, l.key, l.value, err)
+			problems = append(problems, lineProblem{l.number, fmt.Errorf("%s=%.80q: %w", l.key, l.value, err)})
 		}
 	}
 	// These come last, so that they override only the topic settings that they name.
 	for _, setting := range givenTopicConfig {
 		if err := c.Set("topic-config", setting); err != nil {
-			return err
+			return problems, err
 		}
 	}
 	if log, err := logger(c); err == nil { // serverConfig reports the error
@@ -165,7 +188,7 @@ func applyConfigFile(c *cli.Context, lines []fileLine) error {
 			log.Warn("line of the configuration file has no effect", "setting", l.key, "line", l.number, "overridden_by_line", winners[l.sets()].number)
 		}
 	}
-	return nil
+	return problems, nil
 }
 
 // winningLines returns the line that counts for each value. As in Kafka, that is the last
@@ -180,42 +203,6 @@ func winningLines(lines []fileLine) map[string]fileLine {
 	return winners
 }
 
-// settingAdvice suggests a replacement for an unknown name.
-func settingAdvice(name string, names map[string]fileSetting) string {
-	if name == "log-dirs" || name == "log-dir" { // no synonym, or a copied file would make Muster write among Kafka's logs
-		return ": use data-dir, with a directory that is not Kafka's"
-	}
-	if name == "zookeeper-connect" || name == "clientport" {
-		return ": Muster needs no ZooKeeper; to serve ZooKeeper's clients, use zookeeper-listen=HOST:PORT"
-	}
-	if name == settingName(registry.SettingStore) {
-		return ": it is a setting of one topic: use muster topics alter " + offsetsTopic + " --config " + registry.SettingStore + "=VALUE"
-	}
-	for s := range registry.TopicSettings() {
-		if settingName(s.Name) == name {
-			return ": use topic-config=" + s.Name + "=VALUE"
-		}
-	}
-	return didYouMean("", closestNames(name, slices.Sorted(maps.Keys(names))))
-}
-
-var (
-	quotedValue     = regexp.MustCompile(`^\s*(?:"([^"]*)"|'([^']*)')\s*(?:#.*)?$`)
-	trailingComment = regexp.MustCompile(`\s#.*`)
-)
-
-// plainValue removes quotes and a trailing comment, unless they are part of the name of
-// an existing file: a daemon must not leave its data directory for an empty one.
-func plainValue(raw string) string {
-	if _, err := os.Lstat(strings.TrimSpace(raw)); err == nil {
-		return strings.TrimSpace(raw)
-	}
-	if m := quotedValue.FindStringSubmatch(raw); m != nil {
-		return m[1] + m[2]
-	}
-	return strings.TrimSpace(trailingComment.ReplaceAllString(raw, ""))
-}
-
 func (l fileLine) apply(c *cli.Context) error {
 	if l.topic != "" {
 		return l.applyTopicDefault(c)
@@ -223,13 +210,16 @@ func (l fileLine) apply(c *cli.Context) error {
 	value := l.value
 	if strings.HasSuffix(settingName(l.key), "listeners") {
 		value = strings.TrimPrefix(value, "PLAINTEXT://")
+		if strings.Contains(value, "CONTROLLER://") {
+			return errors.New("want a single PLAINTEXT://HOST:PORT; leave out CONTROLLER, because etcd does that job")
+		}
 		if strings.ContainsAny(value, ",/") {
 			return errors.New("want a single PLAINTEXT://HOST:PORT; write each other listener as listener=NAME=PROTOCOL://HOST:PORT")
 		}
 	}
 	err := c.Set(l.flag, value)
 	if err == nil {
-		return nil
+		return l.checkValue(c, value)
 	}
 	switch c.Value(l.flag).(type) { // package flag says only "parse error"
 	case bool:
@@ -238,6 +228,20 @@ func (l fileLine) apply(c *cli.Context) error {
 		return errors.New("want a whole number")
 	case time.Duration:
 		return errors.New("want a duration such as 6s")
+	}
+	return err
+}
+
+// checkValue finds what is wrong with a value by itself, while its line is still known.
+func (l fileLine) checkValue(c *cli.Context, value string) (err error) {
+	switch l.flag {
+	case "topic-config": // a list, in which later lines override this one
+		_, err = topicDefaults([]string{value})
+	case "zookeeper-allow", "listen-allow":
+		_, err = parseNetworks(l.flag, []string{value})
+	case "listener", "listener-advertise":
+	default:
+		err = readSettings(c, slices.DeleteFunc(new(broker.Config).Settings(), func(s broker.Setting) bool { return s.Flag != l.flag }))
 	}
 	return err
 }

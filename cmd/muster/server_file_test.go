@@ -1,10 +1,12 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -13,8 +15,8 @@ import (
 
 func TestConfigFileAsPeopleWriteIt(t *testing.T) {
 	dir := t.TempDir()
-	file, odd := filepath.Join(dir, "muster.conf"), filepath.Join(dir, "disk #2")
-	if err := os.Mkdir(odd, 0o700); err != nil {
+	file, odd, slashed := filepath.Join(dir, "muster.conf"), filepath.Join(dir, "disk #2"), filepath.Join(dir, `a\ b`)
+	if err := errors.Join(os.Mkdir(odd, 0o700), os.Mkdir(slashed, 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	for content, want := range map[string]string{
@@ -51,11 +53,88 @@ func TestConfigFileAsPeopleWriteIt(t *testing.T) {
 		"brokr.id=1":          "did you mean broker-id?",
 		"retention.ms=1":      "use topic-config=retention.ms=VALUE",
 		"log.dirs=/kafka":     "use data-dir",
-		"broker-id: 7":        "want name=value",
+		"broker-id=-1":        `line 1: broker-id="-1": --broker-id -1: want 0 to`,
+
+		"broker.id: 7":                                       "{ID:7 ",
+		"\fbroker.id\t7":                                     "{ID:7 ",
+		"broker.id : 1\\\r\n  2\\":                           "{ID:12 ",
+		"bro\\\n ker\\.id=\\u0037":                           "{ID:7 ",
+		"# a\\\nbroker.id=7":                                 "{ID:7 ",
+		`listeners=PLAINTEXT\://h\:1`:                        "Listen:h:1 ",
+		`data-dir=C\:\\a\ \#\u00e9\ud83d\ude00`:              `DataDir:C:\a #é😀 Listen:`,
+		"data-dir=/var/\\\n  lib":                            "DataDir:/var/lib Listen:",
+		`kafka-topics=a\\..*`:                                `KafkaTopics:a\..* `,
+		"topic-config=segment.ms=7,\\\n  retention.ms=5\nx=": "line 3: unknown",
+		"topic-config=segment.ms=7,\\\n  retention.ms=5":     "[retention.ms:5 segment.ms:7]",
+		`listen=h\u12`:                                       `line 1: listen: \u needs four`,
+
+		// These backslashes are not Java's.
+		`data-dir=C:\temp\new`:           `DataDir:C:\temp\new Listen:`,
+		`data-dir=\\host\users`:          `DataDir:\\host\users Listen:`,
+		`data-dir="a\\b"`:                `DataDir:a\\b Listen:`,
+		"data-dir=" + slashed:            "DataDir:" + slashed + " Listen:",
+		"data-dir=D:\\\nbroker-id=7":     `{ID:7 DataDir:D:\ Listen:`,
+		"broker-id=7 # D:\\\ndata-dir=a": "{ID:7 DataDir:a Listen:",
+		`kafka-topics=a\.\d+`:            `KafkaTopics:a\.\d+ `,
+		`etcd-user=CORP\nancy`:           `User:CORP\nancy `,
 	} {
 		write(t, file, content)
 		if got, _ := configFromFile(file); !strings.Contains(got, want) {
 			t.Errorf("%q: got %s, want %s", content, got, want)
+		}
+	}
+}
+
+// One start names every line of Kafka's stock files that must go, here marked with a minus.
+func TestStockFilesOfKafka(t *testing.T) {
+	const common = `-num.network.threads=3 -num.io.threads=8 -socket.send.buffer.bytes=102400 -socket.receive.buffer.bytes=102400
+		-socket.request.max.bytes=104857600 -log.dirs=/tmp/kafka-logs num.partitions=1 -num.recovery.threads.per.data.dir=1
+		log.retention.hours=168 log.segment.bytes=1073741824 log.retention.check.interval.ms=300000 `
+	const internalTopics = `-offsets.topic.replication.factor=1 -transaction.state.log.replication.factor=1 -transaction.state.log.min.isr=1 `
+	file := filepath.Join(t.TempDir(), "server.properties")
+	for version, settings := range map[string]string{
+		"0.8.2": common + `broker.id=0 -port=9092 -log.cleaner.enable=false -zookeeper.connect=localhost:2181 -zookeeper.connection.timeout.ms=6000`,
+		"2.8":   common + internalTopics + `broker.id=0 -zookeeper.connect=localhost:2181 -zookeeper.connection.timeout.ms=18000 group.initial.rebalance.delay.ms=0`,
+		"4": common + internalTopics + `-process.roles=broker,controller node.id=1 -controller.quorum.bootstrap.servers=localhost:9093
+			-listeners=PLAINTEXT://:9092,CONTROLLER://:9093 -inter.broker.listener.name=PLAINTEXT
+			-advertised.listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093 -controller.listener.names=CONTROLLER
+			-listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT
+			-share.coordinator.state.topic.replication.factor=1 -share.coordinator.state.topic.min.isr=1`,
+	} {
+		var stock, edited string
+		var want []string
+		for i, setting := range strings.Fields(settings) {
+			setting, refused := strings.CutPrefix(setting, "-")
+			stock += "# note\n" + setting + "\n"
+			if name, _, _ := strings.Cut(setting, "="); refused {
+				want = append(want, fmt.Sprintf(`line %d: (unknown setting "%s"|%[2]s=".*"): .+`, 2*i+2, name))
+			} else {
+				edited += setting + "\n"
+			}
+		}
+		write(t, file, stock)
+		if got, _ := configFromFile(file); !regexp.MustCompile(`cannot use:\n` + strings.Join(want, `\n`) + `$`).MatchString(got) {
+			t.Errorf("%s: got %s, want %q", version, got, want)
+		}
+		write(t, file, edited)
+		if got, _ := configFromFile(file); !strings.HasPrefix(got, "{ID:") {
+			t.Errorf("%s without those lines: %s", version, got)
+		}
+	}
+}
+
+// Each of these daemons is refused before it listens.
+func TestConfigFileAddressesAndNames(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "muster.conf")
+	for content, want := range map[string]string{
+		"listeners=PLAINTEXT://:1": "--listen 0.0.0.0:1 is a wildcard: say with --advertise",
+		"zookeeper-listen=:1":      "--zookeeper-listen 0.0.0.0:1 is not a loopback address",
+		"etcd-name=a=b":            `--etcd-name "a=b"`,
+		"listeners=PLAINTEXT://:1\nadvertised.listeners=PLAINTEXT://h:1\netcd-name=a,b": `--etcd-name "a,b": want the name of this member alone`,
+	} {
+		write(t, file, content)
+		if status, _, stderr := call(t, "server", "--config", file, "--data-dir", t.TempDir()); status != 1 || !strings.Contains(stderr, want) {
+			t.Errorf("%q: status %d, %q, want %q", content, status, stderr, want)
 		}
 	}
 }

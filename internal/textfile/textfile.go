@@ -1,5 +1,6 @@
 // Package textfile reads text as editors, spreadsheets and shells save it:
-// with a byte-order mark, in UTF-16, or with CR or CRLF line ends.
+// with a byte-order mark, in UTF-16, or with CR or CRLF line ends. It also
+// has the syntax of Java's properties files.
 package textfile
 
 import (
