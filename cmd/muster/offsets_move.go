@@ -201,12 +201,31 @@ func (cl *client) runImport(ctx context.Context, c *cli.Context, in transfer.Imp
 		if err != nil {
 			return hinted(err)
 		}
+		if len(c.StringSlice("group")) != 1 && !wantsData(c) {
+			noticeWrittenGroups(c, result, in.DryRun)
+		}
 		err = showImported(c, result, in.DryRun, from.sameLogs)
 		if len(from.bad) > 0 && err == nil {
 			err = fmt.Errorf("skipped %s of the source without an offset", safetext.Count(len(from.bad), "node"))
 		}
 		return err
 	})
+}
+
+// noticeWrittenGroups names the groups, because a misspelt name in the source makes a new one.
+func noticeWrittenGroups(c *cli.Context, result []transfer.Imported, dry bool) {
+	groups, verb := map[string]int{}, "wrote"
+	for _, r := range result {
+		if r.Action == transfer.Written {
+			groups[r.Group]++
+		}
+	}
+	if dry {
+		verb = "would write"
+	}
+	if len(groups) > 0 {
+		notice(c, "%s offsets of %s: %s", verb, safetext.Count(len(groups), "group"), countsByGroup(groups))
+	}
 }
 
 // routeLines chooses the store of lines that name none.
@@ -245,13 +264,43 @@ func (cl *client) readSource(ctx context.Context, c *cli.Context) (from source, 
 		only = groups[0]
 	}
 	from.lines, err = readFile(c, name, only)
-	if len(groups) > 0 {
-		from.lines = slices.DeleteFunc(from.lines, func(l transfer.Line) bool { return !slices.Contains(groups, l.Group) })
-		if err == nil && len(from.lines) == 0 {
-			err = fmt.Errorf("%s: it has no line of group %s", name, strings.Join(groups, ", "))
-		}
+	if err == nil && len(groups) > 0 {
+		from.lines, err = onlyGroups(c, name, from.lines, groups)
 	}
 	return from, err
+}
+
+// onlyGroups returns the lines of the groups, and counts the others for the user.
+func onlyGroups(c *cli.Context, file string, lines []transfer.Line, groups []string) (kept []transfer.Line, err error) {
+	others := map[string]int{}
+	for _, l := range lines {
+		if slices.Contains(groups, l.Group) {
+			kept = append(kept, l)
+		} else {
+			others[l.Group]++
+		}
+	}
+	switch {
+	case len(lines) == 0:
+		return nil, fmt.Errorf("%s: it has no line of group %s", file, strings.Join(groups, ", "))
+	case len(kept) == 0:
+		return nil, fmt.Errorf("%s: it has no line of group %s, only of %s", file, strings.Join(groups, ", "), countsByGroup(others))
+	case len(others) > 0:
+		notice(c, "%s: ignored %s of other groups: %s", file, safetext.Count(len(lines)-len(kept), "offset"), countsByGroup(others))
+	}
+	return kept, nil
+}
+
+// shownGroups is how many groups a message about a file or an import names.
+const shownGroups = 20
+
+// countsByGroup returns "billing (4), shop (2)".
+func countsByGroup(counts map[string]int) string {
+	var list []string
+	for _, group := range slices.Sorted(maps.Keys(counts)) {
+		list = append(list, fmt.Sprintf("%s (%d)", safetext.Name(group), counts[group]))
+	}
+	return safetext.List(list, shownGroups)
 }
 
 // showImported prints the result of an import. With sameLogs, the groups have read the records before their offsets.

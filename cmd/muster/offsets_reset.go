@@ -217,10 +217,10 @@ func aimAt(c *cli.Context, name string, r *transfer.Reset) error {
 		if err != nil {
 			return err
 		}
-		aim, chosen := transfer.FromLines(r.Group, lines)
-		if len(chosen) == 0 {
-			return fmt.Errorf("--from-file %s: it has no line of group %s", value, r.Group)
+		if lines, err = onlyGroups(c, "--from-file "+value, lines, []string{r.Group}); err != nil {
+			return err
 		}
+		aim, chosen := transfer.FromLines(r.Group, lines)
 		r.Aim = aim
 		if len(r.Only) == 0 {
 			r.Only = chosen

@@ -30,8 +30,8 @@ func Read(r io.Reader) ([]Line, error) {
 }
 
 // Parse reads a file of offsets: any Format, the JSON of a Comparison or Lag, or a table
-// from Muster or kafka-consumer-groups. Offsets without a group get the given one. The
-// notes are for the user.
+// from Muster, kafka-consumer-groups or ConsumerOffsetChecker. Offsets without a group get
+// the given one. The notes are for the user.
 //
 // Parse never returns a part of a file. It fails with ErrFormat if any line is invalid, or
 // if a file other than JSON has no offsets.
@@ -67,7 +67,25 @@ func Parse(r io.Reader, group string) (lines []Line, notes []string, err error) 
 	case len(p.lines) == 0 && !isJSON:
 		return nil, nil, errEmpty
 	}
+	if p.without > 0 {
+		p.notes = append(p.notes, fmt.Sprintf("left out %s without an offset", safetext.Count(p.without, "partition")))
+	}
+	p.noteSimilarGroups()
 	return p.lines, p.notes, nil
+}
+
+// noteSimilarGroups points out names that differ only in case, as after a spreadsheet has
+// capitalized a cell.
+func (p *parser) noteSimilarGroups() {
+	first := map[string]string{}
+	for _, l := range p.lines {
+		folded := strings.ToLower(l.Group)
+		if other, seen := first[folded]; !seen {
+			first[folded] = l.Group
+		} else if other != l.Group {
+			p.notef("%q and %q are different groups", other, l.Group)
+		}
+	}
 }
 
 // firstContent matches the first line that is neither empty nor a comment.
@@ -79,6 +97,8 @@ type parser struct {
 	lines []Line
 	notes []string
 	bad   problems
+
+	without int // partitions that the file lists without an offset
 }
 
 func (p *parser) notef(format string, args ...any) {
@@ -155,6 +175,12 @@ func (p *parser) readLines(text string) {
 			}
 			if strings.Contains(line, "#") {
 				line = trailingComment.ReplaceAllString(line, "$1")
+			}
+			if path, null := strings.CutSuffix(line, ":null"); null { // ExportZkOffsets, for a node without data
+				_, err := ParsePath(path)
+				p.bad.add(source, err)
+				p.without++
+				continue
 			}
 			l, err := ParseLine(line)
 			l.Source = source

@@ -24,6 +24,20 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 		"show":          "TOPIC,PARTITION,IN-REGISTRY,IN-TOPIC,METADATA\nt,0,5,none,-\nt,1,-,7,\"a\n#b\"\n",
 		"describe": "\nConsumer group 'my g' has no active members.\n\nGROUP  TOPIC  PARTITION  CURRENT-OFFSET  LAG  HOST\n" +
 			"my g   t      0          5               1    -\nmy g   t      2          -               -    -\n\nTOPIC PARTITION NEW-OFFSET\nt 1 7\n",
+		"empty nodes": a + "\n/consumers/my g/offsets/t/2:null\n" + b,
+		"checker": "[2016-01-02 03:04:05,678] WARN WARNING: ConsumerOffsetChecker is deprecated (kafka.tools.ConsumerOffsetChecker$)\n" +
+			"Group           Topic   Pid Offset  logSize Lag     Owner\nmy g            t       0   5       9       4       my g_host-1-0\n" +
+			"my g            t       2   -1      9       unknown none\nmy g            t       3   unknown 9       unknown none\n" +
+			"my g            t       1   7       9       2       none\nBROKER INFO\n1 -> host:9092\n",
+		"describe of 0.9": "log4j:WARN Please initialize the log4j system properly.\nGROUP, TOPIC, PARTITION, CURRENT OFFSET, LOG END OFFSET, LAG, OWNER\n" +
+			"Could not fetch offset from zookeeper for group my g partition [t,2] due to missing offset data in zookeeper.\n" +
+			"my g, t, 0, 5, 9, 4, consumer-1_/10.0.0.1\nmy g, t, 2, unknown, 9, unknown, none\nmy g, t, 1, 7, unknown, unknown, none\n",
+		"describe of 0.10.0": "GROUP   TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG     OWNER\n" +
+			"my g    t     0         5              9              4       none\nmy g    t     2         unknown        9              unknown none\n" +
+			"my g    t     1         7              9              2       none\n",
+		"describe of 0.10.2": "Note: This will only show information about consumers that use ZooKeeper (not those using the Java consumer API).\n\n" +
+			"Error: Could not fetch offset from zookeeper for group 'my g' partition 't-2' due to missing offset data in zookeeper.\n\n" +
+			"TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG CONSUMER-ID\nt 0 5 9 4 a\nt 1 7 9 2 b\nt 2 - 9 - c\n- - - - - d\n",
 		"JSON": "\ufeff\n" + `{"version":"1","offsets":[{"group":"my g","topic":"t","partition":"0","offset":5.0},{"topic":"t","partition":1,"offset":"7"}]}`,
 	} {
 		list, notes, err := transfer.Parse(strings.NewReader(text), "my g")
@@ -52,6 +66,10 @@ func TestDoubtfulFilesRefused(t *testing.T) {
 		{header + "g,t,0,unknown\n", "unknown"},
 		{header + "g,t,0,\"5\n", "quote"},
 		{"Error: group h timed out\n" + header + "g,t,0,5\n", "line 1"},
+		{"No broker for partition t - 1\nGroup Topic Pid Offset logSize\ng t 0 5 9\n", "line 1"},
+		{"GROUP, TOPIC, PARTITION, CURRENT OFFSET\nCould not fetch offset from kafka for group g partition [t,1] due to timeout.\n" +
+			"g, t, 0, 5\ng, t, 1, unknown\n", "offsets may be missing"},
+		{"GROUP, TOPIC, PARTITION, CURRENT OFFSET\ng, t, 1, unknown\n", "no offsets"},
 		{"/\x00c\x00", "UTF-16"},
 		{`{"version":1,"offsets":[{"group":"g","topic":"t","partition":0,"offset":null}]}`, "offset"},
 		{`{"version":1,"offsets":[{"group":7}]}`, `"offsets.group" cannot be`},

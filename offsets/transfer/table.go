@@ -19,18 +19,25 @@ type layout struct {
 	columns   []string // in upper case, with hyphens
 	offset    string   // the column of the offsets
 	headed    bool
-	topicAt   int // position of TOPIC in an aligned header
+	topicAt   int  // position of TOPIC in the header
+	byKafka   bool // Kafka's tools printed it, and they write unknown or -1 for no offset
 }
 
-// remark matches what spreadsheets and kafka-consumer-groups print around a table.
-var remark = regexp.MustCompile(`^("?#|sep=.$|[,;|\s]*$|Consumer group '.*' has no active members|(Warning|WARN|Note): )`)
+// remark matches what spreadsheets, Kafka's tools and Java print around a table.
+var remark = regexp.MustCompile(`^("?#|sep=.$|[,;|\s]*$|Consumer group '.*' has no active members|(Warning|WARN|Note): ` +
+	`|(Error: )?Could not fetch offset .* due to missing offset data|BROKER INFO$|\d+ -> \S+:\d+$` +
+	`|\[\d{4}-[-\d :,.]+\] (WARN|INFO) |log4j:WARN |SLF4J: |(OpenJDK|Java HotSpot).* VM warning: |Picked up \w*JAVA\w*OPTIONS: )`)
+
+// failure matches the lines by which Kafka's tools say that rows are missing, or lack an offset that exists.
+var failure = regexp.MustCompile(`^(Error: |Could not fetch offset |No broker for partition |Exiting due to|Error while executing ` +
+	`|Consumer group .* is rebalancing|\[\d{4}-[-\d :,.]+\] (ERROR|FATAL) )`)
 
 // notTitle matches a line that must not be skipped as a title: it may be a row, or say
 // that rows are missing.
 var notTitle = regexp.MustCompile(`^Error|/consumers/|[,;|\t]\s*"?\d+"?\s*[,;|\t]|\s\d+\s+\d+(\s|$)`)
 
-// readTable reads CSV and the aligned tables of kafka-consumer-groups, which repeats its
-// header for each group.
+// readTable reads CSV and the aligned tables of kafka-consumer-groups and
+// ConsumerOffsetChecker, which repeat their header for each group.
 func (p *parser) readTable(text string) {
 	var table *layout
 	var titles problems // lines before the table; they are errors unless a header follows
@@ -39,6 +46,11 @@ func (p *parser) readTable(text string) {
 		source := fmt.Sprintf("line %d", n)
 		trimmed := strings.TrimSpace(line)
 		if remark.MatchString(trimmed) && !table.startsWithGroup(trimmed) {
+			text = rest
+			continue
+		}
+		if failure.MatchString(trimmed) {
+			p.bad.add(source, fmt.Errorf("%.200q: offsets may be missing; delete this line to use the rest", trimmed))
 			text = rest
 			continue
 		}
@@ -88,7 +100,7 @@ const separators = ",;\t|"
 // layoutOfHeader returns nil if line is not a header.
 func layoutOfHeader(line string) *layout {
 	line = strings.ToUpper(line)
-	if !strings.Contains(line, "PARTITION") {
+	if !strings.Contains(line, "PARTITION") && !strings.Contains(line, "PID") {
 		return nil
 	}
 	for _, separator := range separators + " " {
@@ -98,12 +110,16 @@ func layoutOfHeader(line string) *layout {
 			t.columns = append(t.columns, strings.Join(strings.Fields(strings.ReplaceAll(name, "_", " ")), "-"))
 		}
 		candidates := []string{"NEW-OFFSET", "CURRENT-OFFSET", "IN-REGISTRY", "OFFSET"}
-		if separator == ' ' { // our own aligned tables alter their cells
-			candidates, t.topicAt = candidates[:2], strings.Index(line, "TOPIC")
-		}
 		has := func(name string) bool { return slices.Contains(t.columns, name) }
+		checker := has("PID") && has("LOGSIZE") && !has("PARTITION") // ConsumerOffsetChecker
+		if checker {
+			t.columns[slices.Index(t.columns, "PID")] = "PARTITION"
+		} else if separator == ' ' { // our own aligned tables alter their cells
+			candidates = candidates[:2]
+		}
+		t.topicAt = strings.Index(line, "TOPIC")
 		if i := slices.IndexFunc(candidates, has); i >= 0 && has("TOPIC") && has("PARTITION") {
-			t.offset = candidates[i]
+			t.offset, t.byKafka = candidates[i], checker || candidates[i] == "CURRENT-OFFSET"
 			return t
 		}
 	}
@@ -176,6 +192,10 @@ func (p *parser) addRow(t *layout, row, source string) error {
 	}
 	add := func(column, store string) error {
 		offset, ok := named[column]
+		if t.byKafka && (offset == "-1" || strings.EqualFold(offset, "unknown")) {
+			p.without++
+			return nil
+		}
 		if !ok || t.headed && (offset == "-" || strings.EqualFold(offset, "none")) {
 			return nil
 		}
