@@ -26,7 +26,7 @@ func Properties(text string, complete func(line, next Property) bool) (list []Pr
 	lines := strings.Split(text, "\n")
 	for i := 0; i < len(lines); i++ {
 		line, number := trimIndent(lines[i]), i+1
-		if isComment(line) {
+		if isComment(line) || line == `\` {
 			continue
 		}
 		var next Property

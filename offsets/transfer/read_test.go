@@ -31,7 +31,7 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 			"my g            t       1   7       9       2       none\nBROKER INFO\n1 -> host:9092\n",
 		"describe of 0.9": "log4j:WARN Please initialize the log4j system properly.\nGROUP, TOPIC, PARTITION, CURRENT OFFSET, LOG END OFFSET, LAG, OWNER\n" +
 			"Could not fetch offset from zookeeper for group my g partition [t,2] due to missing offset data in zookeeper.\n" +
-			"my g, t, 0, 5, 9, 4, consumer-1_/10.0.0.1\nmy g, t, 2, unknown, 9, unknown, none\nmy g, t, 1, 7, unknown, unknown, none\n",
+			"my g, t, 0, 5, 9, 4, consumer-1_/10.0.0.1\nmy g, t, 2,\" unknown\", 9, unknown, none\nmy g, t, 1, 7, unknown, unknown, none\n",
 		"describe of 0.10.0": "GROUP   TOPIC PARTITION CURRENT-OFFSET LOG-END-OFFSET LAG     OWNER\n" +
 			"my g    t     0         5              9              4       none\nmy g    t     2         unknown        9              unknown none\n" +
 			"my g    t     1         7              9              2       none\n",

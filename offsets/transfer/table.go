@@ -192,6 +192,7 @@ func (p *parser) addRow(t *layout, row, source string) error {
 	}
 	add := func(column, store string) error {
 		offset, ok := named[column]
+		offset = strings.TrimSpace(offset)
 		if t.byKafka && (offset == "-1" || strings.EqualFold(offset, "unknown")) {
 			p.without++
 			return nil
