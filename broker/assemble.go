@@ -41,6 +41,7 @@ func (d *Daemon) assemble() {
 	d.groupMetrics.Guard = d.metrics.Guard
 	d.observer = groups.NewObserver()
 	groupmetrics.RegisterLag(d.metrics, d.observer.Latest)
+	groupmetrics.RegisterStatus(d.metrics, d.observer.Latest)
 	d.roster = watch.NewRoster(&d.rosterStore, cfg.Root, registry.ViewOptions{Stall: cfg.SessionTimeout / 2, Logger: d.log}, d.groupMetrics.Observe)
 	d.roster.Guard = d.metrics.Guard
 	d.alarms = alarms.New(cfg.Root, d.metrics, d.log)
@@ -119,7 +120,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 		Offsets: d.offsets, Members: d.coordinator, OrderedMembers: d.coordinator, GuardedMembers: d.coordinator,
 		Describer: d.coordinator, Locators: api.Locators{Group: d.host},
 		Access: d.guard.Authorizer(), AccessEditor: d.guard.Editor(),
-		Admin: topics, GroupAdmin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Guard: d.metrics.Guard, Logger: d.log,
+		Admin: topics, GroupAdmin: topics, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: d.checkup, Guard: d.metrics.Guard, Logger: d.log,
 	}))
 	return srv
 }

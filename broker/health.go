@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
 )
@@ -138,14 +139,44 @@ func (d *Daemon) Ready() (bool, []Check) {
 	if err := d.alarms.Err(); err != nil {
 		checks = append(checks, Check{Name: "etcd", Reason: err.Error()})
 	}
+	if c := d.checkDisk(); c.Reason != "" {
+		checks = append(checks, c)
+	}
+	return monitor.Summary(checks) == "", checks
+}
+
+// checkDisk gives no reason while the disk works and has room.
+func (d *Daemon) checkDisk() Check {
+	c := Check{Name: "disk", OK: true}
 	if stalled := d.disk.Stalled(); stalled >= diskHangsAfter {
-		checks = append(checks, Check{Name: "disk", Reason: fmt.Sprintf("writes have been waiting for %.0f s", stalled.Seconds())})
+		c.OK, c.Reason = false, fmt.Sprintf("writes have been waiting for %.0f s", stalled.Seconds())
 	} else if d.disk.Full() {
 		// The disks of a cluster tend to fill together, and clients must still reach it to
 		// read and to delete.
-		checks = append(checks, Check{Name: "disk", OK: true, Reason: "full: records are refused; reads and deletions work"})
+		c.Reason = "full: records are refused; reads and deletions work"
 	}
-	return monitor.Summary(checks) == "", checks
+	return c
+}
+
+// checkup tells the observers what is wrong with this daemon.
+func (d *Daemon) checkup() checkup.Report {
+	r := checkup.Report{NoLeader: d.alarms.NoLeader()}
+	if err := d.alarms.Err(); err != nil {
+		r.Alarm = err.Error()
+	}
+	if d.kafka != nil {
+		if c := d.checkKafka(); !c.OK {
+			r.Kafka = c.Reason
+		}
+	}
+	if c := d.checkDisk(); c.Reason == "" {
+		r.Logs = d.logs.Failures()
+	} else if c.OK {
+		r.Disk = "its disk is " + c.Reason
+	} else {
+		r.Disk = "its disk hangs: " + c.Reason
+	}
+	return r
 }
 
 // diskHangsAfter is twice the default timeout of a commit.
@@ -162,11 +193,7 @@ func (d *Daemon) offsetsError() error {
 		if e == nil {
 			continue
 		}
-		err := e.Err
-		if e.Log != nil {
-			err = e.Log.Trouble()
-		}
-		if err != nil {
+		if err := e.Failure(); err != nil {
 			return fmt.Errorf("groups cannot commit to %s-%d: %w", topic.Name, p.Number, err)
 		}
 	}

@@ -328,6 +328,8 @@ func scrapeOfAllMetrics(t *testing.T) string {
 	must(t, err)
 	_, err = st.Txn(t.Context(), registry.Txn{Then: []registry.Op{
 		registry.Put(registry.Root("").Group("idle").Offset(registry.Partition{Topic: "t", Home: 1}), []byte("0"), 0),
+		registry.Put("/cluster/daemons/9", nil, 0),
+		registry.Put("/consumers/typo/ids/c", []byte(`{"version":1,"subscription":{"u":1},"pattern":"static","timestamp":"1"}`), lease.ID),
 		registry.Put(registry.Root("").Group("g").ID("c"),
 			[]byte(`{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1","strategy":["range"]}`), lease.ID)}})
 	must(t, err)
@@ -337,6 +339,7 @@ func scrapeOfAllMetrics(t *testing.T) string {
 	dial(t, d).commit(0, "both", at{topic: "t"})
 	eventually(t, func() string {
 		for series, want := range map[string]float64{`muster_group_members{group="g"}`: 1, `muster_group_partitions_ownerless{group="g"}`: 2,
+			`muster_cluster_trouble{broker="9",kind="daemon_down"}`: 1, `muster_group_trouble{group="typo",kind="missing_topic"}`: 1,
 			`muster_group_partitions_stalled{group="idle",topic="t"}`: 0,
 			`muster_log_dirty_bytes{partition="0",topic="compacted"}`: 0, `muster_offset_dual_commits_total{stored="both"}`: 1} {
 			if n, ok := sample(t, d.HTTPAddress(), series); n != want || !ok {

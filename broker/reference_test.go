@@ -2,6 +2,7 @@ package broker_test
 
 import (
 	"fmt"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -34,6 +35,7 @@ func TestGeneratedMetrics(t *testing.T) {
 	metrics := metricRows(scrape)
 	// A metric belongs to the first section that matches its name.
 	for _, section := range []struct{ name, pattern string }{
+		{"status", `troubles|cluster_trouble|group_trouble|daemons|groups_unobserved`},
 		{"session", `session|registrations`},
 		{"view", `view_|brokers|topics`},
 		{"calls", `store_`},
@@ -58,6 +60,16 @@ func TestGeneratedMetrics(t *testing.T) {
 			return true
 		})
 		pages.AnnotatedTable(t, page, section.name, rows)
+	}
+	// An alert on a series that appears only with its first event would miss that event.
+	rules, err := os.ReadFile("../deploy/prometheus/alerts.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range regexp.MustCompile(`muster_\w+`).FindAllString(string(rules), -1) {
+		if !strings.Contains(scrape, "\n"+name+" ") && !strings.Contains(scrape, "\n"+name+"{") {
+			t.Errorf("an alert uses %s, which no daemon has", name)
+		}
 	}
 	text := pages.Read(t, page)
 	for _, m := range regexp.MustCompile(`(?m)^muster_.*\b((?:step|call|result|reason|outcome)="([a-z_]+)")`).FindAllStringSubmatch(scrape, -1) {

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/internal/monitor/contain"
@@ -33,6 +35,8 @@ type Broker struct {
 	// Kafka is nil unless the daemon runs with --kafka and answers. Topics in Kafka do not count above.
 	Kafka *KafkaLink `json:"kafka,omitempty"`
 	Security
+	// Down reports that the broker is not registered, although the cluster expects it. Only AllBrokers returns such ones.
+	Down bool `json:"down"`
 }
 
 // BrokerTopic is what a broker has of a topic.
@@ -50,11 +54,16 @@ func Brokers(ctx context.Context, st registry.Store, root registry.Root) ([]Brok
 
 // BrokersWith is like Brokers, but connects through d.
 func BrokersWith(ctx context.Context, d groupapi.Dialer, st registry.Store, root registry.Root) ([]Broker, []error, error) {
-	d = client.WithRegistry(d, st, root)
 	m, err := readBrokers(ctx, st, root)
 	if err != nil {
 		return nil, nil, err
 	}
+	list, bad := m.askBrokers(ctx, d, st)
+	return list, bad, nil
+}
+
+func (m *model) askBrokers(ctx context.Context, d groupapi.Dialer, st registry.Store) ([]Broker, []error) {
+	d = client.WithRegistry(d, st, m.root)
 	list := make([]Broker, 0, len(m.brokers))
 	var bad []error
 	for _, id := range slices.Sorted(maps.Keys(m.brokers)) {
@@ -68,7 +77,7 @@ func BrokersWith(ctx context.Context, d groupapi.Dialer, st registry.Store, root
 			bad = append(bad, fmt.Errorf("%s: %s", f.Key, f.What))
 		}
 	}
-	kafka, _ := registry.KafkaClusterID(ctx, st, root) // a user's role may not cover the key
+	kafka, _ := registry.KafkaClusterID(ctx, st, m.root) // a user's role may not cover the key
 	var work contain.Group
 	slots := make(chan struct{}, askedAtOnce)
 	for i := range list {
@@ -95,6 +104,29 @@ func BrokersWith(ctx context.Context, d groupapi.Dialer, st registry.Store, root
 		})
 	}
 	work.Wait()
+	return list, bad
+}
+
+// AllBrokers is like BrokersWith, but includes the brokers that are down: those that have run
+// and have not been forgotten, and those that store partitions.
+func AllBrokers(ctx context.Context, d groupapi.Dialer, st registry.Store, root registry.Root) ([]Broker, []error, error) {
+	expected, err := daemons.Read(ctx, st, root) // first, because a silent broker may use up the caller's time
+	if err != nil {
+		return nil, nil, err
+	}
+	m, err := readBrokers(ctx, st, root)
+	if err != nil {
+		return nil, nil, err
+	}
+	list, bad := m.askBrokers(ctx, d, st)
+	for id, daemon := range expected.Expected {
+		if _, registered := m.brokers[id]; !registered {
+			b := m.broker(id)
+			b.Host, b.Port, b.Down, b.Trouble = daemon.Host, daemon.Port, true, new("it is not registered")
+			list = append(list, b)
+		}
+	}
+	slices.SortFunc(list, func(a, b Broker) int { return cmp.Compare(a.ID, b.ID) })
 	return list, bad, nil
 }
 

@@ -39,6 +39,8 @@ type Doctor struct {
 	// CheckLimits, if not nil, tests whether the etcd behind Store takes Muster's largest
 	// transactions. etcdclient.Store has such a method.
 	CheckLimits func(context.Context, registry.Root) error
+	// Known, if not nil, reports whether a daemon has watched a suspicion last, so that it needs no second look.
+	Known func(Finding) bool
 }
 
 // Report is the result of an examination.
@@ -130,7 +132,11 @@ func (d *Doctor) look(ctx context.Context, view *registry.View) (Tree, Look) {
 	questions.store = d.Store
 	probes := d.Ask(ctx, questions)
 	probes.etcdMembers = d.etcdMembers(ctx)
-	return tree, Look{tree.Revision, m.check(probes)}
+	found := m.check(probes)
+	for i := range found {
+		found[i].suspicion = found[i].suspicion && (d.Known == nil || !d.Known(found[i]))
+	}
+	return tree, Look{tree.Revision, found}
 }
 
 func suspicions(list []Finding) (n int) {

@@ -155,7 +155,7 @@ func (c Code) Explain() Explanation {
 		return Explanation{Error, "an owner key names a consumer that is not registered, so no member may claim the partition",
 			"repair it; the members claim the partition at once"}
 	case CodePartitionStalled:
-		return Explanation{Warning, "a partition is owned, behind, and not moving: it has had lag and no commit for 30 s and for twice its usual interval",
+		return Explanation{Warning, "a partition is owned, behind, and not moving: it has had lag and no commit for at least 30 s, and for longer than its owner usually takes",
 			"check the named member: its handler may hang, or nobody reads its output; if you stop it, another member takes over"}
 	case CodeOwnerWithoutLease:
 		return Explanation{Error, "an owner key has no lease, so it would outlive its owner and block a takeover",

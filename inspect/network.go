@@ -80,7 +80,7 @@ func Network(ctx context.Context, q Questions) Probes {
 	for id := range alive {
 		keys = append(keys, q.brokerKeys[id])
 	}
-	work.Go(func() { p.observed = watch.AskBrokers(ctx, q.dialer, q.root, keys, "") })
+	work.Go(func() { p.observed = watch.AskBrokers(ctx, q.dialer, q.root, keys, "").Groups })
 	p.Committed = askCommitted(ctx, q.dialer, alive, q.Groups)
 	work.Wait()
 	return p

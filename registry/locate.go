@@ -35,6 +35,7 @@ const (
 	KindSuperseded
 	KindMixed
 	KindJoining
+	KindFailing
 )
 
 // A Location holds what the path of a key says about it. Only the fields that apply to its
@@ -159,6 +160,9 @@ func (p *Location) ofGroup(parts []string) {
 		p.Kind = KindProtocol
 	case parts[0] == "mixed" && len(parts) == 1:
 		p.Kind = KindMixed
+	case parts[0] == "failing" && len(parts) == 2:
+		p.Kind = KindFailing
+		p.Member = p.name(parts[1])
 	case parts[0] == "joining" && len(parts) == 2:
 		p.Kind = KindJoining
 		p.Member = p.name(parts[1])

@@ -152,7 +152,7 @@ func (b *backup) mayStay(root Root, kv KV) bool {
 		return true
 	}
 	switch root.Locate(kv.Key).Kind {
-	case KindMember, KindStorage, KindOwner: // consumers register as soon as etcd answers
+	case KindMember, KindStorage, KindFailing, KindOwner: // consumers register as soon as etcd answers
 		return kv.Lease != 0
 	case KindTarget, KindHistory:
 		return true

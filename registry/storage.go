@@ -30,6 +30,8 @@ type StorageRecord struct {
 	Follows  bool   `json:"follows"`
 	Revision int64  `json:"revision,string"`
 	Time     string `json:"timestamp"`
+	// CommitMillis is the consumer's interval between commits. It is 0 if the application commits.
+	CommitMillis int64 `json:"commit_ms,string,omitzero"`
 }
 
 // ParseStorage reads a StorageRecord.

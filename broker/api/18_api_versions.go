@@ -9,6 +9,7 @@ import (
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/monitor/contain"
 )
 
@@ -58,6 +59,10 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 			h.opts.Guard.Do(contain.Observer, func() { err = watch.Tell(ctx, h.opts.Observer, group, &resp.UnknownTags) })
 			return resp, err
 		}
+	}
+	if checkup.Asked(&req.UnknownTags) && h.opts.Checkup != nil && h.rightsOf(r).needOverview() == nil {
+		checkup.Tell(h.opts.Checkup(), &resp.UnknownTags)
+		return wire.Ready(resp)
 	}
 	if h.opts.Usage == nil || req.Version < apiVersionsSoftware {
 		return wire.Ready(resp)

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -156,6 +157,8 @@ type Options struct {
 
 	// Observer tells Muster's tools about the progress of groups. May be nil.
 	Observer *groups.Observer
+	// Checkup tells the daemons' observers what is wrong with this one. May be nil.
+	Checkup func() checkup.Report
 	// Guard contains a panic while the Observer is asked. May be nil.
 	Guard *contain.Guard
 

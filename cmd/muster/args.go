@@ -54,7 +54,7 @@ func (l *commandLine) findCommand(words []string, named bool) (rest []string) {
 		switch sub := l.command.Command(word); {
 		case word == "help", word == "h" && isMenu(l.command):
 			l.help = true
-		case sub != nil:
+		case sub != nil && !(named && l.command == root && shortcuts[word].named != ""):
 			l.command = sub
 		case isFlag(word):
 			if f, _, _, attached := splitFlag(l.command, word); takesValue(f) && !attached {

@@ -56,7 +56,7 @@ func TestCommandLineForms(t *testing.T) {
 		"get group --group=shop":                    "groups describe -- shop",
 		"describe broker --broker 1":                "brokers describe -- 1",
 		"doctor --fix":                              "registry doctor --fix --",
-		"status --settle 1s":                        "registry doctor --settle=1s --",
+		"status --settle 1s":                        "status --settle=1s --",
 		"status shop":                               "groups describe -- shop",
 		"lag shop --help=false":                     "offsets lag -- shop",
 		"lag -g shop":                               "offsets lag -- shop",
@@ -102,7 +102,7 @@ func TestHelpOfEveryCommand(t *testing.T) {
 	man = strings.ReplaceAll(man, `\-`, "-")
 	for path, c := range allCommands() {
 		forms := []string{"help " + path, path + " help", "-h " + path, path + " --nosuch --help"}
-		if len(c.Subcommands) == 0 {
+		if len(c.Subcommands) == 0 && path != "status" { // with a name, that is another command
 			forms = append(forms, path+" shop --help", path+" shop -h -o json")
 		}
 		_, want, _ := call(t, strings.Fields(path+" --help")...)
@@ -142,7 +142,7 @@ func TestCompletion(t *testing.T) {
 	}
 	for line, want := range map[string]string{
 		"-o json group des": "describe", "groups ls -o c": "csv", "topics ls -o c": "", "help topics cr": "create",
-		"completion z": "zsh", "demo join k": "kill", "run -- ls --": "", "server --config ": "", "doc": "doctor", "get gr": "groups",
+		"completion z": "zsh", "demo join kil": "kill", "run -- ls --": "", "server --config ": "", "doc": "doctor", "get gr": "groups",
 	} {
 		if got := strings.Join(offers(line), " "); got != want {
 			t.Errorf("%q: offered %q, want %q", line, got, want)

@@ -16,19 +16,23 @@ import (
 
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
 )
 
 func brokersCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "brokers",
-		Usage: "show the registered brokers, and whether they answer",
+		Usage: "show the brokers, and whether they are up",
 		Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list brokers", Flags: clientFlags(), Action: listBrokers},
-			{Name: "describe", Usage: "show a broker and its partitions", ArgsUsage: "ID", Flags: clientFlags(), Action: describeBroker},
+			{Name: "list", Usage: "list brokers", Flags: clientFlags(&cli.BoolFlag{Name: "all", Usage: "include the brokers that are down in JSON and YAML, as the table does"}), Action: listBrokers},
+			{Name: "describe", Usage: "show a broker and its partitions; the exit status is 1 if it is down", ArgsUsage: "ID", Flags: clientFlags(), Action: describeBroker},
 			{Name: "clients", Usage: "show the Kafka clients that the daemons have seen, and which of them Kafka 4 would refuse", ArgsUsage: "[ID]",
 				Flags:  clientFlags(&cli.BoolFlag{Name: "old", Usage: "show only the clients that Kafka 4 would refuse"}),
 				Action: brokerClients},
+			{Name: "forget", Usage: "stop expecting a broker that is gone for good and stores no partitions", ArgsUsage: "ID",
+				Flags: registryFlags(defaultEndpoint), Action: forgetBroker},
 		},
 	}
 }
@@ -38,15 +42,18 @@ func listBrokers(c *cli.Context) error {
 		return err
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
-		list, bad, err := inspect.BrokersWith(ctx, cl.dialer, cl.store, cl.root)
+		list, bad, err := inspect.AllBrokers(ctx, cl.dialer, cl.store, cl.root)
 		if err != nil {
 			return err
 		}
 		cl.warn(bad)
+		if wantsData(c) && !c.Bool("all") { // programs count the brokers to learn how many are up
+			list = slices.DeleteFunc(list, func(b inspect.Broker) bool { return b.Down })
+		}
 		if len(list) == 0 && !wantsData(c) {
 			defer notice(c, "none yet: muster server")
 		}
-		if err := show(c, list, func(w io.Writer) { printBrokers(w, list) }); err != nil || wantsData(c) {
+		if err := show(c, list, func(w io.Writer) { printBrokers(w, list, isBrief(c)) }); err != nil || wantsData(c) {
 			return err
 		}
 		for _, b := range list {
@@ -58,25 +65,66 @@ func listBrokers(c *cli.Context) error {
 	})
 }
 
-func printBrokers(w io.Writer, list []inspect.Broker) {
-	heads := []any{"BROKER", "HOST", "PORT", "REGISTERED", "LEASE", "LEFT", "LEADS", "REPLICAS", "TOPICS", "ANSWERS"}
-	if slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.Kafka != nil }) {
-		heads = append(heads, "REACHES-KAFKA")
+func printBrokers(w io.Writer, list []inspect.Broker, brief bool) {
+	withKafka := slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.Kafka != nil })
+	secured := slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.ACLs != "" || b.Listeners != nil })
+	columns := []struct {
+		head  string
+		shown bool
+		of    func(inspect.Broker) any
+	}{
+		{"BROKER", true, func(b inspect.Broker) any { return b.ID }},
+		{"STATE", true, func(b inspect.Broker) any { return brokerState(b) }},
+		{"HOST", true, func(b inspect.Broker) any { return b.Host }},
+		{"PORT", true, func(b inspect.Broker) any { return orUnknown(&b.Port, b.Host == "", "") }},
+		{"REGISTERED", true, func(b inspect.Broker) any { return when(b.Registered) }},
+		{"LEASE", !brief, func(b inspect.Broker) any { return or(b.Lease, "none") }},
+		{"LEFT", !brief, func(b inspect.Broker) any { return seconds(b.LeaseSeconds) }},
+		{"LEADS", true, func(b inspect.Broker) any { return b.Leads }},
+		{"REPLICAS", !brief, func(b inspect.Broker) any { return b.Replicas }},
+		{"TOPICS", true, func(b inspect.Broker) any { return b.Topics }},
+		{"ANSWERS", !brief, func(b inspect.Broker) any { return yesNo(b.Answers) }},
+		{"REACHES-KAFKA", withKafka, func(b inspect.Broker) any { return reachesKafka(b) }},
+		{"ACLS", secured, func(b inspect.Broker) any { return aclsText(b) }},
+		{"LISTENERS", secured, func(b inspect.Broker) any { return strings.Join(listenerTexts(b.Security), ",") }},
 	}
-	common := len(heads)
-	if slices.ContainsFunc(list, func(b inspect.Broker) bool { return b.ACLs != "" || b.Listeners != nil }) {
-		heads = append(heads, "ACLS", "LISTENERS")
-	}
-	row(w, heads...)
-	for _, b := range list {
-		reaches := "-"
-		if b.Kafka != nil {
-			reaches = yesNo(b.Kafka.Trouble == nil)
+	rows := make([][]any, 1+len(list))
+	for _, column := range columns {
+		if !column.shown {
+			continue
 		}
-		cells := []any{b.ID, b.Host, b.Port, when(b.Registered), or(b.Lease, "none"), seconds(b.LeaseSeconds), b.Leads, b.Replicas, b.Topics, yesNo(b.Answers), reaches}
-		cells = append(cells[:common], cmp.Or(b.ACLs, access.ModeOff), strings.Join(listenerTexts(b.Security), ","))
-		row(w, cells[:len(heads)]...)
+		rows[0] = append(rows[0], column.head)
+		for i, b := range list {
+			rows[1+i] = append(rows[1+i], column.of(b))
+		}
 	}
+	for _, cells := range rows {
+		row(w, cells...)
+	}
+}
+
+func brokerState(b inspect.Broker) string {
+	switch {
+	case b.Down:
+		return groups.DaemonDown
+	case !b.Answers:
+		return groups.DaemonSilent
+	}
+	return groups.DaemonUp
+}
+
+func reachesKafka(b inspect.Broker) string {
+	if b.Kafka == nil {
+		return "-"
+	}
+	return yesNo(b.Kafka.Trouble == nil)
+}
+
+func aclsText(b inspect.Broker) string {
+	if b.Down {
+		return "-"
+	}
+	return cmp.Or(b.ACLs, access.ModeOff)
 }
 
 // listenerTexts returns the listeners in the form of --listener, with their advertised addresses.
@@ -113,6 +161,29 @@ func yesNo(b bool) string {
 	return "no"
 }
 
+// brokerArgument returns the command's only argument, the id of a broker.
+func brokerArgument(c *cli.Context) (int32, error) {
+	text, err := oneArgument(c, "the broker's id")
+	if err != nil {
+		return 0, err
+	}
+	return brokerID(text)
+}
+
+func forgetBroker(c *cli.Context) error {
+	id, err := brokerArgument(c)
+	if err != nil {
+		return err
+	}
+	return withinCallLimit(c, func(ctx context.Context, cl *client) error {
+		if err := daemons.Forget(ctx, cl.store, cl.root, id); err != nil {
+			return err
+		}
+		say(c.App.Writer, "broker %d is forgotten", id)
+		return nil
+	})
+}
+
 func brokerID(text string) (int32, error) {
 	id, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || id < 0 {
@@ -128,16 +199,12 @@ type brokerDescription struct {
 }
 
 func describeBroker(c *cli.Context) error {
-	text, err := oneArgument(c, "the broker's id")
-	if err != nil {
-		return err
-	}
-	id, err := brokerID(text)
+	id, err := brokerArgument(c)
 	if err != nil {
 		return err
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
-		list, bad, err := inspect.BrokersWith(ctx, cl.dialer, cl.store, cl.root)
+		list, bad, err := inspect.AllBrokers(ctx, cl.dialer, cl.store, cl.root)
 		if err != nil {
 			return err
 		}
@@ -150,13 +217,39 @@ func describeBroker(c *cli.Context) error {
 			if err != nil {
 				return err
 			}
-			return show(c, brokerDescription{b, topics}, func(w io.Writer) { printBroker(w, b, topics) })
+			err = show(c, brokerDescription{b, topics}, func(w io.Writer) { printBroker(w, b, topics) })
+			if err == nil && b.Down { // health checks rely on the status
+				err = fmt.Errorf("%w: %d", inspect.ErrNoSuchBroker, id)
+			}
+			return err
 		}
 		return fmt.Errorf("%w: %d; see: muster brokers list", inspect.ErrNoSuchBroker, id)
 	})
 }
 
 func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic) {
+	if b.Down {
+		printDownBroker(w, b)
+	} else {
+		printLiveBroker(w, b)
+	}
+	fmt.Fprintf(w, "leads %s, has %s of %s\n", safetext.Count(b.Leads, "partition"), safetext.Count(b.Replicas, "replica"), safetext.Count(b.Topics, "topic"))
+	row(w, "TOPIC", "LEADS", "REPLICAS")
+	for _, t := range topics {
+		row(w, t.Topic, safetext.Ranges(t.Leads), safetext.Ranges(t.Replicas))
+	}
+}
+
+func printDownBroker(w io.Writer, b inspect.Broker) {
+	where := ""
+	if b.Host != "" {
+		where = fmt.Sprintf("; it last ran at %s port %d", b.Host, b.Port)
+	}
+	say(w, "broker %d is down%s", b.ID, where)
+	say(w, "start it again; if it is gone for good, run: muster brokers forget %d", b.ID)
+}
+
+func printLiveBroker(w io.Writer, b inspect.Broker) {
 	say(w, "broker %d at %s port %d, registered %s at revision %d", b.ID, b.Host, b.Port, when(b.Registered), b.Revision)
 	fmt.Fprintf(w, "lease %s, %s left\n", or(b.Lease, "none"), seconds(b.LeaseSeconds))
 	if b.Answers {
@@ -173,10 +266,5 @@ func printBroker(w io.Writer, b inspect.Broker, topics []inspect.BrokerTopic) {
 		say(w, "does not reach Kafka at %s: %s", strings.Join(k.Seeds, ","), *k.Trouble)
 	default:
 		say(w, "serves the topics of Kafka %s at %s, which has %s", k.ClusterID, strings.Join(k.Seeds, ","), safetext.Count(k.Brokers, "broker"))
-	}
-	fmt.Fprintf(w, "leads %s, has %s of %s\n", safetext.Count(b.Leads, "partition"), safetext.Count(b.Replicas, "replica"), safetext.Count(b.Topics, "topic"))
-	row(w, "TOPIC", "LEADS", "REPLICAS")
-	for _, t := range topics {
-		row(w, t.Topic, safetext.Ranges(t.Leads), safetext.Ranges(t.Replicas))
 	}
 }

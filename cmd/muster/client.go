@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/group/advice"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/textfile"
 	"github.com/muster-io/muster/registry"
@@ -52,7 +53,7 @@ func clientFlags(more ...cli.Flag) []cli.Flag {
 	return append(append(more, outputFlag()), registryFlags(defaultEndpoint)...)
 }
 
-const defaultEndpoint = "http://127.0.0.1:2379"
+const defaultEndpoint = advice.DefaultEndpoint
 
 func logger(c *cli.Context) (*slog.Logger, error) {
 	var level slog.Level

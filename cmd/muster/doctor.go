@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
 )
 
 // doctorLimit bounds an examination: two looks, and up to a minute between them.
@@ -40,25 +41,35 @@ func doctor(c *cli.Context) error {
 		return err
 	}
 	return withClient(c, func(ctx context.Context, cl *client) error {
-		d := &inspect.Doctor{Store: cl.store, Root: cl.root, Ask: inspect.NetworkWith(cl.dialer), Settle: c.Duration("settle"), CheckLimits: cl.store.CheckLimits,
-			Waiting: func(n int, wait time.Duration) {
-				fmt.Fprintf(c.App.ErrWriter, "%s; checking again in %s\n", safetext.Count(n, "possible problem"), wait.Round(time.Second))
-			}}
-		limited, cancel := context.WithTimeout(ctx, doctorLimit)
-		defer cancel()
-		report, err := d.Examine(limited)
+		report, failed, err := cl.examine(ctx, c, only, nil, func(n int, wait time.Duration) { noticeSecondLook(c, n, wait) })
 		if err != nil {
 			return err
-		}
-		var failed []error
-		if c.Bool("fix") {
-			failed = repair(ctx, c, d, report, inspect.Repairable(report.Findings, only))
 		}
 		if err := show(c, report, func(w io.Writer) { printReport(w, report, c.Bool("fix")) }); err != nil {
 			return err
 		}
 		return errors.Join(oneLine(failed), remaining(report))
 	})
+}
+
+// examine runs the doctor, and with --fix its repairs. failed has the errors of those.
+func (cl *client) examine(ctx context.Context, c *cli.Context, only []inspect.Code, known []groups.Report,
+	waiting func(int, time.Duration)) (_ *inspect.Report, failed []error, _ error) {
+	d := &inspect.Doctor{Store: cl.store, Root: cl.root, Ask: inspect.NetworkWith(cl.dialer), Settle: c.Duration("settle"), CheckLimits: cl.store.CheckLimits, Waiting: waiting}
+	if !c.Bool("fix") { // a repair always needs the second look
+		d.Known = func(f inspect.Finding) bool { return slices.ContainsFunc(known, f.IsToldBy) }
+	}
+	limited, cancel := context.WithTimeout(ctx, doctorLimit)
+	defer cancel()
+	report, err := d.Examine(limited)
+	if err == nil && c.Bool("fix") {
+		failed = repair(ctx, c, d, report, inspect.Repairable(report.Findings, only))
+	}
+	return report, failed, err
+}
+
+func noticeSecondLook(c *cli.Context, problems int, wait time.Duration) {
+	fmt.Fprintf(c.App.ErrWriter, "%s; checking again in %s\n", safetext.Count(problems, "possible problem"), wait.Round(time.Second))
 }
 
 // doctorUse checks the flags and reads the codes of --only.
@@ -147,23 +158,38 @@ func readAnswer(ctx context.Context, from io.Reader) string {
 }
 
 func printReport(w io.Writer, r *inspect.Report, fixed bool) {
+	printFindings(w, r)
+	word := "healthy"
+	if !r.Healthy {
+		word = "not healthy"
+	}
+	fmt.Fprintf(w, "%s: %s\n", word, examinedText(r))
+	printRepairs(w, r, fixed)
+}
+
+func examinedText(r *inspect.Report) string {
+	return fmt.Sprintf("%s examined at revision %d, %s", safetext.Count(r.Keys, "key"), r.Revision, safetext.Count(len(r.Findings), "finding"))
+}
+
+// repairState returns how a finding is repaired: none, done, or the flag that it takes.
+func repairState(f inspect.Finding) string {
+	switch {
+	case f.Repaired:
+		return "done"
+	case f.Repair == nil:
+		return "none"
+	case f.Repair.Loses != "":
+		return "--only"
+	}
+	return "--fix"
+}
+
+func printFindings(w io.Writer, r *inspect.Report) {
 	if len(r.Findings) > 0 {
 		row(w, "SEVERITY", "CODE", "KEY", "REPAIR", "WHAT")
 	}
-	repairable, byName := 0, 0
 	for _, f := range r.Findings {
-		state := "none"
-		switch {
-		case f.Repaired:
-			state = "done"
-		case f.Repair != nil && f.Repair.Loses != "":
-			state = "--only"
-			byName++
-		case f.Repair != nil:
-			state = "--fix"
-			repairable++
-		}
-		row(w, f.Severity, f.Code, cell(f.Key), state, f.What)
+		row(w, f.Severity, f.Code, cell(f.Key), repairState(f), f.What)
 	}
 	explained := map[inspect.Code]bool{}
 	for _, f := range r.Findings {
@@ -181,15 +207,17 @@ func printReport(w io.Writer, r *inspect.Report, fixed bool) {
 	for _, id := range slices.Sorted(maps.Keys(r.Security)) {
 		say(w, "broker %d has %s", id, securityText(r.Security[id]))
 	}
-	word := "healthy"
-	if !r.Healthy {
-		word = "not healthy"
+}
+
+func printRepairs(w io.Writer, r *inspect.Report, fixed bool) {
+	counts := map[string]int{}
+	for _, f := range r.Findings {
+		counts[repairState(f)]++
 	}
-	fmt.Fprintf(w, "%s: %s examined at revision %d, %s\n", word, safetext.Count(r.Keys, "key"), r.Revision, safetext.Count(len(r.Findings), "finding"))
-	if repairable > 0 && !fixed {
-		fmt.Fprintf(w, "%d of them can be repaired without loss: muster registry doctor --fix\n", repairable)
+	if counts["--fix"] > 0 && !fixed {
+		fmt.Fprintf(w, "%d of them can be repaired without loss: muster registry doctor --fix\n", counts["--fix"])
 	}
-	if byName > 0 {
-		fmt.Fprintf(w, "%d of them can be repaired with loss: muster registry doctor --fix --only CODE\n", byName)
+	if counts["--only"] > 0 {
+		fmt.Fprintf(w, "%d of them can be repaired with loss: muster registry doctor --fix --only CODE\n", counts["--only"])
 	}
 }

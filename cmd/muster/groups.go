@@ -14,6 +14,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/group/advice"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -79,12 +80,12 @@ func describeGroup(c *cli.Context) error {
 			return show(c, struct {
 				*groups.Description
 				lagFacts
-			}{d, newLagFacts(f)}, func(w io.Writer) { printGroup(w, f, time.Now()) })
+			}{d, newLagFacts(f)}, func(w io.Writer) { printGroup(w, f, cl.commands(c), isBrief(c), time.Now()) })
 		})
 	})
 }
 
-func printGroup(w io.Writer, f *groups.Facts, now time.Time) {
+func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bool, now time.Time) {
 	d := f.Description
 	if d.State == groups.StateUnknown {
 		say(w, "group %s, members unknown", d.Group)
@@ -101,7 +102,7 @@ func printGroup(w io.Writer, f *groups.Facts, now time.Time) {
 	printWaiting(w, d.Waiting)
 	printTroubles(w, d, now)
 	printDeadlines(w, d.Members, now)
-	printFacts(w, f, now)
+	printFacts(w, f, commands, now)
 	if len(d.Members) > 0 {
 		fmt.Fprintln(w)
 		if d.Consumer != nil {
@@ -111,7 +112,9 @@ func printGroup(w io.Writer, f *groups.Facts, now time.Time) {
 		}
 	}
 	fmt.Fprintln(w)
-	inTopic := d.TopicError != nil || slices.ContainsFunc(d.Partitions, func(r groups.Row) bool { return r.InTopic != nil })
+	inTopic := d.TopicError != nil || slices.ContainsFunc(d.Partitions, func(r groups.Row) bool {
+		return r.InTopic != nil && !(brief && r.Offset != nil && *r.Offset == *r.InTopic)
+	})
 	heads := []any{"TOPIC", "PARTITION", "BROKER", "OFFSET", "LOG-END", "LAG", "OWNER", "HOST", "FOR", "DUE"}
 	if inTopic {
 		heads = append(heads, "IN-TOPIC", "IN-TOPIC-LAG")

@@ -5,9 +5,11 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/advice"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -19,11 +21,13 @@ type lagFacts struct {
 	LagPartial bool              `json:"lag_partial"`
 	Topics     []groups.TopicLag `json:"topics"`
 	groups.Progress
-	Troubles []groups.Trouble `json:"troubles"`
+	Troubles       []groups.Trouble `json:"troubles"`
+	WaitsFor       []string         `json:"waits_for,omitempty"`
+	NeverCommitted int              `json:"never_committed,omitempty"`
 }
 
 func newLagFacts(f *groups.Facts) lagFacts {
-	out := lagFacts{&f.Ownerless, f.Lag, f.LagPartial, f.Topics, f.Progress, f.Troubles}
+	out := lagFacts{&f.Ownerless, f.Lag, f.LagPartial, f.Topics, f.Progress, f.Troubles, f.WaitsFor, f.NeverCommitted}
 	if f.State == groups.StateUnknown {
 		out.Ownerless = nil
 	}
@@ -36,7 +40,7 @@ func (cl *client) withObserved(ctx context.Context, group string, look func() er
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var asking sync.WaitGroup
-	asking.Go(func() { known = watch.Ask(ctx, cl.store, cl.root, group) })
+	asking.Go(func() { known = watch.Ask(ctx, cl.store, cl.root, group).Groups })
 	if err = look(); err != nil {
 		cancel()
 	}
@@ -62,7 +66,7 @@ func lastCommitText(f *groups.Facts, now time.Time) string {
 }
 
 // printFacts prints the lines of describe about lag, the last move and troubles.
-func printFacts(w io.Writer, f *groups.Facts, now time.Time) {
+func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time.Time) {
 	if f.Lag != nil {
 		text := "lag " + lagText(f)
 		if f.Trend != "" {
@@ -73,6 +77,11 @@ func printFacts(w io.Writer, f *groups.Facts, now time.Time) {
 		}
 		say(w, "%s", text)
 	}
+	printRows(w, "never committed", f, (*groups.Row).NeverCommitted)
+	printRows(w, "no longer read, and not in the lag", f, func(r *groups.Row) bool { return r.Unsubscribed })
+	if len(f.WaitsFor) > 0 {
+		say(w, "held up by %s; see: %s", strings.Join(f.WaitsFor, ", "), commands.Plain("status"))
+	}
 	if m := f.LastMove; m != nil && m.Time.IsZero() {
 		say(w, "last move: %s", m.Cause)
 	} else if m != nil {
@@ -80,10 +89,45 @@ func printFacts(w io.Writer, f *groups.Facts, now time.Time) {
 	}
 	for _, t := range f.Troubles {
 		switch t.Kind { // other lines explain the others
-		case groups.TroubleStalled, groups.TroubleNoMembers, groups.TroublePastEnd, groups.TroubleFallingBehind:
+		case groups.TroubleStalled, groups.TroubleNoMembers, groups.TroublePastEnd, groups.TroubleFallingBehind,
+			groups.TroubleChildrenFailing, groups.TroubleRebalancing:
 			say(w, "%s", troubleText(f.Group, t, now))
 		}
 	}
+	if len(f.Stalls) > 0 {
+		say(w, "to see the record at which it stands: %s", commands.Record(f.Stalls[0]))
+	}
+}
+
+// printRows names the partitions that match, if there are any.
+func printRows(w io.Writer, label string, f *groups.Facts, match func(*groups.Row) bool) {
+	var list []groups.PartitionName
+	for _, r := range f.Description.Partitions {
+		if match(&r) {
+			list = append(list, groups.PartitionName{Topic: r.Topic, Partition: r.Partition})
+		}
+	}
+	if len(list) > 0 {
+		say(w, "%s: %s", label, partitionsText(list))
+	}
+}
+
+// stateText is the answer to whether a group needs an operator, or else its state.
+func stateText(f *groups.Facts) string {
+	switch {
+	case len(f.Reports()) > 0:
+		return "needs-you"
+	case len(f.WaitsFor) > 0:
+		return "held-up"
+	}
+	return string(f.State)
+}
+
+func trendText(f *groups.Facts) string {
+	if f.NeverCommitted > 0 && f.Trend == "" {
+		return "never-committed"
+	}
+	return cmp.Or(strings.ReplaceAll(string(f.Trend), " ", "-"), "-")
 }
 
 func troubleText(group string, t groups.Trouble, now time.Time) string {

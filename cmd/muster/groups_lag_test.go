@@ -14,6 +14,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
 )
@@ -21,7 +22,7 @@ import (
 // awaitText calls look until its result matches all patterns.
 func (s classicStage) awaitText(look func() string, patterns ...string) {
 	s.Helper()
-	deadline := time.Now().Add(2 * time.Minute)
+	deadline := time.Now().Add(3 * time.Minute)
 	for _, p := range patterns {
 		for text := look(); !regexp.MustCompile("(?m)" + p).MatchString(text); text = look() {
 			if time.Now().After(deadline) || !pause.Sleep(s.Context(), 250*time.Millisecond) {
@@ -49,6 +50,7 @@ func (s classicStage) produce(n int) {
 
 // The daemon has no --http, as in the README.
 func TestToolsFindGroupsThatStandStill(t *testing.T) {
+	soak.Only(t, "a group without a known interval stalls after 90 s; TestSituations has the others")
 	t.Parallel()
 	s := newClassicStage(t)
 	s.produce(9)
@@ -69,7 +71,7 @@ func TestToolsFindGroupsThatStandStill(t *testing.T) {
 		}
 	}
 	finish(done)
-	s.expect("groups list --sort lag", 0, `\nkafka 1 2 0 1 classic stable 8 .*\nown 1 2 1 0 registry stable 7 .*\ndone 1 2 0 1 classic stable 0 caught-up `)
+	s.expect("groups list --sort lag", 0, `\nkafka stable 1 8 .* classic 2 0 1\nown stable 1 7 .* registry 2 1 0\ndone stable 1 0 caught-up .* classic 2 0 1$`)
 	s.expect("groups list --sort size", 2, "want name or lag")
 
 	stalled := func() (names string) {
@@ -81,7 +83,7 @@ func TestToolsFindGroupsThatStandStill(t *testing.T) {
 		return names
 	}
 	s.awaitText(stalled, "^kafka own $")
-	s.expect("groups list", 0, `^kafka .* 8 standing-still \d`, `^own .* 7 standing-still >\d`,
+	s.expect("groups list", 0, `^kafka needs-you 1 8 standing-still \d`, `^own needs-you 1 7 standing-still >\d`,
 		`^group own is owned, behind, and not moving, for \S+: no commit from node:1 for orders/0; lag 7$`)
 	s.expect("groups describe kafka", 0, `^lag 8, standing still, last commit \S+ ago$`, "not moving, .* no commit from web-")
 	s.expect("groups verify own", 0, "successful", "^group own is owned, behind, and not moving")
@@ -105,7 +107,7 @@ func TestLagMetricFollowsTheStoreThatCounts(t *testing.T) {
 	s.expect("offsets migrate advance shop", 0)
 	s.expect("consume --group shop --topic orders -c 7", 0)
 	s.awaitText(s.scrape, `^muster_group_lag{group="shop",topic="orders"} 0$`)
-	s.expect("groups list", 0, "^shop 0 0 . . registry empty 0 caught-up ")
+	s.expect("groups list", 0, `^shop empty 0 0 caught-up \S+ registry 0 `)
 	s.expect("groups delete shop", 0)
 	s.awaitText(s.scrape, `\A\z`)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -71,8 +72,18 @@ func listGroups(c *cli.Context) error {
 				slices.SortStableFunc(list, func(a, b listedGroup) int { return cmp.Compare(b.sortedLag(), a.sortedLag()) })
 			}
 			now := time.Now()
-			if err := show(c, list, func(w io.Writer) { printGroupList(w, list, topic != nil, now) }); err != nil || wantsData(c) {
+			err = show(c, list, func(w io.Writer) {
+				if c.String("output") == outputCSV {
+					printGroupCSV(w, list, topic != nil, now)
+				} else {
+					printGroupList(w, list, topic != nil, isBrief(c), now)
+				}
+			})
+			if err != nil || wantsData(c) {
 				return err
+			}
+			if known == nil && len(list) > 0 {
+				notice(c, unobserved)
 			}
 			noticeTroubles(c, list, now)
 			return nil
@@ -98,23 +109,53 @@ func (g listedGroup) sortedLag() int64 {
 	return *g.Lag
 }
 
-func printGroupList(w io.Writer, list []listedGroup, topicAsked bool, now time.Time) {
-	row(w, "GROUP", "MEMBERS", "OWNED", "IN-REGISTRY", "IN-TOPIC", "KIND", "STATE", "LAG", "TREND", "LAST-COMMIT")
+// printGroupList leads with the answer to "who needs me?".
+func printGroupList(w io.Writer, list []listedGroup, topicAsked, brief bool, now time.Time) {
+	heads := []any{"GROUP", "STATE", "MEMBERS", "LAG", "TREND", "LAST-COMMIT", "KIND", "OWNED", "IN-REGISTRY", "IN-TOPIC"}
+	if brief {
+		heads = heads[:5]
+	}
+	row(w, heads...)
 	for _, g := range list {
-		row(w, cell(g.Group), or(g.Members, "unknown"), or(g.Owned, "unknown"), g.Offsets,
-			orUnknown(g.TopicOffsets, topicAsked && g.TopicOffsets == nil, "-"), g.facts.Kind, g.State,
-			lagText(g.facts), cmp.Or(strings.ReplaceAll(string(g.Trend), " ", "-"), "-"), lastCommitText(g.facts, now))
+		cells := []any{cell(g.Group), stateText(g.facts), or(g.Members, "unknown"), lagText(g.facts), trendText(g.facts), lastCommitText(g.facts, now),
+			g.facts.Kind, or(g.Owned, "unknown"), g.Offsets, g.topicOffsetsText(topicAsked)}
+		row(w, cells[:len(heads)]...)
 	}
 }
 
-// noticeTroubles names the first few groups that need an operator.
+// printGroupCSV has the columns and values that programs rely on.
+func printGroupCSV(w io.Writer, list []listedGroup, topicAsked bool, now time.Time) {
+	row(w, "GROUP", "MEMBERS", "OWNED", "IN-REGISTRY", "IN-TOPIC", "KIND", "STATE", "LAG", "TREND", "LAST-COMMIT")
+	for _, g := range list {
+		row(w, cell(g.Group), or(g.Members, "unknown"), or(g.Owned, "unknown"), g.Offsets, g.topicOffsetsText(topicAsked), g.facts.Kind, g.State,
+			lagText(g.facts), strings.ReplaceAll(string(g.Trend), " ", "-"), lastCommitText(g.facts, now))
+	}
+}
+
+func (g listedGroup) topicOffsetsText(asked bool) string {
+	return orUnknown(g.TopicOffsets, asked && g.TopicOffsets == nil, "-")
+}
+
+// noticeTroubles names what holds groups up, and then the first few groups that need an operator.
 func noticeTroubles(c *cli.Context, list []listedGroup, now time.Time) {
-	list = slices.DeleteFunc(slices.Clone(list), func(g listedGroup) bool { return len(g.Troubles) == 0 })
-	for i, g := range list {
+	held := map[string]int{}
+	var needy []groups.Report
+	for _, g := range list {
+		for _, subject := range g.WaitsFor {
+			held[subject]++
+		}
+		if own := g.facts.Reports(); len(own) > 0 {
+			needy = append(needy, own[0])
+		}
+	}
+	for _, subject := range slices.Sorted(maps.Keys(held)) {
+		notice(c, "%s holds up %s; see: muster status", subject, safetext.Count(held[subject], "group"))
+	}
+	for i, t := range needy {
 		if i == shownTroubles {
-			notice(c, "and %s; -o json has all troubles", safetext.Count(len(list)-i, "more group"))
+			notice(c, "and %s; muster status has all troubles", safetext.Count(len(needy)-i, "more group"))
 			break
 		}
-		notice(c, "%s", troubleText(g.Group, g.Troubles[0], now))
+		notice(c, "%s", troubleText(*t.Group, t.Trouble, now))
 	}
 }

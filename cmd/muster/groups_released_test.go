@@ -70,6 +70,7 @@ var variations = []substitution{
 	{`^(lag \d+), .*`, "$1"},
 	{`^(\S+ \d+ \d+ \d+ \d+ (registry|classic|consumer) \S+ \S+) .*`, "$1 …"},
 	{`^(stderr: )?group \S+ (has|is|does) .*, for AGE: .*\n`, ""},
+	{`^(never committed: |stderr: trends, stalls and troubles ).*\n|,"never_committed":\d+`, ""},
 	// One object a line is easier to compare.
 	{`([\[,])\{"`, "$1\n {\""},
 }
@@ -272,17 +273,26 @@ func (r *recording) commit(group string) {
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Group, req.MemberID, req.Generation = group, "a", 3
 	req.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "orders", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1, LeaderEpoch: -1}}}}
-	versions := kversion.Stable()
-	versions.SetMaxKeyVersion(req.Key(), 9) // later versions want the topic's id
-	res, err := req.RequestWith(r.Context(), r.client(kgo.MaxVersions(versions)))
+	res, err := req.RequestWith(r.Context(), r.client(kgo.MaxVersions(commitsByName())))
 	r.must(err)
 	r.must(kerr.ErrorForCode(res.Topics[0].Partitions[0].ErrorCode))
+}
+
+// commitsByName omits the versions of OffsetCommit that want a topic's id.
+func commitsByName() *kversion.Versions {
+	versions := kversion.Stable()
+	versions.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
+	return versions
 }
 
 // show records a command's table and its JSON.
 func (r *recording) show(line string) {
 	for _, line := range []string{line, line + " -o json"} {
 		status, out, errOut := r.execute(line)
+		if line == "groups list" { // only its CSV has the released order of columns
+			status, out, errOut = r.execute(line + " -o csv")
+			out = strings.ReplaceAll(out, ",", " ")
+		}
 		r.add(line, out)
 		for notice := range strings.Lines(errOut) {
 			r.text.WriteString("stderr: " + notice)

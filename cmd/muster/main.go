@@ -123,13 +123,14 @@ func rootCommand() *cli.Command {
 		HelpName: programName,
 		Usage:    "Kafka's consumer coordination on etcd",
 		Description: `Options may stand anywhere before "--". These shortcuts work too:
-  doctor, status       registry doctor
+  doctor               registry doctor
   status GROUP         groups describe GROUP
   lag GROUP            offsets lag GROUP
   get topics [NAME]    topics list or describe; also groups, brokers, users
   help COMMAND         COMMAND --help`,
 		Subcommands: []*cli.Command{
 			serverCommand(),
+			statusCommand(),
 			recoverCommand(),
 			demoCommand(),
 			demoChildCommand(),

@@ -34,7 +34,7 @@ type standing interface {
 }
 
 // serveMember serves health and metrics of a member, if --http asks for it, until stop.
-func serveMember(c *cli.Context, log *slog.Logger, m standing, metrics *membership.Metrics) (stop func(), err error) {
+func serveMember(c *cli.Context, log *slog.Logger, m standing, metrics ...prometheus.Collector) (stop func(), err error) {
 	text := c.String("http")
 	if text == "" {
 		return func() {}, nil
@@ -47,13 +47,13 @@ func serveMember(c *cli.Context, log *slog.Logger, m standing, metrics *membersh
 	if err != nil {
 		return nil, err
 	}
-	return monitor.Serve(ln, memberPages(log, m, metrics, standingLimit), log), nil
+	return monitor.Serve(ln, memberPages(log, m, standingLimit, metrics...), log), nil
 }
 
-func memberPages(log *slog.Logger, m standing, metrics *membership.Metrics, limit time.Duration) http.Handler {
+func memberPages(log *slog.Logger, m standing, limit time.Duration, metrics ...prometheus.Collector) http.Handler {
 	r := prometheus.NewRegistry()
 	guard := contain.New(r, log)
-	guard.Registerer(r).MustRegister(metrics, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	guard.Registerer(r).MustRegister(append(metrics, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
 	ask := func(ctx context.Context) (membership.Standing, monitor.Check) {
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()

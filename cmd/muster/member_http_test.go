@@ -57,7 +57,7 @@ func TestProbesOfAMember(t *testing.T) {
 			"ok     registration: registered, session has 5.0 s left, 3 partitions owned"},
 		{fakeMember{err: errors.New("it hangs")}, 503, 503, "not healthy: loop: has not responded", "not ready: loop: has not responded"},
 	} {
-		s := httptest.NewServer(memberPages(slog.New(slog.DiscardHandler), &c.member, membership.NewMetrics(), time.Millisecond))
+		s := httptest.NewServer(memberPages(slog.New(slog.DiscardHandler), &c.member, time.Millisecond, membership.NewMetrics()))
 		if status, body := readPage(t, s.URL+"/healthz"); status != c.health || !strings.HasPrefix(body, c.healthy) {
 			t.Errorf("%+v: %d %s", c.member, status, body)
 		}

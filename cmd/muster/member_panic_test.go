@@ -22,7 +22,7 @@ type panickingMember struct{ fakeMember }
 func (*panickingMember) Standing(context.Context) (membership.Standing, error) { panic(contain.Drill) }
 
 func TestMemberCountsAPanicOfItsEndpoint(t *testing.T) {
-	s := httptest.NewServer(memberPages(slog.New(slog.DiscardHandler), &panickingMember{}, membership.NewMetrics(), time.Minute))
+	s := httptest.NewServer(memberPages(slog.New(slog.DiscardHandler), &panickingMember{}, time.Minute, membership.NewMetrics()))
 	defer s.Close()
 	readPage(t, s.URL+"/readyz")
 	if _, body := readPage(t, s.URL+"/metrics"); !strings.Contains(body, `muster_panics_total{part="http"} 1`) {

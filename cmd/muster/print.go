@@ -110,6 +110,11 @@ func notice(c *cli.Context, format string, args ...any) {
 	fmt.Fprintln(w, wrapLine(safetext.Escape(fmt.Sprintf(format, args...)), terminalWidth(w)))
 }
 
+// isBrief reports whether a table may leave out its minor columns. In a pipe it is complete.
+func isBrief(c *cli.Context) bool {
+	return c.String("output") == outputTable && isTerminal(c.App.Writer)
+}
+
 // wantsData reports whether show prints facts as JSON or YAML.
 func wantsData(c *cli.Context) bool {
 	return c.String("output") == outputJSON || c.String("output") == outputYAML

@@ -107,7 +107,7 @@ func runChildren(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		stop, err := serveMember(c, cl.log, r, cfg.Membership.Metrics)
+		stop, err := serveMember(c, cl.log, r, append(r.Metrics(), cfg.Membership.Metrics)...)
 		if err != nil {
 			return err
 		}

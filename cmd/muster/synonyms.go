@@ -14,7 +14,7 @@ var verbSynonyms = map[string][]string{
 // shortcuts lead to one command when they stand alone, and to another before a name.
 var shortcuts = map[string]struct{ bare, named string }{
 	"doctor": {"registry doctor", "registry doctor"},
-	"status": {"registry doctor", "groups describe"},
+	"status": {named: "groups describe"}, // alone, it is a command
 	"lag":    {"offsets lag", "offsets lag"},
 }
 

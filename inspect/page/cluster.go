@@ -50,6 +50,7 @@ type daemonRow struct {
 	Address name   `json:"address"`
 	Trouble text   `json:"trouble"`           // why it does not answer
 	NoKafka text   `json:"noKafka,omitempty"` // why it does not reach Kafka
+	Down    bool   `json:"down,omitempty"`
 	Leads   int    `json:"leads"`
 	Since   int64  `json:"since"`
 	Command string `json:"command"`
@@ -95,7 +96,7 @@ type findingRow struct {
 
 func (v clusterView) render(o *groups.Observation, f *frame) {
 	e := orZero(v.doctor.latest.Load())
-	e.Busy, e.Command = v.doctor.busy.Load() || e.At == 0, v.commands.plain("registry doctor")
+	e.Busy, e.Command = v.doctor.busy.Load() || e.At == 0, v.commands.Plain("registry doctor")
 	single(f, "doctor", &e)
 	f.list("findings", e.rows)
 
@@ -112,6 +113,9 @@ func withReaders(topics []topicRow, o *groups.Observation) []row {
 	readers, lags := map[name]int{}, map[name]*int64{}
 	for _, g := range o.Groups {
 		for _, t := range g.Topics {
+			if t.Unsubscribed {
+				continue
+			}
 			n := name(t.Topic)
 			readers[n]++
 			if t.Lag != nil && *t.Lag >= orZero(lags[n]) {
@@ -131,14 +135,18 @@ func (s *site) readInventory(ctx context.Context) *inventory {
 	ctx, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()
 	inv := &inventory{}
-	brokers, _, err := inspect.BrokersWith(ctx, s.Dialer, s.Store, s.Root) // the doctor reports unreadable records
+	brokers, _, err := inspect.AllBrokers(ctx, s.Dialer, s.Store, s.Root) // the doctor reports unreadable records
 	for _, b := range brokers {
 		id := strconv.Itoa(int(b.ID))
 		kafka := orZero(b.Kafka)
 		inv.Kafka = cmp.Or(inv.Kafka, name(kafka.ClusterID))
-		inv.daemons = append(inv.daemons, row{id, daemonRow{ID: b.ID, Address: name(net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))),
+		var address name
+		if b.Host != "" {
+			address = name(net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))))
+		}
+		inv.daemons = append(inv.daemons, row{id, daemonRow{ID: b.ID, Address: address, Down: b.Down,
 			Trouble: text(orZero(b.Trouble)), NoKafka: text(orZero(kafka.Trouble)),
-			Leads: b.Leads, Since: millis(b.Registered), Command: s.commands.on("brokers describe", id)}})
+			Leads: b.Leads, Since: millis(b.Registered), Command: s.commands.On("brokers describe", id)}})
 	}
 	if err == nil {
 		inv.topics, err = s.readTopics(ctx)
@@ -165,7 +173,7 @@ func (s *site) readTopics(ctx context.Context) ([]topicRow, error) {
 			}
 		}
 		rows = append(rows, topicRow{Name: name(topic), Partitions: len(rec.Partitions), NoLog: rec.NoLog, Kafka: rec.Kafka,
-			Daemons: append([]int32{}, slices.Sorted(maps.Keys(daemons))...), Command: s.commands.on("topics describe", topic)})
+			Daemons: append([]int32{}, slices.Sorted(maps.Keys(daemons))...), Command: s.commands.On("topics describe", topic)})
 	}
 	return rows, nil
 }
@@ -192,15 +200,15 @@ func (s *site) examine(ctx context.Context) *examination {
 
 func (s *site) findingRow(f inspect.Finding) findingRow {
 	r := findingRow{Severity: f.Severity, Code: f.Code, Path: name(f.Key), Group: name(orZero(f.Group)), GroupID: url.QueryEscape(orZero(f.Group)),
-		What: text(f.What), Means: text(f.Means), Do: text(f.Do), Command: s.commands.plain("registry doctor")}
+		What: text(f.What), Means: text(f.Means), Do: text(f.Do), Command: s.commands.Plain("registry doctor")}
 	switch f.Code {
 	case inspect.CodeUnreadableRecord, inspect.CodeCountMismatch, inspect.CodeOwnerWithoutMember, inspect.CodeOwnerWithoutLease,
 		inspect.CodeOwnerOfDeletedTopic:
 		// These quote a value that nothing has checked.
-		r.What, r.Command = "", s.commands.on("registry get", f.Key)
+		r.What, r.Command = "", s.commands.On("registry get", f.Key)
 	default:
 		if f.Group != nil {
-			r.Command = s.commands.on("groups describe", *f.Group)
+			r.Command = s.commands.On("groups describe", *f.Group)
 		}
 	}
 	return r

@@ -21,7 +21,10 @@ type frame struct {
 	Broker  int32                 `json:"broker"`
 	Groups  int                   `json:"groups"`
 	Needy   int                   `json:"needy"`
+	Waiting int                   `json:"waiting"`
 	Omitted int                   `json:"omitted"`
+	Causes  []causeRow            `json:"causes,omitempty"`
+	Unknown []text                `json:"unknown,omitempty"`
 	Lists   map[string]listChange `json:"lists,omitempty"`
 
 	sent map[string]*sentList
@@ -48,14 +51,8 @@ type row struct {
 }
 
 func newFrame(o *groups.Observation, broker int32, sent map[string]*sentList) *frame {
-	f := &frame{Now: time.Now().UnixMilli(), At: millis(&o.At), Problem: errorText(o.Err), Broker: broker,
+	return &frame{Now: time.Now().UnixMilli(), At: millis(&o.At), Problem: errorText(o.Err), Broker: broker,
 		Groups: len(o.Groups) + o.Omitted, Omitted: o.Omitted, Lists: map[string]listChange{}, sent: sent}
-	for _, g := range o.Groups {
-		if len(g.Troubles) > 0 {
-			f.Needy++
-		}
-	}
-	return f
 }
 
 // list adds the difference between rows and the browser's copy.

@@ -59,6 +59,9 @@ type partitionRow struct {
 	Stalled   int64  `json:"stalled,omitempty"` // since when
 	Problem   text   `json:"problem,omitempty"`
 	Command   string `json:"command"`
+
+	NeverCommitted bool `json:"neverCommitted,omitempty"`
+	Unsubscribed   bool `json:"unsubscribed,omitempty"`
 }
 
 // partition is a partition without its home broker, which moves and stalls do not name.
@@ -124,9 +127,9 @@ func (v *groupView) members(g *groups.Facts, d *groups.Description, labels label
 	}
 	var rows []row
 	for _, m := range d.Members {
-		command := v.commands.on("groups describe -o wide", v.group)
+		command := v.commands.On("groups describe -o wide", v.group)
 		if d.Kind == groups.KindRegistry || d.Kind == groups.KindMixed {
-			command = v.commands.on("registry get", registry.Root("").Group(v.group).ID(m.ID)) // it takes paths without the root
+			command = v.commands.On("registry get", registry.Root("").Group(v.group).ID(m.ID)) // it takes paths without the root
 		}
 		rows = append(rows, row{url.QueryEscape(m.ID), memberRow{ID: name(m.ID), Label: labels[m.ID], Kind: m.Kind, Host: name(m.Host),
 			Owns: m.Owns, Partitions: listPartitions(owned[m.ID]), Lag: lags[m.ID], Since: millis(m.Since),
@@ -136,9 +139,9 @@ func (v *groupView) members(g *groups.Facts, d *groups.Description, labels label
 }
 
 func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels labels) []row {
-	stalls := map[partition]int64{}
+	stalls := map[partition]groups.Stall{}
 	for _, s := range g.Stalls {
-		stalls[partition{s.Topic, s.Partition}] = millis(&s.Since)
+		stalls[partition{s.Topic, s.Partition}] = s
 	}
 	arrivals := lastHandovers(g.Moves) // a coordinator does not say since when a member has a partition
 	var rows []row
@@ -147,8 +150,11 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 			p.Since = h.Resumed
 		}
 		r := partitionRow{Topic: name(p.Topic), Partition: p.Partition, Owner: labels.ofOwner(p), Offset: p.Offset, End: p.LogEnd,
-			Lag: p.Lag, Since: millis(p.Since), Stalled: stalls[partition{p.Topic, p.Partition}], Problem: text(orZero(p.Why))}
-		r.Command = v.commands.on("groups history --partition="+safetext.ShellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
+			Lag: p.Lag, Since: millis(p.Since), Problem: text(orZero(p.Why)), NeverCommitted: p.NeverCommitted(), Unsubscribed: p.Unsubscribed}
+		r.Command = v.commands.On("groups history --partition="+safetext.ShellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
+		if s, stalled := stalls[partition{p.Topic, p.Partition}]; stalled {
+			r.Stalled, r.Command = millis(&s.Since), v.commands.Record(s)
+		}
 		rows = append(rows, row{fmt.Sprint(url.QueryEscape(p.Topic), "/", p.Broker, "/", p.Partition), r})
 	}
 	return rows

@@ -2,6 +2,7 @@ package page
 
 import (
 	"regexp"
+	"strings"
 
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -39,16 +40,25 @@ func labelMembers(d *groups.Description, moves []groups.GroupMove) labels {
 	return out
 }
 
-// brief shortens the UUIDs in a sentence, whose verb would not fit into a narrow column.
-func brief(sentence string) text { return text(uuidTail.ReplaceAllString(sentence, "$1")) }
+// brief shortens the ids in a sentence, whose verb would not fit into a narrow column.
+func brief(sentence string) text {
+	words := strings.Split(sentence, " ")
+	for i, word := range words {
+		words[i] = cutMiddle(uuidTail.ReplaceAllString(word, "$1"))
+	}
+	return text(strings.Join(words, " "))
+}
 
 // shorten keeps eight digits of a UUID, and then both ends of what is still too long.
 func shorten(id string) text {
-	r := []rune(safetext.Name(string(brief(id))))
-	if len(r) > maxLabel {
-		return text(string(r[:maxLabel/2-1]) + "…" + string(r[len(r)-maxLabel/2:]))
+	return text(cutMiddle(safetext.Name(uuidTail.ReplaceAllString(id, "$1"))))
+}
+
+func cutMiddle(word string) string {
+	if r := []rune(word); len(r) > maxLabel {
+		return string(r[:maxLabel/2-1]) + "…" + string(r[len(r)-maxLabel/2:])
 	}
-	return text(r)
+	return word
 }
 
 // ofOwner returns the label of a partition's owner, or "" for nobody.

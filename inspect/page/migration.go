@@ -69,13 +69,13 @@ func (v *groupView) migrationStatus(ctx context.Context) (*migrate.Status, error
 
 func (v *groupView) describeMigration(s *migrate.Status) *migration {
 	m := &migration{Phase: text(s.Phase), To: text(orZero(s.To)), Since: millis(s.Since), Steps: []migrationStep{},
-		Notes: texts(s.Notes), Command: v.commands.on("offsets migrate status", v.group)}
+		Notes: texts(s.Notes), Command: v.commands.On("offsets migrate status", v.group)}
 	if s.TopicError != "" {
 		m.Notes = append(m.Notes, text(s.TopicError))
 	}
 	for _, n := range s.Next {
 		m.Steps = append(m.Steps, migrationStep{Leads: text(n.Leads), Back: n.Back,
-			Ready: n.Ready, Missing: texts(n.Missing), Command: v.commands.on(n.Words, v.group)})
+			Ready: n.Ready, Missing: texts(n.Missing), Command: v.commands.On(n.Words, v.group)})
 	}
 	return m
 }

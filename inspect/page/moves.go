@@ -34,7 +34,7 @@ func (v *groupView) moves(moves []groups.GroupMove, labels labels) []row {
 	seen := map[int64]int{} // one revision may begin several moves
 	for _, m := range moves {
 		r := moveRow{Time: millis(&m.Time), Cause: text(m.Cause), Handovers: []handoverRow{}, Partial: m.Partial,
-			More: max(len(m.Handovers)-maxHandovers, 0), Command: v.commands.on("groups history", v.group)}
+			More: max(len(m.Handovers)-maxHandovers, 0), Command: v.commands.On("groups history", v.group)}
 		for i, h := range m.Handovers {
 			pause := pauseOf(h)
 			if pause != nil && *pause >= orZero(r.Pause) {

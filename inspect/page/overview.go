@@ -3,6 +3,7 @@ package page
 import (
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-io/muster/rebalance/groups"
@@ -30,31 +31,34 @@ type overview struct {
 
 // groupRow is a group in the overview, and the head of its own view.
 type groupRow struct {
-	ID         string       `json:"id"` // the name as it stands in a URL, which keeps invalid UTF-8
-	Name       name         `json:"name"`
-	Kind       string       `json:"kind"`
-	State      string       `json:"state"`
-	Members    int          `json:"members"`
-	Partitions int          `json:"partitions"`
-	Owned      int          `json:"owned"`
-	Lag        *int64       `json:"lag"`
-	LagPartial bool         `json:"lagPartial,omitempty"`
-	Trend      string       `json:"trend"`
-	Topics     []name       `json:"topics"`
-	LastCommit int64        `json:"lastCommit"`
-	Observed   int64        `json:"observed"`
-	LastMove   int64        `json:"lastMove"`
-	LastCause  text         `json:"lastCause"`
-	Migration  text         `json:"migration,omitempty"`
-	Troubles   []troubleRow `json:"troubles"`
-	Command    string       `json:"command"`
+	ID             string       `json:"id"` // the name as it stands in a URL, which keeps invalid UTF-8
+	Name           name         `json:"name"`
+	Kind           string       `json:"kind"`
+	State          string       `json:"state"`
+	Members        int          `json:"members"`
+	Partitions     int          `json:"partitions"`
+	Owned          int          `json:"owned"`
+	Lag            *int64       `json:"lag"`
+	LagPartial     bool         `json:"lagPartial,omitempty"`
+	Trend          string       `json:"trend"`
+	Topics         []name       `json:"topics"`
+	LastCommit     int64        `json:"lastCommit"`
+	Observed       int64        `json:"observed"`
+	LastMove       int64        `json:"lastMove"`
+	LastCause      text         `json:"lastCause"`
+	Migration      text         `json:"migration,omitempty"`
+	Troubles       []troubleRow `json:"troubles"`
+	WaitsFor       text         `json:"waitsFor,omitempty"` // the subjects of the cluster's troubles that hold it up
+	NeverCommitted bool         `json:"neverCommitted,omitempty"`
+	Command        string       `json:"command"`
 }
 
 type troubleRow struct {
-	What    text   `json:"what"`
-	Why     text   `json:"why"`
-	Since   int64  `json:"since"`
-	Command string `json:"command"`
+	Kind    groups.TroubleKind `json:"kind"`
+	What    text               `json:"what"`
+	Why     text               `json:"why"`
+	Since   int64              `json:"since"`
+	Command string             `json:"command"`
 }
 
 func (v *overview) render(o *groups.Observation, f *frame) {
@@ -88,7 +92,7 @@ func isNews(old, g *groups.Facts) bool {
 		return old == nil
 	}
 	return old.State != g.State || old.Members != g.Members || old.Owned != g.Owned || (old.Lag == nil) != (g.Lag == nil) ||
-		orZero(old.LastMove).Revision != orZero(g.LastMove).Revision ||
+		!slices.Equal(old.WaitsFor, g.WaitsFor) || orZero(old.LastMove).Revision != orZero(g.LastMove).Revision ||
 		!slices.EqualFunc(old.Troubles, g.Troubles, func(a, b groups.Trouble) bool { return a.Kind == b.Kind })
 }
 
@@ -96,34 +100,38 @@ func (s *site) groupRow(g *groups.Facts) groupRow {
 	r := groupRow{ID: url.QueryEscape(g.Group), Name: name(g.Group), Kind: g.Kind, State: string(g.State),
 		Members: g.Members, Partitions: g.Partitions, Owned: g.Owned, Lag: g.Lag, LagPartial: g.LagPartial, Trend: string(g.Trend),
 		Topics: []name{}, LastCommit: millis(g.LastCommit), Observed: millis(g.Observed), Migration: text(g.Migration),
-		Troubles: []troubleRow{}, Command: s.commands.on("groups describe", g.Group)}
+		Troubles: []troubleRow{}, WaitsFor: text(strings.Join(g.WaitsFor, ", ")), NeverCommitted: g.NeverCommitted > 0,
+		Command: s.commands.On("groups describe", g.Group)}
 	for _, t := range g.Topics {
 		r.Topics = append(r.Topics, name(t.Topic))
 	}
 	if m := g.LastMove; m != nil {
 		r.LastMove, r.LastCause = millis(&m.Time), brief(m.Cause)
 	}
-	for _, t := range g.Troubles {
-		r.Troubles = append(r.Troubles, troubleRow{text(t.What), text(t.Why), millis(&t.Since), s.nextCommand(g.Group, t.Kind)})
+	for _, t := range g.Reports() {
+		r.Troubles = append(r.Troubles, s.troubleRow(t))
 	}
 	return r
 }
 
-// nextCommand returns the command that tells most about a kind of trouble.
-func (s *site) nextCommand(group string, kind groups.TroubleKind) string {
-	switch kind {
-	case groups.TroubleMissingTopic:
-		return s.commands.plain("topics list")
-	case groups.TroubleUnknown:
-		return s.commands.plain("brokers list")
-	case groups.TroubleKafka:
-		return s.commands.plain("registry doctor")
-	case groups.TroublePastEnd:
-		return s.commands.on("offsets show", group)
-	case groups.TroubleNoMembers:
-		return s.commands.on("groups history", group)
-	case groups.TroubleShared, groups.TroubleRefused, groups.TroubleOwnerless, groups.TroubleMoving:
-		return s.commands.on("groups verify", group)
+func (s *site) troubleRow(t groups.Report) troubleRow {
+	return troubleRow{t.Kind, text(t.What), text(t.Why), millis(&t.Since), s.commands.For(t)}
+}
+
+// causeRow is a trouble of the cluster.
+type causeRow struct {
+	Subject text `json:"subject"`
+	troubleRow
+}
+
+// renderStatus adds the cluster's troubles, which every view names, and what cannot be observed.
+func (s *site) renderStatus(o *groups.Observation, f *frame) {
+	status := o.Status()
+	for _, t := range status.Troubles {
+		if t.Group == nil {
+			f.Causes = append(f.Causes, causeRow{text(t.Subject), s.troubleRow(t)})
+		}
 	}
-	return s.commands.on("groups describe", group)
+	f.Needy, f.Waiting = status.Counts()
+	f.Unknown = texts(status.Unknown)
 }

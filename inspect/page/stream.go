@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/advice"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/rebalance/groups"
 )
@@ -30,14 +31,14 @@ const (
 // site is what all streams share.
 type site struct {
 	Sources
-	commands  commands
+	commands  advice.Commands
 	inventory *poll[inventory]
 	doctor    *poll[examination]
 	rows      atomic.Int64 // that the streams have reserved
 }
 
 func newSite(sources Sources) *site {
-	s := &site{Sources: sources, commands: newCommands(sources.Endpoints, sources.Root)}
+	s := &site{Sources: sources, commands: advice.New(sources.Endpoints, sources.Root)}
 	s.inventory = newPoll(inventoryInterval, s.readInventory)
 	s.doctor = newPoll(doctorInterval, s.examine)
 	return s
@@ -141,6 +142,7 @@ func (s *site) stream(ctx context.Context, query url.Values, send func([]byte) e
 	for {
 		o := s.Observer.Latest()
 		f := newFrame(o, s.Broker, sent)
+		s.renderStatus(o, f)
 		if !o.At.IsZero() {
 			v.render(o, f)
 		}

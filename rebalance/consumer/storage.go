@@ -230,8 +230,11 @@ var errRecordChanged = errors.New("the group's migration record has changed")
 // writes nothing if another process is registered under the consumer's id.
 func (s *storage) tell(ctx context.Context, lease registry.LeaseID, mode offsets.Storage, obeyed int64, want wanted) error {
 	group := s.d.c.group
-	value, err := registry.Encode(registry.StorageRecord{Version: 1, Offsets: string(mode), Follows: !s.fixed, Revision: obeyed,
-		Time: strconv.FormatInt(time.Now().UnixMilli(), 10)})
+	rec := registry.StorageRecord{Version: 1, Offsets: string(mode), Follows: !s.fixed, Revision: obeyed, Time: strconv.FormatInt(time.Now().UnixMilli(), 10)}
+	if cfg := &s.d.c.cfg; !cfg.ManualCommit {
+		rec.CommitMillis = cfg.CommitInterval.Milliseconds()
+	}
+	value, err := registry.Encode(rec)
 	if err != nil {
 		return err
 	}

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 	"time"
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/millis"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -48,6 +50,8 @@ type Description struct {
 
 	readers      kafkagroup.Readers // only if a topic is in Kafka
 	kafkaTrouble string             // why no daemon reaches Kafka; only an Observer sets it
+	failing      string             // which children of muster run keep failing, and how
+	resetAt      time.Time          // of the last reset by one of Muster's tools
 }
 
 // Member is a registered consumer, or a member of a Kafka group.
@@ -112,8 +116,12 @@ type Row struct {
 	OffsetUnknown bool `json:"offset_unknown"`
 	// Member is the id of the member that Owner names.
 	Member *string `json:"member"`
+	// Unsubscribed reports that the group has members, and that none of them reads the topic.
+	Unsubscribed bool `json:"unsubscribed,omitempty"`
 
-	endUnknown bool // it has a log, whose broker did not answer
+	interval   time.Duration // between its owner's commits, if that has stated it
+	commitless bool          // its owner only holds partitions, like muster run, and need not commit
+	endUnknown bool          // it has a log, whose broker did not answer
 	inKafka    bool
 }
 
@@ -282,9 +290,33 @@ func (d *describer) readRegistered(g *keys.Group, topics map[string]bool) *Descr
 	if err := d.picture.TooCostly; err != nil {
 		out.TooCostly, out.Warnings = new(err.Error()), append(out.Warnings, "The group is "+err.Error())
 	}
+	out.failing = failingChildren(g)
 	d.missing = g.Missing(topics, d.picture.Snapshot.Members)
 	return out
 }
+
+// failingChildren words the first of the members' records about their children, and counts the others.
+func failingChildren(g *keys.Group) (text string) {
+	others := 0
+	for _, k := range g.Failing {
+		switch rec := k.Record; {
+		case k.Err != nil || k.Lease == 0:
+		case text != "":
+			others++
+		default:
+			id, _ := registry.UnescapeName(path.Base(k.Key)) // the key has a valid name
+			shown := min(len(rec.Partitions), 3)
+			text = fmt.Sprintf("%s at %s: %s", safetext.More(strings.Join(rec.Partitions[:shown], ", "), len(rec.Partitions)-shown+rec.More), id, rec.Failure)
+			text = safetext.Abridge(text, maxFailingText)
+		}
+	}
+	if others > 0 {
+		text += "; also at " + safetext.Count(others, "other member")
+	}
+	return text
+}
+
+const maxFailingText = 1024
 
 func (d *describer) members() []Member {
 	owns := map[string]int{}

@@ -3,6 +3,7 @@ package groups
 import (
 	"context"
 
+	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -26,4 +27,20 @@ func (o *Observer) AskInstead(client localBrokers) {
 	o.connect = func(map[int32]registry.BrokerRecord, groupapi.Dialer) (brokerClient, error) {
 		return withoutKafka{client}, nil
 	}
+	o.CheckWith(func(int32) (checkup.Report, error) { return checkup.Report{}, nil })
+}
+
+// CheckWith makes the Observer get the daemons' reports from ask.
+func (o *Observer) CheckWith(ask func(id int32) (checkup.Report, error)) {
+	o.examine = func(map[int32]registry.BrokerRecord, groupapi.Dialer) (examiner, error) {
+		return examinerFunc(ask), nil
+	}
+}
+
+type examinerFunc func(id int32) (checkup.Report, error)
+
+func (examinerFunc) Close() {}
+
+func (f examinerFunc) Ask(_ context.Context, id int32, _ registry.BrokerRecord) (checkup.Report, error) {
+	return f(id)
 }

@@ -18,11 +18,14 @@ type Facts struct {
 	Owned      int    `json:"owned"`
 	Ownerless  int    `json:"ownerless"`
 
-	// Lag is the sum over the partitions with an offset in the store that counts. It is a
-	// lower bound if LagPartial is set, because a broker did not answer.
+	// Lag is the sum over the partitions with an offset in the store that counts, without
+	// the topics that the members do not read. It is a lower bound if LagPartial is set, because
+	// a broker did not answer.
 	Lag        *int64     `json:"lag"`
 	LagPartial bool       `json:"lag_partial"`
 	Topics     []TopicLag `json:"topics"` // by name
+	// NeverCommitted counts the partitions that have an owner and records, but no offset.
+	NeverCommitted int `json:"never_committed,omitempty"`
 
 	Progress
 	LastMove *GroupMove `json:"last_move"` // without its handovers
@@ -30,10 +33,15 @@ type Facts struct {
 	Migration string `json:"migration"`
 	// Troubles are the reasons why the group needs an operator, the gravest first.
 	Troubles []Trouble `json:"troubles"`
+	// WaitsFor has the subjects of the cluster's troubles that affect the group, such as "daemon 2".
+	// They explain a TroubleUnknown. Only an Observer knows them.
+	WaitsFor []string `json:"waits_for,omitempty"`
 
 	Description *Description `json:"-"`
 	// Moves has the newest moves, oldest first. Only an Observer sets it.
 	Moves []GroupMove `json:"-"`
+
+	restless string // why the group counts as rebalancing all the time
 }
 
 // Facts returns the facts that one look can tell. An Observer knows the rest.
@@ -48,17 +56,22 @@ func (d *Description) Facts() *Facts {
 		case r.Standing == StandingOwnerless, r.Standing == StandingMoving:
 			f.Ownerless++
 		}
+		if r.NeverCommitted() {
+			f.NeverCommitted++
+		}
 		partial := r.OffsetUnknown || r.endUnknown && r.Offset != nil
 		if r.Lag == nil && !partial {
 			continue
 		}
 		if n := len(f.Topics); n == 0 || f.Topics[n-1].Topic != r.Topic {
-			f.Topics = append(f.Topics, TopicLag{Topic: r.Topic})
+			f.Topics = append(f.Topics, TopicLag{Topic: r.Topic, Unsubscribed: r.Unsubscribed})
 		}
 		t := &f.Topics[len(f.Topics)-1]
-		t.Partial, f.LagPartial = t.Partial || partial, f.LagPartial || partial
+		t.Partial, f.LagPartial = t.Partial || partial, f.LagPartial || partial && !r.Unsubscribed
 		if r.Lag != nil { // an offset past the end must not hide the lag of others
 			addLag(&t.Lag, max(*r.Lag, 0))
+		}
+		if r.Lag != nil && !r.Unsubscribed {
 			addLag(&f.Lag, max(*r.Lag, 0))
 		}
 	}
@@ -89,9 +102,11 @@ func (f *Facts) Adopt(observed *Facts) {
 		return
 	}
 	seen := f.Troubles
-	f.Progress, f.Troubles = observed.Progress, observed.Troubles
+	f.Progress, f.Troubles, f.WaitsFor = observed.Progress, observed.Troubles, observed.WaitsFor
 	// What this look contradicts is outdated. A broker that has not answered contradicts nothing.
-	f.Stalls = slices.DeleteFunc(slices.Clone(f.Stalls), func(s Stall) bool { return f.hasNoLagIn(s.Topic) })
+	f.Stalls = slices.DeleteFunc(slices.Clone(f.Stalls), func(s Stall) bool {
+		return s.NeverCommitted && f.NeverCommitted == 0 || !s.NeverCommitted && f.hasNoLagIn(s.Topic)
+	})
 	noLag := f.caughtUp() || f.Lag == nil && !f.LagPartial
 	f.Troubles = slices.DeleteFunc(slices.Clone(f.Troubles), func(t Trouble) bool {
 		return t.Kind == TroubleStalled && len(f.Stalls) == 0 || noLag && (t.Kind == TroubleNoMembers || t.Kind == TroubleFallingBehind)
@@ -102,7 +117,7 @@ func (f *Facts) Adopt(observed *Facts) {
 		}
 	}
 	switch {
-	case f.caughtUp():
+	case f.caughtUp() && len(f.Stalls) == 0:
 		f.Trend = TrendCaughtUp
 	case f.Trend == TrendCaughtUp || f.Lag == nil:
 		f.Trend = ""
@@ -120,6 +135,8 @@ type TopicLag struct {
 	Topic   string `json:"topic"`
 	Lag     *int64 `json:"lag"`
 	Partial bool   `json:"partial"`
+	// Unsubscribed reports that the members do not read the topic, so the group's lag omits it.
+	Unsubscribed bool `json:"unsubscribed,omitempty"`
 }
 
 // Progress is what an Observer has learned about a group's commits.
@@ -131,6 +148,8 @@ type Progress struct {
 	Observed   *time.Time `json:"observed"` // when the Observer first saw the group
 	// Stalls lists the partitions that are owned, behind, and not moving.
 	Stalls []Stall `json:"stalls"`
+
+	byJob bool // the last commit came from a client without membership
 }
 
 // Stall is a partition that is owned, behind, and not moving.
@@ -141,6 +160,9 @@ type Stall struct {
 	Lag       int64     `json:"lag"`
 	Member    string    `json:"member"`
 	Since     time.Time `json:"since"`
+	// NeverCommitted reports that the partition has no offset. Offset is then where the log
+	// ended when the Observer first saw an owner, and Lag is how much it has grown since.
+	NeverCommitted bool `json:"never_committed,omitempty"`
 }
 
 // Trend says how a group's lag develops. It is empty while that is unknown.
@@ -169,20 +191,22 @@ type Trouble struct {
 // TroubleKind names a kind of Trouble.
 type TroubleKind string
 
-// Kinds of Trouble, the gravest first.
+// Kinds of Trouble that a group can have, the gravest first.
 const (
-	TroubleKafka         TroubleKind = "kafka"
-	TroubleStalled       TroubleKind = "stalled"
-	TroubleUnknown       TroubleKind = "unknown"
-	TroubleShared        TroubleKind = "shared"
-	TroubleRefused       TroubleKind = "refused"
-	TroubleOwnerless     TroubleKind = "ownerless"
-	TroubleMoving        TroubleKind = "moving"
-	TroubleNoMembers     TroubleKind = "no_members"
-	TroublePastEnd       TroubleKind = "past_end"
-	TroubleMissingTopic  TroubleKind = "missing_topic"
-	TroubleFallingBehind TroubleKind = "falling_behind"
-	TroubleTooCostly     TroubleKind = "too_costly"
+	TroubleKafka           TroubleKind = "kafka"
+	TroubleChildrenFailing TroubleKind = "children_failing"
+	TroubleStalled         TroubleKind = "stalled"
+	TroubleUnknown         TroubleKind = "unknown"
+	TroubleShared          TroubleKind = "shared"
+	TroubleRefused         TroubleKind = "refused"
+	TroubleRebalancing     TroubleKind = "rebalancing"
+	TroubleOwnerless       TroubleKind = "ownerless"
+	TroubleMoving          TroubleKind = "moving"
+	TroubleNoMembers       TroubleKind = "no_members"
+	TroublePastEnd         TroubleKind = "past_end"
+	TroubleMissingTopic    TroubleKind = "missing_topic"
+	TroubleFallingBehind   TroubleKind = "falling_behind"
+	TroubleTooCostly       TroubleKind = "too_costly"
 )
 
 // Observation is what an Observer knows at one time. It is immutable. A group whose facts
@@ -193,7 +217,9 @@ type Observation struct {
 	Groups  []*Facts  // worst first
 	Omitted int       // groups beyond the Observer's limits
 
-	polled time.Time // when the latest poll of the stalled groups began
+	polled       time.Time // when the latest poll of the stalled groups began
+	cluster      clusterStatus
+	kafkaTrouble string // why no daemon reaches Kafka, if that has made a poll fail
 }
 
 // outdatedAfter is longer than an election in etcd takes.

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/millis"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -27,6 +29,8 @@ type Layout struct {
 	picture *Picture
 	moves   []GroupMove
 	bad     []error // of the keys that decide who owns what
+
+	subscribed map[string]bool // nil without members, or if their topics are unknown
 }
 
 // Missing is a subscribed topic that does not exist, or a pattern that matches none. Text
@@ -88,12 +92,46 @@ func (pr *Painter) read(revision int64, kvs []registry.KV, topics *keys.Topics, 
 	if m := g.Migration.Valid(); m != nil && !m.Automatic {
 		l.Migration = m.Phase
 	}
+	if r := g.LastReset.Valid(); r != nil && millis.Parse(r.Time) != nil {
+		l.resetAt = *millis.Parse(r.Time)
+	}
 	l.Partitions = make([]Row, 0, len(d.rows))
 	for i, partition := range slices.SortedFunc(maps.Keys(d.rows), registry.ComparePartitions) {
-		l.Partitions = append(l.Partitions, *d.rows[partition])
+		r := d.rows[partition]
+		r.commitless = !l.kind.IsKafka() && r.Owner != nil && (r.Member == nil || !l.commits(*r.Member))
+		if r.Member != nil {
+			r.interval = time.Duration(min(g.Storages[*r.Member].Record.CommitMillis, abandonedAfter.Milliseconds())) * time.Millisecond
+		}
+		l.Partitions = append(l.Partitions, *r)
 		l.index[partition] = i
 	}
+	l.subscribed = l.subscribedTopics()
 	return l, slices.Concat(l.bad, bad, g.Errors(g.Paths.Offsets()))
+}
+
+// commits reports whether a registered member is a consumer. Muster's own say so in a storage key.
+func (l *Layout) commits(id string) bool {
+	return l.keys.Storages[id].Key != "" || l.picture.MemberKind(id) != MemberMuster
+}
+
+// subscribedTopics returns the topics that the members read, or nil if that is unknown.
+func (l *Layout) subscribedTopics() map[string]bool {
+	if len(l.Members) == 0 || l.TooCostly != nil {
+		return nil
+	}
+	topics := map[string]bool{}
+	for i := range l.Partitions {
+		topics[l.Partitions[i].Topic] = true
+	}
+	for _, m := range l.Members {
+		if len(m.Subscription) == 0 && m.Filter == nil && m.Owns == 0 { // it may read anything
+			return nil
+		}
+		for topic := range m.Subscription {
+			topics[topic] = true
+		}
+	}
+	return topics
 }
 
 // Picture returns the registrations and owner keys of the group.
@@ -109,6 +147,13 @@ func (l *Layout) Owners(r Row) []string {
 
 func onBroker(p registry.Partition) groupapi.Partition {
 	return groupapi.Partition{Topic: p.Topic, Number: p.Number}
+}
+
+// NeverCommitted reports whether the partition has an owner and records, but no offset.
+func (r *Row) NeverCommitted() bool { return r.lacksOffset() && *r.LogEnd > 0 }
+
+func (r *Row) lacksOffset() bool {
+	return r.Owner != nil && r.Offset == nil && !r.OffsetUnknown && r.LogEnd != nil
 }
 
 func (r *Row) partition() registry.Partition {
@@ -131,6 +176,7 @@ func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 	for i := range out.Partitions {
 		r := &out.Partitions[i]
 		r.NoLog, r.inKafka = topics.NoLog(r.Topic), topics.InKafka(r.Topic)
+		r.Unsubscribed = l.subscribed != nil && !l.subscribed[r.Topic]
 		chooseOffset(r, positions, at.topicErr != nil)
 		if l.State == StateUnknown {
 			r.Standing = StandingUnknown

@@ -9,6 +9,8 @@ type GroupMove struct {
 	Cause     string     `json:"cause"`         // such as "node-b died (seen by the daemon on its host)"
 	Handovers []Handover `json:"handovers,omitempty"`
 	Partial   bool       `json:"partial,omitempty"` // the history lacks some of its handovers, or their times
+
+	member string // whose event began it, if any
 }
 
 // Handover is partitions of one topic that a GroupMove took from one member and gave to another.

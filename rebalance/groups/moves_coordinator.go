@@ -45,6 +45,9 @@ func coordinatorMove(e Entry) GroupMove {
 	}
 	// Older daemons recorded no partitions, except those of a target.
 	m := GroupMove{Revision: e.Revision, Partial: d.Partial || d.Started == 0 && e.Moved == nil}
+	if !d.Restart && e.Member != "coordinator" {
+		m.member = e.Member
+	}
 	if at := cmp.Or(millisOrNil(d.Started), e.Time); at != nil {
 		m.Time = *at
 	}

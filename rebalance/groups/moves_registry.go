@@ -121,7 +121,11 @@ func (m *mover) moveOf(e Entry) int {
 		move = m.moveOfText(e, text)
 	}
 	if move == next {
-		m.drafts = append(m.drafts, draft{GroupMove: GroupMove{Revision: e.Revision, Cause: text}, death: slices.ContainsFunc(causes, history.IsDeath)})
+		d := draft{GroupMove: GroupMove{Revision: e.Revision, Cause: text}, death: slices.ContainsFunc(causes, history.IsDeath)}
+		for _, c := range causes {
+			d.member = cmp.Or(d.member, c.Member)
+		}
+		m.drafts = append(m.drafts, d)
 		m.untimed = append(m.untimed, move)
 	}
 	return move

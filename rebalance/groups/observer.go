@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -42,21 +43,23 @@ func (o ObserverOptions) daemonDialer() client.Dialer {
 	return client.WithRegistry(o.Dialer, o.Store, o.Root)
 }
 
-// Observer follows all groups, and knows their Facts over time. It watches the registry
+// Observer follows all groups and daemons, and knows their Facts and Status over time. It watches the registry
 // for changes of members and owners, and polls the offsets and the ends of logs. It is
 // safe for concurrent use.
 type Observer struct {
 	latest  atomic.Pointer[Observation]
 	wake    chan struct{}
 	connect connector
+	examine func(map[int32]registry.BrokerRecord, client.Dialer) (examiner, error)
 
 	mu          sync.Mutex
 	subscribers map[chan struct{}]string // to the group, or ""
+	health      health
 }
 
 // NewObserver returns an Observer that knows nothing until it runs.
 func NewObserver() *Observer {
-	o := &Observer{wake: make(chan struct{}, 1), connect: connectBrokers, subscribers: map[chan struct{}]string{}}
+	o := &Observer{wake: make(chan struct{}, 1), connect: connectBrokers, examine: dialExaminer, subscribers: map[chan struct{}]string{}}
 	o.latest.Store(&Observation{})
 	return o
 }
@@ -121,9 +124,15 @@ func (o *Observer) wanted() map[string]bool {
 }
 
 func (o *Observer) publish(latest *Observation) {
-	o.latest.Store(latest)
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	latest.cluster = o.health.status(time.Now(), latest)
+	o.store(latest)
+}
+
+// store makes an Observation the latest. o.mu must be held.
+func (o *Observer) store(latest *Observation) {
+	o.latest.Store(latest)
 	for c := range o.subscribers {
 		pause.Signal(c)
 	}
@@ -157,6 +166,15 @@ var (
 func (o *Observer) observe(ctx context.Context, opts ObserverOptions, log *slog.Logger) {
 	w := newWatcher(o, opts)
 	defer w.poller.close()
+	defer o.changeHealth(func(h *health) { *h = health{} }) // nothing keeps it current
+	var checks contain.Group
+	defer checks.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	checks.Go(func() {
+		defer cancel() // a panic continues in Wait
+		o.checkDaemons(ctx, opts.daemonDialer())
+	})
 	for ok := true; ok; ok = pause.Sleep(ctx, time.Second) {
 		err := w.run(ctx)
 		if ctx.Err() != nil || errors.Is(err, errTooMany) {

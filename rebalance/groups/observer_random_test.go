@@ -128,14 +128,15 @@ func TestObserverForgetsADeletedTopicAtOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				w, o := churn.New(0), groups.NewObserver()
-				for key, value := range map[string]string{root.Topic("t"): topic, root.Topic("__consumer_offsets"): topic, g.ID("a"): registration, g.Owner(p): "a-0"} {
+				for key, value := range map[string]string{root.Topic("t"): topic, root.Topic("__consumer_offsets"): topic, g.ID("a"): registration, g.Owner(p): "a-0",
+					root.Broker(1): brokerRecord} {
 					put(t, w.Store, key, value)
 				}
 				o.AskInstead(slowBrokers{w})
 				runObserver(t, o, groups.ObserverOptions{Store: w.Store, Root: root})
 				_, cancel := o.Subscribe("g")
 				defer cancel()
-				time.Sleep(time.Minute + 250*time.Millisecond) // not at the moment when a poll ends
+				time.Sleep(2*time.Minute + 250*time.Millisecond) // not at the moment when a poll ends
 				if f := o.Latest().Groups[0]; f.Trend != groups.TrendStandingStill || len(f.Stalls) != 1 {
 					t.Fatalf("want a stall: %+v", f)
 				}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -36,6 +37,8 @@ type observerState struct {
 	topics   *keys.Topics
 	// kafkaTrouble is that of the latest poll of all groups.
 	kafkaTrouble string
+	outage       outage
+	coordinator  func(group string) int32
 
 	groups     map[string]*observed
 	changed    map[string]*observed // whose keys have to be read
@@ -86,13 +89,37 @@ type observed struct {
 }
 
 func newObserverState(onFollow func(string, bool)) *observerState {
-	return &observerState{onFollow: onFollow, symptoms: symptoms(), topics: &keys.Topics{},
+	return &observerState{onFollow: onFollow, symptoms: symptoms(), topics: &keys.Topics{}, coordinator: new(daemons.Map).Coordinator,
 		groups: map[string]*observed{}, changed: map[string]*observed{}, omitted: map[string]bool{}}
 }
 
-func (s *observerState) setCluster(brokers map[int32]registry.BrokerRecord, topics *keys.Topics) {
+// setOutage takes in what groups may be waiting for.
+func (s *observerState) setOutage(now time.Time, o outage) {
+	if reflect.DeepEqual(o, s.outage) {
+		return
+	}
+	s.outage = o
+	for _, g := range s.groups {
+		if g.facts != nil {
+			s.judge(now, g, false)
+		}
+	}
+}
+
+// interrupt notes that the registry does not answer. Groups cannot work meanwhile, and are not to blame.
+func (s *observerState) interrupt() {
+	for _, g := range s.groups {
+		if g.facts != nil {
+			g.progress.interrupt()
+			g.troubles.interrupt(g.facts.Troubles)
+		}
+	}
+}
+
+func (s *observerState) setCluster(m *daemons.Map) {
+	topics := m.Topics
 	differ, deleted := s.topics.Differences(topics), s.topics.DeletedIn(topics)
-	s.brokers, s.topics = brokers, topics
+	s.brokers, s.topics, s.coordinator = m.Registered, topics, m.Coordinator
 	for name, g := range s.groups {
 		if len(differ) > 0 && (g.reading || g.layout != nil && g.layout.uses(differ)) {
 			s.changed[name] = g
@@ -314,6 +341,7 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 		g.progress.step(now, f, g.last.inTopic)
 	}
 	f.Progress = g.progress.report(f)
+	f.WaitsFor, f.restless = s.outage.holdsUp(d, s.coordinator(g.name)), restlessness(now, g.layout.moves, d.Members)
 	f.Troubles = g.troubles.step(now, f, s.symptoms)
 	f.Moves = g.layout.moves
 	if !reflect.DeepEqual(f, g.facts) {
@@ -350,5 +378,5 @@ func (s *observerState) observation(at time.Time) *Observation {
 	if !s.complete {
 		return &Observation{}
 	}
-	return &Observation{At: at, Groups: s.shown, Omitted: len(s.omitted), polled: s.polled}
+	return &Observation{At: at, Groups: s.shown, Omitted: len(s.omitted), polled: s.polled, kafkaTrouble: s.kafkaTrouble}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/churn"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -19,6 +20,8 @@ import (
 )
 
 const registration = `{"version":1,"subscription":{"t":1},"pattern":"static","timestamp":"1"}`
+
+const brokerRecord = `{"version":1,"host":"localhost","port":1,"timestamp":"1"}`
 
 func observe(t *testing.T, st registry.Store) *groups.Observer {
 	return observeWith(t, groups.ObserverOptions{Store: st, Root: root})
@@ -136,7 +139,10 @@ func TestObserverTellsSubscribers(t *testing.T) {
 		put(t, st, root.Group("quiet").ID("a"), registration)
 		put(t, st, root.Group("quiet").Owners()+"t/1-0", "a-0")
 		put(t, st, root.Group("g").ID("a"), registration)
-		o := observe(t, st)
+		put(t, st, root.Broker(1), brokerRecord)
+		o := groups.NewObserver()
+		o.AskInstead(churn.New(0))
+		runObserver(t, o, groups.ObserverOptions{Store: st, Root: root})
 		changed, cancel := o.Subscribe("g")
 		defer cancel()
 		within := func(limit time.Duration, what string, done func(*groups.Observation) bool) *groups.Observation {

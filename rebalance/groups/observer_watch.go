@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/group/lanes"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/watchstream"
@@ -74,8 +75,7 @@ func (w *watcher) keeper() func(key string) bool {
 	return func(key string) bool {
 		path, ok := strings.CutPrefix(key, prefix)
 		if !ok {
-			kind := w.root.Locate(key).Kind
-			return kind == registry.KindTopic || kind == registry.KindBroker
+			return daemons.Needs(w.root, key)
 		}
 		if name, rest, _ := strings.Cut(path, "/"); strings.HasPrefix(rest, "offsets/") {
 			_, followed := w.followed.Load(name)
@@ -96,7 +96,7 @@ func (w *watcher) run(ctx context.Context) error {
 	keep := w.keeper()
 	limited, cancelList := context.WithTimeout(ctx, listLimit)
 	defer cancelList()
-	view, err := registry.OpenView(limited, w.filtered, []string{w.root.Brokers(), w.root.Topics()}, registry.ViewOptions{Keep: keep}, nil)
+	view, err := registry.OpenView(limited, w.filtered, daemons.Prefixes(w.root), registry.ViewOptions{Keep: keep}, nil)
 	if err != nil {
 		return err
 	}
@@ -136,6 +136,7 @@ func (w *watcher) run(ctx context.Context) error {
 		if w.allOrNothing && len(w.state.omitted) > 0 {
 			return errTooMany
 		}
+		w.state.setOutage(time.Now(), w.out.outage())
 		wanted := w.out.wanted()
 		err := w.read(ctx, len(wanted) > 0)
 		p, next := w.state.plan(time.Now(), wanted)
@@ -168,6 +169,7 @@ var errWatchEnded = errors.New("the watch has ended")
 func (w *watcher) fail(err error) {
 	latest := *w.out.Latest()
 	latest.Err = err
+	w.state.interrupt()
 	w.out.publish(&latest)
 }
 
@@ -219,13 +221,9 @@ func (w *watcher) listNames(ctx context.Context) (names map[string]bool, revisio
 }
 
 func (w *watcher) readCluster(s registry.Snapshot) {
-	brokers := map[int32]registry.BrokerRecord{}
-	for kv := range s.All(0) {
-		if id, rec, err := w.root.ParseBroker(kv); err == nil {
-			brokers[id] = rec
-		}
-	}
-	w.state.setCluster(brokers, keys.IndexTopics(w.root, s.Under(1), w.state.topics))
+	m := daemons.Parse(w.root, slices.Concat(s.Under(0), s.Under(1), s.Under(2)), w.state.topics)
+	w.state.setCluster(m)
+	w.out.setDaemons(m)
 }
 
 // read reads the groups that have changed, if it is time to. For subscribers it also makes

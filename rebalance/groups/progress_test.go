@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -16,6 +17,11 @@ type flow struct {
 	produce, consume int64 // records in a second
 	commitEvery      int
 	unowned          bool
+	phase            int    // of its commits
+	member           string // "a" if empty
+	uncommitted      bool   // it has no offset before its first commit that moves
+	unsubscribed     bool
+	down             bool // its broker does not answer
 
 	end, read, committed int64
 }
@@ -28,6 +34,8 @@ type flows struct {
 	progress  progress
 	troubles  troubles
 	facts     *Facts
+	move      *GroupMove
+	resetAt   time.Time
 }
 
 func newFlows(pollEvery int, list ...*flow) *flows {
@@ -43,8 +51,8 @@ func (g *flows) run(seconds int, each ...func()) *Facts {
 		g.second++
 		for _, f := range g.list {
 			f.end += f.produce
-			if f.read = min(f.read+f.consume, f.end); g.second%max(f.commitEvery, 1) == 0 {
-				f.committed = f.read
+			if f.read = min(f.read+f.consume, f.end); (g.second+f.phase)%max(f.commitEvery, 1) == 0 {
+				f.committed, f.uncommitted = f.read, f.uncommitted && f.read == 0
 			}
 		}
 		if g.second%g.pollEvery == 0 {
@@ -58,12 +66,19 @@ func (g *flows) run(seconds int, each ...func()) *Facts {
 }
 
 func (g *flows) poll() {
-	d := &Description{Group: "g", State: StateEmpty}
+	d := &Description{Group: "g", State: StateEmpty, LastMove: g.move, resetAt: g.resetAt}
 	for i, f := range g.list {
 		r := Row{Topic: "t", Partition: int32(i), Offset: new(f.committed), LogEnd: new(f.end), Lag: new(f.end - f.committed)}
-		if !f.unowned {
-			r.Owner, r.Member, d.State, d.Members = new("a-0"), new("a"), StateStable, []Member{{ID: "a"}}
+		if id := cmp.Or(f.member, "a"); !f.unowned {
+			r.Owner, r.Member, d.State, d.Members = new(id+"-0"), &id, StateStable, []Member{{ID: id}}
 		}
+		if f.uncommitted {
+			r.Offset, r.Lag = nil, nil
+		}
+		if f.down {
+			r.LogEnd, r.Lag, r.endUnknown = nil, nil, true
+		}
+		r.Unsubscribed = f.unsubscribed
 		d.Partitions = append(d.Partitions, r)
 	}
 	g.facts = d.Facts()
@@ -80,7 +95,7 @@ func (g *flows) expect(t *testing.T, seconds int, want string) {
 		got += " " + string(trouble.Kind)
 	}
 	if got != want {
-		t.Fatalf("second %d, lag %d: %q, want %q", g.second, *f.Lag, got, want)
+		t.Fatalf("second %d, lag %d: %q, want %q", g.second, g.progress.lag, got, want)
 	}
 }
 
@@ -158,21 +173,23 @@ func TestQuietTimeNeitherCausesNorHidesAStall(t *testing.T) {
 		})
 	}
 	f.consume, f.end = 0, f.end+1
-	g.expect(t, 31, "standing still stalled")
+	g.expect(t, 90, "keeping up") // commits an hour apart do not rule out an interval of a minute
+	g.expect(t, 1, "standing still stalled")
 }
 
 func TestOnlyOwnedTimeCountsForAStall(t *testing.T) {
 	f := &flow{end: 100, unowned: true}
 	g := newFlows(1, f)
 	g.expect(t, 3600, "standing still") // it has never had members
-	for range 3 {                       // a crash loop
+	for range 10 {                      // a crash loop
 		f.unowned = false
-		g.expect(t, 10, "standing still")
+		g.expect(t, 9, "standing still")
 		f.unowned = true
 		g.expect(t, 5, "standing still")
 	}
 	f.unowned = false
-	g.expect(t, 4, "standing still stalled")
+	g.expect(t, 10, "standing still")
+	g.expect(t, 1, "standing still stalled")
 	f.unowned = true
 	g.expect(t, 31, "standing still no_members")
 	g.expect(t, int(abandonedAfter.Seconds()), "standing still")
@@ -191,18 +208,110 @@ func TestAConsumerThatKeepsUpNeverNeedsHelp(t *testing.T) {
 	for run := range 300 {
 		r := rand.New(rand.NewPCG(uint64(seed), uint64(run)))
 		var list []*flow
-		every := 1 + r.IntN(20)
-		for range 1 + r.IntN(4) {
-			list = append(list, &flow{consume: 1e6, commitEvery: every})
+		every := 1 + r.IntN(60)
+		for i := range 1 + r.IntN(4) {
+			list = append(list, &flow{consume: 1e6, commitEvery: every, phase: r.IntN(every), member: fmt.Sprint(i), uncommitted: r.IntN(2) == 0})
 		}
 		g := newFlows(1+r.IntN(6), list...)
 		g.run(1000, func() {
-			if len(g.facts.Troubles) > 0 {
+			if len(g.facts.Troubles) > 0 || g.facts.Trend == TrendStandingStill {
 				t.Fatalf("run %d, second %d: %+v", run, g.second, g.facts)
 			}
 			list[r.IntN(len(list))].produce = r.Int64N(1000) * r.Int64N(2)
 		})
 	}
+}
+
+// calm runs the flows, which must have no trouble at any time.
+func (g *flows) calm(t *testing.T, seconds int) {
+	t.Helper()
+	g.run(seconds, func() {
+		if len(g.facts.Troubles) > 0 {
+			t.Fatalf("second %d: %+v", g.second, g.facts)
+		}
+	})
+}
+
+func TestCommitsOfRebalancesAreNoInterval(t *testing.T) {
+	f := &flow{produce: 10, consume: 10}
+	g := newFlows(1, f)
+	for revision := range int64(20) {
+		g.move = &GroupMove{Revision: revision + 1, Time: g.now()}
+		f.commitEvery, f.phase = 60, 59-g.second%60 // at once, and then once a minute
+		g.calm(t, 3)
+	}
+	g.calm(t, 600)
+}
+
+func TestAPartitionWithoutACommit(t *testing.T) {
+	f := &flow{end: 700, uncommitted: true}
+	g := newFlows(1, f, &flow{})
+	if g.calm(t, 3600); g.facts.NeverCommitted != 1 {
+		t.Errorf("%+v", g.facts)
+	}
+	f.produce = 5
+	g.expect(t, 90, "caught up")
+	g.expect(t, 1, " stalled")
+	if s := g.facts.Stalls[0]; s.Offset != 700 || s.Lag != 455 || g.facts.Troubles[0].Why != "a never committed t/0; lag 455 or more" {
+		t.Errorf("%+v", g.facts)
+	}
+	look := g.facts.Description.Facts()
+	if look.Adopt(g.facts); len(look.Troubles) != 1 || look.Trend != "" {
+		t.Errorf("a tool has %+v", look)
+	}
+	f.consume = 1e6
+	g.expect(t, 1, "caught up")
+}
+
+func TestAJobWithoutMembership(t *testing.T) {
+	for every, silence := range map[int]int{5: 40, 60: 150, 300: 630} {
+		f := &flow{produce: 10, consume: 10, commitEvery: every, unowned: true, uncommitted: true}
+		g := newFlows(1, f)
+		g.run(2 * every) // an interval above a minute is unknown before the second commit
+		g.calm(t, 10*every)
+		f.consume = 0
+		g.calm(t, silence-5)
+		g.expect(t, 10, "standing still no_members")
+	}
+}
+
+func TestOneCommitIsAJobUnlessAResetExplainsIt(t *testing.T) {
+	for reset, want := range map[bool]string{true: "standing still", false: "standing still no_members"} {
+		f := &flow{end: 100, unowned: true}
+		g := newFlows(1, f)
+		g.run(600)
+		if f.read = 50; reset {
+			g.resetAt = g.now()
+		}
+		g.expect(t, 125, want)
+	}
+}
+
+func TestATopicThatIsNoLongerRead(t *testing.T) {
+	read, old := &flow{produce: 10, consume: 10, commitEvery: 5}, &flow{produce: 1000, unowned: true, unsubscribed: true}
+	g := newFlows(1, read, old)
+	g.calm(t, 600)
+	g.expect(t, 4, "keeping up")
+	if *g.facts.Lag != 40 {
+		t.Errorf("lag %d, want 40", *g.facts.Lag)
+	}
+	read.produce = 0
+	g.run(5)
+	read.unowned, old.unsubscribed = true, false // the last member has left
+	g.calm(t, 600)
+	read.produce, read.consume = 1, 0
+	g.expect(t, 45, "standing still no_members")
+}
+
+func TestTheTrendOutlastsADeadBroker(t *testing.T) {
+	away := &flow{produce: 100, consume: 100}
+	g := newFlows(1, &flow{produce: 100, consume: 40}, away)
+	g.expect(t, 100, "falling behind falling_behind")
+	away.down, away.produce = true, 0
+	g.expect(t, 5, "falling behind falling_behind")
+	g.expect(t, 60, "falling behind unknown falling_behind")
+	away.down = false
+	g.expect(t, 1, "falling behind falling_behind")
 }
 
 func TestTheTopicTellsTheTimeOfACommit(t *testing.T) {

@@ -3,6 +3,7 @@ package groups
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -26,10 +27,12 @@ type symptom struct {
 func symptoms() []symptom {
 	return []symptom{
 		{TroubleKafka, 10 * time.Second, findKafka},
+		{TroubleChildrenFailing, 0, findFailingChildren},
 		{TroubleStalled, 0, findStalled},
 		{TroubleUnknown, 10 * time.Second, findUnknown},
 		{TroubleShared, 10 * time.Second, findState(StateShared, StandingShared, "has partitions with several owners")},
 		{TroubleRefused, 0, findState(StateRefused, "", "cannot be divided among its members")},
+		{TroubleRebalancing, 30 * time.Second, findRestless},
 		{TroubleOwnerless, 10 * time.Second, findState(StateOwnerless, StandingOwnerless, "has partitions without an owner")},
 		{TroubleMoving, 30 * time.Second, findState(StateMoving, StandingMoving, "does not finish its rebalance")},
 		{TroubleNoMembers, 30 * time.Second, findNoMembers},
@@ -40,10 +43,29 @@ func symptoms() []symptom {
 	}
 }
 
+// explains reports whether one trouble is the cause of another, which is then not reported.
+func explains(cause, effect TroubleKind) bool {
+	switch cause {
+	case TroubleChildrenFailing:
+		return effect == TroubleStalled || effect == TroubleFallingBehind
+	case TroubleRebalancing:
+		return slices.Contains([]TroubleKind{TroubleOwnerless, TroubleMoving, TroubleNoMembers, TroubleFallingBehind}, effect)
+	}
+	return false
+}
+
 // troubles remembers since when a group has had each symptom. It is a state machine.
 type troubles struct {
 	since  map[TroubleKind]time.Time
 	active time.Time // when the group last had members
+	waited bool      // for a trouble of the cluster, at the latest step
+}
+
+// interrupt restarts the wait of the symptoms that are not among the troubles yet.
+func (t *troubles) interrupt(troubles []Trouble) {
+	maps.DeleteFunc(t.since, func(kind TroubleKind, _ time.Time) bool {
+		return !slices.ContainsFunc(troubles, func(t Trouble) bool { return t.Kind == kind })
+	})
 }
 
 func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
@@ -52,10 +74,18 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 	} else if f.LastMove != nil && f.LastMove.Time.After(t.active) {
 		t.active = f.LastMove.Time
 	}
+	active := t.active
+	if f.byJob && f.LastCommit.After(active) {
+		active = *f.LastCommit
+	}
+	if t.waited && len(f.WaitsFor) == 0 { // a daemon that has returned needs a moment
+		delete(t.since, TroubleUnknown)
+	}
+	t.waited = len(f.WaitsFor) > 0
 	found := []Trouble{}
 	for _, s := range symptoms {
 		what, why := s.find(f)
-		if what == "" || s.kind == TroubleNoMembers && now.Sub(t.active) > abandonedAfter {
+		if what == "" || s.kind == TroubleNoMembers && now.Sub(active) > abandonedAfter {
 			delete(t.since, s.kind)
 			continue
 		}
@@ -64,18 +94,32 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 		}
 		since := cmp.Or(t.since[s.kind], now)
 		t.since[s.kind] = since
-		if now.Sub(since) < s.grace {
+		if now.Sub(since) < s.grace || slices.ContainsFunc(found, func(t Trouble) bool { return explains(t.Kind, s.kind) }) {
 			continue
 		}
 		switch s.kind {
 		case TroubleStalled:
 			since = slices.MinFunc(f.Stalls, func(a, b Stall) int { return a.Since.Compare(b.Since) }).Since
 		case TroubleNoMembers:
-			since = t.active
+			since = active
 		}
 		found = append(found, Trouble{s.kind, what, why, since})
 	}
 	return found
+}
+
+func findFailingChildren(f *Facts) (what, why string) {
+	if f.Description.failing == "" {
+		return "", ""
+	}
+	return "has children that keep failing", f.Description.failing
+}
+
+func findRestless(f *Facts) (what, why string) {
+	if f.restless == "" {
+		return "", ""
+	}
+	return "rebalances all the time", f.restless
 }
 
 func findStalled(f *Facts) (what, why string) {
@@ -88,8 +132,11 @@ func findStalled(f *Facts) (what, why string) {
 		members, partitions, lag = append(members, s.Member), append(partitions, fmt.Sprintf("%s/%d", s.Topic, s.Partition)), lag+s.Lag
 	}
 	slices.Sort(members)
-	return "is owned, behind, and not moving", fmt.Sprintf("no commit from %s for %s; %s",
-		kafkagroup.Names(slices.Compact(members)), kafkagroup.Names(partitions), lagText(lag))
+	format := "no commit from %s for %s; %s"
+	if !slices.ContainsFunc(f.Stalls, func(s Stall) bool { return !s.NeverCommitted }) {
+		format = "%s never committed %s; %s or more"
+	}
+	return "is owned, behind, and not moving", fmt.Sprintf(format, kafkagroup.Names(slices.Compact(members)), kafkagroup.Names(partitions), lagText(lag))
 }
 
 func findUnknown(f *Facts) (what, why string) {
@@ -97,6 +144,8 @@ func findUnknown(f *Facts) (what, why string) {
 	switch d := f.Description; {
 	case d.kafkaTrouble != "" && f.Members > 0 && f.LagPartial:
 		return "reads from Kafka, which no daemon reaches", d.kafkaTrouble
+	case len(f.WaitsFor) > 0 && (f.Members > 0 || f.State == StateUnknown):
+		return "waits for " + kafkagroup.Names(f.WaitsFor), "muster status says what is wrong there"
 	case d.coordinatorError() != nil:
 		return noCoordinator, *d.coordinatorError()
 	case d.Kind == KindMixed && d.TopicError != nil:
@@ -106,10 +155,10 @@ func findUnknown(f *Facts) (what, why string) {
 	case slices.ContainsFunc(d.Partitions, func(r Row) bool { return r.OffsetUnknown }):
 		return noCoordinator, *d.TopicError
 	}
-	if names := rowNames(f, func(r *Row) bool { return r.endUnknown && r.inKafka }); names != "" {
+	if names := rowNames(f, func(r *Row) bool { return r.endUnknown && r.inKafka && !r.Unsubscribed }); names != "" {
 		return "reads partitions that Kafka does not serve", "the end of " + names + " is unknown"
 	}
-	if names := rowNames(f, func(r *Row) bool { return r.endUnknown }); names != "" {
+	if names := rowNames(f, func(r *Row) bool { return r.endUnknown && !r.Unsubscribed }); names != "" {
 		return "reads from a broker that does not answer", "the end of " + names + " is unknown"
 	}
 	return "", ""
@@ -147,14 +196,16 @@ func findNoMembers(f *Facts) (what, why string) {
 		return "", ""
 	}
 	why = lagText(*f.Lag)
-	if f.LastMove != nil {
+	if f.byJob {
+		why += "; a client without membership has stopped committing"
+	} else if f.LastMove != nil {
 		why += "; last move: " + f.LastMove.Cause
 	}
 	return "has records to read, and no members", why
 }
 
 func findPastEnd(f *Facts) (what, why string) {
-	names := rowNames(f, func(r *Row) bool { return r.Lag != nil && *r.Lag < 0 })
+	names := rowNames(f, func(r *Row) bool { return r.Lag != nil && *r.Lag < 0 && !r.Unsubscribed })
 	if names == "" {
 		return "", ""
 	}
@@ -210,11 +261,11 @@ func worstFirst(list []*Facts, symptoms []symptom) {
 		if f.Lag != nil {
 			lag = *f.Lag
 		}
-		n := len(symptoms)
+		n, own := len(symptoms), slices.IndexFunc(f.Troubles, f.isOwn)
 		switch {
-		case len(f.Troubles) > 0:
-			return slices.IndexFunc(symptoms, func(s symptom) bool { return s.kind == f.Troubles[0].Kind }), lag
-		case f.State == StateUnknown:
+		case own >= 0:
+			return slices.IndexFunc(symptoms, func(s symptom) bool { return s.kind == f.Troubles[own].Kind }), lag
+		case f.State == StateUnknown || len(f.Troubles) > 0:
 			return n + 2, 0
 		case f.Trend == TrendStandingStill && f.Members > 0:
 			return n, lag

@@ -25,6 +25,12 @@ const (
 	maxRestartPause = 30 * time.Second
 )
 
+// A child keeps failing after failingAfter failures in a row. A run of soundRun ends the row.
+const (
+	failingAfter = 3
+	soundRun     = 5 * time.Minute
+)
+
 // child is the state machine for the process of one ownership. It does no I/O and reads no
 // clock: step takes an event and returns what to do.
 type child struct {
@@ -38,6 +44,10 @@ type child struct {
 	pause   time.Duration // the last one
 	failure string        // how the process ended by itself; "" for status 0
 	ownEnd  bool          // it ended by itself
+
+	failures    int           // in a row
+	lastFailure string        // how the latest of them ended
+	lastRun     time.Duration // how long it had run
 }
 
 type childState int
@@ -98,6 +108,9 @@ func (c *child) step(now time.Duration, in input) order {
 	case inFailed:
 		if c.running() {
 			c.ownEnd, c.failure = !in.ours, in.failure
+			if c.ownEnd {
+				c.countFailure(now)
+			}
 			return c.end(now, in.fatal)
 		}
 	case inExited:
@@ -130,6 +143,24 @@ func (c *child) step(now time.Duration, in input) order {
 	return order{}
 }
 
+// failing reports whether the child keeps failing. A process that runs much longer than the
+// one before has recovered, unless it fails again.
+func (c *child) failing(now time.Duration) bool {
+	recovered := c.state == childUp && now-c.began >= max(maxRestartPause, 2*c.lastRun)
+	return c.owned && c.failures >= failingAfter && !recovered
+}
+
+// countFailure updates the count of failures when a process has ended by itself, or did not start.
+func (c *child) countFailure(now time.Duration) {
+	ran := now - c.began
+	if c.failure == "" || ran >= soundRun {
+		c.failures = 0
+	}
+	if c.failure != "" {
+		c.failures, c.lastFailure, c.lastRun = c.failures+1, c.failure, ran
+	}
+}
+
 // running reports whether a process of the child may be running.
 func (c *child) running() bool {
 	return c.state == childUp || c.state == childClosing || c.state == childKilling
@@ -151,6 +182,9 @@ func (c *child) exited(now time.Duration, in input) order {
 		return order{}
 	}
 	c.ownEnd, c.failure = !in.ours, in.failure
+	if c.ownEnd {
+		c.countFailure(now)
+	}
 	c.state, c.until = childClosing, now+c.grace
 	return order{term: true}
 }

@@ -311,3 +311,33 @@ func (w *childWorld) fail(why string) {
 	w.t.Helper()
 	w.t.Fatalf("seed %d: %s at %s, state %d:\n%s", w.seed, why, w.now, w.c.state, strings.Join(w.trace, "\n"))
 }
+
+func TestChildKeepsFailing(t *testing.T) {
+	c, now := newChild(Restart, time.Second), time.Duration(0)
+	c.step(now, input{kind: inTurn})
+	run := func(lasts time.Duration, end input, want bool) {
+		t.Helper()
+		now += lasts
+		c.step(now, end)
+		c.step(now, input{kind: inGone})
+		now, _ = c.wake()
+		c.step(now, input{kind: inTick})
+		if c.failing(now) != want {
+			t.Fatalf("after %d failures: failing is %v", c.failures, !want)
+		}
+	}
+	failure := input{kind: inExited, failure: "exit status 1"}
+	for _, lasts := range []time.Duration{0, time.Minute} {
+		run(lasts, failure, false)
+		run(lasts, input{kind: inExited, failure: "signal: killed", ours: true}, false)
+		run(lasts, failure, false)
+		run(lasts, input{kind: inFailed, failure: "no memory"}, true)
+		if !c.failing(now+lasts+time.Second) || c.failing(now+2*lasts+maxRestartPause) {
+			t.Errorf("after runs of %s, it recovers too early or too late", lasts)
+		}
+		run(lasts, input{kind: inExited}, false)
+	}
+	for range 5 {
+		run(soundRun, failure, false)
+	}
+}

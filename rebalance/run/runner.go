@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/muster-io/muster/rebalance"
@@ -64,6 +65,8 @@ type Runner struct {
 	log    *slog.Logger
 	posts  chan func()
 	ended  chan struct{} // closed when Run takes no more posts
+
+	reporter *reporter
 
 	// Run's goroutine owns the fields below.
 	keeper   *keeper // nil while the watchdog is being replaced
@@ -119,7 +122,7 @@ func New(cfg Config) (*Runner, error) {
 		return nil, err
 	}
 	r := &Runner{posts: make(chan func()), ended: make(chan struct{}), starting: map[uint64]bool{}, units: map[*unit]struct{}{},
-		byID: map[uint64]*unit{}, turns: map[registry.Partition][]*unit{}, timer: time.NewTimer(time.Hour)}
+		byID: map[uint64]*unit{}, turns: map[registry.Partition][]*unit{}, timer: time.NewTimer(time.Hour), reporter: newReporter(cfg.Membership.Group)}
 	registered := cfg.Membership.Listener.Registered
 	cfg.Membership.Listener.Registered = func(id string, lease registry.LeaseID) {
 		r.post(func() { r.holds(lease) })
@@ -193,7 +196,13 @@ func (r *Runner) Run(ctx context.Context) error {
 		return err
 	}
 	ctx, r.stop = context.WithCancel(ctx)
+	var reporting sync.WaitGroup
+	defer reporting.Wait()
 	defer r.stop()
+	reporting.Go(func() {
+		m := r.cfg.Membership
+		r.reporter.write(ctx, m.Store, m.Root.Group(m.Group).Failing(r.ID()), r.log)
+	})
 	left := make(chan error, 1)
 	go func() { left <- r.member.Run(ctx, r) }()
 	feed := time.NewTicker(feedPause)
@@ -222,6 +231,7 @@ func (r *Runner) Run(ctx context.Context) error {
 			}
 		case <-feed.C:
 			r.feed()
+			r.reportFailing()
 		case <-r.timer.C:
 			r.tick()
 		}
@@ -333,6 +343,9 @@ func (r *Runner) logOf(u *unit) *slog.Logger {
 
 // step passes an event to a child's state machine, and carries out the resulting order.
 func (r *Runner) step(u *unit, in input) {
+	if in.failure != "" && !in.ours && (in.kind == inFailed || u.child.state == childUp) {
+		r.reporter.failures.Inc()
+	}
 	do := u.child.step(boottime(), in)
 	switch {
 	case do.start:

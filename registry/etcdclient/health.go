@@ -15,8 +15,9 @@ import (
 // Health is the state of etcd itself. Alarms are those of the whole cluster; sizes and
 // version are those of the member in use. What etcd does not tell is zero.
 type Health struct {
-	NoSpace bool // the alarm NOSPACE is raised: etcd only reads and deletes
-	Corrupt bool // the alarm CORRUPT is raised: the members' data differ
+	NoSpace  bool // the alarm NOSPACE is raised: etcd only reads and deletes
+	Corrupt  bool // the alarm CORRUPT is raised: the members' data differ
+	NoLeader bool // the member in use knows no leader
 
 	Size  int64 // of the database file, in bytes
 	InUse int64 // the part of Size that holds keys and their history
@@ -113,12 +114,13 @@ func (c *conn) health(ctx context.Context) (h Health, revision int64, err error)
 	// The status has the alarms only as text, but listing them takes a raft entry.
 	alarms := strings.Join(status.Errors, " ")
 	return Health{
-		NoSpace: strings.Contains(alarms, pb.AlarmType_NOSPACE.String()),
-		Corrupt: strings.Contains(alarms, pb.AlarmType_CORRUPT.String()),
-		Size:    status.DbSize,
-		InUse:   status.DbSizeInUse,
-		Quota:   status.DbSizeQuota,
-		Version: status.Version,
+		NoSpace:  strings.Contains(alarms, pb.AlarmType_NOSPACE.String()),
+		Corrupt:  strings.Contains(alarms, pb.AlarmType_CORRUPT.String()),
+		NoLeader: status.Leader == 0,
+		Size:     status.DbSize,
+		InUse:    status.DbSizeInUse,
+		Quota:    status.DbSizeQuota,
+		Version:  status.Version,
 	}, status.Header.GetRevision(), nil
 }
 

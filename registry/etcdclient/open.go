@@ -176,6 +176,7 @@ func (o *Options) first(given context.Context, secrets *tls.Config) (*conn, *ans
 	var found result
 	var final error
 	var failed []string
+	var noQuorum bool
 	for range o.Endpoints {
 		switch r := <-results; {
 		case found.conn != nil || final != nil: // too late
@@ -190,6 +191,7 @@ func (o *Options) first(given context.Context, secrets *tls.Config) (*conn, *ans
 			cancel()
 		default:
 			failed = append(failed, r.endpoint+": "+reason(r.err))
+			noQuorum = noQuorum || r.err == errNoQuorum
 		}
 	}
 	// A caller that gave up has learned nothing of them.
@@ -201,6 +203,9 @@ func (o *Options) first(given context.Context, secrets *tls.Config) (*conn, *ans
 		if strings.Contains(final.Error(), "connection refused") {
 			final = fmt.Errorf("%w (start one with: muster server)", final)
 		}
+	}
+	if noQuorum && final != nil {
+		final = matching{final, ErrNoQuorum}
 	}
 	return found.conn, found.answer, final
 }

@@ -58,6 +58,9 @@ func New(root registry.Root, metrics prometheus.Registerer, log *slog.Logger) *M
 // Err returns the active alarm, or nil.
 func (m *Monitor) Err() error { return m.health.Load().Err() }
 
+// NoLeader reports whether etcd's member had no leader at its last answer.
+func (m *Monitor) NoLeader() bool { return m.health.Load().NoLeader }
+
 // Run polls etcd until ctx ends. isLeader is nil for an external etcd, which Run never
 // changes, because its history may belong to others.
 func (m *Monitor) Run(ctx context.Context, store Store, isLeader func() bool) {

@@ -6,6 +6,8 @@ package logs
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"path/filepath"
@@ -22,6 +24,7 @@ import (
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/diskspace"
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/safetext"
 )
 
 const (
@@ -80,6 +83,14 @@ type Entry struct {
 
 // Pending reports whether no attempt has been made to open the log.
 func (e Entry) Pending() bool { return e.Log == nil && e.Err == nil }
+
+// Failure returns why the log is not open or takes no appends, or nil.
+func (e Entry) Failure() error {
+	if e.Log != nil {
+		return e.Log.Trouble()
+	}
+	return e.Err
+}
 
 // Successor returns the pending entry that replaces e once e is closed.
 func (e Entry) Successor(spec Spec) Entry {
@@ -159,6 +170,23 @@ func (m *Manager) allEntries() []*Entry {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return slices.Collect(maps.Values(m.entries))
+}
+
+// Failures says which logs cannot be opened or have failed, and why, or returns "". A full disk does not count.
+func (m *Manager) Failures() string {
+	var failed []*Entry
+	for _, e := range m.allEntries() {
+		if err := e.Failure(); err != nil && !errors.Is(err, storage.ErrDiskFull) {
+			failed = append(failed, e)
+		}
+	}
+	if len(failed) == 0 {
+		return ""
+	}
+	e := slices.MinFunc(failed, func(a, b *Entry) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+	return fmt.Sprintf("%s: %v", safetext.More(fmt.Sprint(e.Topic, "/", e.Partition), len(failed)-1), e.Failure())
 }
 
 // Usage returns the sizes of the open logs and of their file system.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/daemons"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/registry"
@@ -147,6 +148,9 @@ func (r *Registration) Register(ctx context.Context) error {
 	// The first daemon with --kafka may have come since the last check. From now on it would see this one.
 	if err := r.checkKafka(ctx); err != nil {
 		return errors.Join(err, a.Close(ctx))
+	}
+	if err := daemons.Enroll(ctx, r.opts.Store, r.opts.Root, r.opts.BrokerID, r.opts.Host, r.opts.Port); err != nil {
+		r.opts.Logger.Warn("this daemon will be missed only for its partitions", "error", err)
 	}
 	r.opts.Dir.Keep()
 	r.mu.Lock()

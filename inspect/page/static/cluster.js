@@ -5,23 +5,31 @@ import { commandLine, copyButton } from './copy.js';
 import { byId, fill, h } from './dom.js';
 import { count, number, sentence } from './format.js';
 import { List } from './list.js';
+import { summary } from './overview.js';
 import { cell, commandCell, groupLink, rowHead, status } from './parts.js';
 
 const findings = new List('findings', findingCard);
 const daemons = new List('daemons', daemonRow);
 const topics = new List('topics', topicRow, 100);
 
-/** @param {import('./store.js').Store} store */
-export function render(store) {
+/**
+ * @param {import('./store.js').Store} store
+ * @param {import('./types.js').Frame} frame
+ */
+export function render(store, frame) {
   const doctor = store.single('doctor');
   const inventory = store.single('inventory');
   findings.update(store.list('findings'));
   if (doctor) fill(byId('doctor'), verdict(doctor, store.list('findings').map(([, f]) => f)));
-  if (!inventory) return;
+  const noQuorum = frame.causes?.[0].kind === 'no_quorum';
+  if (noQuorum) fill(byId('cluster-summary'), summary(frame));
+  if (!inventory || noQuorum) return;
   const [daemonRows, topicRows] = [store.list('daemons'), store.list('topics')];
-  const silent = daemonRows.filter(([, d]) => d.trouble).length;
+  const down = daemonRows.filter(([, d]) => d.down).length;
+  const silent = daemonRows.filter(([, d]) => d.trouble).length - down;
+  const away = [down > 0 && `${down} down`, silent > 0 && `${silent} silent`].filter(Boolean).join(', ');
   fill(byId('cluster-summary'), inventory.problem ? 'The cluster cannot be read'
-    : `${count(daemonRows.length, 'daemon')}${silent ? ` (${silent} silent)` : ''}, ${count(topicRows.length, 'topic')}`);
+    : `${count(daemonRows.length, 'daemon')}${away && ` (${away})`}, ${count(topicRows.length, 'topic')}`);
   fill(byId('cluster-kafka'), inventory.kafka !== undefined && kafkaNote(inventory.kafka, daemonRows.map(([, d]) => d)));
   fill(byId('cluster-problem'), inventory.problem);
   daemons.update(daemonRows);
@@ -77,10 +85,10 @@ function daemonRow(d) {
   const why = d.trouble || d.noKafka;
   return h('tr', why ? 'needy' : '',
     rowHead(`daemon ${d.id}`),
-    cell('', 'state', why ? status('bad', d.trouble ? 'silent' : 'does not reach Kafka') : status('good', 'answers'), !!why && h('span', 'detail', why)),
-    cell('', 'name', d.address),
+    cell('', 'state', why ? status('bad', d.down ? 'down' : d.trouble ? 'silent' : 'does not reach Kafka') : status('good', 'answers'), !!why && !d.down && h('span', 'detail', why)),
+    cell('', 'name', d.address || '–'),
     cell('partitions led', 'num', number(d.leads)),
-    cell('age', 'num', since(d.since)),
+    cell('age', 'num', d.down ? '–' : since(d.since)),
     commandCell(d.command));
 }
 

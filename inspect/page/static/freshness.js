@@ -1,7 +1,7 @@
 // Says whether the facts are current. If not, a banner says why, and the page loses its colours.
 
 import { at } from './clock.js';
-import { byId, fill, h } from './dom.js';
+import { byId, fill, h, show } from './dom.js';
 import { sentence } from './format.js';
 
 /** Facts count as current for so long. The daemon sends a frame every second. */
@@ -34,7 +34,10 @@ export function heard(frame) {
   asOf = frame.at || asOf;
   broker = `daemon ${frame.broker}`;
   const left = frame.at + freshMs - frame.now;
-  if (frame.problem) {
+  if (frame.causes?.[0].kind === 'no_quorum') {
+    paint(false, 'etcd does not answer this daemon', true);
+    expireIn(freshMs, 'the daemon does not answer');
+  } else if (frame.problem) {
     lost(`the daemon cannot read the registry: ${frame.problem}`);
   } else if (left > 0) {
     paint(true, '');
@@ -63,8 +66,15 @@ function expireIn(ms, reason) {
 /**
  * @param {boolean} live
  * @param {string} reason why not; empty while connecting
+ * @param {boolean} [explained] the daemon has told the cause, and the views show it
  */
-function paint(live, reason) {
+function paint(live, reason, explained = false) {
+  // A headline such as "none needs you" must not outlive its facts.
+  const blind = reason !== '' && !explained;
+  document.body.classList.toggle('blind', blind);
+  document.body.classList.toggle('explained', explained);
+  show(byId('blind'), blind);
+  fill(byId('blind'), blind && 'The state of the cluster is unknown');
   document.body.classList.toggle('live', live);
   fill(byId('link'), live ? 'Live' : reason ? 'Not live' : 'Connecting', live && h('span', '', ` from ${broker}`));
   const when = asOf ? h('strong', '', 'Everything here is as of ', at(asOf), '. ') : false;

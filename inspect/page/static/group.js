@@ -8,7 +8,7 @@ import { count, duration, number } from './format.js';
 import { List } from './list.js';
 import { migration } from './migration.js';
 import {
-  cell, commandCell, forgetHues, groupLag, groupMembers, groupOwned, groupState, lastCommit, member, rowHead, status, trouble,
+  cell, commandCell, forgetHues, groupLag, groupMembers, groupOwned, groupState, groupTrend, lastCommit, member, rowHead, status, trouble,
 } from './parts.js';
 import { renderPicture } from './picture.js';
 
@@ -85,11 +85,12 @@ function facts(g, head) {
   return [
     h('p', 'about', [kinds.get(g.kind), head.strategy, g.troubles.length > 0 && g.state].filter(Boolean).join(' · '), copyButton(g.command)),
     g.troubles.length > 0 && h('div', 'card', ...g.troubles.map((t) => trouble('This group', t))),
+    g.waitsFor !== undefined && h('p', 'remark', status('warn', `This group is held up by ${g.waitsFor}. `, h('a', { href: href({ group: '', order: '' }) }, 'See what is wrong'))),
     h('dl', 'facts',
       fact('Members', groupMembers(g)),
       fact('Partitions owned', groupOwned(g)),
       fact('Lag', groupLag(g)),
-      fact('Trend', g.trend || '–'),
+      fact('Trend', groupTrend(g) || '–'),
       fact('Last commit', lastCommit(g))),
     head.inKafka !== undefined && h('p', 'remark', h('strong', '', 'In Kafka: '), `${head.inKafka}.`),
     ...head.notes.map((text) => h('p', 'remark', status('warn', text))),
@@ -118,7 +119,9 @@ function isTroubled(p) {
 function partitionRow(p) {
   const problem = p.stalled ? status('bad', 'not moving for ', since(p.stalled))
     : p.problem ? status('warn', p.problem)
-      : (p.lag ?? 0) < 0 && status('bad', 'past the end of the log');
+      : p.unsubscribed ? status('idle', 'no longer read, and not in the lag')
+        : p.neverCommitted ? status('idle', 'never committed')
+          : (p.lag ?? 0) < 0 && status('bad', 'past the end of the log');
   return h('tr', p.stalled ? 'needy' : '',
     rowHead(`${p.topic} ${p.partition}`),
     cell('', 'state', member(p.owner), problem && h('span', 'detail', problem)),

@@ -61,12 +61,17 @@ function connect() {
 /** @param {import('./types.js').Frame} next */
 function receive(next) {
   if (next.at) {
-    const changed = store.apply(next) || next.groups !== frame?.groups || next.needy !== frame.needy;
+    const changed = store.apply(next) || verdict(next) !== (frame && verdict(frame));
     frame = next;
     setClock(next.problem ? next.at : next.now, byId(view));
     if (changed) render();
   }
   freshness.heard(next);
+}
+
+/** @param {import('./types.js').Frame} f */
+function verdict(f) {
+  return JSON.stringify([f.groups, f.needy, f.waiting, f.causes, f.unknown]);
 }
 
 function render() {

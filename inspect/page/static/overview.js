@@ -3,9 +3,9 @@
 import { current, go, href } from './address.js';
 import { ago } from './clock.js';
 import { byId, fill, h, show } from './dom.js';
-import { count, number } from './format.js';
+import { count, number, sentence } from './format.js';
 import { List } from './list.js';
-import { cell, commandCell, groupLag, groupLink, groupMembers, groupOwned, groupState, lastCommit, rowHead, trouble } from './parts.js';
+import { cell, commandCell, groupLag, groupLink, groupMembers, groupOwned, groupState, groupTrend, lastCommit, rowHead, trouble } from './parts.js';
 
 /** @typedef {import('./types.js').Group} Group */
 
@@ -55,12 +55,28 @@ document.addEventListener('keydown', (event) => {
 });
 
 /**
+ * "Daemon 2 is down", or else the census.
+ * @param {import('./types.js').Frame} frame
+ */
+export function summary(frame) {
+  const [first, ...others] = frame.causes ?? [];
+  if (!first) return census(frame);
+  return `${subject(first)} ${first.what}${others.length ? `, and ${count(others.length, 'more trouble')}` : ''}`;
+}
+
+/**
  * "23 groups, 2 need you"
  * @param {import('./types.js').Frame} frame
  */
-export function summary({ groups, needy }) {
+function census({ groups, needy, waiting }) {
   if (groups === 0) return 'No groups yet';
-  return `${count(groups, 'group')}, ${needy ? number(needy) : 'none'} ${needy > 1 ? 'need' : 'needs'} you`;
+  return [count(groups, 'group'), waiting > 0 && `${number(waiting)} held up`,
+    (needy > 0 || waiting === 0) && `${needy ? number(needy) : 'none'} ${needy > 1 ? 'need' : 'needs'} you`].filter(Boolean).join(', ');
+}
+
+/** @param {import('./types.js').Cause} cause */
+function subject(cause) {
+  return cause.subject.replace(/^daemon/, 'Daemon');
 }
 
 /** Sets the controls from the address. */
@@ -88,8 +104,12 @@ export function render(store, frame) {
   if (order) shown.sort(([, a], [, b]) => order(a, b));
 
   fill(byId('summary'), summary(frame));
-  cards.update(needy.slice(0, maxCards));
-  fill(byId('more-needy'), needy.length > maxCards && `And ${number(needy.length - maxCards)} more, marked "needs you" in the list.`);
+  const noQuorum = frame.causes?.[0].kind === 'no_quorum';
+  fill(byId('census'), frame.causes !== undefined && !noQuorum && census(frame));
+  fill(byId('causes'), ...(frame.causes ?? []).map((c) => h('li', 'card', trouble(subject(c), c))));
+  fill(byId('unknown'), ...(frame.unknown ?? []).map((text) => h('p', '', sentence(text))));
+  cards.update(noQuorum ? [] : needy.slice(0, maxCards));
+  fill(byId('more-needy'), !noQuorum && needy.length > maxCards && `And ${number(needy.length - maxCards)} more, marked "needs you" in the list.`);
   show(byId('all'), all.length > 0);
   fill(byId('matches'), words.length > 0 && `${number(shown.length)} of ${number(all.length)}`,
     frame.omitted > 0 && ` (${number(frame.omitted)} more are beyond the daemon's limit)`);
@@ -124,7 +144,7 @@ function drawRows() {
  * @param {string[]} words
  */
 function matches(g, words) {
-  const text = [g.name, g.state, g.trend, g.troubles.length ? 'needs you' : '', ...g.topics].join('\n').toLowerCase();
+  const text = [g.name, g.state, g.trend, g.troubles.length ? 'needs you' : '', g.waitsFor ? 'held up' : '', ...g.topics].join('\n').toLowerCase();
   return words.every((word) => text.includes(word));
 }
 
@@ -152,7 +172,7 @@ function row(g) {
     cell('members', 'num', groupMembers(g)),
     cell('owned', 'num', groupOwned(g)),
     cell('lag', g.lag ? 'num strong' : 'num', groupLag(g)),
-    cell('', g.lag ? '' : 'quiet', g.trend),
+    cell('', g.lag ? '' : 'quiet', groupTrend(g)),
     cell('last commit', '', lastCommit(g)),
     g.lastMove ? cell('last move', 'cause', ago(g.lastMove), ' ', h('span', { class: 'quiet', title: g.lastCause }, g.lastCause)) : cell('', 'cause'),
     commandCell(g.command));

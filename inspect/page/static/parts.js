@@ -49,7 +49,13 @@ export function groupLink(id, name) {
 /** @param {Group} g */
 export function groupState(g) {
   if (g.troubles.length) return status('bad', 'needs you');
+  if (g.waitsFor) return status('warn', 'held up');
   return status(g.state === 'stable' ? 'good' : g.state === 'empty' ? 'idle' : 'warn', g.state);
+}
+
+/** @param {Group} g */
+export function groupTrend(g) {
+  return g.trend || (g.neverCommitted ? 'never committed' : '');
 }
 
 /** @param {Group} g */
@@ -82,9 +88,10 @@ export function lastCommit(g) {
  * @param {import('./types.js').Trouble} t
  */
 export function trouble(subject, t) {
+  const age = t.kind === 'no_quorum' ? [] : [' (', since(t.since), ')']; // ages stand still meanwhile
   return h('div', 'trouble',
     h('p', 'what', status('bad', subject, ` ${t.what}`)),
-    t.since > 0 && h('p', 'when', 'since ', at(t.since), ' (', since(t.since), ')'),
+    t.since > 0 && h('p', 'when', 'since ', at(t.since), ...age),
     h('p', 'why', t.why),
     commandLine(t.command));
 }

@@ -9,6 +9,9 @@
  * @property {number} broker
  * @property {number} groups
  * @property {number} needy
+ * @property {number} waiting the groups that the causes hold up
+ * @property {Cause[]} [causes] the troubles of the cluster, the gravest first
+ * @property {string[]} [unknown] what cannot be observed
  * @property {number} omitted
  * @property {Record<string, {rows: Record<string, object>, order?: string[]}>} [lists]
  */
@@ -24,8 +27,9 @@
 /**
  * @typedef {{id: string, name: string, kind: string, state: string, members: number, partitions: number, owned: number,
  *   lag: Amount, lagPartial?: boolean, trend: string, topics: string[], lastCommit: number, observed: number,
- *   lastMove: number, lastCause: string, migration?: string, troubles: Trouble[], command: string}} Group
- * @typedef {{what: string, why: string, since: number, command: string}} Trouble
+ *   lastMove: number, lastCause: string, migration?: string, troubles: Trouble[], waitsFor?: string, neverCommitted?: boolean, command: string}} Group
+ * @typedef {{kind: string, what: string, why: string, since: number, command: string}} Trouble
+ * @typedef {Trouble & {subject: string}} Cause
  */
 
 /**
@@ -33,7 +37,7 @@
  * @typedef {{id: string, label: string, host: string, owns: number, partitions: string, lag: Amount, since: number,
  *   kind?: string, stalled?: boolean, command: string}} Member
  * @typedef {{topic: string, partition: number, owner: string, offset: Amount, end: Amount, lag: Amount, since: number,
- *   stalled?: number, problem?: string, command: string}} Partition
+ *   stalled?: number, neverCommitted?: boolean, unsubscribed?: boolean, problem?: string, command: string}} Partition
  * @typedef {{time: number, cause: string, handovers: Handover[], more: number, partial: boolean, pause: Amount, command: string}} Move
  * @typedef {{partitions: string, from: string, to: string, pause: Amount}} Handover
  * @typedef {{columns: {time: number, cause: string}[], lanes: Lane[], omitted: number}} Picture
@@ -48,7 +52,7 @@
  *   command: string}} Examination
  * @typedef {{severity: string, code: string, path: string, group: string, groupId: string, what: string, means: string,
  *   do: string, command: string}} Finding
- * @typedef {{id: number, address: string, trouble: string, noKafka?: string, leads: number, since: number, command: string}} Daemon
+ * @typedef {{id: number, address: string, trouble: string, down?: boolean, noKafka?: string, leads: number, since: number, command: string}} Daemon
  * @typedef {{name: string, partitions: number, noLog: boolean, kafka?: boolean, daemons: number[], groups: number, lag: Amount,
  *   command: string}} Topic
  */

@@ -41,6 +41,7 @@ type Group struct {
 	Paths     registry.GroupPaths
 	Members   map[string]Key[registry.ConsumerRecord] // by consumer id
 	Storages  map[string]Key[registry.StorageRecord]  // by consumer id
+	Failing   []Key[registry.FailingRecord]
 	Owners    []Key[string]
 	Offsets   []Key[int64]
 	Empty     []Key[int64] // offset keys without a value, which only a writer needs to know
@@ -95,6 +96,8 @@ func (g *Group) Add(at registry.Location, kv registry.KV) (err error) {
 		g.Members[at.Member] = parseKey(at, kv, registry.ParseConsumer, &err)
 	case at.Kind == registry.KindStorage:
 		g.Storages[at.Member] = parseKey(at, kv, registry.ParseStorage, &err)
+	case at.Kind == registry.KindFailing:
+		g.Failing = append(g.Failing, parseKey(at, kv, registry.ParseFailing, &err))
 	case at.Kind == registry.KindOwner:
 		g.Owners = append(g.Owners, Key[string]{KV: kv, Partition: at.Partition, Record: string(kv.Value)})
 	case at.Kind == registry.KindOffset && registry.IsEmptyOffset(kv):

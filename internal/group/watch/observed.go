@@ -20,7 +20,8 @@ import (
 
 // A tool takes one look, and so cannot tell a trend or a stall by itself. It asks a daemon's
 // groups.Observer in a private tagged field of ApiVersions, which holds the name of a group, or
-// nothing for all. The same field of the response holds the answer as JSON.
+// nothing for all. The same field of the response holds the answer as JSON, and for all
+// groups another field holds the groups.Status.
 const (
 	tag = private.TagObserved
 	// confirmLimit is how long a daemon may poll stalled groups again before it answers.
@@ -35,16 +36,21 @@ type entry struct {
 	Group    []byte           `json:"group"` // a JSON string would have to be UTF-8
 	Progress groups.Progress  `json:"progress"`
 	Troubles []groups.Trouble `json:"troubles"`
+	WaitsFor []string         `json:"waits_for,omitempty"`
+}
+
+// Observed is a daemon's answer. It is empty if no daemon observes.
+type Observed struct {
+	// Groups has the Progress, Troubles and WaitsFor of each group, by name.
+	Groups map[string]*groups.Facts
+	// Status is nil unless the question was about all groups, and for an older daemon.
+	Status *groups.Status
 }
 
 // Asked returns the question in the tags of a request.
 func Asked(tags *kmsg.Tags) (group string, asked bool) {
-	tags.Each(func(key uint32, value []byte) {
-		if key == tag {
-			group, asked = string(value), true
-		}
-	})
-	return group, asked
+	value, asked := client.Field(tags, tag)
+	return string(value), asked
 }
 
 // Tell puts the answer into the tags of a response, unless o knows nothing.
@@ -56,13 +62,20 @@ func Tell(ctx context.Context, o *groups.Observer, group string, tags *kmsg.Tags
 	defer cancel()
 	list := []entry{}
 	for _, f := range o.Current(ctx, group) {
-		list = append(list, entry{[]byte(f.Group), f.Progress, f.Troubles})
+		list = append(list, entry{[]byte(f.Group), f.Progress, f.Troubles, f.WaitsFor})
 	}
 	value, err := json.Marshal(list)
 	if err != nil {
 		return fmt.Errorf("encode the progress of groups: %w", err)
 	}
 	tags.Set(tag, value)
+	if group != "" {
+		return nil
+	}
+	if value, err = json.Marshal(o.Latest().Status()); err != nil {
+		return fmt.Errorf("encode the status: %w", err)
+	}
+	tags.Set(private.TagStatus, value)
 	return nil
 }
 
@@ -71,74 +84,73 @@ func OldestFirst(brokers []registry.KV) []registry.KV {
 	return slices.SortedFunc(slices.Values(brokers), func(a, b registry.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 }
 
-// Ask returns the Progress and the Troubles of a group, or of all groups if it is empty,
-// by name. It asks the oldest of the daemons that answer. The result is nil if none does:
-// the facts are then unknown, and the tools name a silent broker for other reasons.
-func Ask(ctx context.Context, st registry.Store, root registry.Root, group string) map[string]*groups.Facts {
+// Ask returns what has been observed of a group, or of all groups if it is empty. It asks the
+// oldest of the daemons that answer, and prefers one that tells the Status.
+func Ask(ctx context.Context, st registry.Store, root registry.Root, group string) Observed {
 	brokers, _, _ := registry.List(ctx, st, root.Brokers(), 0)
 	return AskBrokers(ctx, client.NewDialer(st, root), root, brokers, group)
 }
 
 // AskBrokers is like Ask for the brokers with those keys.
-func AskBrokers(ctx context.Context, d client.Dialer, root registry.Root, brokers []registry.KV, group string) map[string]*groups.Facts {
+func AskBrokers(ctx context.Context, d client.Dialer, root registry.Root, brokers []registry.KV, group string) Observed {
 	ctx, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
 	brokers = OldestFirst(brokers)[:min(len(brokers), maxAsked)]
 	// All are asked at once, so that silent ones do not add up.
-	answers := make([]chan map[string]*groups.Facts, len(brokers))
+	answers := make([]chan Observed, len(brokers))
 	var asking contain.Group
 	defer asking.Wait()
 	for i, kv := range brokers {
-		answers[i] = make(chan map[string]*groups.Facts, 1)
+		answers[i] = make(chan Observed, 1)
 		asking.Go(func() {
 			defer close(answers[i])
 			found, _ := askBroker(ctx, d, root, kv, group)
 			answers[i] <- found
 		})
 	}
-	var first map[string]*groups.Facts
+	var first Observed
 	for _, answer := range answers {
-		if found := <-answer; first == nil && found != nil {
+		if found := <-answer; first.Groups == nil || first.Status == nil && found.Status != nil {
 			first = found
+		}
+		if first.Groups != nil && (group != "" || first.Status != nil) {
 			cancel()
 		}
 	}
 	return first
 }
 
-func askBroker(ctx context.Context, d client.Dialer, root registry.Root, kv registry.KV, group string) (map[string]*groups.Facts, error) {
+func askBroker(ctx context.Context, d client.Dialer, root registry.Root, kv registry.KV, group string) (o Observed, _ error) {
 	id, rec, err := root.ParseBroker(kv)
 	if err != nil {
-		return nil, err
+		return o, err
 	}
 	node := client.NewNode(id, rec.Host, rec.Port)
 	cluster, err := d.NewCluster([]string{node.Address}, private.ClientOffsets, false)
 	if err != nil {
-		return nil, err
+		return o, err
 	}
 	defer cluster.Close()
-	b, err := cluster.Connect(ctx, node)
+	tags, err := cluster.AskTagged(ctx, node, tag, []byte(group))
 	if err != nil {
-		return nil, err
+		return o, err
 	}
-	req := kmsg.NewPtrApiVersionsRequest()
-	req.ClientSoftwareName, req.ClientSoftwareVersion = "muster", "unknown"
-	req.UnknownTags.Set(tag, []byte(group))
-	res, err := req.RequestWith(ctx, b)
-	if err != nil {
-		return nil, err
-	}
-	value, told := Asked(&res.UnknownTags)
+	value, told := client.Field(tags, tag)
 	if !told {
-		return nil, errors.New("the daemon does not observe groups")
+		return o, errors.New("the daemon does not observe groups")
 	}
 	var list []entry
-	if err := json.Unmarshal([]byte(value), &list); err != nil {
-		return nil, err
+	if err := json.Unmarshal(value, &list); err != nil {
+		return o, err
 	}
-	found := map[string]*groups.Facts{}
+	if value, told := client.Field(tags, private.TagStatus); told {
+		if err := json.Unmarshal(value, &o.Status); err != nil {
+			return Observed{}, err
+		}
+	}
+	o.Groups = map[string]*groups.Facts{}
 	for _, e := range list {
-		found[string(e.Group)] = &groups.Facts{Group: string(e.Group), Progress: e.Progress, Troubles: e.Troubles}
+		o.Groups[string(e.Group)] = &groups.Facts{Group: string(e.Group), Progress: e.Progress, Troubles: e.Troubles, WaitsFor: e.WaitsFor}
 	}
-	return found, nil
+	return o, nil
 }

@@ -19,6 +19,8 @@ const (
 	TagPeek     = 10006 // OffsetFetch; see client.TagPeek
 	TagUsage    = 10011 // ApiVersions; see usage.Tag
 	TagObserved = 10012 // ApiVersions; see package watch
+	TagStatus   = 10013 // ApiVersions, in the response to TagObserved; see package watch
+	TagCheckup  = 10014 // ApiVersions; see package checkup
 	TagDetails  = 10021 // ListGroups and DescribeGroups; see client.TagDetails
 	TagHold     = 10022 // ListGroups, DescribeGroups and LeaveGroup; see client.TagHold
 	TagKafka    = 10031 // Metadata; see package behind

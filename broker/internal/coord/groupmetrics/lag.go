@@ -2,6 +2,7 @@ package groupmetrics
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"unicode/utf8"
 
@@ -45,15 +46,21 @@ func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
 	}
 	var list []lagSeries
 	for _, f := range latest.Groups {
-		stalled := map[string]int{}
-		for _, s := range f.Stalls {
-			stalled[s.Topic]++
-		}
+		byTopic := map[string]lagSeries{}
 		for _, t := range f.Topics {
 			if t.Lag != nil {
-				list = append(list, lagSeries{f.Group, t.Topic, *t.Lag, stalled[t.Topic]})
+				byTopic[t.Topic] = lagSeries{f.Group, t.Topic, *t.Lag, 0}
 			}
 		}
+		for _, stall := range f.Stalls {
+			s := byTopic[stall.Topic]
+			s.group, s.topic, s.stalled = f.Group, stall.Topic, s.stalled+1
+			if stall.NeverCommitted { // the topic's lag lacks it
+				s.lag += stall.Lag
+			}
+			byTopic[stall.Topic] = s
+		}
+		list = slices.AppendSeq(list, maps.Values(byTopic))
 	}
 	for _, s := range limitSeries(list) {
 		to <- prometheus.MustNewConstMetric(c.lag, prometheus.GaugeValue, float64(s.lag), s.group, s.topic)

@@ -1,0 +1,205 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/muster-io/muster/inspect"
+	"github.com/muster-io/muster/internal/group/advice"
+	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry/etcd"
+)
+
+// shownStatusTroubles is how many troubles muster status prints without -o wide.
+const shownStatusTroubles = 20
+
+// unobserved is what the tools say if no daemon tells them what it has observed.
+const unobserved = "trends, stalls and troubles of groups are unknown, because no daemon observes them"
+
+func statusCommand() *cli.Command {
+	return &cli.Command{
+		Name:  "status",
+		Usage: "say whether all is well: daemons, etcd and groups; the exit status is 1 if not",
+		Description: `The first line names the gravest trouble. The findings of muster registry doctor follow,
+unless a trouble has told them. With a name, this is muster groups describe.`,
+		Flags:  doctorCommand().Flags,
+		Action: showStatus,
+	}
+}
+
+// clusterReport is the doctor's report with the status. Healthy covers both.
+type clusterReport struct {
+	*inspect.Report
+	groups.Status
+}
+
+func showStatus(c *cli.Context) error {
+	only, err := doctorUse(c)
+	if err != nil {
+		return err
+	}
+	opened := false
+	err = withClient(c, func(ctx context.Context, cl *client) error {
+		opened = true
+		return cl.showStatus(ctx, c, only)
+	})
+	if opened || !errors.Is(err, etcd.ErrNoQuorum) {
+		return err
+	}
+	r := clusterReport{&inspect.Report{Findings: []inspect.Finding{}}, groups.NoQuorum(time.Now())}
+	return errors.Join(show(c, r, func(w io.Writer) {
+		say(w, "%s %s: %s", r.Troubles[0].Subject, r.Troubles[0].What, r.Troubles[0].Why)
+	}), err)
+}
+
+func (cl *client) showStatus(ctx context.Context, c *cli.Context, only []inspect.Code) error {
+	status, err := cl.askStatus(ctx)
+	if err != nil {
+		return err
+	}
+	// The doctor may take a while, and an operator should not wait for it.
+	early := len(status.Troubles) > 0 && !wantsData(c)
+	if early {
+		if err := show(c, nil, func(w io.Writer) { cl.printTroubles(w, c, status) }); err != nil {
+			return err
+		}
+	}
+	waited := false
+	report, failed, err := cl.examine(ctx, c, only, status.Troubles, func(n int, wait time.Duration) {
+		waited = true
+		noticeSecondLook(c, n, wait)
+	})
+	if err == nil && waited && !early {
+		status, err = cl.askStatus(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	verdict := remaining(report)
+	if n := len(status.Troubles); n > 0 {
+		report.Healthy, verdict = false, errors.New(safetext.Count(n, "trouble"))
+	}
+	err = show(c, clusterReport{report, status}, func(w io.Writer) {
+		if !early {
+			cl.printTroubles(w, c, status)
+		}
+		printStatus(w, status, report, c.Bool("fix"))
+	})
+	return errors.Join(err, oneLine(failed), verdict)
+}
+
+// askStatus returns the status of the oldest daemon that observes, or else what one look tells.
+func (cl *client) askStatus(ctx context.Context) (groups.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*callLimit)
+	defer cancel()
+	if s := watch.Ask(ctx, cl.store, cl.root, "").Status; s != nil {
+		return *s, nil
+	}
+	s, err := groups.LookAtDaemons(ctx, cl.store, cl.root)
+	s.Groups, s.Unknown = nil, []string{unobserved}
+	return s, err
+}
+
+// commands returns the commands that reach the registry as this one does.
+func (cl *client) commands(c *cli.Context) advice.Commands {
+	return advice.New(strings.Split(c.String("etcd-endpoints"), ","), cl.root)
+}
+
+func (cl *client) printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
+	now := time.Now()
+	for i, t := range s.Troubles {
+		if i == shownStatusTroubles && c.String("output") != outputWide {
+			say(w, "and %s; -o wide shows all", safetext.Count(len(s.Troubles)-i, "more trouble"))
+			break
+		}
+		if s.Groups == nil { // nobody has seen it begin
+			say(w, "%s %s: %s", t.Subject, t.What, t.Why)
+		} else {
+			say(w, "%s %s, since %s (%s): %s", t.Subject, t.What, t.Since.Local().Format(time.TimeOnly), age(&t.Since, now), t.Why)
+		}
+		if command := cl.commands(c).For(t); command != "" {
+			say(w, "  see: %s", command)
+		}
+	}
+}
+
+// printStatus prints what follows the troubles: further findings, the verdict, and what is unknown.
+func printStatus(w io.Writer, s groups.Status, r *inspect.Report, fixed bool) {
+	rest := *r
+	rest.Findings = slices.DeleteFunc(slices.Clone(r.Findings), func(f inspect.Finding) bool {
+		return !f.Repaired && slices.ContainsFunc(s.Troubles, f.IsToldBy)
+	})
+	word := "healthy"
+	if !r.Healthy {
+		word = "not healthy"
+	}
+	summary := fmt.Sprintf("%s: %s; %s; %s", word, daemonsText(s.Daemons), groupsText(s), examinedText(&rest))
+	switch {
+	case r.Healthy:
+		say(w, "%s", summary)
+	case len(s.Troubles) == 0:
+		say(w, "%s", firstFinding(r))
+	}
+	if len(rest.Findings) > 0 || !r.Healthy {
+		fmt.Fprintln(w)
+	}
+	printFindings(w, &rest)
+	if !r.Healthy {
+		say(w, "%s", summary)
+	}
+	printRepairs(w, &rest, fixed)
+	for _, text := range s.Unknown {
+		say(w, "unknown: %s", text)
+	}
+}
+
+func firstFinding(r *inspect.Report) string {
+	for _, f := range r.Findings {
+		if f.Severity != inspect.Notice && !f.Repaired {
+			return fmt.Sprintf("%s: %s", f.Code, f.What)
+		}
+	}
+	return ""
+}
+
+func daemonsText(list []groups.Daemon) string {
+	up := 0
+	for _, d := range list {
+		if d.State == groups.DaemonUp {
+			up++
+		}
+	}
+	if up == len(list) {
+		return safetext.Count(up, "daemon") + " up"
+	}
+	return fmt.Sprintf("%d of %s up", up, safetext.Count(len(list), "daemon"))
+}
+
+func groupsText(s groups.Status) string {
+	if s.Groups == nil {
+		return "groups unknown"
+	}
+	text := safetext.Count(*s.Groups, "group")
+	needy, waiting := s.Counts()
+	if waiting > 0 {
+		text += fmt.Sprintf(", %d held up", waiting)
+	}
+	switch {
+	case needy > 1:
+		text += fmt.Sprintf(", %d need you", needy)
+	case needy == 1:
+		text += ", 1 needs you"
+	case waiting == 0 && *s.Groups > 0:
+		text += ", none needs you"
+	}
+	return text
+}

@@ -1,0 +1,52 @@
+package conformance
+
+import (
+	"testing"
+)
+
+// TestPageInAnOutage looks at the page of a survivor while one of three daemons is dead, and then two.
+func TestPageInAnOutage(t *testing.T) {
+	soakOnly(t, "TestSituationsOfACluster has the same facts without a browser")
+	t.Parallel()
+	need(t, "chromium")
+	b := newSandbox(t)
+	c := newThree(b)
+	p := &pageRun{cluster: c.cluster, http: "127.0.0.1:" + freePorts(b, 1)[0], browser: newBrowser(b)}
+	first := c.nodes[0]
+	first.daemon = c.start("daemon-1", nil, nil, first.serverArgs(append(c.flags, "--http", p.http)...)...)
+	for _, n := range c.nodes[1:] {
+		c.launch(n)
+	}
+	for _, n := range c.nodes {
+		c.ready(n.daemon)
+	}
+	p.fill("orders", 6, 6000)
+	for _, group := range []string{"audit", "billing", "mail", "search", "shop", "stock"} {
+		p.start(group, nil, nil, p.consumeArgs(group, group+"_vm-1798282577123-9f3a1b2c", "orders")...)
+	}
+	w := p.browser
+	w.open("http://" + p.http + "/")
+	w.shows("#summary", `^6 groups, none needs you$`)
+	w.shows("#groups tr", `^shop stable 1 6 of 6 0 caught up .* shop_vm-1…3-9f3a1b2c joined$`)
+
+	c.nodes[1].daemon.kill()
+	w.shows("#summary", `^Daemon 2 is down$`)
+	w.shows("#causes li", `\ADaemon 2 is down since \d\d:\d\d:\d\d .* 2 partitions wait; it holds up 6 groups: .* muster brokers describe 2 .*\z`)
+	w.shows("#census", `^6 groups, 6 held up$`)
+	w.shows("#groups tr", `^shop held up 1 6 of 6 ≥ 0 `)
+	p.review("dead-daemon")
+	w.click("#to-cluster")
+	w.shows("#daemons tr", `^daemon 2 down `+c.nodes[1].kafka)
+	p.review("dead-daemon-cluster")
+	w.click("#to-groups")
+	w.shows("#groups tr", `^shop held up `)
+
+	c.nodes[2].daemon.kill()
+	w.shows("#summary", `^etcd has no quorum$`)
+	w.shows("#causes li", `\Aetcd has no quorum since .* no answer from daemon 2, daemon 3; .*\z`)
+	p.review("no-quorum")
+
+	c.launch(c.nodes[1])
+	c.restart(c.nodes[2])
+	w.shows("#summary", `^6 groups, none needs you$`)
+}

@@ -1,0 +1,117 @@
+# Alert rules for Muster's daemons, which Prometheus must scrape under the job name "muster".
+#
+# Every daemon reports the same troubles, so the first group takes the maximum over the daemons:
+# a cause alerts once. With several clusters in one Prometheus, give each a target label "cluster".
+groups:
+  - name: muster-troubles
+    rules:
+      # A daemon that is merely cut off from the others also finds no quorum, and is then down to them.
+      - alert: MusterNoQuorum
+        expr: min by (cluster) (muster_troubles{kind="no_quorum"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: etcd has no quorum, or does not answer
+          action: Start the daemons that are down.
+      - alert: MusterDaemonDown
+        expr: max by (cluster, broker) (muster_cluster_trouble{kind=~"daemon_down|daemon_silent"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: daemon {{ $labels.broker }} is down, or does not answer
+          action: muster status
+      - alert: MusterClusterTrouble
+        expr: max by (cluster, kind, broker) (muster_cluster_trouble{kind!~"no_quorum|daemon_down|daemon_silent"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ if $labels.broker }}daemon {{ $labels.broker }}{{ else }}the cluster{{ end }} has the trouble {{ $labels.kind }}'
+          action: muster status
+      - alert: MusterGroupNeedsYou
+        expr: max by (cluster, group, kind) (muster_group_trouble) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: group {{ $labels.group }} has the trouble {{ $labels.kind }}
+          action: muster status
+      - alert: MusterGroupsUnobserved
+        expr: min by (cluster) (muster_groups_unobserved) > 0 unless on (cluster) muster_troubles{kind="no_quorum"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: no daemon observes all groups, so troubles may be missed
+          action: muster status
+      # No daemon is left to report the others.
+      - alert: MusterAway
+        expr: max by (cluster) (up{job="muster"}) == 0 or absent(up{job="muster"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus reaches no daemon
+          action: Start the daemons, or correct the scrape configuration.
+
+  - name: muster-daemons
+    rules:
+      # The rules above tell a daemon that is down, and the troubles that make others unready.
+      - alert: MusterNotReady
+        expr: (muster_ready == 0 or up{job="muster"} == 0) and on (cluster) up{job="muster"} == 1 unless on (cluster) muster_cluster_trouble
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} is not ready, or cannot be scraped'
+          action: Read its /readyz?verbose.
+      - alert: MusterSessionLost
+        expr: increase(muster_sessions_lost_total[10m]) > 0 unless on (cluster) max_over_time(muster_troubles{kind="no_quorum"}[15m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has lost its session with etcd'
+      - alert: MusterPanic
+        expr: increase(muster_panics_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has survived a panic; its log has the stack'
+      - alert: MusterJoinsRefused
+        expr: increase(muster_group_joins_refused_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has refused a join with {{ $labels.error }}; its log names the group'
+      - alert: MusterGroupMemory
+        expr: muster_group_memory_bytes > 0.4 * muster_group_memory_limit_bytes
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} will soon refuse new groups'
+      - alert: MusterZooKeeperClientsRefused
+        expr: increase(muster_zookeeper_connections_refused_total{reason!="unavailable"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} refuses ZooKeeper clients'
+      - alert: MusterKafkaTopicGone
+        expr: max by (cluster) (muster_kafka_topics_gone) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: a topic has vanished from Kafka
+          action: muster registry doctor
+      - alert: MusterAppendsUndone
+        expr: increase(muster_log_appends_undone_total[10m]) > 0 unless on (instance) max_over_time(muster_disk_full[15m]) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: the disk of {{ $labels.instance }} has refused a write
+      - alert: MusterDiskFilling
+        expr: muster_disk_usable_bytes > 0 and predict_linear(muster_disk_usable_bytes[1h], 4 * 3600) < 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: the disk of {{ $labels.instance }} will be full within 4 hours
+      # An etcd that does not tell its quota has the default of 2 GiB. A negative quota is none.
+      - alert: MusterEtcdFilling
+        expr: max by (cluster) (muster_registry_size_bytes / (muster_registry_quota_bytes > 0 or (muster_registry_quota_bytes == 0) + 2 * 1024^3)) > 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: etcd has used more than 80% of its quota
+          action: muster registry compact
+      - alert: MusterOpenFiles
+        expr: process_open_fds{job="muster"} > 0.8 * process_max_fds
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has used more than 80% of its open files'

@@ -1,0 +1,210 @@
+// Package daemons tells which daemons a cluster should have, and what waits for one that is down.
+//
+// A daemon's registration ends with its session. So that it is missed, each daemon also enrolls
+// in a key without a lease, which stays until an operator removes it with Forget.
+package daemons
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
+)
+
+// Prefix returns the prefix of the keys in which daemons enroll.
+func Prefix(root registry.Root) string { return root.Key("/cluster/daemons/") }
+
+func key(root registry.Root, id int32) string { return Prefix(root) + strconv.Itoa(int(id)) }
+
+// An Enrollment has the address that a daemon advertised at its last start.
+type Enrollment struct {
+	Version int32  `json:"version"`
+	Host    string `json:"host"`
+	Port    int32  `json:"port"`
+}
+
+// Enroll records that the daemon belongs to the cluster.
+func Enroll(ctx context.Context, st registry.Store, root registry.Root, id int32, host string, port int32) error {
+	value, err := registry.Encode(Enrollment{1, host, port})
+	if err == nil {
+		_, err = st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Put(key(root, id), value, 0)}})
+	}
+	if err != nil {
+		return fmt.Errorf("enroll broker %d: %w", id, err)
+	}
+	return nil
+}
+
+// Prefixes returns the prefixes of the keys that Parse needs.
+func Prefixes(root registry.Root) []string {
+	return []string{root.Brokers(), root.Topics(), Prefix(root)}
+}
+
+// Needs reports whether Parse uses a key. It uses few of those below the topics.
+func Needs(root registry.Root, key string) bool {
+	at := root.Locate(key)
+	return at.Kind == registry.KindBroker || at.Kind == registry.KindTopic || at.Kind == registry.KindState && at.Topic == private.OffsetsTopic ||
+		strings.HasPrefix(key, Prefix(root))
+}
+
+// A Map has the daemons of a cluster and their partitions. It is immutable.
+type Map struct {
+	Registered map[int32]registry.BrokerRecord
+	// Expected has the daemons that are registered, have enrolled, or store partitions.
+	Expected map[int32]Daemon
+	Topics   *keys.Topics
+
+	coordinators []int32 // the leader of each partition of the offsets topic that has groups
+}
+
+// A Daemon is one that the cluster should have.
+type Daemon struct {
+	Enrollment     // zero if the address is unknown
+	Partitions int // on its disk
+	Down       bool
+
+	topics map[string]bool // of those partitions
+}
+
+// Read lists the keys and parses them.
+func Read(ctx context.Context, st registry.Store, root registry.Root) (*Map, error) {
+	var all []registry.KV
+	var revision int64
+	for _, prefix := range Prefixes(root) {
+		kvs, at, err := registry.List(ctx, st, prefix, revision)
+		if err != nil && (prefix != Prefix(root) || !errors.Is(err, registry.ErrPermission)) { // a role may cover only /brokers/
+			return nil, fmt.Errorf("list the daemons: %w", err)
+		}
+		all, revision = append(all, kvs...), cmp.Or(revision, at)
+	}
+	return Parse(root, all, nil), nil
+}
+
+// Parse returns the Map of the keys, and skips those that it cannot read. It reuses the
+// topics of old, which may be nil.
+func Parse(root registry.Root, kvs []registry.KV, old *keys.Topics) *Map {
+	m := &Map{Registered: map[int32]registry.BrokerRecord{}, Expected: map[int32]Daemon{}, Topics: keys.IndexTopics(root, kvs, old)}
+	alive, states := map[int32]bool{}, map[int32]registry.PartitionState{}
+	var withGroups int32
+	for _, kv := range kvs {
+		switch at := root.Locate(kv.Key); {
+		case at.Problem != nil:
+		case at.Kind == registry.KindBroker:
+			alive[at.Broker] = true
+			if _, rec, err := root.ParseBroker(kv); err == nil {
+				m.Registered[at.Broker] = rec
+			}
+		case at.Kind == registry.KindState && at.Topic == private.OffsetsTopic:
+			if _, _, state, _, err := root.ParsePartitionState(kv); err == nil {
+				states[at.Partition.Number] = state
+			}
+		case at.Kind == registry.KindTopic && at.Topic == private.OffsetsTopic:
+			_, rec, _, _ := root.ParseTopic(kv)
+			withGroups = min(rec.GroupPartitions(), int32(len(rec.Partitions)))
+		default:
+			m.addEnrollment(root, kv)
+		}
+	}
+	m.addPartitions(states, withGroups)
+	for id, rec := range m.Registered {
+		d := m.Expected[id]
+		d.Enrollment = Enrollment{1, rec.Host, rec.Port}
+		m.Expected[id] = d
+	}
+	for id, d := range m.Expected {
+		d.Down = !alive[id]
+		m.Expected[id] = d
+	}
+	return m
+}
+
+func (m *Map) addEnrollment(root registry.Root, kv registry.KV) {
+	id, err := strconv.ParseInt(strings.TrimPrefix(kv.Key, Prefix(root)), 10, 32)
+	if err != nil || kv.Key != key(root, int32(id)) {
+		return
+	}
+	var d Daemon
+	_ = json.Unmarshal(kv.Value, &d.Enrollment) // the key alone says that the daemon is expected
+	m.Expected[int32(id)] = d
+}
+
+// addPartitions counts the partitions on each disk. Those of the offsets topic may have moved, or be in etcd.
+func (m *Map) addPartitions(states map[int32]registry.PartitionState, withGroups int32) {
+	m.coordinators = make([]int32, withGroups)
+	for topic, homes := range m.Topics.Logs {
+		if m.Topics.InKafka(topic) {
+			continue
+		}
+		for number, leader := range homes {
+			state, known := states[number]
+			ofOffsets := topic == private.OffsetsTopic
+			if ofOffsets && known {
+				leader = state.Leader
+			}
+			if ofOffsets && number >= 0 && number < withGroups {
+				m.coordinators[number] = leader
+			}
+			if leader >= 0 && !(ofOffsets && state.InEtcd()) {
+				m.addPartition(leader, topic)
+			}
+		}
+	}
+}
+
+func (m *Map) addPartition(id int32, topic string) {
+	d := m.Expected[id]
+	if d.topics == nil {
+		d.topics = map[string]bool{}
+	}
+	d.topics[topic] = true
+	d.Partitions++
+	m.Expected[id] = d
+}
+
+// Coordinator returns the daemon that leads a group's partition of the offsets topic, or -1.
+func (m *Map) Coordinator(group string) int32 {
+	if len(m.coordinators) == 0 {
+		return -1
+	}
+	return m.coordinators[offsets.PartitionOf(group, int32(len(m.coordinators)))]
+}
+
+// ErrUnknown says that no daemon has the id.
+var ErrUnknown = errors.New("the cluster has no such broker")
+
+// Forget removes the enrollment of a daemon that is down and stores no partitions.
+func Forget(ctx context.Context, st registry.Store, root registry.Root, id int32) error {
+	m, err := Read(ctx, st, root)
+	if err != nil {
+		return err
+	}
+	running := fmt.Errorf("broker %d is running: stop it first", id)
+	switch d, known := m.Expected[id]; {
+	case !known:
+		return fmt.Errorf("%w: %d", ErrUnknown, id)
+	case !d.Down:
+		return running
+	case d.Partitions > 0:
+		return fmt.Errorf("broker %d stores %s, which no other daemon has: delete their topics first (%s), or start a daemon with that id",
+			id, safetext.Count(d.Partitions, "partition"), safetext.List(slices.Sorted(maps.Keys(d.topics)), 10))
+	}
+	res, err := st.Txn(ctx, registry.Txn{If: []registry.Cond{registry.Absent(root.Broker(id))}, Then: []registry.Op{registry.Delete(key(root, id))}})
+	if err != nil {
+		return fmt.Errorf("forget broker %d: %w", id, err)
+	}
+	if !res.Succeeded {
+		return running
+	}
+	return nil
+}

@@ -1,0 +1,88 @@
+// Package advice writes the commands that the tools and the page offer for a trouble.
+package advice
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+)
+
+// DefaultEndpoint is that of the command line.
+const DefaultEndpoint = "http://127.0.0.1:2379"
+
+// Commands writes commands that a shell reads as they are meant.
+type Commands struct {
+	flags string // that lead to this registry, each after a space
+}
+
+// New returns Commands with the flags that lead to a registry.
+func New(endpoints []string, root registry.Root) Commands {
+	var c Commands
+	var public []string
+	for _, e := range endpoints {
+		if u, err := url.Parse(e); err == nil && u.User != nil {
+			u.User = nil
+			e = u.String()
+		}
+		public = append(public, e[strings.LastIndexByte(e, '@')+1:]) // without a scheme, Parse finds no user
+	}
+	if len(public) > 0 && !slices.Contains(public, DefaultEndpoint) {
+		c.flags += " --etcd-endpoints " + safetext.ShellWord(strings.Join(public, ","))
+	}
+	if root.String() != "/" {
+		c.flags += " --registry-root " + safetext.ShellWord(root.String())
+	}
+	return c
+}
+
+// Plain returns a command without an argument.
+func (c Commands) Plain(words string) string { return "muster " + words + c.flags }
+
+// On returns a command with one argument, or "" if no shell can pass that argument.
+func (c Commands) On(words, argument string) string {
+	switch {
+	case strings.ContainsRune(argument, 0):
+		return ""
+	case strings.HasPrefix(argument, "-"), slices.Contains([]string{"help", "status", "advance", "rollback"}, argument):
+		// The command line would take it for a flag or a subcommand.
+		return c.Plain(words) + " -- " + safetext.ShellWord(argument)
+	}
+	return "muster " + words + " " + safetext.ShellWord(argument) + c.flags
+}
+
+// For returns the command that tells most about a trouble, or "" if there is none.
+func (c Commands) For(r groups.Report) string {
+	switch {
+	case r.Kind == groups.TroubleNoQuorum: // every command needs etcd
+		return ""
+	case r.Stall != nil:
+		return c.Record(*r.Stall)
+	case r.Kind == groups.TroubleEtcdAlarm, r.Kind == groups.TroubleKafka, r.Kind == groups.TroubleLogsFailed, r.Kind == groups.TroubleDisk:
+		return c.Plain("registry doctor")
+	case r.Broker != nil:
+		return c.On("brokers describe", fmt.Sprint(*r.Broker))
+	case r.Group == nil, r.Kind == groups.TroubleUnknown:
+		return c.Plain("brokers list")
+	}
+	switch r.Kind {
+	case groups.TroubleMissingTopic:
+		return c.Plain("topics list")
+	case groups.TroublePastEnd:
+		return c.On("offsets show", *r.Group)
+	case groups.TroubleNoMembers, groups.TroubleRebalancing:
+		return c.On("groups history", *r.Group)
+	case groups.TroubleShared, groups.TroubleRefused, groups.TroubleOwnerless, groups.TroubleMoving:
+		return c.On("groups verify", *r.Group)
+	}
+	return c.On("groups describe", *r.Group)
+}
+
+// Record returns the command that prints the record at which a partition has stalled.
+func (c Commands) Record(s groups.Stall) string {
+	return c.Plain(fmt.Sprintf("consume --topic %s --partition %d --offset %d -c 1", safetext.ShellWord(s.Topic), s.Partition, s.Offset))
+}

@@ -1,0 +1,53 @@
+// Package checkup lets one daemon ask another what is wrong with it.
+//
+// The question is an empty tagged field of an ApiVersions request. The answer is a [Report] in
+// JSON, in the same field of the response. Older daemons ignore the field.
+package checkup
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
+)
+
+// A Report is what a daemon knows to be wrong. Each text is empty if nothing is.
+type Report struct {
+	NoLeader bool   `json:"no_leader,omitempty"` // its member of etcd has no leader
+	Alarm    string `json:"alarm,omitempty"`     // why etcd takes no writes
+	Kafka    string `json:"kafka,omitempty"`     // why the Kafka behind it does not answer
+	Disk     string `json:"disk,omitempty"`      // why its disk takes no records
+	Logs     string `json:"logs,omitempty"`      // which of its logs have failed, and why
+}
+
+// Asked reports whether the tags of a request have the question.
+func Asked(tags *kmsg.Tags) bool {
+	_, asked := client.Field(tags, private.TagCheckup)
+	return asked
+}
+
+// Tell puts the answer into the tags of a response.
+func Tell(r Report, tags *kmsg.Tags) {
+	value, _ := json.Marshal(r) // it has only text and a bool
+	tags.Set(private.TagCheckup, value)
+}
+
+// Ask returns a daemon's report, which is empty if the daemon is too old to give one.
+func Ask(ctx context.Context, c *client.Cluster, node client.Node) (r Report, _ error) {
+	answers, err := c.AskTagged(ctx, node, private.TagCheckup, nil)
+	if err != nil {
+		return r, err
+	}
+	value, told := client.Field(answers, private.TagCheckup)
+	if !told {
+		return r, nil
+	}
+	if err := json.Unmarshal(value, &r); err != nil {
+		return r, fmt.Errorf("read the report of %s: %w", node, err)
+	}
+	return r, nil
+}

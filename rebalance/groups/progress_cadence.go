@@ -1,0 +1,72 @@
+package groups
+
+import "time"
+
+const (
+	// assumedInterval is how seldom a member may commit until it has shown a shorter interval.
+	// Consumers of Kafka 0.8 commit once a minute.
+	assumedInterval = time.Minute
+	// longestPatience is how long a commit may take at that interval.
+	longestPatience = assumedInterval * 3 / 2
+)
+
+// cadence knows how often each member commits, since the group's last move or reset. A member
+// also commits when it gives up partitions, so earlier commits prove nothing.
+type cadence struct {
+	move    int64     // the revision of the last move
+	resetAt time.Time // of the last reset
+	// explained is the last time of a member or a reset, either of which may have changed offsets.
+	explained time.Time
+	commits   map[string][3]time.Time // the latest first, by member; "" for clients without membership
+}
+
+func (c *cadence) follow(now time.Time, f *Facts) {
+	var move GroupMove
+	if f.LastMove != nil {
+		move = *f.LastMove
+	}
+	if resetAt := f.Description.resetAt; move.Revision != c.move || !resetAt.Equal(c.resetAt) {
+		c.move, c.resetAt, c.commits = move.Revision, resetAt, nil
+	}
+	if f.Members > 0 {
+		c.explained = now
+		delete(c.commits, "")
+	}
+	for _, at := range []time.Time{move.Time, c.resetAt} {
+		if at.After(c.explained) {
+			c.explained = at
+		}
+	}
+}
+
+func (c *cadence) commit(now time.Time, member string) {
+	if c.commits == nil {
+		c.commits = map[string][3]time.Time{}
+	}
+	if last := c.commits[member]; !last[0].Equal(now) {
+		c.commits[member] = [3]time.Time{now, last[0], last[1]}
+	}
+}
+
+// patience returns how long the member's next commit may take. It needs two intervals of a
+// member, whose first commit may be that of a rebalance.
+func (c *cadence) patience(member string) time.Duration {
+	last := c.commits[member]
+	interval := last[0].Sub(last[1])
+	switch {
+	case !last[2].IsZero():
+		interval = max(interval, last[1].Sub(last[2]))
+	case member != "" || last[1].IsZero():
+		interval = assumedInterval
+	}
+	return min(interval*3/2, longestPatience)
+}
+
+// hasJob reports whether clients without membership have committed twice.
+func (c *cadence) hasJob() bool { return !c.commits[""][1].IsZero() }
+
+// byJob reports whether the last commit came from a client without membership. A single commit
+// may instead be the last of a member, or a reset, whose times are only roughly known.
+func (c *cadence) byJob(lastCommit time.Time) bool {
+	return c.hasJob() || lastCommit.After(c.explained.Add(assumedInterval))
+}

@@ -1,0 +1,173 @@
+package groups
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/safetext"
+)
+
+// Status is the answer to "is all well?" that muster status, the page and the metrics share.
+type Status struct {
+	Daemons []Daemon `json:"daemons"` // by id
+	Groups  *int     `json:"groups"`  // how many there are; nil if they cannot be observed
+	// Troubles has those of the cluster first, and then those of the groups, the worst group
+	// first. A group that only waits for a trouble of the cluster is in that trouble's Affects.
+	Troubles []Report `json:"troubles"`
+	// Unknown has a sentence for each thing that cannot be observed.
+	Unknown []string `json:"unknown"`
+}
+
+// Daemon is one that is registered, or should be.
+type Daemon struct {
+	Broker     int32  `json:"broker"`
+	State      string `json:"state"`      // DaemonUp, DaemonSilent or DaemonDown
+	Partitions int    `json:"partitions"` // on its disk
+}
+
+// States of a Daemon.
+const (
+	DaemonUp     = "up"
+	DaemonSilent = "silent" // it is registered, and does not answer
+	DaemonDown   = "down"   // it is not registered
+)
+
+// Report is a Trouble with its subject, which the text What follows.
+type Report struct {
+	Subject string `json:"subject"` // "etcd", "Kafka", "daemon 2" or "group shop"
+	Trouble
+	Broker  *int32   `json:"broker"`  // nil unless the subject is a daemon
+	Group   *string  `json:"group"`   // nil unless the subject is a group
+	Affects []string `json:"affects"` // the groups that wait for the subject, by name
+	Stall   *Stall   `json:"stall"`   // the group's first; nil unless Kind is TroubleStalled
+}
+
+// Kinds of Trouble that the cluster can have, the gravest first.
+const (
+	TroubleNoQuorum     TroubleKind = "no_quorum"
+	TroubleEtcdAlarm    TroubleKind = "etcd_alarm"
+	TroubleDaemonDown   TroubleKind = "daemon_down"
+	TroubleDaemonSilent TroubleKind = "daemon_silent"
+	TroubleKafkaDown    TroubleKind = "kafka_down"
+	TroubleDisk         TroubleKind = "disk"
+	TroubleLogsFailed   TroubleKind = "logs_failed"
+)
+
+// ClusterTroubleKinds returns the kinds of Trouble that the cluster can have, the gravest first.
+func ClusterTroubleKinds() []TroubleKind {
+	return []TroubleKind{TroubleNoQuorum, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleKafkaDown, TroubleDisk, TroubleLogsFailed}
+}
+
+// GroupTroubleKinds returns the kinds of Trouble that a group can have, the gravest first.
+func GroupTroubleKinds() (kinds []TroubleKind) {
+	for _, s := range symptoms() {
+		kinds = append(kinds, s.kind)
+	}
+	return kinds
+}
+
+func (f *Facts) isOwn(t Trouble) bool { return t.Kind != TroubleUnknown || len(f.WaitsFor) == 0 }
+
+// Reports returns the group's own troubles, without one that says only that it waits for a
+// trouble of the cluster.
+func (f *Facts) Reports() (list []Report) {
+	for _, t := range f.Troubles {
+		if !f.isOwn(t) {
+			continue
+		}
+		r := Report{Subject: "group " + f.Group, Trouble: t, Group: &f.Group, Affects: []string{}}
+		if t.Kind == TroubleStalled && len(f.Stalls) > 0 {
+			r.Stall = &f.Stalls[0]
+		}
+		list = append(list, r)
+	}
+	return list
+}
+
+// Status returns the status of the cluster and its groups.
+func (o *Observation) Status() Status {
+	s := Status{Daemons: append([]Daemon{}, o.cluster.daemons...), Troubles: append([]Report{}, o.cluster.troubles...), Unknown: []string{}}
+	for i := range s.Troubles {
+		s.Troubles[i].addAffected(o.Groups)
+	}
+	noQuorum := len(s.Troubles) > 0 && s.Troubles[0].Kind == TroubleNoQuorum
+	switch {
+	case noQuorum:
+		s.Unknown = append(s.Unknown, "the groups cannot be observed until etcd answers")
+		return s
+	case o.Outdated() && o.Err != nil:
+		s.Unknown = append(s.Unknown, "the groups cannot be observed: "+o.Err.Error())
+		return s
+	case o.Outdated():
+		s.Unknown = append(s.Unknown, "the daemon has not read the groups yet")
+		return s
+	}
+	s.Groups = new(len(o.Groups) + o.Omitted)
+	var uncommitted, unproven []string
+	for _, f := range o.Groups {
+		s.Troubles = append(s.Troubles, f.Reports()...)
+		switch {
+		case len(f.Troubles) > 0:
+		case f.NeverCommitted > 0:
+			uncommitted = append(uncommitted, f.Group)
+		case f.Members > 0 && f.Trend == "" && f.Lag != nil && *f.Lag > 0 && !f.LagPartial:
+			unproven = append(unproven, f.Group)
+		}
+	}
+	if len(uncommitted) > 0 {
+		s.Unknown = append(s.Unknown, "the progress of "+groupNames(uncommitted)+" is unknown: some owned partitions have records, and were never committed")
+	}
+	if len(unproven) > 0 {
+		s.Unknown = append(s.Unknown, fmt.Sprintf("the daemon has yet to see %s commit; a stall takes up to %.0f s to show", groupNames(unproven), longestPatience.Seconds()))
+	}
+	if o.Omitted > 0 {
+		s.Unknown = append(s.Unknown, "the daemon's limits leave "+safetext.Count(o.Omitted, "group")+" unobserved")
+	}
+	return s
+}
+
+// Counts returns how many groups have troubles of their own, and how many are held up by the cluster's.
+func (s Status) Counts() (needy, waiting int) {
+	own, held := map[string]bool{}, map[string]bool{}
+	for _, t := range s.Troubles {
+		if t.Group != nil {
+			own[*t.Group] = true
+		}
+		for _, group := range t.Affects {
+			held[group] = true
+		}
+	}
+	return len(own), len(held)
+}
+
+// addAffected adds the groups that wait for the subject of a trouble.
+func (r *Report) addAffected(list []*Facts) {
+	r.Affects = []string{}
+	if r.Kind == TroubleDisk { // consumers can still read
+		return
+	}
+	for _, f := range list {
+		if slices.Contains(f.WaitsFor, r.Subject) {
+			r.Affects = append(r.Affects, f.Group)
+		}
+	}
+	slices.Sort(r.Affects)
+	if len(r.Affects) > 0 {
+		r.Why += "; it holds up " + safetext.Count(len(r.Affects), "group") + ": " + kafkagroup.Names(r.Affects)
+	}
+}
+
+func groupNames(names []string) string {
+	if len(names) == 1 {
+		return "group " + names[0]
+	}
+	return "the groups " + kafkagroup.Names(slices.Sorted(slices.Values(names)))
+}
+
+// NoQuorum returns the Status of a cluster whose etcd answers without a quorum.
+func NoQuorum(now time.Time) Status {
+	o := Observation{cluster: clusterStatus{troubles: []Report{noQuorum(now, true, nil)}}}
+	return o.Status()
+}

@@ -1,0 +1,251 @@
+package groups
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/muster-io/muster/internal/daemons"
+	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/kafka/checkup"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+const (
+	// silentAfter is how long a registered daemon must fail to answer. A dead one has lost its
+	// registration by then, unless its session is longer than the default.
+	silentAfter = 10 * time.Second
+	// kafkaDownAfter lets all daemons notice, so that Kafka's outage is not reported as that of one.
+	kafkaDownAfter = 5 * time.Second
+
+	subjectEtcd  = "etcd"
+	subjectKafka = "Kafka"
+)
+
+func subjectOf(broker int32) string { return fmt.Sprint("daemon ", broker) }
+
+// health knows the state of the daemons. It is a state machine: the registry's map and the
+// daemons' answers go in.
+type health struct {
+	daemons *daemons.Map // nil until it has been read
+	answers map[int32]checked
+	since   map[troubleKey]time.Time
+}
+
+// checked is the answer of one registration to a checkup.
+type checked struct {
+	checkup.Report
+	err        error
+	registered string // the timestamp of the broker record
+}
+
+type troubleKey struct {
+	kind    TroubleKind
+	subject string
+}
+
+// clusterStatus is the part of a Status that does not depend on the groups.
+type clusterStatus struct {
+	daemons  []Daemon
+	troubles []Report
+}
+
+// answer returns the latest answer of a daemon, unless it has registered again since.
+func (h *health) answer(id int32) (_ checked, known bool) {
+	rec, registered := h.daemons.Registered[id]
+	if a, asked := h.answers[id]; asked && registered && a.registered == rec.Timestamp {
+		return a, true
+	}
+	return checked{}, false
+}
+
+// outage is what groups may be waiting for, whether or not it has lasted long enough to be a Trouble.
+type outage struct {
+	away    []int32 // daemons that are down or silent, sorted
+	failing []int32 // daemons with failed logs, sorted
+	kafka   bool
+}
+
+func (h *health) outage() (o outage) {
+	if h.daemons == nil {
+		return o
+	}
+	for _, id := range slices.Sorted(maps.Keys(h.daemons.Expected)) {
+		a, _ := h.answer(id)
+		if h.daemons.Expected[id].Down || a.err != nil {
+			o.away = append(o.away, id)
+		} else if a.Logs != "" {
+			o.failing = append(o.failing, id)
+		}
+	}
+	o.kafka = h.kafkaTrouble() != ""
+	return o
+}
+
+// kafkaTrouble says why no daemon that answers reaches Kafka, or returns "".
+func (h *health) kafkaTrouble() (why string) {
+	for _, id := range slices.Sorted(maps.Keys(h.answers)) {
+		if a, known := h.answer(id); known && a.err == nil {
+			if a.Kafka == "" {
+				return ""
+			}
+			why = cmp.Or(why, a.Kafka)
+		}
+	}
+	return why
+}
+
+// holdsUp returns the subjects of the troubles that a group waits for.
+func (o outage) holdsUp(d *Description, coordinator int32) (subjects []string) {
+	kafka := o.kafka || d.kafkaTrouble != ""
+	if len(o.away)+len(o.failing) == 0 && !kafka {
+		return nil
+	}
+	found := map[string]bool{}
+	uncoordinated := d.coordinatorError() != nil || d.Kind == KindMixed && d.TopicError != nil
+	for i := range d.Partitions {
+		r := &d.Partitions[i]
+		uncoordinated = uncoordinated || r.OffsetUnknown
+		switch {
+		case r.Unsubscribed || r.NoLog:
+		case r.inKafka && r.endUnknown && kafka:
+			found[subjectKafka] = true
+		case r.inKafka:
+		case slices.Contains(o.away, r.Broker), r.endUnknown && slices.Contains(o.failing, r.Broker):
+			found[subjectOf(r.Broker)] = true
+		}
+	}
+	if uncoordinated && (slices.Contains(o.away, coordinator) || slices.Contains(o.failing, coordinator)) {
+		found[subjectOf(coordinator)] = true
+	}
+	return slices.Sorted(maps.Keys(found))
+}
+
+// A suspicion becomes a Trouble when it has lasted for grace.
+type suspicion struct {
+	Report
+	grace time.Duration
+}
+
+// status returns the state of the cluster. o says whether the registry answers.
+func (h *health) status(now time.Time, o *Observation) (s clusterStatus) {
+	if h.daemons == nil {
+		return s
+	}
+	since := map[troubleKey]time.Time{}
+	for _, sus := range h.suspicions(o) {
+		key := troubleKey{sus.Kind, sus.Subject}
+		// A daemon that is killed falls silent first.
+		since[key] = cmp.Or(h.since[key], sus.Since, now)
+		if silent := h.since[troubleKey{TroubleDaemonSilent, sus.Subject}]; sus.Kind == TroubleDaemonDown && !silent.IsZero() {
+			since[key] = silent
+		}
+		if sus.Since = since[key]; now.Sub(sus.Since) >= sus.grace {
+			s.troubles = append(s.troubles, sus.Report)
+		}
+	}
+	h.since = since
+	order := ClusterTroubleKinds()
+	slices.SortStableFunc(s.troubles, func(a, b Report) int { return slices.Index(order, a.Kind) - slices.Index(order, b.Kind) })
+	noQuorum := len(s.troubles) > 0 && s.troubles[0].Kind == TroubleNoQuorum
+	for _, id := range slices.Sorted(maps.Keys(h.daemons.Expected)) {
+		d := Daemon{id, DaemonUp, h.daemons.Expected[id].Partitions}
+		silent, isSilent := since[troubleKey{TroubleDaemonSilent, subjectOf(id)}]
+		if h.daemons.Expected[id].Down {
+			d.State = DaemonDown
+		} else if isSilent && (noQuorum || now.Sub(silent) >= silentAfter) {
+			d.State = DaemonSilent
+		}
+		s.daemons = append(s.daemons, d)
+	}
+	if noQuorum { // it names the daemons that are away
+		s.troubles = slices.DeleteFunc(s.troubles, func(r Report) bool { return r.Kind == TroubleDaemonDown || r.Kind == TroubleDaemonSilent })
+	}
+	return s
+}
+
+func (h *health) suspicions(o *Observation) (list []suspicion) {
+	kafka := cmp.Or(h.kafkaTrouble(), o.kafkaTrouble)
+	var alarm string
+	var noLeader bool
+	for _, id := range slices.Sorted(maps.Keys(h.daemons.Expected)) {
+		add := func(kind TroubleKind, grace time.Duration, what, why string) {
+			list = append(list, suspicion{Report{Subject: subjectOf(id), Trouble: Trouble{Kind: kind, What: what, Why: why}, Broker: &id}, grace})
+		}
+		d := h.daemons.Expected[id]
+		a, _ := h.answer(id)
+		alarm, noLeader = cmp.Or(alarm, a.Alarm), noLeader || a.NoLeader
+		switch {
+		case d.Down:
+			add(TroubleDaemonDown, 0, "is down", partitionsWait(d.Partitions))
+		case a.err != nil:
+			add(TroubleDaemonSilent, silentAfter, "does not answer", a.err.Error()+"; "+partitionsWait(d.Partitions))
+		}
+		if a.Kafka != "" && kafka == "" {
+			add(TroubleKafkaDown, kafkaDownAfter, "does not reach Kafka", a.Kafka)
+		}
+		if a.Disk != "" {
+			add(TroubleDisk, 0, "cannot store records", a.Disk)
+		}
+		if a.Logs != "" {
+			add(TroubleLogsFailed, 0, "has logs that have failed", a.Logs)
+		}
+	}
+	if o.Err != nil && o.Err != errTooMany && o.Err != errPanicked {
+		sus := suspicion{noQuorum(o.At, noLeader, h.outage().away), outdatedAfter}
+		if noLeader {
+			sus.grace = 0
+		}
+		list = append(list, sus)
+	}
+	if alarm != "" {
+		list = append(list, suspicion{Report{Subject: subjectEtcd, Trouble: Trouble{Kind: TroubleEtcdAlarm, What: "takes no writes", Why: alarm}}, 0})
+	}
+	if kafka != "" {
+		list = append(list, suspicion{Report{Subject: subjectKafka, Trouble: Trouble{Kind: TroubleKafkaDown, What: "answers no daemon", Why: kafka}}, kafkaDownAfter})
+	}
+	return list
+}
+
+func partitionsWait(n int) string {
+	switch n {
+	case 0:
+		return "it stores no partitions"
+	case 1:
+		return "1 partition waits"
+	}
+	return safetext.Count(n, "partition") + " wait"
+}
+
+// noQuorum returns the trouble of an etcd that has no leader, or does not answer at all.
+func noQuorum(since time.Time, noLeader bool, away []int32) Report {
+	r := Report{Subject: subjectEtcd, Affects: []string{}, Trouble: Trouble{TroubleNoQuorum, "has no quorum",
+		"most of its members are down or cut off, so Muster's consumers stop, and nobody can join a group or commit to etcd", since}}
+	if !noLeader {
+		r.What, r.Why = "does not answer", "Muster's consumers stop, and nobody can join a group or commit to etcd"
+	}
+	var names []string
+	for _, id := range away {
+		names = append(names, subjectOf(id))
+	}
+	if len(names) > 0 {
+		r.Why = "no answer from " + kafkagroup.Names(names) + "; " + r.Why
+	}
+	return r
+}
+
+// LookAtDaemons returns the Status that one look at the registry can tell, for a tool that no
+// daemon gives a better one. It has the daemons that are down, and no groups.
+func LookAtDaemons(ctx context.Context, st registry.Store, root registry.Root) (Status, error) {
+	m, err := daemons.Read(ctx, st, root)
+	if err != nil {
+		return Status{}, err
+	}
+	h, o := health{daemons: m}, Observation{At: time.Now()}
+	o.cluster = h.status(o.At, &o)
+	return o.Status(), nil
+}

@@ -1,0 +1,91 @@
+package groups_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/internal/kafka/checkup"
+	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/churn"
+	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
+	"github.com/muster-io/muster/registry/memory"
+)
+
+func TestStatusOfDaemons(t *testing.T) {
+	refused := errors.New("refused")
+	for _, c := range []struct {
+		name     string
+		reports  [3]checkup.Report
+		errs     [3]error
+		noQuorum bool
+		lasts    time.Duration
+		want     string
+	}{
+		{name: "all is well", lasts: time.Minute},
+		{name: "a moment of silence", errs: [3]error{1: refused}, lasts: 8 * time.Second},
+		{name: "silence", errs: [3]error{1: refused}, lasts: 15 * time.Second, want: "daemon 2 does not answer: refused; 1 partition waits; it holds up 1 group: g"},
+		{name: "a full disk", reports: [3]checkup.Report{1: {Disk: "full"}}, lasts: time.Minute, want: "daemon 2 cannot store records: full"},
+		{name: "a failed log", reports: [3]checkup.Report{2: {Logs: "u/0"}}, lasts: time.Minute, want: "daemon 3 has logs that have failed: u/0"},
+		{name: "an alarm", reports: [3]checkup.Report{{Alarm: "full"}, {Alarm: "full"}, {Alarm: "full"}}, lasts: time.Minute, want: "etcd takes no writes: full"},
+		{name: "one without Kafka", reports: [3]checkup.Report{{Kafka: "cut"}}, lasts: time.Minute, want: "daemon 1 does not reach Kafka: cut"},
+		{name: "all without Kafka", reports: [3]checkup.Report{{Kafka: "cut"}, {Kafka: "cut"}, {Kafka: "cut"}}, lasts: time.Minute, want: "Kafka answers no daemon: cut"},
+		{name: "an election", reports: [3]checkup.Report{{NoLeader: true}}, lasts: time.Minute},
+		{name: "a slow etcd", noQuorum: true, lasts: 6 * time.Second},
+		{name: "no etcd", noQuorum: true, lasts: time.Minute, want: "etcd does not answer: Muster's consumers stop"},
+		{name: "no quorum", noQuorum: true, reports: [3]checkup.Report{{NoLeader: true}}, errs: [3]error{nil, refused, refused}, lasts: 10 * time.Minute,
+			want: "etcd has no quorum: no answer from daemon 2, daemon 3; most"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				w, o := churn.New(0), groups.NewObserver()
+				for id := range int32(3) {
+					put(t, w.Store, root.Broker(id+1), brokerRecord)
+				}
+				put(t, w.Store, root.Topic("t"), `{"version":1,"partitions":{"0":[2]}}`)
+				s := &stage{t, w.Store, root.Group("g"), map[string]registry.LeaseID{}}
+				s.member("a", byRange, map[string]int32{"t": 1})
+				s.put(s.paths.Owners()+"t/2-0", "a-0", s.leases["a"])
+				var broken atomic.Bool
+				o.AskInstead(slowBrokers{w})
+				o.CheckWith(func(id int32) (checkup.Report, error) {
+					if broken.Load() {
+						return c.reports[id-1], c.errs[id-1]
+					}
+					return checkup.Report{}, nil
+				})
+				w.Store.SetHooks(memory.Hooks{Before: func(ctx context.Context, _ string) error {
+					if c.noQuorum && broken.Load() {
+						<-ctx.Done()
+					}
+					return ctx.Err()
+				}})
+				runObserver(t, o, groups.ObserverOptions{Store: w.Store, Root: root})
+				troubles := func() (list []string) {
+					for _, r := range o.Latest().Status().Troubles {
+						list = append(list, fmt.Sprintf("%s %s: %s", r.Subject, r.What, r.Why))
+					}
+					return list
+				}
+				time.Sleep(time.Minute)
+				broken.Store(true)
+				time.Sleep(c.lasts)
+				if got := troubles(); len(got) != min(len(c.want), 1) || !strings.HasPrefix(strings.Join(got, ""), c.want) {
+					t.Errorf("%q, want %q", got, c.want)
+				}
+				broken.Store(false)
+				time.Sleep(7 * time.Second)
+				for range 60 {
+					if time.Sleep(time.Second); len(troubles()) > 0 {
+						t.Fatalf("afterwards: %q", troubles())
+					}
+				}
+			})
+		})
+	}
+}
