@@ -274,7 +274,7 @@ func TestSettingsByRequest(t *testing.T) {
 		least    int
 	}{
 		{topics, "orders", nil, 30}, {brokers, "1", nil, 20}, {brokers, "", nil, 0}, {brokers, "2", kerr.InvalidRequest, 0},
-		{topics, "nosuch", kerr.UnknownTopicOrPartition, 0}, {topics, "a/b", kerr.InvalidTopicException, 0}, {kmsg.ConfigResourceTypeClientMetrics, "m", kerr.InvalidRequest, 0},
+		{topics, "nosuch", kerr.UnknownTopicOrPartition, 0}, {topics, "a/b", kerr.InvalidTopicException, 0}, {kmsg.ConfigResourceTypeUnknown, "m", kerr.InvalidRequest, 0},
 	} {
 		_, res := a.setting(want.kind, want.resource, "")
 		a.is(want.resource, res.ErrorCode, want.code, nil, "")
@@ -401,7 +401,7 @@ func TestWhatToolsAskFor(t *testing.T) {
 	for _, r := range answer[*kmsg.ListConfigResourcesResponse](a, resources).ConfigResources {
 		names = append(names, fmt.Sprint(r.Type, r.Name))
 	}
-	if got := strings.Join(names, " "); got != "2jobs 2orders 41" {
+	if got := strings.Join(names, " "); got != "2jobs 2orders 41 81" {
 		t.Errorf("resources: %s", got)
 	}
 	epochs := kmsg.NewPtrOffsetForLeaderEpochRequest()

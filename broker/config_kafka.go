@@ -18,6 +18,7 @@ func (c *Config) kafkaSettings(listen, advertise, logDir string) []api.Setting {
 	list := []api.Setting{
 		brokerSetting("advertised.listeners", kmsg.ConfigTypeList, "PLAINTEXT://"+advertise, "", "The address at which clients reach this daemon: --advertise."),
 		brokerSetting("default.replication.factor", kmsg.ConfigTypeInt, "1", "1", "Replicas of the partitions of a new topic."),
+		brokerSetting("delete.topic.enable", kmsg.ConfigTypeBoolean, "true", "true", "Topics can always be deleted."),
 		brokerSetting("listeners", kmsg.ConfigTypeList, "PLAINTEXT://"+listen, "", "Where clients connect: --listen."),
 		brokerSetting("log.dirs", kmsg.ConfigTypeString, logDir, "", "Where the logs are, in --data-dir."),
 	}

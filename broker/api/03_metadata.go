@@ -275,12 +275,11 @@ func failedTopic(version int16, in *kmsg.MetadataRequestTopic, code int16) kmsg.
 func (h *handlers) describeTopic(version int16, t *Topic, snap *Snapshot) kmsg.MetadataResponseTopic {
 	out := kmsg.NewMetadataResponseTopic()
 	out.Topic, out.TopicID, out.IsInternal = &t.Name, t.ID, t.Internal
-	partitions := t.Partitions
-	if t.InKafka && h.opts.Kafka.Topics != nil {
-		var err error
-		partitions, err = h.opts.Kafka.Topics.Leaders(*t)
+	led, err := h.withLeaders(*t)
+	if err != nil {
 		out.ErrorCode = h.code(err, "topic", t.Name, "request", "metadata")
 	}
+	partitions := led.Partitions
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(partitions))
 	for i := range partitions {
 		info, p := &partitions[i], &out.Partitions[i]

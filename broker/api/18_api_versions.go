@@ -24,7 +24,7 @@ import (
 //
 //	0-2  empty request
 //	3    flexible; name and version of the client's software, which must be proper
-//	     (else INVALID_REQUEST and an empty table, as Kafka); features: we have none
+//	     (else INVALID_REQUEST and an empty table, as Kafka); features: see UpdateFeatures
 //	4    features with a minimum of 0 may be listed
 //	5    the client may say which node of which cluster it means to have reached:
 //	     REBOOTSTRAP_REQUIRED if this is another, INVALID_REQUEST for one without the other
@@ -51,6 +51,7 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 		k.ApiKey, k.MinVersion, k.MaxVersion = v.Key, v.Min, v.Max
 		resp.ApiKeys = append(resp.ApiKeys, k)
 	}
+	h.addFeatures(resp)
 	if r.BeforeLogin {
 		return wire.Ready(resp)
 	}

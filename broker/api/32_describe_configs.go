@@ -18,8 +18,8 @@ import (
 // Each comes with where it is from: its own, else the broker's, else the default.
 // The broker's are set where it is started, so all are read-only, and there are none of
 // the cluster as a whole: the broker "" has an empty list. What another broker is set to
-// must be asked there. A group need not exist. Loggers and client metrics have no
-// settings: INVALID_REQUEST.
+// must be asked there. A group need not exist. A broker has one logger, and client metrics
+// have no settings.
 //
 // Versions:
 //
@@ -51,7 +51,7 @@ func (h *handlers) describeConfigs(_ context.Context, r *wire.Request) wire.Answ
 		for i := range req.Resources {
 			in := &req.Resources[i]
 			out := kmsg.DescribeConfigsResponseResource{ResourceType: in.ResourceType, ResourceName: in.ResourceName}
-			settings, err := h.settings(in, topics, groups)
+			settings, err := h.settings(ctx, in, topics, groups)
 			if denied[i] != nil {
 				settings, err = nil, denied[i]
 			}
@@ -100,7 +100,7 @@ func (h *handlers) readSettings(ctx context.Context, req *kmsg.DescribeConfigsRe
 }
 
 // settings are those of what a request names.
-func (h *handlers) settings(in *kmsg.DescribeConfigsRequestResource, topics, groups storedSettings) ([]Setting, error) {
+func (h *handlers) settings(ctx context.Context, in *kmsg.DescribeConfigsRequestResource, topics, groups storedSettings) ([]Setting, error) {
 	switch in.ResourceType {
 	case kmsg.ConfigResourceTypeTopic:
 		switch settings, there := topics.byName[in.ResourceName]; {
@@ -115,16 +115,22 @@ func (h *handlers) settings(in *kmsg.DescribeConfigsRequestResource, topics, gro
 		}
 	case kmsg.ConfigResourceTypeGroupConfig:
 		return groups.byName[in.ResourceName], cmp.Or(checkConfigGroup(in.ResourceName), groups.err)
-	case kmsg.ConfigResourceTypeBroker:
-		if in.ResourceName == "" {
+	case kmsg.ConfigResourceTypeClientMetrics:
+		return nil, nil
+	case kmsg.ConfigResourceTypeBroker, kmsg.ConfigResourceTypeBrokerLogger:
+		logger := in.ResourceType == kmsg.ConfigResourceTypeBrokerLogger
+		if in.ResourceName == "" && !logger {
 			return nil, nil
 		}
 		if self := strconv.Itoa(int(h.cluster.BrokerID())); in.ResourceName != self {
 			return nil, refuse(kerr.InvalidRequest, "this is broker %s: ask broker %q itself", self, in.ResourceName)
 		}
+		if logger {
+			return h.loggerSettings(ctx), nil
+		}
 		return h.opts.Admin.BrokerSettings(), nil
 	}
-	return nil, refuse(kerr.InvalidRequest, "only topics, groups and brokers have settings, not resource type %d", in.ResourceType)
+	return nil, refuse(kerr.InvalidRequest, "there is no resource of type %d", in.ResourceType)
 }
 
 func describeSetting(req *kmsg.DescribeConfigsRequest, s *Setting) kmsg.DescribeConfigsResponseResourceConfig {

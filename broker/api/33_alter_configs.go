@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -92,8 +93,8 @@ func (h *handlers) alter(ctx context.Context, may rights, list []alteration) []a
 			a.err = refuse(kerr.InvalidRequest, "the resource is named twice in the request")
 		case denied != nil:
 			a.err = denied
-		case a.kind == kmsg.ConfigResourceTypeBroker:
-			a.err = refuse(kerr.InvalidRequest, "a broker's settings cannot be changed while it runs")
+		case a.kind == kmsg.ConfigResourceTypeBroker, a.kind == kmsg.ConfigResourceTypeBrokerLogger, a.kind == kmsg.ConfigResourceTypeClientMetrics:
+			a.err = cmp.Or(h.alterFixed(wait, a), a.err)
 		case a.kind == kmsg.ConfigResourceTypeGroupConfig:
 			a.err = h.alterGroup(wait, a)
 		case a.kind != kmsg.ConfigResourceTypeTopic:

@@ -14,8 +14,8 @@ import (
 //
 // All changes of a resource are made or none. A setting that is not known, or that promises
 // what Muster does not do, is refused by name, INVALID_CONFIG, and so is an invalid value. A
-// resource or a setting that is named twice is INVALID_REQUEST. A broker's settings are those
-// that it is started with: INVALID_REQUEST.
+// resource or a setting that is named twice is INVALID_REQUEST. So is setting anything of a
+// broker, a logger or client metrics; deleting there succeeds.
 //
 // Versions:
 //

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-io/muster/internal/access"
 )
 
-// ListConfigResources (key 74): what there is that has settings: topics, brokers, and the
+// ListConfigResources (key 74): what there is that has settings: topics, brokers, their loggers, and the
 // groups that set something themselves.
 //
 // Versions:
@@ -55,9 +55,11 @@ func (h *handlers) listConfigResources(_ context.Context, r *wire.Request) wire.
 			add(kmsg.ConfigResourceTypeTopic, t.Name)
 		}
 	}
-	if wanted(kmsg.ConfigResourceTypeBroker) {
-		for _, b := range snap.Brokers {
-			add(kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(b.ID)))
+	for _, kind := range []kmsg.ConfigResourceType{kmsg.ConfigResourceTypeBroker, kmsg.ConfigResourceTypeBrokerLogger} {
+		if wanted(kind) {
+			for _, b := range snap.Brokers {
+				add(kind, strconv.Itoa(int(b.ID)))
+			}
 		}
 	}
 	if admin := h.opts.GroupAdmin; admin != nil && wanted(kmsg.ConfigResourceTypeGroupConfig) {

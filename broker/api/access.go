@@ -26,8 +26,10 @@ func (h *handlers) registerAccess(srv *wire.Server) {
 	srv.Register(int16(kmsg.CreateACLs), 0, aclsMax, h.createACLs)
 	srv.Register(int16(kmsg.DeleteACLs), 0, aclsMax, h.deleteACLs)
 	srv.Register(int16(kmsg.DescribeClientQuotas), 0, describeQuotasMax, h.describeQuotas)
+	srv.Register(int16(kmsg.AlterClientQuotas), 0, alterQuotasMax, h.alterQuotas)
 	srv.Register(int16(kmsg.DescribeUserSCRAMCredentials), 0, 0, h.describeCredentials)
 	srv.Register(int16(kmsg.AlterUserSCRAMCredentials), 0, 0, h.alterCredentials)
+	registerDelegationTokens(srv)
 }
 
 // openUsers checks the client's right on the cluster, and waits until the editor's table has what

@@ -147,6 +147,9 @@ func (h *handlers) registerAdmin(srv *wire.Server) {
 	h.registerDescribeLogDirs(srv)
 	h.registerIncrementalAlterConfigs(srv)
 	h.registerListConfigResources(srv)
+	h.registerReplicas(srv)
+	h.registerClusterMembers(srv)
+	srv.Register(int16(kmsg.UpdateFeatures), 0, updateFeaturesMax, h.updateFeatures)
 }
 
 // within bounds a change by the time that its client allows, but never by more than a

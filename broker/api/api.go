@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
@@ -91,6 +92,9 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 	h.registerAccess(srv)
 	if o.Admin != nil {
 		h.registerAdmin(srv)
+	}
+	if o.Quorum != nil {
+		srv.Register(int16(kmsg.DescribeQuorum), 0, describeQuorumMax, h.describeQuorum)
 	}
 	if o.Locators != (Locators{}) {
 		h.registerFindCoordinator(srv)

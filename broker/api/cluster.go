@@ -148,6 +148,8 @@ type Options struct {
 	Admin Admin
 	// GroupAdmin adds the settings of groups to Admin. Without it that type of resource is refused.
 	GroupAdmin GroupAdmin
+	// Quorum serves DescribeQuorum. Without it that is not served.
+	Quorum Quorum
 
 	// Kafka serves the topics that are InKafka. Its fields are nil without --kafka.
 	Kafka Kafka

@@ -89,6 +89,7 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 		OrderedMembers:   tableGroups{},
 		Admin:            closedAdmin{fakeAdmin{c}},
 		GroupAdmin:       closedAdmin{},
+		Quorum:           fakeQuorum{},
 		Usage:            usage.New(time.Now),
 	}
 	for i, v := 0, reflect.ValueOf(o); i < v.NumField(); i++ {

@@ -60,6 +60,14 @@ func (h *handlers) withSelf(snap *Snapshot) {
 	}
 }
 
+// withLeaders returns a topic with the leaders and replicas that clients are told.
+func (h *handlers) withLeaders(t Topic) (_ Topic, err error) {
+	if t.InKafka && h.opts.Kafka.Topics != nil {
+		t.Partitions, err = h.opts.Kafka.Topics.Leaders(t)
+	}
+	return t, err
+}
+
 // addKafkaReport adds the report on Kafka to a Metadata response, if the request asks for it.
 func (h *handlers) addKafkaReport(ctx context.Context, may rights, req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) error {
 	if h.opts.Kafka.Topics == nil || !behind.Asked(req) || may.needOverview() != nil {

@@ -20,17 +20,11 @@ var notServed = []struct {
 		24, 25, 26, 27, 28, // AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, WriteTxnMarkers, TxnOffsetCommit
 		65, 66, // DescribeTransactions, ListTransactions
 	}},
-	{"there is one directory for logs", []int16{34, 73}}, // AlterReplicaLogDirs, AssignReplicasToDirs
 	{"partitions have only one replica", []int16{
 		4, 5, 6, 7, // LeaderAndIsr, StopReplica, UpdateMetadata, ControlledShutdown: gone from Kafka 4
-		43, 45, 46, // ElectLeaders, AlterPartitionReassignments, ListPartitionReassignments
-	}},
-	{"there are no delegation tokens or quotas", []int16{
-		38, 39, 40, 41, // delegation tokens
-		49, // AlterClientQuotas
 	}},
 	{"the registry takes the place of KRaft's controllers", []int16{
-		52, 53, 54, 55, 56, 57, 58, 59, 62, 63, 64, 67, 70, 80, 81, 82, 94,
+		52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82, // no broker of Kafka serves them either
 	}},
 	{"telemetry of clients is not collected", []int16{71, 72}},
 }

@@ -52,9 +52,9 @@ func TestVersionsAgainstThoseOfKafka(t *testing.T) {
 func TestLogSaysWhyAKeyIsNotServed(t *testing.T) {
 	b := start(t, api.Options{})
 	c := b.dial(t)
-	c.send(kmsg.NewPtrAlterClientQuotasRequest())
+	c.send(kmsg.NewPtrPushTelemetryRequest())
 	c.closed()
 	waitFor(t, "the log", func() bool {
-		return containsAll(b.log.String(), "AlterClientQuotas", "there are no delegation tokens or quotas")
+		return containsAll(b.log.String(), "PushTelemetry", "telemetry of clients is not collected")
 	})
 }

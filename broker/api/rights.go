@@ -97,10 +97,10 @@ func (may rights) gets(op access.Operation, r access.Resource) bool {
 // Sees reports whether a topic is listed for the client.
 func (may rights) Sees(topic string) bool { return may.gets(access.Describe, access.Topic(topic)) }
 
-// operations returns the field "authorized operations". Without ACLs, only groups have it.
+// operations returns the field "authorized operations".
 func (may rights) operations(asked bool, r access.Resource) int32 {
 	switch {
-	case !asked || may.acls == nil && r.Type != access.TypeGroup:
+	case !asked:
 		return math.MinInt32
 	case r.Type == access.TypeCluster && !may.gets(access.Describe, r):
 		return 0

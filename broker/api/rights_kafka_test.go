@@ -204,14 +204,21 @@ func (d *rightsDuel) compare(what string, user twins, toKafka, toMuster kmsg.Req
 
 // knownRightsDifferences has the reason for each.
 var knownRightsDifferences = map[string]string{
-	"AlterConfigs BROKER: Kafka [], Muster [42]":                "a daemon's settings are fixed",
-	"IncrementalAlterConfigs BROKER: Kafka [], Muster [42]":     "a daemon's settings are fixed",
-	"Metadata creating: Kafka [3], Muster [5]":                  "both create the topic",
-	"Metadata creating: Kafka [3], Muster []":                   "both create the topic",
-	"OffsetFetch: Kafka [], Muster [3]":                         "version 1 answers for an unknown topic as Kafka 0.8 did",
-	"random AlterUserSCRAMCredentials: Kafka [33], Muster [92]": "a user is named twice, and the change is invalid too",
-	"random AlterUserSCRAMCredentials: Kafka [91], Muster [92]": "a user is named twice, and the change is invalid too",
-	"random AlterUserSCRAMCredentials: Kafka [93], Muster [92]": "a user is named twice, and the change is invalid too",
+	"AlterConfigs BROKER: Kafka [], Muster [42]":                     "a daemon's settings are fixed",
+	"IncrementalAlterConfigs BROKER: Kafka [], Muster [42]":          "a daemon's settings are fixed",
+	"AlterConfigs BROKER_LOGGER: Kafka [42], Muster [31]":            "Kafka has loggers only in the incremental request",
+	"IncrementalAlterConfigs BROKER_LOGGER: Kafka [40], Muster [42]": "Kafka has no such logger, and a daemon's is fixed",
+	"AlterConfigs CLIENT_METRICS: Kafka [], Muster [42]":             "there are no client metrics",
+	"IncrementalAlterConfigs CLIENT_METRICS: Kafka [], Muster [42]":  "there are no client metrics",
+	"ListPartitionReassignments: Kafka [31], Muster [31]":            "Kafka's refusal repeats the topics",
+	"AddRaftVoter: Kafka [42], Muster [35]":                          "the quorum is etcd",
+	"RemoveRaftVoter: Kafka [127], Muster [35]":                      "the quorum is etcd",
+	"Metadata creating: Kafka [3], Muster [5]":                       "both create the topic",
+	"Metadata creating: Kafka [3], Muster []":                        "both create the topic",
+	"OffsetFetch: Kafka [], Muster [3]":                              "version 1 answers for an unknown topic as Kafka 0.8 did",
+	"random AlterUserSCRAMCredentials: Kafka [33], Muster [92]":      "a user is named twice, and the change is invalid too",
+	"random AlterUserSCRAMCredentials: Kafka [91], Muster [92]":      "a user is named twice, and the change is invalid too",
+	"random AlterUserSCRAMCredentials: Kafka [93], Muster [92]":      "a user is named twice, and the change is invalid too",
 }
 
 // gist returns the codes, authorized operations, names, ACLs and credentials in a response, with sorted lists.

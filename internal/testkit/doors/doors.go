@@ -65,7 +65,9 @@ func group(op access.Operation) Need   { return Need{op, access.TypeGroup} }
 func cluster(op access.Operation) Need { return Need{op, access.TypeCluster} }
 
 // All returns the doors. Those that delete or create their target come last.
-func All() []Door { return slices.Concat(ofCluster(), ofSettings(), ofGroups(), ofTopics()) }
+func All() []Door {
+	return slices.Concat(ofCluster(), ofReplicas(), ofSettings(), ofGroups(), ofTopics())
+}
 
 func ofCluster() []Door {
 	describe, alter := []Need{cluster(access.Describe)}, []Need{cluster(access.Alter)}
@@ -78,6 +80,11 @@ func ofCluster() []Door {
 		{Key: kmsg.InitProducerID, Needs: []Need{cluster(access.IdempotentWrite)}},
 		{Key: kmsg.DescribeLogDirs, Needs: describe},
 		{Key: kmsg.DescribeClientQuotas, Needs: []Need{cluster(access.DescribeConfigs)}},
+		{Key: kmsg.AlterClientQuotas, Needs: []Need{cluster(access.AlterConfigs)}, edit: edit(func(r *kmsg.AlterClientQuotasRequest, _ Target) {
+			r.Entries = []kmsg.AlterClientQuotasRequestEntry{{Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "user", Name: new("other")}},
+				Ops: []kmsg.AlterClientQuotasRequestEntryOp{{Key: "producer_byte_rate", Remove: true}}}}
+		})},
+		{Key: kmsg.CreateDelegationToken}, {Key: kmsg.RenewDelegationToken}, {Key: kmsg.ExpireDelegationToken}, {Key: kmsg.DescribeDelegationToken},
 		{Key: kmsg.ListConfigResources, Needs: []Need{cluster(access.DescribeConfigs)}},
 		{Key: kmsg.DescribeACLs, Needs: describe, edit: edit(func(r *kmsg.DescribeACLsRequest, _ Target) {
 			r.ResourceType, r.Operation, r.PermissionType = kmsg.ACLResourceTypeAny, kmsg.ACLOperationAny, kmsg.ACLPermissionTypeAny
@@ -98,12 +105,39 @@ func ofCluster() []Door {
 	}
 }
 
+// ofReplicas returns the doors about replicas, features and members of the cluster. None changes a Kafka.
+func ofReplicas() []Door {
+	describe, alter := []Need{cluster(access.Describe)}, []Need{cluster(access.Alter)}
+	const nobody = 99
+	return []Door{
+		{Key: kmsg.AlterReplicaLogDirs, Needs: alter, edit: edit(func(r *kmsg.AlterReplicaLogDirsRequest, at Target) {
+			r.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{Dir: "/nowhere", Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: at.Topic, Partitions: []int32{0}}}}}
+		})},
+		{Key: kmsg.ElectLeaders, Needs: alter},
+		{Key: kmsg.AlterPartitionAssignments, Needs: alter},
+		{Key: kmsg.ListPartitionReassignments, Needs: describe},
+		{Key: kmsg.DescribeQuorum, Needs: describe, edit: edit(func(r *kmsg.DescribeQuorumRequest, _ Target) { r.Topics[0].Topic = "__cluster_metadata" })},
+		{Key: kmsg.UpdateFeatures, Needs: alter, edit: edit(func(r *kmsg.UpdateFeaturesRequest, _ Target) {
+			r.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "group.version", MaxVersionLevel: 1, UpgradeType: 1}}
+		})},
+		{Key: kmsg.UnregisterBroker, Needs: alter, edit: edit(func(r *kmsg.UnregisterBrokerRequest, _ Target) { r.BrokerID = nobody })},
+		{Key: kmsg.UnregisterController, Needs: alter, edit: edit(func(r *kmsg.UnregisterControllerRequest, _ Target) { r.ControllerID = nobody })},
+		{Key: kmsg.AddRaftVoter, Needs: alter},
+		{Key: kmsg.RemoveRaftVoter, Needs: alter, edit: edit(func(r *kmsg.RemoveRaftVoterRequest, _ Target) {
+			r.VoterID, r.VoterDirectoryID = nobody, [16]byte{nobody}
+		})},
+	}
+}
+
 func ofSettings() (all []Door) {
-	for _, kind := range []kmsg.ConfigResourceType{kmsg.ConfigResourceTypeTopic, kmsg.ConfigResourceTypeGroupConfig, kmsg.ConfigResourceTypeBroker} {
+	for _, kind := range []kmsg.ConfigResourceType{kmsg.ConfigResourceTypeTopic, kmsg.ConfigResourceTypeGroupConfig, kmsg.ConfigResourceTypeBroker,
+		kmsg.ConfigResourceTypeBrokerLogger, kmsg.ConfigResourceTypeClientMetrics} {
 		need, setting, name := cluster, "log.retention.ms", func(Target) string { return "1" }
 		switch kind {
 		case kmsg.ConfigResourceTypeTopic:
 			need, setting, name = topic, "max.message.bytes", func(at Target) string { return at.Topic }
+		case kmsg.ConfigResourceTypeClientMetrics:
+			setting = "interval.ms"
 		case kmsg.ConfigResourceTypeGroupConfig:
 			need, setting, name = group, "consumer.session.timeout.ms", func(at Target) string { return at.Group }
 		}
