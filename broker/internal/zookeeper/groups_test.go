@@ -146,11 +146,28 @@ func TestMustersKeysAreReadOnly(t *testing.T) {
 			zk.Mkdir("/cluster"), zk.Mkdir("/coordination"), zk.Mkdir("/restoring"), zk.Mkdir("/zookeeper/sessions"), zk.Delete("/config/changes", -1),
 			zk.Mkdir("/consumers/shop/protocol"), zk.Mkdir("/consumers/shop/history"), zk.Mkdir("/consumers/shop/migration"),
 			zk.Delete("/consumers/shop/since", -1), zk.SetData(shopOwners+"/0", "b-0", -1),
+			zk.Delete("/controller", -1), zk.SetData("/controller_epoch", "2", -1),
 		} {
 			c.Want(zk.NoAuth, r)
 		}
-		s.wantChildren(c, "/", "admin", "brokers", "config", "consumers", "zookeeper")
+		s.wantChildren(c, "/", "admin", "brokers", "config", "consumers", "controller", "controller_epoch", "zookeeper")
 		s.wantChildren(c, "/zookeeper", "quota")
+	})
+}
+
+func TestControllerIsTheLowestBroker(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		for _, id := range []string{"10", "9"} {
+			s.put("/brokers/ids/"+id, `{"version":1,"host":"h","port":1,"timestamp":"`+id+`00"}`)
+		}
+		c := s.client()
+		for _, id := range []string{"9", "10"} {
+			if got, want := string(c.Must(zk.GetData("/controller", true)).Data), `{"version":1,"brokerid":`+id+`,"timestamp":"`+id+`00"}`; got != want {
+				t.Errorf("/controller is %s, want %s", got, want)
+			}
+			s.write(registry.Delete("/brokers/ids/" + id))
+			wantEvents(t, c, "data /controller")
+		}
 	})
 }
 

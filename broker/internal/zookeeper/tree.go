@@ -28,6 +28,9 @@ type tree struct {
 
 	used usage // by all nodes
 
+	controller         controller
+	controllerRevision int64
+
 	topicChange trigger // the latest
 	events      []event // of the running apply
 }
@@ -70,12 +73,14 @@ func newTree(root registry.Root, self int32, kvs []registry.KV, revision, nowMs 
 		partitions: map[string]map[string]string{}, fences: map[registry.LeaseID]int64{},
 		ephemerals: map[registry.LeaseID]map[string]*node{}, refusals: map[string]map[registry.LeaseID]refusedKeys{}}
 	// Clients expect what ZooKeeper and a broker of 0.8 would have created.
-	for _, path := range []string{"/admin/delete_topics", "/brokers/ids", "/brokers/topics", "/config/changes", "/config/topics", "/consumers", "/zookeeper/quota"} {
+	for _, path := range []string{"/admin/delete_topics", "/brokers/ids", "/brokers/topics", "/config/changes", "/config/topics", "/consumers",
+		controllerPath, controllerEpochPath, "/zookeeper/quota"} {
 		t.link(root.Key(path), t.node(root.Key(path)), 0, 0)
 	}
 	for _, n := range t.nodes {
 		n.fixed = true
 	}
+	t.applyBrokers(0)
 	// An implied directory is as old as its oldest key. Otherwise it would seem to have changed.
 	slices.SortStableFunc(kvs, func(a, b registry.KV) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	for _, kv := range kvs {
@@ -93,6 +98,9 @@ func (t *tree) apply(e registry.Event, nowMs int64) []event {
 	rest, reserved := strings.CutPrefix(e.Key[len(t.root):], "/zookeeper/")
 	if !reserved {
 		t.applyNode(e.Key, e, nowMs)
+		if strings.HasPrefix(e.Key[len(t.root):], "/brokers/ids/") {
+			t.applyBrokers(e.ModRevision)
+		}
 		return t.events
 	}
 	kind, _, _ := strings.Cut(rest, "/")

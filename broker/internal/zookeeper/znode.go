@@ -64,6 +64,9 @@ func (t *tree) znode(path string) znode {
 		czxid: n.czxid, mzxid: cmp.Or(n.kv.ModRevision, n.czxid), pzxid: max(n.pzxid, n.czxid),
 		metadata: metadata{Ctime: n.firstSeenMs, Mtime: n.lastSeenMs, Null: !n.stored()}}
 	value := n.kv.Value
+	if n.fixed && !n.stored() {
+		value = t.showController(&z)
+	}
 	// Other writers ignore the metadata, so it may describe an earlier key or value.
 	if s, ok := t.stats[path]; ok && (n.fixed || n.stored() && s.revision >= n.kv.CreateRevision) {
 		z.metadata = s.metadata
