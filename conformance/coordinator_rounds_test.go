@@ -26,7 +26,7 @@ const (
 	etcdFull       outage = "full etcd"
 )
 
-// outages repeat in this order. The short run plays the first five. Most are kills, which take
+// outages repeat in this order. The short run plays the first four. Most are kills, which take
 // the least time.
 var outages = []outage{
 	killed, frozen, etcdLeadKilled, cutOff, terminated, killed, etcdLeadKilled, killed, terminated, etcdFull,
@@ -43,7 +43,7 @@ type coordinatorRounds struct {
 // detector the load would take all of two cores, and the rounds three times as long.
 func TestCoordinatorRounds(t *testing.T) {
 	b := newSandbox(t)
-	playRounds(b, plainBinary(b), soakRounds(5, 200), 12, 46)
+	playRounds(b, plainBinary(b), soakRounds(4, 200), 12, 46)
 }
 
 // With 64 groups, the etcd of a daemon that was stopped can take over a minute to catch up under

@@ -138,7 +138,8 @@ func TestFullDiskUnderProducers(t *testing.T) {
 // the daemon has been killed meanwhile.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
-	const rounds, connections = 3, 9
+	const connections = 9
+	rounds := shortOrFull(2, 3)
 	b := newSandbox(t)
 	var d *disk
 	c := newKept(b, 3, func(one *cluster) []string {

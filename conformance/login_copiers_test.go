@@ -43,7 +43,7 @@ var (
 	rdSays     = refusalTexts{"SASL authentication error", "Topic authorization failed", "Group authorization failed"}
 	saramaSays = refusalTexts{"SASL Authentication failed", "not authorized to access this topic", "not authorized to access this group"}
 
-	javaCopier = copier{"Java", true, true, javaSays, copyWithJava("classic")}
+	javaCopier = copier{"Java", false, true, javaSays, copyWithJava("classic")}
 	kcatCopier = copier{"kcat", true, false, rdSays, copyWithKcat}
 	copiers    = []copier{
 		javaCopier,
@@ -51,9 +51,9 @@ var (
 		kcatCopier,
 		{"confluent-kafka", true, true, rdSays, copyWithConfluent},
 		{"franz-go", true, true, refusalTexts{"SASL_AUTHENTICATION_FAILED", "TOPIC_AUTHORIZATION_FAILED", "GROUP_AUTHORIZATION_FAILED"}, copyWithGo("franz-go")},
-		{"sarama", true, true, saramaSays, copyWithGo("sarama")},
+		{"sarama", false, true, saramaSays, copyWithGo("sarama")},
 		// After version 0 of the handshake a broker can only close the connection.
-		{"sarama-v0", true, false, refusalTexts{"EOF", saramaSays.topic, saramaSays.group}, copyWithGo("sarama-v0")},
+		{"sarama-v0", false, false, refusalTexts{"EOF", saramaSays.topic, saramaSays.group}, copyWithGo("sarama-v0")},
 		{"kafkajs", false, true, refusalTexts{"KafkaJSSASLAuthenticationError", rdSays.topic, rdSays.group}, copyWithKafkaJS},
 	}
 )

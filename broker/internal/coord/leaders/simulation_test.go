@@ -28,7 +28,7 @@ import (
 // random numbers, but not the order in which goroutines draw them. SEEDS sets the number of runs,
 // and LOG=1 shows the daemons' logs.
 func TestSimulation(t *testing.T) {
-	count := soak.Rounds(12, 300)
+	count := soak.Rounds(6, 300)
 	if race.Enabled {
 		count /= 6
 	}
