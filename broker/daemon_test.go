@@ -249,7 +249,7 @@ func TestStartErrors(t *testing.T) {
 		"or use that etcd with --etcd-external": taken(func(c *broker.Config) { c.EtcdListenClient = d.EtcdEndpoints()[0] }),
 		"--broker-id -1":                        taken(func(c *broker.Config) { c.ID = -1 }),
 		"--session-timeout 1s: want 2s to 1m0s": taken(func(c *broker.Config) { c.SessionTimeout = time.Second }),
-		"(start one with: muster server)": taken(func(c *broker.Config) {
+		"start the daemon or etcd member at": taken(func(c *broker.Config) {
 			c.Etcd = etcd.Options{Endpoints: []string{"http://" + freeport.Must()}, DialTimeout: time.Second}
 		}),
 	} {

@@ -201,13 +201,26 @@ func (o *Options) first(given context.Context, secrets *tls.Config) (*conn, *ans
 	if found.conn == nil && final == nil {
 		final = fmt.Errorf("no etcd at %s", strings.Join(failed, "; "))
 		if strings.Contains(final.Error(), "connection refused") {
-			final = fmt.Errorf("%w (start one with: muster server)", final)
+			final = fmt.Errorf("%w (%s)", final, adviseStart(o.Endpoints))
 		}
 	}
 	if noQuorum && final != nil {
 		final = matching{final, ErrNoQuorum}
 	}
 	return found.conn, found.answer, final
+}
+
+// adviseStart says what to do if nothing listens at the endpoints. A plain muster server serves
+// only the default address. On a node of a cluster it would found another, empty one.
+func adviseStart(endpoints []string) string {
+	if len(endpoints) > 1 {
+		return "start the daemons or etcd members at these addresses"
+	}
+	switch strings.TrimSuffix(strings.TrimPrefix(endpoints[0], "http://"), "/") {
+	case "127.0.0.1:2379", "localhost:2379":
+		return "start one with: muster server"
+	}
+	return "start the daemon or etcd member at that address, or list the other members too"
 }
 
 var errNoQuorum = errors.New("it answers, but most members of its cluster do not: start them, or if their data is lost, run muster recover on the survivor")

@@ -72,3 +72,19 @@ func TestOldestVersion(t *testing.T) {
 		}
 	}
 }
+
+// A plain muster server on a node of a cluster would found another, empty cluster.
+func TestOnlyTheDefaultAddressGetsAdviceToStartAServer(t *testing.T) {
+	_, err := Open(t.Context(), Options{Endpoints: []string{"http://" + freeport.Must()}, FailFast: true})
+	if err == nil || strings.Contains(err.Error(), "muster server") || !strings.Contains(err.Error(), "other members") {
+		t.Errorf("Open: %v", err)
+	}
+	for endpoints, want := range map[string]bool{
+		"http://127.0.0.1:2379": true, "127.0.0.1:2379": true, "http://localhost:2379/": true,
+		"https://127.0.0.1:2379": false, "http://127.0.0.1:2371": false, "http://node1:2379": false, "http://127.0.0.1:2379,http://node2:2379": false,
+	} {
+		if advice := adviseStart(strings.Split(endpoints, ",")); strings.Contains(advice, "muster server") != want {
+			t.Errorf("%s gets the advice %q", endpoints, advice)
+		}
+	}
+}
