@@ -52,7 +52,7 @@ func produce(c *cli.Context) error {
 			return err
 		}
 		if len(seeds) == 0 {
-			return fmt.Errorf("%w: start one with: muster server", registry.ErrNoBroker)
+			return fmt.Errorf("%w: start this cluster's daemons", registry.ErrNoBroker)
 		}
 		sent := newSentLines(topics[0])
 		k, err := cl.dialer.NewClient(seeds, kgo.DefaultProduceTopic(topics[0]), kgo.WithHooks(sent),

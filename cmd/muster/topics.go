@@ -95,7 +95,7 @@ func createTopic(c *cli.Context) error {
 		spec := registry.TopicSpec{Name: name, Partitions: int32(c.Int("partitions")), ReplicationFactor: 1, Config: config, NoLog: noLog, ID: id}
 		rec, err := registry.CreateTopic(ctx, cl.store, cl.root, spec, slices.Collect(maps.Keys(brokers)))
 		if errors.Is(err, registry.ErrNoBroker) {
-			return fmt.Errorf("%w: start one with: muster server; or make a topic whose partitions are only owned: --no-log", err)
+			return fmt.Errorf("%w: start this cluster's daemons; or make a topic whose partitions are only owned: --no-log", err)
 		}
 		if err != nil {
 			return err

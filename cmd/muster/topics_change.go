@@ -125,7 +125,7 @@ func (cl *client) addPartitions(ctx context.Context, c *cli.Context, out *altere
 	cl.warn(bad)
 	rec, err := registry.AddPartitions(ctx, cl.store, cl.root, out.Topic, total, slices.Collect(maps.Keys(brokers)))
 	if errors.Is(err, registry.ErrNoBroker) {
-		return fmt.Errorf("%w: start one with: muster server", err)
+		return fmt.Errorf("%w: start this cluster's daemons", err)
 	}
 	if err != nil {
 		return err

@@ -65,7 +65,7 @@ func (cl *client) withKafkaAdmin(c *cli.Context, f func(context.Context, kafkaAd
 	report, address, err := cl.askAboutKafka(ctx)
 	switch {
 	case errors.Is(err, registry.ErrNoBroker):
-		return fmt.Errorf("%w: only a daemon can reach Kafka; start one with: muster server --kafka", err)
+		return fmt.Errorf("%w: only a daemon can reach Kafka; start this cluster's daemons", err)
 	case err != nil:
 		return err
 	case report.Trouble != "":

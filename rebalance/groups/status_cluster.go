@@ -224,9 +224,9 @@ func partitionsWait(n int) string {
 // noQuorum returns the trouble of an etcd that has no leader, or does not answer at all.
 func noQuorum(since time.Time, noLeader bool, away []int32) Report {
 	r := Report{Subject: subjectEtcd, Affects: []string{}, Trouble: Trouble{TroubleNoQuorum, "has no quorum",
-		"most of its members are down or cut off, so Muster's consumers stop, and nobody can join a group or commit to etcd", since}}
+		"Muster's consumers stop, and nobody can join a group or commit to etcd; start its members that are down, or repair the network between them", since}}
 	if !noLeader {
-		r.What, r.Why = "does not answer", "Muster's consumers stop, and nobody can join a group or commit to etcd"
+		r.What = "does not answer"
 	}
 	var names []string
 	for _, id := range away {

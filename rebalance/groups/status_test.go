@@ -39,7 +39,7 @@ func TestStatusOfDaemons(t *testing.T) {
 		{name: "a slow etcd", noQuorum: true, lasts: 6 * time.Second},
 		{name: "no etcd", noQuorum: true, lasts: time.Minute, want: "etcd does not answer: Muster's consumers stop"},
 		{name: "no quorum", noQuorum: true, reports: [3]checkup.Report{{NoLeader: true}}, errs: [3]error{nil, refused, refused}, lasts: 10 * time.Minute,
-			want: "etcd has no quorum: no answer from daemon 2, daemon 3; most"},
+			want: "etcd has no quorum: no answer from daemon 2, daemon 3; Muster's"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {

@@ -35,7 +35,7 @@ export function heard(frame) {
   broker = `daemon ${frame.broker}`;
   const left = frame.at + freshMs - frame.now;
   if (frame.causes?.[0].kind === 'no_quorum') {
-    paint(false, 'etcd does not answer this daemon', true);
+    paint(false, 'the daemon cannot read the registry', true);
     expireIn(freshMs, 'the daemon does not answer');
   } else if (frame.problem) {
     lost(`the daemon cannot read the registry: ${frame.problem}`);
