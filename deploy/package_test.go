@@ -81,6 +81,7 @@ func (r debianRoot) checkInstall(deb, version string) {
 		"usr/share/zsh/vendor-completions/_muster":        "#compdef muster",
 		"usr/share/fish/vendor_completions.d/muster.fish": "complete -c muster",
 		"usr/share/muster/muster.env":                     "MUSTER_ETCD_INITIAL_CLUSTER=",
+		"usr/share/muster/alerts.yaml":                    "alert:",
 		"usr/share/doc/muster/copyright":                  "Apache License",
 		"etc/passwd":                                      "muster:",
 	} {

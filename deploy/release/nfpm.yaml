@@ -31,5 +31,6 @@ contents:
   - {dst: /usr/share/zsh/vendor-completions/_muster, src: "${WORK}/files/completions/_muster", expand: true, file_info: *plain}
   - {dst: /usr/share/fish/vendor_completions.d/muster.fish, src: "${WORK}/files/completions/muster.fish", expand: true, file_info: *plain}
   - {dst: /usr/share/muster/, src: deploy/systemd/*.env, file_info: *plain}
+  - {dst: /usr/share/muster/alerts.yaml, src: deploy/prometheus/alerts.yaml, file_info: *plain}
   - {dst: /usr/share/doc/muster/README.md, src: README.md, file_info: *plain}
   - {dst: /usr/share/doc/muster/copyright, src: LICENSE, file_info: *plain}
