@@ -51,6 +51,6 @@ func TestRetirementPage(t *testing.T) {
 		}
 		defer kafka.Close()
 		stopConsumer := &chapter{blocks: script("kill $shop && wait $shop\n")}
-		follow(t, "export MUSTER_KAFKA=127.0.0.1:19092\n", titled(t, page, "Leave etcd"), titled(t, page, "Check"), stopConsumer)
+		follow(t, "export MUSTER_KAFKA=127.0.0.1:19092\n", titled(t, page, "Leave etcd"), titled(t, page, "Forget the broker"), stopConsumer)
 	})
 }

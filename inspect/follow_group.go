@@ -16,6 +16,7 @@ import (
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/pause"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -85,8 +86,8 @@ func summary(u watch.Update) groups.GroupChange {
 	for _, list := range p.Snapshot.Topology {
 		due += len(list)
 	}
-	return groups.GroupChange{Kind: groups.ChangeState, Revision: p.Revision, Text: fmt.Sprintf("%s: %d members, strategy %s, %d of %d partitions owned",
-		u.State, len(p.Members), cmp.Or(p.Strategy(), "none"), len(p.Owners), due)}
+	return groups.GroupChange{Kind: groups.ChangeState, Revision: p.Revision, Text: fmt.Sprintf("%s: %s, strategy %s, %d of %d partitions owned",
+		u.State, safetext.Count(len(p.Members), "member"), cmp.Or(p.Strategy(), "none"), len(p.Owners), due)}
 }
 
 // groupLines queues the lines about one group.

@@ -79,6 +79,8 @@ func (c *trio) useSecured() {
 	}
 	c.awaitLag("old", c.written-9)
 
+	c.want(0, "consume orders --tail 1 -e", "record-")
+
 	// A Kafka client makes the group a mixed one.
 	assigned := &printed{}
 	k, err := groupapi.NewDialer(store, "").NewClient([]string{c.daemons[0].Address()}, kgo.ClientID("modern"), kgo.ConsumerGroup("shop"),

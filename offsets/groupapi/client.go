@@ -1,13 +1,6 @@
 // Package groupapi asks Muster's daemons or Kafka's brokers about groups, about their offsets
 // in the topic __consumer_offsets, and about where logs start and end. It also changes the
 // offsets of groups that have no members.
-//
-//	client.go      the connection, and offsets
-//	groups.go      groups and their states
-//	hold.go        groups in the Kafka behind the daemons
-//	kafkagroup.go  members and assignments of Kafka groups
-//	logs.go        topics and their logs
-//	unused.go      whether a group's offsets may be changed
 package groupapi
 
 import (

@@ -4,11 +4,10 @@
 package telemetry
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
-	"runtime/debug"
+	"runtime"
 	"strings"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/internal/buildinfo"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/vigil"
@@ -87,16 +87,8 @@ func New(log *slog.Logger) *Metrics {
 }
 
 func buildInfo() (version, revision, goVersion string) {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "unknown", "unknown", "unknown"
-	}
-	for _, s := range info.Settings {
-		if s.Key == "vcs.revision" {
-			revision = s.Value
-		}
-	}
-	return cmp.Or(info.Main.Version, "unknown"), cmp.Or(revision, "unknown"), info.GoVersion
+	version, revision = buildinfo.Read()
+	return version, revision, runtime.Version()
 }
 
 // Gather implements prometheus.Gatherer.
