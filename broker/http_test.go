@@ -422,12 +422,12 @@ func TestRequestsAreCounted(t *testing.T) {
 	})
 	k.Close()
 	eventually(t, func() string {
-		if n, ok := sample(t, at, "muster_wire_connections"); n != 0 || !ok {
-			return fmt.Sprintf("%v connections after all have been closed", n)
+		if n, ok := sample(t, at, "muster_wire_connections"); n != 1 || !ok {
+			return fmt.Sprintf("%v connections, want only that of the daemon's observer", n)
 		}
 		return ""
 	})
-	if n, _ := sample(t, at, "muster_wire_connections_accepted_total"); n < 2 {
+	if n, _ := sample(t, at, "muster_wire_connections_accepted_total"); n < 3 {
 		t.Errorf("%v connections accepted", n)
 	}
 }

@@ -61,7 +61,7 @@ func TestInitialStateComesFirst(t *testing.T) {
 			}
 			return true
 		})
-		want := `ownerless: 1 members, strategy range, 0 of 3 partitions owned
+		want := `ownerless: 1 member, strategy range, 0 of 3 partitions owned
 rebalancing: it was under way
 topic=t partition=1-0 claimed by a-0
 topic=t partition=1-1 claimed by a-0
