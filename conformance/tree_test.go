@@ -207,6 +207,7 @@ func (c *treeCheck) broker(id int, address string) (lease int64) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+	c.record("/cluster/daemons/"+strconv.Itoa(id), false, map[string]any{"version": 1.0, "host": host, "port": float64(n)})
 	return c.record("/brokers/ids/"+strconv.Itoa(id), true, map[string]any{"version": 1.0, "host": host, "port": float64(n),
 		"jmx_port": -1.0, "timestamp": millis, "format": 2.0}).Lease
 }
@@ -247,7 +248,7 @@ func (c *treeCheck) group(group, topic string, h homes, consumers ...string) {
 		}
 		leases[id+"-0"] = c.record(base+"/ids/"+id, true, want).Lease
 		store := c.record(base+"/storage/"+id, true, map[string]any{"version": 1.0, "offsets": "registry", "follows": true,
-			"revision": "0", "timestamp": millis})
+			"revision": "0", "timestamp": millis, "commit_ms": matches(decimalText)})
 		if store.Lease != leases[id+"-0"] {
 			c.t.Errorf("%s is under lease %x, want that of the registration, %x", store.Key, store.Lease, leases[id+"-0"])
 		}
