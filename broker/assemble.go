@@ -120,7 +120,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 		Offsets: d.offsets, Members: d.coordinator, OrderedMembers: d.coordinator, GuardedMembers: d.coordinator,
 		Describer: d.coordinator, Locators: api.Locators{Group: d.host},
 		Access: d.guard.Authorizer(), AccessEditor: d.guard.Editor(),
-		Admin: topics, GroupAdmin: topics, Quorum: d.client, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: d.checkup, Guard: d.metrics.Guard, Logger: d.log,
+		Admin: topics, GroupAdmin: topics, Quorum: d.client, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
 	}))
 	return srv
 }

@@ -158,8 +158,10 @@ func (d *Daemon) checkDisk() Check {
 	return c
 }
 
-// checkup tells the observers what is wrong with this daemon.
-func (d *Daemon) checkup() checkup.Report {
+// selfCheck tells the observers what is wrong with this daemon.
+type selfCheck struct{ *Daemon }
+
+func (d selfCheck) Report() checkup.Report {
 	r := checkup.Report{NoLeader: d.alarms.NoLeader()}
 	if err := d.alarms.Err(); err != nil {
 		r.Alarm = err.Error()

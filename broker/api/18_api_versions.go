@@ -62,7 +62,7 @@ func (h *handlers) apiVersions(_ context.Context, r *wire.Request) wire.Answer {
 		}
 	}
 	if checkup.Asked(&req.UnknownTags) && h.opts.Checkup != nil && h.rightsOf(r).needOverview() == nil {
-		checkup.Tell(h.opts.Checkup(), &resp.UnknownTags)
+		checkup.Tell(h.opts.Checkup.Report(), &resp.UnknownTags)
 		return wire.Ready(resp)
 	}
 	if h.opts.Usage == nil || req.Version < apiVersionsSoftware {

@@ -160,7 +160,7 @@ type Options struct {
 	// Observer tells Muster's tools about the progress of groups. May be nil.
 	Observer *groups.Observer
 	// Checkup tells the daemons' observers what is wrong with this one. May be nil.
-	Checkup func() checkup.Report
+	Checkup interface{ Report() checkup.Report }
 	// Guard contains a panic while the Observer is asked. May be nil.
 	Guard *contain.Guard
 
