@@ -28,6 +28,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/usage"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/testkit/anyreq"
 	"github.com/muster-io/muster/internal/testkit/race"
 	"github.com/muster-io/muster/internal/testkit/soak"
@@ -69,6 +70,10 @@ func (a closedAdmin) DeleteTopic(_ context.Context, name string, _ uuid.UUID) (u
 func (g tableGroups) On(time.Time) api.Members               { return g }
 func (g tableGroups) As(group.Viewer, time.Time) api.Members { return g }
 
+type fullDisk struct{}
+
+func (fullDisk) Report() checkup.Report { return checkup.Report{Disk: "full"} }
+
 func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *fakeCluster) {
 	t.Helper()
 	if info, err := os.Stat("/dev/shm"); err == nil && info.IsDir() {
@@ -90,6 +95,7 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 		Admin:            closedAdmin{fakeAdmin{c}},
 		GroupAdmin:       closedAdmin{},
 		Quorum:           fakeQuorum{},
+		Checkup:          fullDisk{},
 		Usage:            usage.New(time.Now),
 	}
 	for i, v := 0, reflect.ValueOf(o); i < v.NumField(); i++ {
