@@ -120,6 +120,28 @@ func TestPartitionsRecoverFromTheirDisk(t *testing.T) {
 	})
 }
 
+func TestStatusNamesALogThatHasFailed(t *testing.T) {
+	t.Parallel()
+	for op, file := range map[storage.Op]string{storage.OpMkdir: "orders-0", storage.OpWrite: "00.log"} { // while it opens, and later
+		t.Run(string(op), func(t *testing.T) {
+			t.Parallel()
+			var disk badDisk
+			cfg := withHTTP(t)
+			cfg.FS = disk.fs()
+			d := start(t, cfg)
+			told := func(n float64) {
+				showing(t, d.HTTPAddress(), map[string]float64{`muster_troubles{kind="logs_failed"}`: n})
+			}
+			disk.set(op, file, syscall.EIO)
+			create(t, openStore(t, d), "orders", 1, 1)
+			producer(t, d).Produce(t.Context(), &kgo.Record{Topic: "orders"}, nil)
+			told(1)
+			disk.set("", "", nil)
+			told(0)
+		})
+	}
+}
+
 // Offsets are committed again when the disk of the journal is back, and none is lost.
 func TestTheJournalRecoversFromItsDisk(t *testing.T) {
 	t.Parallel()

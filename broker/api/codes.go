@@ -14,7 +14,7 @@ func ErrorCodes(resp kmsg.Response, yield func(code int16)) {
 			yield(code)
 		}
 	}
-	// What is sent thousands of times a second goes without reflection.
+	// What is sent thousands of times a second, or has thousands of partitions, goes without reflection.
 	switch r := resp.(type) {
 	case *kmsg.ProduceResponse:
 		for i := range r.Topics {
@@ -64,6 +64,14 @@ func ErrorCodes(resp kmsg.Response, yield func(code int16)) {
 				some(r.Topics[i].Partitions[j].ErrorCode)
 			}
 		}
+	case *kmsg.MetadataResponse:
+		for i := range r.Topics {
+			some(r.Topics[i].ErrorCode)
+			for j := range r.Topics[i].Partitions {
+				some(r.Topics[i].Partitions[j].ErrorCode)
+			}
+		}
+		some(r.ErrorCode)
 	case nil:
 	default:
 		errorCodes(reflect.ValueOf(resp), some)

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -101,8 +102,8 @@ func (e Entry) Successor(spec Spec) Entry {
 	return next
 }
 
-// Manager owns the logs of this node. Get, Usage, CheckCapacity, Import and Run may be
-// called from any goroutine; all other methods belong to a single one.
+// Manager owns the logs of this node. Get, Usage, Failures, CheckCapacity, Import and Run
+// may be called from any goroutine; all other methods belong to a single one.
 type Manager struct {
 	opts    Options
 	dirs    *directories
@@ -120,6 +121,7 @@ type Manager struct {
 	retries     map[ID]time.Time // logs that failed to open, with their next attempt
 	probes      map[ID]probe     // open logs whose disk refuses writes
 
+	hasFailed atomic.Bool // some log has, since the start
 	diskError chan struct{}
 	mu        sync.RWMutex  // never held while calling a log
 	entries   map[ID]*Entry // replaced, never modified
@@ -163,6 +165,9 @@ func (m *Manager) put(e Entry) {
 	if m.entries[e.ID] == nil {
 		m.known.add(e.Topic, 1)
 	}
+	if e.Err != nil {
+		m.hasFailed.Store(true)
+	}
 	m.entries[e.ID] = &e
 }
 
@@ -174,6 +179,9 @@ func (m *Manager) allEntries() []*Entry {
 
 // Failures says which logs cannot be opened or have failed, and why, or returns "". A full disk does not count.
 func (m *Manager) Failures() string {
+	if !m.hasFailed.Load() { // each observer asks every second, and there may be thousands of logs
+		return ""
+	}
 	var failed []*Entry
 	for _, e := range m.allEntries() {
 		if err := e.Failure(); err != nil && !errors.Is(err, storage.ErrDiskFull) {

@@ -26,6 +26,7 @@ type probe struct {
 
 // reportDiskError may be called by a log with its locks held.
 func (m *Manager) reportDiskError(id ID) {
+	m.hasFailed.Store(true)
 	m.mu.Lock()
 	m.reported = append(m.reported, id)
 	m.mu.Unlock()
