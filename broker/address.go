@@ -20,6 +20,11 @@ func ParseAddress(text string) (host string, port int32, err error) {
 	return parseAddress(text, DefaultPort)
 }
 
+// ParseListenAddress is like ParseAddress, but takes an empty host for the wildcard.
+func ParseListenAddress(text string) (host string, port int32, err error) {
+	return ParseAddress(spellWildcard(text))
+}
+
 func parseAddress(text string, defaultPort int32) (host string, port int32, err error) {
 	fail := func(why string) (string, int32, error) {
 		return "", 0, fmt.Errorf("address %q: %s; want host:port, [IPv6]:port or a host alone", text, why)

@@ -39,7 +39,7 @@ func serveMember(c *cli.Context, log *slog.Logger, m standing, metrics ...promet
 	if text == "" {
 		return func() {}, nil
 	}
-	host, port, err := broker.ParseAddress(text)
+	host, port, err := broker.ParseListenAddress(text)
 	if err != nil {
 		return nil, wrongUse("--http: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -116,6 +117,11 @@ func TestConsumerServesMetrics(t *testing.T) {
 	}
 	if status, stderr := consume(ctx, at); status != 1 || !strings.Contains(stderr, at+" is in use") {
 		t.Errorf("a second one at the same port: status %d, %s", status, stderr)
+	}
+	if runtime.GOOS == "linux" { // elsewhere the wildcard may share a port with loopback
+		if status, stderr := consume(ctx, at[strings.LastIndex(at, ":"):]); status != 1 || !strings.Contains(stderr, " is in use") {
+			t.Errorf("an empty host is not the wildcard: status %d, %s", status, stderr)
+		}
 	}
 	if status, stderr := consume(ctx, "nowhere:port"); status != 2 || !strings.Contains(stderr, "--http") {
 		t.Errorf("no port: status %d, %s", status, stderr)
