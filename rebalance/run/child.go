@@ -3,6 +3,8 @@ package run
 import (
 	"fmt"
 	"time"
+
+	"github.com/muster-io/muster/internal/pause"
 )
 
 // A Policy says what to do when a child exits while its partition is still owned.
@@ -231,11 +233,10 @@ func (c *child) end(now time.Duration, fatal bool) order {
 		c.state = childResting
 		return order{}
 	}
-	if now-c.began >= maxRestartPause || c.pause == 0 {
-		c.pause = minRestartPause
-	} else {
-		c.pause = min(2*c.pause, maxRestartPause)
+	if now-c.began >= maxRestartPause {
+		c.pause = 0
 	}
+	c.pause = pause.Backoff{Min: minRestartPause, Max: maxRestartPause}.After(c.pause)
 	c.state, c.until = childPausing, now+c.pause
 	return order{}
 }

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -342,7 +343,7 @@ func (w *watchdog) lookAfter(now time.Duration) error {
 	if w.pause != 0 && now < w.look {
 		return nil
 	}
-	w.pause = min(max(2*w.pause, minLookPause), maxLookPause)
+	w.pause = pause.Backoff{Min: minLookPause, Max: maxLookPause}.After(w.pause)
 	left, unclear, err := w.find()
 	if err != nil {
 		return err

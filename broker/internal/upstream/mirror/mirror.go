@@ -154,7 +154,7 @@ func (m *Mirror) Run(ctx context.Context) {
 	defer wg.Wait()
 	wg.Go(func() { m.watchSubstitutes(ctx) })
 	var swept time.Time
-	retry := minRetry
+	retry := pause.Backoff{Min: minRetry, Max: passInterval}
 	for {
 		changed := m.opts.Kafka.Changed()
 		var expire time.Time
@@ -164,9 +164,9 @@ func (m *Mirror) Run(ctx context.Context) {
 		}
 		wait := passInterval
 		if m.pass(ctx, expire) {
-			retry = minRetry
+			retry.Reset()
 		} else {
-			wait, retry = retry, min(2*retry, passInterval)
+			wait = retry.Next()
 		}
 		if !pause.Sleep(ctx, minRetry) { // a burst of changes costs one pass
 			return
