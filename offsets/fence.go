@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -52,13 +53,7 @@ func SetFences(tags *kmsg.Tags, fences ...Fence) {
 // Fences returns the fences in the tags of a request, or nil if there are none. It is an
 // error if their number is not n.
 func Fences(tags *kmsg.Tags, n int) ([]Fence, error) {
-	var b []byte
-	found := false
-	tags.Each(func(tag uint32, v []byte) {
-		if tag == TagFence {
-			b, found = v, true
-		}
-	})
+	b, found := client.Field(tags, TagFence)
 	if !found {
 		return nil, nil
 	}
@@ -85,18 +80,15 @@ func SetExpected(tags *kmsg.Tags, offset int64) {
 // Expected returns the offset in a partition's [TagExpected]. ok is false if the commit is
 // unconditional.
 func Expected(tags *kmsg.Tags) (offset int64, ok bool, err error) {
-	tags.Each(func(tag uint32, v []byte) {
-		if tag != TagExpected {
-			return
-		}
-		if len(v) != 8 {
-			err = fmt.Errorf("expected offset in %d bytes", len(v))
-			return
-		}
-		offset, ok = int64(binary.BigEndian.Uint64(v)), true
-	})
-	if ok && offset < None {
+	v, ok := client.Field(tags, TagExpected)
+	if !ok {
+		return 0, false, nil
+	}
+	if len(v) != 8 {
+		return 0, false, fmt.Errorf("expected offset in %d bytes", len(v))
+	}
+	if offset = int64(binary.BigEndian.Uint64(v)); offset < None {
 		return 0, false, fmt.Errorf("expected offset %d: want %d or more", offset, None)
 	}
-	return offset, ok, err
+	return offset, true, nil
 }

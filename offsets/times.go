@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -17,10 +18,7 @@ const TagTimes = private.TagTimes
 func AskTimes(tags *kmsg.Tags) { tags.Set(TagTimes, nil) }
 
 // AsksTimes reports whether a group of a request has [TagTimes].
-func AsksTimes(tags *kmsg.Tags) (asked bool) {
-	tags.Each(func(tag uint32, _ []byte) { asked = asked || tag == TagTimes })
-	return asked
-}
+func AsksTimes(tags *kmsg.Tags) bool { return client.HasField(tags, TagTimes) }
 
 // SetTimes sets [TagTimes] on a topic of a response. An unknown time is -1.
 func SetTimes(tags *kmsg.Tags, ms []int64) {
@@ -33,13 +31,12 @@ func SetTimes(tags *kmsg.Tags, ms []int64) {
 
 // Times returns the commit times of a topic's n partitions, or nil if the response has none.
 func Times(tags *kmsg.Tags, n int) (ms []int64) {
-	tags.Each(func(tag uint32, v []byte) {
-		if tag != TagTimes || len(v) != 8*n {
-			return
-		}
-		for ; len(v) > 0; v = v[8:] {
-			ms = append(ms, int64(binary.BigEndian.Uint64(v)))
-		}
-	})
+	v, _ := client.Field(tags, TagTimes)
+	if len(v) != 8*n {
+		return nil
+	}
+	for ; len(v) > 0; v = v[8:] {
+		ms = append(ms, int64(binary.BigEndian.Uint64(v)))
+	}
 	return ms
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -104,13 +105,13 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 // Kafka's tools do. It runs on the connection's reader, so that commits keep their order.
 func (h *handlers) guardReset(ctx context.Context, req *kmsg.OffsetCommitRequest, c *commitList) {
 	bare := req.Version >= offsetCommitGeneration && req.Generation < 0 && req.MemberID == ""
-	if bare && !c.fenced && !marked(&req.UnknownTags, offsets.TagEcho) {
+	if bare && !c.fenced && !client.HasField(&req.UnknownTags, offsets.TagEcho) {
 		h.opts.Offsets.RefuseReset(ctx, req.Group, c.list)
 	}
 }
 
 // storeCommits hands over what can be stored.
-func (h *handlers) storeCommits(req *kmsg.OffsetCommitRequest, c *commitList, caller Caller, client string) (wait func(context.Context) error) {
+func (h *handlers) storeCommits(req *kmsg.OffsetCommitRequest, c *commitList, caller Caller, clientID string) (wait func(context.Context) error) {
 	none := func(err error) func(context.Context) error {
 		return func(context.Context) error { return err }
 	}
@@ -126,7 +127,7 @@ func (h *handlers) storeCommits(req *kmsg.OffsetCommitRequest, c *commitList, ca
 	}
 	return h.opts.Offsets.Commit(&OffsetCommitRequest{
 		Group: req.Group, Member: req.MemberID, Joined: req.Version >= offsetCommitGeneration && req.Generation >= 0,
-		Retention: req.RetentionTimeMillis, ClientID: client, Version: req.Version, Fenced: c.fenced, Echo: marked(&req.UnknownTags, offsets.TagEcho), Commits: c.list,
+		Retention: req.RetentionTimeMillis, ClientID: clientID, Version: req.Version, Fenced: c.fenced, Echo: client.HasField(&req.UnknownTags, offsets.TagEcho), Commits: c.list,
 		Generation: req.Generation, Instance: req.InstanceID, Caller: caller,
 	})
 }
@@ -197,12 +198,6 @@ func (h *handlers) listCommits(r *wire.Request, req *kmsg.OffsetCommitRequest, s
 		return c, fmt.Errorf("%d of %d partitions have a fence", fences, n)
 	}
 	return c, nil
-}
-
-// marked tells whether a tag is there.
-func marked(tags *kmsg.Tags, want uint32) (found bool) {
-	tags.Each(func(tag uint32, _ []byte) { found = found || tag == want })
-	return found
 }
 
 type topicPartition struct {

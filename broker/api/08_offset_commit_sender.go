@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -43,15 +44,12 @@ func senderOf(may rights, r *wire.Request, req *kmsg.OffsetCommitRequest) *Sende
 	if s.Client == "" {
 		s.Client = clientHost(r.Remote) + " " + r.ClientID
 	}
-	req.UnknownTags.Each(func(tag uint32, value []byte) {
-		if tag != private.TagOrigin || len(value) < 8 || !may.gets(access.ClusterAction, access.Cluster()) {
-			return
-		}
+	if value, _ := client.Field(&req.UnknownTags, private.TagOrigin); len(value) >= 8 && may.gets(access.ClusterAction, access.Cluster()) {
 		s.Origin = &Sender{Client: string(value[8:]), Connected: time.Unix(0, int64(binary.BigEndian.Uint64(value)))}
 		if s.Origin.Connected.After(r.Received) { // a wrong clock must not shut out later connections
 			s.Origin.Connected = r.Received
 		}
-	})
+	}
 	return s
 }
 

@@ -216,7 +216,7 @@ func (g *fetchGroup) list(resolve *resolver, version int16) error {
 			return err
 		}
 		fences += len(tokens)
-		g.Peek = g.Peek || marked(&in.UnknownTags, client.TagPeek)
+		g.Peek = g.Peek || client.HasField(&in.UnknownTags, client.TagPeek)
 		for j, number := range in.Partitions {
 			info, there := topic.Partition(number)
 			f := OffsetFetch{Topic: ref.name, TopicID: topic.ID, Partition: number, Home: info.Home, Offset: offsets.None, Epoch: -1, Err: ref.err}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -17,10 +18,7 @@ const Tag = private.TagUsage
 func Ask(tags *kmsg.Tags) { tags.Set(Tag, []byte{}) }
 
 // Asked tells whether it is there.
-func Asked(tags *kmsg.Tags) (asked bool) {
-	tags.Each(func(key uint32, _ []byte) { asked = asked || key == Tag })
-	return asked
-}
+func Asked(tags *kmsg.Tags) bool { return kafkaclient.HasField(tags, Tag) }
 
 // Tell puts the answer into the tags of a response.
 func (t *Table) Tell(tags *kmsg.Tags) error {
@@ -34,14 +32,12 @@ func (t *Table) Tell(tags *kmsg.Tags) error {
 
 // Told reads the answer; ok is false if there is none.
 func Told(tags *kmsg.Tags) (r Report, ok bool, err error) {
-	tags.Each(func(key uint32, b []byte) {
-		if key == Tag {
-			ok = true
-			err = json.Unmarshal(b, &r)
-		}
-	})
-	if err != nil {
-		return r, ok, fmt.Errorf("read the table of clients: %w", err)
+	b, ok := kafkaclient.Field(tags, Tag)
+	if !ok {
+		return r, false, nil
 	}
-	return r, ok, nil
+	if err := json.Unmarshal(b, &r); err != nil {
+		return r, true, fmt.Errorf("read the table of clients: %w", err)
+	}
+	return r, true, nil
 }

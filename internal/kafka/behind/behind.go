@@ -71,7 +71,7 @@ func Ask(ctx context.Context, d client.Dialer, address string, topics ...string)
 	if err != nil {
 		return fail(err)
 	}
-	value, ok := field(&resp.UnknownTags, private.TagKafka)
+	value, ok := client.Field(&resp.UnknownTags, private.TagKafka)
 	if !ok {
 		return fail(ErrNoKafka)
 	}
@@ -94,7 +94,7 @@ func askOnce(ctx context.Context, d client.Dialer, address string, req *kmsg.Met
 
 // Asked reports whether a request asks for a report.
 func Asked(req *kmsg.MetadataRequest) bool {
-	_, ok := field(&req.UnknownTags, private.TagKafka)
+	_, ok := client.Field(&req.UnknownTags, private.TagKafka)
 	return ok
 }
 
@@ -106,13 +106,4 @@ func (r *Report) AddTo(resp *kmsg.MetadataResponse) error {
 	}
 	resp.UnknownTags.Set(private.TagKafka, value)
 	return nil
-}
-
-func field(tags *kmsg.Tags, tag uint32) (value []byte, ok bool) {
-	tags.Each(func(key uint32, b []byte) {
-		if key == tag {
-			value, ok = b, true
-		}
-	})
-	return value, ok
 }

@@ -31,7 +31,7 @@ func (p Producer) AskDistance(ctx context.Context, d client.Dialer, address stri
 	if err != nil {
 		return 0, false
 	}
-	value, _ := field(&resp.UnknownTags, private.TagProducer)
+	value, _ := client.Field(&resp.UnknownTags, private.TagProducer)
 	if len(value) != 4 {
 		return 0, false
 	}
@@ -40,7 +40,7 @@ func (p Producer) AskDistance(ctx context.Context, d client.Dialer, address stri
 
 // AskedProducer returns the producer that a request asks about, if it does.
 func AskedProducer(req *kmsg.MetadataRequest) (p Producer, asked bool) {
-	value, _ := field(&req.UnknownTags, private.TagProducer)
+	value, _ := client.Field(&req.UnknownTags, private.TagProducer)
 	if len(value) < 4 {
 		return p, false
 	}

@@ -25,10 +25,7 @@ type Report struct {
 }
 
 // Asked reports whether the tags of a request have the question.
-func Asked(tags *kmsg.Tags) bool {
-	_, asked := client.Field(tags, private.TagCheckup)
-	return asked
-}
+func Asked(tags *kmsg.Tags) bool { return client.HasField(tags, private.TagCheckup) }
 
 // Tell puts the answer into the tags of a response.
 func Tell(r Report, tags *kmsg.Tags) {

@@ -61,10 +61,7 @@ type MemberDetails struct {
 func AskDetails(tags *kmsg.Tags) { tags.Set(TagDetails, []byte{}) }
 
 // AskedDetails reports whether the tags of a request have the question.
-func AskedDetails(tags *kmsg.Tags) (asked bool) {
-	tags.Each(func(key uint32, _ []byte) { asked = asked || key == TagDetails })
-	return asked
-}
+func AskedDetails(tags *kmsg.Tags) bool { return HasField(tags, TagDetails) }
 
 // SetDetails adds d to the tags of a described group or member, unless a time is out of JSON's range.
 func SetDetails[T Details | MemberDetails](tags *kmsg.Tags, d T) {
@@ -82,10 +79,7 @@ func ReadMemberDetails(tags *kmsg.Tags) (MemberDetails, bool) {
 }
 
 func readJSON[T any](tags *kmsg.Tags, tag uint32) (d T, ok bool) {
-	tags.Each(func(key uint32, b []byte) {
-		if key == tag {
-			ok = json.Unmarshal(b, &d) == nil
-		}
-	})
+	b, ok := Field(tags, tag)
+	ok = ok && json.Unmarshal(b, &d) == nil
 	return d, ok
 }

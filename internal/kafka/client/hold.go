@@ -59,10 +59,7 @@ func SetPeek(tags *kmsg.Tags) { tags.Set(TagPeek, []byte{}) }
 func AskHold(tags *kmsg.Tags) { tags.Set(TagHold, []byte{}) }
 
 // AskedHold reports whether the tags of a request have TagHold.
-func AskedHold(tags *kmsg.Tags) (asked bool) {
-	tags.Each(func(key uint32, _ []byte) { asked = asked || key == TagHold })
-	return asked
-}
+func AskedHold(tags *kmsg.Tags) bool { return HasField(tags, TagHold) }
 
 // SetHold adds an answer to the tags of a response.
 func SetHold[T Hold | Release | Unlisted](tags *kmsg.Tags, answer T) {

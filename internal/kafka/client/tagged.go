@@ -16,6 +16,12 @@ func Field(tags *kmsg.Tags, tag uint32) (value []byte, found bool) {
 	return value, found
 }
 
+// HasField reports whether a tagged field is there.
+func HasField(tags *kmsg.Tags, tag uint32) bool {
+	_, found := Field(tags, tag)
+	return found
+}
+
 // AskTagged sends ApiVersions with a tagged field, and returns the fields of the response.
 func (c *Cluster) AskTagged(ctx context.Context, node Node, tag uint32, value []byte) (*kmsg.Tags, error) {
 	b, err := c.Connect(ctx, node)
