@@ -50,7 +50,8 @@ func TestRetirementPage(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer kafka.Close()
-		stopConsumer := &chapter{blocks: script("kill $shop && wait $shop\n")}
-		follow(t, "export MUSTER_KAFKA=127.0.0.1:19092\n", titled(t, page, "Leave etcd"), titled(t, page, "Forget the broker"), stopConsumer)
+		// The doctor would have a notice about a group whose offsets Kafka does not see.
+		endGroup := &chapter{blocks: script("kill $shop && wait $shop\n./muster groups delete shop\n")}
+		follow(t, "export MUSTER_KAFKA=127.0.0.1:19092\n", titled(t, page, "Leave etcd"), endGroup, titled(t, page, "Forget the broker"))
 	})
 }
