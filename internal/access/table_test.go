@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -63,7 +64,7 @@ func TestTableAgreesWithANaiveModel(t *testing.T) {
 	for _, name := range used {
 		names = append(names, name, name+"z")
 	}
-	for seed := range uint64(100) {
+	for seed := range soak.Rounds[uint64](25, 400) {
 		r, table, acls := rand.New(rand.NewPCG(seed, 0)), NewTable(""), map[ACL]bool{}
 		var made []ACL
 		for range 100 {

@@ -61,6 +61,9 @@ func TestLeftoversOfDeletedGroupsAreRemoved(t *testing.T) {
 }
 
 func TestKeysStayUntilTheDeletionIsDurable(t *testing.T) {
+	if testing.Short() {
+		t.Skip("an hour of virtual time")
+	}
 	inWorld(t, 1, 2, registry.StoreEtcd, func(w *world) {
 		group, n := w.groupIn(0, 0), w.leader(0)
 		w.must(n.commit(group, 1, 7, ""))
