@@ -54,6 +54,13 @@ func TestRightsAreKafkas(t *testing.T) {
 		user[0].Must(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + name + "\x00pw")})
 		d.users = append(d.users, user)
 	}
+	// A broker of Kafka 4.4 loses a new password if the same request deletes the last one of its mechanism.
+	for mechanism := int8(1); mechanism <= 2; mechanism++ {
+		for _, c := range d.admin {
+			c.Must(&kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
+				{Name: "stays", Mechanism: mechanism, Iterations: 4096, Salt: []byte("salt"), SaltedPassword: make([]byte, 32*int(mechanism))}}})
+		}
+	}
 	for _, seed := range soak.Seeds(t, soak.Rounds(5, 100)) {
 		d.rand, d.suffix = rand.New(rand.NewPCG(seed, 0)), fmt.Sprint("-", seed)
 		d.compareDoors()
