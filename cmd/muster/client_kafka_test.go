@@ -305,7 +305,7 @@ func TestToolsBlameKafka(t *testing.T) {
 	f.kafka.Close()
 	const cause = "no daemon reaches Kafka: "
 	f.awaitText(log, cause)
-	f.await("groups list", "group shop reads from Kafka, which no daemon reaches")
+	f.await("groups list", "Kafka holds up 1 group")
 	f.want(1, "topics create audit", cause)
 	f.want(0, "topics describe orders", "its state may be old", cause)
 	f.want(0, "groups describe shop", cause)
