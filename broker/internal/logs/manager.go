@@ -121,7 +121,7 @@ type Manager struct {
 	retries     map[ID]time.Time // logs that failed to open, with their next attempt
 	probes      map[ID]probe     // open logs whose disk refuses writes
 
-	hasFailed atomic.Bool // some log has, since the start
+	hasFailed atomic.Bool // set at the first failure of any log, and never cleared
 	diskError chan struct{}
 	mu        sync.RWMutex  // never held while calling a log
 	entries   map[ID]*Entry // replaced, never modified

@@ -94,8 +94,7 @@ func askOnce(ctx context.Context, d client.Dialer, address string, req *kmsg.Met
 
 // Asked reports whether a request asks for a report.
 func Asked(req *kmsg.MetadataRequest) bool {
-	_, ok := client.Field(&req.UnknownTags, private.TagKafka)
-	return ok
+	return client.HasField(&req.UnknownTags, private.TagKafka)
 }
 
 // AddTo puts the report into a response.
