@@ -265,6 +265,59 @@ func TestLateCommitAfterOneOnAnotherDaemon(t *testing.T) {
 	})
 }
 
+func TestLateCommitAfterTheOtherDaemonHasStopped(t *testing.T) {
+	t.Parallel()
+	c := startThree(t)
+	createOrders(t, c.st)
+	for id := range int32(3) {
+		c.stop(id + 1)
+	}
+	c.start(1)
+	v0, old := committer{version: 0, group: "g"}, opened(t, c.live[1])
+	v0.stores(old, 60)
+	sees := func(daemons int) { // without a new connection
+		eventually(t, func() string {
+			if n := len(old.wantCode(&kmsg.MetadataRequest{}, nil).(*kmsg.MetadataResponse).Brokers); n != daemons {
+				return fmt.Sprint(n, " daemons")
+			}
+			return ""
+		})
+	}
+	c.start(2)
+	sees(2)
+	v0.stores(opened(t, c.live[2]), 70)
+	c.stop(2)
+	sees(1)
+	v0.isRefused(old, 63)
+	v0.stands(old, 70)
+}
+
+// A connection to a daemon that forwards commits outlasts what the coordinator knows of it.
+func TestLateCommitAfterARestartOfTheCoordinator(t *testing.T) {
+	t.Parallel()
+	c := startThree(t)
+	createOrders(t, c.st)
+	c.createOffsetsTopic(1, registry.StoreDisk)
+	leader := coordinated(t, c.live[1], "g")
+	servesGroup(t, c.live[leader], "g")
+	other := leader%3 + 1
+	v0, old := committer{version: 0, group: "g"}, opened(t, c.live[other])
+	v0.stores(old, 60)
+	m := migrator(t, c.live[other], c.st)
+	move(t, m, "g", migrate.Advance, registry.StorageDual)
+	move(t, m, "g", migrate.Advance, registry.StorageTopic)
+	v0.stores(opened(t, c.live[leader]), 70)
+
+	c.stop(leader)
+	c.start(leader)
+	servesGroup(t, c.live[leader], "g")
+	c.sees(other, 1, 2, 3)
+	v0.stands(old, 70)
+	v0.isRefused(old, 63)
+	v0.stands(old, 70)
+	v0.stores(opened(t, c.live[other]), 63)
+}
+
 // The daemon remembers that a group has no offset keys. Its watch must correct that, although the
 // embedded etcd leaves such keys out of it.
 func TestCommitReplacesKeyNewerThanItsConnection(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
@@ -24,12 +23,11 @@ type State struct {
 	logs     *logs.Manager
 	other    func(topic string, number int32) (partition.Partition, bool) // may be nil
 
-	sawPeers atomic.Bool
-
 	mu       sync.RWMutex
 	snapshot api.Snapshot
 	lease    registry.LeaseID
 	revision int64
+	sawPeers bool
 	topics   uint64        // the version of snapshot.Topics
 	changed  chan struct{} // closed and replaced after each change
 }
@@ -64,12 +62,11 @@ func (s *State) Snapshot() api.Snapshot {
 	return s.snapshot
 }
 
-// HasPeers reports whether this daemon sees another one, or has seen one in an earlier call.
+// HasPeers reports whether this daemon sees another one, or has seen one since its start.
 func (s *State) HasPeers() bool {
-	if !s.sawPeers.Load() && len(s.Snapshot().Brokers) > 1 {
-		s.sawPeers.Store(true)
-	}
-	return s.sawPeers.Load()
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.sawPeers
 }
 
 // Partition implements api.Cluster.
@@ -172,6 +169,7 @@ func (s *State) publish(p publish) {
 		s.topics++
 	}
 	s.snapshot, s.lease = p.snapshot, p.lease
+	s.sawPeers = s.sawPeers || len(p.snapshot.Brokers) > 1
 	s.logs.Withdraw(p.withdraw)
 }
 

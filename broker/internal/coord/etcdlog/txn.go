@@ -16,7 +16,6 @@ import (
 	"bytes"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/muster-io/muster/broker/internal/refusal"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
@@ -43,9 +42,6 @@ type Lead struct {
 	State     []byte
 	Revision  int64  // of the state
 	Prefix    string // of the records
-
-	// Taken is a time before any client could learn of the lead. It is zero after a move from disk.
-	Taken time.Time
 }
 
 // Holds returns the condition that the lead still lasts.

@@ -20,8 +20,7 @@ type shard struct {
 	groups    *group.Machine
 	memory    *offsetMemory
 	partition int32
-	// taken is when this daemon took the partition over with its offsets; zero if no other can
-	// have stored any.
+	// taken is that of the host.Term, or zero if the partition had no offsets then.
 	taken time.Time
 }
 

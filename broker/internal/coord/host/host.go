@@ -22,7 +22,6 @@ import (
 type Cluster interface {
 	Snapshot() api.Snapshot
 	LiveBrokers() []int32
-	HasPeers() bool
 	Partition(topic string, number int32) (partition.Partition, error)
 }
 
@@ -40,6 +39,8 @@ type Leaders interface {
 	Leaderless(partition int32) bool
 	// Taken reports whether this daemon has taken a partition, or is moving it.
 	Taken(partition int32) bool
+	// TakenOver returns a time after which only this process has written a partition that it leads.
+	TakenOver(partition int32) time.Time
 }
 
 // Runtime serves the partitions that this daemon leads; see coordinator.Runtime.
@@ -72,8 +73,6 @@ type Host struct {
 	errNoTopic error
 	creating   sync.Mutex // serializes CreateTopic
 
-	taken map[int32]time.Time // used by Lead only; it outlasts a move to disk
-
 	mu    sync.Mutex
 	terms map[int32]Term // written by Lead only
 }
@@ -82,7 +81,8 @@ type Host struct {
 type Term struct {
 	Log    partition.Partition
 	InEtcd bool
-	// Taken is when this daemon last took the partition over; zero if no other can have led it.
+	// Taken is when this daemon took the partition over from another, or else when it started. The
+	// connection of a forwarded commit can be older than that start.
 	Taken time.Time
 
 	holds registry.Cond // while a lead in etcd lasts
@@ -91,7 +91,7 @@ type Term struct {
 // New returns a Host that leads no partition. Call SetLeaders and SetRuntime before any other
 // method but Topic.
 func New(o Options) *Host {
-	return &Host{opts: o, taken: map[int32]time.Time{}, terms: map[int32]Term{},
+	return &Host{opts: o, terms: map[int32]Term{},
 		errNoTopic: fmt.Errorf("%w: there is no topic %s yet", kerr.CoordinatorNotAvailable, o.Topic.Name)}
 }
 
@@ -121,14 +121,10 @@ func (h *Host) Lead(want map[int32]partition.Partition) {
 }
 
 func (h *Host) beginTerm(p int32, log partition.Partition) {
-	term := Term{Log: log}
+	term := Term{Log: log, Taken: h.leaders.TakenOver(p)}
 	if inEtcd, ok := log.(*etcdlog.Log); ok {
 		term.InEtcd, term.holds = true, inEtcd.Lead().Holds()
-		if taken := inEtcd.Lead().Taken; !taken.IsZero() && h.opts.Cluster.HasPeers() {
-			h.taken[p] = taken
-		}
 	}
-	term.Taken = h.taken[p]
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.terms[p] = term

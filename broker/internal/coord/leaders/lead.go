@@ -158,13 +158,13 @@ func (l *Leaders) take(ctx context.Context, view *catalog.Coordination, states [
 			return 0, err
 		}
 		leads[i] = l.newLead(s.Partition, s.LeaderEpoch+1, value, 0)
-		leads[i].Taken = time.Now()
 		t.Then = append(t.Then, registry.Nested(registry.Txn{
 			If: []registry.Cond{registry.ModifiedAt(leads[i].StateKey, s.Revision)}, Then: []registry.Op{registry.Put(leads[i].StateKey, value, 0)}}))
 	}
 	l.mu.Lock()
 	for _, s := range states {
 		l.beginHandover(s.Partition, false)
+		l.planner.taking(s)
 	}
 	l.mu.Unlock()
 	limited, cancel := context.WithTimeout(ctx, swapTimeout)

@@ -1,6 +1,7 @@
 package leaders
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -69,6 +70,7 @@ type Options struct {
 // adds the partitions in etcd that this daemon leads. It is safe for concurrent use.
 type Leaders struct {
 	opts          Options
+	started       time.Time
 	writer        *etcdlog.Writer
 	events, moves *prometheus.CounterVec
 
@@ -110,7 +112,8 @@ type handover struct {
 
 // New returns Leaders that lead nothing in etcd until Run.
 func New(o Options) *Leaders {
-	l := &Leaders{opts: o, planner: newPlanner(o.BrokerID), leads: map[int32]*lead{}, withheld: map[int32]bool{}, handovers: map[int32]handover{},
+	l := &Leaders{opts: o, started: time.Now(), planner: newPlanner(o.BrokerID),
+		leads: map[int32]*lead{}, withheld: map[int32]bool{}, handovers: map[int32]handover{},
 		probes: map[catalog.Daemon]context.CancelFunc{}, wakeLeads: make(chan struct{}, 1), wakeMoves: make(chan struct{}, 1),
 		opening: make(chan struct{}, maxOpening), leave: make(chan chan struct{}),
 		events: metric.CountersBy(o.Metrics, "coordinator_leads_total", "Leads of partitions in etcd that began or ended at this daemon.",
@@ -196,6 +199,13 @@ func (l *Leaders) Taken(partition int32) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.leads[partition] != nil || l.withheld[partition]
+}
+
+// TakenOver implements host.Leaders.
+func (l *Leaders) TakenOver(partition int32) time.Time {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return cmp.Or(l.planner.takenOver[partition], l.started)
 }
 
 // Leaderless reports whether a partition in etcd waits for a new leader.

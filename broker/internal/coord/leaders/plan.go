@@ -50,10 +50,15 @@ type planner struct {
 	lost    bool                // the session was lost, and there is no new one yet
 	patient time.Time           // until when unregistered daemons keep their partitions
 	balance time.Time           // when the next partition may be given up
+
+	// These outlast a lead, and a move to disk.
+	foreign   map[int32]bool      // another daemon may have led it since the last take that was won
+	takenOver map[int32]time.Time // see Leaders.TakenOver
 }
 
 func newPlanner(self int32) *planner {
-	return &planner{self: self, peers: map[int32]*peer{}, taken: map[int32]int64{}, given: map[int32]int64{}, vacant: map[int32]time.Time{}}
+	return &planner{self: self, peers: map[int32]*peer{}, taken: map[int32]int64{}, given: map[int32]int64{}, vacant: map[int32]time.Time{},
+		foreign: map[int32]bool{}, takenOver: map[int32]time.Time{}}
 }
 
 // follow takes in a newer view.
@@ -219,6 +224,14 @@ func (p *planner) rebalance(next *plan, counts map[int32]int, now time.Time) {
 	}
 }
 
+// taking notes an attempt to replace a state. If its answer is lost, the next attempt finds this
+// daemon in the state, and no trace of the former leader.
+func (p *planner) taking(s catalog.State) {
+	if s.Leader != p.self {
+		p.foreign[s.Partition] = true
+	}
+}
+
 // took takes in the end of an attempt to take partitions, of which some were won at a revision.
 // That is 0 if the attempt has failed.
 func (p *planner) took(won []int32, revision int64, now time.Time) {
@@ -229,6 +242,10 @@ func (p *planner) took(won []int32, revision int64, now time.Time) {
 	}
 	for _, n := range won {
 		p.taken[n] = revision
+		if p.foreign[n] { // the former leader could write while the attempt was on its way
+			p.takenOver[n] = now
+			delete(p.foreign, n)
+		}
 	}
 	clear(p.vacant) // the others may have waited for etcd just as long
 }

@@ -311,6 +311,7 @@ type link struct {
 	deaf          atomic.Bool // watches are held up
 	full          atomic.Bool // puts are refused
 	lateSwitch    atomic.Bool // the switch of a partition's store is on its way, and late
+	loseAnswer    atomic.Bool // of the next change of a state
 
 	slow       atomic.Pointer[string]            // transactions that name this key take a second
 	holdSwitch atomic.Pointer[chan registry.Txn] // gets the switches instead of the registry
@@ -379,6 +380,10 @@ func (l *link) Txn(ctx context.Context, t registry.Txn) (res registry.TxnResult,
 	writes, state := puts(t.Then)
 	if writes && l.full.Load() {
 		return res, registry.ErrNoSpace
+	}
+	if state && l.loseAnswer.Swap(false) {
+		_, err = l.Store.Txn(ctx, t)
+		return res, errors.Join(err, errLink)
 	}
 	percent := 3
 	if state { // these are rare, and decide most
