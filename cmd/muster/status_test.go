@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect/page"
@@ -33,7 +34,7 @@ type situation struct {
 }
 
 // A play is one situation with one kind of group. The topics busy and old get 10 records a second,
-// and quiet has 10 in all.
+// quiet has 10 in all, and expired has had 10.
 type play struct {
 	classicStage
 	group string
@@ -98,6 +99,10 @@ var situations = []situation{
 			}
 		}
 	}},
+	{"has-skipped-deleted-records", append(memberKinds, "job"), "", true, func(p *play) func(int) {
+		a := p.join("expired")
+		return func(int) { a.commit("expired", 2) }
+	}},
 	{"is-reset-before-its-start", []string{"job"}, "", true, func(p *play) func(int) {
 		p.muster("offsets reset", p.group, "--topic busy --to-earliest --store topic --execute")
 		return nil
@@ -116,6 +121,16 @@ var situations = []situation{
 		}
 	}},
 	{"hangs-before-its-first-commit", memberKinds, groups.TroubleStalled, true, func(p *play) func(int) { p.join("busy"); return nil }},
+	{"crashes-before-its-first-commit", unmixedKinds, groups.TroubleStalled, true, func(p *play) func(int) {
+		a := p.join("busy")
+		return func(second int) {
+			if second%45 == 38 {
+				a.stop()
+			} else if second%45 == 44 {
+				a = p.join("busy")
+			}
+		}
+	}},
 	{"stops", unmixedKinds, groups.TroubleNoMembers, false, func(p *play) func(int) {
 		a := p.join("busy")
 		return p.commitEvery(a, 1, 1, a.stop)
@@ -180,7 +195,7 @@ func TestSituations(t *testing.T) {
 	d := s.daemon.(*broker.Daemon)
 	web.Start(page.Sources{Observer: d.Observer(), Store: d.Registry(), Dialer: d.Dialer(), Broker: 1})
 	t.Cleanup(web.Close)
-	for _, topic := range []string{"busy", "old", "quiet", "empty", "anchor"} {
+	for _, topic := range []string{"busy", "old", "quiet", "empty", "expired", "anchor"} {
 		s.createTopic(topic, 1)
 	}
 	producer, end := s.client(), int64(0)
@@ -192,7 +207,10 @@ func TestSituations(t *testing.T) {
 		s.must(producer.ProduceSync(t.Context(), records...).FirstErr())
 		end += 10
 	}
-	produce("busy", "old", "quiet")
+	produce("busy", "old", "quiet", "expired")
+	deletion := kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: "expired", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: 10}}}}}
+	_, err := deletion.RequestWith(t.Context(), producer)
+	s.must(err)
 	scripts, want := startSituations(s, &end)
 
 	began, least := time.Now(), soak.Choose(45*time.Second, 150*time.Second)

@@ -122,6 +122,7 @@ type Row struct {
 	interval   time.Duration // between its owner's commits, if that has stated it
 	commitless bool          // its owner only holds partitions, like muster run, and need not commit
 	endUnknown bool          // it has a log, whose broker did not answer
+	expired    bool          // its log has no records left
 	inKafka    bool
 }
 

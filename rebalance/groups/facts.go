@@ -107,9 +107,11 @@ func (f *Facts) Adopt(observed *Facts) {
 	f.Stalls = slices.DeleteFunc(slices.Clone(f.Stalls), func(s Stall) bool {
 		return s.NeverCommitted && f.NeverCommitted == 0 || !s.NeverCommitted && f.hasNoLagIn(s.Topic)
 	})
-	noLag := f.caughtUp() || f.Lag == nil && !f.LagPartial
+	hadLag := observed.LagPartial || observed.Lag != nil && *observed.Lag > 0 // otherwise a trouble is about partitions without an offset
+	noLag := hadLag && (f.caughtUp() || f.Lag == nil && !f.LagPartial)
+	noStall := len(f.Stalls) == 0 && (len(observed.Stalls) > 0 || noLag)
 	f.Troubles = slices.DeleteFunc(slices.Clone(f.Troubles), func(t Trouble) bool {
-		return t.Kind == TroubleStalled && len(f.Stalls) == 0 || noLag && (t.Kind == TroubleNoMembers || t.Kind == TroubleFallingBehind)
+		return t.Kind == TroubleStalled && noStall || noLag && (t.Kind == TroubleNoMembers || t.Kind == TroubleFallingBehind)
 	})
 	for _, t := range seen {
 		if !slices.ContainsFunc(f.Troubles, func(o Trouble) bool { return o.Kind == t.Kind }) {
@@ -149,7 +151,8 @@ type Progress struct {
 	// Stalls lists the partitions that are owned, behind, and not moving.
 	Stalls []Stall `json:"stalls"`
 
-	byJob bool // the last commit came from a client without membership
+	byJob   bool // the last commit came from a client without membership
+	silence silence
 }
 
 // Stall is a partition that is owned, behind, and not moving.

@@ -251,6 +251,15 @@ func (d *Description) setEnds(topics *keys.Topics, ends map[registry.Partition]i
 	}
 }
 
+// setStarts marks the rows whose logs start where they end.
+func (d *Description) setStarts(starts map[registry.Partition]int64) {
+	for i := range d.Partitions {
+		r := &d.Partitions[i]
+		start, known := starts[r.partition()]
+		r.expired = known && r.LogEnd != nil && start == *r.LogEnd
+	}
+}
+
 func lagOf(end int64, offset *int64) *int64 {
 	if offset == nil {
 		return nil

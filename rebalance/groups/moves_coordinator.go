@@ -48,6 +48,9 @@ func coordinatorMove(e Entry) GroupMove {
 	if !d.Restart && e.Member != "coordinator" {
 		m.member = e.Member
 	}
+	if e.Members != nil {
+		m.size = int(*e.Members)
+	}
 	if at := cmp.Or(millisOrNil(d.Started), e.Time); at != nil {
 		m.Time = *at
 	}

@@ -29,12 +29,14 @@ type poll struct {
 	groups  []polled
 	brokers map[int32]registry.BrokerRecord
 	topics  *keys.Topics
+	unmoved map[registry.Partition]bool // whose starts it reads
 
 	names   map[string]bool // of the registry if crowded, as from listNames
 	listed  []groupapi.Group
 	listErr error
 	ends    map[registry.Partition]int64
 	endsErr error
+	starts  map[registry.Partition]int64
 	// kafkaTrouble says why no daemon reaches Kafka, if some ends are unknown for that reason.
 	kafkaTrouble string
 }
@@ -97,7 +99,7 @@ func (r *poller) run(ctx context.Context, p *poll) {
 		r.client, r.err = r.connect(p.brokers, r.dialer)
 		r.brokers = p.brokers
 	}
-	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readHolds, r.readEnds, r.readKafkaTrouble} {
+	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readHolds, r.readEnds, r.readStarts, r.readKafkaTrouble} {
 		ctx, cancel := context.WithTimeout(ctx, pollLimit)
 		step(ctx, p)
 		cancel()
@@ -227,6 +229,19 @@ func (r *poller) readEnds(ctx context.Context, p *poll) {
 	}
 	if r.err == nil {
 		p.ends, p.endsErr = listOffsets(ctx, r.client, slices.Collect(maps.Keys(logs)), groupapi.Latest)
+	}
+}
+
+// readStarts does not wait again for a broker that has failed.
+func (r *poller) readStarts(ctx context.Context, p *poll) {
+	var logs []registry.Partition
+	for partition := range p.unmoved {
+		if _, answered := p.ends[partition]; answered {
+			logs = append(logs, partition)
+		}
+	}
+	if len(logs) > 0 {
+		p.starts, _ = listOffsets(ctx, r.client, logs, groupapi.Earliest) // without a start, a log counts as having records
 	}
 }
 

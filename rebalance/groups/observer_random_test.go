@@ -108,7 +108,10 @@ func TestObserverAndPageUnderRandomEvents(t *testing.T) {
 // slowBrokers takes a second to tell that each log ends at 100. The group g has committed 5 to them.
 type slowBrokers struct{ *churn.World }
 
-func (slowBrokers) ListOffsets(ctx context.Context, partitions []groupapi.Partition, _ int64) (map[groupapi.Partition]int64, error) {
+func (slowBrokers) ListOffsets(ctx context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error) {
+	if timestamp == groupapi.Earliest {
+		return nil, nil
+	}
 	ends := map[groupapi.Partition]int64{}
 	for _, p := range partitions {
 		ends[p] = 100
@@ -158,4 +161,56 @@ func TestObserverForgetsADeletedTopicAtOnce(t *testing.T) {
 			})
 		})
 	}
+}
+
+// growingLogs get a record each second.
+type growingLogs struct{ *churn.World }
+
+func (growingLogs) ListOffsets(_ context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error) {
+	ends := map[groupapi.Partition]int64{}
+	for _, p := range partitions {
+		if timestamp == groupapi.Latest {
+			ends[p] = time.Now().Unix()
+		}
+	}
+	return ends, nil
+}
+
+// Without members or offsets, the group has no row that names the topic.
+func TestObserverForgetsADeletedTopicThatWasNeverCommitted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		w, o, g := churn.New(0), groups.NewObserver(), root.Group("g")
+		for key, value := range map[string]string{root.Topic("t"): `{"version":1,"partitions":{"0":[1]}}`, root.Broker(1): brokerRecord,
+			g.Storage("a"): `{"version":1,"storage":"registry"}`} {
+			put(t, w.Store, key, value)
+		}
+		session, err := registry.OpenSession(t.Context(), w.Store, registry.SessionOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer session.Close(t.Context())
+		join := []registry.Op{registry.Put(g.ID("a"), []byte(registration), session.Lease()), registry.Put(g.Owners()+"t/1-0", []byte("a-0"), session.Lease())}
+		if _, err := w.Store.Txn(t.Context(), registry.Txn{Then: join}); err != nil {
+			t.Fatal(err)
+		}
+		o.AskInstead(growingLogs{w})
+		runObserver(t, o, groups.ObserverOptions{Store: w.Store, Root: root})
+		wantAfter := func(wait time.Duration, want string) {
+			t.Helper()
+			time.Sleep(wait)
+			got := ""
+			for _, trouble := range o.Latest().Groups[0].Troubles {
+				got += string(trouble.Kind)
+			}
+			if got != want {
+				t.Fatalf("troubles %q, want %q", got, want)
+			}
+		}
+		wantAfter(2*time.Minute, "stalled")
+		remove(t, w.Store, g.IDs())
+		remove(t, w.Store, g.Owners())
+		wantAfter(time.Minute, "no_members")
+		remove(t, w.Store, root.Topic("t"))
+		wantAfter(5*time.Second, "")
+	})
 }

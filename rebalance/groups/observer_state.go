@@ -21,6 +21,8 @@ const (
 	pollCost   = 2 * time.Millisecond
 	// holdPoll is the least time between two questions about a group in Kafka, which cost Kafka work.
 	holdPoll = 5 * time.Second
+	// startPoll is the least time between two questions about the starts of logs.
+	startPoll = 10 * time.Second
 	// namesPerPartition is how many listed groups cost as much as one polled partition.
 	namesPerPartition = 4
 
@@ -49,6 +51,9 @@ type observerState struct {
 	rounds              int // polls of all groups
 	lastAll, lastUrgent round
 	polled              time.Time // when the latest poll of the stalled groups began
+
+	starts      map[registry.Partition]int64 // of the logs in which some group does not move
+	startsAsked time.Time
 
 	shown    []*Facts // nil if it is outdated
 	complete bool
@@ -124,8 +129,11 @@ func (s *observerState) setCluster(m *daemons.Map) {
 		if len(differ) > 0 && (g.reading || g.layout != nil && g.layout.uses(differ)) {
 			s.changed[name] = g
 		}
-		if len(deleted) > 0 && g.facts != nil && g.facts.Description.hasRows(deleted) {
-			g.progress.forgetTopics(deleted)
+		if len(deleted) == 0 || g.facts == nil {
+			continue
+		}
+		g.progress.forgetTopics(deleted)
+		if g.facts.Description.hasRows(deleted) {
 			s.changed[name] = g
 		}
 	}
@@ -230,9 +238,21 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 		g.urgent = false
 		p.groups[i].askHold = s.planHold(now, p, g, wanted[g.name])
 	}
+	s.planStarts(now, p)
 	p.stalled = p.all || len(wanted) > 0
 	s.polling = true
 	return p, next
+}
+
+// planStarts adds the logs whose starts the poll asks for, if that is due.
+func (s *observerState) planStarts(now time.Time, p *poll) {
+	if !p.all || now.Sub(s.startsAsked) < startPoll {
+		return
+	}
+	s.startsAsked, p.unmoved = now, map[registry.Partition]bool{}
+	for _, g := range s.groups {
+		g.progress.addUnmoved(p.unmoved)
+	}
 }
 
 // planHold reports whether the poll asks about the group in Kafka. It forgets an answer that no
@@ -256,6 +276,9 @@ func (s *observerState) apply(now time.Time, p *poll) {
 	if p.all {
 		s.applyListing(p)
 		s.kafkaTrouble = p.kafkaTrouble
+	}
+	if p.unmoved != nil {
+		s.starts = p.starts
 	}
 	for i := range p.groups {
 		news := &p.groups[i]
@@ -329,6 +352,7 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 	}
 	d := g.layout.describe(s.topics, g.last.positions)
 	d.setEnds(s.topics, g.ends)
+	d.setStarts(s.starts)
 	d.kafkaTrouble = s.kafkaTrouble
 	if g.hold != nil {
 		d.SetHold(*g.hold)
@@ -337,11 +361,11 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 		d = g.facts.Description
 	}
 	f := d.Facts()
+	f.WaitsFor, f.restless = s.outage.holdsUp(d, s.coordinator(g.name)), restlessness(now, g.layout.moves, d.Members)
 	if polled {
 		g.progress.step(now, f, g.last.inTopic)
 	}
 	f.Progress = g.progress.report(f)
-	f.WaitsFor, f.restless = s.outage.holdsUp(d, s.coordinator(g.name)), restlessness(now, g.layout.moves, d.Members)
 	f.Troubles = g.troubles.step(now, f, s.symptoms)
 	f.Moves = g.layout.moves
 	if !reflect.DeepEqual(f, g.facts) {
@@ -355,7 +379,7 @@ func (d *Description) sameAs(o *Description) bool {
 		return false
 	}
 	return equal(d.TopicError, o.TopicError) && slices.EqualFunc(d.Partitions, o.Partitions, func(a, b Row) bool {
-		return a.partition() == b.partition() && a.NoLog == b.NoLog && a.endUnknown == b.endUnknown && equal(a.Offset, b.Offset) &&
+		return a.partition() == b.partition() && a.NoLog == b.NoLog && a.endUnknown == b.endUnknown && a.expired == b.expired && equal(a.Offset, b.Offset) &&
 			equal(a.LogEnd, b.LogEnd) && equal(a.InTopic, b.InTopic) && equal(a.InRegistry, b.InRegistry)
 	})
 }

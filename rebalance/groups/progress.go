@@ -1,7 +1,6 @@
 package groups
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -38,108 +37,12 @@ type progress struct {
 	lastWait     time.Duration // for how long it had, before a job's last commit
 	consumed     int64         // records, since the first step
 	points       []point       // the first step and those with a commit
+	silence      silence
 }
 
 type point struct {
 	at            time.Time
 	consumed, lag int64
-}
-
-// pace is the progress of one partition.
-type pace struct {
-	offset      int64
-	uncommitted bool // offset is where the log ended when the partition was first owned
-	unread      bool // the last members did not subscribe to it, and nobody has committed since
-	counts      bool // its lag is known, and it is read
-	// backlog is its lag right after its last commit. Members commit at different times, so the
-	// group's lag after one commit says little.
-	backlog   int64
-	backlogAt time.Time
-
-	member   string
-	interval time.Duration // that the member has stated, if any
-	waiting  bool          // it was owned and behind at the latest step
-	since    time.Time     // when it first was, after the last commit
-	waited   time.Duration // for how long it has been in all, so that a crash loop counts too
-	waits    []time.Duration
-}
-
-// newPace returns nil for a partition that has no offset and needs none.
-func newPace(r *Row) *pace {
-	switch {
-	case r.Offset != nil:
-		return &pace{offset: *r.Offset}
-	case r.lacksOffset() && !r.commitless:
-		return &pace{offset: *r.LogEnd, uncommitted: true}
-	}
-	return nil
-}
-
-// usual is how long the partition usually waits for a commit. Time without lag does not
-// count, or a quiet topic would hide a stall.
-func (p *pace) usual() time.Duration {
-	if len(p.waits) == 0 {
-		return 0
-	}
-	return slices.Sorted(slices.Values(p.waits))[(len(p.waits)-1)/2]
-}
-
-// lag is the row's, or for a partition without an offset how much its log has grown.
-func (p *pace) lag(r *Row) *int64 {
-	if p.uncommitted && r.lacksOffset() && !r.commitless {
-		return new(*r.LogEnd - p.offset)
-	}
-	return r.Lag
-}
-
-func (p *pace) step(now time.Time, elapsed time.Duration, r *Row) (moved bool) {
-	moved = r.Offset != nil && (*r.Offset != p.offset || p.uncommitted)
-	lag := p.lag(r)
-	waiting := r.Owner != nil && lag != nil && *lag > 0
-	if p.waiting && (waiting || moved) {
-		p.waited += elapsed
-	}
-	if moved {
-		p.waits = append(p.waits[max(len(p.waits)-usualOf+1, 0):], p.waited)
-		p.offset, p.uncommitted = *r.Offset, false
-	}
-	if moved || lag != nil && *lag <= 0 {
-		p.since, p.waited = time.Time{}, 0
-	}
-	p.waiting, p.member, p.interval = waiting, r.holder(), r.interval
-	if waiting && p.since.IsZero() {
-		p.since = now
-	}
-	return moved
-}
-
-// holder returns the member that owns the partition, or its owner key if that names none.
-func (r *Row) holder() string {
-	if id := cmp.Or(r.Member, r.Owner); id != nil {
-		return *id
-	}
-	return ""
-}
-
-// count updates the partition's backlog. It returns by how much earlier sums must change to stay
-// comparable, if the partition has begun or ceased to count.
-func (p *pace) count(now time.Time, r *Row, moved bool) (shift int64) {
-	counted := p.counts
-	p.counts = r.Lag != nil && !p.unread
-	if !p.counts {
-		shift, p.backlog = -p.backlog, 0
-		return shift
-	}
-	lag := max(*r.Lag, 0)
-	if !counted {
-		shift = lag
-	}
-	if moved || !counted || lag == 0 {
-		p.backlog, p.backlogAt = lag, now
-	} else if now.Sub(p.backlogAt) > max(longestPatience, 2*p.usual()) { // no commit is to be expected
-		p.backlog = lag
-	}
-	return shift
 }
 
 // step takes in the facts at a time. inTopic has the times of the commits in the topic.
@@ -165,11 +68,14 @@ func (g *progress) step(now time.Time, f *Facts, inTopic map[groupapi.Partition]
 		before := p.offset
 		moved := p.step(now, now.Sub(g.at), r) || fresh && r.Offset != nil
 		if f.Members > 0 || moved {
-			p.unread = r.Unsubscribed
+			p.unread, p.dropped = r.Unsubscribed, false
+		}
+		if p.waiting && (p.stall != nil || p.waited >= stallAfter && p.waited >= g.patience(p)) {
+			p.stall = p.stallOf(r)
 		}
 		shift += p.count(now, r, moved)
 		if p.counts {
-			g.lag, backlog, known = g.lag+max(*r.Lag, 0), backlog+p.backlog, true
+			g.lag, backlog, known = g.lag+max(*p.lag(r), 0), backlog+p.backlog, true
 		}
 		if moved && !p.unread {
 			g.consumed, committed = g.consumed+max(p.offset-before, 0), true
@@ -177,7 +83,11 @@ func (g *progress) step(now time.Time, f *Facts, inTopic map[groupapi.Partition]
 		}
 	}
 	g.at = now
-	g.forget(f.Description)
+	g.forget(f)
+	if committed && g.cadence.hasJob() {
+		g.dropIdleTopics()
+	}
+	g.silence = g.findSilence(f)
 	for i := range g.points {
 		g.points[i].lag = max(g.points[i].lag+shift, 0)
 	}
@@ -207,26 +117,12 @@ func (g *progress) interrupt() {
 	}
 }
 
-// forget drops the partitions that are gone.
-func (g *progress) forget(d *Description) {
-	if len(g.partitions) <= len(d.Partitions) || d.TopicError != nil {
-		return
-	}
-	kept := map[registry.Partition]*pace{}
-	for i := range d.Partitions {
-		if partition := d.Partitions[i].partition(); g.partitions[partition] != nil {
-			kept[partition] = g.partitions[partition]
-		}
-	}
-	g.partitions = kept
-}
-
 // forgetTopics drops what it knows of deleted topics, whose names may return.
 func (g *progress) forgetTopics(deleted map[string]bool) {
 	known := len(g.partitions)
 	maps.DeleteFunc(g.partitions, func(p registry.Partition, _ *pace) bool { return deleted[p.Topic] })
 	if len(g.partitions) < known {
-		g.points, g.behindSince = nil, time.Time{}
+		g.points, g.behindSince, g.silence = nil, time.Time{}, silence{}
 	}
 }
 
@@ -268,20 +164,21 @@ func (g *progress) behind() time.Duration {
 // report returns the Progress at the latest step, for the owners in f.
 func (g *progress) report(f *Facts) Progress {
 	out := Progress{LastCommit: unlessZero(g.lastCommit), Observed: unlessZero(g.observed), Stalls: []Stall{},
-		byJob: f.State == StateEmpty && g.cadence.byJob(g.lastCommit)}
+		byJob: f.State == StateEmpty && g.cadence.byJob(g.lastCommit), silence: g.silence}
 	for i := range f.Description.Partitions {
 		r := &f.Description.Partitions[i]
 		if r.Owner == nil || r.Lag != nil && *r.Lag <= 0 {
 			continue
 		}
 		p := g.partitions[r.partition()]
-		if p == nil || p.waited < stallAfter || p.waited < g.patience(p) || r.Offset != nil && (p.uncommitted || p.offset != *r.Offset) {
+		if p == nil || p.stall == nil || r.Offset != nil && (p.uncommitted || p.offset != *r.Offset) {
 			continue
 		}
-		if lag := p.lag(r); lag != nil && *lag > 0 {
-			out.Stalls = append(out.Stalls, Stall{r.Topic, r.Partition, p.offset, *lag, r.holder(), p.since, p.uncommitted})
+		if s := p.stallOf(r); s != nil {
+			out.Stalls = append(out.Stalls, *s)
 		}
 	}
+	out.silence.stalls = stillBehind(g.silence.stalls, f.Description)
 	out.Trend = g.trend(f, &out)
 	return out
 }
@@ -331,7 +228,7 @@ func (g *progress) standsStill(found *Progress) bool {
 		return false
 	}
 	for _, p := range g.partitions {
-		if p.waiting && behind < g.patience(p) {
+		if p.waiting && p.stall == nil && behind < g.patience(p) {
 			return false
 		}
 	}

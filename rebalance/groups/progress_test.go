@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,7 +22,9 @@ type flow struct {
 	member           string // "a" if empty
 	uncommitted      bool   // it has no offset before its first commit that moves
 	unsubscribed     bool
-	down             bool // its broker does not answer
+	topic            string // "t" if empty
+	start            int64  // of its log
+	down             bool   // its broker does not answer
 
 	end, read, committed int64
 }
@@ -68,7 +71,10 @@ func (g *flows) run(seconds int, each ...func()) *Facts {
 func (g *flows) poll() {
 	d := &Description{Group: "g", State: StateEmpty, LastMove: g.move, resetAt: g.resetAt}
 	for i, f := range g.list {
-		r := Row{Topic: "t", Partition: int32(i), Offset: new(f.committed), LogEnd: new(f.end), Lag: new(f.end - f.committed)}
+		if f.uncommitted && f.unowned {
+			continue
+		}
+		r := Row{Topic: cmp.Or(f.topic, "t"), Partition: int32(i), Offset: new(f.committed), LogEnd: new(f.end), Lag: new(f.end - f.committed)}
 		if id := cmp.Or(f.member, "a"); !f.unowned {
 			r.Owner, r.Member, d.State, d.Members = new(id+"-0"), &id, StateStable, []Member{{ID: id}}
 		}
@@ -78,7 +84,7 @@ func (g *flows) poll() {
 		if f.down {
 			r.LogEnd, r.Lag, r.endUnknown = nil, nil, true
 		}
-		r.Unsubscribed = f.unsubscribed
+		r.Unsubscribed, r.expired = f.unsubscribed, f.start > 0 && f.start == f.end
 		d.Partitions = append(d.Partitions, r)
 	}
 	g.facts = d.Facts()
@@ -261,6 +267,112 @@ func TestAPartitionWithoutACommit(t *testing.T) {
 	}
 	f.consume = 1e6
 	g.expect(t, 1, "caught up")
+}
+
+// wantUnknown requires that the status has one sentence about what it cannot tell, with that text.
+func (g *flows) wantUnknown(t *testing.T, text string) {
+	t.Helper()
+	got := (&Observation{At: g.now(), Groups: []*Facts{g.facts}}).Status().Unknown
+	if len(got) != 1 || !strings.Contains(got[0], text) {
+		t.Errorf("unknown: %q, want %q", got, text)
+	}
+}
+
+// needy runs the flows, which must have one trouble at all times, for a tool too.
+func (g *flows) needy(t *testing.T, seconds int) {
+	t.Helper()
+	g.run(seconds, func() {
+		look := g.facts.Description.Facts()
+		if look.Adopt(g.facts); len(g.facts.Troubles) != 1 || len(look.Troubles) != 1 {
+			t.Fatalf("second %d: %+v; a tool has %+v", g.second, g.facts.Troubles, look.Troubles)
+		}
+	})
+}
+
+func TestACrashLoopIsReportedWithoutABreak(t *testing.T) {
+	for _, uncommitted := range []bool{false, true} {
+		for _, away := range []int{10, 300} {
+			t.Run(fmt.Sprint(uncommitted, away), func(t *testing.T) {
+				f := &flow{produce: 1, uncommitted: uncommitted}
+				g := newFlows(1, f)
+				for round := range 10 {
+					for i, seconds := range []int{40, away} {
+						f.unowned, f.member = i == 1, fmt.Sprint("m", round)
+						if round < 3 {
+							g.run(seconds)
+						} else {
+							g.needy(t, seconds)
+						}
+					}
+				}
+				f.unowned, f.consume = false, 1e6
+				g.calm(t, 100)
+			})
+		}
+	}
+}
+
+// A client leaves its group when it has hung for max.poll.interval.ms.
+func TestAMemberHangsBeforeItsFirstCommitAndLeaves(t *testing.T) {
+	f := &flow{produce: 1, uncommitted: true}
+	g := newFlows(1, f)
+	g.expect(t, 300, " stalled")
+	f.unowned = true
+	g.needy(t, 3600)
+	g.expect(t, 1, " no_members")
+
+	f.unowned, f.produce = false, 0 // the next member may have started at the end
+	g.run(30)
+	g.calm(t, 600)
+	f.unowned = true
+	g.calm(t, 600)
+}
+
+func TestAShortLookWithoutACommit(t *testing.T) {
+	f := &flow{produce: 1, uncommitted: true}
+	g := newFlows(1, f)
+	for range 5 {
+		f.unowned = false
+		g.calm(t, 60)
+		f.unowned = true
+		g.calm(t, 60)
+		g.wantUnknown(t, "left without a commit")
+		g.calm(t, 3600)
+	}
+}
+
+// librdkafka commits nothing when it skips records that retention has deleted.
+func TestDeletedRecordsAreNothingToRead(t *testing.T) {
+	f := &flow{start: 10, end: 10}
+	g := newFlows(1, f)
+	g.calm(t, 600)
+	g.wantUnknown(t, "deleted")
+	f.unowned = true
+	g.calm(t, 600)
+	f.unowned, f.end = false, 11
+	g.calm(t, 90)
+	g.expect(t, 1, "standing still stalled")
+}
+
+func TestAJobStopsCommittingSomePartitions(t *testing.T) {
+	for _, topic := range []string{"t", "u"} {
+		other := &flow{topic: topic, produce: 10, consume: 1e6, commitEvery: 5, unowned: true}
+		first := &flow{produce: 10, consume: 10, commitEvery: 5, unowned: true}
+		g := newFlows(1, first, other)
+		g.calm(t, 60)
+		other.consume = 0
+		if topic == "t" { // one of its tasks has died
+			g.expect(t, 200, "falling behind falling_behind")
+			if why := g.facts.Troubles[0].Why; why != "nobody commits t/1; lag 2,000" {
+				t.Error(why)
+			}
+			continue
+		}
+		g.calm(t, 600)
+		g.wantUnknown(t, "some of its topics")
+		first.consume = 0
+		g.expect(t, 45, "standing still no_members")
+	}
 }
 
 func TestAJobWithoutMembership(t *testing.T) {

@@ -43,6 +43,9 @@ func restlessness(now time.Time, moves []GroupMove, members []Member) string {
 		}
 		recent := moves[first:]
 		rounds, last := countRounds(recent, present)
+		if n, latest := countTurnovers(recent, members, present); n >= restlessRounds && (rounds < restlessRounds || latest.Time.After(last.Time)) {
+			rounds, last = max(rounds, n), latest
+		}
 		span := recent[len(recent)-1].Time.Sub(recent[0].Time)
 		if rounds >= restlessRounds && now.Sub(last.Time) <= max(leastCalm, calmFactor*span/time.Duration(2*rounds)) {
 			return fmt.Sprintf("%s in %s, by members that come and go; the latest: %s",
@@ -55,6 +58,28 @@ func restlessness(now time.Time, moves []GroupMove, members []Member) string {
 // hasOutlasted reports whether a member that joined at a time has seen enough of the moves.
 func hasOutlasted(joined time.Time, moves []GroupMove) bool {
 	return len(moves) >= restlessRounds && joined.Before(moves[len(moves)-restlessRounds].Time)
+}
+
+// countTurnovers returns how often the places beside the steady members have been vacated on
+// average, and the last of those moves. A coordinator's entry names only the member of its first
+// event, so countRounds misses one that joins in another's rebalance and gets no partition.
+func countTurnovers(moves []GroupMove, members []Member, present map[string]bool) (turnovers int, last GroupMove) {
+	gone, places := map[string]bool{}, 0
+	for _, m := range moves {
+		places = max(places, m.size)
+		if m.size > 0 && m.member != "" && !present[m.member] {
+			gone[m.member], last = true, m
+		}
+	}
+	for _, m := range members {
+		if m.Since != nil && m.Since.Before(moves[0].Time) && m.InstanceID == nil { // a static member changes its id
+			places--
+		}
+	}
+	if places <= 0 {
+		return 0, last
+	}
+	return len(gone) / places, last
 }
 
 // countRounds returns the number of short memberships that follow each other, or half of the

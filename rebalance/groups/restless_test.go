@@ -27,6 +27,9 @@ func TestRestlessness(t *testing.T) {
 		{"it leaves and joins in one rebalance", true, 5 * time.Second, nil, func(i int) GroupMove {
 			return GroupMove{member: fmt.Sprint("m", i), Handovers: []Handover{{From: fmt.Sprint("m", i), To: fmt.Sprint("m", i+1)}}}
 		}},
+		{"it does so without a partition", true, 5 * time.Second, steady, func(i int) GroupMove { return GroupMove{member: fmt.Sprint("m", i), size: 2} }},
+		{"members leave one by one", false, time.Second, steady, func(i int) GroupMove { return GroupMove{member: fmt.Sprint("m", i), size: 40 - i} }},
+		{"each is replaced in one rebalance", false, time.Second, steady, func(i int) GroupMove { return GroupMove{member: fmt.Sprint("m", i), size: 41} }},
 		{"its sessions expire beside a steady member", true, 45 * time.Second, steady, comeAndGo},
 		{"a job runs each minute", false, 30 * time.Second, nil, comeAndGo},
 		{"a rolling restart", false, time.Second, restarted, func(i int) GroupMove { return by([]string{"old%d", "new%d"}[i%2], i/2) }},

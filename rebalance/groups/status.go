@@ -2,6 +2,7 @@ package groups
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -78,8 +79,8 @@ func (f *Facts) Reports() (list []Report) {
 			continue
 		}
 		r := Report{Subject: "group " + f.Group, Trouble: t, Group: &f.Group, Affects: []string{}}
-		if t.Kind == TroubleStalled && len(f.Stalls) > 0 {
-			r.Stall = &f.Stalls[0]
+		if t.Kind == TroubleStalled && len(f.latestStalls()) > 0 {
+			r.Stall = &f.latestStalls()[0]
 		}
 		list = append(list, r)
 	}
@@ -105,27 +106,46 @@ func (o *Observation) Status() Status {
 		return s
 	}
 	s.Groups = new(len(o.Groups) + o.Omitted)
-	var uncommitted, unproven []string
+	doubted := map[doubt][]string{}
 	for _, f := range o.Groups {
 		s.Troubles = append(s.Troubles, f.Reports()...)
-		switch {
-		case len(f.Troubles) > 0:
-		case f.NeverCommitted > 0:
-			uncommitted = append(uncommitted, f.Group)
-		case f.Members > 0 && f.Trend == "" && f.Lag != nil && *f.Lag > 0 && !f.LagPartial:
-			unproven = append(unproven, f.Group)
+		if d := f.doubt(); d != noDoubt {
+			doubted[d] = append(doubted[d], f.Group)
 		}
 	}
-	if len(uncommitted) > 0 {
-		s.Unknown = append(s.Unknown, "the progress of "+groupNames(uncommitted)+" is unknown: some owned partitions have records, and were never committed")
-	}
-	if len(unproven) > 0 {
-		s.Unknown = append(s.Unknown, fmt.Sprintf("the daemon has yet to see %s commit; a stall takes up to %.0f s to show", groupNames(unproven), longestPatience.Seconds()))
+	for _, d := range slices.Sorted(maps.Keys(doubted)) {
+		s.Unknown = append(s.Unknown, d.text(groupNames(doubted[d])))
 	}
 	if o.Omitted > 0 {
 		s.Unknown = append(s.Unknown, "the daemon's limits leave "+safetext.Count(o.Omitted, "group")+" unobserved")
 	}
 	return s
+}
+
+func (f *Facts) doubt() doubt {
+	switch {
+	case len(f.Troubles) > 0:
+		return noDoubt
+	case f.NeverCommitted > 0:
+		return doubtNeverCommitted
+	case f.silence.doubt == noDoubt && f.Members > 0 && f.Trend == "" && f.Lag != nil && *f.Lag > 0 && !f.LagPartial:
+		return doubtNoCommitYet
+	}
+	return f.silence.doubt
+}
+
+func (d doubt) text(groups string) string {
+	switch d {
+	case doubtNoCommitYet:
+		return fmt.Sprintf("the daemon has yet to see %s commit; a stall takes up to %.0f s to show", groups, longestPatience.Seconds())
+	case doubtLeftEarly:
+		return "the members of " + groups + " left without a commit while records arrived; they may have crashed"
+	case doubtDroppedTopic:
+		return "a job of " + groups + " no longer commits some of its topics; it may have given them up, or a task may have died"
+	case doubtExpired:
+		return "the progress of " + groups + " is unknown: all records after some committed offsets have been deleted"
+	}
+	return "the progress of " + groups + " is unknown: some owned partitions have records, and were never committed"
 }
 
 // Counts returns how many groups have troubles of their own, and how many are held up by the cluster's.

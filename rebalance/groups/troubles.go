@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/registry"
 )
 
-// abandonedAfter is how long a group without members may count as waiting for them.
-const abandonedAfter = 24 * time.Hour
+// A group without members may count as waiting for them between these two times.
+const noMembersAfter, abandonedAfter = 30 * time.Second, 24 * time.Hour
 
 // symptom is a condition that becomes a Trouble when it has lasted for grace. find returns
 // empty texts unless the group has it.
@@ -35,7 +36,7 @@ func symptoms() []symptom {
 		{TroubleRebalancing, 30 * time.Second, findRestless},
 		{TroubleOwnerless, 10 * time.Second, findState(StateOwnerless, StandingOwnerless, "has partitions without an owner")},
 		{TroubleMoving, 30 * time.Second, findState(StateMoving, StandingMoving, "does not finish its rebalance")},
-		{TroubleNoMembers, 30 * time.Second, findNoMembers},
+		{TroubleNoMembers, noMembersAfter, findNoMembers},
 		{TroublePastEnd, 10 * time.Second, findPastEnd},
 		{TroubleMissingTopic, 0, findMissingTopic},
 		{TroubleFallingBehind, time.Minute, findFallingBehind},
@@ -48,6 +49,8 @@ func explains(cause, effect TroubleKind) bool {
 	switch cause {
 	case TroubleChildrenFailing:
 		return effect == TroubleStalled || effect == TroubleFallingBehind
+	case TroubleStalled:
+		return effect == TroubleNoMembers || effect == TroubleFallingBehind
 	case TroubleRebalancing:
 		return slices.Contains([]TroubleKind{TroubleOwnerless, TroubleMoving, TroubleNoMembers, TroubleFallingBehind}, effect)
 	}
@@ -99,7 +102,7 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 		}
 		switch s.kind {
 		case TroubleStalled:
-			since = slices.MinFunc(f.Stalls, func(a, b Stall) int { return a.Since.Compare(b.Since) }).Since
+			since = slices.MinFunc(f.latestStalls(), func(a, b Stall) int { return a.Since.Compare(b.Since) }).Since
 		case TroubleNoMembers:
 			since = active
 		}
@@ -122,21 +125,36 @@ func findRestless(f *Facts) (what, why string) {
 	return "rebalances all the time", f.restless
 }
 
-func findStalled(f *Facts) (what, why string) {
-	if len(f.Stalls) == 0 {
-		return "", ""
+// latestStalls returns the Stalls, or between two owners those of the last.
+func (f *Facts) latestStalls() []Stall {
+	if len(f.Stalls) > 0 {
+		return f.Stalls
 	}
+	return f.silence.stalls
+}
+
+func findStalled(f *Facts) (what, why string) {
+	switch {
+	case len(f.Stalls) > 0:
+		return "is owned, behind, and not moving", stallsText(f.Stalls)
+	case len(f.silence.stalls) > 0: // or a crash loop would look healthy between its owners
+		return "is behind, and not moving", stallsText(f.silence.stalls)
+	}
+	return "", ""
+}
+
+func stallsText(stalls []Stall) string {
 	var members, partitions []string
 	var lag int64
-	for _, s := range f.Stalls {
+	for _, s := range stalls {
 		members, partitions, lag = append(members, s.Member), append(partitions, fmt.Sprintf("%s/%d", s.Topic, s.Partition)), lag+s.Lag
 	}
 	slices.Sort(members)
 	format := "no commit from %s for %s; %s"
-	if !slices.ContainsFunc(f.Stalls, func(s Stall) bool { return !s.NeverCommitted }) {
+	if !slices.ContainsFunc(stalls, func(s Stall) bool { return !s.NeverCommitted }) {
 		format = "%s never committed %s; %s or more"
 	}
-	return "is owned, behind, and not moving", fmt.Sprintf(format, kafkagroup.Names(slices.Compact(members)), kafkagroup.Names(partitions), lagText(lag))
+	return fmt.Sprintf(format, kafkagroup.Names(slices.Compact(members)), kafkagroup.Names(partitions), lagText(lag))
 }
 
 func findUnknown(f *Facts) (what, why string) {
@@ -191,6 +209,10 @@ func findState(state State, standing Standing, what string) func(*Facts) (string
 }
 
 func findNoMembers(f *Facts) (what, why string) {
+	what = "has records to read, and no members"
+	if f.State == StateEmpty && len(f.silence.deserted) > 0 {
+		return what, stallsText(f.silence.deserted)
+	}
 	// Clients that choose their own partitions commit without being members.
 	if f.State != StateEmpty || f.Trend != TrendStandingStill {
 		return "", ""
@@ -201,7 +223,7 @@ func findNoMembers(f *Facts) (what, why string) {
 	} else if f.LastMove != nil {
 		why += "; last move: " + f.LastMove.Cause
 	}
-	return "has records to read, and no members", why
+	return what, why
 }
 
 func findPastEnd(f *Facts) (what, why string) {
@@ -223,7 +245,15 @@ func findFallingBehind(f *Facts) (what, why string) {
 	if f.Trend != TrendFallingBehind || len(f.Stalls) > 0 {
 		return "", ""
 	}
-	return "is falling behind", "records arrive faster than it commits them; " + lagText(*f.Lag)
+	why = "records arrive faster than it commits them"
+	overdue := func(r *Row) bool {
+		_, found := slices.BinarySearchFunc(f.silence.overdue, r.partition(), registry.ComparePartitions)
+		return found
+	}
+	if names := rowNames(f, overdue); names != "" {
+		why = "nobody commits " + names
+	}
+	return "is falling behind", why + "; " + lagText(*f.Lag)
 }
 
 func findTooCostly(f *Facts) (what, why string) {

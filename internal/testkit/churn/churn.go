@@ -237,8 +237,8 @@ func (w *World) DescribeClassic(_ context.Context, groups ...string) map[string]
 	return found
 }
 
-// ListOffsets returns the ends of logs.
-func (w *World) ListOffsets(_ context.Context, partitions []groupapi.Partition, _ int64) (map[groupapi.Partition]int64, error) {
+// ListOffsets returns the ends of logs, or their starts.
+func (w *World) ListOffsets(_ context.Context, partitions []groupapi.Partition, timestamp int64) (map[groupapi.Partition]int64, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.down {
@@ -246,7 +246,10 @@ func (w *World) ListOffsets(_ context.Context, partitions []groupapi.Partition, 
 	}
 	found := map[groupapi.Partition]int64{}
 	for _, p := range partitions {
-		found[p] = w.ends[p]
+		found[p] = 0
+		if timestamp != groupapi.Earliest {
+			found[p] = w.ends[p]
+		}
 	}
 	return found, nil
 }
