@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -52,12 +53,18 @@ func contradiction(f *groups.Facts) string {
 		return "a trend without a lag"
 	}
 	for _, trouble := range f.Troubles {
+		if strings.Contains(trouble.Why, " never committed ") { // such a partition has no lag
+			continue
+		}
 		if f.Lag == nil && !f.LagPartial && slices.Contains([]groups.TroubleKind{groups.TroubleStalled, groups.TroubleNoMembers, groups.TroubleFallingBehind}, trouble.Kind) {
-			return "no lag, but the trouble " + string(trouble.Kind)
+			return fmt.Sprintf("no lag, but the trouble %+v", trouble)
 		}
 	}
 	for _, s := range f.Stalls {
-		if !f.LagPartial && !slices.ContainsFunc(f.Topics, func(l groups.TopicLag) bool { return l.Topic == s.Topic }) {
+		if s.NeverCommitted && f.NeverCommitted == 0 {
+			return "a stall without an offset, but all owned partitions have one"
+		}
+		if !s.NeverCommitted && !f.LagPartial && !slices.ContainsFunc(f.Topics, func(l groups.TopicLag) bool { return l.Topic == s.Topic }) {
 			return "a stall in a topic without a lag"
 		}
 	}
