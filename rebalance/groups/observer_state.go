@@ -292,10 +292,11 @@ func (s *observerState) apply(now time.Time, p *poll) {
 			continue
 		}
 		s.resize(g, size)
-		// Nothing tells of the deletion of a followed group's offsets.
+		// Nothing tells of the creation or deletion of a followed group's offsets.
 		hadOffsets := len(g.layout.keys.Offsets) > 0 || g.last != nil && len(g.last.inRegistry) > 0
 		emptied := hadOffsets && len(news.inRegistry) == 0
-		if emptied || !sameAnswer(g.answer, news.answer) {
+		returned := !g.hasKeys && len(news.inRegistry) > 0
+		if emptied || returned || !sameAnswer(g.answer, news.answer) {
 			g.answer, s.changed[g.name] = news.answer, g
 		}
 		if news.askHold {

@@ -92,6 +92,27 @@ func TestObserverForgetsAGroupThatNoPollHasSeen(t *testing.T) {
 	}
 }
 
+// The watch omits the offsets of a followed group, even if the group has had no keys at its first read.
+func TestObserverFindsAGroupThatReturnsBeforeItsFirstPoll(t *testing.T) {
+	for away := 100 * time.Millisecond; away < 2*time.Second; away += 100 * time.Millisecond {
+		bubble.Test(t, func(t *testing.T) {
+			st, key := memory.New(), root.Group("g").Offset(registry.Partition{Topic: "t", Home: 1})
+			o := observe(t, st)
+			time.Sleep(2200 * time.Millisecond)
+			put(t, st, root.Group("other").ID("a"), registration) // the next read waits for a second
+			time.Sleep(100 * time.Millisecond)
+			put(t, st, key, "1")
+			remove(t, st, key)
+			time.Sleep(away)
+			put(t, st, key, "2")
+			time.Sleep(20 * time.Second)
+			if n := len(o.Latest().Groups); n != 2 {
+				t.Errorf("%d groups after %s without keys, want 2", n, away)
+			}
+		})
+	}
+}
+
 func timeless(d *groups.Description) string {
 	copied := *d
 	copied.Revision = 0
