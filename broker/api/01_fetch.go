@@ -28,8 +28,8 @@ import (
 // connection that used it last; its client is then told FETCH_SESSION_ID_NOT_FOUND and
 // begins anew.
 //
-// Isolation levels: without transactions the last stable offset is the high
-// watermark, and nothing was ever aborted.
+// Isolation levels: see 01_fetch_committed.go. Versions 0 to 3 have none: they get open
+// and aborted records, and no markers.
 //
 // Topics in Kafka: see kafka_fetch.go. They have Kafka's offsets and aborted transactions.
 //

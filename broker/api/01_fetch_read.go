@@ -46,6 +46,9 @@ type fetchPart struct {
 	regions []partition.Region  // the response has the records of
 	bytes   int                 // of them
 
+	held     int64 // the high watermark at which read_committed last found nothing, or 0
+	midAbort bool  // the response ends inside an aborted transaction
+
 	grown <-chan struct{} // without a session
 	of    *sessionPart    // with one
 }
@@ -147,7 +150,7 @@ func (f *fetching) watch() []<-chan struct{} {
 		if part.p == nil {
 			continue
 		}
-		part.grown = part.p.Grown(part.next)
+		part.grown = part.p.Grown(part.awaited())
 		channels = append(channels, part.grown)
 	}
 	return channels
@@ -155,13 +158,15 @@ func (f *fetching) watch() []<-chan struct{} {
 
 // readGrown reads what has come of those watched, and tells whether anything has.
 func (f *fetching) readGrown() bool {
-	before := f.bytes
+	before, moved := f.bytes, false
 	for i := range f.parts {
 		if part := &f.parts[i]; part.grown != nil && isClosed(part.grown) {
+			awaited := part.awaited()
 			f.read(part)
+			moved = moved || part.awaited() > awaited // by batches that are not for this client
 		}
 	}
-	return f.bytes > before
+	return moved || f.bytes > before
 }
 
 // read adds to the response what the partition has and what fits.
@@ -174,16 +179,16 @@ func (f *fetching) read(part *fetchPart) {
 	}
 	left := f.maxBytes - f.bytes
 	room := min(int(part.maxBytes)-part.bytes, left)
-	if room <= 0 && f.bytes > 0 {
+	if room <= 0 && f.bytes > 0 || part.midAbort {
 		f.stuffed = f.stuffed || left <= 0
-		f.full = f.full || part.p.HighWatermark() > part.next
+		f.full = f.full || readableEnd(part.p, f.committed) > part.next
 		return
 	}
 	if f.version < fetchRecordBatches {
 		f.readOld(part, room)
 		return
 	}
-	region, err := part.p.Region(part.next, max(room, 1))
+	region, aborted, err := f.nextRegion(part, max(room, 1))
 	if region != nil && f.version < fetchZstd {
 		region, err = f.h.withoutZstd(region, room)
 	}
@@ -201,6 +206,7 @@ func (f *fetching) read(part *fetchPart) {
 		return
 	}
 	part.next = region.Next()
+	part.listAborted(aborted)
 	part.regions = append(part.regions, region)
 	part.bytes += region.Size()
 	f.bytes += region.Size()
@@ -212,6 +218,7 @@ func (f *fetching) fail(part *fetchPart, err error) {
 	out := &part.out
 	out.ErrorCode = f.h.codeFor(kmsg.Fetch, f.version, err, "topic", part.ref.name, "partition", out.Partition, "request", "fetch")
 	out.HighWatermark, out.LastStableOffset, out.LogStartOffset = -1, -1, -1
+	out.AbortedTransactions = nil
 	if part.p != nil && f.version >= fetchRecordBatches && errors.Is(err, kerr.OffsetOutOfRange) {
 		part.tellOffsets() // the client sees from them on which side it is
 	}
@@ -310,9 +317,10 @@ func (part *fetchPart) release() {
 }
 
 func (part *fetchPart) tellOffsets() {
-	hw := part.p.HighWatermark()
-	part.out.HighWatermark, part.out.LastStableOffset = hw, hw
+	// The last stable offset moves only with one of the other two, so a session need not watch it.
 	part.out.LogStartOffset = part.p.Start()
+	state := partition.StateOf(part.p)
+	part.out.HighWatermark, part.out.LastStableOffset = state.HighWatermark, state.Stable
 }
 
 // hint tells the client of a partition that is led elsewhere, or under another

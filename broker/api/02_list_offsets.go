@@ -16,9 +16,9 @@ import (
 
 // ListOffsets (key 2): the offset of a partition's start, end, or of a time.
 //
-// The end is the high watermark, for both isolation levels: without transactions
-// the last stable offset is the same. What was acknowledged with acks=1 before the
-// question is in it: the answer waits for its sync. A time that no record reaches, and the
+// The end is the high watermark. With read_committed it is the last stable offset, and no
+// record at or after that is found by time. What was acknowledged with acks=1 before the
+// question is in the end: the answer waits for its sync. A time that no record reaches, and the
 // questions about remote storage, which there is none of, are answered with offset
 // -1 and no error, as Kafka does. Kafka itself answers for its topics; see relayListOffsets.
 //
@@ -95,7 +95,7 @@ func (h *handlers) listOffsets(_ context.Context, r *wire.Request) wire.Answer {
 				if ctx.Err() != nil {
 					return nil, context.Cause(ctx)
 				}
-				out.Partitions = append(out.Partitions, h.listOffset(wait, req.Version, topicRef{in.Topic, denied[in.Topic]}, &in.Partitions[j]))
+				out.Partitions = append(out.Partitions, h.listOffset(wait, req, topicRef{in.Topic, denied[in.Topic]}, &in.Partitions[j]))
 			}
 			resp.Topics = append(resp.Topics, out)
 		}
@@ -106,8 +106,8 @@ func (h *handlers) listOffsets(_ context.Context, r *wire.Request) wire.Answer {
 	}
 }
 
-func (h *handlers) listOffset(wait context.Context, version int16, topic topicRef, in *kmsg.ListOffsetsRequestTopicPartition) kmsg.ListOffsetsResponseTopicPartition {
-	out := kmsg.NewListOffsetsResponseTopicPartition()
+func (h *handlers) listOffset(wait context.Context, req *kmsg.ListOffsetsRequest, topic topicRef, in *kmsg.ListOffsetsRequestTopicPartition) kmsg.ListOffsetsResponseTopicPartition {
+	version, out := req.Version, kmsg.NewListOffsetsResponseTopicPartition()
 	out.Partition = in.Partition
 	p, err := h.partition(topic, in.Partition, in.CurrentLeaderEpoch)
 	var at partition.TimedOffset
@@ -122,7 +122,7 @@ func (h *handlers) listOffset(wait context.Context, version int16, topic topicRe
 	case version < listOffsetsSince(in.Timestamp):
 		err = kerr.UnsupportedVersion
 	default:
-		at, ok, err = answerOffset(p, in.Timestamp)
+		at, ok, err = answerOffset(p, in.Timestamp, req.IsolationLevel == 1)
 	}
 	if ok {
 		out.Offset, out.Timestamp, out.LeaderEpoch = at.Offset, at.Timestamp, at.Epoch
@@ -132,19 +132,21 @@ func (h *handlers) listOffset(wait context.Context, version int16, topic topicRe
 }
 
 // answerOffset answers one question; ok is false if there is no such offset.
-func answerOffset(p partition.Partition, question int64) (at partition.TimedOffset, ok bool, err error) {
+func answerOffset(p partition.Partition, question int64, committed bool) (at partition.TimedOffset, ok bool, err error) {
 	switch question {
 	case latest:
-		return partition.TimedOffset{Offset: p.HighWatermark(), Timestamp: -1, Epoch: newestEpoch(p)}, true, nil
+		return partition.TimedOffset{Offset: readableEnd(p, committed), Timestamp: -1, Epoch: newestEpoch(p)}, true, nil
 	case earliest, earliestLocal:
 		start := p.Start()
 		return partition.TimedOffset{Offset: start, Timestamp: -1, Epoch: epochAt(p, start)}, true, nil
 	case maxTimestamp:
-		return p.MaxTimestamp()
+		at, ok, err = p.MaxTimestamp()
 	case latestTiered, earliestPendingUpload:
 		return partition.TimedOffset{}, false, nil
+	default:
+		at, ok, err = p.OffsetForTime(question)
 	}
-	return p.OffsetForTime(question)
+	return at, ok && at.Offset < readableEnd(p, committed), err
 }
 
 // newestEpoch is the leader's epoch, or the log's if a restored registry has an older one.

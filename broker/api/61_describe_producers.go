@@ -11,7 +11,8 @@ import (
 
 // DescribeProducers (key 61): the idempotent producers that a partition remembers.
 //
-// There are no transactions, so none has a start, and no coordinator has an epoch.
+// A producer with an open transaction has its first offset. The coordinator's epoch is always
+// -1: markers are fenced by the numbers of their transactions instead.
 //
 // Versions:
 //
@@ -37,6 +38,9 @@ func (h *handlers) describeProducers(_ context.Context, r *wire.Request) wire.An
 						a := kmsg.NewDescribeProducersResponseTopicPartitionActiveProducer()
 						a.ProducerID, a.ProducerEpoch, a.LastSequence = known.ID, int32(known.Epoch), known.LastSequence
 						a.LastTimestamp, a.CoordinatorEpoch = known.LastTimestamp, -1
+						if known.InTransaction {
+							a.CurrentTxnStartOffset = known.TransactionStart
+						}
 						one.ActiveProducers = append(one.ActiveProducers, a)
 					}
 				}

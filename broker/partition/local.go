@@ -73,7 +73,7 @@ type LocalOptions struct {
 	// Decompress is nil for storage.Decompress.
 	Decompress storage.Decompressor
 
-	// Now is nil for the machine's clock. It decides only when producers expire.
+	// Now is nil for the machine's clock. It dates appends and markers, and expires producers.
 	Now func() time.Time
 
 	Listener storage.Listener
@@ -149,7 +149,10 @@ func (p *Local) Change(s Settings) error {
 
 // Append implements Partition.
 func (p *Local) Append(batches []byte) (Appended, error) {
-	stored, err := p.log.Append(batches, p.epoch, p.now().UnixMilli())
+	return p.appended(p.log.Append(batches, p.epoch, p.now().UnixMilli()))
+}
+
+func (p *Local) appended(stored storage.Appended, err error) (Appended, error) {
 	if err != nil {
 		return Appended{}, p.forClient(err)
 	}

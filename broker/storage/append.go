@@ -27,8 +27,13 @@ type Appended struct {
 // What is wrong with the batches is told by the Kafka error inside the error. now
 // is in milliseconds since 1970.
 func (l *Log) Append(b []byte, leaderEpoch int32, now int64) (Appended, error) {
+	return l.appendBatches(b, nil, leaderEpoch, now)
+}
+
+// appendBatches appends in a transaction unless v is nil.
+func (l *Log) appendBatches(b []byte, v *Verification, leaderEpoch int32, now int64) (Appended, error) {
 	o := l.current.Load()
-	headers, err := o.splitBatches(b, now)
+	headers, err := o.splitBatches(b, v != nil, now)
 	if err != nil {
 		return Appended{}, fmt.Errorf("append to %s: %w", l.dir, err)
 	}
@@ -50,22 +55,26 @@ func (l *Log) Append(b []byte, leaderEpoch int32, now int64) (Appended, error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	stored, err := l.store(b, headers, leaderEpoch, now)
-	switch {
-	case err == nil:
-		if l.full.Load() != nil && !stored.Duplicate {
-			l.hasRoom()
-		}
-	case errors.Is(err, ErrDiskFull):
-		l.refused.Store(int64(len(b)))
-		l.producers.miss(&headers[0])
-		if why := err; l.full.Swap(&why) == nil {
-			tell(l.opts.Listener.Full, DiskFull{Dir: l.dir, Err: err})
-		}
-	case l.durable.failure() != nil: // closed, too
+	stored, err := l.admit(b, headers, v, leaderEpoch, now)
+	if err != nil && (errors.Is(err, ErrDiskFull) || l.durable.failure() != nil) { // closed, too
 		l.producers.miss(&headers[0])
 	}
 	return stored, err
+}
+
+// noteRoom notes whether the disk had room for a write. It is called with mu held.
+func (l *Log) noteRoom(size int, err error) {
+	switch {
+	case err == nil:
+		if l.full.Load() != nil {
+			l.hasRoom()
+		}
+	case errors.Is(err, ErrDiskFull):
+		l.refused.Store(int64(size))
+		if why := err; l.full.Swap(&why) == nil {
+			tell(l.opts.Listener.Full, DiskFull{Dir: l.dir, Err: err})
+		}
+	}
 }
 
 // hasRoom ends the trouble of a full disk. It is called with mu held.
@@ -75,18 +84,31 @@ func (l *Log) hasRoom() {
 	}
 }
 
-// store does the part of Append that needs the lock.
-func (l *Log) store(b []byte, headers []Header, leaderEpoch int32, now int64) (Appended, error) {
+// writable returns why the log takes no appends, or nil. It is called with mu held.
+func (l *Log) writable() error {
 	if l.closed {
-		return Appended{}, ErrClosed
+		return ErrClosed
 	}
-	if err := l.durable.failure(); err != nil {
+	return l.durable.failure()
+}
+
+// beginAppend is the first step of an append with mu held.
+func (l *Log) beginAppend(now int64) error {
+	err := l.writable()
+	if err == nil {
+		l.producers.expire(now - l.opts.ProducerExpiry.Milliseconds())
+	}
+	return err
+}
+
+// admit stores batches if their producer's state allows it. It is called with mu held.
+func (l *Log) admit(b []byte, headers []Header, v *Verification, leaderEpoch int32, now int64) (Appended, error) {
+	if err := l.beginAppend(now); err != nil {
 		return Appended{}, err
 	}
-	l.producers.expire(now - l.opts.ProducerExpiry.Milliseconds())
 	first := &headers[0]
 	if first.idempotent() {
-		stored, err := l.producers.check(first)
+		stored, err := l.producers.check(first, v)
 		if err != nil {
 			return Appended{}, fmt.Errorf("append to %s: %w", l.dir, err)
 		}
@@ -98,6 +120,16 @@ func (l *Log) store(b []byte, headers []Header, leaderEpoch int32, now int64) (A
 			return again, nil
 		}
 	}
+	stored, err := l.store(b, headers, recordbatch.Marker{}, leaderEpoch, now)
+	l.noteRoom(len(b), err)
+	if err == nil && v != nil && v.Verified {
+		l.producers.verified(first.ProducerID, v.Number)
+	}
+	return stored, err
+}
+
+// store writes batches that have passed all checks. m is the record of a control batch.
+func (l *Log) store(b []byte, headers []Header, m recordbatch.Marker, leaderEpoch int32, now int64) (Appended, error) {
 	end := l.end.Load()
 	next, err := place(b, headers, end, leaderEpoch)
 	if err != nil {
@@ -118,7 +150,9 @@ func (l *Log) store(b []byte, headers []Header, leaderEpoch int32, now int64) (A
 	}
 	for i := range headers {
 		l.tail.add(&headers[i], position)
-		l.producers.apply(&headers[i], now)
+		if aborted, ok := l.producers.apply(&headers[i], m, now); ok {
+			l.aborts = append(l.aborts, aborted)
+		}
 		position += headers[i].Size()
 	}
 	l.position = position
@@ -133,7 +167,7 @@ func (l *Log) store(b []byte, headers []Header, leaderEpoch int32, now int64) (A
 	}
 	tell(l.opts.Listener.Appended, Stored{Dir: l.dir, From: end, To: next, Bytes: len(b)})
 	stored := Appended{Base: end, Next: next}
-	if first.Attributes&recordbatch.LogAppendTime != 0 {
+	if headers[0].Attributes&recordbatch.LogAppendTime != 0 {
 		stored.LogAppendTime = now
 	}
 	return stored, nil
@@ -199,13 +233,13 @@ func (l *Log) beginEpoch(epoch int32, start int64) error {
 	return nil
 }
 
-// makeRoom seals the active segment if the batches do not fit it: by size, or
-// because offsets in its index are 32 bits relative to its base.
+// makeRoom seals the active segment if the batches do not fit it: by size, by its aborts,
+// or because offsets in its index are 32 bits relative to its base.
 func (l *Log) makeRoom(size, next int64) error {
 	if l.position == 0 {
 		return nil
 	}
-	if l.position+size <= l.current.Load().SegmentBytes && next-1-l.active.base <= math.MaxInt32 {
+	if l.position+size <= l.current.Load().SegmentBytes && next-1-l.active.base <= math.MaxInt32 && len(l.aborts) < maxAborts {
 		return nil
 	}
 	return l.rollOver()
@@ -243,7 +277,8 @@ func (l *Log) roll() error {
 	if err := writeIndexes(files, l.dir, l.active.base, &l.tail); err != nil {
 		return err
 	}
-	if err := writeSnapshot(files, l.dir, l.producers, end); err != nil {
+	aborts, err := l.saveProducers(files)
+	if err != nil {
 		return err
 	}
 	// Before the next segment is there: only of the newest one anything may be missing.
@@ -254,17 +289,20 @@ func (l *Log) roll() error {
 	if err != nil {
 		return err
 	}
+	if err := sealed.openAborts(fs, l.dir, aborts); err != nil {
+		return errors.Join(err, sealed.closeIndexes())
+	}
 	fresh, err := createSegment(fs, l.dir, end)
 	if err != nil {
 		return errors.Join(err, sealed.closeIndexes())
 	}
 	sealed.written = l.written.Load()
-	l.active, l.position, l.tail = fresh, 0, newTail(o.IndexIntervalBytes)
+	l.active, l.position, l.tail, l.aborts = fresh, 0, newTail(o.IndexIntervalBytes), nil
 	l.viewMu.Lock()
 	before := l.view.Load()
 	old := before.segments
 	segments := append(append(make([]*segment, 0, len(old)+1), old[:len(old)-1]...), sealed, fresh)
-	l.view.Store(&view{readers: before.readers, segments: segments, durable: end, latest: l.tail.latest})
+	l.view.Store(&view{readers: before.readers, segments: segments, durable: end, latest: l.tail.latest, transactions: l.viewTransactions()})
 	l.viewMu.Unlock()
 	if later {
 		l.durable.advance(end) // some of it may have been appended before there was a policy

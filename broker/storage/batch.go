@@ -47,6 +47,14 @@ func (h *Header) codec() int8 { return h.format().Codec() }
 
 func (h *Header) idempotent() bool { return h.ProducerID >= 0 }
 
+func (h *Header) transactional() bool { return h.Attributes&recordbatch.Transactional != 0 }
+
+func (h *Header) control() bool { return h.Attributes&recordbatch.Control != 0 }
+
+// hasRecords reports whether a batch has records for consumers. Only their timestamps count
+// for search and retention: a marker has the daemon's time, which may be far from theirs.
+func (h *Header) hasRecords() bool { return h.NumRecords > 0 && !h.control() }
+
 func (h *Header) lastSequence() int32 { return addSequence(h.BaseSequence, h.LastOffsetDelta) }
 
 // parseHeader reads a header and checks what must hold before any other field
@@ -69,7 +77,7 @@ func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 // splitBatches checks batches from outside, back to back in b, and returns their
 // headers with the true MaxTimestamp. It trusts nothing: no length is used before it was
 // compared with what is there, and memory grows only with batches that were found.
-func (o *Options) splitBatches(b []byte, now int64) ([]Header, error) {
+func (o *Options) splitBatches(b []byte, transactional bool, now int64) ([]Header, error) {
 	if len(b) == 0 {
 		return nil, refuse(kerr.InvalidRecord, "no batch at all")
 	}
@@ -77,6 +85,9 @@ func (o *Options) splitBatches(b []byte, now int64) ([]Header, error) {
 	room := recordbatch.MaxScanned // for all batches together
 	for pos := 0; pos < len(b); {
 		h, err := checkBatch(b[pos:], o.MaxBatchBytes)
+		if err == nil {
+			err = checkKind(&h, transactional)
+		}
 		size := 0
 		if err == nil {
 			size, err = o.checkRecords(b[pos:pos+int(h.Size())], &h, room, now)
@@ -120,16 +131,25 @@ func checkFields(h *Header) *BatchError {
 		return refuse(kerr.InvalidRecord, "%d records, but the last offset delta is %d", h.NumRecords, h.LastOffsetDelta)
 	case h.codec() > CodecZstd:
 		return refuse(kerr.UnsupportedCompressionType, "compression codec %d is not known", h.codec())
-	case h.Attributes&recordbatch.Control != 0:
+	case h.control():
 		return refuse(kerr.InvalidRecord, "a producer cannot write control batches")
-	case h.Attributes&recordbatch.Transactional != 0:
-		return refuse(kerr.InvalidTxnState, "transactions are not supported")
 	case h.Attributes&recordbatch.LogAppendTime != 0:
 		return refuse(kerr.InvalidTimestamp, "only the broker may set the log append time")
 	case h.ProducerID < -1:
 		return refuse(kerr.InvalidRecord, "producer id %d", h.ProducerID)
 	case h.idempotent() && (h.ProducerEpoch < 0 || h.BaseSequence < 0):
 		return refuse(kerr.InvalidRecord, "producer %d with epoch %d and sequence %d", h.ProducerID, h.ProducerEpoch, h.BaseSequence)
+	}
+	return nil
+}
+
+// checkKind checks that a batch is transactional if, and only if, the append is.
+func checkKind(h *Header, transactional bool) *BatchError {
+	switch {
+	case h.transactional() && !transactional:
+		return refuse(kerr.InvalidTxnState, "it is transactional, but was not sent in a transaction")
+	case transactional && (!h.transactional() || !h.idempotent()):
+		return refuse(kerr.InvalidRecord, "a batch in a transaction must be transactional and have a producer id")
 	}
 	return nil
 }

@@ -146,6 +146,9 @@ func (l *Log) Dirt() (Dirt, error) {
 // other records keep their offsets, and batches theirs. A batch is kept without
 // records while its producer may send it again, and at the end of a segment.
 //
+// It stops before the segment of the last stable offset. It removes aborted records, which
+// replace nothing, and the markers of transactions that have no records left.
+//
 // Appends and reads go on meanwhile. It can be stopped at any time by ctx; what has
 // been done then stays. Damage is a *CorruptionError.
 func (l *Log) Compact(ctx context.Context, opts CompactOptions) (Compacted, error) {
@@ -194,7 +197,11 @@ func (r *compactRun) all() error {
 	if err := r.alive(); err != nil {
 		return err
 	}
-	end := r.limit()
+	synced, err := r.syncedState()
+	if err != nil {
+		return err
+	}
+	end := r.limit(synced.Stable)
 	due := r.state.horizon != 0 && r.state.horizon <= r.opts.Now && r.state.clean > 0
 	if r.state.clean >= end && !due {
 		return nil
@@ -220,11 +227,11 @@ func (r *compactRun) all() error {
 
 // limit is the offset below which all may be compacted. What is not on disk may not: a
 // crash would take the record that has replaced another, and that would be gone.
-func (r *compactRun) limit() int64 {
+func (r *compactRun) limit(stable int64) int64 {
 	settled := r.l.settled.Load()
 	v := r.l.view.Load()
 	last := 0
-	for last < len(v.segments)-1 && v.segments[last].base < settled {
+	for last < len(v.segments)-1 && v.segments[last].base < settled && v.segments[last].next <= stable {
 		last++
 	}
 	youngest := int64(math.MaxInt64)
@@ -259,9 +266,9 @@ func (r *compactRun) mapKeys(keys *keyMap, needed *offsetSet, end int64) (int64,
 		if s.base+s.span() <= from {
 			continue
 		}
-		err := r.walk(s, func(b []byte, h *Header) error {
+		err := r.walk(s, func(b []byte, h *Header, aborted bool) error {
 			switch {
-			case h.Next() <= from || h.Attributes&recordbatch.Control != 0:
+			case h.Next() <= from || h.control() || aborted:
 				return nil
 			case h.BaseOffset >= upTo:
 				return errStopWalk
@@ -333,7 +340,11 @@ func (r *compactRun) sealed(end int64) []*segment {
 }
 
 // walk calls f for every batch of a segment, checked.
-func (r *compactRun) walk(s *segment, f func(b []byte, h *Header) error) error {
+func (r *compactRun) walk(s *segment, f func(b []byte, h *Header, aborted bool) error) error {
+	aborts, err := r.abortsIn(s)
+	if err != nil {
+		return err
+	}
 	c := newCursor(s, 0, s.size, scanChunk)
 	next := s.base
 	for {
@@ -354,7 +365,7 @@ func (r *compactRun) walk(s *segment, f func(b []byte, h *Header) error) error {
 		if err := r.alive(); err != nil {
 			return err
 		}
-		if err := f(b, &h); err != nil {
+		if err := f(b, &h, aborts.covers(&h)); err != nil {
 			return err
 		}
 		next = h.Next()
@@ -367,9 +378,11 @@ func (r *compactRun) walk(s *segment, f func(b []byte, h *Header) error) error {
 // deletes.
 func (r *compactRun) pass(keys *keyMap, needed *offsetSet, upTo int64) error {
 	sv := &sieve{log: r.l, keys: keys, needed: needed, end: upTo, now: r.opts.Now,
-		grace: r.opts.TombstoneGrace.Milliseconds(), last: -1, out: &r.out}
+		grace: r.opts.TombstoneGrace.Milliseconds(), last: -1, out: &r.out, unmarked: map[int64]bool{}}
 	if r.opts.KeepLast {
-		sv.last = r.l.End() - 1
+		r.l.mu.Lock()
+		sv.last = r.l.producers.recordsEnd - 1
+		r.l.mu.Unlock()
 	}
 	segments := r.sealed(upTo)
 	for len(segments) > 0 {

@@ -18,6 +18,8 @@ type sieve struct {
 	out    *Compacted
 	// The earliest time at which a tombstone that stayed may go; 0 if there is none.
 	horizon int64
+	// The producers of which transactional records have stayed since their last marker.
+	unmarked map[int64]bool
 }
 
 // verdict is what becomes of a batch.
@@ -30,21 +32,24 @@ const (
 )
 
 // batch returns what is left of a batch. pinned says that its header has to stay.
-func (s *sieve) batch(b []byte, h *Header, pinned bool) ([]byte, verdict, error) {
+func (s *sieve) batch(b []byte, h *Header, pinned, aborted bool) ([]byte, verdict, error) {
 	if h.NumRecords == 0 {
 		if pinned || s.log.recallsBatch(h) {
 			return nil, stays, nil
 		}
 		return nil, drops, nil
 	}
-	if s.replaced(h) {
+	if h.control() {
+		return nil, s.control(b, h, pinned), nil
+	}
+	if aborted || s.replaced(h) { // aborted ones beyond end, too: the segment loses its list of aborts
 		s.out.RecordsBefore += int64(h.NumRecords)
 		return s.without(h, pinned)
 	}
 	records, err := s.log.opts.records(b, h)
 	var kept []recordbatch.Record
 	var tombstones bool
-	if err == nil && h.Attributes&recordbatch.Control == 0 {
+	if err == nil {
 		err = eachRecord(records, h, func(rec recordbatch.Record) bool {
 			if s.keeps(&rec, h) {
 				kept = append(kept, rec)
@@ -54,11 +59,12 @@ func (s *sieve) batch(b []byte, h *Header, pinned bool) ([]byte, verdict, error)
 		})
 	}
 	s.out.RecordsBefore += int64(h.NumRecords)
-	if err != nil || h.Attributes&recordbatch.Control != 0 {
+	if err != nil || len(kept) > 0 {
+		s.keepsRecords(h)
+	}
+	if err != nil {
 		// Nobody can say what is in it, so nobody can say that it is not needed.
-		if err != nil {
-			s.out.Undecodable++
-		}
+		s.out.Undecodable++
 		s.out.RecordsAfter += int64(h.NumRecords)
 		return nil, stays, nil
 	}
@@ -88,7 +94,7 @@ func (s *sieve) batch(b []byte, h *Header, pinned bool) ([]byte, verdict, error)
 // replaced tells by its header alone that no record of a batch stays, of most of those
 // of which that is so.
 func (s *sieve) replaced(h *Header) bool {
-	return h.Attributes&recordbatch.Control == 0 && h.Next() <= s.end && s.needed.none(h.BaseOffset, h.Next())
+	return h.Next() <= s.end && s.needed.none(h.BaseOffset, h.Next())
 }
 
 // without is what is left of a batch of which no record stays.

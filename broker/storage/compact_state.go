@@ -161,7 +161,7 @@ func (s swap) clear(fs FS, dir string) error {
 		return err
 	}
 	for _, name := range names {
-		for _, suffix := range []string{logSuffix, indexSuffix, timeIndexSuffix} {
+		for _, suffix := range segmentSuffixes() {
 			base, ok := offsetOf(name, suffix)
 			if !ok || base < s.from || base >= s.to || base == s.from && suffix == logSuffix {
 				continue

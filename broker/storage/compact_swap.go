@@ -109,8 +109,8 @@ func (r *compactRun) fill(w *cleanedFile, sv *sieve, group []*segment) error {
 		}
 	}
 	for _, s := range group {
-		err := r.walk(s, func(b []byte, h *Header) error {
-			out, verdict, err := sv.batch(b, h, h.Next() == end)
+		err := r.walk(s, func(b []byte, h *Header, aborted bool) error {
+			out, verdict, err := sv.batch(b, h, h.Next() == end, aborted)
 			switch {
 			case err != nil:
 				return fmt.Errorf("write the batch at offset %d anew: %w", h.BaseOffset, err)

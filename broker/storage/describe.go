@@ -39,8 +39,26 @@ func (e epochs) endOf(epoch int32, end int64) (int32, int64) {
 type ProducerState struct {
 	ID            int64
 	Epoch         int16
-	LastSequence  int32
-	LastTimestamp int64 // of its last batch, milliseconds since 1970
+	LastSequence  int32 // -1 if it has no batch in this epoch
+	LastTimestamp int64 // of its last batch or marker, milliseconds since 1970
+
+	InTransaction    bool
+	TransactionStart int64 // the first offset of its open transaction, if it has one
+}
+
+func (known *producer) describe() ProducerState {
+	s := ProducerState{ID: known.id, Epoch: known.epoch, LastSequence: -1, LastTimestamp: known.seen}
+	if known.n > 0 {
+		last := &known.batches[known.n-1]
+		s.LastSequence = last.lastSequence
+		if last.base > known.marker {
+			s.LastTimestamp = last.timestamp
+		}
+	}
+	if known.open {
+		s.InTransaction, s.TransactionStart = true, known.first
+	}
+	return s
 }
 
 // Producers are the idempotent producers that are remembered, by id.
@@ -48,8 +66,7 @@ func (l *Log) Producers() []ProducerState {
 	l.mu.Lock()
 	list := make([]ProducerState, 0, len(l.producers.byID))
 	for _, p := range l.producers.byID {
-		last := &p.batches[p.n-1]
-		list = append(list, ProducerState{ID: p.id, Epoch: p.epoch, LastSequence: last.lastSequence, LastTimestamp: last.timestamp})
+		list = append(list, p.describe())
 	}
 	l.mu.Unlock()
 	slices.SortFunc(list, func(a, b ProducerState) int { return cmp.Compare(a.ID, b.ID) })

@@ -15,6 +15,7 @@ const (
 	logSuffix       = ".log"
 	indexSuffix     = ".index"
 	timeIndexSuffix = ".timeindex"
+	abortsSuffix    = ".txnindex"
 	producersSuffix = ".producers"
 	tempSuffix      = ".tmp"
 
@@ -29,8 +30,13 @@ const (
 const offsetDigits = 20
 
 // maxSmallFile bounds the files that are read whole: anything larger is not ours.
-// The largest is a snapshot of maxProducers producers, about 16 MB.
+// The largest is a snapshot of maxProducers producers, about 20 MB.
 const maxSmallFile = 64 << 20
+
+// segmentSuffixes are those of all files that belong to a segment, its log first.
+func segmentSuffixes() []string {
+	return []string{logSuffix, indexSuffix, timeIndexSuffix, abortsSuffix}
+}
 
 func fileName(dir string, offset int64, suffix string) string {
 	return filepath.Join(dir, fmt.Sprintf("%0*d", offsetDigits, offset)+suffix)

@@ -44,7 +44,7 @@ func newTail(interval int64) tail { return tail{interval: interval, latest: time
 
 // add notes a batch that starts at position.
 func (t *tail) add(h *Header, position int64) {
-	if h.MaxTimestamp > t.latest.timestamp && h.NumRecords > 0 {
+	if h.MaxTimestamp > t.latest.timestamp && h.hasRecords() {
 		t.latest = timeEntry{h.MaxTimestamp, h.lastOffset()}
 	}
 	if t.sinceLast > t.interval {

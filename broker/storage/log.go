@@ -31,6 +31,7 @@ type Log struct {
 	active    *segment
 	position  int64 // where the next byte goes in the active segment
 	tail      tail
+	aborts    []Aborted // whose markers are in the active segment; views share it
 	producers *producers
 	epochs    epochs
 	minEpoch  minEpoch
@@ -49,6 +50,7 @@ type Log struct {
 	durable  *watermark
 
 	kick     chan struct{} // something is there to be synced
+	nextSync chan struct{} // closed after the next sync, or nil if nobody has asked; under mu
 	syncDone chan struct{} // the syncer has ended
 
 	compaction compaction
@@ -76,6 +78,8 @@ type view struct {
 	index    memoryEntries[indexEntry]
 	times    memoryEntries[timeEntry]
 	latest   timeEntry
+
+	transactions *transactionView // nil if the log has had none
 }
 
 // Options of a log. The zero value of each field means its default.
@@ -109,7 +113,8 @@ type Options struct {
 	// ProducerExpiry is how long a silent producer is remembered; 7 days by default.
 	ProducerExpiry time.Duration
 
-	// MaxProducers is how many producers are remembered; 100,000 by default.
+	// MaxProducers is how many producers are remembered, and how many transactions can be
+	// open; 100,000 by default.
 	MaxProducers int
 
 	// VerifyAll checks every byte of every segment at open. Without it segments
@@ -426,7 +431,7 @@ func (l *Log) closeCleanly() error {
 	if err := writeIndexes(fs, l.dir, l.active.base, &l.tail); err != nil {
 		return fmt.Errorf("close log %s: %w", l.dir, err)
 	}
-	if err := writeSnapshot(fs, l.dir, l.producers, l.end.Load()); err != nil {
+	if _, err := l.saveProducers(fs); err != nil {
 		return fmt.Errorf("close log %s: %w", l.dir, err)
 	}
 	mark := cleanMark{segment: l.active.base, size: l.position, end: l.end.Load()}

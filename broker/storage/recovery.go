@@ -140,7 +140,8 @@ func (o *opener) build() (*Log, error) {
 	}
 	l := &Log{
 		dir: o.dir, opts: o.opts, active: last, position: o.size, tail: o.tail, minEpoch: o.minEpoch,
-		durable: newWatermark(o.end), kick: make(chan struct{}, 1), syncDone: make(chan struct{}),
+		producers: newProducers(o.opts.MaxProducers),
+		durable:   newWatermark(o.end), kick: make(chan struct{}, 1), syncDone: make(chan struct{}),
 	}
 	l.end.Store(o.end)
 	l.current.Store(&l.opts)
@@ -165,6 +166,7 @@ func (o *opener) build() (*Log, error) {
 	if err := l.loadProducers(o.now); err != nil {
 		return nil, err
 	}
+	v.transactions = l.viewTransactions() // no reader has the view yet
 	if err := l.loadEpochs(); err != nil {
 		return nil, err
 	}
@@ -251,7 +253,7 @@ func (o *opener) removeLeftovers(bases []int64) error {
 	}
 	for _, name := range names {
 		left := strings.HasSuffix(name, tempSuffix)
-		for _, suffix := range []string{indexSuffix, timeIndexSuffix} {
+		for _, suffix := range segmentSuffixes()[1:] {
 			base, ok := offsetOf(name, suffix)
 			left = left || ok && !known[base]
 		}

@@ -97,7 +97,41 @@ func (l *Log) Region(offset int64, maxBytes int) (*Region, error) {
 		return nil, err
 	}
 	defer v.readers.leave()
-	if offset >= v.durable {
+	return l.regionBelow(v, offset, v.durable, maxBytes)
+}
+
+// Committed is what a read_committed reader needs beside its batches. It is of the same
+// moment as they are.
+type Committed struct {
+	// Aborted lists the aborted transactions that begin before the region's end and have their
+	// marker at or after the offset asked for. The reader drops their batches.
+	Aborted []Aborted
+	// Durable must be passed before the last stable offset can move.
+	Durable int64
+}
+
+// CommittedRegion is Region for batches below the last stable offset.
+func (l *Log) CommittedRegion(offset int64, maxBytes int) (*Region, Committed, error) {
+	v, err := l.readable(offset)
+	if err != nil {
+		return nil, Committed{}, err
+	}
+	defer v.readers.leave()
+	c := Committed{Durable: v.durable}
+	r, err := l.regionBelow(v, offset, v.transactionState().Stable, maxBytes)
+	if r == nil {
+		return nil, c, err
+	}
+	if c.Aborted, err = v.aborted(offset, r.next); err != nil {
+		r.Release()
+		return nil, c, fmt.Errorf("log %s: %w", l.dir, err)
+	}
+	return r, c, nil
+}
+
+// regionBelow is Region up to limit, which is the durable offset or the first of a batch.
+func (l *Log) regionBelow(v *view, offset, limit int64, maxBytes int) (*Region, error) {
+	if offset >= limit {
 		return nil, nil
 	}
 	i := v.find(offset)
@@ -107,6 +141,12 @@ func (l *Log) Region(offset int64, maxBytes int) (*Region, error) {
 	}
 	r := &Region{dir: l.dir, segment: c.seg.base, file: c.seg.log, at: c.position, base: first.BaseOffset}
 	end, next := v.cut(i, c, &first, int64(maxBytes))
+	if next > limit {
+		if c, _, err = l.locate(v, i, limit); err != nil || c.position == r.at {
+			return nil, err
+		}
+		end, next = c.position, limit
+	}
 	r.size, r.next = end-r.at, next
 	l.bookmarks.move(offset, bookmark{file: r.file, offset: next, position: end})
 	r.file.users.Add(1) // the view is held, and by it the log's own use

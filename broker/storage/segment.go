@@ -15,10 +15,11 @@ type segment struct {
 	next int64 // likewise
 	// gaps says that it was compacted: offsets may be missing between two batches, and
 	// in them. It still ends where the next segment begins.
-	gaps  bool
-	index entries[indexEntry]
-	times entries[timeEntry]
-	files []File // of the indexes
+	gaps   bool
+	index  entries[indexEntry]
+	times  entries[timeEntry]
+	aborts abortIndex
+	files  []File // of the indexes
 	// The first batch with the largest timestamp of a sealed segment, named by its
 	// last offset; timestamp -1 if no record has one.
 	latest timeEntry

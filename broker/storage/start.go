@@ -97,7 +97,7 @@ func (l *Log) RemoveSegments() (done Removed, err error) {
 		return done, nil
 	}
 	for _, s := range gone {
-		for _, suffix := range []string{logSuffix, indexSuffix, timeIndexSuffix} {
+		for _, suffix := range segmentSuffixes() {
 			err = errors.Join(err, removeIfThere(l.opts.FS, fileName(l.dir, s.base, suffix)))
 		}
 		done.Segments++
@@ -167,7 +167,7 @@ func (l *Log) Segments(list []SegmentInfo) ([]SegmentInfo, error) {
 // dropDeleted removes what is left of segments below it.
 func (o *opener) dropDeleted(bases []int64) ([]int64, error) {
 	for len(bases) > 1 && bases[1] <= o.start {
-		for _, suffix := range []string{logSuffix, indexSuffix, timeIndexSuffix} {
+		for _, suffix := range segmentSuffixes() {
 			if err := removeIfThere(o.fs, fileName(o.dir, bases[0], suffix)); err != nil {
 				return nil, fmt.Errorf("remove segment %d of %s, whose records were deleted: %w", bases[0], o.dir, err)
 			}

@@ -22,11 +22,16 @@ func (l *Log) syncLoop() {
 	for range l.kick {
 		l.gather()
 		l.mu.Lock()
-		if l.durable.failure() != nil {
+		requested := l.nextSync
+		l.nextSync = nil
+		if l.durable.failure() == nil {
+			l.syncGathered()
+		} else {
 			l.mu.Unlock()
-			continue
 		}
-		l.syncGathered()
+		if requested != nil {
+			close(requested)
+		}
 	}
 }
 
@@ -77,6 +82,8 @@ func (l *Log) snapshot() view {
 		index:    slices.Clip(l.tail.index),
 		times:    slices.Clip(l.tail.times),
 		latest:   l.tail.latest,
+
+		transactions: l.viewTransactions(),
 	}
 }
 
@@ -183,4 +190,25 @@ func (l *Log) fail(op string, err error) *FailedError {
 // that is there when it begins. It is called with mu held, and the log open.
 func (l *Log) wakeSyncer() {
 	pause.Signal(l.kick)
+}
+
+// hurrySyncer is wakeSyncer without the time to gather.
+func (l *Log) hurrySyncer() {
+	pause.Signal(l.durable.wanted)
+	l.wakeSyncer()
+}
+
+// requestSync returns a channel that is closed when all that was appended is synced, or the
+// log has failed. The log must not have a journal.
+func (l *Log) requestSync() (<-chan struct{}, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.writable(); err != nil {
+		return nil, err
+	}
+	if l.nextSync == nil {
+		l.nextSync = make(chan struct{})
+		l.hurrySyncer()
+	}
+	return l.nextSync, nil
 }

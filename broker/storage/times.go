@@ -79,7 +79,7 @@ func (l *Log) firstSince(v *view, i int, from, ts int64) (TimedOffset, bool, err
 		if err != nil {
 			return TimedOffset{}, false, l.damaged(c.seg, c.position, from, err)
 		}
-		if h.MaxTimestamp >= ts {
+		if h.MaxTimestamp >= ts && h.hasRecords() {
 			at, ok, err := l.recordSince(c, &h, ts)
 			if ok || err != nil {
 				return at, ok, err
@@ -211,7 +211,7 @@ func (l *Log) latestOf(v *view, i int) (timeEntry, error) {
 				return true
 			})
 		}
-		if latest > best.timestamp && h.NumRecords > 0 {
+		if latest > best.timestamp && h.hasRecords() {
 			best = timeEntry{latest, h.lastOffset()}
 		}
 		c.skip(&h)
