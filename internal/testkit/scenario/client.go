@@ -15,10 +15,11 @@ import (
 // largestAnswer limits the size of a response.
 const largestAnswer = 16 << 20
 
-// A client is one connection and what a group member remembers between requests.
+// A client is one connection and what a group member or a producer remembers between requests.
 type client struct {
 	name string
-	dial func() (net.Conn, error)
+	dial func(addr string) (net.Conn, error)
+	addr string
 	conn net.Conn
 	sent int32
 
@@ -31,6 +32,8 @@ type client struct {
 	generation int32
 	kind       *string // protocol type
 	protocol   *string
+
+	producer producer
 }
 
 type answer struct {
@@ -39,9 +42,9 @@ type answer struct {
 	at       time.Time
 }
 
-func newClient(name string, dial func() (net.Conn, error)) *client {
+func newClient(name string, dial func(addr string) (net.Conn, error)) *client {
 	kind := "consumer"
-	return &client{name: name, dial: dial, generation: -1, kind: &kind}
+	return &client{name: name, dial: dial, generation: -1, kind: &kind, producer: producer{id: -1, epoch: -1, next: map[stream]int32{}}}
 }
 
 // send writes the request and leaves its answer to c.pending.
@@ -50,7 +53,7 @@ func (c *client) send(r kmsg.Request) error {
 		return fmt.Errorf("%s still waits for an answer", c.name)
 	}
 	if c.conn == nil {
-		conn, err := c.dial()
+		conn, err := c.dial(c.addr)
 		if err != nil {
 			return err
 		}

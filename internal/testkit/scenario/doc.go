@@ -1,4 +1,4 @@
-// Package scenario plays written conversations between group members and a broker, for
+// Package scenario plays written conversations between clients and a broker, for
 // tests. A scenario holds requests, and the responses that Apache Kafka gave:
 //
 //	# A comment.
@@ -18,6 +18,7 @@
 //	close a                      close a's connection, and lose its outstanding response
 //	topic $orders 2              create a topic with two partitions
 //	restart                      close all connections and restart the broker
+//	alone                        do not record this scenario together with others
 //
 // # Requests
 //
@@ -41,4 +42,32 @@
 // The error's name comes first, then the fields that are neither empty nor the default.
 // Lists are sorted. @? is a member id that no client has received. The broker's id,
 // address and error messages are left out.
+//
+// # Records and transactions
+//
+//	a> InitProducerID v5
+//	a< NONE ProducerID=%a ProducerEpoch=0
+//	a> Produce v12 Topics=[{Topic=$t Partitions=[{Records=txn{x y}}]}]
+//	a> EndTxn v5 Commit=false
+//	r> Fetch v12
+//	r< ... RecordBatches=[0:txn{%a/0 x y} 2:abort{%a/1}]
+//
+// %a is the first producer id that client a received, and %a2 the second. Transactional
+// ids begin with $tx.
+//
+// A batch is txn{x y}, idempotent{x y} or plain{x y}, with a record for each value, or the
+// forged marker control{x}. It has the client's producer id, epoch and next sequence, unless
+// fields follow the values: txn{x ProducerID=%b ProducerEpoch=0 FirstSequence=5}. A fetched
+// batch is offset:kind{producer/epoch values}, where a marker's kind is commit or abort.
+//
+// Omitted fields are the transactional id of the client's last InitProducerID or $tx, the
+// producer id and epoch that it last received, a timeout of 60 s, and Acks=-1. Without
+// Topics, AddPartitionsToTxn, DescribeProducers, Fetch and ListOffsets name partition 0 of $t.
+//
+// A request goes to the coordinator of the transactional ids, to the leader of its first
+// partition, or to the coordinator of the groups. The player repeats it after
+// CONCURRENT_TRANSACTIONS, and sends none while the markers of a transaction are under way.
+//
+// Responses leave out offsets, producer ids and epochs that are -1 or belong to an error, a
+// log start of 0, the coordinator's epoch, and aborted transactions after the last batch.
 package scenario

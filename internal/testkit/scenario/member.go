@@ -2,7 +2,6 @@ package scenario
 
 import (
 	"cmp"
-	"reflect"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -16,13 +15,7 @@ const (
 // fill adds what the scenario did not write: the group, and what a member knows from its last join.
 func (c *client) fill(r kmsg.Request, written map[string]bool, n *names) {
 	group := n.own(defaultGroup)
-	v := reflect.ValueOf(r).Elem()
-	set := func(name string, value any) {
-		field := v.FieldByName(name)
-		if field.IsValid() && !written[name] && field.Type() == reflect.TypeOf(value) {
-			field.Set(reflect.ValueOf(value))
-		}
-	}
+	set := setter(r, written)
 	set("Group", group)
 	set("Groups", []string{group})
 	set("CoordinatorKey", group)

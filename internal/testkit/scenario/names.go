@@ -12,26 +12,30 @@ import (
 type names struct {
 	suffix string
 	fresh  *regexp.Regexp
+	tries  map[string]int // how many names were rejected for a word; see findHomes
 
 	members map[string]string // "@a" -> member id
 	ids     map[string]string // member id -> "@a"
 	topics  map[string][16]byte
 	bytes   map[string]string // bytes sent -> how the scenario wrote them
 	written map[string]bool   // words of the scenario that went out as they are
+
+	producers map[string]int64 // "%a" -> producer id
+	batches   map[string]batch // by how the scenario wrote them
 }
 
 func newNames() *names {
 	suffix := fmt.Sprintf("-%08x", rand.Uint32())
 	return &names{
-		suffix: suffix, fresh: regexp.MustCompile(`([\w.]+)` + suffix),
+		suffix: suffix, fresh: regexp.MustCompile(`([\w.]+)-\d+` + suffix), tries: map[string]int{},
 		members: map[string]string{}, ids: map[string]string{}, topics: map[string][16]byte{}, bytes: map[string]string{},
-		written: map[string]bool{},
+		written: map[string]bool{}, producers: map[string]int64{}, batches: map[string]batch{},
 	}
 }
 
 // own returns the name that stands for a word such as $orders in this run.
 func (n *names) own(word string) string {
-	return word[1:] + n.suffix
+	return fmt.Sprintf("%s-%d%s", word[1:], n.tries[word], n.suffix)
 }
 
 // resolve turns a word of the scenario into what goes over the wire.
@@ -100,4 +104,36 @@ func (n *names) showMember(id string) string {
 		return "@?"
 	}
 	return n.show(id)
+}
+
+// topicWord returns what the scenario calls a topic that a message names by name or by id.
+func (n *names) topicWord(name string, id [16]byte) string {
+	if name != "" {
+		return n.show(name)
+	}
+	return n.showTopicID(id)
+}
+
+// learnProducer names a producer id after the first client that got it.
+func (n *names) learnProducer(client string, id int64) {
+	if n.showProducer(id) != unknownProducer {
+		return
+	}
+	for i, name := 2, "%"+client; ; i, name = i+1, fmt.Sprint("%", client, i) {
+		if _, taken := n.producers[name]; !taken {
+			n.producers[name] = id
+			return
+		}
+	}
+}
+
+const unknownProducer = "%?"
+
+func (n *names) showProducer(id int64) string {
+	for name, known := range n.producers {
+		if id == known {
+			return name
+		}
+	}
+	return unknownProducer
 }

@@ -72,7 +72,7 @@ func (r *reader) fields(v reflect.Value, closing byte) (map[string]bool, error) 
 			return nil, err
 		}
 		field := v.FieldByName(name)
-		if !field.IsValid() {
+		if !field.CanSet() {
 			return nil, fmt.Errorf("%s has no field %s", v.Type().Name(), name)
 		}
 		if !r.take('=') {
@@ -139,6 +139,10 @@ func setScalar(v reflect.Value, word string, quoted bool, names *names) error {
 		v.Set(reflect.ValueOf(id))
 		return err
 	default:
+		if id, ok := names.producers[word]; ok && v.Kind() == reflect.Int64 {
+			v.SetInt(id)
+			return nil
+		}
 		if d, err := time.ParseDuration(word); err == nil && word != "0" {
 			v.SetInt(d.Milliseconds())
 			return nil
@@ -152,12 +156,19 @@ func setScalar(v reflect.Value, word string, quoted bool, names *names) error {
 	return nil
 }
 
-// bytes reads a text, hexadecimal digits after 0x, or one of the two structs that consumers put into their group's
+// bytes reads a text, hexadecimal digits after 0x, a batch, or one of the two structs that consumers put into their group's
 // messages. The broker must hand bytes on untouched, so an answer that holds the same ones is shown in the same words.
 func (r *reader) bytes(v reflect.Value) error {
 	start := r.text
 	word, quoted, err := r.word()
 	if err != nil {
+		return err
+	}
+	if _, isBatch := batchKinds[word]; isBatch && !quoted && r.take('{') {
+		b, err := r.batch(word)
+		text := strings.TrimSuffix(start, r.text) // stands in for the bytes, see encodeBatches
+		r.names.batches[text] = b
+		v.SetBytes([]byte(text))
 		return err
 	}
 	var encoded []byte

@@ -20,15 +20,29 @@ const (
 	spread = time.Second
 )
 
-// A Broker is the single broker that a scenario is played against.
+// A Broker is the broker that a scenario is played against, or any broker of a cluster.
 type Broker struct {
 	Dial    func() (net.Conn, error)
 	Restart func() error
+	// DialPeer connects to the broker that advertises addr. If it is nil, Dial gets all requests.
+	DialPeer func(addr string) (net.Conn, error)
+}
+
+// seed stands for the address of the broker that Broker.Dial reaches.
+const seed = ""
+
+func (b Broker) connect(addr string) (net.Conn, error) {
+	if addr == seed || b.DialPeer == nil {
+		return b.Dial()
+	}
+	return b.DialPeer(addr)
 }
 
 // A player plays one scenario once.
 type player struct {
 	broker  Broker
+	home    string // the coordinator of the scenario's groups
+	txnHome string // the coordinator of its transactional ids, once it is needed
 	names   *names
 	clients map[string]*client
 	entries []entry
@@ -50,6 +64,9 @@ func Play(broker Broker, text string) (transcript string, err error) {
 	p := &player{broker: broker, names: newNames(), clients: map[string]*client{}}
 	defer p.disconnect()
 	if err := p.awaitCoordinator(); err != nil {
+		return "", err
+	}
+	if err := p.findHomes(text); err != nil {
 		return "", err
 	}
 	for _, st := range steps {
@@ -78,7 +95,7 @@ func (p *player) note(text string) { p.entries = append(p.entries, entry{text: t
 
 func (p *player) client(name string) *client {
 	if p.clients[name] == nil {
-		p.clients[name] = newClient(name, p.broker.Dial)
+		p.clients[name] = newClient(name, p.broker.connect)
 	}
 	return p.clients[name]
 }
@@ -91,7 +108,7 @@ func (p *player) step(st step) error {
 		if err != nil {
 			return err
 		}
-		if err := c.send(request); err != nil {
+		if err := p.send(c, request); err != nil {
 			return err
 		}
 		if st.async {
@@ -128,6 +145,22 @@ func (p *player) step(st step) error {
 	return nil
 }
 
+// send sends a client's request to the broker that serves it.
+func (p *player) send(c *client, request kmsg.Request) error {
+	addr, err := p.route(request)
+	if err == nil {
+		err = p.awaitMarkers()
+	}
+	if err != nil {
+		return err
+	}
+	if addr != c.addr && c.pending == nil {
+		c.close()
+		c.addr = addr
+	}
+	return c.send(request)
+}
+
 // parse reads "JoinGroup v5 Name=value ...".
 func (p *player) parse(c *client, text string) (kmsg.Request, error) {
 	name, rest, _ := strings.Cut(text, " ")
@@ -146,7 +179,7 @@ func (p *player) parse(c *client, text string) (kmsg.Request, error) {
 		return nil, err
 	}
 	c.fill(request, written, p.names)
-	return request, nil
+	return request, c.producer.fill(request, written, p.names)
 }
 
 func requestNamed(name string) kmsg.Request {
@@ -165,10 +198,17 @@ func (p *player) answer(c *client, due bounds) error {
 	}
 	left := max(patience, due.within) - time.Since(c.sentAt)
 	got, err := c.wait(max(left, time.Second)) // an answer that is there already counts, however late it is asked for
+	first := c.sentAt
+	for err == nil && got.err == nil && tooSoon(got.response) && time.Since(first) < patience {
+		time.Sleep(again)
+		if err = c.send(c.request); err == nil {
+			got, err = c.wait(patience)
+		}
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.name, err)
 	}
-	took := got.at.Sub(c.sentAt)
+	took := got.at.Sub(first)
 	if took < due.notBefore {
 		p.note(fmt.Sprintf("%s< too early, after %.1fs", c.name, took.Seconds()))
 	}
@@ -180,6 +220,7 @@ func (p *player) answer(c *client, due bounds) error {
 		return nil
 	}
 	c.remember(got.response, p.names)
+	c.producer.remember(c.name, c.request, got.response, p.names)
 	p.entries = append(p.entries, entry{text: c.name + "<", message: got.response})
 	return nil
 }

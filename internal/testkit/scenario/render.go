@@ -14,34 +14,82 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// varying marks fields that differ between runs. A transcript only says that they are set.
+var varying = map[string]bool{"Host": true, "Port": true, "Timestamp": true, "StartTimestamp": true, "LastTimestamp": true}
+
+// shown marks numbers that are written even if they are zero, since zero means something there.
+var shown = map[string]bool{"Partition": true, "Offset": true}
+
+// positions marks the numbers of producers and logs. They are written unless they are -1, but not beside an error, where
+// no client reads them.
+var positions = map[string]bool{
+	"ProducerID": true, "ProducerEpoch": true, "LastSequence": true, "StartTimestamp": true, "CurrentTxnStartOffset": true,
+	"BaseOffset": true, "FirstOffset": true, "HighWatermark": true, "LastStableOffset": true, "LowWatermark": true,
+}
+
 // render writes a message in the notation of scenarios: an error by name, then whatever is not the protocol's default.
 func (n *names) render(message any) string {
-	if list, ok := message.(*kmsg.ListGroupsResponse); ok {
-		list.Groups = slices.DeleteFunc(list.Groups, func(g kmsg.ListGroupsResponseGroup) bool {
+	switch m := message.(type) {
+	case *kmsg.ListGroupsResponse:
+		m.Groups = slices.DeleteFunc(m.Groups, func(g kmsg.ListGroupsResponseGroup) bool {
 			return !strings.HasSuffix(g.Group, n.suffix) // other scenarios' groups, and those of earlier runs
 		})
+	case *kmsg.ListTransactionsResponse:
+		m.TransactionStates = slices.DeleteFunc(m.TransactionStates, func(t kmsg.ListTransactionsResponseTransactionState) bool {
+			return !strings.HasSuffix(t.TransactionalID, n.suffix)
+		})
+	case *kmsg.FetchResponse:
+		for _, t := range m.Topics {
+			for i := range t.Partitions {
+				dropLaterAborts(&t.Partitions[i])
+			}
+		}
 	}
 	return strings.Join(n.fields(reflect.ValueOf(message).Elem()), " ")
 }
 
+// dropLaterAborts leaves out aborted transactions that begin after the last batch. Kafka lists some, to no effect.
+func dropLaterAborts(p *kmsg.FetchResponseTopicPartition) {
+	end := int64(0)
+	for _, b := range wholeBatches(p.RecordBatches) {
+		end = b.FirstOffset + int64(b.LastOffsetDelta) + 1
+	}
+	p.AbortedTransactions = slices.DeleteFunc(p.AbortedTransactions, func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool {
+		return a.FirstOffset >= end
+	})
+}
+
 func (n *names) fields(v reflect.Value) []string {
 	var out []string
+	failed := false
 	if code := v.FieldByName("ErrorCode"); code.IsValid() {
-		out = append(out, errorName(int16(code.Int())))
+		out, failed = append(out, errorName(int16(code.Int()))), code.Int() != 0
 	}
 	defaults := newDefault(v.Type())
 	for i := range v.NumField() {
 		name, field := v.Type().Field(i).Name, v.Field(i)
 		switch name {
-		case "Version", "ErrorCode", "ErrorMessage", "NodeID", "ThrottleMillis", "UnknownTags":
+		case "Version", "ErrorCode", "ErrorMessage", "NodeID", "ThrottleMillis", "UnknownTags", "ErrorRecords", "CoordinatorEpoch", "LogAppendTime":
 			continue
 		}
 		same := reflect.DeepEqual(field.Interface(), defaults.Field(i).Interface())
-		if same && name != "Partition" && name != "Offset" || isEmpty(field) {
+		switch {
+		case positions[name]:
+			same = failed || field.Int() == -1
+		case name == "LogStartOffset":
+			same = failed || field.Int() <= 0
+		}
+		if same && !shown[name] || isEmpty(field) {
 			continue
 		}
 		text := n.value(field)
-		if (name == "Host" || name == "Port") && text != "-1" {
+		switch name {
+		case "ProducerID":
+			text = n.showProducer(field.Int())
+		case "Records", "RecordBatches":
+			text = n.showBatches(field.Bytes())
+		}
+		if varying[name] && text != "-1" {
 			text = "..."
 		}
 		if (name == "MemberID" || name == "LeaderID") && field.Kind() == reflect.String {

@@ -10,7 +10,7 @@ import (
 // A step is one line. Comments and blank lines are steps that do nothing, so that a transcript reads like its scenario.
 type step struct {
 	line    string   // as written
-	verb    string   // "", "send", "wait", "quiet", "close", "sleep", "restart" or "topic"
+	verb    string   // "", "send", "wait", "quiet", "close", "sleep", "restart", "alone" or "topic"
 	clients []string // who sends, is waited for, stays quiet or is cut off
 	request string   // of send: what follows "a> "
 	async   bool     // of send: the answer is left for a later wait
@@ -70,7 +70,7 @@ func parseStep(line string) (step, error) {
 		s.length, err = time.ParseDuration(args[len(args)-1])
 	case s.verb == "sleep" && len(args) == 1:
 		s.length, err = time.ParseDuration(args[0])
-	case s.verb == "restart" && len(args) == 0:
+	case (s.verb == "restart" || s.verb == "alone") && len(args) == 0:
 	case s.verb == "topic" && len(args) == 2:
 		s.topic = args[0]
 		_, err = fmt.Sscan(args[1], &s.parts)

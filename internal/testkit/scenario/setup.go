@@ -3,14 +3,19 @@ package scenario
 import (
 	"errors"
 	"fmt"
+	"reflect"
+	"regexp"
+	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // ask sends a request of the player's own, which is not part of the transcript.
-func ask[R kmsg.Response](broker Broker, request kmsg.Request) (response R, err error) {
-	c := newClient("player", broker.Dial)
+func ask[R kmsg.Response](broker Broker, addr string, request kmsg.Request) (response R, err error) {
+	c := newClient("player", broker.connect)
+	c.addr = addr
 	defer c.close()
 	if err := c.send(request); err != nil {
 		return response, err
@@ -25,25 +30,70 @@ func ask[R kmsg.Response](broker Broker, request kmsg.Request) (response R, err 
 	return got.response.(R), nil
 }
 
-// awaitCoordinator waits until the broker has loaded all groups. The first
-// FindCoordinator request makes it create the offsets topic.
-func (p *player) awaitCoordinator() error {
-	find := kmsg.NewPtrFindCoordinatorRequest()
-	find.CoordinatorKey = p.names.own(defaultGroup)
-	fetch := kmsg.NewPtrOffsetFetchRequest()
-	fetch.Version, fetch.Group = 5, find.CoordinatorKey
+// awaitCoordinator finds the coordinator of the scenario's groups.
+func (p *player) awaitCoordinator() (err error) {
+	p.txnHome = ""
+	p.home, err = p.coordinator(defaultGroup)
+	return err
+}
+
+// coordinator returns the broker of a group or transactional id, once that has loaded its
+// state. The first FindCoordinator request makes it create the offsets topic.
+func (p *player) coordinator(word string) (addr string, err error) {
+	name := p.names.own(word)
+	find := &kmsg.FindCoordinatorRequest{Version: 1, CoordinatorKey: name}
+	var probe kmsg.Request = &kmsg.OffsetFetchRequest{Version: 5, Group: name}
+	if strings.HasPrefix(word, defaultTransactionalID) {
+		find.CoordinatorType, probe = 1, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{name}}
+	}
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		found, findErr := ask[*kmsg.FindCoordinatorResponse](p.broker, find)
-		fetched, fetchErr := ask[*kmsg.OffsetFetchResponse](p.broker, fetch)
-		listed, listErr := ask[*kmsg.ListGroupsResponse](p.broker, kmsg.NewPtrListGroupsRequest())
-		if err := errors.Join(findErr, fetchErr, listErr); err != nil {
-			return err
+		found, err := ask[*kmsg.FindCoordinatorResponse](p.broker, seed, find)
+		if err != nil {
+			return "", err
 		}
-		if found.ErrorCode == 0 && fetched.ErrorCode == 0 && listed.ErrorCode == 0 {
-			return nil
+		if found.ErrorCode != 0 {
+			continue
+		}
+		addr = address(found.Host, found.Port)
+		probed, probeErr := ask[kmsg.Response](p.broker, addr, probe)
+		listed, listErr := ask[*kmsg.ListGroupsResponse](p.broker, addr, kmsg.NewPtrListGroupsRequest())
+		if err := errors.Join(probeErr, listErr); err != nil {
+			return "", err
+		}
+		loading := hasError(reflect.ValueOf(probed), kerr.CoordinatorNotAvailable.Code, kerr.CoordinatorLoadInProgress.Code, kerr.NotCoordinator.Code)
+		if !loading && listed.ErrorCode == 0 {
+			return addr, nil
 		}
 	}
-	return fmt.Errorf("no coordinator after %s", patience)
+	return "", fmt.Errorf("%s has no coordinator after %s", word, patience)
+}
+
+// freshWord finds the names that only one run uses.
+var freshWord = regexp.MustCompile(`\$\w+`)
+
+// findHomes chooses names so that one broker of a cluster coordinates all groups in text, and one
+// all transactional ids. A request may then name several. It takes topics for groups, which is harmless.
+func (p *player) findHomes(text string) error {
+	if p.broker.DialPeer == nil {
+		return nil
+	}
+	homes := map[string]string{}
+	for _, word := range freshWord.FindAllString(text, -1) {
+		home, err := p.home, error(nil)
+		if strings.HasPrefix(word, defaultTransactionalID) {
+			home, err = p.transactionHome()
+		}
+		for err == nil && homes[word] != home {
+			homes[word], err = p.coordinator(word)
+			if homes[word] != home {
+				p.names.tries[word]++
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // createTopic makes a topic and waits until the coordinator knows it.
@@ -57,7 +107,7 @@ func (p *player) createTopic(word string, partitions int32) error {
 	topic := kmsg.NewCreateTopicsRequestTopic()
 	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = name, partitions, 1
 	create.Topics = append(create.Topics, topic)
-	created, err := ask[*kmsg.CreateTopicsResponse](p.broker, create)
+	created, err := ask[*kmsg.CreateTopicsResponse](p.broker, seed, create)
 	if err != nil {
 		return err
 	}
@@ -70,7 +120,7 @@ func (p *player) createTopic(word string, partitions int32) error {
 	asked.Topic = &name
 	describe.Topics = append(describe.Topics, asked)
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		known, err := ask[*kmsg.MetadataResponse](p.broker, describe)
+		known, err := ask[*kmsg.MetadataResponse](p.broker, p.home, describe)
 		if err != nil {
 			return err
 		}
