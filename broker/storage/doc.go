@@ -1,6 +1,6 @@
 // Package storage is the log of one partition on disk. It has record batches in segments
 // with Kafka's file layout, sparse indexes by offset and by time, the state of idempotent
-// producers, and recovery after a crash.
+// producers and their transactions, and recovery after a crash.
 //
 // A caller may rely on the following:
 //
@@ -8,6 +8,8 @@
 //     sync share the next. With a Journal, many logs share it.
 //   - Durable is the offset below which everything is synced. Reads never go past it, so
 //     nobody sees a record that a crash may lose.
+//   - CommittedRegion stops at the oldest transaction without a durable marker, and lists the
+//     aborted ones. An open transaction outlasts retention and the expiry of producers.
 //   - A segment, its indexes and the directory are synced before the next segment gets its
 //     first byte. So only the newest segment can be torn.
 //   - A failed sync is never repeated, because the next one may succeed although the pages

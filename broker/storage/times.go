@@ -141,13 +141,40 @@ func (l *Log) visit(c *cursor, h *Header, f func(TimedOffset) bool) error {
 }
 
 // MaxTimestamp returns the first of the durable records with the largest timestamp.
-// ok is false if no durable record has a timestamp.
+// ok is false if no durable record has a timestamp. As in Kafka, it may be the last marker.
 func (l *Log) MaxTimestamp() (TimedOffset, bool, error) {
 	v, err := l.acquire()
 	if err != nil {
 		return TimedOffset{}, false, err
 	}
 	defer v.readers.leave()
+	record, ok, err := l.latestRecord(v)
+	if err != nil {
+		return record, false, err
+	}
+	marker, there, err := l.lastMarker(v)
+	if there && (!ok || marker.Timestamp > record.Timestamp) {
+		return marker, true, nil
+	}
+	return record, ok && err == nil, err
+}
+
+// lastMarker returns the last marker, unless it has been removed. The time indexes have none.
+func (l *Log) lastMarker(v *view) (TimedOffset, bool, error) {
+	if v.transactions == nil {
+		return TimedOffset{}, false, nil
+	}
+	markers := v.transactions.markers
+	if len(markers) == 0 || markers[len(markers)-1] < l.Start() {
+		return TimedOffset{}, false, nil
+	}
+	offset := markers[len(markers)-1]
+	_, h, err := l.locate(v, v.find(offset), offset)
+	return TimedOffset{Offset: offset, Timestamp: h.MaxTimestamp, Epoch: h.LeaderEpoch}, err == nil && h.BaseOffset == offset, err
+}
+
+// latestRecord is MaxTimestamp without markers.
+func (l *Log) latestRecord(v *view) (TimedOffset, bool, error) {
 	best, found := timeEntry{timestamp: -1}, -1
 	for i := range v.segments {
 		// The view is of a moment at which all that it holds was durable.
