@@ -114,7 +114,7 @@ func (m *Manual) Resume(ctx context.Context, claims ...Claim) (map[registry.Part
 				continue
 			}
 		}
-		found, err := m.fallback.FetchFallback(ctx, m.storage, partitions)
+		found, err := m.awaitStable(ctx, func() ([]Fetched, error) { return m.fallback.FetchFallback(ctx, m.storage, partitions) })
 		if err != nil {
 			return nil, err
 		}

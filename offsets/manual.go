@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -70,11 +72,13 @@ func NewManual(storage Storage, o TopicOptions) (*Manual, error) {
 func (m *Manual) Close() error { return errors.Join(m.store.Close(), m.fallback.Close()) }
 
 // Fetch returns, for each partition, the offset of the next record to read, or [None]. It
-// fails if any offset cannot be read. While the group's coordinator is unreachable, it
-// retries until ctx ends. Fetch reads only the chosen storage; to find where to start, use
+// fails if any offset cannot be read. While the group's coordinator is unreachable, or an
+// offset is pending in an open transaction, it retries until ctx ends.
+//
+// Fetch reads only the chosen storage; to find where to start, use
 // [Manual.Resume].
 func (m *Manual) Fetch(ctx context.Context, claims ...Claim) (map[registry.Partition]int64, error) {
-	found, err := m.store.Fetch(ctx, claims)
+	found, err := m.awaitStable(ctx, func() ([]Fetched, error) { return m.store.Fetch(ctx, claims) })
 	if err != nil {
 		return nil, err
 	}
@@ -92,6 +96,23 @@ func (m *Manual) Fetch(ctx context.Context, claims ...Claim) (map[registry.Parti
 		return nil, err
 	}
 	return list, nil
+}
+
+// awaitStable repeats fetch until each partition has had an answer other than a pending offset, or
+// ctx ends.
+func (m *Manual) awaitStable(ctx context.Context, fetch func() ([]Fetched, error)) ([]Fetched, error) {
+	isPending := func(f Fetched) bool { return errors.Is(f.Err, client.ErrPending) }
+	found, err := fetch()
+	for err == nil && slices.ContainsFunc(found, isPending) && pause.Sleep(ctx, m.backoff) {
+		var later []Fetched
+		later, err = fetch()
+		for i := range later {
+			if isPending(found[i]) {
+				found[i] = later[i]
+			}
+		}
+	}
+	return found, err
 }
 
 // manualTries bounds how often a commit is tried when another writer keeps changing the

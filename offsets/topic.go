@@ -127,7 +127,8 @@ func (t *Topic) Coordinator(ctx context.Context) (string, error) {
 }
 
 // Fetch implements Store. While the coordinator is loading, moving or unreachable, Fetch
-// retries until ctx ends.
+// retries until ctx ends. A partition whose offset is pending in an open transaction has an
+// error that wraps kerr.UnstableOffsetCommit, so that the others need not wait. Ask for it again.
 func (t *Topic) Fetch(ctx context.Context, claims []Claim) ([]Fetched, error) {
 	return t.fetch(ctx, claims, false)
 }
@@ -192,7 +193,7 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 	}
 	found, err := withLock(ctx, t, func(ctx context.Context) ([]client.Fetched, error) {
 		t.sequence++
-		return client.Fetch(ctx, t.channel, t.o.Group, partitions, setFences)
+		return client.Fetch(ctx, client.Stable(t.channel), t.o.Group, partitions, setFences)
 	})
 	if err != nil {
 		return err
@@ -207,6 +208,8 @@ func (t *Topic) fetchOnce(ctx context.Context, claims []Claim, indexes []int, li
 			err = fmt.Errorf("%d is no offset", offset)
 		case errors.Is(err, kerr.IllegalGeneration):
 			err = ErrFenced
+		case errors.Is(err, kerr.UnstableOffsetCommit):
+			err = client.ErrPending
 		case passing(err) && !errors.Is(err, client.ErrNoAnswer):
 			return err
 		}

@@ -31,6 +31,7 @@ func consumeCommand() *cli.Command {
 			Usage: "give up with status 1 after this long without progress; 0 means never"},
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many partitions of a topic, or of all that --include and --exclude choose, are handled at a time"},
 		&cli.BoolFlag{Name: "from-beginning", Usage: "start at the smallest offset in partitions without a committed offset"},
+		&cli.StringFlag{Name: "isolation-level", Value: string(consumer.ReadCommitted), Usage: "read_committed, or read_uncommitted to print the records of open and aborted transactions too"},
 		&cli.StringFlag{Name: "strategy", Usage: "how the group divides partitions: range, range-numeric, roundrobin, sticky; or a comma-separated list in order of preference (default: range)"},
 		&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Value: `%s\n`, Usage: `how to print a record: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp, %f fencing token, %N time now in ns, \n, \t`},
 		// MUSTER_OUTPUT is set for the tables of other commands, and must not change records.
@@ -94,7 +95,7 @@ func watchesReading(c *cli.Context) bool {
 
 func consumerConfig(c *cli.Context) (consumer.Config, error) {
 	cfg := consumer.Config{Group: c.String("group"), ID: c.String("id"), Include: c.String("include"), Exclude: c.String("exclude"),
-		Strategies: strategyNames(c.String("strategy"))}
+		Strategies: strategyNames(c.String("strategy")), Isolation: isolationLevel(c.String("isolation-level"))}
 	topics := slices.Concat(c.StringSlice("topic"), c.Args().Slice())
 	filtered := cfg.Include != "" || cfg.Exclude != ""
 	if filtered == (len(topics) > 0) {

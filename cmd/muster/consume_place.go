@@ -125,7 +125,7 @@ func (place *readPlace) starts(ctx context.Context, cl *client, w *waitWatch, cf
 	if place.offset != nil && len(partitions) > 1 {
 		return nil, wrongUse("offset %d of which of the %d partitions? Name one topic and one --partition", *place.offset, len(partitions))
 	}
-	logs, err := awaitBounds(ctx, cl, w, partitions)
+	logs, err := awaitBounds(ctx, cl, w, partitions, place.tail != nil && cfg.Isolation != consumer.ReadUncommitted)
 	switch {
 	case err != nil:
 		return nil, err
@@ -177,8 +177,9 @@ func errNoTopics(names ...string) error {
 // logBounds are the first offset of a log, and the offset after its last record.
 type logBounds struct{ first, end int64 }
 
-// awaitBounds asks until the brokers have told the bounds of all partitions.
-func awaitBounds(ctx context.Context, cl *client, w *waitWatch, partitions []registry.Partition) (map[registry.Partition]logBounds, error) {
+// awaitBounds asks until the brokers have told the bounds of all partitions. With stable, a log
+// ends where its oldest open transaction begins.
+func awaitBounds(ctx context.Context, cl *client, w *waitWatch, partitions []registry.Partition, stable bool) (map[registry.Partition]logBounds, error) {
 	var asked []groupapi.Partition
 	for _, p := range partitions {
 		asked = append(asked, groupapi.Partition{Topic: p.Topic, Number: p.Number})
@@ -186,7 +187,7 @@ func awaitBounds(ctx context.Context, cl *client, w *waitWatch, partitions []reg
 	slices.SortFunc(asked, groupapi.ComparePartitions)
 	w.follow(&awaited{partitions: func() []groupapi.Partition { return asked }, summary: func() string { return "0 records printed" }})
 	for {
-		firsts, ends, err := askBounds(ctx, cl, asked)
+		firsts, ends, err := askBounds(ctx, cl, asked, stable)
 		if err == nil {
 			logs := map[registry.Partition]logBounds{}
 			for _, p := range partitions {
@@ -204,7 +205,7 @@ func awaitBounds(ctx context.Context, cl *client, w *waitWatch, partitions []reg
 	}
 }
 
-func askBounds(ctx context.Context, cl *client, partitions []groupapi.Partition) (firsts, ends map[groupapi.Partition]int64, err error) {
+func askBounds(ctx context.Context, cl *client, partitions []groupapi.Partition, stable bool) (firsts, ends map[groupapi.Partition]int64, err error) {
 	seeds, err := cl.seeds(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -217,6 +218,10 @@ func askBounds(ctx context.Context, cl *client, partitions []groupapi.Partition)
 	if firsts, err = brokers.ListOffsets(ctx, partitions, groupapi.Earliest); err != nil {
 		return nil, nil, err
 	}
-	ends, err = brokers.ListOffsets(ctx, partitions, groupapi.Latest)
+	if stable {
+		ends, err = brokers.StableEnds(ctx, partitions)
+	} else {
+		ends, err = brokers.ListOffsets(ctx, partitions, groupapi.Latest)
+	}
 	return firsts, ends, err
 }

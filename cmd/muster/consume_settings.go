@@ -76,6 +76,7 @@ func given(v *int, otherwise int) int {
 var consumerSetting = map[string]func(s *consumerSettings, value string) error{
 	"consumer.id":                   func(s *consumerSettings, v string) error { s.cfg.ID = v; return nil },
 	"auto.offset.reset":             func(s *consumerSettings, v string) error { s.cfg.Reset = resetPolicy(v); return nil },
+	"isolation.level":               func(s *consumerSettings, v string) error { s.cfg.Isolation = isolationLevel(v); return nil },
 	"partition.assignment.strategy": func(s *consumerSettings, v string) error { s.cfg.Strategies = strategyNames(v); return nil },
 	"zookeeper.session.timeout.ms":  func(s *consumerSettings, v string) error { return milliseconds(&s.cfg.SessionTimeout, v) },
 	"auto.commit.interval.ms":       func(s *consumerSettings, v string) error { return milliseconds(&s.cfg.CommitInterval, v) },

@@ -27,6 +27,11 @@ func resetPolicy(value string) consumer.Reset {
 	return consumer.Reset(value) // Validate refuses it
 }
 
+// isolationLevel ignores case, as librdkafka does. Validate refuses an unknown level.
+func isolationLevel(value string) consumer.Isolation {
+	return consumer.Isolation(strings.ToLower(value))
+}
+
 // strategyNames splits a list of strategies. It also accepts Kafka's assignor classes.
 func strategyNames(text string) (names []string) {
 	for _, name := range list(text) {
@@ -64,8 +69,6 @@ func refuseConsumerSetting(name string) error {
 		advice = "membership depends only on session.timeout.ms"
 	case is("key.deserializer", "value.deserializer"):
 		advice = "use --format or -o json"
-	case is("isolation.level"):
-		advice = "Muster has no transactions, so both levels read the same"
 	case is("security.protocol", "ssl.", "sasl."):
 		advice = "brokers are reached in plain text; for etcd, use --etcd-cacert and --etcd-user"
 	case is("fetch.min.", "fetch.max.", "fetch.wait.", "num.consumer.fetchers", "socket.", "refresh.leader.", "request.timeout.ms"):

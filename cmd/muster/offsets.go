@@ -136,20 +136,20 @@ func (unreachableTopic) Fetch(context.Context, ...string) (map[string]map[groupa
 
 // logAsker asks brokers about logs, and says once why some are unknown.
 type logAsker struct {
-	c       *cli.Context
-	brokers *groupapi.Client // nil if none is alive
-	cl      *client          // nil if the brokers are no daemons
-	said    bool
+	c                *cli.Context
+	*groupapi.Client         // nil if no broker is alive
+	cl               *client // nil if the brokers are no daemons
+	said             bool
 }
 
-func (s stores) logs(c *cli.Context) transfer.Asker {
-	return &logAsker{c: c, brokers: s.brokers, cl: s.cl}
+func (s stores) logs(c *cli.Context) transfer.EndAsker {
+	return &logAsker{c: c, Client: s.brokers, cl: s.cl}
 }
 
 func (a *logAsker) Logs(ctx context.Context, partitions []groupapi.Partition, time int64) (found map[groupapi.Partition]int64) {
 	err := registry.ErrNoBroker
-	if a.brokers != nil {
-		found, err = a.brokers.ListOffsets(ctx, partitions, time)
+	if a.Client != nil {
+		found, err = a.ListOffsets(ctx, partitions, time)
 	}
 	if err != nil && !a.said {
 		a.said = true

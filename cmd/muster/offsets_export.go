@@ -117,7 +117,7 @@ func exportArguments(ctx context.Context, c *cli.Context, s stores) (groups []st
 }
 
 func exportToKafka(ctx context.Context, c *cli.Context, kafka *groupapi.Client, in transfer.Import) error {
-	in.Logs, in.Progress = &logAsker{c: c, brokers: kafka}, everySecond(c, "%d offsets written")
+	in.Logs, in.Progress = &logAsker{c: c, Client: kafka}, everySecond(c, "%d offsets written")
 	result, err := transfer.ToKafka(ctx, kafka, in)
 	if err != nil {
 		return rangeHint(err)

@@ -148,33 +148,60 @@ const fetchBatch = 200
 // Fetch reads what groups have committed. A group without anything is not in the result.
 // If some groups cannot be read, it returns the others with a *PartialError.
 func (c *Client) Fetch(ctx context.Context, groups ...string) (map[string]map[Partition]Offset, error) {
-	found, failed := map[string]map[Partition]Offset{}, map[string]error{}
-	retryGroups(ctx, groups, fetchBatch, func(part []string) { c.fetchOnce(ctx, part, found, failed) }, func(group string) error { return failed[group] })
-	if len(failed) > 0 {
-		return found, &PartialError{slices.Sorted(maps.Keys(failed)), client.JoinErrors(slices.Collect(maps.Values(failed))...)}
-	}
-	return found, nil
+	f, err := c.fetch(ctx, groups, false)
+	return f.found, err
 }
 
-// fetchOnce updates found and failed for each of the groups.
-func (c *Client) fetchOnce(ctx context.Context, groups []string, found map[string]map[Partition]Offset, failed map[string]error) {
+// fetching gathers the answers about groups.
+type fetching struct {
+	stable  bool // it requires stable offsets
+	found   map[string]map[Partition]Offset
+	pending map[string]Pending
+	failed  map[string]error
+}
+
+func (c *Client) fetch(ctx context.Context, groups []string, stable bool) (*fetching, error) {
+	f := &fetching{stable, map[string]map[Partition]Offset{}, map[string]Pending{}, map[string]error{}}
+	retryGroups(ctx, groups, fetchBatch, func(part []string) { c.fetchOnce(ctx, part, f) }, func(group string) error { return f.failed[group] })
+	if len(f.failed) > 0 {
+		return f, &PartialError{slices.Sorted(maps.Keys(f.failed)), client.JoinErrors(slices.Collect(maps.Values(f.failed))...)}
+	}
+	return f, nil
+}
+
+// fetchOnce updates f for each of the groups.
+func (c *Client) fetchOnce(ctx context.Context, groups []string, f *fetching) {
 	work, errs := c.cluster.Coordinators(ctx, groups...)
-	maps.Copy(failed, errs)
-	askEach(ctx, c, work, func(b *client.Broker, groups []string) (map[string][]client.FetchedTopic, error) {
+	maps.Copy(f.failed, errs)
+	askEach(ctx, c, work, func(b *client.Broker, groups []string) (map[string]client.FetchedGroup, error) {
 		var tags kmsg.Tags
 		offsets.AskTimes(&tags)
-		res, err := client.FetchAll(ctx, b, groups, tags)
+		tags.Set(private.TagPending, nil)
+		res, err := client.FetchAll(ctx, b, groups, tags, f.stable)
 		return res, cmp.Or(kafkaProblem(ctx, b, groups, err), err)
-	}, func(groups []string, res map[string][]client.FetchedTopic, err error) {
+	}, func(groups []string, res map[string]client.FetchedGroup, err error) {
 		for _, group := range groups {
-			delete(failed, group)
+			delete(f.failed, group)
 			if err != nil {
-				failed[group] = err
-			} else if list := offsetsOf(res[group]); len(list) > 0 {
-				found[group] = list
+				f.failed[group] = err
+			} else {
+				f.add(group, res[group])
 			}
 		}
 	})
+}
+
+func (f *fetching) add(group string, g client.FetchedGroup) {
+	if list := offsetsOf(g.Topics); len(list) > 0 {
+		f.found[group] = list
+	}
+	for _, p := range g.Unstable {
+		put(f.pending, group, Partition(p), &OpenTransaction{ProducerID: noProducer})
+	}
+	slices.SortFunc(g.Pending, func(a, b private.PendingOffset) int { return cmp.Compare(a.AgeMs, b.AgeMs) })
+	for _, o := range g.Pending {
+		put(f.pending, group, Partition{o.Topic, o.Partition}, openTransaction(o.Open))
+	}
 }
 
 // kafkaProblem returns the cause of a fetch's error if that is the Kafka behind daemon b, and

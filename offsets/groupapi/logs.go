@@ -46,6 +46,13 @@ const (
 
 // ListOffsets is like Logs, but also returns why partitions were left out.
 func (c *Client) ListOffsets(ctx context.Context, partitions []Partition, timestamp int64) (map[Partition]int64, error) {
+	return c.listOffsets(ctx, partitions, func(list []Partition) *kmsg.ListOffsetsRequest { return listOffsetsRequest(list, timestamp) }, nil)
+}
+
+// listOffsets sends each leader the request for its partitions. If read is not nil, it gets one
+// response at a time.
+func (c *Client) listOffsets(ctx context.Context, partitions []Partition, request func([]Partition) *kmsg.ListOffsetsRequest,
+	read func(*kmsg.ListOffsetsResponse)) (map[Partition]int64, error) {
 	found, failed := make(map[Partition]int64, len(partitions)), make(map[Partition]error, len(partitions))
 	if len(partitions) == 0 {
 		return found, nil
@@ -53,14 +60,18 @@ func (c *Client) ListOffsets(ctx context.Context, partitions []Partition, timest
 	pending, start := slices.Clone(partitions), time.Now()
 	client.Repeat(ctx, openingLimit, func() bool {
 		late := time.Since(start) > unknownTopicLimit
-		askEach(ctx, c, c.leaders(ctx, pending, failed), func(b *client.Broker, list []Partition) (*kmsg.ListOffsetsResponse, error) {
-			return listOffsetsRequest(list, timestamp).RequestWith(ctx, b)
+		work, _ := c.leaders(ctx, pending, failed)
+		askEach(ctx, c, work, func(b *client.Broker, list []Partition) (*kmsg.ListOffsetsResponse, error) {
+			return request(list).RequestWith(ctx, b)
 		}, func(list []Partition, res *kmsg.ListOffsetsResponse, err error) {
 			for _, p := range list {
 				failed[p] = cmp.Or(err, client.ErrNoAnswer)
 			}
 			if err == nil {
 				readListOffsets(res, found, failed)
+			}
+			if err == nil && read != nil {
+				read(res)
 			}
 		})
 		pending = slices.DeleteFunc(pending, func(p Partition) bool {
@@ -73,7 +84,7 @@ func (c *Client) ListOffsets(ctx context.Context, partitions []Partition, timest
 }
 
 // leaders sorts partitions by their leader, and adds those without one to failed.
-func (c *Client) leaders(ctx context.Context, partitions []Partition, failed map[Partition]error) map[client.Node][]Partition {
+func (c *Client) leaders(ctx context.Context, partitions []Partition, failed map[Partition]error) (map[client.Node][]Partition, client.Metadata) {
 	topics := byTopic(partitions)
 	m, err := c.cluster.Metadata(ctx, slices.Collect(maps.Keys(topics))...)
 	for _, p := range partitions {
@@ -93,7 +104,7 @@ func (c *Client) leaders(ctx context.Context, partitions []Partition, failed map
 			}
 		}
 	}
-	return work
+	return work, m
 }
 
 // Logs is like Client.Logs, but uses a franz-go client. Any silent broker can stall it.

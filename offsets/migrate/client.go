@@ -55,36 +55,53 @@ func (c *Coordinator) DescribeClassic(ctx context.Context, groups ...string) map
 	return c.groups.DescribeClassic(ctx, groups...)
 }
 
-// Fetch implements Topic.
+// Fetch implements Topic. It waits for pending offsets, as [groupapi.Client.FetchStable] does.
 func (c *Coordinator) Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error) {
-	return c.fetch(ctx, group, client.Transient)
+	found, pending, err := c.fetch(ctx, group, client.Transient, true)
+	if !pending {
+		return found, err
+	}
+	stable, err := c.groups.FetchStable(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	clear(found)
+	for p, o := range stable[group] {
+		found[TopicPartition{p.Topic, p.Number}] = o.Offset
+	}
+	return found, nil
 }
 
-// impatient is a Coordinator whose Fetch does not wait for a broker to return.
+// impatient is a Coordinator whose Fetch waits neither for a broker to return nor for a transaction.
 type impatient struct{ *Coordinator }
 
 func (c impatient) Fetch(ctx context.Context, group string) (map[TopicPartition]int64, error) {
-	return c.fetch(ctx, group, client.Moving)
+	found, _, err := c.fetch(ctx, group, client.Moving, false)
+	return found, err
 }
 
-func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error) bool) (map[TopicPartition]int64, error) {
-	var res map[string][]client.FetchedTopic
-	err := c.cluster.WithCoordinator(ctx, group, retry, func(b *client.Broker) (err error) {
-		res, err = client.FetchAll(ctx, b, []string{group}, kmsg.Tags{})
+func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error) bool, stable bool) (_ map[TopicPartition]int64, pending bool, err error) {
+	var res map[string]client.FetchedGroup
+	err = c.cluster.WithCoordinator(ctx, group, retry, func(b *client.Broker) (err error) {
+		var tags kmsg.Tags
+		if stable {
+			tags.Set(private.TagPending, nil) // a partition's first offset is not listed while it is pending
+		}
+		res, err = client.FetchAll(ctx, b, []string{group}, tags, stable)
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("fetch the offsets of group %s: %w", group, err)
+		return nil, false, fmt.Errorf("fetch the offsets of group %s: %w", group, err)
 	}
 	found := map[TopicPartition]int64{}
-	for _, t := range res[group] {
+	for _, t := range res[group].Topics {
 		for _, p := range t.Partitions {
 			if p.Offset >= 0 {
 				found[TopicPartition{p.Topic, p.Number}] = p.Offset
 			}
 		}
 	}
-	return found, nil
+	return found, len(res[group].Unstable)+len(res[group].Pending) > 0, nil
 }
 
 // Commit implements Topic.

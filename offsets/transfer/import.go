@@ -577,7 +577,7 @@ func (t topicTarget) have(ctx context.Context, groups []string) (map[string]map[
 	if t.client == nil {
 		return nil, nil
 	}
-	got, err := t.client.Fetch(ctx, groups...)
+	got, err := stable(t.client).Fetch(ctx, groups...)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ func FromKafka(ctx context.Context, kafka *groupapi.Client, groups ...string) (l
 			groups = append(groups, g.Name)
 		}
 	}
-	found, err := kafka.Fetch(ctx, groups...)
+	found, err := kafka.FetchStable(ctx, groups...)
 	if err != nil {
 		return nil, nil, err
 	}

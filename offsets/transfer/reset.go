@@ -27,13 +27,20 @@ type Place struct {
 	Timed      int64  // offset of the first record from Reset.Time on; -1 for none
 
 	into Which // the stores that the reset writes
+	open int64 // how many offsets before End the oldest open transaction begins
 }
 
 // ToEarliest aims at the start of each log.
 func ToEarliest(at Place) (int64, bool, string) { return at.Start, true, "" }
 
-// ToLatest aims at the end of each log.
-func ToLatest(at Place) (int64, bool, string) { return at.End, true, "" }
+// ToLatest aims at the end of each log, or at the start of its oldest open transaction, of which
+// the group would otherwise read only a part.
+func ToLatest(at Place) (int64, bool, string) {
+	if at.open > 0 {
+		return at.End - at.open, true, "an open transaction begins there"
+	}
+	return at.End, true, ""
+}
 
 // ToOffset aims at one offset.
 func ToOffset(offset int64) Aim {
@@ -43,7 +50,7 @@ func ToOffset(offset int64) Aim {
 // ToTime aims at the first record from Reset.Time on.
 func ToTime(at Place) (int64, bool, string) {
 	if at.Timed < 0 {
-		return at.End, true, "no record is at or after that time, so the end of the log is used"
+		return at.End - at.open, true, "no record is at or after that time, so the end of the log is used"
 	}
 	return at.Timed, true, ""
 }
@@ -163,6 +170,7 @@ type PlanRow struct {
 	inTopic int64  // what stood in the topic when it was read last; offsets.None for none
 	outside bool   // it is refused for an offset outside the log
 	stale   bool   // another offset stands in the topic
+	open    int64  // as in Place
 	token   int64  // of its owner; 0 for none
 
 	lease registry.LeaseID // of its owner
@@ -261,7 +269,7 @@ func (p *Plan) Todo() (rows []*PlanRow) {
 // PlanReset works a reset out; nothing is written. Records that cannot be read are left
 // out and returned.
 func (s Stores) PlanReset(ctx context.Context, r Reset, logs Asker) (*Plan, []error, error) {
-	g, err := s.load(ctx, r.Group)
+	g, err := s.loadStable(ctx, r.Group)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -280,6 +288,7 @@ func (s Stores) PlanReset(ctx context.Context, r Reset, logs Asker) (*Plan, []er
 		return nil, g.bad, fmt.Errorf("reset offsets in the topic: %w", ErrNoTopic)
 	}
 	known := askLogs(ctx, logs, g.withLogs(chosen))
+	stable := stableEnds(ctx, logs, known)
 	var timed map[groupapi.Partition]int64
 	if r.Time != nil && logs != nil {
 		// Negative times have special meanings, such as the log end.
@@ -292,6 +301,11 @@ func (s Stores) PlanReset(ctx context.Context, r Reset, logs Asker) (*Plan, []er
 	}
 	for _, p := range chosen {
 		row := g.planRow(p, known)
+		if end, ok := stable[onTopic(p)]; ok && row.LogEnd != nil {
+			row.open = max(*row.LogEnd-end, 0)
+		} else {
+			row.LogEnd = nil
+		}
 		to, ok := g.aim(&row, r, timed)
 		if ok {
 			row.Registry = Change{row.Registry.Before, &to, into.Registry}
@@ -405,7 +419,7 @@ func (g *groupOffsets) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]i
 		row.refuse("no broker reports its log")
 		return 0, false
 	}
-	at := Place{Partition: row.place, Position: g.position(row.place), Start: *row.LogStart, End: *row.LogEnd, Timed: -1, into: cmp.Or(r.Store, g.current())}
+	at := Place{Partition: row.place, Position: g.position(row.place), Start: *row.LogStart, End: *row.LogEnd, Timed: -1, open: row.open, into: cmp.Or(r.Store, g.current())}
 	if r.Time != nil {
 		if at.Timed, ok = timed[onTopic(row.place)]; !ok {
 			row.refuse("no broker reports its offset at that time")
@@ -457,7 +471,7 @@ func (s Stores) PlanUndo(ctx context.Context, group string, logs Asker) (*Plan, 
 
 // PlanUndoWith works out how the last reset of a group is undone; nothing is written.
 func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choice OutOfRange) (*Plan, *registry.LastReset, error) {
-	g, err := s.load(ctx, group)
+	g, err := s.loadStable(ctx, group)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -201,15 +201,16 @@ func (s Stores) Lag(ctx context.Context, group string, logs Asker) (*Lag, []erro
 	}
 	partitions := g.partitions()
 	known := askLogs(ctx, logs, g.withLogs(partitions))
+	ends := g.askEnds(ctx, logs, known)
 	l := &Lag{Group: group, Members: len(g.members), Rows: []LagRow{}}
 	for _, p := range partitions {
 		r := LagRow{Row: g.row(p)}
 		if start, ok := known.starts[onTopic(p)]; ok {
 			r.LogStart = &start
 		}
-		if end, ok := known.ends[onTopic(p)]; ok {
+		if end, ok := ends.Offsets[onTopic(p)]; ok {
 			r.LogEnd = &end
-			r.RegistryLag, r.TopicLag = behind(end, r.Registry), behind(end, r.InTopic)
+			r.RegistryLag, r.TopicLag = behind(ends, p, r.Registry), behind(ends, p, r.InTopic)
 		}
 		l.Registry.add(r.Registry, r.RegistryLag)
 		l.InTopic.add(r.InTopic, r.TopicLag)
@@ -225,12 +226,11 @@ func (s Stores) Lag(ctx context.Context, group string, logs Asker) (*Lag, []erro
 	return l, g.bad, incomplete(g.topicErr)
 }
 
-func behind(end int64, offset *int64) *int64 {
+func behind(ends groupapi.Ends, p registry.Partition, offset *int64) *int64 {
 	if offset == nil {
 		return nil
 	}
-	lag := end - *offset
-	return &lag
+	return new(ends.Lag(onTopic(p), *offset))
 }
 
 // withLogs are those of partitions whose topic is there and has a log.

@@ -132,8 +132,8 @@ func (c *committer) last(o *delivery) bool {
 // dirty reports whether the finished offset differs from the committed one. An offset that
 // the application has committed itself stays until it finishes another record.
 func (o *delivery) dirty() bool {
-	next := o.next.Load()
-	return next != offsets.None && next != o.committed.Offset && next != o.ordered
+	next, ordered := o.nextSince(o.ordered)
+	return next != offsets.None && next != o.committed.Offset && !ordered
 }
 
 // due returns the offset to commit for a delivery, if there is one. With ManualCommit it only

@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,16 @@ type Reset string
 const (
 	Largest  Reset = "largest"  // at the end of the log: only new records
 	Smallest Reset = "smallest" // at the start of the log: all records
+)
+
+// Isolation says which records of transactions a consumer reads.
+type Isolation string
+
+const (
+	// ReadCommitted skips aborted records, and waits at the first record of an open transaction.
+	ReadCommitted Isolation = "read_committed"
+	// ReadUncommitted also reads the records of open and aborted transactions.
+	ReadUncommitted Isolation = "read_uncommitted"
 )
 
 // Config configures a consumer. Store, Group and either Topics or a filter are required.
@@ -72,6 +83,9 @@ type Config struct {
 	// A topic that was created or has grown after the group existed starts its partitions
 	// without an offset at the smallest one regardless.
 	Reset Reset
+	// Isolation is isolation.level. Empty means [ReadCommitted]. For [Largest] and
+	// [Consumer.WaitEnd], a log then ends where its oldest open transaction begins.
+	Isolation Isolation
 	// Storage (offsets.storage) says where to keep offsets. If it is empty, the consumer
 	// follows the group's migration record while it runs, and uses the registry if there is
 	// no such record.
@@ -295,6 +309,10 @@ func (c *Config) complete() (group membership.Config, err error) {
 	}
 	if c.Reset != Largest && c.Reset != Smallest {
 		return group, fmt.Errorf("auto.offset.reset %q: want largest or smallest", c.Reset)
+	}
+	c.Isolation = cmp.Or(c.Isolation, ReadCommitted)
+	if c.Isolation != ReadCommitted && c.Isolation != ReadUncommitted {
+		return group, fmt.Errorf("isolation.level %q: want %s or %s", c.Isolation, ReadCommitted, ReadUncommitted)
 	}
 	if c.CommitInterval < 0 || min(c.MaxBufferedBytes, c.MaxTotalBytes, c.FetchBytes) < 0 || c.FetchBytes > math.MaxInt32 {
 		return group, fmt.Errorf("commit interval %s, %d buffered bytes, %d in total, fetch of %d: want 0 or more, the last at most %d",

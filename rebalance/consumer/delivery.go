@@ -47,6 +47,7 @@ type delivery struct {
 	// bounds caches the log's first and last offsets, by ListOffsets timestamp. Only start
 	// uses it.
 	bounds map[int64]logOffset
+	warnAt time.Time // when start next warns of a pending offset
 }
 
 func newDelivery(own *membership.Ownership, lane chan struct{}, former <-chan struct{}, all *budget) *delivery {

@@ -65,7 +65,7 @@ func (d *driver) atEnd(ctx context.Context, ends map[logVersion]int64) (done boo
 			done = false
 		}
 	}
-	for i, end := range d.listOffsets(ctx, unknown, slices.Repeat([]int64{timestampLatest}, len(unknown))) {
+	for i, end := range d.listOffsets(ctx, d.c.cfg.Isolation, unknown, slices.Repeat([]int64{timestampLatest}, len(unknown))) {
 		if end.err == nil {
 			ends[versions[i]] = end.offset
 			unknown[i].awaited.Store(end.offset)
@@ -85,7 +85,7 @@ type Position struct {
 	Partition registry.Partition
 	Next      int64 // all records before it are finished; -1 until the start is known
 	End       int64 // the end that [Consumer.WaitEnd] waits for; -1 until it is known
-	AtEnd     bool  // Next may still be below End, because not every offset has a record
+	AtEnd     bool  // all records before End are finished
 }
 
 // Positions returns the position in each partition that the consumer owns and reads, sorted.

@@ -2,7 +2,9 @@ package consumer
 
 import (
 	"context"
+	"errors"
 
+	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -19,6 +21,9 @@ func (d *driver) startUncommitted(list []*delivery, own offsets.Storage) (again 
 	var positions []offsets.Fetched
 	for i, o := range list {
 		switch f := found[i]; {
+		case errors.Is(f.Err, client.ErrPending):
+			d.notePending(o, f.Err)
+			again = append(again, o)
 		case f.Err != nil:
 			d.warnOfFallback(f.Err)
 			again = append(again, o)

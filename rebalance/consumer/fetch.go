@@ -90,7 +90,7 @@ func (f *fetcher) seed(addresses []string) {
 		}
 		return
 	}
-	created, err := f.dialer.NewClient(addresses, append(rawfetch.Options(f.dialer, brokerSilence),
+	created, err := f.dialer.NewClient(addresses, append(rawfetch.Options(f.dialer, brokerSilence, f.d.c.cfg.Isolation == ReadCommitted),
 		kgo.ClientID(clientID(f.d.c.cfg.Group)),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.FetchMaxWait(fetchMaxWait),

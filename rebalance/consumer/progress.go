@@ -16,7 +16,8 @@ type progress struct {
 
 	mu       sync.Mutex
 	position int64     // the offset of the next record to deliver
-	passed   int64     // end of the last delivered batch; compaction may put it beyond position
+	passed   int64     // end of the last delivered batch
+	skipped  int64     // how far next has moved since the last finished record or seek
 	open     []handout // delivered since the last seek, from the first unfinished one on; by offset
 	inHand   int       // records that the application has, including those from before a seek
 	bytes    int       // their size
@@ -41,7 +42,7 @@ func (p *progress) moveTo(offset int64) {
 	p.position, p.open = offset, nil
 	p.seeks++
 	p.next.Store(offset)
-	p.passed = offset
+	p.passed, p.skipped = offset, 0
 	p.signal()
 }
 
@@ -52,13 +53,26 @@ func (p *progress) superseded(fetch uint64) bool {
 	return fetch < p.floor
 }
 
-// passBatch notes that the batch before next is delivered.
+// passBatch notes that the batch before next is delivered. The offset to commit moves past
+// markers and aborted records too, once all earlier records are finished.
 func (p *progress) passBatch(fetch uint64, next int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if fetch >= p.floor {
-		p.passed = next
+	if fetch < p.floor {
+		return
 	}
+	p.passed, p.position = next, max(p.position, next)
+	if len(p.open) == 0 {
+		p.skipped += p.position - p.next.Swap(p.position)
+	}
+}
+
+// nextSince returns next, and whether it has passed only offsets without a record since it was at was.
+func (p *progress) nextSince(was int64) (next int64, idle bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	next = p.next.Load()
+	return next, next-p.skipped <= was && was <= next
 }
 
 // reached reports whether all records before end are finished.
@@ -153,7 +167,7 @@ func (p *progress) finish(from, to int64) {
 		}
 	}
 	for len(p.open) > 0 && p.open[0].finished {
-		p.open = p.open[1:]
+		p.open, p.skipped = p.open[1:], 0
 	}
 	if len(p.open) > 0 {
 		p.next.Store(p.open[0].offset)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -74,6 +75,9 @@ func (d *driver) startOnce(list []*delivery) (again []*delivery) {
 		switch f := found[i]; {
 		case errors.Is(f.Err, offsets.ErrFenced):
 			o.Fenced()
+		case errors.Is(f.Err, client.ErrPending):
+			d.notePending(o, f.Err)
+			again = append(again, o)
 		case f.Err != nil:
 			d.log.Warn("partition cannot start until its offset can be read", "error", f.Err)
 			again = append(again, o)
@@ -85,6 +89,20 @@ func (d *driver) startOnce(list []*delivery) (again []*delivery) {
 	}
 	again = append(again, d.startOld(old, positions, false)...)
 	return append(again, d.startUncommitted(fresh, own)...)
+}
+
+// pendingPatience is how long an offset may be pending before the consumer warns of it.
+const pendingPatience = time.Second
+
+// notePending warns of a pending offset, unless its transaction is short.
+func (d *driver) notePending(o *delivery, err error) {
+	switch now := time.Now(); {
+	case o.warnAt.IsZero():
+		o.warnAt = now.Add(pendingPatience)
+	case now.After(o.warnAt):
+		o.warnAt = now.Add(failureLogPause)
+		d.log.Warn("partition waits for a transaction, trying again", "error", err)
+	}
 }
 
 // startAt is where a delivery begins, and what is committed for it.
@@ -103,9 +121,10 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 		return nil
 	}
 	d.askBounds(list)
+	d.askStableEnds(list, positions)
 	for i, o := range list {
 		first, last := o.bounds[timestampEarliest], o.bounds[timestampLatest]
-		if err := cmp.Or(first.err, last.err); err != nil {
+		if err := cmp.Or(first.err, last.err, o.bounds[boundStable].err); err != nil {
 			if d.ctx.Err() == nil {
 				d.log.Warn("cannot compare the offset with the log, trying again", "topic", o.Partition.Topic, "partition", o.Partition.Name(), "error", err)
 			}
@@ -117,11 +136,14 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 		at.from, kept = startOffset(at.committed.Offset, first.offset, last.offset, d.c.cfg.Reset)
 		switch smaller := positions[i].Smaller; {
 		case kept:
-		case smaller != nil && *smaller >= first.offset && *smaller <= last.offset:
+		case o.inLog(smaller):
 			at.from = *smaller
 			d.log.Warn("offset out of range, starting at the other store's offset", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
 				"was", at.committed.Offset, "log_start", first.offset, "log_end", last.offset, "offset", at.from)
 		default:
+			if end, asked := o.bounds[boundStable]; asked {
+				at.from = min(at.from, end.offset)
+			}
 			d.log.Warn("offset out of range, starting anew", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
 				"was", at.committed.Offset, "log_start", first.offset, "log_end", last.offset, "reset", d.c.cfg.Reset, "offset", at.from)
 		}
@@ -131,6 +153,31 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 		o.starts <- at
 	}
 	return again
+}
+
+// inLog reports whether an offset, which may be nil, is within the bounds of the log.
+func (o *delivery) inLog(offset *int64) bool {
+	return offset != nil && *offset >= o.bounds[timestampEarliest].offset && *offset <= o.bounds[timestampLatest].offset
+}
+
+// askStableEnds adds the last stable offset to the bounds of each log that the reset policy starts at its end.
+func (d *driver) askStableEnds(list []*delivery, positions []offsets.Fetched) {
+	if d.c.cfg.Reset != Largest || d.c.cfg.Isolation != ReadCommitted {
+		return
+	}
+	var outside []*delivery
+	for i, o := range list {
+		if end, asked := o.bounds[boundStable]; asked && end.err == nil {
+			continue
+		}
+		first, last := o.bounds[timestampEarliest], o.bounds[timestampLatest]
+		if first.err == nil && last.err == nil && !o.inLog(&positions[i].Offset) && !o.inLog(positions[i].Smaller) {
+			outside = append(outside, o)
+		}
+	}
+	for i, end := range d.listOffsets(d.ctx, ReadCommitted, outside, slices.Repeat([]int64{timestampLatest}, len(outside))) {
+		outside[i].bounds[boundStable] = end
+	}
 }
 
 // startOffset returns the committed offset if it is within [first, last], and otherwise the
@@ -148,7 +195,8 @@ func startOffset(committed, first, last int64, r Reset) (from int64, kept bool) 
 // askBounds asks where the logs begin and end. It sends both requests at once, because a
 // silent broker makes each take its full timeout. It keeps the answers of earlier attempts,
 // since the two requests might never both succeed in one attempt. An old answer is safe: an
-// offset that was within the log then is not beyond its end now.
+// offset that was within the log then is not beyond its end now. The end includes open
+// transactions, because a committed offset may be inside one.
 func (d *driver) askBounds(list []*delivery) {
 	var calls sync.WaitGroup
 	answers := map[int64]map[*delivery]logOffset{timestampEarliest: {}, timestampLatest: {}}
@@ -160,7 +208,7 @@ func (d *driver) askBounds(list []*delivery) {
 					missing = append(missing, o)
 				}
 			}
-			for i, r := range d.listOffsets(d.ctx, missing, slices.Repeat([]int64{timestamp}, len(missing))) {
+			for i, r := range d.listOffsets(d.ctx, ReadUncommitted, missing, slices.Repeat([]int64{timestamp}, len(missing))) {
 				found[missing[i]] = r
 			}
 		})
@@ -219,7 +267,7 @@ func (d *driver) startFresh(list []*delivery) (again []*delivery) {
 		policies[i] = startPolicy(d.c.cfg.Reset, since, d.topicChanged(o.Partition.Topic))
 		timestamps[i] = timestampOf(policies[i])
 	}
-	resolved := d.listOffsets(d.ctx, list, timestamps)
+	resolved := d.listOffsets(d.ctx, d.c.cfg.Isolation, list, timestamps)
 	var commits []offsets.Commit
 	var ready []*delivery
 	var epochs []int32
@@ -305,7 +353,7 @@ const listLimit = 3 * time.Second
 
 // listOffsets asks the brokers for one offset of each partition. Each partition has its own
 // error, so a silent broker does not fail the partitions of the others.
-func (d *driver) listOffsets(ctx context.Context, list []*delivery, timestamps []int64) []logOffset {
+func (d *driver) listOffsets(ctx context.Context, level Isolation, list []*delivery, timestamps []int64) []logOffset {
 	out := make([]logOffset, len(list))
 	if len(list) == 0 {
 		return out
@@ -336,6 +384,9 @@ func (d *driver) listOffsets(ctx context.Context, list []*delivery, timestamps [
 		t.Partitions = append(t.Partitions, p)
 	}
 	req := kmsg.NewPtrListOffsetsRequest()
+	if level == ReadCommitted {
+		req.IsolationLevel = client.ReadCommitted
+	}
 	for _, t := range byTopic {
 		req.Topics = append(req.Topics, *t)
 	}
@@ -375,6 +426,9 @@ const (
 	timestampEarliest = -2
 )
 
+// boundStable is the key of the last stable offset in delivery.bounds. It is no timestamp.
+const boundStable = math.MinInt64
+
 func timestampOf(r Reset) int64 {
 	if r == Smallest {
 		return timestampEarliest
@@ -388,7 +442,7 @@ func (d *driver) restart(was source) {
 	o := was.o
 	backoff := pause.Backoff{Min: minRetryPause, Max: maxRetryPause}
 	for o.waiting() {
-		r := d.listOffsets(o.Context(), []*delivery{o}, []int64{timestampOf(d.c.cfg.Reset)})[0]
+		r := d.listOffsets(o.Context(), d.c.cfg.Isolation, []*delivery{o}, []int64{timestampOf(d.c.cfg.Reset)})[0]
 		if r.err == nil {
 			d.log.Warn("offset out of range, starting anew", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
 				"was", o.next.Load(), "reset", d.c.cfg.Reset, "offset", r.offset)

@@ -359,7 +359,7 @@ func (c *committer) owed(o *delivery) bool {
 
 // toCarry returns the offset to copy for a delivery that has nothing new to commit.
 func (c *committer) toCarry(o *delivery) int64 {
-	if next := o.next.Load(); next == offsets.None || !c.d.c.cfg.ManualCommit && next != o.ordered {
+	if next, ordered := o.nextSince(o.ordered); next == offsets.None || !c.d.c.cfg.ManualCommit && !ordered {
 		return next
 	}
 	return o.committed.Offset

@@ -703,7 +703,7 @@ func TestDualOffsetBeyondTheEnd(t *testing.T) {
 			b.put(0, c.registry, c.topic)
 			b.run()
 			o := b.own(0, 0)
-			o.bounds = map[int64]logOffset{timestampEarliest: {offset: c.first}, timestampLatest: {offset: 20}}
+			o.bounds = map[int64]logOffset{timestampEarliest: {offset: c.first}, boundStable: {offset: 20}, timestampLatest: {offset: 25}}
 			b.d.work.Go(func() { b.d.start([]*delivery{o}) })
 			b.is(secondAndHalf, 0, fmt.Sprint(c.from, " ", c.from))
 			if o.next.Load() != c.from {

@@ -174,7 +174,7 @@ func (b *Broker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 		return nil, fmt.Errorf("%s does not serve %s: %w", b.Node, key.Name(), errors.ErrUnsupported)
 	}
 	if req, ok := req.(*kmsg.OffsetFetchRequest); ok && len(req.Groups) > 0 && !b.Supports(kmsg.OffsetFetch, 8) {
-		return b.fetchEachGroup(ctx, req.Groups)
+		return b.fetchEachGroup(ctx, req)
 	}
 	res, err := b.link.send(ctx, req, Patience(ctx))
 	if err != nil && !errors.Is(err, errSilent) && ctx.Err() == nil { // the connection may have been stale
@@ -198,7 +198,7 @@ func (b *Broker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, 
 
 // fetchEachGroup reads all offsets of groups from a Kafka before 3.0, which takes one
 // group per request. Before 0.10.2 a request also has to name every partition.
-func (b *Broker) fetchEachGroup(ctx context.Context, groups []kmsg.OffsetFetchRequestGroup) (kmsg.Response, error) {
+func (b *Broker) fetchEachGroup(ctx context.Context, req *kmsg.OffsetFetchRequest) (kmsg.Response, error) {
 	var topics []kmsg.OffsetFetchRequestTopic
 	if !b.Supports(kmsg.OffsetFetch, 2) {
 		m, err := b.metadata(ctx)
@@ -214,8 +214,8 @@ func (b *Broker) fetchEachGroup(ctx context.Context, groups []kmsg.OffsetFetchRe
 		}
 	}
 	all := kmsg.NewPtrOffsetFetchResponse()
-	for _, g := range groups {
-		res, err := (&kmsg.OffsetFetchRequest{Group: g.Group, Topics: topics}).RequestWith(ctx, b)
+	for _, g := range req.Groups {
+		res, err := (&kmsg.OffsetFetchRequest{Group: g.Group, Topics: topics, RequireStable: req.RequireStable}).RequestWith(ctx, b)
 		if err != nil {
 			return nil, err
 		}

@@ -78,8 +78,17 @@ func ReadMemberDetails(tags *kmsg.Tags) (MemberDetails, bool) {
 	return readJSON[MemberDetails](tags, TagDetails)
 }
 
-func readJSON[T any](tags *kmsg.Tags, tag uint32) (d T, ok bool) {
+// ReadTail returns the tail in the tags of a partition of ListOffsets, if it has a valid one.
+func ReadTail(tags *kmsg.Tags) (private.Tail, bool) {
+	return readJSON[private.Tail](tags, private.TagTail)
+}
+
+func readJSON[T any](tags *kmsg.Tags, tag uint32) (none T, ok bool) {
 	b, ok := Field(tags, tag)
-	ok = ok && json.Unmarshal(b, &d) == nil
+	if !ok {
+		return none, false
+	}
+	var d T // it escapes, so an absent field must return first
+	ok = json.Unmarshal(b, &d) == nil
 	return d, ok
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/private"
 )
 
 // CommitBatch is the number of partitions per request that suits bulk commits.
@@ -95,6 +97,13 @@ type FetchedTopic struct {
 	Tags       kmsg.Tags
 }
 
+// FetchedGroup is the coordinator's answer for one group.
+type FetchedGroup struct {
+	Topics   []FetchedTopic
+	Unstable []Partition             // those with UNSTABLE_OFFSET_COMMIT; see Stable
+	Pending  []private.PendingOffset // see private.TagPending
+}
+
 // Fetch returns the group's offset for each of the partitions. If tag is not nil, it
 // sets the tags of each topic, given the indexes of that topic's partitions.
 func Fetch(ctx context.Context, r kmsg.Requestor, group string, partitions []Partition, tag func(tags *kmsg.Tags, indexes []int)) ([]Fetched, error) {
@@ -114,7 +123,7 @@ func Fetch(ctx context.Context, r kmsg.Requestor, group string, partitions []Par
 		return nil, err
 	}
 	found := make(map[Partition]Fetched, len(partitions))
-	for _, t := range res[group] {
+	for _, t := range res[group].Topics {
 		for _, f := range t.Partitions {
 			found[f.Partition] = f
 		}
@@ -127,19 +136,22 @@ func Fetch(ctx context.Context, r kmsg.Requestor, group string, partitions []Par
 }
 
 // FetchAll returns all offsets of the groups, by group. It fails if any of them cannot
-// be read. The tags are sent with each group.
-func FetchAll(ctx context.Context, r kmsg.Requestor, groups []string, tags kmsg.Tags) (map[string][]FetchedTopic, error) {
+// be read. The tags are sent with each group. With stable, it lists the unstable partitions.
+func FetchAll(ctx context.Context, r kmsg.Requestor, groups []string, tags kmsg.Tags, stable bool) (map[string]FetchedGroup, error) {
+	if stable {
+		r = Stable(r)
+	}
 	res, err := fetchTopics(ctx, r, groups, nil, tags)
 	if err != nil {
 		return nil, err
 	}
 	for _, group := range groups {
-		if res[group] == nil {
+		if res[group].Topics == nil {
 			return nil, groupError(groups, group, ErrNoAnswer)
 		}
-		for _, t := range res[group] {
+		for _, t := range res[group].Topics {
 			for _, f := range t.Partitions {
-				if f.Err != nil {
+				if f.Err != nil && (!stable || f.Err != kerr.UnstableOffsetCommit) {
 					return nil, groupError(groups, group, fmt.Errorf("%s/%d: %w", f.Topic, f.Number, f.Err))
 				}
 			}
@@ -149,7 +161,7 @@ func FetchAll(ctx context.Context, r kmsg.Requestor, groups []string, tags kmsg.
 }
 
 // fetchTopics sends one OffsetFetch. Nil topics means all.
-func fetchTopics(ctx context.Context, r kmsg.Requestor, groups []string, topics []kmsg.OffsetFetchRequestGroupTopic, tags kmsg.Tags) (map[string][]FetchedTopic, error) {
+func fetchTopics(ctx context.Context, r kmsg.Requestor, groups []string, topics []kmsg.OffsetFetchRequestGroupTopic, tags kmsg.Tags) (map[string]FetchedGroup, error) {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version = taggedVersion
 	for _, name := range groups {
@@ -161,20 +173,25 @@ func fetchTopics(ctx context.Context, r kmsg.Requestor, groups []string, topics 
 	if err != nil {
 		return nil, err
 	}
-	found := map[string][]FetchedTopic{}
+	found := map[string]FetchedGroup{}
 	for _, g := range res.Groups {
 		if err := kerr.ErrorForCode(g.ErrorCode); err != nil {
 			return nil, groupError(groups, g.Group, err)
 		}
 		list := make([]FetchedTopic, len(g.Topics))
+		var unstable []Partition
 		for i, t := range g.Topics {
 			list[i].Tags = t.UnknownTags
 			for _, p := range t.Partitions {
 				f := Fetched{Partition{t.Topic, p.Partition}, p.Offset, *cmp.Or(p.Metadata, new(string)), kerr.ErrorForCode(p.ErrorCode)}
 				list[i].Partitions = append(list[i].Partitions, f)
+				if f.Err == kerr.UnstableOffsetCommit {
+					unstable = append(unstable, f.Partition)
+				}
 			}
 		}
-		found[g.Group] = list
+		pending, _ := readJSON[[]private.PendingOffset](&g.UnknownTags, private.TagPending)
+		found[g.Group] = FetchedGroup{list, unstable, pending}
 	}
 	return found, nil
 }

@@ -90,8 +90,8 @@ func TestFetchAllReturnsAllOrNothing(t *testing.T) {
 		{fetchStub(kerr.NotCoordinator.Code, 0), "g", kerr.NotCoordinator},
 		{fetchStub(0, kerr.UnstableOffsetCommit.Code), "g", kerr.UnstableOffsetCommit},
 	} {
-		got, err := FetchAll(t.Context(), c.stub, []string{"empty", c.group}, kmsg.Tags{})
-		if !errors.Is(err, c.want) || (len(got["g"]) == 1) != (c.want == nil) {
+		got, err := FetchAll(t.Context(), c.stub, []string{"empty", c.group}, kmsg.Tags{}, false)
+		if !errors.Is(err, c.want) || (len(got["g"].Topics) == 1) != (c.want == nil) {
 			t.Errorf("FetchAll = %v, %v, want error %v", got, err, c.want)
 		}
 	}

@@ -8,6 +8,7 @@
 package rawfetch
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -33,7 +34,10 @@ const maxResponse = 100 << 20
 // client has asked for a later one.
 //
 // CORRUPT_MESSAGE becomes INVALID_RECORD, because the client would retry it in silence.
-func Options(d client.Dialer, dialTimeout time.Duration) []kgo.Opt {
+//
+// With committed, the client fetches with read_committed, and aborted batches have no records.
+// franz-go's own option would also move a start beyond the last stable offset back to it.
+func Options(d client.Dialer, dialTimeout time.Duration, committed bool) []kgo.Opt {
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
@@ -41,7 +45,7 @@ func Options(d client.Dialer, dialTimeout time.Duration) []kgo.Opt {
 		if err != nil {
 			return nil, err
 		}
-		return &conn{Conn: nc}, nil
+		return &conn{Conn: nc, committed: committed}, nil
 	}
 	// Envelopes have no CRC, and add to the size of a response.
 	return []kgo.Opt{kgo.Dialer(dial), kgo.DisableFetchCRCValidation(), kgo.BrokerMaxReadBytes(2 * maxResponse)}
@@ -51,16 +55,44 @@ func Options(d client.Dialer, dialTimeout time.Duration) []kgo.Opt {
 // connection after any error.
 type conn struct {
 	net.Conn
-	fetches sync.Map // correlation ID -> version, of unanswered Fetch requests
-	unread  []byte
+	fetches   sync.Map // correlation ID -> version, of unanswered Fetch requests
+	unread    []byte
+	committed bool
 }
 
 func (c *conn) Write(request []byte) (int, error) {
 	r := kbin.Reader{Src: request}
 	if _, key, version, id := r.Int32(), r.Int16(), r.Int16(), r.Int32(); key == kmsg.Fetch.Int16() {
 		c.fetches.Store(id, version)
+		if c.committed {
+			request = withReadCommitted(request, r, version)
+		}
 	}
 	return c.Conn.Write(request)
+}
+
+// The versions of Fetch that change the fields up to the isolation level.
+const (
+	fetchIsolation = 4
+	fetchFlexible  = 12
+	fetchNoReplica = 15
+)
+
+// withReadCommitted returns a copy of a Fetch request with that level. r is at its client id.
+func withReadCommitted(request []byte, r kbin.Reader, version int16) []byte {
+	r.Span(max(int(r.Int16()), 0))
+	if version >= fetchFlexible {
+		kmsg.SkipTags(&r)
+	}
+	if version < fetchNoReplica {
+		r.Int32()
+	}
+	r.Span(3 * 4) // the wait, and the least and most bytes
+	if version >= fetchIsolation && len(r.Src) > 0 {
+		request = bytes.Clone(request)
+		request[len(request)-len(r.Src)] = client.ReadCommitted
+	}
+	return request
 }
 
 func (c *conn) Read(p []byte) (n int, err error) {
@@ -110,6 +142,9 @@ func (c *conn) readResponse() ([]byte, error) {
 			if p.ErrorCode == kerr.CorruptMessage.Code {
 				p.ErrorCode = kerr.InvalidRecord.Code
 			}
+			if c.committed && len(p.AbortedTransactions) > 0 {
+				p.RecordBatches = emptyAborted(p.RecordBatches, client.NewAborts(p.AbortedTransactions))
+			}
 			p.RecordBatches = envelope(p.RecordBatches)
 			room += envelopeOverhead
 		}
@@ -117,6 +152,23 @@ func (c *conn) readResponse() ([]byte, error) {
 	out := res.AppendTo(append(make([]byte, 0, room), frame[:len(frame)-len(r.Src)]...))
 	binary.BigEndian.PutUint32(out, uint32(len(out)-4))
 	return out, nil
+}
+
+// emptyAborted removes the records of the aborted batches, in place. Their headers stay, so that
+// the consumer passes their offsets. A damaged batch stays whole, because its header proves nothing.
+func emptyAborted(data []byte, aborts *client.Aborts) []byte {
+	out := data[:0]
+	b, rest := Cut(data)
+	for ; b != nil; b, rest = Cut(rest) {
+		h := b.header()
+		aborted := aborts.Step(&h)
+		if aborted && b.Verify() == nil {
+			b, h.NumRecords, h.Attributes = b[:recordbatch.HeaderSize], 0, h.Attributes&^recordbatch.CodecMask
+			h.Seal(b)
+		}
+		out = append(out, b...)
+	}
+	return append(out, rest...)
 }
 
 // envelopeOverhead is the most that envelope adds.

@@ -1,0 +1,97 @@
+package rawfetch
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/recordbatch"
+)
+
+type recorder struct {
+	net.Conn
+	written []byte
+}
+
+func (r *recorder) Write(p []byte) (int, error) {
+	r.written = p
+	return len(p), nil
+}
+
+func TestEveryVersionOfFetchReadsCommitted(t *testing.T) {
+	req, format := kmsg.NewPtrFetchRequest(), kmsg.NewRequestFormatter(kmsg.FormatterClientID("shop"))
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: "orders"}}
+	for req.Version = range req.MaxVersion() + 1 {
+		var sent recorder
+		req.IsolationLevel = 0
+		_, _ = (&conn{Conn: &sent, committed: true}).Write(format.AppendRequest(nil, req, 7))
+		req.IsolationLevel = 1
+		if want := format.AppendRequest(nil, req, 7); !bytes.Equal(sent.written, want) {
+			t.Errorf("version %d: sent %x, want %x", req.Version, sent.written, want)
+		}
+	}
+}
+
+func batchOf(offset, producer int64, attributes int16) []byte {
+	b := (&recordbatch.Record{Value: []byte("value")}).Append(make([]byte, recordbatch.HeaderSize))
+	(&recordbatch.Header{BaseOffset: offset, ProducerID: producer, Attributes: attributes, NumRecords: 1}).Seal(b)
+	return b
+}
+
+func TestOnlyAbortedBatchesAreEmptied(t *testing.T) {
+	for seed := range uint64(200) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		var data []byte
+		var list []kmsg.FetchResponseTopicPartitionAbortedTransaction
+		var want, got []int64
+		aborts := map[int64]bool{} // by the producer of each open transaction
+		for offset := range int64(60) {
+			producer, attributes := random.Int64N(3), int16(recordbatch.Transactional)
+			switch _, open := aborts[producer]; {
+			case open && random.IntN(3) == 0:
+				attributes |= recordbatch.Control
+				delete(aborts, producer)
+			case open:
+			case random.IntN(3) == 0:
+				attributes = 0
+			case random.IntN(2) == 0:
+				aborts[producer] = false
+			default:
+				aborts[producer] = true
+				list = slices.Insert(list, 0, kmsg.FetchResponseTopicPartitionAbortedTransaction{ProducerID: producer, FirstOffset: offset})
+			}
+			data = append(data, batchOf(offset, producer, attributes)...)
+			if attributes&recordbatch.Control == 0 && !aborts[producer] {
+				want = append(want, offset)
+			}
+		}
+		var next int64
+		for b, rest := Cut(emptyAborted(data, client.NewAborts(list))); b != nil; b, rest = Cut(rest) {
+			records, err := NewOpener(1<<10).Open(t.Context(), b, nil)
+			if err != nil || b.Verify() != nil || b.First() != next {
+				t.Fatalf("seed %d: batch %d after %d: %v, %v", seed, b.First(), next, err, b.Verify())
+			}
+			next = b.Next()
+			if records.Valid {
+				got = append(got, records.Offset)
+			}
+		}
+		if !slices.Equal(got, want) || next != 60 {
+			t.Fatalf("seed %d: records %v up to %d, want %v", seed, got, next, want)
+		}
+	}
+}
+
+func TestDamagedBatchDoesNotPassForAborted(t *testing.T) {
+	data := batchOf(0, 1, recordbatch.Transactional)
+	data[len(data)-2]++
+	b, _ := Cut(emptyAborted(data, client.NewAborts([]kmsg.FetchResponseTopicPartitionAbortedTransaction{{ProducerID: 1}})))
+	if b.Verify() == nil {
+		t.Error("the damage is hidden")
+	}
+}
