@@ -22,13 +22,14 @@ type Probes struct {
 	// Kafka's group protocol.
 	Classic map[string]groupapi.Classic
 
-	advertised  map[int32]error          // why a broker that answers does not at its advertised address
-	disks       map[int32]diskState      // by broker
-	observed    map[string]*groups.Facts // by group; nil if no daemon tells
-	links       map[int32]*KafkaLink     // by broker
-	expiring    map[int32]string         // by broker: its certificate that ends soon, or ""
-	kafka       kafkaProbes
-	etcdMembers int // 0 if unknown
+	advertised   map[int32]error          // why a broker that answers does not at its advertised address
+	disks        map[int32]diskState      // by broker
+	observed     map[string]*groups.Facts // by group; nil if no daemon tells
+	links        map[int32]*KafkaLink     // by broker
+	expiring     map[int32]string         // by broker: its certificate that ends soon, or ""
+	kafka        kafkaProbes
+	transactions transactionProbes
+	etcdMembers  int // 0 if unknown
 }
 
 // Questions is what a tree gives reason to ask the brokers.
@@ -121,6 +122,7 @@ func (m *model) check(p Probes) []Finding {
 	c.checkGroups()
 	c.checkKafkaGroups()
 	c.checkStalls()
+	c.checkTransactions()
 	c.checkBehind()
 	c.spareStandIns()
 	list := append(m.found, c.found...)

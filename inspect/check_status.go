@@ -32,6 +32,8 @@ func (f Finding) IsToldBy(t groups.Report) bool {
 		return is(CodeKafkaGroupShared, CodeKafkaGroupTaken, CodeKafkaRefuses)
 	case groups.TroubleStalled:
 		return is(CodePartitionStalled)
+	case groups.TroubleTransaction:
+		return is(CodeTransactionAwaited)
 	case groups.TroubleUnknown:
 		return is(CodeMembersUnknown)
 	case groups.TroubleShared, groups.TroubleRefused, groups.TroubleOwnerless, groups.TroubleMoving, groups.TroubleRebalancing:

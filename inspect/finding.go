@@ -96,6 +96,10 @@ const (
 	CodeListenerMissing        Code = "listener-missing"
 	CodeCertificateExpiring    Code = "certificate-expiring"
 	CodeRegistryOpen           Code = "registry-open"
+	CodeTransactionAwaited     Code = "transaction-awaited"
+	CodeTransactionUnfinished  Code = "transaction-unfinished"
+	CodeTransactionHanging     Code = "transaction-hanging"
+	CodeBrokerTooOld           Code = "broker-too-old"
 )
 
 // Codes are all codes, in the order in which findings are shown.
@@ -107,7 +111,9 @@ func Codes() []Code {
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
+		CodeTransactionHanging, CodeBrokerTooOld,
 		CodeUnreadableAccess, CodeACLsDiffer, CodeListenerMissing, CodeCertificateExpiring, CodeRegistryOpen,
+		CodeTransactionUnfinished, CodeTransactionAwaited,
 		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodePartitionStalled, CodeMemberWithoutTopic, CodeGroupTooCostly,
 		CodeAdvertisedUnreachable, CodeKafkaTopicGone, CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
@@ -157,6 +163,18 @@ func (c Code) Explain() Explanation {
 	case CodePartitionStalled:
 		return Explanation{Warning, "a partition is owned, behind, and not moving: it has had lag and no commit for at least 30 s, and for longer than its owner usually takes",
 			"check the named member: its handler may hang, or nobody reads its output; if you stop it, another member takes over"}
+	case CodeTransactionAwaited:
+		return Explanation{Warning, "a transaction that has been open for at least 30 s holds a group up: readers of committed records stop at its first record, and no member can start at a pending offset",
+			"restart the named producer, or wait for its timeout; to abort the transaction now, run kafka-transactions.sh forceTerminateTransaction --transactionalId ID"}
+	case CodeTransactionUnfinished:
+		return Explanation{Warning, "a transaction is decided, but some of its partitions lack their marker, so its producer can begin no other",
+			"start the named daemon, or repair its log; if its disk is lost, delete the topic"}
+	case CodeTransactionHanging:
+		return Explanation{Error, "a partition has an open transaction that no coordinator knows, as after a restore, so readers of committed records and compaction stop there for ever",
+			"run the command in the finding, with --command-config if the listener needs a login; then run the doctor again, which shows only a partition's oldest transaction"}
+	case CodeBrokerTooOld:
+		return Explanation{Error, "a daemon knows no transactions, although the cluster has used them; as a coordinator it ignores pending offsets, and ends no transaction",
+			"upgrade that daemon, or stop it"}
 	case CodeOwnerWithoutLease:
 		return Explanation{Error, "an owner key has no lease, so it would outlive its owner and block a takeover",
 			"repair it: the key gets the lease of the member that it names, or is deleted if it names none"}

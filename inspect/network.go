@@ -76,6 +76,7 @@ func Network(ctx context.Context, q Questions) Probes {
 	work.Go(func() { p.kafka = askKafka(ctx, q.dialer, reaching, q.kafka) })
 	work.Go(func() { p.expiring = askCertificates(ctx, q.dialer, alive) })
 	work.Go(func() { p.advertised = askAdvertised(ctx, q.dialer, alive) })
+	work.Go(func() { p.transactions = askTransactions(ctx, alive, q) })
 	var keys []registry.KV
 	for id := range alive {
 		keys = append(keys, q.brokerKeys[id])

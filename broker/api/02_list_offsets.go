@@ -102,6 +102,7 @@ func (h *handlers) listOffsets(_ context.Context, r *wire.Request) wire.Answer {
 		if h.opts.Kafka.Topics != nil {
 			h.relayListOffsets(ctx, req, resp, denied)
 		}
+		h.addTails(req, resp)
 		return resp, nil
 	}
 }

@@ -55,12 +55,12 @@ func describeGroup(c *cli.Context) error {
 		return err
 	}
 	return withTable(c, func(ctx context.Context, cl *client) error {
-		return cl.withBrokers(ctx, c, func(topic groups.Topic, ends groups.LogEnds) error {
+		return cl.withBrokers(ctx, c, func(topic groups.Topic, ends groups.Logs) error {
 			var d *groups.Description
 			hold := cl.askHold(ctx, name)
 			known, err := cl.withObserved(ctx, name, func() (err error) {
 				var bad []error
-				d, bad, err = groups.Describe(ctx, cl.store, cl.root, name, ends, topic)
+				d, bad, err = groups.DescribeWith(ctx, cl.store, cl.root, name, ends, topic)
 				cl.warnOfGaps(c, bad)
 				return err
 			})
@@ -362,7 +362,7 @@ func deleteGroups(c *cli.Context) error {
 		}
 	}
 	return withLimit(c, longLimit, func(ctx context.Context, cl *client) error {
-		return cl.withBrokers(ctx, c, func(topic groups.Topic, _ groups.LogEnds) error {
+		return cl.withBrokers(ctx, c, func(topic groups.Topic, _ groups.Logs) error {
 			return deleteEach(ctx, c, cl, topic)
 		})
 	})

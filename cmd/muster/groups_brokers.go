@@ -15,15 +15,29 @@ import (
 
 // withBrokers gives f what the brokers know of groups. Both arguments share one client,
 // which waits only once for a silent broker.
-func (cl *client) withBrokers(ctx context.Context, c *cli.Context, f func(groups.Topic, groups.LogEnds) error) error {
+func (cl *client) withBrokers(ctx context.Context, c *cli.Context, f func(groups.Topic, groups.Logs) error) error {
 	return cl.blameKafka(ctx, c, func() error {
 		return cl.readStores(ctx, transfer.Which{Registry: true, Topic: true}, func(s stores) error {
 			if s.brokers == nil {
 				return f(s.Topic, nil)
 			}
-			return f(s.Topic, groups.AskClient(s.brokers, func(err error) { notice(c, "some log ends are unknown: %v", err) }))
+			return f(s.Topic, noticingLogs{s.brokers, c})
 		})
 	})
+}
+
+// noticingLogs prints why some log ends are unknown.
+type noticingLogs struct {
+	groups.Logs
+	c *cli.Context
+}
+
+func (l noticingLogs) Ends(ctx context.Context, partitions []groupapi.Partition, readers func(groupapi.Partition) []int64, probes *groupapi.Probes) (groupapi.Ends, error) {
+	ends, err := l.Logs.Ends(ctx, partitions, readers, probes)
+	if err != nil {
+		notice(l.c, "some log ends are unknown: %v", err)
+	}
+	return ends, err
 }
 
 // warnOfGaps prints why a list or description is incomplete.

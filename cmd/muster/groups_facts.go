@@ -94,8 +94,36 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 			say(w, "%s", troubleText(f.Group, t, now))
 		}
 	}
+	printTransactions(w, f, now)
 	if len(f.Stalls) > 0 {
 		say(w, "to see the record at which it stands: %s", commands.Record(f.Stalls[0]))
+	}
+}
+
+// printTransactions prints a line for each transaction that the group waits for.
+func printTransactions(w io.Writer, f *groups.Facts, now time.Time) {
+	type key struct {
+		producer int64
+		pending  bool
+	}
+	var waits []*groups.TransactionWait
+	held := map[key][]groups.PartitionName{}
+	for _, r := range f.Description.Partitions {
+		if t := r.Transaction; t != nil {
+			k := key{t.ProducerID, t.Pending}
+			if held[k] == nil {
+				waits = append(waits, t)
+			}
+			held[k] = append(held[k], groups.PartitionName{Topic: r.Topic, Partition: r.Partition})
+		}
+	}
+	for _, t := range waits {
+		say(w, "waits for an open transaction, for %s: %s", age(&t.Since, now), t.Explain(partitionsText(held[key{t.ProducerID, t.Pending}])))
+	}
+	for _, t := range f.Troubles {
+		if t.Kind == groups.TroubleTransaction && len(waits) == 0 { // one look cannot tell its age in Kafka
+			say(w, "%s", troubleText(f.Group, t, now))
+		}
 	}
 }
 

@@ -50,11 +50,11 @@ func listGroups(c *cli.Context) error {
 	return withClient(c, func(ctx context.Context, cl *client) error {
 		ctx, cancel := context.WithTimeout(ctx, listLimit)
 		defer cancel()
-		return cl.withBrokers(ctx, c, func(topic groups.Topic, ends groups.LogEnds) error {
+		return cl.withBrokers(ctx, c, func(topic groups.Topic, ends groups.Logs) error {
 			var found []groups.Surveyed
 			var bad []error
 			known, err := cl.withObserved(ctx, "", func() (err error) {
-				found, bad, err = groups.Survey(ctx, cl.store, cl.root, ends, topic)
+				found, bad, err = groups.SurveyWith(ctx, cl.store, cl.root, ends, topic)
 				return err
 			})
 			if err != nil {

@@ -62,6 +62,10 @@ type partitionRow struct {
 
 	NeverCommitted bool `json:"neverCommitted,omitempty"`
 	Unsubscribed   bool `json:"unsubscribed,omitempty"`
+
+	Waits    int64 `json:"waits,omitempty"`    // since when the transaction that it waits for is open
+	Producer text  `json:"producer,omitempty"` // of that transaction
+	Overdue  bool  `json:"overdue,omitempty"`
 }
 
 // partition is a partition without its home broker, which moves and stalls do not name.
@@ -152,6 +156,9 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 		r := partitionRow{Topic: name(p.Topic), Partition: p.Partition, Owner: labels.ofOwner(p), Offset: p.Offset, End: p.LogEnd,
 			Lag: p.Lag, Since: millis(p.Since), Problem: text(orZero(p.Why)), NeverCommitted: p.NeverCommitted(), Unsubscribed: p.Unsubscribed}
 		r.Command = v.commands.On("groups history --partition="+safetext.ShellWord(fmt.Sprint(p.Topic, "/", p.Partition)), v.group)
+		if t := p.Transaction; t != nil {
+			r.Waits, r.Producer, r.Overdue = millis(&t.Since), text(t.Producer()), t.Overdue()
+		}
 		if s, stalled := stalls[partition{p.Topic, p.Partition}]; stalled {
 			r.Stalled, r.Command = millis(&s.Since), v.commands.Record(s)
 		}

@@ -118,29 +118,57 @@ type Row struct {
 	Member *string `json:"member"`
 	// Unsubscribed reports that the group has members, and that none of them reads the topic.
 	Unsubscribed bool `json:"unsubscribed,omitempty"`
+	// Transaction is the open transaction for which the partition waits, once that is 5 s old.
+	Transaction *TransactionWait `json:"transaction,omitempty"`
 
 	interval   time.Duration // between its owner's commits, if that has stated it
 	commitless bool          // its owner only holds partitions, like muster run, and need not commit
 	endUnknown bool          // it has a log, whose broker did not answer
 	expired    bool          // its log has no records left
 	inKafka    bool
+	drained    bool  // its owner has read all that precedes an open transaction
+	trailing   int64 // how many offsets at the end of its log have no plain or committed record
 }
 
 // LogEnds tells where the logs of partitions end; those that it cannot tell are
-// left out.
+// left out. It knows nothing of transactions, so lag includes their markers; see [Logs].
 type LogEnds func(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64
 
-func (ends LogEnds) ask(ctx context.Context, partitions []registry.Partition) map[registry.Partition]int64 {
-	if ends == nil {
-		return nil
+// An endsFunc takes one look at the logs of groups.
+type endsFunc func(ctx context.Context, partitions []registry.Partition, groups ...*positions) groupapi.Ends
+
+func (ends LogEnds) ask(ctx context.Context, partitions []registry.Partition, _ ...*positions) groupapi.Ends {
+	found := groupapi.Ends{Offsets: map[groupapi.Partition]int64{}}
+	if ends != nil {
+		for p, end := range ends(ctx, partitions) {
+			found.Offsets[onBroker(p)] = end
+		}
 	}
-	return ends(ctx, partitions)
+	return found
+}
+
+func endsOf(logs Logs) endsFunc {
+	return func(ctx context.Context, partitions []registry.Partition, groups ...*positions) (ends groupapi.Ends) {
+		if logs != nil {
+			ends, _ = askEnds(ctx, logs, allOnBroker(partitions), groups, nil) // the rows show which ends are unknown
+		}
+		return ends
+	}
 }
 
 // Describe reads a group at one revision, and what the topic has of it. ends and topic
 // may be nil. Records that cannot be parsed are left out and returned, and so is that the
 // topic did not answer.
 func Describe(ctx context.Context, st registry.Store, root registry.Root, group string, ends LogEnds, topic Topic) (*Description, []error, error) {
+	return describeGroup(ctx, st, root, group, ends.ask, topic)
+}
+
+// DescribeWith is like Describe, but knows of the transactions in the logs.
+func DescribeWith(ctx context.Context, st registry.Store, root registry.Root, group string, logs Logs, topic Topic) (*Description, []error, error) {
+	return describeGroup(ctx, st, root, group, endsOf(logs), topic)
+}
+
+func describeGroup(ctx context.Context, st registry.Store, root registry.Root, group string, ends endsFunc, topic Topic) (*Description, []error, error) {
 	// The registry comes first, because a silent broker may use up the caller's time.
 	kvs, topics, revision, err := listWithTopics(ctx, st, root, group, topic != nil)
 	if err != nil {
@@ -149,7 +177,7 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 	var at positions
 	answer := groupapi.Classic{Err: errNotAsked}
 	if topic != nil {
-		found, err := topic.Fetch(ctx, group)
+		found, pending, err := fetchPending(ctx, topic, group)
 		answer.Err = err
 		if err == nil {
 			answer = askCoordinators(ctx, topic, group)[group]
@@ -159,12 +187,12 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 		if partial, ok := errors.AsType[*groupapi.PartialError](err); ok {
 			answer.Err = partial.Err
 		}
-		at.inTopic = found[group]
+		at.inTopic, at.pending = found[group], pending[group]
 	}
 	index := keys.IndexTopics(root, topics, nil)
 	l, bad := Read(root, group, revision, kvs, TopicIndex{index}, answer)
 	switch {
-	case len(kvs) > 0 || len(at.inTopic) > 0 || l.kind.IsKafka():
+	case len(kvs) > 0 || len(at.inTopic)+len(at.pending) > 0 || l.kind.IsKafka():
 	case at.topicErr != nil:
 		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, at.topicErr)
 	default:
@@ -175,7 +203,7 @@ func Describe(ctx context.Context, st registry.Store, root registry.Root, group 
 		bad = append(bad, at.topicErr)
 	}
 	d := l.describe(index, at)
-	d.setEnds(index, ends.ask(ctx, d.withLogs(index)))
+	d.setEnds(index, ends(ctx, d.withLogs(index), &at), at.pending)
 	return d, bad, nil
 }
 

@@ -79,10 +79,7 @@ type offsetLister interface {
 }
 
 func listOffsets(ctx context.Context, client offsetLister, partitions []registry.Partition, timestamp int64) (map[registry.Partition]int64, error) {
-	asked := make([]groupapi.Partition, len(partitions))
-	for i, p := range partitions {
-		asked[i] = groupapi.Partition{Topic: p.Topic, Number: p.Number}
-	}
+	asked := allOnBroker(partitions)
 	logs, err := client.ListOffsets(ctx, asked, timestamp)
 	found := make(map[registry.Partition]int64, len(logs))
 	for i, p := range partitions { // more than one of a number if offsets are kept under several homes
@@ -91,4 +88,12 @@ func listOffsets(ctx context.Context, client offsetLister, partitions []registry
 		}
 	}
 	return found, err
+}
+
+func allOnBroker(partitions []registry.Partition) []groupapi.Partition {
+	list := make([]groupapi.Partition, len(partitions))
+	for i, p := range partitions {
+		list[i] = onBroker(p)
+	}
+	return list
 }

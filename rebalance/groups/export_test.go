@@ -22,6 +22,13 @@ func (withoutKafka) Holds(context.Context, ...string) (map[string]groupapi.Hold,
 	return nil, groupapi.ErrNoKafka
 }
 
+func (b withoutKafka) Ends(ctx context.Context, partitions []groupapi.Partition, _ func(groupapi.Partition) []int64, _ *groupapi.Probes) (groupapi.Ends, error) {
+	found, err := b.ListOffsets(ctx, partitions, groupapi.Latest)
+	return groupapi.Ends{Offsets: found}, err
+}
+
+func (withoutKafka) Identify(context.Context, ...*groupapi.OpenTransaction) {}
+
 // AskInstead makes the Observer ask client, and dial no broker.
 func (o *Observer) AskInstead(client localBrokers) {
 	o.connect = func(map[int32]registry.BrokerRecord, groupapi.Dialer) (brokerClient, error) {

@@ -93,7 +93,8 @@ func addLag(sum **int64, n int64) {
 func (f *Facts) caughtUp() bool { return f.Lag != nil && *f.Lag == 0 && !f.LagPartial }
 
 func (f *Facts) mayStall() bool {
-	return len(f.Stalls) > 0 || f.Trend == TrendStandingStill && f.Owned > 0
+	return len(f.Stalls) > 0 || f.Trend == TrendStandingStill && f.Owned > 0 ||
+		slices.ContainsFunc(f.Troubles, func(t Trouble) bool { return t.Kind == TroubleTransaction })
 }
 
 // Adopt adds what an Observer knew of the group a moment earlier, which may be nil.
@@ -199,6 +200,7 @@ const (
 	TroubleKafka           TroubleKind = "kafka"
 	TroubleChildrenFailing TroubleKind = "children_failing"
 	TroubleStalled         TroubleKind = "stalled"
+	TroubleTransaction     TroubleKind = "transaction"
 	TroubleUnknown         TroubleKind = "unknown"
 	TroubleShared          TroubleKind = "shared"
 	TroubleRefused         TroubleKind = "refused"

@@ -51,6 +51,7 @@ func IndexTopics(root registry.Root, kvs []registry.KV) TopicIndex {
 type positions struct {
 	inRegistry []keys.Key[int64]
 	inTopic    map[groupapi.Partition]groupapi.Offset
+	pending    groupapi.Pending
 	topicErr   error // why inTopic is unknown
 }
 
@@ -150,7 +151,10 @@ func onBroker(p registry.Partition) groupapi.Partition {
 }
 
 // NeverCommitted reports whether the partition has an owner and records, but no offset.
-func (r *Row) NeverCommitted() bool { return r.lacksOffset() && *r.LogEnd > 0 }
+func (r *Row) NeverCommitted() bool { return r.lacksOffset() && r.recordsEnd() > 0 }
+
+// recordsEnd returns the offset after the last plain or committed record. LogEnd must be known.
+func (r *Row) recordsEnd() int64 { return *r.LogEnd - r.trailing }
 
 func (r *Row) lacksOffset() bool {
 	return r.Owner != nil && r.Offset == nil && !r.OffsetUnknown && r.LogEnd != nil
@@ -223,6 +227,11 @@ func (l *Layout) rows(topics *keys.Topics, at positions) []Row {
 		}
 		row(registry.Partition{Topic: p.Topic, Home: home, Number: p.Number}).InTopic = new(o.Offset)
 	}
+	for p, t := range at.pending {
+		if home, ok := topics.Home(p.Topic, p.Number); ok && t.Age >= waitShownAfter {
+			row(registry.Partition{Topic: p.Topic, Home: home, Number: p.Number})
+		}
+	}
 	if len(added) > 0 {
 		slices.SortFunc(rows, func(a, b Row) int { return registry.ComparePartitions(a.partition(), b.partition()) })
 	}
@@ -239,30 +248,33 @@ func (d *Description) withLogs(topics *keys.Topics) (list []registry.Partition) 
 	return list
 }
 
-// setEnds adds the log ends and lags. The ends may be older than the deletion of a topic.
-func (d *Description) setEnds(topics *keys.Topics, ends map[registry.Partition]int64) {
+// setEnds adds the log ends, lags and waits. The ends may be older than the deletion of a topic.
+func (d *Description) setEnds(topics *keys.Topics, ends groupapi.Ends, pending groupapi.Pending) {
 	for i := range d.Partitions {
 		r := &d.Partitions[i]
-		if end, ok := ends[r.partition()]; ok && topics.Exists[r.Topic] {
-			r.LogEnd, r.Lag, r.TopicLag = new(end), lagOf(end, r.Offset), lagOf(end, r.InTopic)
+		p := onBroker(r.partition())
+		if end, ok := ends.Offsets[p]; ok && topics.Exists[r.Topic] {
+			r.LogEnd, r.Lag, r.TopicLag = new(end), lagOf(ends, p, r.Offset), lagOf(ends, p, r.InTopic)
+			r.trailing = end - ends.RecordsEnd(p)
 		} else {
 			_, r.endUnknown = topics.Logs[r.Topic][r.Partition]
 		}
+		r.setWait(ends, pending[p])
 	}
 }
 
-// setStarts marks the rows whose logs start where they end.
+// setStarts marks the rows whose logs have no records left.
 func (d *Description) setStarts(starts map[registry.Partition]int64) {
 	for i := range d.Partitions {
 		r := &d.Partitions[i]
 		start, known := starts[r.partition()]
-		r.expired = known && r.LogEnd != nil && start == *r.LogEnd
+		r.expired = known && r.LogEnd != nil && r.recordsEnd() <= start && start <= *r.LogEnd
 	}
 }
 
-func lagOf(end int64, offset *int64) *int64 {
+func lagOf(ends groupapi.Ends, p groupapi.Partition, offset *int64) *int64 {
 	if offset == nil {
 		return nil
 	}
-	return new(end - *offset)
+	return new(ends.Lag(p, *offset))
 }

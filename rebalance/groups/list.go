@@ -43,9 +43,9 @@ type listed struct {
 	joined  bool  // its coordinator lists it with a protocol type
 	unknown error // why its coordinator did not answer
 
-	keys      []registry.KV
-	committed map[groupapi.Partition]groupapi.Offset
-	answer    groupapi.Classic
+	keys   []registry.KV
+	at     positions
+	answer groupapi.Classic
 }
 
 type listing map[string]*listed
@@ -93,6 +93,15 @@ type Surveyed struct {
 
 // Survey is like Overviews, but adds the facts that one look can tell. ends may be nil.
 func Survey(ctx context.Context, st registry.Store, root registry.Root, ends LogEnds, topic Topic) ([]Surveyed, []error, error) {
+	return survey(ctx, st, root, ends.ask, topic)
+}
+
+// SurveyWith is like Survey, but knows of the transactions in the logs.
+func SurveyWith(ctx context.Context, st registry.Store, root registry.Root, logs Logs, topic Topic) ([]Surveyed, []error, error) {
+	return survey(ctx, st, root, endsOf(logs), topic)
+}
+
+func survey(ctx context.Context, st registry.Store, root registry.Root, ends endsFunc, topic Topic) ([]Surveyed, []error, error) {
 	found, revision, bad, err := gather(ctx, st, root, topic)
 	if err != nil {
 		return nil, nil, err
@@ -109,15 +118,17 @@ func Survey(ctx context.Context, st registry.Store, root registry.Root, ends Log
 	names, described := slices.Sorted(maps.Keys(found)), make([]*Description, len(found))
 	lanes.Each(len(names), func(i int) { described[i] = found[names[i]].describe(root, revision, index, sessions) })
 	logs := map[registry.Partition]bool{}
-	for _, d := range described {
+	readers := make([]*positions, len(names))
+	for i, d := range described {
+		readers[i] = &found[names[i]].at
 		for _, p := range d.withLogs(index) {
 			logs[p] = true
 		}
 	}
-	logEnds := ends.ask(ctx, slices.Collect(maps.Keys(logs)))
+	logEnds := ends(ctx, slices.Collect(maps.Keys(logs)), readers...)
 	list := make([]Surveyed, len(described))
 	for i, d := range described {
-		d.setEnds(index, logEnds)
+		d.setEnds(index, logEnds, readers[i].pending)
 		f := d.Facts()
 		if what, why := findTooCostly(f); what != "" { // it qualifies the state, so it cannot wait for an Observer
 			f.Troubles = append(f.Troubles, Trouble{TroubleTooCostly, what, why, time.Now()})
@@ -135,7 +146,8 @@ func (s *listed) describe(root registry.Root, revision int64, topics *keys.Topic
 		}
 	}
 	l, _ := Read(root, s.Group, revision, kvs, TopicIndex{topics}, s.answer) // describe and the doctor report unreadable records
-	return l.describe(topics, positions{l.keys.Offsets, s.committed, s.unknown})
+	s.at.inRegistry, s.at.topicErr = l.keys.Offsets, s.unknown
+	return l.describe(topics, s.at)
 }
 
 // gather reads the keys of all groups at one revision, and asks the coordinators.
@@ -192,7 +204,7 @@ func (l listing) addTopic(ctx context.Context, topic Topic) error {
 	if listErr != nil { // an unlisted group may have offsets too
 		names = slices.Collect(maps.Keys(l))
 	}
-	committed, err := topic.Fetch(ctx, names...)
+	committed, pending, err := fetchPending(ctx, topic, names...)
 	partial, isPartial := errors.AsType[*groupapi.PartialError](err)
 	for name, s := range l {
 		if !isPartial {
@@ -201,7 +213,7 @@ func (l listing) addTopic(ctx context.Context, topic Topic) error {
 			s.unknown = partial.Err
 		}
 		if s.unknown == nil {
-			s.committed, s.TopicOffsets = committed[name], new(len(committed[name]))
+			s.at.inTopic, s.at.pending, s.TopicOffsets = committed[name], pending[name], new(len(committed[name]))
 		}
 	}
 	return cmp.Or(listErr, err)

@@ -34,7 +34,7 @@ type poll struct {
 	names   map[string]bool // of the registry if crowded, as from listNames
 	listed  []groupapi.Group
 	listErr error
-	ends    map[registry.Partition]int64
+	ends    groupapi.Ends
 	endsErr error
 	starts  map[registry.Partition]int64
 	// kafkaTrouble says why no daemon reaches Kafka, if some ends are unknown for that reason.
@@ -59,6 +59,7 @@ type brokerClient interface {
 	Topic
 	memberDescriber
 	offsetLister
+	Logs
 	Holds(ctx context.Context, groups ...string) (map[string]groupapi.Hold, error)
 	Close()
 }
@@ -84,6 +85,7 @@ type poller struct {
 	brokers map[int32]registry.BrokerRecord // that client was opened with
 	client  brokerClient
 	err     error // why client is nil
+	probes  groupapi.Probes
 }
 
 func (r *poller) close() {
@@ -152,9 +154,10 @@ func (r *poller) readTopic(ctx context.Context, p *poll) {
 		names = append(names, p.groups[i].name)
 	}
 	var found map[string]map[groupapi.Partition]groupapi.Offset
+	var pending map[string]groupapi.Pending
 	err := r.err
 	if err == nil {
-		found, err = r.client.Fetch(ctx, names...)
+		found, pending, err = fetchPending(ctx, r.client, names...)
 	}
 	partial, isPartial := errors.AsType[*groupapi.PartialError](err)
 	for i := range p.groups {
@@ -164,7 +167,7 @@ func (r *poller) readTopic(ctx context.Context, p *poll) {
 		} else if _, failed := slices.BinarySearch(partial.Groups, g.name); failed {
 			g.answer.Err = partial.Err
 		}
-		g.inTopic = found[g.name]
+		g.inTopic, g.pending = found[g.name], pending[g.name]
 		if g.answer.Err != nil {
 			g.topicErr = fmt.Errorf("%w: %w", ErrUnknownOffsets, g.answer.Err)
 		}
@@ -209,26 +212,33 @@ func (r *poller) readHolds(ctx context.Context, p *poll) {
 }
 
 func (r *poller) readEnds(ctx context.Context, p *poll) {
-	logs := map[registry.Partition]bool{}
+	logs, readers := map[groupapi.Partition]bool{}, make([]*positions, len(p.groups))
 	want := func(partition groupapi.Partition) {
-		if home, ok := p.topics.Logs[partition.Topic][partition.Number]; ok {
-			logs[registry.Partition{Topic: partition.Topic, Home: home, Number: partition.Number}] = true
+		if _, ok := p.topics.Logs[partition.Topic][partition.Number]; ok {
+			logs[partition] = true
 		}
 	}
 	for i := range p.groups {
 		g := &p.groups[i]
+		readers[i] = &g.positions
 		for partition := range g.layout.index {
 			want(onBroker(partition))
 		}
 		for _, k := range g.inRegistry {
 			want(onBroker(k.Partition))
 		}
+		for partition := range g.pending {
+			want(partition)
+		}
 		for partition := range g.inTopic {
 			want(partition)
 		}
 	}
 	if r.err == nil {
-		p.ends, p.endsErr = listOffsets(ctx, r.client, slices.Collect(maps.Keys(logs)), groupapi.Latest)
+		p.ends, p.endsErr = askEnds(ctx, r.client, slices.Collect(maps.Keys(logs)), readers, &r.probes)
+	}
+	if p.all {
+		r.probes.Sweep()
 	}
 }
 
@@ -236,7 +246,7 @@ func (r *poller) readEnds(ctx context.Context, p *poll) {
 func (r *poller) readStarts(ctx context.Context, p *poll) {
 	var logs []registry.Partition
 	for partition := range p.unmoved {
-		if _, answered := p.ends[partition]; answered {
+		if _, answered := p.ends.Offsets[onBroker(partition)]; answered {
 			logs = append(logs, partition)
 		}
 	}

@@ -83,7 +83,7 @@ type observed struct {
 
 	answer groupapi.Classic // of its coordinator
 	last   *polled          // nil until it has been polled
-	ends   map[registry.Partition]int64
+	ends   groupapi.Ends
 
 	hold      *groupapi.Hold // nil if it is unknown
 	holdAsked time.Time
@@ -352,7 +352,7 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 		return
 	}
 	d := g.layout.describe(s.topics, g.last.positions)
-	d.setEnds(s.topics, g.ends)
+	d.setEnds(s.topics, g.ends, g.last.pending)
 	d.setStarts(s.starts)
 	d.kafkaTrouble = s.kafkaTrouble
 	if g.hold != nil {
@@ -381,7 +381,8 @@ func (d *Description) sameAs(o *Description) bool {
 	}
 	return equal(d.TopicError, o.TopicError) && slices.EqualFunc(d.Partitions, o.Partitions, func(a, b Row) bool {
 		return a.partition() == b.partition() && a.NoLog == b.NoLog && a.endUnknown == b.endUnknown && a.expired == b.expired && equal(a.Offset, b.Offset) &&
-			equal(a.LogEnd, b.LogEnd) && equal(a.InTopic, b.InTopic) && equal(a.InRegistry, b.InRegistry)
+			equal(a.LogEnd, b.LogEnd) && equal(a.InTopic, b.InTopic) && equal(a.InRegistry, b.InRegistry) &&
+			equal(a.Lag, b.Lag) && equal(a.TopicLag, b.TopicLag) && a.trailing == b.trailing && a.drained == b.drained && sameWait(a.Transaction, b.Transaction)
 	})
 }
 

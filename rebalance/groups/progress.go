@@ -197,6 +197,9 @@ func (g *progress) trend(f *Facts, found *Progress) Trend {
 	if f.caughtUp() && len(found.Stalls) == 0 {
 		return TrendCaughtUp
 	}
+	if g.lag == 0 && f.Lag != nil && f.longestWait() != nil {
+		return TrendStandingStill
+	}
 	if len(g.points) == 0 || f.Lag == nil || g.lag == 0 && (f.LagPartial || f.Members == 0 || *f.Lag == 0) { // the layout may have changed since the latest step
 		return ""
 	}

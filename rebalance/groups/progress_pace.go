@@ -53,13 +53,14 @@ func (p *pace) usual() time.Duration {
 }
 
 // lag is the row's, or for a partition without an offset how much its log has grown. Deleted
-// records are no lag, because some clients skip them without a commit.
+// records are no lag, because some clients skip them without a commit. Nor are those that
+// an open transaction keeps from the owner.
 func (p *pace) lag(r *Row) *int64 {
-	if r.expired {
+	if r.expired || r.drained || r.Owner != nil && r.Transaction.Overdue() {
 		return new(int64)
 	}
 	if p.uncommitted && r.lacksOffset() && !r.commitless {
-		return new(*r.LogEnd - p.offset)
+		return new(r.recordsEnd() - p.offset)
 	}
 	return r.Lag
 }
@@ -69,9 +70,9 @@ func (p *pace) step(now time.Time, elapsed time.Duration, r *Row) (moved bool) {
 	if p.vacated && r.lacksOffset() { // the new owner may have started at the end
 		p.offset, p.vacated, p.idleSince = *r.LogEnd, false, now
 	}
-	p.seenAt, p.expired = now, r.expired && *r.LogEnd > p.offset
+	p.seenAt, p.expired = now, r.expired && r.recordsEnd() > p.offset
 	lag := p.lag(r)
-	waiting := r.Owner != nil && lag != nil && *lag > 0
+	waiting := r.Owner != nil && lag != nil && *lag > 0 && r.Transaction == nil
 	if p.waiting && (waiting || moved) {
 		p.waited += elapsed
 	}

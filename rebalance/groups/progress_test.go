@@ -25,6 +25,9 @@ type flow struct {
 	topic            string // "t" if empty
 	start            int64  // of its log
 	down             bool   // its broker does not answer
+	// From second heldAt on, it waits for transactions that each last heldFor.
+	heldAt, heldFor int
+	pending         bool // they hold its offset, not its log
 
 	end, read, committed int64
 }
@@ -85,6 +88,7 @@ func (g *flows) poll() {
 			r.LogEnd, r.Lag, r.endUnknown = nil, nil, true
 		}
 		r.Unsubscribed, r.expired = f.unsubscribed, f.start > 0 && f.start == f.end
+		g.hold(&r, f)
 		d.Partitions = append(d.Partitions, r)
 	}
 	g.facts = d.Facts()

@@ -30,6 +30,7 @@ func symptoms() []symptom {
 		{TroubleKafka, 10 * time.Second, findKafka},
 		{TroubleChildrenFailing, 0, findFailingChildren},
 		{TroubleStalled, 0, findStalled},
+		{TroubleTransaction, 0, findTransaction},
 		{TroubleUnknown, 10 * time.Second, findUnknown},
 		{TroubleShared, 10 * time.Second, findState(StateShared, StandingShared, "has partitions with several owners")},
 		{TroubleRefused, 0, findState(StateRefused, "", "cannot be divided among its members")},
@@ -51,6 +52,8 @@ func explains(cause, effect TroubleKind) bool {
 		return effect == TroubleStalled || effect == TroubleFallingBehind
 	case TroubleStalled:
 		return effect == TroubleNoMembers || effect == TroubleFallingBehind
+	case TroubleTransaction:
+		return effect == TroubleFallingBehind
 	case TroubleRebalancing:
 		return slices.Contains([]TroubleKind{TroubleOwnerless, TroubleMoving, TroubleNoMembers, TroubleFallingBehind}, effect)
 	}
@@ -103,6 +106,8 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 		switch s.kind {
 		case TroubleStalled:
 			since = slices.MinFunc(f.latestStalls(), func(a, b Stall) int { return a.Since.Compare(b.Since) }).Since
+		case TroubleTransaction:
+			since = f.longestWait().Since
 		case TroubleNoMembers:
 			since = active
 		}
@@ -214,7 +219,7 @@ func findNoMembers(f *Facts) (what, why string) {
 		return what, stallsText(f.silence.deserted)
 	}
 	// Clients that choose their own partitions commit without being members.
-	if f.State != StateEmpty || f.Trend != TrendStandingStill {
+	if f.State != StateEmpty || f.Trend != TrendStandingStill || *f.Lag == 0 || f.byJob && f.longestWait() != nil {
 		return "", ""
 	}
 	why = lagText(*f.Lag)

@@ -112,16 +112,17 @@ function memberRow(m) {
 
 /** @param {Partition} p */
 function isTroubled(p) {
-  return Boolean(p.stalled || p.problem) || (p.lag ?? 0) < 0;
+  return Boolean(p.stalled || p.overdue || p.problem) || (p.lag ?? 0) < 0;
 }
 
 /** @param {Partition} p */
 function partitionRow(p) {
   const problem = p.stalled ? status('bad', 'not moving for ', since(p.stalled))
     : p.problem ? status('warn', p.problem)
-      : p.unsubscribed ? status('idle', 'no longer read, and not in the lag')
-        : p.neverCommitted ? status('idle', 'never committed')
-          : (p.lag ?? 0) < 0 && status('bad', 'past the end of the log');
+      : p.waits ? status(p.overdue ? 'warn' : 'idle', `waits for a transaction of ${p.producer}, open for `, since(p.waits))
+        : p.unsubscribed ? status('idle', 'no longer read, and not in the lag')
+          : p.neverCommitted ? status('idle', 'never committed')
+            : (p.lag ?? 0) < 0 && status('bad', 'past the end of the log');
   return h('tr', p.stalled ? 'needy' : '',
     rowHead(`${p.topic} ${p.partition}`),
     cell('', 'state', member(p.owner), problem && h('span', 'detail', problem)),

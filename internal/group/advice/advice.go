@@ -62,7 +62,8 @@ func (c Commands) For(r groups.Report) string {
 		return ""
 	case r.Stall != nil:
 		return c.Record(*r.Stall)
-	case r.Kind == groups.TroubleEtcdAlarm, r.Kind == groups.TroubleKafka, r.Kind == groups.TroubleLogsFailed, r.Kind == groups.TroubleDisk:
+	case r.Kind == groups.TroubleEtcdAlarm, r.Kind == groups.TroubleKafka, r.Kind == groups.TroubleLogsFailed, r.Kind == groups.TroubleDisk,
+		r.Kind == groups.TroubleTransaction:
 		return c.Plain("registry doctor")
 	case r.Broker != nil:
 		return c.On("brokers describe", fmt.Sprint(*r.Broker))
