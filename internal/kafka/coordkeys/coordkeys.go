@@ -6,6 +6,8 @@
 //	/coordination/<topic>/<p>/<group>/consumer/{group,target,topics}
 //	/coordination/<topic>/<p>/<group>/consumer/members/<id>/{subscription,target,current}
 //	/coordination/<topic>/<p>/<group>/consumer/regexes/<regex>
+//	/coordination/<topic>/<p>/<group>/pending/<topic>/<partition>/<producer id>
+//	/coordination/<topic>/<p>/%/transactions/<transactional id>
 //	/coordination/<topic>/<p>/%/unknown/<the record's key in hexadecimal>
 //	/coordination/<topic>/<p>/.last
 //	/coordination/<topic>/<p>/.tombstone
@@ -24,6 +26,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
+	"github.com/muster-io/muster/internal/kafka/txnrecord"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -57,6 +60,14 @@ func Name(key []byte) string {
 			var k kmsg.GroupMetadataKey
 			if k.ReadFrom(key) == nil && len(key) == 2+2+len(k.Group) {
 				return escape(k.Group) + "/group"
+			}
+		case txnrecord.KeyTransaction:
+			if t, err := txnrecord.ReadTransaction(key, nil); err == nil {
+				return "%/transactions/" + escape(t.ID)
+			}
+		case txnrecord.KeyPending:
+			if p, err := txnrecord.ReadPending(key, nil); err == nil {
+				return pendingName(&p)
 			}
 		default:
 			if k, err := grouprecord.DecodeKey(key); err == nil {

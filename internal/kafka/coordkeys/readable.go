@@ -28,7 +28,7 @@ func Readable(root registry.Root, kv registry.KV) []byte {
 		return kv.Value
 	}
 	out := recordJSON{Offset: r.Offset, Epoch: r.Epoch, Time: timeText(r.Time)}
-	for _, read := range []func(Record) (key, value any){readOffset, readGroup, readConsumer} {
+	for _, read := range []func(Record) (key, value any){readOffset, readGroup, readConsumer, readTransaction, readPending} {
 		out.Key, out.Value = read(r)
 		if out.Key != nil {
 			break
@@ -115,11 +115,15 @@ func readOffset(r Record) (key, value any) {
 	if err != nil {
 		return key, nil
 	}
+	return key, readableOffset(v)
+}
+
+func readableOffset(v offsets.Value) offsetJSON {
 	out := offsetJSON{Offset: v.Offset, LeaderEpoch: v.LeaderEpoch, Metadata: v.Metadata, Committed: timeText(v.Timestamp), Expires: timeText(v.Expiry)}
 	if v.TopicID != [16]byte{} {
 		out.TopicID = v.TopicID.String()
 	}
-	return key, out
+	return out
 }
 
 func readGroup(r Record) (key, value any) {

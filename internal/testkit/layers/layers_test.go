@@ -38,7 +38,7 @@ var layers = []layer{
 	// A program that uses the library chooses whether it links etcd.
 	{from: `registry|offsets|rebalance|rebalance/(consumer|membership)`, to: `go\.etcd\.io/.*`, example: "internal/kafka/client registry/etcdclient"},
 	// State machines do no I/O.
-	{from: `rebalance|internal/group/position|internal/kafka/assignor|` + coord + `group`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
+	{from: `rebalance|internal/group/position|internal/kafka/assignor|` + coord + `(group|txn)`, to: `net|net/http|os|go\.etcd\.io/.*|.*/kgo`, direct: true,
 		example: "internal/group/position net"},
 }
 
