@@ -22,10 +22,22 @@ const (
 // FormatEtcdStore is the lowest BrokerRecord.Format of a daemon that supports StoreEtcd.
 const FormatEtcdStore = 2
 
+// FormatTransactions is the lowest BrokerRecord.Format of a daemon that supports transactions.
+const FormatTransactions = 3
+
 const offsetsTopic = private.OffsetsTopic
 
 // Coordination is the prefix of the records that coordinators store in etcd.
 func (r Root) Coordination() string { return r.Key("/coordination/") }
+
+// OfTransaction reports whether a key holds the record of a transactional id or a pending offset.
+// A restore drops those: with an older epoch or transaction number, a coordinator would admit fenced
+// producers and end the wrong transaction.
+func (r Root) OfTransaction(key string) bool {
+	rest, ok := strings.CutPrefix(key, r.Coordination()+offsetsTopic+"/")
+	parts := strings.SplitN(rest, "/", 4) // partition, group, kind, name
+	return ok && len(parts) == 4 && (parts[2] == "pending" || parts[2] == "transactions")
+}
 
 // InEtcd reports whether the partition's records are in etcd.
 func (s PartitionState) InEtcd() bool { return s.Store == StoreEtcd }

@@ -32,6 +32,8 @@ func restoredAt(root Root, now time.Time) KV {
 // A partition whose Kafka records are stored in etcd is restored without a leader, and with a leader epoch
 // that is higher by 1,000, so that it exceeds the epochs that clients saw after the backup.
 //
+// Transactions are not restored; see [Root.OfTransaction].
+//
 // Revisions are not restored: st assigns new ones. Fencing tokens are revisions, so new tokens
 // may be lower than those from before the restore.
 func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeader, error) {
@@ -39,6 +41,7 @@ func Restore(ctx context.Context, st Store, root Root, r io.Reader) (BackupHeade
 	if err != nil {
 		return BackupHeader{}, err
 	}
+	b.keys = slices.DeleteFunc(b.keys, Root("").OfTransaction)
 	for key, value := range b.values {
 		// Remove the leader and raise the leader epoch of each partition stored in etcd. The
 		// new value depends only on the backup, so a repeated restore recognizes the keys that
@@ -68,6 +71,7 @@ func ReadBackup(root Root, r io.Reader) (BackupHeader, []KV, error) {
 	if err != nil {
 		return BackupHeader{}, nil, err
 	}
+	b.keys = slices.DeleteFunc(b.keys, Root("").OfTransaction)
 	kvs := make([]KV, 0, len(b.keys))
 	for _, key := range slices.Concat(b.stages()...) {
 		kvs = append(kvs, KV{Key: root.Key(key), Value: b.values[key]})
@@ -187,7 +191,7 @@ func beginRestore(ctx context.Context, st Store, root Root, b *backup) (Cond, er
 	missing := len(b.keys)
 	for _, kv := range kvs {
 		value, ours := b.values[strings.TrimPrefix(kv.Key, string(root))]
-		if ours {
+		if ours && !root.OfTransaction(kv.Key) {
 			missing--
 		}
 		switch {

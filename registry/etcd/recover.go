@@ -292,7 +292,7 @@ func rewriteKeys(ctx context.Context, dir string, r Recovery, now time.Time) (_ 
 	clustered := false
 	err = scanKeys(ctx, store, func(kv registry.KV) {
 		switch {
-		case kv.Lease != 0:
+		case kv.Lease != 0 || r.Root.OfTransaction(kv.Key):
 			store.DeleteRange([]byte(kv.Key), nil)
 		case kv.Key == r.Root.ClusterID():
 			clustered = true
