@@ -14,6 +14,8 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/offsetroute"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/broker/internal/coord/txn"
+	"github.com/muster-io/muster/broker/internal/coord/txncoord"
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
@@ -37,6 +39,7 @@ func (d *Daemon) assemble() {
 	d.store = &connectedStore{}
 	d.assembleGuard()
 	d.dialer = groupapi.NewDialer(d.store, cfg.Root)
+	d.dialer.Dial = d.dial
 	d.groupMetrics = groupmetrics.New(d.metrics)
 	d.groupMetrics.Guard = d.metrics.Guard
 	d.observer = groups.NewObserver()
@@ -59,20 +62,20 @@ func (d *Daemon) assemble() {
 	})
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)
+	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
 	d.assembleCoordinator()
 	d.assembleLeaders()
 	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
 		TopicDefaults: cfg.TopicConfig, Store: d.store, Root: cfg.Root,
 		Coordinator: d.coordinator, Leaders: d.leaders, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
 	})
-	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
 	d.assembleKafka()
 	d.assembleZooKeeper()
 	metric.BoolFunc(d.metrics, "ready", "1 while /readyz answers 200, else 0.", func() bool { ready, _ := d.Ready(); return ready })
 }
 
-// assembleCoordinator creates the host of the offsets topic, the coordinator that runs on it, and
-// the router of offsets in front of that.
+// assembleCoordinator creates the host of the offsets topic, the coordinators of groups and
+// transactions that run on it, and the router of offsets.
 func (d *Daemon) assembleCoordinator() {
 	cfg := &d.cfg
 	d.host = host.New(host.Options{
@@ -81,19 +84,29 @@ func (d *Daemon) assembleCoordinator() {
 	})
 	d.assembleHolds()
 	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(d.metrics)
+	transactions := groupcoord.Transactions{
+		Config:  txn.Config{MaxTimeout: cfg.TransactionMaxTimeout, Expiration: cfg.TransactionalIDExpiration},
+		Memory:  &txn.Memory{Limit: cfg.TransactionMaxMemoryBytes},
+		Decided: func(ctx context.Context, p int32, t txn.Transaction) { d.transactions.Decided(ctx, p, t) },
+	}
 	d.coordinator = groupcoord.New(groupcoord.Options{
 		BrokerID: cfg.ID, Host: d.host, Holds: d.holds, Order: order, Commits: commits,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout, HidesTopics: cfg.ACLs == access.ModeEnforce,
 			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes, Consumer: cfg.consumerConfig()},
-		GroupSettings: d.groupSettings.Settings, MaxOffsetMemory: coordinatorMemory(),
+		GroupSettings: d.groupSettings.Settings, MaxOffsetMemory: coordinatorMemory(), Transactions: transactions,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
 		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
 	})
 	d.offsets = offsetroute.New(offsetroute.Options{
 		BrokerID: cfg.ID, Address: d.Address(), Dialer: d.Dialer(), Topic: d.coordinator, InKafka: d.kafka != nil, Order: order, Commits: commits,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster, Metrics: d.metrics, Logger: d.log,
+	})
+	d.transactions = txncoord.New(txncoord.Options{
+		BrokerID: cfg.ID, Dialer: d.Dialer(), Host: d.host, Shards: d.coordinator, Cluster: d.state, Memory: transactions.Memory,
+		ProducerID: d.producerIDs.ProducerID, MarkDirectory: d.dir.SetUsesTransactions, VerifyCluster: d.registration.VerifyCluster,
+		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log,
 	})
 	d.coordinator.SetRouter(d.offsets)
 	d.roster.OnOffsetKey = d.offsets.SawOffsetKey
@@ -118,7 +131,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, d.kafkaOptions(api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Offsets: d.offsets, Members: d.coordinator, OrderedMembers: d.coordinator, GuardedMembers: d.coordinator,
-		Describer: d.coordinator, Locators: api.Locators{Group: d.host},
+		Describer: d.coordinator, Transactions: d.transactions, Locators: api.Locators{Group: d.host, Transaction: d.host},
 		Access: d.guard.Authorizer(), AccessEditor: d.guard.Editor(),
 		Admin: topics, GroupAdmin: topics, Quorum: d.client, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
 	}))

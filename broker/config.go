@@ -123,6 +123,11 @@ type Config struct {
 	OffsetMetadataMaxBytes int           // --offset-metadata-max-bytes, in units of UTF-16; 4096
 	OffsetsCommitTimeout   time.Duration // --offsets-commit-timeout-ms; 5 s
 
+	// Transactions; zero means the default.
+	TransactionMaxTimeout     time.Duration // --transaction-max-timeout-ms; 15 minutes
+	TransactionalIDExpiration time.Duration // --transactional-id-expiration-ms; 7 days
+	TransactionMaxMemoryBytes int64         // --transaction-max-memory-bytes; the default of GroupMaxMemoryBytes
+
 	// Classic groups; zero means the default.
 	GroupMaxSize               int32         // --group-max-size, in members; 2147483647
 	GroupMinSessionTimeout     time.Duration // --group-min-session-timeout-ms; 6 s

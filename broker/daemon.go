@@ -25,6 +25,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/leaders"
 	"github.com/muster-io/muster/broker/internal/coord/offsetroute"
+	"github.com/muster-io/muster/broker/internal/coord/txncoord"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/disk"
 	"github.com/muster-io/muster/broker/internal/guard"
@@ -62,6 +63,7 @@ type Daemon struct {
 	direct    registry.Store // the embedded etcd without a connection, or nil
 	view      *registry.View
 	dialer    groupapi.Dialer
+	dial      func(context.Context, string) (net.Conn, error) // replaces TCP in tests
 
 	guard         *guard.Guard
 	certificates  *guard.Certificates // nil without TLS
@@ -74,6 +76,7 @@ type Daemon struct {
 	host          *host.Host // of the offsets topic
 	coordinator   *groupcoord.Manager
 	offsets       *offsetroute.Router
+	transactions  *txncoord.Coordinator
 	leaders       *leaders.Leaders
 	reconciler    *cluster.Reconciler
 	producerIDs   *admin.ProducerIDs
@@ -323,6 +326,7 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 		view.Close()
 		d.offsets.Close()
 		d.coordinator.Close() // before the logs that it uses
+		d.transactions.Close()
 		return d.logs.Close()
 	})
 	metric.GaugeFunc(d.metrics, "view_lag_seconds", "Time since the registry last confirmed the view of brokers and topics.",

@@ -111,6 +111,16 @@ func (c *Config) offsetSettings() []Setting {
 		{Flag: "offsets-commit-timeout-ms", kafka: "offsets.commit.timeout.ms", field: &c.OffsetsCommitTimeout,
 			unit: time.Millisecond, Default: 5 * time.Second, min: 1, flagMax: 3_600_000,
 			Help: "how long a commit may take to become durable before it gets REQUEST_TIMED_OUT"},
+		{Flag: "transaction-max-timeout-ms", kafka: "transaction.max.timeout.ms", field: &c.TransactionMaxTimeout,
+			unit: time.Millisecond, Default: 15 * time.Minute, min: 1, flagMax: math.MaxInt32,
+			Help: "longest transaction.timeout.ms that a producer may ask for"},
+		{Flag: "transactional-id-expiration-ms", kafka: "transactional.id.expiration.ms", field: &c.TransactionalIDExpiration,
+			unit: time.Millisecond, Default: 7 * 24 * time.Hour, min: 1, flagMax: math.MaxInt32,
+			Help: "how long a transactional id is kept after its last transaction"},
+		{Flag: "transaction-max-memory-bytes", kafka: "transaction.max.memory.bytes", long: true, field: &c.TransactionMaxMemoryBytes,
+			Default: 0, derive: defaultGroupMemory, min: minGroupMemory,
+			DefaultText: "512 MiB, or a quarter of the daemon's memory limit if that is less",
+			Help:        "memory for the transactional ids and pending offsets of this daemon; the daemon refuses new ids when half of it is used"},
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
@@ -33,8 +34,7 @@ import (
 //
 // Topics in which the broker keeps its own state are INVALID_TOPIC_EXCEPTION.
 //
-// Not done: transactions. A request with a transactional id stores nothing and is
-// refused with TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which no client retries.
+// For transactional batches, see 00_produce_transaction.go.
 //
 // Versions:
 //
@@ -50,12 +50,16 @@ import (
 //	8    error message in the response
 //	9    flexible
 //	10   the current leader is told with NOT_LEADER_OR_FOLLOWER
+//	11   TRANSACTION_ABORTABLE
+//	12   adds the partition to the transaction (KIP-890)
 //	13   topic ids in place of names; UNKNOWN_TOPIC_ID
 const (
 	produceMin           = 0
 	produceRecordBatches = 3
 	produceMax           = 13
 	produceCurrentLeader = 10
+	produceAbortable     = 11
+	produceAddsPartition = 12
 	produceTopicID       = 13
 )
 
@@ -120,11 +124,18 @@ func (h *handlers) produce(ctx context.Context, r *wire.Request) wire.Answer {
 // error is the first that a partition was told.
 func (h *handlers) appendAll(ctx context.Context, r *wire.Request, req *kmsg.ProduceRequest, resp *kmsg.ProduceResponse) (stored []appended, failure error) {
 	resolve := h.resolver(r)
-	refused := refuseProduce(req)
+	refused := h.refuseProduce(r, req)
 	resp.Topics = make([]kmsg.ProduceResponseTopic, len(req.Topics))
+	refs := make([]topicRef, 0, 4) // usually on the stack
 	for i := range req.Topics {
+		refs = append(refs, resolve.produceTopic(req.Version, &req.Topics[i], &resp.Topics[i]))
+	}
+	var writes transactionalWrites
+	if req.TransactionID != nil && refused == nil {
+		writes = h.verifyWrites(ctx, r, req, refs)
+	}
+	for i, ref := range refs {
 		in, out := &req.Topics[i], &resp.Topics[i]
-		ref := resolve.produceTopic(req.Version, in, out)
 		for j := range in.Partitions {
 			who := []any{"topic", ref.name, "partition", in.Partitions[j].Partition}
 			part := &out.Partitions[j]
@@ -133,7 +144,7 @@ func (h *handlers) appendAll(ctx context.Context, r *wire.Request, req *kmsg.Pro
 				err = kerr.NotLeaderForPartition
 			}
 			if err == nil {
-				a, err = h.appendOne(req, ref, part, in.Partitions[j].Records)
+				a, err = h.appendOne(req, writes, ref, part, in.Partitions[j].Records)
 			}
 			if err != nil {
 				h.refusePartition(req.Version, part, err, who)
@@ -178,24 +189,25 @@ func refuseOldFormat(records []byte) error {
 }
 
 // refuseProduce is about the request as a whole.
-func refuseProduce(req *kmsg.ProduceRequest) error {
+func (h *handlers) refuseProduce(r *wire.Request, req *kmsg.ProduceRequest) error {
 	switch {
-	case req.TransactionID != nil:
-		return fmt.Errorf("transactions are not supported (transactional id %q): %w",
-			*req.TransactionID, kerr.TransactionalIDAuthorizationFailed)
 	case req.Version > 0 && req.Acks != acksNone && req.Acks != acksLeader && req.Acks != acksAll:
 		return kerr.InvalidRequiredAcks
+	case req.TransactionID == nil:
+		return nil
+	case h.opts.Transactions == nil:
+		return h.refuseTransaction(r, *req.TransactionID)
 	}
-	return nil
+	return h.rightsOf(r).needTransaction(*req.TransactionID)
 }
 
-func (h *handlers) appendOne(req *kmsg.ProduceRequest, ref topicRef, out *kmsg.ProduceResponseTopicPartition, records []byte) (appended, error) {
+func (h *handlers) appendOne(req *kmsg.ProduceRequest, writes transactionalWrites, ref topicRef, out *kmsg.ProduceResponseTopicPartition, records []byte) (appended, error) {
 	p, err := h.partition(ref, out.Partition, -1)
+	if (err == nil || err == kerr.NotLeaderForPartition) && registry.InternalTopic(ref.name) {
+		err = errOwnTopic(ref.name)
+	}
 	if err != nil {
 		return appended{}, err
-	}
-	if registry.InternalTopic(ref.name) {
-		return appended{}, errOwnTopic(ref.name)
 	}
 	if req.Version < produceRecordBatches {
 		if records, err = h.converted(p, records); err != nil {
@@ -211,9 +223,9 @@ func (h *handlers) appendOne(req *kmsg.ProduceRequest, ref topicRef, out *kmsg.P
 	if req.Acks > acksLeader { // stored and then refused, it would be sent again and be there twice
 		return appended{}, fmt.Errorf("%d replicas must acknowledge, but the partition has 1: %w", req.Acks, kerr.NotEnoughReplicas)
 	}
-	a, err := p.Append(records)
+	a, err := writes.appendTo(p, txn.Partition{Topic: ref.name, Number: out.Partition}, records)
 	if err != nil {
-		return appended{}, err
+		return appended{}, outsideTransaction(err, req.Version >= produceAbortable)
 	}
 	out.BaseOffset = a.Base
 	out.LogAppendTime = a.LogAppendTime

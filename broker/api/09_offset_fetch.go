@@ -38,7 +38,8 @@ import (
 //
 // A request that names a member of a consumer-protocol group must have its current epoch.
 //
-// Not done: transactions, so require-stable has nothing to wait for.
+// With RequireStable, a partition whose offset an open transaction may change gets
+// UNSTABLE_OFFSET_COMMIT.
 //
 // Versions:
 //
@@ -112,6 +113,7 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 				own := g.readsRegistry(caller)
 				g.Bulk, g.Fallback = own && len(groups) > 1, !own && req.Version >= offsetFetchFallback
 				g.Peek = !g.Fenced && (g.Peek || g.All || g.times || caller == CallerTool || caller == CallerMigration)
+				g.RequireStable = req.RequireStable
 				g.wait = h.opts.Offsets.Fetch(&g.OffsetFetchRequest)
 			}
 		}
@@ -126,6 +128,9 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 				h.fetchFromRegistry(ctx, g)
 			case g.wait != nil:
 				g.err = g.wait(ctx)
+				if g.err == nil {
+					g.hideUnstable(r)
+				}
 				if g.All && g.err == nil {
 					g.List = slices.DeleteFunc(g.List, func(f OffsetFetch) bool { return !may.Sees(f.Topic) })
 				}

@@ -28,9 +28,8 @@ import (
 // COORDINATOR_NOT_AVAILABLE, or closes the connection, since Java's client would otherwise
 // never ask another daemon.
 //
-// The daemon has a Locator only for groups. Without one, a transactional id is refused with
-// TRANSACTIONAL_ID_AUTHORIZATION_FAILED, on which every client gives up at once, and
-// the key of a share group with INVALID_REQUEST.
+// A transactional id belongs to a partition as a group of that name would. With --kafka it is
+// refused; see refuseTransaction. The key of a share group gets INVALID_REQUEST.
 //
 // Versions:
 //
@@ -100,6 +99,9 @@ func (h *handlers) findCoordinator(_ context.Context, r *wire.Request) wire.Answ
 		resp := kmsg.NewPtrFindCoordinatorResponse()
 		for _, key := range keys {
 			denied := h.rightsOf(r).needKey(req.CoordinatorType, key)
+			if denied == nil && locator == nil && req.CoordinatorType == coordinatorOfTransaction {
+				denied = h.refuseTransaction(r, key)
+			}
 			one := h.coordinator(wait, locator, req, key, r.Listener, denied)
 			if denied == nil && req.Version > 0 && locator != nil && awaitStart(wait, r, locator, key) {
 				one = h.coordinator(wait, locator, req, key, r.Listener, denied)
@@ -149,8 +151,6 @@ func (h *handlers) coordinator(ctx context.Context, locator Locator, req *kmsg.F
 		err = denied
 	case locator != nil:
 		b, err = locator.Coordinator(ctx, key)
-	case kind == coordinatorOfTransaction:
-		err = fmt.Errorf("transactions are not supported (transactional id %q): %w", key, kerr.TransactionalIDAuthorizationFailed)
 	default:
 		err = fmt.Errorf("no coordinator of type %d: %w", kind, kerr.InvalidRequest)
 	}

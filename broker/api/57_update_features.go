@@ -20,22 +20,29 @@ import (
 //	2    no results for single features
 const updateFeaturesMax = 2
 
-// The only feature is that of consumer-protocol groups. Clients choose protocols by features, such as
-// that of transactions by transaction.version, so none is listed before Muster serves all of it.
-const featureGroups = "group.version"
+// Clients choose protocols by features, so none is listed before Muster serves all of it.
+const (
+	featureGroups       = "group.version"       // 1: consumer-protocol groups
+	featureTransactions = "transaction.version" // 2: KIP-890
+)
 
 func (h *handlers) featureLevel(name string) int16 {
-	if name == featureGroups && h.opts.Members != nil {
+	switch {
+	case name == featureGroups && h.opts.Members != nil:
 		return 1
+	case name == featureTransactions && h.opts.Transactions != nil:
+		return 2
 	}
 	return 0
 }
 
 func (h *handlers) addFeatures(resp *kmsg.ApiVersionsResponse) {
-	if level := h.featureLevel(featureGroups); level > 0 {
-		resp.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: featureGroups, MinVersion: level, MaxVersion: level}}
-		resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: featureGroups, MinVersionLevel: level, MaxVersionLevel: level}}
-		resp.FinalizedFeaturesEpoch = 0 // clients ignore the levels at -1
+	for _, name := range []string{featureGroups, featureTransactions} {
+		if level := h.featureLevel(name); level > 0 {
+			resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{Name: name, MinVersion: level, MaxVersion: level})
+			resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{Name: name, MinVersionLevel: level, MaxVersionLevel: level})
+			resp.FinalizedFeaturesEpoch = 0 // clients ignore the levels at -1
+		}
 	}
 }
 

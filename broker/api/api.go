@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/time/rate"
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
@@ -55,6 +56,8 @@ type handlers struct {
 	// may take a few times the size to which it is decompressed, and more than there are
 	// processors would be no faster.
 	converting chan struct{}
+
+	refusedTransactions rate.Sometimes // limits the lines in the log
 }
 
 // Register makes srv serve every request of this package.
@@ -76,7 +79,7 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 	}
 	o.defaultToGroups()
 	h := &handlers{cluster: c, opts: o, versions: srv.Versions, sessions: sessionTable{cache: newSessionCache()},
-		converting: make(chan struct{}, runtime.GOMAXPROCS(0))}
+		converting: make(chan struct{}, runtime.GOMAXPROCS(0)), refusedTransactions: rate.Sometimes{Interval: time.Minute}}
 	declineNotServed(srv)
 	srv.RegisterSASL()
 	h.registerProduce(srv)
@@ -90,6 +93,7 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 	h.registerDescribeProducers(srv)
 	h.registerDescribeTopicPartitions(srv)
 	h.registerAccess(srv)
+	h.registerTransactions(srv)
 	if o.Admin != nil {
 		h.registerAdmin(srv)
 	}

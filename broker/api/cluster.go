@@ -65,6 +65,8 @@ type Broker struct {
 
 	// Listeners has its addresses for the clients of named listeners; nil for none.
 	Listeners *registry.Listeners
+	// Format is that of its registry.BrokerRecord.
+	Format int32
 }
 
 // Topic is a topic with all of its partitions, also those without a leader.
@@ -143,6 +145,10 @@ type Options struct {
 
 	// GuardedMembers, if set, takes the place of OrderedMembers while Access is enforced.
 	GuardedMembers GuardedMembers
+
+	// Transactions serves transactional producers, together with Offsets and Locators.Transaction.
+	// Without it they are refused.
+	Transactions Transactions
 
 	// Admin answers what administers topics. Without it those requests are not served.
 	Admin Admin

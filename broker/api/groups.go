@@ -6,6 +6,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -113,6 +114,9 @@ type OffsetCommitRequest struct {
 	Generation int32
 	Instance   *string // of a static member
 	Caller     Caller
+
+	// Transaction, if not nil, makes the offsets pending until that transaction ends.
+	Transaction *txn.Verified
 }
 
 // OffsetCommit is the offset of one partition to be committed.
@@ -149,6 +153,9 @@ type OffsetFetchRequest struct {
 	// Peek says that no consumer will read from these offsets and commit to the topic. A daemon in
 	// front of Kafka then does not hold the group.
 	Peek bool
+	// RequireStable asks for UNSTABLE_OFFSET_COMMIT beside the offset of each partition that has a
+	// pending one.
+	RequireStable bool
 }
 
 // OffsetFetch is one partition to be read, and what was read.

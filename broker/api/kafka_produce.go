@@ -65,7 +65,7 @@ func (h *handlers) laneRequest(req *kmsg.ProduceRequest, received time.Time) lan
 
 // addParts adds each partition of req to p, or refuses it.
 func (h *handlers) addParts(p *kafkaProduce, r *wire.Request, req *kmsg.ProduceRequest) {
-	resolve, refused := h.resolver(r), refuseProduce(req)
+	resolve, refused := h.resolver(r), h.refuseProduce(r, req)
 	if refused == nil && h.sendsAway(p) {
 		refused = errSentAway
 	}

@@ -16,10 +16,6 @@ var notServed = []struct {
 		76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92, // share groups
 		88, 89, 93, // streams groups
 	}},
-	{"there are no transactions yet", []int16{
-		24, 25, 26, 27, 28, // AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, WriteTxnMarkers, TxnOffsetCommit
-		65, 66, // DescribeTransactions, ListTransactions
-	}},
 	{"partitions have only one replica", []int16{
 		4, 5, 6, 7, // LeaderAndIsr, StopReplica, UpdateMetadata, ControlledShutdown: gone from Kafka 4
 	}},

@@ -74,6 +74,13 @@ var passingCodes = [...]struct {
 	{kmsg.ConsumerGroupDescribe, 0, [...]int16{14, 16, 15, 14, 16, -1}},
 	{kmsg.DeleteGroups, 0, [...]int16{14, 16, 15, 14, 16, -1}},
 	{kmsg.OffsetDelete, 0, [...]int16{14, 16, 15, 14, 16, -1}},
+	{kmsg.ListTransactions, 0, [...]int16{14, 14, 14, 14, 14, -1}},
+	{kmsg.DescribeTransactions, 0, [...]int16{14, 16, 15, 14, 16, -1}},
+
+	// This row serves all requests of a transactional producer to its coordinators. Older versions of
+	// Java's producer fail on 7.
+	{kmsg.EndTxn, 0, [...]int16{14, 16, 15, 15, 16, -1}},
+	{kmsg.WriteTxnMarkers, 0, [...]int16{6, 6, 6, 6, 56, -1}},
 }
 
 // failureOf returns the kind of an error, or false for a refusal, which keeps its own code.

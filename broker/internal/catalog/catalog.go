@@ -28,7 +28,6 @@ type liveBroker struct {
 	api.Broker
 	lease   registry.LeaseID
 	created int64
-	format  int32
 }
 
 // topicEntry holds the keys of one topic.
@@ -114,7 +113,7 @@ func (c *Catalog) applyBroker(id int32, e *registry.Event, ch *Change) error {
 	if err != nil {
 		return err
 	}
-	c.brokers[id] = liveBroker{Broker: api.Broker{ID: id, Host: rec.Host, Port: rec.Port, Listeners: rec.Listeners}, lease: e.Lease, created: e.CreateRevision, format: rec.Format}
+	c.brokers[id] = liveBroker{Broker: api.Broker{ID: id, Host: rec.Host, Port: rec.Port, Listeners: rec.Listeners, Format: rec.Format}, lease: e.Lease, created: e.CreateRevision}
 	return nil
 }
 

@@ -42,7 +42,7 @@ type Coordination struct {
 // Coordination returns the present state of a coordinator's topic.
 func (c *Catalog) Coordination(name string) (v Coordination) {
 	for id, b := range c.brokers {
-		if b.format >= registry.FormatEtcdStore {
+		if b.Format >= registry.FormatEtcdStore {
 			v.Daemons = append(v.Daemons, Daemon{id, net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))), b.lease, b.created})
 		}
 	}

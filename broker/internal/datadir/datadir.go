@@ -52,10 +52,12 @@ type identity struct {
 }
 
 // Versions of the directory. They have the same layout. Version 2 says that coordinators keep
-// records in etcd, which a program of version 1 would replace with empty logs.
+// records in etcd, which a program of version 1 would replace with empty logs. Version 3 says that
+// logs may have transactions, whose aborted records an older program would serve as committed.
 const (
-	diskVersion = 1
-	etcdVersion = 2
+	diskVersion         = 1
+	etcdVersion         = 2
+	transactionsVersion = 3
 )
 
 // Open locks the directory, creating it if needed. It refuses another broker's directory.
@@ -125,8 +127,8 @@ func (d *Dir) load(brokerID int32) error {
 	if err := json.Unmarshal(data, &id); err != nil {
 		return fmt.Errorf("%s cannot be read: %w", d.file(), err)
 	}
-	if id.Version > etcdVersion {
-		return fmt.Errorf("data directory %s has version %d and this program knows up to %d: use a newer one", d.path, id.Version, etcdVersion)
+	if id.Version > transactionsVersion {
+		return fmt.Errorf("data directory %s has version %d and this program knows up to %d: use a newer one", d.path, id.Version, transactionsVersion)
 	}
 	if id.BrokerID != brokerID {
 		return fmt.Errorf("data directory %s belongs to broker %d: start with --broker-id %d, or choose another --data-dir", d.path, id.BrokerID, id.BrokerID)
@@ -179,16 +181,23 @@ func (d *Dir) SetLease(id registry.LeaseID) error {
 
 // SetUsesEtcd records whether coordinators keep records in etcd. Call it before they do.
 func (d *Dir) SetUsesEtcd(uses bool) error {
+	if uses {
+		return d.setVersion(etcdVersion)
+	}
+	return d.setVersion(diskVersion)
+}
+
+// SetUsesTransactions records for good that logs may have transactions. Call it before they do.
+func (d *Dir) SetUsesTransactions() error { return d.setVersion(transactionsVersion) }
+
+func (d *Dir) setVersion(version int) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	before := d.id.Version
-	d.id.Version = diskVersion
-	if uses {
-		d.id.Version = etcdVersion
-	}
-	if d.id.Version == before {
+	if before == version || before == transactionsVersion {
 		return nil
 	}
+	d.id.Version = version
 	err := d.save()
 	if err != nil {
 		d.id.Version = before

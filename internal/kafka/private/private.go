@@ -25,6 +25,7 @@ const (
 	TagHold     = 10022 // ListGroups, DescribeGroups and LeaveGroup; see client.TagHold
 	TagKafka    = 10031 // Metadata; see package behind
 	TagProducer = 10032 // Metadata; see behind.Producer
+	TagNumber   = 10041 // AddPartitionsToTxn and WriteTxnMarkers; see client.SetTransactionNumber
 )
 
 // The tagged fields of a group's record in OffsetsTopic; see package grouprecord.

@@ -3,6 +3,7 @@ package groupcoord
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -114,6 +115,10 @@ func (c *topicCommit) decide(t *shard, now time.Time) []coordinator.Record {
 	}
 	list, codes := t.Commit(&c.table, now)
 	c.codes = codes
+	list, c.refusal = c.withPending(t, list)
+	if c.refusal != nil {
+		return nil
+	}
 	c.raiseFloors(t)
 	return t.records(list)
 }
@@ -164,8 +169,8 @@ func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
 	case err != nil:
 		return offsetstore.Committer{}, err
 	case c.refusal != nil:
-		if c.refusal == errOffsetMemory && c.m.groupWarnings.Allow() {
-			c.m.opts.Logger.Warn("commit refused", "group", fmt.Sprintf("%.256s", c.req.Group), "limit", c.m.opts.MaxOffsetMemory, "error", c.refusal)
+		if (c.refusal == errOffsetMemory || errors.Is(c.refusal, kerr.PolicyViolation)) && c.m.groupWarnings.Allow() {
+			c.m.opts.Logger.Warn("commit refused", "group", fmt.Sprintf("%.256s", c.req.Group), "error", c.refusal)
 		}
 		c.m.metrics.commits(false, 0, len(c.req.Commits))
 		return offsetstore.Committer{}, c.refusal
@@ -230,6 +235,9 @@ func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
 	if req.Joined || req.Version == 1 && req.Member != "" && req.Generation > 0 {
 		generation = req.Generation
 	}
+	if req.Transaction != nil && generation < 0 && req.Member == "" && req.Instance == nil {
+		return false, nil // before KIP-447, a producer could not name the member
+	}
 	g, _ := t.groups.Summary(req.Group)
 	c.mixed = g.Mixed
 	// The owner keys decide about members in the registry. Resets are refused as in any Kafka group.
@@ -241,6 +249,8 @@ func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
 		return t.groups.CheckConsumerCommit(req.Group, req.Version, generation, req.Member, c.partitions)
 	}
 	switch isMember, err := t.groups.CheckCommit(req.Group, generation, req.Member, req.Instance, now); {
+	case err == kerr.RebalanceInProgress && req.Transaction != nil: // the next owner waits for pending offsets
+		return true, nil
 	case isMember || err != nil || !req.Joined:
 		return isMember, err
 	case t.Has(req.Group):
@@ -282,7 +292,7 @@ func (c *topicCommit) setErrors() {
 		case in.Err != nil:
 		case code == offsets.CodeNone:
 			stored++
-		case code == offsets.CodeFenced && c.isMember && c.mixed:
+		case code == offsets.CodeFenced && c.isMember && c.mixed && c.req.Transaction == nil:
 			// Kafka accepts such commits, so applications that send them do not expect an error.
 			in.Err = offsetstore.ErrIgnored
 			fenced++
@@ -296,6 +306,9 @@ func (c *topicCommit) setErrors() {
 			}
 			in.Err = kerr.ErrorForCode(int16(code))
 		}
+	}
+	if c.req.Transaction != nil {
+		stored = 0 // the marker counts them
 	}
 	c.m.metrics.commits(c.req.Fenced || c.isMember || c.tokens != nil, stored, fenced)
 }

@@ -35,12 +35,7 @@ func (m *Manager) exportOffsetMemory() {
 		func() int64 { return m.opts.MaxOffsetMemory })
 }
 
-// Committed also brings the shard's part of the memory up to date.
-func (t *shard) Committed(offset int64) {
-	t.Table.Committed(offset)
-	t.chargeOffsets()
-}
-
+// chargeOffsets brings the shard's part of the memory up to date.
 func (t *shard) chargeOffsets() {
 	t.memory.set(t.Bytes() + t.memory.perOffset*int64(t.Stats().Offsets))
 }
@@ -56,7 +51,7 @@ func (m *offsetMemory) set(bytes int64) {
 // are reading can go on in any case, since their commits need none or little.
 func (c *topicCommit) checkMemory(t *shard) error {
 	limit, hasMembers := c.m.opts.MaxOffsetMemory, c.isMember || c.table.Members
-	if limit == 0 || offsetstore.SenderOf(c.req.Commits) == nil {
+	if limit == 0 || offsetstore.SenderOf(c.req.Commits) == nil && c.req.Transaction == nil {
 		return nil
 	}
 	if !hasMembers && !t.Has(c.req.Group) {

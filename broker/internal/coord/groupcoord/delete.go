@@ -63,6 +63,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 			return coordinator.Result{}
 		}
 		var keys []offsets.TopicPartition
+		var pending []offsets.Record
 		removed, refused = make([]bool, len(list)), make([]bool, len(list))
 		exists = t.exists(group) || slices.Contains(slices.Collect(maps.Values(owned)), true)
 		var subscribed func(string) bool
@@ -76,7 +77,9 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 			if refused[i] {
 				continue
 			}
-			if _, committed := t.Fetch(group, f.Topic, uuid.Nil, f.Partition); committed {
+			key := offsets.Key{Group: group, Topic: f.Topic, Partition: f.Partition}
+			if _, committed := t.Fetch(group, f.Topic, uuid.Nil, f.Partition); committed || t.pending.Unstable(key) {
+				pending = t.pending.Drop(pending, key)
 				keys = append(keys, offsets.TopicPartition{Topic: f.Topic, Partition: f.Partition})
 				removed[i] = true
 			}
@@ -85,7 +88,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 			inKafka = m.deleteInKafka(p, group, list, refused)
 			return coordinator.Result{Once: true}
 		}
-		records := t.records(t.Delete(group, keys))
+		records := t.records(append(pending, t.Delete(group, keys)...))
 		t.groups.Keep(group) // as in Kafka, it outlives its last offset
 		return coordinator.Result{Records: records, Barrier: true}
 	}).Wait(ctx)
@@ -150,7 +153,8 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 			if unsure || members {
 				return nil, false
 			}
-			return t.DeleteGroup(group)
+			records, more := t.DeleteGroup(group)
+			return append(t.pending.DropGroup(group), records...), more
 		})
 	}
 	switch {

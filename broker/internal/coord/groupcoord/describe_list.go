@@ -121,7 +121,9 @@ func (t *shard) list() (list []kmsg.ListGroupsResponseGroup) {
 			list[len(list)-1].GroupType = "consumer"
 		}
 	}
-	for _, name := range t.Groups() {
+	names := slices.AppendSeq(t.Groups(), t.pending.Groups())
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
 		if _, known := t.groups.Summary(name); !known {
 			list = append(list, listed(name, group.Empty, ""))
 		}

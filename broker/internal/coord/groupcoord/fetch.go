@@ -3,6 +3,7 @@ package groupcoord
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -36,6 +37,7 @@ func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.C
 		return m.readKafka(p, req)
 	}
 	var all []offsets.Committed
+	var unstable []offsets.Key
 	var refusal error
 	call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		if req.Member != nil {
@@ -46,6 +48,9 @@ func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.C
 		}
 		if req.All {
 			all = t.All(req.Group)
+			if req.RequireStable {
+				unstable = slices.Collect(t.pending.UnstableOf(req.Group))
+			}
 			return coordinator.Result{}
 		}
 		for i := range req.List {
@@ -56,6 +61,9 @@ func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.C
 			if v, exists := t.Fetch(req.Group, f.Topic, f.TopicID, f.Partition); exists {
 				f.Offset, f.Epoch, f.Metadata, f.Time = v.Offset, v.LeaderEpoch, v.Metadata, v.Timestamp
 			}
+			if req.RequireStable && t.pending.Unstable(offsets.Key{Group: req.Group, Topic: f.Topic, Partition: f.Partition}) {
+				f.Err = kerr.UnstableOffsetCommit
+			}
 		}
 		return coordinator.Result{}
 	})
@@ -64,7 +72,8 @@ func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.C
 			return err
 		}
 		if req.All {
-			req.List = currentOffsets(all, m.opts.Cluster.Snapshot().Topics)
+			topics := m.opts.Cluster.Snapshot().Topics
+			req.List = markUnstable(currentOffsets(all, topics), unstable, topics)
 		}
 		return refusal
 	}

@@ -57,6 +57,8 @@ type Router interface {
 	MembersUseTopic(ctx context.Context, group string) bool
 	// InDual reports whether a group was last seen in phase dual. It does not block.
 	InDual(group string) bool
+	// CopyCommitted gives the registry the offsets that a transaction has committed, if the group uses it.
+	CopyCommitted(ctx context.Context, group string, commits []api.OffsetCommit, hasKafkaMembers bool) error
 	// Align gives both stores the offset that counts, for partitions that stand-ins own. No earlier
 	// owner can commit afterwards. It returns an error or nil for each partition.
 	Align(ctx context.Context, group string, list []offsetstore.Handover) []error
@@ -80,6 +82,7 @@ type Options struct {
 	CommitTimeout    time.Duration // offsets.commit.timeout.ms
 	MetadataMaxBytes int           // offset.metadata.max.bytes
 	Groups           group.Config
+	Transactions     Transactions
 	// MaxOffsetMemory limits the bytes of the offsets that this daemon coordinates; zero does not.
 	MaxOffsetMemory int64
 	// GroupSettings returns the settings of a consumer-protocol group. It must not block.
@@ -101,8 +104,8 @@ type Options struct {
 	Guard        *contain.Guard // of the metrics and the history; may be nil
 }
 
-// Manager implements api.Members, api.Describer, api.KafkaHolds, offsetroute.TopicStore and
-// cluster.Coordinator.
+// Manager implements api.Members, api.Describer, api.KafkaHolds, offsetroute.TopicStore,
+// txncoord.Shards and cluster.Coordinator.
 type Manager struct {
 	opts     Options
 	host     *host.Host

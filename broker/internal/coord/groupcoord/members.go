@@ -12,6 +12,7 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/broker/internal/coord/txn"
 )
 
 // connection is the Manager for the requests of one connection.
@@ -219,11 +220,15 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 }
 
 func (m *Manager) onTimer(t *shard, name string, now time.Time) coordinator.Result {
+	if txn.IsTimer(name) {
+		return t.transactions.Tick(name, now)
+	}
 	return m.carryOut(t, t.groups.Tick(name, now))
 }
 
 func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
-	r := coordinator.Result{Once: true}
+	r := coordinator.Result{Once: true, Timers: t.transactions.Loaded()}
+	t.pending.Loaded(now)
 	t.chargeOffsets()
 	if t.Stats().Offsets == 0 && m.opts.Holds == nil {
 		t.taken = time.Time{}

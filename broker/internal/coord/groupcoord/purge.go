@@ -76,7 +76,10 @@ func (m *Manager) PurgeCommits(topic string, id uuid.UUID) {
 // purge removes a topic's offsets from one partition, retrying until that succeeds or the
 // partition moves. It logs an error when it differs from the previous one.
 func (m *Manager) purge(p int32, topic string, id uuid.UUID) {
-	drop := func(t *shard, _ time.Time) ([]offsets.Record, bool) { return t.DropTopic(topic, id) }
+	drop := func(t *shard, _ time.Time) ([]offsets.Record, bool) {
+		records, more := t.DropTopic(topic, id)
+		return append(t.pending.DropTopic(topic, id), records...), more
+	}
 	for logged := ""; m.ctx.Err() == nil; pause.Sleep(m.ctx, purgeRetry) {
 		err := m.remove(m.ctx, p, drop)
 		if err == nil || errors.Is(err, coordinator.ErrNotCoordinator) || m.ctx.Err() != nil {

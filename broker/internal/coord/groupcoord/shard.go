@@ -8,18 +8,22 @@ import (
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/etcdlog"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/internal/group/groupkind"
+	"github.com/muster-io/muster/internal/kafka/txnrecord"
 	"github.com/muster-io/muster/offsets"
 )
 
-// shard is the state of one partition of __consumer_offsets: the offsets and the
-// groups. The table sees every record, because expiry depends on group records. The groups
+// shard is the state of one partition of __consumer_offsets: the offsets, the groups and the
+// transactions. The table sees the records of groups too, because expiry depends on them. The groups
 // see theirs only during a load; afterwards they have made each change before writing it.
 type shard struct {
 	*offsets.Table
-	groups    *group.Machine
-	memory    *offsetMemory
-	partition int32
+	groups       *group.Machine
+	transactions *txn.Machine
+	pending      *txn.Offsets
+	memory       *offsetMemory
+	partition    int32
 	// taken is that of the host.Term, or zero if the partition had no offsets then.
 	taken time.Time
 }
@@ -27,11 +31,47 @@ type shard struct {
 // Load replays a record of the log.
 func (t *shard) Load(offset int64, key, value []byte) error {
 	t.Committed(offset + 1) // a load reads only committed records, so the table need keep no undo
+	switch txnrecord.KeyType(key) {
+	case txnrecord.KeyTransaction:
+		return t.transactions.Load(key, value)
+	case txnrecord.KeyPending:
+		return t.pending.Apply(offset, key, value)
+	}
 	if err := t.Table.Load(offset, key, value); err != nil || !group.IsKey(key) {
 		return err
 	}
 	return t.groups.Load(key, value)
 }
+
+// Apply implements coordinator.Machine.
+func (t *shard) Apply(offset int64, key, value []byte) {
+	switch txnrecord.KeyType(key) {
+	case txnrecord.KeyTransaction:
+		t.transactions.Apply(offset, key, value)
+	case txnrecord.KeyPending:
+		_ = t.pending.Apply(offset, key, value) // it has just encoded the record
+	default:
+		t.Table.Apply(offset, key, value)
+	}
+}
+
+// Committed implements coordinator.Machine.
+func (t *shard) Committed(offset int64) {
+	t.Table.Committed(offset)
+	t.pending.Committed(offset)
+	t.transactions.Committed(offset)
+	t.chargeOffsets()
+}
+
+// Revert implements coordinator.Machine.
+func (t *shard) Revert(offset int64) {
+	t.Table.Revert(offset)
+	t.pending.Revert(offset)
+	t.transactions.Revert(offset)
+}
+
+// Has reports whether a group has offsets, committed or pending.
+func (t *shard) Has(name string) bool { return t.Table.Has(name) || t.pending.Has(name) }
 
 // records converts the table's records for the runtime. The groups decide about group records.
 func (t *shard) records(list []offsets.Record) []coordinator.Record {
@@ -75,10 +115,12 @@ func (t *shard) subscribed(name string) (mayRead func(topic string) bool, foreig
 }
 
 // members returns the members that decide about the expiry of a group's offsets, given those
-// in the registry. Nothing expires during a classic rebalance, or in a consumer-protocol group that had
+// in the registry. Nothing expires during a transaction or a classic rebalance, or in a consumer-protocol group that had
 // members after oldest. The table knows that time only of classic groups.
 func (t *shard) members(name string, registered offsets.Members, oldest time.Time) offsets.Members {
 	switch g, _ := t.groups.Summary(name); {
+	case t.pending.Has(name):
+		return offsets.Members{}
 	case g.State == group.Stable || g.Kind == groupkind.Consumer && g.State != group.Empty:
 		mayRead, _ := t.subscribed(name)
 		return offsets.Members{Known: true, Some: true, Subscribed: mayRead}
@@ -93,6 +135,8 @@ type predecessor struct {
 	floors offsets.Legacy
 	groups *group.Machine
 	memory *offsetMemory
+
+	freeTransactions func()
 }
 
 // backgroundFrom keeps small groups from waiting a heartbeat longer for their target.
@@ -117,7 +161,7 @@ func (m *Manager) newShard(p int32) *shard {
 	t.groups = group.New(m.opts.Groups, env)
 	// Late commits can arrive on connections that outlive a table.
 	t.Inherit(m.latest[p].floors)
-	m.latest[p] = predecessor{t.Legacy(), t.groups, t.memory}
+	m.latest[p] = predecessor{t.Legacy(), t.groups, t.memory, m.openTransactions(t)}
 	return t
 }
 
@@ -128,6 +172,7 @@ func (m *Manager) closeGroups(p int32) {
 	if old := m.latest[p]; old.groups != nil {
 		old.groups.Close()
 		old.memory.set(0)
+		old.freeTransactions()
 		if m.opts.Holds != nil {
 			m.opts.Holds.Abandon(p)
 		}

@@ -26,9 +26,10 @@ func (r *Router) CommitToRegistry(group string, commits []api.OffsetCommit) func
 	return func(ctx context.Context) { d.waitV0(ctx, wait) }
 }
 
-// Commit implements api.Offsets. A client with fences writes to both stores itself.
+// Commit implements api.Offsets. A client with fences writes to both stores itself, and the
+// offsets of a transaction reach the registry through CopyCommitted.
 func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) error {
-	if req.Fenced || req.Echo && req.Caller != api.CallerTool {
+	if req.Fenced || req.Transaction != nil || req.Echo && req.Caller != api.CallerTool {
 		return r.commitToTopic(req)
 	}
 	pending := r.opts.Topic.Commit(req)
@@ -74,7 +75,7 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 			to, d.put = known.storesOf(req, by, true), nil
 		}
 		if to.Copy {
-			return r.copyToKeys(ctx, req.Group, req.Commits, by.IsMember)
+			return r.copyToKeys(ctx, req.Group, req.Commits, ownerKindOf(by.IsMember))
 		}
 		if to.OldKey {
 			return r.replaceKeys(ctx, req.Group, req.Version, req.Commits)
@@ -121,7 +122,7 @@ func (r *Router) commitToTopic(req *api.OffsetCommitRequest) func(context.Contex
 // awaitTopic waits for the topic's part of a commit.
 func (r *Router) awaitTopic(ctx context.Context, req *api.OffsetCommitRequest, pending offsetstore.Pending) (offsetstore.Committer, error) {
 	by, err := pending.Wait(ctx)
-	if err == nil && by.Registered {
+	if err == nil && by.Registered && req.Transaction == nil {
 		r.ignoreLostPartitions(ctx, req)
 	}
 	return by, err
@@ -197,7 +198,7 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 			continue
 		}
 		if to := now.stores(position.ByVersion0); err == nil && to.Copy {
-			err = d.r.copyToKeys(ctx, d.group, d.topic, false)
+			err = d.r.copyToKeys(ctx, d.group, d.topic, ofRegistryMember)
 		} else if err == nil && to.OldKey {
 			err = d.r.replaceKeys(ctx, d.group, 0, d.topic)
 		} else if newKeys && d.topic == nil {

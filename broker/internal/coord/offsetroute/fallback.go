@@ -114,6 +114,12 @@ func (r *Router) fillAll(ctx context.Context, req *api.OffsetFetchRequest) error
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	}
 	slices.SortStableFunc(req.List, order)
+	for i := 1; i < len(req.List); i++ {
+		// Only a partition with an offset is listed as unstable.
+		if f := &req.List[i-1]; f.Err == kerr.UnstableOffsetCommit && order(*f, req.List[i]) == 0 {
+			f.Offset = req.List[i].Offset
+		}
+	}
 	req.List = slices.CompactFunc(req.List, func(a, b api.OffsetFetch) bool { return order(a, b) == 0 })
 	return nil
 }

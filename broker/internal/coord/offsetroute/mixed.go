@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
@@ -71,15 +73,31 @@ func (k ownedKeys) put(offset int64) registry.Txn {
 	}
 }
 
+// An ownerKind says whose commits are being copied.
+type ownerKind int
+
+const (
+	ofRegistryMember ownerKind = iota
+	ofKafkaMember
+	ofAnyOwner // a transaction's, which may end after its member has left
+)
+
+func ownerKindOf(kafkaMember bool) ownerKind {
+	if kafkaMember {
+		return ofKafkaMember
+	}
+	return ofRegistryMember
+}
+
 // copyToKeys gives the registry the commits that the topic has stored.
-func (r *Router) copyToKeys(ctx context.Context, group string, commits []api.OffsetCommit, byKafkaMember bool) (err error) {
+func (r *Router) copyToKeys(ctx context.Context, group string, commits []api.OffsetCommit, by ownerKind) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	for part := range slices.Chunk(storedPartitions(commits), maxOwned) {
 		backoff := pause.Backoff{Min: time.Millisecond, Max: coordinatorRetry}
-		err = r.copySome(ctx, group, part, byKafkaMember)
+		err = r.copySome(ctx, group, part, by)
 		for err == errKeysChanged && backoff.Wait(ctx) {
-			err = r.copySome(ctx, group, part, byKafkaMember)
+			err = r.copySome(ctx, group, part, by)
 		}
 		if err != nil {
 			err = keysError(err)
@@ -94,7 +112,7 @@ func (r *Router) copyToKeys(ctx context.Context, group string, commits []api.Off
 	return err
 }
 
-func (r *Router) copySome(ctx context.Context, group string, partitions []registry.Partition, byKafkaMember bool) error {
+func (r *Router) copySome(ctx context.Context, group string, partitions []registry.Partition, by ownerKind) error {
 	known, found, err := r.readOwned(ctx, group, partitions)
 	if err != nil {
 		return err
@@ -110,7 +128,8 @@ func (r *Router) copySome(ctx context.Context, group string, partitions []regist
 		switch offset := inTopic[i].Offset; {
 		case inTopic[i].Err != nil:
 			return fmt.Errorf("read the offset of %s in the topic: %w", partitions[i], inTopic[i].Err)
-		case ofKafka != byKafkaMember: // the partition has moved on, and Align has copied this commit
+		case by == ofAnyOwner && !ofKafka && k.owner.CreateRevision != 0 && offset < stored: // the owner has read on
+		case by != ofAnyOwner && by != ownerKindOf(ofKafka): // the partition has moved on, and Align has copied this commit
 		case offset < 0 || offset == stored:
 		case ofKafka && offset < stored && k.offset.ModRevision < k.owner.CreateRevision: // Align is still to come
 		default:
@@ -172,10 +191,14 @@ func (a *alignment) align(ctx context.Context) (err error) {
 		return err
 	}
 	// The fences shut out earlier owners, and the read waits for the commits that were admitted.
-	if err := a.r.opts.Topic.Fetch(&api.OffsetFetchRequest{Group: a.group, Fenced: a.list[0].Token != 0, List: a.inTopic})(ctx); err != nil {
+	if err := a.r.opts.Topic.Fetch(&api.OffsetFetchRequest{Group: a.group, Fenced: a.list[0].Token != 0, RequireStable: true, List: a.inTopic})(ctx); err != nil {
 		return err
 	}
 	for i, h := range a.list {
+		// A member in the registry may not know of pending offsets, so its partition waits for them.
+		if a.inTopic[i].Err == kerr.UnstableOffsetCommit && (h.InUse || h.Token == 0) {
+			a.inTopic[i].Err = nil
+		}
 		offset, err := choose(h, a.keys[i], a.inTopic[i])
 		a.chosen, a.errs[i] = append(a.chosen, offset), err
 	}

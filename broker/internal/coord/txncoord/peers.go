@@ -1,0 +1,126 @@
+package txncoord
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/coord/txn"
+	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/internal/kafka/txnrecord"
+)
+
+// peers sends requests to the other daemons, on one connection to each. Their handlers wait for a
+// sync, but never for another such request, which could be queued behind them.
+type peers struct {
+	dialer client.Dialer
+
+	mu      sync.Mutex
+	cluster *client.Cluster
+	closed  bool
+}
+
+var errIncomplete = fmt.Errorf("%w: the other daemon's response is incomplete", kerr.CoordinatorNotAvailable)
+
+func (p *peers) open(seed string) (_ *client.Cluster, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return nil, kgo.ErrClientClosed
+	}
+	if p.cluster == nil {
+		p.cluster, err = p.dialer.NewCluster([]string{seed}, private.ClientDaemon, false)
+	}
+	return p.cluster, err
+}
+
+func (p *peers) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	if p.cluster != nil {
+		p.cluster.Close()
+	}
+}
+
+func (p *peers) request(ctx context.Context, to api.Broker, req kmsg.Request) (kmsg.Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	node := client.NewNode(to.ID, to.Host, to.Port)
+	cluster, err := p.open(node.Address)
+	if err != nil {
+		return nil, err
+	}
+	b, err := cluster.Connect(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	return b.Request(ctx, req)
+}
+
+// add is Coordinator.Add on another daemon.
+func (p *peers) add(ctx context.Context, to api.Broker, add txn.AddRequest) txn.Reply {
+	type topic = kmsg.AddPartitionsToTxnRequestTransactionTopic
+	one := kmsg.AddPartitionsToTxnRequestTransaction{TransactionalID: add.ID, ProducerID: add.Producer.ID, ProducerEpoch: add.Producer.Epoch, VerifyOnly: add.VerifyOnly,
+		Topics: txnrecord.ByTopic(add.Partitions, func(name string, numbers []int32) topic { return topic{Topic: name, Partitions: numbers} })}
+	one.UnknownTags.Set(private.TagNumber, nil)
+	res, err := p.request(ctx, to, &kmsg.AddPartitionsToTxnRequest{Transactions: []kmsg.AddPartitionsToTxnRequestTransaction{one}})
+	if err != nil {
+		return txn.Reply{Err: fmt.Errorf("%w: ask the transaction's coordinator: %w", kerr.CoordinatorNotAvailable, err)}
+	}
+	answers := res.(*kmsg.AddPartitionsToTxnResponse).Transactions
+	if len(answers) != 1 {
+		return txn.Reply{Err: errIncomplete}
+	}
+	var missing []txn.Partition
+	for _, t := range answers[0].Topics {
+		for _, part := range t.Partitions {
+			switch err := kerr.ErrorForCode(part.ErrorCode); err {
+			case nil:
+			case kerr.TransactionAbortable:
+				missing = append(missing, txn.Partition{Topic: t.Topic, Number: part.Partition})
+			case kerr.UnknownTopicOrPartition, kerr.OperationNotAttempted:
+				return txn.Reply{Err: kerr.CoordinatorLoadInProgress} // it has not yet seen a new topic
+			default:
+				return txn.Reply{Err: err}
+			}
+		}
+	}
+	number, ok := client.TransactionNumber(&answers[0].UnknownTags)
+	if !ok {
+		return txn.Reply{Err: errIncomplete}
+	}
+	slices.SortFunc(missing, txn.Partition.Compare)
+	return txn.Reply{Number: number, Missing: missing}
+}
+
+// writeMarker is Coordinator.WriteMarker on another daemon. list is sorted.
+func (p *peers) writeMarker(ctx context.Context, to api.Broker, m partition.Marker, list []txn.Partition) []error {
+	type topic = kmsg.WriteTxnMarkersRequestMarkerTopic
+	one := kmsg.WriteTxnMarkersRequestMarker{ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, Committed: m.Commit,
+		Topics: txnrecord.ByTopic(list, func(name string, numbers []int32) topic { return topic{Topic: name, Partitions: numbers} })}
+	client.SetTransactionNumber(&one.UnknownTags, m.Number)
+	res, err := p.request(ctx, to, &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{one}})
+	if err != nil {
+		return slices.Repeat([]error{err}, len(list))
+	}
+	errs := slices.Repeat([]error{errIncomplete}, len(list))
+	for _, marker := range res.(*kmsg.WriteTxnMarkersResponse).Markers {
+		for _, t := range marker.Topics {
+			for _, part := range t.Partitions {
+				if i, found := slices.BinarySearchFunc(list, txn.Partition{Topic: t.Topic, Number: part.Partition}, txn.Partition.Compare); found {
+					errs[i] = kerr.ErrorForCode(part.ErrorCode)
+				}
+			}
+		}
+	}
+	return errs
+}
