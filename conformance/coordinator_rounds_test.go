@@ -26,10 +26,10 @@ const (
 	etcdFull       outage = "full etcd"
 )
 
-// outages repeat in this order. The short run plays the first four. Most are kills, which take
-// the least time.
+// outages repeat in this order. The short run plays the first three; in round 1 etcd's leader is
+// sure to coordinate too. Most are kills, which take the least time.
 var outages = []outage{
-	killed, frozen, etcdLeadKilled, cutOff, terminated, killed, etcdLeadKilled, killed, terminated, etcdFull,
+	etcdLeadKilled, frozen, cutOff, killed, terminated, killed, etcdLeadKilled, killed, terminated, etcdFull,
 	killed, etcdLeadKilled, killed, killed, killed, terminated, etcdLeadKilled, killed, cutOff, killed,
 }
 
@@ -40,10 +40,14 @@ type coordinatorRounds struct {
 }
 
 // 64 groups on three daemons go on while one daemon after the other is away. With the race
-// detector the load would take all of two cores, and the rounds three times as long.
+// detector the load would take all of two cores, and the rounds three times as long. The short run
+// has 16 groups of the same kinds, which leave room for another test.
 func TestCoordinatorRounds(t *testing.T) {
+	if !soaking() {
+		t.Parallel()
+	}
 	b := newSandbox(t)
-	playRounds(b, plainBinary(b), soakRounds(4, 200), 12, 46)
+	playRounds(b, plainBinary(b), soakRounds(3, 200), shortOrFull(6, 12), shortOrFull(4, 46))
 }
 
 // With 64 groups, the etcd of a daemon that was stopped can take over a minute to catch up under
@@ -65,7 +69,8 @@ func playRounds(b *sandbox, binary string, rounds, java, franz int, flags ...str
 	c.startAll()
 	r.crowd = newCrowd(c)
 	r.addGroups(byJava, java, java/3)
-	franzPairs := r.addGroups(byFranz, franz, franz/6+1)[:franz/6+1]
+	pairs := max(franz/6+1, 2) // the second is a consumer group
+	franzPairs := r.addGroups(byFranz, franz, pairs)[:pairs]
 	musterPairs := []*crowdGroup{r.addGroups("topic", 2, 1)[0], r.addGroups("dual", 2, 1)[0]}
 	r.addGroups(byKcat, 2, 1)
 	t.Logf("all groups work: %s", r.awaitCommits("at the start", crowdPartitions))

@@ -33,17 +33,22 @@ func releasedBinary(t *testing.T) string {
 	return filepath.Join(dir, "muster")
 }
 
+// offsetsPartitionsFlag gives __consumer_offsets its default size only in the full run.
+func offsetsPartitionsFlag() string {
+	return fmt.Sprint("--offsets-topic-num-partitions=", shortOrFull(12, 50))
+}
+
 // A cluster of the released version is upgraded under load, moves __consumer_offsets to etcd and
 // back, and is downgraded. A daemon is killed in each move.
 func TestUpgradeToEtcdAndBack(t *testing.T) {
 	t.Parallel()
 	need(t, "etcdctl", "kcat")
-	c := newThree(newSandbox(t))
+	c := newThree(newSandbox(t), offsetsPartitionsFlag())
 	old, current := releasedBinary(t), c.muster
 	c.use(old)
 	c.startAll()
 	w := newCrowd(c)
-	w.addGroups(byKadm, 12, 0) // the released version has no classic groups
+	w.addGroups(byKadm, shortOrFull(4, 12), 0) // the released version has no classic groups
 	w.addGroups("topic", 1, 1)
 	w.addGroups("dual", 1, 0)
 	c.muster = current
@@ -155,7 +160,7 @@ func TestRestoreOfCoordinators(t *testing.T) {
 	need(t, "etcdctl", "kcat")
 	b := newSandbox(t)
 	b.root = "/muster"
-	c := newThree(b, "--group-initial-rebalance-delay-ms", "0")
+	c := newThree(b, offsetsPartitionsFlag(), "--group-initial-rebalance-delay-ms", "0")
 	c.startAll()
 	w := newCrowd(c)
 	groups := slices.Concat(w.addGroups(byFranz, 6, 0), w.addGroups("topic", 1, 0), w.addGroups("dual", 1, 0))

@@ -20,6 +20,7 @@ type ladderRound struct {
 	old        rung
 	up, down   []rung
 	startFirst bool          // a new member joins before the one that it replaces leaves
+	brief bool // on the way back, the last member leaves without a successor
 	whileMixed func(*ladder) // runs after the first replacement
 }
 
@@ -30,7 +31,7 @@ var (
 	viaEager        = []rung{eagerRung, newestRung}
 	viaCooperative  = []rung{cooperativeRung, newestRung}
 
-	shortLadderRound = ladderRound{old: allOf(oldHasty), up: []rung{{javaEager, franz848, rdkafka848}}}
+	shortLadderRound = ladderRound{old: allOf(oldHasty), brief: true, up: []rung{{javaEager, franz848, rdkafka848}}}
 
 	// The order keeps the costly rounds apart.
 	ladderRounds = []ladderRound{
@@ -95,6 +96,10 @@ func (r ladderRound) climb(l *ladder) {
 		r.replaceOldest(l, k)
 	}
 	for i, k := range r.old {
+		if r.brief && i == len(r.old)-1 {
+			l.dismiss(l.live()[0])
+			break
+		}
 		r.replaceOldest(l, k)
 		if i == 1 {
 			l.refusesStep("rollback", l.live()[0])

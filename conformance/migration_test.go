@@ -31,10 +31,10 @@ const (
 // one of them killed and started again in each step, in some the command too; once more
 // while the daemon is killed in each step, and the command run again; and once as Kafka
 // 0.8.2 documents it, by restarts with other settings. No record is lost, and none is delivered twice that
-// was committed. The short run goes there and back once.
+// was committed. The short run goes there and back once, with four consumers.
 func TestMigration(t *testing.T) {
 	t.Parallel()
-	m := newMigration(t, []kind{commandConsumer, libraryConsumer, commandConsumer, libraryConsumer, commandConsumer, libraryConsumer}, migrationLease, "")
+	m := newMigration(t, slices.Repeat([]kind{commandConsumer, libraryConsumer}, shortOrFull(2, 3)), migrationLease, "")
 	m.thereAndBack()
 	if soaking() {
 		m.documented()
@@ -104,7 +104,7 @@ func newMigration(t *testing.T, kinds []kind, lease time.Duration, storage strin
 	t.Helper()
 	need(t, "etcdctl")
 	c := newCluster(newSandbox(t))
-	c.startDaemon()
+	c.startDaemon(offsetsPartitionsFlag())
 	return newMigrationOn(c, kinds, lease, storage)
 }
 
@@ -119,7 +119,7 @@ func newMigrationOn(c *cluster, kinds []kind, lease time.Duration, storage strin
 		}
 	})
 	s := newScriptOn(c, cast{name: "migration", kinds: kinds}, seed)
-	s.lease, s.rate, s.lists, s.storage = lease, migrationRate, []string{"range"}, storage
+	s.lease, s.rate, s.lists, s.storage = lease, shortOrFull(migrationRate/3, migrationRate), []string{"range"}, storage
 	m := &migration{script: s, killed: map[string]int64{}, legacy: map[string]bool{}, phase: cmp.Or(storage, "registry"), done: map[string]int{}}
 	m.reader = m.start("commits", nil, nil, m.bin, "commits", "-brokers", m.kafka, "-group", scriptGroup)
 	m.createTopic(mainTopic, migrationPartitions)
