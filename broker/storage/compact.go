@@ -63,6 +63,8 @@ type Dirt struct {
 	ActiveSince int64
 	// TombstonesDue is when the next tombstone may go; 0 if there is none.
 	TombstonesDue int64
+	// Held says that an open transaction keeps sealed segments from being compacted.
+	Held bool
 }
 
 // compaction is what a log keeps for it. Its lock comes before all others.
@@ -118,6 +120,7 @@ func (l *Log) Dirt() (Dirt, error) {
 	defer v.readers.leave()
 	state := l.compaction.state.Load()
 	d := Dirt{ActiveBytes: v.position, DirtySince: -1, ActiveSince: -1, TombstonesDue: state.horizon}
+	d.Held = v.transactionState().Stable < v.segments[len(v.segments)-1].base
 	if v.position > 0 {
 		d.ActiveSince = l.began.Load()
 	}

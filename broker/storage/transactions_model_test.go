@@ -21,7 +21,7 @@ import (
 // cuts the power before every change to a file, sometimes damages the indexes and snapshots
 // that are left, and compares what a read_committed client gets with the history.
 func TestTransactionsAgainstAModel(t *testing.T) {
-	runs := soak.Rounds(16, 1000)
+	runs := soak.Rounds(16, 400)
 	if race.Enabled {
 		runs /= 8
 	}

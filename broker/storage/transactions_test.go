@@ -122,6 +122,15 @@ func (l *txnLog) wantCommitted(stable int64, want ...int64) {
 	}
 }
 
+// withOldestSnapshots opens a copy of the log that has only so many of its snapshots.
+func (l *txnLog) withOldestSnapshots(mem *storage.MemFS, keep int) *txnLog {
+	mem = mem.CrashClone(1)
+	for _, name := range filesWith(mem, ".producers")[keep:] {
+		l.expect(mem.Remove(path(name)), nil)
+	}
+	return openTxnLog(l.t, mem, storage.Options{})
+}
+
 func filesWith(fs storage.FS, suffix string) []string {
 	names, _ := fs.ReadDir(testDir)
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, suffix) })
@@ -376,20 +385,24 @@ func TestTransactionsLeaveLittleAfterCompaction(t *testing.T) {
 		t.Fatalf("%d bytes are left, and the files %v", got, filesWith(mem, ""))
 	}
 	openTxnLog(t, mem.CrashClone(1), storage.Options{Listener: storage.Listener{Repaired: func(r storage.Repaired) { t.Error(r) }}})
+	l.withOldestSnapshots(mem, 0).send(txnBatch(1, 0, 40), verified(39), storage.ErrNotInTransaction)
 }
 
 func TestTransactionOfAnOldSnapshotDoesNotHang(t *testing.T) {
 	mem := storage.NewMemFS()
-	l := openTxnLog(t, mem, storage.Options{MaxProducers: 1})
+	l := openTxnLog(t, mem, storage.Options{MaxProducers: 1, SegmentBytes: 250}) // the first segment keeps an empty batch
 	l.send(txnBatch(1, 0, 0), verified(0), nil)
 	l.expect(l.Roll(), nil)
+	if d, err := l.Dirt(); !d.Held {
+		t.Fatalf("%+v: %v", d, err)
+	}
 	l.finish(1, 0, false)
 	l.send(txnBatch(2, 0, 0), verified(0), nil) // producer 1 is forgotten, so its marker can go
 	l.finish(2, 0, true)
 	l.compactAll()
-	mem = mem.CrashClone(1)
-	l.expect(mem.Remove(path(filesWith(mem, ".producers")[1])), nil)
-	openTxnLog(t, mem, storage.Options{}).wantCommitted(4, 2)
+	for keep := range 2 {
+		l.withOldestSnapshots(mem, keep).wantCommitted(4, 2)
+	}
 }
 
 func TestTransactionsByTheThousand(t *testing.T) {

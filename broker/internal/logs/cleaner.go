@@ -44,8 +44,8 @@ func (s cleanSettings) wantsRoll(d storage.Dirt, now time.Time) bool {
 		return true
 	}
 	least := int64(minRollBytes)
-	if s.minLag > 0 {
-		// Small segments would pile up until the lag has passed.
+	if s.minLag > 0 || d.Held {
+		// Small segments would pile up until the lag has passed or the transaction has ended.
 		least = max(least, (d.CleanBytes+d.DirtyBytes)/4)
 	}
 	dirty := d.DirtyBytes + d.ActiveBytes
@@ -159,7 +159,7 @@ func (c *cleaner) compact(ctx context.Context, j dirtyLog) {
 	undecodable := c.state[j.log].undecodable
 	c.state[j.log] = cleanerState{undecodable: max(undecodable, done.Undecodable)}
 	if done.Passes == 0 {
-		return // all that is dirty is younger than min.compaction.lag.ms
+		return // all that is dirty is younger than min.compaction.lag.ms, or waits for a transaction
 	}
 	took := time.Since(began)
 	c.logs.metrics.compactionTimes.Observe(took.Seconds())

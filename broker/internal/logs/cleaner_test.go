@@ -32,6 +32,7 @@ func TestWhenALogIsCompacted(t *testing.T) {
 		"one that waited too long":               {prompt, storage.Dirt{ActiveBytes: 1, ActiveSince: ago(time.Hour)}, true, false},
 		"one that must wait":                     {lagging, storage.Dirt{DirtyBytes: 8 * least, ActiveBytes: least, ActiveSince: ago(0)}, false, true},
 		"one that must wait, but has grown":      {lagging, storage.Dirt{DirtyBytes: 8 * least, ActiveBytes: 2 * least, ActiveSince: ago(0)}, true, true},
+		"one behind an open transaction":         {standard, storage.Dirt{DirtyBytes: 8 * least, ActiveBytes: least, ActiveSince: ago(0), Held: true}, false, true},
 		"half is dirty":                          {standard, storage.Dirt{CleanBytes: 10, DirtyBytes: 10, DirtySince: ago(0)}, false, true},
 		"less than half is dirty":                {standard, storage.Dirt{CleanBytes: 11, DirtyBytes: 10, DirtySince: ago(0)}, false, false},
 		"less than half, for too long":           {prompt, storage.Dirt{CleanBytes: 11, DirtyBytes: 10, DirtySince: ago(time.Hour)}, false, true},
