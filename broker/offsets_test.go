@@ -238,7 +238,7 @@ func TestCoordinatorIsFound(t *testing.T) {
 	}
 	s := dial(t, d)
 	for version := range int16(7) {
-		for kind, want := range map[int8]int16{0: 0, 1: kerr.TransactionalIDAuthorizationFailed.Code, 2: kerr.InvalidRequest.Code, 9: kerr.InvalidRequest.Code} {
+		for kind, want := range map[int8]int16{0: 0, 1: 0, 2: kerr.InvalidRequest.Code, 9: kerr.InvalidRequest.Code} {
 			if version == 0 && kind != 0 {
 				continue // has no type
 			}

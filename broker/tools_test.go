@@ -150,7 +150,8 @@ func TestWhatIsFixedCanOnlyStayAsItIs(t *testing.T) {
 		{featureUpdate("group.version", 1), nil, ""},
 		{featureUpdate("share.version", 0), nil, ""},
 		{featureUpdate("group.version", 0), []int16{95}, "fixed at level 1"},
-		{featureUpdate("transaction.version", 2), []int16{95}, "does not have the feature"},
+		{featureUpdate("transaction.version", 1), []int16{95}, "is fixed at level 2"},
+		{featureUpdate("streams.version", 1), []int16{95}, "does not have the feature"},
 		{settingsOf(brokers, "1"), nil, "delete.topic.enable"},
 		{oneChange(brokers, "1", "leader.replication.throttled.rate", nil), nil, ""},
 		{oneChange(brokers, "", "log.retention.ms", new("1")), []int16{42}, "needs a restart"},
@@ -175,8 +176,9 @@ func TestWhatIsFixedCanOnlyStayAsItIs(t *testing.T) {
 	// Any other feature would make clients choose a protocol that is not served.
 	for version := int16(3); version <= 5; version++ {
 		got := c.Must(doors.Usual(kmsg.ApiVersions, version, doors.Target{})).(*kmsg.ApiVersionsResponse)
-		if !reflect.DeepEqual(got.SupportedFeatures, []kmsg.ApiVersionsResponseSupportedFeature{{Name: "group.version", MinVersion: 1, MaxVersion: 1}}) || got.FinalizedFeaturesEpoch < 0 ||
-			!reflect.DeepEqual(got.FinalizedFeatures, []kmsg.ApiVersionsResponseFinalizedFeature{{Name: "group.version", MinVersionLevel: 1, MaxVersionLevel: 1}}) {
+		if !reflect.DeepEqual(got.SupportedFeatures, []kmsg.ApiVersionsResponseSupportedFeature{{Name: "group.version", MinVersion: 1, MaxVersion: 1}, {Name: "transaction.version", MinVersion: 2, MaxVersion: 2}}) || got.FinalizedFeaturesEpoch < 0 ||
+			!reflect.DeepEqual(got.FinalizedFeatures, []kmsg.ApiVersionsResponseFinalizedFeature{{Name: "group.version", MinVersionLevel: 1, MaxVersionLevel: 1},
+				{Name: "transaction.version", MinVersionLevel: 2, MaxVersionLevel: 2}}) {
 			t.Errorf("features: %+v, and %+v in epoch %d", got.SupportedFeatures, got.FinalizedFeatures, got.FinalizedFeaturesEpoch)
 		}
 	}

@@ -94,6 +94,8 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 		OrderedMembers:   tableGroups{},
 		Admin:            closedAdmin{fakeAdmin{c}},
 		GroupAdmin:       closedAdmin{},
+		Transactions:     fixedTransactions{},
+		Locators:         api.Locators{Transaction: tableGroups{}},
 		Quorum:           fakeQuorum{},
 		Checkup:          fullDisk{},
 		Usage:            usage.New(time.Now),

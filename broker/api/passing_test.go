@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/testkit/anyreq"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/doors"
 )
 
 // failingDaemon has partition 0 of the topic t, and fails at everything with err.
@@ -70,6 +71,7 @@ func (d *failingDaemon) DescribeConsumerGroups(context.Context, []string) ([]kms
 // requests returns one request of each kind on the page, by its name there.
 func (d *failingDaemon) requests() map[string]kmsg.Request {
 	id, g, zero := d.topic.ID, []string{"g"}, []int32{0}
+	at := doors.Target{Topic: "t", Group: "g", ID: id}
 	return map[string]kmsg.Request{
 		"Produce": &kmsg.ProduceRequest{Acks: 1, Topics: []kmsg.ProduceRequestTopic{{Topic: "t", TopicID: id, Partitions: make([]kmsg.ProduceRequestTopicPartition, 1)}}},
 		"Fetch": &kmsg.FetchRequest{ReplicaID: -1, SessionEpoch: -1, MaxBytes: 1000,
@@ -89,6 +91,13 @@ func (d *failingDaemon) requests() map[string]kmsg.Request {
 		"Heartbeat":              &kmsg.HeartbeatRequest{Group: "g"},
 		"LeaveGroup":             &kmsg.LeaveGroupRequest{Group: "g"},
 		"ConsumerGroupHeartbeat": &kmsg.ConsumerGroupHeartbeatRequest{Group: "g"},
+		"AddOffsetsToTxn":        &kmsg.AddOffsetsToTxnRequest{},
+		"AddPartitionsToTxn":     doors.Usual(kmsg.AddPartitionsToTxn, 0, at),
+		"TxnOffsetCommit":        doors.Usual(kmsg.TxnOffsetCommit, 0, at),
+		"EndTxn":                 &kmsg.EndTxnRequest{},
+		"WriteTxnMarkers":        doors.Usual(kmsg.WriteTxnMarkers, 1, at),
+		"DescribeTransactions":   &kmsg.DescribeTransactionsRequest{TransactionalIDs: g},
+		"ListTransactions":       &kmsg.ListTransactionsRequest{},
 		"ListGroups":             &kmsg.ListGroupsRequest{},
 		"DescribeGroups":         &kmsg.DescribeGroupsRequest{Groups: g},
 		"ConsumerGroupDescribe":  &kmsg.ConsumerGroupDescribeRequest{Groups: g},
@@ -128,7 +137,7 @@ func codesOnPage(t *testing.T) map[string][][]int16 {
 // eachFailedResponse sends every version of the page's requests to a daemon that fails with err.
 func eachFailedResponse(t *testing.T, failure error, check func(name string, version int16, codes []int16)) {
 	srv, d := wire.New(wire.Options{}), newFailingDaemon(failure)
-	api.Register(srv, d, api.Options{Groups: d, Members: d, AutoCreateTopics: true})
+	api.Register(srv, d, api.Options{Groups: d, Members: d, Transactions: fixedTransactions{failure}, AutoCreateTopics: true})
 	served := srv.Versions()
 	for name, req := range d.requests() {
 		versions := served[slices.IndexFunc(served, func(v wire.VersionRange) bool { return v.Key == req.Key() })]

@@ -85,13 +85,15 @@ func refuses(d doors.Door, need doors.Need, at doors.Target, resp kmsg.Response)
 	case d.Key == kmsg.DescribeLogDirs && resp.GetVersion() < 3: // it has no error code
 		return len(resp.(*kmsg.DescribeLogDirsResponse).Dirs) == 0
 	}
-	code := map[access.ResourceType]int16{access.TypeTopic: 29, access.TypeGroup: 30, access.TypeCluster: 31}[need.Type]
+	code := map[access.ResourceType]int16{access.TypeTopic: 29, access.TypeGroup: 30, access.TypeCluster: 31, access.TypeTransactionalID: 53}[need.Type]
 	return slices.Equal(slices.Compact(doors.Codes(resp)), []int16{code})
 }
 
 // doors returns those that need a right.
 func (g *guarded) doors() []doors.Door {
-	return slices.DeleteFunc(doors.All(), func(d doors.Door) bool { return d.Needs == nil || d.Behind && g.kafka == nil })
+	return slices.DeleteFunc(doors.All(), func(d doors.Door) bool {
+		return d.Needs == nil || d.Behind && g.kafka == nil || d.OnDisk && g.kafka != nil
+	})
 }
 
 // state returns what the requests could change.
@@ -114,7 +116,7 @@ func TestEveryDoorIsShut(t *testing.T) {
 	withBothStores(t, func(t *testing.T, g *guarded) {
 		served := g.user.Versions()
 		for key := range served {
-			if !slices.ContainsFunc(doors.All(), func(d doors.Door) bool { return d.Key == key && d.From == 0 }) {
+			if !slices.ContainsFunc(doors.All(), func(d doors.Door) bool { return d.Key == key && d.Has(served[key][0]) }) {
 				t.Errorf("%s is served: check its rights, and add it to package doors", key.Name())
 			}
 		}
@@ -123,7 +125,7 @@ func TestEveryDoorIsShut(t *testing.T) {
 		absent := doors.Target{Topic: "absent-topic", Group: "absent-group", ID: g.at.ID}
 		for _, g.user.ClientID = range []string{"app", private.ClientConsumer, private.ClientDaemon, private.ClientMigrate, private.ClientOffsets} {
 			for _, d := range g.doors() {
-				for _, version := range served[d.Key][d.From:] {
+				for _, version := range d.Versions(served) {
 					resp, other := g.user.Ask(d.Request(version, g.at)), g.user.Ask(d.Request(version, absent))
 					if !refuses(d, d.Needs[0], g.at, resp) || mentions(resp, doors.Value) {
 						t.Errorf("%s %d from %s is served: %+v", d, version, g.user.ClientID, resp)
@@ -185,14 +187,14 @@ func TestEachDoorOpensWithExactlyItsRights(t *testing.T) {
 				deny := need.ACL(at)
 				deny.Deny = true
 				g.admin.SetACLs(append(all, deny)...)
-				for _, version := range served[d.Key][d.From:] {
+				for _, version := range d.Versions(served) {
 					if resp := g.user.Ask(d.Request(version, at)); !refuses(d, need, at, resp) {
 						t.Errorf("%s %d is served without %v: %+v", d, version, need, resp)
 					}
 				}
 			}
 			g.admin.SetACLs(exact...)
-			for _, version := range served[d.Key][d.From:] {
+			for _, version := range d.Versions(served) {
 				resp := g.user.Ask(d.Request(version, at))
 				if slices.ContainsFunc(d.Needs, func(n doors.Need) bool { return refuses(d, n, at, resp) }) ||
 					slices.ContainsFunc(doors.Codes(resp), func(code int16) bool { return code >= 29 && code <= 31 }) {

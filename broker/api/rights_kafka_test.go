@@ -78,7 +78,7 @@ func (d *rightsDuel) randomACL() access.ACL {
 	a := access.ACL{Principal: drawn(d, "User:alice", "User:bob", "User:*"), Host: drawn(d, "*", "*", "*", "127.0.0.3", "127.0.0.4"),
 		Operation: access.All + access.Operation(max(d.rand.IntN(13)-2, 0)), Deny: d.rand.IntN(6) == 0, Resource: access.Cluster()}
 	if d.rand.IntN(6) > 0 {
-		a.Type, a.Prefixed = drawn(d, access.TypeTopic, access.TypeGroup), d.rand.IntN(2) == 0
+		a.Type, a.Prefixed = drawn(d, access.TypeTopic, access.TypeGroup, access.TypeTransactionalID), d.rand.IntN(2) == 0
 		a.Name = drawn(d, "*", "a", "ab", "a"+d.suffix, "ab"+d.suffix, "abc"+d.suffix)
 	}
 	return a
@@ -115,7 +115,7 @@ func (d *rightsDuel) compareDoors() {
 		if door.Private {
 			continue
 		}
-		versions := slices.DeleteFunc(slices.Clone(d.versions[door.Key]), func(v int16) bool { return v < door.From })
+		versions := door.Versions(d.versions)
 		for i, at := range targets {
 			version := drawn(d, versions...)
 			reqs := [2]kmsg.Request{door.Request(version, at[0]), door.Request(version, at[1])}

@@ -67,7 +67,7 @@ func TestLogModeServesAndReportsWhatIsNeeded(t *testing.T) {
 		for _, need := range needs {
 			want[need.ACL(at)] = true
 		}
-		for version := d.From; version <= d.Key.Request().MaxVersion(); version++ {
+		for version := d.From; version <= d.Key.Request().MaxVersion() && d.Has(version); version++ {
 			acls.Table = tableOf(t)
 			resp := do(t, srv, d.Request(version, at))
 			if !maps.Equal(reported, want) || slices.ContainsFunc(needs, func(n doors.Need) bool { return refuses(d, n, at, resp) }) {

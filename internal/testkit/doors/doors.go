@@ -21,7 +21,8 @@ type Target struct {
 	ID           [16]byte // of Topic
 }
 
-// A Need is a right on the Target's topic or group, or on the cluster.
+// A Need is a right on the Target's topic or group, on the cluster, or on the transactional id
+// that has the group's name.
 type Need struct {
 	Operation access.Operation
 	Type      access.ResourceType
@@ -35,6 +36,8 @@ func (n Need) ACL(at Target) access.ACL {
 		a.Resource = access.Topic(at.Topic)
 	case access.TypeGroup:
 		a.Resource = access.Group(at.Group)
+	case access.TypeTransactionalID:
+		a.Resource = access.TransactionalID(at.Group)
 	}
 	return a
 }
@@ -44,17 +47,29 @@ type Door struct {
 	Key   kmsg.Key
 	Use   string // empty for the usual one
 	From  int16  // the first version that has it
+	Until int16  // the last one, unless it is 0
 	Needs []Need
 	// Omits says that the lack of the last right is no error: the answer lacks the name, or the field Tag.
 	Omits   bool
 	Tag     uint32 // a private field to ask with
 	Private bool   // Kafka does not have this use
 	Behind  bool   // only --kafka has it
+	OnDisk  bool   // --kafka does not have it
 	Creates bool   // it is about a topic that does not exist
 	edit    func(kmsg.Request, Target)
 }
 
 func (d Door) String() string { return strings.TrimSpace(d.Key.Name() + " " + d.Use) }
+
+// Has reports whether a version of the request has this use.
+func (d Door) Has(version int16) bool {
+	return version >= d.From && (d.Until == 0 || version <= d.Until)
+}
+
+// Versions returns those of the served versions that have this use.
+func (d Door) Versions(served map[kmsg.Key][]int16) []int16 {
+	return slices.DeleteFunc(slices.Clone(served[d.Key]), func(v int16) bool { return !d.Has(v) })
+}
 
 func edit[R kmsg.Request](f func(R, Target)) func(kmsg.Request, Target) {
 	return func(r kmsg.Request, at Target) { f(r.(R), at) }
@@ -66,7 +81,7 @@ func cluster(op access.Operation) Need { return Need{op, access.TypeCluster} }
 
 // All returns the doors. Those that delete or create their target come last.
 func All() []Door {
-	return slices.Concat(ofCluster(), ofReplicas(), ofSettings(), ofGroups(), ofTopics())
+	return slices.Concat(ofCluster(), ofReplicas(), ofSettings(), ofTransactions(), ofGroups(), ofTopics())
 }
 
 func ofCluster() []Door {
@@ -190,6 +205,35 @@ func ofGroups() []Door {
 	}
 }
 
+// ofTransactions returns doors whose producer id does not exist, so that they open no transaction.
+func ofTransactions() []Door {
+	write, describe := Need{access.Write, access.TypeTransactionalID}, Need{access.Describe, access.TypeTransactionalID}
+	byDaemon := []Need{cluster(access.ClusterAction)}
+	all := []Door{
+		{Key: kmsg.FindCoordinator, Use: "transactional", From: 1, Needs: []Need{describe}, edit: edit(func(r *kmsg.FindCoordinatorRequest, _ Target) { r.CoordinatorType = 1 })},
+		{Key: kmsg.InitProducerID, Use: "transactional", Needs: []Need{write}, edit: edit(func(r *kmsg.InitProducerIDRequest, at Target) {
+			r.TransactionalID, r.TransactionTimeoutMillis = &at.Group, 60_000
+		})},
+		{Key: kmsg.Produce, Use: "transactional", From: 3, Needs: []Need{write, topic(access.Write)}, Private: true, edit: edit(func(r *kmsg.ProduceRequest, at Target) {
+			r.TransactionID, r.Acks, r.Topics[0].Partitions[0].Records = &at.Group, -1, records(r.Version)
+		})},
+		{Key: kmsg.AddPartitionsToTxn, Until: 3, Needs: []Need{write, topic(access.Write)}},
+		{Key: kmsg.AddPartitionsToTxn, Use: "by a leader", From: 4, Needs: byDaemon},
+		{Key: kmsg.AddOffsetsToTxn, Needs: []Need{write, group(access.Read)}},
+		{Key: kmsg.TxnOffsetCommit, Needs: []Need{write, group(access.Read), topic(access.Read)}},
+		{Key: kmsg.EndTxn, Needs: []Need{write}},
+		{Key: kmsg.WriteTxnMarkers, From: 1, Needs: byDaemon, Private: true, edit: edit(func(r *kmsg.WriteTxnMarkersRequest, _ Target) {
+			r.Markers[0].UnknownTags.Set(private.TagNumber, []byte{0, 0, 0, 1})
+		})},
+		{Key: kmsg.DescribeTransactions, Needs: []Need{describe}},
+		{Key: kmsg.ListTransactions, Needs: []Need{describe}, Omits: true},
+	}
+	for i := range all {
+		all[i].OnDisk = true
+	}
+	return all
+}
+
 func ofTopics() []Door {
 	describe := []Need{topic(access.Describe)}
 	return []Door{
@@ -231,6 +275,7 @@ func (d Door) Request(version int16, at Target) kmsg.Request {
 		"Group": at.Group, "Groups": []string{at.Group}, "CoordinatorKey": at.Group, "CoordinatorKeys": []string{at.Group}, "MemberID": "nobody",
 		"TimeoutMillis": int32(30_000), "SessionTimeoutMillis": int32(30_000), "ReplicaID": int32(-1), "PartitionMaxBytes": int32(1 << 20),
 		"Timestamp": int64(-1), "NumPartitions": int32(1), "ReplicationFactor": int16(1), "ClientSoftwareName": "doors", "ClientSoftwareVersion": "1",
+		"TransactionalID": at.Group, "TransactionalIDs": []string{at.Group},
 		"IncludeAuthorizedOperations": true, "IncludeTopicAuthorizedOperations": true, "IncludeClusterAuthorizedOperations": true,
 	})
 	req.SetVersion(version)
@@ -253,7 +298,7 @@ func fill(v reflect.Value, values map[string]any) {
 	for field, f := range v.Fields() {
 		if value := values[field.Name]; reflect.TypeOf(value) == field.Type {
 			f.Set(reflect.ValueOf(value))
-		} else if slices.Contains([]string{"Topics", "Partitions", "Groups", "Members"}, field.Name) {
+		} else if slices.Contains([]string{"Topics", "Partitions", "Groups", "Members", "Transactions", "Markers"}, field.Name) {
 			f.Set(reflect.MakeSlice(field.Type, 1, 1))
 			fill(f.Index(0), values)
 		}

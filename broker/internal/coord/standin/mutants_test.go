@@ -61,7 +61,7 @@ var mutants = []mutant{
 	{"outsider commits between owners", commits, "!t.groups.Subscribes(name, p.Topic)", "true"},
 	{"outsider commits for a former owner", commits, "floor.Token <= c.owners[i].token", "floor.Token >= 0"},
 	{"copy without the offset key", copying, ", registry.ModifiedAt(k.offset.Key, k.offset.ModRevision)", ""},
-	{"copy for the other kind", copying, "case ofKafka != byKafkaMember:", "case false:"},
+	{"copy for the other kind", copying, "case by != ofAnyOwner && by != ownerKindOf(ofKafka):", "case false:"},
 	{"hand-over without a fence", copying, "a.list[0].Token != 0", "false"},
 	{"hand-over without the log start", copying, "h.Shared && !h.InUse", "false"},
 	{"hand-over without the topic", copying, "if len(commits) == 0 {", "if true {"},
