@@ -154,7 +154,8 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 				return nil, false
 			}
 			records, more := t.DeleteGroup(group)
-			return append(t.pending.DropGroup(group), records...), more
+			pending, morePending := t.pending.DropGroup(group)
+			return append(pending, records...), more || morePending
 		})
 	}
 	switch {

@@ -78,7 +78,8 @@ func (m *Manager) PurgeCommits(topic string, id uuid.UUID) {
 func (m *Manager) purge(p int32, topic string, id uuid.UUID) {
 	drop := func(t *shard, _ time.Time) ([]offsets.Record, bool) {
 		records, more := t.DropTopic(topic, id)
-		return append(t.pending.DropTopic(topic, id), records...), more
+		pending, morePending := t.pending.DropTopic(topic, id)
+		return append(pending, records...), more || morePending
 	}
 	for logged := ""; m.ctx.Err() == nil; pause.Sleep(m.ctx, purgeRetry) {
 		err := m.remove(m.ctx, p, drop)

@@ -3,6 +3,7 @@ package groupcoord
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -47,37 +48,61 @@ func (m *Manager) PostTransaction(p int32, op func(*txn.Machine, time.Time) coor
 // EndOffsets implements txncoord.Shards. A repeated marker finds nothing to do, but still waits for
 // the records of the first.
 func (m *Manager) EndOffsets(p int32, marker partition.Marker) func(context.Context) error {
-	var committed []txnrecord.Pending
+	var piece []txnrecord.Pending
+	var more bool
 	active := map[string]bool{}
-	call := m.runtime.Submit(p, func(t *shard, now time.Time) coordinator.Result {
+	end := func(t *shard, now time.Time) coordinator.Result {
 		var records []offsets.Record
-		records, committed = t.pending.End(marker, now)
-		for k := range t.pending.OfProducer(marker.ProducerID) {
-			active[k.Group] = t.active(k.Group)
-			if !marker.Commit && !t.Table.Has(k.Group) {
-				t.groups.Keep(k.Group) // as in Kafka, it outlives its last offset
+		records, piece, more = t.pending.End(marker, now)
+		for i := range piece {
+			name := piece[i].Of.Group
+			active[name] = t.active(name)
+			if !marker.Commit && !t.Table.Has(name) {
+				t.groups.Keep(name) // as in Kafka, it outlives its last offset
 			}
 		}
 		return coordinator.Result{Records: t.records(records), Barrier: true}
-	})
+	}
+	call := m.runtime.Submit(p, end)
 	return func(ctx context.Context) error {
-		if err := call.Wait(ctx); err != nil {
-			return err
-		}
-		byGroup, topics := map[string][]api.OffsetCommit{}, m.opts.Cluster.Snapshot().Topics
-		for _, c := range committed {
-			topic, _ := topics.Get(c.Of.Topic)
-			if info, exists := topic.Partition(c.Of.Partition); exists && c.Commit.For(topic.ID) {
-				byGroup[c.Of.Group] = append(byGroup[c.Of.Group], api.OffsetCommit{Topic: topic.Name, Partition: info.Number, Home: info.Home, Offset: c.Commit.Offset})
+		var ended []txnrecord.Pending
+		for {
+			if err := call.Wait(ctx); err != nil {
+				return err
 			}
-		}
-		for name, commits := range byGroup {
-			m.metrics.commits(active[name], len(commits), 0)
-			if err := m.router.CopyCommitted(ctx, name, commits, active[name]); err != nil && ctx.Err() == nil && m.groupWarnings.Allow() {
-				m.opts.Logger.Warn("the offsets of a transaction are in the topic, but not yet in the registry", "group", name, "error", err)
+			ended = append(ended, piece...)
+			if !more {
+				break
 			}
+			call = m.runtime.Submit(p, end)
+		}
+		if marker.Commit {
+			m.copyCommitted(ended, active)
 		}
 		return nil
+	}
+}
+
+// copyWait bounds the time for which a marker waits for the registry. Its sender gives up after 5 s.
+const copyWait = 4 * time.Second
+
+// copyCommitted passes a transaction's offsets on to the registry. It goes on if the marker's sender
+// leaves, because a repeated marker would not find them. active has the groups with Kafka members.
+func (m *Manager) copyCommitted(list []txnrecord.Pending, active map[string]bool) {
+	ctx, cancel := context.WithTimeout(m.ctx, copyWait)
+	defer cancel()
+	byGroup, topics := map[string][]api.OffsetCommit{}, m.opts.Cluster.Snapshot().Topics
+	for _, c := range list {
+		topic, _ := topics.Get(c.Of.Topic)
+		if info, exists := topic.Partition(c.Of.Partition); exists && !c.Overtaken && c.Commit.For(topic.ID) {
+			byGroup[c.Of.Group] = append(byGroup[c.Of.Group], api.OffsetCommit{Topic: topic.Name, Partition: info.Number, Home: info.Home, Offset: c.Commit.Offset})
+		}
+	}
+	for name, commits := range byGroup {
+		m.metrics.commits(active[name], len(commits), 0)
+		if err := m.router.CopyCommitted(ctx, name, commits, active[name]); err != nil && m.ctx.Err() == nil && m.groupWarnings.Allow() {
+			m.opts.Logger.Warn("the offsets of a transaction are in the topic, but not in the registry", "group", fmt.Sprintf("%.256s", name), "error", err)
+		}
 	}
 }
 

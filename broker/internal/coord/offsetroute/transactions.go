@@ -2,21 +2,15 @@ package offsetroute
 
 import (
 	"context"
-	"time"
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/client"
 )
 
-// copyWait bounds the time for which a marker waits for the registry. Its sender gives up after 5 s.
-const copyWait = 4 * time.Second
-
 // CopyCommitted implements groupcoord.Router. It copies what the topic has by then, so the registry
 // may lag behind the topic, but never leads.
 func (r *Router) CopyCommitted(ctx context.Context, group string, commits []api.OffsetCommit, hasKafkaMembers bool) error {
-	ctx, cancel := context.WithTimeout(ctx, copyWait)
-	defer cancel()
 	known, err := r.modes.recent(ctx, group, true)
 	if err != nil {
 		return err

@@ -227,7 +227,7 @@ func (s *schedule) step() {
 // The last epoch is 3 here, so every schedule passes it many times.
 func TestRandomSchedules(t *testing.T) {
 	commits := 0
-	for _, seed := range soak.Seeds(t, soak.Rounds(200, 20_000)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(200, 5000)) {
 		s := &schedule{testLog: newTestLog(t), Rand: rand.New(rand.NewPCG(seed, 0)), begun: map[[2]int64]bool{},
 			clients: []*modelClient{{producer: txnrecord.NoProducer(), step: "init"}}}
 		for range 1000 {

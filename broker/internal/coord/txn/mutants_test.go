@@ -35,7 +35,7 @@ var mutants = []mutant{
 	{"old marker is remembered", "offsets.go", " || o.hasEnded(m.ProducerID, m.Number)", ""},
 	{"old marker ends offsets", "offsets.go", "partition.Later(p.Number, m.Number)", "false"},
 	{"overtaken offset counts", "offsets.go", "m.Commit && !p.Overtaken", "m.Commit"},
-	{"tombstone first", "offsets.go", "return records, committed", "slices.Reverse(records); return records, committed"},
+	{"tombstone first", "offsets.go", "return records, ended", "slices.Reverse(records); return records, ended"},
 	{"stable before the log", "offsets.go", "return o.slotOf(k) != nil", "return o.slotOf(k) != nil && len(o.slotOf(k).live) > 0"},
 }
 
@@ -49,7 +49,7 @@ func TestMutantsAreCaught(t *testing.T) {
 	for _, m := range soak.Sample(t, mutants) {
 		t.Run(m.Name, func(t *testing.T) {
 			soak.Only(t, "it builds the package again")
-			if out, err := mutate.Mutant(m).Test(t, "Test(Random|Late|Last).*"); !bytes.Contains(out, []byte("violation: ")) {
+			if out, err := mutate.Mutant(m).Test(t, "Test(Random|Late|Last).*", "SOAK="); !bytes.Contains(out, []byte("violation: ")) {
 				t.Fatalf("no test fails (%v):\n%s", err, out)
 			}
 		})

@@ -166,11 +166,6 @@ func (o *Offsets) Has(group string) bool { return o.groups[group] != nil }
 // Groups iterates over the groups that have unstable offsets.
 func (o *Offsets) Groups() iter.Seq[string] { return maps.Keys(o.groups) }
 
-// OfProducer iterates over the partitions for which a producer has pending offsets.
-func (o *Offsets) OfProducer(id int64) iter.Seq[offsets.Key] {
-	return maps.Keys(cmp.Or(o.producers[id], &producerOffsets{}).byKey)
-}
-
 // Verified says that a group's partition was part of a transaction at some time after Asked.
 type Verified struct {
 	ProducerID int64
@@ -229,29 +224,48 @@ func (o *Offsets) remember(m partition.Marker, now time.Time) {
 	o.recent.numbers[m.ProducerID] = m.Number
 }
 
-// End returns the records that carry out a marker, and the offsets that they commit. A crash may
-// keep only the first of the records. Each offset's own tombstone therefore comes last, and a
-// repeated marker finishes the rest.
-func (o *Offsets) End(m partition.Marker, now time.Time) (records []offsets.Record, committed []txnrecord.Pending) {
+// pieceBytes is about the most memory of the offsets that one call ends or drops. Their records are
+// one append, which must fit a segment. If a call reports more, apply its records and call again.
+const pieceBytes = 256 << 10
+
+// End returns the records that carry out a marker, and the offsets that they end. A crash may keep
+// only the first of the records. Each offset's own tombstone therefore comes last, and a repeated
+// marker finishes the rest.
+func (o *Offsets) End(m partition.Marker, now time.Time) (records []offsets.Record, ended []txnrecord.Pending, more bool) {
 	o.remember(m, now)
 	own := o.producers[m.ProducerID]
 	if own == nil {
-		return nil, nil
+		return nil, nil, false
 	}
-	for _, p := range slices.SortedFunc(maps.Values(own.byKey), func(a, b *pending) int { return cmp.Compare(a.at, b.at) }) {
-		if m.Number != partition.NoNumber && partition.Later(p.Number, m.Number) {
-			continue
-		}
+	piece, more := takePiece(maps.Values(own.byKey), func(p *pending) bool {
+		return m.Number == partition.NoNumber || !partition.Later(p.Number, m.Number)
+	})
+	for _, p := range piece {
 		if m.Commit && !p.Overtaken {
 			value := p.Commit
 			value.Timestamp = now.UnixMilli()
 			records = append(records, offsets.Record{Key: offsets.AppendKey(nil, p.Of), Value: offsets.AppendValue(nil, value)})
 			records = o.slotOf(p.Of).overtake(records, p.at)
-			committed = append(committed, p.Pending)
 		}
-		records = append(records, offsets.Record{Key: p.Key()})
+		records, ended = append(records, offsets.Record{Key: p.Key()}), append(ended, p.Pending)
 	}
-	return records, committed
+	return records, ended, more
+}
+
+// takePiece returns up to pieceBytes of the offsets that match, in the order of the log.
+func takePiece(all iter.Seq[*pending], match func(*pending) bool) (piece []*pending, more bool) {
+	var bytes int64
+	for p := range all {
+		more = bytes >= pieceBytes
+		if more {
+			break
+		}
+		if match(p) {
+			piece, bytes = append(piece, p), bytes+sizeOfPending(&p.Pending)
+		}
+	}
+	slices.SortFunc(piece, func(a, b *pending) int { return cmp.Compare(a.at, b.at) })
+	return piece, more
 }
 
 // Overtake appends the records that keep a partition's pending offsets from replacing a plain commit.
@@ -266,20 +280,8 @@ func (s *slot) overtake(records []offsets.Record, at int64) []offsets.Record {
 		for _, p := range s.live {
 			if p.at < at && !p.Overtaken {
 				record := p.Pending
-				record.Overtaken = true
+				record.Overtaken, record.Commit.Metadata = true, ""
 				records = append(records, offsets.Record{Key: record.Key(), Value: record.Value()})
-			}
-		}
-	}
-	return records
-}
-
-// drop appends tombstones for the offsets that match. s may be nil.
-func (s *slot) drop(records []offsets.Record, match func(*pending) bool) []offsets.Record {
-	if s != nil {
-		for _, p := range s.live {
-			if match(p) {
-				records = append(records, offsets.Record{Key: p.Key()})
 			}
 		}
 	}
@@ -288,23 +290,37 @@ func (s *slot) drop(records []offsets.Record, match func(*pending) bool) []offse
 
 // Drop appends tombstones for the pending offsets of one partition.
 func (o *Offsets) Drop(records []offsets.Record, k offsets.Key) []offsets.Record {
-	return o.slotOf(k).drop(records, func(*pending) bool { return true })
-}
-
-// DropGroup returns tombstones for the pending offsets of a group.
-func (o *Offsets) DropGroup(group string) (records []offsets.Record) {
-	for k := range o.groups[group] {
-		records = o.Drop(records, k)
+	if s := o.slotOf(k); s != nil {
+		return appendTombstones(records, s.live)
 	}
 	return records
 }
 
+// DropGroup returns tombstones for the pending offsets of a group.
+func (o *Offsets) DropGroup(group string) (records []offsets.Record, more bool) {
+	piece, more := takePiece(o.all, func(p *pending) bool { return p.Of.Group == group })
+	return appendTombstones(nil, piece), more
+}
+
 // DropTopic returns tombstones for the pending offsets of a deleted topic.
-func (o *Offsets) DropTopic(topic string, id uuid.UUID) (records []offsets.Record) {
-	for _, slots := range o.groups {
-		for _, s := range slots {
-			records = s.drop(records, func(p *pending) bool { return p.Of.Topic == topic && p.Commit.For(id) })
+func (o *Offsets) DropTopic(topic string, id uuid.UUID) (records []offsets.Record, more bool) {
+	piece, more := takePiece(o.all, func(p *pending) bool { return p.Of.Topic == topic && p.Commit.For(id) })
+	return appendTombstones(nil, piece), more
+}
+
+func (o *Offsets) all(yield func(*pending) bool) {
+	for _, own := range o.producers {
+		for _, p := range own.byKey {
+			if !yield(p) {
+				return
+			}
 		}
+	}
+}
+
+func appendTombstones(records []offsets.Record, list []*pending) []offsets.Record {
+	for _, p := range list {
+		records = append(records, offsets.Record{Key: p.Key()})
 	}
 	return records
 }

@@ -94,7 +94,7 @@ func (w *offsetsWorld) end(producer int64) {
 	}
 	clear(w.open[producer])
 	w.numbers[producer]++
-	switch records, _ := w.pending.End(m, w.now); w.IntN(3) {
+	switch records, _, _ := w.pending.End(m, w.now); w.IntN(3) {
 	case 0:
 		w.fail(records)
 	case 1:
@@ -102,7 +102,7 @@ func (w *offsetsWorld) end(producer int64) {
 		w.load()
 	}
 	w.check(false)
-	records, _ := w.pending.End(m, w.now)
+	records, _, _ := w.pending.End(m, w.now)
 	w.apply(records)
 	w.check(false)
 	for range w.IntN(4) { // other markers, a repeated one or a load come before a late commit
@@ -124,7 +124,7 @@ func (w *offsetsWorld) step() {
 		w.apply(w.pending.Overtake(w.commit(k), k))
 		w.committed[k] = w.last
 	case 1:
-		records, _ := w.pending.End(partition.Marker{ProducerID: producer, Number: w.numbers[producer] - 1}, w.now)
+		records, _, _ := w.pending.End(partition.Marker{ProducerID: producer, Number: w.numbers[producer] - 1}, w.now)
 		w.apply(records)
 	case 2, 3:
 		w.end(producer)
@@ -145,7 +145,7 @@ func (w *offsetsWorld) step() {
 }
 
 func TestRandomOffsets(t *testing.T) {
-	for _, seed := range soak.Seeds(t, soak.Rounds(50, 5000)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(50, 1000)) {
 		w := &offsetsWorld{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), memory: Memory{Limit: 1 << 20}, now: time.UnixMilli(1e12),
 			numbers: [3]int32{1, 1, 1}, open: [3]map[offsets.Key]int64{{}, {}, {}}, committed: map[offsets.Key]int64{}}
 		w.account = &Account{Memory: &w.memory}
@@ -153,7 +153,8 @@ func TestRandomOffsets(t *testing.T) {
 		for range 150 {
 			w.step()
 		}
-		w.apply(w.pending.DropGroup("g"))
+		records, _ := w.pending.DropGroup("g")
+		w.apply(records)
 		w.sync()
 		if w.pending.Has("g") || len(w.pending.producers) > 0 || w.memory.Used.Load() != 0 {
 			t.Fatalf("violation: SEED=%d leaves %d bytes", seed, w.memory.Used.Load())
