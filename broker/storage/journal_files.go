@@ -58,6 +58,11 @@ func (j *Journal) readFile(number int64, newest bool) error {
 	if err != nil {
 		return fmt.Errorf("open %s: %w", name, err)
 	}
+	if newest && size <= journalHeaderSize {
+		// It has nothing. After a failed sync, even a header that can be read may not be on the disk.
+		j.files = j.files[:len(j.files)-1]
+		return errors.Join(j.opts.FS.Remove(name), f.Close())
+	}
 	header := make([]byte, journalHeaderSize)
 	if size >= journalHeaderSize {
 		if err := readFull(f, header, 0); err != nil {
@@ -65,11 +70,6 @@ func (j *Journal) readFile(number int64, newest bool) error {
 		}
 	}
 	if file.nonce, err = decodeJournalHeader(header, number); err != nil {
-		if newest && size <= journalHeaderSize {
-			// It was being made, and has nothing.
-			j.files = j.files[:len(j.files)-1]
-			return errors.Join(j.opts.FS.Remove(name), f.Close())
-		}
 		return &JournalDamagedError{File: name, Reason: err.Error()}
 	}
 	end, err := walkFrames(f, file.nonce, size, func(h entryHeader, _ []byte, _ int64) error {
@@ -85,17 +85,21 @@ func (j *Journal) readFile(number int64, newest bool) error {
 		return &JournalDamagedError{File: name, Position: end.position, Reason: end.bad}
 	}
 	file.end = end.position
-	if end.torn == 0 {
+	if !newest {
 		return nil
 	}
-	if err := f.Truncate(end.position); err != nil {
-		return fmt.Errorf("cut %s at %d: %w", name, end.position, err)
+	if end.torn > 0 {
+		if err := f.Truncate(end.position); err != nil {
+			return fmt.Errorf("cut %s at %d: %w", name, end.position, err)
+		}
 	}
-	// Or the next start might find it again, in a file that is not the newest.
+	// Or a crash could undo the cut, or tear the last frame, when the file is no longer the newest.
 	if err := f.Sync(); err != nil {
 		return fmt.Errorf("sync %s: %w", name, err)
 	}
-	tell(j.opts.Listener.Torn, JournalTorn{File: name, Position: end.position, BytesCut: end.torn, Reason: end.bad})
+	if end.torn > 0 {
+		tell(j.opts.Listener.Torn, JournalTorn{File: name, Position: end.position, BytesCut: end.torn, Reason: end.bad})
+	}
 	return nil
 }
 

@@ -393,3 +393,37 @@ func TestFilesOfAJournalRotate(t *testing.T) {
 	closeLog(t, l)
 	closeJournal(t, j)
 }
+
+// A file that was never synced must not become an older one, in which a tear counts as damage.
+func TestAJournalFileLeftUnsyncedSurvivesACrash(t *testing.T) {
+	for name, syncs := range map[string]int64{"header": 0, "frame": 1} {
+		t.Run(name, func(t *testing.T) {
+			mem := storage.NewMemFS()
+			var seen atomic.Int64
+			killed := &storage.FaultFS{FS: mem, Before: func(op storage.Op, name string) error {
+				if op == storage.OpSync && strings.HasSuffix(name, ".journal") {
+					seen.Add(1)
+				}
+				if seen.Load() > syncs {
+					return syscall.EIO
+				}
+				return nil
+			}}
+			j := openJournal(t, killed, storage.JournalOptions{})
+			l, _ := openShared(t, killed, j, 0, storage.Listener{})
+			if err := l.AwaitDurable(t.Context(), appendTo(t, l, plain(1, 0, 2000)).Next); err == nil {
+				t.Fatal("the sync has not failed")
+			}
+			_, _ = l.Close(), j.Close() // both have failed
+
+			j = openJournal(t, mem, storage.JournalOptions{})
+			defer closeJournal(t, j)
+			l, _ = openShared(t, mem, j, 1, storage.Listener{})
+			defer closeLog(t, l)
+			appendDurably(t, l, plain(1, 0, 10))
+			for seed := range uint64(20) {
+				closeJournal(t, openJournal(t, mem.CrashClone(seed), storage.JournalOptions{}))
+			}
+		})
+	}
+}
