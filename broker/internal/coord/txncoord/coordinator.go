@@ -189,6 +189,9 @@ func (c *Coordinator) Verify(ctx context.Context, req txn.AddRequest) txn.Reply 
 		if to.ID != c.opts.BrokerID {
 			reply = c.peers.add(ctx, to, req)
 		}
+		if errors.Is(reply.Err, errNoAnswer) && ctx.Err() == nil { // the producer is only told to retry
+			c.warn("cannot verify a write with its transaction's coordinator", req.ID, "broker", to.ID, "error", reply.Err)
+		}
 	}
 	if reply.Err == nil {
 		reply.Err = c.markDirectory()

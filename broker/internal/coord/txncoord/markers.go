@@ -3,7 +3,6 @@ package txncoord
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -25,6 +24,9 @@ const (
 	markerWait = time.Second
 	// attemptTimeout bounds one request to another daemon or to the registry.
 	attemptTimeout = 5 * time.Second
+	// syncWait bounds the wait for a log, so that the sender learns the results of the other partitions
+	// within its attempt. The repeated marker waits again.
+	syncWait = attemptTimeout - time.Second
 	// slowMarkers is the delay from which markers are reported in the log.
 	slowMarkers = 10 * time.Second
 
@@ -63,28 +65,72 @@ func (c *Coordinator) awaitMarkers(ctx context.Context, id string) {
 	}
 }
 
+// A delivery takes a transaction's marker to its partitions. Each leader is served at its own pace,
+// so that one that does not answer delays no other.
+type delivery struct {
+	c      *Coordinator
+	shard  int32
+	id     string
+	marker partition.Marker
+	began  time.Time
+	warned sync.Once
+	others sync.WaitGroup
+
+	mu   sync.Mutex
+	rest txn.Transaction // with the partitions that still need the marker
+}
+
 func (c *Coordinator) deliver(ctx context.Context, p int32, t txn.Transaction) {
 	if t.Cause == txnrecord.ByTimeout {
 		c.warn("transaction aborted after its timeout", t.ID, "producer", t.Producer.ID, "timeout", time.Duration(t.TimeoutMs)*time.Millisecond)
 	}
-	backoff, began, warned := pause.Backoff{Min: minRetry, Max: maxRetry}, time.Now(), false
+	d := &delivery{c: c, shard: p, id: t.ID, marker: txn.MarkerOf(&t), began: time.Now(), rest: t}
+	d.sendUntilDone(ctx, t.Partitions)
+	d.others.Wait()
+	if len(d.rest.Partitions) == 0 {
+		c.ended.WithLabelValues(outcome(&t)).Inc()
+	}
+}
+
+// sendUntilDone serves the partitions of one leader in a sorted list, and hands the others to another
+// goroutine. It looks for the leaders before each attempt, because they may change.
+func (d *delivery) sendUntilDone(ctx context.Context, list []txn.Partition) {
+	backoff := pause.Backoff{Min: minRetry, Max: maxRetry}
 	for {
-		left, err := c.sendMarker(ctx, txn.MarkerOf(&t), t.Partitions)
-		t.Partitions = left
-		rest := t
-		c.opts.Shards.PostTransaction(p, func(m *txn.Machine, now time.Time) coordinator.Result { return m.Delivered(rest, now) })
-		if len(left) == 0 {
-			c.ended.WithLabelValues(outcome(&t)).Inc()
-			return
+		snap := d.c.opts.Cluster.Snapshot()
+		leader, led, others := splitByLeader(snap.Topics, list)
+		if len(others) > 0 {
+			d.others.Go(func() { d.sendUntilDone(ctx, others) })
 		}
-		if !backoff.Wait(ctx) {
+		list = d.report(led, d.c.sendMarker(ctx, snap.Brokers, leader, d.marker, led))
+		if len(list) == 0 || !backoff.Wait(ctx) {
 			return
-		}
-		if !warned && time.Since(began) > slowMarkers {
-			warned = true
-			c.warn("a transaction waits for its markers; retrying", t.ID, "partitions", len(left), "error", err)
 		}
 	}
+}
+
+// report tells the machine the result of an attempt, and returns the partitions that have failed.
+func (d *delivery) report(sent []txn.Partition, errs []error) (failed []txn.Partition) {
+	for i, p := range sent {
+		if errs[i] == nil {
+			continue
+		}
+		failed = append(failed, p)
+		if time.Since(d.began) > slowMarkers {
+			d.warned.Do(func() {
+				d.c.warn("a transaction waits for its markers; retrying", d.id, "topic", p.Topic, "partition", p.Number, "error", errs[i])
+			})
+		}
+	}
+	d.mu.Lock() // also keeps the reports in order
+	defer d.mu.Unlock()
+	d.rest.Partitions = slices.DeleteFunc(slices.Clone(d.rest.Partitions), func(p txn.Partition) bool {
+		i, found := slices.BinarySearchFunc(sent, p, txn.Partition.Compare)
+		return found && errs[i] == nil
+	})
+	rest := d.rest
+	d.c.opts.Shards.PostTransaction(d.shard, func(m *txn.Machine, now time.Time) coordinator.Result { return m.Delivered(rest, now) })
+	return failed
 }
 
 func outcome(t *txn.Transaction) string {
@@ -102,44 +148,29 @@ func outcome(t *txn.Transaction) string {
 // unlisted stands for the leader of a partition that this daemon does not know.
 const unlisted = -2
 
-// sendMarker tries each partition once, all leaders at the same time. It returns the partitions that
-// still need the marker, sorted, and the reason for one of them.
-func (c *Coordinator) sendMarker(ctx context.Context, m partition.Marker, list []txn.Partition) (left []txn.Partition, reason error) {
-	snap, byLeader := c.opts.Cluster.Snapshot(), map[int32][]txn.Partition{}
-	for _, p := range list {
-		topic, _ := snap.Topics.Get(p.Topic)
+// splitByLeader separates the partitions that have the first one's leader from the others.
+func splitByLeader(topics api.TopicSet, list []txn.Partition) (leader int32, led, others []txn.Partition) {
+	for i, p := range list {
+		topic, _ := topics.Get(p.Topic)
 		info, exists := topic.Partition(p.Number)
 		if !exists {
 			info.Leader = unlisted
 		}
-		byLeader[info.Leader] = append(byLeader[info.Leader], p)
-	}
-	var mu sync.Mutex
-	var others sync.WaitGroup
-	collect := func(sent []txn.Partition, errs []error) {
-		mu.Lock()
-		defer mu.Unlock()
-		for i, p := range sent {
-			if errs[i] != nil {
-				left, reason = append(left, p), fmt.Errorf("marker for %s/%d: %w", p.Topic, p.Number, errs[i])
-			}
+		if i == 0 || info.Leader == leader {
+			leader, led = info.Leader, append(led, p)
+		} else {
+			others = append(others, p)
 		}
 	}
-	for leader, sent := range byLeader {
-		if leader != c.opts.BrokerID {
-			others.Go(func() { collect(sent, c.sendElsewhere(ctx, snap.Brokers, leader, m, sent)) })
-		}
-	}
-	own := byLeader[c.opts.BrokerID]
-	collect(own, c.WriteMarker(m, own)(ctx))
-	others.Wait()
-	slices.SortFunc(left, txn.Partition.Compare)
-	return left, reason
+	return leader, led, others
 }
 
-// sendElsewhere returns nil for each partition that needs the marker no longer.
-func (c *Coordinator) sendElsewhere(ctx context.Context, live []api.Broker, leader int32, m partition.Marker, list []txn.Partition) []error {
-	if leader == unlisted {
+// sendMarker tries once, and returns nil for each partition that needs the marker no longer.
+func (c *Coordinator) sendMarker(ctx context.Context, live []api.Broker, leader int32, m partition.Marker, list []txn.Partition) []error {
+	switch leader {
+	case c.opts.BrokerID:
+		return c.WriteMarker(m, list)(ctx)
+	case unlisted:
 		return c.confirmDeleted(ctx, list)
 	}
 	for _, b := range live {
@@ -201,5 +232,10 @@ func (c *Coordinator) appendMarker(m partition.Marker, to txn.Partition) (wait f
 		return nil, err
 	}
 	next, err := log.AppendMarker(m)
-	return func(ctx context.Context) error { return log.AwaitSynced(ctx, next) }, err
+	deadline := time.Now().Add(syncWait)
+	return func(ctx context.Context) error {
+		ctx, cancel := context.WithDeadline(ctx, deadline)
+		defer cancel()
+		return log.AwaitSynced(ctx, next)
+	}, err
 }

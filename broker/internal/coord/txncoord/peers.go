@@ -28,7 +28,10 @@ type peers struct {
 	closed  bool
 }
 
-var errIncomplete = fmt.Errorf("%w: the other daemon's response is incomplete", kerr.CoordinatorNotAvailable)
+var (
+	errNoAnswer   = fmt.Errorf("%w: ask the other daemon", kerr.CoordinatorNotAvailable)
+	errIncomplete = fmt.Errorf("%w: its response is incomplete", errNoAnswer)
+)
 
 func (p *peers) open(seed string) (_ *client.Cluster, err error) {
 	p.mu.Lock()
@@ -73,8 +76,11 @@ func (p *peers) add(ctx context.Context, to api.Broker, add txn.AddRequest) txn.
 		Topics: txnrecord.ByTopic(add.Partitions, func(name string, numbers []int32) topic { return topic{Topic: name, Partitions: numbers} })}
 	one.UnknownTags.Set(private.TagNumber, nil)
 	res, err := p.request(ctx, to, &kmsg.AddPartitionsToTxnRequest{Transactions: []kmsg.AddPartitionsToTxnRequestTransaction{one}})
+	if err == nil {
+		err = kerr.ErrorForCode(res.(*kmsg.AddPartitionsToTxnResponse).ErrorCode)
+	}
 	if err != nil {
-		return txn.Reply{Err: fmt.Errorf("%w: ask the transaction's coordinator: %w", kerr.CoordinatorNotAvailable, err)}
+		return txn.Reply{Err: fmt.Errorf("%w: %w", errNoAnswer, err)}
 	}
 	answers := res.(*kmsg.AddPartitionsToTxnResponse).Transactions
 	if len(answers) != 1 {
