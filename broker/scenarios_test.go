@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"cmp"
+	"context"
 	"flag"
 	"log/slog"
 	"net"
@@ -10,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/muster-io/muster/broker/storage"
@@ -48,7 +51,17 @@ func TestScenarios(t *testing.T) {
 					recordScenario(t, path, string(text))
 					return
 				}
+				cfg := cfg
+				if filepath.Base(path) == "topic-recreated.txt" {
+					cfg.FS = storage.OS{} // the daemon removes the logs of deleted topics only from a real disk
+				}
 				bubble.Test(t, func(t *testing.T) { checkScenario(t, virtualBroker(t, cfg), path, string(text)) })
+				if dir != "transactions" {
+					return
+				}
+				t.Run("three daemons", func(t *testing.T) {
+					bubble.Test(t, func(t *testing.T) { checkScenario(t, virtualCluster(t, cfg), path, string(text)) })
+				})
 			})
 		}
 	}
@@ -65,13 +78,15 @@ func scenarioConfigs() map[string]Config {
 		GroupConsumerMinHeartbeatInterval: 100 * time.Millisecond,
 	}
 	configs := map[string]Config{
-		"classic":          {GroupMaxSize: 4},
-		"expiry":           expiry,
-		"restart":          {GroupMaxSize: 4},
-		"consumer":         consumer,
-		"consumer-restart": consumer,
-		"small-classic":    {GroupMaxSize: 1, GroupConsumerAssignmentInterval: -1},
-		"small-consumer":   {GroupConsumerMaxSize: 1, GroupConsumerAssignmentInterval: -1},
+		"classic":              {GroupMaxSize: 4},
+		"expiry":               expiry,
+		"restart":              {GroupMaxSize: 4},
+		"consumer":             consumer,
+		"consumer-restart":     consumer,
+		"transactions":         {},
+		"transactions-restart": {},
+		"small-classic":        {GroupMaxSize: 1, GroupConsumerAssignmentInterval: -1},
+		"small-consumer":       {GroupConsumerMaxSize: 1, GroupConsumerAssignmentInterval: -1},
 	}
 	expiry.GroupConsumerAssignmentInterval = -1
 	configs["consumer-expiry"] = expiry
@@ -104,7 +119,7 @@ func checkScenario(t *testing.T, broker scenario.Broker, path, text string) {
 }
 
 func recordScenario(t *testing.T, path, text string) {
-	if !strings.Contains(text, "\nrestart\n") {
+	if !strings.Contains(text, "\nrestart\n") && !strings.Contains(text, "\nalone\n") {
 		t.Parallel()
 	}
 	transcript, err := scenario.Play(scenario.Broker{
@@ -121,7 +136,7 @@ func recordScenario(t *testing.T, path, text string) {
 
 // virtualBroker starts a daemon whose registry, logs and connections are in memory.
 func virtualBroker(t *testing.T, cfg Config) scenario.Broker {
-	cfg.DataDir, cfg.FS, cfg.OffsetsTopicPartitions = t.TempDir(), storage.NewMemFS(), 2
+	cfg.DataDir, cfg.FS, cfg.OffsetsTopicPartitions = t.TempDir(), cmp.Or[storage.FS](cfg.FS, storage.NewMemFS()), 2
 	if testing.Verbose() {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	}
@@ -149,4 +164,33 @@ func virtualBroker(t *testing.T, cfg Config) scenario.Broker {
 			return err
 		},
 	}
+}
+
+// virtualCluster starts three such daemons, which keep the offsets topic in the registry.
+func virtualCluster(t *testing.T, cfg Config) scenario.Broker {
+	store, listeners := memory.New(), map[string]*pipeListener{}
+	dial := func(addr string) (net.Conn, error) { return listeners[addr].Dial() }
+	for i := range 3 {
+		ln := newPipeListener()
+		ln.port += i
+		ln.dialPeer = func(_ context.Context, addr string) (net.Conn, error) { return dial(addr) }
+		listeners[ln.Addr().String()] = ln
+	}
+	cluster := scenario.Broker{DialPeer: dial}
+	for _, ln := range listeners {
+		cfg := cfg
+		cfg.ID, cfg.DataDir, cfg.FS, cfg.OffsetsTopicPartitions = int32(ln.port), t.TempDir(), cmp.Or[storage.FS](cfg.FS, storage.NewMemFS()), 3
+		d, err := startVirtual(cfg, store, ln)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			if err := d.Close(); err != nil {
+				t.Error(err)
+			}
+		})
+		cluster.Dial = ln.Dial
+	}
+	synctest.Wait() // the daemons learn of each other
+	return cluster
 }

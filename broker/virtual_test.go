@@ -12,13 +12,13 @@ import (
 
 // startVirtual is Start without sockets, so that the daemon can run in virtual time. It
 // uses store as its registry, and serves the connections of ln.
-func startVirtual(cfg Config, store registry.Store, ln net.Listener) (*Daemon, error) {
+func startVirtual(cfg Config, store registry.Store, ln *pipeListener) (*Daemon, error) {
 	cfg.Listen, cfg.Advertise = ln.Addr().String(), ln.Addr().String()
 	_, advertise, err := cfg.check()
 	if err != nil {
 		return nil, err
 	}
-	d := &Daemon{cfg: cfg, log: cfg.Logger, failed: make(chan error, 1), listener: ln, advertise: advertise}
+	d := &Daemon{cfg: cfg, log: cfg.Logger, failed: make(chan error, 1), listener: ln, advertise: advertise, dial: ln.dialPeer}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	if d.dir, err = datadir.Open(d.ctx, cfg.DataDir, cfg.ID); err != nil {
 		return nil, err
@@ -48,10 +48,13 @@ type pipeListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
 	once   sync.Once
+
+	port     int
+	dialPeer func(context.Context, string) (net.Conn, error) // how its daemon reaches the others
 }
 
 func newPipeListener() *pipeListener {
-	return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{}), port: 1}
 }
 
 func (l *pipeListener) Dial() (net.Conn, error) {
@@ -78,7 +81,7 @@ func (l *pipeListener) Close() error {
 	return nil
 }
 
-func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1} }
+func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: l.port} }
 
 type pipeConn struct {
 	net.Conn
