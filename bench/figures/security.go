@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -138,15 +137,9 @@ func awaitRight(ctx context.Context, links []*link, topic string, want bool) err
 // aclTurn is short, so that the machine's speed changes little from one turn to the next.
 const aclTurn = 100 * time.Millisecond
 
-// An aclLoad is measured with --acls off and with enforce.
-type aclLoad struct {
-	name, unit string
-	rounds     int                           // in each run
-	turn       func(*store) (float64, error) // returns a rate
-	ratios     []float64                     // of the rounds of all runs
-}
+var aclContest = contest{"security", "enforce : off", targetACLRate}
 
-func (b *bench) aclLoads(ctx context.Context) []*aclLoad {
+func (b *bench) aclLoads(ctx context.Context) []*pairedLoad {
 	requests := func(produce bool) func(*store) (float64, error) {
 		return func(s *store) (float64, error) {
 			l := load{address: s.address, version: 2, topic: guardedTopic, connections: 16, groups: 16, partitions: 1, of: 16, prefix: guardedGroups, produce: produce}
@@ -157,7 +150,7 @@ func (b *bench) aclLoads(ctx context.Context) []*aclLoad {
 			return r.rate(), err
 		}
 	}
-	return []*aclLoad{
+	return []*pairedLoad{
 		{name: "commits", unit: "1/s", rounds: 12, turn: requests(false)},
 		{name: "produce, single records", unit: "1/s", rounds: 12, turn: requests(true)},
 		{name: "produce, batches", unit: "MB/s", rounds: 6, turn: func(s *store) (float64, error) {
@@ -179,14 +172,12 @@ func (b *bench) measureACLs(ctx context.Context) error {
 		}
 	}
 	for _, l := range loads {
-		mean, margin := geometricMean(l.ratios)
-		b.figure("security", l.name+", enforce : off, all rounds", "times").atLeast(targetACLRate).add(mean)
-		b.figure("security", l.name+", two standard errors of that", "times").add(margin)
+		b.conclude(aclContest, l)
 	}
 	return nil
 }
 
-func (b *bench) compareModes(ctx context.Context, run int, loads []*aclLoad) error {
+func (b *bench) compareModes(ctx context.Context, run int, loads []*pairedLoad) error {
 	var stores []*store
 	for _, mode := range []string{"off", "enforce"} {
 		p, err := freePorts()
@@ -212,50 +203,11 @@ func (b *bench) compareModes(ctx context.Context, run int, loads []*aclLoad) err
 		stores = append(stores, s)
 	}
 	for _, l := range loads {
-		if err := b.alternate(l, stores); err != nil {
+		if err := b.alternate(aclContest, l, stores); err != nil {
 			return fmt.Errorf("%s: %w", l.name, err)
 		}
 	}
 	return errors.Join(stores[0].discard(ctx, guardedTopic), stores[1].discard(ctx, guardedTopic))
-}
-
-// alternate runs rounds in the orders ABBA and BAAB, in which a steady drift cancels out.
-func (b *bench) alternate(l *aclLoad, stores []*store) error {
-	for _, s := range stores {
-		if _, err := l.turn(s); err != nil {
-			return fmt.Errorf("warm up %s: %w", s.name, err)
-		}
-	}
-	for round := range l.rounds {
-		var sums [2]float64
-		for _, side := range []int{0, 1, 1, 0} {
-			side ^= round % 2
-			rate, err := l.turn(stores[side])
-			if err != nil {
-				return fmt.Errorf("%s: %w", stores[side].name, err)
-			}
-			sums[side] += rate
-			b.figure("security", l.name+", "+stores[side].name, l.unit).add(rate)
-		}
-		l.ratios = append(l.ratios, sums[1]/sums[0])
-	}
-	mean, _ := geometricMean(l.ratios[len(l.ratios)-l.rounds:])
-	b.figure("security", l.name+", enforce : off, by run", "times").add(mean)
-	return nil
-}
-
-// geometricMean returns that mean of at least two ratios, and twice its standard error.
-func geometricMean(ratios []float64) (mean, margin float64) {
-	n := float64(len(ratios))
-	var center, squares float64
-	for _, r := range ratios {
-		center += math.Log(r) / n
-	}
-	for _, r := range ratios {
-		off := math.Log(r) - center
-		squares += off * off
-	}
-	return math.Exp(center), 2 * math.Exp(center) * math.Sqrt(squares/(n-1)/n)
 }
 
 // measureRevocation takes a right away, through each daemon in turn, until all three refuse an

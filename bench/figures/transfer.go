@@ -11,7 +11,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"time"
 )
 
 // Of Kafka's throughput at least, and of its CPU time for the same bytes at most.
@@ -99,7 +98,7 @@ func (b *bench) wanted(name string) bool {
 
 // move runs the client once, for -seconds.
 func (b *bench) move(ctx context.Context, s *store, topic string, t transfer, verb string, more ...string) (r transferred, err error) {
-	long := time.Duration(b.seconds * float64(time.Second))
+	long := b.runLength()
 	args := []string{filepath.Join(b.dir, "transfer"), "-broker", s.address, "-pid", strconv.Itoa(s.server.pid()), "-topic", topic,
 		"-partitions", strconv.Itoa(t.partitions), "-size", strconv.Itoa(t.size), "-acks", cmp.Or(t.acks, "all"), "-long", long.String(), fmt.Sprintf("-prepared=%t", t.prepared)}
 	if s.tls != nil {

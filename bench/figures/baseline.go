@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+)
+
+// targetOfBaseline is the share of an earlier build's throughput that a change must keep.
+const targetOfBaseline = 0.98
+
+// measureBaseline compares produce and fetch with those of the build that -baseline names.
+func (b *bench) measureBaseline(ctx context.Context) (err error) {
+	if b.baseline == "" {
+		b.progress("baseline needs -baseline FILE")
+		return nil
+	}
+	earlier := *b
+	if earlier.binary, err = filepath.Abs(b.baseline); err != nil {
+		return err
+	}
+	if _, err := b.goBuild(ctx, "bench", "./transfer"); err != nil {
+		return err
+	}
+	stores := make([]*store, 2)
+	for i, build := range []*bench{&earlier, b} {
+		if stores[i], err = build.startStore(ctx, []string{"baseline", "this build"}[i], fmt.Sprint("baseline-", i)); err != nil {
+			return err
+		}
+		defer stores[i].server.kill()
+		if err := stores[i].create(ctx, txnTopic, txnPartitions, flushNever); err != nil {
+			return err
+		}
+	}
+	err = b.compareBuilds(stores, "small requests", "1/s", func(s *store) (float64, error) {
+		r, err := txnLoad{standIn, txnPartitions, false}.measure(ctx, s, b.runLength())
+		return r.rate, err
+	})
+	if err != nil {
+		return err
+	}
+	prepared := transfer{100, 10, "1", true}
+	for _, row := range []struct {
+		transfer
+		flush string
+	}{{transfer{1000, 1, "all", false}, flushDefault}, {prepared, flushNever}} {
+		err := b.compareBuilds(stores, fmt.Sprintf("produce %s, acks=%s", row.transfer, row.acks), recordsMeasure, func(s *store) (float64, error) {
+			r, err := b.produceOnce(ctx, s, row.transfer, row.flush)
+			return r.thousands(), err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return b.filled(ctx, stores, prepared, func() error {
+		return b.compareBuilds(stores, "fetch "+prepared.String(), recordsMeasure, func(s *store) (float64, error) {
+			r, err := b.move(ctx, s, "fetch", prepared, "fetch")
+			return r.thousands(), err
+		})
+	})
+}
+
+func (b *bench) compareBuilds(stores []*store, name, unit string, turn func(*store) (float64, error)) error {
+	c, l := contest{"baseline", "this build : baseline", targetOfBaseline}, &pairedLoad{name: name, unit: unit, rounds: max(b.runs, 2), turn: turn}
+	if err := b.alternate(c, l, stores); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	b.conclude(c, l)
+	return nil
+}
