@@ -145,9 +145,13 @@ func TestDemoScenes(t *testing.T) {
 		"static":        {`Rebalances: 0\.`, `0 of 6 partitions moved. 3 paused`},
 		"commit-after":  {`"continue at 5"`, `node-a handled 0 1 2 3 4 5 6 7 node-b handled 5 6 `, `twice: 5, 6, 7. Skipped: none`},
 		"commit-before": {`"continue at 10"`, `node-a handled 0 1 2 3 4 5 6 7 node-b handled 10 11 `, `twice: none. Skipped: 8, 9\.`},
-		"replace":       {`new-a reads beside old-b`, `0 old-a -> new-a`, once, `Only Kafka clients are left`, `old-b -> new-b`, once},
+		"lost-response": {`got: ticket 1, ticket 2, ticket 2, ticket 3\.`, `idempotent producer has sent 4 requests. The reader got: ticket 4, ticket 5, ticket 6\.`},
+		"transaction": {`producer "bank"`, `read_committed: nothing read_uncommitted: Ann pays 10\n`,
+			`read_committed: Ann pays 10, Bob gets 10 read_uncommitted: Ann pays 10, Ann pays 10, Bob gets 10\n`},
+		"zombie":  {`node-a says: PRODUCER_FENCED`, `got: invoice 1 by node-b\.`},
+		"replace": {`new-a reads beside old-b`, `0 old-a -> new-a`, once, `Only Kafka clients are left`, `old-b -> new-b`, once},
 	}
-	names := soak.Choose([]string{"replace", "commit-before", "commit-after", "cooperative", "kill", "leave", "join", "join"}, nil)
+	names := soak.Choose([]string{"zombie", "lost-response", "replace", "commit-before", "commit-after", "cooperative", "kill", "leave", "join", "join"}, nil)
 	scenes, err := demo.Choose(names)
 	if err != nil {
 		t.Fatal(err)

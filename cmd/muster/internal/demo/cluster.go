@@ -54,8 +54,7 @@ func (c *cluster) start(ctx context.Context, program string, fail context.Cancel
 	if c.store, err = etcdclient.Open(ctx, etcdclient.Options{Endpoints: []string{c.etcd}, DialTimeout: waitLimit}); err != nil {
 		return err
 	}
-	c.producer, err = kgo.NewClient(kgo.SeedBrokers(c.broker), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.MetadataMinAge(100*time.Millisecond), kgo.UnknownTopicRetries(-1))
+	c.producer, err = newProducer(c.broker)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,8 @@
 //	scenes.go    what each scene does and says
 //	replace.go   the scene of a migration
 //	daemon.go    the scene of a daemon's death
+//	once.go      the scenes of idempotence and transactions
+//	writer.go    their producers
 //	group.go     what a scene can do to a group, and wait for
 //	ledger.go    what the members have reported
 //	cluster.go   the daemon and the producer

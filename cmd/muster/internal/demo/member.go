@@ -17,7 +17,7 @@ import (
 	"github.com/muster-io/muster/registry/etcdclient"
 )
 
-// keeperName is the name of the one child that is not a member; see keep.
+// keeperName is the name of the child that ends the others; see keep.
 const keeperName = "the keeper"
 
 // role tells a child what to be.
@@ -32,6 +32,10 @@ type role struct {
 	CommitBefore, CommitAfter bool `json:",omitzero"`
 	// HangAt, unless zero, is the offset at which it stops working and waits to be killed.
 	HangAt int64 `json:",omitzero"`
+
+	// These make it a producer instead; see runWriter.
+	TransactionalID string   `json:",omitzero"`
+	Values          []string `json:",omitzero"`
 }
 
 const (
@@ -63,6 +67,9 @@ func Child(ctx context.Context, arg string, stdin io.Reader, stdout io.Writer) e
 	}
 	if err != nil || m.Etcd == "" || m.Broker == "" {
 		return errors.New("only muster demo runs this command")
+	}
+	if m.TransactionalID != "" {
+		return runWriter(ctx, m.role, stdin, stdout)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
