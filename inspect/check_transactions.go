@@ -23,8 +23,6 @@ import (
 // some that are just ending.
 const youngTransaction = 2 * time.Second
 
-const formatTransactions = 3
-
 // transactionProbes is what the daemons say of transactions.
 type transactionProbes struct {
 	at         time.Time
@@ -91,7 +89,7 @@ func askOpen(ctx context.Context, brokers *groupapi.Client, alive map[int32]regi
 }
 
 func tooOld(brokers map[int32]registry.BrokerRecord) []int32 {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(brokers)), func(id int32) bool { return brokers[id].Format >= formatTransactions })
+	return slices.DeleteFunc(slices.Collect(maps.Keys(brokers)), func(id int32) bool { return brokers[id].Format >= registry.FormatTransactions })
 }
 
 func anyTransactionalID(ctx context.Context, d groupapi.Dialer, alive map[int32]registry.BrokerRecord) bool {
@@ -115,9 +113,9 @@ func anyTransactionalID(ctx context.Context, d groupapi.Dialer, alive map[int32]
 func (c *checker) checkTransactions() {
 	p := &c.probes.transactions
 	for id, b := range c.brokers {
-		if p.idsExist && b.rec.Host != "" && b.rec.Format < formatTransactions {
+		if p.idsExist && b.rec.Host != "" && b.rec.Format < registry.FormatTransactions {
 			c.find(CodeBrokerTooOld, b.kv, fmt.Sprintf("daemon %d has format %d, and the cluster has transactional ids, which need format %d",
-				id, max(b.rec.Format, 1), formatTransactions))
+				id, max(b.rec.Format, 1), registry.FormatTransactions))
 		}
 	}
 	for _, t := range p.unfinished {

@@ -46,7 +46,7 @@ func addTail(log partition.Transactional, asked *kmsg.Tags, out *listedOffset) {
 	}
 	tail := private.Tail{End: state.HighWatermark, Stable: state.Stable, RecordsEnd: state.RecordsEnd}
 	if state.OpenProducer >= 0 {
-		tail.Open = private.Open{Producer: state.OpenProducer, SinceMs: state.OpenSince, AgeMs: max(time.Now().UnixMilli()-state.OpenSince, 0)}
+		tail.Open = private.NewOpen(state.OpenProducer, state.OpenSince, time.Now())
 	}
 	var offsets []int64
 	list, listed := client.Field(asked, private.TagTail)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -34,7 +35,7 @@ import (
 // is stored after the answer. For them a partition must be known in every version, or it
 // could not be told who owns it.
 //
-// Its tools ask when each commit was made (offsets.TagTimes).
+// Its tools ask when each commit was made (offsets.TagTimes), and for pending offsets (private.TagPending).
 //
 // A request that names a member of a consumer-protocol group must have its current epoch.
 //
@@ -133,6 +134,7 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 				}
 				if g.All && g.err == nil {
 					g.List = slices.DeleteFunc(g.List, func(f OffsetFetch) bool { return !may.Sees(f.Topic) })
+					g.Pending = slices.DeleteFunc(g.Pending, func(p private.PendingOffset) bool { return !may.Sees(p.Topic) })
 				}
 			case g.repeats != nil:
 				g.List, g.err = g.repeats.List, g.repeats.err
@@ -170,6 +172,7 @@ func (h *handlers) listFetches(r *wire.Request, req *kmsg.OffsetFetchRequest) ([
 				groups[i].repeats, whole[in.Group] = whole[in.Group], &groups[i]
 			}
 			groups[i].times = offsets.AsksTimes(&in.UnknownTags)
+			groups[i].ListPending = client.HasField(&in.UnknownTags, private.TagPending)
 			groups[i].Group, groups[i].topics, groups[i].All = in.Group, in.Topics, in.Topics == nil
 			if req.Version >= offsetFetchMember && (in.MemberID != nil || in.MemberEpoch >= 0) {
 				groups[i].Member, groups[i].MemberEpoch = cmp.Or(in.MemberID, new("")), in.MemberEpoch
@@ -317,6 +320,9 @@ func (h *handlers) fetchResponse(version int16, groups []fetchGroup) kmsg.Respon
 		}
 		if g.All {
 			g.topics = topicsOf(g.List)
+		}
+		if g.err == nil {
+			private.SetPending(&out.UnknownTags, g.Pending)
 		}
 		parts := make([]kmsg.OffsetFetchResponseGroupTopicPartition, len(g.List))
 		rest := g.List

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/internal/coord/txn"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -156,6 +157,9 @@ type OffsetFetchRequest struct {
 	// RequireStable asks for UNSTABLE_OFFSET_COMMIT beside the offset of each partition that has a
 	// pending one.
 	RequireStable bool
+	// ListPending, with All, asks for the oldest pending offset of each partition in Pending.
+	ListPending bool
+	Pending     []private.PendingOffset
 }
 
 // OffsetFetch is one partition to be read, and what was read.

@@ -162,12 +162,16 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 
 	var watchers sync.WaitGroup
 	var incomplete error
+	var ends []consumer.Position
 	watchers.Go(func() { onClosedPipe(ctx, p.out, p.stop) })
 	if c.Bool("exit-at-end") {
 		watchers.Go(func() {
 			defer p.stop()
 			if err := cons.WaitEnd(ctx); !errors.Is(err, context.Canceled) {
 				incomplete = err
+			}
+			if ctx.Err() == nil && cfg.Isolation != consumer.ReadUncommitted {
+				ends, _ = cons.Positions()
 			}
 			if topics := *progress.missing.Load(); incomplete == nil && ctx.Err() == nil && len(topics) > 0 {
 				incomplete = errNoTopics(topics...)
@@ -177,6 +181,9 @@ func runConsumer(ctx context.Context, c *cli.Context, cfg consumer.Config, p *re
 	err = cons.Run(ctx)
 	p.stop()
 	watchers.Wait()
+	if err == nil && len(ends) > 0 {
+		w.client.Load().noticeOpen(c.Context, c, ends)
+	}
 	if n := skipped.Load(); n > 0 {
 		incomplete = fmt.Errorf("unreadable batches skipped: %d", n)
 	}

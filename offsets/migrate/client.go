@@ -83,11 +83,7 @@ func (c impatient) Fetch(ctx context.Context, group string) (map[TopicPartition]
 func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error) bool, stable bool) (_ map[TopicPartition]int64, pending bool, err error) {
 	var res map[string]client.FetchedGroup
 	err = c.cluster.WithCoordinator(ctx, group, retry, func(b *client.Broker) (err error) {
-		var tags kmsg.Tags
-		if stable {
-			tags.Set(private.TagPending, nil) // a partition's first offset is not listed while it is pending
-		}
-		res, err = client.FetchAll(ctx, b, []string{group}, tags, stable)
+		res, err = client.FetchAll(ctx, b, []string{group}, kmsg.Tags{}, stable)
 		return err
 	})
 	if err != nil {
@@ -101,7 +97,7 @@ func (c *Coordinator) fetch(ctx context.Context, group string, retry func(error)
 			}
 		}
 	}
-	return found, len(res[group].Unstable)+len(res[group].Pending) > 0, nil
+	return found, len(res[group].Unstable) > 0, nil
 }
 
 // Commit implements Topic.

@@ -3,6 +3,7 @@ package groups
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -50,12 +51,22 @@ type pendingFetcher interface {
 
 var _ pendingFetcher = (*groupapi.Client)(nil)
 
+// fetchPending omits a pending offset while the partition's owner goes on committing, because only
+// the next owner would wait for it.
 func fetchPending(ctx context.Context, topic Topic, groups ...string) (map[string]map[groupapi.Partition]groupapi.Offset, map[string]groupapi.Pending, error) {
-	if f, ok := topic.(pendingFetcher); ok {
-		return f.FetchPending(ctx, groups...)
+	f, ok := topic.(pendingFetcher)
+	if !ok {
+		found, err := topic.Fetch(ctx, groups...)
+		return found, nil, err
 	}
-	found, err := topic.Fetch(ctx, groups...)
-	return found, nil, err
+	found, pending, err := f.FetchPending(ctx, groups...)
+	for group, list := range pending {
+		maps.DeleteFunc(list, func(p groupapi.Partition, t *groupapi.OpenTransaction) bool {
+			at := found[group][p].At
+			return at != nil && at.After(t.Since) && t.Since.Add(t.Age).Sub(*at) < stallAfter
+		})
+	}
+	return found, pending, err
 }
 
 // askEnds asks for the ends of logs on behalf of groups. It identifies the old transactions, both in

@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -65,4 +66,27 @@ func TestTransactionHidesNoStallOfAnotherPartition(t *testing.T) {
 func TestStoppedGroupWaitsOnlyForPendingOffsets(t *testing.T) {
 	newFlows(1, &flow{unowned: true, heldFor: 600}).expect(t, 100, "caught up")
 	newFlows(1, &flow{unowned: true, heldFor: 600, pending: true}).expect(t, 100, "caught up transaction")
+}
+
+// commitsAfter has an offset that has been pending for 100 s in each partition, and a commit so many
+// seconds after it.
+type commitsAfter struct {
+	Topic
+	seconds []int32
+}
+
+func (c commitsAfter) FetchPending(context.Context, ...string) (map[string]map[groupapi.Partition]groupapi.Offset, map[string]groupapi.Pending, error) {
+	found, pending := map[groupapi.Partition]groupapi.Offset{}, groupapi.Pending{}
+	for _, s := range c.seconds {
+		p := groupapi.Partition{Number: s}
+		found[p], pending[p] = groupapi.Offset{At: new(time.Unix(int64(s), 0))}, &groupapi.OpenTransaction{Since: time.Unix(0, 0), Age: 100 * time.Second}
+	}
+	return map[string]map[groupapi.Partition]groupapi.Offset{"g": found}, map[string]groupapi.Pending{"g": pending}, nil
+}
+
+func TestOwnerThatCommitsDoesNotWait(t *testing.T) {
+	_, pending, _ := fetchPending(t.Context(), commitsAfter{seconds: []int32{-1, 60, 90}})
+	if got := pending["g"]; len(got) != 2 || got[groupapi.Partition{Number: 90}] != nil {
+		t.Errorf("%v, want all but the partition with a commit 10 s ago", got)
+	}
 }

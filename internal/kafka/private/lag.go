@@ -2,6 +2,7 @@ package private
 
 import (
 	"encoding/json"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -14,7 +15,7 @@ const (
 	// in Kafka, which reports no Tail.
 	TagTail = 10051
 	// TagPending belongs to OffsetFetch. In a group of the request it is empty. In that group of the
-	// response it lists each PendingOffset, if there are any.
+	// response it lists the oldest PendingOffset of each partition, if there are any.
 	TagPending = 10052
 )
 
@@ -37,6 +38,11 @@ type Open struct {
 	Producer int64 `json:"producer"`
 	SinceMs  int64 `json:"since"` // when it wrote the record or the offset
 	AgeMs    int64 `json:"age"`   // by the daemon's clock, which the reader's may not match
+}
+
+// NewOpen returns an Open with its age at now.
+func NewOpen(producer, sinceMs int64, now time.Time) Open {
+	return Open{producer, sinceMs, max(now.UnixMilli()-sinceMs, 0)}
 }
 
 // A PendingOffset is an offset that an open transaction has yet to commit.

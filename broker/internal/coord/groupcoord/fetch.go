@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -38,8 +39,9 @@ func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.C
 	}
 	var all []offsets.Committed
 	var unstable []offsets.Key
+	var pending []private.PendingOffset
 	var refusal error
-	call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+	call := m.runtime.Submit(p, func(t *shard, now time.Time) coordinator.Result {
 		if req.Member != nil {
 			refusal = t.groups.CheckFetch(req.Group, req.MemberEpoch, *req.Member)
 			if refusal != nil {
@@ -48,6 +50,9 @@ func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.C
 		}
 		if req.All {
 			all = t.All(req.Group)
+			if req.ListPending {
+				pending = t.pending.Oldest(req.Group, now)
+			}
 			if req.RequireStable {
 				unstable = slices.Collect(t.pending.UnstableOf(req.Group))
 			}
@@ -74,6 +79,7 @@ func (m *Manager) readTable(p int32, req *api.OffsetFetchRequest) func(context.C
 		if req.All {
 			topics := m.opts.Cluster.Snapshot().Topics
 			req.List = markUnstable(currentOffsets(all, topics), unstable, topics)
+			req.Pending = pending
 		}
 		return refusal
 	}

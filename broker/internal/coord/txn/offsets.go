@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/kafka/txnrecord"
 	"github.com/muster-io/muster/offsets"
 )
@@ -159,6 +160,18 @@ func (o *Offsets) Unstable(k offsets.Key) bool { return o.slotOf(k) != nil }
 
 // UnstableOf iterates over the unstable offsets of a group.
 func (o *Offsets) UnstableOf(group string) iter.Seq[offsets.Key] { return maps.Keys(o.groups[group]) }
+
+// Oldest returns the oldest pending offset of each partition of a group.
+func (o *Offsets) Oldest(group string, now time.Time) (list []private.PendingOffset) {
+	for k, s := range o.groups[group] {
+		if len(s.live) == 0 {
+			continue
+		}
+		p := slices.MinFunc(s.live, func(a, b *pending) int { return cmp.Compare(a.Commit.Timestamp, b.Commit.Timestamp) })
+		list = append(list, private.PendingOffset{Topic: k.Topic, Partition: k.Partition, Open: private.NewOpen(p.ProducerID, p.Commit.Timestamp, now)})
+	}
+	return list
+}
 
 // Has reports whether a group has unstable offsets.
 func (o *Offsets) Has(group string) bool { return o.groups[group] != nil }
