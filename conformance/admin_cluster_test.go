@@ -23,7 +23,7 @@ func TestClusterTools(t *testing.T) {
 		{"kafka-reassign-partitions", "AT --cancel" + stay, []string{`None of the specified partition reassignments are active`}, "exit|Error"},
 		{"kafka-leader-election", "AT --election-type preferred --all-topic-partitions", nil, "exit|Error|failed"},
 		{"kafka-leader-election", "AT --election-type unclean --topic t --partition 0", []string{`^Valid replica already elected for partitions t-0`}, ""},
-		{"kafka-features", "AT describe", []string{`^Feature: group.version .*FinalizedVersionLevel: 1\b`}, "transaction|share|streams"},
+		{"kafka-features", "AT describe", []string{`^Feature: group.version .*FinalizedVersionLevel: 1\b`, `^Feature: transaction.version .*FinalizedVersionLevel: 2\b`}, "share|streams"},
 		{"kafka-features", "AT upgrade --feature group.version=1", []string{`^group.version was upgraded to 1`}, ""},
 		{"kafka-features", "AT disable --feature group.version", []string{`fixed at level 1`}, ""},
 		{"kafka-configs", "AT --describe --entity-type clients", nil, "exit|Error"},

@@ -36,6 +36,8 @@
 //	login_test.go     clients with TLS, passwords and rights; login_copiers_test.go has the clients, and the other login_ files add
 //	                  certificates, re-authentication, clients of 0.8 and Kafka's tools
 //	streams_test.go   a word count on Kafka Streams
+//	transactions_test.go  jobs process each input once through faults; transactions_jobs_test.go has the jobs, transactions_run_test.go
+//	                  drives and judges them, and transactions_clients_test.go tries other clients and tools
 //	page_test.go      the web page in a browser; page_tour_test.go runs what it shows, page_review_test.go checks that it can be read,
 //	                  and page_bench_test.go measures it
 //	health_test.go    what a service manager and probes see of a daemon
@@ -60,7 +62,7 @@
 //
 // Each test has its own ports and directory, and most run in parallel. Some run
 // alone: TestEndToEnd and TestRollingKills fail if a starved process loses its
-// lease, TestCoordinatorRounds and the suites of ZooKeeper clients have short timeouts, and
+// lease, the full TestCoordinatorRounds and the suites of ZooKeeper clients have short timeouts, and
 // TestOutsiders keeps all cores busy with compilers.
 package conformance
 
@@ -71,6 +73,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"log"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -97,6 +100,9 @@ func TestMain(m *testing.M) {
 	if client := os.Getenv(copierVariable); client != "" {
 		runGoCopier(client, os.Args[1])
 		return
+	}
+	if protocol := os.Getenv(transformerVariable); protocol != "" {
+		log.Fatal(franzTransformer(protocol, os.Args[1], os.Args[2], os.Args[3]))
 	}
 	if dir := os.Getenv(shimVariable); dir != "" {
 		runShim(dir, os.Args[1:])

@@ -6,8 +6,8 @@ import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.kstream.Materialized;
 
 /**
- * Counts the words of the topic "text" into the topic "counts" with Kafka Streams, at least once, and prints each change of its state.
- * Arguments: ADDRESS STATE-DIRECTORY. -Dgroup sets the application id.
+ * Counts the words of the topic "text" into the topic "counts" with Kafka Streams, and prints each change of its state.
+ * Arguments: ADDRESS STATE-DIRECTORY. -Dgroup sets the application id. -DexactlyOnce=true uses transactions, and writes every count.
  */
 final class WordCount {
     private WordCount() {}
@@ -23,6 +23,10 @@ final class WordCount {
         settings.put("repartition.purge.interval.ms", "1000");
         settings.put("session.timeout.ms", "10000");
         settings.put("heartbeat.interval.ms", "500");
+        if (Boolean.getBoolean("exactlyOnce")) {
+            settings.put("processing.guarantee", "exactly_once_v2");
+            settings.put("statestore.cache.max.bytes", "0");
+        }
 
         var builder = new StreamsBuilder();
         builder.<String, String>stream("text")
