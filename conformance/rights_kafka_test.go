@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // The comparison is in the product's module, which has the table of requests.
@@ -19,7 +21,12 @@ func TestRightsAreKafkas(t *testing.T) {
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
 		"auto.create.topics.enable=true", "sasl.enabled.mechanisms=PLAIN", "group.consumer.session.timeout.ms=60000",
 		`listener.name.front.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="pw" user_bob="pw";`,
+		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1", "transaction.state.log.num.partitions=1",
 	}})
+	until(t, javaPatience, "Kafka coordinates transactions", func() bool {
+		_, _, err := k.connect(kgo.TransactionalID("first")).ProducerID(t.Context())
+		return err == nil
+	})
 	out, err := exec.CommandContext(t.Context(), "go", "test", "-C", "..", "./broker/api", "-v", "-timeout=30m", "-run=^TestRightsAreKafkas$", "-twin="+k.direct+","+k.front).CombinedOutput()
 	t.Logf("%s", out)
 	if err != nil || !strings.Contains(string(out), "--- PASS") {
