@@ -103,8 +103,8 @@ func (s *sim) check() {
 			}
 		}
 	}
-	s.t.Logf("the jobs have committed %v of %d transactions", done, len(s.history))
 	s.checkNothingLeft()
+	s.t.Logf("the jobs have committed %v of %d transactions", done, len(s.history))
 }
 
 func (s *sim) checkNothingLeft() {

@@ -3,7 +3,6 @@ package broker
 import (
 	"cmp"
 	"fmt"
-	"reflect"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/internal/pause"
 )
@@ -23,20 +23,21 @@ const (
 
 // A simCall is a request for the daemon that serves a name.
 type simCall struct {
-	sim  *sim
-	name string
-	req  kmsg.Request
-	resp kmsg.Response
+	sim      *sim
+	name     string
+	clientID string
+	req      kmsg.Request
+	resp     kmsg.Response
 }
 
 func (s *sim) call(name string, req kmsg.Request) *simCall {
 	return &simCall{sim: s, name: name, req: req}
 }
 
-// at sends the request to a node, and returns the outermost error in the response.
+// at sends the request to a node, and returns the first error in the response.
 func (c *simCall) at(node int) (err error) {
 	defer func() { c.sim.log.Info(kmsg.NameForKey(c.req.Key()), "name", c.name, "to", node, "error", err) }()
-	frame, header := c.sim.exchange("client", node, new(kmsg.RequestFormatter).AppendRequest(nil, c.req, 0)), 8
+	frame, header := c.sim.exchange("client", node, kmsg.NewRequestFormatter(kmsg.FormatterClientID(c.clientID)).AppendRequest(nil, c.req, 0)), 8
 	if frame == nil {
 		return kerr.NetworkException
 	}
@@ -47,20 +48,8 @@ func (c *simCall) at(node int) (err error) {
 	if err := c.resp.ReadFrom(frame[header:]); err != nil {
 		return err
 	}
-	return kerr.ErrorForCode(errorCodeIn(reflect.ValueOf(c.resp).Elem()))
-}
-
-func errorCodeIn(v reflect.Value) (code int16) {
-	for field, value := range v.Fields() {
-		if field.Name == "ErrorCode" {
-			code = cmp.Or(int16(value.Int()), code)
-		} else if value.Kind() == reflect.Slice && field.Type.Elem().Kind() == reflect.Struct {
-			for i := range value.Len() {
-				code = cmp.Or(code, errorCodeIn(value.Index(i)))
-			}
-		}
-	}
-	return code
+	api.ErrorCodes(c.resp, func(code int16) { err = cmp.Or(err, kerr.ErrorForCode(code)) })
+	return err
 }
 
 // once sends the request to the node that last served its name, even if that has been deposed.

@@ -3,6 +3,8 @@ package broker
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -36,6 +39,9 @@ func TestTransactionsDirected(t *testing.T) {
 		{"marker not durable", 3, 2, (*sim).markerNotDurable},
 		{"marker stored in part", 3, 2, (*sim).markerInPart},
 		{"batch overtakes", 3, 1, (*sim).batchOvertakes},
+		{"copy does not overtake", 1, 2, (*sim).copyDoesNotOvertake},
+		{"input deleted", 1, 2, (*sim).inputDeleted},
+		{"directories marked", 3, 1, (*sim).directoriesMarked},
 		{"young topic", 3, 1, (*sim).youngTopic},
 		{"crossed verifications", 3, 2, (*sim).crossedVerifications},
 		{"frozen daemon", 3, 2, (*sim).frozenDaemon},
@@ -286,6 +292,47 @@ func (s *sim) batchOvertakes(p *simProducer) {
 	q := s.producer(1, 2, simTimeout)
 	q.produce(0)
 	s.expect(q.produce(0).once(), kerr.OutOfOrderSequenceNumber)
+}
+
+// Offsets that a migration or a daemon copies from the registry are no newer than a pending one.
+func (s *sim) copyDoesNotOvertake(p *simProducer) {
+	s.must(p.write(0))
+	for i, clientID := range []string{private.ClientMigrate, private.ClientDaemon} {
+		copied := []kmsg.OffsetCommitRequestTopicPartition{kmsg.NewOffsetCommitRequestTopicPartition()}
+		if clientID == private.ClientDaemon {
+			offsets.SetExpected(&copied[0].UnknownTags, offsets.None)
+		}
+		c := s.call("", &kmsg.OffsetCommitRequest{Version: 8, Group: s.groups[i], Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{Topic: "in", Partitions: copied}}})
+		c.clientID = clientID
+		s.must(c.do())
+	}
+	s.must(p.finish(true))
+}
+
+// Pending offsets go with their topic, and hold up no reader of a new one with its name.
+func (s *sim) inputDeleted(p *simProducer) {
+	s.must(p.write(0), s.call("", &kmsg.DeleteTopicsRequest{TopicNames: []string{"in"}, TimeoutMillis: 5000}).do())
+	time.Sleep(time.Second)
+	s.createTopic("in", simJobs)
+	_, err := s.fetchOffset(s.groups[0], 0, true, (*simCall).once)
+	s.must(err)
+}
+
+// A daemon shuts out older versions with its first transactional id, batch or marker.
+func (s *sim) directoriesMarked(p *simProducer) {
+	expectMarked := func(nodes int) {
+		s.t.Helper()
+		for n, node := range s.nodes {
+			text, err := os.ReadFile(filepath.Join(node.dir, "muster.json"))
+			s.must(err)
+			s.expect(strings.Contains(string(text), `"version":3`), n < nodes)
+		}
+	}
+	expectMarked(1)
+	s.must(p.add(1, 2).do(), p.produce(1).do())
+	expectMarked(2)
+	s.must(p.finish(false))
+	expectMarked(3)
 }
 
 // A new coordinator has not heard of a topic. Only a sound registry can say that it is gone.
