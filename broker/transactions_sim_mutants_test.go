@@ -17,7 +17,7 @@ type transactionMutant struct{ name, file, guard, replacement, test string }
 func transactionMutants() []transactionMutant {
 	const (
 		driver, markers, peers = "internal/coord/txncoord/coordinator.go", "internal/coord/txncoord/markers.go", "internal/coord/txncoord/peers.go"
-		groups                 = "internal/coord/groupcoord/"
+		groups, router         = "internal/coord/groupcoord/", "internal/coord/offsetroute/"
 		pending, shard         = groups + "transactions.go", groups + "shard.go"
 		produce, commit        = "api/00_produce_transaction.go", "api/28_txn_offset_commit.go"
 		directed, recorded     = "TestTransactionsDirected/", "TestScenarios/^transactions$/^"
@@ -61,6 +61,11 @@ func transactionMutants() []transactionMutant {
 		{"verification outlives a load", groups + "members.go", "t.pending.Loaded(now)", "t.pending.Loaded(time.Time{})", directed + "offset_after_a_takeover"},
 		{"fetch is always stable", groups + "fetch.go", "req.RequireStable && t.pending", "false && t.pending", directed + "offset_not_durable"},
 		{"any member commits", groups + "commit.go", ` && generation < 0 && req.Member == "" && req.Instance == nil`, "", recorded + "offsets-generation"},
+		{"registry hides a pending offset", router + "fallback.go", "f.Offset = req.List[i].Offset", "", "TestTransactionsInEveryPhase"},
+		{"registry gets a pending offset", router + "dual.go", "req.Transaction != nil || ", "", "TestTransactionsInEveryPhase"},
+		{"registry gets no copy", pending, "m.copyCommitted(ended, active)", "_ = ended", "TestTransactionsInEveryPhase"},
+		{"hand-over does not wait", router + "mixed.go", "RequireStable: true, ", "", "TestOldConsumerTakesOverAfterTheTransaction"},
+		{"transactions are restored", "../registry/coordination.go", ` || parts[2] == "transactions"`, "", "TestTransactionMovesToEtcdButIsNotRestored"},
 
 		{"batch outside", produce, "reply.Lacks(key)", "false", directed + "write_outside.*"},
 		{"batch despite an error", produce, "case reply.Err != nil:", "case false:", directed + "successor"},

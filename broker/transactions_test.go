@@ -244,7 +244,7 @@ func TestTransactionMovesToEtcdButIsNotRestored(t *testing.T) {
 	}
 
 	must(t, c.d.Close())
-must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
+	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, "etcd")))
 	_, err = broker.Recover(t.Context(), cfg, strings.NewReader(backup.String()))
 	must(t, err)
 	s := dial(t, start(t, cfg))

@@ -20,7 +20,7 @@ type ladderRound struct {
 	old        rung
 	up, down   []rung
 	startFirst bool          // a new member joins before the one that it replaces leaves
-	brief bool // on the way back, the last member leaves without a successor
+	brief      bool          // on the way back, the last member leaves without a successor
 	whileMixed func(*ladder) // runs after the first replacement
 }
 
