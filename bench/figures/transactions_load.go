@@ -77,6 +77,7 @@ func (l txnLoad) newProducer(address string, partition int32, more ...kgo.Opt) (
 	p.Client, err = kgo.NewClient(append(more, kgo.SeedBrokers(address), kgo.MaxVersions(versions), kgo.DisableClientMetrics(), kgo.ManualFlushing(),
 		// By default, a batch that Kafka refuses with a retriable error may wait 5 s for new metadata.
 		kgo.MetadataMinAge(txnRetryPause), kgo.RetryBackoffFn(func(int) time.Duration { return txnRetryPause }),
+		kgo.RequestRetries(int(transferLimit/txnRetryPause)), // a new Kafka takes seconds to load its coordinators
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))...)
 	return p, err
 }
