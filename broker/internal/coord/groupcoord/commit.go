@@ -169,8 +169,12 @@ func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
 	case err != nil:
 		return offsetstore.Committer{}, err
 	case c.refusal != nil:
-		if (c.refusal == errOffsetMemory || errors.Is(c.refusal, kerr.PolicyViolation)) && c.m.groupWarnings.Allow() {
-			c.m.opts.Logger.Warn("commit refused", "group", fmt.Sprintf("%.256s", c.req.Group), "error", c.refusal)
+		if (c.refusal == errOffsetMemory || c.req.Transaction != nil && errors.Is(c.refusal, kerr.PolicyViolation)) && c.m.groupWarnings.Allow() {
+			limit := c.m.opts.MaxOffsetMemory
+			if c.refusal != errOffsetMemory {
+				limit = c.m.opts.Transactions.Memory.Limit
+			}
+			c.m.opts.Logger.Warn("commit refused", "group", fmt.Sprintf("%.256s", c.req.Group), "limit", limit, "error", c.refusal)
 		}
 		c.m.metrics.commits(false, 0, len(c.req.Commits))
 		return offsetstore.Committer{}, c.refusal
