@@ -25,6 +25,9 @@ const FormatEtcdStore = 2
 // FormatTransactions is the lowest BrokerRecord.Format of a daemon that supports transactions.
 const FormatTransactions = 3
 
+// FormatShareGroups is the lowest BrokerRecord.Format of a daemon that supports share groups.
+const FormatShareGroups = 4
+
 const offsetsTopic = private.OffsetsTopic
 
 // Coordination is the prefix of the records that coordinators store in etcd.

@@ -49,6 +49,15 @@ func InternalTopic(name string) bool {
 	return name == private.OffsetsTopic || name == "__transaction_state"
 }
 
+// ShareStateTopicID is the id of __share_group_state in every cluster. Earlier versions did not
+// reserve that name, so the id tells the internal topic from an ordinary one.
+const ShareStateTopicID = "5d1c7a0e-9b32-4f68-a4d7-6c0932e1b85f"
+
+// IsInternal is like [InternalTopic], and also knows the state topic of share groups.
+func IsInternal(name string, id uuid.UUID) bool {
+	return InternalTopic(name) || name == private.ShareStateTopic && id.String() == ShareStateTopicID
+}
+
 // LiveBrokers reads the broker records. Those that cannot be parsed are left out
 // and returned as errors.
 func LiveBrokers(ctx context.Context, st Store, root Root) (map[int32]BrokerRecord, []error, error) {

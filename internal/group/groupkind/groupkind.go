@@ -12,10 +12,11 @@ const (
 	Consumer             // the coordinator assigns them (KIP-848)
 	Registry             // each member claims its share in the registry
 	Mixed                // like Registry, and the coordinator claims for the Kafka clients
+	Share                // members take records from the same partitions (KIP-932)
 )
 
 // IsKafka reports whether the group has only Kafka clients.
-func (k Kind) IsKafka() bool { return k == Classic || k == Consumer }
+func (k Kind) IsKafka() bool { return k == Classic || k == Consumer || k == Share }
 
 // String returns the name that the tools print and the metrics use as a label.
 func (k Kind) String() string {
@@ -28,6 +29,8 @@ func (k Kind) String() string {
 		return "registry"
 	case Mixed:
 		return "mixed"
+	case Share:
+		return "share"
 	}
 	return "unknown"
 }

@@ -38,6 +38,10 @@ type Details struct {
 	AssignmentEpoch int32  `json:"assignment_epoch,omitempty"`
 	Problem         string `json:"problem,omitempty"` // why the next target cannot be stored
 	Mixed           bool   `json:"mixed,omitempty"`   // it also has members in the registry
+
+	// Share marks a share group. It has Generation, Since, Reason and AssignmentEpoch like a consumer
+	// group. Its Problem says why some partitions have no state yet.
+	Share bool `json:"share,omitempty"`
 }
 
 // MemberDetails describes a member. Partitions are listed by topic name.
