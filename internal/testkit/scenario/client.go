@@ -32,6 +32,7 @@ type client struct {
 	generation int32
 	kind       *string // protocol type
 	protocol   *string
+	session    int32 // the next epoch of its share session
 
 	producer producer
 }

@@ -16,7 +16,9 @@
 //	quiet a b 500ms              neither client gets a response in this time
 //	sleep 2s                     let time pass
 //	close a                      close a's connection, and lose its outstanding response
-//	topic $orders 2              create a topic with two partitions
+//	topic $orders 2 name=value   create a topic with two partitions, and any settings
+//	produce $orders 0 3 2        append batches of three and two records to partition 0
+//	set name=value ...           change settings of the group $g
 //	restart                      close all connections and restart the broker
 //	alone                        do not record this scenario together with others
 //
@@ -55,7 +57,7 @@
 // %a is the first producer id that client a received, and %a2 the second. Transactional
 // ids begin with $tx.
 //
-// A batch is txn{x y}, idempotent{x y} or plain{x y}, with a record for each value, or the
+// A batch is txn{x y}, idempotent{x y} or plain{x y}, with a record for each value or key:value, or the
 // forged marker control{x}. It has the client's producer id, epoch and next sequence, unless
 // fields follow the values: txn{x ProducerID=%b ProducerEpoch=0 FirstSequence=5}. A fetched
 // batch is offset:kind{producer/epoch values}, where a marker's kind is commit or abort.
@@ -70,4 +72,18 @@
 //
 // Responses leave out offsets, producer ids and epochs that are -1 or belong to an error, a
 // log start of 0, the coordinator's epoch, and aborted transactions after the last batch.
+//
+// # Share groups
+//
+//	a> ShareFetch v2
+//	a< ... Records=[0-2 3-4] AcquiredRecords=[0-4#1]
+//	a> ShareAcknowledge v2 Acks=[0-2:accept 3-4:release,reject]
+//
+// 0-4#1 is a range of offsets with its delivery count, and Records are the batches that hold
+// them. Acks stands for the AcknowledgementBatches of partition 0 of $t. Both requests go to
+// the leader of that partition, with the next epoch of the client's session. A ShareFetch
+// waits 1 s for up to 500 records, unless it renews.
+//
+// Without Topics, a ShareFetch with epoch 0 names that partition, AlterShareGroupOffsets sets
+// it to 0, and DeleteShareGroupOffsets names $t. In the coordinator key g:$t:0, $t is the id.
 package scenario

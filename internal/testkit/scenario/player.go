@@ -40,12 +40,13 @@ func (b Broker) connect(addr string) (net.Conn, error) {
 
 // A player plays one scenario once.
 type player struct {
-	broker  Broker
-	home    string // the coordinator of the scenario's groups
-	txnHome string // the coordinator of its transactional ids, once it is needed
-	names   *names
-	clients map[string]*client
-	entries []entry
+	broker    Broker
+	home      string // the coordinator of the scenario's groups
+	txnHome   string // the coordinator of its transactional ids, once it is needed
+	shareHome string // the broker of its share sessions, once it is needed
+	names     *names
+	clients   map[string]*client
+	entries   []entry
 }
 
 // An entry is a line of the transcript. Responses are rendered at the end, when all member ids have their names.
@@ -140,7 +141,11 @@ func (p *player) step(st step) error {
 		}
 		return p.awaitCoordinator()
 	case "topic":
-		return p.createTopic(st.topic, st.parts)
+		return p.createTopic(st.topic, st.parts, st.rest)
+	case "produce":
+		return p.produce(st.topic, st.parts, st.rest)
+	case "set":
+		return p.setGroup(st.rest)
 	}
 	return nil
 }
@@ -174,11 +179,12 @@ func (p *player) parse(c *client, text string) (kmsg.Request, error) {
 		return nil, fmt.Errorf("%s has no version %d", name, number)
 	}
 	request.SetVersion(int16(number))
-	written, err := (&reader{text: fields, names: p.names}).request(request)
+	written, err := (&reader{text: expandAcks(fields), names: p.names}).request(request)
 	if err != nil {
 		return nil, err
 	}
 	c.fill(request, written, p.names)
+	c.fillShare(request, written, p.names)
 	return request, c.producer.fill(request, written, p.names)
 }
 
@@ -220,6 +226,7 @@ func (p *player) answer(c *client, due bounds) error {
 		return nil
 	}
 	c.remember(got.response, p.names)
+	c.rememberShare(got.response)
 	c.producer.remember(c.name, c.request, got.response, p.names)
 	p.entries = append(p.entries, entry{text: c.name + "<", message: got.response})
 	return nil

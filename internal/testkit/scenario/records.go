@@ -64,6 +64,9 @@ func (b *batch) encode(now time.Time) []byte {
 	}
 	for i, value := range b.values {
 		record := kmsg.Record{OffsetDelta: int32(i), Value: []byte(value)}
+		if key, value, keyed := strings.Cut(value, ":"); keyed {
+			record.Key, record.Value = []byte(key), []byte(value)
+		}
 		if b.kind == "control" { // a commit marker, which no producer may send
 			record.Key, record.Value = []byte{0, 0, 0, 1}, make([]byte, markerValue)
 		}
@@ -117,9 +120,28 @@ func (n *names) showBatch(b *kmsg.RecordBatch) string {
 		kind = "txn"
 	}
 	for _, record := range records {
-		words = append(words, n.show(string(record.Value)))
+		words = append(words, n.showRecord(record))
 	}
 	return kind + "{" + strings.Join(words, " ") + "}"
+}
+
+// showRecord writes key:value(header=value ...), without the parts that a record lacks.
+func (n *names) showRecord(r kmsg.Record) string {
+	text := "null"
+	if r.Value != nil {
+		text = n.show(string(r.Value))
+	}
+	if r.Key != nil {
+		text = n.show(string(r.Key)) + ":" + text
+	}
+	var headers []string
+	for _, h := range r.Headers {
+		headers = append(headers, h.Key+"="+n.showBytes(h.Value))
+	}
+	if len(headers) > 0 {
+		text += "(" + strings.Join(headers, " ") + ")"
+	}
+	return text
 }
 
 func recordsOf(b *kmsg.RecordBatch) (records []kmsg.Record, ok bool) {

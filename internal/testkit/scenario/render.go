@@ -18,7 +18,7 @@ import (
 var varying = map[string]bool{"Host": true, "Port": true, "Timestamp": true, "StartTimestamp": true, "LastTimestamp": true}
 
 // shown marks numbers that are written even if they are zero, since zero means something there.
-var shown = map[string]bool{"Partition": true, "Offset": true}
+var shown = map[string]bool{"Partition": true, "Offset": true, "StartOffset": true}
 
 // positions marks the numbers of producers and logs. They are written unless they are -1, but not beside an error, where
 // no client reads them.
@@ -76,6 +76,10 @@ func (n *names) fields(v reflect.Value) []string {
 		switch {
 		case positions[name]:
 			same = failed || field.Int() == -1
+		case v.Type() == reflect.TypeFor[kmsg.ShareAcknowledgeResponseTopicPartition]() && name == "CurrentLeader":
+			same = true // a broker's id
+		case name == "AcquisitionLockTimeoutMillis":
+			same = same || failed
 		case name == "LogStartOffset":
 			same = failed || field.Int() <= 0
 		}
@@ -121,6 +125,8 @@ func (n *names) value(v reflect.Value) string {
 		return n.show(v.String())
 	case v.Kind() == reflect.Array:
 		return n.showTopicID(v.Interface().([16]byte))
+	case v.Type() == reflect.TypeFor[kmsg.ShareFetchResponseTopicPartition]():
+		return showDelivery(v.Interface().(kmsg.ShareFetchResponseTopicPartition))
 	case v.Kind() == reflect.Struct:
 		return "{" + strings.Join(n.fields(v), " ") + "}"
 	case v.Kind() == reflect.Slice:

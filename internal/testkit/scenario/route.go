@@ -29,6 +29,11 @@ func (p *player) route(request kmsg.Request) (addr string, err error) {
 		return p.transactionHome()
 	case *kmsg.ProduceRequest, *kmsg.FetchRequest, *kmsg.ListOffsetsRequest, *kmsg.DeleteRecordsRequest, *kmsg.DescribeProducersRequest:
 		return p.leaderOfFirst(reflect.ValueOf(r).Elem().FieldByName("Topics"))
+	case *kmsg.ShareFetchRequest, *kmsg.ShareAcknowledgeRequest:
+		if p.shareHome == "" {
+			p.shareHome, err = p.leader(p.names.own(defaultTopic), 0)
+		}
+		return p.shareHome, err
 	case *kmsg.WriteTxnMarkersRequest:
 		if len(r.Markers) > 0 {
 			return p.leaderOfFirst(reflect.ValueOf(r.Markers[0].Topics))

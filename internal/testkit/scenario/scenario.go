@@ -10,14 +10,15 @@ import (
 // A step is one line. Comments and blank lines are steps that do nothing, so that a transcript reads like its scenario.
 type step struct {
 	line    string   // as written
-	verb    string   // "", "send", "wait", "quiet", "close", "sleep", "restart", "alone" or "topic"
+	verb    string   // "", "send", "wait", "quiet", "close", "sleep", "restart", "alone", "topic", "produce" or "set"
 	clients []string // who sends, is waited for, stays quiet or is cut off
 	request string   // of send: what follows "a> "
 	async   bool     // of send: the answer is left for a later wait
 	bounds  bounds
 	length  time.Duration // of quiet and sleep
 	topic   string
-	parts   int32
+	parts   int32    // how many partitions topic creates, or the one that produce writes to
+	rest    []string // the settings of topic and set, or the batch sizes of produce
 }
 
 // bounds says when an answer is due, counted from its request.
@@ -71,8 +72,10 @@ func parseStep(line string) (step, error) {
 	case s.verb == "sleep" && len(args) == 1:
 		s.length, err = time.ParseDuration(args[0])
 	case (s.verb == "restart" || s.verb == "alone") && len(args) == 0:
-	case s.verb == "topic" && len(args) == 2:
-		s.topic = args[0]
+	case s.verb == "set" && len(args) > 0:
+		s.rest = args
+	case (s.verb == "topic" || s.verb == "produce") && len(args) >= 2:
+		s.topic, s.rest = args[0], args[2:]
 		_, err = fmt.Sscan(args[1], &s.parts)
 	default:
 		err = fmt.Errorf("not a step: %q", line)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -97,7 +98,7 @@ func (p *player) findHomes(text string) error {
 }
 
 // createTopic makes a topic and waits until the coordinator knows it.
-func (p *player) createTopic(word string, partitions int32) error {
+func (p *player) createTopic(word string, partitions int32, settings []string) error {
 	name, err := p.names.resolve(word)
 	if err != nil {
 		return err
@@ -106,6 +107,10 @@ func (p *player) createTopic(word string, partitions int32) error {
 	create.Version = 2
 	topic := kmsg.NewCreateTopicsRequestTopic()
 	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = name, partitions, 1
+	for _, setting := range settings {
+		key, value, _ := strings.Cut(setting, "=")
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: &value})
+	}
 	create.Topics = append(create.Topics, topic)
 	created, err := ask[*kmsg.CreateTopicsResponse](p.broker, seed, create)
 	if err != nil {
@@ -134,4 +139,50 @@ func (p *player) createTopic(word string, partitions int32) error {
 		}
 	}
 	return fmt.Errorf("topic %s is not there after %s", word, patience)
+}
+
+// setGroup changes settings of the group $g, and waits until all brokers know them.
+func (p *player) setGroup(settings []string) error {
+	var configs string
+	for _, setting := range settings {
+		name, value, _ := strings.Cut(setting, "=")
+		configs += fmt.Sprintf("{Name=%s Value=%s}", name, value)
+	}
+	defer time.Sleep(spread)
+	return p.prepare("IncrementalAlterConfigs v1 Resources=[{ResourceType=32 ResourceName=$g Configs=[" + configs + "]}]")
+}
+
+// produce appends batches with the given numbers of records to a partition.
+func (p *player) produce(topic string, partition int32, sizes []string) error {
+	for _, size := range sizes {
+		n, err := strconv.ParseUint(size, 10, 16)
+		if err != nil {
+			return err
+		}
+		const request = "Produce v12 Topics=[{Topic=%s Partitions=[{Partition=%d Records=plain{%s}}]}]"
+		if err := p.prepare(fmt.Sprintf(request, topic, partition, strings.Repeat("x ", int(n)))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// prepare sends a request for one resource or partition, which must succeed and is not part of the transcript.
+func (p *player) prepare(text string) error {
+	request, err := p.parse(p.client("player"), text)
+	if err != nil {
+		return err
+	}
+	addr, err := p.route(request)
+	if err != nil {
+		return err
+	}
+	response, err := ask[kmsg.Response](p.broker, addr, request)
+	if err != nil {
+		return err
+	}
+	if shown := p.names.render(response); !strings.Contains(shown, "{NONE ") {
+		return fmt.Errorf("%s: %s", text, shown)
+	}
+	return nil
 }
