@@ -130,7 +130,11 @@ func (f *Facts) Adopt(observed *Facts) {
 // hasNoLagIn reports whether the group is known to have nothing to read in a topic.
 func (f *Facts) hasNoLagIn(topic string) bool {
 	i, found := slices.BinarySearchFunc(f.Topics, topic, func(t TopicLag, name string) int { return strings.Compare(t.Topic, name) })
-	return f.caughtUp() || !found && !f.LagPartial || found && !f.Topics[i].Partial && equal(f.Topics[i].Lag, new(int64))
+	if !found {
+		return !f.LagPartial
+	}
+	t := f.Topics[i]
+	return t.Unsubscribed || !t.Partial && equal(t.Lag, new(int64))
 }
 
 // TopicLag is a group's lag in one topic.

@@ -498,3 +498,18 @@ func TestWorstFirst(t *testing.T) {
 		}
 	}
 }
+
+// The Observer has seen a stall. By the time of a tool's look, the members read another topic.
+func TestAdoptDropsAStallInATopicThatIsNoLongerRead(t *testing.T) {
+	observed := newFlows(1, &flow{produce: 1}).run(120)
+	if len(observed.Stalls) != 1 {
+		t.Fatalf("want a stall: %+v", observed)
+	}
+	for _, other := range []*flow{{topic: "u", uncommitted: true}, {topic: "u", end: 5}} {
+		look := newFlows(1, &flow{end: 120, unowned: true, unsubscribed: true}, other).facts.Description.Facts()
+		look.Adopt(observed)
+		if len(look.Stalls)+len(look.Troubles) > 0 {
+			t.Errorf("stalls %+v, troubles %+v", look.Stalls, look.Troubles)
+		}
+	}
+}
