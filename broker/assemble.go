@@ -95,7 +95,7 @@ func (d *Daemon) assembleCoordinator() {
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout, HidesTopics: cfg.ACLs == access.ModeEnforce,
 			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), MaxMemory: cfg.GroupMaxMemoryBytes, Consumer: cfg.consumerConfig()},
-		GroupSettings: d.groupSettings.Settings, MaxOffsetMemory: coordinatorMemory(), Transactions: transactions,
+		GroupSettings: d.groupSettings.Settings, ShareSettings: d.groupSettings.ShareMembers, MaxOffsetMemory: coordinatorMemory(), Transactions: transactions,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
 		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
 	})

@@ -157,6 +157,31 @@ type Config struct {
 	// GroupConsumerAssignmentInterval. Negative keeps the usual interval, as Kafka does.
 	GroupConsumerRebalanceHeartbeatInterval time.Duration
 
+	// Share groups; zero means the default. A group may set its own values between Min and Max.
+	GroupShareSessionTimeout             time.Duration // --group-share-session-timeout-ms; 45 s
+	GroupShareMinSessionTimeout          time.Duration // --group-share-min-session-timeout-ms; 45 s
+	GroupShareMaxSessionTimeout          time.Duration // --group-share-max-session-timeout-ms; 60 s
+	GroupShareHeartbeatInterval          time.Duration // --group-share-heartbeat-interval-ms; 5 s
+	GroupShareMinHeartbeatInterval       time.Duration // --group-share-min-heartbeat-interval-ms; 5 s
+	GroupShareMaxHeartbeatInterval       time.Duration // --group-share-max-heartbeat-interval-ms; 15 s
+	GroupShareAssignmentInterval         time.Duration // --group-share-assignment-interval-ms; 1 s; negative for 0
+	GroupShareMinAssignmentInterval      time.Duration // --group-share-min-assignment-interval-ms; 0
+	GroupShareMaxAssignmentInterval      time.Duration // --group-share-max-assignment-interval-ms; 15 s; negative for 0
+	GroupShareRecordLockDuration         time.Duration // --group-share-record-lock-duration-ms; 30 s
+	GroupShareMinRecordLockDuration      time.Duration // --group-share-min-record-lock-duration-ms; 15 s
+	GroupShareMaxRecordLockDuration      time.Duration // --group-share-max-record-lock-duration-ms; 60 s
+	GroupShareDeliveryCountLimit         int32         // --group-share-delivery-count-limit; 5
+	GroupShareMinDeliveryCountLimit      int32         // --group-share-min-delivery-count-limit; 2
+	GroupShareMaxDeliveryCountLimit      int32         // --group-share-max-delivery-count-limit; 10
+	GroupSharePartitionMaxRecordLocks    int32         // --group-share-partition-max-record-locks; 2000
+	GroupShareMinPartitionMaxRecordLocks int32         // --group-share-min-partition-max-record-locks; 100
+	GroupShareMaxPartitionMaxRecordLocks int32         // --group-share-max-partition-max-record-locks; 4000
+	GroupShareMaxSize                    int32         // --group-share-max-size, in members; 2147483647
+	GroupShareMaxShareSessions           int32         // --group-share-max-share-sessions; 2147483647
+	// DeadLetterTopicPrefix is --errors-deadletterqueue-topic-name-prefix. The flag's default is "dlq.".
+	// Empty allows any name.
+	DeadLetterTopicPrefix string
+
 	// Waiting, if set, is called several times a minute while Start waits for the end of an
 	// etcd alarm, so that a supervisor can extend its timeout.
 	Waiting func(reason error)

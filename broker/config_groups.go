@@ -55,9 +55,19 @@ func (c *Config) checkAssignors() error {
 
 func (c *Config) groupLimits() groupsettings.Limits {
 	return groupsettings.Limits{
-		Session:    groupsettings.Range{Value: c.GroupConsumerSessionTimeout, Min: c.GroupConsumerMinSessionTimeout, Max: c.GroupConsumerMaxSessionTimeout},
-		Heartbeat:  groupsettings.Range{Value: c.GroupConsumerHeartbeatInterval, Min: c.GroupConsumerMinHeartbeatInterval, Max: c.GroupConsumerMaxHeartbeatInterval},
-		Assignment: groupsettings.Range{Value: c.GroupConsumerAssignmentInterval, Min: c.GroupConsumerMinAssignmentInterval, Max: c.GroupConsumerMaxAssignmentInterval},
+		Consumer: groupsettings.Timing{
+			Session:    groupsettings.Range{Value: c.GroupConsumerSessionTimeout, Min: c.GroupConsumerMinSessionTimeout, Max: c.GroupConsumerMaxSessionTimeout},
+			Heartbeat:  groupsettings.Range{Value: c.GroupConsumerHeartbeatInterval, Min: c.GroupConsumerMinHeartbeatInterval, Max: c.GroupConsumerMaxHeartbeatInterval},
+			Assignment: groupsettings.Range{Value: c.GroupConsumerAssignmentInterval, Min: c.GroupConsumerMinAssignmentInterval, Max: c.GroupConsumerMaxAssignmentInterval},
+		},
+		Share: groupsettings.Timing{
+			Session:    groupsettings.Range{Value: c.GroupShareSessionTimeout, Min: c.GroupShareMinSessionTimeout, Max: c.GroupShareMaxSessionTimeout},
+			Heartbeat:  groupsettings.Range{Value: c.GroupShareHeartbeatInterval, Min: c.GroupShareMinHeartbeatInterval, Max: c.GroupShareMaxHeartbeatInterval},
+			Assignment: groupsettings.Range{Value: c.GroupShareAssignmentInterval, Min: c.GroupShareMinAssignmentInterval, Max: c.GroupShareMaxAssignmentInterval},
+		},
+		LockDuration:  groupsettings.Range{Value: c.GroupShareRecordLockDuration, Min: c.GroupShareMinRecordLockDuration, Max: c.GroupShareMaxRecordLockDuration},
+		DeliveryLimit: groupsettings.Count{Value: c.GroupShareDeliveryCountLimit, Min: c.GroupShareMinDeliveryCountLimit, Max: c.GroupShareMaxDeliveryCountLimit},
+		MaxLocks:      groupsettings.Count{Value: c.GroupSharePartitionMaxRecordLocks, Min: c.GroupShareMinPartitionMaxRecordLocks, Max: c.GroupShareMaxPartitionMaxRecordLocks},
 	}
 }
 

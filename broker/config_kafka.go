@@ -43,6 +43,8 @@ func (c *Config) kafkaSettings(listen, advertise, logDir string) []api.Setting {
 func (s Setting) describe() api.Setting {
 	kind, value, standard := kmsg.ConfigTypeString, fmt.Sprint(s.currentValue()), fmt.Sprint(s.defaultValue())
 	switch v := s.currentValue().(type) {
+	case string:
+		standard = s.Default.(string)
 	case bool:
 		kind = kmsg.ConfigTypeBoolean
 	case []string:

@@ -91,7 +91,7 @@ func TestConsumerGroupDefaultsAndRanges(t *testing.T) {
 	} {
 		c.DataDir, c.Listen = "d", "127.0.0.1:0"
 		_, _, err := c.check()
-		got := fmt.Sprint(c.consumerConfig(), c.groupLimits())
+		got := fmt.Sprint(c.consumerConfig(), c.groupLimits().Consumer)
 		if err != nil {
 			got = err.Error()
 		}

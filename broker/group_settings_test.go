@@ -56,7 +56,7 @@ func (a requester) groupValues(group string) string {
 	_, res := a.setting(groupResource, group, "")
 	a.is("describe", res.ErrorCode, nil, res.ErrorMessage, "")
 	var values []string
-	for _, c := range res.Configs {
+	for _, c := range res.Configs[:3] {
 		values = append(values, orEmpty(c.Value)+map[bool]string{true: "*"}[c.Source == kmsg.ConfigSourceGroupConfig])
 	}
 	return strings.Join(values, " ")

@@ -4,11 +4,13 @@ import (
 	"math"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
 	"github.com/muster-io/muster/broker/internal/logs"
+	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/registry"
 )
@@ -19,7 +21,7 @@ import (
 // The rows of this file are the only source of flags, defaults, ranges and DescribeConfigs. A new
 // setting is a field of Config and a row here.
 func (c *Config) Settings() []Setting {
-	all := slices.Concat(c.nodeSettings(), c.securitySettings(), c.upstreamSettings(), c.etcdSettings(), c.topicSettings(), c.offsetSettings(), c.classicSettings(), c.consumerSettings())
+	all := slices.Concat(c.nodeSettings(), c.securitySettings(), c.upstreamSettings(), c.etcdSettings(), c.topicSettings(), c.offsetSettings(), c.classicSettings(), c.consumerSettings(), c.shareSettings())
 	for i, s := range all {
 		if s.isNumber() {
 			all[i].Default = s.inFlagUnits(s.Default)
@@ -146,7 +148,7 @@ func (c *Config) classicSettings() []Setting {
 }
 
 func (c *Config) consumerSettings() []Setting {
-	standard := groupsettings.Standard()
+	standard := groupsettings.Standard().Consumer
 	return []Setting{
 		{Flag: "group-consumer-session-timeout-ms", kafka: "group.consumer.session.timeout.ms", field: &c.GroupConsumerSessionTimeout,
 			unit: time.Millisecond, Default: standard.Session.Value, min: 1, max: math.MaxInt32,
@@ -193,4 +195,56 @@ func (c *Config) consumerSettings() []Setting {
 			unit: time.Millisecond, Default: 0, flagMax: math.MaxInt32,
 			Help: "how long the coordinator may delay its answer to a heartbeat while it waits for a change in the member's assignment; 0 answers at once"},
 	}
+}
+
+func (c *Config) shareSettings() []Setting {
+	standard := groupsettings.Standard()
+	return slices.Concat(
+		withBounds(Setting{Flag: "group-share-session-timeout-ms", kafka: "group.share.session.timeout.ms", field: &c.GroupShareSessionTimeout,
+			unit: time.Millisecond, Default: standard.Share.Session.Value, min: 1, max: math.MaxInt32,
+			Help: "time after which a share group removes a silent member"},
+			"session timeout", &c.GroupShareMinSessionTimeout, &c.GroupShareMaxSessionTimeout, standard.Share.Session.Min, standard.Share.Session.Max),
+		withBounds(Setting{Flag: "group-share-heartbeat-interval-ms", kafka: "group.share.heartbeat.interval.ms", field: &c.GroupShareHeartbeatInterval,
+			unit: time.Millisecond, Default: standard.Share.Heartbeat.Value, min: 1, max: math.MaxInt32,
+			Help: "interval between a member's heartbeats in a stable share group"},
+			"heartbeat interval", &c.GroupShareMinHeartbeatInterval, &c.GroupShareMaxHeartbeatInterval, standard.Share.Heartbeat.Min, standard.Share.Heartbeat.Max),
+		withBounds(Setting{Flag: "group-share-assignment-interval-ms", kafka: "group.share.assignment.interval.ms", field: &c.GroupShareAssignmentInterval,
+			unit: time.Millisecond, Default: standard.Share.Assignment.Value, max: math.MaxInt32, zero: zeroIsNegative,
+			Help: "minimum time between two target assignments of a share group; a new member gets a partition at once"},
+			"assignment interval", &c.GroupShareMinAssignmentInterval, &c.GroupShareMaxAssignmentInterval, standard.Share.Assignment.Min, standard.Share.Assignment.Max),
+		withBounds(Setting{Flag: "group-share-record-lock-duration-ms", kafka: "group.share.record.lock.duration.ms", field: &c.GroupShareRecordLockDuration,
+			unit: time.Millisecond, Default: standard.LockDuration.Value, min: 1000, max: 3_600_000,
+			Help: "how long a member of a share group may hold a record before it goes to another"},
+			"lock duration", &c.GroupShareMinRecordLockDuration, &c.GroupShareMaxRecordLockDuration, standard.LockDuration.Min, standard.LockDuration.Max),
+		withBounds(Setting{Flag: "group-share-delivery-count-limit", kafka: "group.share.delivery.count.limit", field: &c.GroupShareDeliveryCountLimit,
+			Default: standard.DeliveryLimit.Value, min: 2, max: 25,
+			Help: "how often a record is delivered before its share group gives it up"},
+			"delivery limit", &c.GroupShareMinDeliveryCountLimit, &c.GroupShareMaxDeliveryCountLimit, standard.DeliveryLimit.Min, standard.DeliveryLimit.Max),
+		withBounds(Setting{Flag: "group-share-partition-max-record-locks", kafka: "group.share.partition.max.record.locks", field: &c.GroupSharePartitionMaxRecordLocks,
+			Default: standard.MaxLocks.Value, min: 100, max: share.MaxRecordLocks,
+			Help: "how many offsets of one partition a share group may have in flight"},
+			"limit of offsets in flight", &c.GroupShareMinPartitionMaxRecordLocks, &c.GroupShareMaxPartitionMaxRecordLocks, standard.MaxLocks.Min, standard.MaxLocks.Max),
+		[]Setting{
+			{Flag: "group-share-max-size", kafka: "group.share.max.size", field: &c.GroupShareMaxSize,
+				Default: group.DefaultMaxSize, min: 1, max: math.MaxInt32,
+				Help: "maximum number of members of a share group"},
+			{Flag: "group-share-max-share-sessions", kafka: "group.share.max.share.sessions", field: &c.GroupShareMaxShareSessions,
+				Default: math.MaxInt32, min: 1, max: math.MaxInt32,
+				Help: "maximum number of members of share groups that fetch from this daemon"},
+			{Flag: "errors-deadletterqueue-topic-name-prefix", kafka: "errors.deadletterqueue.topic.name.prefix", field: &c.DeadLetterTopicPrefix,
+				Default: "dlq.", flagDefault: true,
+				Help: "`PREFIX` that the name of a dead-letter topic must have; empty allows any name"},
+		})
+}
+
+// withBounds returns a row of share groups, and the two rows that bound a group's own value.
+func withBounds[T any](s Setting, noun string, minField, maxField *T, minDefault, maxDefault T) []Setting {
+	bound := func(name, adjective string, field *T, value T) Setting {
+		b := s
+		b.kafka = strings.Replace(s.kafka, ".share.", ".share."+name+".", 1)
+		b.Flag, b.field, b.Default = strings.ReplaceAll(b.kafka, ".", "-"), field, value
+		b.Help = adjective + " " + noun + " that a share group may have"
+		return b
+	}
+	return []Setting{s, bound("min", "lowest", minField, minDefault), bound("max", "highest", maxField, maxDefault)}
 }

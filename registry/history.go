@@ -48,6 +48,9 @@ type HistoryRecord struct {
 	Moved    int        `json:"moved,omitempty"` // partitions that have another member in the new target
 	Moves    []Handover `json:"moves,omitempty"` // as many of the moved partitions as fit into the entry
 
+	// Share is set for a share group. Its entries have no moves, because its partitions have no owners.
+	Share bool `json:"share,omitempty"`
+
 	CoordinatorDetails
 
 	// Departure is set if Member's session ends with this entry, which then needs no

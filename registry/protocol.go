@@ -9,6 +9,9 @@ import (
 // ProtocolClassic is the type of a group whose members send JoinGroup and SyncGroup.
 const ProtocolClassic = "classic"
 
+// ProtocolShare is the type of a share group (KIP-932).
+const ProtocolShare = "share"
+
 // ProtocolRecord is the value of /consumers/<group>/protocol:
 //
 //	{"version":1,"type":"classic"}

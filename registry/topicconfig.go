@@ -71,7 +71,7 @@ var topicSettings = []TopicSetting{
 		Doc: "Level of zstd where the broker compresses with it."},
 	{Name: "delete.retention.ms", Type: TypeLong, Default: "86400000", Synonym: "log.cleaner.delete.retention.ms", Honoured: true, internal: true, check: integer(0, math.MaxInt64),
 		Doc: "How long a tombstone stays after it was first cleaned."},
-	{Name: "errors.deadletterqueue.group.enable", Type: TypeBoolean, Default: "false", check: oneOf("true", "false"),
+	{Name: "errors.deadletterqueue.group.enable", Type: TypeBoolean, Default: "false", Honoured: true, check: oneOf("true", "false"),
 		Doc: "Whether share groups may write records here that nobody could process."},
 	{Name: "file.delete.delay.ms", Type: TypeLong, Default: "60000", Synonym: "log.segment.delete.delay.ms", check: integer(0, math.MaxInt64),
 		Doc: "How long the files of a removed segment are kept; Muster deletes them when nobody reads them."},

@@ -24,6 +24,7 @@ func TestGeneratedSettings(t *testing.T) {
 		{"embedded etcd", `^(etcd-(name|listen|advertise|initial)|insecure)`},
 		{"registry", `^(etcd-|registry-|session-)`},
 		{"offsets", `^offset`},
+		{"share groups", `^(group-share-|errors-)`},
 		{"topics", `topic|partitions|segment|retention`},
 		{"consumer-protocol groups", `^group-consumer-`},
 		{"classic groups", `^group-`},

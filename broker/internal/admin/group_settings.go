@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -49,10 +49,14 @@ const groupsPerRead = 12
 // groupSettings returns all settings of a group, given those that it sets itself.
 func (a *Service) groupSettings(own groupsettings.Own) (list []api.Setting) {
 	for _, s := range a.Groups.Limits().All() {
-		setting := a.Settings[slices.IndexFunc(a.Settings, func(b api.Setting) bool { return b.Name == s.BrokerName("") })]
+		setting := api.Setting{Value: s.Default, Source: kmsg.ConfigSourceDefaultConfig, Type: s.Type}
+		brokerName := s.BrokerName("")
+		if i := slices.IndexFunc(a.Settings, func(b api.Setting) bool { return b.Name == brokerName }); i >= 0 {
+			setting = a.Settings[i]
+		}
 		setting.Name, setting.ReadOnly, setting.Documentation = s.Name, false, s.Doc+"."
 		if value, set := own[s.Name]; set {
-			setting.Value, setting.Source = strconv.FormatInt(value.Milliseconds(), 10), kmsg.ConfigSourceGroupConfig
+			setting.Value, setting.Source = value, kmsg.ConfigSourceGroupConfig
 			setting.Synonyms = append([]api.Synonym{{Name: s.Name, Value: setting.Value, Source: setting.Source}}, setting.Synonyms...)
 		}
 		list = append(list, setting)
@@ -129,8 +133,7 @@ func changeGroupConfig(limits groupsettings.Limits, before map[string]string, ch
 		case c.Op == kmsg.IncrementalAlterConfigOpDelete && (ok || !stored):
 			delete(config, c.Name)
 		case !ok:
-			return nil, invalidConfig("setting %.80q cannot be altered: a group has %s, %s and %s", c.Name,
-				groupsettings.SessionTimeout, groupsettings.HeartbeatInterval, groupsettings.AssignmentInterval)
+			return nil, invalidConfig("setting %.80q cannot be altered: a group has %s", c.Name, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
 		case c.Op != kmsg.IncrementalAlterConfigOpSet:
 			return nil, invalidConfig("%s is not a list", c.Name)
 		default:
@@ -138,7 +141,7 @@ func changeGroupConfig(limits groupsettings.Limits, before map[string]string, ch
 			if err != nil {
 				return nil, invalidConfig("%v", err)
 			}
-			config[c.Name] = strconv.FormatInt(value.Milliseconds(), 10)
+			config[c.Name] = value
 		}
 	}
 	// Other faults of stored values do not stand in the way of this change.

@@ -18,7 +18,7 @@ const scrapeWait = 5 * time.Second
 
 func (m *Manager) exportGroups() {
 	m.opts.GroupMetrics.SetKafkaGroups(m.scrapeGroups)
-	metric.GaugeFunc(m.opts.Metrics, "group_memory_bytes", "Estimated memory of this daemon's Kafka groups.", m.groupMemory.Load)
+	metric.GaugeFunc(m.opts.Metrics, "group_memory_bytes", "Estimated memory of this daemon's Kafka groups.", m.opts.GroupMemory.Load)
 	metric.GaugeFunc(m.opts.Metrics, "group_memory_limit_bytes", "Limit of the memory of Kafka groups. New groups are refused from half of it.",
 		func() int64 { return cmp.Or(m.opts.Groups.MaxMemory, group.DefaultMaxMemory) })
 }

@@ -5,6 +5,7 @@
 package groupcoord
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"math"
@@ -23,6 +24,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/coord/standin"
+	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/group/watch"
@@ -87,6 +89,12 @@ type Options struct {
 	MaxOffsetMemory int64
 	// GroupSettings returns the settings of a consumer-protocol group. It must not block.
 	GroupSettings func(name string) group.Settings
+	// GroupMemory counts the bytes that Groups.MaxMemory limits. Nil stands for a counter of its own.
+	GroupMemory *atomic.Int64
+	// ShareSettings is like GroupSettings, for share groups.
+	ShareSettings func(name string) group.Settings
+	// ShareStates reaches the leaders of the partitions that share groups read. It is nil with Holds.
+	ShareStates share.States
 
 	// Order and Commits are shared with the router.
 	Order   *offsetstore.Order
@@ -127,7 +135,6 @@ type Manager struct {
 	standIns      *standin.Keeper
 	audits        chan struct{}
 	loaded        sync.Map // keys are the partitions that were loaded from etcd since the last audit
-	groupMemory   atomic.Int64
 	offsetMemory  atomic.Int64
 	groupWarnings *rate.Limiter // refused clients retry, and would flood the log
 
@@ -142,6 +149,7 @@ const (
 // New returns a Manager that leads no partition. The caller must call SetRouter next, and Close
 // in the end.
 func New(o Options) *Manager {
+	o.GroupMemory = cmp.Or(o.GroupMemory, new(atomic.Int64))
 	m := &Manager{opts: o, host: o.Host, latest: map[int32]predecessor{}, metrics: newOffsetMetrics(o.Metrics, o.Commits),
 		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())

@@ -149,7 +149,7 @@ func (m *Manager) newShard(p int32) *shard {
 	defer m.latestMu.Unlock()
 	term, topics := m.host.Term(p), clusterTopics{m.opts.Cluster}
 	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), memory: &offsetMemory{total: &m.offsetMemory}, partition: p, taken: term.Taken}
-	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: &m.groupMemory,
+	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: m.opts.GroupMemory,
 		Settings: m.opts.GroupSettings, Topic: topics.byName, TopicName: topics.nameOf, TopicsVersion: topics.TopicsVersion, BackgroundFrom: backgroundFrom,
 		MayMix: m.router.InDual}
 	if term.Log != nil {

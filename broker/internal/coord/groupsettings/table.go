@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -16,26 +17,34 @@ import (
 // includes Root.GroupConfigs. It is safe for concurrent use.
 type Table struct {
 	limits   Limits
-	defaults group.Settings
+	defaults *inEffect
 	root     registry.Root
 	log      *slog.Logger
 
 	mu       sync.RWMutex
-	groups   map[string]group.Settings // of those that set something
+	groups   map[string]*inEffect // of those that set something
 	revision int64
 	changed  chan struct{} // closed and replaced when revision rises
 }
 
 // NewTable returns a table in which no group sets anything.
 func NewTable(l Limits, root registry.Root, log *slog.Logger) *Table {
-	return &Table{limits: l, defaults: l.settings(nil), root: root, log: log, groups: map[string]group.Settings{}, changed: make(chan struct{})}
+	return &Table{limits: l, defaults: l.settings(nil), root: root, log: log, groups: map[string]*inEffect{}, changed: make(chan struct{})}
 }
 
 // Limits returns those of the daemon.
 func (t *Table) Limits() Limits { return t.limits }
 
-// Settings returns the settings in effect for a group. It never waits for I/O.
-func (t *Table) Settings(name string) group.Settings {
+// Settings returns the settings in effect for a consumer group. It never waits for I/O.
+func (t *Table) Settings(name string) group.Settings { return t.lookUp(name).consumer }
+
+// ShareMembers is like Settings, for the members of a share group.
+func (t *Table) ShareMembers(name string) group.Settings { return t.lookUp(name).share }
+
+// Delivery is like Settings, for the records of a share group.
+func (t *Table) Delivery(name string) share.Settings { return t.lookUp(name).delivery }
+
+func (t *Table) lookUp(name string) *inEffect {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if s, ok := t.groups[name]; ok {

@@ -14,7 +14,7 @@ import (
 
 func TestTableMakesStoredValuesSafe(t *testing.T) {
 	limits := Standard()
-	limits.Session.Min = time.Second
+	limits.Consumer.Session.Min = time.Second
 	var log strings.Builder
 	table := NewTable(limits, "/kc", slog.New(slog.NewTextHandler(&log, nil)))
 	const defaults = "{45s 5s 1s}"
