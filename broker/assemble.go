@@ -20,6 +20,8 @@ import (
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/broker/internal/share"
+	"github.com/muster-io/muster/broker/internal/share/delivery"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/diskspace"
@@ -63,15 +65,28 @@ func (d *Daemon) assemble() {
 	d.state = cluster.NewState(cfg.ID, d.logs, d.metrics)
 	d.groupSettings = groupsettings.NewTable(cfg.groupLimits(), cfg.Root, d.log)
 	d.producerIDs = admin.NewProducerIDs(d.store, cfg.Root, d.registration.CheckSession, d.metrics)
+	d.assembleShares()
 	d.assembleCoordinator()
 	d.assembleLeaders()
 	d.reconciler = cluster.NewReconciler(d.state, cluster.Options{
 		TopicDefaults: cfg.TopicConfig, Store: d.store, Root: cfg.Root,
-		Coordinator: d.coordinator, Leaders: d.leaders, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
+		Coordinator: d.coordinator, Leaders: d.leaders, Shares: d.shares, Registration: d.registration, Pulse: &d.topicsPulse, Logger: d.log,
 	})
 	d.assembleKafka()
 	d.assembleZooKeeper()
 	metric.BoolFunc(d.metrics, "ready", "1 while /readyz answers 200, else 0.", func() bool { ready, _ := d.Ready(); return ready })
+}
+
+// assembleShares creates the part that delivers records to share groups.
+func (d *Daemon) assembleShares() {
+	cfg := &d.cfg
+	d.shares = delivery.New(delivery.Options{
+		BrokerID: cfg.ID, Cluster: d.state, Dialer: d.Dialer(), Settings: d.groupSettings.Delivery,
+		Memory:      share.Memory{Used: &d.groupMemory, Limit: cfg.GroupMaxMemoryBytes},
+		MaxSessions: int(cfg.GroupShareMaxShareSessions), DeadLetterPrefix: cfg.DeadLetterTopicPrefix,
+		CheckSession: d.registration.CheckSession, MarkDirectory: d.dir.SetUsesShareGroups,
+		Store: d.store, Root: cfg.Root, Metrics: d.metrics, Logger: d.log,
+	})
 }
 
 // assembleCoordinator creates the host of the offsets topic, the coordinators of groups and
@@ -89,8 +104,12 @@ func (d *Daemon) assembleCoordinator() {
 		Memory:  &txn.Memory{Limit: cfg.TransactionMaxMemoryBytes},
 		Decided: func(ctx context.Context, p int32, t txn.Transaction) { d.transactions.Decided(ctx, p, t) },
 	}
+	var shareStates share.States
+	if d.kafka == nil {
+		shareStates = d.shares.States()
+	}
 	d.coordinator = groupcoord.New(groupcoord.Options{
-		BrokerID: cfg.ID, Host: d.host, Holds: d.holds, Order: order, Commits: commits,
+		BrokerID: cfg.ID, Host: d.host, Holds: d.holds, Order: order, Commits: commits, GroupMemory: &d.groupMemory, ShareStates: shareStates,
 		Retention: cfg.OffsetsRetention, RetentionCheck: cfg.OffsetsRetentionCheck,
 		CommitTimeout: cfg.OffsetsCommitTimeout, MetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout, HidesTopics: cfg.ACLs == access.ModeEnforce,
@@ -131,7 +150,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, d.kafkaOptions(api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Offsets: d.offsets, Members: d.coordinator, OrderedMembers: d.coordinator, GuardedMembers: d.coordinator,
-		Describer: d.coordinator, Transactions: d.transactions, Locators: api.Locators{Group: d.host, Transaction: d.host},
+		Describer: d.coordinator, Transactions: d.transactions, Shares: d.shares, Locators: api.Locators{Group: d.host, Transaction: d.host, Share: d.shares},
 		Access: d.guard.Authorizer(), AccessEditor: d.guard.Editor(),
 		Admin: topics, GroupAdmin: topics, Quorum: d.client, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,
 	}))

@@ -32,6 +32,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/broker/internal/share/delivery"
 	"github.com/muster-io/muster/broker/internal/telemetry"
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/broker/internal/upstream/holds"
@@ -77,6 +78,8 @@ type Daemon struct {
 	coordinator   *groupcoord.Manager
 	offsets       *offsetroute.Router
 	transactions  *txncoord.Coordinator
+	shares        *delivery.Service
+	groupMemory   atomic.Int64 // of coordinator and shares
 	leaders       *leaders.Leaders
 	reconciler    *cluster.Reconciler
 	producerIDs   *admin.ProducerIDs
@@ -186,6 +189,7 @@ func Start(ctx context.Context, cfg Config) (_ *Daemon, err error) {
 	d.registration.Pulse.Beat()
 	d.work.Go(func() { d.registration.Run(d.ctx) })
 	d.work.Go(func() { d.coordinator.Run(d.ctx) })
+	d.work.Go(func() { d.shares.Run(d.ctx) })
 	d.work.Go(func() { d.offsets.Run(d.ctx, d.direct, d.server.Alone) })
 	d.work.Go(func() { d.leaders.Run(d.ctx, d.direct) })
 	if err = d.startKafka(ctx); err != nil {
@@ -327,6 +331,7 @@ func (d *Daemon) loadTopics(ctx, limited context.Context) error {
 		d.offsets.Close()
 		d.coordinator.Close() // before the logs that it uses
 		d.transactions.Close()
+		d.shares.Close()
 		return d.logs.Close()
 	})
 	metric.GaugeFunc(d.metrics, "view_lag_seconds", "Time since the registry last confirmed the view of brokers and topics.",

@@ -104,6 +104,7 @@ func (d *Daemon) kafkaOptions(o api.Options) api.Options {
 		o.Kafka = api.Kafka{Producer: d.lanes, Fetcher: d.windows, Topics: d.mirror, Holds: d.coordinator}
 		o.Admin = d.mirror.Admin(o.Admin)
 		o.Transactions, o.Locators.Transaction = nil, nil // only Kafka's coordinator can write its markers
+		o.Shares, o.Locators.Share = nil, nil
 	}
 	return o
 }

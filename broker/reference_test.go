@@ -47,7 +47,7 @@ func TestGeneratedMetrics(t *testing.T) {
 		{"vigil", `vigil_`},
 		{"logs", `partitions_|log_|producer_`},
 		{"space", `disk_|registry_`},
-		{"offsets", `offset|coordinator_|transactions_`},
+		{"offsets", `offset|coordinator_|transactions_|share_(sessions|partitions|records_total)`},
 		{"daemon", ``},
 	} {
 		rows := [][]string{{"name", "type", "labels", "help", "notes"}}

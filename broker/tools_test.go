@@ -176,9 +176,10 @@ func TestWhatIsFixedCanOnlyStayAsItIs(t *testing.T) {
 	// Any other feature would make clients choose a protocol that is not served.
 	for version := int16(3); version <= 5; version++ {
 		got := c.Must(doors.Usual(kmsg.ApiVersions, version, doors.Target{})).(*kmsg.ApiVersionsResponse)
-		if !reflect.DeepEqual(got.SupportedFeatures, []kmsg.ApiVersionsResponseSupportedFeature{{Name: "group.version", MinVersion: 1, MaxVersion: 1}, {Name: "transaction.version", MinVersion: 2, MaxVersion: 2}}) || got.FinalizedFeaturesEpoch < 0 ||
+		if !reflect.DeepEqual(got.SupportedFeatures, []kmsg.ApiVersionsResponseSupportedFeature{{Name: "group.version", MinVersion: 1, MaxVersion: 1},
+			{Name: "share.version", MinVersion: 2, MaxVersion: 2}, {Name: "transaction.version", MinVersion: 2, MaxVersion: 2}}) || got.FinalizedFeaturesEpoch < 0 ||
 			!reflect.DeepEqual(got.FinalizedFeatures, []kmsg.ApiVersionsResponseFinalizedFeature{{Name: "group.version", MinVersionLevel: 1, MaxVersionLevel: 1},
-				{Name: "transaction.version", MinVersionLevel: 2, MaxVersionLevel: 2}}) {
+				{Name: "share.version", MinVersionLevel: 2, MaxVersionLevel: 2}, {Name: "transaction.version", MinVersionLevel: 2, MaxVersionLevel: 2}}) {
 			t.Errorf("features: %+v, and %+v in epoch %d", got.SupportedFeatures, got.FinalizedFeatures, got.FinalizedFeaturesEpoch)
 		}
 	}

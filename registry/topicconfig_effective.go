@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/google/uuid"
 )
 
 // ConfigSource says where a value was set. It uses Kafka's codes from DescribeConfigs.
@@ -52,6 +54,8 @@ type TopicConfigs struct {
 	Own   map[string]string // the topic's own settings
 	// Broker holds the daemon's defaults, keyed by the names of the topic settings.
 	Broker map[string]string
+	// ID is the topic's id. It may be zero, except for __share_group_state; see [IsInternal].
+	ID uuid.UUID
 }
 
 // Value returns the effective value of a setting and its source. The value of an unknown
@@ -64,7 +68,7 @@ func (c TopicConfigs) Value(name string) (string, ConfigSource) {
 }
 
 func (c TopicConfigs) value(s *TopicSetting) (string, ConfigSource) {
-	internal := InternalTopic(c.Topic)
+	internal := IsInternal(c.Topic, c.ID)
 	own, set := c.Own[s.Name]
 	if s.Name == cleanupPolicy && internal {
 		// Internal topics are always compacted, or they would grow forever.

@@ -185,6 +185,9 @@ func (w *deletion) begin(ctx context.Context, o DeleteOptions) error {
 		if err == nil {
 			value.TopicID, w.Partitions = rec.TopicID, len(rec.Partitions)
 		}
+		if IsInternal(w.Topic, rec.ID()) {
+			return ErrInternalTopic
+		}
 		if rec.Kafka && rec.Gone == "" && len(res.Items[2].KVs) > 0 {
 			return ErrInKafka
 		}

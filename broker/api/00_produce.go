@@ -13,7 +13,6 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/registry"
 )
 
 // Produce (key 0): appends record batches to partitions of this broker.
@@ -203,7 +202,7 @@ func (h *handlers) refuseProduce(r *wire.Request, req *kmsg.ProduceRequest) erro
 
 func (h *handlers) appendOne(req *kmsg.ProduceRequest, writes transactionalWrites, ref topicRef, out *kmsg.ProduceResponseTopicPartition, records []byte) (appended, error) {
 	p, err := h.partition(ref, out.Partition, -1)
-	if (err == nil || err == kerr.NotLeaderForPartition) && registry.InternalTopic(ref.name) {
+	if (err == nil || err == kerr.NotLeaderForPartition) && h.internal(ref.name) {
 		err = errOwnTopic(ref.name)
 	}
 	if err != nil {

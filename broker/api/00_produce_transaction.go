@@ -11,7 +11,6 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
-	"github.com/muster-io/muster/registry"
 )
 
 // A batch that opens a transaction in its partition needs the coordinator's word that a marker will
@@ -47,7 +46,7 @@ func (h *handlers) verifyWrites(ctx context.Context, r *wire.Request, req *kmsg.
 		for _, in := range req.Topics[i].Partitions {
 			key := txn.Partition{Topic: ref.name, Number: in.Partition}
 			producer, transactional := transactionalProducer(in.Records)
-			if !transactional || ref.err != nil || registry.InternalTopic(ref.name) || writes[key] != nil {
+			if !transactional || ref.err != nil || h.internal(ref.name) || writes[key] != nil {
 				continue
 			}
 			w := &transactionalWrite{producer: producer}

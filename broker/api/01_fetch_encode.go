@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -225,18 +226,17 @@ func (e *fetchEncoder) brokers(all []kmsg.FetchResponseBroker) {
 	e.dst = append(e.dst, 1, 0)
 	field := fetchEncoder{version: e.version, flexible: true}
 	field.length(len(all))
-	for i := range all {
-		b := &all[i]
-		field.int32(b.NodeID)
-		field.string(b.Host)
-		field.int32(b.Port)
-		if b.Rack == nil {
-			field.uvarint(0)
-		} else {
-			field.string(*b.Rack)
-		}
-		field.noTags()
+	for _, b := range all {
+		field.broker(b)
 	}
 	e.uvarint(len(field.dst))
 	e.dst = append(e.dst, field.dst...)
+}
+
+func (e *fetchEncoder) broker(b kmsg.FetchResponseBroker) {
+	e.int32(b.NodeID)
+	e.string(b.Host)
+	e.int32(b.Port)
+	e.dst = kbin.AppendCompactNullableString(e.dst, b.Rack)
+	e.noTags()
 }

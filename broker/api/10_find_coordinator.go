@@ -29,7 +29,7 @@ import (
 // never ask another daemon.
 //
 // A transactional id belongs to a partition as a group of that name would. With --kafka it is
-// refused; see refuseTransaction. The key of a share group gets INVALID_REQUEST.
+// refused; see refuseTransaction. The key of a share-partition names that partition's leader.
 //
 // Versions:
 //
@@ -40,9 +40,10 @@ import (
 //	5    nothing in the encoding
 //	6    keys of share groups
 const (
-	findCoordinatorMin  = 0
-	findCoordinatorMax  = 6
-	findCoordinatorMany = 4
+	findCoordinatorMin   = 0
+	findCoordinatorMax   = 6
+	findCoordinatorMany  = 4
+	findCoordinatorShare = 6
 )
 
 // Types of keys.
@@ -149,7 +150,7 @@ func (h *handlers) coordinator(ctx context.Context, locator Locator, req *kmsg.F
 	switch kind := req.CoordinatorType; {
 	case denied != nil:
 		err = denied
-	case locator != nil:
+	case locator != nil && (kind != coordinatorOfShare || req.Version >= findCoordinatorShare):
 		b, err = locator.Coordinator(ctx, key)
 	default:
 		err = fmt.Errorf("no coordinator of type %d: %w", kind, kerr.InvalidRequest)

@@ -13,7 +13,6 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/registry"
 )
 
 // AddPartitionsToTxn (key 24): adds partitions to a producer's transaction, and begins it.
@@ -89,7 +88,7 @@ func (h *handlers) addPartitionsToTxn(ctx context.Context, r *wire.Request) wire
 	denied := may.needTransaction(a.ID)
 	for _, t := range req.Topics {
 		err := may.needTopic(access.Write, topicRef{t.Topic, denied}).err
-		if err == nil && registry.InternalTopic(t.Topic) {
+		if err == nil && h.internal(t.Topic) {
 			err = kerr.TopicAuthorizationFailed
 		}
 		a.include(t.Topic, t.Partitions, err)

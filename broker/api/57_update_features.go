@@ -24,20 +24,21 @@ const updateFeaturesMax = 2
 const (
 	featureGroups       = "group.version"       // 1: consumer-protocol groups
 	featureTransactions = "transaction.version" // 2: KIP-890
+	featureShareGroups  = "share.version"       // 2: with dead letters
 )
 
 func (h *handlers) featureLevel(name string) int16 {
 	switch {
 	case name == featureGroups && h.opts.Members != nil:
 		return 1
-	case name == featureTransactions && h.opts.Transactions != nil:
+	case name == featureTransactions && h.opts.Transactions != nil, name == featureShareGroups && h.opts.Shares != nil:
 		return 2
 	}
 	return 0
 }
 
 func (h *handlers) addFeatures(resp *kmsg.ApiVersionsResponse) {
-	for _, name := range []string{featureGroups, featureTransactions} {
+	for _, name := range []string{featureGroups, featureShareGroups, featureTransactions} {
 		if level := h.featureLevel(name); level > 0 {
 			resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{Name: name, MinVersion: level, MaxVersion: level})
 			resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{Name: name, MinVersionLevel: level, MaxVersionLevel: level})

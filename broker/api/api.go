@@ -18,6 +18,8 @@ import (
 
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/broker/wire"
+	"github.com/muster-io/muster/internal/kafka/private"
+	"github.com/muster-io/muster/registry"
 )
 
 // Defaults of Options, and limits that are no option.
@@ -94,6 +96,7 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 	h.registerDescribeTopicPartitions(srv)
 	h.registerAccess(srv)
 	h.registerTransactions(srv)
+	h.registerShares(srv)
 	if o.Admin != nil {
 		h.registerAdmin(srv)
 	}
@@ -204,6 +207,15 @@ func (h *handlers) partition(ref topicRef, number, epoch int32) (partition.Parti
 		return nil, kerr.UnknownLeaderEpoch
 	}
 	return p, nil
+}
+
+// internal reports whether only daemons may write to a topic.
+func (h *handlers) internal(name string) bool {
+	if name != private.ShareStateTopic {
+		return registry.InternalTopic(name)
+	}
+	topic, _ := h.cluster.Snapshot().Topics.Get(name)
+	return topic.Internal
 }
 
 // leaderEpoch is the epoch to tell clients. After a loss, a log of this broker is ahead of

@@ -150,6 +150,9 @@ type Options struct {
 	// Without it they are refused.
 	Transactions Transactions
 
+	// Shares delivers records to share groups. Without it those requests are not served.
+	Shares Shares
+
 	// Admin answers what administers topics. Without it those requests are not served.
 	Admin Admin
 	// GroupAdmin adds the settings of groups to Admin. Without it that type of resource is refused.

@@ -31,6 +31,13 @@ func ErrorCodes(resp kmsg.Response, yield func(code int16)) {
 				some(r.Topics[i].Partitions[j].ErrorCode)
 			}
 		}
+	case *shareFetchResponse:
+		for i := range r.Topics {
+			for j := range r.Topics[i].Partitions {
+				some(r.Topics[i].Partitions[j].ErrorCode)
+				some(r.Topics[i].Partitions[j].AcknowledgeErrorCode)
+			}
+		}
 	case *kmsg.HeartbeatResponse:
 		some(r.ErrorCode)
 	case *kmsg.JoinGroupResponse:

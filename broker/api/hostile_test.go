@@ -95,6 +95,7 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 		Admin:            closedAdmin{fakeAdmin{c}},
 		GroupAdmin:       closedAdmin{},
 		Transactions:     fixedTransactions{},
+		Shares:           fixedShares{},
 		Locators:         api.Locators{Transaction: tableGroups{}},
 		Quorum:           fakeQuorum{},
 		Checkup:          fullDisk{},

@@ -13,7 +13,7 @@ var notServed = []struct {
 	keys []int16
 }{
 	{"only classic and consumer-protocol groups have a coordinator", []int16{
-		76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92, // share groups
+		76, 77, 90, 91, 92, // share groups
 		88, 89, 93, // streams groups
 	}},
 	{"partitions have only one replica", []int16{
@@ -22,6 +22,7 @@ var notServed = []struct {
 	{"the registry takes the place of KRaft's controllers", []int16{
 		52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82, // no broker of Kafka serves them either
 	}},
+	{"a partition's leader stores its share state itself", []int16{84, 85}},
 	{"telemetry of clients is not collected", []int16{71, 72}},
 }
 

@@ -48,6 +48,10 @@ var passingCodes = [...]struct {
 	{kmsg.ListOffsets, 0, [...]int16{6, 6, 6, 6, 6, -1}},
 	{kmsg.ListOffsets, 3, [...]int16{6, 6, 6, 6, 56, -1}},
 	{kmsg.OffsetForLeaderEpoch, 0, [...]int16{6, 6, 6, 6, 56, -1}},
+	{kmsg.ShareFetch, 0, [...]int16{6, 6, 6, 6, 56, -1}},
+	{kmsg.ShareAcknowledge, 0, [...]int16{6, 6, 6, 7, 56, -1}},
+	// This row also serves the other two requests for share state, which only daemons send.
+	{kmsg.InitializeShareGroupState, 0, [...]int16{14, 16, 15, 15, 15, -1}},
 	{kmsg.Metadata, 0, [...]int16{5, 5, 5, 5, 5, -1}},
 	// After 15 or 16, Java's producer would look for a transaction coordinator.
 	{kmsg.InitProducerID, 0, [...]int16{14, 14, 14, 14, 14, -1}},

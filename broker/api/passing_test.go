@@ -94,6 +94,8 @@ func (d *failingDaemon) requests() map[string]kmsg.Request {
 		"AddOffsetsToTxn":        &kmsg.AddOffsetsToTxnRequest{},
 		"AddPartitionsToTxn":     doors.Usual(kmsg.AddPartitionsToTxn, 0, at),
 		"TxnOffsetCommit":        doors.Usual(kmsg.TxnOffsetCommit, 0, at),
+		"ShareFetch":             doors.Usual(kmsg.ShareFetch, 1, at),
+		"ShareAcknowledge":       doors.Usual(kmsg.ShareAcknowledge, 1, at),
 		"EndTxn":                 &kmsg.EndTxnRequest{},
 		"WriteTxnMarkers":        doors.Usual(kmsg.WriteTxnMarkers, 1, at),
 		"DescribeTransactions":   &kmsg.DescribeTransactionsRequest{TransactionalIDs: g},
@@ -137,7 +139,7 @@ func codesOnPage(t *testing.T) map[string][][]int16 {
 // eachFailedResponse sends every version of the page's requests to a daemon that fails with err.
 func eachFailedResponse(t *testing.T, failure error, check func(name string, version int16, codes []int16)) {
 	srv, d := wire.New(wire.Options{}), newFailingDaemon(failure)
-	api.Register(srv, d, api.Options{Groups: d, Members: d, Transactions: fixedTransactions{failure}, AutoCreateTopics: true})
+	api.Register(srv, d, api.Options{Groups: d, Members: d, Transactions: fixedTransactions{failure}, Shares: fixedShares{failure}, AutoCreateTopics: true})
 	served := srv.Versions()
 	for name, req := range d.requests() {
 		versions := served[slices.IndexFunc(served, func(v wire.VersionRange) bool { return v.Key == req.Key() })]

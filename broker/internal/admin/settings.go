@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -15,8 +16,8 @@ import (
 )
 
 // settings returns all settings of a topic, given those that it sets itself.
-func (a *Service) settings(topic string, own map[string]string) []api.Setting {
-	all := registry.TopicConfigs{Topic: topic, Own: own, Broker: a.TopicDefaults}.All()
+func (a *Service) settings(topic string, id uuid.UUID, own map[string]string) []api.Setting {
+	all := registry.TopicConfigs{Topic: topic, ID: id, Own: own, Broker: a.TopicDefaults}.All()
 	list := make([]api.Setting, len(all))
 	for i := range all {
 		s := &all[i]
@@ -46,7 +47,8 @@ func (a *Service) TopicSettings(ctx context.Context, topics []string) (map[strin
 			if len(record) == 0 {
 				continue
 			}
-			if _, rec, _, err := root.ParseTopic(record[0]); err == nil && (rec.NoLog || rec.Kafka) {
+			_, rec, _, err := root.ParseTopic(record[0])
+			if err == nil && (rec.NoLog || rec.Kafka) {
 				continue // hidden from clients, or Kafka has its settings
 			}
 			var own registry.TopicConfig
@@ -55,7 +57,7 @@ func (a *Service) TopicSettings(ctx context.Context, topics []string) (map[strin
 					a.Logger.Warn("settings of a topic cannot be read", "topic", name, "error", err)
 				}
 			}
-			found[name] = a.settings(name, own.Config)
+			found[name] = a.settings(name, rec.ID(), own.Config)
 		}
 	}
 	return found, nil

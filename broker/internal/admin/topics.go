@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/groupsettings"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -123,7 +124,7 @@ func (a *Service) CreateTopic(ctx context.Context, t api.NewTopic) (api.CreatedT
 	if err != nil {
 		return api.CreatedTopic{}, clientError(err)
 	}
-	made := api.CreatedTopic{ID: rec.ID(), Partitions: spec.Partitions, ReplicationFactor: int16(spec.ReplicationFactor), Settings: a.settings(t.Name, spec.Config)}
+	made := api.CreatedTopic{ID: rec.ID(), Partitions: spec.Partitions, ReplicationFactor: int16(spec.ReplicationFactor), Settings: a.settings(t.Name, rec.ID(), spec.Config)}
 	if t.ValidateOnly {
 		made.ID = uuid.Nil
 		return made, nil
@@ -151,6 +152,9 @@ func (a *Service) createRecord(ctx context.Context, spec registry.TopicSpec, val
 func (a *Service) AutoCreateTopic(ctx context.Context, name string) error {
 	if err := a.checkWritable(); err != nil {
 		return err
+	}
+	if name == private.ShareStateTopic {
+		return fmt.Errorf("the first share group creates this topic: %w", kerr.UnknownTopicOrPartition)
 	}
 	if name == a.Offsets.Topic() {
 		if err := a.Offsets.CreateTopic(ctx); err != nil {

@@ -43,7 +43,7 @@ func (c *Catalog) Topic(name string) (api.Topic, bool) {
 	if t == nil {
 		return api.Topic{}, false
 	}
-	topic := api.Topic{Name: name, ID: t.record.ID(), Internal: registry.InternalTopic(name), OriginalPartitions: max(t.record.OriginalPartitions, 0),
+	topic := api.Topic{Name: name, ID: t.record.ID(), Internal: registry.IsInternal(name, t.record.ID()), OriginalPartitions: max(t.record.OriginalPartitions, 0),
 		InKafka: t.record.Kafka, Partitions: make([]api.PartitionInfo, 0, len(t.record.Partitions))}
 	for number, replicas := range t.record.Partitions {
 		state := t.state(number)

@@ -30,7 +30,7 @@ type (
 		lease    registry.LeaseID
 		withdraw []logs.Removal
 	}
-	// syncCoordinator makes the coordinator use exactly the open logs of its topic, with
+	// syncCoordinator makes the coordinators use exactly the open logs of their topics, with
 	// some exceptions. It must precede the closing of a log.
 	syncCoordinator struct{ except []logs.Entry }
 	// retireLogs closes withdrawn logs.
@@ -41,7 +41,7 @@ type (
 	openBatch struct{}
 	// reopenLogs closes failed logs and opens them again.
 	reopenLogs []logs.Entry
-	// purgeCommits removes the offsets committed for a deleted topic.
+	// purgeCommits removes the offsets and the share state of a deleted topic.
 	purgeCommits struct {
 		topic string
 		id    uuid.UUID
@@ -112,7 +112,7 @@ func (p *planner) plan(published api.Snapshot, ch catalog.Change) []step {
 		} else if id, dropped := ch.Dropped[name]; dropped && id != after.ID { // it was hidden before
 			steps, last = append(steps, blockCommits{name}), append(last, purgeCommits{name, id})
 		}
-		settings, err := logs.ParseSettings(registry.TopicConfigs{Topic: name, Own: p.catalog.Config(name), Broker: p.topicDefaults})
+		settings, err := logs.ParseSettings(registry.TopicConfigs{Topic: name, ID: after.ID, Own: p.catalog.Config(name), Broker: p.topicDefaults})
 		if err != nil {
 			steps = append(steps, reportInvalid{fmt.Errorf("settings of topic %s: %w", name, err)})
 		}

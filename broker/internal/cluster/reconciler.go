@@ -15,6 +15,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/catalog"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/partition"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
@@ -40,19 +41,28 @@ type Leaders interface {
 	Follow(view catalog.Coordination, disk map[int32]partition.Partition, maxBatchBytes int)
 }
 
+// Shares keeps the state of share groups in this daemon's partition of another internal topic.
+type Shares interface {
+	// Follow passes on the open logs of that topic. It returns when all others are released.
+	Follow(logs map[int32]partition.Partition)
+	// PurgeTopic starts removing the state of a deleted topic.
+	PurgeTopic(id uuid.UUID)
+}
+
 // Registration is the daemon's presence in the registry; see package registration.
 type Registration interface {
 	CheckSession() error
 	SetCount(topic string, partitions int32, created int64)
 }
 
-// Options configure a Reconciler. All fields but TopicDefaults are required.
+// Options configure a Reconciler. All fields but TopicDefaults and Shares are required.
 type Options struct {
 	TopicDefaults map[string]string
 	Store         registry.Store
 	Root          registry.Root
 	Coordinator   Coordinator
 	Leaders       Leaders
+	Shares        Shares
 	Registration  Registration
 	Pulse         *monitor.Pulse // beats while Run makes progress
 	Logger        *slog.Logger
@@ -188,6 +198,9 @@ func (r *Reconciler) execute(steps []step) {
 			r.logs.Reopen(s)
 		case purgeCommits:
 			r.opts.Coordinator.PurgeCommits(s.topic, s.id)
+			if r.opts.Shares != nil {
+				r.opts.Shares.PurgeTopic(s.id)
+			}
 		case setCount:
 			r.opts.Registration.SetCount(s.topic, s.partitions, s.created)
 		case scheduleAdoption:
@@ -207,6 +220,9 @@ func (r *Reconciler) syncCoordinator(except []logs.Entry) {
 	name, known := r.opts.Coordinator.Topic(), r.planner.catalog
 	settings, _ := logs.ParseSettings(registry.TopicConfigs{Topic: name, Own: known.Config(name), Broker: r.opts.TopicDefaults}) // the planner reports errors
 	r.opts.Leaders.Follow(known.Coordination(name), r.openLogs(name, except), settings.MaxBatchBytes())
+	if r.opts.Shares != nil {
+		r.opts.Shares.Follow(r.openLogs(private.ShareStateTopic, except))
+	}
 }
 
 // openLogs returns the open logs of a published topic, by partition.

@@ -54,10 +54,12 @@ type identity struct {
 // Versions of the directory. They have the same layout. Version 2 says that coordinators keep
 // records in etcd, which a program of version 1 would replace with empty logs. Version 3 says that
 // logs may have transactions, whose aborted records an older program would serve as committed.
+// Version 4 says that it may have the state of share groups, which an older program would not protect.
 const (
 	diskVersion         = 1
 	etcdVersion         = 2
 	transactionsVersion = 3
+	shareVersion        = 4
 )
 
 // Open locks the directory, creating it if needed. It refuses another broker's directory.
@@ -127,8 +129,8 @@ func (d *Dir) load(brokerID int32) error {
 	if err := json.Unmarshal(data, &id); err != nil {
 		return fmt.Errorf("%s cannot be read: %w", d.file(), err)
 	}
-	if id.Version > transactionsVersion {
-		return fmt.Errorf("data directory %s has version %d and this program knows up to %d: use a newer one", d.path, id.Version, transactionsVersion)
+	if id.Version > shareVersion {
+		return fmt.Errorf("data directory %s has version %d and this program knows up to %d: use a newer one", d.path, id.Version, shareVersion)
 	}
 	if id.BrokerID != brokerID {
 		return fmt.Errorf("data directory %s belongs to broker %d: start with --broker-id %d, or choose another --data-dir", d.path, id.BrokerID, id.BrokerID)
@@ -190,11 +192,14 @@ func (d *Dir) SetUsesEtcd(uses bool) error {
 // SetUsesTransactions records for good that logs may have transactions. Call it before they do.
 func (d *Dir) SetUsesTransactions() error { return d.setVersion(transactionsVersion) }
 
+// SetUsesShareGroups is like SetUsesTransactions, for the records of share groups.
+func (d *Dir) SetUsesShareGroups() error { return d.setVersion(shareVersion) }
+
 func (d *Dir) setVersion(version int) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	before := d.id.Version
-	if before == version || before == transactionsVersion {
+	if before == version || before > version && before >= transactionsVersion {
 		return nil
 	}
 	d.id.Version = version

@@ -4,17 +4,23 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
 // ErrOpenFiles is the error of a log beyond Options.MaxOpen.
 var ErrOpenFiles = errors.New("too many logs for the limit of open files of this process: raise it (ulimit -n, LimitNOFILE of systemd)")
 
+// reserved reports whether a topic's logs use the files that are set aside for internal topics.
+func reserved(topic string) bool {
+	return registry.InternalTopic(topic) || topic == private.ShareStateTopic
+}
+
 // logCount counts the logs of internal topics and of users' topics.
 type logCount struct{ internal, user int }
 
 func (c *logCount) add(topic string, n int) {
-	if registry.InternalTopic(topic) {
+	if reserved(topic) {
 		c.internal += n
 	} else {
 		c.user += n
@@ -51,7 +57,7 @@ func (m *Manager) fitting(list []Entry) (fits []bool, userLimit int) {
 	open, userLimit := m.open, m.userLimit()
 	fits = make([]bool, len(list))
 	for i, e := range list {
-		if open.internal+open.user < m.opts.MaxOpen+m.opts.ExtraInternal && (registry.InternalTopic(e.Topic) || open.user < userLimit) {
+		if open.internal+open.user < m.opts.MaxOpen+m.opts.ExtraInternal && (reserved(e.Topic) || open.user < userLimit) {
 			fits[i] = true
 			open.add(e.Topic, 1)
 		}

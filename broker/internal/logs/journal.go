@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/storage"
@@ -25,8 +26,8 @@ type sharedJournal struct {
 
 // forTopic returns the journal for a topic's partitions, or nil if they use none. It
 // opens the journal on first use and after a failure.
-func (s *sharedJournal) forTopic(name string) (*storage.Journal, error) {
-	if !registry.InternalTopic(name) {
+func (s *sharedJournal) forTopic(name string, id uuid.UUID) (*storage.Journal, error) {
+	if !registry.IsInternal(name, id) {
 		return nil, nil
 	}
 	s.mu.Lock()

@@ -127,7 +127,7 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 	if err := m.dirs.restoreStray(id.Topic, id.Partition, e.TopicID); err != nil {
 		return nil, storage.Recovery{}, err
 	}
-	journal, err := m.journal.forTopic(id.Topic)
+	journal, err := m.journal.forTopic(id.Topic, e.TopicID)
 	if err != nil {
 		return nil, storage.Recovery{}, err
 	}
@@ -140,7 +140,7 @@ func (m *Manager) openLog(e *Entry, log *slog.Logger) (*partition.Local, storage
 		LeaderEpoch: e.Epoch,
 		Existed:     m.expected[id],
 		Decoders:    &m.decoders,
-		FS:          m.opts.Disk.FS(m.opts.FS, registry.InternalTopic(id.Topic)),
+		FS:          m.opts.Disk.FS(m.opts.FS, registry.IsInternal(id.Topic, e.TopicID)),
 		After:       e.previous,
 		Settings:    e.Settings.forPartition(),
 		Damaged: func(err *storage.CorruptionError) {

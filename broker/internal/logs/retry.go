@@ -65,7 +65,7 @@ func (m *Manager) Retry(now time.Time) (reopen []Entry) {
 		m.opts.Pulse.Beat()
 		switch e := m.Get(id); {
 		case e == nil || e.Log == nil || e.Log.Trouble() == nil && e.Log.MustReopen() == nil:
-		case e.Log.MustReopen() == nil && m.opts.Disk.Refuses(registry.InternalTopic(id.Topic)):
+		case e.Log.MustReopen() == nil && m.opts.Disk.Refuses(registry.IsInternal(id.Topic, e.TopicID)):
 			m.probes[id] = probe{now.Add(minBackoff), p.backoff}
 			continue
 		case e.Log.TryDisk() != nil:

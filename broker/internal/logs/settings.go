@@ -166,7 +166,7 @@ func ParseSettings(config registry.TopicConfigs) (s Settings, err error) {
 	}
 	s.minInSync = int(r.number("min.insync.replicas", 1, math.MaxInt32))
 	r.flushPolicy(&s)
-	if !registry.InternalTopic(config.Topic) {
+	if !registry.IsInternal(config.Topic, config.ID) {
 		r.batches(&s)
 	}
 	if s.compacted {

@@ -107,7 +107,7 @@ func (r *Registration) bind(ctx context.Context) (others []int32, err error) {
 		case at.Kind == registry.KindBroker && at.Broker != r.opts.BrokerID:
 			others = append(others, at.Broker)
 		case at.Kind == registry.KindTopic && !registry.InternalTopic(at.Topic):
-			if _, rec, _, err := root.ParseTopic(kv); err != nil || !rec.NoLog && !rec.Kafka {
+			if _, rec, _, err := root.ParseTopic(kv); err != nil || !rec.NoLog && !rec.Kafka && !registry.IsInternal(at.Topic, rec.ID()) {
 				stored = append(stored, at.Topic)
 			}
 		}

@@ -187,7 +187,7 @@ func (r *Registration) brokerRecord(lease registry.LeaseID) ([]byte, error) {
 	}
 	rec := r.opts.Record
 	rec.Version, rec.Host, rec.Port, rec.JMXPort = 1, r.opts.Host, r.opts.Port, -1
-	rec.Timestamp, rec.Format, rec.KafkaTopics = strconv.FormatInt(time.Now().UnixMilli(), 10), registry.FormatTransactions, r.kafkaTopics
+	rec.Timestamp, rec.Format, rec.KafkaTopics = strconv.FormatInt(time.Now().UnixMilli(), 10), registry.FormatShareGroups, r.kafkaTopics
 	return registry.Encode(rec)
 }
 

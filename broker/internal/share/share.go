@@ -22,8 +22,8 @@ type Partition struct {
 // a batch of 1 MiB, whatever their states are.
 const MaxRecordLocks = 40_000
 
-// MaxMemberIDBytes limits a member id, which is stored with each dead letter.
-const MaxMemberIDBytes = 255
+// MaxMemberIDBytes is Kafka's limit of a member id.
+const MaxMemberIDBytes = 36
 
 // Settings are those of a group's settings that concern the delivery of records.
 type Settings struct {

@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/registry"
 )
@@ -124,7 +125,7 @@ func (c *Cluster) String() string { return kafkaAt(c.opts.Seeds...) }
 
 // Serves reports whether a topic of Kafka is to be mirrored and served.
 func (c *Cluster) Serves(topic string) bool {
-	return !registry.InternalTopic(topic) && topic != "__share_group_state" && (c.opts.Topics == nil || c.opts.Topics.MatchString(topic))
+	return !registry.InternalTopic(topic) && topic != private.ShareStateTopic && (c.opts.Topics == nil || c.opts.Topics.MatchString(topic))
 }
 
 // Routes returns the latest metadata.

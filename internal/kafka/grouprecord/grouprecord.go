@@ -103,13 +103,20 @@ func Decode(t Type, value []byte) (v Value, err error) {
 	if v == nil || value == nil {
 		return nil, nil
 	}
+	if err := decodeInto(v, value); err != nil {
+		return nil, err
+	}
+	return v, nil
+}
+
+func decodeInto(v Value, value []byte) error {
 	c := codec{in: &kbin.Reader{Src: value}}
 	if n := c.in.Int16(); n != version {
-		return nil, fmt.Errorf("unknown version %d", n)
+		return fmt.Errorf("unknown version %d", n)
 	}
 	v.code(&c)
 	if !c.in.Ok() {
-		return nil, errMalformed
+		return errMalformed
 	}
-	return v, nil
+	return nil
 }

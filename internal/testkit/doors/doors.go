@@ -81,7 +81,7 @@ func cluster(op access.Operation) Need { return Need{op, access.TypeCluster} }
 
 // All returns the doors. Those that delete or create their target come last.
 func All() []Door {
-	return slices.Concat(ofCluster(), ofReplicas(), ofSettings(), ofTransactions(), ofGroups(), ofTopics())
+	return slices.Concat(ofCluster(), ofReplicas(), ofSettings(), ofTransactions(), ofShareDelivery(), ofGroups(), ofTopics())
 }
 
 func ofCluster() []Door {

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/host"
 	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/broker/internal/peers"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/registry"
@@ -60,7 +61,7 @@ type Options struct {
 // Coordinator implements api.Transactions.
 type Coordinator struct {
 	opts     Options
-	peers    peers
+	peers    peers.Client
 	ended    *prometheus.CounterVec
 	warnings *rate.Limiter // refused clients retry, and would flood the log
 
@@ -71,7 +72,7 @@ type Coordinator struct {
 
 // New returns a Coordinator. The caller must pass it the decisions of the Shards, and Close it after them.
 func New(o Options) *Coordinator {
-	c := &Coordinator{opts: o, peers: peers{dialer: o.Dialer}, warnings: rate.NewLimiter(1, 20), deliveries: map[string]chan struct{}{}}
+	c := &Coordinator{opts: o, peers: peers.Client{Dialer: o.Dialer, Timeout: attemptTimeout}, warnings: rate.NewLimiter(1, 20), deliveries: map[string]chan struct{}{}}
 	c.ended = metric.CountersBy(o.Metrics, "transactions_total", "Transactions whose markers this daemon has delivered, by outcome.",
 		"outcome", "committed", "aborted", "timed_out", "fenced")
 	metric.GaugeFunc(o.Metrics, "transactions_preparing", "Transactions that are decided and wait for their markers.", func() int {
@@ -88,7 +89,7 @@ func New(o Options) *Coordinator {
 // Close waits for the senders of markers, and closes the connections to other daemons.
 func (c *Coordinator) Close() {
 	c.senders.Wait()
-	c.peers.close()
+	c.peers.Close()
 }
 
 func (c *Coordinator) warn(message, id string, args ...any) {
@@ -187,7 +188,7 @@ func (c *Coordinator) Verify(ctx context.Context, req txn.AddRequest) txn.Reply 
 			return txn.Reply{Err: err}
 		}
 		if to.ID != c.opts.BrokerID {
-			reply = c.peers.add(ctx, to, req)
+			reply = c.addAt(ctx, to, req)
 		}
 		if errors.Is(reply.Err, errNoAnswer) && ctx.Err() == nil { // the producer is only told to retry
 			c.warn("cannot verify a write with its transaction's coordinator", req.ID, "broker", to.ID, "error", reply.Err)

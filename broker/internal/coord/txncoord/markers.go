@@ -175,7 +175,7 @@ func (c *Coordinator) sendMarker(ctx context.Context, live []api.Broker, leader 
 	}
 	for _, b := range live {
 		if b.ID == leader {
-			return c.peers.writeMarker(ctx, b, m, list)
+			return c.writeMarkerAt(ctx, b, m, list)
 		}
 	}
 	return slices.Repeat([]error{errors.New("its daemon is not running")}, len(list))

@@ -4,10 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
@@ -18,64 +16,18 @@ import (
 	"github.com/muster-io/muster/internal/kafka/txnrecord"
 )
 
-// peers sends requests to the other daemons, on one connection to each. Their handlers wait for a
-// sync, but never for another such request, which could be queued behind them.
-type peers struct {
-	dialer client.Dialer
-
-	mu      sync.Mutex
-	cluster *client.Cluster
-	closed  bool
-}
-
 var (
 	errNoAnswer   = fmt.Errorf("%w: ask the other daemon", kerr.CoordinatorNotAvailable)
 	errIncomplete = fmt.Errorf("%w: its response is incomplete", errNoAnswer)
 )
 
-func (p *peers) open(seed string) (_ *client.Cluster, err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.closed {
-		return nil, kgo.ErrClientClosed
-	}
-	if p.cluster == nil {
-		p.cluster, err = p.dialer.NewCluster([]string{seed}, private.ClientDaemon, false)
-	}
-	return p.cluster, err
-}
-
-func (p *peers) close() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.closed = true
-	if p.cluster != nil {
-		p.cluster.Close()
-	}
-}
-
-func (p *peers) request(ctx context.Context, to api.Broker, req kmsg.Request) (kmsg.Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
-	defer cancel()
-	node := client.NewNode(to.ID, to.Host, to.Port)
-	cluster, err := p.open(node.Address)
-	if err != nil {
-		return nil, err
-	}
-	b, err := cluster.Connect(ctx, node)
-	if err != nil {
-		return nil, err
-	}
-	return b.Request(ctx, req)
-}
-
-// add is Coordinator.Add on another daemon.
-func (p *peers) add(ctx context.Context, to api.Broker, add txn.AddRequest) txn.Reply {
+// addAt is Add on another daemon.
+func (c *Coordinator) addAt(ctx context.Context, to api.Broker, add txn.AddRequest) txn.Reply {
 	type topic = kmsg.AddPartitionsToTxnRequestTransactionTopic
 	one := kmsg.AddPartitionsToTxnRequestTransaction{TransactionalID: add.ID, ProducerID: add.Producer.ID, ProducerEpoch: add.Producer.Epoch, VerifyOnly: add.VerifyOnly,
 		Topics: txnrecord.ByTopic(add.Partitions, func(name string, numbers []int32) topic { return topic{Topic: name, Partitions: numbers} })}
 	one.UnknownTags.Set(private.TagNumber, nil)
-	res, err := p.request(ctx, to, &kmsg.AddPartitionsToTxnRequest{Transactions: []kmsg.AddPartitionsToTxnRequestTransaction{one}})
+	res, err := c.peers.Request(ctx, to, &kmsg.AddPartitionsToTxnRequest{Transactions: []kmsg.AddPartitionsToTxnRequestTransaction{one}})
 	if err == nil {
 		err = kerr.ErrorForCode(res.(*kmsg.AddPartitionsToTxnResponse).ErrorCode)
 	}
@@ -108,13 +60,13 @@ func (p *peers) add(ctx context.Context, to api.Broker, add txn.AddRequest) txn.
 	return txn.Reply{Number: number, Missing: missing}
 }
 
-// writeMarker is Coordinator.WriteMarker on another daemon. list is sorted.
-func (p *peers) writeMarker(ctx context.Context, to api.Broker, m partition.Marker, list []txn.Partition) []error {
+// writeMarkerAt is WriteMarker on another daemon. list is sorted.
+func (c *Coordinator) writeMarkerAt(ctx context.Context, to api.Broker, m partition.Marker, list []txn.Partition) []error {
 	type topic = kmsg.WriteTxnMarkersRequestMarkerTopic
 	one := kmsg.WriteTxnMarkersRequestMarker{ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, Committed: m.Commit,
 		Topics: txnrecord.ByTopic(list, func(name string, numbers []int32) topic { return topic{Topic: name, Partitions: numbers} })}
 	client.SetTransactionNumber(&one.UnknownTags, m.Number)
-	res, err := p.request(ctx, to, &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{one}})
+	res, err := c.peers.Request(ctx, to, &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{one}})
 	if err != nil {
 		return slices.Repeat([]error{err}, len(list))
 	}

@@ -1,0 +1,87 @@
+package delivery
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/muster-io/muster/broker/coordinator"
+	"github.com/muster-io/muster/broker/internal/share"
+	"github.com/muster-io/muster/internal/pause"
+)
+
+const (
+	sweepInterval = 30 * time.Second
+
+	// missingGrace is how long the state of a topic is kept that is gone without a deletion that this
+	// daemon has seen. A restore of the registry may bring it back.
+	missingGrace = 24 * time.Hour
+)
+
+// PurgeTopic implements cluster.Shares.
+func (s *Service) PurgeTopic(id uuid.UUID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.number >= 0 {
+		s.dropWindows(func(k share.Key) bool { return k.Topic == id })
+		s.deleted[id] = true
+		pause.Signal(s.sweepDue)
+	}
+}
+
+// Run does the work that no request asks for, until ctx ends.
+func (s *Service) Run(ctx context.Context) {
+	var missing map[uuid.UUID]time.Time
+	for tick := (<-chan time.Time)(nil); ; tick = time.After(sweepInterval) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.sweepDue:
+		case <-tick:
+		}
+		missing = s.sweep(ctx, missing)
+	}
+}
+
+// sweep removes the state of deleted topics, and resumes the copying of dead letters after a load. It
+// takes and returns the times at which the state of missing topics is due.
+func (s *Service) sweep(ctx context.Context, before map[uuid.UUID]time.Time) map[uuid.UUID]time.Time {
+	var orphans, uncopied []share.Key
+	s.mu.Lock()
+	deleted := maps.Clone(s.deleted)
+	scanned := s.submit(s.number, func(t *share.Table, _ time.Time) ([]coordinator.Record, error) {
+		orphans, uncopied = nil, nil
+		for key, stored := range t.All() {
+			if _, exists := s.topic(key.Topic); !exists {
+				orphans = append(orphans, key)
+			} else if stored.CopiesDue() {
+				uncopied = append(uncopied, key)
+			}
+		}
+		return nil, nil
+	})
+	s.mu.Unlock()
+	if scanned(ctx) != nil {
+		return before
+	}
+	for _, key := range uncopied {
+		_, _ = s.openWindow(key) // after an error the next sweep tries again
+	}
+	now, due := time.Now(), map[uuid.UUID]time.Time{}
+	for _, key := range orphans {
+		due[key.Topic] = cmp.Or(before[key.Topic], now.Add(missingGrace))
+		if deleted[key.Topic] {
+			due[key.Topic] = now
+		}
+	}
+	orphans = slices.DeleteFunc(orphans, func(key share.Key) bool { return now.Before(due[key.Topic]) })
+	s.each(ctx, len(orphans), false, func(i int) pending { return s.deleteState(orphans[i]) }) // failures stay due
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.deleted, func(id uuid.UUID, _ bool) bool { return deleted[id] })
+	return due
+}
