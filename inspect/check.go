@@ -122,6 +122,7 @@ func (m *model) check(p Probes) []Finding {
 	c.checkGroups()
 	c.checkKafkaGroups()
 	c.checkStalls()
+	c.checkShareGroups()
 	c.checkTransactions()
 	c.checkBehind()
 	c.spareStandIns()

@@ -159,9 +159,9 @@ func (c *checker) checkRebalance(kv registry.KV, d groupapi.Classic) {
 }
 
 // checkAssignment reports each kind of fault once per group. A cooperative rebalance leaves
-// partitions without an owner for one generation.
+// partitions without an owner for one generation. A share group assigns none whose leader is away.
 func (c *checker) checkAssignment(kv registry.KV, d groupapi.Classic, l *groups.Layout) {
-	if faults := l.Faults(); len(faults) > 0 {
+	if faults := l.Faults(); len(faults) > 0 && !d.Share {
 		r := faults[0]
 		what := fmt.Sprintf("%s is assigned to %s", partitionOf(r), cmp.Or(kafkagroup.Names(l.Owners(r)), "nobody"))
 		if len(faults) > 1 {

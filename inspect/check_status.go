@@ -45,5 +45,6 @@ func (f Finding) IsToldBy(t groups.Report) bool {
 	case groups.TroubleTooCostly:
 		return is(CodeGroupTooCostly)
 	}
-	return false
+	code, ok := shareCodes[t.Kind]
+	return ok && is(code)
 }

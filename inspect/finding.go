@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcdclient"
 )
@@ -100,6 +101,11 @@ const (
 	CodeTransactionUnfinished  Code = "transaction-unfinished"
 	CodeTransactionHanging     Code = "transaction-hanging"
 	CodeBrokerTooOld           Code = "broker-too-old"
+	CodeShareGroupsRefused     Code = "share-groups-refused"
+	CodeDeadLettersStuck       Code = "dead-letters-stuck"
+	CodeWindowFull             Code = "window-full"
+	CodeRecordFailing          Code = "record-failing"
+	CodeDeadLetters            Code = "dead-letters"
 )
 
 // Codes are all codes, in the order in which findings are shown.
@@ -111,15 +117,15 @@ func Codes() []Code {
 		CodeOwnerWithoutMember, CodeOwnerWithoutLease, CodeOwnerOtherLease, CodeOwnerOfDeletedTopic, CodeOwnerUnknownPartition,
 		CodeMemberWithoutLease, CodePartitionUnowned, CodeMemberInOtherStore, CodeOffsetBelowZero, CodeOffsetPastEnd, CodeBrokerWithoutLease,
 		CodeBrokerSilent, CodeStateUnknownLeader, CodeStateUnknownISR, CodeUnreadableRecord, CodeUnreadableName,
-		CodeTransactionHanging, CodeBrokerTooOld,
+		CodeTransactionHanging, CodeBrokerTooOld, CodeDeadLettersStuck,
 		CodeUnreadableAccess, CodeACLsDiffer, CodeListenerMissing, CodeCertificateExpiring, CodeRegistryOpen,
-		CodeTransactionUnfinished, CodeTransactionAwaited,
+		CodeTransactionUnfinished, CodeTransactionAwaited, CodeWindowFull, CodeRecordFailing, CodeDeadLetters,
 		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodePartitionStalled, CodeMemberWithoutTopic, CodeGroupTooCostly,
 		CodeAdvertisedUnreachable, CodeKafkaTopicGone, CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
 		CodeRebalanceStuck, CodeAssignmentFaulty, CodeMembersUnknown, CodeProtocolKeyStale, CodeProtocolKeyMissing,
 		CodeStoresDiffer, CodeResetNotObeyed, CodeDeletionUnfinished, CodeOffsetBeforeStart, CodeGroupInBothStores,
-		CodeKafkaGroupUnknown, CodeTopicAwaited, CodeCoordinatorsOnDisk, CodeEtcdOutdated, CodeUnknownKey,
+		CodeShareGroupsRefused, CodeKafkaGroupUnknown, CodeTopicAwaited, CodeCoordinatorsOnDisk, CodeEtcdOutdated, CodeUnknownKey,
 	}
 }
 
@@ -175,6 +181,21 @@ func (c Code) Explain() Explanation {
 	case CodeBrokerTooOld:
 		return Explanation{Error, "a daemon knows no transactions, although the cluster has used them; as a coordinator it ignores pending offsets, and ends no transaction",
 			"upgrade that daemon, or stop it"}
+	case CodeShareGroupsRefused:
+		return Explanation{Notice, "the daemons refuse share groups while one of them is too old, or an ordinary topic has the name __share_group_state; it is an error if the cluster has had share groups",
+			"upgrade or stop that daemon; or copy what you need from that topic, and delete it"}
+	case CodeDeadLettersStuck:
+		return Explanation{Error, "a share group cannot copy the records that it gives up to its dead-letter topic, so they stay unfinished, and delivery stops when the window is full",
+			"create the topic with errors.deadletterqueue.group.enable=true, or start its daemon, or change the group's errors.deadletterqueue.topic.name"}
+	case CodeWindowFull:
+		return Explanation{Warning, "an unfinished record has kept a share group from taking new records of a partition for a whole lock duration",
+			"check the member that holds the record; if you stop it, another member gets the record; if such work is normal, raise share.partition.max.record.locks"}
+	case CodeRecordFailing:
+		return Explanation{Warning, "a share group has been given a record three times or more without finishing it, and gives it up at the delivery limit",
+			"look at the record and at the members' logs; if the work outlasts the lock, renew the lock or raise share.record.lock.duration.ms"}
+	case CodeDeadLetters:
+		return Explanation{Warning, "a share group has given up a record in the last 5 minutes, because a member rejected it or it reached the delivery limit",
+			"muster groups describe lists such records; after removing the cause, produce them again"}
 	case CodeOwnerWithoutLease:
 		return Explanation{Error, "an owner key has no lease, so it would outlive its owner and block a takeover",
 			"repair it: the key gets the lease of the member that it names, or is deleted if it names none"}
@@ -428,6 +449,10 @@ type Finding struct {
 	Do        string   `json:"do"`
 	Repair    *Repair  `json:"repair"` // nil if none is safe
 	Repaired  bool     `json:"repaired"`
+	// Record is set if the finding is about a record of a share group. The command line adds the
+	// Command that prints it.
+	Record  *groups.RecordName `json:"record,omitempty"`
+	Command string             `json:"command,omitempty"`
 
 	suspicion bool             // to be confirmed by a second look
 	early     bool             // it has not lasted long enough: it may be confirmed later, but confirms nothing

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/pause"
@@ -18,6 +19,12 @@ import (
 // changeUnknown reports that the coordinator has stopped answering.
 const changeUnknown groups.ChangeKind = "unknown"
 
+// changeRecords reports the counts of a share group's records, at most once in recordsEvery.
+const (
+	changeRecords groups.ChangeKind = "records"
+	recordsEvery                    = time.Second
+)
+
 // kafkaPoller follows a Kafka group by asking its coordinator, which cannot be watched.
 // It can miss a short state; the history has every rebalance.
 type kafkaPoller struct {
@@ -28,6 +35,9 @@ type kafkaPoller struct {
 	revision int64 // at which that was read
 	last     kafkaLook
 	owners   map[groupapi.Partition][]string // as last reported
+
+	records   *groupapi.ShareCounts // likewise
+	recordsAt time.Time             // when they were last asked for
 }
 
 // kafkaLook is one answer of the coordinator, with its rows.
@@ -55,7 +65,24 @@ func (p *kafkaPoller) run(ctx context.Context) {
 		}
 		if c := p.look(ctx); ctx.Err() == nil {
 			p.lines.add(0, p.advance(c)...)
+			p.countRecords(ctx)
 		}
+	}
+}
+
+// countRecords reports when a share group has delivered records again or given some up. The number
+// in flight changes too often to cause a line.
+func (p *kafkaPoller) countRecords(ctx context.Context) {
+	if !p.last.Share || len(p.last.Members) > 0 && time.Since(p.recordsAt) < recordsEvery {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
+	defer cancel()
+	n, complete := p.client.Records(ctx, p.lines.group)
+	p.recordsAt = time.Now()
+	if complete && (p.records == nil || n.Redelivered != p.records.Redelivered || n.GivenUp != p.records.GivenUp) {
+		p.records = &n
+		p.lines.add(0, p.lines.line(groups.GroupChange{Kind: changeRecords, Revision: p.revision, Text: "records: " + n.Text()}))
 	}
 }
 
@@ -147,6 +174,9 @@ func (c kafkaLook) rebalancing() bool { return kafkagroup.Rebalancing(c.Classic)
 // owners returns the sorted owners of each partition. A layout without topics has only the
 // partitions that are owned.
 func (c kafkaLook) owners() map[groupapi.Partition][]string {
+	if c.Share {
+		return nil
+	}
 	owners := map[groupapi.Partition][]string{}
 	for _, r := range c.layout.Partitions {
 		owners[partitionOf(r)] = c.layout.Owners(r)
@@ -165,6 +195,8 @@ func (c kafkaLook) text() string {
 		return "rebalancing: " + kafkagroup.Progress(c.Classic)
 	case l.State == groups.StateEmpty:
 		return "empty: no members"
+	case c.Share:
+		return fmt.Sprintf("stable: %s, share group, %s assigned", safetext.Count(len(l.Members), "member"), safetext.Count(len(l.Partitions), "partition"))
 	}
 	owned := "protocol type " + shown([]byte(c.ProtocolType))
 	if c.ProtocolType == groupapi.ConsumerProtocol {

@@ -462,6 +462,9 @@ func (t *narrator) history() {
 		if rec.Consumer {
 			what = fmt.Sprintf("new target at epoch %d with %s", rec.Generation, safetext.Count(rec.Members, "member"))
 		}
+		if rec.Share {
+			what = fmt.Sprintf("share group at epoch %d with %s", rec.Generation, safetext.Count(rec.Members, "member"))
+		}
 		if rec.Moved > 0 {
 			what += " moves " + safetext.Count(rec.Moved, "partition")
 		}

@@ -34,7 +34,8 @@ type Filter struct {
 // ParseFilter parses the filter of a registration. pattern is [registry.PatternWhiteList] or
 // [registry.PatternBlackList]. text is a regular expression in Java's syntax, in which a
 // comma means "or", and spaces and surrounding quotes are ignored. With excludeInternal the
-// filter never selects an internal topic. The error wraps [ErrFilter].
+// filter never selects an internal topic; a [Reader] also omits that of share groups. The error
+// wraps [ErrFilter].
 func ParseFilter(pattern, text string, excludeInternal bool) (*Filter, error) {
 	f := &Filter{text: text, regex: filterRegex(text), black: pattern == registry.PatternBlackList, excludeInternal: excludeInternal}
 	if !f.black && pattern != registry.PatternWhiteList {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -310,6 +311,9 @@ func (r *Reader) readTopics(kvs []registry.KV) (came, went []string) {
 			e.name = kv.Key // nobody can subscribe to this name
 		}
 		if i < len(old) && old[i].kv.Key == kv.Key {
+			if r.isShareState(old[i]) != r.isShareState(e) { // filters must decide again
+				came, went = append(came, e.name), append(went, e.name)
+			}
 			drop()
 		} else {
 			change()
@@ -374,6 +378,9 @@ func (r *Reader) expand(came, went []string, errs *[]error) (changed bool) {
 // ask matches new topic names against x's filter, and adds those that it selects to x.
 func (r *Reader) ask(x *expansion, names []string) error {
 	for _, name := range names {
+		if x.filter.excludeInternal && r.isShareState(r.byTopic[name]) {
+			continue
+		}
 		yes, err := r.allows(x.filter, name)
 		if err != nil {
 			return err
@@ -385,6 +392,16 @@ func (r *Reader) ask(x *expansion, names []string) error {
 		}
 	}
 	return nil
+}
+
+// isShareState reports whether e is the internal topic of share groups. A Filter cannot tell,
+// because an ordinary topic from an earlier version may have its name.
+func (r *Reader) isShareState(e *topicEntry) bool {
+	if e.name != private.ShareStateTopic {
+		return false
+	}
+	_, rec, _, err := r.root.ParseTopic(e.kv)
+	return err == nil && registry.IsInternal(e.name, rec.ID())
 }
 
 func (r *Reader) allowNothing(x *expansion) {

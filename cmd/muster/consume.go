@@ -79,6 +79,8 @@ func consume(c *cli.Context) error {
 			}
 			defer closeCopy()
 			cfg.Ignore = place.ignores
+		} else if err := cl.refuseShare(ctx, shareNoJoin, cfg.Group); err != nil {
+			return err
 		}
 		if !watchesReading(c) {
 			w.follow(nil)

@@ -28,22 +28,27 @@ func (cl *client) explainRefusal(ctx context.Context, group string, err error) e
 		return err
 	}
 	return fmt.Errorf("cannot join group %s: %w%s; %s", safetext.Name(group), registry.ErrGroupProtocol,
-		refusalDetails(cl.describeBriefly(ctx, group)), safetext.Escape(string(refusal)))
+		refusalDetails(cl.describeWithin(ctx, refusalWait, group)[group]), safetext.Escape(string(refusal)))
 }
 
-func (cl *client) describeBriefly(ctx context.Context, group string) groupapi.Classic {
-	ctx, cancel := context.WithTimeout(ctx, refusalWait)
+// describeWithin returns an entry for each of the groups.
+func (cl *client) describeWithin(ctx context.Context, limit time.Duration, groups ...string) map[string]groupapi.Classic {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	var brokers *groupapi.Client
 	seeds, err := cl.seeds(ctx)
-	if err != nil {
-		return groupapi.Classic{Err: err}
+	if err == nil {
+		brokers, err = groupapi.OpenWith(cl.dialer, seeds...)
 	}
-	brokers, err := groupapi.OpenWith(cl.dialer, seeds...)
-	if err != nil {
-		return groupapi.Classic{Err: err}
+	if err == nil {
+		defer brokers.Close()
+		return brokers.DescribeClassic(ctx, groups...)
 	}
-	defer brokers.Close()
-	return brokers.DescribeClassic(ctx, group)[group]
+	failed := map[string]groupapi.Classic{}
+	for _, group := range groups {
+		failed[group] = groupapi.Classic{Err: err}
+	}
+	return failed
 }
 
 func refusalDetails(g groupapi.Classic) string {

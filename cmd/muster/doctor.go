@@ -62,6 +62,11 @@ func (cl *client) examine(ctx context.Context, c *cli.Context, only []inspect.Co
 	limited, cancel := context.WithTimeout(ctx, doctorLimit)
 	defer cancel()
 	report, err := d.Examine(limited)
+	for i := 0; err == nil && i < len(report.Findings); i++ {
+		if f := &report.Findings[i]; f.Record != nil {
+			f.Command = cl.commands(c).ShareRecord(*f.Record)
+		}
+	}
 	if err == nil && c.Bool("fix") {
 		failed = repair(ctx, c, d, report, inspect.Repairable(report.Findings, only))
 	}
@@ -196,6 +201,9 @@ func printFindings(w io.Writer, r *inspect.Report) {
 		if !explained[f.Code] && !f.Repaired {
 			explained[f.Code] = true
 			fmt.Fprintf(w, "\n%s: %s.\nwhat to do: %s.\n", f.Code, f.Means, f.Do)
+		}
+		if f.Command != "" {
+			say(w, "to see the record of group %s: %s", *f.Group, f.Command)
 		}
 	}
 	if len(explained) > 0 {

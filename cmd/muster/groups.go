@@ -87,6 +87,10 @@ func describeGroup(c *cli.Context) error {
 
 func printGroup(w io.Writer, f *groups.Facts, commands advice.Commands, brief bool, now time.Time) {
 	d := f.Description
+	if d.Share != nil {
+		printShareGroup(w, f, commands, now)
+		return
+	}
 	if d.State == groups.StateUnknown {
 		say(w, "group %s, members unknown", d.Group)
 	} else {
@@ -211,6 +215,13 @@ func printKafkaTroubles(w io.Writer, d *groups.Description) {
 		say(w, "the coordinator of this consumer-protocol group is unavailable: %s", *c.Error)
 	case c.Rebalance != nil:
 		say(w, "rebalancing: %s", *c.Rebalance)
+	}
+	switch s := d.Share; {
+	case s == nil:
+	case s.Error != nil:
+		say(w, "the coordinator of this share group is unavailable: %s", *s.Error)
+	case s.Problem != nil:
+		say(w, "some partitions have no state yet: %s", *s.Problem)
 	}
 	if d.InKafka != nil {
 		say(w, "in Kafka: %s", d.InKafka.Summary)

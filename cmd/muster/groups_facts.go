@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/advice"
 	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
@@ -21,13 +22,14 @@ type lagFacts struct {
 	LagPartial bool              `json:"lag_partial"`
 	Topics     []groups.TopicLag `json:"topics"`
 	groups.Progress
-	Troubles       []groups.Trouble `json:"troubles"`
-	WaitsFor       []string         `json:"waits_for,omitempty"`
-	NeverCommitted int              `json:"never_committed,omitempty"`
+	Troubles       []groups.Trouble      `json:"troubles"`
+	WaitsFor       []string              `json:"waits_for,omitempty"`
+	NeverCommitted int                   `json:"never_committed,omitempty"`
+	Records        *groupapi.ShareCounts `json:"records,omitempty"`
 }
 
 func newLagFacts(f *groups.Facts) lagFacts {
-	out := lagFacts{&f.Ownerless, f.Lag, f.LagPartial, f.Topics, f.Progress, f.Troubles, f.WaitsFor, f.NeverCommitted}
+	out := lagFacts{&f.Ownerless, f.Lag, f.LagPartial, f.Topics, f.Progress, f.Troubles, f.WaitsFor, f.NeverCommitted, f.Records}
 	if f.State == groups.StateUnknown {
 		out.Ownerless = nil
 	}
@@ -67,17 +69,24 @@ func lastCommitText(f *groups.Facts, now time.Time) string {
 
 // printFacts prints the lines of describe about lag, the last move and troubles.
 func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time.Time) {
+	last, never := "last commit", "never committed"
+	if f.Kind == groups.KindShare {
+		last, never = "last record finished", "never fetched"
+	}
 	if f.Lag != nil {
 		text := "lag " + lagText(f)
 		if f.Trend != "" {
 			text += ", " + string(f.Trend)
 		}
 		if f.LastCommit != nil || f.Observed != nil {
-			text += ", last commit " + lastCommitText(f, now) + " ago"
+			text += ", " + last + " " + lastCommitText(f, now) + " ago"
 		}
 		say(w, "%s", text)
 	}
-	printRows(w, "never committed", f, (*groups.Row).NeverCommitted)
+	if f.Records != nil {
+		say(w, "records: %s", f.Records.Text())
+	}
+	printRows(w, never, f, (*groups.Row).NeverCommitted)
 	printRows(w, "no longer read, and not in the lag", f, func(r *groups.Row) bool { return r.Unsubscribed })
 	if len(f.WaitsFor) > 0 {
 		say(w, "held up by %s; see: %s", strings.Join(f.WaitsFor, ", "), commands.Plain("status"))
@@ -88,6 +97,11 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		say(w, "last move %s ago: %s", age(&m.Time, now), m.Cause)
 	}
 	for _, t := range f.Troubles {
+		if t.Record != nil {
+			say(w, "%s", troubleText(f.Group, t, now))
+			say(w, "to see that record: %s", commands.ShareRecord(*t.Record))
+			continue
+		}
 		switch t.Kind { // other lines explain the others
 		case groups.TroubleStalled, groups.TroubleNoMembers, groups.TroublePastEnd, groups.TroubleFallingBehind,
 			groups.TroubleChildrenFailing, groups.TroubleRebalancing:
@@ -95,7 +109,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 		}
 	}
 	printTransactions(w, f, now)
-	if len(f.Stalls) > 0 {
+	if len(f.Stalls) > 0 && f.Kind != groups.KindShare {
 		say(w, "to see the record at which it stands: %s", commands.Record(f.Stalls[0]))
 	}
 }

@@ -120,6 +120,9 @@ func planGroup(c *cli.Context) error {
 		return wrongUse("--strategy %q is not known", change.Strategy)
 	}
 	return withTool(c, func(ctx context.Context, cl *client) error {
+		if err := cl.refuseShare(ctx, shareNoPlan, name); err != nil {
+			return err
+		}
 		p, bad, err := groups.MakePlan(ctx, cl.store, cl.root, name, change)
 		cl.warn(bad)
 		if errors.Is(err, groups.ErrNoSuchMember) || errors.Is(err, groups.ErrManyMembers) {
@@ -199,7 +202,9 @@ func groupHistory(c *cli.Context) error {
 					continue
 				}
 				reason := or(e.Reason, "-")
-				if e.Action == groups.ActionRebalanced {
+				if e.Share {
+					reason += fmt.Sprintf(" (share group, epoch %d, %s)", *e.Generation, safetext.Count(int(*e.Members), "member"))
+				} else if e.Action == groups.ActionRebalanced {
 					reason += fmt.Sprintf(" (generation %d, %s)", *e.Generation, safetext.Count(int(*e.Members), "member"))
 				}
 				row(w, at, e.Revision, cell(e.Member), e.Action, partitionsText(e.Partitions), reason)

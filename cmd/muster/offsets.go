@@ -171,6 +171,9 @@ func showOffsets(c *cli.Context) error {
 		return err
 	}
 	return withTable(c, func(ctx context.Context, cl *client) error {
+		if cl.findShare(ctx, group) != "" {
+			return cl.showShareOffsets(ctx, c, group)
+		}
 		return cl.readStores(ctx, want, func(s stores) error {
 			found, bad, err := s.Show(ctx, group)
 			cl.warn(bad)
@@ -281,6 +284,9 @@ func showLag(c *cli.Context) error {
 		return err
 	}
 	return withTable(c, func(ctx context.Context, cl *client) error {
+		if cl.findShare(ctx, group) != "" {
+			return cl.showShareOffsets(ctx, c, group)
+		}
 		return cl.readStores(ctx, want, func(s stores) error {
 			l, bad, err := s.Lag(ctx, group, s.logs(c))
 			cl.warn(bad)
@@ -368,6 +374,9 @@ func deletionOf(c *cli.Context) (d transfer.Deletion, err error) {
 }
 
 func deleteOffsets(ctx context.Context, c *cli.Context, s stores, d transfer.Deletion) error {
+	if s.cl.findShare(ctx, d.Group) != "" {
+		return deleteShareOffsets(ctx, c, s, d)
+	}
 	out, err := s.Delete(ctx, d)
 	if err != nil {
 		return err

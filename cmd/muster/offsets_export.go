@@ -68,6 +68,9 @@ func exportOffsets(c *cli.Context) error {
 			if err != nil {
 				return err
 			}
+			if err := cl.refuseShare(ctx, shareNoExport, groups...); err != nil {
+				return err
+			}
 			lines, bad, err := s.Export(ctx, from, groups...)
 			cl.warn(bad)
 			switch partial := errors.Is(err, transfer.ErrIncomplete); {

@@ -106,6 +106,13 @@ func withMigrator(c *cli.Context, f func(ctx context.Context, m *migrate.Migrato
 		return err
 	}
 	return withClient(c, func(ctx context.Context, cl *client) error {
+		names := c.Args().Slice()
+		if to := c.String("to"); to != "" {
+			names = append(names, to)
+		}
+		if err := cl.refuseShare(ctx, shareNoMove, names...); err != nil {
+			return err
+		}
 		m := &migrate.Migrator{Store: cl.store, Root: cl.root, Topic: noBrokers{}, Logger: cl.log}
 		seeds, err := cl.seeds(ctx)
 		if err != nil {

@@ -187,6 +187,13 @@ func (cl *client) runImport(ctx context.Context, c *cli.Context, in transfer.Imp
 	if len(from.lines) == 0 {
 		notice(c, "the source has no offsets")
 	}
+	names := map[string]bool{}
+	for _, l := range from.lines {
+		names[l.Group] = true
+	}
+	if err := cl.refuseShare(ctx, shareNoImport, slices.Collect(maps.Keys(names))...); err != nil {
+		return err
+	}
 	routed := in.Into == (transfer.Which{})
 	if routed {
 		if err := cl.routeLines(ctx, c, from.lines); err != nil {

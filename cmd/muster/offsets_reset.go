@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/user"
+	"slices"
 	"strconv"
 	"time"
 
@@ -41,6 +42,7 @@ func offsetsResetCommand() *cli.Command {
 		&cli.StringFlag{Name: "from-file", Usage: "to the offsets in the export `FILE`"},
 		&cli.StringSliceFlag{Name: "topic", Usage: "only this `TOPIC[:PARTITION,…]`; may be given more than once"},
 		&cli.StringFlag{Name: "store", Usage: "registry, topic or both; by default, where the group keeps its offsets"},
+		&cli.BoolFlag{Name: "share", Usage: "create the group as a share group if it does not exist"},
 	}
 	return &cli.Command{
 		Name: "reset", Usage: "move a group to other offsets; without --execute, only show the change", ArgsUsage: "GROUP",
@@ -66,7 +68,7 @@ func resetOffsets(c *cli.Context) error {
 			want = transfer.Which{Registry: true, Topic: true}
 		}
 		return cl.openStores(ctx, want, r.Store.Topic && c.Bool("execute"), func(s stores) error {
-			plan, bad, err := s.PlanReset(ctx, r, s.logs(c))
+			plan, bad, err := s.planReset(ctx, c, r)
 			cl.warn(bad)
 			if err != nil {
 				return err
@@ -91,6 +93,9 @@ func undoReset(c *cli.Context) error {
 		return err
 	}
 	return withLimit(c, max(0, c.Duration("wait"))+longLimit, func(ctx context.Context, cl *client) error {
+		if err := cl.refuseShare(ctx, shareNoUndo, group); err != nil {
+			return err
+		}
 		return cl.openStores(ctx, transfer.Which{Registry: true, Topic: true}, false, func(s stores) error {
 			plan, last, err := s.PlanUndoWith(ctx, group, s.logs(c), choice)
 			if err != nil {
@@ -124,9 +129,13 @@ func carryOut(ctx context.Context, c *cli.Context, s stores, plan *transfer.Plan
 }
 
 func printReset(w io.Writer, plan *transfer.Plan) {
-	say(w, "group %s, %s, store %s", safetext.Name(plan.Group), safetext.Count(plan.Members, "member"), plan.Store)
+	where, heads := "store "+plan.Store, []any{"IN-REGISTRY", "TO", "IN-TOPIC", "TO"}
+	if plan.Share {
+		where, heads = "share group", []any{"START", "TO"}
+	}
+	say(w, "group %s, %s, %s", safetext.Name(plan.Group), safetext.Count(plan.Members, "member"), where)
 	fmt.Fprintln(w)
-	row(w, "TOPIC", "PARTITION", "BROKER", "LOG-START", "LOG-END", "IN-REGISTRY", "TO", "IN-TOPIC", "TO", "HOW", "NOTE")
+	row(w, slices.Concat([]any{"TOPIC", "PARTITION", "BROKER", "LOG-START", "LOG-END"}, heads, []any{"HOW", "NOTE"})...)
 	var notes footnotes
 	for _, r := range plan.Rows {
 		how := string(r.How)
@@ -136,12 +145,19 @@ func printReset(w io.Writer, plan *transfer.Plan) {
 		if r.Owner != nil && r.How == transfer.HowAsk {
 			how += ":" + *r.Owner
 		}
-		row(w, r.Topic, r.Partition, or(r.Broker, "-"), or(r.LogStart, "-"), or(r.LogEnd, "-"), or(r.Registry.Before, "none"), becomes(r.Registry),
-			or(r.InTopic.Before, "none"), becomes(r.InTopic), cell(how), notes.mark(r.Note))
+		cells := []any{r.Topic, r.Partition, or(r.Broker, "-"), or(r.LogStart, "-"), or(r.LogEnd, "-")}
+		if !plan.Share {
+			cells = append(cells, or(r.Registry.Before, "none"), becomes(r.Registry))
+		}
+		row(w, append(cells, or(r.InTopic.Before, "none"), becomes(r.InTopic), cell(how), notes.mark(r.Note))...)
 	}
 	fmt.Fprintln(w)
 	notes.print(w)
+	if plan.Share && !plan.NewGroup {
+		say(w, "a reset forgets which records were finished or given up, and cannot be undone")
+	}
 	switch {
+	case plan.Executed && plan.Share:
 	case plan.Executed:
 		say(w, "to restore the previous offsets: muster offsets undo %s", safetext.Name(plan.Group))
 	case plan.Refused() > 0 || len(plan.Todo()) == 0:

@@ -101,6 +101,9 @@ func runChildren(c *cli.Context) error {
 		return wrongUse("%w", err)
 	}
 	return withClient(c, func(ctx context.Context, cl *client) error {
+		if err := cl.refuseShare(ctx, shareNoJoin, cfg.Membership.Group); err != nil {
+			return err
+		}
 		cfg.Membership.Store, cfg.Membership.Root, cfg.Membership.Logger = cl.store, cl.root, cl.log
 		cfg.Membership.Metrics = membership.NewMetrics()
 		r, err := runner.New(cfg)

@@ -19,7 +19,7 @@ const (
 )
 
 var (
-	idHeading = regexp.MustCompile(`^(MEMBER|OWNER|DUE|FROM|TO|HOST)$`)
+	idHeading = regexp.MustCompile(`^(MEMBER|OWNER|HOLDER|DUE|FROM|TO|HOST)$`)
 	uuidText  = regexp.MustCompile(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`)
 	// idText is an id without a remark such as "(unregistered)". Numbers and quoted names do not match.
 	idText = regexp.MustCompile(`^[\d-]*[^\d"(-][^(]*`)

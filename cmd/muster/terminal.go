@@ -63,7 +63,8 @@ func fillLines(pieces []string, columns int) (lines []string) {
 // wrapLine breaks text at spaces and indents the continuation. Long words stay whole, so
 // that they can be copied. If columns is 0, text is unchanged.
 func wrapLine(text string, columns int) string {
-	if columns == 0 || textWidth(text) <= columns {
+	// A line break would split the command that prints a record, which is meant to be pasted.
+	if columns == 0 || textWidth(text) <= columns || strings.Contains(text, ": muster consume --topic ") {
 		return text
 	}
 	body := strings.TrimLeft(text, " ")

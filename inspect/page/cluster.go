@@ -207,7 +207,9 @@ func (s *site) findingRow(f inspect.Finding) findingRow {
 		// These quote a value that nothing has checked.
 		r.What, r.Command = "", s.commands.On("registry get", f.Key)
 	default:
-		if f.Group != nil {
+		if f.Record != nil {
+			r.Command = s.commands.ShareRecord(*f.Record)
+		} else if f.Group != nil {
 			r.Command = s.commands.On("groups describe", *f.Group)
 		}
 	}

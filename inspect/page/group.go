@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
@@ -33,6 +34,8 @@ type groupHead struct {
 	Strategy text      `json:"strategy"`
 	InKafka  text      `json:"inKafka,omitempty"`
 	Notes    []text    `json:"notes"`
+
+	Records *groupapi.ShareCounts `json:"records,omitempty"` // of a share group
 }
 
 type memberRow struct {
@@ -66,6 +69,14 @@ type partitionRow struct {
 	Waits    int64 `json:"waits,omitempty"`    // since when the transaction that it waits for is open
 	Producer text  `json:"producer,omitempty"` // of that transaction
 	Overdue  bool  `json:"overdue,omitempty"`
+
+	Share *shareCells `json:"share,omitempty"`
+}
+
+// shareCells completes the row of a share group's partition, whose Owner holds the oldest record.
+type shareCells struct {
+	Members int                   `json:"members"`
+	Records *groupapi.ShareCounts `json:"records"` // nil if unknown
 }
 
 // partition is a partition without its home broker, which moves and stalls do not name.
@@ -107,8 +118,8 @@ func (v *groupView) head(g *groups.Facts, d *groups.Description) *groupHead {
 	classic, consumer := orZero(d.Classic), orZero(d.Consumer)
 	h := &groupHead{Name: name(g.Group), Group: new(v.groupRow(g)), Notes: texts(d.Warnings),
 		Strategy: text(orZero(cmp.Or(d.Strategy, classic.Assignor, consumer.Assignor)))}
-	h.InKafka = text(orZero(d.InKafka).Summary)
-	for _, note := range []*string{classic.Rebalance, consumer.Rebalance, consumer.Problem, d.TopicError} {
+	h.InKafka, h.Records = text(orZero(d.InKafka).Summary), g.Records
+	for _, note := range []*string{classic.Rebalance, consumer.Rebalance, consumer.Problem, orZero(d.Share).Problem, d.TopicError} {
 		if note != nil {
 			h.Notes = append(h.Notes, text(*note))
 		}
@@ -119,6 +130,12 @@ func (v *groupView) head(g *groups.Facts, d *groups.Description) *groupHead {
 func (v *groupView) members(g *groups.Facts, d *groups.Description, labels labels) []row {
 	owned, lags := map[string][]partition{}, map[string]*int64{}
 	for _, p := range d.Partitions {
+		if p.Share != nil { // its lag is no single member's
+			for _, id := range p.Share.Members {
+				owned[id] = append(owned[id], partition{p.Topic, p.Partition})
+			}
+			continue
+		}
 		id := orZero(p.Member)
 		owned[id] = append(owned[id], partition{p.Topic, p.Partition})
 		if p.Lag != nil {
@@ -162,9 +179,31 @@ func (v *groupView) partitions(g *groups.Facts, d *groups.Description, labels la
 		if s, stalled := stalls[partition{p.Topic, p.Partition}]; stalled {
 			r.Stalled, r.Command = millis(&s.Since), v.commands.Record(s)
 		}
+		if p.Share != nil {
+			v.addShare(&r, p, labels)
+		}
 		rows = append(rows, row{fmt.Sprint(url.QueryEscape(p.Topic), "/", p.Broker, "/", p.Partition), r})
 	}
 	return rows
+}
+
+func (v *groupView) addShare(r *partitionRow, p groups.Row, labels labels) {
+	holder := orZero(p.Share.Oldest).Member
+	r.Share, r.Owner = &shareCells{Members: len(p.Share.Members)}, labels[holder]
+	if r.Owner == "" && holder != "" { // it has left the group
+		r.Owner = shorten(holder)
+	}
+	if p.Offset != nil {
+		r.Share.Records = &p.Share.ShareCounts
+	}
+	switch t := p.ShareTrouble(); {
+	case t != nil:
+		r.Problem, r.Command = text(t.Why), v.commands.ShareRecord(*t.Record)
+	case r.Stalled != 0 && p.Offset != nil:
+		r.Command = v.commands.ShareRecord(groups.RecordName{Topic: p.Topic, Partition: p.Partition, Offset: *p.Offset})
+	default:
+		r.Command = v.commands.On("groups describe", v.group)
+	}
 }
 
 // maxRanges is how many ranges of partitions a sentence names before it counts the rest.

@@ -64,6 +64,10 @@ type Classic struct {
 	// Mixed marks a consumer-protocol group that shares its partitions with members in the
 	// registry. Members has only the Kafka clients.
 	Mixed bool
+
+	// Share marks a share group (KIP-932), in which a partition may be assigned to several members.
+	// Its Generation is the group epoch, and its Problem says why some partitions have no state yet.
+	Share bool
 }
 
 // ClassicMember is a member of a Kafka group of either protocol.
@@ -140,17 +144,19 @@ func kafkaGroupOf(g kmsg.DescribeGroupsResponseGroup) Classic {
 		c.Generation, c.Leader, c.Since, c.Joining = new(d.Generation), d.Leader, d.Since, d.Joining
 		c.Reason, c.Awaited, c.Deadline = d.Reason, d.Awaited, d.Deadline
 		c.Consumer, c.AssignmentEpoch, c.Problem, c.Mixed = d.Consumer, d.AssignmentEpoch, d.Problem, d.Mixed
-		if d.Consumer && len(g.Members) == 0 {
+		c.Share = d.Share
+		if (d.Consumer || d.Share) && len(g.Members) == 0 {
 			c.Assignor = ""
 		}
 	}
+	readable := c.ProtocolType == ConsumerProtocol || c.Share
 	for _, in := range g.Members {
 		m := ClassicMember{ID: in.MemberID, ClientID: in.ClientID, Host: strings.TrimPrefix(in.ClientHost, "/"), InstanceID: in.InstanceID}
-		if c.ProtocolType == ConsumerProtocol && (c.State == StateStable || len(in.ProtocolMetadata) > 0) {
+		if readable && (c.State == StateStable || len(in.ProtocolMetadata) > 0) {
 			topics, err := consumerproto.Topics(in.ProtocolMetadata)
 			m.Topics, m.BadSubscription = topics, err != nil
 		}
-		if c.ProtocolType == ConsumerProtocol && len(in.MemberAssignment) > 0 {
+		if readable && len(in.MemberAssignment) > 0 {
 			assigned, err := consumerproto.Partitions(in.MemberAssignment)
 			for _, p := range assigned {
 				m.Assigned = append(m.Assigned, Partition(p))

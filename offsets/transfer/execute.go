@@ -50,6 +50,9 @@ func (s Stores) Execute(ctx context.Context, plan *Plan, ex Execution) error {
 	if len(todo) == 0 {
 		return nil // what is kept for undo stays
 	}
+	if plan.brokers != nil {
+		return plan.executeShare(ctx)
+	}
 	e := execution{Stores: s, Execution: ex, plan: plan, asked: map[*PlanRow]int64{}}
 	if e.writesTopic() {
 		if s.Topic == nil {

@@ -203,7 +203,10 @@ type Plan struct {
 	NewGroup bool `json:"new_group,omitempty"`
 	// Time is Reset.Time in UTC, as in RFC 3339.
 	Time string `json:"time,omitempty"`
+	// Share is set by PlanShareReset.
+	Share bool `json:"share,omitempty"`
 
+	brokers  *groupapi.Client // of a share group
 	paths    registry.GroupPaths
 	uses     Which            // stores that the group keeps its offsets in
 	storages map[string]Which // those of members that tell, by id
@@ -273,6 +276,10 @@ func (s Stores) PlanReset(ctx context.Context, r Reset, logs Asker) (*Plan, []er
 	if err != nil {
 		return nil, nil, err
 	}
+	return s.planReset(ctx, g, r, logs)
+}
+
+func (s Stores) planReset(ctx context.Context, g *groupOffsets, r Reset, logs Asker) (*Plan, []error, error) {
 	chosen, err := g.choose(r.Only)
 	if err != nil {
 		return nil, g.bad, err
@@ -453,6 +460,9 @@ func (r *PlanRow) confine(offset int64, choice OutOfRange) (int64, bool) {
 // position returns the offset that counts for a partition, or nil.
 func (g *groupOffsets) position(p registry.Partition) *int64 {
 	b := g.before(p)
+	if g.share {
+		return b.topic
+	}
 	return b.choose(g.positions.Rule(p, position.Value(b.topic)))
 }
 

@@ -111,6 +111,7 @@ type groupOffsets struct {
 	members    []string
 	classic    bool            // it has members of Kafka's group protocol
 	consumer   bool            // they form a consumer group (KIP-848)
+	share      bool            // topic has the start offsets of a share group; classic is set if that exists
 	mixed      bool            // it has such members beside registry members; classic is then unset
 	wanted     map[string]bool // topics that a member subscribes to
 	owners     map[registry.Partition]Owner

@@ -32,9 +32,10 @@ type Description struct {
 	// TopicError says why the group's offsets in the topic are unknown; nil if they are not.
 	TopicError *string `json:"topic_error"`
 
-	Kind     string    `json:"kind"` // KindRegistry, KindClassic, KindConsumer or KindMixed
+	Kind     string    `json:"kind"` // KindRegistry, KindClassic, KindConsumer, KindMixed or KindShare
 	Classic  *Classic  `json:"classic,omitempty"`
 	Consumer *Consumer `json:"consumer,omitempty"`
+	Share    *Share    `json:"share,omitempty"`
 	// Warnings names the registered consumers of a Kafka group, and its members whose
 	// subscription or assignment cannot be read. In a registry group it names clients that
 	// cannot share it, and repeats TooCostly. In a mixed group it also names members that are
@@ -77,6 +78,8 @@ type Member struct {
 	Consumer *ConsumerMember `json:"consumer,omitempty"` // in a consumer-protocol group, and of a Kafka client in a mixed one
 
 	Kind string `json:"kind,omitempty"` // in a mixed group: one of MemberKinds
+
+	Assigned map[string][]int32 `json:"assigned,omitempty"` // in a share group: its partitions, by topic
 }
 
 // Row is a partition that the group subscribes to, owns, or has an offset of.
@@ -120,6 +123,9 @@ type Row struct {
 	Unsubscribed bool `json:"unsubscribed,omitempty"`
 	// Transaction is the open transaction for which the partition waits, once that is 5 s old.
 	Transaction *TransactionWait `json:"transaction,omitempty"`
+	// Share is set in a share group. Offset is then the start offset, Lag omits the finished records
+	// after it, and Owner is only the first of the partition's members.
+	Share *ShareRow `json:"share,omitempty"`
 
 	interval   time.Duration // between its owner's commits, if that has stated it
 	commitless bool          // its owner only holds partitions, like muster run, and need not commit
@@ -188,6 +194,9 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 			answer.Err = partial.Err
 		}
 		at.inTopic, at.pending = found[group], pending[group]
+	}
+	if answer.Share {
+		askShares(ctx, topic, groupapi.MaxDeadLetters, map[string]*positions{group: &at})
 	}
 	index := keys.IndexTopics(root, topics, nil)
 	l, bad := Read(root, group, revision, kvs, TopicIndex{index}, answer)

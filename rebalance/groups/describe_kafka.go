@@ -20,6 +20,7 @@ const (
 	KindClassic  = "classic"  // a Kafka group whose leader assigns the partitions
 	KindConsumer = "consumer" // a Kafka group whose coordinator assigns the partitions (KIP-848)
 	KindMixed    = "mixed"    // a registry group in which Kafka clients take part through stand-ins
+	KindShare    = "share"    // a Kafka group whose members take records from the same partitions (KIP-932)
 )
 
 // Classic is what the coordinator says of a classic group. Nil stands for none or unknown.
@@ -37,11 +38,14 @@ type Classic struct {
 }
 
 // kafkaViews returns the one view that fits a Kafka group of that kind.
-func kafkaViews(kind groupkind.Kind, c groupapi.Classic) (*Classic, *Consumer) {
-	if kind == groupkind.Consumer {
-		return nil, newConsumer(c)
+func kafkaViews(kind groupkind.Kind, c groupapi.Classic) (*Classic, *Consumer, *Share) {
+	switch kind {
+	case groupkind.Consumer:
+		return nil, newConsumer(c), nil
+	case groupkind.Share:
+		return nil, nil, newShare(c)
 	}
-	return newClassic(c), nil
+	return newClassic(c), nil, nil
 }
 
 // rebalance says why a Kafka group is rebalancing. It returns nil for any other group.
@@ -62,6 +66,8 @@ func (d *Description) coordinatorError() *string {
 		return d.Classic.Error
 	case d.Consumer != nil:
 		return d.Consumer.Error
+	case d.Share != nil:
+		return d.Share.Error
 	}
 	return nil
 }
@@ -108,7 +114,7 @@ func askCoordinators(ctx context.Context, topic Topic, groups ...string) map[str
 // readKafka adds the owners of a Kafka group to the rows, and returns the rest of the description.
 func (d *describer) readKafka(kind groupkind.Kind, c groupapi.Classic, topics *keys.Topics) *Description {
 	out := &Description{Strategy: unlessZero(c.Assignor), Warnings: slices.Concat(intruders(d.picture), unreadable(c))}
-	out.Classic, out.Consumer = kafkaViews(kind, c)
+	out.Classic, out.Consumer, out.Share = kafkaViews(kind, c)
 	if c.Err != nil {
 		out.State = StateUnknown
 		return out
@@ -156,6 +162,8 @@ func kafkaMember(kind groupkind.Kind, c groupapi.Classic, m groupapi.ClassicMemb
 	if kind == groupkind.Consumer {
 		out.Due = new(len(m.Target))
 		out.addConsumerState(m)
+	} else if kind == groupkind.Share {
+		out.Assigned = numbersByTopic(m.Assigned)
 	} else if c.State == groupapi.StateStable && c.ProtocolType == groupapi.ConsumerProtocol && !m.BadAssignment {
 		out.Due = new(out.Owns)
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/muster-io/muster/offsets/groupapi"
 )
 
 // Facts is the summary of a group that the command line, the metrics and the page share.
@@ -26,6 +28,8 @@ type Facts struct {
 	Topics     []TopicLag `json:"topics"` // by name
 	// NeverCommitted counts the partitions that have an owner and records, but no offset.
 	NeverCommitted int `json:"never_committed,omitempty"`
+	// Records is the sum over the partitions of a share group whose lag is known.
+	Records *groupapi.ShareCounts `json:"records,omitempty"`
 
 	Progress
 	LastMove *GroupMove `json:"last_move"` // without its handovers
@@ -59,7 +63,7 @@ func (d *Description) Facts() *Facts {
 		if r.NeverCommitted() {
 			f.NeverCommitted++
 		}
-		partial := r.OffsetUnknown || r.endUnknown && r.Offset != nil
+		partial := r.OffsetUnknown || r.endUnknown && (r.Offset != nil || r.Share != nil)
 		if r.Lag == nil && !partial {
 			continue
 		}
@@ -70,6 +74,10 @@ func (d *Description) Facts() *Facts {
 		t.Partial, f.LagPartial = t.Partial || partial, f.LagPartial || partial && !r.Unsubscribed
 		if r.Lag != nil { // an offset past the end must not hide the lag of others
 			addLag(&t.Lag, max(*r.Lag, 0))
+		}
+		if r.Lag != nil && r.Share != nil {
+			addCounts(&t.Records, r.Share.ShareCounts)
+			addCounts(&f.Records, r.Share.ShareCounts)
 		}
 		if r.Lag != nil && !r.Unsubscribed {
 			addLag(&f.Lag, max(*r.Lag, 0))
@@ -144,6 +152,8 @@ type TopicLag struct {
 	Partial bool   `json:"partial"`
 	// Unsubscribed reports that the members do not read the topic, so the group's lag omits it.
 	Unsubscribed bool `json:"unsubscribed,omitempty"`
+	// Records is set in a share group.
+	Records *groupapi.ShareCounts `json:"records,omitempty"`
 }
 
 // Progress is what an Observer has learned about a group's commits.
@@ -194,6 +204,8 @@ type Trouble struct {
 	What  string      `json:"what"` // follows the group's name: "waits for a topic that does not exist"
 	Why   string      `json:"why"`  // the details: "topic odrers does not exist"
 	Since time.Time   `json:"since"`
+	// Record is set if the trouble of a share group is about one.
+	Record *RecordName `json:"record,omitempty"`
 }
 
 // TroubleKind names a kind of Trouble.
@@ -201,21 +213,25 @@ type TroubleKind string
 
 // Kinds of Trouble that a group can have, the gravest first.
 const (
-	TroubleKafka           TroubleKind = "kafka"
-	TroubleChildrenFailing TroubleKind = "children_failing"
-	TroubleStalled         TroubleKind = "stalled"
-	TroubleTransaction     TroubleKind = "transaction"
-	TroubleUnknown         TroubleKind = "unknown"
-	TroubleShared          TroubleKind = "shared"
-	TroubleRefused         TroubleKind = "refused"
-	TroubleRebalancing     TroubleKind = "rebalancing"
-	TroubleOwnerless       TroubleKind = "ownerless"
-	TroubleMoving          TroubleKind = "moving"
-	TroubleNoMembers       TroubleKind = "no_members"
-	TroublePastEnd         TroubleKind = "past_end"
-	TroubleMissingTopic    TroubleKind = "missing_topic"
-	TroubleFallingBehind   TroubleKind = "falling_behind"
-	TroubleTooCostly       TroubleKind = "too_costly"
+	TroubleKafka            TroubleKind = "kafka"
+	TroubleChildrenFailing  TroubleKind = "children_failing"
+	TroubleDeadLettersStuck TroubleKind = "dead_letters_stuck"
+	TroubleWindowFull       TroubleKind = "window_full"
+	TroubleStalled          TroubleKind = "stalled"
+	TroubleTransaction      TroubleKind = "transaction"
+	TroubleUnknown          TroubleKind = "unknown"
+	TroubleShared           TroubleKind = "shared"
+	TroubleRefused          TroubleKind = "refused"
+	TroubleRebalancing      TroubleKind = "rebalancing"
+	TroubleOwnerless        TroubleKind = "ownerless"
+	TroubleMoving           TroubleKind = "moving"
+	TroubleRecordFailing    TroubleKind = "record_failing"
+	TroubleDeadLetters      TroubleKind = "dead_letters"
+	TroubleNoMembers        TroubleKind = "no_members"
+	TroublePastEnd          TroubleKind = "past_end"
+	TroubleMissingTopic     TroubleKind = "missing_topic"
+	TroubleFallingBehind    TroubleKind = "falling_behind"
+	TroubleTooCostly        TroubleKind = "too_costly"
 )
 
 // Observation is what an Observer knows at one time. It is immutable. A group whose facts

@@ -2,8 +2,8 @@
 // that have no members.
 //
 // A group is either a registry group or a Kafka group, which a daemon coordinates. A Kafka
-// group is a classic group or a consumer-protocol group (KIP-848). During a migration, a mixed
-// group has members of both.
+// group is a classic group, a consumer-protocol group (KIP-848) or a share group (KIP-932). During
+// a migration, a mixed group has members of both.
 //
 // [Survey], [Describe], [Verify], [History] and [MakePlan] each take one look at the registry
 // and the coordinators. An [Observer] follows all groups over time. [Read] does no I/O: it
@@ -19,7 +19,8 @@ import (
 
 // Topic is what groups have in the topic __consumer_offsets; *groupapi.Client is one.
 // Where a function takes one, nil means that no coordinator is asked. The members of Kafka
-// groups are unknown unless it also has [groupapi.Client.DescribeClassic].
+// groups are unknown unless it also has [groupapi.Client.DescribeClassic], and the offsets of
+// share groups unless it has [groupapi.Client.DescribeShares].
 type Topic interface {
 	// Groups lists them.
 	Groups(ctx context.Context) ([]groupapi.Group, error)

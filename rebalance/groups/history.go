@@ -37,6 +37,7 @@ type Entry struct {
 	// With ActionRebalanced: the new generation or assignment epoch, and its size.
 	Generation *int32 `json:"generation,omitempty"`
 	Members    *int32 `json:"members,omitempty"`
+	Share      bool   `json:"share,omitempty"` // it is of a share group, whose history has no partitions
 
 	// These are set for a target of a consumer group. A filter narrows only Moves.
 	Moved   *int                `json:"moved,omitempty"` // partitions that have another member in it
@@ -180,7 +181,7 @@ func readEntry(paths registry.GroupPaths, kv registry.KV) (Entry, error) {
 	if rec.Generation <= 0 {
 		e.written = &rec
 	} else {
-		e.record = &rec
+		e.record, e.Share = &rec, rec.Share
 		e.Action, e.Generation, e.Members = ActionRebalanced, &rec.Generation, &rec.Members
 		if rec.Consumer {
 			e.Moved, e.Moves, e.Omitted = &rec.Moved, append([]registry.Handover{}, rec.Moves...), rec.Moved

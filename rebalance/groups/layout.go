@@ -52,7 +52,8 @@ type positions struct {
 	inRegistry []keys.Key[int64]
 	inTopic    map[groupapi.Partition]groupapi.Offset
 	pending    groupapi.Pending
-	topicErr   error // why inTopic is unknown
+	shares     map[groupapi.Partition]groupapi.SharePartition
+	topicErr   error // why inTopic or shares is unknown
 }
 
 // Read lays out a group of any kind and judges each of its partitions. It does no I/O.
@@ -170,6 +171,11 @@ const noHome = -1
 // describe returns the layout with offsets, but without log ends.
 func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 	out := l.Description
+	if l.kind == groupkind.Share { // offsets of another group of that name do not count
+		at = positions{shares: at.shares, topicErr: at.topicErr}
+	} else {
+		at.shares = nil
+	}
 	out.Partitions = l.rows(topics, at)
 	g := *l.keys
 	g.Offsets = at.inRegistry
@@ -181,7 +187,11 @@ func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 		r := &out.Partitions[i]
 		r.NoLog, r.inKafka = topics.NoLog(r.Topic), topics.InKafka(r.Topic)
 		r.Unsubscribed = l.subscribed != nil && !l.subscribed[r.Topic]
-		chooseOffset(r, positions, at.topicErr != nil)
+		if l.kind == groupkind.Share {
+			r.setShare(l.Owners(*r), at)
+		} else {
+			chooseOffset(r, positions, at.topicErr != nil)
+		}
 		if l.State == StateUnknown {
 			r.Standing = StandingUnknown
 		}
@@ -232,6 +242,11 @@ func (l *Layout) rows(topics *keys.Topics, at positions) []Row {
 			row(registry.Partition{Topic: p.Topic, Home: home, Number: p.Number})
 		}
 	}
+	for p := range at.shares {
+		if home, ok := topics.Home(p.Topic, p.Number); ok {
+			row(registry.Partition{Topic: p.Topic, Home: home, Number: p.Number})
+		}
+	}
 	if len(added) > 0 {
 		slices.SortFunc(rows, func(a, b Row) int { return registry.ComparePartitions(a.partition(), b.partition()) })
 	}
@@ -260,6 +275,9 @@ func (d *Description) setEnds(topics *keys.Topics, ends groupapi.Ends, pending g
 			_, r.endUnknown = topics.Logs[r.Topic][r.Partition]
 		}
 		r.setWait(ends, pending[p])
+		if r.Share != nil {
+			r.setShareEnd()
+		}
 	}
 }
 

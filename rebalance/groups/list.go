@@ -27,13 +27,14 @@ type Summary struct {
 	TopicOffsets *int `json:"topic_offsets"`
 }
 
-// Overview is a Summary with more fields, which are not set for a registry group. If Classic
-// or Consumer has an Error, Members and Owned are unknown.
+// Overview is a Summary with more fields, which are not set for a registry group. If Classic,
+// Consumer or Share has an Error, Members and Owned are unknown.
 type Overview struct {
 	Summary
 	Kind     string    `json:"kind,omitempty"`
 	Classic  *Classic  `json:"classic,omitempty"`
 	Consumer *Consumer `json:"consumer,omitempty"`
+	Share    *Share    `json:"share,omitempty"`
 }
 
 // listed is a group while Overviews gathers it.
@@ -114,6 +115,13 @@ func survey(ctx context.Context, st registry.Store, root registry.Root, ends end
 	if err != nil && !errors.Is(err, registry.ErrPermission) {
 		return nil, nil, fmt.Errorf("list ZooKeeper sessions: %w", err)
 	}
+	shares := map[string]*positions{}
+	for name, s := range found {
+		if s.answer.Share {
+			shares[name] = &s.at
+		}
+	}
+	askShares(ctx, topic, 0, shares)
 	index, sessions := keys.IndexTopics(root, topics, nil), keys.FindZooKeeperSessions(root, kvs)
 	names, described := slices.Sorted(maps.Keys(found)), make([]*Description, len(found))
 	lanes.Each(len(names), func(i int) { described[i] = found[names[i]].describe(root, revision, index, sessions) })
@@ -131,7 +139,7 @@ func survey(ctx context.Context, st registry.Store, root registry.Root, ends end
 		d.setEnds(index, logEnds, readers[i].pending)
 		f := d.Facts()
 		if what, why := findTooCostly(f); what != "" { // it qualifies the state, so it cannot wait for an Observer
-			f.Troubles = append(f.Troubles, Trouble{TroubleTooCostly, what, why, time.Now()})
+			f.Troubles = append(f.Troubles, Trouble{Kind: TroubleTooCostly, What: what, Why: why, Since: time.Now()})
 		}
 		list[i] = Surveyed{found[d.Group].Overview, f}
 	}
@@ -146,7 +154,7 @@ func (s *listed) describe(root registry.Root, revision int64, topics *keys.Topic
 		}
 	}
 	l, _ := Read(root, s.Group, revision, kvs, TopicIndex{topics}, s.answer) // describe and the doctor report unreadable records
-	s.at.inRegistry, s.at.topicErr = l.keys.Offsets, s.unknown
+	s.at.inRegistry, s.at.topicErr = l.keys.Offsets, cmp.Or(s.unknown, s.at.topicErr)
 	return l.describe(topics, s.at)
 }
 
@@ -235,7 +243,7 @@ func (l listing) addKafkaMembers(ctx context.Context, topic Topic) (err error) {
 		s.answer = c
 		if kind := s.traces.Kind(c); kind.IsKafka() {
 			s.Kind = kind.String()
-			s.Classic, s.Consumer = kafkaViews(kind, c)
+			s.Classic, s.Consumer, s.Share = kafkaViews(kind, c)
 			s.Members, s.Owned = len(c.Members), len(kafkagroup.Assigned(c, nil).Owners)
 			err = cmp.Or(err, c.Err)
 		} else if s.traces.Mixed {

@@ -44,7 +44,7 @@ func coordinatorMove(e Entry) GroupMove {
 		d = e.record.CoordinatorDetails
 	}
 	// Older daemons recorded no partitions, except those of a target.
-	m := GroupMove{Revision: e.Revision, Partial: d.Partial || d.Started == 0 && e.Moved == nil}
+	m := GroupMove{Revision: e.Revision, Partial: !e.Share && (d.Partial || d.Started == 0 && e.Moved == nil)}
 	if !d.Restart && e.Member != "coordinator" {
 		m.member = e.Member
 	}

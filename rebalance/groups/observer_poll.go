@@ -101,7 +101,7 @@ func (r *poller) run(ctx context.Context, p *poll) {
 		r.client, r.err = r.connect(p.brokers, r.dialer)
 		r.brokers = p.brokers
 	}
-	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readHolds, r.readEnds, r.readStarts, r.readKafkaTrouble} {
+	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readShares, r.readHolds, r.readEnds, r.readStarts, r.readKafkaTrouble} {
 		ctx, cancel := context.WithTimeout(ctx, pollLimit)
 		step(ctx, p)
 		cancel()
@@ -193,6 +193,16 @@ func (r *poller) readMembers(ctx context.Context, p *poll) {
 	}
 }
 
+func (r *poller) readShares(ctx context.Context, p *poll) {
+	shares := map[string]*positions{}
+	for i := range p.groups {
+		if g := &p.groups[i]; g.answer.Share {
+			shares[g.name] = &g.positions
+		}
+	}
+	askShares(ctx, r.client, 1, shares)
+}
+
 func (r *poller) readHolds(ctx context.Context, p *poll) {
 	var names []string
 	for i := range p.groups {
@@ -228,6 +238,9 @@ func (r *poller) readEnds(ctx context.Context, p *poll) {
 			want(onBroker(k.Partition))
 		}
 		for partition := range g.pending {
+			want(partition)
+		}
+		for partition := range g.shares {
 			want(partition)
 		}
 		for partition := range g.inTopic {

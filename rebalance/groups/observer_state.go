@@ -286,7 +286,7 @@ func (s *observerState) apply(now time.Time, p *poll) {
 		if g == nil || g.layout == nil || news.err != nil {
 			continue
 		}
-		size := max(len(g.layout.Partitions), len(news.inRegistry), len(news.inTopic))
+		size := max(len(g.layout.Partitions), len(news.inRegistry), len(news.inTopic), len(news.shares))
 		done.size += max(size, 1)
 		if !s.admit(g) {
 			continue
@@ -362,7 +362,10 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 		d = g.facts.Description
 	}
 	f := d.Facts()
-	f.WaitsFor, f.restless = s.outage.holdsUp(d, s.coordinator(g.name)), restlessness(now, g.layout.moves, d.Members)
+	f.WaitsFor = s.outage.holdsUp(d, s.coordinator(g.name))
+	if d.Share == nil { // there, a member's arrival interrupts nobody
+		f.restless = restlessness(now, g.layout.moves, d.Members)
+	}
 	if polled {
 		g.progress.step(now, f, g.last.inTopic)
 	}
@@ -382,7 +385,8 @@ func (d *Description) sameAs(o *Description) bool {
 	return equal(d.TopicError, o.TopicError) && slices.EqualFunc(d.Partitions, o.Partitions, func(a, b Row) bool {
 		return a.partition() == b.partition() && a.NoLog == b.NoLog && a.endUnknown == b.endUnknown && a.expired == b.expired && equal(a.Offset, b.Offset) &&
 			equal(a.LogEnd, b.LogEnd) && equal(a.InTopic, b.InTopic) && equal(a.InRegistry, b.InRegistry) &&
-			equal(a.Lag, b.Lag) && equal(a.TopicLag, b.TopicLag) && a.trailing == b.trailing && a.drained == b.drained && sameWait(a.Transaction, b.Transaction)
+			equal(a.Lag, b.Lag) && equal(a.TopicLag, b.TopicLag) && a.trailing == b.trailing && a.drained == b.drained && sameWait(a.Transaction, b.Transaction) &&
+			(a.Share == b.Share || reflect.DeepEqual(a.Share, b.Share))
 	})
 }
 

@@ -79,7 +79,11 @@ func (g *progress) step(now time.Time, f *Facts, inTopic map[groupapi.Partition]
 		}
 		if moved && !p.unread {
 			g.consumed, committed = g.consumed+max(p.offset-before, 0), true
-			g.noteCommit(now, p, inTopic[onBroker(r.partition())], first)
+			commit := inTopic[onBroker(r.partition())]
+			if r.Share != nil {
+				commit = groupapi.Offset{Offset: p.offset, At: unlessZero(r.Share.FinishedAt)}
+			}
+			g.noteCommit(now, p, commit, first)
 		}
 	}
 	g.at = now
@@ -164,14 +168,14 @@ func (g *progress) behind() time.Duration {
 // report returns the Progress at the latest step, for the owners in f.
 func (g *progress) report(f *Facts) Progress {
 	out := Progress{LastCommit: unlessZero(g.lastCommit), Observed: unlessZero(g.observed), Stalls: []Stall{},
-		byJob: f.State == StateEmpty && g.cadence.byJob(g.lastCommit), silence: g.silence}
+		byJob: f.State == StateEmpty && f.Kind != KindShare && g.cadence.byJob(g.lastCommit), silence: g.silence}
 	for i := range f.Description.Partitions {
 		r := &f.Description.Partitions[i]
 		if r.Owner == nil || r.Lag != nil && *r.Lag <= 0 {
 			continue
 		}
 		p := g.partitions[r.partition()]
-		if p == nil || p.stall == nil || r.Offset != nil && (p.uncommitted || p.offset != *r.Offset) {
+		if p == nil || p.stall == nil || r.Offset != nil && (p.uncommitted || p.offset != r.reached()) {
 			continue
 		}
 		if s := p.stallOf(r); s != nil {
@@ -185,6 +189,9 @@ func (g *progress) report(f *Facts) Progress {
 
 // patience is how long the partition may wait for its owner's commit.
 func (g *progress) patience(p *pace) time.Duration {
+	if p.lock > 0 { // after one lock, another member gets its turn
+		return 2 * max(p.usual(), p.lock)
+	}
 	if p.interval > 0 {
 		return max(2*p.usual(), p.interval*3/2)
 	}

@@ -23,6 +23,7 @@ type pace struct {
 
 	member   string
 	interval time.Duration // that the member has stated, if any
+	lock     time.Duration // of a share group's records
 	waiting  bool          // it was owned and behind at the latest step
 	since    time.Time     // when it first was, after the last commit
 	waited   time.Duration // for how long it has been in all, so that a crash loop counts too
@@ -36,7 +37,7 @@ type pace struct {
 func newPace(r *Row) *pace {
 	switch {
 	case r.Offset != nil:
-		return &pace{offset: *r.Offset}
+		return &pace{offset: r.reached()}
 	case r.lacksOffset() && !r.commitless:
 		return &pace{offset: *r.LogEnd, uncommitted: true}
 	}
@@ -66,7 +67,7 @@ func (p *pace) lag(r *Row) *int64 {
 }
 
 func (p *pace) step(now time.Time, elapsed time.Duration, r *Row) (moved bool) {
-	moved = r.Offset != nil && (*r.Offset != p.offset || p.uncommitted)
+	moved = r.Offset != nil && (r.reached() != p.offset || p.uncommitted)
 	if p.vacated && r.lacksOffset() { // the new owner may have started at the end
 		p.offset, p.vacated, p.idleSince = *r.LogEnd, false, now
 	}
@@ -78,13 +79,17 @@ func (p *pace) step(now time.Time, elapsed time.Duration, r *Row) (moved bool) {
 	}
 	if moved {
 		p.waits = append(p.waits[max(len(p.waits)-usualOf+1, 0):], p.waited)
-		p.offset, p.uncommitted, p.vacated, p.movedAt = *r.Offset, false, false, now
+		p.offset, p.uncommitted, p.vacated, p.movedAt = r.reached(), false, false, now
 	}
 	p.setWaiting(now, waiting)
 	if moved || lag != nil && *lag <= 0 && !(p.uncommitted && p.waitedLately(now)) {
 		p.since, p.waited, p.stall = time.Time{}, 0, nil
 	}
 	p.member, p.interval = r.holder(), r.interval
+	p.lock = 0
+	if r.Share != nil {
+		p.lock = r.Share.LockDuration
+	}
 	if waiting && p.since.IsZero() {
 		p.since = now
 	}
@@ -115,11 +120,15 @@ func (p *pace) stallOf(r *Row) *Stall {
 	if r.Owner == nil || lag == nil || *lag <= 0 {
 		return nil
 	}
-	return &Stall{r.Topic, r.Partition, p.offset, *lag, r.holder(), p.since, p.uncommitted}
+	return &Stall{r.Topic, r.Partition, *cmp.Or(r.Offset, &p.offset), *lag, r.holder(), p.since, p.uncommitted}
 }
 
-// holder returns the member that owns the partition, or its owner key if that names none.
+// holder returns the member that owns the partition, or its owner key if that names none. In a share
+// group it prefers the holder of the oldest record.
 func (r *Row) holder() string {
+	if s := r.Share; s != nil && s.Oldest != nil && s.Oldest.Member != "" {
+		return s.Oldest.Member
+	}
 	if id := cmp.Or(r.Member, r.Owner); id != nil {
 		return *id
 	}

@@ -148,7 +148,7 @@ func TestAStallNeeds30Seconds(t *testing.T) {
 	g.expect(t, 1, "standing still")
 	g.expect(t, 19, "standing still")
 	g.expect(t, 1, "standing still stalled")
-	want := Trouble{TroubleStalled, "is owned, behind, and not moving", "no commit from a for t/0; lag 3,100,000", g.now().Add(-30 * time.Second)}
+	want := Trouble{TroubleStalled, "is owned, behind, and not moving", "no commit from a for t/0; lag 3,100,000", g.now().Add(-30 * time.Second), nil}
 	if got := g.facts; got.Troubles[0] != want || len(got.Stalls) != 1 || !got.LastCommit.Equal(g.now().Add(-31*time.Second)) {
 		t.Errorf("%+v", got)
 	}

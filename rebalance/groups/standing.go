@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -124,7 +125,7 @@ func (p *Picture) wrong(pl Place) string {
 		return waits + "its owner key is older than the topic, and therefore invalid"
 	case p.anyOwner():
 	// The JVM consumer does not register whether its filter includes internal topics.
-	case pl.Due == "" && p.clients[o.Member] != "" && registry.InternalTopic(pl.Topic):
+	case pl.Due == "" && p.clients[o.Member] != "" && (registry.InternalTopic(pl.Topic) || pl.Topic == private.ShareStateTopic):
 	case pl.Due == "":
 		return waits + o.Value + " has not released it"
 	// A client without streams writes its id alone.
@@ -165,6 +166,10 @@ type kafkaJudge struct {
 func (j kafkaJudge) judge(p groupapi.Partition, owners []string) (s Standing, why, due string) {
 	due = j.Targets[p]
 	switch {
+	case j.kind == groupkind.Share && len(owners) == 0:
+		return StandingOwnerless, "not assigned to a member yet", ""
+	case j.kind == groupkind.Share:
+		return StandingRight, "", ""
 	case j.kind == groupkind.Classic && j.rebalancing:
 		return StandingMoving, "the owners are those of the last assignment", ""
 	case len(owners) > 1:

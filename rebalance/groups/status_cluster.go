@@ -223,8 +223,8 @@ func partitionsWait(n int) string {
 
 // noQuorum returns the trouble of an etcd that has no leader, or does not answer at all.
 func noQuorum(since time.Time, noLeader bool, away []int32) Report {
-	r := Report{Subject: subjectEtcd, Affects: []string{}, Trouble: Trouble{TroubleNoQuorum, "has no quorum",
-		"Muster's consumers stop, and nobody can join a group or commit to etcd; start its members that are down, or repair the network between them", since}}
+	r := Report{Subject: subjectEtcd, Affects: []string{}, Trouble: Trouble{Kind: TroubleNoQuorum, What: "has no quorum",
+		Why: "Muster's consumers stop, and nobody can join a group or commit to etcd; start its members that are down, or repair the network between them", Since: since}}
 	if !noLeader {
 		r.What = "does not answer"
 	}

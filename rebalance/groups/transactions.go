@@ -100,6 +100,11 @@ func offsetsByLog(groups []*positions) map[groupapi.Partition][]int64 {
 		for p, o := range g.inTopic {
 			found[p] = append(found[p], o.Offset)
 		}
+		for p, s := range g.shares {
+			if s.Start != nil {
+				found[p] = append(found[p], *s.Start)
+			}
+		}
 	}
 	return found
 }

@@ -29,6 +29,8 @@ func symptoms() []symptom {
 	return []symptom{
 		{TroubleKafka, 10 * time.Second, findKafka},
 		{TroubleChildrenFailing, 0, findFailingChildren},
+		shareSymptom(TroubleDeadLettersStuck, 10*time.Second),
+		shareSymptom(TroubleWindowFull, 0),
 		{TroubleStalled, 0, findStalled},
 		{TroubleTransaction, 0, findTransaction},
 		{TroubleUnknown, 10 * time.Second, findUnknown},
@@ -37,6 +39,8 @@ func symptoms() []symptom {
 		{TroubleRebalancing, 30 * time.Second, findRestless},
 		{TroubleOwnerless, 10 * time.Second, findState(StateOwnerless, StandingOwnerless, "has partitions without an owner")},
 		{TroubleMoving, 30 * time.Second, findState(StateMoving, StandingMoving, "does not finish its rebalance")},
+		shareSymptom(TroubleRecordFailing, 0),
+		shareSymptom(TroubleDeadLetters, 0),
 		{TroubleNoMembers, noMembersAfter, findNoMembers},
 		{TroublePastEnd, 10 * time.Second, findPastEnd},
 		{TroubleMissingTopic, 0, findMissingTopic},
@@ -48,7 +52,9 @@ func symptoms() []symptom {
 // explains reports whether one trouble is the cause of another, which is then not reported.
 func explains(cause, effect TroubleKind) bool {
 	switch cause {
-	case TroubleChildrenFailing:
+	case TroubleDeadLettersStuck:
+		return effect == TroubleWindowFull || effect == TroubleDeadLetters || explains(TroubleWindowFull, effect)
+	case TroubleChildrenFailing, TroubleWindowFull:
 		return effect == TroubleStalled || effect == TroubleFallingBehind
 	case TroubleStalled:
 		return effect == TroubleNoMembers || effect == TroubleFallingBehind
@@ -91,7 +97,7 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 	found := []Trouble{}
 	for _, s := range symptoms {
 		what, why := s.find(f)
-		if what == "" || s.kind == TroubleNoMembers && now.Sub(active) > abandonedAfter {
+		if what == "" || (s.kind == TroubleNoMembers || s.kind == TroubleRecordFailing) && now.Sub(active) > abandonedAfter {
 			delete(t.since, s.kind)
 			continue
 		}
@@ -111,7 +117,9 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 		case TroubleNoMembers:
 			since = active
 		}
-		found = append(found, Trouble{s.kind, what, why, since})
+		trouble := Trouble{Kind: s.kind, What: what, Why: why, Since: since}
+		trouble.addRecord(f)
+		found = append(found, trouble)
 	}
 	return found
 }
@@ -140,6 +148,9 @@ func (f *Facts) latestStalls() []Stall {
 
 func findStalled(f *Facts) (what, why string) {
 	switch {
+	case f.Kind == KindShare && len(f.latestStalls()) > 0:
+		_, partitions, lag := sumStalls(f.latestStalls())
+		return "is behind, and not moving", "no member finishes a record of " + partitions + "; " + lag
 	case len(f.Stalls) > 0:
 		return "is owned, behind, and not moving", stallsText(f.Stalls)
 	case len(f.silence.stalls) > 0: // or a crash loop would look healthy between its owners
@@ -148,18 +159,24 @@ func findStalled(f *Facts) (what, why string) {
 	return "", ""
 }
 
-func stallsText(stalls []Stall) string {
+// sumStalls names the members and partitions of the stalls, and their lag.
+func sumStalls(stalls []Stall) (who, where, howMuch string) {
 	var members, partitions []string
 	var lag int64
 	for _, s := range stalls {
 		members, partitions, lag = append(members, s.Member), append(partitions, fmt.Sprintf("%s/%d", s.Topic, s.Partition)), lag+s.Lag
 	}
 	slices.Sort(members)
+	return kafkagroup.Names(slices.Compact(members)), kafkagroup.Names(partitions), lagText(lag)
+}
+
+func stallsText(stalls []Stall) string {
+	members, partitions, lag := sumStalls(stalls)
 	format := "no commit from %s for %s; %s"
 	if !slices.ContainsFunc(stalls, func(s Stall) bool { return !s.NeverCommitted }) {
 		format = "%s never committed %s; %s or more"
 	}
-	return fmt.Sprintf(format, kafkagroup.Names(slices.Compact(members)), kafkagroup.Names(partitions), lagText(lag))
+	return fmt.Sprintf(format, members, partitions, lag)
 }
 
 func findUnknown(f *Facts) (what, why string) {

@@ -21,7 +21,9 @@ const orders = new Map([
   ['owner', (a, b) => Number(a.owner > b.owner) - Number(a.owner < b.owner)],
 ]);
 
-const kinds = new Map([['registry', 'registry group'], ['classic', 'classic group'], ['consumer', 'consumer-protocol group'], ['mixed', 'mixed group']]);
+const kinds = new Map([
+  ['registry', 'registry group'], ['classic', 'classic group'], ['consumer', 'consumer-protocol group'], ['mixed', 'mixed group'], ['share', 'share group'],
+]);
 const memberKinds = new Map([
   ['zookeeper', 'ZooKeeper member'], ['muster', 'Muster member'], ['classic', 'Kafka client, classic'], ['consumer', 'Kafka client, consumer protocol'],
 ]);
@@ -59,6 +61,10 @@ export function render(store) {
   show(byId('group-body'), g !== null);
   if (!g) return;
 
+  const share = g.kind === 'share';
+  fill(byId('owner-head'), share ? 'Members' : 'Owner');
+  fill(byId('offset-head'), share ? 'Start' : 'Offset');
+  fill(byId('held-head'), share ? 'In flight' : 'Held for');
   const compare = orders.get(order.value) ?? (() => 0);
   members.update(store.list('members').sort(([, a], [, b]) => Number(!a.stalled) - Number(!b.stalled)));
   partitions.update(store.list('partitions').sort(([, a], [, b]) => compare(a, b)));
@@ -88,10 +94,15 @@ function facts(g, head) {
     g.waitsFor !== undefined && h('p', 'remark', status('warn', `This group is held up by ${g.waitsFor}. `, h('a', { href: href({ group: '', order: '' }) }, 'See what is wrong'))),
     h('dl', 'facts',
       fact('Members', groupMembers(g)),
-      fact('Partitions owned', groupOwned(g)),
+      fact(g.kind === 'share' ? 'Partitions assigned' : 'Partitions owned', groupOwned(g)),
       fact('Lag', groupLag(g)),
       fact('Trend', groupTrend(g) || '–'),
-      fact('Last commit', lastCommit(g))),
+      fact(g.kind === 'share' ? 'Last finished' : 'Last commit', lastCommit(g)),
+      ...(head.records ? [
+        fact('In flight', number(head.records.in_flight)),
+        fact('Delivered again', number(head.records.redelivered)),
+        fact('Given up', number(head.records.given_up)),
+      ] : [])),
     head.inKafka !== undefined && h('p', 'remark', h('strong', '', 'In Kafka: '), `${head.inKafka}.`),
     ...head.notes.map((text) => h('p', 'remark', status('warn', text))),
   ];
@@ -121,16 +132,31 @@ function partitionRow(p) {
     : p.problem ? status('warn', p.problem)
       : p.waits ? status(p.overdue ? 'warn' : 'idle', `waits for a transaction of ${p.producer}, open for `, since(p.waits))
         : p.unsubscribed ? status('idle', 'no longer read, and not in the lag')
-          : p.neverCommitted ? status('idle', 'never committed')
+          : p.neverCommitted ? status('idle', p.share ? 'never fetched' : 'never committed')
             : (p.lag ?? 0) < 0 && status('bad', 'past the end of the log');
   return h('tr', p.stalled ? 'needy' : '',
     rowHead(`${p.topic} ${p.partition}`),
-    cell('', 'state', member(p.owner), problem && h('span', 'detail', problem)),
-    cell('offset', 'num', number(p.offset)),
+    cell('', 'state', ...readers(p), problem && h('span', 'detail', problem)),
+    cell(p.share ? 'start' : 'offset', 'num', number(p.offset)),
     cell('log end', 'num', number(p.end)),
     cell('lag', p.lag ? 'num strong' : 'num', number(p.lag)),
-    cell('held for', 'num', p.owner ? since(p.since) : '–'),
+    p.share ? cell('in flight', 'num', number(p.share.records?.in_flight ?? null)) : cell('held for', 'num', p.owner ? since(p.since) : '–'),
     commandCell(p.command));
+}
+
+/**
+ * The owner of a partition, or what the members of a share group do with it.
+ * @param {Partition} p
+ */
+function readers({ owner, share }) {
+  if (!share) return [member(owner)];
+  const { members, records } = share;
+  return [
+    count(members, 'member'),
+    owner !== '' && h('span', 'detail', member(owner), ' holds the oldest record'),
+    records !== null && records.redelivered + records.given_up > 0
+      && h('span', 'detail', `${number(records.redelivered)} delivered again, ${number(records.given_up)} given up`),
+  ];
 }
 
 /** @param {import('./types.js').Move} m */

@@ -39,10 +39,17 @@ func Check(ctx context.Context, st registry.Store, root registry.Root, group str
 	switch res, err := st.Txn(ctx, registry.Txn{Then: []registry.Op{registry.Get(paths.Protocol()), registry.Get(paths.Migration())}}); {
 	case err != nil || len(res.Items[0].KVs) == 0:
 		return false, err
+	case isShare(res.Items[0].KVs[0]):
+		return true, Refusal("it is a share group, which only Kafka's share consumers can join")
 	case !registry.InDual(res.Items[1].KVs):
 		return true, WrongPhase(group)
 	}
 	return true, nil
+}
+
+func isShare(protocol registry.KV) bool {
+	rec, _ := registry.ParseProtocol(protocol) // any value closes the group
+	return rec.Type == registry.ProtocolShare
 }
 
 // Ask returns when the member with that id and lease can register. Any error but a Refusal calls

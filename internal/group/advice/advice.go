@@ -60,6 +60,8 @@ func (c Commands) For(r groups.Report) string {
 	switch {
 	case r.Kind == groups.TroubleNoQuorum: // every command needs etcd
 		return ""
+	case r.Record != nil:
+		return c.ShareRecord(*r.Record)
 	case r.Stall != nil:
 		return c.Record(*r.Stall)
 	case r.Kind == groups.TroubleEtcdAlarm, r.Kind == groups.TroubleKafka, r.Kind == groups.TroubleLogsFailed, r.Kind == groups.TroubleDisk,
@@ -84,6 +86,14 @@ func (c Commands) For(r groups.Report) string {
 }
 
 // Record returns the command that prints the record at which a partition has stalled.
-func (c Commands) Record(s groups.Stall) string {
-	return c.Plain(fmt.Sprintf("consume --topic %s --partition %d --offset %d -c 1", safetext.ShellWord(s.Topic), s.Partition, s.Offset))
+func (c Commands) Record(s groups.Stall) string { return c.Plain(consumeOne(s.Record())) }
+
+// ShareRecord returns the command that prints a record of a share group, which may be that of an
+// open or aborted transaction. JSON shows the offset, in case compaction has removed the record.
+func (c Commands) ShareRecord(r groups.RecordName) string {
+	return c.Plain(consumeOne(r) + " -e -o json --isolation-level read_uncommitted")
+}
+
+func consumeOne(r groups.RecordName) string {
+	return fmt.Sprintf("consume --topic %s --partition %d --offset %d -c 1", safetext.ShellWord(r.Topic), r.Partition, r.Offset)
 }

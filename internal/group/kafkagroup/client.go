@@ -51,6 +51,18 @@ func (c *Client) Describe(ctx context.Context, group string) groupapi.Classic {
 	return found
 }
 
+// Records counts the records of a share group that Describe has just described. It reports whether
+// all partitions have answered.
+func (c *Client) Records(ctx context.Context, group string) (sum groupapi.ShareCounts, complete bool) {
+	found := c.brokers.DescribeShares(ctx, 0, group)[group]
+	complete = found.Err == nil
+	for _, p := range found.Partitions {
+		sum.Add(p.ShareCounts)
+		complete = complete && p.Error == ""
+	}
+	return sum, complete
+}
+
 // Close ends the connections.
 func (c *Client) Close() {
 	if c.brokers != nil {

@@ -46,7 +46,10 @@ func ReadTraces(root registry.Root, kvs []registry.KV) (t Traces) {
 
 // KindOf returns the kind of a group that its coordinator has described.
 func KindOf(c groupapi.Classic) groupkind.Kind {
-	if c.Consumer {
+	switch {
+	case c.Share:
+		return groupkind.Share
+	case c.Consumer:
 		return groupkind.Consumer
 	}
 	return groupkind.Classic
@@ -76,7 +79,11 @@ func (t Traces) KafkaKind(c groupapi.Classic) groupkind.Kind {
 // LastKafkaKind returns the kind that a Kafka group had at the newest entry of its history.
 func (t Traces) LastKafkaKind() groupkind.Kind {
 	if t.newest != nil {
-		if rec, err := registry.ParseHistory(*t.newest); err == nil && rec.Consumer {
+		switch rec, err := registry.ParseHistory(*t.newest); {
+		case err != nil:
+		case rec.Share:
+			return groupkind.Share
+		case rec.Consumer:
 			return groupkind.Consumer
 		}
 	}
@@ -87,7 +94,7 @@ func (t Traces) isKafka(c groupapi.Classic) bool {
 	switch {
 	case c.Mixed && t.Registered && !t.Claimed: // the keys are from before its first stand-in, or after its last
 		return false
-	case len(c.Members) > 0, t.Claimed && (c.Err != nil || !t.Registered):
+	case len(c.Members) > 0, c.Share && !t.Registered, t.Claimed && (c.Err != nil || !t.Registered):
 		return true
 	case t.Registered, c.Err == nil && c.ProtocolType == "":
 		return false

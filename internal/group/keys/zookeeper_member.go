@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -36,7 +37,7 @@ func ParseZooKeeperMember(kv registry.KV) (rec registry.ConsumerRecord, client s
 	if err == nil {
 		// The JVM does not register exclude.internal.topics. Naming such a topic implies it.
 		for text := range rec.Subscription {
-			if rec.Pattern == registry.PatternWhiteList && registry.InternalTopic(text) {
+			if rec.Pattern == registry.PatternWhiteList && (registry.InternalTopic(text) || text == private.ShareStateTopic) {
 				rec.ExcludeInternalTopics = new(false)
 			}
 		}

@@ -63,8 +63,8 @@ func (e *entry) kind() groupkind.Kind {
 
 // totals are the values of one group, or the sum of several.
 type totals struct {
-	zooKeeper, muster, classic, consumer  int // members
-	owned, ownerless, rebalancing, claims int
+	zooKeeper, muster, classic, consumer, share int // members
+	owned, ownerless, rebalancing, claims       int
 
 	gaps       time.Duration
 	rebalances map[rebalance.CauseKind]int
@@ -81,6 +81,7 @@ func (t *totals) add(o totals) {
 	t.muster += o.muster
 	t.classic += o.classic
 	t.consumer += o.consumer
+	t.share += o.share
 	t.owned += o.owned
 	t.ownerless += o.ownerless
 	t.rebalancing += o.rebalancing
@@ -228,11 +229,12 @@ func (c *Collector) export(to chan<- prometheus.Metric, group string, n totals) 
 	send := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
 		to <- prometheus.MustNewConstMetric(d, kind, v, append([]string{group}, labels...)...)
 	}
-	send(c.members, prometheus.GaugeValue, float64(n.zooKeeper+n.muster+n.classic+n.consumer))
+	send(c.members, prometheus.GaugeValue, float64(n.zooKeeper+n.muster+n.classic+n.consumer+n.share))
 	send(c.byKind, prometheus.GaugeValue, float64(n.zooKeeper), groups.MemberZooKeeper)
 	send(c.byKind, prometheus.GaugeValue, float64(n.muster), groups.MemberMuster)
 	send(c.byKind, prometheus.GaugeValue, float64(n.classic), groups.MemberClassic)
 	send(c.byKind, prometheus.GaugeValue, float64(n.consumer), groups.MemberConsumer)
+	send(c.byKind, prometheus.GaugeValue, float64(n.share), groups.KindShare)
 	send(c.owned, prometheus.GaugeValue, float64(n.owned))
 	send(c.ownerless, prometheus.GaugeValue, float64(n.ownerless))
 	send(c.rebalancing, prometheus.GaugeValue, float64(n.rebalancing))

@@ -45,6 +45,8 @@ var stateLabels = map[kindAndState]string{
 	{groupkind.Consumer, group.Assigning}:          "assigning",
 	{groupkind.Consumer, group.Reconciling}:        "reconciling",
 	{groupkind.Consumer, group.Stable}:             "stable",
+	{groupkind.Share, group.Empty}:                 "empty",
+	{groupkind.Share, group.Stable}:                "stable",
 }
 
 // KafkaGroup is a Kafka group at the time of a scrape.
@@ -133,6 +135,9 @@ func (c *Collector) collectKafkaGroups(to chan<- prometheus.Metric, list []Kafka
 			label = ""
 		}
 		sum := totals{classic: g.Members - g.ConsumerMembers, consumer: g.ConsumerMembers, owned: g.Owned, ownerless: g.Ownerless, revoking: g.Revoking}
+		if g.Kind == groupkind.Share {
+			sum.classic, sum.consumer, sum.share = 0, 0, g.Members
+		}
 		if g.Revoking > 0 {
 			sum.revokingFor = max(time.Since(g.RevokingSince), 0)
 		}

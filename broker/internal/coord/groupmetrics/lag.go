@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/muster-io/muster/broker/internal/metric"
+	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance/groups"
 )
 
@@ -19,24 +20,31 @@ const maxLagSeries = 1000
 type lagCollector struct {
 	latest       func() *groups.Observation
 	lag, stalled *prometheus.Desc
+
+	inFlight, redelivered, givenUp *prometheus.Desc
 }
 
-// RegisterLag exports the lag and the stalls in the latest Observation.
+// RegisterLag exports the lag, the stalls and the records of share groups in the latest Observation.
 func RegisterLag(r prometheus.Registerer, latest func() *groups.Observation) {
 	r.MustRegister(&lagCollector{latest,
 		metric.Desc("group_lag", "Records between a group's committed offsets and the ends of a topic's logs.", "group", "topic"),
-		metric.Desc("group_partitions_stalled", "Partitions that are owned, behind, and not moving.", "group", "topic")})
+		metric.Desc("group_partitions_stalled", "Partitions that are owned, behind, and not moving.", "group", "topic"),
+		metric.Desc("group_records_in_flight", "Records that the members of a share group hold.", "group", "topic"),
+		metric.Desc("group_records_redelivered_total", "Deliveries to a share group after a record's first.", "group", "topic"),
+		metric.Desc("group_records_given_up_total", "Records that a share group has rejected, or that have reached its delivery limit.", "group", "topic")})
 }
 
 func (c *lagCollector) Describe(to chan<- *prometheus.Desc) {
-	to <- c.lag
-	to <- c.stalled
+	for _, d := range []*prometheus.Desc{c.lag, c.stalled, c.inFlight, c.redelivered, c.givenUp} {
+		to <- d
+	}
 }
 
 type lagSeries struct {
 	group, topic string
 	lag          int64
 	stalled      int
+	records      *groupapi.ShareCounts
 }
 
 func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
@@ -48,8 +56,11 @@ func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
 	for _, f := range latest.Groups {
 		byTopic := map[string]lagSeries{}
 		for _, t := range f.Topics {
+			if t.Partial { // a smaller sum would pass for the reset of a counter
+				t.Records = nil
+			}
 			if t.Lag != nil {
-				byTopic[t.Topic] = lagSeries{f.Group, t.Topic, *t.Lag, 0}
+				byTopic[t.Topic] = lagSeries{f.Group, t.Topic, *t.Lag, 0, t.Records}
 			}
 		}
 		for _, stall := range f.Stalls {
@@ -65,6 +76,11 @@ func (c *lagCollector) Collect(to chan<- prometheus.Metric) {
 	for _, s := range limitSeries(list) {
 		to <- prometheus.MustNewConstMetric(c.lag, prometheus.GaugeValue, float64(s.lag), s.group, s.topic)
 		to <- prometheus.MustNewConstMetric(c.stalled, prometheus.GaugeValue, float64(s.stalled), s.group, s.topic)
+		if n := s.records; n != nil {
+			to <- prometheus.MustNewConstMetric(c.inFlight, prometheus.GaugeValue, float64(n.InFlight), s.group, s.topic)
+			to <- prometheus.MustNewConstMetric(c.redelivered, prometheus.CounterValue, float64(n.Redelivered), s.group, s.topic)
+			to <- prometheus.MustNewConstMetric(c.givenUp, prometheus.CounterValue, float64(n.GivenUp), s.group, s.topic)
+		}
 	}
 }
 

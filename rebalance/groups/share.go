@@ -1,0 +1,207 @@
+package groups
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/offsets/groupapi"
+)
+
+const (
+	// deadLettersFor is how long a record that was given up is a Trouble.
+	deadLettersFor = 5 * time.Minute
+	// failingFrom is the delivery from which a record keeps failing. Any member's death causes a second one.
+	failingFrom = 3
+)
+
+// Share is what the coordinator says of a share group (KIP-932). Nil stands for none or unknown.
+type Share struct {
+	GroupEpoch *int32  `json:"group_epoch"`
+	Problem    *string `json:"problem"` // why some partitions have no state yet
+	Error      *string `json:"error"`   // why the coordinator did not describe the group
+}
+
+// ShareRow is the rest of a share group's Row. [Describe] returns all dead letters that the
+// partition's leader remembers, and an Observer only the latest.
+type ShareRow struct {
+	Members []string `json:"members"` // to which the partition is assigned
+	groupapi.SharePartition
+
+	// These take the place of Now, so that an idle partition compares equal.
+	blocked bool // its window has been full for a lock duration
+	lossy   bool // it has given up a record within deadLettersFor
+}
+
+// A RecordName says where a record is.
+type RecordName struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+}
+
+func newShare(c groupapi.Classic) *Share {
+	if c.Err != nil {
+		return &Share{Error: new(c.Err.Error())}
+	}
+	return &Share{GroupEpoch: c.Generation, Problem: unlessZero(c.Problem)}
+}
+
+// shareDescriber is a Topic that also knows share groups.
+type shareDescriber interface {
+	DescribeShares(ctx context.Context, deadLetters int, groups ...string) map[string]groupapi.Shares
+}
+
+var _ shareDescriber = (*groupapi.Client)(nil)
+
+// askShares completes the positions of share groups.
+func askShares(ctx context.Context, topic Topic, deadLetters int, groups map[string]*positions) {
+	d, ok := topic.(shareDescriber)
+	if !ok || len(groups) == 0 {
+		return
+	}
+	found := d.DescribeShares(ctx, deadLetters, slices.Collect(maps.Keys(groups))...)
+	for name, at := range groups {
+		at.shares = found[name].Partitions
+		if err := found[name].Err; err != nil {
+			at.topicErr = fmt.Errorf("%w: %w", ErrUnknownOffsets, err)
+		}
+	}
+}
+
+// setShare makes r a row of a share group.
+func (r *Row) setShare(members []string, at positions) {
+	s := &ShareRow{Members: append([]string{}, members...), SharePartition: at.shares[onBroker(r.partition())]}
+	s.blocked = len(members) > 0 && !s.FullSince.IsZero() && s.Now.Sub(s.FullSince) >= s.LockDuration
+	s.lossy = len(s.DeadLetters) > 0 && s.Now.Sub(s.lastLetter().At) < deadLettersFor
+	s.Now = time.Time{}
+	r.Share, r.Offset, r.OffsetUnknown = s, s.Start, at.topicErr != nil
+}
+
+// setShareEnd replaces the row's end and lag by those of the leader, which are as old as the start offset.
+func (r *Row) setShareEnd() {
+	s := r.Share
+	switch {
+	case s.Error != "":
+		r.LogEnd, r.endUnknown = nil, true
+	case r.Lag != nil && *r.Lag >= 0:
+		r.LogEnd, r.Lag, r.trailing = new(s.End), new(s.Lag), 0
+	}
+	if s.Start == nil || s.Lag > 0 { // with read_committed, the lag ends at an open transaction
+		r.Transaction, r.drained = nil, false
+	}
+}
+
+// reached returns a number that changes with each commit. In a share group, each finished record
+// counts as one. Offset must be known.
+func (r *Row) reached() int64 {
+	if r.Share != nil {
+		return *r.Offset + r.Share.Finished
+	}
+	return *r.Offset
+}
+
+func (s *ShareRow) lastLetter() groupapi.DeadLetter { return s.DeadLetters[len(s.DeadLetters)-1] }
+
+// ShareTrouble returns the gravest trouble that one look can tell of a share group's partition, or nil.
+func (r *Row) ShareTrouble() *Trouble {
+	for _, kind := range []TroubleKind{TroubleDeadLettersStuck, TroubleWindowFull, TroubleRecordFailing, TroubleDeadLetters} {
+		if t := r.shareTrouble(kind); t != nil {
+			return t
+		}
+	}
+	return nil
+}
+
+// shareTrouble returns the partition's trouble of that kind, or nil. Its Since may be zero.
+func (r *Row) shareTrouble(kind TroubleKind) *Trouble {
+	s := r.Share
+	if s == nil || s.Start == nil {
+		return nil
+	}
+	about := func(offset int64, since time.Time, what, why string) *Trouble {
+		return &Trouble{kind, what, fmt.Sprintf("offset %d of %s/%d %s", offset, r.Topic, r.Partition, why), since, &RecordName{r.Topic, r.Partition, offset}}
+	}
+	switch {
+	case kind == TroubleDeadLettersStuck && s.Problem != "":
+		offset := *s.Start
+		if len(s.DeadLetters) > 0 {
+			offset = max(offset, s.lastLetter().Offset)
+		}
+		return about(offset, time.Time{}, "cannot copy its dead letters", "waits: "+s.Problem)
+	case kind == TroubleWindowFull && s.blocked && s.Oldest != nil:
+		return about(s.Oldest.Offset, s.FullSince, "has a full window of records",
+			fmt.Sprintf("%s, and delivery stops %d offsets after it", heldText(s.Oldest), s.MaxLocks))
+	case kind == TroubleRecordFailing && s.Failing != nil && s.Failing.Deliveries >= failingFrom && !r.Unsubscribed:
+		return about(s.Failing.Offset, time.Time{}, "has a record that keeps failing",
+			fmt.Sprintf("has had %d of %d deliveries, and %s", s.Failing.Deliveries, s.DeliveryLimit, heldText(s.Failing)))
+	case kind == TroubleDeadLetters && s.lossy:
+		l := s.lastLetter()
+		why := fmt.Sprintf("has failed in %d deliveries", l.Deliveries)
+		if l.Rejected {
+			why = "was rejected by " + l.Member
+		}
+		return about(l.Offset, l.At, "has given up records", fmt.Sprintf("%s; %s given up there", why, safetext.Count(s.GivenUp, "record")))
+	}
+	return nil
+}
+
+func heldText(r *groupapi.ShareRecord) string {
+	if r.Member == "" {
+		return "waits for a member"
+	}
+	return "is held by " + r.Member
+}
+
+// shareTrouble returns the trouble of the first partition that has that kind, and counts the others.
+func (f *Facts) shareTrouble(kind TroubleKind) (first Trouble) {
+	if f.Kind != KindShare {
+		return first
+	}
+	others := 0
+	for i := range f.Description.Partitions {
+		switch t := f.Description.Partitions[i].shareTrouble(kind); {
+		case t == nil:
+		case first.Record == nil:
+			first = *t
+		default:
+			others++
+		}
+	}
+	if others > 0 {
+		first.Why += "; also in " + safetext.Count(others, "other partition")
+	}
+	return first
+}
+
+func shareSymptom(kind TroubleKind, grace time.Duration) symptom {
+	return symptom{kind, grace, func(f *Facts) (what, why string) {
+		t := f.shareTrouble(kind)
+		return t.What, t.Why
+	}}
+}
+
+// addRecord adds the record that a share group's trouble is about, and its start if the leader knows an earlier one.
+func (t *Trouble) addRecord(f *Facts) {
+	found := f.shareTrouble(t.Kind)
+	t.Record = found.Record
+	if !found.Since.IsZero() && found.Since.Before(t.Since) {
+		t.Since = found.Since
+	}
+	if t.Kind == TroubleStalled && f.Kind == KindShare {
+		t.Record = new(f.latestStalls()[0].Record())
+	}
+}
+
+// Record returns the record at which the partition stands.
+func (s Stall) Record() RecordName { return RecordName{s.Topic, s.Partition, s.Offset} }
+
+func addCounts(sum **groupapi.ShareCounts, n groupapi.ShareCounts) {
+	if *sum == nil {
+		*sum = &groupapi.ShareCounts{}
+	}
+	(*sum).Add(n)
+}
