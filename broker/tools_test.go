@@ -148,7 +148,7 @@ func TestWhatIsFixedCanOnlyStayAsItIs(t *testing.T) {
 		{quotaChange(true), nil, "app"},
 		{quotaChange(false), []int16{42}, "enforces no quotas"},
 		{featureUpdate("group.version", 1), nil, ""},
-		{featureUpdate("share.version", 0), nil, ""},
+		{featureUpdate("streams.version", 0), nil, ""},
 		{featureUpdate("group.version", 0), []int16{95}, "fixed at level 1"},
 		{featureUpdate("transaction.version", 1), []int16{95}, "is fixed at level 2"},
 		{featureUpdate("streams.version", 1), []int16{95}, "does not have the feature"},

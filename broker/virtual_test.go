@@ -37,6 +37,7 @@ func startVirtual(cfg Config, store registry.Store, ln *pipeListener) (*Daemon, 
 	d.undo = append(d.undo, d.registration.Close)
 	d.work.Go(func() { d.registration.Run(d.ctx) })
 	d.work.Go(func() { d.coordinator.Run(d.ctx) })
+	d.work.Go(func() { d.shares.Run(d.ctx) })
 	d.work.Go(func() { d.offsets.Run(d.ctx, nil, nil) })
 	d.work.Go(func() { d.leaders.Run(d.ctx, nil) })
 	d.serve()
