@@ -19,7 +19,7 @@ import (
 // up to coordinatorStartWait, since not all clients retry. Then it has the groups that are
 // known, and COORDINATOR_LOAD_IN_PROGRESS.
 //
-// Every group but a consumer-protocol group has the type classic. One that only commits is
+// Every group but a consumer-protocol or share group has the type classic. One that only commits is
 // Empty and has no protocol type. One with members in the registry has the protocol type consumer.
 //
 // Versions:

@@ -9,7 +9,8 @@ import (
 	"github.com/muster-io/muster/internal/access"
 )
 
-// DeleteGroups (key 42): removes groups with their offsets in both stores.
+// DeleteGroups (key 42): removes groups with their offsets in both stores. For a share group it
+// first removes the state at the leaders of its partitions, and fails while one of them is away.
 //
 // A group that is not there is GROUP_ID_NOT_FOUND; one with members of either kind
 // is NON_EMPTY_GROUP. A repeated name is answered once.

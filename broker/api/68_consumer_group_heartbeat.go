@@ -28,12 +28,7 @@ func (h *handlers) registerConsumerGroupHeartbeat(srv *wire.Server) {
 
 func (h *handlers) consumerGroupHeartbeat(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ConsumerGroupHeartbeatRequest)
-	may := h.rightsOf(r)
-	err := may.need(access.Read, access.Group(req.Group))
-	for i := 0; err == nil && i < len(req.SubscribedTopicNames); i++ {
-		err = may.need(access.Describe, access.Topic(req.SubscribedTopicNames[i]))
-	}
-	if err != nil {
+	if err := h.rightsOf(r).needSubscription(req.Group, req.SubscribedTopicNames); err != nil {
 		return wire.Ready(&kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: h.code(err), ErrorMessage: detail(err)})
 	}
 	release := r.Followed()
@@ -46,4 +41,13 @@ func (h *handlers) consumerGroupHeartbeat(_ context.Context, r *wire.Request) wi
 	return parked(r.Draining, wait, func(err error) kmsg.Response {
 		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: h.codeFor(kmsg.ConsumerGroupHeartbeat, req.Version, err, "request", "consumer_group_heartbeat", "group", req.Group)}
 	})
+}
+
+// needSubscription is need for a heartbeat that names topics.
+func (may rights) needSubscription(group string, topics []string) error {
+	err := may.need(access.Read, access.Group(group))
+	for i := 0; err == nil && i < len(topics); i++ {
+		err = may.need(access.Describe, access.Topic(topics[i]))
+	}
+	return err
 }

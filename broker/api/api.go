@@ -118,6 +118,7 @@ func Register(srv *wire.Server, c Cluster, o Options) {
 	}
 	if o.Members != nil {
 		h.registerMembers(srv)
+		h.registerShareGroups(srv)
 	}
 }
 

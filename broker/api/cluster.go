@@ -146,6 +146,9 @@ type Options struct {
 	// GuardedMembers, if set, takes the place of OrderedMembers while Access is enforced.
 	GuardedMembers GuardedMembers
 
+	// ShareGroups coordinates share groups, together with Members. Without it their consumers are refused.
+	ShareGroups ShareGroups
+
 	// Transactions serves transactional producers, together with Offsets and Locators.Transaction.
 	// Without it they are refused.
 	Transactions Transactions

@@ -90,6 +90,7 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 		ProduceMaxWait:   time.Microsecond,
 		Groups:           tableGroups{},
 		Members:          tableGroups{},
+		ShareGroups:      fixedShareGroups{},
 		GuardedMembers:   tableGroups{},
 		OrderedMembers:   tableGroups{},
 		Admin:            closedAdmin{fakeAdmin{c}},

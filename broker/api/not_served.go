@@ -12,10 +12,7 @@ var notServed = []struct {
 	why  string
 	keys []int16
 }{
-	{"only classic and consumer-protocol groups have a coordinator", []int16{
-		76, 77, 90, 91, 92, // share groups
-		88, 89, 93, // streams groups
-	}},
+	{"streams groups have no coordinator", []int16{88, 89, 93}},
 	{"partitions have only one replica", []int16{
 		4, 5, 6, 7, // LeaderAndIsr, StopReplica, UpdateMetadata, ControlledShutdown: gone from Kafka 4
 	}},

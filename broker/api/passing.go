@@ -71,11 +71,16 @@ var passingCodes = [...]struct {
 	{kmsg.Heartbeat, 0, [...]int16{14, 16, 15, 15, 16, -1}},
 	{kmsg.LeaveGroup, 0, [...]int16{14, 16, 15, 15, 16, -1}},
 	{kmsg.ConsumerGroupHeartbeat, 0, [...]int16{14, 16, 15, 15, 16, -1}},
+	{kmsg.ShareGroupHeartbeat, 0, [...]int16{14, 16, 15, 15, 16, -1}},
 
 	// Java's Admin retries only 14, 15 and 16, and in ListGroups not even 16.
 	{kmsg.ListGroups, 0, [...]int16{14, 14, 14, 14, 14, -1}},
 	{kmsg.DescribeGroups, 0, [...]int16{14, 16, 15, 14, 16, -1}},
 	{kmsg.ConsumerGroupDescribe, 0, [...]int16{14, 16, 15, 14, 16, -1}},
+	{kmsg.ShareGroupDescribe, 0, [...]int16{14, 16, 15, 14, 16, -1}},
+	{kmsg.DescribeShareGroupOffsets, 0, [...]int16{14, 16, 15, 14, 16, -1}},
+	{kmsg.AlterShareGroupOffsets, 0, [...]int16{14, 16, 15, 14, 16, -1}},
+	{kmsg.DeleteShareGroupOffsets, 0, [...]int16{14, 16, 15, 14, 16, -1}},
 	{kmsg.DeleteGroups, 0, [...]int16{14, 16, 15, 14, 16, -1}},
 	{kmsg.OffsetDelete, 0, [...]int16{14, 16, 15, 14, 16, -1}},
 	{kmsg.ListTransactions, 0, [...]int16{14, 14, 14, 14, 14, -1}},

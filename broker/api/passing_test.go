@@ -105,6 +105,12 @@ func (d *failingDaemon) requests() map[string]kmsg.Request {
 		"ConsumerGroupDescribe":  &kmsg.ConsumerGroupDescribeRequest{Groups: g},
 		"DeleteGroups":           &kmsg.DeleteGroupsRequest{Groups: g},
 		"OffsetDelete":           &kmsg.OffsetDeleteRequest{Group: "g"},
+
+		"ShareGroupHeartbeat":       doors.Usual(kmsg.ShareGroupHeartbeat, 0, at),
+		"ShareGroupDescribe":        doors.Usual(kmsg.ShareGroupDescribe, 0, at),
+		"DescribeShareGroupOffsets": doors.Usual(kmsg.DescribeShareGroupOffsets, 0, at),
+		"AlterShareGroupOffsets":    doors.Usual(kmsg.AlterShareGroupOffsets, 0, at),
+		"DeleteShareGroupOffsets":   doors.Usual(kmsg.DeleteShareGroupOffsets, 0, at),
 	}
 }
 
@@ -139,7 +145,7 @@ func codesOnPage(t *testing.T) map[string][][]int16 {
 // eachFailedResponse sends every version of the page's requests to a daemon that fails with err.
 func eachFailedResponse(t *testing.T, failure error, check func(name string, version int16, codes []int16)) {
 	srv, d := wire.New(wire.Options{}), newFailingDaemon(failure)
-	api.Register(srv, d, api.Options{Groups: d, Members: d, Transactions: fixedTransactions{failure}, Shares: fixedShares{failure}, AutoCreateTopics: true})
+	api.Register(srv, d, api.Options{Groups: d, Members: d, ShareGroups: fixedShareGroups{failure}, Transactions: fixedTransactions{failure}, Shares: fixedShares{failure}, AutoCreateTopics: true})
 	served := srv.Versions()
 	for name, req := range d.requests() {
 		versions := served[slices.IndexFunc(served, func(v wire.VersionRange) bool { return v.Key == req.Key() })]

@@ -8,20 +8,20 @@ import (
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
 )
 
-// consumerName returns what follows <group>/consumer/ in the name of a consumer group's record.
+// consumerName returns what follows <group>/consumer/ or <group>/share/ in the name of a record.
 func consumerName(k grouprecord.Key) string {
 	switch k.Type {
-	case grouprecord.TypeGroup:
+	case grouprecord.TypeGroup, grouprecord.TypeShareGroup:
 		return "group"
-	case grouprecord.TypeTopics:
+	case grouprecord.TypeTopics, grouprecord.TypeShareTopics:
 		return "topics"
-	case grouprecord.TypeTarget:
+	case grouprecord.TypeTarget, grouprecord.TypeShareTarget:
 		return "target"
-	case grouprecord.TypeMember:
+	case grouprecord.TypeMember, grouprecord.TypeShareMember:
 		return "members/" + escape(k.Name) + "/subscription"
-	case grouprecord.TypeMemberTarget:
+	case grouprecord.TypeMemberTarget, grouprecord.TypeShareMemberTarget:
 		return "members/" + escape(k.Name) + "/target"
-	case grouprecord.TypeCurrent:
+	case grouprecord.TypeCurrent, grouprecord.TypeShareCurrent:
 		return "members/" + escape(k.Name) + "/current"
 	default: // DecodeKey knows no other
 		return "regexes/" + escape(k.Name)
@@ -80,7 +80,7 @@ type regexJSON struct {
 	Resolved string   `json:"resolved,omitempty"`
 }
 
-// readConsumer is readOffset for the records of consumer groups.
+// readConsumer is readOffset for the records of consumer groups and share groups.
 func readConsumer(r Record) (key, value any) {
 	k, err := grouprecord.DecodeKey(r.Key)
 	if err != nil {
@@ -102,6 +102,14 @@ func readConsumer(r Record) (key, value any) {
 		value = memberTargetJSON{readTopics(v.Topics)}
 	case *grouprecord.Current:
 		value = currentJSON{v.Epoch, v.PreviousEpoch, stateText(v.State), readTopics(v.Assigned), readTopics(v.Revoking)}
+	case *grouprecord.ShareGroup:
+		value = consumerGroupJSON{Epoch: v.Epoch, MetadataHash: v.MetadataHash}
+	case *grouprecord.ShareMember:
+		value = shareMemberJSON(*v)
+	case *grouprecord.ShareCurrent:
+		value = shareCurrentJSON{v.Epoch, v.PreviousEpoch, readTopics(v.Assigned)}
+	case *grouprecord.ShareTopics:
+		value = shareTopicsJSON{readShareTopics(v.Initializing), readShareTopics(v.Initialized), readShareTopics(v.Deleting), v.StateEpoch}
 	case *grouprecord.Regex:
 		value = regexJSON{append([]string{}, v.Topics...), v.Version, knownTime(v.Time)}
 	}

@@ -3,8 +3,8 @@
 //
 //	/coordination/<topic>/<p>/<group>/offsets/<topic>/<partition>
 //	/coordination/<topic>/<p>/<group>/group
-//	/coordination/<topic>/<p>/<group>/consumer/{group,target,topics}
-//	/coordination/<topic>/<p>/<group>/consumer/members/<id>/{subscription,target,current}
+//	/coordination/<topic>/<p>/<group>/{consumer,share}/{group,target,topics}
+//	/coordination/<topic>/<p>/<group>/{consumer,share}/members/<id>/{subscription,target,current}
 //	/coordination/<topic>/<p>/<group>/consumer/regexes/<regex>
 //	/coordination/<topic>/<p>/<group>/pending/<topic>/<partition>/<producer id>
 //	/coordination/<topic>/<p>/%/transactions/<transactional id>
@@ -70,7 +70,9 @@ func Name(key []byte) string {
 				return pendingName(&p)
 			}
 		default:
-			if k, err := grouprecord.DecodeKey(key); err == nil {
+			if k, err := grouprecord.DecodeKey(key); err == nil && k.Type.IsShare() {
+				return escape(k.Group) + "/share/" + consumerName(k)
+			} else if err == nil {
 				return escape(k.Group) + "/consumer/" + consumerName(k)
 			}
 		}

@@ -1,4 +1,4 @@
-// Package grouprecord encodes the records of consumer groups (KIP-848) in __consumer_offsets,
+// Package grouprecord encodes the records of consumer groups (KIP-848) and share groups (KIP-932),
 // in Kafka's schema.
 package grouprecord
 
@@ -32,7 +32,8 @@ type Key struct {
 }
 
 func (t Type) named() bool {
-	return t == TypeMember || t == TypeMemberTarget || t == TypeCurrent || t == TypeRegex
+	return t == TypeMember || t == TypeMemberTarget || t == TypeCurrent || t == TypeRegex ||
+		t == TypeShareMember || t == TypeShareMemberTarget || t == TypeShareCurrent
 }
 
 // IsKey reports whether a key of __consumer_offsets has one of these types.
@@ -41,7 +42,7 @@ func IsKey(key []byte) bool {
 		return false
 	}
 	t := Type(binary.BigEndian.Uint16(key))
-	return t >= TypeGroup && t <= TypeCurrent || t == TypeRegex
+	return t >= TypeGroup && t <= TypeCurrent || t == TypeRegex || t.IsShare()
 }
 
 // Encode returns the key's bytes. Its strings must not exceed 32,767 bytes.
@@ -68,7 +69,7 @@ func DecodeKey(key []byte) (Key, error) {
 	return k, nil
 }
 
-// Value is a pointer to one of Group, Member, Target, MemberTarget, Current and Regex.
+// Value is a pointer to the value of a record, such as a Group.
 type Value interface {
 	code(*codec)
 }
@@ -91,14 +92,22 @@ func Decode(t Type, value []byte) (v Value, err error) {
 		v = &Group{}
 	case TypeMember:
 		v = &Member{}
-	case TypeTarget:
+	case TypeTarget, TypeShareTarget:
 		v = &Target{}
-	case TypeMemberTarget:
+	case TypeMemberTarget, TypeShareMemberTarget:
 		v = &MemberTarget{}
 	case TypeCurrent:
 		v = &Current{}
 	case TypeRegex:
 		v = &Regex{}
+	case TypeShareMember:
+		v = &ShareMember{}
+	case TypeShareGroup:
+		v = &ShareGroup{}
+	case TypeShareCurrent:
+		v = &ShareCurrent{}
+	case TypeShareTopics:
+		v = &ShareTopics{}
 	}
 	if v == nil || value == nil {
 		return nil, nil

@@ -74,6 +74,14 @@ func TestKafkaRecords(t *testing.T) {
 		"regex":                           {Key{TypeRegex, "r", ".*orders.*"}, &Regex{orders, 135, 1798248098915}},
 		"tombstone of partition metadata": {Key{TypeTopics, "r", ""}, nil},
 		"tombstone of a member":           {Key{TypeMember, "r", "d"}, nil},
+
+		"share member":             {Key{TypeShareMember, "s", "a"}, &ShareMember{new("r1"), "c", host, []string{"t"}}},
+		"share group":              {Key{TypeShareGroup, "s", ""}, &ShareGroup{3, 7}},
+		"share target":             {Key{TypeShareTarget, "s", ""}, &Target{3, 9}},
+		"share target of a member": {Key{TypeShareMemberTarget, "s", "a"}, &MemberTarget{[]Topic{{id, []int32{1}, nil}}}},
+		"share assignment":         {Key{TypeShareCurrent, "s", "a"}, &ShareCurrent{3, 2, Stable, []Topic{{id, []int32{1}, nil}}}},
+		"share topics": {Key{TypeShareTopics, "s", ""},
+			&ShareTopics{[]ShareTopic{{id, "t", []int32{0}, 0}}, []ShareTopic{{id, "t", []int32{1}, 0}}, []ShareTopic{{id, "u", nil, 0}}, 0}},
 	}
 	records := kafkaRecords(t)
 	if len(records) != len(cases) {
@@ -117,7 +125,7 @@ func TestTruncatedRecordsAreRefused(t *testing.T) {
 
 func TestOnlyTheseTypesAreKeys(t *testing.T) {
 	for n := Type(-1); n < 30; n++ {
-		key, want := Key{Type: n}.Encode(), slices.Contains([]Type{3, 4, 5, 6, 7, 8, 16}, n)
+		key, want := Key{Type: n}.Encode(), slices.Contains([]Type{3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14, 15, 16}, n)
 		if _, err := DecodeKey(key); IsKey(key) != want || (err == nil) != want {
 			t.Errorf("type %d: IsKey is %t, and DecodeKey returns %v", n, IsKey(key), err)
 		}

@@ -13,6 +13,12 @@ const TagShare = 10061
 // TagShareHistory is a tagged field of the records in ShareStateTopic; see package grouprecord.
 const TagShareHistory = 10061
 
+// These are tagged fields of a share group's list of partitions in OffsetsTopic; see grouprecord.ShareTopics.
+const (
+	TagStateEpoch = 10062
+	TagFirstSize  = 10063
+)
+
 // MaxDeadLetters is how many dead letters a share-partition remembers.
 const MaxDeadLetters = 100
 

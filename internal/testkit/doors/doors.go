@@ -200,6 +200,13 @@ func ofGroups() []Door {
 			r.UnknownTags.Set(private.TagOrigin, []byte("12345678/127.0.0.1 admin"))
 		})},
 		{Key: kmsg.LeaveGroup, Use: "hold", From: 4, Needs: read, Tag: private.TagHold, Private: true, Behind: true},
+		{Key: kmsg.ShareGroupHeartbeat, From: 1, Needs: append(read, topic(access.Describe)), edit: edit(func(r *kmsg.ShareGroupHeartbeatRequest, _ Target) { r.MemberEpoch = 1 })},
+		{Key: kmsg.ShareGroupDescribe, From: 1, Needs: describe, OnDisk: true},
+		{Key: kmsg.DescribeShareGroupOffsets, Needs: describeBoth, OnDisk: true},
+		// These two name no topic. The Target is no share group, and that error would hide a denied one.
+		{Key: kmsg.AlterShareGroupOffsets, Needs: read, OnDisk: true, edit: edit(func(r *kmsg.AlterShareGroupOffsetsRequest, _ Target) { r.Topics = nil })},
+		{Key: kmsg.DeleteShareGroupOffsets, Needs: []Need{group(access.Delete)}, OnDisk: true,
+			edit: edit(func(r *kmsg.DeleteShareGroupOffsetsRequest, _ Target) { r.Topics = nil })},
 		{Key: kmsg.OffsetDelete, Needs: []Need{group(access.Delete), topic(access.Read)}},
 		{Key: kmsg.DeleteGroups, Needs: []Need{group(access.Delete)}},
 	}
@@ -275,7 +282,7 @@ func (d Door) Request(version int16, at Target) kmsg.Request {
 		"Group": at.Group, "Groups": []string{at.Group}, "CoordinatorKey": at.Group, "CoordinatorKeys": []string{at.Group}, "MemberID": "nobody",
 		"TimeoutMillis": int32(30_000), "SessionTimeoutMillis": int32(30_000), "ReplicaID": int32(-1), "PartitionMaxBytes": int32(1 << 20),
 		"Timestamp": int64(-1), "NumPartitions": int32(1), "ReplicationFactor": int16(1), "ClientSoftwareName": "doors", "ClientSoftwareVersion": "1",
-		"TransactionalID": at.Group, "TransactionalIDs": []string{at.Group},
+		"TransactionalID": at.Group, "TransactionalIDs": []string{at.Group}, "GroupID": at.Group, "GroupIDs": []string{at.Group},
 		"IncludeAuthorizedOperations": true, "IncludeTopicAuthorizedOperations": true, "IncludeClusterAuthorizedOperations": true,
 	})
 	req.SetVersion(version)

@@ -27,7 +27,7 @@ const (
 // 5 s for which librdkafka waits.
 const closeTimeout = 4 * time.Second
 
-// queuedJoin is a request of either protocol that waits for the claim.
+// queuedJoin is a request of any protocol that waits for the claim.
 type queuedJoin interface {
 	size() int
 	// resume handles the request, or refuses it if the claim has failed with err.
@@ -99,6 +99,15 @@ func (m *Machine) Claimed(name string, err error, now time.Time) Output {
 	return s.finish()
 }
 
+// claimRefusal returns the error of a claim for any request but JoinGroup. A name that is taken has
+// the same code as a classic group that cannot be converted.
+func claimRefusal(err error) error {
+	if errors.Is(err, kerr.InconsistentGroupProtocol) {
+		return refusal(kerr.GroupIDNotFound, "%v", err)
+	}
+	return err
+}
+
 // evict empties a group that has lost its key to registry consumers.
 func (s *step) evict() {
 	event := removed("the group has members in the registry")
@@ -107,6 +116,9 @@ func (s *step) evict() {
 			s.removeConsumer(mb, CauseCoordinator, event)
 		}
 		s.afterRemoval()
+	}
+	if s.g.share != nil {
+		s.removeSharers(CauseCoordinator, event, func(*sharer) bool { return true })
 	}
 	for id := range s.g.pending {
 		s.dropPending(id)

@@ -26,6 +26,7 @@ type Config struct {
 	MaxSessionTimeout     time.Duration // group.max.session.timeout.ms
 	InitialRebalanceDelay time.Duration // group.initial.rebalance.delay.ms
 	MaxSize               int           // group.max.size
+	ShareMaxSize          int           // group.share.max.size
 
 	// MaxMemory limits the bytes of all groups of a daemon. New groups are refused from half
 	// of it, which leaves existing ones room to rebalance.
@@ -62,7 +63,7 @@ func (p MigrationPolicy) allows(direction MigrationPolicy) bool {
 	return p == MigrationBidirectional || p == direction
 }
 
-// Settings are those that a consumer group may set for itself.
+// Settings are those that a consumer group may set for itself. A share group has the same, as share.*.
 type Settings struct {
 	SessionTimeout     time.Duration // consumer.session.timeout.ms
 	HeartbeatInterval  time.Duration // consumer.heartbeat.interval.ms
@@ -73,6 +74,7 @@ func (c *Config) setDefaults() {
 	c.MinSessionTimeout = cmp.Or(c.MinSessionTimeout, DefaultMinSessionTimeout)
 	c.MaxSessionTimeout = cmp.Or(c.MaxSessionTimeout, DefaultMaxSessionTimeout)
 	c.MaxSize = cmp.Or(c.MaxSize, DefaultMaxSize)
+	c.ShareMaxSize = cmp.Or(c.ShareMaxSize, DefaultMaxSize)
 	c.MaxMemory = cmp.Or(c.MaxMemory, DefaultMaxMemory)
 	c.Consumer.MaxSize = cmp.Or(c.Consumer.MaxSize, DefaultMaxSize)
 	c.Consumer.MigrationPolicy = cmp.Or(c.Consumer.MigrationPolicy, MigrationBidirectional)

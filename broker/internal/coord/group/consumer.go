@@ -5,7 +5,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/internal/kafka/assignor"
@@ -20,6 +19,7 @@ type partition = assignor.Partition
 
 // consumerGroup is the part of a group that only consumer groups have.
 type consumerGroup struct {
+	targeted
 	members []*consumer          // sorted by id
 	static  map[string]*consumer // by instance id
 	votes   map[string]int       // members by the assignor that they name
@@ -31,27 +31,12 @@ type consumerGroup struct {
 	wanted map[partition]*consumer // who waits for it
 	woken  []*consumer             // members whose held heartbeat may have news
 
-	subscriptions map[string]*subscription // by key
-	subscribed    map[string]int           // subscriptions by topic name
-	regexes       map[string]*regex
-	topics        map[string]assignor.Topic // the subscribed ones that exist
-	names         map[uuid.UUID]string      // of those, and of others that members may still have
-	topicsVersion uint64                    // of the daemon's topics that topics was last compared with
-	regexVersion  uint64                    // of the daemon's topics that regexes were matched with
-	resolving     bool
+	regexVersion uint64 // of the daemon's topics that regexes were matched with
+	resolving    bool
 
-	targetEpoch int32
-	targetTime  int64       // in Unix ms; 0 if unknown
-	assignedAt  instant     // when the assignor last finished; never if the next run need not wait
-	unverified  bool        // the target may not fit the members, for example after a load
-	assigning   *Assignment // that the driver is running
-	problem     error       // why the last run's target was not taken
-
-	changes   *joinPhase        // the events since the last target
-	departed  []assignor.Member // the members that have left since then
-	reason    string            // for the last target
-	rebalance *Rebalance        // while the group is moving
-	progress  instant           // of the latest change
+	assigning *Assignment       // that the driver is running
+	problem   error             // why the last run's target was not taken
+	departed  []assignor.Member // the members that have left since the last target
 }
 
 // consumer is a member of a consumer group.
@@ -233,28 +218,25 @@ func (mb *consumer) partitions(yield func(grant) bool) {
 // becomeConsumerGroup gives a group without classic members the state of a consumer group.
 func (s *step) becomeConsumerGroup(epoch int32) {
 	g := s.g
-	g.consumer = &consumerGroup{targetEpoch: epoch, progress: s.now}
+	g.consumer = &consumerGroup{targeted: targeted{targetEpoch: epoch, progress: s.now}}
 	g.exists, g.generation, g.protocol, g.phase, g.deadline = true, epoch, "", nil, never
 	s.setProtocolType(g, ConsumerType)
 }
 
-// populate prepares an empty consumer group for its first member. An empty one is kept small.
+// populate prepares an empty consumer group for its first member.
 func (s *step) populate() {
 	c := s.g.consumer
 	c.static, c.votes = map[string]*consumer{}, map[string]int{}
 	c.owners, c.wanted = map[partition]*consumer{}, map[partition]*consumer{}
-	c.subscriptions, c.subscribed, c.regexes = map[string]*subscription{}, map[string]int{}, map[string]*regex{}
-	c.topics, c.names = map[string]assignor.Topic{}, map[uuid.UUID]string{}
-	s.charge(s.g, consumerGroupOverhead)
-	s.populated[s.g] = struct{}{}
+	c.regexes = map[string]*regex{}
+	s.watchTopics()
 }
 
 // depopulate undoes populate once all members are dropped.
 func (s *step) depopulate() {
 	c := s.g.consumer
-	s.charge(s.g, -consumerGroupOverhead)
-	*c = consumerGroup{targetEpoch: c.targetEpoch, reason: c.reason, rebalance: c.rebalance, resolving: c.resolving}
-	delete(s.populated, s.g)
+	s.unwatchTopics()
+	*c = consumerGroup{targeted: c.targeted, resolving: c.resolving}
 }
 
 // advanceConsumerGroup ends every step of a consumer group.

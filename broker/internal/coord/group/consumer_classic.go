@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -202,7 +203,7 @@ func (s *step) syncAsClassic(call *Call, req *kmsg.SyncGroupRequest) {
 		mb.deadline, mb.syncing = never, false
 	}
 	s.answerWritten(call, &kmsg.SyncGroupResponse{ProtocolType: req.ProtocolType, Protocol: req.Protocol,
-		MemberAssignment: s.encodeAssignment(c, mb.assigned, mb.assignmentVersion())})
+		MemberAssignment: s.encodeAssignment(c.names, mb.assigned, mb.assignmentVersion())})
 }
 
 // assignmentVersion returns the version of assignments that a member can read.
@@ -213,9 +214,9 @@ func (mb *consumer) assignmentVersion() int16 {
 	return consumerproto.AssignmentVersion(mb.classic.Protocols[0].Metadata)
 }
 
-func (m *Machine) encodeAssignment(c *consumerGroup, list []grant, version int16) []byte {
+func (m *Machine) encodeAssignment(names map[uuid.UUID]string, list []grant, version int16) []byte {
 	var topics []consumerproto.AssignedTopic
-	for _, t := range m.namedTopics(c, list) {
+	for _, t := range m.namedTopics(names, list) {
 		topics = append(topics, consumerproto.AssignedTopic{Topic: t.Topic, Partitions: t.Partitions})
 	}
 	return consumerproto.EncodeAssignment(version, topics)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/group/groupkind"
@@ -32,8 +33,8 @@ func (m *Machine) DescribeConsumerGroup(name string) (d kmsg.ConsumerGroupDescri
 		out := &d.Members[i]
 		out.MemberID, out.InstanceID, out.RackID, out.MemberEpoch, out.ClientID, out.ClientHost = mb.id, mb.instance, mb.rack, mb.epoch, mb.clientID, mb.host
 		out.SubscribedTopics, out.SubscribedTopicRegex, out.MemberType = mb.sub.names, &mb.sub.regex, memberTypeConsumer
-		out.Assignment.TopicPartitions = m.namedTopics(c, sortGrants(slices.Collect(mb.partitions)))
-		out.TargetAssignment.TopicPartitions = m.namedTopics(c, grants(mb.target, 0))
+		out.Assignment.TopicPartitions = m.namedTopics(c.names, sortGrants(slices.Collect(mb.partitions)))
+		out.TargetAssignment.TopicPartitions = m.namedTopics(c.names, grants(mb.target, 0))
 		if mb.classic != nil {
 			out.MemberType = memberTypeClassic
 		}
@@ -42,9 +43,9 @@ func (m *Machine) DescribeConsumerGroup(name string) (d kmsg.ConsumerGroupDescri
 }
 
 // namedTopics groups a sorted list by topic. It omits deleted topics.
-func (m *Machine) namedTopics(c *consumerGroup, list []grant) (topics []kmsg.AssignmentTopicPartition) {
+func (m *Machine) namedTopics(names map[uuid.UUID]string, list []grant) (topics []kmsg.AssignmentTopicPartition) {
 	for _, t := range byTopic(list) {
-		if now, exists := m.env.Topic(c.names[t.ID]); exists && now.ID == t.ID {
+		if now, exists := m.env.Topic(names[t.ID]); exists && now.ID == t.ID {
 			topics = append(topics, kmsg.AssignmentTopicPartition{TopicID: t.ID, Topic: now.Name, Partitions: t.Partitions})
 		}
 	}
@@ -63,10 +64,7 @@ type MemberDetails struct {
 
 // describeConsumers completes the description of a consumer group, in the form of a classic one.
 func (m *Machine) describeConsumers(c *consumerGroup, d *Description) {
-	d.Kind, d.AssignmentEpoch, d.Protocol, d.Reason = groupkind.Consumer, c.targetEpoch, m.preferredAssignor(c), c.reason
-	if c.changes != nil {
-		d.Reason = c.changes.reason()
-	}
+	d.Kind, d.AssignmentEpoch, d.Protocol, d.Reason = groupkind.Consumer, c.targetEpoch, m.preferredAssignor(c), c.latestReason()
 	problem := c.problem
 	for _, rx := range c.regexes {
 		problem = cmp.Or(problem, rx.problem)
@@ -76,7 +74,7 @@ func (m *Machine) describeConsumers(c *consumerGroup, d *Description) {
 	}
 	byName := func(list []grant) map[string][]int32 {
 		topics := map[string][]int32{}
-		for _, t := range m.namedTopics(c, list) {
+		for _, t := range m.namedTopics(c.names, list) {
 			topics[t.Topic] = t.Partitions
 		}
 		return topics
@@ -87,7 +85,7 @@ func (m *Machine) describeConsumers(c *consumerGroup, d *Description) {
 			encoded[mb.sub] = consumerproto.EncodeSubscription(slices.Sorted(maps.Keys(mb.sub.topics)))
 		}
 		d.Members = append(d.Members, kmsg.DescribeGroupsResponseGroupMember{MemberID: mb.id, InstanceID: mb.instance, ClientID: mb.clientID, ClientHost: mb.host,
-			ProtocolMetadata: encoded[mb.sub], MemberAssignment: m.encodeAssignment(c, sortGrants(slices.Collect(mb.partitions)), 0)})
+			ProtocolMetadata: encoded[mb.sub], MemberAssignment: m.encodeAssignment(c.names, sortGrants(slices.Collect(mb.partitions)), 0)})
 		details := MemberDetails{Joined: fromMillis(mb.since), Epoch: mb.epoch, Classic: mb.classic != nil, Rack: text(mb.rack), Regex: mb.sub.regex,
 			Target: byName(grants(mb.target, 0)), Revoking: byName(mb.revoking)}
 		if mb.deadline != never || len(mb.revoking) > 0 {

@@ -2,7 +2,6 @@ package group
 
 import (
 	"cmp"
-	"errors"
 	"strings"
 	"time"
 
@@ -23,9 +22,10 @@ func (m *Machine) ConsumerHeartbeat(call *Call, h *ConsumerHeartbeat, now time.T
 // resume handles the request, unless the claim for which it waited has failed with err.
 func (h *ConsumerHeartbeat) resume(s *step, err error) {
 	switch g := s.g; {
-	case errors.Is(err, kerr.InconsistentGroupProtocol): // as for a classic group that cannot be converted
-		err = refusal(kerr.GroupIDNotFound, "%v", err)
 	case err != nil:
+		err = claimRefusal(err)
+	case g != nil && g.share != nil:
+		err = g.refuseOtherKind(kerr.GroupIDNotFound)
 	case h.epoch == epochJoin:
 		err = s.joinConsumer(h)
 	case g == nil || !g.exists:
@@ -222,5 +222,3 @@ func (s *step) respond(mb *consumer, call *Call) {
 	}
 	s.answerWritten(call, resp)
 }
-
-func (s *step) settings() Settings { return s.env.Settings(s.out.Group) }

@@ -50,10 +50,15 @@ func (s *step) checkProfile(mb *consumer, p profile, regexErr error) error {
 	if mb != nil {
 		growth -= mb.size()
 	}
-	if s.g != nil && s.g.consumer != nil && s.g.consumer.subscriptions[subscriptionKey(p.names, p.regex)] != nil {
+	return s.checkSubscription(p.names, p.regex, growth)
+}
+
+// checkSubscription returns an error unless the group can have a subscription, and grow by further bytes.
+func (s *step) checkSubscription(names []string, regex string, growth int) error {
+	if c := s.g.targeted(); c != nil && c.subscriptions[subscriptionKey(names, regex)] != nil {
 		return s.checkRoom(growth)
 	}
-	return s.checkTopics(p.names, growth+2*(namesSize(p.names)+len(p.regex)))
+	return s.checkTopics(names, growth+2*(namesSize(names)+len(regex)))
 }
 
 // checkTopics returns an error unless the group can take on some topics, and grow by further
@@ -66,7 +71,7 @@ func (s *step) checkTopics(names []string, growth int) error {
 	}
 	assignment := maxMemberString
 	for _, name := range names {
-		if s.g != nil && s.g.consumer != nil && s.g.consumer.subscribed[name] > 0 {
+		if c := s.g.targeted(); c != nil && c.subscribed[name] > 0 {
 			continue
 		}
 		growth += nameOverhead

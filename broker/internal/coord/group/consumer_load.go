@@ -25,7 +25,7 @@ type loadedRecord struct {
 	place int
 }
 
-// loadConsumerRecord replays a record of a consumer group.
+// loadConsumerRecord replays a record of a consumer group or share group.
 func (m *Machine) loadConsumerRecord(key, value []byte) error {
 	k, err := grouprecord.DecodeKey(key)
 	if err != nil {
@@ -58,8 +58,8 @@ func loadedValue[T any](records map[recordID]loadedRecord, kind grouprecord.Type
 	return v
 }
 
-// restoreConsumerGroup builds a consumer group from its records, and deletes those it cannot use.
-func (s *step) restoreConsumerGroup(records map[recordID]loadedRecord) {
+// restoreGroup builds a consumer group or share group from its records, and deletes those it cannot use.
+func (s *step) restoreGroup(records map[recordID]loadedRecord) {
 	g := s.g
 	if v := loadedValue[grouprecord.Group](records, grouprecord.TypeGroup, ""); v != nil && !g.exists {
 		s.becomeConsumerGroup(max(v.Epoch, firstEpoch))
@@ -91,8 +91,11 @@ func (s *step) restoreConsumerGroup(records map[recordID]loadedRecord) {
 			s.touch(grouprecord.TypeTarget, "")
 		}
 	}
+	if v := loadedValue[grouprecord.ShareGroup](records, grouprecord.TypeShareGroup, ""); v != nil && !g.exists {
+		s.restoreShareGroup(v.Epoch, records)
+	}
 	for id := range records {
-		if s.consumerValue(id) == nil {
+		if s.recordValue(id) == nil {
 			s.touch(id.kind, id.name)
 		}
 	}
@@ -122,9 +125,7 @@ func (s *step) restoreConsumers(records map[recordID]loadedRecord) {
 		mb := &consumer{id: id.name, instance: v.Instance, rack: v.Rack, clientID: intern(v.ClientID), host: intern(v.Host), assignor: text(v.Assignor),
 			rebalanceMs: v.RebalanceTimeoutMs, classic: v.Classic, sub: s.subscribe(sortedNames(v.Topics), text(v.Regex))}
 		if t := loadedValue[grouprecord.MemberTarget](records, grouprecord.TypeMemberTarget, id.name); t != nil {
-			for _, p := range loadGrants(t.Topics, 0) {
-				mb.target = append(mb.target, p.partition)
-			}
+			mb.target = loadPartitions(t.Topics)
 		}
 		s.restoreAssignment(mb, current)
 		s.addConsumer(mb)
@@ -172,4 +173,11 @@ func loadGrants(topics []grouprecord.Topic, epoch int32) (list []grant) {
 		}
 	}
 	return slices.CompactFunc(sortGrants(list), func(a, b grant) bool { return a.partition == b.partition })
+}
+
+func loadPartitions(topics []grouprecord.Topic) (list []partition) {
+	for _, p := range loadGrants(topics, 0) {
+		list = append(list, p.partition)
+	}
+	return list
 }

@@ -79,7 +79,7 @@ func (s *step) nextInterval(mb *consumer) time.Duration {
 	if s.isMixed() || s.env.MayMix != nil && s.env.MayMix(s.g.name) {
 		long = min(long, mixedInterval)
 	}
-	short := max(cmp.Or(cfg.RebalanceHeartbeatInterval, holdPause), time.Duration(len(c.members))*intervalPerMember)
+	short := s.shortInterval(len(c.members))
 	if mb.software == librdkafka {
 		short = max(short, librdkafkaInterval)
 	}
@@ -94,12 +94,21 @@ func (s *step) nextInterval(mb *consumer) time.Duration {
 		mb.interval = short // it is to spend its time in holds
 	case cfg.RebalanceHeartbeatInterval == 0:
 	case s.g.consumerState().moving() || c.unresolved():
-		mb.interval, mb.hurried = min(max(short, time.Duration(s.now-c.progress)/stallDivisor), long), true
+		mb.interval, mb.hurried = min(max(short, s.stallInterval()), long), true
 	case wasHurried && len(c.members) >= spreadFrom:
 		// A rebalance has put the members in step. Spread out, one of them hears of the next soon.
 		mb.interval = short + time.Duration(float64(long-short)*float64(crc32.ChecksumIEEE([]byte(mb.id)))/(1<<32))
 	}
 	return mb.interval
+}
+
+// shortInterval is that of a moving group with so many members.
+func (m *Machine) shortInterval(members int) time.Duration {
+	return max(cmp.Or(m.cfg.Consumer.RebalanceHeartbeatInterval, holdPause), time.Duration(members)*intervalPerMember)
+}
+
+func (s *step) stallInterval() time.Duration {
+	return time.Duration(s.now-s.g.targeted().progress) / stallDivisor
 }
 
 // hold parks a heartbeat that has no news, and reports whether it did.

@@ -73,20 +73,11 @@ const onlyStaticAway = "only a member with an instance id can leave with epoch -
 
 // checkHeartbeat returns what is wrong with a request, or "".
 func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, client software) string {
-	blank := func(s *string) bool { return s != nil && strings.TrimSpace(*s) == "" }
-	switch epoch := req.MemberEpoch; {
+	switch epoch, problem := req.MemberEpoch, checkNames(req.Group, req.MemberID, req.InstanceID, req.RackID); {
 	case blank(&req.MemberID) && (req.Version > 0 || epoch > epochJoin || epoch == epochLeave):
 		return "the member id is empty"
-	case blank(&req.Group):
-		return "the group id is empty"
-	case !validName(req.Group):
-		return fmt.Sprintf("a group id has at most %d bytes and no NUL", MaxName)
-	case blank(req.InstanceID):
-		return "the instance id is empty"
-	case blank(req.RackID):
-		return "the rack is empty"
-	case max(len(req.MemberID), len(text(req.InstanceID)), len(text(req.RackID))) > maxMemberString:
-		return fmt.Sprintf("a member id, instance id or rack has at most %d bytes", maxMemberString)
+	case problem != "":
+		return problem
 	case epoch < epochAway:
 		return fmt.Sprintf("member epoch %d is invalid", epoch)
 	case epoch == epochAway && req.InstanceID == nil && client != franzGo: // which omits it
@@ -98,6 +89,25 @@ func checkHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, client software) st
 		return "a member that joins must state an empty list of owned partitions"
 	case req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil:
 		return "a member that joins must state topic names or a regular expression"
+	}
+	return ""
+}
+
+func blank(s *string) bool { return s != nil && strings.TrimSpace(*s) == "" }
+
+// checkNames is like checkHeartbeat.
+func checkNames(group, member string, instance, rack *string) string {
+	switch {
+	case blank(&group):
+		return "the group id is empty"
+	case !validName(group):
+		return fmt.Sprintf("a group id has at most %d bytes and no NUL", MaxName)
+	case blank(instance):
+		return "the instance id is empty"
+	case blank(rack):
+		return "the rack is empty"
+	case max(len(member), len(text(instance)), len(text(rack))) > maxMemberString:
+		return fmt.Sprintf("a member id, instance id or rack has at most %d bytes", maxMemberString)
 	}
 	return ""
 }
@@ -139,12 +149,14 @@ func (r *Refusal) Error() string { return r.Message }
 // Unwrap returns the code.
 func (r *Refusal) Unwrap() error { return r.Code }
 
-// HeartbeatError returns the response that reports err. Its message omits Kafka's general
-// description of the code if there is a more specific one.
+// HeartbeatError returns the response that reports err.
 func HeartbeatError(err error) *kmsg.ConsumerGroupHeartbeatResponse {
-	code := codeOf(err)
-	message := strings.TrimSuffix(err.Error(), ": "+kerr.ErrorForCode(code).Error())
-	return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: code, ErrorMessage: new(safetext.Clip(message, maxErrorMessage))}
+	return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: codeOf(err), ErrorMessage: new(messageOf(err))}
+}
+
+// messageOf omits Kafka's general description of the code if err has a more specific one.
+func messageOf(err error) string {
+	return safetext.Clip(strings.TrimSuffix(err.Error(), ": "+kerrOf(err).Error()), maxErrorMessage)
 }
 
 const maxErrorMessage = 1024

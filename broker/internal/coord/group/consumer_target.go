@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/assignor"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
 )
@@ -20,9 +19,9 @@ func (s *step) bump(cause Cause, id, event string) {
 
 // noteChange adds an event to the reason for the next target.
 func (s *step) noteChange(cause Cause, id, event string) {
-	c := s.g.consumer
+	c := s.g.targeted()
 	if c.changes == nil {
-		c.changes = &joinPhase{report: Rebalance{Group: s.g.name, Kind: groupkind.Consumer, Cause: cause, Member: id, Started: s.time}}
+		c.changes = &joinPhase{report: Rebalance{Group: s.g.name, Kind: s.g.kind(), Cause: cause, Member: id, Started: s.time}}
 	}
 	if c.rebalance == nil {
 		c.rebalance = new(c.changes.report)
@@ -34,8 +33,12 @@ func (s *step) noteChange(cause Cause, id, event string) {
 func (s *step) raiseEpoch() {
 	if !s.bumped {
 		s.g.generation++
-		s.bumped, s.g.consumer.progress = true, s.now
-		s.touch(grouprecord.TypeGroup, "")
+		s.bumped, s.g.targeted().progress = true, s.now
+		if s.g.share != nil {
+			s.touch(grouprecord.TypeShareGroup, "")
+		} else {
+			s.touch(grouprecord.TypeGroup, "")
+		}
 	}
 }
 
@@ -142,18 +145,13 @@ func (c *consumerGroup) assignorMembers() []assignor.Member {
 	return list
 }
 
-func (c *consumerGroup) sortedTopics() []assignor.Topic {
+func (c *targeted) sortedTopics() []assignor.Topic {
 	return slices.SortedFunc(maps.Values(c.topics), func(a, b assignor.Topic) int { return bytes.Compare(a.ID[:], b.ID[:]) })
 }
 
 // reportTarget reports the target that is about to replace the current one.
 func (s *step) reportTarget(a *Assignment) {
-	c := s.g.consumer
-	if c.changes == nil {
-		s.noteChange(CauseCoordinator, "", "the group had changed before this daemon loaded it")
-	}
-	r := c.changes.report
-	r.Generation, r.Previous, r.Members, r.Protocol, r.Reason, r.Ended = a.epoch, c.targetEpoch, len(a.members), a.assignor, c.changes.reason(), s.time
+	c, r := s.g.consumer, s.targetReport(a.epoch, len(a.members), a.assignor)
 	r.Moved, r.Moves = len(a.result.Moves), c.nameMoves(a)
 	s.out.Targets, c.reason = append(s.out.Targets, r), r.Reason
 	s.addEntry(r)

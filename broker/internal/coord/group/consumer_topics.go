@@ -46,7 +46,7 @@ func topicSize(t assignor.Topic) int { return partitionOverhead * int(t.Partitio
 
 // subscribe returns the subscription for one more member.
 func (s *step) subscribe(names []string, expr string) *subscription {
-	c, key := s.g.consumer, subscriptionKey(names, expr)
+	c, key := s.g.targeted(), subscriptionKey(names, expr)
 	sub := c.subscriptions[key]
 	if sub == nil {
 		sub = &subscription{key: key, names: names, regex: expr}
@@ -66,7 +66,7 @@ func (s *step) unsubscribe(sub *subscription) {
 	}
 	sub.members--
 	if sub.members == 0 {
-		delete(s.g.consumer.subscriptions, sub.key)
+		delete(s.g.targeted().subscriptions, sub.key)
 		s.setTopics(sub, nil)
 		s.charge(s.g, -2*len(sub.key)-topicOverhead)
 		s.useRegex(sub.regex, -1)
@@ -75,7 +75,7 @@ func (s *step) unsubscribe(sub *subscription) {
 
 // setTopics replaces the topics of a subscription, and updates the group's.
 func (s *step) setTopics(sub *subscription, names []string) {
-	c, old := s.g.consumer, sub.topics
+	c, old := s.g.targeted(), sub.topics
 	before := len(c.subscribed)
 	sub.topics = make(map[string]int32, len(names))
 	for _, name := range names {
@@ -100,7 +100,7 @@ func (s *step) setTopics(sub *subscription, names []string) {
 
 // setTopic notes a subscribed topic, or its absence if t is zero.
 func (s *step) setTopic(name string, t assignor.Topic) {
-	c := s.g.consumer
+	c := s.g.targeted()
 	s.charge(s.g, topicSize(t)-topicSize(c.topics[name]))
 	delete(c.topics, name)
 	if t != (assignor.Topic{}) {
@@ -123,14 +123,16 @@ func (c *consumerGroup) needsTarget(from, to *subscription) bool {
 }
 
 // subscribes reports whether p is a partition of a topic that exists and that mb subscribes to.
-func (c *consumerGroup) subscribes(mb *consumer, p partition) bool {
+func (c *consumerGroup) subscribes(mb *consumer, p partition) bool { return c.covers(mb.sub, p) }
+
+func (c *targeted) covers(sub *subscription, p partition) bool {
 	name := c.names[p.Topic]
-	return mb.sub.topics[name] > 0 && c.topics[name].ID == p.Topic
+	return sub.topics[name] > 0 && c.topics[name].ID == p.Topic
 }
 
 // refreshTopics bumps the group epoch if a subscribed topic has changed.
 func (s *step) refreshTopics() {
-	c, version := s.g.consumer, s.env.TopicsVersion()
+	c, consumers, version := s.g.targeted(), s.g.consumer, s.env.TopicsVersion()
 	if version == c.topicsVersion {
 		return
 	}
@@ -138,18 +140,18 @@ func (s *step) refreshTopics() {
 	for _, name := range slices.Sorted(s.changedTopics(c)) {
 		now, _ := s.env.Topic(name)
 		s.bump(CauseTopics, "", "topic "+name+" "+describeChange(c.topics[name], now))
-		if was := c.topics[name]; was.ID != now.ID {
+		if was := c.topics[name]; consumers != nil && was.ID != now.ID {
 			s.stopTopic(was)
 		}
 		s.setTopic(name, now)
-		if c.classic > 0 && now.Partitions > 0 {
+		if consumers != nil && consumers.classic > 0 && now.Partitions > 0 {
 			s.followName(now)
 		}
 	}
 }
 
 // changedTopics iterates over the subscribed topics that differ from the daemon's.
-func (m *Machine) changedTopics(c *consumerGroup) iter.Seq[string] {
+func (m *Machine) changedTopics(c *targeted) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for name := range c.subscribed {
 			if now, _ := m.env.Topic(name); now != c.topics[name] && !yield(name) {
@@ -190,7 +192,7 @@ func (s *step) nameFormerTopics() {
 }
 
 // forgetNames drops the names of topics that no member can have any more.
-func (c *consumerGroup) forgetNames() {
+func (c *targeted) forgetNames() {
 	maps.DeleteFunc(c.names, func(id uuid.UUID, name string) bool { return c.topics[name].ID != id })
 }
 
@@ -198,7 +200,8 @@ func (c *consumerGroup) forgetNames() {
 func (m *Machine) Outdated() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for g := range m.populated {
-			outdated := len(g.consumer.regexes) > 0 || len(slices.Collect(m.changedTopics(g.consumer))) > 0
+			c := g.targeted()
+			outdated := len(c.regexes) > 0 || len(slices.Collect(m.changedTopics(c))) > 0 || g.share != nil && m.leadersChanged(g.share)
 			if outdated && !yield(g.name) {
 				return
 			}
@@ -209,11 +212,16 @@ func (m *Machine) Outdated() iter.Seq[string] {
 // TopicsChanged tells a group that is Outdated to look at the topics.
 func (m *Machine) TopicsChanged(name string, now time.Time) Output {
 	s := m.begin(name, now)
-	if s.g == nil || s.g.consumer == nil || s.g.state == Empty {
+	if s.g.targeted() == nil || s.g.state == Empty {
 		return s.finish()
 	}
 	// At Kafka's pace, the next heartbeat raises the epoch, so that epochs are Kafka's too.
-	if cfg := &m.cfg.Consumer; cfg.RebalanceHeartbeatInterval > 0 || cfg.HeartbeatHold > 0 || s.g.consumer.onlyClassic() {
+	switch cfg, sh := &m.cfg.Consumer, s.g.share; {
+	case sh != nil:
+		if cfg.RebalanceHeartbeatInterval > 0 {
+			s.refreshShareTopics()
+		}
+	case cfg.RebalanceHeartbeatInterval > 0 || cfg.HeartbeatHold > 0 || s.g.consumer.onlyClassic():
 		s.refreshTopics()
 	}
 	return s.finish()

@@ -196,7 +196,7 @@ func (s *step) downgrade(rebalance bool) {
 			}
 		}
 		mb := &member{id: in.id, instance: in.instance, clientID: in.clientID, host: in.host, sessionMs: in.classic.SessionTimeoutMs,
-			rebalanceMs: in.rebalanceMs, assignment: s.encodeAssignment(c, sortGrants(has), in.assignmentVersion()), converted: rebalance && in.epoch > epochJoin, epoch: in.epoch}
+			rebalanceMs: in.rebalanceMs, assignment: s.encodeAssignment(c.names, sortGrants(has), in.assignmentVersion()), converted: rebalance && in.epoch > epochJoin, epoch: in.epoch}
 		mb.since, mb.heard = in.since, in.heard
 		for _, p := range in.classic.Protocols {
 			mb.protocols = append(mb.protocols, protocol{p.Name, p.Metadata})

@@ -7,6 +7,9 @@ import "github.com/muster-io/muster/internal/kafka/consumerproto"
 // remaining members. size returns a topic's number of partitions.
 func (m *Machine) Coverage(name string, size func(topic string) int) (assigned, unassigned int) {
 	g := m.groups[name]
+	if m.IsShare(name) {
+		return g.share.coverage()
+	}
 	if g == nil || g.protocolType != ConsumerType {
 		return 0, 0
 	}

@@ -17,7 +17,7 @@ type Summary struct {
 	Generation   int32
 	Members      int
 	Joining      bool           // a client waits for the claim, or has a pending id
-	Kind         groupkind.Kind // in a consumer-protocol group, Generation is the epoch
+	Kind         groupkind.Kind // unless it is classic, Generation is the epoch
 	Since        time.Time      // when it entered its state; zero if unknown
 	Mixed        bool           // it shares its partitions with members in the registry
 
@@ -27,10 +27,13 @@ type Summary struct {
 func (g *group) summary() Summary {
 	s := Summary{Name: g.name, State: g.state, ProtocolType: g.protocolType, Generation: g.generation, Members: len(g.members), Joining: len(g.pending) > 0 || g.hasQueuedJoins()}
 	if g.consumer != nil {
-		s.Kind, s.Members = groupkind.Consumer, len(g.consumer.members)
+		s.Members = len(g.consumer.members)
 		s.ConsumerMembers = s.Members - g.consumer.classic
 	}
-	s.Since, s.Mixed = fromMillis(g.since), g.mixed != nil
+	if g.share != nil {
+		s.Members = len(g.share.members)
+	}
+	s.Kind, s.Since, s.Mixed = g.kind(), fromMillis(g.since), g.mixed != nil
 	return s
 }
 
@@ -42,7 +45,7 @@ func fromMillis(ms int64) time.Time {
 	return time.UnixMilli(ms)
 }
 
-// Summary returns the summary of a group and whether it exists. Joining is valid either way.
+// Summary returns the summary of a group and whether it exists. Joining and Kind are valid either way.
 func (m *Machine) Summary(name string) (Summary, bool) {
 	if g := m.groups[name]; g != nil {
 		return g.summary(), g.exists
@@ -78,7 +81,7 @@ type Description struct {
 	Kind  groupkind.Kind
 	Mixed bool // it has further members in the registry
 
-	// These describe a consumer group.
+	// These describe a consumer group or share group.
 	AssignmentEpoch int32
 	Problem         string // why it cannot take its next target
 }
@@ -112,6 +115,10 @@ func (m *Machine) Describe(name string) (Description, bool) {
 	if g.consumer != nil {
 		m.describeConsumers(g.consumer, &d)
 		return d, true
+	}
+	if g.share != nil {
+		m.describeSharers(g.share, &d)
+		return d, g.exists
 	}
 	d.Members = make([]kmsg.DescribeGroupsResponseGroupMember, len(g.members))
 	d.MemberDetails = make([]MemberDetails, len(g.members))

@@ -18,7 +18,7 @@ func (d *Description) Trim() {
 // trim keeps what tools read of b, which ends at end(b), and maxUnread bytes more.
 func (d *Description) trim(b []byte, end func([]byte) int) []byte {
 	keep := maxUnread
-	if len(b) > keep && d.ProtocolType == ConsumerType {
+	if len(b) > keep && (d.ProtocolType == ConsumerType || d.ProtocolType == ShareType) {
 		keep += end(b)
 	}
 	return b[:min(len(b), keep)]

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
 )
 
-// A consumer group changes in memory, and notes which of its records are out of date. It has
-// one write under way at a time, which carries the current values of all those records. No
+// A consumer group or share group changes in memory, and notes which of its records are out of date.
+// It has one write under way at a time, which carries the current values of all those records. No
 // member learns of a change before the log has it. A write that fails is repeated.
 //
 // The log may keep only the first records of a write. They are ordered so that any such prefix
@@ -50,6 +50,14 @@ func (s *step) touchMember(id string) {
 	s.touch(grouprecord.TypeCurrent, id)
 }
 
+// isDirty reports whether the log may lack the present value of a record without a name.
+func (g *group) isDirty(kind grouprecord.Type) (dirty bool) {
+	if g.dirty != nil {
+		_, dirty = g.dirty.ids[recordID{kind: kind}]
+	}
+	return dirty
+}
+
 // answerWritten answers a call once the log has the group's present state.
 func (s *step) answerWritten(call *Call, resp kmsg.Response) {
 	switch d := s.g.dirty; {
@@ -62,7 +70,7 @@ func (s *step) answerWritten(call *Call, resp kmsg.Response) {
 	}
 }
 
-// flush starts a consumer group's next write, unless it must wait.
+// flush starts the group's next write, unless it must wait.
 func (s *step) flush() {
 	if g := s.g; g.dirty != nil && (g.write == written || g.write == writeFailed && g.retry == never) {
 		s.startWrite(s.takeDirty())
@@ -83,7 +91,7 @@ func (s *step) takeDirty() []Record {
 	entries := make([]entry, 0, len(d.ids))
 	for id := range d.ids {
 		d.ids[id] = false
-		v := s.consumerValue(id)
+		v := s.recordValue(id)
 		if id.kind != classicRecord || s.g.consumer != nil { // else the write has the classic record
 			entries = append(entries, entry{writeOrder(id.kind, v == nil), id, v})
 		}
@@ -104,9 +112,12 @@ func (s *step) takeDirty() []Record {
 // Removed members come first, and current assignments after the epochs that they refer to.
 // Tombstones of the remaining types have the places of their values.
 func writeOrder(kind grouprecord.Type, tombstone bool) int {
-	tombstones := [...]grouprecord.Type{grouprecord.TypeCurrent, grouprecord.TypeMemberTarget, grouprecord.TypeTarget, grouprecord.TypeMember}
+	tombstones := [...]grouprecord.Type{grouprecord.TypeCurrent, grouprecord.TypeMemberTarget, grouprecord.TypeTarget, grouprecord.TypeMember,
+		grouprecord.TypeShareCurrent, grouprecord.TypeShareMemberTarget, grouprecord.TypeShareTarget, grouprecord.TypeShareMember, grouprecord.TypeShareTopics}
 	others := [...]grouprecord.Type{grouprecord.TypeMember, grouprecord.TypeRegex, grouprecord.TypeTopics, grouprecord.TypeGroup,
-		grouprecord.TypeMemberTarget, grouprecord.TypeTarget, grouprecord.TypeCurrent, classicRecord}
+		grouprecord.TypeMemberTarget, grouprecord.TypeTarget, grouprecord.TypeCurrent, classicRecord,
+		grouprecord.TypeShareMember, grouprecord.TypeShareGroup, grouprecord.TypeShareTopics,
+		grouprecord.TypeShareMemberTarget, grouprecord.TypeShareTarget, grouprecord.TypeShareCurrent}
 	if i := slices.Index(tombstones[:], kind); tombstone && i >= 0 {
 		return i
 	}
@@ -120,7 +131,9 @@ func (s *step) dirtyWritten(err error) {
 		return
 	}
 	for _, call := range d.writing {
-		if err != nil {
+		if err != nil && call.Response == nil {
+			call.Err = notStored(err)
+		} else if err != nil {
 			call.Response = s.writeError(call.Response, err)
 		}
 		s.answer(call, call.Response)
@@ -139,6 +152,10 @@ func (s *step) dirtyWritten(err error) {
 	}
 }
 
+func notStored(err error) error {
+	return fmt.Errorf("cannot store the group: %s: %w", writeProblem(err), kerr.ErrorForCode(writeCode(err)))
+}
+
 // writeError returns the response that replaces resp after a failed write.
 func (s *step) writeError(resp kmsg.Response, err error) kmsg.Response {
 	code := writeCode(err)
@@ -155,14 +172,22 @@ func (s *step) writeError(resp kmsg.Response, err error) kmsg.Response {
 				s.await(mb) // it may not know yet what to give back
 			}
 		}
-		return HeartbeatError(fmt.Errorf("cannot store the group: %s: %w", writeProblem(err), kerr.ErrorForCode(code)))
+		return HeartbeatError(notStored(err))
+	case *kmsg.ShareGroupHeartbeatResponse:
+		if mb := s.g.share.members[*resp.MemberID]; mb != nil {
+			mb.resend = true
+		}
+		return ShareHeartbeatError(notStored(err))
 	}
 	return &kmsg.LeaveGroupResponse{ErrorCode: code}
 }
 
-// consumerValue returns the present value of a consumer group's record, or nil for none.
-func (s *step) consumerValue(id recordID) grouprecord.Value {
+// recordValue returns the present value of a record, or nil for none.
+func (s *step) recordValue(id recordID) grouprecord.Value {
 	g, c := s.g, s.g.consumer
+	if g.share != nil {
+		return g.shareValue(id)
+	}
 	if c == nil {
 		return nil
 	}
@@ -188,13 +213,18 @@ func (s *step) consumerValue(id recordID) grouprecord.Value {
 		}
 		return v
 	case id.kind == grouprecord.TypeMemberTarget:
-		v := &grouprecord.MemberTarget{Topics: byTopic(grants(mb.target, 0))}
-		for i := range v.Topics {
-			v.Topics[i].Epochs = nil
-		}
-		return v
+		return &grouprecord.MemberTarget{Topics: plainTopics(mb.target)}
 	case id.kind == grouprecord.TypeCurrent:
 		return &grouprecord.Current{Epoch: mb.epoch, PreviousEpoch: mb.previous, State: mb.state, Assigned: byTopic(mb.assigned), Revoking: byTopic(mb.revoking)}
 	}
 	return nil
+}
+
+// plainTopics is byTopic without epochs.
+func plainTopics(list []partition) []grouprecord.Topic {
+	topics := byTopic(grants(list, 0))
+	for i := range topics {
+		topics[i].Epochs = nil
+	}
+	return topics
 }

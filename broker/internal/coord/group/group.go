@@ -39,7 +39,8 @@ type group struct {
 	phase   *joinPhase         // in PreparingRebalance
 	waiting *waiters
 
-	consumer  *consumerGroup // nil for a classic group
+	consumer  *consumerGroup // nil unless it is a consumer group
+	share     *shareGroup    // nil unless it is a share group
 	mixed     *mixedGroup    // nil unless it has stand-ins, or is about to
 	dirty     *dirtyRecords
 	transfers *transferLog

@@ -95,6 +95,8 @@ func (s *step) join(r *joinRequest) {
 		}
 	}
 	switch {
+	case g != nil && g.share != nil:
+		s.refuseJoin(r.call, "", g.refuseOtherKind(kerr.InconsistentGroupProtocol))
 	case g != nil && g.consumer != nil && g.state != Empty:
 		if err := s.joinAsClassic(r); err != nil {
 			s.refuseJoin(r.call, "", err)

@@ -84,7 +84,7 @@ func (s *step) remove(mb *member, cause Cause, event string) {
 // offsets again, it counts as created after the deletion and stays.
 func (m *Machine) Delete(call *Call, name string, now time.Time) Output {
 	s := m.begin(name, now)
-	if g := s.g; g == nil || !g.exists || g.state != Empty || m.env.HasOffsets(name) {
+	if g := s.g; g == nil || !g.exists || g.share != nil || g.state != Empty || m.env.HasOffsets(name) {
 		s.answer(call, nil)
 	} else {
 		s.delete()
@@ -93,10 +93,10 @@ func (m *Machine) Delete(call *Call, name string, now time.Time) Output {
 	return s.finish()
 }
 
-// Expire deletes a group if it is idle and has no offsets.
+// Expire deletes a group if it is idle and has no offsets. Share groups do not expire.
 func (m *Machine) Expire(name string, now time.Time) Output {
 	s := m.begin(name, now)
-	if g := s.g; g != nil && g.exists && g.idle() && !m.env.HasOffsets(name) {
+	if g := s.g; g != nil && g.share == nil && g.exists && g.idle() && !m.env.HasOffsets(name) {
 		s.delete()
 	}
 	return s.finish()

@@ -99,9 +99,11 @@ func (s *step) checkRoom(bytes int) error {
 }
 
 // codeOf returns the Kafka error code that err wraps.
-func codeOf(err error) int16 {
+func codeOf(err error) int16 { return kerrOf(err).Code }
+
+func kerrOf(err error) *kerr.Error {
 	if known, ok := errors.AsType[*kerr.Error](err); ok {
-		return known.Code
+		return known
 	}
-	return kerr.UnknownServerError.Code
+	return kerr.UnknownServerError
 }

@@ -1,6 +1,6 @@
-// Package group has the state machines of classic groups and of consumer-protocol groups (KIP-848).
-// The latter are in the files consumer*.go. The package does no I/O, reads no clock and starts no
-// goroutine.
+// Package group has the state machines of classic groups, of consumer-protocol groups (KIP-848) in
+// the files consumer*.go, and of share groups (KIP-932) in share*.go. The package does no I/O, reads no
+// clock and starts no goroutine.
 //
 // A driver loads the log with Load and Loaded, and then passes in requests and events. Each
 // returns an Output, which the driver must carry out. The driver reports the end of a write,
@@ -8,7 +8,7 @@
 //
 // No member learns an assignment before the log has it. Of a classic group the log has only
 // complete generations and empty groups, as in Kafka; a rebalance is kept in memory. Of a
-// consumer group it has every step; see dirty_records.go.
+// consumer group or share group it has every step; see dirty_records.go.
 package group
 
 import (
@@ -42,6 +42,10 @@ type Env struct {
 	BackgroundFrom int
 	// MayMix reports whether a group is known to be in phase dual.
 	MayMix func(group string) bool
+
+	// Share groups also need these.
+	ShareSettings func(group string) Settings
+	Leaders       func(topic string) uint64 // changes with the leader or leader epoch of any partition
 }
 
 // Machine holds the groups of one partition of __consumer_offsets, and is the only writer
@@ -53,7 +57,7 @@ type Machine struct {
 	epoch  time.Time // of instants
 	writes WriteID   // the latest
 
-	populated map[*group]struct{}                  // the consumer groups with members
+	populated map[*group]struct{}                  // the consumer groups and share groups with members
 	loading   map[string]map[recordID]loadedRecord // their records, by group, until Loaded
 	loaded    int                                  // how many there were
 }
@@ -74,8 +78,8 @@ func (m *Machine) Close() {
 // Call is a request that the machine answers once, in this Output or a later one.
 type Call struct {
 	Handle   any           // for the driver
-	Response kmsg.Response // to Join, Sync, Leave or ConsumerHeartbeat
-	Err      error         // of Delete; otherwise why the daemon refused, for its log
+	Response kmsg.Response // to Join, Sync, Leave, ConsumerHeartbeat or ShareHeartbeat
+	Err      error         // of Delete and ChangeShareOffsets; otherwise why the daemon refused, for its log
 
 	Connected time.Time // when the request's connection was opened; may be zero
 }
@@ -90,7 +94,8 @@ type Output struct {
 	History    []*Rebalance // entries to write, in this order
 	Resolve    *Resolution  // to be completed on another goroutine, and passed to Resolved
 	Assign     *Assignment  // likewise to be run, and passed to Assigned
-	Problem    error        // why a consumer group cannot take its next target, for the log
+	States     *StateJob
+	Problem    error // why a group cannot take its next target, for the log
 
 	// SetTimer replaces the group's timer with Timer, or cancels it if that is zero.
 	SetTimer bool
@@ -124,6 +129,9 @@ func (s *step) finish() Output {
 		s.out.Group = s.g.name // so that timers share its memory
 		if s.g.consumer != nil {
 			s.advanceConsumerGroup()
+		}
+		if s.g.share != nil {
+			s.advanceShareGroup()
 		}
 		if s.g.mixed != nil {
 			s.advanceMixed()

@@ -51,6 +51,9 @@ func (m *Machine) Mix(name string, now time.Time) (out Output, err error) {
 
 func (s *step) mix() error {
 	g := s.g
+	if g.share != nil {
+		return g.refuseOtherKind(kerr.InconsistentGroupProtocol)
+	}
 	if err := s.checkMembersMix(); err != nil {
 		return err
 	}

@@ -46,7 +46,7 @@ const (
 	writeFailed // the record may still be in the log
 )
 
-// IsKey reports whether a record of __consumer_offsets belongs to a group of either type.
+// IsKey reports whether a record of __consumer_offsets belongs to a group of any kind.
 func IsKey(key []byte) bool {
 	return len(key) >= 2 && binary.BigEndian.Uint16(key) == keyVersion || grouprecord.IsKey(key)
 }
@@ -156,7 +156,7 @@ func (m *Machine) Adopt(key, value []byte) ([]byte, bool) {
 		return nil, false
 	case g == nil || !g.exists:
 		return value, true
-	case g.consumer != nil: // its generation 0 keeps a load from taking it for a classic group
+	case g.targeted() != nil: // its generation 0 keeps a load from taking it for a classic group
 		return value, g.state == Empty
 	case g.state != Empty || value == nil:
 		return nil, false
@@ -250,7 +250,7 @@ func (m *Machine) Loaded(now time.Time, setTimer func(group string, at time.Time
 	for name, g := range m.groups {
 		s := m.begin(name, now)
 		if records := m.loading[name]; records != nil {
-			s.restoreConsumerGroup(records)
+			s.restoreGroup(records)
 		}
 		g.granted = loadedGrowth * g.bytes
 		if len(g.members) > 0 && !g.assigned {

@@ -68,6 +68,9 @@ func (m *Machine) Tick(name string, now time.Time) Output {
 	if g.consumer != nil {
 		s.expireConsumers()
 	}
+	if g.share != nil {
+		s.removeSharers(CauseExpired, eventDied, func(mb *sharer) bool { return s.due(mb.expires) })
+	}
 	for id, deadline := range g.pending {
 		if s.due(deadline) {
 			s.dropPending(id)
@@ -84,7 +87,7 @@ func (m *Machine) Tick(name string, now time.Time) Output {
 	s.completeJoinIfReady()
 	if s.due(g.retry) {
 		g.retry = never
-		if g.write == writeFailed && g.consumer == nil && (g.state == Empty || g.state == Stable && g.dirty != nil) {
+		if g.write == writeFailed && g.targeted() == nil && (g.state == Empty || g.state == Stable && g.dirty != nil) {
 			s.save()
 		}
 	}

@@ -236,6 +236,9 @@ func (c *topicCommit) partition(i int) registry.Partition {
 // Version 1 names a generation too, which counts only for a Kafka group.
 func (c *topicCommit) checkMember(t *shard, now time.Time) (bool, error) {
 	req, generation := c.req, int32(-1)
+	if t.groups.IsShare(req.Group) {
+		return false, errShareGroup
+	}
 	if req.Joined || req.Version == 1 && req.Member != "" && req.Generation > 0 {
 		generation = req.Generation
 	}

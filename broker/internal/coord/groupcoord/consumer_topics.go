@@ -42,7 +42,17 @@ func (c clusterTopics) nameOf(id uuid.UUID) string {
 	return ""
 }
 
-// topicsLoop tells consumer-protocol groups of changed topics until ctx ends.
+// leaders implements group.Env.Leaders.
+func (c clusterTopics) leaders(name string) (hash uint64) {
+	const prime = 1099511628211
+	t, _ := c.Snapshot().Topics.Get(name)
+	for _, p := range t.Partitions {
+		hash = (hash*prime+uint64(p.Leader))*prime + uint64(p.LeaderEpoch)
+	}
+	return hash
+}
+
+// topicsLoop tells consumer-protocol groups and share groups of changed topics until ctx ends.
 func (m *Manager) topicsLoop(ctx context.Context) {
 	for seen := m.opts.Cluster.TopicsVersion(); m.opts.Cluster.AwaitTopics(ctx, seen) == nil; {
 		seen = m.opts.Cluster.TopicsVersion()

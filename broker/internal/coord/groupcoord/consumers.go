@@ -70,6 +70,8 @@ func (m *Manager) DescribeConsumerGroups(ctx context.Context, names []string) ([
 			problems[i] = errInRegistry
 		case ok:
 			problems[i] = nil
+		case t.groups.IsShare(names[i]):
+			problems[i] = errShareGroup
 		case t.exists(names[i]):
 			problems[i] = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group is a classic group"}
 		default:

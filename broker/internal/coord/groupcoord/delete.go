@@ -59,7 +59,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 	var inKafka func(context.Context) error
 	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		unsure = t.Mark() != mark
-		if unsure {
+		if unsure || t.groups.IsShare(group) {
 			return coordinator.Result{}
 		}
 		var keys []offsets.TopicPartition
@@ -127,10 +127,10 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	if err != nil {
 		return err
 	}
-	var exists bool
+	var exists, isShare bool
 	var mark offsets.Mark
 	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
-		exists = t.exists(group)
+		exists, isShare = t.exists(group), t.groups.IsShare(group)
 		if (exists || m.opts.Holds != nil) && !members {
 			t.ForgetFloors(group)
 		}
@@ -140,6 +140,8 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	switch {
 	case err != nil:
 		return err
+	case isShare && !members:
+		return m.deleteShareGroup(ctx, group)
 	case !exists && !members && m.opts.Holds == nil:
 		return kerr.GroupIDNotFound
 	}

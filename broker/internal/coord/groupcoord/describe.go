@@ -31,8 +31,8 @@ func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bo
 		switch {
 		case ownView && d.Group != "":
 			addDetails(&list[i], d)
-		case d.Kind == groupkind.Consumer && !d.Mixed && d.State != group.Empty.String():
-			errs[i] = errConsumerGroup
+		case d.Kind != groupkind.Classic && !d.Mixed && d.State != group.Empty.String():
+			errs[i] = notClassic(d.Kind)
 		case !ownView && len(d.Members) == 0:
 			if keys, err := readRegistry(); err != nil { // Empty would invite a reset
 				errs[i] = fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
@@ -40,8 +40,8 @@ func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bo
 				list[i] = g
 			} else if d.Mixed && d.State != group.Empty.String() { // its stand-ins are about to come, or have just gone
 				errs[i] = errChangingKind
-			} else if d.Kind == groupkind.Consumer {
-				errs[i] = errConsumerGroup
+			} else if d.Kind != groupkind.Classic {
+				errs[i] = notClassic(d.Kind)
 			}
 		}
 	}
@@ -55,6 +55,15 @@ func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bo
 }
 
 var errConsumerGroup = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group is a consumer group: use ConsumerGroupDescribe"}
+
+var errShareGroup = &group.Refusal{Code: kerr.GroupIDNotFound, Message: "the group is a share group"}
+
+func notClassic(kind groupkind.Kind) error {
+	if kind == groupkind.Share {
+		return errShareGroup
+	}
+	return errConsumerGroup
+}
 
 var errChangingKind = fmt.Errorf("%w: the group is changing its kind", kerr.CoordinatorLoadInProgress)
 
@@ -83,17 +92,17 @@ func (m *Manager) readGroups(ctx context.Context, names []string, read func(t *s
 func addDetails(g *kmsg.DescribeGroupsResponseGroup, d *group.Description) {
 	client.SetDetails(&g.UnknownTags, client.Details{Generation: d.Generation, Leader: d.Leader, Since: d.Since, Joining: d.Joining,
 		Reason: d.Reason, Awaited: d.Awaited, Deadline: d.Deadline, Consumer: d.Kind == groupkind.Consumer, AssignmentEpoch: d.AssignmentEpoch, Problem: d.Problem,
-		Mixed: d.Mixed})
+		Mixed: d.Mixed, Share: d.Kind == groupkind.Share})
 	for i, details := range d.MemberDetails {
 		client.SetDetails(&g.Members[i].UnknownTags, client.MemberDetails(details))
 	}
 }
 
 // describe describes a group. One that has only offsets has nothing but its State, and so has a
-// consumer-protocol group without ownView.
+// consumer-protocol group or share group without ownView.
 func (t *shard) describe(name string, ownView bool) (d group.Description) {
-	if g, _ := t.groups.Summary(name); g.Kind == groupkind.Consumer && !ownView {
-		d.Kind, d.State, d.Mixed = groupkind.Consumer, g.State.String(), g.Mixed
+	if g, _ := t.groups.Summary(name); g.Kind != groupkind.Classic && !ownView {
+		d.Kind, d.State, d.Mixed = g.Kind, g.State.String(), g.Mixed
 		return d
 	}
 	if known, exists := t.groups.Describe(name); exists || known.Joining > 0 {

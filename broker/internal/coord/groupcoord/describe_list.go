@@ -117,9 +117,7 @@ func (m *Manager) submitList(p int32, list *[]kmsg.ListGroupsResponseGroup) *coo
 func (t *shard) list() (list []kmsg.ListGroupsResponseGroup) {
 	for g := range t.groups.All() {
 		list = append(list, listed(g.Name, g.State, g.ProtocolType))
-		if g.Kind == groupkind.Consumer {
-			list[len(list)-1].GroupType = "consumer"
-		}
+		list[len(list)-1].GroupType = g.Kind.String()
 	}
 	names := slices.AppendSeq(t.Groups(), t.pending.Groups())
 	slices.Sort(names)

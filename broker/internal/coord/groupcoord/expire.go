@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -44,7 +45,7 @@ func (m *Manager) sweepLoop(ctx context.Context) {
 // expireGroups deletes the empty groups that have no offsets left.
 func (m *Manager) expireGroups(t *shard, _ time.Time) coordinator.Result {
 	for g := range t.groups.All() {
-		if g.State == group.Empty && !t.Has(g.Name) {
+		if g.State == group.Empty && g.Kind != groupkind.Share && !t.Has(g.Name) {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Expire(g.Name, now) })
 		}
 	}

@@ -112,7 +112,7 @@ type Options struct {
 	Guard        *contain.Guard // of the metrics and the history; may be nil
 }
 
-// Manager implements api.Members, api.Describer, api.KafkaHolds, offsetroute.TopicStore,
+// Manager implements api.Members, api.ShareGroups, api.Describer, api.KafkaHolds, offsetroute.TopicStore,
 // txncoord.Shards and cluster.Coordinator.
 type Manager struct {
 	opts     Options
@@ -124,7 +124,7 @@ type Manager struct {
 
 	blocked blockedTopics
 	purges  sync.WaitGroup
-	workers sync.WaitGroup  // match regular expressions and run assignors
+	workers sync.WaitGroup  // match regular expressions, run assignors, and call ShareStates
 	ctx     context.Context // of the purges and workers
 	cancel  context.CancelFunc
 

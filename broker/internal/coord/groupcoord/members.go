@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/coord/txn"
+	"github.com/muster-io/muster/internal/group/groupkind"
 )
 
 // connection is the Manager for the requests of one connection.
@@ -195,6 +196,9 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Assigned(name, a, now) })
 		})
 	}
+	if out.States != nil {
+		m.changeStates(t, name, out.States)
+	}
 	if out.StandIns {
 		m.standIns.Wake(name)
 	}
@@ -206,9 +210,7 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 	}
 	switch {
 	case out.Claim:
-		m.names.Claim(name, func(err error) {
-			m.post(t, func(now time.Time) group.Output { return t.groups.Claimed(name, err, now) })
-		})
+		m.claimName(t, name)
 	case out.Release:
 		m.names.Release(name, t.formed(name) && (t.Has(name) || m.opts.Holds != nil), func(err error) {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Released(name, err, now) })
@@ -217,6 +219,17 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 		m.names.Forget(name)
 	}
 	return r
+}
+
+func (m *Manager) claimName(t *shard, name string) {
+	done := func(err error) {
+		m.post(t, func(now time.Time) group.Output { return t.groups.Claimed(name, err, now) })
+	}
+	if g, exists := t.groups.Summary(name); g.Kind == groupkind.Share {
+		m.names.ClaimShare(name, !exists, done)
+	} else {
+		m.names.Claim(name, done)
+	}
 }
 
 func (m *Manager) onTimer(t *shard, name string, now time.Time) coordinator.Result {

@@ -1,6 +1,7 @@
 package groupcoord
 
 import (
+	"context"
 	"time"
 
 	"github.com/google/uuid"
@@ -24,6 +25,7 @@ type shard struct {
 	pending      *txn.Offsets
 	memory       *offsetMemory
 	partition    int32
+	ctx          context.Context // ends when the shard is out of use
 	// taken is that of the host.Term, or zero if the partition had no offsets then.
 	taken time.Time
 }
@@ -151,7 +153,7 @@ func (m *Manager) newShard(p int32) *shard {
 	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), memory: &offsetMemory{total: &m.offsetMemory}, partition: p, taken: term.Taken}
 	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: m.opts.GroupMemory,
 		Settings: m.opts.GroupSettings, Topic: topics.byName, TopicName: topics.nameOf, TopicsVersion: topics.TopicsVersion, BackgroundFrom: backgroundFrom,
-		MayMix: m.router.InDual}
+		MayMix: m.router.InDual, ShareSettings: m.opts.ShareSettings, Leaders: topics.leaders}
 	if term.Log != nil {
 		env.MaxRecordBytes = term.Log.MaxBatchBytes
 	}

@@ -30,6 +30,7 @@ func (m *Manager) openTransactions(t *shard) (free func()) {
 	o := &m.opts.Transactions
 	account := &txn.Account{Memory: cmp.Or(o.Memory, &txn.Memory{}), PerRecord: t.memory.perOffset}
 	ctx, cancel := context.WithCancel(m.ctx)
+	t.ctx = ctx
 	t.transactions = txn.New(o.Config, account, func(decided txn.Transaction) { o.Decided(ctx, t.partition, decided) })
 	t.pending = txn.NewOffsets(account)
 	return func() { cancel(); account.Close() }

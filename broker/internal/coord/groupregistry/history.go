@@ -81,7 +81,7 @@ func (w *Writer) record(r group.Rebalance) {
 		Reason:     safetext.Abridge(r.Reason, maxReasonBytes),
 		Strategy:   safetext.Abridge(r.Protocol, maxNameBytes),
 		Generation: r.Generation, Members: int32(r.Members),
-		Consumer: r.Kind == groupkind.Consumer, Moved: r.Moved, Moves: moves,
+		Consumer: r.Kind == groupkind.Consumer, Share: r.Kind == groupkind.Share, Moved: r.Moved, Moves: moves,
 	}
 	rec.Started, rec.Continues, rec.Restart = unixMillis(r.Started), r.Continues, r.Restart
 	if r.Transfers != nil {
@@ -96,7 +96,7 @@ func (w *Writer) record(r group.Rebalance) {
 	// Readers order the entries of one transaction by key.
 	key := fmt.Sprintf("%s%s%013d-%06d", w.opts.Root.Group(r.Group).History(), entryMark, ms, r.Generation)
 	previous := r.Generation - 1
-	if r.Kind == groupkind.Consumer { // its epochs skip numbers
+	if r.Kind == groupkind.Consumer || rec.Share { // its epochs skip numbers
 		previous = r.Previous
 	}
 	prune := r.Generation/pruneEvery != previous/pruneEvery

@@ -52,6 +52,8 @@ type operation struct {
 	group     string
 	step      step
 	inTopic   bool  // see Release
+	share     bool  // of ClaimShare
+	fresh     bool  // see ClaimShare
 	leftovers bool  // of Tidy
 	revision  int64 // of the protocol key
 	record    int64 // revision of the migration record
@@ -210,6 +212,9 @@ func (op *operation) txn(root registry.Root) registry.Txn {
 	key, record := paths.Protocol(), paths.Migration()
 	noOffsets := []registry.Cond{noKeys(paths.Offsets()), noKeys(paths.Resets())}
 	probe := registry.Nested(registry.Txn{If: noOffsets, Then: []registry.Op{registry.Get(record)}})
+	if op.share {
+		return op.shareClaim(paths)
+	}
 	switch op.step {
 	case stepRead, stepReadRecord:
 		return registry.Txn{Then: []registry.Op{registry.Get(key), probe}}
@@ -257,6 +262,8 @@ func noKeys(prefix string) registry.Cond {
 // advance continues an operation with the result of its txn.
 func (w *Writer) advance(op *operation, res *registry.TxnResult) {
 	switch {
+	case op.share:
+		w.advanceShareClaim(op, res)
 	case op.step == stepClaim && !res.Succeeded && len(res.Items[0].KVs) > 0:
 		if record := res.Items[1].KVs; registry.InDual(record) || len(res.Items[2].KVs) > 0 {
 			op.step = stepMix
@@ -266,6 +273,9 @@ func (w *Writer) advance(op *operation, res *registry.TxnResult) {
 		}
 	case !res.Succeeded && op.step != stepDeleteRecord:
 		w.fail(op, errRewritten)
+	case op.step == stepRead && isShareKey(res.Items[0].KVs): // it has no offsets to settle
+		op.step, op.revision = stepDelete, modRevision(res.Items[0])
+		w.ready.push(op)
 	case op.step == stepClaim, op.step == stepRead && len(res.Items[0].KVs) > 0:
 		record, settled := readProbe(res.Items[1].Txn)
 		if op.step == stepRead {
@@ -342,6 +352,10 @@ func newRefusal(root registry.Root, group string, members, migration []registry.
 			command = "migrate rollback"
 		}
 	}
+	return inTheWay(nameMembers(paths, members) + "; to share the group with them, run: muster offsets " + command + " " + safetext.ShellWord(group))
+}
+
+func nameMembers(paths registry.GroupPaths, members []registry.KV) string {
 	var names []string
 	for _, kv := range members[:min(len(members), shownMembers)] {
 		name := safetext.Abridge(strings.TrimPrefix(kv.Key, paths.IDs()), maxNameBytes)
@@ -350,6 +364,5 @@ func newRefusal(root registry.Root, group string, members, migration []registry.
 		}
 		names = append(names, name)
 	}
-	return inTheWay(safetext.More(strings.Join(names, ", "), len(members)-len(names)) +
-		"; stop them, or use another group.id; to share the group with them, run: muster offsets " + command + " " + safetext.ShellWord(group))
+	return safetext.More(strings.Join(names, ", "), len(members)-len(names)) + "; stop them, or use another group.id"
 }

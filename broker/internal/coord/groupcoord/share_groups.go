@@ -1,0 +1,128 @@
+package groupcoord
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/coord/group"
+	"github.com/muster-io/muster/broker/internal/share"
+)
+
+// errNoShareStates also concerns the share groups that a daemon had before it got --kafka.
+var errNoShareStates = &group.Refusal{Code: kerr.InvalidRequest, Message: "a daemon with --kafka has no state of share groups"}
+
+// admitShare returns why this daemon cannot begin to write the records of a share group.
+func (m *Manager) admitShare() error {
+	if m.opts.ShareStates == nil {
+		return errNoShareStates
+	}
+	return m.opts.ShareStates.Admit()
+}
+
+// ShareGroupHeartbeat implements api.ShareGroups.
+func (m *Manager) ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error) {
+	h, err := group.ParseShareHeartbeat(req, group.Client{ID: clientID, Host: host, Software: software})
+	if err == nil && req.MemberEpoch == 0 {
+		err = m.admitShare()
+	}
+	if err != nil {
+		if req.MemberEpoch == 0 {
+			m.reportRefusal(req.GroupID, err)
+		}
+		return func(context.Context) (kmsg.Response, error) { return group.ShareHeartbeatError(err), nil }
+	}
+	return m.submit(req.GroupID, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
+		return g.ShareHeartbeat(call, h, now)
+	}).wait
+}
+
+// DescribeShareGroups implements api.ShareGroups.
+func (m *Manager) DescribeShareGroups(ctx context.Context, names []string) ([]kmsg.ShareGroupDescribeResponseGroup, []error) {
+	found, problems := make([]kmsg.ShareGroupDescribeResponseGroup, len(names)), make([]error, len(names))
+	errs := m.readGroups(ctx, names, func(t *shard, i int) { found[i], problems[i] = t.groups.DescribeShareGroup(names[i]) })
+	list := make([]kmsg.ShareGroupDescribeResponseGroup, len(names))
+	for i := range names {
+		if errs[i] == nil {
+			list[i], errs[i] = found[i], problems[i]
+		}
+	}
+	return list, errs
+}
+
+// SharePartitions implements api.ShareGroups.
+func (m *Manager) SharePartitions(ctx context.Context, name string) (list []*api.ShareOffset, err error) {
+	var known map[string][]share.Partition
+	if err := m.readGroups(ctx, []string{name}, func(t *shard, _ int) { known = t.groups.SharePartitions(name) })[0]; err != nil {
+		return nil, err
+	}
+	for _, topic := range slices.Sorted(maps.Keys(known)) {
+		for _, p := range known[topic] {
+			list = append(list, &api.ShareOffset{Topic: topic, TopicID: p.Topic, Partition: p.Number})
+		}
+	}
+	return list, nil
+}
+
+// ReadShareOffsets implements api.ShareGroups.
+func (m *Manager) ReadShareOffsets(ctx context.Context, name string, list []*api.ShareOffset, deadLetters int) {
+	partitions := make([]share.Partition, len(list))
+	for i, o := range list {
+		partitions[i] = share.Partition{Topic: o.TopicID, Number: o.Partition}
+	}
+	for i, s := range m.opts.ShareStates.Summaries(ctx, name, partitions, deadLetters) {
+		list[i].Offset, list[i].LeaderEpoch, list[i].Details, list[i].Err = s.Start, s.LeaderEpoch, &s.SharePartition, s.Err
+	}
+}
+
+// AlterShareOffsets implements api.ShareGroups.
+func (m *Manager) AlterShareOffsets(ctx context.Context, name string, list []*api.ShareOffset) error {
+	if err := m.admitShare(); err != nil {
+		return err
+	}
+	r := &group.OffsetsChange{}
+	for _, o := range list {
+		r.Reset = append(r.Reset, &group.StateChange{Name: o.Topic, Start: share.Start{Partition: share.Partition{Number: o.Partition}, Offset: o.Offset}})
+	}
+	if err := m.changeShareOffsets(ctx, name, r); err != nil {
+		return err
+	}
+	for i, o := range list {
+		o.Err = r.Reset[i].Err
+	}
+	return nil
+}
+
+// DeleteShareOffsets implements api.ShareGroups.
+func (m *Manager) DeleteShareOffsets(ctx context.Context, name string, topics []string) (map[string]error, error) {
+	r := &group.OffsetsChange{Delete: map[string]error{}}
+	for _, topic := range topics {
+		r.Delete[topic] = nil
+	}
+	if err := m.changeShareOffsets(ctx, name, r); err != nil {
+		return nil, err
+	}
+	return r.Delete, nil
+}
+
+func (m *Manager) deleteShareGroup(ctx context.Context, name string) error {
+	return m.changeShareOffsets(ctx, name, &group.OffsetsChange{DeleteGroup: true})
+}
+
+// shareChangeWait is below the 30 s after which clients give a request up.
+const shareChangeWait = 20 * time.Second
+
+// changeShareOffsets returns the error of the whole request. After one, the group may still be using r.
+func (m *Manager) changeShareOffsets(ctx context.Context, name string, r *group.OffsetsChange) error {
+	ctx, cancel := context.WithTimeout(ctx, shareChangeWait)
+	defer cancel()
+	_, err := m.submit(name, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
+		return g.ChangeShareOffsets(call, name, r, now)
+	}).wait(ctx)
+	return err
+}
