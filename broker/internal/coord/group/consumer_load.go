@@ -91,7 +91,7 @@ func (s *step) restoreGroup(records map[recordID]loadedRecord) {
 			s.touch(grouprecord.TypeTarget, "")
 		}
 	}
-	if v := loadedValue[grouprecord.ShareGroup](records, grouprecord.TypeShareGroup, ""); v != nil && !g.exists {
+	if v := loadedValue[grouprecord.ShareGroup](records, grouprecord.TypeShareGroup, ""); !g.exists && v != nil {
 		s.restoreShareGroup(v.Epoch, records)
 	}
 	for id := range records {

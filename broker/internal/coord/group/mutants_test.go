@@ -82,7 +82,7 @@ var mutants = []mutant{
 }
 
 func TestMutantsApply(t *testing.T) {
-	for _, m := range slices.Concat(mutants, consumerMutants) {
+	for _, m := range slices.Concat(mutants, consumerMutants, shareMutants) {
 		mutate.Mutant(m).Source(t)
 	}
 }

@@ -322,7 +322,7 @@ func (m *Machine) StatesChanged(name string, done []*StateChange, epoch int32, n
 			st.job.failure = refusal(kerrOf(c.Err), "partition %d of %s: %s", c.Number, c.Name, messageOf(c.Err))
 		}
 		t := st.topics[c.Name]
-		if t == nil || t.id != c.Topic {
+		if t == nil || t.id != c.Topic || int(c.Number) >= len(t.stages) {
 			continue
 		}
 		was := t.stages[c.Number]
