@@ -14,7 +14,7 @@ type mutant mutate.Mutant
 
 var mutants = []mutant{
 	{"held record is acquired", "acquire.go", "if f.v.is(available) &&", "if !f.v.finished() &&"},
-	{"no window", "acquire.go", "f.v.deliveries > 0 ||", "true ||"},
+	{"no window", "acquire.go", "settings: s,", "settings: &Settings{MaxLocks: 1e6, DeliveryLimit: s.DeliveryLimit, LockDuration: s.LockDuration},"},
 	{"batch exceeds the snapshot", "acquire.go", "int64(MaxRecordLocks)", "int64(1e9)"},
 	{"window ignores memory", "acquire.go", "limit = tightLocks", ""},
 	{"acquired after a failed write", "acquire.go", "w.paused.IsZero()", "true"},

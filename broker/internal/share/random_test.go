@@ -110,9 +110,10 @@ func (w *world) apply(records []coordinator.Record, err error) {
 		w.Fatal(err)
 	}
 	for i, r := range records {
-		if err := w.table.Load(int64(len(w.records)+i), r.Key, r.Value); err != nil {
+		if _, _, err := w.table.decode(r.Key, r.Value); err != nil {
 			w.Fatal(err)
 		}
+		w.table.Apply(int64(len(w.records)+i), r.Key, r.Value)
 	}
 }
 
@@ -144,8 +145,12 @@ func (w *world) crash() {
 			kept = append(kept, r)
 		}
 	}
-	w.table, w.records = NewTable(w.memory), nil
-	w.commit(kept, nil)
+	w.table, w.records = NewTable(w.memory), kept
+	for i, r := range kept {
+		if err := w.table.Load(int64(i), r.Key, r.Value); err != nil || len(w.table.undo) > 0 {
+			w.Fatalf("a load keeps %d old states: %v", len(w.table.undo), err)
+		}
+	}
 	late := w.begun
 	if n := len(w.log.batches) - 1 - w.IntN(4); n > 0 && w.IntN(3) == 0 && w.log.batches[n-1].last >= w.log.start {
 		end := w.log.batches[n-1].last + 1

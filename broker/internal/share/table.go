@@ -75,23 +75,30 @@ func (t *Table) set(k Key, e *entry) {
 
 // Apply implements coordinator.Machine.
 func (t *Table) Apply(offset int64, key, value []byte) {
-	_ = t.Load(offset, key, value) // the table can read its own records
+	if k, after, err := t.decode(key, value); err == nil {
+		t.undo = append(t.undo, undo{offset, k, t.entries[k]})
+		t.set(k, after)
+	}
 }
 
-// Load is Apply for a record that may be damaged.
-func (t *Table) Load(offset int64, key, value []byte) error {
-	sk, err := grouprecord.DecodeStateKey(key)
-	if err != nil {
-		return err
-	}
-	k := Key{sk.Group, Partition{sk.Topic, sk.Partition}}
-	before := t.entries[k]
-	after, err := before.after(sk, value)
-	if err == nil && after != before {
-		t.undo = append(t.undo, undo{offset, k, before})
+// Load is Apply for a committed record, which may be damaged.
+func (t *Table) Load(_ int64, key, value []byte) error {
+	k, after, err := t.decode(key, value)
+	if err == nil {
 		t.set(k, after)
 	}
 	return err
+}
+
+// decode returns a record's share-partition with its new entry.
+func (t *Table) decode(key, value []byte) (Key, *entry, error) {
+	sk, err := grouprecord.DecodeStateKey(key)
+	if err != nil {
+		return Key{}, nil, err
+	}
+	k := Key{sk.Group, Partition{sk.Topic, sk.Partition}}
+	after, err := t.entries[k].after(sk, value)
+	return k, after, err
 }
 
 // after returns the entry that a record makes of e, which may be nil.

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -80,7 +81,7 @@ func (s *Service) awaitTable(ctx context.Context, create bool) error {
 			return share.ErrNoState
 		case number < 0:
 			if err := s.addStatePartition(ctx); err != nil {
-				return fmt.Errorf("%w: %w", kerr.CoordinatorNotAvailable, err)
+				return &api.Refusal{Code: kerr.CoordinatorNotAvailable, Message: err.Error()}
 			}
 		case s.runtime.Leads(number) && !s.runtime.Loading(number):
 			return nil
