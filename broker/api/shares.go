@@ -36,8 +36,9 @@ func (h *handlers) registerShares(srv *wire.Server) {
 		{kmsg.DeleteShareGroupState, 0, 0, h.deleteShareState},
 		{kmsg.ReadShareGroupStateSummary, 0, readShareSummaryMax, h.readShareSummary},
 	} {
-		if h.opts.Shares == nil {
-			srv.Decline(int16(r.key), "share groups need the records on the daemon's disk")
+		// A share consumer that misses the first two may never send the heartbeat that tells it the reason.
+		if h.opts.Shares == nil && (h.opts.Kafka.Producer == nil || r.key > kmsg.ShareAcknowledge) {
+			srv.Decline(int16(r.key), h.whyNoShareGroups())
 		} else {
 			srv.Register(int16(r.key), r.min, r.max, r.handler)
 		}
@@ -51,6 +52,9 @@ func (h *handlers) serveShare(ctx context.Context, res *resolver, groupID, membe
 	}
 	if err := res.may.need(access.Read, access.Group(*groupID)); err != nil {
 		return nil, err
+	}
+	if h.opts.Shares == nil {
+		return nil, refuse(kerr.InvalidRequest, "%s", h.whyNoShareGroups())
 	}
 	if memberID == nil || *memberID == "" || len(*memberID) > share.MaxMemberIDBytes {
 		return nil, refuse(kerr.InvalidRequest, "the request needs a member id of 1 to %d bytes", share.MaxMemberIDBytes)

@@ -52,6 +52,12 @@ var names = []struct {
 	{consumerKey(grouprecord.TypeMemberTarget, "shop", "m/current"), "shop/consumer/members/m%2Fcurrent/target"},
 	{consumerKey(grouprecord.TypeCurrent, "shop", "m\x00"), "shop/consumer/members/%6D%00/current"},
 	{consumerKey(grouprecord.TypeRegex, "shop", "orders-.*"), "shop/consumer/regexes/orders-.%2A"},
+	{consumerKey(grouprecord.TypeShareGroup, "jobs", ""), "jobs/share/group"},
+	{consumerKey(grouprecord.TypeShareTarget, "jobs", ""), "jobs/share/target"},
+	{consumerKey(grouprecord.TypeShareTopics, "jobs", ""), "jobs/share/topics"},
+	{consumerKey(grouprecord.TypeShareMember, "jobs", "m"), "jobs/share/members/m/subscription"},
+	{consumerKey(grouprecord.TypeShareMemberTarget, "jobs", "m"), "jobs/share/members/m/target"},
+	{consumerKey(grouprecord.TypeShareCurrent, "jobs", "m"), "jobs/share/members/m/current"},
 	{[]byte{0, 3, 0, 0, 0}, "%/unknown/0003000000"},
 	{[]byte{0, 5, 0, 0, 0xff, 0xff}, "%/unknown/00050000ffff"},
 	{[]byte{0, 9, 0, 0}, "%/unknown/00090000"},
@@ -93,6 +99,10 @@ func keyOf(name string) (key []byte) {
 		return offsetKey(unescape(parts[0]), unescape(parts[2]), partition)
 	case len(parts) == 3 && parts[1] == "consumer":
 		return consumerKey(map[string]grouprecord.Type{"group": 3, "topics": 4, "target": 6}[parts[2]], unescape(parts[0]), "")
+	case len(parts) == 3 && parts[1] == "share":
+		return consumerKey(map[string]grouprecord.Type{"group": 11, "topics": 15, "target": 12}[parts[2]], unescape(parts[0]), "")
+	case len(parts) == 5 && parts[1] == "share":
+		return consumerKey(map[string]grouprecord.Type{"subscription": 10, "target": 13, "current": 14}[parts[4]], unescape(parts[0]), unescape(parts[3]))
 	case len(parts) == 4 && parts[2] == "regexes":
 		return consumerKey(grouprecord.TypeRegex, unescape(parts[0]), unescape(parts[3]))
 	case len(parts) == 5 && parts[2] == "members":
