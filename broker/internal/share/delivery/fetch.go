@@ -14,7 +14,7 @@ import (
 type source struct {
 	*sessionPartition
 	window *window
-	place  *list.Element // in the window's queue
+	place  *list.Element // in the window's queue, while err is nil
 	err    error
 }
 
@@ -30,7 +30,7 @@ func (x *exchange) fetch(ctx, disk context.Context) {
 	}
 	x.await(ctx, sources, wake)
 	for _, src := range sources {
-		if src.place != nil {
+		if src.err == nil {
 			src.window.queue.leave(src.place)
 		}
 		listed, failed := src.listed.Swap(true), src.failed.Swap(src.err != nil)
@@ -69,7 +69,7 @@ func (x *exchange) openSources(ctx context.Context) []source {
 func (x *exchange) await(ctx context.Context, sources []source, wake <-chan struct{}) {
 	timer := time.NewTimer(x.Fetch.MaxWait)
 	defer timer.Stop()
-	for last := x.Fetch.MaxWait <= 0 || x.Fetch.MinBytes <= 0; ctx.Err() == nil; {
+	for last := x.Fetch.MaxWait <= 0 || x.Fetch.MinBytes <= 0; ctx.Err() == nil && !x.opening.isOver(); {
 		if (last || x.hasMinBytes(sources)) && x.acquire(sources, last) {
 			return
 		}
@@ -78,6 +78,7 @@ func (x *exchange) await(ctx context.Context, sources []source, wake <-chan stru
 		}
 		select {
 		case <-wake:
+		case <-x.opening:
 		case <-timer.C:
 			last = true
 		case <-x.Fetch.Followed:
@@ -111,6 +112,9 @@ func (x *exchange) acquire(sources []source, last bool) bool {
 		if src := &sources[i]; src.err == nil && (last || src.window.queue.isFirst(src.place)) {
 			var got share.ResponsePartition
 			got, src.err = src.window.acquire(x.session, &b, &x.settings)
+			if src.err != nil { // the fetch may wait on, but will not come back to this window
+				src.window.queue.leave(src.place)
+			}
 			if len(got.Acquired) > 0 {
 				out := x.list(src.Partition)
 				out.Records, out.Acquired = got.Records, got.Acquired

@@ -19,6 +19,7 @@ type exchange struct {
 	*share.Request
 	service  *Service
 	session  *session
+	opening  opening
 	settings share.Settings
 	listed   map[share.Partition]*share.ResponsePartition
 }
@@ -29,14 +30,14 @@ func (s *Service) Serve(conn context.Context, req *share.Request) (func(context.
 	if req.Fetch != nil {
 		slices.SortFunc(req.Fetch.Forgotten, share.Partition.Compare)
 	}
-	session, err := s.sessions.enter(conn, req)
+	session, opening, err := s.sessions.enter(conn, req)
 	if errors.Is(err, kerr.ShareSessionLimitReached) { // clients retry without a word
 		s.warn("share session refused", req.Group, "member", req.Member, "error", err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	x := &exchange{req, s, session, s.opts.Settings(req.Group), map[share.Partition]*share.ResponsePartition{}}
+	x := &exchange{req, s, session, opening, s.opts.Settings(req.Group), map[share.Partition]*share.ResponsePartition{}}
 	var writes []pending
 	for _, p := range req.Partitions {
 		if len(p.Acknowledgements) > 0 {
@@ -45,7 +46,7 @@ func (s *Service) Serve(conn context.Context, req *share.Request) (func(context.
 		}
 	}
 	if req.Epoch == share.CloseEpoch {
-		writes = append(writes, s.sessions.end(session, anyOpening)...)
+		writes = append(writes, s.sessions.end(session, nil)...)
 	}
 	return func(ctx context.Context) share.Response {
 		disk, cancel := context.WithTimeout(ctx, attemptTimeout)

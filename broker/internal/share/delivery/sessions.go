@@ -3,6 +3,7 @@ package delivery
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -29,13 +30,26 @@ type session struct {
 	key    sessionKey
 	holder *share.Holder
 
-	epoch      int32 // of the next request
-	opened     int   // how often; the latest connection owns the session
+	epoch      int32   // of the next request
+	opening    opening // the latest, whose connection owns the session
 	unwatch    func() bool
 	partitions []*sessionPartition         // sorted; replaced, never changed
 	used       map[share.Partition]*window // where it may hold records; nil once it has ended
 	fetches    int
 	bytes      int
+}
+
+// An opening is closed when its session ends or is opened again. A fetch that still waits then must
+// acquire nothing, because its client has stopped listening.
+type opening chan struct{}
+
+func (o opening) isOver() bool {
+	select {
+	case <-o:
+		return true
+	default:
+		return false
+	}
 }
 
 // A sessionPartition remembers what the previous response has said about a partition.
@@ -61,43 +75,43 @@ func (t *sessions) len() int {
 
 // enter checks a request's epoch, and applies its changes to its session. After an error nothing has
 // changed. A session that the request opens ends with conn.
-func (t *sessions) enter(conn context.Context, req *share.Request) (*session, error) {
+func (t *sessions) enter(conn context.Context, req *share.Request) (*session, opening, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	key := sessionKey{req.Group, req.Member}
 	s, opens := t.open[key], req.Epoch == share.OpenEpoch
 	switch {
 	case opens && req.Fetch == nil:
-		return nil, kerr.InvalidShareSessionEpoch
+		return nil, nil, kerr.InvalidShareSessionEpoch
 	case opens && slices.ContainsFunc(req.Partitions, func(p share.RequestPartition) bool { return len(p.Acknowledgements) > 0 }):
-		return nil, fmt.Errorf("the request that opens a share session cannot acknowledge records: %w", kerr.InvalidRequest)
+		return nil, nil, fmt.Errorf("the request that opens a share session cannot acknowledge records: %w", kerr.InvalidRequest)
 	case opens && s == nil && len(t.open) >= t.limit:
-		return nil, fmt.Errorf("the daemon has %d share sessions; raise --group-share-max-share-sessions: %w", t.limit, kerr.ShareSessionLimitReached)
+		return nil, nil, fmt.Errorf("the daemon has %d share sessions; raise --group-share-max-share-sessions: %w", t.limit, kerr.ShareSessionLimitReached)
 	case opens && s == nil:
 		s = &session{key: key, holder: &share.Holder{Member: req.Member}, used: map[share.Partition]*window{}}
 	case s == nil:
-		return nil, kerr.ShareSessionNotFound
+		return nil, nil, kerr.ShareSessionNotFound
 	case req.Epoch == share.CloseEpoch:
-		return s, nil
+		return s, s.opening, nil
 	case !opens && req.Epoch != s.epoch:
-		return nil, kerr.InvalidShareSessionEpoch
+		return nil, nil, kerr.InvalidShareSessionEpoch
 	}
 	if req.Fetch != nil {
 		if err := t.setPartitions(s, req); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	s.epoch = req.Epoch%math.MaxInt32 + 1
 	if opens {
 		if s.unwatch != nil {
 			s.unwatch()
+			close(s.opening)
 		}
-		s.opened++
-		opened := s.opened
-		s.unwatch = context.AfterFunc(conn, func() { t.end(s, opened) })
+		o := make(opening)
+		s.opening, s.unwatch = o, context.AfterFunc(conn, func() { t.end(s, o) })
 		t.open[key] = s
 	}
-	return s, nil
+	return s, s.opening, nil
 }
 
 func (t *sessions) setPartitions(s *session, req *share.Request) error {
@@ -116,6 +130,8 @@ func (t *sessions) setPartitions(s *session, req *share.Request) error {
 			return found
 		}))
 		slices.SortFunc(parts, func(a, b *sessionPartition) int { return a.Compare(b.Partition) })
+		// A session may outlive many topics, and must not keep their windows and logs in memory.
+		maps.DeleteFunc(s.used, func(_ share.Partition, w *window) bool { return w.ctx.Err() != nil })
 	}
 	size := sessionBytes + len(s.key.group) + sessionPartitionBytes*max(len(parts), len(s.used))
 	switch {
@@ -149,18 +165,16 @@ func (t *sessions) use(s *session, w *window) bool {
 	return s.used != nil
 }
 
-// anyOpening makes end close a session whichever connection has opened it.
-const anyOpening = 0
-
-// end closes a session and releases its records, unless it has been opened again since.
-func (t *sessions) end(s *session, opened int) (released []pending) {
+// end closes a session and releases its records, unless o is over. A nil opening never is.
+func (t *sessions) end(s *session, o opening) (released []pending) {
 	t.mu.Lock()
 	used := s.used
-	if used == nil || opened != anyOpening && opened != s.opened {
+	if used == nil || o.isOver() {
 		t.mu.Unlock()
 		return nil
 	}
 	s.unwatch()
+	close(s.opening)
 	s.used, s.partitions = nil, nil
 	t.memory.Charge(&s.bytes, 0)
 	delete(t.open, s.key)

@@ -99,27 +99,35 @@ func (s *Service) dropWindows(match func(share.Key) bool) {
 func (w *window) settings() *share.Settings { return new(w.service.opts.Settings(w.key.Group)) }
 
 func (w *window) load() error {
-	first, err := firstOffset(w.log, w.settings())
-	if err != nil {
+	stored, err := w.openState(share.StartByPolicy)
+	// Only a group without a start offset searches the log, whose old records may be unreadable.
+	if err == nil && stored.Summary(w.log, 0, 0).Start == share.StartByPolicy {
+		var first int64
+		if first, err = firstOffset(w.log, w.settings()); err == nil {
+			stored, err = w.openState(first)
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err := cmp.Or(err, w.ctx.Err()); err != nil {
 		return err
 	}
+	w.machine = share.NewWindow(*stored, w.service.opts.Memory, time.Now())
+	w.timer, w.unfollow = time.AfterFunc(time.Hour, w.expire), w.log.Follow(w.queue.wake)
+	w.changed()
+	return nil
+}
+
+// openState runs share.Table.Open. After an error the result must not be read.
+func (w *window) openState(first int64) (*share.Stored, error) {
 	var stored share.Stored
-	err = w.service.submit(w.number, func(t *share.Table, now time.Time) (records []coordinator.Record, err error) {
+	return &stored, w.service.submit(w.number, func(t *share.Table, now time.Time) (records []coordinator.Record, err error) {
 		if w.ctx.Err() != nil { // the state may belong to its successor
 			return nil, errDropped
 		}
 		stored, records, err = t.Open(w.key, w.log, first, now)
 		return records, err
 	})(w.ctx)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if err := cmp.Or(err, w.ctx.Err()); err != nil {
-		return err
-	}
-	w.machine = share.NewWindow(stored, w.service.opts.Memory, time.Now())
-	w.timer, w.unfollow = time.AfterFunc(time.Hour, w.expire), w.log.Follow(w.queue.wake)
-	w.changed()
-	return nil
 }
 
 // firstOffset returns where share.auto.offset.reset lets a group begin now.
