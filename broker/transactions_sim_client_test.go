@@ -37,7 +37,15 @@ func (s *sim) call(name string, req kmsg.Request) *simCall {
 // at sends the request to a node, and returns the first error in the response.
 func (c *simCall) at(node int) (err error) {
 	defer func() { c.sim.log.Info(kmsg.NameForKey(c.req.Key()), "name", c.name, "to", node, "error", err) }()
-	frame, header := c.sim.exchange("client", node, kmsg.NewRequestFormatter(kmsg.FormatterClientID(c.clientID)).AppendRequest(nil, c.req, 0)), 8
+	return c.decode(c.sim.exchange("client", node, c.encode()))
+}
+
+func (c *simCall) encode() []byte {
+	return kmsg.NewRequestFormatter(kmsg.FormatterClientID(c.clientID)).AppendRequest(nil, c.req, 0)
+}
+
+func (c *simCall) decode(frame []byte) (err error) {
+	header := 8
 	if frame == nil {
 		return kerr.NetworkException
 	}

@@ -38,7 +38,7 @@ import (
 //	file OPERATION DIRECTORY                 see storage.Op
 //	registry, watch KEY                      it calls the registry, or hears of a key
 //	sync                                     it makes records of topic "out" durable
-//	store                                    it makes records of the offsets topic durable
+//	store                                    it makes records of an internal topic durable
 //	confirm                                  the registry has stored them, and says so
 //
 // Do not delay "file" or "registry". Their callers may hold a mutex, and virtual time stands still
@@ -74,6 +74,7 @@ type simBoot struct {
 	sim    *sim
 	node   int
 	daemon *Daemon
+	up     atomic.Bool // daemon is set
 	ln     *pipeListener
 	power  context.Context
 	cut    func() *storage.MemFS // returns what is left on the disk
@@ -87,8 +88,17 @@ const (
 
 var errInjected = errors.New("injected fault")
 
-// simulate runs a schedule and checks its result. The bubble fails if a goroutine is left.
+// simulate runs a schedule of transactions and checks its result.
 func simulate(t *testing.T, daemons int, seed uint64, schedule func(*sim)) {
+	runSim(t, daemons, seed, storage.NewMemFS, func(s *sim) { schedule(s); s.check() })
+}
+
+// realFiles is the disk for schedules that delete logs or set them aside, which bypasses storage.FS.
+// A power cut then loses nothing, like kill -9.
+func realFiles() *storage.MemFS { return nil }
+
+// runSim starts the daemons and runs a schedule. The bubble fails if a goroutine is left.
+func runSim(t *testing.T, daemons int, seed uint64, newDisk func() *storage.MemFS, schedule func(*sim)) {
 	bubble.Test(t, func(t *testing.T) {
 		s := &sim{t: t, seed: seed, log: slog.New(slog.DiscardHandler), store: memory.New(), random: rand.New(rand.NewPCG(seed, 0)), routes: map[string]int{}}
 		if os.Getenv("LOG") != "" {
@@ -100,14 +110,13 @@ func simulate(t *testing.T, daemons int, seed uint64, schedule func(*sim)) {
 		t.Cleanup(s.work.Wait)
 		for n := range s.nodes {
 			t.Cleanup(func() { s.stop(n) })
-			s.start(n, storage.NewMemFS())
+			s.start(n, newDisk())
 		}
 		time.Sleep(time.Second)
 		s.createTopic("in", simJobs)
 		s.createTopic("out", simOutputs)
 		s.groups = []string{s.nameAt(1%daemons, "g"), s.nameAt(2%daemons, "h")}
 		schedule(s)
-		s.check()
 	})
 }
 
@@ -130,6 +139,9 @@ func (s *sim) start(n int, disk *storage.MemFS) {
 	b.cut = sync.OnceValue(func() *storage.MemFS {
 		off()
 		s.log.Info("power cut", "node", n)
+		if disk == nil {
+			return nil
+		}
 		return disk.CrashClone(uint64(s.intN(1 << 30)))
 	})
 	b.ln.port = n + 1
@@ -137,12 +149,17 @@ func (s *sim) start(n int, disk *storage.MemFS) {
 		return s.dial(power, "peer", int(netip.MustParseAddrPort(addr).Port())-1)
 	}
 	s.nodes[n].boot.Store(b)
+	files := &storage.FaultFS{FS: disk, Before: b.beforeFile}
+	if disk == nil {
+		files.FS = storage.OS{}
+	}
 	var err error
-	b.daemon, err = startVirtual(Config{ID: int32(n), DataDir: s.nodes[n].dir, FS: &storage.FaultFS{FS: disk, Before: b.beforeFile},
+	b.daemon, err = startVirtual(Config{ID: int32(n), DataDir: s.nodes[n].dir, FS: files, GroupShareMinRecordLockDuration: time.Second, DeadLetterTopicPrefix: "dlq.",
 		OffsetsTopicPartitions: 3, OffsetMetadataMaxBytes: 10_000, TransactionalIDExpiration: simExpiration, Logger: s.log.With("node", n)}, b, b.ln)
 	if err != nil {
 		s.t.Fatalf("start daemon %d: %v", n, err)
 	}
+	b.up.Store(true)
 }
 
 func (s *sim) boot(n int) *simBoot { return s.nodes[n].boot.Load() }

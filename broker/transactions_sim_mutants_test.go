@@ -10,11 +10,11 @@ import (
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
-// A transactionMutant lacks one guard, and names the test that needs it. Packages txn and storage
+// A daemonMutant lacks one guard, and names the test that needs it. Packages txn and storage
 // have their own.
-type transactionMutant struct{ name, file, guard, replacement, test string }
+type daemonMutant struct{ name, file, guard, replacement, test string }
 
-func transactionMutants() []transactionMutant {
+func transactionMutants() []daemonMutant {
 	const (
 		driver, markers, peers = "internal/coord/txncoord/coordinator.go", "internal/coord/txncoord/markers.go", "internal/coord/txncoord/peers.go"
 		groups, router         = "internal/coord/groupcoord/", "internal/coord/offsetroute/"
@@ -22,7 +22,7 @@ func transactionMutants() []transactionMutant {
 		produce, commit        = "api/00_produce_transaction.go", "api/28_txn_offset_commit.go"
 		directed, recorded     = "TestTransactionsDirected/", "TestScenarios/^transactions$/^"
 	)
-	return []transactionMutant{
+	return []daemonMutant{
 		{"reply without the log", driver, "return txn.Reply{Err: err}\n\t\t}\n\t\tif errors.Is(reply.Err, kerr.P", "}\nif errors.Is(reply.Err, kerr.P", directed + "addition_not_durable"},
 		{"describe before the log", driver, "return reply, coordinator.Result{Barrier: true}", "return reply, coordinator.Result{}", directed + "addition_not_durable"},
 		{"list before the log", driver, "return coordinator.Result{Barrier: true}", "return coordinator.Result{}", directed + "addition_not_durable"},
@@ -83,19 +83,22 @@ func transactionMutants() []transactionMutant {
 	}
 }
 
-func (m transactionMutant) mutant() mutate.Mutant {
+func (m daemonMutant) mutant() mutate.Mutant {
 	return mutate.Mutant{Name: m.name, File: m.file, Guard: m.guard, Replacement: m.replacement}
 }
 
-func TestTransactionMutantsApply(t *testing.T) {
-	for _, m := range transactionMutants() {
+func TestTransactionMutantsApply(t *testing.T)     { applyMutants(t, transactionMutants()) }
+func TestTransactionMutantsAreCaught(t *testing.T) { catchMutants(t, transactionMutants()) }
+
+func applyMutants(t *testing.T, all []daemonMutant) {
+	for _, m := range all {
 		m.mutant().Source(t)
 	}
 }
 
-func TestTransactionMutantsAreCaught(t *testing.T) {
+func catchMutants(t *testing.T, all []daemonMutant) {
 	failure := regexp.MustCompile(`(?s)--- FAIL.*?(\w+_test\.go:\d+: [^\n]{1,160})`)
-	for _, m := range soak.Sample(t, transactionMutants()) {
+	for _, m := range soak.Sample(t, all) {
 		t.Run(m.name, func(t *testing.T) {
 			soak.Only(t, "it builds the daemon again")
 			out, err := m.mutant().Test(t, m.test, "LOG=", "SOAK=")

@@ -100,7 +100,7 @@ func (s *sim) strike(n int) {
 	case 1:
 		defer s.fail(n, []string{"file write", "file sync", "registry", "confirm", "request peer", "reply peer"}[s.intN(6)])()
 	case 2:
-		defer s.fill(n, []string{"", "out", "__consumer_offsets"}[s.intN(3)])()
+		defer s.fill(n, []string{"", "out", "__"}[s.intN(3)])()
 	case 3: // much is under way at the power cut
 		release := s.hold(n, []string{"sync", "store", "confirm"}[s.intN(3)], int32(s.intN(5)))
 		time.Sleep(s.upTo(2 * time.Second))
@@ -162,6 +162,13 @@ func TestTransactionsCrash(t *testing.T) {
 // crashAt reports whether there were that many operations.
 func (s *sim) crashAt(operation, protocol int) bool {
 	p := s.producer(0, protocol, simTimeout)
+	return s.crashDuring(operation, s.observe, func() error {
+		return cmp.Or(p.write(0, 1), p.finish(true), p.write(1, 2), p.finish(false), p.write(0, 1, 2), p.finish(true))
+	})
+}
+
+// crashDuring cuts the power at one operation of a client's work, and calls observe after the restart.
+func (s *sim) crashDuring(operation int, observe func(), work func() error) bool {
 	var count atomic.Int32
 	crashed, done := make(chan int, 1), make(chan error, 1)
 	for n := range s.nodes {
@@ -177,14 +184,14 @@ func (s *sim) crashAt(operation, protocol int) bool {
 		}
 	}
 	s.work.Go(func() {
-		err := cmp.Or(p.write(0, 1), p.finish(true), p.write(1, 2), p.finish(false), p.write(0, 1, 2), p.finish(true))
+		err := work()
 		time.Sleep(time.Second) // for the last record
 		done <- err
 	})
 	select {
 	case n := <-crashed:
 		s.reboot(n)
-		s.observe()
+		observe()
 		s.must(<-done)
 		return true
 	case err := <-done:
