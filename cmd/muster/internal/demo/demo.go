@@ -8,6 +8,7 @@
 //	daemon.go    the scene of a daemon's death
 //	once.go      the scenes of idempotence and transactions
 //	writer.go    their producers
+//	share.go     the scene of a share group
 //	group.go     what a scene can do to a group, and wait for
 //	ledger.go    what the members have reported
 //	cluster.go   the daemon and the producer

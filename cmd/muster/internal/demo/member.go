@@ -33,6 +33,9 @@ type role struct {
 	// HangAt, unless zero, is the offset at which it stops working and waits to be killed.
 	HangAt int64 `json:",omitzero"`
 
+	// Share makes it a member of a share group; see runWorker.
+	Share bool `json:",omitzero"`
+
 	// These make it a producer instead; see runWriter.
 	TransactionalID string   `json:",omitzero"`
 	Values          []string `json:",omitzero"`
@@ -79,6 +82,9 @@ func Child(ctx context.Context, arg string, stdin io.Reader, stdout io.Writer) e
 			m.speed.SetLimit(speed)
 		}
 	}()
+	if m.Share {
+		return runWorker(ctx, m.role, stdout)
+	}
 	if m.Kafka {
 		return m.runKafkaClient(ctx)
 	}

@@ -31,6 +31,7 @@ func Scenes() []Scene {
 		{"lost-response", "a producer's response is lost", (*show).lostResponse},
 		{"transaction", "a crash inside a transaction", (*show).crashInTransaction},
 		{"zombie", "a producer that seemed dead is fenced", (*show).zombie},
+		{"share", "members share one partition (KIP-932)", (*show).shareGroup},
 		{"daemon", "a daemon is killed", (*show).daemonDies},
 	}
 }
