@@ -221,7 +221,7 @@ func printKafkaTroubles(w io.Writer, d *groups.Description) {
 	case s.Error != nil:
 		say(w, "the coordinator of this share group is unavailable: %s", *s.Error)
 	case s.Problem != nil:
-		say(w, "some partitions have no state yet: %s", *s.Problem)
+		say(w, "not ready: %s", *s.Problem)
 	}
 	if d.InKafka != nil {
 		say(w, "in Kafka: %s", d.InKafka.Summary)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -25,10 +26,14 @@ const kindWait = 5 * time.Second
 // findShare returns one of the groups that is a share group, or "". The registry decides if the
 // coordinator does not answer, because registry groups must work without it.
 func (cl *client) findShare(ctx context.Context, names ...string) string {
-	if kv, _, _ := registry.GetKey(ctx, cl.store, cl.root.Topic(private.ShareStateTopic)); kv == nil || len(names) == 0 {
-		return "" // the command itself reports a registry that fails
+	var described map[string]groupapi.Classic
+	switch kv, _, err := registry.GetKey(ctx, cl.store, cl.root.Topic(private.ShareStateTopic)); {
+	case err != nil || len(names) == 0: // the command itself reports a registry that fails
+	case kv != nil:
+		described = cl.describeWithin(ctx, kindWait, names...)
+	case len(names) == 1: // no share group has state yet, so no coordinator is worth a wait
+		described = map[string]groupapi.Classic{names[0]: {Err: errors.ErrUnsupported}}
 	}
-	described := cl.describeWithin(ctx, kindWait, names...)
 	for _, name := range slices.Sorted(maps.Keys(described)) {
 		c := described[name]
 		if c.Err == nil && !c.Share || registry.ValidateGroupName(name) != nil {

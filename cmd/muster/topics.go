@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
@@ -73,6 +74,9 @@ func createTopic(c *cli.Context) error {
 	id, err := uuid.Parse(cmp.Or(c.String("topic-id"), uuid.Nil.String()))
 	if err != nil {
 		return wrongUse("--topic-id: %w: want the topic_id in the daemon's log", err)
+	}
+	if name == private.ShareStateTopic && id == uuid.Nil { // with an id, it restores a lost record
+		return wrongUse("%s is an internal topic, which the daemons create for share groups", name)
 	}
 	noLog := c.Bool("no-log")
 	if noLog && len(config) > 0 {

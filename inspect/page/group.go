@@ -41,7 +41,8 @@ type groupHead struct {
 type memberRow struct {
 	ID         name   `json:"id"`
 	Label      text   `json:"label"`
-	Kind       string `json:"kind,omitempty"` // only in a mixed group
+	Kind       string `json:"kind,omitempty"`   // only in a mixed group
+	Client     name   `json:"client,omitempty"` // only in a share group, whose member ids tell nothing
 	Host       name   `json:"host"`
 	Owns       int    `json:"owns"`
 	Partitions text   `json:"partitions"`
@@ -152,9 +153,13 @@ func (v *groupView) members(g *groups.Facts, d *groups.Description, labels label
 		if d.Kind == groups.KindRegistry || d.Kind == groups.KindMixed {
 			command = v.commands.On("registry get", registry.Root("").Group(v.group).ID(m.ID)) // it takes paths without the root
 		}
+		var client name
+		if d.Share != nil {
+			client = name(orZero(m.ClientID))
+		}
 		rows = append(rows, row{url.QueryEscape(m.ID), memberRow{ID: name(m.ID), Label: labels[m.ID], Kind: m.Kind, Host: name(m.Host),
 			Owns: m.Owns, Partitions: listPartitions(owned[m.ID]), Lag: lags[m.ID], Since: millis(m.Since),
-			Stalled: stalled[m.ID], Command: command}})
+			Client: client, Stalled: stalled[m.ID], Command: command}})
 	}
 	return rows
 }
@@ -198,7 +203,7 @@ func (v *groupView) addShare(r *partitionRow, p groups.Row, labels labels) {
 	}
 	switch t := p.ShareTrouble(); {
 	case t != nil:
-		r.Problem, r.Command = text(t.Why), v.commands.ShareRecord(*t.Record)
+		r.Problem, r.Command = text(fmt.Sprint(t.What, ": offset ", t.Record.Offset)), v.commands.ShareRecord(*t.Record)
 	case r.Stalled != 0 && p.Offset != nil:
 		r.Command = v.commands.ShareRecord(groups.RecordName{Topic: p.Topic, Partition: p.Partition, Offset: *p.Offset})
 	default:

@@ -79,11 +79,11 @@ func (g *progress) step(now time.Time, f *Facts, inTopic map[groupapi.Partition]
 		}
 		if moved && !p.unread {
 			g.consumed, committed = g.consumed+max(p.offset-before, 0), true
-			commit := inTopic[onBroker(r.partition())]
-			if r.Share != nil {
-				commit = groupapi.Offset{Offset: p.offset, At: unlessZero(r.Share.FinishedAt)}
+			if r.Share == nil {
+				g.noteCommit(now, p, inTopic[onBroker(r.partition())], first)
+			} else if at := r.Share.FinishedAt; !at.IsZero() { // a reset or a first fetch finishes nothing
+				g.noteCommit(now, p, groupapi.Offset{Offset: p.offset, At: &at}, first)
 			}
-			g.noteCommit(now, p, commit, first)
 		}
 	}
 	g.at = now

@@ -37,6 +37,9 @@ func (q *queue) expect(t *testing.T, seconds int, finish int64, want string) *Fa
 	p := groupapi.Partition{Topic: "t"}
 	for range seconds {
 		q.Now, q.Finished = q.Now.Add(time.Second), q.Finished+finish
+		if finish > 0 {
+			q.FinishedAt = q.Now
+		}
 		if q.Start != nil {
 			q.Lag = q.End - *q.Start - q.Finished
 		}
@@ -63,7 +66,9 @@ func TestShareGroupStallsAfterTwoLocks(t *testing.T) {
 	if f := q.expect(t, 100, 10, "catching up"); *f.Lag != 3993 || f.State != StateStable { // although the start offset stands still
 		t.Errorf("lag %d, state %s", *f.Lag, f.State)
 	}
-	q.expect(t, 79, 0, "catching up")
+	if f := q.expect(t, 79, 0, "catching up"); !f.LastCommit.Equal(q.FinishedAt) {
+		t.Errorf("last commit at %v", f.LastCommit)
+	}
 	f := q.expect(t, 1, 0, "standing still stalled@7")
 	if f.Stalls[0].Member != "b" {
 		t.Errorf("the stall does not name the holder: %+v", f.Stalls)

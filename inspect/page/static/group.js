@@ -113,6 +113,7 @@ function memberRow(m) {
   return h('tr', m.stalled ? 'needy' : '',
     rowHead(member(m.label), m.label !== m.id && h('span', 'detail name', m.id),
       m.kind !== undefined && h('span', 'detail', memberKinds.get(m.kind) ?? m.kind),
+      m.client !== undefined && h('span', 'detail name', `client ${m.client}`),
       !!m.stalled && h('span', 'detail', status('bad', 'not moving'))),
     cell('host', 'name', m.host || '–'),
     cell('owns', '', m.partitions || 'nothing', m.owns > 8 && h('span', 'quiet', ` (${number(m.owns)})`)),
@@ -153,7 +154,7 @@ function readers({ owner, share }) {
   const { members, records } = share;
   return [
     count(members, 'member'),
-    owner !== '' && h('span', 'detail', member(owner), ' holds the oldest record'),
+    owner !== '' && h('span', 'detail', member(owner), ' holds the oldest'),
     records !== null && records.redelivered + records.given_up > 0
       && h('span', 'detail', `${number(records.redelivered)} delivered again, ${number(records.given_up)} given up`),
   ];

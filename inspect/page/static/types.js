@@ -36,7 +36,7 @@
  * @typedef {{name: string, group: Group | null, strategy: string, inKafka?: string, notes: string[], records?: Records}} Head
  * @typedef {{in_flight: number, redelivered: number, given_up: number}} Records of a share group
  * @typedef {{id: string, label: string, host: string, owns: number, partitions: string, lag: Amount, since: number,
- *   kind?: string, stalled?: boolean, command: string}} Member
+ *   kind?: string, client?: string, stalled?: boolean, command: string}} Member
  * @typedef {{topic: string, partition: number, owner: string, offset: Amount, end: Amount, lag: Amount, since: number,
  *   waits?: number, producer?: string, overdue?: boolean, share?: {members: number, records: Records | null},
  *   stalled?: number, neverCommitted?: boolean, unsubscribed?: boolean, problem?: string, command: string}} Partition
