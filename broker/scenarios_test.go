@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -56,7 +55,7 @@ func TestScenarios(t *testing.T) {
 					cfg.FS = storage.OS{} // the daemon removes the logs of deleted topics only from a real disk
 				}
 				bubble.Test(t, func(t *testing.T) { checkScenario(t, virtualBroker(t, cfg), path, string(text)) })
-				if dir != "transactions" {
+				if dir != "transactions" && dir != "share" || strings.Contains(string(text), "\n# One broker") {
 					return
 				}
 				t.Run("three daemons", func(t *testing.T) {
@@ -94,6 +93,16 @@ func scenarioConfigs() map[string]Config {
 		consumer.GroupConsumerMigrationPolicy = policy
 		configs["policy-"+policy] = consumer
 	}
+	share := Config{
+		GroupShareMaxSize:               4,
+		GroupShareAssignmentInterval:    -1,
+		GroupShareMinSessionTimeout:     time.Second,
+		GroupShareMinHeartbeatInterval:  100 * time.Millisecond,
+		GroupShareMinRecordLockDuration: time.Second,
+		DeadLetterTopicPrefix:           "dlq.",
+	}
+	configs["share"], configs["share-restart"] = share, share
+	configs["share-sessions"] = Config{GroupShareMaxShareSessions: 2}
 	return configs
 }
 
@@ -108,14 +117,18 @@ func checkScenario(t *testing.T, broker scenario.Broker, path, text string) {
 			want[i-1] = own
 		}
 	}
-	if slices.Equal(got, want) {
-		return
+	if len(got) != len(want) {
+		t.Errorf("%s: got %d lines, want %d", path, len(got), len(want))
 	}
-	i := 0
-	for i < min(len(got), len(want))-1 && got[i] == want[i] {
-		i++
+	for i := range min(len(got), len(want)) {
+		if got[i] == want[i] {
+			continue
+		}
+		t.Errorf("%s:%d: after %s\n got %s\nwant %s", path, i+1, want[max(i-1, 0)], got[i], want[i])
+		if len(got) != len(want) {
+			return // the other lines are out of step
+		}
 	}
-	t.Errorf("%s:%d: after %s\n got %s\nwant %s", path, i+1, want[max(i-1, 0)], got[i], want[i])
 }
 
 func recordScenario(t *testing.T, path, text string) {
