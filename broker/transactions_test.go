@@ -344,3 +344,16 @@ func TestTransactionsOnASecuredCluster(t *testing.T) {
 		t.Errorf("read %v", got)
 	}
 }
+
+func TestOffsetDeleteOfARepeatedPartition(t *testing.T) {
+	t.Parallel()
+	c, _ := startTransactional(t, config(t, t.TempDir()))
+	c.until(c.offset("orders", 10), nil)
+	c.until(&kmsg.OffsetDeleteRequest{Group: "g",
+		Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "orders", Partitions: make([]kmsg.OffsetDeleteRequestTopicPartition, 1000)}}}, nil)
+	resp := c.until(&kmsg.ListOffsetsRequest{Version: 1, ReplicaID: -1,
+		Topics: []kmsg.ListOffsetsRequestTopic{{Topic: private.OffsetsTopic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}}}}}, nil)
+	if end := resp.(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset; end > 10 {
+		t.Errorf("the offsets topic has %d records", end)
+	}
+}

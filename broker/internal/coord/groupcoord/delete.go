@@ -64,6 +64,7 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 		}
 		var keys []offsets.TopicPartition
 		var pending []offsets.Record
+		dropped := map[offsets.Key]bool{} // a request may repeat a partition
 		removed, refused = make([]bool, len(list)), make([]bool, len(list))
 		exists = t.exists(group) || slices.Contains(slices.Collect(maps.Values(owned)), true)
 		var subscribed func(string) bool
@@ -78,10 +79,11 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 				continue
 			}
 			key := offsets.Key{Group: group, Topic: f.Topic, Partition: f.Partition}
-			if _, committed := t.Fetch(group, f.Topic, uuid.Nil, f.Partition); committed || t.pending.Unstable(key) {
+			removed[i] = dropped[key]
+			if _, committed := t.Fetch(group, f.Topic, uuid.Nil, f.Partition); !removed[i] && (committed || t.pending.Unstable(key)) {
 				pending = t.pending.Drop(pending, key)
 				keys = append(keys, offsets.TopicPartition{Topic: f.Topic, Partition: f.Partition})
-				removed[i] = true
+				removed[i], dropped[key] = true, true
 			}
 		}
 		if m.opts.Holds != nil {
