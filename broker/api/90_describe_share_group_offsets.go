@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -32,6 +33,10 @@ const (
 	maxShareOffsets = 250_000
 	// maxShareDeadLetters limits the dead letters in a response. Further partitions get only their latest.
 	maxShareDeadLetters = 100_000
+	// A leader that fails after slowShareLeader is not asked for the request's further groups.
+	slowShareLeader = time.Second
+	// maxShareOffsetsWait is below the 30 s after which clients give a request up.
+	maxShareOffsetsWait = 20 * time.Second
 )
 
 // shareOffsetsReader answers one request.
@@ -44,6 +49,7 @@ type shareOffsetsReader struct {
 	deadLetters int // for each partition
 
 	offsetsRead, lettersRead atomic.Int64
+	hanging                  sync.Map // error codes by leader
 }
 
 func (h *handlers) describeShareGroupOffsets(_ context.Context, r *wire.Request) wire.Answer {
@@ -52,13 +58,15 @@ func (h *handlers) describeShareGroupOffsets(_ context.Context, r *wire.Request)
 		reader := &shareOffsetsReader{handlers: h, req: req, may: h.rightsOf(r)}
 		reader.deadLetters, reader.detailed = client.AskedShare(&req.UnknownTags)
 		resp := &kmsg.DescribeShareGroupOffsetsResponse{Groups: make([]kmsg.DescribeShareGroupOffsetsResponseGroup, len(req.Groups))}
+		limited, cancel := context.WithTimeout(ctx, maxShareOffsetsWait)
+		defer cancel()
 		var readers sync.WaitGroup
 		for first := range min(shareGroupsAtOnce, len(req.Groups)) {
 			readers.Go(func() {
 				for i := first; i < len(req.Groups) && ctx.Err() == nil; i += shareGroupsAtOnce {
 					out := &resp.Groups[i]
 					out.GroupID = req.Groups[i].GroupID
-					out.ErrorCode, out.ErrorMessage = h.shareGroupError(req, out.GroupID, reader.readGroup(ctx, req.Groups[i].Topics, out))
+					out.ErrorCode, out.ErrorMessage = h.shareGroupError(req, out.GroupID, reader.readGroup(limited, req.Groups[i].Topics, out))
 				}
 			})
 		}
@@ -112,8 +120,17 @@ func (r *shareOffsetsReader) readGroup(ctx context.Context, asked []askedShareTo
 
 // fill reads those partitions of list that have a place without an error.
 func (r *shareOffsetsReader) fill(ctx context.Context, group string, list []*ShareOffset, places map[namedPartition]*kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) {
+	topics, began := r.cluster.Snapshot().Topics, time.Now()
+	leader := func(o *ShareOffset) int32 {
+		topic, _ := topics.Get(o.Topic)
+		info, _ := topic.Partition(o.Partition)
+		return info.Leader
+	}
 	list = slices.DeleteFunc(list, func(o *ShareOffset) bool {
 		p := places[namedPartition{o.Topic, o.Partition}]
+		if code, hangs := r.hanging.Load(leader(o)); hangs && p != nil && p.ErrorCode == 0 {
+			p.ErrorCode = code.(int16)
+		}
 		return p == nil || p.ErrorCode != 0
 	})
 	if len(list) == 0 {
@@ -126,6 +143,9 @@ func (r *shareOffsetsReader) fill(ctx context.Context, group string, list []*Sha
 		p := places[namedPartition{o.Topic, o.Partition}]
 		if o.Err != nil {
 			p.ErrorCode, p.ErrorMessage = r.shareGroupError(r.req, group, o.Err)
+			if time.Since(began) > slowShareLeader {
+				r.hanging.Store(leader(o), p.ErrorCode)
+			}
 			continue
 		}
 		p.StartOffset, p.LeaderEpoch, p.Lag = o.Offset, max(o.LeaderEpoch, 0), o.Details.Lag

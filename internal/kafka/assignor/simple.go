@@ -2,6 +2,7 @@ package assignor
 
 import (
 	"encoding/binary"
+	"hash/crc32"
 	"slices"
 )
 
@@ -17,7 +18,8 @@ const minSharers = 2
 //
 // Topics with the same M subscribers are divided together. Each of their P partitions gets ceil(M/P)
 // members, and at least minSharers if there are so many. The members' numbers of partitions differ
-// by at most one. Members keep their partitions unless these rules make them give some up.
+// by at most one. Members keep their partitions unless these rules make them give some up. A member
+// without any is offered its Hashed ones, and the remaining places are filled round-robin.
 func Share(members []Member, partitions map[string][]Partition) [][]Partition {
 	pools, places := poolsOf(members, partitions), map[Partition]place{}
 	for _, pl := range pools {
@@ -27,13 +29,21 @@ func Share(members []Member, partitions map[string][]Partition) [][]Partition {
 			places[partition] = place{pl, p}
 		}
 	}
-	for i := range members {
-		for _, partition := range members[i].Target {
+	offer := func(i int, list []Partition) {
+		for _, partition := range list {
 			if at, exists := places[partition]; exists {
 				if m, subscribes := slices.BinarySearch(at.pool.members, i); subscribes {
 					at.pool.offer(m, at.index)
 				}
 			}
+		}
+	}
+	for i, mb := range members {
+		offer(i, mb.Target)
+	}
+	for i, mb := range members {
+		if len(mb.Target) == 0 {
+			offer(i, Hashed(mb, func(name string) []Partition { return partitions[name] }))
 		}
 	}
 	targets := make([][]Partition, len(members))
@@ -50,6 +60,18 @@ func Share(members []Member, partitions map[string][]Partition) [][]Partition {
 		slices.SortFunc(target, Compare)
 	}
 	return targets
+}
+
+// Hashed returns, in order, the partition that a member's id hashes to in each of its topics.
+func Hashed(mb Member, partitions func(topic string) []Partition) (list []Partition) {
+	hash := crc32.ChecksumIEEE([]byte(mb.ID))
+	for name := range mb.Topics {
+		if all := partitions(name); len(all) > 0 {
+			list = append(list, all[hash%uint32(len(all))])
+		}
+	}
+	slices.SortFunc(list, Compare)
+	return list
 }
 
 // A pool has the partitions with the same subscribers. m and p are indexes of its first two lists.

@@ -73,7 +73,7 @@ func TestShareIsBalancedAndSticky(t *testing.T) {
 		for range 60 {
 			joins := len(members) < 2 || r.IntN(3) > 0
 			if joins {
-				members = append(members, Member{Topics: all})
+				members = append(members, Member{ID: fmt.Sprint(r.Int()), Topics: all})
 			} else {
 				i := r.IntN(len(members))
 				members = slices.Delete(members, i, i+1)
@@ -105,6 +105,22 @@ func TestShareWithDifferentSubscriptions(t *testing.T) {
 		partitions, _ := sharedTopics(r.IntN(9), r.IntN(3), r.IntN(3), r.IntN(20))
 		members[r.IntN(len(members))].Topics = map[string]int32{fmt.Sprint(r.IntN(5)): 1, fmt.Sprint(r.IntN(5)): 1}
 		reshare(t, members[:r.IntN(len(members)+1)], partitions)
+	}
+}
+
+func TestNewcomersMostlyKeepTheirHashedPartition(t *testing.T) {
+	partitions, all := sharedTopics(4)
+	members, kept := make([]Member, 400), 0
+	for i := range members {
+		members[i] = Member{ID: fmt.Sprint("member-", i), Topics: all}
+	}
+	for i, target := range Share(members, partitions) {
+		if slices.Equal(target, Hashed(members[i], func(name string) []Partition { return partitions[name] })) {
+			kept++
+		}
+	}
+	if kept < 360 {
+		t.Errorf("%d of %d members keep it", kept, len(members))
 	}
 }
 

@@ -2,7 +2,6 @@ package group
 
 import (
 	"cmp"
-	"hash/crc32"
 	"maps"
 	"slices"
 
@@ -182,7 +181,7 @@ func (s *step) assignSharers() {
 	members, ready := sh.sortedMembers(), map[string][]partition{}
 	list := make([]assignor.Member, len(members))
 	for i, mb := range members {
-		list[i] = assignor.Member{Topics: mb.sub.topics, Target: mb.target}
+		list[i] = assignor.Member{ID: mb.id, Topics: mb.sub.topics, Target: mb.target}
 	}
 	for name := range sh.topics {
 		ready[name] = sh.readyPartitions(name)
@@ -224,12 +223,7 @@ func (sh *shareGroup) interimAssignment(mb *sharer) []partition {
 	if len(list) > 0 {
 		return list
 	}
-	for _, name := range mb.sub.names {
-		if ready := sh.readyPartitions(name); len(ready) > 0 {
-			list = append(list, ready[crc32.ChecksumIEEE([]byte(mb.id))%uint32(len(ready))])
-		}
-	}
-	return sortedPartitions(list)
+	return assignor.Hashed(assignor.Member{ID: mb.id, Topics: mb.sub.topics}, sh.readyPartitions)
 }
 
 // advanceShareGroup ends every step of a share group.

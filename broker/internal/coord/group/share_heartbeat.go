@@ -6,16 +6,13 @@ import (
 	"fmt"
 	"slices"
 	"time"
-	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/internal/kafka/grouprecord"
 )
-
-// maxSharerID is Kafka's limit of a member id, in characters.
-const maxSharerID = 36
 
 // ShareHeartbeat is a ShareGroupHeartbeat request that has passed the checks which need no group.
 // Nil stands for "as before".
@@ -33,8 +30,8 @@ type ShareHeartbeat struct {
 func ParseShareHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, client Client) (*ShareHeartbeat, error) {
 	problem := checkNames(req.GroupID, req.MemberID, nil, req.RackID)
 	switch {
-	case blank(&req.MemberID) || utf8.RuneCountInString(req.MemberID) > maxSharerID:
-		problem = fmt.Sprintf("a member id has 1 to %d characters", maxSharerID)
+	case blank(&req.MemberID) || len(req.MemberID) > share.MaxMemberIDBytes:
+		problem = fmt.Sprintf("a member id has 1 to %d bytes", share.MaxMemberIDBytes)
 	case req.MemberEpoch < epochLeave:
 		problem = fmt.Sprintf("member epoch %d is invalid", req.MemberEpoch)
 	case req.MemberEpoch == epochJoin && len(req.SubscribedTopicNames) == 0:

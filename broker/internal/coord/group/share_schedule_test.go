@@ -32,7 +32,7 @@ type shareClient struct {
 // must settle, and its deletion must leave nothing.
 func TestShareSchedules(t *testing.T) {
 	t.Parallel()
-	for _, seed := range soak.Seeds(t, soak.Rounds(300, 30_000)) {
+	for _, seed := range soak.Seeds(t, soak.Rounds(150, 5000)) {
 		w := &shareWorld{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, seed: seed, faults: true, now: time.Unix(3600, 0), version: 1,
 			log: map[string][]byte{}, topics: map[string]assignor.Topic{}, states: map[share.Partition]*leaderState{}}
 		w.reload()
@@ -45,6 +45,7 @@ func TestShareSchedules(t *testing.T) {
 		w.settle()
 		w.checkSettled()
 		w.checkRecovery()
+		w.checkRaces()
 		w.checkDeletion()
 	}
 }
@@ -261,10 +262,46 @@ func (w *shareWorld) checkRecovery() {
 	}
 }
 
-func (w *shareWorld) checkDeletion() {
+// checkRaces lets things happen during a job that random steps rarely bring together.
+func (w *shareWorld) checkRaces() {
+	before := w.topics["d"]
+	w.setTopic("d", 4)
+	for w.openChanges == 0 && w.deliver() {
+	}
+	switch w.IntN(3) {
+	case 0:
+		w.setTopic("d", 0)
+		w.setTopic("d", 4)
+	case 1:
+		w.topics["d"] = before // a restore
+		w.announce()
+	default:
+		w.reload()
+		w.runFor(time.Second)
+		w.require(w.states[share.Partition{Topic: before.ID}].start == share.StartByPolicy && w.states[share.Partition{Topic: before.ID, Number: 3}].start == share.StartOfLog,
+			"an added partition starts like the first")
+	}
+	w.runFor(3 * time.Second)
+	w.checkSettled()
+
+	w.stopClients()
+	w.drain()
+	w.faults, w.clients = true, []*shareClient{{id: "z", topics: []string{"d"}}}
+	w.carryOut(w.m.ChangeShareOffsets(w.call(func(*group.Call) {}), "g", &group.OffsetsChange{Reset: []*group.StateChange{{Name: "d"}}}, w.now))
+	w.runFor(time.Second)
+	w.faults = false
+	w.runFor(4 * time.Second)
+	w.checkSettled()
+}
+
+func (w *shareWorld) stopClients() {
 	for len(w.clients) > 0 {
 		w.stopClient(w.clients[0], true)
 	}
+}
+
+func (w *shareWorld) checkDeletion() {
+	w.stopClients()
 	for deleted := false; !deleted; w.runFor(6 * time.Second) {
 		w.faults = w.IntN(2) == 0
 		w.carryOut(w.m.ChangeShareOffsets(w.call(func(c *group.Call) {

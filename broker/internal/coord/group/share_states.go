@@ -151,7 +151,7 @@ func (s *step) resizeStates(t assignor.Topic) *stateTopic {
 	next := &stateTopic{id: t.ID, stages: make([]stage, t.Partitions), firstSize: t.Partitions, leaders: s.env.Leaders(t.Name)}
 	if old := st.topics[t.Name]; old != nil && old.id == t.ID {
 		copy(next.stages, old.stages)
-		next.firstSize, next.leaders = old.firstSize, old.leaders
+		next.firstSize, next.leaders = min(old.firstSize, t.Partitions), old.leaders
 	}
 	if st.topics == nil {
 		st.topics = map[string]*stateTopic{}
@@ -180,10 +180,15 @@ func (s *step) trackStates(t assignor.Topic) (*stateTopic, error) {
 // pruneStates forgets the topics without state. The leaders drop that of a deleted topic themselves.
 func (s *step) pruneStates() {
 	for name, t := range s.g.share.states.topics {
-		if now, _ := s.env.Topic(name); now.ID != t.id || slices.Max(t.stages) == stageNone {
+		switch now, _ := s.env.Topic(name); {
+		case now.ID != t.id || slices.Max(t.stages) == stageNone:
 			s.resizeStates(assignor.Topic{Name: name})
-			s.touch(grouprecord.TypeShareTopics, "")
+		case int(now.Partitions) < len(t.stages): // after a restore of the registry
+			s.resizeStates(now)
+		default:
+			continue
 		}
+		s.touch(grouprecord.TypeShareTopics, "")
 	}
 }
 

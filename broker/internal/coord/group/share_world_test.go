@@ -43,7 +43,10 @@ type shareWorld struct {
 }
 
 // leaderState is the state of a partition from its creation to its deletion.
-type leaderState struct{ lost bool }
+type leaderState struct {
+	lost  bool
+	start int64
+}
 
 const (
 	shareSession = 10 * time.Second
@@ -184,7 +187,7 @@ func (w *shareWorld) startJob(job *group.StateJob) {
 				c.Err = w.fault()
 				if w.topics[c.Name].ID != c.Topic && c.Op != group.StateDelete && w.IntN(2) == 0 {
 					c.Err = kerr.UnknownTopicOrPartition
-				} else if w.topics[c.Name].ID == c.Topic && (c.Err == nil || w.IntN(2) == 0) {
+				} else if w.topics[c.Name].ID == c.Topic && c.Number < w.topics[c.Name].Partitions && (c.Err == nil || w.IntN(2) == 0) {
 					w.changeState(c)
 				}
 			}
@@ -209,7 +212,7 @@ func (w *shareWorld) changeState(c *group.StateChange) {
 	case c.Op == group.StateDelete:
 		delete(w.states, c.Partition)
 	case st == nil:
-		w.states[c.Partition] = &leaderState{}
+		w.states[c.Partition] = &leaderState{start: c.Offset}
 	default:
 		w.require(c.Op == group.StateReset || stage != "initialized" || c.Offset == share.StartOfLog, "%v could skip records after a loss", c.Partition)
 		st.lost = false
