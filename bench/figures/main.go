@@ -30,6 +30,8 @@
 //	baseline.go    produce and fetch beside an earlier build
 //	transactions.go  transactions beside Kafka 4.4 and beside plain requests
 //	transactions_load.go  their producers and their reader
+//	share.go       share groups beside Kafka 4.4: the loads, and their rates
+//	share_group.go their members, waits and single requests
 //	behind.go      a daemon with --kafka beside direct clients: throughput
 //	behind_clients.go  producers that wait, many readers, and the death of a leader
 //	security.go    what 10,000 ACLs cost, and how soon a revocation holds
@@ -115,6 +117,7 @@ var sections = []part{
 	{"fetch", (*bench).measureFetch},
 	{"baseline", (*bench).measureBaseline},
 	{"transactions", (*bench).measureTransactions},
+	{"share", (*bench).measureShare},
 	{"behind", (*bench).measureBehind},
 	{"security", (*bench).measureSecurity},
 }
@@ -142,7 +145,7 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.baseline, "baseline", "", "run the section baseline, which compares with the muster program in this `FILE`")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, ladder (3 at most), produce, fetch, baseline, transactions, behind and security")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, ladder (3 at most), produce, fetch, baseline, transactions, share, behind and security")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
@@ -150,9 +153,9 @@ func parseFlags() (o options, err error) {
 	flag.IntVar(&o.joins, "joins", 10, "how many of the groups on a connection join at the same time")
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
-	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, produce, fetch, transactions and security, and run behind; needs java, and mvn to download the jars once")
+	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
-	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted")
+	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
 	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections groups, coordinators, behind and security, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 40*time.Minute, "give up after this time")
