@@ -58,18 +58,18 @@ func (g *offsetGate) reached(stage offsetsStage, groups ...string) bool {
 	return !slices.ContainsFunc(groups, func(group string) bool { return g.groups[group] < stage })
 }
 
-// before returns the flags that make a daemon's clients come through the gate.
-func (g *offsetGate) before(n *cluster) []string {
-	g.t.Helper()
-	ln := must(g.t, func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:"+freePorts(n.sandbox, 1)[0]) })
-	g.t.Cleanup(func() { ln.Close() })
+// behindProxy returns the flags that make a daemon's clients come through a proxy, which calls relay for each connection.
+func (c *cluster) behindProxy(relay func(client net.Conn, address string)) []string {
+	c.t.Helper()
+	ln := must(c.t, func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:"+freePorts(c.sandbox, 1)[0]) })
+	c.t.Cleanup(func() { ln.Close() })
 	go func() {
 		for {
 			client, err := ln.Accept()
 			if err != nil {
 				return
 			}
-			go g.relay(client, n.kafka)
+			go relay(client, c.kafka)
 		}
 	}()
 	return []string{"--advertise", ln.Addr().String(), "--inner-address", ln.Addr().String()}

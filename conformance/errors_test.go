@@ -145,7 +145,7 @@ func TestReadersOutlastALogThatCannotBeOpened(t *testing.T) {
 	t.Parallel()
 	c := newCluster(newSandbox(t)).withZooKeeper()
 	gate := newOffsetGate(t)
-	flags := append(gate.before(c), oneCoordinator...)
+	flags := append(c.behindProxy(gate.relay), oneCoordinator...)
 	c.startDaemon(flags...)
 	c.readThrough(gate, offsetReaders("Scala", "Java-4.4", "muster"), c.fillHalfRead(), func() func() { return c.breakOffsetsLog(flags...) })
 }
@@ -211,7 +211,7 @@ func readThroughFault(t *testing.T, fault coordinatorFault, readers []offsetRead
 	c := newThree(newSandbox(t), oneCoordinator...).withZooKeeper()
 	gate := newOffsetGate(t)
 	for _, n := range c.nodes {
-		n.daemon = c.start("daemon-"+strconv.Itoa(n.id), nil, nil, n.serverArgs(append(gate.before(n), c.flags...)...)...)
+		n.daemon = c.start("daemon-"+strconv.Itoa(n.id), nil, nil, n.serverArgs(append(n.behindProxy(gate.relay), c.flags...)...)...)
 	}
 	for _, n := range c.nodes {
 		c.ready(n.daemon)

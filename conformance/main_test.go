@@ -38,6 +38,8 @@
 //	streams_test.go   a word count on Kafka Streams
 //	transactions_test.go  jobs process each input once through faults; transactions_jobs_test.go has the jobs, transactions_run_test.go
 //	                  drives and judges them, and transactions_clients_test.go tries other clients and tools
+//	share_test.go     share consumers accept every record through faults; share_workers_test.go has them, share_judge_test.go judges,
+//	                  share_errors_test.go gives them each error code, and share_clients_test.go tries tools and rights
 //	page_test.go      the web page in a browser; page_tour_test.go runs what it shows, page_review_test.go checks that it can be read,
 //	                  and page_bench_test.go measures it
 //	health_test.go    what a service manager and probes see of a daemon
@@ -103,6 +105,9 @@ func TestMain(m *testing.M) {
 	}
 	if protocol := os.Getenv(transformerVariable); protocol != "" {
 		log.Fatal(franzTransformer(protocol, os.Args[1], os.Args[2], os.Args[3]))
+	}
+	if worker := os.Getenv(shareWorkerVariable); worker != "" {
+		log.Fatal(runFranzWorker(worker))
 	}
 	if dir := os.Getenv(shimVariable); dir != "" {
 		runShim(dir, os.Args[1:])
@@ -210,6 +215,15 @@ func soakOnly(t *testing.T, reason string) {
 	lot := sha256.Sum256([]byte(os.Getenv("SEED") + top))
 	if hours, err := strconv.Atoi(os.Getenv("SOAK_HOURS")); err == nil && int(lot[0]%4) >= hours {
 		t.Skip("the soak run is out of time with this seed")
+	}
+}
+
+// suiteOnly skips a test in the short run. Unlike soakOnly it draws no lots: the tests whose
+// names begin with TestTransaction or TestShare are suites of their own in make soak.
+func suiteOnly(t *testing.T, reason string) {
+	t.Helper()
+	if !soaking() {
+		soakOnly(t, reason)
 	}
 }
 

@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -284,6 +285,19 @@ func (p *process) size() int64 {
 		p.t.Fatal(err)
 	}
 	return info.Size()
+}
+
+// repeat calls f ten times a second, until stop is called or the test ends.
+func (b *sandbox) repeat(f func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(b.t.Context())
+	var loop sync.WaitGroup
+	loop.Go(func() {
+		for tick := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-tick {
+			f(ctx)
+		}
+	})
+	b.t.Cleanup(loop.Wait)
+	return func() { cancel(); loop.Wait() }
 }
 
 // until polls a condition, and fails the test if it does not come true.

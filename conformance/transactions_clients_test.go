@@ -63,7 +63,7 @@ func saramaTransactions(addresses, name string) error {
 
 // Each client commits and aborts records and offsets on three daemons.
 func TestTransactionalProducers(t *testing.T) {
-	txnSuiteOnly(t, "downloads four versions of the Java client")
+	suiteOnly(t, "downloads four versions of the Java client")
 	t.Parallel()
 	need(t, "kcat")
 	s := startTxnSite(newSandbox(t), must(t, musterBinary), 3)
@@ -84,7 +84,7 @@ func TestTransactionalProducers(t *testing.T) {
 
 // With --kafka each client fails, and those that print the broker's message say where to go.
 func TestTransactionsInFrontOfKafka(t *testing.T) {
-	txnSuiteOnly(t, "runs Kafka and four versions of its client")
+	suiteOnly(t, "runs Kafka and four versions of its client")
 	t.Parallel()
 	c := startKafka(newSandbox(t), kafkaSetup{}).startOneInFront()
 	for name, transact := range txnProducers(&outside{c.sandbox, c.kafka}) {
@@ -100,7 +100,7 @@ func TestTransactionsInFrontOfKafka(t *testing.T) {
 
 // Every command of kafka-transactions works on three daemons.
 func TestTransactionsTool(t *testing.T) {
-	txnSuiteOnly(t, "runs Kafka's tools")
+	suiteOnly(t, "runs Kafka's tools")
 	t.Parallel()
 	need(t, "kcat")
 	s := startTxnSite(newSandbox(t), must(t, musterBinary), 3)
@@ -143,8 +143,17 @@ func TestTransactionsTool(t *testing.T) {
 
 // The transaction tests of franz-go pass unmodified.
 func TestTransactionSuiteOfFranzGo(t *testing.T) {
-	txnSuiteOnly(t, "compiles franz-go's tests, which copy millions of records")
-	b := newSandbox(t)
+	suiteOnly(t, "compiles franz-go's tests, which copy millions of records")
+	out := runFranzSuite(newSandbox(t), "Txn")
+	if passed := strings.Count(out, "--- PASS: TestTxnEtl/"); passed != 6 {
+		t.Errorf("%d of the 6 parts of TestTxnEtl have passed", passed)
+	}
+}
+
+// runFranzSuite runs the tests of franz-go that match a pattern on three daemons, and returns their output.
+func runFranzSuite(b *sandbox, pattern string) string {
+	t := b.t
+	t.Helper()
 	suite := b.path("kgo.test")
 	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-o", suite, "github.com/twmb/franz-go/pkg/kgo").CombinedOutput(); err != nil {
 		t.Fatalf("go test -c: %v\n%s", err, out)
@@ -154,9 +163,10 @@ func TestTransactionSuiteOfFranzGo(t *testing.T) {
 	c.startAll()
 	var out strings.Builder
 	p := b.start("suite", nil, &out, "env", "KGO_SEEDS="+c.kafka, "KGO_TEST_RF=1", fmt.Sprint("KGO_TEST_RECORDS=", soakRounds(0, 500_000)),
-		suite, "-test.v", "-test.timeout=20m", "-test.run=Txn")
+		suite, "-test.v", "-test.timeout=20m", "-test.run="+pattern)
 	<-p.done
-	if passed := strings.Count(out.String(), "--- PASS: TestTxnEtl/"); passed != 6 || !p.cmd.ProcessState.Success() {
-		t.Errorf("%s, and %d of the 6 parts of TestTxnEtl have passed:\n%s", p.state(), passed, &out)
+	if !p.cmd.ProcessState.Success() {
+		t.Errorf("%s:\n%s", p.state(), &out)
 	}
+	return out.String()
 }

@@ -102,19 +102,6 @@ func startJobs(site txnSite, instances int) *jobRun {
 	return r
 }
 
-// repeat calls f ten times a second, until stop is called or the test ends.
-func (r *jobRun) repeat(f func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(r.t.Context())
-	var loop sync.WaitGroup
-	loop.Go(func() {
-		for tick := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-tick {
-			f(ctx)
-		}
-	})
-	r.t.Cleanup(loop.Wait)
-	return func() { cancel(); loop.Wait() }
-}
-
 // feedInputs writes a record to each partition, or fills up a job's backlog. The client is
 // idempotent and never gives up, and conclude checks that it has written all.
 func (r *jobRun) feedInputs() {

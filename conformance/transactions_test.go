@@ -9,15 +9,6 @@ import (
 	"time"
 )
 
-// txnSuiteOnly skips a test in the short run. Unlike soakOnly it draws no lots: the tests whose
-// names begin with TestTransaction are a suite of their own in make soak.
-func txnSuiteOnly(t *testing.T, reason string) {
-	t.Helper()
-	if !soaking() {
-		soakOnly(t, reason)
-	}
-}
-
 // txnSite is one daemon or three.
 type txnSite struct {
 	*outside
@@ -56,7 +47,7 @@ func TestExactlyOnce(t *testing.T) {
 // The same through rounds of faults, with two instances of each job. Ten clients and the race
 // detector would starve each other on two cores.
 func TestTransactionRounds(t *testing.T) {
-	txnSuiteOnly(t, "waits for many sessions and transactions to time out")
+	suiteOnly(t, "waits for many sessions and transactions to time out")
 	faults := []struct {
 		name  string
 		cause func(*jobRun, *rand.Rand)
