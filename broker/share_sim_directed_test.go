@@ -54,6 +54,9 @@ func TestShareDirected(t *testing.T) {
 		{"letter not archived", 3, memory, (*shareSim).letterNotArchived},
 	} {
 		t.Run(test.name, func(t *testing.T) {
+			if testing.Short() && test.daemons > 1 {
+				soak.Only(t, "three daemons are slow under the race detector")
+			}
 			simulateShares(t, test.daemons, 0, test.disk, func(s *shareSim) {
 				a, b := s.member(2), s.member(2)
 				s.must(s.subscribe(), s.produce(2, 4))

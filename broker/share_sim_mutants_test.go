@@ -39,7 +39,7 @@ func shareMutants() []daemonMutant {
 		{"any Initialize ends locks", states, "w.epochs().Replaces(stateEpoch, offset)", "true", directed + "late_Initialize"},
 		{"window outlives a deletion", states, "w != nil {", "false {", directed + "deletion_under_way"},
 		{"window without state", window, "s.dropWindow(w, err)", "w.cancel(err)", directed + "invented_groups"},
-		{"memory of a window", window, "w.machine.Close()", "", directed + "reset_under_way"},
+		{"memory of a window", window, "w.machine.Close()", "", directed + "deletion_under_way"},
 		{"memory of a table", service, "old.Close()", "", directed + "failed_syncs"},
 		{"state outlives its topic", sweep, "s.deleted[id] = true", "", directed + "recreated_topic"},
 		{"missing topic counts as deleted", sweep, "now.Add(missingGrace)", "now", directed + "leader_away"},

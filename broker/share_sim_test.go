@@ -46,7 +46,11 @@ func (s *shareSim) randomDeliveries() {
 	s.compactState()
 	producers := []*simProducer{s.producer(0, 2, 5*time.Second), s.producer(1, 2, 5*time.Second)}
 
-	ctx, cancel := context.WithTimeout(s.t.Context(), 40*time.Second)
+	length := 40 * time.Second
+	if testing.Short() && !soak.Enabled() {
+		length /= 4
+	}
+	ctx, cancel := context.WithTimeout(s.t.Context(), length)
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer cancel()
