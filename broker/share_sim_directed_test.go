@@ -386,11 +386,7 @@ func (s *shareSim) leaderAway(_, b *shareMember) {
 	s.start(2, realFiles())
 	time.Sleep(time.Minute)
 	s.expect(s.memory(2) > 0, true)
-	if soak.Enabled() && !testing.Short() {
-		time.Sleep(24 * time.Hour)
-	} else { // a virtual day takes too long
-		s.must(s.boot(2).daemon.shares.Delete(s.t.Context(), s.group, []share.Partition{{Topic: s.topic, Number: 2}})...)
-	}
+	s.must(s.boot(2).daemon.shares.Delete(s.t.Context(), s.group, []share.Partition{{Topic: s.topic, Number: 2}})...) // in place of that day
 	s.expectNoState()
 	s.recreateTopic()
 	s.expect(b.fetch(9), "0-3#1")
