@@ -37,6 +37,8 @@ type front struct {
 	direct *kgo.Client
 	etcd   string
 	daemon *behind.Daemon
+	// inProcess saves starting a process for each command, in a test that is not parallel.
+	inProcess bool
 }
 
 func newFront(t *testing.T) *front {
@@ -62,7 +64,13 @@ func (f *front) startDaemon(id int32) *behind.Daemon {
 // call returns stdout and stderr together, with single spaces.
 func (f *front) call(stdin, args string) (status int, out string) {
 	f.t.Helper()
-	status, stdout, stderr := spawn(f.t, stdin, append(strings.Fields(args), "--etcd-endpoints", f.etcd)...)
+	words := append(strings.Fields(args), "--etcd-endpoints", f.etcd)
+	if f.inProcess {
+		stdout, stderr := &printed{}, &printed{}
+		status = run(f.t.Context(), append([]string{"muster"}, words...), strings.NewReader(stdin), stdout, stderr)
+		return status, strings.Join(strings.Fields(stdout.String()+stderr.String()), " ")
+	}
+	status, stdout, stderr := spawn(f.t, stdin, words...)
 	return status, strings.Join(strings.Fields(stdout+stderr), " ")
 }
 

@@ -26,13 +26,15 @@ import (
 
 // startQueue starts daemons with the share group jobs, which is at the start of orders. Partition 0
 // has the values in a transaction that stays open, and which only some readers therefore see.
-func startQueue(t *testing.T, values ...string) *trio {
-	t.Parallel()
+func startQueue(t *testing.T, parallel bool, values ...string) *trio {
+	if parallel {
+		t.Parallel()
+	}
 	c := startTrio(t, func(cfg *broker.Config) {
 		cfg.ACLs, cfg.GroupShareMinRecordLockDuration = "enforce", time.Second
 		cfg.GroupShareRecordLockDuration, cfg.GroupShareMaxRecordLockDuration = 10*time.Minute, 10*time.Minute
 	})
-	c.daemon = c.daemons[0]
+	c.daemon, c.inProcess = c.daemons[0], !parallel
 	c.payer("source").write(0, values...)
 	c.await("offsets reset jobs --share --topic orders --to-earliest", "nothing was changed; --execute does it")
 	c.want(1, "groups describe jobs", "not found")
@@ -114,13 +116,12 @@ func (c *trio) awaitFrame(parts ...string) {
 }
 
 func TestShareGroupInTheTools(t *testing.T) {
-	c := startQueue(t, "a", "poison", "wrong", "b")
+	c := startQueue(t, true, "a", "poison", "wrong", "b")
 	watched, _, _ := c.start("groups", "watch", "jobs")
 	c.awaitText(watched, "empty")
 	first := c.shareMember("first\x1b<b>")
 	poison := c.work(first, 3)
-	c.await("groups describe jobs", "offset 1 of orders/0 has had 3 of 5 deliveries, and is held by ")
-	c.await("groups describe jobs", "offset 2 of orders/0 was rejected by ")
+	c.awaitFrame("offset 1 of orders/0 has had 3 of 5 deliveries, and is held by ", "offset 2 of orders/0 was rejected by ")
 	out := c.want(0, "groups describe jobs", "group jobs, 1 member, share group, stable", "records: 1 in flight, 1 delivered again, 1 given up",
 		"HOLDER orders 0 1 4 1 1 1 1 1 ", `first\x1b<b>`, "orders/0-2")
 	c.paste(out, "poison wrong wrong")
@@ -140,7 +141,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 	poison.Ack(kgo.AckRelease)
 	c.work(first, 5).Ack(kgo.AckRelease)
 	members := []*kgo.Client{first, c.shareMember("b"), c.shareMember("c"), c.shareMember("d")}
-	c.await("groups describe jobs", "offset 1 of orders/0 has failed in 5 deliveries")
+	c.awaitFrame("offset 1 of orders/0 has failed in 5 deliveries")
 	c.await("groups describe jobs", "4 members, share group, stable lag 0, caught up")
 	c.want(0, "groups verify jobs --wait 1m")
 	c.awaitFindings(inspect.CodeRegistryOpen, inspect.CodeDeadLetters)
@@ -161,7 +162,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 }
 
 func TestOffsetsOfAShareGroup(t *testing.T) {
-	c := startQueue(t, "a", "b", "c", "d")
+	c := startQueue(t, false, "a", "b", "c", "d")
 	file := filepath.Join(t.TempDir(), "offsets.csv")
 	write(t, file, "jobs,orders,0,2\n")
 	for _, step := range [][2]string{{"--to-offset 3", "0 3"}, {"--shift-by -2", "3 1"}, {"--to-time 1h", "1 0"}, {"--from-file " + file, "0 2"},
@@ -193,7 +194,7 @@ func TestOffsetsOfAShareGroup(t *testing.T) {
 }
 
 func TestShareGroupWhileDaemonsAreDown(t *testing.T) {
-	c := startQueue(t, "poison")
+	c := startQueue(t, false, "poison")
 	c.work(c.shareMember("a"), 1)
 	c.await("groups history jobs", "joined")
 	c.daemons[2].Stop()
@@ -208,7 +209,7 @@ func TestShareGroupWhileDaemonsAreDown(t *testing.T) {
 
 func TestShareGroupIsBlocked(t *testing.T) {
 	soak.Only(t, "its troubles take 20 s to show")
-	c := startQueue(t, append([]string{"poison"}, slices.Repeat([]string{"a"}, 120)...)...)
+	c := startQueue(t, true, append([]string{"poison"}, slices.Repeat([]string{"a"}, 120)...)...)
 	settings := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "jobs"}
 	for name, value := range map[string]string{"share.record.lock.duration.ms": "8000", "share.partition.max.record.locks": "100",
 		"errors.deadletterqueue.topic.name": "dlq.jobs"} {
