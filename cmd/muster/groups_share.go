@@ -135,7 +135,7 @@ func printDeadLetters(w io.Writer, d *groups.Description, commands advice.Comman
 		row(w, fmt.Sprint(l.name.Topic, "/", l.name.Partition), l.Offset, age(&l.At, now), reason, l.Deliveries, cell(l.Member))
 	}
 	if len(list) > shownTroubles {
-		say(w, "and %d more; -o json has the last %d of each partition", len(list)-shownTroubles, groupapi.MaxDeadLetters)
+		say(w, "and %d more; -o json has up to %d of each partition", len(list)-shownTroubles, groupapi.MaxDeadLetters)
 	}
 	say(w, "to see the latest: %s", commands.ShareRecord(list[0].name))
 }

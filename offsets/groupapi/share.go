@@ -85,8 +85,8 @@ type DeadLetter struct {
 	Rejected bool      `json:"rejected"` // if not, it has reached the delivery limit
 }
 
-// shareBatch is how many groups one request asks for. The coordinator asks the leaders for each.
-const shareBatch = 50
+// shareBatch is how many groups one request asks for. A daemon asks the leaders of so many at once.
+const shareBatch = 32
 
 // DescribeShares returns an entry for each of the groups, with at most so many dead letters for
 // each partition. Only Muster's daemons tell the state.
@@ -108,7 +108,12 @@ func (c *Client) describeSharesOnce(ctx context.Context, deadLetters int, groups
 			req.Groups = append(req.Groups, kmsg.DescribeShareGroupOffsetsRequestGroup{GroupID: group})
 		}
 		private.AskShare(&req.UnknownTags, deadLetters)
-		return req.RequestWith(ctx, b)
+		// The coordinator waits for a leader that hangs. With the deadline of ctx, it would count as
+		// silent after half of the time, also for the questions about other groups.
+		patient, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+		defer cancel(nil)
+		defer context.AfterFunc(ctx, func() { cancel(context.Cause(ctx)) })()
+		return req.RequestWith(patient, b)
 	}, func(groups []string, res *kmsg.DescribeShareGroupOffsetsResponse, err error) {
 		for _, group := range groups {
 			found[group] = Shares{Err: cmp.Or(err, client.ErrNoAnswer)}

@@ -25,8 +25,8 @@ type Share struct {
 	Error      *string `json:"error"`   // why the coordinator did not describe the group
 }
 
-// ShareRow is the rest of a share group's Row. [Describe] returns all dead letters that the
-// partition's leader remembers, and an Observer only the latest.
+// ShareRow is the rest of a share group's Row. [Describe] asks for all dead letters that the
+// partition's leader remembers, and an Observer only for the latest.
 type ShareRow struct {
 	Members []string `json:"members"` // to which the partition is assigned
 	groupapi.SharePartition
