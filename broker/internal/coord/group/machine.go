@@ -1,6 +1,5 @@
-// Package group has the state machines of classic groups, of consumer-protocol groups (KIP-848) in
-// the files consumer*.go, and of share groups (KIP-932) in share*.go. The package does no I/O, reads no
-// clock and starts no goroutine.
+// Package group has the state machines of classic, consumer-protocol and share groups. The files of the
+// last two begin with "consumer" and "share". The package does no I/O, reads no clock and starts no goroutine.
 //
 // A driver loads the log with Load and Loaded, and then passes in requests and events. Each
 // returns an Output, which the driver must carry out. The driver reports the end of a write,
