@@ -17,7 +17,6 @@ func shareCoordinatorMutants() []daemonMutant {
 		{"leaders wait for each other", calls + "share_states.go", "topics.Get(c.Name)", `topics.Get("")`, frozen},
 		{"reset with the stored epoch", calls + "share_states.go", "return c.Op == group.StateReset }", "return false }", frozen},
 		{"fenced for ever", calls + "share_states.go", "each(s.raiseEpoch, func(change) bool { return true })", "", frozen},
-		{"frozen leader is asked again", "api/90_describe_share_group_offsets.go", "> slowShareLeader", "> time.Hour", frozen},
 		{"resets fill the memory", machine + "share_offsets.go", "err == nil && resets", "false", limits},
 		{"partitions fill the memory", machine + "share_states.go", "s.checkRoom(memory)", "s.checkRoom(-memory)", limits},
 	}

@@ -327,6 +327,14 @@ func TestShareCoordinatorAndAFrozenLeader(t *testing.T) {
 		s.expect(states.Summaries(s.t.Context(), name, []share.Partition{first}, 0)[0].Start, int64(0))
 
 		thaw = s.hold(2, "request peer", 0)
+		began = time.Now()
+		many := &kmsg.DescribeShareGroupOffsetsRequest{Groups: slices.Repeat([]kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: name}}, 200)}
+		last := ask(many, kerr.CoordinatorNotAvailable).(*kmsg.DescribeShareGroupOffsetsResponse).Groups[199].Topics[0].Partitions
+		s.expect(fmt.Sprint(last[0].ErrorCode, last[2].ErrorCode, time.Since(began) < 6*time.Second), "0 15 true")
+		thaw()
+		time.Sleep(time.Minute)
+
+		thaw = s.hold(2, "request peer", 0)
 		remove, results := &kmsg.DeleteGroupsRequest{Groups: []string{name}}, make(chan error, 18)
 		s.work.Go(func() { results <- s.call(name, remove).at(1) })
 		time.Sleep(time.Second)
@@ -339,11 +347,6 @@ func TestShareCoordinatorAndAFrozenLeader(t *testing.T) {
 			counts[<-results]++
 		}
 		s.expect([2]int{counts[nil], counts[kerr.CoordinatorNotAvailable]}, [2]int{16, 1})
-
-		began = time.Now()
-		many := &kmsg.DescribeShareGroupOffsetsRequest{Groups: slices.Repeat([]kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: name}}, 200)}
-		last := ask(many, kerr.CoordinatorNotAvailable).(*kmsg.DescribeShareGroupOffsetsResponse).Groups[199].Topics[0].Partitions
-		s.expect(fmt.Sprint(last[0].ErrorCode, last[1].ErrorCode, time.Since(began) < 6*time.Second), "0 15 true")
 		thaw()
 		time.Sleep(6 * time.Second)
 		ask(remove, nil)

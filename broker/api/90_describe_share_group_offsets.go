@@ -33,8 +33,6 @@ const (
 	maxShareOffsets = 250_000
 	// maxShareDeadLetters limits the dead letters in a response. Further partitions get only their latest.
 	maxShareDeadLetters = 100_000
-	// A leader that fails after slowShareLeader is not asked for the request's further groups.
-	slowShareLeader = time.Second
 	// maxShareOffsetsWait is below the 30 s after which clients give a request up.
 	maxShareOffsetsWait = 20 * time.Second
 )
@@ -49,7 +47,6 @@ type shareOffsetsReader struct {
 	deadLetters int // for each partition
 
 	offsetsRead, lettersRead atomic.Int64
-	hanging                  sync.Map // error codes by leader
 }
 
 func (h *handlers) describeShareGroupOffsets(_ context.Context, r *wire.Request) wire.Answer {
@@ -120,17 +117,8 @@ func (r *shareOffsetsReader) readGroup(ctx context.Context, asked []askedShareTo
 
 // fill reads those partitions of list that have a place without an error.
 func (r *shareOffsetsReader) fill(ctx context.Context, group string, list []*ShareOffset, places map[namedPartition]*kmsg.DescribeShareGroupOffsetsResponseGroupTopicPartition) {
-	topics, began := r.cluster.Snapshot().Topics, time.Now()
-	leader := func(o *ShareOffset) int32 {
-		topic, _ := topics.Get(o.Topic)
-		info, _ := topic.Partition(o.Partition)
-		return info.Leader
-	}
 	list = slices.DeleteFunc(list, func(o *ShareOffset) bool {
 		p := places[namedPartition{o.Topic, o.Partition}]
-		if code, hangs := r.hanging.Load(leader(o)); hangs && p != nil && p.ErrorCode == 0 {
-			p.ErrorCode = code.(int16)
-		}
 		return p == nil || p.ErrorCode != 0
 	})
 	if len(list) == 0 {
@@ -143,9 +131,6 @@ func (r *shareOffsetsReader) fill(ctx context.Context, group string, list []*Sha
 		p := places[namedPartition{o.Topic, o.Partition}]
 		if o.Err != nil {
 			p.ErrorCode, p.ErrorMessage = r.shareGroupError(r.req, group, o.Err)
-			if time.Since(began) > slowShareLeader {
-				r.hanging.Store(leader(o), p.ErrorCode)
-			}
 			continue
 		}
 		p.StartOffset, p.LeaderEpoch, p.Lag = o.Offset, max(o.LeaderEpoch, 0), o.Details.Lag
