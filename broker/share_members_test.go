@@ -120,7 +120,7 @@ func ownView(group string) kmsg.Request {
 func TestSharersGetPartitionsWithTheirFirstAnswer(t *testing.T) {
 	t.Parallel()
 	withShareAdmin(t, Config{}, func(t *testing.T, a shareAdmin) {
-		began, epochs := time.Now(), make([]int32, 1000)
+		began, epochs := time.Now(), make([]int32, soak.Choose(100, 1000))
 		for i := range epochs {
 			resp := a.wantAnswer(shareBeat("g", fmt.Sprint(i), 0, "orders"), nil, "")
 			epochs[i] = resp.(*kmsg.ShareGroupHeartbeatResponse).MemberEpoch
@@ -135,7 +135,7 @@ func TestSharersGetPartitionsWithTheirFirstAnswer(t *testing.T) {
 				members[p]++
 			}
 		}
-		if members != [4]int{250, 250, 250, 250} {
+		if n := len(epochs) / 4; members != [4]int{n, n, n, n} {
 			t.Errorf("the partitions have %v members", members)
 		}
 	})
@@ -250,7 +250,11 @@ func TestShareGroupLimits(t *testing.T) {
 		a.wantAnswer(shareReset("new", "orders", 0, 0), kerr.CoordinatorNotAvailable, "--group-max-memory-bytes")
 		a.wantAnswer(&kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: []string{"new"}}, kerr.GroupIDNotFound, "")
 		a.wantAnswer(shareBeat("new", "a", 0, "orders"), kerr.CoordinatorNotAvailable, "--group-max-memory-bytes")
-		if members := fill(func(name string) kmsg.Request { return shareBeat("g", name, 0, "orders") }); members < 500 {
+		a.id = strings.Repeat("x", 10_000) // large members first, for speed
+		members := fill(func(name string) kmsg.Request { return shareBeat("g", "large"+name, 0, "orders") })
+		a.id = "admin"
+		fill(func(name string) kmsg.Request { return shareBeat("g", name, 0, "orders") })
+		if members < 40 {
 			t.Errorf("new groups have left room for %d members", members)
 		}
 		a.grow("orders", 100)
