@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -191,6 +192,17 @@ func TestOffsetsOfAShareGroup(t *testing.T) {
 	c.want(1, "offsets delete jobs --topic orders:0", "only whole topics")
 	c.want(0, "offsets delete jobs", "deleted the state of share group jobs in orders")
 	c.want(1, "offsets delete jobs", "nothing is committed")
+}
+
+func TestShareGroupIsRefused(t *testing.T) {
+	t.Parallel()
+	c := startTrio(t, func(*broker.Config) {})
+	c.want(0, "topics create __share_group_state --topic-id "+uuid.NewString())
+	c.want(0, "registry doctor", "share-groups-refused")
+	// A request that fails as a whole may have changed something, for example after a timeout.
+	const reset = "offsets reset jobs --share --topic orders --to-earliest --execute"
+	c.await(reset, "ordinary topic")
+	c.want(1, reset, " none 0 failed")
 }
 
 func TestShareGroupWhileDaemonsAreDown(t *testing.T) {

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -78,17 +79,14 @@ func (p *Plan) executeShare(ctx context.Context) error {
 		starts[onTopic(r.place)] = *r.InTopic.After
 	}
 	failed, err := p.brokers.AlterShares(ctx, p.Group, starts)
-	if err != nil {
-		return err
-	}
-	p.Executed = true
+	p.Executed = true // after a timeout, the reset may have happened
 	for _, r := range p.Todo() {
 		r.outcome(OutcomeWritten)
-		if err := failed[onTopic(r.place)]; err != nil {
+		if err := cmp.Or(err, failed[onTopic(r.place)]); err != nil {
 			r.fail(err)
 		}
 	}
-	return p.unfinished()
+	return cmp.Or(err, p.unfinished())
 }
 
 // DeleteShare makes a share group without members forget the selected topics, or all if none is
