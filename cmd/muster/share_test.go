@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -186,7 +185,7 @@ func TestOffsetsOfAShareGroup(t *testing.T) {
 	if out := c.want(0, "offsets export --format json", "plain"); strings.Contains(out, "jobs") {
 		t.Errorf("the export of all groups has the share group: %s", out)
 	}
-	c.want(2, "topics create __share_group_state", "internal")
+	c.want(1, "topics create __share_group_state", "exists")
 	c.want(1, "topics delete __share_group_state", "internal")
 	c.want(0, "offsets lag jobs", "0 members, share group, empty lag 3 ", "orders 0 1 4 3 ")
 	c.want(1, "offsets delete jobs --topic orders:0", "only whole topics")
@@ -197,7 +196,7 @@ func TestOffsetsOfAShareGroup(t *testing.T) {
 func TestShareGroupIsRefused(t *testing.T) {
 	t.Parallel()
 	c := startTrio(t, func(*broker.Config) {})
-	c.want(0, "topics create __share_group_state --topic-id "+uuid.NewString())
+	c.want(0, "topics create __share_group_state", "refuse share groups")
 	c.want(0, "registry doctor", "share-groups-refused")
 	// A request that fails as a whole may have changed something, for example after a timeout.
 	const reset = "offsets reset jobs --share --topic orders --to-earliest --execute"

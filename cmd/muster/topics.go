@@ -76,7 +76,7 @@ func createTopic(c *cli.Context) error {
 		return wrongUse("--topic-id: %w: want the topic_id in the daemon's log", err)
 	}
 	if name == private.ShareStateTopic && id == uuid.Nil { // with an id, it restores a lost record
-		return wrongUse("%s is an internal topic, which the daemons create for share groups", name)
+		say(c.App.ErrWriter, "warning: the daemons create %s as an internal topic, and refuse share groups while an ordinary one has that name", name)
 	}
 	noLog := c.Bool("no-log")
 	if noLog && len(config) > 0 {
