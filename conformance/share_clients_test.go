@@ -140,7 +140,8 @@ func TestShareRights(t *testing.T) {
 // The share tests of franz-go pass unmodified.
 func TestShareSuiteOfFranzGo(t *testing.T) {
 	suiteOnly(t, "compiles franz-go's tests")
-	out := runFranzSuite(newSandbox(t), "Share")
+	// TestShareGroupETL expects every record, but its members may release one five times.
+	out := runFranzSuite(newSandbox(t), "Share", "--group-share-delivery-count-limit", "10")
 	for _, name := range []string{"ShareGroup", "ShareGroupETL", "ShareGroupAckOnClose", "ShareGroupOffsetsAdmin", "ConsumeRegexShareSkipsInternal"} {
 		if !strings.Contains(out, "--- PASS: Test"+name+" ") {
 			t.Errorf("Test%s has not passed", name)

@@ -151,14 +151,14 @@ func TestTransactionSuiteOfFranzGo(t *testing.T) {
 }
 
 // runFranzSuite runs the tests of franz-go that match a pattern on three daemons, and returns their output.
-func runFranzSuite(b *sandbox, pattern string) string {
+func runFranzSuite(b *sandbox, pattern string, flags ...string) string {
 	t := b.t
 	t.Helper()
 	suite := b.path("kgo.test")
 	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-o", suite, "github.com/twmb/franz-go/pkg/kgo").CombinedOutput(); err != nil {
 		t.Fatalf("go test -c: %v\n%s", err, out)
 	}
-	c := newThree(b)
+	c := newThree(b, flags...)
 	c.use(plainBinary(b))
 	c.startAll()
 	var out strings.Builder
