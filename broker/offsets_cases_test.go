@@ -407,13 +407,13 @@ func TestReadsTheOffsetsThatKafkaWrote(t *testing.T) {
 	}
 	got, _ := s.fetch(2, "golden", at{topic: "pay.ments_x", number: 2})
 	same(t, "0.8.2.2's log", got, map[string]value{"pay.ments_x-2": {1099511627776, "é", 0}})
-	onlyRecord := []string{"app-classic", "gv", "perf-consumer-30255"} // Kafka's examples of group records
+	onlyRecord := []string{"app-classic", "gsv", "gv", "perf-consumer-30255"} // Kafka's examples of group records
 	for _, group := range s.groups() {
 		if values, code := s.fetch(2, group); code != 0 || (len(values) == 0) != slices.Contains(onlyRecord, group) && group != "golden" {
 			t.Errorf("group %s: %d %v", group, code, values)
 		}
 	}
-	if groups := s.groups(); !slices.Contains(groups, "golden") || !slices.Contains(groups, "gre") {
+	if groups := s.groups(); !slices.Contains(groups, "golden") || !slices.Contains(groups, "gre") || !slices.Contains(groups, "gsv") {
 		t.Errorf("groups: %v", groups)
 	}
 }

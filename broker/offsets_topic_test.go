@@ -47,7 +47,7 @@ func TestUnreadableOffsetRecordsAreCounted(t *testing.T) {
 	cfg := withHTTP(t, func(c *broker.Config) { c.OffsetsTopicPartitions = 1 })
 	key := []byte("\x00\x01\x00\x01g\x00\x01t\x00\x00\x00\x00")
 	records := []offsets.Record{
-		{Key: []byte{0, 11}, Value: []byte{0, 0}}, // of a share group, and so not bad
+		{Key: []byte{0, 17}, Value: []byte{0, 0}}, // of a streams group, and so not bad
 		{Key: key[:5], Value: []byte{0, 0}},
 		{Key: key, Value: []byte{0, 99}}, // an unknown version
 	}
