@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -106,6 +107,24 @@ func TestShareSessionLimits(t *testing.T) {
 		{"b", 0, 1, nil}, {"a", 1, 20_001, kerr.ShareSessionLimitReached}, {"a", 1, 1, nil}, {"b", -1, 1, nil}, {"c", 0, 1, nil},
 	} {
 		s.wantCode(fetchShares("g", step.member, step.epoch, id, step.partitions), step.want)
+	}
+}
+
+func TestShareFetchDoesNotWaitForItsOwnAcknowledgements(t *testing.T) {
+	t.Parallel()
+	d := start(t, config(t, t.TempDir()))
+	s, id, k := dial(t, d), create(t, openStore(t, d), "t", 1, 1).ID(), producer(t, d)
+	for range 2000 {
+		k.Produce(t.Context(), &kgo.Record{Topic: "t"}, nil)
+	}
+	must(t, k.Flush(t.Context()))
+	produce(t, k, "t", 0, "beyond the window")
+	s.until(initializeShares("g", id, 1), nil)
+	s.wantCode(fetchShares("g", "m", 0, id, 1), nil)
+	ahead := fetchShares("g", "m", 1, id, 1)
+	ahead.MinBytes, ahead.MaxWaitMillis = 1, math.MaxInt32
+	if topics := s.ask(ahead).(*kmsg.ShareFetchResponse).Topics; len(topics) > 0 {
+		t.Error("the fetch has waited until the member's locks ran out")
 	}
 }
 

@@ -37,6 +37,25 @@ func (w *Window) acquirable(from int64, s *Settings) (span[flight], bool) {
 	return span[flight]{}, false
 }
 
+// minPatience is the shortest wait that Patience imposes.
+const minPatience = 2 * time.Millisecond
+
+// Patience shortens the wait of a fetch whose member holds records while the log reaches beyond the
+// window. Clients that fetch ahead acknowledge only between two fetches, so the fetch could be waiting
+// for room that only its own end can make. The wait grows with the age of the locks.
+func (w *Window) Patience(h *Holder, wait time.Duration, logEnd int64, s *Settings, now time.Time) time.Duration {
+	if logEnd <= w.start+int64(s.MaxLocks) {
+		return wait
+	}
+	for _, f := range w.flights {
+		if f.v.holder == h {
+			age := s.LockDuration - f.v.deadline.Sub(now) // negative if the setting was lowered since
+			wait = min(wait, max(age.Abs(), minPatience))
+		}
+	}
+	return wait
+}
+
 // An Acquisition gives a member records from the batches of the log. The caller offers the batches in
 // order while More is true, and then calls Finish. It must not use the Window in between.
 type Acquisition struct {

@@ -116,6 +116,20 @@ func TestFailingRecordsComeInSmallerPortions(t *testing.T) {
 	w.wantTake("0-0#2", "1-1#4")
 }
 
+func TestPatience(t *testing.T) {
+	w := newBench(t, 2000)
+	w.take()
+	for _, c := range []struct {
+		holder    int
+		logEnd    int64
+		age, want time.Duration
+	}{{0, 2000, 0, time.Minute}, {1, 2001, 0, time.Minute}, {0, 2001, 0, minPatience}, {0, 2001, time.Second, time.Second}} {
+		if got := w.window.Patience(w.holders[c.holder], time.Minute, c.logEnd, &w.settings, w.now.Add(c.age)); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}
+
 func TestDescription(t *testing.T) {
 	w := newBench(t, 100, 5)
 	w.settings.MaxLocks = 100

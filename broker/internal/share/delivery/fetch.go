@@ -26,6 +26,7 @@ func (x *exchange) fetch(ctx, disk context.Context) {
 	for i := range sources {
 		if src := &sources[i]; src.err == nil {
 			src.place = src.window.queue.enter(wake)
+			x.Fetch.MaxWait = src.window.patience(x.session.holder, x.Fetch.MaxWait, &x.settings)
 		}
 	}
 	x.await(ctx, sources, wake)

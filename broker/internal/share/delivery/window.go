@@ -243,6 +243,15 @@ func (w *window) release(h *share.Holder) pending {
 	})
 }
 
+func (w *window) patience(h *share.Holder, wait time.Duration, settings *share.Settings) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.machine == nil {
+		return wait
+	}
+	return w.machine.Patience(h, wait, readableEnd(w.log, settings), settings, time.Now())
+}
+
 func (w *window) describe(p *private.SharePartition, settings *share.Settings) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
