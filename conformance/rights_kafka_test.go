@@ -22,6 +22,7 @@ func TestRightsAreKafkas(t *testing.T) {
 		"auto.create.topics.enable=true", "sasl.enabled.mechanisms=PLAIN", "group.consumer.session.timeout.ms=60000",
 		`listener.name.front.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="pw" user_bob="pw";`,
 		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1", "transaction.state.log.num.partitions=1",
+		"share.coordinator.state.topic.replication.factor=1", "share.coordinator.state.topic.min.isr=1", "share.coordinator.state.topic.num.partitions=1",
 	}})
 	until(t, javaPatience, "Kafka coordinates transactions", func() bool {
 		_, _, err := k.connect(kgo.TransactionalID("first")).ProducerID(t.Context())

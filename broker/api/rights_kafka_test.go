@@ -223,6 +223,8 @@ var knownRightsDifferences = map[string]string{
 	"Metadata creating: Kafka [3], Muster [5]":                       "both create the topic",
 	"Metadata creating: Kafka [3], Muster []":                        "both create the topic",
 	"OffsetFetch: Kafka [], Muster [3]":                              "version 1 answers for an unknown topic as Kafka 0.8 did",
+	"ShareFetch: Kafka [], Muster [-1]":                              "both allow it, and Muster reports the missing state even to a fetch that does not wait",
+	"ShareFetch: Kafka [-1], Muster [100]":                           "Kafka has 100 for an unknown topic id only without ACLs",
 	"random AlterUserSCRAMCredentials: Kafka [33], Muster [92]":      "a user is named twice, and the change is invalid too",
 	"random AlterUserSCRAMCredentials: Kafka [91], Muster [92]":      "a user is named twice, and the change is invalid too",
 	"random AlterUserSCRAMCredentials: Kafka [93], Muster [92]":      "a user is named twice, and the change is invalid too",
