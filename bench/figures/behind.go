@@ -44,15 +44,16 @@ func (b *bench) measureBehind(ctx context.Context) error {
 	if _, err := b.goBuild(ctx, "bench", "./transfer"); err != nil {
 		return err
 	}
-	b.front = new(front)
-	defer func() {
-		for _, broker := range b.front.brokers {
-			broker.kill()
-		}
-	}()
-	if err := b.startBrokers(ctx); err != nil {
+	brokers, err := b.startBrokers(ctx, "log.segment.delete.delay.ms=100")
+	if err != nil {
 		return err
 	}
+	var seeds []string
+	for _, broker := range brokers {
+		defer broker.kill()
+		seeds = append(seeds, broker.address)
+	}
+	b.front = &front{brokers: brokers, seeds: strings.Join(seeds, ",")}
 	d, err := b.startFront(ctx, "behind")
 	if err != nil {
 		return err
@@ -65,24 +66,6 @@ func (b *bench) measureBehind(ctx context.Context) error {
 		return fmt.Errorf("warm up: %w", err)
 	}
 	return errors.Join(b.runParts(ctx, "behind", behindParts), d.stop(ctx))
-}
-
-// startBrokers starts three brokers of Kafka 4.4. The first is also the controller.
-func (b *bench) startBrokers(ctx context.Context) error {
-	var addresses []string
-	for id := 1; id <= 3; id++ {
-		var controller *peer
-		if id > 1 {
-			controller = b.front.brokers[0]
-		}
-		broker, err := b.startBroker44(ctx, id, controller, "log.segment.delete.delay.ms=100")
-		if err != nil {
-			return err
-		}
-		b.front.brokers, addresses = append(b.front.brokers, broker), append(addresses, broker.address)
-	}
-	b.front.seeds = strings.Join(addresses, ",")
-	return nil
 }
 
 // warmBrokers gives the JVMs a minute of small and large requests, so that they compile before the

@@ -32,7 +32,12 @@ func (b *bench) withCluster(ctx context.Context, f func(context.Context, *cluste
 }
 
 // withEmptyCluster runs f on a new cluster whose daemons have these flags.
-func (b *bench) withEmptyCluster(ctx context.Context, flags []string, f func(context.Context, *cluster) error) (err error) {
+func (b *bench) withEmptyCluster(ctx context.Context, flags []string, f func(context.Context, *cluster) error) error {
+	return b.withDaemons(ctx, func(ports) []string { return flags }, f)
+}
+
+// withDaemons is withEmptyCluster for flags that depend on a daemon's ports.
+func (b *bench) withDaemons(ctx context.Context, flags func(ports) []string, f func(context.Context, *cluster) error) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	dir, err := os.MkdirTemp(b.dir, "cluster-")
@@ -57,7 +62,7 @@ func (b *bench) withEmptyCluster(ctx context.Context, flags []string, f func(con
 	return f(ctx, c)
 }
 
-func (c *cluster) start(ctx context.Context, dir string, flags []string) error {
+func (c *cluster) start(ctx context.Context, dir string, flags func(ports) []string) error {
 	all := []*ports{{}, {}, {}}
 	if err := findPorts(all...); err != nil {
 		return err
@@ -68,7 +73,7 @@ func (c *cluster) start(ctx context.Context, dir string, flags []string) error {
 	}
 	for i, p := range all {
 		id := strconv.Itoa(i + 1)
-		d, err := c.b.launchDaemon(filepath.Join(dir, id), *p, append([]string{"--broker-id", id, "--etcd-initial-cluster", strings.Join(peers, ",")}, flags...)...)
+		d, err := c.b.launchDaemon(filepath.Join(dir, id), *p, append([]string{"--broker-id", id, "--etcd-initial-cluster", strings.Join(peers, ",")}, flags(*p)...)...)
 		if err != nil {
 			return err
 		}
@@ -82,11 +87,7 @@ func (c *cluster) createTopics(ctx context.Context) error {
 	if err := c.survivor().createTopic(ctx, commitTopic, commitOf); err != nil {
 		return err
 	}
-	err := together(50, func(i int) error {
-		m := &member{group: string(rune('A' + i)), generation: -1, assigned: []int32{0}} // the hash of one letter is its code
-		return c.newRouter().do(ctx, m.group, func(l *link) error { return l.commit(0, m) })
-	})
-	if err != nil {
+	if err := c.newRouter().awaitCoordinators(ctx); err != nil {
 		return err
 	}
 	var states struct{ Kvs []struct{ Value []byte } }

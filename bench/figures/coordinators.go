@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -9,8 +8,7 @@ import (
 )
 
 const (
-	busyGroups           = 64
-	targetClusterCommits = 5000
+	busyGroups = 64
 
 	movedOffsets = 100_000
 	movedGroups  = movedOffsets / commitOf
@@ -30,45 +28,6 @@ var coordinatorParts = []part{
 
 func (b *bench) measureCoordinators(ctx context.Context) error {
 	return b.runParts(ctx, "coordinators", coordinatorParts)
-}
-
-func (b *bench) measureClusterCommits(ctx context.Context) error {
-	return b.withCluster(ctx, func(ctx context.Context, c *cluster) error {
-		located, err := c.locate(ctx, simpleGroups("group", busyGroups, 1))
-		if err != nil {
-			return err
-		}
-		l := load{address: "the cluster", version: 2, topic: commitTopic, connections: busyGroups, groups: busyGroups, partitions: 1, of: commitOf}
-		for address, members := range located {
-			l.members = append(l.members, members...)
-			l.addresses = append(l.addresses, slices.Repeat([]string{address}, len(members))...)
-		}
-		if _, err := l.run(time.Second, 0); err != nil { // warms up
-			return err
-		}
-		for range b.runs {
-			before, err1 := c.cpu()
-			r, err2 := l.run(b.commits, 0)
-			after, err3 := c.cpu()
-			if err := cmp.Or(err1, err2, err3); err != nil {
-				return err
-			}
-			b.addCommits("coordinators", "muster", "64 connections, 64 groups", 1, targetClusterCommits, r, after-before)
-		}
-		return nil
-	})
-}
-
-// cpu is the time that all daemons have used.
-func (c *cluster) cpu() (sum time.Duration, err error) {
-	for _, d := range c.daemons {
-		used, err := d.cpu()
-		if err != nil {
-			return 0, err
-		}
-		sum += used
-	}
-	return sum, nil
 }
 
 // forGroups calls f for each group, at its coordinator, with that many clients at the same time.
@@ -105,7 +64,7 @@ func (b *bench) moveOffsets(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	located, err := c.locate(ctx, simpleGroups("moved", 50*movedGroups, commitOf)) // enough if it leads few partitions
+	located, err := c.newRouter().locate(ctx, simpleGroups("moved", 50*movedGroups, commitOf)) // enough if it leads few partitions
 	if err != nil {
 		return err
 	}
@@ -169,7 +128,7 @@ func (b *bench) measureIdleWrites(ctx context.Context) error {
 
 // joinGroups forms classic groups of one member each, which commit once.
 func (c *cluster) joinGroups(ctx context.Context) (*crowd, error) {
-	located, err := c.locate(ctx, simpleGroups("live", liveGroups, 0))
+	located, err := c.newRouter().locate(ctx, simpleGroups("live", liveGroups, 0))
 	if err != nil {
 		return nil, err
 	}

@@ -59,7 +59,7 @@ func (f fault) measure(ctx context.Context, c *cluster) error {
 	}{{plain, "plain", plain.runRouter}, {franz, "franz", franz.runFranz}} {
 		members := simpleGroups(kind.prefix, kind.groups, 1)
 		var err error
-		if kind.located, err = c.locate(ctx, members); err != nil {
+		if kind.located, err = c.newRouter().locate(ctx, members); err != nil {
 			return err
 		}
 		for _, m := range members {

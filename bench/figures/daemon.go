@@ -12,12 +12,13 @@ import (
 // daemon is a muster server on loopback.
 type daemon struct {
 	*process
-	b      *bench
-	kafka  string        // host:port
-	etcd   string        // URL
-	toward time.Duration // from start to ready
-	ready  chan time.Time
-	again  func() (*daemon, error) // launches it with the same directory and flags
+	b         *bench
+	kafka     string        // host:port
+	zookeeper string        // host:port, if its flags open that port
+	etcd      string        // URL
+	toward    time.Duration // from start to ready
+	ready     chan time.Time
+	again     func() (*daemon, error) // launches it with the same directory and flags
 }
 
 // ports are those of one daemon. They stay the same over its restarts: the etcd
@@ -62,7 +63,7 @@ func (b *bench) startDaemon(ctx context.Context, dir string, p ports, more ...st
 
 // launchDaemon returns at once: a daemon of a cluster is not ready before the others run.
 func (b *bench) launchDaemon(dir string, p ports, more ...string) (*daemon, error) {
-	d := &daemon{b: b, kafka: loopback(p.kafka), etcd: "http://" + loopback(p.client), ready: make(chan time.Time, 1)}
+	d := &daemon{b: b, kafka: loopback(p.kafka), zookeeper: loopback(p.zookeeper), etcd: "http://" + loopback(p.client), ready: make(chan time.Time, 1)}
 	d.again = func() (*daemon, error) { return b.launchDaemon(dir, p, more...) }
 	var err error
 	d.process, err = b.start(spec{

@@ -179,6 +179,23 @@ func (b *bench) startKafka44(ctx context.Context, partitions int, synced bool, m
 	return p, err
 }
 
+// startBrokers starts three brokers of Kafka 4.4. The first is also the controller.
+func (b *bench) startBrokers(ctx context.Context, more ...string) (brokers []*peer, _ error) {
+	var controller *peer
+	for id := 1; id <= 3; id++ {
+		broker, err := b.startBroker44(ctx, id, controller, more...)
+		if err != nil {
+			for _, started := range brokers {
+				started.kill()
+			}
+			return nil, err
+		}
+		brokers = append(brokers, broker)
+		controller = brokers[0]
+	}
+	return brokers, nil
+}
+
 // startBroker44 runs a broker of Kafka 4.4. Without a controller it is its own. Listeners among
 // the lines of more are added to the usual ones.
 func (b *bench) startBroker44(ctx context.Context, id int, controller *peer, more ...string) (*peer, error) {
@@ -200,8 +217,9 @@ func (b *bench) startBroker44(ctx context.Context, id int, controller *peer, mor
 			listeners += "," + added
 		}
 	}
-	lines := append(more, "process.roles="+roles, fmt.Sprintf("node.id=%d", id), "controller.quorum.bootstrap.servers="+p.controller,
-		"listeners="+listeners, "controller.listener.names=CONTROLLER", "offsets.topic.replication.factor=1")
+	lines := append([]string{"offsets.topic.replication.factor=1"}, more...) // the last line of a name counts
+	lines = append(lines, "process.roles="+roles, fmt.Sprintf("node.id=%d", id), "controller.quorum.bootstrap.servers="+p.controller,
+		"listeners="+listeners, "controller.listener.names=CONTROLLER")
 	dir := filepath.Join(b.dir, fmt.Sprintf("kafka-44-%d", ports.kafka))
 	p.logs = dir
 	conf, err := b.writeLines(filepath.Base(dir)+".properties", append(lines, "log.dirs="+dir)...)

@@ -55,7 +55,12 @@ type loadConn struct {
 	next    int64
 }
 
-func (l *load) group(n int) string { return fmt.Sprintf("%s-%d", l.prefix, n) }
+func (l *load) group(n int) string {
+	if l.members != nil {
+		return l.members[n].group
+	}
+	return fmt.Sprintf("%s-%d", l.prefix, n)
+}
 
 // request makes the frame of a commit by a member.
 func (l *load) request(c *loadConn, m *member, first int) {

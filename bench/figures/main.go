@@ -9,7 +9,7 @@
 //	kcat.go        records for start and takeover
 //	takeover.go    from a signal, or a registration, to the last owner key
 //	leaves.go      leaves and joins in a large group, by the probe of package rebalance
-//	offsets.go     commits of offsets, in the topic, in the registry and in both
+//	offsets.go     commits of offsets, in the topic and in the registry
 //	reload.go      a million offsets: until they are there again, and their memory
 //	groups.go      classic groups: rebalances and commits
 //	groups_many.go 100,000 of them: memory, heartbeats and restarts
@@ -17,6 +17,8 @@
 //	groups_consumer.go  consumer groups (KIP-848): joins, cold starts, heartbeats, assignors
 //	readers.go     their franz-go members
 //	coordinators.go  three daemons: commits, loading offsets, idle groups
+//	coordinators_commits.go  their commits beside three brokers of Kafka 4.4
+//	dual.go        commits to both stores beside those to one
 //	coordinators_failover.go  the wait for a commit when one of them ends
 //	restart.go     how long its partitions are away when it restarts
 //	cluster.go     these daemons and their etcd
@@ -138,7 +140,7 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range slices.Concat(groupParts, coordinatorParts, behindParts, securityParts) {
+	for _, p := range slices.Concat(dualParts, groupParts, coordinatorParts, behindParts, securityParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
@@ -153,11 +155,11 @@ func parseFlags() (o options, err error) {
 	flag.IntVar(&o.joins, "joins", 10, "how many of the groups on a connection join at the same time")
 	flag.IntVar(&o.rate, "rate", 1000, "records produced in each second of the takeovers, so that there is something to commit; 0 for none")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long after the start memory is looked at")
-	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
+	flag.BoolVar(&o.kafkas, "kafka", false, "also measure Kafka in commits, groups, coordinators, produce, fetch, transactions, share and security, and run behind; needs java, and mvn to download the jars once")
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections groups, coordinators, behind and security, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections dual, groups, coordinators, behind and security, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 40*time.Minute, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	flag.Parse()

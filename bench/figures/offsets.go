@@ -33,8 +33,19 @@ var commitKinds = []struct {
 	{"registry, 16 connections, 1 group", true, 16, 1, 1, 0},
 }
 
-// targetRegistry is the rate of registry commits in many groups, as a multiple of Kafka 0.8.2.2's.
-const targetRegistry = 2
+// The rates of commits in many groups, as multiples of a peer's.
+const (
+	targetRegistry = 2   // Kafka 0.8.2.2
+	targetTopic    = 1.2 // Kafka 4.4 without fsync
+)
+
+// warmTime is how long a process takes commits before they are counted. A JVM compiles meanwhile.
+func warmTime(jvm bool) time.Duration {
+	if jvm {
+		return 30 * time.Second
+	}
+	return time.Second
+}
 
 // server is what commits go to.
 type server struct {
@@ -67,9 +78,8 @@ func (b *bench) measureCommits(ctx context.Context) error {
 			server{"Kafka 4.4, fsync", peers[1].address, 2, false, peers[1].server}, server{"Kafka 4.4", peers[2].address, 2, false, peers[2].server})
 	}
 	for _, s := range servers {
-		// What is not counted: a virtual machine compiles what has run for a while.
 		l := load{address: s.address, version: s.version, topic: commitTopic, connections: 16, groups: 16, partitions: 1, of: commitOf, prefix: "group"}
-		for range 3 {
+		for began := time.Now(); time.Since(began) < warmTime(s.process != d.process); {
 			if _, _, err := b.commit(ctx, &l, s.process); err != nil {
 				return fmt.Errorf("%s: %w", s.name, err)
 			}
@@ -98,6 +108,11 @@ func (b *bench) measureCommits(ctx context.Context) error {
 					f := b.figure("commits", kind.name+", of "+s.name, "times")
 					if f.add(own / r.rate()); kind.groups > 1 {
 						f.atLeast(targetRegistry)
+					}
+				} else if s.name == "Kafka 4.4" {
+					f := b.figure("commits", kind.name+", of "+s.name, "times")
+					if f.add(own / r.rate()); kind.groups > 1 && kind.partitions == 1 {
+						f.atLeast(targetTopic)
 					}
 				}
 			}
@@ -204,64 +219,4 @@ func (l *load) warm(ctx context.Context) error {
 		return fmt.Errorf("%w (%w)", err, refused)
 	}
 	return err
-}
-
-const (
-	dualClients = 8
-	targetDual  = 1.3
-)
-
-// measureDual takes the latency of commits that a daemon carries to both stores, beside
-// that of each store alone.
-func (b *bench) measureDual(ctx context.Context) error {
-	d, wire, err := b.startWire(ctx, "dual")
-	if err != nil {
-		return err
-	}
-	defer d.kill()
-	p50 := func(name string, l load, dual bool) (float64, error) {
-		l.topic, l.connections, l.groups, l.partitions, l.of = commitTopic, dualClients, dualClients, 1, commitOf
-		for n := 0; dual && n < dualClients; n++ {
-			err := b.call(ctx, "etcdctl", "etcdctl", "--endpoints", d.etcd, "put", "/config/groups/"+l.group(n),
-				`{"version":1,"config":{"offsets.dual.commit":"true"}}`)
-			if err != nil {
-				return 0, err
-			}
-		}
-		r, _, err := b.commit(ctx, &l, d.process)
-		if err != nil {
-			return 0, fmt.Errorf("%s: %w", name, err)
-		}
-		b.figure("dual", name+", p50", "ms").add(ms(r.p50))
-		b.figure("dual", "… "+name+", p99", "ms").add(ms(r.p99))
-		return ms(r.p50), nil
-	}
-	for run := range b.runs {
-		topic, err := p50("topic", load{address: d.kafka, version: 2, prefix: "topic"}, false)
-		if err != nil {
-			return err
-		}
-		v0, v2, port := load{address: d.kafka}, load{address: d.kafka, version: 2}, load{address: wire, zookeeper: zkSetData}
-		var registry float64
-		for i, k := range []struct {
-			name string
-			load load
-			dual bool
-		}{
-			{"registry", v0, false}, {"both, version 0", v0, true}, {"both, version 2", v2, true},
-			{"registry, ZooKeeper port", port, false}, {"both, ZooKeeper port", port, true},
-		} {
-			k.load.prefix = fmt.Sprintf("run-%d-kind-%d", run, i) // a session outlasts its connection
-			took, err := p50(k.name, k.load, k.dual)
-			if err != nil {
-				return err
-			}
-			if k.dual {
-				b.figure("dual", k.name+", of the slower", "times").target(targetDual).add(took / max(topic, registry))
-			} else {
-				registry = took
-			}
-		}
-	}
-	return d.stop(ctx)
 }

@@ -22,13 +22,17 @@ const (
 
 // router sends requests to the coordinators of groups, for one goroutine.
 type router struct {
-	cluster      *cluster
+	seed         func() string     // the address of a living server
 	links        map[string]*link  // by address
 	coordinators map[string]string // addresses, by group
 }
 
 func (c *cluster) newRouter() *router {
-	return &router{cluster: c, links: map[string]*link{}, coordinators: map[string]string{}}
+	return newRouter(func() string { return c.survivor().kafka })
+}
+
+func newRouter(seed func() string) *router {
+	return &router{seed: seed, links: map[string]*link{}, coordinators: map[string]string{}}
 }
 
 // do calls f with a connection to the group's coordinator until f succeeds. After a retriable
@@ -55,9 +59,20 @@ func (r *router) do(ctx context.Context, group string, f func(*link) error) erro
 	}
 }
 
+// awaitCoordinators returns when all 50 partitions of __consumer_offsets take commits.
+func (r *router) awaitCoordinators(ctx context.Context) error {
+	for i := range 50 {
+		m := &member{group: string(rune('A' + i)), generation: -1, assigned: []int32{0}} // the hash of one letter is its code
+		if err := r.do(ctx, m.group, func(l *link) error { return l.commit(0, m) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // find looks up the coordinators of groups.
 func (r *router) find(ctx context.Context, groups ...string) error {
-	return r.send(ctx, r.cluster.survivor().kafka, func(l *link) error {
+	return r.send(ctx, r.seed(), func(l *link) error {
 		for keys := range slices.Chunk(groups, 1000) {
 			resps, err := exchange[*kmsg.FindCoordinatorResponse](l, &kmsg.FindCoordinatorRequest{Version: 4, CoordinatorKeys: keys})
 			if err != nil {
@@ -109,12 +124,11 @@ func simpleGroups(prefix string, n, partitions int) []*member {
 }
 
 // locate sorts members by the address of their group's coordinator.
-func (c *cluster) locate(ctx context.Context, members []*member) (map[string][]*member, error) {
+func (r *router) locate(ctx context.Context, members []*member) (map[string][]*member, error) {
 	groups := make([]string, len(members))
 	for i, m := range members {
 		groups[i] = m.group
 	}
-	r := c.newRouter()
 	if err := r.find(ctx, groups...); err != nil {
 		return nil, err
 	}

@@ -90,7 +90,7 @@ func (b *bench) startWire(ctx context.Context, dir string) (*daemon, string, err
 	if err != nil {
 		return nil, "", err
 	}
-	d, err := b.startCommits(ctx, dir, "--zookeeper-listen", loopback(p.zookeeper))
+	d, err := b.startCommits(ctx, dir, withZooKeeper(p)...)
 	return d, loopback(p.zookeeper), err
 }
 
