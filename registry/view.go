@@ -82,6 +82,7 @@ type viewMachine struct {
 	parts    []viewPart
 	revision int64 // of the state in parts[i].keys: the lowest that a watch has reached
 	restores int
+	copies   []*keyMap // shared by the snapshots since the last change; may be nil
 }
 
 type viewPart struct {
@@ -114,7 +115,7 @@ func (m *viewMachine) load(revision int64, lists [][]KV) []Event {
 	if revision < m.revision || slices.ContainsFunc(events, rewritten) {
 		m.restores++
 	}
-	m.parts, m.revision = parts, revision
+	m.parts, m.revision, m.copies = parts, revision, nil
 	inOrder(events)
 	return events
 }
@@ -200,7 +201,7 @@ func (m *viewMachine) apply() []Event {
 				n = len(r.Events)
 			}
 			for _, e := range r.Events[:n] {
-				events = append(events, p.put(e))
+				events, m.copies = append(events, p.put(e)), nil
 			}
 			if n < len(r.Events) {
 				r.Events = r.Events[n:]
@@ -230,9 +231,11 @@ func (p *viewPart) put(e Event) Event {
 
 // snapshot returns the current state.
 func (m *viewMachine) snapshot() Snapshot {
-	s := Snapshot{Revision: m.revision, Restores: m.restores, keys: make([]*keyMap, len(m.parts))}
-	for i := range m.parts {
-		s.keys[i] = m.parts[i].keys.Copy()
+	if m.copies == nil {
+		m.copies = make([]*keyMap, len(m.parts))
+		for i := range m.parts {
+			m.copies[i] = m.parts[i].keys.Copy()
+		}
 	}
-	return s
+	return Snapshot{Revision: m.revision, Restores: m.restores, keys: m.copies}
 }

@@ -85,9 +85,8 @@ func (h *handlers) offsetCommit(ctx context.Context, r *wire.Request) wire.Answe
 	if c.denied {
 		return wire.Ready(h.commitResponse(req, &c, nil))
 	}
-	caller := callerOf(r)
 	h.guardReset(ctx, req, &c)
-	wait := h.storeCommits(req, &c, caller, r.ClientID)
+	wait := h.storeCommits(r, req, &c)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		err := wait(ctx)
 		if ctx.Err() != nil {
@@ -111,7 +110,7 @@ func (h *handlers) guardReset(ctx context.Context, req *kmsg.OffsetCommitRequest
 }
 
 // storeCommits hands over what can be stored.
-func (h *handlers) storeCommits(req *kmsg.OffsetCommitRequest, c *commitList, caller Caller, clientID string) (wait func(context.Context) error) {
+func (h *handlers) storeCommits(r *wire.Request, req *kmsg.OffsetCommitRequest, c *commitList) (wait func(context.Context) error) {
 	none := func(err error) func(context.Context) error {
 		return func(context.Context) error { return err }
 	}
@@ -127,8 +126,8 @@ func (h *handlers) storeCommits(req *kmsg.OffsetCommitRequest, c *commitList, ca
 	}
 	return h.opts.Offsets.Commit(&OffsetCommitRequest{
 		Group: req.Group, Member: req.MemberID, Joined: req.Version >= offsetCommitGeneration && req.Generation >= 0,
-		Retention: req.RetentionTimeMillis, ClientID: clientID, Version: req.Version, Fenced: c.fenced, Echo: client.HasField(&req.UnknownTags, offsets.TagEcho), Commits: c.list,
-		Generation: req.Generation, Instance: req.InstanceID, Caller: caller,
+		Retention: req.RetentionTimeMillis, ClientID: r.ClientID, Version: req.Version, Fenced: c.fenced, Echo: client.HasField(&req.UnknownTags, offsets.TagEcho), Commits: c.list,
+		Generation: req.Generation, Instance: req.InstanceID, Caller: callerOf(r), Sole: r.SoleCommit(),
 	})
 }
 

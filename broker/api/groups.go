@@ -118,6 +118,9 @@ type OffsetCommitRequest struct {
 
 	// Transaction, if not nil, makes the offsets pending until that transaction ends.
 	Transaction *txn.Verified
+
+	// Sole means that the commit comes from a connection whose earlier commits are complete.
+	Sole bool
 }
 
 // OffsetCommit is the offset of one partition to be committed.

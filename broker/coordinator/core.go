@@ -49,6 +49,7 @@ type operation[M Machine] struct {
 
 	hold      bool // see Runtime.Hold
 	unlimited bool // see Runtime.Post
+	inline    bool // see Runtime.Run
 }
 
 // outcome is an operation that was run.
@@ -119,7 +120,7 @@ func (c *core[M]) nextBatch() []byte {
 			continue
 		}
 		if size > 0 && c.batches.Len() > 0 && c.batches.Len()+size > c.maxBatchBytes {
-			c.held = &o
+			c.held = new(o) // &o would move each outcome to the heap
 			return c.takeBatches()
 		}
 		c.apply(o)
@@ -338,19 +339,6 @@ func (c *core[M]) wake() time.Time {
 		}
 	}
 	return at
-}
-
-// watch is the offset that is to be waited for: highWatermark is to be called when the
-// high watermark has reached it. Where nothing is to be committed it is one that is
-// reached only if somebody else writes to the log.
-func (c *core[M]) watch() int64 {
-	switch {
-	case c.pending.len() > 0:
-		return c.pending.first().after
-	case c.committed < c.next:
-		return c.next
-	}
-	return c.next + 1
 }
 
 // pendingCall is a call that waits for the high watermark.

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,8 +22,8 @@ import (
 const loadChunkBytes = 1 << 20
 
 // leader drives the core of one partition: it is the loop between those who submit,
-// the log and the clock. One goroutine does all of it, and sleeps when there is
-// nothing to do.
+// the log and the clock. Its goroutine sleeps when there is nothing to do, and a caller
+// of Runtime.Run may then take a turn in its place.
 type leader[M Machine] struct {
 	opts       *Options[M]
 	partition  int32
@@ -32,8 +33,13 @@ type leader[M Machine] struct {
 	resign     context.CancelFunc
 	ended      chan struct{}
 	unanswered atomic.Int64
-	wakeup     chan struct{} // something was submitted
-	refusal    string        // of the latest append, which was logged; "" after a success
+	wakeup     chan struct{} // a turn is due
+	rang       atomic.Bool   // the alarm is no longer set
+
+	turning chan struct{} // holds a token during a turn, and guards the next fields
+	alarm   *time.Timer
+	alarmAt time.Time
+	refusal string // of the latest append, which was logged; "" after a success
 
 	mu       sync.Mutex
 	refuse   error // why nothing is submitted now
@@ -45,7 +51,7 @@ type leader[M Machine] struct {
 func newLeader[M Machine](opts *Options[M], p int32, log partition.Partition) *leader[M] {
 	l := &leader[M]{
 		opts: opts, partition: p, log: log, refuse: ErrLoading,
-		ended: make(chan struct{}), wakeup: make(chan struct{}, 1),
+		ended: make(chan struct{}), wakeup: make(chan struct{}, 1), turning: make(chan struct{}, 1),
 	}
 	l.confirmer, _ = log.(confirmer)
 	l.ctx, l.resign = context.WithCancel(context.Background())
@@ -72,7 +78,9 @@ func (l *leader[M]) submit(op *operation[M]) *Call {
 	}
 	l.incoming = append(l.incoming, op)
 	l.mu.Unlock()
-	pause.Signal(l.wakeup)
+	if !op.inline || !l.turnInline() {
+		pause.Signal(l.wakeup)
+	}
 	return op.call
 }
 
@@ -174,40 +182,80 @@ func (l *leader[M]) newCore() *core[M] {
 
 // serve takes turns until it is resigned or the log fails, and returns why.
 func (l *leader[M]) serve(c *core[M]) error {
-	alarm := time.NewTimer(0)
-	defer alarm.Stop()
+	wake := func() { pause.Signal(l.wakeup) }
+	defer context.AfterFunc(l.ctx, wake)()
+	l.turning <- struct{}{}
+	defer func() { <-l.turning }()
+	l.alarm = time.AfterFunc(0, func() {
+		l.rang.Store(true)
+		wake()
+	})
+	l.alarmAt = time.Time{}
+	defer l.alarm.Stop()
 	defer l.rest(nil)
 	for {
 		l.turn(c)
 		if c.failed != nil {
 			return c.failed
 		}
-		if wake := c.wake(); wake.IsZero() {
-			alarm.Stop()
-		} else {
-			alarm.Reset(wake.Sub(l.opts.Now()))
-		}
-		watch := c.watch()
-		l.rest(c)
-		select {
-		case <-l.ctx.Done():
-			return l.ctx.Err()
-		case <-l.wakeup:
-		case <-alarm.C:
-		case <-l.log.Grown(watch - 1):
-			// It has been reached, or the log does not grow any more: this tells which.
-			if err := l.log.AwaitHighWatermark(l.ctx, watch); err != nil {
-				return err
-			}
+		committed := c.committed
+		<-l.turning
+		err := l.sleep(committed)
+		l.turning <- struct{}{}
+		if err = cmp.Or(c.failed, err); err != nil {
+			return err
 		}
 	}
 }
 
-// turn runs all that waits, and answers what is done.
+// sleep returns when a turn may be due.
+func (l *leader[M]) sleep(committed int64) error {
+	select {
+	case <-l.wakeup:
+		runtime.Gosched() // others that are about to submit then share the batch
+		return l.ctx.Err()
+	case <-l.log.Grown(committed):
+		// The log has grown, or grows no more: this tells which.
+		return cmp.Or(l.ctx.Err(), l.log.AwaitHighWatermark(l.ctx, committed+1))
+	}
+}
+
+// maxInlineCalls is the number of unanswered calls above which sharing a batch saves more than
+// waking the partition's goroutine costs.
+const maxInlineCalls = 4
+
+// turnInline takes a turn on the caller's goroutine, if the partition has little to do. It reports
+// whether the partition's goroutine may sleep on.
+func (l *leader[M]) turnInline() bool {
+	if l.unanswered.Load() > maxInlineCalls {
+		return false
+	}
+	select {
+	case l.turning <- struct{}{}:
+	default:
+		return false
+	}
+	defer func() { <-l.turning }()
+	l.mu.Lock()
+	c, alone := l.resting, len(l.incoming) == 1 // the operations of others may take long
+	l.mu.Unlock()
+	if c == nil || !alone || l.ctx.Err() != nil {
+		return false
+	}
+	l.turn(c)
+	return c.failed == nil
+}
+
+// setAlarm asks for a turn at a time. An earlier alarm stays, which spares each call a timer.
+func (l *leader[M]) setAlarm(at time.Time) {
+	if !at.IsZero() && (at.Before(l.alarmAt) || l.rang.Swap(false)) {
+		l.alarmAt = at
+		l.alarm.Reset(at.Sub(l.opts.Now()))
+	}
+}
+
+// turn runs all that waits, and answers what is done. The caller holds l.turning.
 func (l *leader[M]) turn(c *core[M]) {
-	// Those who were answered just now ask for more: they are let go first, so that what
-	// they ask for goes into one batch. Where nobody else is to run it costs nothing.
-	runtime.Gosched()
 	submitted := l.take()
 	now := l.opts.Now()
 	c.highWatermark(l.log.HighWatermark())
@@ -236,6 +284,10 @@ func (l *leader[M]) turn(c *core[M]) {
 		l.answer(c)
 	}
 	l.answer(c)
+	if c.failed == nil {
+		l.setAlarm(c.wake())
+		l.rest(c)
+	}
 }
 
 func (l *leader[M]) answer(c *core[M]) {

@@ -164,6 +164,13 @@ func (r *Runtime[M]) Submit(p int32, op func(m M, now time.Time) Result) *Call {
 	return r.submit(p, &operation[M]{run: op})
 }
 
+// Run is like Submit, but may run op and append its records on the caller's goroutine, which is
+// cheaper. It then blocks for as long as the append does. The caller must hold no lock that
+// an operation or a timer takes.
+func (r *Runtime[M]) Run(p int32, op func(m M, now time.Time) Result) *Call {
+	return r.submit(p, &operation[M]{run: op, inline: true})
+}
+
 // Try runs op on the caller's goroutine if the partition is served and has run everything
 // submitted so far, and reports whether it did. That is much cheaper than Submit. op must be
 // brief and must not call the Runtime. On a partition in etcd whose lead was not confirmed

@@ -98,6 +98,7 @@ type Request struct {
 	followed      chan struct{}
 
 	unacknowledged bool // a Produce with acks=0
+	soleCommit     bool
 }
 
 // Followed returns a channel that is closed when the next request begins to arrive on the
@@ -108,6 +109,10 @@ func (r *Request) Followed() <-chan struct{} {
 	}
 	return r.followed
 }
+
+// SoleCommit reports whether the request is an OffsetCommit, and the only one that its connection
+// has yet to answer.
+func (r *Request) SoleCommit() bool { return r.soleCommit }
 
 // Outdated says that the request can succeed only on a new connection. The first time, the client
 // is left to reconnect by itself. The second time, the connection ends once the requests that have
@@ -155,7 +160,8 @@ type conn struct {
 	valid    func() bool   // whether its login still holds, under Server.mu; may be nil
 
 	connected time.Time
-	outdated  atomic.Bool // see Request.Outdated
+	outdated  atomic.Bool  // see Request.Outdated
+	commits   atomic.Int32 // unanswered OffsetCommit requests
 	producer  producer
 
 	queue  chan pending // to the writer; nil while it dozes. Never full: window admits no more than its capacity
@@ -272,6 +278,7 @@ func (c *conn) accept(size int) error {
 	} else {
 		c.producer.note(req)
 	}
+	req.soleCommit = req.Body.Key() == keyOffsetCommit && c.commits.Add(1) == 1
 	answer := handler(c.ctx, req)
 	c.followed = req.followed
 	if req.reuse {
@@ -453,6 +460,9 @@ func (c *conn) answer(p pending) (failed bool, written int, err error) {
 		return false, 0, nil
 	}
 	resp, err := c.runAnswer(p)
+	if err == nil && p.req.Body.Key() == keyOffsetCommit {
+		c.commits.Add(-1) // before the client can send the next
+	}
 	switch {
 	case err != nil && c.ctx.Err() != nil:
 		return false, 0, c.ended() // whatever it says, this is why

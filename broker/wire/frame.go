@@ -20,8 +20,9 @@ const (
 )
 
 const (
-	keyProduce     = 0
-	keyApiVersions = 18
+	keyProduce      = 0
+	keyOffsetCommit = 8
+	keyApiVersions  = 18
 
 	// minFrame is the shortest request there is: key, version, correlation id.
 	minFrame = 2 + 2 + 4

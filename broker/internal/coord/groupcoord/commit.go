@@ -49,9 +49,14 @@ type topicCommit struct {
 func (m *Manager) Commit(req *api.OffsetCommitRequest) offsetstore.Pending {
 	c := &topicCommit{m: m, req: req}
 	c.p, c.err = m.localPartition(req.Group)
-	if c.err == nil {
-		c.buildRequest()
-		c.call = m.runtime.Submit(c.p, c.apply)
+	if c.err != nil {
+		return c
+	}
+	c.buildRequest()
+	if req.Sole {
+		c.call = m.runtime.Run(c.p, c.apply)
+	} else {
+		c.call = m.runtime.Submit(c.p, c.apply) // pipelined commits share a batch
 	}
 	return c
 }
