@@ -13,7 +13,8 @@ func (d *Daemon) assembleLeaders() {
 	d.leaders = leaders.New(leaders.Options{
 		BrokerID: cfg.ID, Topic: d.host.Topic(), SessionTimeout: cfg.SessionTimeout, CommitTimeout: cfg.OffsetsCommitTimeout,
 		Store: d.store, Root: cfg.Root, Session: d.registration, Coordinator: d.host, Dial: d.Dialer().DialContext,
-		Died: d.replaceEtcdLeader, Unfit: d.cutFromKafka(), MarkDirectory: d.dir.SetUsesEtcd, Import: d.logs.Import, Metrics: d.metrics, Logger: d.log,
+		Died: d.replaceEtcdLeader, Unfit: d.cutFromKafka(), MarkDirectory: d.dir.SetUsesEtcd, Import: d.logs.Import,
+		Piggyback: d.offsets.Piggyback, Metrics: d.metrics, Logger: d.log,
 	})
 	d.host.SetLeaders(d.leaders)
 	d.state.SetOtherStore(d.leaders.Partition)

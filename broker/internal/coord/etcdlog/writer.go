@@ -35,15 +35,16 @@ const (
 	warnInterval = time.Minute
 )
 
-// Options configure a Writer. All fields are required.
+// Options configure a Writer. All fields but Piggyback are required.
 type Options struct {
 	Store registry.Store
 	// Patience is how long a Log accepts records while none of them gets stored.
 	Patience time.Duration
 	// Deposed is called when a Log finds that its lead has ended. It must not block.
-	Deposed func()
-	Metrics prometheus.Registerer
-	Logger  *slog.Logger
+	Deposed   func()
+	Piggyback Piggyback
+	Metrics   prometheus.Registerer
+	Logger    *slog.Logger
 }
 
 // A Writer stores the records of all Logs of a daemon, one transaction at a time, and confirms
@@ -190,7 +191,7 @@ func (w *Writer) nextRound() round { return round{w.rounds.Add(1), w.opts.Store.
 func (w *Writer) commit(ctx context.Context, first registry.Store, wr *write) (sent round, err error) {
 	err = w.repeat(ctx, func(ctx context.Context) (bool, error) {
 		sent = w.nextRound()
-		res, err := first.Txn(ctx, wr.txn())
+		res, err := w.send(ctx, first, wr)
 		switch {
 		case refusal.Final(err):
 			w.refused.Inc()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -40,14 +41,15 @@ type topicCommit struct {
 	isMember   bool         // of the Kafka group
 	mixed      bool         // the group has members of both kinds
 
-	ran     bool           // see awaitShard
-	inKafka *holds.Request // nil unless the holder has something to store
+	accepted offsetstore.Accepted // nil once it has been called
+	ran      bool                 // see awaitShard
+	inKafka  *holds.Request       // nil unless the holder has something to store
 }
 
 // Commit implements offsetroute.TopicStore. It submits the commit at once, which preserves the
 // order of a connection. A commit that needs owner keys is submitted again later; its fences order it.
-func (m *Manager) Commit(req *api.OffsetCommitRequest) offsetstore.Pending {
-	c := &topicCommit{m: m, req: req}
+func (m *Manager) Commit(req *api.OffsetCommitRequest, accepted offsetstore.Accepted) offsetstore.Pending {
+	c := &topicCommit{m: m, req: req, accepted: accepted}
 	c.p, c.err = m.localPartition(req.Group)
 	if c.err != nil {
 		return c
@@ -125,7 +127,20 @@ func (c *topicCommit) decide(t *shard, now time.Time) []coordinator.Record {
 		return nil
 	}
 	c.raiseFloors(t)
+	if c.accepted != nil && !c.mixed && !slices.ContainsFunc(codes, func(code offsets.Code) bool { return code != offsets.CodeNone }) {
+		c.accepted(c.committer(), t.lead)
+		c.accepted = nil
+	}
 	return t.records(list)
+}
+
+func (c *topicCommit) committer() offsetstore.Committer {
+	return offsetstore.Committer{IsMember: c.isMember, Registered: c.tokens != nil}
+}
+
+// WritesEtcd implements offsetroute.TopicStore.
+func (m *Manager) WritesEtcd(group string) bool {
+	return m.opts.Holds == nil && m.host.LeadsInEtcd(group)
 }
 
 // raiseFloors notes a registered committer as the owner, so that a concurrent deletion sees it.
@@ -185,7 +200,7 @@ func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
 		return offsetstore.Committer{}, c.refusal
 	}
 	c.setErrors()
-	return offsetstore.Committer{IsMember: c.isMember, Registered: c.tokens != nil}, nil
+	return c.committer(), nil
 }
 
 func (c *topicCommit) awaitApply(ctx context.Context) error {

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/kafka/txnrecord"
 	"github.com/muster-io/muster/offsets"
+	"github.com/muster-io/muster/registry"
 )
 
 // shard is the state of one partition of __consumer_offsets: the offsets, the groups and the
@@ -25,6 +26,7 @@ type shard struct {
 	pending      *txn.Offsets
 	memory       *offsetMemory
 	partition    int32
+	lead         *registry.Cond  // holds while no other daemon has taken over; nil on disk
 	ctx          context.Context // ends when the shard is out of use
 	// taken is that of the host.Term, or zero if the partition had no offsets then.
 	taken time.Time
@@ -158,7 +160,7 @@ func (m *Manager) newShard(p int32) *shard {
 		env.MaxRecordBytes = term.Log.MaxBatchBytes
 	}
 	if term.InEtcd {
-		env.Grace, t.memory.perOffset = etcdlog.Freshness, keyBytes
+		env.Grace, t.memory.perOffset, t.lead = etcdlog.Freshness, keyBytes, &term.Holds
 	}
 	t.groups = group.New(m.opts.Groups, env)
 	// Late commits can arrive on connections that outlive a table.

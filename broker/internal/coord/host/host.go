@@ -85,7 +85,7 @@ type Term struct {
 	// connection of a forwarded commit can be older than that start.
 	Taken time.Time
 
-	holds registry.Cond // while a lead in etcd lasts
+	Holds registry.Cond // while a lead in etcd lasts
 }
 
 // New returns a Host that leads no partition. Call SetLeaders and SetRuntime before any other
@@ -123,7 +123,7 @@ func (h *Host) Lead(want map[int32]partition.Partition) {
 func (h *Host) beginTerm(p int32, log partition.Partition) {
 	term := Term{Log: log, Taken: h.leaders.TakenOver(p)}
 	if inEtcd, ok := log.(*etcdlog.Log); ok {
-		term.InEtcd, term.holds = true, inEtcd.Lead().Holds()
+		term.InEtcd, term.Holds = true, inEtcd.Lead().Holds()
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -157,8 +157,15 @@ func (h *Host) Fence(key string) []registry.Cond {
 	snap := h.opts.Cluster.Snapshot()
 	if p, exists := h.PartitionOf(&snap, key); exists {
 		if term := h.Term(p); term.InEtcd {
-			return []registry.Cond{term.holds}
+			return []registry.Cond{term.Holds}
 		}
 	}
 	return nil
+}
+
+// LeadsInEtcd reports whether a key's partition is in etcd, and led by this daemon.
+func (h *Host) LeadsInEtcd(key string) bool {
+	snap := h.opts.Cluster.Snapshot()
+	p, exists := h.PartitionOf(&snap, key)
+	return exists && h.Term(p).InEtcd && h.runtime.Leads(p)
 }

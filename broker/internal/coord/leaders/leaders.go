@@ -61,6 +61,8 @@ type Options struct {
 	MarkDirectory func(usesEtcd bool) error
 	// Import replaces a partition's log on disk; see logs.Manager.
 	Import func(topic string, partition int32, id uuid.UUID, batches []byte) (discard func() error, err error)
+	// Piggyback, if not nil, adds other writes to those of the partitions.
+	Piggyback etcdlog.Piggyback
 
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
@@ -122,7 +124,8 @@ func New(o Options) *Leaders {
 			"store", registry.StoreEtcd, registry.StoreDisk),
 	}
 	l.planner.mayBeUnfit = o.Unfit != nil
-	l.writer = etcdlog.NewWriter(etcdlog.Options{Store: o.Store, Patience: o.CommitTimeout, Deposed: func() { pause.Signal(l.wakeLeads) }, Metrics: o.Metrics, Logger: o.Logger})
+	l.writer = etcdlog.NewWriter(etcdlog.Options{Store: o.Store, Patience: o.CommitTimeout, Deposed: func() { pause.Signal(l.wakeLeads) },
+		Piggyback: o.Piggyback, Metrics: o.Metrics, Logger: o.Logger})
 	metric.GaugeFunc(o.Metrics, "coordinator_partitions_in_etcd", "Partitions in etcd that this daemon leads.", func() int {
 		l.mu.RLock()
 		defer l.mu.RUnlock()

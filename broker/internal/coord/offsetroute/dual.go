@@ -32,24 +32,20 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 	if req.Fenced || req.Transaction != nil || req.Echo && req.Caller != api.CallerTool {
 		return r.commitToTopic(req)
 	}
-	pending := r.opts.Topic.Commit(req)
 	d := &dualCommit{r: r, group: req.Group, commits: req.Commits}
-	begin := func(known mode) {
-		// Where membership or ownership matters, the topic must accept the commit first.
-		if req.Member == "" && !req.Joined && known.protocol == 0 && known.stores(writerOf(req, offsetstore.Committer{}, known)).Registry {
-			d.startRegistry(known)
-		}
-	}
 	known, settled := r.modes.settled(req.Group)
-	if settled {
-		begin(known)
+	pending := r.opts.Topic.Commit(req, d.onAccepted(req, known))
+	atOnce := settled || req.Sole
+	if atOnce {
+		d.startUnchecked(req, known)
 	}
 	return func(ctx context.Context) error {
-		if !settled { // earlier requests of the connection have finished by now
-			begin(r.modes.cached(req.Group))
+		if !atOnce { // earlier requests of the connection have finished by now
+			d.startUnchecked(req, r.modes.cached(req.Group))
 		}
 		by, err := r.awaitTopic(ctx, req, pending)
 		if err != nil {
+			r.writer.hurry() // no transaction of the topic may follow
 			return err
 		}
 		// Check the mode after the topic has the commit. A migration refreshes this cache and
@@ -62,13 +58,17 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 		to := known.storesOf(req, by, false)
 		for to.Registry {
 			if d.put == nil || d.known != known {
-				d.startRegistry(known)
+				d.startRegistry(putTerms{known: known})
 			}
 			d.wait(ctx)
 			if ctx.Err() != nil {
 				return context.Cause(ctx) // the writer still has the commits
 			}
-			if !d.modeChanged() {
+			if d.failedWith(errConflict) {
+				d.put = nil
+				continue
+			}
+			if !d.failedWith(errModeChanged) {
 				break
 			}
 			known = r.modes.cached(req.Group)
@@ -85,6 +85,32 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 			d.merge(d.put)
 		}
 		return nil
+	}
+}
+
+// needsCheck reports whether membership or ownership matters, so that the topic must accept a
+// commit before the registry gets it.
+func needsCheck(req *api.OffsetCommitRequest, known mode) bool {
+	return req.Member != "" || req.Joined || known.protocol != 0
+}
+
+// startUnchecked starts the registry's part, if there is one and it need not wait for the topic.
+func (d *dualCommit) startUnchecked(req *api.OffsetCommitRequest, known mode) {
+	if !needsCheck(req, known) && known.stores(writerOf(req, offsetstore.Committer{}, known)).Registry {
+		d.startRegistry(putTerms{known: known, piggyback: d.r.opts.Topic.WritesEtcd(d.group)})
+	}
+}
+
+// onAccepted returns what starts the registry's part of the other commits, or nil. A pipelined commit
+// waits until the topic has it, because the one before may have to start again.
+func (d *dualCommit) onAccepted(req *api.OffsetCommitRequest, known mode) offsetstore.Accepted {
+	if !req.Sole || !needsCheck(req, known) || !known.stores(position.ByMember).Registry {
+		return nil
+	}
+	return func(by offsetstore.Committer, lead *registry.Cond) {
+		if known.storesOf(req, by, false).Registry {
+			d.startRegistry(putTerms{known: known, lead: lead, piggyback: lead != nil})
+		}
 	}
 }
 
@@ -112,7 +138,7 @@ func writerOf(req *api.OffsetCommitRequest, by offsetstore.Committer, known mode
 
 // commitToTopic starts a commit to the topic on this daemon, and to no other store.
 func (r *Router) commitToTopic(req *api.OffsetCommitRequest) func(context.Context) error {
-	pending := r.opts.Topic.Commit(req)
+	pending := r.opts.Topic.Commit(req, nil)
 	return func(ctx context.Context) error {
 		_, err := r.awaitTopic(ctx, req, pending)
 		return err
@@ -142,15 +168,15 @@ type dualCommit struct {
 }
 
 // startRegistry starts the write to the registry.
-func (d *dualCommit) startRegistry(known mode) {
-	d.known, d.put = known, append([]api.OffsetCommit{}, d.commits...)
-	d.wait = d.r.putToRegistry(d.group, known, d.put)
+func (d *dualCommit) startRegistry(terms putTerms) {
+	d.known, d.put = terms.known, append([]api.OffsetCommit{}, d.commits...)
+	d.wait = d.r.putToRegistry(d.group, terms, d.put)
 }
 
-// modeChanged reports whether the registry write found a different mode.
-func (d *dualCommit) modeChanged() bool {
+// failedWith reports whether the registry write has failed with err.
+func (d *dualCommit) failedWith(err error) bool {
 	for i := range d.put {
-		if errors.Is(d.put[i].Err, errModeChanged) {
+		if errors.Is(d.put[i].Err, err) {
 			return true
 		}
 	}
@@ -166,7 +192,7 @@ func (d *dualCommit) startV0(known mode) (topic func(context.Context) error) {
 		topic = d.r.peer.commit(d.group, d.topic)
 	}
 	if to.Registry {
-		d.startRegistry(known)
+		d.startRegistry(putTerms{known: known, piggyback: to.Topic && d.r.opts.Topic.WritesEtcd(d.group)})
 	}
 	return topic
 }
@@ -185,7 +211,7 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 			if ctx.Err() != nil {
 				return
 			}
-			if d.modeChanged() {
+			if d.failedWith(errModeChanged) {
 				now = d.r.modes.cached(d.group)
 			}
 		} else if err == nil {
@@ -193,7 +219,7 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 			// and then reads the topic.
 			now, err = d.r.modes.read(ctx, d.group)
 		}
-		if err == nil && now != d.known || d.modeChanged() {
+		if err == nil && now != d.known || d.failedWith(errModeChanged) {
 			topic = d.startV0(now)
 			continue
 		}

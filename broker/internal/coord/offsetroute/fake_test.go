@@ -27,10 +27,11 @@ type fakeTopic struct {
 
 	committer offsetstore.Committer
 	members   offsetstore.Members
-	refusal   error  // of each partition in a commit
-	unread    error  // of each partition in a fetch
-	err       error  // of the group
-	waiting   func() // if set, it is called when the router waits for a commit
+	lead      *registry.Cond // set if it claims to be in etcd
+	refusal   error          // of each partition in a commit
+	unread    error          // of each partition in a fetch
+	err       error          // of the group
+	waiting   func()         // if set, it is called when the router waits for a commit
 }
 
 func (f *fakeTopic) IsLocal(string) (bool, error) { return true, f.err }
@@ -39,7 +40,7 @@ func (f *fakeTopic) Members(context.Context, string) (offsetstore.Members, error
 	return f.members, f.err
 }
 
-func (f *fakeTopic) Commit(req *api.OffsetCommitRequest) offsetstore.Pending {
+func (f *fakeTopic) Commit(req *api.OffsetCommitRequest, accepted offsetstore.Accepted) offsetstore.Pending {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range req.Commits {
@@ -52,8 +53,13 @@ func (f *fakeTopic) Commit(req *api.OffsetCommitRequest) offsetstore.Pending {
 			f.fences = append(f.fences, c.Fence)
 		}
 	}
+	if accepted != nil && f.refusal == nil {
+		accepted(f.committer, f.lead)
+	}
 	return f
 }
+
+func (f *fakeTopic) WritesEtcd(string) bool { return f.lead != nil }
 
 func (f *fakeTopic) Wait(context.Context) (offsetstore.Committer, error) {
 	if f.waiting != nil {

@@ -21,7 +21,7 @@ func (w *registryWriter) writeDivided(ctx context.Context, parts []*registryPart
 	refusal.Split(parts, try, func(failed []*registryPart, err error) {
 		if part := failed[0]; errors.Is(err, registry.ErrTxnLimit) && len(part.puts) > 1 {
 			half := len(part.puts) / 2
-			first, second := &registryPart{puts: part.puts[:half]}, &registryPart{puts: part.puts[half:]}
+			first, second := &registryPart{putTerms: part.putTerms, puts: part.puts[:half]}, &registryPart{putTerms: part.putTerms, puts: part.puts[half:]}
 			if err = w.writeDivided(ctx, []*registryPart{first}); first.err == nil {
 				err = w.writeDivided(ctx, []*registryPart{second})
 			}

@@ -190,7 +190,7 @@ func TestCommitsOfTwoModesTogether(t *testing.T) {
 	}
 	former := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: 10}}
 	present := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: 20}}
-	waits := []func(context.Context) bool{r.putToRegistry("g", mode{}, former), r.putToRegistry("g", known, present)}
+	waits := []func(context.Context) bool{r.putToRegistry("g", putTerms{}, former), r.putToRegistry("g", putTerms{known: known}, present)}
 	r.run()
 	for _, wait := range waits {
 		wait(t.Context())

@@ -22,6 +22,9 @@ import (
 type registryWriter struct {
 	opts  *Options
 	modes *modeCache
+
+	// turn holds a token during a transaction, and guards the fields up to connected.
+	turn chan struct{}
 	// direct reaches the embedded etcd without a connection, in half the time. After a
 	// failure the writer uses the client, which knows the other members, until directAfter.
 	direct      registry.Store
@@ -36,15 +39,31 @@ type registryWriter struct {
 
 	mu      sync.Mutex
 	queue   []registryPut
+	due     bool        // writeLoop is to take the queue; otherwise it waits for Piggyback
+	overdue *time.Timer // ends that wait
 	stopped bool
 	queued  *linger.Signal
+}
+
+func newRegistryWriter(o *Options, modes *modeCache) *registryWriter {
+	w := &registryWriter{opts: o, modes: modes, turn: make(chan struct{}, 1), queued: linger.New(), seed: maphash.MakeSeed(), keys: map[uint64]storedKey{}}
+	w.overdue = time.AfterFunc(piggybackWait, w.hurry)
+	w.overdue.Stop()
+	return w
+}
+
+// putTerms say how the puts of a request are stored.
+type putTerms struct {
+	known mode // they are conditional on this mode
+	// lead is set if they rely on a decision that is not durable, of a coordinator that may have been replaced.
+	lead      *registry.Cond
+	piggyback bool // a transaction of the topic is about to go to etcd
 }
 
 // registryPut is one offset to be stored.
 type registryPut struct {
 	group   string
 	key     string
-	known   mode              // the put is conditional on this mode
 	commit  *api.OffsetCommit // gets the error
 	request *registryRequest
 
@@ -53,7 +72,8 @@ type registryPut struct {
 
 // registryRequest tracks the puts of one request.
 type registryRequest struct {
-	left int // used by writeLoop only
+	putTerms
+	left int // guarded by the writer's turn
 	done chan struct{}
 	// newKeys is set before done is closed, if the writer has written a key that it had not
 	// written since the revision missingAt, and so may have created.
@@ -62,10 +82,10 @@ type registryRequest struct {
 }
 
 // putToRegistry stores the commits without an error, and sets Err on those that fail.
-// The error is errModeChanged if the group is not in the given mode.
-func (r *Router) putToRegistry(group string, known mode, commits []api.OffsetCommit) (wait func(context.Context) (newKeys bool)) {
+// The error is errModeChanged if the group is not in the given mode, and errConflict if the lead may have ended.
+func (r *Router) putToRegistry(group string, terms putTerms, commits []api.OffsetCommit) (wait func(context.Context) (newKeys bool)) {
 	paths := r.opts.Root.Group(group)
-	req := &registryRequest{done: make(chan struct{}), missingAt: r.modes.missingAt(group)}
+	req := &registryRequest{putTerms: terms, done: make(chan struct{}), missingAt: r.modes.missingAt(group)}
 	puts := make([]registryPut, 0, len(commits))
 	for i := range commits {
 		c := &commits[i]
@@ -73,7 +93,7 @@ func (r *Router) putToRegistry(group string, known mode, commits []api.OffsetCom
 			continue
 		}
 		p := registry.Partition{Topic: c.Topic, Home: c.Home, Number: c.Partition}
-		puts = append(puts, registryPut{group: group, key: paths.Offset(p), known: known, commit: c, request: req})
+		puts = append(puts, registryPut{group: group, key: paths.Offset(p), commit: c, request: req})
 	}
 	req.left = len(puts)
 	if req.left == 0 || !r.writer.enqueue(puts) {
@@ -85,12 +105,20 @@ func (r *Router) putToRegistry(group string, known mode, commits []api.OffsetCom
 	return func(ctx context.Context) bool {
 		select {
 		case <-req.done:
+		default:
+			r.writer.hurry() // the topic has answered
+		}
+		select {
+		case <-req.done:
 			return req.newKeys
 		case <-ctx.Done(): // the connection is gone, so nobody reads the results
 			return false
 		}
 	}
 }
+
+// errConflict makes a put start again once the topic has the commit. Clients never see it.
+var errConflict = errors.New("a key has changed")
 
 var errStopping = fmt.Errorf("%w: the daemon is stopping", kerr.CoordinatorNotAvailable)
 
@@ -100,8 +128,12 @@ func (w *registryWriter) enqueue(puts []registryPut) bool {
 	if w.stopped {
 		return false
 	}
+	if !puts[0].request.piggyback || w.due {
+		w.setDue()
+	} else if len(w.queue) == 0 {
+		w.overdue.Reset(piggybackWait)
+	}
 	w.queue = append(w.queue, puts...)
-	w.queued.Arrived()
 	return true
 }
 
@@ -109,56 +141,71 @@ func (w *registryWriter) enqueue(puts []registryPut) bool {
 func (w *registryWriter) writeLoop(ctx context.Context) {
 	defer w.stop()
 	for ctx.Err() == nil {
-		batch := w.nextBatch()
+		w.turn <- struct{}{} // Piggyback has it for one attempt at most
+		batch := w.nextBatch(true)
 		w.sampleRevision(ctx) // second, so that it covers the connections of the batch
-		if batch.size == 0 {
+		if len(batch.puts) == 0 {
+			<-w.turn
 			w.queued.Wait(ctx)
 			continue
 		}
 		began := time.Now()
 		if err := w.writeDivided(ctx, batch.parts); err != nil && ctx.Err() == nil {
-			w.opts.Logger.Warn("offsets cannot be stored in the registry", "partitions", batch.size, "error", err)
+			w.opts.Logger.Warn("offsets cannot be stored in the registry", "partitions", len(batch.puts), "error", err)
 		}
 		w.queued.Answer(batch.requests, time.Since(began), func() {
-			for _, part := range batch.parts {
-				w.opts.Commits.Registry.Add(float64(completePuts(part.puts, part.err)))
-			}
+			w.complete(batch)
+			<-w.turn
 		})
+	}
+}
+
+func (w *registryWriter) complete(batch registryBatch) {
+	for _, part := range batch.parts {
+		w.opts.Commits.Registry.Add(float64(completePuts(part.puts, part.err)))
 	}
 }
 
 // registryBatch is one transaction, with a part for each group.
 type registryBatch struct {
 	parts []*registryPart
-	size  int
+	puts  []registryPut // in the order of the queue
 	// requests is how many the batch completes, or 0 if more puts wait than it can hold.
 	requests int
 }
 
 type registryPart struct {
+	putTerms
 	puts []registryPut
 	ops  []registry.Op // set by screen
 	err  error
 }
 
-// nextBatch dequeues as many puts as fit into a transaction. If the parts are nested,
-// etcd's limit applies to their number plus the size of the largest.
-func (w *registryWriter) nextBatch() registryBatch {
+// nextBatch dequeues as many puts as fit into a transaction, if w.due is as given. If the parts
+// are nested, etcd's limit applies to their number plus the size of the largest.
+func (w *registryWriter) nextBatch(due bool) registryBatch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var batch registryBatch
+	if w.due != due || len(w.queue) == 0 {
+		return batch
+	}
+	w.overdue.Stop()
+	if len(w.keys) >= maxStoredKeys {
+		clear(w.keys)
+	}
 	at := map[string]*registryPart{}
 	largest := 0
 	for i, p := range w.queue {
 		part := at[p.group]
-		if part != nil && part.puts[0].known != p.known {
+		if part != nil && (part.known != p.request.known || part.lead != p.request.lead) {
 			break // they may share a key, which a transaction cannot write twice
 		}
 		if part == nil {
 			if len(batch.parts)+1+max(largest, 1) > registry.MaxNested {
 				break
 			}
-			part = &registryPart{}
+			part = &registryPart{putTerms: p.request.putTerms}
 			at[p.group] = part
 			batch.parts = append(batch.parts, part)
 		} else if len(batch.parts)+max(largest, len(part.puts)+1) > registry.MaxNested {
@@ -166,16 +213,17 @@ func (w *registryWriter) nextBatch() registryBatch {
 		}
 		part.puts = append(part.puts, p)
 		largest = max(largest, len(part.puts))
-		batch.size++
+		batch.puts = w.queue[:i+1]
 		if i == 0 || p.request != w.queue[i-1].request {
 			batch.requests++
 		}
 	}
-	w.queue = w.queue[batch.size:]
+	w.queue = w.queue[len(batch.puts):]
 	if len(w.queue) == 0 {
-		w.queue = nil
+		w.queue, w.due = nil, false
 	} else {
 		batch.requests = 0
+		w.setDue()
 	}
 	return batch
 }
@@ -192,13 +240,9 @@ func (w *registryWriter) write(ctx context.Context, parts []*registryPart) (err 
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	if len(w.keys) >= maxStoredKeys {
-		clear(w.keys)
-	}
-	// Conflicts are rare, and a flat transaction costs etcd much less than nested ones. The only
-	// member of etcd applies direct transactions in the order of their calls, so none comes late.
+	// Conflicts are rare, and a flat transaction costs etcd much less than nested ones.
 	store := w.store()
-	if t := w.transaction(store == w.direct && w.alone(), parts...); len(t.If) <= registry.MaxTxnOps {
+	if t := w.transaction(w.ordered(store), parts...); len(t.If) <= registry.MaxTxnOps {
 		res, err := w.txn(ctx, store, t)
 		if err != nil {
 			return err
@@ -229,6 +273,10 @@ func (w *registryWriter) write(ctx context.Context, parts []*registryPart) (err 
 	return nil
 }
 
+// ordered reports whether no transaction on store comes late. The only member of etcd applies
+// direct ones in the order of their calls.
+func (w *registryWriter) ordered(store registry.Store) bool { return store == w.direct && w.alone() }
+
 // transaction returns one that stores all parts if their modes and keys are unchanged. The keys
 // count because a transaction that timed out may still apply later, and must not then overwrite
 // newer commits. ordered says that this cannot happen.
@@ -236,7 +284,10 @@ func (w *registryWriter) transaction(ordered bool, parts ...*registryPart) regis
 	t := registry.Txn{If: make([]registry.Cond, 0, 4*len(parts)), Then: make([]registry.Op, 0, len(parts))}
 	for _, part := range parts {
 		depends := w.screen(part)
-		t.If = w.modes.appendUnchanged(t.If, part.puts[0].group, part.puts[0].known)
+		t.If = w.modes.appendUnchanged(t.If, part.puts[0].group, part.known)
+		if part.lead != nil {
+			t.If = append(t.If, *part.lead)
+		}
 		t.Then = append(t.Then, part.ops...)
 		if depends || !ordered {
 			for _, p := range part.puts {
@@ -248,7 +299,7 @@ func (w *registryWriter) transaction(ordered bool, parts ...*registryPart) regis
 }
 
 // conflicts returns the parts to retry because others wrote their keys. It fails those
-// whose mode has changed.
+// whose mode has changed, or whose lead may have.
 func (w *registryWriter) conflicts(parts []*registryPart, res registry.TxnResult) (stale []*registryPart) {
 	for i, part := range parts {
 		first, item := part.puts[0], res.Items[i].Txn
@@ -260,10 +311,13 @@ func (w *registryWriter) conflicts(parts []*registryPart, res registry.TxnResult
 		for n, p := range part.puts {
 			w.learn(p.key, keys[n].KVs)
 		}
-		if w.modes.update(first.group, res.Revision, item.Items) == first.known {
-			stale = append(stale, part)
-		} else {
+		switch {
+		case w.modes.update(first.group, res.Revision, item.Items) != part.known:
 			part.err = errModeChanged
+		case part.lead != nil:
+			part.err = errConflict
+		default:
+			stale = append(stale, part)
 		}
 	}
 	return stale
@@ -312,7 +366,10 @@ func completePuts(batch []registryPut, err error) (stored int) {
 }
 
 func (w *registryWriter) stop() {
+	w.turn <- struct{}{}
+	defer func() { <-w.turn }()
 	w.mu.Lock()
+	w.overdue.Stop()
 	w.stopped = true
 	queue := w.queue
 	w.queue = nil

@@ -5,7 +5,6 @@ package offsetroute
 
 import (
 	"context"
-	"hash/maphash"
 	"log/slog"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,7 +14,6 @@ import (
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/linger"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -29,7 +27,10 @@ type TopicStore interface {
 	IsLocal(group string) (bool, error)
 	// Commit puts a commit in order at once, without waiting for the store. It refuses a partition
 	// with ILLEGAL_GENERATION if its Fence, its Expected offset or its owner is out of date.
-	Commit(req *api.OffsetCommitRequest) offsetstore.Pending
+	// accepted may be nil.
+	Commit(req *api.OffsetCommitRequest, accepted offsetstore.Accepted) offsetstore.Pending
+	// WritesEtcd reports whether this daemon stores the group's commits in etcd.
+	WritesEtcd(group string) bool
 	// Fetch reads durable offsets. After a fetch with fences, no earlier owner can commit.
 	Fetch(req *api.OffsetFetchRequest) (wait func(context.Context) error)
 	// Delete removes offsets, but refuses those of topics that the group is reading.
@@ -88,14 +89,16 @@ type Router struct {
 func New(o Options) *Router {
 	r := &Router{opts: o, dual: newDualMetrics(o.Metrics)}
 	r.modes, r.peer.r = newModeCache(&r.opts), r
-	r.writer = &registryWriter{opts: &r.opts, modes: r.modes, queued: linger.New(), seed: maphash.MakeSeed(), keys: map[uint64]storedKey{}}
+	r.writer = newRegistryWriter(&r.opts, r.modes)
 	return r
 }
 
 // Run writes commits to the registry until ctx ends. direct, if not nil, is a faster way to the
 // same registry; alone then reports whether it leads to the only member of etcd.
 func (r *Router) Run(ctx context.Context, direct registry.Store, alone func() bool) {
+	r.writer.turn <- struct{}{}
 	r.writer.direct, r.writer.alone = direct, alone
+	<-r.writer.turn
 	r.writer.writeLoop(ctx)
 }
 

@@ -41,6 +41,10 @@ type Pending interface {
 	Wait(ctx context.Context) (Committer, error)
 }
 
+// Accepted may be called once for a commit, when the store has accepted all its partitions and is about
+// to write them. It must not block. If the store is in etcd, the decision counts only while lead holds.
+type Accepted func(by Committer, lead *registry.Cond)
+
 // Committer is what a topic store has found out about the sender of a commit.
 type Committer struct {
 	// IsMember means that the sender is a member of the Kafka group.

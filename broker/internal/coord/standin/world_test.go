@@ -229,7 +229,7 @@ func (w *world) startDaemon(index int) {
 		Store: store, Cluster: state, Session: session, Roster: roster, Metrics: metrics, Logger: log})
 	groups.SetRouter(router)
 	roster.OnOffsetKey = router.SawOffsetKey
-	leads := leaders.New(leaders.Options{BrokerID: id, Topic: offsetsTopic, SessionTimeout: sessionTimeout, CommitTimeout: 5 * time.Second, Store: store,
+	leads := leaders.New(leaders.Options{BrokerID: id, Topic: offsetsTopic, SessionTimeout: sessionTimeout, CommitTimeout: 5 * time.Second, Store: store, Piggyback: router.Piggyback,
 		Session: session, Coordinator: hosted, Dial: dialer.DialContext, MarkDirectory: dir.SetUsesEtcd, Import: local.Import, Metrics: metrics, Logger: log})
 	hosted.SetLeaders(leads)
 	state.SetOtherStore(leads.Partition)
