@@ -100,7 +100,7 @@ func paceGC(ctx context.Context, room uint64) {
 		}
 		now := readHeap()
 		allocated := now.allocated - before.allocated
-		paced = pacedPercent(paced, now.cycles-before.cycles, now.live, room)
+		paced = pacedPercent(paced, now.cycles-before.cycles, allocated, now.live, room)
 		if now.goroutines > before.goroutines+gcCrowd {
 			paced = gcPercent
 		}
@@ -141,14 +141,14 @@ func leanPercent(allocated, live uint64) int {
 	return int(min(max(room*100/max(live, 1), gcLeanPercent), gcPercent))
 }
 
-// pacedPercent is the GC percent after a second with so many collections, for so many
-// bytes that live.
-func pacedPercent(percent int, cycles, live, roomBytes uint64) int {
+// pacedPercent is the GC percent after a second with so many collections and allocated bytes, for
+// so many bytes that live. A busy daemon may take several seconds to fill its room.
+func pacedPercent(percent int, cycles, allocated, live, roomBytes uint64) int {
 	room := int(max(gcPercent, roomBytes*100/max(live, 1<<20)))
 	switch {
 	case cycles >= gcBusy:
 		return room
-	case cycles == 0:
+	case cycles == 0 && allocated <= live:
 		return gcPercent
 	}
 	return min(percent, room)

@@ -60,9 +60,12 @@ func TestGCOfABusyDaemon(t *testing.T) {
 		{"idle again", 400, 0, 32 * mib, 100},
 		{"nothing lives", 100, 10, 0, 12800},
 	} {
-		if got := pacedPercent(c.percent, c.cycles, c.live, gcRoom); got != c.want {
+		if got := pacedPercent(c.percent, c.cycles, mib, c.live, gcRoom); got != c.want {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
+	}
+	if got := pacedPercent(400, 0, 60*mib, 32*mib, gcRoom); got != 400 {
+		t.Errorf("busy, between two collections: %d, want 400", got)
 	}
 }
 
