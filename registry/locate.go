@@ -68,7 +68,10 @@ func (r Root) Locate(key string) Location {
 		p.Path = key
 		return p
 	}
-	parts := strings.Split(path[1:], "/")
+	parts := make([]string, 0, 8) // on the stack
+	for part := range strings.SplitSeq(path[1:], "/") {
+		parts = append(parts, part)
+	}
 	switch parts[0] {
 	case "cluster", "producer_ids":
 		p.Kind = KindOpaque
@@ -132,6 +135,21 @@ func (p *Location) consumers(parts []string) {
 	p.ofGroup(parts[1:])
 }
 
+// partitionKind returns the kind of the keys in a group's directory that has one for each partition.
+func partitionKind(dir string) Kind {
+	switch dir {
+	case "owners":
+		return KindOwner
+	case "offsets":
+		return KindOffset
+	case "resets":
+		return KindReset
+	case "superseded":
+		return KindSuperseded
+	}
+	return KindUnknown
+}
+
 func (p *Location) ofGroup(parts []string) {
 	switch {
 	case parts[0] == "ids" && len(parts) == 2:
@@ -140,8 +158,8 @@ func (p *Location) ofGroup(parts []string) {
 	case parts[0] == "storage" && len(parts) == 2:
 		p.Kind = KindStorage
 		p.Member = p.name(parts[1])
-	case (parts[0] == "owners" || parts[0] == "offsets" || parts[0] == "resets" || parts[0] == "superseded") && len(parts) == 3:
-		p.Kind = map[string]Kind{"owners": KindOwner, "offsets": KindOffset, "resets": KindReset, "superseded": KindSuperseded}[parts[0]]
+	case len(parts) == 3 && partitionKind(parts[0]) != KindUnknown:
+		p.Kind = partitionKind(parts[0])
 		p.Topic = p.name(parts[1])
 		home, number, err := parsePartitionName(parts[2])
 		p.fail(err)

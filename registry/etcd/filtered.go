@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -132,6 +133,7 @@ func convertResponse(r mvcc.WatchResponse) registry.WatchResponse {
 		return registry.WatchResponse{Err: registry.ErrCompacted, CompactRevision: r.CompactRevision}
 	}
 	out := registry.WatchResponse{Revision: r.Revision, Progress: len(r.Events) == 0}
+	out.Events = slices.Grow(out.Events, len(r.Events))
 	for _, e := range r.Events {
 		out.Events = append(out.Events, registry.Event{KV: convertKV(e.Kv), Deleted: e.Type == mvccpb.Event_DELETE})
 		out.Revision = e.Kv.ModRevision // r.Revision is too high while the watch catches up

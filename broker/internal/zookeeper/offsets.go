@@ -58,12 +58,13 @@ func (c *conn) carryOffset(z znode) error {
 	at := t.root.Locate(z.path)
 	rewinds := t.znode(t.root.Group(at.Group).Owner(at.Partition)).lease == c.id || t.znode(t.ids(t.inGroup(z.path).group)).children == 0
 	r.mu.Unlock()
-	return c.call(func(ctx context.Context) error {
-		if err := r.opts.Offsets.CarryOffset(ctx, at.Group, at.Partition, z.offset(), z.mzxid, rewinds, r.get); err != nil {
-			return fmt.Errorf("carry %s to the topic: %w", z.path, err)
-		}
-		return nil
-	})
+	// A new goroutine, as in call, would have to grow its stack for each commit. The next ping sheds this one.
+	ctx, cancel := context.WithTimeout(c.ctx, callTimeout)
+	defer cancel()
+	if err := r.opts.Offsets.CarryOffset(ctx, at.Group, at.Partition, z.offset(), z.mzxid, rewinds, r.get); err != nil {
+		return fmt.Errorf("carry %s to the topic: %w", z.path, err)
+	}
+	return nil
 }
 
 // get answers reads of single registry keys from the tree.

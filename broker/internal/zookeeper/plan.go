@@ -1,7 +1,6 @@
 package zookeeper
 
 import (
-	"encoding/json"
 	"errors"
 	"slices"
 
@@ -205,15 +204,18 @@ func (p *plan) set(d draft) {
 
 // require adds a condition once.
 func (p *plan) require(c registry.Cond) {
-	if !slices.ContainsFunc(p.conds, func(have registry.Cond) bool { return have.Key == c.Key && have.Field == c.Field }) {
-		p.conds = append(p.conds, c)
+	for i := len(p.conds) - 1; i >= 0; i-- { // a write repeats its own conditions
+		if have := &p.conds[i]; have.Field == c.Field && have.Key == c.Key {
+			return
+		}
 	}
+	p.conds = append(p.conds, c)
 }
 
 // txn returns the transaction. The tree must not have changed since newPlan.
 func (p *plan) txn() registry.Txn {
 	t := p.tree
-	txn := registry.Txn{If: p.conds, Then: p.ops}
+	txn := registry.Txn{If: slices.Grow(p.conds, 2*len(p.drafts)), Then: slices.Grow(p.ops, 2*len(p.drafts))}
 	var deleted []registry.Op // after the puts, which may pin their parents
 	for i := range p.drafts {
 		d := &p.drafts[i]
@@ -242,8 +244,7 @@ func (p *plan) txn() registry.Txn {
 		}
 		if d.keyChanged || d.statChanged {
 			d.Null = d.data == nil
-			value, _ := json.Marshal(&d.metadata) // cannot fail
-			txn.Then = append(txn.Then, registry.Put(statKey, value, d.lease))
+			txn.Then = append(txn.Then, registry.Put(statKey, d.encode(), d.lease))
 		}
 	}
 	txn.Then = append(txn.Then, deleted...)

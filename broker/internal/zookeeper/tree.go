@@ -2,7 +2,6 @@ package zookeeper
 
 import (
 	"cmp"
-	"encoding/json"
 	"slices"
 	"strconv"
 	"strings"
@@ -128,8 +127,7 @@ func (t *tree) applyStat(path string, e registry.Event) {
 	if e.Deleted {
 		delete(t.stats, path)
 	} else {
-		s := storedMetadata{revision: e.ModRevision}
-		_ = json.Unmarshal(e.Value, &s.metadata) // what is unreadable has its default
+		s := storedMetadata{decodeMetadata(e.Value), e.ModRevision}
 		if s.Position != nil && s.MergedWrites > t.stats[path].MergedWrites {
 			t.events = append(t.events, event{kind: dataChanged, path: path})
 		}

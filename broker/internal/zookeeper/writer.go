@@ -88,7 +88,8 @@ func (r *replica) nextBatch() (batch []*queuedWrite, _ registry.Txn, full bool) 
 		return nil, registry.Txn{}, false
 	}
 	p := newPlan(r.tree, time.Now().UnixMilli(), r.opts.MaxTxnOps, room{shares: r.shares, used: r.tree.used, written: r.written})
-	p.drafts = make([]draft, 0, min(len(r.queue), maxBatch))
+	n := min(len(r.queue), maxBatch)
+	p.drafts, p.conds = make([]draft, 0, n), make([]registry.Cond, 0, 4*n) // what commits need
 	for ; len(r.queue) > 0 && len(batch) < maxBatch; r.queue[0], r.queue = nil, r.queue[1:] {
 		w := r.queue[0]
 		if w.ctx.Err() != nil {

@@ -1,7 +1,10 @@
 package zookeeper
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/json"
+	"strconv"
 
 	"github.com/muster-io/muster/registry"
 )
@@ -21,6 +24,33 @@ type metadata struct {
 	TTLMs        int64      `json:"ttl_ms,omitempty"`
 	Name         string     `json:"name,omitempty"`     // of a partition that was written as <broker>-<number>
 	Position     *string    `json:"position,omitempty"` // of an offset node; see positions.go
+}
+
+// Most nodes have only their times. Every commit writes and reads those, so they bypass package json.
+const ctimeField, mtimeField = `{"ctime":`, `,"mtime":`
+
+func (m metadata) encode() []byte {
+	if m.Null || m.Container || m.MergedWrites|m.Creations|m.TTLMs != 0 || m.ACLVersion != 0 || len(m.ACL) > 0 || m.Name != "" || m.Position != nil {
+		b, _ := json.Marshal(m) // cannot fail
+		return b
+	}
+	b := strconv.AppendInt(append(make([]byte, 0, 48), ctimeField...), m.Ctime, 10)
+	return append(strconv.AppendInt(append(b, mtimeField...), m.Mtime, 10), '}')
+}
+
+// decodeMetadata gives what is unreadable its default.
+func decodeMetadata(b []byte) metadata {
+	if times, ok := bytes.CutPrefix(b, []byte(ctimeField)); ok && b[len(b)-1] == '}' {
+		first, second, _ := bytes.Cut(times[:len(times)-1], []byte(mtimeField))
+		ctime, err1 := strconv.ParseInt(string(first), 10, 64)
+		mtime, err2 := strconv.ParseInt(string(second), 10, 64)
+		if err1 == nil && err2 == nil {
+			return metadata{Ctime: ctime, Mtime: mtime}
+		}
+	}
+	var m metadata
+	_ = json.Unmarshal(b, &m)
+	return m
 }
 
 // A znode is a copy of a node, as clients see it.

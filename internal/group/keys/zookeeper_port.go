@@ -1,7 +1,7 @@
 package keys
 
 import (
-	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/muster-io/muster/registry"
@@ -32,7 +32,7 @@ func ZooKeeperStat(root registry.Root, key string) string {
 // ZooKeeperSession returns the key of a session's record. A lease belongs to a ZooKeeper client
 // exactly if this key exists. Its last revision fences the session's writes.
 func ZooKeeperSession(root registry.Root, lease registry.LeaseID) string {
-	return fmt.Sprintf("%s%s/%x", ZooKeeperPrefix(root), ZooKeeperSessionsDir, int64(lease))
+	return ZooKeeperPrefix(root) + ZooKeeperSessionsDir + "/" + strconv.FormatInt(int64(lease), 16)
 }
 
 // ZooKeeperSessionRecord is the value of a session key.
