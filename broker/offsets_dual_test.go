@@ -1,14 +1,17 @@
 package broker_test
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
 )
@@ -229,5 +232,69 @@ func (s *socket) commitAndRead(n int32, offset int64) error {
 		case p.ErrorCode != 7 || time.Now().After(deadline):
 			return fmt.Errorf("committed %d, read %d, code %d", offset, p.Offset, p.ErrorCode)
 		}
+	}
+}
+
+// With the topic in etcd, both stores take a commit at one revision, as far as etcd's limits allow.
+func TestDualCommitInEtcd(t *testing.T) {
+	t.Parallel()
+	const partitions, key = 70, "/consumers/g/offsets/orders/9-0"
+	cfg := config(t, t.TempDir())
+	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, func(c *embed.Config) { c.UnsafeNoFsync = true })} // there, keys are compared
+	onePromptCoordinator(&cfg)
+	d := start(t, cfg)
+	st := openStore(t, d)
+	create(t, st, "orders", partitions, 9)
+	_, err := registry.CreateTopic(t.Context(), st, "", registry.TopicSpec{Name: "__consumer_offsets", Partitions: 1, ReplicationFactor: 1,
+		Config: map[string]string{registry.SettingStore: registry.StoreEtcd}}, []int32{1})
+	must(t, err)
+	put(t, st, "/config/groups/g", `{"version":1,"config":{"offsets.dual.commit":"true"}}`)
+	servesGroup(t, d, "g")
+	s := dial(t, d)
+	var offset int64
+	member, generation := "", int32(-1)
+	request := func(version int16, n int32) *kmsg.OffsetCommitRequest {
+		offset++
+		var list []at
+		for p := range n {
+			list = append(list, at{topic: "orders", number: p, offset: offset, time: -1})
+		}
+		req := commitRequest(version, "g", list...)
+		req.MemberID, req.Generation = member, generation
+		return req
+	}
+	stored := func() (revision int64) {
+		kv := keys(t, st, key)[key]
+		if string(kv.Value) != fmt.Sprint(offset) {
+			t.Fatalf("the registry has %s, want %d", kv.Value, offset)
+		}
+		return kv.ModRevision
+	}
+	for _, version := range []int16{0, 2, 8} {
+		if version == 8 {
+			joined := s.formGroup(newJoin(3, "g", "orders"))
+			member, generation = joined.id, joined.generation
+		}
+		shared := false
+		for n := range int32(partitions) {
+			s.wantCode(request(version, n+1), nil)
+			revision := stored()
+			for _, kv := range keys(t, st, cfg.Root.Coordination()) {
+				shared = shared || kv.ModRevision == revision
+			}
+		}
+		if !shared {
+			t.Errorf("no commit of version %d has reached both stores at one revision", version)
+		}
+	}
+
+	// A member's commit that has to start again is not overtaken by the next one.
+	for range 20 {
+		put(t, st, key, fmt.Sprint(offset))
+		var f kmsg.RequestFormatter
+		_, err1 := s.exchange(append(f.AppendRequest(nil, request(8, 1), 0), f.AppendRequest(nil, request(8, 1), 0)...))
+		_, err2 := s.exchange(nil)
+		must(t, errors.Join(err1, err2))
+		stored()
 	}
 }

@@ -184,7 +184,11 @@ func (c *counter) count(t *testing.T, r *Runtime[*toy], key string, stop <-chan 
 		n := c.sent
 		c.mu.Unlock()
 		ctx, cancel := context.WithTimeout(t.Context(), deadline)
-		err := r.Submit(0, func(m *toy, now time.Time) Result {
+		submit := r.Submit
+		if n%2 == 0 {
+			submit = r.Run
+		}
+		err := submit(0, func(m *toy, now time.Time) Result {
 			if newest, _ := strconv.Atoi(m.state[key]); newest >= n {
 				t.Errorf("%s is %d before %d is written", key, newest, n)
 			}

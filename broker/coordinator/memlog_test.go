@@ -79,8 +79,8 @@ func (l *memLog) store(b []byte) partition.Appended {
 	at.Next = l.end
 	if l.auto {
 		l.hw = l.end
+		l.changed()
 	}
-	l.changed()
 	return at
 }
 

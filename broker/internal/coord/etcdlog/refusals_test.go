@@ -29,12 +29,16 @@ type judged struct {
 	t        *testing.T
 	judge    atomic.Pointer[func(registry.Txn) error]
 	pageTime time.Duration
+
+	piggyback registry.Txn
+	done      func(revision int64)
 }
 
 func newJudged(t *testing.T) *judged {
 	j := &judged{Store: memory.New(), t: t}
 	j.Writer = etcdlog.NewWriter(etcdlog.Options{Store: j, Patience: 5 * time.Second, Deposed: func() {},
-		Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
+		Piggyback: func(registry.Store, int) (registry.Txn, func(int64)) { return j.piggyback, j.done },
+		Metrics:   prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
 	var wg sync.WaitGroup
 	wg.Go(func() { j.Run(t.Context(), nil) })
 	t.Cleanup(wg.Wait)

@@ -38,6 +38,7 @@ var otherMutants = []mutant{
 	{"disk is served before the view shows the switch", "move.go", "s.Revision >= revision || s.Value == nil", "true"},
 	{"an older connection moves an offset back", "../offsetstore/order.go", "back && opened < was.newest", "false"},
 	{"a connection from before the lead moves an offset back", "../groupcoord/commit_order.go", "s.Connected.Before(taken)", "false"},
+	{"a piggyback counts as stored", etcdlog + "piggyback.go", "done(0)", "done(1)"},
 	{"deletion is answered before it is stored", "../groupcoord/delete.go", "mark = t.Mark()\n\t\treturn coordinator.Result{Barrier: true}", "mark = t.Mark()\nreturn coordinator.Result{}"},
 }
 

@@ -103,6 +103,8 @@ func (s *simulation) run() {
 		s.groups = append(s.groups, rising, churning)
 		clients.Go(func() { s.follow(ctx, p) })
 		clients.Go(func() { s.commitLate(ctx, s.groupIn(p, 2)) })
+		dual := s.dualClient(s.groupIn(p, 3), []string{"", "m"}[p%2])
+		clients.Go(func() { s.commitDual(ctx, dual) })
 	}
 	for _, h := range s.groups {
 		clients.Go(func() { s.commit(ctx, h) })
