@@ -115,7 +115,8 @@ func (d *Daemon) assembleCoordinator() {
 		Groups: group.Config{MinSessionTimeout: cfg.GroupMinSessionTimeout, MaxSessionTimeout: cfg.GroupMaxSessionTimeout, HidesTopics: cfg.ACLs == access.ModeEnforce,
 			InitialRebalanceDelay: cfg.GroupInitialRebalanceDelay, MaxSize: int(cfg.GroupMaxSize), ShareMaxSize: int(cfg.GroupShareMaxSize),
 			MaxMemory: cfg.GroupMaxMemoryBytes, Consumer: cfg.consumerConfig()},
-		GroupSettings: d.groupSettings.Settings, ShareSettings: d.groupSettings.ShareMembers, MaxOffsetMemory: coordinatorMemory(), Transactions: transactions,
+		GroupSettings: d.groupSettings.Settings, ShareSettings: d.groupSettings.ShareMembers, DisconnectGrace: d.groupSettings.DisconnectGrace,
+		MaxOffsetMemory: coordinatorMemory(), Transactions: transactions,
 		Store: d.store, Root: cfg.Root, Cluster: d.state, Session: d.registration, Roster: d.roster,
 		GroupMetrics: d.groupMetrics, Guard: d.metrics.Guard, Metrics: d.metrics, Logger: d.log,
 	})
@@ -150,7 +151,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 	}
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, d.kafkaOptions(api.Options{
 		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
-		Offsets: d.offsets, Members: d.coordinator, OrderedMembers: d.coordinator, GuardedMembers: d.coordinator, ShareGroups: d.coordinator,
+		Offsets: d.offsets, Members: d.coordinator, ConnectedMembers: d.coordinator, ShareGroups: d.coordinator,
 		Describer: d.coordinator, Transactions: d.transactions, Shares: d.shares, Locators: api.Locators{Group: d.host, Transaction: d.host, Share: d.shares},
 		Access: d.guard.Authorizer(), AccessEditor: d.guard.Editor(),
 		Admin: topics, GroupAdmin: topics, Quorum: d.client, Usage: d.metrics.Wire.Usage, Observer: d.observer, Checkup: selfCheck{d}, Guard: d.metrics.Guard, Logger: d.log,

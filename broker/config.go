@@ -135,6 +135,10 @@ type Config struct {
 	GroupInitialRebalanceDelay time.Duration // --group-initial-rebalance-delay-ms; 3 s; negative for no delay
 	GroupMaxMemoryBytes        int64         // --group-max-memory-bytes, for all Kafka groups together; 512 MiB, or a quarter of Go's memory limit if that is less
 
+	// GroupDisconnectGrace is --group-disconnect-grace-ms: how late the next heartbeat of a dynamic
+	// member may be once it has closed its connection. Zero waits for the session timeout.
+	GroupDisconnectGrace time.Duration
+
 	// Consumer-protocol groups (group.protocol=consumer); zero means the default. A group may set its own
 	// session timeout, heartbeat interval and assignment interval between Min and Max.
 	GroupConsumerSessionTimeout        time.Duration // --group-consumer-session-timeout-ms; 45 s
@@ -150,7 +154,7 @@ type Config struct {
 	GroupConsumerAssignors             []string      // --group-consumer-assignors, the default first; uniform and range
 	GroupConsumerMigrationPolicy       string        // --group-consumer-migration-policy; bidirectional
 	// GroupConsumerHeartbeatHold is --group-consumer-heartbeat-hold-ms: how long a heartbeat may
-	// wait for a change in its member's assignment. Zero answers at once.
+	// wait for news, in classic groups too. Zero answers at once, although the flag's default is 5 s.
 	GroupConsumerHeartbeatHold time.Duration
 	// GroupConsumerRebalanceHeartbeatInterval is --group-consumer-rebalance-heartbeat-interval-ms:
 	// the shortest heartbeat interval while a group rebalances. Zero means a tenth of

@@ -65,9 +65,10 @@ func (c *Config) groupLimits() groupsettings.Limits {
 			Heartbeat:  groupsettings.Range{Value: c.GroupShareHeartbeatInterval, Min: c.GroupShareMinHeartbeatInterval, Max: c.GroupShareMaxHeartbeatInterval},
 			Assignment: groupsettings.Range{Value: c.GroupShareAssignmentInterval, Min: c.GroupShareMinAssignmentInterval, Max: c.GroupShareMaxAssignmentInterval},
 		},
-		LockDuration:  groupsettings.Range{Value: c.GroupShareRecordLockDuration, Min: c.GroupShareMinRecordLockDuration, Max: c.GroupShareMaxRecordLockDuration},
-		DeliveryLimit: groupsettings.Count{Value: c.GroupShareDeliveryCountLimit, Min: c.GroupShareMinDeliveryCountLimit, Max: c.GroupShareMaxDeliveryCountLimit},
-		MaxLocks:      groupsettings.Count{Value: c.GroupSharePartitionMaxRecordLocks, Min: c.GroupShareMinPartitionMaxRecordLocks, Max: c.GroupShareMaxPartitionMaxRecordLocks},
+		DisconnectGrace: c.GroupDisconnectGrace,
+		LockDuration:    groupsettings.Range{Value: c.GroupShareRecordLockDuration, Min: c.GroupShareMinRecordLockDuration, Max: c.GroupShareMaxRecordLockDuration},
+		DeliveryLimit:   groupsettings.Count{Value: c.GroupShareDeliveryCountLimit, Min: c.GroupShareMinDeliveryCountLimit, Max: c.GroupShareMaxDeliveryCountLimit},
+		MaxLocks:        groupsettings.Count{Value: c.GroupSharePartitionMaxRecordLocks, Min: c.GroupShareMinPartitionMaxRecordLocks, Max: c.GroupShareMaxPartitionMaxRecordLocks},
 	}
 }
 

@@ -54,7 +54,9 @@ func (s Setting) describe() api.Setting {
 		if s.long {
 			kind = kmsg.ConfigTypeLong
 		}
-		if s.flagDefault { // a zero field is a number like any other
+		if s.flagDefault && s.unit != 0 {
+			standard = fmt.Sprint(s.Default)
+		} else if s.flagDefault { // an id has no default
 			standard = ""
 		}
 	}

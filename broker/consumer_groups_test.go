@@ -63,7 +63,7 @@ func newGroupClient(t *testing.T, b scenario.Broker, id, software string) *group
 			c.frames <- frame
 		}
 	}()
-	c.ask(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: software, ClientSoftwareVersion: "1"})
+	c.ask(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: software, ClientSoftwareVersion: "4.4.0"})
 	return c
 }
 
@@ -245,7 +245,7 @@ var holding = Config{GroupConsumerHeartbeatHold: 3 * time.Second}
 
 func TestHeldHeartbeatsBringNewsAtOnce(t *testing.T) {
 	withGroups(t, holding, func(t *testing.T, br scenario.Broker, admin *groupClient) {
-		a, b := newGroupClient(t, br, "a", "test"), newGroupClient(t, br, "b", "test")
+		a, b := newGroupClient(t, br, "a", "test"), newGroupClient(t, br, "b", "kgo")
 		a.beat()
 		a.park()
 		b.beat()
@@ -256,7 +256,7 @@ func TestHeldHeartbeatsBringNewsAtOnce(t *testing.T) {
 		b.park()
 		a.beat()
 		b.accept(0)
-		b.want(2, 5000)
+		b.want(2, 100)
 
 		time.Sleep(time.Second)
 		b.park()
@@ -264,13 +264,13 @@ func TestHeldHeartbeatsBringNewsAtOnce(t *testing.T) {
 		leave.MemberEpoch = -1
 		a.ask(leave)
 		b.accept(0)
-		b.want(4, 5000)
+		b.want(4, 100)
 
 		time.Sleep(time.Second)
 		b.park()
 		admin.grow("orders", 5)
 		b.accept(0)
-		b.want(5, 5000)
+		b.want(5, 100)
 	})
 }
 

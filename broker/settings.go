@@ -140,6 +140,9 @@ func (c *Config) classicSettings() []Setting {
 		{Flag: "group-initial-rebalance-delay-ms", kafka: "group.initial.rebalance.delay.ms", field: &c.GroupInitialRebalanceDelay,
 			unit: time.Millisecond, Default: group.DefaultInitialRebalanceDelay, flagMax: math.MaxInt32, zero: zeroIsNegative,
 			Help: "how long an empty classic group waits for more members after the first one joins; 0 turns the wait off"},
+		{Flag: "group-disconnect-grace-ms", kafka: "group.disconnect.grace.ms", field: &c.GroupDisconnectGrace,
+			unit: time.Millisecond, Default: 0, max: groupsettings.MaxDisconnectGrace.Milliseconds(),
+			Help: "how late the next heartbeat of a dynamic member of any Kafka group or share group may be once it has closed its connection; 0 waits for the session timeout, as Kafka does"},
 		{Flag: "group-max-memory-bytes", kafka: "group.max.memory.bytes", long: true, field: &c.GroupMaxMemoryBytes,
 			Default: 0, derive: defaultGroupMemory, min: minGroupMemory,
 			DefaultText: "512 MiB, or a quarter of the daemon's memory limit if that is less",
@@ -192,8 +195,8 @@ func (c *Config) consumerSettings() []Setting {
 			DefaultText: "a tenth of --group-consumer-assignment-interval-ms",
 			Help:        "shortest heartbeat interval while a consumer-protocol group rebalances; 0 keeps the usual interval, as Kafka does"},
 		{Flag: "group-consumer-heartbeat-hold-ms", kafka: "group.consumer.heartbeat.hold.ms", field: &c.GroupConsumerHeartbeatHold,
-			unit: time.Millisecond, Default: 0, flagMax: math.MaxInt32,
-			Help: "how long the coordinator may delay its answer to a heartbeat while it waits for a change in the member's assignment; 0 answers at once"},
+			unit: time.Millisecond, Default: group.DefaultHeartbeatHold, flagDefault: true, flagMax: math.MaxInt32,
+			Help: "how long the coordinator may delay its answer to a consumer's heartbeat, of either protocol, while it waits for a rebalance; 0 answers at once, as Kafka does"},
 	}
 }
 

@@ -19,8 +19,8 @@ type heartbeatMode struct {
 
 // Both modes keep Kafka's session timeout and intervals.
 var (
-	withoutHolds = heartbeatMode{"answered", groupFlags}
-	withHolds    = heartbeatMode{"held", append([]string{"--group-consumer-heartbeat-hold-ms", "5000"}, groupFlags...)}
+	withoutHolds = heartbeatMode{"answered", append([]string{"--group-consumer-heartbeat-hold-ms", "0"}, groupFlags...)}
+	withHolds    = heartbeatMode{"held", groupFlags}
 )
 
 // inModes runs a test in both modes. The short run has only the given one.

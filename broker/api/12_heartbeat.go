@@ -14,6 +14,8 @@ import (
 
 // Heartbeat (key 12): renews a member's session, and tells it of a rebalance.
 //
+// The coordinator may hold a heartbeat that has no news, until the connection's next request.
+//
 // While the group's partition loads, the response waits for up to heartbeatLoadWait before
 // it says COORDINATOR_LOAD_IN_PROGRESS, because some clients give up their partitions on
 // that error.
@@ -41,13 +43,14 @@ func (h *handlers) heartbeat(_ context.Context, r *wire.Request) wire.Answer {
 	if req.Group == "" {
 		return wire.Ready(&kmsg.HeartbeatResponse{ErrorCode: kerr.InvalidGroupID.Code})
 	}
-	if h.opts.Members.TryHeartbeat(req) {
+	wait := h.submitHeartbeat(r, req)
+	if wait == nil {
 		return r.Respond(&kmsg.HeartbeatResponse{})
 	}
-	wait := h.opts.Members.Heartbeat(req)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		err := wait(ctx)
-		for errors.Is(err, kerr.CoordinatorLoadInProgress) && backOff(ctx, r, heartbeatLoadWait) {
+		limit := time.Since(r.Received) + heartbeatLoadWait // a hold does not count
+		for errors.Is(err, kerr.CoordinatorLoadInProgress) && backOff(ctx, r, limit) {
 			err = h.opts.Members.Heartbeat(req)(ctx)
 		}
 		if ctx.Err() != nil {
@@ -55,4 +58,17 @@ func (h *handlers) heartbeat(_ context.Context, r *wire.Request) wire.Answer {
 		}
 		return &kmsg.HeartbeatResponse{ErrorCode: h.codeFor(kmsg.Heartbeat, req.Version, err, "request", "heartbeat", "group", req.Group)}, nil
 	}
+}
+
+// submitHeartbeat returns a function that waits for the result, or nil if the heartbeat was accepted at once.
+func (h *handlers) submitHeartbeat(r *wire.Request, req *kmsg.HeartbeatRequest) func(context.Context) error {
+	if h.opts.ConnectedMembers != nil {
+		if wait, handled := h.opts.ConnectedMembers.HoldHeartbeat(r); handled {
+			return wait
+		}
+	}
+	if h.opts.Members.TryHeartbeat(req) {
+		return nil
+	}
+	return h.opts.Members.Heartbeat(req)
 }

@@ -143,8 +143,8 @@ type Options struct {
 	// OrderedMembers, if set, takes JoinGroup and ConsumerGroupHeartbeat in place of Members.
 	OrderedMembers OrderedMembers
 
-	// GuardedMembers, if set, takes the place of OrderedMembers while Access is enforced.
-	GuardedMembers GuardedMembers
+	// ConnectedMembers, if set, takes the place of OrderedMembers, and also takes the other heartbeats.
+	ConnectedMembers ConnectedMembers
 
 	// ShareGroups coordinates share groups, together with Members. Without it their consumers are refused.
 	ShareGroups ShareGroups

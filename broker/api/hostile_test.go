@@ -67,8 +67,18 @@ func (a closedAdmin) DeleteTopic(_ context.Context, name string, _ uuid.UUID) (u
 	return a.topic(name).ID, nil
 }
 
-func (g tableGroups) On(time.Time) api.Members               { return g }
-func (g tableGroups) As(group.Viewer, time.Time) api.Members { return g }
+func (g tableGroups) On(time.Time) api.Members { return g }
+
+func (tableGroups) Over(*wire.Request, group.Viewer) api.MemberConnection {
+	return struct {
+		tableGroups
+		fixedShareGroups
+	}{}
+}
+
+func (tableGroups) HoldHeartbeat(*wire.Request) (func(context.Context) error, bool) {
+	return nil, false
+}
 
 type fullDisk struct{}
 
@@ -91,7 +101,7 @@ func serveEverything(t testing.TB, edits ...func(*api.Options)) (*wire.Server, *
 		Groups:           tableGroups{},
 		Members:          tableGroups{},
 		ShareGroups:      fixedShareGroups{},
-		GuardedMembers:   tableGroups{},
+		ConnectedMembers: tableGroups{},
 		OrderedMembers:   tableGroups{},
 		Admin:            closedAdmin{fakeAdmin{c}},
 		GroupAdmin:       closedAdmin{},

@@ -38,10 +38,21 @@ type OrderedMembers interface {
 	On(connected time.Time) Members
 }
 
-// GuardedMembers serves members whose regular expressions must match only the topics that they see.
-type GuardedMembers interface {
-	// As is like OrderedMembers.On.
-	As(viewer group.Viewer, connected time.Time) Members
+// ConnectedMembers serves members with regard to their connections: it holds heartbeats, and notices
+// when a client hangs up. Only a wire.Handler may call it.
+type ConnectedMembers interface {
+	// Over is like OrderedMembers.On, for one request. Unless viewer is nil, regular expressions
+	// match only the topics that it sees.
+	Over(r *wire.Request, viewer group.Viewer) MemberConnection
+	// HoldHeartbeat takes a Heartbeat request, or leaves it to Members. wait is nil if the heartbeat
+	// was accepted and is not held.
+	HoldHeartbeat(r *wire.Request) (wait func(context.Context) error, handled bool)
+}
+
+// MemberConnection serves a request of a member of any kind of group.
+type MemberConnection interface {
+	Members
+	ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error)
 }
 
 // viewer is a client's rights at one time.
@@ -51,13 +62,17 @@ type viewer struct {
 }
 
 func (h *handlers) membersFor(r *wire.Request) Members {
-	if may := h.rightsOf(r); may.acls != nil && may.acls.Enforce && h.opts.GuardedMembers != nil {
-		return h.opts.GuardedMembers.As(viewer{may, may.version()}, r.Connected)
+	var sees group.Viewer
+	if may := h.rightsOf(r); may.acls != nil && may.acls.Enforce {
+		sees = viewer{may, may.version()}
 	}
-	if h.opts.OrderedMembers == nil {
-		return h.opts.Members
+	switch {
+	case h.opts.ConnectedMembers != nil:
+		return h.opts.ConnectedMembers.Over(r, sees)
+	case h.opts.OrderedMembers != nil:
+		return h.opts.OrderedMembers.On(r.Connected)
 	}
-	return h.opts.OrderedMembers.On(r.Connected)
+	return h.opts.Members
 }
 
 func (h *handlers) registerMembers(srv *wire.Server) {

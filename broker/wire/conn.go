@@ -163,6 +163,7 @@ type conn struct {
 	outdated  atomic.Bool  // see Request.Outdated
 	commits   atomic.Int32 // unanswered OffsetCommit requests
 	producer  producer
+	peer      peer
 
 	queue  chan pending // to the writer; nil while it dozes. Never full: window admits no more than its capacity
 	writer sync.WaitGroup
@@ -277,6 +278,7 @@ func (c *conn) accept(size int) error {
 		handler = c.reauthenticate
 	} else {
 		c.producer.note(req)
+		c.peer.note(req)
 	}
 	req.soleCommit = req.Body.Key() == keyOffsetCommit && c.commits.Add(1) == 1
 	answer := handler(c.ctx, req)

@@ -152,6 +152,7 @@ func (c *conn) report() {
 	c.mu.Lock()
 	err := c.reason
 	c.mu.Unlock()
+	c.reportHangUp(err)
 	switch {
 	case blameless(err):
 	case c.endpoint != nil && !c.loggedIn:

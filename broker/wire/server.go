@@ -109,6 +109,8 @@ type Server struct {
 
 	hashing chan struct{} // has an element for each password that is being checked
 
+	peers atomic.Uint64 // the latest Peer.ID
+
 	dismissing atomic.Bool  // DismissProducers has begun
 	hurried    atomic.Int64 // bytes of the requests whose Answers it has skipped
 

@@ -21,11 +21,13 @@ func TestServerGroupFlags(t *testing.T) {
 		"--group-max-size 5": "GroupConsumerSessionTimeout:45s GroupConsumerMinSessionTimeout:45s GroupConsumerMaxSessionTimeout:1m0s " +
 			"GroupConsumerHeartbeatInterval:5s GroupConsumerMinHeartbeatInterval:5s GroupConsumerMaxHeartbeatInterval:15s " +
 			"GroupConsumerAssignmentInterval:1s GroupConsumerMinAssignmentInterval:0s GroupConsumerMaxAssignmentInterval:15s GroupConsumerMaxSize:2147483647 " +
-			"GroupConsumerAssignors:[uniform range] GroupConsumerMigrationPolicy:bidirectional GroupConsumerHeartbeatHold:0s GroupConsumerRebalanceHeartbeatInterval:0s",
+			"GroupConsumerAssignors:[uniform range] GroupConsumerMigrationPolicy:bidirectional GroupConsumerHeartbeatHold:5s GroupConsumerRebalanceHeartbeatInterval:0s",
 		"--group-consumer-assignment-interval-ms 0":          "GroupConsumerAssignmentInterval:-",
 		"--group-consumer-max-assignment-interval-ms 0":      "GroupConsumerMaxAssignmentInterval:-",
 		"--group-consumer-rebalance-heartbeat-interval-ms 0": "GroupConsumerRebalanceHeartbeatInterval:-",
 		"--group-consumer-rebalance-heartbeat-interval-ms 7": "GroupConsumerRebalanceHeartbeatInterval:7ms",
+		"--group-consumer-heartbeat-hold-ms 0":               "GroupConsumerHeartbeatHold:0s",
+		"--group-disconnect-grace-ms 1500":                   "GroupDisconnectGrace:1.5s",
 		"--group-consumer-heartbeat-hold-ms 4000":            "GroupConsumerHeartbeatHold:4s",
 		"--group-consumer-assignors range,,uniform":          "GroupConsumerAssignors:[range uniform]",
 		"--group-consumer-assignment-interval-ms -1":         "--group-consumer-assignment-interval-ms -1: want 0 to 2147483647",

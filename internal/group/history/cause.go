@@ -32,6 +32,8 @@ const (
 	Died        = "died (its session ended)" // by expiry or revocation
 	DiedExpired = "died (its session expired)"
 	DiedWatched = "died (seen by the daemon on its host)"
+
+	DiedDisconnected = "died (its connection closed)" // of a Kafka client
 )
 
 // Other events that entries record. The table phrases says what each means.

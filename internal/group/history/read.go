@@ -101,7 +101,7 @@ func cutVerb(text string) (subject, event string, several bool) {
 	}{
 		{Joined, Joined, true}, {Left, Left, true}, {"is gone", Gone, false}, {"are gone", Gone, true},
 		{LostSession, LostSession, false}, {rejoined, Rejoined, false}, {allRejoined, Rejoined, true},
-		{Died, Died, false}, {DiedExpired, DiedExpired, false}, {DiedWatched, DiedWatched, false},
+		{Died, Died, false}, {DiedExpired, DiedExpired, false}, {DiedWatched, DiedWatched, false}, {DiedDisconnected, DiedDisconnected, false},
 	} {
 		if subject, ok := strings.CutSuffix(text, " "+v.verb); ok {
 			return subject, v.event, v.several

@@ -143,13 +143,12 @@ func (c *client) sendHeartbeatOrCommit(respond func(func())) {
 	w, commit := c.w, c.turn%5 == 0
 	req := &kmsg.HeartbeatRequest{Group: name, Generation: c.joined.Generation, MemberID: c.join.MemberID, InstanceID: c.join.InstanceID}
 	w.after(w.delay(), func() {
-		var err error
+		answer := func(err error) { respond(func() { c.handleError(err) }) }
 		if commit {
-			err = w.commit(req.Generation, req.MemberID, req.InstanceID)
-		} else if err = w.machine.Heartbeat(req, w.now); err == nil {
+			answer(w.commit(req.Generation, req.MemberID, req.InstanceID))
+		} else if w.heartbeat(req, answer) == nil {
 			w.checkCurrent("heartbeat", req.Generation, req.MemberID)
 		}
-		respond(func() { c.handleError(err) })
 	})
 }
 

@@ -8,13 +8,14 @@ import (
 	"github.com/muster-io/muster/internal/kafka/assignor"
 )
 
-// Defaults of the settings. All but DefaultMaxMemory are Kafka's.
+// Defaults of the settings. All but the last two are Kafka's.
 const (
 	DefaultMinSessionTimeout     = 6 * time.Second
 	DefaultMaxSessionTimeout     = 30 * time.Minute
 	DefaultInitialRebalanceDelay = 3 * time.Second
 	DefaultMaxSize               = math.MaxInt32
 	DefaultMaxMemory             = 512 << 20
+	DefaultHeartbeatHold         = 5 * time.Second // of the flag only
 )
 
 // Config has the settings of groups. Zero means the default, except in InitialRebalanceDelay.
@@ -44,7 +45,7 @@ type ConsumerConfig struct {
 	// RebalanceHeartbeatInterval is the shortest interval that members are told while their
 	// group is moving. With zero they are always told Settings.HeartbeatInterval.
 	RebalanceHeartbeatInterval time.Duration
-	// HeartbeatHold is how long a heartbeat without news may be held; zero for never.
+	// HeartbeatHold is how long a heartbeat without news may be held, also a classic member's; zero for never.
 	HeartbeatHold time.Duration
 }
 

@@ -67,6 +67,7 @@ type consumer struct {
 	syncing   bool      // the deadline is that of a sync
 	connected time.Time // the newest connection on which it has joined or sent ConsumerGroupHeartbeat
 	pace
+	contact
 }
 
 // grant is a partition with the epoch at which the member got it.
@@ -86,7 +87,7 @@ const (
 // Estimates of memory, as in limits.go.
 const (
 	consumerGroupOverhead = 2048
-	consumerOverhead      = 320
+	consumerOverhead      = 416
 	partitionOverhead     = 112 // in a target, a current assignment and the owners
 	topicOverhead         = 48  // in a subscription
 	nameOverhead          = 80  // of a topic that any member subscribes to
@@ -192,6 +193,7 @@ func (s *step) addConsumer(mb *consumer) {
 func (s *step) dropConsumer(mb *consumer) {
 	c := s.g.consumer
 	s.refuseHeld(mb)
+	s.wakeBeat(&mb.contact)
 	i, _ := c.search(mb.id)
 	c.members = slices.Delete(c.members, i, i+1)
 	if mb.instance != nil {
@@ -243,7 +245,7 @@ func (s *step) depopulate() {
 func (s *step) advanceConsumerGroup() {
 	g, c := s.g, s.g.consumer
 	// As in Kafka, the next heartbeat asks for the target. These groups cannot wait for one.
-	if c.holds > 0 || c.onlyClassic() {
+	if c.holds > 0 || g.beats > 0 || c.onlyClassic() {
 		if next := s.assignIfDue(); next != never {
 			s.due(next)
 		}

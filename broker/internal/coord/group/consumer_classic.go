@@ -139,7 +139,8 @@ func (s *step) joinAsClassic(r *joinRequest) error {
 		return err
 	}
 	s.refuseHeld(mb)
-	mb.heard = s.now
+	s.wakeBeat(&mb.contact)
+	mb.heard, mb.away, mb.counted = s.now, false, never
 	p.rack = cmp.Or(p.rack, mb.rack)
 	resp := &kmsg.JoinGroupResponse{ProtocolType: new(ConsumerType), Protocol: new(in.protocols[0].name), MemberID: id}
 	if replacesConsumer && s.downgradeFor(mb, p, s.ownedPartitions(&meta)) {

@@ -188,7 +188,7 @@ func (r *reader) sendHeartbeat(respond func(func())) {
 	if w.rand.IntN(10) == 0 { // another request follows on the connection
 		w.after(w.upTo(2*time.Second), func() {
 			if r.held != nil {
-				w.carryOut(w.machine.EndHold(r.held, w.now))
+				w.carryOut(w.machine.EndHold(r.held, group.HoldFollowed, w.now))
 			}
 		})
 	}
@@ -411,11 +411,8 @@ func (r *reader) assign() (plan []kmsg.SyncGroupRequestGroupAssignment) {
 func (r *reader) sendClassicHeartbeat(respond func(func())) {
 	w := r.w
 	req := &kmsg.HeartbeatRequest{Group: name, Generation: r.epoch, MemberID: r.id, InstanceID: r.instance}
-	r.send(func() {
-		err := w.machine.Heartbeat(req, w.now)
-		if w.note("classic heartbeat", req.MemberID, req.Generation, err); err == kerr.RebalanceInProgress {
-			w.carryOut(w.machine.AwaitRejoin(req, w.now))
-		}
+	answer := func(err error) {
+		w.note("classic heartbeat", req.MemberID, req.Generation, err)
 		if w.calm && (err == kerr.IllegalGeneration || err == kerr.UnknownMemberID) {
 			w.failf("%s gets %v without a reason", r.name, err)
 		}
@@ -426,5 +423,6 @@ func (r *reader) sendClassicHeartbeat(respond func(func())) {
 			}
 			r.next(time.Second)
 		})
-	})
+	}
+	r.send(func() { _ = w.heartbeat(req, answer) })
 }

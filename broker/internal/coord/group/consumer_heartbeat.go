@@ -160,7 +160,7 @@ func (s *step) seat(old *consumer, id string, instance *string) *consumer {
 	case old.id != id: // a static member's new process
 		mb := *old
 		mb.id, mb.epoch, mb.previous, mb.deadline, mb.pace = id, epochJoin, epochJoin, never, pace{}
-		mb.connected = time.Time{}
+		mb.connected, mb.contact = time.Time{}, contact{}
 		mb.sub.members++ // so that it outlives old
 		s.dropConsumer(old)
 		s.addConsumer(&mb)
@@ -198,6 +198,7 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 		return err
 	}
 	mb.expires, mb.software = s.after(s.settings().SessionTimeout), softwareOf(h.client)
+	s.noteHeartbeat(&mb.contact, h.call.Conn, mb.software, s.now)
 	if h.epoch == epochJoin {
 		mb.ackDue = never
 	}
@@ -213,8 +214,10 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 
 // respond answers a member's heartbeat with its state.
 func (s *step) respond(mb *consumer, call *Call) {
+	before := mb.interval
 	resp := &kmsg.ConsumerGroupHeartbeatResponse{MemberID: new(mb.id), MemberEpoch: mb.epoch, HeartbeatIntervalMillis: int32(s.nextInterval(mb).Milliseconds())}
-	if mb.resend || mb.software == librdkafka { // it does not ask again after a lost response
+	mb.counted, mb.period = s.now, max(before, mb.interval) // the response may get lost
+	if mb.resend || mb.software == librdkafka {             // it does not ask again after a lost response
 		resp.Assignment, mb.resend = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}, false
 		for _, t := range byTopic(mb.assigned) {
 			resp.Assignment.Topics = append(resp.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: t.ID, Partitions: t.Partitions})

@@ -43,6 +43,8 @@ func (s *step) removeConsumer(mb *consumer, cause Cause, event string) {
 	c, stopped := s.g.consumer, s.now
 	if event == eventDied || mb.epoch == epochAway {
 		stopped = mb.heard
+	} else if event == eventHungUp {
+		stopped = mb.closed
 	}
 	s.stopGrants(mb, slices.Collect(mb.partitions), stopped)
 	s.dropConsumer(mb)
@@ -87,10 +89,13 @@ func (s *step) expireConsumers() {
 		switch {
 		case s.due(mb.expires):
 			s.removeConsumer(mb, CauseExpired, s.describeSilence(mb))
+		case mb.instance == nil && (mb.classic == nil || !mb.syncing) && s.hungUp(&mb.contact, mb.heard, s.sessionTimeout(mb)):
+			s.removeConsumer(mb, CauseDisconnected, eventHungUp)
 		case s.due(mb.deadline):
 			s.removeConsumer(mb, CauseExpired, removed("it "+mb.awaited()+" within "+seconds(millis(mb.rebalanceMs))))
 		default:
 			if mb.held != nil && s.due(mb.holdEnds) {
+				mb.noteEnd(HoldRanOut, s.now)
 				s.endHold(mb)
 			}
 			continue

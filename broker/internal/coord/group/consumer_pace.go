@@ -83,14 +83,15 @@ func (s *step) nextInterval(mb *consumer) time.Duration {
 	if mb.software == librdkafka {
 		short = max(short, librdkafkaInterval)
 	}
-	if cfg.HeartbeatHold > 0 && mb.software.countsFromRequest() {
+	holds := cfg.HeartbeatHold > 0 && mb.bearsHolds(s.now)
+	if holds && mb.software.countsFromRequest() {
 		long = min(long, max(holdPeriod, short))
 	}
 	wasHurried := mb.hurried
 	mb.interval, mb.hurried = long, false
 	switch {
 	case short >= long:
-	case cfg.HeartbeatHold > 0 && mb.software == franzGo && mb.state != grouprecord.Unrevoked:
+	case holds && mb.software == franzGo && mb.state != grouprecord.Unrevoked:
 		mb.interval = short // it is to spend its time in holds
 	case cfg.RebalanceHeartbeatInterval == 0:
 	case s.g.consumerState().moving() || c.unresolved():
@@ -114,11 +115,11 @@ func (s *step) stallInterval() time.Duration {
 // hold parks a heartbeat that has no news, and reports whether it did.
 func (s *step) hold(mb *consumer, call *Call) bool {
 	limit := s.cfg.Consumer.HeartbeatHold
-	if mb.software.countsFromRequest() {
+	if mb.software != franzGo { // an unknown client may be librdkafka under another name
 		limit = min(limit, mb.interval-holdMargin)
 	}
 	// A member cannot report that it has given partitions back while a heartbeat is under way.
-	if limit <= 0 || mb.state == grouprecord.Unrevoked {
+	if limit <= 0 || !mb.bearsHolds(s.now) || mb.state == grouprecord.Unrevoked {
 		return false
 	}
 	// The session must outlast the hold and the interval after it.
@@ -153,11 +154,12 @@ func (s *step) refuseHeld(mb *consumer) {
 }
 
 // EndHold answers the heartbeat h if it is being held.
-func (m *Machine) EndHold(h *ConsumerHeartbeat, now time.Time) Output {
+func (m *Machine) EndHold(h *ConsumerHeartbeat, end HoldEnd, now time.Time) Output {
 	s := m.begin(h.group, now)
 	if s.g != nil && s.g.consumer != nil {
 		if mb := s.g.consumer.member(h.member); mb != nil && mb.held == h.call {
 			s.endHold(mb)
+			mb.noteEnd(end, s.now)
 		}
 	}
 	return s.finish()

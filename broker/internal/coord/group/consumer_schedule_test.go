@@ -70,6 +70,9 @@ func runMixedSchedule(t *testing.T, seed uint64, counts map[string]int) {
 	w.env = group.Env{Settings: func(string) group.Settings { return w.settings }, TopicName: w.topicName, TopicsVersion: func() uint64 { return w.version },
 		Topic: func(name string) (t assignor.Topic, ok bool) { t, ok = w.topics[name]; return t, ok }, MaxRecordBytes: func() int { return 1 << 20 }}
 	w.env.BackgroundFrom = pick(w.world, 2, 50, 50)
+	if seed%3 == 1 {
+		w.addConnections()
+	}
 	w.changeTopic("t")
 	w.changeTopic("u")
 	w.reload(0)

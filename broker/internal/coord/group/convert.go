@@ -99,6 +99,7 @@ func (s *step) upgrade(joiner string) {
 		s.resume(mb) // it has its assignment again in the consumer group
 		s.unlink(g, mb)
 	}
+	g.secondRound = never
 	generation := g.generation
 	s.convertEmpty()
 	g.leader, g.state, g.generation = nil, Stable, max(generation, firstEpoch)
@@ -111,6 +112,10 @@ func (s *step) upgrade(joiner string) {
 		p, meta, _ := classicProfile(in, protocols[i])
 		mb := &consumer{id: in.id, instance: in.instance, rack: p.rack, clientID: p.clientID, host: p.host, rebalanceMs: p.rebalanceMs,
 			classic: p.classic, epoch: generation, since: in.since, heard: in.heard, expires: s.after(millis(in.sessionMs))}
+		if in.contact != nil {
+			mb.contact = *in.contact
+			mb.givesBack = false
+		}
 		if in.converted {
 			mb.epoch = in.epoch
 		}
@@ -197,7 +202,8 @@ func (s *step) downgrade(rebalance bool) {
 		}
 		mb := &member{id: in.id, instance: in.instance, clientID: in.clientID, host: in.host, sessionMs: in.classic.SessionTimeoutMs,
 			rebalanceMs: in.rebalanceMs, assignment: s.encodeAssignment(c.names, sortGrants(has), in.assignmentVersion()), converted: rebalance && in.epoch > epochJoin, epoch: in.epoch}
-		mb.since, mb.heard = in.since, in.heard
+		s.wakeBeat(&in.contact)
+		mb.since, mb.heard, mb.contact = in.since, in.heard, new(in.contact)
 		for _, p := range in.classic.Protocols {
 			mb.protocols = append(mb.protocols, protocol{p.Name, p.Metadata})
 		}

@@ -12,17 +12,19 @@ type Cause string
 
 // The causes of a rebalance.
 const (
-	CauseJoined      Cause = "joined"      // a new member joined
-	CauseLeft        Cause = "left"        // a member sent LeaveGroup
-	CauseExpired     Cause = "expired"     // a member missed a deadline
-	CauseRejoined    Cause = "rejoined"    // a member joined again, usually with another subscription
-	CauseCoordinator Cause = "coordinator" // the coordinator could not keep the generation
-	CauseTopics      Cause = "topics"      // a consumer group's topic was created, grown or deleted
+	CauseJoined       Cause = "joined"       // a new member joined
+	CauseLeft         Cause = "left"         // a member sent LeaveGroup
+	CauseExpired      Cause = "expired"      // a member missed a deadline
+	CauseDisconnected Cause = "disconnected" // a member closed its connection and stayed away
+	CauseRejoined     Cause = "rejoined"     // a member joined again, usually with another subscription
+	CauseCoordinator  Cause = "coordinator"  // the coordinator could not keep the generation
+	CauseTopics       Cause = "topics"       // a consumer group's topic was created, grown or deleted
 )
 
 // Events that groups of both types have. They follow the member's id.
 const (
 	eventDied         = history.DiedExpired
+	eventHungUp       = history.DiedDisconnected
 	eventRestarted    = "restarted"
 	eventResubscribed = "changed its subscription"
 )

@@ -45,16 +45,18 @@ type group struct {
 	dirty     *dirtyRecords
 	transfers *transferLog
 
-	deadline  instant // of the join phase, and then of the syncs
-	retry     instant // of a failed write or release
-	timer     instant // what the driver's timer is set to
-	lastWrite WriteID
-	bytes     int
-	granted   int // bytes that it may take even if Config.MaxMemory is used up
+	deadline    instant // of the join phase, and then of the syncs
+	secondRound instant // until when syncs wait for it
+	retry       instant // of a failed write or release
+	timer       instant // what the driver's timer is set to
+	lastWrite   WriteID
+	bytes       int
+	granted     int // bytes that it may take even if Config.MaxMemory is used up
 
 	generation int32
 	joined     int32 // members with a parked join
 	paused     int32 // members that are paused
+	beats      int32 // classic members with a held heartbeat
 	state      State
 	claim      claimState
 	write      writeState
@@ -73,6 +75,7 @@ type member struct {
 
 	join    *parkedJoin
 	sync    *Call
+	contact *contact // nil before its first Beat
 	expires instant
 	heard   instant // its latest sign of life; never after a load
 	since   int64   // when it joined, in Unix ms; 0 after a load
@@ -82,6 +85,9 @@ type member struct {
 	isNew       bool // it has not been part of a generation
 	mustSync    bool
 	paused      bool // it has joined, or should have, and has not got its assignment since
+
+	software    software // of its latest join
+	awaitsRound bool     // its sync waits for a second round
 
 	// After the conversion of a consumer group, a member keeps its epoch until the next generation.
 	converted bool

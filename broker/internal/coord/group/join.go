@@ -282,6 +282,8 @@ func (s *step) takeOver(mb *member, r *joinRequest) error {
 	if !stays || mb.paused {
 		s.pause(mb, had, nil, mb.heard)
 	}
+	s.wakeBeat(mb.contact)
+	mb.contact = nil
 	s.unlink(g, mb)
 	mb.id, mb.since = s.newID(mb), s.time.UnixMilli()
 	s.link(g, mb)
@@ -324,6 +326,11 @@ func (s *step) parkJoin(mb *member, r *joinRequest) {
 	if mb.join != nil { // the client has given up on it
 		s.answerJoin(mb, joinError(mb.id, kerr.RebalanceInProgress.Code))
 	}
+	s.wakeBeat(mb.contact)
+	if mb.contact != nil {
+		mb.contact.away = false
+	}
+	mb.software, mb.awaitsRound = r.call.Library.software, false
 	mb.join, mb.heard = &parkedJoin{call: r.call, version: r.version}, s.now
 	s.g.joined++
 }

@@ -70,6 +70,7 @@ func (s *step) remove(mb *member, cause Cause, event string) {
 	s.answerSync(mb, syncError(kerr.UnknownMemberID.Code))
 	s.pause(mb, g.holding(mb), nil, s.now)
 	g.setPaused(mb, false)
+	s.wakeBeat(mb.contact)
 	s.unlink(g, mb)
 	switch {
 	case len(g.members) == 0:

@@ -20,7 +20,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/assignor"
 )
 
-// Env is what a Machine needs from its surroundings. All fields but Grace and MayMix are required.
+// Env is what a Machine needs from its surroundings. All fields but Grace, DisconnectGrace and MayMix are required.
 type Env struct {
 	NewID      func() string           // returns the unique part of a member id
 	HasOffsets func(group string) bool // a group with offsets exists without a record
@@ -29,6 +29,9 @@ type Env struct {
 	// Grace lengthens the first session of loaded members by the time for which a former
 	// coordinator may still accept their heartbeats.
 	Grace time.Duration
+
+	// DisconnectGrace returns a group's disconnect.grace.ms; see disconnect.go.
+	DisconnectGrace func(group string) time.Duration
 
 	// These are for consumer groups.
 	Settings       func(group string) Settings
@@ -81,12 +84,15 @@ type Call struct {
 	Err      error         // of Delete and ChangeShareOffsets; otherwise why the daemon refused, for its log
 
 	Connected time.Time // when the request's connection was opened; may be zero
+	Conn      Conn      // of ConsumerHeartbeat and ShareHeartbeat
+	Library   Library   // of Join
 }
 
 // Output is what the driver must do after an event of one group.
 type Output struct {
 	Group      string
 	Answered   []*Call
+	Woken      []*Beat
 	Write      *Write
 	Rebalances []Rebalance
 	Targets    []Rebalance
@@ -135,6 +141,7 @@ func (s *step) finish() Output {
 		if s.g.mixed != nil {
 			s.advanceMixed()
 		}
+		s.wakeBeats()
 		s.closeTransferLog()
 		s.advanceClaim()
 		s.answerClosers()

@@ -99,6 +99,8 @@ func (x *mixedGroup) noteDeparture(mb *consumer, cause Cause) {
 	x.departed[mb.standIn()] = history.DiedExpired
 	if cause == CauseLeft || mb.epoch == epochAway {
 		x.departed[mb.standIn()] = history.Left
+	} else if cause == CauseDisconnected {
+		x.departed[mb.standIn()] = eventHungUp
 	}
 }
 

@@ -46,7 +46,7 @@ var mutants = []mutant{
 
 	{"sync during the join phase", "sync.go", "case g.state == PreparingRebalance:", "case false:"},
 	{"follower assigns", "sync.go", "mb == g.leader && !g.assigned", "!g.assigned"},
-	{"second plan in a generation", "sync.go", "case g.state == Stable:", "case g.state == Stable:\nif mb == g.leader { s.assign(req.GroupAssignment) }"},
+	{"second plan in a generation", "sync.go", "case g.state == Stable && !mb.awaitsRound:", "case g.state == Stable && !mb.awaitsRound:\nif mb == g.leader { s.assign(req.GroupAssignment) }"},
 	{"another member's assignment", "sync.go", "bytes.Clone(parts[i])", "bytes.Clone(parts[i/2])"},
 	{"assignment before its write", "sync.go", "s.save()", "s.save(); s.completeSync(nil)"},
 	{"repeated sync drops the first", "sync.go", "s.answerSync(mb, syncError(kerr.RebalanceInProgress.Code))", ""},

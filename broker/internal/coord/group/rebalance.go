@@ -68,6 +68,7 @@ func (s *step) rebalance(cause Cause, mb *member, event string) {
 	if g.state == CompletingRebalance {
 		s.abortSync(kerr.RebalanceInProgress.Code)
 	}
+	s.endSyncHolds(kerr.RebalanceInProgress.Code)
 	if g.state != PreparingRebalance {
 		g.phase = &joinPhase{initial: g.state == Empty, report: Rebalance{Group: g.name, Cause: cause, Member: id, Started: s.time}}
 		wait := g.rebalanceTimeout()
@@ -137,6 +138,7 @@ func (s *step) completeJoin() {
 		if mb.join == nil || !mb.paused { // a restart pauses only if it ends in a rebalance
 			s.pause(mb, g.holding(mb), nil, mb.heard)
 		}
+		s.wakeBeat(mb.contact)
 		mb.isNew, mb.mustSync, mb.converted = false, true, false
 		s.answerJoin(mb, g.joinResponse(mb))
 		s.startSession(mb) // also of an absent static member

@@ -42,13 +42,14 @@ func TestLostKeyOfAGroupThatJustEmptied(t *testing.T) {
 
 func TestSchedulesReachEveryCase(t *testing.T) {
 	counts := map[string]int{}
-	for seed := range uint64(30) {
+	for seed := range uint64(100) {
 		runSchedule(t, seed, counts)
 	}
 	for _, what := range []string{
 		"crash", "partition lost", "write fails", "write times out", "response lost", "registry fails", "claim refused", "takeover", "deleted",
 		"commit", "commit: ILLEGAL_GENERATION", "commit: FENCED_INSTANCE_ID", "commit: UNKNOWN_MEMBER_ID", "commit: REBALANCE_IN_PROGRESS",
 		"rebalance: joined", "rebalance: left", "rebalance: expired", "rebalance: rejoined", "rebalance: coordinator",
+		"rebalance: disconnected", "hold woken",
 	} {
 		if counts[what] == 0 {
 			t.Errorf("no schedule has %q", what)
@@ -62,6 +63,9 @@ func runSchedule(t *testing.T, seed uint64, counts map[string]int) {
 	defer w.reportPanic()
 	w.faults = []int{2, 10, 30}[w.rand.IntN(3)]
 	w.cfg = group.Config{MaxSize: 2 + w.rand.IntN(6), InitialRebalanceDelay: time.Duration(w.rand.IntN(2)) * 3 * time.Second}
+	if seed%3 == 1 {
+		w.addConnections()
+	}
 	w.reload(0)
 	for i := range 1 + w.rand.IntN(6) {
 		c := &client{w: w, name: string(rune('a' + i)), stopped: true}

@@ -41,6 +41,7 @@ type sharer struct {
 	since   int64 // when it joined, in Unix ms; 0 after a load
 	expires instant
 	held    *Call
+	contact
 }
 
 // shareGroupOverhead is an estimate of memory, as in limits.go.

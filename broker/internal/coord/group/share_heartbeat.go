@@ -163,6 +163,7 @@ func (s *step) beatSharer(mb *sharer, h *ShareHeartbeat) {
 	s.refreshShareTopics()
 	s.planStates()
 	s.endShareHold(mb)
+	s.noteHeartbeat(&mb.contact, h.call.Conn, otherSoftware, s.now)
 	mb.expires = s.after(s.settings().SessionTimeout)
 	mb.resend = mb.resend || h.names != nil || h.epoch != mb.epoch && len(mb.assigned) > 0
 	if h.epoch == epochJoin && s.awaitsPartitions() {
@@ -197,6 +198,7 @@ func (s *step) respondSharer(mb *sharer, call *Call, stated int32) {
 		s.touch(grouprecord.TypeShareCurrent, mb.id)
 	}
 	interval := s.settings().HeartbeatInterval
+	mb.counted, mb.period = s.now, interval
 	if s.cfg.Consumer.RebalanceHeartbeatInterval > 0 && (outdated || sh.states.unready > 0) {
 		interval = min(interval, max(s.shortInterval(len(sh.members)), s.stallInterval()))
 	}

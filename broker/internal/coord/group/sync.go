@@ -23,7 +23,7 @@ func (m *Machine) Sync(call *Call, req *kmsg.SyncGroupRequest, now time.Time) Ou
 	switch mb, err := g.checkSync(req); {
 	case err != nil:
 		s.answer(call, syncError(err.Code))
-	case g.state == Stable:
+	case g.state == Stable && !mb.awaitsRound:
 		mb.mustSync, mb.heard = false, s.now
 		s.resume(mb)
 		s.answer(call, g.syncResponse(mb))
@@ -91,11 +91,19 @@ func (s *step) completeSync(err error) {
 		return
 	}
 	s.enter(Stable)
+	s.planSecondRound()
 	for _, mb := range s.g.members {
-		if mb.sync != nil {
-			mb.heard = s.now
-			s.resume(mb)
+		if !mb.awaitsRound {
+			s.deliver(mb)
 		}
+	}
+}
+
+// deliver answers a member's parked sync, if it has one, with its assignment.
+func (s *step) deliver(mb *member) {
+	if mb.sync != nil {
+		mb.heard = s.now
+		s.resume(mb)
 		s.answerSync(mb, s.g.syncResponse(mb))
 	}
 }

@@ -70,11 +70,15 @@ func (m *Machine) Tick(name string, now time.Time) Output {
 	}
 	if g.share != nil {
 		s.removeSharers(CauseExpired, eventDied, func(mb *sharer) bool { return s.due(mb.expires) })
+		s.removeSharers(CauseDisconnected, eventHungUp, func(mb *sharer) bool { return mb.held == nil && s.hungUp(&mb.contact, never, 0) })
 	}
 	for id, deadline := range g.pending {
 		if s.due(deadline) {
 			s.dropPending(id)
 		}
+	}
+	if s.due(g.secondRound) {
+		s.endSyncHolds(0)
 	}
 	s.expireSessions()
 	switch {
@@ -97,6 +101,9 @@ func (m *Machine) Tick(name string, now time.Time) Output {
 func (s *step) expireSessions() {
 	for _, mb := range slices.Clone(s.g.members) {
 		switch parked := mb.join != nil || mb.sync != nil; {
+		case !parked && mb.instance == nil && s.hungUp(mb.contact, mb.heard, millis(mb.sessionMs)):
+			s.pause(mb, s.g.holding(mb), nil, mb.contact.closed)
+			s.remove(mb, CauseDisconnected, eventHungUp)
 		case parked && !mb.isNew, !s.due(mb.expires):
 		case mb.isNew:
 			s.remove(mb, CauseExpired, removed("its first join waited for "+seconds(newMemberTimeout)))

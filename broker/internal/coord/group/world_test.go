@@ -60,7 +60,8 @@ type world struct {
 	env         group.Env     // the part for consumer groups
 	unconfirmed group.WriteID // the latest write, until it has succeeded
 
-	clients []*client // of a classic group
+	clients []*client    // of a classic group
+	conns   *connections // nil unless their heartbeats are held
 	history
 }
 
@@ -163,6 +164,7 @@ func (w *world) carryOutOf(out group.Output, tick bool) {
 		w.setTimer(out.Group, out.Timer)
 	}
 	w.entries.add(out)
+	w.followConnections(out)
 	for _, e := range out.History {
 		w.note("entry", e.Generation, e.Reason, e.Transfers)
 	}

@@ -35,22 +35,26 @@ func (m connection) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatReque
 	} else if req.MemberEpoch > 0 && m.taken(req.Group) { // it gives up its partitions, and its join then waits
 		return func(context.Context) (kmsg.Response, error) { return nil, kerr.FencedMemberEpoch }
 	}
+	conn := m.watch(m.request, req.Group)
 	r := m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
-		call.Connected = m.opened
+		call.Connected, call.Conn = m.opened, conn
 		return g.ConsumerHeartbeat(call, h, now)
 	})
 	if r.held == nil || m.opts.Groups.Consumer.HeartbeatHold == 0 {
 		return r.wait
 	}
 	return func(ctx context.Context) (kmsg.Response, error) {
+		acknowledge(m.request)
+		end := group.HoldFollowed
 		select {
 		case <-r.held.Done():
 			return r.wait(ctx)
 		case <-release:
 		case <-ctx.Done(): // news must not go to a client that is gone
+			end = group.HoldAbandoned
 		}
 		m.runtime.Post(r.partition, func(t *shard, now time.Time) coordinator.Result {
-			return m.carryOut(t, t.groups.EndHold(h, now))
+			return m.carryOut(t, t.groups.EndHold(h, end, now))
 		})
 		return r.wait(ctx)
 	}

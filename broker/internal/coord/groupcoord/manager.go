@@ -91,6 +91,8 @@ type Options struct {
 	GroupSettings func(name string) group.Settings
 	// GroupMemory counts the bytes that Groups.MaxMemory limits. Nil stands for a counter of its own.
 	GroupMemory *atomic.Int64
+	// DisconnectGrace is like GroupSettings, for the disconnect.grace.ms of any group. It may be nil.
+	DisconnectGrace func(name string) time.Duration
 	// ShareSettings is like GroupSettings, for share groups.
 	ShareSettings func(name string) group.Settings
 	// ShareStates reaches the leaders of the partitions that share groups read. It is nil with Holds.

@@ -5,30 +5,22 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/coord/txn"
+	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/group/groupkind"
 )
 
 // connection is the Manager for the requests of one connection.
 type connection struct {
 	*Manager
-	opened time.Time
-	viewer group.Viewer
-}
-
-// On implements api.OrderedMembers.
-func (m *Manager) On(connected time.Time) api.Members { return m.As(nil, connected) }
-
-// As implements api.GuardedMembers.
-func (m *Manager) As(viewer group.Viewer, connected time.Time) api.Members {
-	return connection{m, connected, viewer}
+	opened  time.Time
+	viewer  group.Viewer
+	request *wire.Request // may be nil
 }
 
 // JoinGroup submits a join, and returns a function that waits for the response. An error
@@ -43,8 +35,12 @@ func (m connection) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string)
 			return refuse
 		}
 	}
+	var library group.Library
+	if m.request != nil {
+		library = group.LibraryOf(m.request.Software)
+	}
 	return m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
-		call.Connected = m.opened
+		call.Connected, call.Library = m.opened, library
 		return g.Join(call, req, clientID, host, now)
 	}).wait
 }
@@ -57,39 +53,6 @@ func (m *Manager) SyncGroup(req *kmsg.SyncGroupRequest) func(context.Context) (k
 // LeaveGroup is like JoinGroup.
 func (m *Manager) LeaveGroup(req *kmsg.LeaveGroupRequest) func(context.Context) (kmsg.Response, error) {
 	return m.submit(req.Group, func(g *group.Machine, call *group.Call, now time.Time) group.Output { return g.Leave(call, req, now) }).wait
-}
-
-// TryHeartbeat reports whether a heartbeat was accepted without waiting. If not, the caller
-// passes it to Heartbeat.
-func (m *Manager) TryHeartbeat(req *kmsg.HeartbeatRequest) bool {
-	p, err := m.localPartition(req.Group)
-	ran := err == nil && m.runtime.Try(p, func(t *shard, now time.Time) { err = t.groups.Heartbeat(req, now) })
-	return ran && err == nil && !m.taken(req.Group)
-}
-
-// Heartbeat submits a heartbeat, and returns a function that waits for its result.
-func (m *Manager) Heartbeat(req *kmsg.HeartbeatRequest) func(context.Context) error {
-	p, err := m.localPartition(req.Group)
-	if err != nil {
-		return func(context.Context) error { return err }
-	}
-	var result error
-	call := m.runtime.Submit(p, func(t *shard, now time.Time) coordinator.Result {
-		result = t.groups.Heartbeat(req, now)
-		if result == kerr.RebalanceInProgress {
-			return m.carryOut(t, t.groups.AwaitRejoin(req, now))
-		}
-		return coordinator.Result{Once: true}
-	})
-	return func(ctx context.Context) error {
-		if err := call.Wait(ctx); err != nil {
-			return err
-		}
-		if result == nil && m.taken(req.Group) {
-			return kerr.RebalanceInProgress // its join then waits
-		}
-		return result
-	}
 }
 
 // Members implements offsetroute.TopicStore.
@@ -162,6 +125,9 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 	name, r := out.Group, coordinator.Result{Once: true}
 	for _, call := range out.Answered {
 		r.Release = append(r.Release, call.Handle.(*coordinator.Call))
+	}
+	for _, beat := range out.Woken {
+		close(beat.Handle.(chan struct{}))
 	}
 	if out.SetTimer {
 		r.Timers = []coordinator.Timer{{Key: name, At: out.Timer}}

@@ -155,7 +155,7 @@ func (m *Manager) newShard(p int32) *shard {
 	t := &shard{Table: offsets.NewTable(m.opts.MetadataMaxBytes), memory: &offsetMemory{total: &m.offsetMemory}, partition: p, taken: term.Taken}
 	env := group.Env{NewID: uuid.NewString, HasOffsets: t.Has, Memory: m.opts.GroupMemory,
 		Settings: m.opts.GroupSettings, Topic: topics.byName, TopicName: topics.nameOf, TopicsVersion: topics.TopicsVersion, BackgroundFrom: backgroundFrom,
-		MayMix: m.router.InDual, ShareSettings: m.opts.ShareSettings, Leaders: topics.leaders}
+		MayMix: m.router.InDual, ShareSettings: m.opts.ShareSettings, Leaders: topics.leaders, DisconnectGrace: m.opts.DisconnectGrace}
 	if term.Log != nil {
 		env.MaxRecordBytes = term.Log.MaxBatchBytes
 	}

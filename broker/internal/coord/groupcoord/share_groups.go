@@ -27,6 +27,10 @@ func (m *Manager) admitShare() error {
 
 // ShareGroupHeartbeat implements api.ShareGroups.
 func (m *Manager) ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error) {
+	return connection{Manager: m}.ShareGroupHeartbeat(req, clientID, host, software)
+}
+
+func (m connection) ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error) {
 	h, err := group.ParseShareHeartbeat(req, group.Client{ID: clientID, Host: host, Software: software})
 	if err == nil && req.MemberEpoch == 0 {
 		err = m.admitShare()
@@ -37,7 +41,9 @@ func (m *Manager) ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clie
 		}
 		return func(context.Context) (kmsg.Response, error) { return group.ShareHeartbeatError(err), nil }
 	}
+	conn := m.watch(m.request, req.GroupID)
 	return m.submit(req.GroupID, func(g *group.Machine, call *group.Call, now time.Time) group.Output {
+		call.Conn = conn
 		return g.ShareHeartbeat(call, h, now)
 	}).wait
 }

@@ -16,18 +16,19 @@ import (
 
 // Reasons that only Kafka groups have.
 const (
-	causeExpired     rebalance.CauseKind = "member_expired"
-	causeRejoined    rebalance.CauseKind = "member_rejoined"
-	causeCoordinator rebalance.CauseKind = "coordinator"
+	causeExpired      rebalance.CauseKind = "member_expired"
+	causeDisconnected rebalance.CauseKind = "member_disconnected"
+	causeRejoined     rebalance.CauseKind = "member_rejoined"
+	causeCoordinator  rebalance.CauseKind = "coordinator"
 )
 
 func reasons() []rebalance.CauseKind {
-	return append(groups.Causes(), causeExpired, causeRejoined, causeCoordinator)
+	return append(groups.Causes(), causeExpired, causeDisconnected, causeRejoined, causeCoordinator)
 }
 
 var kafkaReasons = map[group.Cause]rebalance.CauseKind{
 	group.CauseJoined: rebalance.CauseJoined, group.CauseLeft: rebalance.CauseLeft, group.CauseTopics: rebalance.CauseTopics,
-	group.CauseExpired: causeExpired, group.CauseRejoined: causeRejoined, group.CauseCoordinator: causeCoordinator,
+	group.CauseExpired: causeExpired, group.CauseDisconnected: causeDisconnected, group.CauseRejoined: causeRejoined, group.CauseCoordinator: causeCoordinator,
 }
 
 type kindAndState struct {

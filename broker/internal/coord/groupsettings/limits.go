@@ -1,4 +1,4 @@
-// Package groupsettings has the settings that a consumer-protocol group or a share group may set. It
+// Package groupsettings has the settings that a Kafka group or a share group may set. It
 // holds the daemon's defaults and bounds, the rules for a group's own values, and the daemon's copy of those.
 package groupsettings
 
@@ -21,6 +21,8 @@ const (
 	HeartbeatInterval  = "consumer" + heartbeatInterval
 	AssignmentInterval = "consumer" + assignmentInterval
 
+	disconnectGrace = "disconnect.grace.ms" // Muster's own, for every kind of group
+
 	lockDuration    = "share.record.lock.duration.ms"
 	deliveryLimit   = "share.delivery.count.limit"
 	maxLocks        = "share.partition.max.record.locks"
@@ -30,6 +32,9 @@ const (
 	deadLetterTopic = "errors.deadletterqueue.topic.name"
 	copyRecord      = "errors.deadletterqueue.copy.record.enable"
 )
+
+// MaxDisconnectGrace is the longest session that Kafka allows by default.
+const MaxDisconnectGrace = 30 * time.Minute
 
 // A Range is the daemon's value of a setting, and the bounds for the values of groups.
 type Range struct{ Value, Min, Max time.Duration }
@@ -49,6 +54,7 @@ type Limits struct {
 	Consumer, Share         Timing
 	LockDuration            Range
 	DeliveryLimit, MaxLocks Count
+	DisconnectGrace         time.Duration
 }
 
 // Standard returns Kafka's defaults.
@@ -93,6 +99,8 @@ func (l Limits) All() []Setting {
 		number(AssignmentInterval, l.Consumer.Assignment.millis(), assignment),
 		number(HeartbeatInterval, l.Consumer.Heartbeat.millis(), heartbeat),
 		number(SessionTimeout, l.Consumer.Session.millis(), session),
+		number(disconnectGrace, Range{l.DisconnectGrace, 0, MaxDisconnectGrace}.millis(),
+			"How late the next heartbeat of a dynamic member may be once it has closed its connection; 0 waits for the session timeout"),
 		boolean(copyRecord, "false", "Whether a dead letter has the key and value of its record"),
 		text(deadLetterTopic, "", checkDeadLetterTopic, "The topic that gets a dead letter for each record that the share group gives up"),
 		number("share"+assignmentInterval, l.Share.Assignment.millis(), assignment),
@@ -120,6 +128,9 @@ func (s Setting) Flag(bound string) string {
 
 // checkBounds returns an error that names the flag of the bound that n violates.
 func (s Setting) checkBounds(n int64) error {
+	if s.Name == disconnectGrace && (n < 0 || n > int64(s.bounds.Max)) { // its bounds have no flags
+		return fmt.Errorf("want 0 to %d", s.bounds.Max)
+	}
 	if n < int64(s.bounds.Min) {
 		return fmt.Errorf("want at least %s, which is %d", s.Flag("min."), s.bounds.Min)
 	}

@@ -118,9 +118,10 @@ func (o Own) conflicts(yield func(string, group.Settings) bool) {
 type inEffect struct {
 	consumer, share group.Settings
 	delivery        share.Settings
+	disconnectGrace time.Duration
 }
 
 func (l Limits) settings(own Own) *inEffect {
 	all := l.complete(own)
-	return &inEffect{all.timing("consumer"), all.timing("share"), all.delivery()}
+	return &inEffect{all.timing("consumer"), all.timing("share"), all.delivery(), all.duration(disconnectGrace)}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/share"
@@ -43,6 +44,9 @@ func (t *Table) ShareMembers(name string) group.Settings { return t.lookUp(name)
 
 // Delivery is like Settings, for the records of a share group.
 func (t *Table) Delivery(name string) share.Settings { return t.lookUp(name).delivery }
+
+// DisconnectGrace is like Settings, for the disconnect.grace.ms of a group of any kind.
+func (t *Table) DisconnectGrace(name string) time.Duration { return t.lookUp(name).disconnectGrace }
 
 func (t *Table) lookUp(name string) *inEffect {
 	t.mu.RLock()

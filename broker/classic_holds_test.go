@@ -1,0 +1,269 @@
+package broker
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/muster-io/muster/internal/testkit/scenario"
+)
+
+const (
+	javaClient      = "apache-kafka-java"
+	classicInterval = 3 * time.Second
+)
+
+var holdingClassic = Config{GroupConsumerHeartbeatHold: 5 * time.Second, GroupInitialRebalanceDelay: time.Second}
+
+// A classicClient is like a groupClient, with the classic protocol. Its epoch is the generation.
+type classicClient struct {
+	*groupClient
+	join kmsg.JoinGroupRequest
+}
+
+func newClassicClient(t *testing.T, b scenario.Broker, id, software, assignor string, owned ...int32) *classicClient {
+	meta := kmsg.ConsumerMemberMetadata{Version: 1, Topics: []string{"orders"}, OwnedPartitions: []kmsg.ConsumerMemberMetadataOwnedPartition{{Topic: "orders", Partitions: owned}}}
+	return &classicClient{newGroupClient(t, b, id, software), kmsg.JoinGroupRequest{Version: 3, Group: "g", SessionTimeoutMillis: 45_000, RebalanceTimeoutMillis: 300_000,
+		ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: assignor, Metadata: meta.AppendTo(nil)}}}}
+}
+
+// beginSyncs has all clients join, and send a sync that gives each one the partition of its index.
+func beginSyncs(clients ...*classicClient) {
+	for _, c := range clients {
+		c.send(&c.join)
+		synctest.Wait()
+	}
+	var plan []kmsg.SyncGroupRequestGroupAssignment
+	for i, c := range clients {
+		resp := c.receive(&c.join).(*kmsg.JoinGroupResponse)
+		c.join.MemberID, c.epoch = resp.MemberID, resp.Generation
+		share := kmsg.ConsumerMemberAssignment{Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "orders", Partitions: []int32{int32(i)}}}}
+		plan = append(plan, kmsg.SyncGroupRequestGroupAssignment{MemberID: resp.MemberID, MemberAssignment: share.AppendTo(nil)})
+	}
+	for _, c := range clients {
+		c.send(&kmsg.SyncGroupRequest{Group: "g", MemberID: c.join.MemberID, Generation: c.epoch, GroupAssignment: plan})
+	}
+}
+
+// formGroup returns when the clients' second heartbeats are due.
+func formGroup(clients ...*classicClient) {
+	beginSyncs(clients...)
+	for _, c := range clients {
+		c.expect(&kmsg.SyncGroupRequest{}, 0, nil)
+		c.sendBeat()
+		c.expectBeat(0, nil)
+	}
+	time.Sleep(classicInterval)
+}
+
+func (c *classicClient) beatRequest() *kmsg.HeartbeatRequest {
+	return &kmsg.HeartbeatRequest{Version: 3, Group: "g", MemberID: c.join.MemberID, InstanceID: c.join.InstanceID, Generation: c.epoch}
+}
+
+func (c *classicClient) sendBeat() {
+	c.send(c.beatRequest())
+	synctest.Wait()
+}
+
+func (c *classicClient) expectBeat(wait time.Duration, want error) {
+	c.t.Helper()
+	c.expect(c.beatRequest(), wait, want)
+}
+
+func (c *classicClient) expect(req kmsg.Request, wait time.Duration, want error) {
+	c.t.Helper()
+	began, code := time.Now(), int16(0)
+	switch resp := c.receive(req).(type) {
+	case *kmsg.HeartbeatResponse:
+		code = resp.ErrorCode
+	case *kmsg.SyncGroupResponse:
+		code = resp.ErrorCode
+	}
+	if got, took := kerr.ErrorForCode(code), time.Since(began); got != want || (took-wait).Abs() > 30*time.Millisecond {
+		c.t.Fatalf("%s gets %v after %v, want %v after %v", c.id, got, took, want, wait)
+	}
+}
+
+func TestClassicHoldSuitsTheClient(t *testing.T) {
+	for name, c := range map[string]struct {
+		software string
+		hold     time.Duration
+		change   func(*classicClient)
+	}{
+		"Java":          {javaClient, 3200 * time.Millisecond, nil},
+		"librdkafka":    {"librdkafka", 2900 * time.Millisecond, nil},
+		"franz-go":      {"kgo", 5 * time.Second, nil},
+		"sarama":        {"sarama", 0, nil},
+		"short session": {"kgo", 2 * time.Second, func(c *classicClient) { c.join.SessionTimeoutMillis = 10_000 }},
+		"static Java":   {javaClient, 0, func(c *classicClient) { c.join.Version, c.join.InstanceID = 5, new("one") }},
+		"Streams":       {javaClient, 0, func(c *classicClient) { c.join.Protocols[0].Name = "stream" }},
+		"Connect":       {javaClient, 0, func(c *classicClient) { c.join.ProtocolType = "connect" }},
+		"transactions":  {"kgo", 0, func(c *classicClient) { c.ask(&kmsg.TxnOffsetCommitRequest{}) }},
+		"old Java": {javaClient, 0, func(c *classicClient) {
+			c.ask(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: javaClient, ClientSoftwareVersion: "3.4.0"})
+		}},
+	} {
+		withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+			a := newClassicClient(t, br, name, c.software, "range")
+			if c.change != nil {
+				c.change(a)
+			}
+			formGroup(a)
+			a.sendBeat()
+			a.expectBeat(c.hold, nil)
+		})
+	}
+}
+
+func TestZeroHoldsNoClassicMember(t *testing.T) {
+	withGroups(t, Config{}, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+		a := newClassicClient(t, br, "a", javaClient, "range")
+		formGroup(a)
+		a.sendBeat()
+		a.expectBeat(0, nil)
+	})
+}
+
+func TestEndsOfAClassicHold(t *testing.T) {
+	leave := func(a *classicClient) kmsg.Request {
+		return &kmsg.LeaveGroupRequest{Group: "g", MemberID: a.join.MemberID}
+	}
+	for name, c := range map[string]struct {
+		want  error
+		event func(*classicClient, scenario.Broker)
+	}{
+		"commit":   {nil, func(a *classicClient, _ scenario.Broker) { a.send(&kmsg.OffsetCommitRequest{}) }},
+		"own join": {nil, func(a *classicClient, _ scenario.Broker) { a.send(&a.join) }},
+		"leave":    {nil, func(a *classicClient, _ scenario.Broker) { a.send(leave(a)) }},
+		"stop":     {nil, func(_ *classicClient, br scenario.Broker) { _ = br.Restart() }},
+		"removal":  {kerr.UnknownMemberID, func(a *classicClient, br scenario.Broker) { newGroupClient(a.t, br, "b", "test").ask(leave(a)) }},
+		"join": {kerr.RebalanceInProgress, func(a *classicClient, br scenario.Broker) {
+			b := newClassicClient(a.t, br, "b", "test", "range")
+			b.send(&b.join)
+		}},
+		"conversion": {kerr.RebalanceInProgress, func(a *classicClient, br scenario.Broker) { newGroupClient(a.t, br, "b", "test").beat() }},
+	} {
+		withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+			a := newClassicClient(t, br, name, javaClient, "range")
+			formGroup(a)
+			a.sendBeat()
+			c.event(a, br)
+			a.expectBeat(0, c.want)
+		})
+	}
+}
+
+func TestHeldEagerMemberReadsUntilAllCanJoin(t *testing.T) {
+	for assignor, wait := range map[string]time.Duration{"range": time.Second, "cooperative-sticky": 0} {
+		withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+			a, b, c := newClassicClient(t, br, "a", javaClient, assignor), newClassicClient(t, br, "b", "test", assignor), newClassicClient(t, br, "c", "test", assignor)
+			formGroup(a, b)
+			a.sendBeat()
+			c.send(&c.join)
+			defer time.AfterFunc(time.Second, func() { b.send(&b.join) }).Stop()
+			a.expectBeat(wait, kerr.RebalanceInProgress)
+		})
+	}
+}
+
+func TestSyncIsHeldForTheSecondRound(t *testing.T) {
+	for name, c := range map[string]struct {
+		software string
+		owned    []int32
+		rejoins  bool
+		wait     time.Duration
+		want     error
+	}{
+		"round begins":  {javaClient, []int32{1}, true, 0, kerr.RebalanceInProgress},
+		"round is late": {javaClient, []int32{1}, false, 500 * time.Millisecond, nil},
+		"gains":         {javaClient, nil, false, 0, nil},
+		"other client":  {"sarama", []int32{1}, false, 0, nil},
+	} {
+		withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+			a, b := newClassicClient(t, br, "a", "kgo", "cooperative-sticky", 0, 2), newClassicClient(t, br, name, c.software, "cooperative-sticky", c.owned...)
+			beginSyncs(a, b)
+			a.expect(&kmsg.SyncGroupRequest{}, 0, nil)
+			if synctest.Wait(); c.rejoins {
+				a.send(&a.join)
+			}
+			b.expect(&kmsg.SyncGroupRequest{}, c.wait, c.want)
+		})
+	}
+}
+
+func TestClientThatCommitsOnlyAfterHoldsIsNotHeld(t *testing.T) {
+	withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+		a := newClassicClient(t, br, "a", "librdkafka", "range")
+		formGroup(a)
+		for _, hold := range []time.Duration{2900 * time.Millisecond, 2900 * time.Millisecond, 0} {
+			a.sendBeat()
+			a.expectBeat(hold, nil)
+			a.ask(&kmsg.OffsetCommitRequest{})
+			time.Sleep(classicInterval - hold)
+		}
+	})
+}
+
+func TestClientThatAbandonsAHoldGetsARespite(t *testing.T) {
+	withGroups(t, holding, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+		a := newGroupClient(t, br, "a", "kgo")
+		a.beat()
+		a.park()
+		a.conn.Close()
+		synctest.Wait()
+		a.reconnect(br, "kgo")
+		for range 2 {
+			a.beat()
+			a.want(4, 5000)
+			time.Sleep(30 * time.Second)
+		}
+		a.park()
+	})
+}
+
+func (c *groupClient) reconnect(b scenario.Broker, software string) {
+	next := newGroupClient(c.t, b, c.id, software)
+	c.conn, c.frames = next.conn, next.frames
+}
+
+func TestUnknownClientIsHeldWithinItsInterval(t *testing.T) {
+	withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+		a := newGroupClient(t, br, "a", "ClickHouse")
+		a.beat()
+		a.park()
+		a.accept(4800 * time.Millisecond)
+	})
+}
+
+func TestSessionAfterAHold(t *testing.T) {
+	for _, c := range []struct {
+		software string
+		dies     bool
+		session  time.Duration
+	}{{javaClient, false, 45 * time.Second}, {"librdkafka", true, 45 * time.Second}, {"librdkafka", false, 47900 * time.Millisecond}} {
+		withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, admin *groupClient) {
+			a := newClassicClient(t, br, "a", c.software, "range")
+			formGroup(a)
+			if a.sendBeat(); c.dies {
+				time.AfterFunc(2*time.Second, func() { a.conn.Close() })
+			}
+			time.Sleep(c.session - 100*time.Millisecond)
+			before := admin.countMembers()
+			time.Sleep(200 * time.Millisecond)
+			if after := admin.countMembers(); before != 1 || after != 0 {
+				t.Errorf("%+v: %d members before the end of the session, and %d after it", c, before, after)
+			}
+		})
+	}
+}
+
+// countMembers works for each kind of group.
+func (c *groupClient) countMembers() int {
+	names := []string{c.group}
+	return max(len(c.ask(&kmsg.DescribeGroupsRequest{Groups: names}).(*kmsg.DescribeGroupsResponse).Groups[0].Members),
+		len(c.ask(&kmsg.ConsumerGroupDescribeRequest{Groups: names}).(*kmsg.ConsumerGroupDescribeResponse).Groups[0].Members),
+		len(c.ask(&kmsg.ShareGroupDescribeRequest{Version: 1, GroupIDs: names}).(*kmsg.ShareGroupDescribeResponse).Groups[0].Members))
+}

@@ -1,0 +1,95 @@
+package wire
+
+import (
+	"errors"
+	"io"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// maxHangUps limits the functions of a connection. A client needs one, for its group.
+const maxHangUps = 16
+
+// Peer is what a connection shows of the group member that uses it.
+type Peer struct {
+	// ID is greater for a connection that first asks for it later. It is zero without a connection.
+	ID uint64
+	// Committed is when the first OffsetCommit since the previous call of Request.Peer arrived, if any.
+	Committed time.Time
+	// Transactional is set once the connection has carried a TxnOffsetCommit.
+	Transactional bool
+}
+
+// peer belongs to the connection's reader.
+type peer struct {
+	Peer
+	hangUps map[string]func()
+}
+
+func (p *peer) note(r *Request) {
+	switch r.Body.(type) {
+	case *kmsg.OffsetCommitRequest:
+		if p.Committed.IsZero() {
+			p.Committed = r.Received
+		}
+	case *kmsg.TxnOffsetCommitRequest:
+		p.Transactional = true
+	}
+}
+
+// Peer describes the request's connection. Only a Handler may call it.
+func (r *Request) Peer() Peer {
+	c := r.conn
+	if c == nil {
+		return Peer{}
+	}
+	if c.peer.ID == 0 {
+		c.peer.ID = c.srv.peers.Add(1)
+	}
+	p := c.peer.Peer
+	c.peer.Committed = time.Time{}
+	return p
+}
+
+// OnHangUp has f called if the client closes or resets the connection. An end that the server
+// causes does not count. A connection keeps one function for each of its first 16 keys. Only a
+// Handler may call it.
+func (r *Request) OnHangUp(key string, f func()) {
+	c := r.conn
+	if c == nil || len(c.peer.hangUps) == maxHangUps {
+		return
+	}
+	if c.peer.hangUps == nil {
+		c.peer.hangUps = map[string]func(){}
+	}
+	c.peer.hangUps[key] = f
+}
+
+// reportHangUp takes the first reason for the end of the connection.
+func (c *conn) reportHangUp(reason error) {
+	if !errors.Is(reason, errClientGone) || isClosed(c.srv.draining) || c.srv.dismissing.Load() {
+		return
+	}
+	// Other errors of the socket, such as a timeout, say nothing about the client's process.
+	for _, closed := range []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE} {
+		if errors.Is(reason, closed) {
+			for _, f := range c.peer.hangUps {
+				f()
+			}
+			return
+		}
+	}
+}
+
+// Acknowledge has TCP acknowledge the request now, although its response will wait. A client
+// that uses Nagle's algorithm would otherwise keep its next request back for 40 ms.
+func (r *Request) Acknowledge() {
+	if r.conn == nil {
+		return
+	}
+	if raw := socket(r.conn.nc); raw != nil { // conn.raw is nil with TLS
+		acknowledge(raw)
+	}
+}
