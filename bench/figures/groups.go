@@ -39,6 +39,10 @@ func (c *coordinator) record(name, unit string, target, value float64) {
 var groupParts = []part{
 	{"classic", (*bench).measureClassicGroups},
 	{"consumer", (*bench).measureConsumerGroups},
+	{"join-franz-go", joinsOf(franzGo)},
+	{"join-java", joinsOf(javaClient)},
+	{"join-librdkafka", joinsOf(librdkafka)},
+	{"crash", (*bench).measureCrashes},
 	{"assignors", (*bench).measureAssignors},
 }
 

@@ -16,29 +16,24 @@ const (
 	// The windows are multiples of the interval, so that it does not matter when they start.
 	countWindow = 2 * heartbeatInterval
 	restWindow  = 4 * heartbeatInterval
-
-	heldLabel  = "held heartbeats: "
-	plainLabel = "no short interval: "
 )
 
+var noHolds = variant{"no holds: ", []string{"--group-consumer-heartbeat-hold-ms", "0"}}
+
 var consumerVariants = []variant{
-	{heldLabel, []string{"--group-consumer-heartbeat-hold-ms", "5000"}},
-	{plainLabel, []string{"--group-consumer-rebalance-heartbeat-interval-ms", "0"}},
+	noHolds,
+	{"no holds, no short interval: ", []string{"--group-consumer-heartbeat-hold-ms", "0", "--group-consumer-rebalance-heartbeat-interval-ms", "0"}},
 }
 
 // Targets in seconds, by the label of the server.
 var (
-	joinTargets = map[string]float64{"": 2.5, heldLabel: 0.3}
+	joinTargets = map[string]float64{"": 0.3}
 	coldTargets = map[string]float64{"": 3}
 )
 
 func (b *bench) measureConsumerGroups(ctx context.Context) error {
 	return b.withCoordinators(ctx, "consumer-groups", consumerVariants, func(ctx context.Context, servers []*coordinator) error {
-		err := inTurns(1, servers, func(_ int, s *coordinator) error {
-			// Neither server syncs the records, which are not what is measured.
-			return (&store{name: s.name, address: s.address}).create(ctx, readTopic, readPartitions, flushNever)
-		})
-		if err != nil {
+		if err := createReadTopic(ctx, servers); err != nil {
 			return err
 		}
 		if err := b.measureStandingGroups(ctx, servers); err != nil {
@@ -49,6 +44,13 @@ func (b *bench) measureConsumerGroups(ctx context.Context) error {
 		}
 		b.progress("consumer groups: cold starts …")
 		return inTurns(b.runs, servers, func(run int, s *coordinator) error { return s.measureColdReaders(ctx, run) })
+	})
+}
+
+func createReadTopic(ctx context.Context, servers []*coordinator) error {
+	return inTurns(1, servers, func(_ int, s *coordinator) error {
+		// Neither server syncs the records, which are not what is measured.
+		return (&store{name: s.name, address: s.address}).create(ctx, readTopic, readPartitions, flushNever)
 	})
 }
 
@@ -169,7 +171,7 @@ func (c *coordinator) measureNewReader(ctx context.Context, g *readers) error {
 	}
 	first, last := g.reads(r)
 	c.record("one member joins 100, until it reads", "s", joinTargets[c.label], first.Sub(began).Seconds())
-	c.record("… until it reads all its partitions", "s", 0, last.Sub(began).Seconds())
+	c.record("… until it reads all its partitions", "s", joinTargets[c.label], last.Sub(began).Seconds())
 	select {
 	case n := <-counted:
 		c.record("… heartbeats in the 10 s from the join", "requests", 0, float64(n))

@@ -129,6 +129,10 @@ var sections = []part{
 func init() { runtime.LockOSThread() }
 
 func main() {
+	run := run
+	if os.Getenv(herdVariable) != "" {
+		run = runHerd
+	}
 	if err := run(); err != nil {
 		fmt.Fprintln(os.Stderr, "figures:", err)
 		os.Exit(1)

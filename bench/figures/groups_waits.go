@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"time"
+)
+
+// classicInterval is the heartbeat interval of all three clients in a classic group.
+const classicInterval = 3 * time.Second
+
+var withGrace = variant{"disconnect grace: ", []string{"--group-disconnect-grace-ms", "1500"}}
+
+// rest waits for two classic heartbeats, and then for a random point between heartbeats and commits.
+func rest(ctx context.Context) error { return sleep(ctx, 2*classicInterval+rand.N(2*classicInterval)) }
+
+// joinsOf returns the part in which members of a client join groups of 100. The servers run side by
+// side, because their groups mostly wait.
+func joinsOf(client string) func(*bench, context.Context) error {
+	return func(b *bench, ctx context.Context) error {
+		program, err := b.herdProgram(ctx, client)
+		if err != nil {
+			return err
+		}
+		return b.withCoordinators(ctx, "joins-"+client, nil, func(ctx context.Context, servers []*coordinator) error {
+			if err := createReadTopic(ctx, servers); err != nil {
+				return err
+			}
+			for _, protocol := range []string{"consumer", "eager", "cooperative"} {
+				times, pauses := make([][]time.Duration, len(servers)), make([][]time.Duration, len(servers))
+				err := together(len(servers), func(i int) (err error) {
+					times[i], pauses[i], err = servers[i].timeJoins(ctx, program, protocol)
+					return err
+				})
+				if err != nil {
+					return err
+				}
+				target := 0.5
+				if protocol == "consumer" {
+					target = joinTargets[""]
+				}
+				for i, s := range servers {
+					s.recordTimes(fmt.Sprintf("%s, %s: one joins 100, until all read", client, protocol), target, times[i])
+					s.recordTimes(fmt.Sprintf("%s, %s: mean pause of a revoked partition", client, protocol), 0, pauses[i])
+				}
+			}
+			return nil
+		})
+	}
+}
+
+func (c *coordinator) recordTimes(name string, target float64, times []time.Duration) {
+	for _, d := range times {
+		c.record(name, "s", target, d.Seconds())
+	}
+}
+
+func (c *coordinator) timeJoins(ctx context.Context, program []string, protocol string) (times, pauses []time.Duration, err error) {
+	h, err := c.newHerd(program, protocol, protocol)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer h.close()
+	if err := h.spawn(ctx, groupSize); err != nil {
+		return nil, nil, err
+	}
+	for range c.b.runs {
+		if err := rest(ctx); err != nil {
+			return nil, nil, err
+		}
+		began := time.Now()
+		if err := h.grow(ctx, 1); err != nil {
+			return nil, nil, err
+		}
+		_, last := h.reads(nil)
+		times, pauses = append(times, last.Sub(began)), append(pauses, h.meanPause(began))
+	}
+	return times, pauses, nil
+}
+
+// measureCrashes kills one of three members. All groups run side by side.
+func (b *bench) measureCrashes(ctx context.Context) error {
+	type crash struct {
+		server           *coordinator
+		client, protocol string
+		interval         time.Duration
+		program          []string
+	}
+	return b.withCoordinators(ctx, "crashes", []variant{withGrace}, func(ctx context.Context, servers []*coordinator) error {
+		servers = servers[1:] // by default, Muster waits for the session like Kafka
+		if err := createReadTopic(ctx, servers); err != nil {
+			return err
+		}
+		var all []crash
+		for _, client := range []string{franzGo, javaClient, librdkafka} {
+			program, err := b.herdProgram(ctx, client)
+			if err != nil {
+				return err
+			}
+			for _, s := range servers {
+				all = append(all, crash{s, client, "consumer", heartbeatInterval, program}, crash{s, client, "cooperative", classicInterval, program})
+			}
+		}
+		times := make([][]time.Duration, len(all))
+		err := together(len(all), func(i int) (err error) {
+			times[i], err = all[i].server.timeCrashes(ctx, all[i].program, fmt.Sprint("crash-", i), all[i].protocol)
+			return err
+		})
+		for i, c := range all {
+			c.server.recordTimes(fmt.Sprintf("%s, %s: kill -9, until all read", c.client, c.protocol), c.interval.Seconds()+2, times[i])
+		}
+		return err
+	})
+}
+
+func (c *coordinator) timeCrashes(ctx context.Context, program []string, group, protocol string) (times []time.Duration, err error) {
+	h, err := c.newHerd(program, group, protocol)
+	if err != nil {
+		return nil, err
+	}
+	defer h.close()
+	const survivors = 2
+	if err := h.spawn(ctx, survivors); err != nil {
+		return nil, err
+	}
+	for run := 0; run == 0 || run < c.b.runs && c.label != kafkaLabel; run++ {
+		if err := h.spawn(ctx, 1); err != nil {
+			return nil, err
+		}
+		if err := rest(ctx); err != nil {
+			return nil, err
+		}
+		began := time.Now()
+		h.processes[len(h.processes)-1].kill()
+		h.members = h.members[:survivors]
+		if err := h.settle(ctx); err != nil {
+			return nil, err
+		}
+		_, last := h.reads(nil)
+		times = append(times, last.Sub(began))
+	}
+	return times, nil
+}
