@@ -144,7 +144,7 @@ func parseFlags() (o options, err error) {
 	for _, s := range sections {
 		names = append(names, s.name)
 	}
-	for _, p := range slices.Concat(dualParts, groupParts, coordinatorParts, behindParts, securityParts) {
+	for _, p := range slices.Concat(dualParts, groupParts, coordinatorParts, zooKeeperParts, behindParts, securityParts) {
 		parts = append(parts, p.name)
 	}
 	flag.StringVar(&o.binary, "binary", "", "measure this `FILE` in place of one built from the repository")
@@ -163,7 +163,7 @@ func parseFlags() (o options, err error) {
 	flag.DurationVar(&o.commits, "commits", 3*time.Second, "how long each run of commits takes")
 	flag.Float64Var(&o.seconds, "seconds", 1, "how long each run of produce, fetch, baseline, transactions, behind and the part tls is counted; share takes up to three times that")
 	flag.StringVar(&o.transfers, "transfers", "", "produce and fetch only what has a name that matches this `REGEXP`, such as '1 KB, 100 partitions.*page cache'")
-	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections dual, groups, coordinators, behind and security, comma-separated, out of "+strings.Join(parts, ", "))
+	flag.StringVar(&o.parts, "parts", "", "`LIST` of parts of the sections dual, groups, coordinators, zookeeper, behind and security, comma-separated, out of "+strings.Join(parts, ", "))
 	flag.DurationVar(&o.limit, "limit", 40*time.Minute, "give up after this time")
 	flag.BoolVar(&o.keep, "keep", false, "keep the temporary directory, with the logs of all processes")
 	flag.Parse()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"time"
 )
 
@@ -65,7 +66,12 @@ func (b *bench) measureCommits(ctx context.Context) error {
 		return err
 	}
 	defer d.kill()
-	servers := []server{{"muster", d.kafka, 2, true, d.process}}
+	floor, err := b.startFloor(ctx)
+	if err != nil {
+		return err
+	}
+	defer floor.kill()
+	servers := []server{{"muster", d.kafka, 2, true, d.process}, {floorName, floor.address, 2, false, floor.server}}
 	if b.kafkas {
 		peers, err := b.startKafkas(ctx)
 		for _, p := range peers {
@@ -79,7 +85,7 @@ func (b *bench) measureCommits(ctx context.Context) error {
 	}
 	for _, s := range servers {
 		l := load{address: s.address, version: s.version, topic: commitTopic, connections: 16, groups: 16, partitions: 1, of: commitOf, prefix: "group"}
-		for began := time.Now(); time.Since(began) < warmTime(s.process != d.process); {
+		for began := time.Now(); time.Since(began) < warmTime(strings.HasPrefix(s.name, "Kafka")); {
 			if _, _, err := b.commit(ctx, &l, s.process); err != nil {
 				return fmt.Errorf("%s: %w", s.name, err)
 			}
@@ -87,9 +93,9 @@ func (b *bench) measureCommits(ctx context.Context) error {
 	}
 	for _, kind := range commitKinds {
 		for range b.runs {
-			var own float64
+			rates := map[string]float64{}
 			for _, s := range servers {
-				if kind.registry && !s.registry {
+				if kind.registry && !s.registry || kind.partitions > 1 && s.name == floorName {
 					continue
 				}
 				l := load{address: s.address, version: s.version, topic: commitTopic, connections: kind.connections, groups: kind.groups,
@@ -102,9 +108,8 @@ func (b *bench) measureCommits(ctx context.Context) error {
 					return fmt.Errorf("%s: %s: %w", s.name, kind.name, err)
 				}
 				b.addCommits("commits", s.name, kind.name, kind.partitions, kind.target, r, cpu)
-				if s.process == d.process {
-					own = r.rate()
-				} else if kind.registry {
+				rates[s.name] = r.rate()
+				if own := rates["muster"]; kind.registry && s.process != d.process {
 					f := b.figure("commits", kind.name+", of "+s.name, "times")
 					if f.add(own / r.rate()); kind.groups > 1 {
 						f.atLeast(targetRegistry)
@@ -113,6 +118,7 @@ func (b *bench) measureCommits(ctx context.Context) error {
 					f := b.figure("commits", kind.name+", of "+s.name, "times")
 					if f.add(own / r.rate()); kind.groups > 1 && kind.partitions == 1 {
 						f.atLeast(targetTopic)
+						b.figure("commits", floorName+": "+kind.name+", of "+s.name, "times").add(rates[floorName] / r.rate())
 					}
 				}
 			}
@@ -156,6 +162,28 @@ func (b *bench) startCommits(ctx context.Context, dir string, more ...string) (*
 		return nil, err
 	}
 	return d, nil
+}
+
+const floorName = "floor"
+
+// startFloor runs the server of ../floor, with the answer to a commit of one partition.
+func (b *bench) startFloor(ctx context.Context) (*peer, error) {
+	program, err := b.goBuild(ctx, "bench", "./floor")
+	if err != nil {
+		return nil, err
+	}
+	ports, err := freePorts()
+	if err != nil {
+		return nil, err
+	}
+	var c loadConn
+	(&load{topic: commitTopic, partitions: 1, of: 1}).request(&c, &member{}, 0)
+	p := &peer{address: loopback(ports.kafka)}
+	if err := p.serve(ctx, b, floorName, []string{program, p.address, program + ".data", fmt.Sprint(len(c.answer) - 4)}, p.answers); err != nil {
+		p.kill()
+		return nil, err
+	}
+	return p, nil
 }
 
 // startKafkas starts 0.8.2.2, 4.4 with fsync, and 4.4 as it comes.

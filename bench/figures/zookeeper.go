@@ -39,12 +39,22 @@ func (k *keeper) record(name, unit string, target, value float64) {
 	}
 }
 
-// measureZooKeeper measures the ZooKeeper port and ZooKeeper 3.8 in turns. The idle sessions
-// get new servers, so that the memory is theirs alone.
+// measureZooKeeper measures the ZooKeeper port and ZooKeeper 3.8 in turns. Each part gets new
+// servers, so that the memory of the idle sessions is theirs alone.
 func (b *bench) measureZooKeeper(ctx context.Context) error {
-	return errors.Join(
-		b.withKeepers(ctx, "zookeeper-load", b.measureRequests, b.measureWatches, b.measureOldTakeover),
-		b.withKeepers(ctx, "zookeeper-idle", b.measureIdleSessions))
+	return b.runParts(ctx, "zookeeper", zooKeeperParts)
+}
+
+var zooKeeperParts = []part{
+	{"requests", func(b *bench, ctx context.Context) error {
+		return b.withKeepers(ctx, "zookeeper-load", b.measureRequests, b.measureWatches)
+	}},
+	{"owners", func(b *bench, ctx context.Context) error {
+		return b.withKeepers(ctx, "zookeeper-owners", b.measureOldTakeover)
+	}},
+	{"sessions", func(b *bench, ctx context.Context) error {
+		return b.withKeepers(ctx, "zookeeper-idle", b.measureIdleSessions)
+	}},
 }
 
 func (b *bench) withKeepers(ctx context.Context, dir string, measures ...func(context.Context, []*keeper) error) error {
@@ -122,6 +132,14 @@ func (b *bench) measureRequests(ctx context.Context, servers []*keeper) error {
 			}
 			if run >= 0 {
 				b.figure("zookeeper", kind.name+", of ZooKeeper's", "times").atLeast(1).add(rates[0] / rates[1])
+			}
+			if run >= 0 && i == 0 { // the cheapest write to etcd bounds setData
+				l := load{address: servers[0].kafka, topic: commitTopic, connections: kind.connections, groups: kind.connections, partitions: 1, of: commitOf, prefix: "plain"}
+				r, _, err := b.commit(ctx, &l, servers[0].process)
+				if err != nil {
+					return fmt.Errorf("registry commits: %w", err)
+				}
+				b.figure("zookeeper", "… registry commits, of ZooKeeper's setData", "times").add(r.rate() / rates[1])
 			}
 		}
 	}
