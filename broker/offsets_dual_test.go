@@ -1,17 +1,14 @@
 package broker_test
 
 import (
-	"errors"
 	"fmt"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/testkit/etcdtest"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
 )
@@ -240,7 +237,6 @@ func TestDualCommitInEtcd(t *testing.T) {
 	t.Parallel()
 	const partitions, key = 70, "/consumers/g/offsets/orders/9-0"
 	cfg := config(t, t.TempDir())
-	cfg.Etcd.Endpoints = []string{etcdtest.Start(t, func(c *embed.Config) { c.UnsafeNoFsync = true })} // there, keys are compared
 	onePromptCoordinator(&cfg)
 	d := start(t, cfg)
 	st := openStore(t, d)
@@ -286,15 +282,5 @@ func TestDualCommitInEtcd(t *testing.T) {
 		if !shared {
 			t.Errorf("no commit of version %d has reached both stores at one revision", version)
 		}
-	}
-
-	// A member's commit that has to start again is not overtaken by the next one.
-	for range 20 {
-		put(t, st, key, fmt.Sprint(offset))
-		var f kmsg.RequestFormatter
-		_, err1 := s.exchange(append(f.AppendRequest(nil, request(8, 1), 0), f.AppendRequest(nil, request(8, 1), 0)...))
-		_, err2 := s.exchange(nil)
-		must(t, errors.Join(err1, err2))
-		stored()
 	}
 }

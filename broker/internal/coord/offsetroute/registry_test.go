@@ -6,10 +6,12 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/internal/testkit/bubble"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -198,4 +200,44 @@ func TestCommitsOfTwoModesTogether(t *testing.T) {
 	if former[0].Err != errModeChanged || present[0].Err != nil || r.inRegistry(0) != "20" {
 		t.Errorf("%v, %v, the registry has %s", former[0].Err, present[0].Err, r.inRegistry(0))
 	}
+}
+
+// commitsAsMember begins a commit of a Kafka member in a group that uses both stores.
+func (r *routed) commitsAsMember(offset int64, sole bool) func(context.Context) error {
+	if r.modes.cached("g") == (mode{}) {
+		r.put(registry.Root("").GroupConfig("g"), `{"version":1,"config":{"offsets.dual.commit":"true"}}`)
+		if _, err := r.modes.read(r.Context(), "g"); err != nil {
+			r.Fatal(err)
+		}
+	}
+	r.topic.committer.IsMember, r.topic.lead = true, new(registry.Absent("/successor"))
+	return r.Commit(&api.OffsetCommitRequest{Group: "g", Member: "m", Version: 8, Sole: sole, Commits: []api.OffsetCommit{{Topic: "t", Home: 9, Offset: offset}}})
+}
+
+func TestCommitThatStartsAgainIsNotOvertaken(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := route(t)
+		r.run()
+		r.put("/consumers/g/offsets/t/9-0", "1") // the writer does not know this revision
+		first := r.commitsAsMember(2, true)
+		time.Sleep(time.Second)
+		second := r.commitsAsMember(3, false)
+		time.Sleep(time.Second)
+		if err := errors.Join(first(t.Context()), second(t.Context())); err != nil || r.inRegistry(0) != "3" {
+			t.Errorf("the registry has %s: %v", r.inRegistry(0), err)
+		}
+	})
+}
+
+// A put that stayed in the queue could undo a commit or a reset much later.
+func TestAbandonedPutDoesNotWaitForTheTopic(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		r := route(t)
+		r.run()
+		r.commitsAsMember(2, true)
+		time.Sleep(2 * piggybackWait)
+		if got := r.inRegistry(0); got != "2" {
+			t.Errorf("the registry has %q", got)
+		}
+	})
 }
