@@ -99,7 +99,7 @@ func (h *handlers) produce(ctx context.Context, r *wire.Request) wire.Answer {
 	stored, failure := h.appendAll(ctx, r, req, resp)
 	if failure == nil && !slices.ContainsFunc(stored, func(a appended) bool { return !a.free }) {
 		req.Topics, req.UnknownTags = nil, kmsg.Tags{} // they point into the frame
-		r.Reuse()
+		r.Stored()
 	}
 	if req.Acks == acksNone {
 		if failure != nil {
@@ -226,6 +226,9 @@ func (h *handlers) appendOne(req *kmsg.ProduceRequest, writes transactionalWrite
 	if err != nil {
 		return appended{}, outsideTransaction(err, req.Version >= produceAbortable)
 	}
+	if req.Acks <= acksAll {
+		partition.WillAwait(p, a)
+	}
 	out.BaseOffset = a.Base
 	out.LogAppendTime = a.LogAppendTime
 	out.LogStartOffset = p.Start()
@@ -261,6 +264,9 @@ func (r *resolver) hintProduce(version int16, ref topicRef, out *kmsg.ProduceRes
 // other takes no longer than waiting for all at once. Only the end of ctx is an
 // error; a partition's own goes into its response.
 func (h *handlers) awaitAll(ctx context.Context, version int16, stored []appended, deadline time.Time) error {
+	for _, a := range stored[1:] {
+		a.p.Grown(a.next - 1) // a log delays its sync until somebody waits for it
+	}
 	wait, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	for _, a := range stored {

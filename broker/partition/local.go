@@ -183,6 +183,14 @@ func (p *Local) AwaitHighWatermark(ctx context.Context, offset int64) error {
 	return p.forClient(p.log.AwaitDurable(ctx, offset))
 }
 
+// WillAwait tells p that an append is acknowledged only after AwaitHighWatermark, which
+// saves a Local syncs; see [storage.Log.WillAwait].
+func WillAwait(p Partition, a Appended) {
+	if local, ok := p.(*Local); ok {
+		local.log.WillAwait(a.Base, a.Next)
+	}
+}
+
 // Grown implements Partition. All that wait for the same offset share a channel.
 func (p *Local) Grown(offset int64) <-chan struct{} { return p.log.DurablePast(offset) }
 

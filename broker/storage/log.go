@@ -36,6 +36,7 @@ type Log struct {
 	epochs    epochs
 	minEpoch  minEpoch
 	closed    bool
+	announced int64 // all below is synced, being synced, or covered by WillAwait
 
 	end     atomic.Int64 // written under mu
 	diskMu  sync.Mutex

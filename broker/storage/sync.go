@@ -14,6 +14,28 @@ import (
 // pause, and pay for it. It bounds what such a producer loses with the machine's power.
 const gatherTime = 10 * time.Millisecond
 
+// maxGatherTime applies instead to appends that are not acknowledged yet; see WillAwait.
+const maxGatherTime = 10 * gatherTime
+
+// WillAwait announces that the records from base up to next are acknowledged only after
+// AwaitDurable. While that is true of all unsynced records, the log delays its sync until
+// somebody waits, for up to 100 ms. An earlier sync would take the disk from the logs that
+// the caller still waits for.
+func (l *Log) WillAwait(base, next int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if base <= max(l.announced, l.Durable()) {
+		l.announced = max(l.announced, next)
+	}
+}
+
+// allAnnounced reports whether records are waiting for a sync, all covered by WillAwait.
+func (l *Log) allAnnounced() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.Durable() < l.End() && l.End() <= l.announced
+}
+
 // syncLoop makes durable what was appended. Appends that arrive while a sync runs
 // gather for the next one, so the disk sets the pace: one sync at a time, each
 // for all that is there. It ends when kick is closed.
@@ -23,7 +45,13 @@ func (l *Log) syncLoop() {
 		l.gather()
 		l.mu.Lock()
 		requested := l.nextSync
-		l.nextSync = nil
+		l.nextSync, l.announced = nil, l.End()
+		if !l.closed {
+			select {
+			case <-l.durable.wanted: // this sync serves it, so it must not hurry the next
+			default:
+			}
+		}
 		if l.durable.failure() == nil {
 			l.syncGathered()
 		} else {
@@ -41,11 +69,17 @@ func (l *Log) gather() {
 	if l.durable.awaited() {
 		return
 	}
-	timer := time.NewTimer(gatherTime)
-	defer timer.Stop()
-	select {
-	case <-l.durable.wanted:
-	case <-timer.C:
+	ticker := time.NewTicker(gatherTime)
+	defer ticker.Stop()
+	for range maxGatherTime / gatherTime {
+		select {
+		case <-l.durable.wanted:
+			return
+		case <-ticker.C:
+		}
+		if !l.allAnnounced() {
+			return
+		}
 	}
 }
 

@@ -91,6 +91,7 @@ type Request struct {
 	bytes         int
 	loan          loan
 	frame         []byte
+	stored        bool
 	reuse         bool
 	ready         bool
 	released      bool
@@ -497,7 +498,7 @@ func (c *conn) answer(p pending) (failed bool, written int, err error) {
 
 // done takes a request off the books.
 func (c *conn) done(p pending, failed bool, written int, err error) {
-	c.window.leave(p.req.bytes, p.req.loan.bytes)
+	c.window.leave(p.req)
 	c.repay(&p.req.loan)
 	call(c.srv.opts.Hooks.OnRequest, RequestInfo{
 		Key:           p.req.Body.Key(),

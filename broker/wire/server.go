@@ -70,7 +70,7 @@ type Options struct {
 	MaxInFlight int
 
 	// MaxInFlightBytes bounds the same requests by their bytes. A larger request is
-	// taken when it is the only one.
+	// taken when it is the only one. See also Request.Stored.
 	MaxInFlightBytes int
 
 	// MaxRequestMemory bounds, over all connections, the memory of requests that are read

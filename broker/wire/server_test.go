@@ -391,18 +391,25 @@ func TestAClientThatGoesAwayReleasesWhatItHeld(t *testing.T) {
 
 func TestInFlightRequestsAreBounded(t *testing.T) {
 	for name, test := range map[string]struct {
-		opts Options
-		want int64
+		opts   Options
+		stored bool
+		want   int64
 	}{
-		"by count":           {Options{MaxInFlight: 3}, 3},
-		"by bytes":           {Options{MaxInFlightBytes: 45}, 2}, // of 20 bytes each
-		"by fewer than each": {Options{MaxInFlightBytes: 1}, 1},
+		"by count":                      {Options{MaxInFlight: 3}, false, 3},
+		"by bytes":                      {Options{MaxInFlightBytes: 45}, false, 2}, // of 20 bytes each
+		"by fewer than each":            {Options{MaxInFlightBytes: 1}, false, 1},
+		"stored, by count":              {Options{MaxInFlight: 3}, true, 3},
+		"stored, by bytes":              {Options{MaxInFlightBytes: 25}, true, 5},
+		"stored, each above the window": {Options{MaxInFlightBytes: 10}, true, 2},
 	} {
 		const all = 10
 		var inFlight, most atomic.Int64
 		handled := make(chan int, all)
 		step := make(chan struct{})
 		s := serve(t, test.opts, func(_ context.Context, r *Request) Answer {
+			if test.stored {
+				r.Stored()
+			}
 			now := inFlight.Add(1)
 			most.Store(max(most.Load(), now)) // only the reader stores
 			handled <- number(r)
