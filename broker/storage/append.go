@@ -141,7 +141,7 @@ func (l *Log) store(b []byte, headers []Header, m recordbatch.Marker, leaderEpoc
 	if err := l.beginEpoch(leaderEpoch, end); err != nil {
 		return Appended{}, err
 	}
-	if err := l.write(b); err != nil {
+	if err := l.write(b, now); err != nil {
 		return Appended{}, err
 	}
 	position := l.position
@@ -191,7 +191,10 @@ func place(b []byte, headers []Header, next int64, leaderEpoch int32) (int64, er
 // write puts bytes at the end of the active segment. When the disk is full, what
 // was written is taken back and the log goes on. After any other error it is not
 // known what the file holds, so the log fails.
-func (l *Log) write(b []byte) error {
+func (l *Log) write(b []byte, now int64) error {
+	if l.buffer(b, now) {
+		return nil
+	}
 	n, err := l.active.log.WriteAt(b, l.position)
 	if err == nil && n == len(b) {
 		return nil

@@ -5,7 +5,7 @@
 // A caller may rely on the following:
 //
 //   - Append writes to the operating system and returns. All appends that arrive during one
-//     sync share the next. With a Journal, many logs share it.
+//     sync share the next. With a Journal, many logs share it, and may buffer appends.
 //   - Durable is the offset below which everything is synced. Reads never go past it, so
 //     nobody sees a record that a crash may lose.
 //   - CommittedRegion stops at the oldest transaction without a durable marker, and lists the

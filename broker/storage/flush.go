@@ -33,13 +33,21 @@ func (l *Log) showUnsynced(o *Options) {
 	switch {
 	case v.durable-l.synced.Load() >= o.FlushMessages:
 		l.wakeSyncer()
-	case o.FlushAfter > 0 && !l.flushDue:
-		l.flushDue = true
-		if l.flushTimer == nil {
-			l.flushTimer = time.AfterFunc(o.FlushAfter, l.flushNow)
-		} else {
-			l.flushTimer.Reset(o.FlushAfter)
-		}
+	case o.FlushAfter > 0:
+		l.flushAfter(o.FlushAfter)
+	}
+}
+
+// flushAfter starts the timer unless it is running. It is called with mu held.
+func (l *Log) flushAfter(d time.Duration) {
+	if l.flushDue {
+		return
+	}
+	l.flushDue = true
+	if l.flushTimer == nil {
+		l.flushTimer = time.AfterFunc(d, l.flushNow)
+	} else {
+		l.flushTimer.Reset(d)
 	}
 }
 
@@ -48,7 +56,11 @@ func (l *Log) flushNow() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.flushDue = false
-	if !l.closed {
+	switch {
+	case l.closed:
+	case l.opts.Journal != nil:
+		l.writeBuffered()
+	default:
 		l.wakeSyncer()
 	}
 }

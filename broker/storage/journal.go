@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-io/muster/internal/pause"
@@ -19,6 +20,7 @@ import (
 //	journal_frame.go  the format
 //	journal_files.go  files: begun, read at open, checkpointed, removed
 //	journal_log.go    the log's side
+//	buffer.go         small appends that reach their segment later
 //
 // Its invariant: what is acknowledged of a log and not synced in its own file is in the
 // journal, back to back from the log's own durable end on. So when the journal's disk is
@@ -42,6 +44,10 @@ type Journal struct {
 	err     error // the disk failed
 	closed  bool
 
+	// buffering is BufferAppends while the latest frame found room. Without room, an append
+	// must find out at once whether its segment has any.
+	buffering atomic.Bool
+
 	kick   chan struct{} // something waits
 	done   chan struct{} // the writer has ended
 	tidy   chan struct{} // files are to be checkpointed
@@ -62,6 +68,11 @@ type JournalOptions struct {
 	// A smaller one makes logs be synced themselves more often, a larger one takes
 	// more of the disk and longer at the next start.
 	MaxBytes int64
+
+	// BufferAppends lets busy logs keep up to 4 KiB of appends in memory for up to 100 ms,
+	// which saves a system call for each. They are as durable and readable as others, but the
+	// logs then need the journal even after a crash of only the process.
+	BufferAppends bool
 
 	Listener JournalListener
 }
@@ -285,6 +296,7 @@ func (j *Journal) writeFrame(r *round) bool {
 		return false
 	}
 	took := time.Since(began)
+	j.buffering.Store(j.opts.BufferAppends)
 	j.note(file, at+int64(len(j.frame)), r.entries)
 	tell(j.opts.Listener.Synced, JournalSynced{Dir: j.dir, Logs: len(r.logs), Appends: len(r.entries), Bytes: len(j.frame), Took: took})
 	return true
@@ -313,6 +325,7 @@ func (j *Journal) fillAhead(file *journalFile) {
 // full tells that the journal's disk has no room, and fails the journal for any other
 // error. It returns false.
 func (j *Journal) full(op string, err error) bool {
+	j.buffering.Store(false)
 	if !isDiskFull(err) {
 		j.fail(op, err)
 		return false

@@ -45,6 +45,7 @@ type shared struct {
 	disk    *storage.MemFS
 	opts    storage.Options
 	maxFile int64
+	buffer  bool
 	journal *storage.Journal
 	logs    []*sharer
 	made    int // directories
@@ -110,7 +111,7 @@ func (s *shared) setFull(suffix string, full bool) {
 
 func (s *shared) open() error {
 	var err error
-	if s.journal, err = storage.OpenJournal(journalDir, storage.JournalOptions{FS: s.fs(), MaxBytes: s.maxFile}); err != nil {
+	if s.journal, err = storage.OpenJournal(journalDir, storage.JournalOptions{FS: s.fs(), MaxBytes: s.maxFile, BufferAppends: s.buffer}); err != nil {
 		return err
 	}
 	for _, l := range s.logs {
@@ -186,7 +187,7 @@ func (s *shared) abandon() {
 
 // after is the world that a crash leaves.
 func (s *shared) after(c crash) *shared {
-	after := &shared{t: s.t, rng: s.rng, chance: rand.New(rand.NewPCG(s.rng.Uint64(), 0)), disk: c.disk, opts: s.opts, maxFile: s.maxFile, acked: maps.Clone(c.acked), full: map[string]bool{}, made: s.made}
+	after := &shared{t: s.t, rng: s.rng, chance: rand.New(rand.NewPCG(s.rng.Uint64(), 0)), disk: c.disk, opts: s.opts, maxFile: s.maxFile, buffer: s.buffer, acked: maps.Clone(c.acked), full: map[string]bool{}, made: s.made}
 	after.opts.VerifyAll = true
 	for _, l := range s.logs {
 		after.logs = append(after.logs, &sharer{dir: l.dir, id: l.id, sent: bytes.Clone(l.sent)})
@@ -308,8 +309,10 @@ func (s *shared) script() (points int, err error) {
 
 func TestJournalCrashesAtEveryOperation(t *testing.T) {
 	total := 0
-	for seed := range uint64(1) {
-		points, err := newShared(t, rand.New(rand.NewPCG(seed, 3))).script()
+	for seed := range uint64(2) {
+		s := newShared(t, rand.New(rand.NewPCG(seed, 3)))
+		s.buffer = seed == 1
+		points, err := s.script()
 		if total += points; err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -321,6 +324,7 @@ func TestJournalRandomRunsCrashAtEveryOperation(t *testing.T) {
 	total := 0
 	for seed := range soak.Choose[uint64](1, 2) {
 		s := newShared(t, rand.New(rand.NewPCG(seed, 4)))
+		s.buffer = seed == 0
 		if err := s.open(); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}

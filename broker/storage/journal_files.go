@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/muster-io/muster/internal/pause"
 )
@@ -22,6 +23,21 @@ type journalFile struct {
 	// next is, for each log that is not known to have it in its own file, the offset
 	// after its last entry. Without any the file can go.
 	next map[journalKey]int64
+	// index spares each log of a crashed process a walk over the whole file. Only readFile fills it.
+	index map[journalKey][]indexEntry
+}
+
+// journalIndexInterval is the least distance between two index entries of a log.
+const journalIndexInterval = 256 << 10
+
+// seek returns the position of a frame before which a log has nothing beyond offset.
+func (file *journalFile) seek(key journalKey, offset int64) int64 {
+	for _, e := range slices.Backward(file.index[key]) {
+		if e.offset <= offset {
+			return e.position
+		}
+	}
+	return journalHeaderSize
 }
 
 func (j *Journal) fileName(number int64) string { return fileName(j.dir, number, journalSuffix) }
@@ -52,7 +68,7 @@ func (j *Journal) readFile(number int64, newest bool) error {
 	if err != nil {
 		return fmt.Errorf("open %s: %w", name, err)
 	}
-	file := &journalFile{number: number, f: f, next: map[journalKey]int64{}}
+	file := &journalFile{number: number, f: f, next: map[journalKey]int64{}, index: map[journalKey][]indexEntry{}}
 	j.files = append(j.files, file)
 	size, err := f.Size()
 	if err != nil {
@@ -72,7 +88,10 @@ func (j *Journal) readFile(number int64, newest bool) error {
 	if file.nonce, err = decodeJournalHeader(header, number); err != nil {
 		return &JournalDamagedError{File: name, Reason: err.Error()}
 	}
-	end, err := walkFrames(f, file.nonce, size, func(h entryHeader, _ []byte, _ int64) error {
+	end, err := walkFrames(f, file.nonce, journalHeaderSize, size, func(h entryHeader, _ []byte, at int64) error {
+		if index := file.index[h.key]; len(index) == 0 || at-index[len(index)-1].position >= journalIndexInterval {
+			file.index[h.key] = append(index, indexEntry{offset: file.next[h.key], position: at})
+		}
 		file.next[h.key] = max(file.next[h.key], h.next)
 		return nil
 	})
@@ -301,7 +320,7 @@ func (j *Journal) beyond(key journalKey, offset int64, f func(h entryHeader, bat
 	j.mu.Unlock()
 	for _, p := range parts {
 		name := j.fileName(p.file.number)
-		end, err := walkFrames(p.file.f, p.file.nonce, p.end, func(h entryHeader, batches []byte, at int64) error {
+		end, err := walkFrames(p.file.f, p.file.nonce, p.file.seek(key, offset), p.end, func(h entryHeader, batches []byte, at int64) error {
 			if h.key != key || h.next <= offset {
 				return nil
 			}

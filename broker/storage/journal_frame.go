@@ -119,11 +119,11 @@ type walkEnd struct {
 	damaged  bool   // a good frame follows: the bad one was whole once
 }
 
-// walkFrames calls f for every entry of the frames below size, in order. The bytes are
+// walkFrames calls f for every entry of the frames in [from, size), in order. The bytes are
 // valid during the call. The error is one of reading, or f's.
-func walkFrames(file File, nonce uint64, size int64, f func(entryHeader, []byte, int64) error) (walkEnd, error) {
-	end := walkEnd{position: journalHeaderSize}
-	r := bufio.NewReaderSize(io.NewSectionReader(file, journalHeaderSize, size-journalHeaderSize), int(min(size, scanChunk)))
+func walkFrames(file File, nonce uint64, from, size int64, f func(entryHeader, []byte, int64) error) (walkEnd, error) {
+	end := walkEnd{position: from}
+	r := bufio.NewReaderSize(io.NewSectionReader(file, from, size-from), int(min(size-from, scanChunk)))
 	var header [frameHeaderSize]byte
 	var payload []byte
 	for {

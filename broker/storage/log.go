@@ -65,7 +65,7 @@ type Log struct {
 	startMu sync.Mutex   // one DeleteRecords at a time
 	start   atomic.Int64 // the first offset that can be read; written under startMu
 
-	flushTimer *time.Timer // only with a flush policy; with flushDue under mu
+	flushTimer *time.Timer // for a flush policy or buffered appends; with flushDue under mu
 	flushDue   bool        // the timer is running
 	in         inJournal   // only with a journal
 }
@@ -402,6 +402,8 @@ func (l *Log) shut(finish func() error) error {
 	err := l.durable.failure()
 	if err == nil {
 		err = finish()
+	} else {
+		_ = l.active.log.flush() // the journal has what was acknowledged, but a shorter log costs a leader epoch
 	}
 	l.durable.stop(ErrClosed, func() {})
 	last := l.view.Load()

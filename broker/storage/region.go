@@ -14,12 +14,12 @@ import (
 // another: the file is closed when the last of them is done, so that who reads
 // slowly holds up neither Close nor a compaction nor the removal of the directory.
 type sharedFile struct {
-	File
+	bufferedFile
 	users atomic.Int64
 }
 
 func share(f File) *sharedFile {
-	s := &sharedFile{File: f}
+	s := &sharedFile{bufferedFile: bufferedFile{File: f}}
 	s.users.Store(1)
 	return s
 }
@@ -70,6 +70,9 @@ func (r *Region) ReadAt(b []byte, at int64) (int, error) {
 // File is the open file of the system that the region lies in, and where; nil if
 // there is none. It is not to be closed, nor used after Release.
 func (r *Region) File() (*os.File, int64) {
+	if !r.file.flushedTo(r.at + r.size) {
+		return nil, 0
+	}
 	file := r.file.File
 	if w, ok := file.(interface{ Unwrap() File }); ok { // a wrapper that leaves reads alone
 		file = w.Unwrap()

@@ -44,7 +44,7 @@ func (s *sharedJournal) forTopic(name string, id uuid.UUID) (*storage.Journal, e
 		s.journal = nil
 	}
 	files := s.opts.Disk.FS(s.opts.FS, true)
-	journal, err := storage.OpenJournal(filepath.Join(s.opts.DataDir, "journal"), storage.JournalOptions{FS: files, Listener: storage.JournalListener{
+	journal, err := storage.OpenJournal(filepath.Join(s.opts.DataDir, "journal"), storage.JournalOptions{FS: files, BufferAppends: true, Listener: storage.JournalListener{
 		Synced: func(i storage.JournalSynced) { s.syncTimes.Observe(i.Took.Seconds()) },
 		Torn: func(i storage.JournalTorn) {
 			log.Warn("journal was cut to its last whole frame", "file", i.File, "position", i.Position, "bytes_cut", i.BytesCut, "reason", i.Reason)
