@@ -57,7 +57,7 @@ func createReadTopic(ctx context.Context, servers []*coordinator) error {
 // startReaders starts all members of a new group at once and waits until it has settled.
 // The group must be closed unless there is an error.
 func (c *coordinator) startReaders(ctx context.Context, group string) (_ *readers, began time.Time, err error) {
-	g, err := newReaders(c.address, group)
+	g, err := newReaders(c.address, group, readTopic, readPartitions)
 	if err != nil {
 		return nil, began, err
 	}

@@ -114,9 +114,9 @@ type herd struct {
 	revoked [readPartitions]time.Time
 }
 
-func (c *coordinator) newHerd(program []string, group, protocol string) (*herd, error) {
-	g, err := newReaders(c.address, group)
-	return &herd{readers: g, b: c.b, command: slices.Concat(program, []string{c.address, group, readTopic, protocol}), named: map[string]*reader{}}, err
+func (c *coordinator) newHerd(program []string, group, protocol, topic string, partitions int) (*herd, error) {
+	g, err := newReaders(c.address, group, topic, partitions)
+	return &herd{readers: g, b: c.b, command: slices.Concat(program, []string{c.address, group, topic, protocol}), named: map[string]*reader{}}, err
 }
 
 // spawn starts a process with n members, and waits until the group has settled.
@@ -169,7 +169,7 @@ func (h *herd) parse(line string, at time.Time) {
 	}
 	for _, word := range words[2:] {
 		switch n, err := strconv.Atoi(word); {
-		case err != nil || n < 0 || n >= readPartitions:
+		case err != nil || n < 0 || n >= len(h.partitions):
 			h.failed = fmt.Errorf("a member printed %q", line)
 		case words[0] == "assigned":
 			h.partitions[n] = ownership{owner: h.named[words[1]]}

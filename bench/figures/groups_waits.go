@@ -57,7 +57,7 @@ func (c *coordinator) recordTimes(name string, target float64, times []time.Dura
 }
 
 func (c *coordinator) timeJoins(ctx context.Context, program []string, protocol string) (times, pauses []time.Duration, err error) {
-	h, err := c.newHerd(program, protocol, protocol)
+	h, err := c.newHerd(program, protocol, protocol, readTopic, readPartitions)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -79,7 +79,7 @@ func (c *coordinator) timeJoins(ctx context.Context, program []string, protocol 
 	return times, pauses, nil
 }
 
-// measureCrashes kills one of three members. All groups run side by side.
+// measureCrashes kills one of three members. All groups run side by side, each with its own topic.
 func (b *bench) measureCrashes(ctx context.Context) error {
 	type crash struct {
 		server           *coordinator
@@ -89,9 +89,6 @@ func (b *bench) measureCrashes(ctx context.Context) error {
 	}
 	return b.withCoordinators(ctx, "crashes", []variant{withGrace}, func(ctx context.Context, servers []*coordinator) error {
 		servers = servers[1:] // by default, Muster waits for the session like Kafka
-		if err := createReadTopic(ctx, servers); err != nil {
-			return err
-		}
 		var all []crash
 		for _, client := range []string{franzGo, javaClient, librdkafka} {
 			program, err := b.herdProgram(ctx, client)
@@ -115,12 +112,15 @@ func (b *bench) measureCrashes(ctx context.Context) error {
 }
 
 func (c *coordinator) timeCrashes(ctx context.Context, program []string, group, protocol string) (times []time.Duration, err error) {
-	h, err := c.newHerd(program, group, protocol)
+	const survivors, partitions = 2, 12
+	if err := (&store{name: c.name, address: c.address}).create(ctx, group, partitions, flushNever); err != nil {
+		return nil, err
+	}
+	h, err := c.newHerd(program, group, protocol, group, partitions)
 	if err != nil {
 		return nil, err
 	}
 	defer h.close()
-	const survivors = 2
 	if err := h.spawn(ctx, survivors); err != nil {
 		return nil, err
 	}

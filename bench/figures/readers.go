@@ -30,7 +30,7 @@ type readers struct {
 	heartbeats     atomic.Int64
 
 	mu         sync.Mutex
-	partitions [readPartitions]ownership
+	partitions []ownership
 	failed     error // the first error of a poll
 }
 
@@ -43,10 +43,10 @@ type ownership struct {
 	read  time.Time // when the owner first polled a record of it
 }
 
-func newReaders(address, group string) (*readers, error) {
-	driver, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.DefaultProduceTopic(readTopic), kgo.ProducerLinger(0),
+func newReaders(address, group, topic string, partitions int) (*readers, error) {
+	driver, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(0),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ManualFlushing(), kgo.ProducerBatchCompression(kgo.NoCompression()))
-	return &readers{address: address, group: group, driver: driver}, err
+	return &readers{address: address, group: group, driver: driver, partitions: make([]ownership, partitions)}, err
 }
 
 // OnBrokerWrite is a hook of the members that counts their heartbeats.
@@ -136,7 +136,7 @@ func (g *readers) survey() (hungry []int32, even bool, err error) {
 		owned[p.owner] = append(owned[p.owner], int32(n))
 		waits[p.owner] = waits[p.owner] || p.read.IsZero()
 	}
-	total, least := 0, readPartitions/len(g.members)
+	total, least := 0, len(g.partitions)/len(g.members)
 	even = true
 	for _, r := range g.members {
 		if waits[r] {
@@ -145,7 +145,7 @@ func (g *readers) survey() (hungry []int32, even bool, err error) {
 		total += len(owned[r])
 		even = even && (len(owned[r]) == least || len(owned[r]) == least+1)
 	}
-	return hungry, even && total == readPartitions, g.failed
+	return hungry, even && total == len(g.partitions), g.failed
 }
 
 // produce writes one record to each of the partitions.

@@ -35,7 +35,7 @@ final class Herd implements ConsumerRebalanceListener {
         try (var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
             consumer.subscribe(List.of(topic), this);
             while (true) {
-                say("read", consumer.poll(Duration.ofSeconds(1)).partitions().stream().filter(unread::remove).toList());
+                say("read", consumer.poll(Duration.ofMillis(100)).partitions().stream().filter(unread::remove).toList());
             }
         }
     }
