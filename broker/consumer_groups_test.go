@@ -294,6 +294,26 @@ func TestHoldSuitsTheClient(t *testing.T) {
 	}
 }
 
+func TestHeldJoinOfLibrdkafkaBringsItsPartitions(t *testing.T) {
+	for partitions, wait := range map[int]time.Duration{2: 0, 0: 300 * time.Millisecond} {
+		withGroups(t, holding, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+			a, b := newGroupClient(t, br, "a", "kgo"), newGroupClient(t, br, "b", "librdkafka")
+			a.beat()
+			time.Sleep(time.Second) // the assignment interval
+			a.park()
+			b.park()
+			a.accept(0)
+			interval := int32(500)
+			if partitions > 0 {
+				a.beat()
+				interval = 1000
+			}
+			b.accept(wait)
+			b.want(partitions, interval)
+		})
+	}
+}
+
 func TestNextRequestEndsAHold(t *testing.T) {
 	withGroups(t, holding, func(t *testing.T, br scenario.Broker, _ *groupClient) {
 		a := newGroupClient(t, br, "a", "test")

@@ -206,7 +206,8 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 
 	knowsAll := h.epoch == mb.epoch && !mb.resend && (!h.full() || mb.hasExactly(h.owned))
 	mb.resend = mb.resend || h.full()
-	if !knowsAll || !s.hold(mb, h.call) {
+	held := knowsAll && s.hold(mb, h.call) || h.epoch == epochJoin && s.holdNewcomer(mb, h.call)
+	if !held {
 		s.respond(mb, h.call)
 	}
 	return nil

@@ -89,7 +89,7 @@ func (s *step) expireConsumers() {
 		switch {
 		case s.due(mb.expires):
 			s.removeConsumer(mb, CauseExpired, s.describeSilence(mb))
-		case mb.instance == nil && (mb.classic == nil || !mb.syncing) && s.hungUp(&mb.contact, mb.heard, s.sessionTimeout(mb)):
+		case mb.away && mb.instance == nil && (mb.classic == nil || !mb.syncing) && s.hungUp(&mb.contact, mb.heard, s.sessionTimeout(mb)):
 			s.removeConsumer(mb, CauseDisconnected, eventHungUp)
 		case s.due(mb.deadline):
 			s.removeConsumer(mb, CauseExpired, removed("it "+mb.awaited()+" within "+seconds(millis(mb.rebalanceMs))))

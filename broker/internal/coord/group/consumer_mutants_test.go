@@ -27,7 +27,7 @@ var consumerMutants = []mutant{
 	{"given up topics stay", "consumer_profile.go", "s.subscribe(p.names, p.regex), true", "s.subscribe(p.names, p.regex), false"},
 	{"heartbeat misses topics", "consumer_heartbeat.go", "s.refreshTopics()\n\ts.assignIfDue()", "s.assignIfDue()"},
 	{"full request gets no assignment", "consumer_heartbeat.go", "mb.resend || h.full()", "mb.resend || h.epoch == 0"},
-	{"news is held", "consumer_heartbeat.go", "!knowsAll || ", "!knowsAll && h.epoch == 0 || "},
+	{"news is held", "consumer_heartbeat.go", "knowsAll && s.hold", "(knowsAll || h.epoch != 0) && s.hold"},
 	{"second heartbeat drops the held one", "consumer_heartbeat.go", "}\n\ts.endHold(mb)", "}\ns.g.consumer.takeHeld(mb)"},
 	{"response before its write", "consumer_heartbeat.go", "\t}\n\ts.answerWritten(call, resp)", "}\ns.answer(call, resp)"},
 	{"removal keeps the target", "consumer_leave.go", "s.raiseEpoch()\n\tif len", "if len"},

@@ -67,6 +67,7 @@ type pace struct {
 	software software
 	hurried  bool          // it was last told the interval of a moving group
 	woken    bool          // it is in consumerGroup.woken
+	gathers  bool          // the held heartbeat is its join
 	interval time.Duration // that it was last told
 	held     *Call
 	holdEnds instant
@@ -129,11 +130,23 @@ func (s *step) hold(mb *consumer, call *Call) bool {
 	return true
 }
 
+// holdNewcomer parks the join of a librdkafka member until the others have given its partitions
+// back, and reports whether it did. It would ask again only after librdkafkaInterval.
+func (s *step) holdNewcomer(mb *consumer, call *Call) bool {
+	c := s.g.consumer
+	if mb.software != librdkafka || c.holds == 0 || mb.state != grouprecord.Unreleased || len(mb.assigned) > 0 {
+		return false
+	}
+	mb.interval = librdkafkaInterval
+	mb.gathers = s.hold(mb, call)
+	return mb.gathers
+}
+
 // takeHeld returns a member's held heartbeat, or nil, and leaves the answer to the caller.
 func (c *consumerGroup) takeHeld(mb *consumer) *Call {
 	call := mb.held
 	if call != nil {
-		mb.held = nil
+		mb.held, mb.gathers = nil, false
 		c.holds--
 	}
 	return call
@@ -184,7 +197,8 @@ func (s *step) wakeHeld() {
 		epoch, resend := mb.epoch, mb.resend
 		mb.resend = false
 		s.reconcile(mb, epoch, nil)
-		if mb.resend || mb.epoch != epoch {
+		waits := mb.gathers && mb.state == grouprecord.Unreleased && epoch == c.targetEpoch
+		if !waits && (mb.gathers || mb.resend || mb.epoch != epoch) {
 			news = append(news, mb)
 		}
 		mb.resend = mb.resend || resend

@@ -36,7 +36,7 @@ const (
 // Estimates of the memory that things take beside their strings and bytes.
 const (
 	groupOverhead    = 1024 // with its timer, its entry in the offsets table and its row in the observer
-	memberOverhead   = 192
+	memberOverhead   = 304  // with its contact
 	protocolOverhead = 48
 	pendingOverhead  = 80
 )
