@@ -264,8 +264,11 @@ func (r *resolver) hintProduce(version int16, ref topicRef, out *kmsg.ProduceRes
 // other takes no longer than waiting for all at once. Only the end of ctx is an
 // error; a partition's own goes into its response.
 func (h *handlers) awaitAll(ctx context.Context, version int16, stored []appended, deadline time.Time) error {
-	for _, a := range stored[1:] {
-		a.p.Grown(a.next - 1) // a log delays its sync until somebody waits for it
+	if len(stored) > 1 {
+		for _, a := range stored {
+			defer partition.DelaySyncs(a.p)() // later requests cannot be answered before this one
+			a.p.Grown(a.next - 1)             // a waiter starts the sync
+		}
 	}
 	wait, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()

@@ -51,19 +51,34 @@ func TestProduceSyncsItsPartitionsTogether(t *testing.T) {
 	})
 }
 
-func TestOnlyAcksAllDelaysASync(t *testing.T) {
-	for acks, want := range map[int16]int64{-1: 0, 0: 1, 1: 1} {
+func TestOnlyAnEarlierRequestDelaysTheSyncOfAcksAll(t *testing.T) {
+	for _, test := range []struct {
+		acks         int16
+		earlierWaits bool
+		synced       int64
+	}{{-1, true, 1}, {-1, false, 2}, {0, true, 2}, {1, true, 2}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t)
 			c.addTopic("orders", 3)
-			all, synced := c.partitions["orders"], int64(-1)
-			all[2] = delayedPartition{all[2], func() {
+			all := c.partitions["orders"]
+			last := all[2]
+			stuck := newStuck(last)
+			all[2] = stuck
+			go produceToThree(t, c, -1)
+			synctest.Wait()
+			if test.earlierWaits {
+				defer close(stuck.acknowledge)
+			} else {
+				close(stuck.acknowledge)
+			}
+			synced := int64(-1)
+			all[2] = delayedPartition{last, func() {
 				time.Sleep(11 * time.Millisecond)
 				synced = all[0].HighWatermark()
 			}}
-			produceToThree(t, c, acks)
-			if synced != want {
-				t.Errorf("acks=%d: %d records are synced after 11 ms, want %d", acks, synced, want)
+			produceToThree(t, c, test.acks)
+			if synced != test.synced {
+				t.Errorf("%+v: %d records are synced after 11 ms", test, synced)
 			}
 		})
 	}

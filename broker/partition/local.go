@@ -191,6 +191,14 @@ func WillAwait(p Partition, a Appended) {
 	}
 }
 
+// DelaySyncs is [storage.Log.DelaySyncs] for a Local, and does nothing for other partitions.
+func DelaySyncs(p Partition) (resume func()) {
+	if local, ok := p.(*Local); ok {
+		return local.log.DelaySyncs()
+	}
+	return func() {}
+}
+
 // Grown implements Partition. All that wait for the same offset share a channel.
 func (p *Local) Grown(offset int64) <-chan struct{} { return p.log.DurablePast(offset) }
 

@@ -9,14 +9,17 @@ import (
 )
 
 func TestWhenAppendsAreSynced(t *testing.T) {
-	// Steps: a appends and announces it, 1 only appends, w waits for the sync, . lets 25 ms pass.
+	// Steps: a appends and announces it, 1 only appends, w waits for the sync, . lets 25 ms pass,
+	// r ends the delay.
 	for steps, want := range map[string]time.Duration{
 		"1": 10, "aa": 100, "a1": 10, "1a": 10, "a1a": 10, "a.1": 30, "a.w": 25, "awa": 100, "1wa": 100, "aw1": 10,
+		"ra": 10, "a.r": 30,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			mem, began := storage.NewMemFS(), time.Now()
 			l, _ := open(t, mem, storage.Options{})
 			defer closeLog(t, l)
+			resume := l.DelaySyncs()
 			for _, step := range steps {
 				switch step {
 				case 'a':
@@ -24,6 +27,8 @@ func TestWhenAppendsAreSynced(t *testing.T) {
 					l.WillAwait(at.Base, at.Next)
 				case '1':
 					appendTo(t, l, plain(2, 0, 10))
+				case 'r':
+					resume()
 				case 'w':
 					await(t, l, l.End())
 				case '.':

@@ -52,6 +52,7 @@ type Log struct {
 
 	kick     chan struct{} // something is there to be synced
 	nextSync chan struct{} // closed after the next sync, or nil if nobody has asked; under mu
+	delays   atomic.Int32  // callers of DelaySyncs that have not resumed
 	syncDone chan struct{} // the syncer has ended
 
 	compaction compaction

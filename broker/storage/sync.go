@@ -14,19 +14,25 @@ import (
 // pause, and pay for it. It bounds what such a producer loses with the machine's power.
 const gatherTime = 10 * time.Millisecond
 
-// maxGatherTime applies instead to appends that are not acknowledged yet; see WillAwait.
+// maxGatherTime applies instead during DelaySyncs.
 const maxGatherTime = 10 * gatherTime
 
 // WillAwait announces that the records from base up to next are acknowledged only after
-// AwaitDurable. While that is true of all unsynced records, the log delays its sync until
-// somebody waits, for up to 100 ms. An earlier sync would take the disk from the logs that
-// the caller still waits for.
+// AwaitDurable, so that DelaySyncs applies to them.
 func (l *Log) WillAwait(base, next int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if base <= max(l.announced, l.Durable()) {
 		l.announced = max(l.announced, next)
 	}
+}
+
+// DelaySyncs is for a caller that waits for several logs, which a second sync of this one would
+// slow down. Until resume is called, records announced by WillAwait gather for up to 100 ms,
+// unless somebody waits for them.
+func (l *Log) DelaySyncs() (resume func()) {
+	l.delays.Add(1)
+	return func() { l.delays.Add(-1) }
 }
 
 // allAnnounced reports whether records are waiting for a sync, all covered by WillAwait.
@@ -46,7 +52,7 @@ func (l *Log) syncLoop() {
 		l.mu.Lock()
 		requested := l.nextSync
 		l.nextSync, l.announced = nil, l.End()
-		if !l.closed {
+		if !l.closed && l.delays.Load() > 0 {
 			select {
 			case <-l.durable.wanted: // this sync serves it, so it must not hurry the next
 			default:
@@ -77,7 +83,7 @@ func (l *Log) gather() {
 			return
 		case <-ticker.C:
 		}
-		if !l.allAnnounced() {
+		if l.delays.Load() == 0 || !l.allAnnounced() {
 			return
 		}
 	}
