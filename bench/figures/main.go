@@ -28,6 +28,7 @@
 //	zookeeper_client.go  a session on a raw connection
 //	ladder.go      how long partitions go unread while consumers are replaced one by one
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
+//	disk.go        what the disk takes without a server
 //	topics.go      the topics of both servers for that
 //	baseline.go    produce and fetch beside an earlier build
 //	transactions.go  transactions beside Kafka 4.4 and beside plain requests

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -187,6 +188,9 @@ func (b *bench) produceAll(ctx context.Context, stores []*store, t transfer) err
 		return err != nil
 	}
 	for range b.runs {
+		if t.size == 1000 && !t.prepared && len(chosen) > 0 {
+			failed = append(failed, b.measureDisk(t.partitions))
+		}
 		had := make(map[produced]transferred)
 		chosen = slices.DeleteFunc(chosen, func(p pairing) bool {
 			return ctx.Err() != nil || try(p, func() error { return b.produceBoth(ctx, stores, t, p, had) })
@@ -209,8 +213,9 @@ type produced struct {
 // produceBoth adds a run of each server; had are those of this round.
 func (b *bench) produceBoth(ctx context.Context, stores []*store, t transfer, p pairing, had map[produced]transferred) error {
 	t.acks = p.acks
-	var both []transferred
-	for i, s := range stores {
+	both := make([]transferred, len(stores))
+	for _, i := range rand.Perm(len(stores)) { // the second gets pages that the first has just freed, which is faster
+		s := stores[i]
 		is := produced{s, p.acks, []string{p.muster, p.kafka}[i]}
 		r, ok := had[is]
 		if !ok {
@@ -220,7 +225,7 @@ func (b *bench) produceBoth(ctx context.Context, stores []*store, t transfer, p 
 			}
 			had[is] = r
 		}
-		both = append(both, r)
+		both[i] = r
 	}
 	b.addTransfer(stores, "produce", t.String()+", "+p.name, both)
 	return nil
