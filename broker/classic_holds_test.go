@@ -198,11 +198,25 @@ func TestClientThatCommitsOnlyAfterHoldsIsNotHeld(t *testing.T) {
 	withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, _ *groupClient) {
 		a := newClassicClient(t, br, "a", "librdkafka", "range")
 		formGroup(a)
-		for _, hold := range []time.Duration{2900 * time.Millisecond, 2900 * time.Millisecond, 0} {
+		for _, hold := range []time.Duration{2900 * time.Millisecond, 2800 * time.Millisecond, 0} {
 			a.sendBeat()
 			a.expectBeat(hold, nil)
 			a.ask(&kmsg.OffsetCommitRequest{})
 			time.Sleep(classicInterval - hold)
+		}
+	})
+}
+
+func TestClientThatCommitsInStepWithItsHoldsIsHeld(t *testing.T) {
+	withGroups(t, holding, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+		a := newGroupClient(t, br, "a", javaClient)
+		a.beat()
+		for range 6 {
+			a.park()
+			time.Sleep(820 * time.Millisecond)
+			a.accept(0)
+			a.ask(&kmsg.OffsetCommitRequest{})
+			time.Sleep(180 * time.Millisecond)
 		}
 	})
 }

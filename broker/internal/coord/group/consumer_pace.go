@@ -119,13 +119,14 @@ func (s *step) hold(mb *consumer, call *Call) bool {
 	if mb.software != franzGo { // an unknown client may be librdkafka under another name
 		limit = min(limit, mb.interval-holdMargin)
 	}
+	// The session must outlast the hold and the interval after it.
+	set := s.settings()
+	limit = mb.vary(min(limit, maxHold, set.HeartbeatInterval, (set.SessionTimeout-set.HeartbeatInterval)/2))
 	// A member cannot report that it has given partitions back while a heartbeat is under way.
 	if limit <= 0 || !mb.bearsHolds(s.now) || mb.state == grouprecord.Unrevoked {
 		return false
 	}
-	// The session must outlast the hold and the interval after it.
-	set := s.settings()
-	mb.held, mb.holdEnds = call, s.after(min(limit, maxHold, set.HeartbeatInterval, (set.SessionTimeout-set.HeartbeatInterval)/2))
+	mb.held, mb.holdEnds = call, s.after(limit)
 	s.g.consumer.holds++
 	return true
 }

@@ -23,7 +23,7 @@ const (
 const (
 	// blockedWithin is the time after a hold within which a commit has probably waited for its end.
 	blockedWithin = 50 * time.Millisecond
-	// maxBlocked such commits end the holds of a member.
+	// maxBlocked such commits in a row end the holds of a member.
 	maxBlocked = 2
 	// firstRespite is the time without holds after an abandoned one, which may have run into a timeout
 	// of the client or a proxy. It doubles each time, up to maxDoublings times.
@@ -61,6 +61,8 @@ func (m *Machine) noteHeartbeat(c *contact, conn Conn, client software, now inst
 	// A client or proxy that allows one request at a time cannot end a hold.
 	if c.ranOut != never && !c.pipelines && conn.Committed.Sub(m.timeOf(c.ranOut)).Abs() < blockedWithin {
 		c.blocked++
+	} else if !conn.Committed.IsZero() {
+		c.blocked = 0
 	}
 	// franz-go ends a transaction only after the response to a heartbeat.
 	c.unfit = c.unfit || c.blocked >= maxBlocked || conn.Transactional && client == franzGo
@@ -77,6 +79,12 @@ func (c *contact) noteEnd(end HoldEnd, now instant) {
 	case HoldAbandoned:
 		c.respite, c.abandoned = now+instant(firstRespite<<c.abandoned), min(c.abandoned+1, maxDoublings)
 	}
+}
+
+// vary shortens a hold after a commit that seemed blocked. The next commit moves with the end of
+// the hold only if it has waited for that, and not if the client's timers merely run in step.
+func (c *contact) vary(hold time.Duration) time.Duration {
+	return hold - time.Duration(c.blocked)*2*blockedWithin
 }
 
 // bearsHolds reports whether nothing suggests that the member suffers from holds.

@@ -67,7 +67,7 @@ func (m *Machine) Beat(b *Beat, now time.Time) error {
 	g.takeBeat(c) // the client no longer waits for it
 	if err == nil && c.bearsHolds(at) {
 		// The interval may follow the hold, and both together use at most half of the timeouts.
-		b.Hold = min(c.holdFor(b.Library.software), limit/2-c.gaps[0], m.cfg.Consumer.HeartbeatHold, maxHold)
+		b.Hold = c.vary(min(c.holdFor(b.Library.software), limit/2-c.gaps[0], m.cfg.Consumer.HeartbeatHold, maxHold))
 	}
 	if b.Hold > 0 {
 		c.beat = b
