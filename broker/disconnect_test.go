@@ -110,6 +110,7 @@ func TestOnlyAMemberThatHangsUpAloneIsRemoved(t *testing.T) {
 			for _, event := range random.Perm(6) {
 				f.beat(f.members)
 				f.beat(f.members)
+				t.Log(f.kind, "event", event)
 				f.disturb(t, event, random)
 			}
 			// A new coordinator forgets the long pauses.

@@ -73,7 +73,7 @@ func (c *conn) reportHangUp(reason error) {
 		return
 	}
 	// Other errors of the socket, such as a timeout, say nothing about the client's process.
-	for _, closed := range []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE} {
+	for _, closed := range []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE, io.ErrClosedPipe} {
 		if errors.Is(reason, closed) {
 			for _, f := range c.peer.hangUps {
 				f()
