@@ -209,7 +209,7 @@ func (s *shareSim) notDurable(a, b *shareMember) {
 
 // Records stay locked while nothing can be stored, even after their time.
 func (s *shareSim) fullDisk(a, b *shareMember) {
-	heal := s.fill(0, "__")
+	heal := s.fillIdle(0, "__")
 	s.expect(a.answerAll(share.Accept), kerr.KafkaStorageError)
 	time.Sleep(2 * shareLock)
 	s.expect(b.fetch(9), "")
@@ -217,7 +217,7 @@ func (s *shareSim) fullDisk(a, b *shareMember) {
 	b.awaitRecords("0-3#2")
 
 	// The end of the pause after a failed write wakes a fetch.
-	heal = s.fill(0, "__")
+	heal = s.fillIdle(0, "__")
 	s.expect(b.answerAll(share.Accept), kerr.KafkaStorageError)
 	heal()
 	expect := a.wait(9)

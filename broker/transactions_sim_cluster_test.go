@@ -207,6 +207,12 @@ func (s *sim) fill(node int, prefix string) (heal func()) {
 	return s.on(node, "file write "+prefix, func(context.Context, string) error { return syscall.ENOSPC })
 }
 
+// fillIdle is fill for a test that needs the next append to fail. A busy log would buffer it.
+func (s *sim) fillIdle(node int, prefix string) (heal func()) {
+	time.Sleep(20 * time.Millisecond)
+	return s.fill(node, prefix)
+}
+
 // hold lets some events pass, and delays the others. Its release reports whether there were any.
 func (s *sim) hold(node int, prefix string, pass int32) (release func() bool) {
 	var seen atomic.Int32

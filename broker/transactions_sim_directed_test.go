@@ -205,7 +205,7 @@ func (s *sim) additionNotDurable(p *simProducer) {
 
 func (s *sim) decisionNotAppended(p *simProducer) {
 	s.must(p.write(0))
-	heal := s.fill(0, "__consumer_offsets")
+	heal := s.fillIdle(0, "__consumer_offsets")
 	s.expect(simRetries(p.end(true).once()), true)
 	heal()
 	s.expect(p.state(), "Ongoing")
@@ -404,7 +404,7 @@ func (s *sim) frozenLog(p *simProducer) {
 	s.must(p.write(0))
 	release, decide := s.hold(0, "sync", 0), s.hold(0, "store", 0)
 	ended := p.end(true).start(0)
-	heal := s.fill(0, "__consumer_offsets")
+	heal := s.fillIdle(0, "__consumer_offsets")
 	s.expect(decide(), true)
 	s.must(<-ended)
 	heal()
