@@ -60,7 +60,9 @@ func (p *peers) close() {
 // commit stores commits in the topic and nowhere else, wherever the group is coordinated.
 func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Context) error {
 	if local, _ := p.r.opts.Topic.IsLocal(group); local {
-		return p.r.commitToTopic(localEcho(group, commits))
+		req := localEcho(group, commits)
+		req.Sole = true // usually so; the topic only takes it as a hint that no batch will form
+		return p.r.commitToTopic(req)
 	}
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
