@@ -36,6 +36,7 @@ type compactLife struct {
 	at       map[int64]int64
 	sequence map[int64]int32
 	codecs   []int16
+	buffered bool // the log has a journal, and buffers appends
 }
 
 // cheapCodecs are those that do not take megabytes for each batch, which the race
@@ -54,6 +55,26 @@ func newCompactLife(t *testing.T, seed uint64) *compactLife {
 	c.m = newKeyedModel(c.compact.TombstoneGrace.Milliseconds())
 	c.log, _ = open(t, c.fs, c.opts)
 	return c
+}
+
+// reopen closes the log, and opens it on c.fs.
+func (c *compactLife) reopen() (recovery storage.Recovery) {
+	c.close()
+	if c.buffered {
+		var err error
+		if c.opts.Journal, err = storage.OpenJournal(journalDir, storage.JournalOptions{FS: c.fs, BufferAppends: true}); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	c.log, recovery = open(c.t, c.fs, c.opts)
+	return recovery
+}
+
+func (c *compactLife) close() {
+	closeLog(c.t, c.log)
+	if c.opts.Journal != nil {
+		closeJournal(c.t, c.opts.Journal)
+	}
 }
 
 func (c *compactLife) append() {
@@ -80,7 +101,11 @@ func (c *compactLife) append() {
 	if pid >= 0 {
 		c.last[pid], c.at[pid] = bytes.Clone(b), int64(len(c.m.appended))
 	}
-	at, err := c.log.Append(b, 0, c.now)
+	now := c.now
+	if c.buffered {
+		now -= now % 200 // appends come in bursts
+	}
+	at, err := c.log.Append(b, 0, now)
 	if err != nil || at.Base != int64(len(c.m.appended)) {
 		c.t.Fatalf("append: %+v, %v; the model has %d", at, err, len(c.m.appended))
 	}
@@ -146,17 +171,13 @@ func (c *compactLife) step() {
 		}
 		c.check()
 	case n < 95:
-		closeLog(c.t, c.log)
-		var recovery storage.Recovery
-		if c.log, recovery = open(c.t, c.fs, c.opts); !recovery.Clean {
+		if recovery := c.reopen(); !recovery.Clean {
 			c.t.Fatal(recovery)
 		}
 		c.check()
 	default:
-		old := c.log
 		c.fs = c.fs.CrashClone(c.rng.Uint64())
-		closeLog(c.t, old)
-		c.log, _ = open(c.t, c.fs, c.opts)
+		c.reopen()
 		if c.log.End() != int64(len(c.m.appended)) {
 			c.t.Fatalf("ends at %d, not %d", c.log.End(), len(c.m.appended))
 		}
@@ -165,28 +186,27 @@ func (c *compactLife) step() {
 }
 
 func TestCompactionMatchesTheModel(t *testing.T) {
-	for seed := range soak.Choose[uint64](3, 12) {
+	for seed := range soak.Choose[uint64](5, 20) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			c := newCompactLife(t, seed)
+			c.buffered = seed%5 >= 3
 			if seed%3 != 0 || race.Enabled && seed > 0 {
 				c.codecs = cheapCodecs
 			}
 			c.opts.Listener.Repaired = func(i storage.Repaired) { t.Error(i) }
-			closeLog(t, c.log)
-			c.log, _ = open(t, c.fs, c.opts)
+			c.reopen()
 			for range 250 {
 				c.step()
 			}
 			c.check()
 			everyOffset(t, c.log)
 			c.resend()
-			closeLog(t, c.log)
 			c.opts.VerifyAll = true
-			c.log, _ = open(t, c.fs, c.opts)
+			c.reopen()
 			c.check()
 			c.resend()
-			closeLog(t, c.log)
+			c.close()
 		})
 	}
 }
