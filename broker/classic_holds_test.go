@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/testkit/scenario"
 )
 
@@ -44,7 +46,7 @@ func beginSyncs(clients ...*classicClient) {
 		plan = append(plan, kmsg.SyncGroupRequestGroupAssignment{MemberID: resp.MemberID, MemberAssignment: share.AppendTo(nil)})
 	}
 	for _, c := range clients {
-		c.send(&kmsg.SyncGroupRequest{Group: "g", MemberID: c.join.MemberID, Generation: c.epoch, GroupAssignment: plan})
+		c.send(&kmsg.SyncGroupRequest{Group: c.group, MemberID: c.join.MemberID, Generation: c.epoch, GroupAssignment: plan})
 	}
 }
 
@@ -60,7 +62,7 @@ func formGroup(clients ...*classicClient) {
 }
 
 func (c *classicClient) beatRequest() *kmsg.HeartbeatRequest {
-	return &kmsg.HeartbeatRequest{Version: 3, Group: "g", MemberID: c.join.MemberID, InstanceID: c.join.InstanceID, Generation: c.epoch}
+	return &kmsg.HeartbeatRequest{Version: 3, Group: c.group, MemberID: c.join.MemberID, InstanceID: c.join.InstanceID, Generation: c.epoch}
 }
 
 func (c *classicClient) sendBeat() {
@@ -78,6 +80,8 @@ func (c *classicClient) expect(req kmsg.Request, wait time.Duration, want error)
 	began, code := time.Now(), int16(0)
 	switch resp := c.receive(req).(type) {
 	case *kmsg.HeartbeatResponse:
+		code = resp.ErrorCode
+	case *kmsg.ConsumerGroupHeartbeatResponse:
 		code = resp.ErrorCode
 	case *kmsg.SyncGroupResponse:
 		code = resp.ErrorCode
@@ -154,6 +158,26 @@ func TestEndsOfAClassicHold(t *testing.T) {
 			a.expectBeat(0, c.want)
 		})
 	}
+}
+
+func TestHoldsEndWithTheCoordinatorsLead(t *testing.T) {
+	runSim(t, 3, 1, storage.NewMemFS, func(s *sim) {
+		s.createTopic("orders", 4)
+		br := scenario.Broker{Dial: func() (net.Conn, error) { return s.boot(1).ln.Dial() }}
+		a, b := newClassicClient(s.t, br, "classic", "kgo", "range"), newClassicClient(s.t, br, "consumer", "kgo", "")
+		a.group, b.group = s.nameAt(1, "a"), s.nameAt(1, "b")
+		a.join.Group = a.group
+		formGroup(a)
+		b.beat()
+		b.park()
+		a.sendBeat()
+		s.store.Expire(s.boot(1).daemon.dir.Lease())
+		a.expectBeat(0, kerr.NotCoordinator)
+		b.expect(b.heartbeat(), 0, kerr.NotCoordinator)
+		time.Sleep(10 * time.Second)
+		s.expect(s.call(a.group, a.beatRequest()).do(), nil)
+		s.expect(s.call(b.group, b.heartbeat()).do(), nil)
+	})
 }
 
 func TestHeldEagerMemberReadsUntilAllCanJoin(t *testing.T) {

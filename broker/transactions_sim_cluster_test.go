@@ -155,7 +155,7 @@ func (s *sim) start(n int, disk *storage.MemFS) {
 	}
 	var err error
 	b.daemon, err = startVirtual(Config{ID: int32(n), DataDir: s.nodes[n].dir, FS: files, GroupShareMinRecordLockDuration: time.Second, DeadLetterTopicPrefix: "dlq.",
-		OffsetsTopicPartitions: 3, OffsetMetadataMaxBytes: 10_000, TransactionalIDExpiration: simExpiration, Logger: s.log.With("node", n)}, b, b.ln)
+		GroupConsumerHeartbeatHold: 5 * time.Second, OffsetsTopicPartitions: 3, OffsetMetadataMaxBytes: 10_000, TransactionalIDExpiration: simExpiration, Logger: s.log.With("node", n)}, b, b.ln)
 	if err != nil {
 		s.t.Fatalf("start daemon %d: %v", n, err)
 	}
