@@ -38,6 +38,6 @@ func (b *bench) measureDisk(files int) error {
 	if err != nil {
 		return fmt.Errorf("measure the disk: %w", err)
 	}
-	b.figure("produce", fmt.Sprintf("the disk alone, %d files", files), "MB/s").add(float64(written.Load()) / 1e6 / time.Since(began).Seconds())
+	b.figure("produce", fmt.Sprintf("the disk alone, files: %d", files), "MB/s").add(float64(written.Load()) / 1e6 / time.Since(began).Seconds())
 	return nil
 }

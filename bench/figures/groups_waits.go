@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -15,8 +16,7 @@ var withGrace = variant{"disconnect grace: ", []string{"--group-disconnect-grace
 // rest waits for two classic heartbeats, and then for a random point between heartbeats and commits.
 func rest(ctx context.Context) error { return sleep(ctx, 2*classicInterval+rand.N(2*classicInterval)) }
 
-// joinsOf returns the part in which members of a client join groups of 100. The servers run side by
-// side, because their groups mostly wait.
+// joinsOf returns the part in which members of a client join groups of 100. The servers take turns.
 func joinsOf(client string) func(*bench, context.Context) error {
 	return func(b *bench, ctx context.Context) error {
 		program, err := b.herdProgram(ctx, client)
@@ -28,21 +28,10 @@ func joinsOf(client string) func(*bench, context.Context) error {
 				return err
 			}
 			for _, protocol := range []string{"consumer", "eager", "cooperative"} {
-				times, pauses := make([][]time.Duration, len(servers)), make([][]time.Duration, len(servers))
-				err := together(len(servers), func(i int) (err error) {
-					times[i], pauses[i], err = servers[i].timeJoins(ctx, program, protocol)
-					return err
-				})
-				if err != nil {
-					return err
-				}
-				target := 0.5
-				if protocol == "consumer" {
-					target = joinTargets[""]
-				}
-				for i, s := range servers {
-					s.recordTimes(fmt.Sprintf("%s, %s: one joins 100, until all read", client, protocol), target, times[i])
-					s.recordTimes(fmt.Sprintf("%s, %s: mean pause of a revoked partition", client, protocol), 0, pauses[i])
+				for _, s := range servers {
+					if err := s.measureJoins(ctx, program, client, protocol); err != nil {
+						return err
+					}
 				}
 			}
 			return nil
@@ -50,33 +39,48 @@ func joinsOf(client string) func(*bench, context.Context) error {
 	}
 }
 
-func (c *coordinator) recordTimes(name string, target float64, times []time.Duration) {
-	for _, d := range times {
-		c.record(name, "s", target, d.Seconds())
-	}
-}
-
-func (c *coordinator) timeJoins(ctx context.Context, program []string, protocol string) (times, pauses []time.Duration, err error) {
+func (c *coordinator) measureJoins(ctx context.Context, program []string, client, protocol string) error {
 	h, err := c.newHerd(program, protocol, protocol, readTopic, readPartitions)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	defer h.close()
 	if err := h.spawn(ctx, groupSize); err != nil {
-		return nil, nil, err
+		return err
+	}
+	name, target := client+", "+protocol+": ", 0.5
+	if protocol == "consumer" {
+		target = joinTargets[""]
 	}
 	for range c.b.runs {
 		if err := rest(ctx); err != nil {
-			return nil, nil, err
+			return err
 		}
-		began := time.Now()
+		server, members, began := c.cpuMeter(), h.processes[0].cpuMeter(), time.Now()
 		if err := h.grow(ctx, 1); err != nil {
-			return nil, nil, err
+			return err
 		}
 		_, last := h.reads(nil)
-		times, pauses = append(times, last.Sub(began)), append(pauses, h.meanPause(began))
+		c.record(name+"one joins 100, until all read", "s", target, last.Sub(began).Seconds())
+		c.record(name+"mean pause of a revoked partition", "s", 0, h.meanPause(began).Seconds())
+		ofServer, err1 := server()
+		ofMembers, err2 := members()
+		if err := cmp.Or(err1, err2); err != nil {
+			return err
+		}
+		c.record(name+"the server's CPU time", "s", 0, ofServer.Seconds())
+		c.record(name+"the members' CPU time", "s", 0, ofMembers.Seconds())
 	}
-	return times, pauses, nil
+	return nil
+}
+
+// cpuMeter returns a function that reports the CPU time used from now on.
+func (p *process) cpuMeter() func() (time.Duration, error) {
+	before, failed := p.cpu()
+	return func() (time.Duration, error) {
+		after, err := p.cpu()
+		return after - before, cmp.Or(failed, err)
+	}
 }
 
 // measureCrashes kills one of three members. All groups run side by side, each with its own topic.
@@ -105,7 +109,9 @@ func (b *bench) measureCrashes(ctx context.Context) error {
 			return err
 		})
 		for i, c := range all {
-			c.server.recordTimes(fmt.Sprintf("%s, %s: kill -9, until all read", c.client, c.protocol), c.interval.Seconds()+2, times[i])
+			for _, d := range times[i] {
+				c.server.record(fmt.Sprintf("%s, %s: kill -9, until all read", c.client, c.protocol), "s", c.interval.Seconds()+2, d.Seconds())
+			}
 		}
 		return err
 	})
