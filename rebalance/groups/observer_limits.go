@@ -43,7 +43,6 @@ func (s *observerState) follow(name string, hasMembers bool) {
 	g := &observed{name: name, hadMembers: hasMembers}
 	s.groups[name], s.changed[name] = g, g
 	delete(s.omitted, name)
-	s.onFollow(name, true)
 }
 
 func (s *observerState) drop(g *observed) {
@@ -51,7 +50,7 @@ func (s *observerState) drop(g *observed) {
 	delete(s.changed, g.name)
 	s.resize(g, 0)
 	s.shown = nil
-	s.onFollow(g.name, false)
+	s.mute(g.name, false)
 }
 
 func (s *observerState) resize(g *observed, partitions int) {

@@ -33,7 +33,8 @@ const (
 // observerState is what an Observer knows. It is a state machine: layouts and polls go in, and
 // it says what to read next.
 type observerState struct {
-	onFollow func(group string, followed bool)
+	// mute says whether the watch may omit the offsets of a group.
+	mute     func(group string, muted bool)
 	symptoms []symptom
 	brokers  map[int32]registry.BrokerRecord
 	topics   *keys.Topics
@@ -93,8 +94,8 @@ type observed struct {
 	facts    *Facts // nil until it has been read and polled
 }
 
-func newObserverState(onFollow func(string, bool)) *observerState {
-	return &observerState{onFollow: onFollow, symptoms: symptoms(), topics: &keys.Topics{}, coordinator: new(daemons.Map).Coordinator,
+func newObserverState(mute func(string, bool)) *observerState {
+	return &observerState{mute: mute, symptoms: symptoms(), topics: &keys.Topics{}, coordinator: new(daemons.Map).Coordinator,
 		groups: map[string]*observed{}, changed: map[string]*observed{}, omitted: map[string]bool{}}
 }
 
@@ -180,6 +181,12 @@ func (s *observerState) endRead(now time.Time, g *observed, l *Layout, hasKeys b
 	l.moves = slices.Clone(l.moves[max(len(l.moves)-keptMoves, 0):])
 	if g.layout != nil {
 		l.dateMoves(now, g.layout.moves)
+	}
+	if hasKeys != g.hasKeys {
+		s.mute(g.name, hasKeys)
+		if !hasKeys { // the watch may have omitted a commit since the read
+			s.changed[g.name] = g
+		}
 	}
 	g.layout, g.hasKeys, g.urgent = l, hasKeys, true
 	s.resize(g, max(len(l.Partitions), len(l.keys.Offsets), g.partitions))
@@ -292,11 +299,10 @@ func (s *observerState) apply(now time.Time, p *poll) {
 			continue
 		}
 		s.resize(g, size)
-		// Nothing tells of the creation or deletion of a followed group's offsets.
+		// Nothing tells of the deletion of a muted group's offsets.
 		hadOffsets := len(g.layout.keys.Offsets) > 0 || g.last != nil && len(g.last.inRegistry) > 0
 		emptied := hadOffsets && len(news.inRegistry) == 0
-		returned := !g.hasKeys && len(news.inRegistry) > 0
-		if emptied || returned || !sameAnswer(g.answer, news.answer) {
+		if emptied || !sameAnswer(g.answer, news.answer) {
 			g.answer, s.changed[g.name] = news.answer, g
 		}
 		if news.askHold {

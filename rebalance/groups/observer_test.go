@@ -92,7 +92,7 @@ func TestObserverForgetsAGroupThatNoPollHasSeen(t *testing.T) {
 	}
 }
 
-// The watch omits the offsets of a followed group, even if the group has had no keys at its first read.
+// A followed group may have no keys at its first read.
 func TestObserverFindsAGroupThatReturnsBeforeItsFirstPoll(t *testing.T) {
 	for away := 100 * time.Millisecond; away < 2*time.Second; away += 100 * time.Millisecond {
 		bubble.Test(t, func(t *testing.T) {
@@ -110,6 +110,41 @@ func TestObserverFindsAGroupThatReturnsBeforeItsFirstPoll(t *testing.T) {
 				t.Errorf("%d groups after %s without keys, want 2", n, away)
 			}
 		})
+	}
+}
+
+// lateStore delays its answers, so that keys can change after they have been read.
+type lateStore struct{ registry.Store }
+
+func (s lateStore) Range(ctx context.Context, req registry.RangeRequest) (registry.RangeResult, error) {
+	defer time.Sleep(150 * time.Millisecond)
+	return s.Store.Range(ctx, req)
+}
+
+func (s lateStore) Txn(ctx context.Context, txn registry.Txn) (registry.TxnResult, error) {
+	defer time.Sleep(150 * time.Millisecond)
+	return s.Store.Txn(ctx, txn)
+}
+
+// A commit may come between the read that finds no keys and the Observer's decision to drop the group.
+func TestObserverFindsAGroupThatReturnsDuringARead(t *testing.T) {
+	for _, lifetime := range []time.Duration{0, 5 * time.Second} {
+		for away := 100 * time.Millisecond; away < 7*time.Second; away += 100 * time.Millisecond {
+			bubble.Test(t, func(t *testing.T) {
+				st, key := memory.New(), root.Group("g").Offset(registry.Partition{Topic: "t", Home: 1})
+				o := observe(t, lateStore{st})
+				time.Sleep(2200 * time.Millisecond)
+				put(t, st, key, "1")
+				time.Sleep(lifetime)
+				remove(t, st, key)
+				time.Sleep(away)
+				put(t, st, key, "2")
+				time.Sleep(20 * time.Second)
+				if len(o.Latest().Groups) != 1 {
+					t.Errorf("the group is missing after %s with a key and %s without", lifetime, away)
+				}
+			})
+		}
 	}
 }
 

@@ -42,7 +42,7 @@ type watcher struct {
 	allOrNothing bool
 	state        *observerState
 	poller       poller
-	followed     sync.Map // keys are the escaped names of the followed groups
+	muted        sync.Map // keys are the escaped names of the groups whose offsets the watch omits
 
 	lanes   *lanes.Lanes // of one run
 	readErr error        // of a group, not reported yet
@@ -55,11 +55,11 @@ type watcher struct {
 func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 	w := &watcher{out: o, store: opts.Store, filtered: opts.Store, root: opts.Root, allOrNothing: opts.AllOrNothing,
 		poller: poller{store: opts.Store, root: opts.Root, connect: o.connect, dialer: opts.daemonDialer()}}
-	w.state = newObserverState(func(group string, followed bool) {
+	w.state = newObserverState(func(group string, muted bool) {
 		name := strings.TrimSuffix(strings.TrimPrefix(w.root.Group(group).Prefix(), w.root.Groups()), "/")
-		w.followed.Delete(name)
-		if followed {
-			w.followed.Store(name, nil)
+		w.muted.Delete(name)
+		if muted {
+			w.muted.Store(name, nil)
 		}
 	})
 	if opts.Filter != nil {
@@ -68,8 +68,8 @@ func newWatcher(o *Observer, opts ObserverOptions) *watcher {
 	return w
 }
 
-// keeper returns the filter of the keys that matter. An offset does only until its group is
-// followed, because it may be the group's only key.
+// keeper returns the filter of the keys that matter. An offset does only while its group is
+// not known to have keys, because it may be the only one.
 func (w *watcher) keeper() func(key string) bool {
 	prefix := w.root.Groups()
 	return func(key string) bool {
@@ -78,8 +78,8 @@ func (w *watcher) keeper() func(key string) bool {
 			return daemons.Needs(w.root, key)
 		}
 		if name, rest, _ := strings.Cut(path, "/"); strings.HasPrefix(rest, "offsets/") {
-			_, followed := w.followed.Load(name)
-			return !followed
+			_, muted := w.muted.Load(name)
+			return !muted
 		}
 		return true
 	}
