@@ -150,7 +150,7 @@ func (d *Daemon) newWireServer() *wire.Server {
 		CheckSession: d.registration.CheckSession, CheckCapacity: d.logs.CheckCapacity, DiskUsage: d.logs.Usage, Logger: d.log,
 	}
 	api.Register(srv, apiCluster{d.state, d.producerIDs, topics}, d.kafkaOptions(api.Options{
-		AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
+		Self: d.self(), AutoCreateTopics: cfg.AutoCreateTopics, OffsetMetadataMaxBytes: cfg.OffsetMetadataMaxBytes,
 		Offsets: d.offsets, Members: d.coordinator, ConnectedMembers: d.coordinator, ShareGroups: d.coordinator,
 		Describer: d.coordinator, Transactions: d.transactions, Shares: d.shares, Locators: api.Locators{Group: d.host, Transaction: d.host, Share: d.shares},
 		Access: d.guard.Authorizer(), AccessEditor: d.guard.Editor(),

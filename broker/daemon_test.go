@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -179,6 +180,35 @@ func TestDaemonSurvivesTheLossOfItsSession(t *testing.T) {
 		id, count := all["/brokers/ids/1"], all["/brokers/topics/t/1"]
 		if id.Lease == 0 || id.Lease == before.Lease || count.Lease != id.Lease {
 			return fmt.Sprintf("leases: id %x, count %x, before %x", id.Lease, count.Lease, before.Lease)
+		}
+		return ""
+	})
+}
+
+// librdkafka forgets the brokers that Metadata omits. Without any, it may never connect again.
+func TestMetadataNamesADaemonWhenNoneIsRegistered(t *testing.T) {
+	t.Parallel()
+	d := start(t, config(t, t.TempDir()))
+	k := newClient(t, d, kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("t"))
+	must(t, k.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr())
+	metadata := func() *kmsg.MetadataResponse {
+		res, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), k.SeedBrokers()[0])
+		must(t, err)
+		return res
+	}
+	st, want := openStore(t, d), metadata().Brokers
+	eventually(t, func() string {
+		// The unreadable record keeps the daemon from registering again, unless it is quicker.
+		for _, op := range []registry.Op{registry.Delete("/brokers/ids/1"), registry.Put("/brokers/ids/1", []byte("unreadable"), 0)} {
+			_, err := st.Txn(t.Context(), registry.Txn{Then: []registry.Op{op}})
+			must(t, err)
+		}
+		got := metadata()
+		if !reflect.DeepEqual(got.Brokers, want) {
+			t.Fatalf("brokers %+v, want %+v", got.Brokers, want)
+		}
+		if got.Topics[0].Partitions[0].Leader != -1 {
+			return "the partition has a leader"
 		}
 		return ""
 	})

@@ -87,7 +87,7 @@ func (d *Daemon) startKafka(ctx context.Context) (err error) {
 	limited, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
 	d.mirror, err = mirror.Open(limited, mirror.Options{
-		Self: api.Broker{ID: d.cfg.ID, Host: d.advertise.host, Port: d.advertise.port, Listeners: d.brokerRecord().Listeners}, Kafka: d.kafka, Pattern: d.cfg.KafkaTopics,
+		Self: d.self(), Kafka: d.kafka, Pattern: d.cfg.KafkaTopics,
 		Store: d.store, Root: d.cfg.Root, Cluster: d.state, Dialer: d.Dialer(), Metrics: d.metrics, Logger: d.log,
 	})
 	if err != nil {

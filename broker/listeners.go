@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/guard"
 	"github.com/muster-io/muster/broker/internal/metric"
 	"github.com/muster-io/muster/broker/wire"
@@ -116,6 +117,11 @@ func (d *Daemon) brokerRecord() registry.BrokerRecord {
 		rec.Listeners = &all
 	}
 	return rec
+}
+
+// self returns the daemon as clients see it.
+func (d *Daemon) self() api.Broker {
+	return api.Broker{ID: d.cfg.ID, Host: d.advertise.host, Port: d.advertise.port, Listeners: d.brokerRecord().Listeners}
 }
 
 func (d *Daemon) assembleGuard() {

@@ -75,7 +75,7 @@ func (h *handlers) metadata(_ context.Context, r *wire.Request) wire.Answer {
 		h.withSelf(&resolve.snap)
 		daemons := resolve.snap
 		resolve.snap = daemons.through(r.Listener)
-		describeCluster(resp, &resolve.snap)
+		h.addBrokers(resp, &resolve.snap, r.Listener)
 		if asksForAll(req) {
 			for topic := range resolve.snap.Topics.All() {
 				if !may.Sees(topic.Name) {
@@ -216,8 +216,15 @@ func (h *handlers) findInKafka(ctx context.Context, may rights, req *kmsg.Metada
 	return failed
 }
 
-func describeCluster(resp *kmsg.MetadataResponse, snap *Snapshot) {
-	for _, b := range snap.Brokers {
+func (h *handlers) addBrokers(resp *kmsg.MetadataResponse, snap *Snapshot, listener string) {
+	brokers := snap.Brokers
+	if len(brokers) == 0 {
+		// All sessions have expired. librdkafka forgets the brokers that are not listed, and may then never connect again.
+		if self, _ := h.opts.Self.through(listener); self.Host != "" {
+			brokers = []Broker{self}
+		}
+	}
+	for _, b := range brokers {
 		broker := kmsg.NewMetadataResponseBroker()
 		broker.NodeID, broker.Host, broker.Port, broker.Rack = b.ID, b.Host, b.Port, rack(b)
 		resp.Brokers = append(resp.Brokers, broker)

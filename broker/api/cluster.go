@@ -115,6 +115,9 @@ type Options struct {
 	// Default: nothing is logged.
 	Logger *slog.Logger
 
+	// Self is this daemon, which Metadata lists if it would otherwise list no broker. It is optional.
+	Self Broker
+
 	// AutoCreateTopics lets a Metadata request that allows it create the topics
 	// that it names. Kafka: auto.create.topics.enable. Off by default.
 	AutoCreateTopics bool
