@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/testkit/scenario"
+	"github.com/muster-io/muster/registry"
 )
 
 const (
@@ -177,6 +178,34 @@ func TestHoldsEndWithTheCoordinatorsLead(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		s.expect(s.call(a.group, a.beatRequest()).do(), nil)
 		s.expect(s.call(b.group, b.heartbeat()).do(), nil)
+	})
+}
+
+// The end of a mixed group starts a rebalance, which a member that has just joined would delay by its interval.
+func TestHoldLastsUntilTheMixedGroupHasEnded(t *testing.T) {
+	runSim(t, 3, 1, storage.NewMemFS, func(s *sim) {
+		s.createTopic("orders", 4)
+		a := newClassicClient(s.t, scenario.Broker{Dial: func() (net.Conn, error) { return s.boot(1).ln.Dial() }}, "a", javaClient, "range")
+		a.group = s.nameAt(1, "a")
+		a.join.Group = a.group
+		paths := registry.Root("").Group(a.group)
+		lease, err := s.store.Grant(s.t.Context(), time.Hour)
+		if err == nil {
+			_, err = s.store.Txn(s.t.Context(), registry.Txn{Then: []registry.Op{
+				registry.Put(paths.Migration(), []byte(`{"version":1,"phase":"dual","from":"registry","to":"topic","timestamp":"1"}`), 0),
+				registry.Put(paths.ID("old"), []byte(`{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1"}`), lease.ID)}})
+		}
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		formGroup(a)
+		a.sendBeat()
+		s.store.Expire(lease.ID)
+		code := a.receive(a.beatRequest()).(*kmsg.HeartbeatResponse).ErrorCode
+		mixed, _, err := registry.List(s.t.Context(), s.store, paths.Mixed(), 0)
+		if err != nil || code != kerr.RebalanceInProgress.Code || len(mixed) > 0 {
+			s.t.Errorf("the hold ends with code %d and %d mixed keys (%v), want REBALANCE_IN_PROGRESS and none", code, len(mixed), err)
+		}
 	})
 }
 

@@ -192,6 +192,8 @@ func (s *step) wakeBeat(c *contact) {
 func (s *step) wakeBeats() {
 	switch g := s.g; {
 	case g.beats == 0:
+	// Unmix starts another rebalance. A member that joined now would hear of it only after its interval.
+	case g.mixed != nil && g.mixed.ending:
 	case g.consumer != nil && g.consumer.behind > 0:
 		for _, mb := range g.consumer.members {
 			if mb.beat != nil && g.mustRejoin(mb) {

@@ -35,6 +35,7 @@ type mixedGroup struct {
 	shares   map[partition]Share
 	departed map[string]string // how members have gone since the last Lineup, by stand-in
 	joins    []heldJoin
+	ending   bool // the registry has no other member
 }
 
 func (s *step) isMixed() bool { return s.g != nil && s.g.mixed != nil }

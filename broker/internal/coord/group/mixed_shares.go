@@ -104,13 +104,14 @@ func (x *mixedGroup) noteDeparture(mb *consumer, cause Cause) {
 	}
 }
 
-// Steer gives a mixed group the shares that were computed for a Lineup with that epoch.
-func (m *Machine) Steer(name string, epoch int32, shares map[assignor.Partition]Share, now time.Time) Output {
+// Steer gives a mixed group the shares that were computed for a Lineup with that epoch. ending means
+// that only stand-ins are left in the registry, so that Unmix is to follow.
+func (m *Machine) Steer(name string, epoch int32, shares map[assignor.Partition]Share, ending bool, now time.Time) Output {
 	s := m.begin(name, now)
 	if !s.isMixed() {
 		return s.finish()
 	}
-	s.g.mixed.shares = shares
+	s.g.mixed.shares, s.g.mixed.ending = shares, ending
 	if c := s.g.consumer; c != nil && len(c.members) > 0 {
 		s.refreshTopics()
 		if s.g.generation == epoch {

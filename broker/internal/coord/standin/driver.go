@@ -139,8 +139,8 @@ func (d *driver) lineupAfter(ctx context.Context, event func(time.Time) group.Ou
 
 // steer also reads the group again, because members could take partitions until then.
 func (d *driver) steer(ctx context.Context, s *state) error {
-	m, epoch, shares := d.term.Machine, s.lineup.Epoch, s.divide()
-	lineup, err := d.lineupAfter(ctx, func(now time.Time) group.Output { return m.Steer(d.name, epoch, shares, now) })
+	m, epoch, shares, ending := d.term.Machine, s.lineup.Epoch, s.divide(), !s.wanted()
+	lineup, err := d.lineupAfter(ctx, func(now time.Time) group.Output { return m.Steer(d.name, epoch, shares, ending, now) })
 	if err == nil {
 		s.setLineup(lineup)
 	}

@@ -34,7 +34,7 @@ const (
 // next returns the next step, and the changes of the registry that belong to it.
 func (s *state) next() (step, []registry.Txn) {
 	l, closed, exists := s.lineup, s.protocol.Key != "", s.mixed.Key != ""
-	wanted := s.foreignIDs+len(s.waiting) > 0
+	wanted := s.wanted()
 	switch {
 	case len(s.answered) > 0:
 		return stepTidy, s.dropRequests()
@@ -74,6 +74,9 @@ func (s *state) next() (step, []registry.Txn) {
 	}
 	return stepWait, nil
 }
+
+// wanted reports whether any member besides the stand-ins is registered, or waits to be.
+func (s *state) wanted() bool { return s.foreignIDs+len(s.waiting) > 0 }
 
 func (s *state) end() (step, []registry.Txn) {
 	switch {
