@@ -115,7 +115,8 @@ type Options struct {
 	// Default: nothing is logged.
 	Logger *slog.Logger
 
-	// Self is this daemon, which Metadata lists if it would otherwise list no broker. It is optional.
+	// Self is this daemon, which Metadata lists if it would otherwise list no broker.
+	// It is optional unless Kafka.Topics is set.
 	Self Broker
 
 	// AutoCreateTopics lets a Metadata request that allows it create the topics

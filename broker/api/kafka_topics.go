@@ -28,8 +28,6 @@ type KafkaTopics interface {
 	// FindProducer returns the other daemon at which an old producer has the least distance. It waits
 	// two seconds at most.
 	FindProducer(ctx context.Context, p behind.Producer, daemons []Broker) (id, distance int32, found bool)
-	// Self is this daemon.
-	Self() Broker
 	// Stale has Kafka asked about a topic's leaders soon. It does not block.
 	Stale(topic string)
 	// Ask sends the parts of a request to those of Kafka's brokers that can answer them.
@@ -56,7 +54,7 @@ func (h *handlers) findTopics(ctx context.Context, denied map[string]error, n in
 // with the registry to serve Kafka's topics, and clients must find the leader that it names.
 func (h *handlers) withSelf(snap *Snapshot) {
 	if _, registered := snap.broker(h.cluster.BrokerID()); !registered && h.opts.Kafka.Topics != nil {
-		snap.Brokers = append(slices.Clip(snap.Brokers), h.opts.Kafka.Topics.Self())
+		snap.Brokers = append(slices.Clip(snap.Brokers), h.opts.Self)
 	}
 }
 

@@ -30,9 +30,6 @@ const (
 	electionTime = 30 * time.Second
 )
 
-// Self implements api.KafkaTopics.
-func (m *Mirror) Self() api.Broker { return m.opts.Self }
-
 // Stale implements api.KafkaTopics.
 func (m *Mirror) Stale(topic string) { m.opts.Kafka.Stale(topic) }
 
