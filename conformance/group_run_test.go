@@ -36,6 +36,7 @@ type groupRun struct {
 	server    string     // the assignor of members with the consumer protocol
 	static    bool
 	compacted bool                // the log has only the newest record of each key
+	behind    *outside            // with --kafka, the Kafka that stores the commits
 	members   []*groupMember      // in the order of their start
 	due       map[position]string // what was produced before the last settle
 	slower    atomic.Int64        // a duration that the producer adds to its pauses
@@ -291,15 +292,15 @@ func (g *groupRun) unsettled(ends map[int32]int64, classic bool) string {
 }
 
 // readLog reads __consumer_offsets from its start, so that it sees only what has survived.
-func (g *groupRun) readLog() groupLog {
-	g.t.Helper()
+func (o *outside) readLog() groupLog {
+	o.t.Helper()
 	const topic = consumerOffsets
-	ctx, cancel := context.WithTimeout(g.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(o.t.Context(), patience)
 	defer cancel()
-	client := g.connect(kgo.ConsumeTopics(topic))
+	client := o.connect(kgo.ConsumeTopics(topic))
 	defer client.Close()
 	unread := map[int32]int64{}
-	until(g.t, patience, "the ends of "+topic+" are known", func() bool {
+	until(o.t, patience, "the ends of "+topic+" are known", func() bool {
 		ends, err := kadm.NewClient(client).ListEndOffsets(ctx, topic)
 		for p, end := range ends[topic] {
 			if end.Offset > 0 {
@@ -311,11 +312,11 @@ func (g *groupRun) readLog() groupLog {
 	log := groupLog{commits: map[position]bool{}, owners: map[int32]map[int32]string{}}
 	for len(unread) > 0 {
 		if ctx.Err() != nil {
-			g.t.Fatalf("read %s up to %v: %v", topic, unread, ctx.Err())
+			o.t.Fatalf("read %s up to %v: %v", topic, unread, ctx.Err())
 		}
 		for _, r := range client.PollFetches(ctx).Records() {
 			if err := log.decode(r); err != nil {
-				g.t.Fatalf("%s at offset %d: %v", topic, r.Offset, err)
+				o.t.Fatalf("%s at offset %d: %v", topic, r.Offset, err)
 			}
 			if r.Offset+1 >= unread[r.Partition] {
 				delete(unread, r.Partition)
@@ -343,6 +344,9 @@ func (g *groupRun) verdict() []string {
 	e := groupEvidence{produced: g.due, log: g.readLog()}
 	if g.compacted {
 		e.log = groupLog{}
+	}
+	if g.behind != nil {
+		e.log.commits = g.behind.readLog().commits
 	}
 	if slices.ContainsFunc(g.members, usesConsumerProtocol) {
 		e.log.owners, e.timed = nil, true // only classic groups have a record for each generation

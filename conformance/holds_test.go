@@ -9,6 +9,8 @@ import (
 
 const hungUp = "died (its connection closed)"
 
+var graceFlags = []string{"--group-disconnect-grace-ms", "1500"}
+
 // isHeld reports whether the daemon holds a client's heartbeats.
 func (c *groupClient) isHeld() bool {
 	return c.client == "kcat" || c.consumer || slices.Contains(bilingualClients, c)
@@ -127,7 +129,7 @@ func TestDisconnectedClients(t *testing.T) {
 	for _, client := range shortOrFull([]*groupClient{clientNamed("franz-go")}, slices.Concat(groupClients, consumerClients)) {
 		t.Run(client.String(), func(t *testing.T) {
 			t.Parallel()
-			flags := append([]string{"--group-disconnect-grace-ms", "1500"}, groupFlags...)
+			flags := slices.Concat(graceFlags, groupFlags)
 			h := newHoldRun(t, client, true, flags...)
 			if soaking() {
 				h.outlast(client, "the proxy restarts", func() {
@@ -140,12 +142,33 @@ func TestDisconnectedClients(t *testing.T) {
 					h.daemon.startDaemon(append(flags, "--advertise", h.proxy.address)...)
 				})
 			}
-			h.await("the daemon knows the intervals", h.proxy.beatsAgain(h.live()[1].name))
-			h.live()[1].kill()
-			h.settle("a member is killed")
-			until(t, patience, "the history has the cause", func() bool { return strings.Contains(h.history(), hungUp) })
-			h.judge()
+			h.checkKill()
 		})
+	}
+}
+
+// checkKill kills a member, which must be removed for its closed connection.
+func (h holdRun) checkKill() {
+	h.await("the daemon knows the intervals", h.proxy.beatsAgain(h.live()[1].name))
+	h.live()[1].kill()
+	h.settle("a member is killed")
+	until(h.t, patience, "the history has the cause", func() bool { return strings.Contains(h.history(), hungUp) })
+	h.judge()
+}
+
+// Held heartbeats and the disconnect grace also work when the records are in Kafka.
+func TestHeldClientsInFrontOfKafka(t *testing.T) {
+	soakOnly(t, "each case starts a Kafka")
+	t.Parallel()
+	for _, client := range []*groupClient{groupClients[0], consumerClients[0]} {
+		start := func(t *testing.T, flags ...string) holdRun {
+			k := startKafka(newSandbox(t), kafkaSetup{})
+			h := newHoldRun(t, client, true, append([]string{"--kafka", k.front}, flags...)...)
+			h.behind = &outside{k.sandbox, k.direct}
+			return h
+		}
+		t.Run(client.String()+"/hold", func(t *testing.T) { start(t, withHolds.flags...).checkHolds(client) })
+		t.Run(client.String()+"/kill", func(t *testing.T) { start(t, slices.Concat(graceFlags, groupFlags)...).checkKill() })
 	}
 }
 
