@@ -130,6 +130,7 @@ func (a *arena) nothingLeft() {
 // member is a member of the group, whose work is to note what it is told.
 type member struct {
 	*membership.Membership
+	store  *mortalStore
 	a      *arena
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -146,6 +147,8 @@ func (a *arena) join(cfg membership.Config, drain func(o *membership.Ownership) 
 	if cfg.Store == nil {
 		cfg.Store = a.st
 	}
+	store := &mortalStore{Store: cfg.Store}
+	cfg.Store = store
 	cfg.Root, cfg.Group = a.root, "g"
 	if cfg.Subscription.Topics == nil && cfg.Subscription.Pattern == "" {
 		cfg.Subscription.Topics = map[string]int32{"t": 1}
@@ -154,7 +157,7 @@ func (a *arena) join(cfg membership.Config, drain func(o *membership.Ownership) 
 	m, err := membership.New(cfg)
 	a.must(err)
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &member{Membership: m, a: a, cancel: cancel, done: make(chan struct{}), drain: drain}
+	r := &member{Membership: m, a: a, store: store, cancel: cancel, done: make(chan struct{}), drain: drain}
 	go func() {
 		defer close(r.done)
 		r.err = m.Run(ctx, r)

@@ -62,18 +62,57 @@ type oneSession struct {
 
 func (s *oneSession) Grant(ctx context.Context, ttl time.Duration) (registry.Lease, error) {
 	if s.granted.Swap(true) {
-		return registry.Lease{}, errors.New("the process is dead")
+		return registry.Lease{}, errDead
 	}
 	return s.Store.Grant(ctx, ttl)
 }
 
-// crash ends a member's session behind its back.
-func (m *member) crash() {
+var errDead = errors.New("the process is dead")
+
+// mortalStore is the store of one process, which writes nothing after its death.
+type mortalStore struct {
+	registry.Store
+	dead atomic.Bool
+}
+
+func (s *mortalStore) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	if s.dead.Load() {
+		return registry.TxnResult{}, errDead
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+// expire ends a member's session, as if its process had died. Its goroutines
+// still run, and would record the loss if they could reach the store.
+func (m *member) expire() {
 	kv, _, err := registry.GetKey(m.a.t.Context(), m.a.st, m.a.group.ID(m.ID()))
 	m.a.must(err)
+	m.store.dead.Store(true)
 	m.a.st.Expire(kv.Lease)
+}
+
+// crash is expire, and ends the member's goroutines.
+func (m *member) crash() {
+	m.expire()
 	m.cancel()
 	<-m.done
+}
+
+func TestCrashedMemberRecordsNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		a := newArena(t)
+		a.damaged = true
+		a.topic("t", 1)
+		m := a.join(membership.Config{Store: &oneSession{Store: a.st}, ID: "a"}, nil)
+		a.ownedAs(time.Second, "t/0:a-0")
+		m.expire()
+		synctest.Wait() // the member notices the loss before it is stopped
+		m.cancel()
+		<-m.done
+		if moves := a.moves(); len(moves) != 2 || moves[1].Cause != "a "+history.Died {
+			t.Errorf("moves = %+v, want a join and a death", moves)
+		}
+	})
 }
 
 // randomGroup starts and stops members at random, and returns the cause of each step.
