@@ -10,7 +10,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
@@ -26,6 +25,7 @@ import (
 	"github.com/muster-io/muster/broker/storage"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -100,10 +100,7 @@ func realFiles() *storage.MemFS { return nil }
 // runSim starts the daemons and runs a schedule. The bubble fails if a goroutine is left.
 func runSim(t *testing.T, daemons int, seed uint64, newDisk func() *storage.MemFS, schedule func(*sim)) {
 	bubble.Test(t, func(t *testing.T) {
-		s := &sim{t: t, seed: seed, log: slog.New(slog.DiscardHandler), store: memory.New(), random: rand.New(rand.NewPCG(seed, 0)), routes: map[string]int{}}
-		if os.Getenv("LOG") != "" {
-			s.log = slog.New(slog.NewTextHandler(t.Output(), nil))
-		}
+		s := &sim{t: t, seed: seed, log: soak.Logger(t), store: memory.New(), random: rand.New(rand.NewPCG(seed, 0)), routes: map[string]int{}}
 		for range daemons {
 			s.nodes = append(s.nodes, &simNode{dir: t.TempDir()})
 		}

@@ -254,10 +254,15 @@ func skipIfLate(t testing.TB) {
 
 var seedFlag = flag.Uint64("seed", 0, "seed of scripts, migrations and kills, in place of the usual ones")
 
-// newRandom returns a generator seeded by -seed or the clock, and logs the seed.
+// newRandom returns a generator seeded by -seed or SEED, and logs the seed. Without them, the seed is
+// fixed in the short run and new in the full one.
 func newRandom(t testing.TB) *rand.Rand {
 	t.Helper()
-	seed := cmp.Or(*seedFlag, uint64(time.Now().UnixNano()))
+	named, err := strconv.ParseUint(cmp.Or(os.Getenv("SEED"), "0"), 10, 64)
+	if err != nil {
+		t.Fatalf("read SEED: %v", err)
+	}
+	seed := cmp.Or(*seedFlag, named, shortOrFull(1, rand.Uint64()>>16))
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, 0))
 }

@@ -151,7 +151,12 @@ func randomGroup(a *arena, r *rand.Rand, settle func()) (causes []string) {
 }
 
 func TestEachCauseIsOneMove(t *testing.T) {
-	seed := soak.Seed(t)
+	for _, seed := range soak.Seeds(t, 1, 212040502723165) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { testEachCauseIsOneMove(t, seed) })
+	}
+}
+
+func testEachCauseIsOneMove(t *testing.T, seed uint64) {
 	for i := range uint64(soak.Rounds(20, 1000)) {
 		bubble.Test(t, func(t *testing.T) {
 			a := newArena(t)

@@ -97,6 +97,14 @@ func TestSchedules(t *testing.T) {
 	}
 }
 
+func TestSeedsThatFoundFaults(t *testing.T) {
+	for _, seed := range []uint64{7002493, 37495436420402, 39422531404099, 160763180085713} {
+		if r := simulate(seed, none, func(string) {}); r.failure != "" {
+			t.Errorf("seed %d: %s\nreplay with: %s", seed, r.failure, replay(seed, none))
+		}
+	}
+}
+
 // A seed tells all: what happens is the same each time.
 func TestSameSeed(t *testing.T) {
 	for seed := range uint64(20) {

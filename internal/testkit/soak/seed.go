@@ -7,11 +7,14 @@ import (
 	"testing"
 )
 
-// Seed logs and returns the seed for a test's random choices: SEED from the
-// environment, which replays an earlier run, or else a new one.
+// fixedSeed gives the short run the same verdict for the same commit.
+const fixedSeed = 1
+
+// Seed logs and returns the seed for a test's random choices. It is SEED from the environment, if
+// that is set. Otherwise it is new in a full run, and fixed in a short one.
 func Seed(t testing.TB) uint64 {
 	t.Helper()
-	seed := rand.Uint64() >> 16
+	seed := Choose(fixedSeed, rand.Uint64()>>16)
 	if text := os.Getenv("SEED"); text != "" {
 		var err error
 		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
@@ -22,13 +25,16 @@ func Seed(t testing.TB) uint64 {
 	return seed
 }
 
-// Seeds returns n consecutive seeds that start at Seed, so that SEED set to any
-// of them replays that one first.
-func Seeds(t testing.TB, n int) []uint64 {
+// Seeds returns n consecutive seeds that start at Seed, so that SEED set to any of them replays
+// that one first. Unless SEED is set, the seeds that once found a fault follow.
+func Seeds(t testing.TB, n int, foundFault ...uint64) []uint64 {
 	t.Helper()
 	first, seeds := Seed(t), make([]uint64, n)
 	for i := range seeds {
 		seeds[i] = first + uint64(i)
 	}
-	return seeds
+	if os.Getenv("SEED") != "" {
+		return seeds
+	}
+	return append(seeds, foundFault...)
 }

@@ -3,7 +3,6 @@ package group_test
 import (
 	"flag"
 	"math/rand/v2"
-	"os"
 	"runtime/debug"
 	"testing"
 	"time"
@@ -25,12 +24,9 @@ func runSchedules(t *testing.T, n int, run func(t *testing.T, seed uint64, count
 	if *logSteps {
 		n = 1
 	}
-	firstSeed, counts := uint64(1), map[string]int{} // the short run is the one that catches the mutants
-	if soak.Enabled() || os.Getenv("SEED") != "" {
-		firstSeed = soak.Seed(t)
-	}
-	for i := range uint64(n) {
-		run(t, firstSeed+i, counts)
+	counts := map[string]int{}
+	for _, seed := range soak.Seeds(t, n, 30497015830769) {
+		run(t, seed, counts)
 	}
 	t.Log(counts)
 }

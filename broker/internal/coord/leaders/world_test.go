@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -38,6 +37,7 @@ import (
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -54,6 +54,7 @@ type world struct {
 	ctx        context.Context
 	began      time.Time
 	dir        string
+	log        *slog.Logger
 	etcd       *memory.Store
 	partitions int32
 	work       sync.WaitGroup // transactions on their way, and clients
@@ -70,7 +71,7 @@ func inWorld(t *testing.T, seed uint64, partitions int32, store string, test fun
 	dir := t.TempDir()
 	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		w := &world{t: t, ctx: ctx, began: time.Now(), dir: dir, etcd: memory.New(), partitions: partitions,
+		w := &world{t: t, ctx: ctx, began: time.Now(), dir: dir, log: soak.Logger(t), etcd: memory.New(), partitions: partitions,
 			rand: rand.New(rand.NewPCG(seed, 0)), nodes: map[int32]*node{}}
 		defer func() {
 			cancel()
@@ -177,10 +178,7 @@ func (w *world) dataDir(id int32) string { return filepath.Join(w.dir, strconv.I
 
 // start assembles a daemon as package broker does.
 func (w *world) start(id int32) {
-	log := slog.New(slog.DiscardHandler)
-	if os.Getenv("LOG") != "" {
-		log = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("broker", id)
-	}
+	log := w.log.With("broker", id)
 	ctx, cancel := context.WithCancel(context.Background())
 	metrics, pulse := prometheus.NewRegistry(), new(monitor.Pulse)
 	dir, err := datadir.Open(ctx, w.dataDir(id), id)

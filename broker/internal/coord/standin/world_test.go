@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -35,6 +34,7 @@ import (
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -87,11 +87,8 @@ func inWorld(t *testing.T, seed uint64, test func(*world)) {
 	dir := t.TempDir()
 	bubble.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		w := &world{t: t, ctx: ctx, seed: seed, began: time.Now(), dir: dir, log: slog.New(slog.DiscardHandler), etcd: memory.New(),
+		w := &world{t: t, ctx: ctx, seed: seed, began: time.Now(), dir: dir, log: soak.Logger(t), etcd: memory.New(),
 			rand: rand.New(rand.NewPCG(seed, 0)), listeners: map[string]*listener{}, topics: map[string]registry.TopicRecord{}}
-		if os.Getenv("LOG") != "" {
-			w.log = slog.New(slog.NewTextHandler(t.Output(), nil))
-		}
 		w.ledger = newLedger(w)
 		defer func() {
 			cancel()
