@@ -57,6 +57,7 @@ type Cluster struct {
 	probe   *Client // asks for metadata; its connections are not verified first
 	shared  *Client
 	routes  atomic.Pointer[Routes]
+	delays  delays
 	wake    chan struct{}
 	refused bool // Kafka is down although it answers; only Run uses it
 
@@ -85,6 +86,7 @@ func New(o Options) *Cluster {
 	c := &Cluster{opts: o, wake: make(chan struct{}, 1), changed: make(chan struct{}), next: newQuestion(), down: true,
 		failure: fmt.Errorf("%s has not answered yet", kafkaAt(o.Seeds...))}
 	c.routes.Store(&Routes{})
+	c.delays.episodes = map[delayKey]episode{}
 	c.metrics = newMetrics(o.Metrics, func() bool { return c.Up() == nil })
 	c.probe, c.shared = c.newClient(o.Dialer.DialContext, nil), c.NewClient()
 	return c

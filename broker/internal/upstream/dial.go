@@ -31,8 +31,13 @@ func (c *Cluster) Dial(ctx context.Context, broker int32) (*client.Raw, error) {
 
 func (c *Cluster) clientID() string { return fmt.Sprint(private.HolderPrefix, c.opts.BrokerID) }
 
-// Observe counts a request on a connection from Dial in the metrics.
-func (c *Cluster) Observe(ctx context.Context, key kmsg.Key, began time.Time, throttled time.Duration, err error) {
-	c.metrics.observe(ctx, key.Request(), began, err)
+// Observe counts a request on a connection from Dial in the metrics and in Delays.
+func (c *Cluster) Observe(ctx context.Context, broker int32, req kmsg.Request, began time.Time, throttled time.Duration, err error) {
+	c.metrics.observe(ctx, req, began, err)
+	quota := FetchQuota
+	if req.Key() == kmsg.Produce.Int16() {
+		quota = ProduceQuota
+	}
+	c.noteOutcome(ctx, c.Routes().Brokers[broker], began, quota, throttled, err)
 	c.metrics.throttled.Add(max(throttled, 0).Seconds())
 }

@@ -44,18 +44,21 @@ func (p *Producer) Produce(ctx context.Context, broker int32, req *kmsg.ProduceR
 	began := time.Now()
 	conn, err := p.take(ctx, broker)
 	if err != nil {
-		p.cluster.metrics.observe(ctx, req, began, err)
+		p.cluster.Observe(ctx, broker, req, began, 0, err)
 		return nil, notSent{err}
 	}
 	unwatch := context.AfterFunc(ctx, conn.Close)
 	resp, err := conn.Produce(req, time.Duration(req.TimeoutMillis)*time.Millisecond+SilenceLimit)
-	p.cluster.metrics.observe(ctx, req, began, err)
+	var throttled time.Duration
+	if err == nil {
+		throttled = time.Duration(resp.ThrottleMillis) * time.Millisecond
+	}
+	p.cluster.Observe(ctx, broker, req, began, throttled, err)
 	if open := unwatch(); err != nil || !open {
 		conn.Close()
 		return resp, err
 	}
-	conn.used, conn.throttled = time.Now(), time.Duration(max(resp.ThrottleMillis, 0))*time.Millisecond
-	p.cluster.metrics.throttled.Add(conn.throttled.Seconds())
+	conn.used, conn.throttled = time.Now(), throttled
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.idle[broker] = conn

@@ -73,7 +73,7 @@ func (c *conn) fetch(ctx context.Context, r *request) {
 		c.close()
 		head, err = c.exchange(ctx, r)
 	}
-	c.windows.kafka.Observe(ctx, kmsg.Fetch, began, head.throttle, err)
+	c.windows.kafka.Observe(ctx, c.source.broker, kmsg.Fetch.Request(), began, head.throttle, err)
 	known := c.failed.Swap(err != nil)
 	if err != nil {
 		c.close()
