@@ -60,6 +60,7 @@ const (
 	offsetFetchTopic    = 1
 	offsetFetchGroupErr = 2
 	offsetFetchFallback = 2
+	offsetFetchScala    = 2 // the last that a consumer with ZooKeeper sends
 	offsetFetchStable   = 7
 	offsetFetchMany     = 8
 	offsetFetchMember   = 9
@@ -114,6 +115,8 @@ func (h *handlers) offsetFetch(ctx context.Context, r *wire.Request) wire.Answer
 				own := g.readsRegistry(caller)
 				g.Bulk, g.Fallback = own && len(groups) > 1, !own && req.Version >= offsetFetchFallback
 				g.Peek = !g.Fenced && (g.Peek || g.All || g.times || caller == CallerTool || caller == CallerMigration)
+				g.Foreign = !own
+				g.OldConsumer = !own && req.Version <= offsetFetchScala && !r.InspectsGroups()
 				g.RequireStable = req.RequireStable
 				g.wait = h.opts.Offsets.Fetch(&g.OffsetFetchRequest)
 			}
@@ -252,6 +255,7 @@ func (h *handlers) fetchFromRegistry(ctx context.Context, g *fetchGroup) {
 
 // confirmFetches makes sure that "unknown" is what the registry says, too.
 func (h *handlers) confirmFetches(ctx context.Context, version int16, g *fetchGroup) {
+	h.findFetched(ctx, version, g)
 	var u unknown
 	for i := range g.List {
 		u.note(g.List[i].Topic, g.List[i].Partition, &g.List[i].Err)

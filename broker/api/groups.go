@@ -157,6 +157,9 @@ type OffsetFetchRequest struct {
 	// Peek says that no consumer will read from these offsets and commit to the topic. A daemon in
 	// front of Kafka then does not hold the group.
 	Peek bool
+	// Foreign says that the sender is none of Muster's programs. OldConsumer adds that it may be a
+	// consumer that registers in ZooKeeper.
+	Foreign, OldConsumer bool
 	// RequireStable asks for UNSTABLE_OFFSET_COMMIT beside the offset of each partition that has a
 	// pending one.
 	RequireStable bool

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -30,4 +31,27 @@ func (h *handlers) commitCode(req *kmsg.OffsetCommitRequest, code int16) int16 {
 		return kerr.UnknownServerError.Code
 	}
 	return code
+}
+
+// findFetched asks Kafka about the topics of a fetch that the daemon does not know. A group may have
+// offsets of a topic that is hidden from the daemon, or not mirrored yet.
+func (h *handlers) findFetched(ctx context.Context, version int16, g *fetchGroup) {
+	if h.opts.Kafka.Holds == nil || !g.Foreign {
+		return
+	}
+	var unknown []*OffsetFetch
+	for i := range g.List {
+		if g.List[i].Err == kerr.UnknownTopicOrPartition {
+			unknown = append(unknown, &g.List[i])
+		}
+	}
+	failed := h.findTopics(ctx, nil, len(unknown), func(i int) string { return unknown[i].Topic }, false)
+	for _, f := range unknown {
+		switch err := failed[f.Topic]; {
+		case errors.Is(err, kerr.TopicAuthorizationFailed) && version > offsetFetchScala:
+			f.Err = kerr.TopicAuthorizationFailed
+		case errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.LeaderNotAvailable):
+			f.Err = kerr.CoordinatorLoadInProgress
+		}
+	}
 }

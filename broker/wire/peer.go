@@ -25,7 +25,8 @@ type Peer struct {
 // peer belongs to the connection's reader.
 type peer struct {
 	Peer
-	hangUps map[string]func()
+	hangUps  map[string]func()
+	inspects bool // see Request.InspectsGroups
 }
 
 func (p *peer) note(r *Request) {
@@ -36,8 +37,14 @@ func (p *peer) note(r *Request) {
 		}
 	case *kmsg.TxnOffsetCommitRequest:
 		p.Transactional = true
+	case *kmsg.ListGroupsRequest, *kmsg.DescribeGroupsRequest:
+		p.inspects = true
 	}
 }
+
+// InspectsGroups reports whether the request's connection has listed or described groups, as lag
+// monitors do. Only a Handler may call it.
+func (r *Request) InspectsGroups() bool { return r.conn != nil && r.conn.peer.inspects }
 
 // Peer describes the request's connection. Only a Handler may call it.
 func (r *Request) Peer() Peer {

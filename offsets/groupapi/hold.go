@@ -32,6 +32,8 @@ type Hold struct {
 	Problem string
 	// Passing says that the Problem may pass within seconds, as when Kafka's coordinator moves.
 	Passing bool
+	// Waiting names up to 100 clients at Muster that cannot join or commit until the group is held.
+	Waiting []string
 }
 
 // KafkaMember is a client that has joined a group at Kafka itself.
@@ -92,7 +94,7 @@ func holdOf(g *kmsg.DescribeGroupsResponseGroup) (Hold, error) {
 	if !ok {
 		return Hold{}, withoutAnswer(g.ErrorCode)
 	}
-	h := Hold{Known: in.Known, Held: in.Held, Holder: in.Holder, Problem: in.Problem, Passing: in.Passing}
+	h := Hold{Known: in.Known, Held: in.Held, Holder: in.Holder, Problem: in.Problem, Passing: in.Passing, Waiting: in.Waiting}
 	for _, m := range in.Others {
 		h.Others = append(h.Others, KafkaMember(m))
 	}

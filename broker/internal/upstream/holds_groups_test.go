@@ -57,6 +57,7 @@ func holdsEveryVersion(r *holdsRig) {
 		r.want("fetched", r.fetch(min(version, 7), "t"), 100+int64(version))
 	}
 	r.want("no offset", r.fetch(1, "u"), offsets.None)
+	r.want("commit to a further topic", r.commit(2, holdsMember{}, "u", 1), int16(0))
 	assignment, err := consumerproto.ParseAssignment(r.holder().MemberAssignment)
 	r.must(err)
 	r.want("assignment", len(assignment.Topics), 2)
@@ -87,10 +88,13 @@ func holdsHandOver(r *holdsRig) {
 	r.want("where the new client starts", r.inKafka("t").Offset, int64(10))
 	r.commitAtKafka(m, 20)
 	r.want("taken", r.hold().Taken(), true)
-	for _, version := range []int16{1, 2, 7} {
+	waiting, _ := r.zooKeeperMember()
+	for _, version := range []int16{1, 2} {
 		_, code := r.tryFetch(version, "t")
-		r.want("an old client's fetch", code, kerr.CoordinatorLoadInProgress.Code)
+		r.want("an old member's fetch", code, kerr.CoordinatorLoadInProgress.Code)
 	}
+	r.want("a monitor's fetch", r.fetch(7, "t"), int64(20))
+	waiting.Must(zk.CloseSession())
 	r.want("commit of 0.8", r.commit(1, holdsMember{}, "t", 11), kerr.UnknownServerError.Code)
 	r.want("commit of 0.9", r.commit(2, holdsMember{}, "t", 11), kerr.UnknownMemberID.Code)
 	r.want("join", r.once(2, r.joinRequest("")).(*kmsg.JoinGroupResponse).ErrorCode, kerr.CoordinatorLoadInProgress.Code)
@@ -357,12 +361,14 @@ func holdsOddNames(r *holdsRig) {
 func holdsMissingRight(r *holdsRig) {
 	fault := r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: r.group, Err: kerr.GroupAuthorizationFailed, Count: -1})
 	r.want("commit", r.commit(2, holdsMember{}, "t", 1), kerr.GroupAuthorizationFailed.Code)
+	member, _ := r.zooKeeperMember()
 	_, code := r.tryFetch(1, "t")
 	r.want("fetch, on which 0.8 must not reset", code, kerr.CoordinatorLoadInProgress.Code)
 	r.until("the cause", func() bool {
 		r.tryFetch(1, "t")
 		return strings.Contains(r.hold().Problem, "GROUP_AUTHORIZATION_FAILED")
 	})
+	member.Must(zk.CloseSession())
 	fault.Remove()
 	r.want("commit", r.commit(2, holdsMember{}, "t", 1), int16(0))
 }

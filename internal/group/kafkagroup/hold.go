@@ -58,6 +58,9 @@ const (
 
 // Conflict judges a hold, and explains any conflict.
 func (r Readers) Conflict(h groupapi.Hold) (_ Conflict, why string) {
+	if len(r.FromKafka) == 0 {
+		r.FromKafka = h.Waiting
+	}
 	switch {
 	case h.Taken() && len(r.FromRegistry) > 0:
 		return ReadTwice, "clients of Kafka have the group: " + Clients(h) + "; these members read by the offsets in the registry: " + Names(r.FromRegistry)

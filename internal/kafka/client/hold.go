@@ -27,6 +27,7 @@ type Hold struct {
 	Holder  int32         `json:"holder,omitempty"`
 	Others  []KafkaMember `json:"others,omitempty"`
 	Problem string        `json:"problem,omitempty"`
+	Waiting []string      `json:"waiting,omitempty"`
 	Passing bool          `json:"passing,omitempty"`
 }
 

@@ -29,7 +29,7 @@ func (m connection) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatReque
 		return func(context.Context) (kmsg.Response, error) { return group.HeartbeatError(err), nil }
 	}
 	if req.MemberEpoch == 0 {
-		if refuse := m.holdFirst(req.Group); refuse != nil {
+		if refuse := m.holdFirst(req.Group, clientID, host); refuse != nil {
 			return refuse
 		}
 	} else if req.MemberEpoch > 0 && m.taken(req.Group) { // it gives up its partitions, and its join then waits

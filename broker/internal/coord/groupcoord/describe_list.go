@@ -30,7 +30,11 @@ func (m *Manager) ListGroups(ctx context.Context, ownView bool) ([]kmsg.ListGrou
 	list := slices.Concat(slices.Collect(maps.Values(shards))...)
 	own := func(name string) bool { return m.lists(&snap, shards, name) }
 	if err == nil && m.opts.Holds != nil {
-		if list, err = m.addKafkaGroups(ctx, list, own); err != nil && ownView {
+		list, err = m.addKafkaGroups(ctx, list, own)
+		if ownView {
+			m.markAwaited(list)
+		}
+		if err != nil && ownView {
 			return list, client.Unlisted(err.Error())
 		}
 	}

@@ -127,7 +127,7 @@ func (m *Manager) survey(ctx context.Context) (holds.Survey, error) {
 // holdFirst returns nil if a consumer may join a group. Otherwise it asks for the hold, and returns
 // a function that waits for the outcome and has the client try again. The join itself does not
 // wait, because later requests of its connection would overtake it.
-func (m *Manager) holdFirst(name string) func(context.Context) (kmsg.Response, error) {
+func (m *Manager) holdFirst(name, clientID, host string) func(context.Context) (kmsg.Response, error) {
 	if m.opts.Holds == nil || name == "" || len(name) > group.MaxName {
 		return nil
 	}
@@ -135,7 +135,8 @@ func (m *Manager) holdFirst(name string) func(context.Context) (kmsg.Response, e
 	if held, _ := m.opts.Holds.State(name); held || err != nil {
 		return nil
 	}
-	hold := m.opts.Holds.Submit(&holds.Request{Kind: holds.Acquire, Group: name, Shard: p, Sender: holds.Member})
+	who := fmt.Sprintf("%.256s on %s", clientID, strings.TrimPrefix(host, "/"))
+	hold := m.opts.Holds.Submit(&holds.Request{Kind: holds.Acquire, Group: name, Shard: p, Sender: holds.Member, Client: who})
 	return func(ctx context.Context) (kmsg.Response, error) {
 		if err := hold.Wait(ctx); err != nil {
 			return nil, askAgain(err)
@@ -226,6 +227,16 @@ func (m *Manager) addKafkaGroups(ctx context.Context, list []kmsg.ListGroupsResp
 	return list, err
 }
 
+// markAwaited shows the groups without members as rebalancing while clients wait for their holds.
+// Muster's tools then ask why.
+func (m *Manager) markAwaited(list []kmsg.ListGroupsResponseGroup) {
+	for i := range list {
+		if g := &list[i]; g.GroupState == group.Empty.String() && m.opts.Holds.Awaited(g.Group) {
+			g.GroupState = group.PreparingRebalance.String()
+		}
+	}
+}
+
 // describeKafkaGroups marks as Empty the unknown groups that Kafka has. Muster's tools get no error
 // if Kafka does not answer: they need the members here, and ask about Kafka separately.
 func (m *Manager) describeKafkaGroups(ctx context.Context, names []string, list []kmsg.DescribeGroupsResponseGroup, errs []error, ownView bool) {
@@ -252,7 +263,7 @@ func (m *Manager) expireKafkaGroups(ctx context.Context, p int32) error {
 		return err
 	}
 	for _, g := range slices.DeleteFunc(groups, func(g kmsg.ListGroupsResponseGroup) bool { return g.GroupState != group.Empty.String() }) {
-		found, err := m.opts.Holds.Read(ctx, g.Group, nil)
+		found, err := m.opts.Holds.Read(ctx, g.Group, nil, false)
 		if err != nil && !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			return err
 		}

@@ -49,6 +49,8 @@ func (c *topicCommit) handOver(t *shard, now time.Time) {
 		r.Sender = holds.Member
 	case caller == api.CallerTool || caller == api.CallerMigration:
 		r.Sender = holds.Tool
+	case caller == api.CallerKafkaClient && !c.req.Echo:
+		r.Client = "a client that commits without a join"
 	}
 	for i, code := range c.codes {
 		p := &c.table.Partitions[i]
@@ -99,7 +101,7 @@ func (c *topicCommit) awaitKafka(ctx context.Context) error {
 	return nil
 }
 
-// readKafka submits a read of Kafka's offsets. For a consumer it first makes sure of the hold.
+// readKafka submits a read of Kafka's offsets. For a member it first makes sure of the hold.
 func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.Context) error {
 	topics := m.opts.Cluster.Snapshot().Topics
 	var list []holds.Offset
@@ -114,19 +116,22 @@ func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.C
 		}
 	}
 	var hold *holds.Request
+	acquire := func(started []holds.Offset) {
+		if len(started) > 0 {
+			hold = m.opts.Holds.Submit(&holds.Request{Kind: holds.Acquire, Group: req.Group, Shard: p, Sender: holds.Member, Offsets: started})
+		}
+	}
 	var refusal error
-	var ran bool
+	var ran, decided bool
 	call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		ran = true
 		if req.Member != nil {
 			refusal = t.groups.CheckFetch(req.Group, req.MemberEpoch, *req.Member)
 		}
-		if refusal == nil && len(list) > 0 && !req.Peek {
-			hold = &holds.Request{Kind: holds.Acquire, Group: req.Group, Shard: p, Offsets: list}
-			if req.Fenced || t.active(req.Group) {
-				hold.Sender = holds.Member
-			}
-			m.opts.Holds.Submit(hold)
+		if refusal == nil {
+			var started []holds.Offset
+			started, decided = m.startedByMembers(t, req, list)
+			acquire(started)
 		}
 		return coordinator.Result{Once: true}
 	})
@@ -137,34 +142,34 @@ func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.C
 		if refusal != nil || len(list) == 0 && !req.All {
 			return refusal
 		}
+		if !decided {
+			started, err := m.startedByRegistered(ctx, req, list)
+			if err != nil {
+				return askAgain(err)
+			}
+			acquire(started)
+		}
 		if hold != nil {
-			if err := m.awaitHold(ctx, hold); err != nil {
+			if err := hold.Wait(ctx); err != nil {
 				return askAgain(err)
 			}
 		}
-		found, err := m.opts.Holds.Read(ctx, req.Group, list)
+		found, err := m.opts.Holds.Read(ctx, req.Group, list, req.RequireStable && !req.All)
 		switch {
 		case err == nil:
 			fill(req, found, topics)
 			return nil
-		case hold == nil && errors.Is(err, kerr.GroupAuthorizationFailed):
+		case hold == nil && takesRefusals(req) && errors.Is(err, kerr.GroupAuthorizationFailed):
 			return err
 		}
 		return askAgain(err)
 	}
 }
 
-// awaitHold waits for an Acquire. If that has left the group to clients of Kafka, it repeats it for
-// a member that has registered since the last survey.
-func (m *Manager) awaitHold(ctx context.Context, r *holds.Request) error {
-	if err := r.Wait(ctx); err != nil || r.WasHeld {
-		return err
-	}
-	keys, err := m.opts.Roster.Keys(ctx, true)
-	if err != nil || len(keys.WithPrefix(m.opts.Root.Group(r.Group).IDs())) == 0 {
-		return err
-	}
-	return m.opts.Holds.Submit(&holds.Request{Kind: holds.Acquire, Group: r.Group, Shard: r.Shard, Sender: holds.Member, Offsets: r.Offsets}).Wait(ctx)
+// takesRefusals reports whether the sender of a fetch can tell a missing right from a missing offset.
+func takesRefusals(req *api.OffsetFetchRequest) bool {
+	modern := req.Foreign && !req.OldConsumer
+	return req.Peek || modern
 }
 
 // askAgain turns a failure of the holder into the one code on which all consumers wait. On most
@@ -196,6 +201,8 @@ func fill(req *api.OffsetFetchRequest, found []holds.Offset, topics api.TopicSet
 		f := &req.List[i]
 		switch o := byPartition[holds.Partition{Topic: f.Topic, Number: f.Partition}]; {
 		case o == nil || f.Err != nil:
+		case o.Err == kerr.UnstableOffsetCommit, o.Err == kerr.TopicAuthorizationFailed && takesRefusals(req):
+			f.Err = o.Err
 		case o.Err != nil:
 			f.Err = askAgain(o.Err)
 		default:

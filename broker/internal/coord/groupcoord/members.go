@@ -31,7 +31,7 @@ func (m *Manager) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) f
 
 func (m connection) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error) {
 	if req.ProtocolType == group.ConsumerType {
-		if refuse := m.holdFirst(req.Group); refuse != nil {
+		if refuse := m.holdFirst(req.Group, clientID, host); refuse != nil {
 			return refuse
 		}
 	}

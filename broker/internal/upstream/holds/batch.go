@@ -44,6 +44,9 @@ func (m *machine) batch(now time.Time) action {
 		if r.Kind != kind || r.needsHold() && (!m.held || !m.covered.covers(r)) || len(list) > 0 && len(list)+len(r.Offsets) > maxMerged {
 			break
 		}
+		if len(m.sent) > 0 && (r.alone || m.sent[0].alone) {
+			break
+		}
 		m.pop()
 		if kind == Commit && !r.unsure && !decide(r, current) {
 			continue

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,7 +40,11 @@ func (h *Holds) Describe(ctx context.Context, names []string) []client.Hold {
 	now := time.Now()
 	for i, v := range views {
 		list[i] = client.Hold{Known: v.known, Held: v.own != "", Holder: v.holder, Others: v.others}
-		if g := h.groups[names[i]]; errs[i] != nil {
+		g := h.groups[names[i]]
+		if g != nil {
+			list[i].Waiting = slices.Sorted(maps.Keys(g.waiting))
+		}
+		if errs[i] != nil {
 			list[i].Problem = "describe the group in Kafka: " + errs[i].Error()
 			code, refused := errors.AsType[*kerr.Error](errs[i])
 			list[i].Passing = h.opts.Kafka.Up() == nil && (!refused || code.Retriable)
@@ -183,10 +188,11 @@ func (h *Holds) lacksNewerProtocol(ctx context.Context) bool {
 
 // Read asks Kafka for a group's offsets in the partitions of list, or for all if that is nil. It
 // takes no hold. The result omits partitions without an offset, and topics that are not served.
-func (h *Holds) Read(ctx context.Context, name string, list []Offset) ([]Offset, error) {
+// With stable, an offset that a transaction may change is an error.
+func (h *Holds) Read(ctx context.Context, name string, list []Offset, stable bool) ([]Offset, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	found, err := h.read(ctx, name, list, false)
+	found, err := h.read(ctx, name, list, stable)
 	if err != nil {
 		err = fmt.Errorf("fetch the offsets of the group in Kafka: %w", err)
 		if !errors.Is(err, kerr.GroupAuthorizationFailed) {
@@ -206,7 +212,7 @@ func (h *Holds) Read(ctx context.Context, name string, list []Offset) ([]Offset,
 	return found, nil
 }
 
-// read is Read without times. With stable, it fails while a transaction has offsets pending.
+// read is Read without times.
 func (h *Holds) read(ctx context.Context, name string, list []Offset, stable bool) (found []Offset, err error) {
 	if err := h.opts.Kafka.Up(); err != nil || !validName(name) {
 		return nil, err
@@ -225,7 +231,7 @@ func (h *Holds) read(ctx context.Context, name string, list []Offset, stable boo
 	} else if err != nil {
 		return nil, err
 	}
-	routes := h.opts.Kafka.Routes()
+	routes, answered := h.opts.Kafka.Routes(), make(map[Partition]bool, len(list))
 	for _, t := range resp.Groups[0].Topics {
 		for _, p := range t.Partitions {
 			o := Offset{Partition: Partition{t.Topic, p.Partition}, Offset: p.Offset, Epoch: p.LeaderEpoch, Metadata: *cmp.Or(p.Metadata, new("")),
@@ -233,8 +239,11 @@ func (h *Holds) read(ctx context.Context, name string, list []Offset, stable boo
 			if known := routes.Topics[t.Topic]; known != nil {
 				o.TopicID = known.ID
 			}
+			answered[o.Partition] = true
+			// A broker that has just started may not know a topic that the others have.
+			absent := o.Err == kerr.UnknownTopicOrPartition && o.Number >= h.partitions(t.Topic)
 			switch {
-			case !h.opts.Kafka.Serves(t.Topic), o.Err == kerr.UnknownTopicOrPartition, o.Err == nil && o.Offset == -1:
+			case !h.opts.Kafka.Serves(t.Topic), absent, o.Err == nil && o.Offset == -1:
 			case o.Err != nil && list == nil:
 				return nil, fmt.Errorf("%s/%d: %w", o.Topic, o.Number, o.Err)
 			default:
@@ -242,15 +251,20 @@ func (h *Holds) read(ctx context.Context, name string, list []Offset, stable boo
 			}
 		}
 	}
+	for i := range list {
+		if p := list[i].Partition; !answered[p] && p.Number < h.partitions(p.Topic) {
+			return nil, fmt.Errorf("%s/%d: %w", p.Topic, p.Number, client.ErrNoAnswer)
+		}
+	}
 	return found, nil
 }
 
-// List returns the groups that this daemon holds, and those in Kafka that have no members. After an
-// error it has only some.
+// List returns the groups that this daemon holds or is asked to, and those in Kafka that have no
+// members. After an error it has only some.
 func (h *Holds) List(ctx context.Context) (names []string, err error) {
 	h.mu.Lock()
 	for name, g := range h.groups {
-		if g.held {
+		if g.held || len(g.waiting) > 0 {
 			names = append(names, name)
 		}
 	}

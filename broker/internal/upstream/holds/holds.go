@@ -11,6 +11,7 @@
 //	results.go   how the result of an action changes that state
 //	holds.go     the driver
 //	member.go    the requests of a member to Kafka
+//	session.go   the search for a session timeout that Kafka allows
 //	describe.go  the questions that need no membership
 package holds
 
@@ -21,6 +22,7 @@ import (
 	"math"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -61,6 +63,7 @@ type Holds struct {
 	asker   *upstream.Client // for the requests that may be repeated
 	senders [senders]*upstream.Client
 	joins   chan struct{} // has a token for each join under way
+	session atomic.Int64  // the session timeout that Kafka has last accepted, or zero
 
 	ctx     context.Context // of the actions
 	cancel  context.CancelFunc
@@ -76,6 +79,7 @@ type group struct {
 	name        string
 	shard       int32
 	coordinator int32     // in Kafka, or -1; only the action under way uses it
+	guesses     int       // of a session timeout since the last join; likewise
 	abandoned   time.Time // earlier surveys do not count
 	logged      status
 }
@@ -163,8 +167,7 @@ func (h *Holds) Submit(r *Request) *Request {
 	case !validName(r.Group):
 		r.end(kerr.InvalidGroupID)
 	case r.Group == "" && r.Kind == Acquire:
-		r.WasHeld = true // nothing more can be done
-		r.end(nil)
+		r.end(nil) // nothing more can be done
 	case down != nil:
 		r.end(unavailable{down})
 	case h.groups[r.Group] == nil && len(h.groups) >= maxGroups && r.needsHold():
@@ -310,4 +313,20 @@ func (h *Holds) State(name string) (held, taken bool) {
 	defer h.mu.Unlock()
 	g := h.groups[name]
 	return g != nil && g.held && !g.orphan, g != nil && g.taken
+}
+
+// Covers reports whether this daemon holds a group with the partitions of list. It does not ask Kafka.
+func (h *Holds) Covers(name string, list []Offset) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	g := h.groups[name]
+	return g != nil && g.held && g.covered.covers(&Request{Offsets: list})
+}
+
+// Awaited reports whether clients that are no members wait for the hold of a group.
+func (h *Holds) Awaited(name string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	g := h.groups[name]
+	return g != nil && len(g.waiting) > 0
 }

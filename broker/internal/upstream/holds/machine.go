@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// sessionTimeout is how long a hold outlasts its holder.
+	// sessionTimeout is how long a hold outlasts its holder, if Kafka allows that session.
 	sessionTimeout = time.Minute
 	// heartbeatInterval is also how long a waiting client may go unnoticed. When the last such client
 	// leaves, Kafka cuts the holder's assignment down to its share, and a client that comes before
@@ -22,14 +22,15 @@ const (
 	wantedInterval = 250 * time.Millisecond
 	// takenInterval is the time between two looks at a group that clients of Kafka have.
 	takenInterval = 500 * time.Millisecond
-	// lapseAfter is how long a hold counts without a word from Kafka. An action takes up to 10 s more.
-	lapseAfter = sessionTimeout - 15*time.Second
-	// memberGrace keeps a group held while its members restart, and until an outsider's first commit.
+	// retryWithin is longer than the pause of a client between two attempts to join.
+	retryWithin = 7 * time.Second
+	// memberGrace keeps a group held while its members restart.
 	memberGrace = 30 * time.Second
 	// commitGrace keeps a group held after the commit of an outsider, which has no other sign of life.
 	commitGrace = 10 * time.Minute
 
-	maxQueued = 10_000 // requests of one group
+	maxQueued  = 10_000 // requests of one group
+	maxWaiting = 100    // names of clients
 )
 
 // topicSizes maps topics to their numbers of partitions.
@@ -46,14 +47,16 @@ type machine struct {
 	partitions func(topic string) int32 // as Kafka's metadata has them
 	timeout    time.Duration            // of a request
 
-	queue []*Request
-	sent  []*Request // wait for the action under way
-	busy  bool
-	began time.Time // when the last action began
+	queue   []*Request
+	sent    []*Request // wait for the action under way
+	busy    bool
+	joining bool      // the last action is a join
+	began   time.Time // when the last action began
 
 	// The membership in Kafka.
 	member     string // empty if there is none
 	generation int32
+	session    time.Duration
 	held       bool       // the membership is proven, and its offsets were read
 	wanted     topicSizes // what the assignment should have
 	covered    topicSizes // what no other member can get
@@ -76,13 +79,15 @@ type machine struct {
 	present   bool      // the group has members
 	keep      bool      // they need the hold even if they commit nothing
 	committed bool      // a commit has come lately, so the members use Kafka even if it was refused
-	passive   bool      // the group was last left to clients of Kafka, so a mere fetch does not take it
 	orphan    bool      // this daemon no longer coordinates the group
 	used      time.Time // by the last request that needs the hold
 	memberAt  time.Time // when a member was last seen
 	keepUntil time.Time // for outsiders
 	lookUntil time.Time // until when Kafka may have an instance that nobody looks after
 	released  time.Time // the AsOf of the last release
+
+	// waiting has the clients that have asked while the group was not held, and until when they count.
+	waiting map[string]time.Time
 
 	problem error     // of the last action
 	failing time.Time // since when there is a problem; zero for a refusal
@@ -99,6 +104,12 @@ func (m *machine) submit(r *Request, now time.Time) {
 	if r.needsHold() {
 		m.used = now
 		m.committed = m.committed || r.Kind == Commit
+	}
+	if _, known := m.waiting[r.Client]; r.Client != "" && !m.held && (known || len(m.waiting) < maxWaiting) {
+		if m.waiting == nil {
+			m.waiting = map[string]time.Time{}
+		}
+		m.waiting[r.Client] = now.Add(m.timeout + retryWithin)
 	}
 	r.deadline, m.orphan, m.queue = now.Add(m.timeout), false, append(m.queue, r)
 }
@@ -143,6 +154,7 @@ func (m *machine) abandon() {
 		r.end(errMoved)
 	}
 	m.queue, m.orphan, m.present, m.keep, m.lookUntil = nil, true, false, false, time.Time{}
+	m.waiting = nil
 	m.newcomer = false // the next instance that it sees may be its successor's
 }
 
@@ -155,19 +167,21 @@ func (m *machine) unused(now time.Time) bool {
 	if m.orphan {
 		return !m.held || !now.Before(m.keepUntil)
 	}
-	watched := m.passive && (now.Sub(m.used) < commitGrace || now.Sub(m.released) < commitGrace)
-	return m.member == "" && !m.present && !watched && !now.Before(m.lookUntil)
+	return m.member == "" && !m.present && len(m.waiting) == 0 && !now.Before(m.lookUntil)
 }
 
 // next returns the action to start, if any.
 func (m *machine) next(now time.Time) action {
 	m.expire(now)
-	if m.busy || now.Before(m.resume) {
+	if m.busy {
 		return action{}
 	}
-	if m.member != "" && now.Sub(m.confirmed) >= lapseAfter {
+	if m.member != "" && now.Sub(m.confirmed) >= m.lapseAfter() {
 		m.lose()
 		m.seen, m.taken, m.lookUntil = nil, true, now.Add(sessionTimeout)
+	}
+	if now.Before(m.resume) {
+		return action{}
 	}
 	if m.seen != nil && now.Sub(m.began) > actionTimeout {
 		// The daemon has stood still, and may have a successor. A join would take that one's place.
@@ -176,7 +190,7 @@ func (m *machine) next(now time.Time) action {
 	var a action
 	switch seen := m.seen; {
 	case m.orphan:
-		if m.held && now.Sub(m.beat) >= heartbeatInterval {
+		if m.held && now.Sub(m.beat) >= m.beatInterval() {
 			a.step = heartbeat
 		}
 	case seen != nil && m.member == "":
@@ -199,12 +213,33 @@ func (m *machine) next(now time.Time) action {
 		a.member, a.generation = m.member, m.generation
 	}
 	a.confirm = !m.held && (a.step == look || a.step == read)
+	a.limit = m.limitOf(a.step, now)
+	m.joining = a.step == join
 	m.seen, m.busy, m.began = nil, a.step != wait, now
 	return a
 }
 
+func (m *machine) beatInterval() time.Duration { return min(heartbeatInterval, m.session/6) }
+
+// lapseAfter returns how long a hold counts without a word from Kafka.
+func (m *machine) lapseAfter() time.Duration { return m.session * 3 / 4 }
+
+// limitOf returns how long an action may take. That of a member ends before its session can, because
+// a hold lapses only between two actions.
+func (m *machine) limitOf(s step, now time.Time) time.Duration {
+	limit := actionTimeout
+	if s == join {
+		limit = joinTimeout
+	}
+	if m.member != "" {
+		limit = min(limit, m.confirmed.Add(m.session*5/6).Sub(now))
+	}
+	return limit
+}
+
 // expire ends the requests whose time is over.
 func (m *machine) expire(now time.Time) {
+	maps.DeleteFunc(m.waiting, func(_ string, until time.Time) bool { return m.held || !now.Before(until) })
 	for _, r := range m.sent {
 		if !now.Before(r.deadline) {
 			r.end(errUnanswered)
@@ -235,9 +270,7 @@ func (m *machine) enter(v *view, now time.Time) action {
 	for len(m.queue) > 0 {
 		switch r := m.queue[0]; {
 		case r.Kind == Release:
-			m.passive, m.released = true, r.AsOf
-			m.pop().end(nil)
-		case r.Kind == Acquire && r.Sender == Outsider && m.passive && !m.present && !m.taken:
+			m.released = r.AsOf
 			m.pop().end(nil)
 		case r.needsHold() && !m.taken:
 			return m.join(v, now)
@@ -325,7 +358,7 @@ func (m *machine) mayRelease(r *Request) bool {
 	if !m.used.Before(r.AsOf) {
 		return false
 	}
-	r.WasHeld, m.passive, m.released, m.present, m.keep = true, true, r.AsOf, false, false
+	r.WasHeld, m.released, m.present, m.keep = true, r.AsOf, false, false
 	return true
 }
 
@@ -345,7 +378,7 @@ func (m *machine) lose() {
 // serve returns the next action of a member.
 func (m *machine) serve(now time.Time) action {
 	switch {
-	case now.Sub(m.beat) >= heartbeatInterval:
+	case now.Sub(m.beat) >= m.beatInterval():
 		return action{step: heartbeat}
 	case m.check || m.stale || m.claimed:
 		return action{step: look}
@@ -405,9 +438,13 @@ func (m *machine) trouble(now time.Time) error {
 		return m.problem
 	case m.denied && m.held:
 		return errDenied
+	case m.joining && now.Sub(m.began) >= actionTimeout:
+		return errSlowJoin
 	}
 	return nil
 }
+
+var errSlowJoin = errors.New("the holder's join is still waiting in Kafka, as with a long group.initial.rebalance.delay.ms")
 
 var errDenied = errors.New("a client of Kafka that waits for the group has got a topic or partitions that were added since; " +
 	"consumers here that need them cannot start until one side stops")

@@ -3,6 +3,8 @@ package holds
 import (
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 )
 
 // calmWorld returns a world in which only the test acts, and the daemon that leads.
@@ -49,16 +51,65 @@ func TestGroupThatOnlyCommitsIsKeptFromAWaitingClient(t *testing.T) {
 	w.wantHeld(30*time.Second, false, "after the last commit")
 }
 
-func TestMonitorDoesNotKeepTheGroup(t *testing.T) {
-	w, _ := calmWorld(t)
-	w.ask(Acquire, Outsider, t0)
-	w.wantHeld(0, true, "after the first fetch")
-	for range 200 {
-		w.ask(Acquire, Outsider, t0)
+func TestShortSessionIsKeptAliveAndLapsesInTime(t *testing.T) {
+	w, d := calmWorld(t)
+	w.registered = true
+	w.kafka.session = 3 * time.Second
+	w.ask(Acquire, Member, t0)
+	w.wantHeld(time.Minute, true, "under a member")
+	if w.kafka.joins != 1 {
+		t.Fatalf("the holder has had %d sessions", w.kafka.joins)
 	}
-	w.wantHeld(0, false, "under repeated fetches")
+	for d.busy {
+		w.step(time.Millisecond)
+	}
+	for a := d.next(w.now); d.held; a = d.next(w.now) {
+		if d.busy {
+			w.now = w.now.Add(a.limit)
+			d.finish(a, result{err: errUnanswered}, w.now)
+		}
+		w.now = w.now.Add(tickInterval)
+	}
+	if !w.now.Before(w.kafka.expires) {
+		t.Errorf("the hold lapses %v after the end of the session", w.now.Sub(w.kafka.expires))
+	}
+}
+
+func TestCommitsThatAreTooLargeTogetherAreSentAlone(t *testing.T) {
+	w, d := calmWorld(t)
 	w.ask(Commit, Outsider, t0)
-	w.wantHeld(0, true, "after a commit")
+	for d.busy {
+		w.step(time.Millisecond)
+	}
+	var commits []*Request
+	for n := range int32(2) {
+		commits = append(commits, &Request{Kind: Commit, Offsets: []Offset{{Partition: Partition{"t", n}}}, done: make(chan struct{})})
+		d.submit(commits[n], w.now)
+	}
+	for a := d.next(w.now); d.busy; a = d.next(w.now) {
+		var res result
+		if len(a.offsets) > 1 {
+			res.errs = map[Partition]error{t0: kerr.InvalidCommitOffsetSize, {"t", 1}: kerr.InvalidCommitOffsetSize}
+		}
+		d.finish(a, res, w.now)
+	}
+	for _, r := range commits {
+		if !r.ended || r.err != nil || r.Offsets[0].Err != nil {
+			t.Errorf("commit: %+v", r)
+		}
+	}
+}
+
+func TestClientCountsAsWaitingWhileItRetries(t *testing.T) {
+	w, d := calmWorld(t)
+	w.kafka.strangerJoins(classicStranger)
+	d.submit(&Request{Sender: Member, Client: "kcat", done: make(chan struct{})}, w.now)
+	for _, want := range []int{1, 0} {
+		w.settle(retryWithin)
+		if len(d.waiting) != want {
+			t.Errorf("waiting: %v, want %d", d.waiting, want)
+		}
+	}
 }
 
 func TestPartitionsOfAWaitingClientAreRefused(t *testing.T) {

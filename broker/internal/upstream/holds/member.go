@@ -30,11 +30,7 @@ const (
 
 // perform carries out an action.
 func (h *Holds) perform(g *group, a action) (res result) {
-	limit := actionTimeout
-	if a.step == join {
-		limit = joinTimeout
-	}
-	ctx, cancel := context.WithTimeout(h.ctx, limit)
+	ctx, cancel := context.WithTimeout(h.ctx, a.limit)
 	defer cancel()
 	var attempt string
 	switch a.step {
@@ -141,18 +137,17 @@ func (h *Holds) join(ctx context.Context, g *group, a action) result {
 	for _, t := range partitionsOf(a.topics) {
 		subscription.OwnedPartitions = append(subscription.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition(t))
 	}
-	joined, err := send[*kmsg.JoinGroupResponse](ctx, h, c, g, &kmsg.JoinGroupRequest{
+	joining := &kmsg.JoinGroupRequest{
 		Group: g.name, MemberID: a.member, InstanceID: &instance,
-		SessionTimeoutMillis: int32(sessionTimeout.Milliseconds()), RebalanceTimeoutMillis: rebalanceTimeoutMillis,
-		ProtocolType: protocolType, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: subscription.AppendTo(nil)}},
-	})
-	if err == nil {
-		err = kerr.ErrorForCode(joined.ErrorCode)
+		RebalanceTimeoutMillis: rebalanceTimeoutMillis,
+		ProtocolType:           protocolType, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: instance, Metadata: subscription.AppendTo(nil)}},
 	}
+	joined, err := h.sendJoin(ctx, c, g, joining)
 	if err != nil {
 		return result{err: err}
 	}
 	res := result{member: joined.MemberID, generation: joined.Generation, leader: joined.LeaderID == joined.MemberID}
+	res.session = time.Duration(joining.SessionTimeoutMillis) * time.Millisecond
 	req := &kmsg.SyncGroupRequest{Group: g.name, MemberID: res.member, Generation: res.generation, InstanceID: &instance,
 		ProtocolType: new(protocolType), Protocol: &instance}
 	if res.leader {

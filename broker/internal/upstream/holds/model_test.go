@@ -31,6 +31,7 @@ type modelGroup struct {
 	owned       topicSizes
 	rebalancing bool
 	expires     time.Time
+	session     time.Duration // the only one that it allows
 	joins       int
 
 	stranger stranger
@@ -133,7 +134,7 @@ func (k *modelGroup) identify(a action, now time.Time) error {
 	case a.generation != k.generation:
 		return kerr.IllegalGeneration
 	}
-	k.expires = now.Add(sessionTimeout)
+	k.expires = now.Add(k.session)
 	return nil
 }
 
@@ -150,8 +151,8 @@ func (k *modelGroup) join(a action, now time.Time) result {
 		k.joins++
 		k.member = fmt.Sprint("member-", k.joins)
 	}
-	k.expires = now.Add(sessionTimeout)
-	res := result{member: k.member, generation: k.generation, leader: k.stranger == noStranger, assignment: topicSizes{}}
+	k.expires = now.Add(k.session)
+	res := result{member: k.member, generation: k.generation, session: k.session, leader: k.stranger == noStranger, assignment: topicSizes{}}
 	switch {
 	case !res.leader: // the instance keeps only what it claims
 		k.subscribed, k.rebalancing = slices.Sorted(maps.Keys(a.topics)), true

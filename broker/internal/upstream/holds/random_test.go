@@ -70,7 +70,7 @@ func (w *world) often(n int) bool { return !w.calm && w.rand.IntN(n) == 0 }
 
 func newWorld(t *testing.T, seed uint64, counts map[string]int) *world {
 	w := &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), now: time.Unix(0, 0), counts: counts,
-		kafka: modelGroup{sizes: topicSizes{"t": 2, "u": 1}, offsets: map[Partition]int64{}}, settled: map[Partition]int64{}, highest: map[Partition]int64{}}
+		kafka: modelGroup{session: sessionTimeout, sizes: topicSizes{"t": 2, "u": 1}, offsets: map[Partition]int64{}}, settled: map[Partition]int64{}, highest: map[Partition]int64{}}
 	for i := range w.daemons {
 		w.daemons[i] = &daemon{machine: w.newMachine(), leads: i == 0}
 	}
@@ -277,7 +277,7 @@ func (w *world) collect() {
 		}
 		switch r.Kind {
 		case Acquire:
-			if !r.exclusive && (r.WasHeld || r.Sender == Member) {
+			if !r.exclusive {
 				w.failf("a consumer may read %v beside a client of Kafka", o.Partition)
 			}
 			w.reading = w.reading || r.Sender == Member && w.registered && r.AsOf.After(w.since)

@@ -37,7 +37,7 @@ type Kind int
 // The kinds of requests.
 const (
 	// Acquire succeeds once Kafka has confirmed that the hold covers the partitions of Offsets.
-	// A consumer may then start to read them. See also Request.WasHeld.
+	// A consumer may then start to read them. It is only for members.
 	Acquire Kind = iota
 	// Commit stores Offsets.
 	Commit
@@ -90,6 +90,8 @@ type Request struct {
 	Shard   int32 // the group's partition of __consumer_offsets at the daemons
 	Sender  Sender
 	Offsets []Offset // each partition once
+	// Client names a sender that no list of members shows, so that Describe can tell who waits.
+	Client string
 
 	// Admit, if set, may refuse a Commit when its turn has come. It must not block.
 	Admit func(Current) error
@@ -97,12 +99,12 @@ type Request struct {
 	// members. The request fails if a client has used the group since.
 	AsOf time.Time
 
-	// WasHeld is the result of a Release. It is also false after an outsider's Acquire that has not
-	// taken the hold back from clients of Kafka, because the sender may only be watching the lag.
+	// WasHeld is the result of a Release.
 	WasHeld bool
 
 	deadline time.Time
 	unsure   bool // Kafka may have stored the commit, so it is sent again as it was
+	alone    bool // Kafka has found a batch with this commit too large
 	ended    bool
 	err      error
 	done     chan struct{}

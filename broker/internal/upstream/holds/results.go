@@ -36,6 +36,7 @@ type action struct {
 	// Before a join, that spares the true holder. After it, it keeps a daemon that has stood still
 	// from writing old commits over those of its successor.
 	confirm bool
+	limit   time.Duration
 	topics  topicSizes // of a join
 	offsets []Offset
 }
@@ -48,6 +49,7 @@ type result struct {
 
 	member     string
 	generation int32
+	session    time.Duration
 	leader     bool
 	assignment topicSizes
 
@@ -78,9 +80,6 @@ func (m *machine) finish(a action, res result, now time.Time) {
 		m.failed(a, res.err, now)
 		return
 	}
-	if a.step == join || a.step == heartbeat {
-		m.confirmed = now
-	}
 	switch a.step {
 	case look:
 		m.looked(res.view)
@@ -89,9 +88,11 @@ func (m *machine) finish(a action, res result, now time.Time) {
 	case read:
 		m.wasRead(res.offsets, now)
 	case heartbeat:
+		m.confirmed = m.began // the response may have been slow
 		m.beaten()
 	case commit, deleteOffsets:
 		m.apply(a, res.errs)
+		m.separateOversized(res.errs)
 	}
 	// A look or a heartbeat may succeed while the join or the read between them keeps failing.
 	working, idle := m.held && m.offsets != nil && !m.stale, m.member == "" && !m.keep && len(m.queue) == 0
@@ -109,11 +110,13 @@ func (m *machine) looked(v view) {
 		m.newcomer, m.lookUntil = true, time.Time{}
 	}
 	m.seen, m.check, m.claimed, m.others, m.taken = &v, false, false, v.others, v.own == "" && len(v.others) > 0
-	m.passive, m.denied = m.passive || m.taken, m.denied && len(v.others) > 0
+	m.denied = m.denied && len(v.others) > 0
 }
 
 func (m *machine) joined(a action, res result, now time.Time) {
 	m.member, m.generation, m.beat = res.member, res.generation, now
+	m.session = res.session
+	m.confirmed = now
 	had := m.covered
 	m.covered, m.rebalance, m.stale = res.assignment, false, false
 	if !res.leader {
@@ -139,7 +142,7 @@ func (m *machine) wasRead(list []Offset, now time.Time) {
 	if m.member == "" || m.held {
 		return
 	}
-	m.held, m.newcomer, m.passive, m.lookUntil = true, false, false, time.Time{}
+	m.held, m.newcomer, m.lookUntil = true, false, time.Time{}
 	if !m.present {
 		m.keepUntil = now.Add(memberGrace)
 	}
@@ -171,6 +174,29 @@ func (m *machine) apply(a action, errs map[Partition]error) {
 	}
 }
 
+// separateOversized has merged commits sent again one by one if Kafka has refused their size. Each
+// might fit by itself.
+func (m *machine) separateOversized(errs map[Partition]error) {
+	oversized := false
+	for _, err := range errs {
+		oversized = oversized || err == kerr.InvalidCommitOffsetSize || err == kerr.OffsetMetadataTooLarge
+	}
+	if !oversized || len(m.sent) < 2 {
+		return
+	}
+	for _, r := range m.sent {
+		r.alone = true
+		r.unsure = true // other partitions of it may be stored
+	}
+	m.requeue()
+}
+
+// requeue puts the requests of the last action back at the head of the queue.
+func (m *machine) requeue() {
+	m.queue = append(slices.DeleteFunc(m.sent, func(r *Request) bool { return r.ended }), m.queue...)
+	m.sent = nil
+}
+
 // answer ends the requests of an action that has succeeded.
 func (m *machine) answer(errs map[Partition]error, now time.Time) {
 	for _, r := range m.sent {
@@ -189,7 +215,6 @@ func (m *machine) answer(errs map[Partition]error, now time.Time) {
 		case r.Kind == Commit:
 			m.keepUntil = now.Add(commitGrace)
 		}
-		r.WasHeld = m.held
 		r.end(nil)
 	}
 	m.sent = nil
@@ -211,7 +236,7 @@ func (m *machine) failed(a action, err error, now time.Time) {
 	for _, r := range m.sent {
 		r.unsure = r.unsure || unsure && r.Kind == Commit
 	}
-	m.queue, m.sent = append(slices.DeleteFunc(m.sent, func(r *Request) bool { return r.ended }), m.queue...), nil
+	m.requeue()
 	if unsure {
 		m.offsets = nil
 	}

@@ -1,0 +1,110 @@
+package groupcoord
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/muster-io/muster/broker/api"
+	"github.com/muster-io/muster/broker/internal/upstream/holds"
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/watch"
+	"github.com/muster-io/muster/rebalance"
+	"github.com/muster-io/muster/rebalance/groups"
+)
+
+// A member must get its offsets only under the hold, and nobody else's read may take or widen one.
+// Most fetches do not name their sender. But a member joins or registers before it reads, so the
+// group's members tell which partitions one of them may be about to start.
+
+// startedByMembers returns the partitions of a fetch that may be for an owner or a Kafka member.
+// It runs on the goroutine of the shard. If decided is false, startedByRegistered has the answer.
+func (m *Manager) startedByMembers(t *shard, req *api.OffsetFetchRequest, list []holds.Offset) (started []holds.Offset, decided bool) {
+	switch g, _ := t.groups.Summary(req.Group); {
+	case req.Peek || len(list) == 0:
+		return nil, true
+	case req.Fenced:
+		return list, true
+	case !t.active(req.Group):
+		return nil, req.Foreign && !req.OldConsumer
+	case m.opts.Holds.Covers(req.Group, list): // this spares a large group the parsing of its subscriptions
+		return list, true
+	case g.Mixed:
+		return nil, false
+	}
+	topics := t.groups.Subscriptions(req.Group)
+	return ofTopics(list, func(topic string) bool { return topics == nil || topics[topic] }), true
+}
+
+// startedByRegistered returns the partitions of a fetch that may be for a member in the registry.
+func (m *Manager) startedByRegistered(ctx context.Context, req *api.OffsetFetchRequest, list []holds.Offset) ([]holds.Offset, error) {
+	root, paths := m.opts.Root, m.opts.Root.Group(req.Group)
+	all, err := m.opts.Roster.Keys(ctx, true)
+	switch {
+	case err == nil && len(all.WithPrefix(paths.IDs())) == 0:
+		return nil, nil
+	case m.opts.Holds.Covers(req.Group, list):
+		return list, nil
+	case err != nil:
+		return nil, fmt.Errorf("look for the members of the group: %w", err)
+	}
+	kvs := slices.Concat(all.WithPrefix(paths.IDs()), all.WithPrefix(paths.Owners(), paths.Target()), keys.ZooKeeperSessionsOf(all, root, req.Group))
+	p, _ := groups.NewPainter(root, req.Group).Paint(all.Revision, kvs, all.Under(watch.RosterTopics)) // the doctor reports unreadable keys
+	g := keys.Parse(root, req.Group, kvs)
+	started := ofTopics(list, func(topic string) bool { return maySubscribe(g, p, topic) })
+	if !req.Foreign || hasStandIns(p) {
+		return started, nil
+	}
+	if req.OldConsumer && len(started) == len(list) && zooKeeperMemberMayStart(g, p) {
+		return list, nil
+	}
+	return nil, nil
+}
+
+func ofTopics(list []holds.Offset, wanted func(topic string) bool) []holds.Offset {
+	return slices.DeleteFunc(slices.Clone(list), func(o holds.Offset) bool { return !wanted(o.Topic) })
+}
+
+// maySubscribe is also true if the topics of some member are unknown.
+func maySubscribe(g *keys.Group, p *groups.Picture, topic string) bool {
+	if p.TooCostly != nil || len(p.Snapshot.Members) < len(g.Members) {
+		return true
+	}
+	return slices.ContainsFunc(p.Snapshot.Members, func(member rebalance.MemberInfo) bool {
+		_, subscribes := member.Subscription[topic]
+		return subscribes || len(g.Members[member.ID].Record.Subscription) == 0
+	})
+}
+
+func hasStandIns(p *groups.Picture) bool {
+	for _, member := range p.Members {
+		if member.StandIn != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// zooKeeperMemberMayStart reports whether a ZooKeeper member may be asking for offsets in Kafka now.
+// The JVM consumer does so during a rebalance, after it has released all its partitions. pykafka
+// claims first. The other known clients keep their offsets in ZooKeeper.
+func zooKeeperMemberMayStart(g *keys.Group, p *groups.Picture) bool {
+	owns, oldestClaim := map[string]bool{}, p.Revision
+	for _, o := range p.Owners {
+		owns[o.Member] = true
+		oldestClaim = min(oldestClaim, o.Token)
+	}
+	stable := p.State(p.Places()) == groups.StateStable
+	for id, client := range g.Clients {
+		switch client {
+		case keys.ClientPykafka, keys.ClientUnknown:
+			return true
+		case keys.ClientJVM:
+			rebalancing := !stable || g.Members[id].ModRevision >= oldestClaim
+			if rebalancing && !owns[id] {
+				return true
+			}
+		}
+	}
+	return false
+}
