@@ -92,24 +92,32 @@ func (c *classicClient) expect(req kmsg.Request, wait time.Duration, want error)
 	}
 }
 
+func javaVersion(version string) func(*classicClient) {
+	return func(c *classicClient) {
+		c.ask(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: javaClient, ClientSoftwareVersion: version})
+	}
+}
+
 func TestClassicHoldSuitsTheClient(t *testing.T) {
 	for name, c := range map[string]struct {
 		software string
 		hold     time.Duration
 		change   func(*classicClient)
 	}{
-		"Java":          {javaClient, 3200 * time.Millisecond, nil},
-		"librdkafka":    {"librdkafka", 2900 * time.Millisecond, nil},
-		"franz-go":      {"kgo", 5 * time.Second, nil},
-		"sarama":        {"sarama", 0, nil},
-		"short session": {"kgo", 2 * time.Second, func(c *classicClient) { c.join.SessionTimeoutMillis = 10_000 }},
-		"static Java":   {javaClient, 0, func(c *classicClient) { c.join.Version, c.join.InstanceID = 5, new("one") }},
-		"Streams":       {javaClient, 0, func(c *classicClient) { c.join.Protocols[0].Name = "stream" }},
-		"Connect":       {javaClient, 0, func(c *classicClient) { c.join.ProtocolType = "connect" }},
-		"transactions":  {"kgo", 0, func(c *classicClient) { c.ask(&kmsg.TxnOffsetCommitRequest{}) }},
-		"old Java": {javaClient, 0, func(c *classicClient) {
-			c.ask(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: javaClient, ClientSoftwareVersion: "3.4.0"})
-		}},
+		"Java":                    {javaClient, 3200 * time.Millisecond, nil},
+		"librdkafka":              {"librdkafka", 2900 * time.Millisecond, nil},
+		"franz-go":                {"kgo", 5 * time.Second, nil},
+		"sarama":                  {"sarama", 0, nil},
+		"short session":           {"kgo", 2 * time.Second, func(c *classicClient) { c.join.SessionTimeoutMillis = 10_000 }},
+		"static Java":             {javaClient, 0, func(c *classicClient) { c.join.Version, c.join.InstanceID = 5, new("one") }},
+		"Streams":                 {javaClient, 0, func(c *classicClient) { c.join.Protocols[0].Name = "stream" }},
+		"Connect":                 {javaClient, 0, func(c *classicClient) { c.join.ProtocolType = "connect" }},
+		"transactions":            {"kgo", 0, func(c *classicClient) { c.ask(&kmsg.TxnOffsetCommitRequest{}) }},
+		"old Java":                {javaClient, 0, javaVersion("3.4.0")},
+		"old Java of Confluent":   {javaClient, 0, javaVersion("7.2.3-ccs")},
+		"older Java of Confluent": {javaClient, 0, javaVersion("6.2.15-ce")},
+		"Java of Confluent":       {javaClient, 3200 * time.Millisecond, javaVersion("7.5.0-ccs")},
+		"Java in a shaded jar":    {javaClient, 0, javaVersion("unknown")},
 	} {
 		withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, _ *groupClient) {
 			a := newClassicClient(t, br, name, c.software, "range")
@@ -247,16 +255,66 @@ func TestSyncIsHeldForTheSecondRound(t *testing.T) {
 	}
 }
 
-func TestClientThatCommitsOnlyAfterHoldsIsNotHeld(t *testing.T) {
+func TestClientThatAsksOnlyAfterHoldsIsNotHeld(t *testing.T) {
+	for req, roundTrip := range map[kmsg.Request]time.Duration{
+		&kmsg.OffsetCommitRequest{}: 0,
+		&kmsg.OffsetFetchRequest{}:  0,
+		&kmsg.MetadataRequest{}:     80 * time.Millisecond,
+	} {
+		withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+			a := newClassicClient(t, br, kmsg.NameForKey(req.Key()), "librdkafka", "range")
+			time.Sleep(roundTrip)
+			formGroup(a)
+			for _, hold := range []time.Duration{2900 * time.Millisecond, 2800 * time.Millisecond, 0} {
+				a.sendBeat()
+				a.expectBeat(hold, nil)
+				time.Sleep(roundTrip)
+				a.ask(req)
+				time.Sleep(classicInterval - hold - roundTrip)
+			}
+		})
+	}
+}
+
+func TestDistantLibrdkafkaIsNotHeld(t *testing.T) {
+	withGroups(t, holding, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+		a := newGroupClient(t, br, "a", "librdkafka")
+		time.Sleep(250 * time.Millisecond)
+		a.beat()
+		a.beat()
+		a.want(4, 5000)
+	})
+}
+
+func TestClientThatReconnectsAfterAHoldGetsARespite(t *testing.T) {
+	withGroups(t, holding, func(t *testing.T, br scenario.Broker, _ *groupClient) {
+		a := newGroupClient(t, br, "a", "librdkafka")
+		a.beat()
+		a.park()
+		a.accept(800 * time.Millisecond)
+		a.conn.Close()
+		a.reconnect(br, "librdkafka")
+		a.beat()
+		a.want(4, 5000)
+	})
+}
+
+func TestHoldsResumeWithinTheClientsTimeout(t *testing.T) {
 	withGroups(t, holdingClassic, func(t *testing.T, br scenario.Broker, _ *groupClient) {
-		a := newClassicClient(t, br, "a", "librdkafka", "range")
+		a := newClassicClient(t, br, "a", javaClient, "range")
 		formGroup(a)
-		for _, hold := range []time.Duration{2900 * time.Millisecond, 2800 * time.Millisecond, 0} {
+		a.sendBeat()
+		time.Sleep(2 * time.Second)
+		a.conn.Close()
+		synctest.Wait()
+		a.reconnect(br, javaClient)
+		for range time.Minute / classicInterval {
 			a.sendBeat()
-			a.expectBeat(hold, nil)
-			a.ask(&kmsg.OffsetCommitRequest{})
-			time.Sleep(classicInterval - hold)
+			a.expectBeat(0, nil)
+			time.Sleep(classicInterval)
 		}
+		a.sendBeat()
+		a.expectBeat(time.Second, nil)
 	})
 }
 

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"syscall"
@@ -12,6 +13,9 @@ import (
 // maxHangUps limits the functions of a connection. A client needs one, for its group.
 const maxHangUps = 16
 
+// maxRoundTrip is the pause from which a client counts as idle, not as distant.
+const maxRoundTrip = time.Second
+
 // Peer is what a connection shows of the group member that uses it.
 type Peer struct {
 	// ID is greater for a connection that first asks for it later. It is zero without a connection.
@@ -20,17 +24,33 @@ type Peer struct {
 	Committed time.Time
 	// Transactional is set once the connection has carried a TxnOffsetCommit.
 	Transactional bool
+	// Asked is like Committed, for any request but a heartbeat.
+	Asked time.Time
+	// RoundTrip is the shortest time from an ApiVersions request to the next request, or zero if unknown.
+	// Clients wait for that response, so the network's round trip is no longer.
+	RoundTrip time.Duration
 }
 
 // peer belongs to the connection's reader.
 type peer struct {
 	Peer
 	hangUps  map[string]func()
-	inspects bool // see Request.InspectsGroups
+	greeted  time.Time // when the previous request arrived, if that was ApiVersions
+	inspects bool      // see Request.InspectsGroups
 }
 
 func (p *peer) note(r *Request) {
+	if !p.greeted.IsZero() {
+		if gap := r.Received.Sub(p.greeted); gap < maxRoundTrip {
+			p.RoundTrip = min(cmp.Or(p.RoundTrip, gap), gap)
+		}
+		p.greeted = time.Time{}
+	}
 	switch r.Body.(type) {
+	case *kmsg.HeartbeatRequest, *kmsg.ConsumerGroupHeartbeatRequest:
+		return
+	case *kmsg.ApiVersionsRequest:
+		p.greeted = r.Received
 	case *kmsg.OffsetCommitRequest:
 		if p.Committed.IsZero() {
 			p.Committed = r.Received
@@ -39,6 +59,9 @@ func (p *peer) note(r *Request) {
 		p.Transactional = true
 	case *kmsg.ListGroupsRequest, *kmsg.DescribeGroupsRequest:
 		p.inspects = true
+	}
+	if p.Asked.IsZero() {
+		p.Asked = r.Received
 	}
 }
 
@@ -57,6 +80,7 @@ func (r *Request) Peer() Peer {
 	}
 	p := c.peer.Peer
 	c.peer.Committed = time.Time{}
+	c.peer.Asked = time.Time{}
 	return p
 }
 

@@ -199,6 +199,7 @@ func (s *step) beat(mb *consumer, p profile, h *ConsumerHeartbeat) error {
 	}
 	mb.expires, mb.software = s.after(s.settings().SessionTimeout), softwareOf(h.client)
 	s.noteHeartbeat(&mb.contact, h.call.Conn, mb.software, s.now)
+	mb.distant = mb.software.timesOutAtInterval() && h.call.Conn.RoundTrip >= distantFrom
 	if h.epoch == epochJoin {
 		mb.ackDue = never
 	}

@@ -62,6 +62,9 @@ func softwareOf(client Client) software {
 
 func (s software) countsFromRequest() bool { return s == java || s == librdkafka }
 
+// timesOutAtInterval includes unknown clients, which may be librdkafka under another name.
+func (s software) timesOutAtInterval() bool { return s == librdkafka || s == otherSoftware }
+
 // pace is the timing of a member's heartbeats. It is not in the log.
 type pace struct {
 	software software
@@ -83,6 +86,9 @@ func (s *step) nextInterval(mb *consumer) time.Duration {
 	short := s.shortInterval(len(c.members))
 	if mb.software == librdkafka {
 		short = max(short, librdkafkaInterval)
+	}
+	if mb.distant { // its heartbeats time out after one interval
+		short = max(short, 2*mb.roundTrip)
 	}
 	holds := cfg.HeartbeatHold > 0 && mb.bearsHolds(s.now)
 	if holds && mb.software.countsFromRequest() {
@@ -172,8 +178,8 @@ func (m *Machine) EndHold(h *ConsumerHeartbeat, end HoldEnd, now time.Time) Outp
 	s := m.begin(h.group, now)
 	if s.g != nil && s.g.consumer != nil {
 		if mb := s.g.consumer.member(h.member); mb != nil && mb.held == h.call {
-			s.endHold(mb)
 			mb.noteEnd(end, s.now)
+			s.endHold(mb)
 		}
 	}
 	return s.finish()

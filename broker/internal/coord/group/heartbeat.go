@@ -2,6 +2,7 @@ package group
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -26,13 +27,26 @@ type Library struct{ software }
 // LibraryOf takes a client's name and version in ApiVersions.
 func LibraryOf(name string) Library {
 	client := softwareOf(Client{Software: name})
-	if client == java {
-		// Before 3.5, Java's cooperative assignor takes the partitions of a member that has missed a sync.
-		if _, version, _ := strings.Cut(name, " "); version < "3.5" && strings.IndexByte(version, '.') == 1 {
-			return Library{}
-		}
+	// Before 3.5, Java's cooperative assignor takes the partitions of a member that has missed a sync.
+	if _, version, _ := strings.Cut(name, " "); client == java && !isJava35OrLater(version) {
+		return Library{}
 	}
 	return Library{client}
+}
+
+// isJava35OrLater is false for a version that cannot be read, such as the "unknown" of a shaded jar.
+func isJava35OrLater(version string) bool {
+	first, rest, _ := strings.Cut(version, ".")
+	second, _, _ := strings.Cut(rest, ".")
+	major, _ := strconv.Atoi(first)
+	minor, _ := strconv.Atoi(second)
+	if strings.Contains(version, "-ccs") || strings.Contains(version, "-ce") {
+		major -= 4 // Confluent's 7.5 is Apache's 3.5
+	}
+	if major == 3 {
+		return minor >= 5
+	}
+	return major > 3
 }
 
 // Beat is a Heartbeat request that may be held.

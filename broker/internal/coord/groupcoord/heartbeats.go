@@ -29,7 +29,8 @@ func (m *Manager) watch(r *wire.Request, name string) group.Conn {
 	if r == nil {
 		return group.Conn{}
 	}
-	conn := group.Conn(r.Peer())
+	peer := r.Peer()
+	conn := group.Conn{ID: peer.ID, Asked: peer.Asked, RoundTrip: peer.RoundTrip, Transactional: peer.Transactional}
 	if m.watches(name) {
 		r.OnHangUp(name, func() {
 			if p, err := m.localPartition(name); err == nil {
