@@ -222,7 +222,7 @@ func readAllOver(ctx context.Context, address, topic string) (int64, error) {
 				return err
 			}
 			got := resps[0].Topics[0].Partitions[0]
-			if err := kerr.ErrorForCode(got.ErrorCode); err != nil {
+			if err := kerr.ErrorForCode(got.ErrorCode); err != nil && err != kerr.NotLeaderForPartition { // its turn has not come
 				return fmt.Errorf("reader %d at offset %d: %w", i, p.FetchOffset, err)
 			}
 			if n := len(got.RecordBatches); n > 0 {

@@ -79,6 +79,7 @@ func (h *handlers) fetch(_ context.Context, r *wire.Request) wire.Answer {
 		run := f.run
 		if h.opts.Kafka.Fetcher != nil {
 			f.kafka, run = &kafkaFetch{request: r}, f.runKafka
+			f.findFetched(ctx, req)
 		}
 		if err := f.begin(ctx, req); err != nil {
 			resp := kmsg.NewPtrFetchResponse()

@@ -82,6 +82,9 @@ func (f *fetching) add(want fetchWant) *fetchPart {
 		part.ref = f.resolve.may.needTopic(access.Read, f.resolve.byName(want.topic))
 	}
 	if f.kafka != nil && part.ref.err == nil {
+		part.ref.err = f.kafka.unfound[part.ref.name]
+	}
+	if f.kafka != nil && part.ref.err == nil {
 		part.kafka = f.inKafka(part.ref, want.number)
 	}
 	if part.kafka != nil {

@@ -15,7 +15,11 @@ type listedOffset = kmsg.ListOffsetsResponseTopicPartition
 // Kafka 4 does not tell where its segments begin, so version 0 gets less than from a log on disk:
 // for the latest, the end and the start; for a time, the first record from then on, or else the end.
 func (h *handlers) relayListOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse, denied map[string]error) {
-	ctx, cancel := context.WithTimeout(ctx, relayWait)
+	wait := relayWait
+	if req.Version == listOffsetsSegments { // Spark's driver ends its job at the second error
+		wait = silentWait
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	type question = kmsg.ListOffsetsRequestTopicPartition
 	if req.Version != listOffsetsSegments {
@@ -95,8 +99,20 @@ func (h *handlers) askOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest,
 					r.fail(out, kerr.UnsupportedVersion)
 				case p.Offset >= 0 || q.time != latest && q.time != earliest: // a log always has a start and an end
 					take(q.in, out, p)
+					h.noteListed(t.Topic, q.time, p)
 				}
 			}
 		}
+	}
+}
+
+// noteListed keeps a Fetch from ending the log before an offset that a client has been told.
+func (h *handlers) noteListed(topic string, question int64, answer *listedOffset) {
+	end := answer.Offset
+	if question >= 0 || question == maxTimestamp {
+		end++ // the offset is that of a record
+	}
+	if listener, ok := h.opts.Kafka.Fetcher.(endListener); ok {
+		listener.Listed(topic, answer.Partition, end)
 	}
 }

@@ -18,7 +18,8 @@ import (
 )
 
 // What Fetch does differently in front of Kafka. Records may exist, but not be here yet, so the
-// request can wait longer than its client has asked for.
+// request can wait longer than its client has asked for. If they do not come, the partition gets an
+// error: Spark and Camus take an empty answer below the end of a log for lost records.
 
 // A KafkaFetcher reads records from Kafka. Package windows describes the methods.
 type KafkaFetcher interface {
@@ -28,16 +29,28 @@ type KafkaFetcher interface {
 	Trimmed(topic string, partition int32, start int64)
 }
 
+// An endListener is a KafkaFetcher that wants to know the offsets that ListOffsets has returned.
+type endListener interface {
+	Listed(topic string, partition int32, end int64)
+}
+
+var _ endListener = (*windows.Windows)(nil)
+
 const (
-	// comingWait is how long an empty response waits for what Kafka has been asked for. The
-	// SimpleConsumer of 0.8 asks for no wait at all, and would spin.
+	// silentWait is how long a request waits for a broker that stands still, if its client would not
+	// survive a few errors. It is just below the socket timeout of the SimpleConsumer's users.
+	silentWait = 29 * time.Second
+	// minPollWait is the least wait of a client that polls. See kafkaFetch.exact.
+	minPollWait = 50 * time.Millisecond
+	// comingWait is how long an empty response waits for what Kafka has been asked for. Other
+	// requests on the connection wait with it, also those for Kafka's other brokers.
 	comingWait = 5 * time.Second
 	// gatherWait is how long a response with records waits for those of its other partitions.
 	gatherWait = 250 * time.Millisecond
 	// headWait is the same for the head of a request. See kafkaFetch.
 	headWait = 2 * time.Second
-	// leastWait is the least wait at the end of a log. A record that Kafka has just acknowledged to a
-	// producer may still be on its way here.
+	// leastWait is the least wait at the end of a log. The SimpleConsumer of 0.8 asks for no wait at
+	// all, and would spin.
 	leastWait = 10 * time.Millisecond
 	// maxRegions bounds the regions of one partition in a response. A window may have thousands.
 	maxRegions = 256
@@ -46,11 +59,16 @@ const (
 // kafkaFetch is what a request in front of Kafka has beside its parts.
 type kafkaFetch struct {
 	request *wire.Request
+	unfound map[string]error // see findUnknown
 	// watch hears of the partitions. Without a session it is one that lasts for this request.
 	watch   *fetchSession
 	own     []sessionPart // of that one
 	hurried atomic.Bool
 	states  [windows.Late + 1]int // of the parts
+	began   time.Time
+	// exact says that the client does not poll, but asks what the log has now. The end of a window may
+	// be a moment old, so Kafka must confirm it.
+	exact bool
 
 	// Kafka gives the first partition that has records at least one batch, and clients rotate their
 	// partitions to get on with each. Here records arrive in any order. heads lists the partitions
@@ -69,13 +87,19 @@ func (k *kafkaFetch) Drop() { k.request.Drop() }
 
 // kafkaPart is what a partition in Kafka has beside its fetchPart.
 type kafkaPart struct {
-	id      uuid.UUID
-	watched *sessionPart
-	regions []*windows.Region
-	aborted []windows.Transaction
-	bounds  windows.Bounds
-	state   windows.State
-	listed  bool // it has been among the heads
+	id       uuid.UUID
+	watched  *sessionPart
+	regions  []*windows.Region
+	aborted  []windows.Transaction
+	bounds   windows.Bounds
+	state    windows.State
+	withheld bool // Kafka itself has answered without records
+	listed   bool // it has been among the heads
+}
+
+// findFetched looks in Kafka for the topics of a request that the daemon does not show.
+func (f *fetching) findFetched(ctx context.Context, req *kmsg.FetchRequest) {
+	f.kafka.unfound = f.resolve.findUnknown(ctx, len(req.Topics), func(i int) string { return req.Topics[i].Topic })
 }
 
 // inKafka returns nil unless a partition is in Kafka.
@@ -95,6 +119,8 @@ func (f *fetching) runKafka(ctx context.Context, wait time.Duration, draining <-
 	if f.minBytes <= 0 {
 		f.minBytes, wait = 1, 0
 	}
+	k.began = time.Now()
+	k.exact = wait < minPollWait
 	k.watch = f.session
 	if f.session != nil {
 		f.readWatched(f.session)
@@ -104,7 +130,7 @@ func (f *fetching) runKafka(ctx context.Context, wait time.Duration, draining <-
 		f.readWithoutSession()
 	}
 	defer f.stopWaiting()
-	began := time.Now()
+	defer f.failMissing()
 	var answerable time.Time
 	var timer *time.Timer
 	for !k.hurried.Load() {
@@ -112,7 +138,7 @@ func (f *fetching) runKafka(ctx context.Context, wait time.Duration, draining <-
 		if answerable.IsZero() && (f.bytes > 0 || f.failed) {
 			answerable = time.Now()
 		}
-		left := time.Until(f.deadline(began, answerable, wait))
+		left := time.Until(f.deadline(k.began, answerable, wait))
 		if left <= 0 {
 			break
 		}
@@ -139,6 +165,8 @@ func (f *fetching) deadline(began, answerable time.Time, wait time.Duration) tim
 	switch {
 	case f.stuffed:
 		wait, coming = 0, false
+	case answerable.IsZero() && f.kafka.exact && f.lacksRecords():
+		return began.Add(silentWait)
 	case answerable.IsZero() && (coming || late):
 		return began.Add(max(wait, comingWait))
 	case answerable.IsZero():
@@ -149,10 +177,38 @@ func (f *fetching) deadline(began, answerable time.Time, wait time.Duration) tim
 	if coming {
 		wait = max(wait, answerable.Sub(began)+gatherWait)
 	}
-	if len(f.kafka.heads) > 0 {
+	if len(f.kafka.heads) > 0 || coming && f.kafka.exact && f.lacksRecords() {
 		wait = max(wait, headWait)
 	}
 	return began.Add(wait)
+}
+
+// missing reports whether a partition has no records in the response although Kafka may have some.
+func (part *fetchPart) missing() bool {
+	return part.kafka != nil && part.bytes == 0 && part.kafka.state >= windows.Coming && !part.kafka.withheld
+}
+
+func (f *fetching) lacksRecords() bool {
+	for i := range f.parts {
+		if f.parts[i].missing() {
+			return true
+		}
+	}
+	return false
+}
+
+// failMissing gives an error to the partitions whose records have not come. A client that polls and
+// gets other records is spared that, because it would pause and look for new leaders.
+func (f *fetching) failMissing() {
+	if f.stuffed || f.bytes > 0 && !f.kafka.exact {
+		return
+	}
+	for i := range f.parts {
+		if part := &f.parts[i]; part.missing() {
+			part.kafka.watched.unfollow()
+			f.failKafka(part, &windows.Result{Err: windows.ErrSilent})
+		}
+	}
 }
 
 // readHead passes the right of the first partition on, until one has records or is still coming.
@@ -219,12 +275,16 @@ func (f *fetching) readKafka(part *fetchPart) {
 	for k.state != windows.Full {
 		q := f.query(part)
 		r := f.h.opts.Kafka.Fetcher.Read(q)
+		if r.Err == windows.ErrSilent && f.kafka.exact && f.h.opts.Kafka.Topics.Leads() {
+			continue // the next Read waits again
+		}
 		if r.Err != nil {
 			f.failKafka(part, &r)
 			return
 		}
 		f.stuffed = f.stuffed || r.State == windows.Full && q.MaxBytes < int(part.maxBytes)-part.bytes
 		part.next, k.bounds = r.Next, r.Bounds
+		k.withheld = r.Barren || r.Throttled && !f.kafka.exact
 		if r.Region != nil {
 			k.regions = append(k.regions, r.Region)
 			part.bytes += r.Region.Size()
@@ -259,6 +319,9 @@ func (f *fetching) query(part *fetchPart) *windows.Query {
 	k := part.kafka
 	q := &windows.Query{Topic: part.ref.name, ID: k.id, Partition: part.number, Epoch: part.epoch, Committed: f.committed, Offset: part.next,
 		Magic: f.magic(), Zstd: f.version >= fetchZstd, Content: part.bytes > 0 && f.ready(), Waiter: k.watched.follow.waiter, Holder: f.kafka}
+	if f.kafka.exact && part.bytes == 0 {
+		q.Since = f.kafka.began
+	}
 	own, left := int(part.maxBytes)-part.bytes, f.maxBytes-f.bytes
 	first := f.bytes == 0 || part.bytes == 0 && len(f.kafka.heads) > 0 && f.kafka.heads[0] == k
 	switch {

@@ -40,7 +40,7 @@ type kafkaProduce struct {
 func (h *handlers) produceToKafka(ctx context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.ProduceRequest)
 	p := &kafkaProduce{Request: h.laneRequest(req, r.Received), version: req.Version}
-	h.addParts(p, r, req)
+	h.addParts(ctx, p, r, req)
 	req.Topics, req.UnknownTags = nil, kmsg.Tags{} // they point into the frame
 	r.Reuse()
 	if len(p.Parts) > 0 {
@@ -64,11 +64,13 @@ func (h *handlers) laneRequest(req *kmsg.ProduceRequest, received time.Time) lan
 }
 
 // addParts adds each partition of req to p, or refuses it.
-func (h *handlers) addParts(p *kafkaProduce, r *wire.Request, req *kmsg.ProduceRequest) {
+func (h *handlers) addParts(ctx context.Context, p *kafkaProduce, r *wire.Request, req *kmsg.ProduceRequest) {
 	resolve, refused := h.resolver(r), h.refuseProduce(r, req)
 	if refused == nil && h.sendsAway(p) {
 		refused = errSentAway
 	}
+	// A client with acks=0 may have closed its connection already.
+	unfound := resolve.findUnknown(context.WithoutCancel(ctx), len(req.Topics), func(i int) string { return req.Topics[i].Topic })
 	count := 0
 	for i := range req.Topics {
 		count += len(req.Topics[i].Partitions)
@@ -78,6 +80,9 @@ func (h *handlers) addParts(p *kafkaProduce, r *wire.Request, req *kmsg.ProduceR
 	for i := range req.Topics {
 		in := &req.Topics[i]
 		ref := resolve.produceTopic(req.Version, in, &p.resp.Topics[i])
+		if ref.err == nil {
+			ref.err = unfound[ref.name]
+		}
 		topic, _ := resolve.snap.Topics.Get(ref.name)
 		for j := range in.Partitions {
 			out, records := &p.resp.Topics[i].Partitions[j], in.Partitions[j].Records

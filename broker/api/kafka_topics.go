@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -48,6 +49,23 @@ func (h *handlers) findTopics(ctx context.Context, denied map[string]error, n in
 		}
 	}
 	return h.opts.Kafka.Topics.Find(ctx, names, create)
+}
+
+// findUnknown asks Kafka about those of n names that the resolver lacks, and returns the reason for
+// each that it still lacks. Such a topic may be new, or hidden from the daemon's user.
+func (r *resolver) findUnknown(ctx context.Context, n int, name func(i int) string) map[string]error {
+	var unknown []string
+	for i := range n {
+		if _, shown := r.snap.Topics.Get(name(i)); !shown && name(i) != "" && r.may.Sees(name(i)) {
+			unknown = append(unknown, strings.Clone(name(i))) // the name may point into a frame that is used again
+		}
+	}
+	if len(unknown) == 0 {
+		return nil
+	}
+	failed := r.h.findTopics(ctx, nil, len(unknown), func(i int) string { return unknown[i] }, false)
+	r.snap = r.h.cluster.Snapshot()
+	return failed
 }
 
 // withSelf adds this daemon to the brokers of a snapshot that lacks it. The daemon needs no session

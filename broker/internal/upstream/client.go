@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -33,8 +33,12 @@ type Client struct {
 	mu     sync.Mutex
 	closed bool
 	// links has a franz-go client for each address, whose only seed is that address. Such a client
-	// needs no metadata of its own, and a silent broker cannot delay it. The one for Ask is under "".
+	// needs no metadata of its own, and a silent broker cannot delay it.
 	links map[string]*link
+
+	coordinators      map[string]int32 // by group
+	coordinatorsSince time.Time
+	coordinatorsAmong map[int32]string // the live brokers at that time
 }
 
 type link struct {
@@ -50,9 +54,11 @@ func (l *link) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, written int, _, _ 
 }
 
 // NewClient returns a Client that has no connection yet.
-func (c *Cluster) NewClient() *Client { return c.newClient(c.dialVerified, nil) }
+func (c *Cluster) NewClient() *Client {
+	return c.newClient(checkingWrites(c.dialVerified, func() {}), nil)
+}
 
-func (c *Cluster) newClient(dial func(context.Context, string, string) (net.Conn, error), opts []kgo.Opt) *Client {
+func (c *Cluster) newClient(dial dialFunc, opts []kgo.Opt) *Client {
 	own := []kgo.Opt{kgo.Dialer(dial), kgo.ClientID(c.clientID()), kgo.DisableClientMetrics(), kgo.WithHooks(c.metrics)}
 	return &Client{cluster: c, opts: append(own, opts...), links: map[string]*link{}}
 }
@@ -66,12 +72,8 @@ func (c *Client) linkTo(address string) (*link, error) {
 	if l := c.links[address]; l != nil {
 		return l, nil
 	}
-	seeds := []string{address}
-	if address == "" {
-		seeds = c.cluster.opts.Seeds
-	}
 	l := new(link)
-	created, err := c.cluster.opts.Dialer.NewClient(seeds, slices.Concat(c.opts, []kgo.Opt{kgo.WithHooks(l)})...)
+	created, err := c.cluster.opts.Dialer.NewClient([]string{address}, slices.Concat(c.opts, []kgo.Opt{kgo.WithHooks(l)})...)
 	if err != nil {
 		return nil, err
 	}
@@ -84,9 +86,15 @@ func (c *Client) linkTo(address string) (*link, error) {
 func (c *Client) Send(ctx context.Context, broker int32, req kmsg.Request) (kmsg.Response, error) {
 	address := c.cluster.Routes().Brokers[broker]
 	if address == "" {
-		return nil, notSent{fmt.Errorf("broker %d is not in Kafka's metadata", broker)}
+		return nil, notSent{fmt.Errorf("broker %d is not in Kafka's metadata: %w", broker, kerr.BrokerNotAvailable)}
 	}
+	began := time.Now()
+	ctx, stop := c.cluster.whileListed(ctx, broker, address)
+	defer stop()
 	resp, err := c.sendTo(ctx, address, req)
+	if err == nil || mayPass(err) {
+		c.cluster.noteOutcome(ctx, address, began, RequestQuota, throttleOf(resp), err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("broker %d of Kafka (%s): %w", broker, address, err)
 	}
@@ -111,34 +119,29 @@ func (c *Client) sendTo(ctx context.Context, address string, req kmsg.Request) (
 	return nil, cmp.Or(context.Cause(ctx), c.cluster.opts.Dialer.Explain(err))
 }
 
-// Ask sends a request as franz-go's Request does: it splits, routes, retries and merges.
-func (c *Client) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	l, err := c.linkTo("")
-	if err != nil {
-		return nil, err
+func throttleOf(resp kmsg.Response) time.Duration {
+	if throttled, ok := resp.(kmsg.ThrottleResponse); ok {
+		millis, _ := throttled.Throttle()
+		return time.Duration(millis) * time.Millisecond
 	}
-	began := time.Now()
-	resp, err := l.Request(ctx, req)
-	c.cluster.metrics.observe(ctx, req, began, err)
-	if err != nil {
-		err = fmt.Errorf("%s: %w", c.cluster, c.cluster.opts.Dialer.Explain(err))
-	}
-	return resp, err
+	return 0
 }
 
-// AskSharded is like Ask, but returns the response or error of each broker.
-func (c *Client) AskSharded(ctx context.Context, req kmsg.Request) []kgo.ResponseShard {
-	l, err := c.linkTo("")
-	if err != nil {
-		return []kgo.ResponseShard{{Req: req, Err: err}}
-	}
-	began := time.Now()
-	shards := l.RequestSharded(ctx, req)
-	for _, s := range shards {
-		err = cmp.Or(err, s.Err)
-	}
-	c.cluster.metrics.observe(ctx, req, began, err)
-	return shards
+// whileListed returns a context that ends when a slow broker has left the routes. A broker that
+// stands still neither answers nor closes the connection.
+func (c *Cluster) whileListed(ctx context.Context, broker int32, address string) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	watch := time.AfterFunc(hedgeDelay, func() {
+		for changed := c.Changed(); c.Routes().Brokers[broker] == address; changed = c.Changed() {
+			select {
+			case <-ctx.Done():
+				return
+			case <-changed:
+			}
+		}
+		cancel(errBrokerLeft)
+	})
+	return ctx, func() { watch.Stop(); cancel(nil) }
 }
 
 // Close ends the connections, and the requests that are under way.

@@ -58,17 +58,18 @@ type Cluster struct {
 	shared  *Client
 	routes  atomic.Pointer[Routes]
 	delays  delays
+	denials Denials
 	wake    chan struct{}
 	refused bool // Kafka is down although it answers; only Run uses it
 
-	mu        sync.Mutex
-	id        string
-	preferred string    // the address that is asked first
-	heard     time.Time // of the last response with metadata
-	failure   error     // of the last question
-	down      bool
-	changed   chan struct{}
-	next      *question
+	mu      sync.Mutex
+	id      string
+	view    view
+	heard   time.Time // of the last response with metadata
+	failure error     // of the last question
+	down    bool
+	changed chan struct{}
+	next    *question
 }
 
 // A question collects what the next Metadata request asks for.
@@ -88,8 +89,16 @@ func New(o Options) *Cluster {
 	c.routes.Store(&Routes{})
 	c.delays.episodes = map[delayKey]episode{}
 	c.metrics = newMetrics(o.Metrics, func() bool { return c.Up() == nil })
-	c.probe, c.shared = c.newClient(o.Dialer.DialContext, nil), c.NewClient()
+	c.view = newView(o.Seeds, time.Now())
+	c.probe, c.shared = c.newClient(checkingWrites(o.Dialer.DialContext, c.noteHangUp), nil), c.NewClient()
 	return c
+}
+
+// noteHangUp notes that a broker has closed a connection. It may have restarted between two listings.
+func (c *Cluster) noteHangUp() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.view.blankUntil = time.Now().Add(blankTime)
 }
 
 // Connect lists Kafka's topics for the first time. Its error names the cause. If it wraps
@@ -182,6 +191,13 @@ func (c *Cluster) enqueue(topics []string) *question {
 
 // Run keeps Routes up to date until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
+	var reviews sync.WaitGroup
+	defer reviews.Wait()
+	reviews.Go(func() {
+		for pause.Sleep(ctx, listInterval) {
+			c.Review(ctx)
+		}
+	})
 	list := time.NewTicker(listInterval)
 	defer list.Stop()
 	if c.Up() != nil {
@@ -216,41 +232,51 @@ func (c *Cluster) Run(ctx context.Context) {
 
 // ask sends a question and applies the response.
 func (c *Cluster) ask(ctx context.Context, q *question) error {
-	before := c.Routes()
-	routes := before
-	if q.all {
-		listing, err := c.metadata(ctx, nil)
-		if err != nil {
-			return err
-		}
-		if err := checkTopicIDs(listing); err != nil {
-			return fmt.Errorf("%s: %w", c, err)
-		}
-		names := slices.AppendSeq(before.unlisted(listing), maps.Keys(q.topics))
-		if len(names) > 0 {
-			named, err := c.metadata(ctx, names)
-			if err != nil {
-				return err
-			}
-			listing.Topics = append(listing.Topics, named.Topics...)
-		}
-		routes = before.apply(listing, true, c.Serves, time.Now())
-	} else if len(q.topics) > 0 {
-		named, err := c.metadata(ctx, slices.Collect(maps.Keys(q.topics)))
-		if err != nil {
-			return err
-		}
-		routes = before.apply(named, false, c.Serves, time.Now())
+	before, names := c.Routes(), slices.Collect(maps.Keys(q.topics))
+	var got metadataResult
+	var err error
+	switch {
+	case q.all:
+		got, err = c.listTopics(ctx, before, names)
+	case len(names) > 0:
+		got, err = c.metadata(ctx, names)
+	default:
+		return nil
+	}
+	if err != nil {
+		return err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if routes != before {
+	if routes := c.view.applyMetadata(before, got, q.all, c.Serves, time.Now()); routes != before {
+		if routes.Unsettled && !before.Unsettled { // a listing may end the doubt at once
+			c.next.all = true
+			pause.Signal(c.wake)
+		}
 		c.routes.Store(routes)
 		c.notify()
-	} else if !q.all {
-		c.preferred = "" // somebody doubts these routes, and this broker may be the one that lags
 	}
 	return nil
+}
+
+// listTopics returns all topics, and what Kafka says of some names and of the topics that it has left out.
+func (c *Cluster) listTopics(ctx context.Context, before *Routes, names []string) (metadataResult, error) {
+	listing, err := c.metadata(ctx, nil)
+	if err != nil {
+		return listing, err
+	}
+	if err := checkTopicIDs(listing.resp); err != nil {
+		return listing, fmt.Errorf("%s: %w", c, err)
+	}
+	names = append(names, before.unlisted(listing.resp)...)
+	if len(names) == 0 {
+		return listing, nil
+	}
+	named, err := c.metadata(ctx, names)
+	if err == nil {
+		listing.resp.Topics = append(listing.resp.Topics, named.resp.Topics...)
+	}
+	return listing, err
 }
 
 // record notes the outcome of a question, and reports whether Up has changed.
@@ -260,6 +286,8 @@ func (c *Cluster) record(err error) (changed bool) {
 	c.failure = err
 	if err == nil {
 		c.heard = time.Now()
+	} else {
+		c.view.noteOutage(time.Now())
 	}
 	down := err != nil && time.Since(c.heard) >= SilenceLimit
 	if down == c.down {
@@ -287,8 +315,8 @@ func (c *Cluster) notify() {
 	c.changed = make(chan struct{})
 }
 
-// Ask sends a request as franz-go's Request does: it splits, routes, retries and merges. Produce
-// needs a Producer instead, and Fetch needs Dial.
+// Ask is Client.Ask on the Cluster's own connections. Produce needs a Producer instead, and Fetch
+// needs Dial.
 func (c *Cluster) Ask(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	return c.shared.Ask(ctx, req)
 }
@@ -298,18 +326,11 @@ func (c *Cluster) AskSharded(ctx context.Context, req kmsg.Request) []kgo.Respon
 	return c.shared.AskSharded(ctx, req)
 }
 
-// addresses returns the live brokers and the seeds, the preferred one first.
+// addresses returns the live brokers and the seeds, the most credible first.
 func (c *Cluster) addresses() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	set := map[string]bool{}
-	for _, address := range slices.AppendSeq(slices.Clone(c.opts.Seeds), maps.Values(c.Routes().Brokers)) {
-		set[address] = true
-	}
-	list := slices.Collect(maps.Keys(set)) // in random order
-	at := max(slices.Index(list, c.preferred), 0)
-	list[0], list[at] = list[at], list[0]
-	return list
+	return c.view.addresses(c.Routes())
 }
 
 // Close ends the Cluster's own connections. Each Client is closed by its owner.

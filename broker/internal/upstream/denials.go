@@ -9,6 +9,9 @@ import (
 // denialInterval is the least time between two lines of the log about the same denial.
 const denialInterval = 10 * time.Minute
 
+// maxDenials bounds the lines in one such interval. Clients choose the names.
+const maxDenials = 1000
+
 // Denials logs that Kafka denies a right on topics. Clients before 0.9 do not know the error
 // code, and those with acks=0 never see it. The zero value is ready, and safe for concurrent use.
 type Denials struct {
@@ -24,7 +27,7 @@ func (d *Denials) Note(log *slog.Logger, right, topic string) {
 	if d.logged == nil || time.Since(d.since) >= denialInterval {
 		d.since, d.logged = time.Now(), map[string]bool{}
 	}
-	if !d.logged[topic] {
+	if !d.logged[topic] && len(d.logged) < maxDenials {
 		d.logged[topic] = true
 		log.Warn("Kafka denies the daemon's user a right on a topic; add it with kafka-acls", "right", right, "topic", topic)
 	}

@@ -60,10 +60,13 @@ func TestFetchWhileLeadersMove(t *testing.T) {
 	old := r.reader(0, kgo.ConsumeTopics("orders"), kgo.FetchMaxWait(time.Minute))
 	current := r.reader(18, kgo.ConsumeTopics("orders"), kgo.FetchMaxWait(time.Minute))
 	for n := range 3 {
+		// Unlike Kafka, kfake knows where an epoch ends only once the next one has a record.
+		early := r.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetForLeaderEpoch}, Err: kerr.NotLeaderForPartition, Count: -1})
 		if err := r.kafka.MoveTopicPartition("orders", 0, (r.kafka.LeaderFor("orders", 0)+1)%3); err != nil {
 			t.Fatal(err)
 		}
 		r.write(r.direct, 0, n, n+1, 10)
+		early.Remove()
 		r.expect(old, 1, n, n+1, 10)
 		r.expect(current, 1, n, n+1, 10)
 	}

@@ -40,44 +40,74 @@ func otherCluster(got, want string) error {
 
 // metadata returns the response of a broker that answers at its advertised address. Nil topics means
 // all. A seed alone is not enough, because all other requests go to the advertised addresses.
-func (c *Cluster) metadata(ctx context.Context, topics []string) (*kmsg.MetadataResponse, error) {
-	first, err := c.firstMetadata(ctx, c.addresses(), topics)
+func (c *Cluster) metadata(ctx context.Context, topics []string) (metadataResult, error) {
+	addresses := c.addresses()
+	first, err := c.firstMetadata(ctx, addresses, topics)
 	if err != nil {
-		return nil, err
+		return first, err
 	}
 	if advertised := slices.Sorted(maps.Values(brokerAddresses(first.resp))); !slices.Contains(advertised, first.address) {
 		seed := first.address
 		if first, err = c.firstMetadata(ctx, advertised, topics); err != nil {
-			return nil, fmt.Errorf("%w; the broker at %s advertises that address: check its advertised.listeners", err, seed)
+			return first, fmt.Errorf("%w; the broker at %s advertises that address: check its advertised.listeners", err, seed)
 		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.preferred = first.address
-	return first.resp, nil
+	if c.view.preferred == "" || c.view.preferred == addresses[0] || c.view.lagging[c.view.preferred] { // otherwise Review has just chosen
+		c.view.preferred = first.address
+	}
+	return first, nil
 }
 
 type metadataResult struct {
 	address string
 	resp    *kmsg.MetadataResponse
-	err     error
+}
+
+// brokerID returns the id of the broker that has answered, or -1.
+func (r metadataResult) brokerID() int32 {
+	for id, address := range brokerAddresses(r.resp) {
+		if address == r.address {
+			return id
+		}
+	}
+	return -1
 }
 
 // firstMetadata asks the addresses in order, until one gives a usable response.
 func (c *Cluster) firstMetadata(ctx context.Context, addresses, topics []string) (metadataResult, error) {
+	first, failures := firstAnswer(ctx, addresses, func(ctx context.Context, address string) (metadataResult, error) {
+		resp, err := c.metadataOf(ctx, address, topics)
+		return metadataResult{address, resp}, err
+	})
+	if failures != nil {
+		return first, summarize(failures)
+	}
+	return first, nil
+}
+
+// firstAnswer asks the addresses in order, each when the one before has failed or is slow. It returns
+// the first answer, or else the failures of all.
+func firstAnswer[T any](ctx context.Context, addresses []string, ask func(context.Context, string) (T, error)) (none T, failures map[string]error) {
+	type result struct {
+		address string
+		answer  T
+		err     error
+	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results := make(chan metadataResult, len(addresses))
-	failures := map[string]error{}
-	for asked := 0; len(failures) < len(addresses); {
+	results := make(chan result, len(addresses))
+	failures = map[string]error{}
+	for asked, failed := 0, 0; failed < len(addresses); {
 		var hedge <-chan time.Time
 		if asked < len(addresses) {
 			address := addresses[asked]
 			wg.Go(func() {
-				resp, err := c.metadataOf(ctx, address, topics)
-				results <- metadataResult{address, resp, err}
+				answer, err := ask(ctx, address)
+				results <- result{address, answer, err}
 			})
 			asked, hedge = asked+1, time.After(hedgeDelay)
 		}
@@ -85,12 +115,13 @@ func (c *Cluster) firstMetadata(ctx context.Context, addresses, topics []string)
 		case <-hedge:
 		case r := <-results:
 			if r.err == nil {
-				return r, nil
+				return r.answer, nil
 			}
 			failures[r.address] = r.err
+			failed++
 		}
 	}
-	return metadataResult{}, summarize(failures)
+	return none, failures
 }
 
 // summarize returns the failure that says most: a refusal, or else that of the first address.
@@ -119,6 +150,9 @@ func (c *Cluster) metadataOf(ctx context.Context, address string, topics []strin
 		}
 	}
 	got, err := c.probe.sendTo(ctx, address, req)
+	if err != nil && ctx.Err() == nil && !errors.Is(err, ErrNotSent) {
+		c.noteHangUp()
+	}
 	if errors.Is(err, io.EOF) && c.ID() == "" && c.predatesAPIVersions(ctx, address) {
 		return nil, errBefore28
 	}

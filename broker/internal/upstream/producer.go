@@ -3,18 +3,21 @@ package upstream
 import (
 	"context"
 	"fmt"
+	"net"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/pause"
 )
 
 // maxIdle is how long a Producer's connection may be unused. A firewall may drop it without a word,
 // and Kafka would then seem to have got the next request.
 const maxIdle = 30 * time.Second
+
+// busyIdle is the pause below which a connection is not worth the millisecond that Alive takes.
+const busyIdle = 50 * time.Millisecond
 
 // A Producer sends Produce requests on its own connections. Unlike a Client it does not copy the
 // records, and it does all work in the caller's goroutine. It is safe for concurrent use, with one
@@ -28,9 +31,21 @@ type Producer struct {
 
 type producerConn struct {
 	*client.Raw
-	routes    *Routes   // at the last request
-	used      time.Time // of the last response
-	throttled time.Duration
+	socket net.Conn
+	used   time.Time // of the last response
+}
+
+// usable reports whether a request that is written now will reach the broker. Kafka and proxies close
+// connections at times of their own.
+func (c *producerConn) usable() bool {
+	idle := time.Since(c.used)
+	if c.Expired() || idle >= maxIdle {
+		return false
+	}
+	if closed, known := hungUp(c.socket); known {
+		return !closed
+	}
+	return idle < busyIdle || c.Alive()
 }
 
 // NewProducer returns a Producer that connects on first use.
@@ -39,7 +54,7 @@ func (c *Cluster) NewProducer() *Producer {
 }
 
 // Produce sends a request once, and sets its version. The error wraps ErrNotSent if the broker has
-// certainly not received it.
+// certainly not received it. The caller must wait for the throttle time of the last response.
 func (p *Producer) Produce(ctx context.Context, broker int32, req *kmsg.ProduceRequest) (*kmsg.ProduceResponse, error) {
 	began := time.Now()
 	conn, err := p.take(ctx, broker)
@@ -58,7 +73,7 @@ func (p *Producer) Produce(ctx context.Context, broker int32, req *kmsg.ProduceR
 		conn.Close()
 		return resp, err
 	}
-	conn.used, conn.throttled = time.Now(), throttled
+	conn.used = time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.idle[broker] = conn
@@ -71,19 +86,13 @@ func (p *Producer) take(ctx context.Context, broker int32) (*producerConn, error
 	conn := p.idle[broker]
 	delete(p.idle, broker)
 	p.mu.Unlock()
-	routes := p.cluster.Routes()
 	if conn != nil {
-		if wait := conn.throttled - time.Since(conn.used); wait > 0 {
-			pause.Sleep(ctx, wait)
-		}
-		// A broker that has restarted shows in the routes.
-		if ctx.Err() == nil && !conn.Expired() && time.Since(conn.used) < maxIdle && (conn.routes == routes || conn.Alive()) {
-			conn.routes = routes
+		if ctx.Err() == nil && conn.usable() {
 			return conn, nil
 		}
 		conn.Close()
 	}
-	raw, err := p.cluster.Dial(ctx, broker)
+	raw, socket, err := p.cluster.dialRaw(ctx, broker)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +100,7 @@ func (p *Producer) take(ctx context.Context, broker int32) (*producerConn, error
 		raw.Close()
 		return nil, fmt.Errorf("broker %d: %w", broker, errBefore28)
 	}
-	return &producerConn{Raw: raw, routes: routes}, nil
+	return &producerConn{Raw: raw, socket: socket}, nil
 }
 
 // Close ends the connections. No request may be under way.

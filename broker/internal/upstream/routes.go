@@ -18,6 +18,9 @@ type Routes struct {
 	Brokers map[int32]string // the addresses of the live brokers
 	// Topics has the topics that the daemon serves, and the names that Kafka has lately refused.
 	Topics map[string]*Topic
+	// Unsettled says that Kafka or one of its brokers may be starting. A topic that it calls unknown may
+	// then well exist.
+	Unsettled bool
 }
 
 // A Topic is what Kafka says about a name.
@@ -43,7 +46,7 @@ type Route struct {
 func (r *Routes) Route(topic string, id uuid.UUID, partition int32) (Route, error) {
 	t := r.Topics[topic]
 	switch {
-	case t == nil:
+	case t == nil, r.Unsettled && t.Err == kerr.UnknownTopicOrPartition:
 	case t.Err != nil:
 		return Route{}, t.Err
 	case id != uuid.Nil && id != t.ID:
@@ -56,22 +59,65 @@ func (r *Routes) Route(topic string, id uuid.UUID, partition int32) (Route, erro
 	return Route{}, kerr.LeaderNotAvailable
 }
 
-// apply returns the routes after a Metadata response, or r if nothing has changed. all says that
-// the response lists every topic.
-func (r *Routes) apply(resp *kmsg.MetadataResponse, all bool, serves func(string) bool, now time.Time) *Routes {
+// apply returns the routes after a Metadata response. all says that the response lists every topic.
+// The response of a broker that lags takes no broker and no topic away.
+func (r *Routes) apply(resp *kmsg.MetadataResponse, all, lags bool, serves func(string) bool, now time.Time) *Routes {
 	next := &Routes{Brokers: brokerAddresses(resp), Topics: make(map[string]*Topic, len(r.Topics))}
-	if !all {
+	if lags {
+		next.Brokers = r.Brokers
+	}
+	if !all || lags {
 		maps.Copy(next.Topics, r.Topics)
 	}
 	for i := range resp.Topics {
-		if t := &resp.Topics[i]; t.Topic != nil && !t.IsInternal && serves(*t.Topic) {
-			next.Topics[*t.Topic] = r.Topics[*t.Topic].update(t, all, now)
+		t := &resp.Topics[i]
+		if t.Topic == nil || t.IsInternal || !serves(*t.Topic) {
+			continue
+		}
+		known := r.Topics[*t.Topic]
+		if contradicts := known != nil && known.Err == nil && known.ID != t.TopicID; !lags || !contradicts {
+			next.Topics[*t.Topic] = known.update(t, now)
 		}
 	}
-	if maps.Equal(next.Brokers, r.Brokers) && maps.Equal(next.Topics, r.Topics) {
-		return r
-	}
 	return next
+}
+
+func (r *Routes) equal(o *Routes) bool {
+	return r.Unsettled == o.Unsettled && maps.Equal(r.Brokers, o.Brokers) && maps.Equal(r.Topics, o.Topics)
+}
+
+func (r *Routes) hasAddress(address string) bool {
+	for _, its := range r.Brokers {
+		if its == address {
+			return true
+		}
+	}
+	return false
+}
+
+// compareEpochs reports whether a response has a partition in a newer state than r, and whether it
+// has one in an older state.
+func (r *Routes) compareEpochs(resp *kmsg.MetadataResponse) (ahead, behind bool) {
+	for i := range resp.Topics {
+		t := &resp.Topics[i]
+		if t.Topic == nil || t.ErrorCode != 0 {
+			continue
+		}
+		known := r.Topics[*t.Topic]
+		if known == nil || known.ID != t.TopicID {
+			continue
+		}
+		ahead = ahead || len(t.Partitions) > len(known.Partitions)
+		behind = behind || len(t.Partitions) < len(known.Partitions)
+		for _, p := range t.Partitions {
+			if p.Partition >= 0 && int(p.Partition) < len(known.Partitions) && p.LeaderEpoch >= 0 {
+				epoch := known.Partitions[p.Partition].Epoch
+				ahead = ahead || p.LeaderEpoch > epoch
+				behind = behind || p.LeaderEpoch < epoch
+			}
+		}
+	}
+	return ahead, behind
 }
 
 func brokerAddresses(resp *kmsg.MetadataResponse) map[int32]string {
@@ -83,8 +129,8 @@ func brokerAddresses(resp *kmsg.MetadataResponse) map[int32]string {
 }
 
 // update returns the topic that in describes, or t, which may be nil, if that is the same. A broker
-// may lag behind the one that was asked before, so only a full listing can lower an epoch.
-func (t *Topic) update(in *kmsg.MetadataResponseTopic, all bool, now time.Time) *Topic {
+// may lag behind the one that was asked before, so no epoch is lowered.
+func (t *Topic) update(in *kmsg.MetadataResponseTopic, now time.Time) *Topic {
 	next := &Topic{Name: *in.Topic, ID: in.TopicID, Err: kerr.ErrorForCode(in.ErrorCode), Since: now}
 	if next.Err == nil && next.ID == uuid.Nil {
 		next.Err = kerr.LeaderNotAvailable // a controller on ZooKeeper is still assigning the id
@@ -102,11 +148,11 @@ func (t *Topic) update(in *kmsg.MetadataResponseTopic, all bool, now time.Time) 
 	}
 	if next.Err != nil {
 		next.ID = t.ID
-	} else if !all && next.ID == t.ID {
+	} else if next.ID == t.ID {
 		for i, known := range t.Partitions {
 			if i == len(next.Partitions) {
 				next.Partitions = append(next.Partitions, known)
-			} else if known.Epoch > next.Partitions[i].Epoch {
+			} else if epoch := next.Partitions[i].Epoch; epoch >= 0 && epoch < known.Epoch {
 				next.Partitions[i] = known
 			}
 		}

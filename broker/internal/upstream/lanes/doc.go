@@ -9,6 +9,7 @@
 // recognizes a repetition. A batch that Kafka may have stored is repeated only if it has a sequence.
 //
 //	machine.go, outcome.go   decide what is sent and answered; no I/O
+//	split.go                 decides whether a set that is too large goes in pieces
 //	batch.go                 converts, joins, splits and stamps batches
 //	lane.go, produce.go      drive one machine, and talk to Kafka
 //	lanes.go                 assigns lanes to connections, bounds memory, and drains at a stop

@@ -82,6 +82,12 @@ func (l *lane) act(now time.Time) []*flight {
 	for _, why := range out.resent {
 		l.all.resent.WithLabelValues(string(why)).Inc()
 	}
+	for _, d := range out.delays {
+		l.all.kafka.NoteDelay(d.cause, d.topic)
+	}
+	for _, c := range out.checks {
+		l.all.work.Go(func() { l.checkSet(c) })
+	}
 	if out.askID {
 		l.all.work.Go(l.identify)
 	}
@@ -128,6 +134,18 @@ func (l *lane) land(f *flight, outcomes []outcome, throttleMillis int32) (next *
 	}
 	l.start(flights[1:])
 	return flights[0]
+}
+
+// checkSet gets the verdict of a check.
+func (l *lane) checkSet(c check) {
+	settings := l.all.kafka.Settings(l.all.ctx, c.topic)[c.topic]
+	verdict := c.verdict(settings, time.Now())
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	l.machine.checked(c, verdict, now)
+	l.start(l.act(now))
 }
 
 // identify gets the lane a producer id.

@@ -3,6 +3,7 @@ package lanes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -10,12 +11,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 )
 
 const (
 	// maxFlightBytes bounds a request to Kafka, unless it has only one batch. Kafka closes the
-	// connection at 100 MiB.
+	// connection at 100 MiB by default.
 	maxFlightBytes = 16 << 20
 
 	// maxJoinBytes bounds a batch that is made of several. It is well below Kafka's default limit.
@@ -75,14 +77,25 @@ type queue struct {
 	producer producer // of the last stamp
 	sequence int32    // the first that Kafka has not acknowledged
 
-	retryAt      time.Time
-	delay        time.Duration // before retryAt
-	failedAt     int32         // the broker that caused the delay; another leader is tried at once
-	misses       int           // see maxMisses
-	lastCode     int16         // of Kafka's last answer
-	joinBytes    int           // maxJoinBytes, or less if the topic takes less
-	relaxedUntil time.Time     // until then the partition is taken to lack in-sync replicas
-	noStamps     bool          // the topic has an old message format, without sequences
+	retryAt        time.Time
+	delay          time.Duration // before retryAt
+	failedAt       int32         // the broker that caused the delay; another leader is tried at once
+	misses         int           // see maxMisses
+	lastCode       int16         // of Kafka's last answer
+	joinBytes      int           // maxJoinBytes, or less if the topic takes less
+	relaxedUntil   time.Time     // until then the partition is taken to lack in-sync replicas
+	noStamps       bool          // the topic has an old message format, without sequences
+	checking       *Part         // it is not sent until its check has a verdict
+	throttledUntil time.Time     // the end of the queue's last wait for a quota
+}
+
+// deadline returns when a request in the queue fails. Kafka does not read from a throttled
+// connection, so the timeout of a request that waits there begins afterwards.
+func (q *queue) deadline(r *Request) time.Time {
+	if q.throttledUntil.After(r.Received) {
+		return r.Deadline.Add(q.throttledUntil.Sub(r.Received))
+	}
+	return r.Deadline
 }
 
 // head is the batch that is being sent. It does not change until it is stored or given up.
@@ -119,7 +132,15 @@ type output struct {
 	done   []*Request
 	stale  []string // topics whose routes seem out of date
 	resent []reason
-	askID  bool // identified gets the answer
+	askID  bool    // identified gets the answer
+	checks []check // checked gets each verdict
+	delays []delay
+}
+
+// delay says why the batches for a topic wait.
+type delay struct {
+	cause upstream.Cause
+	topic string
 }
 
 // machine decides what one lane sends and answers. After each event the driver calls dispatch,
@@ -133,6 +154,10 @@ type machine struct {
 	flights map[int32]*flight
 	sweepAt int
 
+	throttledUntil    map[int32]time.Time // by broker
+	smallFlightBytes  int                 // replaces maxFlightBytes until smallFlightsUntil
+	smallFlightsUntil time.Time
+
 	producer  producer
 	askingID  bool
 	askIDAt   time.Time
@@ -140,7 +165,14 @@ type machine struct {
 }
 
 func newMachine(m *memory) *machine {
-	return &machine{memory: m, queues: map[Partition]*queue{}, flights: map[int32]*flight{}, sweepAt: minSweep, producer: noProducer}
+	return &machine{
+		memory:         m,
+		queues:         map[Partition]*queue{},
+		flights:        map[int32]*flight{},
+		throttledUntil: map[int32]time.Time{},
+		sweepAt:        minSweep,
+		producer:       noProducer,
+	}
 }
 
 // busy reports whether the machine needs ticks.
@@ -214,9 +246,13 @@ func (m *machine) leader(q *queue, route router, now time.Time) (broker int32, o
 	}
 	if q.misses > maxMisses {
 		q.misses = 0
+		if q.head.doubt && errors.Is(err, kerr.TopicAuthorizationFailed) {
+			m.failHead(q, errorOf(&outcome{ErrorCode: noAnswer}))
+		}
 		m.failAll(q, err)
 		return 0, false
 	}
+	m.out.delays = append(m.out.delays, delay{upstream.NoLeader, q.Topic})
 	m.postpone(q, -1, now)
 	return 0, false
 }
@@ -228,6 +264,15 @@ func (m *machine) board(q *queue, broker int32, boarding []*flight, now time.Tim
 	if f != nil && !slices.Contains(boarding, f) {
 		return false
 	}
+	if until := m.throttledUntil[broker]; now.Before(until) {
+		if q.head.count == 0 || q.lastCode == notTried { // a batch that keeps failing gets no more time
+			q.throttledUntil = until
+		}
+		return false
+	}
+	if q.checking == q.entries[0].part {
+		return false
+	}
 	if q.head.count == 0 && !m.seal(q, now) {
 		return false
 	}
@@ -236,7 +281,7 @@ func (m *machine) board(q *queue, broker int32, boarding []*flight, now time.Tim
 		f = &flight{broker: broker, acks: acks, timeout: minFlightTimeout, waited: -1, checkAt: now.Add(slowFlight)}
 		m.flights[broker] = f
 		m.out.send = append(m.out.send, f)
-	} else if f.acks != acks || f.bytes+len(q.head.bytes) > maxFlightBytes {
+	} else if f.acks != acks || f.bytes+len(q.head.bytes) > m.flightBytes(now) {
 		return false
 	}
 	r := q.entries[0].part.request
@@ -253,6 +298,13 @@ func (m *machine) board(q *queue, broker int32, boarding []*flight, now time.Tim
 	return true
 }
 
+func (m *machine) flightBytes(now time.Time) int {
+	if now.Before(m.smallFlightsUntil) {
+		return m.smallFlightBytes
+	}
+	return maxFlightBytes
+}
+
 // terms returns the acks for the head of a queue, and until when Kafka may wait for replicas.
 //
 // Kafka can lose what only the leader has, and the defaults of old producers ask for no more.
@@ -262,11 +314,11 @@ func (m *machine) terms(q *queue, now time.Time) (acks int16, until time.Time) {
 	r := q.entries[0].part.request
 	switch relaxAt := relaxAt(r); {
 	case r.Acks == AcksAll:
-		return AcksAll, r.Deadline
+		return AcksAll, q.deadline(r)
 	case q.head.stamped && q.head.repeatable && now.Before(relaxAt) && !now.Before(q.relaxedUntil):
 		return AcksAll, relaxAt
 	}
-	return AcksLeader, r.Deadline
+	return AcksLeader, q.deadline(r)
 }
 
 // relaxAt is when a request stops waiting for what its client did not ask for: a producer id,
@@ -346,12 +398,12 @@ func (m *machine) tick(route router, now time.Time) {
 
 func (m *machine) expire(q *queue, flying bool, now time.Time) {
 	for i, e := range q.entries {
-		if e.part.answered || !e.part.request.expired(now) {
+		if r := e.part.request; e.part.answered || now.Before(q.deadline(r)) && !r.abandoned(now) {
 			continue
 		}
 		// Any code but a timeout says that the records are not stored, and never will be.
 		err := kerr.RequestTimedOut
-		uncertain := e.part.placed || i < q.head.count && (flying || q.head.doubt || q.head.count > 1)
+		uncertain := i < q.head.count && (flying || q.head.doubt || q.head.count > 1)
 		if q.lastCode == kerr.NotEnoughReplicas.Code && !uncertain {
 			err = kerr.NotEnoughReplicas
 		}
@@ -393,6 +445,9 @@ func (m *machine) failAll(q *queue, err error) {
 func (m *machine) answer(p *Part, err error) {
 	if p.answered {
 		return
+	}
+	if err != nil && p.placed {
+		err = fmt.Errorf("only some of the records are stored (%v): %w", err, kerr.RequestTimedOut)
 	}
 	p.answered, p.Result.Err = true, err
 	p.request.open--

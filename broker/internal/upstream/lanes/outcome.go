@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/pause"
 )
 
@@ -19,6 +20,9 @@ const (
 
 	// relaxedFor is how long a lane settles for the leader after Kafka lacked in-sync replicas.
 	relaxedFor = 5 * time.Second
+
+	// smallFlightsFor is how long a lane sends smaller requests after a large one got no answer.
+	smallFlightsFor = 10 * time.Minute
 
 	// refusedIDDelay is how long a lane does without a producer id after Kafka has refused one.
 	refusedIDDelay = time.Minute
@@ -64,6 +68,13 @@ func (m *machine) identified(p producer, err error, now time.Time) (refused bool
 // landed takes the outcomes of a flight, one for each of its queues.
 func (m *machine) landed(f *flight, outcomes []outcome, throttleMillis int32, now time.Time) {
 	delete(m.flights, f.broker)
+	if throttleMillis > 0 {
+		m.throttledUntil[f.broker] = now.Add(time.Duration(throttleMillis) * time.Millisecond)
+	}
+	if len(f.queues) > 1 && outcomes[0].ErrorCode == noAnswer && f.bytes > maxJoinBytes {
+		// Kafka closes the connection at a request above socket.request.max.bytes.
+		m.smallFlightBytes, m.smallFlightsUntil = f.bytes/2, now.Add(smallFlightsFor)
+	}
 	for i, q := range f.queues {
 		for _, e := range q.entries[:q.head.count] {
 			if !e.part.answered { // otherwise the request may be back with its owner
@@ -90,6 +101,12 @@ func (m *machine) settle(q *queue, broker int32, o *outcome, now time.Time) {
 		return
 	}
 	q.head.doubt = q.head.doubt || appended
+	switch {
+	case why == reasonLeader:
+		m.out.delays = append(m.out.delays, delay{upstream.NoLeader, q.Topic})
+	case why == reasonReplicas && !q.head.strict:
+		m.out.delays = append(m.out.delays, delay{upstream.FewReplicas, q.Topic})
+	}
 	if q.head.doubt && !q.head.repeatable {
 		m.failHead(q, errorOf(o))
 		return
@@ -203,6 +220,7 @@ func (m *machine) refused(q *queue, broker int32, o *outcome, now time.Time) {
 			q.joinBytes = len(q.head.bytes) / 2
 		}
 	case tooLarge && headerOf(first.bytes).NumRecords > 1:
+		q.failedAt = broker
 		m.splitFirst(q)
 	default:
 		m.failHead(q, errorOf(o))
@@ -217,20 +235,6 @@ func (m *machine) restamp(q *queue, broker int32, now time.Time) {
 	m.out.resent = append(m.out.resent, reasonSequence)
 	m.unseal(q)
 	m.postpone(q, broker, now)
-}
-
-// splitFirst replaces the first entry by its halves.
-func (m *machine) splitFirst(q *queue) {
-	first := q.entries[0]
-	halves, err := split(first.bytes)
-	if err != nil {
-		m.answer(first.part, err)
-		return
-	}
-	second := first
-	first.bytes, second.bytes, first.alone, second.alone = halves[0], halves[1], true, true
-	first.part.pieces++
-	q.entries = slices.Replace(q.entries, 0, 1, first, second)
 }
 
 func (m *machine) failHead(q *queue, err error) {

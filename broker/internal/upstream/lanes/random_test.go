@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
@@ -49,6 +50,7 @@ type world struct {
 	routes  []modelLog  // what the daemon knows of them
 	trips   []*trip
 	ghosts  []*trip // requests that arrive after their connection has ended
+	checks  []check
 	askedID bool
 	noIDs   bool
 	lastID  int64
@@ -141,6 +143,8 @@ func (w *world) step() {
 		w.haunt()
 	case n == 13 && w.askedID:
 		w.identify()
+	case n == 16 && len(w.checks) > 0:
+		w.judge()
 	case n == 14 || n == 15:
 		w.recover(w.rand.IntN(len(w.logs)))
 	default:
@@ -168,6 +172,7 @@ func (w *world) take() {
 	out := w.m.out
 	w.m.out = output{}
 	w.askedID = w.askedID || out.askID
+	w.checks = append(w.checks, out.checks...)
 	for _, r := range out.done {
 		if !w.open[r] {
 			w.fail("a request is done twice")
@@ -241,6 +246,17 @@ func (w *world) newBatch(p *written) []byte {
 		w.fail("%v", err)
 	}
 	return out.Finish()
+}
+
+// judge gives the verdict of the oldest check.
+func (w *world) judge() {
+	c := w.checks[0]
+	w.checks = w.checks[1:]
+	s := upstream.Settings{Values: map[string]string{"max.message.bytes": fmt.Sprint(w.logs[c.part.Number].maxBytes)}}
+	if w.chance(5) {
+		s.Err = kerr.RequestTimedOut
+	}
+	w.m.checked(c, c.verdict(s, w.now), w.now)
 }
 
 func (w *world) identify() {
@@ -406,7 +422,7 @@ func (w *world) checkAnswer(p *written, offsets map[string]int64) {
 			w.fail("record %s is lost", key)
 		case err == nil && stored && i == 0 && offset != p.Result.Offset && !w.unsafe[key]:
 			w.fail("record %s is at offset %d, but its client was told %d", key, offset, p.Result.Offset)
-		case stored && !p.placed && refused:
+		case stored && refused:
 			w.fail("record %s is stored, but its client was told %v", key, err)
 		}
 	}

@@ -24,7 +24,8 @@ type Request struct {
 	Parts []Part // in the order of AddSet and AddBatch
 
 	Received time.Time
-	// Deadline is when the parts that Kafka has not answered fail with REQUEST_TIMED_OUT.
+	// Deadline is when the parts that Kafka has not answered fail with REQUEST_TIMED_OUT. A quota
+	// puts it off.
 	Deadline time.Time
 	// ClientDeadline replaces a later Deadline once the connection has ended. After that time the
 	// client has given the request up, and may have sent its records again.
@@ -58,9 +59,9 @@ func (r *Request) Wait(ctx context.Context) error {
 	}
 }
 
-// expired reports whether the lane should stop trying.
-func (r *Request) expired(now time.Time) bool {
-	return !now.Before(r.Deadline) || !now.Before(r.ClientDeadline) && r.sender.ended()
+// abandoned reports whether the client has given the request up.
+func (r *Request) abandoned(now time.Time) bool {
+	return !now.Before(r.ClientDeadline) && r.sender.ended()
 }
 
 // Partition names a partition in Kafka. A topic that is created again has another ID.
@@ -75,11 +76,12 @@ type Part struct {
 	Partition
 	Result Result
 
-	batch    batch // until it is queued
-	request  *Request
-	pieces   int  // batches that Kafka has yet to store; more than one after a split
-	placed   bool // Result has the offset of the first piece
-	answered bool
+	batch      batch // until it is queued
+	request    *Request
+	pieces     int  // batches that Kafka has yet to store; more than one after a split
+	placed     bool // Result has the offset of the first piece
+	splittable bool // Kafka would take each of its records
+	answered   bool
 }
 
 // Result is the outcome of a part.

@@ -75,3 +75,45 @@ func TestAnOldProducerWaitsForReplicasHalfItsTime(t *testing.T) {
 		t.Errorf("the lane settled for the leader after %v", waited)
 	}
 }
+
+// leaving returns the flights that start after some time.
+func (s *stalled) leaving(after time.Duration) []*flight {
+	route := func(Partition) (int32, error) { return 1, nil }
+	s.out, s.now = output{}, s.now.Add(after)
+	s.tick(route, s.now)
+	s.dispatch(route, s.now)
+	return s.out.send
+}
+
+func TestTheWaitForAQuotaIsNoTimeout(t *testing.T) {
+	for _, clientLeaves := range []bool{false, true} {
+		s, gone := newStalled(), make(chan struct{})
+		s.write(0, AcksLeader, true, 9*time.Second)
+		s.landed(s.leaving(0)[0], make([]outcome, 1), 20_000, s.now)
+		s.write(0, AcksLeader, true, 9*time.Second)
+		part := s.waiting[0].entries[0].part
+		part.request.sender.gone = gone
+		if len(s.leaving(0))+len(s.leaving(19*time.Second)) > 0 || part.answered {
+			t.Fatalf("the batch has not waited for the quota: %v", part.Result.Err)
+		}
+		if clientLeaves {
+			close(gone)
+		}
+		if sent := len(s.leaving(time.Second)) > 0; sent == clientLeaves || part.answered != clientLeaves {
+			t.Errorf("client leaves: %v, sent: %v, error: %v", clientLeaves, sent, part.Result.Err)
+		}
+	}
+}
+
+func TestARequestThatKafkaDoesNotTakeGetsSmaller(t *testing.T) {
+	s := newStalled()
+	for partition := range int32(2) {
+		s.write(partition, AcksAll, true, time.Minute)
+		first := &s.waiting[partition].entries[0]
+		first.bytes = append(first.bytes, make([]byte, 1<<20)...)
+	}
+	s.landed(s.leaving(0)[0], []outcome{{ErrorCode: noAnswer}, {ErrorCode: noAnswer}}, 0, s.now)
+	if f := s.leaving(time.Second)[0]; len(f.queues) != 1 {
+		t.Errorf("the next request has %d batches", len(f.queues))
+	}
+}

@@ -71,8 +71,11 @@ func (m *Mirror) show(ctx context.Context, names []string, failed map[string]err
 		switch k := routes.Topics[name]; {
 		case exists(k):
 			there, failed[name] = append(there, name), kerr.LeaderNotAvailable
+		case m.mayReturn(routes, name):
+			failed[name] = kerr.LeaderNotAvailable
 		case k != nil:
 			failed[name] = k.Err
+			m.noteDenial(name, k.Err)
 		}
 	}
 	if len(there) == 0 {
@@ -99,7 +102,7 @@ func (m *Mirror) autoCreate(ctx context.Context, names []string, failed map[stri
 	routes := m.opts.Kafka.Routes()
 	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		k := routes.Topics[name]
-		return k == nil || !errors.Is(k.Err, kerr.UnknownTopicOrPartition) || m.isOwn(name)
+		return k == nil || !errors.Is(k.Err, kerr.UnknownTopicOrPartition) || m.isOwn(name) || m.mayReturn(routes, name)
 	})
 	missing = missing[:min(len(missing), maxCreations)]
 	if len(missing) == 0 {
@@ -134,6 +137,24 @@ func (m *Mirror) autoCreate(ctx context.Context, names []string, failed map[stri
 	_ = m.awaitKafka(limited, coming, exists) // the routes show the outcome
 	routes = m.opts.Kafka.Routes()
 	return slices.DeleteFunc(names, func(name string) bool { return slices.Contains(missing, name) && !exists(routes.Topics[name]) })
+}
+
+// mayReturn reports whether Kafka lacks a mirrored topic, perhaps only because it is starting.
+func (m *Mirror) mayReturn(routes *upstream.Routes, name string) bool {
+	if k := routes.Topics[name]; !routes.Unsettled || k != nil && k.Err != kerr.UnknownTopicOrPartition {
+		return false
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.records[name]
+	return r.mirrored && r.gone.IsZero()
+}
+
+// noteDenial logs it if err says that Kafka hides a topic from the daemon.
+func (m *Mirror) noteDenial(name string, err error) {
+	if err == kerr.TopicAuthorizationFailed {
+		m.denials.Note(m.opts.Logger, "Describe", name)
+	}
 }
 
 // isOwn reports whether the registry has a topic of this name that is not Kafka's.

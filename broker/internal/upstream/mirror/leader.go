@@ -41,7 +41,10 @@ func (m *Mirror) Stale(topic string) { m.opts.Kafka.Stale(topic) }
 func (m *Mirror) Leaders(t api.Topic) ([]api.PartitionInfo, error) {
 	var routes []upstream.Route
 	electing := false
-	switch k := m.opts.Kafka.Routes().Topics[t.Name]; {
+	all := m.opts.Kafka.Routes()
+	switch k := all.Topics[t.Name]; {
+	case m.mayReturn(all, t.Name):
+		electing = true
 	case k == nil:
 	case errors.Is(k.Err, kerr.TopicAuthorizationFailed):
 		return nil, k.Err
@@ -133,9 +136,14 @@ func (m *Mirror) Report(ctx context.Context, names []string) behind.Report {
 		r.Brokers = append(r.Brokers, behind.Broker{ID: id, Address: routes.Brokers[id]})
 	}
 	for _, name := range names {
-		switch k := routes.Topics[name]; {
-		case k == nil:
+		k := routes.Topics[name]
+		if t := rights[name]; k == nil && t != nil && t.ErrorCode != 0 { // a listing has just dropped the refused name
+			k = &upstream.Topic{Err: kerr.ErrorForCode(t.ErrorCode)}
+		}
+		switch {
+		case k == nil, m.mayReturn(routes, name):
 		case k.Err != nil:
+			m.noteDenial(name, k.Err)
 			r.Topics[name] = behind.Topic{Error: k.Err.Error()}
 		default:
 			t := behind.Topic{ID: k.ID, Lacks: lacking(rights[name]), Partitions: make([]behind.Partition, len(k.Partitions))}
@@ -184,7 +192,9 @@ func lacking(t *kmsg.MetadataResponseTopic) (rights []string) {
 
 // Ask implements api.KafkaTopics.
 func (m *Mirror) Ask(ctx context.Context, req kmsg.Request) []kgo.ResponseShard {
-	if err := m.opts.Kafka.Up(); err != nil {
+	// A broker that stands still makes its clients wait for offsets. Some do not survive an error.
+	waits := req.Key() == kmsg.ListOffsets.Int16() && m.Leads()
+	if err := m.opts.Kafka.Up(); err != nil && !waits {
 		return []kgo.ResponseShard{{Meta: kgo.BrokerMetadata{NodeID: -1}, Req: req, Err: err}}
 	}
 	return m.opts.Kafka.AskSharded(ctx, req)

@@ -63,6 +63,7 @@ type Options struct {
 type Mirror struct {
 	opts    Options
 	brokers *upstream.Client // asks single brokers of Kafka
+	denials upstream.Denials
 	view    *registry.View
 	// substitute is a daemon that reaches Kafka while this one does not, or -1.
 	substitute atomic.Int32
@@ -234,7 +235,9 @@ func (m *Mirror) differing(expire time.Time) (names []string) {
 
 // planTopic gives the planner its facts, and logs the problem that it finds.
 func (m *Mirror) planTopic(name string, r record, routes *upstream.Routes, agreed bool, expire time.Time) step {
-	s := plan(facts{record: r, kafka: routes.Topics[name], served: m.Serves(name), agreed: agreed, now: time.Now(), expire: expire})
+	now := time.Now()
+	deleted := expire.After(now) // by a client, and Kafka has confirmed it
+	s := plan(facts{record: r, kafka: routes.Topics[name], served: m.Serves(name), agreed: agreed, unsettled: routes.Unsettled && !deleted, now: now, expire: expire})
 	if routes.Topics[name] != nil { // a refused topic drops out of each list, and still has its problem
 		m.report(name, s.problem)
 	}

@@ -54,11 +54,12 @@ func (r record) encode() ([]byte, error) {
 
 // facts is what a daemon knows about one name.
 type facts struct {
-	record record
-	kafka  *upstream.Topic // nil if Kafka has not listed the name
-	served bool            // by this daemon
-	agreed bool            // all live daemons have the same --kafka-topics
-	now    time.Time
+	record    record
+	kafka     *upstream.Topic // nil if Kafka has not listed the name
+	served    bool            // by this daemon
+	agreed    bool            // all live daemons have the same --kafka-topics
+	unsettled bool            // Kafka may be starting, and lack topics that exist
+	now       time.Time
 	// expire is the latest time at which a topic that is to be deleted has become gone. If it is zero,
 	// only a successor deletes a topic.
 	expire time.Time
@@ -107,6 +108,8 @@ func plan(f facts) step {
 		return planListed(r, k)
 	case f.served && k != nil && k.Err != nil && !errors.Is(k.Err, kerr.UnknownTopicOrPartition):
 		return step{problem: fmt.Errorf("asked for its metadata, Kafka says: %w", k.Err)}
+	case f.unsettled && !listed && (f.served || !r.gone.IsZero()):
+		return step{}
 	case r.gone.IsZero() && f.served:
 		r.gone = f.now
 		return step{action: write, next: r, needs: absent}

@@ -36,9 +36,10 @@ type chunk struct {
 	zstd, old bool  // it has such entries
 	err       error // the records cannot be converted; the chunk has none
 
-	window   bool // a session has brought it
-	onward   bool // a reader has come to it from the chunk before
-	finished bool // a reader has read to its end
+	fetched  time.Time // when its records came from Kafka
+	window   bool      // a session has brought it
+	onward   bool      // a reader has come to it from the chunk before
+	finished bool      // a reader has read to its end
 	reads    int
 	pins     int
 	used     time.Time

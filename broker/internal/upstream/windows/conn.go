@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -69,11 +70,12 @@ func (c *conn) close() {
 func (c *conn) fetch(ctx context.Context, r *request) {
 	began, reused := time.Now(), c.raw != nil
 	head, err := c.exchange(ctx, r)
-	if reused && errors.Is(err, client.ErrClosed) && r.kind != forSession { // perhaps long ago
+	if reused && errors.Is(err, client.ErrClosed) && r.epoch <= newSessionEpoch { // perhaps long ago
 		c.close()
 		head, err = c.exchange(ctx, r)
 	}
 	c.windows.kafka.Observe(ctx, c.source.broker, kmsg.Fetch.Request(), began, head.throttle, err)
+	r.throttle = head.throttle
 	known := c.failed.Swap(err != nil)
 	if err != nil {
 		c.close()
@@ -140,6 +142,7 @@ func (c *conn) exchange(ctx context.Context, r *request) (head responseHead, err
 	})
 	if len(outOfRange) > 0 {
 		c.listBounds(ctx, outOfRange)
+		c.reviewLeaders(ctx, outOfRange)
 	}
 	for w, a := range outOfRange {
 		c.windows.do(func(m *machine, now time.Time) { m.answered(r, w, a, now) })
@@ -164,6 +167,23 @@ func (c *conn) receive(ctx context.Context, d *decoder, w *want, a *answer, abor
 		c.windows.log.Error("cannot read records from Kafka", "topic", w.topic, "partition", w.number, "offset", w.offset, "error", a.err)
 	}
 	return nil
+}
+
+// reviewLeaders asks another broker who leads the partitions whose readers seem to be beyond the end.
+// A leader that does not know that it was replaced would make them reset their offsets. New routes
+// make its answers void.
+func (c *conn) reviewLeaders(ctx context.Context, answers map[*want]*answer) {
+	ctx, cancel := context.WithTimeout(ctx, boundsTime)
+	defer cancel()
+	var topics []string
+	for w, a := range answers {
+		if w.offset > a.End && !slices.Contains(topics, w.topic) {
+			topics = append(topics, w.topic)
+		}
+	}
+	if len(topics) > 0 {
+		c.windows.kafka.Review(ctx, topics...)
+	}
 }
 
 // listBounds fills in the offsets that Kafka leaves out with OFFSET_OUT_OF_RANGE, by which clients

@@ -94,6 +94,7 @@ func (m *machine) shelve(c *conversion, made *chunk, now time.Time) {
 		return
 	}
 	made.window, made.onward = c.source.window, c.source.onward || c.job.onward || c.start.at > 0
+	made.fetched = c.source.fetched
 	m.store(p, c.job.form, made, now)
 	m.endJob(c.job)
 }

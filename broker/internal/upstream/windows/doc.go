@@ -18,6 +18,7 @@
 //   - The buffer counts every byte from before it is read from Kafka until the last response that
 //     refers to it is sent. Only a single chunk that is larger than the limit can exceed it.
 //   - Requests for memory are served in order, and nobody holds a chunk while waiting for memory.
+//   - A reader is at the end of a log only by a recent word of Kafka.
 //   - Only Kafka says that an offset is out of range.
 //   - Chunks are served only while Kafka has lately confirmed their partition, or does not answer.
 package windows

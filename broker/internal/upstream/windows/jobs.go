@@ -49,6 +49,9 @@ type source struct {
 	jobs   []*job // oldest first
 	kicked bool   // it is in actions.sources
 	session
+
+	rations        [forJoiners + 1]ration // by the kind of request
+	throttledUntil time.Time
 }
 
 func (m *machine) source(key sourceKey) *source {
@@ -111,6 +114,10 @@ type request struct {
 	index          *index // of all partitions that the response may have
 	progressed     bool   // the response had records for a job, or said that there are none
 	strays         bool   // it had a partition that is not in the index
+
+	sent     time.Time
+	received int           // bytes of records in the response
+	throttle time.Duration // in the response; the driver sets it
 }
 
 type requestKind int
@@ -171,6 +178,8 @@ func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
 	for most > firstChunk && most > m.limit/24 {
 		most /= 2
 	}
+	allowed := s.rations[forChunks].limit(now)
+	most = min(most, allowed)
 	for _, j := range s.jobs {
 		p := j.part
 		if j.started || now.Before(p.retryAt) || len(j.waiters.set) == 0 && !roomy {
@@ -181,9 +190,9 @@ func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
 			return nil
 		}
 		if r == nil {
-			r = &request{source: s, kind: forChunks, epoch: noSession, index: newIndex()}
+			r = &request{source: s, kind: forChunks, epoch: noSession, index: newIndex(), sent: now}
 		}
-		size := j.chunkSize(roomy, most)
+		size := min(j.chunkSize(roomy, most), allowed)
 		if r.index.wants[p.name] != nil || len(r.wants) == maxJobs || expected > 0 && expected+size > most {
 			m.kick(s) // for another connection
 			continue
@@ -256,6 +265,7 @@ func (m *machine) answered(r *request, w *want, a *answer, now time.Time) {
 		return
 	}
 	p.heard, p.failing = now, time.Time{}
+	p.silent = false
 	delete(m.failingNow, p)
 	before := p.Bounds // responses of several connections overtake each other
 	p.Start, p.Stable, p.End = max(p.Start, a.Start), max(p.Stable, a.Stable), max(p.End, a.End)
@@ -265,6 +275,8 @@ func (m *machine) answered(r *request, w *want, a *answer, now time.Time) {
 	wanted, reached := w.job != nil && len(w.job.waiters.set) > 0, w.offset
 	if c != nil {
 		reached, r.progressed = c.to, true
+		r.received += len(c.bytes)
+		c.fetched = now
 		m.arrived(p, w, c, now)
 	}
 	if p.Bounds != before {
@@ -272,6 +284,9 @@ func (m *machine) answered(r *request, w *want, a *answer, now time.Time) {
 	}
 	if w.job == nil {
 		return
+	}
+	if r.sent.After(p.asked) {
+		p.asked = r.sent
 	}
 	atEnd := reached >= p.visible()
 	if atEnd {
@@ -345,6 +360,12 @@ func (m *machine) refused(j *job, a *answer, now time.Time) {
 
 // finish ends a request. err is that of the whole request, if it has failed.
 func (m *machine) finish(r *request, session int32, err error, now time.Time) {
+	r.source.adjustRation(r, now)
+	if err != nil {
+		for _, w := range r.index.wants {
+			w.part.silent = now.Sub(r.sent) >= silentTime
+		}
+	}
 	if r.kind != forChunks {
 		m.finishPoll(r, session, err, now)
 		return
@@ -357,9 +378,9 @@ func (m *machine) finish(r *request, session int32, err error, now time.Time) {
 		case err != nil:
 			m.fail(w.part, now)
 		case !r.progressed:
-			// Compaction may have left nothing, but a quota or tiered storage gives the same answer. So
+			// Compaction may have left nothing, but tiered storage gives the same answer. So
 			// the offsets are not skipped.
-			w.part.retryAt, w.job.barren = now.Add(tickInterval/2), true
+			w.part.retryAt, w.job.barren = now.Add(tickInterval/2), r.throttle == 0
 			w.job.waiters.wake()
 		}
 	}

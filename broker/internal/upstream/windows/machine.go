@@ -25,9 +25,16 @@ const (
 	// failureTime is how long readers are spared the errors of a partition, so that they do not
 	// notice an orderly change of its leader.
 	failureTime = 2 * time.Second
+	// silentTime is how long a request must have taken to fail for its broker to count as standing still.
+	silentTime = 4 * time.Second
 	// recallTime is how long a response may keep its regions after others began to wait for memory.
 	recallTime = 5 * time.Second
 )
+
+var errNoLeader = fmt.Errorf("no response from the leader in Kafka: %w", kerr.LeaderNotAvailable)
+
+// ErrSilent is the error of a partition whose leader stands still. Its own clients would go on waiting.
+var ErrSilent = fmt.Errorf("the leader in Kafka stands still: %w", kerr.LeaderNotAvailable)
 
 // Bounds are the offsets of a partition. Each is -1 if it is not known.
 type Bounds struct {
@@ -59,6 +66,9 @@ type part struct {
 	Bounds
 	heard     time.Time // of Kafka's last response without an error
 	failing   time.Time // since when requests have failed; zero if the last one has not
+	silent    bool      // the last failure was a request without a response in time
+	asked     time.Time // when the last job that Kafka has answered was sent
+	outgrown  time.Time // when a client last learned of an offset beyond Bounds
 	retryAt   time.Time
 	batchSize int // of the first batch that Kafka has sent last
 
@@ -83,10 +93,12 @@ func (p *part) visible() int64 {
 
 // actions are what the machine asks of its driver.
 type actions struct {
-	sources []*source // have new work
-	convert bool
-	stale   []string // topics whose routes are in doubt
-	drop    []Holder
+	sources     []*source // have new work
+	convert     bool
+	stale       []string // topics whose routes are in doubt
+	drop        []Holder
+	askSettings bool     // see dueTopics
+	leaderless  []string // topics whose readers have been told that there is no leader
 }
 
 // A machine decides what is fetched, converted, served and evicted. It is not safe for concurrent use.
@@ -98,7 +110,8 @@ type machine struct {
 	conversions []*job
 	failingNow  map[*part]struct{}
 	regions     map[*Region]struct{}
-	starved     bool // a fetch job waits for memory
+	lifetimes   map[string]lifetime // by topic
+	starved     bool                // a fetch job waits for memory
 	swept       time.Time
 	out         actions
 }
@@ -107,7 +120,7 @@ func newMachine(limit int, mapMemory func(int) []byte, unmap func([]byte)) *mach
 	return &machine{
 		buffer: buffer{limit: limit, spare: map[int][][]byte{}, mapMemory: mapMemory, unmap: unmap},
 		routes: &upstream.Routes{}, parts: map[partKey]*part{}, sources: map[sourceKey]*source{},
-		failingNow: map[*part]struct{}{}, regions: map[*Region]struct{}{},
+		failingNow: map[*part]struct{}{}, regions: map[*Region]struct{}{}, lifetimes: map[string]lifetime{},
 	}
 }
 
@@ -198,6 +211,17 @@ func (m *machine) trimmed(n name, start int64) {
 	}
 }
 
+// listed has readers at the end of a partition ask Kafka, if the session has yet to reach an offset.
+// The bounds stay as they are, because the offset may be that of a former leader.
+func (m *machine) listed(n name, end int64, now time.Time) {
+	for _, committed := range []bool{false, true} {
+		if p := m.parts[partKey{n, committed}]; p != nil && end > p.visible() {
+			p.outgrown = now
+			p.atEnd.wake()
+		}
+	}
+}
+
 // settle hands out the memory that an event has freed. It follows every event.
 func (m *machine) settle() {
 	m.grant()
@@ -240,9 +264,14 @@ func (m *machine) giveUp(p *part, now time.Time) {
 	if now.Sub(p.failing) < failureTime {
 		return
 	}
+	err := errNoLeader
+	if p.silent {
+		err = ErrSilent
+	}
 	for _, j := range p.jobs {
 		if j.form == asItCame && len(j.waiters.set) > 0 {
-			j.waiters.refuse(fmt.Errorf("no response from the leader in Kafka: %w", kerr.LeaderNotAvailable), noBounds)
+			j.waiters.refuse(err, noBounds)
+			m.out.leaderless = append(m.out.leaderless, p.topic)
 		}
 	}
 }
@@ -279,6 +308,7 @@ func (m *machine) sweep(now time.Time) {
 		} else if p.following && now.Sub(p.attended) >= lingerTime {
 			m.unfollow(p)
 		}
+		m.dropOldChunks(p, now)
 		empty := !p.following && len(p.jobs) == 0 && now.Sub(p.heard) >= trustTime
 		for i := range p.shelves {
 			empty = empty && len(p.shelves[i].chunks) == 0

@@ -437,3 +437,25 @@ func TestAChunkStaysUntilAllWhoWaitedHaveComeForIt(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyChunksOfCompactedTopicsAreFetchedAgain(t *testing.T) {
+	for policy, want := range map[string]int{"compact": 1, "delete": 2} {
+		for magic := range int8(3) {
+			w := newWorld(t, 1, 128<<20, 1)
+			l := w.logs[0]
+			l.add(w.rng, 0, 1, 10)
+			l.add(w.rng, 0, 1, 10)
+			w.machine.setLifetime("orders", upstream.Settings{Values: map[string]string{"cleanup.policy": policy, "delete.retention.ms": "4000"}}, w.now)
+			var last *modelReader
+			for range 4 { // each reader uses the chunk
+				last = w.addReader(Query{Magic: magic, MaxBytes: 1000})
+				w.quiesce()
+				l.batches = l.batches[len(l.batches)-1:]
+				w.pass(time.Second)
+			}
+			if len(last.got) != want {
+				t.Errorf("%s, format %d: a new reader got the offsets %v", policy, magic, last.got)
+			}
+		}
+	}
+}

@@ -28,6 +28,8 @@ type Query struct {
 	Pieces   bool // the region may end with a piece of the message that does not fit
 	// Content says that the reader has enough. It gets what is there, but does not wait for more.
 	Content bool
+	// Since, unless it is zero, allows AtEnd only if Kafka was asked for the end after that time.
+	Since time.Time
 
 	Waiter *Waiter
 	Holder Holder
@@ -63,6 +65,9 @@ type Result struct {
 	Next    int64   // the offset to go on from
 	Aborted []Transaction
 	State   State
+	// Throttled and Barren explain Late. Kafka has answered without records: for a quota, or because it
+	// has none from that offset on, although the log goes further.
+	Throttled, Barren bool
 	Bounds
 	Err error // wraps a *kerr.Error
 }
@@ -242,7 +247,8 @@ func (m *machine) miss(p *part, f form, q *Query, r *Result, now time.Time) {
 	if q.Content {
 		return
 	}
-	if !p.following || r.Next < max(p.tail, p.Start) || r.Next > max(p.tail, p.valid) {
+	atTail := p.following && r.Next >= max(p.tail, p.Start) && r.Next <= max(p.tail, p.valid)
+	if !atTail || r.Next >= p.visible() && p.endInDoubt(q.Since, now) {
 		j := m.await(p, jobKey{asItCame, r.Next}, q, r, now)
 		c, raw := p.lookup(f, q.Zstd, r.Next-1)
 		j.size, j.onward = max(j.size, q.MaxBytes, 1), j.onward || c != nil || raw != nil
@@ -256,6 +262,12 @@ func (m *machine) miss(p *part, f form, q *Query, r *Result, now time.Time) {
 	}
 }
 
+// endInDoubt reports whether the log of a followed partition may go further than the session has shown.
+func (p *part) endInDoubt(since, now time.Time) bool {
+	stalled := now.Sub(p.source.polled) >= trustTime && now.Sub(p.heard) >= trustTime
+	return stalled || p.asked.Before(since) || p.asked.Before(p.outgrown)
+}
+
 // await has a reader wait for a job. It returns nil if the reader is content.
 func (m *machine) await(p *part, key jobKey, q *Query, r *Result, now time.Time) *job {
 	if q.Content {
@@ -267,7 +279,13 @@ func (m *machine) await(p *part, key jobKey, q *Query, r *Result, now time.Time)
 	}
 	j.waiters.add(q.Waiter, key.offset)
 	r.State = Coming
-	if key.form == asItCame && (j.barren || !p.failing.IsZero()) {
+	if key.form != asItCame {
+		return j
+	}
+	failing := !p.failing.IsZero()
+	r.Barren = !failing && j.barren
+	r.Throttled = !failing && p.source != nil && now.Before(p.source.throttledUntil)
+	if failing || r.Barren || r.Throttled {
 		r.State = Late
 	}
 	return j
@@ -309,7 +327,7 @@ func (m *machine) readAhead(p *part, f form, c *chunk, now time.Time) {
 		p.attended, p.ahead = now, 0
 		return
 	}
-	if !c.onward && c.reads < 2 || c.to >= p.visible() || !m.roomy() {
+	if !c.onward && c.reads < 2 || c.to >= p.visible() || !m.roomy() || p.source != nil && p.source.rations[forChunks].applies(now) {
 		return
 	}
 	switch raw := p.shelves[asItCame].find(c.to); {

@@ -31,6 +31,7 @@ type session struct {
 	told      *index // what Kafka has in the session
 	reset     bool   // the next request begins a new session
 	pollAt    time.Time
+	polled    time.Time // when Kafka last answered a request of the session in full
 }
 
 func newSession() session {
@@ -87,8 +88,8 @@ func (m *machine) advanced(p *part, added *chunk, size int, now time.Time) {
 	}
 }
 
-func (m *machine) poll(s *source, kind requestKind, wait time.Duration) *request {
-	return &request{source: s, kind: kind, wait: wait, maxBytes: min(m.limit/8, maxPollBytes)}
+func (m *machine) poll(s *source, kind requestKind, wait time.Duration, now time.Time) *request {
+	return &request{source: s, kind: kind, wait: wait, sent: now, maxBytes: min(m.limit/8, maxPollBytes, s.rations[kind].limit(now))}
 }
 
 func (p *part) wantTail() *want { return p.want(p.tail, max(firstChunk, p.batchSize)) }
@@ -102,7 +103,7 @@ func (m *machine) nextPoll(s *source, now time.Time) *request {
 	if s.reset { // with the old id, so that Kafka frees that session
 		s.reset, s.epoch, s.told, news = false, newSessionEpoch, newIndex(), s.followed
 	}
-	r := m.poll(s, forSession, pollWait)
+	r := m.poll(s, forSession, pollWait, now)
 	r.session, r.epoch, r.index = s.id, s.epoch, s.told
 	for p := range news {
 		if _, followed := s.followed[p]; followed {
@@ -124,7 +125,7 @@ func (m *machine) nextJoiners(s *source, now time.Time) *request {
 	if len(s.joiners) == 0 || now.Before(s.pollAt) {
 		return nil
 	}
-	r := m.poll(s, forJoiners, joinWait)
+	r := m.poll(s, forJoiners, joinWait, now)
 	r.epoch, r.index = noSession, newIndex()
 	for p := range s.joiners {
 		r.add(p.wantTail())
@@ -134,6 +135,9 @@ func (m *machine) nextJoiners(s *source, now time.Time) *request {
 
 func (m *machine) finishPoll(r *request, id int32, err error, now time.Time) {
 	s := r.source
+	if r.kind == forSession && err == nil && r.throttle == 0 {
+		s.polled = now
+	}
 	switch {
 	case r.kind == forJoiners:
 	case err != nil:

@@ -50,8 +50,9 @@ type Windows struct {
 
 	fromWindow, fromChunk, fromKafka, convertedBytes prometheus.Counter
 
-	wake    chan struct{} // for Run
-	convert chan struct{} // for the converters
+	wake     chan struct{} // for Run
+	convert  chan struct{} // for the converters
+	settings chan struct{} // for followSettings
 
 	mu      sync.Mutex
 	machine *machine
@@ -68,6 +69,7 @@ func New(o Options) *Windows {
 	limit := int(min(o.Buffer, math.MaxInt))
 	w := &Windows{kafka: o.Kafka, log: o.Logger, limit: limit, machine: newMachine(limit-min(limit/8, maxReserve), mapMemory, unmapMemory),
 		wake: make(chan struct{}, 1), convert: make(chan struct{}, 1), signals: map[*source]*signals{}, convertedBytes: o.Kafka.Converted("fetch")}
+	w.settings = make(chan struct{}, 1)
 	read := metric.Counters(o.Metrics, "kafka_read_bytes_total", "Bytes of records that readers got from a window or a chunk, and that the daemon fetched from Kafka.", "from")
 	w.fromWindow, w.fromChunk, w.fromKafka = read.WithLabelValues("window"), read.WithLabelValues("chunk"), read.WithLabelValues("kafka")
 	metric.GaugeFunc(o.Metrics, "kafka_buffer_bytes", "Bytes of --kafka-buffer that windows, chunks and responses under way take.", func() (used int) {
@@ -97,6 +99,12 @@ func (w *Windows) do(event func(m *machine, now time.Time)) {
 	w.mu.Unlock()
 	if out.convert {
 		pause.Signal(w.convert)
+	}
+	if out.askSettings {
+		pause.Signal(w.settings)
+	}
+	for _, topic := range out.leaderless {
+		w.kafka.NoteDelay(upstream.NoLeader, topic)
 	}
 	for _, topic := range out.stale {
 		w.kafka.Stale(topic)
@@ -152,6 +160,11 @@ func (w *Windows) Trimmed(topic string, partition int32, start int64) {
 	w.do(func(m *machine, _ time.Time) { m.trimmed(name{topic, partition}, start) })
 }
 
+// Listed says that Kafka has told a client that a partition's log reaches an offset.
+func (w *Windows) Listed(topic string, partition int32, end int64) {
+	w.do(func(m *machine, now time.Time) { m.listed(name{topic, partition}, end, now) })
+}
+
 // Run fetches and converts until ctx ends, and then frees the buffer.
 func (w *Windows) Run(ctx context.Context) {
 	var workers sync.WaitGroup
@@ -160,6 +173,7 @@ func (w *Windows) Run(ctx context.Context) {
 	for range min(runtime.GOMAXPROCS(0), maxConverters) {
 		workers.Go(func() { w.runConverter(ctx) })
 	}
+	workers.Go(func() { w.followSettings(ctx) })
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 	for {

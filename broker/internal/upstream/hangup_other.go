@@ -1,0 +1,7 @@
+//go:build !linux
+
+package upstream
+
+import "net"
+
+func hungUp(net.Conn) (closed, known bool) { return false, false }
