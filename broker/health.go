@@ -2,12 +2,14 @@ package broker
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/internal/kafka/checkup"
 	"github.com/muster-io/muster/internal/monitor"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -169,6 +171,8 @@ func (d selfCheck) Report() checkup.Report {
 	if d.kafka != nil {
 		if c := d.checkKafka(); !c.OK {
 			r.Kafka = c.Reason
+		} else {
+			r.Delays = d.kafkaDelays()
 		}
 	}
 	if c := d.checkDisk(); c.Reason == "" {
@@ -179,6 +183,19 @@ func (d selfCheck) Report() checkup.Report {
 		r.Disk = "its disk hangs: " + c.Reason
 	}
 	return r
+}
+
+// kafkaDelays names the first few causes for which clients wait although Kafka answers.
+func (d *Daemon) kafkaDelays() string {
+	var causes []string
+	if err := d.holds.Full(); err != nil {
+		causes = append(causes, err.Error())
+	}
+	for _, delay := range d.kafka.Delays() {
+		causes = append(causes, delay.String())
+	}
+	shown := min(len(causes), 3)
+	return safetext.More(strings.Join(causes[:shown], "; "), len(causes)-shown)
 }
 
 // diskHangsAfter is twice the default timeout of a commit.

@@ -17,9 +17,6 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// topicsPerReport keeps a request well below a broker's limits.
-const topicsPerReport = 1000
-
 // KafkaLink is a daemon's connection to the Kafka behind it.
 type KafkaLink struct {
 	ClusterID string   `json:"cluster_id"`
@@ -45,8 +42,10 @@ func askLink(ctx context.Context, d groupapi.Dialer, rec registry.BrokerRecord) 
 
 // kafkaQuestions are the questions about the Kafka behind the daemons.
 type kafkaQuestions struct {
-	topics []string // that are in Kafka and not gone
-	groups []string
+	topics      []string        // that are in Kafka and not gone, or that groups miss
+	coordinated bool            // the offsets topic exists
+	known       map[string]bool // the topics with a record
+	groups      []string
 }
 
 // kafkaProbes are the answers. What is unknown is missing.
@@ -60,13 +59,22 @@ func (m *model) kafkaQuestions(coordinated bool) *kafkaQuestions {
 	if !m.inKafka {
 		return nil
 	}
-	q := &kafkaQuestions{}
+	q := &kafkaQuestions{coordinated: coordinated, known: map[string]bool{}}
 	for name, t := range m.topics {
+		q.known[name] = t.record != nil
 		if t.rec != nil && t.rec.Kafka && t.rec.Gone == "" {
 			q.topics = append(q.topics, name)
 		}
 	}
 	for name, g := range m.groups {
+		for _, o := range g.Offsets {
+			q.addMissing(o.Partition.Topic)
+		}
+		for _, member := range g.Members {
+			if member.Record.Pattern == registry.PatternStatic {
+				q.addMissing(slices.Collect(maps.Keys(member.Record.Subscription))...)
+			}
+		}
 		// A question creates the offsets topic. Only running consumers are worth that.
 		r := kafkagroup.ReadersOf(g, groupapi.Classic{})
 		if len(r.FromKafka)+len(r.FromRegistry) > 0 || coordinated && (g.Protocol.Key != "" || m.unknownToKafka(g)) {
@@ -74,6 +82,15 @@ func (m *model) kafkaQuestions(coordinated bool) *kafkaQuestions {
 		}
 	}
 	return q
+}
+
+// addMissing asks about those topics that have no record, because Kafka may be hiding them.
+func (q *kafkaQuestions) addMissing(topics ...string) {
+	for _, name := range topics {
+		if !q.known[name] && registry.ValidateTopicName(name) == nil {
+			q.topics = append(q.topics, name)
+		}
+	}
 }
 
 // unknownToKafka reports whether the group keeps offsets of topics in Kafka only in the registry.
@@ -84,21 +101,28 @@ func (m *model) unknownToKafka(g *keys.Group) bool {
 }
 
 // askKafka asks the daemons that reach Kafka about its topics and groups.
-func askKafka(ctx context.Context, d groupapi.Dialer, reaching map[int32]registry.BrokerRecord, q *kafkaQuestions) (p kafkaProbes) {
-	if q == nil || len(reaching) == 0 {
+func askKafka(ctx context.Context, d groupapi.Dialer, reaching map[int32]registry.BrokerRecord, asked *kafkaQuestions, described map[string]groupapi.Classic) (p kafkaProbes) {
+	if asked == nil || len(reaching) == 0 {
 		return p
 	}
 	ctx, cancel := context.WithTimeout(ctx, describeLimit)
 	defer cancel()
-	p.topics = map[string]behind.Topic{}
-	for names := range slices.Chunk(q.topics, topicsPerReport) {
-		if report, _, err := behind.AskAny(ctx, d, client.SeedsOf(reaching), names...); err == nil && report.Trouble == "" {
-			maps.Copy(p.topics, report.Topics)
+	q := *asked
+	q.topics, q.groups = slices.Clone(q.topics), slices.Clone(q.groups)
+	for name, g := range described {
+		if q.coordinated {
+			q.groups = append(q.groups, name)
+		}
+		for _, m := range g.Members {
+			q.addMissing(m.Topics...)
 		}
 	}
+	slices.Sort(q.topics)
+	slices.Sort(q.groups)
+	p.topics = behind.AskTopics(ctx, d, client.SeedsOf(reaching), slices.Compact(q.topics))
 	if daemons, err := kafkagroup.Connect(d, reaching); err == nil {
 		defer daemons.Close()
-		p.holds, _ = daemons.Holds(ctx, q.groups...) // a coordinator that fails has its own finding
+		p.holds, _ = daemons.Holds(ctx, slices.Compact(q.groups)...) // a coordinator that fails has its own finding
 	}
 	return p
 }
@@ -121,6 +145,16 @@ func (c *checker) checkBehind() {
 	}
 	for name, g := range c.groups {
 		c.checkKafkaHold(name, g)
+	}
+	for name := range c.probes.kafka.holds {
+		if c.groups[name] == nil { // its first clients may be waiting
+			c.checkKafkaHold(name, &keys.Group{})
+		}
+	}
+	for name, t := range c.probes.kafka.topics {
+		if t.Hidden() && c.deleted(name) {
+			c.find(CodeKafkaRefuses, registry.KV{Key: c.root.Topic(name)}, t.Denial(name)+", to which a group subscribes or of which it has offsets")
+		}
 	}
 }
 
@@ -169,7 +203,7 @@ func (c *checker) checkKafkaTopic(name string, t *topicKeys, beingRead bool) {
 	case state.Error != "":
 		c.suspect(CodeKafkaRefuses, *t.record, "Kafka does not describe topic "+name+": "+state.Error)
 	case beingRead && slices.Contains(state.Lacks, "Read"):
-		c.suspect(CodeKafkaRefuses, *t.record, "the daemons' user lacks the right Read on topic "+name+", which has consumers")
+		c.suspect(CodeKafkaRefuses, *t.record, state.Denial(name)+", which has consumers")
 	case len(leaderless) > 0:
 		c.suspect(CodeKafkaNoLeader, *t.record, "Kafka has no leader for "+partitionList(leaderless)+" of topic "+name)
 	}

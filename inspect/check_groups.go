@@ -71,6 +71,9 @@ func (c *checker) checkMembers(g *keys.Group, l *groups.Layout) {
 // missingTopic notes a topic that members wait for. That may be intended, unless a
 // member has nothing else to do.
 func (c *checker) missingTopic(kv registry.KV, m keys.Missing) {
+	if c.probes.kafka.topics[m.Topic].Hidden() {
+		return // checkBehind names the right
+	}
 	var f *Finding
 	if m.Idle {
 		f = c.suspect(CodeMemberWithoutTopic, kv, m.Text)
@@ -161,6 +164,9 @@ func (c *checker) checkOffset(g *keys.Group, o keys.Key[int64]) {
 	end, endKnown := c.probes.Ends[o.Partition]
 	start, startKnown := c.probes.Starts[o.Partition]
 	switch {
+	case c.deleted(topic) && c.probes.kafka.topics[topic].Hidden(): // checkBehind names the right
+	case c.deleted(topic) && c.inKafka && !c.probes.kafka.topics[topic].Absent():
+		c.suspect(CodeOffsetOfDeletedTopic, o.KV, "offset "+text+"; the daemons do not serve topic "+topic+", but Kafka may have it", c.aroundTopic(topic)...)
 	case c.deleted(topic):
 		f := c.suspect(CodeOffsetOfDeletedTopic, o.KV, "offset "+text+"; topic "+topic+" does not exist", c.aroundTopic(topic)...)
 		f.Repair = deleteKey(o.KV, c.noTopic(topic)...)

@@ -49,7 +49,7 @@ func describeActive(ctx context.Context, client *groupapi.Client, claimed []stri
 	listed, _ := client.Groups(listing) // a coordinator that fails has its own finding
 	names := slices.Clone(claimed)
 	for _, g := range listed {
-		if g.ProtocolType != "" && g.State != groupapi.StateEmpty {
+		if g.State != groupapi.StateEmpty { // it has members, or clients that wait for a hold
 			names = append(names, g.Name)
 		}
 	}

@@ -412,6 +412,43 @@ func TestSuspicionsThatPass(t *testing.T) {
 	}
 }
 
+func TestProblemWhoseKeysKeepChanging(t *testing.T) {
+	const owner, other = "/consumers/shop/owners/orders/1-1", "/consumers/shop/ids/z"
+	for name, change := range map[string]func(w *world, second int){
+		"each claim is taken back": func(w *world, _ int) {
+			w.put(owner, memberID+"-0", w.member)
+			w.del(owner)
+		},
+		"the second look meets a claim": func(w *world, second int) {
+			w.del(owner)
+			if second%2 == 1 {
+				w.put(owner, memberID+"-0", w.member)
+			}
+		},
+		"a member comes and goes": func(w *world, _ int) {
+			w.put(other, `{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1"}`, w.member)
+			w.del(other)
+		},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.del(owner)
+			done := make(chan struct{})
+			go func() {
+				defer close(done)
+				for second := range 120 {
+					time.Sleep(time.Second - time.Millisecond)
+					change(w, second)
+				}
+			}()
+			if r := w.examine(w.doctor()); r.Healthy || len(r.Findings) != 1 || r.Findings[0].Code != inspect.CodePartitionUnowned || r.Unsettled != 0 {
+				t.Errorf("%s: %v, %d unsettled", name, found(r), r.Unsettled)
+			}
+			<-done
+		})
+	}
+}
+
 // A group that commits while it is looked at has more in one store than in the other.
 func TestStoresOfAGroupThatCommits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -26,23 +26,24 @@ type Look struct {
 	Findings []Finding
 }
 
+// identity is the same if two looks find the same problem.
+type identity struct {
+	code    Code
+	key     string
+	episode int64
+}
+
+func (f Finding) identity() identity { return identity{f.Code, f.Key, f.episode} }
+
 // Confirm returns the findings of the second look without the suspicions that
 // were not there at the first, or around which something moved in between: those
 // are how a registry looks that changes. Their number is returned too.
 func Confirm(first, second Look, changes Changes) (confirmed []Finding, unsettled int) {
-	type name struct {
-		code    Code
-		key     string
-		episode int64
-	}
-	before := map[name]bool{}
-	for _, f := range first.Findings {
-		before[name{f.Code, f.Key, f.episode}] = true
-	}
+	before := identities(first.Findings)
 	for _, f := range second.Findings {
 		// A broker that was silent and is unregistered now was unavailable at both looks.
-		died := f.Code == CodeLeaderNotAlive && before[name{CodeBrokerSilent, f.Key, 0}]
-		if f.suspicion && !died && (f.early || !before[name{f.Code, f.Key, f.episode}] || moved(f, changes, first.Revision)) {
+		died := f.Code == CodeLeaderNotAlive && before[identity{CodeBrokerSilent, f.Key, 0}]
+		if f.suspicion && !died && (f.early || !before[f.identity()] || moved(f.quiet, changes, first.Revision)) {
 			unsettled++
 			continue
 		}
@@ -51,8 +52,8 @@ func Confirm(first, second Look, changes Changes) (confirmed []Finding, unsettle
 	return confirmed, unsettled
 }
 
-func moved(f Finding, changes Changes, after int64) bool {
-	for _, s := range f.quiet {
+func moved(spans []span, changes Changes, after int64) bool {
+	for _, s := range spans {
 		if changes.after(after, s) {
 			return true
 		}

@@ -63,8 +63,8 @@ func (r *Report) settle() {
 	}
 }
 
-// Examine looks at the registry: once if nothing is suspicious, else twice. If the Store
-// is an etcd, it also checks its alarms, size and version.
+// Examine looks at the registry: once if nothing is suspicious, else twice, or more often while keys
+// keep changing. If the Store is an etcd, it also checks its alarms, size and version.
 func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
 	found, open, err := d.checkEtcd(ctx)
 	if err != nil {
@@ -89,7 +89,7 @@ func (d *Doctor) Examine(ctx context.Context) (*Report, error) {
 }
 
 func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
-	changes := &recorder{changes: Changes{}}
+	changes := &recorder{changes: Changes{}, deletions: map[string]int{}}
 	settle := d.Settle
 	if settle == 0 {
 		settle = DefaultSettle
@@ -118,6 +118,9 @@ func (d *Doctor) examineKeys(ctx context.Context) (*Report, error) {
 		tree, second := d.look(ctx, view)
 		report.Revision, report.Keys, report.Security = second.Revision, len(tree.Keys), tree.security()
 		report.Findings, report.Unsettled = Confirm(first, second, changes.taken())
+		if err := d.addRestless(ctx, view, changes, first, second, wait, report); err != nil {
+			return nil, err
+		}
 	}
 	if report.Findings == nil {
 		report.Findings = []Finding{}
@@ -200,8 +203,9 @@ func (d *Doctor) catchUp(ctx context.Context, view *registry.View) error {
 
 // recorder collects Changes from a View.
 type recorder struct {
-	mu      sync.Mutex
-	changes Changes
+	mu        sync.Mutex
+	changes   Changes
+	deletions map[string]int // by key
 }
 
 func (r *recorder) note(_ registry.Snapshot, events []registry.Event) {
@@ -209,7 +213,16 @@ func (r *recorder) note(_ registry.Snapshot, events []registry.Event) {
 	defer r.mu.Unlock()
 	for _, e := range events {
 		r.changes[e.Key] = e.ModRevision
+		if e.Deleted {
+			r.deletions[e.Key]++
+		}
 	}
+}
+
+func (r *recorder) deletionsOf(key string) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.deletions[key]
 }
 
 func (r *recorder) taken() Changes {

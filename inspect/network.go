@@ -72,8 +72,10 @@ func Network(ctx context.Context, q Questions) Probes {
 	}
 	work.Wait()
 	work.Go(func() { p.Starts, p.Ends = groups.AskLogsWith(ctx, q.dialer, alive, q.Partitions) })
-	work.Go(func() { p.Classic = askKafkaGroups(ctx, alive, q) })
-	work.Go(func() { p.kafka = askKafka(ctx, q.dialer, reaching, q.kafka) })
+	work.Go(func() {
+		p.Classic = askKafkaGroups(ctx, alive, q)
+		p.kafka = askKafka(ctx, q.dialer, reaching, q.kafka, p.Classic)
+	})
 	work.Go(func() { p.expiring = askCertificates(ctx, q.dialer, alive) })
 	work.Go(func() { p.advertised = askAdvertised(ctx, q.dialer, alive) })
 	work.Go(func() { p.transactions = askTransactions(ctx, alive, q) })

@@ -98,6 +98,12 @@ func (cl *client) askHold(ctx context.Context, group string) (wait func() (_ gro
 	}
 }
 
+// askDenials returns the argument of groups.Description.SetDenials.
+func (cl *client) askDenials(ctx context.Context, topics []string) map[string]string {
+	seeds, _ := cl.seeds(ctx) // the description reports what fails here
+	return behind.AskDenials(ctx, cl.dialer, seeds, topics)
+}
+
 // A command that runs long checks Kafka after firstKafkaCheck, and then at this interval.
 const firstKafkaCheck, kafkaCheckInterval = 2 * time.Second, 30 * time.Second
 

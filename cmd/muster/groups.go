@@ -70,6 +70,7 @@ func describeGroup(c *cli.Context) error {
 			}
 			if inKafka {
 				d.SetHold(h)
+				d.SetDenials(cl.askDenials(ctx, d.DoubtedTopics()))
 			}
 			f := d.Facts()
 			f.Adopt(known[name])

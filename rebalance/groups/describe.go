@@ -28,6 +28,7 @@ type Description struct {
 	// TooCostly says why nobody is shown as due a partition, if a limit is the reason.
 	TooCostly *string `json:"too_costly,omitempty"`
 	// Waiting names the subscribed topics that do not exist, and the patterns that match none.
+	// See also SetDenials.
 	Waiting []string `json:"waiting"`
 	// TopicError says why the group's offsets in the topic are unknown; nil if they are not.
 	TopicError *string `json:"topic_error"`
@@ -51,6 +52,8 @@ type Description struct {
 
 	readers      kafkagroup.Readers // only if a topic is in Kafka
 	kafkaTrouble string             // why no daemon reaches Kafka; only an Observer sets it
+	missing      []Missing          // the details of Waiting
+	denied       bool               // Waiting names a missing right
 	failing      string             // which children of muster run keep failing, and how
 	resetAt      time.Time          // of the last reset by one of Muster's tools
 }
@@ -132,6 +135,7 @@ type Row struct {
 	endUnknown bool          // it has a log, whose broker did not answer
 	expired    bool          // its log has no records left
 	inKafka    bool
+	absent     bool  // the daemons do not know its topic
 	drained    bool  // its owner has read all that precedes an open transaction
 	trailing   int64 // how many offsets at the end of its log have no plain or committed record
 }
@@ -202,6 +206,7 @@ func describeGroup(ctx context.Context, st registry.Store, root registry.Root, g
 	l, bad := Read(root, group, revision, kvs, TopicIndex{index}, answer)
 	switch {
 	case len(kvs) > 0 || len(at.inTopic)+len(at.pending) > 0 || l.kind.IsKafka():
+	case index.AnyInKafka && isAwaited(ctx, topic, group):
 	case at.topicErr != nil:
 		return nil, nil, fmt.Errorf("group %s is not in the registry, and its %w", group, at.topicErr)
 	default:

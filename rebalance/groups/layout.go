@@ -171,6 +171,7 @@ const noHome = -1
 // describe returns the layout with offsets, but without log ends.
 func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 	out := l.Description
+	out.missing = l.Missing
 	if l.kind == groupkind.Share { // offsets of another group of that name do not count
 		at = positions{shares: at.shares, topicErr: at.topicErr}
 	} else {
@@ -186,6 +187,7 @@ func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 	for i := range out.Partitions {
 		r := &out.Partitions[i]
 		r.NoLog, r.inKafka = topics.NoLog(r.Topic), topics.InKafka(r.Topic)
+		r.absent = !topics.Exists[r.Topic]
 		r.Unsubscribed = l.subscribed != nil && !l.subscribed[r.Topic]
 		if l.kind == groupkind.Share {
 			r.setShare(l.Owners(*r), at)

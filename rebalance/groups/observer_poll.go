@@ -30,6 +30,7 @@ type poll struct {
 	brokers map[int32]registry.BrokerRecord
 	topics  *keys.Topics
 	unmoved map[registry.Partition]bool // whose starts it reads
+	doubted []string                    // topics about whose rights it asks; nil if that is not due
 
 	names   map[string]bool // of the registry if crowded, as from listNames
 	listed  []groupapi.Group
@@ -37,6 +38,7 @@ type poll struct {
 	ends    groupapi.Ends
 	endsErr error
 	starts  map[registry.Partition]int64
+	denials map[string]string // by topic
 	// kafkaTrouble says why no daemon reaches Kafka, if some ends are unknown for that reason.
 	kafkaTrouble string
 }
@@ -60,7 +62,7 @@ type brokerClient interface {
 	memberDescriber
 	offsetLister
 	Logs
-	Holds(ctx context.Context, groups ...string) (map[string]groupapi.Hold, error)
+	holdAsker
 	Close()
 }
 
@@ -101,7 +103,7 @@ func (r *poller) run(ctx context.Context, p *poll) {
 		r.client, r.err = r.connect(p.brokers, r.dialer)
 		r.brokers = p.brokers
 	}
-	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readShares, r.readHolds, r.readEnds, r.readStarts, r.readKafkaTrouble} {
+	for _, step := range []func(context.Context, *poll){r.readRegistry, r.listGroups, r.readTopic, r.readMembers, r.readShares, r.readHolds, r.readEnds, r.readStarts, r.readKafkaTrouble, r.readDenials} {
 		ctx, cancel := context.WithTimeout(ctx, pollLimit)
 		step(ctx, p)
 		cancel()
@@ -274,4 +276,16 @@ func (r *poller) readKafkaTrouble(ctx context.Context, p *poll) {
 		report, _, _ := behind.AskAny(ctx, r.dialer, client.SeedsOf(p.brokers))
 		p.kafkaTrouble = report.Trouble
 	}
+}
+
+func (r *poller) readDenials(ctx context.Context, p *poll) {
+	if len(p.doubted) == 0 || p.kafkaTrouble != "" {
+		return
+	}
+	if !p.topics.AnyInKafka { // Kafka may be hiding all its topics
+		if id, _ := registry.KafkaClusterID(ctx, r.store, r.root); id == "" {
+			return
+		}
+	}
+	p.denials = behind.AskDenials(ctx, r.dialer, client.SeedsOf(p.brokers), p.doubted)
 }

@@ -2,6 +2,7 @@ package groups
 
 import (
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -56,6 +57,9 @@ type observerState struct {
 	starts      map[registry.Partition]int64 // of the logs in which some group does not move
 	startsAsked time.Time
 
+	denials      map[string]string // of the topics that were last asked about; empty for none
+	denialsAsked time.Time
+
 	shown    []*Facts // nil if it is outdated
 	complete bool
 }
@@ -79,6 +83,7 @@ type observed struct {
 	partitions int
 	listed     bool // by its coordinator
 	joined     bool // with a protocol type
+	active     bool // it has members there, or clients that wait for its hold
 	reading    bool // its keys are being read; a change meanwhile puts it into changed again
 	urgent     bool // it has changed since its last poll
 
@@ -246,6 +251,7 @@ func (s *observerState) plan(now time.Time, wanted map[string]bool) (_ *poll, ne
 		p.groups[i].askHold = s.planHold(now, p, g, wanted[g.name])
 	}
 	s.planStarts(now, p)
+	s.planDenials(now, p)
 	p.stalled = p.all || len(wanted) > 0
 	s.polling = true
 	return p, next
@@ -262,10 +268,48 @@ func (s *observerState) planStarts(now time.Time, p *poll) {
 	}
 }
 
+// planDenials adds the topics about whose rights the poll asks, if that is due. A topic that members
+// have begun to miss makes it due, because until the answer it is said not to exist.
+func (s *observerState) planDenials(now time.Time, p *poll) {
+	var doubted []string
+	for i := range p.groups {
+		for _, m := range p.groups[i].layout.Missing {
+			if _, asked := s.denials[m.Topic]; !asked && m.Topic != "" {
+				doubted = append(doubted, m.Topic)
+			}
+		}
+	}
+	if len(doubted) == 0 && now.Sub(s.denialsAsked) < holdPoll {
+		return
+	}
+	for _, g := range s.groups {
+		if g.facts != nil {
+			doubted = append(doubted, g.facts.Description.DoubtedTopics()...)
+		}
+	}
+	if len(doubted) == 0 {
+		s.denials = nil
+	}
+	slices.Sort(doubted)
+	p.doubted = slices.Compact(doubted)
+	s.denialsAsked = now
+}
+
+// applyDenials keeps the last answer about a topic if the poll has got none.
+func (s *observerState) applyDenials(p *poll) {
+	denials := make(map[string]string, len(p.doubted))
+	for _, topic := range p.doubted {
+		denials[topic] = s.denials[topic]
+	}
+	maps.Copy(denials, p.denials)
+	s.denials = denials
+}
+
 // planHold reports whether the poll asks about the group in Kafka. It forgets an answer that no
 // poll will renew.
 func (s *observerState) planHold(now time.Time, p *poll, g *observed, wanted bool) bool {
-	if !s.topics.AnyInKafka || !p.hasCoordinators() || len(g.layout.Members) == 0 && !wanted {
+	unused := len(g.layout.Members) == 0 && !g.active && !wanted
+	if !s.topics.AnyInKafka || !p.hasCoordinators() || unused {
 		g.hold, g.holdAsked = nil, time.Time{}
 		return false
 	}
@@ -283,6 +327,9 @@ func (s *observerState) apply(now time.Time, p *poll) {
 	if p.all {
 		s.applyListing(p)
 		s.kafkaTrouble = p.kafkaTrouble
+	}
+	if p.doubted != nil {
+		s.applyDenials(p)
 	}
 	if p.unmoved != nil {
 		s.starts = p.starts
@@ -331,6 +378,7 @@ func (s *observerState) applyListing(p *poll) {
 	if p.listErr == nil {
 		for _, g := range s.groups {
 			g.listed, g.joined = false, false
+			g.active = false
 		}
 	}
 	for _, listed := range p.listed {
@@ -340,6 +388,7 @@ func (s *observerState) applyListing(p *poll) {
 	for _, listed := range p.listed {
 		if g := s.groups[listed.Name]; g != nil {
 			g.listed, g.joined = true, listed.ProtocolType != ""
+			g.active = listed.State != groupapi.StateEmpty
 		}
 	}
 }
@@ -361,6 +410,7 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 	d.setEnds(s.topics, g.ends, g.last.pending)
 	d.setStarts(s.starts)
 	d.kafkaTrouble = s.kafkaTrouble
+	d.SetDenials(s.denials)
 	if g.hold != nil {
 		d.SetHold(*g.hold)
 	}
@@ -385,7 +435,7 @@ func (s *observerState) judge(now time.Time, g *observed, polled bool) {
 
 // sameAs compares two descriptions of one layout.
 func (d *Description) sameAs(o *Description) bool {
-	if d.kafkaTrouble != o.kafkaTrouble || !reflect.DeepEqual(d.InKafka, o.InKafka) {
+	if d.kafkaTrouble != o.kafkaTrouble || !reflect.DeepEqual(d.InKafka, o.InKafka) || !slices.Equal(d.Waiting, o.Waiting) {
 		return false
 	}
 	return equal(d.TopicError, o.TopicError) && slices.EqualFunc(d.Partitions, o.Partitions, func(a, b Row) bool {

@@ -54,11 +54,12 @@ const (
 	TroubleKafkaDown    TroubleKind = "kafka_down"
 	TroubleDisk         TroubleKind = "disk"
 	TroubleLogsFailed   TroubleKind = "logs_failed"
+	TroubleKafkaSlow    TroubleKind = "kafka_slow"
 )
 
 // ClusterTroubleKinds returns the kinds of Trouble that the cluster can have, the gravest first.
 func ClusterTroubleKinds() []TroubleKind {
-	return []TroubleKind{TroubleNoQuorum, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleKafkaDown, TroubleDisk, TroubleLogsFailed}
+	return []TroubleKind{TroubleNoQuorum, TroubleEtcdAlarm, TroubleDaemonDown, TroubleDaemonSilent, TroubleKafkaDown, TroubleDisk, TroubleLogsFailed, TroubleKafkaSlow}
 }
 
 // GroupTroubleKinds returns the kinds of Trouble that a group can have, the gravest first.

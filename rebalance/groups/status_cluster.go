@@ -188,6 +188,9 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		if a.Kafka != "" && kafka == "" {
 			add(TroubleKafkaDown, kafkaDownAfter, "does not reach Kafka", a.Kafka)
 		}
+		if a.Delays != "" && kafka == "" { // the grace lets an outage show as one
+			add(TroubleKafkaSlow, kafkaDownAfter, "has clients that wait for Kafka", a.Delays)
+		}
 		if a.Disk != "" {
 			add(TroubleDisk, 0, "cannot store records", a.Disk)
 		}

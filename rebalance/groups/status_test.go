@@ -35,6 +35,7 @@ func TestStatusOfDaemons(t *testing.T) {
 		{name: "an alarm", reports: [3]checkup.Report{{Alarm: "full"}, {Alarm: "full"}, {Alarm: "full"}}, lasts: time.Minute, want: "etcd takes no writes: full"},
 		{name: "one without Kafka", reports: [3]checkup.Report{{Kafka: "cut"}}, lasts: time.Minute, want: "daemon 1 does not reach Kafka: cut"},
 		{name: "all without Kafka", reports: [3]checkup.Report{{Kafka: "cut"}, {Kafka: "cut"}, {Kafka: "cut"}}, lasts: time.Minute, want: "Kafka answers no daemon: cut"},
+		{name: "a quota", reports: [3]checkup.Report{{Delays: "throttled"}}, lasts: time.Minute, want: "daemon 1 has clients that wait for Kafka: throttled"},
 		{name: "an election", reports: [3]checkup.Report{{NoLeader: true}}, lasts: time.Minute},
 		{name: "a slow etcd", noQuorum: true, lasts: 6 * time.Second},
 		{name: "no etcd", noQuorum: true, lasts: time.Minute, want: "etcd does not answer: Muster's consumers stop"},

@@ -260,6 +260,9 @@ func findMissingTopic(f *Facts) (what, why string) {
 	if len(f.Description.Waiting) == 0 {
 		return "", ""
 	}
+	if f.Description.denied {
+		return "waits for a right in Kafka", kafkagroup.Names(f.Description.Waiting)
+	}
 	return "waits for a topic that does not exist", kafkagroup.Names(f.Description.Waiting)
 }
 

@@ -2,7 +2,9 @@ package behind
 
 import (
 	"context"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,6 +17,8 @@ const (
 	AnswerLimit = 5 * time.Second
 	// headStart is how long AskAny waits for a daemon before it also asks the next one.
 	headStart = 250 * time.Millisecond
+	// topicsPerReport keeps a request well below a broker's limits.
+	topicsPerReport = 1000
 )
 
 // AskAny returns the report of a daemon that reaches Kafka, and that daemon's address. If no daemon
@@ -62,4 +66,24 @@ func AskAny(ctx context.Context, d client.Dialer, addresses []string, topics ...
 		return r, "", client.JoinErrors(errs...)
 	}
 	return r, address, nil
+}
+
+// AskTopics returns what Kafka says now about any number of topics. It omits those without an answer.
+func AskTopics(ctx context.Context, d client.Dialer, addresses, names []string) map[string]Topic {
+	topics := map[string]Topic{}
+	for part := range slices.Chunk(names, topicsPerReport) {
+		if report, _, err := AskAny(ctx, d, addresses, part...); err == nil && report.Trouble == "" {
+			maps.Copy(topics, report.Topics)
+		}
+	}
+	return topics
+}
+
+// AskDenials is like AskTopics, but returns the Denial of each topic.
+func AskDenials(ctx context.Context, d client.Dialer, addresses, names []string) map[string]string {
+	denials := map[string]string{}
+	for name, t := range AskTopics(ctx, d, addresses, names) {
+		denials[name] = t.Denial(name)
+	}
+	return denials
 }

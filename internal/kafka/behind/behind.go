@@ -9,8 +9,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -43,6 +46,25 @@ type Topic struct {
 	Partitions []Partition `json:"partitions"`      // the index is the partition's number
 	// Lacks has "Read" and "Write" if Kafka denies them to the daemon's user.
 	Lacks []string `json:"lacks,omitempty"`
+}
+
+// Hidden reports whether the daemon's user may not see the topic. Kafka then does not say whether it exists.
+func (t Topic) Hidden() bool {
+	return strings.HasPrefix(t.Error, kerr.TopicAuthorizationFailed.Message)
+}
+
+// Absent reports whether Kafka says that it has no such topic.
+func (t Topic) Absent() bool { return strings.HasPrefix(t.Error, kerr.UnknownTopicOrPartition.Message) }
+
+// Denial names the right that the daemon's user lacks to read the topic, or returns "".
+func (t Topic) Denial(name string) string {
+	switch {
+	case t.Hidden():
+		return "the daemons' user lacks the right Describe on topic " + name
+	case slices.Contains(t.Lacks, "Read"):
+		return "the daemons' user lacks the right Read on topic " + name
+	}
+	return ""
 }
 
 // Partition is a partition in Kafka. Its ids are those of Kafka's brokers.

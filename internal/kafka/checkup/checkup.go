@@ -20,6 +20,7 @@ type Report struct {
 	NoLeader bool   `json:"no_leader,omitempty"` // its member of etcd has no leader
 	Alarm    string `json:"alarm,omitempty"`     // why etcd takes no writes
 	Kafka    string `json:"kafka,omitempty"`     // why the Kafka behind it does not answer
+	Delays   string `json:"delays,omitempty"`    // why its clients wait for a Kafka that answers
 	Disk     string `json:"disk,omitempty"`      // why its disk takes no records
 	Logs     string `json:"logs,omitempty"`      // which of its logs have failed, and why
 }

@@ -330,3 +330,13 @@ func (h *Holds) Awaited(name string) bool {
 	g := h.groups[name]
 	return g != nil && len(g.waiting) > 0
 }
+
+// Full returns an error while the daemon holds no further group for a client.
+func (h *Holds) Full() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(h.groups) >= maxGroups {
+		return errTooMany
+	}
+	return nil
+}
