@@ -173,3 +173,14 @@ func TestTroubleEndsWithTheAttempts(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalIsKeptBetweenTheAttemptsOfAClient(t *testing.T) {
+	w, d := calmWorld(t)
+	d.submit(&Request{Sender: Member, Client: "kcat", done: make(chan struct{})}, w.now)
+	d.finish(d.next(w.now), result{}, w.now)
+	d.finish(d.next(w.now), result{err: kerr.GroupAuthorizationFailed}, w.now)
+	w.settle(retryWithin)
+	if err := d.trouble(w.now); err != kerr.GroupAuthorizationFailed {
+		t.Errorf("the trouble is %v", err)
+	}
+}

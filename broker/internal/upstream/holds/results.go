@@ -95,7 +95,8 @@ func (m *machine) finish(a action, res result, now time.Time) {
 		m.separateOversized(res.errs)
 	}
 	// A look or a heartbeat may succeed while the join or the read between them keeps failing.
-	working, idle := m.held && m.offsets != nil && !m.stale, m.member == "" && !m.keep && len(m.queue) == 0
+	working := m.held && m.offsets != nil && !m.stale
+	idle := m.member == "" && !m.keep && len(m.queue) == 0 && len(m.waiting) == 0
 	if a.step != look && a.step != heartbeat || working || idle || m.taken {
 		m.problem, m.pause = nil, 0
 	}
