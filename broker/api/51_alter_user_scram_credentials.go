@@ -70,7 +70,7 @@ func (c credentialChange) applyTo(u *access.User) (keep bool, err error) {
 		if _, ok := u.Credentials[c.mechanism]; !ok {
 			return false, refuse(kerr.ResourceNotFound, "the user has no password for %s", c.mechanism)
 		}
-		delete(u.Credentials, c.mechanism)
+		u.RevokePassword(c.mechanism)
 		return len(u.Credentials) > 0 || len(u.Networks) > 0 || u.Super, nil
 	}
 	credential := c.mechanism.Credential(c.set.SaltedPassword, c.set.Salt, c.set.Iterations)
@@ -83,6 +83,8 @@ func (c credentialChange) applyTo(u *access.User) (keep bool, err error) {
 	if u.Credentials == nil {
 		u.Credentials = map[access.Mechanism]access.Credential{}
 	}
+	u.RevokePassword(c.mechanism)
+	credential.Explicit = true
 	u.Credentials[c.mechanism] = credential
 	return true, nil
 }

@@ -178,6 +178,46 @@ func TestChangesOfUsersAndACLs(t *testing.T) {
 	wantCodes(t, "a producer id with Write on a topic", g.user.Ask(doors.Usual(kmsg.InitProducerID, 0, g.at)))
 }
 
+func TestAReplacedPasswordStopsWorking(t *testing.T) {
+	t.Parallel()
+	g := startGuarded(t, false)
+	load := func() *access.Table {
+		table, err := access.Load(t.Context(), g.Registry(), g.Config.Root)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return table
+	}
+	// The salt and the iterations are like those of muster users.
+	set := func(mechanism int8, size int) kmsg.Request {
+		return &kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
+			{Name: "billing", Mechanism: mechanism, Iterations: access.MinIterations, Salt: make([]byte, 24), SaltedPassword: make([]byte, size)}}}
+	}
+	drop := &kmsg.AlterUserSCRAMCredentialsRequest{Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: "billing", Mechanism: 2}}}
+	for i, c := range []struct {
+		requests []kmsg.Request
+		want     []access.Mechanism
+	}{
+		{[]kmsg.Request{set(2, 64)}, []access.Mechanism{access.ScramSHA512}},
+		{[]kmsg.Request{set(1, 32)}, []access.Mechanism{access.ScramSHA256}},
+		{[]kmsg.Request{set(1, 32), set(2, 64)}, []access.Mechanism{access.ScramSHA256, access.ScramSHA512}},
+		{[]kmsg.Request{set(1, 32), set(2, 64), drop}, []access.Mechanism{access.ScramSHA256}},
+		{[]kmsg.Request{drop}, nil},
+	} {
+		editor := access.Editor{Store: g.Registry(), Table: load()}
+		if err := editor.ChangeUser(t.Context(), "billing", func(u *access.User, _ bool) (bool, error) { return true, u.SetPassword("old") }); err != nil {
+			t.Fatal(err)
+		}
+		for _, req := range c.requests {
+			wantCodes(t, "a change", g.admin.Ask(req))
+		}
+		u, _ := load().User("billing")
+		if got := slices.Sorted(maps.Keys(u.Credentials)); !slices.Equal(got, c.want) {
+			t.Errorf("case %d leaves credentials for %v, want %v", i, got, c.want)
+		}
+	}
+}
+
 func TestASuperUsersPasswordIsGuardedInEveryMode(t *testing.T) {
 	t.Parallel()
 	g := startGuarded(t, false)

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"hash"
+	"maps"
 	"net/netip"
 	"strings"
 )
@@ -48,6 +49,8 @@ type Credential struct {
 	Iterations int32  `json:"iterations"`
 	StoredKey  []byte `json:"stored_key"`
 	ServerKey  []byte `json:"server_key"`
+	// Explicit says that a client has set the credential for this mechanism alone.
+	Explicit bool `json:"explicit,omitempty"`
 }
 
 // ValidateUserName returns an error if no user can have the name.
@@ -108,6 +111,16 @@ func (u *User) SetPassword(password string) error {
 	}
 	u.Credentials = credentials
 	return nil
+}
+
+// RevokePassword deletes the credential of a mechanism, and the copy that SetPassword has made for
+// the other one. Nobody has asked for that copy, so nobody would think of revoking it.
+func (u *User) RevokePassword(m Mechanism) {
+	delete(u.Credentials, m)
+	maps.DeleteFunc(u.Credentials, func(_ Mechanism, c Credential) bool {
+		// The records of release 07b6245b are never Explicit, but kafka-configs makes longer salts.
+		return !c.Explicit && len(c.Salt) == saltSize && c.Iterations == MinIterations
+	})
 }
 
 // Credential derives a credential from a salted password, as a client of KIP-554 sends it.
