@@ -41,6 +41,7 @@ func TestShareDirected(t *testing.T) {
 		{"unreadable past", 1, memory, (*shareSim).unreadablePast},
 		{"empty disk", 3, memory, (*shareSim).emptyDisk},
 		{"late Initialize", 3, memory, (*shareSim).lateInitialize},
+		{"late changes of a deleted group", 3, memory, (*shareSim).lateChanges},
 		{"invented groups", 1, memory, (*shareSim).inventedGroups},
 		{"reset under way", 3, memory, (*shareSim).resetUnderWay},
 		{"deletion under way", 3, memory, (*shareSim).deletionUnderWay},
@@ -304,6 +305,29 @@ func (s *shareSim) lateInitialize(a, b *shareMember) {
 	s.must(s.alter(2, 1).do())
 	s.ledgers[2].rewind(1)
 	s.expect(b.fetch(9), "1-3#1")
+}
+
+// A reset and a deletion reach the leader after the group has been created again.
+func (s *shareSim) lateChanges(_, b *shareMember) {
+	s.takeEchoes()
+	s.must(s.alter(2, 1).do(), s.alter(2, 1).do())
+	heal := s.fail(2, "request peer DeleteShareGroupState")
+	deleted := s.begin(func() any { return s.deleteGroup().do() })
+	time.Sleep(time.Second)
+	heal()
+	deleted()
+	time.Sleep(10 * time.Second)
+	s.expect(s.hasState(2), false)
+	late := s.takeEchoes()
+	s.expect(len(late) >= 4, true)
+	s.ledgers[2].rewind(0)
+	s.must(s.subscribe())
+	s.expect(b.fetch(9), "0-3#1")
+	s.must(b.answerAll(share.Accept))
+	for _, arrive := range late {
+		arrive()
+		s.expect(s.described().Start, int64(4))
+	}
 }
 
 func (s *shareSim) inventedGroups(_, b *shareMember) {

@@ -349,7 +349,8 @@ func (s *sim) dial(ctx context.Context, sender string, node int) (net.Conn, erro
 			key, version := kmsg.Key(binary.BigEndian.Uint16(frame[4:])), binary.BigEndian.Uint16(frame[6:])
 			// The first protocol cannot tell a late EndTxn or TxnOffsetCommit from one of the next transaction.
 			safe := key == kmsg.Produce || key == kmsg.WriteTxnMarkers || key >= kmsg.AddPartitionsToTxn && key <= kmsg.TxnOffsetCommit && version >= 5
-			if safe && sender != "echo" {
+			changesShares := sender == "peer" && (key == kmsg.InitializeShareGroupState || key == kmsg.DeleteShareGroupState)
+			if (safe || changesShares) && sender != "echo" {
 				s.addEcho(func() { s.exchange("echo", node, frame) })
 			}
 			unanswered <- sender + " " + key.Name()

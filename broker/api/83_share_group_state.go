@@ -40,6 +40,15 @@ func (h *handlers) refuseShareState(r *wire.Request, groupID string, partitions 
 	return nil
 }
 
+// ticketedStates returns the states for a change, bound to its ticket if it has one.
+func (h *handlers) ticketedStates(tags *kmsg.Tags) share.States {
+	ticket, presented := client.Field(tags, private.TagTicket)
+	if tickets, ok := h.opts.Shares.(share.Tickets); ok && presented {
+		return tickets.WithTicket(string(ticket))
+	}
+	return h.opts.Shares
+}
+
 func (h *handlers) initializeShareState(_ context.Context, r *wire.Request) wire.Answer {
 	req := r.Body.(*kmsg.InitializeShareGroupStateRequest)
 	var starts []share.Start
@@ -54,10 +63,11 @@ func (h *handlers) initializeShareState(_ context.Context, r *wire.Request) wire
 		}
 	}
 	refusal := cmp.Or(h.refuseShareState(r, req.GroupID, len(starts)), mixed)
+	states := h.ticketedStates(&req.UnknownTags)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp, errs := &kmsg.InitializeShareGroupStateResponse{}, slices.Repeat([]error{refusal}, len(starts))
 		if refusal == nil {
-			errs = h.opts.Shares.Initialize(ctx, req.GroupID, epoch, starts)
+			errs = states.Initialize(ctx, req.GroupID, epoch, starts)
 		}
 		for _, t := range req.Topics {
 			out := kmsg.InitializeShareGroupStateResponseTopic{TopicID: t.TopicID}
@@ -80,10 +90,11 @@ func (h *handlers) deleteShareState(_ context.Context, r *wire.Request) wire.Ans
 		}
 	}
 	refusal := h.refuseShareState(r, req.GroupID, len(parts))
+	states := h.ticketedStates(&req.UnknownTags)
 	return func(ctx context.Context) (kmsg.Response, error) {
 		resp, errs := &kmsg.DeleteShareGroupStateResponse{}, slices.Repeat([]error{refusal}, len(parts))
 		if refusal == nil {
-			errs = h.opts.Shares.Delete(ctx, req.GroupID, parts)
+			errs = states.Delete(ctx, req.GroupID, parts)
 		}
 		for _, t := range req.Topics {
 			out := kmsg.DeleteShareGroupStateResponseTopic{TopicID: t.TopicID}
@@ -111,6 +122,9 @@ func (h *handlers) readShareSummary(_ context.Context, r *wire.Request) wire.Ans
 		resp, summaries := &kmsg.ReadShareGroupStateSummaryResponse{}, []share.Summary(nil)
 		if refusal == nil {
 			summaries = h.opts.Shares.Summaries(ctx, req.GroupID, parts, deadLetters)
+			if tickets, ok := h.opts.Shares.(share.Tickets); ok && client.HasField(&req.UnknownTags, private.TagTicket) {
+				resp.UnknownTags.Set(private.TagTicket, []byte(tickets.IssueTicket(req.GroupID)))
+			}
 		}
 		for _, t := range req.Topics {
 			out := kmsg.ReadShareGroupStateSummaryResponseTopic{TopicID: t.TopicID}

@@ -87,3 +87,12 @@ type States interface {
 	// Summaries describes state, each with at most so many dead letters.
 	Summaries(ctx context.Context, group string, list []Partition, deadLetters int) []Summary
 }
+
+// Tickets keep a change that the network has delayed from undoing later ones. State epochs cannot do
+// that, because they start again when a group is deleted. The States of a leader has these methods.
+type Tickets interface {
+	// IssueTicket returns the ticket for the group's next change, and revokes the previous one.
+	IssueTicket(group string) string
+	// WithTicket returns States for one Initialize or Delete, which fails once the ticket is revoked.
+	WithTicket(ticket string) States
+}

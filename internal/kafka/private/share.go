@@ -10,6 +10,10 @@ const ShareStateTopic = "__share_group_state"
 // of the response it is a SharePartition. Both are JSON.
 const TagShare = 10061
 
+// TagTicket is empty in ReadShareGroupStateSummary, and asks for a ticket in the response.
+// InitializeShareGroupState and DeleteShareGroupState present it; see share.Tickets.
+const TagTicket = 10064
+
 // TagShareHistory is a tagged field of the records in ShareStateTopic; see package grouprecord.
 const TagShareHistory = 10061
 

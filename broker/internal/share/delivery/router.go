@@ -108,6 +108,20 @@ func remoteError(code int16, message *string) error {
 
 func (r router) Admit() error { return r.local.Admit() }
 
+// sendChange gets a ticket, and sends req with it in tags. A daemon of release 07b6245b issues none.
+func (r router) sendChange(ctx context.Context, to api.Broker, group string, req kmsg.Request, tags *kmsg.Tags) (kmsg.Response, error) {
+	ask := &kmsg.ReadShareGroupStateSummaryRequest{GroupID: group}
+	ask.UnknownTags.Set(private.TagTicket, nil)
+	res, err := r.local.peers.Request(ctx, to, ask)
+	if err != nil {
+		return nil, err
+	}
+	if ticket, ok := client.Field(&res.(*kmsg.ReadShareGroupStateSummaryResponse).UnknownTags, private.TagTicket); ok {
+		tags.Set(private.TagTicket, ticket)
+	}
+	return r.local.peers.Request(ctx, to, req)
+}
+
 // In the requests below each partition has a topic entry of its own. Responses keep their order.
 
 func (r router) Initialize(ctx context.Context, group string, stateEpoch int32, starts []share.Start) []error {
@@ -121,7 +135,7 @@ func (r router) Initialize(ctx context.Context, group string, stateEpoch int32, 
 				req.Topics = append(req.Topics, kmsg.InitializeShareGroupStateRequestTopic{TopicID: p.Topic,
 					Partitions: []kmsg.InitializeShareGroupStateRequestTopicPartition{{Partition: p.Number, StateEpoch: stateEpoch, StartOffset: p.Offset}}})
 			}
-			res, err := r.local.peers.Request(ctx, to, req)
+			res, err := r.sendChange(ctx, to, group, req, &req.UnknownTags)
 			if err != nil {
 				return nil, err
 			}
@@ -146,7 +160,7 @@ func (r router) Delete(ctx context.Context, group string, parts []share.Partitio
 				req.Topics = append(req.Topics, kmsg.DeleteShareGroupStateRequestTopic{TopicID: p.Topic,
 					Partitions: []kmsg.DeleteShareGroupStateRequestTopicPartition{{Partition: p.Number}}})
 			}
-			res, err := r.local.peers.Request(ctx, to, req)
+			res, err := r.sendChange(ctx, to, group, req, &req.UnknownTags)
 			if err != nil {
 				return nil, err
 			}

@@ -86,6 +86,7 @@ type Service struct {
 	log     partition.Partition // of that partition, or nil while it is not open
 	windows map[share.Key]*window
 	deleted map[uuid.UUID]bool // topics whose state is yet to be removed
+	tickets map[string]string  // by group; see share.Tickets
 	closed  bool
 }
 
@@ -94,7 +95,7 @@ func New(o Options) *Service {
 	s := &Service{opts: o, peers: peers.Client{Dialer: o.Dialer, Timeout: attemptTimeout}, warnings: rate.NewLimiter(0.1, 20),
 		sessions: sessions{memory: o.Memory, limit: o.MaxSessions, open: map[sessionKey]*session{}},
 		creating: make(chan struct{}, 1), copiers: make(chan struct{}, maxCopiers), sweepDue: make(chan struct{}, 1),
-		number: -1, windows: map[share.Key]*window{}, deleted: map[uuid.UUID]bool{}}
+		number: -1, windows: map[share.Key]*window{}, deleted: map[uuid.UUID]bool{}, tickets: map[string]string{}}
 	s.runtime = coordinator.New(coordinator.Options[*share.Table]{
 		New: func(int32) *share.Table { return s.replaceTable(share.NewTable(o.Memory)) },
 		Loaded: func(*share.Table, time.Time) coordinator.Result {

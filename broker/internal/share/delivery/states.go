@@ -3,8 +3,12 @@ package delivery
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"fmt"
 	"slices"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/share"
@@ -38,9 +42,55 @@ func (s *Service) each(ctx context.Context, n int, create bool, start func(i int
 	return errs
 }
 
+var _ share.Tickets = (*Service)(nil)
+
+// maxTickets bounds the tickets whose change has not arrived.
+const maxTickets = 10_000
+
+var errLateChange = fmt.Errorf("a later change of the group has overtaken this one: %w", kerr.CoordinatorNotAvailable)
+
+// IssueTicket implements share.Tickets.
+func (s *Service) IssueTicket(group string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.tickets) >= maxTickets {
+		clear(s.tickets) // the changes that are under way are repeated
+	}
+	s.tickets[group] = rand.Text()
+	return s.tickets[group]
+}
+
+// WithTicket implements share.Tickets.
+func (s *Service) WithTicket(ticket string) share.States { return ticketed{s, ticket} }
+
+type ticketed struct {
+	*Service
+	ticket string
+}
+
+// changeEach is each for operations that need the ticket, which it uses up.
+func (s ticketed) changeEach(ctx context.Context, group string, n int, create bool, start func(i int) pending) []error {
+	errs := s.each(ctx, n, create, func(i int) pending {
+		if current, ok := s.tickets[group]; !ok || current != s.ticket {
+			return ended(errLateChange)
+		}
+		return start(i)
+	})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.tickets[group] == s.ticket {
+		delete(s.tickets, group)
+	}
+	return errs
+}
+
 // Initialize implements share.States.
 func (s *Service) Initialize(ctx context.Context, group string, stateEpoch int32, starts []share.Start) []error {
-	return s.each(ctx, len(starts), true, func(i int) pending {
+	return s.WithTicket(s.IssueTicket(group)).Initialize(ctx, group, stateEpoch, starts)
+}
+
+func (s ticketed) Initialize(ctx context.Context, group string, stateEpoch int32, starts []share.Start) []error {
+	return s.changeEach(ctx, group, len(starts), true, func(i int) pending {
 		key, offset := share.Key{Group: group, Partition: starts[i].Partition}, starts[i].Offset
 		log, err := s.logOf(key.Partition)
 		if err != nil {
@@ -58,7 +108,11 @@ func (s *Service) Initialize(ctx context.Context, group string, stateEpoch int32
 
 // Delete implements share.States.
 func (s *Service) Delete(ctx context.Context, group string, parts []share.Partition) []error {
-	errs := s.each(ctx, len(parts), false, func(i int) pending { return s.deleteState(share.Key{Group: group, Partition: parts[i]}) })
+	return s.WithTicket(s.IssueTicket(group)).Delete(ctx, group, parts)
+}
+
+func (s ticketed) Delete(ctx context.Context, group string, parts []share.Partition) []error {
+	errs := s.changeEach(ctx, group, len(parts), false, func(i int) pending { return s.deleteState(share.Key{Group: group, Partition: parts[i]}) })
 	for i, err := range errs {
 		if err == share.ErrNoState {
 			errs[i] = nil
