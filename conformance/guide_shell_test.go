@@ -64,7 +64,8 @@ func (s *guideShell) words(command string) []string {
 // do runs a command, whose output must match the patterns.
 func (s *guideShell) do(command string, want ...string) string {
 	s.t.Helper()
-	out := string(s.run(s.words(command)...))
+	// The guide's etcd has the default address, which suggested commands leave out.
+	out := strings.ReplaceAll(string(s.run(s.words(command)...)), " --etcd-endpoints "+s.etcd, "")
 	for _, problem := range lacks(out, want...) {
 		s.t.Errorf("%s: %s", command, problem)
 	}

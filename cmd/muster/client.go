@@ -64,7 +64,7 @@ func logger(c *cli.Context) (*slog.Logger, error) {
 	if c.Command.Name == "consume" && !c.IsSet("log-level") && (!c.IsSet("group") || isTerminal(c.App.Writer) && isTerminal(c.App.ErrWriter)) {
 		level = slog.LevelWarn
 	}
-	return slog.New(slog.NewTextHandler(c.App.ErrWriter, &slog.HandlerOptions{Level: level})), nil
+	return slog.New(slog.NewTextHandler(c.App.ErrWriter, &slog.HandlerOptions{Level: level, ReplaceAttr: completeLog(commandsOf(c))})), nil
 }
 
 func etcdOptions(c *cli.Context, endpoints string) (etcd.Options, error) {
@@ -151,6 +151,10 @@ func withStore(c *cli.Context, f func(ctx context.Context, cl *client) error) er
 	defer store.Close()
 	cl := &client{store: store, root: root, log: log, dialer: kafkaclient.NewDialer(store, root)}
 	err = f(c.Context, cl)
+	// What the command has printed may only call that daemon's part unknown.
+	if other := kafkaclient.OtherCluster(cl.dialer); other != nil && !errors.Is(err, kafkaclient.ErrOtherCluster) {
+		err = errors.Join(err, other)
+	}
 	// A list that succeeds may also lack something, because daemons hide what they deny.
 	if kafkaclient.LacksKey(cl.dialer) && (err != nil || !runsLong(c)) {
 		notice(c, "%s; daemons refuse or hide the rest", kafkaclient.WithoutKey)

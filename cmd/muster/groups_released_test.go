@@ -305,7 +305,8 @@ func (r *recording) show(line string) {
 func (r *recording) execute(line string) (status int, stdout, stderr string) {
 	args := strings.Fields(line + " --etcd-endpoints " + r.daemon.EtcdEndpoints()[0])
 	if *recordFrom == "" {
-		return call(r.T, args...)
+		status, stdout, stderr = call(r.T, args...)
+		return status, atDefaultEndpoint(stdout), atDefaultEndpoint(stderr)
 	}
 	var out, errOut strings.Builder
 	cmd := testedCommand(r.Context(), args)

@@ -68,7 +68,7 @@ func dispatch(ctx context.Context, words []string, stdin io.Reader, stdout, stde
 	c := l.command
 	app := &cli.App{
 		Name: c.Name, HelpName: c.HelpName, ArgsUsage: c.ArgsUsage, Flags: c.Flags,
-		Before: c.Before, Action: c.Action, After: c.After, OnUsageError: c.OnUsageError,
+		Before: c.Before, Action: completeErrors(c.Action), After: c.After, OnUsageError: c.OnUsageError,
 		Reader: stdin, Writer: stdout, ErrWriter: stderr,
 		HideHelp:       true,
 		ExitErrHandler: func(*cli.Context, error) {}, // run prints and chooses the status

@@ -114,7 +114,7 @@ func (p *migrationStage) muster(ctx context.Context, args ...string) (int, strin
 	status := run(ctx, args, strings.NewReader(""), w, w)
 	mu.Lock()
 	defer mu.Unlock()
-	return status, out.String()
+	return status, atDefaultEndpoint(out.String())
 }
 
 type writerFunc func(b []byte) (int, error)

@@ -71,7 +71,7 @@ func (g frontedGroup) offsetsFrom(stdin string, status int, command string, part
 	if got != status {
 		g.Fatalf("offsets %s: status %d, want %d:\n%s%s", command, got, status, stdout, stderr)
 	}
-	says(g.T, stdout+stderr, parts...)
+	says(g.T, atDefaultEndpoint(stdout+stderr), parts...)
 	return stdout
 }
 

@@ -130,7 +130,7 @@ func TestOffsetsWhileABrokerIsDown(t *testing.T) {
 	p.imports("topic", "/consumers/"+near+"/offsets/orders/0:4\n")
 	p.sets(far, "orders", 0, "3")
 	for command, status := range map[string]int{"show": 1, "lag": 1, "migrate status": 0} {
-		out := p.ends(status, "offsets "+command+" "+far)
+		out := atDefaultEndpoint(p.ends(status, "offsets "+command+" "+far))
 		says(t, out, "broker 2 ", " 3 ", "unknown")
 		if strings.Count(out, "unknown") < 3 || strings.Contains(out, "etcd") || strings.Contains(out, "nothing") {
 			t.Errorf("%s:\n%s", command, out)

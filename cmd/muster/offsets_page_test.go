@@ -48,7 +48,7 @@ func TestGeneratedOffsetsPage(t *testing.T) {
 		if command != offsetsCommands[i] {
 			t.Fatalf("output %d is of %q, want %q", i, command, offsetsCommands[i])
 		}
-		b.WriteString(text[at:m[4]] + outputForPage(t, shown, offsetsPrinted(t, command, shown), plain))
+		b.WriteString(text[at:m[4]] + outputForPage(t, shown, atDefaultEndpoint(offsetsPrinted(t, command, shown)), plain))
 		at = m[5]
 	}
 	pages.Check(t, page, b.String()+text[at:])

@@ -25,6 +25,7 @@ const (
 // show prints a result in the format that the user chose: facts as JSON or YAML, or else
 // what table writes.
 func show(c *cli.Context, facts any, table func(w io.Writer)) error {
+	table = completeTable(c, table)
 	switch c.String("output") {
 	case outputJSON, outputYAML:
 		return printData(c, facts, false)
@@ -49,9 +50,10 @@ func printData(c *cli.Context, facts any, stream bool) error {
 	if err != nil {
 		return err
 	}
-	text := safetext.EscapeJSON(b.String())
+	data := completeJSON(c, b.Bytes())
+	text := safetext.EscapeJSON(string(data))
 	if c.String("output") == outputYAML {
-		if text, err = jsonToYAML(b.Bytes()); err != nil {
+		if text, err = jsonToYAML(data); err != nil {
 			return err
 		}
 		if stream {
@@ -107,7 +109,7 @@ func say(w io.Writer, format string, args ...any) {
 // notice prints one line on stderr, as say does, and wraps it on a terminal.
 func notice(c *cli.Context, format string, args ...any) {
 	w := c.App.ErrWriter
-	fmt.Fprintln(w, wrapLine(safetext.Escape(fmt.Sprintf(format, args...)), terminalWidth(w)))
+	fmt.Fprintln(w, wrapLine(safetext.Escape(commandsOf(c).Complete(fmt.Sprintf(format, args...))), terminalWidth(w)))
 }
 
 // isBrief reports whether a table may leave out its minor columns. In a pipe it is complete.

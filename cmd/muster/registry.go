@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/group/advice"
 	"github.com/muster-io/muster/internal/kafka/coordkeys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
@@ -153,13 +154,13 @@ func registryTree(c *cli.Context) error {
 		for _, kv := range kvs {
 			nodes = append(nodes, cl.node(kv))
 		}
-		return show(c, nodes, func(w io.Writer) { printTree(w, nodes, c.Int("limit"), c.Bool("revisions")) })
+		return show(c, nodes, func(w io.Writer) { printTree(w, commandsOf(c), nodes, c.Int("limit"), c.Bool("revisions")) })
 	})
 }
 
 // printTree prints each path element once, indented by its depth. Of keys that
 // stand side by side it prints limit, and the number of the others.
-func printTree(w io.Writer, nodes []node, limit int, revisions bool) {
+func printTree(w io.Writer, commands advice.Commands, nodes []node, limit int, revisions bool) {
 	var last []string
 	beside, hidden := 0, 0
 	flush := func() {
@@ -171,7 +172,7 @@ func printTree(w io.Writer, nodes []node, limit int, revisions bool) {
 	for _, n := range nodes {
 		if n.Unread {
 			flush()
-			say(w, "%s  (see: muster registry tree %s)", n.Path[1:], strings.TrimSuffix(n.Path, "/"))
+			say(w, "%s  (see: %s)", n.Path[1:], commands.On("registry tree", strings.TrimSuffix(n.Path, "/")))
 			last = nil
 			continue
 		}

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/group/advice"
 	"github.com/muster-io/muster/internal/group/watch"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -107,11 +105,6 @@ func (cl *client) askStatus(ctx context.Context) (groups.Status, error) {
 	s, err := groups.LookAtDaemons(ctx, cl.store, cl.root)
 	s.Groups, s.Unknown = nil, []string{unobserved}
 	return s, err
-}
-
-// commands returns the commands that reach the registry as this one does.
-func (cl *client) commands(c *cli.Context) advice.Commands {
-	return advice.New(strings.Split(c.String("etcd-endpoints"), ","), cl.root)
 }
 
 func (cl *client) printTroubles(w io.Writer, c *cli.Context, s groups.Status) {

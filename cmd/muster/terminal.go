@@ -3,6 +3,8 @@ package main
 import (
 	"io"
 	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -69,5 +71,21 @@ func wrapLine(text string, columns int) string {
 	}
 	body := strings.TrimLeft(text, " ")
 	indent := text[:len(text)-len(body)]
-	return indent + strings.Join(fillLines(strings.SplitAfter(body, " "), columns-len(indent)-2), "\n  "+indent)
+	commands := commandWithCluster.FindAllStringIndex(body, -1)
+	if commands != nil {
+		columns -= len(continuation)
+	}
+	lines, end := fillLines(strings.SplitAfter(body, " "), columns-len(indent)-2), 0
+	for i, line := range lines {
+		end += strings.Index(body[end:], line) + len(line)
+		if slices.ContainsFunc(commands, func(span []int) bool { return span[0] < end && end < span[1] }) {
+			lines[i] += continuation
+		}
+	}
+	return indent + strings.Join(lines, "\n  "+indent)
 }
+
+// continuation ends a line within a command, which would otherwise be pasted without its cluster.
+const continuation = ` \`
+
+var commandWithCluster = regexp.MustCompile(`muster .*?( --(etcd-[a-z-]+|registry-root) \S+)+`)

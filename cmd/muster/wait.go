@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -124,6 +125,11 @@ func (w *waitWatch) run(ctx context.Context, limit time.Duration, tell bool) err
 			w.retried.Store(nil)
 		} else if waits {
 			waited += waitTick
+		}
+		if cl := w.client.Load(); cl != nil && waited >= waitNotice {
+			if err := kafkaclient.OtherCluster(cl.dialer); err != nil {
+				return gaveUp{err}
+			}
 		}
 		over := limit > 0 && waited >= limit
 		if !over && (told || !tell || waited < waitNotice || time.Since(toldAt) < noticePause) {

@@ -200,7 +200,7 @@ func (s *site) examine(ctx context.Context) *examination {
 
 func (s *site) findingRow(f inspect.Finding) findingRow {
 	r := findingRow{Severity: f.Severity, Code: f.Code, Path: name(f.Key), Group: name(orZero(f.Group)), GroupID: url.QueryEscape(orZero(f.Group)),
-		What: text(f.What), Means: text(f.Means), Do: text(f.Do), Command: s.commands.Plain("registry doctor")}
+		What: text(s.commands.Complete(f.What)), Means: text(f.Means), Do: text(s.commands.Complete(f.Do)), Command: s.commands.Plain("registry doctor")}
 	switch f.Code {
 	case inspect.CodeUnreadableRecord, inspect.CodeCountMismatch, inspect.CodeOwnerWithoutMember, inspect.CodeOwnerWithoutLease,
 		inspect.CodeOwnerOfDeletedTopic:

@@ -115,7 +115,7 @@ func (s *site) groupRow(g *groups.Facts) groupRow {
 }
 
 func (s *site) troubleRow(t groups.Report) troubleRow {
-	return troubleRow{t.Kind, text(t.What), text(t.Why), millis(&t.Since), s.commands.For(t)}
+	return troubleRow{t.Kind, text(t.What), text(s.commands.Complete(t.Why)), millis(&t.Since), s.commands.For(t)}
 }
 
 // causeRow is a trouble of the cluster.

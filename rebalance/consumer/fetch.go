@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/time/rate"
 
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/pause"
@@ -101,7 +102,7 @@ func (f *fetcher) seed(addresses []string) {
 		kgo.RetryBackoffFn(func(tries int) time.Duration {
 			return min(minRetryBackoff<<min(tries, 10), maxRetryBackoff)
 		}),
-		kgo.WithLogger(clientLog{f.d.log}),
+		kgo.WithLogger(clientLog{f.d.log, &rate.Sometimes{Interval: time.Minute}}),
 	)...)
 	if err != nil {
 		f.d.log.Warn("broker addresses are not usable", "addresses", addresses, "error", err)
@@ -418,11 +419,19 @@ func (f *fetcher) close() {
 }
 
 // clientLog passes on the client's warnings.
-type clientLog struct{ log *slog.Logger }
+type clientLog struct {
+	log      *slog.Logger
+	warnings *rate.Sometimes
+}
 
 func (l clientLog) Level() kgo.LogLevel { return kgo.LogLevelWarn }
 
 func (l clientLog) Log(level kgo.LogLevel, msg string, keyvals ...any) {
+	for _, v := range keyvals {
+		if err, ok := v.(error); ok && errors.Is(err, client.ErrOtherCluster) {
+			l.warnings.Do(func() { l.log.Warn("fetch failed", "error", err) })
+		}
+	}
 	// To franz-go a broker that is away for a moment is worth a warning each time.
 	l.log.Debug(msg, append(keyvals, "part", "franz-go")...)
 }

@@ -23,6 +23,17 @@ type Commands struct {
 // New returns Commands with the flags that lead to a registry.
 func New(endpoints []string, root registry.Root) Commands {
 	var c Commands
+	if len(endpoints) > 0 && !slices.Contains(strings.Split(Endpoints(endpoints), ","), DefaultEndpoint) {
+		c = c.With("etcd-endpoints", Endpoints(endpoints))
+	}
+	if root.String() != "/" {
+		c = c.With("registry-root", root.String())
+	}
+	return c
+}
+
+// Endpoints returns the value of --etcd-endpoints, without user names and passwords.
+func Endpoints(endpoints []string) string {
 	var public []string
 	for _, e := range endpoints {
 		if u, err := url.Parse(e); err == nil && u.User != nil {
@@ -31,13 +42,12 @@ func New(endpoints []string, root registry.Root) Commands {
 		}
 		public = append(public, e[strings.LastIndexByte(e, '@')+1:]) // without a scheme, Parse finds no user
 	}
-	if len(public) > 0 && !slices.Contains(public, DefaultEndpoint) {
-		c.flags += " --etcd-endpoints " + safetext.ShellWord(strings.Join(public, ","))
-	}
-	if root.String() != "/" {
-		c.flags += " --registry-root " + safetext.ShellWord(root.String())
-	}
-	return c
+	return strings.Join(public, ",")
+}
+
+// With returns c with one more flag.
+func (c Commands) With(flag, value string) Commands {
+	return Commands{c.flags + " --" + flag + " " + safetext.ShellWord(value)}
 }
 
 // Plain returns a command without an argument.

@@ -54,3 +54,27 @@ func TestCommandFlags(t *testing.T) {
 		t.Errorf("no shell can pass a NUL, but the command is %q", got)
 	}
 }
+
+func TestComplete(t *testing.T) {
+	c := New(nil, "/prod")
+	for _, marked := range []string{ // @ is where the flags belong
+		"to restore: muster offsets undo shop@",
+		"run muster offsets migrate rollback g@ and muster offsets migrate advance g@; then wait",
+		"run muster registry compact@, then look (see: muster registry doctor --fix@)\nmuster status@",
+		"muster offsets reset 'muster status; it'\\''s' --topic t:1 --execute@",
+		"muster offsets delete g@ --topic and",
+		"muster offsets undo@ shop.",
+		"muster offsets migrate status-page@",
+		"muster groups describe@ -- -g",
+		"muster topics describe@ shows the replicas",
+		`the record is "muster status now"`,
+		"muster users alter --help; muster server; muster recover; the muster command",
+	} {
+		want := strings.ReplaceAll(marked, "@", " --registry-root /prod")
+		for _, text := range []string{strings.ReplaceAll(marked, "@", ""), want} {
+			if got := c.Complete(text); got != want {
+				t.Errorf("Complete(%q) = %q, want %q", text, got, want)
+			}
+		}
+	}
+}

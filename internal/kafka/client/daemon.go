@@ -30,13 +30,13 @@ var (
 
 // NewDialer returns the Dialer of the daemons that are registered below root. It uses the cluster
 // key towards those that take it, unless st denies it the key, and prefers their inner addresses.
-// Any other address gets plain TCP.
+// It refuses a broker of another cluster at a daemon's address. Any other address gets plain TCP.
 func NewDialer(st registry.Store, root registry.Root) Dialer { return WithRegistry(Dialer{}, st, root) }
 
 // WithRegistry returns d with the abilities of NewDialer, unless it has them already.
 func WithRegistry(d Dialer, st registry.Store, root registry.Root) Dialer {
 	if d.directory == nil && st != nil {
-		d.directory = &directory{store: st, root: root, daemons: map[int32]daemon{}}
+		d.directory = &directory{store: st, root: root, daemons: map[int32]daemon{}, foreign: map[string]error{}}
 	}
 	return d
 }
@@ -71,13 +71,19 @@ func keysDiffer(err error) bool {
 // follow makes one attempt to reach the daemon that advertises address.
 func (d Dialer) follow(ctx context.Context, network string, r route, address string) (net.Conn, error) {
 	if d.hasChoice(r) {
-		return d.dialEither(ctx, network, r)
+		conn, err := d.dialEither(ctx, network, r)
+		d.directory.noteIdentity(address, err)
+		return conn, err
 	}
 	conn, err := d.dialPort(ctx, network, cmp.Or(d.Redirects[address], address))
 	if err != nil {
 		return nil, err
 	}
-	return d.directory.greet(ctx, conn, r, address)
+	conn, err = d.directory.greet(ctx, conn, r, address)
+	if plain, ok := conn.(*plainConn); ok && plain.route.clusterID != "" {
+		return d.directory.checkBeforeUse(conn, plain.route), nil
+	}
+	return conn, err
 }
 
 // greet shows the cluster key on a new connection, if the daemon takes it. It closes conn after an
@@ -86,11 +92,14 @@ func (d *directory) greet(ctx context.Context, conn net.Conn, dialed route, addr
 	brief, cancel := context.WithTimeout(ctx, timeLeft(ctx)/4)
 	d.await(brief, d.refresh())
 	cancel()
+	unread := d.isUnread()
 	switch r := d.route(address); {
+	case unread:
+		err = errNoListing
 	case r.inner != dialed.inner:
 		err = errOutdated
 	case !r.keyed:
-		return &plainConn{Conn: conn, directory: d, address: address}, nil
+		return &plainConn{Conn: conn, directory: d, address: address, route: r}, nil
 	case r.key == nil:
 		err = errNoKey
 	default:
@@ -125,7 +134,8 @@ func timeLeft(ctx context.Context) time.Duration {
 }
 
 // A plainConn is a connection without the key. It fails if the daemon turns out to take the key,
-// because it would otherwise stay without rights for as long as it lasts.
+// because it would otherwise stay without rights for as long as it lasts. It also fails if the cluster
+// id has become known or has changed, because it was not checked against that id.
 //
 // A daemon opens its port before it registers, and answers only afterwards. So only a read of the
 // registry that follows the first answer is sure to find its record.
@@ -133,8 +143,9 @@ type plainConn struct {
 	net.Conn
 	directory *directory
 	address   string
-	deciding  int  // the number of that read; 0 before the first answer
-	confirmed bool // by that read
+	route     route // as it was when the connection opened
+	deciding  int   // the number of that read; 0 before the first answer
+	confirmed bool  // by that read
 }
 
 // Read must not be called concurrently.
@@ -147,7 +158,7 @@ func (c *plainConn) Read(p []byte) (int, error) {
 		c.deciding = c.directory.doubt()
 	}
 	c.confirmed = c.directory.await(context.Background(), c.deciding)
-	if c.confirmed && c.directory.route(c.address).keyed {
+	if now := c.directory.route(c.address); c.confirmed && (now.keyed || now.clusterID != c.route.clusterID) {
 		c.Close()
 		return 0, errOutdated
 	}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -113,6 +114,11 @@ func (s *stage) answer(raw net.Conn, code int16) {
 	for request := make([]byte, 1024); ; {
 		if _, err := io.ReadAtLeast(c, request, 12); err != nil {
 			return
+		}
+		if kmsg.Key(request[5]) == kmsg.Metadata {
+			body := (&kmsg.MetadataResponse{Version: 4, ClusterID: new("c")}).AppendTo(slices.Clone(request[8:12]))
+			c.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
+			continue
 		}
 		c.Write(binary.BigEndian.AppendUint16(append([]byte{0, 0, 0, 6}, request[8:12]...), uint16(code)))
 	}
@@ -306,6 +312,40 @@ func TestDialerChoosesAnAddress(t *testing.T) {
 	if refused(NewDialer(s, ""), silent, false) {
 		t.Error("the refusal of an inner address that has never worked counts")
 	}
+}
+
+func TestDialerRefusesAnotherCluster(t *testing.T) {
+	for _, kind := range []string{"another", "old"} {
+		for _, inner := range []string{"", freeport.Must()} {
+			s := newStage(t)
+			s.put(registry.Root("").ClusterID(), []byte("mine"))
+			address, _ := s.port(kind)
+			s.register(address, inner, false)
+			d := NewDialer(s, "")
+			c, err := d.DialContext(t.Context(), "tcp", address)
+			if err == nil {
+				err = exchange(c)
+				c.Close()
+			}
+			if !errors.Is(err, ErrOtherCluster) || !errors.Is(OtherCluster(d), ErrOtherCluster) {
+				t.Errorf("%s broker, inner address %q: %v; remembered: %v", kind, inner, err, OtherCluster(d))
+			}
+		}
+	}
+}
+
+func TestDialerTrustsNobodyBeforeTheRegistryAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStage(t)
+		s.away.Store(true)
+		d := NewDialer(s, "")
+		d.Dial = func(context.Context, string) (net.Conn, error) {
+			near, _ := net.Pipe()
+			return near, nil
+		}
+		s.want(d, piped, "error")
+		time.Sleep(readLimit)
+	})
 }
 
 // refused dials like a probe. It tries again for the expected result, in case the machine stood still.

@@ -34,8 +34,10 @@ type directory struct {
 	// A daemon stays when its record is gone, because it may only have lost its session.
 	daemons   map[int32]daemon
 	clusterID string
-	key       *access.Key // the last that was read
-	denied    bool        // the process may not read the key
+	key       *access.Key      // the last that was read
+	denied    bool             // the process may not read the key
+	unlisted  bool             // the process may not list the daemons
+	foreign   map[string]error // by advertised address; see OtherCluster
 
 	// Reads are numbered from 1.
 	begun, applied int
@@ -81,6 +83,13 @@ func (d *directory) route(address string) (r route) {
 	}
 	r.keyed = r.keyed && !d.denied
 	return r
+}
+
+// isUnread reports whether the registry has yet to say which addresses are those of daemons.
+func (d *directory) isUnread() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.applied == 0 && !d.unlisted
 }
 
 // setPath notes which address has reached the daemon. A failure counts only for its registration.
@@ -161,6 +170,7 @@ func (d *directory) beginRead() {
 		if err == nil {
 			d.applyListing(found)
 		}
+		d.unlisted = errors.Is(err, registry.ErrPermission)
 		close(d.reading)
 		d.reading, d.failed = nil, err != nil
 	}()
@@ -182,19 +192,12 @@ func (d *directory) readListing() (listing, error) {
 	if err != nil {
 		return l, err
 	}
-	keyed, inner := false, false
+	keyed, needID := false, false
 	for _, kv := range kvs {
 		if id, rec, err := d.root.ParseBroker(kv); err == nil { // Seeds reports the others
 			l.daemons[id] = daemon{address: rec.Address(), inner: rec.Inner, keyed: rec.Keyed, revision: kv.ModRevision}
-			keyed, inner = keyed || rec.Keyed, inner || rec.Inner != ""
-		}
-	}
-	if inner {
-		kv, _, err := registry.GetKey(ctx, d.store, d.root.ClusterID())
-		if kv != nil {
-			l.clusterID = string(kv.Value)
-		} else if err != nil && !errors.Is(err, registry.ErrPermission) {
-			return l, err
+			keyed = keyed || rec.Keyed
+			needID = needID || !rec.Keyed || rec.Inner != ""
 		}
 	}
 	if keyed {
@@ -203,6 +206,14 @@ func (d *directory) readListing() (listing, error) {
 		if kv != nil {
 			l.key, _ = access.ParseKey(*kv) // a damaged key counts as a missing one
 		} else if err != nil && !l.denied {
+			return l, err
+		}
+	}
+	if needID || l.denied {
+		kv, _, err := registry.GetKey(ctx, d.store, d.root.ClusterID())
+		if kv != nil {
+			l.clusterID = string(kv.Value)
+		} else if err != nil && !errors.Is(err, registry.ErrPermission) {
 			return l, err
 		}
 	}

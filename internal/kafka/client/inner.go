@@ -1,16 +1,13 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kbin"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // A daemon's inner address may lead to nothing from here, or to another daemon: loopback and
@@ -33,8 +30,6 @@ const (
 	// innerLimit bounds the wait for the port at an inner address that is not known to work.
 	innerLimit = time.Second
 )
-
-var errOtherDaemon = errors.New("another daemon answers")
 
 // dialEither connects to a daemon with two addresses.
 func (d Dialer) dialEither(ctx context.Context, network string, r route) (net.Conn, error) {
@@ -121,7 +116,8 @@ func (d *directory) choose(r route, inner, outer *attempt) (net.Conn, error) {
 		d.setPath(r, byInner)
 		return inner.conn, nil
 	case outer.err == nil:
-		passing := errors.Is(inner.err, context.Canceled) || errors.Is(inner.err, errGreeting) && !errors.Is(inner.err, errOtherDaemon)
+		stranger := errors.Is(inner.err, errOtherDaemon) || errors.Is(inner.err, ErrOtherCluster)
+		passing := errors.Is(inner.err, context.Canceled) || (errors.Is(inner.err, errGreeting) && !stranger)
 		if r.path != byInner || !passing {
 			d.setPath(r, byAdvertised)
 		}
@@ -143,46 +139,12 @@ func (d Dialer) dialVerified(ctx context.Context, network string, r route, targe
 	if err != nil {
 		return nil, err
 	}
-	if err := verify(ctx, nc, r, target); err != nil {
+	// If ctx has ended, the round trip may have spoiled nc.
+	if err := cmp.Or(identify(ctx, nc, r, target), ctx.Err(), nc.SetDeadline(time.Time{})); err != nil {
 		nc.Close()
 		return nil, fmt.Errorf("%w: %w", errGreeting, err)
 	}
 	return nc, nil
-}
-
-// verify checks who answers on nc. Every daemon with an inner address serves ApiVersions 5.
-func verify(ctx context.Context, nc net.Conn, r route, target string) error {
-	req := &kmsg.ApiVersionsRequest{Version: 5, ClientSoftwareName: "muster", ClientSoftwareVersion: "unknown", ClusterID: &r.clusterID, NodeID: r.id}
-	res, err := newConn(nc, target).roundTrip(ctx, whoRequest{req}, dialLimit)
-	if err != nil {
-		return err
-	}
-	switch code := res.(*whoResponse).ErrorCode; {
-	case code == kerr.RebootstrapRequired.Code:
-		return errOtherDaemon
-	case code != 0 && target == r.inner: // a proxy at the other address may not know this version
-		return kerr.ErrorForCode(code)
-	case ctx.Err() != nil: // roundTrip may have spoiled nc
-		return ctx.Err()
-	}
-	return nc.SetDeadline(time.Time{})
-}
-
-// whoRequest reads only the error code of its response, whose rest has version 0 after a refusal of
-// the version. The header has no tagged fields in any version.
-type (
-	whoRequest  struct{ *kmsg.ApiVersionsRequest }
-	whoResponse struct{ kmsg.ApiVersionsResponse }
-)
-
-func (whoRequest) ResponseKind() kmsg.Response { return &whoResponse{} }
-
-func (*whoResponse) IsFlexible() bool { return false }
-
-func (w *whoResponse) ReadFrom(body []byte) error {
-	r := kbin.Reader{Src: body}
-	w.ErrorCode = r.Int16()
-	return r.Complete()
 }
 
 // CheckAdvertised returns why the advertised address of a daemon does not lead to it from here. It
