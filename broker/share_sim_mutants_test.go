@@ -37,6 +37,7 @@ func shareMutants() []daemonMutant {
 		{"window outlives its table", topic, "s.dropWindows(func(share.Key) bool { return true })", "", directed + "failed_syncs"},
 		{"window outlives a reset", states, "w.epochs().Replaces(stateEpoch, offset)", "false", directed + "reset_under_way"},
 		{"any Initialize ends locks", states, "w.epochs().Replaces(stateEpoch, offset)", "true", directed + "late_Initialize"},
+		{"late change applies", states, "!ok || current != s.ticket", "!ok && current != current", directed + "late_changes_of_a_deleted_group"},
 		{"window outlives a deletion", states, "w != nil {", "false {", directed + "deletion_under_way"},
 		{"window without state", window, "s.dropWindow(w, err)", "w.cancel(err)", directed + "invented_groups"},
 		{"memory of a window", window, "w.machine.Close()", "", directed + "deletion_under_way"},

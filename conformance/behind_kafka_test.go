@@ -107,7 +107,7 @@ func (b *kafkaBroker) awaitStarted() {
 			b.t.Fatalf("%s ended: %s", b.name, b.state())
 		}
 		time.Sleep(100 * time.Millisecond) // the log is long
-		return b.timesLogged("Kafka Server started")+b.timesLogged("[KafkaServer id=1] started") > 0
+		return b.timesLogged("Kafka Server started")+b.timesLogged(fmt.Sprintf("[KafkaServer id=%d] started", b.id)) > 0
 	})
 }
 

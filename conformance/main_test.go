@@ -33,6 +33,7 @@
 //	zookeeper_libraries_test.go  groups of kafka-node and pykafka
 //	behind_test.go    old clients use a real Kafka through a daemon; behind_faults_test.go adds faults, behind_secure_test.go logins and
 //	                  refusals, and behind_handover_test.go moves groups to Kafka's own clients
+//	compare_test.go   the same requests at Kafka and through a daemon; compare_client_test.go sends them, and compare_kafka_test.go has the Kafka
 //	login_test.go     clients with TLS, passwords and rights; login_copiers_test.go has the clients, and the other login_ files add
 //	                  certificates, re-authentication, clients of 0.8 and Kafka's tools
 //	streams_test.go   a word count on Kafka Streams
