@@ -52,6 +52,7 @@ type source struct {
 
 	rations        [forJoiners + 1]ration // by the kind of request
 	throttledUntil time.Time
+	yieldUntil     time.Time // see yieldTime
 }
 
 func (m *machine) source(key sourceKey) *source {
@@ -173,6 +174,9 @@ func (m *machine) next(s *source, kind requestKind, now time.Time) *request {
 
 // nextChunks takes the oldest jobs that can go into one request. That request never waits in Kafka.
 func (m *machine) nextChunks(s *source, now time.Time) (r *request) {
+	if now.Before(s.yieldUntil) {
+		return nil
+	}
 	s.compact()
 	roomy, most, expected := m.roomy(), nextChunk, 0
 	for most > firstChunk && most > m.limit/24 {

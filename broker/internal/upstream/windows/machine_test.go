@@ -459,3 +459,17 @@ func TestOnlyChunksOfCompactedTopicsAreFetchedAgain(t *testing.T) {
 		}
 	}
 }
+
+func TestChunksAndAThrottledSessionTakeTurns(t *testing.T) {
+	w := newWorld(t, 1, 128<<20, 1)
+	w.logs[0].add(w.rng, 0, 1, 10)
+	r, s := w.addReader(Query{Magic: 2, MaxBytes: 1000}), w.machine.source(sourceKey{})
+	for want := range 2 {
+		s.adjustRation(&request{kind: forSession, throttle: time.Millisecond}, w.now)
+		w.quiesce()
+		if len(r.got) != want {
+			t.Fatalf("the reader has %d records, want %d", len(r.got), want)
+		}
+		w.pass(yieldTime)
+	}
+}

@@ -10,6 +10,9 @@ const (
 	minRation = 4 << 10
 	// rationTime is how long requests are limited after Kafka has throttled one.
 	rationTime = time.Minute
+	// yieldTime is how long no chunks are fetched after Kafka has throttled the session. Small chunks would
+	// otherwise keep taking the room that it needs. They then get at least as much time.
+	yieldTime = 1500 * time.Millisecond
 )
 
 // A ration limits one kind of request to a source. Kafka answers a fetch that would exceed a quota
@@ -34,7 +37,10 @@ func (s *source) adjustRation(r *request, now time.Time) {
 	switch its := &s.rations[r.kind]; {
 	case r.throttle > 0:
 		*its = ration{max(min(r.maxBytes, firstChunk)/4, minRation), now.Add(rationTime)}
-		if until := now.Add(r.throttle + tickInterval); until.After(s.throttledUntil) {
+		if r.kind == forSession && now.Sub(s.yieldUntil) >= yieldTime {
+			s.yieldUntil = now.Add(yieldTime)
+		}
+		if until := now.Add(max(r.throttle, s.yieldUntil.Sub(now)) + tickInterval); until.After(s.throttledUntil) {
 			s.throttledUntil = until
 		}
 	case r.received >= its.bytes/2:
