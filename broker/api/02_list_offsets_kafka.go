@@ -15,11 +15,7 @@ type listedOffset = kmsg.ListOffsetsResponseTopicPartition
 // Kafka 4 does not tell where its segments begin, so version 0 gets less than from a log on disk:
 // for the latest, the end and the start; for a time, the first record from then on, or else the end.
 func (h *handlers) relayListOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse, denied map[string]error) {
-	wait := relayWait
-	if req.Version == listOffsetsSegments { // Spark's driver ends its job at the second error
-		wait = silentWait
-	}
-	ctx, cancel := context.WithTimeout(ctx, wait)
+	ctx, cancel := context.WithTimeout(ctx, silentWait)
 	defer cancel()
 	type question = kmsg.ListOffsetsRequestTopicPartition
 	if req.Version != listOffsetsSegments {
@@ -88,7 +84,7 @@ func (h *handlers) askOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest,
 	if len(asked) == 0 {
 		return
 	}
-	for _, answer := range r.ask(ctx, question) {
+	for _, answer := range awaitOffsets(ctx, r, req.Version, question) {
 		for _, t := range answer.(*kmsg.ListOffsetsResponse).Topics {
 			for i := range t.Partitions {
 				p := &t.Partitions[i]
@@ -104,6 +100,20 @@ func (h *handlers) askOffsets(ctx context.Context, req *kmsg.ListOffsetsRequest,
 			}
 		}
 	}
+}
+
+// awaitOffsets waits for leaders that stand still, because clients hand an error to their application.
+// From version 1 on, such a leader delays the answers of the others only by relayWait. Spark's driver,
+// which sends version 0, needs all of them.
+func awaitOffsets(ctx context.Context, r *relay[listedOffset], version int16, question *kmsg.ListOffsetsRequest) []kmsg.Response {
+	if version != listOffsetsSegments {
+		first, cancel := context.WithTimeout(ctx, relayWait)
+		defer cancel()
+		if answers := r.ask(first, question); len(answers) > 0 || first.Err() == nil {
+			return answers
+		}
+	}
+	return r.ask(ctx, question)
 }
 
 // noteListed keeps a Fetch from ending the log before an offset that a client has been told.

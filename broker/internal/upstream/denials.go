@@ -21,7 +21,7 @@ type Denials struct {
 }
 
 // Note logs that Kafka has denied a right, such as "Read", unless it has done so lately.
-func (d *Denials) Note(log *slog.Logger, right, topic string) {
+func (d *Denials) Note(log *slog.Logger, right, topic string, attrs ...any) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.logged == nil || time.Since(d.since) >= denialInterval {
@@ -29,6 +29,6 @@ func (d *Denials) Note(log *slog.Logger, right, topic string) {
 	}
 	if !d.logged[topic] && len(d.logged) < maxDenials {
 		d.logged[topic] = true
-		log.Warn("Kafka denies the daemon's user a right on a topic; add it with kafka-acls", "right", right, "topic", topic)
+		log.With(attrs...).Warn("Kafka denies the daemon's user a right on a topic; add it with kafka-acls", "right", right, "topic", topic)
 	}
 }

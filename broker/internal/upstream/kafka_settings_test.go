@@ -205,3 +205,21 @@ func TestAFetchIsNotEmptyWhileKafkaStandsStill(t *testing.T) {
 	close(thawed)
 	simple.Wait()
 }
+
+func TestListOffsetsWaitsWhileKafkaStandsStill(t *testing.T) {
+	r := newFetchRig(t, 1, nil)
+	thawed := time.Now().Add(6 * time.Second) // other relayed requests give up after 5 s
+	r.kafka.ControlKey(int16(kmsg.ListOffsets), func(kmsg.Request) (kmsg.Response, error, bool) {
+		r.kafka.SleepControl(func() { time.Sleep(time.Until(thawed)) })
+		return nil, nil, false
+	})
+	var clients sync.WaitGroup
+	for _, version := range []int16{0, 1, 7} {
+		clients.Go(func() {
+			if got := mirrorOffsets(t, r.daemon, version, -1, 1); got.ErrorCode != 0 {
+				t.Errorf("version %d: error %d", version, got.ErrorCode)
+			}
+		})
+	}
+	clients.Wait()
+}

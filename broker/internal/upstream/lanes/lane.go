@@ -139,6 +139,9 @@ func (l *lane) land(f *flight, outcomes []outcome, throttleMillis int32) (next *
 // checkSet gets the verdict of a check.
 func (l *lane) checkSet(c check) {
 	settings := l.all.kafka.Settings(l.all.ctx, c.topic)[c.topic]
+	if settings.Err == kerr.TopicAuthorizationFailed {
+		l.all.unsplit.Note(l.all.log, "DescribeConfigs", c.topic, "effect", "a message set above max.message.bytes was refused instead of split")
+	}
 	verdict := c.verdict(settings, time.Now())
 
 	l.mu.Lock()

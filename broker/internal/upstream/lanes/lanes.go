@@ -55,6 +55,7 @@ type Lanes struct {
 	held     atomic.Int64 // bytes of the requests that are not done
 	warnedID atomic.Bool
 	denials  upstream.Denials
+	unsplit  upstream.Denials // of the right that a split needs
 
 	converted prometheus.Counter
 	resent    *prometheus.CounterVec
