@@ -70,7 +70,8 @@ func startArchived(t *testing.T, binary, dir, kind string) *archived {
 	server.Args = append(server.Args, "--data-dir", filepath.Join(dir, "muster"), "--listen", a.address, "--zookeeper-listen", a.zookeeper,
 		"--listener", "LOGIN=SASL_PLAINTEXT://"+a.login, "--etcd-listen-client", a.etcd, "--etcd-listen-peer", "http://"+freeport.Must())
 	if kind == "kafka" {
-		kafka := behind.Kafka(t, kfake.NumBrokers(1), kfake.DataDir(filepath.Join(dir, "kafka")))
+		kafka := behind.Kafka(t, kfake.NumBrokers(1), kfake.DataDir(filepath.Join(dir, "kafka")),
+			kfake.BrokerConfigs(map[string]string{"offsets.retention.minutes": "52560000"}))
 		server.Args = append(server.Args, "--kafka", kafka.ListenAddrs()[0])
 	}
 	server.Stderr = t.Output()

@@ -37,6 +37,10 @@ func (h *Holds) sendJoin(ctx context.Context, c *upstream.Client, g *group, req 
 		}
 		req.SessionTimeoutMillis = int32(session.Milliseconds())
 		resp, err := send[*kmsg.JoinGroupResponse](ctx, h, c, g, req)
+		if err == nil && resp.ErrorCode == kerr.MemberIDRequired.Code { // Apache Kafka spares a static member this round
+			req.MemberID = resp.MemberID
+			resp, err = send[*kmsg.JoinGroupResponse](ctx, h, c, g, req)
+		}
 		if err != nil {
 			return nil, err
 		}
