@@ -1,30 +1,38 @@
-.PHONY: run test build dist docs soak simulation
+.PHONY: run help test lint gate build dist docs soak simulation
 
-run:
+run: ## start a daemon
 	go run ./cmd/muster server
 
-test:
+test: ## run the short tests
 	go test ./...
 
-build:
+lint: ## run the linters and the API check
+	@.ci/run lint
+
+gate: ## run all checks of a change
+	@.ci/run
+
+help: ## list the targets
+	@awk -F ': ## ' '/^[a-z]+: ## / { printf "%-12s%s\n", $$1, $$2 }' Makefile
+
+build: ## build bin/muster
 	go build -trimpath -o bin/muster ./cmd/muster
 
 # A release in dist/: archives, Debian packages and checksums. VERSION=1.2.3 names it, and
 # PLATFORMS="linux/amd64 darwin/arm64" builds only some.
-dist:
+dist: ## build a release in dist/
 	@deploy/release/dist
 
 # Rewrites the generated parts of docs/. Packages take turns, because several write to one page.
-docs:
+docs: ## rewrite the generated parts of docs/
 	REWRITE_DOCS=1 go test -p 1 -count 1 -run '^TestGenerated' \
 		$(sort $(dir $(shell grep -rl --include='*_test.go' '^func TestGenerated' .)))
 
-# The long tests, within an hour. HOURS=4 searches longer, SUITES="test race" chooses suites,
-# and SEED=N replays a run.
-soak:
-	@.ci/soak $(SUITES)
+# HOURS=4 searches four times as long, and SEED=N replays a run. SUITES is another name of SHARDS.
+soak: ## run the long tests, or SHARDS="core race"
+	@.ci/soak $(SHARDS) $(SUITES)
 
 # The long simulation of consumer groups, which is also part of soak.
-simulation:
+simulation: ## run a long simulation of registry groups
 	go test ./rebalance/simulation -run TestSchedules -schedules 5000 -race -timeout 60m
 	go test ./rebalance/simulation -run TestSchedules -schedules 50000 -timeout 60m

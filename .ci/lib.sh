@@ -49,7 +49,7 @@ await_background() {
 # go_test MODULE ARGUMENT... runs tests as the command of a step. The gate has
 # its own vet steps; vet here would analyze all dependencies once more.
 go_test() {
-  go test -C "$1" -json -count=1 -vet=off "${@:2}" | tee "$logs/$step_name.json" | "$report" follow
+  go test -C "$1" -json -count=1 -vet=off "${@:2}" | tee -a "$logs/$step_name.json" | "$report" follow
 }
 
 # finish prints the summary. After a failure it keeps the logs and exits with 1.
@@ -71,19 +71,23 @@ need() { command -v "$1" >/dev/null || [[ $1 == /* && -e $1 ]] || missing+=("$2"
 # The package has the server and its shell, and starts no service.
 need_zookeeper() { need /usr/share/zookeeper/bin/zkCli.sh zookeeper; }
 
+need_languages() {
+  need javac default-jdk-headless
+  need mvn maven
+  need node nodejs
+  need npm npm
+  python3 -c 'import pip' 2>/dev/null || missing+=(python3-pip)
+}
+
 need_for_conformance() {
   # One test builds the released commit, and CI systems often clone without history.
   if [[ ${CI:-} == true && $(git rev-parse --is-shallow-repository) == true ]]; then git fetch -q --unshallow || true; fi
   need kcat kcat
   need etcdctl etcd-client
-  need javac default-jdk-headless
-  need mvn maven
-  need node nodejs
-  need npm npm
+  need_languages
   need chromium chromium
   need /usr/share/fonts/truetype/liberation fonts-liberation
   need_zookeeper
-  python3 -c 'import pip' 2>/dev/null || missing+=(python3-pip)
 }
 
 need_for_deploy() {

@@ -218,9 +218,9 @@ func TestGuardsOfMixedGroups(t *testing.T) {
 	for _, m := range mutants {
 		m.Source(t)
 	}
-	for _, m := range soak.Sample(t, mutants) {
+	soak.Only(t, "it builds the daemon again")
+	for _, m := range mutants {
 		t.Run(m.Name, func(t *testing.T) {
-			soak.Only(t, "it builds the daemon again")
 			if out, _ := m.Test(t, m.Name); !strings.Contains(string(out), "--- FAIL: "+m.Name) {
 				t.Errorf("the test does not fail without %q:\n%s", m.Guard, out)
 			}

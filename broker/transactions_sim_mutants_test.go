@@ -98,9 +98,9 @@ func applyMutants(t *testing.T, all []daemonMutant) {
 
 func catchMutants(t *testing.T, all []daemonMutant) {
 	failure := regexp.MustCompile(`(?s)--- FAIL.*?(\w+_test\.go:\d+: [^\n]{1,160})`)
-	for _, m := range soak.Sample(t, all) {
+	soak.Only(t, "it builds the daemon again")
+	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {
-			soak.Only(t, "it builds the daemon again")
 			out, err := m.mutant().Test(t, m.test, "LOG=", "SOAK=")
 			found := failure.FindSubmatch(out)
 			if found == nil {

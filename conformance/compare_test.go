@@ -22,7 +22,7 @@ import (
 // through a daemon, each for a topic of its own. It compares what is acknowledged, stored, read and
 // committed, and which errors the clients meet on the way.
 func TestSameAsKafka(t *testing.T) {
-	suiteOnly(t, "starts a Kafka for each condition")
+	soakOnly(t, "starts a Kafka for each condition")
 	for _, c := range []kafkaCondition{
 		{name: "quotas", brokers: 1, play: (*comparison).underQuotas},
 		{name: "short limits", brokers: 1, play: (*comparison).withIdleTimes,

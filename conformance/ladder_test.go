@@ -56,10 +56,7 @@ func TestLadder(t *testing.T) {
 
 // The same with every kind of member and cluster, and with kills.
 func TestLadderRounds(t *testing.T) {
-	if !soaking() {
-		soakOnly(t, "starts over a hundred JVMs")
-	}
-	t.Setenv("SOAK_UNTIL", "") // every soak run has all rounds, whatever its seed
+	soakOnly(t, "starts over a hundred JVMs")
 	binary, session := plainBinary(newSandbox(t)), fmt.Sprint(2*mortalSession.Milliseconds())
 	// The rounds mostly wait, so more of them run at once than -parallel would allow.
 	slots := make(chan struct{}, 3)

@@ -72,7 +72,6 @@ package conformance
 import (
 	"bufio"
 	"cmp"
-	"crypto/sha256"
 	"flag"
 	"fmt"
 	"io"
@@ -82,11 +81,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 )
 
 const reaperVariable = "MUSTER_CONFORMANCE_REAPER"
@@ -211,21 +208,6 @@ func soakOnly(t *testing.T, reason string) {
 	if !soaking() {
 		t.Skipf("runs in make soak (SOAK=1): %s", reason)
 	}
-	// These tests take over an hour together, so make soak draws a quarter of them for each of its hours.
-	top, _, _ := strings.Cut(t.Name(), "/")
-	lot := sha256.Sum256([]byte(os.Getenv("SEED") + top))
-	if hours, err := strconv.Atoi(os.Getenv("SOAK_HOURS")); err == nil && int(lot[0]%4) >= hours {
-		t.Skip("the soak run is out of time with this seed")
-	}
-}
-
-// suiteOnly skips a test in the short run. Unlike soakOnly it draws no lots: the tests whose
-// names begin with TestTransaction or TestShare are suites of their own in make soak.
-func suiteOnly(t *testing.T, reason string) {
-	t.Helper()
-	if !soaking() {
-		soakOnly(t, reason)
-	}
 }
 
 // shortOrFull returns the value for this kind of run.
@@ -236,21 +218,13 @@ func shortOrFull[T any](short, full T) T {
 	return short
 }
 
-// soakRounds returns the number of rounds, which grows with the length of the soak run. They are
-// full in a run of four hours, or without make soak.
+// soakRounds returns the number of rounds, which grows with HOURS of make soak. They are
+// full at 4, or without make soak.
 func soakRounds(short, full int) int {
 	if hours, err := strconv.Atoi(os.Getenv("SOAK_HOURS")); err == nil && soaking() {
 		return max(short, full*hours/4)
 	}
 	return shortOrFull(short, full)
-}
-
-// skipIfLate keeps make soak within its time.
-func skipIfLate(t testing.TB) {
-	t.Helper()
-	if until, err := strconv.ParseInt(os.Getenv("SOAK_UNTIL"), 10, 64); err == nil && time.Now().Unix() > until {
-		t.Skip("the soak run is out of time")
-	}
 }
 
 var seedFlag = flag.Uint64("seed", 0, "seed of scripts, migrations and kills, in place of the usual ones")

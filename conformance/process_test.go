@@ -41,7 +41,6 @@ type sandbox struct {
 
 func newSandbox(t testing.TB) *sandbox {
 	t.Helper()
-	skipIfLate(t)
 	dir, err := os.MkdirTemp("", "muster-conformance-")
 	if err != nil {
 		t.Fatal(err)

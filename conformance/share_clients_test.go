@@ -93,7 +93,7 @@ func TestShareTools(t *testing.T) {
 
 // With --kafka, each client's poll fails and says where to go.
 func TestShareConsumersInFrontOfKafka(t *testing.T) {
-	suiteOnly(t, "runs Kafka")
+	soakOnly(t, "runs Kafka")
 	t.Parallel()
 	k := startKafka(newSandbox(t), kafkaSetup{})
 	k.createTopic(shareTopic, 1)
@@ -107,7 +107,7 @@ func TestShareConsumersInFrontOfKafka(t *testing.T) {
 
 // A share consumer needs the right to read its group and its topic, and says which it lacks.
 func TestShareRights(t *testing.T) {
-	suiteOnly(t, "starts a JVM for each user")
+	soakOnly(t, "starts a JVM for each user")
 	t.Parallel()
 	g := startGuarded(newCluster(newSandbox(t)))
 	g.createTopic(shareTopic)
@@ -139,7 +139,7 @@ func TestShareRights(t *testing.T) {
 
 // The share tests of franz-go pass unmodified.
 func TestShareSuiteOfFranzGo(t *testing.T) {
-	suiteOnly(t, "compiles franz-go's tests")
+	soakOnly(t, "compiles franz-go's tests")
 	// TestShareGroupETL expects every record, but its members may release one five times.
 	out := runFranzSuite(newSandbox(t), "Share", "--group-share-delivery-count-limit", "10")
 	for _, name := range []string{"ShareGroup", "ShareGroupETL", "ShareGroupAckOnClose", "ShareGroupOffsetsAdmin", "ConsumeRegexShareSkipsInternal"} {

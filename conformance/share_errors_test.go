@@ -97,7 +97,7 @@ func shareGroupOf(request kmsg.Request) string {
 
 // Each client has a group for each error, which a tap writes into one response.
 func TestShareErrorCodes(t *testing.T) {
-	suiteOnly(t, "runs a consumer for each error code")
+	soakOnly(t, "runs a consumer for each error code")
 	t.Parallel()
 	for _, kind := range []string{javaImplicit, franzWorker} {
 		t.Run(kind, func(t *testing.T) {

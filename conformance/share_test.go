@@ -27,7 +27,7 @@ func TestShareGroup(t *testing.T) {
 
 // The same through rounds of faults, on one daemon and on three.
 func TestShareRounds(t *testing.T) {
-	suiteOnly(t, "waits for many restarts")
+	soakOnly(t, "waits for many restarts")
 	t.Parallel()
 	faults := []struct {
 		name  string

@@ -63,7 +63,7 @@ func saramaTransactions(addresses, name string) error {
 
 // Each client commits and aborts records and offsets on three daemons.
 func TestTransactionalProducers(t *testing.T) {
-	suiteOnly(t, "downloads four versions of the Java client")
+	soakOnly(t, "downloads four versions of the Java client")
 	t.Parallel()
 	need(t, "kcat")
 	s := startTxnSite(newSandbox(t), must(t, musterBinary), 3)
@@ -84,7 +84,7 @@ func TestTransactionalProducers(t *testing.T) {
 
 // With --kafka each client fails, and those that print the broker's message say where to go.
 func TestTransactionsInFrontOfKafka(t *testing.T) {
-	suiteOnly(t, "runs Kafka and four versions of its client")
+	soakOnly(t, "runs Kafka and four versions of its client")
 	t.Parallel()
 	c := startKafka(newSandbox(t), kafkaSetup{}).startOneInFront()
 	for name, transact := range txnProducers(&outside{c.sandbox, c.kafka}) {
@@ -100,7 +100,7 @@ func TestTransactionsInFrontOfKafka(t *testing.T) {
 
 // Every command of kafka-transactions works on three daemons.
 func TestTransactionsTool(t *testing.T) {
-	suiteOnly(t, "runs Kafka's tools")
+	soakOnly(t, "runs Kafka's tools")
 	t.Parallel()
 	need(t, "kcat")
 	s := startTxnSite(newSandbox(t), must(t, musterBinary), 3)
@@ -143,7 +143,7 @@ func TestTransactionsTool(t *testing.T) {
 
 // The transaction tests of franz-go pass unmodified.
 func TestTransactionSuiteOfFranzGo(t *testing.T) {
-	suiteOnly(t, "compiles franz-go's tests, which copy millions of records")
+	soakOnly(t, "compiles franz-go's tests, which copy millions of records")
 	out := runFranzSuite(newSandbox(t), "Txn")
 	if passed := strings.Count(out, "--- PASS: TestTxnEtl/"); passed != 6 {
 		t.Errorf("%d of the 6 parts of TestTxnEtl have passed", passed)

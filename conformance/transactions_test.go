@@ -47,7 +47,7 @@ func TestExactlyOnce(t *testing.T) {
 // The same through rounds of faults, with two instances of each job. Ten clients and the race
 // detector would starve each other on two cores.
 func TestTransactionRounds(t *testing.T) {
-	suiteOnly(t, "waits for many sessions and transactions to time out")
+	soakOnly(t, "waits for many sessions and transactions to time out")
 	faults := []struct {
 		name  string
 		cause func(*jobRun, *rand.Rand)

@@ -70,7 +70,7 @@ func TestMutantsApply(t *testing.T) {
 func TestMutantsAreCaught(t *testing.T) {
 	soak.Only(t, "it builds the package for each mutant")
 	failure := regexp.MustCompile(`--- FAIL: \w+`)
-	for _, m := range soak.Sample(t, mutants) {
+	for _, m := range mutants {
 		t.Run(m.Name, func(t *testing.T) {
 			out, err := mutate.Mutant(m).Test(t, "TestTransaction.*", "SOAK=0", "SEED=1")
 			if !failure.Match(out) {

@@ -32,7 +32,7 @@ func runAll(first uint64, n int, off guard) (total result, failed *result) {
 		group.Go(func() {
 			for {
 				i := next.Add(1) - 1
-				if i >= int64(n) || off == none && soak.Late() {
+				if i >= int64(n) {
 					return
 				}
 				r := simulate(first+uint64(i), off, nil)
@@ -83,9 +83,6 @@ func TestSchedules(t *testing.T) {
 	total, failed := runAll(first, n, none)
 	if failed != nil {
 		t.Fatalf("seed %d: %s\nreplay with: %s", failed.seed, failed.failure, replay(failed.seed, none))
-	}
-	if soak.Late() {
-		t.Skip("the soak run is out of time, and no schedule has failed")
 	}
 	took := time.Since(began)
 	t.Logf("%d schedules from seed %d in %s (%s each), %s of virtual time each, quiet at most %s after the storm\n%s", n, first, took.Round(time.Millisecond),

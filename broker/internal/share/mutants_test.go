@@ -60,9 +60,9 @@ func TestMutantsApply(t *testing.T) {
 }
 
 func TestShareMutantsAreCaught(t *testing.T) {
-	for _, m := range soak.Sample(t, mutants) {
+	soak.Only(t, "it builds the package again")
+	for _, m := range mutants {
 		t.Run(m.Name, func(t *testing.T) {
-			soak.Only(t, "it builds the package again")
 			if out, err := mutate.Mutant(m).Test(t, "Test[^M].*", "SOAK=", "SEED=1"); !bytes.Contains(out, []byte("--- FAIL")) {
 				t.Fatalf("no test fails (%v):\n%s", err, out)
 			}

@@ -97,7 +97,7 @@ func TestConsumerMutantsAreCaught(t *testing.T) {
 func checkMutants(t *testing.T, test string, mutants []mutant) {
 	soak.Only(t, "it compiles the package once for each mutant")
 	violation := regexp.MustCompile(`(SEED=\d+, at|repair of|a late result) .{1,100}`)
-	for _, m := range soak.Sample(t, mutants) {
+	for _, m := range mutants {
 		t.Run(m.Name, func(t *testing.T) {
 			out, err := mutate.Mutant(m).Test(t, test, "SOAK=0", "SEED=1")
 			if !violation.Match(out) {

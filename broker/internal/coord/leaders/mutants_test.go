@@ -51,7 +51,7 @@ func TestMutantsApply(t *testing.T) {
 // TestMutantsAreCaught requires that TestSimulation fails without each guard.
 func TestMutantsAreCaught(t *testing.T) {
 	violation := regexp.MustCompile(`SEED=\d+, at .{1,120}`)
-	for _, m := range slices.Concat(soak.Choose(quickMutants[:1], quickMutants), soak.Sample(t, otherMutants)) {
+	for _, m := range slices.Concat(soak.Choose(quickMutants[:1], quickMutants), soak.Choose(nil, otherMutants)) {
 		t.Run(m.Name, func(t *testing.T) {
 			out, err := mutate.Mutant(m).Test(t, "TestSimulation", "SEED=1", "SEEDS=1000", "LOG=")
 			if !violation.Match(out) {

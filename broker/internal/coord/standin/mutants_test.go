@@ -86,9 +86,9 @@ func TestMutantsApply(t *testing.T) {
 // TestMutantsAreCaught requires that a schedule fails without each guard.
 func TestMutantsAreCaught(t *testing.T) {
 	violation := regexp.MustCompile(`SEED=\d+, at .{1,120}|panic: runtime error.*`)
-	for _, m := range soak.Sample(t, mutants) {
+	soak.Only(t, "it builds the daemon's parts again")
+	for _, m := range mutants {
 		t.Run(m.Name, func(t *testing.T) {
-			soak.Only(t, "it builds the daemon's parts again")
 			out, err := mutate.Mutant(m).Test(t, "TestDirected", "LOG=")
 			if !violation.Match(out) {
 				t.Fatalf("no schedule fails (%v):\n%s", err, out)

@@ -46,9 +46,9 @@ func TestMutantsApply(t *testing.T) {
 }
 
 func TestMutantsAreCaught(t *testing.T) {
-	for _, m := range soak.Sample(t, mutants) {
+	soak.Only(t, "it builds the package again")
+	for _, m := range mutants {
 		t.Run(m.Name, func(t *testing.T) {
-			soak.Only(t, "it builds the package again")
 			if out, err := mutate.Mutant(m).Test(t, "Test(Random|Late|Last).*", "SOAK="); !bytes.Contains(out, []byte("violation: ")) {
 				t.Fatalf("no test fails (%v):\n%s", err, out)
 			}

@@ -29,9 +29,9 @@ func TestMutantsApply(t *testing.T) {
 func TestMutantsAreCaught(t *testing.T) {
 	soak.Only(t, "it compiles the package once for each mutant")
 	violation := regexp.MustCompile(`seed \d+: .{1,100}`)
-	for _, m := range soak.Sample(t, mutants) {
+	for _, m := range mutants {
 		t.Run(m.Name, func(t *testing.T) {
-			out, err := m.Test(t, "(TestOldProducersSurviveChangesOfLeader|TestAnswersAreTrueWhateverKafkaDoes)", "SOAK=1", "SOAK_UNTIL=", "SEED=1") // the short run misses the rarest faults
+			out, err := m.Test(t, "(TestOldProducersSurviveChangesOfLeader|TestAnswersAreTrueWhateverKafkaDoes)", "SOAK=1", "SEED=1") // the short run misses the rarest faults
 			if !violation.Match(out) {
 				t.Fatalf("no run fails (%v):\n%s", err, out)
 			}

@@ -1,0 +1,188 @@
+// Command shards divides the tests among the shards of the soak run, as .ci/shards says. It runs in
+// the root of the repository.
+//
+//	shards names [MODULE]   print the shards, or those of one module
+//	shards plan SHARD       print a line "MODULE PATTERN PACKAGE..." for each run of go test
+//	shards fuzz             print a line "MODULE PACKAGE TARGET" for each fuzz target
+//	shards skips            read "go test -json" from stdin, and fail at a skip without a listed reason
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"go/build"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+func main() {
+	if err := run(os.Args[1:], os.Stdin, os.Stdout); err != nil {
+		fmt.Fprintln(os.Stderr, "shards:", err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string, in io.Reader, out io.Writer) error {
+	table, err := readTable(".ci/shards")
+	if err != nil {
+		return err
+	}
+	tests, err := findTests()
+	if err != nil {
+		return err
+	}
+	switch args = append(args, "", ""); args[0] {
+	case "names":
+		for _, r := range table.rules {
+			if args[1] == "" || args[1] == r.module {
+				fmt.Fprintln(out, r.shard)
+			}
+		}
+	case "plan":
+		table.printPlan(out, args[1], tests)
+	case "fuzz":
+		for _, t := range tests {
+			if strings.HasPrefix(t.name, "Fuzz") {
+				fmt.Fprintln(out, t.module, "./"+t.pkg, t.name)
+			}
+		}
+	case "skips":
+		return table.checkSkips(in)
+	default:
+		return errors.New("usage: shards names [MODULE] | plan SHARD | fuzz | skips")
+	}
+	return nil
+}
+
+type rule struct {
+	shard, module string
+	pkg, name     *regexp.Regexp
+}
+
+type table struct {
+	rules []rule
+	skips []*regexp.Regexp
+}
+
+func readTable(path string) (t table, err error) {
+	text, err := os.ReadFile(path)
+	compile := func(pattern string) *regexp.Regexp {
+		re, invalid := regexp.Compile(pattern)
+		err = errors.Join(err, invalid)
+		return re
+	}
+	for line := range strings.Lines(string(text)) {
+		line, reason, _ := strings.Cut(line, "#")
+		switch f := strings.Fields(line); {
+		case len(f) == 0:
+		case f[0] == "skip" && len(f) > 1 && strings.TrimSpace(reason) != "":
+			t.skips = append(t.skips, compile(strings.Join(f[1:], " ")))
+		case f[0] != "skip" && len(f) == 4:
+			t.rules = append(t.rules, rule{f[0], f[1], compile("^(" + f[2] + ")"), compile("^(" + f[3] + ")")})
+		default:
+			return t, fmt.Errorf("%s: %q is neither a shard nor a skip with its reason", path, line)
+		}
+	}
+	return t, err
+}
+
+// A test is a test, an example or a fuzz target. pkg is relative to the module's directory.
+type test struct{ module, pkg, name string }
+
+var testFunc = regexp.MustCompile(`(?m)^func ((?:Test|Example|Fuzz)\w*)\(`)
+
+// findTests reads the sources, because "go test -list" would link every package.
+func findTests() (tests []test, err error) {
+	modules := map[string]string{} // by directory
+	err = filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
+		dir := filepath.Dir(path)
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && path != "." && (d.Name()[0] == '.' || d.Name() == "testdata" || d.Name() == "muster-data"):
+			return fs.SkipDir
+		case d.IsDir():
+			modules[path] = modules[dir]
+			if _, err := os.Stat(filepath.Join(path, "go.mod")); err == nil {
+				modules[path] = path
+			}
+			return nil
+		case !strings.HasSuffix(path, "_test.go"):
+			return nil
+		}
+		if built, err := build.Default.MatchFile(dir, d.Name()); !built {
+			return err
+		}
+		source, err := os.ReadFile(path)
+		pkg, _ := filepath.Rel(modules[dir], dir) // both are relative to the root
+		for _, m := range testFunc.FindAllSubmatch(source, -1) {
+			if name := string(m[1]); name != "TestMain" {
+				tests = append(tests, test{modules[dir], pkg, name})
+			}
+		}
+		return err
+	})
+	return tests, err
+}
+
+func (t table) shardOf(of test) string {
+	for _, r := range t.rules {
+		if r.module == of.module && r.pkg.MatchString(of.pkg) && r.name.MatchString(of.name) {
+			return r.shard
+		}
+	}
+	return ""
+}
+
+// printPlan puts the packages that a shard has whole into one run, in which they run side by side.
+func (t table) printPlan(out io.Writer, shard string, tests []test) {
+	names, divided := map[test][]string{}, map[test]bool{}
+	for _, one := range tests {
+		if pkg := (test{module: one.module, pkg: one.pkg}); t.shardOf(one) == shard {
+			names[pkg] = append(names[pkg], one.name)
+		} else {
+			divided[pkg] = true
+		}
+	}
+	runs := map[string][]string{}
+	for pkg := range names {
+		key := pkg.module + " ."
+		if divided[pkg] {
+			key = pkg.module + " ^(" + strings.Join(names[pkg], "|") + ")$"
+		}
+		runs[key] = append(runs[key], "./"+pkg.pkg)
+	}
+	for _, key := range slices.Sorted(maps.Keys(runs)) {
+		slices.Sort(runs[key])
+		fmt.Fprintln(out, key, strings.Join(runs[key], " "))
+	}
+}
+
+func (t table) checkSkips(in io.Reader) error {
+	var errs []error
+	said := map[string]string{} // each test's last line
+	lines := bufio.NewScanner(in)
+	lines.Buffer(nil, 16<<20)
+	for lines.Scan() {
+		var e struct{ Action, Package, Test, Output string }
+		if json.Unmarshal(lines.Bytes(), &e) != nil || e.Test == "" {
+			continue
+		}
+		name, text := e.Package+" "+e.Test, strings.TrimSpace(e.Output)
+		if text != "" && !strings.HasPrefix(text, "--- ") && !strings.HasPrefix(text, "=== ") {
+			said[name] = text
+		}
+		if e.Action == "skip" && !slices.ContainsFunc(t.skips, func(listed *regexp.Regexp) bool { return listed.MatchString(said[name]) }) {
+			errs = append(errs, fmt.Errorf("%s was skipped: %s", name, said[name]))
+		}
+	}
+	return errors.Join(append(errs, lines.Err())...)
+}

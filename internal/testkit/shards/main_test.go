@@ -1,0 +1,58 @@
+package main
+
+import (
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestEachTestRunsInOneShard(t *testing.T) {
+	t.Chdir("../../..")
+	table, err := readTable(".ci/shards")
+	tests, findErr := findTests()
+	if err := errors.Join(err, findErr); err != nil {
+		t.Fatal(err)
+	}
+	for _, known := range []test{{".", "internal/testkit/shards", t.Name()}, {"conformance", ".", "TestEndToEnd"}, {"deploy", ".", "TestTour"}} {
+		if !slices.Contains(tests, known) {
+			t.Fatalf("%v is not found", known)
+		}
+	}
+	runs := map[test][]string{}
+	for _, r := range table.rules {
+		var plan strings.Builder
+		table.printPlan(&plan, r.shard, tests)
+		if plan.Len() == 0 {
+			t.Errorf("shard %s is empty", r.shard)
+		}
+		for line := range strings.Lines(plan.String()) {
+			words := strings.Fields(line)
+			pattern := regexp.MustCompile(words[1])
+			for _, one := range tests {
+				if one.module == words[0] && slices.Contains(words[2:], "./"+one.pkg) && pattern.MatchString(one.name) {
+					runs[one] = append(runs[one], r.shard)
+				}
+			}
+		}
+	}
+	for _, one := range tests {
+		// A package and its external tests may each have a test of one name.
+		if shards := slices.Compact(slices.Clone(runs[one])); len(shards) != 1 {
+			t.Errorf("%v runs in the shards %v, want one", one, shards)
+		}
+	}
+}
+
+func TestOnlyListedSkipsPass(t *testing.T) {
+	listed := table{skips: []*regexp.Regexp{regexp.MustCompile("no -seed$")}}
+	for reason, passes := range map[string]bool{"no -seed": true, "kcat is not installed": false, "": false} {
+		events := `{"Action":"output","Test":"TestA","Output":"    a_test.go:1: ` + reason + `\n"}
+			{"Action":"output","Test":"TestA","Output":"--- SKIP: TestA (0.00s)\n"}
+			{"Action":"skip","Test":"TestA"}`
+		if err := listed.checkSkips(strings.NewReader(events)); (err == nil) != passes {
+			t.Errorf("skip with %q: %v", reason, err)
+		}
+	}
+}
