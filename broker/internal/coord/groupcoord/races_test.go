@@ -22,6 +22,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/leaders"
 	"github.com/muster-io/muster/broker/internal/coord/offsetroute"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/broker/internal/datadir"
 	"github.com/muster-io/muster/broker/internal/logs"
 	"github.com/muster-io/muster/broker/internal/registration"
@@ -65,6 +66,7 @@ func race(t *testing.T) *raced {
 	h := host.New(host.Options{BrokerID: 9, Topic: Topic(1), Store: r.st, Cluster: r.state, Session: r.session, Logger: log})
 	order, commits := offsetstore.NewOrder(), offsetstore.NewCounters(metrics)
 	r.Manager = New(Options{BrokerID: 9, Host: h, Order: order, Commits: commits, Retention: 7 * 24 * time.Hour, MetadataMaxBytes: 4096, CommitTimeout: time.Minute,
+		Transactions: Transactions{Memory: &txn.Memory{Limit: 1 << 20}},
 		GroupMetrics: groupmetrics.New(prometheus.NewRegistry()),
 		Cluster:      r.state, Session: r.session, Metrics: metrics, Logger: log,
 		Store: &during{r.st, func() {
@@ -642,5 +644,25 @@ func TestKnownOwnerGoesOnWithoutTheRegistry(t *testing.T) {
 	}
 	if at, err := r.fetches(offsets.Fence{}); at != 20 || err != nil {
 		t.Errorf("offset %d, %v", at, err)
+	}
+}
+
+func TestRepeatedMarkerCopiesOffsetsToTheRegistry(t *testing.T) {
+	r := race(t)
+	paths := registry.Root("").Group("g")
+	r.put(paths.Migration(), `{"version":1,"phase":"dual"}`)
+	topic, _ := r.state.Snapshot().Topics.Get("t")
+	req := &api.OffsetCommitRequest{Group: "g", Generation: -1, Retention: -1, Version: 8, Transaction: &txn.Verified{ProducerID: 7, Asked: time.Now()},
+		Commits: []api.OffsetCommit{{Topic: "t", TopicID: topic.ID, Home: 9, Offset: 5, Timestamp: -1}}}
+	if err := errors.Join(r.routed.Commit(req)(t.Context()), req.Commits[0].Err); err != nil {
+		t.Fatal(err)
+	}
+	marker := partition.Marker{ProducerID: 7, Commit: true}
+	r.EndOffsets(0, marker) // its sender does not wait
+	if err := r.EndOffsets(0, marker)(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if kv, _, err := registry.GetKey(t.Context(), r.st, paths.Offset(registry.Partition{Topic: "t", Home: 9})); kv == nil || string(kv.Value) != "5" {
+		t.Errorf("the registry has %v, %v; want offset 5", kv, err)
 	}
 }

@@ -30,6 +30,8 @@ type shard struct {
 	ctx          context.Context // ends when the shard is out of use
 	// taken is that of the host.Term, or zero if the partition had no offsets then.
 	taken time.Time
+	// uncopied has the committed offsets of transactions that the registry may lack, by producer id.
+	uncopied map[int64][]txnrecord.Pending
 }
 
 // Load replays a record of the log.

@@ -31,6 +31,7 @@ func (m *Manager) openTransactions(t *shard) (free func()) {
 	account := &txn.Account{Memory: cmp.Or(o.Memory, &txn.Memory{}), PerRecord: t.memory.perOffset}
 	ctx, cancel := context.WithCancel(m.ctx)
 	t.ctx = ctx
+	t.uncopied = map[int64][]txnrecord.Pending{}
 	t.transactions = txn.New(o.Config, account, func(decided txn.Transaction) { o.Decided(ctx, t.partition, decided) })
 	t.pending = txn.NewOffsets(account)
 	return func() { cancel(); account.Close() }
@@ -46,38 +47,47 @@ func (m *Manager) PostTransaction(p int32, op func(*txn.Machine, time.Time) coor
 	m.runtime.Post(p, func(t *shard, now time.Time) coordinator.Result { return op(t.transactions, now) })
 }
 
-// EndOffsets implements txncoord.Shards. A repeated marker finds nothing to do, but still waits for
-// the records of the first.
+// EndOffsets implements txncoord.Shards. A repeated marker waits for the records of the first, and
+// makes the registry's copy if the wait of the first was cut short.
 func (m *Manager) EndOffsets(p int32, marker partition.Marker) func(context.Context) error {
-	var piece []txnrecord.Pending
+	var ended []txnrecord.Pending
 	var more bool
 	active := map[string]bool{}
 	end := func(t *shard, now time.Time) coordinator.Result {
 		var records []offsets.Record
+		var piece []txnrecord.Pending
 		records, piece, more = t.pending.End(marker, now)
 		for i := range piece {
 			name := piece[i].Of.Group
-			active[name] = t.active(name)
 			if !marker.Commit && !t.Table.Has(name) {
 				t.groups.Keep(name) // as in Kafka, it outlives its last offset
 			}
+		}
+		if marker.Commit && len(piece) > 0 {
+			t.uncopied[marker.ProducerID] = append(t.uncopied[marker.ProducerID], piece...)
+		}
+		ended = t.uncopied[marker.ProducerID]
+		for i := range ended {
+			active[ended[i].Of.Group] = t.active(ended[i].Of.Group)
 		}
 		return coordinator.Result{Records: t.records(records), Barrier: true}
 	}
 	call := m.runtime.Submit(p, end)
 	return func(ctx context.Context) error {
-		var ended []txnrecord.Pending
 		for {
 			if err := call.Wait(ctx); err != nil {
 				return err
 			}
-			ended = append(ended, piece...)
 			if !more {
 				break
 			}
 			call = m.runtime.Submit(p, end)
 		}
-		if marker.Commit {
+		if len(ended) > 0 {
+			m.runtime.Post(p, func(t *shard, _ time.Time) coordinator.Result {
+				delete(t.uncopied, marker.ProducerID)
+				return coordinator.Result{}
+			})
 			m.copyCommitted(ended, active)
 		}
 		return nil
