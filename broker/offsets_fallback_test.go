@@ -37,10 +37,15 @@ func TestKafkaClientsSeeRegistryOffsets(t *testing.T) {
 	merged := map[string]int64{"a-0": 10, "a-1": 5, "b-0": 12}
 
 	paths := fill("mixed")
-	put(t, st, paths.Offset(registry.Partition{Topic: "a", Home: cfg.ID, Number: 2}), "no number")
 	put(t, st, paths.Offset(registry.Partition{Topic: "a", Home: 77, Number: 2}), "1")
 	put(t, st, paths.Offset(registry.Partition{Topic: "gone", Home: cfg.ID}), "1")
 	has("mixed", merged)
+	put(t, st, paths.Offset(registry.Partition{Topic: "a", Home: cfg.ID, Number: 2}), "no number")
+	if got, code := s.fetch(2, "mixed", at{topic: "a", number: 2}); code != kerr.CoordinatorLoadInProgress.Code {
+		t.Errorf("an unreadable key gives %v and error %d", got, code)
+	}
+	listed, _ := s.fetch(2, "mixed")
+	same(t, "all readable offsets", listed, map[string]value{"a-0": {offset: 10}, "a-1": {offset: 5}, "b-0": {offset: 12}})
 
 	put(t, st, fill("migrated").Migration(), `{"version":1,"phase":"topic"}`)
 	has("migrated", map[string]int64{"a-1": 5})

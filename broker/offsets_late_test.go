@@ -1,8 +1,10 @@
 package broker_test
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -341,5 +343,16 @@ func TestCommitReplacesKeyNewerThanItsConnection(t *testing.T) {
 	must(t, err)
 	if got := string(kvs[0].Value); got != "20" {
 		t.Errorf("the key has offset %s, want 20", got)
+	}
+}
+
+func TestMigrationDoesNotUndoAStepBack(t *testing.T) {
+	t.Parallel()
+	d, st, s := coordinating(t, few(t, onePromptCoordinator), map[string]int32{"orders": 1})
+	committer{version: 2, group: "g"}.stores(s, 90)
+	committer{version: 0, group: "g"}.stores(s, 10)
+	_, err := migrator(t, d, st).Run(t.Context(), "g", migrate.Migrate, migrate.Options{})
+	if !errors.Is(err, migrate.ErrRefused) || !strings.Contains(err.Error(), "skip 80 records") {
+		t.Errorf("got %v, want a refusal that counts the records", err)
 	}
 }

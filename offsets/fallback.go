@@ -2,6 +2,7 @@ package offsets
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -40,16 +41,16 @@ func (t *Topic) FetchFallback(ctx context.Context, own Storage, partitions []reg
 	}
 	list, err = t.fetch(ctx, claims, true)
 	if err == nil {
-		t.supersede(ctx, partitions, list)
+		err = t.supersede(ctx, partitions, list)
 	}
 	return list, err
 }
 
 // supersede records that the reader's coming commits to the registry are newer than the offsets
 // found in the offsets topic. Otherwise, if Kafka clients later took over the group, they would
-// start at the larger of the two offsets, even if it is the older one. A failure is only
-// logged, so that the reader can still start.
-func (t *Topic) supersede(ctx context.Context, partitions []registry.Partition, found []Fetched) {
+// start at the larger of the two offsets, even if it is the older one. A full etcd is only
+// logged: the reader can start, and none of its commits is stored either.
+func (t *Topic) supersede(ctx context.Context, partitions []registry.Partition, found []Fetched) error {
 	var ops []registry.Op
 	for i, f := range found {
 		if f.Err == nil && f.Offset >= 0 {
@@ -57,11 +58,15 @@ func (t *Topic) supersede(ctx context.Context, partitions []registry.Partition, 
 		}
 	}
 	for part := range slices.Chunk(ops, registry.MaxTxnOps) {
-		if _, err := t.o.Store.Txn(ctx, registry.Txn{Then: part}); err != nil {
+		switch _, err := t.o.Store.Txn(ctx, registry.Txn{Then: part}); {
+		case errors.Is(err, registry.ErrNoSpace):
 			t.o.Logger.Warn("cannot note that the group goes on in the registry", "error", err)
-			return
+			return nil
+		case err != nil:
+			return fmt.Errorf("note that the group goes on in the registry: %w", err)
 		}
 	}
+	return nil
 }
 
 // otherStore returns the store that is not own, or nil if it cannot have a valid offset.

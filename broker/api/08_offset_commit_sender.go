@@ -24,7 +24,12 @@ type Sender struct {
 
 	// Origin is set if this client is a daemon that forwards the commit of another.
 	Origin *Sender
+
+	request *wire.Request // nil for an Origin
 }
+
+// Abandoned reports whether the client has closed the connection by now.
+func (s *Sender) Abandoned() bool { return s.request != nil && s.request.Abandoned() }
 
 // ErrOldConnection refuses a commit that may have been overtaken by one on a newer connection.
 // A client that is still alive retries after this code.
@@ -40,7 +45,7 @@ func senderOf(may rights, r *wire.Request, req *kmsg.OffsetCommitRequest) *Sende
 	if r.Connected.IsZero() {
 		return nil
 	}
-	s := &Sender{Client: req.MemberID, Connected: r.Connected}
+	s := &Sender{Client: req.MemberID, Connected: r.Connected, request: r}
 	if s.Client == "" {
 		s.Client = clientHost(r.Remote) + " " + r.ClientID
 	}

@@ -8,6 +8,8 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"github.com/muster-io/muster/broker/internal/hangup"
 )
 
 // This file is about how a connection ends. Whichever side finds a reason first
@@ -178,4 +180,10 @@ func (c *conn) warn(message string, err error) {
 		"key", frame.Key,
 		"version", frame.Version,
 		"error", frame.Err)
+}
+
+// Abandoned reports whether the request's connection has ended, even if the server has not read up
+// to its end yet. It costs a system call.
+func (r *Request) Abandoned() bool {
+	return r.conn != nil && (r.conn.ctx.Err() != nil || hangup.Happened(r.conn.nc))
 }

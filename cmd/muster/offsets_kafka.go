@@ -1,16 +1,20 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -81,19 +85,112 @@ func (cl *client) readZooKeeper(ctx context.Context, c *cli.Context, groups []st
 		return source{}, err
 	}
 	found, err := transfer.FromZooKeeper(ctx, c.String("zookeeper"), everySecond(c, "%d nodes read"), groups...)
-	if errors.Is(err, transfer.ErrNotFound) && behind != "" {
-		err = fmt.Errorf("%w; a group with offsets.storage=kafka has its offsets in Kafka, and needs no import", err)
+	if missing, ok := errors.AsType[*transfer.NotInZooKeeperError](err); ok && behind != "" {
+		err = fmt.Errorf("%w; %s", err, cl.describeInKafka(ctx, missing))
 	}
 	if err != nil {
 		return source{}, err
 	}
 	from := source{lines: found.Lines, partitions: found.Partitions, bad: found.Bad, sameLogs: behind != "" && found.ClusterID == behind}
-	switch {
-	case behind != "" && found.ClusterID != "" && !from.sameLogs:
+	if behind != "" && found.ClusterID != "" && !from.sameLogs {
 		notice(c, "this ZooKeeper belongs to Kafka cluster %s, but the daemons are in front of %s: the offsets may name other records there", found.ClusterID, behind)
-	case from.sameLogs && len(found.Running) > 0:
-		notice(c, "consumers of group %s still run at this ZooKeeper: stop them and import again before you start them at Muster, or records are read twice",
-			safetext.List(found.Running, maxImportNotes))
 	}
+	from.running = found.Running
 	return from, nil
+}
+
+// describeInKafka says what the Kafka behind the daemons has of a group without offsets in ZooKeeper.
+func (cl *client) describeInKafka(ctx context.Context, missing *transfer.NotInZooKeeperError) string {
+	ctx, cancel := context.WithTimeout(ctx, 2*callLimit)
+	defer cancel()
+	var found map[string]map[groupapi.Partition]groupapi.Offset
+	err := cl.openStores(ctx, transfer.Which{}, false, func(s stores) (err error) {
+		if s.brokers == nil {
+			return registry.ErrNoBroker
+		}
+		found, err = s.brokers.Fetch(ctx, missing.Group)
+		return err
+	})
+	switch n := len(found[missing.Group]); {
+	case err != nil:
+		return fmt.Sprintf("whether Kafka has its offsets is unknown: %v", err)
+	case n == 0:
+		return "Kafka shows no offsets of it either: check the group's name and the chroot"
+	default:
+		return fmt.Sprintf("Kafka has %s of it, so with offsets.storage=kafka it needs no import", safetext.Count(n, "offset"))
+	}
+}
+
+// hiddenTopics returns the source's topics that the daemons do not serve, unless the Kafka behind
+// them is known to lack them.
+func (s stores) hiddenTopics(ctx context.Context, from source) (map[string]bool, error) {
+	if id, err := registry.KafkaClusterID(ctx, s.Registry, s.Root); err != nil || id == "" {
+		return nil, err
+	}
+	hidden := map[string]bool{}
+	for _, l := range from.lines {
+		if _, asked := hidden[l.Topic]; asked {
+			continue
+		}
+		var err error
+		if hidden[l.Topic], err = s.isHidden(ctx, from, l.Topic); err != nil {
+			return nil, fmt.Errorf("find out whether Kafka has topic %s: %w", l.Topic, err)
+		}
+	}
+	return hidden, nil
+}
+
+func (s stores) isHidden(ctx context.Context, from source, topic string) (bool, error) {
+	kv, _, err := registry.GetKey(ctx, s.Registry, s.Root.Topic(topic))
+	if err != nil {
+		return false, err
+	}
+	if kv != nil {
+		if _, rec, _, err := s.Root.ParseTopic(*kv); err != nil || rec.Gone == "" {
+			return false, err
+		}
+	}
+	if from.sameLogs { // Kafka itself denies a deleted topic just like one that exists
+		_, exists := from.partitions[topic]
+		return exists, nil
+	}
+	daemons, _, err := registry.LiveBrokers(ctx, s.Registry, s.Root)
+	if err != nil || s.brokers == nil {
+		return false, cmp.Or(err, registry.ErrNoBroker)
+	}
+	for _, d := range daemons {
+		if served, _ := regexp.MatchString(`^(?:`+cmp.Or(d.KafkaTopics, ".*")+`)$`, topic); !served {
+			return true, nil
+		}
+	}
+	_, err = s.brokers.Topics(ctx, topic) // if Kafka has it, this makes the daemon mirror it
+	if errors.Is(err, kerr.TopicAuthorizationFailed) {
+		return true, nil
+	}
+	return false, err
+}
+
+// createGroupDirectories gives groups from a ZooKeeper the directories that their consumers have left
+// there. Tools that watch or walk a group fail without them.
+func (s stores) createGroupDirectories(ctx context.Context, result []transfer.Imported) error {
+	var ops []registry.Op
+	seen := map[string]bool{}
+	for _, r := range result {
+		if r.Action == transfer.Skipped || r.Into != registry.StorageRegistry {
+			continue
+		}
+		paths := s.Root.Group(r.Group)
+		for _, dir := range []string{paths.IDs(), paths.Owners() + r.Topic} {
+			if key := keys.ZooKeeperNode(s.Root, strings.TrimSuffix(dir, "/")); !seen[key] {
+				seen[key] = true
+				ops = append(ops, registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(key)}, Then: []registry.Op{registry.Put(key, nil, 0)}}))
+			}
+		}
+	}
+	for part := range slices.Chunk(ops, registry.MaxNested) {
+		if _, err := s.Registry.Txn(ctx, registry.Txn{Then: part}); err != nil {
+			return fmt.Errorf("the offsets are written, but not the groups' directories: %w", err)
+		}
+	}
+	return nil
 }

@@ -3,7 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
+	"log/slog"
+	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,9 +17,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/group/keys"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/migrate"
+	"github.com/muster-io/muster/offsets/transfer"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -29,7 +37,7 @@ type frontedGroup struct {
 
 const frontedClusterID = "the-kafka-behind"
 
-func startFronted(t *testing.T) frontedGroup {
+func startFronted(t *testing.T, adjust ...func(*broker.Config)) frontedGroup {
 	kafka := behind.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(2, "orders"), kfake.ClusterID(frontedClusterID))
 	producer := behind.Client(t, kafka.ListenAddrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	var records []*kgo.Record
@@ -41,6 +49,9 @@ func startFronted(t *testing.T) frontedGroup {
 	}
 	cfg := behind.Config(t, kafka)
 	cfg.ZooKeeperListen = "127.0.0.1:0"
+	for _, f := range adjust {
+		f(&cfg)
+	}
 	g := frontedGroup{t, "billing", kafka, behind.Start(t, cfg)}
 	g.await("the daemon mirrors the topic", func() bool {
 		kv, _, _ := registry.GetKey(t.Context(), g.daemon.Registry(), registry.Root("").Topic("orders"))
@@ -150,6 +161,9 @@ func TestOffsetsInFrontOfKafka(t *testing.T) {
 		"behind":        releaseWhileKafkaIsBehind,
 		"classic":       releaseOfClassicMembers,
 		"mixed":         releaseOfMixedGroup,
+		"trial":         migrateAfterTrialAtKafka,
+		"undo":          undoAfterKafkaMembers,
+		"denied":        importDeniedTopic,
 		"reset":         resetInKafka,
 		"taken":         changeBesideClientsOfKafka,
 		"zookeeper":     importFromKafkasZooKeeper,
@@ -234,14 +248,119 @@ func releaseWhileKafkaIsBehind(g frontedGroup) {
 	g.inKafka("[3], 0 members")
 	g.offsets(0, "release G", "auto.offset.reset")
 	g.setInRegistry(5, 1)
-	g.offsets(1, "release G", "Kafka is behind the registry on orders-0, orders-1", "muster offsets migrate rollback behind and muster offsets migrate advance behind")
+	g.offsets(1, "release G", "Kafka is behind the registry on orders-0, orders-1", "muster offsets migrate rollback behind --force ahead and muster offsets migrate advance behind")
 	g.offsets(0, "release G --force behind")
-	g.offsets(0, "migrate rollback G")
+	g.offsets(0, "migrate rollback G --force ahead")
 	g.offsets(1, "release G", "run muster offsets migrate advance behind")
 	g.offsets(0, "migrate advance G")
 	g.inKafka("[5 1], 0 members")
 	g.commit(g.kafka.ListenAddrs(), 2, 0) // a reset at Kafka makes the keys outdated
 	g.offsets(0, "release G")
+	g.offsets(1, "migrate rollback G", "the registry is ahead of Kafka", "skip 4 records", "migrate rollback behind --force backwards")
+	g.offsets(0, "migrate rollback G --force backwards", "orders-0 carried (5 -> 2)")
+}
+
+// A short trial of a new client at Kafka has committed the end of the log.
+func migrateAfterTrialAtKafka(g frontedGroup) {
+	g.setInRegistry(3, 4)
+	g.commit(g.kafka.ListenAddrs(), 10, 10)
+	choices := []string{"skip 13 records", "migrate trial --force backwards", "migrate trial --force ahead"}
+	g.offsets(0, "migrate status G", append(choices, "(not ready)")...)
+	for _, command := range []string{"migrate G", "migrate G --dry-run", "migrate advance G", "release G --force phase"} {
+		g.offsets(1, command, choices...)
+	}
+	leave := g.register("old-1")
+	g.offsets(1, "migrate G", choices...)
+	leave()
+	g.offsets(1, "reset G --shift-by -1", "Kafka is 7 records ahead")
+	g.offsets(0, "reset G --shift-by -1 --store registry --execute")
+	g.offsets(0, "migrate G --force ahead --dry-run", "orders-0 kept (10 >= 2)")
+	g.offsets(0, "migrate G --force backwards", "phase registry -> topic")
+	g.inKafka("[2 3], 0 members")
+}
+
+func TestFirstJoinAfterTrialAtKafka(t *testing.T) {
+	t.Parallel()
+	var refused atomic.Bool
+	g := startFronted(t, func(cfg *broker.Config) {
+		cfg.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+			refused.CompareAndSwap(false, strings.Contains(a.String(), "skip 13 records"))
+			return a
+		}}))
+	})
+	g.setInRegistry(3, 4)
+	g.commit(g.kafka.ListenAddrs(), 10, 10)
+	member := behind.Client(t, []string{g.daemon.Address()}, kgo.ConsumerGroup(g.name), kgo.ConsumeTopics("orders"))
+	g.await("the daemon says why it refuses the join", refused.Load)
+	member.Close()
+	g.await("the suggested command has lowered Kafka's offsets", func() bool { // a last join may be in its way
+		spawn(t, "", "offsets", "migrate", g.name, "--force", "backwards", "--etcd-endpoints", g.daemon.EtcdEndpoints()[0])
+		commits := g.kafka.GroupInfo(g.name).Commits["orders"]
+		return commits[0].Offset == 3 && commits[1].Offset == 4
+	})
+	g.join([]string{g.daemon.Address()})()
+	g.offsets(0, "export G --store topic", "/orders/0-0:3\n", "/orders/0-1:4\n")
+}
+
+// Kafka members have moved the group to the topic, so the coordinator copies a reset to its keys.
+func undoAfterKafkaMembers(g frontedGroup) {
+	g.commit(g.kafka.ListenAddrs(), 1, 5)
+	g.setInRegistry(0, 2)
+	plant(g.T, g.daemon.Registry(), g.paths().Migration(), string(keys.AutomaticMigration(time.Now())), 0)
+	g.setInRegistry(6) // by a consumer with offsets.storage=registry
+	g.offsetsFrom("/consumers/undo/offsets/orders/0:3\n", 0, "import -", "kept (6 in the registry >= 3)")
+	for _, store := range []string{"", " --store topic", " --store both", " --store registry"} {
+		plan := parse[transfer.Plan](g.T, g.offsets(0, "reset G --to-offset 9 --execute -o json"+store))
+		if !plan.Rows[0].Registry.Write {
+			g.Errorf("the plan of reset%s hides the write to the registry", store)
+		}
+		g.offsets(0, "undo G --execute")
+		g.offsets(0, "export G --store registry", "/orders/0-0:6\n", "/orders/0-1:2\n")
+		g.inKafka("[1 5], 0 members")
+	}
+	g.offsets(0, "reset G --shift-by 0 --execute")
+	g.inKafka("[6 5], 0 members")
+}
+
+func TestZooKeeperMemberWaitsForItsOffsetsInKafka(t *testing.T) {
+	t.Parallel()
+	g := startFronted(t)
+	g.name = "away"
+	g.commit(g.kafka.ListenAddrs(), 3, 4)
+	fault := g.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Group: g.name, Err: kerr.GroupAuthorizationFailed, Count: -1})
+	var session zktest.Session
+	connect := func() *zktest.Client {
+		nc, err := net.Dial("tcp", g.daemon.ZooKeeperAddress())
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := zktest.New(t, nc)
+		if code := c.Connect(session); code != zktest.OK {
+			g.Fatalf("the session is lost: error %d", code)
+		}
+		session = c.Session
+		return c
+	}
+	const dir = "/consumers/away/offsets/orders"
+	member := connect()
+	member.MkdirAll(dir)
+	member.MkdirAll("/consumers/away/ids")
+	member.Must(zktest.Create("/consumers/away/ids/a", "orders", zktest.Ephemeral))
+	connect().Want(zktest.ConnectionLoss, zktest.GetData(dir+"/0", false))
+	connect().Want(zktest.ConnectionLoss, zktest.Create(dir+"/0", "1", zktest.Persistent))
+	fault.Remove()
+	if got := connect().Must(zktest.GetData(dir+"/0", false)).Data; string(got) != "3" {
+		g.Errorf("the member starts at %s, want 3", got)
+	}
+}
+
+func importDeniedTopic(g frontedGroup) {
+	g.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: "secret", Err: kerr.TopicAuthorizationFailed, Count: -1})
+	const lines = "/consumers/denied/offsets/secret/0:25\n/consumers/denied/offsets/lost/0:1\n"
+	g.offsetsFrom(lines, 1, "import - --skip-missing --store topic", "topic secret is hidden")
+	g.offsetsFrom(lines, 0, "import - --skip-missing", "topic secret is hidden", "1 offset skipped: topic lost does not exist")
+	g.offsets(0, "export G", "/secret/0-0:25\n")
+	g.offsets(1, "export G --skip-missing --kafka "+g.kafka.ListenAddrs()[0], "TOPIC_AUTHORIZATION_FAILED")
 }
 
 func releaseOfClassicMembers(g frontedGroup) {
@@ -278,6 +397,7 @@ func changeBesideClientsOfKafka(g frontedGroup) {
 	leave := g.join(g.kafka.ListenAddrs(), kgo.ServerSideBalancer())
 	g.offsets(1, "reset G --to-earliest --execute", "group has members in Kafka: "+named)
 	g.offsets(1, "delete G", named)
+	g.offsets(0, "import --group G --store registry --dry-run --kafka "+g.kafka.ListenAddrs()[0], "still run at this Kafka")
 	g.offsetsFrom("/consumers/taken/offsets/orders/0:9\n", 1, "import -", named)
 	g.offsets(0, "release G", "clients of Kafka have it already", named)
 
@@ -287,7 +407,7 @@ func changeBesideClientsOfKafka(g frontedGroup) {
 	unregister := g.register("old-1")
 	g.offsets(1, "migrate G", "Kafka would refuse the commits of the members here: "+named, "stopped in registry")
 	unregister()
-	g.offsets(0, "migrate G", "phase registry -> topic")
+	g.offsets(0, "migrate G --force ahead", "phase registry -> topic")
 	g.offsets(1, "migrate rollback G", "would not reach the registry: "+named)
 	g.inKafka("[3 4], 1 members")
 	leave()
@@ -320,14 +440,43 @@ func importFromKafkasZooKeeper(g frontedGroup) {
 	}
 	from := "import --group G --zookeeper " + g.daemon.ZooKeeperAddress()
 	g.commit(g.kafka.ListenAddrs(), 5, 9)
-	g.offsets(1, from+"/same", "topic deleted does not exist in Kafka, or --kafka-topics")
-	g.offsets(1, from+"/same --group in-kafka", "offsets.storage=kafka")
+	g.offsets(1, from+"/same", "topic deleted does not exist in Kafka (")
+	create("/same/brokers/topics/hr.pay", `{"partitions":{"0":[1]}}`)
+	create("/same/consumers/in-kafka/ids", "")
+	frontedGroup{g.T, "in-kafka", g.kafka, g.daemon}.commit(g.kafka.ListenAddrs(), 1)
+	g.offsets(1, from+"/same --group in-kafka", "Kafka has 1 offset of it, so with offsets.storage=kafka it needs no import")
+	g.offsets(1, from+"/same --group biling", "no such group: biling", "Kafka shows no offsets of it either")
+	g.offsets(1, from+"/wrong", "no Kafka at the path /wrong", "/same has one")
+
+	payroll := frontedGroup{g.T, "payroll", g.kafka, g.daemon}
+	create("/same/consumers/payroll/offsets/hr.pay/0", "25")
+	payroll.offsets(1, from+"/same", "topic hr.pay is hidden")
+	payroll.offsets(1, from+"/same --create-missing", "topic hr.pay is hidden")
+	payroll.offsets(0, from+"/same --skip-missing", "topic hr.pay is hidden", "1 offset written")
+	payroll.offsets(0, from+"/same --skip-missing", "1 unchanged")
+	payroll.offsets(1, "migrate G", "hr.pay-0", "ACLs hide")
+	if err := g.kafka.CreateTopic("hr.pay", 1, nil); err != nil {
+		g.Fatal(err)
+	}
+	g.await("a consumer finds the offset of the topic that was hidden", func() bool {
+		offset, _, _ := conn.Get("/consumers/payroll/offsets/hr.pay/0")
+		return string(offset) == "25"
+	})
+	if dirs, _, err := conn.Children("/consumers/payroll"); fmt.Sprint(dirs) != "[ids offsets owners]" {
+		g.Errorf("the imported group has %v, %v", dirs, err)
+	}
+
 	g.offsets(0, from+"/other --skip-missing --dry-run", "belongs to Kafka cluster another", "skips 11 records")
 	out := g.offsets(0, from+"/same --skip-missing", "2 offsets written", "still run at this ZooKeeper", "larger offsets in Kafka for orders/1.")
 	if strings.Contains(out, "--to-earliest") {
 		g.Errorf("the import advises to read the same records again:\n%s", out)
 	}
 	g.offsets(0, "export G --store registry", "/orders/0-0:5\n", "/orders/0-1:6\n")
+	if !strings.HasSuffix(out, "repeat the import before you start them at Muster, or records are read twice\n") {
+		g.Errorf("the last line does not ask for another import:\n%s", out)
+	}
+	g.setInRegistry(10, 10)
+	g.offsets(0, from+"/same --skip-missing", "may have skipped up to 9 records", "repeat this with --backwards")
 	g.offsets(0, from+"/same --create-missing --store both --backwards", "topic deleted created with 1 partition")
 	g.inKafka("[5 6], 0 members")
 	if g.kafka.TopicInfo("deleted") == nil {

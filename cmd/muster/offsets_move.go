@@ -204,7 +204,13 @@ func (cl *client) runImport(ctx context.Context, c *cli.Context, in transfer.Imp
 	topicToo := in.Into.Topic || routed && slices.ContainsFunc(in.Lines, func(l transfer.Line) bool { return l.Store == "topic" })
 	return cl.openStores(ctx, transfer.Which{Registry: true, Topic: topicToo}, topicToo && !in.DryRun, func(s stores) error {
 		in.Logs, in.Progress = s.logs(c), everySecond(c, "%d offsets written")
+		if in.Hidden, err = s.hiddenTopics(ctx, from); err != nil {
+			return err
+		}
 		result, err := s.Import(ctx, in)
+		if err == nil && c.IsSet("zookeeper") && !in.DryRun {
+			err = s.createGroupDirectories(ctx, result)
+		}
 		if err != nil {
 			return hinted(err)
 		}
@@ -215,8 +221,49 @@ func (cl *client) runImport(ctx context.Context, c *cli.Context, in transfer.Imp
 		if len(from.bad) > 0 && err == nil {
 			err = fmt.Errorf("skipped %s of the source without an offset", safetext.Count(len(from.bad), "node"))
 		}
+		if len(from.running) > 0 && !in.ToEarliest {
+			return endWithRunning(c, from.running, err)
+		}
 		return err
 	})
+}
+
+// endWithRunning makes the last line of an import say that it must be repeated. It keeps the exit status.
+func endWithRunning(c *cli.Context, groups []string, err error) error {
+	where := "ZooKeeper"
+	if c.IsSet("kafka") {
+		where = "Kafka"
+	}
+	text := fmt.Sprintf("consumers of group %s still run at this %s: stop them and repeat the import before you start them at Muster, or records are read twice",
+		safetext.List(groups, maxImportNotes), where)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w; %s", err, text)
+	case wantsData(c):
+		notice(c, "%s", text)
+	default:
+		say(c.App.Writer, "%s", text)
+	}
+	return nil
+}
+
+// runningInKafka returns the groups of lines that have members there. A Kafka before 0.9 does not tell.
+func runningInKafka(ctx context.Context, c *cli.Context, kafka *groupapi.Client, lines []transfer.Line) (running []string) {
+	for i, l := range lines {
+		if i > 0 && lines[i-1].Group == l.Group {
+			continue
+		}
+		switch g, err := kafka.Describe(ctx, l.Group); {
+		case errors.Is(err, errors.ErrUnsupported):
+			return nil
+		case err != nil:
+			notice(c, "cannot tell whether consumers still run at this Kafka: %v", err)
+			return running
+		case g.State != groupapi.StateEmpty && g.State != groupapi.StateDead && g.HeldBy == "":
+			running = append(running, l.Group)
+		}
+	}
+	return running
 }
 
 // noticeWrittenGroups names the groups, because a misspelt name in the source makes a new one.
@@ -250,8 +297,9 @@ func (cl *client) routeLines(ctx context.Context, c *cli.Context, lines []transf
 type source struct {
 	lines      []transfer.Line
 	partitions map[string]int32
-	bad        []error // what was left out
-	sameLogs   bool    // the offsets are those of the Kafka behind the daemons
+	bad        []error  // what was left out
+	running    []string // the groups whose consumers still commit to the source
+	sameLogs   bool     // the offsets are those of the Kafka behind the daemons
 }
 
 func (cl *client) readSource(ctx context.Context, c *cli.Context) (from source, err error) {
@@ -262,6 +310,7 @@ func (cl *client) readSource(ctx context.Context, c *cli.Context) (from source, 
 	case c.IsSet("kafka"):
 		err = withKafka(c, func(kafka *groupapi.Client) (err error) {
 			from.lines, from.partitions, err = transfer.FromKafka(ctx, kafka, groups...)
+			from.running = runningInKafka(ctx, c, kafka, from.lines)
 			return err
 		})
 		return from, err
@@ -325,6 +374,7 @@ const maxImportNotes = 10
 // the reason, which is mostly that of a whole topic.
 func printImported(w io.Writer, result []transfer.Imported, dry, sameLogs bool) {
 	n, skipped := map[transfer.Action]int{}, map[string]int{}
+	hidden := map[string]int{}
 	outside, unchecked := 0, 0
 	for _, r := range result {
 		if r.Unchecked {
@@ -342,11 +392,19 @@ func printImported(w io.Writer, result []transfer.Imported, dry, sameLogs bool) 
 			say(w, "group %s %s/%d in the %s kept (%s)", safetext.Name(r.Group), r.Topic, r.Partition, r.Into, r.Why)
 		case transfer.Skipped:
 			skipped[r.Why]++
+		default:
+			if r.Why != "" {
+				hidden[r.Why]++
+			}
 		}
 	}
 	for _, why := range slices.Sorted(maps.Keys(skipped)) {
 		say(w, "%s skipped: %s", safetext.Count(skipped[why], "offset"), why)
 	}
+	for _, why := range slices.Sorted(maps.Keys(hidden)) {
+		say(w, "%s not skipped, but no consumer gets the records yet: %s", safetext.Count(hidden[why], "offset"), why)
+	}
+	printKept(w, result)
 	if outside > maxImportNotes {
 		say(w, "%d offsets in all are outside of the log; -o json lists them", outside)
 	}
@@ -363,6 +421,27 @@ func printImported(w io.Writer, result []transfer.Imported, dry, sameLogs bool) 
 	}
 	say(w, "%s %s, %d unchanged, %d kept, %d skipped", safetext.Count(n[transfer.Written], "offset"), written, n[transfer.Unchanged],
 		n[transfer.Kept], n[transfer.Skipped])
+}
+
+// printKept says how far each group is ahead of the source. Consumers that have started before the
+// import began at the end of the log, and have never read the records in between. result is sorted.
+func printKept(w io.Writer, result []transfer.Imported) {
+	ahead := map[groupapi.Partition]int64{}
+	for i, r := range result {
+		if p := (groupapi.Partition{Topic: r.Topic, Number: r.Partition}); r.Action == transfer.Kept && r.Before != nil {
+			ahead[p] = max(ahead[p], *r.Before-r.Offset) // it may have a line for each store
+		}
+		if len(ahead) == 0 || i+1 < len(result) && result[i+1].Group == r.Group {
+			continue
+		}
+		var sum int64
+		for _, n := range ahead {
+			sum += n
+		}
+		clear(ahead)
+		say(w, "group %s may have skipped up to %s, if it has started without these offsets; to read them, repeat this with --backwards",
+			safetext.Name(r.Group), safetext.Count(int(sum), "record"))
+	}
 }
 
 // printCreated lists the topics that an import creates.

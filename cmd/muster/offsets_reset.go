@@ -159,7 +159,7 @@ func printReset(w io.Writer, plan *transfer.Plan) {
 	switch {
 	case plan.Executed && plan.Share:
 	case plan.Executed:
-		say(w, "to restore the previous offsets: muster offsets undo %s", safetext.Name(plan.Group))
+		say(w, "to restore the previous offsets: muster offsets undo %s", safetext.ShellWord(plan.Group))
 	case plan.Refused() > 0 || len(plan.Todo()) == 0:
 		fmt.Fprintln(w, "nothing was changed")
 	default:

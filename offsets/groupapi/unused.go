@@ -27,8 +27,8 @@ func (c *Client) CheckUnused(ctx context.Context, group string) error {
 	case err != nil:
 		return err
 	case g.HeldBy != "":
-		return fmt.Errorf("group %s: %w: a daemon of Muster's cluster %s holds it; stop its consumers there and run muster offsets release %[1]s",
-			group, ErrInUse, g.HeldBy)
+		return fmt.Errorf("group %s: %w: a daemon of Muster's cluster %s holds it; stop its consumers there and run muster offsets release %s",
+			group, ErrInUse, g.HeldBy, safetext.ShellWord(group))
 	case g.Members > 0:
 		return fmt.Errorf("group %s: %w: its coordinator has %d, state %s", group, ErrInUse, g.Members, g.State)
 	case g.State != StateEmpty && g.State != StateDead:

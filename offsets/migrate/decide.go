@@ -44,6 +44,7 @@ const (
 	ByProtocol    = "protocol"    // Kafka clients are in the way, or registry members beside them
 	ByKafka       = "kafka"       // the Kafka behind the daemons, or a client of it, is in the way
 	ByBehind      = "behind"      // the topic lacks offsets of the registry, and the command cannot carry them
+	ByAhead       = "ahead"       // the store that the group does not use has larger offsets, so it would skip records
 )
 
 // Backwards, in a [Force], also copies an offset that is lower than the one it replaces.
@@ -52,7 +53,7 @@ const Backwards = ByBackwards
 
 // Forceable returns the names that a [Force] may hold.
 func Forceable() []string {
-	return []string{ByMembers, ByUnusable, ByResets, ByPhase, Backwards, ByTarget, ByGroup, ByBehind}
+	return []string{ByMembers, ByUnusable, ByResets, ByPhase, Backwards, ByTarget, ByGroup, ByBehind, ByAhead}
 }
 
 // Force is the set of refusals that the operator overrides.
@@ -124,6 +125,10 @@ func Decide(f Facts, step Step, force Force, now time.Time) Action {
 	}
 	if f.awaitsCoordinator(step) {
 		return Action{Kind: Wait}
+	}
+	if writes := f.writes(step.To, force); force[Backwards] && len(f.unread) > 0 && len(writes) > 0 {
+		// Lower them first. After the record, a consumer that starts would take the larger offsets.
+		return Action{Kind: Carry, Writes: writes}
 	}
 	stamp := fmt.Sprint(now.UnixMilli())
 	if f.toward() != step.To {
@@ -244,6 +249,9 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 	}
 	if force[Backwards] && (len(f.Members) > 0 || f.coordinated()) {
 		refuse(ByBackwards, "members are alive, and their next commit would undo it: stop them, or use offsets reset")
+	}
+	if len(f.unread) > 0 && !force[ByAhead] && !force[Backwards] {
+		refuse(ByAhead, "%s", f.unread.describe(f.Group, f.Phase(), f.hold != nil))
 	}
 	if f.TopicErr == nil {
 		if early := f.unsettled(); len(early) > 0 && !force[ByBehind] && !f.awaitsCoordinator(step) {

@@ -61,6 +61,9 @@ type Facts struct {
 	handed      map[registry.Partition]bool
 	undescribed bool // the group has the protocol key, and kafkaMembers are unknown
 
+	sessions []registry.KV // of the ZooKeeper members
+	unread   unread        // what the group would skip in phase dual
+
 	superseded map[registry.Partition]int64 // only Settle reads them
 }
 
@@ -85,7 +88,7 @@ type Row struct {
 
 	made  int64 // create-revision of the topic's record
 	noLog bool  // the topic has no log
-	// hidden means that the row is Gone, but the registry keeps its topic, which Kafka may still have.
+	// hidden means that the row is Gone, but Kafka may still have its topic.
 	hidden bool
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -67,8 +68,8 @@ func (f Facts) hiddenOffsets() string {
 	if len(hidden) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the registry has offsets of %s, which Kafka no longer has or --kafka-topics leaves out: serve the topic again, "+
-		"or delete these offsets with muster offsets delete %s --topic %s", namesOf(hidden), f.Group, hidden[0].Topic)
+	return fmt.Sprintf("the registry has offsets of %s, which Kafka no longer has, its ACLs hide or --kafka-topics leaves out: serve the topic again, "+
+		"or delete these offsets with muster offsets delete %s --topic %s", namesOf(hidden), safetext.ShellWord(f.Group), hidden[0].Topic)
 }
 
 // kafkaNote describes the group in Kafka. It is empty if there is nothing to say.
@@ -81,7 +82,7 @@ func (f Facts) kafkaNote() string {
 	case h.Wanted():
 		return fmt.Sprintf("daemon %d holds the group in Kafka, and these clients wait for it: %s", h.Holder, h.Clients())
 	case h.Held:
-		return fmt.Sprintf("daemon %d holds the group in Kafka; to hand it to clients of Kafka, stop its consumers and run muster offsets release %s", h.Holder, f.Group)
+		return fmt.Sprintf("daemon %d holds the group in Kafka; to hand it to clients of Kafka, stop its consumers and run muster offsets release %s", h.Holder, safetext.ShellWord(f.Group))
 	case h.Taken():
 		return "the group in Kafka has clients: " + h.Clients()
 	}

@@ -88,6 +88,8 @@ func randomRun(t *testing.T, seed uint64) {
 func (w *world) dryRun(m *migrate.Migrator, c migrate.Command) {
 	w.quiet = true
 	defer func() { w.quiet = false }()
+	m = new(*m)
+	m.Pause = func(context.Context) error { return nil } // members would commit meanwhile
 	revision, topic := w.st.Revision(), maps.Clone(w.topic[group])
 	if _, err := m.Run(context.Background(), group, c, migrate.Options{DryRun: true}); err != nil && !errors.Is(err, errCrash) && !errors.Is(err, migrate.ErrRefused) {
 		w.fail("dry run of %s: %v", c, err)

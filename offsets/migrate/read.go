@@ -13,16 +13,16 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// read collects the facts of a group that moves to the store to. It reads the members and the
+// readStores collects the facts of a group that moves to the store to. It reads the members and the
 // record first, then the source store, and the target last. A member that had applied the
 // record then has committed to the target whatever the source shows.
 //
 // In a Kafka group it reads the topic last. Commits go there first, so its offsets are then no
 // older than the keys that they replace, even if a member rewinds.
 //
-// Asking for a coordinator creates the offsets topic. Unless create is set, read does not ask
+// Asking for a coordinator creates the offsets topic. Unless create is set, it does not ask
 // if that topic is missing, because it can hold no offsets.
-func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Facts, error) {
+func (m *Migrator) readStores(ctx context.Context, group, to string, create bool) (Facts, error) {
 	f := Facts{Group: group}
 	if err := m.readMembers(ctx, &f); err != nil {
 		return f, fmt.Errorf("read the keys of group %s: %w", group, err)
@@ -221,6 +221,7 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 			return err
 		}
 		if kv == nil {
+			hidden[name] = f.hold != nil // the mirror deletes offsets with their topic, so these are imported
 			continue
 		}
 		_, rec, ok, err := m.Root.ParseTopic(*kv)

@@ -6,13 +6,14 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
 // ForceableInRelease returns the names that the [Force] of [Migrator.Release] may hold.
-func ForceableInRelease() []string { return []string{ByPhase, ByBehind, ByUnusable, ByResets} }
+func ForceableInRelease() []string { return []string{ByPhase, ByBehind, ByUnusable, ByResets, ByAhead} }
 
 // Released is what [Migrator.Release] has done, or would do.
 type Released struct {
@@ -126,7 +127,7 @@ func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 		refuse(noGroup.Name, "%s", noGroup.Text)
 	}
 	if len(f.Resets) > 0 {
-		refuse(ByResets, "no owner has applied the reset of %s: run muster offsets reset %s again", namesOf(f.Resets), f.Group)
+		refuse(ByResets, "no owner has applied the reset of %s: run muster offsets reset %s again", namesOf(f.Resets), safetext.ShellWord(f.Group))
 	}
 	if f.coordinated() { // its members commit to Kafka, and the coordinator has carried the rest
 		return list
@@ -134,18 +135,21 @@ func (f Facts) releaseRefusals(force Force) (list []Refusal) {
 	if hidden := f.hiddenOffsets(); hidden != "" && f.Phase() != registry.StorageTopic {
 		refuse(ByKafka, "%s", hidden)
 	}
+	if len(f.unread) > 0 && f.Phase() == registry.StorageRegistry {
+		refuse(ByAhead, "%s", f.unread.describe(f.Group, f.Phase(), true))
+	}
 	inRegistry, lacking := f.registryOffsets()
 	switch phase := f.Phase(); {
 	case f.RecordErr != nil:
-		refuse(ByPhase, "the migration record cannot be read: %v; run muster offsets migrate %s --force phase", f.RecordErr, f.Group)
+		refuse(ByPhase, "the migration record cannot be read: %v; run muster offsets migrate %s --force phase", f.RecordErr, safetext.ShellWord(f.Group))
 	case phase == registry.StorageRegistry && inRegistry:
 		// Equal offsets are not enough: in this phase the former consumers could return beside the new ones.
-		refuse(ByPhase, "the group keeps its offsets in the registry, where clients of Kafka do not look: run muster offsets migrate %s", f.Group)
+		refuse(ByPhase, "the group keeps its offsets in the registry, where clients of Kafka do not look: run muster offsets migrate %s", safetext.ShellWord(f.Group))
 	case phase == registry.StorageDual && len(lacking) > 0:
-		refuse(ByBehind, "Kafka is behind the registry on %s: run muster offsets migrate advance %s", namesOf(lacking), f.Group)
+		refuse(ByBehind, "Kafka is behind the registry on %s: run muster offsets migrate advance %s", namesOf(lacking), safetext.ShellWord(f.Group))
 	case len(lacking) > 0:
-		refuse(ByBehind, "Kafka is behind the registry on %s: carry the offsets with muster offsets migrate rollback %[2]s and muster offsets migrate advance %[2]s, "+
-			"or add --force behind if Kafka's are right", namesOf(lacking), f.Group)
+		refuse(ByBehind, "Kafka is behind the registry on %s: carry the offsets with muster offsets migrate rollback %[2]s --force ahead and muster offsets migrate advance %[2]s, "+
+			"or add --force behind if Kafka's are right", namesOf(lacking), safetext.ShellWord(f.Group))
 	}
 	if bad := f.unusable(); len(bad) > 0 && f.Phase() != registry.StorageTopic {
 		refuse(ByUnusable, "cannot read the offset of %s: correct or delete these keys", namesOf(bad))

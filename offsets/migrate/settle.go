@@ -28,7 +28,7 @@ type TimedTopic interface {
 // stays there, so that members of the other kind can still join it.
 //
 // It needs no phase dual, because the key keeps other committers out. After any error it
-// can be called again. With ErrUnusable it has written nothing. Unless m.Topic is a
+// can be called again. With ErrUnusable or ErrRefused it has written nothing. Unless m.Topic is a
 // [TimedTopic], no offset in the topic counts as outdated.
 func (m *Migrator) Settle(ctx context.Context, group string) error {
 	f, err := m.read(ctx, group, registry.StorageTopic, true)
@@ -42,6 +42,9 @@ func (m *Migrator) Settle(ctx context.Context, group string) error {
 	f.superseded = keys.Parse(m.Root, group, kvs).SupersededOffsets()
 	writes, err := f.settlement(m.outdatedInTopic(f))
 	if err != nil {
+		return err
+	}
+	if err := m.refuseForeign(ctx, f, writes); err != nil {
 		return err
 	}
 	if len(writes) > 0 {

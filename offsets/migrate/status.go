@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/kafka/millis"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -188,7 +189,7 @@ func (f Facts) next(c Command, now time.Time) (Next, bool) {
 	if c == Advance && f.Phase() == registry.StorageRegistry {
 		n.Words = "offsets migrate"
 	}
-	n.Command = "muster " + n.Words + " " + f.Group
+	n.Command = "muster " + n.Words + " " + safetext.ShellWord(f.Group)
 	if step.Final {
 		n.Leads = step.To
 	}
@@ -255,13 +256,15 @@ func (f Facts) roll(kinds string, pinned map[string][]string) string {
 	switch {
 	case f.TopicErr != nil:
 		return "members use the stores in their own settings; the topic cannot be read: do not continue"
+	case len(f.unread) > 0:
+		return "do not migrate by settings: members that use both stores would skip to the larger offsets"
 	case kinds == registry.StorageRegistry:
 		return "all members are set to the registry; to migrate by settings: restart each with " + both
 	case kinds == "dual registry":
 		return fmt.Sprintf("migrating by settings: restart with %s: member %s", both, some(pinned[registry.StorageRegistry]))
 	case kinds == registry.StorageDual && len(behind) > 0:
 		return fmt.Sprintf("all members are set to both stores, but the topic is behind on %s: do not continue; wait for a commit interval, or carry it: muster offsets migrate %s",
-			namesOf(behind), f.Group)
+			namesOf(behind), safetext.ShellWord(f.Group))
 	case kinds == registry.StorageDual:
 		return "all members are set to both stores, and the topic holds everything: restart each with " + topicOnly
 	case kinds == "dual topic":

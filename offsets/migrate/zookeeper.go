@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -19,6 +20,9 @@ func (m *Migrator) markZooKeeperMembers(ctx context.Context, f *Facts, g *keys.G
 				return err
 			}
 			f.Members[i].zooKeeper = kv != nil
+			if kv != nil {
+				f.sessions = append(f.sessions, *kv)
+			}
 		}
 	}
 	return nil
@@ -55,7 +59,7 @@ func (f Facts) zooKeeperNote() string {
 	note := "in this phase, ZooKeeper members use the store of their own offsets.storage: " + some(ids)
 	for _, store := range []string{registry.StorageRegistry, registry.StorageTopic} {
 		if behind := f.Behind(store); len(behind) > 0 {
-			note += fmt.Sprintf("; the %s is behind on %s, so run muster offsets migrate %s before you set a member to use it alone", store, namesOf(behind), f.Group)
+			note += fmt.Sprintf("; the %s is behind on %s, so run muster offsets migrate %s before you set a member to use it alone", store, namesOf(behind), safetext.ShellWord(f.Group))
 		}
 	}
 	return note

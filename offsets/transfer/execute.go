@@ -206,6 +206,10 @@ func (e *execution) writesTopic() bool {
 func (e *execution) keep(ctx context.Context) error {
 	rec := e.record()
 	put := func(m map[string]map[string]*int64, r *PlanRow, c Change) {
+		// Once both are written again, the larger one counts. It must not be one that was outdated.
+		if r.position != nil && c.Before != nil && *c.Before > *r.position {
+			c.Before = r.position
+		}
 		if c.Write || r.How == HowAsk && c.Before != nil {
 			keepIn(m, r, c.Before)
 		}
@@ -381,6 +385,29 @@ func (e *execution) took(r *PlanRow, res *registry.TxnResult, revision int64) bo
 func (e *execution) commit(ctx context.Context) {
 	e.direct = slices.DeleteFunc(e.direct, func(r *PlanRow) bool { return !r.InTopic.Write })
 	e.toTopic(ctx, e.direct)
+	for _, r := range e.direct {
+		if r.copied && r.done() && !r.stale && r.Registry.After != nil && *r.Registry.After != *r.InTopic.After {
+			if err := e.restoreKey(ctx, r); err != nil {
+				r.fail(err)
+			}
+		}
+	}
+}
+
+// restoreKey writes a key again that the coordinator has replaced with the topic's offset.
+func (e *execution) restoreKey(ctx context.Context, r *PlanRow) error {
+	paths := e.plan.paths
+	res, err := e.Registry.Txn(ctx, registry.Txn{
+		If: append(noKafkaMembers(paths), registry.Absent(paths.Owner(r.place))),
+		Then: []registry.Op{
+			registry.Put(paths.Offset(r.place), registry.FormatOffset(*r.Registry.After), 0),
+			registry.Delete(paths.SupersededOf(r.place)),
+		},
+	})
+	if err == nil && !res.Succeeded {
+		return errors.New("a consumer has started before the offset in the registry was restored")
+	}
+	return err
 }
 
 // toTopic commits to the topic, where nobody else has since it was read; where somebody

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -46,6 +47,10 @@ type Import struct {
 	// CreateInKafka creates a topic for MissingCreated if the daemons run with --kafka. It
 	// returns once the registry has the topic.
 	CreateInKafka func(ctx context.Context, topic string, partitions int32) error
+	// Hidden has the topics that exist, but that the daemons cannot see. They are never created. With
+	// MissingSkipped their offsets still go to the registry, where a consumer finds them once it sees
+	// the topic. It would otherwise start at the end of the log.
+	Hidden map[string]bool
 
 	inKafka bool // the daemons run with --kafka
 }
@@ -91,7 +96,10 @@ type target interface {
 }
 
 // held is an offset in a target; revision is that of its key, where it has one.
-type held struct{ offset, revision int64 }
+type held struct {
+	offset, revision int64
+	inKey            int64 // a later offset in the registry that a write to the topic would replace, or 0
+}
 
 // entry is a line with all that its writing takes.
 type entry struct {
@@ -106,7 +114,10 @@ type entry struct {
 // refused, ErrRefused names the lines, and nothing changes. Groups with
 // registered members are refused.
 func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
-	topics, _, err := readTopics(ctx, s, 0)
+	topics, unreadable, err := readTopics(ctx, s, 0)
+	if err == nil && len(unreadable) > 0 {
+		err = s.checkReadable(ctx, in.Lines, topics)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -146,6 +157,25 @@ func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
 	return runJobs(ctx, in, jobs)
 }
 
+// checkReadable fails if a topic of the lines is missing only because its record cannot be read.
+func (s Stores) checkReadable(ctx context.Context, lines []Line, topics map[string]registry.TopicRecord) error {
+	asked := map[string]bool{}
+	for _, l := range lines {
+		if _, known := topics[l.Topic]; known || asked[l.Topic] {
+			continue
+		}
+		asked[l.Topic] = true
+		kv, _, err := registry.GetKey(ctx, s.Registry, s.Root.Topic(l.Topic))
+		if err == nil && kv != nil {
+			_, _, _, err = s.Root.ParseTopic(*kv)
+		}
+		if err != nil {
+			return fmt.Errorf("read topic %s: %w", l.Topic, err)
+		}
+	}
+	return nil
+}
+
 // jobs divides the lines by the stores that they go into.
 func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created map[string]int32) ([]*job, error) {
 	into := map[string][]Line{}
@@ -164,8 +194,12 @@ func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created 
 		if rec, ok := topics[l.Topic]; ok {
 			return registry.Partition{}, fmt.Sprintf("topic %s has %s", l.Topic, safetext.Count(len(rec.Partitions), "partition"))
 		}
+		if in.Hidden[l.Topic] { // the mirror gives every partition the home 0
+			return registry.Partition{Topic: l.Topic, Number: l.Partition},
+				fmt.Sprintf("topic %s is hidden from the daemons: give their user Describe and Read on it in Kafka, and check --kafka-topics", l.Topic)
+		}
 		if in.inKafka {
-			return registry.Partition{}, fmt.Sprintf("topic %s does not exist in Kafka, or --kafka-topics or Kafka's ACLs hide it from the daemons", l.Topic)
+			return registry.Partition{}, fmt.Sprintf("topic %s does not exist in Kafka", l.Topic)
 		}
 		return registry.Partition{}, fmt.Sprintf("topic %s does not exist", l.Topic)
 	}
@@ -302,6 +336,12 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 	p := groupapi.Partition{Topic: l.Topic, Number: l.Partition}
 	r := Imported{Line: l, Into: j.target.name(), Action: Written, CreatedPartitions: j.created[l.Topic]}
 	home, why := j.exists(l)
+	if j.Hidden[l.Topic] && why != "" {
+		if j.Missing != MissingSkipped || r.Into != registry.StorageRegistry || j.ToEarliest {
+			return errors.New(why)
+		}
+		r.Why, why = why, ""
+	}
 	before, there := have[p]
 	if there && before.offset >= 0 {
 		r.Before = &before.offset
@@ -318,7 +358,7 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 		if err := j.confine(&r, start, end); err != nil {
 			return err
 		}
-	case why == "" && !j.topics[l.Topic].NoLog && choice != "" && choice != UseAsGiven:
+	case why == "" && !j.Hidden[l.Topic] && !j.topics[l.Topic].NoLog && choice != "" && choice != UseAsGiven:
 		return fmt.Errorf("%s: no broker reports the log, so its %s offset is unknown", l, choice)
 	}
 	// A stored offset past the log end is no progress that a replacement could undo.
@@ -332,6 +372,8 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 		r.Action = Unchanged
 	case there && before.offset > r.Offset && !backwards:
 		r.Action, r.Why = Kept, fmt.Sprintf("%d >= %d", before.offset, r.Offset)
+	case before.inKey > r.Offset && !backwards:
+		r.Action, r.Why, r.Before = Kept, fmt.Sprintf("%d in the registry >= %d", before.inKey, r.Offset), &before.inKey
 	default:
 		r.Unchecked = !checked && !j.topics[l.Topic].NoLog
 		if checked && r.Offset <= end {
@@ -369,7 +411,7 @@ func (in Import) missing(topics map[string]registry.TopicRecord) map[string]int3
 		return need
 	}
 	for _, l := range in.Lines {
-		if _, there := topics[l.Topic]; !there {
+		if _, there := topics[l.Topic]; !there && !in.Hidden[l.Topic] {
 			need[l.Topic] = max(need[l.Topic], l.Partition+1, in.Partitions[l.Topic])
 		}
 	}
@@ -446,6 +488,16 @@ func (t registryTarget) keys(ctx context.Context, groups []string) ([]registry.K
 	return all, nil
 }
 
+func (t registryTarget) keysByGroup(ctx context.Context, groups []string) (map[string][]registry.KV, error) {
+	kvs, err := t.keys(ctx, groups)
+	listed := map[string][]registry.KV{}
+	for _, kv := range kvs {
+		group := t.Root.Locate(kv.Key).Group
+		listed[group] = append(listed[group], kv)
+	}
+	return listed, err
+}
+
 const manyGroups = 50
 
 func (t registryTarget) check(ctx context.Context, groups []string) error {
@@ -497,7 +549,7 @@ func (t registryTarget) have(ctx context.Context, groups []string) (map[string]m
 		if at.Kind != registry.KindOffset || at.Problem != nil {
 			continue
 		}
-		if p, ok := homeOf(topics, at.Topic, at.Partition.Number); !ok || p != at.Partition {
+		if p, _ := homeOf(topics, at.Topic, at.Partition.Number); p.Home != at.Partition.Home { // 0 for a hidden topic
 			continue // under the home of a former topic
 		}
 		h := held{offset: -1, revision: kv.ModRevision} // what is no offset may be replaced
@@ -605,6 +657,29 @@ type ourTopicTarget struct {
 	topicTarget
 	members registryTarget
 	inKafka bool
+}
+
+// have counts a later offset in a key that the write would replace too.
+func (t ourTopicTarget) have(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]held, error) {
+	found, err := t.topicTarget.have(ctx, groups)
+	if err != nil {
+		return nil, err
+	}
+	listed, err := t.members.keysByGroup(ctx, groups)
+	for name, inTopic := range found {
+		g := t.members.newGroupOffsets(name)
+		g.addKeys(keys.Parse(t.members.Root, name, listed[name]))
+		if !g.keysFollowTopic() {
+			continue
+		}
+		for p, key := range g.registry {
+			if h, ok := inTopic[onTopic(p)]; ok && key.Offset > h.offset {
+				h.inKey, _ = g.positions.Rule(p, h.offset).Apply(key.Offset, h.offset)
+				inTopic[onTopic(p)] = h
+			}
+		}
+	}
+	return found, err
 }
 
 func (t ourTopicTarget) check(ctx context.Context, groups []string) error {

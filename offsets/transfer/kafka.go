@@ -3,6 +3,8 @@ package transfer
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -50,6 +52,20 @@ func ToKafka(ctx context.Context, kafka Topic, in Import) ([]Imported, error) {
 	topics, err := kafka.Topics(ctx)
 	if err != nil {
 		return nil, err
+	}
+	// A list of all topics omits those for which a right is missing. Asked by name, Kafka says so.
+	unlisted := map[string]bool{}
+	for _, l := range in.Lines {
+		if _, ok := topics[l.Topic]; !ok {
+			unlisted[l.Topic] = true
+		}
+	}
+	if len(unlisted) > 0 {
+		named, err := kafka.Topics(ctx, slices.Collect(maps.Keys(unlisted))...)
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(topics, named)
 	}
 	exists := func(l Line) (registry.Partition, string) {
 		p := registry.Partition{Topic: l.Topic, Home: noHome, Number: l.Partition}

@@ -26,8 +26,9 @@ type Place struct {
 	Start, End int64  // of the log
 	Timed      int64  // offset of the first record from Reset.Time on; -1 for none
 
-	into Which // the stores that the reset writes
-	open int64 // how many offsets before End the oldest open transaction begins
+	doubt string // why Position may not be the group's own
+	into  Which  // the stores that the reset writes
+	open  int64  // how many offsets before End the oldest open transaction begins
 }
 
 // ToEarliest aims at the start of each log.
@@ -60,6 +61,9 @@ func ShiftBy(n int64) Aim {
 	return func(at Place) (int64, bool, string) {
 		if at.Position == nil {
 			return 0, false, "there is no committed offset to shift"
+		}
+		if at.doubt != "" {
+			return 0, false, at.doubt
 		}
 		to := *at.Position + n
 		if n > 0 && to < *at.Position { // beyond what a number can hold
@@ -174,6 +178,9 @@ type PlanRow struct {
 	token   int64  // of its owner; 0 for none
 
 	lease registry.LeaseID // of its owner
+
+	copied   bool   // the coordinator copies the write to the topic to its key
+	position *int64 // the offset that counted before, if copied is set
 }
 
 func (r *PlanRow) note(text string) {
@@ -276,6 +283,9 @@ func (s Stores) PlanReset(ctx context.Context, r Reset, logs Asker) (*Plan, []er
 	if err != nil {
 		return nil, nil, err
 	}
+	if g.inKafka, err = s.inKafka(ctx); err != nil {
+		return nil, nil, err
+	}
 	return s.planReset(ctx, g, r, logs)
 }
 
@@ -318,6 +328,7 @@ func (s Stores) planReset(ctx context.Context, g *groupOffsets, r Reset, logs As
 			row.Registry = Change{row.Registry.Before, &to, into.Registry}
 			row.InTopic = Change{row.InTopic.Before, &to, into.Topic}
 			row.ask = &to
+			g.planKeyCopy(&row)
 			if r.Store == (Which{}) {
 				row.lower(to, g.inUse())
 			} else {
@@ -327,6 +338,20 @@ func (s Stores) planReset(ctx context.Context, g *groupOffsets, r Reset, logs As
 		plan.Rows = append(plan.Rows, row)
 	}
 	return plan, g.bad, s.refuseZooKeeperOwners(ctx, plan)
+}
+
+// planKeyCopy adds to a row what the coordinator will write to its key, so that the plan shows it and
+// an undo can restore the key.
+func (g *groupOffsets) planKeyCopy(r *PlanRow) {
+	hasKey := r.Registry.Before != nil || r.Registry.Write
+	if !g.keysFollowTopic() || !hasKey || !r.InTopic.Write || r.InTopic.After == nil {
+		return
+	}
+	r.copied = true
+	r.position = g.position(r.place)
+	if !r.Registry.Write {
+		r.Registry.After, r.Registry.Write = r.InTopic.After, true
+	}
 }
 
 // lower has a store that the group does not use hold no more than the new offset: the
@@ -427,6 +452,9 @@ func (g *groupOffsets) aim(row *PlanRow, r Reset, timed map[groupapi.Partition]i
 		return 0, false
 	}
 	at := Place{Partition: row.place, Position: g.position(row.place), Start: *row.LogStart, End: *row.LogEnd, Timed: -1, open: row.open, into: cmp.Or(r.Store, g.current())}
+	if n := g.unreadBefore(row, at.Position); n > 0 && at.into.Registry && at.into.Topic {
+		at.doubt = fmt.Sprintf("Kafka is %s ahead of the registry: choose the offset to shift with --store registry or --store topic", safetext.Count(int(n), "record"))
+	}
 	if r.Time != nil {
 		if at.Timed, ok = timed[onTopic(row.place)]; !ok {
 			row.refuse("no broker reports its offset at that time")
@@ -455,6 +483,16 @@ func (r *PlanRow) confine(offset int64, choice OutOfRange) (int64, bool) {
 		r.note(note)
 	}
 	return to, !r.outside
+}
+
+// unreadBefore returns how many records before the offset that counts may be unread, because a client
+// of Kafka may have committed that offset.
+func (g *groupOffsets) unreadBefore(r *PlanRow, counts *int64) int64 {
+	inRegistry := position.Value(r.Registry.Before)
+	if !g.inKafka || position.Value(counts) <= inRegistry {
+		return 0
+	}
+	return g.positions.Unread(r.place, inRegistry, r.inTopic, true)
 }
 
 // position returns the offset that counts for a partition, or nil.
@@ -530,8 +568,13 @@ func (s Stores) PlanUndoWith(ctx context.Context, group string, logs Asker, choi
 			plan.Rows = append(plan.Rows, row)
 			continue
 		}
-		row.undo(g.current(), saved{inRegistry[p], has(inRegistry, p)}, saved{inTopic[p], has(inTopic, p)})
+		into := g.current()
+		if g.migration != nil && g.movedAt < g.lastAt && row.How != HowAsk { // no store has come into use since
+			into = Which{into.Registry && has(inRegistry, p), into.Topic && has(inTopic, p)}
+		}
+		row.undo(into, saved{inRegistry[p], has(inRegistry, p)}, saved{inTopic[p], has(inTopic, p)})
 		row.confineUndo(choice)
+		g.planKeyCopy(&row)
 		if row.ask != nil && row.How != HowRefused {
 			row.lower(*row.ask, g.inUse())
 		}

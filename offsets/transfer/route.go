@@ -19,14 +19,9 @@ func (s Stores) Route(ctx context.Context, lines []Line) (notes []string, err er
 		byGroup[l.Group] = append(byGroup[l.Group], &lines[i])
 	}
 	names := slices.Sorted(maps.Keys(byGroup))
-	kvs, err := registryTarget{s}.keys(ctx, names)
+	listed, err := registryTarget{s}.keysByGroup(ctx, names)
 	if err != nil {
 		return nil, err
-	}
-	listed := map[string][]registry.KV{}
-	for _, kv := range kvs {
-		group := s.Root.Locate(kv.Key).Group
-		listed[group] = append(listed[group], kv)
 	}
 	inKafka, err := s.inKafka(ctx)
 	if err != nil {

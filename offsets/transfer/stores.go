@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -122,6 +123,7 @@ type groupOffsets struct {
 	own        string           // the store that all of them commit to, or empty
 	positions  *keys.Positions
 	last       *registry.LastReset
+	inKafka    bool  // the daemons run with --kafka; only a reset sets it
 	lastAt     int64 // revision of that
 	bad        []error
 	topicErr   error // why the offsets in the topic are unknown
@@ -307,6 +309,14 @@ func (g *groupOffsets) uses() Which {
 		w.Registry = true
 	}
 	return w
+}
+
+// keysFollowTopic reports whether the coordinator copies a tool's commits to the offset keys that exist.
+func (g *groupOffsets) keysFollowTopic() bool {
+	if g.migration == nil || len(g.members) > 0 {
+		return false
+	}
+	return position.Route(position.ByTool, position.Facts{Phase: g.migration.Phase, Automatic: g.migration.Automatic}).OldKey
 }
 
 // whichOf are the stores of a phase.

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -24,7 +26,8 @@ type ZooKeeper struct {
 	Bad        []error          // nodes whose value is no offset, which are left out
 	// ClusterID is the id of its Kafka. It is empty before Kafka 0.10.1, or if it cannot be read.
 	ClusterID string
-	// Running lists the groups of Lines that have consumers registered there, sorted.
+	// Running lists the groups of Lines that have consumers registered there, or whose registrations
+	// cannot be read, sorted.
 	Running []string
 }
 
@@ -133,7 +136,7 @@ func (w *zkWalk) run(ctx context.Context, groups []string) error {
 	if !named {
 		var err error
 		if groups, err = w.children("/consumers"); errors.Is(err, zk.ErrNoNode) {
-			return fmt.Errorf("%s/consumers: %w", w.chroot, ErrNotFound)
+			return w.explainMissing("")
 		} else if err != nil {
 			return err
 		}
@@ -147,6 +150,11 @@ func (w *zkWalk) run(ctx context.Context, groups []string) error {
 	}
 	if w.err != nil {
 		return w.err
+	}
+	if len(w.out.Lines) == 0 && !named {
+		if err := w.checkChroot(); err != nil {
+			return err
+		}
 	}
 	topics, found := map[string]bool{}, map[string]bool{}
 	for _, l := range w.out.Lines {
@@ -183,8 +191,8 @@ func (w *zkWalk) group(ctx context.Context, group string, named bool) error {
 	base := "/consumers/" + group + "/offsets"
 	topics, err := w.children(base)
 	switch {
-	case errors.Is(err, zk.ErrNoNode) && named:
-		return fmt.Errorf("group %s: %w", group, ErrNotFound)
+	case named && (errors.Is(err, zk.ErrNoNode) || err == nil && len(topics) == 0):
+		return w.explainMissing(group)
 	case errors.Is(err, zk.ErrNoNode):
 		return nil // a group that only owned, or keeps its offsets in Kafka
 	case err != nil:
@@ -203,6 +211,84 @@ func (w *zkWalk) group(ctx context.Context, group string, named bool) error {
 		}
 	}
 	return nil
+}
+
+// A NotInZooKeeperError is an ErrNotFound for a group that has no offsets in the ZooKeeper of a Kafka.
+type NotInZooKeeperError struct {
+	Group string
+	Known bool // ZooKeeper has other nodes of the group
+}
+
+func (e *NotInZooKeeperError) Error() string {
+	if !e.Known {
+		return fmt.Sprintf("there is no such group: %s", safetext.Name(e.Group))
+	}
+	return fmt.Sprintf("group %s: %v there", safetext.Name(e.Group), ErrNotFound)
+}
+
+func (e *NotInZooKeeperError) Unwrap() error { return ErrNotFound }
+
+// explainMissing returns why there are no offsets of a group, or of any if group is empty.
+func (w *zkWalk) explainMissing(group string) error {
+	known := false
+	if group != "" {
+		_, err := w.children("/consumers/" + group)
+		if err != nil && !errors.Is(err, zk.ErrNoNode) {
+			return err
+		}
+		known = err == nil
+	}
+	if err := w.checkChroot(); err != nil {
+		return err
+	}
+	if group == "" {
+		return fmt.Errorf("%s/consumers: %w", w.chroot, ErrNotFound)
+	}
+	return &NotInZooKeeperError{Group: group, Known: known}
+}
+
+// checkChroot fails if no Kafka uses the chroot.
+func (w *zkWalk) checkChroot() error {
+	topics, err := w.children("/brokers/topics")
+	if err != nil && !errors.Is(err, zk.ErrNoNode) {
+		return err
+	}
+	// A client that once came without the chroot has left empty directories behind.
+	if len(topics) == 0 {
+		here := cmp.Or(w.chroot, "/")
+		if others := w.findKafkas(); len(others) > 0 {
+			return fmt.Errorf("there is no Kafka at the path %s, so %w there; %s has one: end the address with that chroot", here, ErrNotFound, safetext.List(others, maxProblems))
+		}
+		if err != nil {
+			return fmt.Errorf("there is no Kafka at the path %s, so %w there; use the brokers' zookeeper.connect, with its chroot", here, ErrNotFound)
+		}
+	}
+	return nil
+}
+
+// maxChrootSearch bounds the nodes at which findKafkas looks.
+const maxChrootSearch = 300
+
+// findKafkas returns the chroots that have topics. It skips unreadable nodes, because it only serves for advice.
+func (w *zkWalk) findKafkas() (chroots []string) {
+	queue := []string{""}
+	for i := 0; i < min(len(queue), maxChrootSearch); i++ {
+		path := queue[i]
+		names, _, _ := w.conn.Children(cmp.Or(path, "/"))
+		slices.Sort(names)
+		for _, name := range names {
+			switch name {
+			case "brokers":
+				if topics, _, _ := w.conn.Children(path + "/brokers/topics"); len(topics) > 0 {
+					chroots = append(chroots, cmp.Or(path, "/"))
+				}
+			case "consumers", "config", "zookeeper":
+			default:
+				queue = append(queue, path+"/"+name)
+			}
+		}
+	}
+	return chroots
 }
 
 func (w *zkWalk) offset(group, topic, partition string) error {
@@ -254,18 +340,16 @@ func (w *zkWalk) topic(topic string) error {
 	var rec struct {
 		Partitions map[string][]int32 `json:"partitions"`
 	}
-	if json.Unmarshal(value, &rec) != nil {
-		return nil // the lines themselves tell how many are needed
-	}
+	_ = json.Unmarshal(value, &rec) // the topic exists all the same, and the lines tell how many are needed
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.out.Partitions[topic] = int32(len(rec.Partitions))
 	return nil
 }
 
-// noteRunning and noteClusterID ignore errors, because their nodes only serve for advice.
+// noteRunning and noteClusterID do not fail, because their nodes only serve for advice.
 func (w *zkWalk) noteRunning(group string) {
-	if members, _ := w.children("/consumers/" + group + "/ids"); len(members) > 0 {
+	if members, err := w.children("/consumers/" + group + "/ids"); len(members) > 0 || err != nil && !errors.Is(err, zk.ErrNoNode) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.out.Running = append(w.out.Running, group)
@@ -282,7 +366,7 @@ func (w *zkWalk) noteClusterID() {
 }
 
 func (w *zkWalk) children(path string) (names []string, err error) {
-	err = w.read(func() (err error) {
+	err = w.read(path, func() (err error) {
 		names, _, err = w.conn.Children(w.chroot + path)
 		return err
 	})
@@ -290,7 +374,7 @@ func (w *zkWalk) children(path string) (names []string, err error) {
 }
 
 func (w *zkWalk) get(path string) (value []byte, err error) {
-	err = w.read(func() (err error) {
+	err = w.read(path, func() (err error) {
 		value, _, err = w.conn.Get(w.chroot + path)
 		return err
 	})
@@ -298,7 +382,7 @@ func (w *zkWalk) get(path string) (value []byte, err error) {
 }
 
 // read takes a slot, and does it again on a new connection when one was lost.
-func (w *zkWalk) read(f func() error) (err error) {
+func (w *zkWalk) read(path string, f func() error) (err error) {
 	w.room <- struct{}{}
 	defer func() { <-w.room }()
 	for range zkTries {
@@ -312,5 +396,8 @@ func (w *zkWalk) read(f func() error) (err error) {
 	if w.progress != nil {
 		w.progress(w.nodes)
 	}
-	return err
+	if err != nil {
+		return fmt.Errorf("%s: %w", safetext.Name(w.chroot+path), err)
+	}
+	return nil
 }

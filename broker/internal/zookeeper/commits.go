@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/muster-io/muster/broker/internal/hangup"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -49,6 +50,9 @@ func (p *plan) admitOffset(s *session, o operation, z znode, at registry.Locatio
 		return errBadArguments.because("%v", err)
 	case t.takesPosition(z) && len(o.data) > maxPositionBytes:
 		return errBadArguments.because("an offset has at most %d bytes", maxPositionBytes)
+	// The client may have committed since, in a new session. An owner is fenced by its key.
+	case z.exists && t.znode(t.root.Group(at.Group).Owner(at.Partition)).lease != s.id && hangup.Happened(s.socket):
+		return errNoAuth.because("the client has closed the connection, so its commit may be outdated")
 	case t.takesPosition(z):
 		return nil
 	}

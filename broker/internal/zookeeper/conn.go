@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"sync"
 	"time"
@@ -21,7 +20,6 @@ type conn struct {
 	session
 	server  *Server
 	replica *replica
-	socket  net.Conn
 	in      *bufio.Reader
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
@@ -31,9 +29,10 @@ type conn struct {
 	renewed     time.Duration // on the store's clock
 	claims      int
 	offsetsRead map[string]int64 // before a claim, by owner key
-	inherited   map[string]bool  // the directories of offsets for which InheritOffsets was called
+	inherited   map[string]int64 // the revision of the topic at the last InheritOffsets, by directory of offsets
 	startup     startup
 	try         try
+	chrootNamed bool // warnOfChroot has warned
 
 	writing sync.Mutex
 	spare   encoder // guarded by writing

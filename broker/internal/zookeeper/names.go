@@ -165,14 +165,15 @@ func (t *tree) list(path string) []string {
 	return slices.Compact(names)
 }
 
-// listMissing lists a group's owners or offsets if that directory does not exist. The tools of
-// 0.8 expect both to outlast their keys, and take a group's topics from its owners.
+// listMissing lists a group's ids, owners or offsets if that directory does not exist. The old tools
+// expect them to outlast their keys, and take a group's topics from its owners.
 func (t *tree) listMissing(path string) (names []string, ok bool) {
 	group, dir := split(path)
-	if g := t.inGroup(path); g.name != "" || g.dir != dir || dir != "owners" && dir != "offsets" || !t.znode(group).exists {
+	expected := dir == "ids" || dir == "owners" || dir == "offsets"
+	if g := t.inGroup(path); g.name != "" || g.dir != dir || !expected || !t.znode(group).exists {
 		return nil, false
 	}
-	if offsets := t.znode(group + "/offsets"); offsets.exists && len(offsets.ACL) == 0 {
+	if offsets := t.znode(group + "/offsets"); dir == "owners" && offsets.exists && len(offsets.ACL) == 0 {
 		names = t.list(offsets.path)
 	}
 	return names, true

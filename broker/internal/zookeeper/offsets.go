@@ -3,6 +3,7 @@ package zookeeper
 import (
 	"context"
 	"fmt"
+	"math"
 
 	"github.com/muster-io/muster/registry"
 )
@@ -16,11 +17,13 @@ type Offsets interface {
 	// at that revision or a later one, without asking etcd.
 	CarryOffset(ctx context.Context, group string, p registry.Partition, offset, revision int64, rewinds bool,
 		get func([]registry.Op) registry.TxnResult) error
-	// InheritOffsets gives a group without a migration the offset keys of a topic that it lacks, if
-	// the offsets topic has their offsets. It returns the revision of its last write, or 0.
-	InheritOffsets(ctx context.Context, group, topic string) (revision int64, err error)
-	// CurrentOffset returns the offset that counts, or -1.
-	CurrentOffset(ctx context.Context, group string, p registry.Partition) (int64, error)
+	// InheritOffsets gives a group without a migration the offset keys that it lacks, if
+	// the offsets topic has their offsets.
+	InheritOffsets(ctx context.Context, group string, partitions []registry.Partition) error
+	// SupersedeTopic notes that the first commits to these keys will be newer than the topic's offsets.
+	SupersedeTopic(ctx context.Context, group string, partitions []registry.Partition) error
+	// CurrentOffset returns the offset that counts, or -1. member says that the reader is registered in the group.
+	CurrentOffset(ctx context.Context, group string, p registry.Partition, member bool) (int64, error)
 }
 
 const noOffset = -1
@@ -48,9 +51,7 @@ func (r *replica) mayUseTopic(path string) bool {
 func (c *conn) carryOffset(z znode) error {
 	r, t := c.replica, c.replica.tree
 	r.mu.Lock()
-	// A node's first offset supersedes the topic's offset, even if the group does not use the topic.
-	isNew := z.version() <= 1 && r.opts.Offsets != nil && t.hasPartition(t.inGroup(z.path))
-	if !isNew && !r.mayUseTopic(z.path) || z.offset() == noOffset || z.positioned {
+	if !r.mayUseTopic(z.path) || z.offset() == noOffset || z.positioned {
 		r.mu.Unlock()
 		return nil
 	}
@@ -120,10 +121,11 @@ func (c *conn) readOffset(z *znode) error {
 	}
 	if r.mayUseTopic(z.path) && !z.positioned {
 		at := t.root.Locate(z.path)
+		member := t.member(t.inGroup(z.path).group, c.id) != ""
 		var offset int64
 		r.mu.Unlock()
 		err := c.call(func(ctx context.Context) (err error) {
-			offset, err = r.opts.Offsets.CurrentOffset(ctx, at.Group, at.Partition)
+			offset, err = r.opts.Offsets.CurrentOffset(ctx, at.Group, at.Partition, member)
 			return err
 		})
 		r.mu.Lock()
@@ -150,27 +152,79 @@ func (c *conn) readOffset(z *znode) error {
 	return nil
 }
 
+// hasLog reports whether the partition of an offset node has records that the daemons serve. No
+// coordinator answers for the others.
+func (t *tree) hasLog(g groupPath) bool {
+	topic := t.nodes[t.root.Topics()+g.name]
+	return t.hasPartition(g) && !topic.gone && !topic.noLog
+}
+
+// askCoordinator is call for a request that fails while the group's coordinator is away. The error
+// closes the connection early enough for the client to keep its session, and to ask again.
+func (c *conn) askCoordinator(f func(context.Context) error) error {
+	return c.call(func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, c.timeout/2)
+		defer cancel()
+		return f(ctx)
+	})
+}
+
+// supersedeTopic precedes a write that may give offset nodes their first offset.
+func (c *conn) supersedeTopic(items []operation) error {
+	r, t := c.replica, c.replica.tree
+	for _, o := range items {
+		g := t.inGroup(o.wirePath)
+		if r.opts.Offsets == nil || g.dir != "offsets" || !g.isPartition() || (znode{data: o.data}).offset() == noOffset {
+			continue
+		}
+		r.mu.Lock()
+		z := t.znode(t.resolve(o.wirePath))
+		g = t.inGroup(z.path)
+		first := len(z.data) == 0 && t.hasLog(g) && !t.takesPosition(z)
+		r.mu.Unlock()
+		findsNoNode := o.op == opSetData && !z.exists && len(items) == 1
+		if !first || findsNoNode || !c.mayWrite(g) {
+			continue
+		}
+		at := t.root.Locate(z.path)
+		if err := c.askCoordinator(func(ctx context.Context) error {
+			return r.opts.Offsets.SupersedeTopic(ctx, at.Group, []registry.Partition{at.Partition})
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // inheritOffsets lets a member that finds no offset in z start at the group's commit to the topic.
-// It asks once for each topic. It needs the replica's lock, and may release it meanwhile.
+// It asks once for each record of a topic. It needs the replica's lock, and may release it meanwhile.
 func (c *conn) inheritOffsets(z *znode) error {
 	r, t := c.replica, c.replica.tree
 	g := t.inGroup(z.path)
+	if r.opts.Offsets == nil || z.offset() != noOffset || !t.hasLog(g) || t.member(g.group, c.id) == "" {
+		return nil
+	}
 	dir, _ := split(z.path)
-	if r.opts.Offsets == nil || !t.hasPartition(g) || z.offset() != noOffset || c.inherited[dir] || t.member(g.group, c.id) == "" {
+	record := t.nodes[t.root.Topics()+g.name].kv.ModRevision
+	if c.inherited[dir] == record {
 		return nil
 	}
 	if c.inherited == nil || len(c.inherited) == maxOffsetsRead {
-		c.inherited = map[string]bool{}
+		c.inherited = map[string]int64{}
 	}
-	c.inherited[dir] = true
-	at := t.root.Locate(z.path)
+	c.inherited[dir] = record // a failure ends the connection
+	var partitions []registry.Partition
+	for _, name := range t.partitions[g.name] {
+		if path := dir + "/" + name; t.znode(path).offset() == noOffset {
+			partitions = append(partitions, t.root.Locate(path).Partition)
+		}
+	}
 	r.mu.Unlock()
-	err := c.call(func(ctx context.Context) error {
-		revision, err := r.opts.Offsets.InheritOffsets(ctx, at.Group, at.Topic)
-		if err != nil {
+	err := c.askCoordinator(func(ctx context.Context) error {
+		if err := r.opts.Offsets.InheritOffsets(ctx, t.root.Locate(z.path).Group, partitions); err != nil {
 			return err
 		}
-		return r.await(ctx, revision, true)
+		return r.catchUp(ctx) // another member may have had the keys created a moment earlier
 	})
 	r.mu.Lock()
 	*z = t.znode(z.path)
@@ -207,6 +261,11 @@ func (c *conn) confirmClaim(claim result, revocable bool) error {
 	if _, err := r.submit(c.ctx, &c.session, operation{op: opDelete, wirePath: claim.wirePath, version: anyVersion}); err != nil {
 		return err
 	}
+	// The client now starts again. One that does so without reading the registrations begins no new
+	// try, and must not be refused for the same doubt.
+	c.try.resumed = false
+	c.try.revision = math.MaxInt64
+	r.opts.Logger.Info("claim taken back, so that the member reads its offset again", "group", at.Group, "topic", at.Topic, "partition", at.Partition.Number)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.fire(event{kind: childrenChanged, path: t.ids(t.inGroup(z.path).group), session: c.id}) // it may have been the last try

@@ -3,6 +3,8 @@ package zookeeper_test
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/muster-io/muster/broker/internal/zookeeper"
@@ -58,5 +60,55 @@ func TestMemberReadsAnEmptyOffsetAsUnset(t *testing.T) {
 		}
 		member.Must(zk.Create(shopOwners+"/0", "a-0", zk.Ephemeral))
 		member.Must(zk.SetData(shopOffsets+"/0", "5", 0))
+	})
+}
+
+func TestClaimIsTakenBackOnceForOneDoubt(t *testing.T) {
+	for name, doubt := range map[string]func(*shop, *zk.Client) *zk.Client{
+		"lost connection":      func(s *shop, c *zk.Client) *zk.Client { return s.attach(c.Session) },
+		"read of registration": func(_ *shop, c *zk.Client) *zk.Client { c.Must(zk.GetData(shopIDs+"/a", false)); return c },
+		"both, and of offset": func(s *shop, c *zk.Client) *zk.Client {
+			c = s.attach(c.Session)
+			c.Do(zk.GetData(shopOffsets+"/0", false))
+			return c
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inShop(t, func(t *testing.T, s *shop) {
+				s.put("/consumers/shop/migration", `{"version":1,"phase":"dual"}`)
+				member := doubt(s, s.join("a"))
+				s.put(shopOffsets+"/1-0", "5")
+				member.Want(zk.NodeExists, zk.Create(shopOwners+"/0", "a-0", zk.Ephemeral))
+				s.put(shopOffsets+"/1-0", "6")
+				s.put(shopOffsets+"/2-1", "6")
+				member.Must(zk.Create(shopOwners+"/0", "a-0", zk.Ephemeral))
+				member.Must(zk.Create(shopOwners+"/1", "a-0", zk.Ephemeral))
+			})
+		})
+	}
+}
+
+func TestGroupWithOnlyOffsetsListsItsDirectories(t *testing.T) {
+	inShop(t, func(t *testing.T, s *shop) {
+		s.put(shopOffsets+"/1-0", "5")
+		tool := s.client()
+		s.wantChildren(tool, shopIDs)
+		tool.Want(zk.NoNode, zk.GetChildren("/consumers/other/ids", false))
+	})
+}
+
+func TestWrongChrootIsLoggedOnce(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		s := startServer(t, zookeeper.Options{Store: memory.New(), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		consumer, tool := s.client(), s.client()
+		consumer.Want(zk.NoNode, zk.GetData("/brokers/topics/none", false))
+		consumer.Want(zk.NoNode, zk.Create("/kafka/consumers/g/ids/a", "", zk.Ephemeral))
+		consumer.Want(zk.NoNode, zk.Mkdir("/kafka/consumers/g/ids"))
+		tool.Want(zk.NoNode, zk.GetChildren("/kafka/brokers/ids", false))
+		s.stop()
+		if strings.Count(log.String(), "chroot=/kafka want=none") != 2 {
+			t.Errorf("want one warning for each client:\n%s", &log)
+		}
 	})
 }

@@ -3,6 +3,9 @@ package zookeeper
 import (
 	"cmp"
 	"errors"
+	"fmt"
+	"regexp"
+	"strings"
 )
 
 // handle answers a request. An error ends the connection.
@@ -77,6 +80,22 @@ func (c *conn) logRefusal(wirePath string, err error) {
 	}
 }
 
+// kafkaPath matches the first nodes that a client of Kafka asks for, and captures its chroot.
+var kafkaPath = regexp.MustCompile(`^(.*?)/(?:brokers/(?:ids|topics)|consumers/[^/]+/(?:ids|offsets|owners))(?:/|$)`)
+
+// warnOfChroot is called for a node that is missing. The client's own error does not name the cause.
+func (c *conn) warnOfChroot(wirePath string) {
+	t := c.replica.tree
+	if c.chrootNamed || strings.HasPrefix(wirePath, t.groups) {
+		return
+	}
+	if m := kafkaPath.FindStringSubmatch(wirePath); m != nil && m[1] != string(t.root) {
+		c.chrootNamed = true
+		c.warn("ZooKeeper client looks for Kafka under the wrong chroot; correct the path in its zookeeper.connect",
+			"chroot", fmt.Sprintf("%.200s", cmp.Or(m[1], "none")), "want", cmp.Or(string(t.root), "none"))
+	}
+}
+
 func (c *conn) multi(req *request) error {
 	results, err := c.write(req.items...)
 	answer, ok := codeOf(err)
@@ -90,6 +109,9 @@ func (c *conn) multi(req *request) error {
 }
 
 func (c *conn) write(items ...operation) ([]result, error) {
+	if err := c.supersedeTopic(items); err != nil {
+		return nil, err
+	}
 	results, err := c.replica.submit(c.ctx, &c.session, items...)
 	for err == errKafkaGroup {
 		if err := c.askToJoin(items[len(results)]); err != nil {
@@ -98,6 +120,7 @@ func (c *conn) write(items ...operation) ([]result, error) {
 		results, err = c.replica.submit(c.ctx, &c.session, items...)
 	}
 	if err == errNoNode {
+		c.warnOfChroot(items[len(results)].wirePath)
 		shown, err := c.isShown(items[len(results)])
 		if err != nil {
 			return nil, err
@@ -156,6 +179,7 @@ func (c *conn) read(req *request) error {
 	switch {
 	case !z.exists:
 		answer = errNoNode
+		c.warnOfChroot(req.wirePath)
 	case req.op == opExists || req.op == opGetACL && c.identities.may(permAdmin, z.ACL):
 	case !c.identities.may(permRead, z.ACL):
 		answer = errNoAuth

@@ -227,8 +227,8 @@ func (s *Server) open(ctx context.Context, socket net.Conn) *conn {
 	if err != nil || r == nil {
 		return nil
 	}
-	c := &conn{session: session{timeout: callTimeout, client: access.Client{Address: remoteIP(socket)}, rights: s.opts.Access},
-		server: s, replica: r, socket: socket, in: in, watches: map[watch]struct{}{}}
+	c := &conn{session: session{socket: socket, timeout: callTimeout, client: access.Client{Address: remoteIP(socket)}, rights: s.opts.Access},
+		server: s, replica: r, in: in, watches: map[watch]struct{}{}}
 	c.stats.opened = time.Now()
 	c.ctx, c.cancel = context.WithCancelCause(r.ctx)
 	return c

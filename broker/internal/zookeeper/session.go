@@ -7,8 +7,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
+	"github.com/muster-io/muster/broker/internal/hangup"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/group/history"
 	"github.com/muster-io/muster/internal/group/keys"
@@ -18,7 +20,8 @@ import (
 
 // A session is a lease, as one connection holds it.
 type session struct {
-	id registry.LeaseID
+	id     registry.LeaseID
+	socket net.Conn
 	// fence is the revision at which the connection wrote the session's record. A later
 	// connection writes it again, which stops the writes of this one.
 	fence int64
@@ -128,6 +131,11 @@ func (c *conn) resume(ctx context.Context, h *handshake) error {
 	var record keys.ZooKeeperSessionRecord
 	if kv == nil || json.Unmarshal(kv.Value, &record) != nil || record.Password != hashPassword(h.password) {
 		return errSessionExpired
+	}
+	// The handshake may have waited here while the client went on at another daemon. It would take the
+	// session from there, and its old requests would follow. The fence covers a later move.
+	if hangup.Happened(c.socket) {
+		return errHungUp
 	}
 	c.id, c.fence, c.timeout = h.session, kv.ModRevision, time.Duration(record.TimeoutMs)*time.Millisecond
 	return nil

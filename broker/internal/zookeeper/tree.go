@@ -40,6 +40,7 @@ type node struct {
 	fixed    bool // it always exists
 	linked   bool // false for a topic of which only other keys remain
 	gone     bool // it is a topic that Kafka no longer has, and so is not linked
+	noLog    bool // it is a topic without a log
 	derived  bool // the daemon has made up kv; see kafka.go
 
 	czxid, pzxid            int64
@@ -199,6 +200,7 @@ func (t *tree) applyTopic(path string, e registry.Event, nowMs int64) registry.T
 		setNested(t.partitions, topic, partitionNumber(p.Name()), p.Name())
 	}
 	t.nodes[path].gone = record.Gone != ""
+	t.nodes[path].noLog = record.NoLog
 	t.topicChange = trigger{topicCauses(topic, had, t.shownPartitions(path)), e.ModRevision, nowMs}
 	return record
 }

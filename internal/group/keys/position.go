@@ -13,6 +13,8 @@ type Positions struct {
 	written    map[registry.Partition]int64
 	zooKeeper  map[registry.Partition]int64 // the tokens of ZooKeeper members
 	superseded map[registry.Partition]int64
+	owned      map[registry.Partition]bool
+	usesTopic  bool // a member says that it commits to the topic
 }
 
 // Positions indexes the group's keys. kafkaGroup says whether its present or last members are
@@ -25,6 +27,13 @@ func (g *Group) Positions(kafkaGroup bool) *Positions {
 	}
 	for _, k := range g.Offsets {
 		p.written[k.Partition] = k.ModRevision
+	}
+	p.owned = make(map[registry.Partition]bool, len(g.Owners))
+	for _, k := range g.Owners {
+		p.owned[k.Partition] = true
+	}
+	for _, k := range g.Storages {
+		p.usesTopic = p.usesTopic || k.Err == nil && k.Record.Offsets != registry.StorageRegistry
 	}
 	// In the other phases, the daemons carry the commits of ZooKeeper members to the topic.
 	if len(g.Clients) > 0 && (p.group.Phase == "" || p.group.Phase == registry.StorageRegistry) {
@@ -51,6 +60,24 @@ func (p *Positions) Rule(partition registry.Partition, inTopic int64) position.R
 		f.Own = registry.StorageDual
 	}
 	return position.For(position.Tool, f)
+}
+
+// Unread returns how many records the group may skip unread if it takes the larger of a partition's
+// two offsets. inKafka says that clients of Kafka can commit to the topic without a daemon's knowledge.
+func (p *Positions) Unread(partition registry.Partition, inRegistry, inTopic int64, inKafka bool) int64 {
+	if inRegistry < 0 || inTopic < 0 || p.group.KafkaGroup || p.usesTopic && inTopic > inRegistry {
+		return 0
+	}
+	reached, _ := p.Rule(partition, inTopic).Apply(inRegistry, inTopic)
+	keyInUse := p.owned[partition] || p.switched != 0 && p.written[partition] > p.switched
+	switch {
+	case p.group.Phase != "" && p.group.Phase != registry.StorageRegistry:
+	case inKafka:
+		reached = inRegistry
+	case !keyInUse && p.superseded[partition] != inTopic: // a client that is no member may read it, and commit to the topic
+		return 0
+	}
+	return max(inRegistry, inTopic) - reached
 }
 
 // MemberStore returns the store that all members with a storage key commit to, or else "".

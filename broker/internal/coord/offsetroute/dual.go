@@ -165,6 +165,8 @@ type dualCommit struct {
 	put   []api.OffsetCommit // the registry's part; nil if there is none
 	topic []api.OffsetCommit // the topic's part
 	wait  func(context.Context) (newKeys bool)
+
+	superseded bool // supersedeBefore has dealt with the keys that the commit creates
 }
 
 // startRegistry starts the write to the registry.
@@ -190,6 +192,8 @@ func (d *dualCommit) startV0(known mode) (topic func(context.Context) error) {
 	if to.Topic {
 		d.topic = append([]api.OffsetCommit{}, d.commits...)
 		topic = d.r.peer.commit(d.group, d.topic)
+	} else {
+		d.supersedeBefore()
 	}
 	if to.Registry {
 		d.startRegistry(putTerms{known: known, piggyback: to.Topic && d.r.opts.Topic.WritesEtcd(d.group)})
@@ -227,8 +231,8 @@ func (d *dualCommit) waitV0(ctx context.Context, topic func(context.Context) err
 			err = d.r.copyToKeys(ctx, d.group, d.topic, ofRegistryMember)
 		} else if err == nil && to.OldKey {
 			err = d.r.replaceKeys(ctx, d.group, 0, d.topic)
-		} else if newKeys && d.topic == nil {
-			d.r.supersedeTopic(ctx, d.group, storedPartitions(d.put))
+		} else if newKeys && d.topic == nil && !d.superseded {
+			d.fail(d.r.supersedeAfter(ctx, d.group, storedPartitions(d.put)))
 		}
 		if d.topic != nil {
 			d.merge(d.topic)

@@ -82,7 +82,10 @@ func (r *Router) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) err
 		return err
 	}
 	for _, i := range missing {
-		req.List[i].Offset = found[i].Offset // still None if the key is unreadable
+		if found[i].Err != nil {
+			return found[i].Err
+		}
+		req.List[i].Offset = found[i].Offset
 	}
 	return nil
 }

@@ -2,10 +2,10 @@ package offsetroute
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -13,6 +13,7 @@ import (
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/offsets"
@@ -147,106 +148,158 @@ func version0Offset(key registry.KV, offset int64, record []registry.KV) int64 {
 	return offset
 }
 
-// supersedeTopic notes that new offset keys are newer than the topic's offsets of their partitions.
-func (r *Router) supersedeTopic(ctx context.Context, group string, partitions []registry.Partition) {
+// SupersedeTopic implements zookeeper.Offsets. It comes before the commit that creates a key: if it
+// came afterwards and failed, the client's retry would find the key and look like any other commit.
+func (r *Router) SupersedeTopic(ctx context.Context, group string, partitions []registry.Partition) error {
+	if !r.topicMayHaveOffsets() {
+		return nil
+	}
+	known, missing, err := r.missingKeys(ctx, group, partitions)
+	if err != nil || known.stores(position.ByVersion0).Topic {
+		return err
+	}
+	return r.writeSuperseded(ctx, group, slices.SortedFunc(maps.Keys(missing), registry.ComparePartitions))
+}
+
+func (r *Router) writeSuperseded(ctx context.Context, group string, partitions []registry.Partition) error {
 	paths := r.opts.Root.Group(group)
-	r.afterTopic(ctx, group, partitions, func(p registry.Partition, inTopic int64) registry.Op {
+	return r.afterTopic(ctx, group, partitions, func(p registry.Partition, inTopic int64) registry.Op {
 		return paths.Supersede(p, inTopic, nil)
 	})
 }
 
-// InheritOffsets implements zookeeper.Offsets. Muster's consumer reads the topic itself if it has no key.
-func (r *Router) InheritOffsets(ctx context.Context, group, topic string) (revision int64, err error) {
-	paths := r.opts.Root.Group(group)
-	kvs, _, err := registry.List(ctx, r.opts.Store, paths.TopicOffsets(topic), 0)
-	if err != nil {
-		return 0, fmt.Errorf("read the offsets of group %s: %w", group, err)
+// supersedeBefore calls SupersedeTopic for a version 0 commit, unless the writer knows all its keys.
+// It runs on the connection's reader, so that commits keep their order.
+func (d *dualCommit) supersedeBefore() {
+	r := d.r
+	d.superseded = !r.topicMayHaveOffsets()
+	if d.superseded || r.writer.knowsKeys(d.group, d.commits) {
+		return
 	}
-	existing := map[string]registry.KV{}
-	for _, kv := range kvs {
-		existing[kv.Key] = kv
+	ctx, cancel := context.WithTimeout(context.Background(), registration.CallTimeout)
+	defer cancel()
+	d.superseded = true
+	if err := r.SupersedeTopic(ctx, d.group, storedPartitions(d.commits)); err != nil {
+		r.opts.Logger.Warn("offsets cannot be stored in the registry", "group", d.group, "error", err)
+		d.fail(err)
 	}
-	known, _ := r.opts.Cluster.Snapshot().Topics.Get(topic)
-	var partitions []registry.Partition
-	for _, info := range known.Partitions {
-		p := registry.Partition{Topic: topic, Home: info.Home, Number: info.Number}
-		if kv, exists := existing[paths.Offset(p)]; !exists || registry.IsEmptyOffset(kv) {
-			partitions = append(partitions, p)
-		}
-	}
-	return r.afterTopic(ctx, group, partitions, func(p registry.Partition, inTopic int64) registry.Op {
-		return registry.Nested(registry.Txn{
-			If: []registry.Cond{registry.ModifiedAt(paths.Offset(p), existing[paths.Offset(p)].ModRevision),
-				registry.Absent(paths.Migration()), registry.Absent(paths.Protocol())},
-			Then: []registry.Op{registry.Put(paths.Offset(p), registry.FormatOffset(inTopic), 0), paths.Supersede(p, inTopic, nil)},
-		})
-	}), nil
 }
 
-// afterTopic runs an operation for each partition that has an offset in the topic, and returns the
-// last revision, or 0. Clients of the registry do not depend on a coordinator, so it soon gives up.
-func (r *Router) afterTopic(ctx context.Context, group string, partitions []registry.Partition, op func(registry.Partition, int64) registry.Op) (revision int64) {
-	if _, exists := r.opts.Cluster.Snapshot().Topics.Get(private.OffsetsTopic); !exists && !r.opts.InKafka { // asking would create it
-		return 0
-	}
-	if len(partitions) == 0 || r.unanswered.has(group, time.Now()) {
-		return 0
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), topicWait) // a client that leaves is no failure
+// supersedeAfter is for keys that were deleted without the writer's knowledge, and that a commit has
+// created again. If it fails it deletes them, so that the client's retry creates them too.
+func (r *Router) supersedeAfter(ctx context.Context, group string, partitions []registry.Partition) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*registration.CallTimeout)
 	defer cancel()
-	list, err := r.fetchAll(ctx, group, partitions)
+	failure := r.writeSuperseded(ctx, group, partitions)
+	if failure == nil {
+		return nil
+	}
+	for _, p := range partitions {
+		kv, _, err := registry.GetKey(ctx, r.opts.Store, r.opts.Root.Group(group).Offset(p))
+		if err == nil && kv != nil && kv.Version == 1 {
+			r.modes.noteMissingKey(group, kv.ModRevision)
+			_, err = r.opts.Store.Txn(ctx, registry.Txn{
+				If:   []registry.Cond{registry.ModifiedAt(kv.Key, kv.ModRevision)},
+				Then: []registry.Op{registry.Delete(kv.Key)},
+			})
+		}
+		if err != nil {
+			return errors.Join(failure, err)
+		}
+	}
+	return failure
+}
+
+// InheritOffsets implements zookeeper.Offsets. Muster's consumer reads the topic itself if it has no key.
+func (r *Router) InheritOffsets(ctx context.Context, group string, partitions []registry.Partition) error {
+	if !r.topicMayHaveOffsets() {
+		return nil
+	}
+	known, missing, err := r.missingKeys(ctx, group, partitions)
+	if err != nil || known.record != 0 || known.protocol != 0 {
+		return err
+	}
+	paths := r.opts.Root.Group(group)
+	return r.afterTopic(ctx, group, slices.SortedFunc(maps.Keys(missing), registry.ComparePartitions), func(p registry.Partition, inTopic int64) registry.Op {
+		return registry.Nested(registry.Txn{
+			If:   []registry.Cond{registry.ModifiedAt(paths.Offset(p), missing[p]), registry.Absent(paths.Migration()), registry.Absent(paths.Protocol())},
+			Then: []registry.Op{registry.Put(paths.Offset(p), registry.FormatOffset(inTopic), 0), paths.Supersede(p, inTopic, nil)},
+		})
+	})
+}
+
+// topicMayHaveOffsets is false if the offsets topic does not exist. A request would create it.
+func (r *Router) topicMayHaveOffsets() bool {
+	_, exists := r.opts.Cluster.Snapshot().Topics.Get(private.OffsetsTopic)
+	return exists || r.opts.InKafka
+}
+
+// missingKeys returns the partitions whose offset key is absent or empty, with the key's revision.
+func (r *Router) missingKeys(ctx context.Context, group string, partitions []registry.Partition) (known mode, missing map[registry.Partition]int64, err error) {
+	missing = map[registry.Partition]int64{}
+	for part := range slices.Chunk(partitions, maxOwned) {
+		var found []ownedKeys
+		if known, found, err = r.readOwned(ctx, group, part); err != nil {
+			return known, nil, err
+		}
+		for i, k := range found {
+			if registry.IsEmptyOffset(k.offset) {
+				missing[part[i]] = k.offset.ModRevision
+			}
+		}
+	}
+	return known, missing, nil
+}
+
+// afterTopic runs an operation for each partition that has an offset in the topic. It fails
+// unless the coordinator has answered for every partition.
+func (r *Router) afterTopic(ctx context.Context, group string, partitions []registry.Partition, op func(registry.Partition, int64) registry.Op) error {
+	if len(partitions) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	list, err := r.fetchKnown(ctx, group, partitions)
+	if err != nil {
+		return fmt.Errorf("group %s lacks an offset in the registry, and its coordinator does not tell whether it has one: %w", group, err)
+	}
 	var ops []registry.Op
 	for i, f := range list {
-		if err == nil && f.Err == nil && f.Offset >= 0 {
+		if f.Offset >= 0 {
 			ops = append(ops, op(partitions[i], f.Offset))
 		}
 	}
 	for part := range slices.Chunk(ops, registry.MaxNested/2) {
-		var res registry.TxnResult
-		if res, err = r.opts.Store.Txn(ctx, registry.Txn{Then: part}); err != nil {
-			break
+		if _, err := r.opts.Store.Txn(ctx, registry.Txn{Then: part}); err != nil {
+			return keysError(err)
 		}
-		revision = res.Revision
 	}
+	return nil
+}
+
+// fetchKnown is fetchAll without errors of single partitions. It first waits until the daemon knows
+// the partitions, of which the ZooKeeper port may learn earlier.
+func (r *Router) fetchKnown(ctx context.Context, group string, partitions []registry.Partition) ([]api.OffsetFetch, error) {
+	unknown := func(p registry.Partition) bool {
+		topic, _ := r.opts.Cluster.Snapshot().Topics.Get(p.Topic)
+		_, exists := topic.Partition(p.Number)
+		return !exists
+	}
+	for slices.ContainsFunc(partitions, unknown) {
+		if !pause.Sleep(ctx, coordinatorRetry) {
+			return nil, fmt.Errorf("wait for topic %s: %w", partitions[0].Topic, ctx.Err())
+		}
+	}
+	list, err := r.fetchAll(ctx, group, partitions)
 	if err != nil {
-		r.unanswered.add(group, time.Now())
-		r.opts.Logger.Warn("cannot compare new offset keys with the topic; its offsets may be ignored or count instead", "group", group, "error", err)
+		return nil, err
 	}
-	return revision
-}
-
-const (
-	// topicWait bounds afterTopic. A ZooKeeper client with the default session waits for 4 s.
-	topicWait = 3500 * time.Millisecond
-	// topicPause is how long afterTopic skips a group after a failure, or each partition would wait.
-	topicPause = 30 * time.Second
-)
-
-// pausedGroups remembers each group for topicPause. The zero value is empty.
-type pausedGroups struct {
-	mu    sync.Mutex
-	until map[string]time.Time
-	swept time.Time
-}
-
-func (p *pausedGroups) add(group string, now time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.until == nil {
-		p.until = map[string]time.Time{}
+	for i, f := range list {
+		if f.Err != nil {
+			return nil, fmt.Errorf("%s: %w", partitions[i], f.Err)
+		}
 	}
-	p.until[group] = now.Add(topicPause)
-}
-
-// has also drops the groups whose pause is over, at most once in each topicPause.
-func (p *pausedGroups) has(group string, now time.Time) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if now.Sub(p.swept) >= topicPause {
-		maps.DeleteFunc(p.until, func(_ string, until time.Time) bool { return !now.Before(until) })
-		p.swept = now
-	}
-	return now.Before(p.until[group])
+	return list, nil
 }
 
 // storedPartitions returns each partition with a successful commit once.

@@ -3,10 +3,10 @@ package offsetroute
 import (
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/registry"
 )
@@ -21,14 +21,42 @@ func TestCommitFailsIfItsKeyCannotBeReplaced(t *testing.T) {
 	}
 }
 
-func TestPausedGroupsAreForgotten(t *testing.T) {
-	var p pausedGroups
-	now := time.Now()
-	p.add("g", now)
-	if !p.has("g", now.Add(topicPause-1)) || p.has("h", now) || p.has("g", now.Add(topicPause)) {
-		t.Error("a group is not paused for exactly topicPause")
-	}
-	if p.has("h", now.Add(2*topicPause)); len(p.until) > 0 {
-		t.Errorf("%v is left", p.until)
+func TestUnreadableTopicIsNotTakenForAnEmptyOne(t *testing.T) {
+	for name, fail := range map[string]func(*fakeTopic){
+		"group":     func(f *fakeTopic) { f.err = kerr.RequestTimedOut },
+		"partition": func(f *fakeTopic) { f.unread = kerr.TopicAuthorizationFailed },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, paths := route(t), registry.Root("").Group("g")
+			r.opts.InKafka = true
+			r.run()
+			r.topic.offsets[offsets.TopicPartition{Topic: "t"}] = 90
+			commit := func() error {
+				list := []api.OffsetCommit{{Topic: "t", Home: 9, Offset: 10}}
+				r.CommitToRegistry("g", list)(t.Context())
+				return list[0].Err
+			}
+			exists := func(key string) bool { kv, _, _ := registry.GetKey(t.Context(), r.st, key); return kv != nil }
+			fail(r.topic)
+			for range 2 { // the second time, the writer remembers a key that was deleted
+				if r.InheritOffsets(t.Context(), "g", []registry.Partition{first}) == nil {
+					t.Error("a member would start without an offset")
+				}
+				if commit() == nil || commit() == nil || exists(paths.Offset(first)) {
+					t.Error("a commit is stored, although the topic's offset would count instead")
+				}
+				r.topic.err, r.topic.unread = nil, nil
+				if err := commit(); err != nil || !exists(paths.SupersededOf(first)) {
+					t.Errorf("the retry does not supersede the topic's offset: %v", err)
+				}
+				fail(r.topic)
+				if err := commit(); err != nil {
+					t.Errorf("a later commit depends on the coordinator: %v", err)
+				}
+				if _, err := r.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{{Kind: registry.OpDelete, Key: paths.Prefix(), Prefix: true}}}); err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
 	}
 }

@@ -65,6 +65,9 @@ func (p *peers) commit(group string, commits []api.OffsetCommit) func(context.Co
 		return p.r.commitToTopic(req)
 	}
 	return func(ctx context.Context) error {
+		if s := offsetstore.SenderOf(commits); s != nil && s.Abandoned() { // the coordinator cannot see that
+			return api.ErrOldConnection
+		}
 		ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 		defer cancel()
 		kc, err := p.open()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/offsets"
@@ -20,9 +21,10 @@ type storedKey struct {
 	offset   int64
 	revision int64
 	foreign  int64 // the latest revision of the key that this daemon does not know as its own
+	learned  int64 // when the writer read the key, in Unix ns; 0 if it has written the key since
 }
 
-// maxStoredKeys bounds the storedKeys, to about 17 MB. Beyond it the writer learns them anew.
+// maxStoredKeys bounds the storedKeys, to about 21 MB. Beyond it the writer learns them anew.
 const maxStoredKeys = 250_000
 
 func (w *registryWriter) lookUp(key string) storedKey {
@@ -30,7 +32,19 @@ func (w *registryWriter) lookUp(key string) storedKey {
 }
 
 func (w *registryWriter) remember(key string, k storedKey) {
+	w.keysMu.Lock()
+	defer w.keysMu.Unlock()
 	w.keys[maphash.String(w.seed, key)] = k
+}
+
+// knowsKeys reports whether the keys of all valid commits exist, as far as the writer knows.
+func (w *registryWriter) knowsKeys(group string, commits []api.OffsetCommit) bool {
+	paths, missingAt := w.opts.Root.Group(group), w.modes.missingAt(group)
+	w.keysMu.RLock()
+	defer w.keysMu.RUnlock()
+	return !slices.ContainsFunc(commits, func(c api.OffsetCommit) bool {
+		return c.Err == nil && w.lookUp(paths.Offset(partitionOf(c))).revision <= missingAt
+	})
 }
 
 // learn takes in the result of a Get.
@@ -44,7 +58,7 @@ func (w *registryWriter) learn(key string, kvs []registry.KV) {
 		if err != nil {
 			offset = offsets.None // any commit may repair it
 		}
-		k = storedKey{offset: offset, revision: kv.ModRevision, foreign: kv.ModRevision}
+		k = storedKey{offset: offset, revision: kv.ModRevision, foreign: kv.ModRevision, learned: time.Now().UnixNano()}
 	}
 	w.remember(key, k)
 }
@@ -81,8 +95,11 @@ func (w *registryWriter) screen(part *registryPart) (depends bool) {
 			scope := offsetstore.Scope{Group: p.group, Topic: c.Topic, Partition: c.Partition}
 			depends = depends || shared || w.opts.Order.IsOld(scope, s)
 			foreign := offsetstore.ForeignOffset{Group: p.group, Topic: c.Topic, Partition: c.Partition, Stored: k.foreign, Connected: s.Connected.UnixNano()}
-			p.overtaken = shared && k.foreign > w.revisionAt(s.Connected) && !w.opts.Order.AdmitOver(foreign, k.offset, c.Offset) ||
-				!w.opts.Order.Admit(scope, s, c.Offset < k.offset)
+			back := c.Offset < k.offset
+			behindForeign := shared && k.foreign > w.revisionAt(s.Connected) && !w.opts.Order.AdmitOver(foreign, k.offset, c.Offset)
+			// A daemon that was paused or cut off from etcd has sampled the revision too late.
+			doubtful := k.learned != 0 && (back || k.learned > s.Connected.UnixNano())
+			p.overtaken = behindForeign || doubtful && s.Abandoned() || !w.opts.Order.Admit(scope, s, back)
 		}
 		if p.overtaken {
 			continue

@@ -33,6 +33,7 @@ type registryWriter struct {
 
 	// These are for registry_order.go.
 	seed      maphash.Seed
+	keysMu    sync.RWMutex         // is also needed to change keys, so that knowsKeys need not wait for the turn
 	keys      map[uint64]storedKey // by the hash of the key
 	samples   []revisionSample
 	connected atomic.Bool // a client has connected since the last sample
@@ -192,7 +193,9 @@ func (w *registryWriter) nextBatch(due bool) registryBatch {
 	}
 	w.overdue.Stop()
 	if len(w.keys) >= maxStoredKeys {
+		w.keysMu.Lock()
 		clear(w.keys)
+		w.keysMu.Unlock()
 	}
 	at := map[string]*registryPart{}
 	largest := 0

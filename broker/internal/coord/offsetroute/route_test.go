@@ -123,7 +123,7 @@ func TestWhichOffsetAReaderGets(t *testing.T) {
 		all := api.OffsetFetchRequest{Group: "g", Fallback: true, All: true}
 		r.FetchFromRegistry(t.Context(), "g", list)
 		topicOnly, errTopic := r.fetches(offsets.Fence{})
-		zooKeeper, errZooKeeper := r.CurrentOffset(t.Context(), "g", first)
+		zooKeeper, errZooKeeper := r.CurrentOffset(t.Context(), "g", first, true)
 		err := errors.Join(list[0].Err, errTopic, errZooKeeper, r.Fetch(&named)(t.Context()), r.Fetch(&all)(t.Context()))
 		if got := (readers{list[0].Offset, topicOnly, named.List[0].Offset, zooKeeper}); got != c.want || err != nil {
 			t.Errorf("%v in phase %q: got %+v, want %+v; error %v", c.has, c.phase, got, c.want, err)

@@ -81,8 +81,6 @@ type Router struct {
 	writer *registryWriter
 	peer   peers
 	dual   *dualMetrics
-
-	unanswered pausedGroups // those that afterTopic skips
 }
 
 // New returns a Router. The caller must Run and Close it.

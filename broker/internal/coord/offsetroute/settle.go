@@ -21,10 +21,10 @@ func (r *Router) Settle(ctx context.Context, group string, releasing bool) error
 	migrator := migrate.Migrator{Store: r.opts.Store, Root: r.opts.Root, Topic: &localTopic{r: r}, Logger: log,
 		Progress: func(string) { log.Info("offsets copied from the registry to the topic for Kafka clients") }}
 	err := migrator.Settle(ctx, group)
+	if releasing && (errors.Is(err, migrate.ErrUnusable) || errors.Is(err, migrate.ErrRefused)) {
+		return nil // the protocol key would block the repair
+	}
 	if errors.Is(err, migrate.ErrUnusable) {
-		if releasing { // the protocol key would block the repair
-			return nil
-		}
 		return fmt.Errorf("%w; run muster offsets reset or muster offsets delete", err)
 	}
 	if err == nil {

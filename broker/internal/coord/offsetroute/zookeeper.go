@@ -31,7 +31,6 @@ type partitionKeys struct {
 	mode
 	offset  int64 // offsets.None if the key is missing or invalid
 	written int64 // the last revision of the offset key
-	writes  int64 // how often it has been written
 	token   int64 // the create revision of the owner key, or 0
 }
 
@@ -53,7 +52,7 @@ func (r *Router) parsePartitionKeys(group string, res registry.TxnResult) partit
 	k := partitionKeys{mode: r.modes.update(group, res.Revision, res.Items), offset: offsets.None}
 	for _, kv := range res.Items[len(res.Items)-2].KVs {
 		if offset, err := registry.ParseOffset(kv); err == nil {
-			k.offset, k.written, k.writes = offset, kv.ModRevision, kv.Version
+			k.offset, k.written = offset, kv.ModRevision
 		}
 	}
 	for _, kv := range res.Items[len(res.Items)-1].KVs {
@@ -128,9 +127,6 @@ func (r *Router) CarryOffset(ctx context.Context, group string, p registry.Parti
 	get func([]registry.Op) registry.TxnResult) (err error) {
 	k := r.parsePartitionKeys(group, get(r.partitionOps(group, p)))
 	if !k.stores(position.ByZooKeeper).Topic {
-		if k.writes <= 2 { // some clients create the node without a value first
-			r.supersedeTopic(ctx, group, []registry.Partition{p})
-		}
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
@@ -174,33 +170,20 @@ func (r *Router) carryKey(ctx context.Context, group string, p registry.Partitio
 }
 
 // CurrentOffset returns the offset at which a ZooKeeper client continues, or offsets.None.
-func (r *Router) CurrentOffset(ctx context.Context, group string, p registry.Partition) (int64, error) {
+func (r *Router) CurrentOffset(ctx context.Context, group string, p registry.Partition, member bool) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	k, err := r.readPartitionKeys(ctx, group, p)
 	if err != nil || k.rule() == position.RegistryOnly {
 		return k.offset, err
 	}
-	why, err := r.purposeOfRead(ctx, group)
-	if err != nil {
-		return offsets.None, err
+	why := toCompare
+	if member { // the consumer of 0.8 reads before it claims, so a hold that began with the claim would be late
+		why = toConsume
 	}
 	inTopic, err := r.fetchOne(ctx, group, p, offsets.Fence{}, why)
 	offset, _ := k.rule().Apply(k.offset, inTopic)
 	return offset, err
-}
-
-// purposeOfRead tells a member's read of an offset node from that of a tool. The consumer of 0.8
-// reads before it claims, so a hold that began with the claim would come too late.
-func (r *Router) purposeOfRead(ctx context.Context, group string) (purpose, error) {
-	if !r.opts.InKafka {
-		return toConsume, nil
-	}
-	res, err := r.opts.Store.Txn(ctx, registry.Txn{If: []registry.Cond{noKeys(r.opts.Root.Group(group).IDs())}})
-	if err != nil {
-		return toConsume, fmt.Errorf("look for the members of group %s: %w", group, err)
-	}
-	return purpose(res.Succeeded), nil
 }
 
 // rule returns the rule for a read of the node.

@@ -23,6 +23,9 @@ import (
 //   - It does not know the connections to other daemons. So a connection does not move an offset
 //     back that another daemon may have stored since it was opened, unless it has passed that offset.
 //
+// A daemon that stood still dates the connections that waited for it too late. So if a client has
+// closed a connection before its first commit is admitted, the connection counts as an older one.
+//
 // Either rule can hit a living client, such as the second of two processes that commit one
 // partition with one client id. That client gets api.ErrOldConnection,
 // and succeeds on its next connection.
@@ -52,6 +55,10 @@ type clientConnections struct {
 }
 
 const noConnection = time.Duration(math.MinInt64)
+
+// backlogTime bounds how long a daemon takes to accept the connections that have waited for it.
+// Only a step back within that time can have overtaken their commits.
+const backlogTime = 10 * time.Second
 
 // NewOrder returns an Order that knows no client.
 func NewOrder() *Order {
@@ -96,6 +103,9 @@ func (o *Order) Admit(in Scope, s *api.Sender, back bool) bool {
 	opened := s.Connected.Sub(o.began)
 	if opened < was.rewound || back && opened < was.newest {
 		return false
+	}
+	if opened > was.newest && s.Abandoned() {
+		return !back && was.rewound < opened-backlogTime
 	}
 	c := clientConnections{newest: max(was.newest, opened), rewound: was.rewound}
 	if back {

@@ -1,0 +1,20 @@
+// Package hangup tells whether a client has given up on a connection. The kernel accepts
+// connections and requests for a daemon that stands still. When the daemon goes on they look new,
+// although their clients may have continued at another daemon.
+package hangup
+
+import (
+	"net"
+	"syscall"
+)
+
+// Happened reports whether the peer has closed or reset c, even if unread requests precede that.
+// It is false if c is nil or no socket.
+func Happened(c net.Conn) bool {
+	socket, ok := c.(syscall.Conn)
+	if !ok {
+		return false
+	}
+	raw, err := socket.SyscallConn()
+	return err == nil && peerClosed(raw)
+}

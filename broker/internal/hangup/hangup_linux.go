@@ -1,0 +1,17 @@
+package hangup
+
+import (
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+func peerClosed(raw syscall.RawConn) bool {
+	closed := true // if Control fails, the connection has ended
+	_ = raw.Control(func(fd uintptr) {
+		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
+		n, _ := unix.Poll(fds, 0) // a signal interrupts it only if there is no event
+		closed = n > 0
+	})
+	return closed
+}

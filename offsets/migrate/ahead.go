@@ -1,0 +1,112 @@
+package migrate
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/safetext"
+	"github.com/muster-io/muster/registry"
+)
+
+// In phase dual the larger offset counts. That is wrong for an offset that the store which the group
+// does not use had before: another client may have committed it, or the group has stepped back since.
+
+// unread has the number of records that a group would skip in each partition.
+type unread map[registry.Partition]int64
+
+// read is readStores, and also finds the records that phase dual would skip.
+func (m *Migrator) read(ctx context.Context, group, to string, create bool) (Facts, error) {
+	once := func() (Facts, error) {
+		f, err := m.readStores(ctx, group, to, create)
+		if err == nil {
+			f.unread, err = m.readUnread(ctx, f)
+		}
+		return f, err
+	}
+	first, err := once()
+	if err != nil || len(first.unread) == 0 || len(first.Members) == 0 {
+		return first, err
+	}
+	// A member that commits to both stores may have reached only one so far.
+	if err := m.pause(ctx); err != nil {
+		return first, err
+	}
+	f, err := once()
+	due := map[registry.Partition]int64{}
+	for _, r := range first.Rows {
+		due[r.Partition] = max(r.InRegistry.Offset, r.InTopic.Offset)
+	}
+	for _, r := range f.Rows {
+		if min(r.InRegistry.Offset, r.InTopic.Offset) >= due[r.Partition] {
+			delete(f.unread, r.Partition)
+		}
+	}
+	return f, err
+}
+
+func (m *Migrator) readUnread(ctx context.Context, f Facts) (unread, error) {
+	if f.coordinated() || f.RecordErr != nil || f.Phase() == registry.StorageDual || len(f.Behind(f.Phase())) == 0 {
+		return nil, nil
+	}
+	kvs, _, err := registry.List(ctx, m.Store, m.Root.Group(f.Group).Prefix(), 0)
+	if err != nil {
+		return nil, fmt.Errorf("read the keys of group %s: %w", f.Group, err)
+	}
+	positions := keys.Parse(m.Root, f.Group, slices.Concat(f.sessions, kvs)).Positions(false)
+	openToOthers := f.hold != nil && !(f.hold.Held && len(f.Members) > 0)
+	found := unread{}
+	for _, r := range f.Rows {
+		if n := positions.Unread(r.Partition, r.InRegistry.Offset, r.InTopic.Offset, openToOthers); n > 0 && r.behind(f.Phase()) {
+			found[r.Partition] = n
+		}
+	}
+	return found, nil
+}
+
+// describe words the refusal for a group that uses one store.
+func (u unread) describe(group, uses string, inKafka bool) string {
+	var records int64
+	for _, n := range u {
+		records += n
+	}
+	own, other, command := "the registry", "the topic", "migrate"
+	if inKafka {
+		other = "Kafka"
+	}
+	if uses == registry.StorageTopic {
+		own, other = other, own
+		command = "migrate rollback"
+	}
+	command = "muster offsets " + command + " " + safetext.ShellWord(group)
+	return fmt.Sprintf("%s is ahead of %s on %s, so the group would skip %s: to read them, stop its consumers and run %s --force backwards; "+
+		"if it has read them or does not need them, run %[5]s --force ahead",
+		other, own, namesOf(slices.SortedFunc(maps.Keys(u), registry.ComparePartitions)), safetext.Count(int(records), "record"), command)
+}
+
+// refuseForeign fails if the first Kafka members of a registry group would start at larger offsets
+// that were committed at Kafka itself. writes are those of the settlement.
+func (m *Migrator) refuseForeign(ctx context.Context, f Facts, writes []Write) error {
+	if f.Record != nil && f.Record.Phase != registry.StorageRegistry {
+		return nil
+	}
+	found := unread{}
+	for _, r := range f.Rows {
+		_, reset := f.resets[r.Partition]
+		if r.InRegistry.present() && r.InRegistry.Revision < f.classicAt && r.behind(registry.StorageRegistry) && !reset {
+			found[r.Partition] = r.InTopic.Offset - r.InRegistry.Offset
+		}
+	}
+	for _, w := range writes {
+		delete(found, w.Partition)
+	}
+	if len(found) == 0 {
+		return nil
+	}
+	if id, err := registry.KafkaClusterID(ctx, m.Store, m.Root); err != nil || id == "" {
+		return err
+	}
+	return refusedError(f.Group, []Refusal{{ByAhead, found.describe(f.Group, registry.StorageRegistry, true)}})
+}
