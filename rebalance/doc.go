@@ -5,6 +5,31 @@
 // rebalance/membership, which runs any other work. Use this package to compute a group's
 // assignment, or to write another driver for a member.
 //
+// # Registration
+//
+// A member joins in the five steps of Kafka 0.8. The first four are in package membership.
+//
+//  1. Create the member's key in its group, bound to its lease (Membership.register).
+//  2. Watch the group's members (Membership.run).
+//  3. Watch the brokers (Membership.run).
+//  4. Watch the topics, so that a filter finds new ones (Membership.run).
+//  5. Rebalance ([Member.Step] with [Registered]).
+//
+// # The rebalance
+//
+// After each change, every member runs the nine steps of Kafka 0.8 for itself. Member.divide
+// starts the first seven, whose place another strategy can take.
+//
+//  1. Take each topic that the member consumes (assignRange).
+//  2. List the topic's partitions (newLineup).
+//  3. List the group's threads that consume it (newLineup).
+//  4. Sort the partitions by broker and number (byHome).
+//  5. Sort the threads (lineup.firstThreads).
+//  6. Divide the number of partitions by that of threads (lineup.divideByRange).
+//  7. Give each thread the slice at its position (slice).
+//  8. Delete the owner keys of the partitions that the member gives up (Member.sendRelease).
+//  9. Create those of its new ones, as their owners release them (Member.sendClaim).
+//
 // # Computing an assignment
 //
 // Describe the group in a [Snapshot], either by hand or with a [Reader] from the registry's
