@@ -73,7 +73,8 @@ func (m *model) questions() Questions {
 		if g.Protocol.Key != "" || g.Mixed.Key != "" {
 			q.Claimed = append(q.Claimed, name)
 		}
-		if _, store := soleStore(g); inBoth(g) || store != "" {
+		mayBeOvertaken := q.coordinated && m.unknownToKafka(g)
+		if _, store := soleStore(g); inBoth(g) || store != "" || mayBeOvertaken {
 			q.Groups = append(q.Groups, name)
 		}
 		for _, o := range g.Offsets {

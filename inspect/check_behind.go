@@ -226,10 +226,24 @@ func (c *checker) checkKafkaHold(name string, g *keys.Group) {
 		return
 	case hold.Held && len(g.Clients) > 0: // ZooKeeper members with offsets.storage=kafka
 		return
+	case c.aheadInKafka(name, g) > 0:
+		f = c.suspect(CodeKafkaOffsetsAhead, kv, "group "+name+": "+kafkagroup.AheadText(c.aheadInKafka(name, g)))
 	default:
 		f = c.find(CodeKafkaGroupUnknown, kv, "group "+name+" has "+safetext.Count(len(g.Offsets), "offset")+" in the registry, and no migration to Kafka")
 	}
 	f.Group = &name
+}
+
+// aheadInKafka returns how many records a group in the registry would skip by taking Kafka's offsets.
+func (c *checker) aheadInKafka(name string, g *keys.Group) (records int64) {
+	positions := g.Positions(false)
+	for _, o := range g.Offsets {
+		inKafka := c.probes.Committed[name][groupapi.Partition{Topic: o.Partition.Topic, Number: o.Partition.Number}]
+		if o.Err == nil && inKafka > o.Record {
+			records += positions.Unread(o.Partition, o.Record, inKafka, true)
+		}
+	}
+	return records
 }
 
 // anyUnreachable reports whether a daemon does not reach Kafka, which explains the problems of its holds.

@@ -88,6 +88,7 @@ const (
 	CodeKafkaGroupShared       Code = "kafka-group-shared"
 	CodeKafkaGroupTaken        Code = "kafka-group-taken"
 	CodeKafkaGroupUnknown      Code = "kafka-group-unknown"
+	CodeKafkaOffsetsAhead      Code = "kafka-offsets-ahead"
 	CodeTopicNotInKafka        Code = "topic-not-in-kafka"
 	CodeStandInWithoutMember   Code = "stand-in-without-member"
 	CodeStandInsUnattended     Code = "stand-ins-without-coordinator"
@@ -121,7 +122,7 @@ func Codes() []Code {
 		CodeUnreadableAccess, CodeACLsDiffer, CodeListenerMissing, CodeCertificateExpiring, CodeRegistryOpen,
 		CodeTransactionUnfinished, CodeTransactionAwaited, CodeWindowFull, CodeRecordFailing, CodeDeadLetters,
 		CodeEtcdFilling, CodeEtcdLarge, CodeCoordinatorVacant, CodeMoveUnfinished, CodePartitionStalled, CodeMemberWithoutTopic, CodeGroupTooCostly,
-		CodeAdvertisedUnreachable, CodeKafkaTopicGone, CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
+		CodeAdvertisedUnreachable, CodeKafkaTopicGone, CodeKafkaOffsetsAhead, CodeNoLeader, CodeLeaderNotAlive, CodeStateMissing, CodeStateSurplus, CodeCountMismatch, CodeCountMissing,
 		CodeCountWithoutLease, CodeRecordUnderLease, CodeOffsetOfDeletedTopic, CodeOffsetUnknownPartition, CodeRestOfDeletedTopic,
 		CodeRebalanceStuck, CodeAssignmentFaulty, CodeMembersUnknown, CodeProtocolKeyStale, CodeProtocolKeyMissing,
 		CodeStoresDiffer, CodeResetNotObeyed, CodeDeletionUnfinished, CodeOffsetBeforeStart, CodeGroupInBothStores,
@@ -160,6 +161,9 @@ func (c Code) Explain() Explanation {
 	case CodeKafkaTopicGone:
 		return Explanation{Warning, "Kafka no longer has a topic, or --kafka-topics excludes it, so nobody sees it; the daemons delete its offsets 24 h after Kafka has lost it",
 			"if that is intended, wait, or delete the offsets now with muster topics delete; otherwise check Kafka and --kafka-topics"}
+	case CodeKafkaOffsetsAhead:
+		return Explanation{Warning, "a group keeps its offsets in the registry, but a client has committed larger ones in Kafka; going on from those would skip records",
+			"if the group must still read those records, stop it and run muster offsets migrate with --force backwards; otherwise use --force ahead"}
 	case CodeKafkaGroupUnknown:
 		return Explanation{Notice, "a group keeps its offsets in the registry, where Kafka does not see them, so a client that connects to Kafka itself would not go on where the group has stopped",
 			"before you start such a client, move the offsets to Kafka with muster offsets migrate"}

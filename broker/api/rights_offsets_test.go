@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/access"
+	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/doors"
@@ -119,13 +120,31 @@ func TestDescribingTakesNoHold(t *testing.T) {
 	})
 	g.at.Group = "watched"
 	g.setPhase(t, g.at.Group, registry.StorageTopic) // version 0 then reads from Kafka too
-	for _, op := range []access.Operation{access.Describe, access.Read} {
+	fetch := func(op access.Operation, wantHeld bool) {
 		g.admin.SetACLs(allow(op, access.Group(g.at.Group)), allow(op, access.Topic(g.at.Topic)))
 		for _, version := range g.user.Versions()[kmsg.OffsetFetch] {
 			g.user.Ask(doors.Usual(kmsg.OffsetFetch, version, g.at))
 		}
-		if joined.Load() != (op == access.Read) {
-			t.Errorf("with %s, held is %t", op, joined.Load())
+		if joined.Load() != wantHeld {
+			t.Errorf("group %s with %s: held is %t", g.at.Group, op, joined.Load())
 		}
 	}
+	fetch(access.Describe, false)
+	fetch(access.Read, false)
+
+	// The fetch may now be that of a ZooKeeper member, but not without the right to read.
+	g.at.Group = "watched-member"
+	store := g.Registry()
+	lease, err := store.Grant(t.Context(), behind.Patience)
+	if err == nil {
+		_, err = store.Txn(t.Context(), registry.Txn{Then: []registry.Op{
+			registry.Put(keys.ZooKeeperSession("", lease.ID), []byte("{}"), lease.ID),
+			registry.Put(registry.Root("").Group(g.at.Group).ID("m"), []byte(g.at.Topic), lease.ID),
+		}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	fetch(access.Describe, false)
+	fetch(access.Read, true)
 }

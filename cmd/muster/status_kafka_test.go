@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -28,7 +29,7 @@ func TestClientsThatWaitForAHoldAreReported(t *testing.T) {
 	f.joinAtKafka("taken")
 	f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: "new", Err: kerr.GroupAuthorizationFailed, Count: -1})
 	for _, group := range []string{"taken", "new"} {
-		behind.Client(t, []string{f.daemon.Address()}, kgo.ClientID("late"), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"))
+		behind.Client(t, []string{f.daemon.Address()}, kgo.WithContext(t.Context()), kgo.ClientID("late"), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"))
 	}
 	f.await("groups describe taken", "these members wait: late on ")
 	f.await("groups describe new", "GROUP_AUTHORIZATION_FAILED")
@@ -58,4 +59,20 @@ func TestHiddenTopicIsAMissingRight(t *testing.T) {
 	if out := f.want(1, "doctor --settle 1ms", cause); strings.Contains(out, "does not exist") {
 		t.Error(out)
 	}
+}
+
+func TestForeignCommitIsNotTheGroupsProgress(t *testing.T) {
+	f := newFront(t)
+	for _, value := range []string{"a", "b", "c", "d"} {
+		f.write(value)
+	}
+	f.putOffset("early", "orders", 1)
+	var offsets kadm.Offsets
+	offsets.AddOffset("orders", 0, 4, -1)
+	if err := kadm.NewClient(f.direct).CommitAllOffsets(t.Context(), "early", offsets); err != nil {
+		t.Fatal(err)
+	}
+	f.await("groups describe early", "IN-TOPIC")
+	f.want(0, "groups describe early", "lag 3", "3 records ahead")
+	says(t, f.awaitFindings(inspect.CodeKafkaOffsetsAhead), "3 records ahead")
 }

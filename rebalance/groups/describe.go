@@ -50,12 +50,13 @@ type Description struct {
 	// members or subscribers. For others, see SetHold.
 	InKafka *InKafka `json:"in_kafka,omitempty"`
 
-	readers      kafkagroup.Readers // only if a topic is in Kafka
-	kafkaTrouble string             // why no daemon reaches Kafka; only an Observer sets it
-	missing      []Missing          // the details of Waiting
-	denied       bool               // Waiting names a missing right
-	failing      string             // which children of muster run keep failing, and how
-	resetAt      time.Time          // of the last reset by one of Muster's tools
+	readers       kafkagroup.Readers // only if a topic is in Kafka
+	kafkaTrouble  string             // why no daemon reaches Kafka; only an Observer sets it
+	missing       []Missing          // the details of Waiting
+	storeUnstated bool               // it has ZooKeeper members, of which only the hold tells whether they commit to Kafka
+	denied        bool               // Waiting names a missing right
+	failing       string             // which children of muster run keep failing, and how
+	resetAt       time.Time          // of the last reset by one of Muster's tools
 }
 
 // Member is a registered consumer, or a member of a Kafka group.
@@ -135,6 +136,7 @@ type Row struct {
 	endUnknown bool          // it has a log, whose broker did not answer
 	expired    bool          // its log has no records left
 	inKafka    bool
+	ahead      int64 // how far InTopic is past InRegistry, if a client of Kafka may have committed it
 	absent     bool  // the daemons do not know its topic
 	drained    bool  // its owner has read all that precedes an open transaction
 	trailing   int64 // how many offsets at the end of its log have no plain or committed record

@@ -75,6 +75,10 @@ func (d *Description) SetHold(h groupapi.Hold) {
 		k.Summary = "there is no such group"
 	}
 	d.InKafka = k
+	if d.storeUnstated && !h.Held && h.Problem == "" {
+		d.storeUnstated = false
+		d.discountForeignCommits()
+	}
 }
 
 func findKafka(f *Facts) (what, why string) {

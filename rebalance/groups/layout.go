@@ -193,10 +193,15 @@ func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 			r.setShare(l.Owners(*r), at)
 		} else {
 			chooseOffset(r, positions, at.topicErr != nil)
+			r.noteAhead(positions, at)
 		}
 		if l.State == StateUnknown {
 			r.Standing = StandingUnknown
 		}
+	}
+	out.storeUnstated = len(g.Clients) > 0
+	if !out.storeUnstated {
+		out.discountForeignCommits()
 	}
 	if at.topicErr != nil {
 		out.TopicError = new(at.topicErr.Error())

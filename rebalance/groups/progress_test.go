@@ -477,6 +477,21 @@ func TestTroublesOfADescription(t *testing.T) {
 	}
 }
 
+func TestClaimsThatAreTakenBackLeaveAPartitionOwnerless(t *testing.T) {
+	var seen troubles
+	var got []Trouble
+	for second := range int64(11) {
+		d := Description{State: StateOwnerless, Members: []Member{{ID: "a"}}, Partitions: []Row{{Topic: "t", Standing: StandingOwnerless}}}
+		if second%2 == 1 {
+			d.State, d.Partitions = StateStable, nil
+		}
+		got = seen.step(time.Unix(1e9+second, 0), d.Facts(), symptoms())
+	}
+	if len(got) != 1 || got[0].Kind != TroubleOwnerless {
+		t.Errorf("troubles: %+v", got)
+	}
+}
+
 func TestWorstFirst(t *testing.T) {
 	var want []*Facts
 	add := func(members int, lag int64, trend Trend, troubles ...Trouble) {

@@ -1,6 +1,9 @@
 package groups
 
 import (
+	"slices"
+
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/registry"
@@ -20,5 +23,33 @@ func chooseOffset(r *Row, positions *keys.Positions, topicUnknown bool) {
 	}
 	if r.Offset == nil {
 		r.Store = nil
+	}
+}
+
+// noteAhead sets r.ahead. A commit whose time is known has come through the holder, and is the group's own.
+func (r *Row) noteAhead(rules *keys.Positions, at positions) {
+	inRegistry, inTopic := position.Value(r.InRegistry), position.Value(r.InTopic)
+	if r.inKafka && inTopic > inRegistry && at.inTopic[onBroker(r.partition())].At == nil {
+		r.ahead = rules.Unread(r.partition(), inRegistry, inTopic, true)
+	}
+}
+
+// discountForeignCommits counts the lag from the registry where Kafka's offset is ahead, and says so.
+func (d *Description) discountForeignCommits() {
+	var records int64
+	for i := range d.Partitions {
+		r := &d.Partitions[i]
+		records += r.ahead
+		if r.ahead == 0 || equal(r.Offset, r.InRegistry) {
+			continue
+		}
+		r.Offset = r.InRegistry
+		r.Store = new(registry.StorageRegistry)
+		if r.Lag != nil {
+			r.Lag = new(*r.Lag + r.ahead)
+		}
+	}
+	if records > 0 {
+		d.Warnings = append(slices.Clip(d.Warnings), kafkagroup.AheadText(records)+"; the lag counts from the registry")
 	}
 }

@@ -71,6 +71,35 @@ type troubles struct {
 	since  map[TroubleKind]time.Time
 	active time.Time // when the group last had members
 	waited bool      // for a trouble of the cluster, at the latest step
+
+	unowned      string    // the members and the partitions without an owner, when there last were any
+	claimed      time.Time // when those got owners; zero while they have none
+	unownedSince time.Time
+}
+
+// briefClaim is the time within which a claim that ends again has not made a partition owned.
+const briefClaim = 3 * time.Second
+
+// bridgeBriefClaims keeps the wait of TroubleOwnerless going while the same members claim and lose
+// the same partitions.
+func (t *troubles) bridgeBriefClaims(now time.Time, f *Facts) {
+	if f.State != StateOwnerless {
+		if since, was := t.since[TroubleOwnerless]; was {
+			t.unownedSince = since
+			t.claimed = now
+		}
+		return
+	}
+	names := []string{rowNames(f, func(r *Row) bool { return r.Standing == StandingOwnerless })}
+	for _, m := range f.Description.Members {
+		names = append(names, m.ID, m.Lease)
+	}
+	unowned := strings.Join(names, " ")
+	if f.Members > 0 && unowned == t.unowned && now.Sub(t.claimed) < briefClaim {
+		t.since[TroubleOwnerless] = t.unownedSince
+	}
+	t.unowned = unowned
+	t.claimed = time.Time{}
 }
 
 // interrupt restarts the wait of the symptoms that are not among the troubles yet.
@@ -94,6 +123,7 @@ func (t *troubles) step(now time.Time, f *Facts, symptoms []symptom) []Trouble {
 		delete(t.since, TroubleUnknown)
 	}
 	t.waited = len(f.WaitsFor) > 0
+	t.bridgeBriefClaims(now, f)
 	found := []Trouble{}
 	for _, s := range symptoms {
 		what, why := s.find(f)

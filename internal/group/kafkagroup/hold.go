@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -80,4 +81,9 @@ func Clients(h groupapi.Hold) string {
 		names[i] = m.ClientID + " on " + strings.TrimPrefix(m.Host, "/")
 	}
 	return Names(names)
+}
+
+// AheadText describes offsets in Kafka that are not known to be the progress of a group in the registry.
+func AheadText(records int64) string {
+	return "Kafka's offsets are " + safetext.Count(int(records), "record") + " ahead of those in the registry, and may be another client's"
 }

@@ -434,12 +434,12 @@ func (m *machine) delete() action {
 // trouble returns what keeps the holder from its work, unless that may be a single failure.
 func (m *machine) trouble(now time.Time) error {
 	switch {
+	case m.joining && now.Sub(m.began) >= actionTimeout:
+		return errSlowJoin
 	case m.problem != nil && now.Sub(m.failing) >= heartbeatInterval:
 		return m.problem
 	case m.denied && m.held:
 		return errDenied
-	case m.joining && now.Sub(m.began) >= actionTimeout:
-		return errSlowJoin
 	}
 	return nil
 }
