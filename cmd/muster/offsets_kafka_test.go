@@ -290,8 +290,10 @@ func TestFirstJoinAfterTrialAtKafka(t *testing.T) {
 	})
 	g.setInRegistry(3, 4)
 	g.commit(g.kafka.ListenAddrs(), 10, 10)
-	member := behind.Client(t, []string{g.daemon.Address()}, kgo.ConsumerGroup(g.name), kgo.ConsumeTopics("orders"))
+	joining, giveUp := context.WithCancel(t.Context())
+	member := behind.Client(t, []string{g.daemon.Address()}, kgo.WithContext(joining), kgo.ConsumerGroup(g.name), kgo.ConsumeTopics("orders"))
 	g.await("the daemon says why it refuses the join", refused.Load)
+	giveUp() // or Close waits for the retries of the join
 	member.Close()
 	g.await("the suggested command has lowered Kafka's offsets", func() bool { // a last join may be in its way
 		spawn(t, "", "offsets", "migrate", g.name, "--force", "backwards", "--etcd-endpoints", g.daemon.EtcdEndpoints()[0])
