@@ -1,9 +1,10 @@
-// Package hangup tells whether a client has given up on a connection. The kernel accepts
+// Package hangup tells whether the peer has given up on a connection. The kernel accepts
 // connections and requests for a daemon that stands still. When the daemon goes on they look new,
 // although their clients may have continued at another daemon.
 package hangup
 
 import (
+	"crypto/tls"
 	"net"
 	"syscall"
 )
@@ -11,6 +12,9 @@ import (
 // Happened reports whether the peer has closed or reset c, even if unread requests precede that.
 // It is false if c is nil or no socket.
 func Happened(c net.Conn) bool {
+	if encrypted, ok := c.(*tls.Conn); ok {
+		c = encrypted.NetConn()
+	}
 	socket, ok := c.(syscall.Conn)
 	if !ok {
 		return false

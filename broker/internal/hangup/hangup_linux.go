@@ -6,6 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Detectable says that Happened sees a close before anybody has read up to it.
+const Detectable = true
+
 func peerClosed(raw syscall.RawConn) bool {
 	closed := true // if Control fails, the connection has ended
 	_ = raw.Control(func(fd uintptr) {

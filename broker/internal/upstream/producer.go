@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/muster-io/muster/broker/internal/hangup"
 	"github.com/muster-io/muster/internal/kafka/client"
 )
 
@@ -42,8 +43,8 @@ func (c *producerConn) usable() bool {
 	if c.Expired() || idle >= maxIdle {
 		return false
 	}
-	if closed, known := hungUp(c.socket); known {
-		return !closed
+	if hangup.Detectable {
+		return !hangup.Happened(c.socket)
 	}
 	return idle < busyIdle || c.Alive()
 }
