@@ -27,7 +27,8 @@ func (c *Client) CheckUnused(ctx context.Context, group string) error {
 	case err != nil:
 		return err
 	case g.HeldBy != "":
-		return fmt.Errorf("group %s: %w: a daemon of Muster's cluster %s holds it; stop its consumers there and run muster offsets release %s",
+		// The command may be for another cluster than the caller's. In quotes, it gets no flags added.
+		return fmt.Errorf(`group %s: %w: a daemon of Muster's cluster %s holds it; stop its consumers there and run "muster offsets release %s" on that cluster`,
 			group, ErrInUse, g.HeldBy, safetext.ShellWord(group))
 	case g.Members > 0:
 		return fmt.Errorf("group %s: %w: its coordinator has %d, state %s", group, ErrInUse, g.Members, g.State)

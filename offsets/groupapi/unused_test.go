@@ -29,7 +29,7 @@ func TestCheckUnusedAtKafka(t *testing.T) {
 	for _, group := range []string{"consumer", "converted"} { // unlike Kafka, the fake would describe them
 		kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeGroups}, Group: group, Err: kerr.GroupIDNotFound, Count: -1})
 	}
-	const held = "a daemon of Muster's cluster c1 holds it; stop its consumers there and run muster offsets release "
+	const held = "a daemon of Muster's cluster c1 holds it; stop its consumers there and run \"muster offsets release "
 	for group, test := range map[string]struct {
 		member []kgo.Opt
 		want   string
