@@ -2,6 +2,7 @@ package offsets_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -53,4 +54,45 @@ func TestResumeFromTheTopic(t *testing.T) {
 			t.Errorf("got %v without a coordinator", got)
 		}
 	})
+}
+
+// unwritable is a store whose writes fail with err.
+type unwritable struct {
+	registry.Store
+	err error
+}
+
+func (s unwritable) Txn(ctx context.Context, t registry.Txn) (registry.TxnResult, error) {
+	for _, op := range t.Then {
+		if op.Kind != registry.OpGet {
+			return registry.TxnResult{}, s.err
+		}
+	}
+	return s.Store.Txn(ctx, t)
+}
+
+func TestResumeNeedsTheSupersededRecordUnlessEtcdIsFull(t *testing.T) {
+	t.Parallel()
+	lost := errors.New("the write is lost")
+	for failure, want := range map[error]error{lost: lost, registry.ErrNoSpace: nil} {
+		bubble.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			c, st := offsetstest.New(), memory.New()
+			defer c.Close()
+			if _, err := registry.CreateTopic(ctx, st, "", registry.TopicSpec{Name: "__consumer_offsets", Partitions: 1, ReplicationFactor: 1}, []int32{1}); err != nil {
+				t.Fatal(err)
+			}
+			m, err := offsets.NewManual(offsets.InRegistry, offsets.TopicOptions{Store: unwritable{st, failure}, Group: "g", Brokers: c.Brokers, Dial: c.Dial})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer m.Close()
+			p := partition(0)
+			c.Set(p.Topic, 0, 7)
+			if got, err := m.Resume(ctx, offsets.Claim{Partition: p}); !errors.Is(err, want) || err == nil && got[p] != 7 {
+				t.Errorf("after %q: got %v, %v; want error %v", failure, got, err, want)
+			}
+		})
+	}
 }

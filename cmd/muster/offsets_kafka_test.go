@@ -53,11 +53,15 @@ func startFronted(t *testing.T, adjust ...func(*broker.Config)) frontedGroup {
 		f(&cfg)
 	}
 	g := frontedGroup{t, "billing", kafka, behind.Start(t, cfg)}
+	g.awaitMirrored("orders")
+	return g
+}
+
+func (g frontedGroup) awaitMirrored(topic string) {
 	g.await("the daemon mirrors the topic", func() bool {
-		kv, _, _ := registry.GetKey(t.Context(), g.daemon.Registry(), registry.Root("").Topic("orders"))
+		kv, _, _ := registry.GetKey(g.Context(), g.daemon.Registry(), registry.Root("").Topic(topic))
 		return kv != nil
 	})
-	return g
 }
 
 func (g frontedGroup) await(what string, is func() bool) {
@@ -107,9 +111,14 @@ func (g frontedGroup) register(id string) (leave func()) {
 // commit commits as a client that is in no group. At the daemon that makes it hold the group.
 func (g frontedGroup) commit(addresses []string, offsets ...int64) {
 	g.Helper()
+	g.commitTopic(addresses, "orders", offsets...)
+}
+
+func (g frontedGroup) commitTopic(addresses []string, topic string, offsets ...int64) {
+	g.Helper()
 	req := kafkaclient.CommitRequest{Group: g.name}
 	for n, offset := range offsets {
-		req.Offsets = append(req.Offsets, kafkaclient.NewOffset("orders", int32(n), offset))
+		req.Offsets = append(req.Offsets, kafkaclient.NewOffset(topic, int32(n), offset))
 	}
 	client, err := kafkaclient.Dialer{}.NewClient(addresses)
 	if err != nil {
@@ -163,6 +172,7 @@ func TestOffsetsInFrontOfKafka(t *testing.T) {
 		"mixed":         releaseOfMixedGroup,
 		"trial":         migrateAfterTrialAtKafka,
 		"undo":          undoAfterKafkaMembers,
+		"later-key":     exportKeyAfterKafkaMembers,
 		"denied":        importDeniedTopic,
 		"reset":         resetInKafka,
 		"taken":         changeBesideClientsOfKafka,
@@ -322,6 +332,66 @@ func undoAfterKafkaMembers(g frontedGroup) {
 	}
 	g.offsets(0, "reset G --shift-by 0 --execute")
 	g.inKafka("[6 5], 0 members")
+}
+
+func exportKeyAfterKafkaMembers(g frontedGroup) {
+	g.commit(g.kafka.ListenAddrs(), 1, 5)
+	g.setInRegistry(0, 8)
+	plant(g.T, g.daemon.Registry(), g.paths().Migration(), string(keys.AutomaticMigration(time.Now())), 0)
+	g.setInRegistry(6) // by a consumer with offsets.storage=registry
+	lines := g.offsets(0, "export G")
+	if want := "/consumers/later-key/offsets/orders/0-0:6\n/consumers/later-key/offsets/orders/0-1:5\n"; lines != want {
+		g.Fatalf("the export is\n%swant\n%s", lines, want)
+	}
+	g.offsets(0, "export G --store topic", "/orders/0-0:1\n")
+	if out := g.offsetsFrom(lines, 0, "import - -o json"); strings.Contains(out, `"skips"`) {
+		g.Errorf("the import counts records that were read as skipped:\n%s", out)
+	}
+	g.inKafka("[6 5], 0 members")
+}
+
+func TestFirstJoinAfterImportOfHiddenTopic(t *testing.T) {
+	t.Parallel()
+	all := startFronted(t)
+	for _, name := range []string{"stopped", "dual", "mixed", "switched"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			g, topic := frontedGroup{t, name, all.kafka, all.daemon}, "hidden-"+name
+			if name == "dual" || name == "mixed" {
+				plant(t, g.daemon.Registry(), g.paths().Migration(), `{"version":1,"phase":"dual","from":"registry","timestamp":"1"}`, 0)
+			}
+			denied := g.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: topic, Err: kerr.TopicAuthorizationFailed, Count: -1})
+			g.offsetsFrom("/consumers/"+name+"/offsets/"+topic+"/0:7\n", 0, "import - --skip-missing", "is hidden")
+			if name == "switched" { // Kafka members have come and gone while the topic was hidden
+				plant(t, g.daemon.Registry(), g.paths().Migration(), string(keys.AutomaticMigration(time.Now())), 0)
+			}
+			denied.Remove()
+			if err := g.kafka.CreateTopic(topic, 1, nil); err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), behind.Patience)
+			defer cancel()
+			producer := behind.Client(t, []string{g.daemon.Address()}, kgo.UnknownTopicRetries(-1)) // makes the daemon look for the topic
+			for range 10 {
+				if err := producer.ProduceSync(ctx, &kgo.Record{Topic: topic}).FirstErr(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			g.commitTopic(g.kafka.ListenAddrs(), topic, 2)
+			g.awaitMirrored(topic)
+			if name == "mixed" {
+				g.register("old-1")
+			}
+			member := behind.Client(t, []string{g.daemon.Address()}, kgo.ConsumerGroup(name), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())
+			fetches := member.PollRecords(ctx, 1)
+			if err := fetches.Err(); err != nil {
+				t.Fatal(err)
+			}
+			if got := fetches.Records()[0].Offset; got != 7 {
+				t.Errorf("the member starts at %d, want the imported 7", got)
+			}
+		})
+	}
 }
 
 func TestZooKeeperMemberWaitsForItsOffsetsInKafka(t *testing.T) {

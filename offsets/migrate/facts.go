@@ -86,8 +86,9 @@ type Row struct {
 	InTopic    Value
 	Gone       bool // the partition does not exist
 
-	made  int64 // create-revision of the topic's record
-	noLog bool  // the topic has no log
+	made     int64 // create-revision of the topic's record
+	noLog    bool  // the topic has no log
+	mirrored bool  // the topic is Kafka's
 	// hidden means that the row is Gone, but Kafka may still have its topic.
 	hidden bool
 }

@@ -106,8 +106,8 @@ func (f Facts) unsettled() (list []registry.Partition) {
 		return nil
 	}
 	for _, r := range f.Rows {
-		early := !r.Gone && r.InRegistry.present() && r.InRegistry.Revision < f.classicAt
-		if early && (f.Phase() != registry.StorageDual || r.InRegistry.Revision > r.made && r.behind(registry.StorageTopic)) {
+		early := !r.Gone && r.InRegistry.present() && r.keyRevision() < f.classicAt
+		if early && (f.Phase() != registry.StorageDual || r.keyRevision() >= r.made && r.behind(registry.StorageTopic)) {
 			list = append(list, r.Partition)
 		}
 	}

@@ -249,6 +249,7 @@ func (m *Migrator) addTopic(ctx context.Context, f *Facts, found map[TopicPartit
 				f.Rows = append(f.Rows, Row{Partition: p, InRegistry: none()})
 			}
 			f.Rows[i].Gone, f.Rows[i].InTopic, f.Rows[i].made, f.Rows[i].noLog = false, none(), made[name], rec.NoLog
+			f.Rows[i].mirrored = rec.Kafka
 			key := TopicPartition{name, p.Number}
 			if offset, ok := found[key]; ok {
 				f.Rows[i].InTopic.Offset = offset

@@ -80,9 +80,13 @@ func (m *Migrator) outdatedInTopic(f Facts) func(Row) bool {
 	}
 }
 
+func (r Row) keyRevision() int64 {
+	return position.KeyRevision(r.InRegistry.Revision, r.made, r.mirrored)
+}
+
 // positionFacts returns the facts by which the offset of a row is chosen.
 func (f Facts) positionFacts(r Row, outdatedInTopic bool) position.Facts {
-	written := r.InRegistry.Revision
+	written := r.keyRevision()
 	old, superseded := f.superseded[r.Partition]
 	overridden := written > f.classicAt || f.Phase() == registry.StorageDual && f.recordedUnderKey()
 	facts := position.Facts{KeyAfterSwitch: written > f.RecordAt, KeyStale: written < r.made || overridden || superseded && old == r.InRegistry.Offset,

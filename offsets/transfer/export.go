@@ -9,13 +9,15 @@ import (
 	"slices"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
 
 // Export reads the offsets of groups, or if none are named of all, from the stores, in
 // order. If no store is chosen, each group's are those of the store that it goes by, of two
-// the registry. Records that cannot be read are left out and returned. A group that has
+// the registry. After Kafka members, a key that was committed since can take the place of the
+// topic's offset. Records that cannot be read are left out and returned. A group that has
 // nothing in them is ErrNotFound. If a part of the topic cannot be read, the rest is
 // returned with ErrIncomplete.
 func (s Stores) Export(ctx context.Context, from Which, groups ...string) ([]Line, []error, error) {
@@ -83,7 +85,7 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 			g.addKeys(keys.Parse(e.Root, name, kvs))
 		}
 		groups = append(groups, g)
-		if e.from.Topic || !g.current().Registry || g.migration == nil && (len(g.registry) == 0 || g.memberStores() == Which{Topic: true}) {
+		if e.from.Topic || g.switched() || !g.current().Registry || g.migration == nil && (len(g.registry) == 0 || g.memberStores() == Which{Topic: true}) {
 			ask = append(ask, name)
 		}
 	}
@@ -115,7 +117,26 @@ func (e *export) fetch(ctx context.Context, groups []string) (map[string]map[gro
 	return nil, groups
 }
 
+// switched reports whether Kafka members have moved the group to the topic. A consumer with
+// offsets.storage=registry may have committed some of its partitions since.
+func (g *groupOffsets) switched() bool { return g.migration != nil && g.migration.Automatic }
+
+// storeThatCounts returns the store from which the group goes on in the partition of l.
+func (g *groupOffsets) storeThatCounts(l Line) string {
+	p := g.named(groupapi.Partition{Topic: l.Topic, Number: l.Partition})
+	if l.Broker != nil && *l.Broker != p.Home {
+		return "" // the key belongs to a former topic
+	}
+	b := g.before(p)
+	inTopic := position.Value(b.topic)
+	_, store := g.positions.Rule(p, inTopic).Apply(position.Value(b.registry), inTopic)
+	return store
+}
+
 func (g *groupOffsets) lines(from Which) []Line {
+	if from == (Which{}) && g.switched() {
+		return slices.DeleteFunc(g.lines(from.orEither()), func(l Line) bool { return l.Store != g.storeThatCounts(l) })
+	}
 	if from == (Which{}) {
 		from = g.current()
 		from.Topic = !from.Registry

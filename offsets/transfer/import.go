@@ -377,7 +377,7 @@ func (j *job) planLine(l Line, have map[groupapi.Partition]held, known extents) 
 	default:
 		r.Unchecked = !checked && !j.topics[l.Topic].NoLog
 		if checked && r.Offset <= end {
-			r.Skips = max(r.Offset-max(start, before.offset), 0)
+			r.Skips = max(r.Offset-max(start, before.offset, before.inKey), 0)
 		}
 		j.entries[l.Group] = append(j.entries[l.Group], entry{at: len(j.result), home: home, offset: r.Offset, metadata: l.Metadata, before: before})
 	}

@@ -46,6 +46,24 @@ func TestImport(t *testing.T) {
 	}
 }
 
+func TestUnreadableTopicIsNotMissing(t *testing.T) {
+	t.Parallel()
+	const good = "/consumers/g/offsets/orders/0:1\n"
+	for _, missing := range []transfer.Missing{transfer.MissingRefused, transfer.MissingSkipped, transfer.MissingCreated} {
+		w := newWorld(t)
+		w.put(root.Topic("broken"), "{")
+		before := w.st.Revision()
+		_, err := w.Import(t.Context(), transfer.Import{Lines: lines(t, good+"/consumers/g/offsets/broken/0:5\n"), Missing: missing})
+		if !errors.Is(err, registry.ErrRecord) || !strings.Contains(err.Error(), "topic broken") || w.st.Revision() != before {
+			t.Errorf("choice %d: %v, after %d writes", missing, err, w.st.Revision()-before)
+		}
+		_, err = w.Import(t.Context(), transfer.Import{Lines: lines(t, good), Missing: missing})
+		if err != nil || w.orders("g") != "1 none none" {
+			t.Errorf("choice %d, without a line of that topic: %v: %s", missing, err, w.orders("g"))
+		}
+	}
+}
+
 // Nothing at all is written if a line is refused.
 func TestImportRefusesAsAWhole(t *testing.T) {
 	w := newWorld(t)

@@ -51,6 +51,17 @@ type Facts struct {
 	TopicStale bool
 }
 
+// KeyRevision returns the revision from which an offset key counts, given that of its last write and
+// the one that created its topic's record. An older key than the record was kept from a deleted topic,
+// unless the topic is mirrored from Kafka. The mirror deletes keys with their topic, so such a key was
+// imported while the topic was hidden, and nobody could use it before the record appeared.
+func KeyRevision(written, topicCreated int64, mirrored bool) int64 {
+	if mirrored && written != 0 {
+		return max(written, topicCreated)
+	}
+	return written
+}
+
 // A Rule says how the two offsets of a partition give one.
 type Rule uint8
 

@@ -224,7 +224,8 @@ func choose(h offsetstore.Handover, k ownedKeys, inTopic api.OffsetFetch) (int64
 	case unusable != nil && inTopic.Offset < 0:
 		return 0, unusable
 	}
-	facts := position.Facts{Phase: registry.StorageDual, KeyStale: h.InUse || k.offset.ModRevision < h.TopicCreated}
+	written := position.KeyRevision(k.offset.ModRevision, h.TopicCreated, h.Mirrored)
+	facts := position.Facts{Phase: registry.StorageDual, KeyStale: h.InUse || written < h.TopicCreated}
 	offset, _ := position.Choose(position.FirstJoin, facts, stored, inTopic.Offset)
 	return offset, nil
 }

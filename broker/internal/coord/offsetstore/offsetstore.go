@@ -29,6 +29,7 @@ type Handover struct {
 	registry.Partition
 	TopicID      uuid.UUID
 	TopicCreated int64 // the create revision of the topic's record
+	Mirrored     bool  // the topic is Kafka's
 	Token        int64 // that of the owner key; 0 in a list of partitions without owners
 	InUse        bool  // a Kafka member is reading it already
 	Shared       bool  // members of both kinds read the topic

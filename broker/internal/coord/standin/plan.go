@@ -135,7 +135,7 @@ func (s *state) handovers() (list []offsetstore.Handover) {
 		if !s.outlived(p) && (!s.ready(p) || s.givenBack(p)) {
 			t := s.topic(p.Topic)
 			_, shared := slices.BinarySearch(s.shared, p.Topic)
-			list = append(list, offsetstore.Handover{Partition: p, TopicID: t.id, TopicCreated: t.created, Token: s.owners[p].token,
+			list = append(list, offsetstore.Handover{Partition: p, TopicID: t.id, TopicCreated: t.created, Mirrored: t.Kafka, Token: s.owners[p].token,
 				InUse: s.held[p] != "", Shared: shared && !t.NoLog})
 		}
 	}
@@ -151,7 +151,7 @@ func (s *state) unowned(kvs []registry.KV) (list []offsetstore.Handover) {
 			continue
 		}
 		if t := s.topic(p.Topic); t != nil && !t.NoLog && int(p.Number) < len(t.Partitions) && p == t.Partition(p.Topic, p.Number) {
-			list = append(list, offsetstore.Handover{Partition: p, TopicID: t.id, TopicCreated: t.created})
+			list = append(list, offsetstore.Handover{Partition: p, TopicID: t.id, TopicCreated: t.created, Mirrored: t.Kafka})
 		}
 	}
 	return list
