@@ -353,7 +353,7 @@ func exportKeyAfterKafkaMembers(g frontedGroup) {
 func TestFirstJoinAfterImportOfHiddenTopic(t *testing.T) {
 	t.Parallel()
 	all := startFronted(t)
-	for _, name := range []string{"stopped", "dual", "mixed", "switched"} {
+	for _, name := range []string{"stopped", "dual", "mixed", "switched", "running"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			g, topic := frontedGroup{t, name, all.kafka, all.daemon}, "hidden-"+name
@@ -364,6 +364,11 @@ func TestFirstJoinAfterImportOfHiddenTopic(t *testing.T) {
 			g.offsetsFrom("/consumers/"+name+"/offsets/"+topic+"/0:7\n", 0, "import - --skip-missing", "is hidden")
 			if name == "switched" { // Kafka members have come and gone while the topic was hidden
 				plant(t, g.daemon.Registry(), g.paths().Migration(), string(keys.AutomaticMigration(time.Now())), 0)
+			}
+			if name == "running" { // the group's first member joins while the topic is hidden
+				first := behind.Client(t, []string{g.daemon.Address()}, kgo.ConsumerGroup(name), kgo.ConsumeTopics("orders"),
+					kgo.DisableAutoCommit(), kgo.HeartbeatInterval(100*time.Millisecond))
+				g.await("the first member has joined", func() bool { _, generation := first.GroupMetadata(); return generation > 0 })
 			}
 			denied.Remove()
 			if err := g.kafka.CreateTopic(topic, 1, nil); err != nil {
@@ -377,7 +382,9 @@ func TestFirstJoinAfterImportOfHiddenTopic(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			g.commitTopic(g.kafka.ListenAddrs(), topic, 2)
+			if name != "running" {
+				g.commitTopic(g.kafka.ListenAddrs(), topic, 2)
+			}
 			g.awaitMirrored(topic)
 			if name == "mixed" {
 				g.register("old-1")

@@ -70,7 +70,10 @@ func (r *Router) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) err
 	if members, err := r.opts.Topic.Members(ctx, req.Group); err == nil && members.Active {
 		// The members of a Kafka group must not wait for the registry. Its offsets were copied
 		// before the first of them joined, perhaps since the first read.
-		return r.opts.Topic.Fetch(req)(ctx)
+		if err := r.opts.Topic.Fetch(req)(ctx); err != nil || !r.opts.InKafka {
+			return err
+		}
+		return r.fillImported(ctx, req)
 	}
 	found := slices.Clone(req.List)
 	known, err := r.readRegistry(ctx, position.Version2, req.Group, found, missing)
@@ -86,6 +89,46 @@ func (r *Router) fillNamed(ctx context.Context, req *api.OffsetFetchRequest) err
 			return found[i].Err
 		}
 		req.List[i].Offset = found[i].Offset
+	}
+	return nil
+}
+
+// fillImported looks up the keys that were imported while Kafka hid their topic; see
+// position.KeyRevision. A topic that appeared after the first join has had no offsets copied.
+func (r *Router) fillImported(ctx context.Context, req *api.OffsetFetchRequest) error {
+	missing := map[string]*api.OffsetFetch{} // by offset key
+	paths, topics := r.opts.Root.Group(req.Group), r.opts.Cluster.Snapshot().Topics
+	for i := range req.List {
+		f := &req.List[i]
+		topic, _ := topics.Get(f.Topic)
+		if info, exists := topic.Partition(f.Partition); exists && topic.InKafka && f.Err == nil && f.Offset == offsets.None {
+			missing[paths.Offset(registry.Partition{Topic: f.Topic, Home: info.Home, Number: f.Partition})] = f
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
+	defer cancel()
+	kvs, _, err := registry.List(ctx, r.opts.Store, paths.Offsets(), 0)
+	if err != nil {
+		return err
+	}
+	records := map[string]*registry.KV{}
+	for _, kv := range kvs {
+		f := missing[kv.Key]
+		if f == nil || registry.IsEmptyOffset(kv) {
+			continue
+		}
+		if records[f.Topic] == nil {
+			records[f.Topic], _, err = registry.GetKey(ctx, r.opts.Store, r.opts.Root.Topic(f.Topic))
+		}
+		if record := records[f.Topic]; record != nil && kv.ModRevision < record.CreateRevision {
+			f.Offset, err = registry.ParseOffset(kv)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	return nil
 }
