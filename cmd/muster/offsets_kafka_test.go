@@ -235,7 +235,7 @@ func releaseAfterMigration(g frontedGroup) {
 	g.commit([]string{g.daemon.Address()}, 5, 6)
 	g.offsets(0, "migrate status G", "daemon 1 holds the group in Kafka")
 	g.offsets(0, "migrate advance G")
-	g.offsets(1, "export G --kafka "+g.kafka.ListenAddrs()[0], "run muster offsets release release")
+	g.offsets(1, "export G --kafka "+g.kafka.ListenAddrs()[0], `run "muster offsets release release" on that cluster`)
 	g.offsets(0, "release G --dry-run", "would be released")
 	g.inKafka("[5 6], 1 members")
 	r := parse[migrate.Released](g.T, g.offsets(0, "release G -o json"))

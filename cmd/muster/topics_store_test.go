@@ -80,7 +80,7 @@ func TestRegistryShowsCoordinatorsOnRequest(t *testing.T) {
 		plant(t, st, root.Key(path), value, 0)
 	}
 	for args, want := range map[string]string{
-		"tree":                      "a/\n  b = 1\ncoordination/  (see: muster registry tree /coordination)\nz/\n  b = 2\n",
+		"tree":                      "a/\n  b = 1\ncoordination/  (see: muster registry tree /coordination --etcd-endpoints " + live.daemon.EtcdEndpoints()[0] + " --registry-root /records)\nz/\n  b = 2\n",
 		"ls":                        "a/\ncoordination/\nz/\n",
 		"ls --long -o json":         `"unread": true`,
 		"ls /coordination":          "__consumer_offsets/\ndamaged\n",

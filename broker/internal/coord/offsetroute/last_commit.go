@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/internal/coord/offsetstore"
+	"github.com/muster-io/muster/broker/internal/refusal"
 	"github.com/muster-io/muster/broker/internal/registration"
 	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/kafka/private"
@@ -237,18 +238,28 @@ func (r *Router) topicMayHaveOffsets() bool {
 // missingKeys returns the partitions whose offset key is absent or empty, with the key's revision.
 func (r *Router) missingKeys(ctx context.Context, group string, partitions []registry.Partition) (known mode, missing map[registry.Partition]int64, err error) {
 	missing = map[registry.Partition]int64{}
-	for part := range slices.Chunk(partitions, maxOwned) {
+	err = inParts(partitions, maxOwned, func(part []registry.Partition) (err error) {
 		var found []ownedKeys
-		if known, found, err = r.readOwned(ctx, group, part); err != nil {
-			return known, nil, err
-		}
+		known, found, err = r.readOwned(ctx, group, part)
 		for i, k := range found {
 			if registry.IsEmptyOffset(k.offset) {
 				missing[part[i]] = k.offset.ModRevision
 			}
 		}
+		return err
+	})
+	return known, missing, err
+}
+
+// inParts calls txn for up to size items at a time, or for fewer if etcd's limits were lowered.
+func inParts[T any](items []T, size int, txn func([]T) error) (err error) {
+	for part := range slices.Chunk(items, size) {
+		refusal.Split(part, txn, func(_ []T, failure error) { err = failure })
+		if err != nil {
+			return err
+		}
 	}
-	return known, missing, nil
+	return nil
 }
 
 // afterTopic runs an operation for each partition that has an offset in the topic. It fails
@@ -269,10 +280,12 @@ func (r *Router) afterTopic(ctx context.Context, group string, partitions []regi
 			ops = append(ops, op(partitions[i], f.Offset))
 		}
 	}
-	for part := range slices.Chunk(ops, registry.MaxNested/2) {
-		if _, err := r.opts.Store.Txn(ctx, registry.Txn{Then: part}); err != nil {
-			return keysError(err)
-		}
+	err = inParts(ops, registry.MaxNested/2, func(part []registry.Op) error {
+		_, err := r.opts.Store.Txn(ctx, registry.Txn{Then: part})
+		return err
+	})
+	if err != nil {
+		return keysError(err)
 	}
 	return nil
 }

@@ -42,7 +42,8 @@ func TestUnreadableTopicIsNotTakenForAnEmptyOne(t *testing.T) {
 				if r.InheritOffsets(t.Context(), "g", []registry.Partition{first}) == nil {
 					t.Error("a member would start without an offset")
 				}
-				if commit() == nil || commit() == nil || exists(paths.Offset(first)) {
+				attempt, retry := commit(), commit()
+				if attempt == nil || retry == nil || exists(paths.Offset(first)) {
 					t.Error("a commit is stored, although the topic's offset would count instead")
 				}
 				r.topic.err, r.topic.unread = nil, nil
