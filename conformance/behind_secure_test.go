@@ -248,6 +248,7 @@ func TestKafkaRefusesTheDaemon(t *testing.T) {
 	k.createTopic("orders", 2)
 	k.grant(topicRights("orders"))
 	k.grant(groupRights("billing"))
+	k.grant(rightsOfMuster(kadm.OpDescribe).Groups("archive"))
 	good := k.login("scram-sha-512", "secret")
 	c := k.startOneInFront(good...)
 	s := keepState(newOldLoad(k.realKafka, c, "orders"))

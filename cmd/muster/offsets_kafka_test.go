@@ -433,6 +433,18 @@ func TestZooKeeperMemberWaitsForItsOffsetsInKafka(t *testing.T) {
 	}
 }
 
+func TestRegistryGroupNeedsNoRightInKafka(t *testing.T) {
+	t.Parallel()
+	g := startFronted(t)
+	g.setInRegistry(3)
+	g.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Group: g.name, Err: kerr.GroupAuthorizationFailed, Count: -1})
+	member := zktest.Dial(t, g.daemon.ZooKeeperAddress())
+	member.MkdirAll("/consumers/billing/ids")
+	member.Must(zktest.Create("/consumers/billing/ids/a", "orders", zktest.Ephemeral))
+	member.Want(zktest.NoNode, zktest.GetData("/consumers/billing/offsets/orders/1", false))
+	member.Must(zktest.Create("/consumers/billing/offsets/orders/1", "1", zktest.Persistent))
+}
+
 func importDeniedTopic(g frontedGroup) {
 	g.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: "secret", Err: kerr.TopicAuthorizationFailed, Count: -1})
 	const lines = "/consumers/denied/offsets/secret/0:25\n/consumers/denied/offsets/lost/0:1\n"

@@ -271,6 +271,9 @@ func (r *Router) afterTopic(ctx context.Context, group string, partitions []regi
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	list, err := r.fetchKnown(ctx, group, partitions)
+	if r.opts.InKafka && errors.Is(err, kerr.GroupAuthorizationFailed) {
+		return r.excuseDenial(ctx, group, err)
+	}
 	if err != nil {
 		return fmt.Errorf("group %s lacks an offset in the registry, and its coordinator does not tell whether it has one: %w", group, err)
 	}
@@ -288,6 +291,20 @@ func (r *Router) afterTopic(ctx context.Context, group string, partitions []regi
 		return keysError(err)
 	}
 	return nil
+}
+
+// excuseDenial returns nil for a group that is known to keep its offsets in the registry. The daemons
+// need no right on such a group in Kafka, so a new partition must not stop it.
+func (r *Router) excuseDenial(ctx context.Context, group string, denial error) error {
+	kvs, _, err := registry.List(ctx, r.opts.Store, r.opts.Root.Group(group).Offsets(), 0)
+	if err != nil {
+		return keysError(err)
+	}
+	if slices.ContainsFunc(kvs, func(kv registry.KV) bool { return !registry.IsEmptyOffset(kv) }) {
+		return nil
+	}
+	return fmt.Errorf("group %s has no offsets in the registry, and may have some in Kafka: "+
+		"grant the daemons' user Describe on the group, or import its offsets: %w", group, denial)
 }
 
 // fetchKnown is fetchAll without errors of single partitions. It first waits until the daemon knows
