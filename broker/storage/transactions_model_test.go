@@ -111,6 +111,8 @@ type txnRun struct {
 	synced  int64 // no crash may lose what is below it
 	// forgetful is set once the log may have lost all snapshots that knew of deleted batches.
 	forgetful bool
+	// lostSnapshots is set once a restart may have lost snapshots, even before any deletion.
+	lostSnapshots bool
 
 	mu      sync.Mutex
 	crashes []*storage.MemFS // of this step
@@ -178,6 +180,7 @@ func (r *txnRun) takeStep() int {
 		r.noError(err)
 		_, err = r.log.RemoveSegments()
 		r.noError(err)
+		r.forgetful = r.forgetful || (r.lostSnapshots && r.lacksSnapshot())
 	case n < 92 && r.opts.Compacted:
 		_, err := r.log.Compact(r.t.Context(), storage.CompactOptions{Now: 1, MaxMemory: 1 << r.rng.IntN(14)})
 		r.noError(err)
@@ -214,6 +217,17 @@ func (r *txnRun) restart() {
 	lost := r.damage(mem)
 	r.openOn(mem)
 	r.forgetful = r.forgetful || lost && r.log.Start() > 0
+	r.lostSnapshots = r.lostSnapshots || lost
+}
+
+// lacksSnapshot reports whether segments are gone of which no snapshot knows. A log replaces lost
+// snapshots only at its next roll.
+func (r *txnRun) lacksSnapshot() bool {
+	names, _ := r.mem.ReadDir(testDir)
+	slices.Sort(names)
+	names = names[slices.IndexFunc(names, func(name string) bool { return strings.HasSuffix(name, ".log") }):]
+	segmentsGone := strings.TrimLeft(names[0], "0") != ".log"
+	return segmentsGone && !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".producers") })
 }
 
 // damage sometimes removes, shortens or changes files that can be made again. It reports
