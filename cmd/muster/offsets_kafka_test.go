@@ -536,7 +536,7 @@ func importFromKafkasZooKeeper(g frontedGroup) {
 	create("/same/consumers/in-kafka/ids", "")
 	frontedGroup{g.T, "in-kafka", g.kafka, g.daemon}.commit(g.kafka.ListenAddrs(), 1)
 	g.offsets(1, from+"/same --group in-kafka", "Kafka has 1 offset of it, so with offsets.storage=kafka it needs no import")
-	g.offsets(1, from+"/same --group biling", "no such group: biling", "Kafka shows no offsets of it either")
+	g.offsets(1, from+"/same --group biling", "group biling: there is no such group", "Kafka shows no offsets of it either")
 	g.offsets(1, from+"/wrong", "no Kafka at the path /wrong", "/same has one")
 
 	payroll := frontedGroup{g.T, "payroll", g.kafka, g.daemon}

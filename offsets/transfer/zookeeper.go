@@ -221,7 +221,7 @@ type NotInZooKeeperError struct {
 
 func (e *NotInZooKeeperError) Error() string {
 	if !e.Known {
-		return fmt.Sprintf("there is no such group: %s", safetext.Name(e.Group))
+		return fmt.Sprintf("group %s: there is no such group", safetext.Name(e.Group))
 	}
 	return fmt.Sprintf("group %s: %v there", safetext.Name(e.Group), ErrNotFound)
 }
