@@ -25,13 +25,13 @@ quiet_step() {
   cat "$logs/$1.log"
 }
 
-# background COMMAND... runs a command at the lowest priority, so that it gets
-# the processor time that tests leave while they wait. Nothing that depends on
-# real time belongs here.
+# background COMMAND... runs a command at a low priority, so that it gets the
+# processor time that tests leave while they wait. At the lowest, the TLS
+# handshakes of its downloads time out on a busy machine.
 background() {
   (
     trap 'exit 130' INT # a background job would ignore Ctrl-C
-    renice -n 19 -p "$BASHPID" >/dev/null
+    renice -n 12 -p "$BASHPID" >/dev/null
     "$@"
   ) &
   jobs_started+=($!)
