@@ -21,9 +21,7 @@ import (
 // A suggested command that lacked the flags of this one would address another cluster. Errors,
 // notices, logs, tables and JSON therefore pass through the functions of this file.
 
-// commands returns the commands that reach the registry as this one does.
-func (*client) commands(c *cli.Context) advice.Commands { return commandsOf(c) }
-
+// commandsOf returns the commands that reach the registry as this one does.
 func commandsOf(c *cli.Context) (commands advice.Commands) {
 	// A flag that overrides its variable is needed even if it has the default value.
 	add := func(flag, value, byDefault string) {

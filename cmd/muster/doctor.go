@@ -64,7 +64,7 @@ func (cl *client) examine(ctx context.Context, c *cli.Context, only []inspect.Co
 	report, err := d.Examine(limited)
 	for i := 0; err == nil && i < len(report.Findings); i++ {
 		if f := &report.Findings[i]; f.Record != nil {
-			f.Command = cl.commands(c).ShareRecord(*f.Record)
+			f.Command = commandsOf(c).ShareRecord(*f.Record)
 		}
 	}
 	if err == nil && c.Bool("fix") {

@@ -81,7 +81,7 @@ func describeGroup(c *cli.Context) error {
 			return show(c, struct {
 				*groups.Description
 				lagFacts
-			}{d, newLagFacts(f)}, func(w io.Writer) { printGroup(w, f, cl.commands(c), isBrief(c), time.Now()) })
+			}{d, newLagFacts(f)}, func(w io.Writer) { printGroup(w, f, commandsOf(c), isBrief(c), time.Now()) })
 		})
 	})
 }

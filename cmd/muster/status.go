@@ -119,7 +119,7 @@ func (cl *client) printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
 		} else {
 			say(w, "%s %s, since %s (%s): %s", t.Subject, t.What, t.Since.Local().Format(time.TimeOnly), age(&t.Since, now), t.Why)
 		}
-		if command := cl.commands(c).For(t); command != "" {
+		if command := commandsOf(c).For(t); command != "" {
 			say(w, "  see: %s", command)
 		}
 	}

@@ -2,7 +2,6 @@ package upstream
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"slices"
 	"time"
@@ -150,26 +149,4 @@ func (v *view) applyOpinion(r *Routes, got metadataResult, all bool) bool {
 		delete(v.lagging, got.address)
 	}
 	return better
-}
-
-// Review asks another broker than the usual one about some topics, or all if none is named. If that
-// broker knows better, Review returns when Routes has its metadata.
-func (c *Cluster) Review(ctx context.Context, topics ...string) {
-	routes := c.Routes()
-	c.mu.Lock()
-	reviewers := c.view.reviewers()
-	c.mu.Unlock()
-	if len(reviewers) == 0 {
-		return
-	}
-	got, err := c.firstMetadata(ctx, reviewers, topics)
-	if err != nil {
-		return // the usual broker's word is all that there is
-	}
-	c.mu.Lock()
-	better := c.view.applyOpinion(routes, got, topics == nil)
-	c.mu.Unlock()
-	if better {
-		_ = c.Refresh(ctx) // Run repeats it after a failure
-	}
 }
