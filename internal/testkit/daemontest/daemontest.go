@@ -1,0 +1,63 @@
+// Package daemontest starts daemons in the process of a test.
+package daemontest
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/internal/freeport"
+	"github.com/muster-io/muster/internal/testkit/wait"
+)
+
+// Timeout is that of sessions and commits in [Config]. It outlasts a stall of the machine or its
+// disk, so a test that wants a session lost revokes the lease.
+const Timeout = 30 * time.Second
+
+// Config returns the settings of daemon 1 with an embedded etcd, a new directory and free ports.
+func Config(t testing.TB) broker.Config {
+	return broker.Config{
+		ID:                   1,
+		DataDir:              t.TempDir(),
+		Listen:               "127.0.0.1:0",
+		EtcdListenClient:     "http://" + Address(t),
+		EtcdListenPeer:       "http://" + Address(t),
+		SessionTimeout:       Timeout,
+		OffsetsCommitTimeout: Timeout,
+	}
+}
+
+// Address reserves a loopback address until the test ends. A reservation is an open file, so
+// those of a whole package would exceed a limit of 1,024.
+func Address(t testing.TB) string {
+	address := freeport.Must()
+	t.Cleanup(func() { freeport.Release(address) })
+	return address
+}
+
+// Start starts a daemon, which is closed when the test ends. The test may close it earlier.
+func Start(t testing.TB, cfg broker.Config) *broker.Daemon {
+	t.Helper()
+	d, err := TryStart(t, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+// TryStart is [Start], but returns the error. Any goroutine may call it.
+func TryStart(t testing.TB, cfg broker.Config) (*broker.Daemon, error) {
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Patience)
+	defer cancel()
+	d, err := broker.Start(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	t.Cleanup(func() {
+		if err := d.Close(); err != nil {
+			t.Errorf("close daemon %d: %v", cfg.ID, err)
+		}
+	})
+	return d, nil
+}
