@@ -44,7 +44,7 @@ func (c *Config) securitySettings() []Setting {
 			Help: "`NETWORK,…` from which Kafka clients may connect without a password or a certificate, besides loopback"},
 		{Flag: "tls-cert", field: &c.TLSCert, Default: "", Help: "PEM `FILE` with the certificate chain of the listeners that use TLS"},
 		{Flag: "tls-key", field: &c.TLSKey, Default: "", Help: "PEM `FILE` with the key of --tls-cert"},
-		{Flag: "tls-cacert", field: &c.TLSCACert, Default: "", Help: "PEM `FILE` with the authorities of the clients of MTLS listeners"},
+		{Flag: "tls-cacert", field: &c.TLSCACert, Default: "", Help: "PEM `FILE` with the CAs of the clients of MTLS listeners"},
 		{Flag: "acls", field: &c.ACLs, Default: "", DefaultText: "off; required with a SASL or MTLS listener",
 			Help: "`MODE` of the ACLs: off, enforce, or log, which serves everything and logs what enforce would refuse"},
 		{Flag: "connections-max-reauth-ms", field: &c.ConnectionsMaxReauth, Default: 0, unit: time.Millisecond, max: math.MaxInt64 / int64(time.Millisecond),
@@ -122,7 +122,7 @@ func (c *Config) checkSecurity() error {
 	case all.any(protocol.usesTLS) && (c.TLSCert == "" || c.TLSKey == ""):
 		return errors.New("an SSL, MTLS or SASL_SSL listener needs --tls-cert and --tls-key")
 	case all.any(protocol.isMutual) && c.TLSCACert == "":
-		return errors.New("an MTLS listener needs --tls-cacert, the authority of its clients")
+		return errors.New("an MTLS listener needs --tls-cacert, the CA of its clients")
 	case slices.ContainsFunc(c.ListenAllow, func(n netip.Prefix) bool { return !n.IsValid() }):
 		return errors.New("--listen-allow has an invalid network")
 	}

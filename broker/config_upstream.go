@@ -26,7 +26,7 @@ func (c *KafkaCredentials) Settings() []Setting {
 		{Flag: "kafka-tls", field: &c.TLS, Default: false,
 			Help: "connect to Kafka with TLS; implied by --kafka-cacert and --kafka-cert"},
 		{Flag: "kafka-cacert", field: &c.CACert, Default: "", DefaultText: "the system's authorities",
-			Help: "PEM `FILE` with the authorities that sign the certificates of Kafka's brokers"},
+			Help: "PEM `FILE` with the CAs that sign the certificates of Kafka's brokers"},
 		{Flag: "kafka-cert", field: &c.Cert, Default: "", Help: "PEM `FILE` with a client certificate for Kafka"},
 		{Flag: "kafka-key", field: &c.Key, Default: "", Help: "PEM `FILE` with the key of --kafka-cert"},
 		{Flag: "kafka-sasl", field: &c.SASL, Default: "", Help: "SASL `MECHANISM` for Kafka: plain, scram-sha-256 or scram-sha-512"},
@@ -42,7 +42,7 @@ func (c *Config) upstreamSettings() []Setting {
 		{Flag: "kafka-topics", field: &c.KafkaTopics, Default: "", DefaultText: "all topics",
 			Help: "serve only the topics of Kafka whose whole name matches `REGEX`"},
 		{Flag: "kafka-lanes", field: &c.KafkaLanes, Default: 32, min: 1, max: 1024,
-			Help: "number of produce requests that can be under way to each broker of Kafka"},
+			Help: "number of produce requests that can be in flight to each upstream broker"},
 		{Flag: "kafka-buffer", field: &c.KafkaBuffer, Default: 128 << 20, min: 16 << 20, max: 1 << 40,
 			Help: "`BYTES` of memory for records that were fetched from Kafka"},
 	}, c.KafkaCredentials.Settings()...)

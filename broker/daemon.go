@@ -289,14 +289,14 @@ func (d *Daemon) retryStep(ctx context.Context, step func(context.Context) error
 		switch {
 		case errors.Is(err, etcdclient.ErrNoSpace) || errors.Is(err, etcdclient.ErrCorrupt) || d.awaitsRestore(err):
 			if !waiting {
-				d.log.Warn("start waits until the registry takes writes", "error", err)
+				d.log.Warn("start waits until the registry accepts writes", "error", err)
 			}
 			if d.cfg.Waiting != nil {
 				d.cfg.Waiting(err)
 			}
 			deadline, waiting, delay = time.Now().Add(startLimit), true, alarmRetry
 		case errors.Is(err, etcd.ErrUnknown) && time.Now().Before(deadline):
-			d.log.Warn("start was cut off, trying again", "error", err)
+			d.log.Warn("start was interrupted, trying again", "error", err)
 		default:
 			return err
 		}

@@ -221,7 +221,7 @@ func (c *Config) shareSettings() []Setting {
 			"lock duration", &c.GroupShareMinRecordLockDuration, &c.GroupShareMaxRecordLockDuration, standard.LockDuration.Min, standard.LockDuration.Max),
 		withBounds(Setting{Flag: "group-share-delivery-count-limit", kafka: "group.share.delivery.count.limit", field: &c.GroupShareDeliveryCountLimit,
 			Default: standard.DeliveryLimit.Value, min: 2, max: 25,
-			Help: "how often a record is delivered before its share group gives it up"},
+			Help: "how often a record is delivered before its share group dead-letters it"},
 			"delivery limit", &c.GroupShareMinDeliveryCountLimit, &c.GroupShareMaxDeliveryCountLimit, standard.DeliveryLimit.Min, standard.DeliveryLimit.Max),
 		withBounds(Setting{Flag: "group-share-partition-max-record-locks", kafka: "group.share.partition.max.record.locks", field: &c.GroupSharePartitionMaxRecordLocks,
 			Default: standard.MaxLocks.Value, min: 100, max: share.MaxRecordLocks,

@@ -26,20 +26,20 @@ func TestPageInAnOutage(t *testing.T) {
 	}
 	w := p.browser
 	w.open("http://" + p.http + "/")
-	w.shows("#summary", `^6 groups, none needs you$`)
+	w.shows("#summary", `^6 groups, none unhealthy$`)
 	w.shows("#groups tr", `^shop stable 1 6 of 6 0 caught up .* shop_vm-1…3-9f3a1b2c joined$`)
 
 	c.nodes[1].daemon.kill()
 	w.shows("#summary", `^Daemon 2 is down$`)
-	w.shows("#causes li", `\ADaemon 2 is down since \d\d:\d\d:\d\d .* 2 partitions wait; it holds up 6 groups: .* muster brokers describe 2 .*\z`)
-	w.shows("#census", `^6 groups, 6 held up$`)
-	w.shows("#groups tr", `^shop held up 1 6 of 6 ≥ 0 `)
+	w.shows("#causes li", `\ADaemon 2 is down since \d\d:\d\d:\d\d .* 2 partitions wait; it blocks 6 groups: .* muster brokers describe 2 .*\z`)
+	w.shows("#census", `^6 groups, 6 blocked$`)
+	w.shows("#groups tr", `^shop blocked 1 6 of 6 ≥ 0 `)
 	p.review("dead-daemon")
 	w.click("#to-cluster")
 	w.shows("#daemons tr", `^daemon 2 down `+c.nodes[1].kafka)
 	p.review("dead-daemon-cluster")
 	w.click("#to-groups")
-	w.shows("#groups tr", `^shop held up `)
+	w.shows("#groups tr", `^shop blocked `)
 
 	c.nodes[2].daemon.kill()
 	w.shows("#summary", `^etcd has no quorum$`)
@@ -48,5 +48,5 @@ func TestPageInAnOutage(t *testing.T) {
 
 	c.launch(c.nodes[1])
 	c.restart(c.nodes[2])
-	w.shows("#summary", `^6 groups, none needs you$`)
+	w.shows("#summary", `^6 groups, none unhealthy$`)
 }

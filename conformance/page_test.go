@@ -236,13 +236,13 @@ func (w *browser) focusFilter() {
 func (p *pageRun) watchStall() {
 	w := p.browser
 	w.click("#to-groups")
-	w.shows("#groups tr", `\Abilling needs you .* standing still `)
+	w.shows("#groups tr", `\Abilling unhealthy .* standing still `)
 	w.shows("#groups tr", `^archive stable .* catching up `)
-	w.shows("#summary", `^5 groups, 2 need you$`)
-	w.shows("#needy li", `\Abilling .*not moving since \d\d:\d\d:\d\d .*\nreports .*\z`)
+	w.shows("#summary", `^5 groups, 2 unhealthy$`)
+	w.shows("#needy li", `\Abilling .*stalled since \d\d:\d\d:\d\d .*\nreports .*\z`)
 	p.review("overview")
 	p.openGroup("billing")
-	w.shows("#partitions tr", `^invoices 0 billing-1 not moving for `)
+	w.shows("#partitions tr", `^invoices 0 billing-1 stalled for `)
 	p.review("stalled-group")
 }
 

@@ -223,7 +223,7 @@ func (p *process) checkRaces() {
 		if i := bytes.Index(data, []byte("DATA RACE")); i >= 0 {
 			p.t.Errorf("data race in %s:\n%s", p.name, data[max(i-100, 0):min(i+6000, len(data))])
 		}
-		if i := bytes.Index(data, []byte("an observing part panicked and starts again")); i >= 0 {
+		if i := bytes.Index(data, []byte("a monitoring component panicked and restarts")); i >= 0 {
 			p.t.Errorf("%s: %s", p.name, data[i:min(i+6000, len(data))])
 		}
 		if p.cmd.ProcessState.ExitCode() == raceStatus {

@@ -79,7 +79,7 @@ func start(t testing.TB, name string, cmd *exec.Cmd) *process {
 // checkPanics fails the test if a log tells of a panic that its process has survived.
 func checkPanics(t testing.TB, name, log string) {
 	t.Helper()
-	if i := strings.Index(log, "an observing part panicked and starts again"); i >= 0 {
+	if i := strings.Index(log, "a monitoring component panicked and restarts"); i >= 0 {
 		t.Errorf("%s: %.6000s", name, log[i:])
 	}
 }

@@ -63,7 +63,7 @@ func followTour(t *testing.T, bin, home string) {
 		}
 	}
 	terminal.end()
-	if shown := terminal.p.stdout.String(); strings.Count(shown, " carried (none -> ") != 6 {
+	if shown := terminal.p.stdout.String(); strings.Count(shown, " copied (none -> ") != 6 {
 		t.Errorf("the migration does not say that it has moved six offsets:\n%s", shown)
 	}
 	if n := strings.Count(daemon.stderr.String(), "partition loaded"); n > 0 {

@@ -66,7 +66,7 @@ func (c *checker) compareACLModes(ids []int32) {
 	strictest := slices.MaxFunc(ids, func(a, b int32) int { return strictness[mode(a)] - strictness[mode(b)] })
 	for _, id := range ids {
 		if mode(id) != mode(strictest) {
-			c.find(CodeACLsDiffer, c.brokers[id].kv, fmt.Sprintf("broker %d has --acls %s, but broker %d has %s", id, mode(id), strictest, mode(strictest)))
+			c.find(CodeACLsDiffer, c.brokers[id].kv, fmt.Sprintf("daemon %d has --acls %s, but daemon %d has %s", id, mode(id), strictest, mode(strictest)))
 		}
 	}
 }
@@ -84,9 +84,9 @@ func (c *checker) compareListeners(ids []int32) {
 			b := c.brokers[id]
 			switch l, ok := b.rec.Listeners.All()[name]; {
 			case !ok:
-				c.find(CodeListenerMissing, b.kv, fmt.Sprintf("broker %d lacks listener %s, which broker %d has", id, name, first[name]))
+				c.find(CodeListenerMissing, b.kv, fmt.Sprintf("daemon %d lacks listener %s, which daemon %d has", id, name, first[name]))
 			case l.Protocol != protocol:
-				c.find(CodeListenerMissing, b.kv, fmt.Sprintf("listener %s is %s on broker %d, but %s on broker %d", name, l.Protocol, id, protocol, first[name]))
+				c.find(CodeListenerMissing, b.kv, fmt.Sprintf("listener %s is %s on daemon %d, but %s on daemon %d", name, l.Protocol, id, protocol, first[name]))
 			}
 		}
 	}
@@ -119,7 +119,7 @@ func (d *Doctor) checkAccess(ctx context.Context, brokers map[int32]Security, op
 func (c Code) explainAccess() Explanation {
 	switch c {
 	case CodeACLsDiffer:
-		return Explanation{Error, "a daemon checks rights less strictly than another, so clients can do through it what the other would refuse or log",
+		return Explanation{Error, "a daemon checks ACLs less strictly than another, so clients can do through it what the other would refuse or log",
 			"restart it with the same --acls as the others; upgrade it first if it does not know the flag"}
 	case CodeUnreadableAccess:
 		return Explanation{Error, "a user, an ACL or the cluster key cannot be parsed; such an ACL may be a deny, so --acls enforce refuses everybody but super users",

@@ -134,7 +134,7 @@ func (c *checker) checkBehind() {
 	}
 	for id, link := range c.probes.links {
 		if link != nil && link.Trouble != nil {
-			c.suspect(CodeKafkaUnreachable, c.brokers[id].kv, fmt.Sprintf("daemon %d does not reach Kafka: %s", id, *link.Trouble)).lease = 0
+			c.suspect(CodeKafkaUnreachable, c.brokers[id].kv, fmt.Sprintf("daemon %d cannot reach Kafka: %s", id, *link.Trouble)).lease = 0
 		}
 	}
 	read := c.topicsBeingRead()

@@ -90,7 +90,7 @@ func describeExpiry(chain []*x509.Certificate, now time.Time) string {
 func (c *checker) checkCertificates() {
 	for id, b := range c.brokers {
 		if what := c.probes.expiring[id]; what != "" {
-			c.find(CodeCertificateExpiring, b.kv, fmt.Sprintf("broker %d: %s", id, what))
+			c.find(CodeCertificateExpiring, b.kv, fmt.Sprintf("daemon %d: %s", id, what))
 		}
 	}
 }

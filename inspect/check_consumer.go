@@ -41,7 +41,7 @@ func (c *checker) checkAsked(kv registry.KV, d groupapi.Classic) {
 	for _, m := range asked[:min(len(asked), maxStuck)] {
 		task := "join again"
 		if len(m.Revoking) > 0 {
-			task = "give back " + m.Revoking[0].String()
+			task = "revoke " + m.Revoking[0].String()
 		}
 		task = safetext.More(task, len(m.Revoking)-1)
 		what := fmt.Sprintf("member %s was told at %s to %s", m.ID, m.Since.UTC().Format(time.RFC3339), task)

@@ -75,7 +75,7 @@ func (c *checker) moveUnfinished(t *topicKeys, leader int32, partitions []int32)
 		// A daemon moves one partition at a time, so any new state may be progress.
 		why, quiet = "makes no progress", append(quiet, span{t.record.Key + "/partitions/", true})
 	}
-	what := fmt.Sprintf("broker %d %s, and has yet to move %s of %s to %s", leader, why, partitionList(partitions), offsetsTopic, t.wantedStore())
+	what := fmt.Sprintf("daemon %d %s, and has yet to move %s of %s to %s", leader, why, partitionList(partitions), offsetsTopic, t.wantedStore())
 	c.suspect(CodeMoveUnfinished, registry.KV{Key: c.root.Broker(leader)}, what, quiet...)
 }
 

@@ -73,11 +73,11 @@ func TestCoordinatorFindings(t *testing.T) {
 		"moves on": {"disk", func(w *world) { w.leadInEtcd(1, 1, 1) }, func(w *world) { w.lead(0, 1, "") },
 			"coordinators-on-disk: 2 daemons run, and __consumer_offsets has 1 partition on disk"},
 		"does not move back": {"disk", func(w *world) { w.leadInEtcd(1, 1, 1) }, nil,
-			"coordinator-move-unfinished: broker 1 makes no progress, and has yet to move partitions [0 1 2] of __consumer_offsets to disk"},
+			"coordinator-move-unfinished: daemon 1 makes no progress, and has yet to move partitions [0 1 2] of __consumer_offsets to disk"},
 		"away and too old": {"etcd", func(w *world) { w.register(2, 0) }, func(w *world) { w.leadInEtcd(1) },
-			"coordinator-move-unfinished: broker 2 is too old, and has yet to move partitions [1] of __consumer_offsets to etcd\n" +
-				"coordinator-move-unfinished: broker 3 is not registered, and has yet to move partitions [2] of __consumer_offsets to etcd\n" +
-				"leader-not-alive: broker 3 is not registered and leads 1 partition, for example in topic __consumer_offsets"},
+			"coordinator-move-unfinished: daemon 2 is too old, and has yet to move partitions [1] of __consumer_offsets to etcd\n" +
+				"coordinator-move-unfinished: daemon 3 is not registered, and has yet to move partitions [2] of __consumer_offsets to etcd\n" +
+				"leader-not-alive: daemon 3 is not registered and leads 1 partition, for example in topic __consumer_offsets"},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			w := coordinated(t, c.setting)
@@ -176,7 +176,7 @@ func TestCoordinatorsAreFollowedOnRequest(t *testing.T) {
 				t.Errorf("at the root: %s", l.Text)
 			}
 		}
-		const want = "moved to etcd, led by broker 1, epoch 0; given up by broker 1; leader -1 -> 2, epoch 0 -> 0, in sync [2]; moved to disk, led by broker 2, epoch 0"
+		const want = "moved to etcd, led by broker 1, epoch 0; released by broker 1; leader -1 -> 2, epoch 0 -> 0, in sync [2]; moved to disk, led by broker 2, epoch 0"
 		if got := strings.Join(got, "; "); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}

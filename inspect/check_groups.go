@@ -197,7 +197,7 @@ func (c *checker) checkUnowned(g *keys.Group, l *groups.Layout) {
 		var id, what string
 		if r.Due != nil {
 			id, _, _ = rebalance.ParseThread(*r.Due, func(id string) bool { _, ok := g.Members[id]; return ok })
-			what = "no owner; " + *r.Due + " is due it"
+			what = "no owner; " + *r.Due + " is assigned to it"
 		} else {
 			if suspects[r.Topic] == "" {
 				suspects[r.Topic] = leastBusy(l.Picture(), r.Topic)

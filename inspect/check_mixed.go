@@ -15,7 +15,7 @@ func (c *checker) checkMixedPhase(g *keys.Group) {
 	if g.Mixed.Key == "" || inBoth(g) {
 		return
 	}
-	f := c.suspect(CodeMixedOutsideDual, g.Mixed, "the group has stand-ins in phase "+cmp.Or(g.Migration.Record.Phase, registry.StorageRegistry))
+	f := c.suspect(CodeMixedOutsideDual, g.Mixed, "the group has proxy members in phase "+cmp.Or(g.Migration.Record.Phase, registry.StorageRegistry))
 	f.quiet = []span{{g.Paths.Migration(), false}} // every move rewrites the mixed key
 }
 
@@ -23,12 +23,12 @@ func (c *checker) checkMixedPhase(g *keys.Group) {
 // checkGroup has judged the partitions.
 func (c *checker) checkStandIns(g *keys.Group, d groupapi.Classic) {
 	if d.Err != nil {
-		c.suspect(CodeStandInsUnattended, g.Mixed, fmt.Sprintf("the stand-ins have lease %s, and their members are unknown: %v", registry.LeaseText(g.Mixed.Lease), d.Err))
+		c.suspect(CodeStandInsUnattended, g.Mixed, fmt.Sprintf("the proxy members have lease %s, and their members are unknown: %v", registry.LeaseText(g.Mixed.Lease), d.Err))
 		return
 	}
 	for id, m := range g.Members {
 		if s := m.Record.StandIn; s != nil && kafkagroup.MemberFor(s, d) == nil {
-			c.suspect(CodeStandInWithoutMember, m.KV, "the coordinator has no member for stand-in "+id)
+			c.suspect(CodeStandInWithoutMember, m.KV, "the coordinator has no member for proxy member "+id)
 		}
 	}
 	c.checkProgress(g.Mixed, d)

@@ -16,7 +16,7 @@ func (c *checker) checkStalls() {
 				continue
 			}
 			f := c.find(CodePartitionStalled, registry.KV{Key: c.root.Group(name).Prefix()},
-				"owned, behind, and not moving since "+t.Since.UTC().Format(time.RFC3339)+": "+t.Why)
+				"stalled since "+t.Since.UTC().Format(time.RFC3339)+": "+t.Why)
 			s := facts.Stalls[0]
 			f.Group, f.Member, f.Topic, f.Partition, f.Record = &name, &s.Member, &s.Topic, &s.Partition, t.Record
 		}

@@ -24,7 +24,7 @@ func (c *checker) checkStores(name string, g *keys.Group) {
 	}
 	what := "phase " + g.Migration.Record.Phase
 	if to := g.Migration.Record.To; to != "" {
-		what += ", on the way to the " + to
+		what += ", migrating to the " + to
 	}
 	c.find(CodeGroupInBothStores, g.Migration.KV, what)
 	if committed, known := c.probes.Committed[name]; known {

@@ -25,11 +25,11 @@ func (c *checker) brokersAnswer() {
 			continue
 		}
 		if silent {
-			c.suspect(CodeBrokerSilent, b.kv, fmt.Sprintf("broker %d at %s port %d does not answer: %s", id, b.rec.Host, b.rec.Port, why))
+			c.suspect(CodeBrokerSilent, b.kv, fmt.Sprintf("daemon %d at %s port %d does not answer: %s", id, b.rec.Host, b.rec.Port, why))
 		}
 		if err := c.probes.advertised[id]; err != nil {
 			f := c.suspect(CodeAdvertisedUnreachable, b.kv,
-				fmt.Sprintf("broker %d answers at its inner address %s, but from here not at %s, which clients are told: %v", id, b.rec.Inner, b.rec.Address(), err))
+				fmt.Sprintf("daemon %d answers at its internal address %s, but from here not at %s, which it advertises: %v", id, b.rec.Inner, b.rec.Address(), err))
 			f.lease = 0 // the daemon lives, so the second look need not wait for its lease
 			if b.rec.Host == "localhost" || net.ParseIP(b.rec.Host).IsLoopback() {
 				f.Severity, f.suspicion = Notice, false // it is meant for one host, which need not be this one
@@ -167,7 +167,7 @@ func (c *checker) leadersAlive() {
 	}
 	for id, l := range away {
 		c.suspect(CodeLeaderNotAlive, registry.KV{Key: c.root.Broker(id)},
-			fmt.Sprintf("broker %d is not registered and leads %s, for example in topic %s", id, safetext.Count(l.partitions, "partition"), l.topic))
+			fmt.Sprintf("daemon %d is not registered and leads %s, for example in topic %s", id, safetext.Count(l.partitions, "partition"), l.topic))
 	}
 }
 

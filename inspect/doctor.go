@@ -182,7 +182,7 @@ func quietFor(ctx context.Context, view *registry.View, wait time.Duration) erro
 	case <-view.Trouble():
 		return ErrSilent
 	case <-ctx.Done():
-		return fmt.Errorf("wait for a second look: %w", ctx.Err())
+		return fmt.Errorf("wait for the second check: %w", ctx.Err())
 	}
 }
 

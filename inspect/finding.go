@@ -141,20 +141,20 @@ type Explanation struct {
 func (c Code) Explain() Explanation {
 	switch c {
 	case CodeKafkaUnreachable:
-		return Explanation{Error, "a daemon gets no answer from the Kafka behind it, so it can neither write nor read records",
+		return Explanation{Error, "a daemon gets no answer from the upstream Kafka, so it can neither write nor read records",
 			"if all daemons have this finding, check Kafka and the daemons' credentials; otherwise check that daemon's network and its --kafka flags"}
 	case CodeKafkaRefuses:
-		return Explanation{Error, "Kafka refuses the daemons a topic or a group, usually because their user lacks a right",
+		return Explanation{Error, "Kafka refuses the daemons a topic or a group, usually because their user lacks a permission",
 			"grant the user of --kafka-user Describe, DescribeConfigs, Read and Write on the topic, or Describe and Read on the group"}
 	case CodeKafkaNoLeader:
 		return Explanation{Error, "a partition has no leader in Kafka, so its producers and consumers wait",
 			"start the broker of Kafka that has the partition; muster topics describe shows the replicas"}
 	case CodeKafkaGroupShared:
-		return Explanation{Error, "clients of Kafka have the group while consumers at Muster use its offsets in the registry, so both read the same records",
+		return Explanation{Error, "upstream clients are using the group while consumers at Muster use its offsets in the registry, so both read the same records",
 			"stop one side; to hand the group over, first move its offsets to Kafka with muster offsets migrate"}
 	case CodeKafkaGroupTaken:
-		return Explanation{Error, "clients of Kafka have the group, so its consumers at Muster wait and read nothing",
-			"stop the side that should not read; the consumers at Muster go on when Kafka's clients have left"}
+		return Explanation{Error, "upstream clients are using the group, so its consumers at Muster wait and read nothing",
+			"stop the side that should not read; the consumers at Muster resume when Kafka's clients have left"}
 	case CodeTopicNotInKafka:
 		return Explanation{Error, "a topic's record names replicas, but daemons with --kafka keep no records, so nobody serves the topic",
 			"delete it with muster topics delete, and create it again with a current muster, which makes it in Kafka"}
@@ -162,19 +162,19 @@ func (c Code) Explain() Explanation {
 		return Explanation{Warning, "Kafka no longer has a topic, or --kafka-topics excludes it, so nobody sees it; the daemons delete its offsets 24 h after Kafka has lost it",
 			"if that is intended, wait, or delete the offsets now with muster topics delete; otherwise check Kafka and --kafka-topics"}
 	case CodeKafkaOffsetsAhead:
-		return Explanation{Warning, "a group keeps its offsets in the registry, but a client has committed larger ones in Kafka; going on from those would skip records",
+		return Explanation{Warning, "a group keeps its offsets in the registry, but a client has committed larger ones in Kafka; resuming from those would skip records",
 			"if the group must still read those records, stop it and run muster offsets migrate with --force backwards; otherwise use --force ahead"}
 	case CodeKafkaGroupUnknown:
-		return Explanation{Notice, "a group keeps its offsets in the registry, where Kafka does not see them, so a client that connects to Kafka itself would not go on where the group has stopped",
+		return Explanation{Notice, "a group keeps its offsets in the registry, where Kafka does not see them, so a client that connects to Kafka itself would not resume where the group has stopped",
 			"before you start such a client, move the offsets to Kafka with muster offsets migrate"}
 	case CodeOwnerWithoutMember:
 		return Explanation{Error, "an owner key names a consumer that is not registered, so no member may claim the partition",
 			"repair it; the members claim the partition at once"}
 	case CodePartitionStalled:
-		return Explanation{Warning, "a partition is owned, behind, and not moving: it has had lag and no commit for at least 30 s, and for longer than its owner usually takes",
+		return Explanation{Warning, "a partition is stalled: it has had an owner, lag and no commit for at least 30 s, and for longer than its owner usually takes",
 			"check the named member: its handler may hang, or nobody reads its output; if you stop it, another member takes over"}
 	case CodeTransactionAwaited:
-		return Explanation{Warning, "a transaction that has been open for at least 30 s holds a group up: readers of committed records stop at its first record, and no member can start at a pending offset",
+		return Explanation{Warning, "a transaction that has been open for at least 30 s blocks a group: readers of committed records stop at its first record, and no member can start at a pending offset",
 			"restart the named producer, or wait for its timeout; to abort the transaction now, run kafka-transactions.sh forceTerminateTransaction --transactionalId ID"}
 	case CodeTransactionUnfinished:
 		return Explanation{Warning, "a transaction is decided, but some of its partitions lack their marker, so its producer can begin no other",
@@ -183,22 +183,22 @@ func (c Code) Explain() Explanation {
 		return Explanation{Error, "a partition has an open transaction that no coordinator knows, as after a restore, so readers of committed records and compaction stop there for ever",
 			"run the command in the finding, with --command-config if the listener needs a login; then run the doctor again, which shows only a partition's oldest transaction"}
 	case CodeBrokerTooOld:
-		return Explanation{Error, "a daemon knows no transactions, although the cluster has used them; as a coordinator it ignores pending offsets, and ends no transaction",
+		return Explanation{Error, "a daemon does not support transactions, although the cluster has used them; as a coordinator it ignores pending offsets, and ends no transaction",
 			"upgrade that daemon, or stop it"}
 	case CodeShareGroupsRefused:
 		return Explanation{Notice, "the daemons refuse share groups while one of them is too old, or an ordinary topic has the name __share_group_state; it is an error if the cluster has had share groups",
 			"upgrade or stop that daemon; or copy what you need from that topic, and delete it"}
 	case CodeDeadLettersStuck:
-		return Explanation{Error, "a share group cannot copy the records that it gives up to its dead-letter topic, so they stay unfinished, and delivery stops when the window is full",
+		return Explanation{Error, "a share group cannot copy failed records to its dead-letter topic, so they stay unfinished, and delivery stops at the limit of in-flight records",
 			"create the topic with errors.deadletterqueue.group.enable=true, or start its daemon, or change the group's errors.deadletterqueue.topic.name"}
 	case CodeWindowFull:
-		return Explanation{Warning, "an unfinished record has kept a share group from taking new records of a partition for a whole lock duration",
+		return Explanation{Warning, "an unacknowledged record has kept a share group from taking new records of a partition for a whole lock duration",
 			"check the member that holds the record; if you stop it, another member gets the record; if such work is normal, raise share.partition.max.record.locks"}
 	case CodeRecordFailing:
-		return Explanation{Warning, "a share group has been given a record three times or more without finishing it, and gives it up at the delivery limit",
+		return Explanation{Warning, "a share group has been given a record three times or more without acknowledging it, and dead-letters it at the delivery limit",
 			"look at the record and at the members' logs; if the work outlasts the lock, renew the lock or raise share.record.lock.duration.ms"}
 	case CodeDeadLetters:
-		return Explanation{Warning, "a share group has given up a record in the last 5 minutes, because a member rejected it or it reached the delivery limit",
+		return Explanation{Warning, "a share group has dead-lettered a record in the last 5 minutes, because a member rejected it or it reached the delivery limit",
 			"muster groups describe lists such records; after removing the cause, produce them again"}
 	case CodeOwnerWithoutLease:
 		return Explanation{Error, "an owner key has no lease, so it would outlive its owner and block a takeover",
@@ -229,7 +229,7 @@ func (c Code) Explain() Explanation {
 		return Explanation{Warning, "no existing topic matches a member's subscription, so it does nothing",
 			"compare the subscription with muster topics list; correct it, or create the topic"}
 	case CodeGroupTooCostly:
-		return Explanation{Warning, "a group's registrations are beyond a limit, so daemons and tools do not check who is due which partition",
+		return Explanation{Warning, "a group's registrations are beyond a limit, so daemons and tools do not check its assignment",
 			"simplify its filters, or give its members fewer streams and the same subscription; the members work as before"}
 	case CodeTopicAwaited:
 		return Explanation{Notice, "one of a member's topics does not exist; the member works on the others and waits for it",
@@ -270,8 +270,8 @@ func (c Code) explainClassic() Explanation {
 func (c Code) explainMixed() Explanation {
 	switch c {
 	case CodeStandInWithoutMember:
-		return Explanation{Error, "a mixed group has a stand-in for a Kafka client that is no member, so nobody reads the stand-in's partitions",
-			"only the group's coordinator can remove a stand-in's keys safely, and its log says why it has not; restart that daemon"}
+		return Explanation{Error, "a mixed group has a proxy member for a Kafka client that is no member, so nobody reads the proxy member's partitions",
+			"only the group's coordinator can remove a proxy member's keys safely, and its log says why it has not; restart that daemon"}
 	case CodeStandInsUnattended:
 		return Explanation{Error, "the coordinator of a mixed group does not answer, so its Kafka clients cannot commit, and their partitions cannot move",
 			"start its daemon, or any daemon if the offsets topic is in etcd; if its disk is gone for good, stop the Kafka clients and end the named lease with etcdctl lease revoke"}
@@ -292,7 +292,7 @@ func (c Code) explainCoordinators() Explanation {
 		return Explanation{Warning, "partitions of the offsets topic are not yet where muster.store says; those on disk still depend on one daemon",
 			"start or upgrade the named daemon; if it runs, its log names the cause, such as a record that is too large for etcd"}
 	case CodeCoordinatorsOnDisk:
-		return Explanation{Notice, "the offsets topic is on disk, so groups wait while their coordinator's daemon is away; in etcd, another daemon would take over",
+		return Explanation{Notice, "the offsets topic is on disk, so groups wait while their coordinator's daemon is down; in etcd, another daemon would take over",
 			"run muster topics alter __consumer_offsets --config muster.store=etcd"}
 	default:
 		return c.explainAccess()
@@ -320,13 +320,13 @@ func (c Code) explainStorage() Explanation {
 		return Explanation{Notice, "this version of etcd has known faults in leases or reads, or hides its size from Muster",
 			"upgrade etcd"}
 	case CodeDiskFull:
-		return Explanation{Error, "a broker has no disk space left for logs, so it refuses records",
-			"enlarge the disk, delete topics or lower their retention; the broker resumes by itself"}
+		return Explanation{Error, "a daemon has no disk space left for logs, so it refuses records",
+			"enlarge the disk, delete topics or lower their retention; the daemon resumes by itself"}
 	case CodeCoordinatorOffline:
-		return Explanation{Error, "a live broker cannot open or write partitions of the offsets topic, so their groups cannot commit or fetch offsets there",
+		return Explanation{Error, "a running daemon cannot open or write partitions of the offsets topic, so their groups cannot commit or fetch offsets there",
 			"the daemon's log names the cause; raise its limit of open files (ulimit -n), delete topics, or repair its disk"}
 	case CodeLogOffline:
-		return Explanation{Error, "a live broker cannot open or write partitions that it leads, so their producers and consumers wait",
+		return Explanation{Error, "a running daemon cannot open or write partitions that it leads, so their producers and consumers wait",
 			"the daemon's log names the cause; raise its limit of open files (ulimit -n), delete topics, or repair its disk"}
 	default:
 		return c.explainOffset()
@@ -380,7 +380,7 @@ func (c Code) explainBroker() Explanation {
 		return Explanation{Error, "a broker record has no lease, so clients keep being sent there and its daemon cannot restart",
 			"stop the daemon if it runs, repair the record, then start the daemon"}
 	case CodeBrokerSilent:
-		return Explanation{Error, "a broker renews its lease but does not answer at its registered address",
+		return Explanation{Error, "a daemon renews its lease but does not answer at its registered address",
 			"check that the address (--advertise) is reachable from here and that the daemon does not hang"}
 	case CodeAdvertisedUnreachable:
 		return Explanation{Warning, "a daemon works, but from here its advertised address does not lead to it; for a loopback address this is only a notice",
@@ -395,8 +395,8 @@ func (c Code) explainBroker() Explanation {
 		return Explanation{Warning, "a partition has no leader, so it cannot be written or read",
 			"start the brokers of its replicas"}
 	case CodeLeaderNotAlive:
-		return Explanation{Warning, "a broker is not registered, so the partitions that it leads cannot be written or read",
-			"start its daemon"}
+		return Explanation{Warning, "a daemon is not registered, so the partitions that it leads cannot be written or read",
+			"start that daemon"}
 	default:
 		return c.explainTopic()
 	}
@@ -414,7 +414,7 @@ func (c Code) explainTopic() Explanation {
 		return Explanation{Warning, "a broker's partition count differs from the topic record",
 			"repair it: the count is corrected; if it happens again, restart the daemon"}
 	case CodeCountMissing:
-		return Explanation{Warning, "a live broker has no partition count for a topic",
+		return Explanation{Warning, "a running daemon has no partition count for a topic",
 			"check the daemon's log, and restart it"}
 	case CodeCountWithoutLease:
 		return Explanation{Warning, "a broker's partition count has no lease, so it would outlive the broker",

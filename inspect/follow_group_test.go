@@ -65,7 +65,7 @@ func TestInitialStateComesFirst(t *testing.T) {
 rebalancing: it was under way
 topic=t partition=1-0 claimed by a-0
 topic=t partition=1-1 claimed by a-0
-topic=t partitions=2 ownerless for 1 s: a-0 is due it and has not claimed it
+topic=t partitions=2 ownerless for 1 s: a-0 is assigned but has not claimed it
 topic=t partition=1-2 claimed by a-0
 topic=t partitions=2 owned again after 1 s
 stable after 1 s: 3 of 3 partitions changed owners`

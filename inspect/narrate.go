@@ -304,11 +304,11 @@ func (t *narrator) member() {
 		rec, client := keys.ParseZooKeeperMember(t.now)
 		asks, err = strings.TrimPrefix(subscription(rec)+"; ZooKeeper client "+client, "; "), nil
 	} else if s := rec.StandIn; s != nil {
-		asks += "; stand-in for " + shown([]byte(s.Protocol+" client "+s.ClientID))
+		asks += "; proxy member for " + shown([]byte(s.Protocol+" client "+s.ClientID))
 	}
 	switch {
 	case t.e.Deleted && isStandIn(t.before) && t.departure == "" && !t.fates.hasDeparted(t.p): // its client may still be a member
-		t.say("stand-in-removed", "%shas no stand-in any more", who)
+		t.say("stand-in-removed", "%shas no proxy member any more", who)
 	case t.e.Deleted:
 		fate := history.Evidence{LostKeys: t.ended, Leaving: t.departure == history.Left || t.zooKeeper}.Fate()
 		t.line.draft = &draft{before: "group=" + t.p.Group + " member=", causes: history.Of(t.p.Member, fate), after: t.lease()}
@@ -321,7 +321,7 @@ func (t *narrator) member() {
 	case len(t.now.Value) == 0: // kafka-node writes the value in a second request
 		t.say("registering", "%sis registering%s", who, t.lease())
 	case t.created && rec.StandIn != nil && t.exists(t.root.Group(t.p.Group).Protocol()): // its client is a member already
-		t.say("stand-in-added", "%sgot a stand-in%s: %s", who, t.lease(), asks)
+		t.say("stand-in-added", "%sgot a proxy member%s: %s", who, t.lease(), asks)
 	case t.created && t.fates.lostSession(t.p.Group, t.p.Member, t.e.ModRevision):
 		t.line.Kind = "joined"
 		t.line.draft = &draft{before: "group=" + t.p.Group + " member=", causes: history.Of(t.p.Member, history.Rejoined), after: t.lease() + ": " + asks}
@@ -337,7 +337,7 @@ func (t *narrator) storage() {
 	rec, err := registry.ParseStorage(t.now)
 	switch {
 	case t.e.Deleted:
-		t.say("storage-deleted", "%skeeps offsets no more", who)
+		t.say("storage-deleted", "%sno longer stores offsets", who)
 	case err != nil:
 		t.raw()
 	default:
@@ -423,7 +423,7 @@ func (t *narrator) target() {
 	case err != nil:
 		t.say("target-unreadable", "%starget cannot be read", group)
 	default:
-		t.say("target-written", "%sis to be divided anew: %s, %s", group, safetext.Count(len(target.Assignment.Members), "member"), safetext.Count(len(target.Assignment.Topics), "topic"))
+		t.say("target-written", "%shas a new target assignment: %s, %s", group, safetext.Count(len(target.Assignment.Members), "member"), safetext.Count(len(target.Assignment.Topics), "topic"))
 	}
 }
 

@@ -14,7 +14,7 @@ func (t *narrator) mixed() {
 	case t.e.Deleted:
 		t.say("mixed-ended", "group=%s is no longer mixed", t.p.Group)
 	case t.created:
-		t.say("mixed", "group=%s is mixed: its Kafka clients take part through stand-ins%s", t.p.Group, t.lease())
+		t.say("mixed", "group=%s is mixed: its Kafka clients take part through proxy members%s", t.p.Group, t.lease())
 	default:
 		t.raw()
 		t.line.Detail = true // every transaction of the coordinator rewrites it

@@ -107,7 +107,7 @@ func TestNarration(t *testing.T) {
 			w.put("/consumers/shop/target", `{"version":1,"revision":3,"strategy":"sticky","members":["a"],"streams":[1],"topics":{"orders":{"created":1,"homes":[1],"owners":[0]}}}`, 0)
 			w.put("/consumers/shop/target", "x", 0)
 			w.del("/consumers/shop/target")
-		}, []string{"target-written: group=shop is to be divided anew: 1 member, 1 topic", "target-unreadable: group=shop target cannot be read", "target-deleted: group=shop target deleted"}},
+		}, []string{"target-written: group=shop has a new target assignment: 1 member, 1 topic", "target-unreadable: group=shop target cannot be read", "target-deleted: group=shop target deleted"}},
 		{func(w *world) {
 			w.put("/consumers/shop/history/1", `{"version":1,"timestamp":"1","member":"c d","action":"claimed","partitions":{"orders":["1-0","1-1"]},"reason":"joined"}`, 0)
 			w.put("/consumers/shop/history/2", "x", 0)

@@ -62,9 +62,9 @@ func (t *narrator) state() {
 	case now.InEtcd() != was.InEtcd():
 		t.say("store-changed", "%smoved to %s, led by broker %d, epoch %d", where, cmp.Or(now.Store, registry.StoreDisk), now.Leader, now.LeaderEpoch)
 	case now.InEtcd() && now.Leader == -1 && was.Leader != -1:
-		t.say("leader-changed", "%sgiven up by broker %d", where, was.Leader)
+		t.say("leader-changed", "%sreleased by broker %d", where, was.Leader)
 	case now.InEtcd() && bytes.Equal(t.now.Value, t.before.Value):
-		t.say("state-written", "%swritten again by broker %d, to refuse its earlier tries of a write", where, now.Leader)
+		t.say("state-written", "%swritten again by broker %d, to fence its earlier writes", where, now.Leader)
 		t.line.Detail = true
 	case now.Leader != was.Leader || now.LeaderEpoch != was.LeaderEpoch:
 		t.say("leader-changed", "%sleader %d -> %d, epoch %d -> %d, in sync %v", where, was.Leader, now.Leader, was.LeaderEpoch, now.LeaderEpoch, now.ISR)
@@ -76,7 +76,7 @@ func (t *narrator) state() {
 func (t *narrator) count() {
 	where := fmt.Sprintf("topic=%s broker=%d ", shown([]byte(t.p.Topic)), t.p.Broker)
 	if t.e.Deleted {
-		t.say("count-deleted", "%sstates no partitions any more", where)
+		t.say("count-deleted", "%sno longer reports a partition count", where)
 	} else {
 		t.say("count-written", "%sstates %s partitions", where, shown(t.now.Value))
 	}

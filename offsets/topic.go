@@ -155,7 +155,7 @@ func (t *Topic) fetch(ctx context.Context, claims []Claim, peek bool) ([]Fetched
 			if !passing(err) || !pause.Sleep(ctx, t.o.Backoff) {
 				return nil, fmt.Errorf("fetch offsets of %d partitions of group %s: %w", len(part), t.o.Group, err)
 			}
-			t.o.Logger.Debug("offset coordinator does not serve, asking again", "group", t.o.Group, "error", err)
+			t.o.Logger.Debug("offset coordinator is unavailable, asking again", "group", t.o.Group, "error", err)
 		}
 	}
 	return list, nil

@@ -142,7 +142,7 @@ var (
 	ErrPermission = errors.New("the store's user lacks a permission")
 	// ErrNoSpace means that the store has reached its quota. It still reads, deletes and
 	// renews leases. The write that got this error may have been applied.
-	ErrNoSpace = errors.New("etcd is full and takes no writes (alarm NOSPACE): run muster registry compact, which defragments it and disarms the alarm")
+	ErrNoSpace = errors.New("etcd is full and rejects writes (alarm NOSPACE): run muster registry compact, which defragments it and disarms the alarm")
 )
 
 // Field is the property of a key that a condition compares. A missing key has revisions and

@@ -56,7 +56,7 @@ type ViewEvent struct {
 func (e ViewEvent) String() string {
 	switch e.Kind {
 	case ViewTrouble:
-		return fmt.Sprintf("view is in trouble: the registry has been silent for %.1f s: %v", e.Silent.Seconds(), e.Err)
+		return fmt.Sprintf("view is stale: the registry has been silent for %.1f s: %v", e.Silent.Seconds(), e.Err)
 	case ViewRecovered:
 		return fmt.Sprintf("view has recovered at revision %d after %.1f s", e.Revision, e.Silent.Seconds())
 	}
@@ -265,8 +265,8 @@ func (v *View) run(ctx context.Context) {
 
 func (v *View) tell(e ViewEvent) {
 	e.Revision = v.Revision()
-	message := map[ViewEventKind]string{ViewTrouble: "view hears nothing from the store",
-		ViewRecovered: "view hears from the store again", ViewRelisted: "view was listed again"}[e.Kind]
+	message := map[ViewEventKind]string{ViewTrouble: "view gets no response from the store",
+		ViewRecovered: "view gets responses from the store again", ViewRelisted: "view was listed again"}[e.Kind]
 	v.o.Logger.Debug(message, "rev", e.Revision, "silent", e.Silent, "error", e.Err)
 	if v.o.Listener != nil {
 		v.o.Listener(e)

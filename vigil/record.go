@@ -62,7 +62,7 @@ func (s *Server) recordGroup(group registry.GroupPaths, members []string, notice
 	}
 	if len(res.KVs)+len(members) > history.Kept {
 		if err := history.Prune(ctx, s.o.Store, group, 0); err != nil {
-			s.log.Debug("history is left to others to prune", "error", err)
+			s.log.Debug("cannot prune the history; another member will", "error", err)
 		}
 	}
 	return nil

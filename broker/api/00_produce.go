@@ -176,7 +176,7 @@ func (r *resolver) produceTopic(version int16, in *kmsg.ProduceRequestTopic, out
 }
 
 func errOwnTopic(name string) error {
-	return fmt.Errorf("topic %s is the broker's own: %w", name, kerr.InvalidTopicException)
+	return fmt.Errorf("topic %s is internal: %w", name, kerr.InvalidTopicException)
 }
 
 // refuseOldFormat refuses a message set where a record batch belongs, with the same code as Kafka.

@@ -97,7 +97,7 @@ func newTopic(in *kmsg.CreateTopicsRequestTopic, validateOnly bool) (NewTopic, e
 	case !validTopic(t.Name):
 		return t, refuse(kerr.InvalidTopicException, "a topic's name has 1 to %d letters, digits, dots, underscores and dashes, and is not . or ..", maxTopicName)
 	case placed > 0 && (t.Partitions != -1 || t.ReplicationFactor != -1):
-		return t, refuse(kerr.InvalidRequest, "partitions are placed by hand: their number and the replication factor must be -1")
+		return t, refuse(kerr.InvalidRequest, "with a manual replica assignment, the number of partitions and the replication factor must be -1")
 	case placed > 0:
 		t.Partitions, t.ReplicationFactor = int32(placed), 1
 	case t.Partitions == 0 || t.Partitions < -1:

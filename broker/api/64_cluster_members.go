@@ -53,7 +53,7 @@ func (h *handlers) registerClusterMembers(srv *wire.Server) {
 func (h *handlers) refuseUnregistering(r *wire.Request) error {
 	id, snap := r.Body.(*kmsg.UnregisterBrokerRequest).BrokerID, h.cluster.Snapshot()
 	if _, alive := snap.broker(id); alive {
-		return refuse(kerr.InvalidRequest, "broker %d is running: stop its daemon, which ends its registration", id)
+		return refuse(kerr.InvalidRequest, "daemon %d is running: stop its daemon, which ends its registration", id)
 	}
 	return refuse(kerr.BrokerIDNotRegistered, "broker %d is not registered: a registration ends when its daemon stops", id)
 }

@@ -101,7 +101,7 @@ func (h *handlers) addParts(ctx context.Context, p *kafkaProduce, r *wire.Reques
 }
 
 // errSentAway makes a producer ask for metadata, which Java's does not do after a timeout.
-var errSentAway = refuse(kerr.NotLeaderForPartition, "this daemon does not reach Kafka, and another one does")
+var errSentAway = refuse(kerr.NotLeaderForPartition, "this daemon cannot reach Kafka, and another one does")
 
 // sendsAway reports whether a producer is to go to another daemon. One with acks=0 stays, because
 // only the end of its connection would move it, and that loses the records in its socket.

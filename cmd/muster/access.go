@@ -64,7 +64,7 @@ func (e enforcement) noticeGaps(c *cli.Context) {
 	}
 	for _, mode := range slices.Sorted(maps.Keys(e.Brokers)) {
 		if mode != access.ModeEnforce {
-			notice(c, "ACLs are not enforced: --acls is %s on broker %s, so every request is served there", mode, safetext.Ranges(e.Brokers[mode]))
+			notice(c, "ACLs are not enforced: --acls is %s on daemon %s, so every request is served there", mode, safetext.Ranges(e.Brokers[mode]))
 		}
 	}
 }

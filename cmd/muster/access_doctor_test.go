@@ -47,10 +47,10 @@ func TestAccessFindings(t *testing.T) {
 	start(3, "SASL_SSL", "log", day, -time.Hour)
 	start(4, "MTLS", "enforce", 2*day, day)
 	start(5, "MTLS", "enforce", 300*day, 31*day)
-	r.expect(1, "status", "registry-open", "broker 2 has --acls enforce, listener "+listener, "muster: 7 findings",
-		"acls-differ", "broker 1 has --acls off, but broker 2 has enforce", "broker 3 has --acls log, but",
-		"listener-missing", "broker 1 lacks listener CLIENTS", "CLIENTS is SASL_SSL on broker 3, but MTLS on broker 2",
-		"certificate-expiring", "broker 2: certificate", "expires at", "broker 3: certificate", "expired at")
+	r.expect(1, "status", "registry-open", "daemon 2 has --acls enforce, listener "+listener, "muster: 7 findings",
+		"acls-differ", "daemon 1 has --acls off, but daemon 2 has enforce", "daemon 3 has --acls log, but",
+		"listener-missing", "daemon 1 lacks listener CLIENTS", "CLIENTS is SASL_SSL on daemon 3, but MTLS on daemon 2",
+		"certificate-expiring", "daemon 2: certificate", "expires at", "daemon 3: certificate", "expired at")
 	r.expect(0, "brokers list", "ACLS     LISTENERS", "yes      off      -", "yes      enforce  "+listener)
 	r.expect(0, "brokers describe 2", "--acls enforce, listener "+listener)
 	r.expect(0, "brokers describe 2 -o json", `"acls": "enforce"`, `"protocol": "MTLS"`)

@@ -17,7 +17,7 @@ import (
 func aclsCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "acls",
-		Usage: "grant, show, check and revoke the rights of users",
+		Usage: "grant, show, check and revoke the permissions of users",
 		Subcommands: []*cli.Command{
 			{
 				Name: "create", Usage: "allow or deny operations on a resource",

@@ -61,5 +61,5 @@ func TestACLsCheck(t *testing.T) {
 	r.expect(1, check+"alter --cluster --user old -o json", `"reason": "no-acl"`, `"enforced": true`, "!not enforced")
 	r.put("/brokers/ids/2", `{"version":1,"host":"127.0.0.1","port":1,"acls":"log"}`)
 	r.put("/brokers/ids/3", `{"version":1,"host":"127.0.0.1","port":1}`)
-	r.expect(1, check+"alter --cluster --user old -o json", `"enforced": false`, "log on broker 2", "off on broker 3")
+	r.expect(1, check+"alter --cluster --user old -o json", `"enforced": false`, "log on daemon 2", "off on daemon 3")
 }

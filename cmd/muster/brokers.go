@@ -24,14 +24,14 @@ import (
 func brokersCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "brokers",
-		Usage: "show the brokers, and whether they are up",
+		Usage: "show the daemons, by broker id, and whether they are up",
 		Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list brokers", Flags: clientFlags(&cli.BoolFlag{Name: "all", Usage: "include the brokers that are down in JSON and YAML, as the table does"}), Action: listBrokers},
-			{Name: "describe", Usage: "show a broker and its partitions; the exit status is 1 if it is down", ArgsUsage: "ID", Flags: clientFlags(), Action: describeBroker},
+			{Name: "list", Usage: "list brokers", Flags: clientFlags(&cli.BoolFlag{Name: "all", Usage: "include the daemons that are down in JSON and YAML, as the table does"}), Action: listBrokers},
+			{Name: "describe", Usage: "show a daemon and its partitions; the exit status is 1 if it is down", ArgsUsage: "ID", Flags: clientFlags(), Action: describeBroker},
 			{Name: "clients", Usage: "show the Kafka clients that the daemons have seen, and which of them Kafka 4 would refuse", ArgsUsage: "[ID]",
 				Flags:  clientFlags(&cli.BoolFlag{Name: "old", Usage: "show only the clients that Kafka 4 would refuse"}),
 				Action: brokerClients},
-			{Name: "forget", Usage: "stop expecting a broker that is gone for good and stores no partitions", ArgsUsage: "ID",
+			{Name: "forget", Usage: "stop expecting a daemon that is gone for good and stores no partitions", ArgsUsage: "ID",
 				Flags: registryFlags(defaultEndpoint), Action: forgetBroker},
 		},
 	}
@@ -58,7 +58,7 @@ func listBrokers(c *cli.Context) error {
 		}
 		for _, b := range list {
 			if b.Kafka != nil && b.Kafka.Trouble != nil {
-				notice(c, "broker %d does not reach Kafka: %s", b.ID, *b.Kafka.Trouble)
+				notice(c, "daemon %d cannot reach Kafka: %s", b.ID, *b.Kafka.Trouble)
 			}
 		}
 		return nil
@@ -179,7 +179,7 @@ func forgetBroker(c *cli.Context) error {
 		if err := daemons.Forget(ctx, cl.store, cl.root, id); err != nil {
 			return err
 		}
-		say(c.App.Writer, "broker %d is forgotten", id)
+		say(c.App.Writer, "daemon %d is forgotten", id)
 		return nil
 	})
 }
@@ -245,15 +245,15 @@ func printDownBroker(w io.Writer, b inspect.Broker) {
 	if b.Host != "" {
 		where = fmt.Sprintf("; it last ran at %s port %d", b.Host, b.Port)
 	}
-	say(w, "broker %d is down%s", b.ID, where)
+	say(w, "daemon %d is down%s", b.ID, where)
 	say(w, "start it again; if it is gone for good, run: muster brokers forget %d", b.ID)
 }
 
 func printLiveBroker(w io.Writer, b inspect.Broker) {
-	say(w, "broker %d at %s port %d, registered %s at revision %d", b.ID, b.Host, b.Port, when(b.Registered), b.Revision)
+	say(w, "daemon %d at %s port %d, registered %s at revision %d", b.ID, b.Host, b.Port, when(b.Registered), b.Revision)
 	fmt.Fprintf(w, "lease %s, %s left\n", or(b.Lease, "none"), seconds(b.LeaseSeconds))
 	if b.Answers {
-		fmt.Fprintf(w, "answers, and knows %d kinds of requests\n", *b.Requests)
+		fmt.Fprintf(w, "answers, and supports %d kinds of requests\n", *b.Requests)
 	} else {
 		say(w, "does not answer: %s", *b.Trouble)
 	}
@@ -263,7 +263,7 @@ func printLiveBroker(w io.Writer, b inspect.Broker) {
 	switch k := b.Kafka; {
 	case k == nil:
 	case k.Trouble != nil:
-		say(w, "does not reach Kafka at %s: %s", strings.Join(k.Seeds, ","), *k.Trouble)
+		say(w, "cannot reach Kafka at %s: %s", strings.Join(k.Seeds, ","), *k.Trouble)
 	default:
 		say(w, "serves the topics of Kafka %s at %s, which has %s", k.ClusterID, strings.Join(k.Seeds, ","), safetext.Count(k.Brokers, "broker"))
 	}

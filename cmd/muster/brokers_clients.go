@@ -45,7 +45,7 @@ func brokerClients(c *cli.Context) error {
 			return err
 		}
 		if !wantsData(c) && !slices.ContainsFunc(list, mayHaveClients) {
-			notice(c, "none yet: no running broker has seen such a client")
+			notice(c, "none yet: no running daemon has seen such a client")
 		}
 		return silentBrokers(list)
 	})
@@ -107,7 +107,7 @@ func silentBrokers(list []inspect.BrokerClients) error {
 	var errs []error
 	for _, b := range list {
 		if b.Trouble != nil {
-			errs = append(errs, fmt.Errorf("cannot list the clients of broker %d: %s", b.ID, *b.Trouble))
+			errs = append(errs, fmt.Errorf("cannot list the clients of daemon %d: %s", b.ID, *b.Trouble))
 		}
 	}
 	return errors.Join(errs...)

@@ -249,7 +249,7 @@ func TestGroupInKafka(t *testing.T) {
 	_, _, stop := f.start("consume", "orders", "--group", "shop")
 	says(t, f.awaitFindings(inspect.CodeKafkaGroupShared), "modern on ", "read by the offsets in the registry")
 	stop()
-	f.want(0, "groups describe shop", "in Kafka: clients of Kafka have the group: modern on ")
+	f.want(0, "groups describe shop", "in Kafka: upstream clients are using the group: modern on ")
 
 	f.start("consume", "orders", "--group", "shop", "--set", "offsets.storage=kafka")
 	says(t, f.awaitFindings(inspect.CodeKafkaGroupTaken), "these members wait")
@@ -313,11 +313,11 @@ func TestToolsBlameKafka(t *testing.T) {
 	f.kafka.Close()
 	const cause = "no daemon reaches Kafka: "
 	f.awaitText(log, cause)
-	f.await("groups list", "Kafka holds up 1 group")
+	f.await("groups list", "Kafka blocks 1 group")
 	f.want(1, "topics create audit", cause)
 	f.want(0, "topics describe orders", "its state may be old", cause)
 	f.want(0, "groups describe shop", cause)
 	f.want(0, "groups list", cause)
-	f.want(0, "brokers list", "yes no", "broker 1 does not reach Kafka: ")
+	f.want(0, "brokers list", "yes no", "daemon 1 cannot reach Kafka: ")
 	f.awaitFindings(inspect.CodeKafkaUnreachable, inspect.CodeKafkaGroupUnknown)
 }

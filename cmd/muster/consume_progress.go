@@ -81,7 +81,7 @@ func (r *readProgress) otherwise() string {
 	held, refused, missing := r.held.Load(), r.refused.Load(), *r.missing.Load()
 	switch {
 	case refused != nil && *refused != "":
-		return fmt.Sprintf("group %s, which cannot divide its partitions: %s", r.group, *refused)
+		return fmt.Sprintf("group %s, which cannot assign its partitions: %s", r.group, *refused)
 	case !whole && held != nil:
 		return *held
 	case !whole:

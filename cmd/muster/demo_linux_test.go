@@ -148,7 +148,7 @@ func TestDemoScenes(t *testing.T) {
 		"lost-response": {`got: ticket 1, ticket 2, ticket 2, ticket 3\.`, `idempotent producer has sent 4 requests. The reader got: ticket 4, ticket 5, ticket 6\.`},
 		"transaction": {`producer "bank"`, `read_committed: nothing read_uncommitted: Ann pays 10\n`,
 			`read_committed: Ann pays 10, Bob gets 10 read_uncommitted: Ann pays 10, Ann pays 10, Bob gets 10\n`},
-		"share":   {`[12] in flight, 4 delivered again, 1 given up`, `job 1 \(#2\)`, `0 in flight, [56] delivered again, 1 given up. The lag is 0`},
+		"share":   {`[12] in flight, 4 redelivered, 1 dead-lettered`, `job 1 \(#2\)`, `0 in flight, [56] redelivered, 1 dead-lettered. The lag is 0`},
 		"zombie":  {`node-a says: PRODUCER_FENCED`, `got: invoice 1 by node-b\.`},
 		"replace": {`new-a reads beside old-b`, `0 old-a -> new-a`, once, `Only Kafka clients are left`, `old-b -> new-b`, once},
 	}
@@ -290,7 +290,7 @@ func TestDemoFailsWhenDisturbed(t *testing.T) {
 		t.Fatal(stderr)
 	}
 	d.press("\n")
-	d.wantEnd(1, "scene join did not go as told")
+	d.wantEnd(1, "scene join failed")
 }
 
 func TestDemoListsScenes(t *testing.T) {

@@ -133,7 +133,7 @@ func repair(ctx context.Context, c *cli.Context, d *inspect.Doctor, r *inspect.R
 		return []error{err}
 	}
 	if !c.Bool("yes") {
-		fmt.Fprint(c.App.ErrWriter, "type yes to carry them out: ")
+		fmt.Fprint(c.App.ErrWriter, "type yes to apply them: ")
 		if !saysYes(ctx, c.App.Reader) {
 			fmt.Fprintln(c.App.ErrWriter)
 			return []error{errors.New("nothing was repaired")}
@@ -213,7 +213,7 @@ func printFindings(w io.Writer, r *inspect.Report) {
 		fmt.Fprintf(w, "%s not counted, because related keys changed during the check\n", safetext.Count(r.Unsettled, "possible problem"))
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.Security)) {
-		say(w, "broker %d has %s", id, securityText(r.Security[id]))
+		say(w, "daemon %d has %s", id, securityText(r.Security[id]))
 	}
 }
 

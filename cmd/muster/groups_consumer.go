@@ -44,7 +44,7 @@ func printDeadlines(w io.Writer, members []groups.Member, now time.Time) {
 		}
 		c, task := m.Consumer, "join again"
 		if len(c.Revoking) > 0 {
-			task = "give back " + topicsText(c.Revoking)
+			task = "revoke " + topicsText(c.Revoking)
 		}
 		if c.Deadline != nil {
 			task += " within " + age(&now, *c.Deadline) + ", or be removed"

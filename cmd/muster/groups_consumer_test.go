@@ -155,9 +155,9 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	s.expect("groups verify cart", 0, "successful")
 
 	b := s.join("cart", "b", func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID, r.RackID = new("pod1"), new("west") })
-	s.expect("groups describe cart", 0, "waiting for a to send a heartbeat$", "^moving: items/2-3: b waits for a, which has not been told yet$")
+	s.expect("groups describe cart", 0, "waiting for a to send a heartbeat$", "^moving: items/2-3: b waits for a, which has not been notified yet$")
 	a.listen()
-	await("rebalancing: b joined; waiting", "waiting for a to give back partitions")
+	await("rebalancing: b joined; waiting", "waiting for a to revoke partitions")
 	s.expectOnPage("groups describe cart")
 	d := parse[groups.Description](t, s.expect("groups describe cart -o json", 0))
 	m := d.Members[0].Consumer
@@ -167,14 +167,14 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	}
 	s.expect("groups list", 0, "^cart moving 2 0 caught-up .* consumer 4 0 4$")
 	s.expect("groups verify cart", 1, "is rebalancing: b joined", "for 1 reason$")
-	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/cart/protocol .*member a was told at .* to give back items.2 and 1 more", " 1 finding$")
+	s.expect("registry doctor --settle 1ms", 1, "rebalance-stuck /consumers/cart/protocol .*member a was told at .* to revoke items.2 and 1 more", " 1 finding$")
 	s.expectMetrics(`s{kind="consumer",state="reconciling"} 1`, `s{kind="classic",state="stable"} 0`, `_partitions_revoking{group="cart"} 2`,
 		`_revocation_age_seconds{group="cart"} (0\.|[1-9]).*`, `_rebalancing{group="cart"} 1`, `_partitions_owned{group="cart"} 4`, `_members{group="cart"} 2`)
 	s.expectOffsetsLocked("cart")
 
 	a.obey()
 	await("partition=3 released by a")
-	s.expect("groups describe cart", 0, ", moving$", "^ownerless: items/2-3: b is due it", "waiting for b to send a heartbeat$")
+	s.expect("groups describe cart", 0, ", moving$", "^ownerless: items/2-3: b is assigned but", "waiting for b to send a heartbeat$")
 	s.expect("groups verify cart", 1, "for 1 reason$")
 	s.expectMetrics(`_partitions_ownerless{group="cart"} 2`, `_partitions_revoking{group="cart"} 0`, `_revocation_age_seconds{group="cart"} 0`)
 	b.obey()
@@ -192,7 +192,7 @@ func TestConsumerGroupFromJoinToDeletion(t *testing.T) {
 	s.expect("groups history cart --partition items/3", 0, `\A.*\n.* a joined.*\n.* a assigned items/3 from nobody\n.* b joined.*\n.* b assigned items/3 from a\n\z`)
 	s.expect("groups history cart --limit 1 -o json", 0, `"moved": 2`, `"from": "a",\s+"to": "b"`)
 	b.leave(-2)
-	s.expect("groups describe cart", 0, "waiting for b to return$", "^b consumer away ", "kept for b, which is away")
+	s.expect("groups describe cart", 0, "waiting for b to return$", "^b consumer away ", "kept for b, which is offline")
 	s.expect("registry doctor --settle 1ms", 0, ` 0 findings`)
 	s.expectOffsetsLocked("cart")
 

@@ -71,7 +71,7 @@ func lastCommitText(f *groups.Facts, now time.Time) string {
 func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time.Time) {
 	last, never := "last commit", "never committed"
 	if f.Kind == groups.KindShare {
-		last, never = "last record finished", "never fetched"
+		last, never = "last acknowledgement", "never fetched"
 	}
 	if f.Lag != nil {
 		text := "lag " + lagText(f)
@@ -89,7 +89,7 @@ func printFacts(w io.Writer, f *groups.Facts, commands advice.Commands, now time
 	printRows(w, never, f, (*groups.Row).NeverCommitted)
 	printRows(w, "no longer read, and not in the lag", f, func(r *groups.Row) bool { return r.Unsubscribed })
 	if len(f.WaitsFor) > 0 {
-		say(w, "held up by %s; see: %s", strings.Join(f.WaitsFor, ", "), commands.Plain("status"))
+		say(w, "blocked by %s; see: %s", strings.Join(f.WaitsFor, ", "), commands.Plain("status"))
 	}
 	if m := f.LastMove; m != nil && m.Time.IsZero() {
 		say(w, "last move: %s", m.Cause)

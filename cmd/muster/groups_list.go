@@ -149,11 +149,11 @@ func noticeTroubles(c *cli.Context, list []listedGroup, now time.Time) {
 		}
 	}
 	for _, subject := range slices.Sorted(maps.Keys(held)) {
-		notice(c, "%s holds up %s; see: muster status", subject, safetext.Count(held[subject], "group"))
+		notice(c, "%s blocks %s; see: muster status", subject, safetext.Count(held[subject], "group"))
 	}
 	for i, t := range needy {
 		if i == shownTroubles {
-			notice(c, "and %s; muster status has all troubles", safetext.Count(len(needy)-i, "more group"))
+			notice(c, "and %s; muster status lists all problems", safetext.Count(len(needy)-i, "more group"))
 			break
 		}
 		notice(c, "%s", troubleText(*t.Group, t.Trouble, now))

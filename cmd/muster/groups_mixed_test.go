@@ -121,10 +121,10 @@ func TestHistoryAcrossChangesOfKind(t *testing.T) {
 	await := s.watch("groups watch shop")
 	c := s.join("shop", "c")
 	s.settle(2, c)
-	await("is mixed", "member=c joined .* stand-in for consumer client web")
+	await("is mixed", "member=c joined .* proxy member for consumer client web")
 
 	stopOld()
-	await("member=c has no stand-in any more", "is no longer mixed")
+	await("member=c has no proxy member any more", "is no longer mixed")
 	s.until("the coordinator has assigned", func() bool {
 		c.obey()
 		list, _, err := groups.History(t.Context(), s.st, "", "shop", groups.HistoryFilter{Limit: 1})
@@ -132,7 +132,7 @@ func TestHistoryAcrossChangesOfKind(t *testing.T) {
 	})
 	s.consume("back")
 	s.settle(2, c)
-	await("member=back asks to join", "member=c got a stand-in")
+	await("member=back asks to join", "member=c got a proxy member")
 
 	// c does not give back what a is due, and is removed.
 	c.req.RebalanceTimeoutMillis = 1

@@ -19,7 +19,7 @@ import (
 func groupsVerifyCommand() *cli.Command {
 	return &cli.Command{
 		Name: "verify", Usage: "check that every partition has the right owner; the exit status is 1 if not", ArgsUsage: "NAME",
-		Flags:  clientFlags(&cli.DurationFlag{Name: "wait", Usage: "wait at most this long until the group has members and is in order"}),
+		Flags:  clientFlags(&cli.DurationFlag{Name: "wait", Usage: "wait at most this long until the group has members and passes the check"}),
 		Action: verifyGroup,
 	}
 }
@@ -69,7 +69,7 @@ func verifyGroup(c *cli.Context) error {
 			printVerdict(w, c.App.ErrWriter, v)
 		})
 		if !v.Right {
-			err = errors.Join(err, fmt.Errorf("group %s is not in order, for %s", name, safetext.Count(len(v.Reasons), "reason")))
+			err = errors.Join(err, fmt.Errorf("group %s failed verification, for %s", name, safetext.Count(len(v.Reasons), "reason")))
 		}
 		return err
 	})

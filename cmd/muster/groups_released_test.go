@@ -52,6 +52,12 @@ var corrections = []substitution{
 	{`classic or consumer group`, "Kafka group"},
 	{`1 more partitions have no owner or several`, "the assignment has 1 more fault"},
 	{`suspicions; looking again`, "possible problems; checking again"},
+	{`give back`, "revoke"},
+	{`is due it and has not claimed`, "is assigned but has not claimed"},
+	{`is due it and has not taken`, "is assigned but has not acknowledged"},
+	{`is due it`, "is assigned to it"},
+	{`no owner before is known`, "the previous owner is unknown"},
+	{`is not in order`, "failed verification"},
 }
 
 // variations remove what differs between two runs.
@@ -70,7 +76,7 @@ var variations = []substitution{
 	{`^(lag \d+), .*`, "$1"},
 	{`^(\S+ \d+ \d+ \d+ \d+ (registry|classic|consumer) \S+ \S+) .*`, "$1 …"},
 	{`^(stderr: )?group \S+ (has|is|does) .*, for AGE: .*\n`, ""},
-	{`^(never committed: |stderr: trends, stalls and troubles ).*\n|,"never_committed":\d+`, ""},
+	{`^(never committed: |stderr: trends, stalls and problems ).*\n|,"never_committed":\d+`, ""},
 	// One object a line is easier to compare.
 	{`([\[,])\{"`, "$1\n {\""},
 }

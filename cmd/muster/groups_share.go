@@ -52,9 +52,9 @@ const (
 	shareNoJoin   = "only Kafka's share consumers can join it; use another --group"
 	shareNoPlan   = "its members own no partitions, so there are no moves to plan"
 	shareNoMove   = "its state stays with the records, and cannot move to another store"
-	shareNoExport = "an offset cannot tell which records it has finished; muster offsets show has its start offsets"
+	shareNoExport = "an offset cannot tell which records it has acknowledged; muster offsets show has its start offsets"
 	shareNoImport = "it has no committed offsets; muster offsets reset --from-file sets its start offsets"
-	shareNoUndo   = "a reset forgets which records were finished, and cannot be undone; muster offsets reset --to-offset sets a start offset again"
+	shareNoUndo   = "a reset forgets which records were acknowledged, and cannot be undone; muster offsets reset --to-offset sets a start offset again"
 )
 
 // refuseShare fails if one of the groups is a share group.

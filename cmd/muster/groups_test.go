@@ -217,7 +217,7 @@ func TestVerify(t *testing.T) {
 	s.member("gm_c1", "range", `{"fa":1}`)
 	s.own("gm_c1", "fa", 0)
 	plant(t, s.st, s.paths.Owner(s.partition("fa", 1)), "gm_c2-0", s.lease)
-	const notes = "Owner gm_c2-0 for partition [fa,1] is not a valid member of consumer group g\nmuster: group g is not in order, for 1 reason\n"
+	const notes = "Owner gm_c2-0 for partition [fa,1] is not a valid member of consumer group g\nmuster: group g failed verification, for 1 reason\n"
 	if status, out, stderr := s.groups("verify", "g"); status != 1 || out != "Rebalance operation failed !\n" || stderr != notes {
 		t.Error(status, out, stderr)
 	}
@@ -256,12 +256,12 @@ func TestRefusedGroup(t *testing.T) {
 	s.member("b", "roundrobin", `{"t":1,"u":1}`)
 	_, out, _ := s.groups("describe", "g")
 	for _, want := range []string{"strategy roundrobin, refused\n", "refused: roundrobin needs",
-		"ownerless: u/0: the group cannot be divided; no owner before is known\n"} {
+		"ownerless: u/0: the group cannot be assigned; the previous owner is unknown\n"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q in\n%s", want, out)
 		}
 	}
-	if status, _, stderr := s.groups("verify", "g"); status != 1 || !strings.Contains(stderr, "Group g cannot be divided: roundrobin needs") {
+	if status, _, stderr := s.groups("verify", "g"); status != 1 || !strings.Contains(stderr, "Group g cannot be assigned: roundrobin needs") {
 		t.Error(status, stderr)
 	}
 	if status, out, _ := s.groups("plan", "g"); status != 0 || !strings.HasPrefix(out, "group g, strategy roundrobin: refused, nothing would move: roundrobin needs") {
@@ -429,7 +429,7 @@ func TestWatchGroup(t *testing.T) {
 	s.member("a", "range", `{"t":1}`)
 	next("member=a joined: t, streams 1")
 	next("rebalancing: a joined")
-	next("topic=t partitions=0 ownerless for 1 s: a-0 is due it and has not claimed it")
+	next("topic=t partitions=0 ownerless for 1 s: a-0 is assigned but has not claimed it")
 	s.claimed("a", "t", time.Now(), "joined", 0)
 	next("topic=t partition=1-0 claimed by a-0: a joined")
 	if _, got, _ := strings.Cut(<-lines, " group=g topic=t partitions=0 owned again after "); got == "" {

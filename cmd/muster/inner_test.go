@@ -26,7 +26,7 @@ func TestAdvertisedAddressesLeadNowhere(t *testing.T) {
 	c.awaitText(c.consumeAlone(), lines...)
 	c.awaitLag("old", 7)
 	found := inspect.CodeAdvertisedUnreachable
-	says(t, c.awaitFindings(found, found, found, inspect.CodeGroupInBothStores), "broker 2 answers at its inner address "+c.daemons[1].Config.Listen, "not at "+c.daemons[1].Address())
+	says(t, c.awaitFindings(found, found, found, inspect.CodeGroupInBothStores), "daemon 2 answers at its internal address "+c.daemons[1].Config.Listen, "not at "+c.daemons[1].Address())
 	c.want(0, "doctor --settle 1ms")
 }
 

@@ -216,7 +216,7 @@ func phaseText(found *transfer.Comparison) string {
 	case found.Phase == nil:
 		return "no migration"
 	case found.To != nil && *found.Phase == registry.StorageDual:
-		return "in both, on the way to the " + *found.To
+		return "in both, migrating to the " + *found.To
 	}
 	return "in the " + *found.Phase
 }
@@ -296,11 +296,11 @@ func showLag(c *cli.Context) error {
 			switch {
 			case wantsData(c):
 			case l.Classic && l.Phase != registry.StorageDual && (l.Registry.Committed > 0 || !want.Topic):
-				notice(c, "the group has members of Kafka's group protocol, so only the lag in the topic counts")
+				notice(c, "the group has members of Kafka's group protocol, so the effective lag is that in the topic")
 			case l.Phase == registry.StorageTopic:
-				notice(c, "the group has migrated, so only the lag in the topic counts")
+				notice(c, "the group has migrated, so the effective lag is that in the topic")
 			case l.Phase == registry.StorageRegistry:
-				notice(c, "the group has migrated, so only the lag in the registry counts, except for consumers with offsets.storage=kafka")
+				notice(c, "the group has migrated, so the effective lag is that in the registry, except for consumers with offsets.storage=kafka")
 			}
 			var facts any = l
 			if err != nil { // null for the total that is unknown

@@ -146,7 +146,7 @@ func TestCase27(t *testing.T) {
 	}
 	before := p.keysOf("g")
 	out := p.ends(1, "offsets migrate g")
-	says(t, out, "gaps-0 carried (none -> 42)\n", "gaps-3 unusable", "gaps-4 unusable", "gaps-5 unusable")
+	says(t, out, "gaps-0 copied (none -> 42)\n", "gaps-3 unusable", "gaps-4 unusable", "gaps-5 unusable")
 	if strings.Contains(out, "gaps-1") || strings.Contains(out, "gaps-2") {
 		t.Errorf("what is not there was migrated:\n%s", out)
 	}
@@ -163,7 +163,7 @@ func TestCase28(t *testing.T) {
 	p := newMigrationStage(t)
 	p.sets("g", "orders", 0, "100")
 	p.sets("g", "orders", 1, "200")
-	says(t, p.ends(0, "offsets migrate g"), "orders-0 carried (none -> 100)\n", "orders-1 carried (none -> 200)\n")
+	says(t, p.ends(0, "offsets migrate g"), "orders-0 copied (none -> 100)\n", "orders-1 copied (none -> 200)\n")
 	p.imports("topic", "/consumers/g/offsets/orders/0:150\n")
 	says(t, p.ends(0, "offsets migrate g"), "orders-0 kept (150 >= 100)\n")
 	// A copy of what the group has is of the store that it goes by.
@@ -179,7 +179,7 @@ func TestCase28(t *testing.T) {
 	if _, err := p.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete(member)}}); err != nil {
 		t.Fatal(err)
 	}
-	says(t, p.ends(0, "offsets migrate g --to g2 --dry-run"), "orders-0 carried (none -> 100)\n")
+	says(t, p.ends(0, "offsets migrate g --to g2 --dry-run"), "orders-0 copied (none -> 100)\n")
 	says(t, p.ends(1, "offsets show g2"), "nothing is committed")
 	p.ends(0, "offsets migrate g --to g2")
 	wants(t, "the other name", p.inBoth("g2"), "orders-0 none 100", "orders-1 none 200", "orders-2 none none")

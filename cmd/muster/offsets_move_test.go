@@ -85,7 +85,7 @@ func TestImportGoesToTheStoreInUse(t *testing.T) {
 		}
 		offsetsSay(t, 0, "", "show -o csv "+c.group, "routed,0,1,"+c.stored+",")
 	}
-	offsetsSay(t, 0, "", "lag moved", "only the lag in the topic counts")
+	offsetsSay(t, 0, "", "lag moved", "the effective lag is that in the topic")
 }
 
 func TestImportReadsOurOutputs(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 
 func offsetsReleaseCommand() *cli.Command {
 	return &cli.Command{
-		Name: "release", Usage: "hand a stopped group to clients that connect to the Kafka behind the daemons", ArgsUsage: "GROUP",
+		Name: "release", Usage: "hand a stopped group to clients that connect to the upstream Kafka", ArgsUsage: "GROUP",
 		Flags:  clientFlags(stepFlags(migrate.ForceableInRelease(), "how long to wait for the daemons and for Kafka")...),
 		Action: releaseGroup,
 	}
@@ -63,18 +63,18 @@ func printRelease(w io.Writer, r *migrate.Released) {
 	case r.WasHeld && r.DryRun:
 		say(w, "group %s would be released (dry run, nothing was changed)", group)
 	case r.WasHeld:
-		say(w, "group %s is released: clients of Kafka go on at these offsets", group)
+		say(w, "group %s is released: upstream clients resume at these offsets", group)
 	case len(r.Clients) > 0:
-		say(w, "group %s was not held: clients of Kafka have it already", group)
+		say(w, "group %s was not held: upstream clients are already using it", group)
 	default:
-		say(w, "group %s was not held: clients of Kafka go on at these offsets", group)
+		say(w, "group %s was not held: upstream clients resume at these offsets", group)
 	}
 	var clients []string
 	for _, c := range r.Clients {
 		clients = append(clients, groupapi.KafkaMember(c).String())
 	}
 	if len(clients) > 0 {
-		say(w, "in the group in Kafka: %s", strings.Join(clients, ", "))
+		say(w, "in the upstream group: %s", strings.Join(clients, ", "))
 	}
 }
 

@@ -154,7 +154,7 @@ func printReset(w io.Writer, plan *transfer.Plan) {
 	fmt.Fprintln(w)
 	notes.print(w)
 	if plan.Share && !plan.NewGroup {
-		say(w, "a reset forgets which records were finished or given up, and cannot be undone")
+		say(w, "a reset forgets which records were acknowledged or dead-lettered, and cannot be undone")
 	}
 	switch {
 	case plan.Executed && plan.Share:

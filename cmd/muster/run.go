@@ -27,7 +27,7 @@ func runCommand() *cli.Command {
 		&cli.StringFlag{Name: "group", Aliases: []string{"G", "g"}, EnvVars: env("group"), Usage: "group to join"},
 		&cli.StringSliceFlag{Name: "topic", Aliases: []string{"t"}, Usage: "topic whose partitions the group shares; may be repeated"},
 		&cli.IntFlag{Name: "streams", Value: 1, Usage: "how many shares of the partitions this member gets"},
-		&cli.StringFlag{Name: "strategy", Usage: "how the group divides partitions, as for muster consume (default: range)"},
+		&cli.StringFlag{Name: "strategy", Usage: "how the group assigns partitions, as for muster consume (default: range)"},
 		&cli.DurationFlag{Name: "grace", Value: defaultGrace, Usage: "how long a child has to stop after SIGTERM, before it is killed"},
 		&cli.StringFlag{Name: "on-exit", Value: string(runner.Restart), Usage: "when a child ends by itself: restart, restart-on-failure or stop"},
 		&cli.BoolFlag{Name: "prefix", Usage: "begin each line that a child prints with its topic and partition"},

@@ -122,7 +122,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 	first := c.shareMember("first\x1b<b>")
 	poison := c.work(first, 3)
 	c.awaitFrame("offset 1 of orders/0 has had 3 of 5 deliveries, and is held by ", "offset 2 of orders/0 was rejected by ")
-	out := c.want(0, "groups describe jobs", "group jobs, 1 member, share group, stable", "records: 1 in flight, 1 delivered again, 1 given up",
+	out := c.want(0, "groups describe jobs", "group jobs, 1 member, share group, stable", "records: 1 in flight, 1 redelivered, 1 dead-lettered",
 		"HOLDER orders 0 1 4 1 1 1 1 1 ", `first\x1b<b>`, "orders/0-2")
 	c.paste(out, "poison wrong wrong")
 	c.paste(c.want(1, "status"), "poison wrong")
@@ -132,7 +132,7 @@ func TestShareGroupInTheTools(t *testing.T) {
 		t.Errorf("printing a record has left a group: %s", out)
 	}
 	c.want(0, "offsets show jobs -o json", `"in_flight": 1`, `"rejected": true`, `"offset": 1,`)
-	c.awaitText(watched, "stable: 1 member, share group", "1 delivered again, 1 given up")
+	c.awaitText(watched, "stable: 1 member, share group", "1 redelivered, 1 dead-lettered")
 	c.awaitFrame(`"records":{"in_flight":1,"redelivered":1,"given_up":1}`, `"problem":"has a record that keeps failing: offset 1"`, "--offset 1 -c 1 -e")
 	c.want(1, "offsets reset jobs --to-latest", "group has members")
 	c.want(1, "groups delete jobs", "group has members")
@@ -236,14 +236,14 @@ func TestShareGroupIsBlocked(t *testing.T) {
 		poison.Ack(kgo.AckRenew)
 		err := k.FlushAcks(t.Context())
 		_, out := c.call("", "groups describe jobs")
-		return err == nil && strings.Contains(out, "has a full window"), out
+		return err == nil && strings.Contains(out, "has reached its limit of in-flight records"), out
 	})
 	c.paste(c.want(1, "registry doctor --settle 1ms", "window-full", "offset 0 of orders/0 is held by "), "poison")
 	poison.Ack(kgo.AckReject)
 	c.awaitFindings(inspect.CodeDeadLettersStuck, inspect.CodeRegistryOpen)
 	c.paste(c.want(1, "status", "cannot copy its dead letters", "dlq.jobs"), "poison")
 	c.want(0, "topics create dlq.jobs --config errors.deadletterqueue.group.enable=true")
-	c.await("groups describe jobs", "has given up records")
+	c.await("groups describe jobs", "has dead-lettered records")
 }
 
 func TestCommandOfARecordIsNotWrapped(t *testing.T) {

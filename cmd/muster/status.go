@@ -21,14 +21,14 @@ import (
 const shownStatusTroubles = 20
 
 // unobserved is what the tools say if no daemon tells them what it has observed.
-const unobserved = "trends, stalls and troubles of groups are unknown, because no daemon observes them"
+const unobserved = "trends, stalls and problems of groups are unknown, because no daemon observes them"
 
 func statusCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "status",
-		Usage: "say whether all is well: daemons, etcd and groups; the exit status is 1 if not",
-		Description: `The first line names the gravest trouble. The findings of muster registry doctor follow,
-unless a trouble has told them. With a name, this is muster groups describe.`,
+		Usage: "check the health of daemons, etcd and groups; the exit status is 1 if there is a problem",
+		Description: `The first line names the most severe problem. The findings of muster registry doctor follow,
+except those already reported. With a name, this is muster groups describe.`,
 		Flags:  doctorCommand().Flags,
 		Action: showStatus,
 	}
@@ -84,7 +84,7 @@ func (cl *client) showStatus(ctx context.Context, c *cli.Context, only []inspect
 	}
 	verdict := remaining(report)
 	if n := len(status.Troubles); n > 0 {
-		report.Healthy, verdict = false, errors.New(safetext.Count(n, "trouble"))
+		report.Healthy, verdict = false, errors.New(safetext.Count(n, "problem"))
 	}
 	err = show(c, clusterReport{report, status}, func(w io.Writer) {
 		if !early {
@@ -111,7 +111,7 @@ func (cl *client) printTroubles(w io.Writer, c *cli.Context, s groups.Status) {
 	now := time.Now()
 	for i, t := range s.Troubles {
 		if i == shownStatusTroubles && c.String("output") != outputWide {
-			say(w, "and %s; -o wide shows all", safetext.Count(len(s.Troubles)-i, "more trouble"))
+			say(w, "and %s; -o wide shows all", safetext.Count(len(s.Troubles)-i, "more problem"))
 			break
 		}
 		if s.Groups == nil { // nobody has seen it begin
@@ -184,15 +184,13 @@ func groupsText(s groups.Status) string {
 	text := safetext.Count(*s.Groups, "group")
 	needy, waiting := s.Counts()
 	if waiting > 0 {
-		text += fmt.Sprintf(", %d held up", waiting)
+		text += fmt.Sprintf(", %d blocked", waiting)
 	}
 	switch {
-	case needy > 1:
-		text += fmt.Sprintf(", %d need you", needy)
-	case needy == 1:
-		text += ", 1 needs you"
+	case needy > 0:
+		text += fmt.Sprintf(", %d unhealthy", needy)
 	case waiting == 0 && *s.Groups > 0:
-		text += ", none needs you"
+		text += ", none unhealthy"
 	}
 	return text
 }

@@ -75,21 +75,21 @@ func TestSituationsOfACluster(t *testing.T) {
 		_, _, stop := f.start("consume", "-g", group, "-t", "orders", "--set", "zookeeper.session.timeout.ms=60000")
 		defer stop() // while the daemons run
 	}
-	f.await("status --settle 1ms", "healthy: 3 daemons up; 2 groups, none needs you")
+	f.await("status --settle 1ms", "healthy: 3 daemons up; 2 groups, none unhealthy")
 	f.want(0, "status", "0 findings")
 
 	nodes[1].stop(syscall.SIGTERM)
 	matches(t, eyes.await("daemon 2 daemon_down"),
-		`\Adaemon 2 is down, since [\d:]+ \(\S+\): 1 partition waits; it holds up 2 groups: a, b\n  see: muster brokers describe 2 `,
-		`^not healthy: 2 of 3 daemons up; 2 groups, 2 held up; .* 0 findings$`)
+		`\Adaemon 2 is down, since [\d:]+ \(\S+\): 1 partition waits; it blocks 2 groups: a, b\n  see: muster brokers describe 2 `,
+		`^not healthy: 2 of 3 daemons up; 2 groups, 2 blocked; .* 0 findings$`)
 	f.want(0, "brokers list", "BROKER STATE", " 2 down 127.0.0.1 ", " 3 up ")
 	for args, want := range map[string]int{"brokers list -o json": 2, "brokers list -o json --all": 3} {
 		if out := f.want(0, args); strings.Count(out, `"broker"`) != want {
 			t.Errorf("%s: want %d brokers: %s", args, want, out)
 		}
 	}
-	f.want(1, "brokers describe 2", "broker 2 is down; it last ran at 127.0.0.1", "orders")
-	f.want(0, "groups list", "a held-up 1", "daemon 2 holds up 2 groups")
+	f.want(1, "brokers describe 2", "daemon 2 is down; it last ran at 127.0.0.1", "orders")
+	f.want(0, "groups list", "a held-up 1", "daemon 2 blocks 2 groups")
 	f.want(1, "brokers forget 2", "stores 1 partition", "(orders)")
 	f.want(1, "doctor --settle 1ms", "leader-not-alive")
 	f.await("groups describe a -o json", `"kind": "unknown"`) // the kind that programs know
@@ -100,11 +100,11 @@ func TestSituationsOfACluster(t *testing.T) {
 
 	nodes[1].start()
 	if soak.Enabled() { // its registration outlives it
-		matches(t, eyes.await("daemon 3 daemon_silent"), `\Adaemon 3 does not answer, .* it holds up 2 groups`)
+		matches(t, eyes.await("daemon 3 daemon_silent"), `\Adaemon 3 does not answer, .* it blocks 2 groups`)
 	}
 	nodes[2].start()
 	eyes.await()
-	f.await("status --settle 1ms", "healthy: 3 daemons up; 2 groups, none needs you")
+	f.await("status --settle 1ms", "healthy: 3 daemons up; 2 groups, none unhealthy")
 }
 
 // In front of Kafka a daemon has no partitions by which to miss it.
@@ -133,7 +133,7 @@ func TestSituationsInFrontOfKafka(t *testing.T) {
 		f.await("groups verify shop --wait 10s", "successful")
 		kafka.Close()
 		eyes.await("Kafka kafka_down")
-		f.await("status --settle 1ms", "it holds up 1 group: shop")
+		f.await("status --settle 1ms", "it blocks 1 group: shop")
 		eyes.await("Kafka kafka_down")
 	}
 }

@@ -38,8 +38,8 @@ func TestClientsThatWaitForAHoldAreReported(t *testing.T) {
 		soak.Only(t, "the trouble must last for 10 s")
 		f := *f
 		f.t = t
-		f.await("status", "group taken waits for the group in Kafka")
-		f.await("status", "group new cannot use the group in Kafka")
+		f.await("status", "group taken waits for the upstream group")
+		f.await("status", "group new cannot use the upstream group")
 	})
 }
 
@@ -54,7 +54,7 @@ func TestHiddenTopicIsAMissingRight(t *testing.T) {
 	f.start("consume", "hr.pay", "--group", "named")
 	for _, group := range []string{"listed", "named"} {
 		f.await("groups describe "+group, cause)
-		f.await("status", "group "+group+" waits for a right in Kafka")
+		f.await("status", "group "+group+" lacks a permission in Kafka")
 	}
 	if out := f.want(1, "doctor --settle 1ms", cause); strings.Contains(out, "does not exist") {
 		t.Error(out)

@@ -244,7 +244,7 @@ func TestSituations(t *testing.T) {
 	}
 
 	for _, kind := range memberKinds { // the command of a stall prints its record
-		m := regexp.MustCompile(`(?m)^group hangs\.` + kind + ` is owned.*\n  see: muster (consume .* --offset (\d+) -c 1) `).FindStringSubmatch(text)
+		m := regexp.MustCompile(`(?m)^group hangs\.` + kind + ` is stalled.*\n  see: muster (consume .* --offset (\d+) -c 1) `).FindStringSubmatch(text)
 		if m == nil {
 			t.Fatalf("no command for the stall of kind %s", kind)
 		}
@@ -253,7 +253,7 @@ func TestSituations(t *testing.T) {
 		}
 	}
 	s.expect("groups list", 0, `\bGROUP STATE MEMBERS LAG TREND `, `^hangs\.classic needs-you 1 \d+ standing-still `, `^keeps-up\.classic stable 1 `)
-	s.expect("groups verify hangs.muster", 0, "successful", "^group hangs.muster is owned, behind, and not moving")
+	s.expect("groups verify hangs.muster", 0, "successful", "^group hangs.muster is stalled")
 }
 
 // startSituations returns the scripts of all plays, and the troubles that they must give, sorted.

@@ -24,12 +24,12 @@ func topicsCommand() *cli.Command {
 		Usage: "create, show, change and delete topics",
 		Subcommands: []*cli.Command{
 			{
-				Name: "create", Usage: "create a topic on the live brokers", ArgsUsage: "NAME",
+				Name: "create", Usage: "create a topic on the running daemons", ArgsUsage: "NAME",
 				Flags: clientFlags(
 					&cli.IntFlag{Name: "partitions", Value: 1, Usage: "number of partitions"},
 					&cli.IntFlag{Name: "replication-factor", Value: 1, DefaultText: "1, or Kafka's default", Usage: "replicas of each partition; above 1 only if the daemons have --kafka"},
 					&cli.StringSliceFlag{Name: "config", Usage: "`NAME=VALUE`, a setting of the topic; may be repeated"},
-					&cli.BoolFlag{Name: "no-log", Usage: "partitions that are only owned: no records, no daemon needed"},
+					&cli.BoolFlag{Name: "no-log", Usage: "create partitions for ownership only: they store no records and need no daemon"},
 					&cli.StringFlag{Name: "topic-id", Usage: "`UUID` of a topic that a restore has lost; the daemons bring its logs back"},
 				),
 				Action: createTopic,
@@ -99,7 +99,7 @@ func createTopic(c *cli.Context) error {
 		spec := registry.TopicSpec{Name: name, Partitions: int32(c.Int("partitions")), ReplicationFactor: 1, Config: config, NoLog: noLog, ID: id}
 		rec, err := registry.CreateTopic(ctx, cl.store, cl.root, spec, slices.Collect(maps.Keys(brokers)))
 		if errors.Is(err, registry.ErrNoBroker) {
-			return fmt.Errorf("%w: start this cluster's daemons; or make a topic whose partitions are only owned: --no-log", err)
+			return fmt.Errorf("%w: start this cluster's daemons; or create a topic for ownership only: --no-log", err)
 		}
 		if err != nil {
 			return err
@@ -236,7 +236,7 @@ func describeTopic(c *cli.Context) error {
 				say(w, "%s=%s%s", k, d.Config[k], note)
 			}
 			for _, id := range d.BrokersDown {
-				fmt.Fprintf(w, "broker %d is down\n", id)
+				fmt.Fprintf(w, "daemon %d is down\n", id)
 			}
 			printPartitions(w, d)
 		})

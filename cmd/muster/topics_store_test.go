@@ -52,7 +52,7 @@ func TestOperatorFollowsAMove(t *testing.T) {
 			t.Errorf("%s: status %d\ngot  %s\nwant …%s", args, status, got, text)
 		}
 	}
-	want("describe", "broker 7 is down PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE 0 7 7 0 7 7 7 1 7 7 0 7 7 7 2 1 1 0 1 1 -")
+	want("describe", "daemon 7 is down PARTITION BROKER LEADER EPOCH REPLICAS ISR OFFLINE 0 7 7 0 7 7 7 1 7 7 0 7 7 7 2 1 1 0 1 1 -")
 	want("alter --config muster.store=disk", "no partition has to move")
 	want("alter --config muster.store=etcd", "move 3 partitions to etcd, one at a time; follow that with: muster topics describe __consumer_offsets --registry-root /moving")
 	plant(t, st, root.PartitionState(offsetsTopic, 0), `{"version":1,"leader":1,"leader_epoch":4,"isr":[1],"store":"etcd"}`, 0)

@@ -74,7 +74,7 @@ func TestTopicCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, stdout, _ := call(t, "topics", "describe", "half", "--etcd-endpoints", endpoint)
-	if !strings.Contains(stdout, "broker 8 is down\n") {
+	if !strings.Contains(stdout, "daemon 8 is down\n") {
 		t.Error(stdout)
 	}
 	var d topicDescription

@@ -92,7 +92,7 @@ func (w *waitWatch) brokerCauses(ctx context.Context, cl *client, partitions []g
 	brokers := *w.brokers.Load()
 	cluster, err := cl.dialer.NewCluster(kafkaclient.SeedsOf(brokers), private.ClientOffsets, false)
 	if err != nil {
-		return []string{"a broker: all are down"}
+		return []string{"a daemon: all are down"}
 	}
 	defer cluster.Close()
 	var topics []string
@@ -129,7 +129,7 @@ func (w *waitWatch) askBrokers(ctx context.Context, cluster *kafkaclient.Cluster
 	for i, node := range nodes {
 		asking.Go(func() {
 			if what := w.askBroker(ctx, cluster, node, led[node]); what != "" {
-				found[i] = fmt.Sprintf("broker %d, %s", node.ID, what)
+				found[i] = fmt.Sprintf("daemon %d, %s", node.ID, what)
 			}
 		})
 	}
@@ -157,7 +157,7 @@ func leadersOf(m kafkaclient.Metadata, partitions []groupapi.Partition) (led map
 			case err == nil:
 				led[node] = append(led[node], p)
 			case errors.Is(err, kafkaclient.ErrUnreachable):
-				causes = append(causes, fmt.Sprintf("broker %d, which is down", info.Replicas[0]))
+				causes = append(causes, fmt.Sprintf("daemon %d, which is down", info.Replicas[0]))
 			default:
 				causes = append(causes, "a leader in topic "+name)
 			}

@@ -37,7 +37,7 @@ func TestWaitForBrokerThatIsDown(t *testing.T) {
 	d := parse[topicDescription](t, c.want(0, "topics describe orders -o json"))
 	down := d.Partitions[0].Broker
 	c.daemons[down-1].Stop()
-	cause := fmt.Sprintf("waiting for broker %d, which is down", down)
+	cause := fmt.Sprintf("waiting for daemon %d, which is down", down)
 	told := "^" + cause + ` muster: (produce: )?gave up after 4s \(--timeout\) ` + cause
 	c.giveUp("0:a\n1:a\n2:a\n3:a\n4:a\n5:a\n", map[string]string{
 		"produce orders -K :":                    told + ` \([1-5] records? acknowledged; .*not acknowledged, but possibly written: lines? [-,1-6]+\)$`,

@@ -189,14 +189,14 @@ func Forget(ctx context.Context, st registry.Store, root registry.Root, id int32
 	if err != nil {
 		return err
 	}
-	running := fmt.Errorf("broker %d is running: stop it first", id)
+	running := fmt.Errorf("daemon %d is running: stop it first", id)
 	switch d, known := m.Expected[id]; {
 	case !known:
 		return fmt.Errorf("%w: %d", ErrUnknown, id)
 	case !d.Down:
 		return running
 	case d.Partitions > 0:
-		return fmt.Errorf("broker %d stores %s, which no other daemon has: delete their topics first (%s), or start a daemon with that id",
+		return fmt.Errorf("daemon %d stores %s, which no other daemon has: delete their topics first (%s), or start a daemon with that id",
 			id, safetext.Count(d.Partitions, "partition"), safetext.List(slices.Sorted(maps.Keys(d.topics)), 10))
 	}
 	res, err := st.Txn(ctx, registry.Txn{If: []registry.Cond{registry.Absent(root.Broker(id))}, Then: []registry.Op{registry.Delete(key(root, id))}})

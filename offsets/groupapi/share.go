@@ -41,7 +41,7 @@ func (c *ShareCounts) Add(o ShareCounts) {
 
 // Text returns the counts in words.
 func (c ShareCounts) Text() string {
-	return fmt.Sprintf("%d in flight, %d delivered again, %d given up", c.InFlight, c.Redelivered, c.GivenUp)
+	return fmt.Sprintf("%d in flight, %d redelivered, %d dead-lettered", c.InFlight, c.Redelivered, c.GivenUp)
 }
 
 // A SharePartition is a partition as one share group sees it. Its times are by the clock of its leader.

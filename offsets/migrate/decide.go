@@ -255,7 +255,7 @@ func refusals(f Facts, step Step, force Force) []Refusal {
 	}
 	if f.TopicErr == nil {
 		if early := f.unsettled(); len(early) > 0 && !force[ByBehind] && !f.awaitsCoordinator(step) {
-			refuse(ByBehind, "the coordinator has not carried the registry's offsets of %s to the topic: try again, stop the Kafka clients so that it does, "+
+			refuse(ByBehind, "the coordinator has not copied the registry's offsets of %s to the topic: try again, stop the Kafka clients so that it does, "+
 				"or add --force behind if the topic's are right", namesOf(early))
 		}
 		list = append(list, f.kafkaRefusals(step, force)...)
@@ -276,7 +276,7 @@ func (f Facts) misfits(step Step) []string {
 		case m.Problem != nil:
 			list = append(list, fmt.Sprintf("member %s: its storage record cannot be read: %v", m.ID, m.Problem))
 		case m.Storage != nil && !m.Storage.Follows && m.Storage.Offsets != phase:
-			list = append(list, fmt.Sprintf("member %s is set to %s and does not follow: restart it without offsets.storage and dual.commit.enabled, or with those of %s",
+			list = append(list, fmt.Sprintf("member %s is set to %s and ignores the migration: restart it without offsets.storage and dual.commit.enabled, or with those of %s",
 				m.ID, m.Storage.Offsets, phase))
 		}
 	}

@@ -47,11 +47,11 @@ func (f Facts) kafkaRefusals(step Step, force Force) (list []Refusal) {
 		refuse("Kafka cannot keep offsets of topics without a log: %s", namesOf(unknown))
 	case !toTopic && len(f.hold.Others) > 0:
 		// Nothing keeps the two sides apart in phase registry.
-		refuse("the group in Kafka has clients, whose commits would not reach the registry: %s; stop them first", f.hold.Clients())
+		refuse("the upstream group has clients, whose commits would not reach the registry: %s; stop them first", f.hold.Clients())
 	case f.hold.Taken() && len(f.Members) > 0 && f.Phase() == registry.StorageRegistry:
-		refuse("the group in Kafka has clients, so Kafka would refuse the commits of the members here: %s; stop one side first", f.hold.Clients())
+		refuse("the upstream group has clients, so Kafka would refuse the commits of the members here: %s; stop one side first", f.hold.Clients())
 	case f.hold.Taken() && len(f.writes(step.To, force)) > 0:
-		refuse("the group in Kafka has clients, so its offsets cannot be changed: %s; stop them first", f.hold.Clients())
+		refuse("the upstream group has clients, so its offsets cannot be changed: %s; stop them first", f.hold.Clients())
 	}
 	return list
 }
@@ -80,11 +80,11 @@ func (f Facts) kafkaNote() string {
 	case h.Problem != "":
 		return h.Problem
 	case h.Wanted():
-		return fmt.Sprintf("daemon %d holds the group in Kafka, and these clients wait for it: %s", h.Holder, h.Clients())
+		return fmt.Sprintf("daemon %d holds the upstream group, and these clients wait for it: %s", h.Holder, h.Clients())
 	case h.Held:
-		return fmt.Sprintf("daemon %d holds the group in Kafka; to hand it to clients of Kafka, stop its consumers and run muster offsets release %s", h.Holder, safetext.ShellWord(f.Group))
+		return fmt.Sprintf("daemon %d holds the upstream group; to hand it to upstream clients, stop its consumers and run muster offsets release %s", h.Holder, safetext.ShellWord(f.Group))
 	case h.Taken():
-		return "the group in Kafka has clients: " + h.Clients()
+		return "the upstream group has clients: " + h.Clients()
 	}
 	return ""
 }

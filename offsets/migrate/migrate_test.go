@@ -95,7 +95,7 @@ func TestRunTwiceAndRename(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "first run", texts(r), []string{"orders-0 carried (none -> 100)", "orders-1 carried (none -> 200)"})
+	equal(t, "first run", texts(r), []string{"orders-0 copied (none -> 100)", "orders-1 copied (none -> 200)"})
 	w.setTopic(group, 0, 150)
 	if r, err = m.Run(t.Context(), group, migrate.Migrate, migrate.Options{}); err != nil {
 		t.Fatal(err)
@@ -115,7 +115,7 @@ func TestRunTwiceAndRename(t *testing.T) {
 	if r, err = m.Copy(t.Context(), group, "g2", migrate.Options{DryRun: true}); err != nil || w.st.Revision() != revision || len(w.topic["g2"]) > 0 {
 		t.Errorf("dry run: %v, revision %d after %d, %v", err, w.st.Revision(), revision, w.topic["g2"])
 	}
-	equal(t, "dry run", texts(r), []string{"orders-0 carried (none -> 100)", "orders-1 carried (none -> 200)"})
+	equal(t, "dry run", texts(r), []string{"orders-0 copied (none -> 100)", "orders-1 copied (none -> 200)"})
 	for range 2 {
 		if _, err = m.Copy(t.Context(), group, "g2", migrate.Options{}); err != nil {
 			t.Fatal(err)
@@ -184,7 +184,7 @@ func TestRefusals(t *testing.T) {
 		}, migrate.ByResets, "orders-2", true},
 		{"a record that cannot be read", migrate.Advance, func(w *world) { w.putText(w.paths.Migration(), "abc") }, migrate.ByPhase, "migration", true},
 		{"a record that leads nowhere", migrate.Advance, func(w *world) { w.declareDual("") }, migrate.ByPhase, "goes to", true},
-		{"on its way back", migrate.Migrate, func(w *world) { w.declareDual(registry.StorageRegistry) }, migrate.ByPhase, "on its way back", false},
+		{"being rolled back", migrate.Migrate, func(w *world) { w.declareDual(registry.StorageRegistry) }, migrate.ByPhase, "being rolled back", false},
 		{"no daemon", migrate.Advance, func(w *world) {
 			w.txn(registry.Txn{Then: []registry.Op{registry.Delete(w.root.Broker(1))}})
 		}, migrate.ByBrokers, "no daemon", false},
@@ -317,7 +317,7 @@ func TestCarriedByMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "texts", texts(r), []string{"orders-0 carried (none -> 5)"})
+	equal(t, "texts", texts(r), []string{"orders-0 copied (none -> 5)"})
 }
 
 // A run that is interrupted says that it can be run again, and for whom it was waiting.
@@ -387,7 +387,7 @@ func TestBackwards(t *testing.T) {
 		t.Errorf("with a member: %v", err)
 	}
 	w.die()
-	if r, err := m.Run(t.Context(), group, migrate.Migrate, force); err != nil || texts(r)[0] != "orders-0 carried (150 -> 100)" {
+	if r, err := m.Run(t.Context(), group, migrate.Migrate, force); err != nil || texts(r)[0] != "orders-0 copied (150 -> 100)" {
 		t.Errorf("got %v, %v", texts(r), err)
 	}
 	if w.inTopic(group, 0) != 100 {
@@ -443,8 +443,8 @@ func TestPartitionsThatAreGone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "texts", texts(r), []string{"gone-0 left: there is no such partition", "orders-0 carried (none -> 5)", "orders-1 left: there is no such partition",
-		"orders-77 left: there is no such partition", "orders-88 left: there is no such partition"})
+	equal(t, "texts", texts(r), []string{"gone-0 skipped: there is no such partition", "orders-0 copied (none -> 5)", "orders-1 skipped: there is no such partition",
+		"orders-77 skipped: there is no such partition", "orders-88 skipped: there is no such partition"})
 	if w.inTopic(group, 1) != offsets.None || w.inTopic(group, 77) != offsets.None {
 		t.Errorf("the topic has %v", w.topic[group])
 	}
@@ -500,7 +500,7 @@ func TestLookingDoesNotCreateTheTopic(t *testing.T) {
 	w.setRegistry(0, 5)
 	w.txn(registry.Txn{Then: []registry.Op{registry.Delete(w.root.Topic("__consumer_offsets"))}})
 	w.unreachable = errors.New("asked for")
-	if r, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{DryRun: true}); err != nil || texts(r)[0] != "orders-0 carried (none -> 5)" {
+	if r, err := m.Run(t.Context(), group, migrate.Migrate, migrate.Options{DryRun: true}); err != nil || texts(r)[0] != "orders-0 copied (none -> 5)" {
 		t.Errorf("dry run: %v", err)
 	}
 	if s, err := m.Status(t.Context(), group); err != nil || !s.Next[0].Ready {

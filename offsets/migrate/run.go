@@ -128,7 +128,7 @@ func (m *Migrator) Run(ctx context.Context, group string, c Command, o Options) 
 	r := newResult(f, step, o.DryRun)
 	switch {
 	case c == Migrate && step.To == registry.StorageTopic && f.toward() == registry.StorageRegistry:
-		r.refuse(Refusal{ByPhase, "the group is on its way back to the registry: turn it around with advance, or finish with rollback"})
+		r.refuse(Refusal{ByPhase, "the group is being rolled back to the registry: reverse that with advance, or finish with rollback"})
 		return r, r.err()
 	case !any && f.TopicErr != nil:
 		r.refuse(Refusal{ByCoordinator, fmt.Sprintf("the topic cannot be read: %v", f.TopicErr)})
@@ -280,7 +280,7 @@ func (m *Migrator) carry(ctx context.Context, f Facts, writes []Write, r *Result
 		errs, err = m.carryToRegistry(ctx, f, writes)
 	}
 	if err != nil {
-		return fmt.Errorf("carry offsets of group %s to the %s: %w", group, writes[0].Store, err)
+		return fmt.Errorf("copy offsets of group %s to the %s: %w", group, writes[0].Store, err)
 	}
 	var carried, changed int
 	var failed []error
@@ -296,10 +296,10 @@ func (m *Migrator) carry(ctx context.Context, f Facts, writes []Write, r *Result
 		}
 	}
 	if carried > 0 {
-		m.tell("group %s: %s carried to the %s", group, safetext.Count(carried, "offset"), writes[0].Store)
+		m.tell("group %s: %s copied to the %s", group, safetext.Count(carried, "offset"), writes[0].Store)
 	}
 	if len(failed) > 0 {
-		return fmt.Errorf("carry offsets of group %s to the %s: %w", group, writes[0].Store, errors.Join(failed...))
+		return fmt.Errorf("copy offsets of group %s to the %s: %w", group, writes[0].Store, errors.Join(failed...))
 	}
 	if changed > 0 {
 		return m.pause(ctx) // commits are under way; they are in both stores when they are answered
@@ -367,13 +367,13 @@ func (v Moved) Text() string {
 	}
 	switch v.Outcome {
 	case OutcomeCarried:
-		return fmt.Sprintf("%s carried (%s -> %s)", name, number(v.Previous), number(v.Source))
+		return fmt.Sprintf("%s copied (%s -> %s)", name, number(v.Previous), number(v.Source))
 	case OutcomeKept:
 		return fmt.Sprintf("%s kept (%s >= %s)", name, number(v.Previous), number(v.Source))
 	case OutcomeLeft:
-		return fmt.Sprintf("%s left (%s < %s): the group no longer uses that offset", name, number(v.Previous), number(v.Source))
+		return fmt.Sprintf("%s skipped (%s < %s): the group no longer uses that offset", name, number(v.Previous), number(v.Source))
 	case OutcomeGone:
-		return fmt.Sprintf("%s left: there is no such partition", name)
+		return fmt.Sprintf("%s skipped: there is no such partition", name)
 	}
 	return fmt.Sprintf("%s unusable: %s", name, *v.Problem)
 }

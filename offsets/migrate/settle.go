@@ -51,7 +51,7 @@ func (m *Migrator) Settle(ctx context.Context, group string) error {
 		if err := firstError(m.Topic.Commit(ctx, group, writes)); err != nil {
 			return fmt.Errorf("copy the offsets of group %s to the topic: %w", group, err)
 		}
-		m.tell("group %s: %s carried to the topic", group, safetext.Count(len(writes), "offset"))
+		m.tell("group %s: %s copied to the topic", group, safetext.Count(len(writes), "offset"))
 	}
 	if err := m.updateKeys(ctx, f); err != nil {
 		return fmt.Errorf("copy the offsets of group %s to the registry: %w", group, err)

@@ -210,7 +210,7 @@ func (f Facts) next(c Command, now time.Time) (Next, bool) {
 			}
 		case Carry:
 			if f.toward() == step.To {
-				n.Missing = append(n.Missing, fmt.Sprintf("the %s is behind on %s (the command carries it)", step.To, namesOf(f.Behind(step.To))))
+				n.Missing = append(n.Missing, fmt.Sprintf("the %s is behind on %s (the command copies it)", step.To, namesOf(f.Behind(step.To))))
 			}
 		}
 		n.Ready = a.Kind == Done && obeyed
@@ -263,7 +263,7 @@ func (f Facts) roll(kinds string, pinned map[string][]string) string {
 	case kinds == "dual registry":
 		return fmt.Sprintf("migrating by settings: restart with %s: member %s", both, some(pinned[registry.StorageRegistry]))
 	case kinds == registry.StorageDual && len(behind) > 0:
-		return fmt.Sprintf("all members are set to both stores, but the topic is behind on %s: do not continue; wait for a commit interval, or carry it: muster offsets migrate %s",
+		return fmt.Sprintf("all members are set to both stores, but the topic is behind on %s: do not continue; wait for a commit interval, or copy it: muster offsets migrate %s",
 			namesOf(behind), safetext.ShellWord(f.Group))
 	case kinds == registry.StorageDual:
 		return "all members are set to both stores, and the topic holds everything: restart each with " + topicOnly

@@ -52,7 +52,7 @@ func (f Facts) zooKeeperNote() string {
 	case len(ids) == 0:
 		return ""
 	case f.Phase() != registry.StorageRegistry || f.DualCommit:
-		return "the daemons carry the commits of ZooKeeper members to the topic: " + some(ids)
+		return "the daemons copy the commits of ZooKeeper members to the topic: " + some(ids)
 	case f.TopicErr != nil || f.zooKeeperStorage() != nil:
 		return "ZooKeeper members migrate without a restart: " + some(ids)
 	}

@@ -56,6 +56,6 @@ func (g *groupOffsets) aheadInKafka(lines []*Line) string {
 	if len(ahead) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("group %s has larger offsets in Kafka for %s. Consumers with offsets.storage=kafka go on from those, and a migration asks which count; "+
+	return fmt.Sprintf("group %s has larger offsets in Kafka for %s. Consumers with offsets.storage=kafka resume from those, and a migration asks which to use; "+
 		"if they are wrong, import with --store both --backwards", g.group, safetext.List(ahead, maxProblems))
 }

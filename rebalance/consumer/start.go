@@ -144,7 +144,7 @@ func (d *driver) startOld(list []*delivery, positions []offsets.Fetched, fallbac
 			if end, asked := o.bounds[boundStable]; asked {
 				at.from = min(at.from, end.offset)
 			}
-			d.log.Warn("offset out of range, starting anew", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
+			d.log.Warn("offset out of range, resetting it", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
 				"was", at.committed.Offset, "log_start", first.offset, "log_end", last.offset, "reset", d.c.cfg.Reset, "offset", at.from)
 		}
 		if fallback {
@@ -444,7 +444,7 @@ func (d *driver) restart(was source) {
 	for o.waiting() {
 		r := d.listOffsets(o.Context(), d.c.cfg.Isolation, []*delivery{o}, []int64{timestampOf(d.c.cfg.Reset)})[0]
 		if r.err == nil {
-			d.log.Warn("offset out of range, starting anew", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
+			d.log.Warn("offset out of range, resetting it", "topic", o.Partition.Topic, "partition", o.Partition.Name(),
 				"was", o.next.Load(), "reset", d.c.cfg.Reset, "offset", r.offset)
 			d.fetch.again(was, r.offset)
 			return

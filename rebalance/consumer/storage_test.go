@@ -695,8 +695,8 @@ func TestDualOffsetBeyondTheEnd(t *testing.T) {
 		{500, 7, 0, 7, "at the other store's offset"},
 		{7, 500, 0, 7, "at the other store's offset"},
 		{0, 500, 0, 0, "at the other store's offset"},
-		{500, 7, 8, 20, "starting anew"}, // the log has neither
-		{500, offsets.None, 0, 20, "starting anew"},
+		{500, 7, 8, 20, "resetting it"}, // the log has neither
+		{500, offsets.None, 0, 20, "resetting it"},
 		{12, 7, 0, 12, ""},
 	} {
 		withStores(t, Config{CommitInterval: time.Second, Storage: offsets.InBoth, Reset: Largest}, nil, func(t *testing.T, b *twoStores) {

@@ -292,7 +292,7 @@ func (d *describer) readPlaces(history, told past) {
 func before(e Entry, known bool) string {
 	switch {
 	case !known:
-		return "no owner before is known"
+		return "the previous owner is unknown"
 	case e.Reason == nil:
 		return e.Action + " by " + e.Member
 	case e.Action == ActionEnded:

@@ -47,8 +47,8 @@ func TestConsumerGroupInTrouble(t *testing.T) {
 		got = append(got, *r.Why)
 	}
 	want := []string{"shared", "too large",
-		"c left; the next target cannot be stored: too large; waiting for a to give back partitions, and for b to join again",
-		"owned by a, b", "a gets it again once it has given it back", "nobody is due it; held by a", "not in the target yet"}
+		"c left; the next target cannot be stored: too large; waiting for a to revoke partitions, and for b to join again",
+		"owned by a, b", "a gets it again after revoking it", "not assigned to any member; held by a", "not in the target yet"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
 	}

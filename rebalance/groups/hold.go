@@ -62,15 +62,15 @@ func (d *Description) SetHold(h groupapi.Hold) {
 	case k.conflict != kafkagroup.NoConflict:
 		k.Summary = k.why
 	case h.Wanted():
-		k.Summary = fmt.Sprintf("daemon %d holds the group; clients of Kafka wait for its release: %s", h.Holder, kafkagroup.Clients(h))
+		k.Summary = fmt.Sprintf("daemon %d holds the group; upstream clients wait for its release: %s", h.Holder, kafkagroup.Clients(h))
 	case h.Taken():
-		k.Summary = "clients of Kafka have the group: " + kafkagroup.Clients(h)
+		k.Summary = "upstream clients are using the group: " + kafkagroup.Clients(h)
 	case h.Problem != "":
 		k.Summary = h.Problem
 	case h.Held:
 		k.Summary = fmt.Sprintf("daemon %d holds the group", h.Holder)
 	case h.Known:
-		k.Summary = "nobody has the group"
+		k.Summary = "the group is not in use"
 	default:
 		k.Summary = "there is no such group"
 	}
@@ -87,9 +87,9 @@ func findKafka(f *Facts) (what, why string) {
 	case k.conflict == kafkagroup.ReadTwice:
 		return "is read both through Muster and at Kafka", k.why
 	case k.conflict == kafkagroup.Taken:
-		return "waits for the group in Kafka", k.why
+		return "waits for the upstream group", k.why
 	case k.conflict == kafkagroup.Refused:
-		return "cannot use the group in Kafka", k.why
+		return "cannot use the upstream group", k.why
 	}
 	return "", ""
 }

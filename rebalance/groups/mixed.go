@@ -61,7 +61,7 @@ func (l *Layout) completeMixed(c groupapi.Classic) {
 			m.Since = &client.Joined
 		}
 		if client.Epoch == groupapi.EpochAway {
-			l.Warnings = append(l.Warnings, "Member "+m.ID+" is away; its partitions are kept until its session ends")
+			l.Warnings = append(l.Warnings, "Member "+m.ID+" is offline; its partitions are kept until its session ends")
 		}
 	}
 }
@@ -77,12 +77,12 @@ func (l *Layout) mixedUnfit(c groupapi.Classic) (reasons []string) {
 				reasons = append(reasons, fmt.Sprintf("Member %s has not taken %d of its partitions yet", m.ID, n))
 			}
 		} else if standIn != nil {
-			reasons = append(reasons, "Stand-in "+m.ID+" has no member at the coordinator")
+			reasons = append(reasons, "Proxy member "+m.ID+" has no member at the coordinator")
 		}
 	}
 	for _, client := range c.Members {
 		if !represented[client.ID] {
-			reasons = append(reasons, "Member "+client.ID+" has no stand-in yet")
+			reasons = append(reasons, "Member "+client.ID+" has no proxy member yet")
 		}
 	}
 	return reasons

@@ -148,7 +148,7 @@ func TestAStallNeeds30Seconds(t *testing.T) {
 	g.expect(t, 1, "standing still")
 	g.expect(t, 19, "standing still")
 	g.expect(t, 1, "standing still stalled")
-	want := Trouble{TroubleStalled, "is owned, behind, and not moving", "no commit from a for t/0; lag 3,100,000", g.now().Add(-30 * time.Second), nil}
+	want := Trouble{TroubleStalled, "is stalled", "no commit from a for t/0; lag 3,100,000", g.now().Add(-30 * time.Second), nil}
 	if got := g.facts; got.Troubles[0] != want || len(got.Stalls) != 1 || !got.LastCommit.Equal(g.now().Add(-31*time.Second)) {
 		t.Errorf("%+v", got)
 	}
@@ -452,12 +452,12 @@ func TestTroublesOfADescription(t *testing.T) {
 	}{
 		{Description{State: StateUnknown, Classic: &Classic{Error: new("down")}}, 10, "has a coordinator that does not answer: down"},
 		{Description{Members: members, TopicError: new("down"), Partitions: []Row{{OffsetUnknown: true}}}, 10, "has a coordinator that does not answer: down"},
-		{Description{Members: members, Partitions: []Row{{Topic: "t", Offset: new(int64(1)), endUnknown: true}}}, 10, "reads from a broker that does not answer: the end of t/0 is unknown"},
+		{Description{Members: members, Partitions: []Row{{Topic: "t", Offset: new(int64(1)), endUnknown: true}}}, 10, "reads from a daemon that does not answer: the end of t/0 is unknown"},
 		{Description{State: StateShared, Partitions: row(StandingShared)}, 10, "has partitions with several owners: t/0: because"},
-		{Description{State: StateRefused, Refusal: new("because")}, 0, "cannot be divided among its members: because"},
+		{Description{State: StateRefused, Refusal: new("because")}, 0, "cannot assign its partitions: because"},
 		{Description{State: StateOwnerless, Partitions: row(StandingOwnerless)}, 10, "has partitions without an owner: t/0: because"},
-		{Description{State: StateMoving, Partitions: row(StandingMoving)}, 30, "does not finish its rebalance: t/0: because"},
-		{Description{State: StateMoving, Consumer: &Consumer{Rebalance: new("waiting")}}, 30, "does not finish its rebalance: waiting"},
+		{Description{State: StateMoving, Partitions: row(StandingMoving)}, 30, "is stuck in a rebalance: t/0: because"},
+		{Description{State: StateMoving, Consumer: &Consumer{Rebalance: new("waiting")}}, 30, "is stuck in a rebalance: waiting"},
 		{Description{Partitions: []Row{{Topic: "t", Lag: new(int64(-1))}}}, 10, "has an offset past the end of the log: t/0: the log has lost records, or the offset is from another log"},
 		{Description{Waiting: []string{"topic odrers does not exist"}}, 0, "waits for a topic that does not exist: topic odrers does not exist"},
 	} {

@@ -133,7 +133,7 @@ func (r *Row) shareTrouble(kind TroubleKind) *Trouble {
 		}
 		return about(offset, time.Time{}, "cannot copy its dead letters", "waits: "+s.Problem)
 	case kind == TroubleWindowFull && s.blocked && s.Oldest != nil:
-		return about(s.Oldest.Offset, s.FullSince, "has a full window of records",
+		return about(s.Oldest.Offset, s.FullSince, "has reached its limit of in-flight records",
 			fmt.Sprintf("%s, and delivery stops %d offsets after it", heldText(s.Oldest), s.MaxLocks))
 	case kind == TroubleRecordFailing && s.Failing != nil && s.Failing.Deliveries >= failingFrom && !r.Unsubscribed:
 		return about(s.Failing.Offset, time.Time{}, "has a record that keeps failing",
@@ -144,7 +144,7 @@ func (r *Row) shareTrouble(kind TroubleKind) *Trouble {
 		if l.Rejected {
 			why = "was rejected by " + l.Member
 		}
-		return about(l.Offset, l.At, "has given up records", fmt.Sprintf("%s; %s given up there", why, safetext.Count(s.GivenUp, "record")))
+		return about(l.Offset, l.At, "has dead-lettered records", fmt.Sprintf("%s; %s dead-lettered there", why, safetext.Count(s.GivenUp, "record")))
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ type Place struct {
 }
 
 // undivided is the reason for each standing while the group's Refusal is set.
-const undivided = "the group cannot be divided"
+const undivided = "the group cannot be assigned"
 
 // Places judges all partitions that the group subscribes to or owns, sorted by topic and number.
 func (p *Picture) Places() []Place {
@@ -88,7 +88,7 @@ func (p *Picture) Place(partition registry.Partition) Place {
 	case pl.Owner == nil && p.Refusal != nil && p.subscribed(partition):
 		pl.Standing, pl.Why = StandingOwnerless, undivided
 	case pl.Owner == nil && pl.Due != "":
-		pl.Standing, pl.Why = StandingOwnerless, pl.Due+" is due it and has not claimed it"
+		pl.Standing, pl.Why = StandingOwnerless, pl.Due+" is assigned but has not claimed it"
 	case pl.Owner == nil && p.anyOwner() && p.subscribed(partition):
 		pl.Standing, pl.Why = StandingOwnerless, "no member has claimed it"
 	case pl.Owner == nil:
@@ -110,7 +110,7 @@ func (p *Picture) subscribed(partition registry.Partition) bool {
 // wrong says what is wrong with the owner of a partition, or returns "".
 func (p *Picture) wrong(pl Place) string {
 	o := pl.Owner
-	waits := "nobody is due it; "
+	waits := "not assigned to any member; "
 	if pl.Due != "" {
 		waits = pl.Due + " waits for it; "
 	} else if p.anyOwner() {
@@ -120,7 +120,7 @@ func (p *Picture) wrong(pl Place) string {
 	case o.Member == "":
 		return waits + "its owner " + o.Value + " is not registered"
 	case o.Lease != p.Members[o.Member].Lease:
-		return waits + "its owner key stands under another lease than the registration of " + o.Member
+		return waits + "its owner key has a different lease from the registration of " + o.Member
 	case o.Token < p.Snapshot.Incarnations[pl.Topic]:
 		return waits + "its owner key is older than the topic, and therefore invalid"
 	case p.anyOwner():
@@ -191,7 +191,7 @@ func (j kafkaJudge) judgeByTarget(p groupapi.Partition, owners []string, due str
 	case len(owners) == 0 && due == "":
 		return StandingOwnerless, "not in the target yet"
 	case len(owners) == 0:
-		return StandingOwnerless, due + " is due it and has not taken it yet"
+		return StandingOwnerless, due + " is assigned but has not acknowledged it yet"
 	}
 	if why := whyMoving(p, j.members[owners[0]], due); why != "" {
 		return StandingMoving, why
@@ -205,19 +205,19 @@ func whyMoving(p groupapi.Partition, owner *groupapi.ClassicMember, due string) 
 	text := due + " waits for " + owner.ID
 	switch {
 	case due == owner.ID && away:
-		return "kept for " + owner.ID + ", which is away"
+		return "kept for " + owner.ID + ", which is offline"
 	case due == owner.ID && told:
-		return owner.ID + " gets it again once it has given it back"
+		return owner.ID + " gets it again after revoking it"
 	case due == owner.ID:
 		return ""
 	case due == "":
-		text = "nobody is due it; held by " + owner.ID
+		text = "not assigned to any member; held by " + owner.ID
 	}
 	switch {
 	case away:
-		text += ", which is away"
+		text += ", which is offline"
 	case !told:
-		text += ", which has not been told yet"
+		text += ", which has not been notified yet"
 	}
 	return text
 }

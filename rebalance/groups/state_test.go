@@ -148,7 +148,7 @@ func TestStates(t *testing.T) {
 	s.verdict() // as 0.8.2's tool
 
 	s.member("a", byRange, map[string]int32{"t": 1})
-	lonely := "a-0 is due it and has not claimed it; no owner before is known"
+	lonely := "a-0 is assigned but has not claimed it; the previous owner is unknown"
 	s.says(groups.StateOwnerless, "t/0 ownerless: "+lonely, "t/1 ownerless: "+lonely, "t/2 ownerless: "+lonely, "t/3 ownerless: "+lonely)
 	s.verdict("No owners for any partitions for topic t")
 
@@ -165,7 +165,7 @@ func TestStates(t *testing.T) {
 	s.verdict("Owner a-0 for partition [t,2] is not right: b-0 waits for a-0", "Owner a-0 for partition [t,3] is not right: b-0 waits for a-0")
 
 	s.disown("t", 2)
-	s.says(groups.StateOwnerless, "t/2 ownerless: b-0 is due it and has not claimed it; no owner before is known", "t/3 moving: b-0 waits for a-0")
+	s.says(groups.StateOwnerless, "t/2 ownerless: b-0 is assigned but has not claimed it; the previous owner is unknown", "t/3 moving: b-0 waits for a-0")
 	s.disown("t", 3)
 	s.own("b", 0, "t", 2, 3)
 	s.says(groups.StateStable)
@@ -188,14 +188,14 @@ func TestWrongOwners(t *testing.T) {
 	s.put(s.paths.Owner(partition("t", 5)), "a-1", 0)
 	s.own("a", 0, "gone", 0)
 	s.says(groups.StateMoving,
-		"gone/0 moving: nobody is due it; a-0 has not released it",
+		"gone/0 moving: not assigned to any member; a-0 has not released it",
 		"t/3 moving: a-1 waits for it; its owner ghost-1 is not registered",
 		"t/4 moving: a-1 waits for a-0",
-		"t/5 moving: a-1 waits for it; its owner key stands under another lease than the registration of a")
-	s.verdict("Owner a-0 for partition [gone,0] is not right: nobody is due it; a-0 has not released it",
+		"t/5 moving: a-1 waits for it; its owner key has a different lease from the registration of a")
+	s.verdict("Owner a-0 for partition [gone,0] is not right: not assigned to any member; a-0 has not released it",
 		"Owner ghost-1 for partition [t,3] is not a valid member of consumer group g",
 		"Owner a-0 for partition [t,4] is not right: a-1 waits for a-0",
-		"Owner a-1 for partition [t,5] is not right: a-1 waits for it; its owner key stands under another lease than the registration of a")
+		"Owner a-1 for partition [t,5] is not right: a-1 waits for it; its owner key has a different lease from the registration of a")
 }
 
 // An owner key of a deleted topic of the same name is worth nothing.
@@ -228,10 +228,10 @@ func TestRefused(t *testing.T) {
 	if d.State != groups.StateRefused || d.Refusal == nil || !strings.Contains(*d.Refusal, "roundrobin needs") || d.Members[0].Due != nil {
 		t.Errorf("%s, %s", d.State, show(d.Refusal))
 	}
-	const why = "the group cannot be divided"
-	s.says(groups.StateRefused, "t/0 kept: "+why, "t/1 ownerless: "+why+"; no owner before is known",
-		"u/0 ownerless: "+why+"; no owner before is known")
-	s.verdict("Group g cannot be divided: "+show(d.Refusal), "No owner for partition [t,1]", "No owners for any partitions for topic u")
+	const why = "the group cannot be assigned"
+	s.says(groups.StateRefused, "t/0 kept: "+why, "t/1 ownerless: "+why+"; the previous owner is unknown",
+		"u/0 ownerless: "+why+"; the previous owner is unknown")
+	s.verdict("Group g cannot be assigned: "+show(d.Refusal), "No owner for partition [t,1]", "No owners for any partitions for topic u")
 }
 
 // The history tells since when a partition has its owner, or has none, and why.
@@ -247,10 +247,10 @@ func TestHistory(t *testing.T) {
 	s.move(registry.ActionClaimed, "a", "t", 1, at(2), "joined")
 	s.move(registry.ActionReleased, "a", "t", 1, at(3), "member b joined")
 	s.move(registry.ActionClaimed, "b", "t", 2, at(4), "joined")
-	s.says(groups.StateOwnerless, "t/1 ownerless: a-0 is due it and has not claimed it; released by a (b joined)")
+	s.says(groups.StateOwnerless, "t/1 ownerless: a-0 is assigned but has not claimed it; released by a (b joined)")
 	s.dies("b")
-	s.says(groups.StateOwnerless, "t/1 ownerless: a-0 is due it and has not claimed it; released by a (b joined)",
-		"t/2 ownerless: a-0 is due it and has not claimed it; b had it: b died (its session ended)")
+	s.says(groups.StateOwnerless, "t/1 ownerless: a-0 is assigned but has not claimed it; released by a (b joined)",
+		"t/2 ownerless: a-0 is assigned but has not claimed it; b had it: b died (its session ended)")
 	for i, want := range []string{at(1).String(), at(3).String(), "nil"} {
 		if got := show(s.describe().Partitions[i].Since); got != want {
 			t.Errorf("partition %d since %s, want %s", i, got, want)
@@ -388,7 +388,7 @@ func TestFilterMember(t *testing.T) {
 	s.leases["a"] = lease.ID
 	s.put(s.paths.ID("a"), `{"version":1,"subscription":{"orders.*":1},"pattern":"white_list","timestamp":"1","strategy":["range"]}`, lease.ID)
 	s.own("a", 0, "orders.eu", 0)
-	s.says(groups.StateOwnerless, "orders.us/0 ownerless: a-0 is due it and has not claimed it; no owner before is known")
+	s.says(groups.StateOwnerless, "orders.us/0 ownerless: a-0 is assigned but has not claimed it; the previous owner is unknown")
 	m := s.describe().Members[0]
 	if got := fmt.Sprint(m.Pattern, " ", show(m.Filter), " ", m.Subscription); got != "white_list orders.* map[orders.eu:1 orders.us:1]" {
 		t.Error(got)

@@ -176,7 +176,7 @@ func (r *Report) addAffected(list []*Facts) {
 	}
 	slices.Sort(r.Affects)
 	if len(r.Affects) > 0 {
-		r.Why += "; it holds up " + safetext.Count(len(r.Affects), "group") + ": " + kafkagroup.Names(r.Affects)
+		r.Why += "; it blocks " + safetext.Count(len(r.Affects), "group") + ": " + kafkagroup.Names(r.Affects)
 	}
 }
 

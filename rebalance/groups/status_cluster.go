@@ -186,7 +186,7 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 			add(TroubleDaemonSilent, silentAfter, "does not answer", a.err.Error()+"; "+partitionsWait(d.Partitions))
 		}
 		if a.Kafka != "" && kafka == "" {
-			add(TroubleKafkaDown, kafkaDownAfter, "does not reach Kafka", a.Kafka)
+			add(TroubleKafkaDown, kafkaDownAfter, "cannot reach Kafka", a.Kafka)
 		}
 		if a.Delays != "" && kafka == "" { // the grace lets an outage show as one
 			add(TroubleKafkaSlow, kafkaDownAfter, "has clients that wait for Kafka", a.Delays)
@@ -206,10 +206,10 @@ func (h *health) suspicions(o *Observation) (list []suspicion) {
 		list = append(list, sus)
 	}
 	if alarm != "" {
-		list = append(list, suspicion{Report{Subject: subjectEtcd, Trouble: Trouble{Kind: TroubleEtcdAlarm, What: "takes no writes", Why: alarm}}, 0})
+		list = append(list, suspicion{Report{Subject: subjectEtcd, Trouble: Trouble{Kind: TroubleEtcdAlarm, What: "rejects writes", Why: alarm}}, 0})
 	}
 	if kafka != "" {
-		list = append(list, suspicion{Report{Subject: subjectKafka, Trouble: Trouble{Kind: TroubleKafkaDown, What: "answers no daemon", Why: kafka}}, kafkaDownAfter})
+		list = append(list, suspicion{Report{Subject: subjectKafka, Trouble: Trouble{Kind: TroubleKafkaDown, What: "is unreachable from all daemons", Why: kafka}}, kafkaDownAfter})
 	}
 	return list
 }

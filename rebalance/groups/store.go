@@ -50,6 +50,6 @@ func (d *Description) discountForeignCommits() {
 		}
 	}
 	if records > 0 {
-		d.Warnings = append(slices.Clip(d.Warnings), kafkagroup.AheadText(records)+"; the lag counts from the registry")
+		d.Warnings = append(slices.Clip(d.Warnings), kafkagroup.AheadText(records)+"; the lag is computed from the registry")
 	}
 }

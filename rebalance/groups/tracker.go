@@ -157,10 +157,10 @@ func (t *Tracker) Step(from, to time.Time, p *Picture) []GroupChange {
 	}
 	wasRefused := before != nil && before.Refusal != nil
 	if p.Refusal != nil && (!wasRefused || before.Refusal.Error() != p.Refusal.Error()) {
-		say(GroupChange{Kind: ChangeRefused, Text: "cannot be divided: " + p.Refusal.Error()})
+		say(GroupChange{Kind: ChangeRefused, Text: "cannot be assigned: " + p.Refusal.Error()})
 	}
 	if wasRefused && p.Refusal == nil {
-		say(GroupChange{Kind: ChangeDivided, Text: "can be divided again"})
+		say(GroupChange{Kind: ChangeDivided, Text: "can be assigned again"})
 	}
 	restless := state == StateOwnerless || state == StateMoving
 	moved := before != nil && t.began.IsZero() && tokensDiffer(before.Owners, p.Owners)
@@ -174,7 +174,7 @@ func (t *Tracker) Step(from, to time.Time, p *Picture) []GroupChange {
 		if t.cause == CauseOwners {
 			t.cause = cause // whoever leaves in order releases first
 		}
-		say(rebalancing("rebalancing anew: ", t.cause, why))
+		say(rebalancing("rebalancing again: ", t.cause, why))
 	}
 	out = append(out, t.settleGaps(from, to, p, places)...)
 	if !t.began.IsZero() && !restless {
@@ -184,7 +184,7 @@ func (t *Tracker) Step(from, to time.Time, p *Picture) []GroupChange {
 		if state == StateEmpty || state == StateRefused {
 			c.Kind, c.Text = ChangeEmpty, "no members are left"
 			if state == StateRefused {
-				c.Kind, c.Text = ChangeRefused, "the rebalance is given up after "+seconds(took)
+				c.Kind, c.Text = ChangeRefused, "the rebalance is abandoned after "+seconds(took)
 			}
 		}
 		say(c)

@@ -109,10 +109,10 @@ func TestTracker(t *testing.T) {
 	tr.disown("t", 1)
 	tr.tells(second, "rebalancing: (owners_changed) rebalancing: owner keys changed")
 	tr.dies("c")
-	tr.tells(second, "rebalancing: (member_left) rebalancing anew: c is gone")
-	tr.ticks(4*second, "ownerless: t [1] ownerless for 1 s: d-0 is due it and has not claimed it; owned by c-0 before")
+	tr.tells(second, "rebalancing: (member_left) rebalancing again: c is gone")
+	tr.ticks(4*second, "ownerless: t [1] ownerless for 1 s: d-0 is assigned but has not claimed it; owned by c-0 before")
 	tr.ticks(4 * second)
-	tr.ticks(second, "ownerless: t [1] ownerless for 10 s: d-0 is due it and has not claimed it; owned by c-0 before")
+	tr.ticks(second, "ownerless: t [1] ownerless for 10 s: d-0 is assigned but has not claimed it; owned by c-0 before")
 	tr.ownerless(1, 13*second)
 	tr.own("d", 0, "t", 1)
 	tr.tracker.Owner(tr.now.Add(second), partition("t", 1), true)
@@ -129,9 +129,9 @@ func TestTracker(t *testing.T) {
 	// A session that ends takes everything at once.
 	tr.dies("d")
 	tr.tells(second, "rebalancing: (member_left) rebalancing: d is gone")
-	tr.ticks(second, "ownerless: t [2] ownerless for 1 s: a-0 is due it and has not claimed it; owned by d-0 before, which is gone")
+	tr.ticks(second, "ownerless: t [2] ownerless for 1 s: a-0 is assigned but has not claimed it; owned by d-0 before, which is gone")
 	tr.dies("a")
-	tr.tells(second, "rebalancing: (member_left) rebalancing anew: a is gone", "empty: (member_left) no members are left")
+	tr.tells(second, "rebalancing: (member_left) rebalancing again: a is gone", "empty: (member_left) no members are left")
 	tr.ownerless(0, 17*second)
 }
 
@@ -165,9 +165,9 @@ func TestTrackerOfStrategies(t *testing.T) {
 	tr.tells(0)
 	tr.member("b", []string{"roundrobin"}, map[string]int32{"u": 1})
 	p := tr.paint()
-	tr.tells(second, "refused: cannot be divided: "+p.Refusal.Error())
+	tr.tells(second, "refused: cannot be assigned: "+p.Refusal.Error())
 	tr.dies("b")
-	tr.tells(second, "divided: can be divided again")
+	tr.tells(second, "divided: can be assigned again")
 	tr.member("c", []string{"range"}, map[string]int32{"u": 1})
 	tr.tells(second, "strategy: strategy range, was roundrobin", "rebalancing: (strategy_changed) rebalancing: strategy changed to range; c joined")
 }

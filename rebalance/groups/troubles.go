@@ -35,10 +35,10 @@ func symptoms() []symptom {
 		{TroubleTransaction, 0, findTransaction},
 		{TroubleUnknown, 10 * time.Second, findUnknown},
 		{TroubleShared, 10 * time.Second, findState(StateShared, StandingShared, "has partitions with several owners")},
-		{TroubleRefused, 0, findState(StateRefused, "", "cannot be divided among its members")},
+		{TroubleRefused, 0, findState(StateRefused, "", "cannot assign its partitions")},
 		{TroubleRebalancing, 30 * time.Second, findRestless},
 		{TroubleOwnerless, 10 * time.Second, findState(StateOwnerless, StandingOwnerless, "has partitions without an owner")},
-		{TroubleMoving, 30 * time.Second, findState(StateMoving, StandingMoving, "does not finish its rebalance")},
+		{TroubleMoving, 30 * time.Second, findState(StateMoving, StandingMoving, "is stuck in a rebalance")},
 		shareSymptom(TroubleRecordFailing, 0),
 		shareSymptom(TroubleDeadLetters, 0),
 		{TroubleNoMembers, noMembersAfter, findNoMembers},
@@ -158,14 +158,14 @@ func findFailingChildren(f *Facts) (what, why string) {
 	if f.Description.failing == "" {
 		return "", ""
 	}
-	return "has children that keep failing", f.Description.failing
+	return "has child processes that keep failing", f.Description.failing
 }
 
 func findRestless(f *Facts) (what, why string) {
 	if f.restless == "" {
 		return "", ""
 	}
-	return "rebalances all the time", f.restless
+	return "keeps rebalancing", f.restless
 }
 
 // latestStalls returns the Stalls, or between two owners those of the last.
@@ -180,11 +180,11 @@ func findStalled(f *Facts) (what, why string) {
 	switch {
 	case f.Kind == KindShare && len(f.latestStalls()) > 0:
 		_, partitions, lag := sumStalls(f.latestStalls())
-		return "is behind, and not moving", "no member finishes a record of " + partitions + "; " + lag
+		return "is stalled", "no member acknowledges a record of " + partitions + "; " + lag
 	case len(f.Stalls) > 0:
-		return "is owned, behind, and not moving", stallsText(f.Stalls)
+		return "is stalled", stallsText(f.Stalls)
 	case len(f.silence.stalls) > 0: // or a crash loop would look healthy between its owners
-		return "is behind, and not moving", stallsText(f.silence.stalls)
+		return "is stalled", stallsText(f.silence.stalls)
 	}
 	return "", ""
 }
@@ -229,7 +229,7 @@ func findUnknown(f *Facts) (what, why string) {
 		return "reads partitions that Kafka does not serve", "the end of " + names + " is unknown"
 	}
 	if names := rowNames(f, func(r *Row) bool { return r.endUnknown && !r.Unsubscribed }); names != "" {
-		return "reads from a broker that does not answer", "the end of " + names + " is unknown"
+		return "reads from a daemon that does not answer", "the end of " + names + " is unknown"
 	}
 	return "", ""
 }
@@ -261,7 +261,7 @@ func findState(state State, standing Standing, what string) func(*Facts) (string
 }
 
 func findNoMembers(f *Facts) (what, why string) {
-	what = "has records to read, and no members"
+	what = "has lag but no members"
 	if f.State == StateEmpty && len(f.silence.deserted) > 0 {
 		return what, stallsText(f.silence.deserted)
 	}
@@ -291,7 +291,7 @@ func findMissingTopic(f *Facts) (what, why string) {
 		return "", ""
 	}
 	if f.Description.denied {
-		return "waits for a right in Kafka", kafkagroup.Names(f.Description.Waiting)
+		return "lacks a permission in Kafka", kafkagroup.Names(f.Description.Waiting)
 	}
 	return "waits for a topic that does not exist", kafkagroup.Names(f.Description.Waiting)
 }

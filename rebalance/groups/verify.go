@@ -82,7 +82,7 @@ func (p *Picture) Unfit() []string {
 	var reasons []string
 	say := func(format string, args ...any) { reasons = append(reasons, fmt.Sprintf(format, args...)) }
 	if p.Refusal != nil {
-		say("Group %s cannot be divided: %v", p.Group, p.Refusal)
+		say("Group %s cannot be assigned: %v", p.Group, p.Refusal)
 	}
 	if p.TooCostly != nil {
 		say("Group %s is %v", p.Group, p.TooCostly)

@@ -19,7 +19,7 @@ import (
 // strategyOfClient is the strategy of a group whose rule Muster does not know.
 const strategyOfClient = "client-defined"
 
-var errClientPlan = errors.New("its members divide the partitions by their client's own rule: Muster cannot predict what would move")
+var errClientPlan = errors.New("its members assign the partitions by their client's own rule: Muster cannot predict what would move")
 
 // maxSessionReads is how many sessions readKeys reads one by one. For more it lists them all.
 const maxSessionReads = 32

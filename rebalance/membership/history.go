@@ -60,7 +60,7 @@ func (m *Membership) recordLoss(ctx context.Context, lost *registry.Session, dep
 	_, err := m.store.Txn(ctx, registry.Txn{If: []registry.Cond{registry.HeldBy(key, lost.Lease())}, Then: departure,
 		Else: []registry.Op{registry.Nested(registry.Txn{If: []registry.Cond{registry.Absent(key)}, Then: departure})}})
 	if errors.Is(err, registry.ErrNoSpace) || errors.Is(err, registry.ErrPermission) {
-		m.log.Debug("history is left without an entry", "error", err)
+		m.log.Debug("cannot write a history entry", "error", err)
 		return nil
 	}
 	return err
@@ -74,7 +74,7 @@ func (m *Membership) prune() {
 	ctx, cancel := context.WithTimeout(m.ctx, callLimit)
 	defer cancel()
 	if err := history.Prune(ctx, m.store, m.group, 0); err != nil && m.ctx.Err() == nil {
-		m.log.Debug("history is left to others to prune", "error", err)
+		m.log.Debug("cannot prune the history; another member will", "error", err)
 	}
 }
 

@@ -116,7 +116,7 @@ func (m *Membership) admissible() error {
 		return err
 	}
 	if _, err := rebalance.Assign(m.seat.with(value)); err != nil {
-		return fmt.Errorf("not joining group %s, which could not be divided with member %s in it: %w", m.cfg.Group, m.cfg.ID, err)
+		return fmt.Errorf("not joining group %s, which could not be assigned with member %s in it: %w", m.cfg.Group, m.cfg.ID, err)
 	}
 	return nil
 }
@@ -231,9 +231,9 @@ func (m *Membership) act(a rebalance.Action) *Ownership {
 		}
 	case rebalance.Refused:
 		if a.Reason != "" {
-			m.log.Warn("the group cannot be divided; the member keeps its partitions and claims no more", "reason", a.Reason)
+			m.log.Warn("the group cannot be assigned; the member keeps its partitions and claims no more", "reason", a.Reason)
 		} else {
-			m.log.Info("the group can be divided again")
+			m.log.Info("the group can be assigned again")
 		}
 		if f := m.cfg.Listener.Refused; f != nil {
 			f(a.Reason)

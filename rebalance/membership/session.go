@@ -58,7 +58,7 @@ func (m *Membership) drop(s *registry.Session, departure ...registry.Op) error {
 	if len(departure) > 0 {
 		t := registry.Txn{If: []registry.Cond{registry.HeldBy(m.group.ID(m.cfg.ID), s.Lease())}, Then: departure}
 		if _, err := m.store.Txn(ctx, t); err != nil {
-			m.log.Debug("history is left without an entry", "error", err)
+			m.log.Debug("cannot write a history entry", "error", err)
 		}
 	}
 	return s.Close(ctx)

@@ -64,7 +64,7 @@ func (s *Server) WatchBacklog(ctx context.Context, revision func() int64) {
 		s.behind.Store(b.behind)
 		switch {
 		case b.behind && !was:
-			s.log.log.Warn("this member is behind the cluster; if that lasts, check its disk, its processors and its way to the other members",
+			s.log.log.Warn("this member is behind the cluster; if that lasts, check its disk, its processors and its network path to the other members",
 				"committed", known.index, "applied", applied.index, "cluster_rev", known.revision, "rev", applied.revision)
 		case was && !b.behind:
 			s.log.log.Info("this member has caught up with the cluster")

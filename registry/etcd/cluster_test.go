@@ -446,7 +446,7 @@ func (w *traffic) end(name string, limit time.Duration) {
 	// not be made again. The next waits for a member, and a leader, that work. On a busy
 	// machine members are given up, and leaders, that are only slow.
 	elections := int(w.nowTerm() - w.term)
-	turns := strings.Count(w.turns.String(), "turned to another etcd member")
+	turns := strings.Count(w.turns.String(), "switched to another etcd member")
 	if w.failed > max(turns, 1)+max(elections-1, 0) || w.readsFailed > 0 {
 		w.t.Errorf("%s: %d writes and %d reads failed; the Store has turned %d times, of %d elections", name, w.failed, w.readsFailed, turns, elections)
 	}

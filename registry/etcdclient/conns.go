@@ -275,7 +275,7 @@ func (m *conns) run(f *failover) {
 		act := f.step(time.Since(m.began), in)
 		if c := spare[act.use]; c != nil {
 			delete(spare, act.use)
-			m.log.Info("turned to another etcd member", "from", m.current.endpoint, "to", c.endpoint, "reason", m.doubt())
+			m.log.Info("switched to another etcd member", "from", m.current.endpoint, "to", c.endpoint, "reason", m.doubt())
 			m.turnTo(c, act.slack)
 		}
 		if act.elected {

@@ -121,7 +121,7 @@ var (
 	// ErrNoSpace is [registry.ErrNoSpace]. See [Store.Reclaim].
 	ErrNoSpace = registry.ErrNoSpace
 	// ErrCorrupt means that etcd has found that its members' data differ.
-	ErrCorrupt = errors.New("etcd's data is corrupt and it takes no writes (alarm CORRUPT): replace the member that etcdctl alarm list names, then run etcdctl alarm disarm")
+	ErrCorrupt = errors.New("etcd's data is corrupt and it rejects writes (alarm CORRUPT): replace the member that etcdctl alarm list names, then run etcdctl alarm disarm")
 )
 
 // errIncomplete stands for a response that lacks a part which etcd always sends.

@@ -93,9 +93,9 @@ func (m *Monitor) poll(ctx context.Context, store Store) {
 	switch {
 	case now.NoSpace == before.NoSpace && now.Corrupt == before.Corrupt:
 	case now.Err() != nil:
-		m.log.Error("registry takes no writes", "error", now.Err())
+		m.log.Error("registry rejects writes", "error", now.Err())
 	default:
-		m.log.Info("registry takes writes again")
+		m.log.Info("registry accepts writes again")
 	}
 	for _, warning := range now.Warnings() {
 		if !slices.Contains(before.Warnings(), warning) {

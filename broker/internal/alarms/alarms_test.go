@@ -62,7 +62,7 @@ func TestReclaimOnlyAFullEmbeddedEtcd(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			m.Run(ctx, store, c.isLeader)
-			if !slices.Equal(store.reclaims, c.want) || (m.Err() == nil) != (c.want != nil) || strings.Count(log.String(), "registry takes no writes") != 1 {
+			if !slices.Equal(store.reclaims, c.want) || (m.Err() == nil) != (c.want != nil) || strings.Count(log.String(), "registry rejects writes") != 1 {
 				t.Errorf("%s: reclaimed at %v, want %v; error %v\n%s", name, store.reclaims, c.want, m.Err(), &log)
 			}
 		})

@@ -93,7 +93,7 @@ func (c *Certificates) loadAuthorities() error {
 	}
 	old := c.authorities.Swap(pool)
 	if !pool.Equal(old) {
-		c.Logger.Info("authorities of client certificates loaded", "count", len(list))
+		c.Logger.Info("CAs of client certificates loaded", "count", len(list))
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func (c *Certificates) checkApartFromEtcd(authorities []*x509.Certificate) error
 	for _, etcd := range trusted {
 		for _, a := range authorities {
 			if bytes.Equal(a.RawSubjectPublicKeyInfo, etcd.RawSubjectPublicKeyInfo) || bytes.Equal(a.RawIssuer, etcd.RawSubject) && a.CheckSignatureFrom(etcd) == nil {
-				return fmt.Errorf("--tls-cacert and --etcd-cacert both trust %q, so every client's certificate would open etcd: use a separate authority for clients", a.Subject)
+				return fmt.Errorf("--tls-cacert and --etcd-cacert both trust %q, so every client's certificate would open etcd: use a separate CA for clients", a.Subject)
 			}
 		}
 	}

@@ -72,7 +72,7 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 			{os.DevNull, c.CACert, "second", "not a PEM file", clients},
 			{etcd.Cert, c.CACert, "second", `both trust \"CN=etcd`, clients},
 			{intermediate.Cert, c.CACert, "second", `both trust \"CN=below`, clients},
-			{others.Cert, c.CACert, "second", "authorities of client certificates loaded", others},
+			{others.Cert, c.CACert, "second", "CAs of client certificates loaded", others},
 		} {
 			before := log.Len()
 			data, err := os.ReadFile(step.from)

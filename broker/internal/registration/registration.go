@@ -150,7 +150,7 @@ func (r *Registration) Register(ctx context.Context) error {
 		return errors.Join(err, a.Close(ctx))
 	}
 	if err := daemons.Enroll(ctx, r.opts.Store, r.opts.Root, r.opts.BrokerID, r.opts.Host, r.opts.Port); err != nil {
-		r.opts.Logger.Warn("this daemon will be missed only for its partitions", "error", err)
+		r.opts.Logger.Warn("cannot record this daemon as expected; it is reported as down only if it stores partitions", "error", err)
 	}
 	r.opts.Dir.Keep()
 	r.mu.Lock()

@@ -29,6 +29,6 @@ func (d *Denials) Note(log *slog.Logger, right, topic string, attrs ...any) {
 	}
 	if !d.logged[topic] && len(d.logged) < maxDenials {
 		d.logged[topic] = true
-		log.With(attrs...).Warn("Kafka denies the daemon's user a right on a topic; add it with kafka-acls", "right", right, "topic", topic)
+		log.With(attrs...).Warn("Kafka denies the daemon's user a permission on a topic; add it with kafka-acls", "right", right, "topic", topic)
 	}
 }

@@ -63,7 +63,7 @@ func (c *conn) carryOffset(z znode) error {
 	ctx, cancel := context.WithTimeout(c.ctx, callTimeout)
 	defer cancel()
 	if err := r.opts.Offsets.CarryOffset(ctx, at.Group, at.Partition, z.offset(), z.mzxid, rewinds, r.get); err != nil {
-		return fmt.Errorf("carry %s to the topic: %w", z.path, err)
+		return fmt.Errorf("copy %s to the topic: %w", z.path, err)
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ function daemonRow(d) {
   const why = d.trouble || d.noKafka;
   return h('tr', why ? 'needy' : '',
     rowHead(`daemon ${d.id}`),
-    cell('', 'state', why ? status('bad', d.down ? 'down' : d.trouble ? 'silent' : 'does not reach Kafka') : status('good', 'answers'), !!why && !d.down && h('span', 'detail', why)),
+    cell('', 'state', why ? status('bad', d.down ? 'down' : d.trouble ? 'silent' : 'cannot reach Kafka') : status('good', 'answers'), !!why && !d.down && h('span', 'detail', why)),
     cell('', 'name', d.address || '–'),
     cell('partitions led', 'num', number(d.leads)),
     cell('age', 'num', d.down ? '–' : since(d.since)),

@@ -69,7 +69,7 @@ function expireIn(ms, reason) {
  * @param {boolean} [explained] the daemon has told the cause, and the views show it
  */
 function paint(live, reason, explained = false) {
-  // A headline such as "none needs you" must not outlive its facts.
+  // A headline such as "none unhealthy" must not outlive its facts.
   const blind = reason !== '' && !explained;
   document.body.classList.toggle('blind', blind);
   document.body.classList.toggle('explained', explained);

@@ -91,17 +91,17 @@ function facts(g, head) {
   return [
     h('p', 'about', [kinds.get(g.kind), head.strategy, g.troubles.length > 0 && g.state].filter(Boolean).join(' · '), copyButton(g.command)),
     g.troubles.length > 0 && h('div', 'card', ...g.troubles.map((t) => trouble('This group', t))),
-    g.waitsFor !== undefined && h('p', 'remark', status('warn', `This group is held up by ${g.waitsFor}. `, h('a', { href: href({ group: '', order: '' }) }, 'See what is wrong'))),
+    g.waitsFor !== undefined && h('p', 'remark', status('warn', `This group is blocked by ${g.waitsFor}. `, h('a', { href: href({ group: '', order: '' }) }, 'See what is wrong'))),
     h('dl', 'facts',
       fact('Members', groupMembers(g)),
       fact(g.kind === 'share' ? 'Partitions assigned' : 'Partitions owned', groupOwned(g)),
       fact('Lag', groupLag(g)),
       fact('Trend', groupTrend(g) || '–'),
-      fact(g.kind === 'share' ? 'Last finished' : 'Last commit', lastCommit(g)),
+      fact(g.kind === 'share' ? 'Last acknowledged' : 'Last commit', lastCommit(g)),
       ...(head.records ? [
         fact('In flight', number(head.records.in_flight)),
-        fact('Delivered again', number(head.records.redelivered)),
-        fact('Given up', number(head.records.given_up)),
+        fact('Redelivered', number(head.records.redelivered)),
+        fact('Dead-lettered', number(head.records.given_up)),
       ] : [])),
     head.inKafka !== undefined && h('p', 'remark', h('strong', '', 'In Kafka: '), `${head.inKafka}.`),
     ...head.notes.map((text) => h('p', 'remark', status('warn', text))),
@@ -114,7 +114,7 @@ function memberRow(m) {
     rowHead(member(m.label), m.label !== m.id && h('span', 'detail name', m.id),
       m.kind !== undefined && h('span', 'detail', memberKinds.get(m.kind) ?? m.kind),
       m.client !== undefined && h('span', 'detail name', `client ${m.client}`),
-      !!m.stalled && h('span', 'detail', status('bad', 'not moving'))),
+      !!m.stalled && h('span', 'detail', status('bad', 'stalled'))),
     cell('host', 'name', m.host || '–'),
     cell('owns', '', m.partitions || 'nothing', m.owns > 8 && h('span', 'quiet', ` (${number(m.owns)})`)),
     cell('lag', m.lag ? 'num strong' : 'num', number(m.lag)),
@@ -129,7 +129,7 @@ function isTroubled(p) {
 
 /** @param {Partition} p */
 function partitionRow(p) {
-  const problem = p.stalled ? status('bad', 'not moving for ', since(p.stalled))
+  const problem = p.stalled ? status('bad', 'stalled for ', since(p.stalled))
     : p.problem ? status('warn', p.problem)
       : p.waits ? status(p.overdue ? 'warn' : 'idle', `waits for a transaction of ${p.producer}, open for `, since(p.waits))
         : p.unsubscribed ? status('idle', 'no longer read, and not in the lag')
@@ -156,7 +156,7 @@ function readers({ owner, share }) {
     count(members, 'member'),
     owner !== '' && h('span', 'detail', member(owner), ' holds the oldest'),
     records !== null && records.redelivered + records.given_up > 0
-      && h('span', 'detail', `${number(records.redelivered)} delivered again, ${number(records.given_up)} given up`),
+      && h('span', 'detail', `${number(records.redelivered)} redelivered, ${number(records.given_up)} dead-lettered`),
   ];
 }
 

@@ -24,7 +24,7 @@ export function migration(m) {
       h('ol', { class: 'phases', 'aria-label': 'Phases' },
         ...Array.from(phases.keys(), (phase) => h('li', { 'aria-current': phase === m.phase && 'step' }, phase)))),
     m.phase !== '' && h('p', '', `Phase ${m.phase}`, m.since > 0 && ' since ', m.since > 0 && at(m.since), `. ${phases.get(m.phase) ?? ''}`,
-      m.to !== '' && `, on the way to the ${m.to}`, '.', copyButton(m.command)),
+      m.to !== '' && `, migrating to the ${m.to}`, '.', copyButton(m.command)),
     h('div', 'steps', ...steps.map(step)),
     ...m.notes.map((text) => h('p', 'note', text)),
   ];

@@ -61,17 +61,17 @@ document.addEventListener('keydown', (event) => {
 export function summary(frame) {
   const [first, ...others] = frame.causes ?? [];
   if (!first) return census(frame);
-  return `${subject(first)} ${first.what}${others.length ? `, and ${count(others.length, 'more trouble')}` : ''}`;
+  return `${subject(first)} ${first.what}${others.length ? `, and ${count(others.length, 'more problem')}` : ''}`;
 }
 
 /**
- * "23 groups, 2 need you"
+ * "23 groups, 2 unhealthy"
  * @param {import('./types.js').Frame} frame
  */
 function census({ groups, needy, waiting }) {
   if (groups === 0) return 'No groups yet';
-  return [count(groups, 'group'), waiting > 0 && `${number(waiting)} held up`,
-    (needy > 0 || waiting === 0) && `${needy ? number(needy) : 'none'} ${needy > 1 ? 'need' : 'needs'} you`].filter(Boolean).join(', ');
+  return [count(groups, 'group'), waiting > 0 && `${number(waiting)} blocked`,
+    (needy > 0 || waiting === 0) && `${needy ? number(needy) : 'none'} unhealthy`].filter(Boolean).join(', ');
 }
 
 /** @param {import('./types.js').Cause} cause */
@@ -109,7 +109,7 @@ export function render(store, frame) {
   fill(byId('causes'), ...(frame.causes ?? []).map((c) => h('li', 'card', trouble(subject(c), c))));
   fill(byId('unknown'), ...(frame.unknown ?? []).map((text) => h('p', '', sentence(text))));
   cards.update(noQuorum ? [] : needy.slice(0, maxCards));
-  fill(byId('more-needy'), !noQuorum && needy.length > maxCards && `And ${number(needy.length - maxCards)} more, marked "needs you" in the list.`);
+  fill(byId('more-needy'), !noQuorum && needy.length > maxCards && `And ${number(needy.length - maxCards)} more, marked "unhealthy" in the list.`);
   show(byId('all'), all.length > 0);
   fill(byId('matches'), words.length > 0 && `${number(shown.length)} of ${number(all.length)}`,
     frame.omitted > 0 && ` (${number(frame.omitted)} more are beyond the daemon's limit)`);
@@ -144,7 +144,7 @@ function drawRows() {
  * @param {string[]} words
  */
 function matches(g, words) {
-  const text = [g.name, g.state, g.trend, g.troubles.length ? 'needs you' : '', g.waitsFor ? 'held up' : '', ...g.topics].join('\n').toLowerCase();
+  const text = [g.name, g.state, g.trend, g.troubles.length ? 'unhealthy' : '', g.waitsFor ? 'blocked' : '', ...g.topics].join('\n').toLowerCase();
   return words.every((word) => text.includes(word));
 }
 

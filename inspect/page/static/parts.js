@@ -48,8 +48,8 @@ export function groupLink(id, name) {
 
 /** @param {Group} g */
 export function groupState(g) {
-  if (g.troubles.length) return status('bad', 'needs you');
-  if (g.waitsFor) return status('warn', 'held up');
+  if (g.troubles.length) return status('bad', 'unhealthy');
+  if (g.waitsFor) return status('warn', 'blocked');
   return status(g.state === 'stable' ? 'good' : g.state === 'empty' ? 'idle' : 'warn', g.state);
 }
 

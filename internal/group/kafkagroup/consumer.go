@@ -69,7 +69,7 @@ func consumerProgress(c groupapi.Classic) string {
 			waits = append(waits, Names(ids)+" to "+what)
 		}
 	}
-	add(revoking, "give back partitions")
+	add(revoking, "revoke partitions")
 	add(rejoining, "join again")
 	add(away, "return")
 	add(behind, "send a heartbeat")

@@ -64,10 +64,10 @@ func (r Readers) Conflict(h groupapi.Hold) (_ Conflict, why string) {
 	}
 	switch {
 	case h.Taken() && len(r.FromRegistry) > 0:
-		return ReadTwice, "clients of Kafka have the group: " + Clients(h) + "; these members read by the offsets in the registry: " + Names(r.FromRegistry)
+		return ReadTwice, "upstream clients are using the group: " + Clients(h) + "; these members read by the offsets in the registry: " + Names(r.FromRegistry)
 	case len(r.FromKafka) == 0:
 	case h.Taken():
-		return Taken, "clients of Kafka have the group: " + Clients(h) + "; these members wait: " + Names(r.FromKafka)
+		return Taken, "upstream clients are using the group: " + Clients(h) + "; these members wait: " + Names(r.FromKafka)
 	case h.Problem != "":
 		return Refused, h.Problem
 	}

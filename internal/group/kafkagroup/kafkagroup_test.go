@@ -103,7 +103,7 @@ func TestProgress(t *testing.T) {
 		"waiting for heartbeats":                              {Consumer: true, State: reconciling},
 		"waiting for a to send a heartbeat": { // b cannot take the partition yet
 			Consumer: true, State: reconciling, Members: members{{ID: "a", Assigned: one}, {ID: "b", Target: one}}},
-		"waiting for a to give back partitions, and for b to join again, and for c to return": {
+		"waiting for a to revoke partitions, and for b to join again, and for c to return": {
 			Consumer: true, State: reconciling, Members: members{{ID: "a", Revoking: one}, {ID: "b", Since: time.Unix(1, 0)}, {ID: "c", Epoch: groupapi.EpochAway}}},
 	} {
 		if got := kafkagroup.Progress(c); got != want || !kafkagroup.Rebalancing(c) {

@@ -115,7 +115,7 @@ func (g *Group) Incompatible() string {
 		case first == "":
 			first, firstRule = name, rule
 		case rule != firstRule:
-			return first + " and " + name + " divide partitions by different rules"
+			return first + " and " + name + " assign partitions by different rules"
 		}
 	}
 	return ""

@@ -123,9 +123,9 @@ func (d *directory) choose(r route, inner, outer *attempt) (net.Conn, error) {
 		}
 		return outer.conn, nil
 	case r.path == byInner || slow || errors.Is(inner.err, errOutdated) || r.path == untried && keysDiffer(inner.err):
-		return nil, fmt.Errorf("%v (and at its inner address: %w)", outer.err, inner.err)
+		return nil, fmt.Errorf("%v (and at its internal address: %w)", outer.err, inner.err)
 	}
-	return nil, fmt.Errorf("%w (and at its inner address: %v)", outer.err, inner.err)
+	return nil, fmt.Errorf("%w (and at its internal address: %v)", outer.err, inner.err)
 }
 
 // dialVerified connects to the daemon of r at target. limit bounds the wait for the port.

@@ -37,7 +37,7 @@ const (
 const Drill = "a drill"
 
 // message is what the tests of conformance and deploy look for in the logs of their processes.
-const message = "an observing part panicked and starts again"
+const message = "a monitoring component panicked and restarts"
 
 const (
 	// The pause before a restart doubles from minBackoff to maxBackoff, until a run has lasted that long.
@@ -58,7 +58,7 @@ type Guard struct {
 // New returns a Guard whose counter is registered with r.
 func New(r prometheus.Registerer, log *slog.Logger) *Guard {
 	g := &Guard{log: log, logged: rate.NewLimiter(1, logBurst), panics: prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "muster_panics_total", Help: "Panics of parts that only observe, after which the part started again."}, []string{"part"})}
+		Name: "muster_panics_total", Help: "Panics of monitoring components, after which the component restarted."}, []string{"part"})}
 	for _, part := range []Part{Observer, Roster, HTTP, Metrics, History} {
 		g.panics.WithLabelValues(string(part))
 	}

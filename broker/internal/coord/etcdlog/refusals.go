@@ -49,7 +49,7 @@ func (w *Writer) divide(ctx context.Context, shares []*share, wr *write) {
 		// Later records may depend on this one, so only a new lead can drop it.
 		size := len(s.records[0].Key) + len(s.records[0].Value)
 		w.tooLarge.Store(&refusedSize{size, time.Now()})
-		w.warn("etcd refuses a record of a group; loading its partition anew", "partition", s.lead.Partition,
+		w.warn("etcd refuses a record of a group; reloading its partition", "partition", s.lead.Partition,
 			"key", coordkeys.Name(s.records[0].Key), "bytes", size, "error", wr.refused)
 		s.deposed = true
 	}

@@ -115,7 +115,7 @@ func New(r prometheus.Registerer) *Collector {
 		gaps:        metric.Desc("group_ownerless_partition_seconds_total", "Time without an owner, summed over a group's partitions.", "group"),
 		rebalances:  metric.Desc("group_rebalances_total", "Completed rebalances of a group, by reason.", "group", "reason"),
 		claims:      metric.Desc("group_claims_total", "Owner keys that a group's members have created.", "group"),
-		revoking:    metric.Desc("group_partitions_revoking", "Partitions that members of a consumer-protocol group have been told to give back.", "group"),
+		revoking:    metric.Desc("group_partitions_revoking", "Partitions that members of a consumer-protocol group have been told to revoke.", "group"),
 		revokingFor: metric.Desc("group_revocation_age_seconds", "Age of the oldest pending revocation in a consumer-protocol group.", "group"),
 		targets:     metric.Desc("group_targets_total", "Target assignments computed for a consumer-protocol group.", "group"),
 		moved:       metric.Desc("group_partitions_moved_total", "Partitions that a new target of a consumer-protocol group gave to another member.", "group"),

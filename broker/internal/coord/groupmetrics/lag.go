@@ -28,7 +28,7 @@ type lagCollector struct {
 func RegisterLag(r prometheus.Registerer, latest func() *groups.Observation) {
 	r.MustRegister(&lagCollector{latest,
 		metric.Desc("group_lag", "Records between a group's committed offsets and the ends of a topic's logs.", "group", "topic"),
-		metric.Desc("group_partitions_stalled", "Partitions that are owned, behind, and not moving.", "group", "topic"),
+		metric.Desc("group_partitions_stalled", "Stalled partitions: they have an owner and lag, but no commits.", "group", "topic"),
 		metric.Desc("group_records_in_flight", "Records that the members of a share group hold.", "group", "topic"),
 		metric.Desc("group_records_redelivered_total", "Deliveries to a share group after a record's first.", "group", "topic"),
 		metric.Desc("group_records_given_up_total", "Records that a share group has rejected, or that have reached its delivery limit.", "group", "topic")})

@@ -22,9 +22,9 @@ type statusCollector struct {
 // RegisterStatus exports the groups.Status of the latest Observation.
 func RegisterStatus(r prometheus.Registerer, latest func() *groups.Observation) {
 	r.MustRegister(&statusCollector{latest,
-		metric.Desc("troubles", "Troubles of the cluster and its groups, by kind.", "kind"),
-		metric.Desc("cluster_trouble", "1 for each trouble of etcd, Kafka or a daemon.", "kind", "broker"),
-		metric.Desc("group_trouble", "1 for each trouble of a group.", "kind", "group"),
+		metric.Desc("troubles", "Problems of the cluster and its groups, by kind.", "kind"),
+		metric.Desc("cluster_trouble", "1 for each problem of etcd, Kafka or a daemon.", "kind", "broker"),
+		metric.Desc("group_trouble", "1 for each problem of a group.", "kind", "group"),
 		metric.Desc("daemons", "Daemons that the cluster should have, by state.", "state"),
 		metric.Desc("groups_unobserved", "1 while this daemon cannot observe some or all groups, else 0.")})
 }

@@ -307,7 +307,7 @@ func (w *Writer) settleLoop(ctx context.Context) {
 			if op.step == stepMix {
 				w.complete(op, cmp.Or(w.opts.CheckMembers(ctx, op.group), group.ErrMixed))
 			} else if err := w.settle(ctx, op); err != nil {
-				w.complete(op, fmt.Errorf("carry the group's offsets: %w", err))
+				w.complete(op, fmt.Errorf("copy the group's offsets: %w", err))
 			} else {
 				w.settled(op)
 			}

@@ -188,7 +188,7 @@ func (l *Leaders) take(ctx context.Context, view *catalog.Coordination, states [
 	}
 	if len(won) > 0 {
 		l.events.WithLabelValues("taken").Add(float64(len(won)))
-		l.opts.Logger.Info("partitions in etcd taken", "partitions", won, "rev", res.Revision)
+		l.opts.Logger.Info("became leader of partitions in etcd", "partitions", won, "rev", res.Revision)
 	}
 	return len(won), nil
 }
@@ -283,7 +283,7 @@ func (l *Leaders) giveUp(ctx context.Context, partitions []int32) error {
 	l.drain(ctx, partitions...)
 	dropped := l.drop(partitions)
 	l.events.WithLabelValues("given_up").Add(float64(len(dropped)))
-	l.opts.Logger.Info("partitions in etcd given up", "partitions", partitions)
+	l.opts.Logger.Info("resigned as leader of partitions in etcd", "partitions", partitions)
 	ctx, cancel := context.WithTimeout(ctx, swapTimeout)
 	defer cancel()
 	for some := range slices.Chunk(dropped, registry.MaxNested) {

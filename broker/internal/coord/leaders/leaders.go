@@ -118,7 +118,7 @@ func New(o Options) *Leaders {
 		leads: map[int32]*lead{}, withheld: map[int32]bool{}, handovers: map[int32]handover{},
 		probes: map[catalog.Daemon]context.CancelFunc{}, wakeLeads: make(chan struct{}, 1), wakeMoves: make(chan struct{}, 1),
 		opening: make(chan struct{}, maxOpening), leave: make(chan chan struct{}),
-		events: metric.CountersBy(o.Metrics, "coordinator_leads_total", "Leads of partitions in etcd that began or ended at this daemon.",
+		events: metric.CountersBy(o.Metrics, "coordinator_leads_total", "Leaderships of partitions in etcd that began or ended at this daemon.",
 			"event", "taken", "given_up", "lost"),
 		moves: metric.CountersBy(o.Metrics, "coordinator_moves_total", "Partitions that this daemon has moved, by their new store.",
 			"store", registry.StoreEtcd, registry.StoreDisk),

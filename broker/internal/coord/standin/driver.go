@@ -199,7 +199,7 @@ func (d *driver) write(ctx context.Context, s *state, changes []registry.Txn) er
 		defer cancel()
 		lease, err := d.opts.Store.Grant(limited, leaseTTL)
 		if err != nil {
-			return fmt.Errorf("get a lease for the stand-ins: %w", err)
+			return fmt.Errorf("get a lease for the proxy members: %w", err)
 		}
 		d.lease, d.renewed = lease.ID, time.Now()
 	}
@@ -210,7 +210,7 @@ func (d *driver) write(ctx context.Context, s *state, changes []registry.Txn) er
 		err = d.fenced(ctx, s, t, registry.Put(d.paths.Mixed(), value, d.lease))
 	}
 	if err == nil && s.mixed.Key == "" {
-		d.log.Info("group is mixed: its Kafka clients get stand-ins in the registry")
+		d.log.Info("group is mixed: its Kafka clients get proxy members in the registry")
 	}
 	return err
 }
@@ -248,7 +248,7 @@ func (d *driver) revoke(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
 	if err := d.opts.Store.Revoke(ctx, d.lease); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
-		d.log.Warn("the lease of the stand-ins is left to expire", "error", err)
+		d.log.Warn("the lease of the proxy members is left to expire", "error", err)
 	}
 	d.lease = 0
 }
@@ -266,7 +266,7 @@ func (d *driver) maintain(ctx context.Context, s *state) error {
 			_, err = stream.Recv()
 		}
 		if err != nil {
-			return fmt.Errorf("renew the lease of the stand-ins: %w", err)
+			return fmt.Errorf("renew the lease of the proxy members: %w", err)
 		}
 		d.renewed = time.Now()
 	}

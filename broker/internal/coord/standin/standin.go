@@ -122,7 +122,7 @@ func (k *Keeper) keep(name string, wake chan struct{}) {
 			wait = backoff.Next()
 			if wait > maxRetry/4 && time.Since(warned) >= warningPause && k.ctx.Err() == nil {
 				warned = time.Now()
-				d.log.Warn("cannot update the stand-ins of a mixed group; retrying", "error", err)
+				d.log.Warn("cannot update the proxy members of a mixed group; retrying", "error", err)
 			}
 		}
 		select {

@@ -71,7 +71,7 @@ func (w *window) setProblem(err error) {
 		w.problem = ""
 	} else if w.problem != err.Error() {
 		w.problem = err.Error()
-		w.service.warn("dead letters cannot be copied, and hold up their share-partition", w.key.Group, "partition", w.key.Number, "error", err)
+		w.service.warn("dead letters cannot be copied, and block their share-partition", w.key.Group, "partition", w.key.Number, "error", err)
 	}
 }
 

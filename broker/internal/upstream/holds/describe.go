@@ -45,7 +45,7 @@ func (h *Holds) Describe(ctx context.Context, names []string) []client.Hold {
 			list[i].Waiting = slices.Sorted(maps.Keys(g.waiting))
 		}
 		if errs[i] != nil {
-			list[i].Problem = "describe the group in Kafka: " + errs[i].Error()
+			list[i].Problem = "describe the upstream group: " + errs[i].Error()
 			code, refused := errors.AsType[*kerr.Error](errs[i])
 			list[i].Passing = h.opts.Kafka.Up() == nil && (!refused || code.Retriable)
 		} else if g != nil && g.trouble(now) != nil {
@@ -194,7 +194,7 @@ func (h *Holds) Read(ctx context.Context, name string, list []Offset, stable boo
 	defer cancel()
 	found, err := h.read(ctx, name, list, stable)
 	if err != nil {
-		err = fmt.Errorf("fetch the offsets of the group in Kafka: %w", err)
+		err = fmt.Errorf("fetch the offsets of the upstream group: %w", err)
 		if !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			err = unavailable{err}
 		}

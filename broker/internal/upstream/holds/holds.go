@@ -99,7 +99,7 @@ func New(o Options) *Holds {
 	}
 	metric.GaugeFunc(o.Metrics, "kafka_groups_held", "Groups that this daemon holds in Kafka.",
 		func() int { return h.count(func(g *group) bool { return g.held }) })
-	metric.GaugeFunc(o.Metrics, "kafka_groups_wanted", "Held groups in which a client of Kafka waits for the release.",
+	metric.GaugeFunc(o.Metrics, "kafka_groups_wanted", "Held groups in which an upstream client waits for the release.",
 		func() int { return h.count(func(g *group) bool { return g.held && len(g.others) > 0 }) })
 	return h
 }
@@ -231,20 +231,20 @@ func (h *Holds) logChange(g *group, at time.Time) {
 	log := h.opts.Logger.With("group", g.name)
 	switch {
 	case now.held && !was.held:
-		log.Info("holding the group in Kafka")
+		log.Info("holding the upstream group")
 	case was.held && !now.held:
-		log.Info("no longer holding the group in Kafka")
+		log.Info("no longer holding the upstream group")
 	}
 	if now.wanted && !was.wanted {
-		log.Info("a client of Kafka waits for the group", "client", g.others[0].ClientID, "host", g.others[0].Host)
+		log.Info("an upstream client waits for the group", "client", g.others[0].ClientID, "host", g.others[0].Host)
 	}
 	if now.taken && !was.taken && len(g.others) == 0 {
 		log.Warn("Kafka has not confirmed the hold for too long; the group's consumers here wait")
 	} else if now.taken && !was.taken {
-		log.Warn("clients of Kafka have the group; its consumers here wait", "client", g.others[0].ClientID, "host", g.others[0].Host)
+		log.Warn("upstream clients are using the group; its consumers here wait", "client", g.others[0].ClientID, "host", g.others[0].Host)
 	}
 	if now.failing && !was.failing {
-		log.Warn("cannot serve the group in Kafka; retrying", "error", trouble)
+		log.Warn("cannot serve the upstream group; retrying", "error", trouble)
 	}
 }
 

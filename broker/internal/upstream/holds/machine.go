@@ -446,7 +446,7 @@ func (m *machine) trouble(now time.Time) error {
 
 var errSlowJoin = errors.New("the holder's join is still waiting in Kafka, as with a long group.initial.rebalance.delay.ms")
 
-var errDenied = errors.New("a client of Kafka that waits for the group has got a topic or partitions that were added since; " +
+var errDenied = errors.New("an upstream client that waits for the group has got a topic or partitions that were added since; " +
 	"consumers here that need them cannot start until one side stops")
 
 // isAny reports whether err wraps one of the codes.

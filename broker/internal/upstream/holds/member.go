@@ -59,7 +59,7 @@ func (h *Holds) perform(g *group, a action) (res result) {
 		if !isAny(res.err, kerr.RebalanceInProgress) {
 			g.coordinator = -1
 		}
-		res.err = fmt.Errorf("%s the group in Kafka: %w", attempt, res.err)
+		res.err = fmt.Errorf("%s the upstream group: %w", attempt, res.err)
 	} else if a.confirm {
 		if err := h.opts.Confirm(ctx, g.shard); err != nil {
 			res.err = fmt.Errorf("confirm that this daemon coordinates the group: %w", err)

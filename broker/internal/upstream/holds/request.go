@@ -13,7 +13,7 @@ import (
 // the code with which Kafka refuses the group.
 var (
 	// ErrTaken means that clients of Kafka read the group, or the partitions of the request.
-	ErrTaken = fmt.Errorf("clients of Kafka have the group: %w", kerr.UnknownMemberID)
+	ErrTaken = fmt.Errorf("upstream clients are using the group: %w", kerr.UnknownMemberID)
 	// ErrChanged is the error of an Offset whose expected value does not stand.
 	ErrChanged = fmt.Errorf("the offset has changed: %w", kerr.IllegalGeneration)
 
@@ -21,7 +21,7 @@ var (
 	errUsed       = fmt.Errorf("a client has used the group meanwhile: %w", kerr.CoordinatorLoadInProgress)
 	errOverloaded = fmt.Errorf("%d requests of the group wait for Kafka: %w", maxQueued, kerr.CoordinatorLoadInProgress)
 	errTooMany    = fmt.Errorf("this daemon holds %d groups, which is its limit: %w", maxGroups, kerr.CoordinatorNotAvailable)
-	errNotYet     = fmt.Errorf("the group in Kafka is not held yet: %w", kerr.CoordinatorLoadInProgress)
+	errNotYet     = fmt.Errorf("the upstream group is not held yet: %w", kerr.CoordinatorLoadInProgress)
 	errUnanswered = fmt.Errorf("no response from Kafka in time: %w", kerr.RequestTimedOut)
 )
 

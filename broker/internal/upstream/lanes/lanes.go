@@ -93,10 +93,10 @@ func (s *sender) ended() bool {
 func New(ctx context.Context, o Options) *Lanes {
 	l := &Lanes{kafka: o.Kafka, log: o.Logger, senders: map[Connection]*sender{}, converted: o.Kafka.Converted("produce")}
 	l.ctx, l.cancel = context.WithCancel(ctx)
-	l.resent = metric.CountersBy(o.Metrics, "kafka_resent_total", "Batches that a lane has sent to Kafka again.", "reason",
+	l.resent = metric.CountersBy(o.Metrics, "kafka_resent_total", "Batches that the daemon has resent to Kafka.", "reason",
 		reasonUnreachable, reasonNoAnswer, reasonLeader, reasonReplicas, reasonSequence, reasonRefused)
 	l.waits = metric.Histogram(o.Metrics, "kafka_lane_wait_seconds",
-		"Time from the arrival of a batch until a lane first sends it, for the oldest new batch in each request to Kafka.", metric.RequestBuckets).WithLabelValues()
+		"Time from the arrival of a batch until the daemon first sends it, for the oldest new batch in each request to Kafka.", metric.RequestBuckets).WithLabelValues()
 	for range o.Count {
 		l.lanes = append(l.lanes, newLane(l))
 	}

@@ -88,8 +88,8 @@ func Open(ctx context.Context, o Options) (*Mirror, error) {
 		m.brokers.Close()
 		return nil, fmt.Errorf("mirror Kafka's topics: %w", err)
 	}
-	metric.GaugeFunc(o.Metrics, "kafka_topics", "Topics of Kafka that the registry mirrors, without those that are gone.", func() int { return m.count(false) })
-	metric.GaugeFunc(o.Metrics, "kafka_topics_gone", "Mirrored topics that are hidden, because Kafka no longer has them or no daemon serves them.", func() int { return m.count(true) })
+	metric.GaugeFunc(o.Metrics, "kafka_topics", "Upstream topics whose metadata is synced to the registry, without those that are gone.", func() int { return m.count(false) })
+	metric.GaugeFunc(o.Metrics, "kafka_topics_gone", "Upstream topics that are hidden, because Kafka no longer has them or no daemon serves them.", func() int { return m.count(true) })
 	// Clients that name a topic would be served without this, but a list of all topics would be short.
 	if m.pass(ctx, time.Time{}) {
 		m.awaitAll(ctx)
@@ -271,7 +271,7 @@ func (m *Mirror) report(name string, problem error) {
 		return
 	case m.problems[name] == problem.Error():
 	case name == "":
-		m.opts.Logger.Warn("Kafka's topics cannot be mirrored, trying again", "error", problem)
+		m.opts.Logger.Warn("cannot sync topic metadata from Kafka, trying again", "error", problem)
 	default:
 		m.opts.Logger.Warn("topic of Kafka is not served; its offsets stay", "topic", name, "error", problem)
 	}

@@ -34,7 +34,7 @@ const (
 var errNoLeader = fmt.Errorf("no response from the leader in Kafka: %w", kerr.LeaderNotAvailable)
 
 // ErrSilent is the error of a partition whose leader stands still. Its own clients would go on waiting.
-var ErrSilent = fmt.Errorf("the leader in Kafka stands still: %w", kerr.LeaderNotAvailable)
+var ErrSilent = fmt.Errorf("the leader in Kafka makes no progress: %w", kerr.LeaderNotAvailable)
 
 // Bounds are the offsets of a partition. Each is -1 if it is not known.
 type Bounds struct {

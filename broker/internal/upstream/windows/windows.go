@@ -70,9 +70,9 @@ func New(o Options) *Windows {
 	w := &Windows{kafka: o.Kafka, log: o.Logger, limit: limit, machine: newMachine(limit-min(limit/8, maxReserve), mapMemory, unmapMemory),
 		wake: make(chan struct{}, 1), convert: make(chan struct{}, 1), signals: map[*source]*signals{}, convertedBytes: o.Kafka.Converted("fetch")}
 	w.settings = make(chan struct{}, 1)
-	read := metric.Counters(o.Metrics, "kafka_read_bytes_total", "Bytes of records that readers got from a window or a chunk, and that the daemon fetched from Kafka.", "from")
+	read := metric.Counters(o.Metrics, "kafka_read_bytes_total", "Bytes of records that readers got from the fetch cache, and that the daemon fetched from Kafka.", "from")
 	w.fromWindow, w.fromChunk, w.fromKafka = read.WithLabelValues("window"), read.WithLabelValues("chunk"), read.WithLabelValues("kafka")
-	metric.GaugeFunc(o.Metrics, "kafka_buffer_bytes", "Bytes of --kafka-buffer that windows, chunks and responses under way take.", func() (used int) {
+	metric.GaugeFunc(o.Metrics, "kafka_buffer_bytes", "Bytes of --kafka-buffer used by the fetch cache and by responses in flight.", func() (used int) {
 		w.do(func(m *machine, _ time.Time) { used = m.used })
 		return used
 	})

@@ -106,7 +106,7 @@ func (s *show) playAll(ctx context.Context) error {
 		heading := fmt.Sprintf("Scene %d of %d: %s", i+1, len(s.cfg.Scenes), scene.Title)
 		s.say("", "%s\n%s", heading, strings.Repeat("-", len(heading)))
 		if err := scene.play(s, ctx); err != nil {
-			return fmt.Errorf("scene %s did not go as told: %w", scene.Name, err)
+			return fmt.Errorf("scene %s failed: %w", scene.Name, err)
 		}
 	}
 	s.say("", "That was all. To start a daemon of your own, run: muster server")

@@ -13,7 +13,7 @@ func (s *show) replace(ctx context.Context) error {
 	if err := g.ensure(ctx, oldA, oldB); err != nil {
 		return err
 	}
-	s.announce(g, "In the group \"billing\", old-a and old-b divide the partitions themselves, as consumers of Kafka 0.8 do. "+
+	s.announce(g, "In the group \"billing\", old-a and old-b assign the partitions themselves, as consumers of Kafka 0.8 do. "+
 		"We run \"muster offsets migrate billing\", and replace old-a with a Kafka client as a trial.", "One group has members of two kinds.")
 	if err := g.migrate(ctx, migrate.Migrate); err != nil {
 		return err

@@ -154,7 +154,7 @@ func (s *show) slow(ctx context.Context) error {
 		return err
 	}
 	return s.explain(g.outcome().tally() == tally{}, "that nothing moves",
-		"A slow member is still alive, so it keeps its partitions, and node-b cannot help. Only the lag shows the trouble. "+
+		"A slow member is still alive, so it keeps its partitions, and node-b cannot help. Only the lag shows the problem. "+
 			"Its trend tells you whether to act or to wait.", "groups list --sort lag")
 }
 
@@ -165,7 +165,7 @@ func (s *show) kafkaJoin(ctx context.Context, r role, action, watch string) (tal
 	if err := g.ensure(ctx, nodeA, nodeB); err != nil {
 		return tally{}, err
 	}
-	s.announce(g, fmt.Sprintf("%s Each needs %s to put its work away when it gives up partitions, as a real application might.", action, brief(wrapUp)), watch)
+	s.announce(g, fmt.Sprintf("%s Each needs %s to finish its work when it gives up partitions, as a real application might.", action, brief(wrapUp)), watch)
 	if !r.ConsumerProtocol {
 		return s.change(ctx, g, g.start, nodeC, history.Joined)
 	}
@@ -181,8 +181,8 @@ func (s *show) kafkaJoin(ctx context.Context, r role, action, watch string) (tal
 
 func (s *show) eager(ctx context.Context) error {
 	t, err := s.kafkaJoin(ctx, role{Group: "eager"},
-		"Two ordinary Kafka clients (franz-go) form the group \"eager\". We start a third, so they must divide the partitions again. That is a rebalance.",
-		"The newest move lists every partition. Its pauses are shorter than those below: the daemon cannot see a client put its work away.")
+		"Two ordinary Kafka clients (franz-go) form the group \"eager\". We start a third, so they must assign the partitions again. That is a rebalance.",
+		"The newest move lists every partition. Its pauses are shorter than those below: the daemon cannot see a client finish its work.")
 	if err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ func (s *show) static(ctx context.Context) error {
 	}
 	const away = 2 * time.Second
 	s.announce(g, fmt.Sprintf("Two eager Kafka clients have fixed names (group.instance.id), which makes them static. "+
-		"We stop node-b, and start it again after %.0f s.", away.Seconds()), "node-b keeps its partitions while it is away.")
+		"We stop node-b, and start it again after %.0f s.", away.Seconds()), "node-b keeps its partitions while it is offline.")
 	before := g.outcome()
 	if err := g.stop(ctx, nodeB); err != nil {
 		return err

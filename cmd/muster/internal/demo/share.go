@@ -85,7 +85,7 @@ func (s *show) shareGroup(ctx context.Context) error {
 		return err
 	}
 	s.announce(&group{role: role{Group: topic}}, "One partition has five jobs, and two members of a share group take them. "+
-		"node-a hangs on job 1, and job 4 always fails.", "Both members have the same partition. The group needs you for job 4.")
+		"node-a hangs on job 1, and job 4 always fails.", "Both members have the same partition. Job 4 makes the group unhealthy.")
 	slow, err := s.startWorker(ctx, nodeA, topic, slowJob)
 	if err != nil {
 		return err
@@ -119,6 +119,6 @@ func (s *show) shareGroup(ctx context.Context) error {
 		return err
 	}
 	return s.explain(slices.Contains(quick.lines(), badJob+" (#5)"), "five deliveries of job 4",
-		"A share group locks single records instead of partitions, so a slow job does not hold up the rest. When a member dies, its records go "+
-			"to another. After five deliveries the group gives a record up, and Muster remembers which.", "groups describe "+topic)
+		"A share group locks single records instead of partitions, so a slow job does not block the rest. When a member dies, its records go "+
+			"to another. After five deliveries the group dead-letters a record, and Muster remembers which.", "groups describe "+topic)
 }
