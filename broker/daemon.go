@@ -68,7 +68,7 @@ type Daemon struct {
 
 	guard         *guard.Guard
 	certificates  *guard.Certificates // nil without TLS
-	disk          *disk.Guard
+	disk          *disk.Budget
 	alarms        *alarms.Monitor
 	registration  *registration.Registration
 	logs          *logs.Manager

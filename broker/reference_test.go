@@ -10,8 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/pages"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 // The page on requests has a row for each request that the daemon serves.
@@ -83,7 +83,7 @@ func TestGeneratedMetrics(t *testing.T) {
 func scrapeOfKafkaMetrics(t *testing.T) string {
 	t.Helper()
 	cfg := withHTTP(t)
-	cfg.Kafka = behind.Kafka(t).ListenAddrs()
+	cfg.Kafka = upstreamtest.Kafka(t).ListenAddrs()
 	_, scrape := get(t, start(t, cfg).HTTPAddress(), "/metrics", "")
 	return strings.Join(regexp.MustCompile(`(?m)^(# \w+ )?muster_kafka_.*\n`).FindAllString(scrape, -1), "")
 }

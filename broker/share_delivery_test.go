@@ -22,7 +22,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/share"
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/testkit/doors"
+	"github.com/muster-io/muster/internal/testkit/reqtest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/registry"
 )
@@ -64,7 +64,7 @@ func TestShareStateTopicMayBeAnOrdinaryOne(t *testing.T) {
 	if _, err := registry.DeleteTopic(t.Context(), st, "", private.ShareStateTopic, registry.DeleteOptions{}); !errors.Is(err, registry.ErrInternalTopic) {
 		t.Errorf("deleting the internal topic: %v", err)
 	}
-	s.until(doors.Usual(kmsg.Produce, 9, doors.Target{Topic: private.ShareStateTopic}), kerr.InvalidTopicException)
+	s.until(reqtest.Usual(kmsg.Produce, 9, reqtest.Target{Topic: private.ShareStateTopic}), kerr.InvalidTopicException)
 	put(t, st, registry.Root("").TopicConfig(private.ShareStateTopic), `{"version":1,"config":{"cleanup.policy":"delete"}}`)
 	described := s.until(&kmsg.DescribeConfigsRequest{Version: 4, Resources: []kmsg.DescribeConfigsRequestResource{{
 		ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: private.ShareStateTopic, ConfigNames: []string{"cleanup.policy"}}}}, nil)
@@ -151,7 +151,7 @@ func TestShareMemoryIsBounded(t *testing.T) {
 		return int64(stats.HeapAlloc)
 	}
 	before, admitted := heap(), 0
-	for ; doors.Codes(s.ask(initializeShares(fmt.Sprint(admitted), id, partitions))) == nil; admitted++ {
+	for ; reqtest.Codes(s.ask(initializeShares(fmt.Sprint(admitted), id, partitions))) == nil; admitted++ {
 		if int64(admitted*partitions*100) > cfg.GroupMaxMemoryBytes {
 			t.Fatal("no share-partition is refused")
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/testkit/behind"
-	"github.com/muster-io/muster/internal/testkit/doors"
+	"github.com/muster-io/muster/internal/testkit/reqtest"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 )
 
@@ -25,14 +25,14 @@ type toolAnswer struct {
 }
 
 // wantAnswers sends each request in every version from its own on.
-func wantAnswers(t *testing.T, c *doors.Conn, list []toolAnswer) {
+func wantAnswers(t *testing.T, c *reqtest.Conn, list []toolAnswer) {
 	t.Helper()
 	for _, want := range list {
 		for v := want.req.GetVersion(); v <= want.req.MaxVersion(); v++ {
 			want.req.SetVersion(v)
 			resp := c.Ask(want.req)
-			if raw := resp.AppendTo(nil); !slices.Equal(doors.Codes(resp), want.codes) || !strings.Contains(string(raw), want.says) {
-				t.Errorf("%T%+[1]v: codes %v in %q, want %v and %q", want.req, doors.Codes(resp), raw, want.codes, want.says)
+			if raw := resp.AppendTo(nil); !slices.Equal(reqtest.Codes(resp), want.codes) || !strings.Contains(string(raw), want.says) {
+				t.Errorf("%T%+[1]v: codes %v in %q, want %v and %q", want.req, reqtest.Codes(resp), raw, want.codes, want.says)
 			}
 		}
 	}
@@ -80,7 +80,7 @@ func TestReplicasStayWhereTheyAre(t *testing.T) {
 	t.Parallel()
 	cluster := startThree(t, listenForZooKeeper)
 	requests(t, cluster.live[2]).create(placed("orders", 1, 2)) // partition 0 is on broker 2
-	c, dir := doors.Dial(t, "127.0.0.1", cluster.live[2].Address()), filepath.Join(cluster.cfg[2].DataDir, "logs")
+	c, dir := reqtest.Dial(t, "127.0.0.1", cluster.live[2].Address()), filepath.Join(cluster.cfg[2].DataDir, "logs")
 	sameCount := reassignment("orders", 0, []int32{2, 3})
 	sameCount.Version, sameCount.AllowReplicationFactorChange = 1, false
 	wantAnswers(t, c, []toolAnswer{
@@ -129,8 +129,8 @@ func TestReplicasStayWhereTheyAre(t *testing.T) {
 
 func TestReplicasInKafkaAreLeftToKafka(t *testing.T) {
 	t.Parallel()
-	d := behind.Start(t, behind.Config(t, behind.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))))
-	wantAnswers(t, doors.Dial(t, "127.0.0.1", d.Address()), []toolAnswer{
+	d := upstreamtest.Start(t, upstreamtest.Config(t, upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))))
+	wantAnswers(t, reqtest.Dial(t, "127.0.0.1", d.Address()), []toolAnswer{
 		{reassignment("orders", 0, []int32{d.Config.ID}), []int16{39}, "to Kafka itself"},
 		{reassignment("orders", 0, nil), []int16{39}, "to Kafka itself"},
 		{election(0, 0, "orders", 0, 1), []int16{84, 3}, ""},
@@ -141,7 +141,7 @@ func TestReplicasInKafkaAreLeftToKafka(t *testing.T) {
 
 func TestWhatIsFixedCanOnlyStayAsItIs(t *testing.T) {
 	t.Parallel()
-	c := doors.Dial(t, "127.0.0.1", start(t, config(t, t.TempDir())).Address())
+	c := reqtest.Dial(t, "127.0.0.1", start(t, config(t, t.TempDir())).Address())
 	const brokers, loggers, metrics = kmsg.ConfigResourceTypeBroker, kmsg.ConfigResourceTypeBrokerLogger, kmsg.ConfigResourceTypeClientMetrics
 	root := c.Must(settingsOf(loggers, "1")).(*kmsg.DescribeConfigsResponse).Resources[0].Configs[0]
 	wantAnswers(t, c, []toolAnswer{
@@ -169,13 +169,13 @@ func TestWhatIsFixedCanOnlyStayAsItIs(t *testing.T) {
 		{&kmsg.AddRaftVoterRequest{}, []int16{35}, "etcdctl member add"},
 		{&kmsg.RemoveRaftVoterRequest{}, []int16{35}, "etcdctl member remove"},
 		{&kmsg.UnregisterControllerRequest{}, []int16{136}, "no controllers"},
-		{doors.Usual(kmsg.DescribeQuorum, 0, doors.Target{}), nil, "__cluster_metadata"},
+		{reqtest.Usual(kmsg.DescribeQuorum, 0, reqtest.Target{}), nil, "__cluster_metadata"},
 		{&kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{{Topic: "t", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}}, []int16{3}, ""},
 	})
 
 	// Any other feature would make clients choose a protocol that is not served.
 	for version := int16(3); version <= 5; version++ {
-		got := c.Must(doors.Usual(kmsg.ApiVersions, version, doors.Target{})).(*kmsg.ApiVersionsResponse)
+		got := c.Must(reqtest.Usual(kmsg.ApiVersions, version, reqtest.Target{})).(*kmsg.ApiVersionsResponse)
 		if !reflect.DeepEqual(got.SupportedFeatures, []kmsg.ApiVersionsResponseSupportedFeature{{Name: "group.version", MinVersion: 1, MaxVersion: 1},
 			{Name: "share.version", MinVersion: 2, MaxVersion: 2}, {Name: "transaction.version", MinVersion: 2, MaxVersion: 2}}) || got.FinalizedFeaturesEpoch < 0 ||
 			!reflect.DeepEqual(got.FinalizedFeatures, []kmsg.ApiVersionsResponseFinalizedFeature{{Name: "group.version", MinVersionLevel: 1, MaxVersionLevel: 1},
@@ -187,10 +187,10 @@ func TestWhatIsFixedCanOnlyStayAsItIs(t *testing.T) {
 	// The bits are those of Kafka 4.4 without an authorizer.
 	const ofTopic, ofCluster = 3576, 8096
 	at := c.Prepare("orders", "g")
-	metadata := c.Must(doors.Usual(kmsg.Metadata, 10, at)).(*kmsg.MetadataResponse)
+	metadata := c.Must(reqtest.Usual(kmsg.Metadata, 10, at)).(*kmsg.MetadataResponse)
 	got := []int32{metadata.Topics[0].AuthorizedOperations, metadata.AuthorizedOperations,
-		c.Must(doors.Usual(kmsg.DescribeTopicPartitions, 0, at)).(*kmsg.DescribeTopicPartitionsResponse).Topics[0].AuthorizedOperations,
-		c.Must(doors.Usual(kmsg.DescribeCluster, 0, at)).(*kmsg.DescribeClusterResponse).ClusterAuthorizedOperations}
+		c.Must(reqtest.Usual(kmsg.DescribeTopicPartitions, 0, at)).(*kmsg.DescribeTopicPartitionsResponse).Topics[0].AuthorizedOperations,
+		c.Must(reqtest.Usual(kmsg.DescribeCluster, 0, at)).(*kmsg.DescribeClusterResponse).ClusterAuthorizedOperations}
 	if want := []int32{ofTopic, ofCluster, ofTopic, ofCluster}; !slices.Equal(got, want) {
 		t.Errorf("authorized operations %v, want %v", got, want)
 	}
@@ -201,9 +201,9 @@ func TestQuorumIsThatOfEtcd(t *testing.T) {
 	_, daemons := startBehindLinks(t) // the members are named member-0 to member-2
 	wantQuorum := func(of *broker.Daemon, want string) {
 		t.Helper()
-		c := doors.Dial(t, "127.0.0.1", of.Address())
+		c := reqtest.Dial(t, "127.0.0.1", of.Address())
 		eventually(t, func() string {
-			p := c.Must(doors.Usual(kmsg.DescribeQuorum, 2, doors.Target{})).(*kmsg.DescribeQuorumResponse).Topics[0].Partitions[0]
+			p := c.Must(reqtest.Usual(kmsg.DescribeQuorum, 2, reqtest.Target{})).(*kmsg.DescribeQuorumResponse).Topics[0].Partitions[0]
 			var got []string
 			for _, v := range p.CurrentVoters {
 				got = append(got, fmt.Sprint(v.ReplicaID, map[int64]string{p.HighWatermark: " current", -1: " silent"}[v.LogEndOffset]))
@@ -226,13 +226,13 @@ func TestZooKeeperMemberIsDescribedWithItsHost(t *testing.T) {
 	cfg := config(t, t.TempDir())
 	listenForZooKeeper(&cfg)
 	d := start(t, cfg)
-	c, z := doors.Dial(t, "127.0.0.1", d.Address()), &resumingClient{t: t, address: d.ZooKeeperAddress()}
+	c, z := reqtest.Dial(t, "127.0.0.1", d.Address()), &resumingClient{t: t, address: d.ZooKeeperAddress()}
 	c.Prepare("orders", "other")
 	for _, dir := range []string{"/consumers/old", "/consumers/old/ids"} {
 		z.want(zk.Mkdir(dir), zk.OK, zk.NodeExists)
 	}
 	z.want(zk.Create("/consumers/old/ids/old_a", `{"version":1,"subscription":{"orders":1},"pattern":"static","timestamp":"1"}`, zk.Ephemeral), zk.OK, zk.NodeExists)
-	c.Until(doors.Usual(kmsg.DescribeGroups, 5, doors.Target{Group: "old"}), func(resp kmsg.Response) bool {
+	c.Until(reqtest.Usual(kmsg.DescribeGroups, 5, reqtest.Target{Group: "old"}), func(resp kmsg.Response) bool {
 		z.do(zk.Ping())
 		members := resp.(*kmsg.DescribeGroupsResponse).Groups[0].Members
 		return len(members) == 1 && members[0].ClientHost == "/127.0.0.1"

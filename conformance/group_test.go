@@ -43,7 +43,7 @@ func (g *groupRun) replace(m *groupMember, c *cluster, withDaemon bool) {
 }
 
 // All clients share one group, while the daemon and the members are killed.
-func TestMixedGroup(t *testing.T) {
+func TestAllClientsInOneGroup(t *testing.T) {
 	t.Parallel()
 	c, o := startGroupDaemon(t)
 	clients := clientsWith("roundrobin")

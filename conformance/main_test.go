@@ -24,15 +24,15 @@
 //	offsets_readers_test.go     clients read __consumer_offsets in etcd
 //	old_group_test.go consumers of Kafka 0.8.2.2 share a group with Muster's; old_group_run_test.go drives and judges them
 //	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/guides/replace-kafka-0.8.md
-//	behind_guide_test.go   follows docs/guides/from-kafka-0.8.md; behind_guide_kafka_test.go upgrades its Kafka, and guide_shell_test.go
+//	upstream_guide_test.go   follows docs/guides/from-kafka-0.8.md; upstream_guide_kafka_test.go upgrades its Kafka, and guide_shell_test.go
 //	                  runs the commands of both guides
-//	ladder_test.go    the consumers of a running group are replaced one by one; ladder_run_test.go drives them, ladder_members_test.go
-//	                  starts them, ladder_judge_test.go judges, and ladder_clients_test.go tries the other clients
+//	replacement_test.go    the consumers of a running group are replaced one by one; replacement_run_test.go drives them, replacement_members_test.go
+//	                  starts them, replacement_judge_test.go judges, and replacement_clients_test.go tries the other clients
 //	old_tools_test.go the tools of Kafka 0.8.2.2 and zkCli; burrow_test.go reads offsets as Burrow does
 //	zookeeper_suites_test.go  the suites of go-zookeeper and kazoo, which start daemons through zookeeper_shim_test.go
 //	zookeeper_libraries_test.go  groups of kafka-node and pykafka
-//	behind_test.go    old clients use a real Kafka through a daemon; behind_faults_test.go adds faults, behind_secure_test.go logins and
-//	                  refusals, and behind_handover_test.go moves groups to Kafka's own clients
+//	upstream_test.go    old clients use a real Kafka through a daemon; upstream_faults_test.go adds faults, upstream_secure_test.go logins and
+//	                  refusals, and upstream_handover_test.go moves groups to Kafka's own clients
 //	compare_test.go   the same requests at Kafka and through a daemon; compare_client_test.go sends them, and compare_kafka_test.go has the Kafka
 //	login_test.go     clients with TLS, passwords and rights; login_copiers_test.go has the clients, and the other login_ files add
 //	                  certificates, re-authentication, clients of 0.8 and Kafka's tools
@@ -50,7 +50,7 @@
 //	main_test.go      the binary, the tools, the reaper
 //	process_test.go   processes: start, signal, freeze, logs
 //	peers_test.go     Kafka 0.8.2.2 with its ZooKeeper, and Kafka 4.4, resolved by Maven
-//	behind_kafka_test.go  Kafka behind daemons; behind_load_test.go runs old clients there, and behind_judge_test.go judges
+//	upstream_kafka_test.go  Kafka behind daemons; upstream_load_test.go runs old clients there, and upstream_judge_test.go judges
 //	packages_test.go  Python and npm packages
 //	wire_test.go      requests about offsets as bytes, so that nothing is retried or hidden
 //	cluster_test.go   a daemon, its ports and tools

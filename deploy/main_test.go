@@ -11,7 +11,7 @@
 //	compose_test.go     compose.yaml
 //	kubernetes_test.go  the manifests, as types; kubernetes_run_test.go: as nodes
 //	systemd_test.go     the unit
-//	kafka_test.go       the settings for daemons in front of Kafka
+//	upstream_test.go       the settings for daemons in front of Kafka
 //	page_test.go        the guides to deployment, containers and upgrades
 //	recovery_test.go    the guide to recovery
 //	secure_test.go      the secured examples; secure_page_test.go: their guide

@@ -121,9 +121,9 @@ func titled(t *testing.T, chapters []*chapter, title string) *chapter {
 	return chapters[i]
 }
 
-// TestPage runs the pages on deployment and containers from top to bottom, as a reader with
+// TestDeploymentGuide runs the pages on deployment and containers from top to bottom, as a reader with
 // a fresh checkout would. The three machines go on to an upgrade and to the loss of a disk.
-func TestPage(t *testing.T) {
+func TestDeploymentGuide(t *testing.T) {
 	soakOnly(t, "builds a static binary and boots three machines")
 	need(t, "ip", "kcat", "openssl", "curl", "etcdctl", "/lib/systemd/systemd")
 	checkout := overlay(t, in.Repo)

@@ -17,7 +17,7 @@ grep -o 'msg=registered .* rev=[0-9]*' shop.log | sed 's/.*=//' | sort -c -n -u
 crash 1 2 3
 `
 
-// TestRecoveryPage runs each chapter on a cluster of its own. TestPage runs the one that needs systemd.
+// TestRecoveryPage runs each chapter on a cluster of its own. TestDeploymentGuide runs the one that needs systemd.
 func TestRecoveryPage(t *testing.T) {
 	chapters := slices.DeleteFunc(onPage(t, recoveryPage), func(c *chapter) bool { return c.title == underSystemd })
 	short := titled(t, chapters, "Most nodes have lost their disks")

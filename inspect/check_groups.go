@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/group/lanes"
+	"github.com/muster-io/muster/internal/group/offload"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/rebalance/groups"
@@ -20,7 +20,7 @@ import (
 func (c *checker) checkGroups() {
 	var mu sync.Mutex
 	names := slices.Collect(maps.Keys(c.groups))
-	lanes.Each(len(names), func(i int) {
+	offload.Each(len(names), func(i int) {
 		g := c.groups[names[i]]
 		var l *groups.Layout
 		if len(g.Members) > 0 { // unreadable keys are findings already

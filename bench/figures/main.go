@@ -26,7 +26,7 @@
 //	zookeeper.go   the ZooKeeper port beside ZooKeeper 3.8: requests, watches, idle sessions
 //	zookeeper_kill.go  takeovers among consumers of Kafka 0.8.2.2
 //	zookeeper_client.go  a session on a raw connection
-//	ladder.go      how long partitions go unread while consumers are replaced one by one
+//	replacement.go      how long partitions go unread while consumers are replaced one by one
 //	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
 //	disk.go        what the disk takes without a server
 //	topics.go      the topics of both servers for that
@@ -35,8 +35,8 @@
 //	transactions_load.go  their producers and their reader
 //	share.go       share groups beside Kafka 4.4: the loads, and their rates
 //	share_group.go their members, waits and single requests
-//	behind.go      a daemon with --kafka beside direct clients: throughput
-//	behind_clients.go  producers that wait, many readers, and the death of a leader
+//	upstream.go      a daemon with --kafka beside direct clients: throughput
+//	upstream_clients.go  producers that wait, many readers, and the death of a leader
 //	security.go    what 10,000 ACLs cost, and how soon a revocation holds
 //	security_tls.go  records over TLS beside Kafka 4.4
 //	security_login.go  logins among silent connections
@@ -115,7 +115,7 @@ var sections = []part{
 	{"coordinators", (*bench).measureCoordinators},
 	{"restart", (*bench).measureRolling},
 	{"zookeeper", (*bench).measureZooKeeper},
-	{"ladder", (*bench).measureLadder},
+	{"replacement", (*bench).measureReplacement},
 	{"produce", (*bench).measureProduce},
 	{"fetch", (*bench).measureFetch},
 	{"baseline", (*bench).measureBaseline},
@@ -152,7 +152,7 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.baseline, "baseline", "", "run the section baseline, which compares with the muster program in this `FILE`")
 	flag.StringVar(&o.only, "only", "", "`LIST` of sections, comma-separated, out of "+strings.Join(names, ", "))
 	flag.BoolVar(&o.json, "json", false, "print JSON in place of a table")
-	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, ladder (3 at most), produce, fetch, baseline, transactions, share, behind and security")
+	flag.IntVar(&o.runs, "runs", 5, "runs of each figure of start, memory, commits, dual, reload, groups, coordinators, restart, zookeeper, replacement (3 at most), produce, fetch, baseline, transactions, share, behind and security")
 	flag.IntVar(&o.stops, "stops", 12, "consumers ended by SIGTERM, with each strategy")
 	flag.IntVar(&o.kills, "kills", 6, "consumers ended by SIGKILL, with each strategy, with a daemon that notices and without; also those of Kafka 0.8.2.2")
 	flag.IntVar(&o.leaves, "leaves", 100, "members that leave a large group, with each strategy")
@@ -191,6 +191,7 @@ func parseFlags() (o options, err error) {
 }
 
 func selected(only string) []string {
+	only = strings.ReplaceAll(only, "ladder", "replacement") // the section's former name
 	return strings.FieldsFunc(only, func(r rune) bool { return r == ',' || r == ' ' })
 }
 

@@ -29,7 +29,7 @@ import (
 // being stored. A timeout does not undo an append: the client that sends again is
 // recognized by its sequence numbers, if it is idempotent.
 //
-// With --kafka the records go to Kafka instead; see kafka_produce.go.
+// With --kafka the records go to Kafka instead; see upstream_produce.go.
 //
 // Topics in which the broker keeps its own state are INVALID_TOPIC_EXCEPTION.
 //

@@ -31,7 +31,7 @@ import (
 // Isolation levels: see 01_fetch_committed.go. Versions 0 to 3 have none: they get open
 // and aborted records, and no markers.
 //
-// Topics in Kafka: see kafka_fetch.go. They have Kafka's offsets and aborted transactions.
+// Topics in Kafka: see upstream_fetch.go. They have Kafka's offsets and aborted transactions.
 //
 // Not done: fetching from followers (rack), fetching as a follower (replica id and
 // state are ignored: everybody reads to the high watermark), diverging epochs.

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker/api"
-	"github.com/muster-io/muster/internal/testkit/doors"
+	"github.com/muster-io/muster/internal/testkit/reqtest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -27,7 +27,7 @@ func (q fakeQuorum) Quorum(context.Context) (registry.Quorum, error) {
 
 func TestDescribeQuorumNumbersAnyMembers(t *testing.T) {
 	c := start(t, api.Options{Quorum: fakeQuorum{}}).dial(t)
-	resp := ask[*kmsg.DescribeQuorumResponse](c, doors.Usual(kmsg.DescribeQuorum, 2, doors.Target{}))
+	resp := ask[*kmsg.DescribeQuorumResponse](c, reqtest.Usual(kmsg.DescribeQuorum, 2, reqtest.Target{}))
 	p := resp.Topics[0].Partitions[0]
 	got := fmt.Sprintln(p.LeaderID, p.LeaderEpoch, p.HighWatermark, len(p.Observers))
 	for i, r := range append(p.Observers, p.CurrentVoters...) {
@@ -45,7 +45,7 @@ func TestDescribeQuorumNumbersAnyMembers(t *testing.T) {
 func TestDescribeQuorumSaysWhyItFails(t *testing.T) {
 	for want, err := range map[string]error{"7 etcd has no quorum": context.DeadlineExceeded, "-1 this etcd describes its members only": registry.ErrPermission} {
 		c := start(t, api.Options{Quorum: fakeQuorum{err}}).dial(t)
-		resp := ask[*kmsg.DescribeQuorumResponse](c, doors.Usual(kmsg.DescribeQuorum, 2, doors.Target{}))
+		resp := ask[*kmsg.DescribeQuorumResponse](c, reqtest.Usual(kmsg.DescribeQuorum, 2, reqtest.Target{}))
 		if got := fmt.Sprint(resp.ErrorCode, " ", *resp.ErrorMessage); !strings.HasPrefix(got, want) {
 			t.Errorf("%v: %s", err, got)
 		}

@@ -21,7 +21,7 @@ import (
 	"github.com/muster-io/muster/broker/wire"
 	"github.com/muster-io/muster/internal/testkit/anyreq"
 	"github.com/muster-io/muster/internal/testkit/bubble"
-	"github.com/muster-io/muster/internal/testkit/doors"
+	"github.com/muster-io/muster/internal/testkit/reqtest"
 )
 
 // failingDaemon has partition 0 of the topic t, and fails at everything with err.
@@ -71,7 +71,7 @@ func (d *failingDaemon) DescribeConsumerGroups(context.Context, []string) ([]kms
 // requests returns one request of each kind on the page, by its name there.
 func (d *failingDaemon) requests() map[string]kmsg.Request {
 	id, g, zero := d.topic.ID, []string{"g"}, []int32{0}
-	at := doors.Target{Topic: "t", Group: "g", ID: id}
+	at := reqtest.Target{Topic: "t", Group: "g", ID: id}
 	return map[string]kmsg.Request{
 		"Produce": &kmsg.ProduceRequest{Acks: 1, Topics: []kmsg.ProduceRequestTopic{{Topic: "t", TopicID: id, Partitions: make([]kmsg.ProduceRequestTopicPartition, 1)}}},
 		"Fetch": &kmsg.FetchRequest{ReplicaID: -1, SessionEpoch: -1, MaxBytes: 1000,
@@ -92,12 +92,12 @@ func (d *failingDaemon) requests() map[string]kmsg.Request {
 		"LeaveGroup":             &kmsg.LeaveGroupRequest{Group: "g"},
 		"ConsumerGroupHeartbeat": &kmsg.ConsumerGroupHeartbeatRequest{Group: "g"},
 		"AddOffsetsToTxn":        &kmsg.AddOffsetsToTxnRequest{},
-		"AddPartitionsToTxn":     doors.Usual(kmsg.AddPartitionsToTxn, 0, at),
-		"TxnOffsetCommit":        doors.Usual(kmsg.TxnOffsetCommit, 0, at),
-		"ShareFetch":             doors.Usual(kmsg.ShareFetch, 1, at),
-		"ShareAcknowledge":       doors.Usual(kmsg.ShareAcknowledge, 1, at),
+		"AddPartitionsToTxn":     reqtest.Usual(kmsg.AddPartitionsToTxn, 0, at),
+		"TxnOffsetCommit":        reqtest.Usual(kmsg.TxnOffsetCommit, 0, at),
+		"ShareFetch":             reqtest.Usual(kmsg.ShareFetch, 1, at),
+		"ShareAcknowledge":       reqtest.Usual(kmsg.ShareAcknowledge, 1, at),
 		"EndTxn":                 &kmsg.EndTxnRequest{},
-		"WriteTxnMarkers":        doors.Usual(kmsg.WriteTxnMarkers, 1, at),
+		"WriteTxnMarkers":        reqtest.Usual(kmsg.WriteTxnMarkers, 1, at),
 		"DescribeTransactions":   &kmsg.DescribeTransactionsRequest{TransactionalIDs: g},
 		"ListTransactions":       &kmsg.ListTransactionsRequest{},
 		"ListGroups":             &kmsg.ListGroupsRequest{},
@@ -106,11 +106,11 @@ func (d *failingDaemon) requests() map[string]kmsg.Request {
 		"DeleteGroups":           &kmsg.DeleteGroupsRequest{Groups: g},
 		"OffsetDelete":           &kmsg.OffsetDeleteRequest{Group: "g"},
 
-		"ShareGroupHeartbeat":       doors.Usual(kmsg.ShareGroupHeartbeat, 0, at),
-		"ShareGroupDescribe":        doors.Usual(kmsg.ShareGroupDescribe, 0, at),
-		"DescribeShareGroupOffsets": doors.Usual(kmsg.DescribeShareGroupOffsets, 0, at),
-		"AlterShareGroupOffsets":    doors.Usual(kmsg.AlterShareGroupOffsets, 0, at),
-		"DeleteShareGroupOffsets":   doors.Usual(kmsg.DeleteShareGroupOffsets, 0, at),
+		"ShareGroupHeartbeat":       reqtest.Usual(kmsg.ShareGroupHeartbeat, 0, at),
+		"ShareGroupDescribe":        reqtest.Usual(kmsg.ShareGroupDescribe, 0, at),
+		"DescribeShareGroupOffsets": reqtest.Usual(kmsg.DescribeShareGroupOffsets, 0, at),
+		"AlterShareGroupOffsets":    reqtest.Usual(kmsg.AlterShareGroupOffsets, 0, at),
+		"DeleteShareGroupOffsets":   reqtest.Usual(kmsg.DeleteShareGroupOffsets, 0, at),
 	}
 }
 

@@ -14,12 +14,12 @@ import (
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/testkit/doors"
+	"github.com/muster-io/muster/internal/testkit/reqtest"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // twins are connections of the same user to Kafka and to Muster.
-type twins [2]*doors.Conn
+type twins [2]*reqtest.Conn
 
 // rightsDuel compares Muster's answers with those of Kafka and its standard authorizer.
 type rightsDuel struct {
@@ -42,14 +42,14 @@ func TestRightsAreKafkas(t *testing.T) {
 		t.Skip("the test of the same name in conformance starts a Kafka, and runs this one")
 	}
 	g := startGuarded(t, false)
-	d := &rightsDuel{t: t, counts: map[string]int{}, admin: twins{doors.Dial(t, "127.0.0.2", plain), g.admin}}
+	d := &rightsDuel{t: t, counts: map[string]int{}, admin: twins{reqtest.Dial(t, "127.0.0.2", plain), g.admin}}
 	d.versions = d.admin[0].Versions()
-	d.versions[kmsg.Produce] = d.versions[kmsg.Produce][3:]              // Kafka only advertises the others
-	d.admin[0].Must(doors.Usual(kmsg.InitProducerID, 0, doors.Target{})) // Kafka loads its ids
+	d.versions[kmsg.Produce] = d.versions[kmsg.Produce][3:]                  // Kafka only advertises the others
+	d.admin[0].Must(reqtest.Usual(kmsg.InitProducerID, 0, reqtest.Target{})) // Kafka loads its ids
 	for i, name := range []string{"alice", "bob"} {
 		from := fmt.Sprint("127.0.0.", 3+i)
 		g.addUser(t, name, from)
-		user := twins{doors.Dial(t, from, sasl), doors.Dial(t, from, g.Address())}
+		user := twins{reqtest.Dial(t, from, sasl), reqtest.Dial(t, from, g.Address())}
 		user[0].Must(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
 		user[0].Must(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + name + "\x00pw")})
 		d.users = append(d.users, user)
@@ -63,7 +63,7 @@ func TestRightsAreKafkas(t *testing.T) {
 	}
 	for _, seed := range soak.Seeds(t, soak.Rounds(5, 100)) {
 		d.rand, d.suffix = rand.New(rand.NewPCG(seed, 0)), fmt.Sprint("-", seed)
-		d.compareDoors()
+		d.compareExamples()
 		d.compareACLRequests()
 		d.compareUserRequests()
 	}
@@ -88,7 +88,7 @@ func (d *rightsDuel) randomACL() access.ACL {
 func (d *rightsDuel) settle() {
 	d.barriers++
 	marker := access.ACL{Principal: fmt.Sprint("User:barrier", d.barriers), Host: "*", Operation: access.Read, Resource: access.Topic("barrier")}
-	req := doors.Usual(kmsg.DescribeACLs, 3, doors.Target{}).(*kmsg.DescribeACLsRequest)
+	req := reqtest.Usual(kmsg.DescribeACLs, 3, reqtest.Target{}).(*kmsg.DescribeACLsRequest)
 	req.Principal = &marker.Principal
 	for _, c := range d.admin {
 		c.AddACLs(marker)
@@ -96,41 +96,41 @@ func (d *rightsDuel) settle() {
 	}
 }
 
-// compareDoors asks about a group with offsets, a group with a member, their topics, and names that do not exist.
-func (d *rightsDuel) compareDoors() {
+// compareExamples asks about a group with offsets, a group with a member, their topics, and names that do not exist.
+func (d *rightsDuel) compareExamples() {
 	d.acls = nil
 	for range d.rand.IntN(80) {
 		d.acls = append(d.acls, d.randomACL())
 	}
-	var targets [3][2]doors.Target
+	var targets [3][2]reqtest.Target
 	for side, c := range d.admin {
 		targets[0][side] = c.Prepare("a"+d.suffix, "ab"+d.suffix)
 		live := c.Prepare("ab"+d.suffix, "a"+d.suffix)
-		c.Until(doors.Join(live.Group, "member", "", live.Topic), doors.Assigns(live))
-		targets[1][side], targets[2][side] = live, doors.Target{Topic: "abc" + d.suffix, Group: "abc" + d.suffix, ID: [16]byte{7}}
+		c.Until(reqtest.Join(live.Group, "member", "", live.Topic), reqtest.Assigns(live))
+		targets[1][side], targets[2][side] = live, reqtest.Target{Topic: "abc" + d.suffix, Group: "abc" + d.suffix, ID: [16]byte{7}}
 		c.SetACLs(d.acls...)
 	}
 	d.settle()
-	for _, door := range doors.All() {
-		if door.Private {
+	for _, example := range reqtest.All() {
+		if example.Private {
 			continue
 		}
-		versions := door.Versions(d.versions)
+		versions := example.Versions(d.versions)
 		for i, at := range targets {
 			version := drawn(d, versions...)
-			reqs := [2]kmsg.Request{door.Request(version, at[0]), door.Request(version, at[1])}
+			reqs := [2]kmsg.Request{example.Request(version, at[0]), example.Request(version, at[1])}
 			for _, req := range reqs {
 				if f := reflect.ValueOf(req).Elem().FieldByName("ValidateOnly"); f.IsValid() {
 					f.SetBool(true)
 				}
 			}
 			switch {
-			case door.Key == kmsg.SASLHandshake || door.Key == kmsg.SASLAuthenticate: // the listeners differ
-			case door.Use == "creating" && i == 2: // Kafka creates later, so the next doors need another name
-				name := doors.Target{Topic: at[0].Topic + "-new"}
-				d.compare(door.String(), drawn(d, d.users...), door.Request(version, name), door.Request(version, name))
+			case example.Key == kmsg.SASLHandshake || example.Key == kmsg.SASLAuthenticate: // the listeners differ
+			case example.Use == "creating" && i == 2: // Kafka creates later, so the next examples need another name
+				name := reqtest.Target{Topic: at[0].Topic + "-new"}
+				d.compare(example.String(), drawn(d, d.users...), example.Request(version, name), example.Request(version, name))
 			default:
-				d.compare(door.String(), drawn(d, d.users...), reqs[0], reqs[1])
+				d.compare(example.String(), drawn(d, d.users...), reqs[0], reqs[1])
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func (d *rightsDuel) compareDoors() {
 }
 
 func (d *rightsDuel) randomFilter() kmsg.DeleteACLsRequestFilter {
-	f, like := doors.AnyACL(), doors.Creation(d.randomACL())
+	f, like := reqtest.AnyACL(), reqtest.Creation(d.randomACL())
 	f.ResourceType, f.ResourceName = drawn(d, f.ResourceType, like.ResourceType), drawn(d, nil, &like.ResourceName)
 	f.ResourcePatternType = drawn(d, f.ResourcePatternType, like.ResourcePatternType, kmsg.ACLResourcePatternTypeMatch)
 	f.Principal, f.Host = drawn(d, nil, nil, &like.Principal), drawn(d, nil, nil, &like.Host)
@@ -151,7 +151,7 @@ func (d *rightsDuel) randomFilter() kmsg.DeleteACLsRequestFilter {
 func (d *rightsDuel) compareACLRequests() {
 	create := &kmsg.CreateACLsRequest{Version: drawn(d, d.versions[kmsg.CreateACLs]...)}
 	for range 4 {
-		c := doors.Creation(d.randomACL())
+		c := reqtest.Creation(d.randomACL())
 		c.Principal, c.ResourceName = drawn(d, c.Principal, c.Principal, "alice", "Group:x"), drawn(d, c.ResourceName, c.ResourceName, "", "x")
 		create.Creations = append(create.Creations, c, c)
 	}
@@ -193,9 +193,9 @@ func (d *rightsDuel) compareUserRequests() {
 func (d *rightsDuel) compare(what string, user twins, toKafka, toMuster kmsg.Request) {
 	kafka, muster := user[0].Ask(toKafka), user[1].Ask(toMuster)
 	want, got := d.gist(reflect.ValueOf(kafka)), d.gist(reflect.ValueOf(muster))
-	difference := fmt.Sprintf("%s: Kafka %v, Muster %v", what, doors.Codes(kafka), doors.Codes(muster))
+	difference := fmt.Sprintf("%s: Kafka %v, Muster %v", what, reqtest.Codes(kafka), reqtest.Codes(muster))
 	switch why := knownRightsDifferences[difference]; {
-	case want == got && slices.ContainsFunc(doors.Codes(kafka), func(code int16) bool { return code >= 29 && code <= 31 }):
+	case want == got && slices.ContainsFunc(reqtest.Codes(kafka), func(code int16) bool { return code >= 29 && code <= 31 }):
 		d.counts["equal, refused"]++
 	case want == got:
 		d.counts["equal, served"]++

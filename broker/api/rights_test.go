@@ -13,9 +13,9 @@ import (
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/private"
 	"github.com/muster-io/muster/internal/testkit/anyreq"
-	"github.com/muster-io/muster/internal/testkit/behind"
-	"github.com/muster-io/muster/internal/testkit/doors"
 	"github.com/muster-io/muster/internal/testkit/race"
+	"github.com/muster-io/muster/internal/testkit/reqtest"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -35,9 +35,9 @@ func tableOf(t testing.TB, acls ...access.ACL) *access.Table {
 	return table
 }
 
-func serveWithACLs(t testing.TB, acls *access.Authorizer) (*wire.Server, doors.Target) {
+func serveWithACLs(t testing.TB, acls *access.Authorizer) (*wire.Server, reqtest.Target) {
 	srv, c := serveEverything(t, func(o *api.Options) { o.Access = acls })
-	return srv, doors.Target{Topic: "orders", Group: "g", ID: c.topic("orders").ID}
+	return srv, reqtest.Target{Topic: "orders", Group: "g", ID: c.topic("orders").ID}
 }
 
 func do(t testing.TB, srv *wire.Server, req kmsg.Request) kmsg.Response {
@@ -54,7 +54,7 @@ func TestLogModeServesAndReportsWhatIsNeeded(t *testing.T) {
 		reported[allow(op, r)] = true
 	}}
 	srv, existing := serveWithACLs(t, acls)
-	for _, d := range doors.All() {
+	for _, d := range reqtest.All() {
 		at, needs, want := existing, d.Needs, map[access.ACL]bool{}
 		switch {
 		case d.Behind || d.Tag == private.TagObserved: // this server has neither
@@ -70,7 +70,7 @@ func TestLogModeServesAndReportsWhatIsNeeded(t *testing.T) {
 		for version := d.From; version <= d.Key.Request().MaxVersion() && d.Has(version); version++ {
 			acls.Table = tableOf(t)
 			resp := do(t, srv, d.Request(version, at))
-			if !maps.Equal(reported, want) || slices.ContainsFunc(needs, func(n doors.Need) bool { return refuses(d, n, at, resp) }) {
+			if !maps.Equal(reported, want) || slices.ContainsFunc(needs, func(n reqtest.Need) bool { return refuses(d, n, at, resp) }) {
 				t.Errorf("%s %d reports %v, want %v; response %+v", d, version, reported, want, resp)
 			}
 			clear(reported)
@@ -86,7 +86,7 @@ func TestLogModeServesAndReportsWhatIsNeeded(t *testing.T) {
 func TestNobodyPlantsAUserWithoutSecurity(t *testing.T) {
 	srv, at := serveWithACLs(t, nil)
 	for _, key := range []kmsg.Key{kmsg.DescribeACLs, kmsg.CreateACLs, kmsg.DeleteACLs, kmsg.DescribeUserSCRAMCredentials, kmsg.AlterUserSCRAMCredentials} {
-		wantCodes(t, key.Name(), do(t, srv, doors.Usual(key, 0, at)), 54)
+		wantCodes(t, key.Name(), do(t, srv, reqtest.Usual(key, 0, at)), 54)
 	}
 }
 
@@ -104,12 +104,12 @@ func hotPaths(t testing.TB, enforce bool) map[kmsg.Key]func() {
 	paths := map[kmsg.Key]func(){}
 	for _, key := range []kmsg.Key{kmsg.Produce, kmsg.Fetch, kmsg.OffsetCommit, kmsg.Heartbeat} {
 		srv, at := serveWithACLs(t, acls)
-		req := doors.Usual(key, key.Request().MaxVersion(), at)
+		req := reqtest.Usual(key, key.Request().MaxVersion(), at)
 		if produce, ok := req.(*kmsg.ProduceRequest); ok {
 			produce.Acks = 1
 		}
 		paths[key] = func() {
-			if codes := doors.Codes(do(t, srv, req)); codes != nil {
+			if codes := reqtest.Codes(do(t, srv, req)); codes != nil {
 				t.Fatal(key.Name(), codes)
 			}
 		}
@@ -145,7 +145,7 @@ func TestChangesOfUsersAndACLs(t *testing.T) {
 	t.Parallel()
 	g := startGuarded(t, false)
 	for name, stays := range map[string]bool{"admin": true, "alice": false} {
-		set := doors.Usual(kmsg.AlterUserSCRAMCredentials, 0, g.at).(*kmsg.AlterUserSCRAMCredentialsRequest)
+		set := reqtest.Usual(kmsg.AlterUserSCRAMCredentials, 0, g.at).(*kmsg.AlterUserSCRAMCredentialsRequest)
 		set.Upsertions[0].Name = name
 		wantCodes(t, "a new password", g.admin.Ask(set))
 		set.Upsertions[0].SaltedPassword = nil
@@ -167,15 +167,15 @@ func TestChangesOfUsersAndACLs(t *testing.T) {
 		acls = append(acls, allow(access.Write, access.Topic(fmt.Sprint(i))))
 	}
 	g.admin.SetACLs(acls...)
-	none := doors.AnyACL()
+	none := reqtest.AnyACL()
 	none.Operation = kmsg.ACLOperationRead
-	for n, filter := range map[int]kmsg.DeleteACLsRequestFilter{200: doors.AnyACL(), 100_000: none} {
+	for n, filter := range map[int]kmsg.DeleteACLsRequestFilter{200: reqtest.AnyACL(), 100_000: none} {
 		req := &kmsg.DeleteACLsRequest{Version: 3, Filters: slices.Repeat([]kmsg.DeleteACLsRequestFilter{filter}, n)}
-		if codes := doors.Codes(g.admin.Ask(req)); len(codes) != n || codes[0] != 42 {
+		if codes := reqtest.Codes(g.admin.Ask(req)); len(codes) != n || codes[0] != 42 {
 			t.Errorf("%d of %d filters are refused", len(codes), n)
 		}
 	}
-	wantCodes(t, "a producer id with Write on a topic", g.user.Ask(doors.Usual(kmsg.InitProducerID, 0, g.at)))
+	wantCodes(t, "a producer id with Write on a topic", g.user.Ask(reqtest.Usual(kmsg.InitProducerID, 0, g.at)))
 }
 
 func TestAReplacedPasswordStopsWorking(t *testing.T) {
@@ -224,9 +224,9 @@ func TestASuperUsersPasswordIsGuardedInEveryMode(t *testing.T) {
 	for i, mode := range []string{access.ModeLog, access.ModeOff} {
 		cfg := g.Peer(t, int32(2+i))
 		cfg.ACLs, cfg.Listeners = mode, []string{"SASL=SASL_PLAINTEXT://127.0.0.1:0"}
-		other := &guarded{Daemon: behind.Start(t, cfg)}
+		other := &guarded{Daemon: upstreamtest.Start(t, cfg)}
 		other.connect(t)
-		set := doors.Usual(kmsg.AlterUserSCRAMCredentials, 0, g.at).(*kmsg.AlterUserSCRAMCredentialsRequest)
+		set := reqtest.Usual(kmsg.AlterUserSCRAMCredentials, 0, g.at).(*kmsg.AlterUserSCRAMCredentialsRequest)
 		wantCodes(t, mode+": an ordinary user's", other.user.Ask(set))
 		set.Upsertions[0].Name = "admin"
 		wantCodes(t, mode+": a super user's", other.user.Ask(set), 31)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/testkit/doors"
+	"github.com/muster-io/muster/internal/testkit/reqtest"
 )
 
 // fixedShareGroups answers every request with err, which may be nil.
@@ -41,7 +41,7 @@ func TestShareConsumerIsSentToKafka(t *testing.T) {
 	t.Parallel()
 	g := startGuarded(t, true)
 	for _, key := range []kmsg.Key{kmsg.ShareGroupHeartbeat, kmsg.ShareFetch, kmsg.ShareAcknowledge} {
-		if resp := g.admin.Ask(doors.Usual(key, 1, g.at)); !slices.Equal(doors.Codes(resp), []int16{42}) || !mentions(resp, "to Kafka itself") {
+		if resp := g.admin.Ask(reqtest.Usual(key, 1, g.at)); !slices.Equal(reqtest.Codes(resp), []int16{42}) || !mentions(resp, "to Kafka itself") {
 			t.Errorf("%s gets %+v", key.Name(), resp)
 		}
 	}
@@ -66,12 +66,12 @@ func TestShareGroupWithAHiddenTopic(t *testing.T) {
 	if resp := g.user.Must(all); mentions(resp, at.Topic) {
 		t.Errorf("all offsets are %+v", resp)
 	}
-	if resp := g.user.Ask(doors.Usual(kmsg.DescribeShareGroupOffsets, 1, at)); start(resp) != -1 || mentions(resp, string(at.ID[:])) {
+	if resp := g.user.Ask(reqtest.Usual(kmsg.DescribeShareGroupOffsets, 1, at)); start(resp) != -1 || mentions(resp, string(at.ID[:])) {
 		t.Errorf("the topic's offsets are %+v", resp)
 	}
 	beat := &kmsg.ShareGroupHeartbeatRequest{Version: 1, GroupID: at.Group, MemberID: "a", SubscribedTopicNames: []string{at.Topic}}
 	g.admin.Must(beat)
-	wantCodes(t, "describe", g.user.Ask(doors.Usual(kmsg.ShareGroupDescribe, 1, at)), 29)
+	wantCodes(t, "describe", g.user.Ask(reqtest.Usual(kmsg.ShareGroupDescribe, 1, at)), 29)
 	beat.MemberEpoch = -1
 	g.admin.Must(beat)
 

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-io/muster/broker/internal/coord/txn"
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/access"
-	"github.com/muster-io/muster/internal/testkit/doors"
+	"github.com/muster-io/muster/internal/testkit/reqtest"
 )
 
 // fixedTransactions answers every request with err, which may be nil.
@@ -44,11 +44,11 @@ func (f fixedTransactions) WriteMarker(_ partition.Marker, list []txn.Partition)
 func TestToolAbortsWithTheRightToAlter(t *testing.T) {
 	t.Parallel()
 	g := startGuarded(t, false)
-	req := doors.Usual(kmsg.WriteTxnMarkers, 1, g.at).(*kmsg.WriteTxnMarkersRequest)
+	req := reqtest.Usual(kmsg.WriteTxnMarkers, 1, g.at).(*kmsg.WriteTxnMarkersRequest)
 	req.Markers[0].UnknownTags = kmsg.Tags{}
 	want := func(codes ...int16) {
 		t.Helper()
-		if got := doors.Codes(g.user.Ask(req)); !slices.Equal(got, codes) {
+		if got := reqtest.Codes(g.user.Ask(req)); !slices.Equal(got, codes) {
 			t.Errorf("codes %v, want %v", got, codes)
 		}
 	}
@@ -68,7 +68,7 @@ func TestTransactionalProducerIsSentToKafka(t *testing.T) {
 			t.Error("ApiVersions lists the feature")
 		}
 		resp := g.admin.Ask(&kmsg.FindCoordinatorRequest{Version: 3, CoordinatorType: 1, CoordinatorKey: "tx"})
-		if !slices.Equal(doors.Codes(resp), []int16{code}) || !mentions(resp, "to Kafka itself") {
+		if !slices.Equal(reqtest.Codes(resp), []int16{code}) || !mentions(resp, "to Kafka itself") {
 			t.Errorf("%s gets %+v", software, resp)
 		}
 	}

@@ -147,14 +147,14 @@ type pending struct {
 //
 // One that has nothing to do for dozeAfter has neither a buffer nor a writer.
 type conn struct {
-	srv    *Server
-	nc     net.Conn        // the socket
-	stream io.ReadWriter   // nc, or tls
-	tls    *tlsStream      // nil without TLS
-	raw    syscall.RawConn // of nc, to send files; nil where that is not possible
-	br     *bufio.Reader   // nil while it dozes
-	remote string
-	window window
+	srv      *Server
+	nc       net.Conn        // the socket
+	stream   io.ReadWriter   // nc, or tls
+	tls      *tlsStream      // nil without TLS
+	raw      syscall.RawConn // of nc, to send files; nil where that is not possible
+	br       *bufio.Reader   // nil while it dozes
+	remote   string
+	pipeline pipeline
 
 	endpoint *Endpoint     // nil if clients do not log in
 	waiting  *list.Element // its place in the lobby, under Server.mu
@@ -166,7 +166,7 @@ type conn struct {
 	producer  producer
 	peer      peer
 
-	queue  chan pending // to the writer; nil while it dozes. Never full: window admits no more than its capacity
+	queue  chan pending // to the writer; nil while it dozes. Never full: pipeline admits no more than its capacity
 	writer sync.WaitGroup
 	last   bool // the queue is closed for good
 	broken bool // an answer has failed; used by whoever answers the oldest request
@@ -204,7 +204,7 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 		client: access.ClientAt(nc.RemoteAddr().String()),
 
 		connected: time.Now(),
-		window:    newWindow(s.opts.MaxInFlight, s.opts.MaxInFlightBytes),
+		pipeline:  newPipeline(s.opts.MaxInFlight, s.opts.MaxInFlightBytes),
 	}
 	c.ctx, c.cancel = context.WithCancelCause(ctx)
 	return c
@@ -252,11 +252,11 @@ func (c *conn) read() error {
 		if err != nil {
 			return err
 		}
-		if err := c.window.enter(c.ctx, c.srv.draining, size); err != nil {
+		if err := c.pipeline.enter(c.ctx, c.srv.draining, size); err != nil {
 			return err
 		}
 		if err := c.accept(size); err != nil {
-			return err // with the window as it is: nobody asks it any more
+			return err // with the pipeline as it is: nobody asks it any more
 		}
 		if c.session.failure != nil {
 			return c.session.failure
@@ -294,7 +294,7 @@ func (c *conn) accept(size int) error {
 	}
 	frame := req.frame
 	req.frame = nil
-	if p := (pending{req: req, answer: answer}); req.ready && c.window.len() == 1 && !c.broken {
+	if p := (pending{req: req, answer: answer}); req.ready && c.pipeline.len() == 1 && !c.broken {
 		p.more = c.hasBuffered(req.Body.Key())
 		c.complete(p)
 		if cap(frame) <= maxSpareFrame {
@@ -498,7 +498,7 @@ func (c *conn) answer(p pending) (failed bool, written int, err error) {
 
 // done takes a request off the books.
 func (c *conn) done(p pending, failed bool, written int, err error) {
-	c.window.leave(p.req)
+	c.pipeline.leave(p.req)
 	c.repay(&p.req.loan)
 	call(c.srv.opts.Hooks.OnRequest, RequestInfo{
 		Key:           p.req.Body.Key(),

@@ -93,7 +93,7 @@ func (d *dismissal) step() (ready bool) {
 		d.over = now.Sub(d.closed) >= quietTime
 	case role == roleNoAcks:
 		d.resetInPause(now, silence)
-	case role == roleOther || d.window.len()+int(d.producer.dropped.Load()) > maxUnanswered+1: // one may be in both counts
+	case role == roleOther || d.pipeline.len()+int(d.producer.dropped.Load()) > maxUnanswered+1: // one may be in both counts
 		if d.producer.muted.Load() {
 			d.drain()
 		}
@@ -113,7 +113,7 @@ func (d *dismissal) step() (ready bool) {
 // closeWhenBlocked withholds responses, and closes the server's side once all requests are handled.
 func (d *dismissal) closeWhenBlocked(now time.Time, silence time.Duration) {
 	d.producer.muted.Store(true)
-	if silence >= quietTime && d.window.empty() {
+	if silence >= quietTime && d.pipeline.empty() {
 		d.closed = now
 		if !closeWrite(d.nc) {
 			_ = d.nc.Close()
@@ -123,7 +123,7 @@ func (d *dismissal) closeWhenBlocked(now time.Time, silence time.Duration) {
 
 // resetInPause resets the connection if the producer pauses and all its requests are handled.
 func (d *dismissal) resetInPause(now time.Time, silence time.Duration) {
-	if silence >= d.pause && d.window.empty() {
+	if silence >= d.pause && d.pipeline.empty() {
 		d.wasReset = resetIfEmpty(d.nc, d.raw)
 	}
 	d.longest = max(d.longest, silence)

@@ -57,7 +57,7 @@ func (c *conn) await() error {
 			return errIdle
 		case waited >= limit:
 			waited = 0
-		case c.br != nil && c.window.empty():
+		case c.br != nil && c.pipeline.empty():
 			c.doze()
 		}
 	}

@@ -73,7 +73,7 @@ func (c *conn) armFill(n int, wait time.Duration) error {
 func (c *conn) idle() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.window.empty() && time.Since(c.lastWrite) >= c.srv.opts.IdleTimeout
+	return c.pipeline.empty() && time.Since(c.lastWrite) >= c.srv.opts.IdleTimeout
 }
 
 // finish is the writer's last act: it tells the client that nothing more comes,

@@ -26,7 +26,7 @@ func (r *Request) Release(kept int) {
 // shrink repays all but kept bytes of a loan.
 func (c *conn) shrink(l *loan, kept int) {
 	rest := loan{bytes: min(l.bytes, kept), frames: min(l.frames, kept), decoded: min(l.decoded, kept)}
-	c.window.hold(rest.bytes - l.bytes)
+	c.pipeline.hold(rest.bytes - l.bytes)
 	c.repay(&loan{frames: l.frames - rest.frames, decoded: l.decoded - rest.decoded})
 	*l = rest
 }
@@ -43,5 +43,5 @@ func (c *conn) runAnswer(p pending) (kmsg.Response, error) {
 // hoards reports whether the connection has long been parked with shared memory.
 func (c *conn) hoards() bool {
 	began := c.parked.Load()
-	return began != 0 && time.Since(time.Unix(0, began)) > slowestAfter && c.window.hold(0) > ownMemory
+	return began != 0 && time.Since(time.Unix(0, began)) > slowestAfter && c.pipeline.hold(0) > ownMemory
 }

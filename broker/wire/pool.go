@@ -194,7 +194,7 @@ type loan struct {
 // borrow gets n bytes more for a request, from p where the connection's own do not do.
 func (c *conn) borrow(p *pool, l *loan, n int) (int, error) {
 	l.bytes += n
-	if c.window.hold(n) <= ownMemory {
+	if c.pipeline.hold(n) <= ownMemory {
 		return 0, nil
 	}
 	return p.take(c.ctx, n, c.srv.cutDeaf)
@@ -220,7 +220,7 @@ func (s *Server) cutDeaf() {
 	defer s.mu.Unlock()
 	for c := range s.connections {
 		began := c.writing.Load()
-		if began != 0 && time.Since(time.Unix(0, began)) > slowestAfter && (c.window.hold(0) > ownMemory || c.bulky.Load()) {
+		if began != 0 && time.Since(time.Unix(0, began)) > slowestAfter && (c.pipeline.hold(0) > ownMemory || c.bulky.Load()) {
 			c.abort(errDeaf)
 		} else if c.hoards() {
 			c.abort(errParked)

@@ -395,12 +395,12 @@ func TestInFlightRequestsAreBounded(t *testing.T) {
 		stored bool
 		want   int64
 	}{
-		"by count":                      {Options{MaxInFlight: 3}, false, 3},
-		"by bytes":                      {Options{MaxInFlightBytes: 45}, false, 2}, // of 20 bytes each
-		"by fewer than each":            {Options{MaxInFlightBytes: 1}, false, 1},
-		"stored, by count":              {Options{MaxInFlight: 3}, true, 3},
-		"stored, by bytes":              {Options{MaxInFlightBytes: 25}, true, 5},
-		"stored, each above the window": {Options{MaxInFlightBytes: 10}, true, 2},
+		"by count":                        {Options{MaxInFlight: 3}, false, 3},
+		"by bytes":                        {Options{MaxInFlightBytes: 45}, false, 2}, // of 20 bytes each
+		"by fewer than each":              {Options{MaxInFlightBytes: 1}, false, 1},
+		"stored, by count":                {Options{MaxInFlight: 3}, true, 3},
+		"stored, by bytes":                {Options{MaxInFlightBytes: 25}, true, 5},
+		"stored, each above the pipeline": {Options{MaxInFlightBytes: 10}, true, 2},
 	} {
 		const all = 10
 		var inFlight, most atomic.Int64

@@ -16,7 +16,7 @@ const firstPart = 1 << 10
 func (c *conn) readBody(n int, l *loan, spare []byte) (body []byte, err error) {
 	frames := c.srv.frames
 	l.bytes += n
-	borrows := c.window.hold(n) > ownMemory
+	borrows := c.pipeline.hold(n) > ownMemory
 	wait := c.srv.opts.IdleTimeout
 	if borrows {
 		l.frames, wait = frames.advance(n), min(wait, slowestChecks)

@@ -20,7 +20,7 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/group/keys"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/offsets/transfer"
@@ -32,14 +32,14 @@ type frontedGroup struct {
 	*testing.T
 	name   string
 	kafka  *kfake.Cluster
-	daemon *behind.Daemon
+	daemon *upstreamtest.Daemon
 }
 
 const frontedClusterID = "the-kafka-behind"
 
 func startFronted(t *testing.T, adjust ...func(*broker.Config)) frontedGroup {
-	kafka := behind.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(2, "orders"), kfake.ClusterID(frontedClusterID))
-	producer := behind.Client(t, kafka.ListenAddrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(2, "orders"), kfake.ClusterID(frontedClusterID))
+	producer := upstreamtest.Client(t, kafka.ListenAddrs(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	var records []*kgo.Record
 	for i := range int32(20) {
 		records = append(records, &kgo.Record{Topic: "orders", Partition: i % 2})
@@ -47,12 +47,12 @@ func startFronted(t *testing.T, adjust ...func(*broker.Config)) frontedGroup {
 	if err := producer.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	cfg := behind.Config(t, kafka)
+	cfg := upstreamtest.Config(t, kafka)
 	cfg.ZooKeeperListen = "127.0.0.1:0"
 	for _, f := range adjust {
 		f(&cfg)
 	}
-	g := frontedGroup{t, "billing", kafka, behind.Start(t, cfg)}
+	g := frontedGroup{t, "billing", kafka, upstreamtest.Start(t, cfg)}
 	g.awaitMirrored("orders")
 	return g
 }
@@ -66,7 +66,7 @@ func (g frontedGroup) awaitMirrored(topic string) {
 
 func (g frontedGroup) await(what string, is func() bool) {
 	g.Helper()
-	for end := time.Now().Add(behind.Patience); !is(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(upstreamtest.Patience); !is(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			g.Fatalf("not in time: %s", what)
 		}
@@ -135,7 +135,7 @@ func (g frontedGroup) commitTopic(addresses []string, topic string, offsets ...i
 func (g frontedGroup) join(addresses []string, opts ...kgo.Opt) (leave func()) {
 	g.Helper()
 	assigned := make(chan struct{}, 10)
-	client := behind.Client(g, addresses, append(opts, kgo.ClientID("new-app"), kgo.ConsumerGroup(g.name), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit(),
+	client := upstreamtest.Client(g, addresses, append(opts, kgo.ClientID("new-app"), kgo.ConsumerGroup(g.name), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit(),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { assigned <- struct{}{} }))...)
 	g.await("a member gets partitions", func() bool { return len(assigned) > 0 })
 	return client.Close
@@ -301,7 +301,7 @@ func TestFirstJoinAfterTrialAtKafka(t *testing.T) {
 	g.setInRegistry(3, 4)
 	g.commit(g.kafka.ListenAddrs(), 10, 10)
 	joining, giveUp := context.WithCancel(t.Context())
-	member := behind.Client(t, []string{g.daemon.Address()}, kgo.WithContext(joining), kgo.ConsumerGroup(g.name), kgo.ConsumeTopics("orders"))
+	member := upstreamtest.Client(t, []string{g.daemon.Address()}, kgo.WithContext(joining), kgo.ConsumerGroup(g.name), kgo.ConsumeTopics("orders"))
 	g.await("the daemon says why it refuses the join", refused.Load)
 	giveUp() // or Close waits for the retries of the join
 	member.Close()
@@ -366,7 +366,7 @@ func TestFirstJoinAfterImportOfHiddenTopic(t *testing.T) {
 				plant(t, g.daemon.Registry(), g.paths().Migration(), string(keys.AutomaticMigration(time.Now())), 0)
 			}
 			if name == "running" { // the group's first member joins while the topic is hidden
-				first := behind.Client(t, []string{g.daemon.Address()}, kgo.ConsumerGroup(name), kgo.ConsumeTopics("orders"),
+				first := upstreamtest.Client(t, []string{g.daemon.Address()}, kgo.ConsumerGroup(name), kgo.ConsumeTopics("orders"),
 					kgo.DisableAutoCommit(), kgo.HeartbeatInterval(100*time.Millisecond))
 				g.await("the first member has joined", func() bool { _, generation := first.GroupMetadata(); return generation > 0 })
 			}
@@ -374,9 +374,9 @@ func TestFirstJoinAfterImportOfHiddenTopic(t *testing.T) {
 			if err := g.kafka.CreateTopic(topic, 1, nil); err != nil {
 				t.Fatal(err)
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), behind.Patience)
+			ctx, cancel := context.WithTimeout(t.Context(), upstreamtest.Patience)
 			defer cancel()
-			producer := behind.Client(t, []string{g.daemon.Address()}, kgo.UnknownTopicRetries(-1)) // makes the daemon look for the topic
+			producer := upstreamtest.Client(t, []string{g.daemon.Address()}, kgo.UnknownTopicRetries(-1)) // makes the daemon look for the topic
 			for range 10 {
 				if err := producer.ProduceSync(ctx, &kgo.Record{Topic: topic}).FirstErr(); err != nil {
 					t.Fatal(err)
@@ -389,7 +389,7 @@ func TestFirstJoinAfterImportOfHiddenTopic(t *testing.T) {
 			if name == "mixed" {
 				g.register("old-1")
 			}
-			member := behind.Client(t, []string{g.daemon.Address()}, kgo.ConsumerGroup(name), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())
+			member := upstreamtest.Client(t, []string{g.daemon.Address()}, kgo.ConsumerGroup(name), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())
 			fetches := member.PollRecords(ctx, 1)
 			if err := fetches.Err(); err != nil {
 				t.Fatal(err)
@@ -612,7 +612,7 @@ func TestOffsetsWhileKafkaIsDown(t *testing.T) {
 	// A running daemon would take the outage for a fail-over during the first seconds.
 	g.daemon.Stop()
 	g.kafka.Close()
-	g.daemon = behind.Start(t, g.daemon.Config)
+	g.daemon = upstreamtest.Start(t, g.daemon.Config)
 	g.offsets(0, "export G", "/orders/0-1:4\n")
 	for _, command := range []string{"show G", "reset G --to-earliest", "delete G", "migrate G", "release G"} {
 		t.Run(command, func(t *testing.T) {

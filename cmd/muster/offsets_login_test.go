@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/certs"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 // A group's offset goes to a Kafka that requires a login, and comes back. A login that lacks
@@ -48,7 +48,7 @@ func TestOffsetsThroughSecuredKafka(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			group := "secured-" + name
-			kafka := behind.Kafka(t, append(test.kafka, kfake.NumBrokers(1), kfake.SeedTopics(1, topic))...)
+			kafka := upstreamtest.Kafka(t, append(test.kafka, kfake.NumBrokers(1), kfake.SeedTopics(1, topic))...)
 			common := []string{"--group", group, "--kafka", strings.Join(kafka.ListenAddrs(), ","), "--out-of-range", "keep"}
 			committed(t, "registry", group+" secured 0 7")
 			for text, login := range test.refused {

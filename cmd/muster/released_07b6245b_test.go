@@ -24,7 +24,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/internal/testkit/zktest"
 )
 
@@ -70,7 +70,7 @@ func startArchived(t *testing.T, binary, dir, kind string) *archived {
 	server.Args = append(server.Args, "--data-dir", filepath.Join(dir, "muster"), "--listen", a.address, "--zookeeper-listen", a.zookeeper,
 		"--listener", "LOGIN=SASL_PLAINTEXT://"+a.login, "--etcd-listen-client", a.etcd, "--etcd-listen-peer", "http://"+freeport.Must())
 	if kind == "kafka" {
-		kafka := behind.Kafka(t, kfake.NumBrokers(1), kfake.DataDir(filepath.Join(dir, "kafka")),
+		kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.DataDir(filepath.Join(dir, "kafka")),
 			kfake.BrokerConfigs(map[string]string{"offsets.retention.minutes": "52560000"}))
 		server.Args = append(server.Args, "--kafka", kafka.ListenAddrs()[0])
 	}
@@ -112,7 +112,7 @@ func (a *archived) client(opts ...kgo.Opt) *kgo.Client {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.OffsetCommit.Int16(), 9) // later versions want the topic's id
 	versions.SetMaxKeyVersion(kmsg.TxnOffsetCommit.Int16(), 5)
-	return behind.Client(a, []string{a.address}, append(opts, kgo.MaxVersions(versions), kgo.FetchMaxWait(100*time.Millisecond), kgo.WithContext(a.ctx))...)
+	return upstreamtest.Client(a, []string{a.address}, append(opts, kgo.MaxVersions(versions), kgo.FetchMaxWait(100*time.Millisecond), kgo.WithContext(a.ctx))...)
 }
 
 // read polls until it has the values.

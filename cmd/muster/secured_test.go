@@ -19,8 +19,8 @@ import (
 	"github.com/muster-io/muster/inspect/page"
 	"github.com/muster-io/muster/internal/access"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/etcd"
@@ -36,7 +36,7 @@ func TestOwnProcessesOnASecuredCluster(t *testing.T) {
 			t.Parallel()
 			var kafka []string
 			if name == "kafka" {
-				kafka = behind.Kafka(t).ListenAddrs()
+				kafka = upstreamtest.Kafka(t).ListenAddrs()
 			}
 			log := &printed{}
 			c := startTrio(t, func(cfg *broker.Config) {
@@ -47,7 +47,7 @@ func TestOwnProcessesOnASecuredCluster(t *testing.T) {
 			if n, _ := c.metric(aclDenials); n > 0 {
 				t.Errorf("%d denials:\n%s", n, log)
 			}
-			err := behind.Client(t, []string{c.daemons[0].Address()}).ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}).FirstErr()
+			err := upstreamtest.Client(t, []string{c.daemons[0].Address()}).ProduceSync(t.Context(), &kgo.Record{Topic: "orders"}).FirstErr()
 			if n, _ := c.metric(aclDenials); err == nil || n == 0 {
 				t.Errorf("a stranger gets error %v, and counts as %d denials", err, n)
 			}
@@ -119,7 +119,7 @@ func (c *trio) awaitPage(path, text string) {
 	server := httptest.NewServer(web)
 	defer server.Close()
 	defer web.Close()
-	res, err := (&http.Client{Timeout: behind.Patience}).Get(server.URL + path)
+	res, err := (&http.Client{Timeout: upstreamtest.Patience}).Get(server.URL + path)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func TestRollingRestartTurnsACLsOnAndOff(t *testing.T) {
 		for i, d := range c.daemons[:soak.Choose(2, 3)] {
 			d.Stop()
 			d.Config.ACLs = mode
-			c.daemons[i] = behind.Start(t, d.Config)
+			c.daemons[i] = upstreamtest.Start(t, d.Config)
 			c.awaitText(out, c.produce()...)
 			c.awaitCommits("shop", c.written)
 			c.forwardCommits(c.written / 10)
@@ -175,7 +175,7 @@ func TestProcessWithoutTheKey(t *testing.T) {
 	t.Parallel()
 	g := newGuarded(t)
 	carol, alice := g.keyless(), g.as("alice", "")[1:]
-	behind.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", ACLs: "enforce", SessionTimeout: registry.MaxTTL, Root: "/kc/prod",
+	upstreamtest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", ACLs: "enforce", SessionTimeout: registry.MaxTTL, Root: "/kc/prod",
 		OffsetsTopicPartitions: 1, Etcd: etcd.Options{Endpoints: []string{g.endpoint}, User: "alice", Password: "alice's"}})
 	does := func(user []string, want int, command string, parts ...string) {
 		t.Helper()

@@ -19,8 +19,8 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/inspect/page"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry/memory"
 )
 
@@ -55,7 +55,7 @@ func (c *trio) shareMember(id string) *kgo.Client {
 // work rejects "wrong", releases "poison" and accepts the rest. It returns the poison, still
 // locked, at that delivery.
 func (c *trio) work(k *kgo.Client, delivery int32) (held *kgo.Record) {
-	ctx, cancel := context.WithTimeout(c.t.Context(), behind.Patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), upstreamtest.Patience)
 	defer cancel()
 	for held == nil {
 		for _, r := range k.PollFetches(ctx).Records() {
@@ -101,7 +101,7 @@ func (c *trio) awaitFrame(parts ...string) {
 	web.Start(page.Sources{Observer: c.daemon.Observer(), Store: memory.New()})
 	server := httptest.NewServer(web)
 	defer server.Close()
-	res, err := (&http.Client{Timeout: behind.Patience}).Get(server.URL + "/events?group=jobs")
+	res, err := (&http.Client{Timeout: upstreamtest.Patience}).Get(server.URL + "/events?group=jobs")
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect/page"
 	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 // daemonProcess is a daemon with an embedded etcd, in a process of its own.
@@ -110,15 +110,15 @@ func TestSituationsOfACluster(t *testing.T) {
 // In front of Kafka a daemon has no partitions by which to miss it.
 func TestSituationsInFrontOfKafka(t *testing.T) {
 	t.Parallel()
-	kafka, web := behind.Kafka(t, kfake.SeedTopics(2, "orders")), page.New()
-	cfg := behind.Config(t, kafka)
+	kafka, web := upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders")), page.New()
+	cfg := upstreamtest.Config(t, kafka)
 	cfg.HTTP, cfg.Page = "127.0.0.1:0", web
-	first := behind.Start(t, cfg)
+	first := upstreamtest.Start(t, cfg)
 	web.Start(page.Sources{Observer: first.Observer(), Store: first.Registry(), Dialer: first.Dialer(), Broker: 1})
 	t.Cleanup(web.Close)
 	peer := first.Peer(t, 2)
 	peer.HTTP, peer.Page = "", nil
-	second := behind.Start(t, peer)
+	second := upstreamtest.Start(t, peer)
 	f, eyes := &front{t: t, etcd: first.EtcdEndpoints()[0]}, witnesses{t, first.EtcdEndpoints()[0], first.HTTPAddress()}
 	f.want(1, "brokers forget 2", "is running")
 	f.want(1, "brokers forget 3", "no such broker")

@@ -19,8 +19,8 @@ import (
 	"github.com/muster-io/muster/inspect"
 	kafkaclient "github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -268,7 +268,7 @@ func TestDoctorExaminesTransactions(t *testing.T) {
 	c.daemons[2].Stop()
 	bank.end(kgo.TryCommit)
 	c.await("doctor --settle 1ms", "stays in PrepareCommit: it waits for daemon 3 (orders/")
-	c.daemons[2] = behind.Start(t, c.daemons[2].Config)
+	c.daemons[2] = upstreamtest.Start(t, c.daemons[2].Config)
 	c.awaitFindings()
 
 	// As in a restore, the coordinators lose a transaction that a log has.
@@ -286,7 +286,7 @@ func TestDoctorExaminesTransactions(t *testing.T) {
 		}
 	}
 	for _, d := range c.daemons {
-		behind.Start(t, d.Config)
+		upstreamtest.Start(t, d.Config)
 	}
 	says(t, c.awaitFindings(inspect.CodeTransactionHanging), " abort --topic orders --partition 1 --start-offset 1")
 

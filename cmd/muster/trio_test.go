@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/registrytest"
 )
@@ -19,7 +19,7 @@ import (
 // trio is three daemons with the topic orders, of which each has a partition. Its etcd outlives them.
 type trio struct {
 	*front
-	daemons []*behind.Daemon
+	daemons []*upstreamtest.Daemon
 	written int
 }
 
@@ -27,10 +27,10 @@ func startTrio(t *testing.T, edit func(*broker.Config)) *trio {
 	c := &trio{front: &front{t: t, etcd: registrytest.Start(t).Endpoint}}
 	for id := range int32(3) {
 		cfg := broker.Config{ID: id + 1, DataDir: t.TempDir(), Listen: freeport.Must(), HTTP: "127.0.0.1:0", SessionTimeout: registry.MaxTTL,
-			OffsetsCommitTimeout: behind.Patience, OffsetsTopicPartitions: 3, GroupInitialRebalanceDelay: -1}
+			OffsetsCommitTimeout: upstreamtest.Patience, OffsetsTopicPartitions: 3, GroupInitialRebalanceDelay: -1}
 		cfg.Etcd.Endpoints = []string{c.etcd}
 		edit(&cfg)
-		c.daemons = append(c.daemons, behind.Start(t, cfg))
+		c.daemons = append(c.daemons, upstreamtest.Start(t, cfg))
 	}
 	c.want(0, "topics create orders --partitions 3")
 	return c

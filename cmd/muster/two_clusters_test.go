@@ -8,19 +8,19 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/freeport"
-	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
 )
 
 // The address that a server has registered leads to a laptop's own daemon.
 func TestCommandsRefuseAnotherCluster(t *testing.T) {
 	t.Parallel()
-	start := func() *behind.Daemon {
-		return behind.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL, OffsetsTopicPartitions: 1,
+	start := func() *upstreamtest.Daemon {
+		return upstreamtest.Start(t, broker.Config{ID: 1, DataDir: t.TempDir(), Listen: "127.0.0.1:0", SessionTimeout: registry.MaxTTL, OffsetsTopicPartitions: 1,
 			EtcdListenClient: "http://" + freeport.Must(), EtcdListenPeer: "http://" + freeport.Must()})
 	}
 	server, laptop := start(), start()
-	at := func(t *testing.T, d *behind.Daemon, want int, stdin, command string) string {
+	at := func(t *testing.T, d *upstreamtest.Daemon, want int, stdin, command string) string {
 		t.Helper()
 		status, out, stderr := spawn(t, stdin, append(strings.Fields(command), "--etcd-endpoints="+d.EtcdEndpoints()[0])...)
 		if status != want {
@@ -28,7 +28,7 @@ func TestCommandsRefuseAnotherCluster(t *testing.T) {
 		}
 		return out + stderr
 	}
-	for d, records := range map[*behind.Daemon]string{server: "1\n2\n3\n4\n", laptop: "private\n"} {
+	for d, records := range map[*upstreamtest.Daemon]string{server: "1\n2\n3\n4\n", laptop: "private\n"} {
 		at(t, d, 0, "", "topics create orders --partitions 1")
 		at(t, d, 0, records, "produce orders")
 	}
@@ -51,7 +51,7 @@ func TestCommandsRefuseAnotherCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	port := func(d *behind.Daemon) string { return `"port":` + strings.TrimPrefix(d.Address(), "127.0.0.1:") }
+	port := func(d *upstreamtest.Daemon) string { return `"port":` + strings.TrimPrefix(d.Address(), "127.0.0.1:") }
 	for _, kv := range kvs {
 		plant(t, server.Registry(), "/far"+kv.Key, strings.ReplaceAll(string(kv.Value), port(server), port(laptop)), kv.Lease)
 	}

@@ -10,7 +10,7 @@ import (
 // Limits of the picture, which keep it cheap to draw.
 const (
 	maxColumns = 20 // moves
-	maxLanes   = 64
+	maxTracks  = 64
 )
 
 // A picture shows who owned what. It has a column for each move, and one for the time before
@@ -18,8 +18,8 @@ const (
 // bursts that are hours apart.
 type picture struct {
 	Columns []column `json:"columns"`
-	Lanes   []lane   `json:"lanes"`
-	Omitted int      `json:"omitted"` // partitions beyond maxLanes
+	Tracks  []track  `json:"lanes"`
+	Omitted int      `json:"omitted"` // partitions beyond maxTracks
 }
 
 type column struct {
@@ -29,8 +29,8 @@ type column struct {
 	partial bool // a partition without a handover may have moved too
 }
 
-// A lane stands for the partitions of one topic that have had the same owners and pauses.
-type lane struct {
+// A track stands for the partitions of one topic that have had the same owners and pauses.
+type track struct {
 	Topic   name  `json:"topic"`
 	Numbers text  `json:"numbers"`
 	Bars    []bar `json:"bars"`
@@ -62,21 +62,21 @@ func drawPicture(rows []groups.Row, moves []groups.GroupMove, labels labels) *pi
 		return nil
 	}
 	// All partitions over fewer moves tell more than some of them over many.
-	p := drawLanes(rows, moves, labels)
-	for n := len(moves) / 2; n > 0 && len(p.Lanes) > maxLanes; n /= 2 {
-		if shorter := drawLanes(rows, moves[len(moves)-n:], labels); len(shorter.Lanes) <= maxLanes {
+	p := drawTracks(rows, moves, labels)
+	for n := len(moves) / 2; n > 0 && len(p.Tracks) > maxTracks; n /= 2 {
+		if shorter := drawTracks(rows, moves[len(moves)-n:], labels); len(shorter.Tracks) <= maxTracks {
 			p = shorter
 		}
 	}
-	p.limitLanes()
+	p.limitTracks()
 	p.dropEmptyStart()
-	for i, l := range p.Lanes {
-		p.Lanes[i].Numbers = listPartitions(l.list)[len(l.Topic)+1:]
+	for i, l := range p.Tracks {
+		p.Tracks[i].Numbers = listPartitions(l.list)[len(l.Topic)+1:]
 	}
 	return p
 }
 
-func drawLanes(rows []groups.Row, moves []groups.GroupMove, labels labels) *picture {
+func drawTracks(rows []groups.Row, moves []groups.GroupMove, labels labels) *picture {
 	p := &picture{Columns: []column{{}}}
 	steps := map[partition][]step{}
 	for _, m := range moves {
@@ -87,17 +87,17 @@ func drawLanes(rows []groups.Row, moves []groups.GroupMove, labels labels) *pict
 		}
 		p.Columns = append(p.Columns, column{millis(&m.Time), brief(m.Cause), m.Partial})
 	}
-	lanes := map[string]int{} // indexes, by topic and bars
+	tracks := map[string]int{} // indexes, by topic and bars
 	for _, r := range rows {
 		part := partition{r.Topic, r.Partition}
 		bars := p.drawBars(steps[part], labels.ofOwner(r), labels)
-		key := laneKey(r.Topic, bars)
-		i, ok := lanes[key]
+		key := trackKey(r.Topic, bars)
+		i, ok := tracks[key]
 		if !ok {
-			i, lanes[key] = len(p.Lanes), len(p.Lanes)
-			p.Lanes = append(p.Lanes, lane{Topic: name(r.Topic), Bars: bars})
+			i, tracks[key] = len(p.Tracks), len(p.Tracks)
+			p.Tracks = append(p.Tracks, track{Topic: name(r.Topic), Bars: bars})
 		}
-		p.Lanes[i].list = append(p.Lanes[i].list, part)
+		p.Tracks[i].list = append(p.Tracks[i].list, part)
 	}
 	return p
 }
@@ -136,7 +136,7 @@ func (p *picture) drawBars(steps []step, owner text, labels labels) []bar {
 	return bars
 }
 
-func laneKey(topic string, bars []bar) string {
+func trackKey(topic string, bars []bar) string {
 	key := []byte(topic)
 	for _, b := range bars {
 		key = fmt.Appendf(key, "\x00%s\x00%d %t %d", b.Owner, b.Columns, b.Pause != nil, orZero(b.Pause))
@@ -144,28 +144,28 @@ func laneKey(topic string, bars []bar) string {
 	return string(key)
 }
 
-// limitLanes keeps the lanes that moved last.
-func (p *picture) limitLanes() {
-	if len(p.Lanes) <= maxLanes {
+// limitTracks keeps the tracks that moved last.
+func (p *picture) limitTracks() {
+	if len(p.Tracks) <= maxTracks {
 		return
 	}
-	slices.SortStableFunc(p.Lanes, func(a, b lane) int { return a.Bars[len(a.Bars)-1].Columns - b.Bars[len(b.Bars)-1].Columns })
-	for _, l := range p.Lanes[maxLanes:] {
+	slices.SortStableFunc(p.Tracks, func(a, b track) int { return a.Bars[len(a.Bars)-1].Columns - b.Bars[len(b.Bars)-1].Columns })
+	for _, l := range p.Tracks[maxTracks:] {
 		p.Omitted += len(l.list)
 	}
-	p.Lanes = p.Lanes[:maxLanes]
+	p.Tracks = p.Tracks[:maxTracks]
 }
 
 // dropEmptyStart removes the first column if nobody owned anything then, as in a new group.
 func (p *picture) dropEmptyStart() {
-	if slices.ContainsFunc(p.Lanes, func(l lane) bool { return l.Bars[0].Owner != "" }) {
+	if slices.ContainsFunc(p.Tracks, func(l track) bool { return l.Bars[0].Owner != "" }) {
 		return
 	}
 	p.Columns = p.Columns[1:]
-	for i, l := range p.Lanes {
+	for i, l := range p.Tracks {
 		l.Bars[0].Columns--
 		if l.Bars[0].Columns == 0 {
-			p.Lanes[i].Bars = l.Bars[1:]
+			p.Tracks[i].Bars = l.Bars[1:]
 		}
 	}
 }

@@ -41,8 +41,8 @@ func draw(owners []string, moves ...groups.GroupMove) *picture {
 
 // String writes each bar as its pause, owner and width.
 func (p *picture) String() string {
-	var lanes []string
-	for _, l := range p.Lanes {
+	var tracks []string
+	for _, l := range p.Tracks {
 		line := fmt.Sprintf("%s %s:", l.Topic, l.Numbers)
 		for _, b := range l.Bars {
 			if b.Pause != nil {
@@ -50,9 +50,9 @@ func (p *picture) String() string {
 			}
 			line += fmt.Sprintf(" %s×%d", b.Owner, b.Columns)
 		}
-		lanes = append(lanes, line)
+		tracks = append(tracks, line)
 	}
-	return strings.Join(lanes, "\n")
+	return strings.Join(tracks, "\n")
 }
 
 func TestPicture(t *testing.T) {
@@ -96,12 +96,12 @@ func TestPictureOfLargeGroup(t *testing.T) {
 	}
 	p := draw(owners, moves...)
 	shown := 0
-	for _, l := range p.Lanes {
+	for _, l := range p.Tracks {
 		shown += len(l.list)
 	}
 	first, _, _ := strings.Cut(p.String(), "\n")
-	if len(p.Columns) != maxColumns+1 || len(p.Lanes) != maxLanes || shown+p.Omitted != 1000 || first != "t 999: old×20 9ms 000001f3×1" {
-		t.Errorf("%d columns, %d lanes with %d partitions, %d omitted; first %s", len(p.Columns), len(p.Lanes), shown, p.Omitted, first)
+	if len(p.Columns) != maxColumns+1 || len(p.Tracks) != maxTracks || shown+p.Omitted != 1000 || first != "t 999: old×20 9ms 000001f3×1" {
+		t.Errorf("%d columns, %d tracks with %d partitions, %d omitted; first %s", len(p.Columns), len(p.Tracks), shown, p.Omitted, first)
 	}
 }
 
@@ -115,8 +115,8 @@ func TestPictureGivesUpMovesBeforePartitions(t *testing.T) {
 		}
 		moves = append(moves, m)
 	}
-	if p := draw(owners, moves...); len(p.Columns) != 3 || len(p.Lanes) != 51 || p.Omitted != 0 {
-		t.Errorf("%d columns, %d lanes, %d omitted", len(p.Columns), len(p.Lanes), p.Omitted)
+	if p := draw(owners, moves...); len(p.Columns) != 3 || len(p.Tracks) != 51 || p.Omitted != 0 {
+		t.Errorf("%d columns, %d tracks, %d omitted", len(p.Columns), len(p.Tracks), p.Omitted)
 	}
 }
 

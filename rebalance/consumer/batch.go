@@ -78,7 +78,7 @@ func (d *driver) deliverBatch(o *delivery, b rawfetch.Batch, fetch uint64) (verd
 		return skip, err
 	}
 	for records.Valid {
-		// The worker waits outside the lane, so that the stream's other partitions continue.
+		// The worker waits without the turn, so that the stream's other partitions continue.
 		if o.room(d.c.cfg.MaxBufferedBytes) != nil {
 			if v := o.awaitRoom(d.c.cfg.MaxBufferedBytes, time.After(idleBatchTime)); v != handOver {
 				return v, nil

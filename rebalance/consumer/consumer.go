@@ -257,7 +257,7 @@ type Consumer struct {
 	cfg      Config
 	group    registry.GroupPaths
 	handler  Handler // nil if the application reads Streams
-	streams  map[lane]*Stream
+	streams  map[streamID]*Stream
 	filtered bool
 	member   *membership.Membership
 	driver   atomic.Pointer[driver] // nil before Run

@@ -26,7 +26,7 @@ type delivery struct {
 	// all earlier ones of the partition. earlier is the previous delivery's settled, or nil.
 	settled chan struct{}
 	earlier <-chan struct{}
-	lane    chan struct{} // held while a record is with the handler
+	turn    chan struct{} // held while a record is with the handler
 	queue   *queue
 	progress
 
@@ -50,8 +50,8 @@ type delivery struct {
 	warnAt time.Time // when start next warns of a pending offset
 }
 
-func newDelivery(own *membership.Ownership, lane chan struct{}, former <-chan struct{}, all *budget) *delivery {
-	o := &delivery{Ownership: own, starts: make(chan startAt, 1), settled: make(chan struct{}), done: make(chan struct{}), former: former, lane: lane, queue: newQueue(all),
+func newDelivery(own *membership.Ownership, turn chan struct{}, former <-chan struct{}, all *budget) *delivery {
+	o := &delivery{Ownership: own, starts: make(chan startAt, 1), settled: make(chan struct{}), done: make(chan struct{}), former: former, turn: turn, queue: newQueue(all),
 		committed: offsets.Position{Offset: offsets.None}, ordered: offsets.None, bounds: map[int64]logOffset{}}
 	o.progress.init()
 	o.awaited.Store(offsets.None)
@@ -137,26 +137,26 @@ func (d *driver) deliverAll(o *delivery) {
 	}
 }
 
-// A worker keeps its lane for up to laneRecords records or laneTime. Passing the lane on
+// A worker keeps its turn for up to turnRecords records or turnTime. Passing the turn on
 // after each record would cost more than the delivery.
 const (
-	laneRecords = 64
-	laneTime    = 5 * time.Millisecond
+	turnRecords = 64
+	turnTime    = 5 * time.Millisecond
 )
 
-// deliverRun delivers the next records while it holds the lane. It returns false if the
+// deliverRun delivers the next records while it holds the turn. It returns false if the
 // worker must end.
 func (d *driver) deliverRun(o *delivery, records *rawfetch.Cursor, fetch uint64) bool {
 	select {
-	case o.lane <- struct{}{}:
-		defer func() { <-o.lane }()
+	case o.turn <- struct{}{}:
+		defer func() { <-o.turn }()
 	case <-o.Revoked():
 		return false
 	case <-o.Context().Done():
 		return false
 	}
 	began := time.Now()
-	for range laneRecords {
+	for range turnRecords {
 		select {
 		case <-o.Revoked():
 			return false
@@ -170,7 +170,7 @@ func (d *driver) deliverRun(o *delivery, records *rawfetch.Cursor, fetch uint64)
 			return v == wait
 		}
 		records.Advance()
-		if !records.Valid || time.Since(began) >= laneTime {
+		if !records.Valid || time.Since(began) >= turnTime {
 			break
 		}
 	}
@@ -209,7 +209,7 @@ func (d *driver) handle(o *delivery, r *Record) error {
 	if d.c.handler != nil {
 		return d.c.handler(o.Context(), r)
 	}
-	return d.c.streams[d.laneOf(o.Ownership)].hand(o.Context(), r)
+	return d.c.streams[d.streamOf(o.Ownership)].hand(o.Context(), r)
 }
 
 // finished records the application's result for a record. It returns false if the worker must

@@ -181,7 +181,7 @@ func TestNothingIsHandedOverAfterWaitingForTheStream(t *testing.T) {
 				b := newBench(t, time.Hour, h.handle, nil)
 				defer b.close()
 				o := b.own(0, 0)
-				o.lane <- struct{}{} // another partition's handler
+				o.turn <- struct{}{} // another partition's handler
 				o.starts <- startAt{from: 0}
 				o.feed(0, 5)
 				synctest.Wait()
@@ -194,7 +194,7 @@ func TestNothingIsHandedOverAfterWaitingForTheStream(t *testing.T) {
 				if !o.ended() {
 					t.Error("the worker waits on")
 				}
-				<-o.lane
+				<-o.turn
 				h.is(t, "[]")
 			})
 		})
@@ -311,20 +311,20 @@ func TestStreamIsPassedOn(t *testing.T) {
 				b := newBench(t, time.Hour, h, nil)
 				defer b.close()
 				busy, other := b.own(0, 0), b.own(1, 0)
-				busy.lane <- struct{}{}
+				busy.turn <- struct{}{}
 				busy.starts <- startAt{from: 0}
 				busy.feed(0, 1000)
 				synctest.Wait() // first in line
 				other.starts <- startAt{from: 0}
 				other.feed(0, 1)
 				synctest.Wait()
-				<-busy.lane
+				<-busy.turn
 				for other.next.Load() < 1 || busy.next.Load() < 1000 {
 					time.Sleep(time.Millisecond)
 				}
-				want := int64(laneRecords)
+				want := int64(turnRecords)
 				if slow {
-					want = int64(laneTime/(2*time.Millisecond)) + 1
+					want = int64(turnTime/(2*time.Millisecond)) + 1
 				}
 				if got := before.Load(); got != want {
 					t.Errorf("%d records of the other partition came first, want %d", got, want)

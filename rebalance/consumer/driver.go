@@ -44,29 +44,29 @@ type driver struct {
 	opener     *rawfetch.Opener                  // likewise
 	share      atomic.Pointer[int]               // how many partitions are due; nil before the first rebalance
 	ignored    atomic.Int64                      // how many are owned and not read
-	lanes      map[lane]chan struct{}
-	overdrafts map[lane]chan struct{}
+	turns      map[streamID]chan struct{}
+	overdrafts map[streamID]chan struct{}
 	workers    map[registry.Partition]<-chan struct{} // closed when no worker of the partition is left
 	starting   map[registry.Partition]<-chan struct{} // closed when no start of the partition is under way
 	reported   map[string]bool                        // bad records that were complained about
 }
 
-// lane identifies one stream. The handler has at most one record of each lane.
-type lane struct {
+// streamID identifies one stream. The handler has at most one record of each stream.
+type streamID struct {
 	topic  string // empty where a filter chooses the topics, which share the streams
 	stream int32
 }
 
-func (d *driver) laneOf(own *membership.Ownership) lane {
+func (d *driver) streamOf(own *membership.Ownership) streamID {
 	if d.c.filtered {
-		return lane{stream: own.Stream}
+		return streamID{stream: own.Stream}
 	}
-	return lane{own.Partition.Topic, own.Stream}
+	return streamID{own.Partition.Topic, own.Stream}
 }
 
 func newDriver(c *Consumer, stop context.CancelFunc) *driver {
 	d := &driver{c: c, log: c.member.Logger(), store: c.cfg.Store,
-		stop: stop, table: newTable(), lanes: map[lane]chan struct{}{}, overdrafts: map[lane]chan struct{}{},
+		stop: stop, table: newTable(), turns: map[streamID]chan struct{}{}, overdrafts: map[streamID]chan struct{}{},
 		workers: map[registry.Partition]<-chan struct{}{}, starting: map[registry.Partition]<-chan struct{}{}, reported: map[string]bool{}}
 	d.buffered.limit, d.buffered.huge = int64(c.cfg.MaxTotalBytes), make(chan struct{}, 1)
 	d.opener = rawfetch.NewOpener(c.cfg.MaxBatchBytes)
@@ -230,15 +230,15 @@ func (d *driver) ignore(own *membership.Ownership) {
 }
 
 func (d *driver) deliver(own *membership.Ownership) *delivery {
-	l := d.laneOf(own)
-	if d.lanes[l] == nil {
-		d.lanes[l], d.overdrafts[l] = make(chan struct{}, 1), make(chan struct{}, 1)
+	l := d.streamOf(own)
+	if d.turns[l] == nil {
+		d.turns[l], d.overdrafts[l] = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
 	former := d.workers[own.Partition]
 	if former == nil {
 		former = closedChannel()
 	}
-	o := newDelivery(own, d.lanes[l], former, &d.buffered)
+	o := newDelivery(own, d.turns[l], former, &d.buffered)
 	o.earlier, o.overdraft = d.starting[own.Partition], d.overdrafts[l]
 	d.starting[own.Partition] = o.settled
 	left := make(chan struct{})

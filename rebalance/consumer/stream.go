@@ -41,11 +41,11 @@ var (
 	errPutBack = errors.New("record is put back")
 )
 
-func newStreams(s membership.Subscription) map[lane]*Stream {
-	streams := map[lane]*Stream{}
+func newStreams(s membership.Subscription) map[streamID]*Stream {
+	streams := map[streamID]*Stream{}
 	add := func(topic string, n int32) {
 		for i := range n {
-			streams[lane{topic, i}] = &Stream{Topic: topic, Number: i, offers: make(chan *offer), ended: make(chan struct{})}
+			streams[streamID{topic, i}] = &Stream{Topic: topic, Number: i, offers: make(chan *offer), ended: make(chan struct{})}
 		}
 	}
 	if s.Pattern != "" {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/group/lanes"
+	"github.com/muster-io/muster/internal/group/offload"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
 )
@@ -124,7 +124,7 @@ func survey(ctx context.Context, st registry.Store, root registry.Root, ends end
 	askShares(ctx, topic, 0, shares)
 	index, sessions := keys.IndexTopics(root, topics, nil), keys.FindZooKeeperSessions(root, kvs)
 	names, described := slices.Sorted(maps.Keys(found)), make([]*Description, len(found))
-	lanes.Each(len(names), func(i int) { described[i] = found[names[i]].describe(root, revision, index, sessions) })
+	offload.Each(len(names), func(i int) { described[i] = found[names[i]].describe(root, revision, index, sessions) })
 	logs := map[registry.Partition]bool{}
 	readers := make([]*positions, len(names))
 	for i, d := range described {

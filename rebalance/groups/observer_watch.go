@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/daemons"
-	"github.com/muster-io/muster/internal/group/lanes"
+	"github.com/muster-io/muster/internal/group/offload"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/internal/watchstream"
 	"github.com/muster-io/muster/registry"
@@ -44,8 +44,8 @@ type watcher struct {
 	poller       poller
 	muted        sync.Map // keys are the escaped names of the groups whose offsets the watch omits
 
-	lanes   *lanes.Lanes // of one run
-	readErr error        // of a group, not reported yet
+	workers *offload.Workers // of one run
+	readErr error            // of a group, not reported yet
 
 	heard    time.Time // from the registry
 	readAt   time.Time // when it last finished reading groups
@@ -89,8 +89,8 @@ func (w *watcher) keeper() func(key string) bool {
 func (w *watcher) run(ctx context.Context) error {
 	var work contain.Group
 	defer work.Wait()
-	w.lanes = lanes.New(maxReadPause)
-	defer w.lanes.Close()
+	w.workers = offload.New(maxReadPause)
+	defer w.workers.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	keep := w.keeper()
@@ -127,9 +127,9 @@ func (w *watcher) run(ctx context.Context) error {
 		case p := <-polled:
 			work.Wait() // resumes its panic
 			w.state.apply(time.Now(), p)
-		case finish := <-w.lanes.Done():
+		case finish := <-w.workers.Done():
 			finish()
-			w.readAt = time.Time{} // others may have waited for its lane
+			w.readAt = time.Time{} // others may have waited for its worker
 		case <-w.out.wake:
 		case <-timer.C:
 		}
@@ -258,14 +258,14 @@ func (w *watcher) nextRead(subscribed bool) time.Time {
 	return w.readAt.Add(min(max(readRatio*w.readTook, minReadPause), maxReadPause))
 }
 
-// readChanged reads the changed groups that need not wait for a lane, and reports whether it
+// readChanged reads the changed groups that need not wait for a worker, and reports whether it
 // has come to all of them.
 func (w *watcher) readChanged(ctx context.Context, began time.Time) bool {
 	for name, g := range w.state.changed {
 		if w.readErr != nil || time.Since(began) > readSlice {
 			return false
 		}
-		if w.lanes.Free(name) && w.state.admit(g) {
+		if w.workers.Free(name) && w.state.admit(g) {
 			w.readGroup(ctx, g)
 		}
 	}
@@ -278,7 +278,7 @@ func (w *watcher) readGroup(ctx context.Context, g *observed) {
 	var l *Layout
 	var kvs []registry.KV
 	var err error
-	w.lanes.Run(g.name, func() {
+	w.workers.Run(g.name, func() {
 		ctx, cancel := context.WithTimeout(ctx, groupLimit)
 		defer cancel()
 		var revision int64

@@ -22,7 +22,7 @@ type delivery struct {
 	former    *delivery
 	earlier   *delivery // its start may be under way
 	sought    bool      // the start is found, or not wanted any more, and so are all before
-	lane      *laneState
+	turn      *turnState
 
 	revoked  bool
 	lost     bool // its context has ended
@@ -31,7 +31,7 @@ type delivery struct {
 	begun    bool // where to start is known
 	assigned bool
 	inHand   bool // a record is with the handler
-	queued   bool // it waits for the lane
+	queued   bool // it waits for the turn
 	waiting  bool // it waits for records
 	fetching bool
 	fetched  int64 // records below are here
@@ -64,23 +64,23 @@ func (o *delivery) alive() bool { return !o.lost && o.session.alive() }
 // session, once that was noticed.
 func (o *delivery) ended() bool { return o.lost || o.session.over }
 
-// lane is one stream of one topic: at most one record of it is with the handler.
-type lane struct {
+// streamID is one stream of one topic: at most one record of it is with the handler.
+type streamID struct {
 	topic  string
 	stream int32
 }
 
-type laneState struct {
+type turnState struct {
 	busy  bool
 	queue []*delivery
 }
 
 func (p *process) deliver(a rebalance.Deliver) *delivery {
-	l := lane{a.Partition.Topic, a.Stream}
-	if p.lanes[l] == nil {
-		p.lanes[l] = &laneState{}
+	l := streamID{a.Partition.Topic, a.Stream}
+	if p.turns[l] == nil {
+		p.turns[l] = &turnState{}
 	}
-	o := &delivery{p: p, partition: a.Partition, stream: a.Stream, token: a.Token, session: p.session, lane: p.lanes[l], next: offsets.None,
+	o := &delivery{p: p, partition: a.Partition, stream: a.Stream, token: a.Token, session: p.session, turn: p.turns[l], next: offsets.None,
 		committed: offsets.Position{Offset: offsets.None}}
 	if f := p.workers[a.Partition]; f != nil && !f.gone() {
 		o.former = f
@@ -205,10 +205,10 @@ func (o *delivery) pump() {
 		o.fetch()
 		return
 	}
-	if o.lane.busy {
+	if o.turn.busy {
 		if !o.queued {
 			o.queued = true
-			o.lane.queue = append(o.lane.queue, o)
+			o.turn.queue = append(o.turn.queue, o)
 		}
 		return
 	}
@@ -217,18 +217,18 @@ func (o *delivery) pump() {
 		o.exit()
 		return
 	}
-	o.lane.busy, o.inHand = true, true
+	o.turn.busy, o.inHand = true, true
 	offset := o.next
 	w.observer.handOver(o, offset)
 	p.at(w.now+w.handling(), free, func() {
 		o.inHand = false
 		w.observer.finished(o, offset)
 		o.next = offset + 1
-		o.lane.busy = false
-		// Others of the lane come first.
-		for !o.lane.busy && len(o.lane.queue) > 0 {
-			next := o.lane.queue[0]
-			o.lane.queue = o.lane.queue[1:]
+		o.turn.busy = false
+		// Others of the stream come first.
+		for !o.turn.busy && len(o.turn.queue) > 0 {
+			next := o.turn.queue[0]
+			o.turn.queue = o.turn.queue[1:]
 			next.queued = false
 			next.pump()
 		}

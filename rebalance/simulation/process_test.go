@@ -38,7 +38,7 @@ type process struct {
 	watches map[registry.Partition]*ownerWatch
 	table   map[registry.Partition]*delivery
 	workers map[registry.Partition]*delivery
-	lanes   map[lane]*laneState
+	turns   map[streamID]*turnState
 
 	committing bool
 	asks       []*delivery
@@ -138,7 +138,7 @@ func (w *world) start(id string, rec registry.ConsumerRecord, largest bool) *pro
 	}
 	p := &process{w: w, id: id, machine: rebalance.NewMemberWithout(id, w.off.inMachine()), record: rec, largest: largest, view: -1,
 		watches: map[registry.Partition]*ownerWatch{}, table: map[registry.Partition]*delivery{},
-		workers: map[registry.Partition]*delivery{}, lanes: map[lane]*laneState{}, early: map[registry.Partition]offsets.Position{}}
+		workers: map[registry.Partition]*delivery{}, turns: map[streamID]*turnState{}, early: map[registry.Partition]offsets.Position{}}
 	p.link = link{w, p}
 	p.offsets = w.store(p)
 	w.procs = append(w.procs, p)

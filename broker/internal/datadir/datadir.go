@@ -31,7 +31,7 @@ import (
 //	stray/        logs of topics that the registry does not know
 //	deleting/     logs of deleted topics
 type Dir struct {
-	// Spend runs each write of the identity; see disk.Guard.
+	// Spend runs each write of the identity; see disk.Budget.
 	Spend func(bytes int64, write func() error) error
 
 	path string

@@ -16,7 +16,7 @@ var errReserved = fmt.Errorf("%w (the rest is reserved)", syscall.ENOSPC)
 
 // FS returns a file system for the logs of internal topics, or of others, whose writes
 // respect the levels. A nil base means the machine's file system.
-func (g *Guard) FS(base storage.FS, internal bool) storage.FS {
+func (g *Budget) FS(base storage.FS, internal bool) storage.FS {
 	if base == nil {
 		base = storage.OS{}
 	}
@@ -24,19 +24,19 @@ func (g *Guard) FS(base storage.FS, internal bool) storage.FS {
 	case g == nil:
 		return base
 	case internal:
-		return guardedFS{base, g, commits}
+		return budgetedFS{base, g, commits}
 	}
-	return guardedFS{base, g, records}
+	return budgetedFS{base, g, records}
 }
 
-type guardedFS struct {
+type budgetedFS struct {
 	storage.FS
-	guard    *Guard
+	budget   *Budget
 	segments level
 }
 
 // levelOf returns the level of writes to a file of package storage.
-func (fs guardedFS) levelOf(name string) level {
+func (fs budgetedFS) levelOf(name string) level {
 	switch filepath.Ext(name) {
 	case ".log":
 		return fs.segments
@@ -51,17 +51,17 @@ func (fs guardedFS) levelOf(name string) level {
 	return metadata
 }
 
-func (fs guardedFS) Open(name string) (storage.File, error) {
+func (fs budgetedFS) Open(name string) (storage.File, error) {
 	f, err := fs.FS.Open(name)
 	if err != nil {
 		return nil, err
 	}
-	return &guardedFile{f, fs.guard, fs.levelOf(name)}, nil
+	return &budgetedFile{f, fs.budget, fs.levelOf(name)}, nil
 }
 
-func (fs guardedFS) Create(name string) (storage.File, error) {
-	f := &guardedFile{guard: fs.guard, level: fs.levelOf(name)}
-	err := fs.guard.write(min(f.level, metadata), 0, func() (err error) {
+func (fs budgetedFS) Create(name string) (storage.File, error) {
+	f := &budgetedFile{budget: fs.budget, level: fs.levelOf(name)}
+	err := fs.budget.write(min(f.level, metadata), 0, func() (err error) {
 		f.File, err = fs.FS.Create(name)
 		return err
 	})
@@ -71,33 +71,33 @@ func (fs guardedFS) Create(name string) (storage.File, error) {
 	return f, nil
 }
 
-func (fs guardedFS) Rename(from, to string) error {
-	return fs.guard.write(essential, 0, func() error { return fs.FS.Rename(from, to) })
+func (fs budgetedFS) Rename(from, to string) error {
+	return fs.budget.write(essential, 0, func() error { return fs.FS.Rename(from, to) })
 }
 
 // MkdirAll refuses a new log that could take no records, because thousands of empty logs
 // would use up the reserve.
-func (fs guardedFS) MkdirAll(name string) error {
+func (fs budgetedFS) MkdirAll(name string) error {
 	const emptyLogBytes = 16 << 10
-	if !fs.guard.admit(fs.segments, emptyLogBytes) {
+	if !fs.budget.admit(fs.segments, emptyLogBytes) {
 		if _, err := fs.ReadDir(name); errors.Is(err, storage.ErrNotExist) {
 			return errReserved
 		}
 	}
-	return fs.guard.write(metadata, 0, func() error { return fs.FS.MkdirAll(name) })
+	return fs.budget.write(metadata, 0, func() error { return fs.FS.MkdirAll(name) })
 }
 
-type guardedFile struct {
+type budgetedFile struct {
 	storage.File
-	guard *Guard
-	level level
+	budget *Budget
+	level  level
 }
 
 // Unwrap lets fetches use sendfile.
-func (f *guardedFile) Unwrap() storage.File { return f.File }
+func (f *budgetedFile) Unwrap() storage.File { return f.File }
 
-func (f *guardedFile) WriteAt(b []byte, at int64) (n int, err error) {
-	err = f.guard.write(f.level, int64(len(b)), func() (err error) {
+func (f *budgetedFile) WriteAt(b []byte, at int64) (n int, err error) {
+	err = f.budget.write(f.level, int64(len(b)), func() (err error) {
 		n, err = f.File.WriteAt(b, at)
 		return err
 	})
@@ -105,14 +105,14 @@ func (f *guardedFile) WriteAt(b []byte, at int64) (n int, err error) {
 }
 
 // Sync is never repeated: the kernel may have dropped the data of a failed sync.
-func (f *guardedFile) Sync() error {
-	f.guard.syncs.begin()
-	defer f.guard.syncs.end()
+func (f *budgetedFile) Sync() error {
+	f.budget.syncs.begin()
+	defer f.budget.syncs.end()
 	return f.File.Sync()
 }
 
 // write runs a repeatable operation that needs n bytes, if its level allows that.
-func (g *Guard) write(l level, n int64, op func() error) error {
+func (g *Budget) write(l level, n int64, op func() error) error {
 	g.writes.begin()
 	defer g.writes.end()
 	if !g.admit(l, n) {

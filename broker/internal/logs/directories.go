@@ -31,7 +31,7 @@ import (
 type directories struct {
 	path string
 	log  *slog.Logger
-	disk *disk.Guard   // may be nil
+	disk *disk.Budget  // may be nil
 	kick chan struct{} // wakes sweepLoop
 	// verifyCluster must succeed before stray logs are removed.
 	verifyCluster func(ctx context.Context) error

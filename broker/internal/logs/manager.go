@@ -46,7 +46,7 @@ type Options struct {
 	ExtraInternal, ExpectedInternal int
 	// Borrowed, if set, returns how many of the SpareFiles are in use. It must not block.
 	Borrowed       func() int
-	Disk           *disk.Guard
+	Disk           *disk.Budget
 	RetentionCheck time.Duration
 	// VerifyCluster must succeed before logs unknown to the registry are removed.
 	VerifyCluster func(context.Context) error

@@ -56,7 +56,7 @@ func CheckAcknowledgements(acks []Acknowledgement, renewals bool) error {
 
 // Acknowledge takes a list that CheckAcknowledgements has passed. After an error nothing has changed.
 // Offsets below the start are finished, and are passed over.
-func (w *Window) Acknowledge(h *Holder, acks []Acknowledgement, s *Settings, now time.Time) (*Change, error) {
+func (w *Window) Acknowledge(h *Session, acks []Acknowledgement, s *Settings, now time.Time) (*Change, error) {
 	var types []span[int8]
 	for i := range acks {
 		switch a := &acks[i]; {

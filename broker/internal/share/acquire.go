@@ -43,7 +43,7 @@ const minPatience = 2 * time.Millisecond
 // Patience shortens the wait of a fetch whose member holds records while the log reaches beyond the
 // window. Clients that fetch ahead acknowledge only between two fetches, so the fetch could be waiting
 // for room that only its own end can make. The wait grows with the age of the locks.
-func (w *Window) Patience(h *Holder, wait time.Duration, logEnd int64, s *Settings, now time.Time) time.Duration {
+func (w *Window) Patience(h *Session, wait time.Duration, logEnd int64, s *Settings, now time.Time) time.Duration {
 	if logEnd <= w.start+int64(s.MaxLocks) {
 		return wait
 	}
@@ -143,7 +143,7 @@ func (a *Acquisition) addRange(f span[flight]) {
 }
 
 // Finish locks the records for a holder. The Change archives the offsets that have no record.
-func (a *Acquisition) Finish(h *Holder, now time.Time) ([]Acquired, *Change) {
+func (a *Acquisition) Finish(h *Session, now time.Time) ([]Acquired, *Change) {
 	var locked []span[flight]
 	for _, r := range a.ranges {
 		f := flight{mark: mark{acquired, r.DeliveryCount}, holder: h, deadline: now.Add(a.settings.LockDuration)}

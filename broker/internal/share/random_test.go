@@ -45,7 +45,7 @@ func (l *fakeLog) hasRecord(offset int64) bool {
 }
 
 // acquire does what the driver does for a fetch.
-func (l *fakeLog) acquire(w *Window, h *Holder, want Want, s *Settings, now time.Time) ([]Acquired, *Change) {
+func (l *fakeLog) acquire(w *Window, h *Session, want Want, s *Settings, now time.Time) ([]Acquired, *Change) {
 	from, ok := w.Next(s)
 	if !ok {
 		return nil, nil
@@ -81,7 +81,7 @@ type world struct {
 	memory   Memory
 	ballast  int // memory that others use
 	log      fakeLog
-	holders  [3]*Holder
+	holders  [3]*Session
 
 	table   *Table
 	window  *Window
@@ -131,7 +131,7 @@ func (w *world) open() {
 		w.live[offset] = flight{mark: m}
 	}
 	for i := range w.holders {
-		w.holders[i] = &Holder{"m"}
+		w.holders[i] = &Session{"m"}
 	}
 }
 
@@ -344,7 +344,7 @@ func (w *world) closeSession() {
 		}
 	}
 	w.begin(w.window.Release(*h, &w.settings, w.now), w.expired())
-	*h = &Holder{"m"}
+	*h = &Session{"m"}
 }
 
 func (w *world) copyLetters() {

@@ -6,16 +6,16 @@ import (
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
-// A Holder is the share session that holds a lock. Holders are compared by address, so the end of a
+// A Session is the share session that holds a lock. Sessions are compared by address, so the end of a
 // member's session cannot release the records of its next one.
-type Holder struct{ Member string }
+type Session struct{ Member string }
 
 // A flight is the state of a record in a Window.
 type flight struct {
 	mark
 	writing  bool // a Change of it is being stored; until then nothing else may change it
 	rejected bool // while archiving; forgotten at a load
-	holder   *Holder
+	holder   *Session
 	deadline time.Time
 }
 
@@ -166,7 +166,7 @@ func (w *Window) Settle(c *Change, stored bool, now time.Time) {
 }
 
 // Release ends the locks of a holder, and then is like Expire.
-func (w *Window) Release(h *Holder, s *Settings, now time.Time) *Change {
+func (w *Window) Release(h *Session, s *Settings, now time.Time) *Change {
 	for i := range w.flights {
 		if f := &w.flights[i].v; f.holder == h {
 			f.deadline = now

@@ -19,8 +19,8 @@ import (
 
 	"github.com/muster-io/muster/broker/internal/upstream"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/bubble"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 // A brokersRig is a Cluster and two brokers in virtual time. --kafka names only broker 0, which leads
@@ -49,8 +49,8 @@ func withBrokers(t *testing.T, test func(*brokersRig), opts ...kfake.Opt) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		var network kfake.VirtualNetwork
-		r := &brokersRig{T: t, kafka: behind.Kafka(t, append(opts, kfake.Ports(9000, 9001), kfake.ListenFn(network.Listen), kfake.SeedTopics(1, "orders"))...)}
-		r.direct = behind.Client(t, r.kafka.ListenAddrs(), kgo.Dialer(network.DialContext))
+		r := &brokersRig{T: t, kafka: upstreamtest.Kafka(t, append(opts, kfake.Ports(9000, 9001), kfake.ListenFn(network.Listen), kfake.SeedTopics(1, "orders"))...)}
+		r.direct = upstreamtest.Client(t, r.kafka.ListenAddrs(), kgo.Dialer(network.DialContext))
 		r.must(r.kafka.MoveTopicPartition("orders", 0, 0))
 		dialer := client.Dialer{Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			conn, err := network.DialContext(ctx, "tcp", address)

@@ -24,8 +24,8 @@ import (
 	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/kafka/client"
 	"github.com/muster-io/muster/internal/monitor"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/certs"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 func textFile(t *testing.T, text string) string {
@@ -90,7 +90,7 @@ func TestConnectNamesTheCause(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, err := connectTo(t, behind.Kafka(t, append(c.kafka, kfake.NumBrokers(1))...).ListenAddrs(), c.credentials)
+			_, err := connectTo(t, upstreamtest.Kafka(t, append(c.kafka, kfake.NumBrokers(1))...).ListenAddrs(), c.credentials)
 			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
@@ -117,7 +117,7 @@ func TestPlainPasswordStaysOnLoopback(t *testing.T) {
 
 func TestWrongAdvertisedAddress(t *testing.T) {
 	t.Parallel()
-	kafka, nobody := behind.Kafka(t, kfake.NumBrokers(1)), netip.MustParseAddrPort(freeport.Must())
+	kafka, nobody := upstreamtest.Kafka(t, kfake.NumBrokers(1)), netip.MustParseAddrPort(freeport.Must())
 	kafka.ControlKey(int16(kmsg.Metadata), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		resp := req.ResponseKind().(*kmsg.MetadataResponse)
 		resp.ClusterID, resp.Brokers = new("blue"), []kmsg.MetadataResponseBroker{{Host: nobody.Addr().String(), Port: int32(nobody.Port())}}
@@ -133,7 +133,7 @@ func TestAnotherClusterAtTheSameAddress(t *testing.T) {
 	t.Parallel()
 	address := freeport.Must()
 	port := int(netip.MustParseAddrPort(address).Port())
-	blue := behind.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"), kfake.SeedTopics(1, "orders"))
+	blue := upstreamtest.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"), kfake.SeedTopics(1, "orders"))
 	c, err := connectTo(t, []string{address}, client.Credentials{})
 	if err != nil {
 		t.Fatal(err)
@@ -143,7 +143,7 @@ func TestAnotherClusterAtTheSameAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	blue.Close()
-	green := behind.Kafka(t, kfake.Ports(port), kfake.ClusterID("green"))
+	green := upstreamtest.Kafka(t, kfake.Ports(port), kfake.ClusterID("green"))
 	green.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
 		t.Error("the other cluster got a Produce request")
 		return nil, nil, false
@@ -166,7 +166,7 @@ func TestAnotherClusterAtTheSameAddress(t *testing.T) {
 
 func TestLostResponseMayHaveBeenSent(t *testing.T) {
 	t.Parallel()
-	kafka := behind.Kafka(t, kfake.NumBrokers(1))
+	kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1))
 	c, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{})
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +190,7 @@ func TestLostResponseMayHaveBeenSent(t *testing.T) {
 
 func TestOnlyKafkaSaysThatATopicIsUnknown(t *testing.T) {
 	t.Parallel()
-	kafka := behind.Kafka(t, kfake.SeedTopics(1, "orders"))
+	kafka := upstreamtest.Kafka(t, kfake.SeedTopics(1, "orders"))
 	c, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{})
 	if err != nil {
 		t.Fatal(err)
@@ -223,20 +223,20 @@ func TestStartWithoutKafka(t *testing.T) {
 	t.Parallel()
 	address := freeport.Must()
 	port := int(netip.MustParseAddrPort(address).Port())
-	first := behind.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"))
-	cfg, fresh := behind.Config(t, first), behind.Config(t, first)
-	behind.Start(t, cfg).Stop()
+	first := upstreamtest.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"))
+	cfg, fresh := upstreamtest.Config(t, first), upstreamtest.Config(t, first)
+	upstreamtest.Start(t, cfg).Stop()
 	first.Close()
 
 	if _, err := broker.Start(t.Context(), fresh); err == nil || !strings.Contains(err.Error(), "does not answer") {
 		t.Errorf("a new daemon: %v", err)
 	}
-	d := behind.Start(t, cfg)
+	d := upstreamtest.Start(t, cfg)
 	if ready, checks := d.Ready(); ready || !strings.Contains(monitor.Summary(checks), address) {
 		t.Errorf("a daemon that has run before: ready %v, checks %v", ready, checks)
 	}
-	behind.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"))
-	for deadline := time.Now().Add(behind.Patience); ; time.Sleep(10 * time.Millisecond) {
+	upstreamtest.Kafka(t, kfake.Ports(port), kfake.ClusterID("blue"))
+	for deadline := time.Now().Add(upstreamtest.Patience); ; time.Sleep(10 * time.Millisecond) {
 		if ready, checks := d.Ready(); ready {
 			break
 		} else if time.Now().After(deadline) {

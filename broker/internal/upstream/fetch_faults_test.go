@@ -14,8 +14,8 @@ import (
 
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 func TestFetchOutOfRange(t *testing.T) {
@@ -130,7 +130,7 @@ func TestFetchWithoutKafka(t *testing.T) {
 
 func TestFetchConnectionsLogInWithTheCurrentPassword(t *testing.T) {
 	t.Parallel()
-	kafka := behind.Kafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "muster", "secret"))
+	kafka := upstreamtest.Kafka(t, kfake.EnableSASL(), kfake.Superuser("PLAIN", "muster", "secret"))
 	file := textFile(t, "secret")
 	cluster, err := connectTo(t, kafka.ListenAddrs(), client.Credentials{SASL: "plain", User: "muster", PasswordFile: file})
 	if err != nil {
@@ -141,7 +141,7 @@ func TestFetchConnectionsLogInWithTheCurrentPassword(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer raw.Close()
-	if _, err := raw.Send(&kmsg.MetadataRequest{Version: 1}, behind.Patience); err != nil {
+	if _, err := raw.Send(&kmsg.MetadataRequest{Version: 1}, upstreamtest.Patience); err != nil {
 		t.Error(err)
 	}
 	if err := os.WriteFile(file, []byte("wrong"), 0o600); err != nil {

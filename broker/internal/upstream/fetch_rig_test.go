@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 // A fetchRig is a daemon in front of a fake Kafka with one topic, "orders".
@@ -24,28 +24,28 @@ type fetchRig struct {
 	t      *testing.T
 	ctx    context.Context
 	kafka  *kfake.Cluster
-	daemon *behind.Daemon
+	daemon *upstreamtest.Daemon
 	direct *kgo.Client
 }
 
 func newFetchRig(t *testing.T, partitions int32, change func(*broker.Config), opts ...kfake.Opt) *fetchRig {
 	t.Parallel()
-	kafka := behind.Kafka(t, append(opts, kfake.SeedTopics(partitions, "orders"))...)
-	cfg := behind.Config(t, kafka)
+	kafka := upstreamtest.Kafka(t, append(opts, kfake.SeedTopics(partitions, "orders"))...)
+	cfg := upstreamtest.Config(t, kafka)
 	cfg.HTTP = "127.0.0.1:0"
 	if change != nil {
 		change(&cfg)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*behind.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*upstreamtest.Patience)
 	t.Cleanup(cancel)
-	r := &fetchRig{t: t, ctx: ctx, kafka: kafka, daemon: behind.Start(t, cfg)}
+	r := &fetchRig{t: t, ctx: ctx, kafka: kafka, daemon: upstreamtest.Start(t, cfg)}
 	r.direct = r.producer(kgo.ProducerBatchCompression(kgo.NoCompression()))
 	return r
 }
 
 // producer returns a client of Kafka itself.
 func (r *fetchRig) producer(opts ...kgo.Opt) *kgo.Client {
-	return behind.Client(r.t, r.kafka.ListenAddrs(), append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DefaultProduceTopic("orders"))...)
+	return upstreamtest.Client(r.t, r.kafka.ListenAddrs(), append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DefaultProduceTopic("orders"))...)
 }
 
 func fetchValue(partition int32, n, size int) []byte {
@@ -68,7 +68,7 @@ func (r *fetchRig) write(c *kgo.Client, partition int32, first, end, size int) {
 func (r *fetchRig) reader(version int16, opts ...kgo.Opt) *kgo.Client {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.Fetch.Int16(), version)
-	return behind.Client(r.t, []string{r.daemon.Address()}, append(opts, kgo.MaxVersions(versions))...)
+	return upstreamtest.Client(r.t, []string{r.daemon.Address()}, append(opts, kgo.MaxVersions(versions))...)
 }
 
 // poll returns the next n records of a consumer, by partition.

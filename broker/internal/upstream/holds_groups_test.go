@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets"
 	"github.com/muster-io/muster/offsets/groupapi"
@@ -192,7 +192,7 @@ func holdsFences(r *holdsRig) {
 		r.must(err)
 		res, err := store.Txn(r.Context(), registry.Txn{Then: []registry.Op{registry.Put(owner, []byte(member+"-0"), 0)}})
 		r.must(err)
-		topic := offsets.NewTopic(offsets.TopicOptions{Store: store, Group: r.group, Member: member, SocketTimeout: behind.Patience})
+		topic := offsets.NewTopic(offsets.TopicOptions{Store: store, Group: r.group, Member: member, SocketTimeout: upstreamtest.Patience})
 		r.Cleanup(func() { topic.Close() })
 		_, err = topic.Fetch(r.Context(), []offsets.Claim{{Partition: p, Token: res.Revision}})
 		r.must(err)
@@ -226,7 +226,7 @@ func (r *holdsRig) advance(phase string) {
 	topic, err := migrate.NewCoordinator(r.daemon.Address())
 	r.must(err)
 	defer topic.Close()
-	res, err := (&migrate.Migrator{Store: r.daemon.Registry(), Topic: topic}).Run(r.Context(), r.group, migrate.Advance, migrate.Options{Timeout: behind.Patience})
+	res, err := (&migrate.Migrator{Store: r.daemon.Registry(), Topic: topic}).Run(r.Context(), r.group, migrate.Advance, migrate.Options{Timeout: upstreamtest.Patience})
 	r.must(err)
 	r.want("phase", res.Phase, phase)
 }
@@ -297,7 +297,7 @@ func holdsPhaseRegistry(r *holdsRig) {
 	r.want("the inherited offset", string(c.Must(zk.GetData(dir+"/offsets/t/0", false)).Data), "8")
 	r.want("commit of version 0", r.commit(0, holdsMember{}, "u", 9), int16(0))
 	r.want("fetch of version 0", r.fetch(0, "u"), int64(9))
-	topic := offsets.NewTopic(offsets.TopicOptions{Store: r.daemon.Registry(), Group: r.group, SocketTimeout: behind.Patience})
+	topic := offsets.NewTopic(offsets.TopicOptions{Store: r.daemon.Registry(), Group: r.group, SocketTimeout: upstreamtest.Patience})
 	defer topic.Close()
 	found, err := topic.FetchFallback(r.Context(), offsets.InRegistry, []registry.Partition{{Topic: "t"}})
 	r.must(err)
@@ -377,8 +377,8 @@ func holdsMissingRight(r *holdsRig) {
 func holdsPair(t *testing.T, opts ...kfake.Opt) (r, there *holdsRig) {
 	r = newHoldsRig(t, opts...)
 	cfg := r.daemon.Peer(t, 2)
-	cfg.ZooKeeperListen, cfg.SessionTimeout = "", behind.Patience
-	second := behind.Start(t, cfg) // before there are coordinators, so that it gets some
+	cfg.ZooKeeperListen, cfg.SessionTimeout = "", upstreamtest.Patience
+	second := upstreamtest.Start(t, cfg) // before there are coordinators, so that it gets some
 	spec := registry.TopicSpec{Name: "__consumer_offsets", Partitions: 4, ReplicationFactor: 1, Config: map[string]string{registry.SettingStore: registry.StoreEtcd}}
 	_, err := registry.CreateTopic(t.Context(), r.daemon.Registry(), "", spec, []int32{1, 2})
 	r.must(err)
@@ -444,7 +444,7 @@ func TestHoldsPassToTheNextCoordinator(t *testing.T) {
 func TestHoldsOfAnotherClusterCountAsClientsOfKafka(t *testing.T) {
 	t.Parallel()
 	r := startHoldsRig(t)
-	other := (&holdsRig{kafka: r.kafka, daemon: behind.Start(t, behind.Config(t, r.kafka))}).with(t, r.group)
+	other := (&holdsRig{kafka: r.kafka, daemon: upstreamtest.Start(t, upstreamtest.Config(t, r.kafka))}).with(t, r.group)
 	r.want("commit", r.commit(2, holdsMember{}, "t", 5), int16(0))
 	other.want("taken", other.hold().Taken(), true)
 	other.want("commit", other.commit(2, holdsMember{}, "t", 6), kerr.UnknownMemberID.Code)

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-io/muster/internal/freeport"
 	"github.com/muster-io/muster/internal/kafka/consumerproto"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/offsets/groupapi"
 )
 
@@ -27,7 +27,7 @@ type holdsRig struct {
 	*testing.T
 	group  string
 	kafka  *kfake.Cluster
-	daemon *behind.Daemon
+	daemon *upstreamtest.Daemon
 
 	direct *kgo.Client
 	tool   *groupapi.Client
@@ -35,10 +35,10 @@ type holdsRig struct {
 }
 
 func newHoldsRig(t *testing.T, opts ...kfake.Opt) *holdsRig {
-	kafka := behind.Kafka(t, append(opts, kfake.SeedTopics(2, "t", "u"))...)
-	cfg := behind.Config(t, kafka)
+	kafka := upstreamtest.Kafka(t, append(opts, kfake.SeedTopics(2, "t", "u"))...)
+	cfg := upstreamtest.Config(t, kafka)
 	cfg.HTTP, cfg.ZooKeeperListen = "127.0.0.1:0", freeport.Must()
-	return (&holdsRig{kafka: kafka, daemon: behind.Start(t, cfg)}).with(t, "g")
+	return (&holdsRig{kafka: kafka, daemon: upstreamtest.Start(t, cfg)}).with(t, "g")
 }
 
 // startHoldsRig also waits until the daemon has coordinators.
@@ -55,7 +55,7 @@ func (r *holdsRig) with(t *testing.T, group string) *holdsRig {
 		t.Fatal(err)
 	}
 	t.Cleanup(tool.Close)
-	return &holdsRig{t, group, r.kafka, r.daemon, behind.Client(t, r.kafka.ListenAddrs()), tool, map[int16]*kgo.Client{}}
+	return &holdsRig{t, group, r.kafka, r.daemon, upstreamtest.Client(t, r.kafka.ListenAddrs()), tool, map[int16]*kgo.Client{}}
 }
 
 // run runs a parallel test with a group of its name.
@@ -82,7 +82,7 @@ func (r *holdsRig) want(what string, got, want any) {
 
 func (r *holdsRig) until(what string, done func() bool) {
 	r.Helper()
-	ctx, cancel := context.WithTimeout(r.Context(), behind.Patience)
+	ctx, cancel := context.WithTimeout(r.Context(), upstreamtest.Patience)
 	defer cancel()
 	for !done() {
 		if !pause.Sleep(ctx, 20*time.Millisecond) {
@@ -100,7 +100,7 @@ func (r *holdsRig) once(version int16, req kmsg.Request) kmsg.Response {
 		versions.SetMaxKeyVersion(int16(kmsg.OffsetFetch), version)
 		versions.SetMaxKeyVersion(int16(kmsg.JoinGroup), 1)
 		versions.SetMaxKeyVersion(int16(kmsg.SyncGroup), 0)
-		r.old[version] = behind.Client(r, []string{r.daemon.Address()}, kgo.MaxVersions(versions), kgo.RequestTimeoutOverhead(behind.Patience))
+		r.old[version] = upstreamtest.Client(r, []string{r.daemon.Address()}, kgo.MaxVersions(versions), kgo.RequestTimeoutOverhead(upstreamtest.Patience))
 	}
 	resp, err := r.old[version].SeedBrokers()[0].Request(r.Context(), req)
 	r.must(err)

@@ -18,8 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/client"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/certs"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 // These tests have a Kafka that is slow, starts, or does not have its default settings.
@@ -62,7 +62,7 @@ func TestAConnectionThatKafkaHasClosedCostsNoRequest(t *testing.T) {
 	server := certs.New(t, "kafka")
 	for _, credentials := range []client.Credentials{{}, {CACert: server.Cert}} {
 		listener := new(closingListener)
-		kafka := behind.Kafka(t, kfake.NumBrokers(1), kfake.ListenFn(func(network, address string) (_ net.Listener, err error) {
+		kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.ListenFn(func(network, address string) (_ net.Listener, err error) {
 			listener.Listener, err = net.Listen(network, address)
 			if credentials.CACert != "" {
 				listener.Listener = tls.NewListener(listener.Listener, server.Server())

@@ -13,12 +13,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
 )
 
 // mirrorOffsets asks a daemon about partition 0 of the topic orders.
-func mirrorOffsets(t *testing.T, d *behind.Daemon, version int16, at int64, most int32) kmsg.ListOffsetsResponseTopicPartition {
+func mirrorOffsets(t *testing.T, d *upstreamtest.Daemon, version int16, at int64, most int32) kmsg.ListOffsetsResponseTopicPartition {
 	t.Helper()
 	versions := kversion.Tip()
 	versions.SetMaxKeyVersion(int16(kmsg.ListOffsets), version)
@@ -34,7 +34,7 @@ func TestMirrorPassesQuestionsAboutPartitionsOn(t *testing.T) {
 	for i := range int64(5) {
 		r.must(r.direct.ProduceSync(t.Context(), &kgo.Record{Topic: "orders", Timestamp: time.UnixMilli(base + 10*i)}).FirstErr())
 	}
-	admin := kadm.NewClient(behind.Client(t, []string{r.daemon.Address()}))
+	admin := kadm.NewClient(upstreamtest.Client(t, []string{r.daemon.Address()}))
 	var below kadm.Offsets
 	below.AddOffset("orders", 0, 1, -1)
 	deleted, err := admin.DeleteRecords(t.Context(), below)
@@ -102,7 +102,7 @@ func TestMirrorAsksAnOlderKafkaNothingThatItMisreads(t *testing.T) {
 func TestMirrorAdministersTopicsInKafka(t *testing.T) {
 	t.Parallel()
 	r := newMirrorRig(t)
-	ctx, admin := t.Context(), kadm.NewClient(behind.Client(t, []string{r.daemon.Address()}))
+	ctx, admin := t.Context(), kadm.NewClient(upstreamtest.Client(t, []string{r.daemon.Address()}))
 	made, err := admin.CreateTopic(ctx, 2, 3, map[string]*string{"retention.ms": new("1000")}, "orders")
 	r.must(err)
 	if in := r.kafka.TopicInfo("orders"); in.NumReplicas != 3 || in.TopicID != made.ID || r.record("orders").ID() != in.TopicID {

@@ -15,8 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/broker"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
 	"github.com/muster-io/muster/registry/memory"
 )
@@ -40,7 +40,7 @@ func TestMirrorRefusesDaemonsOfAnotherKind(t *testing.T) {
 	r := newMirrorRig(t, kfake.ClusterID("blue"), kfake.SeedTopics(1, "orders"))
 	kept := r.commit("orders")
 	other, plain := r.daemon.Peer(t, 2), r.daemon.Peer(t, 3)
-	other.Kafka, plain.Kafka = behind.Kafka(t, kfake.ClusterID("green")).ListenAddrs(), nil
+	other.Kafka, plain.Kafka = upstreamtest.Kafka(t, kfake.ClusterID("green")).ListenAddrs(), nil
 	mirrorRefused(t, other, `"blue"`, `"green"`, "--data-dir")
 	mirrorRefused(t, plain, `"blue"`, "has no --kafka")
 	if r.record("orders").Gone != "" || !kept() {
@@ -70,7 +70,7 @@ func TestMirrorRefusesDaemonsOfAnotherKind(t *testing.T) {
 	r.daemon.Stop()
 	cfg := r.daemon.Config
 	cfg.Kafka = nil
-	d := behind.Start(t, cfg)
+	d := upstreamtest.Start(t, cfg)
 	if kv, _, _ := registry.GetKey(t.Context(), d.Registry(), root.Restoring()); kv != nil || len(mirrorNames(t, d)) > 0 {
 		t.Errorf("without --kafka: guard %v, topics %v", kv, mirrorNames(t, d))
 	}
@@ -80,10 +80,10 @@ func TestMirrorRefusesDaemonsOfAnotherKind(t *testing.T) {
 
 func TestMirrorRefusesAClusterInUse(t *testing.T) {
 	t.Parallel()
-	kafka := behind.Kafka(t)
-	cfg := behind.Config(t, kafka)
+	kafka := upstreamtest.Kafka(t)
+	cfg := upstreamtest.Config(t, kafka)
 	cfg.Kafka, cfg.AutoCreateTopics = nil, true
-	plain := behind.Start(t, cfg)
+	plain := upstreamtest.Start(t, cfg)
 	second := plain.Peer(t, 2)
 	second.Kafka = kafka.ListenAddrs()
 	if soak.Enabled() { // it waits for two sessions
@@ -129,7 +129,7 @@ func TestMirrorADaemonThatIsCutOff(t *testing.T) {
 		l, err := net.Listen(network, address)
 		return mirrorCut{l, &cut}, err
 	}))
-	second := behind.Start(t, r.daemon.Peer(t, 2))
+	second := upstreamtest.Start(t, r.daemon.Peer(t, 2))
 	awaitLeader := func(id int32) {
 		t.Helper()
 		mirrorUntil(t, "the leader", func() bool { return mirrorTopic(t, second, "orders", false).Partitions[0].Leader == id })
@@ -137,7 +137,7 @@ func TestMirrorADaemonThatIsCutOff(t *testing.T) {
 	cut.Store(new("muster-2"))
 	if !soak.Enabled() { // a daemon that starts without Kafka need not wait for 10 s of silence
 		second.Stop()
-		second = behind.Start(t, second.Config)
+		second = upstreamtest.Start(t, second.Config)
 	}
 	awaitLeader(1)
 	if got := mirrorOffsets(t, second, 0, -1, 1); got.ErrorCode != kerr.NotLeaderForPartition.Code || len(got.OldStyleOffsets) > 0 {

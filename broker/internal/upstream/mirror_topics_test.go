@@ -18,7 +18,7 @@ import (
 
 	report "github.com/muster-io/muster/internal/kafka/behind"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -26,17 +26,17 @@ import (
 type mirrorRig struct {
 	*testing.T
 	kafka  *kfake.Cluster
-	daemon *behind.Daemon
+	daemon *upstreamtest.Daemon
 	direct *kgo.Client
 	store  registry.Store
 }
 
 func newMirrorRig(t *testing.T, opts ...kfake.Opt) *mirrorRig {
-	kafka := behind.Kafka(t, opts...)
-	cfg := behind.Config(t, kafka)
+	kafka := upstreamtest.Kafka(t, opts...)
+	cfg := upstreamtest.Config(t, kafka)
 	cfg.AutoCreateTopics = true
-	d := behind.Start(t, cfg)
-	return &mirrorRig{t, kafka, d, behind.Client(t, kafka.ListenAddrs()), d.Registry()}
+	d := upstreamtest.Start(t, cfg)
+	return &mirrorRig{t, kafka, d, upstreamtest.Client(t, kafka.ListenAddrs()), d.Registry()}
 }
 
 func (r *mirrorRig) must(err error) {
@@ -83,9 +83,9 @@ func (r *mirrorRig) report(topics ...string) (told report.Report) {
 }
 
 // mirrorAsk sends a request to one daemon.
-func mirrorAsk[R kmsg.Response](t *testing.T, d *behind.Daemon, req kmsg.Request, opts ...kgo.Opt) R {
+func mirrorAsk[R kmsg.Response](t *testing.T, d *upstreamtest.Daemon, req kmsg.Request, opts ...kgo.Opt) R {
 	t.Helper()
-	resp, err := behind.Client(t, []string{d.Address()}, opts...).SeedBrokers()[0].Request(t.Context(), req)
+	resp, err := upstreamtest.Client(t, []string{d.Address()}, opts...).SeedBrokers()[0].Request(t.Context(), req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +95,7 @@ func mirrorAsk[R kmsg.Response](t *testing.T, d *behind.Daemon, req kmsg.Request
 // mirrorUntil waits for a condition that no event announces.
 func mirrorUntil(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), behind.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), upstreamtest.Patience)
 	defer cancel()
 	for !done() {
 		if !pause.Sleep(ctx, 20*time.Millisecond) {
@@ -105,7 +105,7 @@ func mirrorUntil(t *testing.T, what string, done func() bool) {
 }
 
 // mirrorTopic returns a daemon's metadata of a topic, once it has no error that asks for another try.
-func mirrorTopic(t *testing.T, d *behind.Daemon, name string, create bool) (topic kmsg.MetadataResponseTopic) {
+func mirrorTopic(t *testing.T, d *upstreamtest.Daemon, name string, create bool) (topic kmsg.MetadataResponseTopic) {
 	t.Helper()
 	mirrorUntil(t, "metadata of "+name, func() bool {
 		req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &name}}, AllowAutoTopicCreation: create}
@@ -115,7 +115,7 @@ func mirrorTopic(t *testing.T, d *behind.Daemon, name string, create bool) (topi
 	return topic
 }
 
-func mirrorNames(t *testing.T, d *behind.Daemon) (names []string) {
+func mirrorNames(t *testing.T, d *upstreamtest.Daemon) (names []string) {
 	for _, topic := range mirrorAsk[*kmsg.MetadataResponse](t, d, kmsg.NewPtrMetadataRequest()).Topics {
 		names = append(names, *topic.Topic)
 	}
@@ -131,8 +131,8 @@ func TestMirrorEveryDaemonLeadsWithKafkasEpochs(t *testing.T) {
 	if err := r.kafka.MoveTopicPartition("orders", 1, (r.kafka.LeaderFor("orders", 1)+1)%3); err != nil {
 		t.Fatal(err)
 	}
-	second := behind.Start(t, r.daemon.Peer(t, 2))
-	for _, d := range []*behind.Daemon{r.daemon, second} {
+	second := upstreamtest.Start(t, r.daemon.Peer(t, 2))
+	for _, d := range []*upstreamtest.Daemon{r.daemon, second} {
 		topic := mirrorTopic(t, d, "orders", false)
 		if topic.TopicID != r.kafka.TopicInfo("orders").TopicID || len(topic.Partitions) != 2 {
 			t.Fatalf("daemon %d: %+v", d.Config.ID, topic)
@@ -265,10 +265,10 @@ func TestMirrorAndTheRegistrysOwnTopics(t *testing.T) {
 
 func TestMirrorDeletesWhatIsGoneForADay(t *testing.T) {
 	t.Parallel()
-	kafka := behind.Kafka(t, kfake.SeedTopics(1, "hidden"))
-	cfg := behind.Config(t, kafka)
+	kafka := upstreamtest.Kafka(t, kfake.SeedTopics(1, "hidden"))
+	cfg := upstreamtest.Config(t, kafka)
 	cfg.KafkaTopics = "old|young"
-	r := &mirrorRig{T: t, kafka: kafka, daemon: behind.Start(t, cfg)}
+	r := &mirrorRig{T: t, kafka: kafka, daemon: upstreamtest.Start(t, cfg)}
 	r.store = r.daemon.Registry()
 	put := func(name string, id uuid.UUID, age time.Duration) {
 		value, err := registry.Encode(registry.TopicRecord{Version: 1, Partitions: map[int32][]int32{0: {}}, TopicID: id.String(), Kafka: true,
@@ -281,7 +281,7 @@ func TestMirrorDeletesWhatIsGoneForADay(t *testing.T) {
 	put("hidden", kafka.TopicInfo("hidden").TopicID, 25*time.Hour)
 	put("young", uuid.New(), 23*time.Hour)
 	put("old", uuid.New(), 25*time.Hour)
-	behind.Start(t, r.daemon.Peer(t, 2)) // a daemon looks for such topics when it starts
+	upstreamtest.Start(t, r.daemon.Peer(t, 2)) // a daemon looks for such topics when it starts
 	mirrorUntil(t, "the deletion", func() bool { return !keptOld() })
 	if r.record("old").Kafka || !r.record("young").Kafka || !r.record("hidden").Kafka || !keptHidden() {
 		t.Errorf("old: %+v, young: %+v, hidden: %+v", r.record("old"), r.record("young"), r.record("hidden"))
@@ -294,7 +294,7 @@ func TestMirrorAPatternThatChanges(t *testing.T) {
 	kept := r.commit("audit")
 	narrow := r.daemon.Peer(t, 2)
 	narrow.KafkaTopics = "ord.*"
-	second := behind.Start(t, narrow)
+	second := upstreamtest.Start(t, narrow)
 	if got := mirrorNames(t, second); !slices.Equal(got, []string{"orders"}) || r.record("audit").Gone != "" {
 		t.Errorf("beside a daemon that serves all: topics %v, audit %+v", got, r.record("audit"))
 	}
@@ -303,7 +303,7 @@ func TestMirrorAPatternThatChanges(t *testing.T) {
 		r.daemon.Stop()
 		cfg := r.daemon.Config
 		cfg.KafkaTopics = pattern
-		r.daemon = behind.Start(t, cfg)
+		r.daemon = upstreamtest.Start(t, cfg)
 		r.store = r.daemon.Registry()
 		mirrorUntil(t, "the record to follow the pattern", func() bool { return (r.record("audit").Gone == "") == (pattern == "") })
 	}
@@ -314,9 +314,9 @@ func TestMirrorAPatternThatChanges(t *testing.T) {
 
 func TestMirrorNamesALeaderWhileKafkaElectsOne(t *testing.T) {
 	t.Parallel()
-	kafka := behind.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
-	d := behind.Start(t, behind.Config(t, kafka))
-	electing, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), behind.Client(t, kafka.ListenAddrs()))
+	kafka := upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
+	d := upstreamtest.Start(t, upstreamtest.Config(t, kafka))
+	electing, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), upstreamtest.Client(t, kafka.ListenAddrs()))
 	if err != nil {
 		t.Fatal(err)
 	}

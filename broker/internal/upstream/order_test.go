@@ -8,14 +8,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 // A move to the daemon that is asked would let later records overtake those in flight.
 func TestOldProducerStaysWithItsDaemon(t *testing.T) {
 	t.Parallel()
-	first := behind.Start(t, behind.Config(t, behind.Kafka(t, kfake.SeedTopics(1, "orders"))))
-	second := behind.Start(t, first.Peer(t, 2))
+	first := upstreamtest.Start(t, upstreamtest.Config(t, upstreamtest.Kafka(t, kfake.SeedTopics(1, "orders"))))
+	second := upstreamtest.Start(t, first.Peer(t, 2))
 	old := func(clientID string) []kgo.Opt {
 		return []kgo.Opt{kgo.ClientID(clientID), kgo.MaxVersions(kversion.V0_10_2())}
 	}
@@ -23,7 +23,7 @@ func TestOldProducerStaysWithItsDaemon(t *testing.T) {
 		req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("orders")}}}
 		return mirrorAsk[*kmsg.MetadataResponse](t, first, req, opts...).Topics[0].Partitions[0].Leader
 	}
-	if _, err := behind.Client(t, []string{second.Address()}, old("producer-1")...).SeedBrokers()[0].Request(t.Context(), &kmsg.ProduceRequest{}); err != nil {
+	if _, err := upstreamtest.Client(t, []string{second.Address()}, old("producer-1")...).SeedBrokers()[0].Request(t.Context(), &kmsg.ProduceRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	mirrorUntil(t, "the first daemon to name the second", func() bool { return leader(old("producer-1")...) == 2 })

@@ -20,20 +20,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
-	"github.com/muster-io/muster/internal/testkit/behind"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 // produceRig is a daemon and its Kafka.
 type produceRig struct {
 	kafka  *kfake.Cluster
-	daemon *behind.Daemon
+	daemon *upstreamtest.Daemon
 }
 
 func newProduceRig(t *testing.T, opts ...kfake.Opt) *produceRig {
-	kafka := behind.Kafka(t, opts...)
-	cfg := behind.Config(t, kafka)
+	kafka := upstreamtest.Kafka(t, opts...)
+	cfg := upstreamtest.Config(t, kafka)
 	cfg.HTTP = "127.0.0.1:0"
-	return &produceRig{kafka, behind.Start(t, cfg)}
+	return &produceRig{kafka, upstreamtest.Start(t, cfg)}
 }
 
 // metric returns the value of a series as text.
@@ -81,7 +81,7 @@ func (p *rawProducer) connect() {
 		p.Fatal(err)
 	}
 	p.Cleanup(func() { conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(behind.Patience))
+	_ = conn.SetDeadline(time.Now().Add(upstreamtest.Patience))
 	p.conn = conn
 }
 
@@ -145,7 +145,7 @@ func (p *rawProducer) fault(err *kerr.Error, count int) *kfake.FaultHandle {
 // awaitHits waits until a fault has answered n requests.
 func (p *rawProducer) awaitHits(f *kfake.FaultHandle, n int) {
 	p.Helper()
-	ctx, cancel := context.WithTimeout(p.Context(), behind.Patience)
+	ctx, cancel := context.WithTimeout(p.Context(), upstreamtest.Patience)
 	defer cancel()
 	if err := f.Wait(ctx, n); err != nil {
 		p.Fatal(err)
@@ -155,9 +155,9 @@ func (p *rawProducer) awaitHits(f *kfake.FaultHandle, n int) {
 // expect waits until Kafka has as many records as values, and compares them.
 func (p *rawProducer) expect(values ...string) (records []*kgo.Record) {
 	p.Helper()
-	ctx, cancel := context.WithTimeout(p.Context(), behind.Patience)
+	ctx, cancel := context.WithTimeout(p.Context(), upstreamtest.Patience)
 	defer cancel()
-	reader := behind.Client(p, p.kafka.ListenAddrs(), kgo.ConsumeTopics(p.topic))
+	reader := upstreamtest.Client(p, p.kafka.ListenAddrs(), kgo.ConsumeTopics(p.topic))
 	defer reader.Close()
 	var got []string
 	for len(got) < len(values) && ctx.Err() == nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
 func TestProduceInEveryVersion(t *testing.T) {
@@ -89,7 +89,7 @@ func TestProduce(t *testing.T) {
 func produceIdempotently(t *testing.T, rig *produceRig) {
 	p := rig.producer(t, 0, 0, nil)
 	p.fault(kerr.RequestTimedOut, 2)
-	client, values := behind.Client(t, []string{rig.daemon.Address()}, kgo.DefaultProduceTopic(p.topic), kgo.ProduceRequestTimeout(behind.Patience)), numberedValues(5, 2000)
+	client, values := upstreamtest.Client(t, []string{rig.daemon.Address()}, kgo.DefaultProduceTopic(p.topic), kgo.ProduceRequestTimeout(upstreamtest.Patience)), numberedValues(5, 2000)
 	for _, v := range values {
 		if err := client.ProduceSync(t.Context(), kgo.StringRecord(v)).FirstErr(); err != nil {
 			t.Fatal(err)
@@ -261,7 +261,7 @@ func produceUnacknowledgedFlood(t *testing.T, rig *produceRig) {
 		sent, rest, blocked = sent+1, frame[n:], err != nil
 	}
 	away.Remove()
-	_ = p.conn.SetWriteDeadline(time.Now().Add(behind.Patience))
+	_ = p.conn.SetWriteDeadline(time.Now().Add(upstreamtest.Patience))
 	if _, err := p.conn.Write(rest); err != nil {
 		t.Fatal(err)
 	}

@@ -41,7 +41,7 @@ type node struct {
 	linked   bool // false for a topic of which only other keys remain
 	gone     bool // it is a topic that Kafka no longer has, and so is not linked
 	noLog    bool // it is a topic without a log
-	derived  bool // the daemon has made up kv; see kafka.go
+	derived  bool // the daemon has made up kv; see upstream.go
 
 	czxid, pzxid            int64
 	firstSeenMs, lastSeenMs int64

@@ -6,7 +6,7 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.function.IntConsumer;
 
 /**
- * The arguments and the pace of the steady producers. conformance/behind_load_test.go describes
+ * The arguments and the pace of the steady producers. conformance/upstream_load_test.go describes
  * the output.
  *
  * <p>Usage: ADDRESSES TOPIC PARTITIONS NAME RECORDS-PER-SECOND [SETTING=VALUE]...

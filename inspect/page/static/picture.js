@@ -17,13 +17,13 @@ export function renderPicture(picture) {
     picture.omitted > 0 && `; ${count(picture.omitted, 'partition')} that moved less recently not shown`);
   fill(byId('picture'), h('table', { 'aria-labelledby': 'picture-title' },
     h('thead', '', h('tr', '', h('th', { scope: 'col' }, 'Partitions'), ...picture.columns.map(column))),
-    h('tbody', '', ...picture.lanes.map((lane) =>
-      h('tr', '', laneHead(lane), ...lane.bars.map(bar))))));
+    h('tbody', '', ...picture.lanes.map((track) =>
+      h('tr', '', trackHead(track), ...track.bars.map(bar))))));
 }
 
-/** @param {import('./types.js').Lane} lane */
-function laneHead({ topic, numbers }) {
-  return h('th', { scope: 'row', title: `${topic} ${numbers}` }, h('span', 'lane', h('span', 'quiet', topic), ' ', h('span', '', numbers)));
+/** @param {import('./types.js').Track} track */
+function trackHead({ topic, numbers }) {
+  return h('th', { scope: 'row', title: `${topic} ${numbers}` }, h('span', 'track', h('span', 'quiet', topic), ' ', h('span', '', numbers)));
 }
 
 /** @param {{time: number, cause: string}} c */

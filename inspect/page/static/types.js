@@ -42,8 +42,8 @@
  *   stalled?: number, neverCommitted?: boolean, unsubscribed?: boolean, problem?: string, command: string}} Partition
  * @typedef {{time: number, cause: string, handovers: Handover[], more: number, partial: boolean, pause: Amount, command: string}} Move
  * @typedef {{partitions: string, from: string, to: string, pause: Amount}} Handover
- * @typedef {{columns: {time: number, cause: string}[], lanes: Lane[], omitted: number}} Picture
- * @typedef {{topic: string, numbers: string, bars: Bar[]}} Lane
+ * @typedef {{columns: {time: number, cause: string}[], lanes: Track[], omitted: number}} Picture
+ * @typedef {{topic: string, numbers: string, bars: Bar[]}} Track
  * @typedef {{owner: string, columns: number, pause: Amount}} Bar
  * @typedef {{phase: string, to: string, since: number, steps: Step[], notes: string[], command: string}} Migration
  * @typedef {{leads: string, back: boolean, ready: boolean, missing: string[], command: string}} Step

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/keys"
-	"github.com/muster-io/muster/internal/group/lanes"
+	"github.com/muster-io/muster/internal/group/offload"
 	"github.com/muster-io/muster/internal/monitor/contain"
 	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
@@ -81,8 +81,8 @@ type Follower struct {
 	// Only Open and Run use these.
 	groups  map[string]*group
 	topics  []registry.KV
-	lanes   *lanes.Lanes
-	waiting batch // of the groups whose lane is not free yet
+	workers *offload.Workers
+	waiting batch // of the groups whose worker is not free yet
 	intact  bool  // no panic has left groups half changed
 }
 
@@ -138,7 +138,7 @@ func (b *batch) changed(name string, at time.Time) *changes {
 // Options.Group even if it has no keys. Of all groups, Run reports those that are slow to
 // evaluate. The caller then calls Run, and finally Close.
 func Open(ctx context.Context, st registry.Store, o Options, report func(Update)) (*Follower, error) {
-	f := &Follower{o: o, groups: map[string]*group{}, lanes: lanes.New(maxRest)}
+	f := &Follower{o: o, groups: map[string]*group{}, workers: offload.New(maxRest)}
 	prefixes := []string{o.Root.Topics(), o.Root.Groups()}
 	if o.Group == "" {
 		o.View.Keep = tellOffsetKeys(o.Root, o.OnOffsetKey, keepAndTell(o.Root, o.OnKey))
@@ -152,8 +152,8 @@ func Open(ctx context.Context, st registry.Store, o Options, report func(Update)
 	f.record(f.view.Snapshot(), nil) // a View without keys has not called it
 	f.intact = o.Guard.Do(contain.Roster, func() {
 		f.evaluate(f.initial, true, report)
-		if f.lanes.Busy(o.Group) {
-			(<-f.lanes.Done())()
+		if f.workers.Busy(o.Group) {
+			(<-f.workers.Done())()
 		}
 	})
 	f.initial = batch{}
@@ -163,7 +163,7 @@ func Open(ctx context.Context, st registry.Store, o Options, report func(Update)
 // Close stops watching the registry.
 func (f *Follower) Close() {
 	f.view.Close()
-	f.lanes.Close()
+	f.workers.Close()
 }
 
 func picturePrefixes(g registry.GroupPaths) []string {
@@ -267,8 +267,8 @@ func (f *Follower) Run(ctx context.Context, report func(Update)) {
 // startOver evaluates all groups as if for the first time, including those that have gone.
 func (f *Follower) startOver(report func(Update)) {
 	f.take()
-	f.lanes.Close()
-	f.lanes, f.waiting = lanes.New(maxRest), batch{}
+	f.workers.Close()
+	f.workers, f.waiting = offload.New(maxRest), batch{}
 	now, b := time.Now(), batch{snapshot: f.view.Snapshot()}
 	b.topics.include(now)
 	for name := range f.groups {
@@ -299,14 +299,14 @@ func (f *Follower) follow(ctx context.Context, report func(Update)) {
 	for {
 		var retry <-chan time.Time
 		if changed != nil && len(f.waiting.groups) > 0 {
-			retry = time.After(lanes.Patience)
+			retry = time.After(offload.Patience)
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case now := <-tick:
 			f.tick(now, report)
-		case finish := <-f.lanes.Done():
+		case finish := <-f.workers.Done():
 			finish()
 		case <-changed:
 			changed, resume = nil, time.After(f.evaluatePending(report))
@@ -320,7 +320,7 @@ func (f *Follower) follow(ctx context.Context, report func(Update)) {
 
 func (f *Follower) tick(now time.Time, report func(Update)) {
 	for name, g := range f.groups {
-		if f.lanes.Busy(name) {
+		if f.workers.Busy(name) {
 			continue
 		}
 		if found := g.tracker.Tick(now); len(found) > 0 {
@@ -331,19 +331,19 @@ func (f *Follower) tick(now time.Time, report func(Update)) {
 
 // evaluatePending returns the pause until the next batch.
 func (f *Follower) evaluatePending(report func(Update)) time.Duration {
-	began, waited := time.Now(), f.lanes.Waited()
+	began, waited := time.Now(), f.workers.Waited()
 	f.evaluate(f.take(), false, report)
 	f.forgetEmpty(began, report)
-	took := time.Since(began) - (f.lanes.Waited() - waited) // a slow group has a pause of its own
+	took := time.Since(began) - (f.workers.Waited() - waited) // a slow group has a pause of its own
 	return max(f.o.MinPause, pauseRatio*took)
 }
 
-// evaluate reports an Update for each group that the batch affects, now or when its lane is free.
+// evaluate reports an Update for each group that the batch affects, now or when its worker is free.
 func (f *Follower) evaluate(b batch, initial bool, report func(Update)) {
 	if !b.topics.from.IsZero() {
 		f.topics = b.snapshot.Under(0)
 		for name, g := range f.groups {
-			if f.lanes.Busy(name) || g.emptied.IsZero() { // a member's filter may match any topic
+			if f.workers.Busy(name) || g.emptied.IsZero() { // a member's filter may match any topic
 				b.changed(name, b.topics.from).include(b.topics.to)
 			}
 		}
@@ -357,14 +357,14 @@ func (f *Follower) evaluate(b batch, initial bool, report func(Update)) {
 		all.owners, all.initial = append(all.owners, c.owners...), all.initial || initial
 	}
 	for name, c := range f.waiting.groups {
-		if f.lanes.Free(name) {
+		if f.workers.Free(name) {
 			delete(f.waiting.groups, name)
 			f.evaluateGroup(name, c, report)
 		}
 	}
 }
 
-// evaluateGroup leaves the group to its lane, which owns it while it is busy.
+// evaluateGroup leaves the group to its worker, which owns it while it is busy.
 func (f *Follower) evaluateGroup(name string, c *changes, report func(Update)) {
 	s, topics, g := f.waiting.snapshot, f.topics, f.groups[name]
 	kvs, wasEmpty := s.WithPrefix(picturePrefixes(f.o.Root.Group(name))...), g == nil && !c.initial
@@ -377,7 +377,7 @@ func (f *Follower) evaluateGroup(name string, c *changes, report func(Update)) {
 	}
 	kvs = append(kvs, keys.ZooKeeperSessionsOf(s, f.o.Root, name)...)
 	var u Update
-	f.lanes.Run(name, func() {
+	f.workers.Run(name, func() {
 		if wasEmpty { // so that its first rebalance has a known cause
 			empty, _ := g.painter.Paint(s.Revision, nil, topics)
 			g.tracker.Step(c.from, c.from, empty)
@@ -413,7 +413,7 @@ func (g *group) complete(u Update) Update {
 
 func (f *Follower) forgetEmpty(now time.Time, report func(Update)) {
 	for name, g := range f.groups {
-		if name != f.o.Group && !f.lanes.Busy(name) && !g.emptied.IsZero() && now.Sub(g.emptied) > ForgetAfter {
+		if name != f.o.Group && !f.workers.Busy(name) && !g.emptied.IsZero() && now.Sub(g.emptied) > ForgetAfter {
 			delete(f.groups, name)
 			report(g.complete(Update{At: now, Forgotten: true}))
 		}

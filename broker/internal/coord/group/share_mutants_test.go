@@ -5,7 +5,7 @@ package group_test
 import "testing"
 
 var shareMutants = []mutant{
-	{"classic member joins", "join.go", "case g != nil && g.share != nil:", "case false:"},
+	{"classic member joins", "classic_join.go", "case g != nil && g.share != nil:", "case false:"},
 	{"consumer joins", "consumer_heartbeat.go", "case g != nil && g.share != nil:", "case g != nil && g.share != nil && g.occupied():"},
 	{"group mixes", "mixed.go", "if g.share != nil {", "if false {"},
 	{"group expires", "leave.go", "g.share == nil && ", ""},

@@ -133,7 +133,7 @@ func staleRead(meanwhile func(*oldConsumer)) func(*world) {
 }
 
 var directed = map[string]func(*world){
-	"ladder":        thereAndBack(profile{kind: oldZooKeeper}, profile{kind: cooperative}),
+	"replacement":   thereAndBack(profile{kind: oldZooKeeper}, profile{kind: cooperative}),
 	"silent-old":    thereAndBack(profile{kind: oldZooKeeper, silent: true}, profile{kind: kip848, silent: true}),
 	"silent-client": thereAndBack(profile{kind: eager, silent: true}, profile{kind: muster, silent: true}),
 

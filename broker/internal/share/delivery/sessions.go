@@ -28,7 +28,7 @@ type sessionKey struct{ group, member string }
 // A session is a member's share session. The fields below holder need sessions.mu.
 type session struct {
 	key    sessionKey
-	holder *share.Holder
+	holder *share.Session
 
 	epoch      int32   // of the next request
 	opening    opening // the latest, whose connection owns the session
@@ -88,7 +88,7 @@ func (t *sessions) enter(conn context.Context, req *share.Request) (*session, op
 	case opens && s == nil && len(t.open) >= t.limit:
 		return nil, nil, fmt.Errorf("the daemon has %d share sessions; raise --group-share-max-share-sessions: %w", t.limit, kerr.ShareSessionLimitReached)
 	case opens && s == nil:
-		s = &session{key: key, holder: &share.Holder{Member: req.Member}, used: map[share.Partition]*window{}}
+		s = &session{key: key, holder: &share.Session{Member: req.Member}, used: map[share.Partition]*window{}}
 	case s == nil:
 		return nil, nil, kerr.ShareSessionNotFound
 	case req.Epoch == share.CloseEpoch:

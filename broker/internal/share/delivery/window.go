@@ -236,14 +236,14 @@ func (w *window) expire() {
 	w.queue.wake() // the pause after a failed write may be over
 }
 
-func (w *window) release(h *share.Holder) pending {
+func (w *window) release(h *share.Session) pending {
 	defer w.queue.wake() // as in expire
 	return w.step(func(m *share.Window, now time.Time) (*share.Change, error) {
 		return m.Release(h, w.settings(), now), nil
 	})
 }
 
-func (w *window) patience(h *share.Holder, wait time.Duration, settings *share.Settings) time.Duration {
+func (w *window) patience(h *share.Session, wait time.Duration, settings *share.Settings) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.machine == nil {

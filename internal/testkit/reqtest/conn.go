@@ -1,4 +1,4 @@
-package doors
+package reqtest
 
 import (
 	"encoding/binary"
@@ -36,7 +36,7 @@ func Dial(t testing.TB, from, address string) *Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { nc.Close() })
-	c := &Conn{nc, "doors", t}
+	c := &Conn{nc, "reqtest", t}
 	c.Ask(Usual(kmsg.ApiVersions, 3, Target{}))
 	return c
 }

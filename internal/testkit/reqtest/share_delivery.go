@@ -1,4 +1,4 @@
-package doors
+package reqtest
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -6,11 +6,11 @@ import (
 	"github.com/muster-io/muster/internal/access"
 )
 
-// ofShareDelivery returns the doors of a partition's leader. ShareAcknowledge has no session, and so
+// ofShareDelivery returns the examples of a partition's leader. ShareAcknowledge has no session, and so
 // does not get as far as its topic. The group of the requests for state does not exist.
-func ofShareDelivery() []Door {
+func ofShareDelivery() []Example {
 	byDaemon := []Need{cluster(access.ClusterAction)}
-	all := []Door{
+	all := []Example{
 		{Key: kmsg.ShareFetch, From: 1, Needs: []Need{group(access.Read), topic(access.Read)}, edit: edit(func(r *kmsg.ShareFetchRequest, at Target) {
 			r.GroupID, r.MemberID, r.MaxRecords, r.BatchSize = &at.Group, new("fetcher"), 1, 1
 		})},

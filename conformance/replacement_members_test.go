@@ -15,8 +15,8 @@ var (
 
 func registersItself(m *groupMember) bool { return m.client == oldClient || m.client == musterClient }
 
-// ladderKind is a client with its settings.
-type ladderKind struct {
+// replacementKind is a client with its settings.
+type replacementKind struct {
 	client    *groupClient
 	assignor  string // of a classic member
 	static    bool
@@ -32,21 +32,21 @@ const (
 )
 
 var (
-	oldZooKeeper = ladderKind{client: oldClient}
-	oldDual      = ladderKind{client: oldClient, settings: []string{storageKafka, "dual.commit.enabled=true"}}
-	oldKafka     = ladderKind{client: oldClient, settings: []string{storageKafka, "dual.commit.enabled=false"}}
-	oldWhitelist = ladderKind{client: oldClient, whitelist: "eve.*"}
-	oldHasty     = ladderKind{client: oldClient, settings: []string{"rebalance.backoff.ms=200", "rebalance.max.retries=100"}}
-	musterOwn    = ladderKind{client: musterClient}
+	oldZooKeeper = replacementKind{client: oldClient}
+	oldDual      = replacementKind{client: oldClient, settings: []string{storageKafka, "dual.commit.enabled=true"}}
+	oldKafka     = replacementKind{client: oldClient, settings: []string{storageKafka, "dual.commit.enabled=false"}}
+	oldWhitelist = replacementKind{client: oldClient, whitelist: "eve.*"}
+	oldHasty     = replacementKind{client: oldClient, settings: []string{"rebalance.backoff.ms=200", "rebalance.max.retries=100"}}
+	musterOwn    = replacementKind{client: musterClient}
 
-	javaEager       = ladderKind{client: clientNamed("Java-4.4"), assignor: "range"}
-	javaCooperative = ladderKind{client: clientNamed("Java-4.4"), assignor: "cooperative-sticky"}
-	javaStatic      = ladderKind{client: clientNamed("Java-4.4"), assignor: "range", static: true, mortal: true} // it does not leave when it stops
-	javaLongStatic  = ladderKind{client: clientNamed("Java-4.4"), assignor: "range", static: true}
+	javaEager       = replacementKind{client: clientNamed("Java-4.4"), assignor: "range"}
+	javaCooperative = replacementKind{client: clientNamed("Java-4.4"), assignor: "cooperative-sticky"}
+	javaStatic      = replacementKind{client: clientNamed("Java-4.4"), assignor: "range", static: true, mortal: true} // it does not leave when it stops
+	javaLongStatic  = replacementKind{client: clientNamed("Java-4.4"), assignor: "range", static: true}
 
-	java848    = ladderKind{client: consumerClients[0]}
-	rdkafka848 = ladderKind{client: consumerClients[1]}
-	franz848   = ladderKind{client: franzConsumer}
+	java848    = replacementKind{client: consumerClients[0]}
+	rdkafka848 = replacementKind{client: consumerClients[1]}
+	franz848   = replacementKind{client: franzConsumer}
 )
 
 // newTimedKafka082 is newKafka082 for consumers that print times, and the steps of their
@@ -61,12 +61,12 @@ func newTimedKafka082(b *sandbox) *peer {
 
 // join starts a member. Its output is translated so that the generation of a read changes
 // whenever the member may have been given the partition anew.
-func (l *ladder) join(k ladderKind) *groupMember {
+func (l *replacement) join(k replacementKind) *groupMember {
 	l.t.Helper()
 	return l.joinAs(k, fmt.Sprintf("%03d-%s", len(l.members), k.client))
 }
 
-func (l *ladder) joinAs(k ladderKind, name string) *groupMember {
+func (l *replacement) joinAs(k replacementKind, name string) *groupMember {
 	l.t.Helper()
 	session := longestZooKeeperSession
 	if k.mortal {
@@ -91,7 +91,7 @@ func (l *ladder) joinAs(k ladderKind, name string) *groupMember {
 	return m
 }
 
-func (k ladderKind) storesInKafka() bool { return slices.Contains(k.settings, storageKafka) }
+func (k replacementKind) storesInKafka() bool { return slices.Contains(k.settings, storageKafka) }
 
 // countAssignments numbers a member's assignments, since one epoch can have several.
 func countAssignments(translate func(string) []string) func(string) []string {

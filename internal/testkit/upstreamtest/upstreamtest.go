@@ -1,5 +1,5 @@
-// Package behind starts daemons in front of franz-go's fake Kafka, in the process of a test.
-package behind
+// Package upstreamtest starts daemons in front of franz-go's fake Kafka, in the process of a test.
+package upstreamtest
 
 import (
 	"context"

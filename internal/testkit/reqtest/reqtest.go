@@ -1,5 +1,5 @@
-// Package doors has an example of each served request, with the rights that it needs.
-package doors
+// Package reqtest has an example of each served request, with the rights that it needs.
+package reqtest
 
 import (
 	"encoding/binary"
@@ -42,8 +42,8 @@ func (n Need) ACL(at Target) access.ACL {
 	return a
 }
 
-// A Door is one use of a request.
-type Door struct {
+// An Example is one use of a request.
+type Example struct {
 	Key   kmsg.Key
 	Use   string // empty for the usual one
 	From  int16  // the first version that has it
@@ -59,16 +59,16 @@ type Door struct {
 	edit    func(kmsg.Request, Target)
 }
 
-func (d Door) String() string { return strings.TrimSpace(d.Key.Name() + " " + d.Use) }
+func (e Example) String() string { return strings.TrimSpace(e.Key.Name() + " " + e.Use) }
 
 // Has reports whether a version of the request has this use.
-func (d Door) Has(version int16) bool {
-	return version >= d.From && (d.Until == 0 || version <= d.Until)
+func (e Example) Has(version int16) bool {
+	return version >= e.From && (e.Until == 0 || version <= e.Until)
 }
 
 // Versions returns those of the served versions that have this use.
-func (d Door) Versions(served map[kmsg.Key][]int16) []int16 {
-	return slices.DeleteFunc(slices.Clone(served[d.Key]), func(v int16) bool { return !d.Has(v) })
+func (e Example) Versions(served map[kmsg.Key][]int16) []int16 {
+	return slices.DeleteFunc(slices.Clone(served[e.Key]), func(v int16) bool { return !e.Has(v) })
 }
 
 func edit[R kmsg.Request](f func(R, Target)) func(kmsg.Request, Target) {
@@ -79,15 +79,15 @@ func topic(op access.Operation) Need   { return Need{op, access.TypeTopic} }
 func group(op access.Operation) Need   { return Need{op, access.TypeGroup} }
 func cluster(op access.Operation) Need { return Need{op, access.TypeCluster} }
 
-// All returns the doors. Those that delete or create their target come last.
-func All() []Door {
+// All returns the examples. Those that delete or create their target come last.
+func All() []Example {
 	return slices.Concat(ofCluster(), ofReplicas(), ofSettings(), ofTransactions(), ofShareDelivery(), ofGroups(), ofTopics())
 }
 
-func ofCluster() []Door {
+func ofCluster() []Example {
 	describe, alter := []Need{cluster(access.Describe)}, []Need{cluster(access.Alter)}
 	noTopics := edit(func(r *kmsg.MetadataRequest, _ Target) { r.Topics = r.Topics[:0] })
-	return []Door{
+	return []Example{
 		{Key: kmsg.SASLHandshake}, {Key: kmsg.SASLAuthenticate}, {Key: kmsg.ApiVersions}, {Key: kmsg.DescribeCluster},
 		{Key: kmsg.ApiVersions, Use: "usage", From: 3, Needs: describe, Omits: true, Tag: private.TagUsage, Private: true},
 		{Key: kmsg.ApiVersions, Use: "observed", From: 3, Needs: describe, Omits: true, Tag: private.TagObserved, Private: true},
@@ -120,11 +120,11 @@ func ofCluster() []Door {
 	}
 }
 
-// ofReplicas returns the doors about replicas, features and members of the cluster. None changes a Kafka.
-func ofReplicas() []Door {
+// ofReplicas returns the examples about replicas, features and members of the cluster. None changes a Kafka.
+func ofReplicas() []Example {
 	describe, alter := []Need{cluster(access.Describe)}, []Need{cluster(access.Alter)}
 	const nobody = 99
-	return []Door{
+	return []Example{
 		{Key: kmsg.AlterReplicaLogDirs, Needs: alter, edit: edit(func(r *kmsg.AlterReplicaLogDirsRequest, at Target) {
 			r.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{Dir: "/nowhere", Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: at.Topic, Partitions: []int32{0}}}}}
 		})},
@@ -144,7 +144,7 @@ func ofReplicas() []Door {
 	}
 }
 
-func ofSettings() (all []Door) {
+func ofSettings() (all []Example) {
 	for _, kind := range []kmsg.ConfigResourceType{kmsg.ConfigResourceTypeTopic, kmsg.ConfigResourceTypeGroupConfig, kmsg.ConfigResourceTypeBroker,
 		kmsg.ConfigResourceTypeBrokerLogger, kmsg.ConfigResourceTypeClientMetrics} {
 		need, setting, name := cluster, "log.retention.ms", func(Target) string { return "1" }
@@ -156,12 +156,12 @@ func ofSettings() (all []Door) {
 		case kmsg.ConfigResourceTypeGroupConfig:
 			need, setting, name = group, "consumer.session.timeout.ms", func(at Target) string { return at.Group }
 		}
-		all = append(all, Door{Key: kmsg.DescribeConfigs, Use: kind.String(), Needs: []Need{need(access.DescribeConfigs)}, edit: edit(func(r *kmsg.DescribeConfigsRequest, at Target) {
+		all = append(all, Example{Key: kmsg.DescribeConfigs, Use: kind.String(), Needs: []Need{need(access.DescribeConfigs)}, edit: edit(func(r *kmsg.DescribeConfigsRequest, at Target) {
 			r.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kind, ResourceName: name(at)}}
-		})}, Door{Key: kmsg.AlterConfigs, Use: kind.String(), Needs: []Need{need(access.AlterConfigs)}, edit: edit(func(r *kmsg.AlterConfigsRequest, at Target) {
+		})}, Example{Key: kmsg.AlterConfigs, Use: kind.String(), Needs: []Need{need(access.AlterConfigs)}, edit: edit(func(r *kmsg.AlterConfigsRequest, at Target) {
 			r.Resources = []kmsg.AlterConfigsRequestResource{{ResourceType: kind, ResourceName: name(at),
 				Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: setting, Value: new("50000")}}}}
-		})}, Door{Key: kmsg.IncrementalAlterConfigs, Use: kind.String(), Needs: []Need{need(access.AlterConfigs)}, edit: edit(func(r *kmsg.IncrementalAlterConfigsRequest, at Target) {
+		})}, Example{Key: kmsg.IncrementalAlterConfigs, Use: kind.String(), Needs: []Need{need(access.AlterConfigs)}, edit: edit(func(r *kmsg.IncrementalAlterConfigsRequest, at Target) {
 			r.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kind, ResourceName: name(at),
 				Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: setting, Value: new("50000")}}}}
 		})})
@@ -169,10 +169,10 @@ func ofSettings() (all []Door) {
 	return all
 }
 
-func ofGroups() []Door {
+func ofGroups() []Example {
 	read, describe := []Need{group(access.Read)}, []Need{group(access.Describe)}
 	readBoth, describeBoth := append(read, topic(access.Read)), append(describe, topic(access.Describe))
-	return []Door{
+	return []Example{
 		{Key: kmsg.FindCoordinator, Needs: describe},
 		{Key: kmsg.ListGroups, Needs: describe, Omits: true},
 		{Key: kmsg.ListGroups, Use: "own view", From: 3, Needs: describe, Omits: true, Private: true,
@@ -212,11 +212,11 @@ func ofGroups() []Door {
 	}
 }
 
-// ofTransactions returns doors whose producer id does not exist, so that they open no transaction.
-func ofTransactions() []Door {
+// ofTransactions returns examples whose producer id does not exist, so that they open no transaction.
+func ofTransactions() []Example {
 	write, describe := Need{access.Write, access.TypeTransactionalID}, Need{access.Describe, access.TypeTransactionalID}
 	byDaemon := []Need{cluster(access.ClusterAction)}
-	all := []Door{
+	all := []Example{
 		{Key: kmsg.FindCoordinator, Use: "transactional", From: 1, Needs: []Need{describe}, edit: edit(func(r *kmsg.FindCoordinatorRequest, _ Target) { r.CoordinatorType = 1 })},
 		{Key: kmsg.InitProducerID, Use: "transactional", Needs: []Need{write}, edit: edit(func(r *kmsg.InitProducerIDRequest, at Target) {
 			r.TransactionalID, r.TransactionTimeoutMillis = &at.Group, 60_000
@@ -241,9 +241,9 @@ func ofTransactions() []Door {
 	return all
 }
 
-func ofTopics() []Door {
+func ofTopics() []Example {
 	describe := []Need{topic(access.Describe)}
-	return []Door{
+	return []Example{
 		{Key: kmsg.Produce, Needs: []Need{topic(access.Write)}, edit: edit(func(r *kmsg.ProduceRequest, _ Target) {
 			r.Acks, r.Topics[0].Partitions[0].Records = -1, records(r.Version)
 		})},
@@ -270,27 +270,27 @@ func ofTopics() []Door {
 // Usual returns the usual request of a key.
 func Usual(key kmsg.Key, version int16, at Target) kmsg.Request {
 	all := All()
-	return all[slices.IndexFunc(all, func(d Door) bool { return d.Key == key && d.Use == "" })].Request(version, at)
+	return all[slices.IndexFunc(all, func(e Example) bool { return e.Key == key && e.Use == "" })].Request(version, at)
 }
 
-// Request returns the door's request. It is about partition 0, and from a member that is in no group.
-func (d Door) Request(version int16, at Target) kmsg.Request {
-	req := d.Key.Request()
+// Request returns the example's request. It is about partition 0, and from a member that is in no group.
+func (e Example) Request(version int16, at Target) kmsg.Request {
+	req := e.Key.Request()
 	v := reflect.ValueOf(req).Elem()
 	fill(v, map[string]any{
 		"Topic": at.Topic, "TopicID": at.ID, "TopicNames": []string{at.Topic}, "SubscribedTopicNames": []string{at.Topic}, "Partitions": []int32{0},
 		"Group": at.Group, "Groups": []string{at.Group}, "CoordinatorKey": at.Group, "CoordinatorKeys": []string{at.Group}, "MemberID": "nobody",
 		"TimeoutMillis": int32(30_000), "SessionTimeoutMillis": int32(30_000), "ReplicaID": int32(-1), "PartitionMaxBytes": int32(1 << 20),
-		"Timestamp": int64(-1), "NumPartitions": int32(1), "ReplicationFactor": int16(1), "ClientSoftwareName": "doors", "ClientSoftwareVersion": "1",
+		"Timestamp": int64(-1), "NumPartitions": int32(1), "ReplicationFactor": int16(1), "ClientSoftwareName": "reqtest", "ClientSoftwareVersion": "1",
 		"TransactionalID": at.Group, "TransactionalIDs": []string{at.Group}, "GroupID": at.Group, "GroupIDs": []string{at.Group},
 		"IncludeAuthorizedOperations": true, "IncludeTopicAuthorizedOperations": true, "IncludeClusterAuthorizedOperations": true,
 	})
 	req.SetVersion(version)
-	if d.Tag != 0 {
-		v.FieldByName("UnknownTags").Addr().Interface().(*kmsg.Tags).Set(d.Tag, nil)
+	if e.Tag != 0 {
+		v.FieldByName("UnknownTags").Addr().Interface().(*kmsg.Tags).Set(e.Tag, nil)
 	}
-	if d.edit != nil {
-		d.edit(req, at)
+	if e.edit != nil {
+		e.edit(req, at)
 	}
 	return req
 }

@@ -1,6 +1,6 @@
-// Package lanes moves slow groups out of a loop over all groups, so that they do not delay the
+// Package offload moves slow groups out of a loop over all groups, so that they do not delay the
 // others.
-package lanes
+package offload
 
 import (
 	"maps"
@@ -22,9 +22,9 @@ const (
 	forgetAfter = 10 * time.Minute
 )
 
-// Lanes runs the work of groups. Slow groups take turns in one lane, and each rests after its
+// Workers runs the work of groups. Slow groups take turns in one worker, and each rests after its
 // work. Only the loop's goroutine may call the methods.
-type Lanes struct {
+type Workers struct {
 	maxRest time.Duration
 	work    sync.WaitGroup
 	done    chan func()
@@ -35,32 +35,32 @@ type Lanes struct {
 	waited   time.Duration
 }
 
-// New returns Lanes in which a group rests for maxRest at most. The caller must Close them.
-func New(maxRest time.Duration) *Lanes {
-	return &Lanes{maxRest: maxRest, done: make(chan func(), maxAside), busy: map[string]bool{}, slow: map[string]time.Time{}}
+// New returns Workers in which a group rests for maxRest at most. The caller must Close them.
+func New(maxRest time.Duration) *Workers {
+	return &Workers{maxRest: maxRest, done: make(chan func(), maxAside), busy: map[string]bool{}, slow: map[string]time.Time{}}
 }
 
 // Busy reports whether the group has work that is not finished.
-func (l *Lanes) Busy(group string) bool { return l.busy[group] }
+func (w *Workers) Busy(group string) bool { return w.busy[group] }
 
 // Free reports whether Run may be called for the group now.
-func (l *Lanes) Free(group string) bool {
-	until, slow := l.slow[group]
-	return !l.busy[group] && len(l.busy) < maxAside && !(slow && (l.slowBusy || time.Now().Before(until)))
+func (w *Workers) Free(group string) bool {
+	until, slow := w.slow[group]
+	return !w.busy[group] && len(w.busy) < maxAside && !(slow && (w.slowBusy || time.Now().Before(until)))
 }
 
 // Run calls work in another goroutine, and then finish in the loop's: before it returns if the
 // work is quick, and otherwise in a later Run or through Done. A panic of work continues there.
-func (l *Lanes) Run(group string, work, finish func()) {
-	_, slow := l.slow[group]
-	l.busy[group], l.slowBusy = true, l.slowBusy || slow
-	l.work.Go(func() {
+func (w *Workers) Run(group string, work, finish func()) {
+	_, slow := w.slow[group]
+	w.busy[group], w.slowBusy = true, w.slowBusy || slow
+	w.work.Go(func() {
 		began := time.Now()
 		p := contain.Catch(work)
 		took := time.Since(began)
-		l.done <- func() {
-			l.slowBusy = l.slowBusy && !slow
-			l.release(group, took)
+		w.done <- func() {
+			w.slowBusy = w.slowBusy && !slow
+			w.release(group, took)
 			p.Resume()
 			finish()
 		}
@@ -68,34 +68,34 @@ func (l *Lanes) Run(group string, work, finish func()) {
 	if slow {
 		return
 	}
-	for late := time.After(Patience); l.busy[group]; {
+	for late := time.After(Patience); w.busy[group]; {
 		select {
-		case finish := <-l.done:
+		case finish := <-w.done:
 			finish()
 		case <-late:
-			l.waited += Patience
+			w.waited += Patience
 			return
 		}
 	}
 }
 
 // Waited returns how long Run has waited for work that it then left behind, in all.
-func (l *Lanes) Waited() time.Duration { return l.waited }
+func (w *Workers) Waited() time.Duration { return w.waited }
 
-func (l *Lanes) release(group string, took time.Duration) {
-	delete(l.busy, group)
-	delete(l.slow, group)
+func (w *Workers) release(group string, took time.Duration) {
+	delete(w.busy, group)
+	delete(w.slow, group)
 	if now := time.Now(); took > Patience {
-		maps.DeleteFunc(l.slow, func(_ string, until time.Time) bool { return now.Sub(until) > forgetAfter })
-		l.slow[group] = now.Add(min(restRatio*took, l.maxRest))
+		maps.DeleteFunc(w.slow, func(_ string, until time.Time) bool { return now.Sub(until) > forgetAfter })
+		w.slow[group] = now.Add(min(restRatio*took, w.maxRest))
 	}
 }
 
 // Done delivers a function for each work that Run has left behind. The loop must call it.
-func (l *Lanes) Done() <-chan func() { return l.done }
+func (w *Workers) Done() <-chan func() { return w.done }
 
 // Close waits for the work under way, and drops its results.
-func (l *Lanes) Close() { l.work.Wait() }
+func (w *Workers) Close() { w.work.Wait() }
 
 // Each calls work for the numbers below n, a few at a time, so that slow groups do not add up
 // for those who look once.

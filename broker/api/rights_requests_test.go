@@ -15,27 +15,27 @@ import (
 
 	"github.com/muster-io/muster/internal/access"
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/internal/testkit/behind"
-	"github.com/muster-io/muster/internal/testkit/doors"
+	"github.com/muster-io/muster/internal/testkit/reqtest"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
 )
 
 // guarded is a whole daemon that enforces ACLs, with a super user and an anonymous one.
 type guarded struct {
-	*behind.Daemon
+	*upstreamtest.Daemon
 	kafka       *kfake.Cluster // nil with records on disk
-	admin, user *doors.Conn
-	at          doors.Target
+	admin, user *reqtest.Conn
+	at          reqtest.Target
 }
 
 func startGuarded(t *testing.T, inKafka bool) *guarded {
-	g := &guarded{kafka: behind.Kafka(t, kfake.NumBrokers(1), kfake.AllowAutoTopicCreation())}
-	cfg := behind.Config(t, g.kafka)
+	g := &guarded{kafka: upstreamtest.Kafka(t, kfake.NumBrokers(1), kfake.AllowAutoTopicCreation())}
+	cfg := upstreamtest.Config(t, g.kafka)
 	cfg.ACLs, cfg.AutoCreateTopics, cfg.OffsetsTopicPartitions = access.ModeEnforce, true, 1
 	if !inKafka {
 		g.kafka, cfg.Kafka = nil, nil
 	}
-	g.Daemon = behind.Start(t, cfg)
+	g.Daemon = upstreamtest.Start(t, cfg)
 	g.addUser(t, "admin", "127.0.0.2")
 	g.connect(t)
 	g.at = g.admin.Prepare("secret-topic", "secret-group")
@@ -54,7 +54,7 @@ func (g *guarded) addUser(t *testing.T, name, address string) {
 }
 
 func (g *guarded) connect(t *testing.T) {
-	g.admin, g.user = doors.Dial(t, "127.0.0.2", g.Address()), doors.Dial(t, "127.0.0.1", g.Address())
+	g.admin, g.user = reqtest.Dial(t, "127.0.0.2", g.Address()), reqtest.Dial(t, "127.0.0.1", g.Address())
 }
 
 func withBothStores(t *testing.T, test func(*testing.T, *guarded)) {
@@ -75,8 +75,8 @@ func mentions(message interface{ AppendTo([]byte) []byte }, text string) bool {
 	return bytes.Contains(message.AppendTo(nil), []byte(text))
 }
 
-// refuses reports whether a response shows that one of a door's rights is missing.
-func refuses(d doors.Door, need doors.Need, at doors.Target, resp kmsg.Response) bool {
+// refuses reports whether a response shows that one of an example's rights is missing.
+func refuses(d reqtest.Example, need reqtest.Need, at reqtest.Target, resp kmsg.Response) bool {
 	switch omits := d.Omits && need == d.Needs[len(d.Needs)-1]; {
 	case omits && d.Tag != 0:
 		return reflect.ValueOf(resp).Elem().FieldByName("UnknownTags").Addr().Interface().(*kmsg.Tags).Len() == 0
@@ -86,12 +86,12 @@ func refuses(d doors.Door, need doors.Need, at doors.Target, resp kmsg.Response)
 		return len(resp.(*kmsg.DescribeLogDirsResponse).Dirs) == 0
 	}
 	code := map[access.ResourceType]int16{access.TypeTopic: 29, access.TypeGroup: 30, access.TypeCluster: 31, access.TypeTransactionalID: 53}[need.Type]
-	return slices.Equal(slices.Compact(doors.Codes(resp)), []int16{code})
+	return slices.Equal(slices.Compact(reqtest.Codes(resp)), []int16{code})
 }
 
-// doors returns those that need a right.
-func (g *guarded) doors() []doors.Door {
-	return slices.DeleteFunc(doors.All(), func(d doors.Door) bool {
+// examples returns those that need a right.
+func (g *guarded) examples() []reqtest.Example {
+	return slices.DeleteFunc(reqtest.All(), func(d reqtest.Example) bool {
 		return d.Needs == nil || d.Behind && g.kafka == nil || d.OnDisk && g.kafka != nil
 	})
 }
@@ -105,29 +105,29 @@ func (g *guarded) state(t *testing.T) (lines []string) {
 	for _, kv := range kvs {
 		lines = append(lines, fmt.Sprint(kv.Key, " ", kv.ModRevision))
 	}
-	ends := doors.Usual(kmsg.ListOffsets, 1, doors.Target{Topic: private.OffsetsTopic})
-	for _, req := range []kmsg.Request{ends, doors.Usual(kmsg.ListOffsets, 1, g.at), doors.Usual(kmsg.Fetch, 5, g.at), doors.Usual(kmsg.OffsetFetch, 2, g.at)} {
+	ends := reqtest.Usual(kmsg.ListOffsets, 1, reqtest.Target{Topic: private.OffsetsTopic})
+	for _, req := range []kmsg.Request{ends, reqtest.Usual(kmsg.ListOffsets, 1, g.at), reqtest.Usual(kmsg.Fetch, 5, g.at), reqtest.Usual(kmsg.OffsetFetch, 2, g.at)} {
 		lines = append(lines, fmt.Sprintf("%x", g.admin.Must(req).AppendTo(nil)))
 	}
 	return lines
 }
 
-func TestEveryDoorIsShut(t *testing.T) {
+func TestEveryRequestChecksRights(t *testing.T) {
 	withBothStores(t, func(t *testing.T, g *guarded) {
 		served := g.user.Versions()
 		for key := range served {
-			if !slices.ContainsFunc(doors.All(), func(d doors.Door) bool { return d.Key == key && d.Has(served[key][0]) }) {
-				t.Errorf("%s is served: check its rights, and add it to package doors", key.Name())
+			if !slices.ContainsFunc(reqtest.All(), func(d reqtest.Example) bool { return d.Key == key && d.Has(served[key][0]) }) {
+				t.Errorf("%s is served: check its rights, and add it to package reqtest", key.Name())
 			}
 		}
-		g.admin.Must(doors.Usual(kmsg.CreateACLs, 3, doors.Target{Topic: "secret-acl"}))
+		g.admin.Must(reqtest.Usual(kmsg.CreateACLs, 3, reqtest.Target{Topic: "secret-acl"}))
 		before, relayed := g.state(t), g.watchKafka()
-		absent := doors.Target{Topic: "absent-topic", Group: "absent-group", ID: g.at.ID}
+		absent := reqtest.Target{Topic: "absent-topic", Group: "absent-group", ID: g.at.ID}
 		for _, g.user.ClientID = range []string{"app", private.ClientConsumer, private.ClientDaemon, private.ClientMigrate, private.ClientOffsets} {
-			for _, d := range g.doors() {
+			for _, d := range g.examples() {
 				for _, version := range d.Versions(served) {
 					resp, other := g.user.Ask(d.Request(version, g.at)), g.user.Ask(d.Request(version, absent))
-					if !refuses(d, d.Needs[0], g.at, resp) || mentions(resp, doors.Value) {
+					if !refuses(d, d.Needs[0], g.at, resp) || mentions(resp, reqtest.Value) {
 						t.Errorf("%s %d from %s is served: %+v", d, version, g.user.ClientID, resp)
 					}
 					if !bytes.Equal(bytes.ReplaceAll(resp.AppendTo(nil), []byte("secret"), []byte("absent")), other.AppendTo(nil)) {
@@ -137,7 +137,7 @@ func TestEveryDoorIsShut(t *testing.T) {
 			}
 		}
 		for _, version := range served[kmsg.Produce] {
-			c, req := doors.Dial(t, "127.0.0.1", g.Address()), doors.Usual(kmsg.Produce, version, g.at).(*kmsg.ProduceRequest)
+			c, req := reqtest.Dial(t, "127.0.0.1", g.Address()), reqtest.Usual(kmsg.Produce, version, g.at).(*kmsg.ProduceRequest)
 			req.Acks = 0
 			c.Send(req)
 			if _, err := c.Read(make([]byte, 1)); err != io.EOF {
@@ -169,10 +169,10 @@ func (g *guarded) watchKafka() *atomic.Pointer[kmsg.Request] {
 	return &relayed
 }
 
-func TestEachDoorOpensWithExactlyItsRights(t *testing.T) {
+func TestEachRequestNeedsExactlyItsRights(t *testing.T) {
 	withBothStores(t, func(t *testing.T, g *guarded) {
 		served := g.user.Versions()
-		for i, d := range g.doors() {
+		for i, d := range g.examples() {
 			at := g.at
 			if d.Creates {
 				at.Topic = fmt.Sprint("new-", i)
@@ -196,8 +196,8 @@ func TestEachDoorOpensWithExactlyItsRights(t *testing.T) {
 			g.admin.SetACLs(exact...)
 			for _, version := range d.Versions(served) {
 				resp := g.user.Ask(d.Request(version, at))
-				if slices.ContainsFunc(d.Needs, func(n doors.Need) bool { return refuses(d, n, at, resp) }) ||
-					slices.ContainsFunc(doors.Codes(resp), func(code int16) bool { return code >= 29 && code <= 31 }) {
+				if slices.ContainsFunc(d.Needs, func(n reqtest.Need) bool { return refuses(d, n, at, resp) }) ||
+					slices.ContainsFunc(reqtest.Codes(resp), func(code int16) bool { return code >= 29 && code <= 31 }) {
 					t.Errorf("%s %d is refused with %v: %+v", d, version, d.Needs, resp)
 				}
 			}
@@ -207,7 +207,7 @@ func TestEachDoorOpensWithExactlyItsRights(t *testing.T) {
 
 func wantCodes(t *testing.T, what string, resp kmsg.Response, want ...int16) {
 	t.Helper()
-	if got := doors.Codes(resp); !slices.Equal(got, want) {
+	if got := reqtest.Codes(resp); !slices.Equal(got, want) {
 		t.Errorf("%s: codes %v, want %v", what, got, want)
 	}
 }
@@ -225,7 +225,7 @@ func TestDeleteTopicsAndDescribe(t *testing.T) {
 		}
 		describe.Deny = true
 		g.admin.SetACLs(describe, allow(access.Delete, describe.Resource))
-		wantCodes(t, "by name without describe", g.user.Ask(doors.Usual(kmsg.DeleteTopics, 6, g.at)), 29)
+		wantCodes(t, "by name without describe", g.user.Ask(reqtest.Usual(kmsg.DeleteTopics, 6, g.at)), 29)
 		wantCodes(t, "by id without describe", g.user.Ask(byID))
 	})
 }
@@ -241,7 +241,7 @@ func TestRightsWithinARequestAndOverTime(t *testing.T) {
 
 func (g *guarded) testSession(t *testing.T) {
 	g.admin.SetACLs(allow(access.Read, access.Topic(g.at.Topic)))
-	req := doors.Usual(kmsg.Fetch, 12, g.at).(*kmsg.FetchRequest)
+	req := reqtest.Usual(kmsg.Fetch, 12, g.at).(*kmsg.FetchRequest)
 	req.SessionEpoch, req.Topics[0].Partitions[0].FetchOffset = 0, 1
 	req.SessionID = g.user.Must(req).(*kmsg.FetchResponse).SessionID
 	next := func() kmsg.Response {
@@ -261,46 +261,46 @@ func (g *guarded) testSession(t *testing.T) {
 func (g *guarded) testWaitingFetch(t *testing.T) {
 	for i, version := range []int16{0, 3, 6, 12, 18} {
 		g.admin.SetACLs(allow(access.Read, access.Topic(g.at.Topic)))
-		req := doors.Usual(kmsg.Fetch, version, g.at).(*kmsg.FetchRequest)
+		req := reqtest.Usual(kmsg.Fetch, version, g.at).(*kmsg.FetchRequest)
 		req.SessionEpoch, req.Topics[0].Partitions[0].FetchOffset = 0, int64(1+i)
 		req.SessionID = g.user.Must(req).(*kmsg.FetchResponse).SessionID
 		req.SessionEpoch, req.MinBytes, req.MaxWaitMillis = 1, 1, 60_000
 		receive := g.user.Send(req)
 		g.admin.SetACLs()
-		g.admin.Must(doors.Usual(kmsg.Produce, 9, g.at))
+		g.admin.Must(reqtest.Usual(kmsg.Produce, 9, g.at))
 		resp := receive()
 		wantCodes(t, "a waiting fetch", resp, 29)
-		if mentions(resp, doors.Value) {
+		if mentions(resp, reqtest.Value) {
 			t.Errorf("Fetch %d has a record from after the revocation", version)
 		}
 	}
 }
 
-func (g *guarded) testRegex(t *testing.T, open doors.Target) {
-	at := doors.Target{Group: "pattern"}
-	join := doors.Join(at.Group, "member", ".*-topic")
+func (g *guarded) testRegex(t *testing.T, open reqtest.Target) {
+	at := reqtest.Target{Group: "pattern"}
+	join := reqtest.Join(at.Group, "member", ".*-topic")
 	g.admin.SetACLs(allow(access.Read, access.Group(at.Group)), allow(access.Describe, access.Topic(open.Topic)))
-	g.user.Until(join, doors.Assigns(open))
+	g.user.Until(join, reqtest.Assigns(open))
 	g.admin.AddACLs(allow(access.Describe, access.Topic(g.at.Topic)))
-	g.user.Until(join, doors.Assigns(open, g.at))
+	g.user.Until(join, reqtest.Assigns(open, g.at))
 	deny := allow(access.Describe, access.Topic(open.Topic))
 	deny.Deny = true
 	g.admin.AddACLs(deny)
-	wantCodes(t, "a group with a hidden topic", g.user.Ask(doors.Usual(kmsg.ConsumerGroupDescribe, 1, at)), 29)
+	wantCodes(t, "a group with a hidden topic", g.user.Ask(reqtest.Usual(kmsg.ConsumerGroupDescribe, 1, at)), 29)
 	g.user.ClientID = private.ClientOffsets
-	wantCodes(t, "its own view", g.user.Ask(doors.Usual(kmsg.DescribeGroups, 5, at)), 31)
-	g.user.Until(join, doors.Assigns(g.at))
+	wantCodes(t, "its own view", g.user.Ask(reqtest.Usual(kmsg.DescribeGroups, 5, at)), 31)
+	g.user.Until(join, reqtest.Assigns(g.at))
 
 	// The log does not say whose rights apply.
 	g.Stop()
-	g.Daemon = behind.Start(t, g.Config)
+	g.Daemon = upstreamtest.Start(t, g.Config)
 	g.connect(t)
 	later := g.admin.Prepare("later-topic", "later")
-	g.admin.Must(doors.Join(at.Group, "other", "none"))
+	g.admin.Must(reqtest.Join(at.Group, "other", "none"))
 	g.admin.AddACLs(allow(access.Describe, access.Topic(later.Topic)))
 	g.admin.ClientID = private.ClientOffsets // its view has the matches
-	if resp := g.admin.Must(doors.Usual(kmsg.DescribeGroups, 5, at)); mentions(resp, open.Topic) || !mentions(resp, g.at.Topic) {
+	if resp := g.admin.Must(reqtest.Usual(kmsg.DescribeGroups, 5, at)); mentions(resp, open.Topic) || !mentions(resp, g.at.Topic) {
 		t.Errorf("a restart has changed the matches: %+v", resp)
 	}
-	g.user.Until(join, doors.Assigns(g.at, later))
+	g.user.Until(join, reqtest.Assigns(g.at, later))
 }

@@ -12,16 +12,16 @@ import (
 )
 
 // startDual starts a group of one registry member in phase dual.
-func startDual(t *testing.T, k ladderKind) *ladder {
+func startDual(t *testing.T, k replacementKind) *replacement {
 	t.Helper()
-	l := startLadder(t, must(t, musterBinary), ladderSite{})
+	l := startReplacement(t, must(t, musterBinary), replacementSite{})
 	l.admit(k)
 	l.migrate("dual")
 	return l
 }
 
 // awaitRefusal waits until the only daemon has logged a line with the pattern.
-func (l *ladder) awaitRefusal(pattern string) {
+func (l *replacement) awaitRefusal(pattern string) {
 	l.t.Helper()
 	until(l.t, patience, "the daemon logs "+pattern, func() bool {
 		logged, err := os.ReadFile(l.site.daemon.stderr)
@@ -30,11 +30,11 @@ func (l *ladder) awaitRefusal(pattern string) {
 }
 
 // A client that cannot take part is refused, both as the first Kafka client and by a mixed group.
-func TestLadderRefusals(t *testing.T) {
+func TestReplacementRefusals(t *testing.T) {
 	t.Parallel()
 	misfits := []struct {
 		name, reason string
-		try          func(*ladder)
+		try          func(*replacement)
 	}{
 		{"protocol", "connect", tryOtherProtocol}, {"user-data", "user data", tryUserData},
 		{"streams", "user data", tryStreams}, {"kafka-go", "cannot be read", tryKafkaGo},
@@ -51,7 +51,7 @@ func TestLadderRefusals(t *testing.T) {
 	}
 }
 
-func tryOtherProtocol(l *ladder) {
+func tryOtherProtocol(l *replacement) {
 	ctx, cancel := context.WithTimeout(l.t.Context(), patience)
 	defer cancel()
 	client := l.connect(kgo.ConsumerGroup(scriptGroup), kgo.ConsumeTopics(classicTopic), kgo.GroupProtocol("connect"))
@@ -61,7 +61,7 @@ func tryOtherProtocol(l *ladder) {
 	}
 }
 
-func tryUserData(l *ladder) {
+func tryUserData(l *replacement) {
 	ctx, cancel := context.WithTimeout(l.t.Context(), patience)
 	defer cancel()
 	cfg := sarama.NewConfig()
@@ -77,13 +77,13 @@ func tryUserData(l *ladder) {
 	}
 }
 
-func tryKafkaGo(l *ladder) {
-	m := l.join(ladderKind{client: clientNamed("kafka-go"), assignor: "range"})
+func tryKafkaGo(l *replacement) {
+	m := l.join(replacementKind{client: clientNamed("kafka-go"), assignor: "range"})
 	l.awaitLog(m, "Inconsistent Group Protocol")
 	m.kill()
 }
 
-func tryStreams(l *ladder) {
+func tryStreams(l *replacement) {
 	streams := newWordCountPeer(l.outside)
 	streams.options = append(streams.options, "-Dgroup="+scriptGroup)
 	p := l.start("wordcount", nil, nil, streams.java("WordCount", l.kafka, l.t.TempDir())...)
@@ -92,7 +92,7 @@ func tryStreams(l *ladder) {
 }
 
 // A classic group that cannot be converted refuses registry members, and goes on in its generation.
-func TestLadderRefusesRegistryMembers(t *testing.T) {
+func TestReplacementRefusesRegistryMembers(t *testing.T) {
 	soakOnly(t, "waits for an old consumer to give up")
 	t.Parallel()
 	l := startDual(t, musterOwn)
@@ -100,7 +100,7 @@ func TestLadderRefusesRegistryMembers(t *testing.T) {
 	l.template.assignor, l.template.session = "sticky", longSession
 	l.add(clientNamed("sarama"))
 	before := l.settle("sarama takes over")
-	for _, k := range []ladderKind{oldZooKeeper, musterOwn} {
+	for _, k := range []replacementKind{oldZooKeeper, musterOwn} {
 		m := l.join(k)
 		m.stopped = true
 		m.process.exits(1, patience)
@@ -117,7 +117,7 @@ func TestLadderRefusesRegistryMembers(t *testing.T) {
 
 // Each classic client but kafka-go shares a group with an old consumer. It joins with each of its assignors,
 // and the old consumer then leaves and returns.
-func TestLadderWithClassicClients(t *testing.T) {
+func TestReplacementWithClassicClients(t *testing.T) {
 	soakOnly(t, "runs every client")
 	t.Parallel()
 	for _, c := range clientsWith("roundrobin") {
@@ -125,8 +125,8 @@ func TestLadderWithClassicClients(t *testing.T) {
 			l := startDual(t, oldHasty)
 			for _, assignor := range c.assignors {
 				t.Log("assignor", assignor)
-				m := l.admit(ladderKind{client: c, assignor: assignor})
-				if c.client != "sarama" || assignor != "sticky" { // see TestLadderRefusesRegistryMembers
+				m := l.admit(replacementKind{client: c, assignor: assignor})
+				if c.client != "sarama" || assignor != "sticky" { // see TestReplacementRefusesRegistryMembers
 					l.dismiss(l.live()[0])
 					l.admit(oldHasty)
 				}

@@ -7,73 +7,73 @@ import (
 	"testing"
 )
 
-// rung is the kinds of a group's three members.
-type rung [3]ladderKind
+// fleet is the kinds of a group's three members.
+type fleet [3]replacementKind
 
-func allOf(k ladderKind) rung { return rung{k, k, k} }
+func allOf(k replacementKind) fleet { return fleet{k, k, k} }
 
-// ladderRound starts a group on the rung old, takes it over the rungs up to phase topic, and over
-// the rungs down back to where it began.
-type ladderRound struct {
+// replacementRound starts a group on the fleet old, takes it over the fleets up to phase topic, and over
+// the fleets down back to where it began.
+type replacementRound struct {
 	name       string
-	site       ladderSite
-	old        rung
-	up, down   []rung
-	startFirst bool          // a new member joins before the one that it replaces leaves
-	brief      bool          // on the way back, the last member leaves without a successor
-	whileMixed func(*ladder) // runs after the first replacement
+	site       replacementSite
+	old        fleet
+	up, down   []fleet
+	startFirst bool               // a new member joins before the one that it replaces leaves
+	brief      bool               // on the way back, the last member leaves without a successor
+	whileMixed func(*replacement) // runs after the first replacement
 }
 
 var (
-	eagerRung       = allOf(javaEager)
-	cooperativeRung = allOf(javaCooperative)
-	newestRung      = rung{java848, rdkafka848, franz848}
-	viaEager        = []rung{eagerRung, newestRung}
-	viaCooperative  = []rung{cooperativeRung, newestRung}
+	eagerFleet       = allOf(javaEager)
+	cooperativeFleet = allOf(javaCooperative)
+	newestFleet      = fleet{java848, rdkafka848, franz848}
+	viaEager         = []fleet{eagerFleet, newestFleet}
+	viaCooperative   = []fleet{cooperativeFleet, newestFleet}
 
-	shortLadderRound = ladderRound{old: allOf(oldHasty), brief: true, up: []rung{{javaEager, franz848, rdkafka848}}}
+	shortReplacementRound = replacementRound{old: allOf(oldHasty), brief: true, up: []fleet{{javaEager, franz848, rdkafka848}}}
 
 	// The order keeps the costly rounds apart.
-	ladderRounds = []ladderRound{
-		{name: "kills-three-front", site: ladderSite{three: true, kafka: true}, old: allOf(oldZooKeeper), up: viaEager, whileMixed: killEachKind},
-		{name: "static", old: allOf(oldZooKeeper), up: []rung{{javaLongStatic, javaEager, javaStatic}, newestRung}, whileMixed: restartStatic},
-		{name: "storage-kafka", old: allOf(oldKafka), up: viaEager, down: []rung{cooperativeRung}},
-		{name: "all-kinds", old: rung{oldDual, oldZooKeeper, oldWhitelist}, up: viaEager, whileMixed: hostAllKinds},
-		{name: "kills-three", site: ladderSite{three: true}, old: allOf(oldDual), up: viaCooperative, whileMixed: killEachKind},
+	replacementRounds = []replacementRound{
+		{name: "kills-three-front", site: replacementSite{three: true, kafka: true}, old: allOf(oldZooKeeper), up: viaEager, whileMixed: killEachKind},
+		{name: "static", old: allOf(oldZooKeeper), up: []fleet{{javaLongStatic, javaEager, javaStatic}, newestFleet}, whileMixed: restartStatic},
+		{name: "storage-kafka", old: allOf(oldKafka), up: viaEager, down: []fleet{cooperativeFleet}},
+		{name: "all-kinds", old: fleet{oldDual, oldZooKeeper, oldWhitelist}, up: viaEager, whileMixed: hostAllKinds},
+		{name: "kills-three", site: replacementSite{three: true}, old: allOf(oldDual), up: viaCooperative, whileMixed: killEachKind},
 		{name: "kills", old: allOf(oldZooKeeper), up: viaCooperative, whileMixed: killEachKind},
-		{name: "front", site: ladderSite{kafka: true}, old: allOf(oldKafka), up: viaCooperative, startFirst: true},
-		{name: "muster", old: rung{musterOwn, oldZooKeeper, musterOwn}, up: viaCooperative, down: []rung{eagerRung}},
-		{name: "whitelist-three", site: ladderSite{three: true}, old: allOf(oldWhitelist), up: []rung{newestRung}, down: []rung{cooperativeRung}, startFirst: true},
-		{name: "storage-zookeeper", old: allOf(oldZooKeeper), up: viaEager, down: []rung{eagerRung}},
+		{name: "front", site: replacementSite{kafka: true}, old: allOf(oldKafka), up: viaCooperative, startFirst: true},
+		{name: "muster", old: fleet{musterOwn, oldZooKeeper, musterOwn}, up: viaCooperative, down: []fleet{eagerFleet}},
+		{name: "whitelist-three", site: replacementSite{three: true}, old: allOf(oldWhitelist), up: []fleet{newestFleet}, down: []fleet{cooperativeFleet}, startFirst: true},
+		{name: "storage-zookeeper", old: allOf(oldZooKeeper), up: viaEager, down: []fleet{eagerFleet}},
 	}
 )
 
 // Three old consumers are replaced one by one with Kafka clients, and back.
-func TestLadder(t *testing.T) {
+func TestReplacement(t *testing.T) {
 	t.Parallel()
-	shortLadderRound.climb(startLadder(t, must(t, musterBinary), ladderSite{}))
+	shortReplacementRound.climb(startReplacement(t, must(t, musterBinary), replacementSite{}))
 }
 
 // The same with every kind of member and cluster, and with kills.
-func TestLadderRounds(t *testing.T) {
+func TestReplacementRounds(t *testing.T) {
 	soakOnly(t, "starts over a hundred JVMs")
 	binary, session := plainBinary(newSandbox(t)), fmt.Sprint(2*mortalSession.Milliseconds())
 	// The rounds mostly wait, so more of them run at once than -parallel would allow.
 	slots := make(chan struct{}, 3)
 	var rounds sync.WaitGroup
-	for _, r := range ladderRounds {
+	for _, r := range replacementRounds {
 		slots <- struct{}{}
 		rounds.Go(func() {
 			defer func() { <-slots }()
 			t.Run(r.name, func(t *testing.T) {
-				r.climb(startLadder(t, binary, r.site, "--group-consumer-session-timeout-ms", session, "--group-consumer-min-session-timeout-ms", session))
+				r.climb(startReplacement(t, binary, r.site, "--group-consumer-session-timeout-ms", session, "--group-consumer-min-session-timeout-ms", session))
 			})
 		})
 	}
 	rounds.Wait()
 }
 
-func (r ladderRound) climb(l *ladder) {
+func (r replacementRound) climb(l *replacement) {
 	for _, k := range r.old {
 		l.admit(k)
 	}
@@ -106,14 +106,14 @@ func (r ladderRound) climb(l *ladder) {
 	l.conclude()
 }
 
-func kindsOf(rungs []rung) (kinds []ladderKind) {
-	for _, r := range rungs {
+func kindsOf(fleets []fleet) (kinds []replacementKind) {
+	for _, r := range fleets {
 		kinds = append(kinds, r[:]...)
 	}
 	return kinds
 }
 
-func (r ladderRound) replaceOldest(l *ladder, k ladderKind) {
+func (r replacementRound) replaceOldest(l *replacement, k replacementKind) {
 	l.t.Helper()
 	if oldest := l.live()[0]; r.startFirst {
 		l.admit(k)
@@ -126,9 +126,9 @@ func (r ladderRound) replaceOldest(l *ladder, k ladderKind) {
 
 // killEachKind adds and kills a member of each kind. It kills the coordinator while the group is
 // at rest, and while partitions move.
-func killEachKind(l *ladder) {
+func killEachKind(l *replacement) {
 	var victims []*groupMember
-	for _, k := range []ladderKind{l.kinds[l.live()[0]], musterOwn, l.kinds[l.live()[2]], java848} {
+	for _, k := range []replacementKind{l.kinds[l.live()[0]], musterOwn, l.kinds[l.live()[2]], java848} {
 		k.mortal = true
 		victims = append(victims, l.admit(k))
 	}
@@ -153,7 +153,7 @@ func killEachKind(l *ladder) {
 }
 
 // restartStatic restarts the newest member within its session.
-func restartStatic(l *ladder) {
+func restartStatic(l *replacement) {
 	m := l.live()[2]
 	l.keepsOwners(m.name+" restarts", func() {
 		l.leave(m)
@@ -162,14 +162,14 @@ func restartStatic(l *ladder) {
 }
 
 // hostAllKinds has members of all other kinds join at once, and Kafka's tool describe the group.
-func hostAllKinds(l *ladder) {
+func hostAllKinds(l *replacement) {
 	guests := []*groupMember{l.admit(oldKafka)}
-	for _, k := range []ladderKind{musterOwn, javaCooperative, javaStatic, java848, rdkafka848, franz848} {
+	for _, k := range []replacementKind{musterOwn, javaCooperative, javaStatic, java848, rdkafka848, franz848} {
 		guests = append(guests, l.join(k))
 	}
 	l.awaitShares("all kinds join")
 	lag, members := []string{"--describe --group " + scriptGroup}, []string{"--describe --members --group " + scriptGroup}
-	for p := range ladderPartitions {
+	for p := range replacementPartitions {
 		lag = append(lag, fmt.Sprintf(`^%s +%s +%d +\d+ +\d+ +-?\d+ +\S{2,} +/\S+`, scriptGroup, classicTopic, p))
 	}
 	for _, m := range l.live() {

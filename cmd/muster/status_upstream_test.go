@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/inspect"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry"
 )
 
@@ -29,7 +29,7 @@ func TestClientsThatWaitForAHoldAreReported(t *testing.T) {
 	f.joinAtKafka("taken")
 	f.kafka.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.JoinGroup}, Group: "new", Err: kerr.GroupAuthorizationFailed, Count: -1})
 	for _, group := range []string{"taken", "new"} {
-		behind.Client(t, []string{f.daemon.Address()}, kgo.WithContext(t.Context()), kgo.ClientID("late"), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"))
+		upstreamtest.Client(t, []string{f.daemon.Address()}, kgo.WithContext(t.Context()), kgo.ClientID("late"), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"))
 	}
 	f.await("groups describe taken", "these members wait: late on ")
 	f.await("groups describe new", "GROUP_AUTHORIZATION_FAILED")

@@ -1,16 +1,16 @@
-package lanes_test
+package offload_test
 
 import (
 	"testing"
 	"time"
 
-	"github.com/muster-io/muster/internal/group/lanes"
+	"github.com/muster-io/muster/internal/group/offload"
 	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
 func TestSlowGroupsTakeTurnsAndRest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		l, finished, began := lanes.New(time.Minute), "", time.Now()
+		l, finished, began := offload.New(time.Minute), "", time.Now()
 		defer l.Close()
 		run := func(group string, takes time.Duration) {
 			t.Helper()
@@ -21,7 +21,7 @@ func TestSlowGroupsTakeTurnsAndRest(t *testing.T) {
 		}
 		run("a", time.Second)
 		run("b", time.Second)
-		if run("q", 0); finished != "q" || time.Since(began) != 2*lanes.Patience || l.Free("a") {
+		if run("q", 0); finished != "q" || time.Since(began) != 2*offload.Patience || l.Free("a") {
 			t.Fatalf("finished %q after %s", finished, time.Since(began))
 		}
 		(<-l.Done())()

@@ -14,14 +14,14 @@ import (
 	"github.com/muster-io/muster/internal/testkit/bubble"
 )
 
-func newGuard(t *testing.T, total int64, free *int64) (*Guard, *strings.Builder) {
+func newBudget(t *testing.T, total int64, free *int64) (*Budget, *strings.Builder) {
 	log := new(strings.Builder)
 	return New(Options{DataDir: t.TempDir(), Etcd: true, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(log, nil)),
 		Stat: func(string) (int64, int64) { return total, *free }}), log
 }
 
 // accepts reports whether a write of n bytes to a new file succeeds.
-func accepts(t *testing.T, g *Guard, base storage.FS, name string, n int) bool {
+func accepts(t *testing.T, g *Budget, base storage.FS, name string, n int) bool {
 	t.Helper()
 	f, err := g.FS(base, name == "internal.log").Create(filepath.Join(g.opts.DataDir, name))
 	if err != nil {
@@ -44,7 +44,7 @@ func TestWritesStopInOrderOfImportance(t *testing.T) {
 		{64 << 20, 21 << 20, 5}, // a small disk
 		{0, 0, 5},               // one that does not tell its size
 	} {
-		g, _ := newGuard(t, c.total, &c.free)
+		g, _ := newBudget(t, c.total, &c.free)
 		for i, name := range names {
 			if got := accepts(t, g, nil, name, 100); got != (i < c.accepted) {
 				t.Errorf("%+v: %s accepted: %v", c, name, got)
@@ -55,7 +55,7 @@ func TestWritesStopInOrderOfImportance(t *testing.T) {
 
 func TestFullDiskIsLoggedOnce(t *testing.T) {
 	free := int64(80<<20 + 500_000)
-	g, log := newGuard(t, 1<<40, &free)
+	g, log := newBudget(t, 1<<40, &free)
 	for range 5 {
 		if accepts(t, g, nil, "0.log", 900_000) || accepts(t, g, nil, "0.log", 10) {
 			t.Error("a full disk took records")
@@ -71,7 +71,7 @@ func TestFullDiskIsLoggedOnce(t *testing.T) {
 
 func TestHangingDiskIsNoticed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		g, _ := newGuard(t, 0, new(int64))
+		g, _ := newBudget(t, 0, new(int64))
 		var during time.Duration
 		accepts(t, g, &storage.FaultFS{FS: storage.OS{}, Before: func(op storage.Op, _ string) error {
 			if op == storage.OpWrite {

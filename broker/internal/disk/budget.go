@@ -37,7 +37,7 @@ const (
 	checkInterval                 = 500 * time.Millisecond
 )
 
-// Options configure a Guard. All fields are required.
+// Options configure a Budget. All fields are required.
 type Options struct {
 	DataDir string // must exist
 	Etcd    bool   // whether DataDir holds an embedded etcd
@@ -47,9 +47,9 @@ type Options struct {
 	Logger  *slog.Logger
 }
 
-// Guard divides the last space of a disk. It is safe for concurrent use. A nil Guard
+// Budget divides the last space of a disk. It is safe for concurrent use. A nil Budget
 // supports FS, Spend, Full, Refuses and Usable, and restricts nothing.
-type Guard struct {
+type Budget struct {
 	opts          Options
 	unit          int64 // 0 if the size of the disk is unknown
 	reserve       reserve
@@ -64,122 +64,122 @@ type Guard struct {
 	resumeAt int64 // the space at which a full disk takes records again
 }
 
-// New returns a Guard. It writes nothing; call Refill and Run.
-func New(o Options) *Guard {
+// New returns a Budget. It writes nothing; call Refill and Run.
+func New(o Options) *Budget {
 	total, _ := o.Stat(o.DataDir)
-	g := &Guard{opts: o, unit: min(unitWithoutEtcd, total/64)}
+	b := &Budget{opts: o, unit: min(unitWithoutEtcd, total/64)}
 	if o.Etcd {
-		g.unit = min(unitWithEtcd, total/16)
+		b.unit = min(unitWithEtcd, total/16)
 	}
-	g.reserve.open(filepath.Join(o.DataDir, "reserve"))
-	g.measure(0)
-	metric.GaugeFunc(o.Metrics, "disk_usable_bytes", "Space left for records; -1 if it is unknown.", g.Usable)
-	metric.GaugeFunc(o.Metrics, "disk_reserve_bytes", "Size of the reserve file.", g.reserve.size.Load)
-	metric.BoolFunc(o.Metrics, "disk_full", "1 while records are refused for lack of space, else 0.", g.Full)
-	return g
+	b.reserve.open(filepath.Join(o.DataDir, "reserve"))
+	b.measure(0)
+	metric.GaugeFunc(o.Metrics, "disk_usable_bytes", "Space left for records; -1 if it is unknown.", b.Usable)
+	metric.GaugeFunc(o.Metrics, "disk_reserve_bytes", "Size of the reserve file.", b.reserve.size.Load)
+	metric.BoolFunc(o.Metrics, "disk_full", "1 while records are refused for lack of space, else 0.", b.Full)
+	return b
 }
 
 // Run measures the disk and refills the reserve until ctx ends.
-func (g *Guard) Run(ctx context.Context) {
+func (b *Budget) Run(ctx context.Context) {
 	for pause.Sleep(ctx, checkInterval) {
-		g.Refill()
-		g.measure(0)
+		b.Refill()
+		b.measure(0)
 	}
 }
 
 // Refill grows the reserve to its full size, as far as there is room. It leaves a little
 // space free, for the writes that the reserve has just been spent on.
-func (g *Guard) Refill() {
-	_, free := g.opts.Stat(g.opts.DataDir)
-	g.reserve.grow(free-g.unit/8, reserveUnits*g.unit)
+func (b *Budget) Refill() {
+	_, free := b.opts.Stat(b.opts.DataDir)
+	b.reserve.grow(free-b.unit/8, reserveUnits*b.unit)
 }
 
-func (g *Guard) bytes(l level) int64 { return int64(l) * g.unit }
+func (b *Budget) bytes(l level) int64 { return int64(l) * b.unit }
 
 // measure updates the state for a write of n bytes of records, and returns the space.
-func (g *Guard) measure(n int64) int64 {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.reserve.mu.Lock()                                               // or bytes that move would count twice, or not at all
-	total, free := g.opts.Stat(filepath.Join(g.opts.DataDir, "logs")) // it may be a mount point
+func (b *Budget) measure(n int64) int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.reserve.mu.Lock()                                               // or bytes that move would count twice, or not at all
+	total, free := b.opts.Stat(filepath.Join(b.opts.DataDir, "logs")) // it may be a mount point
 	if total == 0 {
-		total, free = g.opts.Stat(g.opts.DataDir)
+		total, free = b.opts.Stat(b.opts.DataDir)
 	}
-	space := free + g.reserve.size.Load()
-	g.reserve.mu.Unlock()
-	if total == 0 || g.unit == 0 {
-		return g.space.Load()
+	space := free + b.reserve.size.Load()
+	b.reserve.mu.Unlock()
+	if total == 0 || b.unit == 0 {
+		return b.space.Load()
 	}
-	g.space.Store(space)
-	spare := space - n - g.bytes(records)
+	b.space.Store(space)
+	spare := space - n - b.bytes(records)
 	switch {
-	case !g.Full() && spare < 0:
+	case !b.Full() && spare < 0:
 		// Ask for more than was missing, so that the state does not flap.
-		g.resumeAt = g.bytes(records) + n + g.unit/2
-		g.opts.Logger.Error("disk is full, partitions are read-only: delete topics or records, lower retention, or free other space",
-			"dir", g.opts.DataDir, "bytes_to_free", g.resumeAt-space)
-		g.full.Store(true)
-	case g.Full() && spare >= 0 && space >= g.resumeAt:
-		g.opts.Logger.Info("disk has room again", "dir", g.opts.DataDir)
-		g.full.Store(false)
+		b.resumeAt = b.bytes(records) + n + b.unit/2
+		b.opts.Logger.Error("disk is full, partitions are read-only: delete topics or records, lower retention, or free other space",
+			"dir", b.opts.DataDir, "bytes_to_free", b.resumeAt-space)
+		b.full.Store(true)
+	case b.Full() && spare >= 0 && space >= b.resumeAt:
+		b.opts.Logger.Info("disk has room again", "dir", b.opts.DataDir)
+		b.full.Store(false)
 	}
-	if g.Full() {
+	if b.Full() {
 		spare = 0
 	}
-	g.credit.Store(min(spare, g.unit/4))
+	b.credit.Store(min(spare, b.unit/4))
 	return space
 }
 
 // admit reports whether n bytes may be written at a level.
-func (g *Guard) admit(l level, n int64) bool {
+func (b *Budget) admit(l level, n int64) bool {
 	switch {
-	case l <= metadata || g.unit == 0 || g.credit.Add(-n) > 0:
+	case l <= metadata || b.unit == 0 || b.credit.Add(-n) > 0:
 		return true
 	case l == records:
-		g.measure(min(n, g.unit)) // one huge write must not block all others for long
-		return !g.Full() && g.space.Load()-n >= g.bytes(records)
+		b.measure(min(n, b.unit)) // one huge write must not block all others for long
+		return !b.Full() && b.space.Load()-n >= b.bytes(records)
 	}
-	return g.measure(0)-n >= g.bytes(l)
+	return b.measure(0)-n >= b.bytes(l)
 }
 
 // Spend calls write, and calls it again with bytes from the reserve if the disk is full.
-func (g *Guard) Spend(bytes int64, write func() error) error {
-	if g == nil {
+func (b *Budget) Spend(bytes int64, write func() error) error {
+	if b == nil {
 		return write()
 	}
-	return g.spend(essential, bytes, write)
+	return b.spend(essential, bytes, write)
 }
 
-func (g *Guard) spend(l level, bytes int64, write func() error) error {
+func (b *Budget) spend(l level, bytes int64, write func() error) error {
 	err := write()
 	if diskspace.IsFull(err) {
-		g.measure(0)
-		err = g.reserve.spend(bytes, g.bytes(l), write, err)
+		b.measure(0)
+		err = b.reserve.spend(bytes, b.bytes(l), write, err)
 	}
 	return err
 }
 
 // Full reports whether records are refused.
-func (g *Guard) Full() bool { return g != nil && g.full.Load() }
+func (b *Budget) Full() bool { return b != nil && b.full.Load() }
 
 // Refuses reports whether the logs of internal topics, or of others, should stay read-only.
-func (g *Guard) Refuses(internal bool) bool {
-	return g.Full() && (!internal || g.space.Load() < g.bytes(commits)+g.unit/8)
+func (b *Budget) Refuses(internal bool) bool {
+	return b.Full() && (!internal || b.space.Load() < b.bytes(commits)+b.unit/8)
 }
 
 // Low reports whether less than a unit is left besides the reserve.
-func (g *Guard) Low() bool { return g.space.Load() < (reserveUnits+1)*g.unit }
+func (b *Budget) Low() bool { return b.space.Load() < (reserveUnits+1)*b.unit }
 
 // Usable returns the space left for records, or -1 if it is unknown.
-func (g *Guard) Usable() int64 {
+func (b *Budget) Usable() int64 {
 	switch {
-	case g == nil || g.unit == 0:
+	case b == nil || b.unit == 0:
 		return -1
-	case g.Full():
+	case b.Full():
 		return 0
 	}
-	return max(0, g.space.Load()-g.bytes(records))
+	return max(0, b.space.Load()-b.bytes(records))
 }
 
 // Stalled returns how long the logs' writes or syncs have waited without any completing.
-func (g *Guard) Stalled() time.Duration { return max(g.writes.stalled(), g.syncs.stalled()) }
+func (b *Budget) Stalled() time.Duration { return max(b.writes.stalled(), b.syncs.stalled()) }

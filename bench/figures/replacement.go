@@ -15,49 +15,49 @@ import (
 )
 
 const (
-	ladderName       = "ladder" // of the topic and the group
-	ladderPartitions = 12
-	ladderTick       = 50 * time.Millisecond // between two records of a partition
-	targetUnread     = 5 * time.Second
-	// ladderCalm outlasts a classic heartbeat interval and an old consumer's wait between two tries.
-	ladderCalm = 3500 * time.Millisecond
+	replacementName       = "replacement" // of the topic and the group
+	replacementPartitions = 12
+	replacementTick       = 50 * time.Millisecond // between two records of a partition
+	targetUnread          = 5 * time.Second
+	// replacementCalm outlasts a classic heartbeat interval and an old consumer's wait between two tries.
+	replacementCalm = 3500 * time.Millisecond
 )
 
 // turns name the replacements of a group's three members.
 var turns = []string{"first", "middle", "last"}
 
-// measureLadder replaces the members of a group one by one, and takes the longest time that a
+// measureReplacement replaces the members of a group one by one, and takes the longest time that a
 // partition goes unread. All members are Kafka's console consumers with their default settings.
-func (b *bench) measureLadder(ctx context.Context) error {
+func (b *bench) measureReplacement(ctx context.Context) error {
 	jars, err := b.jars(ctx, "kafka-4.4")
 	if err != nil {
 		return err
 	}
-	theirs, err := b.ladderOnKafka(ctx)
+	theirs, err := b.replacementOnKafka(ctx)
 	if err != nil {
 		return fmt.Errorf("on Kafka 0.8.2.2: %w", err)
 	}
-	d, zookeeper, err := b.startWire(ctx, ladderName)
+	d, zookeeper, err := b.startWire(ctx, replacementName)
 	if err != nil {
 		return err
 	}
 	defer d.kill()
-	if err := d.createTopic(ctx, ladderName, ladderPartitions); err != nil {
+	if err := d.createTopic(ctx, replacementName, replacementPartitions); err != nil {
 		return err
 	}
-	return b.withLadder(ctx, d.kafka, zookeeper, func(ctx context.Context, l *ladder) error {
-		if err := b.call(ctx, "migrate", d.client("offsets", "migrate", ladderName)...); err != nil {
+	return b.withReplacement(ctx, d.kafka, zookeeper, func(ctx context.Context, l *replacement) error {
+		if err := b.call(ctx, "migrate", d.client("offsets", "migrate", replacementName)...); err != nil {
 			return err
 		}
 		for _, kind := range slices.Repeat([]struct {
 			name, protocol string
 			heartbeat      time.Duration // by default
-		}{{"classic", "classic", 3 * time.Second}, {"KIP-848", "consumer", 5 * time.Second}}, b.ladderRuns()) {
+		}{{"classic", "classic", 3 * time.Second}, {"KIP-848", "consumer", 5 * time.Second}}, b.replacementRuns()) {
 			newer := java(jars, nil, "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", d.kafka,
-				"--topic", ladderName, "--group", ladderName, "--command-property", "group.protocol="+kind.protocol)
+				"--topic", replacementName, "--group", replacementName, "--command-property", "group.protocol="+kind.protocol)
 			row := func(way string) func(string) *figure {
 				return func(turn string) *figure {
-					return b.figure("ladder", "unread, "+way+", "+turn+" member", "s").kafka(theirs).target(min(targetUnread.Seconds(), theirs+kind.heartbeat.Seconds()))
+					return b.figure("replacement", "unread, "+way+", "+turn+" member", "s").kafka(theirs).target(min(targetUnread.Seconds(), theirs+kind.heartbeat.Seconds()))
 				}
 			}
 			if err := l.replaceAll(ctx, newer, row("old to "+kind.name)); err != nil {
@@ -71,22 +71,22 @@ func (b *bench) measureLadder(ctx context.Context) error {
 	})
 }
 
-func (b *bench) ladderRuns() int { return min(b.runs, 3) }
+func (b *bench) replacementRuns() int { return min(b.runs, 3) }
 
-// ladderOnKafka replaces old consumers with old ones, and returns the median in seconds.
-func (b *bench) ladderOnKafka(ctx context.Context) (float64, error) {
-	p, err := b.startKafka082(ctx, ladderPartitions, "")
+// replacementOnKafka replaces old consumers with old ones, and returns the median in seconds.
+func (b *bench) replacementOnKafka(ctx context.Context) (float64, error) {
+	p, err := b.startKafka082(ctx, replacementPartitions, "")
 	if err != nil {
 		return 0, err
 	}
 	defer p.kill()
-	creator := &load{address: p.address, topic: ladderName, connections: 1, groups: 1, partitions: 1, of: ladderPartitions, prefix: "warm"}
+	creator := &load{address: p.address, topic: replacementName, connections: 1, groups: 1, partitions: 1, of: replacementPartitions, prefix: "warm"}
 	if err := creator.warm(ctx); err != nil {
 		return 0, err
 	}
-	f := b.figure("ladder", "Kafka 0.8.2.2: unread, old to old", "s")
-	err = b.withLadder(ctx, p.address, p.zookeeper, func(ctx context.Context, l *ladder) error {
-		for range b.ladderRuns() {
+	f := b.figure("replacement", "Kafka 0.8.2.2: unread, old to old", "s")
+	err = b.withReplacement(ctx, p.address, p.zookeeper, func(ctx context.Context, l *replacement) error {
+		for range b.replacementRuns() {
 			if err := l.replaceAll(ctx, l.old, func(string) *figure { return f }); err != nil {
 				return err
 			}
@@ -96,15 +96,15 @@ func (b *bench) ladderOnKafka(ctx context.Context) (float64, error) {
 	return f.Median, err
 }
 
-// ladder is a group of console consumers. The values of its topic count up across the partitions.
-type ladder struct {
+// replacement is a group of console consumers. The values of its topic count up across the partitions.
+type replacement struct {
 	b       *bench
 	old     []string   // the command line of an old consumer
 	members []*process // the oldest first
 	started int        // members; they are numbered from 1
 
 	mu         sync.Mutex
-	partitions [ladderPartitions]newestRead
+	partitions [replacementPartitions]newestRead
 	moved      time.Time     // when a partition last changed its reader
 	longest    time.Duration // between two new records of a partition
 }
@@ -114,17 +114,17 @@ type newestRead struct {
 	at            time.Time
 }
 
-// withLadder calls measure with a group of three old consumers under a steady producer.
-func (b *bench) withLadder(ctx context.Context, broker, zookeeper string, measure func(context.Context, *ladder) error) error {
+// withReplacement calls measure with a group of three old consumers under a steady producer.
+func (b *bench) withReplacement(ctx context.Context, broker, zookeeper string, measure func(context.Context, *replacement) error) error {
 	command, err := b.java082(ctx)
 	if err != nil {
 		return err
 	}
-	conf, err := b.writeLines("ladder.properties", "group.id="+ladderName)
+	conf, err := b.writeLines("replacement.properties", "group.id="+replacementName)
 	if err != nil {
 		return err
 	}
-	l := &ladder{b: b, old: command("kafka.tools.ConsoleConsumer", "--zookeeper", zookeeper, "--topic", ladderName, "--consumer.config", conf)}
+	l := &replacement{b: b, old: command("kafka.tools.ConsoleConsumer", "--zookeeper", zookeeper, "--topic", replacementName, "--consumer.config", conf)}
 	ctx, cancel := context.WithCancelCause(ctx)
 	var producer sync.WaitGroup
 	producer.Go(func() { cancel(produceTicks(ctx, broker)) })
@@ -150,10 +150,10 @@ func produceTicks(ctx context.Context, broker string) error {
 		return err
 	}
 	defer closeAll()
-	for value := 0; err == nil; err = sleep(ctx, ladderTick) {
+	for value := 0; err == nil; err = sleep(ctx, replacementTick) {
 		var records []*kgo.Record
-		for p := range int32(ladderPartitions) {
-			records = append(records, &kgo.Record{Topic: ladderName, Partition: p, Value: fmt.Append(nil, value)})
+		for p := range int32(replacementPartitions) {
+			records = append(records, &kgo.Record{Topic: replacementName, Partition: p, Value: fmt.Append(nil, value)})
 			value++
 		}
 		if err := clients[0].ProduceSync(ctx, records...).FirstErr(); err != nil {
@@ -164,7 +164,7 @@ func produceTicks(ctx context.Context, broker string) error {
 }
 
 // replaceAll stops each member in turn, and starts its successor as soon as it has ended.
-func (l *ladder) replaceAll(ctx context.Context, successor []string, row func(turn string) *figure) error {
+func (l *replacement) replaceAll(ctx context.Context, successor []string, row func(turn string) *figure) error {
 	for _, turn := range turns {
 		// The last hand-over was at a heartbeat, so this spreads the stops over the interval.
 		if err := sleep(ctx, rand.N(3*time.Second)); err != nil {
@@ -184,16 +184,16 @@ func (l *ladder) replaceAll(ctx context.Context, successor []string, row func(tu
 		}
 		f, longest := row(turn), l.takeLongest()
 		f.addTime(longest)
-		l.b.progress("ladder: %s: %.2f s", f.Name, longest.Seconds())
+		l.b.progress("replacement: %s: %.2f s", f.Name, longest.Seconds())
 	}
 	return nil
 }
 
 // admit starts a member and waits until the group has settled.
-func (l *ladder) admit(ctx context.Context, argv []string) error {
+func (l *replacement) admit(ctx context.Context, argv []string) error {
 	l.started++
 	member := l.started
-	p, err := l.b.start(spec{name: "ladder-member", args: argv, lines: func(line string, at time.Time) {
+	p, err := l.b.start(spec{name: "replacement-member", args: argv, lines: func(line string, at time.Time) {
 		if value, err := strconv.Atoi(line); err == nil {
 			l.noteRead(newestRead{value, member, at})
 		}
@@ -202,13 +202,13 @@ func (l *ladder) admit(ctx context.Context, argv []string) error {
 		return err
 	}
 	l.members = append(l.members, p)
-	return until(ctx, ladderTick, 2*settleLimit, "share the partitions", func() (bool, error) { return l.settled(), p.alive() })
+	return until(ctx, replacementTick, 2*settleLimit, "share the partitions", func() (bool, error) { return l.settled(), p.alive() })
 }
 
-func (l *ladder) noteRead(r newestRead) {
+func (l *replacement) noteRead(r newestRead) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	newest := &l.partitions[r.value%ladderPartitions]
+	newest := &l.partitions[r.value%replacementPartitions]
 	if r.value <= newest.value {
 		return // a repeat is no progress
 	}
@@ -219,17 +219,17 @@ func (l *ladder) noteRead(r newestRead) {
 }
 
 // settled reports whether the members have equal shares, and read them all after a calm.
-func (l *ladder) settled() bool {
+func (l *replacement) settled() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	shares := map[int]int{}
 	for _, r := range l.partitions {
-		if r.at.Sub(l.moved) >= ladderCalm {
+		if r.at.Sub(l.moved) >= replacementCalm {
 			shares[r.member]++
 		}
 	}
 	for age := range l.members {
-		if shares[l.started-age] != ladderPartitions/len(l.members) {
+		if shares[l.started-age] != replacementPartitions/len(l.members) {
 			return false
 		}
 	}
@@ -237,7 +237,7 @@ func (l *ladder) settled() bool {
 }
 
 // takeLongest returns the longest pause since the last call.
-func (l *ladder) takeLongest() (longest time.Duration) {
+func (l *replacement) takeLongest() (longest time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	longest, l.longest = l.longest, 0

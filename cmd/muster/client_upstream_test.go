@@ -24,8 +24,8 @@ import (
 	"github.com/muster-io/muster/broker"
 	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/internal/pause"
-	"github.com/muster-io/muster/internal/testkit/behind"
 	"github.com/muster-io/muster/internal/testkit/soak"
+	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 	"github.com/muster-io/muster/registry/registrytest"
 )
 
@@ -36,15 +36,15 @@ type front struct {
 	login  broker.KafkaCredentials
 	direct *kgo.Client
 	etcd   string
-	daemon *behind.Daemon
+	daemon *upstreamtest.Daemon
 	// inProcess saves starting a process for each command, in a test that is not parallel.
 	inProcess bool
 }
 
 func newFront(t *testing.T) *front {
 	t.Parallel()
-	f := startFront(t, behind.Kafka(t, kfake.SeedTopics(2, "orders")), broker.KafkaCredentials{})
-	f.direct = behind.Client(t, f.kafka.ListenAddrs(), kgo.DefaultProduceTopic("orders"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	f := startFront(t, upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders")), broker.KafkaCredentials{})
+	f.direct = upstreamtest.Client(t, f.kafka.ListenAddrs(), kgo.DefaultProduceTopic("orders"), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	return f
 }
 
@@ -55,10 +55,10 @@ func startFront(t *testing.T, kafka *kfake.Cluster, login broker.KafkaCredential
 	return f
 }
 
-func (f *front) startDaemon(id int32) *behind.Daemon {
-	cfg := behind.Config(f.t, f.kafka)
+func (f *front) startDaemon(id int32) *upstreamtest.Daemon {
+	cfg := upstreamtest.Config(f.t, f.kafka)
 	cfg.ID, cfg.Etcd.Endpoints, cfg.KafkaCredentials = id, []string{f.etcd}, f.login
-	return behind.Start(f.t, cfg)
+	return upstreamtest.Start(f.t, cfg)
 }
 
 // call returns stdout and stderr together, with single spaces.
@@ -86,7 +86,7 @@ func (f *front) want(status int, args string, parts ...string) string {
 
 func (f *front) until(what func() (done bool, state string)) {
 	f.t.Helper()
-	ctx, cancel := context.WithTimeout(f.t.Context(), behind.Patience)
+	ctx, cancel := context.WithTimeout(f.t.Context(), upstreamtest.Patience)
 	defer cancel()
 	for done, state := what(); !done; done, state = what() {
 		if !pause.Sleep(ctx, 50*time.Millisecond) {
@@ -141,7 +141,7 @@ func (f *front) start(args ...string) (stdout, stderr *printed, stop func()) {
 	}
 	stop = sync.OnceFunc(func() {
 		_ = cmd.Process.Signal(syscall.SIGTERM)
-		defer time.AfterFunc(behind.Patience, func() { _ = cmd.Process.Kill() }).Stop()
+		defer time.AfterFunc(upstreamtest.Patience, func() { _ = cmd.Process.Kill() }).Stop()
 		_ = cmd.Wait()
 	})
 	f.t.Cleanup(func() {
@@ -164,7 +164,7 @@ func (f *front) awaitText(out *printed, parts ...string) {
 
 // joinAtKafka starts a client of Kafka itself in a group.
 func (f *front) joinAtKafka(group string) *kgo.Client {
-	client := behind.Client(f.t, f.kafka.ListenAddrs(), kgo.ClientID("modern"), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
+	client := upstreamtest.Client(f.t, f.kafka.ListenAddrs(), kgo.ClientID("modern"), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit())
 	f.until(func() (bool, string) {
 		_, generation := client.GroupMetadata()
 		return generation > 0, "the client of Kafka has not joined"
@@ -261,7 +261,7 @@ func TestKafkaDeniesRights(t *testing.T) {
 	soak.Only(t, "the consumer and the doctor wait for their retries")
 	t.Parallel()
 	describe := kfake.ACL{Resource: kmsg.ACLResourceTypeTopic, Name: "orders", Pattern: kmsg.ACLResourcePatternTypeLiteral, Operation: kmsg.ACLOperationDescribe, Allow: true}
-	kafka := behind.Kafka(t, kfake.SeedTopics(2, "orders"), kfake.EnableSASL(), kfake.EnableACLs(),
+	kafka := upstreamtest.Kafka(t, kfake.SeedTopics(2, "orders"), kfake.EnableSASL(), kfake.EnableACLs(),
 		kfake.Superuser("PLAIN", "admin", "secret"), kfake.User("PLAIN", "muster", "secret", describe))
 	login := broker.KafkaCredentials{SASL: "plain", User: "muster", PasswordFile: filepath.Join(t.TempDir(), "password")}
 	write(t, login.PasswordFile, "secret\n")
@@ -275,7 +275,7 @@ func TestKafkaDeniesRights(t *testing.T) {
 	f.awaitText(log, "lacks the right Read on topic orders")
 	stop()
 
-	admin := kadm.NewClient(behind.Client(t, kafka.ListenAddrs(), kgo.SASL(saslplain.Auth{User: "admin", Pass: "secret"}.AsMechanism())))
+	admin := kadm.NewClient(upstreamtest.Client(t, kafka.ListenAddrs(), kgo.SASL(saslplain.Auth{User: "admin", Pass: "secret"}.AsMechanism())))
 	if _, err := admin.DeleteACLs(t.Context(), kadm.NewACLs().Topics("orders").Allow().AllowHosts().Operations().ResourcePatternType(kadm.ACLPatternLiteral)); err != nil {
 		t.Fatal(err)
 	}

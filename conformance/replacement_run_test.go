@@ -11,37 +11,37 @@ import (
 	"time"
 )
 
-// ladderPartitions sort differently as numbers and as text.
-const ladderPartitions = 12
+// replacementPartitions sort differently as numbers and as text.
+const replacementPartitions = 12
 
-// ladderSite says what a ladder runs on.
-type ladderSite struct {
+// replacementSite says what a replacement runs on.
+type replacementSite struct {
 	three bool // daemons, not one
 	kafka bool // the daemons are in front of Kafka 4.4
 }
 
-// ladder is a group of registry members and Kafka clients under a steady producer.
-type ladder struct {
+// replacement is a group of registry members and Kafka clients under a steady producer.
+type replacement struct {
 	*groupRun
 	site    *three // it may have a single node
 	jars    *peer
 	history *history
-	kinds   map[*groupMember]ladderKind
+	kinds   map[*groupMember]replacementKind
 	killed  map[*groupMember]bool
-	stages  []ladderStage
+	stages  []replacementStage
 }
 
-// startLadder starts the daemons and the producer.
-func startLadder(t *testing.T, binary string, s ladderSite, flags ...string) *ladder {
+// startReplacement starts the daemons and the producer.
+func startReplacement(t *testing.T, binary string, s replacementSite, flags ...string) *replacement {
 	t.Helper()
 	need(t, "etcdctl")
 	b := newSandbox(t)
-	l := &ladder{jars: newTimedKafka082(b), kinds: map[*groupMember]ladderKind{}, killed: map[*groupMember]bool{}, stages: []ladderStage{{}}}
+	l := &replacement{jars: newTimedKafka082(b), kinds: map[*groupMember]replacementKind{}, killed: map[*groupMember]bool{}, stages: []replacementStage{{}}}
 	flags = slices.Concat(groupFlags, flags)
 	if s.kafka {
 		k := startKafka(b, kafkaSetup{})
 		flags = append(flags, "--kafka", k.front)
-		l.groupRun = newGroupRun(&outside{b, k.direct}, ladderPartitions, "", 0)
+		l.groupRun = newGroupRun(&outside{b, k.direct}, replacementPartitions, "", 0)
 	}
 	if s.three {
 		l.site = newThree(b, flags...)
@@ -52,16 +52,16 @@ func startLadder(t *testing.T, binary string, s ladderSite, flags ...string) *la
 	l.site.withZooKeeper().use(binary)
 	l.site.startAll()
 	if !s.kafka {
-		l.groupRun = newGroupRun(&outside{b, l.site.kafka}, ladderPartitions, "", 0)
+		l.groupRun = newGroupRun(&outside{b, l.site.kafka}, replacementPartitions, "", 0)
 	}
-	l.slower.Store(int64(200 * time.Millisecond)) // Kafka members commit after each write, and several ladders run at once
+	l.slower.Store(int64(200 * time.Millisecond)) // Kafka members commit after each write, and several replacements run at once
 	l.template.address, l.template.group, l.history = l.site.kafka, scriptGroup, l.site.watch()
 	return l
 }
 
 // awaitShares waits until the registry fits the live members, and each of them has its share of
 // the partitions, and has read from each a record that was produced after that.
-func (l *ladder) awaitShares(event string) {
+func (l *replacement) awaitShares(event string) {
 	l.t.Helper()
 	var tokens map[place]int64
 	var ends map[int32]int64
@@ -79,7 +79,7 @@ func (l *ladder) awaitShares(event string) {
 		}
 		if why == "" {
 			l.t.Logf("%s %s: settled after %v", time.Now().Format("15:04:05.000"), event, since(began))
-			l.stages = append(l.stages, ladderStage{began: time.Now().UnixMicro(), committed: tr.offsets(scriptGroup, classicTopic)})
+			l.stages = append(l.stages, replacementStage{began: time.Now().UnixMicro(), committed: tr.offsets(scriptGroup, classicTopic)})
 			return
 		}
 		if time.Since(began) > javaPatience {
@@ -90,7 +90,7 @@ func (l *ladder) awaitShares(event string) {
 
 // wrongKeys says how the group's keys differ from what the live members need, or returns "".
 // Only a mixed group has stand-ins.
-func (l *ladder) wrongKeys(tr tree) string {
+func (l *replacement) wrongKeys(tr tree) string {
 	type keys struct {
 		registrations, standIns, owners, joining int
 		mixed, protocol                          bool
@@ -98,7 +98,7 @@ func (l *ladder) wrongKeys(tr tree) string {
 	kafkaMembers := len(slices.DeleteFunc(l.live(), registersItself))
 	want := keys{protocol: kafkaMembers > 0}
 	if all := len(l.live()); all > kafkaMembers {
-		want = keys{registrations: all, standIns: kafkaMembers, owners: ladderPartitions, mixed: kafkaMembers > 0}
+		want = keys{registrations: all, standIns: kafkaMembers, owners: replacementPartitions, mixed: kafkaMembers > 0}
 	}
 	ids := tr.members(scriptGroup)
 	got := keys{registrations: len(ids), owners: len(tr.fencingTokens()), joining: len(tr.under(groupBase + "/joining/")),
@@ -112,11 +112,11 @@ func (l *ladder) wrongKeys(tr tree) string {
 	case len(ids) == 0:
 		return ""
 	}
-	return standing(tr, ids, map[string]int{classicTopic: ladderPartitions})
+	return standing(tr, ids, map[string]int{classicTopic: replacementPartitions})
 }
 
 // wrongShares says why the newest reads beyond ends are not spread evenly, or returns "".
-func (l *ladder) wrongShares(ends map[int32]int64) string {
+func (l *replacement) wrongShares(ends map[int32]int64) string {
 	live, newest, readers := l.live(), maps.Clone(ends), map[int32]string{}
 	for _, m := range live {
 		for _, r := range m.reads {
@@ -130,7 +130,7 @@ func (l *ladder) wrongShares(ends map[int32]int64) string {
 		shares[name]++
 	}
 	for _, m := range live {
-		if len(readers) < ladderPartitions || shares[m.name] < ladderPartitions/len(live) {
+		if len(readers) < replacementPartitions || shares[m.name] < replacementPartitions/len(live) {
 			return fmt.Sprint("new records were read by ", readers)
 		}
 	}
@@ -138,7 +138,7 @@ func (l *ladder) wrongShares(ends map[int32]int64) string {
 }
 
 // awaitCommits waits until the registry has a commit of a new record in each partition.
-func (l *ladder) awaitCommits() {
+func (l *replacement) awaitCommits() {
 	l.t.Helper()
 	l.producing.Lock()
 	ends := maps.Clone(l.ends)
@@ -149,7 +149,7 @@ func (l *ladder) awaitCommits() {
 }
 
 // admit starts a member and waits until it has its share.
-func (l *ladder) admit(k ladderKind) *groupMember {
+func (l *replacement) admit(k replacementKind) *groupMember {
 	l.t.Helper()
 	m := l.join(k)
 	l.awaitShares(m.name + " joins")
@@ -157,14 +157,14 @@ func (l *ladder) admit(k ladderKind) *groupMember {
 }
 
 // dismiss stops a member in order and waits until the others have its share.
-func (l *ladder) dismiss(m *groupMember) {
+func (l *replacement) dismiss(m *groupMember) {
 	l.t.Helper()
 	l.leave(m)
 	l.awaitShares(m.name + " leaves")
 }
 
 // keepsOwners requires that an event changes no owner key.
-func (l *ladder) keepsOwners(event string, cause func()) {
+func (l *replacement) keepsOwners(event string, cause func()) {
 	l.t.Helper()
 	before := l.history.snapshot().fencingTokens()
 	cause()
@@ -176,7 +176,7 @@ func (l *ladder) keepsOwners(event string, cause func()) {
 }
 
 // migrate runs muster offsets migrate, which must lead to the phase.
-func (l *ladder) migrate(phase string, command ...string) {
+func (l *replacement) migrate(phase string, command ...string) {
 	l.t.Helper()
 	out := l.site.tool(slices.Concat([]string{"offsets", "migrate"}, command, []string{scriptGroup})...)
 	if !strings.Contains(string(out), " -> "+phase) {
@@ -186,7 +186,7 @@ func (l *ladder) migrate(phase string, command ...string) {
 }
 
 // refusesStep requires that a step of the migration is refused with the id of a member.
-func (l *ladder) refusesStep(command string, stranded *groupMember) {
+func (l *replacement) refusesStep(command string, stranded *groupMember) {
 	l.t.Helper()
 	p := l.start("refused", nil, nil, l.site.muster, "offsets", "migrate", command, scriptGroup, "--etcd-endpoints", l.site.etcd)
 	p.exits(1, patience)
@@ -206,7 +206,7 @@ func (l *ladder) refusesStep(command string, stranded *groupMember) {
 
 // crashCoordinator kills the group's coordinator after a last event. The daemon starts again
 // once another has taken over, if there is one.
-func (l *ladder) crashCoordinator(last func()) {
+func (l *replacement) crashCoordinator(last func()) {
 	l.t.Helper()
 	id := l.site.coordinatorID(l.t, scriptGroup)
 	victim, other := l.site.nodes[id-1], l.site.nodes[id%len(l.site.nodes)]
@@ -217,12 +217,12 @@ func (l *ladder) crashCoordinator(last func()) {
 }
 
 // conclude judges a group that has just settled.
-func (l *ladder) conclude() {
+func (l *replacement) conclude() {
 	l.t.Helper()
 	l.collect()
-	e := ladderEvidence{produced: l.due, stages: l.stages}
+	e := replacementEvidence{produced: l.due, stages: l.stages}
 	for _, m := range l.members {
-		e.readers = append(e.readers, &ladderReader{&m.memberOutput, registersItself(m), l.kinds[m].storesInKafka(), l.killed[m]})
+		e.readers = append(e.readers, &replacementReader{&m.memberOutput, registersItself(m), l.kinds[m].storesInKafka(), l.killed[m]})
 		if m.losses > 0 {
 			l.t.Errorf("%s was fenced", m.name)
 		}
