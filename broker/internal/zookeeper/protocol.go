@@ -89,25 +89,6 @@ const (
 	errSessionMoved    code = -118
 )
 
-// codeNames has the names of ZooKeeper's KeeperException.Code.
-var codeNames = map[code]string{
-	errSystem:          "SYSTEMERROR",
-	errNotAttempted:    "RUNTIMEINCONSISTENCY",
-	errMarshalling:     "MARSHALLINGERROR",
-	errUnimplemented:   "UNIMPLEMENTED",
-	errBadArguments:    "BADARGUMENTS",
-	errNoNode:          "NONODE",
-	errNoAuth:          "NOAUTH",
-	errBadVersion:      "BADVERSION",
-	errEphemeralParent: "NOCHILDRENFOREPHEMERALS",
-	errNodeExists:      "NODEEXISTS",
-	errNotEmpty:        "NOTEMPTY",
-	errSessionExpired:  "SESSIONEXPIRED",
-	errInvalidACL:      "INVALIDACL",
-	errAuthFailed:      "AUTHFAILED",
-	errSessionMoved:    "SESSIONMOVED",
-}
-
 func (c code) Error() string { return fmt.Sprintf("ZooKeeper error %s (%d)", codeNames[c], int32(c)) }
 
 // because explains a refusal that ZooKeeper would not make. The protocol carries no text, so
