@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/version"
+
 	"github.com/muster-io/muster/internal/pause"
 	"github.com/muster-io/muster/internal/testkit/soak"
 )
@@ -69,6 +71,14 @@ func TestMemberThatCannotApplyIsBehind(t *testing.T) {
 	defer st.Close()
 	work.Go(func() { stuck.WatchBacklog(ctx, func() int64 { return 0 }) })
 	work.Go(func() { cut.WatchBacklog(ctx, leader.etcd.Server.KV().Rev) })
+
+	// A member that waits for its database with an entry about the cluster takes no Raft messages.
+	// Those entries are the members' addresses, which are committed by now, and the cluster's version.
+	started, _ := putAgain(t, st, "/started", "")
+	await("the start is applied", func() bool {
+		v := stuck.etcd.Server.ClusterVersion()
+		return v != nil && version.Cluster(v.String()) == version.Cluster(version.Version) && stuck.etcd.Server.KV().Rev() >= started
+	})
 
 	// One member receives entries but waits for its database; the other receives none.
 	database := stuck.etcd.Server.Backend().BatchTx()

@@ -23,12 +23,13 @@ import (
 // startProxy assembles the services of "etcd grpc-proxy" in front of a member.
 func startProxy(t *testing.T, member, advertise string) string {
 	t.Helper()
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{member}, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{
+	client, err := clientv3.New(clientv3.Config{Context: t.Context(), Endpoints: []string{member}, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{
 		grpc.WithChainUnaryInterceptor(grpcproxy.AuthUnaryClientInterceptor), grpc.WithChainStreamInterceptor(grpcproxy.AuthStreamClientInterceptor)}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { client.Close() })
+	// Client.Close can hang for ever while etcd denies a watch, as it does the proxy's own.
+	t.Cleanup(func() { client.ActiveConnection().Close() })
 	kv, _ := grpcproxy.NewKvProxy(client)
 	watches, _ := grpcproxy.NewWatchProxy(client.Ctx(), zap.NewNop(), client)
 	cluster, _ := grpcproxy.NewClusterProxy(zap.NewNop(), client, advertise, "")
