@@ -9,8 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/muster-io/muster/internal/testkit/mutate"
-	"github.com/muster-io/muster/internal/testkit/soak"
 	zk "github.com/muster-io/muster/internal/testkit/zktest"
 	"github.com/muster-io/muster/offsets/migrate"
 	"github.com/muster-io/muster/registry"
@@ -202,28 +200,4 @@ func TestStandInDropsTheKeysOfADeletedTopic(t *testing.T) {
 	_, err := g.st.Txn(t.Context(), registry.Txn{Then: []registry.Op{registry.Delete("/brokers/topics/t"), registry.Delete("/consumers/g/offsets/t/1-0")}})
 	must(t, err)
 	g.awaitKeys("ids/new ids/old mixed")
-}
-
-// TestGuardsOfMixedGroups has the mutants that the schedules of package standin cannot catch.
-func TestGuardsOfMixedGroups(t *testing.T) {
-	const machine, standIns = "internal/coord/group/", "internal/coord/standin/"
-	mutants := []mutate.Mutant{ // each is named after the test that catches it
-		{Name: "TestKafkaMemberYieldsToTheOwnerKey", File: machine + "mixed_shares.go", Guard: "share.Foreign && c.owners[p] != nil", Replacement: "false"},
-		{Name: "TestKafkaMemberYieldsToTheOwnerKey", File: machine + "mixed_shares.go", Guard: " && !g.mixed.shares[p].Foreign"},
-		{Name: "TestStandInDropsTheKeysOfADeletedTopic", File: standIns + "changes.go", Guard: "s.outlived(p) || "},
-		{Name: "TestClientsThatCannotMixAreRefused", File: machine + "mixed.go", Guard: "len(meta.UserData) > 0", Replacement: "false"},
-		{Name: "TestClientsThatCannotMixAreRefused", File: machine + "mixed.go", Guard: "len(g.members) == 0", Replacement: "true"},
-		{Name: "TestClientsThatCannotMixAreRefused", File: standIns + "check.go", Guard: `strategy == ""`, Replacement: "true"},
-	}
-	for _, m := range mutants {
-		m.Source(t)
-	}
-	soak.Only(t, "it builds the daemon again")
-	for _, m := range mutants {
-		t.Run(m.Name, func(t *testing.T) {
-			if out, _ := m.Test(t, m.Name); !strings.Contains(string(out), "--- FAIL: "+m.Name) {
-				t.Errorf("the test does not fail without %q:\n%s", m.Guard, out)
-			}
-		})
-	}
 }

@@ -22,5 +22,4 @@ func shareCoordinatorMutants() []daemonMutant {
 	}
 }
 
-func TestShareCoordinatorMutantsApply(t *testing.T)     { applyMutants(t, shareCoordinatorMutants()) }
 func TestShareCoordinatorMutantsAreCaught(t *testing.T) { catchMutants(t, shareCoordinatorMutants()) }

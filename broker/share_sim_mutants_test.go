@@ -52,5 +52,4 @@ func shareMutants() []daemonMutant {
 	}
 }
 
-func TestShareMutantsApply(t *testing.T)     { applyMutants(t, shareMutants()) }
 func TestShareMutantsAreCaught(t *testing.T) { catchMutants(t, shareMutants()) }

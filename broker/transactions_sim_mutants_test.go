@@ -3,16 +3,14 @@
 package broker
 
 import (
-	"regexp"
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/mutate"
-	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // A daemonMutant lacks one guard, and names the test that needs it. Packages txn and storage
 // have their own.
-type daemonMutant struct{ name, file, guard, replacement, test string }
+type daemonMutant mutate.Case
 
 func transactionMutants() []daemonMutant {
 	const (
@@ -83,30 +81,8 @@ func transactionMutants() []daemonMutant {
 	}
 }
 
-func (m daemonMutant) mutant() mutate.Mutant {
-	return mutate.Mutant{Name: m.name, File: m.file, Guard: m.guard, Replacement: m.replacement}
-}
-
-func TestTransactionMutantsApply(t *testing.T)     { applyMutants(t, transactionMutants()) }
 func TestTransactionMutantsAreCaught(t *testing.T) { catchMutants(t, transactionMutants()) }
 
-func applyMutants(t *testing.T, all []daemonMutant) {
-	for _, m := range all {
-		m.mutant().Source(t)
-	}
-}
-
 func catchMutants(t *testing.T, all []daemonMutant) {
-	failure := regexp.MustCompile(`(?s)--- FAIL.*?(\w+_test\.go:\d+: [^\n]{1,160})`)
-	soak.Only(t, "it builds the daemon again")
-	for _, m := range all {
-		t.Run(m.name, func(t *testing.T) {
-			out, err := m.mutant().Test(t, m.test, "LOG=", "SOAK=")
-			found := failure.FindSubmatch(out)
-			if found == nil {
-				t.Fatalf("%s does not fail (%v):\n%s", m.test, err, out)
-			}
-			t.Logf("%s", found[1])
-		})
-	}
+	mutate.Run(t, all, `(?s)--- FAIL.*?\w+\.go:\d+: [^\n]{1,160}`)
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/kafka/recordbatch"
 	"github.com/muster-io/muster/internal/testkit/mutate"
-	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // markedLog is the partition of the topic "orders". Tests write transactions straight into it.
@@ -189,19 +188,12 @@ func TestDescribeProducersWithTransactions(t *testing.T) {
 
 func TestMutantsOfIsolation(t *testing.T) {
 	type mutant mutate.Mutant
-	for _, m := range []mutant{
+	mutants := []mutant{
 		{"an abort is listed twice", "01_fetch_read.go", " || part.midAbort {", " {"},
 		{"an abort beyond the response is listed", "01_fetch_committed.go", "a.First >= part.next", "false"},
 		{"a fetch waits for records that are there", "01_fetch_committed.go", "max(part.next, part.held)", "part.next"},
 		{"open records end the wait", "01_fetch_read.go", "part.awaited() > awaited", "awaited < 0"},
 		{"a time finds an open record", "02_list_offsets.go", "ok && at.Offset < readableEnd(p, committed)", "ok"},
-	} {
-		t.Run(m.Name, func(t *testing.T) {
-			mutate.Mutant(m).Source(t)
-			soak.Only(t, "it builds the package again")
-			if out, err := mutate.Mutant(m).Test(t, "TestIsolation.*"); !strings.Contains(string(out), "--- FAIL") {
-				t.Fatalf("no test fails (%v):\n%s", err, out)
-			}
-		})
 	}
+	mutate.Run(t, mutate.CaughtBy("TestIsolation.*", mutants), `--- FAIL: \w+`)
 }

@@ -1,11 +1,9 @@
 package storage_test
 
 import (
-	"regexp"
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/mutate"
-	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 type mutant mutate.Mutant
@@ -60,23 +58,6 @@ var mutants = []mutant{
 	{"a time finds a marker", "times.go", ">= ts && h.hasRecords()", ">= ts"},
 }
 
-func TestMutantsApply(t *testing.T) {
-	for _, m := range mutants {
-		mutate.Mutant(m).Source(t)
-	}
-}
-
-// TestMutantsAreCaught requires that a test of transactions fails without each guard.
 func TestMutantsAreCaught(t *testing.T) {
-	soak.Only(t, "it builds the package for each mutant")
-	failure := regexp.MustCompile(`--- FAIL: \w+`)
-	for _, m := range mutants {
-		t.Run(m.Name, func(t *testing.T) {
-			out, err := mutate.Mutant(m).Test(t, "TestTransaction.*", "SOAK=0", "SEED=1")
-			if !failure.Match(out) {
-				t.Fatalf("no test fails (%v):\n%s", err, out)
-			}
-			t.Logf("%s", failure.Find(out)[len("--- FAIL: "):])
-		})
-	}
+	mutate.Run(t, mutate.CaughtBy("TestTransaction.*", mutants), `--- FAIL: \w+`)
 }

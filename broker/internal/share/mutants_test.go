@@ -3,11 +3,9 @@
 package share
 
 import (
-	"bytes"
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/mutate"
-	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 type mutant mutate.Mutant
@@ -53,19 +51,6 @@ var mutants = []mutant{
 	{"update outlives the deletion", "table.go", ", {Key: k.encode(true)}}", "}"},
 }
 
-func TestMutantsApply(t *testing.T) {
-	for _, m := range mutants {
-		mutate.Mutant(m).Source(t)
-	}
-}
-
-func TestShareMutantsAreCaught(t *testing.T) {
-	soak.Only(t, "it builds the package again")
-	for _, m := range mutants {
-		t.Run(m.Name, func(t *testing.T) {
-			if out, err := mutate.Mutant(m).Test(t, "Test[^M].*", "SOAK=", "SEED=1"); !bytes.Contains(out, []byte("--- FAIL")) {
-				t.Fatalf("no test fails (%v):\n%s", err, out)
-			}
-		})
-	}
+func TestMutantsAreCaught(t *testing.T) {
+	mutate.Run(t, mutate.CaughtBy("Test[^M].*", mutants), `--- FAIL: \w+`)
 }

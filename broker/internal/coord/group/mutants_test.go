@@ -3,12 +3,9 @@
 package group_test
 
 import (
-	"regexp"
-	"slices"
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/mutate"
-	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 // A mutant removes one guard from the machine's source.
@@ -81,12 +78,6 @@ var mutants = []mutant{
 	{"failed write is not repeated", "timers.go", "s.save()", ""},
 }
 
-func TestMutantsApply(t *testing.T) {
-	for _, m := range slices.Concat(mutants, consumerMutants, shareMutants) {
-		mutate.Mutant(m).Source(t)
-	}
-}
-
 // TestMutantsAreCaught requires that TestSchedules fails without each guard.
 func TestMutantsAreCaught(t *testing.T) { checkMutants(t, "TestSchedules", mutants) }
 
@@ -95,15 +86,5 @@ func TestConsumerMutantsAreCaught(t *testing.T) {
 }
 
 func checkMutants(t *testing.T, test string, mutants []mutant) {
-	soak.Only(t, "it compiles the package once for each mutant")
-	violation := regexp.MustCompile(`(SEED=\d+, at|repair of|a late result) .{1,100}`)
-	for _, m := range mutants {
-		t.Run(m.Name, func(t *testing.T) {
-			out, err := mutate.Mutant(m).Test(t, test, "SOAK=0", "SEED=1")
-			if !violation.Match(out) {
-				t.Fatalf("no schedule fails (%v):\n%s", err, out)
-			}
-			t.Logf("%s", violation.Find(out))
-		})
-	}
+	mutate.Run(t, mutate.CaughtBy(test, mutants), `(SEED=\d+, at|repair of|a late result) .{1,100}`, "SOAK=1", "SEED=1")
 }

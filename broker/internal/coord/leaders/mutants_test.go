@@ -3,28 +3,21 @@
 package leaders_test
 
 import (
-	"regexp"
-	"slices"
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/mutate"
-	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 type mutant mutate.Mutant
 
 const etcdlog, coordinator = "../etcdlog/", "../../../coordinator/"
 
-// The simulation catches these within its first seeds.
-var quickMutants = []mutant{
+var mutants = []mutant{
 	{"write without the state", etcdlog + "txn.go", "t.If = append(t.If, registry.ModifiedAt(p.lead.StateKey, p.lead.Revision))", ""},
 	{"late attempts are not refused", etcdlog + "txn.go", "w.rewrite = true", ""},
 	{"unclear counts as done", etcdlog + "txn.go", "w.rewrite = true\n\t\treturn false", "return true"},
 	{"read without a confirmation", coordinator + "core.go", "o.call.needs = strictProof", ""},
 	{"read with an older confirmation", coordinator + "core.go", "o.call.needs = strictProof", "o.call.needs = freshProof"},
-}
-
-var otherMutants = []mutant{
 	{"unclear counts as failed", etcdlog + "txn.go", "w.rewrite = true", "for _, p := range w.parts { p.ops = nil }"},
 	{"refused counts as done", etcdlog + "writer.go", "if s.deposed {", "if false {"},
 	{"load before the lead", etcdlog + "read.go", "l.lead.Prefix, 0)", "l.lead.Prefix, l.Lead().Revision-3)"},
@@ -42,22 +35,6 @@ var otherMutants = []mutant{
 	{"deletion is answered before it is stored", "../groupcoord/delete.go", "mark = t.Mark()\n\t\treturn coordinator.Result{Barrier: true}", "mark = t.Mark()\nreturn coordinator.Result{}"},
 }
 
-func TestMutantsApply(t *testing.T) {
-	for _, m := range append(quickMutants, otherMutants...) {
-		mutate.Mutant(m).Source(t)
-	}
-}
-
-// TestMutantsAreCaught requires that TestSimulation fails without each guard.
 func TestMutantsAreCaught(t *testing.T) {
-	violation := regexp.MustCompile(`SEED=\d+, at .{1,120}`)
-	for _, m := range slices.Concat(soak.Choose(quickMutants[:1], quickMutants), soak.Choose(nil, otherMutants)) {
-		t.Run(m.Name, func(t *testing.T) {
-			out, err := mutate.Mutant(m).Test(t, "TestSimulation", "SEED=1", "SEEDS=1000", "LOG=")
-			if !violation.Match(out) {
-				t.Fatalf("no run fails (%v):\n%s", err, out)
-			}
-			t.Logf("%s", violation.Find(out))
-		})
-	}
+	mutate.Run(t, mutate.CaughtBy("TestSimulation", mutants), `SEED=\d+, at .{1,120}`, "SOAK=1", "SEED=1", "SEEDS=1000")
 }

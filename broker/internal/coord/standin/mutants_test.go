@@ -3,11 +3,9 @@
 package standin_test
 
 import (
-	"regexp"
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/mutate"
-	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 type mutant mutate.Mutant
@@ -77,23 +75,6 @@ var mutants = []mutant{
 	{"repeated claim is not checked", port + "offsets.go", "wirePath}, c.try.resumed)", "wirePath}, false)"},
 }
 
-func TestMutantsApply(t *testing.T) {
-	for _, m := range mutants {
-		mutate.Mutant(m).Source(t)
-	}
-}
-
-// TestMutantsAreCaught requires that a schedule fails without each guard.
 func TestMutantsAreCaught(t *testing.T) {
-	violation := regexp.MustCompile(`SEED=\d+, at .{1,120}|panic: runtime error.*`)
-	soak.Only(t, "it builds the daemon's parts again")
-	for _, m := range mutants {
-		t.Run(m.Name, func(t *testing.T) {
-			out, err := mutate.Mutant(m).Test(t, "TestDirected", "LOG=")
-			if !violation.Match(out) {
-				t.Fatalf("no schedule fails (%v):\n%s", err, out)
-			}
-			t.Logf("%s", violation.Find(out))
-		})
-	}
+	mutate.Run(t, mutate.CaughtBy("TestDirected", mutants), `SEED=\d+, at .{1,120}|panic: runtime error.*`, "SOAK=1", "SEED=1")
 }

@@ -3,11 +3,9 @@
 package txn
 
 import (
-	"bytes"
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/mutate"
-	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 type mutant mutate.Mutant
@@ -39,19 +37,6 @@ var mutants = []mutant{
 	{"stable before the log", "offsets.go", "return o.slotOf(k) != nil", "return o.slotOf(k) != nil && len(o.slotOf(k).live) > 0"},
 }
 
-func TestMutantsApply(t *testing.T) {
-	for _, m := range mutants {
-		mutate.Mutant(m).Source(t)
-	}
-}
-
 func TestMutantsAreCaught(t *testing.T) {
-	soak.Only(t, "it builds the package again")
-	for _, m := range mutants {
-		t.Run(m.Name, func(t *testing.T) {
-			if out, err := mutate.Mutant(m).Test(t, "Test(Random|Late|Last).*", "SOAK="); !bytes.Contains(out, []byte("violation: ")) {
-				t.Fatalf("no test fails (%v):\n%s", err, out)
-			}
-		})
-	}
+	mutate.Run(t, mutate.CaughtBy("Test(Random|Late|Last).*", mutants), `violation: `)
 }

@@ -1,11 +1,9 @@
 package lanes
 
 import (
-	"regexp"
 	"testing"
 
 	"github.com/muster-io/muster/internal/testkit/mutate"
-	"github.com/muster-io/muster/internal/testkit/soak"
 )
 
 var mutants = []mutate.Mutant{
@@ -19,23 +17,7 @@ var mutants = []mutate.Mutant{
 	{Name: "a head goes with its first entry", File: "machine.go", Guard: " || open < q.head.count", Replacement: ""},
 }
 
-func TestMutantsApply(t *testing.T) {
-	for _, m := range mutants {
-		m.Source(t)
-	}
-}
-
-// TestMutantsAreCaught requires that the random runs fail without each guard.
 func TestMutantsAreCaught(t *testing.T) {
-	soak.Only(t, "it compiles the package once for each mutant")
-	violation := regexp.MustCompile(`seed \d+: .{1,100}`)
-	for _, m := range mutants {
-		t.Run(m.Name, func(t *testing.T) {
-			out, err := m.Test(t, "(TestOldProducersSurviveChangesOfLeader|TestAnswersAreTrueWhateverKafkaDoes)", "SOAK=1", "SEED=1") // the short run misses the rarest faults
-			if !violation.Match(out) {
-				t.Fatalf("no run fails (%v):\n%s", err, out)
-			}
-			t.Logf("%s", violation.Find(out))
-		})
-	}
+	mutate.Run(t, mutate.CaughtBy("(TestOldProducersSurviveChangesOfLeader|TestAnswersAreTrueWhateverKafkaDoes)", mutants), `seed \d+: .{1,100}`,
+		"SOAK=1", "SEED=1") // the short run misses the rarest faults
 }
