@@ -8,14 +8,15 @@ import (
 )
 
 // assignRange implements the rebalancing algorithm of Kafka's documentation, for all
-// consumers of the group at once. For each topic T:
+// consumers of the group at once:
 //
-//	let PT be all partitions of topic T
-//	let CG be all consumers of the group that consume topic T, each with its threads
-//	sort PT, so that partitions on the same broker are clustered together
-//	sort CG
-//	let i be the place of a thread in CG, and N = size(PT) div size(CG)
-//	assign the partitions from i*N to (i+1)*N - 1 to thread i
+//  1. For each topic T:
+//  2. Let PT be all partitions of T.
+//  3. Let CG be all consumers of the group that consume T, each with its threads.
+//  4. Sort PT, so that partitions on the same broker are clustered together.
+//  5. Sort CG.
+//  6. Let i be the place of a thread in CG, and N = size(PT) div size(CG).
+//  7. Assign the partitions from i*N to (i+1)*N - 1 to thread i.
 //
 // The first size(PT) mod size(CG) threads each get one more partition; the documentation
 // leaves that open. With range-numeric, PT is sorted only by number.

@@ -48,44 +48,56 @@ func (r *Router) Commit(req *api.OffsetCommitRequest) func(context.Context) erro
 			r.writer.hurry() // no transaction of the topic may follow
 			return err
 		}
-		// Check the mode after the topic has the commit. A migration refreshes this cache and
-		// then reads the topic, so either the new mode is cached or the migration sees the
-		// commit.
-		known, err := r.modes.recent(ctx, req.Group, by.IsMember)
-		if err != nil {
-			return fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
-		}
-		to := known.storesOf(req, by, false)
-		for to.Registry {
-			if d.put == nil || d.known != known {
-				d.startRegistry(putTerms{known: known})
-			}
-			d.wait(ctx)
-			if ctx.Err() != nil {
-				return context.Cause(ctx) // the writer still has the commits
-			}
-			if d.failedWith(errConflict) {
-				d.put = nil
-				continue
-			}
-			if !d.failedWith(errModeChanged) {
-				break
-			}
-			known = r.modes.cached(req.Group)
-			to, d.put = known.storesOf(req, by, true), nil
-		}
-		if to.Copy {
-			return r.copyToKeys(ctx, req.Group, req.Commits, ownerKindOf(by.IsMember))
-		}
-		if to.OldKey {
-			return r.replaceKeys(ctx, req.Group, req.Version, req.Commits)
-		}
-		if to.Registry {
-			r.dual.observe(req.Group, req.Commits, d.put, nil)
-			d.merge(d.put)
-		}
-		return nil
+		return d.followTopic(ctx, req, by)
 	}
+}
+
+// followTopic does in the registry what the group's mode requires for a commit that the topic has.
+func (d *dualCommit) followTopic(ctx context.Context, req *api.OffsetCommitRequest, by offsetstore.Committer) error {
+	// Check the mode after the topic has the commit. A migration refreshes this cache and
+	// then reads the topic, so either the new mode is cached or the migration sees the
+	// commit.
+	known, err := d.r.modes.recent(ctx, req.Group, by.IsMember)
+	if err != nil {
+		return fmt.Errorf("%w: %w", kerr.RequestTimedOut, err)
+	}
+	to, err := d.awaitRegistry(ctx, req, by, known)
+	switch {
+	case err != nil:
+		return err
+	case to.Copy:
+		return d.r.copyToKeys(ctx, req.Group, req.Commits, ownerKindOf(by.IsMember))
+	case to.OldKey:
+		return d.r.replaceKeys(ctx, req.Group, req.Version, req.Commits)
+	case to.Registry:
+		d.r.dual.observe(req.Group, req.Commits, d.put, nil)
+		d.merge(d.put)
+	}
+	return nil
+}
+
+// awaitRegistry waits for the registry's part, and starts it again after a conflict or a change of
+// the mode. It returns the stores of the last mode.
+func (d *dualCommit) awaitRegistry(ctx context.Context, req *api.OffsetCommitRequest, by offsetstore.Committer, known mode) (position.Stores, error) {
+	to := known.storesOf(req, by, false)
+	for to.Registry {
+		if d.put == nil || d.known != known {
+			d.startRegistry(putTerms{known: known})
+		}
+		d.wait(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return to, context.Cause(ctx) // the writer still has the commits
+		case d.failedWith(errConflict):
+		case d.failedWith(errModeChanged):
+			known = d.r.modes.cached(req.Group)
+			to = known.storesOf(req, by, true)
+		default:
+			return to, nil
+		}
+		d.put = nil
+	}
+	return to, nil
 }
 
 // needsCheck reports whether membership or ownership matters, so that the topic must accept a
