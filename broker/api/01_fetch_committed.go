@@ -10,14 +10,6 @@ import (
 // that offset. Aborted batches are sent like any other. The response lists their transactions,
 // and the client drops a listed producer's batches from the first offset up to its abort marker.
 
-// readableEnd returns the offset up to which a client of an isolation level can read.
-func readableEnd(p partition.Partition, committed bool) int64 {
-	if committed {
-		return partition.StateOf(p).Stable
-	}
-	return p.HighWatermark()
-}
-
 // nextRegion returns the batches after those in the response, and their aborted transactions.
 func (f *fetching) nextRegion(part *fetchPart, maxBytes int) (partition.Region, []partition.Aborted, error) {
 	t, ok := partition.TransactionsOf(part.p)

@@ -193,7 +193,7 @@ func TestMutantsOfIsolation(t *testing.T) {
 		{"an abort beyond the response is listed", "01_fetch_committed.go", "a.First >= part.next", "false"},
 		{"a fetch waits for records that are there", "01_fetch_committed.go", "max(part.next, part.held)", "part.next"},
 		{"open records end the wait", "01_fetch_read.go", "part.awaited() > awaited", "awaited < 0"},
-		{"a time finds an open record", "02_list_offsets.go", "ok && at.Offset < readableEnd(p, committed)", "ok"},
+		{"a time finds an open record", "02_list_offsets.go", "ok && at.Offset < partition.ReadableEnd(p, committed)", "ok"},
 	}
 	mutate.Run(t, mutate.CaughtBy("TestIsolation.*", mutants), `--- FAIL: \w+`)
 }

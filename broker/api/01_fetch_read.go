@@ -184,7 +184,7 @@ func (f *fetching) read(part *fetchPart) {
 	room := min(int(part.maxBytes)-part.bytes, left)
 	if room <= 0 && f.bytes > 0 || part.midAbort {
 		f.stuffed = f.stuffed || left <= 0
-		f.full = f.full || readableEnd(part.p, f.committed) > part.next
+		f.full = f.full || partition.ReadableEnd(part.p, f.committed) > part.next
 		return
 	}
 	if f.version < fetchRecordBatches {

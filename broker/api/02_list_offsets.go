@@ -136,7 +136,7 @@ func (h *handlers) listOffset(wait context.Context, req *kmsg.ListOffsetsRequest
 func answerOffset(p partition.Partition, question int64, committed bool) (at partition.TimedOffset, ok bool, err error) {
 	switch question {
 	case latest:
-		return partition.TimedOffset{Offset: readableEnd(p, committed), Timestamp: -1, Epoch: newestEpoch(p)}, true, nil
+		return partition.TimedOffset{Offset: partition.ReadableEnd(p, committed), Timestamp: -1, Epoch: newestEpoch(p)}, true, nil
 	case earliest, earliestLocal:
 		start := p.Start()
 		return partition.TimedOffset{Offset: start, Timestamp: -1, Epoch: epochAt(p, start)}, true, nil
@@ -147,7 +147,7 @@ func answerOffset(p partition.Partition, question int64, committed bool) (at par
 	default:
 		at, ok, err = p.OffsetForTime(question)
 	}
-	return at, ok && at.Offset < readableEnd(p, committed), err
+	return at, ok && at.Offset < partition.ReadableEnd(p, committed), err
 }
 
 // newestEpoch is the leader's epoch, or the log's if a restored registry has an older one.

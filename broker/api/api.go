@@ -50,7 +50,6 @@ type handlers struct {
 	cluster  Cluster
 	opts     Options
 	versions func() []wire.VersionRange
-	ids      topicIDs
 	sessions sessionTable
 	tools    sync.Map // remote addresses of Muster's tools; see noteTool
 
@@ -161,9 +160,8 @@ type topicRef struct {
 
 // resolver turns topic ids into names, within one request.
 type resolver struct {
-	h       *handlers
-	snap    Snapshot
-	rebuilt bool
+	h    *handlers
+	snap Snapshot
 
 	listener string
 	may      rights
@@ -176,19 +174,11 @@ func (h *handlers) resolver(r *wire.Request) resolver {
 func (r *resolver) byName(name string) topicRef { return topicRef{name: name} }
 
 func (r *resolver) byID(id uuid.UUID) topicRef {
-	if id == uuid.Nil {
-		return topicRef{err: kerr.UnknownTopicID}
-	}
-	name, ok := r.h.ids.lookup(r.snap, id)
-	if !ok && !r.rebuilt {
-		r.h.ids.rebuild(r.snap)
-		r.rebuilt = true
-		name, ok = r.h.ids.lookup(r.snap, id)
-	}
+	t, ok := r.snap.Topics.ByID(id)
 	if !ok {
 		return topicRef{err: kerr.UnknownTopicID}
 	}
-	return topicRef{name: name}
+	return topicRef{name: t.Name}
 }
 
 // partition is the partition to serve, if epoch, which is -1 for any, is the one
@@ -250,30 +240,4 @@ func (s *Snapshot) broker(id int32) (Broker, bool) {
 		}
 	}
 	return Broker{}, false
-}
-
-// topicIDs remembers the names behind topic ids over snapshots, so that a request
-// need not search all topics. An entry counts only if the snapshot at hand confirms
-// it: a topic that was deleted and made anew has another id.
-type topicIDs struct {
-	mu    sync.RWMutex
-	names map[uuid.UUID]string
-}
-
-func (t *topicIDs) lookup(s Snapshot, id uuid.UUID) (string, bool) {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	name, ok := t.names[id]
-	topic, there := s.Topics.Get(name)
-	return name, ok && there && topic.ID == id
-}
-
-func (t *topicIDs) rebuild(s Snapshot) {
-	names := make(map[uuid.UUID]string, s.Topics.Len())
-	for topic := range s.Topics.All() {
-		names[topic.ID] = topic.Name
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.names = names
 }

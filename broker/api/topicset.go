@@ -2,13 +2,19 @@ package api
 
 import (
 	"iter"
+	"strings"
 
+	"github.com/google/uuid"
 	"github.com/tidwall/btree"
 )
 
 // TopicSet is topics by name, immutable. Another that differs in a few topics costs
 // what those cost, however many there are. The zero value is empty.
-type TopicSet struct{ m *btree.Map[string, Topic] }
+type TopicSet struct {
+	m *btree.Map[string, Topic]
+	// ids has each topic's id followed by its name. Records that were copied by hand can share an id.
+	ids *btree.Set[string]
+}
 
 // Get returns a topic.
 func (s TopicSet) Get(name string) (Topic, bool) {
@@ -16,6 +22,22 @@ func (s TopicSet) Get(name string) (Topic, bool) {
 		return Topic{}, false
 	}
 	return s.m.Get(name)
+}
+
+// ByID returns the topic with an id. It finds none for the zero id.
+func (s TopicSet) ByID(id uuid.UUID) (t Topic, ok bool) {
+	if s.m == nil || id == uuid.Nil {
+		return Topic{}, false
+	}
+	prefix := string(id[:])
+	s.ids.Ascend(prefix, func(key string) bool {
+		name, matches := strings.CutPrefix(key, prefix)
+		if matches {
+			t, ok = s.m.Get(name)
+		}
+		return matches
+	})
+	return t, ok
 }
 
 // Len is how many topics there are.
@@ -37,15 +59,21 @@ func (s TopicSet) All() iter.Seq[Topic] {
 
 // Change returns a set with other topics put in place, and some left out.
 func (s TopicSet) Change(put []Topic, leaveOut []string) TopicSet {
-	m := &btree.Map[string, Topic]{}
+	m, ids := &btree.Map[string, Topic]{}, &btree.Set[string]{}
 	if s.m != nil {
-		m = s.m.Copy()
+		m, ids = s.m.Copy(), s.ids.Copy()
 	}
+	idKey := func(t Topic) string { return string(t.ID[:]) + t.Name }
 	for _, name := range leaveOut {
-		m.Delete(name)
+		if old, existed := m.Delete(name); existed {
+			ids.Delete(idKey(old))
+		}
 	}
 	for _, t := range put {
-		m.Set(t.Name, t)
+		if old, existed := m.Set(t.Name, t); existed {
+			ids.Delete(idKey(old))
+		}
+		ids.Insert(idKey(t))
 	}
-	return TopicSet{m}
+	return TopicSet{m, ids}
 }

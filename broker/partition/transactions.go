@@ -79,6 +79,14 @@ func StateOf(p Partition) TransactionState {
 	return TransactionState{HighWatermark: end, Stable: end, RecordsEnd: end, OpenProducer: -1}
 }
 
+// ReadableEnd returns the offset up to which a client of an isolation level can read.
+func ReadableEnd(p Partition, committed bool) int64 {
+	if committed {
+		return StateOf(p).Stable
+	}
+	return p.HighWatermark()
+}
+
 // InTransaction implements Transactional.
 func (p *Local) InTransaction(producerID int64, epoch int16) bool {
 	return p.log.InTransaction(producerID, epoch)

@@ -28,6 +28,8 @@ type classicDescriber interface {
 	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
 }
 
+var _ classicDescriber = (*groupapi.Client)(nil)
+
 // readClassicMembers adds the members that the coordinator has, and their partitions.
 func (g *groupOffsets) readClassicMembers(ctx context.Context, topic Topic) {
 	describer, ok := topic.(classicDescriber)

@@ -97,6 +97,8 @@ type memberDescriber interface {
 	DescribeClassic(ctx context.Context, groups ...string) map[string]groupapi.Classic
 }
 
+var _ memberDescriber = (*groupapi.Client)(nil)
+
 var errNotAsked = errors.New("there is no coordinator to ask")
 
 // askCoordinators returns an entry for each of the groups. topic may be nil.

@@ -34,12 +34,8 @@ func (c clusterTopics) byName(name string) (assignor.Topic, bool) {
 }
 
 func (c clusterTopics) nameOf(id uuid.UUID) string {
-	for t := range c.Snapshot().Topics.All() {
-		if t.ID == id {
-			return t.Name
-		}
-	}
-	return ""
+	t, _ := c.Snapshot().Topics.ByID(id)
+	return t.Name
 }
 
 // leaders implements group.Env.Leaders.

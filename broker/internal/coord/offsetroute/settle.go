@@ -39,6 +39,8 @@ type localTopic struct {
 	times map[migrate.TopicPartition]int64
 }
 
+var _ migrate.TimedTopic = (*localTopic)(nil)
+
 // CommittedAt counts an offset as new if its time is unknown. Clients of Kafka may have committed it.
 func (t *localTopic) CommittedAt(p migrate.TopicPartition) int64 {
 	if t.times[p] == -1 {

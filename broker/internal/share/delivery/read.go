@@ -35,7 +35,7 @@ func (w *window) nextExtent(maxBytes int, settings *share.Settings) (e extent, e
 	}
 	w.store(w.machine.Trim(w.log.Start()))
 	from, ok := w.machine.Next(settings)
-	if !ok || from >= readableEnd(w.log, settings) {
+	if !ok || from >= partition.ReadableEnd(w.log, settings.ReadCommitted) {
 		return e, nil
 	}
 	var committed partition.Committed
@@ -56,7 +56,7 @@ func (w *window) nextExtent(maxBytes int, settings *share.Settings) (e extent, e
 func (w *window) availableBytes(enough int, settings *share.Settings) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	end := readableEnd(w.log, settings)
+	end := partition.ReadableEnd(w.log, settings.ReadCommitted)
 	e, err := w.nextExtent(enough, settings)
 	switch {
 	case err != nil:

@@ -70,7 +70,6 @@ type Service struct {
 	opts     Options
 	runtime  *coordinator.Runtime[*share.Table]
 	table    atomic.Pointer[share.Table] // the runtime's latest, to return its memory
-	names    atomic.Pointer[topicNames]
 	peers    peers.Client
 	sessions sessions
 	warnings *rate.Limiter
@@ -165,24 +164,9 @@ func (s *Service) submit(number int32, op tableOp) pending {
 	}
 }
 
-// topicNames has the names of a set of topics, by id.
-type topicNames struct {
-	of   api.TopicSet
-	byID map[uuid.UUID]string
-}
-
 // topic returns the topic with an id.
 func (s *Service) topic(id uuid.UUID) (api.Topic, bool) {
-	topics, names := s.opts.Cluster.Snapshot().Topics, s.names.Load()
-	if names == nil || names.of != topics {
-		names = &topicNames{topics, make(map[uuid.UUID]string, topics.Len())}
-		for t := range topics.All() {
-			names.byID[t.ID] = t.Name
-		}
-		delete(names.byID, uuid.Nil)
-		s.names.Store(names)
-	}
-	return topics.Get(names.byID[id])
+	return s.opts.Cluster.Snapshot().Topics.ByID(id)
 }
 
 // logOf returns the log of a partition that this daemon leads.
@@ -193,12 +177,4 @@ func (s *Service) logOf(p share.Partition) (partition.Partition, error) {
 		return nil, kerr.UnknownTopicOrPartition
 	}
 	return log, err
-}
-
-// readableEnd returns the offset up to which a group may read a log.
-func readableEnd(log partition.Partition, settings *share.Settings) int64 {
-	if settings.ReadCommitted {
-		return partition.StateOf(log).Stable
-	}
-	return log.HighWatermark()
 }

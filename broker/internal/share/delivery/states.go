@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/share"
+	"github.com/muster-io/muster/broker/partition"
 	"github.com/muster-io/muster/internal/kafka/private"
 )
 
@@ -151,11 +152,11 @@ func (s *Service) Summaries(ctx context.Context, group string, parts []share.Par
 			*one = noSummary(err)
 		case errs[i] == share.ErrNoState:
 			*one = noSummary(nil)
-			one.LogStart, one.End = log.Start(), readableEnd(log, &settings)
+			one.LogStart, one.End = log.Start(), partition.ReadableEnd(log, settings.ReadCommitted)
 		case errs[i] != nil:
 			*one = noSummary(errs[i])
 		default:
-			*one = stored[i].Summary(log, readableEnd(log, &settings), min(deadLetters, 1+maxListedLetters/len(parts)))
+			*one = stored[i].Summary(log, partition.ReadableEnd(log, settings.ReadCommitted), min(deadLetters, 1+maxListedLetters/len(parts)))
 			if w := windows[i]; w != nil && w.log == log {
 				w.describe(&one.SharePartition, &settings)
 			}

@@ -132,7 +132,7 @@ func (w *window) openState(first int64) (*share.Stored, error) {
 
 // firstOffset returns where share.auto.offset.reset lets a group begin now.
 func firstOffset(log partition.Partition, settings *share.Settings) (int64, error) {
-	end := readableEnd(log, settings)
+	end := partition.ReadableEnd(log, settings.ReadCommitted)
 	switch settings.Reset {
 	case share.ResetEarliest:
 		return log.Start(), nil
@@ -249,7 +249,7 @@ func (w *window) patience(h *share.Session, wait time.Duration, settings *share.
 	if w.machine == nil {
 		return wait
 	}
-	return w.machine.Patience(h, wait, readableEnd(w.log, settings), settings, time.Now())
+	return w.machine.Patience(h, wait, partition.ReadableEnd(w.log, settings.ReadCommitted), settings, time.Now())
 }
 
 func (w *window) describe(p *private.SharePartition, settings *share.Settings) {
