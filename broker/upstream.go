@@ -102,7 +102,7 @@ func (d *Daemon) startKafka(ctx context.Context) (err error) {
 func (d *Daemon) kafkaOptions(o api.Options) api.Options {
 	if d.kafka != nil {
 		o.ShareGroups = nil
-		o.Kafka = api.Kafka{Producer: d.lanes, Fetcher: d.windows, Topics: d.mirror, Holds: d.coordinator}
+		o.Kafka = api.Kafka{Producer: d.lanes, Fetcher: d.windows, Topics: d.mirror, Holds: d.coordinator.KafkaHolds()}
 		o.Admin = d.mirror.Admin(o.Admin)
 		o.Transactions, o.Locators.Transaction = nil, nil // only Kafka's coordinator can write its markers
 		o.Shares, o.Locators.Share = nil, nil

@@ -16,8 +16,15 @@ import (
 	"github.com/muster-io/muster/offsets"
 )
 
-// With Options.Holds, offsets are in Kafka and the tables have none. A shard still checks members
+// upstreamBackend keeps the offsets in Kafka, so the tables have none. A shard still checks members
 // and keeps the floors of fences. It then hands each request to the holder, which keeps that order.
+type upstreamBackend struct {
+	*Manager
+	holds *holds.Holds
+}
+
+func (b upstreamBackend) abandon(p int32) { b.holds.Abandon(p) }
+func (upstreamBackend) inShards() bool    { return false }
 
 // awaitShard waits for an operation with Result.Once that has set *ran. Unlike Call.Wait it does
 // not need etcd to confirm the lead: a successor serves the group only after it has taken the
@@ -33,8 +40,16 @@ func awaitShard(ctx context.Context, call *coordinator.Call, ran *bool) error {
 	return call.Wait(ctx)
 }
 
-// handOver is the part of apply that checks the fences, and submits the rest to the holder.
-func (c *topicCommit) handOver(t *shard, now time.Time) {
+func (b upstreamBackend) commit(c *topicCommit, t *shard, now time.Time) coordinator.Result {
+	c.ran = true
+	if c.checkCommitter(t, now) {
+		b.submitCommit(c, t, now)
+	}
+	return coordinator.Result{Once: true}
+}
+
+// submitCommit checks the fences, and submits the rest to the holder.
+func (b upstreamBackend) submitCommit(c *topicCommit, t *shard, now time.Time) {
 	fences := c.table
 	fences.Partitions = slices.Clone(fences.Partitions)
 	for i := range fences.Partitions {
@@ -63,7 +78,7 @@ func (c *topicCommit) handOver(t *shard, now time.Time) {
 	taken := t.taken
 	r.Admit = func(current holds.Current) error { return c.checkOrder(heldOffsets(current), taken) }
 	if len(r.Offsets) > 0 {
-		c.inKafka = c.m.opts.Holds.Submit(r)
+		c.inKafka = b.holds.Submit(r)
 	}
 }
 
@@ -81,8 +96,11 @@ func (current heldOffsets) MovesBack(req *offsets.CommitRequest) bool {
 	})
 }
 
-// awaitKafka waits for the holder, and takes in its results.
-func (c *topicCommit) awaitKafka(ctx context.Context) error {
+// awaitCommit waits for the shard and the holder, and takes in the holder's results.
+func (upstreamBackend) awaitCommit(ctx context.Context, c *topicCommit) error {
+	if err := awaitShard(ctx, c.call, &c.ran); err != nil || c.inKafka == nil {
+		return err
+	}
 	if err := c.inKafka.Wait(ctx); err != nil {
 		return err
 	}
@@ -101,9 +119,9 @@ func (c *topicCommit) awaitKafka(ctx context.Context) error {
 	return nil
 }
 
-// readKafka submits a read of Kafka's offsets. For a member it first makes sure of the hold.
-func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.Context) error {
-	topics := m.opts.Cluster.Snapshot().Topics
+// fetch submits a read of Kafka's offsets. For a member it first makes sure of the hold.
+func (b upstreamBackend) fetch(p int32, req *api.OffsetFetchRequest) func(context.Context) error {
+	topics := b.opts.Cluster.Snapshot().Topics
 	var list []holds.Offset
 	for i := range req.List {
 		f := &req.List[i]
@@ -118,19 +136,19 @@ func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.C
 	var hold *holds.Request
 	acquire := func(started []holds.Offset) {
 		if len(started) > 0 {
-			hold = m.opts.Holds.Submit(&holds.Request{Kind: holds.Acquire, Group: req.Group, Shard: p, Sender: holds.Member, Offsets: started})
+			hold = b.holds.Submit(&holds.Request{Kind: holds.Acquire, Group: req.Group, Shard: p, Sender: holds.Member, Offsets: started})
 		}
 	}
 	var refusal error
 	var ran, decided bool
-	call := m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+	call := b.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		ran = true
 		if req.Member != nil {
 			refusal = t.groups.CheckFetch(req.Group, req.MemberEpoch, *req.Member)
 		}
 		if refusal == nil {
 			var started []holds.Offset
-			started, decided = m.startedByMembers(t, req, list)
+			started, decided = b.startedByMembers(t, req, list)
 			acquire(started)
 		}
 		return coordinator.Result{Once: true}
@@ -143,7 +161,7 @@ func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.C
 			return refusal
 		}
 		if !decided {
-			started, err := m.startedByRegistered(ctx, req, list)
+			started, err := b.startedByRegistered(ctx, req, list)
 			if err != nil {
 				return askAgain(err)
 			}
@@ -154,7 +172,7 @@ func (m *Manager) readKafka(p int32, req *api.OffsetFetchRequest) func(context.C
 				return askAgain(err)
 			}
 		}
-		found, err := m.opts.Holds.Read(ctx, req.Group, list, req.RequireStable && !req.All)
+		found, err := b.holds.Read(ctx, req.Group, list, req.RequireStable && !req.All)
 		switch {
 		case err == nil:
 			fill(req, found, topics)
@@ -211,10 +229,8 @@ func fill(req *api.OffsetFetchRequest, found []holds.Offset, topics api.TopicSet
 	}
 }
 
-// deleteInKafka submits the deletion of the offsets in list that are not refused. It runs on the
-// goroutine of the shard, and the function that it returns sets their errors.
-func (m *Manager) deleteInKafka(p int32, group string, list []api.OffsetFetch, refused []bool) func(context.Context) error {
-	r := &holds.Request{Kind: holds.DeleteOffsets, Group: group, Shard: p, Sender: holds.Tool}
+func (b upstreamBackend) deleteOffsets(t *shard, group string, list []api.OffsetFetch, refused []bool) (coordinator.Result, func(context.Context) error) {
+	r := &holds.Request{Kind: holds.DeleteOffsets, Group: group, Shard: t.partition, Sender: holds.Tool}
 	at := map[holds.Partition]int{}
 	for i, f := range list {
 		partition := holds.Partition{Topic: f.Topic, Number: f.Partition}
@@ -222,8 +238,8 @@ func (m *Manager) deleteInKafka(p int32, group string, list []api.OffsetFetch, r
 			at[partition], r.Offsets = len(r.Offsets), append(r.Offsets, holds.Offset{Partition: partition})
 		}
 	}
-	m.opts.Holds.Submit(r)
-	return func(ctx context.Context) error {
+	b.holds.Submit(r)
+	return coordinator.Result{Once: true}, func(ctx context.Context) error {
 		if err := r.Wait(ctx); err != nil {
 			return err
 		}
@@ -234,4 +250,8 @@ func (m *Manager) deleteInKafka(p int32, group string, list []api.OffsetFetch, r
 		}
 		return nil
 	}
+}
+
+func (b upstreamBackend) deleteGroup(ctx context.Context, p int32, group string, began time.Time) error {
+	return b.holds.Submit(&holds.Request{Kind: holds.DeleteGroup, Group: group, Shard: p, Sender: holds.Tool, AsOf: began}).Wait(ctx)
 }

@@ -28,24 +28,19 @@ const (
 	namedMembers = 10
 )
 
-// ConfirmLead implements holds.Options.Confirm.
-func (m *Manager) ConfirmLead(ctx context.Context, p int32) error {
-	return m.runtime.Submit(p, func(*shard, time.Time) coordinator.Result { return coordinator.Result{} }).Wait(ctx)
-}
-
-// surveyLoop tells the holder which groups have members, until ctx ends. While the registry cannot
+// run tells the holder which groups have members, until ctx ends. While the registry cannot
 // be read it tells nothing, and every hold stays.
-func (m *Manager) surveyLoop(ctx context.Context) {
+func (b upstreamBackend) run(ctx context.Context) {
 	stopped := map[string]bool{}
 	for pause.Sleep(ctx, surveyInterval) {
-		s, err := m.survey(ctx)
+		s, err := b.survey(ctx)
 		if err != nil {
 			continue
 		}
 		before := stopped
 		stopped = map[string]bool{}
-		for _, name := range m.opts.Holds.Surveyed(s) {
-			stopped[name] = before[name] || m.stopOwners(ctx, name) == nil // once: a member may claim, and then wait
+		for _, name := range b.holds.Surveyed(s) {
+			stopped[name] = before[name] || b.stopOwners(ctx, name) == nil // once: a member may claim, and then wait
 		}
 	}
 }
@@ -53,44 +48,44 @@ func (m *Manager) surveyLoop(ctx context.Context) {
 // stopOwners ends the sessions of the registry's members that own partitions of a group which clients
 // of Kafka have got. Nothing else stops a consumer of Kafka 0.8, or one that commits nothing. They
 // register again, and wait for their offsets.
-func (m *Manager) stopOwners(ctx context.Context, name string) error {
+func (b upstreamBackend) stopOwners(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	keys, err := m.opts.Roster.Keys(ctx, false)
+	keys, err := b.opts.Roster.Keys(ctx, false)
 	if err != nil {
 		return err
 	}
 	ended := map[registry.LeaseID]bool{0: true}
-	for _, kv := range keys.WithPrefix(m.opts.Root.Group(name).IDs()) {
+	for _, kv := range keys.WithPrefix(b.opts.Root.Group(name).IDs()) {
 		if rec, _ := registry.ParseConsumer(kv); rec.StandIn != nil {
 			ended[kv.Lease] = true // its member stops at its next heartbeat
 		}
 	}
-	for _, kv := range keys.WithPrefix(m.opts.Root.Group(name).Owners()) {
+	for _, kv := range keys.WithPrefix(b.opts.Root.Group(name).Owners()) {
 		if ended[kv.Lease] {
 			continue
 		}
-		if err := m.opts.Store.Revoke(ctx, kv.Lease); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
+		if err := b.opts.Store.Revoke(ctx, kv.Lease); err != nil && !errors.Is(err, registry.ErrLeaseNotFound) {
 			return err
 		}
 		ended[kv.Lease] = true
-		m.opts.Logger.Warn("session of a member ended, because its group is not held in Kafka", "group", name, "owner", fmt.Sprintf("%.256s", kv.Value))
+		b.opts.Logger.Warn("session of a member ended, because its group is not held in Kafka", "group", name, "owner", fmt.Sprintf("%.256s", kv.Value))
 	}
 	return nil
 }
 
-func (m *Manager) survey(ctx context.Context) (holds.Survey, error) {
+func (b upstreamBackend) survey(ctx context.Context) (holds.Survey, error) {
 	s := holds.Survey{Began: time.Now(), Shards: map[int32]bool{}, Groups: map[string]holds.Members{}}
 	ctx, cancel := context.WithTimeout(ctx, registration.CallTimeout)
 	defer cancel()
-	keys, err := m.opts.Roster.Keys(ctx, true)
+	keys, err := b.opts.Roster.Keys(ctx, true)
 	if err != nil {
 		return s, err
 	}
-	led := m.host.Led()
+	led := b.host.Led()
 	calls, consumers := make([]*coordinator.Call, len(led)), make([][]string, len(led))
 	for i, p := range led {
-		calls[i] = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		calls[i] = b.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 			for g := range t.groups.All() {
 				if g.Members > 0 && g.ProtocolType == group.ConsumerType {
 					consumers[i] = append(consumers[i], g.Name)
@@ -108,35 +103,35 @@ func (m *Manager) survey(ctx context.Context) (holds.Survey, error) {
 			s.Groups[name] = holds.Members{Shard: p, InKafka: true}
 		}
 	}
-	snap := m.opts.Cluster.Snapshot()
+	snap := b.opts.Cluster.Snapshot()
 	for kv := range keys.All(watch.RosterGroups) {
 		if !strings.Contains(kv.Key, "/ids/") { // most keys are owners, and parsing them is costly
 			continue
 		}
-		at := m.opts.Root.Locate(kv.Key)
+		at := b.opts.Root.Locate(kv.Key)
 		if _, found := s.Groups[at.Group]; found || at.Kind != registry.KindMember || len(at.Group) > maxString {
 			continue
 		}
-		if p, exists := m.host.PartitionOf(&snap, at.Group); exists && s.Shards[p] {
-			s.Groups[at.Group] = holds.Members{Shard: p, InKafka: m.router.MembersUseTopic(ctx, at.Group)}
+		if p, exists := b.host.PartitionOf(&snap, at.Group); exists && s.Shards[p] {
+			s.Groups[at.Group] = holds.Members{Shard: p, InKafka: b.router.MembersUseTopic(ctx, at.Group)}
 		}
 	}
 	return s, nil
 }
 
-// holdFirst returns nil if a consumer may join a group. Otherwise it asks for the hold, and returns
+// admitJoin returns nil if a consumer may join a group. Otherwise it asks for the hold, and returns
 // a function that waits for the outcome and has the client try again. The join itself does not
 // wait, because later requests of its connection would overtake it.
-func (m *Manager) holdFirst(name, clientID, host string) func(context.Context) (kmsg.Response, error) {
-	if m.opts.Holds == nil || name == "" || len(name) > group.MaxName {
+func (b upstreamBackend) admitJoin(name, clientID, host string) func(context.Context) (kmsg.Response, error) {
+	if name == "" || len(name) > group.MaxName {
 		return nil
 	}
-	p, err := m.localPartition(name)
-	if held, _ := m.opts.Holds.State(name); held || err != nil {
+	p, err := b.localPartition(name)
+	if held, _ := b.holds.State(name); held || err != nil {
 		return nil
 	}
 	who := fmt.Sprintf("%.256s on %s", clientID, strings.TrimPrefix(host, "/"))
-	hold := m.opts.Holds.Submit(&holds.Request{Kind: holds.Acquire, Group: name, Shard: p, Sender: holds.Member, Client: who})
+	hold := b.holds.Submit(&holds.Request{Kind: holds.Acquire, Group: name, Shard: p, Sender: holds.Member, Client: who})
 	return func(ctx context.Context) (kmsg.Response, error) {
 		if err := hold.Wait(ctx); err != nil {
 			return nil, askAgain(err)
@@ -146,18 +141,15 @@ func (m *Manager) holdFirst(name, clientID, host string) func(context.Context) (
 }
 
 // taken reports whether clients of Kafka have a group. Its members here must then stop reading.
-func (m *Manager) taken(name string) bool {
-	if m.opts.Holds == nil {
-		return false
-	}
-	_, taken := m.opts.Holds.State(name)
+func (b upstreamBackend) taken(name string) bool {
+	_, taken := b.holds.State(name)
 	return taken
 }
 
 // DescribeHolds implements api.KafkaHolds.
-func (m *Manager) DescribeHolds(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error) {
+func (b upstreamBackend) DescribeHolds(ctx context.Context, names []string) ([]kmsg.DescribeGroupsResponseGroup, []error) {
 	list, errs := make([]kmsg.DescribeGroupsResponseGroup, len(names)), make([]error, len(names))
-	for i, hold := range m.opts.Holds.Describe(ctx, names) {
+	for i, hold := range b.holds.Describe(ctx, names) {
 		list[i].State = group.Empty.String()
 		client.SetHold(&list[i].UnknownTags, hold)
 	}
@@ -165,20 +157,20 @@ func (m *Manager) DescribeHolds(ctx context.Context, names []string) ([]kmsg.Des
 }
 
 // ReleaseGroup implements api.KafkaHolds.
-func (m *Manager) ReleaseGroup(ctx context.Context, name string) (kmsg.Response, error) {
+func (b upstreamBackend) ReleaseGroup(ctx context.Context, name string) (kmsg.Response, error) {
 	began := time.Now()
-	p, err := m.localPartition(name)
+	p, err := b.localPartition(name)
 	if err != nil {
 		return nil, err
 	}
-	members, err := m.memberIDs(ctx, name)
+	members, err := b.memberIDs(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	named := min(len(members), namedMembers)
 	answer := client.Release{Members: members[:named], More: len(members) - named}
 	if len(members) == 0 {
-		r := m.opts.Holds.Submit(&holds.Request{Kind: holds.Release, Group: name, Shard: p, Sender: holds.Tool, AsOf: began})
+		r := b.holds.Submit(&holds.Request{Kind: holds.Release, Group: name, Shard: p, Sender: holds.Tool, AsOf: began})
 		switch err := r.Wait(ctx); {
 		case err == nil:
 			answer.WasHeld = r.WasHeld
@@ -194,27 +186,27 @@ func (m *Manager) ReleaseGroup(ctx context.Context, name string) (kmsg.Response,
 }
 
 // memberIDs returns the members of a group, of either kind.
-func (m *Manager) memberIDs(ctx context.Context, name string) (ids []string, err error) {
+func (b upstreamBackend) memberIDs(ctx context.Context, name string) (ids []string, err error) {
 	var d group.Description
-	if err := m.readGroups(ctx, []string{name}, func(t *shard, _ int) { d = t.describe(name, true) })[0]; err != nil {
+	if err := b.readGroups(ctx, []string{name}, func(t *shard, _ int) { d = t.describe(name, true) })[0]; err != nil {
 		return nil, err
 	}
 	for _, member := range d.Members {
 		ids = append(ids, member.MemberID)
 	}
-	keys, err := m.opts.Roster.Keys(ctx, true)
+	keys, err := b.opts.Roster.Keys(ctx, true)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", kerr.CoordinatorLoadInProgress, err)
 	}
-	for _, kv := range keys.WithPrefix(m.opts.Root.Group(name).IDs()) {
-		ids = append(ids, m.opts.Root.Locate(kv.Key).Member)
+	for _, kv := range keys.WithPrefix(b.opts.Root.Group(name).IDs()) {
+		ids = append(ids, b.opts.Root.Locate(kv.Key).Member)
 	}
 	return ids, nil
 }
 
-// addKafkaGroups adds the groups that exist only in Kafka, if they are this daemon's to list.
-func (m *Manager) addKafkaGroups(ctx context.Context, list []kmsg.ListGroupsResponseGroup, own func(name string) bool) ([]kmsg.ListGroupsResponseGroup, error) {
-	names, err := m.opts.Holds.List(ctx)
+// completeList adds the groups that exist only in Kafka, if they are this daemon's to list.
+func (b upstreamBackend) completeList(ctx context.Context, list []kmsg.ListGroupsResponseGroup, own func(name string) bool, ownView bool) ([]kmsg.ListGroupsResponseGroup, error) {
+	names, err := b.holds.List(ctx)
 	known := make(map[string]bool, len(list))
 	for _, g := range list {
 		known[g.Group] = true
@@ -224,22 +216,25 @@ func (m *Manager) addKafkaGroups(ctx context.Context, list []kmsg.ListGroupsResp
 			known[name], list = true, append(list, listed(name, group.Empty, ""))
 		}
 	}
+	if ownView {
+		b.markAwaited(list)
+	}
 	return list, err
 }
 
 // markAwaited shows the groups without members as rebalancing while clients wait for their holds.
 // Muster's tools then ask why.
-func (m *Manager) markAwaited(list []kmsg.ListGroupsResponseGroup) {
+func (b upstreamBackend) markAwaited(list []kmsg.ListGroupsResponseGroup) {
 	for i := range list {
-		if g := &list[i]; g.GroupState == group.Empty.String() && m.opts.Holds.Awaited(g.Group) {
+		if g := &list[i]; g.GroupState == group.Empty.String() && b.holds.Awaited(g.Group) {
 			g.GroupState = group.PreparingRebalance.String()
 		}
 	}
 }
 
-// describeKafkaGroups marks as Empty the unknown groups that Kafka has. Muster's tools get no error
+// completeDescriptions marks as Empty the unknown groups that Kafka has. Muster's tools get no error
 // if Kafka does not answer: they need the members here, and ask about Kafka separately.
-func (m *Manager) describeKafkaGroups(ctx context.Context, names []string, list []kmsg.DescribeGroupsResponseGroup, errs []error, ownView bool) {
+func (b upstreamBackend) completeDescriptions(ctx context.Context, names []string, list []kmsg.DescribeGroupsResponseGroup, errs []error, ownView bool) {
 	var unknown []string
 	var at []int
 	for i, name := range names {
@@ -247,7 +242,7 @@ func (m *Manager) describeKafkaGroups(ctx context.Context, names []string, list 
 			unknown, at = append(unknown, name), append(at, i)
 		}
 	}
-	for n, hold := range m.opts.Holds.Describe(ctx, unknown) {
+	for n, hold := range b.holds.Describe(ctx, unknown) {
 		if hold.Known {
 			list[at[n]].State = group.Empty.String()
 		} else if hold.Problem != "" && !ownView {
@@ -256,19 +251,19 @@ func (m *Manager) describeKafkaGroups(ctx context.Context, names []string, list 
 	}
 }
 
-// expireKafkaGroups is expireGroups for groups whose offsets are in Kafka, which expires those.
-func (m *Manager) expireKafkaGroups(ctx context.Context, p int32) error {
+// expireGroups asks Kafka, which expires the offsets itself.
+func (b upstreamBackend) expireGroups(ctx context.Context, p int32) error {
 	var groups []kmsg.ListGroupsResponseGroup
-	if err := m.submitList(p, &groups).Wait(ctx); err != nil {
+	if err := b.submitList(p, &groups).Wait(ctx); err != nil {
 		return err
 	}
 	for _, g := range slices.DeleteFunc(groups, func(g kmsg.ListGroupsResponseGroup) bool { return g.GroupState != group.Empty.String() }) {
-		found, err := m.opts.Holds.Read(ctx, g.Group, nil, false)
+		found, err := b.holds.Read(ctx, g.Group, nil, false)
 		if err != nil && !errors.Is(err, kerr.GroupAuthorizationFailed) {
 			return err
 		}
-		if held, _ := m.opts.Holds.State(g.Group); err == nil && len(found) == 0 && !held {
-			m.runtime.Post(p, func(t *shard, now time.Time) coordinator.Result { return m.carryOut(t, t.groups.Expire(g.Group, now)) })
+		if held, _ := b.holds.State(g.Group); err == nil && len(found) == 0 && !held {
+			b.runtime.Post(p, func(t *shard, now time.Time) coordinator.Result { return b.carryOut(t, t.groups.Expire(g.Group, now)) })
 		}
 	}
 	return nil

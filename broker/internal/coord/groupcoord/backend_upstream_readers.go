@@ -19,7 +19,7 @@ import (
 
 // startedByMembers returns the partitions of a fetch that may be for an owner or a Kafka member.
 // It runs on the goroutine of the shard. If decided is false, startedByRegistered has the answer.
-func (m *Manager) startedByMembers(t *shard, req *api.OffsetFetchRequest, list []holds.Offset) (started []holds.Offset, decided bool) {
+func (b upstreamBackend) startedByMembers(t *shard, req *api.OffsetFetchRequest, list []holds.Offset) (started []holds.Offset, decided bool) {
 	switch g, _ := t.groups.Summary(req.Group); {
 	case req.Peek || len(list) == 0:
 		return nil, true
@@ -27,7 +27,7 @@ func (m *Manager) startedByMembers(t *shard, req *api.OffsetFetchRequest, list [
 		return list, true
 	case !t.active(req.Group):
 		return nil, req.Foreign && !req.OldConsumer
-	case m.opts.Holds.Covers(req.Group, list): // this spares a large group the parsing of its subscriptions
+	case b.holds.Covers(req.Group, list): // this spares a large group the parsing of its subscriptions
 		return list, true
 	case g.Mixed:
 		return nil, false
@@ -37,13 +37,13 @@ func (m *Manager) startedByMembers(t *shard, req *api.OffsetFetchRequest, list [
 }
 
 // startedByRegistered returns the partitions of a fetch that may be for a member in the registry.
-func (m *Manager) startedByRegistered(ctx context.Context, req *api.OffsetFetchRequest, list []holds.Offset) ([]holds.Offset, error) {
-	root, paths := m.opts.Root, m.opts.Root.Group(req.Group)
-	all, err := m.opts.Roster.Keys(ctx, true)
+func (b upstreamBackend) startedByRegistered(ctx context.Context, req *api.OffsetFetchRequest, list []holds.Offset) ([]holds.Offset, error) {
+	root, paths := b.opts.Root, b.opts.Root.Group(req.Group)
+	all, err := b.opts.Roster.Keys(ctx, true)
 	switch {
 	case err == nil && len(all.WithPrefix(paths.IDs())) == 0:
 		return nil, nil
-	case m.opts.Holds.Covers(req.Group, list):
+	case b.holds.Covers(req.Group, list):
 		return list, nil
 	case err != nil:
 		return nil, fmt.Errorf("look for the members of the group: %w", err)

@@ -1,11 +1,9 @@
 package groupcoord
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -85,22 +83,21 @@ var errPurging = fmt.Errorf("%w: commits for a deleted topic of that name are be
 
 // apply runs on the coordinator's goroutine, possibly more than once.
 func (c *topicCommit) apply(t *shard, now time.Time) coordinator.Result {
-	c.ran = c.m.opts.Holds != nil
-	return coordinator.Result{Records: c.decide(t, now), Once: c.ran}
+	return c.m.backend.commit(c, t, now)
 }
 
-// decide returns the records to append, if any.
-func (c *topicCommit) decide(t *shard, now time.Time) []coordinator.Record {
+// checkCommitter reports whether the commit can be stored now. If not, it is refused, or needs owner keys.
+func (c *topicCommit) checkCommitter(t *shard, now time.Time) bool {
 	c.codes, c.unverified = nil, nil
 	c.isMember, c.refusal = c.checkMember(t, now)
 	if c.refusal != nil {
-		return nil
+		return false
 	}
 	if !c.isMember && c.verifiedAt != t.Mark() {
 		c.unverified = c.needOwners(t.Table)
 		if len(c.unverified) > 0 {
 			c.askedAt = t.Mark()
-			return nil
+			return false
 		}
 	}
 	if c.mixed {
@@ -112,26 +109,7 @@ func (c *topicCommit) decide(t *shard, now time.Time) []coordinator.Record {
 			p.Refused = offsets.CodeFenced // a later owner has already fetched
 		}
 	}
-	if c.m.opts.Holds != nil {
-		c.handOver(t, now)
-		return nil
-	}
-	c.refusal = cmp.Or(c.checkMemory(t), c.checkOrder(t, t.taken))
-	if c.refusal != nil {
-		return nil
-	}
-	list, codes := t.Commit(&c.table, now)
-	c.codes = codes
-	list, c.refusal = c.withPending(t, list)
-	if c.refusal != nil {
-		return nil
-	}
-	c.raiseFloors(t)
-	if c.accepted != nil && !c.mixed && !slices.ContainsFunc(codes, func(code offsets.Code) bool { return code != offsets.CodeNone }) {
-		c.accepted(c.committer(), t.lead)
-		c.accepted = nil
-	}
-	return t.records(list)
+	return true
 }
 
 func (c *topicCommit) committer() offsetstore.Committer {
@@ -140,7 +118,7 @@ func (c *topicCommit) committer() offsetstore.Committer {
 
 // WritesEtcd implements offsetroute.TopicStore.
 func (m *Manager) WritesEtcd(group string) bool {
-	return m.opts.Holds == nil && m.host.LeadsInEtcd(group)
+	return m.backend.inShards() && m.host.LeadsInEtcd(group)
 }
 
 // raiseFloors notes a registered committer as the owner, so that a concurrent deletion sees it.
@@ -173,17 +151,14 @@ func (c *topicCommit) needOwners(t *offsets.Table) []int {
 func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
 	err := c.err
 	if err == nil {
-		err = c.awaitApply(ctx)
+		err = c.m.backend.awaitCommit(ctx, c)
 	}
 	for err == nil && len(c.unverified) > 0 {
 		if err = c.verifyOwners(ctx); err == nil {
 			c.ran = false
 			c.call = c.m.runtime.Submit(c.p, c.apply)
-			err = c.awaitApply(ctx)
+			err = c.m.backend.awaitCommit(ctx, c)
 		}
-	}
-	if err == nil && c.inKafka != nil {
-		err = c.awaitKafka(ctx)
 	}
 	switch {
 	case err != nil:
@@ -201,13 +176,6 @@ func (c *topicCommit) Wait(ctx context.Context) (offsetstore.Committer, error) {
 	}
 	c.setErrors()
 	return c.committer(), nil
-}
-
-func (c *topicCommit) awaitApply(ctx context.Context) error {
-	if c.m.opts.Holds != nil {
-		return awaitShard(ctx, c.call, &c.ran)
-	}
-	return c.call.Wait(ctx)
 }
 
 // verifyOwners reads the owner keys of the unverified partitions.

@@ -29,10 +29,10 @@ func (m connection) ConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatReque
 		return func(context.Context) (kmsg.Response, error) { return group.HeartbeatError(err), nil }
 	}
 	if req.MemberEpoch == 0 {
-		if refuse := m.holdFirst(req.Group, clientID, host); refuse != nil {
+		if refuse := m.backend.admitJoin(req.Group, clientID, host); refuse != nil {
 			return refuse
 		}
-	} else if req.MemberEpoch > 0 && m.taken(req.Group) { // it gives up its partitions, and its join then waits
+	} else if req.MemberEpoch > 0 && m.backend.taken(req.Group) { // it gives up its partitions, and its join then waits
 		return func(context.Context) (kmsg.Response, error) { return nil, kerr.FencedMemberEpoch }
 	}
 	conn := m.watch(m.request, req.Group)

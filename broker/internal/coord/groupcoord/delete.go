@@ -9,12 +9,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/muster-io/muster/broker/api"
 	"github.com/muster-io/muster/broker/coordinator"
-	"github.com/muster-io/muster/broker/internal/upstream/holds"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -55,17 +53,15 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 		return err
 	}
 	var exists, unsure, foreign bool
-	var removed, refused []bool
-	var inKafka func(context.Context) error
+	var refused []bool
+	var finish func(context.Context) error
 	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
+		finish = nil // of an earlier try
 		unsure = t.Mark() != mark
 		if unsure || t.groups.IsShare(group) {
 			return coordinator.Result{}
 		}
-		var keys []offsets.TopicPartition
-		var pending []offsets.Record
-		dropped := map[offsets.Key]bool{} // a request may repeat a partition
-		removed, refused = make([]bool, len(list)), make([]bool, len(list))
+		refused = make([]bool, len(list))
 		exists = t.exists(group) || slices.Contains(slices.Collect(maps.Values(owned)), true)
 		var subscribed func(string) bool
 		subscribed, foreign = t.subscribed(group)
@@ -75,27 +71,13 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 		for i := range list {
 			f := &list[i]
 			refused[i] = owned[f.Topic] || t.HasFloorsOf(group, f.Topic) || f.Err == nil && subscribed(f.Topic)
-			if refused[i] {
-				continue
-			}
-			key := offsets.Key{Group: group, Topic: f.Topic, Partition: f.Partition}
-			removed[i] = dropped[key]
-			if _, committed := t.Fetch(group, f.Topic, uuid.Nil, f.Partition); !removed[i] && (committed || t.pending.Unstable(key)) {
-				pending = t.pending.Drop(pending, key)
-				keys = append(keys, offsets.TopicPartition{Topic: f.Topic, Partition: f.Partition})
-				removed[i], dropped[key] = true, true
-			}
 		}
-		if m.opts.Holds != nil {
-			inKafka = m.deleteInKafka(p, group, list, refused)
-			return coordinator.Result{Once: true}
-		}
-		records := t.records(append(pending, t.Delete(group, keys)...))
-		t.groups.Keep(group) // as in Kafka, it outlives its last offset
-		return coordinator.Result{Records: records, Barrier: true}
+		var result coordinator.Result
+		result, finish = m.backend.deleteOffsets(t, group, list, refused)
+		return result
 	}).Wait(ctx)
-	if err == nil && inKafka != nil {
-		exists, err = eitherHas(exists, inKafka(ctx))
+	if err == nil && finish != nil {
+		exists, err = eitherHas(exists, finish(ctx))
 	}
 	switch {
 	case err != nil:
@@ -108,11 +90,8 @@ func (m *Manager) Delete(ctx context.Context, group string, list []api.OffsetFet
 		return kerr.NonEmptyGroup
 	}
 	for i := range list {
-		switch f := &list[i]; {
-		case refused[i]:
-			f.Err = kerr.GroupSubscribedToTopic
-		case removed[i]:
-			f.Err = nil // even if the topic no longer exists
+		if refused[i] {
+			list[i].Err = kerr.GroupSubscribedToTopic
 		}
 	}
 	return nil
@@ -133,7 +112,7 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	var mark offsets.Mark
 	err = m.runtime.Submit(p, func(t *shard, _ time.Time) coordinator.Result {
 		exists, isShare = t.exists(group), t.groups.IsShare(group)
-		if (exists || m.opts.Holds != nil) && !members {
+		if (exists || !m.backend.inShards()) && !members {
 			t.ForgetFloors(group)
 		}
 		mark = t.Mark()
@@ -143,8 +122,8 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	case err != nil:
 		return err
 	case isShare && !members:
-		return m.deleteShareGroup(ctx, group)
-	case !exists && !members && m.opts.Holds == nil:
+		return m.shares.deleteShareGroup(ctx, group)
+	case !exists && !members && m.backend.inShards():
 		return kerr.GroupIDNotFound
 	}
 	if !members {
@@ -170,21 +149,19 @@ func (m *Manager) DeleteGroup(ctx context.Context, group string) error {
 	case unsure:
 		return errFloorsForgotten
 	}
-	if m.opts.Holds != nil {
-		r := m.opts.Holds.Submit(&holds.Request{Kind: holds.DeleteGroup, Group: group, Shard: p, Sender: holds.Tool, AsOf: began})
-		if exists, err = eitherHas(exists, r.Wait(ctx)); err != nil || !exists {
-			return cmp.Or(err, error(kerr.GroupIDNotFound))
-		}
+	exists, err = eitherHas(exists, m.backend.deleteGroup(ctx, p, group, began))
+	if err != nil || !exists {
+		return cmp.Or(err, error(kerr.GroupIDNotFound))
 	}
 	return m.deleteRecords(ctx, group)
 }
 
-// eitherHas takes the error of a deletion in Kafka, and reports whether the group exists here or there.
-func eitherHas(here bool, inKafka error) (exists bool, err error) {
-	if errors.Is(inKafka, kerr.GroupIDNotFound) {
+// eitherHas takes the error of a deletion outside the shard, and reports whether the group exists here or there.
+func eitherHas(here bool, outside error) (exists bool, err error) {
+	if errors.Is(outside, kerr.GroupIDNotFound) {
 		return here, nil
 	}
-	return true, inKafka
+	return true, outside
 }
 
 var errFloorsForgotten = fmt.Errorf("%w: the known owners were reset meanwhile", kerr.CoordinatorLoadInProgress)

@@ -48,9 +48,7 @@ func (m *Manager) DescribeGroups(ctx context.Context, names []string, ownView bo
 	if !ownView {
 		m.describeStopped(ctx, names, list, errs)
 	}
-	if m.opts.Holds != nil {
-		m.describeKafkaGroups(ctx, names, list, errs, ownView)
-	}
+	m.backend.completeDescriptions(ctx, names, list, errs, ownView)
 	return list, errs
 }
 

@@ -29,11 +29,8 @@ func (m *Manager) ListGroups(ctx context.Context, ownView bool) ([]kmsg.ListGrou
 	shards, err := m.listShards(ctx, &snap)
 	list := slices.Concat(slices.Collect(maps.Values(shards))...)
 	own := func(name string) bool { return m.lists(&snap, shards, name) }
-	if err == nil && m.opts.Holds != nil {
-		list, err = m.addKafkaGroups(ctx, list, own)
-		if ownView {
-			m.markAwaited(list)
-		}
+	if err == nil {
+		list, err = m.backend.completeList(ctx, list, own, ownView)
 		if err != nil && ownView {
 			return list, client.Unlisted(err.Error())
 		}

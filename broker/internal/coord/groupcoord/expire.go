@@ -9,8 +9,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/muster-io/muster/broker/coordinator"
-	"github.com/muster-io/muster/broker/internal/coord/group"
-	"github.com/muster-io/muster/internal/group/groupkind"
 	"github.com/muster-io/muster/offsets"
 )
 
@@ -28,28 +26,13 @@ func (m *Manager) sweepLoop(ctx context.Context) {
 		case <-tick.C:
 		}
 		for _, p := range m.host.Led() {
-			err := m.sweepPartition(ctx, p, true)
-			if m.opts.Holds != nil {
-				err = cmp.Or(err, m.expireKafkaGroups(ctx, p))
-			} else {
-				m.runtime.Post(p, m.expireGroups)
-			}
+			err := cmp.Or(m.sweepPartition(ctx, p, true), m.backend.expireGroups(ctx, p))
 			if err != nil && ctx.Err() == nil && !notLoaded(err) {
 				m.opts.Logger.Warn("cannot check for expired offsets", "partition", p, "error", err)
 			}
 		}
 		m.requestAudit()
 	}
-}
-
-// expireGroups deletes the empty groups that have no offsets left.
-func (m *Manager) expireGroups(t *shard, _ time.Time) coordinator.Result {
-	for g := range t.groups.All() {
-		if g.State == group.Empty && g.Kind != groupkind.Share && !t.Has(g.Name) {
-			m.post(t, func(now time.Time) group.Output { return t.groups.Expire(g.Name, now) })
-		}
-	}
-	return coordinator.Result{Once: true}
 }
 
 // sweepPartition lists a partition's groups and topics, looks them up in the registry,

@@ -58,7 +58,7 @@ func (m *Manager) Heartbeat(req *kmsg.HeartbeatRequest) func(context.Context) er
 func (m *Manager) tryBeat(req *kmsg.HeartbeatRequest, check func(*shard, time.Time) error) bool {
 	p, err := m.localPartition(req.Group)
 	ran := err == nil && m.runtime.Try(p, func(t *shard, now time.Time) { err = check(t, now) })
-	return ran && err == nil && !m.taken(req.Group)
+	return ran && err == nil && !m.backend.taken(req.Group)
 }
 
 // submitBeat returns a function that waits for check's result.
@@ -79,7 +79,7 @@ func (m *Manager) submitBeat(req *kmsg.HeartbeatRequest, check func(*shard, time
 		if err := call.Wait(ctx); err != nil {
 			return err
 		}
-		if result == nil && m.taken(req.Group) {
+		if result == nil && m.backend.taken(req.Group) {
 			return kerr.RebalanceInProgress // its join then waits
 		}
 		return result

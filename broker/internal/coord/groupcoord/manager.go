@@ -114,12 +114,13 @@ type Options struct {
 	Guard        *contain.Guard // of the metrics and the history; may be nil
 }
 
-// Manager implements api.Members, api.ShareGroups, api.Describer, api.KafkaHolds, offsetroute.TopicStore,
-// txncoord.Shards and cluster.Coordinator.
+// Manager implements api.Members, api.Describer, offsetroute.TopicStore, txncoord.Shards and cluster.Coordinator.
 type Manager struct {
 	opts     Options
 	host     *host.Host
 	runtime  *coordinator.Runtime[*shard]
+	backend  backend
+	shares   shareGroups
 	router   Router
 	registry registryReader
 	metrics  *offsetMetrics
@@ -156,6 +157,11 @@ func New(o Options) *Manager {
 		audits: make(chan struct{}, 1), groupWarnings: rate.NewLimiter(warningsPerSecond, warningBurst)}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.registry = registryReader{&m.opts}
+	m.shares = shareGroups{m}
+	m.backend = logBackend{m}
+	if o.Holds != nil {
+		m.backend = upstreamBackend{m, o.Holds}
+	}
 	settle := func(ctx context.Context, group string, releasing bool) error {
 		return m.router.Settle(ctx, group, releasing)
 	}
@@ -180,6 +186,12 @@ func New(o Options) *Manager {
 // SetRouter completes the Manager. It and the router use each other.
 func (m *Manager) SetRouter(r Router) { m.router = r }
 
+// ShareGroups returns the coordinator of share groups.
+func (m *Manager) ShareGroups() api.ShareGroups { return m.shares }
+
+// KafkaHolds returns what answers Muster's tools about holds. It requires Options.Holds.
+func (m *Manager) KafkaHolds() api.KafkaHolds { return m.backend.(upstreamBackend) }
+
 // hosted is the runtime as the host drives it.
 type hosted struct {
 	*coordinator.Runtime[*shard]
@@ -203,9 +215,7 @@ func (m *Manager) Run(ctx context.Context) {
 	wg.Go(func() { m.sweepLoop(ctx) })
 	wg.Go(func() { m.auditLoop(ctx) })
 	wg.Go(func() { m.topicsLoop(ctx) })
-	if m.opts.Holds != nil {
-		wg.Go(func() { m.surveyLoop(ctx) })
-	}
+	wg.Go(func() { m.backend.run(ctx) })
 	m.names.Run(ctx)
 	wg.Wait()
 }
@@ -229,4 +239,9 @@ func (m *Manager) Close() {
 	m.standIns.Wait()
 	m.runtime.Close()
 	m.workers.Wait() // afterwards, because the runtime starts them
+}
+
+// ConfirmLead returns nil if this daemon still leads a partition.
+func (m *Manager) ConfirmLead(ctx context.Context, p int32) error {
+	return m.runtime.Submit(p, func(*shard, time.Time) coordinator.Result { return coordinator.Result{} }).Wait(ctx)
 }

@@ -31,7 +31,7 @@ func (m *Manager) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) f
 
 func (m connection) JoinGroup(req *kmsg.JoinGroupRequest, clientID, host string) func(context.Context) (kmsg.Response, error) {
 	if req.ProtocolType == group.ConsumerType {
-		if refuse := m.holdFirst(req.Group, clientID, host); refuse != nil {
+		if refuse := m.backend.admitJoin(req.Group, clientID, host); refuse != nil {
 			return refuse
 		}
 	}
@@ -163,7 +163,7 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 		})
 	}
 	if out.States != nil {
-		m.changeStates(t, name, out.States)
+		m.shares.changeStates(t, name, out.States)
 	}
 	if out.StandIns {
 		m.standIns.Wake(name)
@@ -178,7 +178,7 @@ func (m *Manager) carryOut(t *shard, out group.Output) coordinator.Result {
 	case out.Claim:
 		m.claimName(t, name)
 	case out.Release:
-		m.names.Release(name, t.formed(name) && (t.Has(name) || m.opts.Holds != nil), func(err error) {
+		m.names.Release(name, t.formed(name) && (t.Has(name) || !m.backend.inShards()), func(err error) {
 			m.post(t, func(now time.Time) group.Output { return t.groups.Released(name, err, now) })
 		})
 	case out.Forget:
@@ -209,7 +209,7 @@ func (m *Manager) onLoaded(t *shard, now time.Time) coordinator.Result {
 	r := coordinator.Result{Once: true, Timers: t.transactions.Loaded()}
 	t.pending.Loaded(now)
 	t.chargeOffsets()
-	if t.Stats().Offsets == 0 && m.opts.Holds == nil {
+	if t.Stats().Offsets == 0 && m.backend.inShards() {
 		t.taken = time.Time{}
 	}
 	if m.host.Term(t.partition).InEtcd {

@@ -179,9 +179,7 @@ func (m *Manager) closeGroups(p int32) {
 		old.groups.Close()
 		old.memory.set(0)
 		old.freeTransactions()
-		if m.opts.Holds != nil {
-			m.opts.Holds.Abandon(p)
-		}
+		m.backend.abandon(p)
 		m.latest[p] = predecessor{floors: old.floors}
 	}
 }

@@ -14,11 +14,14 @@ import (
 	"github.com/muster-io/muster/broker/internal/share"
 )
 
+// shareGroups implements api.ShareGroups. Share groups are in the same shards as the other kinds.
+type shareGroups struct{ *Manager }
+
 // errNoShareStates also concerns the share groups that a daemon had before it got --kafka.
 var errNoShareStates = &group.Refusal{Code: kerr.InvalidRequest, Message: "a daemon with --kafka has no state of share groups"}
 
 // admitShare returns why this daemon cannot begin to write the records of a share group.
-func (m *Manager) admitShare() error {
+func (m shareGroups) admitShare() error {
 	if m.opts.ShareStates == nil {
 		return errNoShareStates
 	}
@@ -26,14 +29,14 @@ func (m *Manager) admitShare() error {
 }
 
 // ShareGroupHeartbeat implements api.ShareGroups.
-func (m *Manager) ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error) {
-	return connection{Manager: m}.ShareGroupHeartbeat(req, clientID, host, software)
+func (m shareGroups) ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error) {
+	return connection{Manager: m.Manager}.ShareGroupHeartbeat(req, clientID, host, software)
 }
 
 func (m connection) ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, clientID, host, software string) func(context.Context) (kmsg.Response, error) {
 	h, err := group.ParseShareHeartbeat(req, group.Client{ID: clientID, Host: host, Software: software})
 	if err == nil && req.MemberEpoch == 0 {
-		err = m.admitShare()
+		err = m.shares.admitShare()
 	}
 	if err != nil {
 		if req.MemberEpoch == 0 {
@@ -49,7 +52,7 @@ func (m connection) ShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, cl
 }
 
 // DescribeShareGroups implements api.ShareGroups.
-func (m *Manager) DescribeShareGroups(ctx context.Context, names []string) ([]kmsg.ShareGroupDescribeResponseGroup, []error) {
+func (m shareGroups) DescribeShareGroups(ctx context.Context, names []string) ([]kmsg.ShareGroupDescribeResponseGroup, []error) {
 	found, problems := make([]kmsg.ShareGroupDescribeResponseGroup, len(names)), make([]error, len(names))
 	errs := m.readGroups(ctx, names, func(t *shard, i int) { found[i], problems[i] = t.groups.DescribeShareGroup(names[i]) })
 	list := make([]kmsg.ShareGroupDescribeResponseGroup, len(names))
@@ -62,7 +65,7 @@ func (m *Manager) DescribeShareGroups(ctx context.Context, names []string) ([]km
 }
 
 // SharePartitions implements api.ShareGroups.
-func (m *Manager) SharePartitions(ctx context.Context, name string) (list []*api.ShareOffset, err error) {
+func (m shareGroups) SharePartitions(ctx context.Context, name string) (list []*api.ShareOffset, err error) {
 	var known map[string][]share.Partition
 	if err := m.readGroups(ctx, []string{name}, func(t *shard, _ int) { known = t.groups.SharePartitions(name) })[0]; err != nil {
 		return nil, err
@@ -76,7 +79,7 @@ func (m *Manager) SharePartitions(ctx context.Context, name string) (list []*api
 }
 
 // ReadShareOffsets implements api.ShareGroups.
-func (m *Manager) ReadShareOffsets(ctx context.Context, name string, list []*api.ShareOffset, deadLetters int) {
+func (m shareGroups) ReadShareOffsets(ctx context.Context, name string, list []*api.ShareOffset, deadLetters int) {
 	partitions := make([]share.Partition, len(list))
 	for i, o := range list {
 		partitions[i] = share.Partition{Topic: o.TopicID, Number: o.Partition}
@@ -87,7 +90,7 @@ func (m *Manager) ReadShareOffsets(ctx context.Context, name string, list []*api
 }
 
 // AlterShareOffsets implements api.ShareGroups.
-func (m *Manager) AlterShareOffsets(ctx context.Context, name string, list []*api.ShareOffset) error {
+func (m shareGroups) AlterShareOffsets(ctx context.Context, name string, list []*api.ShareOffset) error {
 	if err := m.admitShare(); err != nil {
 		return err
 	}
@@ -105,7 +108,7 @@ func (m *Manager) AlterShareOffsets(ctx context.Context, name string, list []*ap
 }
 
 // DeleteShareOffsets implements api.ShareGroups.
-func (m *Manager) DeleteShareOffsets(ctx context.Context, name string, topics []string) (map[string]error, error) {
+func (m shareGroups) DeleteShareOffsets(ctx context.Context, name string, topics []string) (map[string]error, error) {
 	r := &group.OffsetsChange{Delete: map[string]error{}}
 	for _, topic := range topics {
 		r.Delete[topic] = nil
@@ -116,7 +119,7 @@ func (m *Manager) DeleteShareOffsets(ctx context.Context, name string, topics []
 	return r.Delete, nil
 }
 
-func (m *Manager) deleteShareGroup(ctx context.Context, name string) error {
+func (m shareGroups) deleteShareGroup(ctx context.Context, name string) error {
 	return m.changeShareOffsets(ctx, name, &group.OffsetsChange{DeleteGroup: true})
 }
 
@@ -124,7 +127,7 @@ func (m *Manager) deleteShareGroup(ctx context.Context, name string) error {
 const shareChangeWait = 20 * time.Second
 
 // changeShareOffsets returns the error of the whole request. After one, the group may still be using r.
-func (m *Manager) changeShareOffsets(ctx context.Context, name string, r *group.OffsetsChange) error {
+func (m shareGroups) changeShareOffsets(ctx context.Context, name string, r *group.OffsetsChange) error {
 	ctx, cancel := context.WithTimeout(ctx, shareChangeWait)
 	defer cancel()
 	_, err := m.submit(name, func(g *group.Machine, call *group.Call, now time.Time) group.Output {

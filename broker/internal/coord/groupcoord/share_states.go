@@ -8,14 +8,13 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/muster-io/muster/broker/coordinator"
 	"github.com/muster-io/muster/broker/internal/coord/group"
 	"github.com/muster-io/muster/broker/internal/share"
 )
 
 // changeStates runs a share group's job. The group gets each leader's results as they come, so a
 // leader that hangs does not delay the partitions of the others.
-func (m *Manager) changeStates(t *shard, name string, job *group.StateJob) {
+func (m shareGroups) changeStates(t *shard, name string, job *group.StateJob) {
 	topics, byLeader := m.opts.Cluster.Snapshot().Topics, map[int32][]*group.StateChange{}
 	for _, c := range job.Changes {
 		topic, _ := topics.Get(c.Name)
@@ -36,11 +35,11 @@ func (m *Manager) changeStates(t *shard, name string, job *group.StateJob) {
 }
 
 // confirmLead keeps a coordinator that has been replaced without knowing it from repeating a deletion.
-func (m *Manager) confirmLead(t *shard) error {
+func (m shareGroups) confirmLead(t *shard) error {
 	if m.opts.ShareStates == nil {
 		return errNoShareStates
 	}
-	return m.runtime.Submit(t.partition, func(*shard, time.Time) coordinator.Result { return coordinator.Result{} }).Wait(t.ctx)
+	return m.ConfirmLead(t.ctx, t.partition)
 }
 
 // stateCalls are the calls to one leader for one job.
