@@ -22,6 +22,8 @@ type Probes struct {
 	// Kafka's group protocol.
 	Classic map[string]groupapi.Classic
 
+	protocols    map[string]string        // the protocol type of each group that a coordinator lists
+	foreign      map[int32]bool           // by broker: another cluster answers at its address
 	advertised   map[int32]error          // why a broker that answers does not at its advertised address
 	disks        map[int32]diskState      // by broker
 	observed     map[string]*groups.Facts // by group; nil if no daemon tells
@@ -40,6 +42,7 @@ type Questions struct {
 	Claimed    []string             // groups with the protocol key or stand-ins
 
 	led         map[int32][]groupapi.Partition // the logs on each broker's disk
+	withHome    func(groupapi.Partition) (registry.Partition, bool)
 	dialer      groupapi.Dialer
 	store       registry.Store // nil unless a Doctor asks
 	root        registry.Root
@@ -53,7 +56,7 @@ func (t Tree) Questions() Questions { return t.read().questions() }
 
 func (m *model) questions() Questions {
 	q := Questions{Brokers: map[int32]registry.BrokerRecord{}, led: map[int32][]groupapi.Partition{},
-		root: m.root, brokerKeys: map[int32]registry.KV{}}
+		root: m.root, withHome: m.withHome, brokerKeys: map[int32]registry.KV{}}
 	for name, t := range m.topics {
 		m.eachPartition(name, func(number, leader int32, _ []int32) {
 			if !t.inEtcd(number) {
@@ -121,6 +124,7 @@ func (m *model) check(p Probes) []Finding {
 		c.deletion(topic, kv)
 	}
 	c.checkGroups()
+	c.checkEffectiveOffsets()
 	c.checkKafkaGroups()
 	c.checkStalls()
 	c.checkShareGroups()

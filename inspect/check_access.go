@@ -115,25 +115,3 @@ func (d *Doctor) checkAccess(ctx context.Context, brokers map[int32]Security, op
 	}
 	return found, nil
 }
-
-func (c Code) explainAccess() Explanation {
-	switch c {
-	case CodeACLsDiffer:
-		return Explanation{Error, "a daemon checks ACLs less strictly than another, so clients can do through it what the other would refuse or log",
-			"restart it with the same --acls as the others; upgrade it first if it does not know the flag"}
-	case CodeUnreadableAccess:
-		return Explanation{Error, "a user, an ACL or the cluster key cannot be parsed; such an ACL may be a deny, so --acls enforce refuses everybody but super users",
-			"if a newer Muster wrote the record, upgrade; otherwise create any deny that it stood for, run the command that the doctor names, and create the user or the allow again"}
-	case CodeListenerMissing:
-		return Explanation{Warning, "a daemon lacks a listener, or gives it another protocol, so that listener's clients cannot reach the daemon's partitions and groups",
-			"restart it with a --listener of the same name and protocol as the others"}
-	case CodeCertificateExpiring:
-		return Explanation{Warning, "a certificate of a TLS listener expires soon or has expired; clients refuse an expired one when they next connect",
-			"replace the files of --tls-cert and --tls-key; the daemon reads them again by itself, and logs why if it cannot"}
-	case CodeRegistryOpen:
-		return Explanation{Warning, "the daemons restrict their clients, but whoever reaches etcd, such as any user of its machine, can become a super user",
-			"start the embedded etcd with https addresses, --etcd-cacert, --etcd-cert and --etcd-key; have an external etcd demand client certificates or passwords"}
-	default:
-		return c.explainStorage()
-	}
-}

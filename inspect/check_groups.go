@@ -44,7 +44,7 @@ func (c *checker) checkGroup(name string, g *keys.Group, l *groups.Layout) {
 		c.checkOwner(g, o)
 	}
 	for _, o := range g.Offsets {
-		c.checkOffset(g, o)
+		c.checkOffset(o)
 	}
 	if l != nil {
 		c.checkMembers(g, l)
@@ -149,7 +149,7 @@ func nobodyNamed(g *keys.Group, value string) []registry.Cond {
 	return conds
 }
 
-func (c *checker) checkOffset(g *keys.Group, o keys.Key[int64]) {
+func (c *checker) checkOffset(o keys.Key[int64]) {
 	if n, below := belowZero(o.KV); below {
 		f := c.find(CodeOffsetBelowZero, o.KV, fmt.Sprintf("the offset is %d", n))
 		f.Repair = deleteKey(o.KV)
@@ -161,8 +161,6 @@ func (c *checker) checkOffset(g *keys.Group, o keys.Key[int64]) {
 	}
 	text := strconv.FormatInt(offset, 10)
 	topic := o.Partition.Topic
-	end, endKnown := c.probes.Ends[o.Partition]
-	start, startKnown := c.probes.Starts[o.Partition]
 	switch {
 	case c.deleted(topic) && c.probes.kafka.topics[topic].Hidden(): // checkBehind names the right
 	case c.deleted(topic) && c.inKafka && !c.probes.kafka.topics[topic].Absent():
@@ -176,10 +174,6 @@ func (c *checker) checkOffset(g *keys.Group, o keys.Key[int64]) {
 		f := c.suspect(CodeOffsetUnknownPartition, o.KV, "offset "+text+"; the topic record has no partition "+o.Partition.Name(), span{t.record.Key, false})
 		f.Repair = deleteKey(o.KV, unchanged(*t.record))
 		f.Repair.Loses = "offset " + text
-	case endKnown && offset > end:
-		c.suspect(CodeOffsetPastEnd, o.KV, fmt.Sprintf("offset %d; the log ends at %d", offset, end), span{c.topics[topic].record.Key, false})
-	case startKnown && offset < start && g.Migration.Record.Phase != registry.StorageTopic: // else nobody starts there
-		c.suspect(CodeOffsetBeforeStart, o.KV, fmt.Sprintf("offset %d; the log starts at %d", offset, start), span{c.topics[topic].record.Key, false})
 	}
 }
 

@@ -21,7 +21,8 @@ import (
 const describeLimit = 30 * time.Second
 
 // askKafkaGroups describes the groups that have the protocol key, and all others with members.
-func askKafkaGroups(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions) map[string]groupapi.Classic {
+// It also returns the protocol type of every group, with or without members.
+func askKafkaGroups(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions) (map[string]groupapi.Classic, map[string]string) {
 	if len(alive) == 0 && len(q.Claimed) > 0 {
 		alive = q.Brokers // so that the error names them
 	}
@@ -38,22 +39,24 @@ func askKafkaGroups(ctx context.Context, alive map[int32]registry.BrokerRecord, 
 	for _, name := range q.Claimed {
 		found[name] = answer
 	}
-	return found
+	return found, nil
 }
 
-func describeActive(ctx context.Context, client *groupapi.Client, claimed []string) map[string]groupapi.Classic {
+func describeActive(ctx context.Context, client *groupapi.Client, claimed []string) (map[string]groupapi.Classic, map[string]string) {
 	ctx, cancel := context.WithTimeout(ctx, describeLimit)
 	defer cancel()
 	listing, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
 	listed, _ := client.Groups(listing) // a coordinator that fails has its own finding
 	names := slices.Clone(claimed)
+	protocols := make(map[string]string, len(listed))
 	for _, g := range listed {
+		protocols[g.Name] = g.ProtocolType
 		if g.State != groupapi.StateEmpty { // it has members, or clients that wait for a hold
 			names = append(names, g.Name)
 		}
 	}
-	return client.DescribeClassic(ctx, names...)
+	return client.DescribeClassic(ctx, names...), protocols
 }
 
 // checkIntruders names the registered consumers of a Kafka group. No change under way

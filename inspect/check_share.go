@@ -2,25 +2,21 @@ package inspect
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/muster-io/muster/internal/kafka/private"
-	"github.com/muster-io/muster/rebalance/groups"
 	"github.com/muster-io/muster/registry"
 )
 
-// shareCodes has the finding for each trouble that only share groups have.
-var shareCodes = map[groups.TroubleKind]Code{
-	groups.TroubleDeadLettersStuck: CodeDeadLettersStuck,
-	groups.TroubleWindowFull:       CodeWindowFull,
-	groups.TroubleRecordFailing:    CodeRecordFailing,
-	groups.TroubleDeadLetters:      CodeDeadLetters,
-}
+// shareCodes are the findings that repeat a trouble of a share group.
+var shareCodes = []Code{CodeDeadLettersStuck, CodeWindowFull, CodeRecordFailing, CodeDeadLetters}
 
 func (c *checker) checkShareGroups() {
 	for name, facts := range c.probes.observed {
 		for _, t := range facts.Troubles {
-			if code, ok := shareCodes[t.Kind]; ok && t.Record != nil {
-				f := c.find(code, registry.KV{Key: c.root.Group(name).Prefix()}, t.Why)
+			i := slices.IndexFunc(shareCodes, func(code Code) bool { return slices.Contains(code.row().troubles, t.Kind) })
+			if i >= 0 && t.Record != nil {
+				f := c.find(shareCodes[i], registry.KV{Key: c.root.Group(name).Prefix()}, t.Why)
 				f.Group, f.Topic, f.Partition, f.Record = &name, &t.Record.Topic, &t.Record.Partition, t.Record
 			}
 		}

@@ -12,13 +12,17 @@ import (
 func (c *checker) checkStalls() {
 	for name, facts := range c.probes.observed {
 		for _, t := range facts.Troubles {
-			if t.Kind != groups.TroubleStalled || len(facts.Stalls) == 0 {
+			if t.Kind != groups.TroubleStalled {
 				continue
 			}
 			f := c.find(CodePartitionStalled, registry.KV{Key: c.root.Group(name).Prefix()},
 				"stalled since "+t.Since.UTC().Format(time.RFC3339)+": "+t.Why)
-			s := facts.Stalls[0]
-			f.Group, f.Member, f.Topic, f.Partition, f.Record = &name, &s.Member, &s.Topic, &s.Partition, t.Record
+			f.Group, f.Record = &name, t.Record
+			if len(facts.Stalls) > 0 { // a group in a crash loop has none between two owners
+				s := facts.Stalls[0]
+				f.Member = &s.Member
+				f.Topic, f.Partition = &s.Topic, &s.Partition
+			}
 		}
 	}
 }

@@ -220,6 +220,22 @@ func faults() []fault {
 			"offset-below-zero /consumers/shop/offsets/orders/1-1"),
 		always("offset past the end", func(w *world) { w.put("/consumers/shop/offsets/orders/1-1", "6", 0) },
 			"offset-past-log-end /consumers/shop/offsets/orders/1-1"),
+		always("offset past the end in the topic", func(w *world) { w.dual(5, 6); w.migrated("topic") },
+			"offset-past-log-end /consumers/shop/offsets/orders/1-1"),
+		always("offset past the end, of a group without keys", func(w *world) {
+			w.committed = map[string]map[groupapi.Partition]int64{"job": {{Topic: "orders"}: 500, {Topic: "gone"}: 500}}
+		}, "offset-past-log-end /consumers/job/offsets/orders/1-0"),
+		always("offset before the start in the topic", func(w *world) {
+			w.dual(2, 5)
+			w.migrated("topic")
+			w.starts[registry.Partition{Topic: "orders", Home: 1}] = 3
+		}, "offset-before-log-start /consumers/shop/offsets/orders/1-0"),
+		{"unused offset in the topic", func(w *world) { w.dual(5, 6); w.migrated("registry") }, nil, nil},
+		{"unused offset in the registry", func(w *world) {
+			w.dual(5, 5)
+			w.put("/consumers/shop/offsets/orders/1-1", "6", 0)
+			w.migrated("topic")
+		}, nil, nil},
 		always("offset before the start", func(w *world) {
 			w.starts[registry.Partition{Topic: "orders", Home: 1}] = 6
 			w.ends[registry.Partition{Topic: "orders", Home: 1}] = 9

@@ -19,13 +19,14 @@ func (c *checker) brokersAnswer() {
 		if b.kv.Lease == 0 {
 			f := c.find(CodeBrokerWithoutLease, b.kv, "the broker record has no lease")
 			if silent {
-				f.What += fmt.Sprintf("; the broker does not answer: %s", why)
+				f.What += fmt.Sprintf("; the daemon does not answer: %s", why)
 				f.Repair = deleteKey(b.kv)
 			}
 			continue
 		}
 		if silent {
-			c.suspect(CodeBrokerSilent, b.kv, fmt.Sprintf("daemon %d at %s port %d does not answer: %s", id, b.rec.Host, b.rec.Port, why))
+			f := c.suspect(CodeBrokerSilent, b.kv, fmt.Sprintf("daemon %d at %s port %d does not answer: %s", id, b.rec.Host, b.rec.Port, why))
+			f.suspicion = !c.probes.foreign[id] // a wrong address is certain, so there is no lease to wait for
 		}
 		if err := c.probes.advertised[id]; err != nil {
 			f := c.suspect(CodeAdvertisedUnreachable, b.kv,

@@ -38,7 +38,7 @@ func NetworkWith(d groupapi.Dialer) func(context.Context, Questions) Probes {
 // Network puts the questions to the brokers themselves.
 func Network(ctx context.Context, q Questions) Probes {
 	q.dialer = client.WithRegistry(q.dialer, q.store, q.root)
-	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}, links: map[int32]*KafkaLink{}}
+	p := Probes{Answers: map[int32]string{}, disks: map[int32]diskState{}, links: map[int32]*KafkaLink{}, foreign: map[int32]bool{}}
 	var mu sync.Mutex
 	var work contain.Group
 	slots := make(chan struct{}, askedAtOnce)
@@ -64,6 +64,7 @@ func Network(ctx context.Context, q Questions) Probes {
 			}
 			if err != nil {
 				p.Answers[id] = err.Error()
+				p.foreign[id] = errors.Is(err, client.ErrOtherCluster)
 				return
 			}
 			p.Answers[id] = ""
@@ -71,11 +72,6 @@ func Network(ctx context.Context, q Questions) Probes {
 		})
 	}
 	work.Wait()
-	work.Go(func() { p.Starts, p.Ends = groups.AskLogsWith(ctx, q.dialer, alive, q.Partitions) })
-	work.Go(func() {
-		p.Classic = askKafkaGroups(ctx, alive, q)
-		p.kafka = askKafka(ctx, q.dialer, reaching, q.kafka, p.Classic)
-	})
 	work.Go(func() { p.expiring = askCertificates(ctx, q.dialer, alive) })
 	work.Go(func() { p.advertised = askAdvertised(ctx, q.dialer, alive) })
 	work.Go(func() { p.transactions = askTransactions(ctx, alive, q) })
@@ -84,9 +80,34 @@ func Network(ctx context.Context, q Questions) Probes {
 		keys = append(keys, q.brokerKeys[id])
 	}
 	work.Go(func() { p.observed = watch.AskBrokers(ctx, q.dialer, q.root, keys, "").Groups })
-	p.Committed = askCommitted(ctx, q.dialer, alive, q.Groups)
+	p.Classic, p.protocols = askKafkaGroups(ctx, alive, q)
+	work.Go(func() { p.kafka = askKafka(ctx, q.dialer, reaching, q.kafka, p.Classic) })
+	p.askOffsets(ctx, alive, q)
 	work.Wait()
 	return p
+}
+
+// askOffsets sets Committed, Starts and Ends. The logs come last, so that a valid commit never
+// seems to be past the end.
+func (p *Probes) askOffsets(ctx context.Context, alive map[int32]registry.BrokerRecord, q Questions) {
+	names := slices.Clone(q.Groups)
+	for name, protocol := range p.protocols {
+		if protocol != registry.ProtocolShare {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	p.Committed = askCommitted(ctx, q.dialer, alive, slices.Compact(names))
+	partitions := slices.Clone(q.Partitions)
+	for name := range p.protocols {
+		for committed := range p.Committed[name] {
+			if partition, ok := q.withHome(committed); ok {
+				partitions = append(partitions, partition)
+			}
+		}
+	}
+	slices.SortFunc(partitions, registry.ComparePartitions)
+	p.Starts, p.Ends = groups.AskLogsWith(ctx, q.dialer, alive, slices.Compact(partitions))
 }
 
 // askAdvertised tries the advertised addresses of the brokers that may have answered at their inner ones.
@@ -119,10 +140,15 @@ func askCommitted(ctx context.Context, d groupapi.Dialer, alive map[int32]regist
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
 	fetched, err := client.Fetch(ctx, list...)
-	partial, _ := errors.AsType[*groupapi.PartialError](err)
+	var failed []string
+	if partial, ok := errors.AsType[*groupapi.PartialError](err); ok {
+		failed = partial.Groups
+	} else if err != nil {
+		return nil
+	}
 	found := map[string]map[groupapi.Partition]int64{}
 	for _, group := range list {
-		if err != nil && (partial == nil || slices.Contains(partial.Groups, group)) {
+		if _, unknown := slices.BinarySearch(failed, group); unknown {
 			continue
 		}
 		found[group] = map[groupapi.Partition]int64{}

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-io/muster/internal/group/kafkagroup"
 	"github.com/muster-io/muster/internal/group/keys"
 	"github.com/muster-io/muster/rebalance"
 	"github.com/muster-io/muster/registry"
@@ -32,6 +33,7 @@ type model struct {
 	brokers   map[int32]brokerKey
 	topics    map[string]*topicKeys
 	groups    map[string]*keys.Group
+	traces    map[string]kafkagroup.Traces // by group
 	deletions map[string]registry.KV
 	sessions  map[registry.LeaseID]registry.KV // of ZooKeeper clients
 	inKafka   bool                             // the daemons run with --kafka
@@ -67,9 +69,15 @@ func (m *model) topic(name string) *topicKeys {
 // read sorts the keys by what they are about, and notes those that nobody can read.
 func (t Tree) read() *model {
 	m := &model{root: t.Root, brokers: map[int32]brokerKey{}, topics: map[string]*topicKeys{},
-		groups: map[string]*keys.Group{}, deletions: map[string]registry.KV{}, sessions: keys.FindZooKeeperSessions(t.Root, t.Keys)}
-	for _, kv := range t.Keys {
+		groups: map[string]*keys.Group{}, deletions: map[string]registry.KV{}, sessions: keys.FindZooKeeperSessions(t.Root, t.Keys),
+		traces: map[string]kafkagroup.Traces{}}
+	for i, kv := range t.Keys {
 		p := t.Root.Locate(kv.Key)
+		if p.Group != "" {
+			traces := m.traces[p.Group]
+			traces.Add(p.Kind, &t.Keys[i])
+			m.traces[p.Group] = traces
+		}
 		switch {
 		case p.Problem != nil:
 			m.note(CodeUnreadableName, p, kv, p.Problem.Error())

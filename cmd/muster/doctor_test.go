@@ -246,3 +246,12 @@ func TestCase53(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestDoctorJudgesAnOffsetInTheTopic(t *testing.T) {
+	t.Parallel()
+	s := newClassicStage(t)
+	job := jobActor(s, "job")
+	s.until("the job has committed", func() bool { return job.commit("orders", 500) })
+	f := &front{t: t, etcd: s.daemon.EtcdEndpoints()[0]}
+	says(t, f.awaitFindings(inspect.CodeOffsetPastEnd), "offset 500 in the topic; the log ends at 0")
+}

@@ -18,9 +18,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/muster-io/muster/broker"
+	"github.com/muster-io/muster/inspect"
 	"github.com/muster-io/muster/inspect/page"
 	"github.com/muster-io/muster/internal/testkit/soak"
 	"github.com/muster-io/muster/rebalance/groups"
+	"github.com/muster-io/muster/registry"
 )
 
 // A situation is what the clients of one group do, and the one trouble that it must give.
@@ -231,7 +233,13 @@ func TestSituations(t *testing.T) {
 		}
 		if told == nil && time.Since(began) > least && slices.Equal(got, want) {
 			told = make(chan string, 1)
-			asking.Go(func() { told <- eyes.agree(want) }) // the clients must go on meanwhile
+			asking.Go(func() { // the clients must go on meanwhile
+				text := eyes.agree(want)
+				if text != "" {
+					wantFindings(t, s.st, d.Observer().Latest().Status().Troubles)
+				}
+				told <- text
+			})
 		}
 		select {
 		case text = <-told:
@@ -254,6 +262,27 @@ func TestSituations(t *testing.T) {
 	}
 	s.expect("groups list", 0, `\bGROUP STATE MEMBERS LAG TREND `, `^hangs\.classic needs-you 1 \d+ standing-still `, `^keeps-up\.classic stable 1 `)
 	s.expect("groups verify hangs.muster", 0, "successful", "^group hangs.muster is stalled")
+}
+
+// wantFindings checks that the doctor reports each trouble for which it has a code.
+func wantFindings(t *testing.T, st registry.Store, troubles []groups.Report) {
+	doctor := inspect.Doctor{Store: expiredLeases{st}, Ask: inspect.Network, Settle: time.Millisecond}
+	report, err := doctor.Examine(t.Context())
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	for _, trouble := range troubles {
+		if trouble.Kind == groups.TroubleRebalancing {
+			continue // it causes findings now and then, but no finding says the same
+		}
+		hasCode := slices.ContainsFunc(inspect.Codes(), func(code inspect.Code) bool {
+			return inspect.Finding{Code: code, Group: trouble.Group}.IsToldBy(trouble)
+		})
+		if hasCode && !slices.ContainsFunc(report.Findings, func(f inspect.Finding) bool { return f.IsToldBy(trouble) }) {
+			t.Errorf("the doctor does not report that %s %s", trouble.Subject, trouble.What)
+		}
+	}
 }
 
 // startSituations returns the scripts of all plays, and the troubles that they must give, sorted.

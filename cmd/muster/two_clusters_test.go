@@ -63,6 +63,9 @@ func TestCommandsRefuseAnotherCluster(t *testing.T) {
 			if !strings.Contains(out, laptop.Address()+" belongs to another cluster") || strings.Contains(out, "private") {
 				t.Errorf("%s printed:\n%s", command, out)
 			}
+			if regexp.MustCompile(`checking again in [1-9]`).MatchString(out) {
+				t.Errorf("%s waits for the daemon's lease:\n%s", command, out)
+			}
 		})
 	}
 	running.Wait()
