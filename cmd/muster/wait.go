@@ -155,7 +155,7 @@ func (w *waitWatch) run(ctx context.Context, limit time.Duration, tell bool) err
 // retryWarning matches what the consumer logs for each partition and attempt while it waits.
 var retryWarning = regexp.MustCompile(`trying again$|^fetch failed|^partition cannot start|^session is not renewed|^registry does not answer|^the previous owner has not`)
 
-// retryFilter lowers warnings about retries to the level debug while the watch speaks for them.
+// retryFilter lowers warnings about retries to the level debug while the waitWatch reports the wait.
 type retryFilter struct {
 	slog.Handler
 	w *waitWatch

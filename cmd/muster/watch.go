@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -20,7 +21,7 @@ func watchCommand() *cli.Command {
 			&cli.StringFlag{Name: "topic", Usage: "only events of this topic"},
 			&cli.BoolFlag{Name: "offsets", Usage: "also show committed offsets, which is the default if PATH names them"},
 			&cli.BoolFlag{Name: "all", Usage: "also show committed offsets, counts, keys below /zookeeper, and the partition states of created or deleted topics"},
-			&cli.IntFlag{Name: "count", Usage: "end after that many lines"},
+			&cli.IntFlag{Name: "count", Usage: "exit after this many lines"},
 		),
 		Action: untilStopped(watchEvents),
 	}
@@ -37,38 +38,62 @@ func watchEvents(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := checkOutput(c); err != nil {
-		return err
-	}
-	if c.Int("count") < 0 {
-		return wrongUse("--count %d: want 1 or more", c.Int("count"))
-	}
 	if at == "/" {
 		at = ""
 	}
-	return withClient(c, func(ctx context.Context, cl *client) error {
-		f := inspect.Follower{Store: cl.store, Root: cl.root, Path: at, Started: func(revision int64) {
-			fmt.Fprintf(c.App.ErrWriter, "watching from revision %d on\n", revision)
-		}}
-		offsets := c.Bool("offsets") || strings.Contains(at+"/", "/offsets/")
-		left := c.Int("count")
-		var failed error
-		err := f.Follow(ctx, func(when time.Time, l inspect.Line) bool {
+	offsets := c.Bool("offsets") || strings.Contains(at+"/", "/offsets/")
+	return printChanges(c, func(ctx context.Context, cl *client, started func(int64), emit lineFunc) error {
+		f := inspect.Follower{Store: cl.store, Root: cl.root, Path: at, Started: started}
+		return f.Follow(ctx, func(when time.Time, l inspect.Line) bool {
 			l.Detail = l.Detail && !strings.HasPrefix(at+"/", "/zookeeper/")
-			if !wanted(c, offsets, l) {
-				return true
-			}
-			failed = printLine(c, when, l)
-			if failed != nil {
-				return false
-			}
-			left--
-			return left != 0
+			return !wanted(c, offsets, l) || emit(when, l)
 		})
-		if failed != nil {
-			return failed
-		}
+	})
+}
+
+func groupsWatchCommand() *cli.Command {
+	return &cli.Command{
+		Name: "watch", Usage: "print a group's state and each change of it, until interrupted", ArgsUsage: "NAME",
+		Flags: clientFlags(
+			&cli.BoolFlag{Name: "offsets", Usage: "also print committed offsets"},
+			&cli.IntFlag{Name: "count", Usage: "exit after this many lines"},
+		),
+		Action: untilStopped(watchGroup),
+	}
+}
+
+func watchGroup(c *cli.Context) error {
+	name, err := groupArgument(c)
+	if err != nil {
 		return err
+	}
+	return printChanges(c, func(ctx context.Context, cl *client, started func(int64), emit lineFunc) error {
+		f := inspect.GroupFollower{Store: cl.store, Root: cl.root, Group: name, Offsets: c.Bool("offsets"), Started: started}
+		return f.Follow(ctx, emit)
+	})
+}
+
+// A lineFunc takes a line of a watch, and reports whether the watch continues.
+type lineFunc = func(time.Time, inspect.Line) bool
+
+// printChanges prints the lines that follow emits, up to --count.
+func printChanges(c *cli.Context, follow func(ctx context.Context, cl *client, started func(int64), emit lineFunc) error) error {
+	if err := checkOutput(c); err != nil {
+		return err
+	}
+	left := c.Int("count")
+	if left < 0 {
+		return wrongUse("--count %d: want 1 or more", left)
+	}
+	started := func(revision int64) { fmt.Fprintf(c.App.ErrWriter, "watching from revision %d on\n", revision) }
+	return withClient(c, func(ctx context.Context, cl *client) error {
+		var failed error
+		err := follow(ctx, cl, started, func(when time.Time, l inspect.Line) bool {
+			failed = printLine(c, when, l)
+			left--
+			return failed == nil && left != 0
+		})
+		return cmp.Or(failed, err)
 	})
 }
 
