@@ -23,10 +23,12 @@ import (
 
 func brokersCommand() *cli.Command {
 	return &cli.Command{
-		Name:  "brokers",
-		Usage: "show the daemons, by broker id, and whether they are up",
+		Name:        "brokers",
+		Usage:       "show the daemons, by broker id, and whether they are up",
+		Aliases:     []string{"daemons"},
+		Description: "Each daemon registers as a broker: daemon 2 is the one with --broker-id 2. With --kafka, the upstream brokers are not listed.",
 		Subcommands: []*cli.Command{
-			{Name: "list", Usage: "list brokers", Flags: clientFlags(&cli.BoolFlag{Name: "all", Usage: "include the daemons that are down in JSON and YAML, as the table does"}), Action: listBrokers},
+			{Name: "list", Usage: "list the daemons", Flags: clientFlags(&cli.BoolFlag{Name: "all", Usage: "include the daemons that are down in JSON and YAML, as the table does"}), Action: listBrokers},
 			{Name: "describe", Usage: "show a daemon and its partitions; the exit status is 1 if it is down", ArgsUsage: "ID", Flags: clientFlags(), Action: describeBroker},
 			{Name: "clients", Usage: "show the Kafka clients that the daemons have seen, and which of them Kafka 4 would refuse", ArgsUsage: "[ID]",
 				Flags:  clientFlags(&cli.BoolFlag{Name: "old", Usage: "show only the clients that Kafka 4 would refuse"}),

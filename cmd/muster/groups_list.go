@@ -34,8 +34,9 @@ type listedGroup struct {
 func groupsListCommand() *cli.Command {
 	return &cli.Command{
 		Name: "list", Usage: "list groups with their state and lag",
-		Flags:  tableFlags(&cli.StringFlag{Name: "sort", Value: "name", Usage: "order of the groups: name, or lag for the largest first"}),
-		Action: listGroups,
+		Description: "STATE is needs-you for an unhealthy group, and held-up for one that is blocked by a problem of the cluster; muster status explains both.",
+		Flags:       tableFlags(&cli.StringFlag{Name: "sort", Value: "name", Usage: "order of the groups: name, or lag for the largest first"}),
+		Action:      listGroups,
 	}
 }
 

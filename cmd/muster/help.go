@@ -47,14 +47,27 @@ func printHelp(out io.Writer, c *cli.Command) error {
 			item(strings.Join(sub.Names(), ", "), sub.Usage)
 		}
 	}
+	if c.UsageText != "" {
+		section("EXAMPLES", "")
+		for line := range strings.SplitSeq(c.UsageText, "\n") {
+			fmt.Fprintln(&b, strings.TrimRight("  "+line, " "))
+		}
+	}
+	first, rest := splitFlags(c)
 	section("OPTIONS", "")
-	for _, f := range c.VisibleFlags() {
+	for _, f := range first {
 		item(flagHelp(f))
 	}
 	if c.Name == programName {
 		item("--version, -v", "print the version")
 	}
 	item("--help, -h", "show help")
+	for _, s := range rest {
+		section(strings.ToUpper(s.title), "")
+		for _, f := range s.flags {
+			item(flagHelp(f))
+		}
+	}
 	_, err := io.WriteString(out, b.String()[1:])
 	return err
 }

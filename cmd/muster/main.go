@@ -165,6 +165,7 @@ func prepare(c *cli.Command) {
 		addSynonyms(c, sub)
 		prepare(sub)
 	}
+	c.UsageText = examplesOf(c)
 }
 
 func onUsageError(c *cli.Context, err error, _ bool) error {

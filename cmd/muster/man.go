@@ -12,9 +12,7 @@ import (
 func manCommand() *cli.Command {
 	return &cli.Command{
 		Name: "man", Usage: "print the manual page",
-		Description: `To read it:
-  muster man | man -l -
-To install it:
+		Description: `To install it:
   sudo mkdir -p /usr/local/share/man/man1
   muster man | sudo tee /usr/local/share/man/man1/muster.1 >/dev/null`,
 		Action: func(c *cli.Context) error {
@@ -51,6 +49,9 @@ func manCommands(w io.Writer, parent *cli.Command, common []string) {
 		}
 		if c.Description != "" {
 			fmt.Fprintf(w, ".PP\n%s\n", roff(c.Description))
+		}
+		if !isMenu(c) {
+			fmt.Fprintf(w, ".PP\nExamples:\n.RS\n%s\n.RE\n", roff(c.UsageText))
 		}
 		for _, f := range c.VisibleFlags() {
 			if text := manFlag(f); !slices.Contains(common, text) {
