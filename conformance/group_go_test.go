@@ -34,7 +34,7 @@ func runGoMember(client string, args []string) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	consume := map[string]func(context.Context, memberArgs) error{"franz-go": franzMember, "sarama": saramaMember, "kafka-go": kafkaGoMember}[client]
-	if err := consume(ctx, memberArgs{args[0], args[1], args[2], args[3], args[4], session, args[6]}); err != nil {
+	if err := consume(ctx, memberArgs{args[0], args[1], args[2], args[3], args[4], session, args[6], false}); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strconv"
@@ -32,6 +33,7 @@ type memberArgs struct {
 	address, group, topic, name, assignor string
 	session                               time.Duration
 	instance                              string
+	keepsMetadata                         bool // Java 4 does not bootstrap again while no daemon answers
 }
 
 func (a memberArgs) list() []string {
@@ -108,6 +110,7 @@ func javaMember(version string) memberCommand {
 		p := newPeer(o.sandbox, "java", "-Dkafka="+version)
 		p.compile(o.source("members", "Member.java"))
 		p.options = []string{"-Xmx128m", "-Xlog:disable"} // the JVM would warn on stdout
+		p.options = append(p.options, fmt.Sprint("-DkeepsMetadata=", a.keepsMetadata))
 		return p.java("Member", a.list()...)
 	}
 }

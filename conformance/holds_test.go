@@ -35,6 +35,7 @@ func newHoldRun(t *testing.T, client *groupClient, proxied bool, flags ...string
 	}
 	c.startDaemon(flags...)
 	h.groupRun = newGroupRun(&outside{c.sandbox, address}, 6, client.assignors[len(client.assignors)-1], longSession)
+	h.template.keepsMetadata = proxied
 	h.slower.Store(int64(630 * time.Millisecond))
 	h.addAll([]*groupClient{client, client})
 	return h

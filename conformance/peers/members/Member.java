@@ -57,7 +57,7 @@ final class Member implements ConsumerRebalanceListener {
             settings.put("session.timeout.ms", args[5]);
             settings.put("heartbeat.interval.ms", "500");
             // Java 4 otherwise forgets its metadata while no daemon answers, and a leader then asks for a rebalance.
-            if (!args[6].isEmpty()) settings.put("metadata.recovery.strategy", "none");
+            if (!args[6].isEmpty() || Boolean.getBoolean("keepsMetadata")) settings.put("metadata.recovery.strategy", "none");
         }
         if (!args[6].isEmpty()) settings.put("group.instance.id", args[6]);
         if (OLD) settings.put("request.timeout.ms", "305000"); // must exceed the session timeout
