@@ -20,6 +20,7 @@ func sortedLines(data []byte) []string {
 // TestKcat: what kcat writes with any codec, plain or idempotent, kcat and our own
 // consumer read back, byte for byte.
 func TestKcat(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	need(t, "kcat", "etcdctl")
 	c := newCluster(newSandbox(t))

@@ -30,6 +30,7 @@ var consumerGroupsRuns = [][]string{
 
 // Kafka's tool lists, describes, resets and deletes groups of both kinds.
 func TestKafkaConsumerGroupsTool(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	b := newSandbox(t)
 	kafka, c := newPeer(b, "kafka-4.4"), newCluster(b)

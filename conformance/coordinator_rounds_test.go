@@ -43,6 +43,7 @@ type coordinatorRounds struct {
 // detector the load would take all of two cores, and the rounds three times as long. The short run
 // has 16 groups of the same kinds, which leave room for another test.
 func TestCoordinatorRounds(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	if !soaking() {
 		t.Parallel()
 	}

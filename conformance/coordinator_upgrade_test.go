@@ -41,6 +41,7 @@ func offsetsPartitionsFlag() string {
 // A cluster of the released version is upgraded under load, moves __consumer_offsets to etcd and
 // back, and is downgraded. A daemon is killed in each move.
 func TestUpgradeToEtcdAndBack(t *testing.T) {
+	soakOnly(t, "it builds an earlier release")
 	t.Parallel()
 	need(t, "etcdctl", "kcat")
 	c := newThree(newSandbox(t), offsetsPartitionsFlag())
@@ -156,6 +157,7 @@ func (w *crowd) moveWithKill(store string, victim *cluster) {
 // A cluster loses all of etcd. After a restore, as docs/guides/recover.md describes it, its groups
 // go on from their offsets.
 func TestRestoreOfCoordinators(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	need(t, "etcdctl", "kcat")
 	b := newSandbox(t)

@@ -74,6 +74,7 @@ func (d *disk) fill(t *testing.T) {
 // producers, twice. Its partition is read-only, and says so; that of the other goes on. With
 // room again it takes records by itself, and each is there once, in order.
 func TestFullDiskUnderProducers(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	b := newSandbox(t)
 	var d *disk
@@ -137,6 +138,7 @@ func TestFullDiskUnderProducers(t *testing.T) {
 // what was acknowledged stays and is served, and commits go on when there is room again, or
 // the daemon has been killed meanwhile.
 func TestFullDisk(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	const connections = 9
 	rounds := shortOrFull(2, 3)

@@ -142,6 +142,7 @@ func (c *cluster) breakOffsetsLog(flags ...string) (mend func()) {
 }
 
 func TestReadersOutlastALogThatCannotBeOpened(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	c := newCluster(newSandbox(t)).withZooKeeper()
 	gate := newOffsetGate(t)
@@ -226,6 +227,7 @@ func readThroughFault(t *testing.T, fault coordinatorFault, readers []offsetRead
 }
 
 func TestReadersOutlastTheirCoordinator(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	for _, fault := range coordinatorFaults {
 		t.Run(fault.name, func(t *testing.T) {

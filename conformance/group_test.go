@@ -162,6 +162,7 @@ func (g *groupRun) awaitLog(m *groupMember, text string) {
 
 // A static member that is killed and restarted goes on in the same generation.
 func TestStaticMembers(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	for _, client := range shortOrFull([]*groupClient{clientNamed("Java-4.4")}, groupClients) {
 		if !client.static {

@@ -80,6 +80,7 @@ func clientSubjects() []pkix.RDNSequence {
 // A certificate has the rights of the name that Java gives its subject, and no others. Java and
 // kcat read in a group and write with one.
 func TestLoginWithCertificate(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	g := startGuarded(newCluster(newSandbox(t)))
 	var logins []login

@@ -9,6 +9,7 @@ import (
 // Clients of Kafka 0.8.2.2 have the rights of their network. When a right is taken and given back,
 // the producers lose no acknowledged record, and the consumers skip none.
 func TestLoginByNetwork(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	g := startGuarded(newCluster(newSandbox(t)).withZooKeeper())
 	g.createTopic("orders")

@@ -33,6 +33,7 @@ var accessTools = []toolRun{
 
 // kafka-acls and kafka-configs show and change the records of muster acls and muster users.
 func TestLoginRecordsInKafkaTools(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	g := startGuarded(newCluster(newSandbox(t)))
 	g.tool("acls", "create", "--user", "alice", "--operation", "read", "--topic", "shop.", "--prefix")

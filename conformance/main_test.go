@@ -164,38 +164,41 @@ var builtIn string // directory of the binary
 
 var binaryFlag = flag.String("binary", "", "the muster program to test, in place of a new build with the race detector")
 
-// musterBinary builds the program with the race detector, once.
-var musterBinary = sync.OnceValues(func() (string, error) {
-	if *binaryFlag != "" {
-		return filepath.Abs(*binaryFlag)
-	}
-	root, err := filepath.Abs("..")
-	if err != nil {
-		return "", err
-	}
-	if builtIn, err = os.MkdirTemp("", "muster-conformance-bin-"); err != nil {
-		return "", err
-	}
-	path := filepath.Join(builtIn, "muster")
-	cmd := exec.Command("go", "build", "-race", "-o", path, "github.com/muster-io/muster/cmd/muster")
-	cmd.Dir = root
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build -race: %w\n%s", err, out)
-	}
-	return path, nil
+var buildDir = sync.OnceValues(func() (_ string, err error) {
+	builtIn, err = os.MkdirTemp("", "muster-conformance-bin-")
+	return builtIn, err
 })
 
-// plainBinary builds the program without the race detector, for tests that the detector slows too much.
+// builtOnce returns a function that builds a program of the product at its first call.
+func builtOnce(pkg string, race bool) func() (string, error) {
+	return sync.OnceValues(func() (string, error) {
+		if *binaryFlag != "" && pkg == musterPackage {
+			return filepath.Abs(*binaryFlag)
+		}
+		dir, err := buildDir()
+		if err != nil {
+			return "", err
+		}
+		path := filepath.Join(dir, fmt.Sprint("race-", race), filepath.Base(pkg))
+		cmd := exec.Command("go", "build", "-C", "..", fmt.Sprint("-race=", race), "-ldflags=-w", "-o", path, pkg)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return "", fmt.Errorf("%s: %w\n%s", cmd, err, out)
+		}
+		return path, nil
+	})
+}
+
+const musterPackage = "./cmd/muster"
+
+var (
+	musterBinary      = builtOnce(musterPackage, true)
+	musterWithoutRace = builtOnce(musterPackage, false)
+)
+
+// plainBinary returns the program without the race detector, for tests that the detector slows too much.
 func plainBinary(b *sandbox) string {
 	b.t.Helper()
-	if *binaryFlag != "" {
-		return must(b.t, musterBinary)
-	}
-	path := b.path("muster")
-	if out, err := exec.Command("go", "build", "-C", "..", "-o", path, "./cmd/muster").CombinedOutput(); err != nil {
-		b.t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return path
+	return must(b.t, musterWithoutRace)
 }
 
 // soaking reports whether this is the full run. It mirrors the product's
@@ -209,6 +212,9 @@ func soakOnly(t *testing.T, reason string) {
 		t.Skipf("runs in make soak (SOAK=1): %s", reason)
 	}
 }
+
+// besideTheGate is the reason of tests whose subject another test covers in the short run.
+const besideTheGate = "the gate has one test of each subject"
 
 // shortOrFull returns the value for this kind of run.
 func shortOrFull[T any](short, full T) T {

@@ -56,6 +56,7 @@ func TestMigrationOfLegacyConsumers(t *testing.T) {
 // A group goes there and back while __consumer_offsets is in etcd. Its coordinator is killed in
 // each step, and the next one must refuse the tokens of a member that was killed before.
 func TestMigrationInEtcd(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	need(t, "etcdctl")
 	c := newThree(newSandbox(t), "--offsets-topic-num-partitions", "3")

@@ -201,6 +201,7 @@ type offsetsReaders struct {
 // Readers of __consumer_offsets in etcd get the newest commit of every group, and those that are
 // at the end get every commit, while each daemon is taken away in turn.
 func TestOffsetsReaders(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	need(t, "etcdctl", "kcat")
 	// Partitions 0 to 2 have live groups. Partitions 2 and 3 end in a tombstone, and 4 stays empty.

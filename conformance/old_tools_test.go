@@ -93,6 +93,7 @@ func (o *oldTools) expect(out string, want ...string) {
 
 // The steps share a daemon, and each starts from the offsets that the previous one left.
 func TestOldTools(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	o := newOldTools(t)
 	o.topicCommand()

@@ -221,6 +221,7 @@ func (l *outLog) wanted(c *outsider) (spans []outSpan, lines []string) {
 
 // Every client writes with each codec that it has, and reads what every other wrote.
 func TestOutsiders(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	address := *outsideKafka
 	if address == "" {
 		c := newCluster(newSandbox(t))

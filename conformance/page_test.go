@@ -284,6 +284,7 @@ func (p *pageRun) watchOutage() {
 // TestPageBehindProxy opens the page over plain http under a path prefix, on a daemon whose
 // registry is another daemon's.
 func TestPageBehindProxy(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	p := newPageRun(t)
 	w := p.browser

@@ -31,6 +31,7 @@ func (l *replacement) awaitRefusal(pattern string) {
 
 // A client that cannot take part is refused, both as the first Kafka client and by a mixed group.
 func TestReplacementRefusals(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	misfits := []struct {
 		name, reason string

@@ -2,15 +2,11 @@ package conformance
 
 import (
 	"cmp"
-	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -645,16 +641,4 @@ var storageSettings = map[string][]string{
 }
 
 // scriptMember builds the program of the members that stand on the library.
-var scriptMember = sync.OnceValues(func() (string, error) {
-	muster, err := musterBinary()
-	if err != nil {
-		return "", err
-	}
-	path := filepath.Join(filepath.Dir(muster), "scriptmember")
-	cmd := exec.Command("go", "build", "-race", "-o", path, "github.com/muster-io/muster/internal/testkit/scriptmember")
-	cmd.Dir = ".."
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", errors.Join(fmt.Errorf("go build -race: %w", err), errors.New(string(out)))
-	}
-	return path, nil
-})
+var scriptMember = builtOnce("./internal/testkit/scriptmember", true)

@@ -54,6 +54,7 @@ var shareTools = []toolRun{
 
 // Kafka's tools work with share groups, and read the daemon's files. The short run has one daemon.
 func TestShareTools(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	s := startTxnSite(newSandbox(t), must(t, musterBinary), shortOrFull(1, 3))
 	client := s.connect(kgo.ManualFlushing())

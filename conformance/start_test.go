@@ -38,6 +38,7 @@ func (c *cluster) refuses(what string, argv []string, says ...string) {
 // TestStartRefused: each reason not to start is a one-line error that says what to
 // do, with exit status 1.
 func TestStartRefused(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	b := newSandbox(t)
 	c := newCluster(b)
@@ -70,6 +71,7 @@ func TestStartRefused(t *testing.T) {
 
 // TestStartBesideAnother: what a running daemon holds, another does not get.
 func TestStartBesideAnother(t *testing.T) {
+	soakOnly(t, besideTheGate)
 	t.Parallel()
 	need(t, "etcdctl")
 	b := newSandbox(t)
