@@ -1,6 +1,6 @@
 // Package broker is the daemon. It checks the configuration, assembles the parts below
 // broker/internal, and starts and stops them in order. No part refers back to this
-// package. docs/develop/architecture.md describes the parts.
+// package. docs/architecture.md describes the parts.
 //
 // Importing the package sets the WAL segment size of every etcd in the process to 8 MB.
 package broker

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-io/muster/internal/testkit/upstreamtest"
 )
 
-// The page on requests has a row for each request that the daemon serves.
+// The table of requests has a row for each request that the daemon serves.
 func TestGeneratedRequests(t *testing.T) {
 	t.Parallel()
 	d := start(t, config(t, t.TempDir()))
@@ -24,13 +24,13 @@ func TestGeneratedRequests(t *testing.T) {
 	for _, k := range answer[*kmsg.ApiVersionsResponse](requests(t, d), req).ApiKeys {
 		rows = append(rows, []string{fmt.Sprint(k.ApiKey), strings.Replace(kmsg.NameForKey(k.ApiKey), "ID", "Id", 1), fmt.Sprintf("%d-%d", k.MinVersion, k.MaxVersion)})
 	}
-	pages.AnnotatedTable(t, "reference/requests.md", "requests", rows)
+	pages.AnnotatedTable(t, "broker/testdata/requests.txt", "requests", rows)
 }
 
 // The page on metrics has a row for each metric of the daemon, and explains the values of labels.
 // Package membership writes the table of members.
 func TestGeneratedMetrics(t *testing.T) {
-	const page = "reference/metrics.md"
+	const page = "docs/metrics.md"
 	scrape := scrapeOfAllMetrics(t) + scrapeOfKafkaMetrics(t) + scrapeOfSecurityMetrics(t)
 	metrics := metricRows(scrape)
 	// A metric belongs to the first section that matches its name.

@@ -79,5 +79,5 @@ func TestGeneratedRanges(t *testing.T) {
 			rows = append(rows, []string{text, flag})
 		}
 	}
-	pages.Section(t, "reference/settings.md", "ranges", pages.Table(rows))
+	pages.Section(t, "broker/testdata/setting-ranges.txt", "ranges", pages.Table(rows))
 }

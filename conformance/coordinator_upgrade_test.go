@@ -154,7 +154,7 @@ func (w *crowd) moveWithKill(store string, victim *cluster) {
 	w.awaitStore(store)
 }
 
-// A cluster loses all of etcd. After a restore, as docs/guides/recover.md describes it, its groups
+// A cluster loses all of etcd. After a restore, as docs/troubleshoot.md describes it, its groups
 // go on from their offsets.
 func TestRestoreOfCoordinators(t *testing.T) {
 	soakOnly(t, besideTheGate)

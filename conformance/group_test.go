@@ -312,16 +312,16 @@ func TestGroupJudgeSeesMovedOffsets(t *testing.T) {
 }
 
 func TestClientsPageOnGroups(t *testing.T) {
-	page := must(t, func() ([]byte, error) { return os.ReadFile("../docs/reference/clients.md") })
+	page := must(t, func() ([]byte, error) { return os.ReadFile("../docs/compatibility.md") })
 	for _, c := range groupClients {
 		static := map[bool]string{true: "yes", false: "no"}[c.static]
 		if row := fmt.Sprintf("\n| %s | %s | %s | %s |", c.client, c.version, strings.Join(c.assignors, ", "), static); !strings.Contains(string(page), row) {
-			t.Errorf("docs/reference/clients.md has no row that begins with %q", row[1:])
+			t.Errorf("docs/compatibility.md has no row that begins with %q", row[1:])
 		}
 	}
 	for _, c := range consumerClients {
 		if row := fmt.Sprintf("\n| %s | %s | `", c.client, c.version); !strings.Contains(string(page), row) {
-			t.Errorf("docs/reference/clients.md has no row that begins with %q", row[1:])
+			t.Errorf("docs/compatibility.md has no row that begins with %q", row[1:])
 		}
 	}
 }

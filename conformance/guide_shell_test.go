@@ -3,24 +3,31 @@ package conformance
 import (
 	"fmt"
 	"maps"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// guideCommands has each line of a guide's shell blocks, and whether a test has run it.
+// guideCommands has each line of a guide's shell blocks, and whether the test is done with it.
 type guideCommands map[string]bool
 
-func readGuide(t *testing.T, path string) guideCommands {
+// readGuide returns the commands of the migration guide. A test must run either those of its last
+// chapter, "Without Kafka", or all others. That chapter refers to the others, so it may run them too.
+func readGuide(t *testing.T, withoutKafka bool) guideCommands {
 	t.Helper()
-	page := must(t, func() ([]byte, error) { return os.ReadFile(path) })
+	steps, variant, _ := strings.Cut(readText(t, "../docs/migrate.md"), "\n## Without Kafka\n")
 	commands := guideCommands{}
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllSubmatch(page, -1) {
-		for line := range strings.Lines(strings.TrimSpace(string(block[1]))) {
-			commands[strings.TrimSpace(line)] = false
+	add := func(text string, optional bool) {
+		for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(text, -1) {
+			for line := range strings.Lines(strings.TrimSpace(block[1])) {
+				commands[strings.TrimSpace(line)] = optional
+			}
 		}
+	}
+	add(steps, withoutKafka)
+	if withoutKafka {
+		add(variant, false)
 	}
 	return commands
 }

@@ -23,8 +23,8 @@
 //	errors_test.go    the coordinator fails as clients ask for their offsets; errors_gate_test.go holds their requests
 //	offsets_readers_test.go     clients read __consumer_offsets in etcd
 //	old_group_test.go consumers of Kafka 0.8.2.2 share a group with Muster's; old_group_run_test.go drives and judges them
-//	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/guides/replace-kafka-0.8.md
-//	upstream_guide_test.go   follows docs/guides/from-kafka-0.8.md; upstream_guide_kafka_test.go upgrades its Kafka, and guide_shell_test.go
+//	old_migration_test.go  their offsets move to the topic and back; old_walk_test.go follows docs/migrate.md
+//	upstream_guide_test.go   follows docs/migrate.md; upstream_guide_kafka_test.go upgrades its Kafka, and guide_shell_test.go
 //	                  runs the commands of both guides
 //	replacement_test.go    the consumers of a running group are replaced one by one; replacement_run_test.go drives them, replacement_members_test.go
 //	                  starts them, replacement_judge_test.go judges, and replacement_clients_test.go tries the other clients

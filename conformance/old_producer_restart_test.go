@@ -13,7 +13,7 @@ import (
 func TestOldProducersInARollingRestart(t *testing.T) {
 	soakOnly(t, "restarts three daemons under two JVMs")
 	need(t, "kcat")
-	page := must(t, func() ([]byte, error) { return os.ReadFile("../docs/guides/operate.md") })
+	page := must(t, func() ([]byte, error) { return os.ReadFile("../docs/operate.md") })
 	setting := func(name string) string {
 		found := regexp.MustCompile("`" + regexp.QuoteMeta(name) + `=(-?\d+)`).FindSubmatch(page)
 		if found == nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// pageWalk runs the commands of docs/guides/replace-kafka-0.8.md against Kafka 0.8.2.2 and a daemon.
+// pageWalk runs the commands of docs/migrate.md against Kafka 0.8.2.2 and a daemon.
 type pageWalk struct {
 	guideShell
 	batches      *batches
@@ -80,7 +80,7 @@ func (w *pageWalk) drainAndSwitch() {
 	w.do("muster offsets reset billing --topic orders --to-earliest --execute")
 	w.wantOffsetsZero()
 
-	// Day 2, back, and day 2 again.
+	// The switch, its way back, and the switch again.
 	for _, to := range []struct {
 		producer  *kgo.Client
 		zookeeper string
@@ -97,7 +97,7 @@ func (w *pageWalk) drainAndSwitch() {
 	w.replaceConsumer(application)
 }
 
-// Days 3 and 4, with their ways back.
+// Steps 5 and 6, with their ways back.
 func (w *pageWalk) replaceConsumer(application *process) {
 	flows := func(event string) {
 		w.batches.produce(w.toNew)
@@ -123,7 +123,7 @@ func (w *pageWalk) replaceConsumer(application *process) {
 	kcat.stopInOrder()
 	share("the trial is over", 1, 0)
 	kcat = w.batches.readWithKcat(argv...)
-	share("day 4", 1, 1)
+	share("the replacement", 1, 1)
 	application.stopInOrder()
 	share("no old consumer is left", 0, 1)
 	migrate("muster offsets migrate advance billing", `phase dual -> topic`)
@@ -160,7 +160,7 @@ func (w *pageWalk) mirror() {
 func TestFromKafka08(t *testing.T) {
 	soakOnly(t, "runs Kafka 0.8.2.2 and its ZooKeeper")
 	t.Parallel()
-	commands := readGuide(t, "../docs/guides/replace-kafka-0.8.md")
+	commands := readGuide(t, true)
 	ways := 0
 	for name, way := range map[string]func(*pageWalk){"drain": (*pageWalk).drainAndSwitch, "mirror": (*pageWalk).mirror} {
 		t.Run(name, func(t *testing.T) {

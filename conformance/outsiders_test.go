@@ -272,13 +272,13 @@ func TestOutsiders(t *testing.T) {
 
 // The page for users has a row for each client.
 func TestClientsPage(t *testing.T) {
-	page, err := os.ReadFile("../docs/reference/clients.md")
+	page, err := os.ReadFile("../docs/compatibility.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range outsiders {
 		if row := fmt.Sprintf("\n| %s | %s | %s | ", c.client, c.version, strings.Join(c.codecs, ", ")); !strings.Contains(string(page), row) {
-			t.Errorf("docs/reference/clients.md has no row that begins with %q", row[1:])
+			t.Errorf("docs/compatibility.md has no row that begins with %q", row[1:])
 		}
 	}
 }

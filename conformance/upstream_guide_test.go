@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// kafka4Walk follows docs/guides/from-kafka-0.8.md with a producer and two groups of Kafka 0.8.2.2.
+// kafka4Walk follows docs/migrate.md with a producer and two groups of Kafka 0.8.2.2.
 type kafka4Walk struct {
 	guideShell
 	behind *upgradedKafka
@@ -172,7 +172,7 @@ func (w *kafka4Walk) moveConsumersBack() {
 	w.startBothOld("the consumers are back at ZooKeeper", w.behind.zookeeper)
 }
 
-// Steps 4 and 5. The producer also writes while the only broker is down.
+// Step 4. The producer also writes while the only broker is down.
 func (w *kafka4Walk) upgradeKafka() {
 	w.behind.whileDown = w.send
 	for _, stage := range []struct {
@@ -210,7 +210,7 @@ func stopConsoleConsumer(p *process) {
 	p.exits(128+int(syscall.SIGTERM), javaPatience)
 }
 
-// Step 6. billing gets a consumer of the classic protocol beside its old one. audit stops, and gets one of KIP-848.
+// Steps 5 to 7. billing gets a consumer of the classic protocol beside its old one. audit stops, and gets one of KIP-848.
 func (w *kafka4Walk) replaceConsumers() {
 	w.do("muster offsets migrate billing", `phase registry -> dual`)
 	w.do("muster offsets migrate status billing", `^orders +0 .* equal`, `^orders +1 .* equal`, `^orders +2 .* equal`)
@@ -259,7 +259,7 @@ func (w *kafka4Walk) restoreOldConsumers() {
 func TestFromZooKeeperToKafka4(t *testing.T) {
 	soakOnly(t, "migrates Kafka 3.9 to KRaft, and upgrades it to 4.4")
 	t.Parallel()
-	commands := readGuide(t, "../docs/guides/from-kafka-0.8.md")
+	commands := readGuide(t, false)
 	w := newKafka4Walk(t, commands)
 	w.moveProducer()
 	w.moveConsumers()

@@ -12,20 +12,27 @@ import (
 	"testing"
 )
 
-// buildGoPage builds the programs of the guide to Go as they are printed, in a module outside the
+// buildGoPage builds the programs that the guide to workers prints or links to, in a module outside the
 // checkout. That module starts with the product's requirements, because there is no network here.
 func buildGoPage(t *testing.T) (programs []string) {
 	t.Helper()
 	const module = "github.com/muster-io/muster"
-	page, err := os.ReadFile(filepath.Join(in.Repo, "docs/guides/go.md"))
+	page, err := os.ReadFile(filepath.Join(in.Repo, "docs/workers.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
+	var sources []string
+	for _, block := range regexp.MustCompile("(?ms)^```go\n(.*?)^```$").FindAllSubmatch(page, -1) {
+		sources = append(sources, string(block[1]))
+	}
+	for _, link := range regexp.MustCompile(`_examples/\w+/main\.go`).FindAllString(string(page), -1) {
+		sources = append(sources, run(t, toolLimit, "cat", filepath.Join(in.Repo, "docs", link)))
+	}
 	dir := t.TempDir()
-	for i, block := range regexp.MustCompile("(?ms)^```go\n(.*?)^```$").FindAllSubmatch(page, -1) {
+	for i, source := range sources {
 		name := fmt.Sprint("program", i+1)
 		run(t, toolLimit, "mkdir", filepath.Join(dir, name))
-		writeFile(t, filepath.Join(dir, name, "main.go"), string(block[1]), 0o644)
+		writeFile(t, filepath.Join(dir, name, "main.go"), source, 0o644)
 		programs = append(programs, filepath.Join(dir, "bin", name))
 	}
 	run(t, toolLimit, "cp", filepath.Join(in.Repo, "go.mod"), filepath.Join(in.Repo, "go.sum"), dir)

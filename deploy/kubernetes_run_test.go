@@ -184,7 +184,7 @@ func TestKubernetesExternal(t *testing.T) {
 // own, which it returns.
 func runBlock(t *testing.T, title, text string, env map[string]string) string {
 	t.Helper()
-	for _, c := range deployment(t) {
+	for _, c := range onPage(t, deployPage) {
 		for _, b := range c.blocks {
 			if c.title != title || !b.runs() || !strings.Contains(b.text, text) {
 				continue

@@ -1,7 +1,7 @@
 //go:build linux
 
 // Package deploy runs what this directory holds, and the commands of
-// docs/guides, as they stand: the very flags, paths, ports and environment.
+// the guides, as they stand: the very flags, paths, ports and environment.
 //
 //	main_test.go        builds the programs and enters the namespaces
 //	host_test.go        that host: networks, containers, machines with systemd
@@ -16,7 +16,7 @@
 //	recovery_test.go    the guide to recovery
 //	secure_test.go      the secured examples; secure_page_test.go: their guide
 //	traffic_test.go     applications that run while a cluster changes
-//	tour_test.go        the first command and the tour in README.md
+//	tour_test.go        the README, the tour, and the guide to the registry
 //	release_test.go     make dist; package_test.go: the Debian package
 //	retire_test.go      the guide to retiring a node
 //	go_page_test.go     the programs of the guide to Go

@@ -22,16 +22,20 @@ import (
 // "```sh run on=node1" for that machine, "on=each" for all three, one after the other.
 // A block "```text output" after it is what it prints: spaces count as one, "…" stands
 // for anything within a line, or alone for any number of lines.
+// A line "<!-- test: TITLE -->" runs that chapter of stepsFile, which the reader need not see.
 
 const (
-	deployPage   = "docs/guides/deploy.md"
-	operatePage  = "docs/guides/operate.md"
-	recoveryPage = "docs/guides/recover.md"
-	securePage   = "docs/guides/secure.md"
+	deployPage   = "docs/deploy.md"
+	operatePage  = "docs/operate.md"
+	recoveryPage = "docs/troubleshoot.md"
+	securePage   = "docs/secure.md"
+	stepsFile    = "deploy/testdata/steps.txt"
+	// localCluster is the chapter of stepsFile that starts three daemons and a consumer.
+	localCluster = "a cluster to lose"
 	// threeMachines is the chapter of deployPage with which other pages continue.
 	threeMachines = "Three machines with systemd and TLS"
 	// underSystemd is the chapter of recoveryPage that needs the three machines of deployPage.
-	underSystemd = "Replace a node under systemd"
+	underSystemd = "Replace a lost node"
 	// blockLimit bounds a block; an election and a lease are in it.
 	blockLimit = 3 * time.Minute
 )
@@ -45,12 +49,14 @@ type chapter struct {
 }
 
 type block struct {
-	file   string
-	line   int
-	info   string // what follows "sh "
-	text   string
-	output string // "" if the page does not say
-	check  bool   // it does
+	section string // the last heading of the third level
+	step    string // if set, the block stands for this chapter of stepsFile
+	file    string
+	line    int
+	info    string // what follows "sh "
+	text    string
+	output  string // "" if the page does not say
+	check   bool   // it does
 }
 
 func (b *block) runs() bool { return b.info == "run" || strings.HasPrefix(b.info, "run on=") }
@@ -59,7 +65,7 @@ func (b *block) runs() bool { return b.info == "run" || strings.HasPrefix(b.info
 func readPage(file, text string) ([]*chapter, error) {
 	list := []*chapter{{title: "introduction"}}
 	var open *block
-	var fence string
+	var fence, section string
 	for i, line := range strings.Split(text, "\n") {
 		at := list[len(list)-1]
 		switch {
@@ -80,7 +86,12 @@ func readPage(file, text string) ([]*chapter, error) {
 		case open != nil:
 			open.text += line + "\n"
 		case strings.HasPrefix(line, "```"):
-			fence, open = line[3:], &block{file: file, line: i + 1}
+			fence, open = line[3:], &block{section: section, file: file, line: i + 1}
+		case strings.HasPrefix(line, "<!-- test: "):
+			step := strings.TrimSuffix(strings.TrimPrefix(line, "<!-- test: "), " -->")
+			at.blocks = append(at.blocks, &block{section: section, step: step})
+		case strings.HasPrefix(line, "### "):
+			section = line[4:]
 		case strings.HasPrefix(line, "## "):
 			list = append(list, &chapter{title: line[3:]})
 		}
@@ -102,13 +113,36 @@ func onPage(t *testing.T, page string) []*chapter {
 	if err != nil {
 		t.Fatalf("%s: %v", page, err)
 	}
+	for _, c := range chapters {
+		c.blocks = withSteps(t, c.blocks)
+	}
 	return slices.DeleteFunc(chapters, func(c *chapter) bool { return len(c.blocks) == 0 })
 }
 
-// deployment returns the chapters of the two pages that set up a cluster.
-func deployment(t *testing.T) []*chapter {
+// withSteps replaces each call of a step by the step's blocks.
+func withSteps(t *testing.T, blocks []*block) (all []*block) {
 	t.Helper()
-	return slices.Concat(onPage(t, deployPage), onPage(t, "docs/guides/containers.md"))
+	for _, b := range blocks {
+		if b.step == "" {
+			all = append(all, b)
+			continue
+		}
+		for _, step := range titled(t, onPage(t, stepsFile), b.step).blocks {
+			step.section = b.section
+			all = append(all, step)
+		}
+	}
+	return all
+}
+
+// section returns the part of a chapter under a heading of the third level.
+func (c *chapter) section(t *testing.T, title string) *chapter {
+	t.Helper()
+	blocks := slices.DeleteFunc(slices.Clone(c.blocks), func(b *block) bool { return b.section != title })
+	if len(blocks) == 0 {
+		t.Fatalf("there are no commands under %q", title)
+	}
+	return &chapter{title, blocks}
 }
 
 // titled returns the chapter with that title.
@@ -121,7 +155,7 @@ func titled(t *testing.T, chapters []*chapter, title string) *chapter {
 	return chapters[i]
 }
 
-// TestDeploymentGuide runs the pages on deployment and containers from top to bottom, as a reader with
+// TestDeploymentGuide runs the page on deployment from top to bottom, as a reader with
 // a fresh checkout would. The three machines go on to an upgrade and to the loss of a disk.
 func TestDeploymentGuide(t *testing.T) {
 	soakOnly(t, "builds a static binary and boots three machines")
@@ -132,7 +166,7 @@ func TestDeploymentGuide(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(t, time.Minute, "cp", "testdata/scp", bin)
-	chapters := deployment(t)
+	chapters := onPage(t, deployPage)
 	machines := titled(t, chapters, threeMachines)
 	machines.blocks = slices.Concat(machines.blocks,
 		titled(t, onPage(t, operatePage), "Upgrade").blocks,

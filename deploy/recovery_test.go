@@ -20,8 +20,10 @@ crash 1 2 3
 // TestRecoveryPage runs each chapter on a cluster of its own. TestDeploymentGuide runs the one that needs systemd.
 func TestRecoveryPage(t *testing.T) {
 	chapters := slices.DeleteFunc(onPage(t, recoveryPage), func(c *chapter) bool { return c.title == underSystemd })
+	steps := onPage(t, stepsFile)
+	chapters = append(chapters, titled(t, steps, "One node has lost its disk"))
 	short := titled(t, chapters, "Most nodes have lost their disks")
-	for _, c := range chapters[1:] {
+	for _, c := range chapters {
 		t.Run(c.title, func(t *testing.T) {
 			if c != short {
 				soakOnly(t, "builds a cluster and grows it again")
@@ -32,7 +34,7 @@ func TestRecoveryPage(t *testing.T) {
 			if err := os.Symlink(filepath.Join(in.Bin, "muster"), filepath.Join(dir, "muster")); err != nil {
 				t.Fatal(err)
 			}
-			whole := chapter{blocks: slices.Concat(chapters[0].blocks, c.blocks, []*block{{file: "afterRecovery", info: "run", text: afterRecovery}})}
+			whole := chapter{blocks: slices.Concat(titled(t, steps, localCluster).blocks, c.blocks, []*block{{file: "afterRecovery", info: "run", text: afterRecovery}})}
 			whole.run(t, dir, in.Bin)
 		})
 	}

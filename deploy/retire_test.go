@@ -29,21 +29,21 @@ crash 1 2
 func TestRetirementPage(t *testing.T) {
 	soakOnly(t, "builds two clusters and shrinks them")
 	need(t, "ip", "kcat", "curl", "etcdctl")
-	page := onPage(t, "docs/guides/retire.md")
+	page := titled(t, onPage(t, operatePage), "Retire a node")
 	script := func(text string) []*block { return []*block{{file: "retire_test.go", info: "run", text: text}} }
 	follow := func(t *testing.T, settings string, chapters ...*chapter) {
 		dir := t.TempDir()
 		if err := os.Symlink(filepath.Join(in.Bin, "muster"), filepath.Join(dir, "muster")); err != nil {
 			t.Fatal(err)
 		}
-		whole := chapter{blocks: slices.Concat(script(settings), onPage(t, recoveryPage)[0].blocks, script(beforeRetiring))}
+		whole := chapter{blocks: slices.Concat(script(settings), titled(t, onPage(t, stepsFile), localCluster).blocks, script(beforeRetiring))}
 		for _, c := range chapters {
 			whole.blocks = append(whole.blocks, c.blocks...)
 		}
 		whole.blocks = append(whole.blocks, script(afterRetiring)...)
 		whole.run(t, dir, in.Bin)
 	}
-	t.Run("own logs", func(t *testing.T) { follow(t, "", page...) })
+	t.Run("own logs", func(t *testing.T) { follow(t, "", page) })
 	t.Run("in front of Kafka", func(t *testing.T) {
 		kafka, err := kfake.NewCluster(kfake.Ports(19092))
 		if err != nil {
@@ -52,6 +52,6 @@ func TestRetirementPage(t *testing.T) {
 		defer kafka.Close()
 		// The doctor would have a notice about a group whose offsets Kafka does not see.
 		endGroup := &chapter{blocks: script("kill $shop && wait $shop\n./muster groups delete shop\n")}
-		follow(t, "export MUSTER_KAFKA=127.0.0.1:19092\n", titled(t, page, "Leave etcd"), endGroup, titled(t, page, "Forget the broker"))
+		follow(t, "export MUSTER_KAFKA=127.0.0.1:19092\n", page.section(t, "Leave etcd"), endGroup, page.section(t, "Forget the broker"))
 	})
 }

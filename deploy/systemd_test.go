@@ -69,7 +69,7 @@ func TestConfigurationDirectoryMode(t *testing.T) {
 		}
 		return string(found[1])
 	}
-	page := find("../docs/guides/deploy.md", `install -m (\d+) .*-d /etc/muster\n`)
+	page := find("../docs/deploy.md", `install -m (\d+) .*-d /etc/muster\n`)
 	if unit := find("systemd/muster.service", `ConfigurationDirectoryMode=(\d+)`); unit != page {
 		t.Errorf("the unit says %s, the page %s", unit, page)
 	}

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -45,6 +46,12 @@ func followTour(t *testing.T, bin, home string) {
 	}
 	daemon := start(t, "daemon", bash(home, "-c", "exec "+server))
 	until(t, patience, "the daemon is ready", func() bool { return strings.HasPrefix(daemon.stdout.String(), "ready") }, daemon)
+
+	// The guide to the registry looks at the README's group while it runs.
+	try := titled(t, onPage(t, "README.md"), "Try it").blocks
+	look := titled(t, onPage(t, "docs/inspect.md"), "The registry").blocks
+	short := chapter{blocks: slices.Concat(try[:1], look, try[1:])}
+	short.run(t, t.TempDir(), bin)
 
 	dir := t.TempDir()
 	terminal := startShell(t, "the second terminal", bash(dir, filepath.Join(in.Repo, "deploy/testdata/shell.sh")), nil)
@@ -93,10 +100,10 @@ func followTour(t *testing.T, bin, home string) {
 	}
 }
 
-// readTour returns the README's first code block, and those of its tour.
+// readTour returns the README's first code block, and those of the tour.
 func readTour(t *testing.T) (first *block, blocks []*block) {
 	t.Helper()
-	const file, heading = "README.md", "\n## Five minutes\n"
+	const file, heading = "docs/tour.md", "\n## Five minutes\n"
 	text, err := os.ReadFile(filepath.Join(in.Repo, file))
 	if err != nil {
 		t.Fatal(err)
@@ -104,9 +111,9 @@ func readTour(t *testing.T) (first *block, blocks []*block) {
 	before, tour, _ := strings.Cut(string(text), heading)
 	tour, _, _ = strings.Cut(tour, "\n## ")
 	fenced := regexp.MustCompile("(?ms)^```\\w*\n(.*?)^```$")
-	found := fenced.FindStringSubmatch(before)
+	found := fenced.FindStringSubmatch(run(t, toolLimit, "cat", filepath.Join(in.Repo, "README.md")))
 	if found == nil {
-		t.Fatalf("%s has no code block before %q", file, heading)
+		t.Fatal("the README has no code block")
 	}
 	for _, at := range fenced.FindAllStringSubmatchIndex(tour, -1) {
 		line := 1 + strings.Count(before+heading+tour[:at[0]], "\n")
@@ -115,7 +122,7 @@ func readTour(t *testing.T) (first *block, blocks []*block) {
 	if len(blocks) < 2 {
 		t.Fatalf("%s has %d code blocks under %q", file, len(blocks), heading)
 	}
-	return &block{file: file, text: found[1]}, blocks
+	return &block{file: "README.md", text: found[1]}, blocks
 }
 
 // tourSettled reports whether the tour's group has that many members, with equal

@@ -17,7 +17,7 @@ import (
 	"testing"
 )
 
-const fieldCases = "../conformance/field-cases.md"
+const fieldCases = "testdata/field-cases.txt"
 
 // ignored names the directories whose files are not part of the repository.
 var ignored = []string{".git", "bin", "muster-data", "node_modules"}
@@ -219,9 +219,9 @@ func (known targets) check(t *testing.T, from, file, anchor string) {
 	}
 }
 
-// Every link on a page of the repository leads somewhere, and the index leads to every page of the manual.
+// Every link on a page of the repository leads somewhere, and the README leads to every page of the manual.
 func TestLinks(t *testing.T) {
-	const index = "../docs/README.md"
+	const index = "../README.md"
 	known, indexed := targets{}, map[string]bool{index: true}
 	for _, page := range pagesIn(t, "..") {
 		for _, m := range link.FindAllStringSubmatch(fence.ReplaceAllString(read(t, page), ""), -1) {

@@ -6,4 +6,13 @@
 // do, and some have a [Repair]. A [Follower] and a [GroupFollower] report changes as they happen.
 //
 // [Check], [Confirm] and [Narrate] do no I/O, so they also serve callers that have read the keys.
+//
+// # What the doctor cannot judge
+//
+// A certificate is a finding in the last quarter of its life, but for 30 days at most. The doctor
+// fetches it from the listener, so it sees neither CAs nor the certificates of clients. If the
+// doctor has a certificate for etcd, it does not test whether etcd demands one.
+//
+// The doctor does not judge a topic that a daemon is still creating or deleting. It also skips
+// offsets whose home broker or coordinator does not respond.
 package inspect

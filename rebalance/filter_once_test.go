@@ -10,7 +10,7 @@ import (
 	"github.com/muster-io/muster/registry"
 )
 
-// F-36 of conformance/field-cases.md: however many members state a filter, it is compiled once
+// F-36 of docs/testdata/field-cases.txt: however many members state a filter, it is compiled once
 // and looks at each topic's name once, not again at each change of the group.
 func TestF36(t *testing.T) {
 	group := registry.Root("").Group("g")

@@ -11,7 +11,7 @@ import (
 
 // The page on the registry shows a target record as we write it.
 func TestTargetOnTheRegistryPage(t *testing.T) {
-	page, err := os.ReadFile("../docs/reference/registry.md")
+	page, err := os.ReadFile("../docs/registry.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -188,14 +188,13 @@ func TestTargetRecordsReadBack(t *testing.T) {
 	}
 }
 
-// The page shows a record that is what we write.
-func TestStrategiesPage(t *testing.T) {
-	page, err := os.ReadFile("../docs/concepts/registry-groups.md")
+// The sample is a record that is what we write.
+func TestTargetSample(t *testing.T) {
+	sample, err := os.ReadFile("testdata/target.json")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(page), "```target\n")
-	text, _, found := strings.Cut(rest, "\n```")
+	text, found := strings.CutSuffix(string(sample), "\n")
 	target, err := rebalance.ReadTarget(registry.KV{Value: []byte(text)})
 	if err != nil || !found {
 		t.Fatal(text, err)

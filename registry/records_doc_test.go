@@ -11,11 +11,15 @@ import (
 // The page on the registry cannot rot: its examples are what we write, and its names
 // are spelled as we spell them.
 func TestRegistryPage(t *testing.T) {
-	data, err := os.ReadFile("../docs/reference/registry.md")
+	data, err := os.ReadFile("../docs/registry.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	page := string(data)
+	samples, err := os.ReadFile("testdata/samples.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page := string(data) + string(samples)
 	kinds := map[string]int{}
 	members := map[string]bool{}
 	g := Root("").Group("shop")

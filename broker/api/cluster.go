@@ -23,7 +23,7 @@ import (
 //
 // Errors that a client is to be told are (or wrap) a *kerr.Error. Any other error
 // becomes UNKNOWN_SERVER_ERROR on the wire and a line in the log. The code of a failure that
-// may pass is replaced by one that the request's clients retry; see docs/reference/errors.md.
+// may pass is replaced by one that the request's clients retry; see testdata/error-codes.txt.
 type Cluster interface {
 	// BrokerID is the id under which this daemon is registered.
 	BrokerID() int32

@@ -11,7 +11,7 @@ import (
 // Clients retry only some error codes, and each request has its own set. On another code a
 // consumer may start at the end of the log, or never read, and a producer drops its records.
 // The daemon's parts therefore say only what kind of failure they have met, by the code that
-// their error wraps, and the table here chooses the code for the client. docs/reference/errors.md
+// their error wraps, and the table here chooses the code for the client. testdata/error-codes.txt
 // tells what each client does with it.
 
 // failure is a kind of error that is not the client's fault, and may pass.

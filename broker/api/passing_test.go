@@ -126,7 +126,7 @@ var failuresByColumn = [][]error{
 
 // codesOnPage returns the rows of the table of codes: by request, a version and a code for each column.
 func codesOnPage(t *testing.T) map[string][][]int16 {
-	text, err := os.ReadFile("../../docs/reference/errors.md")
+	text, err := os.ReadFile("testdata/error-codes.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // Each handler checks rights before it looks a name up, so that a refusal does not show what exists.
-// docs/reference/rights.md says which request needs which right.
+// doc.go says which request needs which right.
 
 // rights are those of one client. The zero value allows everything.
 type rights struct {

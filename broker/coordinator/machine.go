@@ -1,11 +1,3 @@
-// Package coordinator runs a state machine on each partition of a compacted topic, such as the one
-// with the offsets of groups. It knows nothing about the machine's state.
-//
-// A request is a function that looks at the machine of its partition and returns
-// records, and the answer of the request leaves when the high watermark has passed
-// them. Records change a machine the same way when they are new and when the log is read
-// at the start. State that is not in the log, such as a rebalance in progress, is changed by
-// operations that run only once; see Result.Once and Runtime.Hold.
 package coordinator
 
 import "time"

@@ -23,4 +23,72 @@
 //
 // All disk access goes through FS, so that tests can inject faults: MemFS forgets what was
 // not synced, and FaultFS returns errors.
+//
+// # Files
+//
+// A partition's directory has the files below, some only when they are needed. The journal and
+// Muster's own files carry a file version, which is 0, except in the snapshots of a log that has
+// had a transaction.
+//
+//   - <offset>.log (Kafka's): a segment of record batches (magic 2); the daemon converts older
+//     message formats.
+//   - <offset>.index, <offset>.timeindex (Kafka's): sparse indexes by offset and by time.
+//   - <offset>.txnindex (Kafka's): the aborted transactions whose markers are in the segment.
+//   - partition.metadata (Kafka's): the topic id.
+//   - leader-epoch-checkpoint (Kafka's): the first offset of each leader epoch.
+//   - <offset>.producers (Muster's): a snapshot of the idempotent producers' state. Version 1 adds
+//     open transactions, each producer's last marker, the offsets of the latest markers, and the
+//     length and CRC of each .txnindex.
+//   - clean-close (Muster's): the end of the log at a clean shutdown.
+//   - log-start-offset (Muster's): the first readable offset after records were deleted.
+//   - recovery-point (Muster's): the first segment that may be unsynced, for topics with flush
+//     settings.
+//   - min-leader-epoch (Muster's): the leader epoch that began after the last loss of records.
+//   - times-checked (empty): a mark that the time indexes have been checked as described below.
+//   - compaction (Muster's): the progress of compaction.
+//   - journal-incarnation (Muster's): the id that ties the log to its journal entries.
+//
+// A marker is Kafka's control batch. Its field for the coordinator's epoch holds the transaction's
+// number, or -1 if a tool wrote it.
+//
+// A log written by 214069f may hold compressed batches whose header has -1 as the largest
+// timestamp. When the daemon opens a log without times-checked, it reads all batch headers once,
+// which lengthens that start. Where the largest timestamp is below the first, it indexes the
+// timestamps of the records instead. Lookups by time and retention use those. The batches stay
+// unchanged.
+//
+// # Compaction
+//
+//   - Records keep their offsets, so the log has gaps. A fetch from a missing offset starts at the
+//     next record.
+//   - Clients may receive empty batches. Compaction keeps the last batch of each segment, and each
+//     producer's last batches so that the daemon recognises retries.
+//   - Compaction removes records without a key that were written before the topic became compacted.
+//   - If a batch cannot be decompressed, the daemon keeps it unchanged and logs that.
+//
+// The file "compaction" next to the segments records how far the log is clean. If it is missing or
+// belongs to another log, the daemon refuses the compacted log as damaged. Kafka's kafka-dump-log
+// reads compacted segments; with --deep-iteration it lists the gaps, as it does for Kafka's own
+// logs.
+//
+// # Transactions
+//
+//   - Late requests. The coordinator numbers each producer's transactions, and the log remembers
+//     the last one that ended. It refuses a delayed batch of that transaction, and acknowledges a
+//     delayed marker without writing it.
+//   - Timestamps. A marker has the daemon's time. Unlike in Kafka, it does not count for a
+//     segment's age, and a search by time does not find it. The question for the largest timestamp
+//     can return the last marker, as in Kafka.
+//   - Compaction stops before the segment that holds the last stable offset. It removes aborted
+//     records, which replace nothing. A marker goes with the last record of its transaction,
+//     without waiting for delete.retention.ms. The last marker of a segment or of a remembered
+//     producer may stay.
+//   - Recovery. When the daemon opens a log, it checks each .txnindex against a CRC in the snapshot
+//     of the producers. If one is missing or damaged, it reads all batch headers and markers, and
+//     writes the files again.
+//
+// A partition has at most 100,000 open transactions.
+//
+// Ordinary topics do not use the journal, because writing every byte twice costs as much as the
+// shared sync saves.
 package storage

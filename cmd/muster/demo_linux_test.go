@@ -296,12 +296,12 @@ func TestDemoFailsWhenDisturbed(t *testing.T) {
 func TestDemoListsScenes(t *testing.T) {
 	t.Parallel()
 	_, out, _ := spawn(t, "", "demo", "--list")
-	page, err := os.ReadFile("../../docs/guides/demo.md")
+	page, err := os.ReadFile("../../docs/tour.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range demo.Scenes() {
 		says(t, out, s.Name+" ", s.Title)
-		says(t, string(page), "| `"+s.Name+"` |")
+		says(t, string(page), "`"+s.Name+"`")
 	}
 }

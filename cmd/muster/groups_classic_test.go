@@ -166,12 +166,12 @@ func TestClassicGroupFromJoinToDeletion(t *testing.T) {
 	inGroup("stable: 2 members, strategy range, 2 partitions owned", "partition=0 released by web-", "partition=0 claimed by pod1-", `with 2 members: .*pod1-\S+ joined`)
 	inRegistry("group=shop is reserved", "group=shop rebalanced to generation 1 with 1 member")
 
-	page, err := os.ReadFile("../../docs/guides/inspect.md")
+	page, err := os.ReadFile("testdata/kafka-groups.txt")
 	s.must(err)
 	varying := regexp.MustCompile(`-[0-9a-f]{4}\S+|for \S+ generation \d+|range +\d\S*s| +`)
 	fixed := func(text string) string { return varying.ReplaceAllString(withoutProgress(withoutLastMove(text)), " ") }
 	if out := s.expect("groups describe shop", 0); !strings.Contains(fixed(string(page)), fixed(out)) {
-		t.Errorf("docs/guides/inspect.md lacks\n%s", out)
+		t.Errorf("testdata/kafka-groups.txt lacks\n%s", out)
 	}
 	s.expect("groups describe shop -o json", 0, `"kind": "classic"`, `"state": "Stable"`, `"assignor": "range"`, `"instance_id": "pod1"`, `"store": "topic"`)
 	s.expect("groups list -o csv", 0, `STATE,LAG,TREND,LAST-COMMIT\nold,1,2,0,0,registry,stable,-,-,-\nshop,2,2,0,1,classic,stable,2,.*\n\z`)

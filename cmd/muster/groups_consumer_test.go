@@ -127,13 +127,13 @@ func (s classicStage) expectMetrics(patterns ...string) {
 	}
 }
 
-// expectOnPage checks that docs/guides/inspect.md shows the output of a command.
+// expectOnPage checks that testdata/kafka-groups.txt shows the output of a command.
 func (s classicStage) expectOnPage(args string) {
 	s.Helper()
-	page, err := os.ReadFile("../../docs/guides/inspect.md")
+	page, err := os.ReadFile("testdata/kafka-groups.txt")
 	s.must(err)
 	if out := s.expect(args, 0); !strings.Contains(settled(withoutLastMove(string(page))), settled(withoutLastMove(out))) {
-		s.Errorf("docs/guides/inspect.md lacks\n%s", out)
+		s.Errorf("testdata/kafka-groups.txt lacks\n%s", out)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -91,9 +92,9 @@ func settled(text string) string {
 	return regexp.MustCompile(` +`).ReplaceAllString(text, " ")
 }
 
-// The page for users shows what the commands print.
+// The transcript shows what the commands print, and the guide quotes from it.
 func TestGeneratedGroupsPage(t *testing.T) {
-	const page = "guides/inspect.md"
+	const page = "cmd/muster/testdata/groups.txt"
 	st := openLive(t)
 	p := &pageStage{&stage{t, st, "", registry.Root("").Group("billing"), keptAlive(t, st).Lease()}, time.Now().Add(-5 * time.Minute)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -122,6 +123,7 @@ func TestGeneratedGroupsPage(t *testing.T) {
 	}
 	check(len(pageScenes), "watch billing --count 10", p.watched(ctx))
 	pages.Check(t, page, b.String()+text[at:])
+	checkQuotes(t, "docs/inspect.md", page)
 }
 
 // outputForPage returns shown if it differs from printed only in what changes from run to run.
@@ -229,4 +231,25 @@ func (p *pageStage) watchedOnce(ctx context.Context) string {
 // trimmed is without blanks at the ends of lines, which a page would lose.
 func trimmed(text string) string {
 	return regexp.MustCompile(` +\n`).ReplaceAllString(text, "\n")
+}
+
+// checkQuotes requires that each console block of a guide is in a transcript. A stale block is
+// rewritten with the first one of the same command.
+func checkQuotes(t *testing.T, guide, transcript string) {
+	t.Helper()
+	console := regexp.MustCompile("(?s)(```console\n.*?\n).*?```\n")
+	blocks := console.FindAllString(pages.Read(t, transcript), -1)
+	pages.Check(t, guide, console.ReplaceAllStringFunc(pages.Read(t, guide), func(quote string) string {
+		if slices.Contains(blocks, quote) {
+			return quote
+		}
+		t.Logf("%s lacks\n%s", transcript, quote)
+		for _, block := range blocks {
+			if strings.HasPrefix(block, console.FindStringSubmatch(quote)[1]) {
+				return block
+			}
+		}
+		t.Errorf("%s quotes a command that no test runs", guide)
+		return quote
+	}))
 }

@@ -1,5 +1,3 @@
-// Command muster is Kafka's consumer coordination on etcd: the daemon and all
-// tools. This package holds flags and printing, nothing else.
 package main
 
 import (

@@ -21,7 +21,7 @@ import (
 	"github.com/muster-io/muster/registry/etcd"
 )
 
-const migrationPage = "../../docs/guides/migrate.md"
+const migrationPage = "testdata/migration.txt"
 
 // migrationStage is the cluster that the page is about: a daemon, and the topic orders.
 type migrationStage struct {
@@ -32,7 +32,7 @@ type migrationStage struct {
 	status int // of the last command
 }
 
-// The commands of the page print what it says, one after the other. "…" stands for
+// The commands of the transcript print what it says, one after the other. "…" stands for
 // anything within a line, and any number of blanks for one. A comment <!-- scene: NAME -->
 // before a block is what happens before it.
 func TestMigrationPage(t *testing.T) {
@@ -40,6 +40,7 @@ func TestMigrationPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	checkQuotes(t, "docs/migrate.md", "cmd/muster/"+migrationPage)
 	p := newMigrationStage(t)
 	var stopOld func()
 	scenes := map[string]func(){

@@ -25,9 +25,9 @@ var offsetsCommands = []string{
 // operatorName is who ran the command, and when.
 var operatorName = regexp.MustCompile(`last reset: .*`)
 
-// The page for users shows what the commands print.
+// The transcript shows what the commands print, and the guide quotes from it.
 func TestGeneratedOffsetsPage(t *testing.T) {
-	const page = "guides/change-offsets.md"
+	const page = "cmd/muster/testdata/offsets.txt"
 	st := openLive(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
@@ -52,6 +52,7 @@ func TestGeneratedOffsetsPage(t *testing.T) {
 		at = m[5]
 	}
 	pages.Check(t, page, b.String()+text[at:])
+	checkQuotes(t, "docs/topics-and-offsets.md", page)
 }
 
 func plain(text string) string { return settled(operatorName.ReplaceAllString(text, "last reset")) }

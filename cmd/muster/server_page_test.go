@@ -2,8 +2,7 @@ package main
 
 import (
 	"cmp"
-	"regexp"
-	"slices"
+	"fmt"
 	"strconv"
 	"strings"
 	"testing"
@@ -15,33 +14,20 @@ import (
 
 // The page on settings has a row for each flag of muster server.
 func TestGeneratedSettings(t *testing.T) {
-	flags := serverCommand().Flags
-	// A flag belongs to the first section that matches its name.
-	for _, section := range []struct{ name, pattern string }{
-		{"zookeeper", `^zookeeper-`},
-		{"security", `^(listener|listen-allow|tls-|acls|connections-)`},
-		{"kafka", `^kafka`},
-		{"embedded etcd", `^(etcd-(name|listen|advertise|initial)|insecure)`},
-		{"registry", `^(etcd-|registry-|session-)`},
-		{"offsets", `^offset`},
-		{"share groups", `^(group-share-|errors-)`},
-		{"topics", `topic|partitions|segment|retention`},
-		{"consumer-protocol groups", `^group-consumer-`},
-		{"classic groups", `^group-`},
-		{"node", ``},
-	} {
-		rows := [][]string{{"flag", "environment variable", "default", "meaning"}}
-		pattern := regexp.MustCompile(section.pattern)
-		flags = slices.DeleteFunc(flags, func(f cli.Flag) bool {
-			if !pattern.MatchString(f.Names()[0]) {
-				return false
+	first, rest := splitFlags(serverCommand())
+	var b strings.Builder
+	for _, section := range append([]flagSection{{"most daemons", first}}, rest...) {
+		rows := [][]string{{"flag", "default", "meaning"}}
+		for _, f := range section.flags {
+			name, doc := f.Names()[0], f.(cli.DocGenerationFlag)
+			if want := "MUSTER_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_")); doc.GetEnvVars()[0] != want {
+				t.Errorf("--%s has the variable %s, and the page promises %s", name, doc.GetEnvVars()[0], want)
 			}
-			doc := f.(cli.DocGenerationFlag)
-			rows = append(rows, []string{"`--" + f.Names()[0] + "`", "`" + doc.GetEnvVars()[0] + "`", defaultCell(doc), pages.Prose(doc.GetUsage())})
-			return true
-		})
-		pages.Section(t, "reference/settings.md", section.name, pages.Table(rows))
+			rows = append(rows, []string{"`--" + name + "`", defaultCell(doc), pages.Prose(doc.GetUsage())})
+		}
+		fmt.Fprintf(&b, "\n### Flags: %s\n\n%s", section.title, pages.Table(rows))
 	}
+	pages.Section(t, "docs/settings.md", "server", b.String()[1:])
 }
 
 // defaultCell returns a flag's default as code, or as prose if it is a description.

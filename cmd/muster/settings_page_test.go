@@ -16,10 +16,10 @@ const settings082 = `group.id consumer.id zookeeper.connect zookeeper.session.ti
 	offsets.channel.socket.timeout.ms offsets.commit.max.retries fetch.message.max.bytes num.consumer.fetchers fetch.min.bytes
 	fetch.wait.max.ms socket.timeout.ms socket.receive.buffer.bytes queued.max.message.chunks refresh.leader.backoff.ms`
 
-// The page on 0.8.2 has every consumer setting of then, and says of each whether it is
+// The page on settings has every consumer setting of 0.8.2, and says of each whether it is
 // taken as muster consume does.
 func TestSettingsPage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/kafka-0.8.md")
+	page, err := os.ReadFile("../../docs/settings.md")
 	if err != nil {
 		t.Fatal(err)
 	}

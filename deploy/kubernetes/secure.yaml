@@ -1,6 +1,6 @@
 # Optional: TLS, passwords and rights for the Kafka clients of either muster.yaml, on port
 # 9093. Apply this file, and restart the pods. It refuses all present clients, so take a
-# running cluster there in the steps of docs/guides/secure.md.
+# running cluster there in the steps of docs/secure.md.
 #
 # It needs a Secret with a certificate for *.muster.muster.svc:
 #

@@ -1,9 +1,3 @@
-// Package page serves the web page that shows who owns what, who is behind, and why it
-// moved. The page only reads. docs/guides/inspect.md describes it.
-//
-// Create a Handler with New, give it to the daemon as broker.Config.Page, call Start once the
-// daemon has started, and Close before it stops. The daemon decides who may see the page.
-// A panic of any goroutine of a request continues in ServeHTTP.
 package page
 
 import (

@@ -1,7 +1,3 @@
-// Package access has the users, the ACLs and the cluster key, and decides what a client may do.
-//
-// The records are below [Prefix] in the registry. A [Table] is a copy of them, an [Editor] changes
-// them, and an [Authorizer] applies a Table to requests. docs/reference/security.md has the rules.
 package access
 
 import (

@@ -1,5 +1,3 @@
-// Package transfer shows, resets, imports and exports the offsets of groups, in the registry and in
-// the topic __consumer_offsets.
 package transfer
 
 import (

@@ -14,7 +14,7 @@ import (
 // The programs of the guide compile as they are printed.
 func TestProgramsOfTheGuide(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/guides/go.md")
+	page, err := os.ReadFile("../../docs/workers.md")
 	if err != nil {
 		t.Fatal(err)
 	}

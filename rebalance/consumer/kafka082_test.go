@@ -15,7 +15,7 @@ import (
 )
 
 // What Kafka 0.8.2 did wrong and a consumer of ours must not do; the numbers are the
-// rows of conformance/field-cases.md.
+// rows of docs/testdata/field-cases.txt.
 
 // A last commit that cannot be made bounds a stop by LeaveTimeout and does not keep it
 // from leaving: no key and no lease stay behind though the process lives, and Run says so.

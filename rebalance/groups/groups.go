@@ -1,13 +1,3 @@
-// Package groups describes the members, owners, offsets and history of groups, and deletes groups
-// that have no members.
-//
-// A group is either a registry group or a Kafka group, which a daemon coordinates. A Kafka
-// group is a classic group, a consumer-protocol group (KIP-848) or a share group (KIP-932). During
-// a migration, a mixed group has members of both.
-//
-// [Survey], [Describe], [Verify], [History] and [MakePlan] each take one look at the registry
-// and the coordinators. An [Observer] follows all groups over time. [Read] does no I/O: it
-// judges the partitions for callers that have the keys already.
 package groups
 
 import (

@@ -6,7 +6,7 @@
 // # Usage
 //
 // Add the module with "go get github.com/muster-io/muster". Whole programs are in
-// docs/guides/go.md.
+// docs/workers.md.
 //
 //  1. Open a registry.Store with package registry/etcdclient.
 //  2. Create the topic. If its partitions only stand for shards of work, it needs no log and

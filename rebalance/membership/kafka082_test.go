@@ -16,7 +16,7 @@ import (
 )
 
 // What Kafka 0.8.2 did wrong and a member of ours must not do; the numbers are the
-// rows of conformance/field-cases.md.
+// rows of docs/testdata/field-cases.txt.
 
 // refusing is a store that refuses transactions that write below a prefix, while it is
 // on, and counts calls.

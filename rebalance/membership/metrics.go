@@ -10,7 +10,7 @@ import (
 )
 
 // Metrics counts the events of a process's members, by group. It is a Prometheus collector,
-// which the application must register. docs/reference/metrics.md describes each metric.
+// which the application must register. docs/metrics.md describes each metric.
 type Metrics struct {
 	owned      *prometheus.GaugeVec
 	rebalances *prometheus.CounterVec

@@ -23,5 +23,5 @@ func TestGeneratedMetrics(t *testing.T) {
 		kind := strings.ToLower(strings.TrimSuffix(reflect.TypeOf(c).Elem().Name(), "Vec"))
 		rows = append(rows, []string{"`" + m[1] + "`", kind, "`" + strings.ReplaceAll(m[3], ",", "`, `") + "`", pages.Prose(m[2])})
 	}
-	pages.AnnotatedTable(t, "reference/metrics.md", "members", rows)
+	pages.AnnotatedTable(t, "docs/metrics.md", "members", rows)
 }

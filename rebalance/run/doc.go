@@ -34,4 +34,23 @@
 //
 // If the watchdog dies, the kernel kills its children. The main process then kills their
 // remaining descendants, and starts another watchdog.
+//
+// # Limits of the watchdog
+//
+// The watchdog cannot cover these cases:
+//
+//   - A child and its watchdog are both frozen past the deadline: by SIGSTOP, a frozen cgroup, a
+//     suspend or a VM migration. When they resume, the child runs for about a millisecond before
+//     the watchdog checks the clock.
+//   - A request that a child sent before it was killed arrives later.
+//   - A process is stuck in the kernel, for example on a dead network file system. Its partition
+//     stays owned while the lease is renewed.
+//   - muster run and the watchdog are frozen at the same moment. The children keep running.
+//   - Both are killed at the same moment, or the watchdog is killed while muster run is frozen. The
+//     kernel kills the children, but their descendants keep running, unless a container or service
+//     unit ends all processes together. Killing muster run while the watchdog is frozen is safe,
+//     because the kernel wakes the watchdog.
+//   - A descendant leaves its process group, loses its parents and clears its environment. The
+//     watchdog cannot attribute it to a child, so it runs until muster run exits.
+//   - A descendant runs as a user whose processes muster run may not kill.
 package run

@@ -243,7 +243,7 @@ func (a *admission) try(ctx context.Context) (waits string, err error) {
 func (a *admission) refuse(p peer, self *membership.Member) error {
 	return errors.Join(fmt.Errorf("the data directory is empty (no etcd data in %s), but %s knows this node as member %s, which had data. If its disk is not mounted, mount it. "+
 		"If the data is lost and most nodes still have theirs, run etcdctl member remove %[3]s on one of those. If most have lost theirs, stop a node that has its data, run muster recover there and start it. "+
-		"Then start this node again, and it joins (docs/guides/recover.md)", a.o.Dir, p.url, self.ID), setMark(a.o.Dir, markJoins))
+		"Then start this node again, and it joins (docs/troubleshoot.md)", a.o.Dir, p.url, self.ID), setMark(a.o.Dir, markJoins))
 }
 
 // add has the cluster of p add this member as a learner. The next try finds it listed.

@@ -1,4 +1,3 @@
-// Package datadir locks a daemon's data directory and stores its identity.
 package datadir
 
 import (

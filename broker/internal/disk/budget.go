@@ -1,6 +1,3 @@
-// Package disk keeps a daemon running on a full disk. It stops the logs before they use
-// the last free bytes, and holds a reserve file for when another process uses them.
-// docs/guides/operate.md lists the thresholds.
 package disk
 
 import (

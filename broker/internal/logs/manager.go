@@ -1,6 +1,3 @@
-// Package logs manages the partition logs on this node's disk. It opens and closes them
-// on request, retries after disk errors, compacts them and applies retention. Package
-// cluster decides which logs the node should have.
 package logs
 
 import (

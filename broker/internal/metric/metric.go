@@ -1,5 +1,5 @@
 // Package metric registers Prometheus metrics in the daemon's namespace.
-// docs/reference/metrics.md lists every metric, and a test compares it with the code.
+// docs/metrics.md lists every metric, and a test compares it with the code.
 package metric
 
 import (

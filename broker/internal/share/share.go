@@ -1,6 +1,3 @@
-// Package share decides which records of a partition go to which member of a share group (KIP-932).
-// It has two machines without I/O: a Window has the records in flight of one share-partition, and a
-// Table has the stored state of all share-partitions of a daemon. Package delivery drives both.
 package share
 
 import (

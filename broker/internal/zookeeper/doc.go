@@ -1,5 +1,5 @@
 // Package zookeeper serves ZooKeeper's protocol from the registry, for the consumers and
-// tools of Kafka 0.8. docs/reference/kafka-0.8.md describes what clients see.
+// tools of Kafka 0.8.
 //
 // A daemon acts like a ZooKeeper follower:
 //
@@ -12,4 +12,172 @@
 //
 // The tree and the plan do no I/O. In them, a path is spelled as a registry key, and the root
 // is "". A wire path is what a client sends; names.go translates.
+//
+// # Paths
+//
+//   - /consumers: The rules of groups apply. A group's "history" is hidden, and is deleted with the
+//     group.
+//   - /brokers, /config, /admin, /cluster, /producer_ids: Read-only (error -102). Change topics
+//     with "muster topics". A broker of Kafka 0.8 cannot join.
+//   - /controller, /controller_epoch: Read-only, and not in the registry. The first names the live
+//     broker with the lowest id, as Metadata does. The second is always 1.
+//   - /zookeeper, /coordination: Reserved. Their keys are hidden. The port does not watch the
+//     commits to a topic in etcd.
+//   - /restoring: Reserved for the marker of a running restore, or of a cluster with --kafka.
+//   - any other path below the root: A node is the etcd key of the same name, whoever wrote it.
+//     Each daemon holds all of them in memory.
+//   - outside the root: No node (error -101).
+//
+// For a topic in Kafka, the port names its own daemon as the only replica and the leader of each
+// partition. A topic that is gone is hidden, but its owners can still commit and release. Its
+// settings are in Kafka, so it has no node below /config/topics.
+//
+// Names below /consumers are translated:
+//
+//   - partition 3, or 1-3 with any broker id. In the registry: <home>-3. Both name one node. A
+//     listing uses the form of its creator, and 3 for Muster's consumers.
+//   - group 50% off. In the registry: 50%25%20off. A name that ZooKeeper forbids, such as a/b,
+//     stays escaped on the wire.
+//   - owners/b'orders', as pykafka writes on Python 3. In the registry: owners/orders.
+//
+// The registry has no keys for directories. A directory exists while something is below it, and
+// remains once a client has created it or has changed its children. For the tools of 0.8,
+// getChildren without a watch also lists a group's missing "ids" and "offsets", which are empty,
+// and its missing "owners", which has the topics with offsets. "muster offsets import --zookeeper"
+// creates "ids" and "owners".
+//
+// # Groups
+//
+// The daemon makes up for these faults of the old consumer:
+//
+//   - A partition's owner is slow, and the consumer gives up after four tries. When an owner key
+//     that it was refused becomes free, the consumer gets a child event on "ids" and divides again.
+//     This survives a change of daemon.
+//   - It reads an offset before its claim, and the previous owner commits in between. The claim
+//     fails once (error -110), so the consumer reads the offset again. In phase "dual" it also
+//     fails once if the consumer has reconnected since. With offsets.storage=kafka alone, this is
+//     certain only after a Kafka client.
+//   - It commits to a partition that it has lost or that was deleted, or it commits -1. The commit
+//     is acknowledged, logged and not stored. After an error, the consumer could never rebalance
+//     again. This also covers OffsetCommit with a member's id, as pykafka sends it.
+//   - It cannot parse an offset node without a value, as Flink creates them. A registered consumer
+//     reads -1 there, which it takes as no offset.
+//   - It releases a partition that another session owns by now. The owner key stays (error -101).
+//
+// The daemon refuses these writes:
+//
+//   - a registration or claim in a Kafka group with members, unless it can be mixed (error -102).
+//   - a change of another session's registration or owner key; setData on any owner key (error
+//     -102).
+//   - a child of a registration, owner key or offset (error -102).
+//   - a tool's write that moves an offset of a running group backwards, or changes one that
+//     Muster's consumer owns (error -102).
+//   - an offset or owner of a partition that does not exist (error -8; -110 for a member's claim).
+//   - an offset that is not a number of at least 0; a new node may be empty (error -8).
+//
+// An application may commit forwards through a second session, as Spark's receiver does.
+//
+// In phases dual and topic, a write of an offset goes to the registry and then to the topic.
+//
+//   - These requests wait while the group has no coordinator. The daemon closes the connection, and
+//     the client reconnects and tries again. It keeps its session, and goes on reading unless it
+//     rebalances.
+//   - Only the partition's owner, or a tool while the group has no members, moves the topic's
+//     offset backwards. Any other write below that offset is refused or has no effect.
+//   - Deleting a node leaves the topic's offset. Use "muster offsets delete".
+//
+// # Positions beside a Kafka group
+//
+// An application may be a member of a Kafka group and keep its own position in the offset nodes of
+// the same group, as secor does. While the group has such members, a write to an offset node stores
+// a position. Only ZooKeeper clients see it, and it never moves the group's offsets.
+//
+//   - The group has Kafka clients as members. An offset node shows its position, if it has one. A
+//     write sets the position.
+//   - The group has no members. An offset node shows the same. A write sets the position if the
+//     node has one, or else the group's offset.
+//   - The group has members in the registry, also beside Kafka clients. An offset node shows the
+//     group's offset. A write sets the group's offset, and drops the position.
+//
+// A position is deleted with its node, so also with the group or the topic. A daemon of an older
+// release shows the group's offset instead.
+//
+// # Sessions
+//
+// A session is an etcd lease. Only the client's packets renew it, and it never ends earlier than
+// its timeout after the last one.
+//
+//   - The client's process dies. Its nodes vanish at most one timeout after its connection closes.
+//   - The client hangs or is cut off. Its nodes vanish up to 2 s after its timeout. A change of
+//     etcd's leader restarts the timeout.
+//   - The daemon stops or dies. The client reattaches to any daemon. Its watches fire only for what
+//     has changed, so it does not rebalance. If etcd has compacted the last revision that it saw, a
+//     restarted daemon fires its child watches.
+//   - The session attaches elsewhere. The old connection closes, and its pending writes fail.
+//   - The daemon loses etcd's quorum or its watch. It closes all connections, and refuses new ones
+//     until it has loaded the registry again.
+//   - The outcome of a write is unknown. The connection closes.
+//
+// # Differences from ZooKeeper
+//
+// Muster answers as ZooKeeper 3.8 does, except in these points:
+//
+//   - A zxid is an etcd revision. Concurrent writes of different sessions may share one, and a
+//     failed write takes none.
+//   - A reattached session keeps its first timeout. A wrong password does not close the session's
+//     connection.
+//   - A multi cannot delete a node and create it again (error -6).
+//   - Watches see only the outcome of a multi, in any order. A node that it creates and deletes
+//     fires none, and one that it changes and deletes fires as deleted.
+//   - As in ZooKeeper 3.4, a watch fires even if its client may not read the node. The "ip" scheme
+//     also takes IPv6.
+//   - A malformed request, such as one with a null path, may get another error. A null list in
+//     setWatches counts as empty.
+//   - For keys that others write, "ctime" and "mtime" are the times at which the daemon saw the
+//     change, or started. "cversion" does not count their deleted children.
+//   - After a daemon starts, "pzxid" omits earlier deletions.
+//   - Empty containers and expired TTL nodes are deleted within 5 s.
+//
+// A multi is one etcd transaction. It may touch about 1,300 nodes, or about 40 with an external
+// etcd, so zkCli's deleteall needs -b 30 there. ACLs bind only clients of this port. The
+// four-letter words have the formats of ZooKeeper 3.4, and show paths regardless of ACLs.
+//
+// # The size of the tree
+//
+// --zookeeper-max-bytes limits the nodes that clients can write. Its default is a quarter of the
+// heap's limit or of etcd's quota at the daemon's start, whichever is less: 64 MiB in a container
+// of 512 MiB. A node counts 1 KiB, four times its path, its data and its ACL, so the limit also
+// bounds the number of nodes. Keys of other writers count too, except those in the read-only and
+// reserved paths. The limit is divided into three accounts, so that running consumers can register,
+// claim and commit when other nodes have used up their room:
+//
+//   - members (1/4): ephemeral registrations and owner keys, with the first 64 KiB of their data.
+//   - groups (1/2): directories and offsets of groups; their first 256 bytes of data are free. Only
+//     a group's members may use the second half of this share.
+//   - other (1/4; without the flag, at most 32 MiB): all other nodes, and the rest of the data
+//     above.
+//
+// The daemon refuses a create, setData, setACL or multi that would take an account beyond its
+// share. It logs the reason, and counts the refusal. The error is -1, because clients before
+// ZooKeeper 3.7 do not know the code for quotas. A tree above the limit still loads. Deletions,
+// writes that shrink a node, and commits to an existing offset always work.
+//
+// Old values stay in etcd's history and log, so large writes have a limit too. What requests hold
+// beyond their first 1 KiB may add up to twice the account's share on each daemon in a minute. An
+// external etcd needs memory for its 5,000 latest writes.
+//
+// # Keys below /zookeeper
+//
+//   - sessions/<lease>: JSON with timeout_ms, password_sha256, the client's "host" and the "broker"
+//     that it is connected to. Each connection rewrites it, and each write compares its revision.
+//     Just before a daemon revokes the lease, it removes the password, and sets "closed" if the
+//     client asked for that.
+//   - nodes/consumers/<path>: The data of a node below /consumers that docs/registry.md does not
+//     list, such as a directory.
+//   - stats/<path>: JSON with what etcd does not store of a node: "ctime", "mtime", and optionally
+//     "null", "creations" of children, merged_writes that shared a put, "acl", "aversion",
+//     "container", ttl_ms, a partition's "name" and an offset's "position". It is ignored if it is
+//     older than the node. Daemons delete it within 5 s if the node is gone.
+//   - refusals/<group>/<lease>: A JSON object of up to 32 owner keys that the session waits for,
+//     with their create revisions.
 package zookeeper

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// docs/reference/kafka-0.8.md lists the limits that clients can reach.
+// These are the limits that clients can reach.
 const (
 	maxFrameBytes     = 0xfffff // ZooKeeper's jute.maxbuffer
 	maxHandshakeBytes = 1024

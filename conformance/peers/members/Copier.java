@@ -17,7 +17,7 @@ final class Copier {
         settings.put("group.id", args[0]);
         settings.put("enable.auto.commit", "false");
         settings.put("auto.offset.reset", "earliest");
-        // With more, the producer may stall when it renews its session, also on Kafka; see docs/reference/clients.md.
+        // With more, the producer may stall when it renews its session, also on Kafka; see docs/compatibility.md.
         settings.put("max.in.flight.requests.per.connection", "1");
         for (String setting : List.of(args).subList(4, args.length)) {
             String[] parts = setting.split("=", 2);

@@ -40,7 +40,7 @@ def transact(producer: Producer, membership: object, group: str, records: list[M
 
 def main() -> None:
     addresses, group, transactional_id = sys.argv[1:]
-    # docs/reference/clients.md says why the recovery strategy is set.
+    # docs/compatibility.md says why the recovery strategy is set.
     common = {"bootstrap.servers": addresses, "reconnect.backoff.max.ms": 500, "metadata.recovery.strategy": "none"}
     producer = Producer(common | {"transactional.id": transactional_id, "transaction.timeout.ms": 10_000})
     retry(producer.init_transactions)

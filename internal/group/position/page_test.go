@@ -7,12 +7,12 @@ import (
 	"github.com/muster-io/muster/internal/testkit/pages"
 )
 
-const page = "concepts/offsets.md"
+const page = "internal/group/position/testdata/rules.txt"
 
 func TestGeneratedRule(t *testing.T) {
 	ruleNames := map[Rule]string{RegistryOnly: "the registry's", TopicOnly: "the topic's", Larger: "the larger",
 		RegistryFirst: "the registry's, or else the topic's", TopicFirst: "the topic's, or else the registry's"}
-	table := [][]string{{"readers", "if", "the offset that counts"}}
+	table := [][]string{{"readers", "if", "the effective offset"}}
 	for _, r := range rows {
 		var names []string
 		for reader := Member; reader <= Tool; reader <<= 1 {

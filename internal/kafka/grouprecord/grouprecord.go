@@ -1,5 +1,3 @@
-// Package grouprecord encodes the records of consumer groups (KIP-848) and share groups (KIP-932),
-// in Kafka's schema.
 package grouprecord
 
 import (

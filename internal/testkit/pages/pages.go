@@ -2,7 +2,7 @@
 //
 // A test whose name begins with TestGenerated computes a text and passes it to [Section]. An
 // ordinary run fails if the page differs. "make docs" runs those tests with REWRITE_DOCS=1, which
-// rewrites the page. Pages are named by their path below docs/.
+// rewrites the page. A page is named by its path in the repository, and may be a file in testdata.
 package pages
 
 import (
@@ -21,7 +21,7 @@ var startDir, _ = os.Getwd()
 func Root(t testing.TB) string {
 	t.Helper()
 	for dir := startDir; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "docs", "reference")); err == nil {
+		if _, err := os.Stat(filepath.Join(dir, "docs", "README.md")); err == nil {
 			return dir
 		}
 	}
@@ -32,7 +32,7 @@ func Root(t testing.TB) string {
 // Read returns the text of a page.
 func Read(t testing.TB, page string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(Root(t), "docs", page))
+	text, err := os.ReadFile(filepath.Join(Root(t), page))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,10 +47,10 @@ func Check(t testing.TB, page, want string) {
 		return
 	}
 	if os.Getenv("REWRITE_DOCS") == "" {
-		t.Errorf("docs/%s is stale: run make docs\n%s", page, firstDifference(got, want))
+		t.Errorf("%s is stale: run make docs\n%s", page, firstDifference(got, want))
 		return
 	}
-	if err := os.WriteFile(filepath.Join(Root(t), "docs", page), []byte(want), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(Root(t), page), []byte(want), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -79,7 +79,7 @@ func split(t testing.TB, page, name string) (head, section, tail string) {
 	head, rest, _ := strings.Cut(Read(t, page), begin)
 	section, tail, ok := strings.Cut(rest, end)
 	if !ok {
-		t.Fatalf("docs/%s lacks the lines\n%s%s", page, begin, end)
+		t.Fatalf("%s lacks the lines\n%s%s", page, begin, end)
 	}
 	return head + begin, section, end + tail
 }

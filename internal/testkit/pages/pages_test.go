@@ -25,11 +25,11 @@ func TestStalePageFailsUntilItIsRewritten(t *testing.T) {
 	)
 	defer func(dir string) { startDir = dir }(startDir)
 	startDir = t.TempDir()
-	dir := filepath.Join(startDir, "docs", "reference")
+	dir := filepath.Join(startDir, "docs")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "p.md"), []byte(stale), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "README.md"), []byte(stale), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for i, step := range []struct {
@@ -38,8 +38,8 @@ func TestStalePageFailsUntilItIsRewritten(t *testing.T) {
 	}{{"", stale, true}, {"1", fresh, false}, {"", fresh, false}} {
 		t.Setenv("REWRITE_DOCS", step.rewrite)
 		c := &complaints{TB: t}
-		AnnotatedTable(c, "reference/p.md", "x", [][]string{{"name", "value", "note"}, {"new", "3"}, {"a", "4"}})
-		if page := Read(t, "reference/p.md"); page != step.page || strings.Contains(c.text, "run make docs") != step.fails {
+		AnnotatedTable(c, "docs/README.md", "x", [][]string{{"name", "value", "note"}, {"new", "3"}, {"a", "4"}})
+		if page := Read(t, "docs/README.md"); page != step.page || strings.Contains(c.text, "run make docs") != step.fails {
 			t.Errorf("step %d: the errors are %q, and the page is\n%s", i, c.text, page)
 		}
 	}

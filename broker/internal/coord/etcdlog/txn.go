@@ -1,15 +1,3 @@
-// Package etcdlog stores the partitions of a coordinator's topic in etcd, one key for each live
-// record. A Log shows those keys as a fully compacted partition.
-//
-// Only the daemon named in a partition's state may write. Every transaction compares the
-// state's revision, so nothing of a former leader arrives after its successor has taken over.
-//
-// A transaction whose result is unclear may still be applied later, after newer records. The
-// writer therefore repeats it until there is a result, and the repetition also rewrites the
-// states. Their new revisions refuse all earlier attempts. Applying a transaction twice in a row
-// is harmless.
-//
-// A transaction that etcd refuses for good is not repeated; see Writer.store.
 package etcdlog
 
 import (

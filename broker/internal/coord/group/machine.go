@@ -1,13 +1,3 @@
-// Package group has the state machines of classic, consumer-protocol and share groups. The files of the
-// last two begin with "consumer" and "share". The package does no I/O, reads no clock and starts no goroutine.
-//
-// A driver loads the log with Load and Loaded, and then passes in requests and events. Each
-// returns an Output, which the driver must carry out. The driver reports the end of a write,
-// claim or release with Written, Claimed or Released, and calls Tick when a timer fires.
-//
-// No member learns an assignment before the log has it. Of a classic group the log has only
-// complete generations and empty groups, as in Kafka; a rebalance is kept in memory. Of a
-// consumer group or share group it has every step; see dirty_records.go.
 package group
 
 import (

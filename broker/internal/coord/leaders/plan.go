@@ -1,9 +1,3 @@
-// Package leaders decides which partitions of a coordinator's topic a daemon leads when they
-// are stored in etcd, and moves partitions between disk and etcd.
-//
-// There is no controller. Each daemon computes the same distribution from the registry and
-// takes its own share by compare-and-swap on the partitions' states. Leases, connections and
-// clocks only say when that is worth trying. Package etcdlog makes a wrong guess harmless.
 package leaders
 
 import (

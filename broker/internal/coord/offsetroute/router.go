@@ -1,6 +1,3 @@
-// Package offsetroute decides which store serves a commit, a fetch or a deletion of offsets: the
-// registry, the topic, or both while a group migrates. It reads and writes the registry itself.
-// It reaches the topic through a TopicStore, or through the daemon that coordinates the group.
 package offsetroute
 
 import (

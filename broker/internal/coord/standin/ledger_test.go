@@ -250,7 +250,7 @@ func (l *ledger) begin(m *member, p partition, offset int64, inSession func() bo
 // takeOver checks the first delivery of a tenure.
 func (l *ledger) takeOver(a *account, t *tenure) {
 	last, name, floor := a.reader, t.member.name, a.acknowledged
-	if t.member.kind == oldKafka { // it may repeat what a registry member has read; see docs/reference/kafka-0.8.md
+	if t.member.kind == oldKafka { // it may repeat what a registry member has read; see package zookeeper
 		floor = a.ackedToKafka
 	}
 	switch {

@@ -1,11 +1,3 @@
-// Package standin lets the Kafka clients of a group in phase dual share it with members in the
-// registry. The consumer of Kafka 0.8 cannot be told its share, so the registry decides: each Kafka
-// client gets a stand-in there, which is a registration and the owner keys of what it may read.
-//
-// A Kafka client reads a partition only while the group has the protocol key, or a stand-in has
-// the partition's owner key. Clients go on reading while their coordinator moves, so these keys have
-// a lease of their own, and all that matters is in the registry or in the coordinator's log. Each
-// round compares the two and takes the next step (plan.go). A new coordinator just does the same.
 package standin
 
 import (

@@ -1,10 +1,3 @@
-// Package txn has the state machines of transactions in one partition of __consumer_offsets. A
-// [Machine] coordinates transactional ids, and [Offsets] holds the offsets of open transactions.
-// They do no I/O and read no clock. Requests return records, and may run more than once.
-//
-// Each transaction has a number. A partition learns it when it verifies the producer's first write,
-// and again from the marker. By comparing the two, it recognizes a write that comes after its marker,
-// and a marker that comes a second time.
 package txn
 
 import (

@@ -1,18 +1,3 @@
-// Package holds keeps the offsets of a daemon's groups in the groups of the same names in Kafka.
-//
-// While a group's consumers read through the daemons, its coordinator holds the group in Kafka: it
-// is a static member that owns all partitions of the group's topics, and commits as that member.
-// Clients of Kafka itself are refused, or wait without partitions. All daemons of a cluster use one
-// instance id, so a daemon that takes over fences the former holder.
-//
-//	request.go   what the coordinator asks
-//	machine.go   the state of one group, and its next action
-//	batch.go     how commits are decided and merged
-//	results.go   how the result of an action changes that state
-//	holds.go     the driver
-//	member.go    the requests of a member to Kafka
-//	session.go   the search for a session timeout that Kafka allows
-//	describe.go  the questions that need no membership
 package holds
 
 import (

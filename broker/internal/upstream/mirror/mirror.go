@@ -1,9 +1,3 @@
-// Package mirror copies Kafka's topics into the registry, and answers for them when clients ask who
-// leads them or want them changed.
-//
-// Every daemon mirrors, so a daemon that is cut off from Kafka holds up nothing. Each write is a
-// compare-and-swap. Before a daemon hides, revives or deletes a topic, it reads the record and then
-// asks all of Kafka's brokers. Old knowledge can therefore not remove a topic that exists.
 package mirror
 
 import (

@@ -21,4 +21,20 @@
 //   - A reader is at the end of a log only by a recent word of Kafka.
 //   - Only Kafka says that an offset is out of range.
 //   - Chunks are served only while Kafka has lately confirmed their partition, or does not answer.
+//
+// # What readers see
+//
+//   - Records that are deleted in Kafka, and a withdrawn right, take effect within 1 s. Compaction
+//     takes effect within half of delete.retention.ms, which counts as 2 s to 2 minutes.
+//   - A fetch that asks for a wait below 50 ms, as the SimpleConsumer does, is empty only if Kafka
+//     confirms it. It waits up to 29 s for a broker that stands still.
+//   - A fetch with a longer wait gets NOT_LEADER_FOR_PARTITION if its records have not come after 5
+//     s. If other partitions have records, or Kafka throttles it, the partition stays empty until
+//     the next fetch.
+//   - ListOffsets also waits up to 29 s. From version 1 on it waits only 5 s if another broker has
+//     answered for some of its partitions.
+//   - After Kafka has throttled a fetch, the daemon asks for less, and does not read ahead for a
+//     minute.
+//
+// A response takes at most an eighth of the buffer, or one batch.
 package windows

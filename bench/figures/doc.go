@@ -1,0 +1,157 @@
+// Command figures measures the figures in docs/performance.md. It uses Muster as its users do,
+// through processes, sockets and signals, and links none of its code.
+//
+//	main.go        flags, order, output
+//	figure.go      what a figure is, and how it is printed
+//	process.go     child processes, each bounded in time and ended by its pid
+//	daemon.go      a daemon on free ports
+//	start.go       start to ready; memory
+//	kcat.go        records for start and takeover
+//	takeover.go    from a signal, or a registration, to the last owner key
+//	leaves.go      leaves and joins in a large group, by the probe of package rebalance
+//	offsets.go     commits of offsets, in the topic and in the registry
+//	reload.go      a million offsets: until they are there again, and their memory
+//	groups.go      classic groups: rebalances and commits
+//	groups_many.go 100,000 of them: memory, heartbeats and restarts
+//	member.go      their members, on raw connections
+//	groups_consumer.go  consumer groups (KIP-848): joins, cold starts, heartbeats, assignors
+//	readers.go     their franz-go members
+//	coordinators.go  three daemons: commits, loading offsets, idle groups
+//	coordinators_commits.go  their commits beside three brokers of Kafka 4.4
+//	dual.go        commits to both stores beside those to one
+//	coordinators_failover.go  the wait for a commit when one of them ends
+//	restart.go     how long its partitions are away when it restarts
+//	cluster.go     these daemons and their etcd
+//	router.go      a client that follows a group's coordinator
+//	zookeeper.go   the ZooKeeper port beside ZooKeeper 3.8: requests, watches, idle sessions
+//	zookeeper_kill.go  takeovers among consumers of Kafka 0.8.2.2
+//	zookeeper_client.go  a session on a raw connection
+//	replacement.go      how long partitions go unread while consumers are replaced one by one
+//	transfer.go    records in and out beside Kafka 4.4, by the client in ../transfer
+//	disk.go        what the disk takes without a server
+//	topics.go      the topics of both servers for that
+//	baseline.go    produce and fetch beside an earlier build
+//	transactions.go  transactions beside Kafka 4.4 and beside plain requests
+//	transactions_load.go  their producers and their reader
+//	share.go       share groups beside Kafka 4.4: the loads, and their rates
+//	share_group.go their members, waits and single requests
+//	upstream.go      a daemon with --kafka beside direct clients: throughput
+//	upstream_clients.go  producers that wait, many readers, and the death of a leader
+//	security.go    what 10,000 ACLs cost, and how soon a revocation holds
+//	security_tls.go  records over TLS beside Kafka 4.4
+//	security_login.go  logins among silent connections
+//	paired.go      two daemons in turns, for small differences
+//	compare.go     what a comparison is, and how it is printed
+//	load.go        who commits: raw sockets, frames that are prepared
+//	kafka.go       the real Kafka 0.8.2.2 and 4.4, to compare with
+//
+// # Takeover
+//
+// The time runs from the signal, or from the registration for a join, until an etcdctl watch sees
+// the last owner key of an even split. With range, the loss of the first or last consumer also
+// moves two partitions between the survivors. A daemon on the same host notices a kill and ends the
+// session. Otherwise the lease has to expire; it was renewed up to a third of its length earlier,
+// and the runs are spread over that time. The command also prints the times of Kafka 0.8.2.2's
+// consumers in the same setup. They are constants from another two-core machine.
+//
+// # Commits
+//
+// The client shares the processors, so it is one thread that sends prepared frames. Each connection
+// has one commit in flight, and any error fails the run. All servers stay up and take turns. Each
+// Kafka first warms up for 30 s.
+//
+// # The ZooKeeper port
+//
+//   - Each server is a single node that syncs before it answers. ZooKeeper has a heap of 1 GB and
+//     two runs to warm up. Each connection is a group's member, and writes or reads the offset of
+//     its own partition, one request at a time.
+//   - setData costs etcd four comparisons (session, owner key, node, metadata) and two puts (node,
+//     metadata). etcd applies them on one goroutine, and its transaction for 16 requests takes
+//     about as long as ZooKeeper's whole round. Registry commits need one put, and reach 0.97 of
+//     ZooKeeper's rate.
+//   - Watches. The time runs from sending setData until the last of 1,000 sessions has read its
+//     event.
+//   - Idle sessions ping every 2 s, as the old consumer does. The figure is the whole daemon, read
+//     during 30 s.
+//   - The kill hits one of three ConsoleConsumers with default settings, which share 100
+//     partitions. ZooKeeper has a broker of 0.8.2.2.
+//
+// # Groups
+//
+//   - The servers take turns. The driver sends raw requests, and checks error codes, generations,
+//     assignments and, after the restarts, every offset. Muster runs with its defaults and embedded
+//     etcd. Kafka has a heap of 1 GB and does not sync. For the 100,000 groups it has no initial
+//     rebalance delay, because it serves one request of a connection at a time. Kafka's commits are
+//     still speeding up during the runs; compare only the two rates of one server.
+//   - Records. Every 10 ms, the driver writes a record to each partition of the members that have
+//     yet to read from one. They see a busy topic, and the rest of the group is idle. The topic is
+//     not synced. On a quiet topic, franz-go may read an added partition only after its waiting
+//     fetch has ended, up to 5 s later.
+//   - The join comes at a random moment, in a group that has been stable for several heartbeat
+//     intervals. Nine members each give up one partition. Without holds, each hears of that with
+//     its next regular heartbeat: the first one soon, the last after most of the 5 s. All members
+//     that have heard use the short interval until then. Without the short interval, the new member
+//     itself asks again only after 5 s.
+//   - The 100 members are one process. They share two cores with the server, which lengthens the
+//     eager rows most. The groups of crash run side by side. Each event comes 6 to 12 s after the
+//     previous rebalance. Only members that have yet to read a partition get records.
+//   - librdkafka hears of the second round of a cooperative rebalance at once, but waits 2 s before
+//     it joins again.
+//
+// # Replacing consumers
+//
+// The members are the console consumers of Kafka 0.8.2.2 and 4.4 with their default settings. The
+// oldest gets SIGTERM at a random moment, and its successor starts when it has ended, so a figure
+// covers both the leave and the join. Each partition gets a record every 50 ms. A repeated record
+// does not count as a read.
+//
+// # Coordinators in etcd
+//
+//   - Faults. Each run has a new cluster, in which the daemon that ends coordinates about a third
+//     of the groups. A wait runs from the first try of a commit to its acknowledgement. A run lasts
+//     until the daemon has exited and every group has committed again. The groups have no members,
+//     so no rebalance is included. The kernel closes the connections of a killed daemon; if a
+//     machine vanishes, the others wait for its lease instead.
+//   - franz-go commits for 16 more groups in the same runs, each with its own client and a pause of
+//     20 ms. It has default settings, so its backoff starts at 250 ms and doubles.
+//
+// Kafka keeps three replicas, syncs nothing, and first warms up for 90 s.
+//
+// # Produce and fetch
+//
+//   - Client. transfer is one franz-go client in its own process, because Kafka's tool reaches its
+//     limit before the server does. Its settings are the same for both servers, and Kafka's
+//     defaults where those exist: linger 5 ms, 32 MiB buffered, batches up to 1 MB, 5 requests in
+//     flight, fetches of 50 MiB and 1 MiB per partition. Records are uncompressed text and go to
+//     all partitions in turn.
+//   - Runs. Both servers warm up and then take turns in random order. Each run has a new client
+//     and, for produce, a new topic. It checks that every acknowledged record is stored, or that
+//     every offset arrives once and in order.
+//   - CPU is the time of the whole process for 10^9 bytes of values. A client that takes more than
+//     the server limits the throughput, as with records of 100 B; then the CPU time says more. In
+//     the prepared rows the client reuses batches of 100 kB and does not decode what it fetches.
+//   - Memory is VmRSS after a run. Kafka has its default heap of 1 GB.
+//
+// In the section baseline, two standard errors are up to 0.1, so a run cannot show a loss of 2 %.
+// To see the noise, pass the same file to -binary and -baseline.
+//
+// # Share groups
+//
+// The accepted records are counted by the lag that the server reports. Except for the first record
+// and the 1,000 members, the group gets its start offsets in advance, a heartbeat interval of 500
+// ms and no assignment interval. Otherwise Kafka's rates would include its wait of 5 s for the
+// first assignment.
+//
+// # ACLs
+//
+//   - ACLs. The client is a network user and no super user, so each request looks up both its
+//     address and its rights. Half of the ACLs name that user, and a tenth User:*. Half are
+//     prefixed. Their names branch off the topic's name at each of its first 29 bytes.
+//   - Loads. Commits and single records of 100 B come from 16 connections with prepared frames,
+//     where the check is the largest share of a request. Batches come from franz-go. Records are
+//     not synced, because that would hide the check.
+//   - Rounds. A round is four turns of 0.1 s, or 0.2 s for batches, in the order off, enforce,
+//     enforce, off, or the opposite. Each run has two new daemons. The figure is the geometric mean
+//     of all rounds' ratios, with two standard errors. If the target is within that margin, raise
+//     -runs.
+package main

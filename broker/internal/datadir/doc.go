@@ -1,0 +1,23 @@
+// Package datadir locks a daemon's data directory and stores its identity.
+//
+// # Layout
+//
+//   - muster.json: format version, broker id, cluster id and the daemon's last lease.
+//   - lock: the lock that keeps a second daemon out; a start waits a second for it.
+//   - reserve: no data; it holds space for a full disk.
+//   - etcd/: the embedded etcd's data, and a muster.json with the member's name and etcd version;
+//     the empty file "recovered" lets it run alone after a recovery, and "joins" keeps it from
+//     founding a cluster.
+//   - etcd.before-<time>/: etcd's data from before "muster recover"; you may delete it.
+//   - logs/<topic>-<number>/: one partition's log.
+//   - journal/: the journal of the internal topics.
+//   - stray/, deleting/: logs of vanished and deleted topics, and of partitions that have moved to
+//     etcd.
+//
+// # Versions
+//
+// A daemon refuses a directory with a newer version than it knows. Version 2 means that the cluster
+// has __consumer_offsets in etcd, where an older daemon would begin empty logs. It returns to 1
+// when no partition is left there. Version 3 means that the daemon has taken part in a transaction,
+// and 4 that it has served a share group.
+package datadir

@@ -1,0 +1,58 @@
+// Package holds keeps the offsets of a daemon's groups in the groups of the same names in Kafka.
+//
+// While a group's consumers read through the daemons, its coordinator holds the group in Kafka: it
+// is a static member that owns all partitions of the group's topics, and commits as that member.
+// Clients of Kafka itself are refused, or wait without partitions. All daemons of a cluster use one
+// instance id, so a daemon that takes over fences the former holder.
+//
+//	request.go   what the coordinator asks
+//	machine.go   the state of one group, and its next action
+//	batch.go     how commits are decided and merged
+//	results.go   how the result of an action changes that state
+//	holds.go     the driver
+//	member.go    the requests of a member to Kafka
+//	session.go   the search for a session timeout that Kafka allows
+//	describe.go  the questions that need no membership
+//
+// # When a hold begins and ends
+//
+// Reading offsets takes no hold. A lag monitor gets Kafka's offsets, whoever has the group. A hold
+// begins with a join, a commit, or the fetch of a member for a topic to which it subscribes. So a
+// consumer that assigns its own partitions is held from its first commit. ZooKeeper members do not
+// name themselves in a fetch: one of version 1 or 2 counts as theirs during their rebalance (with
+// pykafka, always), unless it names other topics or its connection has listed or described groups.
+//
+// The holder's session is 60 s, or a time that Kafka's group.min.session.timeout.ms and
+// group.max.session.timeout.ms allow. Without DescribeConfigs on the cluster it finds one by trial.
+// The 45 s below change in proportion.
+//
+//   - A client of the classic protocol joins at Kafka. It fails with INCONSISTENT_GROUP_PROTOCOL.
+//   - A client with group.protocol=consumer joins at Kafka. It waits without partitions until the
+//     release.
+//   - A member starts at Muster while Kafka's clients have the group. It waits for its offsets
+//     until they have left.
+//   - Another daemon becomes the coordinator. It takes the holder's place, and Kafka refuses the
+//     former holder's commits.
+//   - Kafka has not confirmed the hold for 45 s, or its clients have got the group. The daemon
+//     makes the members rejoin, and they wait for their offsets. They repeat their uncommitted
+//     records.
+//
+// The holder releases the group on muster offsets release, or 30 s after the last member has left.
+// It skips those 30 s if a client of Kafka waits. After a commit by a client that is no member, it
+// keeps the group for 10 minutes. A released group's offsets expire by Kafka's
+// offsets.retention.minutes.
+//
+// A hold cannot protect a group in phase registry, because its consumers never ask Kafka for
+// offsets. The doctor reports such groups. Holds also have these limits:
+//
+//   - A daemon cannot stop a running consumer that is no member of its group, such as one that
+//     assigns its own partitions. Once Kafka's clients have left, its next commit can move their
+//     offsets back. The group with the empty name is never held.
+//   - While a client of Kafka waits, it gets the partitions and topics that are added. Old
+//     consumers that need those wait until one side stops.
+//   - For up to 3 s after the last waiting client has left, a new one can get partitions and read
+//     beside the old consumers.
+//   - A former coordinator that stands still just before it joins can displace the holder. A client
+//     that waits then gets the group, and reads beside the old consumers for a few seconds, until
+//     they are stopped.
+package holds

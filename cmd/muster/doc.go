@@ -1,0 +1,133 @@
+// Command muster is Kafka's consumer coordination on etcd: the daemon and all
+// tools. This package holds flags and printing, nothing else.
+//
+// # Names in the output
+//
+// Names and metadata from clients can hold any bytes:
+//
+//   - Tables and messages show control characters, direction marks and invalid UTF-8 as Go escapes.
+//     A cell with such characters, or with a space at either end, is quoted. In a pipe, spaces
+//     within a name become "_", or \x20 if it is quoted.
+//   - JSON and YAML are exact, except that invalid UTF-8 becomes U+FFFD.
+//   - CSV keeps every byte, unless it goes to a terminal. A cell that begins with "=", "+", "-",
+//     "@", tab, CR or LF, after any spaces and apostrophes, gets an apostrophe in front, so that no
+//     spreadsheet runs it. Remove that one to get the text back. Numbers and a lone "-" get none.
+//
+// # JSON of status
+//
+//   - healthy: false if the exit status is 1.
+//   - troubles: "subject", "kind", "what", "why" and "since"; the "broker" or "group" that has it;
+//     the groups that it "affects"; a group's first "stall".
+//   - daemons: "broker", its "partitions", and its "state": "up", "silent" or "down".
+//   - groups: the number of groups, or null if they cannot be observed.
+//   - unknown: a sentence for each thing that cannot be observed.
+//
+// # JSON of groups
+//
+//   - state: One of the states of "describe".
+//   - ownerless: Partitions that the members subscribe to and nobody owns.
+//   - lag, "topics": The records between the committed offsets and the ends of the logs, in the
+//     store that counts. Markers do not count, and a partition without an offset adds nothing.
+//     While the group has members, neither does a topic that none of them reads; it is in "topics"
+//     with "unsubscribed".
+//   - lag_partial: A broker did not answer, so the lag is at least this. The table shows 1200+.
+//   - never_committed: The number of owned partitions that have records and no offset. It is
+//     omitted if 0.
+//   - trend: How the lag develops.
+//   - last_commit, "observed": When an offset last changed. The registry stores no times, so this
+//     is null if no offset there has changed since the daemon began to observe the group. The table
+//     then shows >5m00s.
+//   - last_move: The time and the cause of the newest change of ownership.
+//   - stalls: The partitions that are stalled.
+//   - troubles: Why the group needs an operator: "kind", "what", "why" and "since"; in a share
+//     group also the "record".
+//   - waits_for: The daemons, or Kafka, whose problem blocks the group. It is omitted if there are
+//     none.
+//
+// These fields depend on the kind of group. In parentheses is where they appear.
+//
+//   - kind ("describe", "list"): "classic", "consumer", "mixed", "share" or "registry"; "list"
+//     omits it for registry groups.
+//   - kind (members of "describe"): the member's kind, in a mixed group.
+//   - store (partitions of "describe"): the source of "offset"; registry_offset and topic_offset
+//     hold both values.
+//   - transaction (partitions of "describe"): the transaction that it waits for: producer_id and
+//     "since"; if they apply, transactional_id, timeout_ms, "pending", "decided" and in_kafka.
+//   - warnings ("describe"): in a Kafka group: members in the registry, and members whose bytes
+//     cannot be read.
+//   - in_kafka ("describe"): with --kafka, who has the upstream group: "summary", "known",
+//     "holder", "clients" and "error".
+//   - classic ("describe", "list", "verify"): of a classic group: Kafka's "state", such as
+//     PreparingRebalance; "since", protocol_type, "assignor", "generation", "leader", "rebalance"
+//     and "error".
+//   - consumer ("describe", "list", "verify"): instead of "classic", for a consumer-protocol group:
+//     "state", "since", "assignor", group_epoch, assignment_epoch, "reason", "rebalance", "problem"
+//     and "error".
+//   - share ("describe", "list"): instead of "classic", for a share group: group_epoch, "problem"
+//     and "error"; "true" in "history".
+//   - records ("describe", "list", and their "topics"): of a share group: in_flight, "redelivered"
+//     and given_up.
+//   - share (partitions of "describe"): those three counts, "members", "finished", "oldest" and
+//     "failing"; if they apply, finished_at, full_since, up to 100 dead_letters, "problem" and
+//     "error". The partition's "offset" is the start offset, and its "owner" only the first member.
+//   - assigned (members of "describe"): the partitions of a share group's member, by topic.
+//   - client_id, instance_id (members of "describe"): as a Kafka client states them.
+//   - consumer (members of "describe"): "protocol", "epoch" (-2 if away), "rack", "current",
+//     "target", "revoking", "asked" and "deadline".
+//   - pattern, "filter" (members of "describe"): "regex" and the expression, if the member has one.
+//   - generation, "members" ("history"): the new generation or assignment epoch, and the group's
+//     size.
+//   - moved ("history"): how many partitions have another member in the target.
+//   - moves, moves_omitted ("history"): "topic", "partitions", "from" and "to", either of which is
+//     absent for nobody; and how many partitions are not recorded.
+//
+// # Commands by kind of group
+//
+// For a Kafka group, "groups verify" fails during a rebalance, and for a partition with no owner or
+// several. For a mixed group it also needs the coordinator's answer. A stall never fails it.
+//
+// "groups plan" refuses a share group, and a classic group because its assignor runs in the leader.
+// For a mixed group it refuses a change that leaves only Kafka clients, because their assignor
+// would take over. With --add it makes up member ids, so real members may get other partitions.
+//
+// "groups watch" asks a coordinator every 200 ms, so it can miss a shorter state. When a group
+// becomes mixed or ceases to be, it shows the partitions of Kafka clients as claimed again,
+// although they have not stopped.
+//
+// # While a daemon is down
+//
+// "list" and "describe" show everything else, name the broker on stderr, and exit with status 0.
+// They wait 5 s for a broker that hangs. If __consumer_offsets is in etcd, another daemon takes
+// over the broker's groups, and only its log ends stay unknown.
+//
+//   - Offsets that the broker coordinates are "unknown". In JSON they are null, and "describe" sets
+//     offset_unknown and topic_error.
+//   - The members and owners of its Kafka groups are "unknown". In JSON they are null, and
+//     classic.error, consumer.error or share.error has the reason. "verify" and "plan" fail for
+//     these groups, and "watch" prints an "unknown" line.
+//   - Where the larger offset counts, OFFSET is the registry's, so LAG may be too high.
+//   - Its log ends, and the lags that depend on them, are "-".
+//   - list lacks the broker's groups that have no key in the registry, and "describe" fails for
+//     them.
+//   - delete leaves the broker's groups unchanged, deletes the others, and exits with status 1. If
+//     etcd is full, it deletes their keys in the registry anyway, to make room, unless they may
+//     have Kafka clients as members.
+//
+// "history" needs no broker. For a registry group, neither do "plan", "verify" and "watch";
+// "verify" then knows of no stalls.
+//
+// # The configuration file
+//
+// If two lines set the same value, the last one wins, as in Kafka, and the daemon logs a warning
+// with both line numbers. Two different values of "data-dir" are refused, because the wrong one
+// would start an empty daemon. Flags and environment variables override the file. --topic-config
+// overrides only the topic settings that it names.
+//
+// The syntax is that of Java's properties, in UTF-8 or in UTF-16 with a byte-order mark. Unlike in
+// Java, a # after a space starts a comment, and text between quotes is taken as written.
+//
+// A value that is exactly the name of an existing file or directory is taken as written. So is a
+// path, a name or "kafka-topics" with a backslash that Java would not have written there: C:\temp,
+// CORP\nancy, orders\..*. Such a value also keeps a backslash at its end, unless the next line
+// looks like its rest.
+package main
