@@ -178,10 +178,13 @@ func (p *prepared) build() (err error) {
 // preparePackager downloads what make dist needs. It compiles nfpm in the background, with the
 // processor time that the first tests leave, because that takes a minute on an empty cache.
 func (p *prepared) preparePackager() (stop func(), err error) {
+	if !soaking() {
+		return func() {}, nil // the short run builds no package
+	}
 	const modfile = "-modfile=deploy/release/nfpm.mod"
-	downloads := [][]string{{"list", modfile, "-deps", "tool"}}
-	if soaking() {
-		downloads = append(downloads, []string{"mod", "download"}) // for the other platforms
+	downloads := [][]string{
+		{"list", modfile, "-deps", "tool"},
+		{"mod", "download"}, // for the other platforms
 	}
 	for _, args := range downloads {
 		cmd := exec.Command("go", args...)

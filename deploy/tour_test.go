@@ -15,9 +15,12 @@ import (
 	"testing"
 )
 
-// TestTour builds the Debian package, installs it in an empty root, and follows the README
-// with its binary. Then it upgrades, removes and purges the package.
-func TestTour(t *testing.T) {
+func TestTour(t *testing.T) { followTour(t, in.Bin, t.TempDir()) }
+
+// TestTourWithPackage builds the Debian package, installs it in an empty root, and follows the
+// README with its binary. Then it upgrades, removes and purges the package.
+func TestTourWithPackage(t *testing.T) {
+	soakOnly(t, "compiles nfpm and builds a package")
 	root := newDebianRoot(t)
 	deb := quickPackage(t, "1.2.3")
 	root.checkInstall(deb, "1.2.3")

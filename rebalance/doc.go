@@ -30,6 +30,8 @@
 //  8. Delete the owner keys of the partitions that the member gives up (Member.sendRelease).
 //  9. Create those of its new ones, as their owners release them (Member.sendClaim).
 //
+// steps_test.go has a test for each step.
+//
 // # Computing an assignment
 //
 // Describe the group in a [Snapshot], either by hand or with a [Reader] from the registry's

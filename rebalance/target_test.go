@@ -188,8 +188,8 @@ func TestTargetRecordsReadBack(t *testing.T) {
 	}
 }
 
-// The sample is a record that is what we write.
-func TestTargetSample(t *testing.T) {
+// The sample target is what we write, and the manual has each strategy.
+func TestStrategiesPage(t *testing.T) {
 	sample, err := os.ReadFile("testdata/target.json")
 	if err != nil {
 		t.Fatal(err)
@@ -208,6 +208,10 @@ func TestTargetSample(t *testing.T) {
 		s.Members = append(s.Members, rebalance.MemberInfo{ID: id, Subscription: map[string]int32{"orders": 1}, Strategies: []string{"sticky"}})
 	}
 	equal(t, string(encode(t, rebalance.NextTarget(s))), text)
+	page, err := os.ReadFile("../docs/how-it-works.md")
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, strategy := range []string{"range", "range-numeric", "roundrobin", "sticky"} {
 		if !rebalance.Known(strategy) || !strings.Contains(string(page), "| `"+strategy+"` |") {
 			t.Errorf("%s is not on the page, or not known", strategy)

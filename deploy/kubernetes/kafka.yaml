@@ -2,7 +2,7 @@
 # keeps all records. Set Kafka's addresses below, and apply this file before the pods first
 # start. A cluster that has topics of its own refuses these settings.
 #
-# It needs a Secret with the authority that has signed the certificates of Kafka's brokers,
+# It needs a Secret with the CA that has signed the certificates of Kafka's brokers,
 # and with the user's password:
 #
 #   kubectl -n muster create secret generic muster-kafka --from-file=ca.crt --from-file=password

@@ -1,6 +1,6 @@
 # Alert rules for Muster's daemons, which Prometheus must scrape under the job name "muster".
 #
-# Every daemon reports the same troubles, so the first group takes the maximum over the daemons:
+# Every daemon reports the same problems, so the first group takes the maximum over the daemons:
 # a cause alerts once. With several clusters in one Prometheus, give each a target label "cluster".
 groups:
   - name: muster-troubles
@@ -25,21 +25,21 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: '{{ if $labels.broker }}daemon {{ $labels.broker }}{{ else }}the cluster{{ end }} has the trouble {{ $labels.kind }}'
+          summary: '{{ if $labels.broker }}daemon {{ $labels.broker }}{{ else }}the cluster{{ end }} has the problem {{ $labels.kind }}'
           action: muster status
       - alert: MusterGroupNeedsYou
         expr: max by (cluster, group, kind) (muster_group_trouble) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: group {{ $labels.group }} has the trouble {{ $labels.kind }}
+          summary: group {{ $labels.group }} has the problem {{ $labels.kind }}
           action: muster status
       - alert: MusterGroupsUnobserved
         expr: min by (cluster) (muster_groups_unobserved) > 0 unless on (cluster) muster_troubles{kind="no_quorum"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: no daemon observes all groups, so troubles may be missed
+          summary: no daemon observes all groups, so problems may be missed
           action: muster status
       # No daemon is left to report the others.
       - alert: MusterAway
@@ -52,7 +52,7 @@ groups:
 
   - name: muster-daemons
     rules:
-      # The rules above tell a daemon that is down, and the troubles that make others unready.
+      # The rules above report a daemon that is down, and the problems that make others unready.
       - alert: MusterNotReady
         expr: (muster_ready == 0 or up{job="muster"} == 0) and on (cluster) up{job="muster"} == 1 unless on (cluster) muster_cluster_trouble
         for: 2m
