@@ -37,7 +37,7 @@ func (c *checker) checkOffsetsOf(name string, g *keys.Group) {
 	}
 	answer := c.probes.Classic[name]
 	answer.ProtocolType = cmp.Or(answer.ProtocolType, c.probes.protocols[name]) // empty groups are only listed
-	positions := g.Positions(c.traces[name].Kind(answer).IsKafka())
+	positions := g.Positions(c.traces[name].Kind(answer).IsKafka(), c.mirrored)
 	for p, o := range offsets {
 		inRegistry, inTopic := position.Value(o.inRegistry), position.Value(o.inTopic)
 		if c.inKafka && inTopic > inRegistry && positions.Unread(p, inRegistry, inTopic, true) > 0 {

@@ -236,7 +236,7 @@ func (c *checker) checkKafkaHold(name string, g *keys.Group) {
 
 // aheadInKafka returns how many records a group in the registry would skip by taking Kafka's offsets.
 func (c *checker) aheadInKafka(name string, g *keys.Group) (records int64) {
-	positions := g.Positions(false)
+	positions := g.Positions(false, c.mirrored)
 	for _, o := range g.Offsets {
 		inKafka := c.probes.Committed[name][groupapi.Partition{Topic: o.Partition.Topic, Number: o.Partition.Number}]
 		if o.Err == nil && inKafka > o.Record {

@@ -34,6 +34,7 @@ type model struct {
 	topics    map[string]*topicKeys
 	groups    map[string]*keys.Group
 	traces    map[string]kafkagroup.Traces // by group
+	mirrored  map[string]int64             // as in keys.Topics
 	deletions map[string]registry.KV
 	sessions  map[registry.LeaseID]registry.KV // of ZooKeeper clients
 	inKafka   bool                             // the daemons run with --kafka
@@ -70,7 +71,7 @@ func (m *model) topic(name string) *topicKeys {
 func (t Tree) read() *model {
 	m := &model{root: t.Root, brokers: map[int32]brokerKey{}, topics: map[string]*topicKeys{},
 		groups: map[string]*keys.Group{}, deletions: map[string]registry.KV{}, sessions: keys.FindZooKeeperSessions(t.Root, t.Keys),
-		traces: map[string]kafkagroup.Traces{}}
+		traces: map[string]kafkagroup.Traces{}, mirrored: map[string]int64{}}
 	for i, kv := range t.Keys {
 		p := t.Root.Locate(kv.Key)
 		if p.Group != "" {
@@ -130,6 +131,9 @@ func (m *model) addKey(p registry.Location, kv registry.KV) {
 		t.record = &kv
 		if _, rec, _, err = m.root.ParseTopic(kv); err == nil {
 			t.rec = &rec
+			if rec.Kafka {
+				m.mirrored[p.Topic] = kv.CreateRevision
+			}
 			for _, q := range rec.List(p.Topic) {
 				t.homes[q.Number] = q.Home
 			}

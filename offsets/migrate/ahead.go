@@ -55,7 +55,13 @@ func (m *Migrator) readUnread(ctx context.Context, f Facts) (unread, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the keys of group %s: %w", f.Group, err)
 	}
-	positions := keys.Parse(m.Root, f.Group, slices.Concat(f.sessions, kvs)).Positions(false)
+	mirrored := map[string]int64{}
+	for _, r := range f.Rows {
+		if r.mirrored {
+			mirrored[r.Topic] = r.made
+		}
+	}
+	positions := keys.Parse(m.Root, f.Group, slices.Concat(f.sessions, kvs)).Positions(false, mirrored)
 	openToOthers := f.hold != nil && !(f.hold.Held && len(f.Members) > 0)
 	found := unread{}
 	for _, r := range f.Rows {

@@ -408,7 +408,7 @@ func TestRegistryOfThePastIsNotCarried(t *testing.T) {
 	if err != nil || w.inTopic(group, 0) != 50 {
 		t.Errorf("got %v, the topic has %d", err, w.inTopic(group, 0))
 	}
-	equal(t, "texts", texts(r), []string{"orders-0 left (50 < 100): the group no longer uses that offset"})
+	equal(t, "texts", texts(r), []string{"orders-0 skipped (50 < 100): the group no longer uses that offset"})
 }
 
 // What was read of a topic is not carried to another one of its name.

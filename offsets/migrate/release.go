@@ -166,7 +166,7 @@ func (f Facts) registryOffsets() (found bool, lacking []registry.Partition) {
 		}
 		found = true
 		// In phase topic a key from before the record is outdated, unless Kafka has let its offset expire.
-		outdated := f.Phase() == registry.StorageTopic && r.InRegistry.Revision < f.RecordAt && r.InTopic.Offset != offsets.None
+		outdated := f.Phase() == registry.StorageTopic && r.keyRevision() < f.RecordAt && r.InTopic.Offset != offsets.None
 		if r.behind(registry.StorageTopic) && !outdated {
 			lacking = append(lacking, r.Partition)
 		}

@@ -64,7 +64,7 @@ type export struct {
 
 func (e *export) addGroups(ctx context.Context, names []string) error {
 	// An unreadable topic record costs a line its broker, but not its offset.
-	topics, bad, err := readTopics(ctx, e.Stores, 0)
+	topics, mirrored, bad, err := readTopics(ctx, e.Stores, 0)
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func (e *export) addGroups(ctx context.Context, names []string) error {
 			return err
 		}
 		g := e.newGroupOffsets(name)
-		g.topics = topics
+		g.topics, g.mirrored = topics, mirrored
 		if e.from.orEither().Registry {
 			kvs, _, err := registry.List(ctx, e.Registry, g.paths.Prefix(), 0)
 			if err != nil {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-io/muster/internal/group/keys"
+	"github.com/muster-io/muster/internal/group/position"
 	"github.com/muster-io/muster/internal/safetext"
 	"github.com/muster-io/muster/offsets/groupapi"
 	"github.com/muster-io/muster/registry"
@@ -63,7 +64,7 @@ const (
 	Written   Action = "written"   // in a dry run: would be
 	Unchanged Action = "unchanged" // the store has the same
 	Kept      Action = "kept"      // the store has a larger one
-	Skipped   Action = "skipped"   // its topic or partition does not exist
+	Skipped   Action = "skipped"   // its topic or partition does not exist, or the line for the topic replaces it
 )
 
 // Imported is what became of one line in one store.
@@ -114,7 +115,7 @@ type entry struct {
 // refused, ErrRefused names the lines, and nothing changes. Groups with
 // registered members are refused.
 func (s Stores) Import(ctx context.Context, in Import) ([]Imported, error) {
-	topics, unreadable, err := readTopics(ctx, s, 0)
+	topics, _, unreadable, err := readTopics(ctx, s, 0)
 	if err == nil && len(unreadable) > 0 {
 		err = s.checkReadable(ctx, in.Lines, topics)
 	}
@@ -204,9 +205,10 @@ func (s Stores) jobs(in Import, topics map[string]registry.TopicRecord, created 
 		return registry.Partition{}, fmt.Sprintf("topic %s does not exist", l.Topic)
 	}
 	var jobs []*job
-	for _, t := range []target{registryTarget{s}, ourTopicTarget{topicTarget{s.Topic, registry.StorageTopic}, registryTarget{s}, in.inKafka}} {
+	topic := ourTopicTarget{topicTarget{s.Topic, registry.StorageTopic}, registryTarget{s}, in.inKafka, map[string]bool{}}
+	for _, t := range []target{registryTarget{s}, topic} {
 		if len(into[t.name()]) > 0 {
-			jobs = append(jobs, &job{Import: in, target: t, lines: into[t.name()], exists: exists, topics: topics, created: created})
+			jobs = append(jobs, &job{Import: in, target: t, lines: into[t.name()], exists: exists, topics: topics, created: created, copied: topic.copied})
 		}
 	}
 	return jobs, nil
@@ -237,7 +239,31 @@ func planJobs(ctx context.Context, jobs []*job) error {
 			return err
 		}
 	}
+	if len(jobs) == 2 { // the registry's and the topic's
+		jobs[0].skipReplacedKeys(jobs[1])
+	}
 	return bad.err(ErrRefused)
+}
+
+// skipReplacedKeys skips the lines for the registry whose keys the topic's job will set to another offset.
+func (j *job) skipReplacedKeys(topic *job) {
+	copies := map[slot]int64{}
+	for group := range topic.copied {
+		for _, e := range topic.entries[group] {
+			copies[slot{group, onTopic(e.home)}] = e.offset
+		}
+	}
+	for i := range j.result {
+		r := &j.result[i]
+		offset, replaced := copies[slot{r.Group, groupapi.Partition{Topic: r.Topic, Number: r.Partition}}]
+		if replaced && (offset != r.Offset || r.Action == Kept) {
+			r.Action, r.Why = Skipped, "Kafka clients have moved the group to the topic, whose offsets are copied to the registry"
+			r.Skips = 0
+		}
+	}
+	for group, list := range j.entries {
+		j.entries[group] = slices.DeleteFunc(list, func(e entry) bool { return j.result[e.at].Action == Skipped })
+	}
 }
 
 // runJobs writes what was planned.
@@ -265,6 +291,7 @@ type job struct {
 	exists  func(Line) (registry.Partition, string)
 	topics  map[string]registry.TopicRecord // nil for a Kafka
 	created map[string]int32                // the topics that this import creates
+	copied  map[string]bool                 // see ourTopicTarget
 
 	result  []Imported
 	entries map[string][]entry // by group
@@ -539,7 +566,7 @@ func (t registryTarget) have(ctx context.Context, groups []string) (map[string]m
 	if err != nil {
 		return nil, err
 	}
-	topics, _, err := readTopics(ctx, t.Stores, 0)
+	topics, _, _, err := readTopics(ctx, t.Stores, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -627,7 +654,7 @@ func (t topicTarget) checkEach(ctx context.Context, groups []string) error {
 
 func (t topicTarget) have(ctx context.Context, groups []string) (map[string]map[groupapi.Partition]held, error) {
 	if t.client == nil {
-		return nil, nil
+		return map[string]map[groupapi.Partition]held{}, nil
 	}
 	got, err := stable(t.client).Fetch(ctx, groups...)
 	if err != nil {
@@ -657,6 +684,7 @@ type ourTopicTarget struct {
 	topicTarget
 	members registryTarget
 	inKafka bool
+	copied  map[string]bool // the groups whose commits the coordinator copies to their keys; have fills it
 }
 
 // have counts a later offset in a key that the write would replace too.
@@ -666,20 +694,36 @@ func (t ourTopicTarget) have(ctx context.Context, groups []string) (map[string]m
 		return nil, err
 	}
 	listed, err := t.members.keysByGroup(ctx, groups)
-	for name, inTopic := range found {
+	if err != nil {
+		return nil, err
+	}
+	topics, mirrored, _, err := readTopics(ctx, t.members.Stores, 0)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range groups {
 		g := t.members.newGroupOffsets(name)
+		g.mirrored = mirrored
 		g.addKeys(keys.Parse(t.members.Root, name, listed[name]))
 		if !g.keysFollowTopic() {
 			continue
 		}
+		t.copied[name] = true
+		if found[name] == nil {
+			found[name] = map[groupapi.Partition]held{}
+		}
 		for p, key := range g.registry {
-			if h, ok := inTopic[onTopic(p)]; ok && key.Offset > h.offset {
+			h, ok := found[name][onTopic(p)]
+			if !ok {
+				h.offset = position.None
+			}
+			if home, _ := homeOf(topics, p.Topic, p.Number); home == p && key.Offset > h.offset {
 				h.inKey, _ = g.positions.Rule(p, h.offset).Apply(key.Offset, h.offset)
-				inTopic[onTopic(p)] = h
+				found[name][onTopic(p)] = h
 			}
 		}
 	}
-	return found, err
+	return found, nil
 }
 
 func (t ourTopicTarget) check(ctx context.Context, groups []string) error {

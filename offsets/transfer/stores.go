@@ -107,6 +107,7 @@ type groupOffsets struct {
 	unreadable map[registry.Partition]int64
 	emptyKeys  map[registry.Partition]int64 // likewise, of those without a value
 	topics     map[string]registry.TopicRecord
+	mirrored   map[string]int64 // from readTopics; addKeys needs it for positions
 	members    []string
 	classic    bool            // it has members of Kafka's group protocol
 	consumer   bool            // they form a consumer group (KIP-848)
@@ -155,7 +156,7 @@ func (s Stores) loadRegistry(ctx context.Context, group string) (*groupOffsets, 
 		return nil, fmt.Errorf("read group %s: %w", group, err)
 	}
 	g.revision = revision
-	if g.topics, g.bad, err = readTopics(ctx, s, revision); err != nil {
+	if g.topics, g.mirrored, g.bad, err = readTopics(ctx, s, revision); err != nil {
 		return nil, err
 	}
 	g.addKeys(keys.Parse(s.Root, group, kvs))
@@ -183,29 +184,32 @@ func (g *groupOffsets) addCommits(list map[groupapi.Partition]groupapi.Offset) {
 }
 
 // readTopics reads all topic records, and what cannot be read. It leaves out those that Kafka no longer has.
-func readTopics(ctx context.Context, s Stores, revision int64) (map[string]registry.TopicRecord, []error, error) {
+// mirrored is like [keys.Topics].Mirrored.
+func readTopics(ctx context.Context, s Stores, revision int64) (topics map[string]registry.TopicRecord, mirrored map[string]int64, bad []error, err error) {
 	kvs, _, err := registry.List(ctx, s.Registry, s.Root.Topics(), revision)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read topics: %w", err)
+		return nil, nil, nil, fmt.Errorf("read topics: %w", err)
 	}
-	topics := map[string]registry.TopicRecord{}
-	var bad []error
+	topics, mirrored = map[string]registry.TopicRecord{}, map[string]int64{}
 	for _, kv := range kvs {
 		name, rec, ok, err := s.Root.ParseTopic(kv)
 		if err != nil {
 			bad = append(bad, err)
 		} else if ok && rec.Gone == "" {
 			topics[name] = rec
+			if rec.Kafka {
+				mirrored[name] = kv.CreateRevision
+			}
 		}
 	}
-	return topics, bad, nil
+	return topics, mirrored, bad, nil
 }
 
 func (g *groupOffsets) addKeys(keys *keys.Group) {
 	g.migration, g.movedAt = keys.Migration.Valid(), keys.Migration.ModRevision
 	g.mixed = keys.Mixed.Key != ""
 	g.classic = keys.Protocol.Key != "" && !g.mixed
-	g.own, g.positions = keys.MemberStore(), keys.Positions(g.classic)
+	g.own, g.positions = keys.MemberStore(), keys.Positions(g.classic, g.mirrored)
 	g.last, g.lastAt = keys.LastReset.Valid(), keys.LastReset.ModRevision
 	g.members = slices.SortedFunc(maps.Keys(keys.Members), func(a, b string) int { return strings.Compare(keys.Members[a].Key, keys.Members[b].Key) })
 	for _, k := range keys.Offsets {

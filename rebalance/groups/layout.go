@@ -180,7 +180,7 @@ func (l *Layout) describe(topics *keys.Topics, at positions) *Description {
 	out.Partitions = l.rows(topics, at)
 	g := *l.keys
 	g.Offsets = at.inRegistry
-	positions := g.Positions(l.kind.IsKafka())
+	positions := g.Positions(l.kind.IsKafka(), topics.Mirrored)
 	if topics.AnyInKafka {
 		out.readers = kafkagroup.ReadersOf(&g, groupapi.Classic{Members: l.members})
 	}

@@ -18,15 +18,16 @@ type Positions struct {
 }
 
 // Positions indexes the group's keys. kafkaGroup says whether its present or last members are
-// Kafka members.
-func (g *Group) Positions(kafkaGroup bool) *Positions {
+// Kafka members. mirrored is like [Topics].Mirrored.
+func (g *Group) Positions(kafkaGroup bool, mirrored map[string]int64) *Positions {
 	p := &Positions{group: position.Facts{KafkaGroup: kafkaGroup, Own: g.MemberStore()}, switched: g.Migration.ModRevision,
 		written: make(map[registry.Partition]int64, len(g.Offsets)), zooKeeper: map[registry.Partition]int64{}, superseded: g.SupersededOffsets()}
 	if m := g.Migration.Valid(); m != nil {
 		p.group.Phase, p.group.Automatic = m.Phase, m.Automatic
 	}
 	for _, k := range g.Offsets {
-		p.written[k.Partition] = k.ModRevision
+		created, isMirrored := mirrored[k.Partition.Topic]
+		p.written[k.Partition] = position.KeyRevision(k.ModRevision, created, isMirrored)
 	}
 	p.owned = make(map[registry.Partition]bool, len(g.Owners))
 	for _, k := range g.Owners {

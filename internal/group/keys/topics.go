@@ -16,6 +16,8 @@ type Topics struct {
 	Logs map[string]map[int32]int32
 	// AnyInKafka reports that some topic is in Kafka.
 	AnyInKafka bool
+	// Mirrored has the revision that created the record of each topic in Kafka.
+	Mirrored map[string]int64
 
 	records []registry.KV // in byte order
 	byName  map[string]indexedTopic
@@ -31,7 +33,8 @@ type indexedTopic struct {
 
 // IndexTopics indexes the topic records among kvs. It reuses those that old has, which may be nil.
 func IndexTopics(root registry.Root, kvs []registry.KV, old *Topics) *Topics {
-	x := &Topics{byName: map[string]indexedTopic{}, Exists: map[string]bool{}, Logs: map[string]map[int32]int32{}}
+	x := &Topics{byName: map[string]indexedTopic{}, Exists: map[string]bool{}, Logs: map[string]map[int32]int32{},
+		Mirrored: map[string]int64{}}
 	for _, kv := range kvs {
 		at := root.Locate(kv.Key)
 		if at.Kind != registry.KindTopic || at.Problem != nil {
@@ -52,6 +55,9 @@ func IndexTopics(root registry.Root, kvs []registry.KV, old *Topics) *Topics {
 			continue
 		}
 		x.Exists[at.Topic] = true
+		if t.kafka {
+			x.Mirrored[at.Topic] = kv.CreateRevision
+		}
 		if t.homes != nil && !t.noLog {
 			x.Logs[at.Topic] = t.homes
 		}
